@@ -105,6 +105,7 @@ func TestLibrariesAreBridged(t *testing.T) {
 	metrics.IncrCounter([]string{"raft", "state", "leader"}, 1)
 	metrics.IncrCounterWithLabels([]string{"raft", "unknown"}, 1, []metrics.Label{{Name: "peer_id", Value: "x"}})
 	metrics.SetGauge([]string{"memberlist", "health", "score"}, 3)
-	require.GreaterOrEqual(t, value(commits).GetHistogram().GetSampleSum()-before, 1.5)
+	// The sum is a float that other tests have added to, so allow for rounding.
+	require.GreaterOrEqual(t, value(commits).GetHistogram().GetSampleSum(), before+1.5-1e-6)
 	require.GreaterOrEqual(t, value(wins).GetCounter().GetValue()-won, 1.0)
 }
