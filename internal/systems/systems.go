@@ -1,0 +1,21 @@
+// Package systems divides the tests between "make test" and "make test-systems".
+//
+// The first target runs the package tests and one path through each feature. The second runs attacks, upgrades,
+// tests against real servers, repeats and exhaustive forms. Only tests import this package.
+package systems
+
+import (
+	"os"
+	"testing"
+)
+
+// Only skips the test unless PENSTOCK_SYSTEMS=1 or PENSTOCK_FULL=1 is set.
+//
+// Call it directly in the body of a top-level test, not in a subtest or a helper, because "make test-systems"
+// finds its tests by this call.
+func Only(t *testing.T) {
+	t.Helper()
+	if os.Getenv("PENSTOCK_SYSTEMS") != "1" && os.Getenv("PENSTOCK_FULL") != "1" {
+		t.Skip("systems test: run it with make test-systems, or set PENSTOCK_SYSTEMS=1")
+	}
+}
