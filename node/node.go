@@ -55,7 +55,7 @@ type Node struct {
 	fresh       bool // the directory held no state when it was opened
 	cleanStart  bool
 	registry    *prometheus.Registry
-	access      *access.Gate
+	access      *access.Authorizer
 	listener    *connLimit
 	descriptors *descriptors // see there
 	lock        *datadir.DirLock

@@ -39,7 +39,7 @@ func quoted(list []string) string {
 	return strings.Join(out, ", ")
 }
 
-func gateOf(t *testing.T, text string) (*Gate, string) {
+func authorizerOf(t *testing.T, text string) (*Authorizer, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "tokens.yaml")
 	require.NoError(t, os.WriteFile(path, []byte("tokens:\n"+text), 0o600))
@@ -48,7 +48,7 @@ func gateOf(t *testing.T, text string) (*Gate, string) {
 	return g, path
 }
 
-func who(t *testing.T, g *Gate, header ...string) (Actor, error) {
+func who(t *testing.T, g *Authorizer, header ...string) (Actor, error) {
 	t.Helper()
 	r := httptest.NewRequest("GET", "/", nil)
 	r.RemoteAddr, r.Host = "127.0.0.1:9", "127.0.0.1:7070"
@@ -60,7 +60,7 @@ func who(t *testing.T, g *Gate, header ...string) (Actor, error) {
 
 func TestOnlyAKnownTokenIsSomebody(t *testing.T) {
 	token, text := entry(t, "shop", "producer:orders")
-	g, _ := gateOf(t, text)
+	g, _ := authorizerOf(t, text)
 	for _, scheme := range []string{"Bearer ", "bearer "} {
 		a, err := who(t, g, scheme+token)
 		require.NoError(t, err)
@@ -113,7 +113,7 @@ func TestRolesGiveWhatTheirRoutesNeed(t *testing.T) {
 		{[]string{"consumer:*"}, export, "", false},
 	} {
 		token, text := entry(t, "x", c.rules...)
-		g, _ := gateOf(t, text)
+		g, _ := authorizerOf(t, text)
 		a, err := who(t, g, "Bearer "+token)
 		require.NoError(t, err)
 		err = g.Allow(a, c.need, c.channel)
@@ -212,7 +212,7 @@ func TestWithoutTokensNoPageOfAnotherSiteIsAnswered(t *testing.T) {
 func TestAFileOfTokensIsTakenWholeOrNotAtAll(t *testing.T) {
 	shop, shopText := entry(t, "shop", "producer:orders")
 	ops, opsText := entry(t, "ops", "operator")
-	g, path := gateOf(t, shopText+opsText)
+	g, path := authorizerOf(t, shopText+opsText)
 	write := func(text string, at int) {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 		stamp := time.Unix(1_700_000_000+int64(at), 0)
@@ -256,8 +256,8 @@ func TestAFileOfTokensIsTakenWholeOrNotAtAll(t *testing.T) {
 func TestAGrantIsGoodWhereItsTokenIs(t *testing.T) {
 	shop, shopText := entry(t, "shop", "producer:orders")
 	_, other := entry(t, "other", "viewer")
-	here, _ := gateOf(t, shopText)
-	there, _ := gateOf(t, other)
+	here, _ := authorizerOf(t, shopText)
+	there, _ := authorizerOf(t, other)
 	a, err := who(t, here, "Bearer "+shop)
 	require.NoError(t, err)
 	grant := here.Grant(a, NeedAny(Producer), "orders")

@@ -15,7 +15,7 @@ var errSite = fmt.Errorf("%w: with no token configured nothing is answered to pa
 // fromThisSite refuses what a browser asks for a page that is not this node's own. While there are no tokens nothing but the address tells who asks,
 // and a browser on this machine, or inside this network, lends its address to every page it shows: with a request that needs no leave (no-cors),
 // or after the page's own name was made to mean this address (DNS rebinding), which the Host gives away.
-func (g *Gate) fromThisSite(r *http.Request, local bool) error {
+func (g *Authorizer) fromThisSite(r *http.Request, local bool) error {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "", "none", "same-origin": // no browser, what its user typed, and pages of this very address
 	default:
@@ -33,7 +33,7 @@ func (g *Gate) fromThisSite(r *http.Request, local bool) error {
 }
 
 // ownName tells whether nobody else can have a name mean this node: an address is none, and its own names are what its operator says.
-func (g *Gate) ownName(hostPort string) bool {
+func (g *Authorizer) ownName(hostPort string) bool {
 	host := hostPort
 	if h, _, err := net.SplitHostPort(hostPort); err == nil {
 		host = h

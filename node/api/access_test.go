@@ -81,10 +81,10 @@ func guarded(t *testing.T) (*surface, bearers, *trail) {
 	}
 	path := filepath.Join(t.TempDir(), "tokens.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-	gate, err := access.Open("${file:"+path+"}", os.Getenv)
+	authorizer, err := access.Open("${file:"+path+"}", os.Getenv)
 	require.NoError(t, err)
 	tr := &trail{}
-	s.api.deps.Access, s.api.deps.Audit = gate, tr
+	s.api.deps.Access, s.api.deps.Audit = authorizer, tr
 	s.api.deps.Operate = map[string]http.HandlerFunc{}
 	for _, r := range operated {
 		s.api.deps.Operate[r.pattern] = func(w http.ResponseWriter, r *http.Request) { writeJSON(w, map[string]string{"actor": ActorOf(r)}) }

@@ -70,7 +70,7 @@ type Config struct {
 // Deps are the parts the surface shows. All but Operate and Audit are required.
 type Deps struct {
 	NodeID  string
-	Access  *access.Gate
+	Access  *access.Authorizer
 	Cluster Cluster
 	Machine *fsm.Machine
 	Reader  *logread.Reader

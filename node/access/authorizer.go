@@ -31,8 +31,8 @@ type Actor struct {
 	local bool // asks from this machine
 }
 
-// Gate decides, with the newest good table. It is safe for concurrent use.
-type Gate struct {
+// Authorizer decides, with the newest good table. It is safe for concurrent use.
+type Authorizer struct {
 	table atomic.Pointer[Table] // nil: no tokens are configured
 	names []string              // by which this node is known, while there are no tokens
 
@@ -61,17 +61,17 @@ func CheckSource(source string) error {
 
 // Open reads the tokens from source, a reference; "" means that there are none, and whoever reaches the node may send, read and see. The addresses
 // are those that the node is reached by.
-func Open(source string, getenv func(string) string, addresses ...string) (*Gate, error) {
-	g := &Gate{getenv: getenv, names: namesOf(addresses)}
+func Open(source string, getenv func(string) string, addresses ...string) (*Authorizer, error) {
+	g := &Authorizer{getenv: getenv, names: namesOf(addresses)}
 	_, err := g.Load(source)
 	return g, err
 }
 
-// errOpened: tokens are never turned off while the gate is in use.
+// errOpened: tokens are never turned off while the authorizer is in use.
 var errOpened = errors.New("there are tokens: only a new start can do without")
 
 // Load reads the tokens anew, from source. After an error the table is what it was. The changes name tokens that came and went.
-func (g *Gate) Load(source string) (changes []string, err error) {
+func (g *Authorizer) Load(source string) (changes []string, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if source == "" && g.Enabled() {
@@ -88,7 +88,7 @@ func (g *Gate) Load(source string) (changes []string, err error) {
 }
 
 // Refresh is Load when the file changed since it was read. What is wrong with it is said once.
-func (g *Gate) Refresh() (changes []string, err error) {
+func (g *Authorizer) Refresh() (changes []string, err error) {
 	g.mu.Lock()
 	source, stamp, refused := g.source, g.stamp, g.refused
 	g.mu.Unlock()
@@ -117,7 +117,7 @@ func stampOf(source string) (s fileStamp) {
 	return s
 }
 
-func (g *Gate) read(source string) (*Table, error) {
+func (g *Authorizer) read(source string) (*Table, error) {
 	if source == "" {
 		return nil, nil
 	}
@@ -165,11 +165,11 @@ func difference(before, after *Table) (out []string) {
 }
 
 // Enabled tells whether there are tokens.
-func (g *Gate) Enabled() bool { return g.table.Load() != nil }
+func (g *Authorizer) Enabled() bool { return g.table.Load() != nil }
 
 // Identify says who asks. While there are tokens only a valid one is somebody; the error is ErrUnknown. Without, the pages that a browser shows are
 // nobody; the error is ErrForbidden.
-func (g *Gate) Identify(r *http.Request) (Actor, error) {
+func (g *Authorizer) Identify(r *http.Request) (Actor, error) {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {
 		host = "unknown"
@@ -205,7 +205,7 @@ func bearer(h http.Header) (string, error) {
 }
 
 // Allow tells whether the actor holds what is needed on the channel ("": all of them, or none in particular).
-func (g *Gate) Allow(a Actor, need Need, channel string) error {
+func (g *Authorizer) Allow(a Actor, need Need, channel string) error {
 	if need.Public() {
 		return nil
 	}
@@ -243,7 +243,7 @@ type grant struct {
 }
 
 // Grant makes what travels with the actor's request.
-func (g *Gate) Grant(a Actor, need Need, channel string) []byte {
+func (g *Authorizer) Grant(a Actor, need Need, channel string) []byte {
 	b, err := json.Marshal(grant{Actor: a.Name, Token: a.Token, Need: need, Channel: channel})
 	if err != nil {
 		return []byte("{}") // a struct of strings has no error; an empty grant is refused where there are tokens
@@ -252,7 +252,7 @@ func (g *Gate) Grant(a Actor, need Need, channel string) []byte {
 }
 
 // Admit checks a grant against this node's own table.
-func (g *Gate) Admit(b []byte) error {
+func (g *Authorizer) Admit(b []byte) error {
 	if !g.Enabled() {
 		return nil
 	}
