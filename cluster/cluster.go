@@ -212,7 +212,7 @@ func (c *Cluster) checkFresh(fresh bool) error {
 }
 
 func (c *Cluster) listen() error {
-	c.server = peer.NewServer(c.ctx, c.cfg.NodeID, c.cfg.Admit)
+	c.server = peer.NewServer(c.ctx, c.cfg.NodeID, c.admitPeer)
 	c.server.Handle(methodPropose, peer.LaneBulk, c.servePropose)
 	c.server.Handle(methodReadIndex, peer.LaneControl, c.serveReadIndex)
 	c.server.Handle(methodReport, peer.LaneControl, c.serveReport)
@@ -424,7 +424,7 @@ func (c *Cluster) Call(ctx context.Context, nodeID, method string, body []byte) 
 	if !ok {
 		return nil, &peer.CallError{Node: nodeID, Method: method, Err: peer.ErrNoMethod}
 	}
-	if err := c.admit(ctx); err != nil {
+	if err := c.admit(ctx, method, body); err != nil {
 		return nil, &peer.CallError{Node: nodeID, Method: method, Err: err}
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx))

@@ -92,8 +92,8 @@ type Config struct {
 	// Audit is told of an act of this node's own that an operator must learn of; nil for nobody. It must not block.
 	Audit func(action, detail string)
 
-	// Admit refuses the grant (WithGrant) of a request that this node is to carry out; nil admits all. It must not block.
-	Admit func(grant []byte) error
+	// Admit may refuse any request that this node is about to carry out; nil admits all. It must not block.
+	Admit func(peer.Request) error
 
 	// SnapshotRoom is how many bytes of the disk a snapshot may take; nil: as many as there are.
 	SnapshotRoom func() int64

@@ -18,8 +18,11 @@ func TestGrantIsCheckedWhereTheRequestIsCarriedOut(t *testing.T) {
 	nodes := newTestNodes(t, 3)
 	var removed atomic.Pointer[string] // the node that no longer knows the grant
 	for _, n := range nodes {
-		n.cfg.Admit = func(grant []byte) error {
-			if at := removed.Load(); at != nil && *at == n.id && string(grant) == "shop" {
+		n.cfg.Admit = func(q peer.Request) error {
+			if q.Method == MethodPropose && (!q.Member || len(q.Body) == 0) {
+				return errors.New("want the command of a member")
+			}
+			if at := removed.Load(); at != nil && *at == n.id && string(q.Grant) == "shop" {
 				return errors.New("no such token")
 			}
 			return nil

@@ -79,8 +79,8 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 		changed := c.changed.Wait()
 		leader := c.Leader()
 		switch {
-		case leader == c.cfg.NodeID && c.admit(ctx) != nil:
-			return c.admit(ctx)
+		case leader == c.cfg.NodeID && c.admit(ctx, methodMember, nil) != nil:
+			return c.admit(ctx, methodMember, nil)
 		case leader == c.cfg.NodeID && m.fromVoter() && m.ID == leader:
 			if err := c.stepAside(ctx, m); err != nil {
 				return err

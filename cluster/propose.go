@@ -67,7 +67,7 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 		return nil, notCommitted(ReasonDeadline, err)
 	}
 	if t := c.tenure(); t != nil {
-		if err := c.admit(ctx); err != nil {
+		if err := c.admit(ctx, methodPropose, command); err != nil {
 			return nil, notCommitted(ReasonForbidden, err)
 		}
 		return c.proposeHere(ctx, t, command)
@@ -86,11 +86,6 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 		return nil, classifyCall(err)
 	}
 	return decodeOutcome(b)
-}
-
-// admit asks Config.Admit about the grant of the context.
-func (c *Cluster) admit(ctx context.Context) error {
-	return peer.CheckGrant(c.cfg.Admit, peer.GrantOf(ctx), c.cfg.NodeID)
 }
 
 var errOverloaded = errors.New("too many bytes in flight")

@@ -213,7 +213,7 @@ func (n *Node) openCluster() (err error) {
 			Heartbeat: time.Duration(c.Cluster.Heartbeat), Election: time.Duration(c.Cluster.Election), Lease: time.Duration(c.Cluster.Lease),
 		},
 		SnapshotBytes: int64(c.Cluster.SnapshotBytes), TrailingLogs: uint64(c.Cluster.TrailingEntries),
-		Admit:       n.access.Admit,
+		Admit:       func(q peer.Request) error { return n.access.Admit(q.Grant) },
 		AppendEntry: command.AppendEntry, Check: fsm.Check, InitCommand: initCommand, ReportExtra: n.report,
 		SnapshotRoom: n.roomBeside, Lock: n.lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
 		Removed:    func(err error) { n.removed <- err },

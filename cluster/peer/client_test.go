@@ -17,8 +17,8 @@ import (
 // peerPair is a server and a client that knows it as "b".
 func peerPair(t *testing.T) (*Server, *Client, *Listener) {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := NewServer(ctx, "n2", func(grant []byte) error {
-		if string(grant) == "bad" {
+	s := NewServer(ctx, "n2", func(q Request) error {
+		if string(q.Grant) == "bad" {
 			return errors.New("token removed")
 		}
 		return nil

@@ -32,12 +32,21 @@ func GrantOf(ctx context.Context) []byte {
 	return grant
 }
 
-// CheckGrant gives ErrForbidden, with the reason, when admit refuses the grant. A request without a grant is the node's own.
-func CheckGrant(admit func([]byte) error, grant []byte, node string) error {
-	if len(grant) == 0 || admit == nil {
+// Request describes a request that a node is about to carry out.
+type Request struct {
+	From   string // the node that sent it
+	Member bool   // whether From is a member of the cluster; Server leaves this to its caller
+	Method string
+	Grant  []byte // empty if From acts on its own behalf
+	Body   []byte // must not be modified or retained
+}
+
+// Admit returns an error that wraps ErrForbidden if admit refuses the request. A nil admit accepts everything.
+func Admit(admit func(Request) error, q Request, node string) error {
+	if admit == nil {
 		return nil
 	}
-	if err := admit(grant); err != nil {
+	if err := admit(q); err != nil {
 		return fmt.Errorf("%w on node %s: %w", ErrForbidden, node, err)
 	}
 	return nil

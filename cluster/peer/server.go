@@ -22,8 +22,8 @@ type Handler func(ctx context.Context, from string, body []byte) ([]byte, error)
 type Server struct {
 	ctx   context.Context
 	node  string
-	admit func(grant []byte) error // nil: every grant is good
-	slots [2]chan struct{}         // by lane: proposals that wait do not keep a lease from being renewed
+	admit func(Request) error // nil admits every request
+	slots [2]chan struct{}    // by lane: proposals that wait do not keep a lease from being renewed
 	wg    sync.WaitGroup
 
 	mu struct {
@@ -37,8 +37,8 @@ type method struct {
 	lane Lane
 }
 
-// NewServer makes the server of a node. Requests end with ctx; admit refuses a grant, and nil admits every one.
-func NewServer(ctx context.Context, node string, admit func(grant []byte) error) *Server {
+// NewServer makes the server of a node. Requests end with ctx; admit may refuse a request, and nil admits every one.
+func NewServer(ctx context.Context, node string, admit func(Request) error) *Server {
 	s := &Server{ctx: ctx, node: node, admit: admit}
 	s.slots[LaneControl] = make(chan struct{}, maxControl)
 	s.slots[LaneBulk] = make(chan struct{}, maxBulk)
@@ -101,7 +101,7 @@ func (s *Server) run(fn Handler, from string, q request) answer {
 	timeout := time.Duration(q.millis) * time.Millisecond
 	ctx, cancel := context.WithTimeout(s.ctx, min(timeout, MaxTimeout))
 	defer cancel()
-	if err := CheckGrant(s.admit, q.grant, s.node); err != nil {
+	if err := Admit(s.admit, Request{From: from, Method: q.method, Grant: q.grant, Body: q.body}, s.node); err != nil {
 		return answer{id: q.id, status: statusRefused, body: []byte(err.Error())}
 	}
 	body, err := fn(WithGrant(ctx, q.grant), from, q.body)
