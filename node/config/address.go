@@ -29,7 +29,7 @@ func splitAddress(s string) (host string, port int, err error) {
 
 func joinAddress(host string, port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
 
-// unspecified: a host to listen on that means every interface, and that nobody can dial.
+// unspecified reports whether host means all interfaces. Such a host cannot be dialled.
 func unspecified(host string) bool {
 	if host == "" {
 		return true
@@ -38,7 +38,7 @@ func unspecified(host string) bool {
 	return err == nil && ip.IsUnspecified()
 }
 
-// loopback: a host that only this machine can reach.
+// loopback reports whether only this machine can reach host.
 func loopback(host string) bool {
 	if strings.EqualFold(host, "localhost") {
 		return true
@@ -47,13 +47,13 @@ func loopback(host string) bool {
 	return err == nil && ip.IsLoopback()
 }
 
-// checkListen says what is wrong with an address to listen on.
+// checkListen validates an address to listen on.
 func checkListen(s string) error {
 	_, _, err := splitAddress(s)
 	return err
 }
 
-// checkDial says what is wrong with an address that other nodes are to dial.
+// checkDial validates an address that other nodes will dial.
 func checkDial(s string) error {
 	host, port, err := splitAddress(s)
 	switch {
@@ -67,7 +67,7 @@ func checkDial(s string) error {
 	return nil
 }
 
-// Resolver looks a host name up; *net.Resolver is one.
+// Resolver looks up host names. *net.Resolver implements it.
 type Resolver interface {
 	LookupHost(ctx context.Context, host string) ([]string, error)
 }
@@ -75,7 +75,7 @@ type Resolver interface {
 // resolveTimeout keeps a start with a wrong name under 3 s (B49).
 const resolveTimeout = 2 * time.Second
 
-// CheckNames resolves the names this node tells the others to dial. Seeds are not looked up: they may start later.
+// CheckNames resolves the node's advertised names. It skips the seeds, because they may start later.
 func (c *Config) CheckNames(ctx context.Context, r Resolver) error {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()

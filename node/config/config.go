@@ -1,9 +1,10 @@
-// Package config is the configuration of one node: the file, the PENSTOCK_SECTION_KEY variables over it, the flags over
-// both, and the checks that make a wrong setting a one-line error before anything is created on disk (case B49).
+// Package config loads and validates the configuration of one node. Flags override PENSTOCK_SECTION_KEY
+// variables, which override the file. A wrong setting is reported before the node creates anything on disk
+// (case B49).
 //
-// It promises that each error names where the value stands (file:line:column, variable or flag), the key, the value and
-// what is allowed. It opens no listener and writes no file; the only thing it asks the machine is whether the node's own
-// advertised name resolves.
+// Each error is one line with the origin (file:line:column, variable or flag), the key, the value and the
+// allowed values. The package opens no listener and writes no file. Its only network access is the lookup of
+// the node's own advertised names.
 package config
 
 import (
@@ -13,63 +14,65 @@ import (
 	"penstock/internal/spec"
 )
 
-// Config is everything one node is told at start. Default gives it with defaults, Load with what the user said. The tags are the
-// schema: doc is the comment of the example, sample the value it shows where there is no default worth showing (with a # before it
-// the line is commented out), and reload marks what SIGHUP changes in a running node.
+// Config holds all settings of one node. Get one from Default or Load.
+//
+// The struct tags are the schema. doc is the comment in Example. sample is the value that Example shows
+// instead of the default; a leading # comments the line out. reload marks settings that SIGHUP applies.
 type Config struct {
-	Node       Node          `yaml:"node" doc:"who this node is, and where it listens"`
-	Cluster    Cluster       `yaml:"cluster" doc:"whom it belongs to; the same on every node"`
+	Node       Node          `yaml:"node" doc:"this node's identity and addresses"`
+	Cluster    Cluster       `yaml:"cluster" doc:"cluster settings; use the same values on every node"`
 	WAL        WAL           `yaml:"wal" doc:"the log on this node's disk"`
 	DeadLetter DeadLetter    `yaml:"dead_letter" doc:"this node's dead-letter volume"`
-	Limits     Limits        `yaml:"limits" doc:"what one request, and all of them together, may take"`
-	Drain      spec.Duration `yaml:"drain" doc:"how long a SIGTERM may take to finish what was accepted"`
+	Limits     Limits        `yaml:"limits" doc:"limits on HTTP requests and connections"`
+	Drain      spec.Duration `yaml:"drain" doc:"time allowed to finish accepted work after SIGTERM"`
 	Log        Log           `yaml:"log" doc:"what the process writes to stderr"`
 	Auth       Auth          `yaml:"auth" doc:"who may do what (docs/access.md)"`
 	TLS        TLS           `yaml:"tls" doc:"not built yet, refused"`
 
-	origins map[string]origin // where each value that is no default was said; nil in a Config built by hand
-	unknown []string          // PENSTOCK_ variables that mean nothing
-	empty   []string          // PENSTOCK_ variables of settings that say nothing
+	origins map[string]origin // the origin of each explicit value; nil in a Config built by hand
+	unknown []string          // PENSTOCK_ variables that match no setting
+	empty   []string          // PENSTOCK_ variables that were ignored because they are empty
 }
 
-// Node is who this node is and where it listens. Addresses are host:port.
+// Node holds the node's identity and addresses. Addresses are host:port.
 type Node struct {
-	ID      string `yaml:"id" sample:"n1" doc:"unique in the cluster, for ever: a node whose disk was lost comes back under a new id"`
-	DataDir string `yaml:"data_dir" sample:"/var/lib/penstock" doc:"all of this node's state"`
+	ID      string `yaml:"id" sample:"n1" doc:"unique in the cluster and never reused; a node that lost its disk needs a new id"`
+	DataDir string `yaml:"data_dir" sample:"/var/lib/penstock" doc:"directory for all of this node's state"`
 	HTTP    string `yaml:"http" doc:"ingest and administration"`
 	Raft    string `yaml:"raft" doc:"the log between the nodes"`
 	Gossip  string `yaml:"gossip" doc:"how nodes find one another"`
 	Debug   string `yaml:"debug" doc:"profiles, loopback only; \"\" is off"`
 	// Advertise is the Raft address as the other nodes dial it; default: Raft, when that names one host. AdvertiseGossip
 	// and AdvertiseHTTP default to the host of it with the port of Gossip and HTTP.
-	Advertise       string `yaml:"advertise" sample:"# n1.example:7071" doc:"what the others dial; must be set when raft listens on all interfaces"`
+	Advertise       string `yaml:"advertise" sample:"# n1.example:7071" doc:"Raft address that other nodes dial; required if raft listens on all interfaces"`
 	AdvertiseGossip string `yaml:"advertise_gossip" sample:"# n1.example:7072" doc:"default: the host of advertise, the port of gossip"`
 	AdvertiseHTTP   string `yaml:"advertise_http" sample:"# n1.example:7070" doc:"default: the host of advertise, the port of http"`
 	// InsecurePlaintext says in so many words that this node may listen on more than loopback without TLS.
 	InsecurePlaintext bool `yaml:"insecure_plaintext" sample:"# true" doc:"TLS is not built yet: without this line only loopback is served"`
-	// Zone is where this node stands, shown in the cluster's status: a rack, a room, an availability zone. Nothing is decided by it.
-	Zone string `yaml:"zone" sample:"# rack-1" doc:"shown in the cluster's status; nothing is decided by it"`
+	// Zone names the node's location, such as a rack or an availability zone. It does not affect placement.
+	Zone string `yaml:"zone" sample:"# rack-1" doc:"a label for cluster status; it does not affect placement"`
 }
 
-// Cluster is whom this node belongs to, and the timers all of them must share.
+// Cluster holds the settings that all nodes of a cluster must share.
 type Cluster struct {
-	Name  string   `yaml:"name" sample:"prod" doc:"nodes of another name are refused"`
-	Seeds []string `yaml:"seeds" sample:"127.0.0.1:7072, 127.0.0.1:7082, 127.0.0.1:7092" doc:"gossip addresses of the first nodes, this one's own may be among them"`
-	// GossipKeys are what the nodes know one another by, on the Raft port and the gossip port: a node proves the first, and takes each. They also seal gossip.
-	// Each is a reference, ${file:PATH} or ${env:NAME}, to 16, 24 or 32 random bytes in base64.
-	GossipKeys []string `yaml:"gossip_keys" reload:"true" sample:"${file:/etc/penstock/gossip.key}" doc:"by which the nodes know one another (penstock cluster keygen): the first is used, each is taken"`
-	// Heartbeat: a follower without contact for so long starts a pre-vote. Election: how long a candidate waits.
-	// Lease: a leader without a quorum's contact for so long steps down.
-	Heartbeat     spec.Duration `yaml:"heartbeat" doc:"a follower without contact for so long asks for an election"`
-	Election      spec.Duration `yaml:"election" doc:"at least heartbeat"`
-	Lease         spec.Duration `yaml:"lease" doc:"half of heartbeat to all of it"`
-	SnapshotBytes spec.Size     `yaml:"snapshot_bytes" doc:"a snapshot is due each so many bytes of log, counted as they lie on the disk"`
-	// TrailingEntries: log goes behind the older of two snapshots only, so that more is kept as a rule; this is for snapshots in quick
-	// succession.
+	Name  string   `yaml:"name" sample:"prod" doc:"nodes with a different cluster name are rejected"`
+	Seeds []string `yaml:"seeds" sample:"127.0.0.1:7072, 127.0.0.1:7082, 127.0.0.1:7092" doc:"gossip addresses of the initial nodes; may include this node"`
+	// GossipKeys authenticate nodes on the Raft and gossip ports, and encrypt gossip. A node uses the first
+	// key and accepts all of them. Each is a reference, ${file:PATH} or ${env:NAME}, to 16, 24 or 32 random
+	// bytes in base64.
+	GossipKeys []string `yaml:"gossip_keys" reload:"true" sample:"${file:/etc/penstock/gossip.key}" doc:"shared keys that authenticate nodes (penstock cluster keygen); the first is used, all are accepted"`
+	// A follower starts a pre-vote after Heartbeat without contact. A candidate waits for votes for Election.
+	// A leader steps down after Lease without contact with a quorum.
+	Heartbeat     spec.Duration `yaml:"heartbeat" doc:"a follower starts an election after this long without a leader"`
+	Election      spec.Duration `yaml:"election" doc:"election timeout; at least heartbeat"`
+	Lease         spec.Duration `yaml:"lease" doc:"a leader steps down after this long without a quorum; 50% to 100% of heartbeat"`
+	SnapshotBytes spec.Size     `yaml:"snapshot_bytes" doc:"take a snapshot each time the log grows by this much on disk"`
+	// TrailingEntries matters only when snapshots follow each other quickly. Usually more entries are kept,
+	// because the log is truncated only up to the older of two snapshots.
 	TrailingEntries int `yaml:"trailing_entries" doc:"log entries kept behind a snapshot for followers that lag"`
 }
 
-// The kinds of WAL storage. The third of the contract, s3, is refused as not built yet.
+// The values of wal.storage. The value s3 is reserved and rejected.
 const (
 	StorageClustered = "clustered" // Raft between the voters of the cluster
 	StorageDisk      = "disk"      // a cluster of one: this disk is the only copy
@@ -78,38 +81,38 @@ const (
 // WAL is the log on this node's disk.
 type WAL struct {
 	Storage      string        `yaml:"storage" doc:"clustered | disk (a cluster of one, no seeds); s3 is not built yet"`
-	MaxBytes     spec.Size     `yaml:"max_bytes" doc:"once the log holds so much, new events are refused"`
-	SegmentBytes spec.Size     `yaml:"segment_bytes" doc:"of one file of the log"`
-	Scrub        spec.Duration `yaml:"scrub" doc:"how often log and snapshots are read again to find what has rotted; 0s: never"`
+	MaxBytes     spec.Size     `yaml:"max_bytes" doc:"new events are rejected when the log reaches this size"`
+	SegmentBytes spec.Size     `yaml:"segment_bytes" doc:"size of one log file"`
+	Scrub        spec.Duration `yaml:"scrub" doc:"how often to check the log and snapshots for corruption; 0s disables the check"`
 }
 
 // DeadLetter is this node's dead-letter volume.
 type DeadLetter struct {
 	Directory string        `yaml:"directory" sample:"# /var/lib/penstock-dlq" doc:"default: dlq under node.data_dir"`
-	MaxFiles  int           `yaml:"max_files" doc:"at a bound the emitter is held; nothing is lost"`
-	MaxBytes  spec.Size     `yaml:"max_bytes" doc:"likewise"`
-	MaxAge    spec.Duration `yaml:"max_age" doc:"0s: no bound by age"`
-	Overflow  string        `yaml:"overflow" doc:"block | drop_oldest"`
-	Scan      spec.Duration `yaml:"scan" doc:"between two scheduled replays"`
+	MaxFiles  int           `yaml:"max_files" doc:"maximum number of files; see overflow"`
+	MaxBytes  spec.Size     `yaml:"max_bytes" doc:"maximum total size; see overflow"`
+	MaxAge    spec.Duration `yaml:"max_age" doc:"maximum age of a file; 0s means no limit"`
+	Overflow  string        `yaml:"overflow" doc:"at a limit: block (hold the emitter, lose nothing) | drop_oldest"`
+	Scan      spec.Duration `yaml:"scan" doc:"interval between scheduled replays"`
 }
 
-// Limits bound what one request and all requests together may take.
+// Limits holds the limits on HTTP requests and connections.
 type Limits struct {
-	EventBytes            spec.Size     `yaml:"event_bytes" reload:"true" doc:"one event"`
-	BodyBytes             spec.Size     `yaml:"body_bytes" reload:"true" doc:"one request, decompressed"`
-	Events                int           `yaml:"events" reload:"true" doc:"in one request"`
-	Depth                 int           `yaml:"depth" reload:"true" doc:"of nested JSON"`
-	InFlight              int           `yaml:"in_flight" reload:"true" doc:"ingest requests under way at once"`
-	InFlightBytes         spec.Size     `yaml:"in_flight_bytes" reload:"true" doc:"of all requests that wait for the log"`
-	Request               spec.Duration `yaml:"request" reload:"true" doc:"every ingest request is answered within, its body included"`
-	HeaderBytes           spec.Size     `yaml:"header_bytes" doc:"of one request"`
-	Header                spec.Duration `yaml:"header" doc:"a request's header must have arrived within"`
-	Idle                  spec.Duration `yaml:"idle" doc:"a connection without a request is closed after"`
-	Connections           int           `yaml:"connections" reload:"true" doc:"served at once"`
-	ConnectionsPerAddress int           `yaml:"connections_per_address" reload:"true" doc:"of them, from one address; raise it behind a proxy"`
+	EventBytes            spec.Size     `yaml:"event_bytes" reload:"true" doc:"maximum size of one event"`
+	BodyBytes             spec.Size     `yaml:"body_bytes" reload:"true" doc:"maximum size of a request body after decompression"`
+	Events                int           `yaml:"events" reload:"true" doc:"maximum number of events in one request"`
+	Depth                 int           `yaml:"depth" reload:"true" doc:"maximum nesting depth of JSON"`
+	InFlight              int           `yaml:"in_flight" reload:"true" doc:"maximum number of concurrent ingest requests"`
+	InFlightBytes         spec.Size     `yaml:"in_flight_bytes" reload:"true" doc:"maximum total size of requests waiting to be committed"`
+	Request               spec.Duration `yaml:"request" reload:"true" doc:"deadline for an ingest request, including reading its body"`
+	HeaderBytes           spec.Size     `yaml:"header_bytes" doc:"maximum size of a request's headers"`
+	Header                spec.Duration `yaml:"header" doc:"deadline for reading a request's headers"`
+	Idle                  spec.Duration `yaml:"idle" doc:"idle connections are closed after this long"`
+	Connections           int           `yaml:"connections" reload:"true" doc:"maximum number of open connections"`
+	ConnectionsPerAddress int           `yaml:"connections_per_address" reload:"true" doc:"maximum connections from one address; raise it behind a proxy"`
 }
 
-// Log is what the process writes to stderr.
+// Log configures logging to stderr.
 type Log struct {
 	Level  string `yaml:"level" reload:"true" doc:"debug | info | warn | error"`
 	Format string `yaml:"format" doc:"json | text"`
@@ -138,7 +141,8 @@ const (
 	gib = spec.Size(1) << 30
 )
 
-// Default gives the defaults. What has none (node.id, node.data_dir, and cluster.seeds and gossip_keys of a clustered node) is empty.
+// Default returns the default settings. Required settings are left empty: node.id, node.data_dir and, for a
+// clustered node, cluster.seeds and cluster.gossip_keys.
 func Default() Config {
 	return Config{
 		Node:    Node{HTTP: "127.0.0.1:7070", Raft: "127.0.0.1:7071", Gossip: "127.0.0.1:7072", Debug: "127.0.0.1:7073"},
@@ -158,7 +162,7 @@ func Default() Config {
 
 func ms(n int) spec.Duration { return spec.Duration(n) * spec.Duration(time.Millisecond) }
 
-// Single tells whether this is a cluster of one (wal.storage: disk).
+// Single reports whether this is a cluster of one (wal.storage: disk).
 func (c *Config) Single() bool { return c.WAL.Storage == StorageDisk }
 
 // RaftAdvertise is the Raft address the other nodes dial.
@@ -169,16 +173,17 @@ func (c *Config) RaftAdvertise() string {
 	return c.Node.Raft
 }
 
-// GossipAdvertise is the gossip address the other nodes dial, as it stands in their seeds.
+// GossipAdvertise is the gossip address that other nodes dial and list in their seeds.
 func (c *Config) GossipAdvertise() string { return c.advertise(c.Node.AdvertiseGossip, c.Node.Gossip) }
 
 // HTTPAdvertise is the HTTP address the other nodes forward to and the cluster's status shows.
 func (c *Config) HTTPAdvertise() string { return c.advertise(c.Node.AdvertiseHTTP, c.Node.HTTP) }
 
-// advertise: what was said, else the bound address when it names one host, else the advertised host with the bound port.
-func (c *Config) advertise(said, bound string) string {
-	if said != "" {
-		return said
+// advertise returns the explicit address if there is one, or else the bound address. If that covers all
+// interfaces, its host is replaced by the advertised Raft host.
+func (c *Config) advertise(explicit, bound string) string {
+	if explicit != "" {
+		return explicit
 	}
 	host, port, err := splitAddress(bound)
 	if err != nil || !unspecified(host) {

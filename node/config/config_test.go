@@ -76,8 +76,8 @@ func TestVariablesOverFileAndFlagsOverVariables(t *testing.T) {
 	require.Equal(t, 7, c.DeadLetter.MaxFiles)
 	require.Equal(t, "127.0.0.1:7073", c.Node.Debug, "an empty variable is no setting")
 
-	require.Equal(t, "$PENSTOCK_NODESDIR: is no setting and means nothing", c.Warnings()[0])
-	require.Contains(t, c.Warnings()[1], "$PENSTOCK_NODE_DEBUG: is empty and says nothing")
+	require.Equal(t, "$PENSTOCK_NODESDIR: ignored, because there is no such setting", c.Warnings()[0])
+	require.Contains(t, c.Warnings()[1], "$PENSTOCK_NODE_DEBUG: ignored, because it is empty")
 
 	_, err = Load(write(t, good), []string{"PENSTOCK_NODE_DATADIR=/x"}, nil)
 	require.ErrorContains(t, err, "$PENSTOCK_NODE_DATADIR")
@@ -109,7 +109,7 @@ func TestB49BadSettingsAreNamed(t *testing.T) {
 		"advertise missing":       {at("  raft: 0.0.0.0:7071\n  insecure_plaintext: true\n"), []string{"node.advertise", "must be set", "0.0.0.0:7071"}},
 		"http open":               {at("  http: 0.0.0.0:7070\n"), []string{"n.yaml:3:9: ", "node.http", "insecure_plaintext"}},
 		"raft open":               {at("  raft: n1.example:7071\n"), []string{"node.raft", "insecure_plaintext"}},
-		"http same as raft":       {at("  http: 127.0.0.1:7071\n"), []string{"node.raft", "address of its own", "node.http"}},
+		"http same as raft":       {at("  http: 127.0.0.1:7071\n"), []string{"node.raft", "already used", "node.http"}},
 		"http bad port":           {at("  http: 127.0.0.1:70700\n"), []string{"node.http", "65535"}},
 		"debug open":              {at("  debug: 0.0.0.0:7073\n"), []string{"node.debug", "loopback"}},
 		"drain without unit":      {good + "drain: 30\n", []string{"n.yaml:7:8: ", "drain", `"30"`, "unit"}},

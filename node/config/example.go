@@ -8,16 +8,16 @@ import (
 	"strings"
 )
 
-const exampleHead = `# One node of a cluster of three. Every key may also be said by a variable, PENSTOCK_SECTION_KEY
-# (PENSTOCK_NODE_DATA_DIR, PENSTOCK_CLUSTER_SEEDS=a:7072,b:7072), and by a flag (--set node.data_dir=...);
-# flags win over variables, variables over this file. Durations and sizes need a unit.
-# SIGHUP reads the file and the variables anew: what is marked (r) changes at once, the rest with a restart.
+const exampleHead = `# Configuration for one node of a three-node cluster. Durations and sizes need a unit.
+# You can also set any key with a variable (PENSTOCK_NODE_DATA_DIR, PENSTOCK_CLUSTER_SEEDS=a:7072,b:7072)
+# or a flag (--set node.data_dir=...). Flags override variables, and variables override this file.
+# SIGHUP reloads the settings marked (r). All other settings need a restart.
 `
 
-// commentColumn is where the comments of the example begin, where the line leaves room.
+// commentColumn is the column where comments start, unless the line is longer.
 const commentColumn = 36
 
-// Example is a commented configuration of one node of three, made from the schema; it passes Load.
+// Example returns a commented configuration, generated from the struct tags. Load accepts it.
 func Example() string {
 	c := Default()
 	var b strings.Builder

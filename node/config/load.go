@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// Load reads the configuration of one node: defaults, then the file (none when path is empty), then the variables
-// PENSTOCK_SECTION_KEY of environ (as os.Environ gives them), then overrides (key to value, from flags), and validates it.
-// It creates nothing.
+// Load reads and validates a node's configuration. Later sources override earlier ones: the defaults, the
+// file (skipped if path is empty), the PENSTOCK_SECTION_KEY variables in environ (formatted like os.Environ),
+// and overrides (from flags, by key). It creates nothing on disk.
 func Load(path string, environ []string, overrides map[string]string) (Config, error) {
 	c, err := read(path, environ, overrides)
 	if err != nil {
@@ -29,7 +29,7 @@ func Load(path string, environ []string, overrides map[string]string) (Config, e
 	return c, nil
 }
 
-// read does all of Load but the checks.
+// read is Load without validation.
 func read(path string, environ []string, overrides map[string]string) (Config, error) {
 	c := Default()
 	c.origins = map[string]origin{}
@@ -54,15 +54,15 @@ func variable(key string) string {
 	return "PENSTOCK_" + strings.ToUpper(strings.ReplaceAll(key, ".", "_"))
 }
 
-// platform: what Kubernetes sets for a service whose name starts with penstock; never a setting.
+// platform matches the variables that Kubernetes sets for a service whose name starts with penstock.
 var platform = regexp.MustCompile(`_SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?$|_PORT(_[0-9]+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?$`)
 
 // others are the PENSTOCK_ variables that are not the configuration's: of the command line, of the fault harness and of tests. A
 // secret that the configuration refers to (${env:...}) is best named without the prefix, or begins with PENSTOCK_SECRET_.
 var others = regexp.MustCompile(`^PENSTOCK_(ADDR|CONFIG|OUTPUT|TOKEN|TOKENS|TOKEN_FILE|MUTANT|FULL|BINARY|CORPUS|(SECRET|CHAOS|TEST|BENCH|WRITE)_\w+)$`)
 
-// environ sets what PENSTOCK_* variables say. Within a known section an unknown key is an error, as in the file; any other
-// PENSTOCK_ variable that nobody knows is a warning.
+// environ applies the PENSTOCK_* variables. An unknown key in a known section is an error, as in the file.
+// Any other unknown variable causes a warning.
 func (s *schema) environ(environ []string) error {
 	byVariable := map[string]string{}
 	sections := map[string]string{}
@@ -78,7 +78,7 @@ func (s *schema) environ(environ []string) error {
 		if !strings.HasPrefix(name, "PENSTOCK_") {
 			continue
 		}
-		if value == "" { // what a template with nothing in it leaves; it must not turn anything off, tokens say
+		if value == "" { // an unfilled template must never disable a setting such as auth.tokens
 			if byVariable[name] != "" {
 				s.config.empty = append(s.config.empty, name)
 			}
@@ -105,7 +105,7 @@ func (s *schema) environ(environ []string) error {
 	return errors.Join(errs...)
 }
 
-// overrides sets what flags said, in the order of the keys.
+// overrides applies the values of flags, sorted by key.
 func (s *schema) overrides(overrides map[string]string) error {
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(overrides)) {

@@ -11,10 +11,10 @@ type Change struct {
 	From, To string
 }
 
-// String is the change in a line of the log. No setting is a secret: those are references.
+// String formats the change for the log. This is safe because settings hold only references to secrets.
 func (c Change) String() string { return fmt.Sprintf("%s: %s -> %s", c.Key, c.From, c.To) }
 
-// Changes tells what is different in next: what a running node takes over, and what needs a restart.
+// Changes returns the settings that differ in next, split by whether they apply now or need a restart.
 func (c *Config) Changes(next *Config) (now, restart []Change) {
 	a, b := schemaOf(c), schemaOf(next)
 	for _, key := range a.order {
@@ -32,7 +32,7 @@ func (c *Config) Changes(next *Config) (now, restart []Change) {
 	return now, restart
 }
 
-// Reloaded is c with what a running node takes over from next.
+// Reloaded returns a copy of c with the reloadable settings of next.
 func (c Config) Reloaded(next *Config) Config {
 	s, n := schemaOf(&c), schemaOf(next)
 	for key := range s.reloads {

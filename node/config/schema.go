@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// origin is where a value was said, and the text of it.
+// origin records where a value was set, and its original text.
 type origin struct{ where, text string }
 
-// Fault is one wrong setting: one line that says where, which, what was said, and what is allowed.
+// Fault describes one invalid setting.
 type Fault struct {
 	Where   string // file:line:column, $VARIABLE, flag; empty for a default
 	Key     string
@@ -21,7 +21,7 @@ type Fault struct {
 	Allowed string
 }
 
-// Error is one line.
+// Error returns a single line.
 func (f *Fault) Error() string {
 	line := fmt.Sprintf("%s: %q: %s", f.Key, f.Value, f.Allowed)
 	if f.Where != "" {
@@ -30,10 +30,10 @@ func (f *Fault) Error() string {
 	return strings.ReplaceAll(line, "\n", " ")
 }
 
-// fault is a Fault at the place where key was said.
+// fault returns a Fault that points to the origin of key.
 func (c *Config) fault(key, value, allowed string) error {
-	o, said := c.origins[key]
-	if said && o.text != "" {
+	o, set := c.origins[key]
+	if set && o.text != "" {
 		value = o.text
 	}
 	return &Fault{Where: o.where, Key: key, Value: value, Allowed: allowed}
@@ -72,12 +72,12 @@ func (s *schema) add(prefix string, v reflect.Value) {
 	}
 }
 
-// section tells whether name has keys under it.
+// section reports whether name has keys under it.
 func (s *schema) section(name string) bool {
 	return slices.ContainsFunc(s.order, func(key string) bool { return strings.HasPrefix(key, name+".") })
 }
 
-// keysOf lists what may stand in a section ("" is the top), in the order of the struct.
+// keysOf lists the keys of a section in struct order. The section "" is the top level.
 func (s *schema) keysOf(section string) string {
 	if section != "" && s.section(section) {
 		section += "."

@@ -17,7 +17,7 @@ import (
 
 var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
 
-// reference is a value that stands elsewhere.
+// reference matches a reference to a secret.
 var reference = regexp.MustCompile(`^\$\{(file|env):[^}]+\}$`)
 
 const nameAllowed = "want 1 to 63 of a-z 0-9 . _ - that start with a letter or digit"
@@ -32,7 +32,7 @@ func (k *checker) bad(key, value, allowed string) {
 	k.errs = append(k.errs, k.fault(key, value, allowed))
 }
 
-// Validate says everything that is wrong, one line each. It resolves no name (CheckNames does) and touches no disk.
+// Validate reports every invalid setting, one per line. It uses neither DNS (see CheckNames) nor the disk.
 func (c *Config) Validate() error {
 	k := &checker{Config: c}
 	k.identity()
@@ -90,7 +90,7 @@ func (k *checker) addresses() {
 			continue
 		}
 		if other, taken := seen[a.value]; taken {
-			k.bad(a.key, a.value, "want an address of its own, "+other+" has this one")
+			k.bad(a.key, a.value, "this address is already used by "+other)
 		}
 		seen[a.value] = a.key
 	}
@@ -102,22 +102,22 @@ func (k *checker) addresses() {
 	k.advertised()
 }
 
-// advertised checks what the other nodes are told to dial. A cluster of one tells nobody.
+// advertised checks the addresses that other nodes will dial. A cluster of one needs none.
 func (k *checker) advertised() {
-	for _, a := range []struct{ key, said, bound string }{
+	for _, a := range []struct{ key, explicit, bound string }{
 		{"node.advertise", k.Node.Advertise, k.Node.Raft},
 		{"node.advertise_gossip", k.Node.AdvertiseGossip, k.GossipAdvertise()},
 		{"node.advertise_http", k.Node.AdvertiseHTTP, k.HTTPAdvertise()},
 	} {
-		if _, set := k.origins[a.key]; a.said != "" || set {
-			if err := checkDial(a.said); err != nil {
-				k.bad(a.key, a.said, err.Error())
+		if _, set := k.origins[a.key]; a.explicit != "" || set {
+			if err := checkDial(a.explicit); err != nil {
+				k.bad(a.key, a.explicit, err.Error())
 			}
 			continue
 		}
 		host, _, err := splitAddress(a.bound)
 		if err == nil && unspecified(host) && !k.Single() && a.key == "node.advertise" {
-			k.bad(a.key, "", "must be set, since node.raft listens on all interfaces ("+a.bound+"): the address the other nodes dial")
+			k.bad(a.key, "", "must be set to the address that other nodes dial, because node.raft listens on all interfaces ("+a.bound+")")
 		}
 	}
 }
@@ -166,13 +166,13 @@ func (k *checker) membership() {
 	}
 	// A configuration built by hand may bring its keys in another way (node.Options.GossipKeys).
 	if len(k.Cluster.GossipKeys) == 0 && !k.Single() && k.origins != nil {
-		k.bad("cluster.gossip_keys", "", "must be set: nodes know one another by a key, the same on all of them; make one with `penstock cluster keygen --write FILE`, "+
-			"and refer to it as ${file:FILE}")
+		k.bad("cluster.gossip_keys", "", "must be set, because nodes authenticate each other with a shared key; "+
+			"create one with `penstock cluster keygen --write FILE` and refer to it as ${file:FILE}")
 	}
 	for _, ref := range k.Cluster.GossipKeys {
 		if !reference.MatchString(ref) {
 			k.errs = append(k.errs, &Fault{Where: k.origins["cluster.gossip_keys"].where, Key: "cluster.gossip_keys", Value: "(hidden)",
-				Allowed: "want references, ${file:PATH} or ${env:NAME}: a key is never in the configuration itself"})
+				Allowed: "want references, ${file:PATH} or ${env:NAME}; do not put the key itself in the configuration"})
 		}
 	}
 	if len(k.Node.Zone) > 64 {
@@ -182,8 +182,8 @@ func (k *checker) membership() {
 	case k.Single() && len(k.Cluster.Seeds) > 1:
 		k.bad("cluster.seeds", fmt.Sprint(len(k.Cluster.Seeds), " seeds"), "want none with wal.storage: disk, which is a cluster of one")
 	case !k.Single() && len(k.Cluster.Seeds) == 0:
-		k.bad("cluster.seeds", "", "must be set with wal.storage: clustered: the gossip addresses of the first nodes (this one's own may be among them); "+
-			"for one node alone set wal.storage: disk")
+		k.bad("cluster.seeds", "", "must be set to the gossip addresses of the initial nodes (this node may be one of them); "+
+			"for a single node, set wal.storage: disk instead")
 	}
 }
 
@@ -225,7 +225,7 @@ func (k *checker) storage() {
 
 	d := k.DeadLetter
 	if d.Directory != "" && k.Node.DataDir != "" && filepath.Clean(d.Directory) == filepath.Clean(k.Node.DataDir) {
-		k.bad("dead_letter.directory", d.Directory, "want a directory of its own, not node.data_dir itself")
+		k.bad("dead_letter.directory", d.Directory, "want a separate directory, not node.data_dir itself")
 	}
 	k.number("dead_letter.max_files", d.MaxFiles, 2, 1_000_000)
 	k.size("dead_letter.max_bytes", d.MaxBytes, mib, 1<<20*gib)
@@ -275,7 +275,7 @@ func (k *checker) number(key string, n, lo, hi int) {
 	}
 }
 
-// Warnings are what is legal but seldom meant.
+// Warnings describes settings that are valid but probably unintended.
 func (c *Config) Warnings() []string {
 	var out []string
 	seeds := len(c.Cluster.Seeds)
@@ -283,13 +283,13 @@ func (c *Config) Warnings() []string {
 		out = append(out, fmt.Sprintf("cluster.seeds: %d members survive no more failures than %d, and need one more for a majority; an odd number is better", seeds, seeds-1))
 	}
 	if !c.Single() && seeds == 1 && slices.Contains(c.Cluster.Seeds, c.GossipAdvertise()) {
-		out = append(out, "cluster.seeds: names this node alone: until others join, its disk holds the only copy")
+		out = append(out, "cluster.seeds: lists only this node, so its disk holds the only copy until other nodes join")
 	}
 	for _, name := range c.unknown {
-		out = append(out, "$"+name+": is no setting and means nothing")
+		out = append(out, "$"+name+": ignored, because there is no such setting")
 	}
 	for _, name := range c.empty {
-		out = append(out, "$"+name+": is empty and says nothing; to turn a setting off say so in the file, or with --set KEY=")
+		out = append(out, "$"+name+": ignored, because it is empty; to clear a setting, use the file or --set KEY=")
 	}
 	if c.Node.InsecurePlaintext {
 		out = append(out, "node.insecure_plaintext: whoever reaches the ports of this node may "+c.exposed())

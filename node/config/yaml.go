@@ -10,8 +10,8 @@ import (
 	"github.com/goccy/go-yaml/parser"
 )
 
-// file sets what a YAML file says. The syntax tree is walked rather than decoded, so that each value is known by line and
-// column also when a later check refuses it, and a bare number stays the text the user wrote.
+// file applies a YAML file. It walks the syntax tree instead of decoding it, so that later checks can report
+// the line, the column and the original text of a value.
 func (s *schema) file(name string, b []byte) error {
 	f, err := parser.ParseBytes(b, 0)
 	if err != nil {
@@ -33,7 +33,7 @@ func syntaxError(name string, err error) error {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	p := y.GetToken().Position
-	return fmt.Errorf("%s:%d:%d: no valid YAML: %s", name, p.Line, p.Column, strings.ReplaceAll(y.GetMessage(), "\n", " "))
+	return fmt.Errorf("%s:%d:%d: invalid YAML: %s", name, p.Line, p.Column, strings.ReplaceAll(y.GetMessage(), "\n", " "))
 }
 
 // walker collects everything wrong with one file.
@@ -52,7 +52,7 @@ func (w *walker) fault(n ast.Node, key, value, allowed string) {
 	w.errs = append(w.errs, &Fault{Where: w.where(n), Key: key, Value: value, Allowed: allowed})
 }
 
-// entries gives the pairs of a mapping; one pair alone is a node kind of its own in this parser.
+// entries returns the pairs of a mapping. The parser uses a different node type for a single pair.
 func entries(n ast.Node) ([]*ast.MappingValueNode, bool) {
 	switch m := n.(type) {
 	case *ast.MappingNode:
@@ -159,7 +159,7 @@ func scalar(n ast.Node) bool {
 
 func keyOf(pair *ast.MappingValueNode) string { return pair.Key.GetToken().Value }
 
-// text is what the user wrote, unquoted.
+// text returns the original text of n, without quotes.
 func text(n ast.Node) string {
 	switch v := n.(type) {
 	case nil, *ast.NullNode:
