@@ -1,12 +1,10 @@
 package cluster
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 
@@ -52,7 +50,7 @@ type peerInfo struct {
 // It also holds how far this node's own log reached: an older log that is put back does not bring its own end of then with it, and the
 // peers that knew a later one may all be down.
 type book struct {
-	path string
+	file datadir.Sealed
 	self string
 	// moved is called, outside the lock, when the Raft address of a node changed.
 	moved func(id string)
@@ -83,28 +81,25 @@ type bookFile struct {
 }
 
 // newBook is one that knows nobody.
-func newBook(dir, self string, moved func(string), fatal func(int, error)) *book {
-	b := &book{path: filepath.Join(dir, bookName), self: self, moved: moved, fatal: fatal}
+func newBook(dir datadir.Dir, self string, moved func(string), fatal func(int, error)) *book {
+	b := &book{file: dir.Sealed(bookName, bookMagic, bookVersion), self: self, moved: moved, fatal: fatal}
 	b.mu.peers = map[string]*peerInfo{}
 	return b
 }
 
 // openBook reads what is known. fresh tells that there need not be a file yet.
-func openBook(dir, self string, fresh bool, moved func(string), fatal func(int, error)) (*book, error) {
+func openBook(dir datadir.Dir, self string, fresh bool, moved func(string), fatal func(int, error)) (*book, error) {
 	b := newBook(dir, self, moved, fatal)
-	body, err := datadir.ReadSealed(b.path, bookMagic, bookVersion)
+	var f bookFile
+	err := b.file.Load(&f)
 	if errors.Is(err, os.ErrNotExist) {
 		if !fresh {
-			return nil, datadir.Damaged("%s is missing: it held what this node knows of the others", b.path)
+			return nil, datadir.Damaged("%s is missing: it held what this node knows of the others", b.file.Path())
 		}
 		return b, b.saveLocked()
 	}
 	if err != nil {
 		return nil, err
-	}
-	var f bookFile
-	if err := json.Unmarshal(body, &f); err != nil {
-		return nil, datadir.Damaged("%s: %v", b.path, err)
 	}
 	for _, p := range f.Peers {
 		b.mu.peers[p.ID] = &p
@@ -121,11 +116,7 @@ func (b *book) saveLocked() error {
 			f.Peers = append(f.Peers, *p)
 		}
 	}
-	body, err := json.Marshal(f)
-	if err != nil {
-		return fmt.Errorf("encode peers: %w", err)
-	}
-	err = datadir.WriteSealed(b.path, bookMagic, bookVersion, body)
+	err := b.file.Save(f)
 	// A full disk is no fault: the file before stays, and what is new in it comes again with the next report.
 	if b.mu.dirty = vfs.IsNoSpace(err); b.mu.dirty {
 		return nil

@@ -98,13 +98,13 @@ func TestBootstrapGoesOnAfterACrashBeforeTheFirstEntry(t *testing.T) {
 	nodes := newTestNodes(t, 3)
 	// n1 wrote the identity of the new cluster and died.
 	require.NoError(t, os.MkdirAll(nodes[0].dir, 0o700))
-	id, err := openIdentity(nodes[0].dir, "n1", "test")
+	id, err := openIdentity(datadir.OnDisk(nodes[0].dir), "n1", "test")
 	require.NoError(t, err)
 	id.ClusterID, id.Bootstrap = uid.New(), []string{"n1", "n2", "n3"}
 	stable, err := hraft.OpenStable(nodes[0].dir, true, func(int, error) {})
 	require.NoError(t, err)
 	require.NoError(t, stable.Close())
-	_, err = openBook(nodes[0].dir, "n1", true, nil, nil)
+	_, err = openBook(datadir.OnDisk(nodes[0].dir), "n1", true, nil, nil)
 	require.NoError(t, err)
 	require.NoError(t, id.save())
 	startAll(nodes)

@@ -55,7 +55,7 @@ type Cluster struct {
 	appeared bool // the incarnation is this start's, see appear
 	opened   time.Time
 
-	repairLog   RepairLog // log, when it can be repaired; else nil
+	repairLog   Log // the log below c.log
 	doubt       *doubt
 	mending     mending
 	ailing      atomic.Bool // the log is repaired before Raft may start
@@ -103,7 +103,7 @@ type Cluster struct {
 
 // Open checks the data directory, starts to answer peers, and returns; bootstrap, joining and Raft go on in the background. log and sm
 // stay the caller's to close, after Close.
-func Open(cfg Config, log hraft.Log, sm StateMachine) (*Cluster, error) {
+func Open(cfg Config, log Log, sm StateMachine) (*Cluster, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("cluster configuration: %w", err)
 	}
@@ -117,7 +117,7 @@ func Open(cfg Config, log hraft.Log, sm StateMachine) (*Cluster, error) {
 		in := c.instance()
 		return in != nil && in.raft.State() == raft.Leader
 	}
-	c.repairLog, _ = log.(RepairLog)
+	c.repairLog = log
 	c.mending.wanted = make(chan uint64, 1)
 	c.raftLogger = hraft.NewLogger(c.logger)
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -141,7 +141,7 @@ func (c *Cluster) open() error {
 	if c.keys, err = gossip.NewKeyring(c.cfg.GossipKeys); err != nil {
 		return fmt.Errorf("gossip keys: %w", err)
 	}
-	if c.id, err = openIdentity(c.cfg.DataDir, c.cfg.NodeID, c.cfg.Name); err != nil {
+	if c.id, err = openIdentity(c.cfg.dir(), c.cfg.NodeID, c.cfg.Name); err != nil {
 		return err
 	}
 	fresh := c.id.ClusterID.IsZero()
@@ -151,16 +151,16 @@ func (c *Cluster) open() error {
 	if err := c.openClock(); err != nil {
 		return err
 	}
-	if c.doubt, err = openDoubt(c.cfg.DataDir); err != nil {
+	if c.doubt, err = openDoubt(c.cfg.dir()); err != nil {
 		return err
 	}
-	if c.book, err = openBook(c.cfg.DataDir, c.cfg.NodeID, fresh, c.moved, c.fatal); err != nil {
+	if c.book, err = openBook(c.cfg.dir(), c.cfg.NodeID, fresh, c.moved, c.fatal); err != nil {
 		return datadir.WithRemedy(err)
 	}
 	if c.muzzled() && c.alone() { // noted by a look of recover, say
 		return datadir.OnlyCopy(c.doubt.mu.note.Why)
 	}
-	if c.snaps, err = snapshot.Open(c.cfg.DataDir, c.log, c.logger, func() {
+	if c.snaps, err = snapshot.Open(c.cfg.dir(), c.log, c.logger, func() {
 		c.metrics.damagedSnapshots.Inc()
 		c.log.Grown.Store(muchGrown) // a new one is due
 	}); err != nil {
@@ -181,12 +181,10 @@ func (c *Cluster) open() error {
 	if err := c.listen(); err != nil {
 		return err
 	}
-	if c.repairLog != nil {
-		c.log.Heal = c.heal
-		c.wg.Go(func() { c.mends(c.ctx) })
-		if c.cfg.ScrubEvery > 0 {
-			c.wg.Go(func() { c.scrubs(c.ctx) })
-		}
+	c.log.Heal = c.heal
+	c.wg.Go(func() { c.mends(c.ctx) })
+	if c.cfg.ScrubEvery > 0 {
+		c.wg.Go(func() { c.scrubs(c.ctx) })
 	}
 	c.wg.Go(func() { c.join(c.ctx) })
 	c.wg.Go(func() { c.reports(c.ctx) })

@@ -149,6 +149,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+func (c Config) dir() datadir.Dir { return datadir.OnDisk(c.DataDir) }
+
 func setDuration(d *time.Duration, def time.Duration) {
 	if *d == 0 {
 		*d = def

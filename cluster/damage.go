@@ -27,23 +27,27 @@ type LogDamage struct {
 	Text string
 }
 
-// RepairLog is a Log that opens with damage and can be repaired. What each method promises stands at package wal's.
-type RepairLog interface {
+// Log is the write-ahead log. It opens even if it is damaged, so that the cluster can repair it from other
+// nodes. All methods are safe for concurrent use, and the changes below are durable when they return.
+type Log interface {
 	hraft.Log
-	// Damage is in order of the entries, holes among it.
+	// Damage lists the unreadable places, holes included, in index order.
 	Damage() []LogDamage
-	// Repair takes entries that were lost; nil mends damage that cost none. An entry that is not what was lost is an error, and what
-	// came before it in the call is taken.
+	// Repair writes lost entries back; with nil it repairs the damage that cost no entry. It fails at the
+	// first entry that differs from the lost one, and keeps the entries before it.
 	Repair(entries []*raft.Log) error
-	// LeaveHoles gives up what is lost at or below index.
+	// LeaveHoles gives up the lost entries at or below index.
 	LeaveHoles(index uint64) error
-	// CutAt removes everything from index on; prevTerm is the term of index-1 when that entry is lost itself, else 0.
+	// CutAt removes everything from index on. prevTerm is the term of index-1 if that entry is lost too,
+	// otherwise 0.
 	CutAt(index, prevTerm uint64) error
-	// Recovered tells how far the log reached as its durable mark says, and whether it is shorter since damage was cut off.
+	// Recovered returns the index of the durable mark, and whether a cut left the log shorter than that.
 	Recovered() (mark uint64, short bool)
-	// Recheck looks at the disk again where an entry could not be read, so that Damage tells it.
+	// GiveUp makes the log forget that it was longer before a cut. Only offline recovery calls it.
+	GiveUp() error
+	// Recheck rereads the disk around an unreadable entry and adds its findings to Damage.
 	Recheck(ctx context.Context, index uint64) error
-	// Scrub reads all but the newest entries from the disk, at a rate that takes about so long, so that Damage tells what has rotted.
+	// Scrub rereads all but the newest entries in about the given time and adds its findings to Damage.
 	Scrub(ctx context.Context, within time.Duration) error
 }
 
@@ -53,9 +57,6 @@ func payloadCRC(e *raft.Log) uint32 {
 
 // unresolved is the damage with which Raft cannot start: all but holes up to the index that it starts from.
 func (c *Cluster) unresolved() []LogDamage {
-	if c.repairLog == nil {
-		return nil
-	}
 	start, _ := c.snaps.Start()
 	var out []LogDamage
 	for _, d := range c.repairLog.Damage() {
@@ -68,9 +69,6 @@ func (c *Cluster) unresolved() []LogDamage {
 
 // lostEntries counts the entries that cannot be read, an open end as one.
 func (c *Cluster) lostEntries() (n uint64) {
-	if c.repairLog == nil {
-		return 0
-	}
 	for _, d := range c.repairLog.Damage() {
 		switch {
 		case d.OpenEnd:

@@ -2,18 +2,15 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"penstock/cluster/datadir"
-
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/datadir"
 )
 
 const (
@@ -44,7 +41,7 @@ type doubtNote struct {
 //
 // Invariant: the note is durable before anything that lost entries is cut off, and goes only with the doubt.
 type doubt struct {
-	path string
+	file datadir.Sealed
 	on   atomic.Bool
 
 	mu struct {
@@ -70,23 +67,23 @@ type councilSeat struct {
 
 // NoteDoubt notes durably that the node of a data directory is in doubt, before its cluster is opened: its log's mark is lost.
 func NoteDoubt(dataDir, why string) error {
-	d, err := openDoubt(dataDir)
+	d, err := openDoubt(datadir.OnDisk(dataDir))
 	if err != nil {
 		return err
 	}
 	return d.raise(0, why)
 }
 
-func openDoubt(dataDir string) (*doubt, error) {
-	d := &doubt{path: filepath.Join(dataDir, doubtName)}
-	body, err := datadir.ReadSealed(d.path, doubtMagic, doubtVersion)
+func openDoubt(dir datadir.Dir) (*doubt, error) {
+	d := &doubt{file: dir.Sealed(doubtName, doubtMagic, doubtVersion)}
+	err := d.file.Load(&d.mu.note)
 	if errors.Is(err, os.ErrNotExist) {
 		return d, nil
 	}
 	if err != nil && !errors.Is(err, datadir.ErrDamaged) {
 		return nil, err
 	}
-	if err != nil || json.Unmarshal(body, &d.mu.note) != nil {
+	if err != nil {
 		d.mu.note = doubtNote{Why: "the note about an earlier doubt is damaged"}
 	}
 	d.on.Store(true)
@@ -101,11 +98,7 @@ func (d *doubt) raise(until uint64, why string) error {
 		return nil
 	}
 	note := doubtNote{Until: max(until, d.mu.note.Until), Why: why, Since: time.Now().Unix()}
-	body, err := json.Marshal(note)
-	if err != nil {
-		return fmt.Errorf("encode doubt: %w", err)
-	}
-	if err := datadir.WriteSealed(d.path, doubtMagic, doubtVersion, body); err != nil {
+	if err := d.file.Save(note); err != nil {
 		return err
 	}
 	d.mu.note = note
@@ -116,7 +109,7 @@ func (d *doubt) raise(until uint64, why string) error {
 func (d *doubt) end() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := datadir.RemoveFile(d.path); err != nil {
+	if err := d.file.Remove(); err != nil {
 		return err
 	}
 	d.on.Store(false)

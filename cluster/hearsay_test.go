@@ -15,7 +15,7 @@ import (
 // Security hole 2a: one hello in another's name, or one lie about a third node, had every node refuse it from then on.
 func TestHearsayShutsNobodyOut(t *testing.T) {
 	open := func(t *testing.T) *book {
-		b, err := openBook(t.TempDir(), "n1", true, nil, nil)
+		b, err := openBook(datadir.OnDisk(t.TempDir()), "n1", true, nil, nil)
 		require.NoError(t, err)
 		b.mu.peers["n2"] = &peerInfo{ID: "n2", Member: true}
 		return b

@@ -1,11 +1,8 @@
 package cluster
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
-	"path/filepath"
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
@@ -34,14 +31,14 @@ type identity struct {
 }
 
 type identityFile struct {
-	path string
+	file datadir.Sealed
 	identity
 }
 
 // openIdentity reads the identity of dir, or makes one if there is none.
-func openIdentity(dir, nodeID, clusterName string) (*identityFile, error) {
-	f := &identityFile{path: filepath.Join(dir, "identity")}
-	body, err := datadir.ReadSealed(f.path, identityMagic, identityVersion)
+func openIdentity(dir datadir.Dir, nodeID, clusterName string) (*identityFile, error) {
+	f := &identityFile{file: dir.Sealed("identity", identityMagic, identityVersion)}
+	err := f.file.Load(&f.identity)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
 		if left := stateFiles(dir); left != "" {
@@ -51,34 +48,24 @@ func openIdentity(dir, nodeID, clusterName string) (*identityFile, error) {
 		return f, f.save()
 	case err != nil:
 		return nil, err
-	default:
-		if err := json.Unmarshal(body, &f.identity); err != nil {
-			return nil, datadir.Damaged("%s: %v", f.path, err)
-		}
 	}
 	if f.NodeID != nodeID {
-		return nil, datadir.Foreign("%s belongs to node %q, not to %q", dir, f.NodeID, nodeID)
+		return nil, datadir.Foreign("%s belongs to node %q, not to %q", dir.Path, f.NodeID, nodeID)
 	}
 	if f.ClusterName != clusterName {
-		return nil, datadir.Foreign("%s belongs to cluster %q, not to %q", dir, f.ClusterName, clusterName)
+		return nil, datadir.Foreign("%s belongs to cluster %q, not to %q", dir.Path, f.ClusterName, clusterName)
 	}
 	return f, nil
 }
 
 // stateFiles names a file that only a directory with an identity can hold.
-func stateFiles(dir string) string {
+func stateFiles(dir datadir.Dir) string {
 	for _, name := range []string{hraft.StableName, bookName, "install"} {
-		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+		if dir.Has(name) {
 			return name
 		}
 	}
 	return ""
 }
 
-func (f *identityFile) save() error {
-	body, err := json.Marshal(f.identity)
-	if err != nil {
-		return fmt.Errorf("encode identity: %w", err)
-	}
-	return datadir.WriteSealed(f.path, identityMagic, identityVersion, body)
-}
+func (f *identityFile) save() error { return f.file.Save(f.identity) }

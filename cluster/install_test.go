@@ -6,19 +6,18 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"penstock/cluster/datadir"
-	"penstock/cluster/hraft"
-	"penstock/cluster/snapshot"
-
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/hraft"
+	"penstock/cluster/snapshot"
 )
 
 // storeBench is a snapshot store over a log in memory, with a state machine.
@@ -37,7 +36,7 @@ func newStoreBench(t require.TestingT, dir string) *storeBench {
 
 func (b *storeBench) reopen(t require.TestingT) {
 	ls := hraft.NewLogStore(b.log)
-	s, err := snapshot.Open(b.dir, ls, slog.New(slog.DiscardHandler), nil)
+	s, err := snapshot.Open(datadir.OnDisk(b.dir), ls, slog.New(slog.DiscardHandler), nil)
 	require.NoError(t, err)
 	s.Floor = snapshot.NewFloor(ls, b.sm, s, slog.New(slog.DiscardHandler))
 	b.store = s
@@ -45,11 +44,11 @@ func (b *storeBench) reopen(t require.TestingT) {
 
 // cluster is enough of one for the checks at start.
 func (b *storeBench) cluster(t *testing.T) *Cluster {
-	bk, err := openBook(b.dir, "n1", true, nil, nil)
+	bk, err := openBook(datadir.OnDisk(b.dir), "n1", true, nil, nil)
 	require.NoError(t, err)
-	d, err := openDoubt(b.dir)
+	d, err := openDoubt(datadir.OnDisk(b.dir))
 	require.NoError(t, err)
-	return &Cluster{log: hraft.NewLogStore(b.log), sm: b.sm, snaps: b.store, book: bk, doubt: d, logger: slog.New(slog.DiscardHandler)}
+	return &Cluster{log: hraft.NewLogStore(b.log), repairLog: b.log, sm: b.sm, snaps: b.store, book: bk, doubt: d, logger: slog.New(slog.DiscardHandler)}
 }
 
 func (b *storeBench) fill(t require.TestingT, from, to, term uint64) {
@@ -235,7 +234,7 @@ func TestInstallationOfAHeldLabelIsRefused(t *testing.T) {
 	require.ErrorIs(t, err, snapshot.ErrBackwards)
 	_, err = b.receive(t, 25, 2, 40, 2)
 	require.ErrorIs(t, err, snapshot.ErrAlreadyHeld, "the base is held")
-	entries, err := os.ReadDir(b.store.Dir)
+	entries, err := os.ReadDir(b.store.Dir.Path)
 	require.NoError(t, err)
 	require.Empty(t, entries)
 	require.Nil(t, b.store.Pending())
@@ -357,13 +356,13 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 		require.NoError(t, b.cluster(t).openCheck())
 		applied, _ := b.sm.Applied()
 		require.Equal(t, uint64(10), applied)
-		entries, err := os.ReadDir(b.store.Dir)
+		entries, err := os.ReadDir(b.store.Dir.Path)
 		require.NoError(t, err)
 		require.Empty(t, entries)
 	})
 	t.Run("between the marker and the snapshot", func(t *testing.T) {
 		b := begin(t)
-		require.NoError(t, snapshot.WriteMarker(filepath.Join(b.dir, "install"), &snapshot.Marker{Phase: snapshot.PhaseInstalling, ID: "none", LabelIndex: label, LabelTerm: 2}))
+		require.NoError(t, snapshot.MarkerFile(datadir.OnDisk(b.dir)).Save(&snapshot.Marker{Phase: snapshot.PhaseInstalling, ID: "none", LabelIndex: label, LabelTerm: 2}))
 		b.reopen(t)
 		require.NoError(t, b.cluster(t).openCheck())
 		require.Nil(t, b.store.Pending())

@@ -56,6 +56,25 @@ func (in *raftInstance) learner(id string) bool {
 	})
 }
 
+// transportNode implements hraft.Node for one instance.
+type transportNode struct {
+	c  *Cluster
+	in *raftInstance
+}
+
+func (n transportNode) MayStand() bool             { return n.c.mayStand() }
+func (n transportNode) IsLearner(peer string) bool { return n.in.learner(peer) }
+func (n transportNode) Filter(rpc raft.RPC) bool   { return n.c.gate(rpc) }
+
+func (n transportNode) Leads(peer string, term uint64) bool {
+	return n.in.leads(term) && n.c.book.configured(peer)
+}
+
+func (n transportNode) SendingSnapshot(peer string) {
+	n.c.logger.Info("sending a snapshot", "peer", peer)
+	n.c.metrics.installs.WithLabelValues("sent").Inc()
+}
+
 func (c *Cluster) raftConfig() *raft.Config {
 	t := c.cfg.Timers
 	return &raft.Config{
@@ -72,17 +91,11 @@ func (c *Cluster) newInstance() (*raftInstance, error) {
 	in := &raftInstance{stream: hraft.NewStreamLayer(c.cfg.NodeID, c.dialRaft), events: make(chan raft.Observation, 64)}
 	log := &hraft.LazyLog{LogStore: c.log, Leads: in.leading, Over: c.over}
 	in.trans = hraft.NewTransport(hraft.TransportConfig{
-		Stream: in.stream, MaxBytes: c.cfg.AppendBytes, Silent: c.log.Silent, Gate: c.gate, Own: c.log, Logger: c.raftLogger,
-		MayStand: c.mayStand, Leads: func(peer string, term uint64) bool { return in.leads(term) && c.book.configured(peer) },
-		Learner: in.learner, Whole: c.log.Whole,
-		OnInstall: func(peer string) {
-			c.logger.Info("sending a snapshot", "peer", peer)
-			c.metrics.installs.WithLabelValues("sent").Inc()
-		},
+		Stream: in.stream, MaxBytes: c.cfg.AppendBytes, Node: transportNode{c, in}, Log: c.log, Logger: c.raftLogger,
 	})
 	index, term := c.snaps.Start()
 	c.log.StandIn = raft.Log{Index: index, Term: term, Type: raft.LogNoop}
-	c.log.Grown.Store(c.log.Taken(index+1, 0))
+	c.log.Grown.Store(c.log.SizeFrom(index + 1))
 	r, err := c.newRaft(in, log)
 	if err != nil {
 		return nil, fmt.Errorf("start raft: %w", err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"strconv"
@@ -12,12 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
-
-	"github.com/hashicorp/raft"
-	"github.com/stretchr/testify/require"
 )
 
 // hashicorp/raft#695: with the stock transport a leader given one heartbeat of a higher term and then an
@@ -34,7 +35,7 @@ func TestHeartbeatOfAHigherTermNeverStampsAnEntry(t *testing.T) {
 		stream := hraft.NewStreamLayer("n2", func(ctx context.Context, node string) (net.Conn, error) {
 			return peer.Dial(ctx, n.c.raftAddr, n.c.keys, peer.Header{Kind: peer.KindRaft, Cluster: n.c.clusterID(), From: "n2", To: "n1"})
 		})
-		fake := hraft.NewTransport(hraft.TransportConfig{Stream: stream, MaxBytes: 1 << 20, Silent: func() bool { return false }, Logger: hraft.NewLogger(testLogger("n2"))})
+		fake := raft.NewNetworkTransport(stream, 1, 10*time.Second, io.Discard)
 		var resp raft.AppendEntriesResponse
 		err := fake.AppendEntries("n1", "n1", &raft.AppendEntriesRequest{
 			RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n2"), Addr: []byte("n2")}, Term: term + 1,
@@ -42,6 +43,7 @@ func TestHeartbeatOfAHigherTermNeverStampsAnEntry(t *testing.T) {
 		require.NoError(t, err)
 		future := in.raft.Apply(toyAppendEntry(nil, n.c.Now().UnixNano(), [][]byte{fmt.Append(nil, "r", round)}), time.Second)
 		_ = await(within(t, 5*time.Second), future)
+		fake.CloseStreams()
 		require.NoError(t, fake.Close())
 		last, _ := n.log.LastIndex()
 		for i := uint64(1); i <= last; i++ {

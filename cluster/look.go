@@ -36,7 +36,7 @@ func (c *Cluster) lookAtFiles() error {
 	if err := c.stable.Place.Look(os.Stat, c.stable.Path, c.stable.Raw); err != nil {
 		return err
 	}
-	for _, path := range []string{c.id.path, c.snaps.Dir} {
+	for _, path := range []string{c.id.file.Path(), c.snaps.Dir.Path} {
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s: %w", path, vfs.ErrMisplaced)
 		}

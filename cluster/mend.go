@@ -186,9 +186,6 @@ func (c *Cluster) others() (ids []string) {
 
 // Mend has an entry that could not be read looked at and repaired, in the background. Reads of it go on to fail until then.
 func (c *Cluster) Mend(index uint64) {
-	if c.repairLog == nil {
-		return
-	}
 	select {
 	case c.mending.wanted <- index:
 	default: // one is on its way

@@ -127,7 +127,7 @@ func (c *Cluster) resumeInstall() error {
 		return nil
 	}
 	c.logger.Info("an interrupted installation is completed", "label", marker.LabelIndex)
-	f, data, err := snapshot.OpenData(c.snaps.Path(m.ID), m)
+	f, data, err := c.snaps.OpenData(m)
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (c *Cluster) restoreFrom(m *snapshot.Meta) error {
 		return nil
 	}
 	c.logger.Info("the state is restored from a snapshot", "applied", applied, "snapshot", m.StateIndex)
-	f, data, err := snapshot.OpenData(c.snaps.Path(m.ID), m)
+	f, data, err := c.snaps.OpenData(m)
 	if err != nil {
 		return err
 	}

@@ -44,7 +44,6 @@ func TestOnlyRaftSaysWhetherEntriesMayLeaveBeforeTheirFsync(t *testing.T) {
 
 type halfDurable struct {
 	*memLog
-	hraft.OverlapLog
 	end uint64
 }
 

@@ -1,21 +1,19 @@
 package cluster
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
 	"penstock/cluster/snapshot"
 	"penstock/cluster/uid"
-
-	"github.com/hashicorp/raft"
 )
 
 // RecoverConfig says what one node is to be recovered from. Its directory is locked and its log and state are open, by the caller.
@@ -29,16 +27,8 @@ type RecoverConfig struct {
 	Mark uint64
 	// Anew gives a log that holds what can be read of this one up to an index, and something in the place of each entry that is lost. It is asked for
 	// when there are Holes, before anything is changed; the caller puts it in the place of this one once Recover is done.
-	Anew   func(found Recovery, last uint64) (RecoverLog, error)
+	Anew   func(found Recovery, last uint64) (Log, error)
 	Logger *slog.Logger
-}
-
-// RecoverLog is the log of a node that is recovered: one that opens with damage.
-type RecoverLog interface {
-	hraft.Log
-	CutAt(index, prevTerm uint64) error
-	// GiveUp has the log forget that it was longer before it was cut.
-	GiveUp() error
 }
 
 // UnknownEntry is an entry that the state machine of this version does not know.
@@ -156,13 +146,13 @@ type recovering struct {
 	*Cluster
 	cfg  RecoverConfig
 	plan *Recovery
-	kept RecoverLog // what is the log afterwards
+	kept Log // what is the log afterwards
 	// noted is how far this node knows its log to have gone, when that is further than it goes: an older log that was put back has a mark of its own.
 	noted logEnd
 }
 
 // PlanRecover looks at what a node holds and changes nothing. Whoever opened the log noted the doubt of one whose mark is lost (NoteDoubt).
-func PlanRecover(cfg RecoverConfig, log RecoverLog, sm StateMachine) (*Recovery, error) {
+func PlanRecover(cfg RecoverConfig, log Log, sm StateMachine) (*Recovery, error) {
 	r, err := openRecovering(cfg, log, sm)
 	if err != nil {
 		return nil, fmt.Errorf("recover from %s: %w", cfg.DataDir, err)
@@ -173,7 +163,7 @@ func PlanRecover(cfg RecoverConfig, log RecoverLog, sm StateMachine) (*Recovery,
 
 // Recover makes the node the only voter of a cluster with a new id, which keeps everything that its log and its state hold. Repeated
 // after a crash it does what is left. Raft must not have been started over the log since it was opened.
-func Recover(cfg RecoverConfig, log RecoverLog, sm StateMachine) (*Recovery, error) {
+func Recover(cfg RecoverConfig, log Log, sm StateMachine) (*Recovery, error) {
 	r, err := openRecovering(cfg, log, sm)
 	if err != nil {
 		return nil, fmt.Errorf("recover from %s: %w", cfg.DataDir, err)
@@ -188,13 +178,13 @@ func Recover(cfg RecoverConfig, log RecoverLog, sm StateMachine) (*Recovery, err
 	return r.plan, nil
 }
 
-func openRecovering(cfg RecoverConfig, log RecoverLog, sm StateMachine) (*recovering, error) {
+func openRecovering(cfg RecoverConfig, log Log, sm StateMachine) (*recovering, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	c := &Cluster{cfg: Config{NodeID: cfg.NodeID, Name: cfg.Name, DataDir: cfg.DataDir}, logger: cfg.Logger, log: hraft.NewLogStore(log), sm: sm}
 	var err error
-	if c.id, err = readIdentity(cfg.DataDir, cfg.NodeID, cfg.Name); err != nil {
+	if c.id, err = readIdentity(c.cfg.dir(), cfg.NodeID, cfg.Name); err != nil {
 		return nil, err
 	}
 	if c.id.ClusterID.IsZero() {
@@ -204,7 +194,7 @@ func openRecovering(cfg RecoverConfig, log RecoverLog, sm StateMachine) (*recove
 	if err := r.openMemory(); err != nil {
 		return nil, err
 	}
-	if c.snaps, err = snapshot.Open(cfg.DataDir, c.log, c.logger, func() {}); err == nil {
+	if c.snaps, err = snapshot.Open(c.cfg.dir(), c.log, c.logger, func() {}); err == nil {
 		c.floor = snapshot.NewFloor(c.log, c.sm, c.snaps, c.logger)
 		c.snaps.Floor = c.floor
 		err = r.look()
@@ -219,9 +209,9 @@ func openRecovering(cfg RecoverConfig, log RecoverLog, sm StateMachine) (*recove
 // openMemory opens what this node knows of the others, and its vote. Neither is needed: the others are given up, and nobody else votes in the
 // cluster that is made. What is damaged is made anew (rebuild).
 func (r *recovering) openMemory() (err error) {
-	if r.book, err = openBook(r.cfg.DataDir, r.cfg.NodeID, false, nil, r.fault); errors.Is(err, datadir.ErrDamaged) {
+	if r.book, err = openBook(datadir.OnDisk(r.cfg.DataDir), r.cfg.NodeID, false, nil, r.fault); errors.Is(err, datadir.ErrDamaged) {
 		r.plan.Rebuilt = append(r.plan.Rebuilt, bookName)
-		r.book, err = newBook(r.cfg.DataDir, r.cfg.NodeID, nil, r.fault), nil
+		r.book, err = newBook(datadir.OnDisk(r.cfg.DataDir), r.cfg.NodeID, nil, r.fault), nil
 	}
 	if err != nil {
 		return err
@@ -241,17 +231,14 @@ func (r *recovering) close() {
 }
 
 // readIdentity is openIdentity without a start: the incarnation stays.
-func readIdentity(dir, nodeID, name string) (*identityFile, error) {
-	f := &identityFile{path: filepath.Join(dir, "identity")}
-	body, err := datadir.ReadSealed(f.path, identityMagic, identityVersion)
+func readIdentity(dir datadir.Dir, nodeID, name string) (*identityFile, error) {
+	f := &identityFile{file: dir.Sealed("identity", identityMagic, identityVersion)}
+	err := f.file.Load(&f.identity)
 	if err != nil {
 		return nil, err
 	}
-	if err := json.Unmarshal(body, &f.identity); err != nil {
-		return nil, datadir.Damaged("%s: %v", f.path, err)
-	}
 	if f.NodeID != nodeID || f.ClusterName != name {
-		return nil, datadir.Foreign("%s belongs to node %q of cluster %q", dir, f.NodeID, f.ClusterName)
+		return nil, datadir.Foreign("%s belongs to node %q of cluster %q", dir.Path, f.NodeID, f.ClusterName)
 	}
 	return f, nil
 }
@@ -345,7 +332,7 @@ func (r *recovering) newestTerm() (term uint64, err error) {
 // doubted is what this node noted of its own log, or what the log's mark shows. The log may stand further than the mark, which follows it, and
 // is moved up to it by the next start: a look says what the doing will.
 func (r *recovering) doubted() (*RecoveredDoubt, error) {
-	noted, err := openDoubt(r.cfg.DataDir)
+	noted, err := openDoubt(datadir.OnDisk(r.cfg.DataDir))
 	if err != nil {
 		return nil, err
 	}
@@ -484,8 +471,7 @@ func (r *recovering) onlyVoter() raft.Configuration {
 // rebuild puts damaged files aside. The vote is made anew here, what is known of the others when it is written next.
 func (r *recovering) rebuild() (err error) {
 	for _, name := range r.plan.Rebuilt {
-		path := filepath.Join(r.cfg.DataDir, name)
-		if err := os.Rename(path, fmt.Sprintf("%s.damaged-%d", path, r.plan.At.UnixNano())); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := datadir.OnDisk(r.cfg.DataDir).Rename(name, fmt.Sprintf("%s.damaged-%d", name, r.plan.At.UnixNano())); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("put a damaged file aside: %w", err)
 		}
 	}
@@ -501,7 +487,7 @@ func (r *recovering) forgetDoubt() error {
 	if err := r.kept.GiveUp(); err != nil {
 		return fmt.Errorf("give up what was cut off the log: %w", err)
 	}
-	return datadir.RemoveFile(filepath.Join(r.cfg.DataDir, doubtName))
+	return datadir.OnDisk(r.cfg.DataDir).Remove(doubtName)
 }
 
 func (r *recovering) settleDamage() error {

@@ -143,21 +143,21 @@ func TestThePlanOfARecoveryNamesTheDoubt(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "(the mark is lost). How many nobody can tell")
 
-	d, err := openDoubt(n.dir)
+	d, err := openDoubt(datadir.OnDisk(n.dir))
 	require.NoError(t, err)
 	require.NoError(t, d.raise(last+3000, "the log is shorter than its mark"))
 	plan, err = PlanRecover(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Equal(t, last+3000, plan.Doubt.Reached)
 	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "at least 3000 entries are missing")
-	d, err = openDoubt(n.dir)
+	d, err = openDoubt(datadir.OnDisk(n.dir))
 	require.NoError(t, err)
 	require.True(t, d.on.Load(), "a look keeps the doubt")
 
 	done, err := Recover(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Equal(t, last+3000, done.Doubt.Reached, "the report has it, too")
-	d, err = openDoubt(n.dir)
+	d, err = openDoubt(datadir.OnDisk(n.dir))
 	require.NoError(t, err)
 	require.False(t, d.on.Load())
 }
@@ -175,7 +175,7 @@ func TestNoSnapshotIsKeptThatEndsBeforeALostEntry(t *testing.T) {
 	}
 	n := nodes[0]
 	states := func() (all []uint64) {
-		s, err := snapshot.Open(n.dir, hraft.NewLogStore(n.log), n.cfg.Logger, nil)
+		s, err := snapshot.Open(datadir.OnDisk(n.dir), hraft.NewLogStore(n.log), n.cfg.Logger, nil)
 		require.NoError(t, err)
 		for _, m := range s.All() {
 			all = append(all, m.StateIndex)
@@ -186,7 +186,7 @@ func TestNoSnapshotIsKeptThatEndsBeforeALostEntry(t *testing.T) {
 	require.Len(t, before, 2)
 	recoverWith := func(lost uint64) *Recovery {
 		cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir, Lost: []LostEntries{{First: lost, Last: lost}}}
-		cfg.Anew = func(Recovery, uint64) (RecoverLog, error) { return n.log, nil }
+		cfg.Anew = func(Recovery, uint64) (Log, error) { return n.log, nil }
 		done, err := Recover(cfg, n.log, n.sm)
 		require.NoError(t, err)
 		return done
@@ -222,12 +222,12 @@ func TestALogThatEndsBeforeItsStateIsRecoveredWithTheState(t *testing.T) {
 		require.Contains(t, plan.Doubt.String(), fmt.Sprintf("its log ends at %d, before its state", last), "nobody knows what stood behind the state")
 
 		identity := readDirFiles(t, n.dir)
-		cfg.Anew = func(Recovery, uint64) (RecoverLog, error) { return nil, errors.New("no space") }
+		cfg.Anew = func(Recovery, uint64) (Log, error) { return nil, errors.New("no space") }
 		_, err = Recover(cfg, short, n.sm)
 		require.ErrorContains(t, err, "nothing was changed")
 		require.Equal(t, identity, readDirFiles(t, n.dir))
 
-		cfg.Anew = func(found Recovery, to uint64) (RecoverLog, error) {
+		cfg.Anew = func(found Recovery, to uint64) (Log, error) {
 			require.Equal(t, plan.Holes, found.Holes)
 			require.Equal(t, applied, to)
 			return &memLog{entries: n.log.entries[:to]}, nil
@@ -251,12 +251,12 @@ func TestANodeIsRecoveredFromASnapshotAlone(t *testing.T) {
 	want, _ := n.sm.Applied()
 	before := n.sm.commands()
 	n.log, n.sm = &memLog{}, &toySM{}
-	b, err := openBook(n.dir, n.id, false, nil, nil)
+	b, err := openBook(datadir.OnDisk(n.dir), n.id, false, nil, nil)
 	require.NoError(t, err)
 	members, _ := b.configuration()
 	require.NoError(t, b.configure(members, want+100), "a later change of the members is among what is lost")
 	fresh := &memLog{}
-	cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir, Anew: func(found Recovery, to uint64) (RecoverLog, error) {
+	cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir, Anew: func(found Recovery, to uint64) (Log, error) {
 		require.Equal(t, before, n.sm.commands(), "the state says from where on the log is needed")
 		return fresh, fresh.Reset(to, found.StateTerms[to])
 	}}
@@ -399,7 +399,7 @@ func TestANodeThatWaitedForTheEndOfItsLogIsRecovered(t *testing.T) {
 	n.stop()
 
 	fresh := &memLog{}
-	cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir, Anew: func(found Recovery, to uint64) (RecoverLog, error) {
+	cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir, Anew: func(found Recovery, to uint64) (Log, error) {
 		return fresh, fresh.Reset(to, found.StateTerms[to])
 	}}
 	plan, err := PlanRecover(cfg, n.log, n.sm)
@@ -423,7 +423,7 @@ func TestANodeThatWaitsForTheRestOfAnInstallationIsNotRecovered(t *testing.T) {
 	takeSnapshots(t, nodes...)
 	id := n.c.snaps.Newest().ID
 	n.stop()
-	require.NoError(t, snapshot.WriteMarker(filepath.Join(n.dir, "install"),
+	require.NoError(t, snapshot.MarkerFile(datadir.OnDisk(n.dir)).Save(
 		&snapshot.Marker{Phase: snapshot.PhaseCatchingUp, ID: id, LabelIndex: 2, LabelTerm: 1, Until: 1000}))
 	_, err := PlanRecover(RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
 	require.ErrorContains(t, err, "still receiving what it lacks")
@@ -442,7 +442,7 @@ func TestTheEntryOfARecoveryIsInALaterTermThanAnyNoted(t *testing.T) {
 		awaitLeader(t, n).propose(t, "y")
 		n.stop()
 	}
-	b, err := openBook(n.dir, n.id, false, nil, nil)
+	b, err := openBook(datadir.OnDisk(n.dir), n.id, false, nil, nil)
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, b.lostBy(0, 0).Term, uint64(4))
 	n.log, n.sm = &memLog{entries: old}, &toySM{state: state}

@@ -23,9 +23,6 @@ const silentPatience = 30 * time.Second
 
 // assess looks at a log that was opened with damage or was cut before. With damage Raft has to wait: ailing.
 func (c *Cluster) assess() error {
-	if c.repairLog == nil {
-		return nil
-	}
 	if err := c.repairLog.Repair(nil); vfs.IsNoSpace(err) { // it costs no entry, and is tried again (mends)
 		c.logger.Warn("no space to repair the log; it waits", "error", err)
 	} else if err != nil {

@@ -4,9 +4,10 @@ import (
 	"testing"
 	"time"
 
-	"penstock/cluster/uid"
-
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/uid"
 )
 
 // TestALaterLeaderThatKnowsLessDoesNotLowerWhatIsRememberedOfANode: it tells all what it heard before it led, in its first answers.
@@ -16,7 +17,7 @@ func TestALaterLeaderThatKnowsLessDoesNotLowerWhatIsRememberedOfANode(t *testing
 		return report{Self: peerInfo{ID: "n4", LastIndex: index, LastTerm: term}, heard: now.Add(-age)}
 	}
 	node := func(t *testing.T) *Cluster {
-		bk, err := openBook(t.TempDir(), "n1", true, nil, nil)
+		bk, err := openBook(datadir.OnDisk(t.TempDir()), "n1", true, nil, nil)
 		require.NoError(t, err)
 		require.NoError(t, bk.learn(peerInfo{ID: "n4", Directory: uid.ID{1}}))
 		return &Cluster{cfg: Config{NodeID: "n1"}, book: bk}

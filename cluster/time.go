@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -40,17 +39,13 @@ func (c *Cluster) Now() time.Time {
 // openClock goes on from the time that an earlier process saved. A file that is damaged is no loss while another voter knows the time.
 func (c *Cluster) openClock() error {
 	var saved clock.Saved
-	path := filepath.Join(c.cfg.DataDir, clockName)
-	switch b, err := datadir.ReadSealed(path, clockMagic, clockVersion); {
+	switch err := c.cfg.dir().Sealed(clockName, clockMagic, clockVersion).Load(&saved); {
 	case errors.Is(err, fs.ErrNotExist):
 	case errors.Is(err, datadir.ErrDamaged):
+		saved = clock.Saved{}
 		c.logger.Warn("the saved time of the cluster is damaged, it is read from the other nodes", "error", err)
 	case err != nil:
 		return fmt.Errorf("read the cluster's time: %w", err)
-	default:
-		if err := json.Unmarshal(b, &saved); err != nil {
-			return datadir.Damaged("%s: %v", path, err)
-		}
 	}
 	c.clock = clock.New(c.cfg.Clock, saved)
 	return nil
@@ -64,11 +59,7 @@ func (c *Cluster) saveClock() error {
 	if !due {
 		return nil
 	}
-	body, err := json.Marshal(s)
-	if err != nil {
-		return fmt.Errorf("encode the cluster's time: %w", err)
-	}
-	switch err := datadir.WriteSealed(filepath.Join(c.cfg.DataDir, clockName), clockMagic, clockVersion, body); {
+	switch err := c.cfg.dir().Sealed(clockName, clockMagic, clockVersion).Save(s); {
 	case vfs.IsNoSpace(err):
 		return nil
 	case err != nil:

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -18,10 +19,10 @@ import (
 	"testing"
 	"time"
 
-	"penstock/cluster/gossip"
-
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/gossip"
 )
 
 // memLog is a Log in memory that outlives a Cluster, as a disk does. It keeps the contract of package wal that matters here.
@@ -118,6 +119,28 @@ func (l *memLog) CutAt(index, _ uint64) error {
 }
 
 func (l *memLog) GiveUp() error { return nil }
+
+// A memLog is always durable and never damaged.
+func (l *memLog) AppendLogs(entries []*raft.Log) error       { return l.StoreLogs(entries) }
+func (l *memLog) Durable() uint64                            { return math.MaxUint64 }
+func (l *memLog) WaitDurable(uint64, <-chan struct{}) error  { return nil }
+func (l *memLog) Unsynced() time.Duration                    { return 0 }
+func (l *memLog) GetHead(i uint64, e *raft.Log) (int, error) { return 0, l.GetLog(i, e) }
+func (l *memLog) Damage() []LogDamage                        { return nil }
+func (l *memLog) Repair([]*raft.Log) error                   { return nil }
+func (l *memLog) LeaveHoles(uint64) error                    { return nil }
+func (l *memLog) Recovered() (uint64, bool)                  { return 0, false }
+func (l *memLog) Recheck(context.Context, uint64) error      { return nil }
+func (l *memLog) Scrub(context.Context, time.Duration) error { return nil }
+
+func (l *memLog) SizeFrom(index uint64) (size int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := len(l.entries) - 1; i >= 0 && l.entries[i].Index >= index; i-- {
+		size += int64(len(l.entries[i].Data)) + 64
+	}
+	return size
+}
 
 func (l *memLog) dropLocked() {
 	end := min(l.allowed+1, max(l.floor, 1)-1) // first index that stays

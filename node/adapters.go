@@ -32,9 +32,9 @@ func (s stateMachine) Snapshot() (cluster.Snapshot, error) {
 // repairableLog is the log as cluster repairs it.
 type repairableLog struct{ *wal.Log }
 
-var _ cluster.RepairLog = repairableLog{}
+var _ cluster.Log = repairableLog{}
 
-// Damage implements cluster.RepairLog.
+// Damage implements cluster.Log.
 func (l repairableLog) Damage() []cluster.LogDamage {
 	list := l.Log.Damage()
 	out := make([]cluster.LogDamage, len(list))
@@ -47,13 +47,13 @@ func (l repairableLog) Damage() []cluster.LogDamage {
 	return out
 }
 
-// Recovered implements cluster.RepairLog.
+// Recovered implements cluster.Log.
 func (l repairableLog) Recovered() (mark uint64, short bool) {
 	r := l.Recovery()
 	return r.MarkIndex, r.Short
 }
 
-// Recheck implements cluster.RepairLog.
+// Recheck implements cluster.Log.
 func (l repairableLog) Recheck(ctx context.Context, index uint64) error {
 	_, err := l.Log.Recheck(ctx, index)
 	return err
@@ -62,7 +62,7 @@ func (l repairableLog) Recheck(ctx context.Context, index uint64) error {
 // minScrubRate is the least rate of a scrub, in bytes a second: a small log is done in no time.
 const minScrubRate = 8 << 20
 
-// Scrub implements cluster.RepairLog.
+// Scrub implements cluster.Log.
 func (l repairableLog) Scrub(ctx context.Context, within time.Duration) error {
 	rate := int64(float64(l.Stats().RetainedBytes) / within.Seconds())
 	_, err := l.Log.Scrub(ctx, max(rate, minScrubRate))

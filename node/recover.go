@@ -125,11 +125,11 @@ func (n *Node) recoverFrom(report *RecoverReport, writeAnew func(found cluster.R
 	var fresh *wal.Log
 	cfg := n.recoverConfig()
 	cfg.Unknown = report.Unknown
-	cfg.Anew = func(found cluster.Recovery, last uint64) (_ cluster.RecoverLog, err error) {
+	cfg.Anew = func(found cluster.Recovery, last uint64) (_ cluster.Log, err error) {
 		fresh, err = writeAnew(found, last)
-		return fresh, err
+		return repairableLog{fresh}, err
 	}
-	found, err := cluster.Recover(cfg, n.wal, stateMachine{n.machine})
+	found, err := cluster.Recover(cfg, repairableLog{n.wal}, stateMachine{n.machine})
 	if found != nil {
 		found.At = report.At // it names the report
 		report.Recovery, report.MayLose = *found, found.MayLose()

@@ -14,7 +14,7 @@ import (
 // start. The log is cut there only when the operator names that very entry; else the plan names it, and nothing can be done with this version.
 func (n *Node) planRecover(opts RecoverOptions) (*cluster.Recovery, error) {
 	cfg := n.recoverConfig()
-	plan, err := cluster.PlanRecover(cfg, n.wal, stateMachine{n.machine})
+	plan, err := cluster.PlanRecover(cfg, repairableLog{n.wal}, stateMachine{n.machine})
 	if err != nil {
 		return nil, err
 	}
@@ -31,7 +31,7 @@ func (n *Node) planRecover(opts RecoverOptions) (*cluster.Recovery, error) {
 		return nil, fmt.Errorf("the first entry that this version does not know is %d, not %d", unknown.Index, opts.CutUnknown)
 	}
 	cfg.Unknown = unknown
-	return cluster.PlanRecover(cfg, n.wal, stateMachine{n.machine})
+	return cluster.PlanRecover(cfg, repairableLog{n.wal}, stateMachine{n.machine})
 }
 
 // firstUnknown gives the first entry that a start would apply and this version cannot, nil when there is none.

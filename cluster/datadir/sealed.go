@@ -2,14 +2,10 @@ package datadir
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"hash/crc32"
 	"io"
-	"os"
-	"path/filepath"
-
-	"penstock/internal/mutant"
-	"penstock/internal/vfs"
 )
 
 // A sealed file is a small file that is replaced whole: identity, peers, install marker.
@@ -60,76 +56,50 @@ func DecodeSealed(name, magic string, version uint32, b []byte) ([]byte, error) 
 	return body, nil
 }
 
-// ReadSealed returns os.ErrNotExist as it is.
-func ReadSealed(path, magic string, version uint32) ([]byte, error) {
-	f, err := os.Open(path)
+// Sealed is one sealed file. Only one caller may change it at a time.
+type Sealed struct {
+	dir         Dir
+	name, magic string
+	version     uint32
+}
+
+// Sealed names a sealed file in the directory. magic has four bytes.
+func (d Dir) Sealed(name, magic string, version uint32) Sealed {
+	return Sealed{d, name, magic, version}
+}
+
+// Path returns the path of the file.
+func (s Sealed) Path() string { return s.dir.Join(s.name) }
+
+// Load decodes the file into v. The error is fs.ErrNotExist, ErrDamaged, ErrTooNew or an I/O error.
+func (s Sealed) Load(v any) error {
+	f, err := s.dir.FS.Open(s.Path())
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, sealedHeader+sealedMaxBody+1))
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, err)
+		return fmt.Errorf("read %s: %w", s.Path(), err)
 	}
-	return DecodeSealed(path, magic, version, b)
-}
-
-// WriteSealed returns after the file and its directory entry are durable.
-func WriteSealed(path, magic string, version uint32, body []byte) error {
-	return replaceFile(path, EncodeSealed(magic, version, body))
-}
-
-func replaceFile(path string, content []byte) error {
-	tmp := path + ".tmp"
-	var f *os.File
-	err := vfs.AwaitDescriptor(func() (err error) {
-		f, err = os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	body, err := DecodeSealed(s.Path(), s.magic, s.version, b)
+	if err != nil {
 		return err
-	})
-	if err != nil {
-		return fmt.Errorf("create %s: %w", tmp, err)
 	}
-	if _, err := f.Write(content); err != nil {
-		f.Close()
-		return fmt.Errorf("write %s: %w", tmp, err)
-	}
-	if err := f.Sync(); err != nil {
-		f.Close()
-		return fmt.Errorf("sync %s: %w", tmp, err)
-	}
-	if err := f.Close(); err != nil {
-		return fmt.Errorf("close %s: %w", tmp, err)
-	}
-	if err := os.Rename(tmp, path); err != nil {
-		return fmt.Errorf("rename %s: %w", tmp, err)
-	}
-	return SyncDir(filepath.Dir(path))
-}
-
-// SyncDir makes the names in a directory durable.
-func SyncDir(dir string) error {
-	if mutant.On(mutant.SkipDirFsync) {
-		return nil
-	}
-	var d *os.File
-	err := vfs.AwaitDescriptor(func() (err error) { d, err = os.Open(dir); return err })
-	if err != nil {
-		return fmt.Errorf("open directory %s: %w", dir, err)
-	}
-	defer d.Close()
-	if err := d.Sync(); err != nil {
-		return fmt.Errorf("sync directory %s: %w", dir, err)
+	if err := json.Unmarshal(body, v); err != nil {
+		return Damaged("%s: %v", s.Path(), err)
 	}
 	return nil
 }
 
-// RemoveFile removes path durably; a file that is not there is fine.
-func RemoveFile(path string) error {
-	if err := os.Remove(path); err != nil {
-		if os.IsNotExist(err) {
-			return nil
-		}
-		return fmt.Errorf("remove %s: %w", path, err)
+// Save replaces the file with v, durably. After a crash or an error it holds the old value or the new one.
+func (s Sealed) Save(v any) error {
+	body, err := json.Marshal(v)
+	if err != nil {
+		return fmt.Errorf("encode %s: %w", s.Path(), err)
 	}
-	return SyncDir(filepath.Dir(path))
+	return s.dir.Write(s.name, EncodeSealed(s.magic, s.version, body))
 }
+
+// Remove removes the file durably. A missing file is not an error.
+func (s Sealed) Remove() error { return s.dir.Remove(s.name) }

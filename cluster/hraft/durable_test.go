@@ -16,6 +16,7 @@ import (
 
 // fakeOwnLog is a log whose durable end a test moves.
 type fakeOwnLog struct {
+	OwnLog
 	mu   sync.Mutex
 	cond *sync.Cond
 	end  uint64
@@ -101,8 +102,7 @@ func TestAnAnswerToEntriesWaitsForTheFsyncOfThoseThatAreHere(t *testing.T) {
 }
 
 type fakeOverlap struct {
-	Log
-	OverlapLog
+	durableLog
 	stored, appended []raft.LogType
 }
 
@@ -134,11 +134,11 @@ func TestOnlyALeadersCommandsAndBarriersOverlap(t *testing.T) {
 }
 
 // wired gives two transports with a connection between them: what a sends to "b" arrives at b.
-func wired(t *testing.T, own ownLog) (a, b *Transport) {
+func wired(t *testing.T, own OwnLog) (a, b *Transport) {
 	t.Helper()
-	open := func(s *StreamLayer, own ownLog) *Transport {
+	open := func(s *StreamLayer, own OwnLog) *Transport {
 		tr := NewTransport(TransportConfig{
-			Stream: s, MaxBytes: 1 << 20, Silent: func() bool { return false }, Own: own, OnInstall: func(string) {}, Logger: NewLogger(slog.New(slog.DiscardHandler)),
+			Stream: s, MaxBytes: 1 << 20, Node: plainNode{}, Log: own, Logger: NewLogger(slog.New(slog.DiscardHandler)),
 		})
 		t.Cleanup(func() { tr.Close() })
 		return tr
@@ -149,7 +149,7 @@ func wired(t *testing.T, own ownLog) (a, b *Transport) {
 		near, far := net.Pipe()
 		go to.Serve(far, peer.Header{From: "a"})
 		return near, nil
-	}), nil)
+	}), NewLogStore(durableLog{}))
 	return a, b
 }
 

@@ -2,9 +2,11 @@ package hraft
 
 import (
 	"log/slog"
+	"math"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 )
@@ -19,3 +21,19 @@ func never(t *testing.T, during time.Duration, cond func() bool, msg string) {
 }
 
 var testLogger = slog.New(slog.DiscardHandler)
+
+// plainNode is a follower that filters nothing. The peer "new" is a learner.
+type plainNode struct{}
+
+func (plainNode) MayStand() bool             { return true }
+func (plainNode) Leads(string, uint64) bool  { return false }
+func (plainNode) IsLearner(peer string) bool { return peer == "new" }
+func (plainNode) Filter(raft.RPC) bool       { return false }
+func (plainNode) SendingSnapshot(string)     {}
+
+// durableLog is the base of the fake logs: everything in it is durable. Its other methods panic.
+type durableLog struct{ Log }
+
+func (durableLog) Durable() uint64         { return math.MaxUint64 }
+func (durableLog) Unsynced() time.Duration { return 0 }
+func (durableLog) SizeFrom(uint64) int64   { return 0 }

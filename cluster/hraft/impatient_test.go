@@ -21,7 +21,7 @@ import (
 func newTestTransport(t *testing.T, id, addr string) *Transport {
 	stream := NewStreamLayer(id, func(context.Context, string) (net.Conn, error) { return net.Dial("tcp", addr) })
 	tr := NewTransport(TransportConfig{
-		Stream: stream, MaxBytes: 1 << 20, Silent: func() bool { return false }, OnInstall: func(string) {}, Logger: NewLogger(slog.New(slog.DiscardHandler)),
+		Stream: stream, MaxBytes: 1 << 20, Node: plainNode{}, Log: NewLogStore(durableLog{}), Logger: NewLogger(slog.New(slog.DiscardHandler)),
 	})
 	t.Cleanup(func() { tr.Close() })
 	return tr

@@ -9,11 +9,6 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// headLog is a log that tells what an entry is without reading all of it. left is the size of what was not read; 0: the entry is whole.
-type headLog interface {
-	GetHead(index uint64, e *raft.Log) (left int, err error)
-}
-
 // LazyLog is the log as Raft reads it. For each request to a follower that is behind, a leader's Raft reads the next 64 entries; of those the
 // transport sends as many as fit, and Raft reads the others again for the next request. With large entries that would be the log dozens of times over,
 // in bursts. So of an entry that is not in memory a leader's Raft gets a stub, which stands for the payload, and who uses the payload makes it whole:
@@ -52,10 +47,10 @@ func callerPanics() bool {
 }
 
 func (l *LazyLog) read(index uint64, e *raft.Log) error {
-	if l.heads == nil || !l.Leads() {
+	if !l.Leads() {
 		return l.LogStore.GetLog(index, e)
 	}
-	left, err := l.heads.GetHead(index, e)
+	left, err := l.GetHead(index, e)
 	switch {
 	case err == nil && left == 0:
 		return nil
@@ -104,10 +99,7 @@ func (s *LogStore) Whole(e *raft.Log) (*raft.Log, error) {
 // fill makes the entries of a request whole.
 func (t *Transport) fill(entries []*raft.Log) (err error) {
 	for i, e := range entries {
-		if t.whole == nil {
-			return nil
-		}
-		if entries[i], err = t.whole(e); err != nil {
+		if entries[i], err = t.own.Whole(e); err != nil {
 			return fmt.Errorf("read entry %d for a follower: %w", e.Index, err)
 		}
 	}

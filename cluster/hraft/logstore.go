@@ -15,24 +15,33 @@ import (
 // silentAfter is how long a write to the log may be outstanding before the node stops sending.
 const silentAfter = 500 * time.Millisecond
 
-// Log is the write-ahead log: Raft's log store with a base below its first entry.
+// Log is the part of the write-ahead log that Raft needs. StoreLogs and DeleteRange are durable when they
+// return. Reads may run concurrently with writes. A read of a damaged entry returns an error that satisfies
+// IsDamage, never raft.ErrLogNotFound.
 type Log interface {
 	raft.LogStore
-	// Base is the (index, term) just below the first entry; index 0 when nothing was ever dropped. GetLog(index) answers an empty no-op of that term.
+	// Base returns the position just below the first entry; index is 0 if no entry was ever dropped.
+	// GetLog(index) returns an empty no-op of that term.
 	Base() (index, term uint64)
-	// Reset drops every entry, durably, and makes (index, term) the base.
+	// Reset durably drops every entry and makes (index, term) the base.
 	Reset(index, term uint64) error
-	// SetFloor tells that nothing at or above index-1 may be deleted, and that what lies below, and Raft allowed, may. It never goes down.
+	// SetFloor protects the entries from index-1 on against compaction. The floor never goes down.
 	SetFloor(index uint64)
-}
 
-// OverlapLog is a log that makes entries durable in the background. What AppendLogs wrote is read like any entry; Durable is the last index
-// that an fsync covers, Unsynced for how long what is above it has been waiting, 0 when nothing is.
-type OverlapLog interface {
+	// AppendLogs is like StoreLogs, but returns before the fsync. The entries are readable at once.
 	AppendLogs(entries []*raft.Log) error
+	// Durable returns the last index that an fsync covers.
 	Durable() uint64
+	// WaitDurable waits until the entries up to index are durable. It fails when done is closed.
 	WaitDurable(index uint64, done <-chan struct{}) error
+	// Unsynced returns how long the oldest unsynced entry has waited, or 0 if all entries are durable.
 	Unsynced() time.Duration
+
+	// GetHead is like GetLog, but may leave the payload on disk. It returns the number of unread bytes.
+	GetHead(index uint64, e *raft.Log) (left int, err error)
+	// SizeFrom returns the bytes of disk that the entries from index on occupy. Many small writes occupy
+	// several times their payload.
+	SizeFrom(index uint64) int64
 }
 
 // LogStore is the log as Raft sees it. It knows whether a write hangs, and counts what was appended since the last snapshot.
@@ -44,33 +53,22 @@ type LogStore struct {
 	Payload atomic.Int64 // bytes of entries stored since the start: what was sent, whatever disk it takes
 	Between atomic.Int64 // bytes of disk written between the two newest snapshots: only the older one holds them
 	Scan    atomic.Bool  // Raft starts, and reads the log from the last snapshot on
-	// heal is asked when an entry is damaged, and reads it again once it is repaired; nil when the log cannot be repaired.
+	// Heal waits for the repair of a damaged entry and reads it again. The default returns the damage.
 	Heal func(index uint64, e *raft.Log, err error) error
 	// standIn is what Raft starts from. Its entry may be a hole at the end of the log, of which Raft, while it starts, wants the term
 	// and nothing else.
 	StandIn raft.Log
-	// overlap is the log when it can sync in the background, else nil: then all it has is durable. leads tells, on Raft's main goroutine,
-	// whether this node leads; nil: never.
-	overlap OverlapLog
-	Leads   func() bool
-	// heads is the log when it can leave a payload on the disk, else nil (lazy.go).
-	heads headLog
-	// sized is the log when it can tell what its entries take on the disk, else nil: then their payload counts.
-	sized sizedLog
-}
-
-// sizedLog tells how much disk the entries from index on take. What is written in many small pieces takes many times its payload.
-type sizedLog interface {
-	SizeFrom(index uint64) int64
+	// Leads reports whether this node is the leader. Raft's main goroutine calls it. The default is false.
+	Leads func() bool
 }
 
 // NewLogStore wraps a log for Raft.
 func NewLogStore(l Log) *LogStore {
-	s := &LogStore{Log: l, epoch: time.Now()}
-	s.overlap, _ = l.(OverlapLog)
-	s.heads, _ = l.(headLog)
-	s.sized, _ = l.(sizedLog)
-	return s
+	return &LogStore{
+		Log: l, epoch: time.Now(),
+		Heal:  func(_ uint64, _ *raft.Log, damage error) error { return damage },
+		Leads: func() bool { return false },
+	}
 }
 
 // IsMonotonic implements raft.MonotonicLogStore: after an install Raft must clear the log instead of leaving a gap in it.
@@ -92,25 +90,16 @@ func (s *LogStore) StoreLogs(entries []*raft.Log) error {
 	defer s.Writing.Store(0)
 	store := s.Log.StoreLogs
 	if s.mayOverlap(entries) {
-		store = s.overlap.AppendLogs
+		store = s.Log.AppendLogs
 	}
 	if err := store(entries); err != nil {
 		return err
 	}
 	if len(entries) > 0 {
-		payload := int64(sizeOf(entries))
-		s.Payload.Add(payload)
-		s.Grown.Add(s.Taken(entries[0].Index, payload))
+		s.Payload.Add(int64(sizeOf(entries)))
+		s.Grown.Add(s.SizeFrom(entries[0].Index))
 	}
 	return nil
-}
-
-// Taken is the disk that the entries from index on take, whose payload has so many bytes.
-func (s *LogStore) Taken(index uint64, payload int64) int64 {
-	if s.sized == nil {
-		return payload
-	}
-	return s.sized.SizeFrom(index)
 }
 
 func (s *LogStore) begin() { s.Writing.Store(max(1, int64(time.Since(s.epoch)))) }
@@ -119,7 +108,7 @@ func (s *LogStore) begin() { s.Writing.Store(max(1, int64(time.Since(s.epoch))))
 // log. And not a leader's first entry, its no-op: it is what makes the entries of earlier terms committed (Raft, 5.4.2), so as long as it is not
 // durable here, "committed and durable here" would be no bound for them.
 func (s *LogStore) mayOverlap(entries []*raft.Log) bool {
-	if s.overlap == nil || s.Leads == nil || !s.Leads() {
+	if !s.Leads() {
 		return false
 	}
 	for _, e := range entries {
@@ -132,26 +121,26 @@ func (s *LogStore) mayOverlap(entries []*raft.Log) bool {
 
 // Durable is the last index that may be promised to anybody (I1).
 func (s *LogStore) Durable() uint64 {
-	if s.overlap == nil || mutant.On(mutant.CommitBeforeOwnFsync) {
+	if mutant.On(mutant.CommitBeforeOwnFsync) {
 		return math.MaxUint64
 	}
-	return s.overlap.Durable()
+	return s.Log.Durable()
 }
 
 // AwaitDurable waits until what the log holds up to index is durable: as long as an fsync takes, at most until the log's stall limit ends it.
 func (s *LogStore) AwaitDurable(index uint64, done <-chan struct{}) error {
-	if s.overlap == nil || mutant.On(mutant.CommitBeforeOwnFsync) {
+	if mutant.On(mutant.CommitBeforeOwnFsync) {
 		return nil
 	}
-	return s.overlap.WaitDurable(index, done)
+	return s.Log.WaitDurable(index, done)
 }
 
 // Unsynced tells whether the log holds entries that are not durable.
-func (s *LogStore) Unsynced() bool { return s.overlap != nil && s.overlap.Unsynced() > 0 }
+func (s *LogStore) Unsynced() bool { return s.Log.Unsynced() > 0 }
 
 // Silent tells whether a write, or an fsync in the background, has been outstanding for too long.
 func (s *LogStore) Silent() bool {
-	if s.overlap != nil && s.overlap.Unsynced() > silentAfter {
+	if s.Log.Unsynced() > silentAfter {
 		return true
 	}
 	began := s.Writing.Load()
@@ -161,15 +150,12 @@ func (s *LogStore) Silent() bool {
 // GetLog implements raft.LogStore.
 func (s *LogStore) GetLog(index uint64, e *raft.Log) error {
 	err := s.Log.GetLog(index, e)
-	if s.Heal != nil && IsDamage(err) {
+	if IsDamage(err) {
 		if s.Scan.Load() && index == s.StandIn.Index {
 			*e = s.StandIn
 			return nil
 		}
 		err = s.Heal(index, e, err)
-	}
-	if err == nil && s.sized == nil && s.Scan.Load() {
-		s.Grown.Add(int64(len(e.Data)) + 64)
 	}
 	return err
 }

@@ -11,7 +11,7 @@ import (
 
 // slowLog takes as long for a write as it is told.
 type slowLog struct {
-	Log
+	durableLog
 	takes time.Duration
 }
 

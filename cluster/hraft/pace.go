@@ -174,7 +174,7 @@ func (p *Pacer) wait(peer string, bytes int, done <-chan struct{}) {
 // paced shortens a request to a joiner to one chunk, and holds it back, when all in it was committed already. What is being committed
 // goes out at once, so that a joiner that has caught up stays so.
 func (t *Transport) paced(peer string, args *raft.AppendEntriesRequest) {
-	if len(args.Entries) == 0 || t.learner == nil || !t.learner(peer) {
+	if len(args.Entries) == 0 || !t.node.IsLearner(peer) {
 		return
 	}
 	n := fitting(args.Entries, paceChunk)

@@ -182,6 +182,7 @@ func TestTheStateForAJoinerIsPacedAndWhole(t *testing.T) {
 // memoryLog leaves every payload "on the disk" and counts how many are read.
 type memoryLog struct {
 	*raft.InmemStore
+	durableLog
 	reads int
 }
 
@@ -231,7 +232,7 @@ func TestAJoinerGetsSmallRequestsAndEachEntryIsReadOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const last, commit, size = 300, 290, 200 << 10
 		log, lazy := filled(t, last, size, true)
-		tr := &Transport{Pace: newPacer(), maxBytes: 4 << 20, whole: lazy.Whole, learner: func(peer string) bool { return peer == "new" }}
+		tr := &Transport{Pace: newPacer(), maxBytes: 4 << 20, own: lazy, node: plainNode{}}
 		send := func(peer string, next uint64) []*raft.Log {
 			req := asRaftReads(t, lazy, next, last, commit)
 			tr.paced(peer, req)

@@ -65,7 +65,7 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 	if err := p.t.fill(args.Entries); err != nil {
 		return nil, err
 	}
-	if p.t.silent() {
+	if p.t.own.Silent() {
 		return nil, errSilent
 	}
 	return p.AppendPipeline.AppendEntries(args, resp)

@@ -39,7 +39,7 @@ func TestASenderNeverWaitsForAReaderThatHasGone(t *testing.T) {
 			}()
 			under, err := from.AppendEntriesPipeline("n2", to.LocalAddr())
 			require.NoError(t, err)
-			p := newPipeline(under, &Transport{maxBytes: 1 << 20, silent: func() bool { return false }}, "n2")
+			p := newPipeline(under, &Transport{maxBytes: 1 << 20, own: NewLogStore(durableLog{})}, "n2")
 			defer p.Close()
 			failed := make(chan error, 1)
 			go func() {

@@ -116,8 +116,9 @@ func openBolt(path string) (_ *raftboltdb.BoltStore, raw *os.File, err error) {
 
 // CreateStable makes the store under another name first: a crash leaves either no store or a whole one.
 func CreateStable(path string) error {
+	dir, name := datadir.OnDisk(filepath.Dir(path)), filepath.Base(path) // bolt needs the real file system
 	tmp := path + ".tmp"
-	if err := datadir.RemoveFile(tmp); err != nil {
+	if err := dir.Remove(name + ".tmp"); err != nil {
 		return err
 	}
 	bolt, _, err := openBolt(tmp)
@@ -134,10 +135,7 @@ func CreateStable(path string) error {
 	if err := bolt.Close(); err != nil {
 		return fmt.Errorf("close %s: %w", tmp, err)
 	}
-	if err := os.Rename(tmp, path); err != nil {
-		return fmt.Errorf("rename %s: %w", tmp, err)
-	}
-	return datadir.SyncDir(filepath.Dir(path))
+	return dir.Rename(name+".tmp", name)
 }
 
 func sealValue(key, value []byte) []byte {

@@ -39,46 +39,55 @@ const KeptConnections = 3
 //   - Entries for a node that does not answer wait until it answers heartbeats again (await).
 type Transport struct {
 	*raft.NetworkTransport
-	stream    *StreamLayer
-	maxBytes  int
-	silent    func() bool
-	mayStand  func() bool
-	leads     func(peer string, term uint64) bool
-	learner   func(peer string) bool
-	Pace      *Pacer
-	whole     func(*raft.Log) (*raft.Log, error)
-	gate      func(rpc raft.RPC) (answered bool)
-	own       ownLog
-	Contacts  contacts
-	onInstall func(peer string)
-	consumer  chan raft.RPC
-	done      chan struct{}
-	close     sync.Once
-	wg        sync.WaitGroup
+	stream   *StreamLayer
+	maxBytes int
+	node     Node
+	own      OwnLog
+	Pace     *Pacer
+	Contacts contacts
+	consumer chan raft.RPC
+	done     chan struct{}
+	close    sync.Once
+	wg       sync.WaitGroup
 }
 
-// TransportConfig is what a transport asks of the node.
+// Node is the transport's view of its node. The transport calls it from many goroutines.
+type Node interface {
+	// MayStand reports whether the node may ask for votes.
+	MayStand() bool
+	// Leads reports whether the node is the leader of term and peer is a member.
+	Leads(peer string, term uint64) bool
+	// IsLearner reports whether peer is a member without a vote.
+	IsLearner(peer string) bool
+	// Filter sees each incoming RPC first. If it answers the RPC, Raft never sees it.
+	Filter(rpc raft.RPC) (answered bool)
+	// SendingSnapshot announces the start of a snapshot transfer to peer.
+	SendingSnapshot(peer string)
+}
+
+// OwnLog is the transport's view of the local log. *LogStore implements it and documents the methods.
+type OwnLog interface {
+	Silent() bool
+	Durable() uint64
+	Unsynced() bool
+	AwaitDurable(index uint64, done <-chan struct{}) error
+	Whole(e *raft.Log) (*raft.Log, error)
+}
+
+// TransportConfig configures a Transport. All fields are required.
 type TransportConfig struct {
-	Stream    *StreamLayer
-	MaxBytes  int
-	Silent    func() bool
-	MayStand  func() bool                         // nil: always
-	Leads     func(peer string, term uint64) bool // nil: nothing is waited for
-	Learner   func(peer string) bool              // a member without a vote; nil: none
-	Whole     func(*raft.Log) (*raft.Log, error)  // of what lazyLog gives Raft; nil: all of it is whole
-	Gate      func(raft.RPC) bool
-	Own       ownLog // nil: all of it is durable
-	OnInstall func(peer string)
-	Logger    *Logger
+	Stream   *StreamLayer
+	MaxBytes int // limit for the entries of one AppendEntries request
+	Node     Node
+	Log      OwnLog
+	Logger   *Logger
 }
 
-// NewTransport starts a transport; Close ends it.
+// NewTransport starts a transport. The caller must close it.
 func NewTransport(cfg TransportConfig) *Transport {
 	t := &Transport{
-		stream: cfg.Stream, maxBytes: cfg.MaxBytes, silent: cfg.Silent, gate: cfg.Gate, onInstall: cfg.OnInstall,
-		mayStand: cfg.MayStand, leads: cfg.Leads, learner: cfg.Learner, Pace: newPacer(), whole: cfg.Whole,
+		stream: cfg.Stream, maxBytes: cfg.MaxBytes, node: cfg.Node, own: cfg.Log, Pace: newPacer(),
 		consumer: make(chan raft.RPC), done: make(chan struct{}),
-		own: cfg.Own,
 	}
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Logger: cfg.Logger.Named("net"), Stream: cfg.Stream, MaxPool: KeptConnections, MaxRPCsInFlight: 2, Timeout: rpcTimeout,
@@ -94,7 +103,7 @@ func (t *Transport) forward() {
 		select {
 		case rpc := <-in:
 			rpc = t.impatient(rpc)
-			if t.gate != nil && t.gate(rpc) {
+			if t.node.Filter(rpc) {
 				continue
 			}
 			matched(rpc)
@@ -119,19 +128,10 @@ func matched(rpc raft.RPC) {
 	}
 }
 
-// ownLog is what is known of the own log's durability; *logStore is it.
-type ownLog interface {
-	Durable() uint64
-	Unsynced() bool
-	AwaitDurable(index uint64, done <-chan struct{}) error
-}
-
 // bound keeps a commit index that counts this node's copy of entries before their fsync from the followers: they would apply what may
 // be on no majority.
 func (t *Transport) bound(args *raft.AppendEntriesRequest) {
-	if t.own != nil {
-		args.LeaderCommitIndex = min(args.LeaderCommitIndex, t.own.Durable())
-	}
+	args.LeaderCommitIndex = min(args.LeaderCommitIndex, t.own.Durable())
 }
 
 // answerDurably makes a success wait until what this log holds up to the last entry of the request is durable: a node that led may hold the
@@ -139,7 +139,7 @@ func (t *Transport) bound(args *raft.AppendEntriesRequest) {
 // it is here was here before it was sent, and what Raft stores for it is stored with its fsync.
 func (t *Transport) answerDurably(rpc raft.RPC) raft.RPC {
 	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
-	if !ok || len(req.Entries) == 0 || t.own == nil || !t.own.Unsynced() {
+	if !ok || len(req.Entries) == 0 || !t.own.Unsynced() {
 		return rpc
 	}
 	last, to := req.Entries[len(req.Entries)-1].Index, rpc.RespChan
@@ -181,7 +181,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	if err := t.fill(args.Entries); err != nil {
 		return err
 	}
-	for !t.silent() {
+	for !t.own.Silent() {
 		start := time.Now()
 		err := t.NetworkTransport.AppendEntries(id, target, args, resp)
 		if err == nil {
@@ -206,12 +206,9 @@ const awaitPause = 20 * time.Millisecond
 // node leads no more, or the peer is none. Raft itself would try again and again with pauses that grow to 10 s, and sit in one of them when the peer is back:
 // heartbeats, whose pauses are short, are the better sign.
 func (t *Transport) await(peer string, term uint64, since time.Time) bool {
-	if t.leads == nil {
-		return false
-	}
 	tick := time.NewTicker(awaitPause)
 	defer tick.Stop()
-	for t.leads(peer, term) {
+	for t.node.Leads(peer, term) {
 		if t.Contacts.At(peer, term).After(since) {
 			return true
 		}
@@ -238,7 +235,7 @@ func (t *Transport) cut(args *raft.AppendEntriesRequest) {
 
 // AppendEntriesPipeline implements raft.Transport.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	if t.silent() {
+	if t.own.Silent() {
 		return nil, errSilent
 	}
 	p, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
@@ -250,17 +247,17 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 
 // InstallSnapshot implements raft.Transport. data is what our SnapshotStore.Open returned: its pin learns here whom it is for.
 func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	if t.silent() {
+	if t.own.Silent() {
 		return errSilent
 	}
 	if r, ok := data.(interface{ Assign(peer string) }); ok {
 		r.Assign(string(id))
 	}
-	t.onInstall(string(id))
-	if t.learner != nil && t.learner(string(id)) {
+	t.node.SendingSnapshot(string(id))
+	if t.node.IsLearner(string(id)) {
 		data = &pacedReader{Reader: data, pace: t.Pace, peer: string(id), done: t.done}
 	}
-	return t.NetworkTransport.InstallSnapshot(id, target, args, resp, &audibleReader{Reader: data, silent: t.silent})
+	return t.NetworkTransport.InstallSnapshot(id, target, args, resp, &audibleReader{Reader: data, silent: t.own.Silent})
 }
 
 // RequestVote implements raft.Transport.
@@ -293,10 +290,10 @@ func overLiveConnection(ask func() error) error {
 
 // mayAsk tells whether this node may ask for a vote.
 func (t *Transport) mayAsk() error {
-	if t.silent() {
+	if t.own.Silent() {
 		return errSilent
 	}
-	if t.mayStand != nil && !t.mayStand() {
+	if !t.node.MayStand() {
 		return ErrMuzzled
 	}
 	return nil

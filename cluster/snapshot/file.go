@@ -97,8 +97,8 @@ type snapWriter struct {
 	size int64
 }
 
-func newSnapWriter(path string) (*snapWriter, error) {
-	f, err := vfs.OS.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+func newSnapWriter(fsys vfs.FS, path string) (*snapWriter, error) {
+	f, err := fsys.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("create snapshot: %w", err)
 	}
@@ -156,8 +156,8 @@ func (w *snapWriter) end(m *Meta) error {
 }
 
 // readSnapMeta reads and checks all but the data.
-func readSnapMeta(path string) (*Meta, error) {
-	f, err := os.Open(path)
+func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
+	f, err := fsys.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("open snapshot: %w", err)
 	}
@@ -202,9 +202,9 @@ func readSnapMeta(path string) (*Meta, error) {
 	return m, nil
 }
 
-// OpenSnapData opens the data of a snapshot after it has read all of it and checked its CRC.
-func OpenData(path string, m *Meta) (*os.File, io.Reader, error) {
-	f, err := os.Open(path)
+// openData opens the data of a snapshot after it has read all of it and checked its CRC.
+func openData(fsys vfs.FS, path string, m *Meta) (io.Closer, io.Reader, error) {
+	f, err := fsys.Open(path)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open snapshot: %w", err)
 	}
@@ -221,8 +221,8 @@ func OpenData(path string, m *Meta) (*os.File, io.Reader, error) {
 }
 
 // verifySnapshot reads a whole file back from the disk, around the page cache as far as the system lets.
-func verifySnapshot(path string) error {
-	f, err := vfs.OS.Open(path)
+func verifySnapshot(fsys vfs.FS, path string) error {
+	f, err := fsys.Open(path)
 	if err != nil {
 		return fmt.Errorf("open snapshot: %w", err)
 	}
@@ -232,12 +232,12 @@ func verifySnapshot(path string) error {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("read snapshot back: %w", err)
 	}
-	m, err := readSnapMeta(path)
+	m, err := readSnapMeta(fsys, path)
 	if err != nil {
 		return err
 	}
 	m.ID = filepath.Base(path)
-	data, _, err := OpenData(path, m)
+	data, _, err := openData(fsys, path, m)
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ func (f *waits) WriteOut(off, n int64) error {
 
 // However large the state is, the fsync at the end of its snapshot has next to nothing to do, so that the log's do not wait behind it.
 func TestALargeSnapshotGoesToTheDiskPieceByPiece(t *testing.T) {
-	w, err := newSnapWriter(filepath.Join(t.TempDir(), "snapshot"))
+	w, err := newSnapWriter(vfs.OS, filepath.Join(t.TempDir(), "snapshot"))
 	require.NoError(t, err)
 	f := &waits{File: w.f}
 	w.f = f
@@ -59,7 +59,7 @@ func (f *unsynced) Close() error { f.closed++; return f.File.Close() }
 
 // What an unfinished snapshot took is free again when its file is removed: nothing holds it open.
 func TestASnapshotThatCannotBeFinishedIsClosed(t *testing.T) {
-	w, err := newSnapWriter(filepath.Join(t.TempDir(), "snapshot"))
+	w, err := newSnapWriter(vfs.OS, filepath.Join(t.TempDir(), "snapshot"))
 	require.NoError(t, err)
 	f := &unsynced{File: w.f}
 	w.f = f

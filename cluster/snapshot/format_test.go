@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/vfs"
 )
 
 var updateSnapshot = flag.Bool("update", false, "write the fixtures of this version anew; only before it was ever released")
@@ -27,12 +28,12 @@ func TestSnapshotAndMarkerAreThoseOfTheirFixtures(t *testing.T) {
 	if *updateSnapshot {
 		writeTestSnapshot(t, path)
 	}
-	m, err := readSnapMeta(path)
+	m, err := readSnapMeta(vfs.OS, path)
 	require.NoError(t, err)
 	require.Equal(t, uint64(48), m.StateIndex)
 	require.Equal(t, uint64(24), m.LabelIndex)
 	require.Equal(t, "n1", string(raft.DecodeConfiguration(m.Configuration).Servers[0].ID))
-	f, data, err := OpenData(path, m)
+	f, data, err := openData(vfs.OS, path, m)
 	require.NoError(t, err)
 	defer f.Close()
 	b, err := io.ReadAll(data)
@@ -44,7 +45,7 @@ func TestSnapshotAndMarkerAreThoseOfTheirFixtures(t *testing.T) {
 }
 
 func writeTestSnapshot(t *testing.T, path string) {
-	w, err := newSnapWriter(path)
+	w, err := newSnapWriter(vfs.OS, path)
 	require.NoError(t, err)
 	_, err = w.Write(append(EncodeStateHeader(48, 2), "the state"...))
 	require.NoError(t, err)
@@ -61,11 +62,11 @@ func TestEveryFlippedBitOfASnapshotIsSeen(t *testing.T) {
 	require.NoError(t, err)
 	readAll := func(b []byte) error {
 		require.NoError(t, os.WriteFile(path, b, 0o600))
-		m, err := readSnapMeta(path)
+		m, err := readSnapMeta(vfs.OS, path)
 		if err != nil {
 			return err
 		}
-		f, _, err := OpenData(path, m)
+		f, _, err := openData(vfs.OS, path, m)
 		if err == nil {
 			f.Close()
 		}

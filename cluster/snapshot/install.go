@@ -1,11 +1,8 @@
 package snapshot
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"penstock/cluster/datadir"
 	"penstock/internal/chaos"
@@ -31,28 +28,9 @@ type Marker struct {
 	Own bool `json:"own,omitempty"`
 }
 
-func readInstallMarker(path string) (*Marker, error) {
-	body, err := datadir.ReadSealed(path, markerMagic, markerVersion)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	m := &Marker{}
-	if err := json.Unmarshal(body, m); err != nil {
-		return nil, datadir.Damaged("%s: %v", path, err)
-	}
-	return m, nil
-}
-
-// WriteMarker writes the note of an installation, durably.
-func WriteMarker(path string, m *Marker) error {
-	body, err := json.Marshal(m)
-	if err != nil {
-		return fmt.Errorf("encode install marker: %w", err)
-	}
-	return datadir.WriteSealed(path, markerMagic, markerVersion, body)
+// MarkerFile returns the file that holds the Marker of a data directory.
+func MarkerFile(dataDir datadir.Dir) datadir.Sealed {
+	return dataDir.Sealed("install", markerMagic, markerVersion)
 }
 
 // CompleteInstall does what is left of an installation; it may be repeated after a crash at any point.
@@ -115,7 +93,7 @@ func (s *Store) installed(marker *Marker, until uint64) error {
 			kept = append(kept, m)
 			continue
 		}
-		if err := datadir.RemoveFile(s.Path(m.ID)); err != nil {
+		if err := s.Dir.Remove(m.ID + ".snap"); err != nil {
 			return fmt.Errorf("remove replaced snapshot: %w", err)
 		}
 	}
@@ -123,7 +101,7 @@ func (s *Store) installed(marker *Marker, until uint64) error {
 	chaos.Point("cluster.before_catching_up")
 	next := *marker
 	next.Phase, next.Until = PhaseCatchingUp, until
-	if err := WriteMarker(s.mu.marks, &next); err != nil {
+	if err := s.markerFile.Save(&next); err != nil {
 		return err
 	}
 	s.mu.marker = &next
@@ -146,7 +124,7 @@ func (s *Store) CatchingUp() (until uint64, still bool, err error) {
 	if m.Phase == PhaseInstalling || last < m.Until {
 		return m.Until, true, nil
 	}
-	if err := datadir.RemoveFile(s.mu.marks); err != nil {
+	if err := s.markerFile.Remove(); err != nil {
 		return m.Until, true, err
 	}
 	s.mu.marker = nil
@@ -161,7 +139,7 @@ func (s *Store) CatchUpFrom(m *Meta, index, term, until uint64) error {
 	marker := &Marker{
 		Phase: PhaseCatchingUp, ID: m.ID, LabelIndex: index, LabelTerm: term, Until: until, Own: s.mu.marker == nil || s.mu.marker.Own,
 	}
-	if err := WriteMarker(s.mu.marks, marker); err != nil {
+	if err := s.markerFile.Save(marker); err != nil {
 		return err
 	}
 	s.mu.marker = marker
@@ -180,5 +158,5 @@ func (s *Store) ForgetMarker() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.marker = nil
-	return datadir.RemoveFile(s.mu.marks)
+	return s.markerFile.Remove()
 }

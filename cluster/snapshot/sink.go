@@ -3,7 +3,6 @@ package snapshot
 import (
 	"errors"
 	"fmt"
-	"os"
 
 	"penstock/cluster/uid"
 )
@@ -99,11 +98,11 @@ func (k *Sink) Close() error {
 	// Random, since the same state may come twice: taken here, and sent by a leader after a restart. Neither file may stand for the other.
 	k.Meta.ID = fmt.Sprintf("%020d-%d-%s", k.Meta.StateIndex, k.Meta.StateTerm, uid.New())
 	if err := k.w.finish(&k.Meta); err != nil {
-		os.Remove(k.tmp)
+		_ = k.store.Dir.FS.Remove(k.tmp)
 		return err
 	}
-	if err := verifySnapshot(k.tmp); err != nil { // the log behind an older one goes because of this one
-		os.Remove(k.tmp)
+	if err := verifySnapshot(k.store.Dir.FS, k.tmp); err != nil { // the log behind an older one goes because of this one
+		_ = k.store.Dir.FS.Remove(k.tmp)
 		return fmt.Errorf("read a new snapshot back: %w", err)
 	}
 	var marker *Marker
@@ -111,7 +110,7 @@ func (k *Sink) Close() error {
 		marker = &Marker{Phase: PhaseInstalling, ID: k.Meta.ID, LabelIndex: k.Meta.LabelIndex, LabelTerm: k.Meta.LabelTerm}
 	}
 	if err := k.store.put(k.tmp, &k.Meta, k.gen, marker); err != nil {
-		os.Remove(k.tmp)
+		_ = k.store.Dir.FS.Remove(k.tmp)
 		return err
 	}
 	return nil
@@ -139,5 +138,5 @@ func (k *Sink) Cancel() error {
 	}
 	k.done = true
 	k.w.f.Close()
-	return os.Remove(k.tmp)
+	return k.store.Dir.FS.Remove(k.tmp)
 }

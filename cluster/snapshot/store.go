@@ -41,17 +41,17 @@ type State interface {
 // The exception is a snapshot that was installed here and whose log has not reached A yet: List and Open give its label, since the log
 // is what the label says.
 type Store struct {
-	Dir    string
-	Log    *hraft.LogStore
-	Floor  *Floor
-	logger *slog.Logger
-	spoilt func() // called for each damaged snapshot that is set aside; nil for nobody
+	Dir        datadir.Dir // of the snapshot files
+	Log        *hraft.LogStore
+	Floor      *Floor
+	markerFile datadir.Sealed
+	logger     *slog.Logger
+	spoilt     func() // called for each damaged snapshot that is set aside; nil for nobody
 
 	mu struct {
 		sync.Mutex
 		snaps  []*Meta // newest state first
 		marker *Marker
-		marks  string // path of the marker
 		gen    uint64 // raised by each installation: a local snapshot begun before it is refused
 		tmp    uint64
 	}
@@ -60,25 +60,26 @@ type Store struct {
 const KeepSnapshots = 2
 
 // Open reads what is there. A damaged snapshot is set aside, never deleted; left-overs of a crash are removed.
-func Open(dataDir string, log *hraft.LogStore, logger *slog.Logger, spoilt func()) (*Store, error) {
-	s := &Store{Dir: filepath.Join(dataDir, "snapshots"), Log: log, logger: logger, spoilt: spoilt}
-	s.mu.marks = filepath.Join(dataDir, "install")
-	if err := os.MkdirAll(s.Dir, 0o700); err != nil {
+func Open(dataDir datadir.Dir, log *hraft.LogStore, logger *slog.Logger, spoilt func()) (*Store, error) {
+	s := &Store{
+		Dir: datadir.Dir{FS: dataDir.FS, Path: dataDir.Join("snapshots")}, Log: log,
+		markerFile: MarkerFile(dataDir), logger: logger, spoilt: spoilt,
+	}
+	if err := s.Dir.FS.MkdirAll(s.Dir.Path, 0o700); err != nil {
 		return nil, fmt.Errorf("make snapshot directory: %w", err)
 	}
-	var err error
-	if s.mu.marker, err = readInstallMarker(s.mu.marks); err != nil {
+	if err := s.markerFile.Load(&s.mu.marker); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	entries, err := os.ReadDir(s.Dir)
+	entries, err := s.Dir.FS.ReadDir(s.Dir.Path)
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot directory: %w", err)
 	}
 	for _, e := range entries {
-		path := filepath.Join(s.Dir, e.Name())
+		path := s.Dir.Join(e.Name())
 		switch filepath.Ext(e.Name()) {
 		case ".tmp":
-			if err := os.Remove(path); err != nil {
+			if err := s.Dir.FS.Remove(path); err != nil {
 				return nil, fmt.Errorf("remove left-over snapshot: %w", err)
 			}
 		case ".snap":
@@ -92,10 +93,10 @@ func Open(dataDir string, log *hraft.LogStore, logger *slog.Logger, spoilt func(
 }
 
 func (s *Store) load(path string) error {
-	m, err := readSnapMeta(path)
+	m, err := readSnapMeta(s.Dir.FS, path)
 	if err == nil {
-		var f *os.File
-		if f, _, err = OpenData(path, m); err == nil {
+		var f io.Closer
+		if f, _, err = openData(s.Dir.FS, path, m); err == nil {
 			f.Close()
 		}
 	}
@@ -116,10 +117,10 @@ func (s *Store) setAside(path string, why error) error {
 	if s.spoilt != nil {
 		s.spoilt()
 	}
-	if err := os.Rename(path, path+".damaged"); err != nil {
+	if err := s.Dir.FS.Rename(path, path+".damaged"); err != nil {
 		return fmt.Errorf("set a damaged snapshot aside: %w", err)
 	}
-	return datadir.SyncDir(s.Dir)
+	return s.Dir.Sync()
 }
 
 // Drop takes a snapshot that turned out damaged, or is gone, out of the list. The log behind it stays until there are two again.
@@ -147,12 +148,12 @@ func (s *Store) Retire(index uint64) error {
 			continue
 		}
 		s.logger.Warn("a snapshot that ends before what is lost is set aside", "snapshot", m.ID, "state", m.StateIndex, "lost_to", index)
-		if err := os.Rename(s.Path(m.ID), s.Path(m.ID)+".before-lost"); err != nil {
+		if err := s.Dir.FS.Rename(s.Path(m.ID), s.Path(m.ID)+".before-lost"); err != nil {
 			return fmt.Errorf("set aside a snapshot that ends before what is lost: %w", err)
 		}
 	}
 	s.mu.snaps = kept
-	return datadir.SyncDir(s.Dir)
+	return s.Dir.Sync()
 }
 
 // All are the snapshots, the newest state first.
@@ -165,7 +166,7 @@ func (s *Store) All() []*Meta {
 // Scrub reads every snapshot from the disk and sets aside what is damaged.
 func (s *Store) Scrub() {
 	for _, m := range s.All() {
-		if err := verifySnapshot(s.Path(m.ID)); errors.Is(err, datadir.ErrDamaged) || errors.Is(err, os.ErrNotExist) {
+		if err := verifySnapshot(s.Dir.FS, s.Path(m.ID)); errors.Is(err, datadir.ErrDamaged) || errors.Is(err, os.ErrNotExist) {
 			s.Drop(m, err)
 		}
 	}
@@ -186,7 +187,12 @@ func (s *Store) sortLocked() {
 }
 
 // Path is where the file of a snapshot lies.
-func (s *Store) Path(id string) string { return filepath.Join(s.Dir, id+".snap") }
+func (s *Store) Path(id string) string { return s.Dir.Join(id + ".snap") }
+
+// OpenData verifies the checksum of a snapshot's data and opens it. The caller must close the file.
+func (s *Store) OpenData(m *Meta) (file io.Closer, data io.Reader, err error) {
+	return openData(s.Dir.FS, s.Path(m.ID), m)
+}
 
 // Newest gives the newest snapshot, or nil.
 func (s *Store) Newest() *Meta {
@@ -253,7 +259,7 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		return nil, nil, fmt.Errorf("open snapshot %s: there is none", id)
 	}
 	if marker != nil && marker.ID == id && marker.Phase == PhaseInstalling { // our own restore
-		f, data, err := OpenData(s.Path(id), m)
+		f, data, err := s.OpenData(m)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -266,7 +272,7 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("label snapshot %s: %w", id, err)
 	}
-	f, data, err := OpenData(s.Path(id), m)
+	f, data, err := s.OpenData(m)
 	if err != nil {
 		pin.release()
 		if errors.Is(err, datadir.ErrDamaged) || errors.Is(err, os.ErrNotExist) {
@@ -279,7 +285,7 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 
 // Reader reads the data of one snapshot. Closing it releases the pin, unless a transfer took it over.
 type Reader struct {
-	f    *os.File
+	f    io.Closer
 	data io.Reader
 	pin  *floorPin // nil in the restore of what was installed here
 }
@@ -318,12 +324,12 @@ func (s *Store) Create(version raft.SnapshotVersion, index, term uint64, conf ra
 	s.mu.tmp++
 	name := fmt.Sprintf("%d-%d.tmp", time.Now().UnixNano(), s.mu.tmp)
 	s.mu.Unlock()
-	w, err := newSnapWriter(filepath.Join(s.Dir, name))
+	w, err := newSnapWriter(s.Dir.FS, s.Dir.Join(name))
 	if err != nil {
 		return nil, err
 	}
 	return &Sink{
-		store: s, w: w, tmp: filepath.Join(s.Dir, name), gen: s.Generation(),
+		store: s, w: w, tmp: s.Dir.Join(name), gen: s.Generation(),
 		Meta: Meta{LabelIndex: index, LabelTerm: term, Configuration: raft.EncodeConfiguration(conf), ConfigurationIndex: confIndex},
 	}, nil
 }
@@ -346,18 +352,18 @@ func (s *Store) put(tmp string, m *Meta, gen uint64, marker *Marker) error {
 		}
 	}
 	if marker != nil {
-		if err := WriteMarker(s.mu.marks, marker); err != nil {
+		if err := s.markerFile.Save(marker); err != nil {
 			return err
 		}
 		s.mu.marker = marker
 		s.mu.gen++
 	}
 	chaos.Point("cluster.before_snapshot_rename")
-	if err := os.Rename(tmp, s.Path(m.ID)); err != nil {
+	if err := s.Dir.FS.Rename(tmp, s.Path(m.ID)); err != nil {
 		return fmt.Errorf("rename snapshot: %w", err)
 	}
 	chaos.Point("cluster.before_snapshot_directory_sync")
-	if err := datadir.SyncDir(s.Dir); err != nil {
+	if err := s.Dir.Sync(); err != nil {
 		return err
 	}
 	s.mu.snaps = append(s.mu.snaps, m)
@@ -367,7 +373,7 @@ func (s *Store) put(tmp string, m *Meta, gen uint64, marker *Marker) error {
 	}
 	for len(s.mu.snaps) > KeepSnapshots {
 		last := s.mu.snaps[len(s.mu.snaps)-1]
-		if err := datadir.RemoveFile(s.Path(last.ID)); err != nil {
+		if err := s.Dir.Remove(last.ID + ".snap"); err != nil {
 			return fmt.Errorf("remove old snapshot: %w", err)
 		}
 		s.mu.snaps = s.mu.snaps[:len(s.mu.snaps)-1]

@@ -47,6 +47,9 @@ func KeepDescriptors(fsys FS) *KeepingFS {
 	return k
 }
 
+// AwaitDescriptors returns a file system that waits like AwaitDescriptor and keeps no descriptors in reserve.
+func AwaitDescriptors(fsys FS) FS { return &KeepingFS{FS: fsys, over: true} }
+
 func (k *KeepingFS) refill() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
