@@ -43,3 +43,17 @@ func (k Kind) Final() bool { return k != Failed && k != Attempted && k != Replay
 
 // MaxReason bounds the reason of an outcome in bytes.
 const MaxReason = 256
+
+// LetterState is the state in which a lookup, claim, release or discard found a dead letter. The numbers are
+// part of the format of command results and never change.
+type LetterState uint8
+
+// The states of a dead letter.
+const (
+	LetterOpen       LetterState = 1 // available; a claim, release or discard has succeeded
+	LetterNotFound   LetterState = 2 // not a known dead letter
+	LetterResolved   LetterState = 3 // already replayed, discarded or otherwise resolved
+	LetterInProgress LetterState = 4 // claimed by another replay
+	LetterExhausted  LetterState = 5 // scheduled replays have reached max_retries
+	LetterForbidden  LetterState = 6 // poison without force, or on an at-most-once channel
+)

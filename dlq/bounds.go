@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"penstock/delivery"
 	"penstock/event"
 	"penstock/internal/vfs"
 )
@@ -23,16 +24,16 @@ const (
 
 // Drop is a record that has to go so that the volume stays within its bounds.
 type Drop struct {
-	ID                         string
-	State                      State
-	Channel, Emitter           string
-	ChannelIndex, EmitterIndex uint64
-	Seq                        uint64
-	Position                   event.Position
-	Owner                      string
-	Epoch                      uint64
-	At                         time.Time
-	Cause                      string // max_files, max_bytes or max_age
+	ID               string
+	State            State
+	Channel, Emitter string
+	delivery.EmitterRef
+	Seq      uint64
+	Position event.Position
+	Owner    string
+	Epoch    uint64
+	At       time.Time
+	Cause    string // max_files, max_bytes or max_age
 }
 
 // Maintain does what time asks for: it seals an active file that is old enough, compacts when there are many files, notices
@@ -104,11 +105,11 @@ func (v *Volume) Probe() error {
 }
 
 func (v *Volume) maintainLocked() error {
-	if err := v.settleDirectory(); err != nil {
+	if err := v.syncDirIfNeeded(); err != nil {
 		return err
 	}
 	if v.broken {
-		if err := v.mend(); err != nil {
+		if err := v.repairActive(); err != nil {
 			return err
 		}
 	}
@@ -196,7 +197,7 @@ func (v *Volume) reindex() error {
 			if id, state, ok := headOf(line); ok && whole {
 				h := hashID(id)
 				if at, held := v.index.at[h]; !held {
-					v.index.put(h, newPlace(s.number, state))
+					v.index.put(h, newIndexEntry(s.number, state))
 				} else if at.number() != s.number {
 					s.replaced++
 				}
@@ -283,7 +284,7 @@ func (v *Volume) merge(i int) error {
 	// From here on every record of the older file stands in the younger one too.
 	for h, p := range v.index.at {
 		if p.number() == a.number {
-			v.index.at[h] = place(b.number<<1) | p&1
+			v.index.at[h] = indexEntry(b.number<<1) | p&1
 		}
 	}
 	b.size += a.size
@@ -293,7 +294,7 @@ func (v *Volume) merge(i int) error {
 	v.sealed[i].replaced = a.records
 	v.sealed[i+1] = b
 	v.unsettled = true
-	if err := v.settleDirectory(); err != nil {
+	if err := v.syncDirIfNeeded(); err != nil {
 		return err
 	}
 	if err := v.fs.Remove(v.path(sealedName(a.number))); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -301,7 +302,7 @@ func (v *Volume) merge(i int) error {
 	}
 	v.sealed = slices.Delete(v.sealed, i, i+1)
 	v.unsettled = true
-	return v.settleDirectory()
+	return v.syncDirIfNeeded()
 }
 
 func (v *Volume) copyFile(to vfs.File, s segment) error {
@@ -394,8 +395,7 @@ func (v *Volume) dropFrom(ctx context.Context, number uint64, cause string, choo
 		if choose(&r) && v.isLatest(r.ID, number) {
 			chosen[r.ID] = true
 			drops = append(drops, Drop{
-				ID: r.ID, State: r.State, Channel: r.Channel, Emitter: r.Emitter, ChannelIndex: r.ChannelIndex,
-				EmitterIndex: r.EmitterIndex, Seq: r.Seq, Position: r.Position, Owner: r.Owner, Epoch: r.Epoch, At: r.At, Cause: cause,
+				ID: r.ID, State: r.State, Channel: r.Channel, Emitter: r.Emitter, EmitterRef: r.EmitterRef, Seq: r.Seq, Position: r.Position, Owner: r.Owner, Epoch: r.Epoch, At: r.At, Cause: cause,
 			})
 		}
 		return nil

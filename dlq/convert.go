@@ -57,7 +57,7 @@ func eventLine(e *event.Event) lineEvent {
 func (l *line) record() (Record, error) {
 	r := Record{
 		ID: l.ID, State: l.State, Channel: l.Channel, Emitter: l.Emitter,
-		ChannelIndex: l.ChannelIndex, EmitterIndex: l.EmitterIndex, Seq: l.Seq,
+		EmitterRef: delivery.EmitterRef{ChannelIndex: l.ChannelIndex, EmitterIndex: l.EmitterIndex}, Seq: l.Seq,
 		CompactionID: l.CompactionID, Owner: l.Owner, Epoch: l.Epoch,
 		Status: l.Status, Cause: l.Cause, Reason: l.Reason, RedeliveryCount: l.RedeliveryCount,
 		AttemptCount: l.AttemptCount, FirstFailedAt: value(l.FirstFailedAt), LastFailedAt: value(l.LastFailedAt),

@@ -10,30 +10,30 @@ import (
 // record weighs: five gigabytes of records of a kilobyte are about 120 MB. Two ids with one 64-bit hash count as one, which
 // shows in the counts and nowhere else: whoever looks an id up compares it whole.
 type index struct {
-	at           map[uint64]place
+	at           map[uint64]indexEntry
 	dead, poison int
 }
 
-// place is the number of the file that holds the latest record of an id, and whether it is poison.
-type place uint64
+// indexEntry is the number of the file that holds the latest record of an id, and whether it is poison.
+type indexEntry uint64
 
-func newPlace(number uint64, s State) place {
-	p := place(number << 1)
+func newIndexEntry(number uint64, s State) indexEntry {
+	p := indexEntry(number << 1)
 	if s == Poison {
 		p |= 1
 	}
 	return p
 }
 
-func (p place) number() uint64 { return uint64(p >> 1) }
-func (p place) poison() bool   { return p&1 == 1 }
+func (p indexEntry) number() uint64 { return uint64(p >> 1) }
+func (p indexEntry) poison() bool   { return p&1 == 1 }
 
-func newIndex() index { return index{at: map[uint64]place{}} }
+func newIndex() index { return index{at: map[uint64]indexEntry{}} }
 
 func hashID(id []byte) uint64 { return xxhash.Sum64(id) }
 
 // put notes the record as the latest of its id, and gives the number of the file that held the one before.
-func (x *index) put(h uint64, p place) (before uint64, repeat bool) {
+func (x *index) put(h uint64, p indexEntry) (before uint64, repeat bool) {
 	old, repeat := x.at[h]
 	if repeat {
 		x.sub(old)
@@ -47,7 +47,7 @@ func (x *index) put(h uint64, p place) (before uint64, repeat bool) {
 	return old.number(), repeat
 }
 
-func (x *index) sub(p place) {
+func (x *index) sub(p indexEntry) {
 	if p.poison() {
 		x.poison--
 	} else {

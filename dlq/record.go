@@ -24,11 +24,11 @@ type Record struct {
 	// At is deadLetteredAt of a dead letter and poisonedAt of a poison record.
 	At time.Time
 
-	Channel, Emitter           string
-	ChannelIndex, EmitterIndex uint64
-	Seq                        uint64
-	Position                   event.Position
-	CompactionID               string
+	Channel, Emitter string
+	delivery.EmitterRef
+	Seq          uint64
+	Position     event.Position
+	CompactionID string
 	// Owner and Epoch say who wrote it; a record of an old epoch is history.
 	Owner string
 	Epoch uint64

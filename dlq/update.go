@@ -46,7 +46,7 @@ func (v *Volume) Update(ctx context.Context, changes []Change) error {
 			}
 		}
 	}
-	err := v.settleDirectory()
+	err := v.syncDirIfNeeded()
 	v.mu.Unlock()
 	if err != nil {
 		return fmt.Errorf("update dead-letter volume: %w", err)
@@ -121,7 +121,7 @@ func (v *Volume) updateFile(ctx context.Context, number uint64, decide func(id [
 // sealActive seals what is durable, whatever happened to the file before.
 func (v *Volume) sealActive() error {
 	if v.broken {
-		return v.mend()
+		return v.repairActive()
 	}
 	if err := v.seal(); err != nil {
 		v.broken = true
@@ -231,11 +231,11 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 		v.sealed[i] = next
 	}
 	v.unsettled = true
-	return v.settleDirectory()
+	return v.syncDirIfNeeded()
 }
 
-// settleDirectory makes names durable that a failed fsync of the directory left in doubt.
-func (v *Volume) settleDirectory() error {
+// syncDirIfNeeded makes names durable that a failed fsync of the directory left in doubt.
+func (v *Volume) syncDirIfNeeded() error {
 	if !v.unsettled {
 		return nil
 	}

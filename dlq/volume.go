@@ -291,7 +291,7 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 // count notes a record of the file with that number.
 func (v *Volume) count(s *segment, number uint64, r *Record) {
 	s.note(r.State, r.At)
-	before, repeat := v.index.put(hashID([]byte(r.ID)), newPlace(number, r.State))
+	before, repeat := v.index.put(hashID([]byte(r.ID)), newIndexEntry(number, r.State))
 	switch {
 	case !repeat:
 	case before == number:
@@ -308,7 +308,7 @@ func (v *Volume) count(s *segment, number uint64, r *Record) {
 // append writes lines behind the durable end of the active file.
 func (v *Volume) append(lines []byte) error {
 	if v.broken {
-		if err := v.mend(); err != nil {
+		if err := v.repairActive(); err != nil {
 			return err
 		}
 	}
@@ -343,8 +343,8 @@ func (v *Volume) append(lines []byte) error {
 	return nil
 }
 
-// mend cuts the active file back to what is durable and seals it, so that a failed write or fsync is never built upon.
-func (v *Volume) mend() error {
+// repairActive cuts the active file back to what is durable and seals it, so that a failed write or fsync is never built upon.
+func (v *Volume) repairActive() error {
 	if err := v.closeFile(); err != nil {
 		v.log.Debug("close active dead-letter file", "error", err)
 	}

@@ -20,7 +20,7 @@ func atMostOnce() Config {
 
 func TestAtMostOnceAnnouncesBeforeItSends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.add(1)
 		stop := w.start(atMostOnce())
 		time.Sleep(time.Second)
@@ -31,7 +31,7 @@ func TestAtMostOnceAnnouncesBeforeItSends(t *testing.T) {
 
 func TestAtMostOnceAnnouncesOnlyWhatIsSentAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(ctx context.Context, _ *Compaction) Result {
 			time.Sleep(time.Second)
 			return Result{OK: true}
@@ -49,7 +49,7 @@ func TestAtMostOnceAnnouncesOnlyWhatIsSentAtOnce(t *testing.T) {
 func TestAtMostOnceFailureIsLostNeverADeadLetter(t *testing.T) {
 	for _, class := range []delivery.Class{delivery.ClassTransient, delivery.ClassPermanent, delivery.ClassAuth, delivery.ClassPoison} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newHarness(t)
 			w.deliver = result(Result{Class: class, Status: 500, Reason: "no"})
 			w.add(1)
 			stop := w.start(atMostOnce())
@@ -65,7 +65,7 @@ func TestAtMostOnceFailureIsLostNeverADeadLetter(t *testing.T) {
 
 func TestAtMostOnceAttemptWithoutAnOutcomeIsLostAndNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.add(1)
 		w.prior[1] = Prior{Attempted: true}
 		stop := w.start(atMostOnce())
@@ -79,7 +79,7 @@ func TestAtMostOnceAttemptWithoutAnOutcomeIsLostAndNotRepeated(t *testing.T) {
 func TestAtMostOnceIsNeverSentTwiceThroughCrashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := newDice(3, 4)
-		w := newWorld(t)
+		w := newHarness(t)
 		got := map[string]bool{}
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			w.mu.Lock()
@@ -135,7 +135,7 @@ func TestAtMostOnceIsNeverSentTwiceThroughCrashes(t *testing.T) {
 // A channel may become at-most-once while attempts have failed: another one would be the second.
 func TestWhatWasTriedBeforeTheChannelBecameAtMostOnceIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.add(1)
 		w.prior[1] = Prior{Attempts: 2, Class: delivery.ClassTransient}
 		stop := w.start(atMostOnce())

@@ -11,7 +11,7 @@ import (
 )
 
 type attemptDone struct {
-	w          *work
+	cs         *compactionState
 	deliveries []Delivery
 	res        Result
 	took       time.Duration
@@ -32,45 +32,45 @@ func (r *runner) mayStart() bool {
 
 // startAttempts fills the free slots.
 func (r *runner) startAttempts(now time.Time) {
-	r.gateAt = time.Time{}
+	r.throttleAt = time.Time{}
 	r.giveUpSpent(now)
 	for r.mayStart() && r.sched.ready() {
-		w := r.admitNext(now)
-		if w == nil {
+		cs := r.admitNext(now)
+		if cs == nil {
 			return
 		}
-		if r.atMostOnce() && !w.announced {
+		if r.atMostOnce() && !cs.announced {
 			// The slot is held from here on: only what is sent at once is announced.
-			out := w.newOutcome(r.cfg.Now())
-			r.report(w, delivery.Attempted, []Outcome{out})
+			out := cs.newOutcome(r.cfg.Now())
+			r.report(cs, delivery.Attempted, []Outcome{out})
 			continue
 		}
-		r.launch(w)
+		r.launch(cs)
 	}
 }
 
 // admitNext takes the next work that the gate lets in, nil when it lets in none: then gateAt says when to ask again. While the
 // breaker is open both kinds may ask, since each has its own probe.
-func (r *runner) admitNext(now time.Time) *work {
+func (r *runner) admitNext(now time.Time) *compactionState {
 	kinds := [...]bool{r.sched.next(), false}
-	if r.gate.Open() {
+	if r.throttle.Open() {
 		kinds = [...]bool{false, true}
 	}
 	for i, retry := range kinds {
-		if !r.sched.waits(retry) || (i == 1 && kinds[0] == retry) || r.tooMuch(r.sched.front(retry)) {
+		if !r.sched.waits(retry) || (i == 1 && kinds[0] == retry) || r.exceedsMemory(r.sched.front(retry)) {
 			continue
 		}
-		ok, again := r.gate.Enter(now, retry)
+		ok, again := r.throttle.Enter(now, retry)
 		if ok {
 			return r.sched.pick(retry)
 		}
 		if again.IsZero() && r.sched.inFlight == 0 {
-			again = now.Add(gatePoll) // others keep it busy, and leave it unseen
+			again = now.Add(throttlePoll) // others keep it busy, and leave it unseen
 		}
-		if !again.IsZero() && (r.gateAt.IsZero() || again.Before(r.gateAt)) {
-			r.gateAt = again
+		if !again.IsZero() && (r.throttleAt.IsZero() || again.Before(r.throttleAt)) {
+			r.throttleAt = again
 		}
-		if !r.gate.Open() {
+		if !r.throttle.Open() {
 			return nil
 		}
 	}
@@ -78,11 +78,11 @@ func (r *runner) admitNext(now time.Time) *work {
 }
 
 // launch makes one attempt on its own goroutine; w holds a slot.
-func (r *runner) launch(w *work) {
-	id, first, last, deliveries := w.id, w.first, w.last, w.deliveries
-	r.reserve(w)
+func (r *runner) launch(cs *compactionState) {
+	id, first, last, deliveries := cs.id, cs.first, cs.last, cs.deliveries
+	r.reserve(cs)
 	r.attempts.Go(func() {
-		d := attemptDone{w: w, deliveries: deliveries}
+		d := attemptDone{cs: cs, deliveries: deliveries}
 		if d.deliveries == nil {
 			good, ok, err := r.reload(r.attemptCtx, first)
 			d.deliveries, d.gone, d.err = good, !ok, err
@@ -108,61 +108,61 @@ func (r *runner) launch(w *work) {
 }
 
 func (r *runner) onAttempt(d attemptDone) {
-	w := d.w
+	cs := d.cs
 	now := time.Now()
-	r.reloading, w.reserved = r.reloading-w.reserved, 0
+	r.reloading, cs.reserved = r.reloading-cs.reserved, 0
 	if d.cause == "" {
-		r.gate.Leave(now, d.res, d.made && !d.cutOff, w.retry)
+		r.throttle.Leave(now, d.res, d.made && !d.cutOff, cs.retry)
 	}
-	r.sched.release(w)
+	r.sched.release(cs)
 	if d.gone {
-		r.finish(w)
+		r.finish(cs)
 		return
 	}
 	if d.err != nil || d.notMade {
 		if d.err != nil {
-			w.due = now.Add(time.Second)
+			cs.due = now.Add(time.Second)
 		}
-		if w.backlog {
-			w.backlog = false
+		if cs.backlog {
+			cs.backlog = false
 			r.givingUp--
 		}
-		r.sched.add(w, now)
+		r.sched.add(cs, now)
 		return
 	}
-	if w.deliveries == nil {
-		w.deliveries, w.bytes = d.deliveries, weight(d.deliveries)
-		r.loaded += w.bytes
+	if cs.deliveries == nil {
+		cs.deliveries, cs.bytes = d.deliveries, weight(d.deliveries)
+		r.loaded += cs.bytes
 	}
 	switch {
 	case d.cause != "":
-		r.onBacklog(w, d.cause)
+		r.onBacklog(cs, d.cause)
 	case d.res.OK:
 		r.meter.attempt("delivered", d.took)
-		r.onDelivered(w)
+		r.onDelivered(cs)
 	case d.cutOff && !r.atMostOnce():
 		// Costs no attempt; the delivery stays pending for whoever comes next.
 		r.meter.attempt("cut_off", d.took)
-		r.sched.add(w, now)
+		r.sched.add(cs, now)
 	default:
 		if d.cutOff {
 			d.res = Result{Class: delivery.ClassTransient, Reason: "cut off at shutdown; the destination may have it"}
 		}
-		r.onFailed(w, d)
+		r.onFailed(cs, d)
 	}
 }
 
-func (r *runner) onDelivered(w *work) {
-	w.attempts++
-	w.unreported++
+func (r *runner) onDelivered(cs *compactionState) {
+	cs.attempts++
+	cs.unreported++
 	r.logState(false, "")
-	out := w.newOutcome(r.cfg.Now())
-	r.resolve(w, delivery.Delivered, out)
-	r.unpark(w)
-	r.leaveLanes(w)
+	out := cs.newOutcome(r.cfg.Now())
+	r.resolve(cs, delivery.Delivered, out)
+	r.unpark(cs)
+	r.leaveLanes(cs)
 }
 
-func (r *runner) onFailed(w *work, d attemptDone) {
+func (r *runner) onFailed(cs *compactionState, d attemptDone) {
 	res := d.res
 	if res.Class == delivery.ClassNone || res.Class > delivery.ClassPoison {
 		res.Class = delivery.ClassTransient
@@ -171,87 +171,89 @@ func (r *runner) onFailed(w *work, d attemptDone) {
 	r.meter.attempt(res.Class.String(), d.took)
 	r.logState(true, res.Reason)
 
-	w.attempts++
-	w.unreported++
-	w.failedHere, r.anyFailed = true, true
-	out := w.newOutcome(r.cfg.Now())
+	cs.attempts++
+	cs.unreported++
+	cs.failedHere, r.anyFailed = true, true
+	out := cs.newOutcome(r.cfg.Now())
 	out.Class, out.Status, out.Reason = res.Class, res.Status, res.Reason
-	w.lastFailed = out.At
-	if w.firstFailed.IsZero() {
-		w.firstFailed = out.At
+	cs.lastFailed = out.At
+	if cs.firstFailed.IsZero() {
+		cs.firstFailed = out.At
 	}
-	r.remember(w, out, res.Body)
+	r.remember(cs, out, res.Body)
 
 	if r.atMostOnce() {
-		r.resolve(w, delivery.Lost, out)
+		r.resolve(cs, delivery.Lost, out)
 		return
 	}
 	if res.Class == delivery.ClassPoison {
-		r.giveUp(w, delivery.Poison, res.Class, "the event cannot be encoded for this destination", out)
+		r.giveUp(cs, delivery.Poison, res.Class, "the event cannot be encoded for this destination", out)
 		return
 	}
-	cause := r.spent(w, res.Class)
-	if cause == "" || r.parks(w) {
-		r.retryLater(w, res.Class, res.RetryAfter)
-		r.report(w, delivery.Failed, []Outcome{out})
+	cause := r.spent(cs, res.Class)
+	if cause == "" || r.parks(cs) {
+		r.retryLater(cs, res.Class, res.RetryAfter)
+		r.report(cs, delivery.Failed, []Outcome{out})
 		return
 	}
-	r.giveUp(w, delivery.Dead, res.Class, cause, out)
+	r.giveUp(cs, delivery.Dead, res.Class, cause, out)
 }
 
 // spent says why a delivery is to be given up, "" while it is not. Nothing is given up on the word of an earlier owner alone.
-func (r *runner) spent(w *work, class delivery.Class) string {
-	if !w.failedHere {
+func (r *runner) spent(cs *compactionState, class delivery.Class) string {
+	if !cs.failedHere {
 		return ""
 	}
-	return Spent(r.cfg.Emitter.Retry, w.tried(class))
+	return Spent(r.cfg.Emitter.Retry, cs.tried(class))
 }
 
 // parks tells whether a lane waits for its head instead of letting it become a dead letter. Poison never parks: waiting could
 // not help it. What stands in no lane has nothing that could wait for it.
-func (r *runner) parks(w *work) bool { return w.keys != nil && r.cfg.OnKeyFailure == "park" }
+func (r *runner) parks(cs *compactionState) bool {
+	return cs.keys != nil && r.cfg.OnKeyFailure == "park"
+}
 
-func (r *runner) unpark(w *work) {
-	if w.parked {
-		w.parked = false
+func (r *runner) unpark(cs *compactionState) {
+	if cs.parked {
+		cs.parked = false
 		r.parked--
 	}
 }
 
 // retryLater sets the time of the next attempt.
-func (r *runner) retryLater(w *work, class delivery.Class, asked time.Duration) {
-	next := Next(r.cfg.Emitter.Retry, w.seed, w.tried(class), r.parks(w), asked)
-	if next.Parked && !w.parked {
-		w.parked = true
+func (r *runner) retryLater(cs *compactionState, class delivery.Class, asked time.Duration) {
+	next := Next(r.cfg.Emitter.Retry, cs.seed, cs.tried(class), r.parks(cs), asked)
+	if next.Parked && !cs.parked {
+		cs.parked = true
 		r.parked++
 	}
 	now := time.Now()
-	w.due = now.Add(next.At.Sub(w.lastFailed))
-	r.sched.add(w, now)
-	r.shed(w)
+	cs.due = now.Add(next.At.Sub(cs.lastFailed))
+	r.sched.add(cs, now)
+	r.shed(cs)
 }
 
 // remember keeps the attempt for a dead letter: the last few, with the beginning of the answer, while memory allows; beyond
 // that the last one, without it.
-func (r *runner) remember(w *work, out Outcome, body []byte) {
+func (r *runner) remember(cs *compactionState, out Outcome, body []byte) {
 	a := delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: body}
 	if r.remembered > r.cfg.MemoryBytes/2 {
-		r.forget(w)
+		r.forget(cs)
 		a.Body = nil
 	}
-	if len(w.history) == historyKept {
-		r.remembered -= attemptBytes(w.history[0])
-		w.history = slices.Delete(w.history, 0, 1)
+	if len(cs.history) == historyKept {
+		r.remembered -= attemptBytes(cs.history[0])
+		cs.history = slices.Delete(cs.history, 0, 1)
 	}
 	r.remembered += attemptBytes(a)
-	w.history = append(w.history, a)
+	cs.history = append(cs.history, a)
 }
 
-func (r *runner) forget(w *work) {
-	for i := range w.history {
-		r.remembered -= attemptBytes(w.history[i])
+func (r *runner) forget(cs *compactionState) {
+	for i := range cs.history {
+		r.remembered -= attemptBytes(cs.history[i])
 	}
-	w.history = nil
+	cs.history = nil
 }
 
 func attemptBytes(a delivery.Attempt) int { return 96 + len(a.Reason) + len(a.Body) }

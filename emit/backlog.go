@@ -17,15 +17,15 @@ const backlogAhead = 64
 // an attempt of this Run has shown. They need no failed attempt of their own: with the destination down most get none. What is in
 // flight is left alone.
 func (r *runner) giveUpBacklog(now time.Time) {
-	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || r.gate.Healthy(now) {
+	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || r.throttle.Healthy(now) {
 		return
 	}
 	for r.mayGiveUp() && r.cfg.Overfull() {
-		w := r.sched.takeOldest(func(w *work) bool { return !r.tooMuch(w) })
-		if w == nil {
+		cs := r.sched.takeOldest(func(cs *compactionState) bool { return !r.exceedsMemory(cs) })
+		if cs == nil {
 			return
 		}
-		r.startGivingUp(w, causeBacklog)
+		r.startGivingUp(cs, causeBacklog)
 	}
 }
 
@@ -35,13 +35,13 @@ func (r *runner) mayGiveUp() bool {
 }
 
 // startGivingUp loads the payload of a work that holds a slot and is to become dead letters without another attempt.
-func (r *runner) startGivingUp(w *work, cause string) {
-	w.backlog = true
+func (r *runner) startGivingUp(cs *compactionState, cause string) {
+	cs.backlog = true
 	r.givingUp++
-	first, deliveries := w.first, w.deliveries
-	r.reserve(w)
+	first, deliveries := cs.first, cs.deliveries
+	r.reserve(cs)
 	r.attempts.Go(func() {
-		d := attemptDone{w: w, deliveries: deliveries, cause: cause}
+		d := attemptDone{cs: cs, deliveries: deliveries, cause: cause}
 		if d.deliveries == nil {
 			good, ok, err := r.reload(r.attemptCtx, first)
 			d.deliveries, d.gone, d.err = good, !ok, err
@@ -51,28 +51,28 @@ func (r *runner) startGivingUp(w *work, cause string) {
 }
 
 // onBacklog gives a work up whose payload is loaded.
-func (r *runner) onBacklog(w *work, cause string) {
-	out := w.newOutcome(r.cfg.Now())
-	if n := len(w.history); n > 0 {
-		out.Status, out.Reason = w.history[n-1].Status, w.history[n-1].Reason
+func (r *runner) onBacklog(cs *compactionState, cause string) {
+	out := cs.newOutcome(r.cfg.Now())
+	if n := len(cs.history); n > 0 {
+		out.Status, out.Reason = cs.history[n-1].Status, cs.history[n-1].Reason
 	}
-	r.giveUp(w, delivery.Dead, delivery.ClassTransient, cause, out)
+	r.giveUp(cs, delivery.Dead, delivery.ClassTransient, cause, out)
 }
 
 // takeOldest takes about the oldest work that waits, if it is to be taken, and gives it a slot: retries first, since they have been here
 // longest.
-func (s *schedule) takeOldest(take func(*work) bool) (w *work) {
+func (s *schedule) takeOldest(take func(*compactionState) bool) (cs *compactionState) {
 	switch again, waiting := s.again.len(), len(s.waiting); {
 	case again > 0 && take(s.again.front()):
-		w = s.again.pop()
+		cs = s.again.pop()
 	case again == 0 && waiting > 0 && take(s.waiting[0]):
-		w = heap.Pop(&s.waiting).(*work)
+		cs = heap.Pop(&s.waiting).(*compactionState)
 	case again+waiting == 0 && s.first.len() > 0 && take(s.first.front()):
-		w = s.first.pop()
+		cs = s.first.pop()
 	default:
 		return nil
 	}
 	s.inFlight++
-	w.retry = false
-	return w
+	cs.retry = false
+	return cs
 }

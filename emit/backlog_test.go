@@ -16,7 +16,7 @@ import (
 // what is left waits as it did, and is delivered once the destination is back.
 func TestTooMuchUndeliveredBecomesDeadLettersOldestFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		var down atomic.Bool
 		down.Store(true)
 		w.deliver = func(_ context.Context, _ *Compaction) Result {
@@ -68,7 +68,7 @@ func TestTooMuchUndeliveredBecomesDeadLettersOldestFirst(t *testing.T) {
 
 func TestABacklogOfADestinationThatWorksIsLeftAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		for range 50 {
 			w.add(1)
 		}

@@ -7,14 +7,15 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"penstock/delivery"
 	"penstock/internal/spec"
 )
 
 // Seed is a delivery's share of the jitter: the same for the compaction that begins at the sequence number first on every node.
-func Seed(channelIndex, emitterIndex, first uint64) uint64 {
+func Seed(ref delivery.EmitterRef, first uint64) uint64 {
 	var b [24]byte
-	binary.LittleEndian.PutUint64(b[0:], channelIndex)
-	binary.LittleEndian.PutUint64(b[8:], emitterIndex)
+	binary.LittleEndian.PutUint64(b[0:], ref.ChannelIndex)
+	binary.LittleEndian.PutUint64(b[8:], ref.EmitterIndex)
 	binary.LittleEndian.PutUint64(b[16:], first)
 	return xxhash.Sum64(b[:])
 }

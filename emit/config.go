@@ -6,13 +6,14 @@ import (
 	"log/slog"
 	"time"
 
+	"penstock/delivery"
 	"penstock/internal/spec"
 )
 
 // Config says which emitter a Run is and within which bounds it works.
 type Config struct {
-	Channel                    string
-	ChannelIndex, EmitterIndex uint64
+	Channel string
+	delivery.EmitterRef
 	// Emitter is the emitter's spec after defaults: Retry, Concurrency and DeadLetter are read here.
 	Emitter      spec.Emitter
 	Semantics    spec.Semantics
@@ -31,14 +32,14 @@ type Config struct {
 	// Defaults 3 ms and 1024.
 	OutcomeLinger time.Duration
 	OutcomeBatch  int
-	// OutcomeApart is how far apart the proposals of a busy emitter begin that nothing waits for: a crash repeats what it delivered in
+	// OutcomeInterval is how far apart the proposals of a busy emitter begin that nothing waits for: a crash repeats what it delivered in
 	// that time. Default 50 ms.
-	OutcomeApart time.Duration
+	OutcomeInterval time.Duration
 	// Grace is how long attempts in flight may go on after Run was told to end; then they are cut off, which costs no attempt.
-	// Default 2 s. HandoverGrace is the same when it ends by ErrHandsOver, so that what the destination is slow to answer is not
+	// Default 2 s. HandoverGrace is the same when it ends by ErrHandover, so that what the destination is slow to answer is not
 	// sent again by the next Run: default 10 s. Drain is how long known outcomes may take to be committed after that. Default 5 s.
 	Grace, HandoverGrace, Drain time.Duration
-	// Hurry, once closed, leaves what is in flight no more than Grace, also when Run was told to end by ErrHandsOver before.
+	// Hurry, once closed, leaves what is in flight no more than Grace, also when Run was told to end by ErrHandover before.
 	Hurry <-chan struct{}
 	// Now is the cluster's clock, for what is recorded and for ttl. Default time.Now. Waits use the local monotonic clock.
 	Now func() time.Time
@@ -53,10 +54,10 @@ type Config struct {
 type Deps struct {
 	Source      Source
 	Proposer    Proposer
-	DeadLetters DeadLetters
+	DeadLetters DeadLetterWriter
 	Lease       Lease
 	Sink        Sink
-	Gate        *Gate        // nil: one of its own; share it with the Replayer of the emitter
+	Throttle    *Throttle    // nil: one of its own; share it with the Replayer of the emitter
 	Metrics     *Metrics     // nil: none
 	Logger      *slog.Logger // nil: none
 }
@@ -74,8 +75,8 @@ func (c Config) withDefaults() Config {
 	if c.OutcomeBatch == 0 {
 		c.OutcomeBatch = 1024
 	}
-	if c.OutcomeApart == 0 {
-		c.OutcomeApart = 50 * time.Millisecond
+	if c.OutcomeInterval == 0 {
+		c.OutcomeInterval = 50 * time.Millisecond
 	}
 	if c.Grace == 0 {
 		c.Grace = 2 * time.Second

@@ -120,7 +120,7 @@ func runBehaviour(t *testing.T, order spec.Order, row behaviour) {
 		cfg.Emitter.Retry.Backoff = spec.Backoff{Min: spec.Duration(20 * time.Millisecond), Max: spec.Duration(1200 * time.Millisecond), Jitter: 0.2}
 		return cfg
 	}
-	bad, good := newWorld(t), newWorld(t)
+	bad, good := newHarness(t), newHarness(t)
 	bad.add(1, 7)
 	for range 20 {
 		good.add(1, 7)
@@ -187,7 +187,7 @@ func TestAMovedAddressIsFoundAgain(t *testing.T) {
 	first := httptest.NewServer(&server)
 	_, port, err := net.SplitHostPort(first.Listener.Addr().String())
 	require.NoError(t, err)
-	w := newWorld(t)
+	w := newHarness(t)
 	w.add(1)
 	cfg := quick("http://localhost:" + port + "/hook/it")
 	stop := w.startWith(cfg, webhookSink(t, cfg))

@@ -46,7 +46,7 @@ func TestL17NonIdempotentConsumerUnderAtLeastOnce(t *testing.T) {
 	web := httptest.NewServer(&server)
 	defer web.Close()
 	server.Script("it", destination.Step{Fault: destination.Close, Times: 2}, destination.Step{})
-	w := newWorld(t)
+	w := newHarness(t)
 	w.add(1)
 	cfg := quick(web.URL + "/hook/it")
 	cfg.Emitter.IdempotentBy = "none"
@@ -90,7 +90,7 @@ func TestL17UnboundedBudget(t *testing.T) {
 
 func TestL17PoisonRetriedOrWithoutAQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(1)
+		w, g := newHarness(t), newGraveyard(1)
 		w.add(2)
 		w.compactions[0].Deliveries[0].Poison = true
 		stop := w.start(config())
@@ -113,14 +113,14 @@ func TestL17PoisonRetriedOrWithoutAQueue(t *testing.T) {
 func TestL17NonTransactionalMarkAroundANonIdempotentProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// Process, mark, ack: what is marked done was taken by the destination, and a crash in between repeats under the same id.
-		w := newWorld(t)
+		w := newHarness(t)
 		w.add(1)
 		stop := w.start(config())
 		time.Sleep(time.Second)
 		noError(t, stop)
 		require.Equal(t, []string{"send c1", "delivered 1-1"}, w.events())
 		// Where a repeat would do harm the channel says at-most-once: the mark is committed before, and there is no second attempt.
-		w = newWorld(t)
+		w = newHarness(t)
 		w.add(1)
 		w.deliver = result(transient())
 		stop = w.start(atMostOnce())
@@ -134,7 +134,7 @@ func TestL17OrderAssumedWhereTheChannelGivesNone(t *testing.T) {
 	require.ErrorContains(t, channel(func(c *spec.Channel) { c.Order = "" }), "order")
 	synctest.Test(t, func(t *testing.T) {
 		for order, overtakes := range map[spec.Order]bool{spec.OrderNone: true, spec.OrderKey: false, spec.OrderTotal: false} {
-			w := newWorld(t)
+			w := newHarness(t)
 			w.deliver = func(ctx context.Context, c *Compaction) Result {
 				if c.First == 1 && time.Since(w.began) < 10*time.Second {
 					return transient()

@@ -37,7 +37,7 @@ func (c Config) graceOf(ctx context.Context) time.Duration {
 		return c.Grace
 	default:
 	}
-	if errors.Is(context.Cause(ctx), ErrHandsOver) {
+	if errors.Is(context.Cause(ctx), ErrHandover) {
 		return c.HandoverGrace
 	}
 	return c.Grace
@@ -57,8 +57,8 @@ func (r *runner) beginStop(now time.Time, grace time.Duration) {
 	kept := r.outbox[:0]
 	for _, rep := range r.outbox {
 		if rep.kind == delivery.Attempted {
-			r.gate.Leave(now, Result{}, false, rep.w.retry)
-			r.sched.release(rep.w)
+			r.throttle.Leave(now, Result{}, false, rep.cs.retry)
+			r.sched.release(rep.cs)
 			r.awaited--
 			continue
 		}
@@ -83,7 +83,7 @@ func (r *runner) drained(now time.Time) (bool, error) {
 	if now.Before(r.stop.drainAt) {
 		return false, nil
 	}
-	r.stopWork()
+	r.stopWrites()
 	return true, r.notDrained()
 }
 
@@ -93,8 +93,8 @@ func (r *runner) reportUnwritten() {
 	for _, l := range r.letters {
 		if l.outcome.Attempts > 0 {
 			out := l.outcome
-			out.First, out.Last = l.w.first, l.w.last
-			r.report(l.w, delivery.Failed, []Outcome{out})
+			out.First, out.Last = l.cs.first, l.cs.last
+			r.report(l.cs, delivery.Failed, []Outcome{out})
 		}
 	}
 	r.letters = nil

@@ -16,13 +16,13 @@ import (
 
 func TestB56FailingEmitterSlowsNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bad, hanging, good := newWorld(t), newWorld(t), newWorld(t)
+		bad, hanging, good := newHarness(t), newHarness(t), newHarness(t)
 		bad.deliver = result(transient())
 		hanging.deliver = func(ctx context.Context, _ *Compaction) Result {
 			sleep(ctx, 14*time.Second)
 			return Result{OK: ctx.Err() == nil}
 		}
-		worlds := []*world{bad, hanging, good}
+		worlds := []*harness{bad, hanging, good}
 		var stops []func() error
 		for _, w := range worlds {
 			stops = append(stops, w.start(config()))
@@ -48,7 +48,7 @@ func TestB56FailingEmitterSlowsNoOther(t *testing.T) {
 
 func TestFirstAttemptsAreNotStuckBehindRetries(t *testing.T) { // B56
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(ctx context.Context, c *Compaction) Result {
 			if c.First <= 200 && c.First%2 == 1 { // these hang, then fail; the destination works for the others
 				sleep(ctx, 10*time.Second)
@@ -78,10 +78,10 @@ func TestRetriesHoldAtMostHalfOfTheSlotsWhileFirstAttemptsWait(t *testing.T) {
 	s := schedule{slots: 8}
 	now := time.Now()
 	for i := range 20 {
-		s.add(&work{first: uint64(i), attempts: 1}, now)
-		s.add(&work{first: uint64(100 + i)}, now)
+		s.add(&compactionState{first: uint64(i), attempts: 1}, now)
+		s.add(&compactionState{first: uint64(100 + i)}, now)
 	}
-	var picked []*work
+	var picked []*compactionState
 	for s.ready() {
 		picked = append(picked, s.pick(s.next()))
 	}
@@ -96,8 +96,8 @@ func TestRetriesHoldAtMostHalfOfTheSlotsWhileFirstAttemptsWait(t *testing.T) {
 	}
 	one := schedule{slots: 1}
 	for i := range 4 {
-		one.add(&work{first: uint64(i), attempts: 1}, now)
-		one.add(&work{first: uint64(100 + i)}, now)
+		one.add(&compactionState{first: uint64(i), attempts: 1}, now)
+		one.add(&compactionState{first: uint64(100 + i)}, now)
 	}
 	var kinds []bool
 	for range 6 {
@@ -110,7 +110,7 @@ func TestRetriesHoldAtMostHalfOfTheSlotsWhileFirstAttemptsWait(t *testing.T) {
 
 func TestWindowBoundsWhatIsReadAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			if c.First == 1 {
 				return transient()
@@ -137,7 +137,7 @@ func TestWindowBoundsWhatIsReadAhead(t *testing.T) {
 // hold the window could then never be resolved.
 func TestNothingIsReportedBeyondTheWindow(t *testing.T) {
 	const window = 55
-	refuse := func(w *world) func([]Outcome) error {
+	refuse := func(w *harness) func([]Outcome) error {
 		return func(outcomes []Outcome) error {
 			low := uint64(0)
 			for w.resolved[low+1] != 0 {
@@ -151,17 +151,17 @@ func TestNothingIsReportedBeyondTheWindow(t *testing.T) {
 			return nil
 		}
 	}
-	for name, before := range map[string]func(w *world){
-		"an earlier run has resolved what lies between": func(w *world) {
+	for name, before := range map[string]func(w *harness){
+		"an earlier run has resolved what lies between": func(w *harness) {
 			for seq := uint64(11); seq <= 60; seq++ {
 				w.resolved[seq] = delivery.Delivered
 			}
 		},
-		"a part of a compaction ends within it": func(w *world) { w.compactions[5].Deliveries[7].Poison = true },
+		"a part of a compaction ends within it": func(w *harness) { w.compactions[5].Deliveries[7].Poison = true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
+				w := newHarness(t)
 				w.deliver = func(_ context.Context, c *Compaction) Result {
 					if c.First == 1 && time.Since(w.began) < time.Minute {
 						return transient()
@@ -188,7 +188,7 @@ func TestNothingIsReportedBeyondTheWindow(t *testing.T) {
 
 func TestConcurrencyIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		var now, most atomic.Int64
 		w.deliver = func(context.Context, *Compaction) Result {
 			if n := now.Add(1); n > most.Load() {
@@ -211,7 +211,7 @@ func TestConcurrencyIsBounded(t *testing.T) {
 func TestPayloadOfWaitingDeliveriesIsShedAndReadAgain(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newHarness(t)
 			w.deliver = result(Result{Class: delivery.ClassTransient, Reason: "503", Body: make([]byte, 1024)})
 			cfg := config()
 			cfg.Order = order
@@ -220,7 +220,7 @@ func TestPayloadOfWaitingDeliveriesIsShedAndReadAgain(t *testing.T) {
 				w.add(1, 9)
 				w.compactions[len(w.compactions)-1].Deliveries[0].Event.Data = make([]byte, 1000)
 			}
-			r := newRunner(t.Context(), cfg.withDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w, Gate: newGate(cfg.Emitter, 0, 1<<20)})
+			r := newRunner(t.Context(), cfg.withDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w, Throttle: newThrottle(cfg.Emitter, 0, 1<<20)})
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan error, 1)
 			go func() { ended <- r.loop(ctx) }()
@@ -244,7 +244,7 @@ func TestPayloadOfWaitingDeliveriesIsShedAndReadAgain(t *testing.T) {
 
 func TestS07DeliveryResumesByItselfAfterALongOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(Result{Class: delivery.ClassTransient, Reason: "connection refused"})
 		for range 50 {
 			w.add(1)
@@ -262,7 +262,7 @@ func TestS07DeliveryResumesByItselfAfterALongOutage(t *testing.T) {
 
 func TestCompactionResolvedByAnOperatorWhileItWaitedIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(transient())
 		cfg := config()
 		cfg.MemoryBytes = 1 // everything that waits is read again

@@ -14,26 +14,28 @@ import "penstock/internal/spec"
 // lane been sent before that, a crash could make the earlier one arrive for the first time after it.
 type lanes struct {
 	order spec.Order
-	byKey map[uint64][]*work
+	byKey map[uint64][]*compactionState
 }
 
-func newLanes(order spec.Order) *lanes { return &lanes{order: order, byKey: map[uint64][]*work{}} }
+func newLanes(order spec.Order) *lanes {
+	return &lanes{order: order, byKey: map[uint64][]*compactionState{}}
+}
 
 // enter puts w at the end of its lanes and tells whether it may go at once.
-func (l *lanes) enter(w *work) bool {
-	w.keys = l.keysOf(w.deliveries)
-	for _, k := range w.keys {
+func (l *lanes) enter(cs *compactionState) bool {
+	cs.keys = l.keysOf(cs.deliveries)
+	for _, k := range cs.keys {
 		if len(l.byKey[k]) > 0 {
-			w.blocked++
+			cs.blocked++
 		}
-		l.byKey[k] = append(l.byKey[k], w)
+		l.byKey[k] = append(l.byKey[k], cs)
 	}
-	return w.blocked == 0
+	return cs.blocked == 0
 }
 
 // leave takes w, which stands first in all its lanes, out of them, and returns those that may go now.
-func (l *lanes) leave(w *work) (free []*work) {
-	for _, k := range w.keys {
+func (l *lanes) leave(cs *compactionState) (free []*compactionState) {
+	for _, k := range cs.keys {
 		rest := l.byKey[k][1:]
 		if len(rest) == 0 {
 			delete(l.byKey, k)
@@ -44,7 +46,7 @@ func (l *lanes) leave(w *work) (free []*work) {
 			free = append(free, rest[0])
 		}
 	}
-	w.keys = nil
+	cs.keys = nil
 	return free
 }
 

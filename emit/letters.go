@@ -6,21 +6,21 @@ import (
 	"penstock/delivery"
 )
 
-// letter is a work that is given up and whose records are not on disk yet.
-type letter struct {
-	w       *work
+// unwrittenLetter is a work that is given up and whose records are not on disk yet.
+type unwrittenLetter struct {
+	cs      *compactionState
 	kind    delivery.Kind
 	outcome Outcome
 	cause   string
 }
 
 // giveUp sends a work to the volume; its outcome is proposed only after the records are on disk (I8).
-func (r *runner) giveUp(w *work, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
+func (r *runner) giveUp(cs *compactionState, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
 	out.Class = class
 	if out.Reason == "" {
 		out.Reason = cause
 	}
-	r.letters = append(r.letters, letter{w: w, kind: kind, outcome: out, cause: cause})
+	r.letters = append(r.letters, unwrittenLetter{cs: cs, kind: kind, outcome: out, cause: cause})
 }
 
 // lettersFull tells whether so much waits for the volume that nothing more should be started.
@@ -36,7 +36,7 @@ func (r *runner) flushLetters(now time.Time) {
 	for i := range r.writing {
 		records = r.appendRecords(records, &r.writing[i])
 	}
-	r.helpers.Go(func() { r.written <- r.deps.DeadLetters.Write(r.workCtx, records) })
+	r.helpers.Go(func() { r.written <- r.deps.DeadLetters.Write(r.writeCtx, records) })
 }
 
 func (r *runner) onWritten(err error) {
@@ -61,21 +61,21 @@ func (r *runner) onWritten(err error) {
 	}
 	r.writeErrs, r.lettersAt = 0, time.Time{}
 	for _, l := range letters {
-		r.resolve(l.w, l.kind, l.outcome)
+		r.resolve(l.cs, l.kind, l.outcome)
 	}
 }
 
-func (r *runner) appendRecords(records []DeadLetter, l *letter) []DeadLetter {
-	for _, d := range l.w.deliveries {
+func (r *runner) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadLetter {
+	for _, d := range l.cs.deliveries {
 		records = append(records, DeadLetter{
 			Channel: r.cfg.Channel, Emitter: r.cfg.Emitter.Name,
-			ChannelIndex: r.cfg.ChannelIndex, EmitterIndex: r.cfg.EmitterIndex,
-			Node: r.cfg.Node, Epoch: r.cfg.Epoch,
-			CompactionID: l.w.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
+			EmitterRef: r.cfg.EmitterRef,
+			Node:       r.cfg.Node, Epoch: r.cfg.Epoch,
+			CompactionID: l.cs.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
 			Poison: l.kind == delivery.Poison, Class: l.outcome.Class, Status: l.outcome.Status,
 			Cause: l.cause, Reason: l.outcome.Reason,
-			Attempts: l.w.attempts, History: l.w.history,
-			FirstFailed: l.w.firstFailed, LastFailed: l.w.lastFailed, At: l.outcome.At,
+			Attempts: l.cs.attempts, History: l.cs.history,
+			FirstFailed: l.cs.firstFailed, LastFailed: l.cs.lastFailed, At: l.outcome.At,
 			Limits: delivery.Limits{
 				TTL:         time.Duration(r.cfg.Emitter.Retry.TTL),
 				MaxAttempts: r.cfg.Emitter.Retry.MaxAttempts,

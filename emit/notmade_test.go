@@ -17,7 +17,7 @@ import (
 func TestWhatWasNeverSentIsNoAttempt(t *testing.T) {
 	for _, semantics := range []spec.Semantics{spec.AtLeastOnce, spec.AtMostOnce} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newHarness(t)
 			tries := 0
 			w.deliver = func(context.Context, *Compaction) Result {
 				if tries++; tries <= 5 {

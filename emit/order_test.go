@@ -15,7 +15,7 @@ import (
 
 func TestFailingKeyBlocksOnlyItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		down := true
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			w.mu.Lock()
@@ -49,7 +49,7 @@ func TestFailingKeyBlocksOnlyItself(t *testing.T) {
 
 func TestEventsWithoutAKeyAreBoundToNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			if c.First == 1 {
 				return transient()
@@ -69,7 +69,7 @@ func TestEventsWithoutAKeyAreBoundToNothing(t *testing.T) {
 
 func TestCompactionOfSeveralKeysWaitsForAllOfThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			time.Sleep(time.Second)
 			return Result{OK: true}
@@ -97,7 +97,7 @@ func TestB13NoInversionUnderRetryInOrderedModes(t *testing.T) {
 		for _, concurrency := range []int{1, 16} {
 			t.Run(fmt.Sprint(order, concurrency), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w := newWorld(t)
+					w := newHarness(t)
 					failed := map[string]bool{}
 					w.deliver = func(_ context.Context, c *Compaction) Result {
 						w.mu.Lock()
@@ -118,12 +118,12 @@ func TestB13NoInversionUnderRetryInOrderedModes(t *testing.T) {
 					noError(t, stop)
 					last := map[uint64]uint64{}
 					for _, s := range w.sends {
-						lane := uint64(0)
+						probeIndex := uint64(0)
 						if order == spec.OrderKey {
-							lane = (s.seqs[0] - 1) % 7
+							probeIndex = (s.seqs[0] - 1) % 7
 						}
-						require.GreaterOrEqual(t, s.seqs[0], last[lane], "inversion in lane %d", lane)
-						last[lane] = s.seqs[0]
+						require.GreaterOrEqual(t, s.seqs[0], last[probeIndex], "inversion in lane %d", probeIndex)
+						last[probeIndex] = s.seqs[0]
 					}
 					require.Equal(t, delivery.Delivered, w.kind(1000))
 				})
@@ -134,7 +134,7 @@ func TestB13NoInversionUnderRetryInOrderedModes(t *testing.T) {
 
 func TestKeyIsSkippedOnlyAfterItsDeadLetterIsCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			if c.First == 1 {
 				return Result{Class: delivery.ClassPermanent, Status: 400}
@@ -154,7 +154,7 @@ func TestKeyIsSkippedOnlyAfterItsDeadLetterIsCommitted(t *testing.T) {
 
 func TestParkedKeyWaitsAtTheSlowestPaceAndGoesOnWhenMended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 404})
 		cfg := config()
 		cfg.Order, cfg.OnKeyFailure = spec.OrderKey, "park"
@@ -178,7 +178,7 @@ func TestOrderHoldsThroughCrashesOfTheOwner(t *testing.T) {
 	// A Run is cut off again and again; what was sent and not committed is sent again. First arrivals stay in order.
 	synctest.Test(t, func(t *testing.T) {
 		rng := newDice(1, 2)
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			w.mu.Lock()
 			fail := rng.roll(4) == 0

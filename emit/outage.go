@@ -21,27 +21,27 @@ const outageMarks = 16
 // since each probe that failed says the same of all that wait. max_attempts needs attempts.
 func (r *runner) giveUpSpent(now time.Time) {
 	ttl := time.Duration(r.cfg.Emitter.Retry.TTL)
-	since, open := r.gate.OpenSince()
+	since, open := r.throttle.OpenSince()
 	if !open || ttl <= 0 || !r.anyFailed || r.atMostOnce() {
 		r.outage.marks = nil
 		return
 	}
 	r.markOutage(now, ttl)
 	for r.mayGiveUp() {
-		w := r.sched.takeFront(func(w *work) bool { return r.outlived(w, since, now, ttl) })
-		if w == nil {
+		cs := r.sched.takeFront(func(cs *compactionState) bool { return r.outlived(cs, since, now, ttl) })
+		if cs == nil {
 			return
 		}
-		r.startGivingUp(w, fmt.Sprintf("retry.ttl %s used up after %d attempts, the last of it behind an open breaker", ttl, w.attempts))
+		r.startGivingUp(cs, fmt.Sprintf("retry.ttl %s used up after %d attempts, the last of it behind an open breaker", ttl, cs.attempts))
 	}
 }
 
-func (r *runner) outlived(w *work, since, now time.Time, ttl time.Duration) bool {
-	if r.parks(w) || r.tooMuch(w) {
+func (r *runner) outlived(cs *compactionState, since, now time.Time, ttl time.Duration) bool {
+	if r.parks(cs) || r.exceedsMemory(cs) {
 		return false
 	}
-	own := w.failedHere && r.cfg.Now().Sub(w.firstFailed) >= ttl
-	return own || (now.Sub(since) >= ttl && w.last <= r.outage.tipAt(now.Add(-ttl)))
+	own := cs.failedHere && r.cfg.Now().Sub(cs.firstFailed) >= ttl
+	return own || (now.Sub(since) >= ttl && cs.last <= r.outage.tipAt(now.Add(-ttl)))
 }
 
 // markOutage notes how far the deliveries reach. Everything before the oldest work here is resolved, so the tip is at least as many
@@ -74,13 +74,13 @@ func (o *outage) tipAt(at time.Time) (tip uint64) {
 }
 
 // takeFront takes a work that may be started, and is at the front of its queue, if it is to be taken, and gives it a slot.
-func (s *schedule) takeFront(take func(*work) bool) *work {
-	for _, q := range [...]*fifo[*work]{&s.again, &s.first} {
+func (s *schedule) takeFront(take func(*compactionState) bool) *compactionState {
+	for _, q := range [...]*fifo[*compactionState]{&s.again, &s.first} {
 		if q.len() > 0 && take(q.front()) {
-			w := q.pop()
+			cs := q.pop()
 			s.inFlight++
-			w.retry = false
-			return w
+			cs.retry = false
+			return cs
 		}
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func (w *world) pending() uint64 {
+func (w *harness) pending() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := 0
@@ -23,7 +23,7 @@ func (w *world) pending() uint64 {
 	return uint64(n - len(w.resolved))
 }
 
-func (w *world) dead() int {
+func (w *harness) dead() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := 0
@@ -39,7 +39,7 @@ func (w *world) dead() int {
 // and what comes later has the whole of it.
 func TestTheBudgetEndsBehindAnOpenBreaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(transient())
 		for range 1000 {
 			w.add(1)
@@ -74,7 +74,7 @@ func TestTheBudgetEndsBehindAnOpenBreaker(t *testing.T) {
 func TestNothingIsGivenUpWithinTheTTLOrWhereItParks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, park := range []bool{false, true} {
-			w := newWorld(t)
+			w := newHarness(t)
 			var down atomic.Bool
 			down.Store(true)
 			w.deliver = func(context.Context, *Compaction) Result {
@@ -107,7 +107,7 @@ func TestNothingIsGivenUpWithinTheTTLOrWhereItParks(t *testing.T) {
 // Payload that was shed is counted before it is read again: a few large compactions are not held in every slot at once.
 func TestWhatIsReadAgainCountsAgainstMemoryBeforeItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		var now, most atomic.Int64
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			most.Store(max(most.Load(), now.Add(int64(weight(c.Deliveries)))))
@@ -136,14 +136,14 @@ func TestWhatIsReadAgainCountsAgainstMemoryBeforeItIs(t *testing.T) {
 
 // slowVolume takes a while for each write, and notes how much the largest was.
 type slowVolume struct {
-	*world
+	*harness
 	most int // of letters in one write; writes come one at a time
 }
 
 func (v *slowVolume) Write(ctx context.Context, letters []DeadLetter) error {
 	v.most = max(v.most, len(letters))
 	time.Sleep(time.Second)
-	return v.world.Write(ctx, letters)
+	return v.harness.Write(ctx, letters)
 }
 
 // What is given up is held until the volume has it: while it writes, no more is read again than there is memory for.
@@ -154,7 +154,7 @@ func TestWhatWaitsForTheVolumeCountsAgainstMemory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
+				w := newHarness(t)
 				w.deliver = result(transient())
 				for range 200 {
 					w.add(10)
@@ -162,7 +162,7 @@ func TestWhatWaitsForTheVolumeCountsAgainstMemory(t *testing.T) {
 				cfg := config()
 				cfg.Pending, cfg.MemoryBytes = w.pending, 4*weight(w.compactions[0].Deliveries)
 				change(&cfg)
-				v := &slowVolume{world: w}
+				v := &slowVolume{harness: w}
 				ctx, cancel := context.WithCancel(t.Context())
 				ended := make(chan error, 1)
 				go func() { ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: v, Lease: w, Sink: w}) }()

@@ -13,7 +13,7 @@ import (
 
 // report is what is to be committed about a work, in one proposal.
 type report struct {
-	w        *work
+	cs       *compactionState
 	kind     delivery.Kind
 	outcomes []Outcome
 	n        int // deliveries that it resolves
@@ -21,45 +21,45 @@ type report struct {
 
 // newOutcome begins a report of the whole work. At grows from report to report of a work, so that the state machine can tell
 // a repeat after an unknown result from a new one.
-func (w *work) newOutcome(now time.Time) Outcome {
-	if !now.After(w.lastFailed) {
-		now = w.lastFailed.Add(1)
+func (cs *compactionState) newOutcome(now time.Time) Outcome {
+	if !now.After(cs.lastFailed) {
+		now = cs.lastFailed.Add(1)
 	}
-	out := Outcome{First: w.first, Last: w.last, Attempts: w.unreported, At: now}
+	out := Outcome{First: cs.first, Last: cs.last, Attempts: cs.unreported, At: now}
 	return out
 }
 
 // resolve reports the end of a work whose deliveries are loaded: one outcome for each unbroken stretch of them.
-func (r *runner) resolve(w *work, kind delivery.Kind, like Outcome) {
-	parts := stretches(w.deliveries)
+func (r *runner) resolve(cs *compactionState, kind delivery.Kind, like Outcome) {
+	parts := stretches(cs.deliveries)
 	outcomes := make([]Outcome, len(parts))
 	for i, p := range parts {
 		out := like
 		out.First, out.Last = p.first, p.last
 		if kind == delivery.Dead || kind == delivery.Poison {
-			out.Positions, out.CompactionID = p.positions, w.id
+			out.Positions, out.CompactionID = p.positions, cs.id
 		}
 		outcomes[i] = out
 	}
-	n := len(w.deliveries)
-	r.unload(w)
-	r.report(w, kind, outcomes)
+	n := len(cs.deliveries)
+	r.unload(cs)
+	r.report(cs, kind, outcomes)
 	r.outbox[len(r.outbox)-1].n = n
 }
 
 // report queues outcomes for the next proposal. Reports of one work are committed in the order in which they are made.
-func (r *runner) report(w *work, kind delivery.Kind, outcomes []Outcome) {
+func (r *runner) report(cs *compactionState, kind delivery.Kind, outcomes []Outcome) {
 	for i := range outcomes {
 		outcomes[i].Kind = kind
 	}
-	w.unreported = 0
+	cs.unreported = 0
 	if len(r.outbox) == 0 {
 		r.outboxSince = time.Now()
 	}
 	if awaited(kind) {
 		r.awaited++
 	}
-	r.outbox = append(r.outbox, report{w: w, kind: kind, outcomes: outcomes})
+	r.outbox = append(r.outbox, report{cs: cs, kind: kind, outcomes: outcomes})
 }
 
 // busyDeliveries is how many deliveries a proposal is about from which on the emitter counts as busy.
@@ -70,7 +70,7 @@ const busyDeliveries = 16
 // outcome that says delivered or failed; what somebody waits for (an announcement, an end that frees a lane) never keeps it.
 func (r *runner) outboxDue() time.Time {
 	due := r.outboxSince.Add(r.cfg.OutcomeLinger)
-	if apart := r.proposedAt.Add(r.cfg.OutcomeApart); r.busy && r.awaited == 0 && apart.After(due) {
+	if apart := r.proposedAt.Add(r.cfg.OutcomeInterval); r.busy && r.awaited == 0 && apart.After(due) {
 		return apart
 	}
 	return due
@@ -100,7 +100,7 @@ func (r *runner) flushOutcomes(now time.Time) {
 	r.outboxSince, r.proposedAt = now, now
 	// In log order, each work's own reports still as they were made: the state machine moves a mark over what is resolved in order, and
 	// keeps a bit for each delivery that is not.
-	slices.SortStableFunc(r.proposing, func(a, b report) int { return cmp.Compare(a.w.first, b.w.first) })
+	slices.SortStableFunc(r.proposing, func(a, b report) int { return cmp.Compare(a.cs.first, b.cs.first) })
 	deliveries := 0
 	var outcomes []Outcome
 	for i := range r.proposing {
@@ -126,14 +126,14 @@ const proposeTimeout = 10 * time.Second
 func (r *runner) propose(outcomes []Outcome) error {
 	var last error
 	for failures := 0; ; {
-		if r.workCtx.Err() != nil {
-			return errors.Join(r.workCtx.Err(), last)
+		if r.writeCtx.Err() != nil {
+			return errors.Join(r.writeCtx.Err(), last)
 		}
 		if !r.deps.Lease.Valid() {
-			sleep(r.workCtx, leasePoll)
+			sleep(r.writeCtx, leasePoll)
 			continue
 		}
-		ctx, cancel := context.WithTimeout(r.workCtx, proposeTimeout)
+		ctx, cancel := context.WithTimeout(r.writeCtx, proposeTimeout)
 		err := r.deps.Proposer.Propose(ctx, outcomes)
 		cancel()
 		if err == nil {
@@ -152,7 +152,7 @@ func (r *runner) propose(outcomes []Outcome) error {
 		if failures++; failures == 1 {
 			r.log.Warn("outcomes cannot be committed, trying on", "error", err)
 		}
-		sleep(r.workCtx, pause(20*time.Millisecond, 2*time.Second, failures))
+		sleep(r.writeCtx, pause(20*time.Millisecond, 2*time.Second, failures))
 	}
 }
 
@@ -172,11 +172,11 @@ func (r *runner) onProposed(err error) {
 	for _, rep := range reports {
 		switch {
 		case rep.kind == delivery.Attempted:
-			rep.w.announced = true
-			r.launch(rep.w)
+			rep.cs.announced = true
+			r.launch(rep.cs)
 		case rep.kind.Final():
 			r.meter.resolved(rep.kind, rep.n)
-			r.finish(rep.w)
+			r.finish(rep.cs)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 // proposals notes when each proposal came.
 type proposals struct{ at []time.Duration }
 
-func (p *proposals) watch(w *world) {
+func (p *proposals) watch(w *harness) {
 	w.propose = func([]Outcome) error {
 		p.at = append(p.at, time.Since(w.began))
 		return nil
@@ -34,7 +34,7 @@ func slowly(context.Context, *Compaction) Result {
 // not grow with its rate.
 func TestABusyEmitterKeepsItsProposalsApart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, p := newWorld(t), &proposals{}
+		w, p := newHarness(t), &proposals{}
 		p.watch(w)
 		w.deliver = slowly
 		for range 2000 {
@@ -54,7 +54,7 @@ func TestABusyEmitterKeepsItsProposalsApart(t *testing.T) {
 
 func TestAQuietEmitterCommitsEachOutcomeAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, p := newWorld(t), &proposals{}
+		w, p := newHarness(t), &proposals{}
 		p.watch(w)
 		stop := w.start(config())
 		for i := range 100 {
@@ -84,7 +84,7 @@ func TestAQuietEmitterCommitsEachOutcomeAtOnce(t *testing.T) {
 // What somebody waits for is not kept back: announcements, and ends that free a lane.
 func TestABusyEmitterProposesAtOnceWhatIsWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = slowly
 		for range 200 {
 			w.add(20)
@@ -95,7 +95,7 @@ func TestABusyEmitterProposesAtOnceWhatIsWaitedFor(t *testing.T) {
 		noError(t, stop)
 	})
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			if c.First%40 == 1 {
 				return Result{Class: delivery.ClassPermanent, Status: 410}
@@ -116,10 +116,10 @@ func TestABusyEmitterProposesAtOnceWhatIsWaitedFor(t *testing.T) {
 
 func TestTheOutcomesOfABusyEmitterAreCommittedAtOnceWhenItStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = slowly
 		cfg := config()
-		cfg.OutcomeApart = time.Hour
+		cfg.OutcomeInterval = time.Hour
 		for range 100 {
 			w.add(20)
 		}
@@ -136,7 +136,7 @@ func TestTheOutcomesOfABusyEmitterAreCommittedAtOnceWhenItStops(t *testing.T) {
 // The state machine moves a mark over what is resolved in order, and keeps a bit for each delivery that is not.
 func TestOutcomesOfAProposalAreInLogOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		dice := newDice(5, 6)
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			time.Sleep(time.Duration(dice.roll(5000)) * time.Microsecond)

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"penstock/delivery"
 )
 
 // MoveAfter is how long an owner must have been silent, with its lease out, before its emitters move.
@@ -11,9 +13,9 @@ const MoveAfter = 5 * time.Second
 
 // Placement is an emitter and who has it now; Owner "" is nobody. Heir is whom the owner is handing it over to, "" for nobody.
 type Placement struct {
-	ChannelIndex, EmitterIndex uint64
-	Owner, Heir                string
-	Epoch                      uint64
+	delivery.EmitterRef
+	Owner, NextOwner string
+	Epoch            uint64
 }
 
 // Node is a node as the leader sees it.
@@ -30,14 +32,14 @@ type Node struct {
 
 // Assignment gives an emitter to a node, if its epoch is still IfEpoch.
 type Assignment struct {
-	ChannelIndex, EmitterIndex uint64
-	Node                       string
-	IfEpoch                    uint64
+	delivery.EmitterRef
+	Node    string
+	IfEpoch uint64
 	// Handover: the owner lives, and is to end what it has in flight before the other one begins. To the owner itself: it is to go on,
 	// its heir is gone.
 	Handover bool
-	// Evens: it is for an even load only, and may wait.
-	Evens bool
+	// Rebalance: it is for an even load only, and may wait.
+	Rebalance bool
 }
 
 // Place says which emitters should change hands. It is pure, and sticky: an owner that lives keeps what it has, but that one
@@ -61,27 +63,27 @@ func Place(emitters []Placement, nodes []Node) []Assignment {
 		return cmp.Or(cmp.Compare(a.ChannelIndex, b.ChannelIndex), cmp.Compare(a.EmitterIndex, b.EmitterIndex))
 	})
 	dropVacated(load, sorted)
-	var homeless []Placement
+	var unplaced []Placement
 	for _, p := range sorted {
 		owner, known := byID[p.Owner]
-		_, heirTakes := load[p.Heir]
+		_, nextEligible := load[p.NextOwner]
 		switch {
 		case p.Owner == "" || !known:
-			homeless = append(homeless, p)
-		case owner.Live && heirTakes:
-			load[p.Heir]++ // on its way
-		case owner.Live && owner.Eligible && p.Heir == "":
+			unplaced = append(unplaced, p)
+		case owner.Live && nextEligible:
+			load[p.NextOwner]++ // on its way
+		case owner.Live && owner.Eligible && p.NextOwner == "":
 			load[p.Owner]++
 		case owner.Live, owner.Silent >= MoveAfter:
-			homeless = append(homeless, p)
+			unplaced = append(unplaced, p)
 		}
 	}
 	var moves []Assignment
-	for _, p := range homeless {
+	for _, p := range unplaced {
 		to, _ := extremes(load)
 		load[to]++
 		moves = append(moves, Assignment{
-			ChannelIndex: p.ChannelIndex, EmitterIndex: p.EmitterIndex, Node: to, IfEpoch: p.Epoch,
+			EmitterRef: p.EmitterRef, Node: to, IfEpoch: p.Epoch,
 			Handover: byID[p.Owner].Live,
 		})
 	}
@@ -96,12 +98,12 @@ func Place(emitters []Placement, nodes []Node) []Assignment {
 func dropVacated(load map[string]int, emitters []Placement) {
 	keeps, gives := map[string]bool{}, map[string]bool{}
 	for _, p := range emitters {
-		_, heirTakes := load[p.Heir]
+		_, nextEligible := load[p.NextOwner]
 		if _, takes := load[p.Owner]; !takes {
 			continue
 		}
 		gives[p.Owner] = true
-		if !heirTakes {
+		if !nextEligible {
 			keeps[p.Owner] = true
 		}
 	}
@@ -123,9 +125,9 @@ func rebalance(sorted []Placement, load map[string]int) []Assignment {
 		return nil
 	}
 	for _, p := range slices.Backward(sorted) {
-		if p.Owner == fullest && p.Heir == "" {
+		if p.Owner == fullest && p.NextOwner == "" {
 			return []Assignment{{
-				ChannelIndex: p.ChannelIndex, EmitterIndex: p.EmitterIndex, Node: emptiest, IfEpoch: p.Epoch, Handover: true, Evens: true,
+				EmitterRef: p.EmitterRef, Node: emptiest, IfEpoch: p.Epoch, Handover: true, Rebalance: true,
 			}}
 		}
 	}

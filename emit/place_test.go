@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"penstock/delivery"
 )
 
 func live(ids ...string) (nodes []Node) {
@@ -16,8 +18,8 @@ func live(ids ...string) (nodes []Node) {
 	return nodes
 }
 
-// settle applies assignments until there are none.
-func settle(t require.TestingT, emitters []Placement, nodes []Node) (moves int) {
+// placeUntilStable applies assignments until there are none.
+func placeUntilStable(t require.TestingT, emitters []Placement, nodes []Node) (moves int) {
 	for range 1000 {
 		as := Place(emitters, nodes)
 		if len(as) == 0 {
@@ -47,25 +49,25 @@ func loads(emitters []Placement) map[string]int {
 
 func emitters(n int) (out []Placement) {
 	for i := range n {
-		out = append(out, Placement{ChannelIndex: uint64(i/3 + 1), EmitterIndex: uint64(i%3 + 1)})
+		out = append(out, Placement{EmitterRef: delivery.EmitterRef{ChannelIndex: uint64(i/3 + 1), EmitterIndex: uint64(i%3 + 1)}})
 	}
 	return out
 }
 
 func TestEmittersAreSpreadEvenlyAndStay(t *testing.T) {
 	es := emitters(10)
-	settle(t, es, live("a", "b", "c"))
+	placeUntilStable(t, es, live("a", "b", "c"))
 	require.Equal(t, map[string]int{"a": 4, "b": 3, "c": 3}, loads(es))
 	require.Empty(t, Place(es, live("a", "b", "c")))
 }
 
 func TestEmittersOfASilentOwnerMoveAndOnlyThose(t *testing.T) {
 	es := emitters(9)
-	settle(t, es, live("a", "b", "c"))
+	placeUntilStable(t, es, live("a", "b", "c"))
 	before := append([]Placement(nil), es...)
 	nodes := live("b", "c")
 	require.Empty(t, Place(es, append(nodes, Node{ID: "a", Silent: MoveAfter - 1})), "not before it was silent long enough")
-	settle(t, es, append(nodes, Node{ID: "a", Silent: MoveAfter}))
+	placeUntilStable(t, es, append(nodes, Node{ID: "a", Silent: MoveAfter}))
 	for i := range es {
 		if before[i].Owner != "a" {
 			require.Equal(t, before[i], es[i])
@@ -76,18 +78,18 @@ func TestEmittersOfASilentOwnerMoveAndOnlyThose(t *testing.T) {
 
 func TestReturningNodeGetsItsShareOneMoveAtATime(t *testing.T) {
 	es := emitters(9)
-	settle(t, es, live("a", "b"))
+	placeUntilStable(t, es, live("a", "b"))
 	require.Len(t, Place(es, live("a", "b", "c")), 1)
-	moves := settle(t, es, live("a", "b", "c"))
+	moves := placeUntilStable(t, es, live("a", "b", "c"))
 	require.Equal(t, 3, moves)
 	require.Equal(t, map[string]int{"a": 3, "b": 3, "c": 3}, loads(es))
 }
 
 func TestNodeThatGaveUpKeepsItsEmittersWhenNobodyElseMay(t *testing.T) {
 	es := emitters(3)
-	settle(t, es, live("a"))
+	placeUntilStable(t, es, live("a"))
 	require.Empty(t, Place(es, []Node{{ID: "a", Live: true}, {ID: "b", Live: true}}), "held")
-	settle(t, es, []Node{{ID: "a", Live: true}, {ID: "b", Live: true, Eligible: true}})
+	placeUntilStable(t, es, []Node{{ID: "a", Live: true}, {ID: "b", Live: true, Eligible: true}})
 	require.Equal(t, map[string]int{"b": 3}, loads(es))
 }
 
@@ -107,7 +109,7 @@ func TestPlacementSettlesAndIsEven(t *testing.T) {
 		for i := range es {
 			es[i].Owner = rapid.SampledFrom([]string{"", "n0", "n1", "n2", "gone"}).Draw(t, "owner")
 		}
-		settle(t, es, nodes)
+		placeUntilStable(t, es, nodes)
 		if eligible == 0 {
 			return
 		}
@@ -124,17 +126,17 @@ func TestPlacementSettlesAndIsEven(t *testing.T) {
 
 // An owner that lives is asked to hand over, whatever the reason of the move; one that is dead, or nobody, is not.
 func TestWhatALivingOwnerGivesUpItHandsOver(t *testing.T) {
-	es := []Placement{{ChannelIndex: 1, EmitterIndex: 1, Owner: "a"}, {ChannelIndex: 1, EmitterIndex: 2, Owner: "a"}}
+	es := []Placement{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 1}, Owner: "a"}, {EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Owner: "a"}}
 	plan := Place(es, live("a", "b"))
-	require.Equal(t, []Assignment{{ChannelIndex: 1, EmitterIndex: 2, Node: "b", Handover: true, Evens: true}}, plan)
-	es[1].Heir = "b"
+	require.Equal(t, []Assignment{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "b", Handover: true, Rebalance: true}}, plan)
+	es[1].NextOwner = "b"
 	require.Empty(t, Place(es, live("a", "b")), "on its way it counts for its heir")
-	require.Equal(t, []Assignment{{ChannelIndex: 1, EmitterIndex: 2, Node: "c", Handover: true}}, Place(es, live("a", "c")), "its heir is gone")
-	require.Equal(t, []Assignment{{ChannelIndex: 1, EmitterIndex: 2, Node: "a", Handover: true}}, Place(es, live("a")), "nobody else is left: it stays in its epoch")
+	require.Equal(t, []Assignment{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "c", Handover: true}}, Place(es, live("a", "c")), "its heir is gone")
+	require.Equal(t, []Assignment{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "a", Handover: true}}, Place(es, live("a")), "nobody else is left: it stays in its epoch")
 
 	leaving := []Node{{ID: "a", Live: true}, {ID: "b", Live: true, Eligible: true}}
 	for _, a := range Place(emittersOf("a", 3), leaving) {
-		require.True(t, a.Handover && !a.Evens && a.Node == "b", a)
+		require.True(t, a.Handover && !a.Rebalance && a.Node == "b", a)
 	}
 	dead := []Node{{ID: "a", Silent: MoveAfter}, {ID: "b", Live: true, Eligible: true}}
 	for _, a := range append(Place(emittersOf("a", 3), dead), Place(emittersOf("", 3), dead)...) {
@@ -148,24 +150,24 @@ func TestANodeThatIsVacatedIsGivenNothing(t *testing.T) {
 	for i, owner := range []string{"a", "b", "b", "b", "c", "c", "c"} {
 		es[i].Owner = owner
 	}
-	es[0].Heir = "b"
+	es[0].NextOwner = "b"
 	require.Empty(t, Place(es, live("a", "b", "c")))
 	for i := range 3 { // b has died
-		es[1+i].Heir = ""
+		es[1+i].NextOwner = ""
 	}
 	nodes := live("a", "c", "d")
-	es[0].Heir = "c"
+	es[0].NextOwner = "c"
 	nodes = append(nodes, Node{ID: "b", Silent: MoveAfter})
 	plan := Place(es, nodes)
 	require.Len(t, plan, 3)
 	for _, a := range plan {
 		require.Contains(t, []string{"c", "d"}, a.Node)
 	}
-	third := Placement{ChannelIndex: 1, EmitterIndex: 3} // nobody has it
+	third := Placement{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 3}} // nobody has it
 	one, two := emittersOf("a", 2)[0], emittersOf("a", 2)[1]
-	one.Heir = "c"
+	one.NextOwner = "c"
 	require.Equal(t, "a", Place([]Placement{one, two, third}, live("a", "c"))[0].Node, "it keeps something, so it may have more")
-	two.Owner, two.Heir = "c", "a"
+	two.Owner, two.NextOwner = "c", "a"
 	require.Equal(t, "a", Place([]Placement{one, two, third}, live("a", "c"))[0].Node, "there is no other")
 }
 

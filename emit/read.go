@@ -81,100 +81,100 @@ func (r *runner) onRead(d readDone) {
 func (r *runner) admit(c Compaction) {
 	good, poison := split(c.Deliveries)
 	if len(poison) > 0 {
-		w := r.newWork(&c, poison)
-		r.giveUp(w, delivery.Poison, delivery.ClassPoison, "the event is poison: it was kept but can never be delivered", w.newOutcome(r.cfg.Now()))
+		cs := r.track(&c, poison)
+		r.giveUp(cs, delivery.Poison, delivery.ClassPoison, "the event is poison: it was kept but can never be delivered", cs.newOutcome(r.cfg.Now()))
 	}
 	if len(good) == 0 {
 		return
 	}
-	w := r.newWork(&c, good)
+	cs := r.track(&c, good)
 	if r.atMostOnce() && (c.Prior.Attempted || c.Prior.Attempts > 0) {
-		out := w.newOutcome(r.cfg.Now())
+		out := cs.newOutcome(r.cfg.Now())
 		out.Class, out.Reason = delivery.ClassTransient, "the only attempt was announced and has no outcome"
 		if !c.Prior.Attempted {
 			out.Reason = "it was attempted before the channel became at-most-once"
 		}
-		r.resolve(w, delivery.Lost, out)
+		r.resolve(cs, delivery.Lost, out)
 		return
 	}
-	w.attempts = c.Prior.Attempts
-	w.firstFailed, w.lastFailed = c.Prior.FirstFailed, c.Prior.LastFailed
+	cs.attempts = c.Prior.Attempts
+	cs.firstFailed, cs.lastFailed = c.Prior.FirstFailed, c.Prior.LastFailed
 	now := time.Now()
-	if w.attempts > 0 {
+	if cs.attempts > 0 {
 		// The schedule goes on where the last owner stood. A clock that moved cannot make it wait longer than it would have.
-		wait := Next(r.cfg.Emitter.Retry, w.seed, w.tried(c.Prior.Class), r.lanes.binds(good) && r.cfg.OnKeyFailure == "park", 0).At.Sub(w.lastFailed)
-		w.due = now.Add(min(wait, wait-r.cfg.Now().Sub(w.lastFailed)))
+		wait := Next(r.cfg.Emitter.Retry, cs.seed, cs.tried(c.Prior.Class), r.lanes.binds(good) && r.cfg.OnKeyFailure == "park", 0).At.Sub(cs.lastFailed)
+		cs.due = now.Add(min(wait, wait-r.cfg.Now().Sub(cs.lastFailed)))
 	}
-	if r.lanes.enter(w) {
-		r.sched.add(w, now)
+	if r.lanes.enter(cs) {
+		r.sched.add(cs, now)
 	}
-	if w.blocked > 0 || w.due.After(now) {
-		r.shed(w)
+	if cs.blocked > 0 || cs.due.After(now) {
+		r.shed(cs)
 	}
 }
 
-func (r *runner) newWork(c *Compaction, deliveries []Delivery) *work {
-	w := &work{
-		id: c.ID, first: c.First, last: c.Last, seed: Seed(r.cfg.ChannelIndex, r.cfg.EmitterIndex, c.First),
+func (r *runner) track(c *Compaction, deliveries []Delivery) *compactionState {
+	cs := &compactionState{
+		id: c.ID, first: c.First, last: c.Last, seed: Seed(r.cfg.EmitterRef, c.First),
 		deliveries: deliveries, bytes: weight(deliveries),
 	}
-	r.loaded += w.bytes
-	r.admitted.push(w)
-	return w
+	r.loaded += cs.bytes
+	r.admitted.push(cs)
+	return cs
 }
 
 // shed lets go of the payload of a work that waits when memory is more than half used; it is read again at its turn.
-func (r *runner) shed(w *work) {
+func (r *runner) shed(cs *compactionState) {
 	if r.loaded > r.cfg.MemoryBytes/2 {
-		r.unload(w)
+		r.unload(cs)
 	}
 }
 
-func (r *runner) unload(w *work) {
-	if w.deliveries != nil {
-		r.loaded -= w.bytes
-		w.deliveries = nil
+func (r *runner) unload(cs *compactionState) {
+	if cs.deliveries != nil {
+		r.loaded -= cs.bytes
+		cs.deliveries = nil
 	}
 }
 
 // finish takes a work whose end is committed out of the window.
-func (r *runner) finish(w *work) {
-	w.done = true
-	if w.backlog {
-		w.backlog = false
+func (r *runner) finish(cs *compactionState) {
+	cs.done = true
+	if cs.backlog {
+		cs.backlog = false
 		r.givingUp--
 	}
-	r.unload(w)
-	r.forget(w)
-	r.unpark(w)
-	r.leaveLanes(w)
+	r.unload(cs)
+	r.forget(cs)
+	r.unpark(cs)
+	r.leaveLanes(cs)
 	for r.admitted.len() > 0 && r.admitted.front().done {
 		r.admitted.pop()
 	}
 }
 
-func (r *runner) leaveLanes(w *work) {
-	if w.keys == nil {
+func (r *runner) leaveLanes(cs *compactionState) {
+	if cs.keys == nil {
 		return
 	}
 	now := time.Now()
-	for _, free := range r.lanes.leave(w) {
+	for _, free := range r.lanes.leave(cs) {
 		r.sched.add(free, now)
 	}
 }
 
-// tooMuch tells whether the payload of a work would have to be read again and memory has no room for it now. One at a time may always
+// exceedsMemory tells whether the payload of a work would have to be read again and memory has no room for it now. One at a time may always
 // be read, however large; what waits for the volume is still held.
-func (r *runner) tooMuch(w *work) bool {
+func (r *runner) exceedsMemory(cs *compactionState) bool {
 	others := r.sched.inFlight + len(r.letters) + len(r.writing)
-	return w.deliveries == nil && others > 0 && r.loaded+r.reloading+w.bytes > r.cfg.MemoryBytes
+	return cs.deliveries == nil && others > 0 && r.loaded+r.reloading+cs.bytes > r.cfg.MemoryBytes
 }
 
 // reserve counts what is about to be read again, until the attempt has ended.
-func (r *runner) reserve(w *work) {
-	if w.deliveries == nil {
-		w.reserved = w.bytes
-		r.reloading += w.reserved
+func (r *runner) reserve(cs *compactionState) {
+	if cs.deliveries == nil {
+		cs.reserved = cs.bytes
+		r.reloading += cs.reserved
 	}
 }
 

@@ -40,8 +40,8 @@ type ReplayStatus struct {
 	Detail string
 }
 
-// Letter is an open dead letter.
-type Letter struct {
+// OpenLetter is an open dead letter.
+type OpenLetter struct {
 	ID           string
 	Seq          uint64
 	Poison       bool
@@ -53,35 +53,22 @@ type Letter struct {
 	Shared bool
 }
 
-// LetterState is what the authority says of a dead letter.
-type LetterState uint8
-
-// The states of a letter.
-const (
-	LetterOpen LetterState = iota + 1
-	LetterResolved
-	LetterNotFound
-	LetterInProgress // in another replay
-	LetterExhausted  // scheduled replays have reached max_retries
-	LetterForbidden  // poison without force, or on an at-most-once channel
-)
-
-// Letters is the authority over the dead letters of one emitter: the replicated state, and the log for their events.
-type Letters interface {
+// LetterStore is the authority over the dead letters of one emitter: the replicated state, and the log for their events.
+type LetterStore interface {
 	// Replayable gives at most limit letters above the sequence number after that a scheduled replay may take: dead, in no
 	// replay, below max_retries.
-	Replayable(ctx context.Context, after uint64, limit int) ([]Letter, error)
+	Replayable(ctx context.Context, after uint64, limit int) ([]OpenLetter, error)
 	// Find looks one up. State is LetterOpen, LetterInProgress, LetterResolved or LetterNotFound.
-	Find(ctx context.Context, id string) (Letter, LetterState, error)
+	Find(ctx context.Context, id string) (OpenLetter, delivery.LetterState, error)
 	// Siblings gives the open letters that went out in one compaction with a Shared one and are of its state, itself among them,
 	// ascending.
-	Siblings(ctx context.Context, l Letter) ([]Letter, error)
+	Siblings(ctx context.Context, l OpenLetter) ([]OpenLetter, error)
 	// Load reads the deliveries of letters, in their order.
-	Load(ctx context.Context, letters []Letter) ([]Delivery, error)
+	Load(ctx context.Context, letters []OpenLetter) ([]Delivery, error)
 	// Claim reserves letters by a committed command: LetterOpen for each that is now ours, else why not. claim names it, so
 	// that it may be repeated after an unknown result. ErrStaleEpoch: the emitter has another owner. Any other error means
 	// that it may or may not hold.
-	Claim(ctx context.Context, claim Claim, seqs []uint64) ([]LetterState, error)
+	Claim(ctx context.Context, claim Claim, seqs []uint64) ([]delivery.LetterState, error)
 	// Release gives letters back that were claimed and not attempted.
 	Release(ctx context.Context, claim Claim, seqs []uint64) error
 	// Over tells that letters are under way no more, although what became of them, and of their claim, is not known.
@@ -91,7 +78,7 @@ type Letters interface {
 	ReleaseStale(ctx context.Context) error
 	// Resolved tells the volume, after the outcome is committed, that records go or have failed once more. It may fail: the
 	// volume is a view.
-	Resolved(ctx context.Context, results []LetterResult)
+	Resolved(ctx context.Context, results []ReplayResult)
 }
 
 // Claim names a replay.
@@ -101,9 +88,9 @@ type Claim struct {
 	Force     bool // poison too
 }
 
-// LetterResult is what a replay made of a letter.
-type LetterResult struct {
-	Letter    Letter
+// ReplayResult is what a replay made of a letter.
+type ReplayResult struct {
+	Letter    OpenLetter
 	Delivered bool
 	Attempt   delivery.Attempt // when it failed
 }
@@ -125,7 +112,7 @@ type ReplayConfig struct {
 // ReplayDeps are what a Replayer works with. All but Metrics and Logger of Deps are required, Paused, Source and DeadLetters are not.
 type ReplayDeps struct {
 	Deps
-	Letters Letters
+	Letters LetterStore
 	// Paused names the emitter whose pause stops the attempts, "" when none does; nil: never. It is asked before each.
 	Paused func() string
 }
@@ -194,7 +181,7 @@ func (r *Replayer) Replay(ctx context.Context, claim Claim, ids []string, dryRun
 		return nil, fmt.Errorf("replay: %d ids, want 1 to %d", len(ids), MaxReplayIDs)
 	}
 	a := newReplies(ids)
-	r.startUnits(ctx, claim, ids, dryRun, a)
+	r.startGroups(ctx, claim, ids, dryRun, a)
 	select {
 	case <-a.all:
 	case <-ctx.Done():
@@ -202,8 +189,8 @@ func (r *Replayer) Replay(ctx context.Context, claim Claim, ids []string, dryRun
 	return a.inOrder(ids), nil
 }
 
-// startUnits looks the ids up and starts what is to be attempted.
-func (r *Replayer) startUnits(ctx context.Context, claim Claim, ids []string, dryRun bool, a *replies) {
+// startGroups looks the ids up and starts what is to be attempted.
+func (r *Replayer) startGroups(ctx context.Context, claim Claim, ids []string, dryRun bool, a *replies) {
 	taken := map[string]bool{} // ids that were looked at, or that another one's unit answers
 	for _, id := range ids {
 		if taken[id] {
@@ -227,18 +214,18 @@ func (r *Replayer) startUnits(ctx context.Context, claim Claim, ids []string, dr
 		for _, l := range letters {
 			taken[l.ID] = true
 		}
-		u := unit{claim: claim, letters: letters, answer: a.put}
+		g := replayGroup{claim: claim, letters: letters, answer: a.put}
 		switch {
 		case dryRun:
-			u.all(ReplayWould, "")
-		case !r.start(u):
-			u.all(ReplayNotDelivered, stopsHere)
+			g.all(ReplayWould, "")
+		case !r.start(g):
+			g.all(ReplayNotDelivered, detailStopping)
 		}
 	}
 }
 
 // forbids says why a letter may not be replayed, "" when it may. The claim asks the same of the replicated state; a dry run claims nothing.
-func (r *Replayer) forbids(l Letter, claim Claim) string {
+func (r *Replayer) forbids(l OpenLetter, claim Claim) string {
 	switch {
 	case r.cfg.Semantics == spec.AtMostOnce:
 		return "an at-most-once channel attempts nothing again"
@@ -248,41 +235,41 @@ func (r *Replayer) forbids(l Letter, claim Claim) string {
 	return ""
 }
 
-const stopsHere = "not sent: the emitter stops here"
+const detailStopping = "not sent: the emitter stops here"
 
 // together gives the letters that are replayed with l: a destination that tells compactions apart would take a part for the whole, and
 // one that tells webhook-ids apart would take single events for new ones.
-func (r *Replayer) together(ctx context.Context, l Letter) ([]Letter, error) {
+func (r *Replayer) together(ctx context.Context, l OpenLetter) ([]OpenLetter, error) {
 	if !l.Shared {
-		return []Letter{l}, nil
+		return []OpenLetter{l}, nil
 	}
 	all, err := r.deps.Letters.Siblings(ctx, l)
 	if err != nil {
 		return nil, fmt.Errorf("its compaction cannot be read: %w", err)
 	}
-	if !slices.ContainsFunc(all, func(x Letter) bool { return x.ID == l.ID }) {
+	if !slices.ContainsFunc(all, func(x OpenLetter) bool { return x.ID == l.ID }) {
 		return nil, errors.New("it was resolved meanwhile")
 	}
 	return all, nil
 }
 
-func notOpen(id string, state LetterState, err error) (ReplayStatus, bool) {
+func notOpen(id string, state delivery.LetterState, err error) (ReplayStatus, bool) {
 	switch {
 	case err != nil:
 		return ReplayStatus{ID: id, State: ReplayNotDelivered, Detail: "not sent: " + oneLine(err.Error())}, true
-	case state == LetterOpen:
+	case state == delivery.LetterOpen:
 		return ReplayStatus{}, false
 	}
 	return ReplayStatus{ID: id, State: stateOf(state)}, true
 }
 
-func stateOf(s LetterState) ReplayState {
+func stateOf(s delivery.LetterState) ReplayState {
 	switch s {
-	case LetterResolved:
+	case delivery.LetterResolved:
 		return ReplayResolved
-	case LetterInProgress:
+	case delivery.LetterInProgress:
 		return ReplayInProgress
-	case LetterForbidden, LetterExhausted:
+	case delivery.LetterForbidden, delivery.LetterExhausted:
 		return ReplayForbidden
 	}
 	return ReplayNotFound

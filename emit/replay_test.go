@@ -27,12 +27,12 @@ type graveyard struct {
 	claimErr   error
 	readErr    error
 	proposeErr error
-	volume     []LetterResult
+	volume     []ReplayResult
 }
 
 type grave struct {
-	Letter
-	state    LetterState // open, resolved
+	OpenLetter
+	state    delivery.LetterState // open, resolved
 	holder   [16]byte
 	underWay bool // in this process
 }
@@ -40,61 +40,61 @@ type grave struct {
 func newGraveyard(n int) *graveyard {
 	g := &graveyard{maxRetries: 5}
 	for i := range n {
-		g.letters = append(g.letters, &grave{state: LetterOpen, Letter: Letter{
+		g.letters = append(g.letters, &grave{state: delivery.LetterOpen, OpenLetter: OpenLetter{
 			ID: fmt.Sprintf("id%d", i+1), Seq: uint64(i + 1), CompactionID: fmt.Sprintf("c%d", i/2),
 		}})
 	}
 	return g
 }
 
-func (g *graveyard) Replayable(_ context.Context, after uint64, limit int) (out []Letter, err error) {
+func (g *graveyard) Replayable(_ context.Context, after uint64, limit int) (out []OpenLetter, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range g.letters {
-		free := l.state == LetterOpen && !l.Poison && l.holder == [16]byte{} && l.Redeliveries < g.maxRetries
+		free := l.state == delivery.LetterOpen && !l.Poison && l.holder == [16]byte{} && l.Redeliveries < g.maxRetries
 		if l.Seq > after && free && len(out) < limit {
-			out = append(out, l.Letter)
+			out = append(out, l.OpenLetter)
 		}
 	}
 	return out, nil
 }
 
-func (g *graveyard) Find(_ context.Context, id string) (Letter, LetterState, error) {
+func (g *graveyard) Find(_ context.Context, id string) (OpenLetter, delivery.LetterState, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range g.letters {
 		if l.ID == id {
-			if l.state == LetterOpen && l.holder != [16]byte{} {
-				return l.Letter, LetterInProgress, nil
+			if l.state == delivery.LetterOpen && l.holder != [16]byte{} {
+				return l.OpenLetter, delivery.LetterInProgress, nil
 			}
-			return l.Letter, l.state, nil
+			return l.OpenLetter, l.state, nil
 		}
 	}
-	return Letter{}, LetterNotFound, nil
+	return OpenLetter{}, delivery.LetterNotFound, nil
 }
 
-func (g *graveyard) Siblings(_ context.Context, of Letter) (out []Letter, err error) {
+func (g *graveyard) Siblings(_ context.Context, of OpenLetter) (out []OpenLetter, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.readErr != nil {
 		return nil, g.readErr
 	}
 	for _, l := range g.letters {
-		if l.CompactionID == of.CompactionID && l.Poison == of.Poison && l.state == LetterOpen {
-			out = append(out, l.Letter)
+		if l.CompactionID == of.CompactionID && l.Poison == of.Poison && l.state == delivery.LetterOpen {
+			out = append(out, l.OpenLetter)
 		}
 	}
 	return out, nil
 }
 
-func (g *graveyard) Load(_ context.Context, letters []Letter) (out []Delivery, err error) {
+func (g *graveyard) Load(_ context.Context, letters []OpenLetter) (out []Delivery, err error) {
 	for _, l := range letters {
 		out = append(out, Delivery{Seq: l.Seq, Position: event.Position{Index: l.Seq}, Event: event.Event{ID: "e" + l.ID}})
 	}
 	return out, nil
 }
 
-func (g *graveyard) Claim(_ context.Context, c Claim, seqs []uint64) (out []LetterState, err error) {
+func (g *graveyard) Claim(_ context.Context, c Claim, seqs []uint64) (out []delivery.LetterState, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.claims++; g.claimErr != nil {
@@ -103,15 +103,15 @@ func (g *graveyard) Claim(_ context.Context, c Claim, seqs []uint64) (out []Lett
 	for _, seq := range seqs {
 		l := g.letters[seq-1]
 		switch {
-		case l.state != LetterOpen:
+		case l.state != delivery.LetterOpen:
 			out = append(out, l.state)
 		case l.holder != [16]byte{} && l.holder != c.ID:
-			out = append(out, LetterInProgress)
+			out = append(out, delivery.LetterInProgress)
 		case c.Scheduled && l.Redeliveries >= g.maxRetries:
-			out = append(out, LetterExhausted)
+			out = append(out, delivery.LetterExhausted)
 		default:
 			l.holder, l.underWay = c.ID, true
-			out = append(out, LetterOpen)
+			out = append(out, delivery.LetterOpen)
 		}
 	}
 	return out, nil
@@ -150,7 +150,7 @@ func (g *graveyard) ReleaseStale(context.Context) error {
 	return nil
 }
 
-func (g *graveyard) Resolved(_ context.Context, results []LetterResult) {
+func (g *graveyard) Resolved(_ context.Context, results []ReplayResult) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.volume = append(g.volume, results...)
@@ -166,7 +166,7 @@ func (g *graveyard) Propose(_ context.Context, outcomes []Outcome) error {
 		for seq := o.First; seq <= o.Last; seq++ {
 			l := g.letters[seq-1]
 			if o.Kind == delivery.Replayed {
-				l.state = LetterResolved
+				l.state = delivery.LetterResolved
 			} else if l.holder != [16]byte{} {
 				l.Redeliveries += o.Attempts
 			}
@@ -180,14 +180,14 @@ func (g *graveyard) open() (n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range g.letters {
-		if l.state == LetterOpen {
+		if l.state == delivery.LetterOpen {
 			n++
 		}
 	}
 	return n
 }
 
-func replayer(t *testing.T, w *world, g *graveyard, change ...func(*ReplayConfig)) *Replayer {
+func replayer(t *testing.T, w *harness, g *graveyard, change ...func(*ReplayConfig)) *Replayer {
 	t.Helper()
 	cfg := ReplayConfig{Config: config()}
 	for _, c := range change {
@@ -210,9 +210,9 @@ var operator = Claim{ID: [16]byte{1}}
 
 func TestB25EachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(50)
+		w, g := newHarness(t), newGraveyard(50)
 		g.letters[10].Poison = true
-		g.letters[11].state = LetterResolved
+		g.letters[11].state = delivery.LetterResolved
 		g.letters[12].holder = [16]byte{9}
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			if c.First == 5 {
@@ -248,13 +248,13 @@ func TestB25EachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
 		require.Len(t, w.order(), n, "a dry run sends nothing")
 		synctest.Wait()
 		require.Len(t, g.volume, 4, "the volume learns of each")
-		require.Equal(t, "503", g.volume[slices.IndexFunc(g.volume, func(x LetterResult) bool { return !x.Delivered })].Attempt.Reason)
+		require.Equal(t, "503", g.volume[slices.IndexFunc(g.volume, func(x ReplayResult) bool { return !x.Delivered })].Attempt.Reason)
 	})
 }
 
 func TestTwoOperatorsAtOnceDeliverOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(20)
+		w, g := newHarness(t), newGraveyard(20)
 		w.deliver = func(ctx context.Context, _ *Compaction) Result {
 			sleep(ctx, time.Second)
 			return Result{OK: true}
@@ -281,7 +281,7 @@ func TestTwoOperatorsAtOnceDeliverOnce(t *testing.T) {
 
 func TestK21ATimeoutIsUnknownAndTheReplayGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(2)
+		w, g := newHarness(t), newGraveyard(2)
 		w.deliver = func(ctx context.Context, c *Compaction) Result {
 			if c.First == 2 {
 				sleep(ctx, 10*time.Second)
@@ -300,14 +300,14 @@ func TestK21ATimeoutIsUnknownAndTheReplayGoesOn(t *testing.T) {
 		require.Equal(t, []ReplayState{ReplayInProgress}, states(again))
 		time.Sleep(20 * time.Second)
 		_, state, _ := g.Find(t.Context(), "id2")
-		require.Equal(t, LetterResolved, state, "looking it up resolves it")
+		require.Equal(t, delivery.LetterResolved, state, "looking it up resolves it")
 		require.Len(t, w.order(), 2)
 	})
 }
 
 func TestWithoutQuorumNothingIsDispatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(3)
+		w, g := newHarness(t), newGraveyard(3)
 		g.claimErr = errors.New("no leader")
 		r := replayer(t, w, g)
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, false)
@@ -325,7 +325,7 @@ func TestWithoutQuorumNothingIsDispatched(t *testing.T) {
 
 func TestAnOutcomeThatIsNotCommittedIsUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(1)
+		w, g := newHarness(t), newGraveyard(1)
 		g.proposeErr = ErrStaleEpoch
 		r := replayer(t, w, g)
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, false)
@@ -337,7 +337,7 @@ func TestAnOutcomeThatIsNotCommittedIsUnknown(t *testing.T) {
 
 func TestScheduledReplayStopsAtMaxRetriesAndSparesADestinationThatFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(40)
+		w, g := newHarness(t), newGraveyard(40)
 		g.letters[39].Poison = true
 		w.deliver = result(transient())
 		r := replayer(t, w, g)
@@ -375,7 +375,7 @@ func TestScheduledReplayStopsAtMaxRetriesAndSparesADestinationThatFails(t *testi
 
 func TestScheduledReplayIsRampedAndRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(1000)
+		w, g := newHarness(t), newGraveyard(1000)
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Rate = 10 })
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup
@@ -395,11 +395,11 @@ func TestScheduledReplayIsRampedAndRateLimited(t *testing.T) {
 
 func TestScheduledReplayOnlyProbesWhileTheBreakerIsOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(100)
+		w, g := newHarness(t), newGraveyard(100)
 		w.deliver = result(transient())
 		r := replayer(t, w, g)
 		for range breakerFailures {
-			r.gate.Note(time.Now(), transient())
+			r.throttle.Note(time.Now(), transient())
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup
@@ -424,7 +424,7 @@ func (g *graveyard) share() {
 // What went out in one compaction is replayed in one, poison apart from the rest, which needs no force for it.
 func TestPoisonOfACompactionDoesNotHoldUpTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(6)
+		w, g := newHarness(t), newGraveyard(6)
 		g.share()
 		g.letters[1].Poison, g.letters[2].Poison = true, true // of c0 and c1
 		r := replayer(t, w, g)
@@ -453,7 +453,7 @@ func TestPoisonOfACompactionDoesNotHoldUpTheRest(t *testing.T) {
 // A part of a compaction would be taken for all of it: what belongs to it must be known.
 func TestNothingOfACompactionIsSentWhenTheRestIsNotKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(2)
+		w, g := newHarness(t), newGraveyard(2)
 		g.share()
 		g.readErr = errors.New("not applied yet")
 		r := replayer(t, w, g)
@@ -475,7 +475,7 @@ func TestNothingOfACompactionIsSentWhenTheRestIsNotKnown(t *testing.T) {
 // Letters that were replayed one by one may differ in their counts. Together they have no more scheduled replays than each may have.
 func TestACompactionIsNotClaimedWhenOneOfItHasHadAllItsReplays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(4)
+		w, g := newHarness(t), newGraveyard(4)
 		g.share()
 		g.letters[0].Redeliveries = g.maxRetries
 		r := replayer(t, w, g)
@@ -497,7 +497,7 @@ func TestACompactionIsNotClaimedWhenOneOfItHasHadAllItsReplays(t *testing.T) {
 // A replay to another emitter has a Replayer of its own, which is closed while the emitter, and its authority over the letters, go on.
 func TestWhatAClosedReplayerLeftBehindIsReleasedByTheNextScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(2)
+		w, g := newHarness(t), newGraveyard(2)
 		w.deliver = func(ctx context.Context, c *Compaction) Result {
 			if c.First == 1 {
 				<-ctx.Done()
@@ -523,14 +523,14 @@ func TestWhatAClosedReplayerLeftBehindIsReleasedByTheNextScan(t *testing.T) {
 		require.True(t, beside.Prepare(t.Context()))
 		for _, id := range []string{"id1", "id2"} {
 			_, state, _ := g.Find(t.Context(), id)
-			require.Equal(t, LetterOpen, state, "it can be looked up, and replayed, again")
+			require.Equal(t, delivery.LetterOpen, state, "it can be looked up, and replayed, again")
 		}
 	})
 }
 
 func TestACompactionIsReplayedWhole(t *testing.T) { // P6, S12
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(6)
+		w, g := newHarness(t), newGraveyard(6)
 		g.share()
 		w.deliver = func(_ context.Context, c *Compaction) Result { return Result{OK: c.Several()} }
 		r := replayer(t, w, g)
@@ -549,7 +549,7 @@ func TestACompactionIsReplayedWhole(t *testing.T) { // P6, S12
 
 func TestCloseCutsOffAndSaysUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(1)
+		w, g := newHarness(t), newGraveyard(1)
 		w.deliver = func(ctx context.Context, _ *Compaction) Result {
 			<-ctx.Done()
 			return transient()
@@ -583,7 +583,7 @@ func TestAnAnswerThatDoesNotAddUpIsRefused(t *testing.T) { // K20
 // What waits for its turn when the emitter stops, as it does for a pause, is not under way.
 func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(20)
+		w, g := newHarness(t), newGraveyard(20)
 		w.deliver = func(ctx context.Context, _ *Compaction) Result {
 			sleep(ctx, time.Second)
 			return Result{OK: true}
@@ -605,7 +605,7 @@ func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 
 func TestNothingIsReplayedWhileAnEmitterIsPaused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(3)
+		w, g := newHarness(t), newGraveyard(3)
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Parallel = 1 })
 		r.deps.Paused = func() string {
 			if len(w.order()) > 0 {
@@ -625,7 +625,7 @@ func TestNothingIsReplayedWhileAnEmitterIsPaused(t *testing.T) {
 
 func TestADryRunOnAnAtMostOnceChannelSaysForbidden(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newWorld(t), newGraveyard(2)
+		w, g := newHarness(t), newGraveyard(2)
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Semantics = spec.AtMostOnce })
 		for _, dryRun := range []bool{true, false} {
 			all, err := r.Replay(t.Context(), operator, []string{"id1"}, dryRun)

@@ -24,39 +24,39 @@ type Replayer struct {
 	meter *meter
 	log   *slog.Logger
 
-	emits  context.Context // of the emitter
-	ctx    context.Context // of everything under way
-	cancel context.CancelFunc
-	slots  chan struct{}
-	gate   *Gate
+	emits    context.Context // of the emitter
+	ctx      context.Context // of everything under way
+	cancel   context.CancelFunc
+	slots    chan struct{}
+	throttle *Throttle
 
 	mu struct {
 		sync.Mutex
 		closed bool
 	}
-	units sync.WaitGroup
+	groups sync.WaitGroup
 }
 
-// unit is what is attempted at once: one letter, or the open ones that went out in one compaction.
-type unit struct {
+// replayGroup is what is attempted at once: one letter, or the open ones that went out in one compaction.
+type replayGroup struct {
 	claim   Claim
-	letters []Letter
+	letters []OpenLetter
 	answer  func(ReplayStatus)
 	entered bool // through the gate
 	skip    bool // not by schedule, or not now
 }
 
-func (u *unit) seqs() []uint64 {
-	seqs := make([]uint64, len(u.letters))
-	for i := range u.letters {
-		seqs[i] = u.letters[i].Seq
+func (g *replayGroup) seqs() []uint64 {
+	seqs := make([]uint64, len(g.letters))
+	for i := range g.letters {
+		seqs[i] = g.letters[i].Seq
 	}
 	return seqs
 }
 
-func (u *unit) all(state ReplayState, detail string) {
-	for _, l := range u.letters {
-		u.answer(ReplayStatus{ID: l.ID, State: state, Detail: detail})
+func (g *replayGroup) all(state ReplayState, detail string) {
+	for _, l := range g.letters {
+		g.answer(ReplayStatus{ID: l.ID, State: state, Detail: detail})
 	}
 }
 
@@ -74,12 +74,12 @@ func NewReplayer(ctx context.Context, cfg ReplayConfig, deps ReplayDeps) (*Repla
 		logger = slog.New(slog.DiscardHandler)
 	}
 	r := &Replayer{
-		cfg: cfg, deps: deps, meter: newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name), gate: deps.Gate,
+		cfg: cfg, deps: deps, meter: newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name), throttle: deps.Throttle,
 		log:   logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
 		slots: make(chan struct{}, cfg.Parallel),
 	}
-	if r.gate == nil {
-		r.gate = NewGate(cfg.Emitter, Seed(cfg.ChannelIndex, cfg.EmitterIndex, 0))
+	if r.throttle == nil {
+		r.throttle = NewThrottle(cfg.Emitter, Seed(cfg.EmitterRef, 0))
 	}
 	r.emits = ctx
 	r.ctx, r.cancel = context.WithCancel(context.WithoutCancel(ctx))
@@ -95,7 +95,7 @@ func (r *Replayer) Close() {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		r.units.Wait()
+		r.groups.Wait()
 	}()
 	defer time.AfterFunc(r.cfg.graceOf(r.emits), r.cancel).Stop()
 	select {
@@ -108,23 +108,23 @@ func (r *Replayer) Close() {
 }
 
 // start runs a unit on a goroutine of its own; false when the Replayer is closed.
-func (r *Replayer) start(u unit) bool {
+func (r *Replayer) start(g replayGroup) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.closed {
 		return false
 	}
-	r.units.Go(func() {
+	r.groups.Go(func() {
 		select {
 		case r.slots <- struct{}{}:
 			defer func() { <-r.slots }()
 			if r.isClosed() { // what waited for a slot is not under way
-				u.all(ReplayNotDelivered, stopsHere)
+				g.all(ReplayNotDelivered, detailStopping)
 				return
 			}
-			r.attempt(u)
+			r.attempt(g)
 		case <-r.ctx.Done():
-			u.all(ReplayNotDelivered, stopsHere)
+			g.all(ReplayNotDelivered, detailStopping)
 		}
 	})
 	return true
@@ -143,101 +143,101 @@ func (r *Replayer) isClosed() bool {
 
 // attempt claims, sends, commits and tells the volume, in this order. ok tells whether the destination took it, made whether
 // it was asked at all.
-func (r *Replayer) attempt(u unit) (ok, made bool) {
+func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 	var res Result
 	counts := false
 	defer func() {
 		switch now := time.Now(); {
-		case u.entered:
-			r.gate.Leave(now, res, counts, true)
+		case g.entered:
+			r.throttle.Leave(now, res, counts, true)
 		case counts:
-			r.gate.Note(now, res)
+			r.throttle.Note(now, res)
 		}
 	}()
 	if !r.deps.Lease.Valid() {
-		u.all(ReplayNotDelivered, "not sent: this node does not hold the lease")
+		g.all(ReplayNotDelivered, "not sent: this node does not hold the lease")
 		return false, false
 	}
 	if r.deps.Paused != nil {
 		if name := r.deps.Paused(); name != "" {
-			u.all(ReplayForbidden, PausedDetail(name))
+			g.all(ReplayForbidden, PausedDetail(name))
 			return false, false
 		}
 	}
-	if !r.claim(&u) {
+	if !r.claim(&g) {
 		return false, false
 	}
-	deliveries, err := r.deps.Letters.Load(r.ctx, u.letters)
-	if err == nil && len(deliveries) != len(u.letters) {
-		err = fmt.Errorf("%d of %d events are in the log", len(deliveries), len(u.letters))
+	deliveries, err := r.deps.Letters.Load(r.ctx, g.letters)
+	if err == nil && len(deliveries) != len(g.letters) {
+		err = fmt.Errorf("%d of %d events are in the log", len(deliveries), len(g.letters))
 	}
 	if err != nil || r.ctx.Err() != nil || !r.deps.Lease.Valid() {
-		r.release(&u)
-		r.log.Warn("dead letter is not replayed", "id", u.letters[0].ID, "error", err)
-		u.all(ReplayNotDelivered, "not sent: the event cannot be read")
+		r.release(&g)
+		r.log.Warn("dead letter is not replayed", "id", g.letters[0].ID, "error", err)
+		g.all(ReplayNotDelivered, "not sent: the event cannot be read")
 		return false, false
 	}
 	c := Compaction{
-		ID: u.letters[0].CompactionID, First: deliveries[0].Seq, Last: deliveries[len(deliveries)-1].Seq, Deliveries: deliveries,
-		Part: u.letters[0].Shared,
+		ID: g.letters[0].CompactionID, First: deliveries[0].Seq, Last: deliveries[len(deliveries)-1].Seq, Deliveries: deliveries,
+		Part: g.letters[0].Shared,
 	}
 	began := time.Now()
 	chaos.Point("replay.before_send")
 	res = r.deps.Sink.Deliver(r.ctx, &c)
 	chaos.Point("replay.after_send")
 	if res.NotMade {
-		r.release(&u)
-		u.all(ReplayNotDelivered, "not sent: "+oneLine(res.Reason))
+		r.release(&g)
+		g.all(ReplayNotDelivered, "not sent: "+oneLine(res.Reason))
 		return false, false
 	}
 	if !res.OK && r.ctx.Err() != nil { // cut off: whether it arrived nobody knows, and it costs no attempt
-		r.deps.Letters.Over(u.claim, u.seqs())
-		u.all(ReplayUnknown, "cut off; look the id up")
+		r.deps.Letters.Over(g.claim, g.seqs())
+		g.all(ReplayUnknown, "cut off; look the id up")
 		return false, true
 	}
 	counts = true
-	r.finish(u, res, time.Since(began))
+	r.finish(g, res, time.Since(began))
 	return res.OK, true
 }
 
 // claim reserves the letters of a unit, all or none, and answers for those it could not get.
-func (r *Replayer) claim(u *unit) bool {
+func (r *Replayer) claim(g *replayGroup) bool {
 	ctx, cancel := context.WithTimeout(r.ctx, proposeTimeout)
 	defer cancel()
-	states, err := r.deps.Letters.Claim(ctx, u.claim, u.seqs())
-	if err == nil && len(states) != len(u.letters) {
+	states, err := r.deps.Letters.Claim(ctx, g.claim, g.seqs())
+	if err == nil && len(states) != len(g.letters) {
 		err = errors.New("the claim was answered in part")
 	}
 	if err != nil {
 		if !errors.Is(err, ErrStaleEpoch) { // it may hold: give it back
-			r.release(u)
+			r.release(g)
 		}
-		u.all(ReplayNotDelivered, "not sent: "+oneLine(err.Error()))
+		g.all(ReplayNotDelivered, "not sent: "+oneLine(err.Error()))
 		return false
 	}
 	var got []uint64
 	for i, s := range states {
-		if s == LetterOpen {
-			got = append(got, u.letters[i].Seq)
+		if s == delivery.LetterOpen {
+			got = append(got, g.letters[i].Seq)
 		}
 	}
-	if len(got) == len(u.letters) {
+	if len(got) == len(g.letters) {
 		return true
 	}
 	if len(got) > 0 {
-		r.releaseSeqs(u.claim, got)
+		r.releaseSeqs(g.claim, got)
 	}
-	for i, l := range u.letters {
+	for i, l := range g.letters {
 		s := ReplayStatus{ID: l.ID, State: stateOf(states[i])}
-		if states[i] == LetterOpen {
+		if states[i] == delivery.LetterOpen {
 			s = ReplayStatus{ID: l.ID, State: ReplayInProgress, Detail: "another letter of its compaction is not free"}
 		}
-		u.answer(s)
+		g.answer(s)
 	}
 	return false
 }
 
-func (r *Replayer) release(u *unit) { r.releaseSeqs(u.claim, u.seqs()) }
+func (r *Replayer) release(g *replayGroup) { r.releaseSeqs(g.claim, g.seqs()) }
 
 func (r *Replayer) releaseSeqs(claim Claim, seqs []uint64) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), proposeTimeout)
@@ -248,7 +248,7 @@ func (r *Replayer) releaseSeqs(claim Claim, seqs []uint64) {
 }
 
 // finish commits the outcome, however often it takes while the lease is valid, and then tells the volume.
-func (r *Replayer) finish(u unit, res Result, took time.Duration) {
+func (r *Replayer) finish(g replayGroup, res Result, took time.Duration) {
 	out := Outcome{Kind: delivery.Replayed, Attempts: 1, At: r.cfg.Now(), Status: res.Status}
 	label, state := "delivered", ReplayDelivered
 	if r.cfg.Through != "" {
@@ -262,22 +262,22 @@ func (r *Replayer) finish(u unit, res Result, took time.Duration) {
 		label, state = "failed", ReplayNotDelivered
 	}
 	r.meter.attempt("replay_"+label, took)
-	outcomes := make([]Outcome, 0, len(u.letters))
-	for _, p := range stretches(deliveriesOf(u.letters)) {
+	outcomes := make([]Outcome, 0, len(g.letters))
+	for _, p := range stretches(deliveriesOf(g.letters)) {
 		o := out
 		o.First, o.Last = p.first, p.last
 		outcomes = append(outcomes, o)
 	}
 	if err := r.commit(outcomes); err != nil {
-		r.log.Warn("outcome of a replay is not committed", "id", u.letters[0].ID, "delivered", res.OK, "error", err)
-		r.deps.Letters.Over(u.claim, u.seqs())
-		u.all(ReplayUnknown, "the outcome is not committed; look the id up")
+		r.log.Warn("outcome of a replay is not committed", "id", g.letters[0].ID, "delivered", res.OK, "error", err)
+		r.deps.Letters.Over(g.claim, g.seqs())
+		g.all(ReplayUnknown, "the outcome is not committed; look the id up")
 		return
 	}
 	chaos.Point("replay.after_outcome")
-	results := make([]LetterResult, len(u.letters))
-	for i, l := range u.letters {
-		results[i] = LetterResult{Letter: l, Delivered: res.OK}
+	results := make([]ReplayResult, len(g.letters))
+	for i, l := range g.letters {
+		results[i] = ReplayResult{Letter: l, Delivered: res.OK}
 		if !res.OK {
 			results[i].Letter.Redeliveries++
 			results[i].Attempt = delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: res.Body}
@@ -285,11 +285,11 @@ func (r *Replayer) finish(u unit, res Result, took time.Duration) {
 		r.meter.replayed(label)
 		r.log.Info("dead letter replayed", "id", l.ID, "result", label, "status", res.Status, "reason", out.Reason)
 	}
-	u.all(state, out.Reason)
+	g.all(state, out.Reason)
 	r.deps.Letters.Resolved(context.WithoutCancel(r.ctx), results)
 }
 
-func deliveriesOf(letters []Letter) []Delivery {
+func deliveriesOf(letters []OpenLetter) []Delivery {
 	all := make([]Delivery, len(letters))
 	for i := range letters {
 		all[i].Seq = letters[i].Seq

@@ -20,7 +20,7 @@ const (
 // their turn.
 func (r *Replayer) Run(ctx context.Context) {
 	// Emitters that share an interval do not scan at the same moment.
-	spread := float64ToDuration(float64(r.cfg.Scan) * fraction(Seed(r.cfg.ChannelIndex, r.cfg.EmitterIndex, 0), 1))
+	spread := float64ToDuration(float64(r.cfg.Scan) * fraction(Seed(r.cfg.EmitterRef, 0), 1))
 	sleep(ctx, spread)
 	var after uint64
 	for ctx.Err() == nil {
@@ -83,24 +83,24 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 			continue
 		}
 		for len(page) > 0 {
-			u := r.nextUnit(ctx, &page)
-			last := u.letters[len(u.letters)-1].Seq
-			if u.skip {
+			g := r.nextGroup(ctx, &page)
+			last := g.letters[len(g.letters)-1].Seq
+			if g.skip {
 				after = last
 				continue
 			}
-			if wrapped && start > 0 && u.letters[0].Seq > start {
+			if wrapped && start > 0 && g.letters[0].Seq > start {
 				return 0
 			}
 			if ctx.Err() != nil || !r.deps.Lease.Valid() {
 				return after
 			}
-			healthy := r.gate.Healthy(time.Now())
-			if u.entered, _ = r.gate.Enter(time.Now(), true); !u.entered {
+			healthy := r.throttle.Healthy(time.Now())
+			if g.entered, _ = r.throttle.Enter(time.Now(), true); !g.entered {
 				return after
 			}
 			after = last
-			ok, made := r.attemptNow(u)
+			ok, made := r.attemptNow(g)
 			if !made { // taken by somebody else, or not to be had now
 				sleep(ctx, 50*time.Millisecond)
 				continue
@@ -123,38 +123,38 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 }
 
 // attemptNow attempts a unit that is through the gate, unless the Replayer is closed. Close waits for it as for those by hand.
-func (r *Replayer) attemptNow(u unit) (ok, made bool) {
+func (r *Replayer) attemptNow(g replayGroup) (ok, made bool) {
 	r.mu.Lock()
 	if r.mu.closed {
 		r.mu.Unlock()
-		r.gate.Leave(time.Now(), Result{}, false, true)
+		r.throttle.Leave(time.Now(), Result{}, false, true)
 		return false, false
 	}
-	r.units.Add(1)
+	r.groups.Add(1)
 	r.mu.Unlock()
-	defer r.units.Done()
-	return r.attempt(u)
+	defer r.groups.Done()
+	return r.attempt(g)
 }
 
-// nextUnit takes the next unit off the page.
-func (r *Replayer) nextUnit(ctx context.Context, page *[]Letter) unit {
+// nextGroup takes the next unit off the page.
+func (r *Replayer) nextGroup(ctx context.Context, page *[]OpenLetter) replayGroup {
 	first := (*page)[0]
-	u := unit{claim: Claim{Scheduled: true}, letters: (*page)[:1:1], answer: func(ReplayStatus) {}}
-	_, _ = rand.Read(u.claim.ID[:])
+	g := replayGroup{claim: Claim{Scheduled: true}, letters: (*page)[:1:1], answer: func(ReplayStatus) {}}
+	_, _ = rand.Read(g.claim.ID[:])
 	*page = (*page)[1:]
 	all, err := r.together(ctx, first)
-	if u.skip = err != nil; len(all) > 1 {
-		u.letters = all
+	if g.skip = err != nil; len(all) > 1 {
+		g.letters = all
 		last := all[len(all)-1].Seq
 		for len(*page) > 0 && (*page)[0].Seq <= last {
 			*page = (*page)[1:]
 		}
 	}
-	u.skip = u.skip || r.exhausted(&u)
-	return u
+	g.skip = g.skip || r.exhausted(&g)
+	return g
 }
 
 // exhausted tells whether one of a unit has had all its scheduled replays: then none of them has another, since they only go together.
-func (r *Replayer) exhausted(u *unit) bool {
-	return slices.ContainsFunc(u.letters, func(l Letter) bool { return r.cfg.Emitter.DeadLetter.Exhausted(l.Redeliveries) })
+func (r *Replayer) exhausted(g *replayGroup) bool {
+	return slices.ContainsFunc(g.letters, func(l OpenLetter) bool { return r.cfg.Emitter.DeadLetter.Exhausted(l.Redeliveries) })
 }

@@ -45,7 +45,7 @@ func TestB14EveryFormOfRetryAfterOnTheWire(t *testing.T) {
 						w.WriteHeader(status)
 					}
 				})
-				w := newWorld(t)
+				w := newHarness(t)
 				w.add(1)
 				cfg := quick(g.URL)
 				cfg.Emitter.Retry.Backoff = spec.Backoff{Min: spec.Duration(least), Max: spec.Duration(most), Jitter: 0.2}

@@ -24,7 +24,7 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 	err := r.loop(ctx)
 	r.cutOff()
 	r.stopReading()
-	r.stopWork()
+	r.stopWrites()
 	r.helpers.Wait()
 	r.waitAttempts()
 	if err != nil {
@@ -47,8 +47,8 @@ type runner struct {
 	stopReading context.CancelFunc
 	attemptCtx  context.Context
 	cutOff      context.CancelFunc
-	workCtx     context.Context
-	stopWork    context.CancelFunc
+	writeCtx    context.Context
+	stopWrites  context.CancelFunc
 	helpers     sync.WaitGroup // reads, proposals, letters
 	attempts    sync.WaitGroup
 
@@ -58,7 +58,7 @@ type runner struct {
 	written  chan error
 
 	// reading
-	admitted   fifo[*work] // in log order, from the oldest unresolved on
+	admitted   fifo[*compactionState] // in log order, from the oldest unresolved on
 	after      uint64
 	ahead      uint64 // where the last outcome begins of a compaction that was read and lies beyond the window
 	reading    bool
@@ -67,11 +67,11 @@ type runner struct {
 	loaded     int // bytes of payload held by works
 	remembered int // bytes of their histories
 
-	lanes *lanes
-	sched schedule
-	gate  *Gate
-	// gateAt is when the gate is asked again; zero when an end will tell, or nothing is stopped by it.
-	gateAt time.Time
+	lanes    *lanes
+	sched    schedule
+	throttle *Throttle
+	// throttleAt is when the gate is asked again; zero when an end will tell, or nothing is stopped by it.
+	throttleAt time.Time
 
 	// outcomes
 	outbox      []report
@@ -82,8 +82,8 @@ type runner struct {
 	busy        bool      // it was about many deliveries
 
 	// dead letters
-	letters   []letter
-	writing   []letter
+	letters   []unwrittenLetter
+	writing   []unwrittenLetter
 	lettersAt time.Time // not before
 	writeErrs int
 	held      bool
@@ -115,15 +115,15 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		written:  make(chan error, 1),
 		lanes:    newLanes(cfg.Order),
 		sched:    schedule{slots: cfg.Emitter.Concurrency},
-		gate:     deps.Gate,
+		throttle: deps.Throttle,
 	}
-	if r.gate == nil {
-		r.gate = NewGate(cfg.Emitter, Seed(cfg.ChannelIndex, cfg.EmitterIndex, 0))
+	if r.throttle == nil {
+		r.throttle = NewThrottle(cfg.Emitter, Seed(cfg.EmitterRef, 0))
 	}
 	detached := context.WithoutCancel(ctx)
 	r.readCtx, r.stopReading = context.WithCancel(ctx)
 	r.attemptCtx, r.cutOff = context.WithCancel(detached)
-	r.workCtx, r.stopWork = context.WithCancel(detached)
+	r.writeCtx, r.stopWrites = context.WithCancel(detached)
 	return r
 }
 
@@ -139,7 +139,7 @@ func (r *runner) loop(ctx context.Context) error {
 		if !r.stop.stopping {
 			r.readMore(now)
 		}
-		r.sched.ripen(now)
+		r.sched.promoteDue(now)
 		r.giveUpBacklog(now)
 		r.startAttempts(now)
 		r.flushLetters(now)
@@ -221,8 +221,8 @@ func (r *runner) untilNext(now time.Time) time.Duration {
 	if r.readAt.After(now) {
 		sooner(r.readAt)
 	}
-	if !r.gateAt.IsZero() {
-		sooner(r.gateAt)
+	if !r.throttleAt.IsZero() {
+		sooner(r.throttleAt)
 	}
 	if r.stop.stopping {
 		sooner(r.stop.next(now))
@@ -236,7 +236,7 @@ func (r *runner) showGauges(now time.Time) {
 		return
 	}
 	r.lagAt = now.Add(time.Second)
-	_, open := r.gate.Limit()
+	_, open := r.throttle.Limit()
 	r.meter.gauges(r.sched.inFlight, len(r.sched.waiting), r.parked, r.held, open)
 	if r.cfg.Pending != nil {
 		r.meter.lag(r.cfg.Pending())

@@ -17,7 +17,7 @@ import (
 
 func TestDeliveredIsReportedOnceAndInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		batches := 0
 		w.propose = func([]Outcome) error { batches++; return nil }
 		for range 200 {
@@ -37,7 +37,7 @@ func TestDeliveredIsReportedOnceAndInBatches(t *testing.T) {
 
 func TestDeliveryIsDoneOnlyAfterItsOutcomeCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		tries := 0
 		w.propose = func([]Outcome) error {
 			if tries++; tries < 6 {
@@ -57,7 +57,7 @@ func TestDeliveryIsDoneOnlyAfterItsOutcomeCommitted(t *testing.T) {
 
 func TestTransientFailureBacksOffDoublingToTheMaximum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(transient())
 		w.add(1)
 		stop := w.start(config())
@@ -71,7 +71,7 @@ func TestTransientFailureBacksOffDoublingToTheMaximum(t *testing.T) {
 
 func TestBudgetByTTLRunsFromTheFirstFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(transient())
 		cfg := config()
 		cfg.Emitter.Retry.TTL = spec.Duration(10 * time.Second)
@@ -95,7 +95,7 @@ func TestBudgetByTTLRunsFromTheFirstFailure(t *testing.T) {
 
 func TestBudgetByMaxAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(transient())
 		cfg := config()
 		cfg.Emitter.Retry.MaxAttempts = 3
@@ -112,7 +112,7 @@ func TestNothingIsGivenUpBeforeOneAttemptOfThisRunFailed(t *testing.T) {
 	for name, recovers := range map[string]bool{"destination is back": true, "destination still fails": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
+				w := newHarness(t)
 				cfg := config()
 				cfg.Emitter.Retry.MaxAttempts = 3
 				w.add(1)
@@ -138,7 +138,7 @@ func TestNothingIsGivenUpBeforeOneAttemptOfThisRunFailed(t *testing.T) {
 
 func TestRetryScheduleGoesOnAfterAFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.add(1)
 		now := time.Now()
 		w.prior[1] = Prior{Attempts: 4, FirstFailed: now.Add(-9 * time.Second), LastFailed: now.Add(-2 * time.Second)}
@@ -152,7 +152,7 @@ func TestRetryScheduleGoesOnAfterAFailover(t *testing.T) {
 func TestClockStepsDoNotMoveRetries(t *testing.T) { // S21
 	for _, step := range []time.Duration{time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newHarness(t)
 			w.deliver = result(transient())
 			cfg := config()
 			cfg.Emitter.Retry.TTL = spec.Duration(100 * time.Hour)
@@ -175,7 +175,7 @@ func TestClockStepsDoNotMoveRetries(t *testing.T) { // S21
 
 func TestPermanentIsADeadLetterAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 404, Reason: "404 Not Found", Body: []byte("gone")})
 		w.add(3)
 		stop := w.start(config())
@@ -195,7 +195,7 @@ func TestPermanentIsADeadLetterAtOnce(t *testing.T) {
 
 func TestAuthIsRetriedAsTransient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(Result{Class: delivery.ClassAuth, Status: 401, Reason: "401"})
 		w.add(1)
 		stop := w.start(config())
@@ -211,7 +211,7 @@ func TestAuthIsRetriedAsTransient(t *testing.T) {
 
 func TestPoisonGetsNoAttemptAndLeavesTheRestOfItsCompaction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.add(5)
 		w.compactions[0].Deliveries[1].Poison = true
 		w.compactions[0].Deliveries[2].Poison = true
@@ -235,7 +235,7 @@ func TestPoisonGetsNoAttemptAndLeavesTheRestOfItsCompaction(t *testing.T) {
 
 func TestPoisonFoundByTheSinkIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(Result{Class: delivery.ClassPoison, Reason: "cannot be encoded"})
 		w.add(1)
 		stop := w.start(config())
@@ -248,7 +248,7 @@ func TestPoisonFoundByTheSinkIsNotRetried(t *testing.T) {
 
 func TestI8OutcomeOfADeadLetterIsProposedAfterItsFsync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 400})
 		for range 5 {
 			w.add(1)
@@ -272,7 +272,7 @@ func TestI8OutcomeOfADeadLetterIsProposedAfterItsFsync(t *testing.T) {
 
 func TestFailingVolumeHoldsTheEmitterAndLosesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.write = func() error { return errors.New("no space left on device") }
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 400})
 		cfg := config()
@@ -298,7 +298,7 @@ func TestFailingVolumeHoldsTheEmitterAndLosesNothing(t *testing.T) {
 
 func TestStoppingWhileHeldReportsTheFailedAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.write = func() error { return errRefused }
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 400})
 		w.add(1)
@@ -312,7 +312,7 @@ func TestStoppingWhileHeldReportsTheFailedAttempts(t *testing.T) {
 
 func TestStaleEpochEndsTheRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.propose = func([]Outcome) error { return fmt.Errorf("propose: %w", ErrStaleEpoch) }
 		w.add(1)
 		ended := make(chan error)
@@ -325,7 +325,7 @@ func TestStaleEpochEndsTheRun(t *testing.T) {
 
 func TestWithoutTheLeaseNothingStartsAndNothingIsProposed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(ctx context.Context, _ *Compaction) Result {
 			time.Sleep(5 * time.Second)
 			return Result{OK: true}
@@ -351,7 +351,7 @@ func TestWithoutTheLeaseNothingStartsAndNothingIsProposed(t *testing.T) {
 
 func TestStopCutsOffAttemptsAtNoCost(t *testing.T) { // B20
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(ctx context.Context, _ *Compaction) Result {
 			<-ctx.Done()
 			return transient()
@@ -374,7 +374,7 @@ func TestAHandoverThatIsHurriedCutsOffSooner(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, g := newWorld(t), newGraveyard(1)
+				w, g := newHarness(t), newGraveyard(1)
 				w.deliver = func(ctx context.Context, _ *Compaction) Result {
 					<-ctx.Done()
 					return transient()
@@ -398,7 +398,7 @@ func TestAHandoverThatIsHurriedCutsOffSooner(t *testing.T) {
 				})
 				synctest.Wait()
 				began := time.Now()
-				stop(ErrHandsOver)
+				stop(ErrHandover)
 				r.Close()
 				require.Equal(t, test.ends, time.Since(began).Round(100*time.Millisecond))
 				parts.Wait()
@@ -413,7 +413,7 @@ func TestAHandoverThatIsHurriedCutsOffSooner(t *testing.T) {
 
 func TestStopLetsAttemptsFinishWithinTheGraceAndCommitsThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(context.Context, *Compaction) Result {
 			time.Sleep(time.Second)
 			return Result{OK: true}
@@ -428,7 +428,7 @@ func TestStopLetsAttemptsFinishWithinTheGraceAndCommitsThem(t *testing.T) {
 
 func TestStopWithoutAQuorumSaysThatItIsNotDrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.propose = func([]Outcome) error { return errRefused }
 		w.add(1)
 		stop := w.start(config())
@@ -441,7 +441,7 @@ func TestStopWithoutAQuorumSaysThatItIsNotDrained(t *testing.T) {
 
 func TestSinkThatDoesNotNoticeItsEndIsLeftBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(context.Context, *Compaction) Result {
 			time.Sleep(time.Hour)
 			return Result{OK: true}
@@ -459,7 +459,7 @@ func TestSinkThatDoesNotNoticeItsEndIsLeftBehind(t *testing.T) {
 
 func TestSourceErrorsAreRetriedWithoutASpin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		asked := 0
 		w.source = func() error { asked++; return errRefused }
 		w.add(1)
@@ -476,7 +476,7 @@ func TestSourceErrorsAreRetriedWithoutASpin(t *testing.T) {
 }
 
 func TestConfigThatWouldRetryForEverIsRefused(t *testing.T) { // L17: retry without backoff, unbounded budget, unstated semantic
-	w := newWorld(t)
+	w := newHarness(t)
 	for name, change := range map[string]func(*Config){
 		"no backoff":  func(c *Config) { c.Emitter.Retry.Backoff.Min = 0 },
 		"no budget":   func(c *Config) { c.Emitter.Retry.TTL = 0 },

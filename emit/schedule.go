@@ -8,7 +8,7 @@ import (
 // schedule holds the works that may be started: first attempts and due retries, each first in first out, and the retries that
 // wait for their time.
 type schedule struct {
-	first, again fifo[*work]
+	first, again fifo[*compactionState]
 	waiting      retryHeap
 
 	slots            int
@@ -18,21 +18,21 @@ type schedule struct {
 }
 
 // add files w by whether it is due and whether it was attempted before.
-func (s *schedule) add(w *work, now time.Time) {
+func (s *schedule) add(cs *compactionState, now time.Time) {
 	switch {
-	case w.due.After(now):
-		heap.Push(&s.waiting, w)
-	case w.attempts > 0:
-		s.again.push(w)
+	case cs.due.After(now):
+		heap.Push(&s.waiting, cs)
+	case cs.attempts > 0:
+		s.again.push(cs)
 	default:
-		s.first.push(w)
+		s.first.push(cs)
 	}
 }
 
-// ripen moves the retries whose time has come.
-func (s *schedule) ripen(now time.Time) {
+// promoteDue moves the retries whose time has come.
+func (s *schedule) promoteDue(now time.Time) {
 	for len(s.waiting) > 0 && !s.waiting[0].due.After(now) {
-		s.again.push(heap.Pop(&s.waiting).(*work))
+		s.again.push(heap.Pop(&s.waiting).(*compactionState))
 	}
 }
 
@@ -60,7 +60,7 @@ func (s *schedule) waits(retry bool) bool {
 }
 
 // front is the next work of that kind; one waits.
-func (s *schedule) front(retry bool) *work {
+func (s *schedule) front(retry bool) *compactionState {
 	if retry {
 		return s.again.front()
 	}
@@ -68,31 +68,31 @@ func (s *schedule) front(retry bool) *work {
 }
 
 // pick takes a work of that kind and gives it a slot.
-func (s *schedule) pick(retry bool) *work {
-	var w *work
+func (s *schedule) pick(retry bool) *compactionState {
+	var cs *compactionState
 	if retry {
-		w = s.again.pop()
+		cs = s.again.pop()
 		s.retriesInFlight++
 	} else {
-		w = s.first.pop()
+		cs = s.first.pop()
 	}
 	s.inFlight++
 	s.lastPickWasRetry = retry
-	w.retry = retry
-	return w
+	cs.retry = retry
+	return cs
 }
 
 // release gives back the slot of w.
-func (s *schedule) release(w *work) {
+func (s *schedule) release(cs *compactionState) {
 	s.inFlight--
-	if w.retry {
+	if cs.retry {
 		s.retriesInFlight--
-		w.retry = false
+		cs.retry = false
 	}
 }
 
 // retryHeap orders works by when they are due, the older one first on a tie.
-type retryHeap []*work
+type retryHeap []*compactionState
 
 func (h retryHeap) Len() int { return len(h) }
 func (h retryHeap) Less(i, j int) bool {
@@ -102,14 +102,14 @@ func (h retryHeap) Less(i, j int) bool {
 	return h[i].first < h[j].first
 }
 func (h retryHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
-func (h *retryHeap) Push(x any)   { *h = append(*h, x.(*work)) }
+func (h *retryHeap) Push(x any)   { *h = append(*h, x.(*compactionState)) }
 func (h *retryHeap) Pop() any {
 	old := *h
 	n := len(old) - 1
-	w := old[n]
+	cs := old[n]
 	old[n] = nil
 	*h = old[:n]
-	return w
+	return cs
 }
 
 // fifo is a queue that gives its memory back as it empties.

@@ -101,7 +101,7 @@ func TestB15RefusedEventsEndAndTheOthersArrive(t *testing.T) {
 			_, _ = io.WriteString(w, "who are you")
 		}
 	})
-	w := newWorld(t)
+	w := newHarness(t)
 	for range 20 {
 		w.add(1)
 	}
@@ -150,7 +150,7 @@ func TestB15RefusedEventsEndAndTheOthersArrive(t *testing.T) {
 // TestB15NothingMoreIsSentForWhatWasRefused: the minute of B15, and an hour behind it, on a clock of the test's own.
 func TestB15NothingMoreIsSentForWhatWasRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Compaction) Result {
 			switch c.Deliveries[0].Event.ID {
 			case "e7":
@@ -192,7 +192,7 @@ func TestEveryRepeatCarriesTheSameIDs(t *testing.T) { // P6
 			w.WriteHeader(503)
 		}
 	})
-	w := newWorld(t)
+	w := newHarness(t)
 	for range 10 {
 		w.add(1)
 	}
@@ -210,7 +210,7 @@ func TestB20ClosedPortIsRetriedUntilItOpens(t *testing.T) {
 	require.NoError(t, err)
 	address := l.Addr().String()
 	require.NoError(t, l.Close())
-	w := newWorld(t)
+	w := newHarness(t)
 	w.add(1)
 	cfg := quick("http://" + address)
 	stop := w.startWith(cfg, webhookSink(t, cfg))
@@ -240,7 +240,7 @@ func TestB14RetryAfterDelaysTheNextAttempt(t *testing.T) {
 			w.WriteHeader(429)
 		}
 	})
-	w := newWorld(t)
+	w := newHarness(t)
 	w.add(1)
 	cfg := quick(g.URL)
 	cfg.Emitter.Retry.Backoff.Max = spec.Duration(10 * time.Second)
@@ -259,7 +259,7 @@ func TestB56WorkingReceiverKeepsItsPaceBesideAHangingOne(t *testing.T) {
 		}
 	})
 	good := newTarget(t, func(string, http.ResponseWriter, *http.Request) {})
-	bad, ok := newWorld(t), newWorld(t)
+	bad, ok := newHarness(t), newHarness(t)
 	for range 300 {
 		bad.add(1)
 		ok.add(1)
@@ -301,7 +301,7 @@ func TestEveryKindIsBuiltFromItsSpec(t *testing.T) {
 func TestB51SeriesComeFromConfigurationAndGoWithTheEmitter(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m := NewMetrics(reg)
-	w := newWorld(t)
+	w := newHarness(t)
 	for range 50 {
 		w.add(1)
 	}

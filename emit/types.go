@@ -43,14 +43,14 @@ type Outcome struct {
 
 // DeadLetter is one delivery on its way to this node's volume.
 type DeadLetter struct {
-	Channel, Emitter           string
-	ChannelIndex, EmitterIndex uint64
-	Node                       string
-	Epoch                      uint64
-	CompactionID               string
-	Seq                        uint64
-	Position                   event.Position
-	Event                      event.Event
+	Channel, Emitter string
+	delivery.EmitterRef
+	Node         string
+	Epoch        uint64
+	CompactionID string
+	Seq          uint64
+	Position     event.Position
+	Event        event.Event
 	// Poison tells a poison record from a dead letter.
 	Poison bool
 	Class  delivery.Class
@@ -80,8 +80,8 @@ type Proposer interface {
 	Propose(ctx context.Context, outcomes []Outcome) error
 }
 
-// DeadLetters is this node's volume.
-type DeadLetters interface {
+// DeadLetterWriter is this node's volume.
+type DeadLetterWriter interface {
 	// Write returns nil only after an fsync of file and directory (I8). After an error the same records come again.
 	Write(ctx context.Context, letters []DeadLetter) error
 }
@@ -98,9 +98,9 @@ type Lease interface {
 var (
 	// ErrStaleEpoch: another epoch owns the emitter. A Proposer returns it; Run ends with it.
 	ErrStaleEpoch = errors.New("stale epoch: the emitter has another owner")
-	// ErrHandsOver is the cause to cancel a Run with whose emitter goes on in another Run, here or on another node: attempts in
+	// ErrHandover is the cause to cancel a Run with whose emitter goes on in another Run, here or on another node: attempts in
 	// flight have Config.HandoverGrace, since what is cut off is sent again.
-	ErrHandsOver = errors.New("the emitter goes on elsewhere")
+	ErrHandover = errors.New("the emitter goes on elsewhere")
 	// ErrNotDrained: Run was told to end and could not commit each outcome that it knew. Nothing is lost: those deliveries are
 	// still pending and are repeated under the same ids.
 	ErrNotDrained = errors.New("known outcomes were not committed before the drain ended")

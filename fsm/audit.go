@@ -76,8 +76,8 @@ func (a *audit) openIntent(id [16]byte) bool {
 	return r != nil && r.Open
 }
 
-// intend takes an intent. The same id again changes nothing: the proposer may not know that it was committed.
-func (s *state) intend(c command.AuditIntent) command.PlainResult {
+// applyIntent takes an intent. The same id again changes nothing: the proposer may not know that it was committed.
+func (s *state) applyIntent(c command.AuditIntent) command.PlainResult {
 	switch {
 	case c.ID == [16]byte{} || len(c.Targets) > maxTargets:
 		return command.PlainResult{Status: command.Malformed, Message: fmt.Sprintf("an intent has an id and at most %d targets", maxTargets)}
@@ -99,8 +99,8 @@ func (s *state) intend(c command.AuditIntent) command.PlainResult {
 	return command.PlainResult{Status: command.OK}
 }
 
-// conclude closes an intent; the first outcome stays.
-func (s *state) conclude(c command.AuditOutcome) command.PlainResult {
+// applyAuditOutcome closes an intent; the first outcome stays.
+func (s *state) applyAuditOutcome(c command.AuditOutcome) command.PlainResult {
 	r := s.audit.byID[c.ID]
 	switch {
 	case !slices.Contains([]string{AuditSuccess, AuditFailure, AuditRejected, AuditTimeout, AuditUnknown}, c.Result):

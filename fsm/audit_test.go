@@ -9,13 +9,13 @@ import (
 	"penstock/fsm/command"
 )
 
-func (r *rig) plain(c command.Command) command.Status {
+func (r *harness) plain(c command.Command) command.Status {
 	res, err := command.DecodePlainResult(r.apply(c)[0])
 	require.NoError(r.t, err)
 	return res.Status
 }
 
-func (r *rig) letters(c command.Command) command.LettersResult {
+func (r *harness) letters(c command.Command) command.LettersResult {
 	res, err := command.DecodeLettersResult(r.apply(c)[0])
 	require.NoError(r.t, err)
 	return res
@@ -27,16 +27,16 @@ func intentID(n int) (id [16]byte) {
 	return id
 }
 
-func (r *rig) intend(n int) [16]byte {
+func (r *harness) applyIntent(n int) [16]byte {
 	require.Equal(r.t, command.OK, r.plain(command.AuditIntent{ID: intentID(n), Actor: "ops", Action: "dlq.replay", Targets: []string{"a"}}))
 	return intentID(n)
 }
 
 func TestI9OutcomeNeedsAnIntentAndTheFirstOneStays(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	require.Equal(t, command.NoSuchIntent, r.plain(command.AuditOutcome{ID: intentID(1), Result: AuditSuccess}))
-	id := r.intend(1)
-	r.intend(1) // the proposer did not know that it was committed
+	id := r.applyIntent(1)
+	r.applyIntent(1) // the proposer did not know that it was committed
 	require.Len(t, r.m.Audit(AuditQuery{}), 1)
 	require.Equal(t, command.Malformed, r.plain(command.AuditOutcome{ID: id, Result: "fine"}))
 	require.Equal(t, command.OK, r.plain(command.AuditOutcome{ID: id, Result: AuditSuccess, Detail: "1 delivered"}))
@@ -51,8 +51,8 @@ func TestI9OutcomeNeedsAnIntentAndTheFirstOneStays(t *testing.T) {
 }
 
 func TestAuditIsBoundedAndNeverDropsAnOpenIntent(t *testing.T) {
-	r := newRig(t)
-	first := r.intend(1)
+	r := newHarness(t)
+	first := r.applyIntent(1)
 	var commands []command.Command
 	for n := 2; n <= maxAudit+500; n++ {
 		commands = append(commands, command.AuditIntent{ID: intentID(n), Actor: "ops"}, command.AuditOutcome{ID: intentID(n), Result: AuditSuccess})
@@ -84,9 +84,9 @@ func TestAuditIsBoundedAndNeverDropsAnOpenIntent(t *testing.T) {
 }
 
 func TestSoManyOpenIntentsAndNoMore(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	for n := range maxOpenIntents {
-		r.intend(n)
+		r.applyIntent(n)
 	}
 	require.Equal(t, command.TooMany, r.plain(command.AuditIntent{ID: intentID(maxOpenIntents)}))
 	r.stamp += intentLife
@@ -95,5 +95,5 @@ func TestSoManyOpenIntentsAndNoMore(t *testing.T) {
 	require.Zero(t, open, "an intent whose outcome never came closes as unknown")
 	rec, _ := r.m.AuditOf(intentID(1))
 	require.Equal(t, AuditUnknown, rec.Result)
-	r.intend(maxOpenIntents)
+	r.applyIntent(maxOpenIntents)
 }

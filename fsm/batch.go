@@ -84,7 +84,7 @@ func (s *state) takeBatch(c *channel, b *event.Batch, at *entryState, res *comma
 		s.touched ^= c.dedup.touch(b)
 	}
 	before := c.seq
-	gathering := s.wake(c)
+	gathering := s.prepareEmitters(c)
 	s.last = ""
 	for i := range b.Len() {
 		x := b.Envelope(i)
@@ -118,7 +118,7 @@ func (s *state) takeBatch(c *channel, b *event.Batch, at *entryState, res *comma
 	s.weight += int64(res.Accepted) * dedupWeight
 	if c.seq > before {
 		c.lastStamp = s.stamp
-		s.settle(c, c.seq-before)
+		s.cutAfterBatch(c, c.seq-before)
 		s.addPoint(c)
 	}
 	if remember {
@@ -136,9 +136,9 @@ func (s *state) takeBatch(c *channel, b *event.Batch, at *entryState, res *comma
 // dedupWeight is about what an accepted event adds to the next checkpoint.
 const dedupWeight = 64
 
-// wake readies the emitters of a channel for new events: an open run past its linger is cut, an emitter with nothing left
+// prepareEmitters readies the emitters of a channel for new events: an open run past its linger is cut, an emitter with nothing left
 // to do gets the entry being applied as its point. It gives the emitters whose runs are more than single events.
-func (s *state) wake(c *channel) []*emitter {
+func (s *state) prepareEmitters(c *channel) []*emitter {
 	s.gathering = s.gathering[:0]
 	for _, e := range c.emitters {
 		if e.due(s.stamp) {
@@ -155,8 +155,8 @@ func (s *state) wake(c *channel) []*emitter {
 	return s.gathering
 }
 
-// settle brings the emitters up to date after a batch that accepted so many events.
-func (s *state) settle(c *channel, accepted uint64) {
+// cutAfterBatch brings the emitters up to date after a batch that accepted so many events.
+func (s *state) cutAfterBatch(c *channel, accepted uint64) {
 	for _, e := range c.emitters {
 		switch {
 		case e.single():

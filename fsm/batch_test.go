@@ -12,7 +12,7 @@ import (
 
 // Case B11: the same key twice in one batch, once with the same and once with another content; then the batch again.
 func TestB11SameKeyTwiceInOneBatchFirstWins(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	res := r.send("c", "K1=a", "K2=a", "K1=a", "K3=a", "K2=b")
 	require.Equal(t, command.OK, res.Status)
@@ -43,14 +43,14 @@ func TestB11SameKeyTwiceInOneBatchFirstWins(t *testing.T) {
 }
 
 func TestServerIDsAreNeverDuplicates(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c"))
 	require.EqualValues(t, 2, r.send("c", "", "").Accepted)
 	require.EqualValues(t, 2, r.send("c", "", "").Accepted)
 }
 
 func TestStaleSpecIsRefusedWholeAndItsOrdinalsStay(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	res := r.put(channelOf("c"))
 	out := r.apply(
 		batchOf(t, res.Index, res.Version+1, &event.Offset{Source: "s", Partition: "p"}, "a", "b"),
@@ -81,7 +81,7 @@ func TestStaleSpecIsRefusedWholeAndItsOrdinalsStay(t *testing.T) {
 }
 
 func TestSourceOffsetNeverGoesDown(t *testing.T) { // I7
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c"))
 	_, ok := r.m.Offset("c", "s", "p")
 	require.False(t, ok)
@@ -99,7 +99,7 @@ func TestSourceOffsetNeverGoesDown(t *testing.T) { // I7
 }
 
 func TestDedupForgetsOnlyAfterTheWindow(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c")
 	c.Dedup.Window = spec.Duration(160 * second)
 	r.put(c)
@@ -113,7 +113,7 @@ func TestDedupForgetsOnlyAfterTheWindow(t *testing.T) {
 }
 
 func TestTheLastKeyOfAGenerationIsKeptForTheWholeWindow(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c")
 	c.Dedup.Window = spec.Duration(160 * second)
 	r.put(c)
@@ -127,7 +127,7 @@ func TestTheLastKeyOfAGenerationIsKeptForTheWholeWindow(t *testing.T) {
 func TestDedupFullRefusesOrShortens(t *testing.T) {
 	ids := []string{"1", "2", "3", "4", "5", "6", "7", "8", "9", "10"}
 	for _, onFull := range []string{"refuse", "shorten"} {
-		r := newRig(t)
+		r := newHarness(t)
 		c := channelOf("c")
 		c.Dedup.MaxKeys, c.Dedup.OnFull = 10, onFull
 		r.put(c)
@@ -152,7 +152,7 @@ func TestDedupFullRefusesOrShortens(t *testing.T) {
 // Case B10: the keys live on their own, not as records of the log, so that a restart or an installed snapshot answers as
 // before.
 func TestB10DuplicatesAreKnownAfterRestartAndSnapshotInstall(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	ids := make([]string, 1000)
 	first := map[string]event.Position{}
@@ -183,7 +183,7 @@ func TestB10DuplicatesAreKnownAfterRestartAndSnapshotInstall(t *testing.T) {
 // TestL17DedupPerProducer: the key is (source, id) within the channel, whoever sends it and through whatever node, session or
 // batch; another source's ids are its own.
 func TestL17DedupPerProducer(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c"))
 	require.EqualValues(t, 1, r.send("c", "k1").Accepted)
 	c, _ := r.m.Channel("c")

@@ -14,7 +14,7 @@ import (
 // BenchmarkApply is one batch of 100 events, each with a new producer id, at a channel with one emitter of single events
 // and one of files; the reports of the first come every 10 batches.
 func BenchmarkApply(b *testing.B) {
-	r := newRig(b)
+	r := newHarness(b)
 	c := channelOf("c", fileEmitter("single", 1, 0, 0), fileEmitter("file", 10_000, 8<<20, spec.Duration(second)))
 	c.Dedup.Window = spec.Duration(600 * second)
 	info := r.put(c)

@@ -135,7 +135,7 @@ func (s *state) applyCarry(at *entryState, c command.Carry) command.PlainResult 
 		last < c.First || lastOf(c.Spans).Index >= at.index {
 		return command.PlainResult{Status: command.Malformed, Message: "carry"}
 	}
-	old, ok := ch.lies(&c, last)
+	old, ok := ch.checkLocation(&c, last)
 	if !ok || !ch.needs(c.First, last) {
 		return command.PlainResult{Status: command.NotNeeded}
 	}
@@ -157,9 +157,9 @@ func (s *state) applyCarry(at *entryState, c command.Carry) command.PlainResult 
 	return command.PlainResult{Status: command.OK}
 }
 
-// lies tells whether the bytes of all events of a carry lie where it says, and gives the run that they are a part of if they
+// checkLocation tells whether the bytes of all events of a carry lie where it says, and gives the run that they are a part of if they
 // were carried before.
-func (c *channel) lies(x *command.Carry, last uint64) (old *carriedRun, ok bool) {
+func (c *channel) checkLocation(x *command.Carry, last uint64) (old *carriedRun, ok bool) {
 	i := c.carried.from(x.First)
 	if i < len(c.carried.runs) && c.carried.runs[i].first <= last { // some were carried before: all must have been, together
 		old = c.carried.runs[i]
@@ -203,7 +203,7 @@ func (e *emitter) needs(first, last uint64) bool {
 	if first > last {
 		return false
 	}
-	if last > e.cut || e.pendingRun(first, last) {
+	if last > e.cut || e.hasPendingCompaction(first, last) {
 		return true
 	}
 	for _, d := range e.letters[max(e.lettersAt(first)-1, 0):] {
@@ -219,10 +219,10 @@ func (e *emitter) needs(first, last uint64) bool {
 	return false
 }
 
-// pendingRun tells whether a closed run that has a part in first..last is not wholly resolved.
-func (e *emitter) pendingRun(first, last uint64) (yes bool) {
+// hasPendingCompaction tells whether a closed run that has a part in first..last is not wholly resolved.
+func (e *emitter) hasPendingCompaction(first, last uint64) (yes bool) {
 	// What ends at or below low is resolved; the run that holds low may reach beyond it.
-	e.runs.each(min(max(first, e.low), last), func(r Run) bool {
+	e.compactions.each(min(max(first, e.low), last), func(r Compaction) bool {
 		if r.First > last {
 			return false
 		}
@@ -237,7 +237,7 @@ func (e *emitter) frontier() uint64 { return max(e.low, e.held) }
 
 // base is the last sequence number before the run that holds the lowest unresolved delivery.
 func (e *emitter) base() uint64 {
-	if r, ok := e.runs.find(e.low + 1); ok && r.First <= e.low {
+	if r, ok := e.compactions.find(e.low + 1); ok && r.First <= e.low {
 		return r.First - 1
 	}
 	return e.low
@@ -252,7 +252,7 @@ func (s *state) moveNeed(e *emitter) {
 		for at = max(at, e.held); at < e.ch.seq; {
 			if r := e.ch.carried.covers(at + 1); r != nil {
 				at = r.last()
-			} else if r, ok := e.runs.find(at + 1); ok && e.hasAll(r.First, r.Last) {
+			} else if r, ok := e.compactions.find(at + 1); ok && e.hasAll(r.First, r.Last) {
 				at = r.Last
 			} else {
 				break
@@ -297,10 +297,10 @@ func (s *state) readCarried(c *channel, row string, first uint64, in *wire.Reade
 func (s *state) dropCarriedOf(e *emitter, all []command.Outcome) {
 	for i := 0; i < len(all) && len(e.ch.carried.runs) > 0; i++ {
 		first, last := all[i].First, all[i].Last
-		if r, ok := e.runs.find(first); ok {
+		if r, ok := e.compactions.find(first); ok {
 			first = r.First
 		}
-		if r, ok := e.runs.find(last); ok {
+		if r, ok := e.compactions.find(last); ok {
 			last = r.Last
 		}
 		s.dropCarried(e.ch, first, last)

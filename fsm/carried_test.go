@@ -14,7 +14,7 @@ import (
 )
 
 // carryOf is a carry of the events first..last of a channel, all of which lie in one entry.
-func (r *rig) carryOf(channel string, first, last, old uint64, at []event.Position) command.Carry {
+func (r *harness) carryOf(channel string, first, last, old uint64, at []event.Position) command.Carry {
 	c, _ := r.m.Channel(channel)
 	x := command.Carry{ChannelIndex: c.Index, First: first, Old: old}
 	for seq := first; seq <= last; seq++ {
@@ -24,15 +24,15 @@ func (r *rig) carryOf(channel string, first, last, old uint64, at []event.Positi
 	return x
 }
 
-func (r *rig) carry(x command.Carry) command.Status {
+func (r *harness) carry(x command.Carry) command.Status {
 	res, err := command.DecodePlainResult(r.apply(x)[0])
 	require.NoError(r.t, err)
 	return res.Status
 }
 
 // carryRig is a channel with four events in two entries for an emitter that reports on nothing, and another channel.
-func carryRig(t *testing.T) (r *rig, e EmitterInfo, at []event.Position) {
-	r = newRig(t)
+func carryRig(t *testing.T) (r *harness, e EmitterInfo, at []event.Position) {
+	r = newHarness(t)
 	c := channelOf("c", fileEmitter("a", 2, 0, 0))
 	c.Retention.Keep = 0
 	r.put(c)
@@ -127,13 +127,13 @@ func TestAPartlyResolvedCompactionIsNeededWhole(t *testing.T) {
 	require.EqualValues(t, 1, r.m.CarriedTotal().Events, "the other half is let go")
 	require.Equal(t, r.index, r.m.Floor())
 	r.apply(command.AuditIntent{ID: [16]byte{1}, Actor: "ops", Action: "dlq.discard"})
-	r.apply(command.Discard{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Intent: [16]byte{1}, Seqs: []uint64{2}})
+	r.apply(command.Discard{EmitterRef: e.EmitterRef, Intent: [16]byte{1}, Seqs: []uint64{2}})
 	require.Zero(t, r.m.CarriedTotal())
 	require.Equal(t, r.index+1, r.m.Floor())
 }
 
 func TestWhatIsCarriedStaysUntilTheLastEmitterHasItAndGoesWithIt(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c", fileEmitter("a", 1, 0, 0), fileEmitter("b", 3, 0, spec.Duration(100*second)))
 	r.put(c)
 	a := r.own(r.emitter("c", 0))
@@ -151,7 +151,7 @@ func TestWhatIsCarriedStaysUntilTheLastEmitterHasItAndGoesWithIt(t *testing.T) {
 
 // Yield takes what is kept and nothing that is needed, and keep does not bring it back.
 func TestYieldRaisesTheHorizonUpToTheFloor(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c", fileEmitter("a", 1, 0, 0))
 	c.Retention.Keep = spec.Duration(3600 * second)
 	r.put(c)

@@ -169,13 +169,13 @@ func (c *channel) seqBelow(index uint64) uint64 {
 }
 
 // neededRanges are the needed ones of first..last as ascending ranges of at most neededPiece, at most limit of them.
-func (c *channel) neededRanges(first, last uint64, limit int) []Run {
-	var all []Run
+func (c *channel) neededRanges(first, last uint64, limit int) []seqRange {
+	var all []seqRange
 	for _, e := range c.emitters {
 		all = e.neededRanges(all, first, last, limit)
 	}
-	slices.SortFunc(all, func(a, b Run) int { return cmp.Compare(a.First, b.First) })
-	var out []Run
+	slices.SortFunc(all, func(a, b seqRange) int { return cmp.Compare(a.First, b.First) })
+	var out []seqRange
 	for _, r := range all {
 		if n := len(out); n > 0 && r.First <= out[n-1].Last {
 			r.First = out[n-1].Last + 1
@@ -187,10 +187,10 @@ func (c *channel) neededRanges(first, last uint64, limit int) []Run {
 	return out[:min(len(out), limit)]
 }
 
-func (e *emitter) neededRanges(all []Run, first, last uint64, limit int) []Run {
+func (e *emitter) neededRanges(all []seqRange, first, last uint64, limit int) []seqRange {
 	g := ranges{all: all, from: len(all), most: len(all) + limit, first: max(first, e.start+1), last: last}
 	if begin := max(first, e.low); begin <= last {
-		e.runs.each(begin, func(r Run) bool {
+		e.compactions.each(begin, func(r Compaction) bool {
 			return r.First <= last && (e.hasAll(r.First, r.Last) || g.add(r.First, r.Last))
 		})
 	}
@@ -210,9 +210,12 @@ func (e *emitter) neededRanges(all []Run, first, last uint64, limit int) []Run {
 	return g.all
 }
 
+// seqRange is an inclusive range of sequence numbers.
+type seqRange struct{ First, Last uint64 }
+
 // ranges gathers ranges of sequence numbers within first..last, up to most of them, those from `from` on its own.
 type ranges struct {
-	all         []Run
+	all         []seqRange
 	from, most  int
 	first, last uint64
 }
@@ -225,7 +228,7 @@ func (g *ranges) add(lo, hi uint64) bool {
 		return true
 	}
 	for ; lo <= hi && len(g.all) < g.most; lo += neededPiece {
-		g.all = append(g.all, Run{lo, min(hi, lo+neededPiece-1)})
+		g.all = append(g.all, seqRange{lo, min(hi, lo+neededPiece-1)})
 	}
 	return len(g.all) < g.most
 }

@@ -105,7 +105,7 @@ func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelRe
 	// The old list stays in place until the new one is whole: new emitters start at or above the floor that it holds.
 	next := make([]*emitter, 0, len(want.Emitters))
 	for i := range want.Emitters {
-		next = append(next, s.placeEmitter(index, c, &c.spec.Emitters[i]))
+		next = append(next, s.putEmitter(index, c, &c.spec.Emitters[i]))
 	}
 	c.emitters = next
 	for _, e := range old {
@@ -167,8 +167,8 @@ func blockers(c *channel, goes func(*emitter) bool) string {
 	return strings.Join(all, "; ")
 }
 
-// placeEmitter gives the emitter of that name, changed to the new spec, or a new one.
-func (s *state) placeEmitter(index uint64, c *channel, want *spec.Emitter) *emitter {
+// putEmitter gives the emitter of that name, changed to the new spec, or a new one.
+func (s *state) putEmitter(index uint64, c *channel, want *spec.Emitter) *emitter {
 	if e := c.emitterNamed(want.Name); e != nil {
 		if !sameEmitter(&e.spec, want) {
 			s.cutOpen(e)

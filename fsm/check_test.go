@@ -18,7 +18,7 @@ func TestCheckRefusesWhatWouldEndTheMachineAndNothingElse(t *testing.T) {
 			raw[0], raw[1] = byte(rapid.IntRange(1, int(command.KindHandover)).Draw(rt, "kind")), 1
 		}
 		entry := command.AppendEntry(nil, 1, [][]byte{raw})
-		_, err := newRig(rt).m.Apply(1, 1, entry)
+		_, err := newHarness(rt).m.Apply(1, 1, entry)
 		if err != nil {
 			require.Error(rt, Check(raw), "%x ends Apply: %v", raw, err)
 			require.Error(rt, CheckEntry(entry))

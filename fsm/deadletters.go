@@ -11,27 +11,27 @@ import (
 
 // DeadLetter is one open dead letter or poison delivery.
 type DeadLetter struct {
-	ID                         string // stable: DeadLetterID
-	Channel, Emitter           string
-	ChannelIndex, EmitterIndex uint64
-	Seq                        uint64
-	Position                   event.Position
-	State                      string // "dead" or "poison"
-	Class                      delivery.Class
-	Status                     uint16
-	Attempts                   uint32
-	Redeliveries               uint32 // replays that failed
-	MaxRetries                 int    // of the emitter's spec: at or above it no replay is scheduled
-	Claimed                    bool   // a replay of it is under way
-	ClaimedAt                  int64  // stamp
-	ClaimID                    [16]byte
-	Reason                     string
-	At                         int64  // of the last attempt, unix nanoseconds, as the owner said
-	Stamp                      int64  // of the entry that made it a dead letter
-	Node                       string // the owner then, and its epoch
-	Epoch                      uint64
-	Owner                      string // the emitter's owner now, whose volume has the record; "" without one
-	CompactionID               string // of the compaction it was sent with, as the owner said
+	ID               string // stable: DeadLetterID
+	Channel, Emitter string
+	delivery.EmitterRef
+	Seq          uint64
+	Position     event.Position
+	State        string // "dead" or "poison"
+	Class        delivery.Class
+	Status       uint16
+	Attempts     uint32
+	Redeliveries uint32 // replays that failed
+	MaxRetries   int    // of the emitter's spec: at or above it no replay is scheduled
+	Claimed      bool   // a replay of it is under way
+	ClaimedAt    int64  // stamp
+	ClaimID      [16]byte
+	Reason       string
+	At           int64  // of the last attempt, unix nanoseconds, as the owner said
+	Stamp        int64  // of the entry that made it a dead letter
+	Node         string // the owner then, and its epoch
+	Epoch        uint64
+	Owner        string // the emitter's owner now, whose volume has the record; "" without one
+	CompactionID string // of the compaction it was sent with, as the owner said
 }
 
 // The states of a dead letter.
@@ -61,10 +61,10 @@ func (m *Machine) DeadLetters(channel, emitter, state string) []DeadLetter {
 }
 
 // DeadLetterOf is the open dead letter of one delivery.
-func (m *Machine) DeadLetterOf(channelIndex, emitterIndex, seq uint64) (DeadLetter, bool) {
+func (m *Machine) DeadLetterOf(ref delivery.EmitterRef, seq uint64) (DeadLetter, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return m.mu.deadLetterOf(m.mu.emitter(channelIndex, emitterIndex), seq)
+	return m.mu.deadLetterOf(m.mu.emitter(ref), seq)
 }
 
 func (s *state) deadLetterOf(e *emitter, seq uint64) (DeadLetter, bool) {
@@ -92,17 +92,17 @@ func (e *emitter) appendDeadLetters(all []DeadLetter, state string) []DeadLetter
 	return all
 }
 
-func (d *deadRun) state() string {
+func (d *letterRange) state() string {
 	if d.poison {
 		return StatePoison
 	}
 	return StateDead
 }
 
-func (e *emitter) deadLetter(d *deadRun, i int) DeadLetter {
+func (e *emitter) deadLetter(d *letterRange, i int) DeadLetter {
 	l := DeadLetter{
-		ID:      DeadLetterID(e.ch.index, e.index, d.letters[i].position),
-		Channel: e.ch.spec.Name, Emitter: e.name, ChannelIndex: e.ch.index, EmitterIndex: e.index,
+		ID:      DeadLetterID(e.ref(), d.letters[i].position),
+		Channel: e.ch.spec.Name, Emitter: e.name, EmitterRef: e.ref(),
 		Seq: d.first + uint64(i), Position: d.letters[i].position, State: d.state(), Class: d.class, Status: d.status,
 		Attempts: d.attempts, Redeliveries: d.letters[i].replays, Reason: d.reason, At: d.at, Stamp: d.stamp, Node: d.node,
 		Epoch: d.epoch, Owner: e.owner,
@@ -120,26 +120,26 @@ func (e *emitter) deadLetter(d *deadRun, i int) DeadLetter {
 // DeadLetterID is the id of a dead letter, for ever: 32 hex digits of a hash of (channel, emitter, position).
 //
 //	SHA-256("penstock dead letter 1" | channel u64le | emitter u64le | index u64le | ordinal u64le), first 16 bytes
-func DeadLetterID(channelIndex, emitterIndex uint64, p event.Position) string {
-	id := letterID(channelIndex, emitterIndex, p)
+func DeadLetterID(ref delivery.EmitterRef, p event.Position) string {
+	id := letterID(ref, p)
 	return hex.EncodeToString(id[:])
 }
 
-func letterID(channelIndex, emitterIndex uint64, p event.Position) [16]byte {
-	return hashID("penstock dead letter 1", nil, channelIndex, emitterIndex, p.Index, uint64(p.Ordinal))
+func letterID(ref delivery.EmitterRef, p event.Position) [16]byte {
+	return hashID("penstock dead letter 1", nil, ref.ChannelIndex, ref.EmitterIndex, p.Index, uint64(p.Ordinal))
 }
 
 // CompactionID is the id of a compaction, the same on every attempt, failover, restart and replay (P6, I6).
 //
 //	SHA-256("penstock compaction 1" | cluster id [16] | channel u64le | emitter u64le | first: index, ordinal u64le |
 //	        last: index, ordinal u64le), first 16 bytes as hex
-func (m *Machine) CompactionID(channelIndex, emitterIndex uint64, first, last event.Position) string {
+func (m *Machine) CompactionID(ref delivery.EmitterRef, first, last event.Position) string {
 	id, _ := m.ClusterID()
-	return compactionID(id, channelIndex, emitterIndex, first, last)
+	return compactionID(id, ref, first, last)
 }
 
-func compactionID(cluster [16]byte, channelIndex, emitterIndex uint64, first, last event.Position) string {
-	id := hashID("penstock compaction 1", cluster[:], channelIndex, emitterIndex,
+func compactionID(cluster [16]byte, ref delivery.EmitterRef, first, last event.Position) string {
+	id := hashID("penstock compaction 1", cluster[:], ref.ChannelIndex, ref.EmitterIndex,
 		first.Index, uint64(first.Ordinal), last.Index, uint64(last.Ordinal))
 	return hex.EncodeToString(id[:])
 }

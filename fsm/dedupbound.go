@@ -44,10 +44,10 @@ const (
 
 // dedupCount is what a channel holds, as it was counted last.
 type dedupCount struct {
-	bytes  uint64 // all of it
-	spare  uint64 // of it, what lies before the newest generation
-	refuse bool   // on_full
-	place  int    // in dedupTotal.yielding, from 1; 0 = not there
+	bytes     uint64 // all of it
+	spare     uint64 // of it, what lies before the newest generation
+	refuse    bool   // on_full
+	heapIndex int    // in dedupTotal.yielding, from 1; 0 = not there
 }
 
 // dedupTotal is what all channels hold. It follows from the rows.
@@ -74,14 +74,14 @@ func (h dedupHolders) Less(i, j int) bool {
 
 func (h dedupHolders) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].held.place, h[j].held.place = i+1, j+1
+	h[i].held.heapIndex, h[j].held.heapIndex = i+1, j+1
 }
 
 // Push implements heap.Interface.
 func (h *dedupHolders) Push(x any) {
 	c := x.(*channel)
 	*h = append(*h, c)
-	c.held.place = len(*h)
+	c.held.heapIndex = len(*h)
 }
 
 // Pop implements heap.Interface.
@@ -89,7 +89,7 @@ func (h *dedupHolders) Pop() any {
 	last := len(*h) - 1
 	c := (*h)[last]
 	(*h)[last] = nil
-	*h, c.held.place = (*h)[:last], 0
+	*h, c.held.heapIndex = (*h)[:last], 0
 	return c
 }
 
@@ -126,12 +126,12 @@ func (s *state) countDedup(c *channel) {
 	}
 	in := !c.held.refuse && c.held.bytes > 0
 	switch {
-	case in && old.place == 0:
+	case in && old.heapIndex == 0:
 		heap.Push(&t.yielding, c)
 	case in:
-		heap.Fix(&t.yielding, old.place-1)
-	case old.place > 0:
-		heap.Remove(&t.yielding, old.place-1)
+		heap.Fix(&t.yielding, old.heapIndex-1)
+	case old.heapIndex > 0:
+		heap.Remove(&t.yielding, old.heapIndex-1)
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 // A generation too few would forget it at fifteen sixteenths.
 func TestF12AnIDIsKnownUntilTheEndOfItsWindow(t *testing.T) {
 	for _, bound := range []uint64{0, MinDedupBound} {
-		r := newRig(t)
+		r := newHarness(t)
 		if bound > 0 {
 			r.bound(bound)
 		}
@@ -38,7 +38,7 @@ func TestF12AnIDIsKnownUntilTheEndOfItsWindow(t *testing.T) {
 }
 
 // bound raises the feature level and bounds the ids of all channels.
-func (r *rig) bound(bytes uint64) command.PlainResult {
+func (r *harness) bound(bytes uint64) command.PlainResult {
 	r.apply(command.Feature{Level: FeatureDedupBound})
 	res, err := command.DecodePlainResult(r.apply(command.DedupBound{Bytes: bytes})[0])
 	require.NoError(r.t, err)
@@ -46,7 +46,7 @@ func (r *rig) bound(bytes uint64) command.PlainResult {
 }
 
 // flood sends so many events with ids that were never sent, in batches.
-func (r *rig) flood(channel string, from, n int) (refused int) {
+func (r *harness) flood(channel string, from, n int) (refused int) {
 	for at := from; at < from+n; at += 500 {
 		ids := make([]string, min(500, from+n-at))
 		for i := range ids {
@@ -71,7 +71,7 @@ func exactly(name string) spec.Channel {
 // With the default spec a flood of ids is never refused: its window is shortened, and the effective one is shown. Its quiet neighbours, of
 // either kind, keep the whole of theirs.
 func TestAFloodShortensItsOwnWindowAndNoOther(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	require.Equal(t, command.OK, r.bound(2*MinDedupBound).Status)
 	r.put(channelOf("flood"))
 	r.put(channelOf("quiet"))
@@ -97,7 +97,7 @@ func TestAFloodShortensItsOwnWindowAndNoOther(t *testing.T) {
 // A channel that promised to take nothing twice refuses new ids when its part of the bound is full, answers repeats as before, and
 // leaves room for others of its kind and for those that give way.
 func TestAFloodOfAChannelThatRefusesLeavesRoomForItsNeighbours(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.bound(4 * MinDedupBound)
 	for _, c := range []spec.Channel{exactly("flood"), exactly("exact"), channelOf("quiet")} {
 		r.put(c)
@@ -121,7 +121,7 @@ func TestTheIndexTellsAllChunksOfTheLargestBoundApart(t *testing.T) {
 }
 
 func TestABoundIsRefusedForWhichAPromiseWouldBreak(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	res, err := command.DecodePlainResult(r.apply(command.DedupBound{Bytes: MinDedupBound})[0])
 	require.NoError(t, err)
 	require.Equal(t, command.NotEnabled, res.Status, "a member may not know the command")
@@ -143,7 +143,7 @@ func TestABoundIsRefusedForWhichAPromiseWouldBreak(t *testing.T) {
 
 // max_keys of a channel that gives way holds at the end of each entry, and an id is recognised by the entry that makes its generation go.
 func TestMaxKeysUnderTheBound(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.bound(MinDedupBound)
 	c := channelOf("c")
 	c.Dedup.MaxKeys = 10
@@ -162,7 +162,7 @@ func TestMaxKeysUnderTheBound(t *testing.T) {
 
 // A window that was made longer is shown as long as ids are remembered, not as it was declared a moment ago.
 func TestALongerWindowIsShownAsItFills(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.bound(MinDedupBound)
 	c := channelOf("c")
 	c.Dedup.Window = spec.Duration(16 * second)
@@ -180,7 +180,7 @@ func TestALongerWindowIsShownAsItFills(t *testing.T) {
 
 // So is one that was made longer under the bound, whose ids had expired before there was one.
 func TestAWindowThatWasShortBeforeTheBoundIsNotShownLonger(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c")
 	c.Dedup.Window = spec.Duration(16 * second)
 	r.put(c)
@@ -197,7 +197,7 @@ func TestAWindowThatWasShortBeforeTheBoundIsNotShownLonger(t *testing.T) {
 // A channel that gave way and refuses from now on may hold no more than others that refuse: it forgets its oldest ids once, visibly, and leaves
 // the others their room.
 func TestAChannelThatBeginsToRefuseKeepsToItsPart(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.bound(2 * MinDedupBound)
 	r.put(channelOf("c"))
 	r.flood("c", 0, 50_000)
@@ -214,7 +214,7 @@ func TestAChannelThatBeginsToRefuseKeepsToItsPart(t *testing.T) {
 
 // A channel that refuses keeps its whole window, whatever else of its spec changes, also while others of its kind have taken room.
 func TestAChangedSpecTakesNoIDsFromAChannelThatRefuses(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.bound(2 * MinDedupBound)
 	r.put(exactly("c"))
 	r.put(exactly("other"))
@@ -232,7 +232,7 @@ func TestAChangedSpecTakesNoIDsFromAChannelThatRefuses(t *testing.T) {
 
 // Taking max_keys away takes no ids away.
 func TestWithoutMaxKeysAChannelKeepsItsIDs(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.bound(MinDedupBound)
 	c := channelOf("c")
 	c.Dedup.MaxKeys = 10
@@ -266,7 +266,7 @@ func TestTheBoundHoldsAndNothingIsTakenTwiceWithinTheShownWindow(t *testing.T) {
 		}
 		t.Logf("seed %d", seed)
 		chance := rand.New(rand.NewPCG(seed, 1))
-		r := newRig(t)
+		r := newHarness(t)
 		names := make([]string, 2+chance.IntN(8))
 		model := boundModel{map[string]map[string]int64{}, map[string]int64{}}
 		for i := range names {
@@ -314,7 +314,7 @@ func anyChannel(chance *rand.Rand, name string) spec.Channel {
 }
 
 // anyBatches applies entries with batches of new and of repeated ids, and checks each answer and each state.
-func (r *rig) anyBatches(chance *rand.Rand, names []string, model boundModel, entries int) {
+func (r *harness) anyBatches(chance *rand.Rand, names []string, model boundModel, entries int) {
 	for range entries {
 		r.stamp += chance.Int64N(3 * second)
 		for _, c := range r.m.Channels() {
@@ -346,7 +346,7 @@ func (r *rig) anyBatches(chance *rand.Rand, names []string, model boundModel, en
 	}
 }
 
-func (r *rig) checkTaken(model boundModel, channel string, ids []string, raw []byte) {
+func (r *harness) checkTaken(model boundModel, channel string, ids []string, raw []byte) {
 	res, err := command.DecodeBatchResult(raw)
 	require.NoError(r.t, err)
 	c, _ := r.m.Channel(channel)
@@ -408,7 +408,7 @@ func heapBytes() uint64 {
 
 // The index of a flood goes with its ids, though the channel is quiet after it.
 func TestTheIndexOfAFloodGoesWhenItsChannelIsQuiet(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.bound(64 * MinDedupBound)
 	c := channelOf("c")
 	c.Dedup.Window = spec.Duration(16 * second)
@@ -437,7 +437,7 @@ func TestGoldenSnapshotWithABoundRestoresForEver(t *testing.T) {
 	path := filepath.Join("testdata", "format", "v1", "snapshot-bound.bin")
 	b, err := os.ReadFile(path)
 	if os.IsNotExist(err) && *update {
-		r := newRig(t)
+		r := newHarness(t)
 		r.put(channelOf("c"))
 		r.send("c", "before")
 		r.bound(3 * MinDedupBound)

@@ -4,6 +4,7 @@ import (
 	"math/bits"
 	"reflect"
 
+	"penstock/delivery"
 	"penstock/internal/spec"
 )
 
@@ -17,16 +18,16 @@ type emitter struct {
 	name  string
 	spec  spec.Emitter
 
-	owner  string
-	heir   string // who gets it once the owner has ended what it has in flight; "" while it is to stay
-	epoch  uint64
-	paused bool
-	start  uint64
+	owner     string
+	nextOwner string // who gets it once the owner has ended what it has in flight; "" while it is to stay
+	epoch     uint64
+	paused    bool
+	start     uint64
 
 	resolvedSet
-	cut  uint64
-	open openRun
-	runs runs
+	cut         uint64
+	open        openCompaction
+	compactions compactions
 
 	// need is a point at or below the lowest delivery that the log must still hold where it was committed: of the run of the
 	// lowest unresolved one, or of the lowest that is not carried. While there is none it means nothing. It is what the floor
@@ -38,14 +39,14 @@ type emitter struct {
 	delivered, dead, poison, discarded, lost uint64
 
 	retries map[uint64]*retry // by the first sequence number of the run
-	letters []*deadRun        // ascending
+	letters []*letterRange    // ascending
 	claims  map[uint64]*claim // replays under way, by sequence number
 
 	rowEmitter, rowProgress string
 }
 
-// openRun is what is gathered since the last cut: how much, and since when by the stamp of its first event.
-type openRun struct {
+// openCompaction is what is gathered since the last cut: how much, and since when by the stamp of its first event.
+type openCompaction struct {
 	events, bytes uint64
 	since         int64
 }
@@ -58,6 +59,10 @@ func newEmitter(c *channel, index uint64, name string) *emitter {
 		rowEmitter:  rowKey(tableEmitter, c.index, index),
 		rowProgress: rowKey(tableProgress, c.index, index),
 	}
+}
+
+func (e *emitter) ref() delivery.EmitterRef {
+	return delivery.EmitterRef{ChannelIndex: e.ch.index, EmitterIndex: e.index}
 }
 
 func sameEmitter(a, b *spec.Emitter) bool { return reflect.DeepEqual(a, b) }
@@ -103,7 +108,7 @@ func (s *state) markEmitter(e *emitter) {
 	for _, b := range e.blocks {
 		s.mark(b.row)
 	}
-	for _, c := range e.runs.chunks {
+	for _, c := range e.compactions.chunks {
 		s.mark(c.row)
 	}
 	for _, r := range e.retries {
@@ -113,7 +118,7 @@ func (s *state) markEmitter(e *emitter) {
 		s.mark(d.row)
 	}
 	s.mark(rowKey(tableHeld, e.ch.index, e.index))
-	s.mark(rowKey(tableHeirs, e.ch.index, e.index))
+	s.mark(rowKey(tableNextOwners, e.ch.index, e.index))
 }
 
 // forget ends what others hold of an emitter that goes: claims, and the ids of its dead letters.
@@ -121,7 +126,7 @@ func (s *state) forget(e *emitter) {
 	s.endClaims(e, "the emitter was removed")
 	for _, d := range e.letters {
 		for i := range d.letters {
-			delete(s.open, letterID(e.ch.index, e.index, d.letters[i].position))
+			delete(s.open, letterID(e.ref(), d.letters[i].position))
 		}
 	}
 	s.markEmitter(e)
@@ -132,10 +137,10 @@ func (s *state) cutOpen(e *emitter) {
 	if e.open.events == 0 {
 		return
 	}
-	s.mark(e.runs.add(e, e.cut+1, e.open.events, 1))
+	s.mark(e.compactions.add(e, e.cut+1, e.open.events, 1))
 	s.mark(e.rowProgress)
 	e.cut += e.open.events
-	e.open = openRun{}
+	e.open = openCompaction{}
 }
 
 // due tells whether the open run is past its linger.
@@ -162,7 +167,7 @@ func (s *state) gather(e *emitter, bytes uint64) {
 // gatherSingles adds count accepted events to an emitter whose runs are single events.
 func (s *state) gatherSingles(e *emitter, count uint64) {
 	s.cutOpen(e)
-	s.mark(e.runs.add(e, e.cut+1, 1, count))
+	s.mark(e.compactions.add(e, e.cut+1, 1, count))
 	e.cut += count
 }
 
@@ -174,7 +179,7 @@ func (e *emitter) single() bool { return e.spec.Compaction.Events <= 1 }
 func (s *state) cutBacklog(e *emitter) {
 	c := e.ch
 	if e.single() {
-		s.mark(e.runs.add(e, e.cut+1, 1, c.seq-e.cut))
+		s.mark(e.compactions.add(e, e.cut+1, 1, c.seq-e.cut))
 		e.cut = c.seq
 		return
 	}

@@ -14,10 +14,12 @@ import (
 	"penstock/internal/spec"
 )
 
-func (r *rig) runs(e EmitterInfo) []Run { return r.m.Runs(e.ChannelIndex, e.EmitterIndex, 0, 1000) }
+func (r *harness) compactions(e EmitterInfo) []Compaction {
+	return r.m.Compactions(e.EmitterRef, 0, 1000)
+}
 
 func TestRunsAreCutByEventsBytesAndLinger(t *testing.T) { // I6
-	r := newRig(t)
+	r := newHarness(t)
 	one := int(batchEventBytes(t))
 	r.put(channelOf("c",
 		fileEmitter("events", 3, 0, spec.Duration(10*second)),
@@ -27,24 +29,24 @@ func TestRunsAreCutByEventsBytesAndLinger(t *testing.T) { // I6
 	))
 	r.send("c", "a", "b")
 	r.send("c", "c", "d", "e")
-	require.Equal(t, []Run{{1, 3}}, r.runs(r.emitter("c", 0)))
-	require.Equal(t, []Run{{1, 2}, {3, 4}}, r.runs(r.emitter("c", 1)))
-	require.Equal(t, []Run{{1, 2}, {3, 5}}, r.runs(r.emitter("c", 2)), "linger 0 waits for nothing beyond the batch")
-	require.Equal(t, []Run{{1, 1}, {2, 2}, {3, 3}, {4, 4}, {5, 5}}, r.runs(r.emitter("c", 3)))
+	require.Equal(t, []Compaction{{1, 3}}, r.compactions(r.emitter("c", 0)))
+	require.Equal(t, []Compaction{{1, 2}, {3, 4}}, r.compactions(r.emitter("c", 1)))
+	require.Equal(t, []Compaction{{1, 2}, {3, 5}}, r.compactions(r.emitter("c", 2)), "linger 0 waits for nothing beyond the batch")
+	require.Equal(t, []Compaction{{1, 1}, {2, 2}, {3, 3}, {4, 4}, {5, 5}}, r.compactions(r.emitter("c", 3)))
 
 	require.False(t, r.m.TickDue(r.stamp+10*second-1))
 	require.True(t, r.m.TickDue(r.stamp+10*second))
 	r.apply(command.Tick{})
-	require.Equal(t, []Run{{1, 3}}, r.runs(r.emitter("c", 0)), "a tick before the linger cuts nothing")
+	require.Equal(t, []Compaction{{1, 3}}, r.compactions(r.emitter("c", 0)), "a tick before the linger cuts nothing")
 	r.stamp += 10 * second
 	r.apply(command.Tick{})
-	require.Equal(t, []Run{{1, 3}, {4, 5}}, r.runs(r.emitter("c", 0)))
+	require.Equal(t, []Compaction{{1, 3}, {4, 5}}, r.compactions(r.emitter("c", 0)))
 	require.False(t, r.m.TickDue(r.stamp+1000*second))
 
 	r.send("c", "f")
 	r.stamp += 11 * second
 	r.send("c", "g")
-	require.Equal(t, []Run{{1, 3}, {4, 5}, {6, 6}}, r.runs(r.emitter("c", 0)), "an event does not join a run past its linger")
+	require.Equal(t, []Compaction{{1, 3}, {4, 5}, {6, 6}}, r.compactions(r.emitter("c", 0)), "an event does not join a run past its linger")
 }
 
 // batchEventBytes is the encoded length of an event with an id of one letter.
@@ -55,7 +57,7 @@ func batchEventBytes(t *testing.T) uint32 {
 }
 
 func TestPutIsIdempotentAndAChangeCutsTheOpenRun(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c", fileEmitter("f", 10, 0, spec.Duration(60*second)))
 	first := r.put(c)
 	require.True(t, first.Changed)
@@ -63,16 +65,16 @@ func TestPutIsIdempotentAndAChangeCutsTheOpenRun(t *testing.T) {
 	r.send("c", "a", "b")
 	again := r.put(c)
 	require.Equal(t, command.ChannelResult{Status: command.OK, Index: first.Index, Version: 1}, again)
-	require.Empty(t, r.runs(e))
+	require.Empty(t, r.compactions(e))
 
 	c.Retention.Keep = spec.Duration(5 * second)
 	res := r.put(c)
 	require.EqualValues(t, 2, res.Version)
-	require.Empty(t, r.runs(e), "the emitter itself did not change")
+	require.Empty(t, r.compactions(e), "the emitter itself did not change")
 	c.Emitters[0].Compaction.Events = 20
 	c.Emitters[0].Kind = "webhook"
 	require.EqualValues(t, 3, r.put(c).Version)
-	require.Equal(t, []Run{{1, 2}}, r.runs(e))
+	require.Equal(t, []Compaction{{1, 2}}, r.compactions(e))
 	now := r.emitter("c", 0)
 	require.Equal(t, e.EmitterIndex, now.EmitterIndex)
 	require.Equal(t, e.Epoch, now.Epoch)
@@ -83,7 +85,7 @@ func TestPutIsIdempotentAndAChangeCutsTheOpenRun(t *testing.T) {
 }
 
 func TestRemovalNeedsDiscardWhileAnythingIsOpen(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c", fileEmitter("f", 1, 0, 0), fileEmitter("g", 1, 0, 0))
 	r.put(c)
 	r.send("c", "a", "b")
@@ -122,7 +124,7 @@ func TestRemovalNeedsDiscardWhileAnythingIsOpen(t *testing.T) {
 }
 
 func TestOnlyTheOwnerOfTheEpochReports(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	r.send("c", "a")
 	delivered := command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered}
@@ -142,7 +144,7 @@ func TestOnlyTheOwnerOfTheEpochReports(t *testing.T) {
 }
 
 func TestWhatWasSaidFirstStays(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 3, 0, 0)))
 	r.send("c", "a", "b", "c")
 	e := r.own(r.emitter("c", 0))
@@ -154,7 +156,7 @@ func TestWhatWasSaidFirstStays(t *testing.T) {
 }
 
 func TestReportsOutOfFormChangeNothing(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0), fileEmitter("g", 10, 0, spec.Duration(second))))
 	r.send("c", "a", "b")
 	e := r.own(r.emitter("c", 0))
@@ -175,7 +177,7 @@ func TestReportsOutOfFormChangeNothing(t *testing.T) {
 }
 
 func TestTheWindowBoundsWhatMayBeReported(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c", fileEmitter("f", 1, 0, 0))
 	c.Dedup.Window = 0
 	r.put(c)
@@ -191,14 +193,14 @@ func TestTheWindowBoundsWhatMayBeReported(t *testing.T) {
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 2, Last: Window - 1, Kind: delivery.Delivered}))
 	e = r.emitter("c", 0)
 	require.EqualValues(t, Window+1, e.LowWater)
-	s := r.m.mu.state.emitter(e.ChannelIndex, e.EmitterIndex)
+	s := r.m.mu.state.emitter(e.EmitterRef)
 	require.Empty(t, s.blocks, "blocks that are used up go")
-	require.Len(t, s.runs.chunks, 1)
-	require.Equal(t, []runPair{{1, 70_000}}, s.runs.chunks[0].pairs, "a backlog of single events is one pair")
+	require.Len(t, s.compactions.chunks, 1)
+	require.Equal(t, []compactionPair{{1, 70_000}}, s.compactions.chunks[0].pairs, "a backlog of single events is one pair")
 }
 
 func TestAttemptsAreRememberedUntilTheRunIsResolved(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 3, 0, 0)))
 	r.send("c", "a", "b", "c")
 	e := r.own(r.emitter("c", 0))
@@ -209,37 +211,37 @@ func TestAttemptsAreRememberedUntilTheRunIsResolved(t *testing.T) {
 	require.Equal(t, command.OK, r.report(e, failed(100, 500), failed(200, 503)), "the same reports again, after an unknown outcome, count once")
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Poison, Positions: positions(2, 0, 1)}))
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 3, Kind: delivery.Attempted}))
-	info, ok := r.m.Retry(e.ChannelIndex, e.EmitterIndex, 1)
+	info, ok := r.m.Retry(e.EmitterRef, 1)
 	require.True(t, ok, "a part of the run is still open")
 	require.Equal(t, RetryInfo{
 		Attempts: 4, FirstFailed: 100, LastFailed: 200, Class: delivery.ClassTransient, Status: 503, Reason: "r", Attempted: true,
 	}, info)
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 
-	id := r.m.CompactionID(e.ChannelIndex, e.EmitterIndex, event.Position{Index: 2}, event.Position{Index: 2, Ordinal: 2})
+	id := r.m.CompactionID(e.EmitterRef, event.Position{Index: 2}, event.Position{Index: 2, Ordinal: 2})
 	dead := command.Outcome{
 		First: 2, Last: 3, Kind: delivery.Dead, Attempts: 1, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Positions: positions(2, 1, 2),
 	}
 	_, err := hex.Decode(dead.Compaction[:], []byte(id))
 	require.NoError(t, err)
 	require.Equal(t, command.OK, r.report(e, dead))
-	_, ok = r.m.Retry(e.ChannelIndex, e.EmitterIndex, 1)
+	_, ok = r.m.Retry(e.EmitterRef, 1)
 	require.False(t, ok)
 	letters := r.m.DeadLetters("c", "f", StateDead)
 	require.Len(t, letters, 2)
 	require.EqualValues(t, 5, letters[0].Attempts)
 	require.Equal(t, id, letters[0].CompactionID, "a part of a compaction knows the whole one's id")
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
-	require.Equal(t, DeadLetterID(e.ChannelIndex, e.EmitterIndex, event.Position{Index: 2, Ordinal: 1}), letters[0].ID)
-	got, ok := r.m.DeadLetterOf(e.ChannelIndex, e.EmitterIndex, 2)
+	require.Equal(t, DeadLetterID(e.EmitterRef, event.Position{Index: 2, Ordinal: 1}), letters[0].ID)
+	got, ok := r.m.DeadLetterOf(e.EmitterRef, 2)
 	require.True(t, ok)
 	require.Equal(t, letters[0], got)
-	_, ok = r.m.DeadLetterOf(e.ChannelIndex, e.EmitterIndex, 4)
+	_, ok = r.m.DeadLetterOf(e.EmitterRef, 4)
 	require.False(t, ok)
 }
 
 func TestReplayAndDiscardMoveDeadLetters(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	r.send("c", "a", "b", "c", "d")
 	e := r.own(r.emitter("c", 0))
@@ -261,7 +263,7 @@ func TestReplayAndDiscardMoveDeadLetters(t *testing.T) {
 }
 
 func TestTheFloorWaitsForPendingAndDeadDeliveries(t *testing.T) { // I3
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	require.Equal(t, r.index+1, r.m.Floor())
 	e := r.own(r.emitter("c", 0))
@@ -283,7 +285,7 @@ func TestTheFloorWaitsForPendingAndDeadDeliveries(t *testing.T) { // I3
 }
 
 func TestTheHorizonFollowsKeepAndForgetsRejects(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c")
 	c.Retention.Keep = spec.Duration(100 * second)
 	r.put(c)
@@ -306,7 +308,7 @@ func TestTheHorizonFollowsKeepAndForgetsRejects(t *testing.T) {
 // The entry at the horizon can still be read, and often holds the next event to deliver. Without its rejects an owner would deliver
 // the duplicate in place of that event.
 func TestRejectsOfTheEntryAtTheHorizonAreKept(t *testing.T) { // P5, I3
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	index := r.send("c", "a", "a", "b").Index
 	r.stamp += 2 * second
@@ -322,7 +324,7 @@ func TestRejectsOfTheEntryAtTheHorizonAreKept(t *testing.T) { // P5, I3
 }
 
 func TestStartsResolveAtApply(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("keeps", 1, 0, 0)))
 	var indexes []uint64
 	for i := range 300 {
@@ -336,9 +338,9 @@ func TestStartsResolveAtApply(t *testing.T) {
 	start := r.emitter("c", 3).StartSeq
 	require.LessOrEqual(t, start, uint64(200), "never one too late")
 	require.Greater(t, start, uint64(200-pointEvents))
-	runs := r.runs(r.emitter("c", 1))
+	compactions := r.compactions(r.emitter("c", 1))
 	next := uint64(1)
-	for _, run := range runs {
+	for _, run := range compactions {
 		require.Equal(t, next, run.First)
 		require.LessOrEqual(t, run.Last-run.First, uint64(6))
 		next = run.Last + 1
@@ -351,7 +353,7 @@ func TestStartsResolveAtApply(t *testing.T) {
 }
 
 func TestABacklogIsCutByBytesToo(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("keeps", 1, 0, 0)))
 	for i := range 300 {
 		r.send("c", fmt.Sprintf("%d=%s", i, strings.Repeat("x", 1000)))
@@ -359,31 +361,31 @@ func TestABacklogIsCutByBytesToo(t *testing.T) {
 	late := fileEmitter("late", 10_000, 10_000, 0)
 	late.Start = "earliest"
 	r.put(channelOf("c", fileEmitter("keeps", 1, 0, 0), late))
-	for _, run := range r.runs(r.emitter("c", 1)) {
+	for _, run := range r.compactions(r.emitter("c", 1)) {
 		require.LessOrEqual(t, run.Last-run.First+1, uint64(11))
 	}
 }
 
 func TestPausedIsReplicated(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	e := r.emitter("c", 0)
-	r.apply(command.EmitterPause{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Paused: true})
+	r.apply(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
 	require.True(t, r.emitter("c", 0).Paused)
-	res, err := command.DecodePlainResult(r.apply(command.EmitterPause{ChannelIndex: 1, EmitterIndex: 99})[0])
+	res, err := command.DecodePlainResult(r.apply(command.EmitterPause{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 99}})[0])
 	require.NoError(t, err)
 	require.Equal(t, command.NoSuchEmitter, res.Status)
 }
 
 func TestReadsAgreeWithOneAnother(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	info := r.put(channelOf("c", fileEmitter("f", 2, 0, 0)))
 	first := r.send("c", "a", "b", "c").Index
 	e := r.own(r.emitter("c", 0))
 	require.NotZero(t, e.UnresolvedBytes)
-	run, ok := r.m.RunOf(e.ChannelIndex, e.EmitterIndex, 2)
+	run, ok := r.m.CompactionOf(e.EmitterRef, 2)
 	require.True(t, ok)
-	require.Equal(t, Run{1, 2}, run)
+	require.Equal(t, Compaction{1, 2}, run)
 	p, ok := r.m.PointAtIndex(info.Index, first+100)
 	require.True(t, ok)
 	require.Equal(t, Point{Seq: 1, Index: first}, p)
@@ -399,14 +401,14 @@ func TestReadsAgreeWithOneAnother(t *testing.T) {
 	byName, _ := r.m.Channel("c")
 	require.Equal(t, byName, byIndex)
 	r.report(e, command.Outcome{First: 1, Last: 3, Kind: delivery.Delivered})
-	e, _ = r.m.Emitter(e.ChannelIndex, e.EmitterIndex)
+	e, _ = r.m.Emitter(e.EmitterRef)
 	require.Zero(t, e.UnresolvedBytes)
 	require.False(t, r.m.CheckpointDue())
 }
 
 // max_unresolved bounds what is undelivered: an event that waits does not count for those that were delivered behind it.
 func TestUnresolvedBytesAreThoseOfWhatWaits(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	for i := range 1000 {
 		r.send("c", fmt.Sprintf("%d=%s", i, strings.Repeat("x", 1000)))
@@ -426,7 +428,7 @@ func TestUnresolvedBytesAreThoseOfWhatWaits(t *testing.T) {
 }
 
 func TestOwnersIndexIsThatOfTheLastMove(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	r.own(r.emitter("c", 0))
 	moved, _ := r.m.Applied()

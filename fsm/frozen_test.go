@@ -12,7 +12,7 @@ import (
 )
 
 // unboundedLog is a log without a dedup-bound command, in which channels of both kinds fill their max_keys, refuse, shorten and expire.
-func unboundedLog(r *rig) {
+func unboundedLog(r *harness) {
 	chance := rand.New(rand.NewPCG(3, 4))
 	for _, onFull := range []string{"refuse", "shorten"} {
 		c := channelOf(onFull)
@@ -33,7 +33,7 @@ func unboundedLog(r *rig) {
 // A node that applies entries once more after an upgrade must come to the state of those that applied them with the release before: the
 // hash is what that release gives for this log.
 func TestWithoutABoundTheRulesAreThoseOfTheReleaseBefore(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	unboundedLog(r)
 	index, hash, _ := r.m.StateHash()
 	require.EqualValues(t, 6003, index)

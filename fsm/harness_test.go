@@ -60,8 +60,8 @@ func (m *memStore) Rows(f func(Row) error) error {
 	return nil
 }
 
-// rig drives a machine with entries one after the other.
-type rig struct {
+// harness drives a machine with entries one after the other.
+type harness struct {
 	t     require.TestingT
 	m     *Machine
 	store *memStore
@@ -71,15 +71,15 @@ type rig struct {
 	log   [][]byte // entry i lies at log[i-1]
 }
 
-func newRig(t require.TestingT) *rig {
+func newHarness(t require.TestingT) *harness {
 	store := newMemStore()
 	m, err := Open(store, Config{})
 	require.NoError(t, err)
-	return &rig{t: t, m: m, store: store, term: 1, stamp: 1_000 * second}
+	return &harness{t: t, m: m, store: store, term: 1, stamp: 1_000 * second}
 }
 
 // apply applies one entry with the commands and gives the results.
-func (r *rig) apply(commands ...command.Command) [][]byte {
+func (r *harness) apply(commands ...command.Command) [][]byte {
 	raw := make([][]byte, 0, len(commands))
 	for _, c := range commands {
 		raw = append(raw, command.Encode(c))
@@ -93,22 +93,22 @@ func (r *rig) apply(commands ...command.Command) [][]byte {
 	return results
 }
 
-func (r *rig) put(c spec.Channel) command.ChannelResult {
+func (r *harness) put(c spec.Channel) command.ChannelResult {
 	return r.putWith(command.ChannelPut{Spec: c.Canonical()})
 }
 
-func (r *rig) putWith(p command.ChannelPut) command.ChannelResult {
+func (r *harness) putWith(p command.ChannelPut) command.ChannelResult {
 	res, err := command.DecodeChannelResult(r.apply(p)[0])
 	require.NoError(r.t, err)
 	return res
 }
 
 // send applies one batch of events with the given ids; id "" is made by the server.
-func (r *rig) send(channel string, ids ...string) command.BatchResult {
+func (r *harness) send(channel string, ids ...string) command.BatchResult {
 	return r.sendWith(channel, nil, ids...)
 }
 
-func (r *rig) sendWith(channel string, offset *event.Offset, ids ...string) command.BatchResult {
+func (r *harness) sendWith(channel string, offset *event.Offset, ids ...string) command.BatchResult {
 	c, ok := r.m.Channel(channel)
 	require.True(r.t, ok)
 	res, err := command.DecodeBatchResult(r.apply(batchOf(r.t, c.Index, c.Version, offset, ids...))[0])
@@ -148,7 +148,7 @@ func fileEmitter(name string, events int, bytes spec.Size, linger spec.Duration)
 	}
 }
 
-func (r *rig) emitter(channel string, i int) EmitterInfo {
+func (r *harness) emitter(channel string, i int) EmitterInfo {
 	for _, e := range r.m.Emitters() {
 		if e.Channel == channel {
 			if i == 0 {
@@ -162,23 +162,23 @@ func (r *rig) emitter(channel string, i int) EmitterInfo {
 }
 
 // own assigns an emitter to n1.
-func (r *rig) own(e EmitterInfo) EmitterInfo {
+func (r *harness) own(e EmitterInfo) EmitterInfo {
 	r.apply(command.Assign{Items: []command.Assignment{{
-		ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Node: "n1", IfEpoch: e.Epoch,
+		EmitterRef: e.EmitterRef, Node: "n1", IfEpoch: e.Epoch,
 	}}})
-	e, _ = r.m.Emitter(e.ChannelIndex, e.EmitterIndex)
+	e, _ = r.m.Emitter(e.EmitterRef)
 	return e
 }
 
-func (r *rig) report(e EmitterInfo, outcomes ...command.Outcome) command.Status {
+func (r *harness) report(e EmitterInfo, outcomes ...command.Outcome) command.Status {
 	res, err := command.DecodeOutcomesResult(r.apply(command.Outcomes{
-		ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Epoch: e.Epoch, Node: e.Owner, Outcomes: outcomes,
+		EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, Outcomes: outcomes,
 	})[0])
 	require.NoError(r.t, err)
 	return res.Status
 }
 
-func (r *rig) ledger(channel string) []LedgerRow { return ledgerOf(r.t, r.m, channel) }
+func (r *harness) ledger(channel string) []LedgerRow { return ledgerOf(r.t, r.m, channel) }
 
 func ledgerOf(t require.TestingT, m *Machine, channel string) (rows []LedgerRow) {
 	b, ok := m.LedgerOf(channel)
@@ -196,7 +196,7 @@ func dumpOf(t require.TestingT, m *Machine) string {
 }
 
 // reopen makes a checkpoint and opens a machine on what it wrote.
-func (r *rig) reopen() *Machine {
+func (r *harness) reopen() *Machine {
 	require.NoError(r.t, r.m.Checkpoint())
 	m, err := Open(&memStore{head: r.store.head, rows: maps.Clone(r.store.rows)}, Config{})
 	require.NoError(r.t, err)

@@ -7,42 +7,43 @@ import (
 	"penstock/event"
 )
 
-// LetterFound is what is known of a dead letter by its id. None of Open and Settled set: it is unknown, or was resolved longer
+// LetterLookup is what is known of a dead letter by its id. None of Open and Settled set: it is unknown, or was resolved longer
 // ago than is remembered.
-type LetterFound struct {
-	Open    bool
-	Letter  DeadLetter // while open
-	Settled bool
-	Result  delivery.Kind // when settled: Replayed or Discarded
-	At      int64         // when settled: the stamp
+type LetterLookup struct {
+	Open   bool
+	Letter DeadLetter // while open
+	Closed bool
+	Result delivery.Kind // when settled: Replayed or Discarded
+	At     int64         // when settled: the stamp
 	// Where it was, when settled.
-	ChannelIndex, EmitterIndex, Seq uint64
-	Position                        event.Position
+	delivery.EmitterRef
+	Seq      uint64
+	Position event.Position
 }
 
 // FindLetter looks a dead letter up by its id, which resolves an unknown outcome of a replay.
-func (m *Machine) FindLetter(id string) LetterFound {
+func (m *Machine) FindLetter(id string) LetterLookup {
 	var key [16]byte
 	if len(id) != 2*len(key) {
-		return LetterFound{}
+		return LetterLookup{}
 	}
 	// One letter has one id: upper-case digits would be another name of it, and two names two replays.
 	if _, err := hex.Decode(key[:], []byte(id)); err != nil || hex.EncodeToString(key[:]) != id {
-		return LetterFound{}
+		return LetterLookup{}
 	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	if ref, ok := m.mu.open[key]; ok {
 		l, ok := m.mu.deadLetterOf(ref.e, ref.seq)
-		return LetterFound{Open: ok, Letter: l}
+		return LetterLookup{Open: ok, Letter: l}
 	}
-	if l := m.mu.settled.byID[key]; l != nil {
-		return LetterFound{
-			Settled: true, Result: l.kind, At: l.stamp, ChannelIndex: l.channel, EmitterIndex: l.emitter, Seq: l.seq,
+	if l := m.mu.closedLetters.byID[key]; l != nil {
+		return LetterLookup{
+			Closed: true, Result: l.kind, At: l.stamp, EmitterRef: l.ref, Seq: l.seq,
 			Position: l.position,
 		}
 	}
-	return LetterFound{}
+	return LetterLookup{}
 }
 
 // LetterCursor is a place among the dead letters, which are ordered by channel, emitter (by creation) and sequence number.
@@ -120,11 +121,11 @@ func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(DeadLetter)
 
 // LetterTotals are the open dead letters of one emitter.
 type LetterTotals struct {
-	Channel, Emitter           string
-	ChannelIndex, EmitterIndex uint64
-	Dead, Poison               uint64
-	Claimed                    int   // replays under way
-	OldestDead, OldestPoison   int64 // stamps; 0 without one
+	Channel, Emitter string
+	delivery.EmitterRef
+	Dead, Poison             uint64
+	Claimed                  int   // replays under way
+	OldestDead, OldestPoison int64 // stamps; 0 without one
 }
 
 // LetterTotals are the totals of every emitter that has open dead letters or poison.
@@ -138,7 +139,7 @@ func (m *Machine) LetterTotals() []LetterTotals {
 				continue
 			}
 			t := LetterTotals{
-				Channel: c.spec.Name, Emitter: e.name, ChannelIndex: c.index, EmitterIndex: e.index, Dead: e.dead, Poison: e.poison,
+				Channel: c.spec.Name, Emitter: e.name, EmitterRef: e.ref(), Dead: e.dead, Poison: e.poison,
 				Claimed: len(e.claims),
 			}
 			for _, d := range e.letters {

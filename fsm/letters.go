@@ -9,10 +9,10 @@ import (
 	"penstock/fsm/command"
 )
 
-// deadRun is a stretch of deliveries without gaps that became dead letters, or poison, by one outcome.
-type deadRun struct {
+// letterRange is a stretch of deliveries without gaps that became dead letters, or poison, by one outcome.
+type letterRange struct {
 	first    uint64
-	letters  []letter
+	letters  []letterSlot
 	poison   bool
 	class    delivery.Class
 	status   uint16
@@ -27,21 +27,21 @@ type deadRun struct {
 	row        string
 }
 
-// letter is one of them; open until it was replayed or discarded.
-type letter struct {
+// letterSlot is one of them; open until it was replayed or discarded.
+type letterSlot struct {
 	position event.Position
 	replays  uint32
 	closed   bool
 }
 
-// bury makes dead letters, or poison, of what is unresolved among the outcome's deliveries.
-func (s *state) bury(e *emitter, o *command.Outcome) {
+// addLetters makes dead letters, or poison, of what is unresolved among the outcome's deliveries.
+func (s *state) addLetters(e *emitter, o *command.Outcome) {
 	attempts := e.attemptsOf(o)
-	proto := deadRun{
+	proto := letterRange{
 		poison: o.Kind == delivery.Poison, class: o.Class, status: o.Status, attempts: attempts, reason: o.Reason, at: o.At,
 		stamp: s.stamp, node: e.owner, epoch: e.epoch, compaction: o.Compaction,
 	}
-	var d *deadRun
+	var d *letterRange
 	n := s.resolveRange(e, o, func(seq uint64) {
 		if d == nil || d.first+uint64(len(d.letters)) != seq {
 			next := proto
@@ -50,8 +50,8 @@ func (s *state) bury(e *emitter, o *command.Outcome) {
 			e.insertLetters(d)
 			s.mark(d.row)
 		}
-		d.letters = append(d.letters, letter{position: positionOf(o, seq)})
-		s.open[letterID(e.ch.index, e.index, positionOf(o, seq))] = letterRef{e, seq}
+		d.letters = append(d.letters, letterSlot{position: positionOf(o, seq)})
+		s.open[letterID(e.ref(), positionOf(o, seq))] = letterRef{e, seq}
 	})
 	if proto.poison {
 		e.poison += n
@@ -64,18 +64,18 @@ func (e *emitter) lettersAt(seq uint64) int {
 	return sort.Search(len(e.letters), func(i int) bool { return e.letters[i].first > seq })
 }
 
-func (e *emitter) insertLetters(d *deadRun) {
+func (e *emitter) insertLetters(d *letterRange) {
 	e.letters = slices.Insert(e.letters, e.lettersAt(d.first), d)
 }
 
-// exhume takes the report of a replay, or a discard, of dead letters. What is not an open dead letter is passed over.
-func (s *state) exhume(e *emitter, o *command.Outcome) {
+// closeLetters takes the report of a replay, or a discard, of dead letters. What is not an open dead letter is passed over.
+func (s *state) closeLetters(e *emitter, o *command.Outcome) {
 	for i := max(e.lettersAt(o.First)-1, 0); i < len(e.letters) && e.letters[i].first <= o.Last; {
 		d, open := e.letters[i], false
 		for j := range d.letters {
 			l := &d.letters[j]
 			if seq := d.first + uint64(j); !l.closed && o.First <= seq && seq <= o.Last {
-				s.exhumeOne(e, d, l, seq, o)
+				s.closeLetter(e, d, l, seq, o)
 			}
 			open = open || !l.closed
 		}
@@ -88,9 +88,9 @@ func (s *state) exhume(e *emitter, o *command.Outcome) {
 	}
 }
 
-// exhumeOne ends the claim of a letter and, unless the replay failed, the letter. A failure counts only while the letter is
+// closeLetter ends the claim of a letter and, unless the replay failed, the letter. A failure counts only while the letter is
 // claimed: a report that comes twice, after an unknown outcome, counts once.
-func (s *state) exhumeOne(e *emitter, d *deadRun, l *letter, seq uint64, o *command.Outcome) {
+func (s *state) closeLetter(e *emitter, d *letterRange, l *letterSlot, seq uint64, o *command.Outcome) {
 	claimed := e.claims[seq] != nil
 	s.unclaim(e, seq)
 	if o.Kind == delivery.ReplayFailed {
@@ -102,9 +102,9 @@ func (s *state) exhumeOne(e *emitter, d *deadRun, l *letter, seq uint64, o *comm
 	}
 	s.mark(d.row)
 	l.closed = true
-	delete(s.open, letterID(e.ch.index, e.index, l.position))
-	s.keepSettled(settledLetter{
-		channel: e.ch.index, emitter: e.index, seq: seq, position: l.position, kind: o.Kind, stamp: s.stamp,
+	delete(s.open, letterID(e.ref(), l.position))
+	s.rememberClosed(closedLetter{
+		ref: e.ref(), seq: seq, position: l.position, kind: o.Kind, stamp: s.stamp,
 	})
 	if d.poison {
 		e.poison--
@@ -119,10 +119,10 @@ func (s *state) exhumeOne(e *emitter, d *deadRun, l *letter, seq uint64, o *comm
 }
 
 // indexLetters makes the open letters of a stretch findable by id.
-func (s *state) indexLetters(e *emitter, d *deadRun) {
+func (s *state) indexLetters(e *emitter, d *letterRange) {
 	for i := range d.letters {
 		if !d.letters[i].closed {
-			s.open[letterID(e.ch.index, e.index, d.letters[i].position)] = letterRef{e, d.first + uint64(i)}
+			s.open[letterID(e.ref(), d.letters[i].position)] = letterRef{e, d.first + uint64(i)}
 		}
 	}
 }

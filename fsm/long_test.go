@@ -20,13 +20,13 @@ import (
 // runs and dedup chunks that are pruned, shards of the dedup index that are rebuilt, retry state far behind the tip.
 func TestALongLogIsTheSameThroughRestarts(t *testing.T) {
 	chance := rand.New(rand.NewPCG(1, 2))
-	r := newRig(t)
+	r := newHarness(t)
 	sizes, single := fileEmitter("sizes", 50, 900, 0), fileEmitter("single", 1, 0, 0)
 	c := channelOf("c", sizes, single)
 	c.Dedup.Window, c.Retention.Keep = spec.Duration(64*second), spec.Duration(20*second)
 	r.put(c)
 	owners := []EmitterInfo{r.own(r.emitter("c", 0)), r.own(r.emitter("c", 1))}
-	whole := newRig(t)
+	whole := newHarness(t)
 	copied := 0
 	var at []event.Position
 	for step := range 500 {
@@ -68,7 +68,7 @@ func TestALongLogIsTheSameThroughRestarts(t *testing.T) {
 	require.NotZero(t, s.dedup.firstChunk, "dedup chunks were dropped")
 	first, _ := s.points.find(func(p *point) bool { return p.seq <= s.points.chunks[0].points[0].seq })
 	require.Greater(t, first.seq, uint64(1), "points were pruned")
-	require.Greater(t, s.emitters[0].runs.chunks[0].first, uint64(1), "runs were pruned")
+	require.Greater(t, s.emitters[0].compactions.chunks[0].first, uint64(1), "runs were pruned")
 	require.Greater(t, s.dedup.firstChunk+uint64(len(s.dedup.chunks)), uint64(4))
 	for i := range s.dedup.chunks {
 		for _, key := range s.dedup.chunks[i].keys {
@@ -80,8 +80,8 @@ func TestALongLogIsTheSameThroughRestarts(t *testing.T) {
 }
 
 // someOutcomes resolves most of what is closed, and leaves some of it to be tried again.
-func (r *rig) someOutcomes(chance *rand.Rand, e EmitterInfo, at []event.Position) (all []command.Outcome) {
-	for _, run := range r.m.Runs(e.ChannelIndex, e.EmitterIndex, 0, 1<<20) {
+func (r *harness) someOutcomes(chance *rand.Rand, e EmitterInfo, at []event.Position) (all []command.Outcome) {
+	for _, run := range r.m.Compactions(e.EmitterRef, 0, 1<<20) {
 		o := command.Outcome{First: run.First, Last: run.Last, Kind: delivery.Delivered, Attempts: 1, At: r.stamp}
 		switch n := chance.IntN(1000); {
 		case n < 50:

@@ -214,9 +214,9 @@ func (s *state) applyCommand(out []byte, at *entryState, b []byte) ([]byte, erro
 	case command.EmitterPause:
 		return s.pause(c).Append(out), nil
 	case command.AuditIntent:
-		return s.intend(c).Append(out), nil
+		return s.applyIntent(c).Append(out), nil
 	case command.AuditOutcome:
-		return s.conclude(c).Append(out), nil
+		return s.applyAuditOutcome(c).Append(out), nil
 	case command.ReplayClaim:
 		return s.claimLetters(c).Append(out), nil
 	case command.ReplayRelease:

@@ -24,7 +24,7 @@ func TestUnknownCommandsEndTheMachine(t *testing.T) { // DESIGN 4.16
 		"batch format": {byte(command.KindBatch), 1, 200, 0},
 		"feature":      command.Encode(command.Feature{Level: FeatureLevel + 1}),
 	} {
-		r := newRig(t)
+		r := newHarness(t)
 		_, err := r.m.Apply(1, 1, command.AppendEntry(nil, 1, [][]byte{raw}))
 		require.ErrorIs(t, err, command.ErrUnknown, name)
 		_, again := r.m.Apply(1, 1, command.AppendEntry(nil, 1, nil))
@@ -32,7 +32,7 @@ func TestUnknownCommandsEndTheMachine(t *testing.T) { // DESIGN 4.16
 		require.ErrorIs(t, r.m.Checkpoint(), command.ErrUnknown, "%s: nothing half applied is stored", name)
 		require.ErrorIs(t, r.m.Err(), command.ErrUnknown)
 	}
-	r := newRig(t)
+	r := newHarness(t)
 	entry := command.AppendEntry(nil, 1, nil)
 	entry[1] = 7
 	_, err := r.m.Apply(1, 1, entry)
@@ -40,7 +40,7 @@ func TestUnknownCommandsEndTheMachine(t *testing.T) { // DESIGN 4.16
 }
 
 func TestMalformedBodiesAreAnsweredAndNotEnabledIsSaid(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	for raw, want := range map[string]command.Status{
 		string([]byte{byte(command.KindAssign), 1, 5}):                                   command.Malformed,
 		string([]byte{byte(command.KindTick), 1, 5}):                                     command.Malformed,
@@ -71,7 +71,7 @@ func TestMalformedBodiesAreAnsweredAndNotEnabledIsSaid(t *testing.T) {
 }
 
 func TestOldEntriesAreSkippedOnlyIfTheyAreTheSame(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	for range 20 {
 		r.apply(command.Tick{})
 	}
@@ -106,7 +106,7 @@ func TestTheAppliedRingForgetsTheOldest(t *testing.T) {
 }
 
 func TestTheRingOfHashesIsTheSameHoweverItWasReached(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 2, 0, 0)))
 	for range 5 {
 		r.send("c", "", "")
@@ -148,7 +148,7 @@ func TestAFailedCheckpointIsFinal(t *testing.T) { // I11
 }
 
 func TestChangedIsClosedByTheNextEntry(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := r.m.Changed()
 	require.Equal(t, c, r.m.Changed())
 	select {
@@ -161,7 +161,7 @@ func TestChangedIsClosedByTheNextEntry(t *testing.T) {
 }
 
 func TestStampsNeverGoBack(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.apply(command.Tick{})
 	high := r.stamp
 	r.stamp -= 5 * second
@@ -170,7 +170,7 @@ func TestStampsNeverGoBack(t *testing.T) {
 }
 
 func TestLookupFindsWhatTheDedupWindowHolds(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	a, b := r.put(channelOf("a")), r.put(channelOf("b"))
 	first := r.send("a", "x", "same").Index
 	second := r.send("b", "same").Index
@@ -183,7 +183,7 @@ func TestLookupFindsWhatTheDedupWindowHolds(t *testing.T) {
 
 // The committed snapshot must restore for ever, to the state that this log gives.
 func TestGoldenSnapshotRestoresForEver(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.apply(command.ClusterInit{ClusterID: [16]byte{1}, Key: event.HashKey{2}, Name: "golden"})
 	path := filepath.Join("testdata", "format", "v1", "snapshot.bin")
 	b, err := os.ReadFile(path)
@@ -202,7 +202,7 @@ func TestGoldenSnapshotRestoresForEver(t *testing.T) {
 		{Emitter: "b", EmitterIndex: 4, Accepted: 7, Pending: 7},
 	}, ledgerOf(t, m, "c"))
 	require.Len(t, m.DeadLetters("c", "a", ""), 2)
-	info, ok := m.Retry(2, 3, 5)
+	info, ok := m.Retry(delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 3}, 5)
 	require.True(t, ok)
 	require.Equal(t, "slow", info.Reason)
 	require.Len(t, m.Offsets("c"), 1)
@@ -217,14 +217,14 @@ func TestGoldenSnapshotOfAuditAndReplayRestoresForEver(t *testing.T) {
 	path := filepath.Join("testdata", "format", "v1", "snapshot-replay.bin")
 	b, err := os.ReadFile(path)
 	if os.IsNotExist(err) && *update {
-		r := newRig(t)
+		r := newHarness(t)
 		goldenLog(r)
 		e := r.emitter("c", 0)
 		r.apply(command.AuditIntent{ID: [16]byte{1}, Actor: "ops", Action: "dlq.replay", Reason: "fixed", RequestID: "r1", Targets: []string{"x"}})
 		r.apply(command.AuditIntent{ID: [16]byte{2}, Actor: "ops", Action: "dlq.discard"})
-		r.apply(command.ReplayClaim{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Epoch: e.Epoch, Node: e.Owner,
+		r.apply(command.ReplayClaim{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner,
 			ID: [16]byte{1}, Force: true, Seqs: []uint64{6}})
-		r.apply(command.Discard{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Intent: [16]byte{2}, Seqs: []uint64{4}})
+		r.apply(command.Discard{EmitterRef: e.EmitterRef, Intent: [16]byte{2}, Seqs: []uint64{4}})
 		r.apply(command.AuditOutcome{ID: [16]byte{2}, Result: AuditSuccess, Detail: "1 discarded"})
 		b = snapshotOf(t, r.m)
 		err = os.WriteFile(path, b, 0o644)
@@ -240,13 +240,13 @@ func TestGoldenSnapshotOfAuditAndReplayRestoresForEver(t *testing.T) {
 	letters := m.DeadLetters("c", "a", "")
 	require.Len(t, letters, 1)
 	require.True(t, letters[0].Claimed)
-	gone := m.FindLetter(DeadLetterID(letters[0].ChannelIndex, letters[0].EmitterIndex, event.Position{Index: letters[0].Position.Index, Ordinal: 4}))
-	require.True(t, gone.Settled)
+	gone := m.FindLetter(DeadLetterID(letters[0].EmitterRef, event.Position{Index: letters[0].Position.Index, Ordinal: 4}))
+	require.True(t, gone.Closed)
 	require.Equal(t, delivery.Discarded, gone.Result)
 	require.Equal(t, b, snapshotOf(t, m), "written again it is the same, byte for byte")
 }
 
-func goldenLog(r *rig) {
+func goldenLog(r *harness) {
 	r.put(channelOf("c", fileEmitter("a", 1, 0, 0), fileEmitter("b", 3, 0, spec.Duration(second))))
 	e := r.own(r.emitter("c", 0))
 	r.sendWith("c", &event.Offset{Source: "s", Partition: "p", SourceOffset: event.SourceOffset{Position: 1, Record: 2, Closed: true}},

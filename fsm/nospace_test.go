@@ -29,7 +29,7 @@ func TestACheckpointWithoutSpaceIsMadeLater(t *testing.T) {
 	store := &fullStore{memStore: newMemStore()}
 	m, err := Open(store, Config{DirtyBytes: 64 << 10})
 	require.NoError(t, err)
-	r := &rig{t: t, m: m, store: store.memStore, term: 1, stamp: 1_000 * second}
+	r := &harness{t: t, m: m, store: store.memStore, term: 1, stamp: 1_000 * second}
 	r.put(channelOf("c", fileEmitter("a", 1, 0, 0)))
 	r.put(channelOf("d"))
 	require.NoError(t, m.Checkpoint())

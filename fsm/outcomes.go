@@ -27,7 +27,7 @@ type RetryInfo struct {
 // applyOutcomes takes the report of an emitter's owner. Either all of it is in form and counts, or none does. A delivery
 // that is resolved stays as it was said first, so that a report may come twice.
 func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
-	e := s.emitter(o.ChannelIndex, o.EmitterIndex)
+	e := s.emitter(o.EmitterRef)
 	switch {
 	case e == nil:
 		return command.OutcomesResult{Status: command.NoSuchEmitter}
@@ -35,7 +35,7 @@ func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 		return command.OutcomesResult{Status: command.StaleEpoch}
 	}
 	for i := range o.Outcomes {
-		if !e.inForm(&o.Outcomes[i]) {
+		if !e.validOutcome(&o.Outcomes[i]) {
 			return command.OutcomesResult{Status: command.Malformed}
 		}
 	}
@@ -49,16 +49,16 @@ func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 		s.dropCarriedOf(e, o.Outcomes)
 	}
 	if e.low > low {
-		for _, row := range e.runs.prune(e.low) {
+		for _, row := range e.compactions.prune(e.low) {
 			s.mark(row)
 		}
 	}
 	return command.OutcomesResult{Status: command.OK}
 }
 
-// inForm tells whether an outcome is about deliveries that exist, lie in closed runs and within the window, and whether it
+// validOutcome tells whether an outcome is about deliveries that exist, lie in closed runs and within the window, and whether it
 // names the position of each that becomes a dead letter.
-func (e *emitter) inForm(o *command.Outcome) bool {
+func (e *emitter) validOutcome(o *command.Outcome) bool {
 	if o.First <= e.start || o.First > o.Last || o.Last > e.cut || o.First > e.low+Window {
 		return false
 	}
@@ -86,11 +86,11 @@ func (s *state) applyOutcome(e *emitter, o *command.Outcome) {
 			e.lost += n
 		}
 	case delivery.Dead, delivery.Poison:
-		s.bury(e, o)
+		s.addLetters(e, o)
 	case delivery.Failed, delivery.Attempted:
 		s.noteAttempt(e, o)
 	case delivery.Replayed, delivery.ReplayFailed, delivery.Discarded:
-		s.exhume(e, o)
+		s.closeLetters(e, o)
 	}
 }
 
@@ -103,7 +103,7 @@ func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint6
 		n = s.resolveEach(e, max(o.First, e.low+1), o.Last, each)
 	}
 	if n > 0 && len(e.retries) > 0 {
-		e.runs.each(o.First, func(r Run) bool {
+		e.compactions.each(o.First, func(r Compaction) bool {
 			if r.First > o.Last {
 				return false
 			}
@@ -119,14 +119,14 @@ func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint6
 
 // noteAttempt adds to what is known of the attempts at the run that holds the outcome's first delivery.
 func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
-	run, ok := e.runs.find(o.First)
+	found, ok := e.compactions.find(o.First)
 	if !ok || e.hasAll(o.First, o.Last) {
 		return
 	}
-	t := e.retries[run.First]
+	t := e.retries[found.First]
 	if t == nil {
-		t = &retry{row: rowKey(tableRetry, e.ch.index, e.index, run.First)}
-		e.retries[run.First] = t
+		t = &retry{row: rowKey(tableRetry, e.ch.index, e.index, found.First)}
+		e.retries[found.First] = t
 	}
 	s.mark(t.row)
 	if o.Kind == delivery.Attempted {
@@ -146,12 +146,12 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 
 // attemptsOf is the number of attempts reported for the run that holds the outcome, with those of the outcome itself.
 func (e *emitter) attemptsOf(o *command.Outcome) (attempts uint32) {
-	run, ok := e.runs.find(o.First)
+	found, ok := e.compactions.find(o.First)
 	if !ok {
-		run = Run{o.First, o.Last}
+		found = Compaction{o.First, o.Last}
 	}
 	attempts = o.Attempts
-	if t := e.retries[run.First]; t != nil {
+	if t := e.retries[found.First]; t != nil {
 		attempts += t.Attempts
 	}
 	return attempts

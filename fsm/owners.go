@@ -10,7 +10,7 @@ func (s *state) assign(a command.Assign) command.PlainResult {
 		e.epoch++
 		s.moved = true
 		s.mark(e.rowEmitter)
-		s.setHeir(e, "")
+		s.setNextOwner(e, "")
 		return command.OK
 	})
 }
@@ -22,14 +22,14 @@ func (s *state) assign(a command.Assign) command.PlainResult {
 func (s *state) handover(h command.Handover) command.PlainResult {
 	return s.eachOwned(h.Items, func(e *emitter, item *command.Assignment) command.Status {
 		stays := item.Node == e.owner
-		if e.owner == "" || item.Node == "" || stays && e.heir == "" {
+		if e.owner == "" || item.Node == "" || stays && e.nextOwner == "" {
 			return command.Malformed
 		}
 		if stays {
-			s.setHeir(e, "")
+			s.setNextOwner(e, "")
 			return command.OK
 		}
-		s.setHeir(e, item.Node)
+		s.setNextOwner(e, item.Node)
 		return command.OK
 	})
 }
@@ -38,7 +38,7 @@ func (s *state) eachOwned(items []command.Assignment, do func(*emitter, *command
 	res := command.PlainResult{Status: command.OK}
 	for i := range items {
 		item, status := &items[i], command.OK
-		switch e := s.emitter(item.ChannelIndex, item.EmitterIndex); {
+		switch e := s.emitter(item.EmitterRef); {
 		case e == nil:
 			status = command.NoSuchEmitter
 		case e.epoch != item.IfEpoch:
@@ -53,15 +53,15 @@ func (s *state) eachOwned(items []command.Assignment, do func(*emitter, *command
 	return res
 }
 
-func (s *state) setHeir(e *emitter, node string) {
-	if e.heir != node {
-		e.heir = node
-		s.mark(rowKey(tableHeirs, e.ch.index, e.index))
+func (s *state) setNextOwner(e *emitter, node string) {
+	if e.nextOwner != node {
+		e.nextOwner = node
+		s.mark(rowKey(tableNextOwners, e.ch.index, e.index))
 	}
 }
 
 func (s *state) pause(p command.EmitterPause) command.PlainResult {
-	e := s.emitter(p.ChannelIndex, p.EmitterIndex)
+	e := s.emitter(p.EmitterRef)
 	if e == nil {
 		return command.PlainResult{Status: command.NoSuchEmitter}
 	}

@@ -9,23 +9,23 @@ import (
 	"penstock/fsm/command"
 )
 
-func (r *rig) handOver(e EmitterInfo, to string, ifEpoch uint64) command.Status {
+func (r *harness) handOver(e EmitterInfo, to string, ifEpoch uint64) command.Status {
 	res, err := command.DecodePlainResult(r.apply(command.Handover{Items: []command.Assignment{{
-		ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Node: to, IfEpoch: ifEpoch,
+		EmitterRef: e.EmitterRef, Node: to, IfEpoch: ifEpoch,
 	}}})[0])
 	require.NoError(r.t, err)
 	return res.Status
 }
 
-func (r *rig) see(e EmitterInfo) EmitterInfo {
-	e, ok := r.m.Emitter(e.ChannelIndex, e.EmitterIndex)
+func (r *harness) see(e EmitterInfo) EmitterInfo {
+	e, ok := r.m.Emitter(e.EmitterRef)
 	require.True(r.t, ok)
 	return e
 }
 
 // Until it assigns the emitter itself an owner that hands over keeps its epoch: what it has in flight still counts.
 func TestAHandoverLeavesTheEpochToTheOwnerUntilItAssigns(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("orders", fileEmitter("out", 1, 0, 0)))
 	e := r.emitter("orders", 0)
 	require.Equal(t, command.Malformed, r.handOver(e, "n2", 0), "nobody has it")
@@ -38,40 +38,40 @@ func TestAHandoverLeavesTheEpochToTheOwnerUntilItAssigns(t *testing.T) {
 
 	require.Equal(t, command.OK, r.handOver(e, "n2", e.Epoch))
 	now := r.see(e)
-	require.Equal(t, []any{"n1", "n2", e.Epoch}, []any{now.Owner, now.Heir, now.Epoch})
+	require.Equal(t, []any{"n1", "n2", e.Epoch}, []any{now.Owner, now.NextOwner, now.Epoch})
 	require.Equal(t, before, r.m.OwnersIndex(), "nothing has moved")
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 1, At: 1}))
-	again, ok := r.reopen().Emitter(e.ChannelIndex, e.EmitterIndex)
+	again, ok := r.reopen().Emitter(e.EmitterRef)
 	require.True(t, ok)
-	require.Equal(t, "n2", again.Heir, "a checkpoint keeps it")
+	require.Equal(t, "n2", again.NextOwner, "a checkpoint keeps it")
 
-	r.apply(command.Assign{Items: []command.Assignment{{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Node: "n2", IfEpoch: e.Epoch}}})
+	r.apply(command.Assign{Items: []command.Assignment{{EmitterRef: e.EmitterRef, Node: "n2", IfEpoch: e.Epoch}}})
 	now = r.see(e)
-	require.Equal(t, []any{"n2", "", e.Epoch + 1}, []any{now.Owner, now.Heir, now.Epoch})
+	require.Equal(t, []any{"n2", "", e.Epoch + 1}, []any{now.Owner, now.NextOwner, now.Epoch})
 	require.Greater(t, r.m.OwnersIndex(), before)
 	require.Equal(t, command.StaleEpoch, r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.Delivered, Attempts: 1, At: 1}))
-	again, _ = r.reopen().Emitter(e.ChannelIndex, e.EmitterIndex)
-	require.Empty(t, again.Heir)
+	again, _ = r.reopen().Emitter(e.EmitterRef)
+	require.Empty(t, again.NextOwner)
 }
 
 // An heir that is gone costs the owner nothing: the emitter stays its own in the same epoch, with what it has in flight.
 func TestAHandoverToTheOwnerItselfEndsOne(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("orders", fileEmitter("out", 1, 0, 0)))
 	e := r.own(r.emitter("orders", 0))
 	r.send("orders", "a")
 	require.Equal(t, command.OK, r.handOver(e, "n2", e.Epoch))
 	require.Equal(t, command.StaleEpoch, r.handOver(e, "n1", e.Epoch-1))
-	require.Equal(t, "n2", r.see(e).Heir)
+	require.Equal(t, "n2", r.see(e).NextOwner)
 	before := r.m.OwnersIndex()
 
 	require.Equal(t, command.OK, r.handOver(e, "n1", e.Epoch))
 	now := r.see(e)
-	require.Equal(t, []any{"n1", "", e.Epoch}, []any{now.Owner, now.Heir, now.Epoch})
+	require.Equal(t, []any{"n1", "", e.Epoch}, []any{now.Owner, now.NextOwner, now.Epoch})
 	require.Equal(t, before, r.m.OwnersIndex(), "nothing has moved")
-	again, ok := r.reopen().Emitter(e.ChannelIndex, e.EmitterIndex)
+	again, ok := r.reopen().Emitter(e.EmitterRef)
 	require.True(t, ok)
-	require.Empty(t, again.Heir, "a checkpoint forgets it, too")
+	require.Empty(t, again.NextOwner, "a checkpoint forgets it, too")
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 1, At: 1}))
 	require.Equal(t, command.Malformed, r.handOver(e, "n1", e.Epoch), "it has none")
 }

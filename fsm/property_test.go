@@ -32,8 +32,8 @@ type modelChannel struct {
 	location map[uint64]uint64 // of carried events, by sequence number: the entry that carried them last
 }
 
-// lies is the entry that holds the bytes of an event.
-func (c *modelChannel) lies(seq uint64) uint64 {
+// checkLocation is the entry that holds the bytes of an event.
+func (c *modelChannel) checkLocation(seq uint64) uint64 {
 	if at := c.location[seq]; at != 0 {
 		return at
 	}
@@ -58,8 +58,8 @@ type modelEmitter struct {
 func TestRandomLogs(t *testing.T) { rapid.Check(t, randomLog) }
 
 func randomLog(t *rapid.T) {
-	r := newRig(t)
-	d := &driver{T: t, rig: r, model: model{channels: map[uint64]*modelChannel{}}}
+	r := newHarness(t)
+	d := &driver{T: t, harness: r, model: model{channels: map[uint64]*modelChannel{}}}
 	steps := rapid.IntRange(1, 40).Draw(t, "steps")
 	var log []applied
 	d.logged = func() { log = append(log, applied{r.index, r.term, r.log[len(r.log)-1]}) }
@@ -77,7 +77,7 @@ func randomLog(t *rapid.T) {
 	want := dumpOf(t, r.m)
 	_, wantHash, _ := r.m.StateHash()
 
-	stopped := newRig(t)
+	stopped := newHarness(t)
 	for _, e := range log {
 		_, err := stopped.m.Apply(e.index, e.term, e.data)
 		require.NoError(t, err)
@@ -119,7 +119,7 @@ func randomLog(t *rapid.T) {
 // driver makes random entries and tells the model what came of them.
 type driver struct {
 	*rapid.T
-	*rig
+	*harness
 	model  model
 	logged func() // notes the entry applied last
 }
@@ -144,7 +144,7 @@ func (d *driver) step() {
 		d.stamp += int64(d.n(0, 400, "ms")) * 1e6
 	}
 	if d.n(0, 9, "gap") == 0 {
-		d.rig.index += uint64(d.n(1, 5000, "gap by"))
+		d.harness.index += uint64(d.n(1, 5000, "gap by"))
 		d.term += uint64(d.n(0, 1, "term"))
 	}
 	var commands []command.Command
@@ -152,7 +152,7 @@ func (d *driver) step() {
 		var a command.Assign
 		for _, e := range d.m.Emitters() {
 			if e.Owner == "" {
-				a.Items = append(a.Items, command.Assignment{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Node: "n1"})
+				a.Items = append(a.Items, command.Assignment{EmitterRef: e.EmitterRef, Node: "n1"})
 			}
 		}
 		if len(a.Items) > 0 {
@@ -187,7 +187,7 @@ func (d *driver) command() command.Command {
 		var a command.Assign
 		for _, e := range d.m.Emitters() {
 			a.Items = append(a.Items, command.Assignment{
-				ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Node: "n1", IfEpoch: e.Epoch + uint64(d.n(0, 5, "wrong")/5),
+				EmitterRef: e.EmitterRef, Node: "n1", IfEpoch: e.Epoch + uint64(d.n(0, 5, "wrong")/5),
 			})
 		}
 		if d.n(0, 2, "handover") == 0 {
@@ -218,7 +218,7 @@ func (d *driver) operator() command.Command {
 	emitters := d.m.Emitters()
 	switch {
 	case what == 0:
-		return command.Yield{Index: uint64(d.n(0, int(d.rig.index)+2, "yield"))}
+		return command.Yield{Index: uint64(d.n(0, int(d.harness.index)+2, "yield"))}
 	case what == 1 || len(emitters) == 0:
 		return command.AuditIntent{ID: id, Actor: "a", Action: "b", Targets: []string{"t"}}
 	case what == 2:
@@ -233,19 +233,19 @@ func (d *driver) operator() command.Command {
 	}
 	switch what {
 	case 3:
-		return command.Discard{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Intent: id, Seqs: seqs}
+		return command.Discard{EmitterRef: e.EmitterRef, Intent: id, Seqs: seqs}
 	case 4:
-		return command.ReplayRelease{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Epoch: e.Epoch, Node: e.Owner, ID: id, Seqs: seqs}
+		return command.ReplayRelease{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: id, Seqs: seqs}
 	}
 	return command.ReplayClaim{
-		ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Epoch: e.Epoch, Node: e.Owner, ID: id,
+		EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: id,
 		Scheduled: d.n(0, 1, "scheduled") == 0, Force: d.n(0, 1, "force") == 0, Seqs: seqs,
 	}
 }
 
 // carry carries a part of what is needed, mostly from where it lies.
 func (d *driver) carry() command.Command {
-	all := d.m.NeededBelow(d.rig.index+1-uint64(d.n(0, int(min(d.rig.index, 30)), "below")), 1+d.n(0, 3, "limit"))
+	all := d.m.NeededBelow(d.harness.index+1-uint64(d.n(0, int(min(d.harness.index, 30)), "below")), 1+d.n(0, 3, "limit"))
 	if len(all) == 0 {
 		return command.Tick{}
 	}
@@ -279,7 +279,7 @@ func (d *driver) learnCarry(c command.Carry, result []byte) {
 	}
 	for i := range command.CountSpans(c.Spans) {
 		require.Equal(d, mc.location[c.First+i], c.Old, "carried from where it did not lie")
-		mc.location[c.First+i] = d.rig.index
+		mc.location[c.First+i] = d.harness.index
 	}
 }
 
@@ -338,10 +338,10 @@ func (d *driver) outcomes() command.Command {
 	}
 	e := emitters[d.n(0, len(emitters)-1, "emitter")]
 	mc := d.model.channels[e.ChannelIndex]
-	o := command.Outcomes{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Epoch: e.Epoch, Node: e.Owner}
+	o := command.Outcomes{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner}
 	for range d.n(1, 3, "outcomes") {
 		out := command.Outcome{Kind: delivery.Kind(d.n(1, 9, "kind")), Attempts: 1, At: d.stamp, Class: 1, Status: 500}
-		runs := d.m.Runs(e.ChannelIndex, e.EmitterIndex, e.StartSeq+uint64(d.n(0, 20, "from")), 3)
+		runs := d.m.Compactions(e.EmitterRef, e.StartSeq+uint64(d.n(0, 20, "from")), 3)
 		switch {
 		case d.n(0, 4, "anything") == 0 && e.CutSeq > e.StartSeq:
 			out.First = e.StartSeq + uint64(d.n(1, int(e.CutSeq-e.StartSeq), "first"))
@@ -389,8 +389,8 @@ func (d *driver) learn(c command.Command, result []byte, ordinal *uint32) {
 		res, err := command.DecodeLettersResult(result)
 		require.NoError(d, err)
 		for i, state := range res.States {
-			if state == command.LetterDone {
-				d.learnOutcomes(command.Outcomes{ChannelIndex: c.ChannelIndex, EmitterIndex: c.EmitterIndex, Outcomes: []command.Outcome{
+			if state == delivery.LetterOpen {
+				d.learnOutcomes(command.Outcomes{EmitterRef: c.EmitterRef, Outcomes: []command.Outcome{
 					{First: c.Seqs[i], Last: c.Seqs[i], Kind: delivery.Discarded},
 				}})
 			}
@@ -422,7 +422,7 @@ func (d *driver) learnBatch(b testBatch, result []byte, ordinal *uint32) {
 	require.Equal(d, *ordinal, res.FirstOrdinal)
 	require.EqualValues(d, len(b.ids), res.Count)
 	*ordinal += res.Count
-	rejects, _ := d.m.Rejects(d.rig.index)
+	rejects, _ := d.m.Rejects(d.harness.index)
 	if res.Status != command.OK {
 		for i := range res.Count {
 			require.True(d, rejects.Event(res.FirstOrdinal+i))
@@ -437,7 +437,7 @@ func (d *driver) learnBatch(b testBatch, result []byte, ordinal *uint32) {
 	}
 	for i, id := range b.ids {
 		id, _, _ = cutID(id)
-		p := event.Position{Index: d.rig.index, Ordinal: res.FirstOrdinal + uint32(i)}
+		p := event.Position{Index: d.harness.index, Ordinal: res.FirstOrdinal + uint32(i)}
 		dup, isDup := dups[p.Ordinal]
 		require.Equal(d, isDup, rejects.Event(p.Ordinal))
 		before, seen := c.lastOf[id]
@@ -550,7 +550,7 @@ func (d *driver) checkEmitter(e EmitterInfo, floor uint64) {
 	for seq := e.StartSeq + 1; seq < e.NextSeq; seq++ {
 		state := me.states[seq]
 		counts[state]++
-		require.Equal(d, state != "", d.m.Resolved(e.ChannelIndex, e.EmitterIndex, seq), "seq %d is %q", seq, state)
+		require.Equal(d, state != "", d.m.Resolved(e.EmitterRef, seq), "seq %d is %q", seq, state)
 		if state == "" && lowest == 0 && c.location[seq] == 0 {
 			lowest = seq
 		}
@@ -575,7 +575,7 @@ func (d *driver) checkEmitter(e EmitterInfo, floor uint64) {
 		require.True(d, p.Seq == 1 || c.accepted[p.Seq-2].Index < p.Index, "the point is not the first of its entry")
 	}
 	next := uint64(0)
-	for _, run := range d.m.Runs(e.ChannelIndex, e.EmitterIndex, 0, 1<<30) { // I6
+	for _, run := range d.m.Compactions(e.EmitterRef, 0, 1<<30) { // I6
 		require.Greater(d, run.First, next)
 		next = run.Last
 		if last, ok := me.runs[run.First]; ok {
@@ -598,8 +598,8 @@ func (d *driver) checkEmitter(e EmitterInfo, floor uint64) {
 	page, _, more := d.m.DeadLetterPage(LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1000})
 	require.False(d, more)
 	require.Equal(d, letters, page)
-	for seq := range d.m.mu.state.emitter(e.ChannelIndex, e.EmitterIndex).claims {
-		_, ok := d.m.DeadLetterOf(e.ChannelIndex, e.EmitterIndex, seq)
+	for seq := range d.m.mu.state.emitter(e.EmitterRef).claims {
+		_, ok := d.m.DeadLetterOf(e.EmitterRef, seq)
 		require.True(d, ok, "a claim of what is no open dead letter")
 	}
 }
@@ -607,7 +607,7 @@ func (d *driver) checkEmitter(e EmitterInfo, floor uint64) {
 // checkBytes is I3 for an event that somebody needs: the floor has not passed the entry that holds its bytes, and who asks is
 // told which entry that is, and where the event was committed.
 func (d *driver) checkBytes(e EmitterInfo, c *modelChannel, seq, floor uint64) {
-	require.LessOrEqual(d, floor, c.lies(seq), "the floor passed seq %d", seq)
+	require.LessOrEqual(d, floor, c.checkLocation(seq), "the floor passed seq %d", seq)
 	r, ok := d.m.Carried(e.ChannelIndex, seq)
 	if c.location[seq] == 0 {
 		require.False(d, ok && r.First <= seq, "seq %d was never carried", seq)

@@ -3,6 +3,7 @@ package fsm
 import (
 	"slices"
 
+	"penstock/delivery"
 	"penstock/event"
 	"penstock/internal/spec"
 )
@@ -44,24 +45,24 @@ func (m *Machine) Dedup() DedupInfo {
 
 // EmitterInfo is what is known of an emitter.
 type EmitterInfo struct {
-	Channel                    string
-	ChannelIndex, EmitterIndex uint64 // creation indexes
-	ChannelVersion             uint64
-	Emitter                    string
-	Spec                       spec.Emitter
-	Semantics                  spec.Semantics
-	Order                      spec.Order
-	OnKeyFailure               string
-	Owner                      string
-	Heir                       string // whom the owner is to hand it over to; "" while it is to stay
-	Epoch                      uint64
-	Paused                     bool
-	StartSeq                   uint64 // its deliveries are the sequence numbers above it
-	LowWater                   uint64 // every delivery up to it is resolved
-	CutSeq                     uint64 // every delivery up to it is in a closed run
-	NextSeq                    uint64 // the next event's
-	Pending, Dead, Poison      uint64
-	UnresolvedBytes            uint64 // uncompressed, of the pending deliveries, at the mean size of what was accepted since the lowest
+	Channel string
+	delivery.EmitterRef
+	ChannelVersion        uint64
+	Emitter               string
+	Spec                  spec.Emitter
+	Semantics             spec.Semantics
+	Order                 spec.Order
+	OnKeyFailure          string
+	Owner                 string
+	NextOwner             string // whom the owner is to hand it over to; "" while it is to stay
+	Epoch                 uint64
+	Paused                bool
+	StartSeq              uint64 // its deliveries are the sequence numbers above it
+	LowWater              uint64 // every delivery up to it is resolved
+	CutSeq                uint64 // every delivery up to it is in a closed run
+	NextSeq               uint64 // the next event's
+	Pending, Dead, Poison uint64
+	UnresolvedBytes       uint64 // uncompressed, of the pending deliveries, at the mean size of what was accepted since the lowest
 }
 
 // LedgerRow is the balance of one emitter (P3): Accepted = the sum of all the others.
@@ -258,10 +259,10 @@ func (m *Machine) Emitters() []EmitterInfo {
 }
 
 // Emitter finds an emitter by the creation indexes.
-func (m *Machine) Emitter(channelIndex, emitterIndex uint64) (EmitterInfo, bool) {
+func (m *Machine) Emitter(ref delivery.EmitterRef) (EmitterInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	e := m.mu.emitter(channelIndex, emitterIndex)
+	e := m.mu.emitter(ref)
 	if e == nil {
 		return EmitterInfo{}, false
 	}
@@ -271,23 +272,23 @@ func (m *Machine) Emitter(channelIndex, emitterIndex uint64) (EmitterInfo, bool)
 func (e *emitter) info() EmitterInfo {
 	c := e.ch
 	return EmitterInfo{
-		Channel: c.spec.Name, ChannelIndex: c.index, EmitterIndex: e.index, ChannelVersion: c.version, Emitter: e.name,
-		Spec: e.spec, Semantics: c.spec.Semantics, Order: c.spec.Order, OnKeyFailure: c.spec.OnKeyFailure, Owner: e.owner, Heir: e.heir,
+		Channel: c.spec.Name, EmitterRef: e.ref(), ChannelVersion: c.version, Emitter: e.name,
+		Spec: e.spec, Semantics: c.spec.Semantics, Order: c.spec.Order, OnKeyFailure: c.spec.OnKeyFailure, Owner: e.owner, NextOwner: e.nextOwner,
 		Epoch: e.epoch, Paused: e.paused, StartSeq: e.start, LowWater: e.low, CutSeq: e.cut, NextSeq: c.seq + 1,
 		Pending: e.pending(), Dead: e.dead, Poison: e.poison, UnresolvedBytes: e.unresolvedBytes(),
 	}
 }
 
-// Runs are at most limit closed compactions that end at or after fromSeq and still hold an unresolved delivery, in order.
-func (m *Machine) Runs(channelIndex, emitterIndex, fromSeq uint64, limit int) []Run {
+// Compactions are at most limit closed compactions that end at or after fromSeq and still hold an unresolved delivery, in order.
+func (m *Machine) Compactions(ref delivery.EmitterRef, fromSeq uint64, limit int) []Compaction {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	e := m.mu.emitter(channelIndex, emitterIndex)
+	e := m.mu.emitter(ref)
 	if e == nil || limit <= 0 || e.low >= e.cut {
 		return nil
 	}
-	var all []Run
-	e.runs.each(max(fromSeq, e.low+1), func(r Run) bool {
+	var all []Compaction
+	e.compactions.each(max(fromSeq, e.low+1), func(r Compaction) bool {
 		if r.Last >= fromSeq && !e.hasAll(r.First, r.Last) {
 			all = append(all, r)
 		}
@@ -296,15 +297,15 @@ func (m *Machine) Runs(channelIndex, emitterIndex, fromSeq uint64, limit int) []
 	return all
 }
 
-// RunOf is the closed compaction that holds seq, as long as it is remembered: while it or one near it is unresolved.
-func (m *Machine) RunOf(channelIndex, emitterIndex, seq uint64) (Run, bool) {
+// CompactionOf is the closed compaction that holds seq, as long as it is remembered: while it or one near it is unresolved.
+func (m *Machine) CompactionOf(ref delivery.EmitterRef, seq uint64) (Compaction, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	e := m.mu.emitter(channelIndex, emitterIndex)
+	e := m.mu.emitter(ref)
 	if e == nil {
-		return Run{}, false
+		return Compaction{}, false
 	}
-	return e.runs.find(seq)
+	return e.compactions.find(seq)
 }
 
 // Point is the greatest known point at or below seq. For a pending delivery it lies at or above the floor.
@@ -334,18 +335,18 @@ func (m *Machine) PointAtIndex(channelIndex, index uint64) (Point, bool) {
 
 // Resolved tells whether a delivery is resolved: delivered, dead, poison, lost or discarded. Sequence numbers that are no
 // deliveries of the emitter count as resolved below its start.
-func (m *Machine) Resolved(channelIndex, emitterIndex, seq uint64) bool {
+func (m *Machine) Resolved(ref delivery.EmitterRef, seq uint64) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	e := m.mu.emitter(channelIndex, emitterIndex)
+	e := m.mu.emitter(ref)
 	return e == nil || e.has(seq)
 }
 
 // ResolvedOf are the resolved ones among the deliveries first..last, ascending; see Resolved.
-func (m *Machine) ResolvedOf(channelIndex, emitterIndex, first, last uint64) (all []uint64) {
+func (m *Machine) ResolvedOf(ref delivery.EmitterRef, first, last uint64) (all []uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	e := m.mu.emitter(channelIndex, emitterIndex)
+	e := m.mu.emitter(ref)
 	if e != nil && e.low < first && e.count == 0 {
 		return nil
 	}
@@ -358,18 +359,18 @@ func (m *Machine) ResolvedOf(channelIndex, emitterIndex, first, last uint64) (al
 }
 
 // Retry is what is known of the attempts at the run that begins with, or holds, first.
-func (m *Machine) Retry(channelIndex, emitterIndex, first uint64) (RetryInfo, bool) {
+func (m *Machine) Retry(ref delivery.EmitterRef, first uint64) (RetryInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	e := m.mu.emitter(channelIndex, emitterIndex)
+	e := m.mu.emitter(ref)
 	if e == nil || len(e.retries) == 0 {
 		return RetryInfo{}, false
 	}
-	run, ok := e.runs.find(first)
+	found, ok := e.compactions.find(first)
 	if !ok {
 		return RetryInfo{}, false
 	}
-	t := e.retries[run.First]
+	t := e.retries[found.First]
 	if t == nil {
 		return RetryInfo{}, false
 	}

@@ -27,7 +27,7 @@ type letterRef struct {
 }
 
 // letterAt is the letter of a delivery, open or not; nil when it is none.
-func (e *emitter) letterAt(seq uint64) (*deadRun, *letter) {
+func (e *emitter) letterAt(seq uint64) (*letterRange, *letterSlot) {
 	i := e.lettersAt(seq) - 1
 	if i < 0 {
 		return nil, nil
@@ -41,10 +41,10 @@ func (e *emitter) letterAt(seq uint64) (*deadRun, *letter) {
 
 // CompactionLetters are the open letters, dead or poison, of the compaction that the letter of a delivery belongs to, ascending; none
 // when that is no open letter, itself alone when its compaction is not known.
-func (m *Machine) CompactionLetters(channelIndex, emitterIndex, seq uint64) (all []DeadLetter) {
+func (m *Machine) CompactionLetters(ref delivery.EmitterRef, seq uint64) (all []DeadLetter) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	e := m.mu.emitter(channelIndex, emitterIndex)
+	e := m.mu.emitter(ref)
 	if e == nil {
 		return nil
 	}
@@ -83,20 +83,20 @@ func KeptPoisonID(compaction string, p event.Position) string {
 }
 
 // openLetter is the open letter of a delivery, and otherwise what it is.
-func (e *emitter) openLetter(seq uint64) (*deadRun, *letter, command.LetterState) {
+func (e *emitter) openLetter(seq uint64) (*letterRange, *letterSlot, delivery.LetterState) {
 	d, l := e.letterAt(seq)
 	switch {
 	case l != nil && !l.closed:
-		return d, l, command.LetterDone
+		return d, l, delivery.LetterOpen
 	case seq > e.start && seq <= e.ch.seq && e.has(seq):
-		return nil, nil, command.LetterResolved
+		return nil, nil, delivery.LetterResolved
 	}
-	return nil, nil, command.LetterNotFound
+	return nil, nil, delivery.LetterNotFound
 }
 
 // claimLetters gives the owner the right to replay dead letters.
 func (s *state) claimLetters(c command.ReplayClaim) command.LettersResult {
-	e := s.emitter(c.ChannelIndex, c.EmitterIndex)
+	e := s.emitter(c.EmitterRef)
 	switch {
 	case e == nil:
 		return command.LettersResult{Status: command.NoSuchEmitter}
@@ -114,32 +114,32 @@ func (s *state) claimLetters(c command.ReplayClaim) command.LettersResult {
 	return res
 }
 
-func (s *state) claimLetter(e *emitter, seq uint64, c *command.ReplayClaim) command.LetterState {
+func (s *state) claimLetter(e *emitter, seq uint64, c *command.ReplayClaim) delivery.LetterState {
 	d, l, state := e.openLetter(seq)
-	if state != command.LetterDone {
+	if state != delivery.LetterOpen {
 		return state
 	}
 	if have := e.claims[seq]; have != nil {
 		if have.id == c.ID && have.scheduled == c.Scheduled {
-			return command.LetterDone // the same claim again, after an unknown outcome
+			return delivery.LetterOpen // the same claim again, after an unknown outcome
 		}
-		return command.LetterInProgress
+		return delivery.LetterInProgress
 	}
 	switch {
 	case e.ch.spec.Semantics == spec.AtMostOnce, d.poison && !c.Force, d.poison && c.Scheduled:
-		return command.LetterForbidden
+		return delivery.LetterForbidden
 	case c.Scheduled && e.spec.DeadLetter.Exhausted(l.replays):
-		return command.LetterExhausted
+		return delivery.LetterExhausted
 	}
 	k := &claim{id: c.ID, scheduled: c.Scheduled, stamp: s.stamp, row: rowKey(tableClaims, e.ch.index, e.index, seq)}
 	e.claims[seq] = k
 	s.mark(k.row)
-	return command.LetterDone
+	return delivery.LetterOpen
 }
 
 // releaseLetters takes claims back that came to nothing.
 func (s *state) releaseLetters(c command.ReplayRelease) command.LettersResult {
-	e := s.emitter(c.ChannelIndex, c.EmitterIndex)
+	e := s.emitter(c.EmitterRef)
 	switch {
 	case e == nil:
 		return command.LettersResult{Status: command.NoSuchEmitter}
@@ -191,7 +191,7 @@ func (e *emitter) claimed() []uint64 {
 
 // discard gives up dead letters for an open intent (P9). What is in a replay stays.
 func (s *state) discard(c command.Discard) command.LettersResult {
-	e := s.emitter(c.ChannelIndex, c.EmitterIndex)
+	e := s.emitter(c.EmitterRef)
 	switch {
 	case e == nil:
 		return command.LettersResult{Status: command.NoSuchEmitter}
@@ -201,11 +201,11 @@ func (s *state) discard(c command.Discard) command.LettersResult {
 	res := command.LettersResult{Status: command.OK}
 	for _, seq := range c.Seqs {
 		_, _, state := e.openLetter(seq)
-		if state == command.LetterDone && e.claims[seq] != nil {
-			state = command.LetterInProgress
+		if state == delivery.LetterOpen && e.claims[seq] != nil {
+			state = delivery.LetterInProgress
 		}
-		if state == command.LetterDone {
-			s.exhume(e, &command.Outcome{First: seq, Last: seq, Kind: delivery.Discarded})
+		if state == delivery.LetterOpen {
+			s.closeLetters(e, &command.Outcome{First: seq, Last: seq, Kind: delivery.Discarded})
 		}
 		res.States = append(res.States, state)
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // buried gives an emitter with n dead letters, and poison as the last one.
-func (r *rig) buried(n int) EmitterInfo {
+func (r *harness) buried(n int) EmitterInfo {
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0), fileEmitter("g", 1, 0, 0)))
 	ids := make([]string, n+1)
 	index := r.send("c", ids...).Index
@@ -24,61 +24,61 @@ func (r *rig) buried(n int) EmitterInfo {
 }
 
 func claimOf(e EmitterInfo, id [16]byte, seqs ...uint64) command.ReplayClaim {
-	return command.ReplayClaim{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Epoch: e.Epoch, Node: e.Owner, ID: id, Seqs: seqs}
+	return command.ReplayClaim{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: id, Seqs: seqs}
 }
 
 const (
-	done       = command.LetterDone
-	notFound   = command.LetterNotFound
-	resolved   = command.LetterResolved
-	inProgress = command.LetterInProgress
-	exhausted  = command.LetterExhausted
-	forbidden  = command.LetterForbidden
+	done       = delivery.LetterOpen
+	notFound   = delivery.LetterNotFound
+	resolved   = delivery.LetterResolved
+	inProgress = delivery.LetterInProgress
+	exhausted  = delivery.LetterExhausted
+	forbidden  = delivery.LetterForbidden
 )
 
 func TestARecordIsNeverInTwoReplays(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	e := r.buried(4)
-	a, b := r.intend(1), r.intend(2)
-	require.Equal(t, command.LettersResult{Status: command.OK, States: []command.LetterState{done, done}}, r.letters(claimOf(e, a, 1, 2)))
-	require.Equal(t, []command.LetterState{inProgress, done}, r.letters(claimOf(e, b, 2, 3)).States)
-	require.Equal(t, []command.LetterState{done, done}, r.letters(claimOf(e, a, 1, 2)).States, "the same claim again is the same claim")
+	a, b := r.applyIntent(1), r.applyIntent(2)
+	require.Equal(t, command.LettersResult{Status: command.OK, States: []delivery.LetterState{done, done}}, r.letters(claimOf(e, a, 1, 2)))
+	require.Equal(t, []delivery.LetterState{inProgress, done}, r.letters(claimOf(e, b, 2, 3)).States)
+	require.Equal(t, []delivery.LetterState{done, done}, r.letters(claimOf(e, a, 1, 2)).States, "the same claim again is the same claim")
 	scheduled := claimOf(e, [16]byte{9}, 1, 4)
 	scheduled.Scheduled = true
-	require.Equal(t, []command.LetterState{inProgress, done}, r.letters(scheduled).States)
-	discard := command.Discard{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Intent: b, Seqs: []uint64{1}}
-	require.Equal(t, []command.LetterState{inProgress}, r.letters(discard).States)
+	require.Equal(t, []delivery.LetterState{inProgress, done}, r.letters(scheduled).States)
+	discard := command.Discard{EmitterRef: e.EmitterRef, Intent: b, Seqs: []uint64{1}}
+	require.Equal(t, []delivery.LetterState{inProgress}, r.letters(discard).States)
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 
 	failed := command.Outcome{First: 1, Last: 1, Kind: delivery.ReplayFailed, Attempts: 1}
 	require.Equal(t, command.OK, r.report(e, failed))
 	require.Equal(t, command.OK, r.report(e, failed), "a report that comes twice counts once")
-	l, _ := r.m.DeadLetterOf(e.ChannelIndex, e.EmitterIndex, 1)
+	l, _ := r.m.DeadLetterOf(e.EmitterRef, 1)
 	require.EqualValues(t, 1, l.Redeliveries)
 	require.False(t, l.Claimed)
-	require.Equal(t, []command.LetterState{done}, r.letters(claimOf(e, b, 1)).States)
+	require.Equal(t, []delivery.LetterState{done}, r.letters(claimOf(e, b, 1)).States)
 
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.Replayed}))
-	id := DeadLetterID(e.ChannelIndex, e.EmitterIndex, positions(l.Position.Index, 1, 1)[0])
-	require.Equal(t, []command.LetterState{resolved}, r.letters(claimOf(e, a, 2)).States)
+	id := DeadLetterID(e.EmitterRef, positions(l.Position.Index, 1, 1)[0])
+	require.Equal(t, []delivery.LetterState{resolved}, r.letters(claimOf(e, a, 2)).States)
 	found := r.m.FindLetter(id)
-	require.True(t, found.Settled)
+	require.True(t, found.Closed)
 	require.Equal(t, delivery.Replayed, found.Result)
-	require.Equal(t, LetterFound{}, r.m.FindLetter("00"))
-	require.Equal(t, LetterFound{}, r.m.FindLetter("zz"))
+	require.Equal(t, LetterLookup{}, r.m.FindLetter("00"))
+	require.Equal(t, LetterLookup{}, r.m.FindLetter("zz"))
 
-	release := command.ReplayRelease{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Epoch: e.Epoch, Node: e.Owner, ID: b, Seqs: []uint64{3}}
-	require.Equal(t, []command.LetterState{done}, r.letters(release).States)
-	require.Equal(t, []command.LetterState{done}, r.letters(claimOf(e, a, 3)).States)
-	require.Equal(t, []command.LetterState{done}, r.letters(release).States, "not its claim: nothing changes")
-	require.Equal(t, []command.LetterState{inProgress}, r.letters(claimOf(e, b, 3)).States)
+	release := command.ReplayRelease{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: b, Seqs: []uint64{3}}
+	require.Equal(t, []delivery.LetterState{done}, r.letters(release).States)
+	require.Equal(t, []delivery.LetterState{done}, r.letters(claimOf(e, a, 3)).States)
+	require.Equal(t, []delivery.LetterState{done}, r.letters(release).States, "not its claim: nothing changes")
+	require.Equal(t, []delivery.LetterState{inProgress}, r.letters(claimOf(e, b, 3)).States)
 }
 
 func TestReplayNeedsTheOwnerOfTheEpochAndAnOpenIntent(t *testing.T) { // P9, I9
-	r := newRig(t)
+	r := newHarness(t)
 	e := r.buried(1)
 	require.Equal(t, command.NoSuchIntent, r.letters(claimOf(e, intentID(1), 1)).Status)
-	id := r.intend(1)
+	id := r.applyIntent(1)
 	stale := e
 	stale.Epoch++
 	require.Equal(t, command.StaleEpoch, r.letters(claimOf(stale, id, 1)).Status)
@@ -88,15 +88,15 @@ func TestReplayNeedsTheOwnerOfTheEpochAndAnOpenIntent(t *testing.T) { // P9, I9
 	require.Equal(t, command.OK, r.plain(command.AuditOutcome{ID: id, Result: AuditRejected}))
 	require.Equal(t, command.NoSuchIntent, r.letters(claimOf(e, id, 1)).Status, "a closed intent allows nothing")
 	require.Equal(t, command.NoSuchIntent,
-		r.letters(command.Discard{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Intent: id, Seqs: []uint64{1}}).Status)
-	require.Equal(t, command.NoSuchEmitter, r.letters(command.Discard{ChannelIndex: 99, Intent: r.intend(2)}).Status)
+		r.letters(command.Discard{EmitterRef: e.EmitterRef, Intent: id, Seqs: []uint64{1}}).Status)
+	require.Equal(t, command.NoSuchEmitter, r.letters(command.Discard{EmitterRef: delivery.EmitterRef{ChannelIndex: 99}, Intent: r.applyIntent(2)}).Status)
 	require.EqualValues(t, 1, r.ledger("c")[0].Dead)
 }
 
 func TestI9AnEpochChangeEndsClaimsAndClosesTheirIntentsAsUnknown(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	e := r.buried(3)
-	id, idle := r.intend(1), r.intend(2)
+	id, idle := r.applyIntent(1), r.applyIntent(2)
 	r.letters(claimOf(e, id, 1))
 	sched := claimOf(e, [16]byte{7}, 2)
 	sched.Scheduled = true
@@ -108,16 +108,16 @@ func TestI9AnEpochChangeEndsClaimsAndClosesTheirIntentsAsUnknown(t *testing.T) {
 	require.True(t, rec.Open, "it held nothing of this emitter")
 	require.Equal(t, command.AlreadyClosed, r.plain(command.AuditOutcome{ID: id, Result: AuditSuccess}))
 	require.Equal(t, command.StaleEpoch, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Replayed}), "the old owner's replay does not count")
-	require.Equal(t, []command.LetterState{done, done}, r.letters(claimOf(next, idle, 1, 2)).States)
+	require.Equal(t, []delivery.LetterState{done, done}, r.letters(claimOf(next, idle, 1, 2)).States)
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 }
 
 func TestMaxRetriesBindsTheScheduleOnly(t *testing.T) { // K16
-	r := newRig(t)
+	r := newHarness(t)
 	e := r.buried(2)
 	limit := e.Spec.DeadLetter.MaxRetries
 	require.Equal(t, 5, limit)
-	scheduled := func() command.LetterState {
+	scheduled := func() delivery.LetterState {
 		c := claimOf(e, [16]byte{3}, 1)
 		c.Scheduled = true
 		return r.letters(c).States[0]
@@ -135,8 +135,8 @@ func TestMaxRetriesBindsTheScheduleOnly(t *testing.T) { // K16
 		require.Equal(t, exhausted, scheduled())
 	}
 	require.Len(t, r.m.DeadLetters("c", "f", StateDead), 2, "and is still there")
-	id := r.intend(1)
-	require.Equal(t, []command.LetterState{done}, r.letters(claimOf(e, id, 1)).States, "an operator may")
+	id := r.applyIntent(1)
+	require.Equal(t, []delivery.LetterState{done}, r.letters(claimOf(e, id, 1)).States, "an operator may")
 	fail()
 	require.Equal(t, exhausted, scheduled(), "one above the bound")
 }
@@ -144,68 +144,68 @@ func TestMaxRetriesBindsTheScheduleOnly(t *testing.T) { // K16
 // A checkpoint between a claim and its outcome must not make the count of replays stay behind: the schedule would replay the letter more often than
 // max_retries, and a node that restarted would have another state than the others.
 func TestAFailedReplayIsStillCountedAfterARestart(t *testing.T) { // I4, K16
-	r := newRig(t)
+	r := newHarness(t)
 	e := r.buried(2)
 	scheduled := claimOf(e, [16]byte{3}, 1)
 	scheduled.Scheduled = true
-	require.Equal(t, []command.LetterState{done}, r.letters(scheduled).States)
+	require.Equal(t, []delivery.LetterState{done}, r.letters(scheduled).States)
 	require.NoError(t, r.m.Checkpoint())
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.ReplayFailed, Attempts: 1}))
 	restarted := r.reopen()
-	l, ok := restarted.DeadLetterOf(e.ChannelIndex, e.EmitterIndex, 1)
+	l, ok := restarted.DeadLetterOf(e.EmitterRef, 1)
 	require.True(t, ok)
 	require.EqualValues(t, 1, l.Redeliveries)
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, restarted))
 }
 
 func TestPoisonIsReplayedByForceAndNeverBySchedule(t *testing.T) { // L12
-	r := newRig(t)
+	r := newHarness(t)
 	e := r.buried(1)
-	id := r.intend(1)
+	id := r.applyIntent(1)
 	scheduled := claimOf(e, [16]byte{3}, 2)
 	scheduled.Scheduled, scheduled.Force = true, true
-	require.Equal(t, []command.LetterState{forbidden}, r.letters(scheduled).States)
-	require.Equal(t, []command.LetterState{forbidden}, r.letters(claimOf(e, id, 2)).States)
+	require.Equal(t, []delivery.LetterState{forbidden}, r.letters(scheduled).States)
+	require.Equal(t, []delivery.LetterState{forbidden}, r.letters(claimOf(e, id, 2)).States)
 	force := claimOf(e, id, 2, 3)
 	force.Force = true
-	require.Equal(t, []command.LetterState{done, notFound}, r.letters(force).States)
+	require.Equal(t, []delivery.LetterState{done, notFound}, r.letters(force).States)
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.Replayed}))
 	require.Equal(t, LedgerRow{Emitter: "f", EmitterIndex: e.EmitterIndex, Accepted: 2, Delivered: 1, Dead: 1}, r.ledger("c")[0])
 }
 
 func TestAtMostOnceIsNeverReplayed(t *testing.T) { // L1
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c", fileEmitter("f", 1, 0, 0))
 	c.Semantics = spec.AtMostOnce
 	r.put(c)
 	index := r.send("c", "a").Index
 	e := r.own(r.emitter("c", 0))
 	r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Poison, Positions: positions(index, 0, 1)})
-	force := claimOf(e, r.intend(1), 1)
+	force := claimOf(e, r.applyIntent(1), 1)
 	force.Force = true
-	require.Equal(t, []command.LetterState{forbidden}, r.letters(force).States)
-	require.Equal(t, []command.LetterState{done}, r.letters(command.Discard{
-		ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Intent: intentID(1), Seqs: []uint64{1},
+	require.Equal(t, []delivery.LetterState{forbidden}, r.letters(force).States)
+	require.Equal(t, []delivery.LetterState{done}, r.letters(command.Discard{
+		EmitterRef: e.EmitterRef, Intent: intentID(1), Seqs: []uint64{1},
 	}).States)
 }
 
 func TestDiscardMovesDeadToDiscardedForAnIntent(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	e := r.buried(2)
-	id := r.intend(1)
-	got := r.letters(command.Discard{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Intent: id, Seqs: []uint64{1, 3, 9}})
-	require.Equal(t, []command.LetterState{done, done, notFound}, got.States)
+	id := r.applyIntent(1)
+	got := r.letters(command.Discard{EmitterRef: e.EmitterRef, Intent: id, Seqs: []uint64{1, 3, 9}})
+	require.Equal(t, []delivery.LetterState{done, done, notFound}, got.States)
 	row := r.ledger("c")[0]
 	require.True(t, row.Balanced())
 	require.Equal(t, LedgerRow{Emitter: "f", EmitterIndex: e.EmitterIndex, Accepted: 3, Dead: 1, Discarded: 2}, row)
-	again := r.letters(command.Discard{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Intent: id, Seqs: []uint64{1}})
-	require.Equal(t, []command.LetterState{resolved}, again.States)
+	again := r.letters(command.Discard{EmitterRef: e.EmitterRef, Intent: id, Seqs: []uint64{1}})
+	require.Equal(t, []delivery.LetterState{resolved}, again.States)
 }
 
 func TestRemovingAnEmitterEndsItsClaims(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	e := r.buried(2)
-	id := r.intend(1)
+	id := r.applyIntent(1)
 	r.letters(claimOf(e, id, 1))
 	require.Equal(t, command.OK, r.putWith(command.ChannelPut{Spec: canonical(channelOf("c", fileEmitter("g", 1, 0, 0))), Discard: true}).Status)
 	rec, _ := r.m.AuditOf(id)
@@ -215,7 +215,7 @@ func TestRemovingAnEmitterEndsItsClaims(t *testing.T) {
 }
 
 func TestDeadLettersComeInPages(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	e := r.buried(7)
 	other := r.own(r.emitter("c", 1))
 	r.report(other, command.Outcome{First: 1, Last: 2, Kind: delivery.Dead, Positions: positions(2, 0, 2)})
@@ -245,14 +245,14 @@ func TestDeadLettersComeInPages(t *testing.T) {
 }
 
 func TestResolvedLettersAreRememberedWithinABound(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	c := channelOf("c", fileEmitter("f", 1, 0, 0))
 	c.Dedup.Window = 0
 	r.put(c)
 	e := r.own(r.emitter("c", 0))
 	const batch = 8192
 	first := uint64(0)
-	for n := range maxSettled/batch + 1 {
+	for n := range maxClosed/batch + 1 {
 		index := r.send("c", make([]string, batch)...).Index
 		if n == 0 {
 			first = index
@@ -261,9 +261,9 @@ func TestResolvedLettersAreRememberedWithinABound(t *testing.T) {
 		r.report(e, command.Outcome{First: from, Last: from + batch - 1, Kind: delivery.Dead, Positions: positions(index, 0, batch)})
 		r.report(e, command.Outcome{First: from, Last: from + batch - 1, Kind: delivery.Replayed})
 	}
-	require.Equal(t, maxSettled, r.m.mu.settled.size())
-	require.Len(t, r.m.mu.settled.byID, maxSettled)
-	require.False(t, r.m.FindLetter(DeadLetterID(e.ChannelIndex, e.EmitterIndex, positions(first, 0, 1)[0])).Settled)
+	require.Equal(t, maxClosed, r.m.mu.closedLetters.size())
+	require.Len(t, r.m.mu.closedLetters.byID, maxClosed)
+	require.False(t, r.m.FindLetter(DeadLetterID(e.EmitterRef, positions(first, 0, 1)[0])).Closed)
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 }
 

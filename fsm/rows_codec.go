@@ -71,16 +71,16 @@ func (e *emitter) appendRow(dst []byte, id rowID) ([]byte, bool) {
 			dst = wire.AppendWord(dst, w)
 		}
 		return dst, true
-	case tableRuns:
-		return e.runs.appendRow(dst, id.nums[2])
+	case tableCompactions:
+		return e.compactions.appendRow(dst, id.nums[2])
 	case tableRetry:
 		return e.appendRetry(dst, id.nums[2])
 	case tableClaims:
 		return e.appendClaim(dst, id.nums[2])
 	case tableHeld:
 		return wire.AppendUint(dst, e.held), e.held > 0
-	case tableHeirs:
-		return wire.AppendString(dst, e.heir), e.heir != ""
+	case tableNextOwners:
+		return wire.AppendString(dst, e.nextOwner), e.nextOwner != ""
 	}
 	return e.appendLetters(dst, id.nums[2])
 }
@@ -98,8 +98,8 @@ func (e *emitter) readRow(row string, id rowID, r *wire.Reader) {
 		}
 		e.blocks[id.nums[2]] = b
 		e.count += b.ones()
-	case tableRuns:
-		e.runs.readRow(row, id.nums[2], r)
+	case tableCompactions:
+		e.compactions.readRow(row, id.nums[2], r)
 	case tableRetry:
 		e.retries[id.nums[2]] = &retry{row: row, RetryInfo: RetryInfo{
 			Attempts: r.Uint32(), FirstFailed: r.Int(), LastFailed: r.Int(), Class: delivery.Class(r.Byte()),
@@ -111,8 +111,8 @@ func (e *emitter) readRow(row string, id rowID, r *wire.Reader) {
 		e.claims[id.nums[2]] = readClaim(row, r)
 	case tableHeld:
 		e.held = r.Uint()
-	case tableHeirs:
-		e.heir = r.String(1024)
+	case tableNextOwners:
+		e.nextOwner = r.String(1024)
 	}
 }
 
@@ -128,13 +128,13 @@ func (e *emitter) appendProgress(dst []byte) []byte {
 
 func (e *emitter) readProgress(r *wire.Reader) {
 	e.low, e.cut = r.Uint(), r.Uint()
-	e.open = openRun{events: r.Uint(), bytes: r.Uint(), since: r.Int()}
+	e.open = openCompaction{events: r.Uint(), bytes: r.Uint(), since: r.Int()}
 	e.need = readPoint(r, point{})
 	e.delivered, e.dead, e.poison, e.discarded, e.lost = r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Uint()
 }
 
-func (rs *runs) appendRow(dst []byte, first uint64) ([]byte, bool) {
-	i, ok := slices.BinarySearchFunc(rs.chunks, first, func(c *runChunk, f uint64) int { return cmp.Compare(c.first, f) })
+func (rs *compactions) appendRow(dst []byte, first uint64) ([]byte, bool) {
+	i, ok := slices.BinarySearchFunc(rs.chunks, first, func(c *compactionChunk, f uint64) int { return cmp.Compare(c.first, f) })
 	if !ok {
 		return dst, false
 	}
@@ -145,10 +145,10 @@ func (rs *runs) appendRow(dst []byte, first uint64) ([]byte, bool) {
 	return dst, true
 }
 
-func (rs *runs) readRow(row string, first uint64, r *wire.Reader) {
-	c := &runChunk{first: first, last: first - 1, row: row}
+func (rs *compactions) readRow(row string, first uint64, r *wire.Reader) {
+	c := &compactionChunk{first: first, last: first - 1, row: row}
 	for range r.Count(2) {
-		p := runPair{r.Uint(), r.Uint()}
+		p := compactionPair{r.Uint(), r.Uint()}
 		if p.length == 0 {
 			r.Fail("run of length 0")
 			return
@@ -194,8 +194,8 @@ func (e *emitter) appendLetters(dst []byte, first uint64) ([]byte, bool) {
 	return dst, true
 }
 
-func readLetters(row string, first uint64, r *wire.Reader) *deadRun {
-	d := &deadRun{
+func readLetters(row string, first uint64, r *wire.Reader) *letterRange {
+	d := &letterRange{
 		first: first, row: row, poison: r.Bool(), class: delivery.Class(r.Byte()), status: uint16(r.Uint32()),
 		attempts: r.Uint32(), reason: r.String(delivery.MaxReason), at: r.Int(), stamp: r.Int(), node: r.String(1024),
 		epoch: r.Uint(),
@@ -204,7 +204,7 @@ func readLetters(row string, first uint64, r *wire.Reader) *deadRun {
 	last := uint64(0)
 	for range r.Count(4) {
 		last += r.Uint()
-		d.letters = append(d.letters, letter{
+		d.letters = append(d.letters, letterSlot{
 			position: event.Position{Index: last, Ordinal: r.Uint32()}, replays: r.Uint32(), closed: r.Bool(),
 		})
 	}

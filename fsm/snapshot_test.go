@@ -29,12 +29,12 @@ func installSnapshot(t require.TestingT, from *Machine) *Machine {
 }
 
 func TestRestoreRefusesADamagedStreamAndKeepsWhatItHad(t *testing.T) {
-	r := newRig(t)
+	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 2, 0, 0)))
 	r.send("c", "a", "b", "c")
 	good := snapshotOf(t, r.m)
 
-	other := newRig(t)
+	other := newHarness(t)
 	other.put(channelOf("other"))
 	before := dumpOf(t, other.m)
 	for n := range good {

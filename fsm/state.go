@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"penstock/delivery"
 	"penstock/event"
 )
 
@@ -46,9 +47,9 @@ type state struct {
 	rejects    map[uint64]*EntryRejects
 	rejectLine []uint64 // the keys of rejects, ascending
 
-	audit   audit
-	settled settled
-	open    map[[16]byte]letterRef // open dead letters by id; follows from the rows
+	audit         audit
+	closedLetters closedLetters
+	open          map[[16]byte]letterRef // open dead letters by id; follows from the rows
 
 	locations locations // of carried events, over all channels; follows from the rows
 
@@ -79,7 +80,7 @@ type cluster struct {
 func newState() *state {
 	s := &state{
 		tracker: newTracker(), channels: map[uint64]*channel{}, names: map[string]*channel{},
-		rejects: map[uint64]*EntryRejects{}, audit: newAudit(), settled: newSettled(), open: map[[16]byte]letterRef{},
+		rejects: map[uint64]*EntryRejects{}, audit: newAudit(), closedLetters: newClosedLetters(), open: map[[16]byte]letterRef{},
 		locations: locations{counts: map[uint64]int{}},
 	}
 	for _, row := range metaRows {
@@ -109,12 +110,12 @@ func (s *state) removeChannel(c *channel) {
 }
 
 // emitter finds an emitter by the creation indexes.
-func (s *state) emitter(channelIndex, emitterIndex uint64) *emitter {
-	c := s.channels[channelIndex]
+func (s *state) emitter(ref delivery.EmitterRef) *emitter {
+	c := s.channels[ref.ChannelIndex]
 	if c == nil {
 		return nil
 	}
-	return c.emitter(emitterIndex)
+	return c.emitter(ref.EmitterIndex)
 }
 
 // advance moves the state's clock to the stamp of the entry about to be applied, and once in a second of that clock does

@@ -61,7 +61,7 @@ const (
 	tableEmitter     table = 5
 	tableProgress    table = 6
 	tableResolved    table = 7
-	tableRuns        table = 8
+	tableCompactions table = 8
 	tableRetry       table = 9
 	tableDead        table = 10
 	tableOffset      table = 11
@@ -73,21 +73,21 @@ const (
 	tableRetired     table = 17
 	tableAudit       table = 18
 	tableClaims      table = 19
-	tableSettled     table = 20
+	tableClosed      table = 20
 	tableCarried     table = 21
 	tableHeld        table = 22
-	tableHeirs       table = 23
+	tableNextOwners  table = 23
 	tableBounds      table = 24
 	tableEnd         table = 25
 )
 
 var tableNames = [tableEnd]string{
 	tableMeta: "meta", tableChannel: "channels", tableTally: "tallies", tablePoints: "points", tableEmitter: "emitters",
-	tableProgress: "progress", tableResolved: "resolved", tableRuns: "runs", tableRetry: "retries", tableDead: "dead",
+	tableProgress: "progress", tableResolved: "resolved", tableCompactions: "runs", tableRetry: "retries", tableDead: "dead",
 	tableOffset: "offsets", tableRejects: "rejects", tableDedup: "dedup", tableGenerations: "generations",
 	tableTerms: "applied", tableHashes: "hashes", tableRetired: "retired", tableAudit: "audit",
-	tableClaims: "claims", tableSettled: "settled", tableCarried: "carried", tableHeld: "held",
-	tableHeirs: "heirs", tableBounds: "bounds",
+	tableClaims: "claims", tableClosed: "settled", tableCarried: "carried", tableHeld: "held",
+	tableNextOwners: "heirs", tableBounds: "bounds",
 }
 
 func (t table) String() string { return tableNames[t] }
@@ -138,8 +138,8 @@ func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 		return s.appendHash(dst, id.nums[0])
 	case tableAudit:
 		return s.audit.appendRow(dst, id.nums[0])
-	case tableSettled:
-		return s.settled.appendRow(dst, id.nums[0])
+	case tableClosed:
+		return s.closedLetters.appendRow(dst, id.nums[0])
 	case tableBounds:
 		return wire.AppendUint(dst, s.dedupBound), s.dedupBound > 0
 	}
@@ -148,7 +148,7 @@ func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 		return dst, false
 	}
 	switch id.table {
-	case tableEmitter, tableProgress, tableResolved, tableRuns, tableRetry, tableDead, tableClaims, tableHeld, tableHeirs:
+	case tableEmitter, tableProgress, tableResolved, tableCompactions, tableRetry, tableDead, tableClaims, tableHeld, tableNextOwners:
 		e := c.emitter(id.nums[1])
 		if e == nil {
 			return dst, false
@@ -255,8 +255,8 @@ func (s *state) readTable(row string, id rowID, r *wire.Reader) error {
 	case tableAudit:
 		s.audit.readRow(id.nums[0], r)
 		return nil
-	case tableSettled:
-		s.settled.readRow(id.nums[0], r)
+	case tableClosed:
+		s.closedLetters.readRow(id.nums[0], r)
 		return nil
 	case tableBounds:
 		if row != rowDedupBound {
@@ -273,7 +273,7 @@ func (s *state) readTable(row string, id rowID, r *wire.Reader) error {
 	case tableCarried:
 		s.readCarried(c, row, id.nums[1], r)
 		return nil
-	case tableEmitter, tableProgress, tableResolved, tableRuns, tableRetry, tableDead, tableClaims, tableHeld, tableHeirs:
+	case tableEmitter, tableProgress, tableResolved, tableCompactions, tableRetry, tableDead, tableClaims, tableHeld, tableNextOwners:
 		e := c.emitter(id.nums[1])
 		if e == nil {
 			return fmt.Errorf("emitter %d of channel %d is missing", id.nums[1], id.nums[0])

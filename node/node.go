@@ -70,7 +70,7 @@ type Node struct {
 	runners     *owner.Runners
 	placer      *owner.Placer
 	leaving     chan struct{} // closed when it drains, and is to be given nothing more
-	retention   *retention.Keeper
+	retention   *retention.LogKeeper
 	api         *api.API
 	acts        chan replay.Act // of this node's own, for the audit
 	removed     chan error      // what the cluster says when this node is no member any more
@@ -272,16 +272,16 @@ func (n *Node) openRunners() {
 		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster,
 		CaughtUp: func() bool { return n.cluster.Status().Ready },
 		Lease:    leaseOf(n.cluster), Dead: n.volume,
-		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, Beside: n.replays.Beside,
+		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.replays.Beside,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
-		Heirs: func() []string { return heirs(n.cluster, n.cfg.Node.ID) },
+		NextOwners: func() []string { return heirs(n.cluster, n.cfg.Node.ID) },
 	})
 	n.placer = &owner.Placer{Machine: n.machine, Cluster: n.cluster, Members: members(n.cluster), Logger: n.log}
 }
 
 func (n *Node) openRetention() {
-	n.retention = &retention.Keeper{
+	n.retention = &retention.LogKeeper{
 		Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Log: n.wal, SegmentBytes: int64(n.cfg.WAL.SegmentBytes),
 		Trailing: uint64(n.cfg.Cluster.TrailingEntries), Logger: n.log,
 	}

@@ -67,7 +67,7 @@ func pendingOf(t *testing.T, b *testbed.Bed, log logread.Log, e fsm.EmitterInfo)
 	r := logread.New(log, b.Machine, 1<<20)
 	read, failed = map[uint64]sent{}, map[uint64]error{}
 	applied, _ := b.Machine.Applied()
-	for _, run := range b.Machine.Runs(e.ChannelIndex, e.EmitterIndex, 0, 1000) {
+	for _, run := range b.Machine.Compactions(e.EmitterRef, 0, 1000) {
 		s, first, last := sent{}, event.Position{}, event.Position{}
 		err := r.Numbered(t.Context(), e.ChannelIndex, run.First, applied, nil, func(n logread.Numbered) bool {
 			ev, err := n.Batch.Event(n.I)
@@ -82,7 +82,7 @@ func pendingOf(t *testing.T, b *testbed.Bed, log logread.Log, e fsm.EmitterInfo)
 			failed[run.First] = err
 			continue
 		}
-		s.id = b.Machine.CompactionID(e.ChannelIndex, e.EmitterIndex, first, last)
+		s.id = b.Machine.CompactionID(e.EmitterRef, first, last)
 		read[run.First] = s
 	}
 	return read, failed

@@ -151,7 +151,7 @@ func (n *Node) announce(ctx context.Context, addr string) {
 	for {
 		if n.ready() == nil {
 			n.log.Info("node ready", "http", addr)
-			n.opts.Ready(Info{NodeID: n.cfg.Node.ID, HTTP: addr, Progress: newProgress(n.cluster.Status).check})
+			n.opts.Ready(Info{NodeID: n.cfg.Node.ID, HTTP: addr, Progress: newLiveness(n.cluster.Status).check})
 			return
 		}
 		select {

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/internal/wire"
 )
@@ -51,7 +52,7 @@ var decoders = [...]func(r *wire.Reader) Command{
 	KindAuditOutcome: decodeAuditOutcome,
 	KindFeature:      func(r *wire.Reader) Command { return Feature{Level: r.Uint()} },
 	KindEmitterPause: func(r *wire.Reader) Command {
-		return EmitterPause{ChannelIndex: r.Uint(), EmitterIndex: r.Uint(), Paused: r.Bool()}
+		return EmitterPause{EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}, Paused: r.Bool()}
 	},
 	KindReplayClaim:   decodeReplayClaim,
 	KindReplayRelease: decodeReplayRelease,
@@ -116,7 +117,7 @@ func appendAssignments(dst []byte, items []Assignment) []byte {
 func readAssignments(r *wire.Reader) (items []Assignment) {
 	for range r.Count(4) {
 		items = append(items, Assignment{
-			ChannelIndex: r.Uint(), EmitterIndex: r.Uint(), Node: r.String(maxName), IfEpoch: r.Uint(),
+			EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}, Node: r.String(maxName), IfEpoch: r.Uint(),
 		})
 	}
 	return items

@@ -3,6 +3,7 @@ package command
 import (
 	"fmt"
 
+	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/internal/wire"
 )
@@ -44,9 +45,9 @@ type Assign struct{ Items []Assignment }
 
 // Assignment gives one emitter to Node ("" = to nobody) if its epoch is still IfEpoch.
 type Assignment struct {
-	ChannelIndex, EmitterIndex uint64
-	Node                       string
-	IfEpoch                    uint64
+	delivery.EmitterRef
+	Node    string
+	IfEpoch uint64
 }
 
 // Handover asks the owners of emitters, which live, to give them up to others: each of them stops taking new work, ends what is in
@@ -55,10 +56,10 @@ type Handover struct{ Items []Assignment }
 
 // Outcomes reports what the owner of an emitter did, under its epoch.
 type Outcomes struct {
-	ChannelIndex, EmitterIndex uint64
-	Epoch                      uint64
-	Node                       string
-	Outcomes                   []Outcome
+	delivery.EmitterRef
+	Epoch    uint64
+	Node     string
+	Outcomes []Outcome
 }
 
 // Carry appends old needed events again so that the log behind them can go (DESIGN 4.8): the events of one channel with the
@@ -115,8 +116,8 @@ type Feature struct{ Level uint64 }
 
 // EmitterPause stops or resumes the attempts of an emitter; deliveries stay pending.
 type EmitterPause struct {
-	ChannelIndex, EmitterIndex uint64
-	Paused                     bool
+	delivery.EmitterRef
+	Paused bool
 }
 
 // Kind implements Command.

@@ -28,10 +28,10 @@ func samples() map[string]Command {
 		"channel-delete": ChannelDelete{Name: "orders", Discard: true},
 		"tick":           Tick{},
 		"assign": Assign{Items: []Assignment{
-			{ChannelIndex: 7, EmitterIndex: 8, Node: "n1", IfEpoch: 3}, {ChannelIndex: 7, EmitterIndex: 1 << 40, IfEpoch: 128},
+			{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Node: "n1", IfEpoch: 3}, {EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 1 << 40}, IfEpoch: 128},
 		}},
-		"handover": Handover{Items: []Assignment{{ChannelIndex: 7, EmitterIndex: 8, Node: "n3", IfEpoch: 300}}},
-		"outcomes": Outcomes{ChannelIndex: 7, EmitterIndex: 8, Epoch: 4, Node: "n2", Outcomes: []Outcome{
+		"handover": Handover{Items: []Assignment{{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Node: "n3", IfEpoch: 300}}},
+		"outcomes": Outcomes{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, Node: "n2", Outcomes: []Outcome{
 			{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 1, At: 1_700_000_000_000_000_000, Status: 200},
 			{First: 2, Last: 3, Kind: delivery.Failed, Attempts: 2, At: -1, Class: delivery.ClassTransient, Status: 503, Reason: "busy"},
 			{First: 4, Last: 5, Kind: delivery.Dead, Attempts: 9, At: 5, Class: delivery.ClassPermanent, Status: 410, Reason: "gone",
@@ -51,11 +51,11 @@ func samples() map[string]Command {
 			Targets: []string{"a", "b"}},
 		"audit-outcome": AuditOutcome{ID: id, Result: "success", Detail: "2 delivered"},
 		"feature":       Feature{Level: 1},
-		"emitter-pause": EmitterPause{ChannelIndex: 7, EmitterIndex: 8, Paused: true},
-		"replay-claim": ReplayClaim{ChannelIndex: 7, EmitterIndex: 8, Epoch: 4, Node: "n2", ID: id, Scheduled: true, Force: true,
+		"emitter-pause": EmitterPause{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Paused: true},
+		"replay-claim": ReplayClaim{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, Node: "n2", ID: id, Scheduled: true, Force: true,
 			Seqs: []uint64{1, 5, 1 << 40}},
-		"replay-release": ReplayRelease{ChannelIndex: 7, EmitterIndex: 8, Epoch: 4, Node: "n2", ID: id, Seqs: []uint64{300}},
-		"discard":        Discard{ChannelIndex: 7, EmitterIndex: 8, Intent: id, Seqs: []uint64{4, 5}},
+		"replay-release": ReplayRelease{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, Node: "n2", ID: id, Seqs: []uint64{300}},
+		"discard":        Discard{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Intent: id, Seqs: []uint64{4, 5}},
 	}
 }
 
@@ -111,8 +111,8 @@ func TestGoldenResultsDecodeForEver(t *testing.T) {
 	plain, err := DecodePlainResult(golden(t, "result-plain", PlainResult{Status: NotEnabled, Message: "no"}.Append(nil)))
 	require.NoError(t, err)
 	require.Equal(t, PlainResult{Status: NotEnabled, Message: "no"}, plain)
-	letters := LettersResult{Status: NoSuchIntent, States: []LetterState{
-		LetterDone, LetterNotFound, LetterResolved, LetterInProgress, LetterExhausted, LetterForbidden,
+	letters := LettersResult{Status: NoSuchIntent, States: []delivery.LetterState{
+		delivery.LetterOpen, delivery.LetterNotFound, delivery.LetterResolved, delivery.LetterInProgress, delivery.LetterExhausted, delivery.LetterForbidden,
 	}}
 	gotLetters, err := DecodeLettersResult(golden(t, "result-letters", letters.Append(nil)))
 	require.NoError(t, err)

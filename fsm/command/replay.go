@@ -3,15 +3,16 @@ package command
 import (
 	"fmt"
 
+	"penstock/delivery"
 	"penstock/fsm/internal/wire"
 )
 
 // ReplayClaim asks for the right to replay dead letters or poison of one emitter: while a letter is claimed nobody else may
 // replay or discard it. Only the owner of the epoch may ask; a claim ends with an outcome, a release, or the epoch.
 type ReplayClaim struct {
-	ChannelIndex, EmitterIndex uint64
-	Epoch                      uint64
-	Node                       string
+	delivery.EmitterRef
+	Epoch uint64
+	Node  string
 	// ID names the claim, so that the same claim may be sent twice. Of a replay that an operator asked for it is the id of the
 	// audit intent, which must be open.
 	ID [16]byte
@@ -24,18 +25,18 @@ type ReplayClaim struct {
 
 // ReplayRelease gives claimed letters back without an attempt having been made.
 type ReplayRelease struct {
-	ChannelIndex, EmitterIndex uint64
-	Epoch                      uint64
-	Node                       string
-	ID                         [16]byte // of the claim
-	Seqs                       []uint64 // ascending
+	delivery.EmitterRef
+	Epoch uint64
+	Node  string
+	ID    [16]byte // of the claim
+	Seqs  []uint64 // ascending
 }
 
 // Discard gives up dead letters or poison of one emitter, for an audit intent that is open. Any node may ask.
 type Discard struct {
-	ChannelIndex, EmitterIndex uint64
-	Intent                     [16]byte
-	Seqs                       []uint64 // ascending
+	delivery.EmitterRef
+	Intent [16]byte
+	Seqs   []uint64 // ascending
 }
 
 // Kind implements Command.
@@ -52,7 +53,7 @@ func (c ReplayClaim) Append(dst []byte) []byte {
 }
 
 func decodeReplayClaim(r *wire.Reader) Command {
-	c := ReplayClaim{ChannelIndex: r.Uint(), EmitterIndex: r.Uint(), Epoch: r.Uint(), Node: r.String(maxName)}
+	c := ReplayClaim{EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}, Epoch: r.Uint(), Node: r.String(maxName)}
 	copy(c.ID[:], r.Raw(len(c.ID)))
 	c.Scheduled, c.Force, c.Seqs = r.Bool(), r.Bool(), readSeqs(r)
 	return c
@@ -66,7 +67,7 @@ func (c ReplayRelease) Append(dst []byte) []byte {
 }
 
 func decodeReplayRelease(r *wire.Reader) Command {
-	c := ReplayRelease{ChannelIndex: r.Uint(), EmitterIndex: r.Uint(), Epoch: r.Uint(), Node: r.String(maxName)}
+	c := ReplayRelease{EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}, Epoch: r.Uint(), Node: r.String(maxName)}
 	copy(c.ID[:], r.Raw(len(c.ID)))
 	c.Seqs = readSeqs(r)
 	return c
@@ -79,7 +80,7 @@ func (c Discard) Append(dst []byte) []byte {
 }
 
 func decodeDiscard(r *wire.Reader) Command {
-	c := Discard{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}
+	c := Discard{EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}}
 	copy(c.Intent[:], r.Raw(len(c.Intent)))
 	c.Seqs = readSeqs(r)
 	return c
@@ -111,38 +112,12 @@ func readSeqs(r *wire.Reader) []uint64 {
 	return seqs
 }
 
-// LetterState says what a command did with one dead letter. The numbers are part of the format.
-type LetterState uint8
-
-// The states.
-const (
-	LetterDone       LetterState = 1 // claimed, released, discarded
-	LetterNotFound   LetterState = 2 // no dead letter, and never was one here
-	LetterResolved   LetterState = 3 // was replayed or discarded, or is otherwise resolved
-	LetterInProgress LetterState = 4 // in another replay
-	LetterExhausted  LetterState = 5 // scheduled only: max_retries is reached
-	LetterForbidden  LetterState = 6 // poison without force, or on an at-most-once channel
-)
-
-var letterStates = [...]string{
-	LetterDone: "done", LetterNotFound: "not_found", LetterResolved: "resolved", LetterInProgress: "in_progress",
-	LetterExhausted: "exhausted", LetterForbidden: "forbidden",
-}
-
-// String is the state's name.
-func (s LetterState) String() string {
-	if int(s) < len(letterStates) && letterStates[s] != "" {
-		return letterStates[s]
-	}
-	return "unknown"
-}
-
 const resultLetters = 0xB5
 
 // LettersResult answers ReplayClaim, ReplayRelease and Discard: one state per sequence number, in order, when OK.
 type LettersResult struct {
 	Status Status
-	States []LetterState
+	States []delivery.LetterState
 }
 
 // Append appends | 0xB5 | 1 | status | count n | { state } ... |.
@@ -162,8 +137,8 @@ func DecodeLettersResult(b []byte) (LettersResult, error) {
 	}
 	res := LettersResult{Status: status}
 	for range r.Count(1) {
-		s := LetterState(r.Byte())
-		if s < LetterDone || s > LetterForbidden {
+		s := delivery.LetterState(r.Byte())
+		if s < delivery.LetterOpen || s > delivery.LetterForbidden {
 			return LettersResult{}, fmt.Errorf("decode result: letter state %d: %w", s, ErrUnknown)
 		}
 		res.States = append(res.States, s)

@@ -176,7 +176,7 @@ func TestADeadLetterNamesItsEventAndTheCauseOfPoison(t *testing.T) {
 	require.Equal(t, uint32(2), got.Poisoned)
 	show := func(i int, role string) (d deadLetterAnswer) {
 		at := event.Position{Index: got.Index, Ordinal: uint32(i)}
-		s.call("GET", "/v1/dlq/"+fsm.DeadLetterID(em.ChannelIndex, em.EmitterIndex, at), "", as(role)).ok(&d)
+		s.call("GET", "/v1/dlq/"+fsm.DeadLetterID(em.EmitterRef, at), "", as(role)).ok(&d)
 		return d
 	}
 	for i, kind := range []delivery.Kind{delivery.Poison, delivery.Poison, delivery.Dead} {

@@ -144,9 +144,9 @@ func (a *API) getDeadLetter(w http.ResponseWriter, r *http.Request) {
 	switch l := a.deps.Machine.FindLetter(r.PathValue("id")); {
 	case l.Open:
 		writeJSON(w, a.withEvent(r, l.Letter))
-	case l.Settled:
+	case l.Closed:
 		out := resolvedAnswer{ID: r.PathValue("id"), Position: l.Position, State: l.Result.String(), ResolvedAt: stampText(l.At)}
-		if e, ok := a.deps.Machine.Emitter(l.ChannelIndex, l.EmitterIndex); ok {
+		if e, ok := a.deps.Machine.Emitter(l.EmitterRef); ok {
 			out.Channel, out.Emitter = e.Channel, e.Emitter
 		}
 		writeJSON(w, out)

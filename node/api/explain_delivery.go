@@ -69,7 +69,7 @@ func (a *API) explainDelivery(ctx context.Context, f found, em fsm.EmitterInfo, 
 	case f.seq <= em.StartSeq:
 		d.State, d.Next = "not-started", "nothing: the emitter started behind this event"
 	case a.explainDead(f, em, d):
-	case !a.deps.Machine.Resolved(em.ChannelIndex, em.EmitterIndex, f.seq):
+	case !a.deps.Machine.Resolved(em.EmitterRef, f.seq):
 		a.explainPending(ctx, f, em, d)
 	default:
 		d.State, d.Next = stateResolved, "nothing: it is resolved, and its outcome is no longer in the readable log"
@@ -77,7 +77,7 @@ func (a *API) explainDelivery(ctx context.Context, f found, em fsm.EmitterInfo, 
 }
 
 func (a *API) explainDead(f found, em fsm.EmitterInfo, d *deliveryExplained) bool {
-	l, ok := a.deps.Machine.DeadLetterOf(em.ChannelIndex, em.EmitterIndex, f.seq)
+	l, ok := a.deps.Machine.DeadLetterOf(em.EmitterRef, f.seq)
 	if !ok {
 		return false
 	}
@@ -97,7 +97,7 @@ func (a *API) explainDead(f found, em fsm.EmitterInfo, d *deliveryExplained) boo
 
 func (a *API) explainPending(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
 	d.State = "pending"
-	run, closed := a.deps.Machine.RunOf(em.ChannelIndex, em.EmitterIndex, f.seq)
+	run, closed := a.deps.Machine.CompactionOf(em.EmitterRef, f.seq)
 	if !closed {
 		d.Next = fmt.Sprintf("its compaction is still open: it closes at %d events, at its bytes, or %s after its first event",
 			em.Spec.Compaction.Events, time.Duration(em.Spec.Compaction.Linger))
@@ -109,7 +109,7 @@ func (a *API) explainPending(ctx context.Context, f found, em fsm.EmitterInfo, d
 		d.Next = "nothing: " + lost.Error() + "; the emitter stays behind it until it is taken away and declared again"
 		return
 	}
-	r, tried := a.deps.Machine.Retry(em.ChannelIndex, em.EmitterIndex, run.First)
+	r, tried := a.deps.Machine.Retry(em.EmitterRef, run.First)
 	if tried {
 		d.Attempts, d.LastClass, d.LastStatus, d.LastReason = r.Attempts, r.Class.String(), int(r.Status), r.Reason
 		d.LastAttempt = stampText(r.LastFailed)
@@ -133,13 +133,13 @@ func (a *API) explainPending(ctx context.Context, f found, em fsm.EmitterInfo, d
 
 // explainRetry says when the owner tries again, reckoned as the owner does. Only the owner knows what may put it off: a
 // Retry-After of the destination, an open breaker, and whether slots are free.
-func (a *API) explainRetry(f found, em fsm.EmitterInfo, run fsm.Run, r fsm.RetryInfo, d *deliveryExplained) {
+func (a *API) explainRetry(f found, em fsm.EmitterInfo, run fsm.Compaction, r fsm.RetryInfo, d *deliveryExplained) {
 	tried := emit.Tried{
 		Attempts: r.Attempts, FirstFailed: time.Unix(0, r.FirstFailed), LastFailed: time.Unix(0, r.LastFailed), Class: r.Class,
 	}
 	// Of a run of several events any may have a key, so such a run is taken for bound to a lane.
 	bound := em.Order == spec.OrderTotal || em.Order == spec.OrderKey && (f.event.OrderKey() != "" || run.First != run.Last)
-	next := emit.Next(em.Spec.Retry, emit.Seed(em.ChannelIndex, em.EmitterIndex, run.First), tried, bound && em.OnKeyFailure == "park", 0)
+	next := emit.Next(em.Spec.Retry, emit.Seed(em.EmitterRef, run.First), tried, bound && em.OnKeyFailure == "park", 0)
 	d.NextAttempt = next.At.UTC().Format(time.RFC3339Nano)
 	ttl := time.Duration(em.Spec.Retry.TTL)
 	switch {
@@ -256,9 +256,9 @@ func (a *API) explainOutcome(ctx context.Context, o command.Outcome, seq uint64,
 		return false
 	}
 	// The run is the compaction; an outcome may name a part of one. Once the run is forgotten the outcome is what there is.
-	run, ok := a.deps.Machine.RunOf(em.ChannelIndex, em.EmitterIndex, seq)
+	run, ok := a.deps.Machine.CompactionOf(em.EmitterRef, seq)
 	if !ok {
-		run = fsm.Run{First: o.First, Last: o.Last}
+		run = fsm.Compaction{First: o.First, Last: o.Last}
 	}
 	d.CompactionID, _ = a.compactionID(ctx, em, run.First, run.Last)
 	return final
@@ -283,5 +283,5 @@ func (a *API) compactionID(ctx context.Context, em fsm.EmitterInfo, first, last 
 	if from.IsZero() || to.IsZero() {
 		return "", fmt.Errorf("sequence numbers %d to %d are not all in the log", first, last)
 	}
-	return a.deps.Machine.CompactionID(em.ChannelIndex, em.EmitterIndex, from, to), nil
+	return a.deps.Machine.CompactionID(em.EmitterRef, from, to), nil
 }

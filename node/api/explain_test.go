@@ -66,7 +66,7 @@ func TestExplainFollowsADeliveryToItsEnd(t *testing.T) {
 	require.Equal(t, "pending", d.State)
 	require.Equal(t, "n1 sends it in turn", d.Next)
 	p := event.Position{Index: r.Index, Ordinal: r.FirstOrdinal}
-	require.Equal(t, s.Machine.CompactionID(em.ChannelIndex, em.EmitterIndex, p, p), d.CompactionID)
+	require.Equal(t, s.Machine.CompactionID(em.EmitterRef, p, p), d.CompactionID)
 	id := d.CompactionID
 
 	require.Equal(t, command.OK, s.Report(em, failed(1, at, delivery.ClassTransient)))
@@ -78,7 +78,7 @@ func TestExplainFollowsADeliveryToItsEnd(t *testing.T) {
 	require.Equal(t, "busy", d.LastReason)
 	due, err := time.Parse(time.RFC3339Nano, d.NextAttempt)
 	require.NoError(t, err)
-	wait := emit.Backoff(em.Spec.Retry, emit.Seed(em.ChannelIndex, em.EmitterIndex, 1), 1)
+	wait := emit.Backoff(em.Spec.Retry, emit.Seed(em.EmitterRef, 1), 1)
 	require.Equal(t, at.Add(wait).UTC(), due, "what the owner reckons with")
 	require.Contains(t, d.Next, "n1 tries again; given up after ")
 
@@ -102,7 +102,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	}
 	d := s.delivery("a")
 	require.Equal(t, "dead", d.State)
-	require.Equal(t, fsm.DeadLetterID(em.ChannelIndex, em.EmitterIndex, event.Position{Index: r.Index}), d.DeadLetterID)
+	require.Equal(t, fsm.DeadLetterID(em.EmitterRef, event.Position{Index: r.Index}), d.DeadLetterID)
 	require.Equal(t, 410, d.LastStatus)
 	require.Contains(t, d.Next, "n1 replays it by schedule (0 of 5 done)")
 	require.Equal(t, "poison", s.delivery("b").State)
@@ -135,7 +135,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	d = s.delivery("a")
 	require.Equal(t, "discarded", d.State)
 	var gone resolvedAnswer
-	s.get("/v1/dlq/" + fsm.DeadLetterID(em.ChannelIndex, em.EmitterIndex, event.Position{Index: r.Index})).ok(&gone)
+	s.get("/v1/dlq/" + fsm.DeadLetterID(em.EmitterRef, event.Position{Index: r.Index})).ok(&gone)
 	require.Equal(t, "discarded", gone.State, "what became of it is remembered for a while")
 }
 
@@ -150,7 +150,7 @@ func TestTheLedgerSaysWhichEmitterIsPaused(t *testing.T) {
 		s.Put(c)
 	}
 	em := s.Emitter("orders", "billing")
-	s.Commit(command.EmitterPause{ChannelIndex: em.ChannelIndex, EmitterIndex: em.EmitterIndex, Paused: true})
+	s.Commit(command.EmitterPause{EmitterRef: em.EmitterRef, Paused: true})
 	var l ledgerAnswer
 	s.get("/v1/channels/orders/ledger").ok(&l)
 	require.Len(t, l.Emitters, 2)
@@ -162,7 +162,7 @@ func TestExplainSaysWhyNothingHappens(t *testing.T) {
 	s, em := hooked(t, nil)
 	s.Send("orders", "a")
 	require.Equal(t, command.OK, s.Report(em, failed(1, s.Now(), delivery.ClassAuth)))
-	s.Commit(command.EmitterPause{ChannelIndex: em.ChannelIndex, EmitterIndex: em.EmitterIndex, Paused: true})
+	s.Commit(command.EmitterPause{EmitterRef: em.EmitterRef, Paused: true})
 	d := s.delivery("a")
 	require.Equal(t, "the emitter is paused", d.Next)
 	var l ledgerAnswer

@@ -104,8 +104,8 @@ func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 	return Item{}, fmt.Errorf("event at %s: %w", p, ErrMoved)
 }
 
-// Place says where in the log the event with a sequence number was committed. The zero Place is none.
-type Place struct {
+// Cursor says where in the log the event with a sequence number was committed. The zero Place is none.
+type Cursor struct {
 	Seq uint64
 	At  event.Position
 }
@@ -113,9 +113,9 @@ type Place struct {
 // Numbered calls fn for each accepted event of the channel from a sequence number on, with its number, up to and including the
 // entry at to, until fn returns false. It begins at hint when that is nearer than what the state machine knows, and leaves
 // there where it found the last event in the log, so that who reads on from there passes nothing again. hint may be nil.
-func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hint *Place, fn func(Numbered) bool) error {
+func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hint *Cursor, fn func(Numbered) bool) error {
 	if hint == nil {
-		hint = new(Place)
+		hint = new(Cursor)
 	}
 	moved := 0
 	for {
@@ -142,7 +142,7 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 		if !found {
 			return fmt.Errorf("no point of the log at or before sequence number %d", seq)
 		}
-		from := Place{Seq: p.Seq, At: event.Position{Index: p.Index}}
+		from := Cursor{Seq: p.Seq, At: event.Position{Index: p.Index}}
 		if hint.Seq != 0 && hint.Seq <= seq && hint.Seq >= p.Seq {
 			from = *hint
 		}
@@ -154,7 +154,7 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 			if again = n.Seq == until; again {
 				return false
 			}
-			*hint = Place{Seq: n.Seq, At: n.Position()}
+			*hint = Cursor{Seq: n.Seq, At: n.Position()}
 			seq = n.Seq + 1
 			return fn(n)
 		})

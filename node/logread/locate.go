@@ -16,11 +16,11 @@ type Numbered struct {
 // number seq, up to and including the entry at to, until fn returns false. An entry that is lost ends it with a LostError: how many events it held
 // is not known, so whatever is behind it would get a wrong number, and with it be taken for another event (I6).
 func (r *Reader) Walk(ctx context.Context, channelIndex, index, seq, to uint64, fn func(Numbered) bool) error {
-	return r.walk(ctx, channelIndex, Place{Seq: seq, At: event.Position{Index: index}}, to, fn)
+	return r.walk(ctx, channelIndex, Cursor{Seq: seq, At: event.Position{Index: index}}, to, fn)
 }
 
 // walk is Walk from an event on.
-func (r *Reader) walk(ctx context.Context, channelIndex uint64, from Place, to uint64, fn func(Numbered) bool) error {
+func (r *Reader) walk(ctx context.Context, channelIndex uint64, from Cursor, to uint64, fn func(Numbered) bool) error {
 	lost := func(index uint64) error { return &LostError{Index: index} }
 	seq := from.Seq
 	_, err := r.scanEntries(ctx, channelIndex, from.At, to, lost, func(it Item) bool {

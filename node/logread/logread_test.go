@@ -310,7 +310,7 @@ func TestReadingOnFromAHintShowsTheSame(t *testing.T) {
 	}
 	last, _ := b.Machine.Applied()
 	r := New(b.Log, b.Machine, cacheBytes)
-	read := func(from, to uint64, hint *Place) (got []string) {
+	read := func(from, to uint64, hint *Cursor) (got []string) {
 		err := r.Numbered(context.Background(), c.Index, from, last, hint, func(n Numbered) bool {
 			e, err := n.Batch.Event(n.I)
 			require.NoError(t, err)
@@ -322,7 +322,7 @@ func TestReadingOnFromAHintShowsTheSame(t *testing.T) {
 	}
 	const all = 40 * 5
 	for _, length := range []uint64{1, 3, 7, 50} {
-		var hint Place
+		var hint Cursor
 		for from := uint64(1); from <= all; from += length {
 			to := min(all, from+length-1)
 			require.Equal(t, read(from, to, nil), read(from, to, &hint))

@@ -51,7 +51,7 @@ func (p *proposer) Propose(ctx context.Context, outcomes []emit.Outcome) error {
 
 func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 	cmd := command.Outcomes{
-		ChannelIndex: p.info.ChannelIndex, EmitterIndex: p.info.EmitterIndex, Epoch: p.info.Epoch, Node: p.deps.NodeID,
+		EmitterRef: p.info.EmitterRef, Epoch: p.info.Epoch, Node: p.deps.NodeID,
 		Outcomes: make([]command.Outcome, len(outcomes)),
 	}
 	for i, o := range outcomes {
@@ -83,11 +83,11 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 	}
 }
 
-// deadLetters writes an emitter's dead letters to this node's volume.
-type deadLetters struct{ deps Deps }
+// volumeWriter writes an emitter's dead letters to this node's volume.
+type volumeWriter struct{ deps Deps }
 
 // Write returns once the records are fsynced.
-func (d *deadLetters) Write(ctx context.Context, letters []emit.DeadLetter) error {
+func (d *volumeWriter) Write(ctx context.Context, letters []emit.DeadLetter) error {
 	records := make([]dlq.Record, len(letters))
 	for i := range letters {
 		records[i] = record(&letters[i])
@@ -98,8 +98,8 @@ func (d *deadLetters) Write(ctx context.Context, letters []emit.DeadLetter) erro
 // record is the delivery as the volume keeps it, under the id the state machine gives it.
 func record(l *emit.DeadLetter) dlq.Record {
 	r := dlq.Record{
-		ID: fsm.DeadLetterID(l.ChannelIndex, l.EmitterIndex, l.Position), State: dlq.Dead, At: l.At,
-		Channel: l.Channel, Emitter: l.Emitter, ChannelIndex: l.ChannelIndex, EmitterIndex: l.EmitterIndex,
+		ID: fsm.DeadLetterID(l.EmitterRef, l.Position), State: dlq.Dead, At: l.At,
+		Channel: l.Channel, Emitter: l.Emitter, EmitterRef: l.EmitterRef,
 		Seq: l.Seq, Position: l.Position, CompactionID: l.CompactionID, Owner: l.Node, Epoch: l.Epoch,
 		Class: l.Class, Status: l.Status, Cause: l.Cause, Reason: l.Reason,
 		Limits: l.Limits, Attempts: l.History,

@@ -156,7 +156,7 @@ func TestAPlannedMoveRepeatsNothing(t *testing.T) {
 				p.handOver(to)
 				p.sends(12 * time.Second)
 				require.Equal(t, to, p.emitter().Owner)
-				require.Empty(t, p.emitter().Heir)
+				require.Empty(t, p.emitter().NextOwner)
 			}
 			p.end()
 			require.Zero(t, p.r.repeats())
@@ -203,10 +203,10 @@ func TestAPausedEmitterIsHandedOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, time.Second, nil)
 		e := p.emitter()
-		p.Commit(command.EmitterPause{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Paused: true})
-		settle()
+		p.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
+		waitIdle()
 		p.handOver("n2")
-		settle()
+		waitIdle()
 		require.Equal(t, "n2", p.emitter().Owner)
 		p.end()
 	})
@@ -216,7 +216,7 @@ func TestAPausedEmitterIsHandedOver(t *testing.T) {
 func TestANodeThatStopsHandsOverWhatItOwns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, time.Second, func(d *Deps) {
-			d.Heirs = func() []string { return map[string][]string{"n1": {"n2"}}[d.NodeID] }
+			d.NextOwners = func() []string { return map[string][]string{"n1": {"n2"}}[d.NodeID] }
 		})
 		p.sends(3 * time.Second)
 		began := time.Now()
@@ -259,7 +259,7 @@ func TestANodeThatNobodyTakesFromLeavesInTime(t *testing.T) {
 				}
 			}
 			d.Leave = 250 * time.Millisecond
-			d.Heirs = func() []string { return []string{"n9"} }
+			d.NextOwners = func() []string { return []string{"n9"} }
 		})
 		p.sends(time.Second)
 		time.Sleep(time.Second)
@@ -277,9 +277,10 @@ func TestANodeThatNobodyTakesFromLeavesInTime(t *testing.T) {
 }
 
 func TestWhatAStoppingNodeOwnsIsSharedOut(t *testing.T) {
+	ref := func(i uint64) delivery.EmitterRef { return delivery.EmitterRef{EmitterIndex: i} }
 	all := []fsm.EmitterInfo{
-		{EmitterIndex: 1, Owner: "n1", Epoch: 4}, {EmitterIndex: 2, Owner: "n1"}, {EmitterIndex: 3, Owner: "n2"}, {EmitterIndex: 4, Owner: "n1", Heir: "n3"},
-		{EmitterIndex: 5, Owner: "n1", Heir: "n9"}, {EmitterIndex: 6, Owner: "n1"},
+		{EmitterRef: ref(1), Owner: "n1", Epoch: 4}, {EmitterRef: ref(2), Owner: "n1"}, {EmitterRef: ref(3), Owner: "n2"}, {EmitterRef: ref(4), Owner: "n1", NextOwner: "n3"},
+		{EmitterRef: ref(5), Owner: "n1", NextOwner: "n9"}, {EmitterRef: ref(6), Owner: "n1"},
 	}
 	to := func(items []command.Assignment) (out []string) {
 		for _, a := range items {
@@ -287,7 +288,7 @@ func TestWhatAStoppingNodeOwnsIsSharedOut(t *testing.T) {
 		}
 		return out
 	}
-	require.Equal(t, []string{"1 to n2 if 4", "2 to n3 if 0", "4 to n3 if 0", "5 to n2 if 0"}, to(shareOut(all, "n1", []string{"n2", "n3"}, map[place]bool{{0, 6}: true})),
+	require.Equal(t, []string{"1 to n2 if 4", "2 to n3 if 0", "4 to n3 if 0", "5 to n2 if 0"}, to(distribute(all, "n1", []string{"n2", "n3"}, map[delivery.EmitterRef]bool{{0, 6}: true})),
 		"evenly, to its heir if that takes it, and what could not say all it knows stays")
 }
 
@@ -313,12 +314,12 @@ func TestALeaderAsksALivingOwnerToHandOver(t *testing.T) {
 		require.Len(t, *all, 1, "asked once")
 		require.IsType(t, command.Handover{}, (*all)[0])
 		e := b.Emitter("orders", "b")
-		require.Equal(t, []string{"n1", "n2"}, []string{e.Owner, e.Heir})
+		require.Equal(t, []string{"n1", "n2"}, []string{e.Owner, e.NextOwner})
 		run(t, p.Run, handoverLimit-2*time.Second)
 		require.Equal(t, "n1", b.Emitter("orders", "b").Owner)
 		run(t, p.Run, 2*time.Second)
 		require.Equal(t, "n2", b.Emitter("orders", "b").Owner)
-		require.Empty(t, b.Emitter("orders", "b").Heir)
+		require.Empty(t, b.Emitter("orders", "b").NextOwner)
 	})
 }
 
@@ -406,11 +407,11 @@ func TestAnOwnerWhoseHeirIsGoneGoesOnInItsEpoch(t *testing.T) {
 		before := p.emitter()
 		p.handOver("n2")
 		p.sends(time.Second)
-		require.Equal(t, "n2", p.emitter().Heir, "it still ends what it has in flight")
+		require.Equal(t, "n2", p.emitter().NextOwner, "it still ends what it has in flight")
 		nodes := []emit.Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2"}}
 		run(t, placerOf(p.Bed, &nodes).Run, time.Second)
 		now := p.emitter()
-		require.Equal(t, []any{"n1", "", before.Epoch}, []any{now.Owner, now.Heir, now.Epoch})
+		require.Equal(t, []any{"n1", "", before.Epoch}, []any{now.Owner, now.NextOwner, now.Epoch})
 		p.sends(10 * time.Second)
 		p.end()
 		require.Equal(t, before.Epoch, p.emitter().Epoch)
@@ -440,7 +441,7 @@ func TestAHandoverThatIsTakenBackTooLateStartsNothingInTheOldEpoch(t *testing.T)
 				b.Commit(command.Handover{Items: []command.Assignment{assignment(e, "n2")}})
 				time.Sleep(time.Second)
 				b.Commit(command.Handover{Items: []command.Assignment{assignment(e, "n1")}})
-				require.Empty(t, b.Emitter("orders", "out").Heir)
+				require.Empty(t, b.Emitter("orders", "out").NextOwner)
 				time.Sleep(time.Second)
 				require.Equal(t, "+out/1 -out/1", r.text())
 				time.Sleep(5 * time.Second)
@@ -473,7 +474,7 @@ func TestANodeThatIsVacatedGetsNothingMeanwhile(t *testing.T) {
 		vacate.Go(func() { p.Vacate(ctx, "n1", []string{"n2"}) })
 		run(t, p.Run, 8*time.Second)
 		for _, name := range []string{"b", "c"} {
-			require.Empty(t, b.Emitter("orders", name).Heir, name)
+			require.Empty(t, b.Emitter("orders", name).NextOwner, name)
 		}
 		vacate.Wait()
 	})

@@ -68,7 +68,7 @@ func TestALeaderGivesEveryEmitterAnOwner(t *testing.T) {
 		require.Equal(t, "n2", b.Emitter("orders", "a").Owner)
 		last := (*all)[len(*all)-1].(command.Assign)
 		require.Equal(t, []command.Assignment{{
-			ChannelIndex: b.Emitter("orders", "a").ChannelIndex, EmitterIndex: b.Emitter("orders", "a").EmitterIndex, Node: "n2", IfEpoch: 1,
+			EmitterRef: b.Emitter("orders", "a").EmitterRef, Node: "n2", IfEpoch: 1,
 		}}, last.Items, "each names the epoch that it was planned on")
 	})
 }
@@ -109,7 +109,7 @@ func TestATickIsProposedByTheLeaderOnlyAndOnlyWhenDue(t *testing.T) {
 		run(t, k.Run, time.Second)
 		require.Equal(t, []command.Command{command.Tick{}}, *all, "once: then the run is closed")
 		e := b.Emitter("orders", "out")
-		require.Len(t, b.Machine.Runs(e.ChannelIndex, e.EmitterIndex, 1, 10), 1)
+		require.Len(t, b.Machine.Compactions(e.EmitterRef, 1, 10), 1)
 	})
 }
 
@@ -145,7 +145,7 @@ func TestOutcomesAreCommittedUnderTheOwnersEpoch(t *testing.T) {
 		{First: 2, Last: 2, Kind: delivery.Failed, Attempts: 1, At: at, Class: delivery.ClassAuth, Status: 401, Reason: "no"},
 	}))
 	require.Equal(t, []command.Command{command.Outcomes{
-		ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Epoch: 1, Node: "n1", Outcomes: []command.Outcome{
+		EmitterRef: e.EmitterRef, Epoch: 1, Node: "n1", Outcomes: []command.Outcome{
 			{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 2, At: at.UnixNano(), Status: 200},
 			{First: 2, Last: 2, Kind: delivery.Failed, Attempts: 1, At: at.UnixNano(), Class: delivery.ClassAuth, Status: 401, Reason: "no"},
 		},
@@ -155,7 +155,7 @@ func TestOutcomesAreCommittedUnderTheOwnersEpoch(t *testing.T) {
 	b.Own(e, "n2")
 	require.ErrorIs(t, p.Propose(context.Background(), []emit.Outcome{{First: 2, Last: 2, Kind: delivery.Delivered, Attempts: 1, At: at}}), emit.ErrStaleEpoch)
 	require.Equal(t, uint64(1), b.Emitter("orders", "out").Pending)
-	gone := &proposer{deps: depsOf(b), info: fsm.EmitterInfo{ChannelIndex: 99, EmitterIndex: 99, Epoch: 1}}
+	gone := &proposer{deps: depsOf(b), info: fsm.EmitterInfo{EmitterRef: delivery.EmitterRef{ChannelIndex: 99, EmitterIndex: 99}, Epoch: 1}}
 	require.ErrorIs(t, gone.Propose(context.Background(), []emit.Outcome{{First: 1, Last: 1, Kind: delivery.Delivered, At: at}}), emit.ErrStaleEpoch)
 
 	lost := errors.New("connection lost")
@@ -217,17 +217,17 @@ func TestALetterIsWrittenUnderTheIDTheStateMachineGivesIt(t *testing.T) {
 	p := event.Position{Index: 7, Ordinal: 3}
 	at := time.Date(2026, 5, 1, 0, 0, 0, 7, time.UTC)
 	l := emit.DeadLetter{
-		Channel: "orders", Emitter: "out", ChannelIndex: 2, EmitterIndex: 4, Node: "n1", Epoch: 5, CompactionID: "c", Seq: 9, Position: p,
+		Channel: "orders", Emitter: "out", EmitterRef: delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, Node: "n1", Epoch: 5, CompactionID: "c", Seq: 9, Position: p,
 		Event: testbed.Event("a"), Class: delivery.ClassPermanent, Status: 410, Cause: "refused", Reason: "gone", Attempts: 3,
 		History: []delivery.Attempt{{At: at, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Body: []byte("x")}}, At: at,
 	}
 	v := &volume{}
-	require.NoError(t, (&deadLetters{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}))
+	require.NoError(t, (&volumeWriter{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}))
 	l.Poison = true
-	require.NoError(t, (&deadLetters{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}))
+	require.NoError(t, (&volumeWriter{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}))
 	require.Len(t, v.records, 2)
 	r := v.records[0]
-	require.Equal(t, fsm.DeadLetterID(2, 4, p), r.ID)
+	require.Equal(t, fsm.DeadLetterID(delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, p), r.ID)
 	require.Equal(t, dlq.Dead, r.State)
 	require.Equal(t, "n1", r.Owner)
 	require.Equal(t, uint64(5), r.Epoch)
@@ -237,7 +237,7 @@ func TestALetterIsWrittenUnderTheIDTheStateMachineGivesIt(t *testing.T) {
 	require.Equal(t, dlq.Poison, v.records[1].State)
 
 	v.err = errors.New("full")
-	require.ErrorIs(t, (&deadLetters{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}), v.err)
+	require.ErrorIs(t, (&volumeWriter{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}), v.err)
 }
 
 type volume struct {

@@ -46,7 +46,7 @@ func depsOf(b *testbed.Bed) Deps {
 func sourceOf(b *testbed.Bed, cacheBytes int64) *source {
 	e := b.Emitter("orders", "out")
 	return &source{
-		machine: b.Machine, reader: logread.New(b.Log, b.Machine, cacheBytes), channelIndex: e.ChannelIndex, emitterIndex: e.EmitterIndex,
+		machine: b.Machine, reader: logread.New(b.Log, b.Machine, cacheBytes), ref: e.EmitterRef,
 	}
 }
 

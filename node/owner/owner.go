@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"penstock/delivery"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/internal/spec"
@@ -46,22 +47,22 @@ type Deps struct {
 	Grace, HandoverGrace, Flush time.Duration
 	// Leave bounds how long a node that stops tries to give away what it owns; 0 is 2 s.
 	Leave time.Duration
-	// Heirs gives the nodes that may take over what this node owns when it stops; nil, or none: what it owns stays its own until
+	// NextOwners gives the nodes that may take over what this node owns when it stops; nil, or none: what it owns stays its own until
 	// it has been silent for long enough.
-	Heirs func() []string
-	// Beside, when set, runs next to each emitter's Run, with the same sink and gate, until its ctx ends: replays.
-	Beside func(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps)
+	NextOwners func() []string
+	// RunReplays, when set, runs next to each emitter's Run, with the same sink and gate, until its ctx ends: replays.
+	RunReplays func(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps)
 }
 
 // Runners runs one emit.Run for each emitter this node owns.
 type Runners struct {
 	deps Deps
 	// Owned by the goroutine of Run: the runners that should run, and the last one of an emitter that was told to stop.
-	running  map[key]*runner
-	stopping map[place]*runner
+	running  map[ownership]*runner
+	stopping map[delivery.EmitterRef]*runner
 	// ended is signalled when a runner has ended; given are the handovers under way.
-	ended chan struct{}
-	given handovers
+	ended     chan struct{}
+	handovers handovers
 	// hurry is closed when the node stops: what is handed over then ends as soon as everything else.
 	hurry chan struct{}
 	// atRest is closed once nothing runs any more.
@@ -73,32 +74,28 @@ type Runners struct {
 	newSink func(spec.Emitter, emit.SinkDeps) (emit.Sink, error)
 }
 
-// key names one term of ownership: a change of any part of it means a new runner.
-type key struct {
-	channelIndex, emitterIndex, epoch, version uint64
+// ownership names one term of ownership: a change of any part of it means a new runner.
+type ownership struct {
+	ref            delivery.EmitterRef
+	epoch, version uint64
 }
 
-// place names an emitter.
-type place struct{ channelIndex, emitterIndex uint64 }
-
-func keyOf(info fsm.EmitterInfo) key {
-	return key{info.ChannelIndex, info.EmitterIndex, info.Epoch, info.ChannelVersion}
+func ownershipOf(info fsm.EmitterInfo) ownership {
+	return ownership{info.EmitterRef, info.Epoch, info.ChannelVersion}
 }
-
-func (k key) place() place { return place{k.channelIndex, k.emitterIndex} }
 
 type runner struct {
-	info   fsm.EmitterInfo
-	cancel context.CancelCauseFunc
-	done   chan struct{}
-	unsaid bool // it ended with outcomes that are not committed; set before done is closed
+	info        fsm.EmitterInfo
+	cancel      context.CancelCauseFunc
+	done        chan struct{}
+	uncommitted bool // it ended with outcomes that are not committed; set before done is closed
 }
 
 // New makes Runners; Run starts them.
 func New(deps Deps) *Runners {
 	r := &Runners{
-		deps: deps, running: make(map[key]*runner), stopping: make(map[place]*runner), ended: make(chan struct{}, 1),
-		hurry: make(chan struct{}), atRest: make(chan struct{}), given: handovers{begun: map[key]bool{}}, newSink: emit.NewSink,
+		deps: deps, running: make(map[ownership]*runner), stopping: make(map[delivery.EmitterRef]*runner), ended: make(chan struct{}, 1),
+		hurry: make(chan struct{}), atRest: make(chan struct{}), handovers: handovers{begun: map[ownership]bool{}}, newSink: emit.NewSink,
 	}
 	r.run = r.runOnce
 	return r
@@ -154,15 +151,15 @@ func (r *Runners) reconcile(ctx context.Context) {
 			continue
 		}
 		r.deps.Logger.Info("emitter stops here", "channel", run.info.Channel, "emitter", run.info.Emitter, "epoch", run.info.Epoch)
-		run.cancel(r.why(run.info))
+		run.cancel(r.stopCause(run.info))
 		delete(r.running, k)
-		r.stopping[k.place()] = run
+		r.stopping[k.ref] = run
 	}
-	for place, run := range r.stopping {
+	for ref, run := range r.stopping {
 		select {
 		case <-run.done:
-			delete(r.stopping, place)
-			if !r.named(run.info) {
+			delete(r.stopping, ref)
+			if !r.nameInUse(run.info) {
 				r.deps.Metrics.Forget(run.info.Channel, run.info.Emitter)
 			}
 		default:
@@ -170,7 +167,7 @@ func (r *Runners) reconcile(ctx context.Context) {
 	}
 	for k, info := range want {
 		if _, ok := r.running[k]; !ok {
-			r.running[k] = r.start(ctx, info, r.stopping[k.place()])
+			r.running[k] = r.start(ctx, info, r.stopping[k.ref])
 		}
 	}
 	r.handOver(ctx, all)
@@ -179,17 +176,17 @@ func (r *Runners) reconcile(ctx context.Context) {
 // errMoved is why a runner is stopped whose epoch is over: what it does from now on is not counted.
 var errMoved = errors.New("the emitter has another owner")
 
-// why is the cause to stop a runner with that is to stop alone, not with the node. In its epoch it still has time to end well.
-func (r *Runners) why(info fsm.EmitterInfo) error {
-	now, ok := r.deps.Machine.Emitter(info.ChannelIndex, info.EmitterIndex)
+// stopCause is the cause to stop a runner with that is to stop alone, not with the node. In its epoch it still has time to end well.
+func (r *Runners) stopCause(info fsm.EmitterInfo) error {
+	now, ok := r.deps.Machine.Emitter(info.EmitterRef)
 	if !ok || now.Epoch != info.Epoch {
 		return errMoved
 	}
-	return emit.ErrHandsOver
+	return emit.ErrHandover
 }
 
-// named tells whether there is an emitter by that name, the same or one made anew: its metrics are labelled alike.
-func (r *Runners) named(info fsm.EmitterInfo) bool {
+// nameInUse tells whether there is an emitter by that name, the same or one made anew: its metrics are labelled alike.
+func (r *Runners) nameInUse(info fsm.EmitterInfo) bool {
 	ch, ok := r.deps.Machine.Channel(info.Channel)
 	if ok {
 		_, ok = r.deps.Machine.EmitterNamed(ch.Index, info.Emitter)
@@ -197,13 +194,13 @@ func (r *Runners) named(info fsm.EmitterInfo) bool {
 	return ok
 }
 
-func (r *Runners) wanted(all []fsm.EmitterInfo) map[key]fsm.EmitterInfo {
-	want := make(map[key]fsm.EmitterInfo)
+func (r *Runners) wanted(all []fsm.EmitterInfo) map[ownership]fsm.EmitterInfo {
+	want := make(map[ownership]fsm.EmitterInfo)
 	for _, info := range all {
-		if info.Owner != r.deps.NodeID || info.Paused || info.Heir != "" || r.given.begun[termOf(info)] {
+		if info.Owner != r.deps.NodeID || info.Paused || info.NextOwner != "" || r.handovers.begun[epochOf(info)] {
 			continue
 		}
-		want[keyOf(info)] = info
+		want[ownershipOf(info)] = info
 	}
 	return want
 }
@@ -219,11 +216,11 @@ func (r *Runners) start(ctx context.Context, info fsm.EmitterInfo, before *runne
 		if before != nil {
 			<-before.done
 			if ctx.Err() != nil { // it never runs: what the one before knew is still all that is known
-				run.unsaid = before.unsaid && before.info.Epoch == info.Epoch
+				run.uncommitted = before.uncommitted && before.info.Epoch == info.Epoch
 				return
 			}
 		}
-		run.unsaid = r.keepRunning(ctx, info)
+		run.uncommitted = r.keepRunning(ctx, info)
 	}()
 	return run
 }
@@ -238,7 +235,7 @@ func (r *Runners) signalEnd() {
 // keepRunning runs the emitter until ctx ends. A run that ends by itself (a sink that cannot be opened, say) is started
 // anew: while the state names this node the emitter is its duty. One that ended since its epoch is over is not: every
 // attempt it made would be one too many. This node has only not applied yet what the leader knows, and will stop it then.
-func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (unsaid bool) {
+func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncommitted bool) {
 	logger := r.deps.Logger.With("channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
 	for ctx.Err() == nil {
 		err := r.run(ctx, info)
@@ -275,30 +272,30 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 	cfg.Hurry = r.hurry
 	deps := emit.Deps{
 		Source: &source{
-			machine: r.deps.Machine, reader: r.deps.Reader, channelIndex: info.ChannelIndex, emitterIndex: info.EmitterIndex,
+			machine: r.deps.Machine, reader: r.deps.Reader, ref: info.EmitterRef,
 		},
 		Proposer:    &proposer{deps: r.deps, info: info},
-		DeadLetters: &deadLetters{deps: r.deps},
+		DeadLetters: &volumeWriter{deps: r.deps},
 		Lease:       r.deps.Lease,
 		Sink:        sink,
-		Gate:        emit.NewGate(info.Spec, emit.Seed(info.ChannelIndex, info.EmitterIndex, 0)),
+		Throttle:    emit.NewThrottle(info.Spec, emit.Seed(info.EmitterRef, 0)),
 		Metrics:     r.deps.Metrics,
 		Logger:      r.deps.Logger,
 	}
-	defer r.beside(ctx, info, cfg, deps)()
+	defer r.startReplays(ctx, info, cfg, deps)()
 	return emit.Run(ctx, cfg, deps)
 }
 
-// beside starts what runs next to an emitter; the func it gives ends that and waits for it, before the sink is closed.
-func (r *Runners) beside(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps) func() {
-	if r.deps.Beside == nil {
+// startReplays starts what runs next to an emitter; the func it gives ends that and waits for it, before the sink is closed.
+func (r *Runners) startReplays(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps) func() {
+	if r.deps.RunReplays == nil {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		r.deps.Beside(ctx, info, cfg, deps)
+		r.deps.RunReplays(ctx, info, cfg, deps)
 	}()
 	return func() {
 		cancel()
@@ -308,7 +305,7 @@ func (r *Runners) beside(ctx context.Context, info fsm.EmitterInfo, cfg emit.Con
 
 func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 	return emit.Config{
-		Channel: info.Channel, ChannelIndex: info.ChannelIndex, EmitterIndex: info.EmitterIndex, Epoch: info.Epoch,
+		Channel: info.Channel, EmitterRef: info.EmitterRef, Epoch: info.Epoch,
 		Emitter: info.Spec, Semantics: info.Semantics, Order: info.Order, OnKeyFailure: info.OnKeyFailure,
 		Node: deps.NodeID, Now: deps.Cluster.Now, Grace: deps.Grace, HandoverGrace: deps.HandoverGrace, Drain: deps.Flush,
 		Pending: func() uint64 { return pending(deps.Machine, info) }, Overfull: overfull(deps.Machine, info),
@@ -323,14 +320,14 @@ func overfull(m *fsm.Machine, info fsm.EmitterInfo) func() bool {
 	}
 	most := uint64(ch.Spec.Retention.MaxUnresolved)
 	return func() bool {
-		now, ok := m.Emitter(info.ChannelIndex, info.EmitterIndex)
+		now, ok := m.Emitter(info.EmitterRef)
 		return ok && now.UnresolvedBytes > most
 	}
 }
 
 // pending is how many deliveries of the emitter are not resolved.
 func pending(m *fsm.Machine, info fsm.EmitterInfo) uint64 {
-	now, ok := m.Emitter(info.ChannelIndex, info.EmitterIndex)
+	now, ok := m.Emitter(info.EmitterRef)
 	if !ok {
 		return 0
 	}

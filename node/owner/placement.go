@@ -28,7 +28,7 @@ type Placer struct {
 	// owner has been asked to hand an emitter over.
 	failing     bool
 	unevenSince time.Time
-	asked       map[key]time.Time
+	asked       map[ownership]time.Time
 }
 
 // unevenFor is how long the load must have been uneven before emitters are moved for it alone: a node that stops has told so by
@@ -71,19 +71,19 @@ func (p *Placer) plan(now time.Time) []emit.Assignment {
 	}
 	placed := make([]emit.Placement, len(emitters))
 	for i, e := range emitters {
-		placed[i] = emit.Placement{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Owner: e.Owner, Heir: e.Heir, Epoch: e.Epoch}
+		placed[i] = emit.Placement{EmitterRef: e.EmitterRef, Owner: e.Owner, NextOwner: e.NextOwner, Epoch: e.Epoch}
 	}
 	if late := p.late(emitters, nodes, now); len(late) > 0 {
 		return late
 	}
 	plan := emit.Place(placed, nodes)
 	switch {
-	case len(plan) == 0 || !plan[0].Evens:
+	case len(plan) == 0 || !plan[0].Rebalance:
 		p.unevenSince = time.Time{}
 	case p.unevenSince.IsZero():
 		p.unevenSince = now
 	}
-	if len(plan) > 0 && plan[0].Evens && now.Sub(p.unevenSince) < unevenFor {
+	if len(plan) > 0 && plan[0].Rebalance && now.Sub(p.unevenSince) < unevenFor {
 		return nil
 	}
 	return plan
@@ -95,20 +95,20 @@ func (p *Placer) late(emitters []fsm.EmitterInfo, nodes []emit.Node, now time.Ti
 	for _, n := range nodes {
 		lives[n.ID] = n.Live
 	}
-	asked := map[key]time.Time{}
+	asked := map[ownership]time.Time{}
 	for _, e := range emitters {
-		if e.Heir == "" || !lives[e.Owner] {
+		if e.NextOwner == "" || !lives[e.Owner] {
 			continue
 		}
-		k := termOf(e)
+		k := epochOf(e)
 		since, ok := p.asked[k]
 		if !ok {
 			since = now
 		}
 		asked[k] = since
 		if now.Sub(since) >= handoverLimit {
-			p.Logger.Warn("emitter not handed over in time, it moves", "channel", e.Channel, "emitter", e.Emitter, "owner", e.Owner, "to", e.Heir)
-			due = append(due, emit.Assignment{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Node: e.Heir, IfEpoch: e.Epoch})
+			p.Logger.Warn("emitter not handed over in time, it moves", "channel", e.Channel, "emitter", e.Emitter, "owner", e.Owner, "to", e.NextOwner)
+			due = append(due, emit.Assignment{EmitterRef: e.EmitterRef, Node: e.NextOwner, IfEpoch: e.Epoch})
 		}
 	}
 	p.asked = asked
@@ -120,7 +120,7 @@ func (p *Placer) late(emitters []fsm.EmitterInfo, nodes []emit.Node, now time.Ti
 func (p *Placer) propose(ctx context.Context, assignments []emit.Assignment) error {
 	var now, later []command.Assignment
 	for _, a := range assignments {
-		item := command.Assignment{ChannelIndex: a.ChannelIndex, EmitterIndex: a.EmitterIndex, Node: a.Node, IfEpoch: a.IfEpoch}
+		item := command.Assignment{EmitterRef: a.EmitterRef, Node: a.Node, IfEpoch: a.IfEpoch}
 		if a.Handover {
 			later = append(later, item)
 		} else {

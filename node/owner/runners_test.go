@@ -25,7 +25,7 @@ import (
 // runs records what Runners runs, in place of emit.Run.
 type runs struct {
 	mu   sync.Mutex
-	now  map[place]int
+	now  map[delivery.EmitterRef]int
 	log  []string
 	most int
 	// stopping is how long a run takes to end once told to; end is what it ends with.
@@ -36,7 +36,7 @@ type runs struct {
 }
 
 func (r *runs) run(ctx context.Context, info fsm.EmitterInfo) error {
-	at := place{info.ChannelIndex, info.EmitterIndex}
+	at := info.EmitterRef
 	r.note(at, 1, fmt.Sprintf("+%s/%d", info.Emitter, info.Epoch))
 	defer r.note(at, -1, fmt.Sprintf("-%s/%d", info.Emitter, info.Epoch))
 	if err := r.failure(); err != nil {
@@ -47,11 +47,11 @@ func (r *runs) run(ctx context.Context, info fsm.EmitterInfo) error {
 	return r.end
 }
 
-func (r *runs) note(at place, change int, text string) {
+func (r *runs) note(at delivery.EmitterRef, change int, text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.now == nil {
-		r.now = map[place]int{}
+		r.now = map[delivery.EmitterRef]int{}
 	}
 	r.now[at] += change
 	r.most = max(r.most, r.now[at])
@@ -62,7 +62,7 @@ func (r *runs) note(at place, change int, text string) {
 func (r *runs) running(e fsm.EmitterInfo) (now, most int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.now[place{e.ChannelIndex, e.EmitterIndex}], r.most
+	return r.now[e.EmitterRef], r.most
 }
 
 func (r *runs) failWith(err error) {
@@ -93,12 +93,12 @@ func started(b *testbed.Bed, r *runs) (runners *Runners, stop func()) {
 		defer close(done)
 		runners.Run(ctx)
 	}()
-	settle()
+	waitIdle()
 	return runners, func() { cancel(); <-done }
 }
 
-// settle lets Runners see what has been committed.
-func settle() { time.Sleep(100 * time.Millisecond); synctest.Wait() }
+// waitIdle lets Runners see what has been committed.
+func waitIdle() { time.Sleep(100 * time.Millisecond); synctest.Wait() }
 
 func bubble(t *testing.T, f func(t *testing.T, b *testbed.Bed)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -114,22 +114,22 @@ func TestAnEmitterRunsHereOnlyWhileThisNodeOwnsIt(t *testing.T) {
 		_, stop := started(b, r)
 		require.Empty(t, r.text())
 		e := owned(b)
-		settle()
+		waitIdle()
 		require.Equal(t, "+out/1", r.text())
 		b.Send("orders", "a")
-		settle()
+		waitIdle()
 		require.Equal(t, "+out/1", r.text(), "what changes nothing of the ownership starts nothing anew")
 		e = b.Own(e, "n2")
-		settle()
+		waitIdle()
 		require.Equal(t, "+out/1 -out/1", r.text())
 		b.Own(e, "n1")
-		settle()
+		waitIdle()
 		require.Equal(t, "+out/1 -out/1 +out/3", r.text())
-		b.Commit(command.EmitterPause{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Paused: true})
-		settle()
+		b.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
+		waitIdle()
 		require.Equal(t, "+out/1 -out/1 +out/3 -out/3", r.text())
-		b.Commit(command.EmitterPause{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex})
-		settle()
+		b.Commit(command.EmitterPause{EmitterRef: e.EmitterRef})
+		waitIdle()
 		stop()
 		require.Equal(t, "+out/1 -out/1 +out/3 -out/3 +out/3 -out/3", r.text())
 	})
@@ -141,19 +141,19 @@ func TestAnEmitterNeverRunsTwiceAtOnce(t *testing.T) {
 		r := &runs{stopping: 5 * time.Second}
 		_, stop := started(b, r)
 		e := owned(b)
-		settle()
+		waitIdle()
 		for i := range 6 {
 			node := "n1"
 			if i%2 == 0 {
 				node = "n2"
 			}
 			e = b.Own(e, node)
-			settle()
+			waitIdle()
 		}
 		c := orders(stdout("out"))
 		c.Dedup.MaxKeys = 77
 		b.Put(c) // another version of the spec
-		settle()
+		waitIdle()
 		time.Sleep(time.Minute)
 		now, most := r.running(e)
 		require.Equal(t, 1, most)
@@ -204,7 +204,7 @@ func TestARunOfAStaleEpochIsNotStartedAnew(t *testing.T) {
 		require.Equal(t, "+out/1 -out/1", r.text())
 		r.failWith(nil)
 		b.Own(e, "n1")
-		settle()
+		waitIdle()
 		require.Equal(t, "+out/1 -out/1 +out/2", r.text())
 		stop()
 	})
@@ -217,7 +217,7 @@ func TestOnlyAnEmitterThatStopsWithTheNodeFailsTheDrain(t *testing.T) {
 		e := owned(b)
 		runners, stop := started(b, r)
 		b.Own(e, "n2")
-		settle()
+		waitIdle()
 		require.Equal(t, "+out/1 -out/1", r.text())
 		stop()
 		require.NoError(t, runners.Flushed())
@@ -237,7 +237,7 @@ func TestOnlyAnEmitterThatStopsWithTheNodeFailsTheDrain(t *testing.T) {
 func TestAnEmitterThatIsHandedOverWhileTheNodeStopsFailsTheDrainToo(t *testing.T) {
 	handOver := func(b *testbed.Bed, e fsm.EmitterInfo, to string) {
 		b.Commit(command.Handover{Items: []command.Assignment{assignment(e, to)}})
-		settle()
+		waitIdle()
 	}
 	for _, steps := range [][]string{{"n2"}, {"n2", "n1"}, {"n2", "n1", "n2"}} {
 		bubble(t, func(t *testing.T, b *testbed.Bed) {
@@ -336,13 +336,13 @@ func TestNoEmitterStartsBeforeTheNodeHasCaughtUp(t *testing.T) {
 			defer close(done)
 			runners.Run(ctx)
 		}()
-		settle()
+		waitIdle()
 		require.Empty(t, r.text())
 		caughtUp.Store(true)
-		settle()
+		waitIdle()
 		require.Equal(t, "+out/1", r.text())
 		caughtUp.Store(false) // once is enough: from then on the lease decides
-		settle()
+		waitIdle()
 		require.Equal(t, "+out/1", r.text())
 		cancel()
 		<-done

@@ -6,43 +6,43 @@ import (
 	"sync"
 	"time"
 
+	"penstock/delivery"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/node/logread"
 )
 
-// runsAhead is how many closed compactions are asked of the state machine at a time.
-const runsAhead = 256
+// compactionsAhead is how many closed compactions are asked of the state machine at a time.
+const compactionsAhead = 256
 
 // source gives one emitter its pending compactions, in order: which ones the state machine says, their events the log.
 // It is safe for concurrent use: one goroutine walks forward, others read a compaction again for a retry.
 type source struct {
-	machine      *fsm.Machine
-	reader       *logread.Reader
-	channelIndex uint64
-	emitterIndex uint64
+	machine *fsm.Machine
+	reader  *logread.Reader
+	ref     delivery.EmitterRef
 
 	mu struct {
 		sync.Mutex
-		// runs are the next closed compactions behind the sequence number from, as the state machine gave them.
-		runs []fsm.Run
-		from uint64
+		// compactions are the next closed compactions behind the sequence number from, as the state machine gave them.
+		compactions []fsm.Compaction
+		from        uint64
 		// at is where the last run read ended, so that the walk forward passes each event once and not once per run.
-		at logread.Place
+		at logread.Cursor
 	}
 }
 
 // Next returns the next compaction with an unresolved delivery behind the sequence number after. It waits for one.
 func (s *source) Next(ctx context.Context, after uint64) (emit.Compaction, error) {
 	for {
-		run, err := s.awaitRun(ctx, after)
+		next, err := s.awaitCompaction(ctx, after)
 		if err != nil {
 			return emit.Compaction{}, err
 		}
-		c, overtaken, err := s.materialize(ctx, run)
+		c, overtaken, err := s.materialize(ctx, next)
 		if err != nil {
-			return emit.Compaction{}, fmt.Errorf("compaction %d to %d: %w", run.First, run.Last, err)
+			return emit.Compaction{}, fmt.Errorf("compaction %d to %d: %w", next.First, next.Last, err)
 		}
 		if overtaken {
 			continue
@@ -50,50 +50,50 @@ func (s *source) Next(ctx context.Context, after uint64) (emit.Compaction, error
 		if len(c.Deliveries) > 0 {
 			return c, nil
 		}
-		after = run.First // resolved meanwhile
+		after = next.First // resolved meanwhile
 	}
 }
 
-// awaitRun waits for the next run. The state machine is asked to tell of its next entry only when there is none yet.
-func (s *source) awaitRun(ctx context.Context, after uint64) (fsm.Run, error) {
-	if run, ok := s.nextRun(after); ok {
-		return run, nil
+// awaitCompaction waits for the next run. The state machine is asked to tell of its next entry only when there is none yet.
+func (s *source) awaitCompaction(ctx context.Context, after uint64) (fsm.Compaction, error) {
+	if next, ok := s.nextCompaction(after); ok {
+		return next, nil
 	}
 	for {
 		changed := s.machine.Changed()
-		if run, ok := s.nextRun(after); ok {
-			return run, nil
+		if next, ok := s.nextCompaction(after); ok {
+			return next, nil
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fsm.Run{}, ctx.Err()
+			return fsm.Compaction{}, ctx.Err()
 		}
 	}
 }
 
-func (s *source) nextRun(after uint64) (fsm.Run, bool) {
+func (s *source) nextCompaction(after uint64) (fsm.Compaction, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if after < s.mu.from {
 		// A retry looks back; the walk forward keeps what it has.
-		runs := s.machine.Runs(s.channelIndex, s.emitterIndex, after+1, 1)
-		if len(runs) == 0 {
-			return fsm.Run{}, false
+		compactions := s.machine.Compactions(s.ref, after+1, 1)
+		if len(compactions) == 0 {
+			return fsm.Compaction{}, false
 		}
-		return runs[0], true
+		return compactions[0], true
 	}
-	for len(s.mu.runs) > 0 && s.mu.runs[0].First <= after {
-		s.mu.runs = s.mu.runs[1:]
+	for len(s.mu.compactions) > 0 && s.mu.compactions[0].First <= after {
+		s.mu.compactions = s.mu.compactions[1:]
 	}
-	if len(s.mu.runs) == 0 {
-		s.mu.runs = s.machine.Runs(s.channelIndex, s.emitterIndex, after+1, runsAhead)
+	if len(s.mu.compactions) == 0 {
+		s.mu.compactions = s.machine.Compactions(s.ref, after+1, compactionsAhead)
 	}
 	s.mu.from = after
-	if len(s.mu.runs) == 0 {
-		return fsm.Run{}, false
+	if len(s.mu.compactions) == 0 {
+		return fsm.Compaction{}, false
 	}
-	return s.mu.runs[0], true
+	return s.mu.compactions[0], true
 }
 
 // materialize reads the run's events. The compaction's id comes from its first and last position, whatever is resolved of
@@ -101,30 +101,30 @@ func (s *source) nextRun(after uint64) (fsm.Run, bool) {
 //
 // overtaken tells that an outcome was applied while the log was read: what was given is not what is pending now, and a file of half
 // of a run would replace the whole one, which has the same id. The state machine is asked before and after, for the run as a whole.
-func (s *source) materialize(ctx context.Context, run fsm.Run) (c emit.Compaction, overtaken bool, err error) {
-	c = emit.Compaction{First: run.First, Last: run.Last}
+func (s *source) materialize(ctx context.Context, next fsm.Compaction) (c emit.Compaction, overtaken bool, err error) {
+	c = emit.Compaction{First: next.First, Last: next.Last}
 	applied, _ := s.machine.Applied()
-	resolved := s.machine.ResolvedOf(s.channelIndex, s.emitterIndex, run.First, run.Last)
-	if uint64(len(resolved)) == run.Last-run.First+1 {
+	resolved := s.machine.ResolvedOf(s.ref, next.First, next.Last)
+	if uint64(len(resolved)) == next.Last-next.First+1 {
 		return c, false, nil
 	}
-	ends, err := s.read(ctx, run, applied, resolved, &c)
+	ends, err := s.read(ctx, next, applied, resolved, &c)
 	if err != nil {
 		return c, false, err
 	}
-	c.ID = s.machine.CompactionID(s.channelIndex, s.emitterIndex, ends[0], ends[1])
-	c.Prior = s.prior(run.First)
+	c.ID = s.machine.CompactionID(s.ref, ends[0], ends[1])
+	c.Prior = s.prior(next.First)
 	// Deliveries are never unresolved again, so as many are the same ones.
-	return c, len(s.machine.ResolvedOf(s.channelIndex, s.emitterIndex, run.First, run.Last)) != len(resolved), nil
+	return c, len(s.machine.ResolvedOf(s.ref, next.First, next.Last)) != len(resolved), nil
 }
 
 // read fills c with the events of the run that are not among the resolved ones, and gives the positions of its first and last.
-func (s *source) read(ctx context.Context, run fsm.Run, to uint64, resolved []uint64, c *emit.Compaction) (ends [2]event.Position, err error) {
-	c.Deliveries = make([]emit.Delivery, 0, min(int(run.Last-run.First+1)-len(resolved), 16_384))
+func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resolved []uint64, c *emit.Compaction) (ends [2]event.Position, err error) {
+	c.Deliveries = make([]emit.Delivery, 0, min(int(next.Last-next.First+1)-len(resolved), 16_384))
 	reached := uint64(0)
 	hint, failed := s.hint(), error(nil)
-	err = s.reader.Numbered(ctx, s.channelIndex, run.First, to, &hint, func(n logread.Numbered) bool {
-		if n.Seq == run.First {
+	err = s.reader.Numbered(ctx, s.ref.ChannelIndex, next.First, to, &hint, func(n logread.Numbered) bool {
+		if n.Seq == next.First {
 			ends[0] = n.Position()
 		}
 		if ends[1], reached = n.Position(), n.Seq; len(resolved) > 0 && resolved[0] == n.Seq {
@@ -132,12 +132,12 @@ func (s *source) read(ctx context.Context, run fsm.Run, to uint64, resolved []ui
 		} else if failed = appendDelivery(c, &n); failed != nil {
 			return false
 		}
-		return n.Seq < run.Last
+		return n.Seq < next.Last
 	})
 	if err == nil {
 		err = failed
 	}
-	if err == nil && (ends[0].IsZero() || reached != run.Last) {
+	if err == nil && (ends[0].IsZero() || reached != next.Last) {
 		err = fmt.Errorf("the log shows sequence numbers up to %d only", reached) // an id made of this would not be the id (I6)
 	}
 	if err == nil {
@@ -147,13 +147,13 @@ func (s *source) read(ctx context.Context, run fsm.Run, to uint64, resolved []ui
 }
 
 // hint is where the last compaction read ended.
-func (s *source) hint() logread.Place {
+func (s *source) hint() logread.Cursor {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.at
 }
 
-func (s *source) remember(at logread.Place) {
+func (s *source) remember(at logread.Cursor) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if at.Seq > s.mu.at.Seq {
@@ -174,7 +174,7 @@ func appendDelivery(c *emit.Compaction, n *logread.Numbered) error {
 }
 
 func (s *source) prior(first uint64) emit.Prior {
-	r, ok := s.machine.Retry(s.channelIndex, s.emitterIndex, first)
+	r, ok := s.machine.Retry(s.ref, first)
 	if !ok {
 		return emit.Prior{}
 	}

@@ -29,7 +29,7 @@ func walk(t *testing.T, s *source, after uint64) (all []emit.Compaction) {
 	t.Helper()
 	for {
 		ctx, cancel := context.WithCancel(context.Background())
-		if _, more := s.nextRun(after); !more {
+		if _, more := s.nextCompaction(after); !more {
 			cancel() // it would wait
 		}
 		c, err := s.Next(ctx, after)
@@ -68,7 +68,7 @@ func TestCompactionsComeInLogOrderWithAcceptedEventsOnly(t *testing.T) {
 	}, ids(all))
 	for _, c := range all {
 		first, last := c.Deliveries[0].Position, c.Deliveries[len(c.Deliveries)-1].Position
-		require.Equal(t, b.Machine.CompactionID(e.ChannelIndex, e.EmitterIndex, first, last), c.ID)
+		require.Equal(t, b.Machine.CompactionID(e.EmitterRef, first, last), c.ID)
 	}
 }
 
@@ -159,11 +159,11 @@ func TestResolvedDeliveriesOfARunAreThoseResolvedOneByOne(t *testing.T) {
 		for first := uint64(1); first <= 24; first += 4 {
 			var want []uint64
 			for seq := first; seq < first+4; seq++ {
-				if b.Machine.Resolved(e.ChannelIndex, index, seq) {
+				if b.Machine.Resolved(delivery.EmitterRef{ChannelIndex: e.ChannelIndex, EmitterIndex: index}, seq) {
 					want = append(want, seq)
 				}
 			}
-			require.Equal(t, want, b.Machine.ResolvedOf(e.ChannelIndex, index, first, first+3), "from %d", first)
+			require.Equal(t, want, b.Machine.ResolvedOf(delivery.EmitterRef{ChannelIndex: e.ChannelIndex, EmitterIndex: index}, first, first+3), "from %d", first)
 		}
 	}
 	check(e.EmitterIndex)

@@ -78,7 +78,7 @@ func newCut(t *testing.T) *cut {
 		p := event.Position{Index: index, Ordinal: uint32(i)}
 		x.all = append(x.all, emit.Delivery{Seq: uint64(i + 1), Position: p, Event: events[i], Poison: i == 1})
 	}
-	x.id = b.Machine.CompactionID(x.e.ChannelIndex, x.e.EmitterIndex, x.all[0].Position, x.all[3].Position)
+	x.id = b.Machine.CompactionID(x.e.EmitterRef, x.all[0].Position, x.all[3].Position)
 	raw, err := hex.DecodeString(x.id)
 	require.NoError(t, err)
 	copy(x.raw[:], raw)
@@ -110,7 +110,7 @@ func (x *cut) attached(t *testing.T, sink emit.Sink) (*attached, *letters) {
 		info: x.e, nodeID: "n1", machine: x.Machine, reader: logread.New(x.Log, x.Machine, 1<<20), cluster: calls{x.Bed}, volume: volume,
 		log: slog.New(slog.DiscardHandler),
 	}
-	cfg := emit.ReplayConfig{Config: emit.Config{Channel: "c", ChannelIndex: x.e.ChannelIndex, EmitterIndex: x.e.EmitterIndex, Emitter: x.e.Spec, Semantics: x.e.Semantics}}
+	cfg := emit.ReplayConfig{Config: emit.Config{Channel: "c", EmitterRef: x.e.EmitterRef, Emitter: x.e.Spec, Semantics: x.e.Semantics}}
 	deps := emit.ReplayDeps{Deps: emit.Deps{Proposer: outcomes{x.Bed, x.e}, Lease: testbed.Lease{}, Sink: sink}, Letters: l}
 	r, err := emit.NewReplayer(t.Context(), cfg, deps)
 	require.NoError(t, err)
@@ -125,7 +125,7 @@ func (x *cut) attached(t *testing.T, sink emit.Sink) (*attached, *letters) {
 func (x *cut) replay(r *emit.Replayer, seq uint64, force bool) emit.ReplayStatus {
 	id := [16]byte{byte(seq), 1}
 	x.Commit(command.AuditIntent{ID: id, Actor: "a", Action: "dlq.replay"})
-	all, err := r.Replay(x.T.Context(), emit.Claim{ID: id, Force: force}, []string{fsm.DeadLetterID(x.e.ChannelIndex, x.e.EmitterIndex, x.all[seq-1].Position)}, false)
+	all, err := r.Replay(x.T.Context(), emit.Claim{ID: id, Force: force}, []string{fsm.DeadLetterID(x.e.EmitterRef, x.all[seq-1].Position)}, false)
 	require.NoError(x.T, err)
 	return all[0]
 }
@@ -199,7 +199,7 @@ func TestAReplayToAWebhookIsTheFirstAttemptAgain(t *testing.T) {
 		x.bury(delivery.Dead, 3, 4)
 		if len(discarded) > 0 {
 			x.Commit(command.AuditIntent{ID: [16]byte{9}, Actor: "a", Action: "dlq.discard"})
-			x.Commit(command.Discard{ChannelIndex: x.e.ChannelIndex, EmitterIndex: x.e.EmitterIndex, Intent: [16]byte{9}, Seqs: discarded})
+			x.Commit(command.Discard{EmitterRef: x.e.EmitterRef, Intent: [16]byte{9}, Seqs: discarded})
 		}
 		require.Equal(t, emit.ReplayDelivered, x.replay(r, 3, false).State, name)
 		require.Len(t, got, 2)
@@ -217,9 +217,9 @@ func TestPoisonThatWasSentIsReplayedAsItWasSent(t *testing.T) {
 	x := newCut(t)
 	_, l := x.replayer(t, nowhere{})
 	x.bury(delivery.Poison, 1, 4)
-	sent, state, err := l.Find(t.Context(), fsm.DeadLetterID(x.e.ChannelIndex, x.e.EmitterIndex, x.all[2].Position))
+	sent, state, err := l.Find(t.Context(), fsm.DeadLetterID(x.e.EmitterRef, x.all[2].Position))
 	require.NoError(t, err)
-	require.Equal(t, emit.LetterOpen, state)
+	require.Equal(t, delivery.LetterOpen, state)
 	require.True(t, sent.Shared)
 	require.Equal(t, x.id, sent.CompactionID)
 	together, err := l.Siblings(t.Context(), sent)
@@ -229,7 +229,7 @@ func TestPoisonThatWasSentIsReplayedAsItWasSent(t *testing.T) {
 		seqs = append(seqs, s.Seq)
 	}
 	require.Equal(t, []uint64{1, 3, 4}, seqs)
-	kept, _, err := l.Find(t.Context(), fsm.DeadLetterID(x.e.ChannelIndex, x.e.EmitterIndex, x.all[1].Position))
+	kept, _, err := l.Find(t.Context(), fsm.DeadLetterID(x.e.EmitterRef, x.all[1].Position))
 	require.NoError(t, err)
 	require.False(t, kept.Shared)
 }

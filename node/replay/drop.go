@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -27,16 +28,16 @@ const draftAge = time.Minute
 // has gone. Should its outcome be committed after all, the dead letter is open without a record here: it is listed and replayed as any
 // other, and has one again with the next owner.
 func (s *Service) Drop(ctx context.Context, drops []dlq.Drop) error {
-	mine := map[place][]dlq.Drop{}
+	mine := map[delivery.EmitterRef][]dlq.Drop{}
 	for _, d := range drops {
-		e, ok := s.deps.Machine.Emitter(d.ChannelIndex, d.EmitterIndex)
+		e, ok := s.deps.Machine.Emitter(d.EmitterRef)
 		if !ok || e.Owner != s.deps.NodeID {
 			continue
 		}
 		if s.deps.Machine.FindLetter(d.ID).Open {
-			at := place{d.ChannelIndex, d.EmitterIndex}
+			at := d.EmitterRef
 			mine[at] = append(mine[at], d)
-		} else if !s.deps.Machine.Resolved(d.ChannelIndex, d.EmitterIndex, d.Seq) && d.Epoch >= e.Epoch && s.deps.Cluster.Now().Sub(d.At) < draftAge {
+		} else if !s.deps.Machine.Resolved(d.EmitterRef, d.Seq) && d.Epoch >= e.Epoch && s.deps.Cluster.Now().Sub(d.At) < draftAge {
 			return fmt.Errorf("dead letter %s is not committed yet", d.ID)
 		}
 	}
@@ -51,7 +52,7 @@ func (s *Service) Drop(ctx context.Context, drops []dlq.Drop) error {
 	return nil
 }
 
-func (s *Service) dropSome(ctx context.Context, at place, list []dlq.Drop) error {
+func (s *Service) dropSome(ctx context.Context, at delivery.EmitterRef, list []dlq.Drop) error {
 	act := Act{Actor: "node:" + s.deps.NodeID, Action: "dlq.drop", Reason: "dead_letter." + list[0].Cause + " reached, overflow is drop_oldest"}
 	var seqs []uint64
 	for _, d := range list {
@@ -63,7 +64,7 @@ func (s *Service) dropSome(ctx context.Context, at place, list []dlq.Drop) error
 		return err
 	}
 	states, err := proposeLetters(ctx, s.deps.Cluster, command.Discard{
-		ChannelIndex: at.channelIndex, EmitterIndex: at.emitterIndex, Intent: id, Seqs: slices.Compact(seqs),
+		EmitterRef: at, Intent: id, Seqs: slices.Compact(seqs),
 	})
 	if err != nil {
 		s.audit.conclude(ctx, id, fsm.AuditUnknown, err.Error())
@@ -71,7 +72,7 @@ func (s *Service) dropSome(ctx context.Context, at place, list []dlq.Drop) error
 	}
 	replayed := 0
 	for _, st := range states {
-		if st == command.LetterInProgress {
+		if st == delivery.LetterInProgress {
 			replayed++
 		}
 	}

@@ -52,7 +52,7 @@ func TestALeftoverRecordOfAnEarlierEpochMakesRoomAtOnce(t *testing.T) {
 	x := newCut(t)
 	s := New(Deps{NodeID: "n1", Machine: x.Machine, Cluster: calls{x.Bed}, Logger: slog.New(slog.DiscardHandler)})
 	r := x.record(1)
-	drop := dlq.Drop{ID: r.ID, ChannelIndex: r.ChannelIndex, EmitterIndex: r.EmitterIndex, Seq: r.Seq, Epoch: r.Epoch, At: r.At, Cause: "max_bytes"}
+	drop := dlq.Drop{ID: r.ID, EmitterRef: r.EmitterRef, Seq: r.Seq, Epoch: r.Epoch, At: r.At, Cause: "max_bytes"}
 	require.Error(t, s.Drop(t.Context(), []dlq.Drop{drop}))
 	x.Own(x.Own(x.e, "n2"), "n1")
 	require.NoError(t, s.Drop(t.Context(), []dlq.Drop{drop}))
@@ -64,11 +64,11 @@ func TestADropBesideAReplayTellsWhatWasDiscarded(t *testing.T) {
 	s := New(Deps{NodeID: "n1", Machine: x.Machine, Cluster: calls{x.Bed}, Logger: slog.New(slog.DiscardHandler)})
 	x.bury(delivery.Dead, 3, 4)
 	x.Commit(command.ReplayClaim{
-		ChannelIndex: x.e.ChannelIndex, EmitterIndex: x.e.EmitterIndex, Epoch: x.e.Epoch, Node: "n1", ID: [16]byte{1}, Scheduled: true, Seqs: []uint64{3},
+		EmitterRef: x.e.EmitterRef, Epoch: x.e.Epoch, Node: "n1", ID: [16]byte{1}, Scheduled: true, Seqs: []uint64{3},
 	})
 	var drops []dlq.Drop
 	for _, l := range x.Machine.DeadLetters("", "", "") {
-		drops = append(drops, dlq.Drop{ID: l.ID, ChannelIndex: l.ChannelIndex, EmitterIndex: l.EmitterIndex, Seq: l.Seq, Epoch: l.Epoch, Cause: "max_bytes"})
+		drops = append(drops, dlq.Drop{ID: l.ID, EmitterRef: l.EmitterRef, Seq: l.Seq, Epoch: l.Epoch, Cause: "max_bytes"})
 	}
 	require.ErrorContains(t, s.Drop(t.Context(), drops), "being replayed")
 	require.Len(t, x.Machine.DeadLetters("", "", ""), 1)

@@ -29,12 +29,10 @@ type Keeper struct {
 	// it knows too little to say which records are no longer needed, and leaves the volume alone.
 	CaughtUp func() bool
 
-	rebuilt map[place]uint64 // epoch for which the volume was filled
-	pruneAt time.Time        // not before
-	lookAt  time.Time        // when it is pruned whatever the counts say
+	rebuilt map[delivery.EmitterRef]uint64 // epoch for which the volume was filled
+	pruneAt time.Time                      // not before
+	lookAt  time.Time                      // when it is pruned whatever the counts say
 }
-
-type place struct{ channelIndex, emitterIndex uint64 }
 
 // pruneEvery is how often records that are no longer open are looked for, which reads the whole volume: not while there are as many as
 // there are open letters, and for at most a pruneShare-th of the time, whatever the volume weighs. lookEvery is how often it is done all
@@ -47,7 +45,7 @@ const (
 
 // Run looks after the volume until ctx ends.
 func (k *Keeper) Run(ctx context.Context) {
-	k.rebuilt = map[place]uint64{}
+	k.rebuilt = map[delivery.EmitterRef]uint64{}
 	for k.CaughtUp != nil && !k.CaughtUp() {
 		select {
 		case <-time.After(100 * time.Millisecond):
@@ -73,7 +71,7 @@ func (k *Keeper) Upkeep(ctx context.Context) {
 		return
 	}
 	if k.rebuilt == nil {
-		k.rebuilt = map[place]uint64{}
+		k.rebuilt = map[delivery.EmitterRef]uint64{}
 	}
 	if err := k.Volume.Failing(); err != nil {
 		if err := k.Volume.Probe(); err != nil {
@@ -97,7 +95,7 @@ func (k *Keeper) Upkeep(ctx context.Context) {
 // fill gives the volume the records of emitters that are new here, and tells whether one left.
 func (k *Keeper) fill(ctx context.Context) (moved bool) {
 	for _, e := range k.Machine.Emitters() {
-		at := place{e.ChannelIndex, e.EmitterIndex}
+		at := e.EmitterRef
 		if e.Owner != k.NodeID {
 			moved = moved || k.rebuilt[at] != 0
 			delete(k.rebuilt, at)
@@ -113,7 +111,7 @@ func (k *Keeper) fill(ctx context.Context) (moved bool) {
 // open counts the open dead letters of the emitters that this node owns.
 func (k *Keeper) open() (n int) {
 	for _, t := range k.Machine.LetterTotals() {
-		if e, ok := k.Machine.Emitter(t.ChannelIndex, t.EmitterIndex); ok && e.Owner == k.NodeID {
+		if e, ok := k.Machine.Emitter(t.EmitterRef); ok && e.Owner == k.NodeID {
 			n += int(t.Dead + t.Poison)
 		}
 	}
@@ -164,8 +162,7 @@ func recordOf(d *fsm.DeadLetter, e fsm.EmitterInfo) dlq.Record {
 	}
 	at := time.Unix(0, d.At).UTC()
 	return dlq.Record{
-		ID: d.ID, State: state, At: at, Channel: d.Channel, Emitter: d.Emitter, ChannelIndex: d.ChannelIndex,
-		EmitterIndex: d.EmitterIndex, Seq: d.Seq, Position: d.Position, CompactionID: d.CompactionID, Owner: e.Owner, Epoch: e.Epoch, Class: d.Class,
+		ID: d.ID, State: state, At: at, Channel: d.Channel, Emitter: d.Emitter, EmitterRef: d.EmitterRef, Seq: d.Seq, Position: d.Position, CompactionID: d.CompactionID, Owner: e.Owner, Epoch: e.Epoch, Class: d.Class,
 		Status: int(d.Status), Cause: "rebuilt from the log after a change of owner", Reason: d.Reason,
 		RedeliveryCount: int(d.Redeliveries), AttemptCount: d.Attempts, LastFailedAt: at,
 		Limits: limitsOf(e.Spec),
@@ -182,13 +179,13 @@ func (k *Keeper) mine(id string) bool {
 	if !f.Open {
 		return false
 	}
-	e, ok := k.Machine.Emitter(f.Letter.ChannelIndex, f.Letter.EmitterIndex)
+	e, ok := k.Machine.Emitter(f.Letter.EmitterRef)
 	return ok && e.Owner == k.NodeID
 }
 
 // keeps tells whether a record that was not known as open stays.
 func (k *Keeper) keeps(r *dlq.Record) bool {
-	e, ok := k.Machine.Emitter(r.ChannelIndex, r.EmitterIndex)
+	e, ok := k.Machine.Emitter(r.EmitterRef)
 	if !ok {
 		return false
 	}
@@ -196,10 +193,10 @@ func (k *Keeper) keeps(r *dlq.Record) bool {
 		return e.Owner == "" // moving: keep it until somebody has it
 	}
 	// In this order: an outcome that is applied between the two looks makes a dead letter, which is open then.
-	if !k.Machine.Resolved(r.ChannelIndex, r.EmitterIndex, r.Seq) {
+	if !k.Machine.Resolved(r.EmitterRef, r.Seq) {
 		return true // written, and its outcome is on the way
 	}
-	_, open := k.Machine.DeadLetterOf(r.ChannelIndex, r.EmitterIndex, r.Seq)
+	_, open := k.Machine.DeadLetterOf(r.EmitterRef, r.Seq)
 	return open
 }
 

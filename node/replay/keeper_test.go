@@ -44,7 +44,7 @@ func TestAPartOfACompactionIsRebuiltAsItWas(t *testing.T) {
 	batch := b.BatchOf("c", events...)
 	index, _ := b.Commit(batch)
 	at := func(i uint32) event.Position { return event.Position{Index: index, Ordinal: i} }
-	id := b.Machine.CompactionID(e.ChannelIndex, e.EmitterIndex, at(0), at(3))
+	id := b.Machine.CompactionID(e.EmitterRef, at(0), at(3))
 	var raw [16]byte
 	_, err := hex.Decode(raw[:], []byte(id))
 	require.NoError(t, err)
@@ -73,7 +73,7 @@ func TestAPartOfACompactionIsRebuiltAsItWas(t *testing.T) {
 			require.True(t, json.Valid(r.Event.Data))
 			require.Equal(t, l.State == fsm.StatePoison, r.State == dlq.Poison)
 		}
-		found := b.Machine.CompactionLetters(e.ChannelIndex, e.EmitterIndex, 4)
+		found := b.Machine.CompactionLetters(e.EmitterRef, 4)
 		require.Len(t, found, 3)
 		for i := range found {
 			require.Equal(t, open[i].ID, found[i].ID)
@@ -89,7 +89,7 @@ func TestRecordsAreLeftAloneUntilTheNodeHasCaughtUp(t *testing.T) {
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
 	require.NoError(t, err)
 	defer volume.Close()
-	r := dlq.Record{ID: "0123", State: dlq.Dead, ChannelIndex: 7, EmitterIndex: 8, Seq: 1, Owner: "n1", Event: testbed.Event("a")}
+	r := dlq.Record{ID: "0123", State: dlq.Dead, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Seq: 1, Owner: "n1", Event: testbed.Event("a")}
 	require.NoError(t, volume.Append(t.Context(), []dlq.Record{r}))
 	caughtUp := false
 	k := &Keeper{
@@ -148,8 +148,7 @@ func TestALostEventKeepsNoOtherDeadLetterOutOfTheVolume(t *testing.T) {
 func (x *cut) record(seq uint64) dlq.Record {
 	d := x.all[seq-1]
 	return dlq.Record{
-		ID: fsm.DeadLetterID(x.e.ChannelIndex, x.e.EmitterIndex, d.Position), State: dlq.Dead, At: x.Now(), ChannelIndex: x.e.ChannelIndex,
-		EmitterIndex: x.e.EmitterIndex, Seq: seq, Position: d.Position, Owner: "n1", Epoch: x.e.Epoch, Event: d.Event,
+		ID: fsm.DeadLetterID(x.e.EmitterRef, d.Position), State: dlq.Dead, At: x.Now(), EmitterRef: x.e.EmitterRef, Seq: seq, Position: d.Position, Owner: "n1", Epoch: x.e.Epoch, Event: d.Event,
 	}
 }
 
@@ -188,7 +187,7 @@ func TestARecordIsKeptWhileItsOutcomeIsApplied(t *testing.T) {
 	k := &Keeper{NodeID: "n1", Machine: b.Machine}
 	for seq := uint64(1); seq <= n; seq++ {
 		at := event.Position{Index: b.Send("c", fmt.Sprint("k", seq)).Index}
-		r := dlq.Record{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Seq: seq, Position: at}
+		r := dlq.Record{EmitterRef: e.EmitterRef, Seq: seq, Position: at}
 		stop, began, kept := make(chan struct{}), make(chan struct{}), make(chan bool)
 		go func() {
 			all := k.keeps(&r)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/event"
@@ -104,11 +105,11 @@ func (l *letters) each(fn func(fsm.DeadLetter) bool) {
 }
 
 // Replayable implements emit.Letters.
-func (l *letters) Replayable(_ context.Context, after uint64, limit int) ([]emit.Letter, error) {
+func (l *letters) Replayable(_ context.Context, after uint64, limit int) ([]emit.OpenLetter, error) {
 	q := l.query(after, limit)
 	q.Replayable = true
 	page, _, _ := l.machine.DeadLetterPage(q)
-	out := make([]emit.Letter, 0, len(page))
+	out := make([]emit.OpenLetter, 0, len(page))
 	for i := range page {
 		if page[i].EmitterIndex != l.info.EmitterIndex {
 			continue
@@ -124,11 +125,11 @@ func (l *letters) Replayable(_ context.Context, after uint64, limit int) ([]emit
 
 // letterOf says what a letter is replayed under. Poison that was never sent, since its event was kept as such, is no part of what its
 // compaction is at the destination: under the compaction's id it would replace, or be taken for, what was delivered of it.
-func (l *letters) letterOf(d *fsm.DeadLetter) (emit.Letter, error) {
-	x := emit.Letter{
+func (l *letters) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
+	x := emit.OpenLetter{
 		ID: d.ID, Seq: d.Seq, Poison: d.State == fsm.StatePoison, Redeliveries: d.Redeliveries, CompactionID: d.CompactionID,
 	}
-	if d.CompactionID == "" || d.CompactionID == l.machine.CompactionID(d.ChannelIndex, d.EmitterIndex, d.Position, d.Position) {
+	if d.CompactionID == "" || d.CompactionID == l.machine.CompactionID(d.EmitterRef, d.Position, d.Position) {
 		return x, nil
 	}
 	x.Shared = true
@@ -146,23 +147,23 @@ func (l *letters) letterOf(d *fsm.DeadLetter) (emit.Letter, error) {
 }
 
 // Find implements emit.Letters.
-func (l *letters) Find(_ context.Context, id string) (emit.Letter, emit.LetterState, error) {
+func (l *letters) Find(_ context.Context, id string) (emit.OpenLetter, delivery.LetterState, error) {
 	switch f := l.machine.FindLetter(id); {
-	case f.Settled:
-		return emit.Letter{}, emit.LetterResolved, nil
+	case f.Closed:
+		return emit.OpenLetter{}, delivery.LetterResolved, nil
 	case !f.Open || f.Letter.EmitterIndex != l.info.EmitterIndex || f.Letter.ChannelIndex != l.info.ChannelIndex:
-		return emit.Letter{}, emit.LetterNotFound, nil
+		return emit.OpenLetter{}, delivery.LetterNotFound, nil
 	case f.Letter.Claimed:
-		return emit.Letter{}, emit.LetterInProgress, nil
+		return emit.OpenLetter{}, delivery.LetterInProgress, nil
 	default:
 		x, err := l.letterOf(&f.Letter)
-		return x, emit.LetterOpen, err
+		return x, delivery.LetterOpen, err
 	}
 }
 
 // Siblings implements emit.Letters.
-func (l *letters) Siblings(_ context.Context, of emit.Letter) (out []emit.Letter, err error) {
-	all := l.machine.CompactionLetters(l.info.ChannelIndex, l.info.EmitterIndex, of.Seq)
+func (l *letters) Siblings(_ context.Context, of emit.OpenLetter) (out []emit.OpenLetter, err error) {
+	all := l.machine.CompactionLetters(l.info.EmitterRef, of.Seq)
 	for i := range all {
 		if (all[i].State == fsm.StatePoison) != of.Poison {
 			continue
@@ -179,10 +180,10 @@ func (l *letters) Siblings(_ context.Context, of emit.Letter) (out []emit.Letter
 }
 
 // Load implements emit.Letters.
-func (l *letters) Load(_ context.Context, list []emit.Letter) ([]emit.Delivery, error) {
+func (l *letters) Load(_ context.Context, list []emit.OpenLetter) ([]emit.Delivery, error) {
 	out := make([]emit.Delivery, 0, len(list))
 	for _, x := range list {
-		d, ok := l.machine.DeadLetterOf(l.info.ChannelIndex, l.info.EmitterIndex, x.Seq)
+		d, ok := l.machine.DeadLetterOf(l.info.EmitterRef, x.Seq)
 		if !ok {
 			return nil, fmt.Errorf("dead letter %s was resolved meanwhile", x.ID)
 		}
@@ -206,25 +207,18 @@ func eventAt(r *logread.Reader, channelIndex uint64, p event.Position) (event.Ev
 }
 
 // Claim implements emit.Letters.
-func (l *letters) Claim(ctx context.Context, c emit.Claim, seqs []uint64) ([]emit.LetterState, error) {
+func (l *letters) Claim(ctx context.Context, c emit.Claim, seqs []uint64) ([]delivery.LetterState, error) {
 	l.begin(c.ID, seqs)
 	states, err := l.propose(ctx, command.ReplayClaim{
-		ChannelIndex: l.info.ChannelIndex, EmitterIndex: l.info.EmitterIndex, Epoch: l.info.Epoch, Node: l.nodeID,
+		EmitterRef: l.info.EmitterRef, Epoch: l.info.Epoch, Node: l.nodeID,
 		ID: c.ID, Scheduled: c.Scheduled, Force: c.Force, Seqs: seqs,
 	})
-	out := make([]emit.LetterState, len(states))
 	for i, s := range states {
-		if out[i] = letterStates[s]; s != command.LetterDone {
+		if s != delivery.LetterOpen {
 			l.end(c.ID, seqs[i])
 		}
 	}
-	return out, err
-}
-
-var letterStates = map[command.LetterState]emit.LetterState{
-	command.LetterDone: emit.LetterOpen, command.LetterNotFound: emit.LetterNotFound, command.LetterResolved: emit.LetterResolved,
-	command.LetterInProgress: emit.LetterInProgress, command.LetterExhausted: emit.LetterExhausted,
-	command.LetterForbidden: emit.LetterForbidden,
+	return states, err
 }
 
 // Release implements emit.Letters.
@@ -235,7 +229,7 @@ func (l *letters) Release(ctx context.Context, c emit.Claim, seqs []uint64) erro
 
 func (l *letters) release(ctx context.Context, c emit.Claim, seqs []uint64) error {
 	_, err := l.propose(ctx, command.ReplayRelease{
-		ChannelIndex: l.info.ChannelIndex, EmitterIndex: l.info.EmitterIndex, Epoch: l.info.Epoch, Node: l.nodeID, ID: c.ID, Seqs: seqs,
+		EmitterRef: l.info.EmitterRef, Epoch: l.info.Epoch, Node: l.nodeID, ID: c.ID, Seqs: seqs,
 	})
 	return err
 }
@@ -266,11 +260,11 @@ func (l *letters) ReleaseStale(ctx context.Context) error {
 	return nil
 }
 
-func (l *letters) propose(ctx context.Context, c command.Command) ([]command.LetterState, error) {
+func (l *letters) propose(ctx context.Context, c command.Command) ([]delivery.LetterState, error) {
 	return proposeLetters(ctx, l.cluster, c)
 }
 
-func proposeLetters(ctx context.Context, cluster Cluster, c command.Command) ([]command.LetterState, error) {
+func proposeLetters(ctx context.Context, cluster Cluster, c command.Command) ([]delivery.LetterState, error) {
 	answer, err := cluster.Propose(ctx, command.Encode(c))
 	if err != nil {
 		return nil, err
@@ -288,7 +282,7 @@ func proposeLetters(ctx context.Context, cluster Cluster, c command.Command) ([]
 }
 
 // Resolved implements emit.Letters.
-func (l *letters) Resolved(ctx context.Context, results []emit.LetterResult) {
+func (l *letters) Resolved(ctx context.Context, results []emit.ReplayResult) {
 	changes := make([]dlq.Change, len(results))
 	for i, r := range results {
 		l.resolved(r.Letter.Seq)

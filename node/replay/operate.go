@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/delivery"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -67,7 +68,7 @@ func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][
 	var mu sync.Mutex
 	for owner, g := range groups {
 		q := request{
-			ChannelIndex: owner.place.channelIndex, EmitterIndex: owner.place.emitterIndex, Intent: a.Intent[:], IDs: g, Force: o.Force,
+			ChannelIndex: owner.place.ChannelIndex, EmitterIndex: owner.place.EmitterIndex, Intent: a.Intent[:], IDs: g, Force: o.Force,
 			DryRun: o.DryRun, To: o.To, Within: within(ctx),
 		}
 		all.Go(func() {
@@ -97,7 +98,7 @@ func within(ctx context.Context) time.Duration {
 
 type ownedBy struct {
 	node  string
-	place place
+	place delivery.EmitterRef
 }
 
 // group sorts the ids by the owner of their emitter, and answers those that are no open dead letters: as of a linearizable read, since what the
@@ -112,14 +113,14 @@ func (s *Service) group(ctx context.Context, ids []string) (groups map[ownedBy][
 			continue
 		}
 		switch f := s.deps.Machine.FindLetter(id); {
-		case f.Settled:
+		case f.Closed:
 			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayResolved, Detail: f.Result.String()}
 		case !f.Open:
 			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayNotFound}
 		default:
 			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayUnknown, Detail: "no result in time; look the id up"}
-			at := place{f.Letter.ChannelIndex, f.Letter.EmitterIndex}
-			e, _ := s.deps.Machine.Emitter(at.channelIndex, at.emitterIndex)
+			at := f.Letter.EmitterRef
+			e, _ := s.deps.Machine.Emitter(at)
 			key := ownedBy{e.Owner, at}
 			groups[key] = append(groups[key], id)
 		}
@@ -131,7 +132,7 @@ func (s *Service) group(ctx context.Context, ids []string) (groups map[ownedBy][
 // meanwhile is told so. A discard is no attempt.
 func (s *Service) keepPaused(groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
 	for at, ids := range groups {
-		paused := s.pausedOf(fsm.EmitterInfo{ChannelIndex: at.place.channelIndex, EmitterIndex: at.place.emitterIndex})
+		paused := s.pausedOf(fsm.EmitterInfo{EmitterRef: at.place})
 		if paused == "" {
 			continue
 		}
@@ -204,7 +205,7 @@ func (s *Service) Discard(ctx context.Context, act Act) (a Answer, err error) {
 	return a, errors.Join(none, err)
 }
 
-func (s *Service) discard(ctx context.Context, intent [16]byte, at place, ids []string) map[string]emit.ReplayStatus {
+func (s *Service) discard(ctx context.Context, intent [16]byte, at delivery.EmitterRef, ids []string) map[string]emit.ReplayStatus {
 	out := map[string]emit.ReplayStatus{}
 	bySeq := map[uint64]string{}
 	var seqs []uint64
@@ -219,18 +220,18 @@ func (s *Service) discard(ctx context.Context, intent [16]byte, at place, ids []
 	slices.Sort(seqs)
 	seqs = slices.Compact(seqs)
 	states, err := proposeLetters(ctx, s.deps.Cluster, command.Discard{
-		ChannelIndex: at.channelIndex, EmitterIndex: at.emitterIndex, Intent: intent, Seqs: seqs,
+		EmitterRef: at, Intent: intent, Seqs: seqs,
 	})
 	for i, seq := range seqs {
 		st := emit.ReplayStatus{ID: bySeq[seq], State: emit.ReplayUnknown}
 		switch {
 		case err != nil:
 			st.Detail = err.Error()
-		case states[i] == command.LetterDone:
+		case states[i] == delivery.LetterOpen:
 			st.State = discarded
-		case states[i] == command.LetterInProgress:
+		case states[i] == delivery.LetterInProgress:
 			st.State = emit.ReplayInProgress
-		case states[i] == command.LetterResolved:
+		case states[i] == delivery.LetterResolved:
 			st.State = emit.ReplayResolved
 		default:
 			st.State = emit.ReplayNotFound

@@ -61,7 +61,7 @@ func (s *Service) Pause(ctx context.Context, act Act, channel, emitter string, p
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
-	res, err := s.audit.propose(ctx, command.EmitterPause{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Paused: paused})
+	res, err := s.audit.propose(ctx, command.EmitterPause{EmitterRef: e.EmitterRef, Paused: paused})
 	switch {
 	case err != nil:
 		s.audit.conclude(ctx, id, fsm.AuditUnknown, err.Error())

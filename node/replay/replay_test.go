@@ -90,12 +90,12 @@ func (w *world) bury(owner string, n int) (ids []string) {
 	w.do(command.Batch{Body: body})
 	at := w.index
 	e := w.machine.Emitters()[0]
-	w.do(command.Assign{Items: []command.Assignment{{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Node: owner}}})
+	w.do(command.Assign{Items: []command.Assignment{{EmitterRef: e.EmitterRef, Node: owner}}})
 	out := command.Outcome{First: 1, Last: uint64(n), Kind: delivery.Dead}
 	for i := range n {
 		out.Positions = append(out.Positions, event.Position{Index: at, Ordinal: uint32(i)})
 	}
-	w.do(command.Outcomes{ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Epoch: 1, Node: owner, Outcomes: []command.Outcome{out}})
+	w.do(command.Outcomes{EmitterRef: e.EmitterRef, Epoch: 1, Node: owner, Outcomes: []command.Outcome{out}})
 	for _, l := range w.machine.DeadLetters("", "", "") {
 		ids = append(ids, l.ID)
 	}
@@ -254,7 +254,7 @@ func TestDropDiscardsUnderAnIntentOfTheNode(t *testing.T) {
 	s := w.service()
 	var drops []dlq.Drop
 	for _, l := range w.machine.DeadLetters("", "", "")[:2] {
-		drops = append(drops, dlq.Drop{ID: l.ID, ChannelIndex: l.ChannelIndex, EmitterIndex: l.EmitterIndex, Seq: l.Seq, Cause: "max_bytes"})
+		drops = append(drops, dlq.Drop{ID: l.ID, EmitterRef: l.EmitterRef, Seq: l.Seq, Cause: "max_bytes"})
 	}
 	require.NoError(t, s.Drop(t.Context(), drops))
 	require.NoError(t, s.Drop(t.Context(), drops), "what is discarded already may go")
@@ -266,10 +266,10 @@ func TestDropDiscardsUnderAnIntentOfTheNode(t *testing.T) {
 	require.Equal(t, "node:n1", trail[0].Actor)
 	require.Equal(t, fsm.AuditSuccess, trail[0].Result)
 	w.down = errors.New("no leader")
-	require.Error(t, s.Drop(t.Context(), []dlq.Drop{{ID: ids[2], ChannelIndex: left[0].ChannelIndex, EmitterIndex: left[0].EmitterIndex, Seq: left[0].Seq}}),
+	require.Error(t, s.Drop(t.Context(), []dlq.Drop{{ID: ids[2], EmitterRef: left[0].EmitterRef, Seq: left[0].Seq}}),
 		"without a committed discard nothing goes")
 	w.down = nil
-	require.NoError(t, s.Drop(t.Context(), []dlq.Drop{{ID: "x", ChannelIndex: 99}}), "of an emitter that is gone")
+	require.NoError(t, s.Drop(t.Context(), []dlq.Drop{{ID: "x", EmitterRef: delivery.EmitterRef{ChannelIndex: 99}}}), "of an emitter that is gone")
 }
 
 func TestTheMirrorHasEachIntentAndEachOutcomeOnce(t *testing.T) {
@@ -389,10 +389,10 @@ func TestStaleClaimsAreReleasedAndThoseUnderWayAreNot(t *testing.T) {
 	require.NoError(t, err)
 	states, err := l.Claim(t.Context(), mine, []uint64{2})
 	require.NoError(t, err)
-	require.Equal(t, []emit.LetterState{emit.LetterOpen}, states)
+	require.Equal(t, []delivery.LetterState{delivery.LetterOpen}, states)
 	states, err = l.Claim(t.Context(), other, []uint64{1, 2})
 	require.NoError(t, err)
-	require.Equal(t, []emit.LetterState{emit.LetterInProgress, emit.LetterInProgress}, states)
+	require.Equal(t, []delivery.LetterState{delivery.LetterInProgress, delivery.LetterInProgress}, states)
 	require.NoError(t, l.Release(t.Context(), other, []uint64{1, 2}), "what it does not have it cannot give back")
 	require.NoError(t, l.ReleaseStale(t.Context()))
 	claimed := map[uint64]bool{}
@@ -403,7 +403,7 @@ func TestStaleClaimsAreReleasedAndThoseUnderWayAreNot(t *testing.T) {
 	require.NoError(t, l.Release(t.Context(), mine, []uint64{2}))
 	states, err = l.Claim(t.Context(), other, []uint64{1, 2})
 	require.NoError(t, err)
-	require.Equal(t, []emit.LetterState{emit.LetterOpen, emit.LetterOpen}, states)
+	require.Equal(t, []delivery.LetterState{delivery.LetterOpen, delivery.LetterOpen}, states)
 }
 
 // A pause stops every attempt, a replay by hand too; a discard is no attempt.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"penstock/cluster/peer"
+	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
@@ -36,7 +37,7 @@ type Service struct {
 
 	mu struct {
 		sync.Mutex
-		replayers map[place]*attached
+		replayers map[delivery.EmitterRef]*attached
 	}
 }
 
@@ -46,7 +47,7 @@ const method = "dlq.replay"
 // New makes the service and answers other nodes from now on.
 func New(deps Deps) *Service {
 	s := &Service{deps: deps, audit: newAuditor(deps.Cluster, deps.Logger)}
-	s.mu.replayers = map[place]*attached{}
+	s.mu.replayers = map[delivery.EmitterRef]*attached{}
 	deps.Cluster.Handle(method, s.handle)
 	deps.Cluster.Handle(attemptsMethod, s.handleAttempts)
 	return s
@@ -71,19 +72,19 @@ func (s *Service) Beside(ctx context.Context, info fsm.EmitterInfo, cfg emit.Con
 	if !r.Prepare(ctx) {
 		return
 	}
-	at := place{info.ChannelIndex, info.EmitterIndex}
+	at := info.EmitterRef
 	s.set(at, a)
 	defer s.unset(at, a)
 	r.Run(ctx)
 }
 
-func (s *Service) set(at place, a *attached) {
+func (s *Service) set(at delivery.EmitterRef, a *attached) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.replayers[at] = a
 }
 
-func (s *Service) unset(at place, a *attached) {
+func (s *Service) unset(at delivery.EmitterRef, a *attached) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.replayers[at] == a {
@@ -123,7 +124,7 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 	ctx, cancel := context.WithTimeout(ctx, min(max(q.Within, time.Millisecond), maxWithin))
 	defer cancel()
 	s.mu.Lock()
-	a := s.mu.replayers[place{q.ChannelIndex, q.EmitterIndex}]
+	a := s.mu.replayers[delivery.EmitterRef{ChannelIndex: q.ChannelIndex, EmitterIndex: q.EmitterIndex}]
 	s.mu.Unlock()
 	if a == nil {
 		return same(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter does not run on "+s.deps.NodeID+" now"), nil
@@ -152,7 +153,7 @@ func (s *Service) replayTo(ctx context.Context, a *attached, claim emit.Claim, q
 		return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), nil
 	}
 	deps := a.deps
-	deps.Sink, deps.Gate = sink, nil
+	deps.Sink, deps.Throttle = sink, nil
 	deps.Paused = func() string { return cmp.Or(a.deps.Paused(), s.pausedOf(other)) }
 	cfg := a.cfg
 	cfg.Through = q.To
@@ -170,7 +171,7 @@ func (s *Service) replayTo(ctx context.Context, a *attached, claim emit.Claim, q
 
 // pausedOf is the emitter's name while it is paused, else "".
 func (s *Service) pausedOf(e fsm.EmitterInfo) string {
-	if now, ok := s.deps.Machine.Emitter(e.ChannelIndex, e.EmitterIndex); ok && now.Paused {
+	if now, ok := s.deps.Machine.Emitter(e.EmitterRef); ok && now.Paused {
 		return now.Emitter
 	}
 	return ""

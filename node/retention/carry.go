@@ -18,7 +18,7 @@ const (
 )
 
 // carry goes on with a pass, as far as the budget allows.
-func (k *Keeper) carry(ctx context.Context) error {
+func (k *LogKeeper) carry(ctx context.Context) error {
 	for k.budget > 0 && k.Cluster.IsLeader() {
 		list := k.Machine.NeededBelow(k.pass, carryList)
 		if len(list) == 0 {
@@ -45,7 +45,7 @@ func (k *Keeper) carry(ctx context.Context) error {
 }
 
 // carryRun carries one run in commands of a bounded size and gives the number of events that went.
-func (k *Keeper) carryRun(ctx context.Context, x fsm.Needed) (moved uint64, err error) {
+func (k *LogKeeper) carryRun(ctx context.Context, x fsm.Needed) (moved uint64, err error) {
 	p := piece{keeper: k, ctx: ctx, next: x}
 	applied, _ := k.Machine.Applied()
 	err = k.Reader.Numbered(ctx, x.ChannelIndex, x.First, applied, nil, func(n logread.Numbered) bool {
@@ -69,7 +69,7 @@ func (k *Keeper) carryRun(ctx context.Context, x fsm.Needed) (moved uint64, err 
 
 // piece gathers the events of one carry command.
 type piece struct {
-	keeper *Keeper
+	keeper *LogKeeper
 	ctx    context.Context
 	next   fsm.Needed // First is that of the command being gathered
 	joiner event.Joiner

@@ -41,8 +41,8 @@ type Cluster interface {
 // Log is what this package needs of the log.
 type Log interface{ Stats() wal.Stats }
 
-// Keeper looks after the log. All fields but Registerer are required.
-type Keeper struct {
+// LogKeeper looks after the log. All fields but Registerer are required.
+type LogKeeper struct {
 	Machine      *fsm.Machine
 	Reader       *logread.Reader
 	Cluster      Cluster
@@ -99,10 +99,10 @@ func NewMetrics(r prometheus.Registerer, m *fsm.Machine) *Metrics {
 }
 
 // Use sets where the keeper counts what it does; without it nothing is counted.
-func (k *Keeper) Use(m *Metrics) { k.metrics = m }
+func (k *LogKeeper) Use(m *Metrics) { k.metrics = m }
 
 // Run looks after the log until ctx ends.
-func (k *Keeper) Run(ctx context.Context) {
+func (k *LogKeeper) Run(ctx context.Context) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for {
@@ -123,7 +123,7 @@ func (k *Keeper) Run(ctx context.Context) {
 }
 
 // Round is one look, a second after the one before.
-func (k *Keeper) Round(ctx context.Context) error {
+func (k *LogKeeper) Round(ctx context.Context) error {
 	stats := k.Log.Stats()
 	short := stats.LowWater || stats.MaxBytes > 0 && stats.RetainedBytes >= stats.MaxBytes/4*3
 	k.earn(short)
@@ -146,7 +146,7 @@ func (k *Keeper) Round(ctx context.Context) error {
 }
 
 // earn adds what may be carried since the last look.
-func (k *Keeper) earn(short bool) {
+func (k *LogKeeper) earn(short bool) {
 	total := uint64(0)
 	for _, c := range k.Machine.Channels() {
 		total += c.Bytes
@@ -163,7 +163,7 @@ func (k *Keeper) earn(short bool) {
 }
 
 // makeRoom lets what is only kept go, and takes the snapshots that log must lie behind: without new events none would be due.
-func (k *Keeper) makeRoom(ctx context.Context, stats wal.Stats) error {
+func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 	floor, horizon := k.Machine.Floor(), k.Machine.Horizon()
 	if to := min(middle(stats), floor); to > horizon && time.Since(k.yieldedAt) >= yieldEvery {
 		if _, err := k.propose(ctx, command.Yield{Index: to}); err != nil {
@@ -192,17 +192,17 @@ func (k *Keeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 func full(s wal.Stats) bool { return s.LowWater || s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes }
 
 // held tells whether a segment or more is held by nothing but Raft and the snapshots.
-func (k *Keeper) held(s wal.Stats) bool {
+func (k *LogKeeper) held(s wal.Stats) bool {
 	behind := max(min(k.Cluster.LogMayGo(), s.Allowed+1), s.First)
 	return k.span(s, behind, k.wanted()) >= k.SegmentBytes
 }
 
 // wanted is the index below which nothing is needed or kept.
-func (k *Keeper) wanted() uint64 { return min(k.Machine.Floor(), k.Machine.Horizon()) }
+func (k *LogKeeper) wanted() uint64 { return min(k.Machine.Floor(), k.Machine.Horizon()) }
 
 // push appends as many entries as it takes for Raft to keep none of those below wanted, one at least so that there is something new, and takes the
 // snapshot that lets go of them.
-func (k *Keeper) push(ctx context.Context, s wal.Stats) error {
+func (k *LogKeeper) push(ctx context.Context, s wal.Stats) error {
 	end := k.wanted() + k.Trailing
 	for range min(max(end, s.Last+1)-s.Last, pushMost) {
 		if _, err := k.propose(ctx, command.Yield{}); err != nil {
@@ -216,7 +216,7 @@ func (k *Keeper) push(ctx context.Context, s wal.Stats) error {
 func middle(s wal.Stats) uint64 { return s.First + (s.Last-s.First)/2 }
 
 // span is about how many bytes of the log lie from one index to another.
-func (k *Keeper) span(s wal.Stats, from, to uint64) int64 {
+func (k *LogKeeper) span(s wal.Stats, from, to uint64) int64 {
 	if from >= to || s.Last <= s.First {
 		return 0
 	}
@@ -224,7 +224,7 @@ func (k *Keeper) span(s wal.Stats, from, to uint64) int64 {
 }
 
 // target is the index up to which the log could go if what holds it were carried, when that is worth it; else 0.
-func (k *Keeper) target(stats wal.Stats, short bool) uint64 {
+func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 	limit := min(k.Cluster.LogMayGo(), max(k.Machine.Kept(), k.Machine.Horizon())) // what yielded stays gone
 	floor := k.Machine.Floor()
 	if floor >= limit {
@@ -246,7 +246,7 @@ func (k *Keeper) target(stats wal.Stats, short bool) uint64 {
 	return limit
 }
 
-func (k *Keeper) propose(ctx context.Context, c command.Command) (command.Status, error) {
+func (k *LogKeeper) propose(ctx context.Context, c command.Command) (command.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeWithin)
 	defer cancel()
 	answer, err := k.Cluster.Propose(ctx, command.Encode(c))

@@ -51,9 +51,9 @@ func (l *bedLog) Stats() wal.Stats {
 	return l.stats
 }
 
-func keeperOn(b *testbed.Bed) (*Keeper, *bedCluster, *bedLog) {
+func keeperOn(b *testbed.Bed) (*LogKeeper, *bedCluster, *bedLog) {
 	c, l := &bedCluster{Bed: b}, &bedLog{Bed: b, stats: wal.Stats{RetainedBytes: 1 << 20}}
-	return &Keeper{
+	return &LogKeeper{
 		Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: c, Log: l, SegmentBytes: 4 << 10, Logger: slog.New(slog.DiscardHandler),
 	}, c, l
 }
@@ -175,7 +175,7 @@ func compactions(t *testing.T, b *testbed.Bed, e fsm.EmitterInfo, at []event.Pos
 	t.Helper()
 	r := logread.New(b.Log, b.Machine, 1<<20)
 	applied, _ := b.Machine.Applied()
-	for _, run := range b.Machine.Runs(e.ChannelIndex, e.EmitterIndex, 0, 100) {
+	for _, run := range b.Machine.Compactions(e.EmitterRef, 0, 100) {
 		text, last := "", event.Position{}
 		err := r.Numbered(context.Background(), e.ChannelIndex, run.First, applied, nil, func(n logread.Numbered) bool {
 			ev, err := n.Batch.Event(n.I)
@@ -186,7 +186,7 @@ func compactions(t *testing.T, b *testbed.Bed, e fsm.EmitterInfo, at []event.Pos
 		})
 		require.NoError(t, err)
 		require.Equal(t, at[run.Last-1], last)
-		all = append(all, b.Machine.CompactionID(e.ChannelIndex, e.EmitterIndex, at[run.First-1], last)+text)
+		all = append(all, b.Machine.CompactionID(e.EmitterRef, at[run.First-1], last)+text)
 	}
 	return all
 }

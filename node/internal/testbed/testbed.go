@@ -185,9 +185,9 @@ func (b *Bed) Emitter(channel, name string) fsm.EmitterInfo {
 // Own gives the emitter to a node and returns it as it is then.
 func (b *Bed) Own(e fsm.EmitterInfo, node string) fsm.EmitterInfo {
 	b.Commit(command.Assign{Items: []command.Assignment{{
-		ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Node: node, IfEpoch: e.Epoch,
+		EmitterRef: e.EmitterRef, Node: node, IfEpoch: e.Epoch,
 	}}})
-	e, ok := b.Machine.Emitter(e.ChannelIndex, e.EmitterIndex)
+	e, ok := b.Machine.Emitter(e.EmitterRef)
 	require.True(b.T, ok)
 	require.Equal(b.T, node, e.Owner)
 	return e
@@ -196,7 +196,7 @@ func (b *Bed) Own(e fsm.EmitterInfo, node string) fsm.EmitterInfo {
 // Report commits outcomes of the emitter under its owner and epoch.
 func (b *Bed) Report(e fsm.EmitterInfo, outcomes ...command.Outcome) command.Status {
 	_, results := b.Commit(command.Outcomes{
-		ChannelIndex: e.ChannelIndex, EmitterIndex: e.EmitterIndex, Epoch: e.Epoch, Node: e.Owner, Outcomes: outcomes,
+		EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, Outcomes: outcomes,
 	})
 	r, err := command.DecodeOutcomesResult(results[0])
 	require.NoError(b.T, err)

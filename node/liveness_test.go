@@ -18,7 +18,7 @@ func TestProgressIsAnAnswerAndAStateThatFollows(t *testing.T) {
 		var s cluster.Status
 		hang := make(chan struct{})
 		close(hang)
-		p := newProgress(func() cluster.Status { <-hang; return s })
+		p := newLiveness(func() cluster.Status { <-hang; return s })
 		check := func() error {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			defer cancel()

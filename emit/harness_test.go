@@ -17,9 +17,9 @@ import (
 	"penstock/internal/spec"
 )
 
-// world is the rest of Penstock for one emitter: the log with its pending compactions, the replicated state that outcomes are
+// harness is the rest of Penstock for one emitter: the log with its pending compactions, the replicated state that outcomes are
 // applied to, the volume, the lease and the destination. journal is what happened, in order.
-type world struct {
+type harness struct {
 	t  *testing.T
 	mu sync.Mutex
 
@@ -50,8 +50,8 @@ type send struct {
 	at   time.Duration
 }
 
-func newWorld(t *testing.T) *world {
-	return &world{
+func newHarness(t *testing.T) *harness {
+	return &harness{
 		t: t, resolved: map[uint64]delivery.Kind{}, prior: map[uint64]Prior{}, changed: make(chan struct{}),
 		valid: true, lost: make(chan struct{}), began: time.Now(),
 		deliver: func(context.Context, *Compaction) Result { return Result{OK: true, Status: 200} },
@@ -59,7 +59,7 @@ func newWorld(t *testing.T) *world {
 }
 
 // add cuts a compaction of n events; keys are given to them in turn.
-func (w *world) add(n int, keys ...uint64) {
+func (w *harness) add(n int, keys ...uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	first := uint64(1)
@@ -82,12 +82,12 @@ func (w *world) add(n int, keys ...uint64) {
 	w.notify()
 }
 
-func (w *world) notify() {
+func (w *harness) notify() {
 	close(w.changed)
 	w.changed = make(chan struct{})
 }
 
-func (w *world) Next(ctx context.Context, after uint64) (Compaction, error) {
+func (w *harness) Next(ctx context.Context, after uint64) (Compaction, error) {
 	for {
 		w.mu.Lock()
 		if w.source != nil {
@@ -123,7 +123,7 @@ func (w *world) Next(ctx context.Context, after uint64) (Compaction, error) {
 	}
 }
 
-func (w *world) Propose(_ context.Context, outcomes []Outcome) error {
+func (w *harness) Propose(_ context.Context, outcomes []Outcome) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.propose != nil {
@@ -160,7 +160,7 @@ func (w *world) Propose(_ context.Context, outcomes []Outcome) error {
 	return nil
 }
 
-func (w *world) Write(_ context.Context, letters []DeadLetter) error {
+func (w *harness) Write(_ context.Context, letters []DeadLetter) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.write != nil {
@@ -175,14 +175,14 @@ func (w *world) Write(_ context.Context, letters []DeadLetter) error {
 	return nil
 }
 
-func (w *world) Valid() bool { w.mu.Lock(); defer w.mu.Unlock(); return w.valid }
-func (w *world) Lost() <-chan struct{} {
+func (w *harness) Valid() bool { w.mu.Lock(); defer w.mu.Unlock(); return w.valid }
+func (w *harness) Lost() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.lost
 }
 
-func (w *world) setLease(valid bool) {
+func (w *harness) setLease(valid bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.valid && !valid {
@@ -192,7 +192,7 @@ func (w *world) setLease(valid bool) {
 	w.valid = valid
 }
 
-func (w *world) Deliver(ctx context.Context, c *Compaction) Result {
+func (w *harness) Deliver(ctx context.Context, c *Compaction) Result {
 	s := send{id: c.ID, at: time.Since(w.began)}
 	for _, d := range c.Deliveries {
 		s.seqs = append(s.seqs, d.Seq)
@@ -205,12 +205,12 @@ func (w *world) Deliver(ctx context.Context, c *Compaction) Result {
 	return deliver(ctx, c)
 }
 
-func (w *world) Close() error { return nil }
+func (w *harness) Close() error { return nil }
 
 // config is an emitter with plain retries: 1 s doubling to 1 m without jitter, ttl 30 m.
 func config() Config {
 	return Config{
-		Channel: "ch", ChannelIndex: 1, EmitterIndex: 2, Node: "n1", Epoch: 7,
+		Channel: "ch", EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "n1", Epoch: 7,
 		Semantics: spec.AtLeastOnce, Order: spec.OrderNone, OnKeyFailure: "park",
 		Emitter: spec.Emitter{
 			Name: "em", Kind: "webhook", Concurrency: 4,
@@ -223,17 +223,19 @@ func config() Config {
 }
 
 // start runs the emitter; the returned func ends it and gives its error.
-func (w *world) start(cfg Config) (stop func() error) { return w.startWith(cfg, w) }
+func (w *harness) start(cfg Config) (stop func() error) { return w.startWith(cfg, w) }
 
-func (w *world) startGate(cfg Config, g *Gate) (stop func() error) { return w.startDeps(cfg, w, g) }
+func (w *harness) startGate(cfg Config, g *Throttle) (stop func() error) {
+	return w.startDeps(cfg, w, g)
+}
 
-func (w *world) startWith(cfg Config, s Sink) (stop func() error) { return w.startDeps(cfg, s, nil) }
+func (w *harness) startWith(cfg Config, s Sink) (stop func() error) { return w.startDeps(cfg, s, nil) }
 
-func (w *world) startDeps(cfg Config, s Sink, g *Gate) (stop func() error) {
+func (w *harness) startDeps(cfg Config, s Sink, g *Throttle) (stop func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: s, Gate: g})
+		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: s, Throttle: g})
 	}()
 	return func() error {
 		cancel()
@@ -248,13 +250,13 @@ func result(r Result) func(context.Context, *Compaction) Result {
 
 func transient() Result { return Result{Class: delivery.ClassTransient, Status: 503, Reason: "503"} }
 
-func (w *world) kind(seq uint64) delivery.Kind {
+func (w *harness) kind(seq uint64) delivery.Kind {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.resolved[seq]
 }
 
-func (w *world) sent(id string) (at []time.Duration) {
+func (w *harness) sent(id string) (at []time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range w.sends {
@@ -265,7 +267,7 @@ func (w *world) sent(id string) (at []time.Duration) {
 	return at
 }
 
-func (w *world) order() (ids []string) {
+func (w *harness) order() (ids []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range w.sends {
@@ -274,13 +276,13 @@ func (w *world) order() (ids []string) {
 	return ids
 }
 
-func (w *world) events() []string {
+func (w *harness) events() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.journal)
 }
 
-func (w *world) set(do func()) {
+func (w *harness) set(do func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	do()

@@ -13,7 +13,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func (g *Gate) try(t *testing.T, retry bool, res Result) bool {
+func (g *Throttle) try(t *testing.T, retry bool, res Result) bool {
 	t.Helper()
 	ok, _ := g.Enter(time.Now(), retry)
 	if ok {
@@ -26,7 +26,7 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := config().Emitter
 		e.Concurrency = 8
-		g := NewGate(e, 1)
+		g := NewThrottle(e, 1)
 		down, up := Result{Class: delivery.ClassTransient}, Result{OK: true}
 		for range breakerFailures {
 			require.False(t, g.Open())
@@ -74,7 +74,7 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 // On a quiet channel nothing else may come for long, and the alert would go on.
 func TestAReplayByHandThatIsDeliveredClosesTheBreaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := NewGate(config().Emitter, 1)
+		g := NewThrottle(config().Emitter, 1)
 		down := Result{Class: delivery.ClassTransient, Reason: "connection refused"}
 		for range breakerFailures {
 			require.True(t, g.try(t, false, down))
@@ -97,7 +97,7 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 			events = 50_000
 		}
 		var second, n, peak, refused, late, lateRefused int
-		w := newWorld(t)
+		w := newHarness(t)
 		w.deliver = func(ctx context.Context, _ *Compaction) Result {
 			sleep(ctx, time.Millisecond)
 			since := time.Since(w.began)
@@ -146,7 +146,7 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 
 func TestAThrottledDestinationIsLeftAloneAsLongAsItAsks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newHarness(t)
 		first := true
 		w.deliver = func(context.Context, *Compaction) Result {
 			w.mu.Lock()
@@ -172,7 +172,7 @@ func TestAThrottledDestinationIsLeftAloneAsLongAsItAsks(t *testing.T) {
 func TestS21StepsOfTheClockMoveNoRetry(t *testing.T) {
 	for _, step := range []time.Duration{-time.Hour, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+			w := newHarness(t)
 			w.deliver = func(_ context.Context, c *Compaction) Result {
 				if c.First%5 == 0 { // some succeed, so that the breaker stays out of this
 					return Result{OK: true}
@@ -190,7 +190,7 @@ func TestS21StepsOfTheClockMoveNoRetry(t *testing.T) {
 				defer w.mu.Unlock()
 				return time.Now().Add(offset)
 			}
-			stop := w.startGate(cfg, newGate(cfg.Emitter, 0, 1<<20))
+			stop := w.startGate(cfg, newThrottle(cfg.Emitter, 0, 1<<20))
 			count := func(d time.Duration) int {
 				before := len(w.order())
 				time.Sleep(d)

@@ -13,9 +13,9 @@ import (
 // full disk, and holds up the entry behind which it is made, takes less; what it may take, the checkpoint's own limit says.
 const stuckAfter = 5 * time.Minute
 
-// progress tells a supervisor whether the node gets on. It asks nothing of the other nodes and of no destination: a node without a majority, or
+// liveness tells a supervisor whether the node gets on. It asks nothing of the other nodes and of no destination: a node without a majority, or
 // whose disk is only slow, is no better after a restart (a disk that hangs ends the process by itself, I11).
-type progress struct {
+type liveness struct {
 	status func() cluster.Status
 
 	mu      sync.Mutex
@@ -26,11 +26,11 @@ type progress struct {
 	behind  bool      // and committed commands waited for all that time
 }
 
-func newProgress(status func() cluster.Status) *progress { return &progress{status: status} }
+func newLiveness(status func() cluster.Status) *liveness { return &liveness{status: status} }
 
 // check is nil while the locks of log, state and cluster can be had before ctx ends, and the state follows the commits. One that hangs is
 // waited for by all later ones.
-func (p *progress) check(ctx context.Context) error {
+func (p *liveness) check(ctx context.Context) error {
 	p.mu.Lock()
 	asking := p.asking
 	if asking == nil {
@@ -52,7 +52,7 @@ func (p *progress) check(ctx context.Context) error {
 	return nil
 }
 
-func (p *progress) look(done chan struct{}) {
+func (p *liveness) look(done chan struct{}) {
 	s := p.status()
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"penstock/event"
 )
 
-// work is one compaction (or the poison part of one) between being read and its committed end. The loop goroutine owns it.
-type work struct {
+// compactionState is one compaction (or the poison part of one) between being read and its committed end. The loop goroutine owns it.
+type compactionState struct {
 	id          string
 	first, last uint64 // of the whole compaction
 	seed        uint64
@@ -38,8 +38,8 @@ type work struct {
 	done bool
 }
 
-func (w *work) tried(class delivery.Class) Tried {
-	return Tried{Attempts: w.attempts, FirstFailed: w.firstFailed, LastFailed: w.lastFailed, Class: class}
+func (cs *compactionState) tried(class delivery.Class) Tried {
+	return Tried{Attempts: cs.attempts, FirstFailed: cs.firstFailed, LastFailed: cs.lastFailed, Class: class}
 }
 
 // historyKept bounds the attempts that are remembered for a dead letter.
