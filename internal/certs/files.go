@@ -1,0 +1,96 @@
+package certs
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+)
+
+const maxFileBytes = 1 << 20
+
+// readFile refuses devices and pipes, because reading them may never end.
+func readFile(path string) ([]byte, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() || info.Size() > maxFileBytes {
+		return nil, fmt.Errorf("%s: want a regular file of at most 1 MiB", path)
+	}
+	return os.ReadFile(path)
+}
+
+// ReadCertificates returns the certificates in a PEM file of at most 1 MiB. A file without any is an error.
+func ReadCertificates(path string) ([]*x509.Certificate, error) {
+	text, err := readFile(path)
+	if err != nil {
+		return nil, err
+	}
+	list, err := parseCertificates(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return list, nil
+}
+
+// parseCertificates is stricter than x509.CertPool: a half-written file must not pass for a shorter list of CAs.
+func parseCertificates(text []byte) ([]*x509.Certificate, error) {
+	var list []*x509.Certificate
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type != "CERTIFICATE" {
+			continue
+		}
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, fmt.Errorf("certificate %d: %w", len(list)+1, err)
+		}
+		list = append(list, cert)
+	}
+	if bytes.Count(text, []byte("-----BEGIN CERTIFICATE-----")) != len(list) {
+		return nil, errors.New("a PEM certificate is incomplete")
+	}
+	if len(list) == 0 {
+		return nil, errors.New("found no PEM certificate")
+	}
+	return list, nil
+}
+
+func poolOf(list []*x509.Certificate) *x509.CertPool {
+	pool := x509.NewCertPool()
+	for _, cert := range list {
+		pool.AddCert(cert)
+	}
+	return pool
+}
+
+// ClientConfig returns the configuration of an HTTPS client. Without caFile the client trusts the system's CAs.
+// Without certFile and keyFile it presents no certificate.
+func ClientConfig(caFile, certFile, keyFile string) (*tls.Config, error) {
+	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
+	if caFile != "" {
+		cas, err := ReadCertificates(caFile)
+		if err != nil {
+			return nil, fmt.Errorf("read the CA: %w", err)
+		}
+		cfg.RootCAs = poolOf(cas)
+	}
+	if certFile == "" && keyFile == "" {
+		return cfg, nil
+	}
+	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+	if err != nil {
+		return nil, fmt.Errorf("read the client certificate %s and its key %s: %w", certFile, keyFile, err)
+	}
+	cfg.GetClientCertificate = always(&pair)
+	return cfg, nil
+}
+
+// always presents a certificate even if the server does not list its CA. By default Go would send none, and the
+// error would hide the real cause.
+func always(pair *tls.Certificate) func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	return func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pair, nil }
+}

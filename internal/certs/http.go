@@ -1,0 +1,142 @@
+package certs
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// Serve is server.Serve with the port's mode applied. It speaks HTTP/1.1 only. A handshake must finish within
+// server.ReadHeaderTimeout, which must be set. The listener must limit the number of open connections.
+//
+// Serve wraps the server's Handler and ConnContext. ConnContext still gets the listener's own connections.
+// Request.TLS is nil for plaintext. Its VerifiedChains are empty unless the client's certificate is valid now.
+func (p *Port) Serve(server *http.Server, listener net.Listener) error {
+	server.Protocols = new(http.Protocols)
+	server.Protocols.SetHTTP1(true)
+	if p.Mode() == Off {
+		return server.Serve(listener)
+	}
+	connContext := server.ConnContext
+	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
+		if secure, ok := conn.(*tls.Conn); ok {
+			conn = secure.NetConn()
+		}
+		in := conn.(*incoming)
+		if connContext != nil {
+			ctx = connContext(ctx, in.Conn)
+		}
+		return context.WithValue(ctx, credentialsKey{}, in.own)
+	}
+	server.Handler = p.renewing(server.Handler)
+
+	l := &httpListener{Listener: listener, port: p, server: server, ready: make(chan accepted)}
+	l.ctx, l.cancel = context.WithCancel(context.Background())
+	l.wg.Go(l.run)
+	defer l.wg.Wait()
+	return server.Serve(l) // closes l
+}
+
+type credentialsKey struct{}
+
+// renewing keeps a connection from outliving its certificates. After a rotation the server closes the connection
+// behind the next response, so that the client reconnects without losing a request.
+func (p *Port) renewing(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch current := p.Current(); {
+		case r.TLS == nil:
+		case len(r.TLS.VerifiedChains) > 0 && !current.Trusts(r.TLS.VerifiedChains, time.Now()):
+			anonymous := *r.TLS
+			anonymous.VerifiedChains, anonymous.PeerCertificates = nil, nil
+			r = r.WithContext(r.Context())
+			r.TLS = &anonymous
+			w.Header().Set("Connection", "close")
+		case r.Context().Value(credentialsKey{}) != current:
+			w.Header().Set("Connection", "close")
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// httpListener returns connections after their handshake. tls.NewListener cannot also serve plaintext, and does
+// not limit the work of handshakes.
+type httpListener struct {
+	net.Listener
+	port   *Port
+	server *http.Server
+	ready  chan accepted
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+}
+
+type accepted struct {
+	conn net.Conn
+	err  error
+}
+
+func (l *httpListener) run() {
+	for l.ctx.Err() == nil {
+		conn, err := l.Listener.Accept()
+		if err != nil {
+			l.deliver(accepted{err: err}) // the server pauses, or closes the listener
+			continue
+		}
+		l.wg.Go(func() {
+			ready, err := l.handshake(conn)
+			if err != nil && l.server.ErrorLog != nil {
+				l.server.ErrorLog.Printf("http: connection from %s refused: %v", conn.RemoteAddr(), err)
+			}
+			if err != nil || !l.deliver(accepted{conn: ready}) {
+				conn.Close()
+			}
+		})
+	}
+}
+
+func (l *httpListener) handshake(conn net.Conn) (net.Conn, error) {
+	defer context.AfterFunc(l.ctx, func() { conn.Close() })()
+	in := &incoming{Conn: conn, own: l.port.Current()}
+	ready, err := l.port.accept(in, in.own.httpConfig(), time.Now().Add(l.server.ReadHeaderTimeout))
+	if errors.Is(err, ErrPlaintext) {
+		const text = "This port requires TLS: use https://, or --ca with the penstock command.\n"
+		fmt.Fprintf(conn, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\n"+
+			"Content-Length: %d\r\n\r\n%s", len(text), text)
+	}
+	if err != nil {
+		// Closing with unread input sends a reset, which can destroy the response or the TLS alert.
+		in.CloseWrite()
+		io.CopyN(io.Discard, conn, maxHandshakeBytes)
+		return nil, err
+	}
+	return ready, conn.SetDeadline(time.Time{})
+}
+
+func (l *httpListener) deliver(a accepted) bool {
+	select {
+	case l.ready <- a:
+		return true
+	case <-l.ctx.Done():
+		return false
+	}
+}
+
+func (l *httpListener) Accept() (net.Conn, error) {
+	select {
+	case a := <-l.ready:
+		return a.conn, a.err
+	case <-l.ctx.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *httpListener) Close() error {
+	l.cancel()
+	return l.Listener.Close()
+}
