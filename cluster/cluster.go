@@ -41,6 +41,7 @@ type Cluster struct {
 	raftPort, gossipPort *peer.Listener
 	packets              net.PacketConn // UDP on the gossip port, until gossip takes it
 	keys                 *gossip.Keyring
+	endpoint             *peer.Endpoint
 	gossip               atomic.Pointer[gossip.Gossip] // nil until this node has a cluster
 	gossipWake           chan struct{}                 // gossip knows something new
 	refusals             gossipRefusals
@@ -222,9 +223,11 @@ func (c *Cluster) listen() error {
 	c.server.Handle(methodSnapRead, peer.LaneBulk, c.serveSnapRead)
 	c.server.Handle(methodLogState, peer.LaneControl, c.serveLogState)
 	c.server.Handle(methodLogRead, peer.LaneBulk, c.serveLogRead)
+	c.endpoint = peer.NewEndpoint(c.keys, c.cfg.TLS, c.logger)
+	c.wg.Go(func() { c.endpoint.Renew(c.ctx) })
 	c.client = peer.NewClient(c.dialPeer)
 	var err error
-	if c.raftPort, err = peer.Listen("raft", c.cfg.RaftAddr, c.logger, peer.Door{Keys: c.keys, Allowed: c.acceptPeer, Refused: c.refuseStranger}); err != nil {
+	if c.raftPort, err = c.endpoint.Listen("raft", c.cfg.RaftAddr, peer.Policy{Allowed: c.acceptPeer, Refused: c.refuseStranger}); err != nil {
 		return err
 	}
 	if c.raftAddr, err = c.advertised("raft", c.cfg.RaftAdvertise, c.raftPort); err != nil {
@@ -312,7 +315,7 @@ func (c *Cluster) dialNode(ctx context.Context, node string, kind peer.Kind) (ne
 	if err := c.linkUp(node); err != nil {
 		return nil, err
 	}
-	conn, err := peer.Dial(ctx, addr, c.keys, peer.Header{Kind: kind, Cluster: c.clusterID(), From: c.cfg.NodeID, To: node})
+	conn, err := c.endpoint.Dial(ctx, addr, peer.Header{Kind: kind, Cluster: c.clusterID(), From: c.cfg.NodeID, To: node})
 	if err != nil {
 		return nil, fmt.Errorf("dial node %s: %w", node, err)
 	}

@@ -63,8 +63,9 @@ type Config struct {
 	// GossipKeys (16, 24 or 32 random bytes each) are what nodes know one another by, and seal gossip: this node proves and seals with the first, and
 	// takes all. Without, which only a Single node may be, nobody is let in on either port.
 	GossipKeys [][]byte
-	NodeTold        // what this node tells of itself by gossip; texts of at most 64 bytes
-	Single     bool // a cluster of one: bootstraps itself and asks nobody
+	TLS        peer.TLS // the zero value turns TLS off
+	NodeTold            // what this node tells of itself by gossip; texts of at most 64 bytes
+	Single     bool     // a cluster of one: bootstraps itself and asks nobody
 
 	Timers        Timers
 	SnapshotBytes int64 // log bytes after which a snapshot is due; 128 MiB

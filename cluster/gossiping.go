@@ -20,7 +20,7 @@ import (
 // number for its packets.
 func (c *Cluster) listenGossip() error {
 	for try := 0; ; try++ {
-		l, err := peer.Listen("gossip", c.cfg.GossipAddr, c.logger, peer.Door{Keys: c.keys, Allowed: c.acceptGossip, Refused: c.refuseStranger})
+		l, err := c.endpoint.Listen("gossip", c.cfg.GossipAddr, peer.Policy{Allowed: c.acceptGossip, Refused: c.refuseStranger})
 		if err != nil {
 			return err
 		}
@@ -104,7 +104,7 @@ func (c *Cluster) startGossip() (*gossip.Gossip, error) {
 		},
 		Label: c.cfg.Name + "/" + cluster.String(), Keys: c.keys, Packets: packets,
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			return peer.Dial(ctx, addr, c.keys, peer.Header{Kind: peer.KindGossip, Cluster: cluster, From: c.cfg.NodeID})
+			return c.endpoint.Dial(ctx, addr, peer.Header{Kind: peer.KindGossip, Cluster: cluster, From: c.cfg.NodeID})
 		},
 		Advertise: c.gossipAdvertise, Allow: c.allowGossip, Logger: c.logger,
 		Changed: func() { broadcast.Poke(c.gossipWake) },

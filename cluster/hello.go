@@ -227,7 +227,7 @@ func (c *Cluster) ask(ctx context.Context, addr string) (a helloAnswer) {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	var conn net.Conn
-	if conn, a.err = peer.Dial(ctx, addr, c.keys, peer.Header{Kind: peer.KindHello, From: c.cfg.NodeID}); a.err != nil {
+	if conn, a.err = c.endpoint.Dial(ctx, addr, peer.Header{Kind: peer.KindHello, From: c.cfg.NodeID}); a.err != nil {
 		a.mute = errors.Is(a.err, peer.ErrSilent)
 		return a
 	}
@@ -240,6 +240,8 @@ func (c *Cluster) ask(ctx context.Context, addr string) (a helloAnswer) {
 	if a.err = writeHello(conn, c.ourHello(), c.keys); a.err != nil {
 		return a
 	}
-	a.hello, a.err = readHello(conn, c.keys)
+	if a.hello, a.err = readHello(conn, c.keys); a.err == nil {
+		a.err = peer.CheckName(conn, a.Self.ID)
+	}
 	return a
 }

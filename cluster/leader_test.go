@@ -33,7 +33,7 @@ func TestHeartbeatOfAHigherTermNeverStampsAnEntry(t *testing.T) {
 		in := n.c.instance()
 		term := in.raft.CurrentTerm()
 		stream := hraft.NewStreamLayer("n2", func(ctx context.Context, node string) (net.Conn, error) {
-			return peer.Dial(ctx, n.c.raftAddr, n.c.keys, peer.Header{Kind: peer.KindRaft, Cluster: n.c.clusterID(), From: "n2", To: "n1"})
+			return n.c.endpoint.Dial(ctx, n.c.raftAddr, peer.Header{Kind: peer.KindRaft, Cluster: n.c.clusterID(), From: "n2", To: "n1"})
 		})
 		fake := raft.NewNetworkTransport(stream, 1, 10*time.Second, io.Discard)
 		var resp raft.AppendEntriesResponse

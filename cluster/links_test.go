@@ -3,11 +3,13 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"io"
 	"net"
 	"sync"
 	"testing"
 	"time"
 
+	"penstock/cluster/gossip"
 	"penstock/cluster/peer"
 
 	"github.com/stretchr/testify/require"
@@ -29,7 +31,7 @@ func TestConnectionForAnotherNodeOrClusterIsRefused(t *testing.T) {
 		h := good
 		change(&h)
 		c := peer.NewClient(func(ctx context.Context, _ string) (net.Conn, error) {
-			return peer.Dial(ctx, n.c.raftAddr, n.c.keys, h)
+			return n.c.endpoint.Dial(ctx, n.c.raftAddr, h)
 		})
 		_, err := c.Call(within(t, 3*time.Second), peer.LaneControl, "n1", methodClock, nil)
 		if name == "" {
@@ -55,18 +57,22 @@ func TestKeysChangeUnderLoad(t *testing.T) {
 		})
 	}
 	term := leader.c.Status().Term
+	oldKey, err := gossip.NewKeyring([][]byte{testKey})
+	require.NoError(t, err)
+	old, err := peer.NewEndpoint(oldKey, peer.TLS{}, leader.c.logger).Dial(ctx, leader.c.raftAddr,
+		peer.Header{Kind: peer.KindPeer, Cluster: leader.c.clusterID(), From: "old", To: leader.id})
+	require.NoError(t, err)
+	defer old.Close()
 	for _, step := range [][][]byte{{testKey, otherKeyOfNodes}, {otherKeyOfNodes, testKey}, {otherKeyOfNodes}} {
 		for _, n := range nodes {
 			require.NoError(t, n.c.SetGossipKeys(step))
 			time.Sleep(50 * time.Millisecond)
 		}
 	}
-	time.Sleep(keyGrace + 500*time.Millisecond)
-	for _, n := range nodes {
-		for _, l := range []*peer.Listener{n.c.raftPort, n.c.gossipPort} {
-			require.Zero(t, l.DropUnheld(), "%s has a connection under the old key", n.id)
-		}
-	}
+	old.SetDeadline(time.Now().Add(time.Minute))
+	_, err = old.Read(make([]byte, 1))
+	require.ErrorIs(t, err, io.EOF, "the node closes a connection that was opened with the old key")
+	time.Sleep(time.Second) // the load goes on while the other nodes close theirs
 	stop()
 	wg.Wait()
 	require.Equal(t, term, leader.c.Status().Term, "nobody had to elect")

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strings"
@@ -43,7 +44,6 @@ var (
 	ErrNoMethod = errors.New("no such method")
 	// ErrConnClosed: the connection ended before the answer came.
 	ErrConnClosed = errors.New("connection lost")
-	errRetired    = errors.New("the connection takes no more requests")
 	errAbandoned  = errors.New("no answer yet, and another node leads")
 )
 
@@ -75,7 +75,6 @@ type Client struct {
 		dials  map[laneKey]*dialling
 		// retired ones end with their last answer.
 		retired []*peerConn
-		retires int
 	}
 }
 
@@ -154,13 +153,10 @@ func (a answer) result(node, method string) ([]byte, error) {
 func (c *Client) register(ctx context.Context, key laneKey, method string) (*peerConn, uint64, chan answer, error) {
 	for {
 		pc, err := c.conn(ctx, key)
-		if errors.Is(err, errRetired) {
-			continue
-		}
 		if err != nil {
 			return nil, 0, nil, err
 		}
-		if id, reply, err := pc.register(method); !errors.Is(err, errRetired) {
+		if id, reply, err := pc.register(method); !errors.Is(err, ErrRetired) {
 			return pc, id, reply, err
 		}
 	}
@@ -188,24 +184,23 @@ func (c *Client) conn(ctx context.Context, key laneKey) (*peerConn, error) {
 }
 
 // connect makes the connection of a lane. No request's context ends it, since others wait for it too.
-func (c *Client) connect(key laneKey, retires int) (*peerConn, error) {
+func (c *Client) connect(key laneKey) (*peerConn, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, dialWithin)
 	defer cancel()
 	conn, err := c.dial(ctx, key.node)
 	if err != nil {
 		return nil, err
 	}
-	pc := &peerConn{conn: conn, w: bufio.NewWriterSize(conn, 64<<10), done: make(chan struct{}), write: make(chan struct{}, 1)}
+	pc := &peerConn{
+		node: key.node, conn: conn, w: bufio.NewWriterSize(conn, 64<<10),
+		done: make(chan struct{}), write: make(chan struct{}, 1),
+	}
 	pc.mu.waiting = map[uint64]waitingCall{}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.closed {
 		conn.Close()
 		return nil, ErrClosed
-	}
-	if c.mu.retires != retires { // perhaps it was made with the key of before
-		conn.Close()
-		return nil, errRetired
 	}
 	c.mu.lanes[key] = pc
 	c.wg.Go(pc.read)
@@ -220,15 +215,20 @@ func (c *Client) existing(key laneKey) (*peerConn, *dialling, error) {
 		return nil, nil, ErrClosed
 	}
 	if pc := c.mu.lanes[key]; pc != nil && !pc.broken() {
-		return pc, nil, nil
+		if !Retired(pc.conn) {
+			return pc, nil, nil
+		}
+		delete(c.mu.lanes, key)
+		c.mu.retired = append(slices.DeleteFunc(c.mu.retired, (*peerConn).broken), pc)
+		pc.retire()
 	}
 	if d := c.mu.dials[key]; d != nil {
 		return nil, d, nil
 	}
-	d, retires := &dialling{done: make(chan struct{})}, c.mu.retires
+	d := &dialling{done: make(chan struct{})}
 	c.mu.dials[key] = d
 	c.wg.Go(func() {
-		d.pc, d.err = c.connect(key, retires)
+		d.pc, d.err = c.connect(key)
 		c.mu.Lock()
 		delete(c.mu.dials, key)
 		c.mu.Unlock()
@@ -237,29 +237,20 @@ func (c *Client) existing(key laneKey) (*peerConn, *dialling, error) {
 	return nil, d, nil
 }
 
-// Drop closes the connections to one peer: its address changed.
+// connsLocked returns the connections to one peer, including the retired ones.
+func (c *Client) connsLocked(node string) []*peerConn {
+	all := append(slices.Collect(maps.Values(c.mu.lanes)), c.mu.retired...)
+	return slices.DeleteFunc(all, func(pc *peerConn) bool { return pc.node != node })
+}
+
+// Drop closes the connections to a peer whose address has changed.
 func (c *Client) Drop(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for key, pc := range c.mu.lanes {
-		if key.node == node {
-			pc.conn.Close()
-			delete(c.mu.lanes, key)
-		}
+	for _, pc := range c.connsLocked(node) {
+		pc.conn.Close()
 	}
-}
-
-// Retire has each connection end once it is idle, and new requests go over new ones: the node's first key changed.
-func (c *Client) Retire() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.mu.retires++
-	for key, pc := range c.mu.lanes {
-		delete(c.mu.lanes, key)
-		c.mu.retired = append(c.mu.retired, pc)
-		pc.retire()
-	}
-	c.mu.retired = slices.DeleteFunc(c.mu.retired, (*peerConn).broken)
+	maps.DeleteFunc(c.mu.lanes, func(key laneKey, _ *peerConn) bool { return key.node == node })
 }
 
 // Close ends every connection and waits for their goroutines.
@@ -279,6 +270,7 @@ func (c *Client) Close() {
 
 // peerConn is one connection to a peer. Its reader ends when the connection breaks, and closes done.
 type peerConn struct {
+	node string
 	conn net.Conn
 	done chan struct{}
 
@@ -306,7 +298,7 @@ func (p *peerConn) register(method string) (uint64, chan answer, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.mu.retired {
-		return 0, nil, errRetired
+		return 0, nil, ErrRetired
 	}
 	if len(p.mu.waiting) >= maxPeerPending {
 		return 0, nil, ErrBusy
@@ -327,10 +319,7 @@ type waitingCall struct {
 func (c *Client) Abandon(node, method string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for key, pc := range c.mu.lanes {
-		if key.node != node {
-			continue
-		}
+	for _, pc := range c.connsLocked(node) {
 		pc.mu.Lock()
 		for id, call := range pc.mu.waiting {
 			if call.method == method {

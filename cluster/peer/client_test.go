@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -23,15 +22,15 @@ func peerPair(t *testing.T) (*Server, *Client, *Listener) {
 		}
 		return nil
 	})
-	keys := testRing(t, testKey)
-	l, err := Listen("raft", "127.0.0.1:0", slog.New(slog.DiscardHandler), Door{Keys: keys, Allowed: func(Header) error { return nil }})
+	e := plainEndpoint(t)
+	l, err := e.Listen("raft", "127.0.0.1:0", Policy{Allowed: anyHeader})
 	require.NoError(t, err)
 	l.Handle(KindPeer, s.Serve)
 	c := NewClient(func(ctx context.Context, node string) (net.Conn, error) {
 		if node != "b" {
 			return nil, errors.New("no such node")
 		}
-		return Dial(ctx, l.ln.Addr().String(), keys, Header{Kind: KindPeer, From: "a", To: node})
+		return e.Dial(ctx, l.ln.Addr().String(), Header{Kind: KindPeer, From: "a", To: node})
 	})
 	t.Cleanup(func() {
 		cancel()

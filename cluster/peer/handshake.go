@@ -1,14 +1,12 @@
 package peer
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
 	"slices"
-	"time"
 
 	"penstock/cluster/gossip"
 	"penstock/cluster/uid"
@@ -79,43 +77,31 @@ func receive(conn net.Conn, keys *gossip.Keyring, allowed func(Header) error) (H
 	return h, key, err
 }
 
-// introduce is the dialler's part. It ends with the context, or after headerDeadline.
-func introduce(ctx context.Context, conn net.Conn, keys *gossip.Keyring, h Header) error {
-	conn.SetDeadline(time.Now().Add(headerDeadline))
-	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
-	err := exchange(conn, keys, h)
-	if !stop() {
-		return fmt.Errorf("%w: %w", ErrSilent, context.Cause(ctx))
-	}
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return fmt.Errorf("%w: %w", ErrSilent, err)
-	}
-	conn.SetDeadline(time.Time{})
-	return err
-}
-
-func exchange(conn net.Conn, keys *gossip.Keyring, h Header) error {
+// introduce is the dialler's part. It returns the key that the acceptor proved.
+func introduce(conn net.Conn, keys *gossip.Keyring, h Header) ([]byte, error) {
 	ours := uid.New()
 	if _, err := conn.Write(append(h.encode(), ours[:]...)); err != nil {
-		return fmt.Errorf("write connection header: %w", err)
+		return nil, fmt.Errorf("write connection header: %w", err)
 	}
 	answer := make([]byte, nonceSize+gossip.ProofSize)
 	if _, err := io.ReadFull(conn, answer); errors.Is(err, os.ErrDeadlineExceeded) {
-		return err
+		return nil, err
 	} else if err != nil {
-		return fmt.Errorf("%w: %v", ErrUnproven, err) // no %w: an io.EOF of here says nothing of a connection that was kept
+		// Not wrapped, because callers take io.EOF for a stale pooled connection and retry.
+		return nil, fmt.Errorf("%w: %v", ErrUnproven, err)
 	}
 	theirs := answer[:nonceSize]
-	if _, err := keys.Check(signed(acceptorLabel, h, ours[:], theirs), answer[nonceSize:]); err != nil {
-		conn.Write(make([]byte, gossip.ProofSize)) // so that its log says why, too
-		return fmt.Errorf("the other node's proof: %w", err)
+	key, err := keys.Check(signed(acceptorLabel, h, ours[:], theirs), answer[nonceSize:])
+	if err != nil {
+		conn.Write(make([]byte, gossip.ProofSize)) // lets the other node log the reason, too
+		return nil, fmt.Errorf("the other node's proof: %w", err)
 	}
 	proof, err := keys.Prove(signed(diallerLabel, h, ours[:], theirs))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if _, err := conn.Write(proof); err != nil {
-		return fmt.Errorf("write proof: %w", err)
+		return nil, fmt.Errorf("write proof: %w", err)
 	}
-	return nil
+	return key, nil
 }

@@ -24,6 +24,10 @@ func testRing(t testing.TB, keys ...[]byte) *gossip.Keyring {
 	return ring
 }
 
+func plainEndpoint(t *testing.T) *Endpoint {
+	return NewEndpoint(testRing(t, testKey), TLS{}, slog.New(slog.DiscardHandler))
+}
+
 // greeted is what came of one handshake on both sides.
 type greeted struct {
 	header   Header
@@ -41,7 +45,7 @@ func greet(t *testing.T, dialler, acceptor *gossip.Keyring, h Header, allowed fu
 		far.SetDeadline(time.Now().Add(5 * time.Second))
 		g.header, _, g.accepted = receive(far, acceptor, allowed)
 	})
-	g.dialled = introduce(t.Context(), near, dialler, h)
+	_, g.dialled = introduce(near, dialler, h)
 	near.Close()
 	wg.Wait()
 	return g
@@ -118,7 +122,8 @@ func TestAProofIsGoodOnce(t *testing.T) {
 	heard := &recorder{Conn: near}
 	done := make(chan error, 1)
 	go func() { _, _, err := receive(far, keys, anyHeader); done <- err }()
-	require.NoError(t, introduce(t.Context(), heard, keys, testHeader))
+	_, err := introduce(heard, keys, testHeader)
+	require.NoError(t, err)
 	require.NoError(t, <-done)
 	said := heard.written.Bytes()
 	proof := said[len(said)-gossip.ProofSize:]
@@ -180,9 +185,9 @@ func (r *recorder) Write(b []byte) (int, error) {
 
 // A node that runs a version without proofs is refused by name of the reason, both ways.
 func TestAnotherVersionIsRefusedWithTheReason(t *testing.T) {
-	refused := make(chan error, 1)
-	l, err := Listen("raft", "127.0.0.1:0", slog.New(slog.DiscardHandler), Door{
-		Keys: testRing(t, testKey), Allowed: anyHeader, Refused: func(_ net.Addr, err error) { refused <- err }})
+	refused := make(chan string, 1)
+	l, err := plainEndpoint(t).Listen("raft", "127.0.0.1:0", Policy{
+		Allowed: anyHeader, Refused: func(reason, _ string) { refused <- reason }})
 	require.NoError(t, err)
 	defer l.Close()
 	conn, err := net.Dial("tcp", l.ln.Addr().String())
@@ -192,11 +197,12 @@ func TestAnotherVersionIsRefusedWithTheReason(t *testing.T) {
 	require.NoError(t, err)
 	_, err = conn.Write(old)
 	require.NoError(t, err)
-	require.ErrorIs(t, <-refused, ErrVersion)
+	require.Equal(t, "version", <-refused)
 
 	near, far := tcpPair(t)
 	go func() { io.ReadFull(far, make([]byte, headerFixed)); far.Close() }() // as a version 1 does
-	require.ErrorContains(t, introduce(t.Context(), near, testRing(t, testKey), testHeader), "docs/upgrade.md")
+	_, err = introduce(near, testRing(t, testKey), testHeader)
+	require.ErrorContains(t, err, "docs/upgrade.md")
 }
 
 func TestADialEndsWithItsContextWhileTheOtherSideIsSilent(t *testing.T) {
@@ -206,7 +212,7 @@ func TestADialEndsWithItsContextWhileTheOtherSideIsSilent(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	began := time.Now()
-	_, err = Dial(ctx, l.Addr().String(), testRing(t, testKey), testHeader)
+	_, err = plainEndpoint(t).Dial(ctx, l.Addr().String(), testHeader)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	require.Less(t, time.Since(began), time.Second)
 }
@@ -223,7 +229,7 @@ func TestConnectionsWithoutAKeyGiveWay(t *testing.T) {
 		from("198.51.100.7:1")
 	}
 	require.Len(t, p.silent, maxSilent)
-	require.True(t, p.seat(honest, "n1", testKey), "the oldest of all, from an address with few")
+	require.True(t, p.seat(honest, "n1"), "the oldest of all, from an address with few")
 	for range 10 * maxSilent {
 		from("[2001:db8::1]:1")
 		from("[2001:db8::2]:1") // the same machine, for all we know
@@ -234,7 +240,7 @@ func TestConnectionsWithoutAKeyGiveWay(t *testing.T) {
 	var first *place
 	for i := range maxPerPeer + 5 { // a peer's own connections of before it lost power, say
 		n := from("192.0.2.2:1")
-		require.True(t, p.seat(n, "n2", testKey))
+		require.True(t, p.seat(n, "n2"))
 		if i == 0 {
 			first = n
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"penstock/cluster/gossip"
+	"penstock/internal/certs"
 )
 
 const (
@@ -21,22 +22,24 @@ const (
 // see cluster/impatient.go.)
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
-// Door is what a listener asks of whoever comes.
-type Door struct {
-	Keys *gossip.Keyring
-	// Allowed refuses a header, before this side proves anything to whoever sent it.
+// Policy is the caller's part in admitting connections.
+type Policy struct {
+	// Allowed checks a header before this side proves its gossip key.
 	Allowed func(Header) error
-	// Refused is told of a connection without a key of ours, or of another version; nil for nobody.
-	Refused func(remote net.Addr, err error)
+	// Refused reports a connection that points to a misconfigured node. reason is "key", "tls" or "version", and
+	// why is a sentence for the operator. Anyone who reaches the port can cause calls. It may be nil.
+	Refused func(reason, why string)
 }
 
 // Listener accepts connections on one port, has each prove its key in a goroutine of its own with a deadline, and hands the connection to
 // the handler of its kind. The handler runs on that goroutine; the connection is closed when it returns.
 type Listener struct {
-	Door
-	ln     net.Listener
-	logger *slog.Logger
-	wg     sync.WaitGroup
+	policy   Policy
+	endpoint *Endpoint
+	port     *certs.Port
+	ln       net.Listener
+	logger   *slog.Logger
+	wg       sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
@@ -59,13 +62,16 @@ func (e *ListenError) Error() string {
 func (e *ListenError) Unwrap() error { return e.Err }
 
 // Listen opens a port, raft or gossip.
-func Listen(port, addr string, logger *slog.Logger, d Door) (*Listener, error) {
+func (e *Endpoint) Listen(port, addr string, policy Policy) (*Listener, error) {
 	cfg := net.ListenConfig{KeepAliveConfig: keepAlive}
 	ln, err := cfg.Listen(context.Background(), "tcp", addr)
 	if err != nil {
 		return nil, &ListenError{Port: port, Addr: addr, Err: err}
 	}
-	l := &Listener{ln: ln, Door: d, logger: logger}
+	l := &Listener{ln: ln, policy: policy, endpoint: e, port: e.tls.Raft, logger: e.logger}
+	if port == "gossip" {
+		l.port = e.tls.Gossip
+	}
 	l.mu.places = newPlaces()
 	l.mu.handlers = map[Kind]func(net.Conn, Header){}
 	l.wg.Go(l.run)
@@ -114,44 +120,48 @@ func (l *Listener) serve(p *place) {
 		defer l.mu.Unlock()
 		l.mu.places.leave(p)
 	}()
-	p.conn.SetDeadline(time.Now().Add(headerDeadline))
-	h, key, err := receive(p.conn, l.Keys, l.Allowed)
+	conn, h, err := l.endpoint.accept(p.conn, l.port, l.policy.Allowed)
 	if err != nil {
-		if l.Refused != nil && (errors.Is(err, gossip.ErrKey) || errors.Is(err, ErrVersion)) {
-			l.Refused(p.conn.RemoteAddr(), err)
-		}
+		l.report(p.conn.RemoteAddr(), err)
 		l.logger.Debug("peer connection refused", "remote", p.conn.RemoteAddr().String(), "from", h.From, "error", err)
 		return
 	}
-	p.conn.SetDeadline(time.Time{})
+	defer conn.Close()
 	l.mu.Lock()
-	seated := l.mu.places.seat(p, h.From, key)
+	seated := l.mu.places.seat(p, h.From)
 	fn := l.mu.handlers[h.Kind]
 	l.mu.Unlock()
 	if seated && fn != nil {
-		fn(p.conn, h)
+		fn(conn, h)
+	}
+}
+
+// report passes on the refusals that an operator can act on.
+func (l *Listener) report(remote net.Addr, err error) {
+	switch refused := l.policy.Refused; {
+	case refused == nil:
+	case errors.Is(err, ErrVersion):
+		refused("version", fmt.Sprintf("%s runs another version of Penstock that this node cannot talk to (%v): "+
+			"stop all nodes, then start them with one version (docs/upgrade.md)", remote, err))
+	case errors.Is(err, gossip.ErrKey):
+		refused("key", fmt.Sprintf("a connection from %s proved no gossip key of this node: "+
+			"cluster.gossip_keys must be the same on all nodes", remote))
+	case errors.Is(err, certs.ErrPlaintext), errors.Is(err, certs.ErrCertificate):
+		refused("tls", fmt.Sprintf("connection from %s: %.500v (docs/tls.md)", remote, err))
 	}
 }
 
 // Drop closes the connections of one peer.
 func (l *Listener) Drop(peer string) { l.closeThose(func(p *place) bool { return p.peer == peer }) }
 
-// DropUnheld closes the connections that proved a key which is in the ring no more.
-func (l *Listener) DropUnheld() (dropped int) {
-	return l.closeThose(func(p *place) bool { return p.peer != "" && !l.Keys.Holds(p.key) })
-}
-
-// closeThose closes the chosen connections, and tells how many there were.
-func (l *Listener) closeThose(chosen func(*place) bool) (closed int) {
+func (l *Listener) closeThose(chosen func(*place) bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, p := range l.mu.places.all() {
 		if chosen(p) {
 			p.conn.Close()
-			closed++
 		}
 	}
-	return closed
 }
 
 // Close ends every connection and waits for their goroutines.
@@ -163,18 +173,4 @@ func (l *Listener) Close() error {
 	l.closeThose(func(*place) bool { return true })
 	l.wg.Wait()
 	return err
-}
-
-// Dial opens a connection; when it returns, both sides have proved a key. It ends with the context.
-func Dial(ctx context.Context, addr string, keys *gossip.Keyring, h Header) (net.Conn, error) {
-	d := net.Dialer{Timeout: DialTimeout, KeepAliveConfig: keepAlive}
-	conn, err := d.DialContext(ctx, "tcp", addr)
-	if err != nil {
-		return nil, err
-	}
-	if err := introduce(ctx, conn, keys, h); err != nil {
-		conn.Close()
-		return nil, fmt.Errorf("dial %s: %w", addr, err)
-	}
-	return conn, nil
 }

@@ -4,6 +4,8 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+
+	"penstock/internal/certs"
 )
 
 const (
@@ -25,7 +27,6 @@ type place struct {
 	conn   net.Conn
 	source netip.Prefix
 	peer   string // "" until it has proved a key
-	key    []byte // which one
 }
 
 func newPlaces() *places {
@@ -35,7 +36,7 @@ func newPlaces() *places {
 // wait takes a new connection in. When there are too many that have proved nothing, the oldest one of the address that has the most of them ends: a peer proves
 // its key at once, so whoever waits long is none, and nobody can take the places of other addresses.
 func (p *places) wait(conn net.Conn) *place {
-	n := &place{conn: conn, source: sourceOf(conn)}
+	n := &place{conn: conn, source: certs.Source(conn)}
 	p.silent = append(p.silent, n)
 	p.sources[n.source]++
 	if len(p.silent) > maxSilent {
@@ -52,21 +53,6 @@ func (p *places) wait(conn net.Conn) *place {
 	return n
 }
 
-// sourceOf is the address that a connection comes from: of IPv6 the network, within which one machine has as many addresses as it likes.
-func sourceOf(conn net.Conn) netip.Prefix {
-	a, ok := conn.RemoteAddr().(*net.TCPAddr)
-	if !ok {
-		return netip.Prefix{}
-	}
-	ip := a.AddrPort().Addr().Unmap()
-	bits := 32
-	if ip.Is6() {
-		bits = 64
-	}
-	prefix, _ := ip.WithZone("").Prefix(bits)
-	return prefix
-}
-
 // hush takes a connection out of those that have proved nothing, if it is among them.
 func (p *places) hush(n *place) {
 	i := slices.Index(p.silent, n)
@@ -80,7 +66,7 @@ func (p *places) hush(n *place) {
 }
 
 // seat gives a connection that has proved a key its place among those of its peer; false when there is none, or it was ended meanwhile.
-func (p *places) seat(n *place, peer string, key []byte) bool {
+func (p *places) seat(n *place, peer string) bool {
 	if !slices.Contains(p.silent, n) {
 		return false
 	}
@@ -92,7 +78,7 @@ func (p *places) seat(n *place, peer string, key []byte) bool {
 	if p.proven >= maxInbound {
 		return false
 	}
-	n.peer, n.key = peer, key
+	n.peer = peer
 	p.peers[peer] = append(p.peers[peer], n)
 	p.proven++
 	return true

@@ -1,0 +1,119 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"sync"
+	"time"
+
+	"penstock/cluster/gossip"
+	"penstock/internal/certs"
+)
+
+// TLS holds the TLS side of the two ports between nodes. The zero value turns TLS off.
+type TLS struct{ Raft, Gossip *certs.Port }
+
+// Endpoint is this node's end of all connections to other nodes. It authenticates them, and renews them when keys
+// or certificates change (renew.go). It is safe for concurrent use.
+type Endpoint struct {
+	keys   *gossip.Keyring
+	tls    TLS
+	logger *slog.Logger
+
+	mu    sync.Mutex
+	links map[*link]struct{}
+}
+
+// NewEndpoint returns an endpoint. The caller runs Renew for as long as the endpoint is in use.
+func NewEndpoint(keys *gossip.Keyring, tls TLS, logger *slog.Logger) *Endpoint {
+	return &Endpoint{keys: keys, tls: tls, logger: logger, links: map[*link]struct{}{}}
+}
+
+// Dial opens a connection on which both sides have proved a gossip key. With TLS, the other side has also
+// presented the certificate of node h.To, or of any node of the cluster if h.To is empty.
+//
+// In the mode accept, Dial falls back to plaintext if the other side hangs up on the TLS handshake. It never falls
+// back after a refused certificate, so that the operator sees the mistake before switching to require.
+func (e *Endpoint) Dial(ctx context.Context, addr string, h Header) (net.Conn, error) {
+	port := e.tls.Raft
+	if h.Kind == KindHello || h.Kind == KindGossip {
+		port = e.tls.Gossip
+	}
+	conn, err := e.dial(ctx, addr, h, port)
+	if port.Mode() == certs.Accept && errors.Is(err, certs.ErrPlaintext) {
+		return e.dial(ctx, addr, h, nil)
+	}
+	return conn, err
+}
+
+func (e *Endpoint) dial(ctx context.Context, addr string, h Header, port *certs.Port) (net.Conn, error) {
+	d := net.Dialer{Timeout: DialTimeout, KeepAliveConfig: keepAlive}
+	tcp, err := d.DialContext(ctx, "tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	l := &link{Conn: tcp, tcp: tcp, endpoint: e, port: port, to: h.To, ownKey: e.keys.First()}
+	err = bounded(ctx, tcp, func() (err error) {
+		if port.Mode() != certs.Off {
+			if l.Conn, l.session, err = port.DialNode(tcp, h.To); err != nil {
+				return err
+			}
+		}
+		l.peerKey, err = introduce(l, e.keys, h)
+		return err
+	})
+	if err != nil {
+		tcp.Close()
+		return nil, fmt.Errorf("dial %s: %w", addr, err)
+	}
+	e.track(l)
+	return l, nil
+}
+
+// bounded runs a handshake until the context ends, for at most headerDeadline.
+func bounded(ctx context.Context, conn net.Conn, handshake func() error) error {
+	conn.SetDeadline(time.Now().Add(headerDeadline))
+	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
+	err := handshake()
+	if !stop() {
+		return fmt.Errorf("%w: %w", ErrSilent, context.Cause(ctx))
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return fmt.Errorf("%w: %w", ErrSilent, err)
+	}
+	conn.SetDeadline(time.Time{})
+	return err
+}
+
+// accept authenticates an incoming connection within headerDeadline.
+func (e *Endpoint) accept(tcp net.Conn, port *certs.Port, allowed func(Header) error) (l *link, h Header, err error) {
+	l = &link{tcp: tcp, endpoint: e, port: port}
+	if l.Conn, l.session, err = port.AcceptNode(tcp, time.Now().Add(headerDeadline)); err != nil {
+		return nil, h, err
+	}
+	h, l.peerKey, err = receive(l, e.keys, func(h Header) error {
+		if err := CheckName(l, h.From); err != nil {
+			return err
+		}
+		return allowed(h)
+	})
+	if err != nil {
+		return nil, h, err
+	}
+	tcp.SetDeadline(time.Time{})
+	e.track(l)
+	return l, h, nil
+}
+
+// CheckName returns certs.ErrCertificate if the other side of conn claims a node id that is not in its
+// certificate. conn must come from an Endpoint. Without TLS every claim passes.
+func CheckName(conn net.Conn, claimed string) error {
+	if s := conn.(*link).session; s != nil && s.Peer != claimed {
+		return fmt.Errorf("%w: it is for node %q, but its holder claims to be %q", certs.ErrCertificate, s.Peer, claimed)
+	}
+	return nil
+}
