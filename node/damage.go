@@ -13,7 +13,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/checkpoint"
 	"penstock/internal/spec"
-	"penstock/node/replay"
+	"penstock/node/audit"
 )
 
 // markLost: nobody knows how far the log reached. Among others that is a doubt; a cluster of one has nobody to settle it with.
@@ -80,7 +80,7 @@ func scrubEvery(d spec.Duration) time.Duration {
 // act has an act of this node's own recorded: the log of the process has it in any case.
 func (n *Node) act(action, detail string) {
 	select {
-	case n.acts <- replay.Act{Actor: "node " + n.cfg.Node.ID, Action: action, Reason: detail}:
+	case n.acts <- audit.Act{Actor: "node " + n.cfg.Node.ID, Action: action, Reason: detail}:
 	default:
 	}
 }
@@ -90,8 +90,8 @@ func (n *Node) recordActs(ctx context.Context) {
 	for {
 		select {
 		case act := <-n.acts:
-			done := func(context.Context) (result, detail string) { return fsm.AuditSuccess, act.Reason }
-			for n.replays.Audited(ctx, act, done) != nil {
+			done := func([16]byte) (result, detail string) { return fsm.AuditSuccess, act.Reason }
+			for n.audit.Do(ctx, act, done) != nil {
 				select {
 				case <-time.After(time.Second):
 				case <-ctx.Done():

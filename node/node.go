@@ -29,10 +29,11 @@ import (
 	"penstock/internal/vfs"
 	"penstock/node/access"
 	"penstock/node/api"
+	"penstock/node/audit"
 	"penstock/node/config"
+	"penstock/node/deadletter"
 	"penstock/node/logread"
 	"penstock/node/owner"
-	"penstock/node/replay"
 	"penstock/node/retention"
 	"penstock/wal"
 )
@@ -66,20 +67,21 @@ type Node struct {
 	volume      *dlq.Volume
 	clock       atomic.Pointer[cluster.Cluster] // cluster, for now: the volume is opened first and looks at the time at any moment
 	reader      *logread.Reader
-	replays     *replay.Service
+	audit       *audit.Trail
+	deadLetters *deadletter.Service
 	runners     *owner.Runners
 	placer      *owner.Placer
 	leaving     chan struct{} // closed when it drains, and is to be given nothing more
 	retention   *retention.LogKeeper
 	api         *api.API
-	acts        chan replay.Act // of this node's own, for the audit
-	removed     chan error      // what the cluster says when this node is no member any more
-	closing     atomic.Bool     // nothing is appended to the log any more
+	acts        chan audit.Act // of this node's own, for the audit
+	removed     chan error     // what the cluster says when this node is no member any more
+	closing     atomic.Bool    // nothing is appended to the log any more
 }
 
 // open opens every part. What was opened before a part failed is closed again.
 func open(cfg config.Config, opts Options) (n *Node, err error) {
-	n = &Node{cfg: cfg, running: cfg, opts: opts, log: opts.Logger, registry: newRegistry(), removed: make(chan error, 1), acts: make(chan replay.Act, 4), leaving: make(chan struct{})}
+	n = &Node{cfg: cfg, running: cfg, opts: opts, log: opts.Logger, registry: newRegistry(), removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.close())
@@ -194,7 +196,7 @@ func (n *Node) now() time.Time {
 
 // dropDeadLetters discards what the volume gives up at its bound. Nothing is appended before the service is there.
 func (n *Node) dropDeadLetters(ctx context.Context, drops []dlq.Drop) error {
-	return n.replays.Drop(ctx, drops)
+	return n.deadLetters.Drop(ctx, drops)
 }
 
 func (n *Node) openCluster() (err error) {
@@ -263,16 +265,17 @@ func (n *Node) report() json.RawMessage {
 
 func (n *Node) openRunners() {
 	sinks := emit.SinkDeps{DataDir: n.cfg.Node.DataDir, NodeID: n.cfg.Node.ID, Stdout: n.opts.Stdout}
-	n.replays = replay.New(replay.Deps{
+	n.audit = audit.New(n.cluster, n.log)
+	n.deadLetters = deadletter.New(deadletter.Deps{
 		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Volume: n.volume, Sinks: sinks,
-		Scan: time.Duration(n.cfg.DeadLetter.Scan), Logger: n.log,
+		Audit: n.audit, Scan: time.Duration(n.cfg.DeadLetter.Scan), Logger: n.log,
 	})
-	n.registry.MustRegister(replay.NewMetrics(n.machine, n.cluster.Now))
+	n.registry.MustRegister(audit.NewMetrics(n.machine, n.cluster.Now))
 	n.runners = owner.New(owner.Deps{
 		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster,
 		CaughtUp: func() bool { return n.cluster.Status().Ready },
 		Lease:    leaseOf(n.cluster), Dead: n.volume,
-		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.replays.Beside,
+		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.deadLetters.RunReplays,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
 		NextOwners: func() []string { return heirs(n.cluster, n.cfg.Node.ID) },
@@ -303,7 +306,7 @@ func (n *Node) openAPI() {
 	n.api = api.New(surfaceOf(n.cfg.Limits), api.Deps{
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
-		Operate: n.replays.Handlers(api.ActorOf), Audit: n.replays, Attempts: n.replays.Attempts,
+		Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume,
 		Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 	})
 }
@@ -372,11 +375,11 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.recordActs(ctx) })
 	wg.Go(func() { n.retention.Run(ctx) })
 	wg.Go(func() { n.reloads(ctx) })
-	keeper := &replay.Keeper{
+	keeper := &deadletter.VolumeKeeper{
 		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Volume: n.volume, Logger: n.log,
 		CaughtUp: func() bool { return n.cluster.Status().Ready },
 	}
-	mirror := &replay.Mirror{Path: filepath.Join(n.cfg.Node.DataDir, "audit.jsonl"), Machine: n.machine, Logger: n.log}
+	mirror := &audit.Mirror{Path: filepath.Join(n.cfg.Node.DataDir, "audit.jsonl"), Machine: n.machine, Logger: n.log}
 	wg.Go(func() { keeper.Run(ctx) })
 	wg.Go(func() { mirror.Run(ctx) })
 	done := make(chan struct{})

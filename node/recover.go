@@ -14,8 +14,8 @@ import (
 	"penstock/cluster"
 	"penstock/cluster/datadir"
 	"penstock/fsm"
+	"penstock/node/audit"
 	"penstock/node/config"
-	"penstock/node/replay"
 	"penstock/wal"
 )
 
@@ -230,7 +230,7 @@ func (n *Node) auditRecovery(ctx context.Context, due string) bool {
 	if err != nil {
 		n.log.Error("the report of a recovery cannot be read; its record says no more than that it was", "file", due, "error", err)
 	}
-	act := replay.Act{
+	act := audit.Act{
 		Actor: r.Actor, Action: "cluster.recover", Reason: r.Reason, RequestID: filepath.Base(strings.TrimSuffix(due, auditDue)), Targets: []string{n.cfg.Node.ID},
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -246,7 +246,7 @@ func (n *Node) auditRecovery(ctx context.Context, due string) bool {
 	if r.NewClusterID == "" {
 		result, detail = fsm.AuditUnknown, "begun "+detail+"; it was cut short, or failed"
 	}
-	if err := n.replays.Audited(ctx, act, func(context.Context) (string, string) { return result, detail }); err != nil {
+	if err := n.audit.Do(ctx, act, func([16]byte) (string, string) { return result, detail }); err != nil {
 		n.log.Warn("the record of a recovery is still due", "error", err)
 		return false
 	}

@@ -19,7 +19,7 @@ import (
 	"penstock/cluster"
 	"penstock/cluster/peer"
 	"penstock/node/access"
-	"penstock/node/replay"
+	"penstock/node/audit"
 )
 
 // trail is an Auditor that remembers.
@@ -43,11 +43,11 @@ func (tr *trail) take() []string {
 	return out
 }
 
-func (tr *trail) Audited(ctx context.Context, act replay.Act, do func(context.Context) (string, string)) error {
+func (tr *trail) Do(_ context.Context, act audit.Act, do func([16]byte) (string, string)) error {
 	if tr.fail != nil {
 		return tr.fail
 	}
-	outcome, detail := do(ctx)
+	outcome, detail := do([16]byte{1})
 	kind, _, _ := strings.Cut(detail, ":")
 	tr.add("%s %s %v %s %s", act.Actor, act.Action, act.Targets, outcome, kind)
 	if act.Reason != "" {
@@ -56,14 +56,14 @@ func (tr *trail) Audited(ctx context.Context, act replay.Act, do func(context.Co
 	return nil
 }
 
-func (tr *trail) Rejected(_ context.Context, act replay.Act, why string) {
+func (tr *trail) Reject(_ context.Context, act audit.Act, why string) {
 	tr.add("%s %s %v %s", act.Actor, act.Action, act.Targets, why)
 }
 
 // bearers are one token for each role, and one that may nothing on the channel orders.
 type bearers map[string]string
 
-// guarded is a surface with tokens, a trail, and stand-ins for the handlers of operators.
+// guarded is a surface with tokens and a trail.
 func guarded(t *testing.T) (*surface, bearers, *trail) {
 	s := newSurface(t)
 	tokens, text := bearers{}, "tokens:\n"
@@ -85,11 +85,6 @@ func guarded(t *testing.T) (*surface, bearers, *trail) {
 	require.NoError(t, err)
 	tr := &trail{}
 	s.api.deps.Access, s.api.deps.Audit = authorizer, tr
-	s.api.deps.Operate = map[string]http.HandlerFunc{}
-	for _, r := range operated {
-		s.api.deps.Operate[r.pattern] = func(w http.ResponseWriter, r *http.Request) { writeJSON(w, map[string]string{"actor": ActorOf(r)}) }
-	}
-	s.api.handler = s.api.routes()
 	return s, tokens, tr
 }
 
@@ -234,7 +229,7 @@ func TestWithoutTokensPrivilegedRoutesAnswerOnLoopbackOnly(t *testing.T) {
 	for _, from := range []string{"127.0.0.1:99", "[::1]:99", "[::ffff:127.0.0.1]:99"} {
 		s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"none"}`, "RemoteAddr: "+from).ok(nil)
 		s.call("POST", "/v1/cluster/members", `{"id":"n3"}`, "RemoteAddr: "+from).ok(nil)
-		s.call("POST", "/v1/dlq/replay", `{}`, "RemoteAddr: "+from).ok(nil)
+		s.call("POST", "/v1/dlq/replay", `{"ids":["x"]}`, "RemoteAddr: "+from).ok(nil)
 	}
 }
 
@@ -368,25 +363,14 @@ func TestEveryAnswerHasARequestID(t *testing.T) {
 // A panic is a bug: it is answered, counted and logged, and does not pass for a lost connection.
 func TestAPanicIsAnsweredAndCounted(t *testing.T) {
 	s, tokens, _ := guarded(t)
-	s.api.deps.Operate["GET /v1/audit"] = func(http.ResponseWriter, *http.Request) { panic("invariant") }
-	s.api.deps.Operate["POST /v1/dlq/replay"] = s.api.deps.Operate["GET /v1/audit"]
-	s.api.handler = s.api.routes()
+	s.stub("GET /v1/audit", func(http.ResponseWriter, *http.Request) { panic("invariant") })
+	s.stub("POST /v1/dlq/replay", func(http.ResponseWriter, *http.Request) { panic("invariant") })
 	as := "Authorization: Bearer " + tokens["operator"]
 	require.Empty(t, s.call("GET", "/v1/audit", "", as).problem(500, "internal").Committed)
 	require.Equal(t, "unknown", s.call("POST", "/v1/dlq/replay", "{}", as).problem(500, "internal").Committed)
 	require.Contains(t, s.call("GET", "/metrics", "", as).body, "penstock_node_panics_total 2")
-	s.api.deps.Operate["GET /v1/audit"] = func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
-	s.api.handler = s.api.routes()
+	s.stub("GET /v1/audit", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	require.PanicsWithValue(t, http.ErrAbortHandler, func() { s.call("GET", "/v1/audit", "", as) })
-}
-
-func TestARouteThatDeclaresNoRoleDoesNotStart(t *testing.T) {
-	s, _, _ := guarded(t)
-	s.api.deps.Operate["GET /v1/secret"] = func(http.ResponseWriter, *http.Request) {}
-	require.PanicsWithValue(t, "api: a route that declares no role: GET /v1/secret", func() { s.api.routes() })
-	delete(s.api.deps.Operate, "GET /v1/secret")
-	delete(s.api.deps.Operate, "GET /v1/audit")
-	require.Panics(t, func() { s.api.routes() })
 }
 
 // A token that is removed while its request waits gets nothing of what comes then.

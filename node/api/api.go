@@ -11,19 +11,20 @@ import (
 	"log/slog"
 	"net/http"
 	"runtime"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
 
 	"penstock/cluster"
+	"penstock/dlq"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/node/access"
+	"penstock/node/audit"
+	"penstock/node/deadletter"
 	"penstock/node/logread"
-	"penstock/node/replay"
 	"penstock/wal"
 )
 
@@ -48,6 +49,12 @@ type Cluster interface {
 	Stands(ctx context.Context, change, id string) (bool, error)
 }
 
+// Auditor records operators' acts. See audit.Trail.
+type Auditor interface {
+	Do(ctx context.Context, act audit.Act, do func(intent [16]byte) (result, detail string)) error
+	Reject(ctx context.Context, act audit.Act, why string)
+}
+
 // LogStats is what the surface shows of the log.
 type LogStats interface {
 	FirstIndex() (uint64, error)
@@ -67,7 +74,7 @@ type Config struct {
 	InFlightBytes int64
 }
 
-// Deps are the parts the surface shows. All but Operate and Audit are required.
+// Deps are the parts the surface shows. All are required.
 type Deps struct {
 	NodeID  string
 	Access  *access.Authorizer
@@ -76,11 +83,10 @@ type Deps struct {
 	Reader  *logread.Reader
 	Log     LogStats
 	Ready   func() error
-	// Operate brings the handlers of replay, discard, pause and audit, by the patterns of the route table. ActorOf says who asks.
-	Operate map[string]http.HandlerFunc
 	Audit   Auditor
-	// Attempts gives those that are known of an open dead letter; nil: they are not shown.
-	Attempts func(ctx context.Context, d fsm.DeadLetter) []replay.Attempt
+
+	DeadLetters *deadletter.Service
+	Volume      *dlq.Volume
 	// OpenMetrics: /metrics asks for no token.
 	OpenMetrics bool
 	Gatherer    prometheus.Gatherer
@@ -90,20 +96,14 @@ type Deps struct {
 
 // API answers requests. It is safe for concurrent use.
 type API struct {
-	cfg     atomic.Pointer[Config]
-	deps    Deps
+	*backend
 	admit   *admission
 	cores   *cores.Cores  // for whatever takes a core some time
 	pages   *cores.Places // in memory
-	drain   drainState
-	metrics *metrics
 	answers *rate.Limiter // of lines about answers that went wrong
-	schemas schemas
-	handler http.Handler
+	mux     *http.ServeMux
 	longest time.Duration // Longest when the server was made
 }
-
-func (a *API) config() *Config { return a.cfg.Load() }
 
 // SetConfig changes the bounds of a running surface.
 func (a *API) SetConfig(cfg Config) {
@@ -119,18 +119,13 @@ func (a *API) Longest() time.Duration { return a.config().Timeout + maxTailWait 
 func New(cfg Config, deps Deps) *API {
 	admit, places := newAdmission(cfg.InFlight, cfg.InFlightBytes), cores.New(runtime.GOMAXPROCS(0))
 	a := &API{
-		deps: deps, admit: admit, answers: rate.NewLimiter(5, 20),
-		cores: places, pages: cores.NewPlaces(maxPages, maxPages/2), metrics: newMetrics(deps.Metrics, admit, places),
+		backend: &backend{deps: deps, metrics: newMetrics(deps.Metrics, admit, places)},
+		admit:   admit, answers: rate.NewLimiter(5, 20),
+		cores: places, pages: cores.NewPlaces(maxPages, maxPages/2),
 	}
 	a.cfg.Store(&cfg)
 	a.longest = a.Longest()
 	a.drain.init()
-	a.handler = a.routes()
+	a.mux = a.newMux(a.table())
 	return a
-}
-
-// ServeHTTP implements http.Handler.
-func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	defer a.drain.run()()
-	a.handler.ServeHTTP(w, r)
 }

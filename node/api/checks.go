@@ -71,7 +71,7 @@ func withoutID(events []event.Event) (made []int) {
 // validate holds the events against the channel's spec, and gives those that came without an id, which made lists, the one that
 // id_from derives. poison marks those that on_invalid: poison keeps all the same; nil when there are none. It may be called again
 // for the same events under a newer spec.
-func (a *API) validate(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, made []int) (poison []bool, prob *problem) {
+func (a ingestAPI) validate(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, made []int) (poison []bool, prob *problem) {
 	schema, err := a.schemas.of(ch)
 	if err != nil { // made by a node of another version
 		return nil, newProblem(http.StatusInternalServerError, kindInternal, "the channel's schema cannot be used", err.Error()).notCommitted()

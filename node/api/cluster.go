@@ -1,13 +1,13 @@
 package api
 
 import (
-	"errors"
-	"io"
 	"net/http"
 
 	"penstock/cluster"
-	"penstock/internal/strictjson"
 )
+
+// clusterAPI serves the routes about the cluster: status, members, health and the audit trail.
+type clusterAPI struct{ *backend }
 
 type clusterAnswer struct {
 	ClusterID    string `json:"cluster_id"`
@@ -89,7 +89,7 @@ type outsiderAnswer struct {
 	toldAnswer
 }
 
-func (a *API) clusterStatus(w http.ResponseWriter, r *http.Request) {
+func (a clusterAPI) clusterStatus(r *http.Request) (any, *problem) {
 	s := a.deps.Cluster.Status()
 	first, _ := a.deps.Log.FirstIndex()
 	last, _ := a.deps.Log.LastIndex()
@@ -114,7 +114,7 @@ func (a *API) clusterStatus(w http.ResponseWriter, r *http.Request) {
 			ID: o.ID, Raft: o.RaftAddr, HTTP: o.HTTPAddr, Health: string(o.Health), WasMember: o.Was, toldAnswer: toldOf(o.NodeTold),
 		})
 	}
-	writeJSON(w, out)
+	return out, nil
 }
 
 func memberOf(m cluster.Member, last uint64) memberAnswer {
@@ -130,30 +130,9 @@ func memberOf(m cluster.Member, last uint64) memberAnswer {
 }
 
 // snapshot takes one now, on this node.
-func (a *API) snapshot(w http.ResponseWriter, r *http.Request) {
+func (a clusterAPI) snapshot(r *http.Request) (any, *problem) {
 	if err := a.deps.Cluster.TakeSnapshot(); err != nil {
-		newProblem(http.StatusConflict, kindConflict, "no snapshot taken", err.Error()).write(w)
-		return
+		return nil, newProblem(http.StatusConflict, kindConflict, "no snapshot taken", err.Error())
 	}
-	writeJSON(w, map[string]string{"status": "ok"})
-}
-
-// readJSON reads a small strict JSON body, which the route table bounds; an empty one leaves v as it is.
-func readJSON(r *http.Request, v any) *problem {
-	b, err := io.ReadAll(r.Body)
-	if err != nil {
-		return bodyProblem(err).notCommitted()
-	}
-	if err := strictjson.Decode(b, v); err != nil {
-		return badJSON(err)
-	}
-	return nil
-}
-
-func badJSON(err error) *problem {
-	p := badRequest("the body is no request: " + err.Error()).notCommitted()
-	if e := new(strictjson.Error); errors.As(err, &e) {
-		p.Line, p.Column, p.Byte = e.Line, e.Column, &e.Byte
-	}
-	return p
+	return map[string]string{"status": "ok"}, nil
 }

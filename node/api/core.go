@@ -44,8 +44,8 @@ func (o *offCore) Write(p []byte) (int, error) {
 	return written + n, err
 }
 
-// place waits for the request's place on a core, before an answer is made that may take a while.
-func (a *API) place(ctx context.Context) *problem {
+// waitForCore waits for the request's place on a core, before an answer is made that may take a while.
+func waitForCore(ctx context.Context) *problem {
 	if err := cores.Step(ctx); err != nil {
 		return busy(err)
 	}
@@ -65,7 +65,7 @@ func (a *API) whole(make http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.requestContext(r)
 		defer cancel()
-		if prob := a.place(ctx); prob != nil {
+		if prob := waitForCore(ctx); prob != nil {
 			prob.write(w)
 			return
 		}

@@ -13,6 +13,9 @@ import (
 	"penstock/node/logread"
 )
 
+// deadLetterAPI lists, exports, replays and discards dead letters.
+type deadLetterAPI struct{ *backend }
+
 const (
 	// maxDeadLetters bounds one listing.
 	maxDeadLetters = 1000
@@ -75,25 +78,22 @@ func deadLetterOf(d fsm.DeadLetter) deadLetterAnswer {
 }
 
 // listDeadLetters shows what the replicated state holds: the same on every node, without payloads.
-func (a *API) listDeadLetters(w http.ResponseWriter, r *http.Request) {
+func (a deadLetterAPI) listDeadLetters(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		prob.write(w)
-		return
+		return nil, prob
 	}
 	q := r.URL.Query()
 	query := fsm.LetterQuery{Channel: q.Get("channel"), Emitter: q.Get("emitter"), State: q.Get("state"), Limit: maxDeadLetters}
 	if after := q.Get("after"); after != "" {
 		c := &query.After
 		if n, err := fmt.Sscanf(after, "%d.%d.%d", &c.ChannelIndex, &c.EmitterIndex, &c.Seq); n != 3 || err != nil {
-			badRequest(fmt.Sprintf("after %.64q: want what next said", after)).write(w)
-			return
+			return nil, badRequest(fmt.Sprintf("after %.64q: want what next said", after))
 		}
 	}
-	if prob := a.place(ctx); prob != nil {
-		prob.write(w)
-		return
+	if prob := waitForCore(ctx); prob != nil {
+		return nil, prob
 	}
 	page, next, more := a.deps.Machine.DeadLetterPage(query)
 	out := []deadLetterAnswer{}
@@ -107,11 +107,11 @@ func (a *API) listDeadLetters(w http.ResponseWriter, r *http.Request) {
 	if more {
 		answer["next"] = fmt.Sprintf("%d.%d.%d", next.ChannelIndex, next.EmitterIndex, next.Seq)
 	}
-	writeJSON(w, answer)
+	return answer, nil
 }
 
 // nameEvents fills in which event each dead letter is of, as far as that many bytes of payload and the request's deadline reach.
-func (a *API) nameEvents(ctx context.Context, page []fsm.DeadLetter, out []deadLetterAnswer, left int) {
+func (a deadLetterAPI) nameEvents(ctx context.Context, page []fsm.DeadLetter, out []deadLetterAnswer, left int) {
 	opened := map[*logread.Batch]bool{}
 	for i, d := range page {
 		if cores.Step(ctx) != nil {
@@ -134,43 +134,40 @@ func (a *API) nameEvents(ctx context.Context, page []fsm.DeadLetter, out []deadL
 	}
 }
 
-func (a *API) getDeadLetter(w http.ResponseWriter, r *http.Request) {
+func (a deadLetterAPI) getDeadLetter(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		prob.write(w)
-		return
+		return nil, prob
 	}
 	switch l := a.deps.Machine.FindLetter(r.PathValue("id")); {
 	case l.Open:
-		writeJSON(w, a.withEvent(r, l.Letter))
+		return a.withEvent(r, l.Letter), nil
 	case l.Closed:
 		out := resolvedAnswer{ID: r.PathValue("id"), Position: l.Position, State: l.Result.String(), ResolvedAt: stampText(l.At)}
 		if e, ok := a.deps.Machine.Emitter(l.EmitterRef); ok {
 			out.Channel, out.Emitter = e.Channel, e.Emitter
 		}
-		writeJSON(w, out)
+		return out, nil
 	default:
-		newProblem(http.StatusNotFound, kindNotFound, "no such dead letter", "it is unknown, or was resolved too long ago").write(w)
+		return nil, newProblem(http.StatusNotFound, kindNotFound, "no such dead letter", "it is unknown, or was resolved too long ago")
 	}
 }
 
 // withEvent names the event of a dead letter, too. Where the event cannot be read, what the state knows is said all the same.
-func (a *API) withEvent(r *http.Request, d fsm.DeadLetter) deadLetterAnswer {
+func (a deadLetterAPI) withEvent(r *http.Request, d fsm.DeadLetter) deadLetterAnswer {
 	out := deadLetterOf(d)
-	if a.deps.Attempts != nil {
-		mayRead := a.mayConsume(r, d.Channel)
-		for _, t := range a.deps.Attempts(r.Context(), d) {
-			f := failureAnswer{At: stampText(t.At.UnixNano()), Class: t.Class, Status: t.Status, Error: t.Error}
-			if mayRead {
-				f.Response = strings.ToValidUTF8(string(t.Response), "\uFFFD")
-			}
-			out.Failures = append(out.Failures, f)
+	mayRead := a.mayConsume(r, d.Channel)
+	for _, t := range a.deps.DeadLetters.Attempts(r.Context(), d) {
+		f := failureAnswer{At: stampText(t.At.UnixNano()), Class: t.Class, Status: t.Status, Error: t.Error}
+		if mayRead {
+			f.Response = strings.ToValidUTF8(string(t.Response), "\uFFFD")
 		}
+		out.Failures = append(out.Failures, f)
 	}
 	ch, ok := a.deps.Machine.ChannelByIndex(d.ChannelIndex)
 	f := found{channel: ch, pos: d.Position}
-	if !ok || a.read(&f) != nil || !f.readable {
+	if !ok || f.read(a.deps.Reader) != nil || !f.readable {
 		return out
 	}
 	out.EventID, out.EventSource = f.event.ID, f.event.Source
@@ -182,7 +179,7 @@ func (a *API) withEvent(r *http.Request, d fsm.DeadLetter) deadLetterAnswer {
 
 // causeOfPoison holds an event that was kept as poison against the channel's spec once more: the log keeps that it was invalid, not why.
 // What is wrong with its data may quote them, so it is for those who may read them.
-func (a *API) causeOfPoison(r *http.Request, ch fsm.ChannelInfo, e event.Event) string {
+func (a deadLetterAPI) causeOfPoison(r *http.Request, ch fsm.ChannelInfo, e event.Event) string {
 	schema, err := a.schemas.of(ch)
 	if err != nil {
 		return "the channel's schema cannot be used: " + err.Error()
@@ -203,7 +200,7 @@ func (a *API) causeOfPoison(r *http.Request, ch fsm.ChannelInfo, e event.Event) 
 	return field + ": " + reason
 }
 
-func (a *API) mayConsume(r *http.Request, channel string) bool {
+func (a deadLetterAPI) mayConsume(r *http.Request, channel string) bool {
 	actor, err := a.deps.Access.Identify(r)
 	return err == nil && a.deps.Access.Allow(actor, consumes, channel) == nil
 }

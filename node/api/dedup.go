@@ -1,6 +1,8 @@
 package api
 
 import (
+	"cmp"
+	"context"
 	"net/http"
 	"time"
 
@@ -38,42 +40,43 @@ func channelDedupOf(c fsm.ChannelInfo) channelDedup {
 	}
 }
 
-type boundRequest struct {
-	Bound spec.Size `json:"bound"`
-}
-
-// boundDedup changes the bound on the memory of producer ids, on every node.
-func (a *API) boundDedup(w http.ResponseWriter, r *http.Request) {
-	var req boundRequest
-	if prob := readJSON(r, &req); prob != nil {
-		prob.write(w)
-		return
-	}
-	// The command must not get into the log before every member knows it.
-	if a.deps.Machine.Feature() < fsm.FeatureDedupBound {
-		newProblem(http.StatusConflict, kindConflict, "bound not changed", "a member may run a release that does not know this bound").notCommitted().write(w)
-		return
-	}
+// boundDedup changes the cluster's limit on the memory for producer ids.
+func (a clusterAPI) boundDedup(r *http.Request) (any, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	answer, err := a.deps.Cluster.Propose(ctx, command.Encode(command.DedupBound{Bytes: uint64(req.Bound)}))
-	if err != nil {
-		a.proposeProblem(err, 0).write(w)
-		return
+	var req struct {
+		Bound spec.Size `json:"bound"`
 	}
-	result, err := command.DecodePlainResult(answer)
-	switch {
-	case err != nil:
-		a.unknown(err, 0).write(w)
+	act := actOf(r, "cluster.dedup", r.URL.Query().Get("reason"))
+	if prob := cmp.Or(readJSON(r, &req), checkReason(act.Reason, maxActReason)); prob != nil {
+		return nil, a.reject(ctx, act, prob)
+	}
+	if prob := a.readIndex(ctx); prob != nil {
+		return nil, prob
+	}
+	if now := a.deps.Machine.Dedup(); req.Bound > 0 && now.Bound == uint64(req.Bound) {
+		return dedupOf(now), nil
+	}
+	prob := a.audited(ctx, act, req.Bound.String(), func() *problem { return a.commitBound(ctx, req.Bound) })
+	return dedupOf(a.deps.Machine.Dedup()), prob
+}
+
+func (a clusterAPI) commitBound(ctx context.Context, bound spec.Size) *problem {
+	// The command must not enter the log before every member can apply it.
+	if a.deps.Machine.Feature() < fsm.FeatureDedupBound {
+		return newProblem(http.StatusConflict, kindConflict, "bound not changed",
+			"a member may run a release that does not know this bound").notCommitted()
+	}
+	switch result, prob := a.commitPlain(ctx, command.DedupBound{Bytes: uint64(bound)}); {
+	case prob != nil:
+		return prob
 	case result.Status == command.Malformed:
-		badRequest("bound: " + result.Message).notCommitted().write(w)
+		return badRequest("bound: " + result.Message).notCommitted()
 	case result.Status != command.OK:
-		newProblem(http.StatusConflict, kindConflict, "bound not changed", result.Message).notCommitted().write(w)
-	default:
-		_ = a.readIndex(ctx) // it is committed either way
-		tell(w, req.Bound.String())
-		writeJSON(w, dedupOf(a.deps.Machine.Dedup()))
+		return newProblem(http.StatusConflict, kindConflict, "bound not changed", result.Message).notCommitted()
 	}
+	_ = a.readIndex(ctx) // the change is committed even if this fails
+	return nil
 }
 
 // fullDetail says which bound a refused batch met.

@@ -148,7 +148,7 @@ func (a *API) accepted(h http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		defer a.drain.leave()
-		timeout, err := a.timeout(r)
+		timeout, err := timeoutOf(r, a.config().Timeout)
 		if err != nil {
 			badRequest(err.Error()).notCommitted().write(w)
 			return

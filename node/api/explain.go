@@ -13,6 +13,9 @@ import (
 	"penstock/node/logread"
 )
 
+// explainAPI finds an event by its id and describes its deliveries.
+type explainAPI struct{ *backend }
+
 // maxExplained bounds how many events one answer explains: the same id may stand in several channels and sources.
 const maxExplained = 20
 
@@ -47,26 +50,23 @@ type found struct {
 
 // explain tells where one event is. Within the dedup window the replicated table knows; past it, and for ids the server
 // made, the readable log is scanned, newest first, within the request's deadline.
-func (a *API) explain(w http.ResponseWriter, r *http.Request) {
+func (a explainAPI) explain(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	id, source := r.PathValue("id"), r.URL.Query().Get("source")
 	if id == "" {
-		badRequest("the id of the event is missing").write(w)
-		return
+		return nil, badRequest("the id of the event is missing")
 	}
 	if prob := a.fresh(ctx, r); prob != nil {
-		prob.write(w)
-		return
+		return nil, prob
 	}
-	if prob := a.place(ctx); prob != nil {
-		prob.write(w)
-		return
+	if prob := waitForCore(ctx); prob != nil {
+		return nil, prob
 	}
 	events, complete, err := a.locate(ctx, id, source)
 	switch {
 	case err != nil:
-		readProblem(err).write(w)
+		return nil, readProblem(err)
 	case len(events) > 0:
 		out := explainAnswer{Incomplete: !complete}
 		for _, f := range events {
@@ -74,17 +74,17 @@ func (a *API) explain(w http.ResponseWriter, r *http.Request) {
 			e.Deliveries = a.explainDeliveries(ctx, f)
 			out.Events = append(out.Events, e)
 		}
-		writeJSON(w, out)
+		return out, nil
 	case !complete:
-		newProblem(http.StatusServiceUnavailable, kindOverloaded, "scan not finished",
-			"the readable log is too long to scan within the deadline, or an entry of it is lost, and what was looked at does not hold the event").write(w)
+		return nil, newProblem(http.StatusServiceUnavailable, kindOverloaded, "scan not finished",
+			"the readable log is too long to scan within the deadline, or an entry of it is lost, and what was looked at does not hold the event")
 	default:
-		newProblem(http.StatusNotFound, kindNotFound, "no such event", fmt.Sprintf("no channel holds an event %.128q that can still be read (those of an Idempotency-Key K are K/0, K/1, …)", id)).write(w)
+		return nil, newProblem(http.StatusNotFound, kindNotFound, "no such event", fmt.Sprintf("no channel holds an event %.128q that can still be read (those of an Idempotency-Key K are K/0, K/1, …)", id))
 	}
 }
 
 // locate finds the events with the id. complete is false when the deadline came first.
-func (a *API) locate(ctx context.Context, id, source string) (out []found, complete bool, err error) {
+func (a explainAPI) locate(ctx context.Context, id, source string) (out []found, complete bool, err error) {
 	hash := event.IDHashOf(id)
 	for _, l := range a.deps.Machine.Lookup(hash) {
 		if len(out) == maxExplained {
@@ -95,7 +95,7 @@ func (a *API) locate(ctx context.Context, id, source string) (out []found, compl
 			continue
 		}
 		f := found{channel: ch, pos: l.Position, seq: l.Seq}
-		if err := a.read(&f); err != nil {
+		if err := f.read(a.deps.Reader); err != nil {
 			return nil, false, err
 		}
 		if f.readable && (f.event.ID != id || source != "" && f.event.Source != source) {
@@ -110,8 +110,8 @@ func (a *API) locate(ctx context.Context, id, source string) (out []found, compl
 }
 
 // read fills in the event at f's position; an event the log no longer holds leaves f not readable.
-func (a *API) read(f *found) error {
-	it, err := a.deps.Reader.At(f.channel.Index, f.pos)
+func (f *found) read(log *logread.Reader) error {
+	it, err := log.At(f.channel.Index, f.pos)
 	var gone *logread.GoneError
 	var lost *logread.LostError
 	if errors.As(err, &gone) || errors.As(err, &lost) {
@@ -133,7 +133,7 @@ type tip struct {
 }
 
 // tips are those of all channels by creation index, and the highest of their applied indexes.
-func (a *API) tips() (byIndex map[uint64]*tip, newest uint64) {
+func (a explainAPI) tips() (byIndex map[uint64]*tip, newest uint64) {
 	byIndex = make(map[uint64]*tip)
 	for _, ch := range a.deps.Machine.Channels() {
 		if b, ok := a.deps.Machine.LedgerOf(ch.Name); ok {
@@ -147,7 +147,7 @@ func (a *API) tips() (byIndex map[uint64]*tip, newest uint64) {
 // scanFor reads the readable log once, backward: what was sent last is asked for most, and counting down from a channel's
 // tip numbers its events wherever the log begins. It ends with ctx, after maxExplained events, or before an entry that is lost: nobody knows how
 // far to count down for that one.
-func (a *API) scanFor(ctx context.Context, hash uint64, id, source string) (out []found, complete bool, err error) {
+func (a explainAPI) scanFor(ctx context.Context, hash uint64, id, source string) (out []found, complete bool, err error) {
 	tips, index := a.tips()
 	first, err := a.deps.Reader.First()
 	if err != nil {
@@ -201,7 +201,7 @@ func (a *API) scanFor(ctx context.Context, hash uint64, id, source string) (out 
 }
 
 // scanCarried looks among the events that were carried, whose positions lie below the readable log.
-func (a *API) scanCarried(ctx context.Context, tips map[uint64]*tip, out []found, first uint64, id, source string) ([]found, bool, error) {
+func (a explainAPI) scanCarried(ctx context.Context, tips map[uint64]*tip, out []found, first uint64, id, source string) ([]found, bool, error) {
 	for _, t := range tips {
 		for seq := uint64(0); ; {
 			run, ok := a.deps.Machine.Carried(t.channel.Index, seq)

@@ -43,7 +43,7 @@ type resolved struct {
 	done  bool
 }
 
-func (a *API) explainDeliveries(ctx context.Context, f found) []deliveryExplained {
+func (a explainAPI) explainDeliveries(ctx context.Context, f found) []deliveryExplained {
 	out := []deliveryExplained{}
 	for _, em := range a.deps.Machine.Emitters() {
 		if em.ChannelIndex == f.channel.Index {
@@ -64,7 +64,7 @@ func (a *API) explainDeliveries(ctx context.Context, f found) []deliveryExplaine
 // stateResolved is the state of a delivery as long as no more is known than that it is over.
 const stateResolved = "resolved"
 
-func (a *API) explainDelivery(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
+func (a explainAPI) explainDelivery(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
 	switch {
 	case f.seq <= em.StartSeq:
 		d.State, d.Next = "not-started", "nothing: the emitter started behind this event"
@@ -76,7 +76,7 @@ func (a *API) explainDelivery(ctx context.Context, f found, em fsm.EmitterInfo, 
 	}
 }
 
-func (a *API) explainDead(f found, em fsm.EmitterInfo, d *deliveryExplained) bool {
+func (a explainAPI) explainDead(f found, em fsm.EmitterInfo, d *deliveryExplained) bool {
 	l, ok := a.deps.Machine.DeadLetterOf(em.EmitterRef, f.seq)
 	if !ok {
 		return false
@@ -95,7 +95,7 @@ func (a *API) explainDead(f found, em fsm.EmitterInfo, d *deliveryExplained) boo
 	return true
 }
 
-func (a *API) explainPending(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
+func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
 	d.State = "pending"
 	run, closed := a.deps.Machine.CompactionOf(em.EmitterRef, f.seq)
 	if !closed {
@@ -133,7 +133,7 @@ func (a *API) explainPending(ctx context.Context, f found, em fsm.EmitterInfo, d
 
 // explainRetry says when the owner tries again, reckoned as the owner does. Only the owner knows what may put it off: a
 // Retry-After of the destination, an open breaker, and whether slots are free.
-func (a *API) explainRetry(f found, em fsm.EmitterInfo, run fsm.Compaction, r fsm.RetryInfo, d *deliveryExplained) {
+func (a explainAPI) explainRetry(f found, em fsm.EmitterInfo, run fsm.Compaction, r fsm.RetryInfo, d *deliveryExplained) {
 	tried := emit.Tried{
 		Attempts: r.Attempts, FirstFailed: time.Unix(0, r.FirstFailed), LastFailed: time.Unix(0, r.LastFailed), Class: r.Class,
 	}
@@ -163,7 +163,7 @@ func (a *API) explainRetry(f found, em fsm.EmitterInfo, run fsm.Compaction, r fs
 
 // explainResolved finds outcomes in the log, in one pass from the event on: once a delivery is resolved the state machine
 // keeps only the count.
-func (a *API) explainResolved(ctx context.Context, f found, open []*resolved) {
+func (a explainAPI) explainResolved(ctx context.Context, f found, open []*resolved) {
 	applied, _ := a.deps.Machine.Applied()
 	first, err := a.deps.Reader.First()
 	if err != nil {
@@ -190,7 +190,7 @@ func (a *API) explainResolved(ctx context.Context, f found, open []*resolved) {
 }
 
 // outcomesIn takes what one command says about the deliveries and returns how many it settled.
-func (a *API) outcomesIn(ctx context.Context, c []byte, seq uint64, open []*resolved) (settled int) {
+func (a explainAPI) outcomesIn(ctx context.Context, c []byte, seq uint64, open []*resolved) (settled int) {
 	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes && kind != command.KindAssign {
 		return 0
 	}
@@ -238,7 +238,7 @@ func (r *resolved) outcome(cmd command.Outcomes, seq uint64) (command.Outcome, b
 
 // explainOutcome takes one outcome. final is false when others may follow: failed attempts before the end, and what became
 // of a dead letter after it.
-func (a *API) explainOutcome(ctx context.Context, o command.Outcome, seq uint64, em fsm.EmitterInfo, d *deliveryExplained) (final bool) {
+func (a explainAPI) explainOutcome(ctx context.Context, o command.Outcome, seq uint64, em fsm.EmitterInfo, d *deliveryExplained) (final bool) {
 	d.Attempts += o.Attempts
 	d.LastAttempt, d.LastStatus, d.LastReason = stampText(o.At), int(o.Status), o.Reason
 	switch o.Kind {
@@ -265,7 +265,7 @@ func (a *API) explainOutcome(ctx context.Context, o command.Outcome, seq uint64,
 }
 
 // compactionID reads the positions of a compaction's ends from the log.
-func (a *API) compactionID(ctx context.Context, em fsm.EmitterInfo, first, last uint64) (string, error) {
+func (a explainAPI) compactionID(ctx context.Context, em fsm.EmitterInfo, first, last uint64) (string, error) {
 	applied, _ := a.deps.Machine.Applied()
 	var from, to event.Position
 	err := a.deps.Reader.Numbered(ctx, em.ChannelIndex, first, applied, nil, func(n logread.Numbered) bool {

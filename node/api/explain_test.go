@@ -119,7 +119,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	require.NotEmpty(t, list.DeadLetters[0].EventSource)
 	page, _, _ := s.Machine.DeadLetterPage(fsm.LetterQuery{Limit: 2})
 	out := make([]deadLetterAnswer, len(page))
-	s.api.nameEvents(t.Context(), page, out, 1)
+	deadLetterAPI{s.api.backend}.nameEvents(t.Context(), page, out, 1)
 	require.Empty(t, out[0].EventID, "no more is decompressed than the bound allows")
 	s.get("/v1/dlq?state=poison&channel=orders&emitter=billing").ok(&list)
 	require.Len(t, list.DeadLetters, 1)

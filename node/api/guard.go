@@ -1,56 +1,25 @@
 package api
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
 	"net/http"
 	"net/url"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
-
 	"penstock/cluster/peer"
-	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/node/access"
-	"penstock/node/replay"
+	"penstock/node/audit"
 )
-
-// requestHeader carries the id by which a request is found in the log and in the audit trail.
-const requestHeader = "X-Request-Id"
-
-// identified gives each request an id, the client's own when it is short and plain, and says it in the answer and the log.
-func (a *API) identified(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		id := r.Header.Get(requestHeader)
-		if !plainID(id) {
-			id = uuid.NewString()
-			r.Header.Set(requestHeader, id)
-		}
-		w.Header().Set(requestHeader, id)
-		next.ServeHTTP(w, r)
-	})
-}
-
-func plainID(id string) bool {
-	return id != "" && len(id) <= 128 && !strings.ContainsFunc(id, func(c rune) bool { return c <= ' ' || c > '~' })
-}
 
 // guard is everything between a route and its handler, in this order: who asks and whether they may, what they ask, how much.
 // Nothing of the body is read, and no place among those that are bounded is taken, before it is known who asks.
 func (a *API) guard(r route) http.Handler {
 	handle := r.handle
-	if r.audit != nil {
-		handle = a.audited(r, handle)
-	}
 	if r.change {
 		handle = a.accepted(handle)
 	}
@@ -134,8 +103,8 @@ func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor acce
 		unauthorized("this route needs " + r.need.String() + ": Authorization: Bearer TOKEN").write(w)
 		return
 	}
-	if r.action != "" && a.deps.Audit != nil && actor.Token != "" {
-		a.deps.Audit.Rejected(q.Context(), replay.Act{Actor: actor.Name, Action: r.action, RequestID: q.Header.Get(requestHeader), Targets: targetsOf(q, nil)}, "forbidden")
+	if r.action != "" && actor.Token != "" {
+		a.deps.Audit.Reject(q.Context(), audit.Act{Actor: actor.Name, Action: r.action, RequestID: q.Header.Get(requestHeader), Targets: pathTargets(q)}, "forbidden")
 	}
 	newProblem(http.StatusForbidden, kindForbidden, "not allowed", err.Error()).notCommitted().write(w)
 }
@@ -211,137 +180,3 @@ func (a *API) bound(w http.ResponseWriter, q *http.Request, r route) {
 // hasBody tells whether there is anything to set a deadline for. Behind a request without a body the server reads on at once, to see whether the client
 // is still there, and would take the deadline for its end: every later request of the connection would come with a context that is over.
 func hasBody(q *http.Request) bool { return q.ContentLength != 0 }
-
-// Auditor keeps the trail of operators' acts; *replay.Service is one.
-type Auditor interface {
-	// Audited commits the intent, then calls do, then commits the outcome that do returns. After an error do was not called.
-	Audited(ctx context.Context, act replay.Act, do func(ctx context.Context) (result, detail string)) error
-	// Rejected leaves a record of an act that was refused; a flood of them is not recorded.
-	Rejected(ctx context.Context, act replay.Act, why string)
-}
-
-// audited does an act between its intent and its outcome (P9), unless it is settled that it changes nothing. The outcome is read off the answer that
-// the handler gives.
-func (a *API) audited(r route, handle http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, q *http.Request) {
-		if a.deps.Audit == nil || q.URL.Query().Get("dry_run") == "1" { // which is no act
-			handle(w, q)
-			return
-		}
-		body, err := io.ReadAll(q.Body)
-		if err != nil {
-			bodyProblem(err).notCommitted().write(w)
-			return
-		}
-		q.Body = io.NopCloser(bytes.NewReader(body))
-		act := replay.Act{
-			Actor: ActorOf(q), Action: r.action, RequestID: q.Header.Get(requestHeader), Targets: targetsOf(q, body), Reason: q.URL.Query().Get("reason"),
-		}
-		if len(act.Reason) > maxActReason {
-			badRequest(fmt.Sprintf("reason: want at most %d bytes", maxActReason)).notCommitted().write(w)
-			return
-		}
-		if q.URL.Query().Get("discard") == "1" {
-			act.Reason = "discarding: " + act.Reason
-		}
-		ctx, cancel := a.changeContext(q)
-		defer cancel()
-		if answered, refusal := r.audit(ctx, w, q, body); answered {
-			if refusal != "" {
-				a.deps.Audit.Rejected(ctx, act, refusal)
-			}
-			return
-		}
-		err = a.deps.Audit.Audited(ctx, act, func(ctx context.Context) (result, detail string) {
-			rec := &outcomeRecorder{ResponseWriter: w}
-			handle(rec, q)
-			return rec.outcome()
-		})
-		if err != nil {
-			a.proposeProblem(err, 0).write(w)
-		}
-	}
-}
-
-// targetsOf names what an act is about: the channel, emitter or node of its path, or of its body.
-func targetsOf(q *http.Request, body []byte) []string {
-	var named struct{ ID, To string }
-	_ = json.Unmarshal(body, &named) // the handler says what is wrong with it
-	channel := q.PathValue("channel")
-	if emitter := q.PathValue("emitter"); emitter != "" {
-		channel += "/" + emitter
-	}
-	var out []string
-	for _, t := range []string{channel, q.PathValue("id"), named.ID, named.To} {
-		if t != "" {
-			out = append(out, t[:min(len(t), 256)])
-		}
-	}
-	return out
-}
-
-// outcomeRecorder keeps what an answer says of the act it answers.
-type outcomeRecorder struct {
-	http.ResponseWriter
-	status int
-	said   *problem
-	did    string
-}
-
-// Unwrap lets http.ResponseController reach the connection.
-func (o *outcomeRecorder) Unwrap() http.ResponseWriter { return o.ResponseWriter }
-
-func (o *outcomeRecorder) WriteHeader(status int) {
-	o.status = status
-	o.ResponseWriter.WriteHeader(status)
-}
-
-func (o *outcomeRecorder) note(p *problem) { o.said = p }
-
-// tell puts into the trail what an act that succeeded came to.
-func tell(w http.ResponseWriter, did string) {
-	if rec, ok := w.(*outcomeRecorder); ok {
-		rec.did = did
-	}
-}
-
-func (o *outcomeRecorder) outcome() (result, detail string) {
-	if o.said == nil {
-		return fsm.AuditSuccess, o.did
-	}
-	detail = strings.TrimPrefix(o.said.Type, problemPrefix) + ": " + o.said.Detail
-	if o.said.Committed == "unknown" {
-		return fsm.AuditUnknown, detail
-	}
-	return fsm.AuditFailure, detail
-}
-
-// recovered answers a request whose handler panicked, and makes sure that it is seen: a broken invariant must not pass for a lost
-// connection.
-func (a *API) recovered(w http.ResponseWriter, q *http.Request, route string) {
-	p := recover()
-	if p == nil {
-		return
-	}
-	if p == http.ErrAbortHandler { //nolint:errorlint // net/http compares it so, too
-		panic(p)
-	}
-	a.metrics.panics.Inc()
-	a.deps.Logger.Error("a handler panicked: this is a bug", "route", route, "request", q.Header.Get(requestHeader), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-	prob := newProblem(http.StatusInternalServerError, kindInternal, "internal error", "a bug; the log has it under this request id")
-	if q.Method != http.MethodGet && q.Method != http.MethodHead {
-		prob.Committed = "unknown"
-	}
-	closeUnread(w, q)
-	prob.write(w)
-}
-
-// logged is one line for each answer that the operator of the node may have to do something about, and for every one at debug.
-func (a *API) logged(q *http.Request, route string, status int, took time.Duration) {
-	level := slog.LevelDebug
-	if status >= 500 && status != http.StatusServiceUnavailable && a.answers.Allow() {
-		level = slog.LevelWarn
-	}
-	a.deps.Logger.Log(q.Context(), level, "answered", "route", route, "status", status, "took", took.Round(time.Microsecond).String(),
-		"request", q.Header.Get(requestHeader), "remote", q.RemoteAddr)
-}

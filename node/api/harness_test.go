@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,9 +16,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"penstock/dlq"
 	"penstock/event"
 	"penstock/internal/spec"
+	"penstock/internal/vfs/memfs"
 	"penstock/node/access"
+	"penstock/node/audit"
+	"penstock/node/deadletter"
 	"penstock/node/internal/testbed"
 	"penstock/node/logread"
 )
@@ -29,6 +34,8 @@ type surface struct {
 	*testbed.Bed
 	t   testing.TB
 	api *API
+
+	routes []route // with stubs
 }
 
 var errNotReady = errors.New("catching up")
@@ -47,11 +54,26 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*Config)) *surface {
 	registry := prometheus.NewRegistry()
 	open, err := access.Open("", nil)
 	require.NoError(t, err)
+	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, volume.Close()) })
+	log := slog.New(slog.DiscardHandler)
+	auditor := audit.New(b, log)
+	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: auditor, Volume: volume, Logger: log})
 	return &surface{Bed: b, t: t, api: New(cfg, Deps{
-		NodeID: "n1", Access: open,
+		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume,
 		Cluster: b, Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Log: b.Log,
 		Ready: func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),
 	})}
+}
+
+// stub replaces the handler of a route.
+func (s *surface) stub(pattern string, h http.HandlerFunc) {
+	if s.routes == nil {
+		s.routes = s.api.table()
+	}
+	s.routes[slices.IndexFunc(s.routes, func(r route) bool { return r.pattern == pattern })].handle = h
+	s.api.mux = s.api.newMux(s.routes)
 }
 
 func orders() spec.Channel {

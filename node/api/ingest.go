@@ -15,6 +15,12 @@ import (
 	"penstock/fsm/command"
 )
 
+// ingestAPI accepts events.
+type ingestAPI struct {
+	*backend
+	admit *admission
+}
+
 // staleSpecRetries bounds how often a batch is validated anew because the channel changed under it.
 const staleSpecRetries = 3
 
@@ -40,7 +46,7 @@ type eventAnswer struct {
 }
 
 // ingest takes the events of one request: all or nothing, answered 200 only once they are fsynced on a majority (P1).
-func (a *API) ingest(w http.ResponseWriter, r *http.Request) {
+func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	if !a.admit.enter() {
 		a.overloaded().write(w)
 		return
@@ -57,26 +63,13 @@ func (a *API) ingest(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, answer)
 }
 
-func (a *API) overloaded() *problem {
+func (a ingestAPI) overloaded() *problem {
 	return newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded",
 		fmt.Sprintf("%d requests or %d body bytes are under way", a.config().InFlight, a.config().InFlightBytes)).notCommitted()
 }
 
-// timeout is how long the request may take, its body included.
-func (a *API) timeout(r *http.Request) (time.Duration, error) {
-	s := r.URL.Query().Get("timeout")
-	if s == "" {
-		return a.config().Timeout, nil
-	}
-	d, err := time.ParseDuration(s)
-	if err != nil || d <= 0 {
-		return 0, fmt.Errorf("timeout %q: want a duration with a unit, as 2s", s)
-	}
-	return min(d, a.config().Timeout), nil
-}
-
 // accept reads the events and commits them. held is what admission counts for the body.
-func (a *API) accept(ctx context.Context, w http.ResponseWriter, r *http.Request, held *room) (*ingestAnswer, *problem) {
+func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Request, held *room) (*ingestAnswer, *problem) {
 	offset, err := offsetOf(r)
 	if err != nil {
 		return nil, badRequest(err.Error()).notCommitted()
@@ -139,7 +132,7 @@ func bytesOf(events []event.Event) (n int64) {
 }
 
 // parse reads the body. A drain, a client that sends too slowly, or want of room, ends it.
-func (a *API) parse(ctx context.Context, w http.ResponseWriter, r *http.Request, ch fsm.ChannelInfo, held *room) ([]event.Event, *problem) {
+func (a ingestAPI) parse(ctx context.Context, w http.ResponseWriter, r *http.Request, ch fsm.ChannelInfo, held *room) ([]event.Event, *problem) {
 	events, err := event.ParseHTTP(r.Header, countedBody{r.Body, ctx, held}, a.config().Limits, event.Defaults{
 		Source: ch.Spec.Source, Type: ch.Spec.Type, IDFromData: len(ch.Spec.IDFrom) > 0,
 	}, newID)
@@ -162,7 +155,7 @@ func (a *API) parse(ctx context.Context, w http.ResponseWriter, r *http.Request,
 
 func newID() string { return uuid.Must(uuid.NewV7()).String() }
 
-func (a *API) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, poison []bool) (command.BatchResult, *problem) {
+func (a ingestAPI) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, poison []bool) (command.BatchResult, *problem) {
 	var none command.BatchResult
 	key, ok := a.deps.Machine.HashKey()
 	if !ok {
@@ -184,7 +177,7 @@ func (a *API) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offs
 	return result, nil
 }
 
-func (a *API) answer(r *http.Request, result command.BatchResult, events []event.Event) (*ingestAnswer, *problem) {
+func (a ingestAPI) answer(r *http.Request, result command.BatchResult, events []event.Event) (*ingestAnswer, *problem) {
 	switch result.Status {
 	case command.OK:
 	case command.NoSuchChannel:
@@ -238,7 +231,7 @@ func detail(result command.BatchResult, events []event.Event) []eventAnswer {
 //
 // A disk that is nearly full, and a log at its bound, refuse too, before the log can fail: outcomes and what Raft needs still
 // fit then.
-func (a *API) room(ch fsm.ChannelInfo) *problem {
+func (a ingestAPI) room(ch fsm.ChannelInfo) *problem {
 	stats, full := a.deps.Log.Stats(), ""
 	switch {
 	case stats.LowWater:
@@ -292,3 +285,21 @@ func offsetOf(r *http.Request) (*event.Offset, error) {
 
 // maxSourceBytes bounds the name of a source and of a partition.
 const maxSourceBytes = 256
+
+// sameOffset tells whether a request without events, with a source offset or none, leaves things as they are: an offset never goes down.
+func (a ingestAPI) sameOffset(ctx context.Context, channel string, o *event.Offset) (bool, *problem) {
+	if o == nil {
+		return true, nil
+	}
+	stands := func() bool {
+		have, ok := a.deps.Machine.Offset(channel, o.Source, o.Partition)
+		return ok && have.Merge(o.SourceOffset) == have
+	}
+	if !stands() {
+		return false, nil
+	}
+	if _, prob := a.refreshed(ctx, channel); prob != nil { // it may be the offset of a channel that is gone
+		return false, prob
+	}
+	return stands(), nil
+}

@@ -29,23 +29,20 @@ type ledgerRow struct {
 }
 
 // ledger shows the balance. It is read under one lock of the state machine, so it is of one applied index (I5).
-func (a *API) ledger(w http.ResponseWriter, r *http.Request) {
+func (a channelAPI) ledger(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		prob.write(w)
-		return
+		return nil, prob
 	}
 	ch, prob := a.shown(ctx, r)
 	if prob != nil {
-		prob.write(w)
-		return
+		return nil, prob
 	}
 	applied := a.deps.Cluster.Applied() // before the ledger is read: it holds all up to here, or more
 	l, ok := a.deps.Machine.LedgerOf(ch.Name)
 	if !ok || !a.there(ch.Index) {
-		deleted().write(w)
-		return
+		return nil, deleted()
 	}
 	out := ledgerAnswer{Channel: ch.Name, AppliedIndex: max(l.AppliedIndex, applied), Accepted: l.Accepted, Duplicates: l.Duplicates, Balanced: true, Emitters: []ledgerRow{}}
 	for _, e := range l.Rows {
@@ -57,5 +54,5 @@ func (a *API) ledger(w http.ResponseWriter, r *http.Request) {
 		out.Balanced = out.Balanced && row.Balanced
 		out.Emitters = append(out.Emitters, row)
 	}
-	writeJSON(w, out)
+	return out, nil
 }

@@ -1,10 +1,6 @@
 package api
 
 import (
-	"net/http"
-	"strconv"
-	"time"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/internal/cores"
@@ -64,60 +60,3 @@ func (m *metrics) refused(known bool) {
 	}
 	m.refusals.WithLabelValues(reason).Inc()
 }
-
-func (a *API) instrument(mux *http.ServeMux) http.Handler {
-	m := a.metrics
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		unrouted, route := mux.Handler(r)
-		start := time.Now()
-		rec := &statusRecorder{ResponseWriter: w, status: http.StatusOK}
-		if route == "" {
-			route = "other"
-			noRoute(rec, r, unrouted)
-		} else {
-			func() {
-				defer a.recovered(rec, r, route)
-				mux.ServeHTTP(rec, r)
-			}()
-		}
-		took := time.Since(start)
-		m.requests.WithLabelValues(route, strconv.Itoa(rec.status)).Inc()
-		m.seconds.WithLabelValues(route).Observe(took.Seconds())
-		a.logged(r, route, rec.status, took)
-	})
-}
-
-// noRoute answers a request that no route takes: 405 where the path exists with another method, else 404.
-func noRoute(w http.ResponseWriter, r *http.Request, fallback http.Handler) {
-	probe := &statusProbe{header: make(http.Header)}
-	fallback.ServeHTTP(probe, r)
-	if probe.status == http.StatusMethodNotAllowed {
-		w.Header().Set("Allow", probe.header.Get("Allow"))
-		newProblem(http.StatusMethodNotAllowed, kindBadRequest, "method not allowed", "allowed: "+probe.header.Get("Allow")).write(w)
-		return
-	}
-	newProblem(http.StatusNotFound, kindNotFound, "no such route", "see docs/api.md for the routes").write(w)
-}
-
-// statusProbe takes an answer's status and headers and throws its body away.
-type statusProbe struct {
-	header http.Header
-	status int
-}
-
-func (p *statusProbe) Header() http.Header         { return p.header }
-func (p *statusProbe) Write(b []byte) (int, error) { return len(b), nil }
-func (p *statusProbe) WriteHeader(code int)        { p.status = code }
-
-type statusRecorder struct {
-	http.ResponseWriter
-	status int
-}
-
-func (s *statusRecorder) WriteHeader(code int) {
-	s.status = code
-	s.ResponseWriter.WriteHeader(code)
-}
-
-// Unwrap lets http.ResponseController reach the connection.
-func (s *statusRecorder) Unwrap() http.ResponseWriter { return s.ResponseWriter }

@@ -25,55 +25,47 @@ func offsetAnswerOf(o event.Offset) offsetAnswer {
 	}
 }
 
-func (a *API) offsets(w http.ResponseWriter, r *http.Request) {
+func (a channelAPI) offsets(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		prob.write(w)
-		return
+		return nil, prob
 	}
 	ch, prob := a.shown(ctx, r)
 	if prob != nil {
-		prob.write(w)
-		return
+		return nil, prob
 	}
-	if prob := a.place(ctx); prob != nil {
-		prob.write(w)
-		return
+	if prob := waitForCore(ctx); prob != nil {
+		return nil, prob
 	}
 	out := []offsetAnswer{}
 	for _, o := range a.deps.Machine.Offsets(ch.Name) {
 		out = append(out, offsetAnswerOf(event.Offset{Source: o.Source, Partition: o.Partition, SourceOffset: o.Offset}))
 	}
 	if !a.there(ch.Index) {
-		deleted().write(w)
-		return
+		return nil, deleted()
 	}
-	writeJSON(w, map[string]any{"offsets": out})
+	return map[string]any{"offsets": out}, nil
 }
 
 // offset answers 404 when nothing was committed for the source: absent is never 0.
-func (a *API) offset(w http.ResponseWriter, r *http.Request) {
+func (a channelAPI) offset(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		prob.write(w)
-		return
+		return nil, prob
 	}
 	ch, prob := a.shown(ctx, r)
 	if prob != nil {
-		prob.write(w)
-		return
+		return nil, prob
 	}
 	source, partition := r.PathValue("source"), r.PathValue("partition")
 	o, ok := a.deps.Machine.Offset(ch.Name, source, partition)
 	if !a.there(ch.Index) { // "nothing was committed" would be said of another channel
-		deleted().write(w)
-		return
+		return nil, deleted()
 	}
 	if !ok {
-		newProblem(http.StatusNotFound, kindNotFound, "no offset", fmt.Sprintf("nothing was committed for source %.128q, partition %.128q", source, partition)).write(w)
-		return
+		return nil, newProblem(http.StatusNotFound, kindNotFound, "no offset", fmt.Sprintf("nothing was committed for source %.128q, partition %.128q", source, partition))
 	}
-	writeJSON(w, offsetAnswerOf(event.Offset{Source: source, Partition: partition, SourceOffset: o}))
+	return offsetAnswerOf(event.Offset{Source: source, Partition: partition, SourceOffset: o}), nil
 }

@@ -1,11 +1,15 @@
 package api
 
 import (
-	"errors"
-	"maps"
+	"fmt"
+	"log/slog"
 	"net/http"
-	"slices"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"time"
 
+	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"penstock/node/access"
@@ -22,10 +26,8 @@ type route struct {
 	body int64
 	// change: it may change something, so it is answered before the node stops, and not begun once the node is stopping.
 	change bool
-	// action is its name in the audit trail, also of a refusal. audit: its intent and outcome are recorded here, not by the handler, unless this
-	// settles that nothing changes.
+	// action is its name in the audit trail, also of a refusal.
 	action string
-	audit  settled
 	// stream: its answer may take as long as its client goes on reading it.
 	stream bool
 	handle http.HandlerFunc
@@ -53,91 +55,162 @@ const (
 
 // table is the whole public surface (docs/api.md, docs/access.md).
 func (a *API) table() []route {
-	own := []route{
-		{pattern: "POST /v1/channels/{channel}/events", need: produces, query: q("source", "partition", "offset", "detail", "timeout"), body: eventsBody, change: true, handle: a.ingest},
-		{pattern: "GET /v1/channels/{channel}/events", need: consumes, query: q("from", "limit", "wait"), handle: a.tail},
-		{pattern: "GET /v1/channels/{channel}/ledger", need: views, query: q("stale"), handle: a.ledger},
-		{pattern: "GET /v1/channels/{channel}/offsets", need: follows, query: q("stale"), handle: a.offsets},
-		{pattern: "GET /v1/channels/{channel}/offsets/{source}/{partition}", need: follows, query: q("stale"), handle: a.offset},
-		{pattern: "GET /v1/channels", need: views, query: q("stale"), handle: a.listChannels},
-		{pattern: "GET /v1/channels/{channel}", need: views, query: q("stale"), handle: a.getChannel},
-		{pattern: "PUT /v1/channels/{channel}", need: administs, query: q("discard", "dry_run", "reason", "timeout"), body: maxSpecBytes, change: true, action: "channel.put", audit: a.sameChannel, handle: a.putChannel},
-		{pattern: "DELETE /v1/channels/{channel}", need: administs, query: q("discard", "reason", "timeout"), change: true, action: "channel.delete", audit: a.noChannel, handle: a.deleteChannel},
-		{pattern: "GET /v1/events/{id...}", need: views, query: q("source", "stale"), handle: a.explain},
-		{pattern: "GET /v1/dlq", need: views, query: q("channel", "emitter", "state", "after", "events", "stale"), handle: a.listDeadLetters},
-		{pattern: "GET /v1/dlq/{id}", need: views, query: q("stale"), handle: a.getDeadLetter},
-		{pattern: "GET /v1/cluster", need: views, query: q(), handle: a.clusterStatus},
-		{pattern: "POST /v1/cluster/members", need: administs, query: q("timeout"), body: maxSmallBody, change: true, action: "cluster.join", handle: a.addMember},
-		{pattern: "DELETE /v1/cluster/members/{id}", need: administs, query: q("timeout", "force", "reason"), change: true, action: "cluster.remove", handle: a.removeMember},
-		{pattern: "POST /v1/cluster/members/{id}/demote", need: administs, query: q("timeout"), body: maxSmallBody, change: true, action: "cluster.demote", handle: a.demoteMember},
-		{pattern: "POST /v1/cluster/transfer", need: administs, query: q("timeout"), body: maxSmallBody, change: true, action: "cluster.transfer", handle: a.transfer},
-		{pattern: "POST /v1/cluster/snapshot", need: administs, query: q("timeout"), change: true, action: "cluster.snapshot", handle: a.snapshot},
-		{pattern: "PUT /v1/cluster/dedup", need: bounds, query: q("reason", "timeout"), body: maxSmallBody, change: true, action: "cluster.dedup", audit: a.sameBound, handle: a.boundDedup},
-		{pattern: "GET /healthz", need: everybody, handle: a.healthz},
-		{pattern: "GET /readyz", need: everybody, handle: a.readyz},
-	}
-	metrics := route{pattern: "GET /metrics", need: views, handle: a.whole(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{}))}
+	ingest, tail, explain := ingestAPI{a.backend, a.admit}, tailAPI{a.backend, a.pages}, explainAPI{a.backend}
+	channels, letters, nodes := channelAPI{a.backend}, deadLetterAPI{a.backend}, clusterAPI{a.backend}
+	scrapes := views
 	if a.deps.OpenMetrics {
-		metrics.need = everybody
+		scrapes = everybody
 	}
-	return append(append(own, metrics), a.operateRoutes()...)
-}
-
-// operated are the routes whose handlers another part brings (Deps.Operate), declared here with all the others.
-var operated = []route{
-	{pattern: "POST /v1/dlq/replay", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "dlq.replay"},
-	{pattern: "POST /v1/dlq/discard", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "dlq.discard"},
-	{pattern: "GET /v1/dlq/export", need: exports, query: q("channel", "emitter", "state"), stream: true},
-	{pattern: "POST /v1/emitters/{channel}/{emitter}/pause", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "emitter.pause"},
-	{pattern: "POST /v1/emitters/{channel}/{emitter}/resume", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "emitter.resume"},
-	{pattern: "GET /v1/audit", need: audits, query: q("after", "limit", "order", "open", "action", "stale")},
-}
-
-// operateRoutes gives the declared routes their handlers. One without the other is a mistake of the program.
-func (a *API) operateRoutes() (out []route) {
-	if a.deps.Operate == nil {
-		return nil
+	return []route{
+		{pattern: "POST /v1/channels/{channel}/events", need: produces, query: q("source", "partition", "offset", "detail", "timeout"), body: eventsBody, change: true, handle: ingest.ingest},
+		{pattern: "GET /v1/channels/{channel}/events", need: consumes, query: q("from", "limit", "wait"), handle: tail.tail},
+		{pattern: "GET /v1/channels/{channel}/ledger", need: views, query: q("stale"), handle: asJSON(channels.ledger)},
+		{pattern: "GET /v1/channels/{channel}/offsets", need: follows, query: q("stale"), handle: asJSON(channels.offsets)},
+		{pattern: "GET /v1/channels/{channel}/offsets/{source}/{partition}", need: follows, query: q("stale"), handle: asJSON(channels.offset)},
+		{pattern: "GET /v1/channels", need: views, query: q("stale"), handle: asJSON(channels.listChannels)},
+		{pattern: "GET /v1/channels/{channel}", need: views, query: q("stale"), handle: asJSON(channels.getChannel)},
+		{pattern: "PUT /v1/channels/{channel}", need: administs, query: q("discard", "dry_run", "reason", "timeout"), body: maxSpecBytes, change: true, action: "channel.put", handle: asJSON(channels.putChannel)},
+		{pattern: "DELETE /v1/channels/{channel}", need: administs, query: q("discard", "reason", "timeout"), change: true, action: "channel.delete", handle: asJSON(channels.deleteChannel)},
+		{pattern: "GET /v1/events/{id...}", need: views, query: q("source", "stale"), handle: asJSON(explain.explain)},
+		{pattern: "GET /v1/dlq", need: views, query: q("channel", "emitter", "state", "after", "events", "stale"), handle: asJSON(letters.listDeadLetters)},
+		{pattern: "GET /v1/dlq/{id}", need: views, query: q("stale"), handle: asJSON(letters.getDeadLetter)},
+		{pattern: "GET /v1/cluster", need: views, query: q(), handle: asJSON(nodes.clusterStatus)},
+		{pattern: "POST /v1/cluster/members", need: administs, query: q("timeout"), body: maxSmallBody, change: true, action: "cluster.join", handle: asJSON(nodes.addMember)},
+		{pattern: "DELETE /v1/cluster/members/{id}", need: administs, query: q("timeout", "force", "reason"), change: true, action: "cluster.remove", handle: asJSON(nodes.removeMember)},
+		{pattern: "POST /v1/cluster/members/{id}/demote", need: administs, query: q("timeout"), body: maxSmallBody, change: true, action: "cluster.demote", handle: asJSON(nodes.demoteMember)},
+		{pattern: "POST /v1/cluster/transfer", need: administs, query: q("timeout"), body: maxSmallBody, change: true, action: "cluster.transfer", handle: asJSON(nodes.transfer)},
+		{pattern: "POST /v1/cluster/snapshot", need: administs, query: q("timeout"), change: true, action: "cluster.snapshot", handle: asJSON(nodes.snapshot)},
+		{pattern: "PUT /v1/cluster/dedup", need: bounds, query: q("reason", "timeout"), body: maxSmallBody, change: true, action: "cluster.dedup", handle: asJSON(nodes.boundDedup)},
+		{pattern: "GET /healthz", need: everybody, handle: asJSON(nodes.healthz)},
+		{pattern: "GET /readyz", need: everybody, handle: asJSON(nodes.readyz)},
+		{pattern: "GET /metrics", need: scrapes, handle: a.whole(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{}))},
+		{pattern: "POST /v1/dlq/replay", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "dlq.replay", handle: asJSON(letters.replay)},
+		{pattern: "POST /v1/dlq/discard", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "dlq.discard", handle: asJSON(letters.discard)},
+		{pattern: "GET /v1/dlq/export", need: exports, query: q("channel", "emitter", "state"), stream: true, handle: letters.export},
+		{pattern: "POST /v1/emitters/{channel}/{emitter}/pause", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "emitter.pause", handle: asJSON(channels.pause)},
+		{pattern: "POST /v1/emitters/{channel}/{emitter}/resume", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "emitter.resume", handle: asJSON(channels.resume)},
+		{pattern: "GET /v1/audit", need: audits, query: q("after", "limit", "order", "open", "action", "stale"), handle: asJSON(nodes.listAudit)},
 	}
-	handlers := maps.Clone(a.deps.Operate)
-	for _, r := range operated {
-		h, ok := handlers[r.pattern]
-		if !ok {
-			panic("api: no handler of " + r.pattern)
-		}
-		delete(handlers, r.pattern)
-		r.handle = h
-		out = append(out, r)
-	}
-	if len(handlers) > 0 {
-		panic("api: a route that declares no role: " + slices.Sorted(maps.Keys(handlers))[0])
-	}
-	return out
 }
 
 // q is a list of known parameters, which an empty one is too.
 func q(names ...string) []string { return append([]string{}, names...) }
 
-func (a *API) routes() http.Handler {
+func (a *API) newMux(routes []route) *http.ServeMux {
 	mux := http.NewServeMux()
-	for _, r := range a.table() {
+	for _, r := range routes {
 		mux.Handle(r.pattern, a.guard(r))
 	}
-	return a.identified(a.instrument(mux))
+	return mux
 }
 
-func (a *API) healthz(w http.ResponseWriter, r *http.Request) {
-	writeJSON(w, map[string]string{"status": "ok", "node_id": a.deps.NodeID})
-}
-
-// readyz is 200 only when this node has caught up and can answer requests, its drain has not begun, and a leader is known.
-func (a *API) readyz(w http.ResponseWriter, r *http.Request) {
-	err := a.deps.Ready()
-	if a.drain.draining() {
-		err = errors.New("shutting down")
+// ServeHTTP gives the request an id, passes it through guard to its handler, and records metrics.
+func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	defer a.drain.run()()
+	if !plainID(r.Header.Get(requestHeader)) {
+		r.Header.Set(requestHeader, uuid.NewString())
 	}
-	if err != nil {
-		newProblem(http.StatusServiceUnavailable, kindNotReady, "not ready", err.Error()).write(w)
+	w.Header().Set(requestHeader, r.Header.Get(requestHeader))
+	start, rec := time.Now(), &statusRecorder{ResponseWriter: w, status: http.StatusOK}
+	route := a.dispatch(rec, r)
+	took := time.Since(start)
+	a.metrics.requests.WithLabelValues(route, strconv.Itoa(rec.status)).Inc()
+	a.metrics.seconds.WithLabelValues(route).Observe(took.Seconds())
+	a.logged(r, route, rec.status, took)
+}
+
+// dispatch serves the request and returns the label of its route.
+func (a *API) dispatch(w http.ResponseWriter, r *http.Request) (route string) {
+	fallback, route := a.mux.Handler(r)
+	if route == "" {
+		noRoute(w, r, fallback)
+		return "other"
+	}
+	defer a.recovered(w, r, route)
+	a.mux.ServeHTTP(w, r)
+	return route
+}
+
+// asJSON adapts a handler that returns its answer. If it returns a problem, the answer is ignored.
+func asJSON(handle func(*http.Request) (any, *problem)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		answer, prob := handle(r)
+		if prob != nil {
+			prob.write(w)
+			return
+		}
+		writeJSON(w, answer)
+	}
+}
+
+// requestHeader carries the id by which a request is found in the log and in the audit trail.
+const requestHeader = "X-Request-Id"
+
+func plainID(id string) bool {
+	return id != "" && len(id) <= 128 && !strings.ContainsFunc(id, func(c rune) bool { return c <= ' ' || c > '~' })
+}
+
+// recovered answers a request whose handler panicked, and makes sure that it is seen: a broken invariant must not pass for a lost
+// connection.
+func (a *API) recovered(w http.ResponseWriter, q *http.Request, route string) {
+	p := recover()
+	if p == nil {
 		return
 	}
-	writeJSON(w, map[string]string{"status": "ready", "node_id": a.deps.NodeID})
+	if p == http.ErrAbortHandler { //nolint:errorlint // net/http compares it so, too
+		panic(p)
+	}
+	a.metrics.panics.Inc()
+	a.deps.Logger.Error("a handler panicked: this is a bug", "route", route, "request", q.Header.Get(requestHeader), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+	prob := newProblem(http.StatusInternalServerError, kindInternal, "internal error", "a bug; the log has it under this request id")
+	if q.Method != http.MethodGet && q.Method != http.MethodHead {
+		prob.Committed = "unknown"
+	}
+	closeUnread(w, q)
+	prob.write(w)
 }
+
+// logged is one line for each answer that the operator of the node may have to do something about, and for every one at debug.
+func (a *API) logged(q *http.Request, route string, status int, took time.Duration) {
+	level := slog.LevelDebug
+	if status >= 500 && status != http.StatusServiceUnavailable && a.answers.Allow() {
+		level = slog.LevelWarn
+	}
+	a.deps.Logger.Log(q.Context(), level, "answered", "route", route, "status", status, "took", took.Round(time.Microsecond).String(),
+		"request", q.Header.Get(requestHeader), "remote", q.RemoteAddr)
+}
+
+// noRoute answers a request that no route takes: 405 where the path exists with another method, else 404.
+func noRoute(w http.ResponseWriter, r *http.Request, fallback http.Handler) {
+	probe := &statusProbe{header: make(http.Header)}
+	fallback.ServeHTTP(probe, r)
+	if probe.status == http.StatusMethodNotAllowed {
+		w.Header().Set("Allow", probe.header.Get("Allow"))
+		newProblem(http.StatusMethodNotAllowed, kindBadRequest, "method not allowed", "allowed: "+probe.header.Get("Allow")).write(w)
+		return
+	}
+	newProblem(http.StatusNotFound, kindNotFound, "no such route", "see docs/api.md for the routes").write(w)
+}
+
+// statusProbe takes an answer's status and headers and throws its body away.
+type statusProbe struct {
+	header http.Header
+	status int
+}
+
+func (p *statusProbe) Header() http.Header         { return p.header }
+func (p *statusProbe) Write(b []byte) (int, error) { return len(b), nil }
+func (p *statusProbe) WriteHeader(code int)        { p.status = code }
+
+type statusRecorder struct {
+	http.ResponseWriter
+	status int
+}
+
+func (s *statusRecorder) WriteHeader(code int) {
+	s.status = code
+	s.ResponseWriter.WriteHeader(code)
+}
+
+// Unwrap lets http.ResponseController reach the connection.
+func (s *statusRecorder) Unwrap() http.ResponseWriter { return s.ResponseWriter }

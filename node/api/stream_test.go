@@ -18,14 +18,13 @@ import (
 func TestAStreamOutlastsTheTimeOfAnAnswer(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	parts := make(chan string)
-	s.api.deps.Operate["GET /v1/dlq/export"] = func(w http.ResponseWriter, r *http.Request) {
+	s.stub("GET /v1/dlq/export", func(w http.ResponseWriter, r *http.Request) {
 		for part := range parts {
 			if _, err := io.WriteString(w, part); err != nil {
 				panic(http.ErrAbortHandler)
 			}
 		}
-	}
-	s.api.handler = s.api.routes()
+	})
 	server := httptest.NewUnstartedServer(s.api)
 	server.Config.WriteTimeout = 200 * time.Millisecond
 	server.Start()

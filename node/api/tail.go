@@ -14,6 +14,12 @@ import (
 	"penstock/node/logread"
 )
 
+// tailAPI serves pages of events to consumers.
+type tailAPI struct {
+	*backend
+	pages *cores.Places
+}
+
 const (
 	defaultTailEvents = 1000
 	maxTailEvents     = 10_000
@@ -31,7 +37,7 @@ const (
 )
 
 // tail gives committed events of a channel in order. Any node answers, from its own log, up to what it has applied.
-func (a *API) tail(w http.ResponseWriter, r *http.Request) {
+func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 	q, prob := tailQueryOf(r)
 	if prob != nil {
 		prob.write(w)
@@ -132,7 +138,7 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 
 // page collects one answer, waiting for up to q.wait while there is nothing. The room is held on entry, given back while it
 // waits, and held again when there is a body.
-func (a *API) page(ctx context.Context, room *pageRoom, channelIndex uint64, q tailQuery) ([]byte, event.Position, error) {
+func (a tailAPI) page(ctx context.Context, room *pageRoom, channelIndex uint64, q tailQuery) ([]byte, event.Position, error) {
 	deadline := time.NewTimer(q.wait)
 	defer deadline.Stop()
 	next := q.from
@@ -166,7 +172,7 @@ func (a *API) page(ctx context.Context, room *pageRoom, channelIndex uint64, q t
 var errDeleted = errors.New("the channel was deleted while its events were read; one that has its name now is another: ask for it anew")
 
 // waitMore waits for the next entry to be applied; false when the request is to be answered with nothing.
-func (a *API) waitMore(ctx context.Context, room *pageRoom, changed <-chan struct{}, deadline <-chan time.Time) bool {
+func (a tailAPI) waitMore(ctx context.Context, room *pageRoom, changed <-chan struct{}, deadline <-chan time.Time) bool {
 	cores.Leave(ctx)
 	room.leave()
 	select {
@@ -187,7 +193,7 @@ func (a *API) waitMore(ctx context.Context, room *pageRoom, changed <-chan struc
 }
 
 // collect makes one page of what is applied, within the bounds of one look; an empty one is no end.
-func (a *API) collect(ctx context.Context, channelIndex uint64, from event.Position, q tailQuery) ([]byte, event.Position, error) {
+func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Position, q tailQuery) ([]byte, event.Position, error) {
 	first, err := a.deps.Reader.First()
 	if err != nil {
 		return nil, from, err

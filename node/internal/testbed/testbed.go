@@ -48,6 +48,8 @@ type Bed struct {
 	BeforePropose func(ctx context.Context, cmd []byte) error
 	// AfterPropose is asked once it is committed; an error is what the proposer gets all the same.
 	AfterPropose func(cmd []byte) error
+	// OnCall answers requests to other nodes.
+	OnCall func(node string, body []byte) ([]byte, error)
 	// ReadIndexError is what ReadIndex answers.
 	ReadIndexError error
 	// MemberError is what membership changes and transfers answer.

@@ -1,4 +1,4 @@
-package replay
+package deadletter
 
 import (
 	"context"
@@ -60,7 +60,7 @@ func TestAPartOfACompactionIsRebuiltAsItWas(t *testing.T) {
 		b.Own(b.Emitter("c", "e"), owner)
 		volume, err := dlq.Open("/dlq", dlq.Config{NodeID: owner, FS: memfs.New()})
 		require.NoError(t, err)
-		k := &Keeper{NodeID: owner, Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Volume: volume, Logger: slog.New(slog.DiscardHandler)}
+		k := &VolumeKeeper{NodeID: owner, Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Volume: volume, Logger: slog.New(slog.DiscardHandler)}
 		k.Upkeep(context.Background())
 		for i, l := range open {
 			r, ok, err := volume.Get(l.ID)
@@ -92,7 +92,7 @@ func TestRecordsAreLeftAloneUntilTheNodeHasCaughtUp(t *testing.T) {
 	r := dlq.Record{ID: "0123", State: dlq.Dead, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Seq: 1, Owner: "n1", Event: testbed.Event("a")}
 	require.NoError(t, volume.Append(t.Context(), []dlq.Record{r}))
 	caughtUp := false
-	k := &Keeper{
+	k := &VolumeKeeper{
 		NodeID: "n1", Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Volume: volume, Logger: slog.New(slog.DiscardHandler),
 		CaughtUp: func() bool { return caughtUp },
 	}
@@ -134,7 +134,7 @@ func TestALostEventKeepsNoOtherDeadLetterOutOfTheVolume(t *testing.T) {
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
 	require.NoError(t, err)
 	defer volume.Close()
-	k := &Keeper{
+	k := &VolumeKeeper{
 		NodeID: "n1", Machine: b.Machine, Volume: volume, Logger: slog.New(slog.DiscardHandler),
 		Reader: logread.New(holed{b.Log, first.Index}, b.Machine, 1<<20),
 	}
@@ -152,8 +152,8 @@ func (x *cut) record(seq uint64) dlq.Record {
 	}
 }
 
-func (x *cut) keeper(volume *dlq.Volume) *Keeper {
-	return &Keeper{NodeID: "n1", Machine: x.Machine, Reader: logread.New(x.Log, x.Machine, 1<<20), Volume: volume, Logger: slog.New(slog.DiscardHandler)}
+func (x *cut) keeper(volume *dlq.Volume) *VolumeKeeper {
+	return &VolumeKeeper{NodeID: "n1", Machine: x.Machine, Reader: logread.New(x.Log, x.Machine, 1<<20), Volume: volume, Logger: slog.New(slog.DiscardHandler)}
 }
 
 // A record is written before its outcome is committed. Whenever that is applied, before, between or after the looks at it, it stays.
@@ -184,7 +184,7 @@ func TestARecordIsKeptWhileItsOutcomeIsApplied(t *testing.T) {
 		Name: "e", Kind: "webhook", Start: "earliest", Webhook: &spec.Webhook{URL: "http://x.example/"},
 	}}})
 	e := b.Own(b.Emitter("c", "e"), "n1")
-	k := &Keeper{NodeID: "n1", Machine: b.Machine}
+	k := &VolumeKeeper{NodeID: "n1", Machine: b.Machine}
 	for seq := uint64(1); seq <= n; seq++ {
 		at := event.Position{Index: b.Send("c", fmt.Sprint("k", seq)).Index}
 		r := dlq.Record{EmitterRef: e.EmitterRef, Seq: seq, Position: at}

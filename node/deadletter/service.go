@@ -1,19 +1,68 @@
-package replay
+package deadletter
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"penstock/cluster/peer"
 	"penstock/delivery"
+	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
-	"penstock/fsm/command"
+	"penstock/node/audit"
+	"penstock/node/logread"
 )
+
+// Cluster is what this package needs of the cluster.
+type Cluster interface {
+	Propose(ctx context.Context, command []byte) ([]byte, error)
+	ReadIndex(ctx context.Context) (uint64, error)
+	Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error)
+	Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
+	Now() time.Time
+}
+
+// Deps are the parts a Service works with. All are required.
+type Deps struct {
+	NodeID  string
+	Machine *fsm.Machine
+	Reader  *logread.Reader
+	Cluster Cluster
+	Audit   *audit.Trail
+	Volume  *dlq.Volume
+	Sinks   emit.SinkDeps
+	Scan    time.Duration // interval of scheduled replays
+	Logger  *slog.Logger
+}
+
+// Service carries out what operators ask, and runs a Replayer beside each emitter that this node runs.
+type Service struct {
+	deps Deps
+
+	mu struct {
+		sync.Mutex
+		replayers map[delivery.EmitterRef]*attached
+	}
+}
+
+// method is the request between nodes.
+const method = "dlq.replay"
+
+// New makes the service and answers other nodes from now on.
+func New(deps Deps) *Service {
+	s := &Service{deps: deps}
+	s.mu.replayers = map[delivery.EmitterRef]*attached{}
+	deps.Cluster.Handle(method, s.handle)
+	deps.Cluster.Handle(attemptsMethod, s.handleAttempts)
+	return s
+}
 
 // ReplayOptions are those of a replay.
 type ReplayOptions struct {
@@ -30,40 +79,34 @@ func (o ReplayOptions) stated(reason string) string {
 	if o.To != "" {
 		reason = "to emitter " + o.To + ": " + reason
 	}
-	return reason[:min(len(reason), maxReason)]
+	return reason
 }
 
-// Answer is what an act came to, id by id.
-type Answer struct {
+// Result is what an act came to, id by id.
+type Result struct {
 	Intent   [16]byte
 	Statuses []emit.ReplayStatus
 	Counts   map[emit.ReplayState]int
 }
 
-// discarded is the state of an id that Discard gave up.
-const discarded emit.ReplayState = "discarded"
-
 // Replay replays dead letters wherever their owners are, under one committed intent. ErrNoIntent means that nothing was dispatched. When none of
 // them is there to be sent, there is no intent either.
-func (s *Service) Replay(ctx context.Context, act Act, o ReplayOptions) (a Answer, err error) {
-	groups, statuses, err := s.group(ctx, act.Targets)
-	if err != nil {
-		return a, err
-	}
+func (s *Service) Replay(ctx context.Context, act audit.Act, o ReplayOptions) (a Result, err error) {
+	groups, statuses := s.group(act.Targets)
 	s.keepPaused(groups, statuses)
 	if o.DryRun || len(groups) == 0 {
 		return s.replay(ctx, act.Targets, groups, statuses, o, a)
 	}
 	act.Reason = o.stated(act.Reason)
-	none := s.audited(ctx, act, func(intent [16]byte) (result, detail string) {
+	noIntent := s.deps.Audit.Do(ctx, act, func(intent [16]byte) (result, detail string) {
 		a.Intent = intent
 		a, err = s.replay(ctx, act.Targets, groups, statuses, o, a)
-		return a.result(err)
+		return a.outcome(err)
 	})
-	return a, errors.Join(none, err)
+	return a, errors.Join(noIntent, err)
 }
 
-func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus, o ReplayOptions, a Answer) (Answer, error) {
+func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus, o ReplayOptions, a Result) (Result, error) {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	for owner, g := range groups {
@@ -103,10 +146,7 @@ type ownedBy struct {
 
 // group sorts the ids by the owner of their emitter, and answers those that are no open dead letters: as of a linearizable read, since what the
 // operator saw on another node must be known here, too.
-func (s *Service) group(ctx context.Context, ids []string) (groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus, err error) {
-	if err := s.catchUp(ctx); err != nil {
-		return nil, nil, err
-	}
+func (s *Service) group(ids []string) (groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
 	groups, statuses = map[ownedBy][]string{}, map[string]emit.ReplayStatus{}
 	for _, id := range ids {
 		if _, seen := statuses[id]; seen {
@@ -125,7 +165,7 @@ func (s *Service) group(ctx context.Context, ids []string) (groups map[ownedBy][
 			groups[key] = append(groups[key], id)
 		}
 	}
-	return groups, statuses, nil
+	return groups, statuses
 }
 
 // keepPaused answers for the letters of paused emitters: a pause stops every attempt, and an operator who asks for a replay
@@ -144,7 +184,7 @@ func (s *Service) keepPaused(groups map[ownedBy][]string, statuses map[string]em
 }
 
 // fill makes the statuses in the order of the ids, and checks that they add up (K20).
-func (a *Answer) fill(ids []string, statuses map[string]emit.ReplayStatus) error {
+func (a *Result) fill(ids []string, statuses map[string]emit.ReplayStatus) error {
 	for _, id := range ids {
 		a.Statuses = append(a.Statuses, statuses[id])
 	}
@@ -158,8 +198,8 @@ func (a *Answer) fill(ids []string, statuses map[string]emit.ReplayStatus) error
 	return nil
 }
 
-// result is the outcome for the audit trail. What was resolved before is no failure: nothing is left to be done.
-func (a *Answer) result(err error) (result, detail string) {
+// outcome is the outcome for the audit trail. What was resolved before is no failure: nothing is left to be done.
+func (a *Result) outcome(err error) (result, detail string) {
 	switch {
 	case err != nil:
 		return fsm.AuditUnknown, err.Error()
@@ -171,7 +211,7 @@ func (a *Answer) result(err error) (result, detail string) {
 	return fsm.AuditFailure, a.text()
 }
 
-func (a *Answer) text() string {
+func (a *Result) text() string {
 	var parts []string
 	for state, n := range a.Counts {
 		parts = append(parts, fmt.Sprintf("%d %s", n, state))
@@ -180,63 +220,52 @@ func (a *Answer) text() string {
 	return strings.Join(parts, ", ")
 }
 
-// Discard gives up dead letters and poison, under one committed intent. ErrNoIntent means that nothing was discarded. When none of them is there,
-// there is no intent either.
-func (s *Service) Discard(ctx context.Context, act Act) (a Answer, err error) {
-	groups, statuses, err := s.group(ctx, act.Targets)
+// askOwner sends the request to the owner of its emitter.
+func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.ReplayStatus {
+	if owner == "" {
+		return same(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter has no owner now")
+	}
+	if owner == s.deps.NodeID {
+		all, err := s.replayHere(ctx, q)
+		if err != nil {
+			return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
+		}
+		return all
+	}
+	body, err := json.Marshal(q)
 	if err != nil {
-		return a, err
+		return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
 	}
-	if len(groups) == 0 {
-		return a, a.fill(act.Targets, statuses)
+	answer, err := s.deps.Cluster.Call(ctx, owner, method, body)
+	if err != nil {
+		var call *peer.CallError
+		if errors.As(err, &call) && !call.Started {
+			return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
+		}
+		return same(q.IDs, emit.ReplayUnknown, "node "+owner+" did not answer in time; look the id up")
 	}
-	none := s.audited(ctx, act, func(intent [16]byte) (result, detail string) {
-		a.Intent = intent
-		for owner, ids := range groups {
-			for id, st := range s.discard(ctx, intent, owner.place, ids) {
-				statuses[id] = st
-			}
-		}
-		if err = a.fill(act.Targets, statuses); err != nil {
-			err = fmt.Errorf("discard: %w", err)
-		}
-		return a.result(err)
-	})
-	return a, errors.Join(none, err)
+	var all []emit.ReplayStatus
+	if err := json.Unmarshal(answer, &all); err != nil {
+		return same(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; look the id up")
+	}
+	if _, err := emit.CountReplay(q.IDs, all); err != nil { // K20: checked before it is answered
+		return same(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; look the id up")
+	}
+	return all
 }
 
-func (s *Service) discard(ctx context.Context, intent [16]byte, at delivery.EmitterRef, ids []string) map[string]emit.ReplayStatus {
-	out := map[string]emit.ReplayStatus{}
-	bySeq := map[uint64]string{}
-	var seqs []uint64
-	for _, id := range ids {
-		if f := s.deps.Machine.FindLetter(id); f.Open {
-			bySeq[f.Letter.Seq] = id
-			seqs = append(seqs, f.Letter.Seq)
-		} else {
-			out[id] = emit.ReplayStatus{ID: id, State: emit.ReplayResolved}
-		}
+func same(ids []string, state emit.ReplayState, detail string) []emit.ReplayStatus {
+	all := make([]emit.ReplayStatus, len(ids))
+	for i, id := range ids {
+		all[i] = emit.ReplayStatus{ID: id, State: state, Detail: detail}
 	}
-	slices.Sort(seqs)
-	seqs = slices.Compact(seqs)
-	states, err := proposeLetters(ctx, s.deps.Cluster, command.Discard{
-		EmitterRef: at, Intent: intent, Seqs: seqs,
-	})
-	for i, seq := range seqs {
-		st := emit.ReplayStatus{ID: bySeq[seq], State: emit.ReplayUnknown}
-		switch {
-		case err != nil:
-			st.Detail = err.Error()
-		case states[i] == delivery.LetterOpen:
-			st.State = discarded
-		case states[i] == delivery.LetterInProgress:
-			st.State = emit.ReplayInProgress
-		case states[i] == delivery.LetterResolved:
-			st.State = emit.ReplayResolved
-		default:
-			st.State = emit.ReplayNotFound
-		}
-		out[st.ID] = st
+	return all
+}
+
+// pausedOf is the emitter's name while it is paused, else "".
+func (s *Service) pausedOf(e fsm.EmitterInfo) string {
+	if now, ok := s.deps.Machine.Emitter(e.EmitterRef); ok && now.Paused {
+		return now.Emitter
 	}
-	return out
+	return ""
 }

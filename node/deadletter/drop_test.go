@@ -1,7 +1,6 @@
-package replay
+package deadletter
 
 import (
-	"log/slog"
 	"testing"
 	"time"
 
@@ -12,7 +11,6 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/vfs/memfs"
-	"penstock/node/logread"
 )
 
 // A process was killed between a record and its outcome. The record is the oldest there is, its delivery is pending, and fails again:
@@ -21,9 +19,7 @@ func TestALeftoverRecordOfAPendingDeliveryMakesRoom(t *testing.T) {
 	x := newCut(t)
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	x.Clock = func() time.Time { return now }
-	s := New(Deps{
-		NodeID: "n1", Machine: x.Machine, Reader: logread.New(x.Log, x.Machine, 1<<20), Cluster: calls{x.Bed}, Logger: slog.New(slog.DiscardHandler),
-	})
+	s := newService(x.Bed)
 	volume, err := dlq.Open("/dlq", dlq.Config{
 		NodeID: "n1", FS: memfs.New(), MaxBytes: 16 << 10, SegmentBytes: 4 << 10, Overflow: dlq.DropOldest, Discard: s.Drop,
 	})
@@ -50,7 +46,7 @@ func TestALeftoverRecordOfAPendingDeliveryMakesRoom(t *testing.T) {
 // What an earlier owner left behind is never committed: the epoch is over.
 func TestALeftoverRecordOfAnEarlierEpochMakesRoomAtOnce(t *testing.T) {
 	x := newCut(t)
-	s := New(Deps{NodeID: "n1", Machine: x.Machine, Cluster: calls{x.Bed}, Logger: slog.New(slog.DiscardHandler)})
+	s := newService(x.Bed)
 	r := x.record(1)
 	drop := dlq.Drop{ID: r.ID, EmitterRef: r.EmitterRef, Seq: r.Seq, Epoch: r.Epoch, At: r.At, Cause: "max_bytes"}
 	require.Error(t, s.Drop(t.Context(), []dlq.Drop{drop}))
@@ -61,7 +57,7 @@ func TestALeftoverRecordOfAnEarlierEpochMakesRoomAtOnce(t *testing.T) {
 // What is being replayed stays; the trail says that the others are gone all the same.
 func TestADropBesideAReplayTellsWhatWasDiscarded(t *testing.T) {
 	x := newCut(t)
-	s := New(Deps{NodeID: "n1", Machine: x.Machine, Cluster: calls{x.Bed}, Logger: slog.New(slog.DiscardHandler)})
+	s := newService(x.Bed)
 	x.bury(delivery.Dead, 3, 4)
 	x.Commit(command.ReplayClaim{
 		EmitterRef: x.e.EmitterRef, Epoch: x.e.Epoch, Node: "n1", ID: [16]byte{1}, Scheduled: true, Seqs: []uint64{3},

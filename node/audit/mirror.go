@@ -1,4 +1,4 @@
-package replay
+package audit
 
 import (
 	"bufio"
@@ -18,6 +18,9 @@ import (
 
 // mirrorBytes is the size at which the mirror is moved aside; one old file is kept.
 const mirrorBytes = 32 << 20
+
+// mirrorPage is the number of records read under one lock of the state machine.
+const mirrorPage = 1000
 
 // Mirror copies the audit trail to a file of this node, a line for each intent and one for each outcome, so that it can be
 // read and shipped without asking the cluster. The trail itself is the replicated one; the file may be removed at any time.
@@ -63,7 +66,7 @@ func (m *Mirror) copy() error {
 	next := progress{last: m.last, open: maps.Clone(m.open)}
 	lines := m.outcomes(nil, next.open)
 	for {
-		page := m.Machine.Audit(fsm.AuditQuery{After: next.last, Limit: auditPage})
+		page := m.Machine.Audit(fsm.AuditQuery{After: next.last, Limit: mirrorPage})
 		for _, r := range page {
 			next.last = r.Seq
 			closed := r
@@ -75,7 +78,7 @@ func (m *Mirror) copy() error {
 				lines = appendLine(lines, closed)
 			}
 		}
-		if len(page) < auditPage {
+		if len(page) < mirrorPage {
 			break
 		}
 	}
@@ -115,7 +118,7 @@ func (m *Mirror) outcomes(lines []byte, open map[uint64]struct{}) []byte {
 }
 
 func appendLine(dst []byte, r fsm.AuditRecord) []byte {
-	b, err := json.Marshal(auditOf(r))
+	b, err := json.Marshal(RecordOf(r))
 	if err != nil {
 		return dst
 	}
@@ -153,7 +156,7 @@ func (m *Mirror) resume() error {
 	lines.Buffer(nil, 4<<20)
 	whole := true
 	for lines.Scan() {
-		var a auditAnswer
+		var a Record
 		if whole = json.Unmarshal(lines.Bytes(), &a) == nil; !whole {
 			continue
 		}

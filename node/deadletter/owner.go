@@ -1,4 +1,4 @@
-package replay
+package deadletter
 
 import (
 	"cmp"
@@ -6,56 +6,20 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
+	"maps"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
-	"penstock/cluster/peer"
 	"penstock/delivery"
-	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
-	"penstock/node/logread"
 )
 
-// Deps are the parts a Service works with. All are required.
-type Deps struct {
-	NodeID  string
-	Machine *fsm.Machine
-	Reader  *logread.Reader
-	Cluster Cluster
-	Volume  *dlq.Volume
-	Sinks   emit.SinkDeps
-	Scan    time.Duration // interval of scheduled replays
-	Logger  *slog.Logger
-}
-
-// Service carries out what operators ask, and runs a Replayer beside each emitter that this node runs.
-type Service struct {
-	deps  Deps
-	audit auditor
-
-	mu struct {
-		sync.Mutex
-		replayers map[delivery.EmitterRef]*attached
-	}
-}
-
-// method is the request between nodes.
-const method = "dlq.replay"
-
-// New makes the service and answers other nodes from now on.
-func New(deps Deps) *Service {
-	s := &Service{deps: deps, audit: newAuditor(deps.Cluster, deps.Logger)}
-	s.mu.replayers = map[delivery.EmitterRef]*attached{}
-	deps.Cluster.Handle(method, s.handle)
-	deps.Cluster.Handle(attemptsMethod, s.handleAttempts)
-	return s
-}
-
-// Beside runs the replays of an emitter while ctx lasts, next to its Run, whose sink and gate they share. It returns when all of
+// RunReplays runs the replays of an emitter while ctx lasts, next to its Run, whose sink and gate they share. It returns when all of
 // them have ended.
-func (s *Service) Beside(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps) {
+func (s *Service) RunReplays(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps) {
 	rc := emit.ReplayConfig{Config: cfg, Scan: s.deps.Scan}
 	rd := emit.ReplayDeps{Deps: deps, Letters: &letters{
 		info: info, nodeID: s.deps.NodeID, machine: s.deps.Machine, reader: s.deps.Reader, cluster: s.deps.Cluster,
@@ -146,7 +110,7 @@ func (s *Service) replayTo(ctx context.Context, a *attached, claim emit.Claim, q
 	other, ok := s.deps.Machine.EmitterNamed(q.ChannelIndex, q.To)
 	if !ok {
 		c, _ := s.deps.Machine.ChannelByIndex(q.ChannelIndex)
-		return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+noEmitter(c, q.To).Error()), nil
+		return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+UnknownEmitter(c, q.To).Error()), nil
 	}
 	sink, err := emit.NewSink(other.Spec, s.deps.Sinks)
 	if err != nil {
@@ -169,52 +133,69 @@ func (s *Service) replayTo(ctx context.Context, a *attached, claim emit.Claim, q
 	return all, errors.Join(err, sink.Close())
 }
 
-// pausedOf is the emitter's name while it is paused, else "".
-func (s *Service) pausedOf(e fsm.EmitterInfo) string {
-	if now, ok := s.deps.Machine.Emitter(e.EmitterRef); ok && now.Paused {
-		return now.Emitter
+// UnknownEmitter names the emitters that the channel has to whoever asked for another.
+func UnknownEmitter(c fsm.ChannelInfo, name string) error {
+	var names []string
+	for _, e := range c.Spec.Emitters {
+		names = append(names, e.Name)
 	}
-	return ""
+	if len(names) == 0 {
+		names = []string{"none"}
+	}
+	return fmt.Errorf("no such emitter %.128q: channel %s has %s", name, c.Name, strings.Join(names, ", "))
 }
 
-// askOwner sends the request to the owner of its emitter.
-func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.ReplayStatus {
-	if owner == "" {
-		return same(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter has no owner now")
+// attached is an emitter that this node runs.
+type attached struct {
+	r    *emit.Replayer
+	cfg  emit.ReplayConfig
+	deps emit.ReplayDeps
+	ctx  context.Context // of the emitter
+
+	mu struct {
+		sync.Mutex
+		ended  bool
+		others map[*emit.Replayer]struct{} // those that send to another emitter
 	}
-	if owner == s.deps.NodeID {
-		all, err := s.replayHere(ctx, q)
-		if err != nil {
-			return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
-		}
-		return all
-	}
-	body, err := json.Marshal(q)
-	if err != nil {
-		return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
-	}
-	answer, err := s.deps.Cluster.Call(ctx, owner, method, body)
-	if err != nil {
-		var call *peer.CallError
-		if errors.As(err, &call) && !call.Started {
-			return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
-		}
-		return same(q.IDs, emit.ReplayUnknown, "node "+owner+" did not answer in time; look the id up")
-	}
-	var all []emit.ReplayStatus
-	if err := json.Unmarshal(answer, &all); err != nil {
-		return same(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; look the id up")
-	}
-	if _, err := emit.CountReplay(q.IDs, all); err != nil { // K20: checked before it is answered
-		return same(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; look the id up")
-	}
-	return all
 }
 
-func same(ids []string, state emit.ReplayState, detail string) []emit.ReplayStatus {
-	all := make([]emit.ReplayStatus, len(ids))
-	for i, id := range ids {
-		all[i] = emit.ReplayStatus{ID: id, State: state, Detail: detail}
+var errStopsHere = errors.New("the emitter stops here")
+
+// through makes a Replayer to another emitter's sink. It ends with this emitter, whose dead letters it claims: the next one to run it takes a
+// claim that it does not know for a leftover.
+func (a *attached) through(cfg emit.ReplayConfig, deps emit.ReplayDeps) (*emit.Replayer, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.ended {
+		return nil, errStopsHere
 	}
-	return all
+	r, err := emit.NewReplayer(a.ctx, cfg, deps)
+	if err != nil {
+		return nil, err
+	}
+	if a.mu.others == nil {
+		a.mu.others = map[*emit.Replayer]struct{}{}
+	}
+	a.mu.others[r] = struct{}{}
+	return r, nil
+}
+
+func (a *attached) close(r *emit.Replayer) {
+	r.Close()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delete(a.mu.others, r)
+}
+
+// end returns when every replay of the emitter's dead letters has ended.
+func (a *attached) end() {
+	a.mu.Lock()
+	a.mu.ended = true
+	all := slices.Collect(maps.Keys(a.mu.others))
+	a.mu.Unlock()
+	var ended sync.WaitGroup
+	for _, r := range append(all, a.r) {
+		ended.Go(r.Close)
+	}
+	ended.Wait()
 }

@@ -1,14 +1,16 @@
-package replay
+package audit
 
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm"
+	"penstock/node/internal/testbed"
 )
 
 // Whoever is refused again and again, on every action that there is, must not push out of the trail what was done: it keeps 10,000 records.
@@ -38,20 +40,20 @@ func TestAFloodOfRefusalsDoesNotPushTheTrailOut(t *testing.T) {
 }
 
 func TestOfManyRefusalsOneRecordSaysHowMany(t *testing.T) {
-	w := newWorld(t)
-	s := w.service()
+	w := testbed.New(t)
+	s := New(w, slog.New(slog.DiscardHandler))
 	ctx := context.Background()
-	require.NoError(t, s.Audited(ctx, Act{Actor: "admin", Action: "cluster.remove"}, func(context.Context) (string, string) { return fsm.AuditSuccess, "" }))
+	require.NoError(t, s.Do(ctx, Act{Actor: "admin", Action: "cluster.remove"}, func([16]byte) (string, string) { return fsm.AuditSuccess, "" }))
 	for range 200 {
-		s.Rejected(ctx, Act{Actor: "viewer", Action: "cluster.remove"}, "forbidden")
+		s.Reject(ctx, Act{Actor: "viewer", Action: "cluster.remove"}, "forbidden")
 	}
-	trail := w.machine.Audit(fsm.AuditQuery{Limit: 1000})
+	trail := w.Machine.Audit(fsm.AuditQuery{Limit: 1000})
 	require.Len(t, trail, 1+refusalsAtOnce)
 	require.Equal(t, "admin", trail[0].Actor)
 
-	kind := s.audit.refusals.kinds[refusalKind{"viewer", "cluster.remove"}]
+	kind := s.refusals.kinds[refusalKind{"viewer", "cluster.remove"}]
 	kind.next = time.Now()
-	s.Rejected(ctx, Act{Actor: "viewer", Action: "cluster.remove"}, "forbidden")
-	trail = w.machine.Audit(fsm.AuditQuery{Limit: 1000})
+	s.Reject(ctx, Act{Actor: "viewer", Action: "cluster.remove"}, "forbidden")
+	trail = w.Machine.Audit(fsm.AuditQuery{Limit: 1000})
 	require.Equal(t, "forbidden (and 195 more of this actor and action on this node since the last record)", trail[len(trail)-1].Detail)
 }

@@ -1,4 +1,4 @@
-package replay
+package deadletter
 
 import (
 	"context"
@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
-	"time"
 
 	"penstock/delivery"
 	"penstock/dlq"
@@ -16,15 +15,6 @@ import (
 	"penstock/fsm/command"
 	"penstock/node/logread"
 )
-
-// Cluster is what this package needs of the cluster.
-type Cluster interface {
-	Propose(ctx context.Context, command []byte) ([]byte, error)
-	ReadIndex(ctx context.Context) (uint64, error)
-	Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error)
-	Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
-	Now() time.Time
-}
 
 // letters is the authority over one emitter's dead letters as emit's Replayer asks it: the state machine, and the log.
 type letters struct {
@@ -264,8 +254,8 @@ func (l *letters) propose(ctx context.Context, c command.Command) ([]delivery.Le
 	return proposeLetters(ctx, l.cluster, c)
 }
 
-func proposeLetters(ctx context.Context, cluster Cluster, c command.Command) ([]delivery.LetterState, error) {
-	answer, err := cluster.Propose(ctx, command.Encode(c))
+func proposeLetters(ctx context.Context, through Cluster, c command.Command) ([]delivery.LetterState, error) {
+	answer, err := through.Propose(ctx, command.Encode(c))
 	if err != nil {
 		return nil, err
 	}

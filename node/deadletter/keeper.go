@@ -1,4 +1,4 @@
-package replay
+package deadletter
 
 import (
 	"context"
@@ -17,9 +17,9 @@ import (
 // upkeepEvery is how often the volume is looked after.
 const upkeepEvery = 5 * time.Second
 
-// Keeper keeps this node's volume the view that it is meant to be: it has a record for each open dead letter of the emitters
+// VolumeKeeper keeps this node's volume the view that it is meant to be: it has a record for each open dead letter of the emitters
 // that this node owns, under their present epoch, rebuilt from the state machine and the log, and no others.
-type Keeper struct {
+type VolumeKeeper struct {
 	NodeID  string
 	Machine *fsm.Machine
 	Reader  *logread.Reader
@@ -44,7 +44,7 @@ const (
 )
 
 // Run looks after the volume until ctx ends.
-func (k *Keeper) Run(ctx context.Context) {
+func (k *VolumeKeeper) Run(ctx context.Context) {
 	k.rebuilt = map[delivery.EmitterRef]uint64{}
 	for k.CaughtUp != nil && !k.CaughtUp() {
 		select {
@@ -66,7 +66,7 @@ func (k *Keeper) Run(ctx context.Context) {
 }
 
 // Upkeep is one round.
-func (k *Keeper) Upkeep(ctx context.Context) {
+func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 	if k.CaughtUp != nil && !k.CaughtUp() {
 		return
 	}
@@ -93,7 +93,7 @@ func (k *Keeper) Upkeep(ctx context.Context) {
 }
 
 // fill gives the volume the records of emitters that are new here, and tells whether one left.
-func (k *Keeper) fill(ctx context.Context) (moved bool) {
+func (k *VolumeKeeper) fill(ctx context.Context) (moved bool) {
 	for _, e := range k.Machine.Emitters() {
 		at := e.EmitterRef
 		if e.Owner != k.NodeID {
@@ -109,7 +109,7 @@ func (k *Keeper) fill(ctx context.Context) (moved bool) {
 }
 
 // open counts the open dead letters of the emitters that this node owns.
-func (k *Keeper) open() (n int) {
+func (k *VolumeKeeper) open() (n int) {
 	for _, t := range k.Machine.LetterTotals() {
 		if e, ok := k.Machine.Emitter(t.EmitterRef); ok && e.Owner == k.NodeID {
 			n += int(t.Dead + t.Poison)
@@ -119,7 +119,7 @@ func (k *Keeper) open() (n int) {
 }
 
 // rebuild fills the volume with what a new owner does not hold.
-func (k *Keeper) rebuild(ctx context.Context, e fsm.EmitterInfo) bool {
+func (k *VolumeKeeper) rebuild(ctx context.Context, e fsm.EmitterInfo) bool {
 	added, err := k.Volume.Rebuild(ctx, k.records(e))
 	if err != nil {
 		k.Logger.Warn("dead letters are not all in the volume yet", "channel", e.Channel, "emitter", e.Emitter, "added", added, "error", err)
@@ -132,7 +132,7 @@ func (k *Keeper) rebuild(ctx context.Context, e fsm.EmitterInfo) bool {
 }
 
 // records are the open dead letters of an emitter as records of its present epoch.
-func (k *Keeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
+func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 	l := &letters{info: e, nodeID: k.NodeID, machine: k.Machine, reader: k.Reader, volume: k.Volume, log: k.Logger}
 	return func(yield func(dlq.Record, error) bool) {
 		l.each(func(d fsm.DeadLetter) bool {
@@ -174,7 +174,7 @@ func limitsOf(e spec.Emitter) delivery.Limits {
 }
 
 // mine tells whether an id is that of an open dead letter of an emitter that this node owns.
-func (k *Keeper) mine(id string) bool {
+func (k *VolumeKeeper) mine(id string) bool {
 	f := k.Machine.FindLetter(id)
 	if !f.Open {
 		return false
@@ -184,7 +184,7 @@ func (k *Keeper) mine(id string) bool {
 }
 
 // keeps tells whether a record that was not known as open stays.
-func (k *Keeper) keeps(r *dlq.Record) bool {
+func (k *VolumeKeeper) keeps(r *dlq.Record) bool {
 	e, ok := k.Machine.Emitter(r.EmitterRef)
 	if !ok {
 		return false
@@ -202,7 +202,7 @@ func (k *Keeper) keeps(r *dlq.Record) bool {
 
 // prune removes records that are resolved, and those of emitters that another node owns: its volume holds them once it has
 // rebuilt, and until then the state machine does.
-func (k *Keeper) prune(ctx context.Context) {
+func (k *VolumeKeeper) prune(ctx context.Context) {
 	removed, err := k.Volume.Prune(ctx, k.mine, k.keeps)
 	if err != nil {
 		k.Logger.Warn("resolved records stay in the dead-letter volume for now", "error", err)

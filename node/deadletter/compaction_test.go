@@ -1,4 +1,4 @@
-package replay
+package deadletter
 
 import (
 	"context"
@@ -27,13 +27,6 @@ import (
 	"penstock/node/internal/testbed"
 	"penstock/node/logread"
 )
-
-// calls is the part of Cluster that a bed does not have.
-type calls struct{ *testbed.Bed }
-
-func (calls) Call(context.Context, string, string, []byte) ([]byte, error) { return nil, nil }
-func (calls) Handle(string, func(context.Context, string, []byte) ([]byte, error)) {
-}
 
 // outcomes proposes what a replay reports, as the owner does.
 type outcomes struct {
@@ -107,7 +100,7 @@ func (x *cut) attached(t *testing.T, sink emit.Sink) (*attached, *letters) {
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
 	require.NoError(t, err)
 	l := &letters{
-		info: x.e, nodeID: "n1", machine: x.Machine, reader: logread.New(x.Log, x.Machine, 1<<20), cluster: calls{x.Bed}, volume: volume,
+		info: x.e, nodeID: "n1", machine: x.Machine, reader: logread.New(x.Log, x.Machine, 1<<20), cluster: x.Bed, volume: volume,
 		log: slog.New(slog.DiscardHandler),
 	}
 	cfg := emit.ReplayConfig{Config: emit.Config{Channel: "c", EmitterRef: x.e.EmitterRef, Emitter: x.e.Spec, Semantics: x.e.Semantics}}
@@ -299,14 +292,14 @@ func TestAScheduledReplayHasNoMoreThanItsGraceWhenTheEmitterStops(t *testing.T) 
 	x.bury(delivery.Dead, 1, 1)
 	sink := hanging{make(chan struct{})}
 	a, l := x.attached(t, sink)
-	s := New(Deps{NodeID: "n1", Machine: x.Machine, Reader: l.reader, Cluster: calls{x.Bed}, Volume: l.volume, Scan: time.Millisecond, Logger: l.log})
+	s := New(Deps{NodeID: "n1", Machine: x.Machine, Reader: l.reader, Cluster: x.Bed, Volume: l.volume, Scan: time.Millisecond, Logger: l.log})
 	ctx, stop := context.WithCancel(t.Context())
 	cfg := a.cfg.Config
 	cfg.Grace = 20 * time.Millisecond
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		s.Beside(ctx, x.e, cfg, a.deps.Deps)
+		s.RunReplays(ctx, x.e, cfg, a.deps.Deps)
 	}()
 	<-sink.asked
 	stop()

@@ -1,0 +1,119 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/node/audit"
+)
+
+const (
+	// maxReason limits the reason of an act, in bytes. maxActReason leaves room for a prefix such as "forced: ".
+	maxReason    = 1024
+	maxActReason = 1000
+	maxTarget    = 256
+	maxAuditPage = 1000
+)
+
+func actOf(r *http.Request, action, reason string, targets ...string) audit.Act {
+	return audit.Act{Actor: ActorOf(r), Action: action, Reason: reason, RequestID: r.Header.Get(requestHeader), Targets: targets}
+}
+
+// pathTargets returns the channel, emitter or node that the path names.
+func pathTargets(r *http.Request) []string {
+	target := cmp.Or(r.PathValue("channel"), r.PathValue("id"))
+	if target == "" {
+		return nil
+	}
+	if emitter := r.PathValue("emitter"); emitter != "" {
+		target += "/" + emitter
+	}
+	return []string{target[:min(len(target), maxTarget)]}
+}
+
+func checkReason(reason string, limit int) *problem {
+	if len(reason) > limit {
+		return badRequest(fmt.Sprintf("reason: got %d bytes, want at most %d", len(reason), limit)).notCommitted()
+	}
+	return nil
+}
+
+// audited runs do between the act's intent and its outcome (P9). detail is recorded if do succeeds.
+//
+// An act that changes nothing must write nothing (F04), so callers check that first with a linearizable read.
+// If a concurrent change lands after that read, the act counts as having come first.
+func (a *backend) audited(ctx context.Context, act audit.Act, detail string, do func() *problem) (prob *problem) {
+	err := a.deps.Audit.Do(ctx, act, func([16]byte) (string, string) {
+		if prob = do(); prob == nil {
+			return fsm.AuditSuccess, detail
+		}
+		why := strings.TrimPrefix(prob.Type, problemPrefix) + ": " + prob.Detail
+		if prob.Committed == "unknown" {
+			return fsm.AuditUnknown, why
+		}
+		return fsm.AuditFailure, why
+	})
+	if err != nil {
+		return a.actProblem(err)
+	}
+	return prob
+}
+
+// reject records that the act was refused with prob, and returns prob.
+func (a *backend) reject(ctx context.Context, act audit.Act, prob *problem) *problem {
+	cores.Leave(ctx)
+	a.deps.Audit.Reject(ctx, act, prob.Detail)
+	return prob
+}
+
+// actProblem is proposeProblem for an operator's act, which is not always safe to repeat.
+func (a *backend) actProblem(err error) *problem {
+	prob := a.proposeProblem(err, 0)
+	if prob.Committed == "unknown" {
+		prob.Detail = "check the audit trail before you repeat the request: " + err.Error()
+	}
+	return prob
+}
+
+func (a clusterAPI) listAudit(r *http.Request) (any, *problem) {
+	q, prob := auditQueryOf(r.URL.Query())
+	if prob != nil {
+		return nil, prob
+	}
+	ctx, cancel := a.requestContext(r)
+	defer cancel()
+	if prob := a.fresh(ctx, r); prob != nil {
+		return nil, prob
+	}
+	if prob := waitForCore(ctx); prob != nil {
+		return nil, prob
+	}
+	records := []audit.Record{}
+	for _, rec := range a.deps.Machine.Audit(q) {
+		records = append(records, audit.RecordOf(rec))
+	}
+	answer := map[string]any{"records": records}
+	if len(records) == q.Limit && !q.Newest {
+		answer["next"] = records[len(records)-1].Seq
+	}
+	return answer, nil
+}
+
+func auditQueryOf(v url.Values) (fsm.AuditQuery, *problem) {
+	q := fsm.AuditQuery{Newest: v.Get("order") == "newest", OpenOnly: v.Get("open") == "1", Action: v.Get("action")}
+	var err error
+	if q.After, err = strconv.ParseUint(cmp.Or(v.Get("after"), "0"), 10, 64); err != nil {
+		return q, badRequest(fmt.Sprintf("after %.64q: want the seq of a record", v.Get("after")))
+	}
+	if q.Limit, err = strconv.Atoi(cmp.Or(v.Get("limit"), "100")); err != nil || q.Limit < 1 || q.Limit > maxAuditPage {
+		return q, badRequest(fmt.Sprintf("limit %.64q: want 1 to %d", v.Get("limit"), maxAuditPage))
+	}
+	return q, nil
+}

@@ -1,0 +1,22 @@
+package api
+
+import (
+	"errors"
+	"net/http"
+)
+
+func (a clusterAPI) healthz(r *http.Request) (any, *problem) {
+	return map[string]string{"status": "ok", "node_id": a.deps.NodeID}, nil
+}
+
+// readyz is 200 only when this node has caught up and can answer requests, its drain has not begun, and a leader is known.
+func (a clusterAPI) readyz(r *http.Request) (any, *problem) {
+	err := a.deps.Ready()
+	if a.drain.draining() {
+		err = errors.New("shutting down")
+	}
+	if err != nil {
+		return nil, newProblem(http.StatusServiceUnavailable, kindNotReady, "not ready", err.Error())
+	}
+	return map[string]string{"status": "ready", "node_id": a.deps.NodeID}, nil
+}

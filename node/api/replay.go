@@ -1,0 +1,133 @@
+package api
+
+import (
+	"bufio"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"net/http"
+	"time"
+
+	"penstock/dlq"
+	"penstock/emit"
+	"penstock/node/deadletter"
+)
+
+const (
+	maxIDBytes = 64
+	// maxReplayWait is the default and the highest ?timeout= of a replay or discard.
+	maxReplayWait = 20 * time.Second
+	exportBuffer  = 64 << 10
+)
+
+// replayRequest is the body of a replay or a discard.
+type replayRequest struct {
+	IDs    []string `json:"ids"`
+	Reason string   `json:"reason"`
+	Force  bool     `json:"force"`
+	DryRun bool     `json:"dry_run"`
+	To     string   `json:"to"`
+}
+
+type replayAnswer struct {
+	Intent    string                   `json:"intent,omitempty"`
+	RequestID string                   `json:"request_id"`
+	Counts    map[emit.ReplayState]int `json:"counts"`
+	Results   []statusAnswer           `json:"results"`
+}
+
+type statusAnswer struct {
+	ID     string `json:"id"`
+	Status string `json:"status"`
+	Detail string `json:"detail,omitempty"`
+}
+
+func (req *replayRequest) read(r *http.Request) *problem {
+	if prob := readJSON(r, req); prob != nil {
+		return prob
+	}
+	if n := len(req.IDs); n == 0 || n > emit.MaxReplayIDs {
+		return badRequest(fmt.Sprintf("ids: got %d, want 1 to %d", n, emit.MaxReplayIDs)).notCommitted()
+	}
+	for i, id := range req.IDs {
+		if id == "" || len(id) > maxIDBytes {
+			return badRequest(fmt.Sprintf("ids[%d]: got %d bytes, want 1 to %d", i, len(id), maxIDBytes)).notCommitted()
+		}
+	}
+	return checkReason(req.Reason, maxReason)
+}
+
+func (a deadLetterAPI) replay(r *http.Request) (any, *problem) {
+	var req replayRequest
+	prob := req.read(r)
+	act := actOf(r, "dlq.replay", req.Reason, req.IDs...)
+	if prob != nil {
+		return nil, a.reject(r.Context(), act, prob)
+	}
+	return a.resolve(r, func(ctx context.Context) (deadletter.Result, error) {
+		return a.deps.DeadLetters.Replay(ctx, act, deadletter.ReplayOptions{Force: req.Force, DryRun: req.DryRun, To: req.To})
+	})
+}
+
+func (a deadLetterAPI) discard(r *http.Request) (any, *problem) {
+	var req replayRequest
+	prob := req.read(r)
+	switch {
+	case prob != nil:
+	case req.Reason == "":
+		prob = badRequest("reason: required for a discard").notCommitted()
+	case req.DryRun: // ignoring it would discard for real
+		prob = badRequest("dry_run: not supported for a discard").notCommitted()
+	}
+	act := actOf(r, "dlq.discard", req.Reason, req.IDs...)
+	if prob != nil {
+		return nil, a.reject(r.Context(), act, prob)
+	}
+	return a.resolve(r, func(ctx context.Context) (deadletter.Result, error) { return a.deps.DeadLetters.Discard(ctx, act) })
+}
+
+// resolve runs a replay or discard. It catches up first, because the operator may have the ids from another node.
+func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadletter.Result, error)) (any, *problem) {
+	timeout, _ := timeoutOf(r, maxReplayWait) // accepted has validated it
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
+	defer cancel()
+	if prob := a.readIndex(ctx); prob != nil {
+		return nil, prob
+	}
+	result, err := do(ctx)
+	if err != nil {
+		return nil, a.actProblem(err)
+	}
+	out := replayAnswer{RequestID: r.Header.Get(requestHeader), Counts: result.Counts}
+	if result.Intent != [16]byte{} {
+		out.Intent = hex.EncodeToString(result.Intent[:])
+	}
+	for _, st := range result.Statuses {
+		out.Results = append(out.Results, statusAnswer{ID: st.ID, Status: string(st.State), Detail: st.Detail})
+	}
+	return out, nil
+}
+
+// export streams this node's records byte for byte, payloads included: ?channel=&emitter=&state=
+func (a deadLetterAPI) export(w http.ResponseWriter, r *http.Request) {
+	v := r.URL.Query()
+	var keep func(*dlq.Record) bool
+	if v.Get("channel")+v.Get("emitter")+v.Get("state") != "" {
+		want := func(filter, value string) bool { return filter == "" || filter == value }
+		keep = func(rec *dlq.Record) bool {
+			return want(v.Get("channel"), rec.Channel) && want(v.Get("emitter"), rec.Emitter) && want(v.Get("state"), string(rec.State))
+		}
+	}
+	w.Header().Set("Content-Type", "application/x-ndjson")
+	w.Header().Set("Cache-Control", "no-store")
+	_ = http.NewResponseController(w).Flush()   // the first record that is asked for may stand behind gigabytes of others
+	out := bufio.NewWriterSize(w, exportBuffer) // each write gives the place on a core back
+	n, err := a.deps.Volume.Export(r.Context(), out, keep)
+	if err == nil {
+		err = out.Flush()
+	}
+	if err != nil {
+		a.deps.Logger.Warn("export of dead letters ended early", "records", n, "error", err)
+		panic(http.ErrAbortHandler) // the client must not take a part for the whole
+	}
+}

@@ -1,0 +1,87 @@
+package audit
+
+import (
+	"encoding/json"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/node/internal/testbed"
+)
+
+func TestTheMirrorHasEachIntentAndEachOutcomeOnce(t *testing.T) {
+	w := testbed.New(t)
+	path := filepath.Join(t.TempDir(), "audit.jsonl")
+	mirror := func() *Mirror { return &Mirror{Path: path, Machine: w.Machine, Logger: slog.New(slog.DiscardHandler)} }
+	intend := func(n byte) { w.Commit(command.AuditIntent{ID: [16]byte{n}, Actor: "a", Action: "b"}) }
+	close := func(n byte) { w.Commit(command.AuditOutcome{ID: [16]byte{n}, Result: fsm.AuditSuccess}) }
+	m := mirror()
+	intend(1)
+	require.NoError(t, m.copy())
+	intend(2)
+	close(2)
+	require.NoError(t, m.copy())
+	require.NoError(t, m.copy())
+	f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
+	require.NoError(t, err)
+	_, err = f.WriteString(`{"seq":9,"op`) // a crash in the middle of a line
+	require.NoError(t, err)
+	require.NoError(t, f.Close())
+	close(1)
+	m = mirror()
+	require.NoError(t, m.copy())
+	intend(3)
+	require.NoError(t, m.copy())
+	b, err := os.ReadFile(path)
+	require.NoError(t, err)
+	seen := map[string]int{}
+	for _, line := range strings.Split(strings.TrimSpace(string(b)), "\n") {
+		var a Record
+		if json.Unmarshal([]byte(line), &a) == nil {
+			seen[a.ID[:2]+a.Result]++
+		}
+	}
+	require.Equal(t, map[string]int{"01": 1, "01success": 1, "02": 1, "02success": 1, "03": 1}, seen)
+	info, err := os.Stat(path)
+	require.NoError(t, err)
+	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
+}
+
+// What one failed write held is in the file once a write succeeds, intents and outcomes alike.
+func TestTheMirrorWritesAgainWhatAFailedWriteHeld(t *testing.T) {
+	w := testbed.New(t)
+	path := filepath.Join(t.TempDir(), "audit.jsonl")
+	m := &Mirror{Path: path, Machine: w.Machine, Logger: slog.New(slog.DiscardHandler)}
+	w.Commit(command.AuditIntent{ID: [16]byte{1}, Actor: "a", Action: "b"})
+	require.NoError(t, m.copy())
+	w.Commit(command.AuditOutcome{ID: [16]byte{1}, Result: fsm.AuditSuccess})
+	w.Commit(command.AuditIntent{ID: [16]byte{2}, Actor: "a", Action: "b"})
+	require.NoError(t, os.Rename(path, path+".aside"))
+	require.NoError(t, os.Mkdir(path, 0o700)) // cannot be written to
+	require.Error(t, m.copy())
+	require.NoError(t, os.Remove(path))
+	require.NoError(t, os.Rename(path+".aside", path))
+	f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
+	require.NoError(t, err)
+	_, err = f.WriteString(`{"seq":2,"op`) // the part of it that was written
+	require.NoError(t, err)
+	require.NoError(t, f.Close())
+	w.Commit(command.AuditIntent{ID: [16]byte{3}, Actor: "a", Action: "b"})
+	require.NoError(t, m.copy())
+	b, err := os.ReadFile(path)
+	require.NoError(t, err)
+	seen := map[string]int{}
+	for _, line := range strings.Split(strings.TrimSpace(string(b)), "\n") {
+		var a Record
+		if json.Unmarshal([]byte(line), &a) == nil {
+			seen[a.ID[:2]+a.Result]++
+		}
+	}
+	require.Equal(t, map[string]int{"01": 1, "01success": 1, "02": 1, "03": 1}, seen)
+}

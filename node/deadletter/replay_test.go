@@ -1,0 +1,132 @@
+package deadletter
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/delivery"
+	"penstock/dlq"
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/node/audit"
+	"penstock/node/internal/testbed"
+)
+
+func TestAnAnswerOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) { // K20, K21
+	w := testbed.New(t)
+	ids := w.DeadLetters("n2", 2)
+	s := newService(w)
+	for name, answer := range map[string]func(request) ([]byte, error){
+		"none":     func(request) ([]byte, error) { return nil, errors.New("connection lost") },
+		"garbage":  func(request) ([]byte, error) { return []byte("{"), nil },
+		"too few":  func(q request) ([]byte, error) { return json.Marshal(same(q.IDs[:1], emit.ReplayDelivered, "")) },
+		"no state": func(q request) ([]byte, error) { return json.Marshal(same(q.IDs, "", "")) },
+		"another's": func(q request) ([]byte, error) {
+			return json.Marshal(same([]string{"x", "y"}, emit.ReplayDelivered, ""))
+		},
+	} {
+		w.OnCall = func(node string, body []byte) ([]byte, error) {
+			require.Equal(t, "n2", node)
+			var q request
+			require.NoError(t, json.Unmarshal(body, &q))
+			return answer(q)
+		}
+		a, err := s.Replay(t.Context(), audit.Act{Actor: "a", Action: "dlq.replay", Targets: ids}, ReplayOptions{})
+		require.NoError(t, err, name)
+		require.Equal(t, map[emit.ReplayState]int{emit.ReplayUnknown: 2}, a.Counts, name)
+		rec, _ := w.Machine.AuditOf(a.Intent)
+		require.Equal(t, fsm.AuditUnknown, rec.Result, name)
+	}
+	w.OnCall = func(_ string, body []byte) ([]byte, error) {
+		var q request
+		require.NoError(t, json.Unmarshal(body, &q))
+		require.Positive(t, q.Within)
+		return json.Marshal(same(q.IDs, emit.ReplayDelivered, ""))
+	}
+	a, err := s.Replay(t.Context(), audit.Act{Actor: "a", Targets: []string{ids[0], "ff", ids[0], ids[1]}}, ReplayOptions{})
+	require.NoError(t, err)
+	require.Equal(t, map[emit.ReplayState]int{emit.ReplayDelivered: 3, emit.ReplayNotFound: 1}, a.Counts)
+}
+
+func TestDropDiscardsUnderAnIntentOfTheNode(t *testing.T) {
+	w := testbed.New(t)
+	ids := w.DeadLetters("n1", 3)
+	s := newService(w)
+	var drops []dlq.Drop
+	for _, l := range w.Machine.DeadLetters("", "", "")[:2] {
+		drops = append(drops, dlq.Drop{ID: l.ID, EmitterRef: l.EmitterRef, Seq: l.Seq, Cause: "max_bytes"})
+	}
+	require.NoError(t, s.Drop(t.Context(), drops))
+	require.NoError(t, s.Drop(t.Context(), drops), "what is discarded already may go")
+	left := w.Machine.DeadLetters("", "", "")
+	require.Len(t, left, 1)
+	require.Equal(t, ids[2], left[0].ID)
+	trail := w.Machine.Audit(fsm.AuditQuery{})
+	require.Len(t, trail, 1)
+	require.Equal(t, "node:n1", trail[0].Actor)
+	require.Equal(t, fsm.AuditSuccess, trail[0].Result)
+	w.BeforePropose = func(context.Context, []byte) error { return errors.New("no leader") }
+	require.Error(t, s.Drop(t.Context(), []dlq.Drop{{ID: ids[2], EmitterRef: left[0].EmitterRef, Seq: left[0].Seq}}),
+		"without a committed discard nothing goes")
+	w.BeforePropose = nil
+	require.NoError(t, s.Drop(t.Context(), []dlq.Drop{{ID: "x", EmitterRef: delivery.EmitterRef{ChannelIndex: 99}}}), "of an emitter that is gone")
+}
+
+func TestStaleClaimsAreReleasedAndThoseUnderWayAreNot(t *testing.T) {
+	w := testbed.New(t)
+	w.DeadLetters("n1", 3)
+	info := w.Machine.Emitters()[0]
+	l := &letters{info: info, nodeID: "n1", machine: w.Machine, cluster: w, log: slog.New(slog.DiscardHandler)}
+	before := &letters{info: info, nodeID: "n1", machine: w.Machine, cluster: w, log: l.log} // the process before
+	old, mine, other := emit.Claim{ID: [16]byte{1}, Scheduled: true}, emit.Claim{ID: [16]byte{2}, Scheduled: true}, emit.Claim{ID: [16]byte{3}, Scheduled: true}
+	_, err := before.Claim(t.Context(), old, []uint64{1})
+	require.NoError(t, err)
+	states, err := l.Claim(t.Context(), mine, []uint64{2})
+	require.NoError(t, err)
+	require.Equal(t, []delivery.LetterState{delivery.LetterOpen}, states)
+	states, err = l.Claim(t.Context(), other, []uint64{1, 2})
+	require.NoError(t, err)
+	require.Equal(t, []delivery.LetterState{delivery.LetterInProgress, delivery.LetterInProgress}, states)
+	require.NoError(t, l.Release(t.Context(), other, []uint64{1, 2}), "what it does not have it cannot give back")
+	require.NoError(t, l.ReleaseStale(t.Context()))
+	claimed := map[uint64]bool{}
+	for _, d := range w.Machine.DeadLetters("", "", "") {
+		claimed[d.Seq] = d.Claimed
+	}
+	require.Equal(t, map[uint64]bool{1: false, 2: true, 3: false}, claimed)
+	require.NoError(t, l.Release(t.Context(), mine, []uint64{2}))
+	states, err = l.Claim(t.Context(), other, []uint64{1, 2})
+	require.NoError(t, err)
+	require.Equal(t, []delivery.LetterState{delivery.LetterOpen, delivery.LetterOpen}, states)
+}
+
+// A pause stops every attempt, a replay by hand too; a discard is no attempt.
+func TestAReplayOfAPausedEmitterIsForbiddenAndSaysWhy(t *testing.T) {
+	w := testbed.New(t)
+	ids := w.DeadLetters("n2", 2)
+	s := newService(w)
+	w.OnCall = func(string, []byte) ([]byte, error) {
+		t.Fatal("nothing is dispatched")
+		return nil, nil
+	}
+	e := w.Emitter("c", "e")
+	w.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
+	a, err := s.Replay(t.Context(), audit.Act{Actor: "a", Action: "dlq.replay", Targets: ids}, ReplayOptions{})
+	require.NoError(t, err)
+	require.Equal(t, map[emit.ReplayState]int{emit.ReplayForbidden: 2}, a.Counts)
+	require.Contains(t, a.Statuses[0].Detail, "paused")
+	a, err = s.Discard(t.Context(), audit.Act{Actor: "a", Action: "dlq.discard", Reason: "r", Targets: ids[:1]})
+	require.NoError(t, err)
+	require.Equal(t, map[emit.ReplayState]int{discarded: 1}, a.Counts)
+}
+
+func newService(b *testbed.Bed) *Service {
+	log := slog.New(slog.DiscardHandler)
+	return New(Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: audit.New(b, log), Logger: log})
+}
