@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	bolt "go.etcd.io/bbolt"
 
+	"penstock/cluster/datadir"
 	"penstock/node/config"
 )
 
@@ -131,7 +132,7 @@ func TestADirectoryOfAnotherNodeIsForeign(t *testing.T) {
 
 func TestAStartAfterAKillIsUncleanAndNotFresh(t *testing.T) {
 	cfg := stoppedWithEvents(t)
-	_, err := takeCleanStop(cfg.Node.DataDir) // as by a start that was killed
+	_, err := takeCleanStop(datadir.OnDisk(cfg.Node.DataDir)) // as by a start that was killed
 	require.NoError(t, err)
 	r := start(t, cfg)
 	r.stop()

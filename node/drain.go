@@ -61,7 +61,7 @@ func (n *Node) drain(server *http.Server, stopLoops func(), loopsDone <-chan str
 // takes the marker away before its own stop can be unclean.
 func (n *Node) leave(failures []error) error {
 	if len(failures) == 0 {
-		if err := leaveCleanStop(n.cfg.Node.DataDir); err != nil {
+		if err := leaveCleanStop(n.dir); err != nil {
 			failures = append(failures, err)
 		}
 	}

@@ -6,11 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,7 +21,6 @@ import (
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/fsm/checkpoint"
 	"penstock/fsm/command"
 	"penstock/internal/vfs"
 	"penstock/node/access"
@@ -47,9 +43,8 @@ const (
 
 // Node is one running node. Its parts are opened in the order of the fields and closed in the reverse.
 type Node struct {
-	cfg  config.Config // as it was at the start
+	*storage
 	opts Options
-	log  *slog.Logger
 
 	running config.Config // with what was reloaded since; reloads' own
 
@@ -59,10 +54,6 @@ type Node struct {
 	access      *access.Authorizer
 	listener    *connLimit
 	descriptors *descriptors // see there
-	lock        *datadir.DirLock
-	wal         *wal.Log
-	store       *checkpoint.Store
-	machine     *fsm.Machine
 	cluster     *cluster.Cluster
 	volume      *dlq.Volume
 	clock       atomic.Pointer[cluster.Cluster] // cluster, for now: the volume is opened first and looks at the time at any moment
@@ -76,12 +67,11 @@ type Node struct {
 	api         *api.API
 	acts        chan audit.Act // of this node's own, for the audit
 	removed     chan error     // what the cluster says when this node is no member any more
-	closing     atomic.Bool    // nothing is appended to the log any more
 }
 
 // open opens every part. What was opened before a part failed is closed again.
 func open(cfg config.Config, opts Options) (n *Node, err error) {
-	n = &Node{cfg: cfg, running: cfg, opts: opts, log: opts.Logger, registry: newRegistry(), removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{})}
+	n = &Node{storage: newStorage(cfg, opts.Logger, opts.Fatal), running: cfg, opts: opts, registry: newRegistry(), removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.close())
@@ -99,8 +89,8 @@ func open(cfg config.Config, opts Options) (n *Node, err error) {
 	if err = freeAtStart(cfg.Node.DataDir); err != nil {
 		return n, exitWith(ExitDiskFault, "start on a full disk", err)
 	}
-	n.fresh = isFresh(cfg.Node.DataDir)
-	if n.cleanStart, err = takeCleanStop(cfg.Node.DataDir); err != nil {
+	n.fresh = isFresh(n.dir)
+	if n.cleanStart, err = takeCleanStop(n.dir); err != nil {
 		return n, exitWith(ExitDiskFault, "start", err)
 	}
 	for _, part := range []struct {
@@ -142,35 +132,12 @@ func startError(part string, err error) error {
 	return err
 }
 
-// fatalDisk ends the process on a fault of the disk. A checkpoint may be the first to tell that an entry could not be applied.
-func (n *Node) fatalDisk(err error) {
-	code := ExitDiskFault
-	if isTooNew(err) {
-		code = ExitTooNew
-	}
-	n.opts.Fatal(code, err)
+func (n *Node) openLog() error {
+	return n.openWAL(int64(n.cfg.WAL.SegmentBytes), n.markLost, n.registry)
 }
 
-// openLog opens the log also when it is damaged: the cluster repairs it before Raft starts, or refuses to start.
-func (n *Node) openLog() (err error) {
-	if err := finishAnew(n.cfg.Node.DataDir, n.log); err != nil {
-		return err
-	}
-	n.wal, err = wal.Open(filepath.Join(n.cfg.Node.DataDir, logDir), wal.Config{
-		SegmentBytes: int64(n.cfg.WAL.SegmentBytes), MaxBytes: int64(n.cfg.WAL.MaxBytes), ReserveBytes: int64(n.cfg.WAL.SegmentBytes),
-		Logger: n.log, Registerer: n.registry, Fatal: n.fatalDisk,
-		AllowDamage: true, MarkLost: n.markLost,
-	})
-	return err
-}
-
-func (n *Node) openState() (err error) {
-	path := filepath.Join(n.cfg.Node.DataDir, "fsm.db")
-	if gcOurs() {
-		debug.SetGCPercent(loadPercent)
-		defer tuneGC()
-	}
-	if err := n.openCheckpoint(path); err != nil {
+func (n *Node) openState() error {
+	if err := n.openCheckpoint(); err != nil {
 		return err
 	}
 	n.registry.MustRegister(newStateMetrics(n.machine))
@@ -418,40 +385,16 @@ func (n *Node) checkpoints(ctx context.Context) {
 	}
 }
 
-// close closes what is open, last opened first, and gives the directory up.
-func (n *Node) close() error {
-	err := n.closeParts()
-	if n.lock != nil {
-		err = errors.Join(err, n.lock.Unlock())
-	}
-	return err
-}
+// close closes every open part and releases the data directory.
+func (n *Node) close() error { return errors.Join(n.closeParts(), n.unlock()) }
 
-// closeParts closes all but the lock, with a checkpoint once nothing is applied any more. The directory stays this node's.
-func (n *Node) closeParts() error {
-	var errs []error
+// closeParts closes every open part, but keeps the data directory locked.
+func (n *Node) closeParts() (err error) {
 	if n.cluster != nil {
-		errs = append(errs, n.cluster.Close())
+		err = n.cluster.Close()
 	}
-	n.closing.Store(true)
-	if n.machine != nil {
-		errs = append(errs, n.machine.Checkpoint())
+	if n.volume != nil {
+		err = errors.Join(err, n.volume.Close())
 	}
-	for _, c := range []io.Closer{closer(n.volume), closer(n.store), closer(n.wal)} {
-		if c != nil {
-			errs = append(errs, c.Close())
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// closer turns a nil pointer into a nil interface.
-func closer[T any, P interface {
-	*T
-	io.Closer
-}](p P) io.Closer {
-	if p == nil {
-		return nil
-	}
-	return p
+	return errors.Join(err, n.closeFiles())
 }

@@ -328,7 +328,7 @@ func TestTheMarkerIsWrittenBeforeTheDirectoryIsGivenUp(t *testing.T) {
 	require.Error(t, err, "closed, and still locked")
 	require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
 	require.NoError(t, n.leave(nil))
-	clean, err := takeCleanStop(cfg.Node.DataDir)
+	clean, err := takeCleanStop(datadir.OnDisk(cfg.Node.DataDir))
 	require.NoError(t, err)
 	require.True(t, clean)
 	lock, err := datadir.LockDir(cfg.Node.DataDir)
@@ -338,18 +338,18 @@ func TestTheMarkerIsWrittenBeforeTheDirectoryIsGivenUp(t *testing.T) {
 
 func TestTheMarkerIsTakenOnce(t *testing.T) {
 	dir := t.TempDir()
-	clean, err := takeCleanStop(dir)
+	clean, err := takeCleanStop(datadir.OnDisk(dir))
 	require.NoError(t, err)
 	require.False(t, clean)
-	require.NoError(t, leaveCleanStop(dir))
-	require.NoError(t, leaveCleanStop(dir))
-	clean, err = takeCleanStop(dir)
+	require.NoError(t, leaveCleanStop(datadir.OnDisk(dir)))
+	require.NoError(t, leaveCleanStop(datadir.OnDisk(dir)))
+	clean, err = takeCleanStop(datadir.OnDisk(dir))
 	require.NoError(t, err)
 	require.True(t, clean)
-	clean, err = takeCleanStop(dir)
+	clean, err = takeCleanStop(datadir.OnDisk(dir))
 	require.NoError(t, err)
 	require.False(t, clean)
-	require.Error(t, leaveCleanStop(filepath.Join(dir, "none")))
+	require.Error(t, leaveCleanStop(datadir.OnDisk(filepath.Join(dir, "none"))))
 }
 
 func TestExitCodesSayWhatHappened(t *testing.T) {

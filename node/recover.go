@@ -50,18 +50,16 @@ const (
 
 // Recover works offline on the data directory of a node, which must not run (exit code 12 if it does).
 func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err error) {
-	n, err := openOffline(cfg, opts.Logger)
-	if n != nil {
-		defer func() {
-			if closing := n.close(); closing != nil {
-				err = errors.Join(err, exitWith(ExitDiskFault, "recover", closing))
-			}
-		}()
-	}
+	s, err := openOffline(cfg, opts.Logger)
 	if err != nil {
 		return nil, err
 	}
-	plan, err := n.planRecover(opts)
+	defer func() {
+		if closing := s.closeOffline(); closing != nil {
+			err = errors.Join(err, exitWith(ExitDiskFault, "recover", closing))
+		}
+	}()
+	plan, err := s.planRecover(opts)
 	if err != nil {
 		return nil, startError("recover", err)
 	}
@@ -70,66 +68,59 @@ func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err
 		if plan.Unknown != nil && plan.CutAt != plan.Unknown.Index {
 			return report, startError("recover", unknownEntry(plan.Unknown))
 		}
-		err = n.recoverFrom(report, n.writeAnew)
+		err = s.recoverFrom(report, s.rewriteLog)
 	}
 	return report, err
 }
 
-// openOffline opens log and state, damaged or not. What was opened before an error is the caller's to close.
-func openOffline(cfg config.Config, log *slog.Logger) (n *Node, err error) {
+// openOffline locks the data directory and opens the log and the state, damaged or not.
+func openOffline(cfg config.Config, log *slog.Logger) (_ *storage, err error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
 	if _, err := os.Stat(cfg.Node.DataDir); err != nil {
 		return nil, fmt.Errorf("node.data_dir: %w", err)
 	}
-	n = &Node{cfg: cfg, log: log, registry: newRegistry()}
-	n.opts.Fatal = func(code int, err error) { log.Error("recover", "error", err, "exit_code", code) }
-	if n.lock, err = datadir.LockDir(cfg.Node.DataDir); err != nil {
-		return n, startError("data directory", err)
+	s := newStorage(cfg, log, func(code int, err error) { log.Error("recover", "error", err, "exit_code", code) })
+	if s.lock, err = datadir.LockDir(s.dir.Path); err != nil {
+		return nil, startError("data directory", err)
 	}
-	if err := finishAnew(cfg.Node.DataDir, log); err != nil {
-		return n, startError("log", err)
+	// Opening the log replaces a lost mark. So the loss is recorded first, even in a dry run and in a
+	// cluster of one: otherwise the next start would take a log of unknown length for complete.
+	if err := s.openWAL(0, s.noteLostMark, nil); err != nil {
+		return nil, errors.Join(startError("log", err), s.closeOffline())
 	}
-	n.wal, err = wal.Open(filepath.Join(cfg.Node.DataDir, logDir), wal.Config{
-		SegmentBytes: int64(cfg.WAL.SegmentBytes), MaxBytes: int64(cfg.WAL.MaxBytes), Logger: log, Registerer: n.registry, Fatal: n.fatalDisk,
-		// The mark is made anew, so what it said is noted first, also by a look and in a cluster of one: the next start must not take a log for whole
-		// whose end nobody knows. What is missing is what the operator decides on; only doing it ends the doubt.
-		AllowDamage: true, MarkLost: n.noteLostMark,
-	})
-	if err != nil {
-		return n, startError("log", err)
+	if err := s.openCheckpoint(); err != nil {
+		return nil, errors.Join(startError("state", err), s.closeOffline())
 	}
-	if err := n.openState(); err != nil {
-		return n, startError("state", err)
-	}
-	return n, nil
+	return s, nil
 }
 
-func (n *Node) recoverConfig() cluster.RecoverConfig {
+func (s *storage) closeOffline() error { return errors.Join(s.closeFiles(), s.unlock()) }
+
+func (s *storage) recoverConfig() cluster.RecoverConfig {
 	return cluster.RecoverConfig{
-		NodeID: n.cfg.Node.ID, Name: n.cfg.Cluster.Name, DataDir: n.cfg.Node.DataDir, Lost: lostEntries(n.wal), Mark: owedByMark(n.wal), Logger: n.log,
+		NodeID: s.cfg.Node.ID, Name: s.cfg.Cluster.Name, DataDir: s.cfg.Node.DataDir, Lost: lostEntries(s.wal), Mark: owedByMark(s.wal), Logger: s.log,
 	}
 }
 
-// recoverFrom does what the report plans; writeAnew is Node.writeAnew. The report, and that its audit record is due, are durable before anything
+// recoverFrom does what the report plans; rewriteLog is Node.rewriteLog. The report, and that its audit record is due, are durable before anything
 // changes (P9): what fails or is cut short later is in the trail all the same. The report is written again with what was done.
-func (n *Node) recoverFrom(report *RecoverReport, writeAnew func(found cluster.Recovery, last uint64) (*wal.Log, error)) error {
-	dir := n.cfg.Node.DataDir
-	if err := report.write(dir); err != nil {
+func (s *storage) recoverFrom(report *RecoverReport, rewriteLog func(found cluster.Recovery, last uint64) (*wal.Log, error)) error {
+	if err := report.write(s.dir); err != nil {
 		return startError("recover", fmt.Errorf("%w; nothing was changed", err))
 	}
-	if err := n.wal.Repair(nil); err != nil { // as a start does: damage that cost no entry is in nobody's plan, and nothing can be appended behind it
+	if err := s.wal.Repair(nil); err != nil { // as a start does: damage that cost no entry is in nobody's plan, and nothing can be appended behind it
 		return startError("recover", fmt.Errorf("repair the log: %w; nothing was changed", err))
 	}
 	var fresh *wal.Log
-	cfg := n.recoverConfig()
+	cfg := s.recoverConfig()
 	cfg.Unknown = report.Unknown
 	cfg.Anew = func(found cluster.Recovery, last uint64) (_ cluster.Log, err error) {
-		fresh, err = writeAnew(found, last)
+		fresh, err = rewriteLog(found, last)
 		return repairableLog{fresh}, err
 	}
-	found, err := cluster.Recover(cfg, repairableLog{n.wal}, stateMachine{n.machine})
+	found, err := cluster.Recover(cfg, repairableLog{s.wal}, stateMachine{s.machine})
 	if found != nil {
 		found.At = report.At // it names the report
 		report.Recovery, report.MayLose = *found, found.MayLose()
@@ -138,12 +129,12 @@ func (n *Node) recoverFrom(report *RecoverReport, writeAnew func(found cluster.R
 		err = errors.Join(err, fresh.Close())
 	}
 	if err == nil && fresh != nil {
-		report.DamagedLog, err = n.placeAnew(report.At)
+		report.DamagedLog, err = s.replaceLog(report.At)
 	}
 	if err != nil {
 		report.NewClusterID = "" // it is not done
 	}
-	if err := errors.Join(err, report.write(dir)); err != nil {
+	if err := errors.Join(err, report.write(s.dir)); err != nil {
 		return startError("recover", err)
 	}
 	return nil
@@ -170,37 +161,20 @@ func lostEntries(l *wal.Log) []cluster.LostEntries {
 }
 
 // write makes the report durable, with the note that its audit record is due first.
-func (r *RecoverReport) write(dir string) error {
+func (r *RecoverReport) write(dir datadir.Dir) error {
 	b, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return fmt.Errorf("encode the report: %w", err)
 	}
-	r.Path = r.path(dir)
-	for _, f := range []struct {
-		path string
-		body []byte
-	}{{r.Path + auditDue, nil}, {r.Path, append(b, '\n')}} {
-		if err := writeSynced(f.path+".tmp", f.body); err != nil {
-			return fmt.Errorf("write the report: %w", err)
-		}
-		if err := os.Rename(f.path+".tmp", f.path); err != nil {
-			return fmt.Errorf("write the report: %w", err)
-		}
-	}
-	return syncDir(dir)
-}
-
-func (r *RecoverReport) path(dir string) string {
-	return filepath.Join(dir, "recovered-"+r.At.Format("20060102T150405.000Z")+".json")
-}
-
-func writeSynced(path string, body []byte) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
+	r.Path = dir.Join(r.name())
+	if err := dir.Write(r.name()+auditDue, nil); err != nil {
 		return err
 	}
-	_, err = f.Write(body)
-	return errors.Join(err, f.Sync(), f.Close())
+	return dir.Write(r.name(), append(b, '\n'))
+}
+
+func (r *RecoverReport) name() string {
+	return "recovered-" + r.At.Format("20060102T150405.000Z") + ".json"
 }
 
 // auditRecoveries brings recoveries into the trail once this node leads: there was no cluster to tell before.
@@ -250,7 +224,7 @@ func (n *Node) auditRecovery(ctx context.Context, due string) bool {
 		n.log.Warn("the record of a recovery is still due", "error", err)
 		return false
 	}
-	if err := os.Remove(due); err != nil {
+	if err := n.dir.Remove(filepath.Base(due)); err != nil {
 		n.log.Warn("the record of a recovery is made, and may be made again", "error", err)
 	}
 	return true

@@ -7,91 +7,86 @@ import (
 	"log/slog"
 	"maps"
 	"os"
-	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/cluster"
+	"penstock/cluster/datadir"
 	"penstock/node/logread"
 	"penstock/wal"
 )
 
-// Where the log is, where one is written anew, and the beginning of where the damaged one is kept.
+// Where the log is, where one is rewritten, and the beginning of where the damaged one is kept.
 const (
-	logDir        = "wal"
 	newLogDir     = "wal-new"
 	damagedLogDir = "wal-damaged-"
 )
 
-// copied bounds the bytes of entries that are written at once when a log is written anew.
+// copied bounds the bytes of entries that are written at once when a log is rewritten.
 const copied = 4 << 20
 
-// writeAnew writes the log that takes the place of one that is recovered with holes, up to an index: a marked empty entry stands where one was lost
+// rewriteLog writes the log that takes the place of one that is recovered with holes, up to an index: a marked empty entry stands where one was lost
 // (logread.LostEntry). A hole would be waited for for ever, since no other node has it: this node would never hold every payload, so own no
 // emitter, and no new node would get past it. The state has what the lost entries did, and a snapshot of it is made (cluster.Recover): they are
 // never applied again, here or elsewhere.
-func (n *Node) writeAnew(found cluster.Recovery, last uint64) (*wal.Log, error) {
-	fresh := filepath.Join(n.cfg.Node.DataDir, newLogDir)
+func (s *storage) rewriteLog(found cluster.Recovery, last uint64) (*wal.Log, error) {
+	fresh := s.dir.Join(newLogDir)
 	if err := os.RemoveAll(fresh); err != nil {
 		return nil, fmt.Errorf("remove what an earlier try left: %w", err)
 	}
-	l, err := wal.Open(fresh, wal.Config{
-		SegmentBytes: int64(n.cfg.WAL.SegmentBytes), MaxBytes: int64(n.cfg.WAL.MaxBytes), Logger: n.log, Registerer: prometheus.NewRegistry(), Fatal: n.fatalDisk,
-	})
+	l, err := wal.Open(fresh, s.walConfig())
 	if err != nil {
 		return nil, fmt.Errorf("open the new log: %w", errors.Join(err, os.RemoveAll(fresh)))
 	}
-	anew := logAnew{
-		to: l, from: n.wal, last: last, needed: n.machine.Horizon(), holes: found.Holes, terms: lostTerms(n.wal.Damage(), found.StateTerms),
+	rewrite := logRewrite{
+		to: l, from: s.wal, last: last, needed: s.machine.Horizon(), holes: found.Holes, terms: lostTerms(s.wal.Damage(), found.StateTerms),
 	}
-	if err := anew.copy(); err != nil {
+	if err := rewrite.copy(); err != nil {
 		return nil, fmt.Errorf("write the log anew: %w", errors.Join(err, l.Close(), os.RemoveAll(fresh)))
 	}
 	return l, nil
 }
 
-// placeAnew puts the new log, which is closed, in its place. The damaged one stays beside it, under the name that is given back. After a crash before
-// the first rename, recovering again does what is left; after a crash between the two, whoever opens the log next does the second (finishAnew).
-func (n *Node) placeAnew(at time.Time) (kept string, err error) {
-	dataDir := n.cfg.Node.DataDir
-	kept = filepath.Join(dataDir, damagedLogDir+at.Format("20060102T150405.000Z"))
-	err = errors.Join(n.wal.Close(), syncDir(dataDir))
-	if err == nil {
-		err = os.Rename(filepath.Join(dataDir, logDir), kept)
-	}
-	if err == nil {
-		err = putNewLog(dataDir)
+// replaceLog closes the damaged log and replaces it with the rewritten one, which must be closed. It
+// returns the new path of the damaged log.
+func (s *storage) replaceLog(at time.Time) (kept string, err error) {
+	name := damagedLogDir + at.Format("20060102T150405.000Z")
+	if err = s.wal.Close(); err == nil {
+		err = swapLogs(s.dir, name)
 	}
 	if err != nil {
 		return "", fmt.Errorf("put the damaged log aside: %w; recovering again does what is left", err)
 	}
-	return kept, nil
+	return s.dir.Join(name), nil
 }
 
-func putNewLog(dataDir string) error {
-	if err := os.Rename(filepath.Join(dataDir, newLogDir), filepath.Join(dataDir, logDir)); err != nil {
-		return fmt.Errorf("put the new log in the place of the damaged one: %w", err)
-	}
-	return syncDir(dataDir)
-}
-
-// finishAnew puts a log that was written anew in its place, when a crash came between the damaged one's leaving that place and this. The damaged
-// one leaves only when the new one is whole and durable. Without this an empty log would be made there.
-func finishAnew(dataDir string, log *slog.Logger) error {
-	damaged, err := filepath.Glob(filepath.Join(dataDir, damagedLogDir+"*"))
-	if err != nil || len(damaged) == 0 || exists(filepath.Join(dataDir, logDir)) || !exists(filepath.Join(dataDir, newLogDir)) {
+// swapLogs renames the log to aside, and the rewritten log into its place. After a crash before the first
+// rename, the operator runs the recovery again. After a crash between the two, finishLogSwap does the second.
+func swapLogs(dir datadir.Dir, aside string) error {
+	if err := dir.Sync(); err != nil { // the name of the rewritten log
 		return err
 	}
-	log.Warn("a recovery was cut short: the log that it wrote is put in its place")
-	return putNewLog(dataDir)
+	if err := dir.Rename(logDir, aside); err != nil {
+		return err
+	}
+	return dir.Rename(newLogDir, logDir)
 }
 
-// exists is true also of what cannot be looked at.
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return !errors.Is(err, fs.ErrNotExist)
+// finishLogSwap completes an interrupted swapLogs. Without it, the node would create an empty log.
+func finishLogSwap(dir datadir.Dir, log *slog.Logger) error {
+	if !missing(dir, logDir) || missing(dir, newLogDir) {
+		return nil
+	}
+	names, err := dir.FS.ReadDir(dir.Path)
+	isAside := func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), damagedLogDir) }
+	if err != nil || !slices.ContainsFunc(names, isAside) {
+		return err
+	}
+	log.Warn("a recovery was interrupted; moving its rewritten log into place")
+	return dir.Rename(newLogDir, logDir)
 }
 
 // lostTerms gives the terms that are known of entries that are lost: a record whose header is good has its own, and a state names that of the
@@ -109,8 +104,8 @@ func lostTerms(damage []wal.Damage, states map[uint64]uint64) map[uint64]uint64 
 	return terms
 }
 
-// logAnew copies a log up to an index; only entries in a hole may be unreadable, or behind its end.
-type logAnew struct {
+// logRewrite copies a log up to an index; only entries in a hole may be unreadable, or behind its end.
+type logRewrite struct {
 	to   *wal.Log
 	from interface {
 		Base() (index, term uint64)
@@ -128,7 +123,7 @@ const firstEntries = 2
 // begin is the index behind which the new log begins. The first entries of a log that begins at 1 are left behind: from such a log a new node would
 // be sent everything, and apply all of it but what is lost; one that begins later is sent after a snapshot, which has what the lost entries did. So is
 // what is lost at its beginning and needed by nobody: of a log that is gone whole there may be no end of it.
-func (a *logAnew) begin(base uint64) uint64 {
+func (a *logRewrite) begin(base uint64) uint64 {
 	if a.last > firstEntries {
 		base = max(base, firstEntries)
 	}
@@ -140,7 +135,7 @@ func (a *logAnew) begin(base uint64) uint64 {
 	return base
 }
 
-func (a *logAnew) copy() error {
+func (a *logRewrite) copy() error {
 	base, term := a.from.Base()
 	for begin := a.begin(base); base < begin; {
 		base++
@@ -175,7 +170,7 @@ func (a *logAnew) copy() error {
 }
 
 // entry is the entry at index, or what stands for it; before is the term of the one before it, which a lost entry whose term nobody knows gets.
-func (a *logAnew) entry(index, before uint64) (*raft.Log, error) {
+func (a *logRewrite) entry(index, before uint64) (*raft.Log, error) {
 	e := &raft.Log{}
 	err := a.from.GetLog(index, e)
 	var damage *wal.DamageError

@@ -35,14 +35,14 @@ func (h holed) GetLog(index uint64, out *raft.Log) error {
 	return h.Log.GetLog(index, out)
 }
 
-// anew is the log of the bed written anew, with these entries lost.
-func anew(t *testing.T, b *testbed.Bed, terms map[uint64]uint64, holes ...cluster.LostEntries) *wal.Log {
+// rewrite is the log of the bed rewritten, with these entries lost.
+func rewrite(t *testing.T, b *testbed.Bed, terms map[uint64]uint64, holes ...cluster.LostEntries) *wal.Log {
 	to, err := wal.Open(filepath.Join(t.TempDir(), "wal"), wal.Config{SegmentBytes: wal.MinSegmentBytes, Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, to.Close()) })
 	last, err := b.Log.LastIndex()
 	require.NoError(t, err)
-	a := logAnew{to: to, from: holed{b.Log, holes}, last: last, needed: b.Machine.Horizon(), holes: holes, terms: terms}
+	a := logRewrite{to: to, from: holed{b.Log, holes}, last: last, needed: b.Machine.Horizon(), holes: holes, terms: terms}
 	require.NoError(t, a.copy())
 	return to
 }
@@ -109,7 +109,7 @@ func TestNothingIsNumberedAcrossAnEntryThatIsLost(t *testing.T) {
 	require.Empty(t, failed)
 	require.Len(t, truth, 38)
 
-	log := anew(t, b, nil, hole)
+	log := rewrite(t, b, nil, hole)
 	read, failed := pendingOf(t, b, log, e)
 	for first, s := range read {
 		require.Equal(t, truth[first], s, "compaction from %d on", first)
@@ -180,7 +180,7 @@ func TestAnEmitterBeforeALostEntryIsTakenAwayAndDeclaredAgain(t *testing.T) {
 	b.Put(again)
 	e := b.Own(b.Emitter("orders", "out"), "n1")
 	b.Send("orders", "v", "w", "x", "y", "z")
-	read, failed := pendingOf(t, b, anew(t, b, nil, cluster.LostEntries{First: lost, Last: lost}), e)
+	read, failed := pendingOf(t, b, rewrite(t, b, nil, cluster.LostEntries{First: lost, Last: lost}), e)
 	require.Empty(t, failed)
 	require.Len(t, read, 1)
 	require.Len(t, read[21].events, 5)
@@ -196,7 +196,7 @@ func TestALostEntryHasTheTermThatIsKnownOfIt(t *testing.T) {
 		b.Send("orders", fmt.Sprint(i))
 	}
 	known := lostTerms([]wal.Damage{{First: 4, Last: 4, Known: true, Term: 2}, {First: 5, Last: 6}}, map[uint64]uint64{6: 3, 9: 3})
-	log := anew(t, raised{b, 7, 4}.bed(), known, cluster.LostEntries{First: 4, Last: 6})
+	log := rewrite(t, raised{b, 7, 4}.bed(), known, cluster.LostEntries{First: 4, Last: 6})
 	var terms []uint64
 	for i := uint64(3); i <= 7; i++ {
 		var e raft.Log
@@ -231,14 +231,14 @@ func (l raisedLog) GetLog(index uint64, out *raft.Log) error {
 }
 
 // A log with lost entries must not begin at 1: a new node is sent such a log whole and without a snapshot, and would be without what they did.
-func TestALogWrittenAnewIsNeverSentWithoutASnapshot(t *testing.T) {
+func TestARewrittenLogIsNeverSentWithoutASnapshot(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	b.Put(ordersInFives())
 	for i := range 8 {
 		b.Send("orders", fmt.Sprint(i))
 	}
 	for _, hole := range []cluster.LostEntries{{First: 5, Last: 6}, {First: 1, Last: 4}} {
-		log := anew(t, b, nil, hole)
+		log := rewrite(t, b, nil, hole)
 		base, term := log.Base()
 		require.EqualValues(t, []uint64{2, 1}, []uint64{base, term})
 		var e raft.Log
@@ -252,9 +252,9 @@ func TestALogWrittenAnewIsNeverSentWithoutASnapshot(t *testing.T) {
 }
 
 // The log of a node that ran for a year may be gone whole: nothing is written for what nobody reads any more.
-func TestALogWrittenAnewBeginsWhereItIsNeeded(t *testing.T) {
+func TestARewrittenLogBeginsWhereItIsNeeded(t *testing.T) {
 	begin := func(base, last, needed uint64, holes ...cluster.LostEntries) uint64 {
-		a := logAnew{last: last, needed: needed, holes: holes}
+		a := logRewrite{last: last, needed: needed, holes: holes}
 		return a.begin(base)
 	}
 	require.EqualValues(t, 898, begin(0, 1000, 900, cluster.LostEntries{First: 1, Last: 1000}))
@@ -269,7 +269,7 @@ func TestOnlyWhatTheReportNamesMayBeUnreadable(t *testing.T) {
 	b.Put(ordersInFives())
 	b.Send("orders", "a")
 	b.Send("orders", "b")
-	a := logAnew{to: log, from: holed{b.Log, []cluster.LostEntries{{First: 3, Last: 4}}}, last: 5, holes: []cluster.LostEntries{{First: 4, Last: 4}}}
+	a := logRewrite{to: log, from: holed{b.Log, []cluster.LostEntries{{First: 3, Last: 4}}}, last: 5, holes: []cluster.LostEntries{{First: 4, Last: 4}}}
 	var damage *wal.DamageError
 	require.True(t, errors.As(a.copy(), &damage))
 	require.EqualValues(t, 3, damage.Index)

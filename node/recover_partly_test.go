@@ -47,7 +47,7 @@ func newestSegment(t *testing.T, cfg config.Config) string {
 	return list[len(list)-1]
 }
 
-// What the newest segment held is in the state, so the log is written anew up to that, with marks for what is lost. It was cut behind its end, which
+// What the newest segment held is in the state, so the log is rewritten up to that, with marks for what is lost. It was cut behind its end, which
 // failed, when the directory had another cluster id already.
 func TestRecoverTakesAStateAheadOfItsLog(t *testing.T) {
 	for name, damage := range map[string]func(cfg config.Config) error{
@@ -116,9 +116,9 @@ func TestARecoveryCutShortBeforeTheRenamesIsRepeated(t *testing.T) {
 	inTheWay := filepath.Join(cfg.Node.DataDir, damagedLogDir+plan.At.Format("20060102T150405.000Z"))
 	require.NoError(t, os.MkdirAll(filepath.Join(inTheWay, "x"), 0o700))
 	report := RecoverReport{Recovery: plan.Recovery}
-	require.ErrorContains(t, n.recoverFrom(&report, n.writeAnew), "recovering again does what is left")
+	require.ErrorContains(t, n.recoverFrom(&report, n.rewriteLog), "recovering again does what is left")
 	require.Empty(t, report.NewClusterID)
-	require.NoError(t, n.close())
+	require.NoError(t, n.closeOffline())
 	require.NoError(t, os.RemoveAll(inTheWay))
 
 	err = Run(t.Context(), cfg, quiet())

@@ -21,7 +21,7 @@ import (
 	"penstock/wal"
 )
 
-// A crash between the two renames of a log that is written anew leaves no log in its place. Whoever comes next, a start or another recovery, goes
+// A crash between the two renames of a log that is rewritten leaves no log in its place. Whoever comes next, a start or another recovery, goes
 // on with the new one, and makes no empty one.
 func TestARecoveryCutShortBetweenTheRenamesIsGoneOnWith(t *testing.T) {
 	for _, next := range []string{"a recovery", "a start"} {
@@ -60,7 +60,7 @@ func TestALogIsPutInPlaceOnlyWhereARecoveryLeftNone(t *testing.T) {
 			for _, d := range there {
 				require.NoError(t, os.Mkdir(filepath.Join(dir, d), 0o700))
 			}
-			require.NoError(t, finishAnew(dir, slog.New(slog.DiscardHandler)))
+			require.NoError(t, finishLogSwap(datadir.OnDisk(dir), slog.New(slog.DiscardHandler)))
 			entries, err := os.ReadDir(dir)
 			require.NoError(t, err)
 			require.Len(t, entries, len(there))
@@ -156,7 +156,7 @@ func TestARecoveryThatFailsIsReportedAndAudited(t *testing.T) {
 	})
 	require.ErrorIs(t, err, full)
 	require.ErrorContains(t, err, "nothing was changed")
-	require.NoError(t, n.close())
+	require.NoError(t, n.closeOffline())
 	reports, due = reportsOf(t, cfg)
 	require.Len(t, reports, 1)
 	require.Len(t, due, 1)
@@ -221,9 +221,9 @@ func TestARecoveryThatCannotBeReportedIsNotBegun(t *testing.T) {
 	n, err := openOffline(cfg, nil)
 	require.NoError(t, err)
 	report := RecoverReport{Recovery: plan.Recovery}
-	require.NoError(t, os.Mkdir(report.path(cfg.Node.DataDir)+auditDue, 0o700))
-	require.ErrorContains(t, n.recoverFrom(&report, n.writeAnew), "nothing was changed")
-	require.NoError(t, n.close())
+	require.NoError(t, os.Mkdir(n.dir.Join(report.name())+auditDue, 0o700))
+	require.ErrorContains(t, n.recoverFrom(&report, n.rewriteLog), "nothing was changed")
+	require.NoError(t, n.closeOffline())
 	after, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
 	require.NoError(t, err)
 	require.Equal(t, before, after)

@@ -12,13 +12,13 @@ import (
 
 // planRecover looks at what recovering does. An entry above the state that this version cannot apply would end the recovered node at its first
 // start. The log is cut there only when the operator names that very entry; else the plan names it, and nothing can be done with this version.
-func (n *Node) planRecover(opts RecoverOptions) (*cluster.Recovery, error) {
-	cfg := n.recoverConfig()
-	plan, err := cluster.PlanRecover(cfg, repairableLog{n.wal}, stateMachine{n.machine})
+func (s *storage) planRecover(opts RecoverOptions) (*cluster.Recovery, error) {
+	cfg := s.recoverConfig()
+	plan, err := cluster.PlanRecover(cfg, repairableLog{s.wal}, stateMachine{s.machine})
 	if err != nil {
 		return nil, err
 	}
-	unknown, err := n.firstUnknown(plan)
+	unknown, err := s.firstUnknown(plan)
 	switch {
 	case err != nil:
 		return nil, err
@@ -31,18 +31,18 @@ func (n *Node) planRecover(opts RecoverOptions) (*cluster.Recovery, error) {
 		return nil, fmt.Errorf("the first entry that this version does not know is %d, not %d", unknown.Index, opts.CutUnknown)
 	}
 	cfg.Unknown = unknown
-	return cluster.PlanRecover(cfg, repairableLog{n.wal}, stateMachine{n.machine})
+	return cluster.PlanRecover(cfg, repairableLog{s.wal}, stateMachine{s.machine})
 }
 
 // firstUnknown gives the first entry that a start would apply and this version cannot, nil when there is none.
-func (n *Node) firstUnknown(plan *cluster.Recovery) (*cluster.UnknownEntry, error) {
+func (s *storage) firstUnknown(plan *cluster.Recovery) (*cluster.UnknownEntry, error) {
 	end := plan.LastIndex
 	if plan.CutAt > 0 {
 		end = min(end, plan.CutAt-1)
 	}
 	for i := plan.State + 1; i <= end; i++ {
 		var e raft.Log
-		if err := n.wal.GetLog(i, &e); err != nil {
+		if err := s.wal.GetLog(i, &e); err != nil {
 			return nil, fmt.Errorf("read entry %d: %w", i, err)
 		}
 		if e.Type != raft.LogCommand {

@@ -54,13 +54,13 @@ func (n *Node) keepStartReserve() {
 
 // roomBeside is how many bytes of the disk the checkpoint or a snapshot may take. The log's share is left free, a segment and what is missing of
 // its reserve: the log cannot wait for space, they can. In the end, when the log grows no more, the last checkpoint may have it all.
-func (n *Node) roomBeside() int64 {
-	free, err := vfs.FreeBytes(vfs.OS, n.cfg.Node.DataDir)
-	if err != nil || n.closing.Load() {
+func (s *storage) roomBeside() int64 {
+	free, err := vfs.FreeBytes(vfs.OS, s.cfg.Node.DataDir)
+	if err != nil || s.closing.Load() {
 		return math.MaxInt64 // not known, or all: then it shows in the write
 	}
-	segment := int64(n.cfg.WAL.SegmentBytes)
-	return free - segment - max(0, segment-n.wal.Stats().ReserveBytes)
+	segment := int64(s.cfg.WAL.SegmentBytes)
+	return free - segment - max(0, segment-s.wal.Stats().ReserveBytes)
 }
 
 // tellNeed has the log count what the next checkpoint may grow by, and what the next snapshot takes beside the two that are there: new events are

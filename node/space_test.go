@@ -76,8 +76,8 @@ func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 	cfg.WAL.SegmentBytes = segment
 	dir := cfg.Node.DataDir
 	onSmallDisk(t, dir, 96)
-	n := &Node{cfg: cfg, log: slog.New(slog.DiscardHandler), registry: prometheus.NewRegistry()}
-	n.opts.Fatal = func(code int, err error) { t.Errorf("fatal, exit code %d: %v", code, err) }
+	fatal := func(code int, err error) { t.Errorf("fatal, exit code %d: %v", code, err) }
+	n := &Node{storage: newStorage(cfg, slog.New(slog.DiscardHandler), fatal), registry: prometheus.NewRegistry()}
 	require.NoError(t, n.openLog())
 	require.NoError(t, n.openState())
 	remember(t, n.machine, 400_000)

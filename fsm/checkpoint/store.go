@@ -91,7 +91,7 @@ func Open(path string, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open checkpoint: %w", err)
 	}
-	if err := syncDir(filepath.Dir(path)); err != nil {
+	if err := vfs.AwaitDescriptors(vfs.OS).SyncDir(filepath.Dir(path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open checkpoint: %w", err), f.release())
 	}
 	s := &Store{path: path, cfg: cfg}
@@ -182,7 +182,7 @@ func (s *Store) Replace(head []byte, rows func(yield func(fsm.Row) bool)) error 
 		s.mu.Unlock()
 		return errors.Join(errors.New("replace checkpoint: closed"), f.release())
 	}
-	err = errors.Join(os.Rename(next, s.path), syncDir(filepath.Dir(s.path)))
+	err = errors.Join(os.Rename(next, s.path), vfs.AwaitDescriptors(vfs.OS).SyncDir(filepath.Dir(s.path)))
 	if err == nil {
 		s.mu.file, s.mu.place = f, vfs.Place{}
 	}
@@ -395,13 +395,4 @@ func checkFormat(db *bolt.DB) error {
 		return fmt.Errorf("format %d, this binary knows %d: %w", v, format, ErrTooNew)
 	}
 	return nil
-}
-
-func syncDir(dir string) error {
-	var d *os.File
-	err := vfs.AwaitDescriptor(func() (err error) { d, err = os.Open(dir); return err })
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

@@ -1,0 +1,71 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/vfs"
+	"penstock/internal/vfs/crashtest"
+	"penstock/internal/vfs/errfs"
+	"penstock/internal/vfs/memfs"
+)
+
+func sealedOn(fsys vfs.FS) Sealed { return Dir{FS: fsys, Path: "/"}.Sealed("note", "PSxx", 1) }
+
+// valueOn returns the value of the file, or "" if there is no file.
+func valueOn(t *testing.T, fsys vfs.FS) (value string) {
+	if err := sealedOn(fsys).Load(&value); !errors.Is(err, fs.ErrNotExist) {
+		require.NoError(t, err)
+	}
+	return value
+}
+
+func TestASealedFileIsOldOrNewAfterAFaultAtAnyStep(t *testing.T) {
+	long, longer := strings.Repeat("a", 2000), strings.Repeat("b", 5000) // several sectors, so they can tear
+	set := func(fsys vfs.FS, value string) error {
+		if value == "" {
+			return sealedOn(fsys).Remove()
+		}
+		return sealedOn(fsys).Save(value)
+	}
+	for name, c := range map[string]struct{ from, to string }{
+		"create": {"", long}, "grow": {long, longer}, "shrink": {longer, long}, "remove": {long, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			disk := memfs.New()
+			require.NoError(t, set(disk, c.from))
+			crashtest.Run(t, disk, func(fsys vfs.FS) error { return set(fsys, c.to) }, func(after vfs.FS, done bool) {
+				got := valueOn(t, after)
+				require.True(t, got == c.to || !done && got == c.from, "found %d bytes", len(got))
+				require.NoError(t, set(after, "next"), "a leftover temporary file must not be in the way")
+				require.Equal(t, "next", valueOn(t, after))
+			})
+		})
+	}
+}
+
+func TestARepeatedRemovalIsDurable(t *testing.T) {
+	disk := memfs.New()
+	require.NoError(t, sealedOn(disk).Save("x"))
+	file := sealedOn(errfs.Wrap(disk, errfs.OnNth(errfs.SyncDir, "/", 1, syscall.EMFILE, nil)))
+	require.Error(t, file.Remove())
+	require.NoError(t, file.Remove())
+	require.Empty(t, valueOn(t, disk.CrashClone(0, 0)))
+}
+
+// Some callers replace a damaged or missing file. They must not do that to a good file on a failing disk.
+func TestAReadErrorIsADiskFaultAndNotDamage(t *testing.T) {
+	disk := memfs.New()
+	require.NoError(t, sealedOn(disk).Save("x"))
+	for _, kind := range []errfs.Kind{errfs.Open, errfs.Read} {
+		err := sealedOn(errfs.Wrap(disk, errfs.OnNth(kind, "note", 1, syscall.EIO, nil))).Load(new(string))
+		require.NotErrorIs(t, err, ErrDamaged)
+		require.NotErrorIs(t, err, fs.ErrNotExist)
+		require.Equal(t, ExitDisk, ExitCodeOf(err, 0))
+	}
+}

@@ -1,0 +1,122 @@
+package snapshot
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/hraft"
+	"penstock/internal/vfs"
+	"penstock/internal/vfs/crashtest"
+	"penstock/internal/vfs/memfs"
+)
+
+// emptyLog is a log without entries, whose base can move.
+type emptyLog struct {
+	hraft.Log
+	base uint64
+}
+
+func (l *emptyLog) Base() (uint64, uint64)         { return l.base, 1 }
+func (l *emptyLog) LastIndex() (uint64, error)     { return l.base, nil }
+func (l *emptyLog) GetLog(uint64, *raft.Log) error { return raft.ErrLogNotFound }
+func (l *emptyLog) Reset(index, _ uint64) error    { l.base = index; return nil }
+
+// indexState is a state that consists of its applied index.
+type indexState struct {
+	State
+	index uint64
+}
+
+func (s *indexState) Applied() (uint64, uint64) { return s.index, 1 }
+func (s *indexState) Checkpoint() error         { return nil }
+func (s *indexState) Restore(r io.Reader) error { _, err := fmt.Fscan(r, &s.index); return err }
+
+func storeOn(t *testing.T, fsys vfs.FS) *Store {
+	s, err := Open(datadir.Dir{FS: fsys, Path: "/"}, hraft.NewLogStore(&emptyLog{}), slog.New(slog.DiscardHandler),
+		func() { t.Error("a damaged snapshot became visible") })
+	require.NoError(t, err)
+	return s
+}
+
+// store writes a snapshot of the state at index: a local one if label is 0, otherwise a received one.
+func store(s *Store, index, label uint64) error {
+	sink, err := s.Create(1, label, 1, raft.Configuration{}, 1, nil)
+	if err != nil {
+		return err
+	}
+	if label == 0 {
+		err = sink.(*Sink).Local(index, 1, s.Generation())
+	} else {
+		_, err = sink.Write(EncodeStateHeader(index, 1))
+	}
+	_, body := fmt.Fprintf(sink, "%3000d", index) // several sectors, so it can tear
+	return errors.Join(err, body, sink.Close())
+}
+
+func completeInstall(s *Store) error {
+	f, data, err := s.OpenData(s.Newest())
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = s.CompleteInstall(&indexState{}, s.Pending(), data)
+	return err
+}
+
+func indexes(s *Store) (all []uint64) {
+	for _, m := range s.All() {
+		all = append(all, m.StateIndex)
+	}
+	return all
+}
+
+func diskWithTwoSnapshots(t *testing.T) *memfs.FS {
+	disk := memfs.New()
+	s := storeOn(t, disk)
+	require.NoError(t, errors.Join(store(s, 10, 0), store(s, 20, 0)))
+	return disk
+}
+
+func TestAFaultAtAnyStepOfASnapshotLeavesTwoGoodOnes(t *testing.T) {
+	take := func(fsys vfs.FS) error { return store(storeOn(t, fsys), 30, 0) }
+	crashtest.Run(t, diskWithTwoSnapshots(t), take, func(after vfs.FS, done bool) {
+		allowed := [][]uint64{{30, 20}}
+		if !done {
+			allowed = append(allowed, []uint64{20, 10}, []uint64{30, 20, 10})
+		}
+		require.Contains(t, allowed, indexes(storeOn(t, after)))
+	})
+}
+
+// If Raft started from the state's index, the node would never receive the payloads above the label.
+func TestAfterAFaultAtAnyStepOfAnInstallRaftStartsFromTheLabel(t *testing.T) {
+	const label, state = 40, 50
+	install := func(fsys vfs.FS) error {
+		s := storeOn(t, fsys)
+		if err := store(s, state, label); err != nil {
+			return err
+		}
+		return completeInstall(s)
+	}
+	crashtest.Run(t, diskWithTwoSnapshots(t), install, func(after vfs.FS, done bool) {
+		s := storeOn(t, after)
+		if !done && slices.Equal(indexes(s), []uint64{20, 10}) {
+			return // the install never became visible
+		}
+		start, _ := s.Start()
+		require.EqualValues(t, label, start)
+		if !done && s.Pending().Phase == PhaseInstalling {
+			require.NoError(t, completeInstall(s))
+		}
+		require.Equal(t, []uint64{state}, indexes(s))
+		require.EqualValues(t, state, s.Pending().Until)
+	})
+}
