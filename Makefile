@@ -1,71 +1,102 @@
-# Targets: build test check demo bench soak jepsen jepsen-short jepsen-mutants image up down. Each installs what it needs
-# beyond Go, from Debian's packages; a container engine it only asks for.
+# make build           bin/penstock
+# make demo            three nodes, a few thousand events, and a killed leader
+# make test            package tests with the race detector, and one path through each feature
+# make test-systems    all other tests: attacks, upgrades, real servers, repeats, exhaustive forms
+# make jepsen          the fault harness; also jepsen-short, jepsen-mutants and jepsen-chaos
+# make check           gofmt, go vet and staticcheck
+# make bench           benchmarks
+# make soak            the long form of every test that has one
+# make image, up, down the container image, and three nodes in Docker Compose
+#
+# You need Go, and a container engine for the last line. The targets install everything else from Debian's packages.
 
 GO       ?= go
 VERSION  ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS  := -s -w -X main.version=$(VERSION)
-# Pinned; only make check needs it, and go vet stands in when the module proxy does not serve it.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
-# Packages with unit tests, and the tests that start real processes.
+# Every go command gets the same flags, including those that tests start. So each package is compiled only twice:
+# with and without the race detector.
+export GOFLAGS     := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
+export CGO_ENABLED := 0
+# By default, every test binary with the race detector sleeps for a second before it exits.
+export GORACE ?= atexit_sleep_ms=50
+# Less garbage collection makes the compiler faster. Tests must not inherit this, because some measure memory.
+COMPILE := GOGC=400 $(GO)
+
+# UNIT are the package tests. E2E are the tests that start real processes.
 UNIT = $(shell $(GO) list ./... | grep -v '^penstock/test/')
 E2E  = ./test/...
+WITH_BINARY := PENSTOCK_BINARY=$(CURDIR)/bin/penstock
 
-.PHONY: build test unit e2e check fmt vet deps rules demo bench soak jepsen jepsen-deps jepsen-short jepsen-mutants jepsen-chaos image image-of-binary compose-installed secrets up down clean
+.PHONY: build test test-systems unit e2e check fmt vet deps rules demo bench soak clean
+.PHONY: jepsen jepsen-deps jepsen-short jepsen-mutants jepsen-chaos
+.PHONY: image image-of-binary compose-installed secrets up down
 
 build:
-	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/penstock ./cmd/penstock
+	$(COMPILE) build -ldflags '$(LDFLAGS)' -o bin/penstock ./cmd/penstock
 
-# The race detector needs a C compiler; tests that fail or delay a real fsync need strace; what the documents tell a user to type, curl and python3.
+APT_INSTALL := apt-get update -q && apt-get install -qy --no-install-recommends
+
+# The commands in the documents need curl and python3, the race detector needs a C compiler, and the tests that
+# fail or delay a real fsync need strace.
 deps:
-	@{ command -v curl && command -v python3; } >/dev/null || { apt-get update -q && apt-get install -qy --no-install-recommends curl python3; }
-	@command -v gcc >/dev/null || (apt-get update -q && apt-get install -qy --no-install-recommends gcc libc6-dev)
-	@command -v strace >/dev/null || apt-get install -qy --no-install-recommends strace || (apt-get update -q && apt-get install -qy --no-install-recommends strace) || \
-		echo "strace is not to be had: the tests that fail an fsync are left out"
-	@$(MAKE) -s jepsen-deps || echo "tools of the fault harness are not to be had: the tests of its volumes are left out"
+	@{ command -v curl && command -v python3; } >/dev/null || { $(APT_INSTALL) curl python3; }
+	@command -v gcc >/dev/null || { $(APT_INSTALL) gcc libc6-dev; }
+	@command -v strace >/dev/null || { $(APT_INSTALL) strace; } || \
+		echo "could not install strace: the tests that fail an fsync will be skipped"
 
+# The two kinds of tests do not overlap, because tests of clusters need free cores to keep their leaders.
 test: deps fmt vet unit e2e
+
+# A test belongs here if it calls systems.Only. The last line tries every damaged bit of a log: under the race
+# detector, the same tests take only a sample.
+test-systems: deps build bin/promtool bin/prometheus
+	@$(MAKE) -s jepsen-deps || echo "could not install the tools of the fault harness: their tests will be skipped"
+	$(WITH_BINARY) GO=$(GO) test/systems.sh $(ARGS)
+	$(GO) test -vet=off -timeout 30m -run 'TestEach.*OfALogIsClassified' ./wal
 
 fmt:
 	@files=$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null || find . -name '*.go')); \
-	if [ -n "$$files" ]; then echo "gofmt wants changes in:"; echo "$$files"; exit 1; fi
+	if [ -n "$$files" ]; then echo "these files need gofmt:"; echo "$$files"; exit 1; fi
 
-vet:
-	$(GO) vet ./...
+# With -race, vet shares its compiled packages with the package tests.
+vet: deps
+	CGO_ENABLED=1 $(COMPILE) vet -race ./...
 
 unit: deps
-	CGO_ENABLED=1 $(GO) test -race -timeout 10m $(UNIT)
-	$(GO) test -run 'TestEach.*OfALogIsClassified' ./wal   # every bit; under the race detector only a sample
+	CGO_ENABLED=1 $(GO) test -race -vet=off -timeout 30m $(UNIT)
 
-# Prometheus and its checker of rules, out of Debian's package, without installing the service.
+# -count=1 turns the test cache off, because the cache does not notice a changed binary.
+e2e: deps build
+	$(WITH_BINARY) $(GO) test -vet=off -count=1 -parallel 3 -timeout 30m $(E2E)
+
+# Unpacks Prometheus and promtool from Debian's package, without installing the service.
 bin/promtool bin/prometheus &:
 	@mkdir -p bin/deb && cd bin/deb && apt-get update -q >/dev/null && apt-get download -q prometheus >/dev/null 2>&1 && \
 		dpkg -x prometheus_*.deb . && mv usr/bin/promtool usr/bin/prometheus .. && cd .. && rm -rf deb
 
 rules: bin/promtool
-	PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 ./test/rules
-
-e2e: build bin/promtool bin/prometheus
-	PENSTOCK_BINARY=$(CURDIR)/bin/penstock $(GO) test -count=1 -parallel 3 -timeout 15m $(E2E)   # never from the cache: it does not see the binary
+	PENSTOCK_SYSTEMS=1 PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 ./test/rules
 
 check: fmt vet
 	@if $(GO) run $(STATICCHECK) -version >/dev/null 2>&1; then \
 		$(GO) run $(STATICCHECK) ./...; \
-	else echo "staticcheck is not to be had from the module proxy; go vet passed"; fi
+	else echo "could not download staticcheck; go vet passed"; fi
 
-# Three real processes, a few thousand events, the leader killed in the middle.
 demo: build
 	$(GO) run ./test/demo -bin bin/penstock
 
-# The fault harness: as root on Linux, about 26 minutes; jepsen-short about 6; jepsen-mutants more than 20; jepsen-chaos 11.
+# The fault harness needs root on Linux. jepsen takes about 26 minutes, jepsen-short about 6, jepsen-mutants more
+# than 20, and jepsen-chaos 11.
 JEPSEN_PACKAGES := iproute2 util-linux iptables e2fsprogs xfsprogs strace
 
 jepsen-deps:
 	@for tool in ip nsenter losetup iptables mkfs.ext4 mkfs.xfs strace; do \
-		command -v $$tool >/dev/null || { apt-get update -q && apt-get install -qy --no-install-recommends $(JEPSEN_PACKAGES); break; }; \
+		command -v $$tool >/dev/null || { $(APT_INSTALL) $(JEPSEN_PACKAGES); break; }; \
 	done
 
-# Known to be open, see the track record in jepsen/README.md: SCENARIO=CHECK+CHECK, listed and not counted when nothing else fails.
+# Known failures, as SCENARIO=CHECK+CHECK. The suite lists them but still passes. See jepsen/README.md.
 JEPSEN_OPEN :=
 
 jepsen: build jepsen-deps
@@ -77,11 +108,12 @@ jepsen-short: build jepsen-deps
 jepsen-mutants: jepsen-deps
 	$(GO) run ./jepsen mutants $(ARGS)
 
-# Ten minutes in which every node kills itself now and then; INVALID with fewer than 20 kills.
+# Nodes kill themselves at random points for ten minutes. A run with fewer than 20 kills is INVALID.
 jepsen-chaos: build jepsen-deps
 	$(GO) run ./jepsen run --binary bin/penstock --nemesis none --chaos --time 10m --min-faults 20 $(ARGS)
 
-# The container image. Works with docker's classic builder and with BuildKit; pulls nothing. TREE is its file tree, made anew.
+# The image builds with Docker's classic builder and with BuildKit, and pulls nothing. Each build recreates the
+# image's files in TREE.
 IMAGE  ?= penstock
 BINARY ?= bin/penstock
 TREE   ?= bin/image
@@ -91,7 +123,7 @@ image: build image-of-binary
 
 image-of-binary:
 	@command -v docker >/dev/null || { echo "make $@ needs a container engine, e.g. apt-get install docker.io"; exit 1; }
-	@[ -r $(CA_CERTIFICATES) ] || { apt-get update -q && apt-get install -qy --no-install-recommends ca-certificates; }
+	@[ -r $(CA_CERTIFICATES) ] || { $(APT_INSTALL) ca-certificates; }
 	rm -rf $(TREE)
 	install -d -m 0755 $(TREE)/var/lib/penstock $(TREE)/var/lib/penstock-dlq
 	install -D -m 0755 $(BINARY) $(TREE)/usr/local/bin/penstock
@@ -106,7 +138,7 @@ NODES   := 127.0.0.1:$(or $(PENSTOCK_PORT_N1),7070),127.0.0.1:$(or $(PENSTOCK_PO
 compose-installed:
 	@command -v $(firstword $(COMPOSE)) >/dev/null || { echo "this needs Docker Compose, e.g. apt-get install docker-compose"; exit 1; }
 
-# Tokens of the three nodes, made once; see the script for who may do what with which.
+# Creates the secrets of the three nodes, unless they exist. The script lists the role of each token.
 secrets: build
 	deploy/compose/make-tokens.sh $(or $(PENSTOCK_SECRETS),deploy/compose/secrets) bin/penstock
 
@@ -114,11 +146,12 @@ up: compose-installed image secrets
 	PENSTOCK_IMAGE=$(IMAGE):latest $(COMPOSE) up -d
 	bin/penstock health --ready --wait 2m --addr $(NODES)
 
-# The volumes stay; "$(COMPOSE) down -v" removes them, and with them everything that was acknowledged.
+# Keeps the volumes. "$(COMPOSE) down -v" removes them, with all acknowledged events.
 down: compose-installed
 	$(COMPOSE) --profile metrics down
 
-# Penstock beside its peers, on the disk of BENCH_DIR; the tables go to docs/benchmarks.md. A module of its own: peers stay out of go.mod.
+# Compares Penstock with other systems on the disk of BENCH_DIR, and writes the tables into docs/benchmarks.md.
+# bench/ is a separate module, so that those systems stay out of go.mod.
 SECONDS   ?= 3
 ROUNDS    ?= 3
 PARTS     ?= ingest,emit
@@ -128,12 +161,12 @@ bench: build
 	cd bench && $(GO) build -o $(CURDIR)/bin/compare ./compare
 	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS)
 
-# The long form of every test that has one (PENSTOCK_FULL=1): hours, some 40 GiB of disk, as root where a test wants a file system
-# of its own. SOAK narrows it: make soak SOAK=TestB35
+# The long forms (PENSTOCK_FULL=1) take hours and about 40 GiB of disk. Tests that create a file system need root.
+# SOAK selects tests: make soak SOAK=TestB35
 SOAK ?= .
-soak: deps build bin/promtool
+soak: deps jepsen-deps build bin/promtool
 	PENSTOCK_FULL=1 $(GO) test -count=1 -p 1 -timeout 2h -run '$(SOAK)' -v ./fsm/... ./wal ./dlq ./emit
-	PENSTOCK_FULL=1 PENSTOCK_BINARY=$(CURDIR)/bin/penstock PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 -p 1 -parallel 1 -timeout 6h -run '$(SOAK)' -v $(E2E)
+	PENSTOCK_FULL=1 $(WITH_BINARY) PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 -p 1 -parallel 1 -timeout 6h -run '$(SOAK)' -v $(E2E)
 
 clean:
 	rm -rf bin demo-data coverage.out

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/systems"
 )
 
 // volume makes a volume for real, or skips: that takes root, a loop device and the tools.
@@ -48,6 +50,7 @@ func synced(t *testing.T, v *Volume, name, text string) {
 // Containers that start on the machine copy its mounts. A volume held so must come back from a power cut all the same, with
 // what was synced, and a new disk must be empty.
 func TestAVolumeComesBackWhileACopyOfItsMountIsHeld(t *testing.T) {
+	systems.Only(t)
 	for _, fs := range []string{"ext4", "xfs"} {
 		t.Run(fs, func(t *testing.T) {
 			v := volume(t, fs)
@@ -80,6 +83,7 @@ func TestAVolumeComesBackWhileACopyOfItsMountIsHeld(t *testing.T) {
 
 // A run that is interrupted while it is laid removes what there is of it: a loop device that stays makes the next run refuse to start.
 func TestAVolumeIsRemovedAfterAnInterruption(t *testing.T) {
+	systems.Only(t)
 	v := volume(t, "ext4")
 	device := v.device
 	interrupted, cancel := context.WithCancel(t.Context())

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/systems"
 )
 
 const channel = `channels:
@@ -23,6 +25,7 @@ const channel = `channels:
 // events go in, another is cut off the network and brought back. Then everything that was acknowledged is there, on every node
 // in the same order, delivered, and the ledger balances; and the node that was cut off acknowledged nothing meanwhile.
 func TestComposeClusterKeepsWhatItAcknowledged(t *testing.T) {
+	systems.Only(t)
 	e, err := findEngine(t)
 	if err != nil {
 		t.Skipf("LEFT OUT: no containers were started, only the files were checked: %v", err)

@@ -13,6 +13,8 @@ import (
 
 	"github.com/goccy/go-yaml"
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/systems"
 )
 
 // composeFile is as much of docker-compose.yml as is looked at.
@@ -178,6 +180,7 @@ func TestTheUnitStartsAnewWhatARestartMends(t *testing.T) {
 
 // TestComposeAcceptsTheFile asks Compose itself, with every profile on. It needs no engine.
 func TestComposeAcceptsTheFile(t *testing.T) {
+	systems.Only(t)
 	found, err := installedCompose()
 	if err != nil {
 		t.Skipf("LEFT OUT: the other tests have read the file: %v", err)
@@ -189,6 +192,7 @@ func TestComposeAcceptsTheFile(t *testing.T) {
 
 // TestPrometheusAcceptsItsConfiguration: the targets are the nodes, the rules are there, and promtool finds nothing wrong.
 func TestPrometheusAcceptsItsConfiguration(t *testing.T) {
+	systems.Only(t)
 	var f struct {
 		RuleFiles     []string `yaml:"rule_files"`
 		ScrapeConfigs []struct {
@@ -209,7 +213,7 @@ func TestPrometheusAcceptsItsConfiguration(t *testing.T) {
 		}
 	}
 	if tool == "" {
-		t.Skip("no promtool; make test gets it")
+		t.Skip("no promtool; make test-systems downloads it")
 	}
 	// The rules have a test of their own, and the token is where containers have it.
 	require.NoError(t, quiet(nil, tool, "check", "config", "--syntax-only", filepath.Join(root, "deploy/compose/prometheus.yml")))

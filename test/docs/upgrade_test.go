@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/systems"
 )
 
 // load sends events one by one, three at a time, until there is a file named stop. Those that were acknowledged are in the files acked.*.
@@ -29,6 +31,7 @@ missing() { penstock tail orders -o json | grep -o '"n": *"[^"]*"' | grep -o '"[
 // TestUpgradeBackupAndRestoreRunAsPrinted: while events come in, each node of a cluster is stopped and started from another file of the same build, then one
 // is copied; all disks are lost, and the copy has all that was acknowledged before it.
 func TestUpgradeBackupAndRestoreRunAsPrinted(t *testing.T) {
+	systems.Only(t)
 	dir := filepath.Join(t.TempDir(), "try")
 	start, _, found := strings.Cut(read(t, "docs/getting-started.md"), "\n## Events\n")
 	require.True(t, found)

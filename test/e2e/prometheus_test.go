@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // prometheus is Debian's: on the path, in PROMETHEUS, or in bin (make bin/prometheus).
@@ -30,7 +31,7 @@ func prometheus(t *testing.T) string {
 	local, err := filepath.Abs("../../bin/prometheus")
 	require.NoError(t, err)
 	if _, err := os.Stat(local); err != nil {
-		t.Skip("no prometheus; make test gets it")
+		t.Skip("no prometheus; make test-systems downloads it")
 	}
 	return local
 }
@@ -38,6 +39,7 @@ func prometheus(t *testing.T) string {
 // TestAPrometheusScrapesEachDocumentedMetric: a real Prometheus, with a viewer's token, finds each metric of docs/metrics.md on a node that
 // has delivered, buried and replayed, with the type that the document says.
 func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	binary := prometheus(t)
 	g, k := startGuarded(t, options{nodes: 1, single: true}, oneOfEach)

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/systems"
 )
 
 const (
@@ -20,6 +22,7 @@ const (
 // TestPowerCutsLoseNothing: one node, a majority, and all three lose power under load, with what the disk had not been told to keep. Nothing
 // acknowledged is lost, the logs are identical, and all come back by themselves. 5 cuts at least, 200 with PENSTOCK_FULL=1.
 func TestPowerCutsLoseNothing(t *testing.T) {
+	systems.Only(t)
 	least, span := 5, "24s"
 	if full() {
 		least, span = 200, "20m"

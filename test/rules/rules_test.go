@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/systems"
 )
 
 const (
@@ -36,6 +38,7 @@ func alerts(t *testing.T) []string {
 }
 
 func TestRulesPassPromtool(t *testing.T) {
+	systems.Only(t)
 	tool := os.Getenv("PROMTOOL")
 	if tool == "" {
 		tool, _ = exec.LookPath("promtool")
@@ -46,7 +49,7 @@ func TestRulesPassPromtool(t *testing.T) {
 		}
 	}
 	if tool == "" {
-		t.Skip("no promtool; make test gets it")
+		t.Skip("no promtool; make test-systems downloads it")
 	}
 	for _, args := range [][]string{{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}} {
 		cmd := exec.Command(tool, args...)

@@ -1,0 +1,24 @@
+#!/usr/bin/env bash
+# Runs exactly the tests that call systems.Only, which are the tests that "make test" skips. "make test-systems"
+# builds their prerequisites and calls this script. Arguments are passed to go test, for example -v.
+#
+# Packages run one at a time, because several tests measure latency or memory.
+# TestSystemsTestsCanBeFound checks that every call is written in the form that this script looks for.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+call='systems.Only(t)'
+directories=$(grep -rlF --include='*_test.go' "$call" . | xargs dirname | sort -u)
+status=0
+for dir in $directories; do
+	names=$(awk -F '[ (]' -v call="\t$call" '/^func / { name = $2 } index($0, call) == 1 { print name }' \
+		"$dir"/*_test.go | paste -sd '|')
+	[ -n "$names" ] || continue
+	case $dir in
+	./test/*) cgo=0 flags=(-parallel 3) ;;
+	*) cgo=1 flags=(-race) ;;
+	esac
+	PENSTOCK_SYSTEMS=1 CGO_ENABLED=$cgo "${GO:-go}" test -vet=off -count=1 -timeout 40m "${flags[@]}" \
+		-run "^($names)\$" "$@" "$dir" || status=1
+done
+exit $status
