@@ -18,7 +18,8 @@ for dir in $directories; do
 	./test/*) cgo=0 flags=(-parallel 3) ;;
 	*) cgo=1 flags=(-race) ;;
 	esac
-	PENSTOCK_SYSTEMS=1 CGO_ENABLED=$cgo "${GO:-go}" test -vet=off -count=1 -timeout 40m "${flags[@]}" \
-		-run "^($names)\$" "$@" "$dir" || status=1
+	# Without a package argument, go test also shows the warnings of tests that pass or skip.
+	PENSTOCK_SYSTEMS=1 CGO_ENABLED=$cgo "${GO:-go}" -C "$dir" test -vet=off -count=1 -timeout 40m "${flags[@]}" \
+		-run "^($names)\$" "$@" || status=1
 done
 exit $status

@@ -47,7 +47,12 @@ func newWeb(t *testing.T, s *destination.Server) string {
 
 func bury(t *testing.T, n int) *buried {
 	t.Helper()
-	b := newBuried(t, options{})
+	return buryIn(t, options{}, n)
+}
+
+func buryIn(t *testing.T, o options, n int) *buried {
+	t.Helper()
+	b := newBuried(t, o)
 	b.receiver.Script("it", destination.Step{Status: 410})
 	_, err := b.c.PutChannel(context.Background(), "orders", channelSpec("orders", "", webhookEmitter("billing", b.web+"/hook/it",
 		`"dead_letter":{"max_retries":0}`)), client.PutOptions{})

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
@@ -55,6 +56,7 @@ type options struct {
 	nodes  int
 	single bool
 	drain  string
+	binary string // default: the binary under test
 	// segmentBytes and snapshotBytes make log go early, so that a short test sees it.
 	segmentBytes, snapshotBytes string
 	openFiles                   int    // the limit of open files of each process; 0: that of the test
@@ -79,7 +81,7 @@ type group struct {
 // proc is one penstock server.
 type proc struct {
 	g                       *group
-	id                      string
+	id, binary              string
 	http, raft, gossip      string
 	dir, dlq, config, logTo string
 
@@ -141,7 +143,7 @@ func newGroup(t *testing.T, opts options) *group {
 }
 
 func (g *group) layout(id string) *proc {
-	p := &proc{g: g, id: id, http: freeAddr(g.t), raft: freeAddr(g.t), gossip: freeAddr(g.t)}
+	p := &proc{g: g, id: id, binary: cmp.Or(g.opts.binary, binary), http: freeAddr(g.t), raft: freeAddr(g.t), gossip: freeAddr(g.t)}
 	p.dir = filepath.Join(g.dir, id)
 	p.dlq = filepath.Join(g.dir, id+"-dlq")
 	p.config = filepath.Join(g.dir, id+".yaml")
@@ -197,9 +199,9 @@ func (p *proc) start() {
 	p.g.t.Helper()
 	logFile, err := os.OpenFile(p.logTo, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	require.NoError(p.g.t, err)
-	cmd := exec.Command(binary, "server", "--config", p.config)
+	cmd := exec.Command(p.binary, "server", "--config", p.config)
 	if n := p.g.opts.openFiles; n > 0 {
-		cmd = exec.Command("sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$0" server --config "$1"`, n), binary, p.config)
+		cmd = exec.Command("sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$0" server --config "$1"`, n), p.binary, p.config)
 	}
 	cmd.Stdout, cmd.Stderr = logFile, logFile
 	cmd.Env = append(os.Environ(), p.g.opts.env...)
