@@ -16,7 +16,7 @@ import (
 	"penstock/internal/client"
 )
 
-// check holds everything the demo claims, and gives the number of delivered files.
+// check verifies the demo's claims, and returns the number of delivered files.
 func (d *demo) check(ctx context.Context) (files int, err error) {
 	l, err := d.client.Ledger(ctx, channel)
 	if err != nil {
@@ -38,8 +38,8 @@ func (d *demo) check(ctx context.Context) (files int, err error) {
 	return files, d.checkStates(ctx)
 }
 
-// checkFiles unites the delivered files of all nodes by name: after a move of the emitter the same name may lie on two
-// nodes, with the same bytes. Each acknowledged event must be in them once.
+// checkFiles checks that the delivered files contain each acknowledged event once. After the emitter moves,
+// two nodes may have a file with the same name. Such files must be equal, and count as one.
 func (d *demo) checkFiles() (int, error) {
 	contents := map[string][]byte{}
 	paths, err := filepath.Glob(filepath.Join(d.dir, "n*", "out", "*.ndjson"))
@@ -53,7 +53,7 @@ func (d *demo) checkFiles() (int, error) {
 		}
 		name := filepath.Base(path)
 		if other, ok := contents[name]; ok && !bytes.Equal(other, b) {
-			return 0, fmt.Errorf("%s has other bytes than the file of that name on another node", path)
+			return 0, fmt.Errorf("%s differs from the file with the same name on another node", path)
 		}
 		contents[name] = b
 	}
@@ -78,7 +78,7 @@ func (d *demo) checkFiles() (int, error) {
 	return len(contents), nil
 }
 
-// checkTails compares what each node shows of the channel, from the first event on.
+// checkTails checks that every node returns the same events.
 func (d *demo) checkTails(ctx context.Context) error {
 	first := ""
 	for _, n := range d.nodes {
@@ -152,5 +152,5 @@ func (d *demo) checkStates(ctx context.Context) error {
 			return err
 		}
 	}
-	return fmt.Errorf("the nodes did not get to the same index: %s", last)
+	return fmt.Errorf("the nodes did not reach the same index: %s", last)
 }

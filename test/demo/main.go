@@ -1,7 +1,7 @@
-// Command demo shows the whole of Penstock in under a minute, on real processes: it starts three nodes on loopback, sends a
-// few thousand events made of the payloads in testdata, kills the leader with SIGKILL in the middle, goes on, restarts it,
-// and checks that every acknowledged event was delivered once, the ledger balances and all nodes hold the same. It exits 0
-// only if all of it held. Everything it made stays in its directory, to be looked at.
+// Command demo shows Penstock on real processes in under a minute. It starts three nodes on loopback and
+// sends a few thousand events. In the middle it kills the leader, and later restarts it. It exits with 0 only
+// if every acknowledged event was delivered once, the ledger balances, and all nodes have the same state.
+// Data and logs stay in its directory.
 package main
 
 import (
@@ -22,15 +22,15 @@ import (
 const (
 	channel = "orders"
 	emitter = "files"
-	// failoverLimit is what a failover may take from the kill to the next acknowledgement.
+	// failoverLimit is the longest allowed time from the kill to the next acknowledgement.
 	failoverLimit = 3 * time.Second
 )
 
 func main() {
-	bin := flag.String("bin", "bin/penstock", "the binary")
-	dir := flag.String("dir", "demo-data", "directory for everything, emptied first")
+	bin := flag.String("bin", "bin/penstock", "the penstock binary")
+	dir := flag.String("dir", "demo-data", "directory for data and logs, emptied first")
 	payloads := flag.String("payloads", "testdata/payloads", "directory of JSON payloads")
-	events := flag.Int("events", 4000, "how many")
+	events := flag.Int("events", 4000, "number of events")
 	flag.Parse()
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer cancel()
@@ -74,7 +74,7 @@ func prepare(bin, dir, payloads string, events int) (*demo, error) {
 	if d.payloads, err = loadPayloads(payloads); err != nil {
 		return nil, err
 	}
-	if err := emptied(d.dir); err != nil {
+	if err := resetDir(d.dir); err != nil {
 		return nil, err
 	}
 	d.nodes, err = layOut(d.bin, d.dir)
@@ -85,13 +85,13 @@ func prepare(bin, dir, payloads string, events int) (*demo, error) {
 	return d, err
 }
 
-// emptied makes dir new; what lies there is removed only when an earlier run left it.
-func emptied(dir string) error {
+// resetDir creates an empty dir. It removes existing files only if an earlier demo wrote them.
+func resetDir(dir string) error {
 	const mark = ".penstock-demo"
 	entries, err := os.ReadDir(dir)
 	if err == nil && len(entries) > 0 {
 		if _, err := os.Stat(filepath.Join(dir, mark)); err != nil {
-			return fmt.Errorf("%s is not empty and no earlier demo made it", dir)
+			return fmt.Errorf("%s is not empty and was not created by an earlier demo", dir)
 		}
 		if err := os.RemoveAll(dir); err != nil {
 			return err
@@ -248,7 +248,7 @@ func (d *demo) stopAll() error {
 	return nil
 }
 
-// penstock runs a verb against the cluster and gives its standard output.
+// penstock runs a command against the cluster and returns its standard output.
 func (d *demo) penstock(args ...string) (string, error) {
 	c := exec.Command(d.bin, append(args, "--addr", strings.Join(d.addresses(), ","))...)
 	var errs strings.Builder

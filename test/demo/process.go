@@ -59,7 +59,7 @@ func layOut(bin, dir string) ([]*process, error) {
 	return nodes, os.WriteFile(filepath.Join(dir, "channel.yaml"), []byte(channelYAML), 0o644)
 }
 
-// freeAddresses asks the system for ports nobody has, all at once so that they differ.
+// freeAddresses returns n unused addresses. It holds them all at once, so that they differ.
 func freeAddresses(n int) ([]string, error) {
 	var out []string
 	for range n {
@@ -105,7 +105,7 @@ func (p *process) waitReady(ctx context.Context, limit time.Duration) error {
 		select {
 		case exit := <-p.exited:
 			p.exited <- exit
-			return fmt.Errorf("%s ended while it started: %v", p.id, exit)
+			return fmt.Errorf("%s exited during startup: %v", p.id, exit)
 		default:
 		}
 		if time.Now().After(deadline) {
@@ -117,7 +117,7 @@ func (p *process) waitReady(ctx context.Context, limit time.Duration) error {
 	}
 }
 
-// kill is SIGKILL, and waits until the process is gone.
+// kill sends SIGKILL and waits until the process is gone.
 func (p *process) kill() {
 	if p.cmd == nil {
 		return
@@ -127,7 +127,7 @@ func (p *process) kill() {
 	p.cmd = nil
 }
 
-// stop is SIGTERM, and wants a clean end.
+// stop sends SIGTERM and expects a clean exit.
 func (p *process) stop(limit time.Duration) error {
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	select {

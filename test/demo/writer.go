@@ -95,7 +95,7 @@ func (w *writer) batch(first, size int) []byte {
 	return b.Bytes()
 }
 
-// request repeats one batch under the same ids until it is acknowledged. The pause is short, for the failover is measured.
+// request repeats one batch under the same ids until it is acknowledged. The pause is short, because the failover is measured.
 func (w *writer) request(ctx context.Context, body []byte) error {
 	for deadline := time.Now().Add(30 * time.Second); ; w.retries++ {
 		_, err := w.client.Send(ctx, channel, body, "application/cloudevents-batch+json", client.SendOptions{})
