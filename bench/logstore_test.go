@@ -19,7 +19,7 @@ import (
 	"penstock/wal"
 )
 
-// store is a raft.LogStore that is closed.
+// store is a raft.LogStore that can be closed.
 type store interface {
 	raft.LogStore
 	io.Closer
@@ -94,8 +94,7 @@ func open(b *testing.B, p peer, dir string) store {
 	return s
 }
 
-// settle waits until a store that was just made has prepared what it prepares
-// ahead, so that this is not measured as part of the first appends.
+// settle waits until a new store has prepared its files, so that this work is not measured.
 func settle(s store) {
 	for l, ok := s.(*wal.Log); ok && l.Stats().Spares == 0; {
 		time.Sleep(time.Millisecond)

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// measureDisk finds how many writes with fdatasync the disk takes in a second: one writer, and three at once, each overwriting a file
-// that is there. It is the limit of anything that is durable.
+// measureDisk counts writes with fdatasync per second into existing files, with one writer and with three. No
+// durable system can be faster.
 func measureDisk(dir string, out map[string][]float64) error {
 	for _, kib := range []int{4, 256} {
 		for _, writers := range []int{1, 3} {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -15,10 +14,10 @@ import (
 	"penstock/internal/load"
 )
 
-// emitRounds is how often the comparisons of delivery are made, in turn.
+// emitRounds is the number of alternating runs behind each delivery ratio.
 const emitRounds = 5
 
-// emission is what `penstock bench emit` found.
+// emission is the output of "penstock bench emit".
 type emission struct {
 	Rate      float64 `json:"events_per_second"`
 	Per100k   float64 `json:"server_cpu_per_100k_seconds"`
@@ -26,26 +25,54 @@ type emission struct {
 	Delivered float64 `json:"delivered"`
 }
 
+// emitRow is one run of "penstock bench emit".
+type emitRow struct {
+	name, kind    string
+	batch, events int
+}
+
+var emitRows = []emitRow{
+	{"webhook, 1 event per request", "webhook", 1, 10_000},
+	{"webhook, 100 events per request", "webhook", 100, 100_000},
+	{"file, 10 000 events per file", "file", 10_000, 200_000},
+}
+
 // compareEmit measures delivery on one cluster.
 func compareEmit(ctx context.Context, o options) (string, error) {
-	p := &penstock{binary: o.binary}
-	dir := filepath.Join(o.dir, "emit")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", err
-	}
-	defer p.stop()
-	if err := p.start(dir); err != nil {
-		return "", err
-	}
-	ports, err := freePorts(1)
-	if err != nil {
-		return "", err
-	}
-	receiver, err := self(dir, "receiver", "receiver", ports[0])
+	receiver, address, err := startReceiver(o.dir)
 	if err != nil {
 		return "", err
 	}
 	defer receiver.kill()
+	var b strings.Builder
+	p := &penstock{binary: o.binary}
+	err = withCluster(o, p, func() error {
+		if err := p.emissions(ctx, o, &b); err != nil {
+			return err
+		}
+		cost, err := p.deliveryCost(ctx, o, address)
+		if err != nil {
+			return err
+		}
+		slow, err := p.slowOfTwenty(ctx, o, address)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(&b, "\nThe ratios compare medians of %d alternating runs.\n%s\n\n%s", emitRounds, o.host, claimTable(append(cost, slow)))
+		return nil
+	})
+	return b.String(), err
+}
+
+// startReceiver starts a process that accepts webhooks.
+func startReceiver(dir string) (receiver *process, address string, err error) {
+	ports, err := freePorts(1)
+	if err != nil {
+		return nil, "", err
+	}
+	if receiver, err = self(dir, "receiver", "receiver", ports[0]); err != nil {
+		return nil, "", err
+	}
 	err = eventually(10*time.Second, "a receiver", func() error {
 		c, err := net.Dial("tcp", ports[0])
 		if err == nil {
@@ -54,37 +81,20 @@ func compareEmit(ctx context.Context, o options) (string, error) {
 		return err
 	})
 	if err != nil {
-		return "", err
+		receiver.kill()
+		return nil, "", err
 	}
-	var b strings.Builder
-	if err := p.emissions(ctx, o, &b); err != nil {
-		return "", err
-	}
-	cost, err := p.deliveryCost(ctx, o, ports[0])
-	if err != nil {
-		return "", err
-	}
-	slow, err := p.slowOfTwenty(ctx, o, ports[0])
-	if err != nil {
-		return "", err
-	}
-	fmt.Fprintf(&b, "\nEach is the median of %d runs of both kinds in turn. %s\n\n%s", emitRounds, o.host, claimTable(append(cost, slow)))
-	return b.String(), nil
+	return receiver, ports[0], nil
 }
 
 func (p *penstock) emissions(ctx context.Context, o options, b *strings.Builder) error {
-	fmt.Fprintf(b, "From the log to the destination, outcomes committed, 1 KiB events; median of %d runs. CPU is of all three servers for 100 000 events, and of the\n"+
-		"receiver.\n\n| emitter | events/s | server CPU s | receiver CPU s |\n|---|---:|---:|---:|\n", o.rounds)
-	for _, r := range []struct {
-		name, kind    string
-		batch, events int
-	}{{"webhook, 1 event a request", "webhook", 1, 10_000}, {"webhook, 100 events a request", "webhook", 100, 100_000}, {"file, 10 000 events a file", "file", 10_000, 200_000}} {
+	fmt.Fprintf(b, "Events of 1 KiB go from the log to the destination, and their outcomes are committed. Median of %d runs.\n"+
+		"CPU is the time per 100 000 events, for all three servers or for the receiver.\n\n"+
+		"| emitter | events/s | server CPU s | receiver CPU s |\n|---|---:|---:|---:|\n", o.rounds)
+	for _, r := range emitRows {
 		var rate, cpu, client []float64
 		for range o.rounds {
-			e, err := undisturbed(o.host, func() (e emission, err error) {
-				err = p.verb(ctx, &e, "bench", "emit", "--kind", r.kind, "--batch", fmt.Sprint(r.batch), "--events", fmt.Sprint(r.events))
-				return e, err
-			})
+			e, err := p.emit(ctx, o, r)
 			if err != nil {
 				return err
 			}
@@ -96,33 +106,63 @@ func (p *penstock) emissions(ctx context.Context, o options, b *strings.Builder)
 	return nil
 }
 
-// deliveryCost is what an emitter that keeps up takes from ingest, for each kind.
+func (p *penstock) emit(ctx context.Context, o options, r emitRow) (emission, error) {
+	return undisturbed(o.host, func() (e emission, err error) {
+		err = p.verb(ctx, &e, "bench", "emit", "--kind", r.kind, "--batch", fmt.Sprint(r.batch), "--events", fmt.Sprint(r.events))
+		return e, err
+	})
+}
+
+// deliveryCost measures how much each kind of emitter slows down ingest.
 func (p *penstock) deliveryCost(ctx context.Context, o options, receiver string) ([]claim, error) {
-	r := row{inFlight: 10, batch: 100, size: eventBytes, payload: load.JSON}
-	file := `{"name":"d","kind":"file","start":"latest","file":{"directory":"cost"}}`
-	hook := fmt.Sprintf(`{"name":"d","kind":"webhook","start":"latest","compaction":{"events":100,"linger":"100ms"},"webhook":{"url":"http://%s/"}}`, receiver)
-	kinds := []struct{ name, emitters string }{{"none", ""}, {"file", file}, {"webhook", hook}}
 	rates := map[string][]float64{}
 	for round := range emitRounds {
-		for _, k := range kinds {
-			s, err := undisturbed(o.host, func() (sent, error) {
-				return p.withEmitters(ctx, fmt.Sprintf("cost-%s-%d", k.name, round), "["+k.emitters+"]", func(channel string) (sent, error) {
-					return p.ingest(ctx, r, o.duration(), channel)
-				})
-			})
+		for _, kind := range []string{"none", "file", "webhook"} {
+			rate, err := p.rateWithEmitter(ctx, o, fmt.Sprintf("cost-%s-%d", kind, round), kind, receiver)
 			if err != nil {
 				return nil, err
 			}
-			rate := float64(s.events) / s.seconds
-			rates[k.name] = append(rates[k.name], rate)
-			fmt.Fprintf(os.Stderr, "ingest with emitter %-8s %9.0f/s\n", k.name, rate)
+			rates[kind] = append(rates[kind], rate)
+			fmt.Fprintf(os.Stderr, "ingest with emitter %-8s %9.0f/s\n", kind, rate)
 		}
 	}
 	bare := median(rates["none"])
 	return []claim{
 		{"ingest of 10 × 100 with full delivery to files ÷ without", median(rates["file"]) / bare, false, 0.8},
-		{"ingest of 10 × 100 with full delivery to a webhook, 100 a request ÷ without", median(rates["webhook"]) / bare, false, 0.8},
+		{"ingest of 10 × 100 with full delivery to a webhook, 100 per request ÷ without", median(rates["webhook"]) / bare, false, 0.8},
 	}, nil
+}
+
+// rateWithEmitter returns the ingest rate of a channel whose emitter is "file", "webhook" or "none".
+func (p *penstock) rateWithEmitter(ctx context.Context, o options, channel, kind, receiver string) (float64, error) {
+	emitter := map[string]string{
+		"file":    `{"name":"d","kind":"file","start":"latest","file":{"directory":"cost"}}`,
+		"webhook": webhookEmitter("d", "latest", receiver+"/"),
+	}[kind]
+	s, err := undisturbed(o.host, func() (sent, error) {
+		return p.withEmitters(ctx, channel, "["+emitter+"]", func(channel string) (sent, error) {
+			return p.ingest(ctx, jsonBatches, o.duration(), channel)
+		})
+	})
+	return float64(s.events) / s.seconds, err
+}
+
+func webhookEmitter(name, start, target string) string {
+	return fmt.Sprintf(`{"name":%q,"kind":"webhook","start":%q,"batch":{"events":100,"linger":"100ms"},`+
+		`"webhook":{"url":"http://%s"}}`, name, start, target)
+}
+
+// putChannel also works with older builds, which know the key "batch" as "compaction".
+func putChannel(ctx context.Context, c *client.Client, name, spec string) error {
+	_, err := c.PutChannel(ctx, name, json.RawMessage(spec), client.PutOptions{})
+	if err == nil {
+		return nil
+	}
+	old := strings.ReplaceAll(spec, `"batch"`, `"compaction"`)
+	if _, oldErr := c.PutChannel(ctx, name, json.RawMessage(old), client.PutOptions{}); oldErr != nil {
+		return errors.Join(err, oldErr)
+	}
+	return nil
 }
 
 // withEmitters makes a channel, loads it, waits until all is delivered, and removes it.
@@ -133,11 +173,11 @@ func (p *penstock) withEmitters(ctx context.Context, name, emitters string, load
 	}
 	defer c.Close()
 	spec := fmt.Sprintf(`{"name":%q,"semantics":"at-least-once","order":"none","dedup":{"on_full":"shorten"},"retention":{"keep":"0s"},"emitters":%s}`, name, emitters)
-	if _, err := c.PutChannel(ctx, name, json.RawMessage(spec), client.PutOptions{}); err != nil {
+	if err := putChannel(ctx, c, name, spec); err != nil {
 		return sent{}, err
 	}
 	defer func() { _ = c.DeleteChannel(context.WithoutCancel(ctx), name, client.PutOptions{Discard: true}) }()
-	time.Sleep(500 * time.Millisecond) // an owner is found
+	time.Sleep(500 * time.Millisecond) // lets the leader choose an owner
 	s, err := load(name)
 	if err != nil {
 		return sent{}, err
@@ -145,9 +185,9 @@ func (p *penstock) withEmitters(ctx context.Context, name, emitters string, load
 	return s, eventually(2*time.Minute, "all of "+name+" delivered", func() error { return allDelivered(ctx, c, name, "") })
 }
 
-var errPending = errors.New("not all is delivered")
+var errPending = errors.New("deliveries are pending")
 
-// allDelivered tells whether everything is, but at the emitter named except.
+// allDelivered returns errPending until every emitter, other than except, has delivered all events.
 func allDelivered(ctx context.Context, c *client.Client, channel, except string) error {
 	l, err := c.Ledger(ctx, channel)
 	if err != nil {
@@ -177,7 +217,7 @@ func (p *penstock) slowOfTwenty(ctx context.Context, o options, receiver string)
 			took[first] = append(took[first], seconds)
 		}
 	}
-	return claim{"time of 19 emitters beside a slow one (1 s an answer) ÷ beside a fast one", median(took["slow"]) / median(took["fast"]), true, 1.1}, nil
+	return claim{"time of 19 emitters beside a slow one (1 s per answer) ÷ beside a fast one", median(took["slow"]) / median(took["fast"]), true, 1.1}, nil
 }
 
 func (p *penstock) twenty(ctx context.Context, name, receiver, first string) (float64, error) {
@@ -192,10 +232,10 @@ func (p *penstock) twenty(ctx context.Context, name, receiver, first string) (fl
 		if i == 0 {
 			path = first
 		}
-		list = append(list, fmt.Sprintf(`{"name":"e%d","kind":"webhook","start":"earliest","compaction":{"events":100,"linger":"100ms"},"webhook":{"url":"http://%s/%s"}}`, i, receiver, path))
+		list = append(list, webhookEmitter(fmt.Sprintf("e%d", i), "earliest", receiver+"/"+path))
 	}
 	spec := fmt.Sprintf(`{"name":%q,"semantics":"at-least-once","order":"none","emitters":[%s]}`, name, strings.Join(list, ","))
-	if _, err := c.PutChannel(ctx, name, json.RawMessage(spec), client.PutOptions{}); err != nil {
+	if err := putChannel(ctx, c, name, spec); err != nil {
 		return 0, err
 	}
 	defer func() { _ = c.DeleteChannel(context.WithoutCancel(ctx), name, client.PutOptions{Discard: true}) }()

@@ -1,28 +1,33 @@
-// Command compare measures Penstock beside NATS JetStream and hashicorp/raft with its usual log stores, on this machine, in one go:
-// three processes of each on loopback, one system at a time, in rounds, and the median of the rounds. It writes its tables into
-// docs/benchmarks.md, between the marks it finds there. `make bench` runs it.
+// Command compare measures Penstock on this machine: against NATS JetStream and hashicorp/raft, or against
+// another setup of itself. Each system runs as three processes on loopback, one system at a time. Every number is
+// a median. "make bench" runs this command, and lets it write its tables into docs/benchmarks.md.
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/signal"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
 )
 
-// options of a run.
+// options are the flags of the command.
 type options struct {
-	binary, dir, doc string
-	seconds          float64
-	rounds           int
-	parts            []string
-	only             string
-	host             *disturbance // beside the measurements of the part that runs
+	binary, old, dir, doc string
+	seconds               float64
+	rounds, runs          int
+	parts                 []string
+	only                  string
+	host                  *disturbance // of the current part
+}
+
+// comparisons are the values of -parts. Each returns its tables as Markdown.
+var comparisons = map[string]func(context.Context, options) (string, error){
+	"ingest": compareIngest, "emit": compareEmit, "builds": compareBuilds,
 }
 
 func (o *options) duration() time.Duration { return time.Duration(o.seconds * float64(time.Second)) }
@@ -40,10 +45,12 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "bin/penstock", "the penstock under test")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "a directory on the disk to measure")
 	flag.StringVar(&o.doc, "doc", "", "document to write the tables into (default: standard output)")
-	flag.Float64Var(&o.seconds, "seconds", 3, "of one measurement")
-	flag.IntVar(&o.rounds, "rounds", 3, "of the comparison; each number is the median")
-	flag.StringVar(&parts, "parts", "ingest,emit", "ingest | emit | both")
-	flag.StringVar(&o.only, "only", "", "systems whose name holds this, for a look at one")
+	flag.StringVar(&o.old, "old", "", "an older penstock, for the part builds")
+	flag.Float64Var(&o.seconds, "seconds", 3, "duration of one measurement")
+	flag.IntVar(&o.rounds, "rounds", 3, "repetitions in the parts ingest and emit")
+	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
+	flag.StringVar(&parts, "parts", "ingest,emit", "comma-separated list of: ingest, emit, builds")
+	flag.StringVar(&o.only, "only", "", "in the part ingest, measure only systems whose name contains this text")
 	flag.Parse()
 	o.parts = strings.Split(parts, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -55,6 +62,14 @@ func main() {
 }
 
 func run(ctx context.Context, o options) error {
+	for _, part := range o.parts {
+		if comparisons[part] == nil {
+			return fmt.Errorf("-parts: unknown part %q", part)
+		}
+	}
+	if o.rounds < 1 || o.runs < 1 {
+		return errors.New("-rounds and -runs must be at least 1")
+	}
 	dir, err := os.MkdirTemp(o.dir, "penstock-compare-")
 	if err != nil {
 		return err
@@ -64,23 +79,15 @@ func run(ctx context.Context, o options) error {
 	if err := touchMemory(dir); err != nil {
 		return err
 	}
-	if slices.Contains(o.parts, "ingest") {
+	for _, part := range o.parts {
 		o.host = new(disturbance)
-		rows, disk, err := compareIngest(ctx, o)
+		text, err := comparisons[part](ctx, o)
 		if err != nil {
+			return fmt.Errorf("%s: %w", part, err)
+		}
+		if err := publish(o.doc, part, text); err != nil {
 			return err
 		}
-		if err := publish(o.doc, "ingest", ingestTables(o, rows, disk)); err != nil {
-			return err
-		}
-	}
-	if slices.Contains(o.parts, "emit") {
-		o.host = new(disturbance)
-		text, err := compareEmit(ctx, o)
-		if err != nil {
-			return err
-		}
-		return publish(o.doc, "emit", text)
 	}
 	return nil
 }

@@ -8,11 +8,12 @@ import (
 	"time"
 )
 
-// touchedBytes bounds what is touched: more than a run writes.
+// touchedBytes is the most memory to touch. It is more than a run writes.
 const touchedBytes = 16 << 30
 
-// touchMemory has the free memory used once, as on a server that has run for a day. On a virtual machine the first touch of a page costs several times
-// what is then copied into it: without this, whoever writes new files is measured by how long ago the machine was started.
+// touchMemory uses the free memory once, as on a server that has run for a day. On a virtual machine, the
+// first use of a page costs several times as much as filling it. Without this step, results would depend on
+// the machine's uptime.
 func touchMemory(dir string) error {
 	free, err := freeMemory()
 	if err != nil {
@@ -25,7 +26,7 @@ func touchMemory(dir string) error {
 	defer f.Close()
 	defer os.Remove(f.Name())
 	size, begin := min(free, touchedBytes), time.Now()
-	if err := f.Truncate(size); err != nil { // a hole: it takes no disk, and pages like any other
+	if err := f.Truncate(size); err != nil { // a sparse file fills the page cache without using the disk
 		return err
 	}
 	if _, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{f}, make([]byte, 1<<20)); err != nil {
@@ -35,7 +36,7 @@ func touchMemory(dir string) error {
 	return nil
 }
 
-// freeMemory is how many bytes of memory hold nothing.
+// freeMemory returns the number of unused bytes of memory.
 func freeMemory() (int64, error) {
 	b, err := os.ReadFile("/proc/meminfo")
 	if err != nil {

@@ -9,29 +9,50 @@ import (
 
 	natsserver "github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"penstock/internal/load"
 )
 
-// jetstream is NATS with one stream of three replicas, file storage.
-type jetstream struct {
+const (
+	natsAlways  = "NATS JetStream R3, sync_interval: always"
+	natsDefault = "NATS JetStream R3, default sync (not durable)"
+
+	stream, subject = "BENCH", "bench"
+)
+
+// natsSystem is NATS with one stream of three replicas, file storage.
+type natsSystem struct {
 	always  bool
 	clients []string
 	nodes   []*process
 }
 
-func (n *jetstream) name() string {
+func (n *natsSystem) name() string {
 	if n.always {
-		return "NATS JetStream R3, sync_interval: always"
+		return natsAlways
 	}
-	return "NATS JetStream R3, default sync (not durable)"
+	return natsDefault
 }
 
-func (n *jetstream) rows() []row { return inFlightRows() }
-
-func inFlightRows() []row {
-	return []row{{name: "1 message", inFlight: 1}, {name: "64 messages", inFlight: 64}, {name: "1000 messages", inFlight: 1000}}
+func (n *natsSystem) rows() []row {
+	rows := append(messageRows(), messageRow(1000, load.Random))
+	for _, mode := range []string{fastBatches, atomicBatches} {
+		rows = append(rows, batchRow(mode, load.JSON), batchRow(mode, load.Random))
+	}
+	return rows
 }
 
-func (n *jetstream) start(dir string) error {
+func messageRows() []row {
+	return []row{messageRow(1, load.JSON), messageRow(64, load.JSON), messageRow(1000, load.JSON)}
+}
+
+// messageRow sends messages that are acknowledged one by one.
+func messageRow(inFlight int, payload string) row {
+	return row{name: fmt.Sprintf("%d × 1 message, %s", inFlight, payload), inFlight: inFlight, batch: 1, payload: payload}
+}
+
+func (n *natsSystem) start(dir string) error {
 	addresses, err := freePorts(6)
 	if err != nil {
 		return err
@@ -51,20 +72,21 @@ func (n *jetstream) start(dir string) error {
 			return err
 		}
 		defer nc.Close()
-		js, err := nc.JetStream(nats.MaxWait(5 * time.Second))
+		js, err := jetstream.New(nc)
 		if err != nil {
 			return err
 		}
-		_, err = js.AddStream(&nats.StreamConfig{
-			Name: "BENCH", Subjects: []string{"bench"}, Replicas: 3, Storage: nats.FileStorage, MaxBytes: 8 << 30, Discard: nats.DiscardOld,
+		_, err = js.CreateStream(context.Background(), jetstream.StreamConfig{
+			Name: stream, Subjects: []string{subject}, Replicas: 3, Storage: jetstream.FileStorage,
+			MaxBytes: 8 << 30, Discard: jetstream.DiscardOld, AllowAtomicPublish: true, AllowBatchPublish: true,
 		})
 		return err
 	})
 }
 
-func (n *jetstream) processes() []*process { return n.nodes }
+func (n *natsSystem) processes() []*process { return n.nodes }
 
-func (n *jetstream) stop() {
+func (n *natsSystem) stop() {
 	for _, p := range n.nodes {
 		p.kill()
 	}
@@ -72,14 +94,21 @@ func (n *jetstream) stop() {
 }
 
 // load publishes from one connection to the stream's leader, asynchronously, as its documentation advises.
-func (n *jetstream) load(ctx context.Context, r row, d time.Duration) (sent, error) {
+func (n *natsSystem) load(ctx context.Context, r row, d time.Duration) (sent, error) {
 	nc, js, err := n.leader(r.inFlight)
 	if err != nil {
 		return sent{}, err
 	}
 	defer nc.Close()
-	return window(ctx, r.inFlight, d, func(data []byte) (func() error, error) {
-		f, err := js.PublishAsync("bench", data)
+	switch r.mode {
+	case fastBatches:
+		return publishFast(ctx, js, r, d)
+	case atomicBatches:
+		return publishAtomic(ctx, js, r, d)
+	}
+	next := r.payloads()
+	return window(ctx, r, d, func() (func() error, error) {
+		f, err := js.PublishAsync(subject, next())
 		if err != nil {
 			return nil, err
 		}
@@ -94,7 +123,7 @@ func (n *jetstream) load(ctx context.Context, r row, d time.Duration) (sent, err
 	})
 }
 
-func (n *jetstream) leader(inFlight int) (*nats.Conn, nats.JetStreamContext, error) {
+func (n *natsSystem) leader(inFlight int) (*nats.Conn, jetstream.JetStream, error) {
 	nc, err := nats.Connect("nats://" + n.clients[0])
 	if err != nil {
 		return nil, nil, err
@@ -104,7 +133,7 @@ func (n *jetstream) leader(inFlight int) (*nats.Conn, nats.JetStreamContext, err
 	if err != nil {
 		return nil, nil, err
 	}
-	info, err := js.StreamInfo("BENCH")
+	info, err := js.StreamInfo(stream)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -115,7 +144,7 @@ func (n *jetstream) leader(inFlight int) (*nats.Conn, nats.JetStreamContext, err
 	if err != nil {
 		return nil, nil, err
 	}
-	out, err := to.JetStream(nats.PublishAsyncMaxPending(inFlight + 1))
+	out, err := jetstream.New(to, jetstream.WithPublishAsyncMaxPending(inFlight+1), jetstream.WithDefaultTimeout(natsTimeout))
 	if err != nil {
 		to.Close()
 		return nil, nil, err

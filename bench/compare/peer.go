@@ -11,10 +11,10 @@ import (
 	"penstock/internal/load"
 )
 
-// systems are what is compared.
+// systems returns the systems selected by -only.
 func systems(o options) []system {
 	all := []system{
-		&penstock{binary: o.binary}, &jetstream{always: true}, &jetstream{}, &raftSystem{store: "raft-wal"}, &raftSystem{store: "raft-boltdb"},
+		&penstock{binary: o.binary}, &natsSystem{always: true}, &natsSystem{}, &raftSystem{store: "raft-wal"}, &raftSystem{store: "raft-boltdb"},
 	}
 	var out []system
 	for _, s := range all {
@@ -25,7 +25,7 @@ func systems(o options) []system {
 	return out
 }
 
-// peer is this program as one server of a system, or as the receiver of webhooks.
+// peer runs this program as one server of a system, or as the receiver of webhooks.
 func peer(args []string) error {
 	if len(args) == 2 && args[0] == "receiver" {
 		return receive(args[1])

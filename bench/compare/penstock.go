@@ -26,13 +26,18 @@ type penstock struct {
 
 func (p *penstock) name() string { return "Penstock" }
 
+// These rows appear in ratios.
+var (
+	oneRequest    = row{name: "1 request of 1 event", inFlight: 1, batch: 1, payload: load.JSON}
+	manyRequests  = row{name: "64 requests of 1 event", inFlight: 64, batch: 1, payload: load.JSON}
+	jsonBatches   = row{name: "10 requests of 100 events, json", inFlight: 10, batch: 100, payload: load.JSON}
+	randomBatches = row{name: "10 requests of 100 events, random", inFlight: 10, batch: 100, payload: load.Random}
+)
+
 func (p *penstock) rows() []row {
 	return []row{
-		{"1 request of 1 event", 1, 1, eventBytes, load.JSON},
-		{"64 requests of 1 event", 64, 1, eventBytes, load.JSON},
-		{"10 requests of 100 events, json", 10, 100, eventBytes, load.JSON},
-		{"10 requests of 100 events, random", 10, 100, eventBytes, load.Random},
-		{"8 requests of 256 KiB, json", 8, 256, eventBytes, load.JSON},
+		oneRequest, manyRequests, jsonBatches, randomBatches,
+		{name: "8 requests of 256 KiB, json", inFlight: 8, batch: 256, payload: load.JSON},
 	}
 }
 
@@ -93,25 +98,26 @@ func (p *penstock) load(ctx context.Context, r row, d time.Duration) (sent, erro
 func (p *penstock) ingest(ctx context.Context, r row, d time.Duration, channel string) (sent, error) {
 	var out load.Result
 	err := p.verb(ctx, &out, "bench", "ingest", channel, "--to", "leader", "--events", "1000000000", "--duration", d.String(),
-		"--connections", fmt.Sprint(r.inFlight), "--batch", fmt.Sprint(r.batch), "--size", fmt.Sprintf("%dB", r.size), "--payload", r.payload)
+		"--connections", fmt.Sprint(r.inFlight), "--batch", fmt.Sprint(r.batch), "--size", fmt.Sprintf("%dB", eventBytes),
+		"--payload", r.payload, "--seed", fmt.Sprint(payloadSeed))
 	if err != nil {
 		return sent{}, err
 	}
-	if lost := out.Events - out.Accepted; lost*mostLost > out.Events {
-		return sent{}, fmt.Errorf("not all was accepted: %+v", out)
-	} else if lost > 0 {
-		fmt.Fprintf(os.Stderr, "%d of %d events were not accepted: %v\n", lost, out.Events, out.Faults)
+	if refused := out.Events - out.Accepted; refused*maxRefusedOneIn > out.Events {
+		return sent{}, fmt.Errorf("too many events were refused: %+v", out)
+	} else if refused > 0 {
+		fmt.Fprintf(os.Stderr, "%d of %d events were not accepted: %v\n", refused, out.Events, out.Faults)
 	}
 	return sent{
-		events: out.Accepted, bytes: out.Accepted * int64(r.size), seconds: out.Seconds, p50: out.Latency.P50, p99: out.Latency.P99,
+		events: out.Accepted, seconds: out.Seconds, p50: out.Latency.P50, p99: out.Latency.P99,
 		clientCPU: out.ClientCPU,
 	}, nil
 }
 
-// mostLost: a row may lose one in so many events to a change of the leader, which a busy machine can bring about.
-const mostLost = 50
+// maxRefusedOneIn allows for a change of leader during a row, which a busy machine can cause.
+const maxRefusedOneIn = 50
 
-// verb runs a penstock verb and reads its JSON, also that of one that says what it could not do.
+// verb runs a penstock command and decodes its JSON output. A failed command counts if it printed a result.
 func (p *penstock) verb(ctx context.Context, out any, args ...string) error {
 	cmd := exec.CommandContext(ctx, p.binary, append([]string{"--addr", strings.Join(p.http, ","), "--output", "json"}, args...)...)
 	b, err := cmd.Output()

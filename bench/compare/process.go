@@ -55,7 +55,7 @@ func self(dir, name string, args ...string) (*process, error) {
 	return start(filepath.Join(dir, name+".log"), exe, append([]string{"peer"}, args...)...)
 }
 
-// freePorts asks the system for ports nobody has, all at once so that they differ.
+// freePorts returns n unused addresses. It holds them all at once, so that they differ.
 func freePorts(n int) ([]string, error) {
 	var out []string
 	for range n {
@@ -75,7 +75,7 @@ func port(addr string) int {
 	return n
 }
 
-// usage is what processes have used so far.
+// usage is the CPU time and memory that processes have used so far.
 type usage struct {
 	cpu  float64 // seconds, user and system
 	peak int64   // largest resident set of one of them since resetPeak, bytes
@@ -107,7 +107,7 @@ func usageOf(processes []*process) (usage, error) {
 	return u, nil
 }
 
-// resetPeak makes the present resident set the largest. Where that is not allowed the peak is that of the process's life.
+// resetPeak resets the peak resident set. If that is not allowed, the peak covers the process's whole life.
 func resetPeak(processes []*process) {
 	for _, p := range processes {
 		_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.cmd.Process.Pid), []byte("5"), 0)
@@ -127,8 +127,8 @@ func field(file, name string) (int64, error) {
 	return 0, fmt.Errorf("%s: no %s", file, name)
 }
 
-// diskWritten is how many bytes went to the device that holds dir, whoever wrote them. What a process is charged with (write_bytes) is no
-// measure: a write into a large folio of the page cache is charged as the whole of it, 1 MiB for 4 KiB, and only the 4 KiB are written.
+// diskWritten returns the bytes that all processes wrote to the device that holds dir. The per-process
+// counter (write_bytes) is misleading: it counts a write of 4 KiB into a large folio as the whole folio.
 func diskWritten(dir string) (int64, error) {
 	var st unix.Stat_t
 	if err := unix.Stat(dir, &st); err != nil {
@@ -146,7 +146,7 @@ func diskWritten(dir string) (int64, error) {
 	return sectors * 512, err
 }
 
-// eventually repeats f until it is content.
+// eventually repeats f until it returns nil.
 func eventually(within time.Duration, what string, f func() error) error {
 	deadline := time.Now().Add(within)
 	for {

@@ -18,8 +18,9 @@ import (
 	raftwal "github.com/hashicorp/raft-wal"
 )
 
-// raftSystem is hashicorp/raft with nothing above it: a message is one entry, a state machine that keeps nothing, a socket that takes
-// frames and answers a byte for each. Its settings are the best of many tried: a cache of 4096 entries, 1024 entries a request.
+// raftSystem is bare hashicorp/raft. Each message is one entry, and the state machine keeps nothing. A socket
+// accepts frames and answers each with one byte. The settings are the best that we found: a cache of 4096
+// entries, and 1024 entries per request.
 type raftSystem struct {
 	store   string // raft-wal or raft-boltdb
 	clients []string
@@ -28,7 +29,7 @@ type raftSystem struct {
 
 func (r *raftSystem) name() string { return "hashicorp/raft with " + r.store }
 
-func (r *raftSystem) rows() []row { return inFlightRows() }
+func (r *raftSystem) rows() []row { return messageRows() }
 
 func (r *raftSystem) start(dir string) error {
 	addresses, err := freePorts(6)
@@ -62,7 +63,7 @@ func (r *raftSystem) stop() {
 	r.nodes = nil
 }
 
-// leader connects to whoever says that it leads.
+// leader connects to the node that reports itself as leader.
 func (r *raftSystem) leader() (net.Conn, error) {
 	for _, a := range r.clients {
 		c, err := net.DialTimeout("tcp", a, time.Second)
@@ -88,7 +89,9 @@ func (r *raftSystem) load(ctx context.Context, w row, d time.Duration) (sent, er
 	defer c.Close()
 	in := bufio.NewReader(c)
 	frame := make([]byte, 4+eventBytes)
-	return window(ctx, w.inFlight, d, func(data []byte) (func() error, error) {
+	next := w.payloads()
+	return window(ctx, w, d, func() (func() error, error) {
+		data := next()
 		binary.LittleEndian.PutUint32(frame, uint32(len(data)))
 		copy(frame[4:], data)
 		if _, err := c.Write(frame); err != nil {

@@ -5,9 +5,11 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+
+	"penstock/internal/load"
 )
 
-// of gives the median of one number of a row; 0 when the row was not measured.
+// of returns the median of one number of a row, or 0 if the row was not measured.
 func of(rows map[key][]measured, system, row string, number func(measured) float64) float64 {
 	var values []float64
 	for _, m := range rows[key{system, row}] {
@@ -21,10 +23,11 @@ func of(rows map[key][]measured, system, row string, number func(measured) float
 
 func ingestTables(o options, rows map[key][]measured, disk map[string][]float64) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Median of %d rounds of %g s each; %d cores shared by servers and client; %s. CPU is user and system time of all three servers, or of\n"+
-		"the client, for 100 000 events. Written is what went to the device (three copies are 3.0) for each byte of payload. Peak is the largest\n"+
-		"resident set of one server. %s\n\n", o.rounds, o.seconds, runtime.NumCPU(), runtime.Version(), o.host)
-	b.WriteString("| system | under way | events/s | MB/s | p50 ms | p99 ms | server CPU s | client CPU s | written | peak MiB |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|\n")
+	fmt.Fprintf(&b, "Median of %d rounds of %g s, with %s. Servers and client share %d cores.\n"+
+		"CPU is user and system time per 100 000 events, for all three servers or for the client.\n"+
+		"Written is the bytes sent to the disk per byte of payload: three copies are 3.0.\n"+
+		"Peak is the largest resident set of one server.\n%s\n\n", o.rounds, o.seconds, runtime.Version(), runtime.NumCPU(), o.host)
+	b.WriteString("| system | in flight | events/s | MB/s | p50 ms | p99 ms | server CPU s | client CPU s | written | peak MiB |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|\n")
 	for _, s := range systems(o) {
 		for _, r := range s.rows() {
 			get := func(number func(measured) float64) float64 { return of(rows, s.name(), r.name, number) }
@@ -35,7 +38,7 @@ func ingestTables(o options, rows map[key][]measured, disk map[string][]float64)
 				get(func(m measured) float64 { return m.amplification }), get(func(m measured) float64 { return m.peak }))
 		}
 	}
-	b.WriteString("\nThe disk: writes with `fdatasync` a second, overwriting files that are there.\n\n|")
+	b.WriteString("\nThe disk: writes with `fdatasync` per second, into existing files.\n\n|")
 	names := make([]string, 0, len(disk))
 	for n := range disk {
 		names = append(names, n)
@@ -49,41 +52,64 @@ func ingestTables(o options, rows map[key][]measured, disk map[string][]float64)
 	return b.String()
 }
 
-// claim is a ratio that is to be held.
+// claim is a measured ratio and its target.
 type claim struct {
 	what  string
 	value float64
-	most  bool // the bound is an upper one
-	bound float64
+	most  bool    // the target is an upper bound
+	bound float64 // 0: no target
 }
 
+// claims compares Penstock with NATS. Both sides of a ratio get the same payloads.
 func claims(rows map[key][]measured) string {
-	const ours, always, lazy = "Penstock", "NATS JetStream R3, sync_interval: always", "NATS JetStream R3, default sync (not durable)"
-	const inJSON, inRandom, thousand = "10 requests of 100 events, json", "10 requests of 100 events, random", "1000 messages"
-	rate := func(system, row string) float64 {
-		return of(rows, system, row, func(m measured) float64 { return m.rate })
+	const ours = "Penstock"
+	rate := func(system string, r row) float64 {
+		return of(rows, system, r.name, func(m measured) float64 { return m.rate })
 	}
-	p50 := func(system, row string) float64 {
-		return of(rows, system, row, func(m measured) float64 { return m.p50 })
+	p50 := func(system string, r row) float64 {
+		return of(rows, system, r.name, func(m measured) float64 { return m.p50 })
 	}
-	cpu := func(system, row string) float64 {
-		return of(rows, system, row, func(m measured) float64 { return m.serverCPU })
+	cpu := func(system string, r row) float64 {
+		return of(rows, system, r.name, func(m measured) float64 { return m.serverCPU })
 	}
-	list := []claim{
-		{"rate, 10 × 100 json ÷ NATS `always` with 1000", rate(ours, inJSON) / rate(always, thousand), false, 3},
-		{"rate, 10 × 100 json ÷ NATS default with 1000", rate(ours, inJSON) / rate(lazy, thousand), false, 1},
-		{"rate, 10 × 100 random ÷ NATS `always` with 1000", rate(ours, inRandom) / rate(always, thousand), false, 2},
-		{"p50, one request ÷ NATS `always` with 1", p50(ours, "1 request of 1 event") / p50(always, "1 message"), true, 0.7},
-		{"server CPU per event, 10 × 100 json ÷ NATS `always` with 1000", cpu(ours, inJSON) / cpu(always, thousand), true, 0.5},
-		{"server CPU per event, 10 × 100 random ÷ NATS `always` with 1000", cpu(ours, inRandom) / cpu(always, thousand), true, 0.5},
+	var list []claim
+	for _, c := range []struct {
+		row             row
+		system, label   string
+		minRate, maxCPU float64 // against single messages
+	}{
+		{jsonBatches, natsAlways, "`always`", 3, 0.5},
+		{randomBatches, natsAlways, "`always`", 2, 0.5},
+		{jsonBatches, natsDefault, "default", 1, 0},
+		{randomBatches, natsDefault, "default", 0, 0},
+	} {
+		single, batches := messageRow(1000, c.row.payload), batchRow(fastBatches, c.row.payload)
+		if atomic := batchRow(atomicBatches, c.row.payload); rate(c.system, atomic) > rate(c.system, batches) {
+			batches = atomic
+		}
+		name := fmt.Sprintf("10 × 100 %s ÷ NATS %s, ", c.row.payload, c.label)
+		list = append(list,
+			claim{"rate, " + name + batches.mode, rate(ours, c.row) / rate(c.system, batches), false, 0},
+			claim{"rate, " + name + "single messages", rate(ours, c.row) / rate(c.system, single), false, c.minRate})
+		if c.maxCPU > 0 {
+			list = append(list,
+				claim{"server CPU, " + name + batches.mode, cpu(ours, c.row) / cpu(c.system, batches), true, 0},
+				claim{"server CPU, " + name + "single messages", cpu(ours, c.row) / cpu(c.system, single), true, c.maxCPU})
+		}
 	}
-	return claimTable(list)
+	return claimTable(append(list,
+		claim{"rate, 64 × 1 ÷ NATS `always`", rate(ours, manyRequests) / rate(natsAlways, messageRow(64, load.JSON)), false, 0},
+		claim{"p50, 1 × 1 ÷ NATS `always`", p50(ours, oneRequest) / p50(natsAlways, messageRow(1, load.JSON)), true, 0.7}))
 }
 
 func claimTable(list []claim) string {
 	var b strings.Builder
-	b.WriteString("| ratio | measured | wanted | |\n|---|---:|---:|---|\n")
+	b.WriteString("| ratio | measured | target | |\n|---|---:|---:|---|\n")
 	for _, c := range list {
+		if c.bound == 0 {
+			fmt.Fprintf(&b, "| %s | %.2f | | |\n", c.what, c.value)
+			continue
+		}
 		sign, holds := "≥", c.value >= c.bound
 		if c.most {
 			sign, holds = "≤", c.value <= c.bound

@@ -7,22 +7,22 @@ import (
 	"strings"
 )
 
-// A virtual machine shares its cores with others: what the host gives to them meanwhile ("steal") is missing to whoever is measured, and moves a
-// figure by a third from run to run. So a measurement beside which that was more than mostStolen is made again, and of its tries the one with the
-// least of it counts, whatever it measured. A machine of its own has none.
+// A virtual machine shares its cores. The time that the host gives to other machines ("steal") can change a
+// result by a third. So a measurement with more than mostStolen of steal is repeated. The try with the least
+// steal counts, whatever its result.
 const (
 	mostStolen   = 0.03
 	stolenTries  = 4  // for one measurement
-	stolenBudget = 40 // tries more than measurements in one part: a host that is never quiet is not waited for
+	stolenBudget = 40 // repeats in one part, in case the host is never quiet
 )
 
-// disturbance is what the host took beside the measurements of a part.
+// disturbance records the steal during the measurements of one part.
 type disturbance struct {
-	shares []float64 // of the CPU, beside each measurement that counts
+	shares []float64 // stolen share of the CPU, for each counted measurement
 	again  int
 }
 
-// undisturbed measures until the host leaves the machine alone.
+// undisturbed repeats measure until the steal is low or the tries are used up.
 func undisturbed[T any](d *disturbance, measure func() (T, error)) (best T, err error) {
 	least := math.Inf(1)
 	for try := 1; ; try++ {
@@ -62,11 +62,11 @@ func (d *disturbance) String() string {
 			over++
 		}
 	}
-	return fmt.Sprintf("Beside the median measurement the host took %.1f %% of the CPU for others, and more than %.0f %% beside %d of %d.",
+	return fmt.Sprintf("The host took a median of %.1f %% of the CPU for other machines, and more than %.0f %% in %d of %d measurements.",
 		100*median(d.shares), 100*mostStolen, over, len(d.shares))
 }
 
-// cpuTime is the time of all cores since the start, and what of it the host took, in ticks.
+// cpuTime is the total and the stolen time of all cores since boot, in ticks.
 type cpuTime struct{ all, stolen int64 }
 
 func (t cpuTime) since(before cpuTime) float64 {

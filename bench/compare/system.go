@@ -9,12 +9,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/HdrHistogram/hdrhistogram-go"
-
 	"penstock/internal/load"
 )
 
-const eventBytes = 1024
+const (
+	eventBytes  = 1024
+	payloadSeed = 1
+)
 
 // system is three processes that keep messages.
 type system interface {
@@ -22,57 +23,69 @@ type system interface {
 	start(dir string) error
 	processes() []*process
 	rows() []row
-	// load sends for so long as the row says.
+	// load sends the load of row r for the duration d.
 	load(ctx context.Context, r row, d time.Duration) (sent, error)
 	stop()
 }
 
 // row is one kind of load.
 type row struct {
-	name                  string
-	inFlight, batch, size int
-	payload               string
+	name            string
+	inFlight, batch int
+	payload         string
+	mode            string // NATS only: fastBatches, atomicBatches, or empty for single messages
 }
 
-// sent is what a client found.
+// payloads returns a function that cycles through the event data that Penstock gets in its requests of 100.
+func (r row) payloads() (next func() []byte) {
+	all := load.Payloads(load.Config{Payload: r.payload, Size: eventBytes, Batch: jsonBatches.batch, Seed: payloadSeed})
+	i := -1
+	return func() []byte {
+		i++
+		return all[i%len(all)]
+	}
+}
+
+// sent is the client's view of a measurement.
 type sent struct {
-	events, bytes int64
-	seconds       float64
-	p50, p99      float64 // ms, of a request or message
-	clientCPU     float64
+	events    int64 // acknowledged
+	seconds   float64
+	p50, p99  float64 // ms, for a request, batch or message
+	clientCPU float64
 }
 
 // measured is one row of one round.
 type measured struct {
 	rate, megabytes, p50, p99 float64
 	serverCPU, clientCPU      float64 // seconds per 100 000 events
-	amplification             float64 // bytes written to the device for one of payload
+	amplification             float64 // bytes written to the device per byte of payload
 	peak                      float64 // MiB of the largest process
 }
 
 // key names a row of a system.
 type key struct{ system, row string }
 
-// compareIngest runs all systems, round after round, and gives all that was measured.
-func compareIngest(ctx context.Context, o options) (map[key][]measured, map[string][]float64, error) {
+// compareIngest measures every row of every system, in rounds.
+func compareIngest(ctx context.Context, o options) (string, error) {
 	out, disk := map[key][]measured{}, map[string][]float64{}
 	for round := range o.rounds {
 		if err := measureDisk(o.dir, disk); err != nil {
-			return nil, nil, err
+			return "", err
 		}
 		list := systems(o)
 		n := len(list)
-		for i := range list { // each round starts with another
+		for i := range list { // each round starts with a different system
 			s := list[(i+round)%n]
-			if err := measureSystem(ctx, o, s, out); err != nil {
-				return nil, nil, fmt.Errorf("%s: %w", s.name(), err)
+			if err := withCluster(o, s, func() error { return measureSystem(ctx, o, s, out) }); err != nil {
+				return "", fmt.Errorf("%s: %w", s.name(), err)
 			}
 		}
 	}
-	return out, disk, nil
+	return ingestTables(o, out, disk), nil
 }
 
-func measureSystem(ctx context.Context, o options, s system, out map[key][]measured) error {
+// withCluster starts a system in an empty directory, calls use, and removes both.
+func withCluster(o options, s system, use func() error) error {
 	dir := filepath.Join(o.dir, "run")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -82,15 +95,23 @@ func measureSystem(ctx context.Context, o options, s system, out map[key][]measu
 	if err := s.start(dir); err != nil {
 		return err
 	}
+	return use()
+}
+
+// warmUp keeps one-time costs out of a row: new files, connections, tables and the first use of memory.
+func warmUp(ctx context.Context, o options, s system, r row) error {
+	if _, err := s.load(ctx, r, min(time.Second, o.duration())); err != nil {
+		return fmt.Errorf("%s: warm up: %w", r.name, err)
+	}
+	return settle(o.dir)
+}
+
+func measureSystem(ctx context.Context, o options, s system, out map[key][]measured) error {
 	for _, r := range s.rows() {
-		// What is set up once is no part of the row: files, connections, tables, and the memory that its load needs, of which the first touch is dear.
-		if _, err := s.load(ctx, r, time.Second); err != nil {
-			return fmt.Errorf("%s: warm up: %w", r.name, err)
-		}
-		if err := settle(o.dir); err != nil {
+		if err := warmUp(ctx, o, s, r); err != nil {
 			return err
 		}
-		m, err := undisturbed(o.host, func() (measured, error) { return measureRow(ctx, o, s, r) })
+		m, err := measureRow(ctx, o, s, r)
 		if err != nil {
 			return fmt.Errorf("%s: %w", r.name, err)
 		}
@@ -101,7 +122,7 @@ func measureSystem(ctx context.Context, o options, s system, out map[key][]measu
 	return nil
 }
 
-// settle waits until the disk is written no more: what the row before left to be done, files that are prepared ahead.
+// settle waits until the disk is quiet, so that background work of one row does not slow down the next.
 func settle(dir string) error {
 	deadline, last := time.Now().Add(10*time.Second), int64(-1)
 	for time.Now().Before(deadline) {
@@ -119,6 +140,10 @@ func settle(dir string) error {
 }
 
 func measureRow(ctx context.Context, o options, s system, r row) (measured, error) {
+	return undisturbed(o.host, func() (measured, error) { return measureOnce(ctx, o, s, r) })
+}
+
+func measureOnce(ctx context.Context, o options, s system, r row) (measured, error) {
 	resetPeak(s.processes())
 	before, err := usageOf(s.processes())
 	if err != nil {
@@ -142,9 +167,9 @@ func measureRow(ctx context.Context, o options, s system, r row) (measured, erro
 	}
 	n := float64(max(c.events, 1)) / 1e5
 	return measured{
-		rate: float64(c.events) / c.seconds, megabytes: float64(c.bytes) / c.seconds / 1e6, p50: c.p50, p99: c.p99,
+		rate: float64(c.events) / c.seconds, megabytes: float64(c.events*eventBytes) / c.seconds / 1e6, p50: c.p50, p99: c.p99,
 		serverCPU: (after.cpu - before.cpu) / n, clientCPU: c.clientCPU / n,
-		amplification: float64(written-onDisk) / float64(max(c.bytes, 1)), peak: float64(after.peak) / (1 << 20),
+		amplification: float64(written-onDisk) / float64(max(c.events*eventBytes, 1)), peak: float64(after.peak) / (1 << 20),
 	}, nil
 }
 
@@ -152,59 +177,6 @@ func median(values []float64) float64 {
 	s := slices.Sorted(slices.Values(values))
 	n := len(s)
 	return (s[(n-1)/2] + s[n/2]) / 2
-}
-
-// window sends messages with a bound on those that are not acknowledged yet, in the order of their acknowledgements. publish sends
-// one and gives what waits for its acknowledgement.
-func window(ctx context.Context, inFlight int, d time.Duration, publish func(data []byte) (wait func() error, err error)) (sent, error) {
-	type flying struct {
-		at   time.Time
-		wait func() error
-	}
-	h := hdrhistogram.New(1, 600_000_000, 3)
-	data := noise(eventBytes)
-	queue := make(chan flying, inFlight-1)
-	if inFlight == 1 {
-		queue = make(chan flying)
-	}
-	slots := make(chan struct{}, inFlight)
-	failed := make(chan error, 1)
-	out, cpu, begin := sent{}, load.CPUSeconds(), time.Now()
-	go func() {
-		defer close(failed)
-		for f := range queue {
-			err := f.wait()
-			<-slots
-			if err != nil {
-				failed <- err
-				for range queue { //nolint:revive // the sender must not hang
-					<-slots
-				}
-				return
-			}
-			_ = h.RecordValue(max(1, time.Since(f.at).Microseconds()))
-			out.events++
-		}
-	}()
-	var err error
-	for err == nil && ctx.Err() == nil && time.Since(begin) < d {
-		slots <- struct{}{}
-		at := time.Now()
-		var wait func() error
-		if wait, err = publish(data); err == nil {
-			queue <- flying{at, wait}
-		}
-	}
-	close(queue)
-	if ferr := <-failed; ferr != nil {
-		err = ferr
-	}
-	if err != nil {
-		return sent{}, err
-	}
-	out.seconds, out.clientCPU, out.bytes = time.Since(begin).Seconds(), load.CPUSeconds()-cpu, out.events*eventBytes
-	out.p50, out.p99 = float64(h.ValueAtQuantile(50))/1000, float64(h.ValueAtQuantile(99))/1000
-	return out, ctx.Err()
 }
 
 func noise(n int) []byte {

@@ -42,18 +42,31 @@ func (r *request) stamp(dst []byte, n int64) []byte {
 
 // layOut makes different requests, enough of them that a run does not compress better than what it stands for.
 func layOut(cfg Config) ([]*request, error) {
-	one := cfg.Size*cfg.Batch*4/3 + 1024
-	count := max(1, min(mostRequests, laidOut/one))
 	run := make([]byte, runDigits/2)
 	if _, err := rand.Read(run); err != nil {
 		return nil, err
 	}
 	p := &payloads{cfg: cfg, rng: newRand(cfg.Seed)}
-	out := make([]*request, count)
+	out := make([]*request, distinctRequests(cfg))
 	for i := range out {
 		out[i] = layOutOne(cfg, p, hex.EncodeToString(run))
 	}
 	return out, nil
+}
+
+func distinctRequests(cfg Config) int {
+	one := cfg.Size*cfg.Batch*4/3 + 1024
+	return max(1, min(mostRequests, laidOut/one))
+}
+
+// Payloads returns the event data that a run cycles through, so that another system can be sent the same bytes.
+func Payloads(cfg Config) [][]byte {
+	p := &payloads{cfg: cfg, rng: newRand(cfg.Seed)}
+	out := make([][]byte, distinctRequests(cfg)*cfg.Batch)
+	for i := range out {
+		out[i] = p.next()
+	}
+	return out
 }
 
 // layOutOne: one event goes in binary mode; JSON of several as lines, whose ids follow from the Idempotency-Key; random bytes of

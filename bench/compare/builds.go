@@ -1,0 +1,76 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+)
+
+// compareBuilds compares the binary with an older one. The old binary runs in two series, because their
+// difference shows how large a difference can be by chance.
+func compareBuilds(ctx context.Context, o options) (string, error) {
+	if o.old == "" {
+		return "", errors.New("-old must name the older binary")
+	}
+	receiver, address, err := startReceiver(o.dir)
+	if err != nil {
+		return "", err
+	}
+	defer receiver.kill()
+	setups := []*penstock{{binary: o.old}, {binary: o.old}, {binary: o.binary}}
+	all, err := inTurn(ctx, o, setups, func(p *penstock) ([]figure, error) {
+		ingest, err := ingestFigures(ctx, o, p, jsonBatches, randomBatches)
+		if err != nil {
+			return nil, err
+		}
+		delivery, err := deliveryFigures(ctx, o, p, address)
+		return append(ingest, delivery...), err
+	})
+	if err != nil {
+		return "", err
+	}
+	return seriesCaption(o) + buildsTable(all[0], all[1], all[2]), nil
+}
+
+func deliveryFigures(ctx context.Context, o options, p *penstock, receiver string) (out []figure, err error) {
+	for _, kind := range []string{"file", "webhook"} {
+		rate, err := p.rateWithEmitter(ctx, o, "with-"+kind, kind, receiver)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, figure{"ingest with delivery to a " + kind + ": events/s", rate, false})
+	}
+	for _, r := range emitRows {
+		r.events /= 2 // keeps the whole comparison short
+		e, err := p.emit(ctx, o, r)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, figure{r.name + ": events/s", e.Rate, false})
+	}
+	seconds, err := undisturbed(o.host, func() (float64, error) { return p.twenty(ctx, "twenty", receiver, "slow") })
+	return append(out, figure{"19 emitters beside a slow one: s", seconds, true}), err
+}
+
+// buildsTable compares the new median with the mean of the two old medians.
+func buildsTable(first, second, current series) string {
+	var b strings.Builder
+	b.WriteString("| | old | old again | new | new ÷ old | old series differ by | |\n|---|---:|---:|---:|---:|---:|---|\n")
+	for i, f := range current[0] {
+		old := (first.median(i) + second.median(i)) / 2
+		ratio, noise := current.median(i)/old, math.Abs(first.median(i)-second.median(i))/old
+		loss := 1 - ratio
+		if f.lowerIsBetter {
+			loss = -loss
+		}
+		verdict := "holds"
+		if loss > noise {
+			verdict = "**worse**"
+		}
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %.3f | %.1f %% | %s |\n",
+			f.name, first.cell(i), second.cell(i), current.cell(i), ratio, 100*noise, verdict)
+	}
+	return b.String()
+}

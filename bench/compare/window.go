@@ -1,0 +1,68 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/HdrHistogram/hdrhistogram-go"
+
+	"penstock/internal/load"
+)
+
+// window calls publish for the duration d, and keeps at most r.inFlight calls unacknowledged. Each call sends
+// r.batch messages, and returns a function that waits for their acknowledgement.
+func window(ctx context.Context, r row, d time.Duration, publish func() (wait func() error, err error)) (sent, error) {
+	type call struct {
+		at   time.Time
+		wait func() error
+	}
+	queue, slots := make(chan call, r.inFlight), make(chan struct{}, r.inFlight)
+	done, watch := make(chan error), startStopwatch()
+	go func() {
+		var err error
+		for c := range queue { // keeps reading after an error, so that the sender does not block
+			if err == nil {
+				err = c.wait()
+				watch.record(c.at)
+			}
+			<-slots
+		}
+		done <- err
+	}()
+	var err error
+	for err == nil && ctx.Err() == nil && time.Since(watch.began) < d {
+		slots <- struct{}{}
+		c := call{at: time.Now()}
+		if c.wait, err = publish(); err == nil {
+			queue <- c
+		}
+	}
+	close(queue)
+	if err := errors.Join(err, <-done, ctx.Err()); err != nil {
+		return sent{}, err
+	}
+	return watch.stop(watch.latency.TotalCount() * int64(r.batch)), nil
+}
+
+// stopwatch measures a client that runs in this process.
+type stopwatch struct {
+	began   time.Time
+	cpu     float64
+	latency *hdrhistogram.Histogram // microseconds
+}
+
+func startStopwatch() *stopwatch {
+	return &stopwatch{latency: hdrhistogram.New(1, 600_000_000, 3), cpu: load.CPUSeconds(), began: time.Now()}
+}
+
+func (w *stopwatch) record(sentAt time.Time) {
+	_ = w.latency.RecordValue(max(1, time.Since(sentAt).Microseconds()))
+}
+
+func (w *stopwatch) stop(events int64) sent {
+	return sent{
+		events: events, seconds: time.Since(w.began).Seconds(), clientCPU: load.CPUSeconds() - w.cpu,
+		p50: float64(w.latency.ValueAtQuantile(50)) / 1000, p99: float64(w.latency.ValueAtQuantile(99)) / 1000,
+	}
+}
