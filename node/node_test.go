@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -35,12 +36,20 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).triggerFunc"))
 }
 
-// freeAddr is one that stays free while a node is stopped: outgoing connections, those of other packages' tests, too, are of 127.0.0.1.
+var portsTried atomic.Int64
+
+// freeAddr returns an address that stays free while its node is stopped, because other packages' tests and outgoing
+// connections use 127.0.0.1. It counts upwards, because the kernel may answer two requests for port 0 with the same port.
 func freeAddr(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.3:0")
-	require.NoError(t, err)
-	defer l.Close()
-	return l.Addr().String()
+	for range 1000 {
+		port := 10_000 + (os.Getpid()*500+int(portsTried.Add(1)))%22_000
+		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.3:%d", port)); err == nil {
+			require.NoError(t, l.Close())
+			return l.Addr().String()
+		}
+	}
+	require.FailNow(t, "no free port")
+	return ""
 }
 
 // single is the configuration of a cluster of one.

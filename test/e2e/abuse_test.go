@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // abuse is a cluster with tokens, an honest producer, and one who is not.
@@ -156,6 +157,7 @@ func (a *abuse) raw(t *testing.T, addr string, send ...[]byte) string {
 // TestAbuse is rows 1, 3, 7, 8, 9, 10, 14, 16, 17 and 18 of the vulnerabilities of our peers (bombs also in TestB53): each is tried by
 // somebody from another address while an honest producer works.
 func TestAbuse(t *testing.T) {
+	systems.Only(t)
 	g, k := startGuarded(t, options{}, oneOfEach)
 	a := &abuse{group: g, k: k, t: t}
 	_, err := g.client().PutChannel(context.Background(), "orders", channelSpec("orders", ""), client.PutOptions{})

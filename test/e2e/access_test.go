@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // keys are the tokens of a test by name, and the entries of their file.
@@ -259,6 +260,7 @@ func TestSIGHUPTakesOverWhatItCan(t *testing.T) {
 
 // TestSIGHUPDoesNotTurnTokensOff: a configuration that lost its auth section opens no node, and takes over the rest.
 func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{nodes: 1, single: true}, oneOfEach)
 	p := g.nodes[0]
@@ -289,6 +291,7 @@ func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
 // TestBenchShowsItsToken: both load generators work where there are tokens, at every node and with the CPU of the nodes, and who may not send
 // measures nothing.
 func TestBenchShowsItsToken(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{}, map[string][]string{"root": {"producer:*", "viewer", "operator", "admin"}, "viewer": {"viewer"}})
 	file := func(name string) string {

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/load"
+	"penstock/internal/systems"
 )
 
 // bench runs a bench verb for about a second and reads its JSON.
@@ -53,6 +54,7 @@ func TestBenchIngestCountsWhatTheClusterCounts(t *testing.T) {
 
 // TestBenchEmitDeliversAllItCounts: each kind delivers as many as were ingested, and leaves no channel behind.
 func TestBenchEmitDeliversAllItCounts(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	for _, args := range [][]string{{"--kind", "webhook", "--batch", "1"}, {"--kind", "webhook", "--batch", "100"}, {"--kind", "file", "--batch", "100"}} {

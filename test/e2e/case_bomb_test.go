@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // gzipOf compresses n bytes of a JSON string that is all one letter.
@@ -86,6 +87,7 @@ func (p *proc) cpu() time.Duration {
 // passed, with bounded memory and time, 10 at once, with and without credentials; 415 for an unknown encoding; 400 for a wrong
 // checksum, and nothing stored.
 func TestB53SmallBodiesThatExpandAreRefusedAsTheyDo(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{nodes: 1, single: true}, oneOfEach)
 	p, ctx := g.nodes[0], context.Background()

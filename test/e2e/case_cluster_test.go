@@ -14,11 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // TestB43AmbiguousOutcomesAreRepeatedOnce: forced leader changes by transfer, pause and kill; every non-2xx is repeated
 // with the same ids; each id is stored once, and nothing that was called certain turns out otherwise.
 func TestB43AmbiguousOutcomesAreRepeatedOnce(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()
@@ -55,6 +57,7 @@ func TestB43AmbiguousOutcomesAreRepeatedOnce(t *testing.T) {
 // TestB45AnyTwoElectTheNewestLog: a power-off staggered by 200 ms; any majority that returns elects a leader with the
 // newest log, in any order, again and again.
 func TestB45AnyTwoElectTheNewestLog(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()
@@ -95,6 +98,7 @@ func TestB45AnyTwoElectTheNewestLog(t *testing.T) {
 // TestB48ShutdownEndsInTime: idle keep-alive clients, a slow upload and a hanging webhook do not keep the process; the
 // upload gets a definite answer, readiness goes false first, and a second signal speeds it up.
 func TestB48ShutdownEndsInTime(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{drain: "8s"})
 	c := g.client()

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // crowd is many clients that each ask the same again and again, on connections of their own.
@@ -102,6 +103,7 @@ func spaces(t *testing.T) []byte {
 // events waiting. It measures no speed, which depends on the machine: the term stays, and every event of an honest producer is answered with 200 within 2 s.
 // Without a bound by cores the leader was lost within seconds, and events were refused after 5 s and more.
 func TestRequestsDoNotCostTheLeadership(t *testing.T) {
+	systems.Only(t)
 	g, k := startGuarded(t, options{}, oneOfEach)
 	ctx := context.Background()
 	_, err := g.client().PutChannel(ctx, "orders", channelSpec("orders", ""), client.PutOptions{})

@@ -17,12 +17,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // TestB30ATornOrCutEndOfTheLogIsPassed is B30: the last record of a node's log is half written (zeros from some byte on), cut off with the file, or has a
 // flipped bit. The node comes back within 30 s with all that was acknowledged, stops on SIGTERM within 10 s, also while it still waits for the others,
 // and never loops over the record. (Each byte of it: TestEachTruncationOfALogIsClassified of package wal.)
 func TestB30ATornOrCutEndOfTheLogIsPassed(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()
@@ -84,6 +86,7 @@ func TestB30ATornOrCutEndOfTheLogIsPassed(t *testing.T) {
 // be made again is, within 10 s; what holds the node's identity or vote is refused (exit code 10) with the name of the file. Nothing panics, no events of
 // length zero appear, and with the file put right the state is that of the others.
 func TestB31ZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()
@@ -203,6 +206,7 @@ func TestB32EachAckIsBehindAnFsyncOnAMajority(t *testing.T) {
 // TestB39AWipedNodeUnderItsOldIdIsRefusedWithTheRemedy is B39: a follower, then the leader, loses its disk and is started under the same id. It is refused
 // (exit code 11) with what to do instead, never votes and never panics, also when only two nodes are up; nothing is lost, and it comes back under a new id.
 func TestB39AWipedNodeUnderItsOldIdIsRefusedWithTheRemedy(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()

@@ -13,11 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // TestR06IdleConnectionsLeaveDescriptorsForTheRest: connections without a request take every descriptor that a process may have, while events need new
 // files of the log and of an emitter.
 func TestR06IdleConnectionsLeaveDescriptorsForTheRest(t *testing.T) {
+	systems.Only(t)
 	g := startGroup(t, options{nodes: 1, openFiles: 150, segmentBytes: "1MiB"})
 	p, out := g.nodes[0], filepath.Join(t.TempDir(), "out")
 	emitter := fmt.Sprintf(`{"name":"out","kind":"file","compaction":{"events":1},"file":{"directory":%q}}`, out)

@@ -19,11 +19,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // TestB08HugeBodiesAreRefusedEarly: over the limit is 413 at once, just under it is stored whole, memory stays bounded, no
 // election, and a light producer goes on.
 func TestB08HugeBodiesAreRefusedEarly(t *testing.T) {
+	systems.Only(t)
 	g := startGroup(t, options{})
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "big", channelSpec("big", ""), client.PutOptions{})
@@ -210,6 +212,7 @@ func (l *light) p99() time.Duration {
 
 // TestB51SeriesAreBoundedByConfiguration: 50k distinct sources, types, ids, paths, agents and methods make no series.
 func TestB51SeriesAreBoundedByConfiguration(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	c := g.client()

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // TestB29S18KilledWhileLogGoesANodeAlwaysStarts is B29 and S18: a node is killed at random times while segments are removed and
@@ -24,6 +25,7 @@ import (
 // lost, no entry is applied twice on any node (equal state hashes), and no more is sent twice than was in flight at the kills.
 // At the end the oldest segment of a node is deleted by hand: it is had back from the others.
 func TestB29S18KilledWhileLogGoesANodeAlwaysStarts(t *testing.T) {
+	systems.Only(t)
 	rounds := scale(t, 200, 8)
 	g := startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB"})
 	c := g.client()
@@ -79,6 +81,7 @@ func TestB29S18KilledWhileLogGoesANodeAlwaysStarts(t *testing.T) {
 // under full load, with snapshots in quick succession and little trailing log. It catches up with at most two installations,
 // and those that write do not notice.
 func TestB38AFollowerThatWasAwayCatchesUp(t *testing.T) {
+	systems.Only(t)
 	away := scale(t, 60_000, 3000)
 	g := startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB", trailing: 16})
 	c := g.client()
@@ -118,6 +121,7 @@ func TestB38AFollowerThatWasAwayCatchesUp(t *testing.T) {
 // TestB58ARestartWithALargeBacklogTakesLittleMemory is B58: with 2 GiB pending (scaled without PENSTOCK_FULL=1) a node is ready
 // within 60 s of a restart and under 512 MiB, and takes events while the backlog drains.
 func TestB58ARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
+	systems.Only(t)
 	total := scale(t, 2048, 64) * mib
 	g := startGroup(t, options{segmentBytes: "8MiB", snapshotBytes: "16MiB"})
 	c := g.client()
@@ -166,6 +170,7 @@ func TestB58ARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 // keys that expire again (10 minutes of it; scaled without PENSTOCK_FULL=1). After it ingest is as fast as before, p99 within 1.5 times
 // in ten minutes, and a second burst finds its place in the file as it is. (What a checkpoint writes: fsm/checkpoint.)
 func TestS10ABurstDoesNotSlowIngestAfterIt(t *testing.T) {
+	systems.Only(t)
 	burst := time.Duration(scale(t, 600, 5)) * time.Second
 	window := burst / 5
 	g := startGroup(t, options{segmentBytes: "4MiB", snapshotBytes: "16MiB"})

@@ -16,11 +16,13 @@ import (
 
 	"penstock/event"
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // TestB01LongLinesAreTakenWholeOrRefusedWhole: no line limit of a scanner anywhere between the body, the log, the answer
 // and the dead-letter volume.
 func TestB01LongLinesAreTakenWholeOrRefusedWhole(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()

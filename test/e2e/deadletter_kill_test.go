@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // moody is a destination that refuses a quarter of the events for good until it is mended, fails another quarter twice, and
@@ -57,6 +58,7 @@ func (m *moody) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // replayed by schedule and by two operators at once. Every event is delivered or in exactly one dead letter, the ledger balances,
 // a repeat carries ids that were seen before, and the id of a dead letter never changes.
 func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	m := &moody{tries: map[string]int{}, taken: map[string]int{}, ids: map[string]map[string]bool{}}
 	web := httptest.NewServer(m)

@@ -14,6 +14,7 @@ import (
 
 	"penstock/internal/client"
 	"penstock/internal/destination"
+	"penstock/internal/systems"
 )
 
 // buried is a cluster with n dead letters of one webhook emitter, and what sent them there.
@@ -192,6 +193,7 @@ func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 // TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp: B25, K21. The owner dies while ten replays hang at the destination:
 // every id is answered, the intent closes as unknown, and a second replay delivers each of them once more under the same ids.
 func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	b := bury(t, 10)
 	owner := b.owner(nil)
@@ -261,6 +263,7 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 
 // TestWithoutAMajorityNothingIsReplayed: no intent, no act (P9).
 func TestWithoutAMajorityNothingIsReplayed(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	b := bury(t, 3)
 	owner := b.owner(nil)

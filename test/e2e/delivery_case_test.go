@@ -16,6 +16,7 @@ import (
 
 	"penstock/internal/client"
 	"penstock/internal/destination"
+	"penstock/internal/systems"
 )
 
 // ordered is a destination that fails every 50th request once, and notes in which order the events first arrived.
@@ -127,6 +128,7 @@ func comparePositions(a, b string) int {
 // signed, a redirect loop, and an event that cannot be made fit; one event each. Network faults are transient, with a reason that
 // names them, and are delivered once mended; a SIGTERM in mid-request costs no attempt.
 func TestB20EveryFaultHasItsClassAndIsDeliveredWhenItIsMended(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true})
 	ctx := context.Background()
@@ -221,6 +223,7 @@ func TestB20EveryFaultHasItsClassAndIsDeliveredWhenItIsMended(t *testing.T) {
 // the owner dies after some of them. The rest can be replayed afterwards, the other two destinations see nothing, and the intent
 // closes as unknown.
 func TestB25OnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{})
 	ctx := context.Background()
@@ -291,6 +294,7 @@ func TestB25OnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T
 // always fails, then three slow and one that always fails. The fast ones keep their latency, from send to arrival, and so does the answer to the producer; the
 // backlog is of the bad ones alone, and when the one that fails gets better it catches up.
 func TestB56SlowAndFailingDestinationsDelayNoOther(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{})
 	rounds := scale(t, 600*20, 100) // of 50 ms: ten minutes

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // counted is a slow destination that counts what each emitter sends.
@@ -69,6 +70,7 @@ func waitOwners(g *group, what string, good func(owners []string) bool) {
 // TestAPlannedMoveOfAnEmitterRepeatsNothing: emitters move under load since a node joins, leadership is handed over, a node loses
 // its vote, gets it back, stops and starts, is removed. No process dies, so no event reaches a destination twice, and none is missed.
 func TestAPlannedMoveOfAnEmitterRepeatsNothing(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	dest := &counted{taken: map[string]int{}}
 	web := httptest.NewServer(dest)

@@ -15,6 +15,7 @@ import (
 
 	"penstock/internal/client"
 	"penstock/internal/destination"
+	"penstock/internal/systems"
 )
 
 // replay asks any node, until one takes the request.
@@ -215,6 +216,7 @@ func TestDeletingAChannelIsAudited(t *testing.T) {
 // TestLeaderKilledInMidReplay: the leader, which is not the owner, dies while replays are under way. Every id is answered,
 // with what came of it or unknown; unknown ones resolve by looking them up; the intent gets its outcome.
 func TestLeaderKilledInMidReplay(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	b := bury(t, 12)
 	ctx := context.Background()
@@ -295,6 +297,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 // TestWhatReachedMaxRetriesStaysAndIsNotSent: K16. A record at max_retries, and one above it, is still listed after ten
 // scans, and nothing further is sent, restart included; a replay by hand still works. Poison gets no attempt, failover included.
 func TestWhatReachedMaxRetriesStaysAndIsNotSent(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{env: []string{"PENSTOCK_DEAD_LETTER_SCAN=1s"}})
 	ctx := context.Background()

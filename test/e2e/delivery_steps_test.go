@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // stepped is a cluster whose processes end themselves with SIGKILL at a step that the test names: the process that crosses it
@@ -128,6 +129,7 @@ func (s *stepped) settle() client.LedgerRow {
 // event is delivered or in exactly one dead letter, the ledger balances, repeats carry only ids seen before, and a dead letter
 // keeps its id.
 func TestAKillAtEachStepOfDelivery(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	s := startStepped(t, func(url string) []byte {
 		return channelSpec("orders", "", webhookEmitter("billing", url,
@@ -207,6 +209,7 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 // commit of its outcome. No event is attempted twice, none becomes a dead letter, what the receiver misses is lost, and what is
 // lost is what has no success outcome.
 func TestAtMostOnceAttemptsNothingTwiceWhateverTheStep(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	s := startStepped(t, func(url string) []byte {
 		return fmt.Appendf(nil, `{"name":"orders","semantics":"at-most-once","order":"none","emitters":[%s]}`, webhookEmitter("billing", url, ""))

@@ -17,6 +17,7 @@ import (
 
 	"penstock/internal/client"
 	"penstock/internal/destination"
+	"penstock/internal/systems"
 )
 
 // metric is the sum of a metric's samples on a node.
@@ -64,6 +65,7 @@ func recordsOf(t *testing.T, p *proc) map[string]string {
 // dead letters, of which some are a part of their compaction only, are listed and in a volume again, the event byte for byte, and
 // replay delivers them under their ids.
 func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{})
 	ctx := context.Background()
@@ -139,6 +141,7 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 // TestADirtyVolumeIsPutInOrder: a non-empty active file, a leftover rewrite file, three malformed lines, a torn last line, a
 // 1-byte file and an unknown file, as a killed process and an operator may leave them, on a real node.
 func TestADirtyVolumeIsPutInOrder(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true})
 	b.receiver.Script("it", destination.Step{Status: 410})
@@ -236,6 +239,7 @@ func mounted(t *testing.T) *group {
 // TestAVolumeThatIsFullOrReadOnlyLosesNothing: the file system of the owner's volume is full: the emitter moves. Those of
 // all are: it is held. One becomes read-only: the same. Nothing is lost, nothing is deleted, and all goes on when it is mended.
 func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	b := &buried{group: mounted(t), receiver: &destination.Server{}, first: map[string]destination.Received{}}
 	web := newWeb(t, b.receiver)

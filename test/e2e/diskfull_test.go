@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // onSmallDisk gives a node a file system of its own, of so many MiB. The test is skipped where that cannot be.
@@ -59,6 +60,7 @@ func (p *proc) freeUp() {
 // events are refused with 507 before anything fails, outcomes go on being committed, nodes that are killed start again, and
 // once there is space everything goes on without a hand on a file. Nothing acknowledged is lost.
 func TestB35AFullDiskRefusesEventsAndNothingElse(t *testing.T) {
+	systems.Only(t)
 	g := newGroup(t, options{segmentBytes: "4MiB", snapshotBytes: "8MiB"})
 	for _, p := range g.nodes {
 		p.onSmallDisk(96)

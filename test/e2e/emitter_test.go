@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // scale is the full form of a claim divided by what the short form takes: 1 with PENSTOCK_FULL=1.
@@ -25,6 +26,7 @@ func scale(t *testing.T, full, short int) int {
 // TestRefusingDestinationSlowsNoOther: one emitter's destination refuses connections beside one that works. The working
 // one keeps 90 % of its rate (ratio of medians of interleaved runs), and all is delivered when the other comes back.
 func TestRefusingDestinationSlowsNoOther(t *testing.T) {
+	systems.Only(t)
 	g := startGroup(t, options{})
 	c := g.client()
 	ctx := context.Background()
@@ -95,9 +97,9 @@ func TestLastEventBeforeSilenceIsDeliveredWithinItsLinger(t *testing.T) {
 	require.NoError(t, err)
 	waitOwned(t, c, "silence")
 	for i := range 3 {
+		sent := time.Now() // before the request, because the linger may begin long before a slow answer arrives
 		_, err := c.Send(ctx, "silence", batch("s", i, 1), batchType, client.SendOptions{})
 		require.NoError(t, err)
-		sent := time.Now()
 		eventually(t, 2*time.Second, "delivered within linger plus 1 s", func() error {
 			if n := hook.count(); n <= i {
 				return fmt.Errorf("%d requests", n)

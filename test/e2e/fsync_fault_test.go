@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // TestFailedFsyncEndsTheNodeAndTheOthersGoOn (I11): one fsync of the leader's, then of a follower's, fails. The process ends with exit code 10, acks
@@ -40,6 +41,7 @@ func TestFailedFsyncEndsTheNodeAndTheOthersGoOn(t *testing.T) {
 // TestHungFsyncOfTheLeaderFreezesNobodyElse: an fsync of the leader's that takes 60 s. It falls silent after 500 ms, another one leads, and the next ack
 // comes within 3 s; the stalled process ends with exit code 10.
 func TestHungFsyncOfTheLeaderFreezesNobodyElse(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g, w := tracedGroup(t)
 	victim := g.leader()

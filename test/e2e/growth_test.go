@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // memoryOf reads what the kernel says of a process: resident now, the part of it that is no file, and the most it ever was.
@@ -64,6 +65,7 @@ func small(buf *bytes.Buffer, writer, first, n int) []byte {
 // PENSTOCK_FULL=1), each with a producer id that is remembered, every node is ready within 10 s of its start, after a kill as
 // after a stop, and under 1 GiB of memory; and it takes new events while it does.
 func TestAMillionPendingEventsAreNoWeight(t *testing.T) {
+	systems.Only(t)
 	total := scale(t, 10_000_000, 200_000)
 	g := startGroup(t, options{segmentBytes: "64MiB", snapshotBytes: "128MiB"})
 	ctx := context.Background()
@@ -118,6 +120,7 @@ func TestAMillionPendingEventsAreNoWeight(t *testing.T) {
 // PENSTOCK_FULL=1) a node is ready within 10 s of its start, after a kill as after a stop, and under 1 GiB of memory; what it retained is
 // readable from its beginning. It is a cluster of one: nobody could help it.
 func TestALargeRetainedLogIsNoWeight(t *testing.T) {
+	systems.Only(t)
 	total := scale(t, 10<<10, 128)
 	g := startGroup(t, options{nodes: 1, single: true, segmentBytes: "64MiB", snapshotBytes: "128MiB"})
 	ctx := context.Background()
@@ -151,6 +154,7 @@ func TestALargeRetainedLogIsNoWeight(t *testing.T) {
 // TestMemoryIsFlatUnderFullLoad: over 10 minutes of full load (scaled without PENSTOCK_FULL=1) no node's memory grows: the median
 // of the last third is at most a fifth above that of the second third. Keys expire, deliveries are made, log goes.
 func TestMemoryIsFlatUnderFullLoad(t *testing.T) {
+	systems.Only(t)
 	minutes := scale(t, 600, 12) // seconds
 	g := startGroup(t, options{segmentBytes: "8MiB", snapshotBytes: "16MiB"})
 	ctx := context.Background()

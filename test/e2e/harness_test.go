@@ -431,7 +431,8 @@ func tailOfString(s string) string {
 func freePortBase(t *testing.T) string {
 	t.Helper()
 next:
-	for base := 17000 + os.Getpid()%1000*30; base < 60000; base += 40 {
+	for range 500 {
+		base := 10_000 + int(nextPort.Add(30)-29)%22_000
 		for i := range 3 {
 			for j := range 4 {
 				l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", base+10*i+j))

@@ -12,12 +12,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // TestANewNodeJoinsBehindAGibibyte is shows 6 of the log: a fourth node joins with an empty disk while 1 GiB is pending (scaled
 // without PENSTOCK_FULL=1). There is one installation and no change of leader, tail from the floor shows the same on it, the
 // hash is the same, and ingest goes on meanwhile: in the full form with a p99 within three times its normal.
 func TestANewNodeJoinsBehindAGibibyte(t *testing.T) {
+	systems.Only(t)
 	full := scale(t, 1024, 48)
 	g := startGroup(t, options{segmentBytes: "8MiB", snapshotBytes: "16MiB"})
 	c := g.client()

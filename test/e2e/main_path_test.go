@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 const webhookSecret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
@@ -124,6 +125,7 @@ func TestPayloadsSentToAFollowerAreDeliveredByteForByte(t *testing.T) {
 
 // TestJSONCorpus: what RFC 8259 allows is taken, what it forbids gets 400 with a position, and the node goes on.
 func TestJSONCorpus(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	dir := corpus(t, "json-test-suite")
 	g := startGroup(t, options{nodes: 1, single: true})

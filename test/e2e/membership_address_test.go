@@ -16,11 +16,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // TestAllNodesRestartUnderNewAddresses: everything moves at once, two of the nodes into each other's places. They find each other by the
 // seeds, each names itself, a leader is there within 15 s and there are never two.
 func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()
@@ -143,6 +145,7 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 // TestB41TwoNodesUnderOneID: a second live node under an id that is taken is refused and ends with a clear error; the first goes on. One
 // that comes back under a new address, killed or stopped, is taken at once.
 func TestB41TwoNodesUnderOneID(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	victim := g.follower()

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 const exitRemoved = 15
@@ -17,6 +18,7 @@ const exitRemoved = 15
 // TestMembersChangeUnderLoad: 3 → 5 → 3 voters, the leader among the removed, a dead node replaced, leadership handed over again and
 // again. Nothing acknowledged is lost, writes go on, removed nodes that are kept running disturb nobody, each act is in the trail.
 func TestMembersChangeUnderLoad(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()
@@ -100,6 +102,7 @@ func clusterOf(t *testing.T, p *proc) client.Cluster {
 // TestB40RemovedLeaderHandsOverFirst: asked on the leader itself and on a follower; the removed one refuses and emits nothing any more, and
 // comes back as a member.
 func TestB40RemovedLeaderHandsOverFirst(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{nodes: 4})
 	hook := startReceiver(t)

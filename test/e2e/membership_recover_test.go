@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // recovered is as much of the report of penstock cluster recover as is looked at.
@@ -46,6 +47,7 @@ func (r recovered) keeps(index uint64) bool {
 // beginning is left is refused (exit code 3). The report says which, before anything is changed, and the node that comes back shows exactly what the report leaves, delivers, and
 // takes two new ones in.
 func TestRecoverOfADamagedLog(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{segmentBytes: "1MiB"})
 	ctx, c := context.Background(), g.client()

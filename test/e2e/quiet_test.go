@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/systems"
 )
 
 // logOf is what shows on each node that anything was written to its log.
@@ -43,6 +45,7 @@ func (g *group) awaitQuiet() map[string]float64 {
 // F04: polling an idle cluster, asking it for what is not there, and asking for what is so already, writes nothing to any log. F10: without a
 // majority all of this is refused as soon as a write is, and a read says what helps.
 func TestReadsAndActsThatChangeNothingLeaveTheLogAlone(t *testing.T) {
+	systems.Only(t)
 	b := bury(t, 1)
 	spec := string(channelSpec("orders", "", webhookEmitter("billing", b.web+"/hook/it", `"dead_letter":{"max_retries":0}`)))
 	reads := []string{

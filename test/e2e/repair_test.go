@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 	"penstock/internal/vfs"
 	"penstock/wal"
 )
@@ -24,6 +25,7 @@ import (
 // damage repaired, but for the stable store, which is refused (exit code 10). Nothing that was acknowledged is lost, and all logs are whole at the
 // end.
 func TestFlippedBitsAreRepairedOrRefused(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{segmentBytes: "1MiB", trailing: 16})
 	c := g.client()
@@ -269,6 +271,7 @@ func flipStable(t *testing.T, g *group, w *writers) {
 // TestTheWayOutWhenEveryStateIsAheadOfEveryLog is what docs/operations.md says to do when the same entry is lost on all nodes, and all of them have
 // applied it: nobody leads, and with the checkpoints moved aside the longest log does.
 func TestTheWayOutWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
 	c := g.client()

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 const mib = 1 << 20
@@ -84,6 +85,7 @@ func dirSize(t *testing.T, dir string) (total int64) {
 // those events are there on every node, with the ids and positions they had, shown once; and when the destination is well
 // again each is delivered under the compaction id it always had.
 func TestOldNeededEventsAreCarriedAndTheLogGoes(t *testing.T) {
+	systems.Only(t)
 	total, most := scale(t, 2048, 256)*mib, int64(512*mib)
 	opts := options{segmentBytes: "64MiB", snapshotBytes: "128MiB"}
 	if total < 2048*mib {
@@ -214,6 +216,7 @@ func TestOldNeededEventsAreCarriedAndTheLogGoes(t *testing.T) {
 // TestTheLogKeepsToItsBound: at wal.max_bytes what retention.keep holds goes first, without a refusal; then new events are
 // refused with 507; and when what was pending is delivered the log goes, though no event comes that would make a snapshot due.
 func TestTheLogKeepsToItsBound(t *testing.T) {
+	systems.Only(t)
 	const most = 32 * mib
 	g := startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "2MiB", maxBytes: "32MiB"})
 	c := g.client()

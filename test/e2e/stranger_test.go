@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // stranger reaches the ports between the nodes, knows the cluster's id and name and every format, and has no key. It speaks the version of before there
@@ -115,6 +116,7 @@ func unharmed(t *testing.T, g *group, before client.Cluster) {
 
 // Security hole 1: whoever reached the Raft port and knew the cluster's id read payloads, deleted channels, and ended all nodes for good.
 func TestAStrangerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g, s := knownToAll(t)
 	before, leader := clusterOf(t, g.nodes[0]), g.leader()
@@ -136,6 +138,7 @@ func TestAStrangerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
 // Security hole 2: on a gossip port a hello in another's name had that node refused for good, one message ended a process, and one packet took a core and
 // the memory.
 func TestAStrangerOnTheGossipPortEndsNothing(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g, s := knownToAll(t)
 	before := clusterOf(t, g.nodes[0])
@@ -215,6 +218,7 @@ func residentKiB(t *testing.T, p *proc) int {
 
 // Security hole 4: whoever kept the places of the ports taken kept each restarted node out.
 func TestAStrangerKeepsNoRestartedNodeOut(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g, s := knownToAll(t)
 	leader := g.leader()

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/systems"
 )
 
 // TestLeaderKilledFiveTimes: SIGKILL of the leader under load, five times. Acked is stored, nothing is shown twice, all
@@ -178,6 +179,7 @@ func TestKilledSourceResumes(t *testing.T) {
 
 // TestClusterOfOneSurvivesSIGKILL: wal.storage disk takes events, survives, and delivers all.
 func TestClusterOfOneSurvivesSIGKILL(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	c := g.client()
@@ -198,6 +200,7 @@ func TestClusterOfOneSurvivesSIGKILL(t *testing.T) {
 
 // TestFailedDrainExits14AndTheNextStartReplays: a drain that cannot commit what it knows says so and loses nothing.
 func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{drain: "3s"})
 	c := g.client()
@@ -269,6 +272,7 @@ func TestCleanStopLeavesItsMarker(t *testing.T) {
 // machine applies again what was committed; an owner that sent from the state in between would write files anew with a part
 // of what they held, under the same id. Every acknowledged event is in the files, and a file that stood keeps its bytes.
 func TestKilledOwnerNeverShortensAFile(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	c := g.client()
