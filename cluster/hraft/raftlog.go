@@ -5,6 +5,7 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,7 +63,7 @@ func (r *recentLines) allow(msg string) bool {
 // Log implements hclog.Logger.
 func (l *Logger) Log(level hclog.Level, msg string, args ...any) {
 	to := slog.LevelDebug
-	if level >= hclog.Error && !closing[msg] && !(l.Leaves.Load() && ofPeer(args)) {
+	if level >= hclog.Error && !closing[msg] && !slices.ContainsFunc(args, isRetired) && !(l.Leaves.Load() && ofPeer(args)) {
 		to = slog.LevelWarn
 	}
 	if !l.logger.Enabled(context.Background(), to) || to > slog.LevelDebug && !l.recent.allow(msg) {

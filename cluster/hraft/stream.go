@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"penstock/cluster/peer"
@@ -134,6 +135,8 @@ type trackedConn struct {
 	stream *StreamLayer
 	once   sync.Once
 	closed chan struct{}
+
+	answered atomic.Bool // a read has returned since the last write
 }
 
 func (c *trackedConn) Close() error {

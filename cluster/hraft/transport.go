@@ -45,6 +45,7 @@ type Transport struct {
 	own      OwnLog
 	Pace     *Pacer
 	Contacts contacts
+	incoming chan raft.RPC // from all connections, after the check of the sender
 	consumer chan raft.RPC
 	done     chan struct{}
 	close    sync.Once
@@ -87,21 +88,22 @@ type TransportConfig struct {
 func NewTransport(cfg TransportConfig) *Transport {
 	t := &Transport{
 		stream: cfg.Stream, maxBytes: cfg.MaxBytes, node: cfg.Node, own: cfg.Log, Pace: newPacer(),
-		consumer: make(chan raft.RPC), done: make(chan struct{}),
+		incoming: make(chan raft.RPC), consumer: make(chan raft.RPC), done: make(chan struct{}),
 	}
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Logger: cfg.Logger.Named("net"), Stream: cfg.Stream, MaxPool: KeptConnections, MaxRPCsInFlight: 2, Timeout: rpcTimeout,
+		Logger: cfg.Logger.Named("net"), Stream: acceptOnly(cfg.Stream),
+		MaxPool: KeptConnections, MaxRPCsInFlight: 2, Timeout: rpcTimeout,
 	})
+	t.wg.Go(func() { t.acceptAll(cfg.Logger) })
 	t.wg.Go(t.forward)
 	return t
 }
 
 // forward takes each incoming RPC past the gate.
 func (t *Transport) forward() {
-	in := t.NetworkTransport.Consumer()
 	for {
 		select {
-		case rpc := <-in:
+		case rpc := <-t.incoming:
 			rpc = t.impatient(rpc)
 			if t.node.Filter(rpc) {
 				continue
@@ -183,7 +185,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	}
 	for !t.own.Silent() {
 		start := time.Now()
-		err := t.NetworkTransport.AppendEntries(id, target, args, resp)
+		err := skipRetired(func() error { return t.NetworkTransport.AppendEntries(id, target, args, resp) })
 		if err == nil {
 			t.heard(string(id), start, args, resp)
 			return nil
@@ -257,7 +259,8 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	if t.node.IsLearner(string(id)) {
 		data = &pacedReader{Reader: data, pace: t.Pace, peer: string(id), done: t.done}
 	}
-	return t.NetworkTransport.InstallSnapshot(id, target, args, resp, &audibleReader{Reader: data, silent: t.own.Silent})
+	data = &audibleReader{Reader: data, silent: t.own.Silent}
+	return skipRetired(func() error { return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data) })
 }
 
 // RequestVote implements raft.Transport.
@@ -280,7 +283,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 // election, so that the next one would be needed: up to two election timeouts more without a leader. A vote that was given is given again.
 func overLiveConnection(ask func() error) error {
 	for range KeptConnections {
-		err := ask()
+		err := skipRetired(ask)
 		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
 			return err
 		}

@@ -1,0 +1,95 @@
+package hraft
+
+import (
+	"fmt"
+	"net"
+
+	"github.com/hashicorp/raft"
+)
+
+// The library believes the sender's name inside an RPC, and does not say which connection the RPC came from. A node
+// could therefore lead or collect votes under another node's name, whatever its certificate says. So each incoming
+// connection gets a library transport of its own, which only decodes, and we compare the names behind it.
+
+// acceptAll serves the incoming connections until the stream layer closes.
+func (t *Transport) acceptAll(logger *Logger) {
+	for {
+		conn, err := t.stream.Accept()
+		if err != nil {
+			return
+		}
+		t.wg.Go(func() { t.receive(conn.(*trackedConn), logger) })
+	}
+}
+
+// receive passes on the RPCs of one connection, and closes it at the first RPC under another name.
+func (t *Transport) receive(conn *trackedConn, logger *Logger) {
+	defer conn.Close()
+	decoder := raft.NewNetworkTransportWithLogger(acceptOnly(t.stream, conn), 0, rpcTimeout, logger.Named("net"))
+	defer decoder.Close()
+	for {
+		select {
+		case rpc := <-decoder.Consumer():
+			if err := checkSender(rpc.Command, conn.peer); err != nil {
+				logger.Error("refused a Raft request", "error", err)
+				return
+			}
+			select {
+			case t.incoming <- rpc:
+			case <-t.done:
+				return
+			}
+		case <-conn.closed:
+			return
+		}
+	}
+}
+
+// checkSender looks at every field in which the library reads a sender's name, including the deprecated ones.
+func checkSender(command any, peer string) error {
+	header := command.(raft.WithRPCHeader).GetRPCHeader()
+	var deprecated []byte
+	switch req := command.(type) {
+	case *raft.AppendEntriesRequest:
+		//lint:ignore SA1019 the library still reads it
+		deprecated = req.Leader
+	case *raft.RequestVoteRequest:
+		//lint:ignore SA1019 the library still reads it
+		deprecated = req.Candidate
+	case *raft.InstallSnapshotRequest:
+		deprecated = req.Leader
+	}
+	for _, name := range [][]byte{header.ID, header.Addr, deprecated} {
+		if len(name) > 0 && string(name) != peer {
+			return fmt.Errorf("node %s sent it under the name %.64q", peer, name)
+		}
+	}
+	return nil
+}
+
+// fixedStream dials through a StreamLayer, but accepts only the connections that it was created with.
+type fixedStream struct {
+	*StreamLayer
+	conns chan net.Conn
+}
+
+func acceptOnly(s *StreamLayer, conns ...net.Conn) fixedStream {
+	f := fixedStream{s, make(chan net.Conn, len(conns))}
+	for _, conn := range conns {
+		f.conns <- conn
+	}
+	return f
+}
+
+func (f fixedStream) Accept() (net.Conn, error) {
+	if conn, ok := <-f.conns; ok {
+		return conn, nil
+	}
+	return nil, net.ErrClosed
+}
+
+// Close leaves the StreamLayer open. The library calls it once.
+func (f fixedStream) Close() error {
+	close(f.conns)
+	return nil
+}
