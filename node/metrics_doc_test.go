@@ -51,6 +51,8 @@ func metricsOf(t *testing.T) []described {
 		m := byName[name]
 		switch m.kind = kinds[name]; { // one without a series yet does not say; a real Prometheus checks it (test/e2e)
 		case m.kind != "":
+		case strings.HasSuffix(name, "_timestamp_seconds"):
+			m.kind = "gauge"
 		case strings.HasSuffix(name, "_total"):
 			m.kind = "counter"
 		case strings.HasSuffix(name, "_seconds") && !strings.HasPrefix(name, "penstock_fsm_"): // the state measures no times

@@ -52,6 +52,7 @@ type Node struct {
 	cleanStart  bool
 	registry    *prometheus.Registry
 	access      *access.Authorizer
+	tls         *tlsPorts
 	listener    *connLimit
 	descriptors *descriptors // see there
 	cluster     *cluster.Cluster
@@ -83,6 +84,10 @@ func open(cfg config.Config, opts Options) (n *Node, err error) {
 	if err = opts.CheckGossipKeys(cfg); err != nil { // before anything is made on disk
 		return n, err
 	}
+	if n.tls, err = openTLS(cfg); err != nil {
+		return n, err
+	}
+	n.registry.MustRegister(n.tls)
 	if n.lock, err = datadir.LockDir(cfg.Node.DataDir); err != nil {
 		return n, startError("data directory", err)
 	}
@@ -176,7 +181,7 @@ func (n *Node) openCluster() (err error) {
 		NodeID: c.Node.ID, Name: c.Cluster.Name, DataDir: c.Node.DataDir,
 		RaftAddr: c.Node.Raft, RaftAdvertise: c.RaftAdvertise(),
 		GossipAddr: c.Node.Gossip, GossipAdvertise: c.GossipAdvertise(), HTTPAdvertise: c.HTTPAdvertise(),
-		Seeds: c.Cluster.Seeds, Single: c.Single(), GossipKeys: keys,
+		Seeds: c.Cluster.Seeds, Single: c.Single(), GossipKeys: keys, TLS: peer.TLS{Raft: n.tls.raft, Gossip: n.tls.gossip},
 		NodeTold: cluster.NodeTold{Version: n.opts.Version, Zone: c.Node.Zone, FeatureMin: featureMin, FeatureMax: fsm.FeatureLevel},
 		Timers: cluster.Timers{
 			Heartbeat: time.Duration(c.Cluster.Heartbeat), Election: time.Duration(c.Cluster.Election), Lease: time.Duration(c.Cluster.Lease),

@@ -20,6 +20,7 @@ func (n *Node) reloads(ctx context.Context) {
 		case next := <-n.opts.Reload:
 			n.reload(next)
 		case <-tick.C:
+			n.tls.reload(n.log)
 			changes, err := n.access.Refresh()
 			if err != nil {
 				n.log.Error("tokens not taken over; those that were stay good", "error", err)

@@ -95,7 +95,7 @@ func (n *Node) serve(ctx context.Context, listener net.Listener) error {
 	n.descriptors = newDescriptors()
 	n.listener = limitConnections(listener, connectionLimits(n.cfg.Limits))
 	n.fitConnections(n.cfg.Limits)
-	go func() { served <- server.Serve(n.listener) }()
+	go func() { served <- n.tls.http.Serve(server, n.listener) }()
 	background, stop := context.WithCancel(context.Background())
 	defer stop()
 	done := n.startLoops(background)

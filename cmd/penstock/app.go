@@ -36,6 +36,7 @@ type app struct {
 	output    string
 	timeout   time.Duration
 	tokenFile string
+	tls       tlsFlags
 	stale     bool
 }
 
@@ -72,7 +73,7 @@ func (a *app) hint(err error) string {
 	case !answered && errors.Is(err, syscall.ECONNRESET):
 		return " (is this the node's HTTP port?)"
 	case !answered:
-		return ""
+		return tlsHint(err)
 	case p.Kind() == "no-such-channel":
 		return " (see `penstock channel list`)"
 	case p.Kind() == "unauthorized":
@@ -121,6 +122,7 @@ func (a *app) root() *cobra.Command {
 	f.StringVarP(&a.output, "output", "o", "table", "table | json")
 	f.StringVar(&a.tokenFile, "token-file", a.defaultTokenFile(), "file with the token to show (or $PENSTOCK_TOKEN_FILE; $PENSTOCK_TOKEN is the token itself)")
 	f.DurationVar(&a.timeout, "timeout", 15*time.Second, "bound on one attempt at one node")
+	a.addTLSFlags(root)
 	root.PersistentPreRunE = func(*cobra.Command, []string) error {
 		if a.output != "table" && a.output != "json" {
 			return usageError{fmt.Errorf("--output %q: want table or json", a.output)}
@@ -130,7 +132,7 @@ func (a *app) root() *cobra.Command {
 	group(root)
 	root.AddCommand(a.devCommand(), a.serverCommand(), a.channelCommand(), a.sendCommand(), a.tailCommand(), a.ledgerCommand(),
 		a.explainCommand(), a.dlqCommand(), a.auditCommand(), a.emitterCommand(), a.clusterCommand(), a.healthCommand(), a.configCommand(), a.tokenCommand(), a.walCommand(),
-		a.benchCommand(), a.versionCommand())
+		a.tlsCommand(), a.benchCommand(), a.versionCommand())
 	return root
 }
 
@@ -215,7 +217,13 @@ func (a *app) connect() (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := client.New(client.Config{Addresses: client.SplitAddresses(a.addr), Timeout: a.timeout, Token: token, Stale: a.stale})
+	tlsConfig, err := a.tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+	c, err := client.New(client.Config{
+		Addresses: client.SplitAddresses(a.addr), Timeout: a.timeout, Token: token, Stale: a.stale, TLS: tlsConfig,
+	})
 	if err != nil {
 		return nil, usageError{fmt.Errorf("--addr: %w", err)}
 	}

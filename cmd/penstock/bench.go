@@ -83,6 +83,9 @@ func (a *app) ingest(ctx context.Context, f ingestFlags) error {
 	if f.cfg.Token, err = a.token(); err != nil {
 		return err
 	}
+	if f.cfg.TLS, err = a.tlsConfig(); err != nil {
+		return err
+	}
 	if f.cfg.Texts, err = readTexts(f.files); err != nil {
 		return err
 	}
@@ -99,12 +102,12 @@ func (a *app) ingest(ctx context.Context, f ingestFlags) error {
 	if err := benchChannel(ctx, c, f.cfg.Channel); err != nil {
 		return err
 	}
-	before, berr := serverCPU(ctx, members, f.cfg.Token)
+	before, berr := a.serverCPU(ctx, members, f.cfg.Token)
 	r, err := load.Run(ctx, f.cfg)
 	if err != nil {
 		return err
 	}
-	if after, err := serverCPU(context.WithoutCancel(ctx), members, f.cfg.Token); err == nil && berr == nil {
+	if after, err := a.serverCPU(context.WithoutCancel(ctx), members, f.cfg.Token); err == nil && berr == nil {
 		used := after - before
 		r.ServerCPU = &used
 	}
@@ -158,10 +161,7 @@ func targets(to string, given []string, c client.Cluster) ([]string, error) {
 	switch to {
 	case "given":
 		for _, g := range given {
-			if strings.HasPrefix(g, "https://") {
-				return nil, usageError{fmt.Errorf("%s: the load generator speaks plain HTTP only", g)}
-			}
-			out = append(out, strings.TrimPrefix(g, "http://"))
+			out = append(out, strings.TrimPrefix(strings.TrimPrefix(g, "https://"), "http://"))
 		}
 	case "all", "leader":
 		for _, m := range c.Members {

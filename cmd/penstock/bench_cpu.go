@@ -14,12 +14,12 @@ import (
 )
 
 // serverCPU is the CPU time of all members so far, by their own metrics. An error when one of them does not tell.
-func serverCPU(ctx context.Context, c client.Cluster, token string) (float64, error) {
+func (a *app) serverCPU(ctx context.Context, c client.Cluster, token string) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	sum := 0.0
 	for _, m := range c.Members {
-		v, err := processCPU(ctx, m.HTTP, token)
+		v, err := a.processCPU(ctx, m.HTTP, token)
 		if err != nil {
 			return 0, fmt.Errorf("metrics of %s: %w", m.ID, err)
 		}
@@ -28,16 +28,24 @@ func serverCPU(ctx context.Context, c client.Cluster, token string) (float64, er
 	return sum, nil
 }
 
-func processCPU(ctx context.Context, addr, token string) (float64, error) {
+func (a *app) processCPU(ctx context.Context, addr, token string) (float64, error) {
 	const metric = "process_cpu_seconds_total "
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/metrics", nil)
+	tlsConfig, err := a.tlsConfig()
+	if err != nil {
+		return 0, err
+	}
+	scheme := "http://"
+	if tlsConfig != nil {
+		scheme = "https://"
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+addr+"/metrics", nil)
 	if err != nil {
 		return 0, err
 	}
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := (&http.Transport{TLSClientConfig: tlsConfig, DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
 		return 0, err
 	}

@@ -131,7 +131,7 @@ func (a *app) emitOnce(ctx context.Context, c *client.Client, f emitFlags, rec *
 	if err != nil {
 		return err
 	}
-	before, berr := serverCPU(ctx, members, token)
+	before, berr := a.serverCPU(ctx, members, token)
 	own, start := load.CPUSeconds(), time.Now()
 	if err := c.PauseEmitter(ctx, name, emitterName, false, "bench"); err != nil {
 		return err
@@ -141,7 +141,7 @@ func (a *app) emitOnce(ctx context.Context, c *client.Client, f emitFlags, rec *
 	}
 	r.Events = int64(r.Delivered)
 	r.Seconds, r.ClientCPU = time.Since(start).Seconds(), load.CPUSeconds()-own
-	if after, err := serverCPU(ctx, members, token); err == nil && berr == nil {
+	if after, err := a.serverCPU(ctx, members, token); err == nil && berr == nil {
 		r.ServerCPU = after - before
 		r.Per100k = r.ServerCPU / float64(r.Delivered) * 1e5
 	}
@@ -192,9 +192,13 @@ func (a *app) fill(ctx context.Context, f emitFlags, r *emitResult, channel stri
 	if err != nil {
 		return 0, err
 	}
+	tlsConfig, err := a.tlsConfig()
+	if err != nil {
+		return 0, err
+	}
 	filled, err := load.Run(ctx, load.Config{
 		Addresses: addresses, Channel: channel, Events: f.events, Duration: f.limit, Size: r.Size, Batch: min(100, f.events),
-		Payload: load.JSON, Connections: 8, Timeout: a.timeout, Seed: 1, Token: token,
+		Payload: load.JSON, Connections: 8, Timeout: a.timeout, Seed: 1, Token: token, TLS: tlsConfig,
 	})
 	if err != nil {
 		return 0, err

@@ -28,6 +28,9 @@ func (a *app) configCommand() *cobra.Command {
 			if err := (node.Options{}).CheckGossipKeys(cfg); err != nil {
 				return err
 			}
+			if err := node.CheckTLS(cfg); err != nil {
+				return err
+			}
 			warnings := cfg.Warnings()
 			for _, w := range warnings {
 				a.talk("warning: %s", w)

@@ -60,9 +60,13 @@ func (a *app) untilHealthy(ctx context.Context, ready bool, wait time.Duration) 
 
 // look asks each address by itself: the client of several would be content with the first that answers.
 func (a *app) look(ctx context.Context, ready bool) (states []nodeHealth, all bool, err error) {
+	tlsConfig, err := a.tlsConfig()
+	if err != nil {
+		return nil, false, err
+	}
 	all = true
 	for _, addr := range client.SplitAddresses(a.addr) {
-		c, err := client.New(client.Config{Addresses: []string{addr}, Timeout: a.timeout})
+		c, err := client.New(client.Config{Addresses: []string{addr}, Timeout: a.timeout, TLS: tlsConfig})
 		if err != nil {
 			return nil, false, usageError{fmt.Errorf("--addr: %w", err)}
 		}

@@ -30,44 +30,42 @@ func (f Files) read() (map[string]string, error) {
 	return content, nil
 }
 
-// Store holds the current Credentials of a node. It is safe for concurrent use, with one caller of Load at a time.
+// Store holds the current Credentials of a node. It is safe for concurrent use, with one caller of Reload at a time.
 type Store struct {
+	files   Files
 	self    Identity
 	current atomic.Pointer[Credentials]
-
-	// The source of the current credentials.
-	files   Files
-	content map[string]string
+	content map[string]string // of the files behind current
 }
 
 // Open loads the files. Their certificate must be valid for the node self. A zero self skips that check, and is
 // for a node that uses TLS on its HTTP port only.
 func Open(files Files, self Identity) (*Store, error) {
-	s := &Store{self: self}
-	if _, err := s.Load(files); err != nil {
+	s := &Store{files: files, self: self}
+	if _, err := s.Reload(); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
-// Current returns the credentials for new connections. The pointer changes only when Load reports a change.
+// Current returns the credentials for new connections. The pointer changes only when Reload reports a change.
 func (s *Store) Current() *Credentials { return s.current.Load() }
 
-// Load reads the files and reports whether they have changed. After an error the previous credentials stay in use.
+// Reload reads the files and reports whether they have changed. After an error the previous credentials stay in use.
 // It compares content, because time stamps miss swapped symbolic links and quick successive writes.
-func (s *Store) Load(files Files) (changed bool, err error) {
-	content, err := files.read()
+func (s *Store) Reload() (changed bool, err error) {
+	content, err := s.files.read()
 	if err != nil {
 		return false, fmt.Errorf("load the TLS files: %w", err)
 	}
-	if s.Current() != nil && files == s.files && maps.Equal(content, s.content) {
+	if s.Current() != nil && maps.Equal(content, s.content) {
 		return false, nil
 	}
-	next, err := newCredentials(files, content, s.self)
+	next, err := newCredentials(s.files, content, s.self)
 	if err != nil {
 		return false, fmt.Errorf("load the TLS files: %w", err)
 	}
-	s.files, s.content = files, content
+	s.content = content
 	s.current.Store(next)
 	return true, nil
 }

@@ -11,6 +11,7 @@ package client
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -35,6 +36,8 @@ type Config struct {
 	Token string
 	// Stale has reads show what the asked node knows, be it old: they need no majority then.
 	Stale bool
+	// TLS configures the default transport. If it is set, an address without a scheme means https.
+	TLS *tls.Config
 	// Transport is http.DefaultTransport's clone when nil.
 	Transport http.RoundTripper
 }
@@ -62,7 +65,7 @@ func New(cfg Config) (*Client, error) {
 		c.timeout = 15 * time.Second
 	}
 	for _, a := range cfg.Addresses {
-		base, err := baseURL(a)
+		base, err := baseURL(a, cfg.TLS != nil)
 		if err != nil {
 			return nil, err
 		}
@@ -73,6 +76,7 @@ func New(cfg Config) (*Client, error) {
 		t := http.DefaultTransport.(*http.Transport).Clone()
 		t.MaxIdleConnsPerHost = 32
 		t.DialContext = (&net.Dialer{Timeout: 3 * time.Second}).DialContext
+		t.TLSClientConfig = cfg.TLS.Clone()
 		t.DisableCompression = true
 		t.Proxy = nil // a cluster is never behind a forward proxy
 		transport = t
@@ -95,7 +99,7 @@ func SplitAddresses(list string) []string {
 	return out
 }
 
-func baseURL(a string) (string, error) {
+func baseURL(a string, secure bool) (string, error) {
 	raw := a
 	if !strings.Contains(a, "://") {
 		raw = "http://" + a
@@ -106,6 +110,9 @@ func baseURL(a string) (string, error) {
 	}
 	if u.Port() == "" && u.Scheme == "http" {
 		return "", fmt.Errorf("client: address %q: want host:port, it has no port", a)
+	}
+	if secure && raw != a {
+		u.Scheme = "https"
 	}
 	return u.Scheme + "://" + u.Host, nil
 }

@@ -3,6 +3,7 @@ package load
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
@@ -17,6 +18,7 @@ const maxAnswer = 1 << 20
 type conn struct {
 	address string
 	timeout time.Duration
+	tls     *tls.Config
 	conn    net.Conn
 	in      *bufio.Reader
 	body    []byte
@@ -29,7 +31,11 @@ type answer struct {
 
 func (c *conn) open(ctx context.Context) error {
 	d := net.Dialer{Timeout: min(c.timeout, 3*time.Second)}
-	conn, err := d.DialContext(ctx, "tcp", c.address)
+	dial := d.DialContext
+	if c.tls != nil {
+		dial = (&tls.Dialer{NetDialer: &d, Config: c.tls}).DialContext
+	}
+	conn, err := dial(ctx, "tcp", c.address)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ package load
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"sync"
@@ -40,6 +41,8 @@ type Config struct {
 	Timeout time.Duration
 	// Token is shown with each request; "": none.
 	Token string
+	// TLS secures the connections; nil means plaintext.
+	TLS *tls.Config
 	// Seed makes the payloads, not the ids, the same on each run.
 	Seed uint64
 }
@@ -110,7 +113,7 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	}
 	defer r.close()
 	for i := range cfg.Connections {
-		c := &conn{address: cfg.Addresses[i%len(cfg.Addresses)], timeout: cfg.Timeout}
+		c := &conn{address: cfg.Addresses[i%len(cfg.Addresses)], timeout: cfg.Timeout, tls: cfg.TLS}
 		if err := c.open(ctx); err != nil {
 			return nil, fmt.Errorf("connect to %s: %w", c.address, err)
 		}

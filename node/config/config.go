@@ -27,7 +27,7 @@ type Config struct {
 	Drain      spec.Duration `yaml:"drain" doc:"time allowed to finish accepted work after SIGTERM"`
 	Log        Log           `yaml:"log" doc:"what the process writes to stderr"`
 	Auth       Auth          `yaml:"auth" doc:"who may do what (docs/access.md)"`
-	TLS        TLS           `yaml:"tls" doc:"not built yet, refused"`
+	TLS        TLS           `yaml:"tls" doc:"encryption; changed files are reloaded (docs/tls.md)"`
 
 	origins map[string]origin // the origin of each explicit value; nil in a Config built by hand
 	unknown []string          // PENSTOCK_ variables that match no setting
@@ -47,8 +47,8 @@ type Node struct {
 	Advertise       string `yaml:"advertise" sample:"# n1.example:7071" doc:"Raft address that other nodes dial; required if raft listens on all interfaces"`
 	AdvertiseGossip string `yaml:"advertise_gossip" sample:"# n1.example:7072" doc:"default: the host of advertise, the port of gossip"`
 	AdvertiseHTTP   string `yaml:"advertise_http" sample:"# n1.example:7070" doc:"default: the host of advertise, the port of http"`
-	// InsecurePlaintext says in so many words that this node may listen on more than loopback without TLS.
-	InsecurePlaintext bool `yaml:"insecure_plaintext" sample:"# true" doc:"TLS is not built yet: without this line only loopback is served"`
+	// InsecurePlaintext lets a port listen beyond loopback without requiring TLS.
+	InsecurePlaintext bool `yaml:"insecure_plaintext" sample:"# true" doc:"allows ports beyond loopback that do not require TLS"`
 	// Zone names the node's location, such as a rack or an availability zone. It does not affect placement.
 	Zone string `yaml:"zone" sample:"# rack-1" doc:"a label for cluster status; it does not affect placement"`
 }
@@ -126,13 +126,6 @@ type Auth struct {
 	OpenMetrics bool   `yaml:"open_metrics" doc:"/metrics asks for no token"`
 	Issuer      string `yaml:"issuer" sample:"# https://id.example" doc:"not built yet, refused"`
 	Audience    string `yaml:"audience" sample:"# penstock" doc:"not built yet, refused"`
-}
-
-// TLS is reserved: the section is refused as not built yet when anything in it is set.
-type TLS struct {
-	Cert string `yaml:"cert" sample:"# n1.pem" doc:"not built yet, refused"`
-	Key  string `yaml:"key" sample:"# n1.key" doc:"not built yet, refused"`
-	CA   string `yaml:"ca" sample:"# ca.pem" doc:"not built yet, refused"`
 }
 
 const (

@@ -130,7 +130,6 @@ func TestB49BadSettingsAreNamed(t *testing.T) {
 		"size without unit":       {in("wal", "max_bytes: 50"), []string{"wal.max_bytes", "50", "unit"}},
 		"size too small":          {in("wal", "max_bytes: 1MiB"), []string{"wal.max_bytes", "1MiB", "256MiB"}},
 		"disk with seeds":         {in("wal", "storage: disk"), []string{"cluster.seeds", "disk"}},
-		"tls":                     {in("tls", "cert: x.pem"), []string{"n.yaml:8:3: ", "tls.cert", "not built yet"}},
 		"auth":                    {in("auth", "issuer: https://x"), []string{"n.yaml:8:3: ", "auth.issuer", "not built yet"}},
 		"a token in the file":     {in("auth", "tokens: pst_0123456789"), []string{"n.yaml:8:11: ", "auth.tokens", "${file:"}},
 		"open metrics, no tokens": {in("auth", "open_metrics: true"), []string{"auth.open_metrics", "means nothing"}},

@@ -59,7 +59,7 @@ var platform = regexp.MustCompile(`_SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?$|_PORT(_[0
 
 // others are the PENSTOCK_ variables that are not the configuration's: of the command line, of the fault harness and of tests. A
 // secret that the configuration refers to (${env:...}) is best named without the prefix, or begins with PENSTOCK_SECRET_.
-var others = regexp.MustCompile(`^PENSTOCK_(ADDR|CONFIG|OUTPUT|TOKEN|TOKENS|TOKEN_FILE|MUTANT|FULL|BINARY|CORPUS|(SECRET|CHAOS|TEST|BENCH|WRITE)_\w+)$`)
+var others = regexp.MustCompile(`^PENSTOCK_(ADDR|CA|CERT|KEY|CONFIG|OUTPUT|TOKEN|TOKENS|TOKEN_FILE|MUTANT|FULL|BINARY|CORPUS|(SECRET|CHAOS|TEST|BENCH|WRITE)_\w+)$`)
 
 // environ applies the PENSTOCK_* variables. An unknown key in a known section is an error, as in the file.
 // Any other unknown variable causes a warning.

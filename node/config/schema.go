@@ -100,7 +100,7 @@ func (s *schema) keysOf(section string) string {
 
 // reserved sections are parsed so that they can be refused by name; what they will do is a later issue.
 func reserved(key string) bool {
-	return strings.HasPrefix(key, "tls.") || key == "auth.issuer" || key == "auth.audience"
+	return key == "auth.issuer" || key == "auth.audience"
 }
 
 // set gives one scalar (or, for a list, comma-separated) setting its value.

@@ -37,7 +37,8 @@ func (c *Config) Validate() error {
 	k := &checker{Config: c}
 	k.identity()
 	k.addresses()
-	k.exposure()
+	k.tlsFiles()
+	k.tlsModes()
 	k.membership()
 	k.timers()
 	k.storage()
@@ -55,9 +56,6 @@ func (k *checker) identity() {
 	}
 	if k.Node.DataDir == "" {
 		k.bad("node.data_dir", "", "must be set: the directory that holds all of this node's state")
-	}
-	if k.TLS != (TLS{}) {
-		k.bad("tls", "set", "not built yet, leave it out")
 	}
 	if k.Auth.Issuer+k.Auth.Audience != "" {
 		k.bad("auth", "issuer", "not built yet, leave it out")
@@ -130,28 +128,6 @@ func (k *checker) listeners() []listener {
 		l = append(l, listener{"node.debug", k.Node.Debug})
 	}
 	return l
-}
-
-// exposure: anyone who reaches a plaintext port can write, read and take part, so that must be said in so many words.
-func (k *checker) exposure() {
-	if k.Node.InsecurePlaintext {
-		return
-	}
-	for _, a := range k.listeners() {
-		host, _, err := splitAddress(a.value)
-		if err == nil && !loopback(host) && a.key != "node.debug" {
-			k.bad(a.key, a.value, "is not loopback, and there is no TLS: bind it to loopback, or set node.insecure_plaintext: true to say "+
-				"that whoever reaches this port may "+k.exposed())
-		}
-	}
-}
-
-// exposed says what whoever reaches the ports may do.
-func (c *Config) exposed() string {
-	if c.Auth.Tokens != "" {
-		return "listen in on tokens and events"
-	}
-	return "read and write events, and listen in on the nodes"
 }
 
 func (k *checker) membership() {
@@ -291,9 +267,7 @@ func (c *Config) Warnings() []string {
 	for _, name := range c.empty {
 		out = append(out, "$"+name+": ignored, because it is empty; to clear a setting, use the file or --set KEY=")
 	}
-	if c.Node.InsecurePlaintext {
-		out = append(out, "node.insecure_plaintext: whoever reaches the ports of this node may "+c.exposed())
-	}
+	out = append(out, c.tlsWarnings()...)
 	if host, _, err := net.SplitHostPort(c.RaftAdvertise()); err == nil && loopback(host) && len(c.Cluster.Seeds) > 0 {
 		for _, seed := range c.Cluster.Seeds {
 			if h, _, err := net.SplitHostPort(seed); err == nil && !loopback(h) {

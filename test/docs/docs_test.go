@@ -194,7 +194,7 @@ func TestEachVerbOfTheDocumentsIsThere(t *testing.T) {
 
 // called is what follows penstock: its one or two verbs (one that holds others is followed by one of them, or several with | between), and flags.
 var (
-	called = regexp.MustCompile("^((?:channel|dlq|emitter|cluster|config|token|wal|bench|completion) [a-z][a-z|-]*|(?:dev|server|send|tail|ledger|explain|audit|health|version)\\b)([^`\n;()]*)")
+	called = regexp.MustCompile("^((?:channel|dlq|emitter|cluster|config|token|tls|wal|bench|completion) [a-z][a-z|-]*|(?:dev|server|send|tail|ledger|explain|audit|health|version)\\b)([^`\n;()]*)")
 	flags  = regexp.MustCompile(`--[a-z-]+`)
 )
 

@@ -1,0 +1,94 @@
+package node
+
+import (
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/internal/certs"
+	"penstock/node/config"
+)
+
+// tlsPorts is the TLS state of a node, and the collector of its metrics.
+type tlsPorts struct {
+	store              *certs.Store // nil if every port is off
+	http, raft, gossip *certs.Port
+	failures           atomic.Int64 // reloads that failed in a row
+}
+
+// CheckTLS returns the error that the files of the tls section would cause at the start of a node.
+func CheckTLS(c config.Config) error {
+	_, err := openTLS(c)
+	return err
+}
+
+func openTLS(c config.Config) (t *tlsPorts, err error) {
+	t = &tlsPorts{}
+	switch {
+	case c.TLS.BetweenNodes():
+		t.store, err = certs.Open(c.TLS.Files(), certs.Identity{Cluster: c.Cluster.Name, Kind: certs.Node, Name: c.Node.ID})
+	case c.TLS.Mode(c.TLS.HTTP) != certs.Off:
+		t.store, err = certs.Open(c.TLS.Files(), certs.Identity{})
+	}
+	if err != nil {
+		return nil, err
+	}
+	t.http = certs.NewPort(c.TLS.Mode(c.TLS.HTTP), t.store)
+	t.raft = certs.NewPort(c.TLS.Mode(c.TLS.Raft), t.store)
+	t.gossip = certs.NewPort(c.TLS.Mode(c.TLS.Gossip), t.store)
+	return t, nil
+}
+
+// reload picks up changed files. It runs once a second.
+func (t *tlsPorts) reload(log *slog.Logger) {
+	if t.store == nil {
+		return
+	}
+	changed, err := t.store.Reload()
+	if err != nil {
+		// One failure is normal, because certificate and key are replaced in turn. After that, log once a minute.
+		if t.failures.Add(1)%60 == 2 {
+			log.Error("TLS files not reloaded; the previous ones stay in use", "error", err)
+		}
+		return
+	}
+	t.failures.Store(0)
+	if changed {
+		cert := t.store.Current().Certificate()
+		log.Info("TLS files reloaded", "serial", cert.SerialNumber.Text(16), "expires", cert.NotAfter)
+	}
+}
+
+var (
+	tlsModeDesc = prometheus.NewDesc("penstock_tls_mode",
+		"1 for the TLS mode of each port: off, accept or require.", []string{"port", "mode"}, nil)
+	tlsPlaintextDesc = prometheus.NewDesc("penstock_tls_plaintext_connections_total",
+		"Connections that arrived without TLS at a port in the mode accept or require.", []string{"port"}, nil)
+	tlsExpiryDesc = prometheus.NewDesc("penstock_tls_expiry_timestamp_seconds",
+		"Unix time at which a certificate in use expires: node, http or ca.", []string{"certificate"}, nil)
+	tlsFailingDesc = prometheus.NewDesc("penstock_tls_reload_failing",
+		"1 while the node cannot load its TLS files and uses the previous ones.", nil, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (t *tlsPorts) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{tlsModeDesc, tlsPlaintextDesc, tlsExpiryDesc, tlsFailingDesc} {
+		out <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (t *tlsPorts) Collect(out chan<- prometheus.Metric) {
+	for name, port := range map[string]*certs.Port{"http": t.http, "raft": t.raft, "gossip": t.gossip} {
+		out <- prometheus.MustNewConstMetric(tlsModeDesc, prometheus.GaugeValue, 1, name, string(port.Mode()))
+		out <- prometheus.MustNewConstMetric(tlsPlaintextDesc, prometheus.CounterValue, float64(port.Plaintext()), name)
+	}
+	out <- prometheus.MustNewConstMetric(tlsFailingDesc, prometheus.GaugeValue, float64(min(1, t.failures.Load())))
+	if t.store == nil {
+		return
+	}
+	for name, at := range t.store.Current().Expiry() {
+		out <- prometheus.MustNewConstMetric(tlsExpiryDesc, prometheus.GaugeValue, float64(at.Unix()), name)
+	}
+}
