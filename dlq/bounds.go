@@ -360,6 +360,9 @@ func (v *Volume) makeRoom(ctx context.Context) error {
 func (v *Volume) dropExpired(ctx context.Context) error {
 	v.dropMu.Lock()
 	defer v.dropMu.Unlock()
+	if v.cfg.Now().Before(v.nextExpiry) {
+		return nil
+	}
 	limit := v.cfg.Now().Add(-v.cfg.MaxAge)
 	expired := func(s *segment) bool {
 		t := oldest(s.oldestDead, s.oldestPoisoned)
@@ -380,6 +383,8 @@ func (v *Volume) dropExpired(ctx context.Context) error {
 		if _, err := v.dropFrom(ctx, number, "max_age", func(r *Record) bool { return r.At.Before(limit) }); err != nil {
 			return err
 		}
+		// Each drop costs an audit record, so let expired records accumulate.
+		v.nextExpiry = v.cfg.Now().Add(min(v.cfg.MaxAge, 10*time.Minute))
 	}
 	return nil
 }

@@ -82,7 +82,8 @@ type Volume struct {
 	away        bool  // it could not be opened yet, and holds nothing; then failing says why
 	closed      bool
 
-	dropMu sync.Mutex // one drop at a time; taken before mu
+	dropMu     sync.Mutex // one drop at a time; taken before mu
+	nextExpiry time.Time  // earliest time of the next drop by max_age; guarded by dropMu
 }
 
 const (

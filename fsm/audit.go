@@ -12,11 +12,11 @@ import (
 
 // Bounds of the audit trail, the same on every node for ever.
 const (
-	maxOpenIntents = 1_000
-	maxTargets     = 1_000
-	maxAudit       = 10_000           // records kept; open intents are never dropped
-	maxAuditBytes  = 16 << 20         // of their text
-	intentLife     = 10 * 60 * second // an intent without an outcome for so long closes as unknown
+	maxOpenIntents  = 1_000
+	maxTargets      = 1_000
+	MaxAuditRecords = 10_000           // records kept; open intents are never dropped
+	MaxAuditBytes   = 16 << 20         // of their text
+	intentLife      = 10 * 60 * second // an intent without an outcome for so long closes as unknown
 )
 
 // The results of an intent.
@@ -53,7 +53,8 @@ func newAudit() audit { return audit{byID: map[[16]byte]*AuditRecord{}} }
 
 func auditRow(seq uint64) string { return rowKey(tableAudit, seq) }
 
-func (r *AuditRecord) weight() int {
+// Size is the number of bytes that the record counts towards MaxAuditBytes.
+func (r *AuditRecord) Size() int {
 	n := 128 + len(r.Actor) + len(r.Action) + len(r.Reason) + len(r.RequestID) + len(r.Detail)
 	for _, t := range r.Targets {
 		n += 16 + len(t)
@@ -64,7 +65,7 @@ func (r *AuditRecord) weight() int {
 func (a *audit) add(r *AuditRecord) {
 	a.records = append(a.records, r)
 	a.byID[r.ID] = r
-	a.bytes += r.weight()
+	a.bytes += r.Size()
 	if r.Open {
 		a.open++
 	}
@@ -118,9 +119,9 @@ func (s *state) applyAuditOutcome(c command.AuditOutcome) command.PlainResult {
 }
 
 func (s *state) closeIntent(r *AuditRecord, result, detail string) {
-	s.audit.bytes -= r.weight()
+	s.audit.bytes -= r.Size()
 	r.Open, r.Result, r.Detail, r.ClosedAt = false, result, detail, s.stamp
-	s.audit.bytes += r.weight()
+	s.audit.bytes += r.Size()
 	s.audit.open--
 	s.mark(auditRow(r.Seq))
 }
@@ -148,17 +149,17 @@ func (s *state) expireIntents() {
 // pruneAudit drops the oldest closed records beyond the bounds. The newest record stays, since numbers go on from it.
 func (s *state) pruneAudit() {
 	a := &s.audit
-	extra := len(a.records) - maxAudit
-	if extra <= 0 && a.bytes <= maxAuditBytes {
+	extra := len(a.records) - MaxAuditRecords
+	if extra <= 0 && a.bytes <= MaxAuditBytes {
 		return
 	}
 	last := a.records[len(a.records)-1]
 	a.records = slices.DeleteFunc(a.records, func(r *AuditRecord) bool {
-		if r.Open || r == last || (extra <= 0 && a.bytes <= maxAuditBytes) {
+		if r.Open || r == last || (extra <= 0 && a.bytes <= MaxAuditBytes) {
 			return false
 		}
 		extra--
-		a.bytes -= r.weight()
+		a.bytes -= r.Size()
 		delete(a.byID, r.ID)
 		s.mark(auditRow(r.Seq))
 		return true
@@ -241,6 +242,15 @@ func (m *Machine) Audit(q AuditQuery) []AuditRecord {
 	for i := 0; i < len(records) && take(records[i]); i++ {
 	}
 	return all
+}
+
+// ScanAudit calls fn for every record, under the read lock. fn must not change or keep the record, or call m.
+func (m *Machine) ScanAudit(fn func(*AuditRecord)) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, r := range m.mu.audit.records {
+		fn(r)
+	}
 }
 
 func matches(pattern, s string) bool {

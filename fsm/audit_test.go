@@ -54,7 +54,7 @@ func TestAuditIsBoundedAndNeverDropsAnOpenIntent(t *testing.T) {
 	r := newHarness(t)
 	first := r.applyIntent(1)
 	var commands []command.Command
-	for n := 2; n <= maxAudit+500; n++ {
+	for n := 2; n <= MaxAuditRecords+500; n++ {
 		commands = append(commands, command.AuditIntent{ID: intentID(n), Actor: "ops"}, command.AuditOutcome{ID: intentID(n), Result: AuditSuccess})
 		if len(commands) >= 1000 {
 			r.apply(commands...)
@@ -62,14 +62,14 @@ func TestAuditIsBoundedAndNeverDropsAnOpenIntent(t *testing.T) {
 		}
 	}
 	r.apply(commands...)
-	require.Len(t, r.m.mu.audit.records, maxAudit)
+	require.Len(t, r.m.mu.audit.records, MaxAuditRecords)
 	rec, ok := r.m.AuditOf(first)
 	require.True(t, ok)
 	require.True(t, rec.Open)
 	_, ok = r.m.AuditOf(intentID(2))
 	require.False(t, ok, "the oldest closed ones go")
 	last := r.m.Audit(AuditQuery{Newest: true, Limit: 1})
-	require.EqualValues(t, maxAudit+500, last[0].Seq)
+	require.EqualValues(t, MaxAuditRecords+500, last[0].Seq)
 	n, oldest := r.m.OpenIntents()
 	require.Equal(t, 1, n)
 	require.Equal(t, rec.At, oldest)

@@ -3,7 +3,6 @@ package node
 import (
 	"net"
 	"net/http"
-	"net/http/pprof"
 	"time"
 )
 
@@ -16,13 +15,11 @@ func (n *Node) startDebug() (stop func(), err error) {
 	if err != nil {
 		return nil, listenError("node.debug", n.cfg.Node.Debug, err)
 	}
-	mux := http.NewServeMux()
-	mux.HandleFunc("/debug/pprof/", pprof.Index)
-	mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
-	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute}
-	go func() { _ = server.Serve(listener) }()
+	server := &http.Server{
+		Handler: onConnection(n.api.Profiles(), n.clientName), ConnContext: connContext,
+		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute,
+	}
+	limited := limitConnections(listener, connLimits{most: 8, extra: 1, each: 16})
+	go func() { _ = server.Serve(limited) }()
 	return func() { _ = server.Close() }, nil
 }

@@ -37,7 +37,9 @@ type connLimit struct {
 		limits connLimits
 		open   int
 		from   map[netip.Prefix]int
-		idle   *list.List // of *limitedConn without a request and a token, the one that has waited longest first
+		// Both hold *limitedConn, oldest first. A connection that is serving a write is in neither.
+		idle   *list.List            // never authenticated, and without a request
+		spare  map[string]*list.List // by client name: the others that are idle or serving a read
 		closed bool
 		freed  *sync.Cond
 	}
@@ -46,6 +48,7 @@ type connLimit struct {
 func limitConnections(l net.Listener, limits connLimits) *connLimit {
 	c := &connLimit{Listener: l}
 	c.mu.limits, c.mu.from, c.mu.idle = limits, map[netip.Prefix]int{}, list.New()
+	c.mu.spare = map[string]*list.List{}
 	c.mu.freed = sync.NewCond(&c.mu)
 	return c
 }
@@ -79,7 +82,7 @@ func (l *connLimit) Accept() (net.Conn, error) {
 func (l *connLimit) room() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for !l.mu.closed && l.mu.open >= l.mu.limits.most+l.mu.limits.extra+l.mu.limits.local && l.mu.idle.Len() == 0 {
+	for !l.mu.closed && l.mu.open >= l.mu.limits.most+l.mu.limits.extra+l.mu.limits.local && l.victimLocked() == nil {
 		l.mu.freed.Wait()
 	}
 	return !l.mu.closed
@@ -102,7 +105,7 @@ func shareOf(a net.Addr) (share netip.Prefix, local bool) {
 
 func (l *connLimit) admit(c net.Conn) *limitedConn {
 	share, local := shareOf(c.RemoteAddr())
-	if old := l.inTheWay(share); old != nil {
+	for old := l.evictFor(share); old != nil; old = l.evictFor(share) {
 		_ = old.Close()
 	}
 	l.mu.Lock()
@@ -117,28 +120,70 @@ func (l *connLimit) admit(c net.Conn) *limitedConn {
 	l.mu.from[share]++
 	l.mu.open++
 	limited := &limitedConn{Conn: c, of: l, share: share, crowded: l.mu.open > l.mu.limits.most}
-	limited.waits = l.mu.idle.PushBack(limited)
+	l.listLocked(limited, false)
 	return limited
 }
 
-// inTheWay is the connection that goes for one more of this share, nil when none has to or can.
-func (l *connLimit) inTheWay(share netip.Prefix) *limitedConn {
+// evictFor returns a connection to close so that a new one from share fits, or nil.
+func (l *connLimit) evictFor(share netip.Prefix) *limitedConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	front := l.mu.idle.Front()
-	if front == nil || l.mu.open < l.mu.limits.most || l.mu.from[share] >= l.mu.limits.each {
+	if l.mu.open < l.mu.limits.most || l.mu.from[share] >= l.mu.limits.each {
 		return nil
 	}
-	c := front.Value.(*limitedConn)
-	l.unlistLocked(c)
+	c := l.victimLocked()
+	if c != nil {
+		l.unlistLocked(c)
+	}
 	return c
 }
 
-func (l *connLimit) unlistLocked(c *limitedConn) {
-	if c.waits != nil {
-		l.mu.idle.Remove(c.waits)
-		c.waits = nil
+// keptPerClient is the number of spare connections that a client can always keep.
+const keptPerClient = 8
+
+// victimLocked chooses the connection to close at the limit. Anonymous idle connections go first. But every new
+// connection starts as one of them, so up to 1/16 of the limit may stay. Below that, the client with the most
+// spare connections loses its oldest one.
+func (l *connLimit) victimLocked() *limitedConn {
+	from := l.mu.idle
+	if from.Len() <= l.mu.limits.most/16 {
+		for _, spare := range l.mu.spare {
+			if spare.Len() > max(from.Len(), keptPerClient) {
+				from = spare
+			}
+		}
 	}
+	if from.Len() == 0 {
+		return nil
+	}
+	return from.Front().Value.(*limitedConn)
+}
+
+// listLocked makes c a candidate for eviction.
+func (l *connLimit) listLocked(c *limitedConn, reading bool) {
+	if c.gone {
+		return
+	}
+	c.list = l.mu.idle
+	if reading || c.client != "" {
+		if l.mu.spare[c.client] == nil {
+			l.mu.spare[c.client] = list.New()
+		}
+		c.list = l.mu.spare[c.client]
+	}
+	c.element = c.list.PushBack(c)
+	l.mu.freed.Broadcast()
+}
+
+func (l *connLimit) unlistLocked(c *limitedConn) {
+	if c.list == nil {
+		return
+	}
+	c.list.Remove(c.element)
+	if c.list != l.mu.idle && c.list.Len() == 0 {
+		delete(l.mu.spare, c.client)
+	}
+	c.list, c.element = nil, nil
 }
 
 func (l *connLimit) leave(c *limitedConn) {
@@ -146,6 +191,9 @@ func (l *connLimit) leave(c *limitedConn) {
 	defer l.mu.Unlock()
 	l.unlistLocked(c)
 	c.gone = true
+	if c.cancel != nil {
+		c.cancel()
+	}
 	l.mu.open--
 	if l.mu.from[c.share]--; l.mu.from[c.share] == 0 {
 		delete(l.mu.from, c.share)
@@ -170,36 +218,42 @@ type limitedConn struct {
 	crowded bool
 	once    sync.Once
 
-	// Under of.mu: its place among those that wait, nil while it has a request or once it is known; whether it showed a valid token, or is closed.
-	waits       *list.Element
-	known, gone bool
+	// Guarded by of.mu. Only the connection's own goroutine writes client, so it may read it without the lock.
+	client  string // the first actor that authenticated on this connection
+	list    *list.List
+	element *list.Element
+	cancel  context.CancelFunc // ends the running read
+	gone    bool
 }
 
-// request notes that one has come whose header is whole, until the returned func is called.
-func (c *limitedConn) request() (over func()) {
+// beginRequest protects the connection from eviction, unless the request is a read, which is safe to repeat.
+func (c *limitedConn) beginRequest(r *http.Request, clientName func(*http.Request) string) *http.Request {
+	client := c.client
+	if client == "" {
+		client = clientName(r)
+	}
 	c.of.mu.Lock()
 	defer c.of.mu.Unlock()
 	c.of.unlistLocked(c)
-	return func() {
-		c.of.mu.Lock()
-		defer c.of.mu.Unlock()
-		if !c.known && !c.gone && c.waits == nil {
-			c.waits = c.of.mu.idle.PushBack(c)
-			c.of.mu.freed.Broadcast()
-		}
+	c.client = client
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		return r
 	}
+	c.of.listLocked(c, true)
+	// net/http does not notice that the connection was closed if the client has pipelined another request.
+	ctx, cancel := context.WithCancel(r.Context())
+	if c.cancel = cancel; c.gone {
+		cancel()
+	}
+	return r.WithContext(ctx)
 }
 
-// show notes a valid token.
-func (c *limitedConn) show(valid func() bool) {
+func (c *limitedConn) endRequest() {
 	c.of.mu.Lock()
-	known := c.known
-	c.of.mu.Unlock()
-	if !known && valid() {
-		c.of.mu.Lock()
-		defer c.of.mu.Unlock()
-		c.known = true
-	}
+	defer c.of.mu.Unlock()
+	c.cancel = nil // net/http cancels the parent context
+	c.of.unlistLocked(c)
+	c.of.listLocked(c, false)
 }
 
 // Close implements net.Conn.
@@ -229,12 +283,12 @@ func connContext(ctx context.Context, c net.Conn) context.Context {
 
 // onConnection answers for next. It keeps the connections with a request, and those that have shown a valid token, from giving place to others; on one
 // that is one too many it refuses what is not for health or metrics, and closes it.
-func onConnection(next http.Handler, known func(*http.Request) bool) http.Handler {
+func onConnection(next http.Handler, clientName func(*http.Request) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, ok := r.Context().Value(connKey{}).(*limitedConn)
 		if ok {
-			defer c.request()()
-			c.show(func() bool { return known(r) })
+			r = c.beginRequest(r, clientName)
+			defer c.endRequest()
 		}
 		if !ok || !c.crowded || r.URL.Path == "/healthz" || r.URL.Path == "/readyz" || r.URL.Path == "/metrics" {
 			next.ServeHTTP(w, r)

@@ -39,7 +39,7 @@ func TestConnectionsAreBoundedAndTheLastOnesAreToldSo(t *testing.T) {
 	require.NoError(t, err)
 	server := &httptest.Server{Listener: limitConnections(l, connLimits{2, 2, 100, 0}), Config: &http.Server{
 		ConnContext: connContext,
-		Handler:     onConnection(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }), func(*http.Request) bool { return true }),
+		Handler:     onConnection(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }), func(*http.Request) string { return "ada" }),
 	}}
 	server.Start()
 	defer server.Close()
@@ -152,7 +152,7 @@ func TestManyAddressesKeepNobodyOut(t *testing.T) {
 				<-busy
 			}
 			w.WriteHeader(http.StatusNoContent)
-		}), func(r *http.Request) bool { return r.URL.Path == "/token" }),
+		}), func(r *http.Request) string { return r.URL.Query().Get("token") }),
 	}}
 	server.Start()
 	defer server.Close()
@@ -173,7 +173,7 @@ func TestManyAddressesKeepNobodyOut(t *testing.T) {
 		require.NoError(t, err)
 		return resp.StatusCode
 	}
-	require.Equal(t, 204, ask("/token"))
+	require.Equal(t, 204, ask("/?token=ada"))
 	go tryPath(working, "/busy")
 	var idle []net.Conn
 	for i := range 20 {

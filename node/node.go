@@ -237,7 +237,7 @@ func (n *Node) report() json.RawMessage {
 
 func (n *Node) openRunners() {
 	sinks := emit.SinkDeps{DataDir: n.cfg.Node.DataDir, NodeID: n.cfg.Node.ID, Stdout: n.opts.Stdout}
-	n.audit = audit.New(n.cluster, n.log)
+	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.deadLetters = deadletter.New(deadletter.Deps{
 		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Volume: n.volume, Sinks: sinks,
 		Audit: n.audit, Scan: time.Duration(n.cfg.DeadLetter.Scan), Logger: n.log,

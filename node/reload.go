@@ -60,6 +60,7 @@ func (n *Node) reload(next config.Config) {
 	}
 	n.running = n.running.Reloaded(&next)
 	n.api.SetConfig(surfaceOf(n.running.Limits))
+	n.audit.SetWindow(time.Duration(n.running.Limits.AuditWindow))
 	n.fitConnections(n.running.Limits)
 	if n.opts.Level != nil {
 		var level slog.Level

@@ -126,7 +126,7 @@ func (n *Node) origin() []any {
 
 func (n *Node) server() *http.Server {
 	return &http.Server{
-		Handler:           onConnection(n.api, n.showsToken),
+		Handler:           onConnection(n.api, n.clientName),
 		ConnContext:       connContext,
 		ReadHeaderTimeout: time.Duration(n.cfg.Limits.Header),
 		// Bodies have their own, nearer deadlines. These two are for what has none: a client that does not read its answer.
@@ -136,12 +136,6 @@ func (n *Node) server() *http.Server {
 		MaxHeaderBytes: int(n.cfg.Limits.HeaderBytes),
 		ErrorLog:       slog.NewLogLogger(n.log.Handler(), slog.LevelDebug),
 	}
-}
-
-// showsToken tells whether a request comes with a token that is good for something here.
-func (n *Node) showsToken(r *http.Request) bool {
-	actor, err := n.access.Identify(r)
-	return err == nil && actor.Token != ""
 }
 
 // announce tells Options.Ready the first time the node is ready.
@@ -160,4 +154,12 @@ func (n *Node) announce(ctx context.Context, addr string) {
 			return
 		}
 	}
+}
+
+// clientName returns the name of the request's actor, or "" if the request is not authenticated.
+func (n *Node) clientName(r *http.Request) string {
+	if actor, err := n.access.Identify(r); err == nil && actor.Token != "" {
+		return actor.Name
+	}
+	return ""
 }

@@ -130,3 +130,10 @@ func (p *Places) forgetLocked(owner string, w *waiter) {
 	delete(p.mu.waiting, owner)
 	p.mu.turns = slices.DeleteFunc(p.mu.turns, func(x string) bool { return x == owner })
 }
+
+// Blocks reports whether a waiting request could proceed if owner left.
+func (p *Places) Blocks(owner string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.ContainsFunc(p.mu.turns, func(next string) bool { return next == owner || p.mu.held[next] < p.each })
+}

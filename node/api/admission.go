@@ -112,6 +112,9 @@ func (a *admission) leave(bytes int64) {
 	a.mu.bytes -= bytes
 }
 
-// maxPages bounds the pages of tail that are in memory at once, of up to maxTailBytes, until their clients have read them. One client has half of
-// them at most.
-const maxPages = 32
+// crowded reports whether more than half of either limit is in use.
+func (a *admission) crowded() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mu.requests > a.mu.maxRequests/2 || a.mu.bytes > a.mu.maxBytes/2
+}

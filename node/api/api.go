@@ -121,7 +121,7 @@ func New(cfg Config, deps Deps) *API {
 	a := &API{
 		backend: &backend{deps: deps, metrics: newMetrics(deps.Metrics, admit, places)},
 		admit:   admit, answers: rate.NewLimiter(5, 20),
-		cores: places, pages: cores.NewPlaces(maxPages, maxPages/2),
+		cores: places, pages: newPageSlots(),
 	}
 	a.cfg.Store(&cfg)
 	a.longest = a.Longest()

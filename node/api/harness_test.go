@@ -58,7 +58,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*Config)) *surface {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, volume.Close()) })
 	log := slog.New(slog.DiscardHandler)
-	auditor := audit.New(b, log)
+	auditor := audit.New(b, b.Machine, 24*time.Hour, log)
 	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: auditor, Volume: volume, Logger: log})
 	return &surface{Bed: b, t: t, api: New(cfg, Deps{
 		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume,

@@ -12,6 +12,9 @@ func (a clusterAPI) healthz(r *http.Request) (any, *problem) {
 // readyz is 200 only when this node has caught up and can answer requests, its drain has not begun, and a leader is known.
 func (a clusterAPI) readyz(r *http.Request) (any, *problem) {
 	err := a.deps.Ready()
+	if err != nil && !a.mayView(r) { // the reason can contain names and addresses of other nodes
+		err = errors.New("see this node's log for the reason, or send a token with the role viewer")
+	}
 	if a.drain.draining() {
 		err = errors.New("shutting down")
 	}
@@ -19,4 +22,9 @@ func (a clusterAPI) readyz(r *http.Request) (any, *problem) {
 		return nil, newProblem(http.StatusServiceUnavailable, kindNotReady, "not ready", err.Error())
 	}
 	return map[string]string{"status": "ready", "node_id": a.deps.NodeID}, nil
+}
+
+func (a clusterAPI) mayView(r *http.Request) bool {
+	actor, err := a.deps.Access.Identify(r)
+	return err == nil && a.deps.Access.Allow(actor, views, "") == nil
 }

@@ -60,6 +60,9 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 		prob.write(w)
 		return
 	}
+	if len(answer.Events) > 0 { // a large answer keeps its admission until the client has read it
+		w = slowReaderGuard{w, a.admit.crowded}
+	}
 	writeJSON(w, answer)
 }
 

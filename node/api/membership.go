@@ -133,6 +133,8 @@ func (a clusterAPI) memberProblem(err error, title string) *problem {
 	p := newProblem(http.StatusGatewayTimeout, kindUnknownOutcome, "unknown outcome", "it was begun and may still happen: "+err.Error())
 	p.Committed = "unknown"
 	switch {
+	case errors.Is(err, audit.ErrQuota):
+		return a.actProblem(err)
 	case errors.Is(err, peer.ErrForbidden):
 		p = newProblem(http.StatusForbidden, kindForbidden, title, err.Error()).notCommitted()
 	case errors.Is(err, cluster.ErrRefused):

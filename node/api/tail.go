@@ -55,13 +55,13 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 		newProblem(http.StatusInternalServerError, kindInternal, "log not readable", err.Error()).write(w)
 		return
 	}
-	room := pageRoom{of: a.pages, owner: ActorOf(r)}
-	defer room.leave()
-	if err := room.enter(ctx); err != nil {
-		newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded", "too many pages of events wait for their clients to read them").write(w)
+	slot := pageSlot{of: a.pages, owner: ActorOf(r)}
+	defer slot.leave()
+	if err := slot.enter(ctx); err != nil {
+		noPageSlot().write(w)
 		return
 	}
-	body, next, err := a.page(ctx, &room, ch.Index, q)
+	body, next, err := a.page(ctx, &slot, ch.Index, q)
 	if err != nil {
 		readProblem(err).write(w)
 		return
@@ -74,30 +74,7 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 	h.Set("Penstock-First", strconv.FormatUint(first, 10))
 	h.Set("Penstock-Applied", strconv.FormatUint(applied, 10))
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(maxTailWrite))
-	_, _ = w.Write(body)
-}
-
-// pageRoom is one request's place among the pages that are in memory, held or not. One goroutine uses it.
-type pageRoom struct {
-	of    *cores.Places
-	owner string
-	held  bool
-}
-
-func (p *pageRoom) enter(ctx context.Context) error {
-	if p.held {
-		return nil
-	}
-	err := p.of.Enter(ctx, p.owner)
-	p.held = err == nil
-	return err
-}
-
-func (p *pageRoom) leave() {
-	if p.held {
-		p.held = false
-		p.of.Leave(p.owner)
-	}
+	_, _ = slowReaderGuard{w, slot.needed}.Write(body)
 }
 
 type tailQuery struct {
@@ -136,9 +113,9 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 	return q, nil
 }
 
-// page collects one answer, waiting for up to q.wait while there is nothing. The room is held on entry, given back while it
+// page collects one answer, waiting for up to q.wait while there is nothing. The slot is held on entry, given back while it
 // waits, and held again when there is a body.
-func (a tailAPI) page(ctx context.Context, room *pageRoom, channelIndex uint64, q tailQuery) ([]byte, event.Position, error) {
+func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, q tailQuery) ([]byte, event.Position, error) {
 	deadline := time.NewTimer(q.wait)
 	defer deadline.Stop()
 	next := q.from
@@ -158,7 +135,7 @@ func (a tailAPI) page(ctx context.Context, room *pageRoom, channelIndex uint64, 
 		if applied := a.deps.Cluster.Applied(); next.Index <= applied {
 			continue // stopped within the bounds of one look, not at the end
 		}
-		if more := a.waitMore(ctx, room, changed, deadline.C); !more {
+		if more := a.waitMore(ctx, slot, changed, deadline.C); !more {
 			return nil, next, nil
 		}
 		if err := stillAllowed(ctx); err != nil {
@@ -172,9 +149,9 @@ func (a tailAPI) page(ctx context.Context, room *pageRoom, channelIndex uint64, 
 var errDeleted = errors.New("the channel was deleted while its events were read; one that has its name now is another: ask for it anew")
 
 // waitMore waits for the next entry to be applied; false when the request is to be answered with nothing.
-func (a tailAPI) waitMore(ctx context.Context, room *pageRoom, changed <-chan struct{}, deadline <-chan time.Time) bool {
+func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan struct{}, deadline <-chan time.Time) bool {
 	cores.Leave(ctx)
-	room.leave()
+	slot.leave()
 	select {
 	case <-changed:
 	case <-deadline:
@@ -189,7 +166,7 @@ func (a tailAPI) waitMore(ctx context.Context, room *pageRoom, changed <-chan st
 	case <-ctx.Done():
 		return false
 	}
-	return room.enter(ctx) == nil
+	return slot.enter(ctx) == nil
 }
 
 // collect makes one page of what is applied, within the bounds of one look; an empty one is no end.

@@ -10,14 +10,21 @@ import (
 	"log/slog"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"penstock/fsm"
 )
 
-// mirrorBytes is the size at which the mirror is moved aside; one old file is kept.
-const mirrorBytes = 32 << 20
+// The file is rotated at mirrorBytes. Rotated files are deleted by age and not by count, so that a flood cannot
+// delete them. The quota limits how fast they grow.
+const (
+	mirrorBytes   = 32 << 20
+	mirrorKeep    = 30 * 24 * time.Hour
+	rotatedLayout = "20060102T150405.000Z"
+)
 
 // mirrorPage is the number of records read under one lock of the state machine.
 const mirrorPage = 1000
@@ -127,7 +134,7 @@ func appendLine(dst []byte, r fsm.AuditRecord) []byte {
 
 func (m *Mirror) append(lines []byte) (err error) {
 	if info, err := os.Stat(m.Path); err == nil && info.Size() > mirrorBytes {
-		if err := os.Rename(m.Path, m.Path+".1"); err != nil {
+		if err := m.rotate(time.Now()); err != nil {
 			return err
 		}
 	}
@@ -140,6 +147,22 @@ func (m *Mirror) append(lines []byte) (err error) {
 		return err
 	}
 	return f.Sync()
+}
+
+// rotate renames the file, and deletes the files that were rotated more than mirrorKeep ago.
+func (m *Mirror) rotate(now time.Time) error {
+	if err := os.Rename(m.Path, m.Path+"."+now.UTC().Format(rotatedLayout)); err != nil {
+		return err
+	}
+	dir := filepath.Dir(m.Path)
+	files, err := os.ReadDir(dir)
+	for _, f := range files {
+		suffix, ours := strings.CutPrefix(f.Name(), filepath.Base(m.Path)+".")
+		if at, bad := time.Parse(rotatedLayout, suffix); ours && bad == nil && now.Sub(at) > mirrorKeep {
+			err = errors.Join(err, os.Remove(filepath.Join(dir, f.Name())))
+		}
+	}
+	return err
 }
 
 // resume finds where the file ends. A torn last line is ended, so that it merges with nothing.

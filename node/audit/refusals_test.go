@@ -3,7 +3,6 @@ package audit
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"testing"
 	"time"
 
@@ -41,7 +40,7 @@ func TestAFloodOfRefusalsDoesNotPushTheTrailOut(t *testing.T) {
 
 func TestOfManyRefusalsOneRecordSaysHowMany(t *testing.T) {
 	w := testbed.New(t)
-	s := New(w, slog.New(slog.DiscardHandler))
+	s := newTrail(w)
 	ctx := context.Background()
 	require.NoError(t, s.Do(ctx, Act{Actor: "admin", Action: "cluster.remove"}, func([16]byte) (string, string) { return fsm.AuditSuccess, "" }))
 	for range 200 {

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -24,12 +25,16 @@ import (
 // outcomeWait limits how long the node tries to commit an outcome.
 const outcomeWait = 10 * time.Second
 
+// MaxTargets is the number of targets that a record should list at most.
+const MaxTargets = 50
+
 // ErrNoIntent means that an act did not start, because its intent was not committed (P9).
 var ErrNoIntent = errors.New("nothing was done because the audit intent was not committed")
 
-// Cluster commits commands.
+// Cluster commits commands and provides the cluster's time.
 type Cluster interface {
 	Propose(ctx context.Context, command []byte) ([]byte, error)
+	Now() time.Time
 }
 
 // Act describes an operator's request. The log keeps the first 1024 bytes of each string.
@@ -43,17 +48,27 @@ type Trail struct {
 	cluster  Cluster
 	log      *slog.Logger
 	refusals *refusals
+	quota    *quota
 }
 
-// New returns a Trail that commits through c.
-func New(c Cluster, log *slog.Logger) *Trail {
-	return &Trail{cluster: c, log: log, refusals: newRefusals()}
+// New returns a Trail that refuses acts rather than push a record younger than window out of m.
+func New(c Cluster, m *fsm.Machine, window time.Duration, log *slog.Logger) *Trail {
+	q := &quota{machine: m, pending: map[[16]byte]*fsm.AuditRecord{}}
+	t := &Trail{cluster: c, log: log, refusals: newRefusals(), quota: q}
+	t.SetWindow(window)
+	return t
 }
+
+// SetWindow changes how long records are protected. Zero turns the protection off.
+func (t *Trail) SetWindow(d time.Duration) { t.quota.window.Store(int64(d)) }
 
 // Do commits the intent, calls do with the intent's id, and commits the result, one of the fsm.Audit constants.
 // Every error wraps ErrNoIntent and means that do was not called.
 func (t *Trail) Do(ctx context.Context, act Act, do func(intent [16]byte) (result, detail string)) error {
-	id, err := t.commitIntent(ctx, act)
+	id, err := t.commitIntent(ctx, act, "")
+	if errors.Is(err, ErrQuota) {
+		t.Reject(ctx, act, ErrQuota.Error())
+	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNoIntent, err)
 	}
@@ -73,10 +88,15 @@ func (t *Trail) Reject(ctx context.Context, act Act, why string) {
 	if skipped > 0 {
 		why = fmt.Sprintf("%s (and %d more of this actor and action on this node since the last record)", why, skipped)
 	}
-	act.Targets = act.Targets[:min(len(act.Targets), 100)]
+	// The request was not validated, so its strings may have any length.
+	act.Reason = fmt.Sprintf("%.1024s", act.Reason)
+	act.Targets = slices.Clone(act.Targets[:min(len(act.Targets), MaxTargets)])
+	for i, target := range act.Targets {
+		act.Targets[i] = fmt.Sprintf("%.128s", target)
+	}
 	ctx, cancel := detach(ctx)
 	defer cancel()
-	id, err := t.commitIntent(ctx, act)
+	id, err := t.commitIntent(ctx, act, fsm.AuditRejected)
 	if err != nil {
 		t.log.Warn("cannot record a refused act", "action", act.Action, "actor", act.Actor, "why", why, "error", err)
 		return
@@ -90,15 +110,26 @@ func detach(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(peer.WithGrant(context.WithoutCancel(ctx), nil), outcomeWait)
 }
 
-func (t *Trail) commitIntent(ctx context.Context, act Act) ([16]byte, error) {
+// commitIntent reserves quota and commits the intent. result is the outcome if it is known in advance.
+func (t *Trail) commitIntent(ctx context.Context, act Act, result string) ([16]byte, error) {
 	id := [16]byte(uuid.New())
+	if err := t.quota.reserve(&fsm.AuditRecord{
+		ID: id, Actor: act.Actor, Action: act.Action, Reason: act.Reason, RequestID: act.RequestID, Targets: act.Targets,
+		At: t.cluster.Now().UnixNano(), Open: true, Result: result,
+	}); err != nil {
+		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonOverloaded, Err: err}
+	}
 	res, err := t.propose(ctx, command.AuditIntent{
 		ID: id, Actor: act.Actor, Action: act.Action, Reason: act.Reason, RequestID: act.RequestID, Targets: act.Targets,
 	})
 	if err != nil {
+		if pe, ok := errors.AsType[*cluster.ProposeError](err); ok && pe.Outcome != cluster.Unknown {
+			t.quota.cancel(id)
+		}
 		return id, err
 	}
 	if res.Status != command.OK {
+		t.quota.cancel(id)
 		reason := cluster.ReasonInternal
 		if res.Status == command.TooMany {
 			reason = cluster.ReasonOverloaded

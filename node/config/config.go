@@ -41,7 +41,7 @@ type Node struct {
 	HTTP    string `yaml:"http" doc:"ingest and administration"`
 	Raft    string `yaml:"raft" doc:"the log between the nodes"`
 	Gossip  string `yaml:"gossip" doc:"how nodes find one another"`
-	Debug   string `yaml:"debug" doc:"profiles, loopback only; \"\" is off"`
+	Debug   string `yaml:"debug" doc:"profiles for admins, loopback only; \"\" is off"`
 	// Advertise is the Raft address as the other nodes dial it; default: Raft, when that names one host. AdvertiseGossip
 	// and AdvertiseHTTP default to the host of it with the port of Gossip and HTTP.
 	Advertise       string `yaml:"advertise" sample:"# n1.example:7071" doc:"Raft address that other nodes dial; required if raft listens on all interfaces"`
@@ -110,6 +110,7 @@ type Limits struct {
 	Idle                  spec.Duration `yaml:"idle" doc:"idle connections are closed after this long"`
 	Connections           int           `yaml:"connections" reload:"true" doc:"maximum number of open connections"`
 	ConnectionsPerAddress int           `yaml:"connections_per_address" reload:"true" doc:"maximum connections from one address; raise it behind a proxy"`
+	AuditWindow           spec.Duration `yaml:"audit_window" doc:"audit records stay at least this long; acts that would displace them get 429" reload:"true"`
 }
 
 // Log configures logging to stderr.
@@ -138,7 +139,7 @@ const (
 // clustered node, cluster.seeds and cluster.gossip_keys.
 func Default() Config {
 	return Config{
-		Node:    Node{HTTP: "127.0.0.1:7070", Raft: "127.0.0.1:7071", Gossip: "127.0.0.1:7072", Debug: "127.0.0.1:7073"},
+		Node:    Node{HTTP: "127.0.0.1:7070", Raft: "127.0.0.1:7071", Gossip: "127.0.0.1:7072"},
 		Cluster: Cluster{Name: "penstock", Heartbeat: ms(400), Election: ms(400), Lease: ms(400), SnapshotBytes: 128 * mib, TrailingEntries: 16},
 		WAL:     WAL{Storage: StorageClustered, MaxBytes: 50 * gib, SegmentBytes: 64 * mib, Scrub: spec.Duration(24 * time.Hour)},
 		DeadLetter: DeadLetter{
@@ -147,6 +148,7 @@ func Default() Config {
 		Limits: Limits{
 			EventBytes: mib, BodyBytes: 4 * mib, Events: 10_000, Depth: 512, InFlight: 4096, InFlightBytes: 64 * mib, Request: ms(10_000),
 			HeaderBytes: 64 * kib, Header: ms(5_000), Idle: ms(120_000), Connections: 4096, ConnectionsPerAddress: 1024,
+			AuditWindow: spec.Duration(24 * time.Hour),
 		},
 		Drain: ms(30_000),
 		Log:   Log{Level: "info", Format: "json"},

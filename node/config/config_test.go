@@ -65,7 +65,7 @@ func TestVariablesOverFileAndFlagsOverVariables(t *testing.T) {
 	env := []string{
 		"PENSTOCK_NODE_HTTP=127.0.0.1:1", "PENSTOCK_NODE_RAFT=127.0.0.1:2", "PENSTOCK_DRAIN=5s",
 		"PENSTOCK_CLUSTER_SEEDS=a.example:1, b.example:2,c.example:3", "PENSTOCK_ADDR=elsewhere:1", "PENSTOCK_NODESDIR=/x", "PENSTOCK_TOKEN=x", "PENSTOCK_DEAD_LETTER_MAX_FILES=7",
-		"PENSTOCK_NODE_SERVICE_HOST=10.0.0.1", "PENSTOCK_NODE_PORT_7070_TCP_ADDR=10.0.0.1", "PENSTOCK_NODE_DEBUG=", "PATH=/bin",
+		"PENSTOCK_NODE_SERVICE_HOST=10.0.0.1", "PENSTOCK_NODE_PORT_7070_TCP_ADDR=10.0.0.1", "PENSTOCK_NODE_GOSSIP=", "PATH=/bin",
 	}
 	c, err := Load(write(t, good+"drain: 7s\n"), env, map[string]string{"node.http": "127.0.0.1:9"})
 	require.NoError(t, err)
@@ -74,10 +74,10 @@ func TestVariablesOverFileAndFlagsOverVariables(t *testing.T) {
 	require.Equal(t, 5*time.Second, time.Duration(c.Drain))
 	require.Equal(t, []string{"a.example:1", "b.example:2", "c.example:3"}, c.Cluster.Seeds)
 	require.Equal(t, 7, c.DeadLetter.MaxFiles)
-	require.Equal(t, "127.0.0.1:7073", c.Node.Debug, "an empty variable is no setting")
+	require.Equal(t, "127.0.0.1:7072", c.Node.Gossip, "an empty variable is no setting")
 
 	require.Equal(t, "$PENSTOCK_NODESDIR: ignored, because there is no such setting", c.Warnings()[0])
-	require.Contains(t, c.Warnings()[1], "$PENSTOCK_NODE_DEBUG: ignored, because it is empty")
+	require.Contains(t, c.Warnings()[1], "$PENSTOCK_NODE_GOSSIP: ignored, because it is empty")
 
 	_, err = Load(write(t, good), []string{"PENSTOCK_NODE_DATADIR=/x"}, nil)
 	require.ErrorContains(t, err, "$PENSTOCK_NODE_DATADIR")

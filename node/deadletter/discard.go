@@ -76,71 +76,66 @@ func (s *Service) discard(ctx context.Context, intent [16]byte, at delivery.Emit
 	return out
 }
 
-// dropBatch bounds the dead letters of one intent.
+// dropBatch limits the number of dead letters in one discard command.
 const dropBatch = 500
 
-// draftAge is how long the outcome of a record may take to be committed, so that the record is more than a leftover: long enough for
-// each that is on its way now, short enough for an emitter that is held meanwhile.
+// draftAge is how long a record may wait for its outcome to be committed. An older one is a leftover of a crash.
+// The time is short because the emitter is held meanwhile.
 const draftAge = time.Minute
 
-// Drop discards what the volume has to give up at its bound (overflow: drop_oldest), each under an audit intent of the node
-// itself. What is no longer open, or belongs to another owner, needs no discard. nil means that all of it may go.
+// Drop discards the dead letters that the volume must remove (overflow: drop_oldest). If it returns nil, the
+// volume may remove all these records. One audit record covers the call, because producers can cause drops and
+// must not be able to flood the trail.
 //
-// Neither does a record whose delivery is still pending, and that nobody is about to make a dead letter of: its process was killed
-// between the two. The delivery is in the log and gets its record when it fails again, for which there may be no room before this one
-// has gone. Should its outcome be committed after all, the dead letter is open without a record here: it is listed and replayed as any
-// other, and has one again with the next owner.
+// A record needs no discard if it is resolved, belongs to another owner, or is a leftover. The delivery of a
+// leftover is still pending, and gets a new record when it fails again. If its outcome is committed after all,
+// the dead letter can be listed and replayed as usual, and the next owner rebuilds its record.
 func (s *Service) Drop(ctx context.Context, drops []dlq.Drop) error {
-	mine := map[delivery.EmitterRef][]dlq.Drop{}
+	act := audit.Act{Actor: "node:" + s.deps.NodeID, Action: "dlq.drop"}
+	open := map[delivery.EmitterRef][]uint64{}
 	for _, d := range drops {
-		e, ok := s.deps.Machine.Emitter(d.EmitterRef)
-		if !ok || e.Owner != s.deps.NodeID {
-			continue
-		}
-		if s.deps.Machine.FindLetter(d.ID).Open {
-			at := d.EmitterRef
-			mine[at] = append(mine[at], d)
-		} else if !s.deps.Machine.Resolved(d.EmitterRef, d.Seq) && d.Epoch >= e.Epoch && s.deps.Cluster.Now().Sub(d.At) < draftAge {
+		switch e, ok := s.deps.Machine.Emitter(d.EmitterRef); {
+		case !ok || e.Owner != s.deps.NodeID:
+		case s.deps.Machine.FindLetter(d.ID).Open:
+			open[d.EmitterRef] = append(open[d.EmitterRef], d.Seq)
+			act.Targets = append(act.Targets, d.ID)
+		case !s.deps.Machine.Resolved(d.EmitterRef, d.Seq) && d.Epoch >= e.Epoch && s.deps.Cluster.Now().Sub(d.At) < draftAge:
 			return fmt.Errorf("dead letter %s is not committed yet", d.ID)
 		}
 	}
-	for at, list := range mine {
-		slices.SortFunc(list, func(a, b dlq.Drop) int { return int(int64(a.Seq) - int64(b.Seq)) })
-		for batch := range slices.Chunk(list, dropBatch) {
-			if err := s.dropSome(ctx, at, batch); err != nil {
-				return err
-			}
-		}
+	if len(open) == 0 {
+		return nil
 	}
-	return nil
+	act.Reason = "dead_letter." + drops[0].Cause + " reached, overflow is drop_oldest"
+	act.Targets = act.Targets[:min(len(act.Targets), audit.MaxTargets)]
+	var err error
+	noIntent := s.deps.Audit.Do(ctx, act, func(intent [16]byte) (result, detail string) {
+		result, detail, err = s.dropOpen(ctx, intent, open)
+		return result, detail
+	})
+	return errors.Join(noIntent, err)
 }
 
-func (s *Service) dropSome(ctx context.Context, at delivery.EmitterRef, list []dlq.Drop) error {
-	act := audit.Act{Actor: "node:" + s.deps.NodeID, Action: "dlq.drop", Reason: "dead_letter." + list[0].Cause + " reached, overflow is drop_oldest"}
-	var seqs []uint64
-	for _, d := range list {
-		act.Targets = append(act.Targets, d.ID)
-		seqs = append(seqs, d.Seq)
-	}
-	var failed error
-	noIntent := s.deps.Audit.Do(ctx, act, func(intent [16]byte) (result, detail string) {
-		states, err := proposeLetters(ctx, s.deps.Cluster, command.Discard{
-			EmitterRef: at, Intent: intent, Seqs: slices.Compact(seqs),
-		})
-		if failed = err; err != nil {
-			return fsm.AuditUnknown, err.Error()
-		}
-		replaying := 0
-		for _, st := range states {
-			if st == delivery.LetterInProgress {
-				replaying++
+func (s *Service) dropOpen(ctx context.Context, intent [16]byte, open map[delivery.EmitterRef][]uint64) (result, detail string, err error) {
+	dropped, replaying := 0, 0
+	for at, seqs := range open {
+		slices.Sort(seqs)
+		for batch := range slices.Chunk(slices.Compact(seqs), dropBatch) {
+			states, err := proposeLetters(ctx, s.deps.Cluster, command.Discard{EmitterRef: at, Intent: intent, Seqs: batch})
+			if err != nil {
+				return fsm.AuditUnknown, fmt.Sprintf("%d discarded, then: %v", dropped, err), err
+			}
+			for _, st := range states {
+				if st == delivery.LetterInProgress {
+					replaying++
+				} else {
+					dropped++
+				}
 			}
 		}
-		if replaying > 0 {
-			failed = errors.New("dead letters are being replayed")
-			return fsm.AuditFailure, fmt.Sprintf("%d discarded, %d in a replay", len(states)-replaying, replaying)
-		}
-		return fsm.AuditSuccess, fmt.Sprintf("%d discarded", len(states))
-	})
-	return errors.Join(noIntent, failed)
+	}
+	if replaying > 0 {
+		return fsm.AuditFailure, fmt.Sprintf("%d discarded, %d in a replay", dropped, replaying), errors.New("dead letters are being replayed")
+	}
+	return fsm.AuditSuccess, fmt.Sprintf("%d discarded", dropped), nil
 }

@@ -1,6 +1,8 @@
 package deadletter
 
 import (
+	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -11,6 +13,8 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/vfs/memfs"
+	"penstock/node/audit"
+	"penstock/node/internal/testbed"
 )
 
 // A process was killed between a record and its outcome. The record is the oldest there is, its delivery is pending, and fails again:
@@ -72,4 +76,38 @@ func TestADropBesideAReplayTellsWhatWasDiscarded(t *testing.T) {
 	require.Len(t, trail, 1)
 	require.Equal(t, fsm.AuditFailure, trail[0].Result)
 	require.Equal(t, "1 discarded, 1 in a replay", trail[0].Detail)
+}
+
+func TestHole5ALargeDropLeavesOneSmallRecord(t *testing.T) {
+	b := testbed.New(t)
+	b.DeadLetters("n1", dropBatch+100)
+	var drops []dlq.Drop
+	for _, l := range b.Machine.DeadLetters("", "", "") {
+		drops = append(drops, dlq.Drop{ID: l.ID, EmitterRef: l.EmitterRef, Seq: l.Seq, Cause: "max_bytes"})
+	}
+	require.NoError(t, newService(b).Drop(t.Context(), drops))
+	require.Empty(t, b.Machine.DeadLetters("", "", ""))
+	trail := b.Machine.Audit(fsm.AuditQuery{})
+	require.Len(t, trail, 1)
+	require.Len(t, trail[0].Targets, audit.MaxTargets)
+	require.Equal(t, "600 discarded", trail[0].Detail)
+}
+
+func TestHole5SteadyExpiryLeavesFewRecords(t *testing.T) {
+	x := newCut(t)
+	now, drops := x.Now(), 0
+	volume, err := dlq.Open("/dlq", dlq.Config{
+		NodeID: "n1", FS: memfs.New(), MaxAge: time.Minute, Overflow: dlq.DropOldest, Now: func() time.Time { return now },
+		Discard: func(context.Context, []dlq.Drop) error { drops++; return nil },
+	})
+	require.NoError(t, err)
+	defer volume.Close()
+	for i := range 60 { // five minutes
+		now = now.Add(upkeepEvery)
+		r := x.record(1)
+		r.ID, r.At = fmt.Sprintf("%032x", i), now
+		require.NoError(t, volume.Append(t.Context(), []dlq.Record{r}))
+		require.NoError(t, volume.Maintain(t.Context()))
+	}
+	require.InDelta(t, 6, drops, 2, "once a minute, for one or two files")
 }

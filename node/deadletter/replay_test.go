@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -128,5 +129,5 @@ func TestAReplayOfAPausedEmitterIsForbiddenAndSaysWhy(t *testing.T) {
 
 func newService(b *testbed.Bed) *Service {
 	log := slog.New(slog.DiscardHandler)
-	return New(Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: audit.New(b, log), Logger: log})
+	return New(Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: audit.New(b, b.Machine, 24*time.Hour, log), Logger: log})
 }

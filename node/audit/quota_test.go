@@ -1,0 +1,114 @@
+package audit
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/node/internal/testbed"
+)
+
+const day = 24 * time.Hour
+
+func newTrail(b *testbed.Bed) *Trail { return New(b, b.Machine, day, slog.New(slog.DiscardHandler)) }
+
+func succeed([16]byte) (result, detail string) { return fsm.AuditSuccess, "" }
+
+// largeAct takes about 100 KB of the trail.
+func largeAct(actor string) Act {
+	return Act{Actor: actor, Action: "dlq.replay", Targets: slices.Repeat([]string{strings.Repeat("x", 1000)}, 100)}
+}
+
+// flood repeats the act on each node in turn until the quota refuses it, and returns how often it succeeded.
+func flood(t *testing.T, act Act, nodes ...*Trail) int {
+	for n := range 200 {
+		if err := nodes[n%len(nodes)].Do(t.Context(), act, succeed); err != nil {
+			require.ErrorIs(t, err, ErrQuota)
+			return n
+		}
+	}
+	require.Fail(t, "the flood was not stopped")
+	return 0
+}
+
+func TestHole5NoNumberOfActorsOrNodesPushesOutARecentRecord(t *testing.T) {
+	b := testbed.New(t)
+	n1, n2 := newTrail(b), newTrail(b)
+	require.NoError(t, n1.Do(t.Context(), Act{Actor: "eve", Action: "dlq.replay", Reason: "evil deed"}, succeed))
+	require.Greater(t, flood(t, largeAct("eve"), n1, n2), 60)
+	last := b.Machine.Audit(fsm.AuditQuery{Newest: true})[0]
+	require.Equal(t, fsm.AuditRejected, last.Result, "the refusal is on record")
+	require.Zero(t, flood(t, largeAct("eve"), newTrail(b)), "a restart does not reset the quota")
+	require.NoError(t, n1.Do(t.Context(), Act{Actor: "eve", Action: "cluster.remove"}, succeed), "another subject")
+	require.Positive(t, flood(t, largeAct("ada"), n1), "another actor")
+	for i := range 30 {
+		flood(t, largeAct(fmt.Sprint(i)), n1, n2)
+	}
+	require.Equal(t, "evil deed", b.Machine.Audit(fsm.AuditQuery{})[0].Reason)
+
+	b.Advance(day)
+	require.Greater(t, flood(t, largeAct("eve"), n1), 60, "the window has passed")
+	n1.SetWindow(0)
+	require.NoError(t, n1.Do(t.Context(), largeAct("eve"), succeed))
+}
+
+func TestHole5RefusalsOfManyActorsShareOneAccount(t *testing.T) {
+	b := testbed.New(t)
+	for i := range quotaRecords / 2 {
+		id := [16]byte{1, byte(i), byte(i >> 8)}
+		b.Commit(command.AuditIntent{ID: id, Actor: fmt.Sprint(i)}, command.AuditOutcome{ID: id, Result: fsm.AuditRejected})
+	}
+	before, trail := b.Applied(), newTrail(b)
+	trail.Reject(t.Context(), Act{Actor: "new", Action: "dlq.replay"}, "forbidden")
+	require.Equal(t, before, b.Applied())
+	require.NoError(t, trail.Do(t.Context(), Act{Actor: "new", Action: "dlq.replay"}, succeed))
+}
+
+// A client with a very short ?timeout= leaves intents behind that may or may not be committed.
+func TestHole5IntentsWithAnUnknownResultAreCharged(t *testing.T) {
+	for outcome, want := range map[cluster.Outcome]error{cluster.Unknown: ErrQuota, cluster.NotCommitted: nil} {
+		b := testbed.New(t)
+		trail, act := newTrail(b), Act{Actor: "eve", Action: "emitter.pause"}
+		b.BeforePropose = func(context.Context, []byte) error { return &cluster.ProposeError{Outcome: outcome} }
+		for range maxUnfinished {
+			require.ErrorIs(t, trail.Do(t.Context(), act, succeed), ErrNoIntent)
+		}
+		b.BeforePropose = nil
+		require.ErrorIs(t, trail.Do(t.Context(), act, succeed), want)
+		b.Advance(pendingLife)
+		require.NoError(t, trail.Do(t.Context(), act, succeed))
+	}
+}
+
+func TestHole5RotatedFilesAreDeletedByAgeOnly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &Mirror{Path: filepath.Join(t.TempDir(), "audit.jsonl")}
+		require.NoError(t, m.append([]byte("evil deed\n")))
+		require.NoError(t, os.WriteFile(m.Path+".gz", nil, 0o600))
+		rotateAfter := func(d time.Duration) []string {
+			time.Sleep(d)
+			require.NoError(t, os.Truncate(m.Path, mirrorBytes+1))
+			require.NoError(t, m.append([]byte("\n")))
+			files, err := filepath.Glob(m.Path + ".2*")
+			require.NoError(t, err)
+			return files
+		}
+		for n := range 5 {
+			require.Len(t, rotateAfter(time.Second), n+1)
+		}
+		require.Len(t, rotateAfter(mirrorKeep+time.Second), 1)
+		require.FileExists(t, m.Path+".gz", "other programs' files stay")
+	})
+}
