@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"penstock/cluster/datadir"
-	"penstock/cluster/hraft"
-	"penstock/cluster/uid"
-
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/replica"
+	"penstock/cluster/uid"
 )
 
 func (n *testNode) requireFatal(within time.Duration, code int) {
@@ -98,19 +98,14 @@ func TestBootstrapGoesOnAfterACrashBeforeTheFirstEntry(t *testing.T) {
 	nodes := newTestNodes(t, 3)
 	// n1 wrote the identity of the new cluster and died.
 	require.NoError(t, os.MkdirAll(nodes[0].dir, 0o700))
-	id, err := openIdentity(datadir.OnDisk(nodes[0].dir), "n1", "test")
+	r, err := replica.Open(replica.Config{Dir: datadir.OnDisk(nodes[0].dir), NodeID: "n1", Name: "test", Logger: testLogger("n1")}, nodes[0].log, nodes[0].sm)
 	require.NoError(t, err)
-	id.ClusterID, id.Bootstrap = uid.New(), []string{"n1", "n2", "n3"}
-	stable, err := hraft.OpenStable(nodes[0].dir, true, func(int, error) {})
-	require.NoError(t, err)
-	require.NoError(t, stable.Close())
-	_, err = openBook(datadir.OnDisk(nodes[0].dir), "n1", true, nil, nil)
-	require.NoError(t, err)
-	require.NoError(t, id.save())
+	require.NoError(t, r.Identity.Update(func(id *replica.Identity) { id.ClusterID, id.Bootstrap = uid.New(), []string{"n1", "n2", "n3"} }))
+	require.NoError(t, r.Close())
 	startAll(nodes)
 	awaitLeader(t, nodes...)
 	nodes[1].propose(t, "x")
-	require.Equal(t, id.ClusterID.String(), nodes[1].c.Status().ClusterID)
+	require.Equal(t, r.ClusterID().String(), nodes[1].c.Status().ClusterID)
 }
 
 // Show 9 of the first issue.
@@ -140,7 +135,7 @@ func TestWipedMajorityNeverFormsASecondCluster(t *testing.T) {
 	nodes[2].start()
 	nodes[0].requireFatal(10*time.Second, datadir.ExitForeign)
 	nodes[1].requireFatal(10*time.Second, datadir.ExitForeign)
-	require.ErrorIs(t, nodes[0].c.failure(), datadir.ErrWiped)
+	require.ErrorIs(t, nodes[0].c.life.failure(), datadir.ErrWiped)
 	require.Nil(t, leaderOf(nodes...))
 	require.Equal(t, id, nodes[2].c.Status().ClusterID)
 	require.Contains(t, nodes[2].sm.commands(), "precious")
@@ -162,8 +157,8 @@ func TestB39WipedNodeIsRefusedWithTheRemedy(t *testing.T) {
 		victim.wipe()
 		victim.start()
 		victim.requireFatal(10*time.Second, datadir.ExitForeign)
-		require.ErrorContains(t, victim.c.failure(), "under a new id")
-		require.Nil(t, victim.c.instance(), "it never votes")
+		require.ErrorContains(t, victim.c.life.failure(), "under a new id")
+		require.Nil(t, victim.c.view.instance(), "it never votes")
 		victim.stop()
 	}
 	up := otherNodes(nodes, leader)
@@ -191,7 +186,7 @@ func TestRestoredDirectoryIsRefused(t *testing.T) {
 	require.NoError(t, os.CopyFS(victim.dir, os.DirFS(copied)))
 	victim.start()
 	victim.requireFatal(10*time.Second, datadir.ExitForeign)
-	require.ErrorIs(t, victim.c.failure(), datadir.ErrWiped)
+	require.ErrorIs(t, victim.c.life.failure(), datadir.ErrWiped)
 }
 
 // A copy from before the last start is older than what the others know, too: a start must not count itself in before it compares.
@@ -205,7 +200,7 @@ func TestADirectoryOfTheStartBeforeIsRefused(t *testing.T) {
 	known := func(incarnation uint64) {
 		t.Helper()
 		eventually(t, 10*time.Second, func() bool {
-			p, _ := nodes[0].c.book.get(victim.id)
+			p, _ := nodes[0].c.replica.Peers.Get(victim.id)
 			return p.Incarnation == incarnation
 		}, "start %d is known", incarnation)
 	}
@@ -220,7 +215,7 @@ func TestADirectoryOfTheStartBeforeIsRefused(t *testing.T) {
 	copyDir(t, copied, victim.dir)
 	victim.start()
 	victim.requireFatal(10*time.Second, datadir.ExitForeign)
-	require.ErrorIs(t, victim.c.failure(), datadir.ErrWiped)
+	require.ErrorIs(t, victim.c.life.failure(), datadir.ErrWiped)
 }
 
 func TestForeignDirectoryIsRefused(t *testing.T) {
@@ -329,7 +324,7 @@ func TestNoVoteBeforeAMajorityAnswered(t *testing.T) {
 	}
 	nodes[0].start()
 	eventually(t, 3*time.Second, func() bool { return strings.Contains(nodes[0].c.Status().Waiting, "majority of the voters") }, "it waits")
-	require.Nil(t, nodes[0].c.instance())
+	require.Nil(t, nodes[0].c.view.instance())
 	ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
 	defer cancel()
 	_, err := nodes[0].c.Propose(ctx, []byte("x"))

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"penstock/cluster/peer"
-
 	"github.com/hashicorp/raft"
 )
 
@@ -22,12 +20,12 @@ func (c *Cluster) Leave() { c.raftLogger.Leaves.Store(true) }
 // Drain stops taking proposals, waits until each one taken has its result, and hands leadership over if somebody can take it: that
 // spares the others an election and is no part of being drained. The error says what is still in flight; Close is still to be called.
 func (c *Cluster) Drain(ctx context.Context) error {
-	c.draining.Store(true)
-	t := c.tenure()
+	c.inFlight.closed.Store(true)
+	t := c.view.leaderTerm()
 	if t == nil {
-		return c.settle(ctx, nil)
+		return c.awaitIdle(ctx, nil)
 	}
-	if err := c.settle(ctx, t); err != nil {
+	if err := c.awaitIdle(ctx, t); err != nil {
 		return err
 	}
 	if t.ctx.Err() != nil {
@@ -35,7 +33,7 @@ func (c *Cluster) Drain(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, transferAfter)
 	defer cancel()
-	to := c.successor(t)
+	to := t.successor()
 	if to == "" {
 		return nil
 	}
@@ -51,7 +49,7 @@ func (c *Cluster) Drain(ctx context.Context) error {
 // may still be on its way, and a node that ended now would take it along.
 func (c *Cluster) awaitElection(ctx context.Context) {
 	for {
-		changed := c.changed.Wait()
+		changed := c.view.changed.Wait()
 		if leader := c.Leader(); leader != "" && leader != c.cfg.NodeID {
 			return
 		}
@@ -63,99 +61,70 @@ func (c *Cluster) awaitElection(ctx context.Context) {
 	}
 }
 
-// settle waits until no proposal of this node is in flight.
-func (c *Cluster) settle(ctx context.Context, t *tenure) error {
+// awaitIdle waits until no proposal of this node is in flight.
+func (c *Cluster) awaitIdle(ctx context.Context, t *leaderTerm) error {
 	for {
-		if c.inFlight.used.Load() == 0 && (t == nil || t.gather.idle()) {
+		if c.inFlight.used.Load() == 0 && (t == nil || t.commits.idle()) {
 			return nil
 		}
-		select {
-		case <-time.After(5 * time.Millisecond):
-		case <-ctx.Done():
+		if !sleep(ctx, 5*time.Millisecond) {
 			return fmt.Errorf("wait for proposals in flight: %w", ctx.Err())
 		}
 	}
 }
 
-// Close stops the node. The order matters: no new proposals, Raft told to stop, its connections closed before it is waited for, then
-// the peers' ports, then the stores. The log and the state machine are the caller's to close after it. It may be called twice.
+// Close stops the node. It refuses new proposals, stops Raft, closes the ports, waits for all goroutines and
+// closes the files, in that order. The caller then closes the log and the state machine. A second call does
+// nothing.
 func (c *Cluster) Close() error {
-	c.draining.Store(true)
-	if t := c.tenure(); t != nil { // a future that Raft never answers is left behind; give the answered ones the time to be
+	c.inFlight.closed.Store(true)
+	if t := c.view.leaderTerm(); t != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), closeGrace)
-		c.settle(ctx, t)
+		c.awaitIdle(ctx, t)
 		cancel()
 	}
-	c.closing.Lock()
-	c.cancel()
-	c.closing.Unlock()
-	var errs []error
-	if in := c.current.Swap(nil); in != nil {
-		errs = append(errs, c.stopInstance(in))
+	previous := c.life.close()
+	if previous == phaseClosed {
+		return nil
 	}
-	if c.client != nil {
-		c.client.Close()
-	}
-	c.leaveGossip()
-	for _, l := range []*peer.Listener{c.raftPort, c.gossipPort} {
-		if l != nil {
-			l.Close()
-		}
-	}
-	if c.server != nil {
-		c.server.Wait()
-	}
-	c.fetches.closeAll()
-	c.wg.Wait()
-	c.stopGossip()
+	errs := []error{c.stopRaft()}
+	c.net.client.Close()
+	c.gossip.leave()
+	c.net.closePorts()
+	c.repair.Close()
+	c.life.wg.Wait()
+	c.gossip.stop()
 	c.lease.drop()
-	if in := c.current.Swap(nil); in != nil { // started while we stopped
-		errs = append(errs, c.stopInstance(in))
+	errs = append(errs, c.stopRaft()) // an instance may have started meanwhile
+	if c.life.failure() == nil {
+		errs = append(errs, c.savePeers(previous), c.clock.save())
 	}
-	if c.book != nil && c.failure() == nil {
-		errs = append(errs, c.closeBook(), c.saveClock())
+	return errors.Join(append(errs, c.release())...)
+}
+
+// savePeers saves the peer store. It includes the end of this node's log only if startup has checked it.
+func (c *Cluster) savePeers(last phase) error {
+	if !last.started() {
+		return c.replica.Peers.Save()
 	}
-	if c.stable != nil && !c.unstopped.Load() { // Raft panics over a store that is closed under it
-		errs = append(errs, c.stable.Close())
-		c.stable = nil
+	end, err := c.replica.DurableEnd()
+	if err != nil {
+		return fmt.Errorf("read the end of the log: %w", err)
+	}
+	c.replica.Peers.NoteOwnEnd(end)
+	return c.replica.Peers.Close()
+}
+
+// release frees the resources that assemble has taken, even if it failed halfway.
+func (c *Cluster) release() (err error) {
+	if c.replica != nil && c.instances.Load() == 0 {
+		err = c.replica.Close()
 	}
 	if c.metrics != nil {
 		c.metrics.close()
 	}
 	if c.lock != nil {
-		errs = append(errs, c.lock.Unlock())
-	}
-	return errors.Join(errs...)
-}
-
-// closeBook writes what is known, with the end of this node's own log. A log that was never compared with it (join) says nothing.
-func (c *Cluster) closeBook() error {
-	if !c.begun.Load() {
-		return c.book.save()
-	}
-	index, term, err := c.durableEntry()
-	if err != nil {
-		return fmt.Errorf("read the end of the log: %w", err)
-	}
-	c.book.reached(index, term)
-	return c.book.close()
-}
-
-// begin runs f in a goroutine that Close waits for, or not at all once Close has begun. It is for those that Close does not wait for: a
-// goroutine that is added while a WaitGroup at zero is waited on is a race, and may run on after the wait.
-func (c *Cluster) begin(f func()) {
-	c.closing.Lock()
-	defer c.closing.Unlock()
-	if c.ctx.Err() == nil {
-		c.wg.Go(f)
-	}
-}
-
-// stopInstance stops an instance, and notes when it still runs.
-func (c *Cluster) stopInstance(in *raftInstance) error {
-	err := in.stop()
-	if err != nil {
-		c.unstopped.Store(true)
+		err = errors.Join(err, c.lock.Unlock())
 	}
 	return err
 }

@@ -5,132 +5,93 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"strconv"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"penstock/cluster/clock"
 	"penstock/cluster/datadir"
-	"penstock/cluster/gossip"
 	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
-	"penstock/cluster/snapshot"
+	"penstock/cluster/repair"
+	"penstock/cluster/replica"
 	"penstock/cluster/uid"
-	"penstock/internal/broadcast"
 )
 
-// Cluster is one node's membership. Open starts it, Close ends it; everything between is safe from any goroutine.
-type Cluster struct {
-	cfg    Config
-	logger *slog.Logger
-	log    *hraft.LogStore
-	sm     StateMachine
+// Errors of calls.
+var (
+	// ErrRemoved: this node was a member and is none any more.
+	ErrRemoved = errors.New("this node was removed from the cluster")
+	// ErrClosed: the cluster was closed.
+	ErrClosed = peer.ErrClosed
+	// ErrNoLeader: nobody leads right now; nothing was done.
+	ErrNoLeader = errors.New("no leader")
+)
 
-	lock       *datadir.DirLock // nil when the caller holds it
-	stable     *hraft.StableStore
-	snaps      *snapshot.Store
-	floor      *snapshot.Floor
-	book       *book
-	metrics    *metrics
-	raftLogger *hraft.Logger
-
-	raftPort, gossipPort *peer.Listener
-	packets              net.PacketConn // UDP on the gossip port, until gossip takes it
-	keys                 *gossip.Keyring
-	endpoint             *peer.Endpoint
-	gossip               atomic.Pointer[gossip.Gossip] // nil until this node has a cluster
-	gossipWake           chan struct{}                 // gossip knows something new
-	refusals             gossipRefusals
-	boot                 uid.ID // of this process
-	wasRemoved           atomic.Bool
-	raftAddr, gossipAddr string // as told to the others
-	server               *peer.Server
-	client               *peer.Client
-
-	idMu     sync.Mutex // guards id and appeared
-	id       *identityFile
-	appeared bool // the incarnation is this start's, see appear
-	opened   time.Time
-
-	repairLog   Log // the log below c.log
-	doubt       *doubt
-	mending     mending
-	ailing      atomic.Bool // the log is repaired before Raft may start
-	ailingSince time.Time   // only touched by Open and the join goroutine
-
-	remembered rememberedEnd // only touched by the join goroutine
-
-	current   atomic.Pointer[raftInstance]
-	begun     atomic.Bool // join has started Raft: from then on only rebuild may, and that there is no instance says nothing
-	rebuilds  chan struct{}
-	stale     atomic.Bool // the instance holds a last index that the log does not have; see gate
-	unstopped atomic.Bool // an instance did not stop in time: it still uses the stores
-	st        struct {
-		sync.Mutex
-		clusterState
-	}
-	changing sync.Mutex       // one membership change at a time
-	snapping sync.Mutex       // one local snapshot at a time; Raft would queue a second without a bound
-	changed  broadcast.Signal // leadership, members, lease
-	applied  broadcast.Signal // the state machine moved
-	clock    *clock.Clock
-	saving   sync.Mutex // of the clock's file
-	clockFar atomic.Bool
-	lease    *ownerLease
-	table    reportTable
-	inFlight admission
-	fetches  fetchTable
-	draining atomic.Bool
-	caughtUp atomic.Bool
-	// needsState: there is no state to start Raft from; one is fetched first.
-	needsState atomic.Bool
-	installs   atomic.Uint64 // snapshots received and installed
-
-	failed struct {
-		sync.Mutex
-		err error
-	}
-	blocked atomic.Pointer[func(peer string) bool] // tests cut links here
-
-	ctx     context.Context
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
-	closing sync.Mutex // see begin
+// base holds the dependencies that all parts of a Cluster share. It does not change after Open.
+type base struct {
+	cfg     Config
+	logger  *slog.Logger
+	metrics *metrics
+	life    *lifecycle
+	replica *replica.Replica
+	view    *view
 }
 
-// Open checks the data directory, starts to answer peers, and returns; bootstrap, joining and Raft go on in the background. log and sm
-// stay the caller's to close, after Close.
-func Open(cfg Config, log Log, sm StateMachine) (*Cluster, error) {
+// Cluster is one node's membership in a cluster. Its methods are safe for concurrent use.
+//
+// Cluster itself runs the Raft instance, and routes proposals, reads and membership changes to the leader.
+// Every other job belongs to one of its parts. A part uses only the parts listed above it.
+type Cluster struct {
+	*base
+	net       *network
+	gossip    *gossiper
+	repair    *repair.Repairer
+	votes     *voteGuard
+	clock     *timekeeper
+	reports   *reporter
+	snapshots *snapshotter
+	joiner    *joiner
+
+	lock       *datadir.DirLock // nil if the caller holds it
+	raftLogger *hraft.Logger
+	lease      *ownerLease
+	inFlight   admission
+	changing   sync.Mutex    // one membership change at a time
+	rebuilds   chan struct{} // asks for a new Raft instance
+	instances  atomic.Int32  // Raft instances that have not stopped, and so still use the stores
+	caughtUp   atomic.Bool   // set once the node has applied everything committed before its start
+	installs   atomic.Uint64 // snapshots received and installed
+}
+
+// Open checks the data directory, starts to answer peers, and returns. The node joins its cluster and starts
+// Raft in the background. The caller closes log and sm, after Close.
+func Open(cfg Config, log replica.Log, sm replica.StateMachine) (*Cluster, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("cluster configuration: %w", err)
 	}
 	cfg = cfg.withDefaults()
 	c := &Cluster{
-		cfg: cfg, logger: cfg.Logger, log: hraft.NewLogStore(log), sm: sm,
-		rebuilds: make(chan struct{}, 1), gossipWake: make(chan struct{}, 1), boot: uid.New(), opened: time.Now(), lease: newOwnerLease(time.Now),
-		inFlight: admission{limit: cfg.InFlightBytes},
+		base:       &base{cfg: cfg, logger: cfg.Logger, life: newLifecycle(cfg.Logger, cfg.Fatal)},
+		raftLogger: hraft.NewLogger(cfg.Logger), lease: newOwnerLease(time.Now),
+		inFlight: admission{limit: cfg.InFlightBytes}, rebuilds: make(chan struct{}, 1),
 	}
-	c.log.Leads = func() bool {
-		in := c.instance()
-		return in != nil && in.raft.State() == raft.Leader
+	if err := c.assemble(log, sm); err != nil {
+		c.life.close()
+		c.release()
+		return nil, fmt.Errorf("open cluster in %s: %w", cfg.DataDir, err)
 	}
-	c.repairLog = log
-	c.mending.wanted = make(chan uint64, 1)
-	c.raftLogger = hraft.NewLogger(c.logger)
-	c.ctx, c.cancel = context.WithCancel(context.Background())
-	if err := c.open(); err != nil {
+	if err := c.start(); err != nil {
 		c.Close()
 		return nil, fmt.Errorf("open cluster in %s: %w", cfg.DataDir, err)
 	}
 	return c, nil
 }
 
-func (c *Cluster) open() error {
-	var err error
+// assemble opens the data directory and creates all parts. It starts no goroutine and opens no port.
+func (c *Cluster) assemble(log replica.Log, sm replica.StateMachine) (err error) {
 	if c.cfg.Lock == nil {
 		if c.lock, err = datadir.LockDir(c.cfg.DataDir); err != nil {
 			return err
@@ -139,329 +100,123 @@ func (c *Cluster) open() error {
 	if c.metrics, err = newMetrics(c.cfg.Registerer); err != nil {
 		return fmt.Errorf("register metrics: %w", err)
 	}
-	if c.keys, err = gossip.NewKeyring(c.cfg.GossipKeys); err != nil {
-		return fmt.Errorf("gossip keys: %w", err)
-	}
-	if c.id, err = openIdentity(c.cfg.dir(), c.cfg.NodeID, c.cfg.Name); err != nil {
+	if c.net, err = newNetwork(c.base); err != nil {
 		return err
 	}
-	fresh := c.id.ClusterID.IsZero()
-	if c.stable, err = hraft.OpenStable(c.cfg.DataDir, fresh, c.fatal); err != nil {
-		return datadir.WithRemedy(err)
-	}
-	if err := c.openClock(); err != nil {
+	if c.replica, err = replica.Open(replica.Config{
+		Dir: datadir.OnDisk(c.cfg.DataDir), NodeID: c.cfg.NodeID, Name: c.cfg.Name, Single: c.cfg.Single, Logger: c.logger,
+		Fatal: c.life.fatal, PeerMoved: c.net.moved, SnapshotDamaged: c.metrics.damagedSnapshots.Inc,
+	}, log, sm); err != nil {
 		return err
 	}
-	if c.doubt, err = openDoubt(c.cfg.dir()); err != nil {
+	c.view = &view{replica: c.replica}
+	c.replica.Log.Leads, c.replica.Floor.Stalled = c.view.leads, c.net.dropStalled
+	c.gossip = &gossiper{base: c.base, net: c.net, news: make(chan struct{}, 1)}
+	c.repair = repair.New(c.replica, repairNode{c.base}, c.net.client, c.net.server, c.metrics.repaired)
+	c.votes = &voteGuard{base: c.base, net: c.net, voters: map[string]voterReport{}}
+	c.clock = &timekeeper{base: c.base, net: c.net}
+	c.reports = &reporter{base: c.base, net: c.net, gossip: c.gossip, clock: c.clock}
+	c.snapshots = &snapshotter{base: c.base}
+	c.joiner = &joiner{
+		base: c.base, net: c.net, gossip: c.gossip, repair: c.repair, startRaft: c.startRaft, boot: uid.New(), opened: time.Now(),
+	}
+	return c.clock.open()
+}
+
+// start checks the replica, opens the ports and starts the background loops.
+func (c *Cluster) start() error {
+	need, err := c.replica.Check()
+	if err != nil {
 		return err
 	}
-	if c.book, err = openBook(c.cfg.dir(), c.cfg.NodeID, fresh, c.moved, c.fatal); err != nil {
-		return datadir.WithRemedy(err)
-	}
-	if c.muzzled() && c.alone() { // noted by a look of recover, say
-		return datadir.OnlyCopy(c.doubt.mu.note.Why)
-	}
-	if c.snaps, err = snapshot.Open(c.cfg.dir(), c.log, c.logger, func() {
-		c.metrics.damagedSnapshots.Inc()
-		c.log.Grown.Store(muchGrown) // a new one is due
-	}); err != nil {
+	c.life.enter(phaseFor[need])
+	if err := c.replica.FinishBootstrap(); err != nil {
 		return err
 	}
-	c.floor = snapshot.NewFloor(c.log, c.sm, c.snaps, c.logger)
-	c.floor.Stalled = c.dropStalled
-	c.snaps.Floor = c.floor
-	if err := c.checkFresh(fresh); err != nil {
-		return err
-	}
-	if err := c.openCheck(); err != nil {
-		return err
-	}
-	if err := c.writeBootstrap(); err != nil {
-		return err
-	}
+	ctx := c.life.ctx
+	c.replica.Log.Heal = func(index uint64, e *raft.Log, err error) error { return c.repair.WaitRepaired(ctx, index, e, err) }
 	if err := c.listen(); err != nil {
 		return err
 	}
-	c.log.Heal = c.heal
-	c.wg.Go(func() { c.mends(c.ctx) })
+	for _, loop := range []func(context.Context){
+		c.joiner.run, c.repair.Run, c.votes.run, c.reports.run, c.snapshots.run,
+		c.net.endpoint.Renew, c.rebuildLoop, c.renewals, c.watchFiles, c.catchUp,
+	} {
+		c.life.spawn(func() { loop(ctx) })
+	}
 	if c.cfg.ScrubEvery > 0 {
-		c.wg.Go(func() { c.scrubs(c.ctx) })
-	}
-	c.wg.Go(func() { c.join(c.ctx) })
-	c.wg.Go(func() { c.reports(c.ctx) })
-	c.wg.Go(func() { c.renewals(c.ctx) })
-	c.wg.Go(func() { c.upkeep(c.ctx) })
-	c.wg.Go(func() { c.watchFiles(c.ctx) })
-	c.wg.Go(func() { c.catchUp(c.ctx) })
-	c.wg.Go(func() { c.settleDoubt(c.ctx) })
-	return nil
-}
-
-// checkFresh refuses a directory that has a log or a state but no cluster: the identity was replaced under them.
-func (c *Cluster) checkFresh(fresh bool) error {
-	last, err := c.log.LastIndex()
-	if err != nil {
-		return fmt.Errorf("read the end of the log: %w", err)
-	}
-	applied, _ := c.sm.Applied()
-	if fresh && (last > 0 || applied > 0 || c.snaps.Newest() != nil) {
-		return datadir.Damaged("a log that ends at %d and a state at %d, but no cluster they belong to", last, applied)
+		c.life.spawn(func() { c.repair.Scrub(ctx, c.cfg.ScrubEvery) })
 	}
 	return nil
 }
 
 func (c *Cluster) listen() error {
-	c.server = peer.NewServer(c.ctx, c.cfg.NodeID, c.admitPeer)
-	c.server.Handle(methodPropose, peer.LaneBulk, c.servePropose)
-	c.server.Handle(methodReadIndex, peer.LaneControl, c.serveReadIndex)
-	c.server.Handle(methodReport, peer.LaneControl, c.serveReport)
-	c.server.Handle(methodLease, peer.LaneControl, c.serveLease)
-	c.server.Handle(methodClock, peer.LaneControl, c.serveClock)
-	c.server.Handle(methodMember, peer.LaneControl, c.serveMember)
-	c.server.Handle(methodStands, peer.LaneControl, c.serveStands)
-	c.server.Handle(methodSnapOpen, peer.LaneBulk, c.serveSnapOpen)
-	c.server.Handle(methodSnapRead, peer.LaneBulk, c.serveSnapRead)
-	c.server.Handle(methodLogState, peer.LaneControl, c.serveLogState)
-	c.server.Handle(methodLogRead, peer.LaneBulk, c.serveLogRead)
-	c.endpoint = peer.NewEndpoint(c.keys, c.cfg.TLS, c.logger)
-	c.wg.Go(func() { c.endpoint.Renew(c.ctx) })
-	c.client = peer.NewClient(c.dialPeer)
-	var err error
-	if c.raftPort, err = c.endpoint.Listen("raft", c.cfg.RaftAddr, peer.Policy{Allowed: c.acceptPeer, Refused: c.refuseStranger}); err != nil {
+	server := c.net.server
+	server.Handle(methodPropose, peer.LaneBulk, c.servePropose)
+	server.Handle(methodReadIndex, peer.LaneControl, c.serveReadIndex)
+	server.Handle(methodLease, peer.LaneControl, c.serveLease)
+	server.Handle(methodMember, peer.LaneControl, c.serveMember)
+	server.Handle(methodStands, peer.LaneControl, c.serveStands)
+	server.Handle(methodReport, peer.LaneControl, c.reports.serve)
+	server.Handle(methodClock, peer.LaneControl, c.clock.serve)
+	server.Handle(methodLogState, peer.LaneControl, c.votes.serve)
+	if err := c.net.listen(); err != nil || c.net.gossipPort == nil {
 		return err
 	}
-	if c.raftAddr, err = c.advertised("raft", c.cfg.RaftAdvertise, c.raftPort); err != nil {
-		return err
-	}
-	c.raftPort.Handle(peer.KindPeer, c.server.Serve)
-	c.raftPort.Handle(peer.KindRaft, func(conn net.Conn, h peer.Header) {
-		if in := c.instance(); in != nil {
-			in.stream.Serve(conn, h)
-		}
-	})
-	if c.cfg.GossipAddr == "" {
-		return nil
-	}
-	if err := c.listenGossip(); err != nil {
-		return err
-	}
-	if c.gossipAddr, err = c.advertised("gossip", c.cfg.GossipAdvertise, c.gossipPort); err != nil {
-		return err
-	}
-	c.gossipPort.Handle(peer.KindHello, c.answerHello)
-	c.gossipPort.Handle(peer.KindGossip, c.serveGossip)
-	return nil
-}
-
-// advertised is what the others are told to dial: what is configured, with the listener's port for port 0, or what is listened on.
-func (c *Cluster) advertised(what, configured string, l *peer.Listener) (string, error) {
-	bound := l.Addr()
-	if configured == "" {
-		configured = bound.String()
-	}
-	host, port, err := net.SplitHostPort(configured)
-	if err != nil {
-		return "", fmt.Errorf("advertised %s address: %w", what, err)
-	}
-	if ip := net.ParseIP(host); !c.cfg.Single && (host == "" || ip != nil && ip.IsUnspecified()) {
-		return "", fmt.Errorf("advertised %s address %s: nobody can dial it; name the address the other nodes see", what, configured)
-	}
-	if port == "0" {
-		port = strconv.Itoa(bound.Port)
-	}
-	return net.JoinHostPort(host, port), nil
-}
-
-// acceptPeer refuses connections of other clusters, for other nodes, and from no node.
-func (c *Cluster) acceptPeer(h peer.Header) error {
-	id := c.clusterID()
-	switch {
-	case uid.ID(id).IsZero():
-		return errors.New("this node has no cluster yet")
-	case h.Cluster != uid.ID(id):
-		return fmt.Errorf("cluster %s", h.Cluster)
-	case h.To != c.cfg.NodeID:
-		return fmt.Errorf("meant for node %q", h.To)
-	case peer.CheckNodeID(h.From) != nil:
-		return fmt.Errorf("from %q", h.From)
-	}
-	return c.linkUp(h.From)
-}
-
-func (c *Cluster) linkUp(peer string) error {
-	if blocked := c.blocked.Load(); blocked != nil && (*blocked)(peer) {
-		return errors.New("link cut")
-	}
-	return nil
-}
-
-func (c *Cluster) dialPeer(ctx context.Context, node string) (net.Conn, error) {
-	return c.dialNode(ctx, node, peer.KindPeer)
-}
-
-func (c *Cluster) dialRaft(ctx context.Context, node string) (net.Conn, error) {
-	return c.dialNode(ctx, node, peer.KindRaft)
-}
-
-func (c *Cluster) dialNode(ctx context.Context, node string, kind peer.Kind) (net.Conn, error) {
-	addr := c.raftAddr
-	if node != c.cfg.NodeID {
-		p, ok := c.book.get(node)
-		if !ok || p.Raft == "" {
-			return nil, fmt.Errorf("dial node %s: its address is not known", node)
-		}
-		addr = p.Raft
-	}
-	if err := c.linkUp(node); err != nil {
-		return nil, err
-	}
-	conn, err := c.endpoint.Dial(ctx, addr, peer.Header{Kind: kind, Cluster: c.clusterID(), From: c.cfg.NodeID, To: node})
-	if err != nil {
-		return nil, fmt.Errorf("dial node %s: %w", node, err)
-	}
-	return conn, nil
-}
-
-// moved closes connections to a node that has a new address.
-func (c *Cluster) moved(id string) {
-	if c.client != nil {
-		c.client.Drop(id)
-	}
-	if in := c.instance(); in != nil {
-		in.stream.Drop(id)
-	}
-}
-
-// upkeep takes snapshots when they are due and replaces the Raft instance when an installation asks for it.
-func (c *Cluster) upkeep(ctx context.Context) {
-	tick := time.NewTicker(snapshotLook)
-	defer tick.Stop()
-	var failed atomic.Int64 // when the last snapshot did, unix seconds
-	var rest quietLog
-	for {
-		select {
-		case <-c.rebuilds:
-			c.rebuild(ctx)
-		case <-tick.C:
-			if grown, due := c.log.Grown.Load(), c.snapshotDue(); grown < due && !rest.due(grown, c.log.Between.Load(), c.log.Payload.Load(), due) || time.Now().Unix()-failed.Load() < snapshotRetry || !c.snapping.TryLock() {
-				continue
-			}
-			c.wg.Go(func() { // beside the loop: a large state takes its time, and a rebuild must not wait for it
-				defer c.snapping.Unlock()
-				if err := c.takeSnapshot(); err != nil && ctx.Err() == nil {
-					failed.Store(time.Now().Unix())
-					c.logger.Warn("snapshot", "error", err)
-				}
-			})
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-const (
-	snapshotLook    = 250 * time.Millisecond
-	snapshotTimeout = 10 * time.Minute
-	muchGrown       = 1 << 60 // bytes: a snapshot is due, whatever the interval
-	snapshotRetry   = 30      // seconds after one that failed
-)
-
-var errNoRoom = errors.New("no room for it")
-
-// TakeSnapshot takes a snapshot of this node's state now. Nothing new since the last one is no error.
-func (c *Cluster) TakeSnapshot() error {
-	c.snapping.Lock()
-	defer c.snapping.Unlock()
-	return c.takeSnapshot()
-}
-
-func (c *Cluster) takeSnapshot() error {
-	in := c.instance()
-	if in == nil {
-		return fmt.Errorf("take snapshot: %w", ErrNoLeader)
-	}
-	if m := c.snaps.Newest(); m != nil && c.cfg.SnapshotRoom != nil {
-		if room := c.cfg.SnapshotRoom(); m.Size > room { // about what another takes
-			return fmt.Errorf("take snapshot: %w: the last one has %d bytes, the disk %d beside what the log needs", errNoRoom, m.Size, max(0, room))
-		}
-	}
-	ctx, cancel := context.WithTimeout(c.ctx, snapshotTimeout)
-	defer cancel()
-	grown := c.log.Grown.Load()
-	switch err := await(ctx, in.raft.Snapshot()); {
-	case errors.Is(err, raft.ErrNothingNewToSnapshot): // the two newest are still the same
-		c.log.Between.Add(grown)
-	case err != nil:
-		return fmt.Errorf("take snapshot: %w", err)
-	default:
-		c.log.Between.Store(grown)
-	}
-	c.log.Grown.Add(-grown)
-	c.floor.Advance()
+	c.net.gossipPort.Handle(peer.KindHello, c.joiner.answerHello)
+	c.net.gossipPort.Handle(peer.KindGossip, c.gossip.serve)
 	return nil
 }
 
 // catchUp finds out when this node has applied all that was committed when it started.
 func (c *Cluster) catchUp(ctx context.Context) {
 	for ctx.Err() == nil {
-		if _, err := c.ReadIndex(ctx); err == nil && c.learnTime(ctx) {
+		if _, err := c.ReadIndex(ctx); err == nil && c.reports.learnTime(ctx) {
 			c.caughtUp.Store(true)
-			c.changed.Fire()
+			c.view.changed.Fire()
 			return
 		}
+		sleep(ctx, 20*time.Millisecond)
+	}
+}
+
+const lookEvery = time.Second
+
+// watchFiles notices when the vote, the identity or the folder of the snapshots is taken away under a running node. A vote that is written into a file
+// without a name is forgotten at the next start, so this ends the node as a failed disk does. The log looks after its own files.
+func (c *Cluster) watchFiles(ctx context.Context) {
+	tick := time.NewTicker(lookEvery)
+	defer tick.Stop()
+	for {
 		select {
-		case <-time.After(20 * time.Millisecond):
+		case <-tick.C:
 		case <-ctx.Done():
+			return
+		}
+		if err := c.replica.CheckFiles(); err != nil {
+			c.life.fatal(datadir.ExitDisk, fmt.Errorf("look at the node's files: %w", err))
+			return
 		}
 	}
 }
 
-// Call sends a request to another node, or to this one, and returns its answer. An error is a *CallError.
-func (c *Cluster) Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error) {
-	if nodeID != c.cfg.NodeID {
-		return c.client.Call(ctx, peer.LaneBulk, nodeID, method, body)
-	}
-	handler, ok := c.server.Method(method)
-	if !ok {
-		return nil, &peer.CallError{Node: nodeID, Method: method, Err: peer.ErrNoMethod}
-	}
-	if err := c.admit(ctx, method, body); err != nil {
-		return nil, &peer.CallError{Node: nodeID, Method: method, Err: err}
-	}
-	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx))
-	defer cancel()
-	b, err := handler(ctx, nodeID, body)
-	if err != nil {
-		return nil, &peer.CallError{Node: nodeID, Method: method, Started: true, Remote: true, Err: err}
-	}
-	return b, nil
-}
+// Repair starts to repair an unreadable log entry from other nodes. Reads of it fail until that is done.
+func (c *Cluster) Repair(index uint64) { c.repair.Request(index) }
 
-// Handle serves the requests of other nodes for one method. Names that begin with "cluster." are this package's.
-func (c *Cluster) Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error)) {
-	c.server.Handle(method, peer.LaneBulk, fn)
-}
+// repairNode implements repair.Node.
+type repairNode struct{ *base }
 
-// fatal ends the process. If it does not, as in tests, this node does nothing more.
-func (c *Cluster) fatal(code int, err error) {
-	c.failed.Lock()
-	first := c.failed.err == nil
-	if first {
-		c.failed.err = &datadir.ExitError{Code: code, Err: err}
+func (n repairNode) Repairing() bool   { return n.life.phase() == phaseRepairing }
+func (n repairNode) Committed() uint64 { return n.view.committed() }
+
+// others is every other node known, for a repair while Raft runs: first who was heard last. Nodes that hang, or were removed long ago, are among
+// them, and Raft does not wait until each of those has not answered.
+func (n repairNode) PeersByContact() (ids []string) {
+	heard := map[string]time.Time{}
+	for _, p := range n.replica.Peers.All() {
+		r, _ := n.view.reports.get(p.ID)
+		ids, heard[p.ID] = append(ids, p.ID), r.heard
 	}
-	c.failed.Unlock()
-	if !first {
-		return
-	}
-	c.logger.Error("this node cannot go on", "exit_code", code, "error", err)
-	c.cfg.Fatal(code, err)
-}
-
-// over tells whether this node does nothing more: it is closing, or has failed.
-func (c *Cluster) over() bool { return c.ctx.Err() != nil || c.failure() != nil }
-
-func (c *Cluster) failure() error {
-	c.failed.Lock()
-	defer c.failed.Unlock()
-	return c.failed.err
+	slices.SortStableFunc(ids, func(a, b string) int { return heard[b].Compare(heard[a]) })
+	return ids
 }

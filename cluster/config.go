@@ -3,7 +3,6 @@ package cluster
 import (
 	"encoding/json"
 	"errors"
-	"io"
 	"log/slog"
 	"os"
 	"time"
@@ -14,31 +13,6 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
 )
-
-// StateMachine is the replicated state. Apply is called from one goroutine, in index order; the rest from any.
-type StateMachine interface {
-	// Apply returns one result per command, or nil results when index was applied before. An error ends the process.
-	Apply(index, term uint64, data []byte) ([][]byte, error)
-	Applied() (index, term uint64)
-	// OwnersIndex is an index such that a node that has applied it knows every move of an emitter applied here.
-	OwnersIndex() uint64
-	// Stamp is the stamp of the last applied entry, unix nanoseconds.
-	Stamp() int64
-	Checkpoint() error
-	Restore(r io.Reader) error
-	Snapshot() (Snapshot, error)
-	// Floor is the lowest index whose entry is still needed, Horizon the lowest that is still readable; Horizon <= Floor.
-	Floor() uint64
-	Horizon() uint64
-}
-
-// Snapshot is a frozen view of the state machine.
-type Snapshot interface {
-	Index() uint64
-	Term() uint64
-	io.WriterTo
-	Close() error
-}
 
 // Timers are Raft's. The zero value means the defaults of DESIGN 4.3.
 type Timers struct {
@@ -64,7 +38,7 @@ type Config struct {
 	// takes all. Without, which only a Single node may be, nobody is let in on either port.
 	GossipKeys [][]byte
 	TLS        peer.TLS // the zero value turns TLS off
-	NodeTold            // what this node tells of itself by gossip; texts of at most 64 bytes
+	NodeInfo            // what this node tells of itself by gossip; texts of at most 64 bytes
 	Single     bool     // a cluster of one: bootstraps itself and asks nobody
 
 	Timers        Timers
@@ -120,7 +94,7 @@ func (c Config) withDefaults() Config {
 	setDuration(&c.Timers.Commit, 10*time.Millisecond)
 	setDuration(&c.LeaderWait, 3*time.Second)
 	setDuration(&c.LeaseTTL, 2*time.Second)
-	setDuration(&c.RepairPatience, silentPatience)
+	setDuration(&c.RepairPatience, 30*time.Second)
 	setDuration(&c.ScrubEvery, 24*time.Hour)
 	if c.SnapshotBytes == 0 {
 		c.SnapshotBytes = 128 << 20
@@ -149,8 +123,6 @@ func (c Config) withDefaults() Config {
 	}
 	return c
 }
-
-func (c Config) dir() datadir.Dir { return datadir.OnDisk(c.DataDir) }
 
 func setDuration(d *time.Duration, def time.Duration) {
 	if *d == 0 {

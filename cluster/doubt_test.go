@@ -7,6 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/replica"
 )
 
 // TestADoubtEndsWithTheLeadersEntriesNotWithAsMany: an old tail of a node's own is as long as the leader's log at once, and says nothing.
@@ -26,7 +28,7 @@ func TestADoubtEndsWithTheLeadersEntriesNotWithAsMany(t *testing.T) {
 	for i := last + 1; i < last+50; i++ {
 		require.NoError(t, victim.log.StoreLog(&raft.Log{Index: i, Term: e.Term, Type: raft.LogNoop}))
 	}
-	require.NoError(t, NoteDoubt(victim.dir, "its mark is lost"))
+	require.NoError(t, replica.NoteDoubt(victim.dir, "its mark is lost"))
 	if leader.c.Status().Term == e.Term { // the tail is to be of an earlier term
 		leader.stop()
 		leader.start()
@@ -45,13 +47,13 @@ func TestADoubtEndsWithTheLeadersEntriesNotWithAsMany(t *testing.T) {
 	victim.log.cut = cut
 	victim.start()
 	eventually(t, 10*time.Second, func() bool { return victim.c.Leader() != "" }, "it hears the leader")
-	require.True(t, victim.c.muzzled())
-	never(t, 4*doubtPause, func() bool { return !victim.c.muzzled() }, "its own old tail ended the doubt")
+	require.True(t, victim.c.replica.InDoubt())
+	never(t, 4*doubtPause, func() bool { return !victim.c.replica.InDoubt() }, "its own old tail ended the doubt")
 	victim.log.mu.Lock()
 	victim.log.cut = nil
 	victim.log.mu.Unlock()
 	let()
-	eventually(t, 10*time.Second, func() bool { return !victim.c.muzzled() }, "it stays in doubt")
+	eventually(t, 10*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "it stays in doubt")
 	awaitSame(t, leader, victim)
 }
 
@@ -65,9 +67,12 @@ func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 		return leader.c.Demote(within(t, 3*time.Second), learner.id, true) == nil
 	}, "it has no vote")
 	doubt := func(n *testNode) {
-		// The leader settles a doubt within half a second; one about an entry that is far off stays.
-		require.NoError(t, n.c.doubt.raise(1<<40, "a test"))
-		eventually(t, 10*time.Second, func() bool { r, _ := leader.c.table.get(n.id); return r.InDoubt }, "%s says so", n.id)
+		// A barrier that is far off keeps the node in doubt.
+		n.c.votes.mu.Lock()
+		n.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1}
+		n.c.votes.mu.Unlock()
+		require.NoError(t, n.c.replica.Doubt.Raise(0, "a test"))
+		eventually(t, 10*time.Second, func() bool { r, _ := leader.c.view.reports.get(n.id); return r.InDoubt }, "%s says so", n.id)
 	}
 	doubt(learner)
 	err := leader.c.Promote(within(t, 3*time.Second), learner.id)
@@ -78,20 +83,77 @@ func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 	err = leader.c.TransferTo(within(t, 3*time.Second), voter.id)
 	require.ErrorIs(t, err, ErrRefused)
 	require.ErrorContains(t, err, "in doubt")
-	eventually(t, 10*time.Second, func() bool { return leader.c.successor(leader.c.tenure()) == others[2].id }, "the one that is in no doubt succeeds")
-	leader.c.table.mu.Lock()
-	r := leader.c.table.byID[voter.id]
+	eventually(t, 10*time.Second, func() bool { return leader.c.view.leaderTerm().successor() == others[2].id }, "the one that is in no doubt succeeds")
+	leader.c.view.reports.mu.Lock()
+	r := leader.c.view.reports.byID[voter.id]
 	r.Self.LastIndex = 1 << 40 // whatever it has
-	leader.c.table.byID[voter.id] = r
-	leader.c.table.mu.Unlock()
-	require.Equal(t, others[2].id, leader.c.successor(leader.c.tenure()))
+	leader.c.view.reports.byID[voter.id] = r
+	leader.c.view.reports.mu.Unlock()
+	require.Equal(t, others[2].id, leader.c.view.leaderTerm().successor())
 	doubt(others[2])
-	require.Empty(t, leader.c.successor(leader.c.tenure()))
+	require.Empty(t, leader.c.view.leaderTerm().successor())
 
-	require.NoError(t, learner.c.doubt.end())
+	require.NoError(t, learner.c.replica.Doubt.End())
 	eventually(t, 10*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), learner.id) == nil }, "it may vote again")
 	for _, n := range others[1:] {
-		require.NoError(t, n.c.doubt.end())
+		require.NoError(t, n.c.replica.Doubt.End())
 	}
 	eventually(t, 10*time.Second, func() bool { return leader.c.Transfer(within(t, 3*time.Second)) == nil }, "and lead")
+}
+
+// The lost entries need not have been committed, so no leader's log may ever reach the node's own mark.
+func TestADoubtEndsWithOneBarrierHoweverFarTheLogHadReached(t *testing.T) {
+	t.Parallel()
+	nodes, leader := startCalm(t, 3)
+	leader.propose(t, "a")
+	awaitSame(t, nodes...)
+	victim, before := followerOf(nodes, leader), leader.c.Status().LastIndex
+	require.NoError(t, victim.c.replica.Doubt.Raise(1<<40, "a test"))
+	eventually(t, 20*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "the doubt does not end")
+	var e raft.Log
+	require.NoError(t, victim.log.GetLog(before+1, &e), "the doubt ended without a new entry")
+	require.Equal(t, raft.LogBarrier, e.Type)
+}
+
+func TestMayVoteNamesItsReason(t *testing.T) {
+	b := newStoreBench(t, t.TempDir())
+	b.fill(t, 1, 50, 3)
+	m, err := newMetrics(nil)
+	require.NoError(t, err)
+	logger := testLogger("n1")
+	v := &voteGuard{
+		base:   &base{cfg: Config{NodeID: "n1"}, logger: logger, metrics: m, replica: b.replica(t), life: newLifecycle(logger, nil)},
+		voters: map[string]voterReport{},
+	}
+	require.NoError(t, v.replica.Peers.Configure(raft.Configuration{Servers: []raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}}}, 1))
+	candidate := replica.Position{Index: 50, Term: 3}
+	reports := func(id string, last uint64, inDoubt bool) {
+		v.voters[id] = voterReport{logState{Started: true, Last: last, LastTerm: 3, InDoubt: inDoubt}, time.Now().Add(time.Hour)}
+	}
+	require.ErrorContains(t, v.mayVote(candidate), "joining")
+	v.life.enter(phaseRunning)
+	require.NoError(t, v.mayVote(candidate))
+
+	require.NoError(t, v.replica.Doubt.Raise(0, "a test"))
+	reports("n2", 50, false)
+	require.ErrorContains(t, v.mayVote(candidate), "n3 is not running")
+	reports("n3", 50, false)
+	require.ErrorContains(t, v.mayVote(candidate), "can elect a leader without it")
+	reports("n3", 51, true)
+	require.ErrorContains(t, v.mayVote(candidate), "n3 leads or has a better log")
+	reports("n3", 40, true)
+	require.ErrorContains(t, v.mayVote(replica.Position{Index: 60, Term: 2}), "its own log")
+	require.False(t, v.alarmed)
+	require.NoError(t, v.mayVote(candidate))
+	require.True(t, v.alarmed)
+	b.sm.state.Index = 51
+	require.ErrorContains(t, v.mayVote(candidate), "its state is ahead")
+}
+
+func TestRaftNeverStartsOnADamagedLogOrAClosedNode(t *testing.T) {
+	life := newLifecycle(testLogger("n1"), nil)
+	require.True(t, life.enter(phaseRepairing))
+	require.Panics(t, func() { life.enter(phaseRunning) })
+	require.Equal(t, phaseRepairing, life.close())
+	require.False(t, life.enter(phaseRunning))
 }

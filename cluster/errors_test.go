@@ -7,9 +7,9 @@ import (
 	"syscall"
 	"testing"
 
-	"penstock/cluster/datadir"
-
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
 )
 
 // A disk that dies while a node starts is told by the exit code of a disk fault, whoever met it: supervisors act on that code.

@@ -15,6 +15,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/gossip"
+	"penstock/cluster/replica"
 )
 
 func (n *testNode) health(of string) Health {
@@ -34,7 +35,7 @@ func TestGossipShowsWhoIsThereAndSuspectsTheDead(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	for i, n := range nodes {
-		n.cfg.NodeTold = NodeTold{Version: "v9", Zone: string(rune('a' + i)), FeatureMin: 1, FeatureMax: 3}
+		n.cfg.NodeInfo = NodeInfo{Version: "v9", Zone: string(rune('a' + i)), FeatureMin: 1, FeatureMax: 3}
 	}
 	startAll(nodes)
 	awaitLeader(t, nodes...)
@@ -43,7 +44,7 @@ func TestGossipShowsWhoIsThereAndSuspectsTheDead(t *testing.T) {
 			eventually(t, 20*time.Second, func() bool { return n.health(of.id) == HealthAlive }, "%s sees %s alive", n.id, of.id)
 		}
 	}
-	eventually(t, 20*time.Second, func() bool { return nodes[0].c.Members()[1].NodeTold == nodes[1].cfg.NodeTold }, "what it tells of itself")
+	eventually(t, 20*time.Second, func() bool { return nodes[0].c.Members()[1].NodeInfo == nodes[1].cfg.NodeInfo }, "what it tells of itself")
 
 	// A node that was given one seed, and is no member, is shown to all of them through gossip.
 	n4 := newTestNode(t, "n4")
@@ -54,7 +55,7 @@ func TestGossipShowsWhoIsThereAndSuspectsTheDead(t *testing.T) {
 			out := n.c.Outsiders()
 			return len(out) == 1 && out[0].ID == "n4" && !out[0].Was && out[0].Health == HealthAlive
 		}, "%s knows n4", n.id)
-		eventually(t, 20*time.Second, func() bool { p, ok := n.c.book.get("n4"); return ok && p.Raft == n4.c.RaftAddr() }, "first hand")
+		eventually(t, 20*time.Second, func() bool { p, ok := n.c.replica.Peers.Get("n4"); return ok && p.Raft == n4.c.RaftAddr() }, "first hand")
 	}
 	nodes[2].stop() // it says goodbye
 	eventually(t, 20*time.Second, func() bool { return nodes[0].health("n3") == HealthLeft }, "left, %s", nodes[0].health("n3"))
@@ -88,7 +89,7 @@ func TestB41SameIDUnderANewAddressIsTakenAndAnIDTwiceIsNot(t *testing.T) {
 	twin.cfg.Seeds = []string{leader.cfg.GossipAddr}
 	twin.start()
 	twin.requireFatal(15*time.Second, datadir.ExitForeign)
-	require.ErrorContains(t, twin.c.failure(), "under a new id")
+	require.ErrorContains(t, twin.c.life.failure(), "under a new id")
 	eventually(t, 10*time.Second, func() bool {
 		return slices.ContainsFunc(nodes, func(n *testNode) bool { return n.refused("conflict") > 0 })
 	}, "the conflict is counted")
@@ -112,7 +113,7 @@ func TestACopyOfADirectoryIsRefusedWhileItsOwnerRuns(t *testing.T) {
 	eventually(t, 10*time.Second, func() bool { return nodes[1].c.Leader() != "" }, "the owner is back")
 	twin.start()
 	twin.requireFatal(15*time.Second, datadir.ExitInUse)
-	require.ErrorContains(t, twin.c.failure(), "copy of this directory")
+	require.ErrorContains(t, twin.c.life.failure(), "copy of this directory")
 	commit(t, "y", nodes...)
 	awaitSame(t, nodes...)
 }
@@ -138,7 +139,7 @@ func endsAndNotItsOwner(t *testing.T, nodes []*testNode, owner *testNode) {
 	copyDir(t, owner.dir, twin.dir)
 	twin.log, twin.sm = &memLog{entries: slices.Clone(owner.log.entries)}, &toySM{}
 	owner.start()
-	known := func() peerInfo { p, _ := nodes[0].c.book.get(owner.id); return p }
+	known := func() replica.Peer { p, _ := nodes[0].c.replica.Peers.Get(owner.id); return p }
 	eventually(t, 10*time.Second, func() bool { return known().Incarnation == 2 }, "the owner is back")
 	identity, err := os.ReadFile(filepath.Join(owner.dir, "identity"))
 	require.NoError(t, err)
@@ -150,11 +151,11 @@ func endsAndNotItsOwner(t *testing.T, nodes []*testNode, owner *testNode) {
 	}
 	for range 40 { // rounds in which it would be told
 		select {
-		case owner.c.gossipWake <- struct{}{}:
+		case owner.c.gossip.news <- struct{}{}:
 		default:
 		}
 		time.Sleep(25 * time.Millisecond)
-		require.NoError(t, owner.c.failure())
+		require.NoError(t, owner.c.life.failure())
 	}
 	require.Equal(t, owner.c.RaftAddr(), known().Raft, "the others find it where it is")
 	commit(t, "after "+owner.id, nodes...)
@@ -168,7 +169,7 @@ func TestAStartWaitsForAnAnswerFromWhereTheOthersHaveIt(t *testing.T) {
 	startAll(nodes)
 	commit(t, "x", nodes...)
 	moved := nodes[1]
-	eventually(t, 10*time.Second, func() bool { p, _ := nodes[0].c.book.get(moved.id); return p.Incarnation == 1 && p.Member }, "it is known")
+	eventually(t, 10*time.Second, func() bool { p, _ := nodes[0].c.replica.Peers.Get(moved.id); return p.Incarnation == 1 && p.Member }, "it is known")
 	moved.stop()
 	before := moved.cfg.GossipAddr
 	ln, err := net.Listen("tcp", before)
@@ -215,9 +216,9 @@ func TestGossipKeysSealThePortAndAreRotated(t *testing.T) {
 
 func TestRemovalIsTheWordOfAMajorityOfTheNewestMembers(t *testing.T) {
 	t.Parallel()
-	ours := &hello{Self: peerInfo{ID: "n3"}, Members: []string{"n1", "n2", "n3"}, ConfigIndex: 5}
+	ours := &hello{Self: replica.Peer{ID: "n3"}, Members: []string{"n1", "n2", "n3"}, ConfigIndex: 5}
 	says := func(id string, index uint64, members ...string) helloAnswer {
-		return helloAnswer{hello: &hello{Self: peerInfo{ID: id}, Members: members, Voters: members, ConfigIndex: index}}
+		return helloAnswer{hello: &hello{Self: replica.Peer{ID: id}, Members: members, Voters: members, ConfigIndex: index}}
 	}
 	removed := func(answers ...helloAnswer) bool { _, ok := removedAt(ours, answers); return ok }
 	require.False(t, removed())

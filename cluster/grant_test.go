@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"penstock/cluster/peer"
-
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/peer"
 )
 
 // Whoever is refused where the request is carried out is refused wherever it came in, and nothing was done.

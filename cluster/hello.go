@@ -19,6 +19,7 @@ import (
 
 	"penstock/cluster/gossip"
 	"penstock/cluster/peer"
+	"penstock/cluster/replica"
 	"penstock/cluster/uid"
 )
 
@@ -29,22 +30,22 @@ const (
 
 // hello is what two nodes tell each other on the gossip port, the same in both directions: a length (u32, little-endian), then JSON.
 type hello struct {
-	Self        peerInfo `json:"self"`
-	ClusterName string   `json:"cluster_name"`
-	ClusterID   uid.ID   `json:"cluster_id"`
-	HasState    bool     `json:"has_state"`
-	SeedsHash   uint64   `json:"seeds_hash"`
+	Self        replica.Peer `json:"self"`
+	ClusterName string       `json:"cluster_name"`
+	ClusterID   uid.ID       `json:"cluster_id"`
+	HasState    bool         `json:"has_state"`
+	SeedsHash   uint64       `json:"seeds_hash"`
 	// Seeds are told until the node has a cluster.
 	Seeds []string `json:"seeds,omitempty"`
 	// Voters are those of the newest configuration the node holds, as of ConfigIndex.
 	Voters      []string `json:"voters,omitempty"`
 	ConfigIndex uint64   `json:"config_index,omitempty"`
 	// Members are all of that configuration, with or without a vote.
-	Members []string   `json:"members,omitempty"`
-	Peers   []peerInfo `json:"peers,omitempty"` // without their directory ids
+	Members []string       `json:"members,omitempty"`
+	Peers   []replica.Peer `json:"peers,omitempty"` // without their directory ids
 	// You is what the answering node knows of the asking one, from before it heard it, and Unlike why the asking one cannot be that node.
-	You    *peerInfo `json:"you,omitempty"`
-	Unlike string    `json:"unlike,omitempty"`
+	You    *replica.Peer `json:"you,omitempty"`
+	Unlike string        `json:"unlike,omitempty"`
 	// Boot is of the process: whoever answers with another one under our id is somebody else.
 	Boot uid.ID `json:"boot"`
 	// Supersedes are the clusters that were recovered as this one.
@@ -102,20 +103,19 @@ func decodeHello(b []byte) (*hello, error) {
 }
 
 // ourHello describes this node as of now.
-func (c *Cluster) ourHello() *hello {
-	c.idMu.Lock()
-	defer c.idMu.Unlock()
-	conf, index := c.book.configuration()
+func (j *joiner) ourHello() *hello {
+	id := j.replica.Identity.Get()
+	conf, index := j.replica.Peers.Configuration()
 	h := &hello{
-		Self:        c.selfLocked(),
-		ClusterName: c.cfg.Name, ClusterID: c.id.ClusterID, HasState: !c.id.ClusterID.IsZero(),
-		SeedsHash: seedsHash(c.cfg.Seeds), ConfigIndex: index, Boot: c.boot, Supersedes: c.id.Supersedes,
+		Self:        j.net.self(),
+		ClusterName: j.cfg.Name, ClusterID: id.ClusterID, HasState: !id.ClusterID.IsZero(),
+		SeedsHash: seedsHash(j.cfg.Seeds), ConfigIndex: index, Boot: j.boot, Supersedes: id.Supersedes,
 	}
 	if !h.HasState {
-		h.Seeds = c.cfg.Seeds
+		h.Seeds = j.cfg.Seeds
 	}
-	for _, p := range c.book.all() {
-		h.Peers = append(h.Peers, p.told())
+	for _, p := range j.replica.Peers.All() {
+		h.Peers = append(h.Peers, p.Public())
 	}
 	for _, s := range conf.Servers {
 		h.Members = append(h.Members, string(s.ID))
@@ -126,49 +126,42 @@ func (c *Cluster) ourHello() *hello {
 	return h
 }
 
-func (c *Cluster) selfLocked() peerInfo {
-	return peerInfo{
-		ID: c.cfg.NodeID, Directory: c.id.Directory, Incarnation: c.id.Incarnation,
-		Raft: c.raftAddr, Gossip: c.gossipAddr, HTTP: c.cfg.HTTPAdvertise,
-	}
-}
-
 // answerHello serves one hello. A node that is not who it says is told so, and not remembered.
-func (c *Cluster) answerHello(conn net.Conn, h peer.Header) {
+func (j *joiner) answerHello(conn net.Conn, h peer.Header) {
 	conn.SetDeadline(time.Now().Add(helloTimeout))
-	asked, err := readHello(conn, c.keys)
+	asked, err := readHello(conn, j.net.keys)
 	if err != nil {
-		c.logger.Debug("hello not understood", "remote", conn.RemoteAddr().String(), "error", err)
+		j.logger.Debug("hello not understood", "remote", conn.RemoteAddr().String(), "error", err)
 		return
 	}
 	if asked.Self.ID != h.From {
-		c.logger.Debug("hello not taken", "remote", conn.RemoteAddr().String(), "from", h.From, "says", asked.Self.ID)
+		j.logger.Debug("hello not taken", "remote", conn.RemoteAddr().String(), "from", h.From, "says", asked.Self.ID)
 		return
 	}
-	ours := c.ourHello()
-	if known, ok := c.book.get(asked.Self.ID); ok && known.Member {
-		told := known.told()
-		ours.You, ours.Unlike = &told, known.unlike(asked.Self)
+	ours := j.ourHello()
+	if known, ok := j.replica.Peers.Get(asked.Self.ID); ok && known.Member {
+		told := known.Public()
+		ours.You, ours.Unlike = &told, known.Mismatch(asked.Self)
 	}
-	if err := writeHello(conn, ours, c.keys); err != nil {
+	if err := writeHello(conn, ours, j.net.keys); err != nil {
 		return
 	}
-	if asked.Self.ID == c.cfg.NodeID && asked.Boot != c.boot {
-		c.refuse("conflict", asked.Self.ID, "another process goes by the id of this node: hello from "+conn.RemoteAddr().String())
+	if asked.Self.ID == j.cfg.NodeID && asked.Boot != j.boot {
+		j.net.refuse("conflict", asked.Self.ID, "another process goes by the id of this node: hello from "+conn.RemoteAddr().String())
 		return
 	}
-	if asked.ClusterName == c.cfg.Name && (asked.ClusterID.IsZero() || ours.ClusterID.IsZero() || asked.ClusterID == ours.ClusterID) {
-		c.heard(asked)
+	if asked.ClusterName == j.cfg.Name && (asked.ClusterID.IsZero() || ours.ClusterID.IsZero() || asked.ClusterID == ours.ClusterID) {
+		j.learnFrom(asked)
 	}
 }
 
-// heard takes what another node said of itself and of others. The error says that it is not who it says it is.
-func (c *Cluster) heard(h *hello) error {
-	if err := c.book.learn(h.Self); err != nil {
-		return c.refuse("conflict", h.Self.ID, "a node is not who it says it is: "+err.Error())
+// learnFrom takes what another node said of itself and of others. The error says that it is not who it says it is.
+func (j *joiner) learnFrom(h *hello) error {
+	if err := j.replica.Peers.UpdateFirstHand(h.Self); err != nil {
+		return j.net.refuse("conflict", h.Self.ID, "a node is not who it says it is: "+err.Error())
 	}
 	for _, p := range h.Peers {
-		c.book.hear(p)
+		j.replica.Peers.UpdateSecondHand(p)
 	}
 	return nil
 }
@@ -184,19 +177,19 @@ type helloAnswer struct {
 
 // askAll says hello to every seed, to every node known and to those that gossip shows, and gives the answers. Names are resolved at each dial. A node
 // that has not appeared yet also asks where the others have it: it may run there, and this be a copy of it.
-func (c *Cluster) askAll(ctx context.Context) []helloAnswer {
-	addrs := slices.Clone(c.cfg.Seeds)
-	for _, p := range c.book.all() {
+func (j *joiner) askAll(ctx context.Context) []helloAnswer {
+	addrs := slices.Clone(j.cfg.Seeds)
+	for _, p := range j.replica.Peers.All() {
 		if p.Gossip != "" {
 			addrs = append(addrs, p.Gossip)
 		}
-		if p.elsewhere != "" {
-			addrs = append(addrs, p.elsewhere)
+		if p.Elsewhere != "" {
+			addrs = append(addrs, p.Elsewhere)
 		}
 	}
-	addrs = append(addrs, c.gossipHints()...)
-	answers := c.askEach(ctx, addrs)
-	if c.hasAppeared() {
+	addrs = append(addrs, j.gossip.hints()...)
+	answers := j.askEach(ctx, addrs)
+	if j.claimed {
 		return answers
 	}
 	var known []string
@@ -205,29 +198,29 @@ func (c *Cluster) askAll(ctx context.Context) []helloAnswer {
 			known = append(known, a.You.Gossip)
 		}
 	}
-	return append(answers, c.askEach(ctx, known)...)
+	return append(answers, j.askEach(ctx, known)...)
 }
 
 // askEach asks all addresses at once and gives the answers in their order.
-func (c *Cluster) askEach(ctx context.Context, addrs []string) []helloAnswer {
+func (j *joiner) askEach(ctx context.Context, addrs []string) []helloAnswer {
 	addrs = slices.Compact(slices.Sorted(slices.Values(addrs)))
 	answers := make([]helloAnswer, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
 		wg.Go(func() {
-			answers[i] = c.ask(ctx, addr)
+			answers[i] = j.ask(ctx, addr)
 		})
 	}
 	wg.Wait()
 	return answers
 }
 
-func (c *Cluster) ask(ctx context.Context, addr string) (a helloAnswer) {
+func (j *joiner) ask(ctx context.Context, addr string) (a helloAnswer) {
 	a.addr = addr
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
 	var conn net.Conn
-	if conn, a.err = c.endpoint.Dial(ctx, addr, peer.Header{Kind: peer.KindHello, From: c.cfg.NodeID}); a.err != nil {
+	if conn, a.err = j.net.endpoint.Dial(ctx, addr, peer.Header{Kind: peer.KindHello, From: j.cfg.NodeID}); a.err != nil {
 		a.mute = errors.Is(a.err, peer.ErrSilent)
 		return a
 	}
@@ -237,10 +230,10 @@ func (c *Cluster) ask(ctx context.Context, addr string) (a helloAnswer) {
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
 	conn.SetDeadline(time.Now().Add(helloTimeout))
-	if a.err = writeHello(conn, c.ourHello(), c.keys); a.err != nil {
+	if a.err = writeHello(conn, j.ourHello(), j.net.keys); a.err != nil {
 		return a
 	}
-	if a.hello, a.err = readHello(conn, c.keys); a.err == nil {
+	if a.hello, a.err = readHello(conn, j.net.keys); a.err == nil {
 		a.err = peer.CheckName(conn, a.Self.ID)
 	}
 	return a

@@ -17,6 +17,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
+	"penstock/cluster/replica"
 	"penstock/cluster/snapshot"
 )
 
@@ -42,13 +43,21 @@ func (b *storeBench) reopen(t require.TestingT) {
 	b.store = s
 }
 
-// cluster is enough of one for the checks at start.
-func (b *storeBench) cluster(t *testing.T) *Cluster {
-	bk, err := openBook(datadir.OnDisk(b.dir), "n1", true, nil, nil)
+// replica returns the parts that the checks at startup use.
+func (b *storeBench) replica(t *testing.T) *replica.Replica {
+	bk, err := replica.OpenPeers(datadir.OnDisk(b.dir), "n1", true, nil, nil)
 	require.NoError(t, err)
-	d, err := openDoubt(datadir.OnDisk(b.dir))
+	d, err := replica.OpenDoubt(datadir.OnDisk(b.dir))
 	require.NoError(t, err)
-	return &Cluster{log: hraft.NewLogStore(b.log), repairLog: b.log, sm: b.sm, snaps: b.store, book: bk, doubt: d, logger: slog.New(slog.DiscardHandler)}
+	return &replica.Replica{
+		Config: replica.Config{Logger: slog.New(slog.DiscardHandler)},
+		Log:    hraft.NewLogStore(b.log), WAL: b.log, State: b.sm, Snapshots: b.store, Peers: bk, Doubt: d,
+	}
+}
+
+func check(r *replica.Replica) error {
+	_, err := r.Check()
+	return err
 }
 
 func (b *storeBench) fill(t require.TestingT, from, to, term uint64) {
@@ -61,10 +70,9 @@ var oneServer = raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n
 
 // local takes a snapshot of the state machine as Raft does.
 func (b *storeBench) local(t require.TestingT, index uint64) error {
-	s, err := b.sm.Snapshot()
+	f, err := (&replica.Replica{State: b.sm}).Freeze(b.store.Generation(), nil)
 	require.NoError(t, err)
-	f := &fsmSnapshot{s: s, gen: b.store.Generation()}
-	sink, err := b.store.Create(1, index, s.Term(), oneServer, 1, nil)
+	sink, err := b.store.Create(1, index, b.sm.state.Term, oneServer, 1, nil)
 	require.NoError(t, err)
 	if err := f.Persist(sink); err != nil {
 		sink.Cancel()
@@ -248,9 +256,8 @@ func TestLocalSnapshotNeverGoesBackwards(t *testing.T) {
 	require.ErrorIs(t, b.local(t, 10), snapshot.ErrBackwards)
 	// One that was begun before an installation came.
 	b.sm.state.Index = 20
-	s, err := b.sm.Snapshot()
+	f, err := (&replica.Replica{State: b.sm}).Freeze(b.store.Generation(), nil)
 	require.NoError(t, err)
-	f := &fsmSnapshot{s: s, gen: b.store.Generation()}
 	sink, err := b.store.Create(1, 20, 1, oneServer, 1, nil)
 	require.NoError(t, err)
 	_, err = b.receive(t, 60, 2, 70, 2)
@@ -288,7 +295,7 @@ func TestSnapshotIDsDoNotRepeatAfterARestart(t *testing.T) {
 	sink, err := b.receive(t, 24, 1, 40, 1)
 	require.NoError(t, err)
 	require.NotEqual(t, own, sink.ID())
-	require.NoError(t, b.cluster(t).openCheck())
+	require.NoError(t, check(b.replica(t)))
 	require.Len(t, b.store.All(), 1)
 	b.fill(t, 25, 100, 1)
 	_, catching, err := b.store.CatchingUp()
@@ -326,7 +333,7 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 	complete := func(t *testing.T, b *storeBench) {
 		t.Helper()
 		b.reopen(t)
-		require.NoError(t, b.cluster(t).openCheck())
+		require.NoError(t, check(b.replica(t)))
 		base, term := b.log.Base()
 		require.Equal(t, []uint64{label, 2}, []uint64{base, term})
 		applied, _ := b.sm.Applied()
@@ -340,7 +347,7 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 		require.Error(t, err, "and sends nothing on")
 		b.fill(t, label+1, state, 2)
 		b.reopen(t)
-		require.NoError(t, b.cluster(t).openCheck())
+		require.NoError(t, check(b.replica(t)))
 		require.Nil(t, b.store.Pending())
 		list, err = b.store.List()
 		require.NoError(t, err)
@@ -353,7 +360,7 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 		_, err = sink.Write(stateBytes(state, 2))
 		require.NoError(t, err)
 		b.reopen(t)
-		require.NoError(t, b.cluster(t).openCheck())
+		require.NoError(t, check(b.replica(t)))
 		applied, _ := b.sm.Applied()
 		require.Equal(t, uint64(10), applied)
 		entries, err := os.ReadDir(b.store.Dir.Path)
@@ -364,7 +371,7 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 		b := begin(t)
 		require.NoError(t, snapshot.MarkerFile(datadir.OnDisk(b.dir)).Save(&snapshot.Marker{Phase: snapshot.PhaseInstalling, ID: "none", LabelIndex: label, LabelTerm: 2}))
 		b.reopen(t)
-		require.NoError(t, b.cluster(t).openCheck())
+		require.NoError(t, check(b.replica(t)))
 		require.Nil(t, b.store.Pending())
 		last, _ := b.log.LastIndex()
 		require.Equal(t, uint64(10), last)
@@ -396,7 +403,7 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 		_, err := b.receive(t, label, 2, state, 2)
 		require.NoError(t, err)
 		b.reopen(t)
-		require.NoError(t, b.cluster(t).openCheck())
+		require.NoError(t, check(b.replica(t)))
 		applied, _ := b.sm.Applied()
 		require.Equal(t, uint64(60), applied)
 		require.Equal(t, uint64(60), b.store.Pending().Until)
@@ -414,29 +421,29 @@ func TestLostEndOfTheLogIsADoubtAndDamageWithNobodyElse(t *testing.T) {
 			require.NoError(t, b.local(t, 40))
 			b.log.entries = b.log.entries[:30]
 			b.sm.state = state
-			c := b.cluster(t)
-			c.cfg.Single = true
-			err := c.openCheck()
+			c := b.replica(t)
+			c.Single = true
+			err := check(c)
 			require.ErrorIs(t, err, datadir.ErrDamaged)
 			require.Equal(t, datadir.ExitDamage, datadir.ExitCodeOf(err, 0))
-			require.False(t, c.muzzled())
+			require.False(t, c.InDoubt())
 
-			c = b.cluster(t)
-			require.NoError(t, c.openCheck())
-			require.True(t, c.muzzled())
+			c = b.replica(t)
+			require.NoError(t, check(c))
+			require.True(t, c.InDoubt())
 			list, err := b.store.List()
 			require.NoError(t, err)
 			require.Equal(t, uint64(30), list[0].Index, "Raft goes on where the log ends")
 			b.reopen(t)
-			c = b.cluster(t)
-			require.True(t, c.muzzled(), "durable")
+			c = b.replica(t)
+			require.True(t, c.InDoubt(), "durable")
 			b.log.entries = b.log.entries[:20] // and again
-			require.NoError(t, c.openCheck())
+			require.NoError(t, check(c))
 			list, err = b.store.List()
 			require.NoError(t, err)
 			require.Equal(t, uint64(20), list[0].Index)
 			b.fill(t, 21, 40, 1)
-			require.NoError(t, c.openCheck())
+			require.NoError(t, check(c))
 			list, err = b.store.List()
 			require.NoError(t, err)
 			require.Equal(t, uint64(40), list[0].Index)
@@ -458,7 +465,7 @@ func TestDamagedSnapshotIsSetAsideAndTheOtherServes(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, raw, 0o600))
 	b.sm.state = toyState{}
 	b.reopen(t)
-	require.NoError(t, b.cluster(t).openCheck())
+	require.NoError(t, check(b.replica(t)))
 	applied, _ := b.sm.Applied()
 	require.Equal(t, uint64(10), applied)
 	_, err = os.Stat(path + ".damaged")
@@ -470,8 +477,8 @@ func TestStatePastALogWithoutSnapshotsMakesOne(t *testing.T) {
 	require.NoError(t, b.log.Reset(30, 1))
 	b.fill(t, 31, 50, 1)
 	b.sm.state = toyState{Index: 40, Term: 1}
-	c := b.cluster(t)
-	require.NoError(t, c.book.configure(oneServer, 1))
-	require.NoError(t, c.openCheck())
+	c := b.replica(t)
+	require.NoError(t, c.Peers.Configure(oneServer, 1))
+	require.NoError(t, check(c))
 	require.Equal(t, uint64(40), b.store.Newest().StateIndex)
 }

@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
 	"penstock/internal/broadcast"
-
-	"github.com/hashicorp/raft"
 )
 
 const (
@@ -56,18 +56,38 @@ func (in *raftInstance) learner(id string) bool {
 	})
 }
 
+// stop ends the instance. The connections go before the wait: Raft's goroutines may sit in an RPC.
+//
+// A local snapshot that is being written ends with an error: a large one would hold the wait.
+func (in *raftInstance) stop() error {
+	in.abort.Store(true)
+	in.raft.DeregisterObserver(in.obs)
+	future := in.raft.Shutdown()
+	in.trans.Close()
+	done := make(chan error, 1)
+	go func() { done <- future.Error() }()
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(shutdownWait):
+		return fmt.Errorf("raft did not stop within %s", shutdownWait)
+	}
+}
+
 // transportNode implements hraft.Node for one instance.
 type transportNode struct {
 	c  *Cluster
 	in *raftInstance
 }
 
-func (n transportNode) MayStand() bool             { return n.c.mayStand() }
+func (n transportNode) MayStand() bool { return n.c.votes.mayStand() }
+
 func (n transportNode) IsLearner(peer string) bool { return n.in.learner(peer) }
-func (n transportNode) Filter(rpc raft.RPC) bool   { return n.c.gate(rpc) }
+
+func (n transportNode) Filter(rpc raft.RPC) bool { return n.c.filterRPC(rpc) }
 
 func (n transportNode) Leads(peer string, term uint64) bool {
-	return n.in.leads(term) && n.c.book.configured(peer)
+	return n.in.leads(term) && n.c.replica.Peers.Configured(peer)
 }
 
 func (n transportNode) SendingSnapshot(peer string) {
@@ -88,14 +108,14 @@ func (c *Cluster) raftConfig() *raft.Config {
 }
 
 func (c *Cluster) newInstance() (*raftInstance, error) {
-	in := &raftInstance{stream: hraft.NewStreamLayer(c.cfg.NodeID, c.dialRaft), events: make(chan raft.Observation, 64)}
-	log := &hraft.LazyLog{LogStore: c.log, Leads: in.leading, Over: c.over}
+	in := &raftInstance{stream: hraft.NewStreamLayer(c.cfg.NodeID, c.net.dialRaft), events: make(chan raft.Observation, 64)}
+	log := &hraft.LazyLog{LogStore: c.replica.Log, Leads: in.leading, Over: c.life.over}
 	in.trans = hraft.NewTransport(hraft.TransportConfig{
-		Stream: in.stream, MaxBytes: c.cfg.AppendBytes, Node: transportNode{c, in}, Log: c.log, Logger: c.raftLogger,
+		Stream: in.stream, MaxBytes: c.cfg.AppendBytes, Node: transportNode{c, in}, Log: c.replica.Log, Logger: c.raftLogger,
 	})
-	index, term := c.snaps.Start()
-	c.log.StandIn = raft.Log{Index: index, Term: term, Type: raft.LogNoop}
-	c.log.Grown.Store(c.log.SizeFrom(index + 1))
+	index, term := c.replica.Snapshots.Start()
+	c.replica.Log.StandIn = raft.Log{Index: index, Term: term, Type: raft.LogNoop}
+	c.replica.Log.Grown.Store(c.replica.Log.SizeFrom(index + 1))
 	r, err := c.newRaft(in, log)
 	if err != nil {
 		return nil, fmt.Errorf("start raft: %w", err)
@@ -115,78 +135,72 @@ func (c *Cluster) newInstance() (*raftInstance, error) {
 
 // newRaft makes the library's part of an instance. It may not return: see lazyLog.GetLog.
 func (c *Cluster) newRaft(in *raftInstance, log raft.LogStore) (r *raft.Raft, err error) {
-	c.log.Scan.Store(true) // NewRaft reads all entries after the snapshot
+	c.replica.Log.Scan.Store(true) // NewRaft reads all entries after the snapshot
 	defer func() {
-		c.log.Scan.Store(false)
+		c.replica.Log.Scan.Store(false)
 		if r == nil {
 			in.trans.Close()
 		}
 	}()
-	return raft.NewRaft(c.raftConfig(), &fsmAdapter{c: c, abort: &in.abort}, log, c.stable, c.snaps, in.trans)
+	return raft.NewRaft(c.raftConfig(), &fsmAdapter{c: c, abort: &in.abort}, log, c.replica.Stable, c.replica.Snapshots, in.trans)
 }
-
-// stop ends the instance. The connections go before the wait: Raft's goroutines may sit in an RPC.
-//
-// A local snapshot that is being written ends with an error: a large one would hold the wait.
-func (in *raftInstance) stop() error {
-	in.abort.Store(true)
-	in.raft.DeregisterObserver(in.obs)
-	future := in.raft.Shutdown()
-	in.trans.Close()
-	done := make(chan error, 1)
-	go func() { done <- future.Error() }()
-	select {
-	case err := <-done:
-		return err
-	case <-time.After(shutdownWait):
-		return fmt.Errorf("raft did not stop within %s", shutdownWait)
-	}
-}
-
-func (c *Cluster) instance() *raftInstance { return c.current.Load() }
 
 // startRaft runs the first instance.
 func (c *Cluster) startRaft() error {
+	if !c.life.enter(phaseRunning) {
+		return nil
+	}
 	in, err := c.newInstance()
 	if err != nil {
 		return &datadir.ExitError{Code: datadir.ExitCodeOf(err, datadir.ExitDisk), Err: err}
 	}
-	c.current.Store(in)
-	c.wg.Go(func() { c.watch(in) })
-	c.changed.Fire()
+	c.instances.Add(1)
+	c.view.current.Store(in)
+	c.life.wg.Go(func() { c.watch(in) })
+	c.view.changed.Fire()
+	return nil
+}
+
+// stopRaft stops the current instance, if there is one.
+func (c *Cluster) stopRaft() error {
+	in := c.view.current.Swap(nil)
+	if in == nil {
+		return nil
+	}
+	if err := in.stop(); err != nil {
+		return err
+	}
+	c.instances.Add(-1)
 	return nil
 }
 
 // askRebuild stops every answer of the present instance and has it replaced.
 func (c *Cluster) askRebuild() {
-	c.stale.Store(true)
+	c.life.enter(phaseRebuilding)
 	broadcast.Poke(c.rebuilds)
 }
 
-// rebuild replaces the instance after an installation that found a last index at or above its label: Raft's copy of the last index is
-// then above the end of the log, and every append would fail for ever (hashicorp/raft#697).
-func (c *Cluster) rebuild(ctx context.Context) {
-	old := c.instance()
-	if old == nil {
-		return
-	}
-	select { // let the answer to the installation go out
-	case <-time.After(rebuildGrace):
-	case <-ctx.Done():
-		return
-	}
-	c.logger.Info("raft starts anew over the installed snapshot")
-	c.current.Store(nil)
-	if err := c.stopInstance(old); err != nil {
-		c.fatal(datadir.ExitCodeOf(err, datadir.ExitFailed), fmt.Errorf("rebuild raft: %w", err))
-		return
-	}
-	if ctx.Err() != nil {
-		return
-	}
-	c.stale.Store(false)
-	if err := c.startRaft(); err != nil {
-		c.fatal(datadir.ExitCodeOf(err, datadir.ExitDisk), err)
+// rebuildLoop replaces the instance after a snapshot was installed over a longer log. Raft's cached last index
+// is then beyond the end of the log, and every append would fail forever (hashicorp/raft#697).
+func (c *Cluster) rebuildLoop(ctx context.Context) {
+	for {
+		select {
+		case <-c.rebuilds:
+		case <-ctx.Done():
+			return
+		}
+		// Let the answer to the installation go out. It can even arrive before startRaft has stored the instance.
+		for sleep(ctx, rebuildGrace) && c.view.instance() == nil {
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		c.logger.Info("raft starts anew over the installed snapshot")
+		if err := c.stopRaft(); err != nil {
+			c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitFailed), fmt.Errorf("rebuild raft: %w", err))
+		} else if err := c.startRaft(); err != nil {
+			c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitDisk), err)
+		}
 	}
 }
 

@@ -10,12 +10,13 @@ import (
 	"testing"
 	"time"
 
-	"penstock/cluster/datadir"
-	"penstock/cluster/snapshot"
-	"penstock/cluster/uid"
-
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/replica"
+	"penstock/cluster/snapshot"
+	"penstock/cluster/uid"
 )
 
 func within(t *testing.T, d time.Duration) context.Context {
@@ -60,12 +61,12 @@ func TestOutsideIsWhoTheNewestMembersLeaveOut(t *testing.T) {
 	answer := func(index uint64, members ...string) helloAnswer {
 		return helloAnswer{hello: &hello{ClusterID: uid.ID{1}, ConfigIndex: index, Members: members}}
 	}
-	fresh := &hello{Self: peerInfo{ID: "n4"}}
-	require.False(t, outside(fresh, nil))
-	require.False(t, outside(fresh, []helloAnswer{{err: errPast}, {hello: &hello{}}}), "nobody has a cluster")
-	require.False(t, outside(fresh, []helloAnswer{answer(1, "n1", "n4")}))
-	require.True(t, outside(fresh, []helloAnswer{answer(1, "n1", "n2"), {err: errPast}}))
-	require.False(t, outside(fresh, []helloAnswer{answer(9, "n1", "n4"), answer(1, "n1")}), "the older list does not count")
+	fresh := &hello{Self: replica.Peer{ID: "n4"}}
+	require.False(t, notMember(fresh, nil))
+	require.False(t, notMember(fresh, []helloAnswer{{err: errPast}, {hello: &hello{}}}), "nobody has a cluster")
+	require.False(t, notMember(fresh, []helloAnswer{answer(1, "n1", "n4")}))
+	require.True(t, notMember(fresh, []helloAnswer{answer(1, "n1", "n2"), {err: errPast}}))
+	require.False(t, notMember(fresh, []helloAnswer{answer(9, "n1", "n4"), answer(1, "n1")}), "the older list does not count")
 }
 
 // Show 5 of the first issue: a fourth node joins while entries are pending and older log is gone, leads, takes snapshots; a fifth joins
@@ -109,7 +110,7 @@ func TestJoinedNodeGetsEveryNeededEntryAndPassesItOn(t *testing.T) {
 	awaitSame(t, n4, n5, leader)
 	require.Equal(t, 1, n5.log.resets, "exactly one installation")
 	requireSameLog(t, n4.log, n5.log, 35)
-	eventually(t, 5*time.Second, func() bool { return n4.c.floor.Pinned() == 0 }, "the transfer lets the floor go")
+	eventually(t, 5*time.Second, func() bool { return n4.c.replica.Floor.Pinned() == 0 }, "the transfer lets the floor go")
 
 	// A joined node starts again from its base, its snapshot and its log.
 	n5.stop()
@@ -222,7 +223,7 @@ func TestRaftIsStartedAnewByOneAlone(t *testing.T) {
 	if victim == leader {
 		victim = nodes[1]
 	}
-	old := victim.c.instance()
+	old := victim.c.view.instance()
 	held := make(chan struct{})
 	let := sync.OnceFunc(func() { close(held) })
 	t.Cleanup(let)
@@ -230,24 +231,24 @@ func TestRaftIsStartedAnewByOneAlone(t *testing.T) {
 	victim.log.stall = held
 	victim.log.mu.Unlock()
 	leader.propose(t, "held")
-	eventually(t, 5*time.Second, func() bool { return victim.c.log.Writing.Load() != 0 }, "its Raft is in StoreLogs, and cannot stop")
+	eventually(t, 5*time.Second, func() bool { return victim.c.replica.Log.Writing.Load() != 0 }, "its Raft is in StoreLogs, and cannot stop")
 	victim.c.askRebuild()
-	eventually(t, 5*time.Second, func() bool { return victim.c.instance() == nil }, "the old instance goes")
+	eventually(t, 5*time.Second, func() bool { return victim.c.view.instance() == nil }, "the old instance goes")
 	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		select {
-		case victim.c.gossipWake <- struct{}{}:
+		case victim.c.gossip.news <- struct{}{}:
 		default:
 		}
-		require.Nil(t, victim.c.instance(), "another instance while the old one runs: %p", old)
+		require.Nil(t, victim.c.view.instance(), "another instance while the old one runs: %p", old)
 	}
 	victim.log.mu.Lock()
 	victim.log.stall = nil
 	victim.log.mu.Unlock()
 	let()
-	eventually(t, 20*time.Second, func() bool { return victim.c.instance() != nil }, "Raft starts anew")
+	eventually(t, 20*time.Second, func() bool { return victim.c.view.instance() != nil }, "Raft starts anew")
 	leader.propose(t, "on it goes")
 	awaitSame(t, leader, victim)
-	require.False(t, victim.c.muzzled())
+	require.False(t, victim.c.replica.InDoubt())
 	require.Equal(t, raft.Shutdown, old.raft.State())
 }
 
@@ -263,15 +264,15 @@ func TestALogThatEndsInAnEarlierTermThanPeersKnowIsInDoubt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := newStoreBench(t, t.TempDir())
 			b.fill(t, 1, 50, 3)
-			c := b.cluster(t)
-			c.remembered.add("n2", 10, 1)
-			c.remembered.add("n3", known.index, known.term)
-			c.ailing.Store(true)
+			c := &joiner{base: &base{replica: b.replica(t), life: newLifecycle(testLogger("n1"), nil)}}
+			c.remembered.Add("n2", replica.Position{Index: 10, Term: 1})
+			c.remembered.Add("n3", replica.Position{Index: known.index, Term: known.term})
+			c.life.enter(phaseRepairing)
 			require.NoError(t, c.compareEnd())
-			require.False(t, c.muzzled(), "when it is repaired")
-			c.ailing.Store(false)
+			require.False(t, c.replica.InDoubt(), "when it is repaired")
+			c.life.enter(phaseJoining)
 			require.NoError(t, c.compareEnd())
-			require.Equal(t, known.doubt, c.muzzled())
+			require.Equal(t, known.doubt, c.replica.InDoubt())
 		})
 	}
 }
@@ -299,12 +300,12 @@ func TestALogOfBeforeTheLastCleanStopIsInDoubtThoughNobodyElseKnowsIt(t *testing
 	n3.log.entries, n3.sm = older, &toySM{}
 	n1.start()
 	n3.start()
-	eventually(t, 10*time.Second, func() bool { return n3.c.muzzled() }, "it does not notice")
+	eventually(t, 10*time.Second, func() bool { return n3.c.replica.InDoubt() }, "it does not notice")
 	never(t, 3*time.Second, func() bool { return leaderOf(n1, n3) != nil }, "a majority without what was acknowledged has a leader")
 	n2.start()
 	awaitSame(t, n2, n1, n3)
 	require.Equal(t, want, n3.sm.commands()[:len(want)])
-	eventually(t, 10*time.Second, func() bool { return !n3.c.muzzled() }, "it stays in doubt")
+	eventually(t, 10*time.Second, func() bool { return !n3.c.replica.InDoubt() }, "it stays in doubt")
 }
 
 func TestWhatANodeNotedOfItsOwnLogCountsByTermThenIndex(t *testing.T) {
@@ -318,18 +319,18 @@ func TestWhatANodeNotedOfItsOwnLogCountsByTermThenIndex(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := newStoreBench(t, t.TempDir())
 			b.fill(t, 1, 50, 3)
-			before := b.cluster(t)
-			before.book.reached(noted.index, noted.term)
-			before.book.reached(1, 1) // what a log says that lost its end
-			require.NoError(t, before.book.close())
+			before := b.replica(t)
+			before.Peers.NoteOwnEnd(replica.Position{Index: noted.index, Term: noted.term})
+			before.Peers.NoteOwnEnd(replica.Position{Index: 1, Term: 1}) // what a log says that lost its end
+			require.NoError(t, before.Peers.Close())
 
-			c := b.cluster(t)
+			c := &joiner{base: &base{replica: b.replica(t), life: newLifecycle(testLogger("n1"), nil)}}
 			require.NoError(t, c.compareEnd())
-			require.Equal(t, noted.lost, c.muzzled())
+			require.Equal(t, noted.lost, c.replica.InDoubt())
 
-			one := b.cluster(t)
-			one.cfg.Single = true
-			if err := one.compareEnd(); noted.lost {
+			one := b.replica(t)
+			one.Single = true
+			if err := one.CompareEnd(replica.RememberedEnd{}); noted.lost {
 				require.Equal(t, datadir.ExitDamage, datadir.ExitCodeOf(err, 0), "nobody else has it")
 			} else {
 				require.NoError(t, err)

@@ -30,10 +30,10 @@ func TestHeartbeatOfAHigherTermNeverStampsAnEntry(t *testing.T) {
 	n.start()
 	for round := range 10 {
 		awaitLeader(t, n)
-		in := n.c.instance()
+		in := n.c.view.instance()
 		term := in.raft.CurrentTerm()
 		stream := hraft.NewStreamLayer("n2", func(ctx context.Context, node string) (net.Conn, error) {
-			return n.c.endpoint.Dial(ctx, n.c.raftAddr, peer.Header{Kind: peer.KindRaft, Cluster: n.c.clusterID(), From: "n2", To: "n1"})
+			return n.c.net.endpoint.Dial(ctx, n.c.net.raftAddr, peer.Header{Kind: peer.KindRaft, Cluster: n.c.replica.ClusterID(), From: "n2", To: "n1"})
 		})
 		fake := raft.NewNetworkTransport(stream, 1, 10*time.Second, io.Discard)
 		var resp raft.AppendEntriesResponse
@@ -133,14 +133,14 @@ func (n *testNode) isolate(cut bool, nodes ...*testNode) {
 			f = all
 		}
 		if !cut {
-			m.c.blocked.Store(nil)
+			m.c.net.blocked.Store(nil)
 			continue
 		}
-		m.c.blocked.Store(&f)
+		m.c.net.blocked.Store(&f)
 		for _, other := range nodes {
 			if other != m && (m == n || other == n) {
-				m.c.moved(other.id)
-				m.c.raftPort.Drop(other.id)
+				m.c.net.moved(other.id)
+				m.c.net.raftPort.Drop(other.id)
 			}
 		}
 	}
@@ -269,7 +269,7 @@ func TestLeaderLostAfterTheSendIsUnknown(t *testing.T) {
 		out <- err
 	}()
 	time.Sleep(100 * time.Millisecond)
-	leader.c.raftPort.Close() // its connections break, as with a kill
+	leader.c.net.raftPort.Close() // its connections break, as with a kill
 	err := <-out
 	var pe *ProposeError
 	require.ErrorAs(t, err, &pe)
@@ -403,12 +403,12 @@ func TestOwnersWaitAFullLeaseAfterAnElection(t *testing.T) {
 func TestANewLeaderWaitsForTheVotersBeforeItJudgesAChange(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
-	now := leader.c.tenure()
-	next := &tenure{term: now.term + 1, since: time.Now(), raft: now.raft, trans: now.trans}
+	now := leader.c.view.leaderTerm()
+	next := &leaderTerm{base: now.base, term: now.term + 1, since: time.Now(), raft: now.raft, trans: now.trans}
 	remove := memberChange{Op: opRemove, ID: followerOf(nodes, leader).id, Force: true}
-	require.ErrorIs(t, leader.c.allowed(next, remove), ErrNoLeader, "it is asked again")
+	require.ErrorIs(t, next.allowed(remove), ErrNoLeader, "it is asked again")
 	next.since = time.Now().Add(-reachableAfter)
-	require.ErrorIs(t, leader.c.allowed(next, remove), ErrRefused, "by now they are dead")
+	require.ErrorIs(t, next.allowed(remove), ErrRefused, "by now they are dead")
 }
 
 func TestMembersChangeOneByOne(t *testing.T) {

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"penstock/cluster/gossip"
 	"penstock/cluster/peer"
-
-	"github.com/stretchr/testify/require"
 )
 
 var otherKeyOfNodes = bytes.Repeat([]byte{7}, 32)
@@ -23,7 +23,7 @@ func TestConnectionForAnotherNodeOrClusterIsRefused(t *testing.T) {
 	n.cfg.Single = true
 	n.start()
 	awaitLeader(t, n)
-	good := peer.Header{Kind: peer.KindPeer, Cluster: n.c.clusterID(), From: "n2", To: "n1"}
+	good := peer.Header{Kind: peer.KindPeer, Cluster: n.c.replica.ClusterID(), From: "n2", To: "n1"}
 	for name, change := range map[string]func(*peer.Header){
 		"": func(*peer.Header) {}, "another node": func(h *peer.Header) { h.To = "n3" },
 		"another cluster": func(h *peer.Header) { h.Cluster = fixedID(9) }, "no name": func(h *peer.Header) { h.From = "" },
@@ -31,7 +31,7 @@ func TestConnectionForAnotherNodeOrClusterIsRefused(t *testing.T) {
 		h := good
 		change(&h)
 		c := peer.NewClient(func(ctx context.Context, _ string) (net.Conn, error) {
-			return n.c.endpoint.Dial(ctx, n.c.raftAddr, h)
+			return n.c.net.endpoint.Dial(ctx, n.c.net.raftAddr, h)
 		})
 		_, err := c.Call(within(t, 3*time.Second), peer.LaneControl, "n1", methodClock, nil)
 		if name == "" {
@@ -59,8 +59,8 @@ func TestKeysChangeUnderLoad(t *testing.T) {
 	term := leader.c.Status().Term
 	oldKey, err := gossip.NewKeyring([][]byte{testKey})
 	require.NoError(t, err)
-	old, err := peer.NewEndpoint(oldKey, peer.TLS{}, leader.c.logger).Dial(ctx, leader.c.raftAddr,
-		peer.Header{Kind: peer.KindPeer, Cluster: leader.c.clusterID(), From: "old", To: leader.id})
+	old, err := peer.NewEndpoint(oldKey, peer.TLS{}, leader.c.logger).Dial(ctx, leader.c.net.raftAddr,
+		peer.Header{Kind: peer.KindPeer, Cluster: leader.c.replica.ClusterID(), From: "old", To: leader.id})
 	require.NoError(t, err)
 	defer old.Close()
 	for _, step := range [][][]byte{{testKey, otherKeyOfNodes}, {otherKeyOfNodes, testKey}, {otherKeyOfNodes}} {

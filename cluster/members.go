@@ -27,11 +27,11 @@ type Member struct {
 	PayloadComplete bool
 	Extra           json.RawMessage
 	Health          Health
-	NodeTold
+	NodeInfo
 }
 
 // NodeTold is what a node tells of itself by gossip; all of it is empty until it was heard.
-type NodeTold struct {
+type NodeInfo struct {
 	Version string
 	Zone    string
 	// FeatureMin and FeatureMax are the feature levels it can run at.
@@ -40,8 +40,8 @@ type NodeTold struct {
 
 // Members gives the members in the order of the configuration.
 func (c *Cluster) Members() []Member {
-	in := c.instance()
-	conf, _ := c.book.configuration()
+	in := c.view.instance()
+	conf, _ := c.replica.Peers.Configuration()
 	if in != nil {
 		conf = in.raft.GetConfiguration().Configuration()
 	}
@@ -50,24 +50,22 @@ func (c *Cluster) Members() []Member {
 	out := make([]Member, 0, len(conf.Servers))
 	for _, s := range conf.Servers {
 		m := Member{ID: string(s.ID), Suffrage: suffrage(s.Suffrage), Leader: string(s.ID) == leader, LastContact: -1}
-		info, known := c.book.get(m.ID)
+		info, known := c.replica.Peers.Get(m.ID)
 		if m.ID == c.cfg.NodeID {
-			c.idMu.Lock()
-			info, known = c.selfLocked(), true
-			c.idMu.Unlock()
+			info, known = c.net.self(), true
 		}
 		if known {
 			m.RaftAddr, m.GossipAddr, m.HTTPAddr, m.Incarnation, m.LastIndex = info.Raft, info.Gossip, info.HTTP, info.Incarnation, info.LastIndex
 		}
-		if r, ok := c.table.get(m.ID); ok {
+		if r, ok := c.view.reports.get(m.ID); ok {
 			m.LastContact = now.Sub(r.heard)
 			m.LastIndex, m.Applied, m.Incarnation = r.Self.LastIndex, r.Applied, r.Self.Incarnation
 			m.PayloadComplete, m.Extra = r.PayloadComplete, r.Extra
 			m.Reachable = m.LastContact < reachableAfter+reportPause
 		}
 		m.Reachable = m.Reachable || m.ID == c.cfg.NodeID
-		g, gossiped := c.gossiped(m.ID)
-		m.NodeTold = told(g)
+		g, gossiped := c.gossip.node(m.ID)
+		m.NodeInfo = told(g)
 		m.Health = healthOf(m.Reachable, m.LastContact >= 0, g.State, gossiped)
 		out = append(out, m)
 	}
@@ -111,7 +109,7 @@ type Outsider struct {
 	// Was: it was a member once.
 	Was    bool
 	Health Health
-	NodeTold
+	NodeInfo
 }
 
 // Outsiders gives the nodes that gossip shows and Raft's configuration does not hold, by id.
@@ -121,7 +119,7 @@ func (c *Cluster) Outsiders() []Outsider {
 		members[m.ID] = true
 	}
 	var out []Outsider
-	g := c.gossip.Load()
+	g := c.gossip.running.Load()
 	if g == nil {
 		return nil
 	}
@@ -129,8 +127,8 @@ func (c *Cluster) Outsiders() []Outsider {
 		if members[n.ID] {
 			continue
 		}
-		p, _ := c.book.get(n.ID)
-		o := Outsider{ID: n.ID, RaftAddr: n.Raft, HTTPAddr: n.HTTP, Was: p.Member, Health: HealthAlive, NodeTold: told(n)}
+		p, _ := c.replica.Peers.Get(n.ID)
+		o := Outsider{ID: n.ID, RaftAddr: n.Raft, HTTPAddr: n.HTTP, Was: p.Member, Health: HealthAlive, NodeInfo: told(n)}
 		if n.State != gossip.Alive {
 			o.Health = Health(n.State)
 		}
@@ -139,8 +137,8 @@ func (c *Cluster) Outsiders() []Outsider {
 	return out
 }
 
-func told(n gossip.Node) NodeTold {
-	return NodeTold{Version: n.Version, Zone: n.Zone, FeatureMin: n.FeatureMin, FeatureMax: n.FeatureMax}
+func told(n gossip.Node) NodeInfo {
+	return NodeInfo{Version: n.Version, Zone: n.Zone, FeatureMin: n.FeatureMin, FeatureMax: n.FeatureMax}
 }
 
 func suffrage(s raft.ServerSuffrage) string {

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"penstock/cluster/peer"
-
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/peer"
 )
 
 const (
@@ -76,11 +76,11 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 	ctx, cancel := context.WithTimeout(ctx, min(memberTimeout, peer.TimeLeft(ctx)))
 	defer cancel()
 	for {
-		changed := c.changed.Wait()
+		changed := c.view.changed.Wait()
 		leader := c.Leader()
 		switch {
-		case leader == c.cfg.NodeID && c.admit(ctx, methodMember, nil) != nil:
-			return c.admit(ctx, methodMember, nil)
+		case leader == c.cfg.NodeID && c.net.admit(ctx, methodMember, nil) != nil:
+			return c.net.admit(ctx, methodMember, nil)
 		case leader == c.cfg.NodeID && m.fromVoter() && m.ID == leader:
 			if err := c.stepAside(ctx, m); err != nil {
 				return err
@@ -94,7 +94,7 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 			if err != nil {
 				return fmt.Errorf("encode member change: %w", err)
 			}
-			b, err := c.client.Call(ctx, peer.LaneControl, leader, methodMember, body)
+			b, err := c.net.client.Call(ctx, peer.LaneControl, leader, methodMember, body)
 			if err == nil {
 				err = decodeChange(b)
 			}
@@ -107,7 +107,7 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 		case <-time.After(50 * time.Millisecond):
 		case <-ctx.Done():
 			return fmt.Errorf("%s %s: %w", m.Op, m.ID, ctx.Err())
-		case <-c.ctx.Done():
+		case <-c.life.ctx.Done():
 			return ErrClosed
 		}
 	}
@@ -125,8 +125,8 @@ func mayBeMade(err error) bool {
 
 // stepAside hands leadership over before this node, the leader, loses its vote: what would refuse the change refuses it before that.
 func (c *Cluster) stepAside(ctx context.Context, m memberChange) error {
-	if t := c.tenure(); t != nil && t.isReady() {
-		if err := c.allowed(t, m); errors.Is(err, ErrNoLeader) {
+	if t := c.view.readyTerm(); t != nil {
+		if err := t.allowed(m); errors.Is(err, ErrNoLeader) {
 			return nil // too early to tell: change asks again
 		} else if err != nil {
 			return err
@@ -179,24 +179,24 @@ func decodeChange(b []byte) error {
 // changeHere carries a change out on this node, the leader. A second one meanwhile is refused, not queued: whoever asked for it did not
 // know of the first.
 func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
-	t := c.tenure()
-	if t == nil || !t.isReady() {
+	t := c.view.readyTerm()
+	if t == nil {
 		return ErrNoLeader
 	}
 	if !c.changing.TryLock() {
 		return fmt.Errorf("%w: another change of the members is under way", ErrRefused)
 	}
 	defer c.changing.Unlock()
-	_, prev := c.book.configuration()
+	_, prev := c.replica.Peers.Configuration()
 	if m.Op == opTransfer {
 		if m.ID == c.cfg.NodeID {
 			return nil
 		}
 		if m.ID == "" {
-			m.ID = c.successor(t)
+			m.ID = t.successor()
 		}
 	}
-	if err := c.allowed(t, m); err != nil {
+	if err := t.allowed(m); err != nil {
 		return err
 	}
 	deadline, _ := ctx.Deadline()
@@ -219,13 +219,13 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 	}
 	err := await(ctx, f)
 	if m.Op == opTransfer {
-		c.begin(func() { c.guardTransfer(t) })
+		c.life.spawn(func() { t.guardTransfer() })
 	}
 	if err != nil {
 		return changeError(m, err)
 	}
 	c.logger.Info("members changed", "change", string(m.Op), "peer", m.ID, "forced", m.Force)
-	c.changed.Fire()
+	c.view.changed.Fire()
 	return nil
 }
 

@@ -4,16 +4,16 @@ import (
 	"fmt"
 	"time"
 
-	"penstock/cluster/peer"
-
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/peer"
 )
 
 // promoteMaxLag is how many entries a node may be behind the leader when it becomes a voter, or is to lead.
 const promoteMaxLag = 1024
 
 // allowed refuses what Raft would do and should not.
-func (c *Cluster) allowed(t *tenure, m memberChange) error {
+func (t *leaderTerm) allowed(m memberChange) error {
 	servers := t.raft.GetConfiguration().Configuration().Servers
 	var found *raft.Server
 	for _, s := range servers {
@@ -23,41 +23,41 @@ func (c *Cluster) allowed(t *tenure, m memberChange) error {
 	}
 	switch {
 	case m.Op == opNonvoter:
-		return c.joinable(m.ID, found)
+		return t.joinable(m.ID, found)
 	case m.Op == opTransfer && m.ID == "":
 		return fmt.Errorf("%w: there is no other live voter to lead", ErrRefused)
 	case found == nil:
 		return fmt.Errorf("%w: %s is not a member", ErrRefused, m.ID)
 	case m.Op == opTransfer:
-		return c.mayLead(t, *found)
+		return t.mayLead(*found)
 	case m.Op == opPromote && found.Suffrage == raft.Voter:
 		return fmt.Errorf("%w: %s is a voter already", ErrRefused, m.ID)
 	case m.Op == opDemote && found.Suffrage != raft.Voter:
 		return fmt.Errorf("%w: %s has no vote", ErrRefused, m.ID)
 	case m.Op == opPromote:
-		if err := c.upToDate(t, m.ID); err != nil {
+		if err := t.upToDate(m.ID); err != nil {
 			return err
 		}
 	}
-	return c.keepsQuorum(t, servers, m)
+	return t.keepsQuorum(servers, m)
 }
 
-func (c *Cluster) joinable(id string, found *raft.Server) error {
+func (t *leaderTerm) joinable(id string, found *raft.Server) error {
 	if err := peer.CheckNodeID(id); err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	if found != nil {
 		return fmt.Errorf("%w: %s is a member already", ErrRefused, id)
 	}
-	if p, ok := c.book.get(id); !ok || p.Raft == "" {
+	if p, ok := t.replica.Peers.Get(id); !ok || p.Raft == "" {
 		return fmt.Errorf("%w: node %s has not said hello yet; start it with this cluster's seeds", ErrRefused, id)
 	}
 	return nil
 }
 
 // upToDate tells whether a node may have a vote: it would give it, holds every entry that may be needed, and is not far behind.
-func (c *Cluster) upToDate(t *tenure, id string) error {
-	r, ok := c.table.get(id)
+func (t *leaderTerm) upToDate(id string) error {
+	r, ok := t.view.reports.get(id)
 	switch {
 	case !ok || time.Since(r.heard) > reportFresh:
 		return fmt.Errorf("%w: no report from node %s in the last seconds", ErrRefused, id)
@@ -76,32 +76,32 @@ func inDoubt(id string) error {
 	return fmt.Errorf("%w: node %s is in doubt: it neither votes nor leads until it has caught up", ErrRefused, id)
 }
 
-func (c *Cluster) mayLead(t *tenure, s raft.Server) error {
+func (t *leaderTerm) mayLead(s raft.Server) error {
 	if s.Suffrage != raft.Voter {
 		return fmt.Errorf("%w: %s has no vote", ErrRefused, s.ID)
 	}
-	if !c.inContact(t, string(s.ID)) {
+	if !t.inContact(string(s.ID)) {
 		return fmt.Errorf("%w: this leader has no contact with %s", ErrRefused, s.ID)
 	}
-	r, reported := c.table.get(string(s.ID))
+	r, reported := t.view.reports.get(string(s.ID))
 	if reported && r.InDoubt {
 		return inDoubt(string(s.ID))
 	}
 	if !reported || r.heard.Before(t.since) && time.Since(r.heard) > reportFresh {
 		return nil // this leader is too new for a report to it; the library hands over to none that is behind
 	}
-	return c.upToDate(t, string(s.ID))
+	return t.upToDate(string(s.ID))
 }
 
 // successor is the live voter that has most of the log; "" when there is none. The library would pick one that is dead.
-func (c *Cluster) successor(t *tenure) string {
+func (t *leaderTerm) successor() string {
 	best, most := "", uint64(0)
 	for _, s := range t.raft.GetConfiguration().Configuration().Servers {
 		id := string(s.ID)
-		if id == c.cfg.NodeID || c.mayLead(t, s) != nil {
+		if id == t.cfg.NodeID || t.mayLead(s) != nil {
 			continue
 		}
-		if r, _ := c.table.get(id); best == "" || r.Self.LastIndex > most {
+		if r, _ := t.view.reports.get(id); best == "" || r.Self.LastIndex > most {
 			best, most = id, r.Self.LastIndex
 		}
 	}
@@ -116,15 +116,24 @@ func (t tally) quorum() int { return t.voters/2 + 1 }
 // spare is how many of the live voters may die before nothing can be committed.
 func (t tally) spare() int { return t.live - t.quorum() }
 
+func (t *tally) count(votes, live bool) {
+	if votes {
+		t.voters++
+		if live {
+			t.live++
+		}
+	}
+}
+
 // keepsQuorum refuses a change after which nothing could be committed, that change first of all; and, unless it is forced, one that
 // takes away the last voter that could be spared, or leaves one disk with the only copy.
 // A leader that has not heard from every voter yet, for it is new, cannot tell who is live, and is asked again.
-func (c *Cluster) keepsQuorum(t *tenure, servers []raft.Server, m memberChange) error {
+func (t *leaderTerm) keepsQuorum(servers []raft.Server, m memberChange) error {
 	var before, after tally
 	for _, s := range servers {
 		votes, changed := s.Suffrage == raft.Voter, string(s.ID) == m.ID
-		before.count(votes, c.inContact(t, string(s.ID)))
-		after.count(votes && !changed || changed && m.Op == opPromote, c.inContact(t, string(s.ID)))
+		before.count(votes, t.inContact(string(s.ID)))
+		after.count(votes && !changed || changed && m.Op == opPromote, t.inContact(string(s.ID)))
 	}
 	if after.voters != before.voters && before.live < before.voters && time.Since(t.since) < reachableAfter {
 		return fmt.Errorf("%w that has heard from every voter yet", ErrNoLeader)
@@ -166,16 +175,7 @@ func spares(id string, before, after tally, force bool) error {
 	return nil
 }
 
-func (t *tally) count(votes, live bool) {
-	if votes {
-		t.voters++
-		if live {
-			t.live++
-		}
-	}
-}
-
 // inContact tells whether a node has lately accepted something from this leader.
-func (c *Cluster) inContact(t *tenure, id string) bool {
-	return id == c.cfg.NodeID || time.Since(t.trans.Contacts.At(id, t.term)) < reachableAfter
+func (t *leaderTerm) inContact(id string) bool {
+	return id == t.cfg.NodeID || time.Since(t.trans.Contacts.At(id, t.term)) < reachableAfter
 }

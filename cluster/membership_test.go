@@ -2,16 +2,15 @@ package cluster
 
 import (
 	"context"
-	"log/slog"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"penstock/cluster/datadir"
-	"penstock/cluster/peer"
-
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/peer"
 )
 
 // A node that loses its vote or its membership may go on sending until its lease is out; until then nobody else gets its emitters, and
@@ -126,7 +125,7 @@ func TestAChangeThatOutlivesItsLeaderIsNotSaidToBeRefused(t *testing.T) {
 	asked, gone := others[0], others[1]
 	eventually(t, 10*time.Second, func() bool { return asked.c.Leader() == leader.id }, "it knows the leader")
 	came, deposed := make(chan struct{}), make(chan struct{})
-	leader.c.server.Handle(methodMember, peer.LaneControl, func(context.Context, string, []byte) ([]byte, error) {
+	leader.c.net.server.Handle(methodMember, peer.LaneControl, func(context.Context, string, []byte) ([]byte, error) {
 		close(came)
 		<-deposed
 		return encodeChange(changeError(memberChange{Op: opRemove, ID: gone.id}, raft.ErrLeadershipLost)), nil
@@ -150,19 +149,19 @@ func TestANewLeaderHandsOverAlthoughItsReportsAreOld(t *testing.T) {
 	nodes, leader := startCalm(t, 3)
 	for _, n := range nodes {
 		eventually(t, 10*time.Second, func() bool {
-			_, reported := leader.c.table.get(n.id)
+			_, reported := leader.c.view.reports.get(n.id)
 			return reported && (n == leader || contact(leader, n.id))
 		}, "it hears %s", n.id)
 	}
-	tn := leader.c.tenure()
+	tn := leader.c.view.leaderTerm()
 	successor := func(heard, since time.Time) string {
-		c := &Cluster{cfg: leader.c.cfg} // with a table that no report reaches
+		c := &base{cfg: leader.c.cfg, view: &view{}} // with a table that no report reaches
 		for _, n := range nodes {
-			r, _ := leader.c.table.get(n.id)
+			r, _ := leader.c.view.reports.get(n.id)
 			r.heard = heard
-			c.table.put(r)
+			c.view.reports.put(r)
 		}
-		return c.successor(&tenure{term: tn.term, raft: tn.raft, trans: tn.trans, ctx: tn.ctx, since: since})
+		return (&leaderTerm{base: c, term: tn.term, raft: tn.raft, trans: tn.trans, ctx: tn.ctx, since: since}).successor()
 	}
 	now := time.Now()
 	require.NotEmpty(t, successor(now, now.Add(-time.Minute)))
@@ -174,17 +173,17 @@ func TestANewLeaderHandsOverAlthoughItsReportsAreOld(t *testing.T) {
 // waits for the goroutines there are (found by the race detector).
 func TestNothingBeginsBesideAClose(t *testing.T) {
 	for range 200 {
-		c := &Cluster{cfg: Config{NodeID: "n1"}, lease: newOwnerLease(time.Now), logger: slog.New(slog.DiscardHandler)}
-		c.ctx, c.cancel = context.WithCancel(t.Context())
+		life := newLifecycle(testLogger("n1"), nil)
 		var running atomic.Int32
 		asked := make(chan struct{})
 		go func() {
 			defer close(asked)
 			for range 3 {
-				c.begin(func() { running.Add(1); defer running.Add(-1); <-c.ctx.Done() })
+				life.spawn(func() { running.Add(1); defer running.Add(-1); <-life.ctx.Done() })
 			}
 		}()
-		require.NoError(t, c.Close())
+		life.close()
+		life.wg.Wait()
 		require.Zero(t, running.Load(), "Close waited for all")
 		<-asked
 		require.Zero(t, running.Load(), "and nothing began after it")
@@ -199,8 +198,8 @@ func calm(nodes []*testNode) {
 }
 
 func contact(leader *testNode, id string) bool {
-	tenure := leader.c.tenure()
-	return tenure != nil && leader.c.inContact(tenure, id)
+	leaderTerm := leader.c.view.leaderTerm()
+	return leaderTerm != nil && leaderTerm.inContact(id)
 }
 
 // commit commits a command through whoever leads, also when that changes meanwhile.

@@ -11,7 +11,7 @@ type metrics struct {
 	clockDeviation, timeOffset, pinned          prometheus.Gauge
 	leaderChanges                               prometheus.Counter
 	inDoubt, damagedEntries                     prometheus.Gauge
-	mended, doubtElections, damagedSnapshots    prometheus.Counter
+	repaired, doubtElections, damagedSnapshots  prometheus.Counter
 	proposals, installs, refused                *prometheus.CounterVec
 	gossipNodes                                 *prometheus.GaugeVec
 	all                                         []prometheus.Collector
@@ -52,7 +52,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		m.all = append(m.all, n)
 		return n
 	}
-	m.mended = counter("repaired_entries_total", "Lost log entries restored from another node.")
+	m.repaired = counter("repaired_entries_total", "Lost log entries restored from another node.")
 	m.doubtElections = counter("doubt_elections_total", "Elections in which nodes in doubt took part, because the other voters were no majority. The longest log won.")
 	m.damagedSnapshots = counter("damaged_snapshots_total", "Damaged snapshots, renamed and kept.")
 	m.all = append(m.all, m.leaderChanges, m.proposals, m.installs, m.refused, m.gossipNodes)
@@ -98,20 +98,19 @@ func (m *metrics) observe(leads bool, term uint64) {
 	m.termGauge.Set(float64(term))
 }
 
-func (m *metrics) progress(c *Cluster) {
-	if in := c.instance(); in != nil {
-		m.commit.Set(float64(min(in.raft.CommitIndex(), c.log.Durable())))
+func (m *metrics) progress(c *base) {
+	if in := c.view.instance(); in != nil {
+		m.commit.Set(float64(min(in.raft.CommitIndex(), c.replica.Log.Durable())))
 	}
-	applied, _ := c.sm.Applied()
+	applied, _ := c.replica.State.Applied()
 	m.applied.Set(float64(applied))
-	m.floor.Set(float64(c.sm.Floor()))
-	m.pinned.Set(float64(c.floor.Pinned()))
-	m.damagedEntries.Set(float64(c.lostEntries()))
+	m.floor.Set(float64(c.replica.State.Floor()))
+	m.pinned.Set(float64(c.replica.Floor.Pinned()))
+	m.damagedEntries.Set(float64(c.replica.LostEntries()))
 	m.inDoubt.Set(0)
-	if c.muzzled() {
+	if c.replica.InDoubt() {
 		m.inDoubt.Set(1)
 	}
-	c.countGossip()
 }
 
 func (m *metrics) proposal(err *ProposeError) {

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"penstock/cluster/peer"
-
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/peer"
 )
 
 // Outcome is what is known about a proposal that did not end well.

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"testing"
 
-	"penstock/cluster/peer"
-
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"penstock/cluster/peer"
 )
 
 // The table of notes on Raft as a log, section 4: what may be told to a client after each result of Apply.

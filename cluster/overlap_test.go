@@ -154,28 +154,28 @@ func cutBetweenWriteAndFsync(t *testing.T) bool {
 	<-h.begun
 	durable := leader.wal.Durable()
 	eventually(t, 5*time.Second, func() bool {
-		require.LessOrEqual(t, follower.c.instance().raft.CommitIndex(), durable, "no follower hears of it")
-		return leader.c.instance().raft.CommitIndex() > durable || leader.c.log.Silent()
+		require.LessOrEqual(t, follower.c.view.instance().raft.CommitIndex(), durable, "no follower hears of it")
+		return leader.c.view.instance().raft.CommitIndex() > durable || leader.c.replica.Log.Silent()
 	}, "the follower gets the entry while the leader's fsync runs, and Raft on the leader counts both copies")
-	if leader.c.instance().raft.CommitIndex() <= durable {
+	if leader.c.view.instance().raft.CommitIndex() <= durable {
 		leader.cut(h)
 		<-answer
 		follower.stop()
 		return false
 	}
 	require.Equal(t, durable, leader.c.Status().CommitIndex)
-	require.LessOrEqual(t, leader.c.committed(), durable)
-	own, err := leader.c.ownReport()
+	require.LessOrEqual(t, leader.c.view.committed(), durable)
+	own, err := leader.c.reports.own()
 	require.NoError(t, err)
 	require.Equal(t, durable, own.Self.LastIndex, "nobody may remember more of it than it will have after a power cut")
 	for range 20 {
-		require.LessOrEqual(t, follower.c.instance().raft.CommitIndex(), durable)
+		require.LessOrEqual(t, follower.c.view.instance().raft.CommitIndex(), durable)
 		time.Sleep(5 * time.Millisecond) // longer than Raft's own interval to tell the commit index
 	}
 	require.Equal(t, before, leader.sm.commands())
 	require.Equal(t, before, follower.sm.commands())
 	require.Empty(t, answer)
-	eventually(t, 10*time.Second, leader.c.log.Silent, "a leader whose fsync hangs falls silent, also in the background")
+	eventually(t, 10*time.Second, leader.c.replica.Log.Silent, "a leader whose fsync hangs falls silent, also in the background")
 
 	leader.cut(h)
 	require.Error(t, <-answer)
@@ -189,7 +189,7 @@ func cutBetweenWriteAndFsync(t *testing.T) bool {
 	want := append(before, "another")
 	require.Equal(t, want, follower.sm.commands())
 	for _, n := range nodes {
-		require.False(t, n.c.muzzled(), "%s: a lost unsynced end is no doubt", n.id)
+		require.False(t, n.c.replica.InDoubt(), "%s: a lost unsynced end is no doubt", n.id)
 		require.True(t, n == leader || len(n.fatals) == 0, "%s", n.id)
 	}
 	return true
@@ -216,12 +216,12 @@ func TestCommitIndexOfFollowersNeverPassesTheLeadersDisk(t *testing.T) {
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	var ahead atomic.Int64 // looks that found Raft on the leader ahead of its disk: without them this shows nothing
-	raftOfLeader := leader.c.instance().raft
+	raftOfLeader := leader.c.view.instance().raft
 	for _, n := range nodes {
 		if n == leader {
 			continue
 		}
-		in := n.c.instance()
+		in := n.c.view.instance()
 		wg.Go(func() {
 			for {
 				select {

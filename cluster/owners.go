@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"penstock/cluster/peer"
-
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/peer"
 )
 
 // leaseMargin is what a new leader waits beyond a full lease, for monotonic clocks that do not run alike.
@@ -24,9 +24,7 @@ func (c *Cluster) renewals(ctx context.Context) {
 		if leader := c.Leader(); leader != "" && !c.renew(ctx, leader) {
 			pause = catchUpPoll
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !sleep(ctx, pause) {
 			return
 		}
 	}
@@ -47,7 +45,7 @@ func (c *Cluster) renew(ctx context.Context, leader string) bool {
 		return false
 	}
 	if c.lease.extend(asked.Add(c.cfg.LeaseTTL)) {
-		c.changed.Fire()
+		c.view.changed.Fire()
 	}
 	return true
 }
@@ -58,7 +56,7 @@ func (c *Cluster) renew(ctx context.Context, leader string) bool {
 func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaseTTL/2)
 	defer cancel()
-	applied, _ := c.sm.Applied()
+	applied, _ := c.replica.State.Applied()
 	question := binary.LittleEndian.AppendUint64([]byte{0}, applied)
 	if c.lease.Valid() {
 		question[0] = 1
@@ -67,7 +65,7 @@ func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, er
 	if leader == c.cfg.NodeID {
 		answer, err = c.serveLease(ctx, leader, question)
 	} else {
-		answer, err = c.client.Call(ctx, peer.LaneControl, leader, methodLease, question)
+		answer, err = c.net.client.Call(ctx, peer.LaneControl, leader, methodLease, question)
 	}
 	if err != nil {
 		return false, err
@@ -87,11 +85,11 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 	if len(question) != 9 {
 		return nil, fmt.Errorf("lease question of %d bytes, want 9", len(question))
 	}
-	t := c.tenure()
+	t := c.view.leaderTerm()
 	if t == nil {
 		return nil, ErrNoLeader
 	}
-	for !c.heardQuorum(t, came) {
+	for !t.heardQuorum(came) {
 		select {
 		case <-time.After(10 * time.Millisecond):
 		case <-t.ctx.Done():
@@ -100,7 +98,7 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 			return nil, fmt.Errorf("no contact with a quorum: %w", ctx.Err())
 		}
 	}
-	if c.log.Silent() {
+	if c.replica.Log.Silent() {
 		return nil, errSilentLeader
 	}
 	if t.ctx.Err() != nil {
@@ -113,7 +111,7 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 	if !votes && !t.grants.withoutVote(from, time.Now()) {
 		return []byte{0}, nil
 	}
-	knows := binary.LittleEndian.Uint64(question[1:]) >= c.sm.OwnersIndex()
+	knows := binary.LittleEndian.Uint64(question[1:]) >= c.replica.State.OwnersIndex()
 	if question[0] != 1 && !(t.grants.comesBack(from, time.Now()) && knows) {
 		return []byte{0}, nil
 	}
@@ -133,25 +131,6 @@ func suffrageOf(r *raft.Raft, id string) (member, votes bool) {
 // forEver is a silence after which every emitter moves.
 const forEver = time.Hour
 
-// heardQuorum tells whether a majority of the voters was in this term after since: the others because they accepted a request that was sent after it,
-// this node, if it has a vote, because it is in the term now. It may have voted for another leader without anybody having noticed yet.
-func (c *Cluster) heardQuorum(t *tenure, since time.Time) bool {
-	if t.raft.CurrentTerm() != t.term {
-		return false
-	}
-	have, voters := 0, 0
-	for _, s := range t.raft.GetConfiguration().Configuration().Servers {
-		if s.Suffrage != raft.Voter {
-			continue
-		}
-		voters++
-		if string(s.ID) == c.cfg.NodeID || t.trans.Contacts.At(string(s.ID), t.term).After(since) {
-			have++
-		}
-	}
-	return have >= voters/2+1
-}
-
 // OwnerNode is a node that emitters may be given to, or taken from.
 type OwnerNode struct {
 	ID string
@@ -170,7 +149,7 @@ type OwnerNode struct {
 // One caller at a time, and only when the moves it decided on from the call before are committed or given up: a node that
 // comes back gets its lease between two calls.
 func (c *Cluster) Owners() (nodes []OwnerNode, ok bool) {
-	t := c.tenure()
+	t := c.view.leaderTerm()
 	now := time.Now()
 	if t == nil || !t.isReady() || now.Sub(t.since) < c.cfg.LeaseTTL+leaseMargin {
 		return nil, false
@@ -198,7 +177,7 @@ func (c *Cluster) Owners() (nodes []OwnerNode, ok bool) {
 		}
 		// Without a fresh report nobody can say that a node has given up what it had: one that just came back holds a lease before it
 		// reports. It counts as silent since its lease, so it gets nothing and keeps what it has until it is silent for long.
-		r, known := c.table.get(id)
+		r, known := c.view.reports.get(id)
 		n.Live = n.Live && known && now.Sub(r.heard) < reportFresh
 		n.Eligible = n.Live && s.Suffrage == raft.Voter && r.PayloadComplete
 		nodes = append(nodes, n)

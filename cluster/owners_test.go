@@ -38,7 +38,7 @@ func TestLapsedLeaseIsGrantedOnlyToANodeThatKnowsEveryMove(t *testing.T) {
 func TestALeaseEndsForItsHolderBeforeItEndsForTheLeader(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
-	grants := leader.c.tenure().grants
+	grants := leader.c.view.leaderTerm().grants
 	for _, n := range nodes {
 		eventually(t, 5*time.Second, func() bool {
 			n.c.renew(t.Context(), leader.id)
@@ -79,7 +79,7 @@ func TestANodeWithALeaseAndNoFreshReportIsHeldNotEmptied(t *testing.T) {
 	}
 	eventually(t, 5*time.Second, func() bool { return state(other).Eligible }, "eligible")
 	eventually(t, 5*time.Second, func() bool {
-		leader.c.table.age(other, reportFresh)
+		leader.c.view.reports.age(other, reportFresh)
 		o := state(other)
 		return !o.Live && !o.Eligible && o.Silent < leader.c.cfg.LeaseTTL
 	}, "neither live nor long silent: emit.Place leaves its emitters where they are")

@@ -9,11 +9,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"penstock/cluster/hraft"
-	"penstock/cluster/snapshot"
-
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/hraft"
+	"penstock/cluster/snapshot"
 )
 
 // F12: faults that were planted in this package and that no test of it noticed. Each test here fails with one of them.
@@ -27,17 +27,17 @@ func TestOnlyRaftSaysWhetherEntriesMayLeaveBeforeTheirFsync(t *testing.T) {
 	startAll(nodes)
 	leader := awaitLeader(t, nodes...)
 	commit(t, "x", nodes...)
-	require.True(t, leader.c.log.Leads())
+	require.True(t, leader.c.replica.Log.Leads())
 	follower := followerOf(nodes, leader)
 	for range 100 { // the next look at Raft mends the view
-		follower.c.st.Lock()
-		follower.c.st.state, follower.c.st.leader = raft.Leader, follower.id
-		follower.c.st.tenure = leader.c.tenure()
-		follower.c.st.Unlock()
-		leads := follower.c.log.Leads()
-		follower.c.st.Lock()
-		follower.c.st.tenure = nil
-		follower.c.st.Unlock()
+		follower.c.view.st.Lock()
+		follower.c.view.st.state, follower.c.view.st.leader = raft.Leader, follower.id
+		follower.c.view.st.leaderTerm = leader.c.view.leaderTerm()
+		follower.c.view.st.Unlock()
+		leads := follower.c.replica.Log.Leads()
+		follower.c.view.st.Lock()
+		follower.c.view.st.leaderTerm = nil
+		follower.c.view.st.Unlock()
 		require.False(t, leads)
 	}
 }
@@ -83,7 +83,7 @@ func TestANodeWhoseNewestSnapshotIsDamagedHasTheLogSinceTheOneBefore(t *testing.
 	base, _ := n.log.Base()
 	require.Greater(t, base, uint64(20), "the log was cut")
 	want := n.sm.commands()
-	newest := n.c.snaps.Path(n.c.snaps.Newest().ID)
+	newest := n.c.replica.Snapshots.Path(n.c.replica.Snapshots.Newest().ID)
 	n.stop()
 	whole, err := os.ReadFile(newest)
 	require.NoError(t, err)

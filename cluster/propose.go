@@ -39,10 +39,10 @@ func (c *Cluster) propose(ctx context.Context, command []byte) ([]byte, *Propose
 	}
 	giveUp := time.Now().Add(c.cfg.LeaderWait)
 	for {
-		if c.draining.Load() || c.ctx.Err() != nil {
+		if c.inFlight.closed.Load() || c.life.ctx.Err() != nil {
 			return nil, notCommitted(ReasonShutdown, ErrClosed)
 		}
-		changed := c.changed.Wait()
+		changed := c.view.changed.Wait()
 		result, err := c.proposeOnce(ctx, command)
 		if err == nil || !err.again() {
 			return result, err
@@ -55,7 +55,7 @@ func (c *Cluster) propose(ctx context.Context, command []byte) ([]byte, *Propose
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
 			return nil, err
-		case <-c.ctx.Done():
+		case <-c.life.ctx.Done():
 			return nil, notCommitted(ReasonShutdown, ErrClosed)
 		}
 	}
@@ -66,8 +66,8 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 	if err := ctx.Err(); err != nil {
 		return nil, notCommitted(ReasonDeadline, err)
 	}
-	if t := c.tenure(); t != nil {
-		if err := c.admit(ctx, methodPropose, command); err != nil {
+	if t := c.view.leaderTerm(); t != nil {
+		if err := c.net.admit(ctx, methodPropose, command); err != nil {
 			return nil, notCommitted(ReasonForbidden, err)
 		}
 		return c.proposeHere(ctx, t, command)
@@ -81,7 +81,7 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 		return nil, notCommitted(ReasonOverloaded, errOverloaded)
 	}
 	defer c.inFlight.leave(cost)
-	b, err := c.client.Call(ctx, peer.LaneBulk, leader, methodPropose, command)
+	b, err := c.net.client.Call(ctx, peer.LaneBulk, leader, methodPropose, command)
 	if err != nil {
 		return nil, classifyCall(err)
 	}
@@ -110,7 +110,7 @@ func (c *Cluster) check(command []byte) *ProposeError {
 }
 
 // proposeHere proposes on this node, the leader.
-func (c *Cluster) proposeHere(ctx context.Context, t *tenure, command []byte) ([]byte, *ProposeError) {
+func (c *Cluster) proposeHere(ctx context.Context, t *leaderTerm, command []byte) ([]byte, *ProposeError) {
 	if !t.isReady() {
 		return nil, notCommitted(ReasonNoLeader, fmt.Errorf("%w: this node is about to lead", ErrNoLeader))
 	}
@@ -124,13 +124,13 @@ func (c *Cluster) proposeHere(ctx context.Context, t *tenure, command []byte) ([
 	if !c.inFlight.enter(cost) {
 		return nil, notCommitted(ReasonOverloaded, errOverloaded)
 	}
-	return t.gather.propose(ctx, command, func() { c.inFlight.leave(cost) })
+	return t.commits.propose(ctx, command, func() { c.inFlight.leave(cost) })
 }
 
 func (c *Cluster) servePropose(ctx context.Context, _ string, command []byte) ([]byte, error) {
-	t := c.tenure()
+	t := c.view.leaderTerm()
 	switch {
-	case c.draining.Load():
+	case c.inFlight.closed.Load():
 		return encodeOutcome(nil, notCommitted(ReasonNoLeader, ErrClosed)), nil
 	case t == nil:
 		return encodeOutcome(nil, notCommitted(ReasonNoLeader, ErrNoLeader)), nil

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"penstock/cluster/peer"
-
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/peer"
 )
 
 // F02: a follower of a later version forwards what the leader cannot apply. It was committed unread, and ended every node for good.
@@ -48,7 +48,7 @@ func TestAForwardedCommandThatIsTooLargeIsRefused(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 2)
 	follower := followerOf(nodes, leader)
-	b, err := follower.c.client.Call(within(t, 5*time.Second), peer.LaneBulk, leader.id, methodPropose, make([]byte, maxCommand+1))
+	b, err := follower.c.net.client.Call(within(t, 5*time.Second), peer.LaneBulk, leader.id, methodPropose, make([]byte, maxCommand+1))
 	require.NoError(t, err)
 	_, refused := decodeOutcome(b)
 	require.NotNil(t, refused)

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"penstock/cluster/peer"
 	"penstock/internal/broadcast"
 )
@@ -46,7 +48,7 @@ func (g *readGroup) takeBatch() *readBatch {
 }
 
 // serveReads answers the reads of one tenure, a group at a time.
-func (c *Cluster) serveReads(t *tenure) {
+func (t *leaderTerm) serveReads() {
 	for {
 		select {
 		case <-t.reads.wake:
@@ -61,7 +63,7 @@ func (c *Cluster) serveReads(t *tenure) {
 		if b == nil {
 			continue
 		}
-		b.index, b.err = c.readRound(t)
+		b.index, b.err = t.readRound()
 		close(b.done)
 	}
 }
@@ -82,19 +84,19 @@ func (c *Cluster) serveReads(t *tenure) {
 //   - Of later terms there is nothing: heardQuorum has a majority that was in this term after the reads had come. A later leader has a majority
 //     of votes, and one node is in both: it voted after the reads had come. That holds through changes of the members too, since Raft makes them
 //     one at a time and commits each before the next: of two such majorities one is of the same members, or of those one change away.
-func (c *Cluster) readRound(t *tenure) (uint64, error) {
+func (t *leaderTerm) readRound() (uint64, error) {
 	began, last := time.Now(), t.raft.LastIndex()
-	if err := c.awaitQuorum(t.ctx, t, began); err != nil {
+	if err := t.awaitQuorum(t.ctx, began); err != nil {
 		return 0, err
 	}
-	return c.awaitCommand(t, last)
+	return t.awaitCommand(last)
 }
 
 // awaitQuorum waits until a majority of the voters has accepted a request of this term that was sent after since.
-func (c *Cluster) awaitQuorum(ctx context.Context, t *tenure, since time.Time) error {
+func (t *leaderTerm) awaitQuorum(ctx context.Context, since time.Time) error {
 	for asked := false; ; asked = true {
 		heard := t.trans.Contacts.News.Wait()
-		if c.heardQuorum(t, since) {
+		if t.heardQuorum(since) {
 			return nil
 		}
 		if !asked {
@@ -111,16 +113,35 @@ func (c *Cluster) awaitQuorum(ctx context.Context, t *tenure, since time.Time) e
 	}
 }
 
+// heardQuorum tells whether a majority of the voters was in this term after since: the others because they accepted a request that was sent after it,
+// this node, if it has a vote, because it is in the term now. It may have voted for another leader without anybody having noticed yet.
+func (t *leaderTerm) heardQuorum(since time.Time) bool {
+	if t.raft.CurrentTerm() != t.term {
+		return false
+	}
+	have, voters := 0, 0
+	for _, s := range t.raft.GetConfiguration().Configuration().Servers {
+		if s.Suffrage != raft.Voter {
+			continue
+		}
+		voters++
+		if string(s.ID) == t.cfg.NodeID || t.trans.Contacts.At(string(s.ID), t.term).After(since) {
+			have++
+		}
+	}
+	return have >= voters/2+1
+}
+
 // awaitCommand waits until this node has applied every command up to a commit index, and gives the index of the last one applied. Raft's own entries
 // never reach a state machine, so no node could wait for the commit index itself.
-func (c *Cluster) awaitCommand(t *tenure, commit uint64) (uint64, error) {
+func (t *leaderTerm) awaitCommand(commit uint64) (uint64, error) {
 	for looked := uint64(0); ; {
-		moved := c.applied.Wait()
-		applied, _ := c.sm.Applied()
-		through, behind := c.appliedThrough(applied, commit)
+		moved := t.view.applied.Wait()
+		applied, _ := t.replica.State.Applied()
+		through, behind := t.view.appliedThrough(applied, commit)
 		switch {
 		case through >= commit: // as of now: applied may be older than that
-			applied, _ = c.sm.Applied()
+			applied, _ = t.replica.State.Applied()
 			return applied, nil
 		case behind:
 			select {
@@ -132,7 +153,7 @@ func (c *Cluster) awaitCommand(t *tenure, commit uint64) (uint64, error) {
 			if err := await(t.ctx, t.raft.Barrier(applyEnqueue)); err != nil {
 				return 0, err
 			}
-			applied, _ = c.sm.Applied()
+			applied, _ = t.replica.State.Applied()
 			return applied, nil
 		}
 		looked = through
@@ -141,8 +162,8 @@ func (c *Cluster) awaitCommand(t *tenure, commit uint64) (uint64, error) {
 
 // leaderReadIndex is ReadIndex on the leader.
 func (c *Cluster) leaderReadIndex(ctx context.Context) (uint64, error) {
-	t := c.tenure()
-	if t == nil || !t.isReady() {
+	t := c.view.readyTerm()
+	if t == nil {
 		return 0, ErrNoLeader
 	}
 	b := t.reads.join()
@@ -183,7 +204,7 @@ func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
 	defer cancel()
 	began := time.Now()
 	for {
-		changed := c.changed.Wait()
+		changed := c.view.changed.Wait()
 		index, err := c.tryReadIndex(ctx)
 		if err == nil {
 			return index, nil
@@ -193,7 +214,7 @@ func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
 		case <-time.After(50 * time.Millisecond):
 		case <-ctx.Done():
 			return 0, unanswered(time.Since(began), err)
-		case <-c.ctx.Done():
+		case <-c.life.ctx.Done():
 			return 0, ErrClosed
 		}
 	}
@@ -218,7 +239,7 @@ func (c *Cluster) tryReadIndex(ctx context.Context) (uint64, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // a leader that hangs may have a successor by then
 	defer cancel()
-	b, err := c.client.Call(peer.WithGrant(ctx, nil), peer.LaneControl, leader, methodReadIndex, nil) // the read itself is carried out here
+	b, err := c.net.client.Call(peer.WithGrant(ctx, nil), peer.LaneControl, leader, methodReadIndex, nil) // the read itself is carried out here
 	if err != nil {
 		return 0, err
 	}
@@ -231,15 +252,15 @@ func (c *Cluster) tryReadIndex(ctx context.Context) (uint64, error) {
 // waitApplied waits until this node has applied index.
 func (c *Cluster) waitApplied(ctx context.Context, index uint64) error {
 	for {
-		changed := c.applied.Wait()
-		if applied, _ := c.sm.Applied(); applied >= index {
+		changed := c.view.applied.Wait()
+		if applied, _ := c.replica.State.Applied(); applied >= index {
 			return nil
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			return fmt.Errorf("wait for index %d to be applied: %w", index, ctx.Err())
-		case <-c.ctx.Done():
+		case <-c.life.ctx.Done():
 			return ErrClosed
 		}
 	}

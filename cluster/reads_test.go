@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"penstock/cluster/hraft"
-
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/hraft"
 )
 
 // F04: a linearizable read appends nothing to the log, on whichever node it is asked.
@@ -48,13 +48,13 @@ func TestF04ARoundCountsOnlyHeartbeatsSentAfterIt(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
 	leader.propose(t, "a")
-	tenure := leader.c.tenure()
+	leaderTerm := leader.c.view.leaderTerm()
 	began := time.Now()
 	later := began.Add(300 * time.Millisecond)
 	for _, n := range otherNodes(nodes, leader) {
-		require.False(t, tenure.trans.Contacts.At(n.id, tenure.term).IsZero(), "%s was heard before", n.id)
+		require.False(t, leaderTerm.trans.Contacts.At(n.id, leaderTerm.term).IsZero(), "%s was heard before", n.id)
 	}
-	require.NoError(t, leader.c.awaitQuorum(t.Context(), tenure, later))
+	require.NoError(t, leaderTerm.awaitQuorum(t.Context(), later))
 	require.GreaterOrEqual(t, time.Since(began), 300*time.Millisecond)
 }
 
@@ -63,14 +63,14 @@ func TestF04ARoundCountsOnlyHeartbeatsSentAfterIt(t *testing.T) {
 func TestF04AReadDoesNotJoinARoundUnderWay(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
-	now := leader.c.tenure()
+	now := leader.c.view.leaderTerm()
 	// The same term, but only the test tells it when a request was accepted.
-	held := &tenure{term: now.term, raft: now.raft, trans: &hraft.Transport{}}
+	held := &leaderTerm{base: now.base, term: now.term, raft: now.raft, trans: &hraft.Transport{}}
 	held.reads.wake = make(chan struct{}, 1)
 	var cancel context.CancelFunc
 	held.ctx, cancel = context.WithCancel(t.Context())
 	served := make(chan struct{})
-	go func() { defer close(served); leader.c.serveReads(held) }()
+	go func() { defer close(served); held.serveReads() }()
 	defer func() { cancel(); <-served }()
 	accepted := func(sent time.Time) {
 		for _, n := range otherNodes(nodes, leader) {
@@ -111,12 +111,12 @@ func TestF04AReadDoesNotJoinARoundUnderWay(t *testing.T) {
 func TestF04ANodeInALaterTermDoesNotCountItself(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
-	now := leader.c.tenure()
-	deposed := &tenure{term: now.term - 1, raft: now.raft, trans: &hraft.Transport{}}
+	now := leader.c.view.leaderTerm()
+	deposed := &leaderTerm{base: now.base, term: now.term - 1, raft: now.raft, trans: &hraft.Transport{}}
 	for _, n := range otherNodes(nodes, leader) {
 		deposed.trans.Contacts.Note(n.id, deposed.term, time.Now().Add(time.Minute))
 	}
-	require.False(t, leader.c.heardQuorum(deposed, time.Now()))
+	require.False(t, deposed.heardQuorum(time.Now()))
 }
 
 // F04: a leader whose disk hangs goes on believing that it leads, while the others have elected another and committed more. Reads that it is asked
@@ -190,7 +190,7 @@ func TestF04ReadsAreLinearizableUnderFaults(t *testing.T) {
 					if at <= floor {
 						t.Errorf("write on %s at %d, and %d was known before", n.id, at, floor)
 					}
-					raise(&seen, at)
+					Raise(&seen, at)
 					writes.Add(1)
 				}
 			})
@@ -206,7 +206,7 @@ func TestF04ReadsAreLinearizableUnderFaults(t *testing.T) {
 					if at < floor {
 						t.Errorf("read on %s saw %d, and %d was known before", n.id, at, floor)
 					}
-					raise(&seen, at)
+					Raise(&seen, at)
 					reads.Add(1)
 				}
 			})
@@ -235,7 +235,7 @@ func TestF04ReadsAreLinearizableUnderFaults(t *testing.T) {
 	require.Greater(t, writes.Load(), int64(100))
 }
 
-func raise(to *atomic.Int64, v int64) {
+func Raise(to *atomic.Int64, v int64) {
 	for at := to.Load(); v > at && !to.CompareAndSwap(at, v); at = to.Load() {
 	}
 }

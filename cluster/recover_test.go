@@ -12,12 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"penstock/cluster/datadir"
-	"penstock/cluster/hraft"
-	"penstock/cluster/snapshot"
-
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/hraft"
+	"penstock/cluster/replica"
+	"penstock/cluster/rescue"
+	"penstock/cluster/snapshot"
 )
 
 // With two of three disks gone the third leads alone, with all it had, and two new nodes join it. What is left of the old cluster is
@@ -43,15 +45,15 @@ func TestRecoveredNodeKeepsAllItHasAndIsJoined(t *testing.T) {
 	last, _ := survivor.log.LastIndex()
 	base, _ := survivor.log.Base()
 
-	cfg := RecoverConfig{NodeID: survivor.id, Name: "test", DataDir: survivor.dir}
-	plan, err := PlanRecover(cfg, survivor.log, survivor.sm)
+	cfg := rescue.Config{NodeID: survivor.id, Name: "test", DataDir: survivor.dir}
+	plan, err := rescue.Plan(cfg, survivor.log, survivor.sm)
 	require.NoError(t, err)
 	require.Equal(t, []string{"n1", "n2", "n3"}, plan.Voters)
 	require.Len(t, plan.Others, 2)
 	require.Equal(t, last, plan.LastIndex)
 	require.Empty(t, plan.NewClusterID, "looking changes nothing")
 	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "lost for good")
-	done, err := Recover(cfg, survivor.log, survivor.sm)
+	done, err := rescue.Recover(cfg, survivor.log, survivor.sm)
 	require.NoError(t, err)
 	require.Equal(t, last+1, done.ConfigIndex)
 	require.NotEqual(t, id, done.NewClusterID)
@@ -74,7 +76,7 @@ func TestRecoveredNodeKeepsAllItHasAndIsJoined(t *testing.T) {
 	old.cfg.Seeds = []string{survivor.cfg.GossipAddr}
 	old.start()
 	old.requireFatal(10*time.Second, datadir.ExitForeign)
-	require.ErrorContains(t, old.c.failure(), "was recovered as")
+	require.ErrorContains(t, old.c.life.failure(), "was recovered as")
 }
 
 func TestRecoverRefusesWhatItCannotKeep(t *testing.T) {
@@ -84,23 +86,23 @@ func TestRecoverRefusesWhatItCannotKeep(t *testing.T) {
 	commit(t, "x", nodes...)
 	awaitSame(t, nodes...)
 	n := nodes[0]
-	cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir}
+	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}
 	for _, node := range nodes {
 		node.stop()
 	}
-	_, err := PlanRecover(RecoverConfig{NodeID: "n2", Name: "test", DataDir: n.dir}, n.log, n.sm)
+	_, err := rescue.Plan(rescue.Config{NodeID: "n2", Name: "test", DataDir: n.dir}, n.log, n.sm)
 	require.ErrorIs(t, err, datadir.ErrForeign)
-	_, err = Recover(cfg, &memLog{}, &toySM{})
+	_, err = rescue.Recover(cfg, &memLog{}, &toySM{})
 	require.ErrorIs(t, err, datadir.ErrDamaged)
 	require.ErrorContains(t, err, "nothing to recover")
 
 	// An end that nobody can read is cut, and said to be lost; the state covers what lies below it.
 	applied, _ := n.sm.Applied()
-	cfg.Lost = []LostEntries{{First: applied + 1}, {First: 2, Last: 2}}
-	plan, err := PlanRecover(cfg, n.log, n.sm)
+	cfg.Lost = []rescue.LostEntries{{First: applied + 1}, {First: 2, Last: 2}}
+	plan, err := rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Equal(t, applied+1, plan.CutAt)
-	require.Equal(t, []LostEntries{{2, 2}}, plan.Holes)
+	require.Equal(t, []rescue.LostEntries{{2, 2}}, plan.Holes)
 	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "Entries 2 to 2")
 }
 
@@ -112,54 +114,50 @@ func TestThePlanOfARecoveryNamesTheDoubt(t *testing.T) {
 	commit(t, "x", nodes...)
 	awaitSame(t, nodes...)
 	n := nodes[0]
-	cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir}
+	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}
 	for _, node := range nodes {
 		node.stop()
 	}
-	plan, err := PlanRecover(cfg, n.log, n.sm)
+	plan, err := rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Nil(t, plan.Doubt)
 	last := plan.LastIndex
 
 	whole := n.log.entries
 	n.log.entries, n.sm.state.Index = whole[:last-2], min(n.sm.state.Index, last-2)
-	plan, err = PlanRecover(cfg, n.log, n.sm)
+	plan, err = rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.EqualValues(t, 2, plan.Doubt.Missing, "the node itself knows that an older log was put back")
 	n.log.entries = whole
 
 	cfg.Mark = last + 7
-	plan, err = PlanRecover(cfg, n.log, n.sm)
+	plan, err = rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.EqualValues(t, 7, plan.Doubt.Missing, "the mark alone tells")
-	behind := recovering{cfg: RecoverConfig{DataDir: n.dir, Mark: 15}, plan: &Recovery{LastIndex: 20, cut: 12}}
-	doubt, err := behind.doubted()
-	require.NoError(t, err)
-	require.EqualValues(t, []uint64{20, 8}, []uint64{doubt.Reached, doubt.Missing}, "the mark was moved up by the look, so its doing says the same")
 
 	cfg.Mark = 0
-	require.NoError(t, NoteDoubt(n.dir, "the mark is lost"))
-	plan, err = PlanRecover(cfg, n.log, n.sm)
+	require.NoError(t, replica.NoteDoubt(n.dir, "the mark is lost"))
+	plan, err = rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "(the mark is lost). How many nobody can tell")
 
-	d, err := openDoubt(datadir.OnDisk(n.dir))
+	d, err := replica.OpenDoubt(datadir.OnDisk(n.dir))
 	require.NoError(t, err)
-	require.NoError(t, d.raise(last+3000, "the log is shorter than its mark"))
-	plan, err = PlanRecover(cfg, n.log, n.sm)
+	require.NoError(t, d.Raise(last+3000, "the log is shorter than its mark"))
+	plan, err = rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Equal(t, last+3000, plan.Doubt.Reached)
 	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "at least 3000 entries are missing")
-	d, err = openDoubt(datadir.OnDisk(n.dir))
+	d, err = replica.OpenDoubt(datadir.OnDisk(n.dir))
 	require.NoError(t, err)
-	require.True(t, d.on.Load(), "a look keeps the doubt")
+	require.NotZero(t, d.Note(), "a look keeps the doubt")
 
-	done, err := Recover(cfg, n.log, n.sm)
+	done, err := rescue.Recover(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Equal(t, last+3000, done.Doubt.Reached, "the report has it, too")
-	d, err = openDoubt(datadir.OnDisk(n.dir))
+	d, err = replica.OpenDoubt(datadir.OnDisk(n.dir))
 	require.NoError(t, err)
-	require.False(t, d.on.Load())
+	require.Zero(t, d.Note())
 }
 
 // Were a snapshot that ends before a lost entry kept, then damage to the newer one would give a new node, or this one, a state without what the
@@ -184,10 +182,10 @@ func TestNoSnapshotIsKeptThatEndsBeforeALostEntry(t *testing.T) {
 	}
 	before := states()
 	require.Len(t, before, 2)
-	recoverWith := func(lost uint64) *Recovery {
-		cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir, Lost: []LostEntries{{First: lost, Last: lost}}}
-		cfg.Anew = func(Recovery, uint64) (Log, error) { return n.log, nil }
-		done, err := Recover(cfg, n.log, n.sm)
+	recoverWith := func(lost uint64) *rescue.Recovery {
+		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Lost: []rescue.LostEntries{{First: lost, Last: lost}}}
+		cfg.Anew = func(rescue.Recovery, uint64) (replica.Log, error) { return n.log, nil }
+		done, err := rescue.Recover(cfg, n.log, n.sm)
 		require.NoError(t, err)
 		return done
 	}
@@ -214,25 +212,25 @@ func TestALogThatEndsBeforeItsStateIsRecoveredWithTheState(t *testing.T) {
 	n.stop()
 	applied, _ := n.sm.Applied()
 	for _, last := range []uint64{0, 2, applied - 1} {
-		cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir}
+		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}
 		short := &memLog{entries: n.log.entries[:last]}
-		plan, err := PlanRecover(cfg, short, n.sm)
+		plan, err := rescue.Plan(cfg, short, n.sm)
 		require.NoError(t, err)
-		require.Equal(t, []LostEntries{{last + 1, applied}}, plan.Holes)
+		require.Equal(t, []rescue.LostEntries{{last + 1, applied}}, plan.Holes)
 		require.Contains(t, plan.Doubt.String(), fmt.Sprintf("its log ends at %d, before its state", last), "nobody knows what stood behind the state")
 
 		identity := readDirFiles(t, n.dir)
-		cfg.Anew = func(Recovery, uint64) (Log, error) { return nil, errors.New("no space") }
-		_, err = Recover(cfg, short, n.sm)
+		cfg.Anew = func(rescue.Recovery, uint64) (replica.Log, error) { return nil, errors.New("no space") }
+		_, err = rescue.Recover(cfg, short, n.sm)
 		require.ErrorContains(t, err, "nothing was changed")
 		require.Equal(t, identity, readDirFiles(t, n.dir))
 
-		cfg.Anew = func(found Recovery, to uint64) (Log, error) {
+		cfg.Anew = func(found rescue.Recovery, to uint64) (replica.Log, error) {
 			require.Equal(t, plan.Holes, found.Holes)
 			require.Equal(t, applied, to)
 			return &memLog{entries: n.log.entries[:to]}, nil
 		}
-		done, err := Recover(cfg, short, n.sm)
+		done, err := rescue.Recover(cfg, short, n.sm)
 		require.NoError(t, err)
 		require.Equal(t, applied+1, done.ConfigIndex)
 	}
@@ -251,16 +249,16 @@ func TestANodeIsRecoveredFromASnapshotAlone(t *testing.T) {
 	want, _ := n.sm.Applied()
 	before := n.sm.commands()
 	n.log, n.sm = &memLog{}, &toySM{}
-	b, err := openBook(datadir.OnDisk(n.dir), n.id, false, nil, nil)
+	b, err := replica.OpenPeers(datadir.OnDisk(n.dir), n.id, false, nil, nil)
 	require.NoError(t, err)
-	members, _ := b.configuration()
-	require.NoError(t, b.configure(members, want+100), "a later change of the members is among what is lost")
+	members, _ := b.Configuration()
+	require.NoError(t, b.Configure(members, want+100), "a later change of the members is among what is lost")
 	fresh := &memLog{}
-	cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir, Anew: func(found Recovery, to uint64) (Log, error) {
+	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Anew: func(found rescue.Recovery, to uint64) (replica.Log, error) {
 		require.Equal(t, before, n.sm.commands(), "the state says from where on the log is needed")
 		return fresh, fresh.Reset(to, found.StateTerms[to])
 	}}
-	done, err := Recover(cfg, n.log, n.sm)
+	done, err := rescue.Recover(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Equal(t, want, done.State)
 	n.log = fresh
@@ -280,7 +278,7 @@ func TestALogThatBeginsBehindTheStateIsNotRecovered(t *testing.T) {
 	n.stop()
 	before := readDirFiles(t, n.dir)
 	dropped := &memLog{base: 4, baseTerm: 1, entries: n.log.entries[4:]}
-	_, err := Recover(RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir}, dropped, &toySM{})
+	_, err := rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, dropped, &toySM{})
 	require.ErrorIs(t, err, datadir.ErrDamaged)
 	require.ErrorContains(t, err, "the log begins behind 4, and the state on this disk ends at 0")
 	require.ErrorContains(t, err, "put a backup of the disk back")
@@ -309,7 +307,7 @@ func TestRecoverMakesADamagedVoteAndBookAnew(t *testing.T) {
 		"damaged": func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte{0xff}, 70000), 0o600) },
 		"gone":    os.Remove,
 		"new": func(path string) error {
-			if filepath.Base(path) == bookName {
+			if filepath.Base(path) == replica.PeersName {
 				return nil
 			}
 			return errors.Join(os.Remove(path), hraft.CreateStable(path))
@@ -327,7 +325,7 @@ func TestRecoverMakesADamagedVoteAndBookAnew(t *testing.T) {
 			require.GreaterOrEqual(t, term, uint64(3))
 			before := n.sm.commands()
 			require.NoError(t, damage(filepath.Join(n.dir, hraft.StableName)))
-			require.NoError(t, damage(filepath.Join(n.dir, bookName)))
+			require.NoError(t, damage(filepath.Join(n.dir, replica.PeersName)))
 			if err := n.open(); err == nil {
 				n.requireFatal(10*time.Second, datadir.ExitDisk)
 				n.stop()
@@ -335,15 +333,15 @@ func TestRecoverMakesADamagedVoteAndBookAnew(t *testing.T) {
 				require.ErrorIs(t, err, datadir.ErrDamaged)
 			}
 
-			cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir}
-			plan, err := PlanRecover(cfg, n.log, n.sm)
+			cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}
+			plan, err := rescue.Plan(cfg, n.log, n.sm)
 			require.NoError(t, err)
 			require.Equal(t, []string{"n1"}, plan.Voters)
 			if name != "new" {
-				require.Equal(t, []string{bookName, hraft.StableName}, plan.Rebuilt)
+				require.Equal(t, []string{replica.PeersName, hraft.StableName}, plan.Rebuilt)
 				require.Contains(t, strings.Join(plan.MayLose(), "\n"), "The file stable.db is damaged or gone")
 			}
-			done, err := Recover(cfg, n.log, n.sm)
+			done, err := rescue.Recover(cfg, n.log, n.sm)
 			require.NoError(t, err)
 			var entry raft.Log
 			require.NoError(t, n.log.GetLog(done.ConfigIndex, &entry))
@@ -374,7 +372,7 @@ func TestAClusterOfOneThatLostLogAndStateIsRefused(t *testing.T) {
 		require.ErrorAs(t, err, &exit)
 		require.Equal(t, datadir.ExitDamage, exit.Code)
 		require.ErrorContains(t, err, "a cluster of one has no other copy")
-		_, err = Recover(RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
+		_, err = rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
 		require.ErrorContains(t, err, "neither a log nor a state is left on this disk")
 	}
 }
@@ -395,17 +393,17 @@ func TestANodeThatWaitedForTheEndOfItsLogIsRecovered(t *testing.T) {
 	state, _ := n.sm.Applied()
 	n.log = &memLog{entries: n.log.entries[:2]}
 	n.start()
-	require.True(t, n.c.muzzled())
+	require.True(t, n.c.replica.InDoubt())
 	n.stop()
 
 	fresh := &memLog{}
-	cfg := RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir, Anew: func(found Recovery, to uint64) (Log, error) {
+	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Anew: func(found rescue.Recovery, to uint64) (replica.Log, error) {
 		return fresh, fresh.Reset(to, found.StateTerms[to])
 	}}
-	plan, err := PlanRecover(cfg, n.log, n.sm)
+	plan, err := rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
-	require.Equal(t, []LostEntries{{3, state}}, plan.Holes)
-	_, err = Recover(cfg, n.log, n.sm)
+	require.Equal(t, []rescue.LostEntries{{3, state}}, plan.Holes)
+	_, err = rescue.Recover(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	n.log = fresh
 	n.start()
@@ -421,11 +419,11 @@ func TestANodeThatWaitsForTheRestOfAnInstallationIsNotRecovered(t *testing.T) {
 	n := nodes[0]
 	commit(t, "x", nodes...)
 	takeSnapshots(t, nodes...)
-	id := n.c.snaps.Newest().ID
+	id := n.c.replica.Snapshots.Newest().ID
 	n.stop()
 	require.NoError(t, snapshot.MarkerFile(datadir.OnDisk(n.dir)).Save(
 		&snapshot.Marker{Phase: snapshot.PhaseCatchingUp, ID: id, LabelIndex: 2, LabelTerm: 1, Until: 1000}))
-	_, err := PlanRecover(RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
+	_, err := rescue.Plan(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
 	require.ErrorContains(t, err, "still receiving what it lacks")
 }
 
@@ -442,12 +440,12 @@ func TestTheEntryOfARecoveryIsInALaterTermThanAnyNoted(t *testing.T) {
 		awaitLeader(t, n).propose(t, "y")
 		n.stop()
 	}
-	b, err := openBook(datadir.OnDisk(n.dir), n.id, false, nil, nil)
+	b, err := replica.OpenPeers(datadir.OnDisk(n.dir), n.id, false, nil, nil)
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, b.lostBy(0, 0).Term, uint64(4))
+	require.GreaterOrEqual(t, b.OwnEndAfter(replica.Position{}).Term, uint64(4))
 	n.log, n.sm = &memLog{entries: old}, &toySM{state: state}
 	require.NoError(t, os.Remove(filepath.Join(n.dir, hraft.StableName)))
-	_, err = Recover(RecoverConfig{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
+	_, err = rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
 	require.NoError(t, err)
 	n.start()
 	awaitLeader(t, n).propose(t, "z")

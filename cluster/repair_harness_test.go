@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/replica"
 	"penstock/internal/vfs"
 	"penstock/wal"
 )
@@ -51,7 +52,7 @@ func (n *walNode) open() error {
 	var err error
 	n.wal, err = wal.Open(n.walDir(), wal.Config{
 		SegmentBytes: walSegment, MarkInterval: 5 * time.Millisecond, CacheBytes: -1, AllowDamage: true, Logger: slog.New(slog.DiscardHandler),
-		MarkLost: func(error) error { return NoteDoubt(n.dir, "the mark is lost") },
+		MarkLost: func(error) error { return replica.NoteDoubt(n.dir, "the mark is lost") },
 		Fatal:    func(err error) { n.t.Errorf("%s: %v", n.id, err) },
 	})
 	if err != nil {
@@ -84,10 +85,10 @@ func (n *walNode) stop() {
 // realLog is the log as node gives it to the cluster.
 type realLog struct{ *wal.Log }
 
-func (l realLog) Damage() []LogDamage {
-	var out []LogDamage
+func (l realLog) Damage() []replica.LogDamage {
+	var out []replica.LogDamage
 	for _, d := range l.Log.Damage() {
-		out = append(out, LogDamage{First: d.First, Last: d.Last, OpenEnd: d.OpenEnd, Known: d.Known, Term: d.Term, PayloadCRC: d.PayloadCRC,
+		out = append(out, replica.LogDamage{First: d.First, Last: d.Last, OpenEnd: d.OpenEnd, Known: d.Known, Term: d.Term, PayloadCRC: d.PayloadCRC,
 			Hole: d.Kind == wal.DamageHole, Text: d.String()})
 	}
 	return out

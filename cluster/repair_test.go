@@ -16,6 +16,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
+	"penstock/cluster/replica"
 	"penstock/internal/vfs"
 	"penstock/wal"
 )
@@ -35,7 +36,7 @@ func TestTwoDamagedNodesHelpOneAnother(t *testing.T) {
 	}
 	awaitLeader(t, plain[:2]...)
 	for _, n := range nodes[:2] {
-		require.False(t, n.c.muzzled(), "nothing is in doubt: all of it came back")
+		require.False(t, n.c.replica.InDoubt(), "nothing is in doubt: all of it came back")
 		require.Empty(t, n.wal.Damage())
 	}
 	requireCommands(t, want, nodes[:2]...)
@@ -53,10 +54,10 @@ func TestTwoNodesDamagedAtTheSamePlaceWaitForTheThird(t *testing.T) {
 		n.start()
 	}
 	eventually(t, 10*time.Second, func() bool {
-		return nodes[0].c.instance() != nil && nodes[1].c.instance() != nil
+		return nodes[0].c.view.instance() != nil && nodes[1].c.view.instance() != nil
 	}, "patience ends, and Raft starts muzzled")
 	for _, n := range nodes[:2] {
-		require.True(t, n.c.muzzled())
+		require.True(t, n.c.replica.InDoubt())
 		last, _ := n.wal.LastIndex()
 		require.Less(t, last, uint64(70), "what was cut is not guessed")
 	}
@@ -65,7 +66,7 @@ func TestTwoNodesDamagedAtTheSamePlaceWaitForTheThird(t *testing.T) {
 	require.Equal(t, nodes[2].id, awaitLeader(t, plain...).id, "only the whole one may lead")
 	requireCommands(t, want, nodes...)
 	for _, n := range nodes {
-		eventually(t, 10*time.Second, func() bool { return !n.c.muzzled() }, "%s stays in doubt", n.id)
+		eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "%s stays in doubt", n.id)
 	}
 	fill(t, plain, "after", 1)
 }
@@ -86,7 +87,7 @@ func TestWhatNoNodeHasIsGivenUpOnlyWithAllThereAndWithAnAlarm(t *testing.T) {
 	awaitLeader(t, plain...)
 	forced := 0.0
 	for _, n := range nodes {
-		eventually(t, 10*time.Second, func() bool { return !n.c.muzzled() }, "%s stays in doubt", n.id)
+		eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "%s stays in doubt", n.id)
 		forced += testutil.ToFloat64(n.c.metrics.doubtElections)
 	}
 	require.Positive(t, forced)
@@ -151,7 +152,7 @@ func TestDamagedTailOfUncommittedEntriesIsADoubt(t *testing.T) {
 	nodes[1].start()
 	nodes[2].start()
 	awaitLeader(t, plain...)
-	eventually(t, 10*time.Second, func() bool { return !n.c.muzzled() }, "it stays in doubt")
+	eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "it stays in doubt")
 	fill(t, plain, "after", 2)
 	awaitSame(t, plain...)
 	now := nodes[1].sm.commands()
@@ -190,7 +191,7 @@ func TestRepairInterruptedAtEachStepGoesOn(t *testing.T) {
 					n.crash, n.before = step, before
 					err := n.open()
 					if err == nil {
-						eventually(t, 10*time.Second, func() bool { return n.c.instance() != nil || n.log.dead.Load() }, "neither repaired nor crashed")
+						eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil || n.log.dead.Load() }, "neither repaired nor crashed")
 						if !n.log.dead.Load() {
 							break
 						}
@@ -200,13 +201,13 @@ func TestRepairInterruptedAtEachStepGoesOn(t *testing.T) {
 					last, err := walLast(n)
 					require.NoError(t, err)
 					if last < full {
-						require.FileExists(t, filepath.Join(n.dir, doubtName), "step %d: the log is shorter and nothing says so", step)
+						require.FileExists(t, filepath.Join(n.dir, "doubt"), "step %d: the log is shorter and nothing says so", step)
 					}
 					require.Less(t, step, 50)
 				}
 				require.GreaterOrEqual(t, crashes, 2)
 				if thirdAway {
-					require.True(t, nodes[0].c.muzzled())
+					require.True(t, nodes[0].c.replica.InDoubt())
 					nodes[2].start()
 				}
 				awaitLeader(t, plain...)
@@ -262,7 +263,7 @@ func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 		awaitLeader(t, plain...)
 		requireCommands(t, want, nodes...)
 		for _, n := range nodes {
-			eventually(t, 10*time.Second, func() bool { return !n.c.muzzled() }, "round %d: %s stays in doubt", round, n.id)
+			eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "round %d: %s stays in doubt", round, n.id)
 		}
 		stopAll(nodes)
 	}
@@ -287,7 +288,7 @@ func TestAnOlderLogPutBackNeverMakesAMajority(t *testing.T) {
 			last, err := nodes[0].wal.LastIndex()
 			require.NoError(t, err)
 			eventually(t, 10*time.Second, func() bool {
-				p, ok := nodes[1].c.book.get("n1")
+				p, ok := nodes[1].c.replica.Peers.Get("n1")
 				return ok && p.LastIndex >= last
 			}, "never told")
 			nodes[2].start() // the third hears it too, and gets no entry of it
@@ -300,18 +301,18 @@ func TestAnOlderLogPutBackNeverMakesAMajority(t *testing.T) {
 			}
 			nodes[0].start()
 			if what == "state kept" {
-				require.True(t, nodes[0].c.muzzled(), "its own state knows better")
+				require.True(t, nodes[0].c.replica.InDoubt(), "its own state knows better")
 				nodes[2].start()
 				never(t, 2*time.Second, func() bool { return leaderOf(plain...) != nil && len(leaderOf(plain...).sm.commands()) < len(want) }, "a majority without what was committed")
 			}
 			nodes[1].start()
 			if what == "state lost too" {
-				eventually(t, 10*time.Second, func() bool { return nodes[0].c.instance() != nil }, "it does not start")
+				eventually(t, 10*time.Second, func() bool { return nodes[0].c.view.instance() != nil }, "it does not start")
 				nodes[2].start()
 			}
 			awaitLeader(t, plain...)
 			requireCommands(t, want, nodes...)
-			eventually(t, 10*time.Second, func() bool { return !nodes[0].c.muzzled() }, "it stays in doubt")
+			eventually(t, 10*time.Second, func() bool { return !nodes[0].c.replica.InDoubt() }, "it stays in doubt")
 		})
 	}
 }
@@ -328,11 +329,11 @@ func TestAnOlderLogPutBackWithDamageIsComparedToo(t *testing.T) {
 	fill(t, plain[:2], "more", 40)
 	awaitSame(t, plain[:2]...)
 	want := nodes[0].sm.commands()
-	last, term, err := nodes[0].c.durableEntry()
+	end, err := nodes[0].c.replica.DurableEnd()
 	require.NoError(t, err)
 	stopAll(nodes)
 	nodes[2].start()
-	nodes[2].c.book.progress("n1", last, term)
+	nodes[2].c.replica.Peers.NoteEnd("n1", end)
 	nodes[2].stop()
 
 	require.NoError(t, os.RemoveAll(nodes[0].walDir()))
@@ -341,14 +342,14 @@ func TestAnOlderLogPutBackWithDamageIsComparedToo(t *testing.T) {
 	nodes[0].sm = &toySM{}
 	nodes[2].start()
 	nodes[0].start()
-	eventually(t, 20*time.Second, func() bool { return nodes[0].c.instance() != nil }, "it is repaired and starts")
+	eventually(t, 20*time.Second, func() bool { return nodes[0].c.view.instance() != nil }, "it is repaired and starts")
 	require.Empty(t, nodes[0].wal.Damage())
-	require.True(t, nodes[0].c.muzzled())
+	require.True(t, nodes[0].c.replica.InDoubt())
 	never(t, 2*time.Second, func() bool { return leaderOf(plain...) != nil }, "a majority without what was committed")
 	nodes[1].start()
 	awaitLeader(t, plain...)
 	requireCommands(t, want, nodes...)
-	eventually(t, 10*time.Second, func() bool { return !nodes[0].c.muzzled() }, "it stays in doubt")
+	eventually(t, 10*time.Second, func() bool { return !nodes[0].c.replica.InDoubt() }, "it stays in doubt")
 }
 
 // What is damaged under a running node comes back when Raft, or anybody, meets it; the log is never cut for it.
@@ -371,12 +372,12 @@ func TestDamageUnderARunningNodeIsRepairedInPlace(t *testing.T) {
 		}
 		old := n.flip(30)
 		var e raft.Log
-		require.Eventually(t, func() bool { return n.c.log.GetLog(old, &e) == nil }, 10*time.Second, 10*time.Millisecond, "Raft reads it once it is repaired")
-		require.NoError(t, n.c.log.GetLog(newest, &e))
+		require.Eventually(t, func() bool { return n.c.replica.Log.GetLog(old, &e) == nil }, 10*time.Second, 10*time.Millisecond, "Raft reads it once it is repaired")
+		require.NoError(t, n.c.replica.Log.GetLog(newest, &e))
 		now, err := n.wal.LastIndex()
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, now, last)
-		require.False(t, n.c.muzzled())
+		require.False(t, n.c.replica.InDoubt())
 	}
 	requireCommands(t, want, nodes...)
 }
@@ -394,16 +395,14 @@ func TestDamageUnderARunningNodeDoesNotWaitForANodeThatHangs(t *testing.T) {
 	defer hangs.Close()
 	n := nodes[0]
 	eventually(t, 10*time.Second, func() bool {
-		_, second := n.c.table.get("n2")
-		_, third := n.c.table.get("n3")
+		_, second := n.c.view.reports.get("n2")
+		_, third := n.c.view.reports.get("n3")
 		return second && third
 	}, "the others are not heard")
-	n.c.book.mu.Lock()
-	n.c.book.mu.peers["n0"] = &peerInfo{ID: "n0", Raft: hangs.Addr().String(), Member: true}
-	n.c.book.mu.Unlock()
+	n.c.replica.Peers.UpdateSecondHand(replica.Peer{ID: "n0", Raft: hangs.Addr().String()})
 	old := n.flip(30)
 	var e raft.Log
-	require.NoError(t, n.c.log.GetLog(old, &e))
+	require.NoError(t, n.c.replica.Log.GetLog(old, &e))
 	require.Empty(t, n.fatals)
 }
 
@@ -474,12 +473,12 @@ func TestARepairOnAFullDiskWaitsAndCutsNothing(t *testing.T) {
 		n.start()
 	}
 	awaitLeader(t, plain[1:]...)
-	never(t, 3*n.cfg.RepairPatience, func() bool { return n.c.instance() != nil || n.c.muzzled() }, "it goes on without the entry")
+	never(t, 3*n.cfg.RepairPatience, func() bool { return n.c.view.instance() != nil || n.c.replica.InDoubt() }, "it goes on without the entry")
 	require.Empty(t, n.fatals)
 	require.Contains(t, n.c.Status().Waiting, "space")
 	n.log.full.Store(false)
-	eventually(t, 10*time.Second, func() bool { return n.c.instance() != nil }, "there is room, and it does not start")
-	require.False(t, n.c.muzzled())
+	eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "there is room, and it does not start")
+	require.False(t, n.c.replica.InDoubt())
 	require.Empty(t, n.wal.Damage())
 	requireCommands(t, want, nodes...)
 }
@@ -494,12 +493,12 @@ func TestNoLogLeadsThatEndsBeforeTheStatesOfNodesInDoubt(t *testing.T) {
 		n.start()
 	}
 	for _, n := range nodes {
-		eventually(t, 10*time.Second, func() bool { return n.c.instance() != nil }, "%s does not start", n.id)
+		eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "%s does not start", n.id)
 	}
 	never(t, 3*time.Second, func() bool { return leaderOf(plain...) != nil }, "a log leads that lacks what was applied")
 	for _, n := range nodes {
 		require.Empty(t, n.fatals)
-		require.True(t, n.c.muzzled())
+		require.True(t, n.c.replica.InDoubt())
 	}
 	stopAll(nodes)
 	for _, n := range nodes {

@@ -11,20 +11,21 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
+	"penstock/cluster/replica"
 )
 
 const (
 	methodReport = "cluster.report"
 	methodLease  = "cluster.lease"
 
-	reportPause = time.Second
-	reportFresh = 3500 * time.Millisecond // a report older than this says nothing about now
-	bookPause   = 5 * time.Second
+	reportPause    = time.Second
+	reportFresh    = 3500 * time.Millisecond // a report older than this says nothing about now
+	savePeersPause = 5 * time.Second
 )
 
 // report is what each node tells the leader every second, and what the leader passes on to all in its answers.
 type report struct {
-	Self            peerInfo        `json:"self"` // LastIndex and LastTerm are the durable end of its log
+	Self            replica.Peer    `json:"self"` // LastIndex and LastTerm are the durable end of its log
 	Term            uint64          `json:"term"`
 	Applied         uint64          `json:"applied"`
 	Base            uint64          `json:"base"`
@@ -50,7 +51,7 @@ type reportTable struct {
 }
 
 func (t *reportTable) put(r report) {
-	r.Self = r.Self.told() // the leader passes it on to all
+	r.Self = r.Self.Public() // the leader passes it on to all
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byID == nil {
@@ -80,80 +81,70 @@ func (t *reportTable) all(now time.Time) []report {
 	return out
 }
 
-// ownReport describes this node as of now.
-func (c *Cluster) ownReport() (report, error) {
-	last, lastTerm, err := c.durableEntry()
+// reporter sends this node's report to the leader, and receives the reports of the others if it leads.
+type reporter struct {
+	*base
+	net    *network
+	gossip *gossiper
+	clock  *timekeeper
+}
+
+// own describes this node as of now.
+func (p *reporter) own() (report, error) {
+	end, err := p.replica.DurableEnd()
 	if err != nil {
 		return report{}, fmt.Errorf("read the end of the log: %w", err)
 	}
-	base, _ := c.log.Base()
-	applied, _ := c.sm.Applied()
-	complete, err := c.payloadComplete()
+	base, _ := p.replica.Log.Base()
+	applied, _ := p.replica.State.Applied()
+	complete, err := p.view.payloadComplete()
 	if err != nil {
 		return report{}, err
 	}
-	r := report{Term: c.term(), Applied: applied, Base: base, PayloadComplete: complete, InDoubt: c.muzzled(), Wall: c.wall(), heard: time.Now()}
-	c.idMu.Lock()
-	r.Self = c.selfLocked()
-	c.idMu.Unlock()
-	r.Self.LastIndex, r.Self.LastTerm = last, lastTerm
-	if c.cfg.ReportExtra != nil {
-		r.Extra = c.cfg.ReportExtra()
+	r := report{Term: p.view.term(), Applied: applied, Base: base, PayloadComplete: complete, InDoubt: p.replica.InDoubt(), Wall: p.clock.wall(), heard: time.Now()}
+	r.Self = p.net.self()
+	r.Self.LastIndex, r.Self.LastTerm = end.Index, end.Term
+	if p.cfg.ReportExtra != nil {
+		r.Extra = p.cfg.ReportExtra()
 	}
 	return r, nil
 }
 
-// payloadComplete tells whether this node holds every entry that may still be needed: no installation is catching up, the log reaches
-// what is applied, and no entry of it is lost.
-func (c *Cluster) payloadComplete() (bool, error) {
-	_, catching, err := c.snaps.CatchingUp()
-	if err != nil || catching {
-		return false, err
-	}
-	last, err := c.log.LastIndex()
-	if err != nil {
-		return false, fmt.Errorf("read the end of the log: %w", err)
-	}
-	applied, _ := c.sm.Applied()
-	return last >= applied && c.instance() != nil && c.lostEntries() == 0, nil
-}
-
-// reports sends this node's report each second, moves the floor, and saves what is known of the others.
-func (c *Cluster) reports(ctx context.Context) {
+// run sends this node's report each second, moves the floor, and saves what is known of the others.
+func (p *reporter) run(ctx context.Context) {
 	saved := time.Now()
 	for {
-		if err := c.reportOnce(ctx); err != nil {
-			c.logger.Debug("report to the leader", "error", err)
+		if err := p.send(ctx); err != nil {
+			p.logger.Debug("report to the leader", "error", err)
 		}
-		if err := c.saveClock(); err != nil {
-			c.fatal(datadir.ExitDisk, err)
+		if err := p.clock.save(); err != nil {
+			p.life.fatal(datadir.ExitDisk, err)
 		}
-		c.floor.Advance()
-		c.metrics.progress(c)
-		if time.Since(saved) > bookPause {
+		p.replica.Floor.Advance()
+		p.metrics.progress(p.base)
+		p.gossip.count()
+		if time.Since(saved) > savePeersPause {
 			saved = time.Now()
-			if err := c.book.save(); err != nil {
-				c.fatal(datadir.ExitDisk, fmt.Errorf("save what is known of the others: %w", err))
+			if err := p.replica.Peers.Save(); err != nil {
+				p.life.fatal(datadir.ExitDisk, fmt.Errorf("save what is known of the others: %w", err))
 			}
 		}
-		select {
-		case <-time.After(reportPause):
-		case <-ctx.Done():
+		if !sleep(ctx, reportPause) {
 			return
 		}
 	}
 }
 
-func (c *Cluster) reportOnce(ctx context.Context) error {
-	own, err := c.ownReport()
+func (p *reporter) send(ctx context.Context) error {
+	own, err := p.own()
 	if err != nil {
 		return err
 	}
-	c.table.put(own)
-	c.book.reached(own.Self.LastIndex, own.Self.LastTerm)
-	c.steerClock()
-	leader := c.Leader()
-	if leader == "" || leader == c.cfg.NodeID {
+	p.view.reports.put(own)
+	p.replica.Peers.NoteOwnEnd(own.Self.LogEnd())
+	p.clock.adjust()
+	leader := p.view.leader()
+	if leader == "" || leader == p.cfg.NodeID {
 		return nil
 	}
 	body, err := json.Marshal(own)
@@ -163,7 +154,7 @@ func (c *Cluster) reportOnce(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	sent := time.Now()
-	b, err := c.client.Call(ctx, peer.LaneControl, leader, methodReport, body)
+	b, err := p.net.client.Call(ctx, peer.LaneControl, leader, methodReport, body)
 	if err != nil {
 		return err
 	}
@@ -172,27 +163,40 @@ func (c *Cluster) reportOnce(ctx context.Context) error {
 		return fmt.Errorf("decode the answer to a report: %w", err)
 	}
 	if a.Now != 0 {
-		c.clock.Follow(a.Now, time.Since(sent))
+		p.clock.Follow(a.Now, time.Since(sent))
 	}
 	for _, r := range a.Reports {
 		r.heard = sent.Add(-r.Age) // or later: what this node has of a node may then look newer than it is, and is kept, never older
-		c.hearsay(r)
+		p.updateSecondHand(r)
 	}
 	return nil
 }
 
-// hearsay takes what the leader says that it heard of a node. One that has just come to lead may know less of it than this node heard from the
-// leader before: neither table nor book goes back.
-func (c *Cluster) hearsay(r report) {
-	if r.Self.ID == c.cfg.NodeID {
-		return
+// learnTime asks the leader for the cluster's time unless this node has it. Before that Now is the last applied stamp, which may be as old as an
+// outage: what is delivered must not be stamped with it.
+func (p *reporter) learnTime(ctx context.Context) bool {
+	if _, ok := p.clock.Now(); ok {
+		return true
 	}
-	c.table.put(r)
-	c.book.progress(r.Self.ID, r.Self.LastIndex, r.Self.LastTerm)
+	if err := p.send(ctx); err != nil {
+		p.logger.Debug("ask the leader for the time", "error", err)
+	}
+	_, ok := p.clock.Now()
+	return ok
 }
 
-// serveReport takes a node's report on the leader.
-func (c *Cluster) serveReport(_ context.Context, from string, body []byte) ([]byte, error) {
+// updateSecondHand takes what the leader says that it heard of a node. One that has just come to lead may know less of it than this node heard from the
+// leader before: neither table nor book goes back.
+func (p *reporter) updateSecondHand(r report) {
+	if r.Self.ID == p.cfg.NodeID {
+		return
+	}
+	p.view.reports.put(r)
+	p.replica.Peers.NoteEnd(r.Self.ID, r.Self.LogEnd())
+}
+
+// serve takes a node's report on the leader.
+func (p *reporter) serve(_ context.Context, from string, body []byte) ([]byte, error) {
 	var r report
 	if err := json.Unmarshal(body, &r); err != nil {
 		return nil, fmt.Errorf("decode report: %w", err)
@@ -200,21 +204,21 @@ func (c *Cluster) serveReport(_ context.Context, from string, body []byte) ([]by
 	if r.Self.ID != from {
 		return nil, fmt.Errorf("report of %q from %q", r.Self.ID, from)
 	}
-	t := c.tenure()
+	t := p.view.leaderTerm()
 	if t == nil {
 		return nil, ErrNoLeader
 	}
-	if err := c.book.learn(r.Self); err != nil {
+	if err := p.replica.Peers.UpdateFirstHand(r.Self); err != nil {
 		return nil, err
 	}
 	r.heard = time.Now()
-	c.table.put(r)
-	c.book.progress(from, r.Self.LastIndex, r.Self.LastTerm)
-	c.floor.Reached(from, r.Base, r.Self.LastIndex)
+	p.view.reports.put(r)
+	p.replica.Peers.NoteEnd(from, r.Self.LogEnd())
+	p.replica.Floor.Reached(from, r.Base, r.Self.LastIndex)
 	a := reportAnswer{Term: t.term}
 	if t.isReady() {
-		a.Now, _ = c.clock.Now()
+		a.Now, _ = p.clock.Now()
 	}
-	a.Reports = c.table.all(time.Now())
+	a.Reports = p.view.reports.all(time.Now())
 	return json.Marshal(a)
 }

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"penstock/cluster/peer"
-
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/peer"
 )
 
 const (
@@ -40,7 +40,7 @@ func (c *Cluster) Stands(ctx context.Context, change, id string) (stands bool, e
 	if err != nil {
 		return false, fmt.Errorf("encode member change: %w", err)
 	}
-	b, err := c.client.Call(peer.WithGrant(ctx, nil), peer.LaneControl, leader, methodStands, body)
+	b, err := c.net.client.Call(peer.WithGrant(ctx, nil), peer.LaneControl, leader, methodStands, body)
 	if err != nil || len(b) == 0 || b[0] != 1 { // a leader of an earlier version does not know the question
 		return false, nil
 	}
@@ -63,18 +63,18 @@ func (c *Cluster) serveStands(ctx context.Context, _ string, body []byte) ([]byt
 // standsHere is Stands on the leader. The configuration must be committed, and this node lead by heartbeats sent after the question came: then no
 // change that anybody knows to be made is missing here.
 func (c *Cluster) standsHere(ctx context.Context, m memberChange) (bool, error) {
-	t := c.tenure()
-	if t == nil || !t.isReady() || c.awaitQuorum(ctx, t, time.Now()) != nil {
+	t := c.view.readyTerm()
+	if t == nil || t.awaitQuorum(ctx, time.Now()) != nil {
 		return false, nil
 	}
 	latest := t.raft.GetConfiguration().Configuration().Servers
-	if committed, _ := c.book.configuration(); !slices.Equal(latest, committed.Servers) || !m.stands(latest, c.cfg.NodeID) {
+	if committed, _ := c.replica.Peers.Configuration(); !slices.Equal(latest, committed.Servers) || !m.stands(latest, c.cfg.NodeID) {
 		return false, nil
 	}
 	if m.Op == opTransfer {
 		return true, nil
 	}
-	return true, c.allowed(t, m)
+	return true, t.allowed(m)
 }
 
 // stands tells whether the members are already as the change would have them.

@@ -5,10 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"penstock/cluster/hraft"
-
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/hraft"
+	"penstock/cluster/replica"
 )
 
 // countedLog has entries of one type, a command or damage where a test puts it, and counts what is read.
@@ -33,7 +34,7 @@ func (l *countedLog) GetLog(index uint64, e *raft.Log) error {
 // Each call looks at a bounded number of entries, and at none twice, however many lie behind the last command.
 func TestALookBehindTheLastCommandIsCheap(t *testing.T) {
 	log := &countedLog{}
-	c := &Cluster{log: hraft.NewLogStore(log)}
+	c := &view{replica: &replica.Replica{Log: hraft.NewLogStore(log)}}
 	commit := uint64(10 + 2*lookAhead + lookAhead/2)
 	look := func(applied, want uint64, wantBehind bool, reads int) {
 		t.Helper()
@@ -70,7 +71,7 @@ func TestAnIdleNodeIsNotBehindItsBarriers(t *testing.T) {
 	leader := awaitLeader(t, nodes...)
 	leader.propose(t, "a")
 	for range 100 {
-		require.NoError(t, leader.c.instance().raft.Barrier(5*time.Second).Error())
+		require.NoError(t, leader.c.view.instance().raft.Barrier(5*time.Second).Error())
 	}
 	for _, n := range nodes {
 		_, err := n.c.ReadIndex(within(t, 5*time.Second))

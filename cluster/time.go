@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -30,82 +32,78 @@ const (
 	clockVersion = 1
 )
 
+// timekeeper connects this node's copy of the cluster's time to its file and to the other nodes (DESIGN 4.15).
+type timekeeper struct {
+	*base
+	*clock.Clock
+	net      *network
+	saving   sync.Mutex  // one writer of the file at a time
+	deviates atomic.Bool // the wall clock is far from the others', which has been logged
+}
+
 // Now gives the cluster's time: on the leader the stamp of an entry made now, elsewhere this node's copy of it.
 func (c *Cluster) Now() time.Time {
 	now, _ := c.clock.Now()
-	return time.Unix(0, max(now, c.sm.Stamp()))
+	return time.Unix(0, max(now, c.replica.State.Stamp()))
 }
 
-// openClock goes on from the time that an earlier process saved. A file that is damaged is no loss while another voter knows the time.
-func (c *Cluster) openClock() error {
+// open goes on from the time that an earlier process saved. A file that is damaged is no loss while another voter knows the time.
+func (k *timekeeper) open() error {
 	var saved clock.Saved
-	switch err := c.cfg.dir().Sealed(clockName, clockMagic, clockVersion).Load(&saved); {
+	switch err := k.replica.Dir.Sealed(clockName, clockMagic, clockVersion).Load(&saved); {
 	case errors.Is(err, fs.ErrNotExist):
 	case errors.Is(err, datadir.ErrDamaged):
 		saved = clock.Saved{}
-		c.logger.Warn("the saved time of the cluster is damaged, it is read from the other nodes", "error", err)
+		k.logger.Warn("the saved time of the cluster is damaged, it is read from the other nodes", "error", err)
 	case err != nil:
 		return fmt.Errorf("read the cluster's time: %w", err)
 	}
-	c.clock = clock.New(c.cfg.Clock, saved)
+	k.Clock = clock.New(k.cfg.Clock, saved)
 	return nil
 }
 
-// saveClock writes the cluster's time to its file when the one there has grown old. A full disk is no fault: the next second tries again.
-func (c *Cluster) saveClock() error {
-	c.saving.Lock()
-	defer c.saving.Unlock()
-	s, due := c.clock.ToSave()
+// save writes the cluster's time to its file when the one there has grown old. A full disk is no fault: the next second tries again.
+func (k *timekeeper) save() error {
+	k.saving.Lock()
+	defer k.saving.Unlock()
+	s, due := k.Clock.ToSave()
 	if !due {
 		return nil
 	}
-	switch err := c.cfg.dir().Sealed(clockName, clockMagic, clockVersion).Save(s); {
+	switch err := k.replica.Dir.Sealed(clockName, clockMagic, clockVersion).Save(s); {
 	case vfs.IsNoSpace(err):
 		return nil
 	case err != nil:
 		return fmt.Errorf("save the cluster's time: %w", err)
 	}
-	c.clock.DidSave(s)
+	k.Clock.DidSave(s)
 	return nil
 }
 
-// learnTime asks the leader for the cluster's time unless this node has it. Before that Now is the last applied stamp, which may be as old as an
-// outage: what is delivered must not be stamped with it.
-func (c *Cluster) learnTime(ctx context.Context) bool {
-	if _, ok := c.clock.Now(); ok {
-		return true
-	}
-	if err := c.reportOnce(ctx); err != nil {
-		c.logger.Debug("ask the leader for the time", "error", err)
-	}
-	_, ok := c.clock.Now()
-	return ok
-}
-
-// startClock sets a new leader's clock, and saves it if it is news: an outage may begin at any time. A leader that followed its predecessor until a
+// takeOver sets a new leader's clock, and saves it if it is news: an outage may begin at any time. A leader that followed its predecessor until a
 // moment ago asks nobody. Any other asks until it knows the time: a reading of its own alone, by a wall clock that may be wrong, would count for all later
 // leaders. It ends with the tenure, and then sets nothing.
-func (c *Cluster) startClock(t *tenure) error {
+func (k *timekeeper) takeOver(t *leaderTerm) error {
 	var others []clock.Reading
-	asked := !c.clock.Reading().Precise()
+	asked := !k.Clock.Reading().Precise()
 	for known := !asked; !known; {
-		if others, known = c.readings(t); t.ctx.Err() != nil {
+		if others, known = k.readings(t); t.ctx.Err() != nil {
 			return t.ctx.Err()
 		}
 	}
-	stamp := c.sm.Stamp()
-	now := clock.Decide(append(others, c.clock.Reading()), stamp)
-	c.clock.Lead(now)
+	stamp := k.replica.State.Stamp()
+	now := clock.Decide(append(others, k.Clock.Reading()), stamp)
+	k.Clock.Lead(now)
 	if asked {
-		c.logger.Info("the cluster's time was read from the voters", "answers", len(others)+1, "time", time.Unix(0, now).UTC(), "since_last_entry", time.Duration(now-stamp).String())
+		k.logger.Info("the cluster's time was read from the voters", "answers", len(others)+1, "time", time.Unix(0, now).UTC(), "since_last_entry", time.Duration(now-stamp).String())
 	}
-	return c.saveClock()
+	return k.save()
 }
 
 // readings asks the other voters for the cluster's time until one answers precisely, all have answered, or the wait is over. known is false when
 // neither this node nor an answer has measured the time, and no majority has said what its wall clocks say.
-func (c *Cluster) readings(t *tenure) (others []clock.Reading, known bool) {
-	ids, voters := c.otherVoters(t.raft)
+func (k *timekeeper) readings(t *leaderTerm) (others []clock.Reading, known bool) {
+	ids, voters := k.otherVoters(t.raft)
 	ctx, cancel := context.WithTimeout(t.ctx, clockFirst)
 	defer cancel()
 	type answer struct {
@@ -114,13 +112,13 @@ func (c *Cluster) readings(t *tenure) (others []clock.Reading, known bool) {
 	}
 	answers, got := make(chan answer, len(ids)), []answer{}
 	for _, id := range ids {
-		c.wg.Go(func() {
-			if r, err := c.askClock(ctx, id); err == nil {
+		k.life.wg.Go(func() {
+			if r, err := k.ask(ctx, id); err == nil {
 				answers <- answer{r, time.Now()}
 			}
 		})
 	}
-	measured, precise := c.clock.Reading().Basis == clock.Measured, false
+	measured, precise := k.Clock.Reading().Basis == clock.Measured, false
 	for soon := time.After(clockWait); len(got) < len(ids) && !precise && ctx.Err() == nil && (soon != nil || !measured && len(got)+1 <= voters/2); {
 		select {
 		case a := <-answers:
@@ -138,22 +136,22 @@ func (c *Cluster) readings(t *tenure) (others []clock.Reading, known bool) {
 }
 
 // otherVoters gives the voters but this node, and how many voters there are.
-func (c *Cluster) otherVoters(r *raft.Raft) (others []string, voters int) {
+func (k *timekeeper) otherVoters(r *raft.Raft) (others []string, voters int) {
 	for _, s := range r.GetConfiguration().Configuration().Servers {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
-		if string(s.ID) != c.cfg.NodeID {
+		if string(s.ID) != k.cfg.NodeID {
 			others = append(others, string(s.ID))
 		}
 	}
 	return others, voters
 }
 
-func (c *Cluster) askClock(ctx context.Context, id string) (clock.Reading, error) {
+func (k *timekeeper) ask(ctx context.Context, id string) (clock.Reading, error) {
 	sent := time.Now()
-	b, err := c.client.Call(ctx, peer.LaneControl, id, methodClock, nil)
+	b, err := k.net.client.Call(ctx, peer.LaneControl, id, methodClock, nil)
 	if err != nil {
 		return clock.Reading{}, err
 	}
@@ -164,44 +162,44 @@ func (c *Cluster) askClock(ctx context.Context, id string) (clock.Reading, error
 	return r.Received(time.Since(sent)), nil
 }
 
-func (c *Cluster) serveClock(context.Context, string, []byte) ([]byte, error) {
-	return json.Marshal(c.clock.Reading())
+func (k *timekeeper) serve(context.Context, string, []byte) ([]byte, error) {
+	return json.Marshal(k.Clock.Reading())
 }
 
 // wall is this node's wall clock in Unix nanoseconds.
-func (c *Cluster) wall() int64 { return c.cfg.Clock.Wall().UnixNano() }
+func (k *timekeeper) wall() int64 { return k.cfg.Clock.Wall().UnixNano() }
 
-// steerClock bends the leader's clock towards the wall clocks of the voters that reported lately. Each node reports when its own is far from their
+// adjust bends the leader's clock towards the wall clocks of the voters that reported lately. Each node reports when its own is far from their
 // median: people read it in that node's log.
-func (c *Cluster) steerClock() {
-	in := c.instance()
+func (k *timekeeper) adjust() {
+	in := k.view.instance()
 	if in == nil {
 		return
 	}
-	own := c.wall()
-	walls, voters := c.votersWalls(in, own)
-	if t := c.tenure(); t != nil && t.isReady() {
-		c.clock.Steer(walls, voters)
+	own := k.wall()
+	walls, voters := k.votersWalls(in, own)
+	if t := k.view.readyTerm(); t != nil {
+		k.Clock.Steer(walls, voters)
 	}
 	median, _ := clock.Median(walls)
 	off := time.Duration(own - median)
-	c.metrics.clockDeviation.Set(off.Seconds())
-	if now, ok := c.clock.Now(); ok {
-		c.metrics.timeOffset.Set(time.Duration(now - median).Seconds())
+	k.metrics.clockDeviation.Set(off.Seconds())
+	if now, ok := k.Clock.Now(); ok {
+		k.metrics.timeOffset.Set(time.Duration(now - median).Seconds())
 	}
 	far := off.Abs() > clockAlarm
-	if far != c.clockFar.Swap(far) && far {
-		c.logger.Error("this node's wall clock deviates from the others'", "by", off.Round(time.Millisecond).String())
+	if far != k.deviates.Swap(far) && far {
+		k.logger.Error("this node's wall clock deviates from the others'", "by", off.Round(time.Millisecond).String())
 	}
 }
 
 // votersWalls gives the wall clocks of the voters that reported lately, this node's among them, and how many voters there are.
-func (c *Cluster) votersWalls(in *raftInstance, own int64) (walls []int64, voters int) {
+func (k *timekeeper) votersWalls(in *raftInstance, own int64) (walls []int64, voters int) {
 	now := time.Now()
-	others, voters := c.otherVoters(in.raft)
-	byID := map[string]int64{c.cfg.NodeID: own}
+	others, voters := k.otherVoters(in.raft)
+	byID := map[string]int64{k.cfg.NodeID: own}
 	for _, id := range others {
-		if r, ok := c.table.get(id); ok && now.Sub(r.heard) < reportFresh {
+		if r, ok := k.view.reports.get(id); ok && now.Sub(r.heard) < reportFresh {
 			byID[id] = r.Wall + int64(now.Sub(r.heard))
 		}
 	}

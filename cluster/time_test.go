@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/clock"
+	"penstock/cluster/datadir"
+	"penstock/cluster/replica"
 )
 
 // wallsOff gives each node a wall clock that is off by what the test says at the time.
@@ -84,10 +86,10 @@ func TestEachNodeTellsThatItsWallClockIsOff(t *testing.T) {
 		eventually(t, 20*time.Second, func() bool { // a true report may come between the two
 			for _, other := range nodes {
 				if other != n {
-					n.c.table.put(report{Self: peerInfo{ID: other.id}, Wall: time.Now().Add(time.Hour).UnixNano(), heard: time.Now().Add(2 * time.Second)})
+					n.c.view.reports.put(report{Self: replica.Peer{ID: other.id}, Wall: time.Now().Add(time.Hour).UnixNano(), heard: time.Now().Add(2 * time.Second)})
 				}
 			}
-			n.c.steerClock()
+			n.c.clock.adjust()
 			off := testutil.ToFloat64(n.c.metrics.clockDeviation)
 			return off > -3630 && off < -3570
 		}, "%s, leader %s", n.id, leader.id)
@@ -101,14 +103,14 @@ func TestEachNodeTellsThatItsWallClockIsOff(t *testing.T) {
 // The first tenure of a process saves the clock while the report of that second may do so too. The second rename of the same temporary name ended the
 // node as if its disk had failed.
 func TestTheClockIsSavedByOneAtATime(t *testing.T) {
-	c := &Cluster{clock: clock.New(clock.System(), clock.Saved{})}
-	c.cfg.DataDir = t.TempDir()
+	c := &timekeeper{base: &base{replica: &replica.Replica{}}}
+	c.replica.Dir = datadir.OnDisk(t.TempDir())
 	for range 50 {
-		c.clock = clock.New(clock.System(), clock.Saved{}) // always due
-		c.clock.Lead(time.Now().UnixNano())
+		c.Clock = clock.New(clock.System(), clock.Saved{}) // always due
+		c.Lead(time.Now().UnixNano())
 		errs := make(chan error, 8)
 		for range cap(errs) {
-			go func() { errs <- c.saveClock() }()
+			go func() { errs <- c.save() }()
 		}
 		for range cap(errs) {
 			require.NoError(t, <-errs)

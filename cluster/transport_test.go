@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"penstock/cluster/hraft"
-
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/hraft"
 )
 
 // A follower that was away gets a backlog far above one request, in pieces.
@@ -47,9 +47,10 @@ func TestARequestCommitsNothingBehindItsLastEntry(t *testing.T) {
 	left := otherNodes(nodes, leader)
 	from, to := left[0], left[1]
 	before := to.sm.commands()
-	last, lastTerm, err := to.c.lastEntry()
+	end, err := to.c.replica.LogEnd()
 	require.NoError(t, err)
-	term := to.c.instance().raft.CurrentTerm()
+	last, lastTerm := end.Index, end.Term
+	term := to.c.view.instance().raft.CurrentTerm()
 	send := func(term, commit uint64, command string) {
 		req := &raft.AppendEntriesRequest{
 			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.id), Addr: []byte(from.id)},
@@ -60,12 +61,12 @@ func TestARequestCommitsNothingBehindItsLastEntry(t *testing.T) {
 			req.Entries = []*raft.Log{{Index: last + 1, Term: term, Type: raft.LogCommand, Data: data}}
 		}
 		var resp raft.AppendEntriesResponse
-		require.NoError(t, from.c.instance().trans.NetworkTransport.AppendEntries(raft.ServerID(to.id), raft.ServerAddress(to.id), req, &resp))
+		require.NoError(t, from.c.view.instance().trans.NetworkTransport.AppendEntries(raft.ServerID(to.id), raft.ServerAddress(to.id), req, &resp))
 		require.True(t, resp.Success)
 	}
 	send(term, last, "committed by nobody")
 	send(term+1, last+1, "")
-	require.Equal(t, last, to.c.instance().raft.CommitIndex())
+	require.Equal(t, last, to.c.view.instance().raft.CommitIndex())
 	send(term+1, last+1, "committed in its place")
 	eventually(t, 5*time.Second, func() bool { return len(to.sm.commands()) > len(before) }, "what the request reaches is applied")
 	require.Equal(t, append(before, "committed in its place"), to.sm.commands())
@@ -135,7 +136,7 @@ func TestAVoteIsNotLostToAConnectionFromBeforeARestart(t *testing.T) {
 	from, to := others[0], others[1]
 	ask := func() error {
 		req := &raft.RequestPreVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.id), Addr: []byte(from.id)}}
-		return from.c.instance().trans.RequestPreVote(raft.ServerID(to.id), raft.ServerAddress(to.id), req, &raft.RequestPreVoteResponse{})
+		return from.c.view.instance().trans.RequestPreVote(raft.ServerID(to.id), raft.ServerAddress(to.id), req, &raft.RequestPreVoteResponse{})
 	}
 	var wg sync.WaitGroup
 	for range hraft.KeptConnections { // at once, so that as many connections are kept
@@ -144,7 +145,7 @@ func TestAVoteIsNotLostToAConnectionFromBeforeARestart(t *testing.T) {
 	wg.Wait()
 	to.stop()
 	to.start()
-	eventually(t, 10*time.Second, func() bool { return to.c.instance() != nil }, "Raft does not start")
+	eventually(t, 10*time.Second, func() bool { return to.c.view.instance() != nil }, "Raft does not start")
 	require.NoError(t, ask())
 }
 
@@ -157,7 +158,7 @@ func TestANodeThatWasAwayIsSentEntriesAsSoonAsItIsBack(t *testing.T) {
 	startAll(nodes)
 	leader, away := outage(t, nodes)
 	away.start()
-	eventually(t, 10*time.Second, func() bool { return away.c.instance() != nil }, "Raft does not start")
+	eventually(t, 10*time.Second, func() bool { return away.c.view.instance() != nil }, "Raft does not start")
 	back := time.Now()
 	eventually(t, 10*time.Second, func() bool { return len(away.sm.commands()) == len(leader.sm.commands()) }, "it does not catch up")
 	took := time.Since(back)

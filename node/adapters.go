@@ -9,19 +9,19 @@ import (
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster"
+	"penstock/cluster/replica"
 	"penstock/emit"
 	"penstock/fsm"
+	"penstock/internal/mutant"
 	"penstock/node/owner"
 	"penstock/wal"
-
-	"penstock/internal/mutant"
 )
 
 // stateMachine is the state machine as cluster declares it.
 type stateMachine struct{ *fsm.Machine }
 
-// Snapshot implements cluster.StateMachine.
-func (s stateMachine) Snapshot() (cluster.Snapshot, error) {
+// Snapshot implements replica.StateMachine.
+func (s stateMachine) Snapshot() (replica.Snapshot, error) {
 	snap, err := s.Machine.Snapshot()
 	if err != nil {
 		return nil, err
@@ -32,14 +32,14 @@ func (s stateMachine) Snapshot() (cluster.Snapshot, error) {
 // repairableLog is the log as cluster repairs it.
 type repairableLog struct{ *wal.Log }
 
-var _ cluster.Log = repairableLog{}
+var _ replica.Log = repairableLog{}
 
-// Damage implements cluster.Log.
-func (l repairableLog) Damage() []cluster.LogDamage {
+// Damage implements replica.Log.
+func (l repairableLog) Damage() []replica.LogDamage {
 	list := l.Log.Damage()
-	out := make([]cluster.LogDamage, len(list))
+	out := make([]replica.LogDamage, len(list))
 	for i, d := range list {
-		out[i] = cluster.LogDamage{
+		out[i] = replica.LogDamage{
 			First: d.First, Last: d.Last, OpenEnd: d.OpenEnd, Known: d.Known, Term: d.Term, PayloadCRC: d.PayloadCRC,
 			Hole: d.Kind == wal.DamageHole, Text: d.String(),
 		}
@@ -47,13 +47,13 @@ func (l repairableLog) Damage() []cluster.LogDamage {
 	return out
 }
 
-// Recovered implements cluster.Log.
+// Recovered implements replica.Log.
 func (l repairableLog) Recovered() (mark uint64, short bool) {
 	r := l.Recovery()
 	return r.MarkIndex, r.Short
 }
 
-// Recheck implements cluster.Log.
+// Recheck implements replica.Log.
 func (l repairableLog) Recheck(ctx context.Context, index uint64) error {
 	_, err := l.Log.Recheck(ctx, index)
 	return err
@@ -62,7 +62,7 @@ func (l repairableLog) Recheck(ctx context.Context, index uint64) error {
 // minScrubRate is the least rate of a scrub, in bytes a second: a small log is done in no time.
 const minScrubRate = 8 << 20
 
-// Scrub implements cluster.Log.
+// Scrub implements replica.Log.
 func (l repairableLog) Scrub(ctx context.Context, within time.Duration) error {
 	rate := int64(float64(l.Stats().RetainedBytes) / within.Seconds())
 	_, err := l.Log.Scrub(ctx, max(rate, minScrubRate))

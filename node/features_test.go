@@ -34,7 +34,7 @@ func (c *appliedAtOnce) set(leader bool, level uint32) {
 	defer c.mu.Unlock()
 	c.leader = leader
 	c.members = []cluster.Member{
-		{ID: "n1"}, {ID: "n2", NodeTold: cluster.NodeTold{FeatureMax: fsm.FeatureLevel}}, {ID: "n3", NodeTold: cluster.NodeTold{FeatureMax: level}},
+		{ID: "n1"}, {ID: "n2", NodeInfo: cluster.NodeInfo{FeatureMax: fsm.FeatureLevel}}, {ID: "n3", NodeInfo: cluster.NodeInfo{FeatureMax: level}},
 	}
 }
 

@@ -108,7 +108,7 @@ func open(cfg config.Config, opts Options) (n *Node, err error) {
 			return n, startError(part.name, err)
 		}
 	}
-	n.reader = logread.New(readableLog{n.wal, n.cluster.Mend}, n.machine, entryCacheBytes)
+	n.reader = logread.New(readableLog{n.wal, n.cluster.Repair}, n.machine, entryCacheBytes)
 	n.openRunners()
 	n.openRetention()
 	n.openAPI()
@@ -182,7 +182,7 @@ func (n *Node) openCluster() (err error) {
 		RaftAddr: c.Node.Raft, RaftAdvertise: c.RaftAdvertise(),
 		GossipAddr: c.Node.Gossip, GossipAdvertise: c.GossipAdvertise(), HTTPAdvertise: c.HTTPAdvertise(),
 		Seeds: c.Cluster.Seeds, Single: c.Single(), GossipKeys: keys, TLS: peer.TLS{Raft: n.tls.raft, Gossip: n.tls.gossip},
-		NodeTold: cluster.NodeTold{Version: n.opts.Version, Zone: c.Node.Zone, FeatureMin: featureMin, FeatureMax: fsm.FeatureLevel},
+		NodeInfo: cluster.NodeInfo{Version: n.opts.Version, Zone: c.Node.Zone, FeatureMin: featureMin, FeatureMax: fsm.FeatureLevel},
 		Timers: cluster.Timers{
 			Heartbeat: time.Duration(c.Cluster.Heartbeat), Election: time.Duration(c.Cluster.Election), Lease: time.Duration(c.Cluster.Lease),
 		},

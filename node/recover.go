@@ -11,8 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"penstock/cluster"
 	"penstock/cluster/datadir"
+	"penstock/cluster/replica"
+	"penstock/cluster/rescue"
 	"penstock/fsm"
 	"penstock/node/audit"
 	"penstock/node/config"
@@ -32,7 +33,7 @@ type RecoverOptions struct {
 
 // RecoverReport is what was found, and what was done when NewClusterID is set. On the disk one without it is of a recovery that was begun.
 type RecoverReport struct {
-	cluster.Recovery
+	rescue.Recovery
 	MayLose []string `json:"may_lose"`
 	Actor   string   `json:"actor"`
 	Reason  string   `json:"reason"`
@@ -98,15 +99,15 @@ func openOffline(cfg config.Config, log *slog.Logger) (_ *storage, err error) {
 
 func (s *storage) closeOffline() error { return errors.Join(s.closeFiles(), s.unlock()) }
 
-func (s *storage) recoverConfig() cluster.RecoverConfig {
-	return cluster.RecoverConfig{
+func (s *storage) recoverConfig() rescue.Config {
+	return rescue.Config{
 		NodeID: s.cfg.Node.ID, Name: s.cfg.Cluster.Name, DataDir: s.cfg.Node.DataDir, Lost: lostEntries(s.wal), Mark: owedByMark(s.wal), Logger: s.log,
 	}
 }
 
 // recoverFrom does what the report plans; rewriteLog is Node.rewriteLog. The report, and that its audit record is due, are durable before anything
 // changes (P9): what fails or is cut short later is in the trail all the same. The report is written again with what was done.
-func (s *storage) recoverFrom(report *RecoverReport, rewriteLog func(found cluster.Recovery, last uint64) (*wal.Log, error)) error {
+func (s *storage) recoverFrom(report *RecoverReport, rewriteLog func(found rescue.Recovery, last uint64) (*wal.Log, error)) error {
 	if err := report.write(s.dir); err != nil {
 		return startError("recover", fmt.Errorf("%w; nothing was changed", err))
 	}
@@ -116,11 +117,11 @@ func (s *storage) recoverFrom(report *RecoverReport, rewriteLog func(found clust
 	var fresh *wal.Log
 	cfg := s.recoverConfig()
 	cfg.Unknown = report.Unknown
-	cfg.Anew = func(found cluster.Recovery, last uint64) (_ cluster.Log, err error) {
+	cfg.Anew = func(found rescue.Recovery, last uint64) (_ replica.Log, err error) {
 		fresh, err = rewriteLog(found, last)
 		return repairableLog{fresh}, err
 	}
-	found, err := cluster.Recover(cfg, repairableLog{s.wal}, stateMachine{s.machine})
+	found, err := rescue.Recover(cfg, repairableLog{s.wal}, stateMachine{s.machine})
 	if found != nil {
 		found.At = report.At // it names the report
 		report.Recovery, report.MayLose = *found, found.MayLose()
@@ -150,11 +151,11 @@ func owedByMark(l *wal.Log) uint64 {
 	return r.MarkIndex
 }
 
-func lostEntries(l *wal.Log) []cluster.LostEntries {
-	var out []cluster.LostEntries
+func lostEntries(l *wal.Log) []rescue.LostEntries {
+	var out []rescue.LostEntries
 	for _, d := range l.Damage() {
 		if d.First > 0 {
-			out = append(out, cluster.LostEntries{First: d.First, Last: d.Last})
+			out = append(out, rescue.LostEntries{First: d.First, Last: d.Last})
 		}
 	}
 	return out

@@ -13,8 +13,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"penstock/cluster"
 	"penstock/cluster/datadir"
+	"penstock/cluster/rescue"
 	"penstock/node/logread"
 	"penstock/wal"
 )
@@ -30,9 +30,9 @@ const copied = 4 << 20
 
 // rewriteLog writes the log that takes the place of one that is recovered with holes, up to an index: a marked empty entry stands where one was lost
 // (logread.LostEntry). A hole would be waited for for ever, since no other node has it: this node would never hold every payload, so own no
-// emitter, and no new node would get past it. The state has what the lost entries did, and a snapshot of it is made (cluster.Recover): they are
+// emitter, and no new node would get past it. The state has what the lost entries did, and a snapshot of it is made (rescue.Recover): they are
 // never applied again, here or elsewhere.
-func (s *storage) rewriteLog(found cluster.Recovery, last uint64) (*wal.Log, error) {
+func (s *storage) rewriteLog(found rescue.Recovery, last uint64) (*wal.Log, error) {
 	fresh := s.dir.Join(newLogDir)
 	if err := os.RemoveAll(fresh); err != nil {
 		return nil, fmt.Errorf("remove what an earlier try left: %w", err)
@@ -113,7 +113,7 @@ type logRewrite struct {
 	}
 	last   uint64
 	needed uint64 // the lowest index that the state still reads
-	holes  []cluster.LostEntries
+	holes  []rescue.LostEntries
 	terms  map[uint64]uint64 // of lost entries, where they are known
 }
 
@@ -186,7 +186,7 @@ func (a *logRewrite) entry(index, before uint64) (*raft.Log, error) {
 	return logread.LostEntry(index, max(before, 1)), nil
 }
 
-func lostIn(holes []cluster.LostEntries, index uint64) bool {
+func lostIn(holes []rescue.LostEntries, index uint64) bool {
 	for _, h := range holes {
 		if index >= h.First && index <= h.Last {
 			return true

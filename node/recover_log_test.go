@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"penstock/cluster"
+	"penstock/cluster/rescue"
 	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm"
@@ -25,7 +25,7 @@ import (
 // holed is a log of which some entries cannot be read.
 type holed struct {
 	testbed.Log
-	holes []cluster.LostEntries
+	holes []rescue.LostEntries
 }
 
 func (h holed) GetLog(index uint64, out *raft.Log) error {
@@ -36,7 +36,7 @@ func (h holed) GetLog(index uint64, out *raft.Log) error {
 }
 
 // rewrite is the log of the bed rewritten, with these entries lost.
-func rewrite(t *testing.T, b *testbed.Bed, terms map[uint64]uint64, holes ...cluster.LostEntries) *wal.Log {
+func rewrite(t *testing.T, b *testbed.Bed, terms map[uint64]uint64, holes ...rescue.LostEntries) *wal.Log {
 	to, err := wal.Open(filepath.Join(t.TempDir(), "wal"), wal.Config{SegmentBytes: wal.MinSegmentBytes, Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, to.Close()) })
@@ -104,7 +104,7 @@ func TestNothingIsNumberedAcrossAnEntryThatIsLost(t *testing.T) {
 	}
 	// The second entry is delivered, and lost. Before it and behind it there is something pending.
 	require.Equal(t, command.OK, b.Report(e, command.Outcome{First: 11, Last: 20, Kind: delivery.Delivered, Attempts: 1, At: 1}))
-	hole := cluster.LostEntries{First: at[1], Last: at[1]}
+	hole := rescue.LostEntries{First: at[1], Last: at[1]}
 	truth, failed := pendingOf(t, b, b.Log, e)
 	require.Empty(t, failed)
 	require.Len(t, truth, 38)
@@ -180,7 +180,7 @@ func TestAnEmitterBeforeALostEntryIsTakenAwayAndDeclaredAgain(t *testing.T) {
 	b.Put(again)
 	e := b.Own(b.Emitter("orders", "out"), "n1")
 	b.Send("orders", "v", "w", "x", "y", "z")
-	read, failed := pendingOf(t, b, rewrite(t, b, nil, cluster.LostEntries{First: lost, Last: lost}), e)
+	read, failed := pendingOf(t, b, rewrite(t, b, nil, rescue.LostEntries{First: lost, Last: lost}), e)
 	require.Empty(t, failed)
 	require.Len(t, read, 1)
 	require.Len(t, read[21].events, 5)
@@ -196,7 +196,7 @@ func TestALostEntryHasTheTermThatIsKnownOfIt(t *testing.T) {
 		b.Send("orders", fmt.Sprint(i))
 	}
 	known := lostTerms([]wal.Damage{{First: 4, Last: 4, Known: true, Term: 2}, {First: 5, Last: 6}}, map[uint64]uint64{6: 3, 9: 3})
-	log := rewrite(t, raised{b, 7, 4}.bed(), known, cluster.LostEntries{First: 4, Last: 6})
+	log := rewrite(t, raised{b, 7, 4}.bed(), known, rescue.LostEntries{First: 4, Last: 6})
 	var terms []uint64
 	for i := uint64(3); i <= 7; i++ {
 		var e raft.Log
@@ -237,7 +237,7 @@ func TestARewrittenLogIsNeverSentWithoutASnapshot(t *testing.T) {
 	for i := range 8 {
 		b.Send("orders", fmt.Sprint(i))
 	}
-	for _, hole := range []cluster.LostEntries{{First: 5, Last: 6}, {First: 1, Last: 4}} {
+	for _, hole := range []rescue.LostEntries{{First: 5, Last: 6}, {First: 1, Last: 4}} {
 		log := rewrite(t, b, nil, hole)
 		base, term := log.Base()
 		require.EqualValues(t, []uint64{2, 1}, []uint64{base, term})
@@ -253,15 +253,15 @@ func TestARewrittenLogIsNeverSentWithoutASnapshot(t *testing.T) {
 
 // The log of a node that ran for a year may be gone whole: nothing is written for what nobody reads any more.
 func TestARewrittenLogBeginsWhereItIsNeeded(t *testing.T) {
-	begin := func(base, last, needed uint64, holes ...cluster.LostEntries) uint64 {
+	begin := func(base, last, needed uint64, holes ...rescue.LostEntries) uint64 {
 		a := logRewrite{last: last, needed: needed, holes: holes}
 		return a.begin(base)
 	}
-	require.EqualValues(t, 898, begin(0, 1000, 900, cluster.LostEntries{First: 1, Last: 1000}))
-	require.EqualValues(t, 898, begin(50, 1000, 900, cluster.LostEntries{First: 51, Last: 1000}))
-	require.EqualValues(t, 500, begin(0, 1000, 900, cluster.LostEntries{First: 1, Last: 500}), "what can be read stays")
-	require.EqualValues(t, 2, begin(0, 1000, 900, cluster.LostEntries{First: 4, Last: 1000}))
-	require.EqualValues(t, 2, begin(0, 1000, 0, cluster.LostEntries{First: 1, Last: 1000}))
+	require.EqualValues(t, 898, begin(0, 1000, 900, rescue.LostEntries{First: 1, Last: 1000}))
+	require.EqualValues(t, 898, begin(50, 1000, 900, rescue.LostEntries{First: 51, Last: 1000}))
+	require.EqualValues(t, 500, begin(0, 1000, 900, rescue.LostEntries{First: 1, Last: 500}), "what can be read stays")
+	require.EqualValues(t, 2, begin(0, 1000, 900, rescue.LostEntries{First: 4, Last: 1000}))
+	require.EqualValues(t, 2, begin(0, 1000, 0, rescue.LostEntries{First: 1, Last: 1000}))
 }
 
 func TestOnlyWhatTheReportNamesMayBeUnreadable(t *testing.T) {
@@ -269,7 +269,7 @@ func TestOnlyWhatTheReportNamesMayBeUnreadable(t *testing.T) {
 	b.Put(ordersInFives())
 	b.Send("orders", "a")
 	b.Send("orders", "b")
-	a := logRewrite{to: log, from: holed{b.Log, []cluster.LostEntries{{First: 3, Last: 4}}}, last: 5, holes: []cluster.LostEntries{{First: 4, Last: 4}}}
+	a := logRewrite{to: log, from: holed{b.Log, []rescue.LostEntries{{First: 3, Last: 4}}}, last: 5, holes: []rescue.LostEntries{{First: 4, Last: 4}}}
 	var damage *wal.DamageError
 	require.True(t, errors.As(a.copy(), &damage))
 	require.EqualValues(t, 3, damage.Index)

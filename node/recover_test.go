@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/cluster"
 	"penstock/cluster/datadir"
+	"penstock/cluster/rescue"
 	"penstock/fsm/command"
 	"penstock/internal/vfs"
 	"penstock/node/config"
@@ -144,14 +144,14 @@ func TestARecoveryThatFailsIsReportedAndAudited(t *testing.T) {
 	cfg, lost := stoppedWithDamage(t)
 	plan, err := Recover(cfg, RecoverOptions{})
 	require.NoError(t, err)
-	require.Equal(t, []cluster.LostEntries{{First: lost, Last: lost}}, plan.Holes)
+	require.Equal(t, []rescue.LostEntries{{First: lost, Last: lost}}, plan.Holes)
 	reports, due := reportsOf(t, cfg)
 	require.Empty(t, append(reports, due...), "a look")
 
 	full := errors.New("no space left")
 	n, err := openOffline(cfg, nil)
 	require.NoError(t, err)
-	err = n.recoverFrom(&RecoverReport{Recovery: plan.Recovery, Actor: "ops", Reason: "two disks burnt"}, func(cluster.Recovery, uint64) (*wal.Log, error) {
+	err = n.recoverFrom(&RecoverReport{Recovery: plan.Recovery, Actor: "ops", Reason: "two disks burnt"}, func(rescue.Recovery, uint64) (*wal.Log, error) {
 		return nil, full
 	})
 	require.ErrorIs(t, err, full)

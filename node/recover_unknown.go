@@ -5,16 +5,16 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"penstock/cluster"
+	"penstock/cluster/rescue"
 	"penstock/fsm"
 	"penstock/fsm/command"
 )
 
 // planRecover looks at what recovering does. An entry above the state that this version cannot apply would end the recovered node at its first
 // start. The log is cut there only when the operator names that very entry; else the plan names it, and nothing can be done with this version.
-func (s *storage) planRecover(opts RecoverOptions) (*cluster.Recovery, error) {
+func (s *storage) planRecover(opts RecoverOptions) (*rescue.Recovery, error) {
 	cfg := s.recoverConfig()
-	plan, err := cluster.PlanRecover(cfg, repairableLog{s.wal}, stateMachine{s.machine})
+	plan, err := rescue.Plan(cfg, repairableLog{s.wal}, stateMachine{s.machine})
 	if err != nil {
 		return nil, err
 	}
@@ -31,11 +31,11 @@ func (s *storage) planRecover(opts RecoverOptions) (*cluster.Recovery, error) {
 		return nil, fmt.Errorf("the first entry that this version does not know is %d, not %d", unknown.Index, opts.CutUnknown)
 	}
 	cfg.Unknown = unknown
-	return cluster.PlanRecover(cfg, repairableLog{s.wal}, stateMachine{s.machine})
+	return rescue.Plan(cfg, repairableLog{s.wal}, stateMachine{s.machine})
 }
 
 // firstUnknown gives the first entry that a start would apply and this version cannot, nil when there is none.
-func (s *storage) firstUnknown(plan *cluster.Recovery) (*cluster.UnknownEntry, error) {
+func (s *storage) firstUnknown(plan *rescue.Recovery) (*rescue.UnknownEntry, error) {
 	end := plan.LastIndex
 	if plan.CutAt > 0 {
 		end = min(end, plan.CutAt-1)
@@ -49,13 +49,13 @@ func (s *storage) firstUnknown(plan *cluster.Recovery) (*cluster.UnknownEntry, e
 			continue
 		}
 		if err := fsm.CheckEntry(e.Data); err != nil {
-			return &cluster.UnknownEntry{Index: i, Why: err.Error()}, nil
+			return &rescue.UnknownEntry{Index: i, Why: err.Error()}, nil
 		}
 	}
 	return nil, nil
 }
 
-func unknownEntry(u *cluster.UnknownEntry) error {
+func unknownEntry(u *rescue.UnknownEntry) error {
 	return fmt.Errorf("entry %d: %w (%s); nothing was changed. Recover with the version that wrote it; if there is none, --cut-unknown %d gives up that entry and all behind it",
 		u.Index, command.ErrUnknown, u.Why, u.Index)
 }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"penstock/cluster"
 	"penstock/cluster/datadir"
+	"penstock/cluster/replica"
 	"penstock/fsm"
 	"penstock/fsm/checkpoint"
 	"penstock/node/config"
@@ -85,7 +85,7 @@ func (s *storage) markLost(error) error {
 }
 
 func (s *storage) noteLostMark(error) error {
-	return cluster.NoteDoubt(s.dir.Path, "the log's mark is lost: how far the log reached is not known")
+	return replica.NoteDoubt(s.dir.Path, "the log's mark is lost: how far the log reached is not known")
 }
 
 var errState = errors.New("the checkpoint is damaged")

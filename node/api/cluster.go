@@ -76,7 +76,7 @@ type toldAnswer struct {
 	FeatureMax uint32 `json:"feature_max,omitempty"`
 }
 
-func toldOf(t cluster.NodeTold) toldAnswer {
+func toldOf(t cluster.NodeInfo) toldAnswer {
 	return toldAnswer{Version: t.Version, Zone: t.Zone, FeatureMin: t.FeatureMin, FeatureMax: t.FeatureMax}
 }
 
@@ -111,7 +111,7 @@ func (a clusterAPI) clusterStatus(r *http.Request) (any, *problem) {
 	}
 	for _, o := range a.deps.Cluster.Outsiders() {
 		out.Known = append(out.Known, outsiderAnswer{
-			ID: o.ID, Raft: o.RaftAddr, HTTP: o.HTTPAddr, Health: string(o.Health), WasMember: o.Was, toldAnswer: toldOf(o.NodeTold),
+			ID: o.ID, Raft: o.RaftAddr, HTTP: o.HTTPAddr, Health: string(o.Health), WasMember: o.Was, toldAnswer: toldOf(o.NodeInfo),
 		})
 	}
 	return out, nil
@@ -121,7 +121,7 @@ func memberOf(m cluster.Member, last uint64) memberAnswer {
 	out := memberAnswer{
 		ID: m.ID, Suffrage: m.Suffrage, Raft: m.RaftAddr, HTTP: m.HTTPAddr, Leader: m.Leader, Reachable: m.Reachable,
 		LastIndex: m.LastIndex, AppliedIndex: m.Applied, Incarnation: m.Incarnation, PayloadComplete: m.PayloadComplete,
-		Health: string(m.Health), toldAnswer: toldOf(m.NodeTold),
+		Health: string(m.Health), toldAnswer: toldOf(m.NodeInfo),
 	}
 	if last > m.LastIndex {
 		out.Lag = last - m.LastIndex

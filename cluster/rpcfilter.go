@@ -4,9 +4,10 @@ import (
 	"errors"
 	"io"
 
-	"penstock/cluster/hraft"
-
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/hraft"
+	"penstock/cluster/replica"
 )
 
 var (
@@ -14,7 +15,7 @@ var (
 	errUnsynced = errors.New("the log is not durable up to there yet")
 )
 
-// gate sees each incoming RPC before Raft does, and reports whether it answered it.
+// filterRPC sees each incoming RPC before Raft does, and reports whether it answered it.
 //
 // A stale instance, one that is about to be replaced (rebuild), must not refuse entries: the leader would take each refusal for a
 // missing entry, step back behind the start of its own log, and from there send nothing but snapshots. It gets an error instead, which
@@ -25,20 +26,20 @@ var (
 // success tells it, is true.
 //
 // A node in doubt grants no vote (doubt.go). It says so with Granted false and never with an error, which some take for "granted".
-func (c *Cluster) gate(rpc raft.RPC) bool {
-	if c.stale.Load() {
+func (c *Cluster) filterRPC(rpc raft.RPC) bool {
+	if c.life.phase() != phaseRunning {
 		discard(rpc, nil, errStale)
 		return true
 	}
-	if c.muzzled() && c.muzzle(rpc) {
+	if c.filterElection(rpc) {
 		return true
 	}
-	in := c.instance()
+	in := c.view.instance()
 	req, ok := rpc.Command.(*raft.InstallSnapshotRequest)
-	if !ok || in == nil || req.Term < in.raft.CurrentTerm() || !c.log.Holds(req.LastLogIndex, req.LastLogTerm) {
+	if !ok || in == nil || req.Term < in.raft.CurrentTerm() || !c.replica.Log.Holds(req.LastLogIndex, req.LastLogTerm) {
 		return false
 	}
-	if c.log.Durable() < req.LastLogIndex { // held, and about to be durable: the leader asks again
+	if c.replica.Log.Durable() < req.LastLogIndex { // held, and about to be durable: the leader asks again
 		discard(rpc, nil, errUnsynced)
 		return true
 	}
@@ -47,27 +48,36 @@ func (c *Cluster) gate(rpc raft.RPC) bool {
 	return true
 }
 
-func (c *Cluster) muzzle(rpc raft.RPC) bool {
+func (c *Cluster) filterElection(rpc raft.RPC) bool {
+	var candidate replica.Position
+	switch q := rpc.Command.(type) {
+	case *raft.RequestVoteRequest:
+		candidate = replica.Position{Index: q.LastLogIndex, Term: q.LastLogTerm}
+	case *raft.RequestPreVoteRequest:
+		candidate = replica.Position{Index: q.LastLogIndex, Term: q.LastLogTerm}
+	case *raft.TimeoutNowRequest:
+		if !c.replica.InDoubt() {
+			return false
+		}
+		rpc.Respond(nil, hraft.ErrMuzzled)
+		return true
+	default:
+		return false
+	}
+	reason := c.votes.mayVote(candidate)
+	if reason == nil {
+		return false
+	}
+	c.logger.Debug("vote refused", "reason", reason)
 	term := uint64(0)
-	if in := c.instance(); in != nil {
+	if in := c.view.instance(); in != nil {
 		term = in.raft.CurrentTerm()
 	}
 	head := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.cfg.NodeID), Addr: []byte(c.cfg.NodeID)}
-	switch q := rpc.Command.(type) {
-	case *raft.RequestVoteRequest:
-		if c.mayElect(q.LastLogTerm, q.LastLogIndex) {
-			return false
-		}
-		rpc.Respond(&raft.RequestVoteResponse{RPCHeader: head, Term: term}, nil)
-	case *raft.RequestPreVoteRequest:
-		if c.mayElect(q.LastLogTerm, q.LastLogIndex) {
-			return false
-		}
+	if _, pre := rpc.Command.(*raft.RequestPreVoteRequest); pre {
 		rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: head, Term: term}, nil)
-	case *raft.TimeoutNowRequest:
-		rpc.Respond(nil, hraft.ErrMuzzled)
-	default:
-		return false
+	} else {
+		rpc.Respond(&raft.RequestVoteResponse{RPCHeader: head, Term: term}, nil)
 	}
 	return true
 }
@@ -82,11 +92,4 @@ func discard(rpc raft.RPC, resp any, err error) {
 		io.Copy(io.Discard, rpc.Reader)
 		rpc.Respond(resp, err)
 	}()
-}
-
-// dropStalled ends what Raft sends a node that takes no more of a snapshot: the library's own deadline grows with its size to hours.
-func (c *Cluster) dropStalled(peer string) {
-	if in := c.instance(); in != nil {
-		in.stream.Drop(peer)
-	}
 }

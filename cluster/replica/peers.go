@@ -1,4 +1,4 @@
-package cluster
+package replica
 
 import (
 	"errors"
@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	bookName    = "peers"
-	bookMagic   = "PSpe"
-	bookVersion = 1
-	maxPeers    = 1024
+	PeersName    = "peers"
+	peersMagic   = "PSpe"
+	peersVersion = 1
+	maxPeers     = 1024
 )
 
 // peerInfo is what is known of one node.
-type peerInfo struct {
+type Peer struct {
 	ID          string `json:"id"`
 	Directory   uid.ID `json:"directory"`
 	Incarnation uint64 `json:"incarnation"`
@@ -38,7 +38,7 @@ type peerInfo struct {
 	Member    bool   `json:"member,omitempty"`
 
 	// elsewhere is the gossip address of a later start, by the word of others: a hello there tells whether it is true.
-	elsewhere string
+	Elsewhere string `json:"-"`
 }
 
 // book is this node's memory of the others. It is what a wiped or restored disk is recognised by, so incarnations and directories of
@@ -49,7 +49,7 @@ type peerInfo struct {
 //
 // It also holds how far this node's own log reached: an older log that is put back does not bring its own end of then with it, and the
 // peers that knew a later one may all be down.
-type book struct {
+type PeerStore struct {
 	file datadir.Sealed
 	self string
 	// moved is called, outside the lock, when the Raft address of a node changed.
@@ -59,38 +59,32 @@ type book struct {
 
 	mu struct {
 		sync.Mutex
-		peers  map[string]*peerInfo
+		peers  map[string]*Peer
 		config raft.Configuration
 		index  uint64 // of config
-		own    logEnd
+		own    Position
 		dirty  bool
 	}
 }
 
-// logEnd is the last entry of a log.
-type logEnd struct {
-	Index uint64 `json:"index"`
-	Term  uint64 `json:"term"`
-}
-
-type bookFile struct {
-	Peers       []peerInfo    `json:"peers"`
+type peersFile struct {
+	Peers       []Peer        `json:"peers"`
 	Config      []raft.Server `json:"config"`
 	ConfigIndex uint64        `json:"config_index"`
-	Own         logEnd        `json:"own,omitzero"`
+	Own         Position      `json:"own,omitzero"`
 }
 
 // newBook is one that knows nobody.
-func newBook(dir datadir.Dir, self string, moved func(string), fatal func(int, error)) *book {
-	b := &book{file: dir.Sealed(bookName, bookMagic, bookVersion), self: self, moved: moved, fatal: fatal}
-	b.mu.peers = map[string]*peerInfo{}
+func newPeerStore(dir datadir.Dir, self string, moved func(string), fatal func(int, error)) *PeerStore {
+	b := &PeerStore{file: dir.Sealed(PeersName, peersMagic, peersVersion), self: self, moved: moved, fatal: fatal}
+	b.mu.peers = map[string]*Peer{}
 	return b
 }
 
 // openBook reads what is known. fresh tells that there need not be a file yet.
-func openBook(dir datadir.Dir, self string, fresh bool, moved func(string), fatal func(int, error)) (*book, error) {
-	b := newBook(dir, self, moved, fatal)
-	var f bookFile
+func OpenPeers(dir datadir.Dir, self string, fresh bool, moved func(string), fatal func(int, error)) (*PeerStore, error) {
+	b := newPeerStore(dir, self, moved, fatal)
+	var f peersFile
 	err := b.file.Load(&f)
 	if errors.Is(err, os.ErrNotExist) {
 		if !fresh {
@@ -109,8 +103,8 @@ func openBook(dir datadir.Dir, self string, fresh bool, moved func(string), fata
 	return b, nil
 }
 
-func (b *book) saveLocked() error {
-	f := bookFile{Config: b.mu.config.Servers, ConfigIndex: b.mu.index, Own: b.mu.own}
+func (b *PeerStore) saveLocked() error {
+	f := peersFile{Config: b.mu.config.Servers, ConfigIndex: b.mu.index, Own: b.mu.own}
 	for _, id := range slices.Sorted(maps.Keys(b.mu.peers)) {
 		if p := b.mu.peers[id]; p.Member {
 			f.Peers = append(f.Peers, *p)
@@ -125,7 +119,7 @@ func (b *book) saveLocked() error {
 }
 
 // save writes what changed since the last save.
-func (b *book) save() error {
+func (b *PeerStore) Save() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.mu.dirty {
@@ -135,7 +129,7 @@ func (b *book) save() error {
 }
 
 // unlike compares what p says of itself with what is known, and says why it cannot be that node; "" when it may be.
-func (k *peerInfo) unlike(p peerInfo) string {
+func (k *Peer) Mismatch(p Peer) string {
 	if !k.Member || k.Directory.IsZero() || mutant.On(mutant.WipedNodeKeepsID) {
 		return ""
 	}
@@ -149,7 +143,7 @@ func (k *peerInfo) unlike(p peerInfo) string {
 }
 
 // told is what others are told of a node.
-func (k peerInfo) told() peerInfo {
+func (k Peer) Public() Peer {
 	k.Directory = uid.ID{}
 	return k
 }
@@ -159,7 +153,7 @@ func (k peerInfo) told() peerInfo {
 const maxLeap = 8
 
 // learn takes what a node says of itself, first hand. The error is ErrWiped when it cannot be the node that is known by this id.
-func (b *book) learn(p peerInfo) error {
+func (b *PeerStore) UpdateFirstHand(p Peer) error {
 	if p.ID == b.self || peer.CheckNodeID(p.ID) != nil {
 		return nil
 	}
@@ -170,10 +164,10 @@ func (b *book) learn(p peerInfo) error {
 			b.mu.Unlock()
 			return errors.New("too many nodes known")
 		}
-		k = &peerInfo{ID: p.ID}
+		k = &Peer{ID: p.ID}
 		b.mu.peers[p.ID] = k
 	}
-	if why := k.unlike(p); why != "" {
+	if why := k.Mismatch(p); why != "" {
 		b.mu.Unlock()
 		return datadir.Wiped("%s", why)
 	}
@@ -189,7 +183,7 @@ func (b *book) learn(p peerInfo) error {
 	}
 	k.Directory, k.Incarnation = p.Directory, p.Incarnation
 	if renewed {
-		k.elsewhere = ""
+		k.Elsewhere = ""
 	}
 	if placed && (moved || k.Gossip != p.Gossip || k.HTTP != p.HTTP) {
 		k.Raft, k.Gossip, k.HTTP = p.Raft, p.Gossip, p.HTTP
@@ -211,7 +205,7 @@ func (b *book) learn(p peerInfo) error {
 }
 
 // hear takes what a third node says of p: where a node is that never spoke to this one, and where one that did may have started since.
-func (b *book) hear(p peerInfo) {
+func (b *PeerStore) UpdateSecondHand(p Peer) {
 	if p.ID == b.self || peer.CheckNodeID(p.ID) != nil {
 		return
 	}
@@ -221,54 +215,54 @@ func (b *book) hear(p peerInfo) {
 	switch {
 	case k == nil && len(b.mu.peers) >= maxPeers:
 	case k == nil:
-		b.mu.peers[p.ID] = &peerInfo{ID: p.ID, Incarnation: p.Incarnation, Raft: p.Raft, Gossip: p.Gossip, HTTP: p.HTTP}
+		b.mu.peers[p.ID] = &Peer{ID: p.ID, Incarnation: p.Incarnation, Raft: p.Raft, Gossip: p.Gossip, HTTP: p.HTTP}
 	case k.Incarnation >= p.Incarnation && k.Raft != "":
 	case k.Directory.IsZero():
 		k.Incarnation, k.Raft, k.Gossip, k.HTTP = p.Incarnation, p.Raft, p.Gossip, p.HTTP
 	case p.Gossip != k.Gossip:
-		k.elsewhere = p.Gossip
+		k.Elsewhere = p.Gossip
 	}
 }
 
 // progress notes the end of a node's log. It never goes back to an earlier term, or in one term to a lower index: a log gets shorter only by
 // entries of a later term, and what says otherwise is old, or of a node that lost some and must still be told so.
-func (b *book) progress(id string, index, term uint64) {
+func (b *PeerStore) NoteEnd(id string, end Position) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if p := b.mu.peers[id]; p != nil && better(term, index, p.LastTerm, p.LastIndex) {
-		p.LastIndex, p.LastTerm = index, term
+	if p := b.mu.peers[id]; p != nil && end.After(p.LogEnd()) {
+		p.LastIndex, p.LastTerm = end.Index, end.Term
 		b.mu.dirty = b.mu.dirty || p.Member
 	}
 }
 
 // reached notes the durable end of this node's own log, which goes back as little as that of others. It is written with whatever is written next.
-func (b *book) reached(index, term uint64) {
+func (b *PeerStore) NoteOwnEnd(end Position) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if better(term, index, b.mu.own.Term, b.mu.own.Index) {
-		b.mu.own = logEnd{Index: index, Term: term}
+	if end.After(b.mu.own) {
+		b.mu.own = end
 	}
 }
 
 // lostBy is the end that this node's own log once had, when that is ahead of the one it has now; else zero.
-func (b *book) lostBy(index, term uint64) (was logEnd) {
+func (b *PeerStore) OwnEndAfter(end Position) (was Position) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if better(b.mu.own.Term, b.mu.own.Index, term, index) {
+	if b.mu.own.After(end) {
 		was = b.mu.own
 	}
 	return was
 }
 
 // close writes all of it: this is a clean stop, and nothing more is appended to the log.
-func (b *book) close() error {
+func (b *PeerStore) Close() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.saveLocked()
 }
 
 // configure notes the members as of index. They stay members for the book, so that a removed id is not taken again by another disk.
-func (b *book) configure(conf raft.Configuration, index uint64) error {
+func (b *PeerStore) Configure(conf raft.Configuration, index uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if index < b.mu.index {
@@ -281,28 +275,28 @@ func (b *book) configure(conf raft.Configuration, index uint64) error {
 			continue
 		}
 		if b.mu.peers[id] == nil {
-			b.mu.peers[id] = &peerInfo{ID: id}
+			b.mu.peers[id] = &Peer{ID: id}
 		}
 		b.mu.peers[id].Member = true
 	}
 	return b.saveLocked()
 }
 
-func (b *book) get(id string) (peerInfo, bool) {
+func (b *PeerStore) Get(id string) (Peer, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.mu.peers[id]
 	if p == nil {
-		return peerInfo{}, false
+		return Peer{}, false
 	}
 	return *p, true
 }
 
 // all gives every node known but this one, by id.
-func (b *book) all() []peerInfo {
+func (b *PeerStore) All() []Peer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	out := make([]peerInfo, 0, len(b.mu.peers))
+	out := make([]Peer, 0, len(b.mu.peers))
 	for _, id := range slices.Sorted(maps.Keys(b.mu.peers)) {
 		out = append(out, *b.mu.peers[id])
 	}
@@ -310,14 +304,42 @@ func (b *book) all() []peerInfo {
 }
 
 // configured tells whether a node is in the newest committed configuration.
-func (b *book) configured(id string) bool {
+func (b *PeerStore) Configured(id string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.ContainsFunc(b.mu.config.Servers, func(s raft.Server) bool { return string(s.ID) == id })
 }
 
-func (b *book) configuration() (raft.Configuration, uint64) {
+func (b *PeerStore) Configuration() (raft.Configuration, uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.mu.config.Clone(), b.mu.index
+}
+
+// LogEnd returns the furthest end of its log that the node has reported.
+func (k Peer) LogEnd() Position { return Position{Index: k.LastIndex, Term: k.LastTerm} }
+
+// ForceConfiguration is like Configure, but also accepts an index below the stored one.
+func (b *PeerStore) ForceConfiguration(conf raft.Configuration, index uint64) error {
+	b.mu.Lock()
+	b.mu.index = 0
+	b.mu.Unlock()
+	return b.Configure(conf, index)
+}
+
+func (r *Replica) Voters() (ids []string) {
+	conf, _ := r.Peers.Configuration()
+	for _, s := range conf.Servers {
+		if s.Suffrage == raft.Voter {
+			ids = append(ids, string(s.ID))
+		}
+	}
+	return ids
+}
+
+// OnlyVoter tells whether nobody else has a vote, as in a cluster that was just recovered from one node. Such a node would elect itself, in doubt or not,
+// and make new entries where its state has applied others.
+func (r *Replica) OnlyVoter() bool {
+	voters := r.Voters()
+	return r.Single || len(voters) == 1 && voters[0] == r.NodeID
 }

@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"penstock/cluster/hraft"
 	"penstock/internal/broadcast"
-
-	"github.com/hashicorp/raft"
 )
 
 const (
@@ -51,7 +51,7 @@ type proposalResult struct {
 }
 
 // gatherer is a leader's group commit: it makes entries of the commands that wait and gives each command its result.
-type gatherer struct {
+type groupCommit struct {
 	apply  func(data []byte, timeout time.Duration) raft.ApplyFuture
 	build  func(commands [][]byte) []byte // the entry, with its stamp
 	target int                            // bytes of commands an entry aims at
@@ -68,15 +68,15 @@ type gatherer struct {
 	}
 }
 
-func newGatherer(target int, build func([][]byte) []byte, apply func([]byte, time.Duration) raft.ApplyFuture) *gatherer {
-	return &gatherer{apply: apply, build: build, target: target, notify: make(chan struct{}, 1)}
+func newGroupCommit(target int, build func([][]byte) []byte, apply func([]byte, time.Duration) raft.ApplyFuture) *groupCommit {
+	return &groupCommit{apply: apply, build: build, target: target, notify: make(chan struct{}, 1)}
 }
 
-func (g *gatherer) wake() { broadcast.Poke(g.notify) }
+func (g *groupCommit) wake() { broadcast.Poke(g.notify) }
 
 // propose waits for the result of command or the end of ctx. leave is called once, when the command is no longer held: that is later
 // than the return if ctx ends first.
-func (g *gatherer) propose(ctx context.Context, command []byte, leave func()) ([]byte, *ProposeError) {
+func (g *groupCommit) propose(ctx context.Context, command []byte, leave func()) ([]byte, *ProposeError) {
 	p := &proposal{ctx: ctx, command: command, done: make(chan proposalResult, 1), leave: leave}
 	g.mu.Lock()
 	if err := g.mu.closed; err != nil {
@@ -108,7 +108,7 @@ func (g *gatherer) propose(ctx context.Context, command []byte, leave func()) ([
 }
 
 // run makes entries until ctx ends; what still waits then was never given to Raft.
-func (g *gatherer) run(ctx context.Context, why *ProposeError) {
+func (g *groupCommit) run(ctx context.Context, why *ProposeError) {
 	for {
 		if ctx.Err() == nil { // not a moment longer: the stamps of a later leader may be ahead of ours
 			if batch := g.take(); len(batch) > 0 {
@@ -127,7 +127,7 @@ func (g *gatherer) run(ctx context.Context, why *ProposeError) {
 
 // take removes the commands of the next entry from the queue, or nothing if it is not time for one. A command past its deadline is
 // dropped here, the last moment at which that is certain.
-func (g *gatherer) take() []*proposal {
+func (g *groupCommit) take() []*proposal {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.mu.atWork >= entriesAtMost || g.mu.atWork >= entriesAtWork && g.mu.bytes < g.target {
@@ -167,7 +167,7 @@ func (g *gatherer) take() []*proposal {
 	return batch
 }
 
-func (g *gatherer) submit(batch []*proposal) {
+func (g *groupCommit) submit(batch []*proposal) {
 	commands := make([][]byte, len(batch))
 	for i, p := range batch {
 		commands[i] = p.command
@@ -196,7 +196,7 @@ func (g *gatherer) submit(batch []*proposal) {
 var errNoResult = errors.New("the entry was applied without a result for this command")
 
 // finish gives each command its result, and tells whether the entry was committed and applied.
-func (g *gatherer) finish(batch []*proposal, future raft.ApplyFuture) bool {
+func (g *groupCommit) finish(batch []*proposal, future raft.ApplyFuture) bool {
 	perr := classifyApply(future.Error())
 	var results [][]byte
 	if perr == nil {
@@ -221,7 +221,7 @@ func (g *gatherer) finish(batch []*proposal, future raft.ApplyFuture) bool {
 }
 
 // close refuses what waits and whatever comes.
-func (g *gatherer) close(why *ProposeError) {
+func (g *groupCommit) close(why *ProposeError) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.closed = why
@@ -236,7 +236,7 @@ func (g *gatherer) close(why *ProposeError) {
 }
 
 // idle tells whether nothing waits and nothing is at work.
-func (g *gatherer) idle() bool {
+func (g *groupCommit) idle() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return len(g.mu.queue) == 0 && g.mu.atWork == 0
@@ -244,8 +244,9 @@ func (g *gatherer) idle() bool {
 
 // admission bounds the bytes of proposals in flight on this node.
 type admission struct {
-	limit int64
-	used  atomic.Int64
+	limit  int64
+	used   atomic.Int64
+	closed atomic.Bool // the node is stopping and accepts no new proposals
 }
 
 func (a *admission) enter(n int64) bool {

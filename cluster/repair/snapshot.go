@@ -1,4 +1,4 @@
-package cluster
+package repair
 
 import (
 	"context"
@@ -11,10 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"penstock/cluster/peer"
-	"penstock/cluster/snapshot"
-
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/peer"
+	"penstock/cluster/replica"
+	"penstock/cluster/snapshot"
 )
 
 const (
@@ -24,10 +25,6 @@ const (
 	fetchIdle      = 30 * time.Second // an unread snapshot is closed after this
 	maxFetches     = 4                // snapshots that others read here at once
 )
-
-// Raft cannot start on a node whose snapshots all end below its log's base and whose state does not reach it either: there is no state
-// to go on from. Such a node takes a snapshot from a peer first, over peer requests: one opens it there and pins the floor, the others
-// read it piece by piece.
 
 type snapOffer struct {
 	Token      uint64 `json:"token"`
@@ -70,32 +67,32 @@ func (t *fetchTable) closeAll() {
 	}
 }
 
-func (c *Cluster) serveSnapOpen(_ context.Context, from string, _ []byte) ([]byte, error) {
-	newest := c.snaps.Newest()
+func (r *Repairer) serveSnapOpen(_ context.Context, from string, _ []byte) ([]byte, error) {
+	newest := r.replica.Snapshots.Newest()
 	if newest == nil {
 		return nil, errors.New("no snapshot here")
 	}
-	meta, r, err := c.snaps.Open(newest.ID)
+	meta, data, err := r.replica.Snapshots.Open(newest.ID)
 	if err != nil {
 		return nil, err
 	}
-	c.fetches.mu.Lock()
-	defer c.fetches.mu.Unlock()
-	if len(c.fetches.open) >= maxFetches {
-		r.Close()
+	r.fetches.mu.Lock()
+	defer r.fetches.mu.Unlock()
+	if len(r.fetches.open) >= maxFetches {
+		data.Close()
 		return nil, peer.ErrBusy
 	}
-	if sr, ok := r.(*snapshot.Reader); ok {
+	if sr, ok := data.(*snapshot.Reader); ok {
 		sr.Assign(from)
 	}
 	var b [8]byte
 	rand.Read(b[:])
 	token := binary.LittleEndian.Uint64(b[:])
-	if c.fetches.open == nil {
-		c.fetches.open = map[uint64]*fetchSession{}
+	if r.fetches.open == nil {
+		r.fetches.open = map[uint64]*fetchSession{}
 	}
-	c.fetches.open[token] = &fetchSession{r: r, timer: time.AfterFunc(fetchIdle, func() { c.fetches.close(token) })}
-	c.logger.Info("a snapshot is fetched from here", "peer", from, "label", meta.Index)
+	r.fetches.open[token] = &fetchSession{r: data, timer: time.AfterFunc(fetchIdle, func() { r.fetches.close(token) })}
+	r.logger.Info("a snapshot is fetched from here", "peer", from, "label", meta.Index)
 	return json.Marshal(snapOffer{
 		Token: token, LabelIndex: meta.Index, LabelTerm: meta.Term, Size: meta.Size,
 		Conf: raft.EncodeConfiguration(meta.Configuration), ConfIndex: meta.ConfigurationIndex,
@@ -103,14 +100,14 @@ func (c *Cluster) serveSnapOpen(_ context.Context, from string, _ []byte) ([]byt
 }
 
 // serveSnapRead gives the piece at an offset, which must be where the last one ended. The body is token and offset, u64 each.
-func (c *Cluster) serveSnapRead(_ context.Context, _ string, body []byte) ([]byte, error) {
+func (r *Repairer) serveSnapRead(_ context.Context, _ string, body []byte) ([]byte, error) {
 	if len(body) != 16 {
 		return nil, fmt.Errorf("%w: snapshot read of %d bytes", peer.ErrFrame, len(body))
 	}
 	token, at := binary.LittleEndian.Uint64(body), int64(binary.LittleEndian.Uint64(body[8:]))
-	c.fetches.mu.Lock()
-	defer c.fetches.mu.Unlock() // a read of one file piece under the lock; there are few readers
-	s := c.fetches.open[token]
+	r.fetches.mu.Lock()
+	defer r.fetches.mu.Unlock() // a read of one file piece under the lock; there are few readers
+	s := r.fetches.open[token]
 	if s == nil || s.at != at {
 		return nil, errors.New("no such snapshot is open, or not at this offset")
 	}
@@ -123,16 +120,32 @@ func (c *Cluster) serveSnapRead(_ context.Context, _ string, body []byte) ([]byt
 	}
 	s.timer.Stop()
 	s.r.Close()
-	delete(c.fetches.open, token)
+	delete(r.fetches.open, token)
 	if err != io.EOF && err != io.ErrUnexpectedEOF {
 		return nil, fmt.Errorf("read snapshot: %w", err)
 	}
 	return b[:n], nil
 }
 
+// FetchSnapshot takes the newest snapshot from the first of nodes that can send one, and checks the replica
+// again. Raft must not be running.
+func (r *Repairer) FetchSnapshot(ctx context.Context, nodes []string) (need replica.Need, err error) {
+	errs := []error{errors.New("a snapshot that reaches the log's base")}
+	for _, node := range nodes {
+		if err = r.fetchFrom(ctx, node); err == nil {
+			need, err = r.replica.Check()
+		}
+		if err == nil {
+			return need, nil
+		}
+		errs = append(errs, fmt.Errorf("%s: %w", node, err))
+	}
+	return 0, errors.Join(errs...)
+}
+
 // fetchFrom takes the newest snapshot of a peer and makes it this node's.
-func (c *Cluster) fetchFrom(ctx context.Context, node string) error {
-	b, err := c.client.Call(ctx, peer.LaneBulk, node, methodSnapOpen, nil)
+func (r *Repairer) fetchFrom(ctx context.Context, node string) error {
+	b, err := r.client.Call(ctx, peer.LaneBulk, node, methodSnapOpen, nil)
 	if err != nil {
 		return err
 	}
@@ -141,38 +154,38 @@ func (c *Cluster) fetchFrom(ctx context.Context, node string) error {
 		return fmt.Errorf("decode the offer of a snapshot: %w", err)
 	}
 	label, term := offer.LabelIndex, offer.LabelTerm
-	if base, baseTerm := c.log.Base(); label < base { // this log begins above the label: it goes on from its own base
+	if base, baseTerm := r.replica.Log.Base(); label < base { // this log begins above the label: it goes on from its own base
 		label, term = base, baseTerm
 	}
-	sink, err := c.snaps.Create(1, label, term, raft.DecodeConfiguration(offer.Conf), offer.ConfIndex, nil)
+	sink, err := r.replica.Snapshots.Create(1, label, term, raft.DecodeConfiguration(offer.Conf), offer.ConfIndex, nil)
 	if err != nil {
 		return err
 	}
 	k := sink.(*snapshot.Sink)
 	k.Fetched = true
-	r := &fetchReader{ctx: ctx, c: c, node: node, offer: offer}
-	if _, err := io.CopyN(k, r, offer.Size); err != nil {
+	data := &fetchReader{ctx: ctx, client: r.client, node: node, offer: offer}
+	if _, err := io.CopyN(k, data, offer.Size); err != nil {
 		k.Cancel()
 		return err
 	}
-	if err := c.raiseTerm(max(term, k.Meta.StateTerm)); err != nil {
+	if err := r.replica.RaiseTerm(max(term, k.Meta.StateTerm)); err != nil {
 		k.Cancel()
 		return err
 	}
 	if err := k.Close(); err != nil {
 		return err
 	}
-	c.logger.Info("a snapshot was fetched", "peer", node, "label", label, "applied", k.Meta.StateIndex)
-	return c.openCheck()
+	r.logger.Info("a snapshot was fetched", "peer", node, "label", label, "applied", k.Meta.StateIndex)
+	return nil
 }
 
 type fetchReader struct {
-	ctx   context.Context
-	c     *Cluster
-	node  string
-	offer snapOffer
-	at    int64
-	left  []byte
+	ctx    context.Context
+	client *peer.Client
+	node   string
+	offer  snapOffer
+	at     int64
+	left   []byte
 }
 
 func (r *fetchReader) Read(p []byte) (int, error) {
@@ -180,7 +193,7 @@ func (r *fetchReader) Read(p []byte) (int, error) {
 		ctx, cancel := context.WithTimeout(r.ctx, peer.DefaultCall)
 		defer cancel()
 		body := binary.LittleEndian.AppendUint64(nil, r.offer.Token)
-		b, err := r.c.client.Call(ctx, peer.LaneBulk, r.node, methodSnapRead, binary.LittleEndian.AppendUint64(body, uint64(r.at)))
+		b, err := r.client.Call(ctx, peer.LaneBulk, r.node, methodSnapRead, binary.LittleEndian.AppendUint64(body, uint64(r.at)))
 		if err != nil {
 			return 0, err
 		}
@@ -192,20 +205,4 @@ func (r *fetchReader) Read(p []byte) (int, error) {
 	n := copy(p, r.left)
 	r.left = r.left[n:]
 	return n, nil
-}
-
-// fetchSnapshot asks those that answered, one after the other.
-func (c *Cluster) fetchSnapshot(ctx context.Context, answers []helloAnswer) error {
-	errs := []error{errors.New("a snapshot that reaches the log's base")}
-	for _, a := range answers {
-		if a.err != nil || a.Self.ID == c.cfg.NodeID {
-			continue
-		}
-		err := c.fetchFrom(ctx, a.Self.ID)
-		if err == nil {
-			return nil
-		}
-		errs = append(errs, fmt.Errorf("%s: %w", a.Self.ID, err))
-	}
-	return errors.Join(errs...)
 }

@@ -34,11 +34,11 @@ func (f *fakeFuture) commit() {
 }
 
 // fakeRaft hands out futures in order.
-func fakeGatherer(target int) (*gatherer, chan *fakeFuture) {
+func fakeGatherer(target int) (*groupCommit, chan *fakeFuture) {
 	futures := make(chan *fakeFuture, 100)
 	sizes := make(chan int, 100)
 	entry := 0
-	g := newGatherer(target, func(c [][]byte) []byte {
+	g := newGroupCommit(target, func(c [][]byte) []byte {
 		sizes <- len(c)
 		entry++
 		return fmt.Appendf(nil, "entry%d", entry)

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/gossip"
+	"penstock/cluster/replica"
 )
 
 // memLog is a Log in memory that outlives a Cluster, as a disk does. It keeps the contract of package wal that matters here.
@@ -126,7 +127,7 @@ func (l *memLog) Durable() uint64                            { return math.MaxUi
 func (l *memLog) WaitDurable(uint64, <-chan struct{}) error  { return nil }
 func (l *memLog) Unsynced() time.Duration                    { return 0 }
 func (l *memLog) GetHead(i uint64, e *raft.Log) (int, error) { return 0, l.GetLog(i, e) }
-func (l *memLog) Damage() []LogDamage                        { return nil }
+func (l *memLog) Damage() []replica.LogDamage                { return nil }
 func (l *memLog) Repair([]*raft.Log) error                   { return nil }
 func (l *memLog) LeaveHoles(uint64) error                    { return nil }
 func (l *memLog) Recovered() (uint64, bool)                  { return 0, false }
@@ -279,7 +280,7 @@ func (s *toySM) Restore(r io.Reader) error {
 	return nil
 }
 
-func (s *toySM) Snapshot() (Snapshot, error) {
+func (s *toySM) Snapshot() (replica.Snapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b, err := json.Marshal(s.state)

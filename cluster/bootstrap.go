@@ -1,0 +1,123 @@
+package cluster
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"penstock/cluster/replica"
+	"penstock/cluster/uid"
+)
+
+// findCluster gives a node without state its cluster: that of whoever has one, or a new one.
+func (j *joiner) findCluster(ours *hello, answers []helloAnswer) error {
+	if j.cfg.Single {
+		return j.replica.Bootstrap([]string{ours.Self.ID})
+	}
+	var found uid.ID
+	for _, a := range answers {
+		if a.err != nil || a.ClusterID.IsZero() {
+			continue
+		}
+		if !found.IsZero() && found != a.ClusterID {
+			j.life.waitingFor(fmt.Sprintf("one answer: the seeds belong to two clusters, %s and %s", found, a.ClusterID))
+			return nil
+		}
+		found = a.ClusterID
+	}
+	if !found.IsZero() {
+		j.logger.Info("joining a cluster", "cluster_id", found.String())
+		return j.replica.Identity.Update(func(id *replica.Identity) { id.ClusterID = found })
+	}
+	members, missing := bootstrapMembers(j.cfg.Seeds, ours, answers)
+	if missing != "" {
+		j.life.waitingFor(missing)
+		return nil
+	}
+	if members[0] != ours.Self.ID {
+		j.life.waitingFor(fmt.Sprintf("node %s to make the cluster", members[0]))
+		return nil
+	}
+	return j.replica.Bootstrap(members)
+}
+
+// bootstrapMembers gives the sorted ids of all seeds when every one of them answered, is empty, and was given the same seeds; or says
+// who is missing.
+func bootstrapMembers(seeds []string, ours *hello, answers []helloAnswer) (members []string, missing string) {
+	byAddr := map[string]helloAnswer{}
+	for _, a := range answers {
+		byAddr[a.addr] = a
+	}
+	var absent []string
+	for _, seed := range slices.Compact(slices.Sorted(slices.Values(seeds))) {
+		a := byAddr[seed]
+		switch {
+		case a.err != nil:
+			absent = append(absent, fmt.Sprintf("seed %s: %v", seed, a.err))
+		case a.hello == nil:
+			absent = append(absent, fmt.Sprintf("seed %s: not asked", seed))
+		case a.SeedsHash != ours.SeedsHash:
+			absent = append(absent, fmt.Sprintf("seed %s (%s): %s", seed, a.Self.ID, otherSeeds(seeds, a.Seeds)))
+		case slices.Contains(members, a.Self.ID):
+			absent = append(absent, fmt.Sprintf("seed %s: is node %s, as another seed is", seed, a.Self.ID))
+		default:
+			members = append(members, a.Self.ID)
+		}
+	}
+	if len(absent) == 0 && !slices.Contains(members, ours.Self.ID) {
+		absent = append(absent, "a seed with state: this node is not among the seeds and does not make a cluster")
+	}
+	if len(absent) > 0 {
+		return nil, strings.Join(absent, "; ")
+	}
+	slices.Sort(members)
+	return members, ""
+}
+
+// canonicalSeeds gives each address one spelling, sorted and once: two nodes that were given the same seeds must see that they were. An IP address
+// has many spellings, a name is the same in capitals. What is no address stays as it is.
+func canonicalSeeds(seeds []string) []string {
+	out := make([]string, len(seeds))
+	for i, seed := range seeds {
+		out[i] = canonicalAddr(seed)
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+func canonicalAddr(addr string) string {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return addr
+	}
+	if ip, err := netip.ParseAddr(host); err == nil {
+		host = ip.Unmap().String()
+	} else {
+		host = strings.ToLower(host)
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err == nil {
+		port = strconv.FormatUint(n, 10)
+	}
+	return net.JoinHostPort(host, port)
+}
+
+// otherSeeds says in what another node's seeds differ from ours; a node of an earlier version does not tell its own.
+func otherSeeds(ours, theirs []string) string {
+	if len(theirs) == 0 {
+		return "was given other seeds"
+	}
+	var parts []string
+	for _, d := range []struct {
+		what      string
+		has, less []string
+	}{{"it alone has", theirs, ours}, {"it lacks", ours, theirs}} {
+		only := slices.DeleteFunc(slices.Clone(d.has), func(s string) bool { return slices.Contains(d.less, s) })
+		if len(only) > 0 {
+			parts = append(parts, d.what+" "+strings.Join(only, ", "))
+		}
+	}
+	return fmt.Sprintf("was given other seeds: %.500s", strings.Join(parts, "; "))
+}

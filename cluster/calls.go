@@ -1,0 +1,69 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"penstock/cluster/peer"
+)
+
+// The methods of this package that act for a client. Its other methods also begin with MethodPrefix.
+const (
+	MethodPrefix  = "cluster."
+	MethodPropose = methodPropose // the body is the command
+	MethodMember  = methodMember  // a membership change or a leadership transfer
+)
+
+// Call sends a request to another node, or to this one, and returns its answer. An error is a *CallError.
+func (c *Cluster) Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error) {
+	if nodeID != c.cfg.NodeID {
+		return c.net.client.Call(ctx, peer.LaneBulk, nodeID, method, body)
+	}
+	handler, ok := c.net.server.Method(method)
+	if !ok {
+		return nil, &peer.CallError{Node: nodeID, Method: method, Err: peer.ErrNoMethod}
+	}
+	if err := c.net.admit(ctx, method, body); err != nil {
+		return nil, &peer.CallError{Node: nodeID, Method: method, Err: err}
+	}
+	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx))
+	defer cancel()
+	b, err := handler(ctx, nodeID, body)
+	if err != nil {
+		return nil, &peer.CallError{Node: nodeID, Method: method, Started: true, Remote: true, Err: err}
+	}
+	return b, nil
+}
+
+// Handle serves the requests of other nodes for one method. Names that begin with "cluster." are this package's.
+func (c *Cluster) Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error)) {
+	c.net.server.Handle(method, peer.LaneBulk, fn)
+}
+
+// admit asks Config.Admit about a request that this node makes and carries out itself.
+func (n *network) admit(ctx context.Context, method string, body []byte) error {
+	q := peer.Request{From: n.cfg.NodeID, Member: true, Method: method, Grant: peer.GrantOf(ctx), Body: body}
+	return peer.Admit(n.cfg.Admit, q, n.cfg.NodeID)
+}
+
+// admitPeer asks Config.Admit about another node's request.
+func (n *network) admitPeer(q peer.Request) error {
+	if n.cfg.Admit == nil {
+		return nil
+	}
+	q.Member = n.hasMember(q.From)
+	return n.cfg.Admit(q)
+}
+
+// hasMember reports whether the node is in the latest Raft configuration, with or without a vote.
+func (n *network) hasMember(id string) bool {
+	var conf raft.Configuration
+	if in := n.view.instance(); in != nil {
+		conf = in.raft.GetConfiguration().Configuration()
+	} else {
+		conf, _ = n.replica.Peers.Configuration()
+	}
+	return slices.ContainsFunc(conf.Servers, func(s raft.Server) bool { return string(s.ID) == id })
+}

@@ -1,0 +1,246 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"penstock/cluster/gossip"
+	"penstock/cluster/peer"
+	"penstock/cluster/replica"
+	"penstock/cluster/uid"
+)
+
+// network owns the ports of a node and its connections to peers.
+type network struct {
+	*base
+	keys     *gossip.Keyring
+	endpoint *peer.Endpoint
+	server   *peer.Server
+	client   *peer.Client
+	refusals refusalLog
+
+	raftPort, gossipPort *peer.Listener // gossipPort is nil without a gossip address
+	raftAddr, gossipAddr string         // as advertised
+	packets              net.PacketConn // UDP on the gossip port, until gossip takes it over
+
+	blocked atomic.Pointer[func(peer string) bool] // tests cut links here
+}
+
+func newNetwork(b *base) (*network, error) {
+	keys, err := gossip.NewKeyring(b.cfg.GossipKeys)
+	if err != nil {
+		return nil, fmt.Errorf("gossip keys: %w", err)
+	}
+	n := &network{base: b, keys: keys, endpoint: peer.NewEndpoint(keys, b.cfg.TLS, b.logger)}
+	n.server, n.client = peer.NewServer(b.life.ctx, b.cfg.NodeID, n.admitPeer), peer.NewClient(n.dialPeer)
+	return n, nil
+}
+
+func (n *network) listen() error {
+	var err error
+	if n.raftPort, err = n.endpoint.Listen("raft", n.cfg.RaftAddr, peer.Policy{Allowed: n.acceptPeer, Refused: n.refuseStranger}); err != nil {
+		return err
+	}
+	if n.raftAddr, err = n.advertised("raft", n.cfg.RaftAdvertise, n.raftPort); err != nil {
+		return err
+	}
+	n.raftPort.Handle(peer.KindPeer, n.server.Serve)
+	n.raftPort.Handle(peer.KindRaft, func(conn net.Conn, h peer.Header) {
+		if in := n.view.instance(); in != nil {
+			in.stream.Serve(conn, h)
+		}
+	})
+	if n.cfg.GossipAddr == "" {
+		return nil
+	}
+	if err := n.listenGossip(); err != nil {
+		return err
+	}
+	if n.gossipAddr, err = n.advertised("gossip", n.cfg.GossipAdvertise, n.gossipPort); err != nil {
+		return err
+	}
+	return nil
+}
+
+// listenGossip opens the gossip port: TCP for hellos and the streams of gossip, told apart by their header, and UDP under the same
+// number for its packets.
+func (n *network) listenGossip() error {
+	for try := 0; ; try++ {
+		l, err := n.endpoint.Listen("gossip", n.cfg.GossipAddr, peer.Policy{Allowed: n.acceptGossip, Refused: n.refuseStranger})
+		if err != nil {
+			return err
+		}
+		lc := net.ListenConfig{}
+		packets, err := lc.ListenPacket(n.life.ctx, "udp", l.Addr().String())
+		if err == nil {
+			n.gossipPort, n.packets = l, packets
+			return nil
+		}
+		l.Close()
+		if _, port, _ := net.SplitHostPort(n.cfg.GossipAddr); port != "0" || try == 10 { // port 0 picks one that is free for TCP only
+			return &peer.ListenError{Port: "gossip", Addr: n.cfg.GossipAddr, Err: err}
+		}
+	}
+}
+
+// closePorts closes both ports and waits for the requests in progress.
+func (n *network) closePorts() {
+	for _, l := range []*peer.Listener{n.raftPort, n.gossipPort} {
+		if l != nil {
+			l.Close()
+		}
+	}
+	n.server.Wait()
+}
+
+// self describes this node to its peers.
+func (n *network) self() replica.Peer {
+	id := n.replica.Identity.Get()
+	return replica.Peer{
+		ID: id.NodeID, Directory: id.Directory, Incarnation: id.Incarnation,
+		Raft: n.raftAddr, Gossip: n.gossipAddr, HTTP: n.cfg.HTTPAdvertise,
+	}
+}
+
+// advertised is what the others are told to dial: what is configured, with the listener's port for port 0, or what is listened on.
+func (n *network) advertised(what, configured string, l *peer.Listener) (string, error) {
+	bound := l.Addr()
+	if configured == "" {
+		configured = bound.String()
+	}
+	host, port, err := net.SplitHostPort(configured)
+	if err != nil {
+		return "", fmt.Errorf("advertised %s address: %w", what, err)
+	}
+	if ip := net.ParseIP(host); !n.cfg.Single && (host == "" || ip != nil && ip.IsUnspecified()) {
+		return "", fmt.Errorf("advertised %s address %s: nobody can dial it; name the address the other nodes see", what, configured)
+	}
+	if port == "0" {
+		port = strconv.Itoa(bound.Port)
+	}
+	return net.JoinHostPort(host, port), nil
+}
+
+// acceptPeer refuses connections of other clusters, for other nodes, and from no node.
+func (n *network) acceptPeer(h peer.Header) error {
+	id := n.replica.ClusterID()
+	switch {
+	case uid.ID(id).IsZero():
+		return errors.New("this node has no cluster yet")
+	case h.Cluster != uid.ID(id):
+		return fmt.Errorf("cluster %s", h.Cluster)
+	case h.To != n.cfg.NodeID:
+		return fmt.Errorf("meant for node %q", h.To)
+	case peer.CheckNodeID(h.From) != nil:
+		return fmt.Errorf("from %q", h.From)
+	}
+	return n.linkUp(h.From)
+}
+
+func (n *network) acceptGossip(h peer.Header) error {
+	switch {
+	case h.Kind == peer.KindGossip && h.Cluster != n.replica.ClusterID():
+		return fmt.Errorf("gossip of cluster %s", h.Cluster)
+	case h.Kind != peer.KindHello && h.Kind != peer.KindGossip:
+		return fmt.Errorf("connection kind %d on the gossip port", h.Kind)
+	case peer.CheckNodeID(h.From) != nil:
+		return fmt.Errorf("from %q", h.From)
+	}
+	return n.linkUp(h.From)
+}
+
+func (n *network) linkUp(peer string) error {
+	if blocked := n.blocked.Load(); blocked != nil && (*blocked)(peer) {
+		return errors.New("link cut")
+	}
+	return nil
+}
+
+func (n *network) dialPeer(ctx context.Context, node string) (net.Conn, error) {
+	return n.dialNode(ctx, node, peer.KindPeer)
+}
+
+func (n *network) dialRaft(ctx context.Context, node string) (net.Conn, error) {
+	return n.dialNode(ctx, node, peer.KindRaft)
+}
+
+func (n *network) dialNode(ctx context.Context, node string, kind peer.Kind) (net.Conn, error) {
+	addr := n.raftAddr
+	if node != n.cfg.NodeID {
+		p, ok := n.replica.Peers.Get(node)
+		if !ok || p.Raft == "" {
+			return nil, fmt.Errorf("dial node %s: its address is not known", node)
+		}
+		addr = p.Raft
+	}
+	if err := n.linkUp(node); err != nil {
+		return nil, err
+	}
+	conn, err := n.endpoint.Dial(ctx, addr, peer.Header{Kind: kind, Cluster: n.replica.ClusterID(), From: n.cfg.NodeID, To: node})
+	if err != nil {
+		return nil, fmt.Errorf("dial node %s: %w", node, err)
+	}
+	return conn, nil
+}
+
+// moved closes connections to a node that has a new address.
+func (n *network) moved(id string) {
+	n.client.Drop(id)
+	if in := n.view.instance(); in != nil {
+		in.stream.Drop(id)
+	}
+}
+
+// dropStalled ends what Raft sends a node that takes no more of a snapshot: the library's own deadline grows with its size to hours.
+func (n *network) dropStalled(peer string) {
+	if in := n.view.instance(); in != nil {
+		in.stream.Drop(peer)
+	}
+}
+
+// gossipRefusals remembers what was said to the log, so that it is said once a while.
+type refusalLog struct {
+	mu   sync.Mutex
+	last map[string]time.Time
+}
+
+const (
+	refusalPause   = time.Minute
+	maxRefusalSeen = 256
+)
+
+func (r *refusalLog) first(key string, now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if last, ok := r.last[key]; ok && now.Sub(last) < refusalPause {
+		return false
+	}
+	if r.last == nil || len(r.last) >= maxRefusalSeen {
+		r.last = map[string]time.Time{}
+	}
+	r.last[key] = now
+	return true
+}
+
+// refuse counts something that another node said of itself and that is not taken, and logs it unless it did a moment ago.
+func (n *network) refuse(reason, peer, why string) error {
+	n.metrics.refused.WithLabelValues(reason).Inc()
+	if n.refusals.first(reason+" "+peer, time.Now()) {
+		n.logger.Error("a node is refused", "reason", reason, "peer", peer, "why", why)
+	}
+	return errors.New(why)
+}
+
+// refuseStranger counts a connection that failed to authenticate. It names no peer, so that all strangers share
+// one log line a minute for each reason.
+func (n *network) refuseStranger(reason, why string) { n.refuse(reason, "", why) }
+
+// SetGossipKeys replaces the keys of a running node. A rotation has three steps, each on every node: add the new key
+// behind the old one, put it first, remove the old one. peer.Endpoint renews the open connections.
+func (c *Cluster) SetGossipKeys(keys [][]byte) error { return c.net.keys.Set(keys) }

@@ -1,0 +1,198 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+
+	"github.com/hashicorp/raft"
+
+	"penstock/cluster/hraft"
+	"penstock/cluster/peer"
+	"penstock/cluster/replica"
+)
+
+// wanted is one thing to fetch: the entries [first, last], known by what is left of their headers, by an entry of ours behind them, or,
+// behind the last entry that can be read, only as far as another node knows them to be committed.
+type wanted struct {
+	first, last        uint64
+	anchor, anchorTerm uint64
+	openEnd            bool
+	known              map[uint64]replica.LogDamage
+}
+
+// wantedEntries turns damage into what to ask for. limit is where to stop in an open end: Raft brings the rest.
+func (r *Repairer) wantedEntries() ([]wanted, error) {
+	damage := r.replica.WAL.Damage()
+	last, err := r.replica.Log.LastIndex()
+	if err != nil {
+		return nil, err
+	}
+	mark, _ := r.replica.WAL.Recovered()
+	var out []wanted
+	for i, d := range damage {
+		switch {
+		case d.First == 0:
+			continue
+		case d.OpenEnd:
+			if mark >= d.First {
+				out = append(out, wanted{first: d.First, last: mark, openEnd: true})
+			}
+			continue
+		}
+		w := wanted{first: d.First, last: d.Last}
+		if d.Known {
+			w.known = map[uint64]replica.LogDamage{d.First: d}
+		}
+		w.anchor, w.anchorTerm = r.anchorBehind(damage[i+1:], d.Last+1, last)
+		out = append(out, w)
+	}
+	return out, nil
+}
+
+// anchorBehind finds the first entry from index on whose term is known here.
+func (r *Repairer) anchorBehind(damage []replica.LogDamage, index, last uint64) (anchor, term uint64) {
+	for _, d := range damage {
+		if d.OpenEnd || d.First == 0 || d.First > index {
+			break
+		}
+		if d.Known {
+			return d.First, d.Term
+		}
+		index = d.Last + 1
+	}
+	if index > last {
+		return 0, 0
+	}
+	term, err := r.replica.Log.RawTermOf(index)
+	if err != nil {
+		return 0, 0
+	}
+	return index, term
+}
+
+// repair asks the nodes in turn for what is lost and repairs what they have. What is still damaged then, Damage tells.
+func (r *Repairer) repair(ctx context.Context, nodes []string) error {
+	r.turn.Lock()
+	defer r.turn.Unlock()
+	defer r.done.Fire()
+	if err := r.replica.WAL.Repair(nil); err != nil {
+		return fmt.Errorf("repair the log: %w", err)
+	}
+	var errs []error
+	for _, node := range nodes {
+		list, err := r.wantedEntries()
+		if err != nil {
+			return err
+		}
+		for _, w := range list {
+			if err := r.repairFrom(ctx, node, w); err != nil {
+				errs = append(errs, fmt.Errorf("from %s: %w", node, err))
+				break // the next node
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// repairFrom fetches one thing from one node, piece by piece.
+func (r *Repairer) repairFrom(ctx context.Context, node string, w wanted) error {
+	for from := w.first; from <= w.last; {
+		q := logRequest{from: from, to: w.last, anchor: w.anchor, anchorTerm: w.anchorTerm}
+		callCtx, cancel := context.WithTimeout(ctx, callTimeout)
+		b, err := r.client.Call(callCtx, peer.LaneBulk, node, methodLogRead, q.encode())
+		cancel()
+		if err != nil {
+			return err
+		}
+		answer, err := decodeRepairAnswer(b)
+		if err != nil {
+			return err
+		}
+		good := w.accept(answer, from)
+		if len(good) > 0 {
+			if err := r.putBack(good, w.openEnd && from > w.first); err != nil {
+				return fmt.Errorf("entries %d to %d: %w", good[0].Index, good[len(good)-1].Index, err)
+			}
+			r.repaired.Add(float64(len(good)))
+			r.logger.Warn("damaged entries repaired", "peer", node, "first", good[0].Index, "last", good[len(good)-1].Index, "entries", len(good))
+		}
+		if answer.next <= from || w.openEnd && from+uint64(len(good)) != answer.next {
+			return nil // nothing more there, or a gap
+		}
+		from = answer.next
+	}
+	return nil
+}
+
+// putBack repairs the log with entries. An open end is none any more after its first ones: the rest is appended behind them.
+func (r *Repairer) putBack(entries []*raft.Log, appended bool) error {
+	if r.node.Repairing() { // Raft does not run, and keeps the term itself when it does
+		if err := r.replica.RaiseTerm(entries[len(entries)-1].Term); err != nil {
+			return err
+		}
+	}
+	if appended {
+		return r.replica.Log.Log.StoreLogs(entries)
+	}
+	return r.replica.WAL.Repair(entries)
+}
+
+// accept leaves of what was lent what is certainly what was lost; of an open end only what follows on from without a gap.
+func (w *wanted) accept(answer *repairAnswer, from uint64) (good []*raft.Log) {
+	for _, e := range answer.entries {
+		d, known := w.known[e.Index]
+		switch {
+		case e.Index < w.first || e.Index > w.last:
+		case w.openEnd && e.Index != from+uint64(len(good)):
+			return good
+		case known && (d.Term != e.Term || d.PayloadCRC != payloadCRC(e)):
+		case !known && !answer.anchored && e.Index > answer.committed:
+		default:
+			good = append(good, e)
+		}
+	}
+	return good
+}
+
+func payloadCRC(e *raft.Log) uint32 {
+	return crc32.Update(crc32.Checksum(e.Data, castagnoli), castagnoli, e.Extensions)
+}
+
+// serveLogRead gives another node what it lost. It runs also before Raft does: two damaged nodes can serve each other what is whole.
+func (r *Repairer) serveLogRead(ctx context.Context, from string, body []byte) ([]byte, error) {
+	q, err := decodeLogRequest(body)
+	if err != nil {
+		return nil, err
+	}
+	out := repairAnswer{committed: r.node.Committed(), next: q.from}
+	if q.anchor > 0 {
+		term, err := r.replica.Log.RawTermOf(q.anchor)
+		out.anchored = err == nil && term == q.anchorTerm
+	}
+	last, err := r.replica.Log.LastIndex()
+	if err != nil {
+		return nil, err
+	}
+	base, _ := r.replica.Log.Base()
+	size := 0
+	for i := max(q.from, base+1); i <= min(q.to, last) && ctx.Err() == nil; i++ {
+		e := new(raft.Log)
+		switch err := r.replica.Log.Log.GetLog(i, e); {
+		case hraft.IsDamage(err) || errors.Is(err, raft.ErrLogNotFound): // damaged here too, or just dropped
+			out.next = i + 1
+			continue
+		case err != nil:
+			return nil, fmt.Errorf("read entry %d: %w", i, err)
+		}
+		if size += entryHeader + len(e.Data) + len(e.Extensions); size > maxAnswerBytes && len(out.entries) > 0 {
+			break
+		}
+		out.entries, out.next = append(out.entries, e), i+1
+	}
+	if len(out.entries) > 0 {
+		r.logger.Info("entries are lent for a repair", "peer", from, "first", out.entries[0].Index, "last", out.entries[len(out.entries)-1].Index)
+	}
+	return out.encode(), nil
+}

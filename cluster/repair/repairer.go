@@ -1,0 +1,189 @@
+package repair
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/hraft"
+	"penstock/cluster/peer"
+	"penstock/cluster/replica"
+	"penstock/internal/broadcast"
+	"penstock/internal/vfs"
+)
+
+const (
+	retryPause  = 10 * time.Second // between attempts while something stays damaged
+	readWait    = 5 * time.Second  // how long a read of Raft's waits for its entry to be mended
+	callTimeout = 10 * time.Second
+)
+
+// Node is the node whose log is repaired.
+type Node interface {
+	// Repairing reports whether the node's startup is waiting for AtStartup to succeed.
+	Repairing() bool
+	// Committed returns the highest index that the node knows to be committed.
+	Committed() uint64
+	// PeersByContact returns the ids of all known peers, most recently heard first.
+	PeersByContact() []string
+}
+
+// Repairer repairs one replica from its peers, and serves their repairs. It is safe for concurrent use.
+type Repairer struct {
+	replica  *replica.Replica
+	node     Node
+	client   *peer.Client
+	logger   *slog.Logger
+	repaired prometheus.Counter // entries
+
+	turn    sync.Mutex       // one repair at a time
+	wanted  chan uint64      // an index that failed to read
+	done    broadcast.Signal // fires after each repair
+	fetches fetchTable
+}
+
+// New returns a Repairer and registers its methods with server.
+func New(rep *replica.Replica, node Node, client *peer.Client, server *peer.Server, repaired prometheus.Counter) *Repairer {
+	r := &Repairer{replica: rep, node: node, client: client, logger: rep.Logger, repaired: repaired, wanted: make(chan uint64, 1)}
+	server.Handle(methodLogRead, peer.LaneBulk, r.serveLogRead)
+	server.Handle(methodSnapOpen, peer.LaneBulk, r.serveSnapOpen)
+	server.Handle(methodSnapRead, peer.LaneBulk, r.serveSnapRead)
+	return r
+}
+
+// Close closes the snapshots that peers are reading. Stop the server first.
+func (r *Repairer) Close() { r.fetches.closeAll() }
+
+// AtStartup makes one attempt to repair the log from nodes, the peers that have answered. It returns a
+// description of the obstacle if the caller should try again, or "" once Raft can start on the log.
+//
+// Entries are given up when every voter has answered without them. If patient is false, silent voters and
+// failed requests no longer delay that.
+func (r *Repairer) AtStartup(ctx context.Context, nodes []string, patient bool) (waiting string, err error) {
+	failed := r.repair(ctx, nodes)
+	lost := r.replica.BlockingDamage()
+	silent := slices.DeleteFunc(r.replica.Voters(), func(v string) bool { return v == r.replica.NodeID || slices.Contains(nodes, v) })
+	switch {
+	case ctx.Err() != nil:
+		return "", ctx.Err()
+	case len(lost) == 0:
+		return "", nil
+	case vfs.IsNoSpace(failed): // a full disk is no reason to give up entries that peers have
+		return "space to repair the log in: " + failed.Error(), nil
+	case patient && (len(silent) > 0 || failed != nil):
+		waiting = "entries to repair the log with: " + replica.Describe(lost)
+		if len(silent) > 0 {
+			waiting += "; silent: " + strings.Join(silent, " ")
+		}
+		if failed != nil {
+			waiting += "; " + failed.Error()
+		}
+		return waiting, nil
+	case r.replica.OnlyVoter(): // no leader would ever bring the entries back
+		return "", datadir.OnlyCopy(replica.Describe(lost))
+	}
+	if err = r.replica.DiscardDamage(); vfs.IsNoSpace(err) {
+		return "space to rewrite the log: " + err.Error(), nil
+	}
+	return "", err
+}
+
+// Request has an entry that could not be read looked at and repaired, in the background. Reads of it go on to fail until then.
+func (r *Repairer) Request(index uint64) {
+	select {
+	case r.wanted <- index:
+	default: // one is on its way
+	}
+}
+
+// Run repairs what turns out damaged while Raft runs, and holes that were left before it.
+func (r *Repairer) Run(ctx context.Context) {
+	tick := time.NewTicker(retryPause)
+	defer tick.Stop()
+	for {
+		index := uint64(0)
+		select {
+		case index = <-r.wanted:
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		if r.node.Repairing() {
+			continue // the start repairs (repair.go)
+		}
+		if index > 0 {
+			if err := r.replica.WAL.Recheck(ctx, index); err != nil && ctx.Err() == nil {
+				r.logger.Error("look again at a damaged entry", "index", index, "error", err)
+			}
+		}
+		if len(r.replica.WAL.Damage()) == 0 {
+			r.done.Fire()
+			continue
+		}
+		if err := r.repair(ctx, r.node.PeersByContact()); err != nil && ctx.Err() == nil {
+			r.logger.Error("repair of the log", "error", err)
+		}
+		if n := r.replica.LostEntries(); n > 0 {
+			r.logger.Error("the log stays damaged", "entries", n)
+		}
+	}
+}
+
+// WaitRepaired is called when Raft met damage: it waits for the repair, since Raft itself would panic, or take the entry for missing. Damage in
+// what Raft must apply or start from, that cannot be repaired now, ends the process; the next start repairs or cuts it before Raft.
+func (r *Repairer) WaitRepaired(ctx context.Context, index uint64, e *raft.Log, err error) error {
+	deadline := time.NewTimer(readWait)
+	defer deadline.Stop()
+	for {
+		done := r.done.Wait()
+		r.Request(index)
+		select {
+		case <-done:
+		case <-deadline.C:
+			if start, _ := r.replica.Snapshots.Start(); index > start {
+				r.replica.Fatal(datadir.ExitDamage, fmt.Errorf("entry %d is damaged and could not be repaired within %s: %w", index, readWait, err))
+			}
+			return err
+		case <-ctx.Done():
+			return err
+		}
+		if err = r.replica.Log.Log.GetLog(index, e); !hraft.IsDamage(err) {
+			return err
+		}
+		select { // nobody could help yet
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+// scrubShare of an interval is what one scrub may take.
+const scrubShare = 10
+
+// Scrub reads sealed segments and snapshots from the disk once in each interval, the first time one interval after the start (which
+// has read them all), at a rate that takes about a tenth of it, and has repaired what it finds.
+func (r *Repairer) Scrub(ctx context.Context, interval time.Duration) {
+	for {
+		select {
+		case <-time.After(interval):
+		case <-ctx.Done():
+			return
+		}
+		if err := r.replica.WAL.Scrub(ctx, interval/scrubShare); err != nil && ctx.Err() == nil {
+			r.logger.Error("scrub of the log", "error", err)
+		}
+		if len(r.replica.WAL.Damage()) > 0 {
+			r.Request(0)
+		}
+		r.replica.Snapshots.Scrub()
+	}
+}

@@ -1,0 +1,130 @@
+package repair
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"penstock/cluster/peer"
+)
+
+const (
+	methodLogRead  = "cluster.log-read"
+	maxAnswerBytes = 4 << 20 // of entries in one answer; one entry always fits
+	wireVersion    = 1
+	answerHeader   = 24
+	entryHeader    = 33
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// logRequest asks for entries [from, to]. (anchor, anchorTerm) is an entry behind them that the asking node still has: when this node
+// has the same, all before it are the same on both (Raft's log matching), whether or not they are known to be committed.
+//
+//	+---------+------+-------+------------+
+//	| version | from | to    | anchor     |    anchor 0: none
+//	| u32     | u64  | u64   | u64 + term |
+//	+---------+------+-------+------------+
+type logRequest struct {
+	from, to, anchor, anchorTerm uint64
+}
+
+func (q logRequest) encode() []byte {
+	b := binary.LittleEndian.AppendUint32(nil, wireVersion)
+	for _, v := range []uint64{q.from, q.to, q.anchor, q.anchorTerm} {
+		b = binary.LittleEndian.AppendUint64(b, v)
+	}
+	return b
+}
+
+func decodeLogRequest(b []byte) (q logRequest, err error) {
+	if len(b) != 36 || binary.LittleEndian.Uint32(b) != wireVersion {
+		return q, fmt.Errorf("%w: log request of %d bytes", peer.ErrFrame, len(b))
+	}
+	for i, v := range []*uint64{&q.from, &q.to, &q.anchor, &q.anchorTerm} {
+		*v = binary.LittleEndian.Uint64(b[4+8*i:])
+	}
+	return q, nil
+}
+
+// lentEntries is the answer: those of the entries that can be read here, in order, as many as fit; next is where to ask on.
+//
+//	+---------+--------+-----------+------+-----------------------------------------------------------------------------+--------+
+//	| version | flags  | committed | next | entries                                                                     | crc32c |
+//	| u32     | u32    | u64       | u64  | index u64, term u64, type u8, at i64, data len u32, ext len u32, data, ext  | u32    |
+//	+---------+--------+-----------+------+-----------------------------------------------------------------------------+--------+
+//
+// flags: 1 = the anchor is here. at is unix nanoseconds, 0 for not set. The CRC covers all before it.
+type repairAnswer struct {
+	anchored  bool
+	committed uint64
+	next      uint64
+	entries   []*raft.Log
+}
+
+func (l *repairAnswer) encode() []byte {
+	b := binary.LittleEndian.AppendUint32(nil, wireVersion)
+	flags := uint32(0)
+	if l.anchored {
+		flags = 1
+	}
+	b = binary.LittleEndian.AppendUint32(b, flags)
+	b = binary.LittleEndian.AppendUint64(b, l.committed)
+	b = binary.LittleEndian.AppendUint64(b, l.next)
+	for _, e := range l.entries {
+		b = binary.LittleEndian.AppendUint64(b, e.Index)
+		b = binary.LittleEndian.AppendUint64(b, e.Term)
+		b = append(b, byte(e.Type))
+		at := int64(0)
+		if !e.AppendedAt.IsZero() {
+			at = e.AppendedAt.UnixNano()
+		}
+		b = binary.LittleEndian.AppendUint64(b, uint64(at))
+		b = binary.LittleEndian.AppendUint32(b, uint32(len(e.Data)))
+		b = binary.LittleEndian.AppendUint32(b, uint32(len(e.Extensions)))
+		b = append(append(b, e.Data...), e.Extensions...)
+	}
+	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
+}
+
+func decodeRepairAnswer(b []byte) (*repairAnswer, error) {
+	if len(b) < answerHeader+4 {
+		return nil, fmt.Errorf("%w: %d bytes of entries", peer.ErrFrame, len(b))
+	}
+	end := len(b) - 4
+	if crc32.Checksum(b[:end], castagnoli) != binary.LittleEndian.Uint32(b[end:]) {
+		return nil, fmt.Errorf("%w: entries: checksum", peer.ErrFrame)
+	}
+	if v := binary.LittleEndian.Uint32(b); v != wireVersion {
+		return nil, fmt.Errorf("%w: entries of version %d", peer.ErrFrame, v)
+	}
+	l := &repairAnswer{
+		anchored:  binary.LittleEndian.Uint32(b[4:])&1 != 0,
+		committed: binary.LittleEndian.Uint64(b[8:]), next: binary.LittleEndian.Uint64(b[16:]),
+	}
+	for b = b[answerHeader:end]; len(b) > 0; {
+		if len(b) < entryHeader {
+			return nil, fmt.Errorf("%w: entry cut short", peer.ErrFrame)
+		}
+		e := &raft.Log{Index: binary.LittleEndian.Uint64(b), Term: binary.LittleEndian.Uint64(b[8:]), Type: raft.LogType(b[16])}
+		if at := int64(binary.LittleEndian.Uint64(b[17:])); at != 0 {
+			e.AppendedAt = time.Unix(0, at)
+		}
+		data, ext := uint64(binary.LittleEndian.Uint32(b[25:])), uint64(binary.LittleEndian.Uint32(b[29:]))
+		b = b[entryHeader:]
+		if data+ext > uint64(len(b)) {
+			return nil, fmt.Errorf("%w: entry cut short", peer.ErrFrame)
+		}
+		if data > 0 {
+			e.Data = b[:data:data]
+		}
+		if ext > 0 {
+			e.Extensions = b[data : data+ext : data+ext]
+		}
+		l.entries, b = append(l.entries, e), b[data+ext:]
+	}
+	return l, nil
+}

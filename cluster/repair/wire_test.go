@@ -1,0 +1,64 @@
+package repair
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+)
+
+func fixtures(*testing.T) map[string][]byte {
+	return map[string][]byte{
+		"log-request": logRequest{from: 3, to: 9, anchor: 10, anchorTerm: 2}.encode(),
+		"log-entries": (&repairAnswer{anchored: true, committed: 9, next: 5, entries: []*raft.Log{
+			{Index: 3, Term: 2, Type: raft.LogCommand, Data: []byte("data"), Extensions: []byte("ext"), AppendedAt: time.Unix(1700000000, 5)},
+			{Index: 4, Term: 2, Type: raft.LogNoop}}}).encode(),
+	}
+}
+
+func TestEveryFormatMatchesItsFixture(t *testing.T) {
+	for name, b := range fixtures(t) {
+		want, err := os.ReadFile(filepath.Join("..", "testdata", "format", "v1", name))
+		require.NoError(t, err)
+		require.Equal(t, want, b, name)
+	}
+}
+
+func TestRepairMessagesRoundTrip(t *testing.T) {
+	for name, b := range fixtures(t) {
+		switch name {
+		case "log-request":
+			q, err := decodeLogRequest(b)
+			require.NoError(t, err)
+			require.Equal(t, b, q.encode())
+		case "log-entries":
+			l, err := decodeRepairAnswer(b)
+			require.NoError(t, err)
+			require.Equal(t, b, l.encode())
+			for i := range b { // no byte of it may change
+				broken := bytes.Clone(b)
+				broken[i] ^= 1
+				_, err := decodeRepairAnswer(broken)
+				require.Error(t, err, "byte %d", i)
+			}
+		}
+	}
+}
+
+func FuzzRepairAnswer(f *testing.F) {
+	f.Add((&repairAnswer{committed: 9, next: 5, entries: []*raft.Log{{Index: 3, Term: 2, Data: []byte("data")}}}).encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli)) // get past it
+		if l, err := decodeRepairAnswer(b); err == nil {
+			for _, e := range l.entries {
+				require.LessOrEqual(t, len(e.Data)+len(e.Extensions), len(b))
+			}
+		}
+	})
+}

@@ -1,0 +1,211 @@
+package replica
+
+import (
+	"fmt"
+
+	"github.com/hashicorp/raft"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/snapshot"
+	"penstock/internal/vfs"
+)
+
+// Need is the help that a replica needs from other nodes before Raft can start on it.
+type Need int
+
+// The results of Check.
+const (
+	NeedNothing  Need = iota
+	NeedEntries       // the log is damaged
+	NeedSnapshot      // neither the state nor a snapshot reaches the start of the log
+)
+
+// Check makes state, snapshots and log agree before Raft starts, because the library checks none of this.
+//
+//  1. It completes an interrupted installation, or forgets it if its snapshot never became visible.
+//  2. It looks for damage in the log. If it finds any, the caller repairs it and then calls CheckState.
+//  3. It restores a state that is older than the newest snapshot. Raft starts at the snapshot's index, and
+//     would never apply the entries before it (rqlite#2747).
+//  4. If all snapshots end before the log begins, it takes a new one, or asks the caller to fetch one.
+//  5. If the log ends before the state, acknowledged entries are lost and it raises the doubt.
+func (r *Replica) Check() (Need, error) {
+	if err := r.resumeInstall(); err != nil {
+		return 0, err
+	}
+	if err := r.checkLog(); err != nil {
+		return 0, err
+	}
+	if len(r.BlockingDamage()) > 0 {
+		return NeedEntries, nil
+	}
+	return r.CheckState()
+}
+
+// CheckState runs steps 3 to 5 of Check.
+func (r *Replica) CheckState() (Need, error) {
+	newest := r.Snapshots.Newest()
+	if newest != nil {
+		if err := r.RestoreFrom(newest); err != nil {
+			return 0, err
+		}
+		if err := r.Peers.Configure(raft.DecodeConfiguration(newest.Configuration), newest.ConfigurationIndex); err != nil {
+			return 0, err
+		}
+	}
+	need, err := r.coverBase(newest)
+	if err != nil {
+		return 0, err
+	}
+	return need, r.coverEnd()
+}
+
+func (r *Replica) resumeInstall() error {
+	marker := r.Snapshots.Pending()
+	if marker == nil {
+		return nil
+	}
+	m, _ := r.Snapshots.Find(marker.ID)
+	if m == nil {
+		if marker.Phase == snapshot.PhaseCatchingUp {
+			r.Logger.Error("the snapshot that was being caught up with is gone; the state it gave is here", "snapshot", marker.ID, "until", marker.Until)
+			return r.Snapshots.ForgetMarker()
+		}
+		r.Logger.Info("an installation that never became visible is forgotten", "label", marker.LabelIndex)
+		return r.Snapshots.ForgetMarker()
+	}
+	if marker.Phase != snapshot.PhaseInstalling {
+		return nil
+	}
+	r.Logger.Info("an interrupted installation is completed", "label", marker.LabelIndex)
+	f, data, err := r.Snapshots.OpenData(m)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if _, err := r.Snapshots.CompleteInstall(r.State, marker, data); err != nil {
+		return fmt.Errorf("complete an installation at %d: %w", marker.LabelIndex, err)
+	}
+	return nil
+}
+
+// checkLog looks at a log that was opened with damage or was cut before. With damage Raft has to wait: ailing.
+func (r *Replica) checkLog() error {
+	if err := r.WAL.Repair(nil); vfs.IsNoSpace(err) { // it costs no entry, and is tried again (mends)
+		r.Logger.Warn("no space to repair the log; it waits", "error", err)
+	} else if err != nil {
+		return fmt.Errorf("repair the log: %w", err)
+	}
+	mark, short := r.WAL.Recovered()
+	if short {
+		if err := r.raiseDoubt(mark, "damage was cut off the log"); err != nil {
+			return err
+		}
+	}
+	lost := r.BlockingDamage()
+	if len(lost) == 0 {
+		return nil
+	}
+	if r.Single {
+		return datadir.OnlyCopy(Describe(lost))
+	}
+	for _, d := range lost {
+		if d.OpenEnd {
+			if err := r.raiseDoubt(r.reached(), "the end of the log is damaged"); err != nil {
+				return err
+			}
+		}
+	}
+	r.Logger.Error("the log is damaged; it is repaired from the other nodes before this one takes part", "entries", r.LostEntries(), "damage", Describe(lost))
+	return nil
+}
+
+func (r *Replica) RestoreFrom(m *snapshot.Meta) error {
+	applied, _ := r.State.Applied()
+	if applied >= m.StateIndex {
+		return nil
+	}
+	r.Logger.Info("the state is restored from a snapshot", "applied", applied, "snapshot", m.StateIndex)
+	f, data, err := r.Snapshots.OpenData(m)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return snapshot.RestoreState(r.State, data)
+}
+
+func (r *Replica) coverBase(newest *snapshot.Meta) (Need, error) {
+	base, _ := r.Log.Base()
+	if base == 0 || newest != nil && newest.StateIndex >= base {
+		return NeedNothing, nil
+	}
+	conf, index := r.Peers.Configuration()
+	applied, _ := r.State.Applied()
+	if applied < base || len(conf.Servers) == 0 {
+		if r.Single {
+			return 0, datadir.Damaged("the log begins after %d, and no snapshot and no state reach it", base)
+		}
+		r.Logger.Error("no snapshot and no state reach the log's base: one is fetched from a peer", "base", base, "applied", applied)
+		return NeedSnapshot, nil
+	}
+	r.Logger.Warn("no good snapshot reaches the log's base: the state machine makes one", "base", base, "applied", applied)
+	return NeedNothing, r.WriteSnapshot(conf, index)
+}
+
+// coverEnd looks at a log that ends below what was applied or is in the newest snapshot: entries that were acknowledged are lost. The state
+// has their effect, so the leader sends them again from the end of the log on, as behind an installation, and the state machine skips them.
+func (r *Replica) coverEnd() error {
+	end, err := r.LogEnd()
+	if err != nil {
+		return fmt.Errorf("read the end of the log: %w", err)
+	}
+	_, catching, err := r.Snapshots.CatchingUp()
+	if err != nil {
+		return err
+	}
+	if start, _ := r.Snapshots.Start(); catching && start <= end.Index {
+		return nil
+	}
+	until, _ := r.State.Applied()
+	newest := r.Snapshots.Newest()
+	if newest != nil {
+		until = max(until, newest.StateIndex)
+	}
+	if r.OnlyVoter() { // among others a log may be empty that is yet to be sent; here it held the entry that made the members, whatever else is gone
+		_, members := r.Peers.Configuration()
+		until = max(until, members)
+	}
+	if until <= end.Index {
+		return nil
+	}
+	if err := r.raiseDoubt(until, fmt.Sprintf("the log ends at %d, and reached %d before: acknowledged entries are lost", end.Index, until)); err != nil {
+		return err
+	}
+	if newest == nil || newest.StateIndex <= end.Index {
+		return nil
+	}
+	return r.Snapshots.CatchUpFrom(newest, end.Index, end.Term, until)
+}
+
+// CheckTerm holds the stable store against the log: a term is durable before any entry of it, so a log with a later one says that an older
+// stable store was put back, and with it an older vote. The others, who know more, are asked before (join).
+func (r *Replica) CheckTerm() error {
+	end, err := r.LogEnd()
+	if err != nil {
+		return err
+	}
+	if term, err := r.Stable.GetUint64([]byte("CurrentTerm")); err != nil || term < end.Term {
+		return datadir.Damaged("the stable store says term %d, the log ends with term %d: an older vote came back; the node comes back under a new id (%v)", term, end.Term, err)
+	}
+	return nil
+}
+
+// RaiseTerm makes room in the stable store for entries of a term, before they come from another node by another way than Raft's. To know of a
+// later term is no vote.
+func (r *Replica) RaiseTerm(term uint64) error {
+	key := []byte("CurrentTerm")
+	now, err := r.Stable.GetUint64(key)
+	if err != nil || now >= term {
+		return err
+	}
+	return r.Stable.SetUint64(key, term)
+}

@@ -1,0 +1,21 @@
+// Package replica holds everything that one node stores, and makes it consistent before Raft starts. It never
+// uses the network. Besides the log and the state machine, which the caller opens, it manages these files:
+//
+//	identity          the node, its directory, its incarnation and its cluster (identity.go)
+//	peers             the members, and this node's memory of them (peers.go)
+//	stable.db         term and vote (package hraft)
+//	doubt             present while the log may lack acknowledged entries (doubt.go)
+//	install           an unfinished snapshot installation (package snapshot)
+//	snapshots/*.snap  the two newest snapshots (package snapshot)
+//
+// A doubt is only raised before Raft starts. These are all its causes:
+//
+//	the log's mark is lost                                NoteDoubt
+//	the log is shorter than its mark                      checkLog
+//	the end of the log is damaged                         checkLog
+//	no peer could repair an entry, so the log was cut     DiscardDamage
+//	the log ends before the state or a snapshot           coverEnd
+//	this node or a peer remembers a longer log            CompareEnd
+//
+// The only voter of a cluster refuses to start instead, because no other node could send it the entries.
+package replica

@@ -1,0 +1,150 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"penstock/cluster/datadir"
+)
+
+const (
+	doubtName    = "doubt"
+	doubtMagic   = "PSdo"
+	doubtVersion = 1
+)
+
+// doubtNote is the durable note that this node's log may lack entries that it acknowledged.
+type DoubtNote struct {
+	Until uint64 `json:"until"` // how far the log is known to have reached; more may be gone
+	Why   string `json:"why"`
+	Since int64  `json:"since"` // unix seconds
+}
+
+// Doubt records that the log may have lost entries which this node acknowledged (DESIGN 4.6).
+//
+// Invariant: the note is durable before damaged entries are cut off, and stays until the doubt ends.
+type Doubt struct {
+	file datadir.Sealed
+	on   atomic.Bool
+	mu   struct {
+		sync.Mutex
+		note DoubtNote
+	}
+}
+
+// NoteDoubt notes durably that the node of a data directory is in doubt, before its cluster is opened: its log's mark is lost.
+func NoteDoubt(dataDir, why string) error {
+	d, err := OpenDoubt(datadir.OnDisk(dataDir))
+	if err != nil {
+		return err
+	}
+	return d.Raise(0, why)
+}
+
+func OpenDoubt(dir datadir.Dir) (*Doubt, error) {
+	d := &Doubt{file: dir.Sealed(doubtName, doubtMagic, doubtVersion)}
+	err := d.file.Load(&d.mu.note)
+	if errors.Is(err, os.ErrNotExist) {
+		return d, nil
+	}
+	if err != nil && !errors.Is(err, datadir.ErrDamaged) {
+		return nil, err
+	}
+	if err != nil {
+		d.mu.note = DoubtNote{Why: "the note about an earlier doubt is damaged"}
+	}
+	d.on.Store(true)
+	return d, nil
+}
+
+// raise notes the doubt durably; a lower mark than is noted changes nothing.
+func (d *Doubt) Raise(until uint64, why string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.on.Load() && d.mu.note.Until >= until {
+		return nil
+	}
+	note := DoubtNote{Until: max(until, d.mu.note.Until), Why: why, Since: time.Now().Unix()}
+	if err := d.file.Save(note); err != nil {
+		return err
+	}
+	d.mu.note = note
+	d.on.Store(true)
+	return nil
+}
+
+func (d *Doubt) End() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := d.file.Remove(); err != nil {
+		return err
+	}
+	d.on.Store(false)
+	d.mu.note = DoubtNote{}
+	return nil
+}
+
+// Note returns the reason for the doubt, or the zero value if there is no doubt.
+func (d *Doubt) Note() DoubtNote {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mu.note
+}
+
+// InDoubt tells whether this node may neither vote nor stand.
+func (r *Replica) InDoubt() bool { return r.Doubt.on.Load() }
+
+// raiseDoubt raises the doubt; a cluster of one has nobody to settle it with and does not start.
+func (r *Replica) raiseDoubt(until uint64, why string) error {
+	if r.OnlyVoter() {
+		return datadir.OnlyCopy(why)
+	}
+	was := r.InDoubt()
+	if err := r.Doubt.Raise(until, why); err != nil {
+		return err
+	}
+	if !was {
+		r.Logger.Error("this node is in doubt: it neither votes nor leads until it has caught up", "why", why, "until", until)
+	}
+	return nil
+}
+
+// rememberedEnd is how far peers know this node's log to have reached, with all that answered before Raft ran: who did may be silent when the
+// log is compared.
+type RememberedEnd struct {
+	index, term     uint64 // the highest of each
+	indexBy, termBy string // and who knows it
+}
+
+// Add notes how far one peer remembers this node's log to have reached.
+func (r *RememberedEnd) Add(peer string, end Position) {
+	if end.Index > r.index {
+		r.index, r.indexBy = end.Index, peer
+	}
+	if end.Term > r.term {
+		r.term, r.termBy = end.Term, peer
+	}
+}
+
+// CompareEnd raises the doubt if this node or a peer remembers a longer log, or a later last term. That is
+// the only sign of an older copy of the log. Repair any damage first.
+func (r *Replica) CompareEnd(peers RememberedEnd) error {
+	end, err := r.LogEnd()
+	if err != nil {
+		return fmt.Errorf("read the end of the log: %w", err)
+	}
+	switch was := r.Peers.OwnEndAfter(end); {
+	case was.Index > 0:
+		return r.raiseDoubt(was.Index, fmt.Sprintf("the log ends at %d in term %d, and had reached %d in term %d when this node last noted it",
+			end.Index, end.Term, was.Index, was.Term))
+	case peers.index > end.Index:
+		return r.raiseDoubt(peers.index, fmt.Sprintf("the log ends at %d, and node %s knows that it reached %d", end.Index, peers.indexBy, peers.index))
+	case peers.term > end.Term:
+		return r.raiseDoubt(peers.index, fmt.Sprintf("the log ends in term %d, and node %s knows that it reached term %d", end.Term, peers.termBy, peers.term))
+	}
+	return nil
+}

@@ -1,0 +1,136 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync"
+
+	"github.com/hashicorp/raft"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/hraft"
+	"penstock/cluster/uid"
+)
+
+const (
+	identityMagic   = "PSid"
+	identityVersion = 1
+)
+
+// identity says whose directory this is.
+//
+// Directory is made with the directory and never changes, so that a wiped disk is told from the one before it even at the same
+// incarnation. Incarnation is raised, durably, at each start (appear). Bootstrap lists the members of the cluster this node is making: it is
+// written together with the cluster id, before the first log entry, and cleared after it, so that a crash between the two goes on.
+type Identity struct {
+	NodeID      string   `json:"node_id"`
+	Directory   uid.ID   `json:"directory"`
+	Incarnation uint64   `json:"incarnation"`
+	ClusterName string   `json:"cluster_name"`
+	ClusterID   uid.ID   `json:"cluster_id"`
+	Bootstrap   []string `json:"bootstrap,omitempty"`
+	// Supersedes are the ids this cluster had before it was recovered with a majority lost; nodes of those are refused.
+	Supersedes []uid.ID `json:"supersedes,omitempty"`
+}
+
+// IdentityFile holds the Identity of a data directory.
+type IdentityFile struct {
+	file datadir.Sealed
+	mu   sync.Mutex // held while the file is written, so that only durable values are seen
+	id   Identity
+}
+
+// ReadIdentity reads the identity of dir. It refuses a directory of another node or cluster.
+func ReadIdentity(dir datadir.Dir, nodeID, clusterName string) (*IdentityFile, error) {
+	f := newIdentityFile(dir)
+	switch err := f.file.Load(&f.id); {
+	case err != nil:
+		return nil, err
+	case f.id.NodeID != nodeID:
+		return nil, datadir.Foreign("%s belongs to node %q, not to %q", dir.Path, f.id.NodeID, nodeID)
+	case f.id.ClusterName != clusterName:
+		return nil, datadir.Foreign("%s belongs to cluster %q, not to %q", dir.Path, f.id.ClusterName, clusterName)
+	}
+	return f, nil
+}
+
+// openIdentity is like ReadIdentity, but creates the identity of an empty directory.
+func openIdentity(dir datadir.Dir, nodeID, clusterName string) (*IdentityFile, error) {
+	if f, err := ReadIdentity(dir, nodeID, clusterName); !errors.Is(err, fs.ErrNotExist) {
+		return f, err
+	}
+	for _, name := range []string{hraft.StableName, PeersName, "install"} {
+		if dir.Has(name) {
+			return nil, datadir.Damaged("%s is there, the identity file is not", name)
+		}
+	}
+	f := newIdentityFile(dir)
+	return f, f.Update(func(id *Identity) { id.NodeID, id.ClusterName, id.Directory = nodeID, clusterName, uid.New() })
+}
+
+func newIdentityFile(dir datadir.Dir) *IdentityFile {
+	return &IdentityFile{file: dir.Sealed("identity", identityMagic, identityVersion)}
+}
+
+// Get returns the identity. The caller must not modify its slices.
+func (f *IdentityFile) Get() Identity {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.id
+}
+
+// Update changes the identity durably. After an error Get still returns the old one.
+func (f *IdentityFile) Update(change func(*Identity)) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	id := f.id
+	change(&id)
+	if err := f.file.Save(id); err != nil {
+		return err
+	}
+	f.id = id
+	return nil
+}
+
+// ClusterID returns the id of the node's cluster, or zero if it has none yet.
+func (r *Replica) ClusterID() uid.ID { return r.Identity.Get().ClusterID }
+
+// Bootstrap makes a new cluster of members. The identity is durable before the first entry, which may be written again after a crash.
+func (r *Replica) Bootstrap(members []string) error {
+	id := uid.New()
+	r.Logger.Info("making a new cluster", "cluster_id", id.String(), "members", members)
+	if err := r.Identity.Update(func(i *Identity) { i.ClusterID, i.Bootstrap = id, members }); err != nil {
+		return err
+	}
+	return r.FinishBootstrap()
+}
+
+// FinishBootstrap writes the first entry of the cluster this node is making, and does nothing when there is one already.
+func (r *Replica) FinishBootstrap() error {
+	members := r.Identity.Get().Bootstrap
+	if len(members) == 0 {
+		return nil
+	}
+	var conf raft.Configuration
+	for _, id := range members {
+		conf.Servers = append(conf.Servers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
+	}
+	last, err := r.Log.LastIndex()
+	if err != nil {
+		return fmt.Errorf("read the end of the log: %w", err)
+	}
+	if last == 0 {
+		if err := r.Stable.SetUint64([]byte("CurrentTerm"), 1); err != nil {
+			return err
+		}
+		entry := &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)}
+		if err := r.Log.StoreLog(entry); err != nil {
+			return fmt.Errorf("write the first entry: %w", err)
+		}
+	}
+	if err := r.Peers.Configure(conf, 1); err != nil {
+		return err
+	}
+	return r.Identity.Update(func(id *Identity) { id.Bootstrap = nil })
+}

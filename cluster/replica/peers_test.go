@@ -1,0 +1,50 @@
+package replica
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
+)
+
+// Security hole 2a: one hello in another's name, or one lie about a third node, had every node refuse it from then on.
+func TestHearsayShutsNobodyOut(t *testing.T) {
+	open := func(t *testing.T) *PeerStore {
+		b, err := OpenPeers(datadir.OnDisk(t.TempDir()), "n1", true, nil, nil)
+		require.NoError(t, err)
+		b.mu.peers["n2"] = &Peer{ID: "n2", Member: true}
+		return b
+	}
+	real := Peer{ID: "n2", Directory: fixedID(2), Incarnation: 5, Raft: "real:1", Gossip: "real:2"}
+	get := func(b *PeerStore) Peer { p, _ := b.Get("n2"); return p }
+
+	b := open(t)
+	require.NoError(t, b.UpdateFirstHand(real))
+	b.UpdateSecondHand(Peer{ID: "n2", Directory: real.Directory, Incarnation: 1 << 40, Raft: "evil:1", Gossip: "evil:2"})
+	require.EqualValues(t, 5, get(b).Incarnation)
+	require.Equal(t, "real:1", get(b).Raft)
+	require.Equal(t, "evil:2", get(b).Elsewhere, "it is asked there who it is")
+	real.Incarnation++
+	require.NoError(t, b.UpdateFirstHand(real), "its next start")
+	require.Empty(t, get(b).Elsewhere)
+
+	b = open(t) // told of before it was met
+	b.UpdateSecondHand(Peer{ID: "n2", Directory: fixedID(9), Incarnation: 1 << 40, Raft: "evil:1"})
+	require.True(t, get(b).Directory.IsZero())
+	require.NoError(t, b.UpdateFirstHand(real))
+	require.Equal(t, real.Incarnation, get(b).Incarnation)
+	require.Equal(t, "real:1", get(b).Raft)
+
+	// First hand, too, an incarnation rises by steps: what is far off is never saved as it is, and who did start that often is caught up with.
+	far := real
+	far.Incarnation = 1 << 40
+	require.NoError(t, b.UpdateFirstHand(far))
+	require.EqualValues(t, real.Incarnation+maxLeap, get(b).Incarnation)
+	far.Incarnation = real.Incarnation + 3*maxLeap
+	for range 3 {
+		require.NoError(t, b.UpdateFirstHand(far))
+	}
+	require.Equal(t, far.Incarnation, get(b).Incarnation)
+	require.ErrorIs(t, b.UpdateFirstHand(real), datadir.ErrWiped, "and then an older copy is told")
+}

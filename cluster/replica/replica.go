@@ -1,0 +1,182 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/hraft"
+	"penstock/cluster/snapshot"
+	"penstock/internal/vfs"
+)
+
+// StateMachine is the replicated state. Apply is called from one goroutine, in index order; the rest from any.
+type StateMachine interface {
+	// Apply returns one result per command, or nil results when index was applied before. An error ends the process.
+	Apply(index, term uint64, data []byte) ([][]byte, error)
+	Applied() (index, term uint64)
+	// OwnersIndex is an index such that a node that has applied it knows every move of an emitter applied here.
+	OwnersIndex() uint64
+	// Stamp is the stamp of the last applied entry, unix nanoseconds.
+	Stamp() int64
+	Checkpoint() error
+	Restore(r io.Reader) error
+	Snapshot() (Snapshot, error)
+	// Floor is the lowest index whose entry is still needed, Horizon the lowest that is still readable; Horizon <= Floor.
+	Floor() uint64
+	Horizon() uint64
+}
+
+// Snapshot is a frozen view of the state machine.
+type Snapshot interface {
+	Index() uint64
+	Term() uint64
+	io.WriterTo
+	Close() error
+}
+
+// Config describes the data directory to open. All fields are required.
+type Config struct {
+	Dir          datadir.Dir
+	NodeID, Name string // of the node and its cluster; a directory with other names is refused
+	Single       bool   // the node is configured as a cluster of one
+	Logger       *slog.Logger
+
+	Fatal           func(exitCode int, err error) // called when a vote or a peer cannot be saved
+	PeerMoved       func(id string)               // called when a peer's Raft address changes
+	SnapshotDamaged func()                        // called for each damaged snapshot
+}
+
+// Replica is everything that one node stores. Its parts are safe for concurrent use. The methods that check,
+// cut or restore them may only run while Raft is stopped.
+type Replica struct {
+	Config
+	Identity  *IdentityFile
+	Peers     *PeerStore
+	Doubt     *Doubt
+	Stable    *hraft.StableStore // term and vote
+	WAL       Log                // reads return damage as an error
+	Log       *hraft.LogStore    // the same log as Raft sees it: reads wait for a repair
+	Snapshots *snapshot.Store
+	Floor     *snapshot.Floor
+	State     StateMachine
+}
+
+// Open opens the directory, and gives it an identity if it is empty. The caller holds the directory's lock,
+// and keeps ownership of log and state. Call Check before Raft starts.
+func Open(cfg Config, log Log, state StateMachine) (*Replica, error) {
+	r := &Replica{Config: cfg, WAL: log, Log: hraft.NewLogStore(log), State: state}
+	if err := r.open(); err != nil {
+		r.Close()
+		return nil, err
+	}
+	return r, nil
+}
+
+func (r *Replica) open() (err error) {
+	if r.Identity, err = openIdentity(r.Dir, r.NodeID, r.Name); err != nil {
+		return err
+	}
+	fresh := r.ClusterID().IsZero()
+	if r.Stable, err = hraft.OpenStable(r.Dir.Path, fresh, r.Fatal); err != nil {
+		return datadir.WithRemedy(err)
+	}
+	if r.Doubt, err = OpenDoubt(r.Dir); err != nil {
+		return err
+	}
+	if r.Peers, err = OpenPeers(r.Dir, r.NodeID, fresh, r.PeerMoved, r.Fatal); err != nil {
+		return datadir.WithRemedy(err)
+	}
+	if r.InDoubt() && r.OnlyVoter() { // a dry run of recover may have noted the doubt
+		return datadir.OnlyCopy(r.Doubt.Note().Why)
+	}
+	if err := r.openSnapshots(); err != nil {
+		return err
+	}
+	return r.checkFresh(fresh)
+}
+
+// OpenDamaged opens the directory for offline recovery, which can do without the peers and the vote. It
+// returns the names of those two files if they are damaged or missing. Peers is then empty, or Stable nil.
+func OpenDamaged(cfg Config, log Log, state StateMachine) (r *Replica, damaged []string, err error) {
+	r = &Replica{Config: cfg, WAL: log, Log: hraft.NewLogStore(log), State: state}
+	if r.Identity, err = ReadIdentity(r.Dir, r.NodeID, r.Name); err != nil {
+		return nil, nil, err
+	}
+	if r.ClusterID().IsZero() {
+		return nil, nil, errors.New("this node never belonged to a cluster: there is nothing to recover")
+	}
+	if r.Doubt, err = OpenDoubt(r.Dir); err != nil {
+		return nil, nil, err
+	}
+	if r.Peers, err = OpenPeers(r.Dir, r.NodeID, false, r.PeerMoved, r.Fatal); errors.Is(err, datadir.ErrDamaged) {
+		r.Peers, damaged = newPeerStore(r.Dir, r.NodeID, r.PeerMoved, r.Fatal), append(damaged, PeersName)
+	} else if err != nil {
+		return nil, nil, err
+	}
+	if r.Stable, err = hraft.OpenStable(r.Dir.Path, false, r.Fatal); errors.Is(err, datadir.ErrDamaged) {
+		damaged = append(damaged, hraft.StableName)
+	} else if err != nil {
+		return nil, nil, err
+	}
+	if err := r.openSnapshots(); err != nil {
+		r.Close()
+		return nil, nil, err
+	}
+	return r, damaged, nil
+}
+
+func (r *Replica) openSnapshots() (err error) {
+	r.Snapshots, err = snapshot.Open(r.Dir, r.Log, r.Logger, func() {
+		r.SnapshotDamaged()
+		r.Log.Grown.Store(1 << 60) // makes a new snapshot due, whatever the interval
+	})
+	if err != nil {
+		return err
+	}
+	r.Floor = snapshot.NewFloor(r.Log, r.State, r.Snapshots, r.Logger)
+	r.Snapshots.Floor = r.Floor
+	return nil
+}
+
+// checkFresh refuses a directory that has a log or a state but no cluster: the identity was replaced under them.
+func (r *Replica) checkFresh(fresh bool) error {
+	last, err := r.Log.LastIndex()
+	if err != nil {
+		return fmt.Errorf("read the end of the log: %w", err)
+	}
+	applied, _ := r.State.Applied()
+	if fresh && (last > 0 || applied > 0 || r.Snapshots.Newest() != nil) {
+		return datadir.Damaged("a log that ends at %d and a state at %d, but no cluster they belong to", last, applied)
+	}
+	return nil
+}
+
+func (r *Replica) CheckFiles() error {
+	if err := r.Stable.Place.Look(os.Stat, r.Stable.Path, r.Stable.Raw); err != nil {
+		return err
+	}
+	for _, path := range []string{r.Identity.file.Path(), r.Snapshots.Dir.Path} {
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s: %w", path, vfs.ErrMisplaced)
+		}
+	}
+	for _, m := range r.Snapshots.All() {
+		if _, err := os.Stat(r.Snapshots.Path(m.ID)); errors.Is(err, fs.ErrNotExist) {
+			r.Snapshots.Drop(m, err) // unless it was replaced meanwhile; another is taken
+		}
+	}
+	return nil
+}
+
+// Close closes the stable store. Raft must have stopped, because it panics on a closed store.
+func (r *Replica) Close() error {
+	if r.Stable == nil {
+		return nil
+	}
+	return r.Stable.Close()
+}

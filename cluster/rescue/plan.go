@@ -1,0 +1,174 @@
+package rescue
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/replica"
+)
+
+// otherWays are what is left when a node cannot be recovered from.
+const otherWays = "put a backup of the disk back or recover another node; without either begin anew with an empty data directory"
+
+func (r *recovering) inspect() error {
+	if m := r.replica.Snapshots.Pending(); m != nil && !m.Own {
+		return fmt.Errorf("this node was still receiving what it lacks when it stopped (an installation at %d): it does not hold every needed payload; recover another node", m.LabelIndex)
+	}
+	last, err := r.replica.Log.LastIndex()
+	if err != nil {
+		return fmt.Errorf("read the end of the log: %w", err)
+	}
+	first, err := r.replica.Log.FirstIndex()
+	if err != nil {
+		return fmt.Errorf("read the start of the log: %w", err)
+	}
+	state, stateTerm := r.replica.State.Applied()
+	terms := map[uint64]uint64{state: stateTerm}
+	for _, m := range r.replica.Snapshots.All() {
+		state, terms[m.StateIndex] = max(state, m.StateIndex), m.StateTerm
+	}
+	r.plan = &Recovery{
+		At: time.Now().UTC(), Node: r.cfg.NodeID, Cluster: r.cfg.Name, OldClusterID: r.replica.ClusterID().String(),
+		FirstIndex: first, LastIndex: last, State: state, Floor: r.replica.State.Floor(), Rebuilt: r.plan.Rebuilt,
+		StateTerms: terms,
+	}
+	r.damage(state)
+	if base, _ := r.replica.Log.Base(); r.plan.cut == 0 {
+		return datadir.LogDamaged("neither a log nor a state is left on this disk: there is nothing to recover; %s", otherWays)
+	} else if state < base {
+		return datadir.LogDamaged("the log begins behind %d, and the state on this disk ends at %d: what was done in between is lost; %s", base, state, otherWays)
+	}
+	if r.plan.Term, err = r.newestTerm(); err != nil {
+		return err
+	}
+	end, err := r.replica.LogEnd()
+	if err != nil {
+		return fmt.Errorf("read the end of the log: %w", err)
+	}
+	r.noted = r.replica.Peers.OwnEndAfter(end)
+	r.plan.Doubt = r.doubted()
+	conf, err := r.newestConfiguration(min(r.plan.cut, last))
+	if err != nil {
+		return err
+	}
+	for _, s := range conf.Servers {
+		if s.Suffrage == raft.Voter {
+			r.plan.Voters = append(r.plan.Voters, string(s.ID))
+		}
+	}
+	if r.plan.cut > state {
+		r.plan.Unproven = r.plan.cut - state
+	}
+	for _, p := range r.replica.Peers.All() {
+		if !p.Member {
+			continue
+		}
+		other := Peer{ID: p.ID, LastIndex: p.LastIndex}
+		if p.LastIndex > r.plan.cut {
+			other.Missing = p.LastIndex - r.plan.cut
+		}
+		r.plan.Others = append(r.plan.Others, other)
+	}
+	return nil
+}
+
+// newestTerm is the highest term that anything on this disk knows. The stable store may be damaged, or made anew by a recovery that was cut short.
+func (r *recovering) newestTerm() (term uint64, err error) {
+	if r.replica.Stable != nil {
+		if term, err = r.replica.Stable.GetUint64([]byte("CurrentTerm")); err != nil {
+			return 0, fmt.Errorf("read the term: %w", err)
+		}
+	}
+	for _, t := range r.plan.StateTerms {
+		term = max(term, t)
+	}
+	term = max(term, r.replica.Peers.OwnEndAfter(replica.Position{}).Term) // an entry in an earlier term than this node noted of its own log would raise the doubt again
+	for _, i := range []uint64{r.plan.cut, r.plan.LastIndex} {
+		if t, err := r.replica.Log.RawTermOf(i); err == nil { // an entry that is lost and kept is the state's, whose term is known
+			term = max(term, t)
+		}
+	}
+	return term, nil
+}
+
+// doubted is what this node noted of its own log, or what the log's mark shows. The log may stand further than the mark, which follows it, and
+// is moved up to it by the next start: a look says what the doing will.
+func (r *recovering) doubted() *Doubt {
+	note := r.replica.Doubt.Note()
+	d := &Doubt{Why: "the end of its log is lost"}
+	if r.cfg.Mark > 0 {
+		d.Reached = max(r.cfg.Mark, r.plan.LastIndex)
+	}
+	d.Reached = max(d.Reached, r.noted.Index)
+	if r.replica.InDoubt() {
+		d.Why, d.Reached = note.Why, max(note.Until, d.Reached)
+		if s := note.Since; s > 0 {
+			d.Since = time.Unix(s, 0).UTC()
+		}
+	}
+	if d.Reached > r.plan.cut {
+		d.Missing = d.Reached - r.plan.cut
+	}
+	if !r.replica.InDoubt() && d.Missing == 0 {
+		if r.cfg.Mark > 0 || r.plan.LastIndex >= r.plan.State {
+			return nil
+		}
+		d.Why = fmt.Sprintf("its log ends at %d, before its state", r.plan.LastIndex)
+	}
+	return d
+}
+
+// damage decides what becomes of entries that cannot be read: up to the state they are lost, above it the log is cut. A log that ends before the
+// state has lost what lies between.
+func (r *recovering) damage(state uint64) {
+	reached := r.plan.LastIndex
+	r.plan.cut = max(reached, state)
+	for _, l := range r.cfg.Lost {
+		switch {
+		case l.First == 0:
+		case l.First > state:
+			if r.plan.CutAt == 0 || l.First < r.plan.CutAt {
+				r.plan.CutAt, r.plan.cut = l.First, l.First-1
+			}
+		default:
+			hole := LostEntries{l.First, min(l.Last, state)}
+			if l.Last == 0 || l.Last > state {
+				hole.Last = state
+				r.plan.CutAt, r.plan.cut = state+1, state
+			}
+			reached = max(reached, hole.Last)
+			r.plan.Holes = append(r.plan.Holes, hole)
+		}
+	}
+	if reached < state {
+		r.plan.Holes = append(r.plan.Holes, LostEntries{reached + 1, state})
+	}
+	if u := r.cfg.Unknown; u != nil && (r.plan.CutAt == 0 || u.Index < r.plan.CutAt) {
+		r.plan.Unknown, r.plan.CutAt, r.plan.cut = u, u.Index, u.Index-1
+	}
+}
+
+// newestConfiguration is that of the book, or one that stands behind it in the log.
+func (r *recovering) newestConfiguration(last uint64) (raft.Configuration, error) {
+	conf, index := r.replica.Peers.Configuration()
+	if m := r.replica.Snapshots.Newest(); m != nil && m.ConfigurationIndex > index {
+		conf, index = raft.DecodeConfiguration(m.Configuration), m.ConfigurationIndex
+	}
+	first, err := r.replica.Log.FirstIndex()
+	if err != nil {
+		return conf, err
+	}
+	for i := max(first, index+1); i <= last; i++ {
+		var e raft.Log
+		if err := r.replica.Log.GetLog(i, &e); err != nil {
+			continue // what cannot be read is damage, and decided on
+		}
+		if e.Type == raft.LogConfiguration {
+			conf = raft.DecodeConfiguration(e.Data)
+		}
+	}
+	return conf, nil
+}

@@ -1,0 +1,118 @@
+package rescue
+
+import (
+	"fmt"
+	"time"
+
+	"penstock/cluster/replica"
+)
+
+// UnknownEntry is an entry that the state machine of this version does not know.
+type UnknownEntry struct {
+	Index uint64 `json:"index"`
+	Why   string `json:"why"`
+}
+
+// LostEntries is a run of entries that cannot be read, inclusive.
+type LostEntries struct {
+	First uint64 `json:"first"`
+	Last  uint64 `json:"last,omitempty"`
+}
+
+// Recovery is what recovering a cluster from one node does, and what may be lost by it. It is the report.
+type Recovery struct {
+	At           time.Time `json:"at"`
+	Node         string    `json:"node"`
+	Cluster      string    `json:"cluster"`
+	OldClusterID string    `json:"old_cluster_id"`
+	NewClusterID string    `json:"new_cluster_id,omitempty"` // once it is done
+	// FirstIndex to LastIndex is what the log holds, in terms up to Term; State the index of the newest state on this disk.
+	FirstIndex uint64 `json:"first_index"`
+	LastIndex  uint64 `json:"last_index"`
+	Term       uint64 `json:"term"`
+	State      uint64 `json:"state_index"`
+	Floor      uint64 `json:"floor"`
+	// Voters were those of the newest configuration in the log; they are replaced by this node alone.
+	Voters []string `json:"voters"`
+	// Unproven are entries at the end of the log that no state of this disk shows to be committed: acknowledged ones among them, and
+	// perhaps some whose outcome their producers never learned. All of them become committed.
+	Unproven uint64 `json:"unproven_entries"`
+	// Others is what this node last knew of the others' logs.
+	Others []Peer        `json:"others"`
+	Holes  []LostEntries `json:"holes,omitempty"` // unreadable or gone, covered by the state: only their payload is lost
+	CutAt  uint64        `json:"cut_at,omitempty"`
+	// Unknown is an entry that this version cannot apply: the log is cut there when CutAt says so, too, else nothing can be recovered.
+	Unknown *UnknownEntry `json:"unknown_entry,omitempty"`
+	// Rebuilt are files that are damaged or gone: they are put aside and made anew.
+	Rebuilt []string `json:"rebuilt,omitempty"`
+	// Doubt: this node's own log may lack entries that it acknowledged. nil: nothing says so.
+	Doubt *Doubt `json:"doubt,omitempty"`
+	// StateTerms are the terms of the entries that the states on this disk end with, by index.
+	StateTerms map[uint64]uint64 `json:"-"`
+	// ConfigIndex is the entry that makes this node the only voter, once it is done.
+	ConfigIndex uint64 `json:"config_index,omitempty"`
+
+	cut uint64 // what is kept ends here
+}
+
+// RecoveredDoubt is what says that a node's log is shorter than what the node acknowledged. Recovering from it ends the doubt by giving up what
+// is missing, so it must be told before.
+type Doubt struct {
+	Why string `json:"why"`
+	// Reached is how far the log is known to have gone, 0 when nobody knows; Missing of that at least are not here.
+	Reached uint64    `json:"log_reached,omitempty"`
+	Missing uint64    `json:"missing,omitempty"`
+	Since   time.Time `json:"since,omitzero"`
+}
+
+func (d *Doubt) String() string {
+	out := "This node is in doubt: its own log may lack entries that it acknowledged (" + d.Why + ")."
+	if d.Missing > 0 {
+		return out + fmt.Sprintf(" It reached %d: at least %d entries are missing, and become lost for the cluster.", d.Reached, d.Missing)
+	}
+	return out + " How many nobody can tell from here; they become lost for the cluster."
+}
+
+// RecoveredPeer is one of the nodes that are given up.
+type Peer struct {
+	ID string `json:"id"`
+	// LastIndex is where its log ended when this node last heard of it, which may be long ago.
+	LastIndex uint64 `json:"last_index"`
+	// Missing entries at least were on it and are not here.
+	Missing uint64 `json:"missing"`
+}
+
+// MayLose tells in words what may be lost.
+func (r *Recovery) MayLose() []string {
+	out := []string{
+		"Whatever was acknowledged by the others and had not reached this disk is lost for good. Nobody can tell from here how much that is.",
+	}
+	if r.Doubt != nil {
+		out = append(out, r.Doubt.String())
+	}
+	for _, p := range r.Others {
+		if p.Missing > 0 {
+			out = append(out, fmt.Sprintf("Node %s held at least %d entries that are not here (its log ended at %d). If its disk can be read, recover that node instead.", p.ID, p.Missing, p.LastIndex))
+		}
+	}
+	if u := r.Unknown; u != nil && u.Index == r.CutAt {
+		out = append(out, fmt.Sprintf("The log is cut at entry %d, which this version does not know (%s). It and the %d entries behind it are lost for the cluster. No node "+
+			"of this version acknowledged any of them; a leader of a later version may have.", u.Index, u.Why, r.LastIndex-u.Index))
+	} else if r.CutAt > 0 {
+		out = append(out, fmt.Sprintf("The log of this node is damaged at %d, above its state: it is cut there. What stood behind is kept apart as files, and is lost for the cluster.", r.CutAt))
+	}
+	for _, h := range r.Holes {
+		out = append(out, fmt.Sprintf("Entries %d to %d of this node's log are damaged or gone. Their effects are in its state; their payload is lost, for reading and for delivery.", h.First, h.Last))
+	}
+	for _, name := range r.Rebuilt {
+		line := fmt.Sprintf("The file %s is damaged or gone: it is made anew.", name)
+		if name == replica.PeersName {
+			line += " How far the logs of the other nodes went is not known."
+		}
+		out = append(out, line)
+	}
+	if r.Unproven > 0 {
+		out = append(out, fmt.Sprintf("The last %d entries of the log become committed, also those whose producers never got an answer.", r.Unproven))
+	}
+	return append(out, "The other nodes must never start again from their present disks. Those that reach this one refuse to; two that reach only each other would go on as the old cluster.")
+}

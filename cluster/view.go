@@ -1,0 +1,117 @@
+package cluster
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"penstock/cluster/replica"
+	"penstock/internal/broadcast"
+)
+
+// view is this node's current knowledge of the cluster. All parts read it.
+type view struct {
+	replica *replica.Replica
+	current atomic.Pointer[raftInstance] // nil while Raft is not running
+	reports reportTable
+	changed broadcast.Signal // fires when leadership, members or the lease change
+	applied broadcast.Signal // fires when the state machine advances
+	st      struct {
+		sync.Mutex
+		state       raft.RaftState
+		term        uint64
+		leader      string // "" if unknown
+		leaderSince time.Time
+		leaderTerm  *leaderTerm // nil unless this node leads
+		forwardTo   string      // the last known leader, which may still have proposals from this node
+		outside     bool        // this node has not been added to the cluster yet
+		scanned     uint64      // no command lies between the applied index and this one
+	}
+}
+
+func (v *view) instance() *raftInstance { return v.current.Load() }
+
+func (v *view) leaderTerm() *leaderTerm {
+	v.st.Lock()
+	defer v.st.Unlock()
+	return v.st.leaderTerm
+}
+
+// readyTerm returns the term as leader once it accepts proposals, and nil otherwise.
+func (v *view) readyTerm() *leaderTerm {
+	if t := v.leaderTerm(); t != nil && t.isReady() {
+		return t
+	}
+	return nil
+}
+
+// leads asks Raft directly whether this node leads, because the rest of the view lags slightly.
+func (v *view) leads() bool {
+	in := v.instance()
+	return in != nil && in.leading()
+}
+
+func (v *view) leader() string {
+	v.st.Lock()
+	defer v.st.Unlock()
+	return v.st.leader
+}
+
+func (v *view) term() uint64 {
+	v.st.Lock()
+	defer v.st.Unlock()
+	return v.st.term
+}
+
+// committed is the highest index that this node knows to be committed. A leader's Raft counts its own copy before its fsync.
+func (v *view) committed() uint64 {
+	applied, _ := v.replica.State.Applied()
+	if in := v.instance(); in != nil {
+		return max(applied, min(in.raft.CommitIndex(), v.replica.Log.Durable()))
+	}
+	return applied
+}
+
+// lookAhead is how many entries one status looks at. The next one goes on from there.
+const lookAhead = 4096
+
+// appliedThrough is the applied index as a user means it, and whether a committed command waits behind it. Elections leave a no-op and a barrier, and
+// earlier versions a barrier for each read, so any number of Raft's own entries may lie behind the last command. Entries that are committed stay what they are and the state never
+// goes back, so none is looked at twice. An entry that cannot be read is no command that waits: nothing is repaired for a look, and a start anew
+// would not repair it.
+func (v *view) appliedThrough(applied, commit uint64) (through uint64, behind bool) {
+	v.st.Lock()
+	through = max(applied, v.st.scanned)
+	v.st.Unlock()
+	for end := min(commit, through+lookAhead); through < end; through++ {
+		var e raft.Log
+		if err := v.replica.Log.Log.GetLog(through+1, &e); err != nil {
+			break
+		}
+		if behind = e.Type == raft.LogCommand; behind {
+			break
+		}
+	}
+	v.st.Lock()
+	defer v.st.Unlock()
+	v.st.scanned = max(v.st.scanned, through)
+	return through, behind
+}
+
+// payloadComplete tells whether this node holds every entry that may still be needed: no installation is catching up, the log reaches
+// what is applied, and no entry of it is lost.
+func (v *view) payloadComplete() (bool, error) {
+	_, catching, err := v.replica.Snapshots.CatchingUp()
+	if err != nil || catching {
+		return false, err
+	}
+	last, err := v.replica.Log.LastIndex()
+	if err != nil {
+		return false, fmt.Errorf("read the end of the log: %w", err)
+	}
+	applied, _ := v.replica.State.Applied()
+	return last >= applied && v.instance() != nil && v.replica.LostEntries() == 0, nil
+}

@@ -1,0 +1,240 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/peer"
+	"penstock/cluster/replica"
+)
+
+const (
+	methodLogState = "cluster.log-state"
+
+	doubtPause       = 250 * time.Millisecond // between attempts to end a doubt
+	voterReportFresh = 2 * time.Second
+)
+
+// voteGuard decides whether this node may take part in elections, and ends its doubt (DESIGN 4.6).
+//
+// A node that may have lost the end of its log does not vote until it holds an entry that was committed after
+// it started. It asks the leader to commit a barrier, and waits for that entry. This is enough because:
+//
+//   - The leader was elected without this node's vote since the loss. So its log has every entry that was
+//     committed with this node's help, and the barrier comes after them.
+//   - The barrier is committed, so every later leader has it too.
+//   - The barrier is of the leader's term. If the disk also forgot a vote in that term, no other candidate of
+//     that term can get a second one, because no such candidate has a log that is as up to date.
+//
+// Meanwhile the node stores and acknowledges new entries as usual.
+type voteGuard struct {
+	*base
+	net *network
+
+	warnAhead sync.Once
+	mu        sync.Mutex
+	barrier   replica.Position       // the entry that ends the doubt; zero until the leader has answered
+	voters    map[string]voterReport // collected while there is no leader
+	alarmed   bool                   // this node has joined an election despite its doubt
+}
+
+// logState is a node's answer to a node in doubt.
+type logState struct {
+	Started  bool             `json:"started"` // its Raft runs, so its repair is over
+	Leading  bool             `json:"leading"`
+	Term     uint64           `json:"term"`
+	Last     uint64           `json:"last"`
+	LastTerm uint64           `json:"last_term"`
+	InDoubt  bool             `json:"in_doubt"`
+	Barrier  replica.Position `json:"barrier,omitzero"` // committed after the question arrived
+}
+
+type logStateQuestion struct {
+	Barrier bool `json:"barrier,omitempty"` // asks the leader to commit a barrier
+}
+
+type voterReport struct {
+	logState
+	at time.Time
+}
+
+// mayVote returns nil if this node may vote for a candidate whose log ends at the given position. Otherwise it
+// returns the reason. Raft's own rules apply in addition. There are two reasons:
+//
+//   - The node is not in phaseRunning: it still waits for a majority of the voters to confirm its identity,
+//     for a repair or for a snapshot, or it is restarting Raft.
+//   - The node is in doubt. Package replica lists the causes.
+func (v *voteGuard) mayVote(candidate replica.Position) error {
+	if p := v.life.phase(); p != phaseRunning {
+		return fmt.Errorf("this node is %s", p)
+	}
+	if !v.replica.InDoubt() {
+		return nil
+	}
+	if err := v.lastResort(candidate); err != nil {
+		return fmt.Errorf("this node is in doubt, and %w", err)
+	}
+	return nil
+}
+
+// mayStand reports whether this node may ask for votes, which includes a vote for itself.
+func (v *voteGuard) mayStand() bool {
+	end, err := v.replica.LogEnd()
+	return err == nil && v.mayVote(end) == nil
+}
+
+// lastResort is the exception for a node in doubt. It may vote if the voters without doubt are no majority, all
+// voters have answered, and none has a better log than the candidate. The candidate then holds every entry that
+// survives anywhere, so waiting would bring nothing back.
+func (v *voteGuard) lastResort(candidate replica.Position) error {
+	if own, err := v.replica.LogEnd(); err != nil || own.After(candidate) {
+		return errors.New("its own log may be ahead of the candidate's")
+	}
+	// Such a leader would reuse indexes that this node has already applied.
+	if applied, _ := v.replica.State.Applied(); applied > candidate.Index {
+		v.warnAhead.Do(func() {
+			v.logger.Error("this node is in doubt and refuses candidates whose log ends before its own state; start the missing voters, or see Damage in docs/operations.md",
+				"last", candidate.Index, "applied", applied)
+		})
+		return errors.New("its state is ahead of the candidate's log")
+	}
+	voters, sure := v.replica.Voters(), 0
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, id := range voters {
+		switch r := v.voters[id]; {
+		case id == v.cfg.NodeID:
+		case !r.Started || time.Since(r.at) > voterReportFresh:
+			return fmt.Errorf("voter %s is not running", id)
+		case r.Leading || (replica.Position{Index: r.Last, Term: r.LastTerm}).After(candidate):
+			return fmt.Errorf("voter %s leads or has a better log", id)
+		case !r.InDoubt:
+			sure++
+		}
+	}
+	if sure > len(voters)/2 {
+		return errors.New("the other voters can elect a leader without it")
+	}
+	if !v.alarmed {
+		v.alarmed = true
+		v.metrics.doubtElections.Inc()
+		v.logger.Error("ALARM: the voters not in doubt are no majority; all are there, and the longest log may lead", "last", candidate.Index, "term", candidate.Term)
+	}
+	return nil
+}
+
+// run works towards the end of the doubt, as long as there is one.
+func (v *voteGuard) run(ctx context.Context) {
+	for sleep(ctx, doubtPause) {
+		in := v.view.instance()
+		if !v.replica.InDoubt() || in == nil {
+			continue
+		}
+		v.mu.Lock()
+		barrier := v.barrier
+		v.mu.Unlock()
+		switch leader := v.view.leader(); {
+		case barrier.Index > 0 && v.replica.HoldsCommitted(barrier):
+			v.endDoubt("the log has caught up")
+		case v.view.readyTerm() != nil: // it has committed a barrier itself
+			v.endDoubt("this node was elected as the best of all voters")
+		case leader == "":
+			v.pollVoters(ctx)
+		case barrier.Index == 0 && leader != v.cfg.NodeID:
+			v.askBarrier(ctx, in, leader)
+		}
+	}
+}
+
+// askBarrier asks the leader for the entry that ends the doubt.
+func (v *voteGuard) askBarrier(ctx context.Context, in *raftInstance, leader string) {
+	s, err := v.ask(ctx, leader, logStateQuestion{Barrier: true})
+	if err != nil || s.Barrier.Index == 0 || s.Barrier.Term < in.raft.CurrentTerm() {
+		v.logger.Debug("the leader committed no barrier", "leader", leader, "error", err)
+		return
+	}
+	v.logger.Info("in doubt: catching up with the leader", "leader", leader, "until", s.Barrier.Index)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.barrier = s.Barrier
+}
+
+func (v *voteGuard) endDoubt(why string) {
+	if err := v.replica.Doubt.End(); err != nil {
+		v.life.fatal(datadir.ExitDisk, err)
+		return
+	}
+	v.logger.Warn("this node is in doubt no more", "because", why)
+	v.mu.Lock()
+	alarmed := v.alarmed
+	v.barrier, v.alarmed = replica.Position{}, false
+	v.mu.Unlock()
+	if alarmed && v.cfg.Audit != nil {
+		v.cfg.Audit("cluster.elect-in-doubt", "the voters not in doubt were no majority, and all were there: the longest log leads; entries that only damaged copies held are lost")
+	}
+	v.view.changed.Fire()
+}
+
+// pollVoters asks every other voter for the state of its log.
+func (v *voteGuard) pollVoters(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, id := range v.replica.Voters() {
+		if id == v.cfg.NodeID {
+			continue
+		}
+		wg.Go(func() {
+			if s, err := v.ask(ctx, id, logStateQuestion{}); err == nil {
+				v.mu.Lock()
+				defer v.mu.Unlock()
+				v.voters[id] = voterReport{s, time.Now()}
+			}
+		})
+	}
+	wg.Wait()
+}
+
+func (v *voteGuard) ask(ctx context.Context, node string, q logStateQuestion) (s logState, err error) {
+	body, err := json.Marshal(q)
+	if err != nil {
+		return s, fmt.Errorf("encode question: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	b, err := v.net.client.Call(ctx, peer.LaneControl, node, methodLogState, body)
+	if err != nil {
+		return s, err
+	}
+	if err := json.Unmarshal(b, &s); err != nil {
+		return s, fmt.Errorf("decode log state: %w", err)
+	}
+	return s, nil
+}
+
+func (v *voteGuard) serve(ctx context.Context, _ string, body []byte) ([]byte, error) {
+	var q logStateQuestion
+	if err := json.Unmarshal(body, &q); err != nil {
+		return nil, fmt.Errorf("decode question: %w", err)
+	}
+	end, err := v.replica.LogEnd()
+	if err != nil {
+		return nil, err
+	}
+	t := v.view.readyTerm()
+	s := logState{Last: end.Index, LastTerm: end.Term, InDoubt: v.replica.InDoubt(), Started: v.view.instance() != nil}
+	if t != nil {
+		s.Leading, s.Term = true, t.term
+	}
+	if t != nil && q.Barrier {
+		if s.Barrier, err = t.commitBarrier(ctx); err != nil {
+			return nil, fmt.Errorf("commit a barrier: %w", err)
+		}
+	}
+	return json.Marshal(s)
+}
