@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -24,6 +23,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/vfs"
 	"penstock/node/access"
+	"penstock/node/access/peerauth"
 	"penstock/node/api"
 	"penstock/node/audit"
 	"penstock/node/config"
@@ -78,7 +78,7 @@ func open(cfg config.Config, opts Options) (n *Node, err error) {
 			err = errors.Join(err, n.close())
 		}
 	}()
-	if n.access, err = access.Open(cfg.Auth.Tokens, os.Getenv, cfg.Node.HTTP, cfg.HTTPAdvertise(), cfg.RaftAdvertise()); err != nil {
+	if err = n.openAccess(); err != nil {
 		return n, err
 	}
 	if err = opts.CheckGossipKeys(cfg); err != nil { // before anything is made on disk
@@ -187,7 +187,7 @@ func (n *Node) openCluster() (err error) {
 			Heartbeat: time.Duration(c.Cluster.Heartbeat), Election: time.Duration(c.Cluster.Election), Lease: time.Duration(c.Cluster.Lease),
 		},
 		SnapshotBytes: int64(c.Cluster.SnapshotBytes), TrailingLogs: uint64(c.Cluster.TrailingEntries),
-		Admit:       func(q peer.Request) error { return n.access.Admit(q.Grant) },
+		Admit:       peerauth.New(c.Node.ID, n.access, n.machine).Admit,
 		AppendEntry: command.AppendEntry, Check: fsm.Check, InitCommand: initCommand, ReportExtra: n.report,
 		SnapshotRoom: n.roomBeside, Lock: n.lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
 		Removed:    func(err error) { n.removed <- err },
@@ -346,6 +346,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.auditRecoveries(ctx) })
 	wg.Go(func() { n.recordActs(ctx) })
 	wg.Go(func() { n.retention.Run(ctx) })
+	wg.Go(func() { n.access.Run(ctx) })
 	wg.Go(func() { n.reloads(ctx) })
 	keeper := &deadletter.VolumeKeeper{
 		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Volume: n.volume, Logger: n.log,

@@ -36,7 +36,7 @@ func (n *Node) reloads(ctx context.Context) {
 
 // reload changes all that can be changed, or nothing, and says what.
 func (n *Node) reload(next config.Config) {
-	tokensOff := next.Auth.Tokens == "" && n.access.Enabled()
+	tokensOff := next.Auth.Tokens == "" && n.running.Auth.Tokens != ""
 	if tokensOff {
 		// A file that lost its auth section must not open the node to everybody: only a restart does that, which is an act.
 		next.Auth.Tokens = n.running.Auth.Tokens

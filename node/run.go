@@ -158,7 +158,7 @@ func (n *Node) announce(ctx context.Context, addr string) {
 
 // clientName returns the name of the request's actor, or "" if the request is not authenticated.
 func (n *Node) clientName(r *http.Request) string {
-	if actor, err := n.access.Identify(r); err == nil && actor.Token != "" {
+	if actor := n.access.Recognize(r); actor.Known() {
 		return actor.Name
 	}
 	return ""

@@ -22,7 +22,7 @@ func (a *app) configCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if _, err := access.Open(cfg.Auth.Tokens, a.getenv); err != nil {
+			if _, err := access.Open(cfg.Access(a.getenv, nil)); err != nil {
 				return err
 			}
 			if err := (node.Options{}).CheckGossipKeys(cfg); err != nil {

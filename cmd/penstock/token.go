@@ -90,8 +90,10 @@ func (a *app) tokenNew() *cobra.Command {
 			return a.printToken(token, e, string(text))
 		},
 	}
-	c.Flags().StringArrayVar(&e.Allow, "allow", nil, "a role, as producer:orders or viewer; may be repeated")
+	c.Flags().StringArrayVar(&e.Allow, "allow", nil, "a role, as viewer, producer:orders or 'producer:orders source=erp/*'; may be repeated")
 	c.Flags().StringArrayVar(&e.Deny, "deny", nil, "a role it shall not hold, whatever is allowed; may be repeated")
+	c.Flags().Int64Var(&e.Quota.Events, "quota-events", 0, "events per second that each node accepts from this token; 0: no limit")
+	c.Flags().TextVar(&e.Quota.Bytes, "quota-bytes", e.Quota.Bytes, "the same for the `size` of the events, as 10MiB")
 	c.Flags().StringVar(&write, "write", "", "write the token into this new file, for its owner alone, instead of showing it")
 	c.Flags().StringVar(&add, "add", "", "add the entry to this file of tokens, which is made when it is not there (with --write)")
 	return c
@@ -99,6 +101,9 @@ func (a *app) tokenNew() *cobra.Command {
 
 func (a *app) printToken(token string, e access.Entry, text string) error {
 	v := map[string]any{"name": e.Name, "hash": e.Hash, "allow": e.Allow, "deny": append([]string{}, e.Deny...)}
+	if e.Quota != (access.Quota{}) {
+		v["quota"] = map[string]any{"events": e.Quota.Events, "bytes": e.Quota.Bytes}
+	}
 	if token != "" {
 		v["token"] = token
 	}
@@ -126,11 +131,14 @@ func tableWith(path, text string) ([]byte, error) {
 	if bytes.Contains(old, []byte("\n- ")) { // the list is not indented
 		entry = strings.ReplaceAll(strings.TrimPrefix(entry, "  "), "\n  ", "\n")
 	}
+	if !bytes.Contains(old, []byte("sha256:")) { // the file has only the sections oidc and certificates
+		entry = text
+	}
 	if old[len(old)-1] != '\n' {
 		entry = "\n" + entry
 	}
 	if _, err := access.ParseTable(append(bytes.Clone(old), entry...)); err != nil {
-		return nil, fmt.Errorf("--add %s: with the new entry at its end it is refused: %w", path, err)
+		return nil, fmt.Errorf("--add %s: cannot append the entry, which needs a new name and a file that ends with the list of tokens: %w", path, err)
 	}
 	return []byte(entry), nil
 }

@@ -99,7 +99,7 @@ func TestAnEntryIsAddedToTheFileOfTokens(t *testing.T) {
 	require.NoError(t, os.WriteFile(table, []byte("tokens: [{name: x, hash: \""+hash+"\", allow: [viewer]}]\n"), 0o640))
 	code, errs = add("d")
 	require.NotZero(t, code)
-	require.Contains(t, errs, "with the new entry at its end it is refused")
+	require.Contains(t, errs, "cannot append the entry")
 	require.NoFileExists(t, filepath.Join(dir, "d.token"))
 
 	code, _, _ = cli(t, nil, "", "token", "new", "e", "--allow", "viewer", "--add", table)

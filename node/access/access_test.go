@@ -43,7 +43,7 @@ func authorizerOf(t *testing.T, text string) (*Authorizer, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "tokens.yaml")
 	require.NoError(t, os.WriteFile(path, []byte("tokens:\n"+text), 0o600))
-	g, err := Open("${file:"+path+"}", os.Getenv)
+	g, err := Open(Config{Tokens: "${file:" + path + "}"})
 	require.NoError(t, err)
 	return g, path
 }
@@ -58,6 +58,18 @@ func who(t *testing.T, g *Authorizer, header ...string) (Actor, error) {
 	return g.Identify(r)
 }
 
+func grantOf(t testing.TB, g *Authorizer, a Actor, need Need, channel string) []byte {
+	t.Helper()
+	grant, err := g.Grant(a, need, channel)
+	require.NoError(t, err)
+	return grant
+}
+
+func admit(g *Authorizer, grant []byte) error {
+	_, _, err := g.Admit(grant)
+	return err
+}
+
 func TestOnlyAKnownTokenIsSomebody(t *testing.T) {
 	token, text := entry(t, "shop", "producer:orders")
 	g, _ := authorizerOf(t, text)
@@ -69,7 +81,7 @@ func TestOnlyAKnownTokenIsSomebody(t *testing.T) {
 	for name, header := range map[string][]string{
 		"none": nil, "empty": {""}, "no scheme": {token}, "another scheme": {"Basic " + token}, "another": {"Bearer " + NewToken()},
 		"cut off": {"Bearer " + token[:len(token)-1]}, "longer": {"Bearer " + token + "A"}, "two": {"Bearer " + token, "Bearer " + token},
-		"space behind": {"Bearer " + token + " "}, "spaces before": {"Bearer  " + token}, "the hash": {"Bearer " + g.table.Load().tokens[0].ID},
+		"space behind": {"Bearer " + token + " "}, "spaces before": {"Bearer  " + token}, "the hash": {"Bearer " + g.table.Load().tokens[0].id},
 		"dots": {"Bearer " + strings.Repeat(".", 1<<20)}, "control": {"Bearer " + token[:30] + "\x00" + token[31:]},
 	} {
 		_, err := who(t, g, header...)
@@ -118,7 +130,7 @@ func TestRolesGiveWhatTheirRoutesNeed(t *testing.T) {
 		require.NoError(t, err)
 		err = g.Allow(a, c.need, c.channel)
 		require.Equal(t, c.want, err == nil, "%v: %s on %q: %v", c.rules, c.need, c.channel, err)
-		require.Equal(t, c.want, g.Admit(g.Grant(a, c.need, c.channel)) == nil, "the same where it is carried out")
+		require.Equal(t, c.want, admit(g, grantOf(t, g, a, c.need, c.channel)) == nil, "the same where it is carried out")
 	}
 }
 
@@ -150,7 +162,7 @@ func TestDenyNeverWidens(t *testing.T) {
 }
 
 func TestWithoutTokensOnlyThisMachineOperates(t *testing.T) {
-	g, err := Open("", os.Getenv)
+	g, err := Open(Config{})
 	require.NoError(t, err)
 	require.False(t, g.Enabled())
 	local, err := who(t, g, "Bearer whatever")
@@ -167,12 +179,12 @@ func TestWithoutTokensOnlyThisMachineOperates(t *testing.T) {
 		require.NoError(t, g.Allow(a, NeedAny(Producer), "orders"))
 		require.NoError(t, g.Allow(a, Need{}, ""))
 	}
-	require.NoError(t, g.Admit([]byte(`{"actor":"x"}`)), "a node without tokens cannot check more than its peer did")
+	require.NoError(t, admit(g, []byte(`{"actor":"x"}`)), "a node without tokens cannot check more than its peer did")
 }
 
 // A browser lends this machine's address to every page it shows.
 func TestWithoutTokensNoPageOfAnotherSiteIsAnswered(t *testing.T) {
-	g, err := Open("", os.Getenv, "127.0.0.1:7070", "n1.example:7071", ":7070")
+	g, err := Open(Config{Addresses: []string{"127.0.0.1:7070", "n1.example:7071", ":7070"}})
 	require.NoError(t, err)
 	for _, c := range []struct {
 		name, from, host, origin, site string
@@ -234,7 +246,7 @@ func TestAFileOfTokensIsTakenWholeOrNotAtAll(t *testing.T) {
 		_, err = g.Refresh()
 		require.Error(t, err, bad)
 		require.NotContains(t, err.Error(), shop, "no error shows a token")
-		require.NotContains(t, err.Error(), g.table.Load().tokens[0].ID)
+		require.NotContains(t, err.Error(), g.table.Load().tokens[0].id)
 		_, err = g.Refresh()
 		require.NoError(t, err, "said once")
 		_, err = who(t, g, "Bearer "+ops)
@@ -260,14 +272,14 @@ func TestAGrantIsGoodWhereItsTokenIs(t *testing.T) {
 	there, _ := authorizerOf(t, other)
 	a, err := who(t, here, "Bearer "+shop)
 	require.NoError(t, err)
-	grant := here.Grant(a, NeedAny(Producer), "orders")
-	require.NoError(t, here.Admit(grant))
-	require.ErrorIs(t, there.Admit(grant), ErrUnknown)
+	grant := grantOf(t, here, a, NeedAny(Producer), "orders")
+	require.NoError(t, admit(here, grant))
+	require.ErrorIs(t, admit(there, grant), ErrUnknown)
 	require.NotContains(t, string(grant), shop)
-	require.Error(t, here.Admit(here.Grant(a, NeedAny(Producer), "bills")))
-	require.Error(t, here.Admit(here.Grant(Actor{Name: "anonymous@10.0.0.1"}, NeedAny(Producer), "orders")), "came in at a node without tokens")
+	require.Error(t, admit(here, grantOf(t, here, a, NeedAny(Producer), "bills")))
+	require.Error(t, admit(here, grantOf(t, here, Actor{Name: "anonymous@10.0.0.1"}, NeedAny(Producer), "orders")), "came in at a node without tokens")
 	for _, b := range []string{"", "x", "{}", "null", "[]"} {
-		require.Error(t, here.Admit([]byte(b)), b)
+		require.Error(t, admit(here, []byte(b)), b)
 	}
 }
 
@@ -281,6 +293,16 @@ func TestWhatIsNoTableIsRefusedWithItsPlace(t *testing.T) {
 		{"tokens:\n" + strings.Replace(good, "viewer", "producer", 1), "producer:CHANNEL"},
 		{"tokens:\n" + strings.Replace(good, "viewer", "admin:orders", 1), "whole cluster"},
 		{"tokens:\n" + strings.Replace(good, "viewer", "producer:a*b", 1), "at the end"},
+		{"tokens:\n" + strings.Replace(good, "viewer", "consumer:a source=x", 1), "producer:CHANNEL source=SOURCE"},
+		{"tokens:\n" + strings.Replace(good, "viewer", "producer:a source=", 1), "producer:CHANNEL source=SOURCE"},
+		{"tokens:\n" + strings.Replace(good, "viewer", "producer:a sorce=x", 1), "producer:CHANNEL source=SOURCE"},
+		{`oidc: [{match: {sub: a}, deny: ["producer:a source=x"]}]`, "only an allow"},
+		{`oidc: [{allow: [admin]}]`, "oidc[0]: match: want at least one"},
+		{`oidc: [{match: {sub: a, groups: null}, allow: [admin]}]`, "want one value"},
+		{`oidc: [{match: {groups: [a, b]}, allow: [admin]}]`, "want one value"},
+		{`oidc: [{match: {email: "*@example.com"}, allow: [admin]}]`, "at the end"},
+		{`oidc: [{match: {sub: a}, quota: {events: -1}}]`, "quota"},
+		{`certificates: [{match: {sub: a}, allow: [admin]}]`, "certificates[0]: match: unknown field"},
 		{"tokens:\n" + good + good, "another token has it"},
 		{"tokens:\n  - {name: a, hash: x, allow: [viewer], roles: [x]}", "2:"},
 	} {
@@ -290,7 +312,7 @@ func TestWhatIsNoTableIsRefusedWithItsPlace(t *testing.T) {
 	require.Error(t, CheckSource("pst_abc"))
 	require.Error(t, CheckSource("/etc/tokens"))
 	require.NoError(t, CheckSource("${file:/etc/tokens}"))
-	_, err := Open("${env:NOT_SET}", func(string) string { return "" })
+	_, err := Open(Config{Tokens: "${env:NOT_SET}", Getenv: func(string) string { return "" }})
 	require.ErrorContains(t, err, "not set")
 	_, err = Hash("short")
 	require.Error(t, err)
@@ -299,7 +321,7 @@ func TestWhatIsNoTableIsRefusedWithItsPlace(t *testing.T) {
 func FuzzParseTable(f *testing.F) {
 	f.Add([]byte("tokens:\n  - {name: a, hash: \"sha256:" + strings.Repeat("0", 2*sha256.Size) + "\", allow: [viewer]}\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if table, err := ParseTable(b); err == nil && len(table.tokens) == 0 {
+		if table, err := ParseTable(b); err == nil && len(table.byLabel()) == 0 {
 			t.Fatal("a table without tokens opens nothing and closes nothing")
 		}
 	})

@@ -9,15 +9,14 @@ import (
 	"strings"
 )
 
-// errSite: a page of another site asks, while there are no tokens.
-var errSite = fmt.Errorf("%w: with no token configured nothing is answered to pages of other sites", ErrForbidden)
+var errSite = fmt.Errorf("%w: requests from pages of other sites need a token", ErrForbidden)
 
-// fromThisSite refuses what a browser asks for a page that is not this node's own. While there are no tokens nothing but the address tells who asks,
-// and a browser on this machine, or inside this network, lends its address to every page it shows: with a request that needs no leave (no-cors),
-// or after the page's own name was made to mean this address (DNS rebinding), which the Host gives away.
+// fromThisSite refuses a request that a browser sends for a page of another site. It protects the two
+// credentials that a browser lends to every page: its network address and its client certificate.
+// For local callers it also checks Host, because DNS rebinding can point a page's own name at this node.
 func (g *Authorizer) fromThisSite(r *http.Request, local bool) error {
 	switch r.Header.Get("Sec-Fetch-Site") {
-	case "", "none", "same-origin": // no browser, what its user typed, and pages of this very address
+	case "", "none", "same-origin": // not a browser, a typed URL, or a page of this address
 	default:
 		return errSite
 	}
@@ -27,12 +26,12 @@ func (g *Authorizer) fromThisSite(r *http.Request, local bool) error {
 		}
 	}
 	if local && !g.ownName(r.Host) {
-		return fmt.Errorf("%w, and %.64q is no name of this node (an address, localhost, or what it advertises)", errSite, r.Host)
+		return fmt.Errorf("%w, and %.64q is not an IP address, localhost or a name of this node", errSite, r.Host)
 	}
 	return nil
 }
 
-// ownName tells whether nobody else can have a name mean this node: an address is none, and its own names are what its operator says.
+// ownName reports whether the host is safe from DNS rebinding: an IP address, or a name of this node.
 func (g *Authorizer) ownName(hostPort string) bool {
 	host := hostPort
 	if h, _, err := net.SplitHostPort(hostPort); err == nil {
@@ -50,7 +49,7 @@ func (g *Authorizer) ownName(hostPort string) bool {
 	return false
 }
 
-// namesOf are the hosts of addresses, and the machine's name.
+// namesOf returns the hosts of the addresses, and the machine's name.
 func namesOf(addresses []string) (names []string) {
 	if host, err := os.Hostname(); err == nil {
 		names = append(names, host)

@@ -1,8 +1,11 @@
-// Package access says who may do what: tokens, the roles they hold, and the grants that travel with a request to the node that
-// carries it out.
+// Package access decides who a caller is and what the caller may do (docs/access.md).
 //
-// It promises that a token is kept and compared as a hash only, in constant time; that a deny always wins over an allow, so that
-// adding one never widens what a token may do; that a table is replaced whole or not at all; and that no error and no log line
-// of it holds a token or a hash. It knows no route and answers no request: node/api asks it, and cluster asks it again through
-// node (Authorizer.Admit) where a request is carried out. It starts no goroutine.
+// A caller presents a static token, an OIDC token or a client certificate. The token file maps all three to
+// roles and a quota. The node that receives a request verifies the credential. If another node carries the
+// request out, that node gets a grant instead of the credential, and looks the roles up in its own file.
+//
+// Static tokens are stored as hashes and compared in constant time. A deny always wins over an allow. The
+// token file is replaced completely or not at all. No error contains a token or a hash.
+//
+// The package knows neither routes nor commands: node/api and node/access/peerauth do.
 package access

@@ -6,52 +6,65 @@ import (
 	"strings"
 )
 
-// Role is what a token may be. Producer and consumer are held per channel.
+// Role is a set of permissions. Producer and Consumer apply per channel.
 type Role string
 
 const (
 	Producer Role = "producer" // sends events to a channel, and reads its source offsets
 	Consumer Role = "consumer" // reads the events of a channel, payloads included
 	Viewer   Role = "viewer"   // sees everything but payloads and the audit trail
-	Operator Role = "operator" // replays and discards dead letters, pauses emitters; sees what a viewer sees, and the audit trail
-	Admin    Role = "admin"    // changes channels and members; sees what a viewer sees, and the audit trail
+	Operator Role = "operator" // replays and discards dead letters, pauses emitters; is a viewer and reads the audit trail
+	Admin    Role = "admin"    // changes channels and members; is a viewer and reads the audit trail
 )
 
-// Roles are all of them, in the order of the documents.
+// Roles lists all roles in the order of the documentation.
 var Roles = []Role{Producer, Consumer, Viewer, Operator, Admin}
 
 func (r Role) perChannel() bool { return r == Producer || r == Consumer }
 
-// rule is one line of allow or deny: a role, and for those held per channel which channels.
+// rule is one item of an allow or deny list.
 type rule struct {
 	role    Role
-	channel string // a name, or a prefix with * behind it; "" for a role that is not per channel
+	channel string // a pattern; "" for a role that is not per channel
+	source  string // a pattern that restricts a producer; "" allows every source
 }
 
-// parseRule reads ROLE or ROLE:CHANNEL.
+// parseRule parses ROLE, ROLE:CHANNEL or "producer:CHANNEL source=SOURCE".
 func parseRule(s string) (rule, error) {
-	name, channel, scoped := strings.Cut(s, ":")
-	r := rule{role: Role(name), channel: channel}
+	head, option, restricted := strings.Cut(s, " ")
+	source, isSource := strings.CutPrefix(option, "source=")
+	name, channel, scoped := strings.Cut(head, ":")
+	r := rule{role: Role(name), channel: channel, source: source}
 	switch {
 	case !slices.Contains(Roles, r.role):
 		return r, fmt.Errorf("%.64q: no such role, want one of %s", name, join(Roles))
 	case r.role.perChannel() && channel == "":
 		return r, fmt.Errorf("%.64q: want %s:CHANNEL; %s:* is every channel", s, name, name)
 	case !r.role.perChannel() && scoped:
-		return r, fmt.Errorf("%.64q: %s is held for the whole cluster, not per channel", s, name)
-	case strings.Contains(strings.TrimSuffix(channel, "*"), "*"):
-		return r, fmt.Errorf("%.64q: a * stands only at the end", s)
+		return r, fmt.Errorf("%.64q: %s applies to the whole cluster, not per channel", s, name)
+	case restricted && (r.role != Producer || !isSource || source == "" || strings.Contains(source, " source=")):
+		return r, fmt.Errorf("%.64q: want \"producer:CHANNEL source=SOURCE\", with one source per rule", s)
+	case !validPattern(channel) || !validPattern(source):
+		return r, fmt.Errorf("%.64q: a * is allowed only at the end", s)
 	}
 	return r, nil
 }
 
-// matches tells whether the rule says something about the role on that channel.
+// matches reports whether the rule applies to the role on that channel.
 func (r rule) matches(role Role, channel string) bool {
-	if r.role != role {
-		return false
+	return r.role == role && matchPattern(r.channel, channel)
+}
+
+// A pattern is an exact text, or a prefix followed by *.
+func validPattern(pattern string) bool {
+	return !strings.Contains(strings.TrimSuffix(pattern, "*"), "*")
+}
+
+func matchPattern(pattern, text string) bool {
+	if prefix, open := strings.CutSuffix(pattern, "*"); open {
+		return strings.HasPrefix(text, prefix)
 	}
-	prefix, open := strings.CutSuffix(r.channel, "*")
-	return r.channel == channel || open && strings.HasPrefix(channel, prefix)
+	return pattern == text
 }
 
 func join(roles []Role) string {
@@ -62,24 +75,24 @@ func join(roles []Role) string {
 	return strings.Join(out, ", ")
 }
 
-// Need is what a route asks for: one of Any, and each of Also. The zero value asks for nothing: health is everybody's.
+// Need is a requirement: one role of Any and every role of Also. The zero value requires nothing.
 type Need struct {
 	Any  []Role `json:"any,omitempty"`
 	Also []Role `json:"also,omitempty"`
 }
 
-// NeedAny asks for one of the roles.
+// NeedAny requires one of the roles.
 func NeedAny(roles ...Role) Need { return Need{Any: roles} }
 
-// Public asks for nobody.
+// Public reports whether no role is required.
 func (n Need) Public() bool { return len(n.Any) == 0 && len(n.Also) == 0 }
 
-// Privileged asks for an operator or an admin. While there are no tokens that is whoever is on this machine.
+// Privileged reports whether an operator or an admin is required.
 func (n Need) Privileged() bool {
 	return slices.ContainsFunc(n.Any, func(r Role) bool { return r == Operator || r == Admin })
 }
 
-// String is the need in words.
+// String describes the requirement for error messages.
 func (n Need) String() string {
 	if n.Public() {
 		return "nothing"
@@ -91,7 +104,15 @@ func (n Need) String() string {
 	return s
 }
 
-// holds tells whether the rules give the role on the channel. channel "" stands for every channel there is or will be.
+// on describes the requirement for one channel.
+func (n Need) on(channel string) string {
+	if channel == "" || !slices.ContainsFunc(slices.Concat(n.Any, n.Also), Role.perChannel) {
+		return n.String()
+	}
+	return fmt.Sprintf("%s of %.128q", n, channel)
+}
+
+// holds reports whether the rules give the role on the channel. "" means all present and future channels.
 func holds(allow, deny []rule, role Role, channel string) bool {
 	if role.perChannel() && channel == "" {
 		every := func(r rule) bool { return r.role == role && r.channel == "*" }

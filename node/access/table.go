@@ -7,119 +7,144 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/goccy/go-yaml"
 )
 
-// maxTokens bounds a table: each token that is presented is compared with every one.
-const maxTokens = 1000
+// maxEntries bounds a token file, because a credential is compared with every entry of its section.
+const maxEntries = 1000
 
-// Token is one entry of a table.
-type Token struct {
-	// Name stands in the audit trail as the actor.
-	Name string
-	// ID is the first half of the hash in hex: it names the token between nodes.
-	ID          string
-	hash        [sha256.Size]byte
-	allow, deny []rule
+// Table is a parsed token file. It is immutable.
+type Table struct {
+	tokens   []token
+	mappings map[credential][]mapping
 }
 
-// Table is a set of tokens. It never changes.
-type Table struct{ tokens []Token }
+type token struct {
+	name   string
+	id     string // the first half of the hash in hex; identifies the token between nodes
+	hash   [sha256.Size]byte
+	rights rights
+}
 
-// Entry is a token as a file holds it.
+// rights are the permissions of one caller.
+type rights struct {
+	allow, deny []rule
+	quota       Quota
+	matched     claims // the claims that earned these rights; nil for a static token
+}
+
+// Entry is a static token as the token file holds it.
 type Entry struct {
 	Name  string   `yaml:"name"`
 	Hash  string   `yaml:"hash"`
 	Allow []string `yaml:"allow"`
 	Deny  []string `yaml:"deny,omitempty"`
+	Quota Quota    `yaml:"quota,omitempty"`
 }
 
 type tokenFile struct {
-	Tokens []Entry `yaml:"tokens"`
+	OIDC         []mappingEntry `yaml:"oidc"`
+	Certificates []mappingEntry `yaml:"certificates"`
+	Tokens       []Entry        `yaml:"tokens"`
 }
 
 var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$`)
 
-// ParseTable reads a file of tokens. The error says everything that is wrong, and shows no hash and no token.
+// ParseTable parses a token file. The error lists every invalid entry, and contains no hash and no token.
 func ParseTable(text []byte) (*Table, error) {
 	var f tokenFile
 	if err := yaml.UnmarshalWithOptions(text, &f, yaml.Strict()); err != nil {
 		return nil, syntaxError(err)
 	}
-	if len(f.Tokens) == 0 {
-		return nil, errors.New("tokens: want at least one; leave auth.tokens out to run without")
+	switch n := len(f.Tokens) + len(f.OIDC) + len(f.Certificates); {
+	case n == 0:
+		return nil, errors.New("want at least one entry under tokens, oidc or certificates")
+	case n > maxEntries:
+		return nil, fmt.Errorf("%d entries, want at most %d", n, maxEntries)
 	}
-	if len(f.Tokens) > maxTokens {
-		return nil, fmt.Errorf("tokens: %d, want at most %d", len(f.Tokens), maxTokens)
+	t := &Table{mappings: map[credential][]mapping{}}
+	return t, errors.Join(t.addTokens(f.Tokens), t.addMappings(oidcToken, f.OIDC), t.addMappings(certificate, f.Certificates))
+}
+
+// syntaxError drops the parser's excerpt of the file, because it may contain a token.
+func syntaxError(err error) error {
+	var y yaml.Error
+	if !errors.As(err, &y) || y.GetToken() == nil {
+		return errors.New("invalid YAML")
 	}
-	t := &Table{}
+	p := y.GetToken().Position
+	return fmt.Errorf("%d:%d: %s", p.Line, p.Column, strings.ReplaceAll(y.GetMessage(), "\n", " "))
+}
+
+func (t *Table) addTokens(entries []Entry) error {
 	var errs []error
-	names, hashes := map[string]bool{}, map[[sha256.Size]byte]bool{}
-	for i, e := range f.Tokens {
-		token, err := parseEntry(e)
+	names, ids := map[string]bool{}, map[string]bool{}
+	for i, e := range entries {
+		token, err := parseToken(e)
 		switch {
 		case err != nil:
 		case names[e.Name]:
 			err = errors.New("name: another token has it")
-		case hashes[token.hash]:
+		case ids[token.id]:
 			err = errors.New("hash: another token has it")
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("tokens[%d] (%.64q): %w", i, e.Name, err))
 			continue
 		}
-		names[e.Name], hashes[token.hash] = true, true
+		names[e.Name], ids[token.id] = true, true
 		t.tokens = append(t.tokens, token)
 	}
-	return t, errors.Join(errs...)
+	return errors.Join(errs...)
 }
 
-// syntaxError keeps the place and the message, and drops the excerpt of the file that the parser would show: it may be a token.
-func syntaxError(err error) error {
-	var y yaml.Error
-	if !errors.As(err, &y) || y.GetToken() == nil {
-		return errors.New("no valid YAML")
-	}
-	p := y.GetToken().Position
-	return fmt.Errorf("%d:%d: %s", p.Line, p.Column, strings.ReplaceAll(y.GetMessage(), "\n", " "))
-}
-
-func parseEntry(e Entry) (Token, error) {
-	t := Token{Name: e.Name}
+func parseToken(e Entry) (t token, err error) {
 	if !namePattern.MatchString(e.Name) {
 		return t, errors.New("name: want 1 to 63 of A-Z a-z 0-9 . _ @ - that start with a letter or digit")
 	}
-	var err error
 	if t.hash, err = parseHash(e.Hash); err != nil {
 		return t, fmt.Errorf("hash: %w", err)
 	}
-	t.ID = idOf(t.hash)
 	if len(e.Allow) == 0 {
 		return t, errors.New("allow: want at least one role")
 	}
-	for _, list := range []struct {
-		key  string
-		from []string
-		to   *[]rule
-	}{{"allow", e.Allow, &t.allow}, {"deny", e.Deny, &t.deny}} {
-		for _, s := range list.from {
-			r, err := parseRule(s)
-			if err != nil {
-				return t, fmt.Errorf("%s: %w", list.key, err)
-			}
-			*list.to = append(*list.to, r)
-		}
-	}
-	return t, nil
+	t.name, t.id = e.Name, hex.EncodeToString(t.hash[:sha256.Size/2])
+	t.rights, err = parseRights(e.Allow, e.Deny, e.Quota)
+	return t, err
 }
 
-func idOf(hash [sha256.Size]byte) string { return hex.EncodeToString(hash[:sha256.Size/2]) }
+func parseRights(allow, deny []string, quota Quota) (rights, error) {
+	out := rights{quota: quota}
+	for _, s := range allow {
+		r, err := parseRule(s)
+		if err != nil {
+			return out, fmt.Errorf("allow: %w", err)
+		}
+		out.allow = append(out.allow, r)
+	}
+	for _, s := range deny {
+		r, err := parseRule(s)
+		if err != nil {
+			return out, fmt.Errorf("deny: %w", err)
+		}
+		if r.source != "" {
+			return out, fmt.Errorf("deny: %.64q: only an allow can name a source", s)
+		}
+		out.deny = append(out.deny, r)
+	}
+	if quota.Events < 0 || quota.Bytes < 0 {
+		return out, errors.New("quota: want positive rates, or 0 for no limit")
+	}
+	return out, nil
+}
 
-// find looks a presented token up. Every entry is compared, each in constant time, whether one was found or not.
-func (t *Table) find(presented string) (found *Token) {
+// find looks up a static token. It compares every entry in constant time, also after a match.
+func (t *Table) find(presented string) (found *token) {
+	if len(presented) < minToken || len(presented) > maxToken {
+		return nil
+	}
 	sum := sha256.Sum256([]byte(presented))
 	for i := range t.tokens {
 		if subtle.ConstantTimeCompare(t.tokens[i].hash[:], sum[:]) == 1 {
@@ -129,23 +154,29 @@ func (t *Table) find(presented string) (found *Token) {
 	return found
 }
 
-// byID looks a token up by what names it between nodes.
-func (t *Table) byID(id string) *Token {
-	i := slices.IndexFunc(t.tokens, func(x Token) bool { return x.ID == id })
-	if i < 0 {
-		return nil
+// rightsOf returns the rights of an authenticated actor, or nil if no entry applies.
+func (t *Table) rightsOf(a Actor) *rights {
+	if a.via != staticToken {
+		return combine(t.mappings[a.via], a.claims)
 	}
-	return &t.tokens[i]
+	for i := range t.tokens {
+		if t.tokens[i].id == a.id {
+			return &t.tokens[i].rights
+		}
+	}
+	return nil
 }
 
-// names are those of the table, for the log.
-func (t *Table) names() []string {
-	if t == nil {
-		return nil
+// byLabel returns all entries under the labels that the log uses for them.
+func (t *Table) byLabel() map[string]any {
+	out := map[string]any{}
+	for _, token := range t.tokens {
+		out[token.name] = token
 	}
-	out := make([]string, len(t.tokens))
-	for i, x := range t.tokens {
-		out[i] = x.Name
+	for via, list := range t.mappings {
+		for _, m := range list {
+			out[string(via)+":"+m.label()] = m
+		}
 	}
 	return out
 }

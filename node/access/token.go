@@ -11,23 +11,22 @@ import (
 )
 
 const (
-	// tokenPrefix lets a scanner for leaked secrets know one of ours.
+	// tokenPrefix lets a scanner for leaked secrets recognize our tokens.
 	tokenPrefix = "pst_"
 	hashPrefix  = "sha256:"
-	// minToken and maxToken bound a token in bytes. The hash is a plain one, made for random tokens: a short, chosen one could be
-	// guessed from it.
+	// Token length in bytes. The hash is fast and unsalted, so a short token could be guessed from it.
 	minToken = 24
 	maxToken = 256
 )
 
-// NewToken makes a token of 256 random bits.
+// NewToken returns a token of 256 random bits.
 func NewToken() string {
 	var b [32]byte
 	rand.Read(b[:])
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(b[:])
 }
 
-// Hash is the token as a file of tokens holds it.
+// Hash returns the hash of a token in the format of the token file.
 func Hash(token string) (string, error) {
 	if err := checkToken(token); err != nil {
 		return "", err
@@ -36,13 +35,13 @@ func Hash(token string) (string, error) {
 	return hashPrefix + hex.EncodeToString(sum[:]), nil
 }
 
-// checkToken says what is wrong with a token, without showing it.
+// checkToken validates a static token. The error does not contain the token.
 func checkToken(token string) error {
 	if len(token) < minToken || len(token) > maxToken {
 		return fmt.Errorf("a token is %d to %d bytes, this one has %d", minToken, maxToken, len(token))
 	}
 	if strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return errors.New("a token is of printable ASCII without spaces")
+		return errors.New("a token must be printable ASCII without spaces")
 	}
 	return nil
 }

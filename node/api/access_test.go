@@ -81,7 +81,7 @@ func guarded(t *testing.T) (*surface, bearers, *trail) {
 	}
 	path := filepath.Join(t.TempDir(), "tokens.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-	authorizer, err := access.Open("${file:"+path+"}", os.Getenv)
+	authorizer, err := access.Open(access.Config{Tokens: "${file:" + path + "}"})
 	require.NoError(t, err)
 	tr := &trail{}
 	s.api.deps.Access, s.api.deps.Audit = authorizer, tr
@@ -208,7 +208,7 @@ func TestAccessDocument(t *testing.T) {
 // While there are no tokens, what an operator or admin may do answers on this machine only.
 func TestWithoutTokensPrivilegedRoutesAnswerOnLoopbackOnly(t *testing.T) {
 	s, _, tr := guarded(t)
-	open, err := access.Open("", nil)
+	open, err := access.Open(access.Config{})
 	require.NoError(t, err)
 	s.api.deps.Access = open
 	for _, r := range s.api.table() {
@@ -279,7 +279,8 @@ func TestARefusalWhereItIsCarriedOutIsAnswered403(t *testing.T) {
 	}
 	p := s.call("POST", ordersPath, batch("a"), batchType, "Authorization: Bearer "+tokens["producer"]).problem(403, "forbidden")
 	require.Equal(t, "no", p.Committed)
-	require.NoError(t, s.api.deps.Access.Admit(grant), "the proposal says for whom it is")
+	_, _, err := s.api.deps.Access.Admit(grant)
+	require.NoError(t, err, "the proposal says for whom it is")
 	require.Contains(t, string(grant), `"producer"`)
 	require.NotContains(t, string(grant), tokens["producer"])
 	s.MemberError = fmt.Errorf("call: %w", peer.ErrForbidden)

@@ -201,8 +201,7 @@ func (a deadLetterAPI) causeOfPoison(r *http.Request, ch fsm.ChannelInfo, e even
 }
 
 func (a deadLetterAPI) mayConsume(r *http.Request, channel string) bool {
-	actor, err := a.deps.Access.Identify(r)
-	return err == nil && a.deps.Access.Allow(actor, consumes, channel) == nil
+	return a.deps.Access.Allow(callerOf(r.Context()).Actor, consumes, channel) == nil
 }
 
 func stampText(ns int64) string {

@@ -52,7 +52,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*Config)) *surface {
 		c(&cfg)
 	}
 	registry := prometheus.NewRegistry()
-	open, err := access.Open("", nil)
+	open, err := access.Open(access.Config{})
 	require.NoError(t, err)
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
 	require.NoError(t, err)

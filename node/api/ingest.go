@@ -47,6 +47,10 @@ type eventAnswer struct {
 
 // ingest takes the events of one request: all or nothing, answered 200 only once they are fsynced on a majority (P1).
 func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
+	if prob := a.charge(r.Context(), 0, 0); prob != nil { // spares parsing the body
+		prob.write(w)
+		return
+	}
 	if !a.admit.enter() {
 		a.overloaded().write(w)
 		return
@@ -86,7 +90,12 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 		a.metrics.events.WithLabelValues("rejected").Inc()
 		return nil, prob
 	}
-	held.shrink(bytesOf(events))
+	size := bytesOf(events)
+	held.shrink(size)
+	if prob := a.admitEvents(ctx, offset, events, size); prob != nil {
+		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
+		return nil, prob
+	}
 	if len(events) == 0 {
 		same, prob := a.sameOffset(ctx, ch.Name, offset)
 		if prob != nil {

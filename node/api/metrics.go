@@ -29,12 +29,12 @@ func newMetrics(reg prometheus.Registerer, admit *admission, places *cores.Cores
 		}, []string{"result"}),
 	}
 	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "penstock_node_refused_requests_total", Help: "Requests refused without a valid token (unauthorized) or without the role (forbidden).",
+		Name: "penstock_node_refused_requests_total", Help: "Refused requests: no valid credential (unauthorized), no permission (forbidden), over a quota (quota), or an OIDC token that could not be checked (unverified).",
 	}, []string{"reason"})
 	m.panics = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "penstock_node_panics_total", Help: "Panics in request handlers; any value above 0 is a bug.",
 	})
-	for _, r := range []string{"unauthorized", "forbidden"} {
+	for _, r := range []string{"unauthorized", "forbidden", "quota", "unverified"} {
 		m.refusals.WithLabelValues(r)
 	}
 	for _, r := range []string{"accepted", "duplicate", "poisoned", "rejected", "unknown"} {
@@ -51,12 +51,4 @@ func newMetrics(reg prometheus.Registerer, admit *admission, places *cores.Cores
 			Name: "penstock_node_in_flight_bytes", Help: "Size of the bodies of running ingest requests, as counted for limits.in_flight_bytes.",
 		}, func() float64 { _, bytes := admit.load(); return float64(bytes) }))
 	return m
-}
-
-func (m *metrics) refused(known bool) {
-	reason := "unauthorized"
-	if known {
-		reason = "forbidden"
-	}
-	m.refusals.WithLabelValues(reason).Inc()
 }

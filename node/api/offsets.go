@@ -38,8 +38,11 @@ func (a channelAPI) offsets(r *http.Request) (any, *problem) {
 	if prob := waitForCore(ctx); prob != nil {
 		return nil, prob
 	}
-	out := []offsetAnswer{}
+	out, visible := []offsetAnswer{}, callerOf(ctx).visibleSources()
 	for _, o := range a.deps.Machine.Offsets(ch.Name) {
+		if !visible.Contains(o.Source) {
+			continue
+		}
 		out = append(out, offsetAnswerOf(event.Offset{Source: o.Source, Partition: o.Partition, SourceOffset: o.Offset}))
 	}
 	if !a.there(ch.Index) {
@@ -60,6 +63,9 @@ func (a channelAPI) offset(r *http.Request) (any, *problem) {
 		return nil, prob
 	}
 	source, partition := r.PathValue("source"), r.PathValue("partition")
+	if err := callerOf(ctx).visibleSources().Check(&event.Offset{Source: source}, nil); err != nil {
+		return nil, a.notAllowed(err)
+	}
 	o, ok := a.deps.Machine.Offset(ch.Name, source, partition)
 	if !a.there(ch.Index) { // "nothing was committed" would be said of another channel
 		return nil, deleted()

@@ -29,6 +29,7 @@ const (
 	kindUnauthorized    = "unauthorized"
 	kindForbidden       = "forbidden"
 	kindOverloaded      = "overloaded"
+	kindQuota           = "quota-exceeded"
 	kindNoLeader        = "no-leader"
 	kindNotCommitted    = "not-committed"
 	kindUnknownOutcome  = "unknown-outcome"

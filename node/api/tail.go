@@ -233,7 +233,7 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 func readProblem(err error) *problem {
 	switch {
 	case errors.Is(err, access.ErrUnknown):
-		return unauthorized("the token was removed while this request waited")
+		return unauthorized("the token expired or was removed while this request waited")
 	case errors.Is(err, access.ErrForbidden):
 		return newProblem(http.StatusForbidden, kindForbidden, "not allowed", err.Error()).notCommitted()
 	case isBusy(err):

@@ -119,16 +119,6 @@ type Log struct {
 	Format string `yaml:"format" doc:"json | text"`
 }
 
-// Auth is who may do what. Issuer and Audience are reserved, refused as not built yet when set.
-type Auth struct {
-	// Tokens is a reference, ${file:/path} or ${env:NAME}, to a file of hashed tokens; empty: there are none, and operators' routes
-	// answer on loopback only.
-	Tokens      string `yaml:"tokens" reload:"true" sample:"# ${file:/etc/penstock/tokens.yaml}" doc:"hashed tokens (penstock token new); without, operators' routes answer on loopback only"`
-	OpenMetrics bool   `yaml:"open_metrics" doc:"/metrics asks for no token"`
-	Issuer      string `yaml:"issuer" sample:"# https://id.example" doc:"not built yet, refused"`
-	Audience    string `yaml:"audience" sample:"# penstock" doc:"not built yet, refused"`
-}
-
 const (
 	kib = spec.Size(1) << 10
 	mib = spec.Size(1) << 20

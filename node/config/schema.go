@@ -98,20 +98,12 @@ func (s *schema) keysOf(section string) string {
 	return strings.Join(keys, ", ")
 }
 
-// reserved sections are parsed so that they can be refused by name; what they will do is a later issue.
-func reserved(key string) bool {
-	return key == "auth.issuer" || key == "auth.audience"
-}
-
 // set gives one scalar (or, for a list, comma-separated) setting its value.
 func (s *schema) set(key string, o origin, text string) error {
 	if s.fields[key].Kind() == reflect.Slice {
 		return s.setList(key, o, splitList(text))
 	}
 	o.text = text
-	if reserved(key) {
-		return &Fault{Where: o.where, Key: key, Value: text, Allowed: "not built yet, leave it out"}
-	}
 	if err := assign(s.fields[key], text); err != nil {
 		return &Fault{Where: o.where, Key: key, Value: text, Allowed: err.Error()}
 	}

@@ -99,7 +99,7 @@ func (c *Config) tlsWarnings() (out []string) {
 	if c.Node.InsecurePlaintext {
 		out = append(out, "node.insecure_plaintext: anyone on the network can read and change the traffic of a port without TLS")
 	}
-	if beyondLoopback(c.Node.HTTP) && c.Auth.Tokens == "" {
+	if beyondLoopback(c.Node.HTTP) && !c.Auth.Required() {
 		out = append(out, "auth: not set, so anyone who reaches node.http can read and write events (docs/access.md)")
 	}
 	return out

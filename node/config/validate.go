@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"penstock/internal/spec"
-	"penstock/node/access"
 	"penstock/wal"
 )
 
@@ -57,15 +56,7 @@ func (k *checker) identity() {
 	if k.Node.DataDir == "" {
 		k.bad("node.data_dir", "", "must be set: the directory that holds all of this node's state")
 	}
-	if k.Auth.Issuer+k.Auth.Audience != "" {
-		k.bad("auth", "issuer", "not built yet, leave it out")
-	}
-	if err := access.CheckSource(k.Auth.Tokens); err != nil {
-		k.errs = append(k.errs, &Fault{Where: k.origins["auth.tokens"].where, Key: "auth.tokens", Value: "...", Allowed: err.Error()}) // it may be a token
-	}
-	if k.Auth.OpenMetrics && k.Auth.Tokens == "" {
-		k.bad("auth.open_metrics", "true", "means nothing without auth.tokens: everything is open then")
-	}
+	k.auth()
 }
 
 func (k *checker) logging() {

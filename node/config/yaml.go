@@ -97,8 +97,6 @@ func (w *walker) inside(section string, at *ast.MappingValueNode) {
 	for _, pair := range pairs {
 		key := section + "." + keyOf(pair)
 		switch {
-		case reserved(key):
-			w.fault(pair.Key, key, text(pair.Value), "not built yet, leave it out")
 		case w.known(key):
 			w.value(key, pair)
 		default:

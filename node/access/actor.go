@@ -1,0 +1,62 @@
+package access
+
+import (
+	"strings"
+	"time"
+	"unicode"
+)
+
+// credential is the way in which a caller authenticated. The values appear in grants and in actors' names.
+type credential string
+
+const (
+	anonymous   credential = ""
+	staticToken credential = "token"
+	oidcToken   credential = "oidc"
+	certificate credential = "cert"
+)
+
+// claims are the verified attributes of an OIDC token or a certificate. They are shared and never modified.
+type claims = map[string][]string
+
+// Actor is the caller of one request.
+type Actor struct {
+	// Name appears in the audit trail: a static token's name, oidc:NAME, cert:NAME or anonymous@HOST.
+	// Static tokens cannot have a colon in their name, so they cannot be mistaken for the next two.
+	Name string
+
+	via     credential
+	id      string // stable key for quotas: the ID of a static token, an OIDC subject, a certificate's name
+	claims  claims
+	expires time.Time // zero for static tokens
+	local   bool      // an anonymous caller on loopback
+
+	// rights were looked up in table. They are stale once the Authorizer has another table.
+	rights *rights
+	table  *Table
+}
+
+// Known reports whether the caller presented a valid credential that has an entry in the token file.
+func (a Actor) Known() bool { return a.rights != nil }
+
+// maxNameBytes keeps an actor's name within the limit of an audit record.
+const maxNameBytes = 200
+
+// actorName makes a name that an issuer or a CA chose safe for logs and terminals.
+func actorName(via credential, name string) string {
+	name = strings.ToValidUTF8(name[:min(len(name), maxNameBytes)], "?")
+	return string(via) + ":" + strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, name)
+}
+
+// describe names the actor in an error message.
+func (a Actor) describe() string {
+	if a.via == staticToken {
+		return "token " + a.Name
+	}
+	return a.Name
+}

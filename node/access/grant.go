@@ -1,0 +1,80 @@
+package access
+
+import (
+	"encoding/json"
+	"fmt"
+	"time"
+)
+
+const (
+	maxGrantBytes   = 4 << 10 // the limit of the protocol between nodes
+	maxCachedGrants = 1024
+	// grantLeeway is how long a grant outlives its credential. A replay that began in time must still be able
+	// to commit its result, and the clocks of two nodes differ.
+	grantLeeway = 5 * time.Minute
+)
+
+// grant tells another node who is calling (docs/format/cluster.md). It contains neither the credential nor
+// roles: the receiver trusts its peer to have verified the credential, and looks up the roles itself.
+//
+// Older versions know only the first four fields, and refuse a grant without Token.
+type grant struct {
+	Actor   string `json:"actor"`
+	Token   string `json:"token,omitempty"` // the ID of a static token
+	Need    Need   `json:"need"`            // the requirement of the route
+	Channel string `json:"channel,omitempty"`
+
+	Via     credential `json:"via,omitempty"`
+	Claims  claims     `json:"claims,omitempty"`  // only those that matched an entry at the sender
+	Expires int64      `json:"expires,omitempty"` // Unix seconds
+}
+
+// Grant encodes the identity of an actor that Allow has accepted, for the node that carries out the request.
+// The error wraps ErrForbidden if the actor's claims are too large to pass on.
+func (g *Authorizer) Grant(a Actor, need Need, channel string) ([]byte, error) {
+	q := grant{Actor: a.Name, Need: need, Channel: channel}
+	if a.via == staticToken {
+		q.Token = a.id
+	} else if a.Known() {
+		q.Via, q.Claims, q.Expires = a.via, a.rights.matched, a.expires.Unix()
+	}
+	b, err := json.Marshal(q)
+	if err != nil {
+		return nil, fmt.Errorf("encode grant: %w", err)
+	}
+	if q.Claims != nil && len(b) > maxGrantBytes {
+		return nil, fmt.Errorf("%w: the matching claims of %s take %d bytes, the limit is %d",
+			ErrForbidden, a.Name, len(b), maxGrantBytes)
+	}
+	return b, nil
+}
+
+// Admit decodes a grant and repeats the check of its route against this node's token file. The caller must
+// still check that the actor's roles fit the request itself. The error wraps ErrUnknown or ErrForbidden.
+func (g *Authorizer) Admit(encoded []byte) (a Actor, channel string, err error) {
+	if !g.Enabled() {
+		return Actor{local: true}, "", nil // only the sender saw the caller's address
+	}
+	q, ok := g.grants.Get(string(encoded))
+	if !ok {
+		q = &grant{}
+		if len(encoded) > maxGrantBytes || json.Unmarshal(encoded, q) != nil {
+			return a, "", fmt.Errorf("%w: the grant is malformed", ErrForbidden)
+		}
+		g.grants.Add(string(encoded), q)
+	}
+	switch {
+	case q.Token != "":
+		a = Actor{Name: q.Actor, via: staticToken, id: q.Token}
+	case q.Via == oidcToken && g.verifier == nil:
+		return a, "", fmt.Errorf("%w: %s has an OIDC token, but auth.issuer is not set here", ErrForbidden, q.Actor)
+	case q.Via == oidcToken || q.Via == certificate:
+		a = Actor{Name: q.Actor, via: q.Via, claims: q.Claims, expires: time.Unix(q.Expires, 0).Add(grantLeeway)}
+	default:
+		return a, "", fmt.Errorf("%w: %s came in at a node without tokens", ErrForbidden, q.Actor)
+	}
+	if a, err = g.resolve(a); err != nil {
+		return a, "", err
+	}
+	return a, q.Channel, g.Allow(a, q.Need, q.Channel)
+}

@@ -1,0 +1,92 @@
+package access
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+
+	"penstock/node/access/oidc"
+)
+
+// Identify authenticates the caller. An Authorization header takes precedence over a client certificate, even
+// if its token is invalid. A new OIDC token may make it wait for a core or for the issuer, for 5 s at most.
+//
+// The error wraps ErrUnknown, ErrForbidden or ErrUnavailable. The actor then has a name, but is not Known.
+func (g *Authorizer) Identify(r *http.Request) (Actor, error) {
+	return g.identify(r, func(token, host string) (*oidc.Identity, error) {
+		return g.verifier.Verify(r.Context(), token, host)
+	})
+}
+
+// Recognize is Identify for uses that must be cheap and need no role. It never waits, and treats an OIDC token
+// that this node has not verified yet as anonymous.
+func (g *Authorizer) Recognize(r *http.Request) Actor {
+	actor, _ := g.identify(r, func(token, _ string) (*oidc.Identity, error) {
+		if id, ok := g.verifier.Cached(token); ok {
+			return id, nil
+		}
+		return nil, ErrUnavailable
+	})
+	return actor
+}
+
+func (g *Authorizer) identify(r *http.Request, verify func(token, host string) (*oidc.Identity, error)) (Actor, error) {
+	if !g.Enabled() {
+		actor := anonymousActor(r)
+		return actor, g.fromThisSite(r, actor.local)
+	}
+	header := r.Header.Values("Authorization")
+	if len(header) == 0 && r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
+		return g.byCertificate(r)
+	}
+	presented, table := bearer(header), g.table.Load()
+	if t := table.find(presented); t != nil {
+		return Actor{Name: t.name, via: staticToken, id: t.id, rights: &t.rights, table: table}, nil
+	}
+	if g.verifier == nil || strings.Count(presented, ".") != 2 {
+		return anonymousActor(r), ErrUnknown
+	}
+	id, err := verify(presented, remoteHost(r))
+	if errors.Is(err, ErrUnavailable) {
+		return anonymousActor(r), err
+	}
+	if err != nil {
+		return anonymousActor(r), fmt.Errorf("%w: %w", ErrUnknown, err)
+	}
+	return g.resolve(g.oidcActor(id))
+}
+
+func (g *Authorizer) oidcActor(id *oidc.Identity) Actor {
+	name := id.Subject
+	if values := id.Claims[g.cfg.NameClaim]; len(values) > 0 {
+		name = values[0]
+	}
+	return Actor{Name: actorName(oidcToken, name), via: oidcToken, id: id.Subject, claims: id.Claims, expires: id.Expires}
+}
+
+func anonymousActor(r *http.Request) Actor {
+	host := remoteHost(r)
+	return Actor{Name: "anonymous@" + host, local: net.ParseIP(host).IsLoopback()}
+}
+
+func remoteHost(r *http.Request) string {
+	host, _, err := net.SplitHostPort(r.RemoteAddr)
+	if err != nil {
+		return "unknown"
+	}
+	return host
+}
+
+// bearer returns the token in the Authorization header, or "" unless there is exactly one.
+func bearer(header []string) string {
+	if len(header) != 1 {
+		return ""
+	}
+	scheme, token, _ := strings.Cut(header[0], " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		return ""
+	}
+	return token
+}

@@ -1,0 +1,125 @@
+package access
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/goccy/go-yaml/ast"
+)
+
+// mappingEntry is an entry under "oidc" or "certificates" as the token file holds it.
+type mappingEntry struct {
+	// Match keeps the syntax nodes, because decoding would turn the group 0123 into the number 83.
+	Match map[string]ast.Node `yaml:"match"`
+	Allow []string            `yaml:"allow"`
+	Deny  []string            `yaml:"deny"`
+	Quota Quota               `yaml:"quota"`
+}
+
+// mapping gives rights to every caller whose claims meet all its conditions.
+type mapping struct {
+	conditions []condition // at least one, sorted by claim
+	rights     rights
+}
+
+type condition struct{ claim, pattern string }
+
+// section is the key in the token file that holds the mappings for this credential.
+func (c credential) section() string {
+	if c == certificate {
+		return "certificates"
+	}
+	return "oidc"
+}
+
+func (t *Table) addMappings(via credential, entries []mappingEntry) error {
+	var errs []error
+	seen := map[string]bool{}
+	for i, e := range entries {
+		m, err := parseMapping(via, e)
+		if err == nil && seen[m.label()] {
+			err = errors.New("match: another entry has the same")
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s[%d]: %w", via.section(), i, err))
+			continue
+		}
+		seen[m.label()] = true
+		t.mappings[via] = append(t.mappings[via], m)
+	}
+	return errors.Join(errs...)
+}
+
+func parseMapping(via credential, e mappingEntry) (m mapping, err error) {
+	if len(e.Match) == 0 {
+		return m, errors.New("match: want at least one condition, as {KEY: VALUE}")
+	}
+	for _, claim := range slices.Sorted(maps.Keys(e.Match)) {
+		if via == certificate && !slices.Contains(certificateFields, claim) {
+			return m, fmt.Errorf("match: unknown field %.64q, want one of %s", claim, strings.Join(certificateFields, ", "))
+		}
+		pattern := scalarText(e.Match[claim])
+		if pattern == "" || !validPattern(pattern) {
+			return m, fmt.Errorf("match: %.64q: want one value, or a prefix with * at the end", claim)
+		}
+		m.conditions = append(m.conditions, condition{claim, pattern})
+	}
+	if len(e.Allow)+len(e.Deny) == 0 && e.Quota == (Quota{}) {
+		return m, errors.New("want allow, deny or quota")
+	}
+	m.rights, err = parseRights(e.Allow, e.Deny, e.Quota)
+	return m, err
+}
+
+// scalarText returns a single value as it was written, and "" for anything else.
+func scalarText(n ast.Node) string {
+	switch n.(type) {
+	case *ast.StringNode, *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode:
+		return n.GetToken().Value
+	}
+	return ""
+}
+
+func (m mapping) label() string {
+	parts := make([]string, len(m.conditions))
+	for i, c := range m.conditions {
+		parts[i] = c.claim + "=" + c.pattern
+	}
+	return strings.Join(parts, ",")
+}
+
+// value returns the first value of the claim that meets the condition, or "".
+func (c condition) value(have claims) string {
+	for _, v := range have[c.claim] {
+		if v != "" && matchPattern(c.pattern, v) {
+			return v
+		}
+	}
+	return ""
+}
+
+// combine merges all mappings that match: their allows, their denies and the lowest quota. It returns nil if
+// no matching entry allows anything.
+func combine(mappings []mapping, have claims) *rights {
+	out := &rights{matched: claims{}}
+	for _, m := range mappings {
+		if slices.ContainsFunc(m.conditions, func(c condition) bool { return c.value(have) == "" }) {
+			continue
+		}
+		out.allow = append(out.allow, m.rights.allow...)
+		out.deny = append(out.deny, m.rights.deny...)
+		out.quota = out.quota.lowest(m.rights.quota)
+		for _, c := range m.conditions {
+			if v := c.value(have); !slices.Contains(out.matched[c.claim], v) {
+				out.matched[c.claim] = append(out.matched[c.claim], v)
+			}
+		}
+	}
+	if len(out.allow) == 0 {
+		return nil
+	}
+	return out
+}

@@ -1,0 +1,105 @@
+package oidc
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	gooidc "github.com/coreos/go-oidc/v3/oidc"
+)
+
+const (
+	fetchTimeout     = 10 * time.Second // discovery and keys together
+	maxResponseBytes = 1 << 20
+)
+
+// fetchKeys downloads the issuer's keys. It repeats the discovery and rereads the CA file each time, so that
+// both can change without a restart.
+func (c Config) fetchKeys(ctx context.Context) (*keySet, error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	roots, err := readRoots(c.CAFile)
+	if err != nil {
+		return nil, err
+	}
+	transport := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots},
+		TLSHandshakeTimeout: fetchTimeout, MaxResponseHeaderBytes: maxResponseBytes,
+	}
+	defer transport.CloseIdleConnections()
+	client := &http.Client{Transport: strictTransport{next: transport, allowHTTP: strings.HasPrefix(c.Issuer, "http:")}}
+
+	provider, err := gooidc.NewProvider(gooidc.ClientContext(ctx, client), c.Issuer)
+	if err != nil {
+		return nil, fmt.Errorf("discovery: %w", err)
+	}
+	var discovered struct {
+		Keys string `json:"jwks_uri"`
+	}
+	if err := provider.Claims(&discovered); err != nil {
+		return nil, fmt.Errorf("discovery: %w", err)
+	}
+	body, err := download(ctx, client, discovered.Keys)
+	if err != nil {
+		return nil, fmt.Errorf("download the key set: %w", err)
+	}
+	return parseKeySet(body)
+}
+
+func download(ctx context.Context, client *http.Client, url string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Cache-Control", "no-cache")
+	resp, err := client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s answered %d", url, resp.StatusCode)
+	}
+	return io.ReadAll(resp.Body)
+}
+
+// readRoots returns nil, which means the system's roots, for an empty path.
+func readRoots(path string) (*x509.CertPool, error) {
+	if path == "" {
+		return nil, nil
+	}
+	pem, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("auth.issuer_ca: %w", err)
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("auth.issuer_ca: %s contains no PEM certificate", path)
+	}
+	return roots, nil
+}
+
+// strictTransport limits the size of responses, and keeps a redirect or a jwks_uri from leaving HTTPS.
+type strictTransport struct {
+	next      http.RoundTripper
+	allowHTTP bool // on loopback
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t strictTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if !secure(req.URL) || req.URL.Scheme != "https" && !t.allowHTTP {
+		return nil, fmt.Errorf("%.128q does not use HTTPS", req.URL.Redacted())
+	}
+	resp, err := t.next.RoundTrip(req)
+	if err != nil {
+		return nil, err
+	}
+	resp.Body = http.MaxBytesReader(nil, resp.Body, maxResponseBytes)
+	return resp, nil
+}

@@ -1,0 +1,122 @@
+// Package peerauth authorizes a request on the node that carries it out: a command on the leader, a replay on
+// the emitter's owner. It derives the required role from the request itself, so a mistake or an outdated token
+// file on the forwarding node cannot widen a caller's rights. policy.go lists the rules.
+//
+// It is no defense against a compromised member, which takes part in Raft and can name any caller in a grant.
+package peerauth
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"penstock/cluster"
+	"penstock/cluster/peer"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/node/access"
+)
+
+const maxCachedNames = 4096
+
+// Channels looks up a channel by its creation index.
+type Channels interface {
+	ChannelByIndex(index uint64) (fsm.ChannelInfo, bool)
+}
+
+// Checker authorizes requests. It is safe for concurrent use.
+type Checker struct {
+	nodeID   string
+	auth     *access.Authorizer
+	channels Channels
+	// names keeps ingest away from the state machine's lock. An index never changes its name.
+	names *lru.Cache[uint64, string]
+}
+
+// New returns the Checker of one node.
+func New(nodeID string, auth *access.Authorizer, channels Channels) *Checker {
+	names, _ := lru.New[uint64, string](maxCachedNames) // fails only for a size below 1
+	return &Checker{nodeID: nodeID, auth: auth, channels: channels, names: names}
+}
+
+// Admit implements cluster.Config.Admit. The error wraps access.ErrForbidden or access.ErrUnknown.
+func (c *Checker) Admit(q peer.Request) error {
+	if q.Method != cluster.MethodPropose {
+		return c.checkMethod(q)
+	}
+	kind, body, err := command.Split(q.Body)
+	if err != nil {
+		return nil // fsm.Check refuses it next, with an error that lets the client retry after an upgrade
+	}
+	actor, channel, err := c.check(q, kind.String(), commands[kind])
+	if err != nil || kind != command.KindBatch || !c.auth.Enabled() {
+		return err
+	}
+	return c.checkBatch(q.From, actor, channel, body)
+}
+
+func (c *Checker) checkMethod(q peer.Request) error {
+	if slices.Contains(statusMethods, q.Method) {
+		return nil
+	}
+	p, listed := methods[q.Method]
+	if !listed && strings.HasPrefix(q.Method, cluster.MethodPrefix) {
+		p.nodes = true // members read each other's log and snapshots
+	}
+	_, _, err := c.check(q, q.Method, p)
+	return err
+}
+
+// check applies a policy, and returns the actor and channel of the grant if there is one.
+func (c *Checker) check(q peer.Request, name string, p policy) (a access.Actor, channel string, err error) {
+	switch {
+	case !q.Member && !p.outsiders:
+		return a, "", fmt.Errorf("%w: %s from node %s, which is not a member", access.ErrForbidden, name, q.From)
+	case len(q.Grant) == 0 && p.nodes:
+		return a, "", nil
+	case len(q.Grant) == 0:
+		return a, "", fmt.Errorf("%w: %s from node %s names no caller", access.ErrForbidden, name, q.From)
+	case len(p.roles) == 0:
+		return a, "", fmt.Errorf("%w: no role allows %s", access.ErrForbidden, name)
+	}
+	if a, channel, err = c.auth.Admit(q.Grant); err != nil {
+		return a, "", err
+	}
+	return a, channel, c.auth.Allow(a, access.Need{Any: p.roles}, channel)
+}
+
+// checkBatch checks that a batch is for the channel of its grant, and uses only the producer's sources.
+func (c *Checker) checkBatch(from string, a access.Actor, channel string, body []byte) error {
+	batch, err := event.DecodeBatch(body)
+	if err != nil {
+		return nil // fsm.Check or the state machine refuses it
+	}
+	// An unknown channel is deleted, and the state machine refuses the batch. Or the sender has applied its
+	// creation a moment before this node, and a refusal would hit an honest producer.
+	if name, ok := c.nameOf(batch.Header().ChannelIndex); ok && name != channel {
+		return fmt.Errorf("%w: the batch is for channel %q, its grant for %.128q", access.ErrForbidden, name, channel)
+	}
+	sources := c.auth.Sources(a, channel)
+	if sources.All() || from == c.nodeID { // this node's API has just checked them against the same file
+		return nil
+	}
+	events, err := batch.Events()
+	if err != nil {
+		return fmt.Errorf("%w: read the sources: %w", access.ErrForbidden, err)
+	}
+	return sources.Check(batch.Header().Offset, events)
+}
+
+func (c *Checker) nameOf(index uint64) (string, bool) {
+	if name, ok := c.names.Peek(index); ok {
+		return name, true
+	}
+	info, ok := c.channels.ChannelByIndex(index)
+	if ok {
+		c.names.Add(index, info.Name)
+	}
+	return info.Name, ok
+}

@@ -1,0 +1,139 @@
+package peerauth
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster"
+	"penstock/cluster/peer"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/node/access"
+)
+
+type channels map[uint64]string
+
+func (c channels) ChannelByIndex(index uint64) (fsm.ChannelInfo, bool) {
+	name, ok := c[index]
+	return fsm.ChannelInfo{Name: name}, ok
+}
+
+const orders, secret = 1, 2
+
+// leader is the checker of n1, with one token for each role.
+type leader struct {
+	*Checker
+	t        testing.TB
+	requests map[string]*http.Request
+}
+
+func newLeader(t testing.TB) leader {
+	file, requests := "tokens:\n", map[string]*http.Request{}
+	for name, rule := range map[string]string{
+		"producer": "producer:orders", "erp": "producer:orders source=erp/*", "consumer": "consumer:*",
+		"viewer": "viewer", "operator": "operator", "admin": "admin",
+	} {
+		token := access.NewToken()
+		hash, err := access.Hash(token)
+		require.NoError(t, err)
+		file += fmt.Sprintf("- {name: %s, hash: %q, allow: [%q]}\n", name, hash, rule)
+		requests[name] = httptest.NewRequest("GET", "/", nil)
+		requests[name].Header.Set("Authorization", "Bearer "+token)
+	}
+	auth, err := access.Open(access.Config{Tokens: "${env:T}", Getenv: func(string) string { return file }})
+	require.NoError(t, err)
+	return leader{New("n1", auth, channels{orders: "orders", secret: "secret"}), t, requests}
+}
+
+// send forwards a request from n2 with a grant that claims to need no role. "node" and "outsider" have no grant.
+func (l leader) send(sender, method string, body []byte) (err error) {
+	q := peer.Request{From: "n2", Member: !strings.HasPrefix(sender, "outsider"), Method: method, Body: body}
+	if r := l.requests[strings.TrimPrefix(sender, "outsider+")]; r != nil {
+		q.Grant, err = l.auth.Grant(l.auth.Recognize(r), access.Need{}, "orders")
+		require.NoError(l.t, err)
+	}
+	return l.Admit(q)
+}
+
+func (l leader) admitted(method string, body []byte) string {
+	var out []string
+	for _, sender := range strings.Fields("producer consumer viewer operator admin node outsider outsider+admin") {
+		if l.send(sender, method, body) == nil {
+			out = append(out, sender)
+		}
+	}
+	return strings.Join(out, " ")
+}
+
+func TestHole1EveryCommandAndMethodNeedsItsRole(t *testing.T) {
+	l := newLeader(t)
+	got := map[string][]string{}
+	for kind := command.KindClusterInit; kind.String() != "unknown"; kind++ {
+		senders := l.admitted(cluster.MethodPropose, []byte{byte(kind), 1})
+		got[senders] = append(got[senders], kind.String())
+	}
+	for _, method := range []string{cluster.MethodMember, "dlq.replay", "dlq.attempts", "cluster.log-read", "cluster.snapshot-read", "unlisted"} {
+		senders := l.admitted(method, nil)
+		got[senders] = append(got[senders], method)
+	}
+	require.Equal(t, map[string][]string{
+		"":                      {"unlisted"},
+		"producer":              {"batch"},
+		"viewer operator admin": {"dlq.attempts"},
+		"operator":              {"emitter-pause", "dlq.replay"},
+		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
+		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "cluster.log-read", "cluster.snapshot-read"},
+		"admin node":            {"assign", "handover"},
+		"operator node":         {"outcomes", "replay-claim", "replay-release", "discard"},
+		"operator admin node":   {"audit-intent", "dedup-bound"},
+
+		"operator admin node outsider outsider+admin": {"audit-outcome"},
+	}, got)
+	require.NoError(t, l.send("outsider", "cluster.report", nil))
+}
+
+func batch(t testing.TB, channel uint64, offset *event.Offset, sources ...string) []byte {
+	var events []event.Event
+	for _, source := range sources {
+		events = append(events, event.Event{ID: "1", Source: source, Type: "t"})
+	}
+	b, err := event.EncodeBatch(command.EncodeBatch(nil), event.BatchHeader{ChannelIndex: channel, Offset: offset}, event.HashKey{}, events, nil)
+	require.NoError(t, err)
+	return b
+}
+
+func TestHole6TheLeaderChecksChannelAndSourcesOfABatch(t *testing.T) {
+	l := newLeader(t)
+	propose := func(sender string, b []byte) error { return l.send(sender, cluster.MethodPropose, b) }
+	require.NoError(t, propose("producer", batch(t, orders, nil, "any")))
+	require.ErrorContains(t, propose("producer", batch(t, secret, nil, "any")), `for channel "secret"`)
+	require.NoError(t, propose("producer", batch(t, 99, nil, "any")), "a deleted channel is 404, not 403")
+	require.NoError(t, propose("erp", batch(t, orders, &event.Offset{Source: "erp/a"}, "erp/a", "erp/b")))
+	require.ErrorContains(t, propose("erp", batch(t, orders, nil, "erp/a", "shop")), `event 1 has the source "shop"`)
+	require.ErrorContains(t, propose("erp", batch(t, orders, &event.Offset{Source: "shop"})), `the offset has the source "shop"`)
+}
+
+// BenchmarkAuthorizeIngest is all the access work for a forwarded request of 100 events, on both nodes.
+func BenchmarkAuthorizeIngest(b *testing.B) {
+	l, need := newLeader(b), access.NeedAny(access.Producer)
+	body := batch(b, orders, nil, strings.Fields(strings.Repeat("erp/a ", 100))...)
+	for _, name := range []string{"producer", "erp"} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				a, _ := l.auth.Identify(l.requests[name])
+				grant, _ := l.auth.Grant(a, need, "orders")
+				q := peer.Request{From: "n2", Member: true, Method: cluster.MethodPropose, Grant: grant, Body: body}
+				if l.auth.Allow(a, need, "orders") != nil || !l.auth.Sources(a, "orders").Contains("erp/a") ||
+					l.auth.Charge(a, 100, 1) != nil || l.Admit(q) != nil {
+					b.Fatal("refused")
+				}
+			}
+		})
+	}
+}

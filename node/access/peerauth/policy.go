@@ -1,0 +1,65 @@
+package peerauth
+
+import (
+	"penstock/cluster"
+	"penstock/fsm/command"
+	"penstock/node/access"
+)
+
+// policy says who may send a command or call a method. The zero value refuses everyone.
+type policy struct {
+	roles     []access.Role // a client needs one of these; without any, no client may
+	nodes     bool          // a node may send it on its own behalf, without a grant
+	outsiders bool          // the sending node need not be a member
+}
+
+var (
+	producer = []access.Role{access.Producer}
+	viewer   = []access.Role{access.Viewer}
+	operator = []access.Role{access.Operator}
+	admin    = []access.Role{access.Admin}
+	staff    = []access.Role{access.Operator, access.Admin}
+)
+
+var commands = map[command.Kind]policy{
+	// A node that was just removed still forwards the batches that it has accepted.
+	command.KindBatch: {roles: producer, outsiders: true},
+
+	command.KindChannelPut:    {roles: admin},
+	command.KindChannelDelete: {roles: admin},
+	command.KindEmitterPause:  {roles: operator},
+
+	// Removing a member moves its emitters first.
+	command.KindAssign:   {roles: admin, nodes: true},
+	command.KindHandover: {roles: admin, nodes: true},
+
+	// Replays also run on a schedule, and a full dead-letter volume may discard.
+	command.KindOutcomes:      {roles: operator, nodes: true},
+	command.KindReplayClaim:   {roles: operator, nodes: true},
+	command.KindReplayRelease: {roles: operator, nodes: true},
+	command.KindDiscard:       {roles: operator, nodes: true},
+
+	command.KindDedupBound:  {roles: staff, nodes: true}, // the leader sets the first bound
+	command.KindAuditIntent: {roles: staff, nodes: true},
+	// A node that was asked to remove itself records the result when it is no longer a member.
+	command.KindAuditOutcome: {roles: staff, nodes: true, outsiders: true},
+
+	command.KindClusterInit: {nodes: true},
+	command.KindTick:        {nodes: true},
+	command.KindCarry:       {nodes: true},
+	command.KindYield:       {nodes: true},
+	command.KindFeature:     {nodes: true},
+}
+
+// methods lists the requests that a node makes for a client, by their names on the wire.
+var methods = map[string]policy{
+	cluster.MethodMember: {roles: admin},
+	"dlq.replay":         {roles: operator},
+	"dlq.attempts":       {roles: viewer},
+}
+
+// statusMethods are open to every node, because it uses them while it joins and to learn that it was removed.
+// They reveal no events and commit nothing.
+var statusMethods = []string{
+	"cluster.report", "cluster.lease", "cluster.clock", "cluster.read-index", "cluster.member-stands", "cluster.log-state",
+}

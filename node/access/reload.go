@@ -1,0 +1,127 @@
+package access
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// fileStamp identifies one version of a file.
+type fileStamp struct {
+	size    int64
+	changed time.Time
+}
+
+var reference = regexp.MustCompile(`^\$\{(env|file):([^{}\x00-\x1f]+)\}$`)
+
+// CheckSource validates the reference to a token file. An empty reference is valid.
+func CheckSource(source string) error {
+	if source != "" && !reference.MatchString(source) {
+		return errors.New("want a reference, ${file:/path} or ${env:NAME}: tokens and their hashes do not belong in the configuration")
+	}
+	return nil
+}
+
+var errOpened = errors.New("removing the token file needs a restart")
+
+// Load reads the token file from source and returns the entries that changed. After an error the previous
+// table stays in use. A running node can gain a token file, but cannot lose it.
+func (g *Authorizer) Load(source string) (changes []string, err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if source == "" && g.source != "" {
+		return nil, errOpened
+	}
+	stamp := stampOf(source)
+	next, err := g.read(source)
+	if err != nil {
+		return nil, err
+	}
+	g.source, g.stamp, g.refused = source, stamp, stamp
+	before := g.table.Swap(next)
+	g.required.Store(Required(source, g.cfg.OIDC.Issuer))
+	return difference(before, next), nil
+}
+
+// Refresh calls Load if the file has changed. It reports each invalid version of the file only once.
+func (g *Authorizer) Refresh() (changes []string, err error) {
+	g.mu.Lock()
+	source, stamp, refused := g.source, g.stamp, g.refused
+	g.mu.Unlock()
+	now := stampOf(source)
+	if !strings.HasPrefix(source, "${file:") || now == stamp || now == refused && now != (fileStamp{}) {
+		return nil, nil
+	}
+	changes, err = g.Load(source)
+	if err != nil {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.refused == now {
+			return nil, nil
+		}
+		g.refused = now
+	}
+	return changes, err
+}
+
+func stampOf(source string) (s fileStamp) {
+	if m := reference.FindStringSubmatch(source); m != nil && m[1] == "file" {
+		if info, err := os.Stat(m[2]); err == nil {
+			s = fileStamp{info.Size(), info.ModTime()}
+		}
+	}
+	return s
+}
+
+func (g *Authorizer) read(source string) (*Table, error) {
+	if source == "" {
+		return &Table{}, nil
+	}
+	m := reference.FindStringSubmatch(source)
+	if m == nil {
+		return nil, CheckSource(source)
+	}
+	var text []byte
+	var err error
+	if m[1] == "env" {
+		text = []byte(g.cfg.Getenv(m[2]))
+		if len(text) == 0 {
+			err = errors.New("the variable is not set")
+		}
+	} else {
+		text, err = os.ReadFile(m[2])
+	}
+	if err != nil {
+		return nil, fmt.Errorf("tokens from %s: %w", source, err)
+	}
+	t, err := ParseTable(text)
+	if err != nil {
+		return nil, fmt.Errorf("tokens from %s: %w", source, err)
+	}
+	return t, nil
+}
+
+// difference names the entries that were removed (-), added (+) and changed (~).
+func difference(before, after *Table) (out []string) {
+	old, now := before.byLabel(), after.byLabel()
+	for _, label := range slices.Sorted(maps.Keys(old)) {
+		if now[label] == nil {
+			out = append(out, "-"+label)
+		}
+	}
+	for _, label := range slices.Sorted(maps.Keys(now)) {
+		switch {
+		case old[label] == nil:
+			out = append(out, "+"+label)
+		case !reflect.DeepEqual(old[label], now[label]):
+			out = append(out, "~"+label)
+		}
+	}
+	return out
+}

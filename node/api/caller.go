@@ -1,0 +1,128 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+
+	"penstock/cluster/peer"
+	"penstock/event"
+	"penstock/node/access"
+	"penstock/node/audit"
+)
+
+// caller is the authenticated sender of a request, with the requirement that its route checked.
+type caller struct {
+	access.Actor
+	auth    *access.Authorizer
+	need    access.Need
+	channel string
+}
+
+type callerKey struct{}
+
+// callerOf returns the caller that guard stored in the request's context.
+func callerOf(ctx context.Context) *caller { return ctx.Value(callerKey{}).(*caller) }
+
+// ActorOf returns the caller's name for the audit trail.
+func ActorOf(r *http.Request) string { return callerOf(r.Context()).Name }
+
+// allowed checks the route's requirement against the current token file and time.
+func (c *caller) allowed() error { return c.auth.Allow(c.Actor, c.need, c.channel) }
+
+// stillAllowed repeats the check after a wait, during which the credential may have been revoked or have expired.
+func stillAllowed(ctx context.Context) error { return callerOf(ctx).allowed() }
+
+// authorize identifies the caller and checks the route's requirement. The returned context holds the caller, also
+// after an error, and the grant for other nodes.
+func (a *API) authorize(q *http.Request, r route) (ctx context.Context, err error) {
+	c := &caller{auth: a.deps.Access, need: r.need, channel: r.channelOf(q)}
+	ctx = context.WithValue(q.Context(), callerKey{}, c)
+	if r.need.Public() { // a health check must not wait for the issuer
+		c.Actor = c.auth.Recognize(q)
+		return ctx, nil
+	}
+	if c.Actor, err = c.auth.Identify(q); err != nil {
+		return ctx, err
+	}
+	if err := c.allowed(); err != nil {
+		return ctx, err
+	}
+	grant, err := c.auth.Grant(c.Actor, c.need, c.channel)
+	return peer.WithGrant(ctx, grant), err
+}
+
+// channelOf returns the channel on which the route requires its role.
+func (r route) channelOf(q *http.Request) string {
+	if c := q.PathValue("channel"); c != "" {
+		return c
+	}
+	if len(r.need.Also) > 0 { // an export of dead letters, for one channel or for all
+		return q.URL.Query().Get("channel")
+	}
+	return ""
+}
+
+// refuse answers a request that authorize refused. Only known callers leave an audit record, because anyone
+// else could flood the trail.
+func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor access.Actor, err error) {
+	closeUnread(w, q)
+	id := q.Header.Get(requestHeader)
+	a.deps.Logger.Debug("request refused", "route", r.pattern, "actor", actor.Name, "request", id, "remote", q.RemoteAddr, "error", err)
+	switch {
+	case errors.Is(err, access.ErrForbidden):
+		if r.action != "" && actor.Known() {
+			a.deps.Audit.Reject(q.Context(), audit.Act{Actor: actor.Name, Action: r.action, RequestID: id, Targets: pathTargets(q)}, "forbidden")
+		}
+		a.notAllowed(err).write(w)
+	case errors.Is(err, access.ErrUnavailable):
+		a.metrics.refusals.WithLabelValues("unverified").Inc()
+		newProblem(http.StatusServiceUnavailable, kindNotReady, "token not verified", err.Error()).notCommitted().write(w)
+	default:
+		a.metrics.refusals.WithLabelValues("unauthorized").Inc()
+		w.Header().Set("WWW-Authenticate", `Bearer realm="penstock"`)
+		detail := "this route needs " + r.need.String() + ": Authorization: Bearer TOKEN"
+		if reason, ok := strings.CutPrefix(err.Error(), access.ErrUnknown.Error()+": "); ok {
+			detail = reason
+		}
+		unauthorized(detail).write(w)
+	}
+}
+
+func unauthorized(detail string) *problem {
+	return newProblem(http.StatusUnauthorized, kindUnauthorized, "no valid token", detail).notCommitted()
+}
+
+func (a *backend) notAllowed(err error) *problem {
+	a.metrics.refusals.WithLabelValues("forbidden").Inc()
+	return newProblem(http.StatusForbidden, kindForbidden, "not allowed", err.Error()).notCommitted()
+}
+
+// admitEvents checks a parsed request against the producer's sources, and charges its quota. A request that only
+// moves an offset counts as one event, because it also costs a commit.
+func (a ingestAPI) admitEvents(ctx context.Context, offset *event.Offset, events []event.Event, bytes int64) *problem {
+	c := callerOf(ctx)
+	if err := c.auth.Sources(c.Actor, c.channel).Check(offset, events); err != nil {
+		return a.notAllowed(err)
+	}
+	return a.charge(ctx, int64(max(1, len(events))), bytes)
+}
+
+// charge counts against the caller's quota, or returns 429 if it is used up.
+func (a ingestAPI) charge(ctx context.Context, events, bytes int64) *problem {
+	over := a.deps.Access.Charge(callerOf(ctx).Actor, events, bytes)
+	if over == nil {
+		return nil
+	}
+	a.metrics.refusals.WithLabelValues("quota").Inc()
+	return newProblem(http.StatusTooManyRequests, kindQuota, "quota exceeded", over.Reason).notCommitted().retryAfter(over.RetryAfter)
+}
+
+// visibleSources returns the sources whose offsets the caller may read.
+func (c *caller) visibleSources() access.Sources {
+	if c.auth.Allow(c.Actor, access.NeedAny(access.Consumer, access.Viewer), c.channel) == nil {
+		return access.Sources{}
+	}
+	return c.auth.Sources(c.Actor, c.channel)
+}

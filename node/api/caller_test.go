@@ -1,0 +1,98 @@
+package api
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/node/access"
+)
+
+// withEntries gives the API one token for each entry, and returns their Authorization headers by name.
+func (s *surface) withEntries(entries map[string]string) map[string]string {
+	file, headers := "tokens:\n", map[string]string{}
+	for name, fields := range entries {
+		token := access.NewToken()
+		hash, err := access.Hash(token)
+		require.NoError(s.t, err)
+		file += fmt.Sprintf("- {name: %s, hash: %q, %s}\n", name, hash, fields)
+		headers[name] = "Authorization: Bearer " + token
+	}
+	auth, err := access.Open(access.Config{Tokens: "${env:T}", Getenv: func(string) string { return file }})
+	require.NoError(s.t, err)
+	s.api.deps.Access = auth
+	return headers
+}
+
+func TestHole6AProducerCannotSilenceAnother(t *testing.T) {
+	const plain, erp = "Content-Type: application/x-ndjson", "Penstock-Source: erp/eu"
+	const offset = ordersPath + "?source=erp/eu&partition=p&offset=30:3"
+	s := newSurface(t)
+	s.Put(orders())
+	derived := orders()
+	derived.Name, derived.IDFrom = "orders2", []string{"/n"}
+	s.Put(derived)
+	as := s.withEntries(map[string]string{
+		"erp":    `allow: ["producer:orders* source=erp/*", "producer:orders source=/s", "producer:orders source=/channels/orders"]`,
+		"shop":   `allow: ["producer:orders* source=shop", "producer:bills"]`,
+		"viewer": `allow: [viewer]`,
+	})
+	// The same ids under its own source do no harm.
+	for _, path := range []string{ordersPath, "/v1/channels/orders2/events"} {
+		s.call("POST", path, `{"n":7}`, plain, "Penstock-Source: shop", "Idempotency-Key: 7", as["shop"]).ok(nil)
+	}
+	s.call("POST", offset+":closed", "", plain, as["shop"]).problem(403, "forbidden")
+	s.call("POST", offset, "{}", plain, "Penstock-Source: shop", as["shop"]).problem(403, "forbidden")
+	for name, c := range map[string]struct {
+		path, body string
+		headers    []string
+	}{
+		"offset":          {offset, "{}", []string{plain, erp}},
+		"event id":        {ordersPath, batch("7"), []string{batchType, "Penstock-Source: shop"}},
+		"binary mode":     {ordersPath, "{}", []string{"Content-Type: application/json", "Ce-Specversion: 1.0", "Ce-Id: 7", "Ce-Type: t", "Ce-Source: %65rp/eu"}},
+		"Idempotency-Key": {ordersPath, "{}", []string{plain, erp, "Idempotency-Key: 7"}},
+		"default source":  {ordersPath, "{}", []string{plain, "Idempotency-Key: 7"}},
+		"derived id":      {"/v1/channels/orders2/events", `{"n":7}`, []string{plain, erp}},
+	} {
+		p := s.call("POST", c.path, c.body, append(c.headers, as["shop"])...).problem(403, "forbidden")
+		require.Contains(t, p.Detail, `may only use ["shop"]`, name)
+		var got struct{ Accepted int }
+		s.call("POST", c.path, c.body, append(c.headers, as["erp"])...).ok(&got)
+		require.Equal(t, 1, got.Accepted, name)
+	}
+
+	const offsets = "/v1/channels/orders/offsets"
+	s.call("GET", offsets+"/erp%2Feu/p", "", as["shop"]).problem(403, "forbidden")
+	require.NotContains(t, s.call("GET", offsets, "", as["shop"]).ok(nil).body, "erp")
+	for _, name := range []string{"erp", "viewer"} {
+		require.Contains(t, s.call("GET", offsets+"/erp%2Feu/p", "", as[name]).ok(nil).body, `"closed":false`)
+		require.Contains(t, s.call("GET", offsets, "", as[name]).ok(nil).body, "erp")
+	}
+}
+
+func TestOverQuotaIs429WithReasonAndRetryAfter(t *testing.T) {
+	s := newSurface(t)
+	s.Put(orders())
+	as := s.withEntries(map[string]string{
+		"few":   `allow: ["producer:orders"], quota: {events: 2}`,
+		"small": `allow: ["producer:orders"], quota: {bytes: 100B}`,
+		"free":  `allow: ["producer:orders"]`,
+	})
+	var ids []string
+	for i := range 1000 {
+		ids = append(ids, fmt.Sprint(i))
+	}
+	for name, rate := range map[string]string{"few": "2 events", "small": "100B"} {
+		s.call("POST", ordersPath, batch(ids...), batchType, as[name]).ok(nil)
+		for _, body := range []string{batch(name), "not even parsed"} {
+			p := s.call("POST", ordersPath, body, batchType, as[name]).problem(429, "quota-exceeded")
+			require.Equal(t, "token "+name+" is over its quota of "+rate+" per second on this node", p.Detail)
+			require.Equal(t, "no", p.Committed)
+			require.Greater(t, p.RetryAfter, 300)
+		}
+		var got struct{ Accepted int }
+		s.call("POST", ordersPath, batch(name), batchType, as["free"]).ok(&got)
+		require.Equal(t, 1, got.Accepted, "the refused event was not stored")
+	}
+}

@@ -1,0 +1,57 @@
+package config
+
+import (
+	"log/slog"
+
+	"penstock/node/access"
+	"penstock/node/access/oidc"
+)
+
+// Auth configures how clients authenticate (docs/access.md). Only Tokens can change without a restart.
+type Auth struct {
+	Tokens      string   `yaml:"tokens" reload:"true" sample:"# ${file:/etc/penstock/tokens.yaml}" doc:"the token file: roles of static tokens, OIDC users and client certificates"`
+	OpenMetrics bool     `yaml:"open_metrics" doc:"serve /metrics without authentication"`
+	Issuer      string   `yaml:"issuer" sample:"# https://id.example" doc:"accept OIDC tokens of this issuer"`
+	Audience    string   `yaml:"audience" sample:"# penstock" doc:"required in the aud claim of an OIDC token"`
+	IssuerCA    string   `yaml:"issuer_ca" sample:"# /etc/penstock/issuer-ca.pem" doc:"CA of the issuer's HTTPS certificate; default: the system's roots"`
+	Algorithms  []string `yaml:"algorithms" sample:"# RS256, ES256" doc:"accepted signature algorithms; these two are the default"`
+	NameClaim   string   `yaml:"name_claim" sample:"# email" doc:"names an OIDC user in the audit trail; default: sub"`
+}
+
+// Required reports whether clients must authenticate.
+func (a Auth) Required() bool { return access.Required(a.Tokens, a.Issuer) }
+
+// Access returns the configuration of the node's authorizer. log may be nil.
+func (c *Config) Access(getenv func(string) string, log *slog.Logger) access.Config {
+	a := c.Auth
+	return access.Config{
+		Tokens: a.Tokens, Getenv: getenv, NameClaim: a.NameClaim, Cluster: c.Cluster.Name,
+		OIDC:      oidc.Config{Issuer: a.Issuer, Audience: a.Audience, Algorithms: a.Algorithms, CAFile: a.IssuerCA, Logger: log},
+		Addresses: []string{c.Node.HTTP, c.HTTPAdvertise(), c.RaftAdvertise()},
+	}
+}
+
+func (k *checker) auth() {
+	a := k.Auth
+	if err := access.CheckSource(a.Tokens); err != nil { // the value is hidden because it may be a token
+		k.errs = append(k.errs, &Fault{Where: k.origins["auth.tokens"].where, Key: "auth.tokens", Value: "...", Allowed: err.Error()})
+	}
+	if a.OpenMetrics && !a.Required() {
+		k.bad("auth.open_metrics", "true", "means nothing without auth.tokens or auth.issuer, because everything is open")
+	}
+	if a.Issuer == "" {
+		if a.Audience+a.IssuerCA+a.NameClaim != "" || len(a.Algorithms) > 0 {
+			k.bad("auth.issuer", "", "must be set if audience, issuer_ca, algorithms or name_claim is set")
+		}
+		return
+	}
+	if err := oidc.CheckIssuer(a.Issuer); err != nil {
+		k.bad("auth.issuer", a.Issuer, err.Error())
+	}
+	if a.Audience == "" {
+		k.bad("auth.audience", "", "must be set with auth.issuer, so that tokens for other services are refused")
+	}
+	if err := oidc.CheckAlgorithms(a.Algorithms); err != nil {
+		k.bad("auth.algorithms", "", err.Error())
+	}
+}
