@@ -62,7 +62,8 @@ type LogKeeper struct {
 }
 
 const (
-	every = time.Second
+	every        = time.Second
+	releaseEvery = 50 * time.Millisecond
 	// worth: a pass begins when at most a quarter of what it frees must be carried; half when room is short.
 	worth, worthShort = 4, 2
 	// share is the part of what is accepted that may be carried, spare what may be in a second besides.
@@ -105,9 +106,14 @@ func (k *LogKeeper) Use(m *Metrics) { k.metrics = m }
 func (k *LogKeeper) Run(ctx context.Context) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
+	release := time.NewTicker(releaseEvery)
+	defer release.Stop()
 	for {
 		select {
 		case <-tick.C:
+		case <-release.C:
+			k.release(ctx)
+			continue
 		case <-ctx.Done():
 			return
 		}
@@ -119,6 +125,20 @@ func (k *LogKeeper) Run(ctx context.Context) {
 		} else {
 			k.failing = false
 		}
+	}
+}
+
+// release raises the horizon as soon as a segment's worth of log is neither needed nor kept. The state
+// machine does that itself, but only once a second, and a busy log fills many small segments in a second.
+func (k *LogKeeper) release(ctx context.Context) {
+	if !k.Cluster.IsLeader() {
+		return
+	}
+	floor := k.Machine.Floor() // first, so that Kept has seen every entry below it
+	free := min(floor, k.Machine.Kept())
+	// Every entry leaves the floor just above the horizon, this one included. That alone is no reason.
+	if k.span(k.Log.Stats(), k.Machine.Horizon()+1, free) >= k.SegmentBytes {
+		_, _ = k.propose(ctx, command.Yield{Index: free}) // on failure, the next second releases it
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -292,4 +293,47 @@ func TestKeptEventsYieldFirst(t *testing.T) {
 	require.NoError(t, k.Round(context.Background()))
 	require.Greater(t, b.Machine.Horizon(), applied/2, "a disk that is nearly full is short of room too")
 	require.LessOrEqual(t, b.Machine.Horizon(), b.Machine.Floor())
+}
+
+// The state machine moves the horizon once a second. A busy log can fill many small segments in that time.
+func TestAFreeSegmentIsReleasedWithinTheSecond(t *testing.T) {
+	for name, c := range map[string]struct {
+		keep                       time.Duration
+		segment                    int64
+		follows, pending, released bool
+	}{
+		"delivered":           {segment: 512 << 10, released: true},
+		"pending":             {segment: 512 << 10, pending: true},
+		"kept":                {segment: 512 << 10, keep: time.Hour},
+		"less than a segment": {segment: 2 << 20},
+		"on a follower":       {segment: 512 << 10, follows: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := testbed.New(t)
+				b.Put(channel("busy", max(c.keep, 1), 1))
+				e := b.Own(b.Emitter("busy", "out"), "n1")
+				var last uint64
+				for i := range 20 {
+					last = b.Send("busy", fmt.Sprint(i)).Index
+				}
+				b.Advance(time.Millisecond)
+				if !c.pending {
+					b.Report(e, command.Outcome{First: 1, Last: 20, Kind: delivery.Delivered})
+				}
+				k, cluster, _ := keeperOn(b)
+				k.SegmentBytes, cluster.follows = c.segment, c.follows
+				before, _ := b.Machine.Applied()
+				ctx, cancel := context.WithTimeout(t.Context(), every/2)
+				defer cancel()
+				k.Run(ctx)
+				require.Equal(t, c.released, b.Machine.Horizon() > last)
+				if c.released {
+					before++
+				}
+				after, _ := b.Machine.Applied()
+				require.Equal(t, before, after, "a release takes one entry, and nothing else is written")
+			})
+		})
+	}
 }
