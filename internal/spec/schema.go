@@ -1,13 +1,16 @@
 package spec
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
@@ -17,41 +20,54 @@ import (
 	"penstock/internal/cores"
 )
 
-// Bounds of a schema, which docs/limits.md lists.
+// Limits on a schema, checked when it is applied. docs/limits.md lists them. Do not lower them: every node
+// must still be able to compile the schemas of stored specs.
 const (
-	MaxSchemaBytes = 64 << 10
-	// maxSchemaDepth is how deep a schema may be nested.
-	maxSchemaDepth = 64
-	// maxSchemaVisits is how many subschemas may be looked at for one value: allOf and $ref multiply.
-	maxSchemaVisits = 10_000
-	// maxSchemaWork bounds the steps that the check of one event takes: a subschema looked at for a value, or what costs as much
-	// (schema_cost.go). What that takes, some seconds of one core at most, no deadline cuts short.
-	maxSchemaWork = 1_000_000
-	// maxExplainedWork is how many steps the check of an event may take that is told where it does not fit: the reasons of each branch and
-	// each value, of which a few are shown, take some 300 bytes of memory a step.
-	maxExplainedWork = 50_000
-	// maxShortWork is how many steps the check of an event may take on a place that others wait for: some 10 ms. A step costs as much as parsing
-	// bytesPerStep.
-	maxShortWork = 4_000
-	bytesPerStep = 512
-	// maxProblems and maxProblemBytes bound what is said of one event that does not satisfy its schema.
+	MaxSchemaBytes  = 64 << 10
+	maxSchemaDepth  = 64
+	maxSchemaVisits = 10_000 // subschemas that apply to one value; allOf and $ref multiply them
+	maxPattern      = 10_000 // instructions of one pattern; "x{1000}" has a thousand
+)
+
+// Limits on the check of one event.
+const (
+	maxSteps = 2_000_000
+	// The budgets of a check without a CPU slot, and in a normal one.
+	freeSteps  = 256
+	freeTime   = 200 * time.Microsecond
+	quickSteps = 10_000
+	quickTime  = 10 * time.Millisecond
+	// explainSteps limits the search for the location of a violation, which keeps every error in memory.
+	explainSteps = 100_000
+	// maxRecursion limits the library's call depth, because a stack overflow would end the process.
+	maxRecursion = 40_000
+	// maxProblems and maxProblemBytes limit the error message.
 	maxProblems     = 3
 	maxProblemBytes = 512
-	// maxDigits and maxExponent bound the numbers that are compared with a schema: beyond them exact arithmetic costs too much.
+	// maxDigits and maxExponent limit numbers, because the library compares them exactly.
 	maxDigits   = 1000
 	maxExponent = 1000
 )
 
-// Schema is a compiled JSON Schema. Any goroutine may use it.
+// ErrUnchecked means that the request ran out of time before a check finished. The value may be valid.
+var ErrUnchecked = errors.New("schema check did not finish")
+
+// Schema is a compiled JSON Schema. It is safe for concurrent use.
 type Schema struct {
-	compiled *jsonschema.Schema
-	verdict  *jsonschema.Schema              // fits what compiled does not fit
-	compared map[*jsonschema.Schema]compared // those that have an enum or a const
-	work     int                             // maxSchemaWork
+	doc  any
+	idle chan *validator // copies that no check is using; more are compiled on demand
 }
 
-// CompileSchema compiles a JSON Schema: draft 2020-12 unless $schema names another one. It refuses what leads out of the
-// document, and what costs too much; the error says all that is wrong.
+// validator is one compiled copy of a schema, for one check at a time.
+type validator struct {
+	meter
+	schema  *jsonschema.Schema
+	negated *jsonschema.Schema // {"not": schema}; inside "not", the library keeps no error details
+	chain   int                // the longest chain of subschemas that apply to one value
+}
+
+// CompileSchema compiles a JSON Schema, as draft 2020-12 unless $schema names another draft. It rejects
+// external references and schemas that exceed the limits in docs/limits.md.
 func CompileSchema(raw RawJSON) (*Schema, error) {
 	if len(raw) > MaxSchemaBytes {
 		return nil, fmt.Errorf("%d bytes, more than %d", len(raw), MaxSchemaBytes)
@@ -63,115 +79,142 @@ func CompileSchema(raw RawJSON) (*Schema, error) {
 	if d := depthOf(doc); d > maxSchemaDepth {
 		return nil, fmt.Errorf("nested %d levels deep, more than %d", d, maxSchemaDepth)
 	}
+	v, err := newValidator(doc)
+	if err != nil {
+		return nil, err
+	}
+	s := &Schema{doc: doc, idle: make(chan *validator, 2*runtime.GOMAXPROCS(0))}
+	s.idle <- v
+	return s, nil
+}
+
+// The compiler knows the schema and its negation by these URLs.
+const (
+	schemaName  = "urn:penstock:schema"
+	negatedName = "urn:penstock:negated"
+)
+
+func newValidator(doc any) (*validator, error) {
+	v := &validator{}
 	c := jsonschema.NewCompiler()
 	c.DefaultDraft(jsonschema.Draft2020)
 	c.UseLoader(noLoader{})
-	c.UseRegexpEngine(compilePattern)
-	if err := c.AddResource(schemaName, doc); err != nil {
+	c.UseRegexpEngine(v.compilePattern)
+	var err error
+	if v.schema, err = compile(c, schemaName, doc); err != nil {
 		return nil, err
 	}
-	s, err := c.Compile(schemaName)
-	if err != nil {
-		return nil, compileError(err)
-	}
-	all := visits{counts: map[*jsonschema.Schema]int{}}
-	n, err := all.most(s)
-	if err != nil {
+	if v.negated, err = compile(c, negatedName, map[string]any{"not": map[string]any{"$ref": schemaName}}); err != nil {
 		return nil, err
 	}
-	if err := all.settled(s, doc); err != nil {
-		return nil, err
-	}
-	if n > maxSchemaVisits {
-		return nil, fmt.Errorf("allOf, anyOf, oneOf, not, if and $ref lead to more than %d subschemas for one value", maxSchemaVisits)
-	}
-	verdict, err := compileVerdict(c)
+	all, err := boundedSubschemas(v.schema, doc)
 	if err != nil {
 		return nil, err
 	}
-	out := &Schema{s, verdict, map[*jsonschema.Schema]compared{}, maxSchemaWork}
-	for one := range all.counts {
-		if c, ok := comparedOf(one); ok {
-			out.compared[one] = c
-		}
+	for s, r := range all {
+		v.attach(s)
+		v.chain = max(v.chain, r.chain)
 	}
-	return out, nil
+	return v, nil
 }
 
-// schemaName and verdictName are what the schema, and its opposite, are called while they are compiled.
-const (
-	schemaName  = "urn:penstock:schema"
-	verdictName = "urn:penstock:verdict"
-)
-
-// compileVerdict gives the opposite of the schema that c has compiled. Inside of not the validator keeps no reasons.
-func compileVerdict(c *jsonschema.Compiler) (*jsonschema.Schema, error) {
-	if err := c.AddResource(verdictName, map[string]any{"not": map[string]any{"$ref": schemaName}}); err != nil {
+func compile(c *jsonschema.Compiler, name string, doc any) (*jsonschema.Schema, error) {
+	if err := c.AddResource(name, doc); err != nil {
 		return nil, err
 	}
-	return c.Compile(verdictName)
-}
-
-// noLoader refuses every document that is not built in: a spec means the same on every node, whatever the network says.
-type noLoader struct{}
-
-func (noLoader) Load(url string) (any, error) {
-	return nil, fmt.Errorf("%.128q leads out of the schema; put it under $defs", url)
-}
-
-func compileError(err error) error {
+	s, err := c.Compile(name)
+	if err == nil {
+		return s, nil
+	}
 	var invalid *jsonschema.SchemaValidationError
 	var all *jsonschema.ValidationError
 	if errors.As(err, &invalid) && errors.As(invalid.Err, &all) {
-		return errors.New(problemsOf(all))
+		return nil, errors.New(problemsOf(all))
 	}
-	return errors.New(cut(strings.Join(strings.Fields(err.Error()), " "), maxProblemBytes))
+	return nil, errors.New(cut(strings.Join(strings.Fields(err.Error()), " "), maxProblemBytes))
 }
 
-// Check says what is wrong with a value that DecodeJSON gave, nil when nothing is. It waits for a place on a core for all but small checks; an error
-// that is cores.ErrNoPlace says nothing of the value.
+// noLoader rejects every document that is not built in, so that a spec means the same on every node.
+type noLoader struct{}
+
+func (noLoader) Load(url string) (any, error) {
+	return nil, fmt.Errorf("%.128q is outside the schema; put it under $defs", url)
+}
+
+// Check validates a value from DecodeJSON. The check, and any wait for a CPU slot (package cores), ends with
+// ctx. The error then wraps ErrUnchecked. Any other error means that the value is invalid.
+//
+// The cost of a check is not known in advance. So Check tries it without a slot, then in a normal slot, then
+// in a slot for long work, each time with a larger budget.
 func (s *Schema) Check(ctx context.Context, doc any) error {
-	steps, err := s.affords(doc)
-	if err != nil {
-		return err
+	began, result := time.Now(), errSlow
+	if len(s.idle) > 0 { // compiling another copy needs a slot
+		result = s.check(ctx, doc, freeSteps, began.Add(freeTime))
 	}
-	if steps <= maxShortWork {
-		if err := cores.Spend(ctx, steps*bytesPerStep); err != nil {
-			return err
+	err := cores.Spend(ctx, int(cores.Free*time.Since(began)/freeTime)) // many small checks add up
+	if err == nil && overBudget(result) {
+		if err = cores.Step(ctx); err == nil {
+			result = s.check(ctx, doc, quickSteps, time.Now().Add(quickTime))
 		}
-		return s.hold(doc, steps)
 	}
-	var wrong error
-	if err := cores.Long(ctx, func() { wrong = s.hold(doc, steps) }); err != nil {
-		return err
+	if err == nil && overBudget(result) {
+		err = cores.Long(ctx, func() { result = s.check(ctx, doc, maxSteps, time.Time{}) })
 	}
-	return wrong
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w: %w", ErrUnchecked, err)
+	case overBudget(result):
+		return fmt.Errorf("too many values: checking them takes more than %d steps", maxSteps)
+	}
+	return result
 }
 
-// hold holds a value against the schema.
-func (s *Schema) hold(doc any, steps int) error {
-	if steps > maxExplainedWork {
-		return s.judge(doc, steps)
+func overBudget(err error) bool { return errors.Is(err, errSteps) || errors.Is(err, errSlow) }
+
+// check borrows a validator for one run.
+func (s *Schema) check(ctx context.Context, doc any, steps int, until time.Time) (err error) {
+	var v *validator
+	select {
+	case v = <-s.idle:
+	default:
+		if v, err = newValidator(s.doc); err != nil {
+			return fmt.Errorf("%w: %w", ErrUnchecked, err)
+		}
 	}
-	err := s.compiled.Validate(doc)
-	var all *jsonschema.ValidationError
-	if errors.As(err, &all) {
-		return errors.New(problemsOf(all))
+	v.meter = meter{ctx: ctx, until: until}
+	err = v.validate(doc, steps)
+	v.meter = meter{}
+	select {
+	case s.idle <- v:
+	default:
 	}
 	return err
 }
 
-// judge is hold without the reasons.
-func (s *Schema) judge(doc any, steps int) error {
-	if s.verdict.Validate(doc) != nil {
-		return nil
+// validate first decides whether doc is valid, and only then looks for the location of a violation.
+func (v *validator) validate(doc any, steps int) error {
+	depth := depthOf(doc)
+	if depth*v.chain > maxRecursion {
+		return fmt.Errorf("nested too deep: this schema allows at most %d levels", maxRecursion/v.chain)
 	}
-	return fmt.Errorf("a check of %d steps; beyond %d it is not said where", steps, maxExplainedWork)
+	if mismatch, stopped := v.run(v.negated, doc, steps); stopped != nil || mismatch != nil {
+		return stopped
+	}
+	// Every error holds the path to its value, so errors in deep values need more memory.
+	result, stopped := v.run(v.schema, doc, min(steps, explainSteps/(1+depth/16)))
+	var all *jsonschema.ValidationError
+	switch {
+	case errors.As(result, &all):
+		return errors.New(problemsOf(all))
+	case errors.Is(stopped, errSteps) && steps == maxSteps:
+		return errors.New("the event is too complex to locate the violation")
+	}
+	return cmp.Or(stopped, result)
 }
 
 var english = message.NewPrinter(language.English)
 
-// problemsOf are the first problems at the bottom of the tree, on one line.
+// problemsOf formats the first few leaves of the error tree on one line.
 func problemsOf(e *jsonschema.ValidationError) string {
 	var all []string
 	more := 0
@@ -198,7 +241,7 @@ func problemsOf(e *jsonschema.ValidationError) string {
 	return text
 }
 
-// cut shortens to n bytes without cutting a rune in two.
+// cut shortens s to n bytes without splitting a rune.
 func cut(s string, n int) string {
 	if len(s) <= n {
 		return s
@@ -210,17 +253,17 @@ func cut(s string, n int) string {
 	return s[:n] + "..."
 }
 
-// DecodeJSON reads one JSON text for a schema and for DeriveID: numbers as they are written, and none that would cost too much to
-// compare.
+// DecodeJSON decodes one JSON value for Schema.Check and DeriveID. Numbers keep their original text. It
+// rejects numbers with more than 1000 digits or an exponent beyond ±1000.
 func DecodeJSON(b []byte) (any, error) {
 	d := json.NewDecoder(strings.NewReader(string(b)))
 	d.UseNumber()
 	var doc any
 	if err := d.Decode(&doc); err != nil {
-		return nil, errors.New("is no JSON")
+		return nil, errors.New("is not JSON")
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("is more than one JSON text")
+		return nil, errors.New("contains more than one JSON value")
 	}
 	return doc, checkNumbers(doc)
 }
@@ -264,94 +307,4 @@ func depthOf(doc any) int {
 		return 0
 	}
 	return deepest + 1
-}
-
-// visits counts the subschemas that are looked at for one value, following what applies to the same value.
-type visits struct {
-	counts map[*jsonschema.Schema]int // -1 while it is being counted
-}
-
-// most counts for every subschema that root leads to, and gives the highest count.
-func (v *visits) most(root *jsonschema.Schema) (int, error) {
-	highest := 0
-	met := map[*jsonschema.Schema]bool{nil: true, root: true}
-	for next := []*jsonschema.Schema{root}; len(next) > 0; {
-		s := next[len(next)-1]
-		next = next[:len(next)-1]
-		n, err := v.of(s)
-		if err != nil {
-			return 0, err
-		}
-		highest = max(highest, n)
-		for _, one := range append(inPlace(s), below(s)...) {
-			if !met[one] {
-				met[one] = true
-				next = append(next, one)
-			}
-		}
-	}
-	return highest, nil
-}
-
-func (v *visits) of(s *jsonschema.Schema) (int, error) {
-	if s == nil {
-		return 0, nil
-	}
-	switch n, seen := v.counts[s]; {
-	case seen && n < 0:
-		return 0, errors.New("$ref leads in a circle without a step into the data")
-	case seen:
-		return n, nil
-	}
-	v.counts[s] = -1
-	sum := 1
-	for _, next := range inPlace(s) {
-		n, err := v.of(next)
-		if err != nil {
-			return 0, err
-		}
-		sum = min(sum+n, maxSchemaVisits+1)
-	}
-	v.counts[s] = sum
-	return sum, nil
-}
-
-// inPlace are the subschemas that apply to the same value.
-func inPlace(s *jsonschema.Schema) []*jsonschema.Schema {
-	all := []*jsonschema.Schema{s.Ref, s.RecursiveRef, s.Not, s.If, s.Then, s.Else}
-	if s.DynamicRef != nil {
-		all = append(all, s.DynamicRef.Ref)
-	}
-	all = append(append(append(all, s.AllOf...), s.AnyOf...), s.OneOf...)
-	for _, d := range s.DependentSchemas {
-		all = append(all, d)
-	}
-	for _, d := range s.Dependencies {
-		if d, ok := d.(*jsonschema.Schema); ok {
-			all = append(all, d)
-		}
-	}
-	return all
-}
-
-// below are those that apply to what the value holds.
-func below(s *jsonschema.Schema) []*jsonschema.Schema {
-	all := append([]*jsonschema.Schema{
-		s.PropertyNames, s.UnevaluatedProperties, s.Contains, s.Items2020, s.UnevaluatedItems, s.ContentSchema,
-	}, s.PrefixItems...)
-	for _, p := range s.Properties {
-		all = append(all, p)
-	}
-	for _, p := range s.PatternProperties {
-		all = append(all, p)
-	}
-	for _, x := range []any{s.AdditionalProperties, s.Items, s.AdditionalItems} {
-		switch x := x.(type) {
-		case *jsonschema.Schema:
-			all = append(all, x)
-		case []*jsonschema.Schema:
-			all = append(all, x...)
-		}
-	}
-	return all
 }

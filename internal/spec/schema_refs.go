@@ -2,28 +2,119 @@ package spec
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/santhosh-tekuri/jsonschema/v6"
 )
 
-// settled refuses references that lead to another place depending on what led to them: what they cost cannot be told from the schema. One whose
-// anchor stands in the schema once leads there always.
-func (v *visits) settled(root *jsonschema.Schema, doc any) error {
+// reach describes the subschemas that apply to one value, starting from one subschema.
+type reach struct {
+	visits int // their number; 0 while they are being counted
+	chain  int // the length of the longest path through them
+}
+
+// subschemas holds every subschema that the library can reach from the root.
+type subschemas map[*jsonschema.Schema]reach
+
+// boundedSubschemas finds the subschemas of root, which was compiled from doc, and checks their limits.
+func boundedSubschemas(root *jsonschema.Schema, doc any) (subschemas, error) {
+	all := subschemas{}
+	seen := map[*jsonschema.Schema]bool{nil: true, root: true}
+	for next := []*jsonschema.Schema{root}; len(next) > 0; next = next[1:] {
+		if _, err := all.count(next[0]); err != nil {
+			return nil, err
+		}
+		for _, s := range append(inPlace(next[0]), below(next[0])...) {
+			if !seen[s] {
+				seen[s] = true
+				next = append(next, s)
+			}
+		}
+	}
+	return all, all.checkDynamicRefs(root, doc)
+}
+
+func (all subschemas) count(s *jsonschema.Schema) (reach, error) {
+	switch r, seen := all[s]; {
+	case seen && r.visits == 0:
+		return r, errors.New("$ref forms a cycle that never descends into the data")
+	case seen || s == nil:
+		return r, nil
+	}
+	all[s] = reach{}
+	sum := reach{visits: 1, chain: 1}
+	for _, next := range inPlace(s) {
+		r, err := all.count(next)
+		if err != nil {
+			return r, err
+		}
+		sum = reach{sum.visits + r.visits, max(sum.chain, r.chain+1)}
+	}
+	if sum.visits > maxSchemaVisits {
+		return sum, fmt.Errorf("allOf, anyOf, oneOf, not, if and $ref lead to more than %d subschemas for one value", maxSchemaVisits)
+	}
+	all[s] = sum
+	return sum, nil
+}
+
+// inPlace returns the subschemas of s that apply to the same value as s. Some may be nil.
+func inPlace(s *jsonschema.Schema) []*jsonschema.Schema {
+	all := []*jsonschema.Schema{s.Ref, s.RecursiveRef, s.Not, s.If, s.Then, s.Else}
+	if s.DynamicRef != nil {
+		all = append(all, s.DynamicRef.Ref)
+	}
+	all = append(append(append(all, s.AllOf...), s.AnyOf...), s.OneOf...)
+	for _, d := range s.DependentSchemas {
+		all = append(all, d)
+	}
+	for _, d := range s.Dependencies {
+		if d, ok := d.(*jsonschema.Schema); ok {
+			all = append(all, d)
+		}
+	}
+	return all
+}
+
+// below returns the subschemas of s that apply to the value's members or items. Some may be nil.
+func below(s *jsonschema.Schema) []*jsonschema.Schema {
+	all := append([]*jsonschema.Schema{
+		s.PropertyNames, s.UnevaluatedProperties, s.Contains, s.Items2020, s.UnevaluatedItems, s.ContentSchema,
+	}, s.PrefixItems...)
+	for _, p := range s.Properties {
+		all = append(all, p)
+	}
+	for _, p := range s.PatternProperties {
+		all = append(all, p)
+	}
+	for _, x := range []any{s.AdditionalProperties, s.Items, s.AdditionalItems} {
+		switch x := x.(type) {
+		case *jsonschema.Schema:
+			all = append(all, x)
+		case []*jsonschema.Schema:
+			all = append(all, x...)
+		}
+	}
+	return all
+}
+
+// checkDynamicRefs rejects references whose target depends on the path that led to them, because their cost
+// cannot be derived from the schema. A reference whose anchor occurs once has only one target.
+func (all subschemas) checkDynamicRefs(root *jsonschema.Schema, doc any) error {
 	anchors := map[string]int{}
 	countAnchors(doc, anchors)
-	for s := range v.counts {
+	for s := range all {
 		if d := s.DynamicRef; d != nil && d.Anchor != "" && d.Ref.DynamicAnchor == d.Anchor && (anchors[d.Anchor] > 1 || foreign(d.Ref)) {
-			return errors.New("$dynamicRef may lead to more than one place; use $ref")
+			return errors.New("$dynamicRef has more than one possible target; use $ref")
 		}
 		if r := s.RecursiveRef; r != nil && r.RecursiveAnchor && (anchors[recursiveAnchor] > 1 || r != root) {
-			return errors.New("$recursiveRef may lead to more than one place; use $ref")
+			return errors.New("$recursiveRef has more than one possible target; use $ref")
 		}
 	}
 	return nil
 }
 
-// foreign tells whether a subschema stands in one of the documents that are built in, where several have the same anchor.
+// foreign reports whether s belongs to a built-in metaschema. Several of those share an anchor.
 func foreign(s *jsonschema.Schema) bool { return !strings.HasPrefix(s.Location, schemaName+"#") }
 
 const recursiveAnchor = "$recursiveAnchor"

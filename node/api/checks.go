@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -82,14 +83,17 @@ func (a ingestAPI) validate(ctx context.Context, ch fsm.ChannelInfo, events []ev
 			late = cores.GiveWay(ctx)
 		}
 		if late != nil {
-			return nil, newProblem(http.StatusServiceUnavailable, kindNotCommitted, "out of time", "the deadline passed while the events were checked").notCommitted()
+			return nil, checkTimedOut()
 		}
 		e := &events[i]
 		_, without := slices.BinarySearch(made, i)
 		e.ServerID = e.ServerID || without
 		field, reason, err := invalid(ctx, ch, schema, e)
-		if err != nil {
+		if isBusy(err) {
 			return nil, busy(err)
+		}
+		if err != nil {
+			return nil, checkTimedOut()
 		}
 		if ch.Spec.Semantics == spec.ExactlyOnce && e.ServerID {
 			if field != "id" {
@@ -111,8 +115,12 @@ func (a ingestAPI) validate(ctx context.Context, ch fsm.ChannelInfo, events []ev
 	return poison, nil
 }
 
-// invalid says in which field an event does not meet the spec, and why; "" when it does. It derives the event's id. After an error, which is
-// cores.ErrNoPlace, nobody knows.
+func checkTimedOut() *problem {
+	return newProblem(http.StatusServiceUnavailable, kindNotCommitted, "out of time", "the deadline passed while the events were checked").notCommitted()
+}
+
+// invalid returns the field in which an event violates the spec, and the reason. Both are empty for a valid
+// event. It also derives the event's id. An error means that the request ran out of time first.
 func invalid(ctx context.Context, ch fsm.ChannelInfo, schema *spec.Schema, e *event.Event) (field, reason string, err error) {
 	derive := len(ch.Spec.IDFrom) > 0 && e.ServerID
 	var doc any
@@ -140,7 +148,7 @@ func invalid(ctx context.Context, ch fsm.ChannelInfo, schema *spec.Schema, e *ev
 		return "type", fmt.Sprintf("type %.128q is not among the channel's types", e.Type), nil
 	case schema != nil:
 		err := schema.Check(ctx, doc)
-		if isBusy(err) {
+		if errors.Is(err, spec.ErrUnchecked) {
 			return "", "", err
 		}
 		if err != nil {

@@ -2,15 +2,21 @@ package spec
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
+	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/cores"
 )
 
 func compiled(t *testing.T, raw string) *Schema {
@@ -63,7 +69,7 @@ func expression(depth int) string {
 
 // Each level of the data multiplies the visits of the level above: the visits for one value times the values are no bound.
 func TestVisitsThatMultiplyByLevelAreBounded(t *testing.T) {
-	for name, c := range map[string]struct{ schema, fine, dear string }{
+	for name, c := range map[string]struct{ schema, fine, costly string }{
 		"two references": {`{"items":{"allOf":[{"$ref":"#"},{"$ref":"#"}]}}`, nestedLists(10), nestedLists(40)},
 		"a syntax tree":  {tree, expression(8), expression(40)},
 		"not and if":     {`{"items":{"not":{"$ref":"#"},"if":{"$ref":"#"}}}`, "[]", nestedLists(40)},
@@ -74,18 +80,18 @@ func TestVisitsThatMultiplyByLevelAreBounded(t *testing.T) {
 			strings.Repeat(`{"a":`, 40) + "1" + strings.Repeat("}", 40)},
 		"dependent": {`{"dependentSchemas":{"a":{"$ref":"#/$defs/x"},"b":{"$ref":"#/$defs/x"}},"$defs":{"x":{"additionalProperties":{"$ref":"#"}}}}`,
 			strings.Repeat(`{"a":1,"b":`, 8) + "1" + strings.Repeat("}", 8), strings.Repeat(`{"a":1,"b":`, 40) + "1" + strings.Repeat("}", 40)},
-		"unevaluated": {`{"unevaluatedItems":{"$ref":"#"},"contains":{"items":{"$ref":"#"}}}`, nestedLists(8), nestedLists(200)},
+		"unevaluated": {`{"unevaluatedItems":{"$ref":"#"},"if":{"not":{"items":{"$ref":"#"}}}}`, nestedLists(8), nestedLists(200)},
 	} {
 		s := compiled(t, c.schema)
 		require.NoError(t, s.Check(context.Background(), decoded(t, c.fine)), name)
-		began := time.Now()
-		require.ErrorContains(t, s.Check(context.Background(), decoded(t, c.dear)), "more than 1000000 steps", name)
-		require.Less(t, time.Since(began), time.Minute, name)
+		require.ErrorIs(t, s.check(t.Context(), decoded(t, c.costly), maxSteps/20, time.Time{}), errSteps, name)
 	}
+	err := compiled(t, `{"items":{"allOf":[{"$ref":"#"},{"$ref":"#"}]}}`).Check(t.Context(), decoded(t, nestedLists(40)))
+	require.ErrorContains(t, err, "more than 2000000 steps")
 }
 
-// What a subschema compares, lists or matches is charged by its size.
-func TestKeywordsCostWhatTheyCompare(t *testing.T) {
+// An expensive keyword either reaches the step limit or stops at the deadline.
+func TestExpensiveKeywordsAreStopped(t *testing.T) {
 	numbers := listOf(12_000, func(i int) string { return fmt.Sprint(i) })
 	names := listOf(7000, func(i int) string { return fmt.Sprintf(`"n%d"`, i) })
 	patterns := listOf(2000, func(i int) string { return fmt.Sprintf(`"^x%d[a-z]*$":true`, i) })
@@ -94,29 +100,24 @@ func TestKeywordsCostWhatTheyCompare(t *testing.T) {
 	members := func(n int) string {
 		return "{" + listOf(n, func(i int) string { return fmt.Sprintf(`"member%d":1`, i) }) + "}"
 	}
-	lists := func(n int) string { // that hash alike and are not equal
-		return "[" + listOf(n, func(i int) string { return fmt.Sprintf(`[%d,"a"]`, i) }) + "]"
-	}
-	for name, c := range map[string]struct{ schema, fine, dear string }{
-		"enum":           {`{"items":{"enum":[` + numbers + `]}}`, `[1,2,3]`, "[" + listOf(500_000, always("1")) + "]"},
-		"long numbers":   {`{"items":{"enum":[` + listOf(60, always(digits)) + `]}}`, `[` + digits + `]`, "[" + listOf(1000, always(digits)) + "]"},
-		"const":          {`{"items":{"not":{"const":[` + numbers + `]}}}`, `[1]`, "[" + listOf(2000, always("[1]")) + "]"},
-		"multipleOf":     {`{"items":{"multipleOf":1e-900}}`, `[1]`, "[" + listOf(200_000, always("1e99")) + "]"},
-		"required":       {`{"items":{"not":{"required":[` + names + `]}}}`, `[{}]`, "[" + listOf(300_000, always("{}")) + "]"},
-		"patterns":       {`{"patternProperties":{` + patterns + `}}`, `{"x1a":1}`, members(50_000)},
-		"text":           {`{"items":{"pattern":"^(a?){200}b"}}`, `["b"]`, `["` + strings.Repeat("a", 900_000) + `"]`},
-		"names":          {`{"propertyNames":{"pattern":"^(a?){1000}m"}}`, `{"m":1}`, members(50_000)},
-		"unique":         {`{"uniqueItems":true}`, lists(500), lists(60_000)},
-		"unevaluated":    {`{"allOf":[` + references + `],"unevaluatedProperties":true,"$defs":{"a":{"minProperties":1}}}`, members(10), members(50_000)},
-		"regex":          {`{"$schema":"http://json-schema.org/draft-07/schema#","format":"regex"}`, `"x{1000}"`, `"` + strings.Repeat("x{1000}", 100_000) + `"`},
-		"deep in errors": {`{"items":{"$ref":"#"},"type":["array","number"]}`, nestedLists(500), "[" + listOf(500, always(nestedLists(900))) + "]"},
+	for name, c := range map[string]struct{ schema, fine, costly string }{
+		"enum":         {`{"items":{"enum":[` + numbers + `]}}`, `[1,2,3]`, "[" + listOf(500_000, always("1")) + "]"},
+		"long numbers": {`{"items":{"enum":[` + listOf(60, always(digits)) + `]}}`, `[` + digits + `]`, "[" + listOf(1000, always(digits)) + "]"},
+		"multipleOf":   {`{"items":{"multipleOf":1e-900}}`, `[1]`, "[" + listOf(200_000, always("1e99")) + "]"},
+		"required":     {`{"items":{"not":{"required":[` + names + `]}}}`, `[{}]`, "[" + listOf(300_000, always("{}")) + "]"},
+		"patterns":     {`{"patternProperties":{` + patterns + `}}`, `{"x1a":1}`, members(50_000)},
+		"text":         {`{"items":{"pattern":"^(a?){200}b"}}`, `["b"]`, `["` + strings.Repeat("a", 900_000) + `"]`},
+		"names":        {`{"propertyNames":{"pattern":"^(a?){1000}m"}}`, `{"m":1}`, members(50_000)},
+		"unevaluated":  {`{"allOf":[` + references + `],"unevaluatedProperties":true,"$defs":{"a":{"minProperties":1}}}`, members(10), members(50_000)},
+		"regex":        {`{"$schema":"http://json-schema.org/draft-07/schema#","format":"regex"}`, `"x{1000}"`, `"` + strings.Repeat("x{1000}", 100_000) + `"`},
 	} {
 		s := compiled(t, c.schema)
 		require.NoError(t, s.Check(context.Background(), decoded(t, c.fine)), name)
-		dear := decoded(t, c.dear)
-		began := time.Now()
-		require.ErrorContains(t, s.Check(context.Background(), dear), "more than 1000000 steps", name)
-		require.Less(t, time.Since(began), time.Minute, name)
+		costly := decoded(t, c.costly)
+		err := s.Check(expiresAfter(t, 50), costly)
+		if !errors.Is(err, ErrUnchecked) {
+			require.ErrorContains(t, err, "more than 2000000 steps", name)
+		}
 	}
 }
 
@@ -125,64 +126,94 @@ func TestADeepEventAgainstALongChainOfReferencesIsRefused(t *testing.T) {
 	chain := listOf(1500, func(i int) string { return fmt.Sprintf(`"d%d":{"$ref":"#/$defs/d%d"}`, i, i+1) })
 	s := compiled(t, `{"$ref":"#/$defs/d0","$defs":{`+chain+`,"d1500":{"items":{"$ref":"#/$defs/d0"}}}}`)
 	require.NoError(t, s.Check(context.Background(), decoded(t, nestedLists(20))))
-	require.ErrorContains(t, s.Check(context.Background(), decoded(t, nestedLists(60))), "more than 40000 levels down")
+	require.ErrorContains(t, s.Check(context.Background(), decoded(t, nestedLists(60))), "at most 26 levels")
 	list := compiled(t, `{"properties":{"next":{"$ref":"#"}},"additionalProperties":{"type":"number"}}`)
 	require.NoError(t, list.Check(context.Background(), decoded(t, strings.Repeat(`{"next":`, 1000)+"{}"+strings.Repeat("}", 1000))))
 }
 
-// The dearest that is let through, by kind of cost, holds a core for seconds: that is all that a request may cost beyond its deadline. Half more is
-// refused. This spends a tenth of the steps; what all of them took on two busy cores stands in docs/limits.md.
-func TestWhatIsLetThroughCostsABoundedTime(t *testing.T) {
-	array := func(item string) func(int) string {
-		return func(n int) string { return "[" + listOf(n, always(item)) + "]" }
+// expiring is a context that expires after a number of calls to Err, however fast the machine is.
+type expiring struct {
+	context.Context
+	calls int
+}
+
+func expiresAfter(t *testing.T, calls int) *expiring { return &expiring{t.Context(), calls} }
+
+func (c *expiring) Err() error {
+	if c.calls--; c.calls < 0 {
+		return context.DeadlineExceeded
 	}
-	object := func(n int) string {
-		return "{" + listOf(n, func(i int) string { return fmt.Sprintf(`"member%d":1`, i) }) + "}"
-	}
-	references := listOf(95, always(`{"$ref":"#/$defs/a"}`))
-	wide := func(each string) string {
-		return `{"items":{"allOf":[` + references + `]},"$defs":{"a":{"allOf":[` + listOf(100, always(each)) + `]}}}`
-	}
-	digits := strings.Repeat("7", 900)
-	numbers := listOf(12_000, func(i int) string { return fmt.Sprint(i) })
-	names := listOf(7000, func(i int) string { return fmt.Sprintf(`"n%d"`, i) })
-	patterns := listOf(2000, func(i int) string { return fmt.Sprintf(`"x%d[a-z]*$":true`, i) })
-	notes := `{"allOf":[` + listOf(500, always(`{"$ref":"#/$defs/a"}`)) + `],"unevaluatedProperties":true,"$defs":{"a":{"minProperties":1}}}`
-	for name, c := range map[string]struct {
-		schema string
-		event  func(n int) string
-		n      int
-	}{
-		"visits":      {wide(`{"type":"number"}`), array("1"), 10},
-		"misfits":     {wide(`{"type":"string"}`), array("1"), 5},
-		"enum":        {`{"items":{"enum":[` + numbers + `]}}`, array("-1"), 16},
-		"digits":      {`{"items":{"enum":[` + listOf(60, always(digits)) + `]}}`, array("-" + digits), 28},
-		"multipleOf":  {`{"items":{"multipleOf":1.1e-900}}`, array("1.3e-99"), 2800},
-		"required":    {`{"items":{"required":[` + names + `]}}`, array("{}"), 54},
-		"patterns":    {`{"patternProperties":{` + patterns + `}}`, object, 115},
-		"text":        {`{"pattern":"(a|b|ab|ba){200}c"}`, func(n int) string { return `"` + strings.Repeat("ab", n) + `"` }, 6900},
-		"uniqueItems": {`{"uniqueItems":true}`, func(n int) string { return "[" + listOf(n, alike) + "]" }, 3300},
-		"unevaluated": {notes, object, 490},
-		"nested":      {`{"items":{"allOf":[{"$ref":"#"},{"$ref":"#"}]}}`, nestedLists, 13},
+	return nil
+}
+
+func TestHole9ARunningCheckEndsWithItsRequest(t *testing.T) {
+	numbers := listOf(1000, strconv.Itoa)
+	for name, c := range map[string]struct{ schema, slow, valid string }{
+		"one match":       {`{"pattern":"([a-z0-9.-]{1,200}\\.){1,5}[a-z]{2,63}@"}`, `"` + strings.Repeat("ab.", 33_000) + `"`, `"a.bc@"`},
+		"recursion":       {tree, expression(40), "1"},
+		"outside an enum": {`{"items":{"enum":[` + numbers + `]}}`, "[" + listOf(1000, always("-1")) + "]", "[1]"},
+		"inside not":      {`{"not":{"items":{"minimum":0}}}`, "[" + numbers + "]", "[-1]"},
+		"uniqueItems":     {`{"uniqueItems":true}`, "[" + listOf(1000, alike) + "]", "[]"},
 	} {
-		s := compiled(t, c.schema)
-		s.work = maxSchemaWork / 10
-		doc := decoded(t, c.event(c.n))
-		_, err := s.affords(doc)
-		require.NoError(t, err, name)
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		began := time.Now()
-		_ = s.Check(context.Background(), doc)
-		took := time.Since(began)
-		runtime.ReadMemStats(&after)
-		t.Logf("%-11s %8s, %d MB made", name, took.Round(time.Millisecond), (after.TotalAlloc-before.TotalAlloc)>>20)
-		require.Less(t, took, time.Minute, name)
-		require.ErrorContains(t, s.Check(context.Background(), decoded(t, c.event(c.n*3/2+1))), "more than 100000 steps", name)
+		s, ctx := compiled(t, c.schema), expiresAfter(t, 100)
+		require.ErrorIs(t, s.Check(ctx, decoded(t, c.slow)), ErrUnchecked, name)
+		require.Greater(t, ctx.calls, -5, "%s: the check went on after the deadline", name)
+		require.NoError(t, s.Check(t.Context(), decoded(t, c.valid)), "%s: the next check is not affected", name)
 	}
 }
 
-// alike is a list that hashes like all others: one text, cut in another place.
+func TestHole9TheWaitForASlotEndsWithTheRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, slots := compiled(t, `{"items":{"type":"number"}}`), cores.New(1)
+		check := func(doc string) error {
+			ctx, cancel := context.WithTimeout(cores.Begin(t.Context(), slots, "producer"), 2*time.Second)
+			defer cancel()
+			defer cores.Leave(ctx)
+			return s.Check(ctx, decoded(t, doc))
+		}
+		go cores.Long(cores.Begin(t.Context(), slots, "attacker"), func() { <-t.Context().Done() })
+		synctest.Wait()
+		began := time.Now()
+		medium := "[" + listOf(freeSteps, always("1")) + "]"
+		require.NoError(t, check(medium), "a quick check does not wait for long ones")
+		require.ErrorIs(t, check("["+listOf(quickSteps, always("1"))+"]"), ErrUnchecked)
+		require.NoError(t, cores.Step(cores.Begin(t.Context(), slots, "attacker")))
+		require.ErrorIs(t, check(medium), ErrUnchecked)
+		require.Equal(t, 4*time.Second, time.Since(began))
+	})
+}
+
+// The checks run concurrently, so that the race detector sees any state that the copies share.
+func TestTheMeterDoesNotChangeTheLibrarysDecision(t *testing.T) {
+	const draft7 = `"$schema":"http://json-schema.org/draft-07/schema#",`
+	docs := strings.Fields(`1 1.0 2 "a" "(" "2026-01-02" null {} {"a":1} {"a":2} {"b":1} {"type":"x"} {"required":["a","a"]} []
+		[1,1.0] [1,"1"] [1,"1/1"] [0,-0] [10,1e1] [null,null] [null,"<nil>"] [true,"true"] [[],{}] [[[],1],[[1]]]
+		[{"a":1,"b":2},{"b":2.0,"a":1}] [{"a":1},{"b":1}]`)
+	for _, raw := range []string{
+		`true`, `false`, tree, `{"uniqueItems":true}`, `{"not":{"uniqueItems":true}}`, `{"enum":[1,"a",{"a":1}]}`,
+		`{"enum":[{"a":1},{}],"unevaluatedProperties":false}`, `{"if":{"enum":[1,2]},"then":{"const":2},"else":{"pattern":"^a"}}`,
+		`{"format":"date"}`, `{` + draft7 + `"format":"date"}`, `{` + draft7 + `"format":"regex"}`,
+		`{` + draft7 + `"$ref":"#/definitions/x","enum":[1],"uniqueItems":true,"definitions":{"x":{}}}`,
+		`{"$ref":"http://json-schema.org/draft-07/schema#"}`, `{"propertyNames":{"enum":["a"]}}`,
+		`{"$dynamicAnchor":"n","type":["array","number"],"items":{"$dynamicRef":"#n"}}`,
+	} {
+		s := compiled(t, raw)
+		plain, err := compile(jsonschema.NewCompiler(), schemaName, decoded(t, raw))
+		require.NoError(t, err)
+		var wg sync.WaitGroup
+		for _, text := range docs {
+			doc := decoded(t, text)
+			wg.Go(func() {
+				if got, want := s.Check(t.Context(), doc), plain.Validate(doc); (got == nil) != (want == nil) {
+					t.Errorf("%s against %s: got %v, want %v", text, raw, got, want)
+				}
+			})
+		}
+		wg.Wait()
+	}
+}
+
+// alike returns distinct lists that all have the same hash in the library.
 func alike(i int) string {
 	const pieces = 16
 	var parts []string
@@ -225,15 +256,14 @@ func TestOrdinarySchemasTakeOrdinaryEvents(t *testing.T) {
 		raw, err := os.ReadFile(file)
 		require.NoError(t, err)
 		doc := decoded(t, string(raw))
-		_, err = webhook.affords(doc)
-		require.NoError(t, err, file)
+		require.NotContains(t, fmt.Sprint(webhook.Check(t.Context(), doc)), "steps", file)
 		require.NoError(t, compiled(t, `{"type":["object","array"]}`).Check(context.Background(), doc), file)
 	}
 }
 
 // An event that takes many steps is judged without the reasons, which would take hundreds of megabytes; the verdict is the same.
-func TestADearEventIsJudgedWithoutReasons(t *testing.T) {
-	judged := fmt.Sprintf("beyond %d it is not said where", maxExplainedWork)
+func TestALargeEventIsCheckedWithoutLocatingTheViolation(t *testing.T) {
+	const judged = "too complex to locate"
 	for name, c := range map[string]struct{ schema, of, fits, not string }{
 		"plain":       {`{"items":{"type":"number"}}`, "1", "2", `"x"`},
 		"one of":      {`{"items":{"oneOf":[{"type":"number"},{"multipleOf":2}]}}`, "1", `"x"`, "2"},
@@ -245,7 +275,7 @@ func TestADearEventIsJudgedWithoutReasons(t *testing.T) {
 		"unevaluated":  {`{"items":{"properties":{"a":true},"anyOf":[{"properties":{"b":true}},{"required":["c"]}],"unevaluatedProperties":false}}`, `{"a":1,"b":2}`, `{"b":1}`, `{"d":1}`},
 	} {
 		s := compiled(t, c.schema)
-		many := listOf(maxExplainedWork, always(c.of))
+		many := listOf(explainSteps/2, always(c.of))
 		require.NoError(t, s.Check(context.Background(), decoded(t, "["+many+","+c.fits+"]")), name)
 		require.ErrorContains(t, s.Check(context.Background(), decoded(t, "["+many+","+c.not+"]")), judged, name)
 		require.NoError(t, s.Check(context.Background(), decoded(t, "["+c.of+","+c.fits+"]")), name)

@@ -1,0 +1,151 @@
+package spec
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"regexp/syntax"
+	"strings"
+	"time"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+)
+
+// A step is roughly the work of applying one subschema to one value. These amounts count as one step, too.
+const (
+	namesPerStep   = 4   // names that a subschema requires
+	choicesPerStep = 32  // values of an enum
+	matchPerStep   = 128 // bytes of text times instructions of the pattern
+)
+
+var (
+	errSteps = errors.New("step limit reached")
+	errSlow  = errors.New("time limit reached")
+)
+
+// meter stops a running validation (docs/decisions/0013).
+//
+// The library takes no context, but it calls our code for formats and patterns. Every subschema therefore
+// gets a format that calls spend. To stop, spend panics and run recovers. The callbacks cannot tell one
+// caller from another, so each meter has its own compiled copy of the schema and one user at a time.
+type meter struct {
+	ctx     context.Context
+	steps   int       // remaining
+	until   time.Time // zero: only ctx limits the time
+	stopped error
+}
+
+// run validates doc. If stopped is not nil, the validation did not finish and there is no result.
+func (m *meter) run(s *jsonschema.Schema, doc any, steps int) (result, stopped error) {
+	m.steps, m.stopped = steps, nil
+	defer func() {
+		if stopped = m.stopped; stopped != nil {
+			_ = recover()
+		}
+	}()
+	return s.Validate(doc), nil
+}
+
+func (m *meter) spend(steps int) {
+	switch m.steps -= steps; {
+	case m.steps < 0:
+		m.stopped = errSteps
+	case m.ctx.Err() != nil:
+		m.stopped = fmt.Errorf("%w: %w", ErrUnchecked, m.ctx.Err())
+	case !m.until.IsZero() && time.Until(m.until) < 0:
+		m.stopped = errSlow
+	default:
+		return
+	}
+	panic(m.stopped)
+}
+
+// attach makes the library call the meter whenever it applies s. The meaning of s does not change.
+func (m *meter) attach(s *jsonschema.Schema) {
+	steps := 1 + len(s.AllOf) + len(s.AnyOf) + len(s.OneOf) + requiredNames(s)/namesPerStep
+	if s.Enum != nil {
+		steps += len(s.Enum.Values) / choicesPerStep
+		// The library checks enum before format, so values outside the enum would bypass the meter.
+		s.AllOf, s.Enum = append(s.AllOf, &jsonschema.Schema{Enum: s.Enum}), nil
+	}
+	if s.UniqueItems {
+		s.Extensions, s.UniqueItems = append(s.Extensions, uniqueItems{m}), false
+	}
+	format := cmp.Or(s.Format, &jsonschema.Format{Validate: func(any) error { return nil }})
+	s.Format = &jsonschema.Format{Name: format.Name, Validate: func(value any) error {
+		m.spend(steps)
+		// A parent pays for its children, because a child of the wrong type never reaches its format.
+		switch v := value.(type) {
+		case []any:
+			m.spend(len(v))
+		case map[string]any:
+			m.spend(len(v))
+		case string:
+			if format.Name == "regex" { // the text is compiled, and seven bytes can be 1000 instructions
+				m.spend(8 * len(v))
+			}
+		}
+		return format.Validate(value)
+	}}
+}
+
+// requiredNames counts the names that one error of s can list as missing.
+func requiredNames(s *jsonschema.Schema) int {
+	n := len(s.Required) + len(s.Dependencies) + len(s.DependentSchemas)
+	for _, names := range s.DependentRequired {
+		n += len(names)
+	}
+	for _, d := range s.Dependencies {
+		names, _ := d.([]string)
+		n += len(names)
+	}
+	return n
+}
+
+// pattern is a regular expression whose matches are metered.
+type pattern struct {
+	*regexp.Regexp
+	meter        *meter
+	instructions int
+}
+
+func (m *meter) compilePattern(text string) (jsonschema.Regexp, error) {
+	parsed, err := syntax.Parse(text, syntax.Perl)
+	if err != nil {
+		return nil, err
+	}
+	program, err := syntax.Compile(parsed.Simplify())
+	if err != nil {
+		return nil, err
+	}
+	if len(program.Inst) > maxPattern {
+		return nil, fmt.Errorf("pattern of %d instructions, more than %d", len(program.Inst), maxPattern)
+	}
+	compiled, err := regexp.Compile(text)
+	if err != nil {
+		return nil, err
+	}
+	return &pattern{compiled, m, len(program.Inst)}, nil
+}
+
+func (p *pattern) MatchString(text string) bool {
+	steps := 1 + p.instructions*len(text)/matchPerStep
+	p.meter.spend(steps)
+	if steps <= quickSteps {
+		return p.Regexp.MatchString(text)
+	}
+	return p.MatchReader(meteredText{strings.NewReader(text), p.meter})
+}
+
+// meteredText lets the meter stop a long match between two characters.
+type meteredText struct {
+	text  *strings.Reader
+	meter *meter
+}
+
+func (t meteredText) ReadRune() (rune, int, error) {
+	t.meter.spend(0)
+	return t.text.ReadRune()
+}
