@@ -82,7 +82,7 @@ func (c *channel) emitterNamed(name string) *emitter {
 // start says, resolved now; one that goes must have no pending or dead deliveries unless Discard says so. An emitter that
 // changes or goes has its open run cut first (DESIGN 4.11).
 func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelResult {
-	want, err := spec.ParseJSON(p.Spec)
+	want, err := spec.ParseStored(p.Spec)
 	if err != nil || want.Name == "" {
 		return command.ChannelResult{Status: command.Malformed, Message: fmt.Sprintf("spec: %v", err)}
 	}

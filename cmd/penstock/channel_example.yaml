@@ -31,7 +31,7 @@ channels:
             Authorization: Bearer ${file:/run/secrets/billing-token}
           # deny_private: false    # true: refuse to connect to an address that is not public
         # classes: {"404": transient}  # what a status means, where it is not the usual
-        # compaction: {events: 1, bytes: 0, linger: 0s}  # more events: several in one request
+        # batch: {events: 1, bytes: 0, linger: 0s}  # more events: several in one request
         # retry:
         #   ttl: 30m               # from the first failed attempt; then dead letter
         #   max_attempts: 0        # 0: no limit of that kind
@@ -43,4 +43,4 @@ channels:
         start: earliest
         file:
           directory: archive       # in the data directory of the node that owns the emitter, or absolute
-        # compaction: {events: 10000, bytes: 8MiB, linger: 1s}  # one file each
+        # batch: {events: 10000, bytes: 8MiB, linger: 1s}  # one file each

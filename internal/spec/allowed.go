@@ -10,8 +10,8 @@ import (
 	"github.com/goccy/go-yaml/token"
 )
 
-// allowedAt says which keys may stand where the document has an unknown one. The YAML library names only the wrong one, so its level is
-// looked up again; "" when it is not found, as behind an alias. root is what the document is read as.
+// allowedAt returns a hint that lists the valid keys at the position of an unknown key. root is the type that
+// the document was decoded into. The hint is empty if the position is not found, for example behind an alias.
 func allowedAt(b []byte, at *token.Position, root reflect.Type) string {
 	f, err := parser.ParseBytes(b, 0)
 	if err != nil || len(f.Docs) == 0 {
@@ -22,12 +22,12 @@ func allowedAt(b []byte, at *token.Position, root reflect.Type) string {
 	case level == nil:
 		return ""
 	case level == reflect.TypeFor[document]() && slices.Contains(keysOf(reflect.TypeFor[Channel]()), key):
-		return "; it is one of a channel, and channels are a list under the key channels"
+		return "; this key belongs inside a channel, in a list under the key channels"
 	}
 	return ", want one of: " + strings.Join(keysOf(level), ", ")
 }
 
-// levelAt gives the struct that the mapping with a key at this position is decoded into, and that key.
+// levelAt returns the key at a position, and the struct type of the mapping that contains it.
 func levelAt(n ast.Node, t reflect.Type, at *token.Position) (level reflect.Type, key string) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()

@@ -13,14 +13,14 @@ const (
 	KindStdout  = "stdout"
 )
 
-// What an emitter's destination deduplicates on.
+// The values of idempotent_by: the id by which a destination recognises repeats.
 const (
 	ByEventID      = "event-id"
 	ByCompactionID = "compaction-id"
 	ByNone         = "none"
 )
 
-// The defaults, the same for every kind of emitter where not said otherwise. docs/limits.md lists them.
+// The defaults. docs/limits.md lists them.
 const (
 	defaultType          = "penstock.event"
 	defaultKeep          = Duration(time.Hour)
@@ -49,11 +49,11 @@ func defaultCompaction(kind string) Compaction {
 	return Compaction{Events: 1}
 }
 
-// leftOut stands in a compaction's bytes while a document is decoded over it.
+// leftOut marks batch.bytes as not set while a document is decoded.
 const leftOut = Size(-1)
 
-// bound gives the bytes that a document left out: an owner holds the whole of a compaction, so one of several events has a bound unless
-// the document says that it has none. A spec that is in the log says its bytes, and stays as it is.
+// bound sets the default for batch.bytes. A batch of several events gets a size limit, because the owner
+// holds all of it in memory. Stored specs always have the field, so they are not affected.
 func (c *Compaction) bound(kind string) {
 	switch {
 	case c.Bytes != leftOut:
@@ -64,7 +64,7 @@ func (c *Compaction) bound(kind string) {
 	}
 }
 
-// defaultOnFull: a channel forgets its oldest ids early rather than refuse events, unless it promised to take none twice.
+// defaultOnFull prefers forgetting old ids to refusing events, unless that would break exactly-once.
 func defaultOnFull(s Semantics) string {
 	if s == ExactlyOnce {
 		return OnFullRefuse
@@ -82,7 +82,7 @@ func defaultIdempotentBy(kind string) string {
 	return ByEventID
 }
 
-// presetChannel is what a document is decoded over, so that a zero in it stays a zero.
+// presetChannel returns the defaults. A document is decoded over them, so an explicit zero stays zero.
 func presetChannel() Channel {
 	return Channel{
 		OnKeyFailure: "park",
@@ -114,8 +114,8 @@ func (e *Emitter) presetKind(kind string) {
 	}
 }
 
-// ApplyDefaults gives each field that was left out its value. On a channel from ParseYAML or ParseJSON it changes
-// nothing. On one that was put together in Go a zero counts as left out.
+// ApplyDefaults replaces zero fields by their defaults in a channel built in Go. It does not change a channel
+// from ParseYAML or ParseJSON.
 func (c *Channel) ApplyDefaults() {
 	if !c.complete {
 		c.fill()
@@ -128,11 +128,11 @@ func (c *Channel) ApplyDefaults() {
 		}
 		e.complete = true
 	}
-	c.settle()
+	c.normalize()
 }
 
-// settle gives the values that follow from other fields, and one form to what may be written in two.
-func (c *Channel) settle() {
+// normalize sets the defaults that depend on other fields, and gives empty lists and maps a single form.
+func (c *Channel) normalize() {
 	orElse(&c.Source, "/channels/"+c.Name)
 	orElse(&c.Type, defaultType)
 	orElse(&c.Dedup.OnFull, defaultOnFull(c.Semantics))
@@ -204,7 +204,7 @@ func orNil[T any](s []T) []T {
 	return s
 }
 
-// clone copies c so deep that ApplyDefaults on the copy leaves c alone.
+// clone copies c deeply enough that ApplyDefaults on the copy does not change c.
 func (c *Channel) clone() Channel {
 	out := *c
 	out.Emitters = slices.Clone(c.Emitters)

@@ -7,14 +7,14 @@ import (
 	"slices"
 )
 
-// Change is one field in which two specs of a channel differ. From is empty where a field, or an emitter, is new; To where it goes.
+// Change is one field that differs between two specs. From is empty for an addition, To for a removal.
 type Change struct {
 	Path string `json:"path"`
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 }
 
-// String shows it on a line.
+// String formats the change on one line.
 func (c Change) String() string {
 	switch {
 	case c.From == "":
@@ -25,20 +25,23 @@ func (c Change) String() string {
 	return fmt.Sprintf("~ %s: %s -> %s", c.Path, c.From, c.To)
 }
 
-// Diff lists what changes from one spec to the next, by field; emitters are matched by name, as applying does. from is nil for a
-// channel that is new. Values are JSON. The same specs give none.
+// Diff lists the fields that differ between two specs, with their values as JSON. It matches emitters by
+// name. from is nil for a new channel.
 func Diff(from, to *Channel) []Change {
 	var all []Change
 	diffValues(&all, "", valueOf(from), valueOf(to))
 	return all
 }
 
-// valueOf is the canonical form, with the emitters as an object by name.
+// valueOf returns the spec as users see it, but with the emitters in an object keyed by name.
 func valueOf(c *Channel) any {
 	if c == nil {
 		return nil
 	}
-	doc, err := DecodeJSON(c.Canonical())
+	full := c.clone()
+	full.ApplyDefaults()
+	b, _ := json.Marshal(full) // DecodeJSON fails if this does
+	doc, err := DecodeJSON(b)
 	m, ok := doc.(map[string]any)
 	if err != nil || !ok {
 		return nil

@@ -27,14 +27,14 @@ func (c *Channel) validateIDFrom(p *problems) {
 		case len(pointer) > maxPointer:
 			p.add(path, "%d bytes, more than %d", len(pointer), maxPointer)
 		case !validPointer(pointer):
-			p.add(path, "%q is no JSON Pointer such as /order/id (RFC 6901)", pointer)
+			p.add(path, "%q is not a JSON Pointer such as /order/id (RFC 6901)", pointer)
 		case slices.Index(c.IDFrom, pointer) < i:
 			p.add(path, "%q is listed twice", pointer)
 		}
 	}
 }
 
-// validPointer: RFC 6901, but not the empty one, which is the whole value.
+// validPointer reports whether s is a non-empty JSON Pointer (RFC 6901).
 func validPointer(s string) bool {
 	for i := 0; i < len(s); i++ {
 		if s[i] == '~' && (i+1 == len(s) || s[i+1] != '0' && s[i+1] != '1') || s[i] < 0x20 {
@@ -44,13 +44,13 @@ func validPointer(s string) bool {
 	return strings.HasPrefix(s, "/")
 }
 
-// DeriveID makes an event's id of fields of its data, so that the same entity, operation and version have the same id whoever
-// sends them (L5): 32 hex digits of a hash of the values that the JSON Pointers name, in their order.
+// DeriveID computes an event's id from fields of its data, so that every producer gets the same id for the
+// same values (L5). The id is 32 hex digits: a hash of the values at the JSON Pointers, in order.
 //
 //	SHA-256("penstock id 1" | { kind | length u64le | value } ...), first 16 bytes
 //	kind: s string, without its escapes; n number, as it is written; b true or false
 //
-// A value that is missing, null, an array or an object is an error. doc is what DecodeJSON gave.
+// A value that is missing, null, an array or an object is an error. doc comes from DecodeJSON.
 func DeriveID(doc any, pointers []string) (string, error) {
 	h := sha256.New()
 	h.Write([]byte("penstock id 1"))
@@ -69,7 +69,7 @@ func DeriveID(doc any, pointers []string) (string, error) {
 			if !ok {
 				return "", fmt.Errorf("%s is missing", pointer)
 			}
-			return "", fmt.Errorf("%s is no string, number, true or false", pointer)
+			return "", fmt.Errorf("%s is not a string, number or boolean", pointer)
 		}
 		h.Write(binary.LittleEndian.AppendUint64([]byte{kind}, uint64(len(text))))
 		h.Write([]byte(text))

@@ -14,17 +14,16 @@ import (
 	"penstock/internal/strictjson"
 )
 
-// maxDocument bounds a document that declares channels.
+// maxDocument is the maximum size of a spec document, in bytes.
 const maxDocument = 1 << 20
 
-// document is what a YAML file of channels holds.
+// document is the top level of a YAML file of channels.
 type document struct {
 	Channels []Channel `yaml:"channels"`
 }
 
-// ParseYAML reads a document with a list of channels under the key channels, and applies the defaults. An unknown or
-// repeated key, a value of the wrong type and a value without its unit are errors with line and column. It does not
-// Validate.
+// ParseYAML parses a list of channels under the key "channels" and applies the defaults. Unknown or repeated
+// keys, wrong types and missing units are reported with line and column. It does not call Validate.
 func ParseYAML(b []byte) ([]Channel, error) {
 	if len(b) > maxDocument {
 		return nil, fmt.Errorf("parse channels: %d bytes, at most %d", len(b), maxDocument)
@@ -52,7 +51,8 @@ func ParseYAML(b []byte) ([]Channel, error) {
 	return doc.Channels, nil
 }
 
-// placed turns an error of the YAML library about the document b, read as root, into LINE:COLUMN: MESSAGE, on one line.
+// placed formats an error of the YAML library as LINE:COLUMN: MESSAGE. b is the document, and root is the
+// type that it was decoded into.
 func placed(err error, b []byte, root reflect.Type) error {
 	var e yaml.Error
 	if !errors.As(err, &e) || e.GetToken() == nil {
@@ -60,11 +60,11 @@ func placed(err error, b []byte, root reflect.Type) error {
 	}
 	p := e.GetToken().Position
 	message := e.GetMessage()
-	for said, hint := range map[string]string{
-		"value is not allowed in this context": " (is the line indented as the ones beside it?)",
-		"non-map value is specified":           " (a key is followed by a colon and a space)",
+	for phrase, hint := range map[string]string{
+		"value is not allowed in this context": " (check the indentation of this line)",
+		"non-map value is specified":           " (a key must be followed by a colon and a space)",
 	} {
-		if strings.Contains(message, said) {
+		if strings.Contains(message, phrase) {
 			message += hint
 		}
 	}
@@ -74,10 +74,11 @@ func placed(err error, b []byte, root reflect.Type) error {
 	return fmt.Errorf("%d:%d: %s", p.Line, p.Column, message)
 }
 
-// ParseJSON reads one channel, and applies the defaults. An unknown or repeated key is an error. It does not Validate.
+// ParseJSON parses one channel and applies the defaults. It rejects unknown and repeated keys. It does not
+// call Validate.
 func ParseJSON(b []byte) (Channel, error) { return ParseNamedJSON("", b) }
 
-// ParseNamedJSON is ParseJSON of a channel that may leave its name to who asks for it. Defaults follow from the name.
+// ParseNamedJSON is like ParseJSON, but uses name if the document has none.
 func ParseNamedJSON(name string, b []byte) (Channel, error) {
 	var c Channel
 	if len(b) > maxDocument {
@@ -94,8 +95,8 @@ func ParseNamedJSON(name string, b []byte) (Channel, error) {
 	return c, nil
 }
 
-// placedInJSON finds the place of a key or value that encoding/json refused, which names neither place nor choice. JSON is YAML, whose reader knows
-// both; what it finds no such fault with keeps its error.
+// placedInJSON adds the position and the allowed keys to an error of encoding/json, by parsing the document
+// again as YAML. It returns err unchanged if the YAML parser does not find the mistake.
 func placedInJSON(err error, b []byte) error {
 	found := yaml.NewDecoder(bytes.NewReader(b), yaml.Strict()).Decode(new(Channel))
 	if found == nil || errors.As(found, new(*yaml.SyntaxError)) { // a tab is white space in JSON only
@@ -113,15 +114,29 @@ func (c *Channel) UnmarshalJSON(b []byte) error {
 
 // UnmarshalJSON decodes over the defaults of the kind, and refuses unknown keys.
 func (e *Emitter) UnmarshalJSON(b []byte) error {
-	type plain Emitter
-	var k struct{ Kind string }
-	if err := json.Unmarshal(b, &k); err != nil {
+	var keys struct {
+		Name, Kind        string
+		Batch, Compaction json.RawMessage
+	}
+	if err := json.Unmarshal(b, &keys); err != nil {
 		return err
 	}
-	*e = presetEmitter(k.Kind)
+	return e.decode(keys.Name, keys.Kind, keys.Batch != nil, keys.Compaction != nil, func(dst any) error { return strictJSON(b, dst) })
+}
+
+// decode fills e over the defaults of its kind. It accepts compaction as the former name of batch.
+func (e *Emitter) decode(name, kind string, hasBatch, hasCompaction bool, unmarshal func(any) error) error {
+	if hasBatch && hasCompaction {
+		return fmt.Errorf("emitter %.64q has both batch and compaction, its former name; keep only batch", name)
+	}
+	*e = presetEmitter(kind)
 	e.Compaction.Bytes = leftOut
-	defer e.Compaction.bound(k.Kind)
-	return strictJSON(b, (*plain)(e))
+	defer e.Compaction.bound(kind)
+	if hasCompaction {
+		return unmarshal((*storedEmitter)(e))
+	}
+	type plain Emitter
+	return unmarshal((*plain)(e))
 }
 
 // UnmarshalJSON lets max_keys be written as "10M".
@@ -138,16 +153,15 @@ func (c *Channel) UnmarshalYAML(unmarshal func(any) error) error {
 
 // UnmarshalYAML decodes over the defaults of the kind.
 func (e *Emitter) UnmarshalYAML(unmarshal func(any) error) error {
-	type plain Emitter
 	var all map[string]any
 	if err := unmarshal(&all); err != nil {
 		return err
 	}
 	kind, _ := all["kind"].(string)
-	*e = presetEmitter(kind)
-	e.Compaction.Bytes = leftOut
-	defer e.Compaction.bound(kind)
-	return unmarshal((*plain)(e))
+	name, _ := all["name"].(string)
+	_, hasBatch := all["batch"]
+	_, hasCompaction := all["compaction"]
+	return e.decode(name, kind, hasBatch, hasCompaction, unmarshal)
 }
 
 // UnmarshalYAML lets max_keys be written as 10M.
@@ -176,10 +190,10 @@ func strictJSON(b []byte, dst any) error {
 	return d.Decode(dst)
 }
 
-// RawJSON is a JSON text that is carried along. In YAML it may be written as YAML.
+// RawJSON is an undecoded JSON value. A YAML document may write it in YAML syntax.
 type RawJSON []byte
 
-// MarshalJSON gives the text.
+// MarshalJSON returns the text.
 func (r RawJSON) MarshalJSON() ([]byte, error) {
 	if len(r) == 0 {
 		return []byte("null"), nil
@@ -199,16 +213,4 @@ func (r *RawJSON) UnmarshalJSON(b []byte) error {
 	}
 	*r = out.Bytes()
 	return nil
-}
-
-// Canonical gives the channel as JSON, with all defaults. The same spec gives the same bytes on every node, and ParseJSON
-// gives the same channel back.
-func (c *Channel) Canonical() []byte {
-	full := c.clone()
-	full.ApplyDefaults()
-	b, err := json.Marshal(&full)
-	if err != nil { // no field can fail but a schema that is no JSON, which no parser lets through
-		panic(fmt.Sprintf("spec: marshal channel %q: %v", c.Name, err))
-	}
-	return b
 }

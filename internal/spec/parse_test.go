@@ -74,7 +74,7 @@ func TestDesignExampleIsRead(t *testing.T) {
 func TestExplicitZerosAreKept(t *testing.T) {
 	doc := minimal + `  retention: {keep: 0s}
   emitters:
-  - {name: f, kind: file, retry: {ttl: 0s, max_attempts: 3}, compaction: {linger: 0s}, dead_letter: {max_retries: 0}}
+  - {name: f, kind: file, retry: {ttl: 0s, max_attempts: 3}, batch: {linger: 0s}, dead_letter: {max_retries: 0}}
 `
 	c := parseOne(t, doc)
 	c.ApplyDefaults()
@@ -141,7 +141,7 @@ func TestAnUnknownKeyIsAnsweredWithThoseThereAre(t *testing.T) {
 		{minimal + "  emitters:\n  - name: x\n    kind: webhook\n    retry:\n      backoff: {minimum: 1s}\n", `unknown field "minimum", want one of: min, max, jitter`},
 		{minimal + "  emitters:\n  - name: x\n    kind: webhook\n    webhook: {url: http://x, timout: 1s}\n", `unknown field "timout", want one of: url, secrets, timeout`},
 		{"chanels: []\n", `1:1: unknown field "chanels", want one of: channels`},
-		{"name: a\n", `1:1: unknown field "name"; it is one of a channel, and channels are a list under the key channels`},
+		{"name: a\n", `1:1: unknown field "name"; this key belongs inside a channel, in a list under the key channels`},
 	} {
 		_, err := ParseYAML([]byte(c.doc))
 		require.ErrorContains(t, err, c.want, c.doc)
@@ -216,7 +216,7 @@ func TestAliasesOfASchemaAreWrittenOut(t *testing.T) {
 	for doc, want := range map[string]string{
 		"{a: &a {b: *a}}":            "contains itself",
 		"{a: &a {b: 1, <<: *a}}":     "cannot find anchor",
-		"{maximum: .inf}":            "5:11: is no JSON",
+		"{maximum: .inf}":            "5:11: cannot be converted to JSON",
 		"{a: &a [1, 2], b: {c: *b}}": "could not find alias",
 		"{a: &a [" + strings.Repeat("1,", 2000) + "1], b: &b [" + strings.Repeat("*a,", 1000) + "*a]}": "excessive aliasing",
 	} {

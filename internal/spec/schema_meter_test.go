@@ -71,7 +71,7 @@ func expression(depth int) string {
 func TestVisitsThatMultiplyByLevelAreBounded(t *testing.T) {
 	for name, c := range map[string]struct{ schema, fine, costly string }{
 		"two references": {`{"items":{"allOf":[{"$ref":"#"},{"$ref":"#"}]}}`, nestedLists(10), nestedLists(40)},
-		"a syntax tree":  {tree, expression(8), expression(40)},
+		"a syntax tree":  {tree, expression(8), expression(400)},
 		"not and if":     {`{"items":{"not":{"$ref":"#"},"if":{"$ref":"#"}}}`, "[]", nestedLists(40)},
 		"contains":       {`{"items":{"$ref":"#"},"contains":{"$ref":"#"}}`, nestedLists(10), nestedLists(40)},
 		"before 2019":    {`{"$schema":"http://json-schema.org/draft-07/schema#","items":{"$ref":"#"},"contains":{"$ref":"#"}}`, nestedLists(10), nestedLists(40)},
@@ -150,7 +150,7 @@ func TestHole9ARunningCheckEndsWithItsRequest(t *testing.T) {
 	numbers := listOf(1000, strconv.Itoa)
 	for name, c := range map[string]struct{ schema, slow, valid string }{
 		"one match":       {`{"pattern":"([a-z0-9.-]{1,200}\\.){1,5}[a-z]{2,63}@"}`, `"` + strings.Repeat("ab.", 33_000) + `"`, `"a.bc@"`},
-		"recursion":       {tree, expression(40), "1"},
+		"recursion":       {tree, expression(400), "1"},
 		"outside an enum": {`{"items":{"enum":[` + numbers + `]}}`, "[" + listOf(1000, always("-1")) + "]", "[1]"},
 		"inside not":      {`{"not":{"items":{"minimum":0}}}`, "[" + numbers + "]", "[-1]"},
 		"uniqueItems":     {`{"uniqueItems":true}`, "[" + listOf(1000, alike) + "]", "[]"},

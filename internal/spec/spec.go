@@ -1,11 +1,11 @@
-// Package spec is the declaration of a channel: its semantics, order, dedup, retention and emitters, as users write it in
-// YAML or JSON, with defaults and validation. node, fsm, emit and the command line share it.
+// Package spec parses and validates channel specs, which users write in YAML or JSON. A spec declares a
+// channel's delivery guarantee, order, deduplication, retention and emitters.
 //
-// It promises that a spec that Validate accepts asks for nothing an emitter cannot give (P4), and that Canonical gives the
-// same bytes for the same spec on every node. It keeps no state and resolves no secrets.
+// Validate rejects any guarantee that an emitter cannot provide (P4). Canonical returns the same bytes for
+// the same spec on every node. The package does not resolve secrets.
 package spec
 
-// Semantics is the delivery semantic of a channel. There is no default: an unstated one is refused (L4).
+// Semantics is the delivery guarantee of a channel. It is required and has no default (L4).
 type Semantics string
 
 // The three delivery guarantees (docs/delivery-contract.md).
@@ -15,7 +15,7 @@ const (
 	ExactlyOnce Semantics = "exactly-once"
 )
 
-// Order is what stays in log order at a destination.
+// Order selects the events that reach a destination in log order.
 type Order string
 
 // The orders.
@@ -25,7 +25,7 @@ const (
 	OrderTotal Order = "total"
 )
 
-// Channel is one channel's spec. Every field has its value after ApplyDefaults; Validate says what is wrong, all of it.
+// Channel is one channel's spec. After ApplyDefaults, every field has a value.
 type Channel struct {
 	Name         string    `json:"name" yaml:"name"`
 	Semantics    Semantics `json:"semantics" yaml:"semantics"`
@@ -41,38 +41,38 @@ type Channel struct {
 	Retention    Retention `json:"retention" yaml:"retention"`
 	Emitters     []Emitter `json:"emitters" yaml:"emitters"`
 
-	// complete is set when each field has its value: by ParseYAML, ParseJSON and ApplyDefaults. From then on a zero is
-	// what the user wrote, and not something to fill.
+	// complete is set by ParseYAML, ParseJSON and ApplyDefaults. After that, a zero is an explicit value and
+	// is not replaced by a default.
 	complete bool
 }
 
-// Dedup bounds the memory of producer ids.
+// Dedup limits how many producer ids a channel remembers, and for how long.
 type Dedup struct {
 	Window  Duration `json:"window" yaml:"window"`
 	MaxKeys int      `json:"max_keys" yaml:"max_keys"` // also "10M", "500k"; 0 = only the cluster's bound counts
 	OnFull  string   `json:"on_full" yaml:"on_full"`   // refuse | shorten; the default follows from the semantics
 }
 
-// What a channel does when it may remember no more ids.
+// The values of dedup.on_full.
 const (
 	OnFullRefuse  = "refuse"  // new ids are refused
-	OnFullShorten = "shorten" // the oldest ids are forgotten before their time
+	OnFullShorten = "shorten" // the oldest ids are forgotten early
 )
 
-// Retention bounds what the log keeps for a channel.
+// Retention limits the events that the log keeps for a channel.
 type Retention struct {
 	Keep          Duration `json:"keep" yaml:"keep"`
 	MaxUnresolved Size     `json:"max_unresolved" yaml:"max_unresolved"`
 	OnUnresolved  string   `json:"on_unresolved" yaml:"on_unresolved"` // refuse | dead_letter
 }
 
-// Emitter is one destination of a channel. Exactly one of Webhook, File and Stdout is set, as Kind says.
+// Emitter is one destination of a channel. Kind determines which of Webhook, File and Stdout is set.
 type Emitter struct {
 	Name         string            `json:"name" yaml:"name"`
 	Kind         string            `json:"kind" yaml:"kind"`   // webhook | file | stdout
 	Start        string            `json:"start" yaml:"start"` // latest | earliest | an index
 	IdempotentBy string            `json:"idempotent_by" yaml:"idempotent_by"`
-	Compaction   Compaction        `json:"compaction" yaml:"compaction"`
+	Compaction   Compaction        `json:"batch" yaml:"batch"`
 	Retry        Retry             `json:"retry" yaml:"retry"`
 	DeadLetter   DeadLetter        `json:"dead_letter" yaml:"dead_letter"`
 	Classes      map[string]string `json:"classes,omitempty" yaml:"classes"` // status or range ("404", "5xx") -> transient|permanent|auth|poison
@@ -84,14 +84,15 @@ type Emitter struct {
 	complete bool // as in Channel
 }
 
-// Compaction says when an open run of events is closed: at any of the three bounds; bytes 0 means no bound by bytes.
+// Compaction holds the limits of a batch, a group of events delivered together. The first limit reached
+// closes the batch. Bytes 0 means no size limit.
 type Compaction struct {
 	Events int      `json:"events" yaml:"events"`
 	Bytes  Size     `json:"bytes" yaml:"bytes"`
 	Linger Duration `json:"linger" yaml:"linger"`
 }
 
-// Retry is the budget of a delivery. 0 means no limit of that kind; both limits 0, or backoff.min 0, is refused.
+// Retry limits the attempts of a delivery. 0 disables a limit, but at least one limit is required.
 type Retry struct {
 	TTL         Duration `json:"ttl" yaml:"ttl"`
 	MaxAttempts int      `json:"max_attempts" yaml:"max_attempts"`
@@ -110,22 +111,22 @@ type DeadLetter struct {
 	MaxRetries int `json:"max_retries" yaml:"max_retries"`
 }
 
-// Exhausted tells whether a dead letter that was replayed so often is replayed by schedule no more.
+// Exhausted reports whether a dead letter with this many replays gets no more scheduled ones.
 func (d DeadLetter) Exhausted(replays uint32) bool { return int64(replays) >= int64(d.MaxRetries) }
 
-// Webhook posts to URL. Secrets are references (${env:NAME}, ${file:/path}) to Standard
-// Webhooks secrets (whsec_...), one or two, resolved by the owner; a literal one is refused.
+// Webhook posts events to URL. Secrets holds up to two references (${env:NAME}, ${file:/path}) to Standard
+// Webhooks signing keys. The node that owns the emitter resolves them.
 type Webhook struct {
 	URL     string            `json:"url" yaml:"url"`
 	Secrets []string          `json:"secrets,omitempty" yaml:"secrets"`
 	Timeout Duration          `json:"timeout" yaml:"timeout"`
 	Headers map[string]string `json:"headers,omitempty" yaml:"headers"`
-	// DenyPrivate refuses connections to addresses that are not of the public internet, whatever the URL says. Off by
-	// default: inside a private network the destinations have private addresses.
+	// DenyPrivate allows connections to public internet addresses only. It is off by default, because many
+	// destinations are inside a private network.
 	DenyPrivate bool `json:"deny_private,omitempty" yaml:"deny_private"`
 }
 
-// File writes one NDJSON file per compaction under Directory (relative to the owner's data directory unless absolute).
+// File writes one NDJSON file per batch. A relative Directory is inside the owner's data directory.
 type File struct {
 	Directory string `json:"directory" yaml:"directory"`
 }

@@ -12,17 +12,18 @@ import (
 	"github.com/goccy/go-yaml/ast"
 )
 
-// Duration is a span of time that is written with its unit: "1s", "10m", "1h30m", "0s". Nanoseconds inside. It is never
-// negative, and a bare number other than 0 is refused: nobody knows what was meant.
+// Duration is a non-negative number of nanoseconds, written with a unit: "1s", "10m", "1h30m". Only 0 may
+// omit the unit.
 type Duration int64
 
-// Size is a number of bytes that is written with its unit: "512B", "8MiB", "10GiB"; also kB, MB, GB as powers of 1000. 0 may stand bare.
+// Size is a number of bytes, written with a unit: "512B", "8MiB", or kB, MB, GB for powers of 1000. Only 0
+// may omit the unit.
 type Size int64
 
-// Duration gives d as the standard library's.
+// Duration converts d to a time.Duration.
 func (d Duration) Duration() time.Duration { return time.Duration(d) }
 
-// String gives the shortest form that ParseDuration reads back: "10m", not "10m0s".
+// String returns the shortest form that ParseDuration reads back: "10m", not "10m0s".
 func (d Duration) String() string {
 	s := time.Duration(d).String()
 	if strings.HasSuffix(s, "m0s") {
@@ -52,13 +53,13 @@ func ParseDuration(s string) (Duration, error) {
 	return Duration(d), nil
 }
 
-// isNumber tells whether s is a plain decimal number.
+// isNumber reports whether s is a plain decimal number.
 func isNumber(s string) bool {
 	_, err := strconv.ParseFloat(s, 64)
 	return err == nil && strings.Trim(s, "+-0123456789.") == ""
 }
 
-// The units of sizes; formatting takes the first that divides.
+// units are the units of sizes. String uses the first one that divides the size.
 var units = []struct {
 	name  string
 	bytes int64
@@ -67,7 +68,7 @@ var units = []struct {
 	{"TB", 1e12}, {"GB", 1e9}, {"MB", 1e6}, {"kB", 1e3}, {"B", 1},
 }
 
-// String gives the shortest exact form: "8MiB", "1500B".
+// String returns the shortest exact form: "8MiB", "1500B".
 func (s Size) String() string {
 	for _, u := range units {
 		if s != 0 && int64(s)%u.bytes == 0 {
@@ -121,38 +122,38 @@ func parseCount(s string) (count, error) {
 	return count(int(n) * factor), nil
 }
 
-// MarshalText gives String.
+// MarshalText returns the same text as String.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// MarshalText gives String.
+// MarshalText returns the same text as String.
 func (s Size) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText accepts what ParseDuration does.
+// UnmarshalText uses ParseDuration.
 func (d *Duration) UnmarshalText(b []byte) error { return assign(d, string(b), ParseDuration) }
 
-// UnmarshalText accepts what ParseSize does.
+// UnmarshalText uses ParseSize.
 func (s *Size) UnmarshalText(b []byte) error { return assign(s, string(b), ParseSize) }
 
-// UnmarshalJSON accepts a string; a number gets the answer that it has no unit.
+// UnmarshalJSON accepts a string. A number other than 0 is rejected because it has no unit.
 func (d *Duration) UnmarshalJSON(b []byte) error { return assignJSON(d, b, ParseDuration) }
 
-// UnmarshalJSON accepts a string; a number gets the answer that it has no unit.
+// UnmarshalJSON accepts a string. A number other than 0 is rejected because it has no unit.
 func (s *Size) UnmarshalJSON(b []byte) error { return assignJSON(s, b, ParseSize) }
 
 func (c *count) UnmarshalJSON(b []byte) error { return assignJSON(c, b, parseCount) }
 
-// UnmarshalYAML accepts what ParseDuration does; errors carry line and column.
+// UnmarshalYAML uses ParseDuration; errors carry line and column.
 func (d *Duration) UnmarshalYAML(n ast.Node) error { return assignYAML(d, n, ParseDuration) }
 
-// UnmarshalYAML accepts what ParseSize does; errors carry line and column.
+// UnmarshalYAML uses ParseSize; errors carry line and column.
 func (s *Size) UnmarshalYAML(n ast.Node) error { return assignYAML(s, n, ParseSize) }
 
 func (c *count) UnmarshalYAML(n ast.Node) error { return assignYAML(c, n, parseCount) }
 
-// MarshalYAML gives String.
+// MarshalYAML returns the same text as String.
 func (d Duration) MarshalYAML() (any, error) { return d.String(), nil }
 
-// MarshalYAML gives String.
+// MarshalYAML returns the same text as String.
 func (s Size) MarshalYAML() (any, error) { return s.String(), nil }
 
 func assign[T any](dst *T, s string, parse func(string) (T, error)) error {
@@ -169,7 +170,7 @@ func assignJSON[T any](dst *T, b []byte, parse func(string) (T, error)) error {
 	case s == "null":
 		return nil
 	case len(s) >= 2 && s[0] == '"':
-		s = s[1 : len(s)-1] // no value that is right holds an escape
+		s = s[1 : len(s)-1] // valid values contain no escapes
 	case s[0] == '{' || s[0] == '[' || s[0] == 't' || s[0] == 'f':
 		return errors.New("want a string, such as \"10m\" or \"8MiB\"")
 	}

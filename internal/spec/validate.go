@@ -17,8 +17,8 @@ const (
 	MaxTypes       = 1000
 	MaxConcurrency = 1024
 
-	// MaxCompactionEvents is the window within which the state machine keeps the state of single deliveries: a
-	// compaction must fit into it.
+	// MaxCompactionEvents is the largest batch. A batch must fit into the window of deliveries that the state
+	// machine tracks individually.
 	MaxCompactionEvents = 65_536
 
 	maxText            = 4096 // bytes of a source, type, URL or directory, as of an event's attribute
@@ -35,10 +35,10 @@ const (
 	maxTimeout         = Duration(10 * time.Minute)
 )
 
-// notYet are kinds that Penstock will have, so that the refusal can say so.
+// notYet lists planned emitter kinds, which get a more specific error.
 var notYet = []string{"s3", "kafka", "nats", "sqs", "amqp", "redis", "postgres"}
 
-// problems gathers what is wrong. Each entry names the path of the field, the value, and what is allowed.
+// problems collects validation errors. Each names the field's path, its value and the allowed values.
 type problems struct{ list []error }
 
 func (p *problems) add(path, format string, args ...any) {
@@ -65,11 +65,11 @@ func (p *problems) text(path, value string) {
 	case len(value) > maxText:
 		p.add(path, "%d bytes, more than %d", len(value), maxText)
 	case !utf8.ValidString(value) || strings.ContainsFunc(value, func(r rune) bool { return r < 0x20 || 0x7F <= r && r <= 0x9F }):
-		p.add(path, "%q holds a control character or is not UTF-8", value)
+		p.add(path, "%q contains a control character or is not UTF-8", value)
 	}
 }
 
-// ValidName tells whether s can name a channel or an emitter: [a-z0-9][a-z0-9._-]{0,62}. Such a name is safe in a path, a
+// ValidName reports whether s can name a channel or an emitter: [a-z0-9][a-z0-9._-]{0,62}. Such a name is safe in a path, a
 // URL and a metric label.
 func ValidName(s string) bool {
 	for i := 0; i < len(s); i++ {
@@ -86,22 +86,21 @@ func (p *problems) name(path, value string) {
 		if len(value) > MaxNameBytes {
 			value = strings.ToValidUTF8(value[:MaxNameBytes], "") + "..."
 		}
-		p.add(path, "%q is no name; want 1 to %d of a-z, 0-9, '.', '_', '-', the first a letter or digit", value, MaxNameBytes)
+		p.add(path, "%q is not a valid name; want 1 to %d of a-z, 0-9, '.', '_', '-', starting with a letter or digit", value, MaxNameBytes)
 	}
 }
 
-// Validate says all that is wrong with the channel, as one error with a line for each field. It changes nothing; call
-// ApplyDefaults first.
+// Validate reports every invalid field, one per line. It does not change c, so call ApplyDefaults first.
 func (c *Channel) Validate() error {
 	p := &problems{}
 	p.name("name", c.Name)
 	if c.Semantics == "" {
-		p.add("semantics", "is required and has no default; say at-most-once, at-least-once or exactly-once")
+		p.add("semantics", "is required and has no default; use at-most-once, at-least-once or exactly-once")
 	} else {
 		p.oneOf("semantics", string(c.Semantics), string(AtMostOnce), string(AtLeastOnce), string(ExactlyOnce))
 	}
 	if c.Order == "" {
-		p.add("order", "is required and has no default; say none, key or total")
+		p.add("order", "is required and has no default; use none, key or total")
 	} else {
 		p.oneOf("order", string(c.Order), string(OrderNone), string(OrderKey), string(OrderTotal))
 	}
@@ -134,29 +133,29 @@ func (c *Channel) Validate() error {
 		if ValidName(e.Name) {
 			path = "emitters[" + e.Name + "]"
 			if seen[e.Name] {
-				p.add(path+".name", "another emitter of the channel has it")
+				p.add(path+".name", "is already used by another emitter of this channel")
 			}
 			seen[e.Name] = true
 		}
 		e.validate(p, path)
 		if c.Order == OrderTotal && e.Concurrency > 1 {
-			p.add(path+".concurrency", "%d, but total order is delivered one at a time; leave it out or say 1", e.Concurrency)
+			p.add(path+".concurrency", "%d, but total order is delivered one at a time; leave it out or use 1", e.Concurrency)
 		}
 	}
 	c.validateExactlyOnce(p)
 	return errors.Join(p.list...)
 }
 
-// validateOnUnresolved refuses dead_letter where nothing may become a dead letter.
+// validateOnUnresolved rejects dead_letter for channels that cannot give up a delivery.
 func (c *Channel) validateOnUnresolved(p *problems) {
 	const path = "retention.on_unresolved"
 	p.oneOf(path, c.Retention.OnUnresolved, "refuse", "dead_letter")
 	switch {
 	case c.Retention.OnUnresolved != "dead_letter":
 	case c.Semantics == AtMostOnce:
-		p.add(path, "dead_letter, but an at-most-once channel has no dead letters; say refuse")
+		p.add(path, "dead_letter, but an at-most-once channel has no dead letters; use refuse")
 	case c.Order != OrderNone && c.OnKeyFailure == "park":
-		p.add(path, "dead_letter, but on_key_failure: park keeps a failing event at the head for as long as it takes; say skip, or refuse here")
+		p.add(path, "dead_letter conflicts with on_key_failure: park, which never gives up an event; use refuse, or on_key_failure: skip")
 	}
 }
 
@@ -175,14 +174,14 @@ func (c *Channel) validateTypes(p *problems) {
 	}
 }
 
-// validateExactlyOnce refuses what cannot be kept: exactly-once is at-least-once with every repeat recognised, by us as
-// long as a delivery may be retried, and by each destination.
+// validateExactlyOnce checks that every repeat can be recognised: by each destination, and by Penstock for as
+// long as a delivery may be retried.
 func (c *Channel) validateExactlyOnce(p *problems) {
 	if c.Semantics != ExactlyOnce {
 		return
 	}
 	if c.Dedup.OnFull == OnFullShorten {
-		p.add("dedup.on_full", "shorten would break exactly-once without a word when the window is full; say refuse")
+		p.add("dedup.on_full", "shorten would silently break exactly-once when the window is full; use refuse")
 	}
 	for i := range c.Emitters {
 		e := &c.Emitters[i]

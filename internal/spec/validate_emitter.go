@@ -19,29 +19,29 @@ func (e *Emitter) validate(p *problems, path string) {
 			p.add(path+".start", "%q is not latest, earliest or an index from 1", e.Start)
 		}
 	}
-	inRange(p, path+".compaction.events", e.Compaction.Events, 1, MaxCompactionEvents)
-	inRange(p, path+".compaction.bytes", e.Compaction.Bytes, 0, maxCompactionBytes)
-	inRange(p, path+".compaction.linger", e.Compaction.Linger, 0, maxLinger)
+	inRange(p, path+".batch.events", e.Compaction.Events, 1, MaxCompactionEvents)
+	inRange(p, path+".batch.bytes", e.Compaction.Bytes, 0, maxCompactionBytes)
+	inRange(p, path+".batch.linger", e.Compaction.Linger, 0, maxLinger)
 	inRange(p, path+".concurrency", e.Concurrency, 1, MaxConcurrency)
 	inRange(p, path+".dead_letter.max_retries", e.DeadLetter.MaxRetries, 0, maxRetries)
 	e.Retry.validate(p, path+".retry")
 	for _, status := range sortedKeys(e.Classes) {
 		if !classKey.MatchString(status) {
-			p.add(path+".classes", "%q is no status such as 404 and no range such as 5xx (3xx to 5xx)", status)
+			p.add(path+".classes", "%q is not a status such as 404 or a range such as 5xx (3xx to 5xx)", status)
 		}
 		p.oneOf(path+".classes["+status+"]", e.Classes[status], "transient", "permanent", "auth", "poison")
 	}
 }
 
-// classKey is a status or a range of them that is no success.
+// classKey matches an unsuccessful HTTP status, or a range of them.
 var classKey = regexp.MustCompile(`^[345](xx|[0-9][0-9])$`)
 
 func (e *Emitter) validateKind(p *problems, path string) {
 	switch {
 	case e.Kind == "":
-		p.add(path+".kind", "is required; say webhook, file or stdout")
+		p.add(path+".kind", "is required; use webhook, file or stdout")
 	case slices.Contains(notYet, e.Kind):
-		p.add(path+".kind", "%s is not built yet; say webhook, file or stdout", e.Kind)
+		p.add(path+".kind", "%s is not built yet; use webhook, file or stdout", e.Kind)
 	default:
 		p.oneOf(path+".kind", e.Kind, KindWebhook, KindFile, KindStdout)
 	}
@@ -63,14 +63,14 @@ func (e *Emitter) validateKind(p *problems, path string) {
 		e.Webhook.validate(p, path+".webhook")
 	case KindFile:
 		if e.IdempotentBy != ByCompactionID {
-			p.add(path+".idempotent_by", "%q, but a file is named by its compaction: leave it out or say compaction-id", e.IdempotentBy)
+			p.add(path+".idempotent_by", "%q, but files are named by compaction id: leave it out or use compaction-id", e.IdempotentBy)
 		}
 		if e.File != nil {
 			e.File.validate(p, path+".file")
 		}
 	case KindStdout:
 		if e.IdempotentBy != ByNone {
-			p.add(path+".idempotent_by", "%q, but standard output recognises no repeats: leave it out or say none", e.IdempotentBy)
+			p.add(path+".idempotent_by", "%q, but standard output cannot recognise repeats: leave it out or use none", e.IdempotentBy)
 		}
 	}
 	if e.Kind != KindWebhook && len(e.Classes) > 0 {
@@ -82,10 +82,10 @@ func (r *Retry) validate(p *problems, path string) {
 	inRange(p, path+".ttl", r.TTL, 0, maxRetryTime)
 	inRange(p, path+".max_attempts", r.MaxAttempts, 0, maxAttempts)
 	if r.TTL == 0 && r.MaxAttempts == 0 {
-		p.add(path, "ttl and max_attempts are both 0, which would retry for ever; limit one of them")
+		p.add(path, "ttl and max_attempts are both 0, which would retry forever; limit one of them")
 	}
 	if r.Backoff.Min == 0 {
-		p.add(path+".backoff.min", "0s would retry without a pause; say at least 1ms")
+		p.add(path+".backoff.min", "0s would retry without a pause; use at least 1ms")
 	} else {
 		inRange(p, path+".backoff.min", r.Backoff.Min, Duration(1e6), maxRetryTime)
 	}
@@ -109,11 +109,11 @@ func (w *Webhook) validate(p *problems, path string) {
 	w.validateURL(p, path+".url")
 	inRange(p, path+".timeout", w.Timeout, Duration(1e6), maxTimeout)
 	if len(w.Secrets) > 2 {
-		p.add(path+".secrets", "%d, more than the two that a rotation needs", len(w.Secrets))
+		p.add(path+".secrets", "%d, more than 2 (the old and the new key)", len(w.Secrets))
 	}
 	for i, s := range w.Secrets {
 		if !validSecret(s) { // the value stays out of the message
-			p.add(path+".secrets["+strconv.Itoa(i)+"]", "want a reference, ${env:NAME} or ${file:/path}: a spec is shown and replicated, a secret never")
+			p.add(path+".secrets["+strconv.Itoa(i)+"]", "want a reference, ${env:NAME} or ${file:/path}, because specs are replicated and shown to viewers")
 		}
 	}
 	if len(w.Headers) > 64 {
@@ -123,21 +123,21 @@ func (w *Webhook) validate(p *problems, path string) {
 		value := w.Headers[name]
 		switch lower := strings.ToLower(name); {
 		case !headerName.MatchString(name):
-			p.add(path+".headers", "%q is no header name", name)
+			p.add(path+".headers", "%q is not a valid header name", name)
 		case slices.Contains(ownHeaders, http.CanonicalHeaderKey(name)), strings.HasPrefix(lower, "ce-"),
 			strings.HasPrefix(lower, "webhook-"), strings.HasPrefix(lower, "penstock-"):
 			p.add(path+".headers", "%q is set by Penstock", name)
 		case credential.MatchString(name) && !strings.Contains(value, "${env:") && !strings.Contains(value, "${file:"):
-			p.add(path+".headers["+name+"]", "holds a credential: give it by reference, ${env:NAME} or ${file:/path}")
+			p.add(path+".headers["+name+"]", "contains a credential: use a reference, ${env:NAME} or ${file:/path}")
 		case len(value) > maxText || strings.ContainsFunc(value, func(r rune) bool { return r < 0x20 && r != '\t' || r == 0x7F }):
-			p.add(path+".headers["+name+"]", "holds a control character or more than %d bytes", maxText)
+			p.add(path+".headers["+name+"]", "contains a control character or more than %d bytes", maxText)
 		}
 	}
 }
 
 var (
 	headerName = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$")
-	// credential: headers whose value must not stand in a spec, which every node keeps and every reader is shown.
+	// credential matches headers that must use a reference, because specs are replicated and shown.
 	credential = regexp.MustCompile(`(?i)authorization|cookie|token|secret|password|api-?key`)
 	ownHeaders = []string{"Host", "Content-Type", "Content-Length", "Content-Encoding", "Transfer-Encoding", "Connection", "Te", "Trailer", "Upgrade"}
 	secretEnv  = regexp.MustCompile(`^\$\{env:[A-Za-z_][A-Za-z0-9_]*\}$`)
@@ -168,7 +168,7 @@ func (w *Webhook) validateURL(p *problems, path string) {
 	}
 }
 
-// validSecret: only references. A secret in a spec would be in the log, in backups and in answers.
+// validSecret reports whether s is a reference. A literal secret would end up in the log and in backups.
 func validSecret(s string) bool { return secretEnv.MatchString(s) || secretFile.MatchString(s) }
 
 func sortedKeys(m map[string]string) []string {

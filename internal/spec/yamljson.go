@@ -8,8 +8,8 @@ import (
 	yaml3 "go.yaml.in/yaml/v3"
 )
 
-// UnmarshalYAML keeps the node as JSON. The library that reads the rest of a document makes a string of a number that it has no type for, as
-// 1e3 or 2 to the power of 64, and a schema would mean something else; this one gives its value.
+// UnmarshalYAML converts the node to JSON. It uses a second YAML library, because the main one turns numbers
+// such as 1e3 or 2^64 into strings, which would change the meaning of a schema.
 func (r *RawJSON) UnmarshalYAML(n ast.Node) error {
 	*r = nil
 	if n.Type() == ast.NullType {
@@ -17,7 +17,7 @@ func (r *RawJSON) UnmarshalYAML(n ast.Node) error {
 	}
 	b, err := jsonOf(n.String() + "\n")
 	if err != nil {
-		return &yaml.SyntaxError{Message: "is no JSON: " + err.Error(), Token: n.GetToken()}
+		return &yaml.SyntaxError{Message: "cannot be converted to JSON: " + err.Error(), Token: n.GetToken()}
 	}
 	return r.UnmarshalJSON(b)
 }

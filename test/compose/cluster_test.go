@@ -18,7 +18,7 @@ const channel = `channels:
     semantics: at-least-once
     order: none
     emitters:
-      - {name: files, kind: file, start: earliest, file: {directory: out}, compaction: {events: 50, linger: 200ms}}
+      - {name: files, kind: file, start: earliest, file: {directory: out}, batch: {events: 50, linger: 200ms}}
 `
 
 // TestComposeClusterKeepsWhatItAcknowledged: three healthy containers; events go in through any of them; one is killed while

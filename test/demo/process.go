@@ -30,7 +30,7 @@ const channelYAML = `channels:
       - name: files
         kind: file
         start: earliest
-        compaction: {events: 200, bytes: 1MiB, linger: 200ms}
+        batch: {events: 200, bytes: 1MiB, linger: 200ms}
         file: {directory: out}
 `
 

@@ -93,7 +93,7 @@ func TestLastEventBeforeSilenceIsDeliveredWithinItsLinger(t *testing.T) {
 	c := g.client()
 	ctx := context.Background()
 	hook := startReceiver(t)
-	_, err := c.PutChannel(ctx, "silence", channelSpec("silence", "", webhookEmitter("hook", hook.url(), `"compaction":{"events":100,"linger":"1s"}`)), client.PutOptions{})
+	_, err := c.PutChannel(ctx, "silence", channelSpec("silence", "", webhookEmitter("hook", hook.url(), `"batch":{"events":100,"linger":"1s"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	waitOwned(t, c, "silence")
 	for i := range 3 {

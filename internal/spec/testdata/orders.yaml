@@ -12,7 +12,7 @@ channels:
         kind: webhook
         start: latest
         idempotent_by: event-id
-        compaction: {events: 1, linger: 0s}
+        batch: {events: 1, linger: 0s}
         webhook:
           url: https://billing.example/events?a=1&b=2
           secrets: ["${file:/run/secrets/billing}", "${env:BILLING_OLD}"]

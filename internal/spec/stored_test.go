@@ -1,0 +1,43 @@
+package spec
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func withEmitter(fields string) []byte {
+	return []byte(`{"name":"c","semantics":"at-least-once","order":"none","emitters":[{"name":"e",` + fields + `}]}`)
+}
+
+func TestBatchIsShownToUsersAndStoredAsCompaction(t *testing.T) {
+	for _, key := range []string{"batch", "compaction"} {
+		text := withEmitter(`"kind":"file","` + key + `":{"events":7}`)
+		c, err := ParseJSON(text)
+		require.NoError(t, err)
+		require.Equal(t, c, parseOne(t, "channels: ["+string(text)+"]"))
+
+		const limits = `:{"events":7,"bytes":"8MiB","linger":"1s"}`
+		require.Contains(t, string(c.Canonical()), `"compaction"`+limits)
+		require.NotContains(t, string(c.Canonical()), "batch")
+		output, err := json.Marshal(c)
+		require.NoError(t, err)
+		require.Contains(t, string(output), `"batch"`+limits)
+
+		next := c.clone()
+		next.Emitters[0].Compaction.Events = 8
+		require.Equal(t, []Change{{"emitters[e].batch.events", "7", "8"}}, Diff(&c, &next))
+
+		_, err = ParseStored(text)
+		require.Equal(t, key == "batch", err != nil, "older nodes reject batch in the log")
+	}
+}
+
+func TestBatchAndCompactionTogetherAreRejected(t *testing.T) {
+	text := withEmitter(`"kind":"file","batch":{"events":7},"compaction":{"events":7}`)
+	_, err := ParseJSON(text)
+	require.ErrorContains(t, err, `emitter "e" has both batch and compaction`)
+	_, err = ParseYAML([]byte("channels: [" + string(text) + "]"))
+	require.ErrorContains(t, err, `emitter "e" has both batch and compaction`)
+}
