@@ -12,7 +12,7 @@ import (
 	"penstock/cluster/uid"
 )
 
-// findCluster gives a node without state its cluster: that of whoever has one, or a new one.
+// findCluster finds the cluster of an empty node. It joins the cluster of any peer, or bootstraps a new one.
 func (j *joiner) findCluster(ours *hello, answers []helloAnswer) error {
 	if j.cfg.Single {
 		return j.replica.Bootstrap([]string{ours.Self.ID})
@@ -44,8 +44,8 @@ func (j *joiner) findCluster(ours *hello, answers []helloAnswer) error {
 	return j.replica.Bootstrap(members)
 }
 
-// bootstrapMembers gives the sorted ids of all seeds when every one of them answered, is empty, and was given the same seeds; or says
-// who is missing.
+// bootstrapMembers returns the sorted ids of the seeds if all have answered and have the same seed list. Otherwise
+// it describes the obstacle.
 func bootstrapMembers(seeds []string, ours *hello, answers []helloAnswer) (members []string, missing string) {
 	byAddr := map[string]helloAnswer{}
 	for _, a := range answers {
@@ -77,8 +77,8 @@ func bootstrapMembers(seeds []string, ours *hello, answers []helloAnswer) (membe
 	return members, ""
 }
 
-// canonicalSeeds gives each address one spelling, sorted and once: two nodes that were given the same seeds must see that they were. An IP address
-// has many spellings, a name is the same in capitals. What is no address stays as it is.
+// canonicalSeeds normalizes, sorts and deduplicates addresses, so that two nodes can compare their seed lists.
+// Invalid addresses stay unchanged.
 func canonicalSeeds(seeds []string) []string {
 	out := make([]string, len(seeds))
 	for i, seed := range seeds {
@@ -104,7 +104,7 @@ func canonicalAddr(addr string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// otherSeeds says in what another node's seeds differ from ours; a node of an earlier version does not tell its own.
+// otherSeeds describes how a peer's seeds differ from ours. Older versions do not send their list.
 func otherSeeds(ours, theirs []string) string {
 	if len(theirs) == 0 {
 		return "was given other seeds"

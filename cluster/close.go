@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	closeGrace    = time.Second // for entries at work when Close was not preceded by Drain
+	closeGrace    = time.Second // for entries in flight if the caller did not drain
 	transferAfter = 5 * time.Second
 )
 
-// Leave says that this node is about to stop. It goes on as before, but for what it logs of peers that are gone.
+// Leave announces that this node is about to stop. It only silences the log lines about unreachable peers.
 func (c *Cluster) Leave() { c.raftLogger.Leaves.Store(true) }
 
-// Drain stops taking proposals, waits until each one taken has its result, and hands leadership over if somebody can take it: that
-// spares the others an election and is no part of being drained. The error says what is still in flight; Close is still to be called.
+// Drain refuses new proposals and waits for the results of the accepted ones. A leader then tries to hand over, to
+// spare the others an election. Drain fails only if ctx ends with proposals in flight. Call Close afterwards.
 func (c *Cluster) Drain(ctx context.Context) error {
 	c.inFlight.closed.Store(true)
 	t := c.view.leaderTerm()
@@ -45,8 +45,8 @@ func (c *Cluster) Drain(ctx context.Context) error {
 	return nil
 }
 
-// awaitElection waits until another node leads. Raft's transfer is over when this node has heard of the new term: the vote that it owes its successor
-// may still be on its way, and a node that ended now would take it along.
+// awaitElection waits until another node leads. Raft ends a transfer as soon as it sees the new term, but the
+// successor may still need this node's vote.
 func (c *Cluster) awaitElection(ctx context.Context) {
 	for {
 		changed := c.view.changed.Wait()

@@ -20,13 +20,13 @@ import (
 	"penstock/cluster/uid"
 )
 
-// Errors of calls.
+// Errors returned by Cluster.
 var (
-	// ErrRemoved: this node was a member and is none any more.
+	// ErrRemoved means that this node is no longer a member.
 	ErrRemoved = errors.New("this node was removed from the cluster")
-	// ErrClosed: the cluster was closed.
+	// ErrClosed means that the node is closed or closing.
 	ErrClosed = peer.ErrClosed
-	// ErrNoLeader: nobody leads right now; nothing was done.
+	// ErrNoLeader means that there is no leader, so nothing was done.
 	ErrNoLeader = errors.New("no leader")
 )
 
@@ -168,7 +168,7 @@ func (c *Cluster) listen() error {
 	return nil
 }
 
-// catchUp finds out when this node has applied all that was committed when it started.
+// catchUp marks the node ready once it has applied everything that was committed before it started.
 func (c *Cluster) catchUp(ctx context.Context) {
 	for ctx.Err() == nil {
 		if _, err := c.ReadIndex(ctx); err == nil && c.reports.learnTime(ctx) {
@@ -182,8 +182,8 @@ func (c *Cluster) catchUp(ctx context.Context) {
 
 const lookEvery = time.Second
 
-// watchFiles notices when the vote, the identity or the folder of the snapshots is taken away under a running node. A vote that is written into a file
-// without a name is forgotten at the next start, so this ends the node as a failed disk does. The log looks after its own files.
+// watchFiles ends the node if its files are removed while it runs. A vote written to an unlinked file would be
+// forgotten at the next start. The log watches its own files.
 func (c *Cluster) watchFiles(ctx context.Context) {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
@@ -209,8 +209,7 @@ type repairNode struct{ *base }
 func (n repairNode) Repairing() bool   { return n.life.phase() == phaseRepairing }
 func (n repairNode) Committed() uint64 { return n.view.committed() }
 
-// others is every other node known, for a repair while Raft runs: first who was heard last. Nodes that hang, or were removed long ago, are among
-// them, and Raft does not wait until each of those has not answered.
+// PeersByContact puts recently heard peers first, so that a hung or removed peer does not delay a repair.
 func (n repairNode) PeersByContact() (ids []string) {
 	heard := map[string]time.Time{}
 	for _, p := range n.replica.Peers.All() {

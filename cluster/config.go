@@ -14,7 +14,7 @@ import (
 	"penstock/cluster/peer"
 )
 
-// Timers are Raft's. The zero value means the defaults of DESIGN 4.3.
+// Timers are Raft's timeouts. Zero values select the defaults of DESIGN 4.3.
 type Timers struct {
 	Heartbeat time.Duration // silence after which a follower looks for a leader; 400 ms
 	Election  time.Duration // length of one election round; 400 ms, not below Heartbeat
@@ -22,24 +22,24 @@ type Timers struct {
 	Commit    time.Duration // idle time after which followers are told the commit index; 10 ms
 }
 
-// Config is what a node needs to know to be a member.
+// Config configures one node. A value after a semicolon is the default.
 type Config struct {
-	NodeID  string // 1 to 63 of [A-Za-z0-9._-]; for ever the same for one data directory
+	NodeID  string // 1 to 63 of [A-Za-z0-9._-]; fixed for the life of a data directory
 	Name    string // the cluster's name; nodes of other clusters are refused
 	DataDir string
 
 	RaftAddr        string // listens here for Raft and peer requests; port 0 picks one
-	RaftAdvertise   string // what the others dial; default: the listener's address
+	RaftAdvertise   string // the address that peers dial; the listener's address
 	GossipAddr      string // listens here for hellos
 	GossipAdvertise string
 	HTTPAdvertise   string   // shown to the others, not used here
 	Seeds           []string // gossip addresses, the same list on each node that may bootstrap, self among them
-	// GossipKeys (16, 24 or 32 random bytes each) are what nodes know one another by, and seal gossip: this node proves and seals with the first, and
-	// takes all. Without, which only a Single node may be, nobody is let in on either port.
+	// GossipKeys authenticate nodes and encrypt gossip. Each has 16, 24 or 32 random bytes. The node sends with the
+	// first and accepts all. Only a Single node may have none, and it then accepts no peers.
 	GossipKeys [][]byte
 	TLS        peer.TLS // the zero value turns TLS off
-	NodeInfo            // what this node tells of itself by gossip; texts of at most 64 bytes
-	Single     bool     // a cluster of one: bootstraps itself and asks nobody
+	NodeInfo            // published by gossip; each text has at most 64 bytes
+	Single     bool     // a cluster of one, which bootstraps without peers
 
 	Timers        Timers
 	SnapshotBytes int64 // log bytes after which a snapshot is due; 128 MiB
@@ -51,33 +51,33 @@ type Config struct {
 	LeaseTTL      time.Duration // owner lease; 2 s
 	// RepairPatience is how long a start with a damaged log waits for nodes that do not answer; 30 s.
 	RepairPatience time.Duration
-	// ScrubEvery is how often sealed segments and snapshots are read again to find what has rotted; 24 h, negative for never.
+	// ScrubEvery is the interval for checking old segments and snapshots for damage; 24 h. Negative turns it off.
 	ScrubEvery time.Duration
 
 	// Clock is the machine's time; the zero value: clock.System.
 	Clock clock.Source
 
 	AppendEntry func(dst []byte, stamp int64, commands [][]byte) []byte
-	// Check refuses a command that the state machine of this binary could not apply, which would end every node for good; nil lets all pass. The
-	// leader asks for each command, so it must be cheap.
+	// Check refuses a command that this binary could not apply, because committing it would stop every node. The
+	// leader calls it for each command, so it must be cheap. nil accepts all.
 	Check       func(command []byte) error
 	InitCommand func(clusterID [16]byte, name string) []byte // the first command of a new cluster; nil for none
 	ReportExtra func() json.RawMessage                       // shown in Members of every node; nil for none
 
-	// Audit is told of an act of this node's own that an operator must learn of; nil for nobody. It must not block.
+	// Audit records an action that this node took by itself. It may be nil, and must not block.
 	Audit func(action, detail string)
 
 	// Admit may refuse any request that this node is about to carry out; nil admits all. It must not block.
 	Admit func(peer.Request) error
 
-	// SnapshotRoom is how many bytes of the disk a snapshot may take; nil: as many as there are.
+	// SnapshotRoom returns the bytes of disk available for a snapshot. nil means no limit.
 	SnapshotRoom func() int64
 
-	Lock       *datadir.DirLock // of DataDir, when the caller took it already; it stays the caller's to release
+	Lock       *datadir.DirLock // set if the caller has locked DataDir; the caller also unlocks it
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
-	// Removed is told, once, that this node is no member any more; it should drain and end the process with the error's exit code
-	// (ExitRemoved). Until then the node disturbs nobody. nil: Fatal.
+	// Removed is called once when this node learns that it is no longer a member. It should drain the node and exit
+	// with the error's code. If it is nil, Fatal is called instead.
 	Removed func(err error)
 	// Fatal ends the process with the exit code. It should not return; if it does, the cluster stays inert until Close.
 	Fatal func(exitCode int, err error)
@@ -130,7 +130,7 @@ func setDuration(d *time.Duration, def time.Duration) {
 	}
 }
 
-// Validate names everything that is wrong with c.
+// Validate returns all problems of c.
 func (c Config) Validate() error {
 	var errs []error
 	if err := peer.CheckNodeID(c.NodeID); err != nil {

@@ -14,7 +14,7 @@ import (
 
 var errCatchingUp = errors.New("the log has not reached the installed state yet")
 
-// fsmAdapter is the state machine as Raft sees it. All but Persist runs on Raft's FSM goroutine.
+// fsmAdapter presents the state machine to Raft. Its methods run on Raft's FSM goroutine.
 type fsmAdapter struct {
 	c     *Cluster
 	abort *atomic.Bool // of the instance
@@ -25,13 +25,13 @@ func (a *fsmAdapter) Apply(e *raft.Log) any {
 	if err := a.c.life.failure(); err != nil {
 		return err // in production the process is gone; nothing is applied after a failure
 	}
-	// Raft counts this node's copy from its write on. Nothing is applied, answered, read, emitted or put into a snapshot before its fsync (I1).
+	// Raft counts the leader's copy before its fsync. The entry must have no effect until it is durable (I1).
 	if err := a.c.replica.Log.AwaitDurable(e.Index, nil); err != nil {
 		err = fmt.Errorf("wait for entry %d to be durable: %w", e.Index, err)
 		a.c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitDisk), err)
 		return err
 	}
-	e, err := a.c.replica.Log.Whole(e) // of a leader that had much to apply when it was elected
+	e, err := a.c.replica.Log.Whole(e) // a new leader with a backlog may have read it without its payload
 	if err != nil {
 		err = fmt.Errorf("read an entry to apply it: %w", err)
 		a.c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitDisk), err)
@@ -47,7 +47,7 @@ func (a *fsmAdapter) Apply(e *raft.Log) any {
 	return results
 }
 
-// StoreConfiguration implements raft.ConfigurationStore: it is told each committed configuration.
+// StoreConfiguration implements raft.ConfigurationStore. Raft calls it for each committed configuration.
 func (a *fsmAdapter) StoreConfiguration(index uint64, conf raft.Configuration) {
 	if err := a.c.replica.Peers.Configure(conf, index); err != nil {
 		a.c.life.fatal(datadir.ExitDisk, fmt.Errorf("store the members as of %d: %w", index, err))
@@ -55,8 +55,8 @@ func (a *fsmAdapter) StoreConfiguration(index uint64, conf raft.Configuration) {
 	a.c.view.changed.Fire()
 }
 
-// Snapshot implements raft.FSM. Raft labels what it gets with the index it handed out last; while an installation catches up the
-// state is ahead of that, so there is none to be had.
+// Snapshot implements raft.FSM. It fails while an installation catches up, because the state is then ahead of the
+// index with which Raft would label it.
 func (a *fsmAdapter) Snapshot() (raft.FSMSnapshot, error) {
 	if a.c.replica.Snapshots.Pending() != nil {
 		return nil, errCatchingUp

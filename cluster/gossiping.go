@@ -30,7 +30,7 @@ func (s *gossiper) serve(conn net.Conn, _ peer.Header) {
 	}
 }
 
-// round starts gossip once this node has a cluster, and joins it with who answered a hello and does not appear in it.
+// round starts gossip once the node has a cluster. It then joins the peers that answered but are not in gossip.
 func (s *gossiper) round(answers []helloAnswer) {
 	if s.net.gossipPort == nil || !s.net.keys.Sealed() || s.replica.ClusterID().IsZero() {
 		return
@@ -98,7 +98,7 @@ func (s *gossiper) leave() {
 	}
 }
 
-// stop is called once nothing starts it any more.
+// stop releases the socket. Call it after the joiner has ended.
 func (s *gossiper) stop() {
 	s.leave()
 	if s.net.packets != nil {
@@ -106,7 +106,7 @@ func (s *gossiper) stop() {
 	}
 }
 
-// advertise resolves the address that the others are told. Of several, one of the family that is listened on.
+// advertise resolves the advertised address. It prefers the IP family of the listener.
 func (s *gossiper) advertise() (netip.AddrPort, error) {
 	host, text, err := net.SplitHostPort(s.net.gossipAddr)
 	if err != nil {
@@ -134,7 +134,7 @@ func (s *gossiper) advertise() (netip.AddrPort, error) {
 	return netip.AddrPortFrom(found[0].Unmap(), uint16(port)), nil
 }
 
-// hints are the gossip addresses of nodes that the book does not know, or knows from an earlier start: a hello there tells who it is.
+// hints returns the gossip addresses of new or restarted nodes. A hello then confirms their identity.
 func (s *gossiper) hints() []string {
 	g := s.running.Load()
 	if g == nil {
@@ -154,7 +154,7 @@ func (s *gossiper) hints() []string {
 
 var errPast = errors.New("an earlier start of a node")
 
-// allow refuses what contradicts what is known first hand. memberlist calls it under its lock.
+// allow refuses gossip that contradicts first-hand knowledge. memberlist calls it under its lock.
 func (s *gossiper) allow(m gossip.Meta) error {
 	known, ok := s.replica.Peers.Get(m.ID)
 	switch {

@@ -14,18 +14,17 @@ import (
 )
 
 const (
-	// entriesAtWork is how many entries may be on their way through Raft while a further one is still gathering. Below it an entry
-	// goes out at once, so an idle leader adds no wait; at it commands gather until one of the entries is through or there is enough
-	// for a full one.
+	// With fewer than entriesAtWork entries in flight, a new entry goes out at once, so an idle leader adds no delay.
+	// Otherwise commands wait until an entry completes or there are enough for a full one.
 	entriesAtWork = 3
 	// entriesAtMost bounds full entries. It is below MaxAppendEntries, the capacity of Raft's apply channel, so that Apply never waits.
 	entriesAtMost = 32
 	applyEnqueue  = 2 * time.Second
-	commandExtra  = 128 // what one command costs beside its bytes, for admission
+	commandExtra  = 128 // overhead of one command, counted for admission
 )
 
-// A proposal is queued, then either taken into an entry or dropped; which of the two is decided once, by compare-and-swap, and it is
-// what separates "certainly not committed" from "unknown" when the caller's time runs out.
+// A queued proposal is either taken into an entry or dropped. One compare-and-swap decides. When the caller times
+// out, this separates "certainly not committed" from "unknown".
 const (
 	stateQueued int32 = iota
 	stateTaken
@@ -37,7 +36,7 @@ type proposal struct {
 	command []byte
 	state   atomic.Int32
 	done    chan proposalResult // capacity 1, sent to once
-	leave   func()              // gives back its admission, when nothing holds the command any more
+	leave   func()              // releases its admission once the command is no longer held
 }
 
 func (p *proposal) end(result []byte, err *ProposeError) {
@@ -50,12 +49,12 @@ type proposalResult struct {
 	err    *ProposeError
 }
 
-// gatherer is a leader's group commit: it makes entries of the commands that wait and gives each command its result.
+// groupCommit packs waiting commands into log entries, and returns each command's result to its caller.
 type groupCommit struct {
 	apply  func(data []byte, timeout time.Duration) raft.ApplyFuture
 	build  func(commands [][]byte) []byte // the entry, with its stamp
 	target int                            // bytes of commands an entry aims at
-	pace   *hraft.Pacer                   // told of each entry; nil for nobody
+	pace   *hraft.Pacer                   // observes each entry; may be nil
 	notify chan struct{}
 	wg     sync.WaitGroup
 
@@ -107,10 +106,10 @@ func (g *groupCommit) propose(ctx context.Context, command []byte, leave func())
 	return nil, unknown(ReasonDeadline, ctx.Err())
 }
 
-// run makes entries until ctx ends; what still waits then was never given to Raft.
+// run builds entries until ctx ends. Commands that are still queued then fail with why.
 func (g *groupCommit) run(ctx context.Context, why *ProposeError) {
 	for {
-		if ctx.Err() == nil { // not a moment longer: the stamps of a later leader may be ahead of ours
+		if ctx.Err() == nil { // stop at once, because a later leader's stamps may be ahead of ours
 			if batch := g.take(); len(batch) > 0 {
 				g.submit(batch)
 				continue
@@ -187,7 +186,7 @@ func (g *groupCommit) submit(batch []*proposal) {
 		g.mu.atWork--
 		waiting := len(g.mu.queue) > 0
 		g.mu.Unlock()
-		if waiting { // else who comes wakes it; for nothing it would run before those whose answers have just come
+		if waiting { // a needless wake-up would run ahead of the callers that were just answered
 			g.wake()
 		}
 	})
@@ -195,7 +194,7 @@ func (g *groupCommit) submit(batch []*proposal) {
 
 var errNoResult = errors.New("the entry was applied without a result for this command")
 
-// finish gives each command its result, and tells whether the entry was committed and applied.
+// finish gives each command its result, and reports whether the entry was committed and applied.
 func (g *groupCommit) finish(batch []*proposal, future raft.ApplyFuture) bool {
 	perr := classifyApply(future.Error())
 	var results [][]byte
@@ -220,7 +219,7 @@ func (g *groupCommit) finish(batch []*proposal, future raft.ApplyFuture) bool {
 	return perr == nil
 }
 
-// close refuses what waits and whatever comes.
+// close refuses queued and future proposals.
 func (g *groupCommit) close(why *ProposeError) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -235,7 +234,7 @@ func (g *groupCommit) close(why *ProposeError) {
 	g.mu.queue, g.mu.bytes = nil, 0
 }
 
-// idle tells whether nothing waits and nothing is at work.
+// idle reports whether no command is queued or in flight.
 func (g *groupCommit) idle() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

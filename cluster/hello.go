@@ -28,14 +28,15 @@ const (
 	maxHello     = 1 << 20
 )
 
-// hello is what two nodes tell each other on the gossip port, the same in both directions: a length (u32, little-endian), then JSON.
+// hello is the message that two nodes exchange on the gossip port: a little-endian u32 length, then encrypted
+// JSON.
 type hello struct {
 	Self        replica.Peer `json:"self"`
 	ClusterName string       `json:"cluster_name"`
 	ClusterID   uid.ID       `json:"cluster_id"`
 	HasState    bool         `json:"has_state"`
 	SeedsHash   uint64       `json:"seeds_hash"`
-	// Seeds are told until the node has a cluster.
+	// Seeds is sent until the node has a cluster.
 	Seeds []string `json:"seeds,omitempty"`
 	// Voters are those of the newest configuration the node holds, as of ConfigIndex.
 	Voters      []string `json:"voters,omitempty"`
@@ -43,10 +44,10 @@ type hello struct {
 	// Members are all of that configuration, with or without a vote.
 	Members []string       `json:"members,omitempty"`
 	Peers   []replica.Peer `json:"peers,omitempty"` // without their directory ids
-	// You is what the answering node knows of the asking one, from before it heard it, and Unlike why the asking one cannot be that node.
+	// You is the responder's earlier record of the sender. Unlike says why the sender cannot be that node.
 	You    *replica.Peer `json:"you,omitempty"`
 	Unlike string        `json:"unlike,omitempty"`
-	// Boot is of the process: whoever answers with another one under our id is somebody else.
+	// Boot identifies the process. It reveals a second process with our node id.
 	Boot uid.ID `json:"boot"`
 	// Supersedes are the clusters that were recovered as this one.
 	Supersedes []uid.ID `json:"supersedes,omitempty"`
@@ -55,7 +56,7 @@ type hello struct {
 // helloBound is authenticated with a sealed hello, so that nothing else of the port can be passed off as one.
 var helloBound = []byte("penstock hello")
 
-// seedsHash tells whether two nodes were given the same seeds; the order does not matter.
+// seedsHash reports whether two nodes were given the same seeds; the order does not matter.
 func seedsHash(seeds []string) uint64 {
 	sorted := slices.Clone(seeds)
 	slices.Sort(sorted)
@@ -126,7 +127,7 @@ func (j *joiner) ourHello() *hello {
 	return h
 }
 
-// answerHello serves one hello. A node that is not who it says is told so, and not remembered.
+// answerHello serves one hello. A sender with a false identity gets the reason, and is not remembered.
 func (j *joiner) answerHello(conn net.Conn, h peer.Header) {
 	conn.SetDeadline(time.Now().Add(helloTimeout))
 	asked, err := readHello(conn, j.net.keys)
@@ -155,7 +156,7 @@ func (j *joiner) answerHello(conn net.Conn, h peer.Header) {
 	}
 }
 
-// learnFrom takes what another node said of itself and of others. The error says that it is not who it says it is.
+// learnFrom records the content of a hello. It fails if the sender's identity is false.
 func (j *joiner) learnFrom(h *hello) error {
 	if err := j.replica.Peers.UpdateFirstHand(h.Self); err != nil {
 		return j.net.refuse("conflict", h.Self.ID, "a node is not who it says it is: "+err.Error())
@@ -166,17 +167,17 @@ func (j *joiner) learnFrom(h *hello) error {
 	return nil
 }
 
-// helloAnswer is what one address answered.
+// helloAnswer is the result of a hello to one address.
 type helloAnswer struct {
 	addr   string
 	remote string // the IP address and port behind it
 	*hello
 	err  error
-	mute bool // somebody listens there, and did not answer in time
+	mute bool // the address accepted the connection but did not answer in time
 }
 
-// askAll says hello to every seed, to every node known and to those that gossip shows, and gives the answers. Names are resolved at each dial. A node
-// that has not appeared yet also asks where the others have it: it may run there, and this be a copy of it.
+// askAll says hello to all seeds, known peers and gossip hints. Before it claims its incarnation, a node also asks
+// the address that peers remember for it, because it may be a copy of a node that still runs there.
 func (j *joiner) askAll(ctx context.Context) []helloAnswer {
 	addrs := slices.Clone(j.cfg.Seeds)
 	for _, p := range j.replica.Peers.All() {

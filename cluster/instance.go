@@ -20,7 +20,7 @@ const (
 	rebuildGrace = 300 * time.Millisecond
 )
 
-// raftInstance is one run of the Raft library over log, stable store and snapshots. It can be replaced: see rebuild.
+// raftInstance is one run of the Raft library. rebuildLoop can replace it.
 type raftInstance struct {
 	raft   *raft.Raft
 	trans  *hraft.Transport
@@ -28,24 +28,24 @@ type raftInstance struct {
 	obs    *raft.Observer
 	events chan raft.Observation
 	abort  atomic.Bool
-	// running is raft for those that may ask before newInstance has returned.
+	// running equals raft, and is safe to read before newInstance has returned.
 	running atomic.Pointer[raft.Raft]
 }
 
-// leads tells whether this instance leads in a term.
+// leads reports whether this instance leads in a term.
 func (in *raftInstance) leads(term uint64) bool {
 	r := in.running.Load()
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term
 }
 
-// leading tells whether this instance leads now.
+// leading reports whether this instance leads now.
 func (in *raftInstance) leading() bool {
 	r := in.running.Load()
 	return r != nil && r.State() == raft.Leader
 }
 
-// learner tells whether a node is a member without a vote, as of the newest configuration in the log. It asks Raft and not the book: it is
-// asked for each request to every node, and the book's lock is held while the book is written.
+// learner reports whether a node is a nonvoter in the latest configuration. It runs for every request, so it
+// avoids the peer store, whose lock is held during disk writes.
 func (in *raftInstance) learner(id string) bool {
 	r := in.running.Load()
 	if r == nil {
@@ -145,7 +145,7 @@ func (c *Cluster) newRaft(in *raftInstance, log raft.LogStore) (r *raft.Raft, er
 	return raft.NewRaft(c.raftConfig(), &fsmAdapter{c: c, abort: &in.abort}, log, c.replica.Stable, c.replica.Snapshots, in.trans)
 }
 
-// startRaft runs the first instance.
+// startRaft enters phaseRunning and starts an instance. It does nothing on a closed node.
 func (c *Cluster) startRaft() error {
 	if !c.life.enter(phaseRunning) {
 		return nil
@@ -174,7 +174,7 @@ func (c *Cluster) stopRaft() error {
 	return nil
 }
 
-// askRebuild stops every answer of the present instance and has it replaced.
+// askRebuild silences the current instance and requests a new one.
 func (c *Cluster) askRebuild() {
 	c.life.enter(phaseRebuilding)
 	broadcast.Poke(c.rebuilds)

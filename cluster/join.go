@@ -20,7 +20,7 @@ const (
 	joinPause  = 250 * time.Millisecond // between rounds before Raft runs
 	helloPause = 5 * time.Second        // between rounds after that, with a leader
 	alonePause = time.Second            // and without one
-	// busyPatience is how long a start waits for an answer from where the others have this node. Something else may listen there by now.
+	// busyPatience limits the wait for an answer from this node's previous address, which may have a new user.
 	busyPatience = 10 * time.Second
 )
 
@@ -41,7 +41,7 @@ type joiner struct {
 	remembered replica.RememberedEnd
 }
 
-// run brings this node from its start to the point where Raft may run, and then keeps the address book fresh.
+// run exchanges rounds of hellos until ctx ends. Startup goes like this:
 //
 //	no state: ask all seeds ── any has state ──> take its cluster id ──┐
 //	             │ all empty, same seeds, we are the smallest          │
@@ -49,7 +49,7 @@ type joiner struct {
 //	state: ────────────────────────────────────────────────────────────┴─> a majority of the voters, itself included,
 //	                                                                       has answered and none knows us better ──> Raft
 //
-// A node without state never votes or bootstraps on the word of some: a wiped majority waits for the rest, for ever if need be.
+// An empty node bootstraps only if all seeds agree. So a wiped majority waits for the remaining nodes.
 func (j *joiner) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		pause := joinPause
@@ -181,9 +181,10 @@ func peersWithState(ours *hello, answers []helloAnswer) (ids []string) {
 	return slices.Compact(ids)
 }
 
-// filterAnswers drops what does not belong to this cluster, learns from the rest, and finds out whether somebody knows this node better.
+// filterAnswers marks answers from other clusters as failed, and learns from the rest. It returns an error if they
+// show that this node must not start.
 func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswer, error) {
-	var refused error // once all are heard: that somebody runs under this node's id says more than what others remember of it
+	var refused error // returned last, because a running process with our id is the more useful error
 	for i := range answers {
 		a := &answers[i]
 		if a.err != nil {
@@ -220,8 +221,8 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 	return answers, refused
 }
 
-// claimIncarnation raises the incarnation, once, when a round of hellos has found nobody else under this node's id and nobody who knows a later start of it.
-// Were it raised, and told, before: a copy of a running node's directory would have the others take the node itself for the older copy.
+// claimIncarnation raises the incarnation once, after a round of hellos found no other process with this id and no
+// later start. If a copy of a running node's directory raised it earlier, peers would refuse the original.
 func (j *joiner) claimIncarnation() error {
 	if j.claimed {
 		return nil
@@ -230,12 +231,12 @@ func (j *joiner) claimIncarnation() error {
 		return err
 	}
 	j.claimed = true
-	broadcast.Poke(j.gossip.news) // the others are to hear of it now
+	broadcast.Poke(j.gossip.news) // announce it at once
 	return nil
 }
 
-// placeOf names an address at which the others have this node when somebody listens there and does not answer: it may be the node itself, busy, and
-// this a copy of it.
+// silentAddress returns this node's previous address if a process listens there without answering. That process
+// may be the busy original of a copied directory.
 func silentAddress(answers []helloAnswer) string {
 	for _, a := range answers {
 		if a.err == nil && a.You != nil && slices.ContainsFunc(answers, func(b helloAnswer) bool { return b.mute && b.addr == a.You.Gossip }) {
@@ -245,7 +246,7 @@ func silentAddress(answers []helloAnswer) string {
 	return ""
 }
 
-// sameID is another process that goes by this node's id: on a copy of its directory, or on one of its own.
+// sameID returns the error for another process that uses this node's id.
 func (j *joiner) sameID(ours *hello, a *helloAnswer) error {
 	j.net.refuse("conflict", a.Self.ID, fmt.Sprintf("another process goes by the id %s at %s", a.Self.ID, a.addr))
 	if a.Self.Directory == ours.Self.Directory {
@@ -254,8 +255,8 @@ func (j *joiner) sameID(ours *hello, a *helloAnswer) error {
 	return datadir.Foreign("the id %s is that of a node that runs at %s; start this one under a new id", a.Self.ID, a.addr)
 }
 
-// removedAt tells whether the cluster goes on without this node, and since which index: more than half of the voters of the newest
-// committed configuration say so, and this node was a member before.
+// removedAt reports whether this node was removed, and at which index. A majority of the voters of the newest
+// committed configuration must confirm it.
 func removedAt(ours *hello, answers []helloAnswer) (index uint64, removed bool) {
 	var newest *hello
 	was := slices.Contains(ours.Members, ours.Self.ID)
@@ -280,7 +281,7 @@ func removedAt(ours *hello, answers []helloAnswer) (index uint64, removed bool) 
 	return newest.ConfigIndex, len(agree) > len(newest.Voters)/2
 }
 
-// outside tells whether the others have members, and this node, which never was one, is not among them.
+// notMember reports whether the cluster has members and this node is not one of them.
 func notMember(ours *hello, answers []helloAnswer) bool {
 	members, index := ours.Members, ours.ConfigIndex
 	for _, a := range answers {
@@ -297,7 +298,7 @@ func (j *joiner) noteOutside(is bool) {
 	j.view.st.outside = is
 }
 
-// removed ends this node's part. It may be told again: until the process ends the cluster is asked on.
+// removed asks the process to end because this node is no longer a member.
 func (j *joiner) removed(index uint64) {
 	err := datadir.Exit(datadir.ExitRemoved, ErrRemoved, "the members as of index %d are without %s; `penstock cluster join %s` takes it in again",
 		index, j.cfg.NodeID, j.cfg.NodeID)
@@ -309,7 +310,7 @@ func (j *joiner) removed(index uint64) {
 	j.cfg.Removed(err)
 }
 
-// quorumMissing says who must still answer before this node may vote.
+// quorumMissing describes the answers that Raft's start still waits for, or returns "".
 func quorumMissing(ours *hello, answers []helloAnswer) string {
 	voters, index := ours.Voters, ours.ConfigIndex
 	present := map[string]bool{ours.Self.ID: true}

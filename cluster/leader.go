@@ -13,8 +13,8 @@ import (
 	"penstock/cluster/replica"
 )
 
-// tenure is one term of this node as leader. It takes proposals once ready is closed: a barrier has passed, so everything committed
-// before is applied here and no stamp goes back, and the cluster's first command is there.
+// leaderTerm is one term of this node as leader. It accepts proposals once ready is closed. By then all earlier
+// entries are applied, the clock is set, and the cluster's first command is committed.
 type leaderTerm struct {
 	*base
 	term    uint64
@@ -57,7 +57,7 @@ func (t *leaderTerm) commitBarrier(ctx context.Context) (replica.Position, error
 
 // watch follows one instance until it is replaced or the cluster closes.
 func (c *Cluster) watch(in *raftInstance) {
-	tick := time.NewTicker(100 * time.Millisecond) // observations may be dropped; this is the net below them
+	tick := time.NewTicker(100 * time.Millisecond) // a fallback, because Raft may drop observations
 	defer tick.Stop()
 	for {
 		c.updateView(in)
@@ -76,13 +76,13 @@ func (c *Cluster) watch(in *raftInstance) {
 	}
 }
 
-// updateView compares what Raft says now with what this package acts on.
+// updateView copies Raft's state into the view, and begins or ends the term as leader.
 func (c *Cluster) updateView(in *raftInstance) {
 	term := in.raft.CurrentTerm()
 	state := in.raft.State()
 	_, leader := in.raft.LeaderWithID()
 	if in.raft.CurrentTerm() != term {
-		return // in between; the next look is near
+		return // the term changed while reading; the next call follows soon
 	}
 	leads := state == raft.Leader
 	c.view.st.Lock()
@@ -122,11 +122,10 @@ func (c *Cluster) updateView(in *raftInstance) {
 	}
 }
 
-// abandonAfter is how long a deposed leader may take to answer what was forwarded to it.
+// abandonAfter is the time that a deposed leader has to answer forwarded proposals.
 const abandonAfter = 500 * time.Millisecond
 
-// abandonProposals ends the wait for a leader that hangs: its proposals are unknown, and those who sent them repeat them to the new one. One that
-// runs answers within that time by itself.
+// abandonProposals stops waiting for a hung former leader. Its proposals end as unknown, so clients can retry.
 func (c *Cluster) abandonProposals(node string) {
 	if !sleep(c.life.ctx, abandonAfter) {
 		return
@@ -136,7 +135,7 @@ func (c *Cluster) abandonProposals(node string) {
 	}
 }
 
-// endLeaderTerm forgets what is known through an instance that runs no more.
+// endLeaderTerm clears the view after an instance has stopped.
 func (c *Cluster) endLeaderTerm(in *raftInstance) {
 	c.view.st.Lock()
 	t := c.view.st.leaderTerm
@@ -170,7 +169,7 @@ func (c *Cluster) buildEntry(commands [][]byte) []byte {
 	return c.cfg.AppendEntry(nil, c.Now().UnixNano(), commands)
 }
 
-// lead runs one tenure to its end.
+// lead runs one term as leader.
 func (c *Cluster) lead(t *leaderTerm) {
 	why := notCommitted(ReasonNoLeader, fmt.Errorf("%w: this node leads no more", ErrNoLeader))
 	if !c.prepare(t) {
@@ -199,7 +198,7 @@ func (c *Cluster) prepare(t *leaderTerm) bool {
 			c.life.fatal(datadir.ExitFailed, fmt.Errorf("lead in term %d: %w", t.term, hraft.ErrTransferHung))
 			return false
 		}
-		if !sleep(t.ctx, 20*time.Millisecond) { // not the leader any more, or busy: the watch says which
+		if !sleep(t.ctx, 20*time.Millisecond) { // deposed or busy; watch cancels the term if deposed
 			return false
 		}
 	}
@@ -213,8 +212,7 @@ func (c *Cluster) prepare(t *leaderTerm) bool {
 	return c.proposeInit(t)
 }
 
-// proposeInit proposes the first command of a new cluster until there is a first command. The barrier before it makes sure that the
-// one of an earlier term is seen.
+// proposeInit commits the first command of a new cluster, unless an earlier leader has done so.
 func (c *Cluster) proposeInit(t *leaderTerm) bool {
 	for c.cfg.InitCommand != nil {
 		if applied, _ := c.replica.State.Applied(); applied != 0 {
@@ -237,8 +235,8 @@ func (c *Cluster) proposeInit(t *leaderTerm) bool {
 	return true
 }
 
-// guardTransfer looks, after a transfer that was answered or is waited for no longer, until this node leads no more, or takes entries again. One
-// may hang although it was answered.
+// guardTransfer watches a leadership transfer until this node is deposed or accepts entries again. Even a transfer
+// that Raft has answered can hang.
 func (t *leaderTerm) guardTransfer() {
 	var guard hraft.TransferGuard
 	for t.ctx.Err() == nil {

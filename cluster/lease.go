@@ -8,9 +8,9 @@ import (
 // Lease is this node's right to run the emitters it owns (DESIGN 4.17). It runs on the monotonic clock from before the node asked
 // for it. A node whose lease lapsed stops, keeps its epochs, and goes on when the lease is renewed.
 type Lease interface {
-	// Valid tells whether the lease holds now.
+	// Valid reports whether the lease holds now.
 	Valid() bool
-	// Lost is closed when the lease lapses; a closed channel when it does not hold. Ask again after a renewal.
+	// Lost returns a channel that is closed once the lease does not hold. Call it again after a renewal.
 	Lost() <-chan struct{}
 }
 
@@ -90,17 +90,17 @@ func (l *ownerLease) drop() {
 	l.lapseLocked()
 }
 
-// grants is the leader's side: until when each node may think that it holds its lease. It belongs to one term of one leader.
+// grants records the leases that the leader has granted in one term. A "look" is one call of Owners, which starts
+// a round of emitter placement.
 type grants struct {
 	mu    sync.Mutex
 	until map[string]time.Time
 	asked map[string]time.Time
-	// looked: somebody decides by Owners who gets which emitter. From then on a node whose lease lapsed waits in returning
-	// until a look has begun after its question, and that look counts it as heard of.
+	// looked is set by the first look. From then on, a node whose lease lapsed waits in returning for the next look.
 	looked    bool
 	returning map[string]time.Time // when it was cleared; zero: not yet
-	// votes are the nodes whose last grant they got as voters. One that has its vote no more, or is no member, keeps that lease to
-	// its end, and its emitters with it: nobody else may send for them before.
+	// votes marks the nodes that got their last lease as voters. A demoted or removed node keeps that lease, and its
+	// emitters, until the lease expires.
 	votes map[string]bool
 	looks uint64            // how many have begun
 	after map[string]uint64 // the look from which on a node without a vote may have a lease again
@@ -113,9 +113,8 @@ func newGrants() *grants {
 // clearedFor is how long a cleared node may take to ask again.
 const clearedFor = time.Second
 
-// comesBack tells whether a node whose lease lapsed may have it again. A look that began before its question may have found
-// it silent for too long, and the command that moves its emitters may be on its way; the next look begins when that one has
-// ended.
+// comesBack reports whether a node whose lease lapsed may get a new one. It must wait for the next look, because
+// the current one may be moving its emitters.
 func (g *grants) comesBack(id string, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -132,7 +131,7 @@ func (g *grants) comesBack(id string, now time.Time) bool {
 	return false
 }
 
-// look begins a look at the owners.
+// look starts a round of placement.
 func (g *grants) look(now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -145,8 +144,8 @@ func (g *grants) look(now time.Time) {
 	}
 }
 
-// withoutVote tells whether a node that has no vote may have a lease (it owns nothing, and is only ready by it): what it got as a voter
-// is out, and after that two looks have begun, of which the first gave its emitters to others.
+// withoutVote reports whether a nonvoter may have a lease, which it needs only for readiness. Its last lease as a
+// voter must have expired, and two looks must have started since. The first one reassigned its emitters.
 func (g *grants) withoutVote(id string, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -159,7 +158,7 @@ func (g *grants) withoutVote(id string, now time.Time) bool {
 	return g.looks >= g.after[id]
 }
 
-// outlasts gives the nodes that are no voters any more and may still think that they hold the lease they got as such.
+// outlasts returns the former voters whose last lease as a voter has not expired.
 func (g *grants) outlasts(voters map[string]bool, now time.Time) []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -179,7 +178,7 @@ func (g *grants) grant(id string, votes bool, now time.Time, ttl time.Duration) 
 	g.until[id], g.asked[id] = now.Add(ttl), now
 }
 
-// state gives whether id may hold its lease at now, and when it last got one (since, if never in this term).
+// state reports whether id may hold a lease, and the time since its last grant or since the term began.
 func (g *grants) state(id string, now, since time.Time) (live bool, silent time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

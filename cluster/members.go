@@ -30,7 +30,7 @@ type Member struct {
 	NodeInfo
 }
 
-// NodeTold is what a node tells of itself by gossip; all of it is empty until it was heard.
+// NodeInfo is a node's description of itself. It is empty until gossip has delivered it.
 type NodeInfo struct {
 	Version string
 	Zone    string
@@ -38,7 +38,7 @@ type NodeInfo struct {
 	FeatureMin, FeatureMax uint32
 }
 
-// Members gives the members in the order of the configuration.
+// Members returns the members in the order of the configuration.
 func (c *Cluster) Members() []Member {
 	in := c.view.instance()
 	conf, _ := c.replica.Peers.Configuration()
@@ -72,10 +72,11 @@ func (c *Cluster) Members() []Member {
 	return out
 }
 
-// Health says how a node does, as far as this one can tell from two sides: the reports that members send the leader, and gossip.
+// Health combines two sources of information about a node: its reports to the leader, and gossip.
 type Health string
 
-// The states of health. Suspect: one side hears it and the other does not. Left: it said goodbye. Unknown: nothing was heard yet.
+// A suspect node is heard by only one source. A node that left has stopped cleanly. An unknown node was never
+// heard.
 const (
 	HealthAlive   Health = "alive"
 	HealthSuspect Health = "suspect"
@@ -84,7 +85,7 @@ const (
 	HealthUnknown Health = "unknown"
 )
 
-// healthOf weighs the two sides. Who reports is alive whatever gossip says: its packets may be filtered.
+// healthOf never calls a reporting node dead, because a firewall may drop gossip packets.
 func healthOf(reports, reported bool, state gossip.State, gossiped bool) Health {
 	switch {
 	case reports && (!gossiped || state == gossip.Alive):
@@ -103,16 +104,16 @@ func healthOf(reports, reported bool, state gossip.State, gossiped bool) Health 
 	return HealthDead
 }
 
-// Outsider is a node that is known and no member: one that may be joined, or that was removed.
+// Outsider is a known node that has not joined yet, or was removed.
 type Outsider struct {
 	ID, RaftAddr, HTTPAddr string
-	// Was: it was a member once.
+	// Was is true for a former member.
 	Was    bool
 	Health Health
 	NodeInfo
 }
 
-// Outsiders gives the nodes that gossip shows and Raft's configuration does not hold, by id.
+// Outsiders returns the nodes that gossip shows and Raft's configuration does not hold, by id.
 func (c *Cluster) Outsiders() []Outsider {
 	members := map[string]bool{c.cfg.NodeID: true}
 	for _, m := range c.Members() {

@@ -31,14 +31,14 @@ const (
 type memberChange struct {
 	Op memberOp `json:"op"`
 	ID string   `json:"id"`
-	// Force takes the change although it leaves no voter to spare.
+	// Force allows a change after which the cluster tolerates no failure.
 	Force bool `json:"force,omitempty"`
 }
 
-// fromVoter tells whether the change takes a vote: the leader's own is taken by its successor.
+// fromVoter reports whether the change takes a vote away.
 func (m memberChange) fromVoter() bool { return m.Op == opRemove || m.Op == opDemote }
 
-// ErrRefused: a membership change was refused; nothing was changed.
+// ErrRefused means that a membership change was refused and had no effect.
 var ErrRefused = errors.New("refused")
 
 // AddNonvoter makes a node, which must have said hello, a member without a vote. It is sent state and log from then on.
@@ -51,22 +51,23 @@ func (c *Cluster) Promote(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opPromote, ID: id})
 }
 
-// Demote takes a member's vote. A leader hands over first. force takes it although no voter is left to spare.
+// Demote takes a member's vote away. A leader hands over first. With force it succeeds even if the cluster then
+// tolerates no failure.
 func (c *Cluster) Demote(ctx context.Context, id string, force bool) error {
 	return c.change(ctx, memberChange{opDemote, id, force})
 }
 
-// Remove removes a member, also a dead one. A leader hands over first and is removed by its successor. force as for Demote.
+// Remove removes a live or dead member. A leader hands over first. For force, see Demote.
 func (c *Cluster) Remove(ctx context.Context, id string, force bool) error {
 	return c.change(ctx, memberChange{opRemove, id, force})
 }
 
-// Transfer hands leadership to the live voter that has most of the log.
+// Transfer hands leadership to the live voter with the longest log.
 func (c *Cluster) Transfer(ctx context.Context) error {
 	return c.change(ctx, memberChange{Op: opTransfer})
 }
 
-// TransferTo hands leadership to one voter. To the one that leads it is done.
+// TransferTo hands leadership to a voter. It does nothing if that voter already leads.
 func (c *Cluster) TransferTo(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opTransfer, ID: id})
 }
@@ -113,8 +114,8 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 	}
 }
 
-// mayBeMade tells whether a change that failed at the leader may be made all the same. Another leader asked for it again would refuse it for that, and
-// "refused" says that nothing was changed.
+// mayBeMade reports whether a failed change may still take effect. It must not be retried then, because the next
+// leader could refuse the repeat, and "refused" promises that nothing changed.
 func mayBeMade(err error) bool {
 	var call *peer.CallError
 	if errors.As(err, &call) {
@@ -123,7 +124,7 @@ func mayBeMade(err error) bool {
 	return !errors.Is(err, ErrRefused)
 }
 
-// stepAside hands leadership over before this node, the leader, loses its vote: what would refuse the change refuses it before that.
+// stepAside hands leadership over before the leader loses its vote. It first checks that the change is allowed.
 func (c *Cluster) stepAside(ctx context.Context, m memberChange) error {
 	if t := c.view.readyTerm(); t != nil {
 		if err := t.allowed(m); errors.Is(err, ErrNoLeader) {
@@ -149,7 +150,7 @@ func (c *Cluster) serveMember(ctx context.Context, from string, body []byte) ([]
 	return encodeChange(c.changeHere(ctx, m)), nil
 }
 
-// The answer to a membership change is one byte, for what the asker must tell apart, and the text of the error.
+// The answer to a membership change is one byte for the kind of error, followed by its text.
 var changeErrors = []error{1: ErrRefused, 2: ErrNoLeader, 3: errors.New("failed")}
 
 func encodeChange(err error) []byte {
@@ -176,8 +177,8 @@ func decodeChange(b []byte) error {
 	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(string(b[1:]), kind.Error()+": "))
 }
 
-// changeHere carries a change out on this node, the leader. A second one meanwhile is refused, not queued: whoever asked for it did not
-// know of the first.
+// changeHere makes a change on the leader. A concurrent change is refused, because its caller did not know about
+// the first.
 func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 	t := c.view.readyTerm()
 	if t == nil {
@@ -229,7 +230,7 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 	return nil
 }
 
-// changeError tells what was certainly not begun, or came to nothing, from what may still happen.
+// changeError separates changes that certainly failed from those that may still take effect.
 func changeError(m memberChange, err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):
@@ -238,7 +239,7 @@ func changeError(m memberChange, err error) error {
 		return fmt.Errorf("%w: the change before is not committed yet", ErrRefused)
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fmt.Errorf("%w: leadership is being handed over", ErrRefused)
-	case m.Op == opTransfer: // it is over, and this node leads on
+	case m.Op == opTransfer: // the transfer ended, and this node still leads
 		return fmt.Errorf("%w: leadership was not handed to %s: %w", ErrRefused, m.ID, err)
 	case strings.Contains(err.Error(), "configuration changed since"): // the library has no error for it
 		return fmt.Errorf("%w: the members have just been changed by another: %w", ErrRefused, err)

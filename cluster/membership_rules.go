@@ -12,7 +12,7 @@ import (
 // promoteMaxLag is how many entries a node may be behind the leader when it becomes a voter, or is to lead.
 const promoteMaxLag = 1024
 
-// allowed refuses what Raft would do and should not.
+// allowed refuses unsafe or pointless changes that Raft would accept.
 func (t *leaderTerm) allowed(m memberChange) error {
 	servers := t.raft.GetConfiguration().Configuration().Servers
 	var found *raft.Server
@@ -55,7 +55,7 @@ func (t *leaderTerm) joinable(id string, found *raft.Server) error {
 	return nil
 }
 
-// upToDate tells whether a node may have a vote: it would give it, holds every entry that may be needed, and is not far behind.
+// upToDate refuses a node that is in doubt, lacks needed entries, or lags far behind.
 func (t *leaderTerm) upToDate(id string) error {
 	r, ok := t.view.reports.get(id)
 	switch {
@@ -71,7 +71,7 @@ func (t *leaderTerm) upToDate(id string) error {
 	return nil
 }
 
-// inDoubt refuses a node that was last heard to be muzzled: it would count in the quorum and help nobody to one, and takes no leadership.
+// inDoubt is the refusal for a node in doubt, which would raise the quorum without voting.
 func inDoubt(id string) error {
 	return fmt.Errorf("%w: node %s is in doubt: it neither votes nor leads until it has caught up", ErrRefused, id)
 }
@@ -88,12 +88,12 @@ func (t *leaderTerm) mayLead(s raft.Server) error {
 		return inDoubt(string(s.ID))
 	}
 	if !reported || r.heard.Before(t.since) && time.Since(r.heard) > reportFresh {
-		return nil // this leader is too new for a report to it; the library hands over to none that is behind
+		return nil // no report has reached this new leader yet; Raft catches the target up itself
 	}
 	return t.upToDate(string(s.ID))
 }
 
-// successor is the live voter that has most of the log; "" when there is none. The library would pick one that is dead.
+// successor returns the live voter with the longest log, or "". The library might pick a dead one.
 func (t *leaderTerm) successor() string {
 	best, most := "", uint64(0)
 	for _, s := range t.raft.GetConfiguration().Configuration().Servers {
@@ -108,7 +108,7 @@ func (t *leaderTerm) successor() string {
 	return best
 }
 
-// tally is a configuration by its votes: live are the voters that the leader is in contact with.
+// tally counts the voters of a configuration, and those in contact with the leader.
 type tally struct{ voters, live int }
 
 func (t tally) quorum() int { return t.voters/2 + 1 }
@@ -125,9 +125,8 @@ func (t *tally) count(votes, live bool) {
 	}
 }
 
-// keepsQuorum refuses a change after which nothing could be committed, that change first of all; and, unless it is forced, one that
-// takes away the last voter that could be spared, or leaves one disk with the only copy.
-// A leader that has not heard from every voter yet, for it is new, cannot tell who is live, and is asked again.
+// keepsQuorum refuses a change that would leave no quorum. Unless forced, it also refuses to give up the last
+// tolerated failure or to leave a single voter. A new leader that has not heard every voter asks for a retry.
 func (t *leaderTerm) keepsQuorum(servers []raft.Server, m memberChange) error {
 	var before, after tally
 	for _, s := range servers {
@@ -141,8 +140,7 @@ func (t *leaderTerm) keepsQuorum(servers []raft.Server, m memberChange) error {
 	return spares(m.ID, before, after, m.Force)
 }
 
-// MayLoseVote tells, for who wants to know before it asks, whether that rule lets a live voter lose its vote, going by what members say of
-// reach. The leader looks for itself.
+// MayLoseVote predicts from members whether the leader would let a live voter lose its vote.
 func MayLoseVote(members []Member, id string, force bool) bool {
 	var before, after tally
 	live := false
@@ -175,7 +173,7 @@ func spares(id string, before, after tally, force bool) error {
 	return nil
 }
 
-// inContact tells whether a node has lately accepted something from this leader.
+// inContact reports whether a node has lately accepted something from this leader.
 func (t *leaderTerm) inContact(id string) bool {
 	return id == t.cfg.NodeID || time.Since(t.trans.Contacts.At(id, t.term)) < reachableAfter
 }

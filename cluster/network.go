@@ -108,7 +108,7 @@ func (n *network) self() replica.Peer {
 	}
 }
 
-// advertised is what the others are told to dial: what is configured, with the listener's port for port 0, or what is listened on.
+// advertised returns the address for peers to dial. The listener fills in a missing address or port.
 func (n *network) advertised(what, configured string, l *peer.Listener) (string, error) {
 	bound := l.Addr()
 	if configured == "" {
@@ -127,7 +127,7 @@ func (n *network) advertised(what, configured string, l *peer.Listener) (string,
 	return net.JoinHostPort(host, port), nil
 }
 
-// acceptPeer refuses connections of other clusters, for other nodes, and from no node.
+// acceptPeer refuses a connection with the wrong cluster, the wrong recipient or an invalid sender.
 func (n *network) acceptPeer(h peer.Header) error {
 	id := n.replica.ClusterID()
 	switch {
@@ -197,14 +197,14 @@ func (n *network) moved(id string) {
 	}
 }
 
-// dropStalled ends what Raft sends a node that takes no more of a snapshot: the library's own deadline grows with its size to hours.
+// dropStalled disconnects a peer that stopped reading a snapshot. The library's own deadline can be hours.
 func (n *network) dropStalled(peer string) {
 	if in := n.view.instance(); in != nil {
 		in.stream.Drop(peer)
 	}
 }
 
-// gossipRefusals remembers what was said to the log, so that it is said once a while.
+// refusalLog limits repeated log lines about refused peers.
 type refusalLog struct {
 	mu   sync.Mutex
 	last map[string]time.Time
@@ -228,7 +228,7 @@ func (r *refusalLog) first(key string, now time.Time) bool {
 	return true
 }
 
-// refuse counts something that another node said of itself and that is not taken, and logs it unless it did a moment ago.
+// refuse counts and logs the refusal of a peer, and returns it as an error.
 func (n *network) refuse(reason, peer, why string) error {
 	n.metrics.refused.WithLabelValues(reason).Inc()
 	if n.refusals.first(reason+" "+peer, time.Now()) {

@@ -10,13 +10,13 @@ import (
 	"penstock/cluster/peer"
 )
 
-// Outcome is what is known about a proposal that did not end well.
+// Outcome classifies a failed proposal.
 type Outcome uint8
 
 const (
-	// NotCommitted: it is in no log and never will be.
+	// NotCommitted means that the command is in no log, and never will be.
 	NotCommitted Outcome = 1
-	// Unknown: it may be in the log, now or later. A retry is safe only where the state machine recognises it.
+	// Unknown means that the command may be committed. A retry is safe only if the state machine detects repeats.
 	Unknown Outcome = 2
 )
 
@@ -27,11 +27,11 @@ func (o Outcome) String() string {
 	return "unknown"
 }
 
-// Reason says why; the values are stable and go on the wire.
+// Reason is the cause of a failed proposal. The values are stable, because nodes exchange them.
 type Reason string
 
 const (
-	ReasonNoLeader       Reason = "no-leader"       // nobody leads, or not for long enough
+	ReasonNoLeader       Reason = "no-leader"       // no leader was ready in time
 	ReasonOverloaded     Reason = "overloaded"      // too much in flight here or at the leader
 	ReasonDeadline       Reason = "deadline"        // the caller's time ran out
 	ReasonShutdown       Reason = "shutdown"        // this node or the leader is stopping
@@ -39,12 +39,12 @@ const (
 	ReasonLeadershipLost Reason = "leadership-lost" // appended, then the leader stepped down
 	ReasonConnection     Reason = "connection-lost" // sent to the leader, no answer
 	ReasonStorage        Reason = "storage"         // the leader's log failed under it
-	ReasonForbidden      Reason = "forbidden"       // the node that was to carry it out refuses the grant
+	ReasonForbidden      Reason = "forbidden"       // the leader refused the caller's grant
 	ReasonUnsupported    Reason = "unsupported"     // the leader's version does not know the command; a later one may
 	ReasonInternal       Reason = "internal"
 )
 
-// ProposeError is every error of Propose.
+// ProposeError is the type of every error from Propose.
 type ProposeError struct {
 	Outcome Outcome
 	Reason  Reason
@@ -60,7 +60,7 @@ func (e *ProposeError) Error() string {
 
 func (e *ProposeError) Unwrap() error { return e.Err }
 
-// again tells whether another leader may do better: nothing was done, and the reason may pass within a moment.
+// again reports whether the proposal can safely be retried with the next leader.
 func (e *ProposeError) again() bool { return e.Outcome == NotCommitted && e.Reason == ReasonNoLeader }
 
 func notCommitted(r Reason, err error) *ProposeError {
@@ -101,7 +101,7 @@ func classifyApply(err error) *ProposeError {
 	}
 }
 
-// classifyCall maps the failure of a forwarded proposal: before the first byte is out it is certain, after it nothing is.
+// classifyCall maps the failure of a forwarded proposal. The outcome is unknown once the first byte was sent.
 func classifyCall(err error) *ProposeError {
 	var call *peer.CallError
 	if !errors.As(err, &call) {

@@ -14,10 +14,10 @@ import (
 	"penstock/cluster/peer"
 )
 
-// leaseMargin is what a new leader waits beyond a full lease, for monotonic clocks that do not run alike.
+// leaseMargin is a new leader's extra wait beyond a full lease. It covers drift between monotonic clocks.
 const leaseMargin = 200 * time.Millisecond
 
-// renewals keeps this node's lease: every quarter of it the leader is asked, and what it grants counts from before the question.
+// renewals renews the lease four times per TTL. A grant counts from the moment before the request.
 func (c *Cluster) renewals(ctx context.Context) {
 	for {
 		pause := c.cfg.LeaseTTL / 4
@@ -33,7 +33,7 @@ func (c *Cluster) renewals(ctx context.Context) {
 // catchUpPoll is how soon a node that is behind looks again whether it may take its lease.
 const catchUpPoll = 50 * time.Millisecond
 
-// renew asks the leader once; false while this node is behind and should ask again soon.
+// renew asks the leader once. It returns false if the node should ask again soon.
 func (c *Cluster) renew(ctx context.Context, leader string) bool {
 	asked := time.Now()
 	granted, err := c.askLease(ctx, leader)
@@ -50,7 +50,7 @@ func (c *Cluster) renew(ctx context.Context, leader string) bool {
 	return true
 }
 
-// askLease asks with what this node knows: whether it holds the lease, and its applied index.
+// askLease sends the leader this node's lease state and applied index.
 //
 //	question  | held u8 | applied u64 |     answer  | granted u8 |     integers are little-endian
 func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, err error) {
@@ -75,11 +75,11 @@ func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, er
 
 var errSilentLeader = errors.New("the leader is silent: a write to its log is outstanding")
 
-// serveLease renews the lease of a node, after this node has heard from a quorum by requests it sent later than the question came: it
-// leads now, not only then. The grant is noted before the answer goes out and counts from the note.
+// serveLease grants a lease. The leader first confirms its leadership with requests sent after the question
+// arrived. It records the grant before it answers.
 //
-// A lease that is held goes on. One that lapsed, or was never held by that process, is granted only to a node that knows of
-// every move: its emitters may have got another owner meanwhile, and from its old state it would send as theirs.
+// A node without a valid lease must have applied every emitter move. Otherwise it could deliver for an emitter
+// that has a new owner.
 func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) ([]byte, error) {
 	came := time.Now()
 	if len(question) != 9 {
@@ -134,20 +134,19 @@ const forEver = time.Hour
 // OwnerNode is a node that emitters may be given to, or taken from.
 type OwnerNode struct {
 	ID string
-	// Live tells that the node may still think it holds its lease, and has reported lately: it keeps what it has, unless it is not
-	// eligible and so has given it up.
+	// Live means that the node may hold a lease and has reported recently. It keeps its emitters while eligible.
 	Live bool
-	// Silent is how long ago it last got a lease, from this leader's election on.
+	// Silent is the time since its last lease, or since this leader's election.
 	Silent time.Duration
-	// Eligible: a live, payload-complete voter.
+	// Eligible means that the node is a live voter with all needed entries.
 	Eligible bool
 }
 
-// Owners gives the members as a leader sees them. ok is false on any other node, and on a new leader until a full lease has passed
-// since its election: until then somebody may hold one that it does not know of.
+// Owners returns the leader's view of the members. ok is false on followers. It is also false for one lease period
+// after an election, because leases from the previous leader may still hold.
 //
-// One caller at a time, and only when the moves it decided on from the call before are committed or given up: a node that
-// comes back gets its lease between two calls.
+// Calls must not overlap, and the moves from the previous call must be committed or abandoned. A returning node
+// gets its lease between two calls.
 func (c *Cluster) Owners() (nodes []OwnerNode, ok bool) {
 	t := c.view.leaderTerm()
 	now := time.Now()
@@ -160,7 +159,7 @@ func (c *Cluster) Owners() (nodes []OwnerNode, ok bool) {
 	for _, s := range servers {
 		voters[string(s.ID)] = s.Suffrage == raft.Voter
 	}
-	// Who lost its vote, or its membership, is held as one that has just fallen silent until its lease is out.
+	// A former voter keeps its emitters until its lease expires.
 	held := t.grants.outlasts(voters, now)
 	for _, id := range held {
 		nodes = append(nodes, OwnerNode{ID: id})
@@ -173,10 +172,9 @@ func (c *Cluster) Owners() (nodes []OwnerNode, ok bool) {
 		n := OwnerNode{ID: id}
 		n.Live, n.Silent = t.grants.state(id, now, t.since)
 		if !n.Live && s.Suffrage != raft.Voter {
-			n.Silent = forEver // what it had as a voter is out: whatever it owns goes at once, before it gets another lease
+			n.Silent = forEver // move its emitters at once, before it gets another lease
 		}
-		// Without a fresh report nobody can say that a node has given up what it had: one that just came back holds a lease before it
-		// reports. It counts as silent since its lease, so it gets nothing and keeps what it has until it is silent for long.
+		// A returning node has a lease before it reports. Until then it keeps its emitters and gets no new ones.
 		r, known := c.view.reports.get(id)
 		n.Live = n.Live && known && now.Sub(r.heard) < reportFresh
 		n.Eligible = n.Live && s.Suffrage == raft.Voter && r.PayloadComplete
@@ -186,5 +184,5 @@ func (c *Cluster) Owners() (nodes []OwnerNode, ok bool) {
 	return nodes, true
 }
 
-// Lease gives this node's lease.
+// Lease returns this node's lease.
 func (c *Cluster) Lease() Lease { return c.lease }

@@ -18,7 +18,7 @@ const (
 // Propose commits one command and returns the state machine's result for it, from any node. It waits no longer than ctx, or 10 s when
 // ctx has no deadline, and no longer than Config.LeaderWait for a leader. Every error is a *ProposeError.
 //
-// The command is kept until it is through: the caller must not change it, also after an error.
+// The caller must not modify command, even after an error, because it may still be in flight.
 func (c *Cluster) Propose(ctx context.Context, command []byte) ([]byte, error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
@@ -61,7 +61,7 @@ func (c *Cluster) propose(ctx context.Context, command []byte) ([]byte, *Propose
 	}
 }
 
-// proposeOnce hands the command to whoever leads now.
+// proposeOnce hands the command to the current leader.
 func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *ProposeError) {
 	if err := ctx.Err(); err != nil {
 		return nil, notCommitted(ReasonDeadline, err)
@@ -97,8 +97,7 @@ func checkSize(command []byte) *ProposeError {
 	return nil
 }
 
-// check refuses what must never be in the log, because no node of this version could go on behind it. Every command passes here before it is
-// given to Raft, whoever proposes it: a node of a later version may lead its requests to this one.
+// check keeps commands out of the log if this version cannot apply them. A newer follower may forward one.
 func (c *Cluster) check(command []byte) *ProposeError {
 	if c.cfg.Check == nil {
 		return nil
@@ -114,7 +113,7 @@ func (c *Cluster) proposeHere(ctx context.Context, t *leaderTerm, command []byte
 	if !t.isReady() {
 		return nil, notCommitted(ReasonNoLeader, fmt.Errorf("%w: this node is about to lead", ErrNoLeader))
 	}
-	if err := checkSize(command); err != nil { // of another node, whose bound may be another
+	if err := checkSize(command); err != nil { // the sender may have a different limit
 		return nil, err
 	}
 	if err := c.check(command); err != nil {

@@ -47,7 +47,7 @@ func (g *readGroup) takeBatch() *readBatch {
 	return b
 }
 
-// serveReads answers the reads of one tenure, a group at a time.
+// serveReads answers the reads of one term, a group at a time.
 func (t *leaderTerm) serveReads() {
 	for {
 		select {
@@ -68,22 +68,19 @@ func (t *leaderTerm) serveReads() {
 	}
 }
 
-// readRound gives an index up to which a state machine must have applied the log for the reads that came before this call to be
-// linearizable. It writes nothing: a round of heartbeats proves that this node leads.
+// readRound returns the index that a node must apply before it serves the waiting reads. It writes nothing,
+// because a round of heartbeats proves that this node leads.
 //
-// The index is the end of this log, so that a read also comes behind a request that its client gave up waiting for: an act that finds things as it wants
-// them is not undone by what was in the log before it. The commit index would be enough for what follows.
+// It uses the end of the log, although the commit index would be enough. This orders a read after writes whose
+// clients gave up waiting, so such a write cannot undo an action that found nothing to change.
 //
-// Everything that any client saw before its read came, as an acknowledgement or in an earlier read, is at or below the commit index noted here:
+// Every entry that a client saw before the read is at or below the commit index:
 //
-//   - Of this term: this node alone commits in it. Raft moves its commit index before it applies and answers, and before a follower hears of it; what
-//     followers hear is lower still (transport.bound). That the index may count this node's copy before its fsync makes it too high, never too low,
-//     and no entry is applied before it is durable here (docs/decisions/0006).
-//   - Of earlier terms: a tenure is ready only after a barrier of its own term was applied. What was committed before is in this log below
-//     that barrier, and so below the commit index (Raft, 5.4.2 and 6.4 of the thesis).
-//   - Of later terms there is nothing: heardQuorum has a majority that was in this term after the reads had come. A later leader has a majority
-//     of votes, and one node is in both: it voted after the reads had come. That holds through changes of the members too, since Raft makes them
-//     one at a time and commits each before the next: of two such majorities one is of the same members, or of those one change away.
+//   - In this term only this node commits, and Raft moves the commit index before any client sees the entry.
+//     The index may count this node's copy before its fsync. That can only make it higher (docs/decisions/0006).
+//   - Entries of earlier terms lie before the barrier that made this term ready (Raft thesis, 6.4).
+//   - No later term had begun. A majority was still in this term after the reads arrived, and a later leader
+//     needs a vote from it. Majorities also overlap across membership changes, because Raft makes one at a time.
 func (t *leaderTerm) readRound() (uint64, error) {
 	began, last := time.Now(), t.raft.LastIndex()
 	if err := t.awaitQuorum(t.ctx, began); err != nil {
@@ -100,7 +97,7 @@ func (t *leaderTerm) awaitQuorum(ctx context.Context, since time.Time) error {
 			return nil
 		}
 		if !asked {
-			// It has Raft send heartbeats at once. Its answer is of no use: it counts answers to heartbeats that were sent before.
+			// This triggers heartbeats at once. Its result is useless, because it also counts earlier heartbeats.
 			t.raft.VerifyLeader()
 		}
 		select {
@@ -113,8 +110,8 @@ func (t *leaderTerm) awaitQuorum(ctx context.Context, since time.Time) error {
 	}
 }
 
-// heardQuorum tells whether a majority of the voters was in this term after since: the others because they accepted a request that was sent after it,
-// this node, if it has a vote, because it is in the term now. It may have voted for another leader without anybody having noticed yet.
+// heardQuorum reports whether a majority of the voters was in this term after since. A peer counts if it accepted
+// a request sent after since. This node counts only if it is still in the term.
 func (t *leaderTerm) heardQuorum(since time.Time) bool {
 	if t.raft.CurrentTerm() != t.term {
 		return false
@@ -132,8 +129,8 @@ func (t *leaderTerm) heardQuorum(since time.Time) bool {
 	return have >= voters/2+1
 }
 
-// awaitCommand waits until this node has applied every command up to a commit index, and gives the index of the last one applied. Raft's own entries
-// never reach a state machine, so no node could wait for the commit index itself.
+// awaitCommand waits until every command up to commit is applied, and returns the index of the last one. Nodes
+// cannot wait for commit itself, because Raft's own entries never reach the state machine.
 func (t *leaderTerm) awaitCommand(commit uint64) (uint64, error) {
 	for looked := uint64(0); ; {
 		moved := t.view.applied.Wait()
@@ -149,7 +146,7 @@ func (t *leaderTerm) awaitCommand(commit uint64) (uint64, error) {
 			case <-t.ctx.Done():
 				return 0, ErrNoLeader
 			}
-		case through == looked: // the next entry cannot be read: whether it is a command shows when Raft has passed it
+		case through == looked: // the next entry is unreadable, so wait until Raft has passed it
 			if err := await(t.ctx, t.raft.Barrier(applyEnqueue)); err != nil {
 				return 0, err
 			}
@@ -185,9 +182,9 @@ func (c *Cluster) serveReadIndex(ctx context.Context, _ string, _ []byte) ([]byt
 	return binary.LittleEndian.AppendUint64(nil, index), nil
 }
 
-// ReadIndex returns once this node has applied everything that was committed when it was called, and the index up to which that is. A
-// read of the local state machine after it is linearizable. It writes nothing to the log. It waits no longer than Config.LeaderWait for a leader that
-// has a majority, over changes of leader, and then until ctx ends, or 10 s when ctx has no deadline, for this node to catch up.
+// ReadIndex waits until this node has applied everything committed before the call, and returns that index. A
+// local read after it is linearizable. It writes nothing to the log. It waits at most Config.LeaderWait for a
+// leader, and in total until ctx ends, or 10 s if ctx has no deadline.
 func (c *Cluster) ReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx))
 	defer cancel()
@@ -198,7 +195,7 @@ func (c *Cluster) ReadIndex(ctx context.Context) (uint64, error) {
 	return index, c.waitApplied(ctx, index)
 }
 
-// findReadIndex asks whoever leads until there is an answer.
+// findReadIndex asks the current leader until one answers.
 func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaderWait)
 	defer cancel()

@@ -23,7 +23,7 @@ const (
 	savePeersPause = 5 * time.Second
 )
 
-// report is what each node tells the leader every second, and what the leader passes on to all in its answers.
+// report is each node's status, sent to the leader every second. The leader's answer holds all reports.
 type report struct {
 	Self            replica.Peer    `json:"self"` // LastIndex and LastTerm are the durable end of its log
 	Term            uint64          `json:"term"`
@@ -110,7 +110,7 @@ func (p *reporter) own() (report, error) {
 	return r, nil
 }
 
-// run sends this node's report each second, moves the floor, and saves what is known of the others.
+// run sends a report every second. It also saves the clock and the peers, moves the floor and updates metrics.
 func (p *reporter) run(ctx context.Context) {
 	saved := time.Now()
 	for {
@@ -166,14 +166,14 @@ func (p *reporter) send(ctx context.Context) error {
 		p.clock.Follow(a.Now, time.Since(sent))
 	}
 	for _, r := range a.Reports {
-		r.heard = sent.Add(-r.Age) // or later: what this node has of a node may then look newer than it is, and is kept, never older
+		r.heard = sent.Add(-r.Age) // errs towards older, so it never replaces a newer report
 		p.updateSecondHand(r)
 	}
 	return nil
 }
 
-// learnTime asks the leader for the cluster's time unless this node has it. Before that Now is the last applied stamp, which may be as old as an
-// outage: what is delivered must not be stamped with it.
+// learnTime asks the leader for the cluster's time if necessary. Until then Now is the last applied stamp, which
+// is too old for deliveries.
 func (p *reporter) learnTime(ctx context.Context) bool {
 	if _, ok := p.clock.Now(); ok {
 		return true
@@ -185,8 +185,7 @@ func (p *reporter) learnTime(ctx context.Context) bool {
 	return ok
 }
 
-// updateSecondHand takes what the leader says that it heard of a node. One that has just come to lead may know less of it than this node heard from the
-// leader before: neither table nor book goes back.
+// updateSecondHand records a report relayed by the leader. A new leader may relay stale ones, which are ignored.
 func (p *reporter) updateSecondHand(r report) {
 	if r.Self.ID == p.cfg.NodeID {
 		return

@@ -17,15 +17,14 @@ var (
 
 // filterRPC sees each incoming RPC before Raft does, and reports whether it answered it.
 //
-// A stale instance, one that is about to be replaced (rebuild), must not refuse entries: the leader would take each refusal for a
-// missing entry, step back behind the start of its own log, and from there send nothing but snapshots. It gets an error instead, which
-// moves no index.
+// An instance that is about to be replaced answers with errors. The leader would take a refusal for a missing
+// entry, step back past the start of its log, and then send only snapshots.
 //
-// For the same reason a snapshot whose label this log already holds is answered with success and not installed. The leader sends one
-// when the answer to the first was lost, and would go on for ever if it were refused; "the log agrees up to the label", which is what
-// success tells it, is true.
+// A snapshot is acknowledged without installation if the log already holds its label. The leader repeats a
+// snapshot whose answer was lost, and would retry a refused one forever.
 //
-// A node in doubt grants no vote (doubt.go). It says so with Granted false and never with an error, which some take for "granted".
+// A vote that mayVote forbids is refused with Granted false, because Raft takes some errors for a granted
+// pre-vote.
 func (c *Cluster) filterRPC(rpc raft.RPC) bool {
 	if c.life.phase() != phaseRunning {
 		discard(rpc, nil, errStale)
@@ -82,7 +81,7 @@ func (c *Cluster) filterElection(rpc raft.RPC) bool {
 	return true
 }
 
-// discard answers rpc. What is left of a snapshot is read off the connection first, away from the other RPCs.
+// discard answers rpc. It first drains an attached snapshot, in a separate goroutine.
 func discard(rpc raft.RPC, resp any, err error) {
 	if rpc.Reader == nil {
 		rpc.Respond(resp, err)

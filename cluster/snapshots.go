@@ -29,7 +29,7 @@ var errNoRoom = errors.New("no room for it")
 func (s *snapshotter) run(ctx context.Context) {
 	tick := time.NewTicker(snapshotLook)
 	defer tick.Stop()
-	var failed atomic.Int64 // when the last snapshot did, unix seconds
+	var failed atomic.Int64 // time of the last failure, in Unix seconds
 	var rest quietLog
 	for {
 		select {
@@ -56,7 +56,7 @@ func (s *snapshotter) take() error {
 		return fmt.Errorf("take snapshot: %w", ErrNoLeader)
 	}
 	if m := s.replica.Snapshots.Newest(); m != nil && s.cfg.SnapshotRoom != nil {
-		if room := s.cfg.SnapshotRoom(); m.Size > room { // about what another takes
+		if room := s.cfg.SnapshotRoom(); m.Size > room { // the next one will be about as large
 			return fmt.Errorf("take snapshot: %w: the last one has %d bytes, the disk %d beside what the log needs", errNoRoom, m.Size, max(0, room))
 		}
 	}
@@ -76,8 +76,7 @@ func (s *snapshotter) take() error {
 	return nil
 }
 
-// interval is how much log must have come since the last snapshot for another: as much as the state itself is large, so that a
-// node with a large state does not write it over and over.
+// interval returns the log bytes between snapshots. It is at least the size of the state, to limit rewriting.
 func (s *snapshotter) interval() int64 {
 	due := s.cfg.SnapshotBytes
 	if m := s.replica.Snapshots.Newest(); m != nil {
@@ -93,8 +92,7 @@ func (c *Cluster) TakeSnapshot() error {
 	return c.snapshots.take()
 }
 
-// LogMayGo is the index below which the log may go as far as snapshots and Raft are concerned: only what is needed or kept still
-// holds it. 0 while there are fewer than two snapshots.
+// LogMayGo returns the index below which snapshots and Raft no longer need the log, or 0 without two snapshots.
 func (c *Cluster) LogMayGo() uint64 {
 	behind, ok := c.replica.Snapshots.Behind()
 	if !ok {
@@ -103,8 +101,7 @@ func (c *Cluster) LogMayGo() uint64 {
 	return behind + 1
 }
 
-// quietLog finds out that a burst is over: then snapshots are taken early, so that the log of the burst goes and a restart does not
-// replay it. It takes two, since the log goes behind the older one.
+// quietLog detects the end of a burst. Two early snapshots then free its log, and spare a restart the replay.
 type quietLog struct {
 	since          time.Time
 	grown, payload int64 // then
@@ -112,12 +109,12 @@ type quietLog struct {
 
 const (
 	quietFor   = 10 * time.Second
-	quietBytes = 128 << 10 // quiet: in that time no more payload came, as it does from the attempts at a destination that is down
-	quietWorth = 8         // worth a snapshot: a part of the interval has come since the last but one
+	quietBytes = 128 << 10 // payload that still counts as quiet, such as attempts at a dead destination
+	quietWorth = 8         // an early snapshot must free at least 1/quietWorth of the interval
 )
 
-// due is asked with every look; grown is the disk that was written since the last snapshot, between that from the one before it to that, payload all
-// that was ever stored.
+// due reports whether to snapshot early. grown is the bytes written since the last snapshot, between the bytes
+// between the last two, and payload the total payload stored.
 func (q *quietLog) due(grown, between, payload, interval int64) bool {
 	if q.since.IsZero() || grown < q.grown || payload-q.payload > quietBytes {
 		q.since, q.grown, q.payload = time.Now(), grown, payload

@@ -22,9 +22,9 @@ var changeNames = map[string]memberOp{
 	"join": opNonvoter, "promote": opPromote, "demote": opDemote, "remove": opRemove, "transfer": opTransfer,
 }
 
-// Stands tells whether a change of the members (join, promote, demote, remove, transfer) would change nothing because things are so already, as of a
-// moment during the call. err is then what the change would have answered. It writes nothing and waits a second at most; where nobody can tell,
-// the change may change something.
+// Stands reports whether a membership change (join, promote, demote, remove, transfer) is already in effect. If
+// so, err is the answer that the change would get. It writes nothing, and reports false after a second without an
+// answer.
 func (c *Cluster) Stands(ctx context.Context, change, id string) (stands bool, err error) {
 	m := memberChange{Op: changeNames[change], ID: id}
 	leader := c.Leader()
@@ -47,7 +47,7 @@ func (c *Cluster) Stands(ctx context.Context, change, id string) (stands bool, e
 	return true, decodeChange(b[1:])
 }
 
-// serveStands answers with a byte, 1 for yes, and then what the change would have answered.
+// serveStands answers with one byte, 1 for yes, followed by the answer that the change would get.
 func (c *Cluster) serveStands(ctx context.Context, _ string, body []byte) ([]byte, error) {
 	var m memberChange
 	if err := json.Unmarshal(body, &m); err != nil {
@@ -60,8 +60,7 @@ func (c *Cluster) serveStands(ctx context.Context, _ string, body []byte) ([]byt
 	return append([]byte{1}, encodeChange(err)...), nil
 }
 
-// standsHere is Stands on the leader. The configuration must be committed, and this node lead by heartbeats sent after the question came: then no
-// change that anybody knows to be made is missing here.
+// standsHere is Stands on the leader. It confirms its leadership and uses only a committed configuration.
 func (c *Cluster) standsHere(ctx context.Context, m memberChange) (bool, error) {
 	t := c.view.readyTerm()
 	if t == nil || t.awaitQuorum(ctx, time.Now()) != nil {
@@ -77,7 +76,7 @@ func (c *Cluster) standsHere(ctx context.Context, m memberChange) (bool, error) 
 	return true, t.allowed(m)
 }
 
-// stands tells whether the members are already as the change would have them.
+// stands reports whether the members are already as the change would have them.
 func (m memberChange) stands(servers []raft.Server, leader string) bool {
 	member, votes := false, false
 	for _, s := range servers {

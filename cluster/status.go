@@ -11,22 +11,22 @@ type Status struct {
 	ClusterID           string // hex; empty before there is a cluster
 	// State is starting, follower, candidate, leader or closed.
 	State string
-	// Waiting says what a starting node waits for, naming who is missing.
+	// Waiting describes the obstacle that holds up startup, and names missing nodes.
 	Waiting string
-	// Outside: the others have members, and this node is not among them yet. It has no leader until it is joined.
+	// Outside means that this node has not been added to the cluster yet.
 	Outside bool
-	// Ready: this node applied, once since its start, everything committed until then, and knows a leader.
+	// Ready means that this node has caught up once since its start, and knows a leader.
 	Ready       bool
 	Leader      string
 	LeaderSince time.Time
 	Term        uint64
 
-	// AppliedIndex is up to where the state follows the commits: what Raft commits for itself never reaches the state machine and counts as applied.
+	// AppliedIndex counts Raft's own entries as applied, although they never reach the state machine.
 	CommitIndex, AppliedIndex uint64
-	// Behind: a committed command is known to wait for the state machine.
+	// Behind means that a committed command waits for the state machine.
 	Behind bool
-	// HandedIndex is up to where Raft took the log for the state machine. It moves, and AppliedIndex does not, while a start or an installation
-	// passes over what the state holds already.
+	// HandedIndex is the last entry that Raft passed to the state machine. It also moves while old entries are
+	// skipped.
 	HandedIndex uint64
 
 	FirstIndex, LastIndex, BaseIndex uint64
@@ -43,7 +43,7 @@ type Status struct {
 	InFlightBytes                    int64
 }
 
-// Status gives the status as of now.
+// Status returns the status as of now.
 func (c *Cluster) Status() Status {
 	s := Status{
 		NodeID: c.cfg.NodeID, ClusterName: c.cfg.Name, RaftAddr: c.net.raftAddr, GossipAddr: c.net.gossipAddr,
@@ -85,8 +85,7 @@ func (c *Cluster) Status() Status {
 	return s
 }
 
-// Applied is the index through which every command is applied here. Behind the last command it counts Raft's own entries too, as Status does:
-// whoever has read all up to it has read all there is.
+// Applied returns Status().AppliedIndex.
 func (c *Cluster) Applied() uint64 {
 	applied, _ := c.replica.State.Applied()
 	if in := c.view.instance(); in != nil {
@@ -101,22 +100,23 @@ func (c *Cluster) Leader() string { return c.view.leader() }
 // IsLeader reports whether this node leads and accepts proposals.
 func (c *Cluster) IsLeader() bool { return c.view.readyTerm() != nil }
 
-// LeaderSince gives when this node first knew of the present leader in its term.
+// LeaderSince returns the time when this node learned of the current leader.
 func (c *Cluster) LeaderSince() time.Time {
 	c.view.st.Lock()
 	defer c.view.st.Unlock()
 	return c.view.st.leaderSince
 }
 
-// Changed gives a channel that is closed when leadership, members or the lease change. Take it, look, then wait; ask again after.
+// Changed returns a channel that is closed at the next change of leadership, members or lease. Get it before
+// reading those.
 func (c *Cluster) Changed() <-chan struct{} { return c.view.changed.Wait() }
 
-// RaftAddr and GossipAddr are the addresses the others are told.
+// RaftAddr and GossipAddr return the advertised addresses.
 func (c *Cluster) RaftAddr() string { return c.net.raftAddr }
 
 func (c *Cluster) GossipAddr() string { return c.net.gossipAddr }
 
-// ClusterID gives the cluster's id once there is one.
+// ClusterID returns the cluster's id once there is one.
 func (c *Cluster) ClusterID() (id [16]byte, ok bool) {
 	id = c.replica.ClusterID()
 	return id, id != [16]byte{}

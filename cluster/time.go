@@ -41,13 +41,13 @@ type timekeeper struct {
 	deviates atomic.Bool // the wall clock is far from the others', which has been logged
 }
 
-// Now gives the cluster's time: on the leader the stamp of an entry made now, elsewhere this node's copy of it.
+// Now returns the cluster's time: on the leader the stamp of an entry made now, elsewhere this node's copy of it.
 func (c *Cluster) Now() time.Time {
 	now, _ := c.clock.Now()
 	return time.Unix(0, max(now, c.replica.State.Stamp()))
 }
 
-// open goes on from the time that an earlier process saved. A file that is damaged is no loss while another voter knows the time.
+// open loads the saved time. A damaged file is harmless as long as another voter knows the time.
 func (k *timekeeper) open() error {
 	var saved clock.Saved
 	switch err := k.replica.Dir.Sealed(clockName, clockMagic, clockVersion).Load(&saved); {
@@ -62,7 +62,7 @@ func (k *timekeeper) open() error {
 	return nil
 }
 
-// save writes the cluster's time to its file when the one there has grown old. A full disk is no fault: the next second tries again.
+// save writes the time if the saved one is old. On a full disk it leaves that to the next call.
 func (k *timekeeper) save() error {
 	k.saving.Lock()
 	defer k.saving.Unlock()
@@ -80,9 +80,8 @@ func (k *timekeeper) save() error {
 	return nil
 }
 
-// takeOver sets a new leader's clock, and saves it if it is news: an outage may begin at any time. A leader that followed its predecessor until a
-// moment ago asks nobody. Any other asks until it knows the time: a reading of its own alone, by a wall clock that may be wrong, would count for all later
-// leaders. It ends with the tenure, and then sets nothing.
+// takeOver sets and saves a new leader's clock. A leader that followed its predecessor until just now has the time
+// already. Any other asks the voters, because all later leaders would inherit a wrong wall clock.
 func (k *timekeeper) takeOver(t *leaderTerm) error {
 	var others []clock.Reading
 	asked := !k.Clock.Reading().Precise()
@@ -100,8 +99,8 @@ func (k *timekeeper) takeOver(t *leaderTerm) error {
 	return k.save()
 }
 
-// readings asks the other voters for the cluster's time until one answers precisely, all have answered, or the wait is over. known is false when
-// neither this node nor an answer has measured the time, and no majority has said what its wall clocks say.
+// readings asks the other voters for the time, until one answers precisely, all have answered, or the wait ends.
+// known is true if some node has measured the time, or a majority has reported its wall clocks.
 func (k *timekeeper) readings(t *leaderTerm) (others []clock.Reading, known bool) {
 	ids, voters := k.otherVoters(t.raft)
 	ctx, cancel := context.WithTimeout(t.ctx, clockFirst)
@@ -135,7 +134,7 @@ func (k *timekeeper) readings(t *leaderTerm) (others []clock.Reading, known bool
 	return others, measured || len(got)+1 > voters/2
 }
 
-// otherVoters gives the voters but this node, and how many voters there are.
+// otherVoters returns the other voters, and the number of all voters.
 func (k *timekeeper) otherVoters(r *raft.Raft) (others []string, voters int) {
 	for _, s := range r.GetConfiguration().Configuration().Servers {
 		if s.Suffrage != raft.Voter {
@@ -169,8 +168,7 @@ func (k *timekeeper) serve(context.Context, string, []byte) ([]byte, error) {
 // wall is this node's wall clock in Unix nanoseconds.
 func (k *timekeeper) wall() int64 { return k.cfg.Clock.Wall().UnixNano() }
 
-// adjust bends the leader's clock towards the wall clocks of the voters that reported lately. Each node reports when its own is far from their
-// median: people read it in that node's log.
+// adjust steers the leader's clock towards the voters' wall clocks. Each node logs if its own is far off.
 func (k *timekeeper) adjust() {
 	in := k.view.instance()
 	if in == nil {
@@ -193,7 +191,7 @@ func (k *timekeeper) adjust() {
 	}
 }
 
-// votersWalls gives the wall clocks of the voters that reported lately, this node's among them, and how many voters there are.
+// votersWalls returns the wall clocks of the voters that reported lately, this node's among them, and how many voters there are.
 func (k *timekeeper) votersWalls(in *raftInstance, own int64) (walls []int64, voters int) {
 	now := time.Now()
 	others, voters := k.otherVoters(in.raft)

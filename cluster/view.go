@@ -75,13 +75,12 @@ func (v *view) committed() uint64 {
 	return applied
 }
 
-// lookAhead is how many entries one status looks at. The next one goes on from there.
+// lookAhead limits the entries that one call of appliedThrough reads.
 const lookAhead = 4096
 
-// appliedThrough is the applied index as a user means it, and whether a committed command waits behind it. Elections leave a no-op and a barrier, and
-// earlier versions a barrier for each read, so any number of Raft's own entries may lie behind the last command. Entries that are committed stay what they are and the state never
-// goes back, so none is looked at twice. An entry that cannot be read is no command that waits: nothing is repaired for a look, and a start anew
-// would not repair it.
+// appliedThrough extends the applied index over Raft's own entries, and reports whether a committed command is
+// waiting. It remembers its progress, because committed entries never change. It stops at an unreadable entry
+// without waiting for a repair.
 func (v *view) appliedThrough(applied, commit uint64) (through uint64, behind bool) {
 	v.st.Lock()
 	through = max(applied, v.st.scanned)
@@ -101,7 +100,7 @@ func (v *view) appliedThrough(applied, commit uint64) (through uint64, behind bo
 	return through, behind
 }
 
-// payloadComplete tells whether this node holds every entry that may still be needed: no installation is catching up, the log reaches
+// payloadComplete reports whether this node holds every entry that may still be needed: no installation is catching up, the log reaches
 // what is applied, and no entry of it is lost.
 func (v *view) payloadComplete() (bool, error) {
 	_, catching, err := v.replica.Snapshots.CatchingUp()

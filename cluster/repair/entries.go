@@ -13,8 +13,8 @@ import (
 	"penstock/cluster/replica"
 )
 
-// wanted is one thing to fetch: the entries [first, last], known by what is left of their headers, by an entry of ours behind them, or,
-// behind the last entry that can be read, only as far as another node knows them to be committed.
+// wanted is a range of entries to fetch, with the evidence to verify them: surviving headers, or a later entry as
+// anchor. A damaged end of the log has neither, so only committed entries are accepted for it.
 type wanted struct {
 	first, last        uint64
 	anchor, anchorTerm uint64
@@ -22,7 +22,7 @@ type wanted struct {
 	known              map[uint64]replica.LogDamage
 }
 
-// wantedEntries turns damage into what to ask for. limit is where to stop in an open end: Raft brings the rest.
+// wantedEntries lists the ranges to fetch. An open end is fetched up to the mark, and Raft brings the rest.
 func (r *Repairer) wantedEntries() ([]wanted, error) {
 	damage := r.replica.WAL.Damage()
 	last, err := r.replica.Log.LastIndex()
@@ -72,7 +72,7 @@ func (r *Repairer) anchorBehind(damage []replica.LogDamage, index, last uint64) 
 	return index, term
 }
 
-// repair asks the nodes in turn for what is lost and repairs what they have. What is still damaged then, Damage tells.
+// repair asks the nodes in turn for the lost entries. Some damage may remain even if it returns nil.
 func (r *Repairer) repair(ctx context.Context, nodes []string) error {
 	r.turn.Lock()
 	defer r.turn.Unlock()
@@ -96,7 +96,7 @@ func (r *Repairer) repair(ctx context.Context, nodes []string) error {
 	return errors.Join(errs...)
 }
 
-// repairFrom fetches one thing from one node, piece by piece.
+// repairFrom fetches one range from one node.
 func (r *Repairer) repairFrom(ctx context.Context, node string, w wanted) error {
 	for from := w.first; from <= w.last; {
 		q := logRequest{from: from, to: w.last, anchor: w.anchor, anchorTerm: w.anchorTerm}
@@ -126,9 +126,9 @@ func (r *Repairer) repairFrom(ctx context.Context, node string, w wanted) error 
 	return nil
 }
 
-// putBack repairs the log with entries. An open end is none any more after its first ones: the rest is appended behind them.
+// putBack writes fetched entries. The first ones close an open end, so later ones are appended.
 func (r *Repairer) putBack(entries []*raft.Log, appended bool) error {
-	if r.node.Repairing() { // Raft does not run, and keeps the term itself when it does
+	if r.node.Repairing() { // once Raft runs, it maintains the term itself
 		if err := r.replica.RaiseTerm(entries[len(entries)-1].Term); err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func (r *Repairer) putBack(entries []*raft.Log, appended bool) error {
 	return r.replica.WAL.Repair(entries)
 }
 
-// accept leaves of what was lent what is certainly what was lost; of an open end only what follows on from without a gap.
+// accept returns the entries that are proven to be the lost ones. For an open end it stops at the first gap.
 func (w *wanted) accept(answer *repairAnswer, from uint64) (good []*raft.Log) {
 	for _, e := range answer.entries {
 		d, known := w.known[e.Index]
@@ -160,7 +160,7 @@ func payloadCRC(e *raft.Log) uint32 {
 	return crc32.Update(crc32.Checksum(e.Data, castagnoli), castagnoli, e.Extensions)
 }
 
-// serveLogRead gives another node what it lost. It runs also before Raft does: two damaged nodes can serve each other what is whole.
+// serveLogRead sends a peer the entries that it lost. It also works before Raft starts.
 func (r *Repairer) serveLogRead(ctx context.Context, from string, body []byte) ([]byte, error) {
 	q, err := decodeLogRequest(body)
 	if err != nil {

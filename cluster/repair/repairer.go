@@ -22,7 +22,7 @@ import (
 
 const (
 	retryPause  = 10 * time.Second // between attempts while something stays damaged
-	readWait    = 5 * time.Second  // how long a read of Raft's waits for its entry to be mended
+	readWait    = 5 * time.Second  // limit for a Raft read that waits for a repair
 	callTimeout = 10 * time.Second
 )
 
@@ -96,7 +96,7 @@ func (r *Repairer) AtStartup(ctx context.Context, nodes []string, patient bool) 
 	return "", err
 }
 
-// Request has an entry that could not be read looked at and repaired, in the background. Reads of it go on to fail until then.
+// Request starts to repair an unreadable entry in the background.
 func (r *Repairer) Request(index uint64) {
 	select {
 	case r.wanted <- index:
@@ -104,7 +104,7 @@ func (r *Repairer) Request(index uint64) {
 	}
 }
 
-// Run repairs what turns out damaged while Raft runs, and holes that were left before it.
+// Run repairs newly found damage and old holes until ctx ends.
 func (r *Repairer) Run(ctx context.Context) {
 	tick := time.NewTicker(retryPause)
 	defer tick.Stop()
@@ -117,7 +117,7 @@ func (r *Repairer) Run(ctx context.Context) {
 			return
 		}
 		if r.node.Repairing() {
-			continue // the start repairs (repair.go)
+			continue // AtStartup is in charge
 		}
 		if index > 0 {
 			if err := r.replica.WAL.Recheck(ctx, index); err != nil && ctx.Err() == nil {
@@ -137,8 +137,9 @@ func (r *Repairer) Run(ctx context.Context) {
 	}
 }
 
-// WaitRepaired is called when Raft met damage: it waits for the repair, since Raft itself would panic, or take the entry for missing. Damage in
-// what Raft must apply or start from, that cannot be repaired now, ends the process; the next start repairs or cuts it before Raft.
+// WaitRepaired rereads a damaged entry once it is repaired. Raft's reads must wait, because Raft panics on an
+// error or takes the entry for missing. If Raft needs the entry and 5 s pass, the process ends. The next start
+// then repairs or cuts the log.
 func (r *Repairer) WaitRepaired(ctx context.Context, index uint64, e *raft.Log, err error) error {
 	deadline := time.NewTimer(readWait)
 	defer deadline.Stop()
@@ -158,7 +159,7 @@ func (r *Repairer) WaitRepaired(ctx context.Context, index uint64, e *raft.Log, 
 		if err = r.replica.Log.Log.GetLog(index, e); !hraft.IsDamage(err) {
 			return err
 		}
-		select { // nobody could help yet
+		select { // no peer had it yet
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():
 			return err
@@ -166,11 +167,10 @@ func (r *Repairer) WaitRepaired(ctx context.Context, index uint64, e *raft.Log, 
 	}
 }
 
-// scrubShare of an interval is what one scrub may take.
+// A scrub is paced to take 1/scrubShare of its interval.
 const scrubShare = 10
 
-// Scrub reads sealed segments and snapshots from the disk once in each interval, the first time one interval after the start (which
-// has read them all), at a rate that takes about a tenth of it, and has repaired what it finds.
+// Scrub rereads old segments and snapshots once per interval until ctx ends, and requests repairs.
 func (r *Repairer) Scrub(ctx context.Context, interval time.Duration) {
 	for {
 		select {

@@ -99,7 +99,7 @@ func (r *Repairer) serveSnapOpen(_ context.Context, from string, _ []byte) ([]by
 	})
 }
 
-// serveSnapRead gives the piece at an offset, which must be where the last one ended. The body is token and offset, u64 each.
+// serveSnapRead returns the piece at an offset, which must be where the last one ended. The body is token and offset, u64 each.
 func (r *Repairer) serveSnapRead(_ context.Context, _ string, body []byte) ([]byte, error) {
 	if len(body) != 16 {
 		return nil, fmt.Errorf("%w: snapshot read of %d bytes", peer.ErrFrame, len(body))

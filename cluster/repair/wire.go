@@ -21,8 +21,8 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// logRequest asks for entries [from, to]. (anchor, anchorTerm) is an entry behind them that the asking node still has: when this node
-// has the same, all before it are the same on both (Raft's log matching), whether or not they are known to be committed.
+// logRequest asks for the entries [from, to]. The anchor is a later entry that the sender still has. If the
+// receiver has it too, both logs are equal up to there (Raft's log matching property).
 //
 //	+---------+------+-------+------------+
 //	| version | from | to    | anchor     |    anchor 0: none
@@ -50,7 +50,7 @@ func decodeLogRequest(b []byte) (q logRequest, err error) {
 	return q, nil
 }
 
-// lentEntries is the answer: those of the entries that can be read here, in order, as many as fit; next is where to ask on.
+// repairAnswer holds as many of the readable entries as fit, in order. The sender continues at next.
 //
 //	+---------+--------+-----------+------+-----------------------------------------------------------------------------+--------+
 //	| version | flags  | committed | next | entries                                                                     | crc32c |

@@ -88,9 +88,9 @@ func (r *Replica) resumeInstall() error {
 	return nil
 }
 
-// checkLog looks at a log that was opened with damage or was cut before. With damage Raft has to wait: ailing.
+// checkLog raises the doubt if the log was cut or its end is damaged. A single node refuses any blocking damage.
 func (r *Replica) checkLog() error {
-	if err := r.WAL.Repair(nil); vfs.IsNoSpace(err) { // it costs no entry, and is tried again (mends)
+	if err := r.WAL.Repair(nil); vfs.IsNoSpace(err) { // no entry is affected, and the repairer retries
 		r.Logger.Warn("no space to repair the log; it waits", "error", err)
 	} else if err != nil {
 		return fmt.Errorf("repair the log: %w", err)
@@ -119,6 +119,7 @@ func (r *Replica) checkLog() error {
 	return nil
 }
 
+// RestoreFrom restores the state from a snapshot, unless the state is at least as new.
 func (r *Replica) RestoreFrom(m *snapshot.Meta) error {
 	applied, _ := r.State.Applied()
 	if applied >= m.StateIndex {
@@ -151,8 +152,8 @@ func (r *Replica) coverBase(newest *snapshot.Meta) (Need, error) {
 	return NeedNothing, r.WriteSnapshot(conf, index)
 }
 
-// coverEnd looks at a log that ends below what was applied or is in the newest snapshot: entries that were acknowledged are lost. The state
-// has their effect, so the leader sends them again from the end of the log on, as behind an installation, and the state machine skips them.
+// coverEnd raises the doubt if the log ends before the state or the newest snapshot. The leader then sends the
+// lost entries again, and the state machine skips them.
 func (r *Replica) coverEnd() error {
 	end, err := r.LogEnd()
 	if err != nil {
@@ -170,7 +171,7 @@ func (r *Replica) coverEnd() error {
 	if newest != nil {
 		until = max(until, newest.StateIndex)
 	}
-	if r.OnlyVoter() { // among others a log may be empty that is yet to be sent; here it held the entry that made the members, whatever else is gone
+	if r.OnlyVoter() { // the only voter's log must at least reach its configuration
 		_, members := r.Peers.Configuration()
 		until = max(until, members)
 	}
@@ -186,8 +187,8 @@ func (r *Replica) coverEnd() error {
 	return r.Snapshots.CatchUpFrom(newest, end.Index, end.Term, until)
 }
 
-// CheckTerm holds the stable store against the log: a term is durable before any entry of it, so a log with a later one says that an older
-// stable store was put back, and with it an older vote. The others, who know more, are asked before (join).
+// CheckTerm refuses a stable store whose term is older than the log's. A term is durable before its entries, so
+// the file must be an old copy, with an old vote.
 func (r *Replica) CheckTerm() error {
 	end, err := r.LogEnd()
 	if err != nil {
@@ -199,8 +200,7 @@ func (r *Replica) CheckTerm() error {
 	return nil
 }
 
-// RaiseTerm makes room in the stable store for entries of a term, before they come from another node by another way than Raft's. To know of a
-// later term is no vote.
+// RaiseTerm raises the stored term before entries of that term arrive outside Raft. It casts no vote.
 func (r *Replica) RaiseTerm(term uint64) error {
 	key := []byte("CurrentTerm")
 	now, err := r.Stable.GetUint64(key)

@@ -17,9 +17,9 @@ const (
 	doubtVersion = 1
 )
 
-// doubtNote is the durable note that this node's log may lack entries that it acknowledged.
+// DoubtNote is the content of the doubt file.
 type DoubtNote struct {
-	Until uint64 `json:"until"` // how far the log is known to have reached; more may be gone
+	Until uint64 `json:"until"` // the highest index that the log is known to have reached; only for reports
 	Why   string `json:"why"`
 	Since int64  `json:"since"` // unix seconds
 }
@@ -36,7 +36,7 @@ type Doubt struct {
 	}
 }
 
-// NoteDoubt notes durably that the node of a data directory is in doubt, before its cluster is opened: its log's mark is lost.
+// NoteDoubt durably puts a data directory in doubt before it is opened, because its log's mark is lost.
 func NoteDoubt(dataDir, why string) error {
 	d, err := OpenDoubt(datadir.OnDisk(dataDir))
 	if err != nil {
@@ -45,6 +45,7 @@ func NoteDoubt(dataDir, why string) error {
 	return d.Raise(0, why)
 }
 
+// OpenDoubt reads the doubt file. A damaged file counts as a doubt.
 func OpenDoubt(dir datadir.Dir) (*Doubt, error) {
 	d := &Doubt{file: dir.Sealed(doubtName, doubtMagic, doubtVersion)}
 	err := d.file.Load(&d.mu.note)
@@ -61,7 +62,7 @@ func OpenDoubt(dir datadir.Dir) (*Doubt, error) {
 	return d, nil
 }
 
-// raise notes the doubt durably; a lower mark than is noted changes nothing.
+// Raise records the doubt durably. It keeps an existing note unless until is higher.
 func (d *Doubt) Raise(until uint64, why string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -77,6 +78,7 @@ func (d *Doubt) Raise(until uint64, why string) error {
 	return nil
 }
 
+// End removes the doubt durably.
 func (d *Doubt) End() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -95,10 +97,10 @@ func (d *Doubt) Note() DoubtNote {
 	return d.mu.note
 }
 
-// InDoubt tells whether this node may neither vote nor stand.
+// InDoubt reports whether the log may lack entries that this node acknowledged.
 func (r *Replica) InDoubt() bool { return r.Doubt.on.Load() }
 
-// raiseDoubt raises the doubt; a cluster of one has nobody to settle it with and does not start.
+// raiseDoubt raises the doubt. For the only voter it returns an error instead.
 func (r *Replica) raiseDoubt(until uint64, why string) error {
 	if r.OnlyVoter() {
 		return datadir.OnlyCopy(why)
@@ -113,11 +115,11 @@ func (r *Replica) raiseDoubt(until uint64, why string) error {
 	return nil
 }
 
-// rememberedEnd is how far peers know this node's log to have reached, with all that answered before Raft ran: who did may be silent when the
-// log is compared.
+// RememberedEnd collects the peers' memory of this node's log over all hellos, because a peer may fall silent
+// later.
 type RememberedEnd struct {
 	index, term     uint64 // the highest of each
-	indexBy, termBy string // and who knows it
+	indexBy, termBy string // the peers that reported them
 }
 
 // Add notes how far one peer remembers this node's log to have reached.

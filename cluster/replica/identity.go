@@ -18,11 +18,11 @@ const (
 	identityVersion = 1
 )
 
-// identity says whose directory this is.
+// Identity names the owner of a data directory.
 //
-// Directory is made with the directory and never changes, so that a wiped disk is told from the one before it even at the same
-// incarnation. Incarnation is raised, durably, at each start (appear). Bootstrap lists the members of the cluster this node is making: it is
-// written together with the cluster id, before the first log entry, and cleared after it, so that a crash between the two goes on.
+// Directory never changes, so peers recognize a wiped disk. Incarnation rises at each start, so they recognize an
+// old copy. Bootstrap lists the members of a cluster that this node is creating. It is cleared after the first log
+// entry, so a crash in between resumes the bootstrap.
 type Identity struct {
 	NodeID      string   `json:"node_id"`
 	Directory   uid.ID   `json:"directory"`

@@ -22,7 +22,7 @@ type Log interface {
 	// Repair writes lost entries back; with nil it repairs the damage that cost no entry. It fails at the
 	// first entry that differs from the lost one, and keeps the entries before it.
 	Repair(entries []*raft.Log) error
-	// LeaveHoles gives up the lost entries at or below index.
+	// LeaveHoles returns up the lost entries at or below index.
 	LeaveHoles(index uint64) error
 	// CutAt removes everything from index on. prevTerm is the term of index-1 if that entry is lost too,
 	// otherwise 0.
@@ -39,19 +39,20 @@ type Log interface {
 
 // LogDamage is one place of the log that cannot be read.
 type LogDamage struct {
-	// First and Last are the entries lost, inclusive. First 0: none is. OpenEnd: nobody knows how many from First on; Last is 0.
+	// First and Last are the lost entries, inclusive. First is 0 if no entry is lost. With OpenEnd, an unknown number
+	// of entries from First on is lost, and Last is 0.
 	First, Last uint64
 	OpenEnd     bool
-	// Known: (First, Term, PayloadCRC) is exactly what must come back; First == Last then.
+	// Known means that one entry is lost and its header survived, so Term and PayloadCRC are set.
 	Known      bool
 	Term       uint64
 	PayloadCRC uint32
-	// Hole: it was lost before and left so, since a snapshot covers it.
+	// Hole means that the entries were given up earlier, because a snapshot covers them.
 	Hole bool
 	Text string
 }
 
-// logEnd is the last entry of a log.
+// Position identifies a log entry.
 type Position struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
@@ -104,7 +105,7 @@ func (r *Replica) HoldsCommitted(entry Position) bool {
 	return base > entry.Index || r.Log.Holds(entry.Index, entry.Term)
 }
 
-// BlockingDamage is the damage with which Raft cannot start: all but holes up to the index that it starts from.
+// BlockingDamage returns the damage that keeps Raft from starting: everything except holes below its start.
 func (r *Replica) BlockingDamage() []LogDamage {
 	start, _ := r.Snapshots.Start()
 	var out []LogDamage
@@ -129,6 +130,7 @@ func (r *Replica) LostEntries() (n uint64) {
 	return n
 }
 
+// Describe summarizes damage for a message.
 func Describe(lost []LogDamage) string {
 	var parts []string
 	for _, d := range lost[:min(len(lost), 3)] {
@@ -140,7 +142,7 @@ func Describe(lost []LogDamage) string {
 	return strings.Join(parts, "; ")
 }
 
-// reached is how far the log once reached, as far as anything here tells.
+// reached returns the highest index for which this disk has evidence.
 func (r *Replica) reached() uint64 {
 	mark, _ := r.WAL.Recovered()
 	applied, _ := r.State.Applied()
@@ -151,10 +153,10 @@ func (r *Replica) reached() uint64 {
 	return max(mark, applied, last)
 }
 
-// DiscardDamage leaves lost what a snapshot covers, and cuts the log at the first entry lost above it.
+// DiscardDamage leaves holes where a snapshot covers the damage. Above that it raises the doubt and cuts the log.
 func (r *Replica) DiscardDamage() error {
 	start, startTerm := r.Snapshots.Start()
-	for range 1000 { // each cut takes at least one entry's damage away; there are never so many
+	for range 1000 { // each cut removes some damage, so the limit is only a safeguard
 		if err := r.WAL.LeaveHoles(start); err != nil {
 			return fmt.Errorf("leave holes in the log: %w", err)
 		}
@@ -162,7 +164,7 @@ func (r *Replica) DiscardDamage() error {
 		if len(lost) == 0 {
 			return nil
 		}
-		at := lost[len(lost)-1].First // of an open end, or of what could not be left as a hole
+		at := lost[len(lost)-1].First // an open end, or damage that cannot stay as a hole
 		for _, d := range lost {
 			if d.Last > start {
 				at = max(d.First, start+1)
@@ -179,7 +181,7 @@ func (r *Replica) DiscardDamage() error {
 	return datadir.Damaged("%s: neither repaired nor cut off", Describe(r.BlockingDamage()))
 }
 
-// cutLog cuts at an index, or below it where the entry before is known by its term.
+// cutLog cuts at the given index, or lower if the term of the preceding entry is unknown.
 func (r *Replica) cutLog(at, start, startTerm uint64) error {
 	base, _ := r.Log.Base()
 	for at-1 > base {

@@ -24,7 +24,7 @@ const (
 	maxPeers     = 1024
 )
 
-// peerInfo is what is known of one node.
+// Peer is this node's record of another node.
 type Peer struct {
 	ID          string `json:"id"`
 	Directory   uid.ID `json:"directory"`
@@ -32,29 +32,29 @@ type Peer struct {
 	Raft        string `json:"raft,omitempty"`
 	Gossip      string `json:"gossip,omitempty"`
 	HTTP        string `json:"http,omitempty"`
-	// LastIndex and LastTerm are the furthest end of its log that it told; Member that it is, or once was, in Raft's configuration.
+	// LastIndex and LastTerm are the furthest log end that it reported. Member stays true after a removal.
 	LastIndex uint64 `json:"last_index,omitempty"`
 	LastTerm  uint64 `json:"last_term,omitempty"`
 	Member    bool   `json:"member,omitempty"`
 
-	// elsewhere is the gossip address of a later start, by the word of others: a hello there tells whether it is true.
+	// Elsewhere is an unconfirmed gossip address of a later start, reported by a third node.
 	Elsewhere string `json:"-"`
 }
 
-// book is this node's memory of the others. It is what a wiped or restored disk is recognised by, so incarnations and directories of
-// members are durable before they are acted on, and never go down. Addresses are hints: whoever is dialled must name itself.
+// PeerStore is this node's durable memory of the others, by which it recognizes a wiped or restored disk. A
+// member's directory and incarnation are saved before they are used. Addresses are only hints.
 //
-// Who a node is, it says itself (learn). The word of others (hear) is good for addresses alone: it could shut a node out. For the same reason nobody is told
-// another node's directory id, which is all that a node shows for itself.
+// Only a node itself can state its identity, because a false report could lock it out. For the same reason
+// directory ids are never passed on.
 //
-// It also holds how far this node's own log reached: an older log that is put back does not bring its own end of then with it, and the
-// peers that knew a later one may all be down.
+// The store also holds the end of this node's own log. That reveals an older copy of the log even if all peers are
+// down.
 type PeerStore struct {
 	file datadir.Sealed
 	self string
 	// moved is called, outside the lock, when the Raft address of a node changed.
 	moved func(id string)
-	// fatal ends the process: what is known of the others could not be made durable.
+	// fatal ends the process if an identity cannot be saved.
 	fatal func(code int, err error)
 
 	mu struct {
@@ -74,14 +74,14 @@ type peersFile struct {
 	Own         Position      `json:"own,omitzero"`
 }
 
-// newBook is one that knows nobody.
+// newPeerStore returns an empty store.
 func newPeerStore(dir datadir.Dir, self string, moved func(string), fatal func(int, error)) *PeerStore {
 	b := &PeerStore{file: dir.Sealed(PeersName, peersMagic, peersVersion), self: self, moved: moved, fatal: fatal}
 	b.mu.peers = map[string]*Peer{}
 	return b
 }
 
-// openBook reads what is known. fresh tells that there need not be a file yet.
+// OpenPeers reads the peer store. A missing file is damage unless the directory is fresh.
 func OpenPeers(dir datadir.Dir, self string, fresh bool, moved func(string), fatal func(int, error)) (*PeerStore, error) {
 	b := newPeerStore(dir, self, moved, fatal)
 	var f peersFile
@@ -111,14 +111,14 @@ func (b *PeerStore) saveLocked() error {
 		}
 	}
 	err := b.file.Save(f)
-	// A full disk is no fault: the file before stays, and what is new in it comes again with the next report.
+	// On a full disk the old file stays, and a later Save retries.
 	if b.mu.dirty = vfs.IsNoSpace(err); b.mu.dirty {
 		return nil
 	}
 	return err
 }
 
-// save writes what changed since the last save.
+// Save writes the store if it has changed.
 func (b *PeerStore) Save() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -128,7 +128,7 @@ func (b *PeerStore) Save() error {
 	return b.saveLocked()
 }
 
-// unlike compares what p says of itself with what is known, and says why it cannot be that node; "" when it may be.
+// Mismatch returns the reason why p cannot be the node recorded in k, or "".
 func (k *Peer) Mismatch(p Peer) string {
 	if !k.Member || k.Directory.IsZero() || mutant.On(mutant.WipedNodeKeepsID) {
 		return ""
@@ -142,17 +142,17 @@ func (k *Peer) Mismatch(p Peer) string {
 	return ""
 }
 
-// told is what others are told of a node.
+// Public returns the record without its directory id, for passing on to other nodes.
 func (k Peer) Public() Peer {
 	k.Directory = uid.ID{}
 	return k
 }
 
-// maxLeap is by how much an incarnation rises here at once. A node may have started more often while it could not reach this one: then it has caught up after
-// some hellos. One that is far off is garbage, and would shut the node out for good.
+// maxLeap limits how far a recorded incarnation rises at once, so that a garbage value cannot lock a node out. A
+// node that really restarted more often catches up over several hellos.
 const maxLeap = 8
 
-// learn takes what a node says of itself, first hand. The error is ErrWiped when it cannot be the node that is known by this id.
+// UpdateFirstHand records a node's description of itself. It returns ErrWiped if that contradicts the record.
 func (b *PeerStore) UpdateFirstHand(p Peer) error {
 	if p.ID == b.self || peer.CheckNodeID(p.ID) != nil {
 		return nil
@@ -175,7 +175,7 @@ func (b *PeerStore) UpdateFirstHand(p Peer) error {
 		p.Incarnation = min(p.Incarnation, k.Incarnation+maxLeap)
 	}
 	renewed := k.Incarnation != p.Incarnation || k.Directory != p.Directory
-	// A start keeps its addresses. Others under the same incarnation are of a copy, or of a start that has not appeared yet.
+	// Addresses change only with the incarnation. Otherwise they may come from a copy of the directory.
 	placed := renewed || k.Raft == ""
 	moved := placed && k.Raft != p.Raft
 	if k.Directory != p.Directory {
@@ -204,7 +204,7 @@ func (b *PeerStore) UpdateFirstHand(p Peer) error {
 	return nil
 }
 
-// hear takes what a third node says of p: where a node is that never spoke to this one, and where one that did may have started since.
+// UpdateSecondHand records a third node's report about p. It only supplies addresses.
 func (b *PeerStore) UpdateSecondHand(p Peer) {
 	if p.ID == b.self || peer.CheckNodeID(p.ID) != nil {
 		return
@@ -224,8 +224,7 @@ func (b *PeerStore) UpdateSecondHand(p Peer) {
 	}
 }
 
-// progress notes the end of a node's log. It never goes back to an earlier term, or in one term to a lower index: a log gets shorter only by
-// entries of a later term, and what says otherwise is old, or of a node that lost some and must still be told so.
+// NoteEnd records the end of a peer's log. The record never moves back, because it is the evidence for a loss.
 func (b *PeerStore) NoteEnd(id string, end Position) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -235,7 +234,7 @@ func (b *PeerStore) NoteEnd(id string, end Position) {
 	}
 }
 
-// reached notes the durable end of this node's own log, which goes back as little as that of others. It is written with whatever is written next.
+// NoteOwnEnd records the durable end of this node's log. The next write of the file includes it.
 func (b *PeerStore) NoteOwnEnd(end Position) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -244,7 +243,7 @@ func (b *PeerStore) NoteOwnEnd(end Position) {
 	}
 }
 
-// lostBy is the end that this node's own log once had, when that is ahead of the one it has now; else zero.
+// OwnEndAfter returns the recorded end of this node's log if it is after end, and zero otherwise.
 func (b *PeerStore) OwnEndAfter(end Position) (was Position) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -254,14 +253,14 @@ func (b *PeerStore) OwnEndAfter(end Position) (was Position) {
 	return was
 }
 
-// close writes all of it: this is a clean stop, and nothing more is appended to the log.
+// Close writes the store at a clean stop, even if only the node's own end has changed.
 func (b *PeerStore) Close() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.saveLocked()
 }
 
-// configure notes the members as of index. They stay members for the book, so that a removed id is not taken again by another disk.
+// Configure durably records the members as of index. Removed members are kept, so another disk cannot reuse an id.
 func (b *PeerStore) Configure(conf raft.Configuration, index uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -282,6 +281,7 @@ func (b *PeerStore) Configure(conf raft.Configuration, index uint64) error {
 	return b.saveLocked()
 }
 
+// Get returns the record of a peer.
 func (b *PeerStore) Get(id string) (Peer, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -292,7 +292,7 @@ func (b *PeerStore) Get(id string) (Peer, bool) {
 	return *p, true
 }
 
-// all gives every node known but this one, by id.
+// All returns the known peers, sorted by id.
 func (b *PeerStore) All() []Peer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -303,13 +303,14 @@ func (b *PeerStore) All() []Peer {
 	return out
 }
 
-// configured tells whether a node is in the newest committed configuration.
+// Configured reports whether a node is in the newest committed configuration.
 func (b *PeerStore) Configured(id string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.ContainsFunc(b.mu.config.Servers, func(s raft.Server) bool { return string(s.ID) == id })
 }
 
+// Configuration returns the newest committed configuration and its index.
 func (b *PeerStore) Configuration() (raft.Configuration, uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -327,6 +328,7 @@ func (b *PeerStore) ForceConfiguration(conf raft.Configuration, index uint64) er
 	return b.Configure(conf, index)
 }
 
+// Voters returns the voters of the newest committed configuration.
 func (r *Replica) Voters() (ids []string) {
 	conf, _ := r.Peers.Configuration()
 	for _, s := range conf.Servers {
@@ -337,8 +339,7 @@ func (r *Replica) Voters() (ids []string) {
 	return ids
 }
 
-// OnlyVoter tells whether nobody else has a vote, as in a cluster that was just recovered from one node. Such a node would elect itself, in doubt or not,
-// and make new entries where its state has applied others.
+// OnlyVoter reports whether no other node has a vote. Such a node would elect itself even in doubt.
 func (r *Replica) OnlyVoter() bool {
 	voters := r.Voters()
 	return r.Single || len(voters) == 1 && voters[0] == r.NodeID

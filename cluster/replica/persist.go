@@ -60,7 +60,7 @@ func (f *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	if _, err := f.s.WriteTo(abortableWriter{k, f.abort}); err != nil {
 		return fmt.Errorf("write the state: %w", err)
 	}
-	f.s.Close() // what follows takes its time, and the view holds pages of the checkpoint
+	f.s.Close() // release the checkpoint's pages before the slow fsync
 	return k.Close()
 }
 

@@ -19,7 +19,7 @@ type StateMachine interface {
 	// Apply returns one result per command, or nil results when index was applied before. An error ends the process.
 	Apply(index, term uint64, data []byte) ([][]byte, error)
 	Applied() (index, term uint64)
-	// OwnersIndex is an index such that a node that has applied it knows every move of an emitter applied here.
+	// OwnersIndex returns an index at or after the last applied move of an emitter.
 	OwnersIndex() uint64
 	// Stamp is the stamp of the last applied entry, unix nanoseconds.
 	Stamp() int64
@@ -156,6 +156,7 @@ func (r *Replica) checkFresh(fresh bool) error {
 	return nil
 }
 
+// CheckFiles returns an error if the vote, the identity or the snapshot directory has been removed.
 func (r *Replica) CheckFiles() error {
 	if err := r.Stable.Place.Look(os.Stat, r.Stable.Path, r.Stable.Raw); err != nil {
 		return err

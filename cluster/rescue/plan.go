@@ -10,7 +10,7 @@ import (
 	"penstock/cluster/replica"
 )
 
-// otherWays are what is left when a node cannot be recovered from.
+// otherWays is the advice for a node that cannot be recovered.
 const otherWays = "put a backup of the disk back or recover another node; without either begin anew with an empty data directory"
 
 func (r *recovering) inspect() error {
@@ -75,7 +75,7 @@ func (r *recovering) inspect() error {
 	return nil
 }
 
-// newestTerm is the highest term that anything on this disk knows. The stable store may be damaged, or made anew by a recovery that was cut short.
+// newestTerm returns the highest term anywhere on this disk, because the stable store may be damaged or new.
 func (r *recovering) newestTerm() (term uint64, err error) {
 	if r.replica.Stable != nil {
 		if term, err = r.replica.Stable.GetUint64([]byte("CurrentTerm")); err != nil {
@@ -85,7 +85,7 @@ func (r *recovering) newestTerm() (term uint64, err error) {
 	for _, t := range r.plan.StateTerms {
 		term = max(term, t)
 	}
-	term = max(term, r.replica.Peers.OwnEndAfter(replica.Position{}).Term) // an entry in an earlier term than this node noted of its own log would raise the doubt again
+	term = max(term, r.replica.Peers.OwnEndAfter(replica.Position{}).Term) // an entry with a lower term would raise the doubt again
 	for _, i := range []uint64{r.plan.cut, r.plan.LastIndex} {
 		if t, err := r.replica.Log.RawTermOf(i); err == nil { // an entry that is lost and kept is the state's, whose term is known
 			term = max(term, t)
@@ -94,8 +94,8 @@ func (r *recovering) newestTerm() (term uint64, err error) {
 	return term, nil
 }
 
-// doubted is what this node noted of its own log, or what the log's mark shows. The log may stand further than the mark, which follows it, and
-// is moved up to it by the next start: a look says what the doing will.
+// doubted collects the evidence for a lost log end. It also counts entries beyond the mark, so that Plan and
+// Recover agree although opening the log moves the mark.
 func (r *recovering) doubted() *Doubt {
 	note := r.replica.Doubt.Note()
 	d := &Doubt{Why: "the end of its log is lost"}
@@ -121,8 +121,7 @@ func (r *recovering) doubted() *Doubt {
 	return d
 }
 
-// damage decides what becomes of entries that cannot be read: up to the state they are lost, above it the log is cut. A log that ends before the
-// state has lost what lies between.
+// damage plans for unreadable or missing entries. Up to the state they become holes. Above it the log is cut.
 func (r *recovering) damage(state uint64) {
 	reached := r.plan.LastIndex
 	r.plan.cut = max(reached, state)
@@ -151,7 +150,7 @@ func (r *recovering) damage(state uint64) {
 	}
 }
 
-// newestConfiguration is that of the book, or one that stands behind it in the log.
+// newestConfiguration returns the newest configuration in the peer store, the snapshot or the log.
 func (r *recovering) newestConfiguration(last uint64) (raft.Configuration, error) {
 	conf, index := r.replica.Peers.Configuration()
 	if m := r.replica.Snapshots.Newest(); m != nil && m.ConfigurationIndex > index {
@@ -164,7 +163,7 @@ func (r *recovering) newestConfiguration(last uint64) (raft.Configuration, error
 	for i := max(first, index+1); i <= last; i++ {
 		var e raft.Log
 		if err := r.replica.Log.GetLog(i, &e); err != nil {
-			continue // what cannot be read is damage, and decided on
+			continue // the plan already covers unreadable entries
 		}
 		if e.Type == raft.LogConfiguration {
 			conf = raft.DecodeConfiguration(e.Data)

@@ -19,14 +19,14 @@ type LostEntries struct {
 	Last  uint64 `json:"last,omitempty"`
 }
 
-// Recovery is what recovering a cluster from one node does, and what may be lost by it. It is the report.
+// Recovery reports the effects of a recovery and its possible losses.
 type Recovery struct {
 	At           time.Time `json:"at"`
 	Node         string    `json:"node"`
 	Cluster      string    `json:"cluster"`
 	OldClusterID string    `json:"old_cluster_id"`
 	NewClusterID string    `json:"new_cluster_id,omitempty"` // once it is done
-	// FirstIndex to LastIndex is what the log holds, in terms up to Term; State the index of the newest state on this disk.
+	// The log holds FirstIndex to LastIndex. Term is the highest term, and State the index of the newest state.
 	FirstIndex uint64 `json:"first_index"`
 	LastIndex  uint64 `json:"last_index"`
 	Term       uint64 `json:"term"`
@@ -34,32 +34,30 @@ type Recovery struct {
 	Floor      uint64 `json:"floor"`
 	// Voters were those of the newest configuration in the log; they are replaced by this node alone.
 	Voters []string `json:"voters"`
-	// Unproven are entries at the end of the log that no state of this disk shows to be committed: acknowledged ones among them, and
-	// perhaps some whose outcome their producers never learned. All of them become committed.
+	// Unproven counts the entries after the state. They all become committed, even if they were never acknowledged.
 	Unproven uint64 `json:"unproven_entries"`
-	// Others is what this node last knew of the others' logs.
+	// Others lists the last known log ends of the other members.
 	Others []Peer        `json:"others"`
 	Holes  []LostEntries `json:"holes,omitempty"` // unreadable or gone, covered by the state: only their payload is lost
 	CutAt  uint64        `json:"cut_at,omitempty"`
-	// Unknown is an entry that this version cannot apply: the log is cut there when CutAt says so, too, else nothing can be recovered.
+	// Unknown is an entry that this version cannot apply. Recovery is only possible if CutAt removes it.
 	Unknown *UnknownEntry `json:"unknown_entry,omitempty"`
-	// Rebuilt are files that are damaged or gone: they are put aside and made anew.
+	// Rebuilt names damaged or missing files. Recovery renames and recreates them.
 	Rebuilt []string `json:"rebuilt,omitempty"`
-	// Doubt: this node's own log may lack entries that it acknowledged. nil: nothing says so.
+	// Doubt is set if the log may lack entries that this node acknowledged.
 	Doubt *Doubt `json:"doubt,omitempty"`
 	// StateTerms are the terms of the entries that the states on this disk end with, by index.
 	StateTerms map[uint64]uint64 `json:"-"`
 	// ConfigIndex is the entry that makes this node the only voter, once it is done.
 	ConfigIndex uint64 `json:"config_index,omitempty"`
 
-	cut uint64 // what is kept ends here
+	cut uint64 // the last entry that is kept
 }
 
-// RecoveredDoubt is what says that a node's log is shorter than what the node acknowledged. Recovering from it ends the doubt by giving up what
-// is missing, so it must be told before.
+// Doubt is the evidence that a log lacks acknowledged entries. Recovery gives those entries up.
 type Doubt struct {
 	Why string `json:"why"`
-	// Reached is how far the log is known to have gone, 0 when nobody knows; Missing of that at least are not here.
+	// Reached is the highest index that the log is known to have had, or 0. At least Missing entries are gone.
 	Reached uint64    `json:"log_reached,omitempty"`
 	Missing uint64    `json:"missing,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
@@ -73,16 +71,16 @@ func (d *Doubt) String() string {
 	return out + " How many nobody can tell from here; they become lost for the cluster."
 }
 
-// RecoveredPeer is one of the nodes that are given up.
+// Peer is a member that the recovery removes.
 type Peer struct {
 	ID string `json:"id"`
 	// LastIndex is where its log ended when this node last heard of it, which may be long ago.
 	LastIndex uint64 `json:"last_index"`
-	// Missing entries at least were on it and are not here.
+	// Missing is a lower bound for the entries that it has and this node lacks.
 	Missing uint64 `json:"missing"`
 }
 
-// MayLose tells in words what may be lost.
+// MayLose describes the possible losses for the operator.
 func (r *Recovery) MayLose() []string {
 	out := []string{
 		"Whatever was acknowledged by the others and had not reached this disk is lost for good. Nobody can tell from here how much that is.",

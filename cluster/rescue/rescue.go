@@ -15,32 +15,32 @@ import (
 	"penstock/cluster/uid"
 )
 
-// RecoverConfig says what one node is to be recovered from. Its directory is locked and its log and state are open, by the caller.
+// Config describes the node to recover. The caller has locked its directory, and opened its log and state.
 type Config struct {
 	NodeID, Name, DataDir string
-	// Lost are the entries of the log that cannot be read; Last 0: nobody knows how many from First on.
+	// Lost lists the unreadable entries. Last is 0 if the end of a range is unknown.
 	Lost []LostEntries
-	// Unknown is the first entry above the state that this version cannot apply, when the operator has the log cut there; nil: it is not.
+	// Unknown is set if the operator wants the log cut at an entry that this version cannot apply.
 	Unknown *UnknownEntry
-	// Mark is how far the log's own mark says that it reached, when damage was or is at its end; 0: nothing is known to be cut off.
+	// Mark is the index in the log's mark if the end of the log is or was damaged, and 0 otherwise.
 	Mark uint64
-	// Anew gives a log that holds what can be read of this one up to an index, and something in the place of each entry that is lost. It is asked for
-	// when there are Holes, before anything is changed; the caller puts it in the place of this one once Recover is done.
+	// Rewrite returns a copy of the log up to last, with a placeholder for each lost entry. Recover calls it first if
+	// there are holes. The caller puts the copy in place after Recover returns.
 	Anew   func(found Recovery, last uint64) (replica.Log, error)
 	Logger *slog.Logger
 }
 
-// recovering is a node's directory opened for it.
+// recovering is a recovery in progress.
 type recovering struct {
 	replica *replica.Replica
 	cfg     Config
 	plan    *Recovery
-	kept    replica.Log // what is the log afterwards
-	// noted is how far this node knows its log to have gone, when that is further than it goes: an older log that was put back has a mark of its own.
+	kept    replica.Log // the log that the node will use afterwards
+	// noted is the end recorded in the peer store, if the log is shorter than that.
 	noted replica.Position
 }
 
-// PlanRecover looks at what a node holds and changes nothing. Whoever opened the log noted the doubt of one whose mark is lost (NoteDoubt).
+// Plan reports the effects of Recover without making them. The caller notes a lost mark with replica.NoteDoubt.
 func Plan(cfg Config, log replica.Log, sm replica.StateMachine) (*Recovery, error) {
 	r, err := openRecovering(cfg, log, sm)
 	if err != nil {
@@ -50,8 +50,8 @@ func Plan(cfg Config, log replica.Log, sm replica.StateMachine) (*Recovery, erro
 	return r.plan, nil
 }
 
-// Recover makes the node the only voter of a cluster with a new id, which keeps everything that its log and its state hold. Repeated
-// after a crash it does what is left. Raft must not have been started over the log since it was opened.
+// Recover makes the node the only voter of a cluster with a new id, and keeps its log and state. It is safe to
+// repeat after a crash. Raft must not have run since the log was opened.
 func Recover(cfg Config, log replica.Log, sm replica.StateMachine) (*Recovery, error) {
 	r, err := openRecovering(cfg, log, sm)
 	if err != nil {
@@ -87,8 +87,8 @@ func openRecovering(cfg Config, log replica.Log, sm replica.StateMachine) (*reco
 	return r, nil
 }
 
-// writeAnew has a log without holes written beside one with some. When that fails, for want of space, say, nothing has been changed. The state is
-// brought up to the newest snapshot before, as by a start: it says from where on the log is needed.
+// rewriteLog writes a copy of a log that has holes. It first restores the newest snapshot, because the state
+// determines which entries are still needed.
 func (r *recovering) rewriteLog() (err error) {
 	if len(r.plan.Holes) == 0 {
 		return nil
@@ -102,9 +102,10 @@ func (r *recovering) rewriteLog() (err error) {
 	return err
 }
 
-// do changes the directory. The identity comes first: once this node leads alone, nodes of the old cluster must not be taken for its own.
+// do changes the directory. The new cluster id comes first, so that nodes of the old cluster are refused.
 //
-//	new cluster id → damaged files made anew → nothing to catch up with → log settled → doubt forgotten → term raised → entry that makes this node the only voter → book
+//	new cluster id → new files → no installation → damage removed → doubt ended → term raised
+//	→ entry that makes this node the only voter → peer store
 func (r *recovering) do() error {
 	id := uid.New()
 	r.plan.NewClusterID = id.String()
@@ -117,7 +118,7 @@ func (r *recovering) do() error {
 	if err := r.rebuild(); err != nil {
 		return err
 	}
-	if err := r.replica.Snapshots.ForgetMarker(); err != nil { // nobody is left who could send the rest of the log
+	if err := r.replica.Snapshots.ForgetMarker(); err != nil { // no leader is left to send the rest of the log
 		return err
 	}
 	if err := r.removeDamage(); err != nil {
@@ -144,7 +145,7 @@ func (r *recovering) onlyVoter() raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(r.cfg.NodeID), Address: raft.ServerAddress(r.cfg.NodeID)}}}
 }
 
-// rebuild puts damaged files aside. The vote is made anew here, what is known of the others when it is written next.
+// rebuild renames damaged files and creates a new stable store. The peer store is written later.
 func (r *recovering) rebuild() (err error) {
 	for _, name := range r.plan.Rebuilt {
 		if err := r.replica.Dir.Rename(name, fmt.Sprintf("%s.damaged-%d", name, r.plan.At.UnixNano())); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -157,8 +158,8 @@ func (r *recovering) rebuild() (err error) {
 	return err
 }
 
-// forgetDoubt: whether entries are missing is what the operator decided on. What the log's mark says of it would raise the doubt again at the next start,
-// which a cluster of one refuses.
+// forgetDoubt accepts the loss. It also resets the log's mark, which would raise the doubt again at the next
+// start.
 func (r *recovering) forgetDoubt() error {
 	if err := r.kept.GiveUp(); err != nil {
 		return fmt.Errorf("give up what was cut off the log: %w", err)
@@ -179,8 +180,8 @@ func (r *recovering) removeDamage() error {
 	return nil
 }
 
-// coverHoles makes sure that a snapshot reaches the state, since Raft reads every entry behind the newest one at its start, and that none ends
-// before a hole: whoever began from it would lack what the lost entries did, and never know.
+// coverHoles leaves only snapshots that cover all holes. A node that started from an older one would silently miss
+// the effects of the lost entries.
 func (r *recovering) coverHoles() error {
 	newest := r.replica.Snapshots.Newest()
 	if applied, _ := r.replica.State.Applied(); newest == nil || newest.StateIndex < applied {
