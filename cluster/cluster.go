@@ -194,7 +194,7 @@ func (c *Cluster) watchFiles(ctx context.Context) {
 			return
 		}
 		if err := c.replica.CheckFiles(); err != nil {
-			c.life.fatal(datadir.ExitDisk, fmt.Errorf("look at the node's files: %w", err))
+			c.life.fatal(datadir.ExitDisk, fmt.Errorf("check the node's files: %w", err))
 			return
 		}
 	}

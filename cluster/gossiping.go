@@ -39,7 +39,7 @@ func (s *gossiper) round(answers []helloAnswer) {
 	if g == nil {
 		var err error
 		if g, err = s.start(); err != nil {
-			s.logger.Warn("gossip does not run; health and discovery go by hellos and reports alone", "error", err)
+			s.logger.Warn("gossip failed to start; health and discovery use only hellos and reports", "error", err)
 			return
 		}
 	}

@@ -295,7 +295,7 @@ func TestIPv6AddressesAndNamesWork(t *testing.T) {
 		cfg := newTestNode(t, "n9").cfg
 		cfg.RaftAdvertise, cfg.Seeds = addr, seeds
 		_, err := Open(cfg, &memLog{}, &toySM{})
-		require.ErrorContains(t, err, "nobody can dial it")
+		require.ErrorContains(t, err, "cannot dial it")
 	}
 }
 

@@ -148,7 +148,7 @@ func (j *joiner) answerHello(conn net.Conn, h peer.Header) {
 		return
 	}
 	if asked.Self.ID == j.cfg.NodeID && asked.Boot != j.boot {
-		j.net.refuse("conflict", asked.Self.ID, "another process goes by the id of this node: hello from "+conn.RemoteAddr().String())
+		j.net.refuse("conflict", asked.Self.ID, "another process uses the id of this node: hello from "+conn.RemoteAddr().String())
 		return
 	}
 	if asked.ClusterName == j.cfg.Name && (asked.ClusterID.IsZero() || ours.ClusterID.IsZero() || asked.ClusterID == ours.ClusterID) {
@@ -159,7 +159,7 @@ func (j *joiner) answerHello(conn net.Conn, h peer.Header) {
 // learnFrom records the content of a hello. It fails if the sender's identity is false.
 func (j *joiner) learnFrom(h *hello) error {
 	if err := j.replica.Peers.UpdateFirstHand(h.Self); err != nil {
-		return j.net.refuse("conflict", h.Self.ID, "a node is not who it says it is: "+err.Error())
+		return j.net.refuse("conflict", h.Self.ID, "a node's identity does not match its record: "+err.Error())
 	}
 	for _, p := range h.Peers {
 		j.replica.Peers.UpdateSecondHand(p)

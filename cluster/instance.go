@@ -195,7 +195,7 @@ func (c *Cluster) rebuildLoop(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		c.logger.Info("raft starts anew over the installed snapshot")
+		c.logger.Info("restarting raft on the installed snapshot")
 		if err := c.stopRaft(); err != nil {
 			c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitFailed), fmt.Errorf("rebuild raft: %w", err))
 		} else if err := c.startRaft(); err != nil {

@@ -81,7 +81,7 @@ func (j *joiner) round(ctx context.Context) error {
 		return err
 	}
 	if busy := silentAddress(answers); busy != "" && !j.claimed && time.Since(j.opened) < busyPatience {
-		j.life.waitingFor("an answer from " + busy + ", where the others have this node")
+		j.life.waitingFor("an answer from " + busy + ", this node's previous address")
 		return nil
 	}
 	if err := j.claimIncarnation(); vfs.IsNoSpace(err) { // there may be space in a moment
@@ -208,7 +208,7 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 			case a.Unlike == "":
 				j.remembered.Add(a.Self.ID, a.You.LogEnd())
 			case j.life.phase().started(): // it was compared when it started, and has not changed its disk since
-				j.net.refuse("conflict", a.Self.ID, fmt.Sprintf("node %s takes this one for another, which does not end a node that runs: %s", a.Self.ID, a.Unlike))
+				j.net.refuse("conflict", a.Self.ID, fmt.Sprintf("node %s has a conflicting record of this node, which keeps running: %s", a.Self.ID, a.Unlike))
 			default:
 				refused = fmt.Errorf("refused by node %s: %w; bring the node back under a new id", a.Self.ID, datadir.Wiped("%s", a.Unlike))
 				continue
@@ -248,11 +248,11 @@ func silentAddress(answers []helloAnswer) string {
 
 // sameID returns the error for another process that uses this node's id.
 func (j *joiner) sameID(ours *hello, a *helloAnswer) error {
-	j.net.refuse("conflict", a.Self.ID, fmt.Sprintf("another process goes by the id %s at %s", a.Self.ID, a.addr))
+	j.net.refuse("conflict", a.Self.ID, fmt.Sprintf("another process uses the id %s at %s", a.Self.ID, a.addr))
 	if a.Self.Directory == ours.Self.Directory {
 		return datadir.Exit(datadir.ExitInUse, datadir.ErrInUse, "node %s runs at %s on a copy of this directory", a.Self.ID, a.addr)
 	}
-	return datadir.Foreign("the id %s is that of a node that runs at %s; start this one under a new id", a.Self.ID, a.addr)
+	return datadir.Foreign("the id %s is used by a node that runs at %s; start this one under a new id", a.Self.ID, a.addr)
 }
 
 // removedAt reports whether this node was removed, and at which index. A majority of the voters of the newest
@@ -300,9 +300,9 @@ func (j *joiner) noteOutside(is bool) {
 
 // removed asks the process to end because this node is no longer a member.
 func (j *joiner) removed(index uint64) {
-	err := datadir.Exit(datadir.ExitRemoved, ErrRemoved, "the members as of index %d are without %s; `penstock cluster join %s` takes it in again",
+	err := datadir.Exit(datadir.ExitRemoved, ErrRemoved, "the members as of index %d do not include %s; `penstock cluster join %s` adds it again",
 		index, j.cfg.NodeID, j.cfg.NodeID)
-	j.logger.Warn("this node is no member any more", "index", index)
+	j.logger.Warn("this node is no longer a member", "index", index)
 	if j.cfg.Removed == nil {
 		j.life.fatal(datadir.ExitRemoved, err)
 		return

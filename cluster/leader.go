@@ -171,7 +171,7 @@ func (c *Cluster) buildEntry(commands [][]byte) []byte {
 
 // lead runs one term as leader.
 func (c *Cluster) lead(t *leaderTerm) {
-	why := notCommitted(ReasonNoLeader, fmt.Errorf("%w: this node leads no more", ErrNoLeader))
+	why := notCommitted(ReasonNoLeader, fmt.Errorf("%w: this node is no longer the leader", ErrNoLeader))
 	if !c.prepare(t) {
 		t.commits.close(why)
 		return

@@ -130,7 +130,7 @@ func (l *lifecycle) fatal(code int, err error) {
 	}
 	l.mu.Unlock()
 	if first {
-		l.logger.Error("this node cannot go on", "exit_code", code, "error", err)
+		l.logger.Error("this node cannot continue", "exit_code", code, "error", err)
 		l.exit(code, err)
 	}
 }

@@ -236,13 +236,13 @@ func changeError(m memberChange, err error) error {
 	case errors.Is(err, raft.ErrNotLeader):
 		return ErrNoLeader
 	case errors.Is(err, raft.ErrEnqueueTimeout):
-		return fmt.Errorf("%w: the change before is not committed yet", ErrRefused)
+		return fmt.Errorf("%w: the previous change is not committed yet", ErrRefused)
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fmt.Errorf("%w: leadership is being handed over", ErrRefused)
 	case m.Op == opTransfer: // the transfer ended, and this node still leads
 		return fmt.Errorf("%w: leadership was not handed to %s: %w", ErrRefused, m.ID, err)
 	case strings.Contains(err.Error(), "configuration changed since"): // the library has no error for it
-		return fmt.Errorf("%w: the members have just been changed by another: %w", ErrRefused, err)
+		return fmt.Errorf("%w: another request has just changed the members: %w", ErrRefused, err)
 	}
 	return fmt.Errorf("%s %s: %w", m.Op, m.ID, err)
 }

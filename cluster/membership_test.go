@@ -95,8 +95,8 @@ func TestChangesThatLoseTheQuorumAreRefused(t *testing.T) {
 		require.ErrorIs(t, err, ErrRefused)
 		require.ErrorContains(t, err, why)
 	}
-	refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "none could be spared")
-	refused(leader.c.Demote(within(t, 5*time.Second), others[0].id, false), "none could be spared")
+	refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
+	refused(leader.c.Demote(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
 	refused(leader.c.Demote(within(t, 5*time.Second), "n9", false), "not a member")
 
 	// One change at a time: the second is told, not queued.

@@ -119,7 +119,7 @@ func (n *network) advertised(what, configured string, l *peer.Listener) (string,
 		return "", fmt.Errorf("advertised %s address: %w", what, err)
 	}
 	if ip := net.ParseIP(host); !n.cfg.Single && (host == "" || ip != nil && ip.IsUnspecified()) {
-		return "", fmt.Errorf("advertised %s address %s: nobody can dial it; name the address the other nodes see", what, configured)
+		return "", fmt.Errorf("advertised %s address %s: other nodes cannot dial it; set the address that they should use", what, configured)
 	}
 	if port == "0" {
 		port = strconv.Itoa(bound.Port)

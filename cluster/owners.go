@@ -106,7 +106,7 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 	}
 	member, votes := suffrageOf(t.raft, from)
 	if !member {
-		return nil, fmt.Errorf("%w: %s is no member", ErrRefused, from)
+		return nil, fmt.Errorf("%w: %s is not a member", ErrRefused, from)
 	}
 	if !votes && !t.grants.withoutVote(from, time.Now()) {
 		return []byte{0}, nil

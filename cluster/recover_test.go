@@ -139,7 +139,7 @@ func TestThePlanOfARecoveryNamesTheDoubt(t *testing.T) {
 	require.NoError(t, replica.NoteDoubt(n.dir, "the mark is lost"))
 	plan, err = rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
-	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "(the mark is lost). How many nobody can tell")
+	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "(the mark is lost). Their number is unknown")
 
 	d, err := replica.OpenDoubt(datadir.OnDisk(n.dir))
 	require.NoError(t, err)
@@ -184,7 +184,7 @@ func TestNoSnapshotIsKeptThatEndsBeforeALostEntry(t *testing.T) {
 	require.Len(t, before, 2)
 	recoverWith := func(lost uint64) *rescue.Recovery {
 		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Lost: []rescue.LostEntries{{First: lost, Last: lost}}}
-		cfg.Anew = func(rescue.Recovery, uint64) (replica.Log, error) { return n.log, nil }
+		cfg.Rewrite = func(rescue.Recovery, uint64) (replica.Log, error) { return n.log, nil }
 		done, err := rescue.Recover(cfg, n.log, n.sm)
 		require.NoError(t, err)
 		return done
@@ -220,12 +220,12 @@ func TestALogThatEndsBeforeItsStateIsRecoveredWithTheState(t *testing.T) {
 		require.Contains(t, plan.Doubt.String(), fmt.Sprintf("its log ends at %d, before its state", last), "nobody knows what stood behind the state")
 
 		identity := readDirFiles(t, n.dir)
-		cfg.Anew = func(rescue.Recovery, uint64) (replica.Log, error) { return nil, errors.New("no space") }
+		cfg.Rewrite = func(rescue.Recovery, uint64) (replica.Log, error) { return nil, errors.New("no space") }
 		_, err = rescue.Recover(cfg, short, n.sm)
 		require.ErrorContains(t, err, "nothing was changed")
 		require.Equal(t, identity, readDirFiles(t, n.dir))
 
-		cfg.Anew = func(found rescue.Recovery, to uint64) (replica.Log, error) {
+		cfg.Rewrite = func(found rescue.Recovery, to uint64) (replica.Log, error) {
 			require.Equal(t, plan.Holes, found.Holes)
 			require.Equal(t, applied, to)
 			return &memLog{entries: n.log.entries[:to]}, nil
@@ -254,7 +254,7 @@ func TestANodeIsRecoveredFromASnapshotAlone(t *testing.T) {
 	members, _ := b.Configuration()
 	require.NoError(t, b.Configure(members, want+100), "a later change of the members is among what is lost")
 	fresh := &memLog{}
-	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Anew: func(found rescue.Recovery, to uint64) (replica.Log, error) {
+	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
 		require.Equal(t, before, n.sm.commands(), "the state says from where on the log is needed")
 		return fresh, fresh.Reset(to, found.StateTerms[to])
 	}}
@@ -281,7 +281,7 @@ func TestALogThatBeginsBehindTheStateIsNotRecovered(t *testing.T) {
 	_, err := rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, dropped, &toySM{})
 	require.ErrorIs(t, err, datadir.ErrDamaged)
 	require.ErrorContains(t, err, "the log begins behind 4, and the state on this disk ends at 0")
-	require.ErrorContains(t, err, "put a backup of the disk back")
+	require.ErrorContains(t, err, "restore a backup of the disk")
 	require.Equal(t, before, readDirFiles(t, n.dir))
 }
 
@@ -397,7 +397,7 @@ func TestANodeThatWaitedForTheEndOfItsLogIsRecovered(t *testing.T) {
 	n.stop()
 
 	fresh := &memLog{}
-	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Anew: func(found rescue.Recovery, to uint64) (replica.Log, error) {
+	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
 		return fresh, fresh.Reset(to, found.StateTerms[to])
 	}}
 	plan, err := rescue.Plan(cfg, n.log, n.sm)
@@ -424,7 +424,7 @@ func TestANodeThatWaitsForTheRestOfAnInstallationIsNotRecovered(t *testing.T) {
 	require.NoError(t, snapshot.MarkerFile(datadir.OnDisk(n.dir)).Save(
 		&snapshot.Marker{Phase: snapshot.PhaseCatchingUp, ID: id, LabelIndex: 2, LabelTerm: 1, Until: 1000}))
 	_, err := rescue.Plan(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
-	require.ErrorContains(t, err, "still receiving what it lacks")
+	require.ErrorContains(t, err, "still catching up")
 }
 
 // With the vote gone and an older log put back, what this node noted of its own log is all that knows of the last terms.

@@ -126,7 +126,7 @@ func (p *reporter) run(ctx context.Context) {
 		if time.Since(saved) > savePeersPause {
 			saved = time.Now()
 			if err := p.replica.Peers.Save(); err != nil {
-				p.life.fatal(datadir.ExitDisk, fmt.Errorf("save what is known of the others: %w", err))
+				p.life.fatal(datadir.ExitDisk, fmt.Errorf("save the peer store: %w", err))
 			}
 		}
 		if !sleep(ctx, reportPause) {

@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	errStale    = errors.New("this node starts anew over an installed snapshot")
+	errStale    = errors.New("this node is stopping or restarting raft")
 	errUnsynced = errors.New("the log is not durable up to there yet")
 )
 

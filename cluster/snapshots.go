@@ -57,7 +57,7 @@ func (s *snapshotter) take() error {
 	}
 	if m := s.replica.Snapshots.Newest(); m != nil && s.cfg.SnapshotRoom != nil {
 		if room := s.cfg.SnapshotRoom(); m.Size > room { // the next one will be about as large
-			return fmt.Errorf("take snapshot: %w: the last one has %d bytes, the disk %d beside what the log needs", errNoRoom, m.Size, max(0, room))
+			return fmt.Errorf("take snapshot: %w: the last one has %d bytes, and only %d are available", errNoRoom, m.Size, max(0, room))
 		}
 	}
 	ctx, cancel := context.WithTimeout(s.life.ctx, snapshotTimeout)

@@ -123,7 +123,7 @@ func (v *voteGuard) lastResort(candidate replica.Position) error {
 	if !v.alarmed {
 		v.alarmed = true
 		v.metrics.doubtElections.Inc()
-		v.logger.Error("ALARM: the voters not in doubt are no majority; all are there, and the longest log may lead", "last", candidate.Index, "term", candidate.Term)
+		v.logger.Error("ALARM: too many voters are in doubt for a normal election; all voters are present, so the longest log may lead", "last", candidate.Index, "term", candidate.Term)
 	}
 	return nil
 }
@@ -169,13 +169,13 @@ func (v *voteGuard) endDoubt(why string) {
 		v.life.fatal(datadir.ExitDisk, err)
 		return
 	}
-	v.logger.Warn("this node is in doubt no more", "because", why)
+	v.logger.Warn("this node is no longer in doubt", "because", why)
 	v.mu.Lock()
 	alarmed := v.alarmed
 	v.barrier, v.alarmed = replica.Position{}, false
 	v.mu.Unlock()
 	if alarmed && v.cfg.Audit != nil {
-		v.cfg.Audit("cluster.elect-in-doubt", "the voters not in doubt were no majority, and all were there: the longest log leads; entries that only damaged copies held are lost")
+		v.cfg.Audit("cluster.elect-in-doubt", "too many voters were in doubt for a normal election, so the longest log leads; entries that only damaged copies held are lost")
 	}
 	v.view.changed.Fire()
 }

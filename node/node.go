@@ -67,7 +67,7 @@ type Node struct {
 	retention   *retention.LogKeeper
 	api         *api.API
 	acts        chan audit.Act // of this node's own, for the audit
-	removed     chan error     // what the cluster says when this node is no member any more
+	removed     chan error     // what the cluster says when this node is no longer a member
 }
 
 // open opens every part. What was opened before a part failed is closed again.

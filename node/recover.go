@@ -117,7 +117,7 @@ func (s *storage) recoverFrom(report *RecoverReport, rewriteLog func(found rescu
 	var fresh *wal.Log
 	cfg := s.recoverConfig()
 	cfg.Unknown = report.Unknown
-	cfg.Anew = func(found rescue.Recovery, last uint64) (_ replica.Log, err error) {
+	cfg.Rewrite = func(found rescue.Recovery, last uint64) (_ replica.Log, err error) {
 		fresh, err = rewriteLog(found, last)
 		return repairableLog{fresh}, err
 	}

@@ -58,7 +58,7 @@ func (s *storage) replaceLog(at time.Time) (kept string, err error) {
 		err = swapLogs(s.dir, name)
 	}
 	if err != nil {
-		return "", fmt.Errorf("put the damaged log aside: %w; recovering again does what is left", err)
+		return "", fmt.Errorf("put the damaged log aside: %w; run recover again to finish", err)
 	}
 	return s.dir.Join(name), nil
 }

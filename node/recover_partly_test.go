@@ -116,7 +116,7 @@ func TestARecoveryCutShortBeforeTheRenamesIsRepeated(t *testing.T) {
 	inTheWay := filepath.Join(cfg.Node.DataDir, damagedLogDir+plan.At.Format("20060102T150405.000Z"))
 	require.NoError(t, os.MkdirAll(filepath.Join(inTheWay, "x"), 0o700))
 	report := RecoverReport{Recovery: plan.Recovery}
-	require.ErrorContains(t, n.recoverFrom(&report, n.rewriteLog), "recovering again does what is left")
+	require.ErrorContains(t, n.recoverFrom(&report, n.rewriteLog), "run recover again to finish")
 	require.Empty(t, report.NewClusterID)
 	require.NoError(t, n.closeOffline())
 	require.NoError(t, os.RemoveAll(inTheWay))

@@ -192,7 +192,7 @@ func (r *Repairer) serveLogRead(ctx context.Context, from string, body []byte) (
 		out.entries, out.next = append(out.entries, e), i+1
 	}
 	if len(out.entries) > 0 {
-		r.logger.Info("entries are lent for a repair", "peer", from, "first", out.entries[0].Index, "last", out.entries[len(out.entries)-1].Index)
+		r.logger.Info("sending entries for a repair", "peer", from, "first", out.entries[0].Index, "last", out.entries[len(out.entries)-1].Index)
 	}
 	return out.encode(), nil
 }

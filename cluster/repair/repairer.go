@@ -121,7 +121,7 @@ func (r *Repairer) Run(ctx context.Context) {
 		}
 		if index > 0 {
 			if err := r.replica.WAL.Recheck(ctx, index); err != nil && ctx.Err() == nil {
-				r.logger.Error("look again at a damaged entry", "index", index, "error", err)
+				r.logger.Error("recheck a damaged entry", "index", index, "error", err)
 			}
 		}
 		if len(r.replica.WAL.Damage()) == 0 {

@@ -92,7 +92,7 @@ func (r *Repairer) serveSnapOpen(_ context.Context, from string, _ []byte) ([]by
 		r.fetches.open = map[uint64]*fetchSession{}
 	}
 	r.fetches.open[token] = &fetchSession{r: data, timer: time.AfterFunc(fetchIdle, func() { r.fetches.close(token) })}
-	r.logger.Info("a snapshot is fetched from here", "peer", from, "label", meta.Index)
+	r.logger.Info("a peer is fetching a snapshot", "peer", from, "label", meta.Index)
 	return json.Marshal(snapOffer{
 		Token: token, LabelIndex: meta.Index, LabelTerm: meta.Term, Size: meta.Size,
 		Conf: raft.EncodeConfiguration(meta.Configuration), ConfIndex: meta.ConfigurationIndex,

@@ -67,16 +67,16 @@ func (r *Replica) resumeInstall() error {
 	m, _ := r.Snapshots.Find(marker.ID)
 	if m == nil {
 		if marker.Phase == snapshot.PhaseCatchingUp {
-			r.Logger.Error("the snapshot that was being caught up with is gone; the state it gave is here", "snapshot", marker.ID, "until", marker.Until)
+			r.Logger.Error("the installed snapshot is missing; continuing with the state restored from it", "snapshot", marker.ID, "until", marker.Until)
 			return r.Snapshots.ForgetMarker()
 		}
-		r.Logger.Info("an installation that never became visible is forgotten", "label", marker.LabelIndex)
+		r.Logger.Info("discarding an incomplete snapshot installation", "label", marker.LabelIndex)
 		return r.Snapshots.ForgetMarker()
 	}
 	if marker.Phase != snapshot.PhaseInstalling {
 		return nil
 	}
-	r.Logger.Info("an interrupted installation is completed", "label", marker.LabelIndex)
+	r.Logger.Info("completing an interrupted snapshot installation", "label", marker.LabelIndex)
 	f, data, err := r.Snapshots.OpenData(m)
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (r *Replica) resumeInstall() error {
 // checkLog raises the doubt if the log was cut or its end is damaged. A single node refuses any blocking damage.
 func (r *Replica) checkLog() error {
 	if err := r.WAL.Repair(nil); vfs.IsNoSpace(err) { // no entry is affected, and the repairer retries
-		r.Logger.Warn("no space to repair the log; it waits", "error", err)
+		r.Logger.Warn("no disk space to repair the log; will retry", "error", err)
 	} else if err != nil {
 		return fmt.Errorf("repair the log: %w", err)
 	}
@@ -115,7 +115,7 @@ func (r *Replica) checkLog() error {
 			}
 		}
 	}
-	r.Logger.Error("the log is damaged; it is repaired from the other nodes before this one takes part", "entries", r.LostEntries(), "damage", Describe(lost))
+	r.Logger.Error("the log is damaged; repairing it from the other nodes before startup continues", "entries", r.LostEntries(), "damage", Describe(lost))
 	return nil
 }
 
@@ -195,7 +195,7 @@ func (r *Replica) CheckTerm() error {
 		return err
 	}
 	if term, err := r.Stable.GetUint64([]byte("CurrentTerm")); err != nil || term < end.Term {
-		return datadir.Damaged("the stable store says term %d, the log ends with term %d: an older vote came back; the node comes back under a new id (%v)", term, end.Term, err)
+		return datadir.Damaged("the stable store says term %d, the log ends with term %d: an older vote was restored; add the node again under a new id (%v)", term, end.Term, err)
 	}
 	return nil
 }

@@ -110,7 +110,7 @@ func (r *Replica) raiseDoubt(until uint64, why string) error {
 		return err
 	}
 	if !was {
-		r.Logger.Error("this node is in doubt: it neither votes nor leads until it has caught up", "why", why, "until", until)
+		r.Logger.Error("this node is in doubt: it may have lost acknowledged entries, and will not vote or lead until it has caught up", "why", why, "until", until)
 	}
 	return nil
 }

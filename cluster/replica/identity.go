@@ -62,7 +62,7 @@ func openIdentity(dir datadir.Dir, nodeID, clusterName string) (*IdentityFile, e
 	}
 	for _, name := range []string{hraft.StableName, PeersName, "install"} {
 		if dir.Has(name) {
-			return nil, datadir.Damaged("%s is there, the identity file is not", name)
+			return nil, datadir.Damaged("%s exists, but the identity file is missing", name)
 		}
 	}
 	f := newIdentityFile(dir)

@@ -199,7 +199,7 @@ func (r *Replica) cutLog(at, start, startTerm uint64) error {
 			prev = startTerm
 		}
 	}
-	r.Logger.Error("the log is cut where damage could not be repaired; the files are kept apart", "at", at)
+	r.Logger.Error("the log is cut where damage could not be repaired; the removed files are kept", "at", at)
 	if err := r.WAL.CutAt(at, prev); err != nil {
 		return fmt.Errorf("cut the log at %d: %w", at, err)
 	}

@@ -88,7 +88,7 @@ func OpenPeers(dir datadir.Dir, self string, fresh bool, moved func(string), fat
 	err := b.file.Load(&f)
 	if errors.Is(err, os.ErrNotExist) {
 		if !fresh {
-			return nil, datadir.Damaged("%s is missing: it held what this node knows of the others", b.file.Path())
+			return nil, datadir.Damaged("%s is missing: it held this node's records of its peers", b.file.Path())
 		}
 		return b, b.saveLocked()
 	}
@@ -195,7 +195,7 @@ func (b *PeerStore) UpdateFirstHand(p Peer) error {
 	}
 	b.mu.Unlock()
 	if err != nil {
-		b.fatal(datadir.ExitDisk, fmt.Errorf("save what is known of the others: %w", err))
+		b.fatal(datadir.ExitDisk, fmt.Errorf("save the peer store: %w", err))
 		return err
 	}
 	if moved && b.moved != nil {

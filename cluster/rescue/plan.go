@@ -11,11 +11,11 @@ import (
 )
 
 // otherWays is the advice for a node that cannot be recovered.
-const otherWays = "put a backup of the disk back or recover another node; without either begin anew with an empty data directory"
+const otherWays = "restore a backup of the disk or recover another node; otherwise start over with an empty data directory"
 
 func (r *recovering) inspect() error {
 	if m := r.replica.Snapshots.Pending(); m != nil && !m.Own {
-		return fmt.Errorf("this node was still receiving what it lacks when it stopped (an installation at %d): it does not hold every needed payload; recover another node", m.LabelIndex)
+		return fmt.Errorf("this node was still catching up when it stopped (an installation at %d): it does not hold every needed payload; recover another node", m.LabelIndex)
 	}
 	last, err := r.replica.Log.LastIndex()
 	if err != nil {
@@ -39,7 +39,7 @@ func (r *recovering) inspect() error {
 	if base, _ := r.replica.Log.Base(); r.plan.cut == 0 {
 		return datadir.LogDamaged("neither a log nor a state is left on this disk: there is nothing to recover; %s", otherWays)
 	} else if state < base {
-		return datadir.LogDamaged("the log begins behind %d, and the state on this disk ends at %d: what was done in between is lost; %s", base, state, otherWays)
+		return datadir.LogDamaged("the log begins behind %d, and the state on this disk ends at %d: the changes in between are lost; %s", base, state, otherWays)
 	}
 	if r.plan.Term, err = r.newestTerm(); err != nil {
 		return err

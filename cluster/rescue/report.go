@@ -66,9 +66,9 @@ type Doubt struct {
 func (d *Doubt) String() string {
 	out := "This node is in doubt: its own log may lack entries that it acknowledged (" + d.Why + ")."
 	if d.Missing > 0 {
-		return out + fmt.Sprintf(" It reached %d: at least %d entries are missing, and become lost for the cluster.", d.Reached, d.Missing)
+		return out + fmt.Sprintf(" It reached %d: at least %d entries are missing, and the cluster will lose them.", d.Reached, d.Missing)
 	}
-	return out + " How many nobody can tell from here; they become lost for the cluster."
+	return out + " Their number is unknown. The cluster will lose them."
 }
 
 // Peer is a member that the recovery removes.
@@ -83,7 +83,7 @@ type Peer struct {
 // MayLose describes the possible losses for the operator.
 func (r *Recovery) MayLose() []string {
 	out := []string{
-		"Whatever was acknowledged by the others and had not reached this disk is lost for good. Nobody can tell from here how much that is.",
+		"Acknowledged events that never reached this disk are lost for good. This node cannot know how many there are.",
 	}
 	if r.Doubt != nil {
 		out = append(out, r.Doubt.String())
@@ -97,20 +97,20 @@ func (r *Recovery) MayLose() []string {
 		out = append(out, fmt.Sprintf("The log is cut at entry %d, which this version does not know (%s). It and the %d entries behind it are lost for the cluster. No node "+
 			"of this version acknowledged any of them; a leader of a later version may have.", u.Index, u.Why, r.LastIndex-u.Index))
 	} else if r.CutAt > 0 {
-		out = append(out, fmt.Sprintf("The log of this node is damaged at %d, above its state: it is cut there. What stood behind is kept apart as files, and is lost for the cluster.", r.CutAt))
+		out = append(out, fmt.Sprintf("The log of this node is damaged at %d, above its state: it is cut there. The later entries are saved as files, but the cluster loses them.", r.CutAt))
 	}
 	for _, h := range r.Holes {
 		out = append(out, fmt.Sprintf("Entries %d to %d of this node's log are damaged or gone. Their effects are in its state; their payload is lost, for reading and for delivery.", h.First, h.Last))
 	}
 	for _, name := range r.Rebuilt {
-		line := fmt.Sprintf("The file %s is damaged or gone: it is made anew.", name)
+		line := fmt.Sprintf("The file %s is damaged or missing and will be recreated.", name)
 		if name == replica.PeersName {
-			line += " How far the logs of the other nodes went is not known."
+			line += " The length of the other nodes' logs is unknown."
 		}
 		out = append(out, line)
 	}
 	if r.Unproven > 0 {
 		out = append(out, fmt.Sprintf("The last %d entries of the log become committed, also those whose producers never got an answer.", r.Unproven))
 	}
-	return append(out, "The other nodes must never start again from their present disks. Those that reach this one refuse to; two that reach only each other would go on as the old cluster.")
+	return append(out, "The other nodes must never start again from their present disks. They refuse to start if they reach this node, but two that reach only each other would continue as the old cluster.")
 }

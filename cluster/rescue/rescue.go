@@ -26,8 +26,8 @@ type Config struct {
 	Mark uint64
 	// Rewrite returns a copy of the log up to last, with a placeholder for each lost entry. Recover calls it first if
 	// there are holes. The caller puts the copy in place after Recover returns.
-	Anew   func(found Recovery, last uint64) (replica.Log, error)
-	Logger *slog.Logger
+	Rewrite func(found Recovery, last uint64) (replica.Log, error)
+	Logger  *slog.Logger
 }
 
 // recovering is a recovery in progress.
@@ -62,7 +62,7 @@ func Recover(cfg Config, log replica.Log, sm replica.StateMachine) (*Recovery, e
 		return r.plan, fmt.Errorf("recover from %s: %w; nothing was changed", cfg.DataDir, err)
 	}
 	if err := r.do(); err != nil {
-		return r.plan, fmt.Errorf("recover from %s: %w; recovering again does what is left", cfg.DataDir, err)
+		return r.plan, fmt.Errorf("recover from %s: %w; run recover again to finish", cfg.DataDir, err)
 	}
 	return r.plan, nil
 }
@@ -98,7 +98,7 @@ func (r *recovering) rewriteLog() (err error) {
 			return err
 		}
 	}
-	r.kept, err = r.cfg.Anew(*r.plan, r.plan.cut)
+	r.kept, err = r.cfg.Rewrite(*r.plan, r.plan.cut)
 	return err
 }
 
@@ -162,7 +162,7 @@ func (r *recovering) rebuild() (err error) {
 // start.
 func (r *recovering) forgetDoubt() error {
 	if err := r.kept.GiveUp(); err != nil {
-		return fmt.Errorf("give up what was cut off the log: %w", err)
+		return fmt.Errorf("give up the entries cut off the log: %w", err)
 	}
 	return r.replica.Doubt.End()
 }
