@@ -19,32 +19,20 @@ type LazyLog struct {
 	Over  func() bool // this node is closing, or has failed
 }
 
-// GetLog implements raft.LogStore. Raft panics when it cannot read an entry that it must apply or start from. When the node stops while it waits
-// for the repair of such a one, the goroutine ends here instead: nothing is applied without the entry, and a stop stays a stop.
+// GetLog implements raft.LogStore. Raft panics if it cannot read an entry that it must apply or start from,
+// and a read fails if the node stops while the entry awaits repair. So once the node is stopping, a failed
+// read ends the calling goroutine. Nothing is applied without the entry, and the shutdown stays clean.
 func (l *LazyLog) GetLog(index uint64, e *raft.Log) error {
 	err := l.read(index, e)
-	if err != nil && l.Over() && callerPanics() {
+	if err != nil && l.Over() {
+		l.abandoned.Store(true)
 		runtime.Goexit()
 	}
 	return err
 }
 
-// callerPanics tells the two reads over whose error Raft panics from those that it takes an error of: to end the goroutine of one that sends to a
-// follower would leave another waiting for it.
-func callerPanics() bool {
-	pcs := make([]uintptr, 8) // it is the first or second caller of GetLog
-	frames := runtime.CallersFrames(pcs[:runtime.Callers(3, pcs)])
-	for {
-		f, more := frames.Next()
-		switch f.Function {
-		case "github.com/hashicorp/raft.(*Raft).processLogs", "github.com/hashicorp/raft.NewRaft":
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
-}
+// Abandoned reports whether LazyLog.GetLog has ended one of Raft's goroutines.
+func (s *LogStore) Abandoned() bool { return s.abandoned.Load() }
 
 func (l *LazyLog) read(index uint64, e *raft.Log) error {
 	if !l.Leads() {

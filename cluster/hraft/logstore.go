@@ -60,6 +60,8 @@ type LogStore struct {
 	StandIn raft.Log
 	// Leads reports whether this node is the leader. Raft's main goroutine calls it. The default is false.
 	Leads func() bool
+
+	abandoned atomic.Bool
 }
 
 // NewLogStore wraps a log for Raft.

@@ -2,6 +2,7 @@ package hraft
 
 import (
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -19,13 +20,14 @@ type pipeline struct {
 }
 
 func newPipeline(under raft.AppendPipeline, t *Transport, peer string) *pipeline {
-	p := &pipeline{AppendPipeline: under, t: t, peer: peer, answers: make(chan raft.AppendFuture), done: make(chan struct{})}
+	p := &pipeline{AppendPipeline: under, t: t, peer: peer, answers: make(chan raft.AppendFuture, 1), done: make(chan struct{})}
 	go p.relay() // until Close, which Raft always calls
 	return p
 }
 
 // relay passes answers on in their order.
 func (p *pipeline) relay() {
+	defer p.releaseReader()
 	for {
 		select {
 		case f := <-p.AppendPipeline.Consumer():
@@ -44,6 +46,26 @@ func (p *pipeline) relay() {
 		}
 	}
 }
+
+// releaseReader ends Raft's reader of answers with a refusal. Normally the sender stops the reader, but it
+// cannot if LazyLog.GetLog has ended its goroutine.
+func (p *pipeline) releaseReader() {
+	if !p.t.own.Abandoned() {
+		return
+	}
+	select {
+	case <-p.answers: // make room; the node is stopping
+	default:
+	}
+	p.answers <- refusal{}
+}
+
+type refusal struct{}
+
+func (refusal) Error() error                          { return raft.ErrPipelineShutdown }
+func (refusal) Start() time.Time                      { return time.Now() }
+func (refusal) Request() *raft.AppendEntriesRequest   { return &raft.AppendEntriesRequest{} }
+func (refusal) Response() *raft.AppendEntriesResponse { return &raft.AppendEntriesResponse{} }
 
 // Consumer implements raft.AppendPipeline.
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }

@@ -69,6 +69,7 @@ type Node interface {
 // OwnLog is the transport's view of the local log. *LogStore implements it and documents the methods.
 type OwnLog interface {
 	Silent() bool
+	Abandoned() bool
 	Durable() uint64
 	Unsynced() bool
 	AwaitDurable(index uint64, done <-chan struct{}) error

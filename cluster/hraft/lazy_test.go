@@ -1,0 +1,71 @@
+package hraft
+
+import (
+	"io"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+)
+
+// failingLog fails every read once broken is set.
+type failingLog struct {
+	*raft.InmemStore
+	durableLog
+	broken atomic.Bool
+}
+
+func (l *failingLog) GetLog(index uint64, e *raft.Log) error {
+	if l.broken.Load() {
+		return io.ErrUnexpectedEOF
+	}
+	return l.InmemStore.GetLog(index, e)
+}
+
+// pipelined is Raft's in-memory transport with our pipeline.
+type pipelined struct {
+	*raft.InmemTransport
+	ours *Transport
+}
+
+func (p pipelined) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
+	under, err := p.InmemTransport.AppendEntriesPipeline(id, to)
+	if err != nil {
+		return nil, err
+	}
+	return newPipeline(under, p.ours, string(id)), nil
+}
+
+// The failed read ends the goroutine that sends entries. Its companion, which reads the answers, must end too.
+func TestRaftStopsAfterAFailedReadEndedItsSender(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := func(id raft.ServerID, log raft.LogStore, trans raft.Transport) *raft.Raft {
+			cfg := raft.DefaultConfig()
+			cfg.LocalID, cfg.Logger = id, NewLogger(testLogger)
+			r, err := raft.NewRaft(cfg, &raft.MockFSM{}, log, raft.NewInmemStore(), raft.NewInmemSnapshotStore(), trans)
+			require.NoError(t, err)
+			return r
+		}
+		_, a := raft.NewInmemTransport("a")
+		_, b := raft.NewInmemTransport("b")
+		a.Connect("b", b)
+		disk := &failingLog{InmemStore: raft.NewInmemStore()}
+		log := &LazyLog{LogStore: NewLogStore(disk), Leads: func() bool { return false }, Over: disk.broken.Load}
+		leader := start("a", log, pipelined{a, &Transport{maxBytes: 1 << 20, own: log, node: plainNode{}}})
+		follower := start("b", raft.NewInmemStore(), b)
+		require.NoError(t, leader.BootstrapCluster(raft.Configuration{Servers: []raft.Server{
+			{ID: "a", Address: "a"}, {ID: "b", Address: "b", Suffrage: raft.Nonvoter},
+		}}).Error())
+		time.Sleep(5 * time.Second)
+		require.NoError(t, leader.Apply([]byte("x"), 0).Error())
+
+		disk.broken.Store(true)
+		time.Sleep(time.Second)
+		require.True(t, log.Abandoned())
+		require.NoError(t, follower.Shutdown().Error())
+		require.NoError(t, leader.Shutdown().Error()) // synctest reports a deadlock if a goroutine is left
+	})
+}
