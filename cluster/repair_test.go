@@ -17,7 +17,6 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
-	"penstock/internal/vfs"
 	"penstock/wal"
 )
 
@@ -406,10 +405,17 @@ func TestDamageUnderARunningNodeDoesNotWaitForANodeThatHangs(t *testing.T) {
 	require.Empty(t, n.fatals)
 }
 
+// walLast returns the last index in a stopped node's log, damaged or not. It works on a copy.
 func walLast(n *walNode) (uint64, error) {
-	in, err := wal.Inspect(vfs.OS, n.walDir())
-	last := in.Last
-	for _, d := range in.Damage {
+	dir := n.t.TempDir()
+	require.NoError(n.t, os.CopyFS(dir, os.DirFS(n.walDir())))
+	l, err := wal.Open(dir, wal.Config{SegmentBytes: walSegment, AllowDamage: true, Logger: n.cfg.Logger})
+	if err != nil {
+		return 0, err
+	}
+	defer l.Close()
+	last, err := l.LastIndex()
+	for _, d := range l.Damage() {
 		last = max(last, d.Last)
 	}
 	return last, err

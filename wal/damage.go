@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Damage is one place that is damaged, as [Log.Damage] and [Inspect] tell it.
+// Damage is one place that is damaged, as [Log.Damage] reports it.
 type Damage struct {
 	Kind   DamageKind
 	File   string

@@ -3,7 +3,6 @@ package wal
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -236,53 +235,6 @@ func (ld *loaded) stuck() *DamageError {
 		return &DamageError{File: tail.path, Kind: DamageBlock, Index: tail.next()}
 	}
 	return nil
-}
-
-// Inspection is what Inspect found.
-type Inspection struct {
-	First, Last         uint64 // as FirstIndex and LastIndex; Last is the last entry found
-	LastTerm            uint64 // 0 when the last entry is damaged past knowing
-	BaseIndex, BaseTerm uint64
-	MarkIndex, MarkTerm uint64 // last index of the durable mark
-	MarkDoubt           error  // one of the mark's two slots was bad
-	Segments            int
-	Spares              int      // files kept or prepared for the next segments
-	Quarantined         []string // damaged files that were kept apart
-	TornBytes           int64    // a torn last batch that the next start cuts off
-	Damage              []Damage
-}
-
-// Inspect reads a log offline as Open with AllowDamage would, and writes
-// nothing. Damage that cannot be repaired is the error. The folder must not be
-// that of a live log.
-func Inspect(fsys vfs.FS, dir string) (Inspection, error) {
-	ld, err := load(fsys, dir, os.O_RDONLY, true, false)
-	if err != nil {
-		return Inspection{}, err
-	}
-	defer ld.close()
-	if ld.fresh {
-		return Inspection{}, fmt.Errorf("wal: no log in %s: %w", dir, fs.ErrNotExist)
-	}
-	in := Inspection{
-		LastTerm: ld.lastTerm, MarkIndex: ld.m.lastIndex, MarkTerm: ld.m.lastTerm, MarkDoubt: ld.doubt,
-		Segments: len(ld.segs), Spares: len(ld.dir.spares), Quarantined: ld.dir.apart, TornBytes: ld.tornAt.TornBytes,
-		Damage: ld.loose,
-	}
-	for i, seg := range ld.segs {
-		if i == 0 {
-			in.BaseIndex, in.BaseTerm = seg.start-1, seg.prevTerm
-		}
-		in.Last = seg.next() - 1
-		in.Damage = append(in.Damage, seg.damage...)
-	}
-	if ld.openEnd != nil {
-		in.Damage = append(in.Damage, *ld.openEnd)
-	}
-	if in.BaseIndex > 0 || in.Last > 0 {
-		in.First = in.BaseIndex + 1
-	}
-	return in, nil
 }
 
 // settleFile makes what the last process wrote durable, and then forgets the

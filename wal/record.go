@@ -98,7 +98,10 @@ func (h *recordHeader) decode(b *[recordHeaderSize]byte) error {
 	if le.Uint32(b[0:]) != crcOf(b[4:]) {
 		return errRecordCRC
 	}
-	if b[8] == 0 || b[9]&^recordFlags != 0 || le.Uint16(b[10:]) != 0 {
+	if group := le.Uint16(b[10:]); group != 0 {
+		return fmt.Errorf("%w: record of Raft group %d, this version has only group 0", ErrTooNew, group)
+	}
+	if b[8] == 0 || b[9]&^recordFlags != 0 {
 		return errRecordField
 	}
 	*h = recordHeader{

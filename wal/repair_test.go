@@ -163,9 +163,9 @@ func TestRepairMakesTheLogWhole(t *testing.T) {
 		}
 		require.NoError(t, l.Close())
 		if !strings.HasPrefix(what, "loss") {
-			in, err := Inspect(fsys, testDir)
+			in, err := list(fsys, testDir)
 			require.NoError(t, err)
-			require.NotEmpty(t, in.Quarantined, what)
+			require.NotEmpty(t, in.apart, what)
 		}
 	}
 }
@@ -284,9 +284,9 @@ func TestCutAtKeepsWhatItTakesApart(t *testing.T) {
 			l = mustOpen(t, disk)
 			require.False(t, l.Recovery().Short)
 			require.NoError(t, sp.check(l, sp.last))
-			in, err := Inspect(disk, testDir)
+			in, err := list(disk, testDir)
 			require.NoError(t, err)
-			require.NotEmpty(t, in.Quarantined, "disk %d", i)
+			require.NotEmpty(t, in.apart, "disk %d", i)
 		}
 		require.NoError(t, l.Close())
 	}
@@ -392,9 +392,9 @@ func TestResetOverDamageKeepsTheFilesApart(t *testing.T) {
 			require.NoError(t, l.Close())
 			_, err := disk.Stat(filepath.Join(testDir, sp.newest))
 			require.Error(t, err)
-			in, err := Inspect(disk, testDir)
+			in, err := list(disk, testDir)
 			require.NoError(t, err)
-			require.NotEmpty(t, in.Quarantined)
+			require.NotEmpty(t, in.apart)
 			continue
 		}
 		require.NotEmpty(t, l.Damage(), "last %d", l.Stats().Last)

@@ -41,7 +41,12 @@ func (sv *salvager) run(cause *DamageError) (end uint32, err error) {
 		if err != nil {
 			return p, err
 		}
-		if ok && sv.takeBatch(&b) {
+		err = b.records(func(*recordHeader, int) error { return nil })
+		if errors.Is(err, ErrTooNew) {
+			return p, fmt.Errorf("%s: %w", sv.path, err)
+		}
+		if ok && err == nil && b.firstIndex == sv.next {
+			sv.takeBatch(&b)
 			p += b.blocks
 			continue
 		}
@@ -81,10 +86,7 @@ func (sv *salvager) run(cause *DamageError) (end uint32, err error) {
 }
 
 // takeBatch takes over a whole batch, holes in it included.
-func (sv *salvager) takeBatch(b *batch) bool {
-	if b.firstIndex != sv.next || b.records(func(*recordHeader, int) error { return nil }) != nil {
-		return false
-	}
+func (sv *salvager) takeBatch(b *batch) {
 	at := int(b.start) * blockData
 	_ = b.records(func(h *recordHeader, pos int) error { // just seen to pass
 		if sv.liveEnd > 0 && h.index >= sv.liveEnd {
@@ -93,7 +95,6 @@ func (sv *salvager) takeBatch(b *batch) bool {
 		sv.take(h, at+pos, !h.hole())
 		return nil
 	})
-	return true
 }
 
 // take counts a record: a good one, or one of which only the header is good.

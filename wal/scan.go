@@ -370,6 +370,8 @@ func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64, visit fun
 		return visitErr
 	case err == nil || errors.Is(err, errStop):
 		return nil
+	case errors.Is(err, ErrTooNew):
+		return fmt.Errorf("%s: %w", s.path, err)
 	case errors.Is(err, errHole):
 		return s.damage(b.start, s.hdr.start+uint64(out.n), DamageHole, "%w", err)
 	case errors.Is(err, errPayloadCRC):

@@ -90,6 +90,9 @@ func readHeader(r io.Reader) (Header, error) {
 		return Header{}, fmt.Errorf("%w: checksum", errBadHeader)
 	}
 	h := Header{Kind: Kind(b[5]), Group: binary.LittleEndian.Uint16(b[6:])}
+	if h.Group != 0 {
+		return Header{}, fmt.Errorf("%w: Raft group %d is too new, this version has only group 0", ErrVersion, h.Group)
+	}
 	copy(h.Cluster[:], b[8:24])
 	h.From, h.To = string(b[headerFixed:headerFixed+from]), string(b[headerFixed+from:])
 	return h, nil

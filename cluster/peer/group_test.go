@@ -1,0 +1,14 @@
+package peer
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestAConnectionForAnotherRaftGroupIsTooNew(t *testing.T) {
+	_, err := readHeader(bytes.NewReader(Header{Kind: KindRaft, Group: 7, From: "n1", To: "n2"}.encode()))
+	require.ErrorIs(t, err, ErrVersion)
+	require.ErrorContains(t, err, "group 7")
+}
