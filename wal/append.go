@@ -13,14 +13,12 @@ import (
 // StoreLog implements raft.LogStore.
 func (l *Log) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs appends entries: one write of one aligned buffer and one
-// fdatasync, and only after that are they readable and is nil returned (I1).
-// (More than fits into one segment takes more than one of each; a crash in
-// between leaves a prefix, which Raft allows.) The first entry must be last+1,
-// also on an empty log: only Reset moves the base.
+// StoreLogs appends entries and returns when they are durable (I1). The first
+// index must be LastIndex+1, even on an empty log; only Reset moves the base.
+// Entries that exceed one segment are written as several batches. A crash
+// between two batches leaves a prefix, which Raft allows.
 //
-// The entries' Data and Extensions are kept in the tail cache: they must not
-// be written to any more.
+// The tail cache keeps Data and Extensions, so the caller must not modify them.
 func (l *Log) StoreLogs(logs []*raft.Log) error { return l.put(logs, l.storeBatch) }
 
 // put checks entries and stores them, the last batch of them with write.
@@ -111,7 +109,7 @@ func (l *Log) storeBatch(tail *segment, logs []*raft.Log) error {
 	chaos.Point("wal.after_fsync")
 	l.mu.Lock()
 	l.publishLocked(tail, raw, offsets, logs)
-	l.settleLocked()
+	l.setDurableLocked()
 	l.mu.Unlock()
 	l.appended()
 	return nil
@@ -182,9 +180,167 @@ func (l *Log) markAside() <-chan error {
 	return done
 }
 
-// nilErrors answers nil at once, for ever.
+// nilErrors answers nil at once, forever.
 var nilErrors = func() <-chan error {
 	c := make(chan error)
 	close(c)
 	return c
 }()
+
+// AppendLogs is like StoreLogs, but leaves the last fsync to a background
+// goroutine. The entries are readable when it returns. The caller, a Raft
+// leader, must call WaitDurable before it acknowledges them (I1).
+//
+// Every later change waits for that fsync, so at most one batch is unsynced.
+// Recovery depends on this: it treats an intact batch after a missing one as
+// damage (docs/format/wal.md).
+func (l *Log) AppendLogs(logs []*raft.Log) error { return l.put(logs, l.appendBatch) }
+
+// flushJob is a batch that was written and is to be synced.
+type flushJob struct {
+	seg    *segment
+	rolled bool // it is the first of its segment, which the mark does not name yet
+}
+
+// appendBatch writes one batch that fits and leaves the fsync to the flusher.
+// The turn must be held, and nothing be unsynced.
+func (l *Log) appendBatch(tail *segment, logs []*raft.Log) error {
+	raw, offsets := l.writer.enc.encode(&tail.segmentHeader, tail.end, logs)
+	if err := l.guard("append", func() error { return l.writeBatch(tail, raw) }); err != nil {
+		return err
+	}
+	l.unsynced.Store(max(1, int64(time.Since(l.epoch))))
+	l.mu.Lock()
+	l.publishLocked(tail, raw, offsets, logs)
+	l.mu.Unlock()
+	job := flushJob{seg: tail, rolled: l.writer.rolled}
+	l.writer.rolled = false
+	l.flushes <- job // has room: the job before is done, else the turn would not have been ours
+	return nil
+}
+
+// flush is the goroutine that syncs what AppendLogs wrote. Started by Open,
+// stopped by Close, which waits for what is unsynced; blocks on the disk, under
+// the same stall limit as any fsync.
+func (l *Log) flush() {
+	defer l.loops.Done()
+	for {
+		select {
+		case job := <-l.flushes:
+			if l.flushBatch(job) != nil {
+				return // the fuse has reported the error
+			}
+		case <-l.closed:
+			return
+		case <-l.fuse.blown:
+			return
+		}
+	}
+}
+
+func (l *Log) flushBatch(job flushJob) error {
+	marked := nilErrors
+	if job.rolled {
+		marked = l.markAside()
+	}
+	err := l.guard("append", func() error { return l.syncBatch(job.seg) })
+	if merr := <-marked; err == nil {
+		err = merr
+	}
+	if err != nil {
+		return err
+	}
+	chaos.Point("wal.after_fsync")
+	l.mu.Lock()
+	l.setDurableLocked() // nothing was written behind it meanwhile
+	l.mu.Unlock()
+	l.appended()
+	return nil
+}
+
+// setDurableLocked records that all entries are durable. Log.mu must be held
+// for writing.
+func (l *Log) setDurableLocked() {
+	l.mu.durable, l.mu.durableTerm = l.mu.last, l.mu.lastTerm
+	l.mu.durableEnd = l.mu.segs[len(l.mu.segs)-1].end
+	l.durable.Store(l.mu.durable)
+	l.unsynced.Store(0)
+	if l.mu.synced != nil {
+		close(l.mu.synced)
+		l.mu.synced = nil
+	}
+}
+
+// syncedLocked returns a channel that the next setDurableLocked closes. Log.mu
+// must be held for writing.
+func (l *Log) syncedLocked() <-chan struct{} {
+	if l.mu.synced == nil {
+		l.mu.synced = make(chan struct{})
+	}
+	return l.mu.synced
+}
+
+// Durable returns the last index that survives a power cut. It is below
+// LastIndex only during the fsync that follows AppendLogs.
+func (l *Log) Durable() uint64 { return l.durable.Load() }
+
+// WaitDurable waits until the entry at index is durable. The entry must be in
+// the log. It fails if the log fails, stalls or is closed, and returns
+// ErrInterrupted if done is closed.
+func (l *Log) WaitDurable(index uint64, done <-chan struct{}) error {
+	for l.durable.Load() < index {
+		l.mu.Lock()
+		durable, last, synced := l.mu.durable, l.mu.last, l.syncedLocked()
+		l.mu.Unlock()
+		if durable >= index {
+			return nil
+		}
+		if index > last {
+			return fmt.Errorf("%w: entry %d is not in the log, which ends at %d", ErrNotContiguous, index, last)
+		}
+		select {
+		case <-synced:
+		case <-done:
+			return ErrInterrupted
+		case <-l.fuse.blown:
+			if l.durable.Load() < index { // both may have happened
+				return l.fuse.check()
+			}
+		case <-l.closed:
+			if l.durable.Load() < index {
+				return ErrClosed
+			}
+		}
+	}
+	return nil
+}
+
+// Unsynced returns how long the entries from AppendLogs have waited for their
+// fsync, or 0 if all entries are durable.
+func (l *Log) Unsynced() time.Duration {
+	since := l.unsynced.Load()
+	if since == 0 {
+		return 0
+	}
+	return max(1, time.Since(l.epoch)-time.Duration(since))
+}
+
+// drain waits until nothing is unsynced. The turn must be held: nothing more comes.
+func (l *Log) drain() error {
+	if l.unsynced.Load() == 0 {
+		return nil
+	}
+	for {
+		l.mu.Lock()
+		done, synced := l.mu.durable == l.mu.last, l.syncedLocked()
+		l.mu.Unlock()
+		if done {
+			return nil
+		}
+		select {
+		case <-synced:
+		case <-l.fuse.blown:
+			return l.fuse.check()
+		}
+	}
+}

@@ -63,7 +63,7 @@ const (
 
 // seed is the CRC32C state behind generation and batch start; check goes on
 // with the sector's number and folds the result to 16 bits. Table-driven and in
-// two steps because it is done for every sector: crc32.Update would cost an
+// two steps because it is done forevery sector: crc32.Update would cost an
 // allocation and a call for each.
 func (t tag) seed() uint32 {
 	c := crcWord(^uint32(0), t.gen)
@@ -120,12 +120,12 @@ func readTag(sec []byte, gen, sector uint32) (tag, sectorState) {
 //	       +----------------+--------------+--------+--------+
 //
 // records counts those of the batch, 0 when they are more than 65535 (or the
-// block was written before the field was): so one good block says which
-// indexes a damaged batch held. The CRC covers the other 4092 bytes of the block, tags included; generation
-// and batch start are in the tags. used counts the record bytes in this block
-// (4000 in all but the last of a batch); first record is the place among them
-// where the first record that starts here does, so that a reader can take up
-// again behind a lost block.
+// block was written before the field was): so one good block says which indexes
+// a damaged batch held. The CRC covers the other 4092 bytes of the block, tags
+// included; generation and batch start are in the tags. used counts the record
+// bytes in this block (4000 in all but the last of a batch); first record is
+// the place among them where the first record that starts here does, so that a
+// reader can take up again behind a lost block.
 type blockHeader struct {
 	segment     uint64
 	firstIndex  uint64

@@ -13,7 +13,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// listing is what lies in the folder, by name only.
+// listing is what lies in the directory, by name only.
 type listing struct {
 	dir      string
 	segments []uint64 // ascending; those that a finished repair stands for included

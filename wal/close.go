@@ -9,8 +9,8 @@ import (
 // hang in the disk.
 const failedWait = time.Second
 
-// Close writes a last mark, waits for the goroutines and gives the folder up.
-// It may be called again; calls in progress end first.
+// Close waits for calls in progress, writes a final mark, stops the goroutines
+// and unlocks the directory. It is idempotent.
 func (l *Log) Close() error {
 	err := l.begin()
 	if errors.Is(err, ErrClosed) {
@@ -18,7 +18,8 @@ func (l *Log) Close() error {
 	}
 	if err == nil {
 		defer l.end()
-		// The turn is held for good: whatever was stored is synced, and nothing more will be.
+		// The turn is held for good: whatever was stored is synced, and nothing
+		// more will be.
 		l.markMu.Lock()
 		l.closing = true
 		l.markMu.Unlock()

@@ -23,7 +23,7 @@ const (
 	DefaultSpaceCheck   = time.Second
 )
 
-// Config says how a log is kept. The zero value is usable.
+// Config configures a Log. The zero value is usable.
 type Config struct {
 	// FS is the file system, default vfs.OS.
 	FS vfs.FS
@@ -37,38 +37,36 @@ type Config struct {
 	// StallTimeout is how long one write or fsync may take before it counts
 	// as failed (I11), default 10 s.
 	StallTimeout time.Duration
-	// MarkInterval is the least time between two durable marks that only
-	// follow appends, default 1 s. It is how much of the tail a lost sector
-	// may pass for torn.
+	// MarkInterval is the minimum time between two routine writes of the mark,
+	// default 1 s. A lost sector that is newer than the mark can be mistaken
+	// for a torn write.
 	MarkInterval time.Duration
-	// Spares bounds how many dropped segment files are kept to be used again,
-	// default 3 (what one snapshot lets go at a time, so that a busy log
-	// hardly ever makes a new file); negative means none, and one at most below
-	// the low-water mark. One is prepared ahead
-	// in any case.
+	// Spares limits the dropped segment files that are kept for reuse. The
+	// default is 3, about as many as one snapshot frees. Negative means none.
+	// Below the low-water mark the limit is one. One file is always prepared in
+	// advance.
 	Spares int
-	// ReserveBytes is the size of a ballast file that is given back to the file
-	// system when it is nearly full, so that what must still be written can be
-	// (the last segments); default 0, none.
+	// ReserveBytes is the size of a ballast file, default 0 for none. The log
+	// deletes it when the disk is nearly full, to make room for its last
+	// segments.
 	ReserveBytes int64
-	// LowWaterBytes is the free space below which Stats says LowWater, and the
-	// node should take no new events; default twice SegmentBytes. What NeedBeside
-	// tells comes on top.
+	// LowWaterBytes is the free space below which Stats reports LowWater,
+	// default twice SegmentBytes. NeedBeside adds to it.
 	LowWaterBytes int64
-	// MaxBytes bounds what the folder may take; the log keeps no such bound
-	// itself (it deletes only what is allowed to go), it tells in Stats.
+	// MaxBytes is the size limit for the directory. The log only reports it in
+	// Stats; the caller enforces it.
 	MaxBytes int64
-	// SpaceCheck is how often free space is looked at, default 1 s.
+	// SpaceCheck is the interval between checks of free space, default 1 s.
 	SpaceCheck time.Duration
-	// AllowDamage lets Open succeed on a log with damage that can be repaired:
-	// Log.Damage tells it, the entries in it answer with a *DamageError, and
-	// while the newest segment is damaged nothing can be appended. See Repair.
+	// AllowDamage lets Open succeed on a log with repairable damage. Log.Damage
+	// lists it, and reads of the affected entries return a *DamageError.
+	// Appends fail while the newest segment is damaged. See Repair.
 	AllowDamage bool
-	// MarkLost is asked when the mark is missing or bad beside segments, and
-	// AllowDamage is set: nobody knows then how far the log reached. When it
-	// returns nil the log is opened with what its files show, and the mark made
-	// anew; the caller must have noted durably by then that the node is in
-	// doubt. nil, or an error: Open fails.
+	// MarkLost is called if AllowDamage is set and segments exist without a
+	// valid mark. The log's former length is then unknown. MarkLost must
+	// durably record that the node may have lost entries. Open then continues
+	// with the entries it finds and writes a new mark. If MarkLost is nil or
+	// fails, Open fails.
 	MarkLost func(error) error
 	// Logger, default slog.Default().
 	Logger *slog.Logger

@@ -14,16 +14,15 @@ type Damage struct {
 	File   string
 	Offset int64
 
-	// First and Last are the entries that cannot be read, inclusive. First 0:
-	// none is lost (a segment's header, say). OpenEnd: it is not known how
-	// many there were from First on, and Last is 0; only records that are
-	// known to be committed may be put there.
+	// First and Last are the unreadable entries, inclusive. First is 0 if no
+	// entry is lost, for example with a bad segment header. With OpenEnd, an
+	// unknown number of entries is lost from First on, and Last is 0. Only
+	// entries known to be committed may fill an open end.
 	First, Last uint64
 	OpenEnd     bool
 
-	// Known: the record's header is good, so that (First, Term, PayloadCRC) is
-	// exactly what must come back; First == Last then. PayloadCRC is that of
-	// [PayloadCRC].
+	// Known means that the record's header is intact. Then First == Last, and a
+	// replacement must match Term and [PayloadCRC].
 	Known      bool
 	Term       uint64
 	PayloadCRC uint32
@@ -31,8 +30,8 @@ type Damage struct {
 	Err error // detail, never nil
 }
 
-// PayloadCRC is the checksum by which a record of another node is known to be
-// the one that was lost: CRC32C of Data and Extensions, one behind the other.
+// PayloadCRC returns the CRC32C of Data followed by Extensions. A repair uses
+// it to match another node's copy with the lost record.
 func PayloadCRC(e *raft.Log) uint32 { return crc32.Update(crcOf(e.Data), castag, e.Extensions) }
 
 // damageError is what a reader of index gets.
@@ -82,9 +81,8 @@ func (s *segment) damagedAt(index uint64) *Damage {
 	return nil
 }
 
-// Damage says what is damaged, in order of the entries it makes unreadable.
-// Holes that were left (LeaveHoles) are among it. A log opened without
-// Config.AllowDamage has none until a scrub finds some.
+// Damage lists the damaged places in index order, including holes (see
+// LeaveHoles). Without Config.AllowDamage, only a scrub can add to it.
 func (l *Log) Damage() []Damage {
 	l.mu.RLock()
 	defer l.mu.RUnlock()

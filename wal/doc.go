@@ -1,32 +1,46 @@
-// Package wal is the segmented log that *is* the Raft log: payload bytes are
-// written once per node, here.
+// Package wal is Penstock's write-ahead log and Raft's log store in one, so
+// each node writes a payload once. docs/format/wal.md describes the files.
 //
-// It owns one folder: segment files, the spares (prepared ahead, or dropped
-// segments to be used again), the durable mark and the lock file. [Log] implements raft.LogStore and
-// raft.MonotonicLogStore.
+// The log is a chain of fixed-size segment files. A small file beside them, the
+// mark, records how far the log was durable about a second ago.
 //
-// It promises:
+// # Guarantees
 //
-//   - StoreLogs returns nil only after one fdatasync of what it wrote (I1).
-//     AppendLogs leaves that fsync to the background, for a leader that sends
-//     the entries meanwhile; Durable and WaitDurable say what it covers, and
-//     nothing above that may be promised to anybody.
-//   - What it returns from GetLog passed its CRC in this very call, or is the
-//     slice that was stored in this process (the tail cache). Damage is a
-//     *[DamageError], never raft.ErrLogNotFound, and a log is never silently
-//     shortened by it (I10): Open tells a torn last batch from damage exactly
-//     (docs/format/wal.md) and refuses the second.
-//   - Nothing at or above floor - 1 is deleted (I3), and what a suffix
-//     truncation or a reset removed never comes back.
-//   - After the first failed or hung write or fsync nothing is tried again:
-//     Config.Fatal is called once and every call returns an error (I11).
+//   - StoreLogs returns nil only after an fdatasync (I1). After AppendLogs, the
+//     caller must not acknowledge anything above Durable.
+//   - GetLog verifies the checksum of every entry that it reads from disk.
+//     Damage is a *[DamageError], never raft.ErrLogNotFound, and never silently
+//     shortens the log (I10).
+//   - Compaction keeps every entry from floor-1 on (I3). Entries removed by a
+//     truncation or a reset never come back.
+//   - A failed or hung write or fsync is never retried. The log calls
+//     Config.Fatal once, and all later calls fail (I11).
 //
-// It does not know Raft's policy: terms and indexes are numbers to it, and the
-// only things it takes from the Raft library are the Log struct, the names of
-// the interface and the sentinel ErrLogNotFound. It finds, reports,
-// cuts off and writes again what is damaged (Config.AllowDamage, Log.Damage,
-// Repair, LeaveHoles, CutAt, Scrub); where the entries come from, and whether
-// the node may vote meanwhile, is for others to decide. It does not carry.
+// # An append (append.go)
 //
-// [Walk] reads a folder offline and writes nothing.
+// The writer takes its turn and waits until the previous batch is durable. If
+// the new entries do not fit into the newest segment, it starts the next one
+// from a spare file. Spares have their full size already, so an fsync has no
+// metadata to write. The writer encodes the entries as one batch of whole 4 KiB
+// blocks. A batch never shares a block with an earlier one, so a torn write
+// cannot harm acknowledged entries. One write and one fdatasync follow, under a
+// watchdog. StoreLogs then makes the entries readable and returns. AppendLogs
+// does that before the fdatasync and leaves it to a goroutine, so that a leader
+// can replicate meanwhile. Either way, at most one batch is unsynced.
+//
+// # An open (open.go)
+//
+// Open locks the directory, finishes an interrupted repair and reads the mark.
+// It follows the segment headers to build the chain (chain.go) and verifies
+// every record (scan.go). The hard part is a bad batch at the end. If it lies
+// above the mark, nothing follows it, and each of its sectors is either fully
+// new or untouched, then a power cut tore the write. That batch was never
+// acknowledged, and Open cuts it off by starting a new segment. Anything else
+// is damage. Open then fails or, with Config.AllowDamage, keeps every intact
+// record and lists the lost ones (salvage.go). Finally it writes the mark and
+// removes the files outside the chain.
+//
+// The caller decides where replacements for lost entries come from, and whether
+// the node may vote meanwhile. See [Log.Repair], [Log.LeaveHoles] and
+// [Log.CutAt]. [Walk] reads a log offline.
 package wal

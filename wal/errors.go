@@ -11,27 +11,27 @@ var (
 	// ErrFailed wraps the first write, fsync or stall error; every call after
 	// it returns it (I11).
 	ErrFailed = errors.New("wal: failed")
-	// ErrStalled is the cause when a write or fsync took too long, in time
-	// during which this process was running.
+	// ErrStalled means that a write or fsync exceeded Config.StallTimeout. Time
+	// during which the process was paused does not count.
 	ErrStalled = errors.New("wal: disk stalled")
-	// ErrTooNew says that the folder was written by a newer version. That is
+	// ErrTooNew says that the directory was written by a newer version. That is
 	// not damage: nothing is wrong with the files.
 	ErrTooNew = errors.New("wal: format is newer than this program")
-	// ErrInUse says that another process has the folder open.
-	ErrInUse = errors.New("wal: folder is in use")
+	// ErrInUse says that another process has the directory open.
+	ErrInUse = errors.New("wal: directory is in use")
 	// ErrNotContiguous refuses entries that would leave a gap, or overlap.
 	ErrNotContiguous = errors.New("wal: entries are not contiguous with the log")
 	// ErrInterrupted ends a wait that its caller gave up.
-	ErrInterrupted = errors.New("wal: the wait was given up")
+	ErrInterrupted = errors.New("wal: wait interrupted")
 	// ErrBelowFloor refuses to delete entries that are still needed (I3).
 	ErrBelowFloor = errors.New("wal: range reaches below the floor")
-	// ErrMismatch refuses a repair that is not what was lost.
+	// ErrMismatch means that a replacement differs from the lost entry.
 	ErrMismatch = errors.New("wal: not the entry that was lost")
 	// ErrTooLarge refuses an entry above MaxEntryBytes.
 	ErrTooLarge = errors.New("wal: entry too large")
 )
 
-// DamageKind says what is wrong, for operators, metrics and repair.
+// DamageKind classifies damage for operators, metrics and repair.
 type DamageKind string
 
 // The kinds of damage.
@@ -43,18 +43,17 @@ const (
 	DamageStray    DamageKind = "stray"           // a sector past the end that no write can have left
 	DamageShort    DamageKind = "short-file"      // a file is shorter than it was made
 	DamageMissing  DamageKind = "missing-segment" // a segment the log refers to is not there
-	DamageBehind   DamageKind = "behind-mark"     // the log ends before what was known durable
+	DamageBehind   DamageKind = "behind-mark"     // the log ends before the mark
 	DamageMark     DamageKind = "mark"            // the mark file is missing or bad
 	DamageConflict DamageKind = "conflict"        // two segments contradict each other
 	DamageHole     DamageKind = "hole"            // an entry was lost before and is not repaired yet
 )
 
-// DamageError says that bytes which must be there are not, or are wrong.
-// Damage is never shortened away and never answered as "not found".
+// DamageError reports missing or corrupt bytes.
 type DamageError struct {
 	File   string     // path of the file
 	Offset int64      // byte offset in it, 0 when the whole file is meant
-	Index  uint64     // first log index that is in doubt, 0 when none can be named
+	Index  uint64     // first affected index, 0 if unknown
 	Kind   DamageKind //
 	Err    error      // detail or cause, may be nil
 }
@@ -69,6 +68,6 @@ func (e *DamageError) Error() string {
 
 func (e *DamageError) Unwrap() error { return e.Err }
 
-// Damaged is the index in doubt. By this method packages that do not know this
-// one tell damage from other errors.
+// Damaged returns the first affected index. It lets other packages recognize
+// damage without importing this one.
 func (e *DamageError) Damaged() uint64 { return e.Index }

@@ -30,7 +30,7 @@ var raceEnabled bool
 
 func full() bool { return os.Getenv("PENSTOCK_FULL") == "1" }
 
-// flatFS is a read-only folder over byte slices that the test changes between
+// flatFS is a read-only directory over byte slices that the test changes between
 // two looks: no copy, no lock.
 type flatFS struct {
 	vfs.FS // anything else is a nil dereference, and a failed test
@@ -423,7 +423,7 @@ func (sp *specimen) each(t *testing.T, n, step int, fn func(sp *specimen, i int)
 
 // TestEachFlippedBitOfALogIsClassified: every single bit of every
 // file of the log, against the list of writes. In record blocks one in sixteen
-// is looked at with the whole folder, the others with their segment alone.
+// is looked at with the whole directory, the others with their segment alone.
 func TestEachFlippedBitOfALogIsClassified(t *testing.T) {
 	sp := newSpecimen(t)
 	out, err := sp.classify()

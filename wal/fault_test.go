@@ -118,7 +118,7 @@ func failNth(t *testing.T, name string, call func(*Log) error, n int, cause erro
 		return false
 	}
 	if err == nil && (removal.Load() || vfs.IsNoSpace(cause) && fatals.Load() == 0 && name != "append" && name != "overlap") {
-		// A dead file stays, or it was the preparer's folder sync: no space
+		// A dead file stays, or it was the preparer's directory sync: no space
 		// there is waited out.
 		fsys.Set(nil)
 		require.NoError(t, l.Close())
@@ -174,7 +174,7 @@ func TestStalledFsyncIsFatalAndCallersBehindItGetTheirError(t *testing.T) {
 	})
 	stuck := make(chan error, 1)
 	go func() { stuck <- l.StoreLogs(entries(1, 1, 1, 10)) }()
-	require.Eventually(t, func() bool { return l.WriteOutstanding() > 0 }, time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return len(l.turn) > 0 }, time.Second, time.Millisecond)
 	require.ErrorIs(t, l.StoreLogs(entries(1, 1, 1, 10)), ErrStalled) // waits behind it
 	require.ErrorIs(t, <-fatal, ErrStalled)
 	_, err = l.LastIndex()

@@ -54,7 +54,6 @@ func TestAppendedEntriesAreReadBeforeTheirFsyncAndNamedDurableAfterIt(t *testing
 	requireEntry(t, l, entry(6, 1, 5000))
 	require.Equal(t, uint64(3), l.Durable())
 	require.Positive(t, l.Unsynced())
-	require.Positive(t, l.WriteOutstanding())
 	require.NoError(t, l.WaitDurable(3, nil))
 	gone := make(chan struct{})
 	close(gone)
@@ -276,7 +275,7 @@ func TestBackgroundFsyncsReadersAndCutsMayRace(t *testing.T) {
 					return
 				}
 				_ = l.WaitDurable(last, stop) // it may just have been cut off
-				_ = l.WriteOutstanding()
+				_ = l.Unsynced()
 				var e raft.Log
 				if err := l.GetLog(durable, &e); err != nil && err != raft.ErrLogNotFound {
 					t.Errorf("entry %d: %v", durable, err)

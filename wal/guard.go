@@ -3,7 +3,6 @@ package wal
 import (
 	"fmt"
 	"sync/atomic"
-	"time"
 
 	"penstock/internal/vfs"
 	"penstock/internal/watchdog"
@@ -47,9 +46,9 @@ func (l *Log) guard(op string, fn func() error) error {
 	return l.guardWait(op, func() error { return ErrStalled }, fn)
 }
 
-// guardBeside is guard for writes to a file that is no part of the log yet. That
-// there is no space for it is an error like any, and no failure of the log: the
-// file is thrown away, and made anew when there is.
+// guardBeside is guard for a file that is not part of the log yet. A full disk
+// is an ordinary error here, because the file can be discarded and written
+// again later.
 func (l *Log) guardBeside(op string, fn func() error) error {
 	var full error
 	err := l.guard(op, func() error {
@@ -66,8 +65,8 @@ func (l *Log) guardBeside(op string, fn func() error) error {
 	return full
 }
 
-// guardWait is guard for what may take too long for another reason than a
-// disk that hangs: why tells it when the time is over.
+// guardWait is guard for a wait that can time out for other reasons than a hung
+// disk. why supplies the reason.
 func (l *Log) guardWait(op string, why, fn func() error) error {
 	if err := l.fuse.check(); err != nil {
 		return err
@@ -84,8 +83,9 @@ func (l *Log) guardWait(op string, why, fn func() error) error {
 }
 
 // begin takes the writer's turn: StoreLogs, DeleteRange, Reset and Close run
-// one at a time, and none before the last is durable (drain). A turn and not a mutex, so that callers behind a write that
-// hangs get their error too. The turn is held across I/O; Log.mu never is.
+// one at a time, and none before the last is durable (drain). A turn and not a
+// mutex, so that callers behind a write that hangs get their error too. The
+// turn is held across I/O; Log.mu never is.
 func (l *Log) begin() error {
 	select {
 	case l.turn <- struct{}{}:
@@ -98,7 +98,6 @@ func (l *Log) begin() error {
 		<-l.turn
 		return err
 	}
-	l.since.Store(time.Now().UnixNano())
 	if err := l.drain(); err != nil {
 		l.end()
 		return err
@@ -107,11 +106,10 @@ func (l *Log) begin() error {
 }
 
 func (l *Log) end() {
-	l.since.Store(0)
 	<-l.turn
 }
 
-// usable says whether calls may go on.
+// usable reports whether calls may go on.
 func (l *Log) usable() error {
 	if err := l.fuse.check(); err != nil {
 		return err

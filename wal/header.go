@@ -173,7 +173,7 @@ func (h *segmentHeader) encode(raw []byte) {
 	le.PutUint32(raw[16:], crcOf(raw[20:blockSize]))
 }
 
-// checkPreamble tells "newer than this program" from damage.
+// checkPreamble distinguishes a newer format from damage.
 func checkPreamble(raw []byte, magic string) error {
 	if string(raw[:8]) != magic {
 		return fmt.Errorf("no magic %q", magic)
@@ -218,7 +218,7 @@ func (h *segmentHeader) decode(raw []byte) error {
 		}
 	}
 	if h.kind == 0 || h.number == 0 || h.blocks < 2 || h.start == 0 || h.prev >= h.number {
-		return fmt.Errorf("header holds a value that no version wrote")
+		return fmt.Errorf("header holds a value that no version writes")
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package wal
 import (
 	"errors"
 	"io/fs"
+	"path/filepath"
 	"time"
 )
 
@@ -46,7 +47,7 @@ func (l *Log) keep() {
 			return
 		}
 		if l.tidy() != nil {
-			return // the fuse blew and has told
+			return // the fuse has reported the error
 		}
 	}
 }
@@ -117,7 +118,7 @@ func (l *Log) markNow(take bool) (doomed []*segment, err error) {
 			}
 		}
 		if len(doomed) > 0 {
-			return l.marker.settle()
+			return l.marker.writeBothSlots()
 		}
 		return nil
 	})
@@ -134,6 +135,62 @@ func (l *Log) markNow(take bool) (doomed []*segment, err error) {
 // next Open finds the file dead and tries again.
 func (l *Log) removeFile(path string) {
 	if err := l.fs.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		l.log.Warn("dead log file stays", "file", path, "error", err)
+		l.log.Warn("cannot remove an obsolete log file", "file", path, "error", err)
 	}
+}
+
+// retire lets go of a segment that left the chain, behind a mark that does not
+// ask for it: its file is kept as a spare while there is room for one, so that
+// the next segment overwrites blocks which the disk and the page cache have
+// already (half the latency of new ones), else it is removed. A file that a
+// reader still holds must not be written again: it is removed.
+func (l *Log) retire(seg *segment) {
+	l.placing.Lock() // a repaired file may be about to take this one's place, and is what is found then
+	defer l.placing.Unlock()
+	held := seg.file.held() // once false it stays so: the segment is in no chain
+	_ = seg.file.release()  // every write to it was synced, or is dead
+	if seg.quarantine {
+		l.setAside(seg.number, seg.path)
+		return
+	}
+	if !held && l.fullSize(seg.path) && l.recycle(seg.path) {
+		return
+	}
+	l.removeFile(seg.path)
+}
+
+// fullSize reports whether the file is as long as a new one. The header cannot
+// answer that, because a shorter, repaired file may have replaced the original.
+func (l *Log) fullSize(path string) bool {
+	info, err := l.fs.Stat(path)
+	return err == nil && info.Size() == int64(l.cfg.blocks())*blockSize
+}
+
+// recycle turns a dead segment file into a spare. The new name must be durable
+// before the file is reused. Otherwise a crash could bring back the old name
+// with a new header, whose generation Open would miss.
+func (l *Log) recycle(path string) bool {
+	most := l.cfg.Spares
+	if l.space.low.Load() {
+		most = min(most, 1) // the next segment; the rest is what the disk lacks
+	}
+	if len(l.prep.ready) >= most || l.usable() != nil {
+		return false
+	}
+	to := filepath.Join(l.dir, spareName(l.prep.seq.Add(1)))
+	if err := l.fs.Rename(path, to); err != nil {
+		l.log.Warn("cannot reuse a dropped log file", "file", path, "error", err)
+		return false
+	}
+	if l.guard("recycle segment", func() error { return l.fs.SyncDir(l.dir) }) != nil {
+		return true // the fuse has reported the error
+	}
+	select {
+	case l.prep.ready <- spare{path: to, blocks: l.cfg.blocks()}:
+		l.metrics.recycled.Inc()
+		poke(l.prep.taken) // the preparer may be waiting for space to make one
+	default: // one was made meanwhile
+		l.removeFile(to)
+	}
+	return true
 }

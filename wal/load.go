@@ -11,7 +11,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// loaded is what a folder holds, every byte of it verified. Making it only
+// loaded is what a directory holds, every byte of it verified. Making it only
 // reads (and syncs the newest segment, when it is opened to be written).
 type loaded struct {
 	dir      listing
@@ -28,10 +28,9 @@ type loaded struct {
 	tornAt   Recovery // the fields about it
 }
 
-// load reads a folder. Without tolerate the first damage is the error; with
-// it, only damage that leaves more than the entries it hit in the dark. A lost
-// mark is such damage, unless noMark says that it may be: then what the files
-// show is the log, and what it once held besides nobody knows.
+// load reads a directory. Without tolerate, it fails at the first damage. With
+// tolerate, it fails only if the extent of the damage is unknown. That includes
+// a lost mark, unless noMark is set.
 func load(fsys vfs.FS, path string, flag int, tolerate, noMark bool) (*loaded, error) {
 	dir, err := list(fsys, path)
 	if err != nil {
@@ -94,7 +93,7 @@ func (ld *loaded) scanAll(chain []link, flag int, tolerate bool) []scanned {
 		newest := i == len(chain)-1
 		one := func() {
 			if newest && flag == os.O_RDWR && !k.lost() && !ld.closedAt(k.hdr) {
-				out[i].err = settleFile(k.file)
+				out[i].err = syncAndDropCache(k.file)
 			}
 			if out[i].err == nil {
 				out[i] = ld.scan(k, tolerate)
@@ -114,8 +113,9 @@ func (ld *loaded) scanAll(chain []link, flag int, tolerate bool) []scanned {
 	return out
 }
 
-// closedAt tells whether the log was closed with this segment as its newest: every write of it was synced with success, so the page
-// cache shows what the disk has, and where it ends is known.
+// closedAt reports whether the log was closed cleanly with this segment as its
+// newest. If so, the page cache matches the disk, and the mark has the exact
+// end.
 func (ld *loaded) closedAt(hdr segmentHeader) bool {
 	return ld.m.closed && ld.doubt == nil && ld.m.newest == hdr.number && ld.m.gen == hdr.gen && hdr.kind != kindRepair
 }
@@ -237,9 +237,9 @@ func (ld *loaded) stuck() *DamageError {
 	return nil
 }
 
-// settleFile makes what the last process wrote durable, and then forgets the
+// syncAndDropCache makes what the last process wrote durable, and then forgets the
 // cached pages: after a failed fsync the cache may show what the disk never got.
-func settleFile(f vfs.File) error {
+func syncAndDropCache(f vfs.File) error {
 	if err := f.Sync(); err != nil {
 		return fmt.Errorf("wal: %w", err)
 	}

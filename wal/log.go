@@ -48,7 +48,6 @@ type Log struct {
 	dirty       atomic.Bool   // an append since the last mark; the first one wakes the keeper
 	urgent      atomic.Bool   // the keeper need not wait for the interval
 	scrubbing   atomic.Bool   // one scrub at a time
-	since       atomic.Int64  // unix ns at which the turn was taken, 0 when it is free
 	flushes     chan flushJob // what AppendLogs wrote, for the flusher; capacity 1
 	durable     atomic.Uint64 // mu.durable, to be read without mu
 	unsynced    atomic.Int64  // ns since epoch when AppendLogs wrote what is not durable yet, 0 when all is
@@ -64,7 +63,8 @@ type Log struct {
 		pending map[uint64]*raft.Log
 	}
 
-	// placing is held while files are renamed: while a repaired one takes a segment's place, none leaves under its name.
+	// placing is held while files are renamed: while a repaired one takes a
+	// segment's place, none leaves under its name.
 	placing sync.Mutex
 
 	markMu  sync.Mutex
@@ -86,7 +86,7 @@ type Log struct {
 		// AppendLogs wrote. Nothing above it is named by the mark.
 		durable, durableTerm uint64
 		durableEnd           uint32
-		settled              chan struct{} // closed when all is durable; nil when nobody waits
+		synced               chan struct{} // closed when all is durable; nil without waiters
 		floor                uint64        // 0: never set, nothing may go
 		allowed              uint64        // highest index that Raft let go
 		cache                tailCache
@@ -96,14 +96,14 @@ type Log struct {
 		owed, owedTerm uint64
 		// stuck is why nothing can be appended: the newest segment is damaged.
 		stuck *DamageError
-		// openEnd: entries may be lost from last+1 on, nobody knows how many.
+		// openEnd: an unknown number of entries may be lost from last+1 on.
 		openEnd *Damage
 		// loose is damage of files that are in no chain.
 		loose []Damage
 	}
 }
 
-// Recovery is what Open found.
+// Recovery describes the log as Open found it.
 type Recovery struct {
 	Fresh       bool          // there was no log: it was created
 	First, Last uint64        // as FirstIndex and LastIndex
@@ -118,10 +118,10 @@ type Recovery struct {
 	DeadFiles   int           // superseded or dropped segment files that were removed
 	MarkIndex   uint64        // last index of the durable mark found
 	MarkTerm    uint64        //
-	MarkDoubt   error         // one of the mark's two slots was bad
-	MarkLost    error         // both were, or there was no mark: MarkIndex is 0 and nobody knows how far the log reached
+	MarkBadSlot error         // one of the mark's two slots was bad
+	MarkLost    error         // no valid mark: MarkIndex is 0 and the former length is unknown
 	Damaged     []Damage      // as Damage when the log was opened; only with AllowDamage
-	Short       bool          // damage was cut off (now or before) and the log is not as long again as MarkIndex: the node is in doubt
+	Short       bool          // a cut left the log shorter than MarkIndex; the node must not vote
 	Duration    time.Duration //
 }
 
@@ -203,9 +203,9 @@ func (l *Log) GetLog(index uint64, out *raft.Log) error {
 // headFrom is the size from which GetHead leaves a record on the disk.
 const headFrom = 64 << 10
 
-// GetHead is GetLog but for the payload of a large entry that is not in the
-// cache: that stays on the disk, and left is its size. With left 0 out is whole.
-// What of the payload is damaged shows when it is read.
+// GetHead is like GetLog, but leaves the payload of a large, uncached entry on
+// disk, unverified. It returns the number of unread bytes; 0 means that out is
+// complete.
 func (l *Log) GetHead(index uint64, out *raft.Log) (left int, err error) {
 	p, err := l.locate(index, out)
 	if err != nil || p.seg == nil {
@@ -275,7 +275,7 @@ func (p place) head() (recordHeader, error) {
 	return readHead(p.file, p.seg.path, p.index, p.pos, p.end)
 }
 
-func (p place) release() { _ = p.file.release() } // see release: a read handle's close tells nothing
+func (p place) release() { _ = p.file.release() } // a reader can ignore the close error
 
 // findLocked returns the segment that holds a live index.
 func (l *Log) findLocked(index uint64) *segment {
@@ -290,10 +290,10 @@ func (l *Log) findLocked(index uint64) *segment {
 	return l.mu.segs[lo]
 }
 
-// Recovery says what Open found.
+// Recovery returns the findings of Open.
 func (l *Log) Recovery() Recovery { return l.recovery }
 
-// Stats works also after a failure or Close.
+// Stats returns the current statistics, even after a failure or Close.
 func (l *Log) Stats() Stats {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -318,16 +318,31 @@ func (l *Log) Stats() Stats {
 	return s
 }
 
-// WriteOutstanding is how long the append, truncation or reset that is now in
-// progress has been so, waiting for a prepared segment and a background fsync
-// included; 0 when there is none. A leader that has one for long falls silent
-// (cluster).
-func (l *Log) WriteOutstanding() time.Duration {
-	since := l.since.Load()
-	if since == 0 {
-		return l.Unsynced()
-	}
-	return max(1, time.Duration(time.Now().UnixNano()-since), l.Unsynced())
-}
-
 func clampCache(bytes int64) int64 { return min(max(bytes, 0), math.MaxInt64/2) }
+
+// SizeFrom returns the bytes of disk that the entries from index on occupy, or
+// 0 if there are none. It counts whole blocks and the unused ends of sealed
+// segments. An entry that was appended alone occupies at least 4 KiB.
+func (l *Log) SizeFrom(index uint64) (bytes int64) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if max(index, 1) > l.mu.last {
+		return 0
+	}
+	for i := len(l.mu.segs) - 1; i >= 0; i-- {
+		seg := l.mu.segs[i]
+		end := seg.bytes()
+		if i == len(l.mu.segs)-1 {
+			end = int64(seg.end) * blockSize
+		}
+		if index > seg.start {
+			pos, _ := seg.span(index)
+			return bytes + end - int64(pos/blockData)*blockSize
+		}
+		bytes += end
+		if index == seg.start {
+			break
+		}
+	}
+	return bytes
+}

@@ -215,9 +215,10 @@ func (w *marker) covers(m mark) bool {
 	return m == w.last && !w.redo
 }
 
-// settle makes both slots say what the last mark did. Files that it let go of go only then: should
-// its slot rot, the older one counts, and would take them for lost.
-func (w *marker) settle() error {
+// writeBothSlots copies the last mark into the other slot. Dropped files may be
+// removed only after that: if the newer slot rots, the older one counts, and
+// would report them as lost.
+func (w *marker) writeBothSlots() error {
 	if w.both {
 		return nil
 	}

@@ -99,7 +99,7 @@ func TestLostMarkIsDamageUnlessTheCallerNotesTheDoubt(t *testing.T) {
 	}
 }
 
-// A log without its mark is damaged and no folder without a log; what was dropped from it on purpose is not missing.
+// A log without its mark is damaged and no directory without a log; what was dropped from it on purpose is not missing.
 func TestWalkNamesALostMarkAndNothingElse(t *testing.T) {
 	for name, spoil := range spoilMark {
 		t.Run(name, func(t *testing.T) {
@@ -164,7 +164,7 @@ func TestWithoutAMarkABadTailIsDamageAndNotTorn(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// An entry that turns out damaged when it is read is damage for everybody, and repaired, also in the newest segment.
+// An entry that turns out damaged when it is read is damage foreverybody, and repaired, also in the newest segment.
 func TestRecheckFindsWhatAReadMetAlsoInTheNewestSegment(t *testing.T) {
 	for _, newest := range []bool{false, true} {
 		fsys := memfs.New()

@@ -12,14 +12,14 @@ import (
 
 const lockName = "LOCK"
 
-// Open opens the log in a folder, which it creates when missing, and recovers
-// it: a torn last batch is cut off by a new generation; damage is a
-// *DamageError, and then nothing was changed on disk. A folder written by a
-// newer version is ErrTooNew, one that is open elsewhere ErrInUse.
+// Open opens or creates the log in dir and cuts off a torn last batch. Without
+// Config.AllowDamage, it returns a *DamageError for damage and leaves the files
+// unchanged. It returns ErrTooNew for the files of a newer version, and
+// ErrInUse if another process has them open.
 //
-// What is durable is not taken from the page cache after an unclean stop: the
-// newest segment is synced and then read around the cache before it counts.
-// After Close it is: every byte was synced with success, and the mark says so.
+// After an unclean stop, the page cache may hold data that never reached the
+// disk. Open therefore syncs the newest segment and drops its cached pages
+// before reading it.
 func Open(dir string, cfg Config) (*Log, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -43,7 +43,7 @@ func Open(dir string, cfg Config) (*Log, error) {
 		prep: newPreparer(cfg.spares()), flushes: make(chan flushJob, 1), epoch: time.Now(),
 	}
 	l.fuse = newFuse(func(err error) {
-		l.log.Error("log failed; nothing is tried again", "error", err)
+		l.log.Error("log failed; no write will be retried", "error", err)
 		cfg.Fatal(err)
 	})
 	l.space.free.Store(-1)
@@ -71,7 +71,7 @@ func (l *Log) report() {
 }
 
 // recover brings the log into memory, read-only until it is known to be whole,
-// and then makes the folder ready to append to. (A repair that a crash cut
+// and then makes the directory ready to append to. (A repair that a crash cut
 // short between its two renames is finished first: repair.go.)
 func (l *Log) recover() error {
 	if err := l.finishRepairs(); err != nil {
@@ -82,7 +82,7 @@ func (l *Log) recover() error {
 		return err
 	}
 	l.adopt(ld)
-	if err := l.remark(ld); err != nil {
+	if err := l.ensureMark(ld); err != nil {
 		return err
 	}
 	if l.marker, err = openMarker(l.fs, l.dir, ld.m, ld.doubt); err != nil {
@@ -110,21 +110,20 @@ func (l *Log) recover() error {
 	if l.mu.stuck != nil {
 		return nil // nothing is written until it is repaired, cut off, or replaced
 	}
-	return l.settle(ld.dir, ld.torn)
+	return l.makeAppendable(ld.dir, ld.torn)
 }
 
-// remark makes a mark where there is none: in a new folder, and anew in place
-// of one that was lost, after the caller was told. It vouches for what was
-// found, less what is damaged at the end, and until it is written again nothing
-// may be called torn.
-func (l *Log) remark(ld *loaded) error {
+// ensureMark creates the mark of a new log, or replaces a lost one after
+// calling Config.MarkLost. A replacement covers the entries found, except for a
+// damaged end. No batch counts as torn until the mark is written a second time.
+func (l *Log) ensureMark(ld *loaded) error {
 	slots := uint64(markSlots)
 	if ld.markLost != nil {
 		if err := l.cfg.MarkLost(ld.markLost); err != nil {
 			return fmt.Errorf("%w: %w", err, ld.markLost)
 		}
 		oldest, newest := ld.segs[0], ld.segs[len(ld.segs)-1]
-		l.log.Error("the log's mark is lost and made anew: what the log once held is not known", "error", ld.markLost, "last", l.mu.last)
+		l.log.Error("the log's mark is lost and was recreated; the log's former length is unknown", "error", ld.markLost, "last", l.mu.last)
 		ld.m = mark{first: oldest.number, newest: newest.number, gen: newest.gen, end: 1, lastIndex: newest.start - 1, lastTerm: newest.prevTerm, head: newest.copy()}
 		if l.mu.stuck == nil {
 			ld.m.end, ld.m.lastIndex, ld.m.lastTerm = newest.end, l.mu.last, l.mu.lastTerm
@@ -143,7 +142,7 @@ func (l *Log) remark(ld *loaded) error {
 func (l *Log) adopt(ld *loaded) {
 	r := &l.recovery
 	*r = ld.tornAt
-	r.Entries, r.MarkIndex, r.MarkTerm, r.MarkDoubt, r.MarkLost = ld.entries, ld.m.lastIndex, ld.m.lastTerm, ld.doubt, ld.markLost
+	r.Entries, r.MarkIndex, r.MarkTerm, r.MarkBadSlot, r.MarkLost = ld.entries, ld.m.lastIndex, ld.m.lastTerm, ld.doubt, ld.markLost
 	l.mu.segs, l.mu.loose, l.mu.openEnd, l.mu.stuck = ld.segs, ld.loose, ld.openEnd, ld.stuck()
 	if len(ld.segs) == 0 {
 		return
@@ -157,7 +156,7 @@ func (l *Log) adopt(ld *loaded) {
 		// means nothing; only a cut owes what it took.
 		r.Short = r.Short || seg.kind == kindCut && ld.m.lastIndex > l.mu.last
 	}
-	l.settleLocked() // load synced the newest segment
+	l.setDurableLocked() // load synced the newest segment
 	if r.Short || l.mu.stuck != nil {
 		l.mu.owed, l.mu.owedTerm = ld.m.lastIndex, ld.m.lastTerm
 	}
@@ -226,9 +225,9 @@ func (l *Log) surveyFile(path string) (fits bool, err error) {
 	return st.Size() == l.cfg.SegmentBytes, nil
 }
 
-// settle creates the first segment or cuts a torn tail off, writes the mark,
+// makeAppendable creates the first segment or cuts a torn tail off, writes the mark,
 // and removes what is dead.
-func (l *Log) settle(dir listing, torn bool) error {
+func (l *Log) makeAppendable(dir listing, torn bool) error {
 	dead := l.dead(dir)
 	// The names seen may not be durable yet.
 	if err := l.fs.SyncDir(l.dir); err != nil {
@@ -262,22 +261,22 @@ func (l *Log) settle(dir listing, torn bool) error {
 	return l.removeDead(dead)
 }
 
-// removeDead lets go of segment files that are in no chain. While there is
-// damage they stay: somebody may want to look.
+// removeDead removes the segment files outside the chain. While the log is
+// damaged, they stay for inspection.
 func (l *Log) removeDead(dead []uint64) error {
 	if len(l.Damage()) > len(l.mu.loose) {
 		return nil
 	}
 	if len(dead) > 0 { // a crash may have come between the two slots
-		if err := l.settleMark(); err != nil {
+		if err := l.writeBothMarkSlots(); err != nil {
 			return err
 		}
 	}
 	for _, n := range dead {
 		path := filepath.Join(l.dir, segmentName(n))
 		l.recovery.DeadFiles++
-		if l.isDamagedDead(n) || l.recovery.MarkLost != nil { // without a mark nobody knows that it may go
-			l.putApart(n, path)
+		if l.isDamagedDead(n) || l.recovery.MarkLost != nil { // without a mark, it may not be dead
+			l.setAside(n, path)
 			continue
 		}
 		st, err := l.fs.Stat(path)
@@ -294,10 +293,10 @@ func (l *Log) removeDead(dead []uint64) error {
 	return l.fuse.check()
 }
 
-func (l *Log) settleMark() error {
+func (l *Log) writeBothMarkSlots() error {
 	l.markMu.Lock()
 	defer l.markMu.Unlock()
-	return l.guard("write mark", l.marker.settle)
+	return l.guard("write mark", l.marker.writeBothSlots)
 }
 
 // isDamagedDead: what made the segment dead cut damage off, or its own header

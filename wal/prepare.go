@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	zeroChunk    = 512 << 10 // written out at a time: whoever syncs meanwhile, here or in another process of the disk, waits for no more
+	zeroChunk    = 512 << 10 // bytes per write-out; a concurrent fsync waits for at most this much
 	zeroSync     = 8 << 20   // sync this often, so that no flush is long
 	restMost     = 10 * time.Millisecond
 	noSpaceRetry = time.Second
 )
 
-// preparer keeps segments ready: dropped ones to be used again (recycle.go),
+// preparer keeps segments ready: dropped ones to be used again (keep.go),
 // and when there is none, one of zeros.
 type preparer struct {
 	ready chan spare    // never blocks: room for the bound and one being made
@@ -96,9 +96,9 @@ func (l *Log) sleep(d time.Duration, wake <-chan struct{}) bool {
 	return false
 }
 
-// makeSpare writes zeros for real: space that is only reserved would make each
-// first write change metadata and the fdatasync twice as slow. rest is asked
-// between two steps; nil: somebody waits for it.
+// makeSpare writes real zeros. With space that is only reserved, each first
+// write would change metadata and double the time of the fdatasync. rest is
+// called between two steps; it is nil if a writer is waiting.
 func (l *Log) makeSpare(blocks uint32, rest restFunc) (s spare, err error) {
 	path := filepath.Join(l.dir, spareName(l.prep.seq.Add(1)))
 	tmp := path + tmpSuffix
@@ -119,7 +119,8 @@ func (l *Log) makeSpare(blocks uint32, rest restFunc) (s spare, err error) {
 	return spare{path: path, blocks: blocks}, nil
 }
 
-// restFunc pauses behind a step that took so long, when this share of the whole is done.
+// restFunc pauses behind a step that took so long, when this share of the whole
+// is done.
 type restFunc func(took time.Duration, done float64)
 
 // rest leaves the disk, behind each step, for as long as the step took to those
@@ -248,7 +249,7 @@ func (l *Log) openSegment(kind segmentKind, start, prevTerm uint64, prev *segmen
 		if err := l.fs.SyncDir(l.dir); err != nil {
 			return err
 		}
-		// Opened under its new name, so that errors and tools tell the right one.
+		// Open it under its new name, so that errors and tools show that name.
 		file, err = l.fs.OpenFile(path, os.O_RDWR, 0)
 		return err
 	})

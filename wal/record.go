@@ -89,7 +89,7 @@ func (h *recordHeader) encode(b *[recordHeaderSize]byte) {
 
 var (
 	errRecordCRC   = errors.New("record header fails its CRC")
-	errRecordField = errors.New("record header holds a value that no version wrote")
+	errRecordField = errors.New("record header holds a value that no version writes")
 	errPayloadCRC  = errors.New("payload fails its CRC")
 	errHole        = errors.New("the entry was lost before, and could not be repaired yet")
 )

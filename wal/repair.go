@@ -17,7 +17,7 @@ import (
 // repairBatch is how many record bytes a batch of a repaired segment takes.
 const repairBatch = 1 << 20
 
-// whole says whether the end of the log is sound enough to append to it.
+// whole reports whether the end of the log is sound enough to append to it.
 func (l *Log) whole() error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -27,20 +27,18 @@ func (l *Log) whole() error {
 	return nil
 }
 
-// Repair takes entries that were lost, from another node; the caller has
-// compared index, term and PayloadCRC where the Damage knows them (it is done
-// again here), and knows that they are committed where it does not. A segment
-// is written anew as soon as all of it is there, and takes the place of the
-// damaged file in one step; until then its entries are kept in memory, and
-// Damage goes on to tell them. So entries may come in any order, in as many
-// calls as it takes; but those of an open end in order, from its First on.
-// Repair(nil) mends damage that cost no entry.
+// Repair restores lost entries from another node's copies. Unless the damage is
+// Known, the caller must make sure that the copies are committed. Repair(nil)
+// repairs the damage that cost no entry.
 //
-// What is repaired when it returns is durable; a crash in it leaves the
-// damage or the repair, never less than was there. An entry that is not what
-// was lost, or would break the order of terms, is ErrMismatch. No space for a
-// repaired file (vfs.IsNoSpace) changes nothing: its entries are kept, and
-// Repair(nil) tries again.
+// Entries may arrive in any order and over several calls, except that an open
+// end must be filled in order. The log holds them in memory, and Damage still
+// lists them, until a segment is complete. It then replaces that file
+// atomically and durably.
+//
+// Repair returns ErrMismatch if an entry differs from the lost one or breaks
+// the order of terms. If the disk is full (vfs.IsNoSpace), the log keeps the
+// entries, and Repair(nil) tries again.
 func (l *Log) Repair(entries []*raft.Log) error {
 	err := l.inTurn(func() error {
 		for _, e := range entries {
@@ -53,14 +51,14 @@ func (l *Log) Repair(entries []*raft.Log) error {
 	if err != nil {
 		return err
 	}
-	return l.mend(0)
+	return l.repairSegments(0)
 }
 
-// LeaveHoles writes damaged segments anew with what is there, and marks what
-// is lost at or below index (a snapshot covers it) as holes: they go on to
-// answer with a *DamageError and stay in Damage, and can be repaired later.
-// Segments that lack an entry above index are left alone.
-func (l *Log) LeaveHoles(index uint64) error { return l.mend(index) }
+// LeaveHoles rewrites damaged segments and marks their lost entries at or below
+// index as holes. A snapshot must cover index. A hole stays in Damage, reads as
+// a *DamageError, and can be repaired later. Segments with a lost entry above
+// index are left alone.
+func (l *Log) LeaveHoles(index uint64) error { return l.repairSegments(index) }
 
 // accept checks an entry and keeps it until its segment is complete.
 func (l *Log) accept(e *raft.Log) error {
@@ -83,7 +81,7 @@ func (l *Log) accept(e *raft.Log) error {
 			return fmt.Errorf("wal: repair entry %d: %w", e.Index, err)
 		}
 		if have.Term != e.Term || PayloadCRC(&have) != PayloadCRC(e) {
-			return fmt.Errorf("%w: entry %d is here, and another one", ErrMismatch, e.Index)
+			return fmt.Errorf("%w: entry %d differs from the intact entry in the log", ErrMismatch, e.Index)
 		}
 		return nil
 	}
@@ -98,22 +96,21 @@ func (l *Log) accept(e *raft.Log) error {
 	return nil
 }
 
-// mend does what can be done with what is there. Each segment has a turn of
-// its own: a running node appends between two of them, and does not fall silent
-// for as long as all of them take.
-func (l *Log) mend(holes uint64) error {
-	if err := l.inTurn(func() error { return l.mendEnd(holes) }); err != nil {
+// repairSegments rewrites every repairable segment. It takes the writer's turn
+// once per segment, so that a running node can append in between.
+func (l *Log) repairSegments(holes uint64) error {
+	if err := l.inTurn(func() error { return l.repairEnd(holes) }); err != nil {
 		return err
 	}
 	for _, seg := range l.hurt() {
 		err := l.inTurn(func() error {
-			if !l.mendable(seg, holes) {
+			if !l.repairable(seg, holes) {
 				return nil
 			}
 			return l.rewrite(seg)
 		})
 		var more *DamageError
-		if errors.As(err, &more) { // it rots on: Damage tells what has to come too
+		if errors.As(err, &more) { // new damage; Damage now lists it too
 			_, err = l.Recheck(context.Background(), more.Index)
 		}
 		if err != nil {
@@ -144,9 +141,9 @@ func (l *Log) inTurn(do func() error) error {
 	return do()
 }
 
-// mendEnd makes the newest segment one that is sealed, so that it can be
-// written anew like any other, and the log one that can be appended to.
-func (l *Log) mendEnd(holes uint64) error {
+// repairEnd seals a damaged newest segment. It can then be rewritten like any
+// other, and appends can resume.
+func (l *Log) repairEnd(holes uint64) error {
 	l.mu.RLock()
 	stuck, open, last := l.mu.stuck, l.mu.openEnd, l.mu.last
 	l.mu.RUnlock()
@@ -155,7 +152,7 @@ func (l *Log) mendEnd(holes uint64) error {
 	}
 	if open == nil {
 		term, known := l.knownTerm(last)
-		if !l.mendable(l.tail(), holes) || !known {
+		if !l.repairable(l.tail(), holes) || !known {
 			return nil
 		}
 		return l.cutAt(kindRecover, last+1, term)
@@ -172,7 +169,7 @@ func (l *Log) mendEnd(holes uint64) error {
 		return nil // when what is before it has come
 	}
 	if tail[0].Term < term {
-		return fmt.Errorf("%w: entry %d of term %d behind one of term %d", ErrMismatch, open.First, tail[0].Term, term)
+		return fmt.Errorf("%w: entry %d of term %d follows an entry of term %d", ErrMismatch, open.First, tail[0].Term, term)
 	}
 	if err := l.cutAt(kindCut, open.First, term); err != nil {
 		return err
@@ -205,9 +202,10 @@ func (l *Log) knownTerm(index uint64) (term uint64, known bool) {
 	return term, err == nil
 }
 
-// mendable: the segment is damaged, and every entry of it is there or may stay
-// lost. (Holes that were left before may stay too, but are no reason to write.)
-func (l *Log) mendable(seg *segment, holes uint64) bool {
+// repairable reports whether the segment is damaged and each of its entries is
+// available or may become a hole. Existing holes alone are no reason to rewrite
+// it.
+func (l *Log) repairable(seg *segment, holes uint64) bool {
 	l.mu.RLock()
 	reason, damage := seg.unsound, seg.damage // never changed in place
 	l.mu.RUnlock()
@@ -345,22 +343,23 @@ func (l *Log) putInPlace(number uint64) error {
 	return l.fs.SyncDir(l.dir)
 }
 
-// putApart keeps a damaged file that is in no chain for people to look at.
-func (l *Log) putApart(number uint64, path string) {
+// setAside keeps a damaged file that is in no chain for people to look at.
+func (l *Log) setAside(number uint64, path string) {
 	to := filepath.Join(l.dir, quarantineName(number, time.Now()))
 	if err := l.fs.Rename(path, to); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		l.log.Warn("damaged log file stays", "file", path, "error", err)
+		l.log.Warn("cannot set a damaged log file aside", "file", path, "error", err)
 		return
 	}
-	l.log.Warn("damaged log file kept apart", "file", path, "as", to)
+	l.log.Warn("damaged log file set aside", "file", path, "as", to)
 }
 
-// CutAt removes everything from index on, durably, for damage that cannot be
-// repaired: files that are dead by it are kept apart, not removed. The mark
-// goes on to say how far the log reached (Recovery.Short at later starts)
-// until it is as long again, or GiveUp; the caller must have noted durably before that
-// the node is in doubt. prevTerm is the term of index-1, needed only when that
-// entry is damaged itself (a snapshot ends there), else 0. Damage below index stays.
+// CutAt durably removes the entries from index on, when their damage cannot be
+// repaired. It sets their files aside instead of deleting them. prevTerm is the
+// term of index-1 if that entry is damaged too, otherwise 0.
+//
+// The caller must first record durably that the node may have lost entries. The
+// mark keeps the former length (see Recovery.Short) until the log reaches it
+// again or GiveUp is called.
 func (l *Log) CutAt(index, prevTerm uint64) error {
 	if err := l.begin(); err != nil {
 		return err
@@ -387,8 +386,8 @@ func (l *Log) CutAt(index, prevTerm uint64) error {
 	return l.cutAt(kindCut, index, term)
 }
 
-// GiveUp has the mark say how far the log reaches, and no more how far it did
-// before damage was cut off: for whoever decides to go on without that.
+// GiveUp lowers the mark to the end of the log. The caller accepts the loss of
+// the entries that CutAt removed.
 func (l *Log) GiveUp() error {
 	if err := l.begin(); err != nil {
 		return err
@@ -423,6 +422,6 @@ func (l *Log) cutAt(kind segmentKind, index, prevTerm uint64) error {
 			delete(l.writer.pending, i) // it comes as an append from here on
 		}
 	}
-	l.log.Warn("log cut behind damage", "at", index, "term", prevTerm, "kind", kind.String())
+	l.log.Warn("log truncated because of damage", "at", index, "term", prevTerm, "kind", kind.String())
 	return l.tidy()
 }

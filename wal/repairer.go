@@ -11,10 +11,10 @@ import (
 	"penstock/internal/vfs"
 )
 
-// repairer writes the file that takes a damaged segment's place: the same
-// number, generation and first entry, its batches laid out anew. It is made of
-// zeros and not of a spare, so its generation need not be a new one, and the
-// header of the next segment goes on to fit.
+// repairer writes the replacement for a damaged segment. It has the same
+// number, generation and first entry, so the next segment's header still
+// matches. Reusing the generation is safe because the file starts as zeros, not
+// as a spare.
 type repairer struct {
 	l        *Log
 	old      *segment
@@ -108,7 +108,7 @@ func (w *repairer) entry(index uint64) (*raft.Log, error) {
 		}
 	}
 	if e.Term < w.term {
-		return nil, fmt.Errorf("%w: entry %d of term %d behind one of term %d", ErrMismatch, index, e.Term, w.term)
+		return nil, fmt.Errorf("%w: entry %d of term %d follows an entry of term %d", ErrMismatch, index, e.Term, w.term)
 	}
 	w.term = e.Term
 	return e, nil

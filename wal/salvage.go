@@ -138,9 +138,9 @@ func (sv *salvager) lose(to uint64, cause *DamageError) error {
 	return nil
 }
 
-// nextGood finds the next whole batch at or behind block p whose entries go on
-// behind those found; bound is its first entry. None: the limit, and where the
-// live entries end (0 when nobody knows).
+// nextGood finds the first intact batch from block p on that continues after
+// the entries found so far. bound is its first index. If there is none, it
+// returns the limit and the end of the live entries (0 if unknown).
 func (sv *salvager) nextGood(p uint32) (q uint32, bound uint64, err error) {
 	for ; p < sv.limit(); p++ {
 		b, ok, err := sv.batchAt(p)
@@ -164,7 +164,7 @@ type region struct {
 	raw    []byte
 	p, n   uint32
 	starts map[uint32]bool // blocks where a batch is known to start, counted from p
-	end    uint32          // block behind the last batch that a good block tells of
+	end    uint32          // block after the last batch that a good block names
 	last   uint64          // its last entry, 0 when not known
 }
 
@@ -243,7 +243,7 @@ func (sv *salvager) closeAt(end uint32, last uint64, cause *DamageError) error {
 	return nil
 }
 
-// survey looks at the region's good blocks for what they tell of their batches.
+// survey collects batch boundaries from the region's good blocks.
 func (r *region) survey() {
 	for b := range r.n {
 		h, t, ok := r.block(b)

@@ -200,7 +200,7 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (verdict, error) {
 		for sec := range uint32(sectorsPerBlock) {
 			t, state := readTag(raw[sec*sectorSize:], s.hdr.gen, block*sectorsPerBlock+sec)
 			if state == sectorBad {
-				return verdict{}, s.damage(block, index, DamageStray, "sector %d carries no tag that a write can have left", sec)
+				return verdict{}, s.damage(block, index, DamageStray, "sector %d has an invalid tag", sec)
 			}
 			if state == sectorCurrent && t != want {
 				return verdict{}, s.damage(p, index, DamageBlock, "bad, though a later batch starts at block %d", t.start)
@@ -233,7 +233,7 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (verdict, error) {
 	return v, nil
 }
 
-// kindBehind tells a batch below the mark that is bad from one that is gone.
+// kindBehind distinguishes a corrupt batch below the mark from a missing one.
 func (s *scanner) kindBehind(p uint32) DamageKind {
 	raw, err := s.read(p, 1)
 	if err != nil {

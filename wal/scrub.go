@@ -15,14 +15,12 @@ import (
 // scrubChunk is how much is read at once in a scrub.
 const scrubChunk = 256 << 10
 
-// Scrub reads every sealed segment from the disk once, at most bytesPerSecond
-// (0: as fast as it goes), and returns what damage it found; entries in it
-// answer with a *DamageError from then on, Damage tells it, and Repair takes
-// it like that which Open found. The newest segment is not read: it is
-// verified when the log is opened, and scrubbed once it is sealed.
+// Scrub reads every sealed segment from disk at up to bytesPerSecond (0 for no
+// limit). It returns the damage found and adds it to Damage. It skips the
+// newest segment, which Open verified.
 //
-// It ends early with the context's error, and with that of a read. One at a
-// time; it may run beside anything else, and keeps the files it reads.
+// It stops at a read error or when ctx ends. Only one scrub runs at a time, but
+// all other calls may run concurrently.
 func (l *Log) Scrub(ctx context.Context, bytesPerSecond int64) (damage []Damage, err error) {
 	if err := l.usable(); err != nil {
 		return nil, err
@@ -54,11 +52,9 @@ func (l *Log) Scrub(ctx context.Context, bytesPerSecond int64) (damage []Damage,
 	return damage, nil
 }
 
-// Recheck reads the segment of one entry again, as Scrub does but at once: for
-// an entry that answered with a *DamageError when it was read. The newest
-// segment is sealed for it first (nothing is lost by that). It does not wait for
-// a scrub, which may take hours. An entry that is not in the log any more is no
-// error.
+// Recheck scrubs the segment of one entry immediately, even during a Scrub.
+// Call it after a read returned a *DamageError. If the segment is the newest,
+// Recheck seals it first. An index outside the log is not an error.
 func (l *Log) Recheck(ctx context.Context, index uint64) ([]Damage, error) {
 	if err := l.seal(index); err != nil {
 		return nil, err
@@ -93,9 +89,8 @@ func (l *Log) seal(index uint64) error {
 	return l.roll(0)
 }
 
-// scrubNext is the sealed segment behind a number, its file held, and the
-// header of the one behind it. Segments already known to be damaged are left
-// out: Damage tells them.
+// scrubNext returns the next sealed segment after a number, with its file held,
+// and the header of its successor. It skips segments with known damage.
 func (l *Log) scrubNext(number uint64) (*segment, *segment) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -152,7 +147,7 @@ func (l *Log) scrubHeader(f vfs.File, seg *segment) *DamageError {
 	}
 	defer func() { _ = k.file.Close() }()
 	if k.hdr != seg.segmentHeader {
-		return &DamageError{File: seg.path, Kind: DamageHeader, Index: seg.start, Err: fmt.Errorf("another header than when it was opened")}
+		return &DamageError{File: seg.path, Kind: DamageHeader, Index: seg.start, Err: fmt.Errorf("the header has changed since the file was opened")}
 	}
 	return nil
 }

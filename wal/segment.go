@@ -82,11 +82,11 @@ func shareFile(f vfs.File) *sharedFile {
 // acquire must be called while the segment is known to be in the log (Log.mu).
 func (s *sharedFile) acquire() { s.refs.Add(1) }
 
-// held: somebody else has the file too. Nil (a lost file) is nobody's.
+// held reports whether the file has another user. A nil (lost) file has none.
 func (s *sharedFile) held() bool { return s != nil && s.refs.Load() > 1 }
 
-// release closes the file when nobody has it any more. The close error of a
-// file whose every write was synced tells nothing about what is on disk.
+// release closes the file after its last user. A close error does not affect
+// durability, because every write was synced.
 func (s *sharedFile) release() error {
 	if s == nil || s.refs.Add(-1) > 0 {
 		return nil

@@ -23,11 +23,13 @@ type spaceWatch struct {
 	low     atomic.Bool
 	beside  atomic.Int64 // what others of this node are about to need
 	told    atomic.Bool  // that the ballast cannot be made
-	// quota is when the ballast last met one, which the free space does not show; zero when it fits. Of watchSpace alone.
+	// quota is when the ballast last met one, which the free space does not
+	// show; zero when it fits. Of watchSpace alone.
 	quota time.Time
 }
 
-// quotaRetry: each try fills the quota for a moment, and others of this user write, too.
+// quotaRetry: each try fills the quota for a moment, and others of this user
+// write, too.
 const quotaRetry = time.Minute
 
 // openReserve takes over the ballast of an earlier run, when it has the size.
@@ -48,20 +50,19 @@ func (l *Log) openReserve() error {
 	return nil
 }
 
-// NeedBeside tells how many bytes of this file system are about to be needed
-// beside the log, by what shares it (the state's checkpoint, a snapshot): they
-// count on top of the low-water mark, so that new events are refused while there
-// is room for the log and for that.
+// NeedBeside adds bytes to the low-water mark for other users of the disk, such
+// as the next checkpoint and snapshot. The node then refuses new events while
+// those still fit.
 func (l *Log) NeedBeside(bytes int64) { l.space.beside.Store(max(0, bytes)) }
 
 // lowWater is the free space below which no new events should be taken.
 func (l *Log) lowWater() int64 { return l.cfg.LowWaterBytes + l.space.beside.Load() }
 
-// ReleaseReserve gives the ballast back to the file system, and says whether
-// there was one. It happens by itself when the room left is a quarter of the
-// log's own low-water mark, and when a segment is needed and there is no space
-// for it. It is the log's: who shares the disk must leave what is missing of it
-// (Stats) free. It is made again when there is room for it.
+// ReleaseReserve deletes the ballast file and reports whether it existed. The
+// log calls it when free space falls to a quarter of its own low-water mark, or
+// when a new segment does not fit. Other users of the disk must leave the
+// released space free (see Stats). The log recreates the file when there is
+// room.
 func (l *Log) ReleaseReserve() bool {
 	l.space.mu.Lock()
 	defer l.space.mu.Unlock()
@@ -70,7 +71,7 @@ func (l *Log) ReleaseReserve() bool {
 	}
 	l.space.reserve.Store(0)
 	l.removeFile(filepath.Join(l.dir, reserveName))
-	l.log.Warn("disk nearly full: reserve given back", "bytes", l.cfg.ReserveBytes)
+	l.log.Warn("disk nearly full: reserve released", "bytes", l.cfg.ReserveBytes)
 	return true
 }
 
@@ -79,14 +80,14 @@ func (l *Log) ReleaseReserve() bool {
 func (l *Log) watchSpace() {
 	defer l.loops.Done()
 	for {
-		l.lookAtSpace()
+		l.checkSpace()
 		if !l.sleep(l.cfg.SpaceCheck, nil) {
 			return
 		}
 	}
 }
 
-func (l *Log) lookAtSpace() {
+func (l *Log) checkSpace() {
 	free, err := vfs.FreeBytes(l.fs, l.dir)
 	if err != nil {
 		l.space.free.Store(-1)

@@ -125,7 +125,7 @@ func TestWhatIsNeededBesideTheLogRaisesTheMark(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// refusedSpares gives a log whose file system shows much room and refuses new segments while over is set: the spare that was ready is used up, and
+// refusedSpares returns a log whose file system shows much room and refuses new segments while over is set: the spare that was ready is used up, and
 // the log is low on space.
 func refusedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats func(what string, ok func(Stats) bool)) {
 	over = new(atomic.Bool)

@@ -15,7 +15,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// image is a folder's files, to be changed byte by byte.
+// image is a directory's files, to be changed byte by byte.
 type image map[string][]byte
 
 func takeImage(t testing.TB, fsys vfs.FS) image {

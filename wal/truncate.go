@@ -6,17 +6,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// DeleteRange implements raft.LogStore, for the ranges that Raft asks for:
+// DeleteRange implements raft.LogStore for the ranges that Raft uses:
 //
-//   - a prefix (min <= first, max < last) only records what Raft allows;
-//     segments go when they are wholly below both that and the floor;
-//   - a suffix, and the whole log, is cut off durably before the return. The
-//     base stays: behind a whole-log delete the log is empty, LastIndex is
-//     base, and the next entry is base+1;
-//   - a range with nothing of the log in it is a no-op: compaction may race
-//     an install.
+//   - A prefix is only recorded. Segments are deleted once they are entirely
+//     within it and below the floor.
+//   - A suffix, or the whole log, is cut off durably. The base stays, so an
+//     emptied log continues at base+1.
+//   - A range outside the log is a no-op, because compaction may race with a
+//     snapshot install.
 //
-// Any other range is refused, and so is one that would cut below the floor:
+// It refuses any other range. It also refuses a cut below the floor, because
 // those entries are committed and still needed (I3).
 func (l *Log) DeleteRange(minIndex, maxIndex uint64) error {
 	if err := l.begin(); err != nil {
@@ -52,9 +51,9 @@ func (l *Log) allow(index uint64) {
 	}
 }
 
-// SetFloor says that nothing at or above index-1 may be deleted, and lets go
-// of what is below. It never goes down: a lower index is ignored. Until the
-// first call nothing is deleted. Files go in the background.
+// SetFloor protects the entries from index-1 on and allows the deletion of
+// earlier ones, which happens in the background. The floor never goes down.
+// Nothing is deleted before the first call.
 func (l *Log) SetFloor(index uint64) {
 	l.mu.Lock()
 	dropped := false
@@ -111,10 +110,9 @@ func (l *Log) truncateSuffix(from, floor uint64) error {
 	return l.tidy()
 }
 
-// Reset makes the log empty with a new base (DESIGN 4.4): LastIndex is index,
-// GetLog(index) answers a no-op of that term, the next entry is index+1, and
-// all that was there before is dead, durably, when it returns. index is at
-// least 2. What Raft had allowed to go is forgotten above it.
+// Reset durably empties the log and gives it a new base (DESIGN 4.4).
+// Afterwards LastIndex is index, and GetLog(index) returns a no-op of that
+// term. index must be at least 2.
 func (l *Log) Reset(index, term uint64) error {
 	if index < 2 {
 		return fmt.Errorf("wal: reset to index %d: a base is at least 2", index)
@@ -144,7 +142,7 @@ func (l *Log) Reset(index, term uint64) error {
 	l.mu.last, l.mu.lastTerm = index, term
 	l.mu.allowed = min(l.mu.allowed, index)
 	l.mu.cache.clear()
-	l.settleLocked()
+	l.setDurableLocked()
 	l.mu.Unlock()
 	l.log.Info("log reset", "base", index, "term", term)
 	return l.tidy()
@@ -167,7 +165,7 @@ func (l *Log) install(seg *segment, cutTerm *uint64) {
 		l.mu.last, l.mu.lastTerm = seg.start-1, *cutTerm
 		l.mu.cache.truncate(seg.start)
 	}
-	l.settleLocked() // nothing was unsynced, and the new segment's header is durable
+	l.setDurableLocked() // nothing was unsynced, and the new segment's header is durable
 	if l.dropLocked() {
 		l.urgent.Store(true)
 	}

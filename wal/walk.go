@@ -31,16 +31,13 @@ const (
 	walkMaxDamages = 1000 // reported; the rest is counted only by their absence
 )
 
-// Walk reads a log offline, in index order, and calls fn with each live entry;
-// it writes nothing, takes no lock, and may run on the folder of a live, a
-// stopped or a crashed node. Of a live one it sees what was there when it
-// came by.
+// Walk calls fn for each live entry in index order. It writes nothing and takes
+// no lock, so it works on a running, stopped or crashed node. It may miss
+// concurrent appends. The largest batch bounds its memory.
 //
-// Damage does not end the walk: it goes on behind it where it can, and at the
-// end returns every damage found, joined (errors.As finds the first
-// *DamageError). A torn last batch is no damage, it is not there. An error of
-// fn ends the walk and is returned as it is. Memory is bounded by the largest
-// batch.
+// Walk continues past damage where it can, and returns all *DamageErrors
+// joined. It ignores a torn last batch. An error from fn ends the walk and is
+// returned unchanged.
 func Walk(fsys vfs.FS, dir string, fn func(Record) error) error {
 	w := walker{fs: fsys, dir: dir, fn: fn}
 	c, err := w.open()
@@ -76,7 +73,7 @@ type walker struct {
 	damages []error
 }
 
-// open reads the mark first and the folder second, so that on a live log the
+// open reads the mark first and the directory second, so that on a live log the
 // mark never vouches for more than is there. A segment that went missing in
 // between was dropped: try again.
 func (w *walker) open() (c chainLoader, err error) {
@@ -186,7 +183,7 @@ func gone(fsys vfs.FS, k link) bool {
 	return now.hdr.gen != k.hdr.gen
 }
 
-// judge gives a live log's writer the time to finish what looks like damage.
+// judge returns a live log's writer the time to finish what looks like damage.
 func (w *walker) judge(s *scanner, p uint32, index uint64) (err error) {
 	if s.sealedAt > 0 {
 		return s.badBatch(p, index, DamageBlock)

@@ -13,8 +13,8 @@ const (
 	slewTime = 100 * time.Second
 )
 
-// Clock is one node's clock of the cluster's time: the true one while the node leads, a copy of the leader's otherwise. Instants are Unix
-// nanoseconds. All methods are safe from any goroutine.
+// Clock is one node's clock of the cluster's time: the true one while the node leads, a copy of the
+// leader's otherwise. Instants are Unix nanoseconds. All methods are safe from any goroutine.
 type Clock struct {
 	src Source
 
@@ -29,14 +29,15 @@ type Clock struct {
 	saved Saved
 }
 
-// New gives a clock that goes on from what was saved; the zero Saved is no knowledge.
+// New returns a clock that continues from a saved reading. The zero Saved means that there is none.
 func New(src Source, s Saved) *Clock {
 	c := &Clock{src: src, rate: 1, saved: s}
 	c.restore(s)
 	return c
 }
 
-// Now gives the cluster's time; it is the same or later at each call. ok is false until the node has heard a leader's time or leads itself.
+// Now returns the cluster's time; it is the same or later at each call. ok is false until the node has
+// heard a leader's time or leads itself.
 func (c *Clock) Now() (now int64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,7 +56,8 @@ func (c *Clock) setLocked(at int64, off time.Duration) {
 	c.at, c.ref, c.off, c.rate = at, c.src.SinceBoot(), off, 1
 }
 
-// Lead starts a leader's clock at now, which Decide gave. It never starts before an instant that this node gave out.
+// Lead starts a leader's clock at now, the result of Decide, but never before an instant that Now has
+// returned.
 func (c *Clock) Lead(now int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -63,7 +65,7 @@ func (c *Clock) Lead(now int64) {
 	c.basis, c.told = Measured, true
 }
 
-// Steer bends a leader's clock towards the wall clocks of its voters, when a majority of them agree.
+// Steer slews a leader's clock towards the voters' wall clocks if a majority of them agree.
 func (c *Clock) Steer(walls []int64, voters int) {
 	median, near := Median(walls)
 	c.mu.Lock()
@@ -75,8 +77,8 @@ func (c *Clock) Steer(walls []int64, voters int) {
 	}
 }
 
-// Follow takes over the leader's time from an answer that took roundTrip. An answer that was long under way is worth less than the copy that
-// this node has, unless the two contradict each other.
+// Follow adopts the leader's time from an answer that took roundTrip. It ignores a slow answer that is less
+// precise than the current copy, unless the two contradict each other.
 func (c *Clock) Follow(leader int64, roundTrip time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -86,4 +88,56 @@ func (c *Clock) Follow(leader int64, roundTrip time.Duration) {
 	}
 	c.setLocked(at, off)
 	c.basis, c.told = Measured, true
+}
+
+// Saved is a reading that outlives the process.
+type Saved struct {
+	Time      int64         `json:"time"`       // the cluster's, Unix nanoseconds
+	Boot      string        `json:"boot"`       // the machine's start
+	SinceBoot time.Duration `json:"since_boot"` // at Time
+	Wall      int64         `json:"wall"`       // this node's wall clock at Time, Unix nanoseconds
+}
+
+const (
+	saveEvery = time.Minute
+	// saveSlack is how far the clock or the wall clock may drift from the saved reading before another save
+	// is due.
+	saveSlack = 25 * time.Millisecond
+)
+
+// restore goes on from what an earlier process saved.
+func (c *Clock) restore(s Saved) {
+	if s.Time == 0 {
+		return
+	}
+	if s.Boot != "" && s.Boot == c.src.Boot && s.SinceBoot <= c.src.SinceBoot() {
+		c.at, c.ref, c.off, c.basis = s.Time, s.SinceBoot, saveSlack, Measured
+		return
+	}
+	if off := c.src.Wall().UnixNano() - s.Wall; off >= 0 {
+		c.at, c.ref, c.basis = s.Time+off, c.src.SinceBoot(), ByWall
+		return
+	}
+	c.basis = Unknown // a wall clock that went back says nothing of the outage
+}
+
+// ToSave returns the reading to save. due is false while the last saved reading still yields the same time.
+func (c *Clock) ToSave() (s Saved, due bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.told {
+		return Saved{}, false
+	}
+	s = Saved{Time: c.timeLocked(), Boot: c.src.Boot, SinceBoot: c.src.SinceBoot(), Wall: c.src.Wall().UnixNano()}
+	passed := s.SinceBoot - c.saved.SinceBoot
+	strayed := func(now, then int64) bool { return (time.Duration(now-then) - passed).Abs() > saveSlack }
+	due = s.Boot != c.saved.Boot || passed >= saveEvery || strayed(s.Time, c.saved.Time) || strayed(s.Wall, c.saved.Wall)
+	return s, due
+}
+
+// DidSave notes that s is durable.
+func (c *Clock) DidSave(s Saved) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.saved = s
 }

@@ -1,31 +1,34 @@
-// Package clock keeps the cluster's time: the instants that the leader stamps on log entries. Dedup windows, retry budgets,
-// the age of kept events and linger are all differences between two such instants.
+// Package clock keeps the cluster's time: the instants that the leader stamps on log entries. Dedup
+// windows, retry budgets, the age of kept events and linger are all differences between two such instants.
 //
 // # The promise
 //
-// The difference between two instants is the time that passed between them, to within 0.5 % and, for each change of leader
-// in between, the error of the new leader's reading (below 50 ms when it followed its predecessor). Wall clocks may be
-// wrong, be apart, or be stepped, one by one or all at once: they only bend the clock, by at most 0.4 %, towards the wall
-// clocks that a majority of the voters agree on, so that the instants which people read come right in the end.
+// The difference between two instants is the time that passed between them, to within 0.5 % and, for each
+// change of leader in between, the error of the new leader's reading (below 50 ms when it followed its
+// predecessor). Wall clocks may be wrong, disagree, or be stepped, one by one or all at once: they only
+// slew the clock, by at most 0.4 %, towards the wall clocks that a majority of the voters agree on, so that
+// the instants which people read come right in the end.
 //
 // # Why it holds
 //
-// While one node leads, its clock runs with the time since boot, which no step of a wall clock moves. It is bent by maxSlew
-// at most, and oscillators that a time service disciplines are off by 0.05 % at most.
+// While one node leads, its clock runs with the time since boot, which no step of a wall clock moves. It is
+// slewed by maxSlew at most, and oscillators that a time service disciplines are off by 0.05 % at most.
 //
-// Every other node keeps a copy: the leader's time at the last answer to its report, and the time since boot that has
-// passed since then. Half the round trip, and maxDrift for the time since, bound how far off a copy is; a Reading carries
-// that bound. A new leader goes on from the best reading that a voter has, its own in nearly every case, and never from
-// before the last applied stamp. So a change of leader adds the error of one reading, and errors do not build up in one
-// direction, because a reading is as likely to be behind as ahead.
+// Every other node keeps a copy: the leader's time at the last answer to its report, and the time since
+// boot that has passed since then. Half the round trip, and maxDrift for the time since, bound how far off
+// a copy is; a Reading carries that bound. A new leader continues from the best reading that a voter has,
+// its own in nearly every case, and never from before the last applied stamp. So a change of leader adds
+// the error of one reading, and errors do not build up in one direction, because a reading is as likely to
+// be behind as ahead.
 //
-// A node also saves its copy to a file. After an outage of all nodes the time since boot tells how long the outage lasted,
-// whatever was done to the wall clocks meanwhile.
+// A node also saves its copy to a file. After an outage of all nodes the time since boot shows how long the
+// outage lasted, whatever was done to the wall clocks meanwhile.
 //
 // # The exception
 //
-// Only a wall clock can tell how long a machine was off. When every voter's machine was restarted in one outage, each node
-// measures the outage by its own wall clock, and the new leader takes the median of a majority: a minority of wrong clocks
-// does no harm. Wall clocks that are all wrong after the restart lengthen or shorten the outage by their common error.
-// The same holds for a cluster whose nodes have no saved copy yet.
+// Only a wall clock can measure how long a machine was off. When every voter's machine was restarted in one
+// outage, each node measures the outage by its own wall clock, and the new leader takes the median of a
+// majority: a minority of wrong clocks does no harm. Wall clocks that are all wrong after the restart
+// lengthen or shorten the outage by their common error. The same holds for a cluster whose nodes have no
+// saved copy yet.
 package clock

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// Basis is how a node came to its reading of the cluster's time.
+// Basis is the source of a node's reading of the cluster's time.
 type Basis uint8
 
 const (
 	Unknown  Basis = 0 // the node has never known it
-	ByWall   Basis = 1 // a wall clock told how long the machine was off
+	ByWall   Basis = 1 // a wall clock measured how long the machine was off
 	Measured Basis = 2 // measured since a leader's clock was read, without a wall clock
 )
 
@@ -25,10 +25,10 @@ type Reading struct {
 // Precise is a reading that no other node's can better by much: the node followed the leader until a moment ago.
 const precise = 50 * time.Millisecond
 
-// Precise tells whether a new leader need not ask the others.
+// Precise reports whether a new leader can use the reading without asking other nodes.
 func (r Reading) Precise() bool { return r.Basis == Measured && r.Off <= precise }
 
-// Reading gives this node's.
+// Reading returns this node's current reading.
 func (c *Clock) Reading() Reading {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -46,9 +46,9 @@ func (c *Clock) readingLocked() Reading {
 // earliest is an instant before which no cluster was ever made: a machine without a battery begins in 1970.
 var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano()
 
-// Decide gives the time at which a new leader's clock starts, from the readings of the voters that answered, its own among them, and the stamp of
-// the last applied entry: the most precise measured reading; else the median of those that a wall clock bridged; else, in a cluster whose
-// nodes never knew its time, the median wall clock.
+// Decide returns the starting time for a new leader's clock, given the voters' readings and the last
+// applied stamp. It prefers the most precise measured reading, then the median of the ByWall readings. If
+// no node ever knew the cluster's time, it uses the median wall clock.
 func Decide(readings []Reading, applied int64) int64 {
 	var best *Reading
 	var bridged, walls []int64
@@ -75,7 +75,7 @@ func Decide(readings []Reading, applied int64) int64 {
 // agree is how close instants must be to count as the same.
 const agree = 5 * time.Second
 
-// Median gives the lower median of instants, and how many of them are within 5 s of it. Both are 0 for none.
+// Median returns the lower median of instants, and how many of them are within 5 s of it. Both are 0 for none.
 func Median(instants []int64) (median int64, near int) {
 	if len(instants) == 0 {
 		return 0, 0
@@ -90,7 +90,7 @@ func Median(instants []int64) (median int64, near int) {
 	return median, near
 }
 
-// Received is a reading that another node gave, as of when its answer arrived after a round trip.
+// Received adjusts another node's reading for the round trip of its answer.
 func (r Reading) Received(roundTrip time.Duration) Reading {
 	r.Time += int64(roundTrip / 2)
 	r.Wall += int64(roundTrip / 2)

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// System is the machine's own time. Where the name of the machine's start cannot be read, Boot is empty.
+// System returns the machine's clocks. Boot is empty if the boot id is unreadable.
 func System() Source {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {

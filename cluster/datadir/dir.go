@@ -4,7 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
+
+	"github.com/gofrs/flock"
 
 	"penstock/internal/vfs"
 )
@@ -57,3 +60,27 @@ func (d Dir) Sync() error {
 	}
 	return nil
 }
+
+// DirLock is an exclusive lock on a data directory. The kernel releases it when the process ends, so a
+// leftover lock file is harmless.
+type DirLock struct{ f *flock.Flock }
+
+// LockDir creates the data directory if necessary and locks it. It returns ErrInUse if another process has
+// it.
+func LockDir(dir string) (*DirLock, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("make data directory: %w", err)
+	}
+	f := flock.New(filepath.Join(dir, "lock"))
+	got, err := f.TryLock()
+	if err != nil {
+		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
+	}
+	if !got {
+		return nil, Exit(ExitInUse, ErrInUse, "%s", dir)
+	}
+	return &DirLock{f: f}, nil
+}
+
+// Unlock releases the directory. It is idempotent.
+func (l *DirLock) Unlock() error { return l.f.Unlock() }

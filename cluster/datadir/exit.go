@@ -39,7 +39,7 @@ var (
 	ErrInUse = errors.New("the data directory is in use by another process")
 	// ErrTooNew: a newer version wrote the directory.
 	ErrTooNew = errors.New("the data directory was written by a newer version")
-	// ErrDamaged: something on disk that must be there and right is not.
+	// ErrDamaged: a required file is missing or corrupt.
 	ErrDamaged = errors.New("the data directory is damaged")
 )
 
@@ -63,17 +63,17 @@ func LogDamaged(format string, args ...any) error {
 	return Exit(ExitDamage, ErrDamaged, format, args...)
 }
 
-// OnlyCopy is damage of which nobody else has the lost part. What the operator can do is part of what it says.
+// OnlyCopy reports log damage that no other node can repair, with advice for the operator.
 func OnlyCopy(what string) error {
-	return LogDamaged("%s: a cluster of one has no other copy; put a backup of the disk back, or take what there is with `penstock cluster recover`", what)
+	return LogDamaged("%s: a cluster of one has no other copy; restore a backup of the disk, or keep the remaining data with `penstock cluster recover`", what)
 }
 
-// WithRemedy says what to do when this node's vote, or what it knows of the others, is damaged.
+// WithRemedy adds advice for the operator to an error about a damaged vote store or peer store.
 func WithRemedy(err error) error {
 	if !errors.Is(err, ErrDamaged) {
 		return err
 	}
-	return fmt.Errorf("%w; bring the node back under a new id, or, if nobody else has a vote, take what there is with `penstock cluster recover`", err)
+	return fmt.Errorf("%w; bring the node back under a new id, or, if it is the only voter, keep the remaining data with `penstock cluster recover`", err)
 }
 
 // Exit makes an error of a kind that ends the process with code.
@@ -81,7 +81,7 @@ func Exit(code int, kind error, format string, args ...any) error {
 	return &ExitError{Code: code, Err: fmt.Errorf("%w: %s", kind, fmt.Sprintf(format, args...))}
 }
 
-// ExitCodeOf gives the exit code that err asks for, or def. What the disk itself refuses is a disk fault, wherever it was met.
+// ExitCodeOf returns the exit code of err, ExitDisk for an I/O fault without a code, and def otherwise.
 func ExitCodeOf(err error, def int) int {
 	var coded interface{ ExitCode() int }
 	switch {

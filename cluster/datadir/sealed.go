@@ -27,7 +27,7 @@ func sealedCRC(head, body []byte) uint32 {
 	return crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, body)
 }
 
-// EncodeSealed gives the bytes of a sealed file.
+// EncodeSealed returns the bytes of a sealed file.
 func EncodeSealed(magic string, version uint32, body []byte) []byte {
 	b := make([]byte, sealedHeader, sealedHeader+len(body))
 	copy(b, magic)
@@ -37,7 +37,7 @@ func EncodeSealed(magic string, version uint32, body []byte) []byte {
 	return append(b, body...)
 }
 
-// DecodeSealed tells damage from a newer version: the first is never read, the second is refused with its own exit code.
+// DecodeSealed returns the body of a sealed file, or ErrDamaged or ErrTooNew.
 func DecodeSealed(name, magic string, version uint32, b []byte) ([]byte, error) {
 	if len(b) < sealedHeader || string(b[:4]) != magic {
 		return nil, Damaged("%s: not a file of this kind (%d bytes)", name, len(b))
@@ -51,7 +51,7 @@ func DecodeSealed(name, magic string, version uint32, b []byte) ([]byte, error) 
 		return nil, Damaged("%s: checksum %08x, expected %08x", name, got, want)
 	}
 	if v := binary.LittleEndian.Uint32(b[4:]); v != version {
-		return nil, Exit(ExitTooNew, ErrTooNew, "%s: version %d, this one reads %d", name, v, version)
+		return nil, Exit(ExitTooNew, ErrTooNew, "%s: version %d, this program reads %d", name, v, version)
 	}
 	return body, nil
 }

@@ -1,7 +1,7 @@
-// Package hraft is all that stands between hashicorp/raft and the rest of Penstock: its transport, its log store, the store of its vote, its log
-// lines, and the watch over transfers of leadership. WORKAROUNDS.md lists each fault of the library that the package works around, with the test
-// that shows it.
+// Package hraft adapts hashicorp/raft to Penstock. It provides the transport, the log store, the vote
+// store, the logger and a watchdog for leadership transfers. WORKAROUNDS.md lists each library fault that
+// it works around, with a test.
 //
-// Nothing here decides who leads or what an entry means. The transport asks its configuration whether this node may send, stand for election, or
-// count an entry as durable.
+// The package sets no policy. The transport asks its Node whether it may request votes, and its OwnLog
+// which entries are durable.
 package hraft

@@ -9,10 +9,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// LazyLog is the log as Raft reads it. For each request to a follower that is behind, a leader's Raft reads the next 64 entries; of those the
-// transport sends as many as fit, and Raft reads the others again for the next request. With large entries that would be the log dozens of times over,
-// in bursts. So of an entry that is not in memory a leader's Raft gets a stub, which stands for the payload, and who uses the payload makes it whole:
-// the transport what it sends, the state machine what it applies. Raft itself looks only into configurations, of which there are no stubs.
+// LazyLog defers reading large payloads until they are used.
+//
+// For each request to a lagging follower, Raft reads the next 64 entries. The transport sends as many as
+// fit, and Raft reads the rest again for the next request. Large entries would be read dozens of times. So
+// on a leader, LazyLog returns a stub for an uncached command. The transport and the state machine resolve
+// stubs with LogStore.Whole. Raft itself only decodes configurations, which are never stubs.
 type LazyLog struct {
 	*LogStore
 	Leads func() bool
@@ -56,7 +58,7 @@ func appendStub(left int) []byte {
 	return binary.LittleEndian.AppendUint64([]byte(stubMark), uint64(left))
 }
 
-// stubOf gives the size of what a stub stands for.
+// stubOf returns the size of what a stub stands for.
 func stubOf(e *raft.Log) (size int, ok bool) {
 	if x := e.Extensions; len(e.Data) == 0 && len(x) == len(stubMark)+8 && string(x[:len(stubMark)]) == stubMark {
 		return int(binary.LittleEndian.Uint64(x[len(stubMark):])), true
@@ -66,10 +68,10 @@ func stubOf(e *raft.Log) (size int, ok bool) {
 
 var (
 	errReplaced = errors.New("another entry took its place")
-	errStub     = errors.New("a stub is no entry")
+	errStub     = errors.New("a stub cannot be stored")
 )
 
-// Whole gives the entry that a stub stands for, and any other as it is.
+// Whole resolves a stub to its entry. It returns any other entry unchanged.
 func (s *LogStore) Whole(e *raft.Log) (*raft.Log, error) {
 	if _, ok := stubOf(e); !ok {
 		return e, nil

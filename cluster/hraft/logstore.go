@@ -44,19 +44,20 @@ type Log interface {
 	SizeFrom(index uint64) int64
 }
 
-// LogStore is the log as Raft sees it. It knows whether a write hangs, and counts what was appended since the last snapshot.
+// LogStore is the log as Raft sees it. It detects hung writes and counts the growth since the last
+// snapshot.
 type LogStore struct {
 	Log
 	Writing atomic.Int64 // monotonic nanoseconds since epoch when the running write began, 0 when none runs
 	epoch   time.Time
 	Grown   atomic.Int64 // bytes of disk that were written since the last snapshot
-	Payload atomic.Int64 // bytes of entries stored since the start: what was sent, whatever disk it takes
+	Payload atomic.Int64 // bytes of entries stored since startup, without padding
 	Between atomic.Int64 // bytes of disk written between the two newest snapshots: only the older one holds them
 	Scan    atomic.Bool  // Raft starts, and reads the log from the last snapshot on
 	// Heal waits for the repair of a damaged entry and reads it again. The default returns the damage.
 	Heal func(index uint64, e *raft.Log, err error) error
-	// standIn is what Raft starts from. Its entry may be a hole at the end of the log, of which Raft, while it starts, wants the term
-	// and nothing else.
+	// StandIn replaces the entry at Raft's starting index if that entry is a hole. During startup, Raft
+	// needs only its term.
 	StandIn raft.Log
 	// Leads reports whether this node is the leader. Raft's main goroutine calls it. The default is false.
 	Leads func() bool
@@ -73,15 +74,19 @@ func NewLogStore(l Log) *LogStore {
 	}
 }
 
-// IsMonotonic implements raft.MonotonicLogStore: after an install Raft must clear the log instead of leaving a gap in it.
+// IsMonotonic implements raft.MonotonicLogStore: after an install Raft must clear the log instead of
+// leaving a gap in it.
 func (s *LogStore) IsMonotonic() bool { return true }
 
 // StoreLog implements raft.LogStore.
 func (s *LogStore) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs implements raft.LogStore. Raft calls it from its main goroutine only. A leader's entries are sent while its own fsync runs
-// (docs/decisions/0006): Raft takes them for durable here when this returns, so nothing that follows from it may leave the node before they are.
-// The gates are awaitDurable in fsmAdapter.Apply and before an answer to AppendEntries, and durable as a bound of every commit index that others see.
+// StoreLogs implements raft.LogStore. Only Raft's main goroutine calls it.
+//
+// On a leader it returns before the fsync, so that replication overlaps with it (docs/decisions/0006). Raft
+// then wrongly counts the local copy as durable. Three guards keep that safe: applying an entry waits for
+// AwaitDurable, so does a successful answer to AppendEntries, and Durable caps every commit index that
+// leaves the node.
 func (s *LogStore) StoreLogs(entries []*raft.Log) error {
 	for _, e := range entries {
 		if _, ok := stubOf(e); ok {
@@ -106,9 +111,9 @@ func (s *LogStore) StoreLogs(entries []*raft.Log) error {
 
 func (s *LogStore) begin() { s.Writing.Store(max(1, int64(time.Since(s.epoch)))) }
 
-// mayOverlap tells whether entries may be sent before they are durable here. Not a configuration, which counts from the moment it is in the
-// log. And not a leader's first entry, its no-op: it is what makes the entries of earlier terms committed (Raft, 5.4.2), so as long as it is not
-// durable here, "committed and durable here" would be no bound for them.
+// mayOverlap reports whether entries may be sent before they are durable here. A configuration may not,
+// because it takes effect as soon as it is in the log. Nor may a leader's initial no-op. It commits the
+// entries of earlier terms (Raft paper, 5.4.2), and Durable would not hold those back.
 func (s *LogStore) mayOverlap(entries []*raft.Log) bool {
 	if !s.Leads() {
 		return false
@@ -121,7 +126,7 @@ func (s *LogStore) mayOverlap(entries []*raft.Log) bool {
 	return true
 }
 
-// Durable is the last index that may be promised to anybody (I1).
+// Durable returns the last index that may be acknowledged (I1).
 func (s *LogStore) Durable() uint64 {
 	if mutant.On(mutant.CommitBeforeOwnFsync) {
 		return math.MaxUint64
@@ -129,7 +134,7 @@ func (s *LogStore) Durable() uint64 {
 	return s.Log.Durable()
 }
 
-// AwaitDurable waits until what the log holds up to index is durable: as long as an fsync takes, at most until the log's stall limit ends it.
+// AwaitDurable waits until the entries up to index are durable. The log's stall timeout bounds the wait.
 func (s *LogStore) AwaitDurable(index uint64, done <-chan struct{}) error {
 	if mutant.On(mutant.CommitBeforeOwnFsync) {
 		return nil
@@ -137,10 +142,10 @@ func (s *LogStore) AwaitDurable(index uint64, done <-chan struct{}) error {
 	return s.Log.WaitDurable(index, done)
 }
 
-// Unsynced tells whether the log holds entries that are not durable.
+// Unsynced reports whether the log holds entries that are not durable.
 func (s *LogStore) Unsynced() bool { return s.Log.Unsynced() > 0 }
 
-// Silent tells whether a write, or an fsync in the background, has been outstanding for too long.
+// Silent reports whether a write, or an fsync in the background, has been outstanding for too long.
 func (s *LogStore) Silent() bool {
 	if s.Log.Unsynced() > silentAfter {
 		return true
@@ -162,7 +167,7 @@ func (s *LogStore) GetLog(index uint64, e *raft.Log) error {
 	return err
 }
 
-// Holds tells whether the log has (index, term), as an entry or as its base.
+// Holds reports whether the log has (index, term), as an entry or as its base.
 func (s *LogStore) Holds(index, term uint64) bool {
 	if bi, bt := s.Base(); index == bi {
 		return bt == term
@@ -171,7 +176,7 @@ func (s *LogStore) Holds(index, term uint64) bool {
 	return s.Log.GetLog(index, &e) == nil && e.Term == term
 }
 
-// RawTermOf is termOf that takes damage for what it is, and waits for no repair.
+// RawTermOf is like TermOf, but returns damage as an error instead of waiting for a repair.
 func (s *LogStore) RawTermOf(index uint64) (uint64, error) {
 	if bi, bt := s.Base(); index == bi {
 		return bt, nil
@@ -181,7 +186,7 @@ func (s *LogStore) RawTermOf(index uint64) (uint64, error) {
 	return e.Term, err
 }
 
-// TermOf gives the term at index, which must be the base or above it.
+// TermOf returns the term at index, which must be the base or above it.
 func (s *LogStore) TermOf(index uint64) (uint64, error) {
 	if bi, bt := s.Base(); index == bi {
 		return bt, nil
@@ -193,7 +198,7 @@ func (s *LogStore) TermOf(index uint64) (uint64, error) {
 	return e.Term, nil
 }
 
-// IsDamage tells damage from other errors of a log.
+// IsDamage reports whether err means that a log entry is damaged.
 func IsDamage(err error) bool {
 	var d interface{ Damaged() uint64 }
 	return errors.As(err, &d)

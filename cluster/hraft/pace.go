@@ -10,31 +10,33 @@ import (
 )
 
 const (
-	// paceChunk bounds one request to a joiner: it writes and syncs that much at once, and on a shared disk, link or CPU whoever
-	// writes an event meanwhile waits for it.
-	paceChunk = 512 << 10
-	paceLeast = 8 << 20 // bytes a second: a join ends, whatever else goes on
-	paceMost  = 1 << 30
-	paceFirst = 16 << 20
-	paceStep  = 256 << 10              // what is added in a look that finds commits undisturbed
-	paceLook  = 100 * time.Millisecond // between two looks at how commits do
-	paceRest  = time.Second            // after it without a paced request commits count as undisturbed
-	paceBear  = 250 * time.Microsecond // beside the quarter
-	paceGuess = 10 * time.Millisecond  // what a commit takes undisturbed, when none was seen
+	// paceChunk limits one request to a joining node. The node syncs that much at once, which delays
+	// producers on a shared disk, link or CPU.
+	paceChunk    = 512 << 10
+	paceMin      = 8 << 20 // bytes a second: a join ends, whatever else goes on
+	paceMax      = 1 << 30
+	paceFirst    = 16 << 20
+	paceStep     = 256 << 10              // what is added in a look that finds commits undisturbed
+	paceInterval = 100 * time.Millisecond // between two looks at how commits do
+	paceIdle     = time.Second            // commits count as undisturbed this long after a paced request
+	paceSlack    = 250 * time.Microsecond // added to the 25 % tolerance
+	paceGuess    = 10 * time.Millisecond  // what a commit takes undisturbed, when none was seen
 )
 
-// Pacer slows what a leader sends to nodes that join, so that those that write events do not notice. A joiner is no voter: no commit waits
-// for what it has not got. The rate follows the time that commits take: while they take a quarter longer than without a transfer (paceBear), or one
-// that has begun does not end for so long, it is halved, else it grows; it doubles when nobody has written for paceRest.
+// Pacer limits a leader's traffic to joining nodes to protect ingest latency (docs/decisions/0011). Joining
+// nodes do not vote, so no commit waits for them. The rate halves while commits take 25 % longer than
+// usual, and grows by a step otherwise. It doubles while there are no commits. Pacer is safe for concurrent
+// use.
 //
-// Invariant: for each node that joins the rate is never below paceLeast nor below twice what the log grows by, so that every join ends.
+// Invariant: each joining node gets at least paceMin and at least twice the log's growth, so every join
+// ends.
 type Pacer struct {
 	mu struct {
 		sync.Mutex
 		rate   float64              // bytes a second
 		next   time.Time            // when the next request may go
 		sent   time.Time            // when the last one went
-		peers  map[string]time.Time // the same of each joiner; those of the last paceRest share the rate
+		peers  map[string]time.Time // the same of each joiner; those of the last paceIdle share the rate
 		calm   time.Duration        // what a commit takes without a transfer; 0: not known
 		growth float64              // bytes a second that the log grows by
 		looked time.Time            // the rest is since then
@@ -59,7 +61,7 @@ func (p *Pacer) Reset() {
 	p.mu.open = 0
 }
 
-// Began tells of an entry of this leader.
+// Began records that the leader has proposed an entry.
 func (p *Pacer) Began() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -68,7 +70,7 @@ func (p *Pacer) Began() {
 	}
 }
 
-// Ended tells of the end of such an entry, and how long it took to be committed.
+// Ended records the size, latency and result of a proposed entry.
 func (p *Pacer) Ended(bytes int, took time.Duration, committed bool) {
 	now := time.Now()
 	p.mu.Lock()
@@ -77,13 +79,13 @@ func (p *Pacer) Ended(bytes int, took time.Duration, committed bool) {
 	if !committed {
 		return
 	}
-	if now.Sub(p.mu.sent) > paceRest {
+	if now.Sub(p.mu.sent) > paceIdle {
 		p.mu.calm = blend(p.mu.calm, took, 32)
 	}
 	p.mu.took += took
 	p.mu.number++
 	p.mu.bytes += bytes
-	p.lookLocked(now)
+	p.adjustLocked(now)
 }
 
 // blend is a moving mean over about n values.
@@ -94,24 +96,24 @@ func blend(mean, v time.Duration, n int) time.Duration {
 	return mean + (v-mean)/time.Duration(n)
 }
 
-// lookLocked sets the rate by the commits since the last look.
-func (p *Pacer) lookLocked(now time.Time) {
+// adjustLocked sets the rate by the commits since the last look.
+func (p *Pacer) adjustLocked(now time.Time) {
 	since := now.Sub(p.mu.looked)
-	if since < paceLook {
+	if since < paceInterval {
 		return
 	}
 	took, number, bytes := p.mu.took, p.mu.number, p.mu.bytes
 	p.mu.looked, p.mu.took, p.mu.number, p.mu.bytes = now, 0, 0, 0
 	p.mu.growth += (float64(bytes)/since.Seconds() - p.mu.growth) / 8
-	if now.Sub(p.mu.sent) > paceRest {
+	if now.Sub(p.mu.sent) > paceIdle {
 		return
 	}
 	idle := now.Sub(p.mu.moved)
 	if number == 0 {
 		switch {
-		case p.mu.open > 0 && idle > p.bearableLocked():
+		case p.mu.open > 0 && idle > p.latencyLimitLocked():
 			p.mu.rate /= 2
-		case p.mu.open == 0 && idle > paceRest:
+		case p.mu.open == 0 && idle > paceIdle:
 			p.mu.rate *= 2
 		}
 	} else if mean := took / time.Duration(number); mean > p.undisturbedLocked(mean) {
@@ -120,17 +122,17 @@ func (p *Pacer) lookLocked(now time.Time) {
 		p.mu.rate += paceStep
 	}
 	joiners := float64(max(1, p.joinersLocked(now)))
-	p.mu.rate = min(max(p.mu.rate, joiners*paceLeast, joiners*2*p.mu.growth), paceMost)
+	p.mu.rate = min(max(p.mu.rate, joiners*paceMin, joiners*2*p.mu.growth), paceMax)
 }
 
 // joinersLocked is how many nodes are being sent something.
 func (p *Pacer) joinersLocked(now time.Time) int {
-	maps.DeleteFunc(p.mu.peers, func(_ string, sent time.Time) bool { return now.Sub(sent) > paceRest })
+	maps.DeleteFunc(p.mu.peers, func(_ string, sent time.Time) bool { return now.Sub(sent) > paceIdle })
 	return len(p.mu.peers)
 }
 
-// undisturbedLocked is the longest mean time of a commit that counts as undisturbed. A leader that came to be one during a transfer learns
-// from its best time.
+// undisturbedLocked is the longest mean time of a commit that counts as undisturbed. A leader that came to
+// be one during a transfer learns from its best time.
 func (p *Pacer) undisturbedLocked(mean time.Duration) time.Duration {
 	if p.mu.calm == 0 {
 		p.mu.calm = paceGuess
@@ -138,14 +140,14 @@ func (p *Pacer) undisturbedLocked(mean time.Duration) time.Duration {
 	if mean < p.mu.calm {
 		p.mu.calm = blend(p.mu.calm, mean, 32)
 	}
-	return p.bearableLocked()
+	return p.latencyLimitLocked()
 }
 
-func (p *Pacer) bearableLocked() time.Duration {
+func (p *Pacer) latencyLimitLocked() time.Duration {
 	if p.mu.calm == 0 {
 		return paceGuess
 	}
-	return p.mu.calm*5/4 + paceBear
+	return p.mu.calm*5/4 + paceSlack
 }
 
 // wait holds a request of that many bytes back until it may go, or done is closed.
@@ -153,7 +155,7 @@ func (p *Pacer) wait(peer string, bytes int, done <-chan struct{}) {
 	now := time.Now()
 	p.mu.Lock()
 	p.mu.sent, p.mu.peers[peer] = now, now
-	p.lookLocked(now)
+	p.adjustLocked(now)
 	at := p.mu.next
 	if at.Before(now) {
 		at = now
@@ -171,8 +173,8 @@ func (p *Pacer) wait(peer string, bytes int, done <-chan struct{}) {
 	}
 }
 
-// paced shortens a request to a joiner to one chunk, and holds it back, when all in it was committed already. What is being committed
-// goes out at once, so that a joiner that has caught up stays so.
+// paced shortens a request to a joiner to one chunk, and holds it back, when all in it was committed
+// already. What is being committed goes out at once, so that a joiner that has caught up stays so.
 func (t *Transport) paced(peer string, args *raft.AppendEntriesRequest) {
 	if len(args.Entries) == 0 || !t.node.IsLearner(peer) {
 		return

@@ -58,8 +58,8 @@ func TestATransferYieldsToIngestAndEnds(t *testing.T) {
 		defer stop()
 		const size = 512 << 20
 		took := transfer(p, size)
-		require.Greater(t, took, size/paceLeast*time.Second*8/10, "it yields")
-		require.LessOrEqual(t, took, size/paceLeast*time.Second, "it ends")
+		require.Greater(t, took, size/paceMin*time.Second*8/10, "it yields")
+		require.LessOrEqual(t, took, size/paceMin*time.Second, "it ends")
 	})
 }
 
@@ -71,7 +71,7 @@ func TestATransferFindsTheRateThatDisturbsNobody(t *testing.T) {
 		stop := ingest(p, 1000, func() time.Duration {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			if p.mu.rate > bearable && time.Since(p.mu.sent) < paceRest {
+			if p.mu.rate > bearable && time.Since(p.mu.sent) < paceIdle {
 				return 50 * time.Millisecond
 			}
 			return 5 * time.Millisecond
@@ -134,7 +134,7 @@ func TestATransferIsFastAgainAfterTheWriter(t *testing.T) {
 		const size = 64 << 20
 		require.Greater(t, transfer(p, size), 3*time.Second, "somebody waits")
 		p.Reset()
-		time.Sleep(2 * paceRest)
+		time.Sleep(2 * paceIdle)
 		require.Less(t, transfer(p, 1<<30), 8*time.Second)
 	})
 }

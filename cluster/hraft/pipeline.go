@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// pipeline is one stream of AppendEntries to a peer. It ends with the first answer that is no success, because Raft's reader of answers does, and
-// tells nobody: its sender may be in AppendEntries then, and waits there for ever for a reader that has gone (net_transport.go of v1.7.3). That
-// peer would get no more entries while this node leads, and the goroutine would outlive the node.
+// pipeline is one stream of AppendEntries to a peer. It closes at the first unsuccessful answer, because
+// Raft's reader of answers exits there. Raft's sender would otherwise block forever (net_transport.go in
+// v1.7.3), and the peer would get no more entries from this leader.
 type pipeline struct {
 	raft.AppendPipeline
 	t       *Transport

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// F11: Raft reads no answer behind one that is no success. Its sender, which may have sent more by then, hung in AppendEntries for ever, and with it all
+// F11: Raft reads no answer behind one that is no success. Its sender, which may have sent more by then, hung in AppendEntries forever, and with it all
 // that this peer was to be sent; at a stop the goroutine was left behind.
 func TestASenderNeverWaitsForAReaderThatHasGone(t *testing.T) {
 	for name, answer := range map[string]raft.AppendEntriesResponse{

@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// Logger gives Raft's log lines to slog. State changes are told by this package, so what Raft calls a warning is for debugging; its
-// errors are warnings, and since a peer that is away makes Raft say so many times a second, one line in five seconds of one message is
-// let through. While this node stops a peer that is away is no news at all: it may be stopping, too.
+// Logger forwards Raft's log lines to slog. Raft's warnings become debug lines, because the cluster logs
+// state changes itself. Its errors become warnings, limited to one per message in five seconds. During
+// shutdown, errors about peers are not warnings, because the peers may be stopping too.
 type Logger struct {
 	logger *slog.Logger
 	name   string
@@ -24,12 +24,12 @@ type Logger struct {
 	Leaves *atomic.Bool // this node stops
 }
 
-// closing are errors that only tell of a connection's end.
+// closing lists the messages that only report a closed connection.
 var closing = map[string]bool{
 	"failed to decode incoming command": true, "failed to flush response": true, "failed to accept connection": true,
 }
 
-// ofPeer tells whether a line is about another node: Raft names it so.
+// ofPeer reports whether a line is about another node: Raft names it so.
 func ofPeer(args []any) bool {
 	for i := 0; i < len(args); i += 2 {
 		if args[i] == "peer" || args[i] == "target" {

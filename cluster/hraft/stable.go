@@ -24,7 +24,8 @@ import (
 
 const StableName = "stable.db"
 
-// stableKeys are all Raft ever keeps; they are written when the store is made, so that a missing one is damage from then on.
+// stableKeys are all Raft ever keeps; they are written when the store is made, so that a missing one is
+// damage from then on.
 var stableKeys = []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"}
 
 // errNotFound has the one text by which Raft knows a key that was never set.
@@ -32,8 +33,10 @@ var errNotFound = errors.New("not found")
 
 var stableTable = crc32.MakeTable(crc32.Castagnoli)
 
-// StableStore keeps term and vote. A lost vote lets two leaders win one term, so every value carries its CRC and any error, a
-// missing key, a bad meta page (bbolt would go on from the vote before) or a write that does not return within stableStall (of time in which the process was running) ends the process (I11).
+// StableStore keeps term and vote. A lost vote lets two leaders win one term, so every value carries its
+// CRC and any error, a missing key, a bad meta page (bbolt would go on from the vote before) or a write
+// that does not return within stableStall (of time in which the process was running) ends the process
+// (I11).
 //
 //	+----------+-----------+
 //	| crc32c   | value     |   the CRC covers the key and the value
@@ -43,7 +46,7 @@ type StableStore struct {
 	bolt *raftboltdb.BoltStore
 	Path string
 	Raw  *os.File // the one under bolt
-	// place is watchFiles' alone.
+	// Place belongs to the goroutine that checks for removed files.
 	Place vfs.Place
 	// volatile stands in for bolt under the planted bug VoteNotPersisted; nil otherwise.
 	volatile *volatileValues
@@ -53,7 +56,8 @@ type StableStore struct {
 
 const stableStall = 10 * time.Second
 
-// OpenStable opens stable.db in dir. fresh tells that a store may be made: a directory that held one before must still have it.
+// OpenStable opens stable.db in dir. It creates the file only if fresh is set; otherwise a missing file is
+// damage.
 func OpenStable(dir string, fresh bool, fatal func(int, error)) (*StableStore, error) {
 	path := filepath.Join(dir, StableName)
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
@@ -81,22 +85,22 @@ func OpenStable(dir string, fresh bool, fatal func(int, error)) (*StableStore, e
 	return s, nil
 }
 
-// openBolt opens a store of bbolt, which meets damage with panics, some of them in goroutines of its own: the file is read
-// before.
+// openBolt opens a store of bbolt, which meets damage with panics, some of them in goroutines of its own:
+// the file is read before.
 func openBolt(path string) (_ *raftboltdb.BoltStore, raw *os.File, err error) {
 	err = boltcheck.File(path)
 	if err == nil {
 		err = boltcheck.Metas(path) // an older vote must not come back
 	}
 	if errors.Is(err, boltcheck.ErrDamaged) {
-		return nil, nil, datadir.Damaged("%v: it holds this node's vote and cannot be made again", err)
+		return nil, nil, datadir.Damaged("%v: it holds this node's vote and cannot be recreated", err)
 	} else if err != nil {
 		return nil, nil, err
 	}
 	defer func() {
 		if p := recover(); p != nil {
 			if raw != nil {
-				_ = raw.Close() // and with it bbolt's lock; closing bbolt itself may wait for ever
+				_ = raw.Close() // and with it bbolt's lock; closing bbolt itself may wait forever
 			}
 			err = datadir.Damaged("open %s: %v", path, p)
 		}

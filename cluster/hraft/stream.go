@@ -13,10 +13,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// StreamLayer carries the connections of one Raft instance. Raft's addresses are node ids; only dialNode knows where a node is.
+// StreamLayer carries the connections of one Raft instance. Raft's addresses are node ids, which dialNode
+// resolves.
 //
-// Close ends every connection, both ways: Raft's own shutdown waits for goroutines that sit in an RPC, and its transport never closes
-// what it accepted.
+// Close closes incoming and outgoing connections. Raft's shutdown waits for RPCs in progress, and its
+// transport never closes an accepted connection.
 type StreamLayer struct {
 	id       string
 	dialNode func(ctx context.Context, node string) (net.Conn, error)
@@ -30,7 +31,7 @@ type StreamLayer struct {
 	}
 }
 
-// NewStreamLayer makes the connections of the node id; dialNode connects to another node by its name.
+// NewStreamLayer returns the stream layer of node id. dialNode connects to another node by its id.
 func NewStreamLayer(id string, dialNode func(context.Context, string) (net.Conn, error)) *StreamLayer {
 	s := &StreamLayer{id: id, dialNode: dialNode, accepted: make(chan net.Conn), done: make(chan struct{})}
 	s.mu.conns = map[*trackedConn]struct{}{}
@@ -121,7 +122,7 @@ func (s *StreamLayer) Close() error {
 	return nil
 }
 
-// Addr implements net.Listener: Raft takes its own address, which is what votes are stored under, from here.
+// Addr implements net.Listener. It returns the node id, under which Raft stores votes.
 func (s *StreamLayer) Addr() net.Addr { return nodeAddr(s.id) }
 
 type nodeAddr string

@@ -7,18 +7,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// transferPatience is how long a leader may refuse everything because "leadership is being handed over". The library gives a transfer
-// one election timeout.
+// transferPatience is how long a leader may refuse everything because "leadership is being handed over".
+// The library gives a transfer one election timeout.
 const transferPatience = 10 * time.Second
 
-// ErrTransferHung ends the process: the library's flag for a transfer under way stays set, also in a later term of this node as leader,
-// and only a new process is rid of it (hashicorp/raft#696).
-var ErrTransferHung = errors.New("a handover of leadership hangs in the Raft library (hashicorp/raft#696): this process refuses everything as leader until it is started anew")
+// ErrTransferHung ends the process. The library's "transfer in progress" flag is stuck, even in later
+// terms, and only a restart clears it (hashicorp/raft#696).
+var ErrTransferHung = errors.New("a handover of leadership hangs in the Raft library (hashicorp/raft#696): this process cannot lead until it is restarted")
 
-// TransferGuard tells from what the library answers whether a transfer hangs.
+// TransferGuard detects a hung leadership transfer. It is not safe for concurrent use.
 type TransferGuard struct{ since time.Time }
 
-// Hangs takes the newest answer; it is true once all of them were "in progress" for transferPatience.
+// Hangs records Raft's latest answer. It reports whether all answers were "in progress" for
+// transferPatience.
 func (g *TransferGuard) Hangs(answer error, now time.Time) bool {
 	if !errors.Is(answer, raft.ErrLeadershipTransferInProgress) {
 		g.since = time.Time{}

@@ -15,28 +15,27 @@ import (
 // errSilent is what Raft gets for an RPC that a silent leader does not send.
 var errSilent = errors.New("not sent: a write to the local log has been outstanding for too long")
 
-var ErrMuzzled = errors.New("this node may have lost entries that it acknowledged: it neither votes nor stands until it has caught up")
+var ErrMuzzled = errors.New("this node may have lost entries that it acknowledged: it will not vote or lead until it has caught up")
 
 // rpcTimeout bounds one RPC; an InstallSnapshot, which includes the follower's restore, gets it at least.
 const rpcTimeout = 10 * time.Second
 
-// KeptConnections are kept to each node, for requests that come now and then.
+// KeptConnections is the number of idle connections pooled per peer.
 const KeptConnections = 3
 
 // Transport is Raft's network transport with the corrections of DESIGN 4.3:
 //
-//   - Heartbeats go through Consumer like everything else. The fast path of the stock transport runs them on the connection's goroutine,
-//     where they change the term under the leader's feet: it then stamps its next entry with a term it never won (hashicorp/raft#695).
-//   - A server's address is its node id; only the dialler resolves it. Votes are stored by address.
-//   - AppendEntries is bounded in bytes, by cutting its tail: Raft goes on from the entries left in the request.
-//   - While a write to the local log is outstanding for over silentAfter nothing is sent, heartbeats included, so that the others elect.
-//   - What is not durable here leaves no trace elsewhere: no follower hears of a commit index above the own log's durable one, and a successful
-//     answer to entries waits for the fsync of those that are here (I1; logStore.StoreLogs).
-//   - A commit index that comes with a request counts as far as the request shows the logs to be the same (matched).
-//   - An installation whose sender falls silent fails (impatient.go).
-//   - gate may answer an RPC for this node (gate.go), and mayStand forbid to ask for votes (doubt.go).
-//   - What a node that joins is sent is paced (pace.go). What Raft has not read of an entry is read when it is sent (lazy.go).
-//   - Entries for a node that does not answer wait until it answers heartbeats again (await).
+//   - Heartbeats go through the main loop. The stock fast path changes the term concurrently, so a leader
+//     could write an entry in a term that it never won (hashicorp/raft#695).
+//   - A server's address is its node id, because Raft stores votes by address.
+//   - AppendEntries is cut to a byte limit. Raft continues after the last entry sent.
+//   - While a local write hangs for over silentAfter, nothing is sent, so the others elect a new leader.
+//   - Outgoing commit indexes and successful answers cover only durable entries (I1; LogStore.StoreLogs).
+//   - An incoming commit index counts only up to the request's last entry (matched).
+//   - A snapshot install fails if its sender stops sending (idle.go).
+//   - The Node can answer an RPC itself and can forbid vote requests.
+//   - Traffic to a joining node is paced (pace.go), and payloads are read only when sent (lazy.go).
+//   - Entries for an unreachable peer wait until it answers a heartbeat (await).
 type Transport struct {
 	*raft.NetworkTransport
 	stream   *StreamLayer
@@ -105,7 +104,7 @@ func (t *Transport) forward() {
 	for {
 		select {
 		case rpc := <-t.incoming:
-			rpc = t.impatient(rpc)
+			rpc = t.withIdleTimeout(rpc)
 			if t.node.Filter(rpc) {
 				continue
 			}
@@ -122,24 +121,26 @@ func (t *Transport) forward() {
 	}
 }
 
-// matched bounds the commit index of a request by the last entry that it names, as Raft's paper does (figure 2). Raft's library bounds it by the end
-// of the log here, where a node that led may hold what nobody committed: it would apply that. Most requests reach over such an end and cut it off. One
-// that was made up before the leader's first entry was stored, and sent after a pause, does not, and has the commit index of after the pause.
+// matched caps a request's commit index at its last entry, as in figure 2 of the Raft paper. The library
+// caps it at the end of the local log instead, so a former leader could apply its own uncommitted entries.
+// Most requests overwrite such entries first. The exception is a request that was built before the new
+// leader stored its first entry, and got its commit index after a pause.
 func matched(rpc raft.RPC) {
 	if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok {
 		req.LeaderCommitIndex = min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries)))
 	}
 }
 
-// bound keeps a commit index that counts this node's copy of entries before their fsync from the followers: they would apply what may
-// be on no majority.
+// bound keeps a commit index that counts this node's copy of entries before their fsync from the followers:
+// they would apply what may be on no majority.
 func (t *Transport) bound(args *raft.AppendEntriesRequest) {
 	args.LeaderCommitIndex = min(args.LeaderCommitIndex, t.own.Durable())
 }
 
-// answerDurably makes a success wait until what this log holds up to the last entry of the request is durable: a node that led may hold the
-// entries that another leader sends it, unsynced, and Raft stores them no second time. It is enough to look when the request comes: whatever of
-// it is here was here before it was sent, and what Raft stores for it is stored with its fsync.
+// answerDurably makes a success wait until what this log holds up to the last entry of the request is
+// durable: a node that led may hold the entries that another leader sends it, unsynced, and Raft stores
+// them no second time. It is enough to look when the request comes: whatever of it is here was here before
+// it was sent, and what Raft stores for it is stored with its fsync.
 func (t *Transport) answerDurably(rpc raft.RPC) raft.RPC {
 	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
 	if !ok || len(req.Entries) == 0 || !t.own.Unsynced() {
@@ -198,16 +199,17 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	return errSilent
 }
 
-// isHeartbeat tells a heartbeat from a request with entries, or for some: it names no entry before it.
+// isHeartbeat reports whether a request has no entries, no previous entry and no commit index.
 func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 	return len(args.Entries) == 0 && args.PrevLogEntry == 0 && args.LeaderCommitIndex == 0
 }
 
 const awaitPause = 20 * time.Millisecond
 
-// await waits, for entries that could not be sent, until the peer has answered a heartbeat that was sent after the attempt; false when this
-// node leads no more, or the peer is none. Raft itself would try again and again with pauses that grow to 10 s, and sit in one of them when the peer is back:
-// heartbeats, whose pauses are short, are the better sign.
+// await waits, for entries that could not be sent, until the peer has answered a heartbeat that was sent
+// after the attempt; false when this node leads no more, or the peer is none. Raft itself would try again
+// and again with pauses that grow to 10 s, and sit in one of them when the peer is back: heartbeats, whose
+// pauses are short, are the better sign.
 func (t *Transport) await(peer string, term uint64, since time.Time) bool {
 	tick := time.NewTicker(awaitPause)
 	defer tick.Stop()
@@ -248,7 +250,8 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	return newPipeline(p, t, string(id)), nil
 }
 
-// InstallSnapshot implements raft.Transport. data is what our SnapshotStore.Open returned: its pin learns here whom it is for.
+// InstallSnapshot implements raft.Transport. data comes from snapshot.Store.Open, and its pin on the floor
+// is assigned to the peer here.
 func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	if t.own.Silent() {
 		return errSilent
@@ -260,7 +263,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	if t.node.IsLearner(string(id)) {
 		data = &pacedReader{Reader: data, pace: t.Pace, peer: string(id), done: t.done}
 	}
-	data = &audibleReader{Reader: data, silent: t.own.Silent}
+	data = &pauseWhenStalledReader{Reader: data, silent: t.own.Silent}
 	return skipRetired(func() error { return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data) })
 }
 
@@ -280,8 +283,9 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	return overLiveConnection(func() error { return t.NetworkTransport.RequestPreVote(id, target, args, resp) })
 }
 
-// overLiveConnection asks again while the connection turns out to be one that was kept from before the other node's restart. Raft asks each voter once in an
-// election, so that the next one would be needed: up to two election timeouts more without a leader. A vote that was given is given again.
+// overLiveConnection asks again while the connection turns out to be one that was kept from before the
+// other node's restart. Raft asks each voter once in an election, so that the next one would be needed: up
+// to two election timeouts more without a leader. A vote that was given is given again.
 func overLiveConnection(ask func() error) error {
 	for range KeptConnections {
 		err := skipRetired(ask)
@@ -292,7 +296,7 @@ func overLiveConnection(ask func() error) error {
 	return ask()
 }
 
-// mayAsk tells whether this node may ask for a vote.
+// mayAsk returns an error if this node must not ask for votes.
 func (t *Transport) mayAsk() error {
 	if t.own.Silent() {
 		return errSilent
@@ -315,8 +319,8 @@ func (t *Transport) Close() error {
 	return nil
 }
 
-// contacts remembers, per peer, when the newest request that the peer accepted in a term was *sent*. It is what makes a lease safe: an
-// answer to an old request says nothing about now.
+// contacts remembers, per peer, when the newest request that the peer accepted in a term was *sent*. It is
+// what makes a lease safe: an answer to an old request says nothing about now.
 type contacts struct {
 	mu   sync.Mutex
 	term uint64
@@ -339,7 +343,7 @@ func (c *contacts) Note(peer string, term uint64, sent time.Time) {
 	}
 }
 
-// At gives when peer was last heard in term; zero for never.
+// At returns when peer was last heard in term; zero for never.
 func (c *contacts) At(peer string, term uint64) time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,7 +19,7 @@ const (
 )
 
 // keepAlive finds a dead peer in 11 s: one that loses power in the middle of what it sends says nothing more, not even that. (Of a peer that hangs
-// see cluster/impatient.go.)
+// see cluster/hraft/idle.go.)
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
 // Policy is the caller's part in admitting connections.

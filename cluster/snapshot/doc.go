@@ -1,9 +1,11 @@
-// Package snapshot keeps the two newest snapshots of a node's state, installs those of other nodes, and says how far the log may go.
+// Package snapshot keeps the two newest snapshots of a node's state, installs snapshots from other nodes,
+// and decides how much log may be deleted.
 //
-// A Store is what Raft writes snapshots to and reads them from. When a leader sends one, it labels it with an older index than that of the
-// state in it, so that the receiver is also sent the payloads of events that are not delivered yet (DESIGN 4.4). An installation is noted in the
-// file "install" until the log has caught up with the state, and goes on after a crash at any point (install.go).
+// Raft reads and writes snapshots through a Store. A leader labels an outgoing snapshot with an index below
+// that of its state, so that the receiver also gets the payloads of undelivered events (DESIGN 4.4). The
+// file "install" records an installation until the log has caught up with the state. An installation
+// resumes after a crash at any point.
 //
-// A Floor is the only caller that lets log go: behind the older of two snapshots, and never behind what the state machine, a reader or a running
-// transfer needs (I3).
+// Only the Floor releases log. It keeps everything after the older snapshot, and every entry needed by the
+// state machine, a reader or a transfer (I3).
 package snapshot

@@ -26,7 +26,8 @@ var crcTable = crc32.MakeTable(crc32.Castagnoli)
 //	| 4        | u32     |                          | JSON      | u32      | u64      | u32c     | u32c   | 4       |
 //	+----------+---------+--------------------------+-----------+---------------------------------------------------+
 //
-// data is what travels to other nodes, and opens with the applied index of the state in it, which Raft's label does not tell:
+// data is what travels to other nodes, and opens with the applied index of the state in it, which Raft's
+// label does not tell:
 //
 //	+--------+---------+-------------+------------+--------+------------------------+
 //	| "PSst" | version | state index | state term | crc32c | bytes of the state     |
@@ -45,7 +46,8 @@ const (
 	StateHeaderLen = 28
 )
 
-// Meta describes one snapshot. State is the applied index of what is in it, Label where it was installed (0 for one taken here).
+// Meta describes one snapshot. StateIndex is the applied index of its state. LabelIndex is the index at
+// which it was installed, or 0 for a local snapshot.
 type Meta struct {
 	ID         string `json:"id"`
 	StateIndex uint64 `json:"state_index"`
@@ -84,7 +86,7 @@ func decodeStateHeader(b []byte) (index, term uint64, err error) {
 		return 0, 0, errors.New("snapshot: state header: checksum")
 	}
 	if v := binary.LittleEndian.Uint32(b[4:]); v != stateVersion {
-		return 0, 0, datadir.Exit(datadir.ExitTooNew, datadir.ErrTooNew, "snapshot state version %d, this one reads %d", v, stateVersion)
+		return 0, 0, datadir.Exit(datadir.ExitTooNew, datadir.ErrTooNew, "snapshot state version %d, this program reads %d", v, stateVersion)
 	}
 	return binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint64(b[16:]), nil
 }
@@ -111,8 +113,9 @@ func newSnapWriter(fsys vfs.FS, path string) (*snapWriter, error) {
 	return w, nil
 }
 
-// snapPiece is what of a snapshot goes to the disk at once: a large state must not be left to the fsync, since all nodes take their snapshots at about
-// the same time, and would take the leader for dead while the fsyncs of its log wait.
+// snapPiece is what of a snapshot goes to the disk at once: a large state must not be left to the fsync,
+// since all nodes take their snapshots at about the same time, and would take the leader for dead while the
+// fsyncs of its log wait.
 const snapPiece = 256 << 10
 
 func (w *snapWriter) Write(p []byte) (int, error) {
@@ -122,7 +125,8 @@ func (w *snapWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// finish writes the end of the file and returns when all of it is durable under the temporary name. The file is closed in any case.
+// finish writes the end of the file and returns when all of it is durable under the temporary name. The
+// file is closed in any case.
 func (w *snapWriter) finish(m *Meta) error {
 	if err := w.end(m); err != nil {
 		w.f.Close()
@@ -182,7 +186,7 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 		return nil, datadir.Damaged("snapshot %s: not a snapshot", filepath.Base(path))
 	}
 	if v := binary.LittleEndian.Uint32(head[4:]); v != snapVersion {
-		return nil, datadir.Exit(datadir.ExitTooNew, datadir.ErrTooNew, "snapshot %s: version %d, this one reads %d", filepath.Base(path), v, snapVersion)
+		return nil, datadir.Exit(datadir.ExitTooNew, datadir.ErrTooNew, "snapshot %s: version %d, this program reads %d", filepath.Base(path), v, snapVersion)
 	}
 	metaLen, dataLen := int64(binary.LittleEndian.Uint32(tail)), binary.LittleEndian.Uint64(tail[4:])
 	if metaLen > snapMaxMeta || dataLen > uint64(size) || snapHead+int64(dataLen)+metaLen+snapTrailer != size {
@@ -193,7 +197,7 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 		return nil, fmt.Errorf("read snapshot: %w", err)
 	}
 	if crc32.Checksum(append(meta, tail[:16]...), crcTable) != binary.LittleEndian.Uint32(tail[16:]) {
-		return nil, datadir.Damaged("snapshot %s: checksum of its end", filepath.Base(path))
+		return nil, datadir.Damaged("snapshot %s: trailer checksum mismatch", filepath.Base(path))
 	}
 	m := &Meta{Size: int64(dataLen), crc: binary.LittleEndian.Uint32(tail[12:])}
 	if err := json.Unmarshal(meta, m); err != nil {
@@ -215,7 +219,7 @@ func openData(fsys vfs.FS, path string, m *Meta) (io.Closer, io.Reader, error) {
 	}
 	if sum.Sum32() != m.crc {
 		f.Close()
-		return nil, nil, datadir.Damaged("snapshot %s: checksum of its data", m.ID)
+		return nil, nil, datadir.Damaged("snapshot %s: data checksum mismatch", m.ID)
 	}
 	return f, io.NewSectionReader(f, snapHead, m.Size), nil
 }

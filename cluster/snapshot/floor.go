@@ -16,20 +16,21 @@ import (
 const (
 	// pinPatience is how long a transfer may make no progress before it no longer holds the floor.
 	pinPatience = 60 * time.Second
-	// restoreRate is the least that a receiver restores of a state, bytes a second: of that nothing is heard until it is done.
+	// restoreRate is the least that a receiver restores of a state, bytes a second: of that nothing is
+	// heard until it is done.
 	restoreRate = 1 << 20
 )
 
-// Floor is the only caller of Log.SetFloor. It gives the log the lowest of: what the state machine still needs or may read, the
-// older of the two snapshots, and every pin. With fewer than two snapshots nothing goes.
+// Floor is the only caller of Log.SetFloor. It passes the minimum of the state machine's floor and horizon,
+// the older snapshot, and all pins. With fewer than two snapshots it releases nothing.
 //
-// One lock covers the choice of a label and the raising of the floor, so that the log still holds a label when it is given out (I3).
+// One lock covers choosing a label and raising the floor, so the log always holds a label in use (I3).
 type Floor struct {
 	log    *hraft.LogStore
 	sm     State
 	snaps  *Store
 	logger *slog.Logger
-	// stalled is called for a peer whose transfer makes no progress, so that it ends; nil: nobody is.
+	// Stalled, if set, must abort the transfer to a peer that makes no progress.
 	Stalled func(peer string)
 
 	mu struct {
@@ -45,7 +46,8 @@ func NewFloor(log *hraft.LogStore, sm State, snaps *Store, logger *slog.Logger) 
 	return k
 }
 
-// floorPin holds the floor for one transfer: from Open of a snapshot until the receiver's log has reached what ours ended with then.
+// floorPin holds the floor for one transfer: from Open of a snapshot until the receiver's log has reached
+// what ours ended with then.
 type floorPin struct {
 	keeper   *Floor
 	label    uint64
@@ -129,8 +131,8 @@ func (p *floorPin) readerClosed() {
 	}
 }
 
-// Reached tells that the log of peer has base as its base and ends at last. What a peer reports from before the installation has
-// a base below the label and does not count.
+// Reached records the extent of a peer's log. It ignores reports from before the installation, whose base
+// is below the label.
 func (k *Floor) Reached(peer string, base, last uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -146,8 +148,8 @@ func (k *Floor) Reached(peer string, base, last uint64) {
 	}
 }
 
-// Advance raises the log's floor to where it may be. A transfer that stalls ends, and Raft begins another: with a label at the floor of then, so
-// that a receiver that hangs holds each for a minute and the log for no longer.
+// Advance raises the log's floor as far as possible. It aborts a transfer that has stalled for a minute, so
+// a hung receiver cannot hold the log. Raft then starts another transfer with a newer label.
 func (k *Floor) Advance() {
 	behind, ok := k.snaps.Behind()
 	if !ok || k.snaps.Pending() != nil {
@@ -170,7 +172,7 @@ func (k *Floor) Advance() {
 	k.log.SetFloor(floor)
 }
 
-// Pinned tells how many transfers hold the floor.
+// Pinned returns the number of transfers that hold the floor.
 func (k *Floor) Pinned() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -16,15 +16,16 @@ const (
 	PhaseCatchingUp = "catching-up" // state and base are in place; the entries from the label to Until are still to come
 )
 
-// Marker is the durable note that an installation is not over. It exists from before the snapshot becomes visible until the
-// log has reached the state. As long as it does the node is not payload-complete, and Raft starts from the label.
+// Marker is the durable record of an unfinished installation. It is written before the snapshot becomes
+// visible, and removed when the log reaches the state. Until then the node lacks payloads, and Raft starts
+// from the label.
 type Marker struct {
 	Phase      string `json:"phase"`
 	ID         string `json:"id"`
 	LabelIndex uint64 `json:"label_index"`
 	LabelTerm  uint64 `json:"label_term"`
 	Until      uint64 `json:"until,omitempty"`
-	// Own: nothing was installed; this node's own log lost its end (catchUpFrom), and what it needs below that is all there.
+	// Own means that nothing was installed. The node's own log lost its end, and the rest is intact.
 	Own bool `json:"own,omitempty"`
 }
 
@@ -33,12 +34,13 @@ func MarkerFile(dataDir datadir.Dir) datadir.Sealed {
 	return dataDir.Sealed("install", markerMagic, markerVersion)
 }
 
-// CompleteInstall does what is left of an installation; it may be repeated after a crash at any point.
+// CompleteInstall finishes an installation. It can be repeated after a crash at any step:
 //
-//	state restored → log reset to the label → other snapshots removed → marker says catching-up
+//	restore the state → reset the log to the label → remove other snapshots → mark as catching up
 //
-// It reports whether the log had an index at or above the label before: Raft's in-memory last index is stale then and its instance must
-// be made anew (hashicorp/raft#697). A state machine that is already past the snapshot keeps its state: what it applied was committed.
+// stale reports whether the discarded log reached the label. Raft's cached last index is then wrong, and
+// the caller must restart Raft (hashicorp/raft#697). A state machine that is past the snapshot keeps its
+// state, because it has applied only committed entries.
 func (s *Store) CompleteInstall(sm State, marker *Marker, data io.Reader) (stale bool, err error) {
 	if err := RestoreState(sm, data); err != nil {
 		return false, err
@@ -57,7 +59,7 @@ func (s *Store) CompleteInstall(sm State, marker *Marker, data io.Reader) (stale
 	return stale, s.installed(marker, applied)
 }
 
-// RestoreState gives the state machine a snapshot's data unless it is past it.
+// RestoreState loads a snapshot's data into the state machine, unless the machine is already that far.
 func RestoreState(sm State, data io.Reader) error {
 	head := make([]byte, StateHeaderLen)
 	if _, err := io.ReadFull(data, head); err != nil {
@@ -108,7 +110,8 @@ func (s *Store) installed(marker *Marker, until uint64) error {
 	return nil
 }
 
-// CatchingUp tells until which index the log must still come, and drops the marker when it has.
+// CatchingUp returns the index that the log must still reach. It removes the marker once that index is
+// durable.
 func (s *Store) CatchingUp() (until uint64, still bool, err error) {
 	last, err := s.Log.LastIndex()
 	if err != nil {
@@ -131,8 +134,8 @@ func (s *Store) CatchingUp() (until uint64, still bool, err error) {
 	return 0, false, nil
 }
 
-// CatchUpFrom has Raft start from (index, term), where the log ends, though the newest snapshot is ahead of it: what is in between comes by
-// replication, as behind an installation.
+// CatchUpFrom makes Raft start from (index, term), the end of the log, although snapshot m is further
+// ahead. Replication fills the gap, as after an installation.
 func (s *Store) CatchUpFrom(m *Meta, index, term, until uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,7 +149,7 @@ func (s *Store) CatchUpFrom(m *Meta, index, term, until uint64) error {
 	return nil
 }
 
-// Pending is the installation that is not over yet; nil for none.
+// Pending returns the marker of the unfinished installation, or nil.
 func (s *Store) Pending() *Marker {
 	s.mu.Lock()
 	defer s.mu.Unlock()

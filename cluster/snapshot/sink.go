@@ -9,10 +9,10 @@ import (
 
 var (
 	ErrAlreadyHeld = errors.New("the log already holds the label of this snapshot")
-	ErrBackwards   = errors.New("the snapshot is older than what is here")
+	ErrBackwards   = errors.New("the snapshot is older than the local state")
 )
 
-// Sink receives one snapshot: a local one after local was called, an installation otherwise.
+// Sink receives one snapshot. It is an installation unless Local is called first.
 type Sink struct {
 	store   *Store
 	w       *snapWriter
@@ -21,13 +21,13 @@ type Sink struct {
 	Meta    Meta
 	isLocal bool
 	head    []byte // the state header of an installation, until it is whole
-	Fetched bool   // taken from a peer because there is no state to go on from: what the log holds is no reason to refuse
+	Fetched bool   // requested by a node without usable state; accepted even if the log holds the label
 	done    bool
 	refused error
 }
 
-// Local says that the state machine of this node is about to write its state at (index, term). gen is the store's generation from
-// before that state was frozen.
+// Local says that the state machine of this node is about to write its state at (index, term). gen is the
+// store's generation from before that state was frozen.
 func (k *Sink) Local(index, term, gen uint64) error {
 	k.isLocal, k.gen = true, gen
 	k.Meta.StateIndex, k.Meta.StateTerm = index, term
@@ -50,7 +50,7 @@ func (k *Sink) Write(p []byte) (int, error) {
 func (k *Sink) begin(p []byte) error {
 	if k.head == nil && !k.Fetched {
 		if k.refused = k.store.admit(k.Meta.LabelIndex, k.Meta.LabelTerm); k.refused != nil {
-			k.store.logger.Error("a snapshot that should not have been sent is refused", "label", k.Meta.LabelIndex, "error", k.refused)
+			k.store.logger.Error("refusing an unnecessary snapshot", "label", k.Meta.LabelIndex, "error", k.refused)
 		}
 	}
 	if k.refused != nil {
@@ -65,8 +65,8 @@ func (k *Sink) begin(p []byte) error {
 	return err
 }
 
-// admit tells whether an installation at label may begin. A node whose log holds the label needs no snapshot to go on from there, and
-// clearing its log would give up entries that it acknowledged.
+// admit checks that an installation at label may begin. A node whose log holds the label needs no snapshot,
+// and clearing its log would discard acknowledged entries.
 func (s *Store) admit(label, term uint64) error {
 	if label < 2 {
 		return fmt.Errorf("label %d: must be 2 or more", label)
@@ -84,8 +84,9 @@ func (s *Store) admit(label, term uint64) error {
 // ID implements raft.SnapshotSink. Raft asks for it after Close.
 func (k *Sink) ID() string { return k.Meta.ID }
 
-// Close implements raft.SnapshotSink: the snapshot is durable and visible when it returns nil. For an installation the marker is
-// durable before that, so that a crash from here on is completed at the next start.
+// Close implements raft.SnapshotSink: the snapshot is durable and visible when it returns nil. For an
+// installation the marker is durable before that, so that a crash from here on is completed at the next
+// start.
 func (k *Sink) Close() error {
 	if k.done {
 		return nil
@@ -95,7 +96,8 @@ func (k *Sink) Close() error {
 		return err
 	}
 	k.done = true
-	// Random, since the same state may come twice: taken here, and sent by a leader after a restart. Neither file may stand for the other.
+	// Random, since the same state may come twice: taken here, and sent by a leader after a restart.
+	// Neither file may stand for the other.
 	k.Meta.ID = fmt.Sprintf("%020d-%d-%s", k.Meta.StateIndex, k.Meta.StateTerm, uid.New())
 	if err := k.w.finish(&k.Meta); err != nil {
 		_ = k.store.Dir.FS.Remove(k.tmp)

@@ -26,27 +26,27 @@ type State interface {
 	// Restore replaces the state; Checkpoint makes it durable.
 	Restore(r io.Reader) error
 	Checkpoint() error
-	// Floor is the lowest index whose entry is still needed, Horizon the lowest that is still readable; Horizon <= Floor.
+	// Floor is the lowest index whose entry is still needed, Horizon the lowest that is still readable;
+	// Horizon <= Floor.
 	Floor() uint64
 	Horizon() uint64
 }
 
-// Store implements raft.SnapshotStore over the two newest snapshots.
+// Store implements raft.SnapshotStore over the two newest snapshots. It is safe for concurrent use.
 //
-// List tells the truth about a snapshot: its index is the applied index A of the state in it, so that a restart replays from there.
-// Open, which is how a leader takes one to send, tells the label L = min(floor-1, A) instead: the receiver installs the state and is
-// then sent every entry from L+1 on, which are the payloads still needed, and its state machine skips what is applied. The floor is
-// pinned at L from then on (floor.go).
+// List reports a snapshot's true applied index A, so that a restart replays from there. Open, which a
+// leader calls to send a snapshot, reports the label L = min(floor-1, A) and pins the floor at L. The
+// receiver installs the state and then gets every entry from L+1 on, with the payloads that are still
+// needed. Its state machine skips the entries up to A.
 //
-// The exception is a snapshot that was installed here and whose log has not reached A yet: List and Open give its label, since the log
-// is what the label says.
+// For a received snapshot, both report the label until the local log has reached A.
 type Store struct {
 	Dir        datadir.Dir // of the snapshot files
 	Log        *hraft.LogStore
 	Floor      *Floor
 	markerFile datadir.Sealed
 	logger     *slog.Logger
-	spoilt     func() // called for each damaged snapshot that is set aside; nil for nobody
+	onDamage   func() // if set, called for each snapshot that is set aside
 
 	mu struct {
 		sync.Mutex
@@ -59,11 +59,11 @@ type Store struct {
 
 const KeepSnapshots = 2
 
-// Open reads what is there. A damaged snapshot is set aside, never deleted; left-overs of a crash are removed.
-func Open(dataDir datadir.Dir, log *hraft.LogStore, logger *slog.Logger, spoilt func()) (*Store, error) {
+// Open loads the snapshots of a data directory. It sets damaged ones aside and removes temporary files.
+func Open(dataDir datadir.Dir, log *hraft.LogStore, logger *slog.Logger, onDamage func()) (*Store, error) {
 	s := &Store{
 		Dir: datadir.Dir{FS: dataDir.FS, Path: dataDir.Join("snapshots")}, Log: log,
-		markerFile: MarkerFile(dataDir), logger: logger, spoilt: spoilt,
+		markerFile: MarkerFile(dataDir), logger: logger, onDamage: onDamage,
 	}
 	if err := s.Dir.FS.MkdirAll(s.Dir.Path, 0o700); err != nil {
 		return nil, fmt.Errorf("make snapshot directory: %w", err)
@@ -114,8 +114,8 @@ func (s *Store) load(path string) error {
 // setAside keeps a damaged file for people to look at.
 func (s *Store) setAside(path string, why error) error {
 	s.logger.Error("a damaged snapshot is set aside", "path", path, "error", why)
-	if s.spoilt != nil {
-		s.spoilt()
+	if s.onDamage != nil {
+		s.onDamage()
 	}
 	if err := s.Dir.FS.Rename(path, path+".damaged"); err != nil {
 		return fmt.Errorf("set a damaged snapshot aside: %w", err)
@@ -123,7 +123,7 @@ func (s *Store) setAside(path string, why error) error {
 	return s.Dir.Sync()
 }
 
-// Drop takes a snapshot that turned out damaged, or is gone, out of the list. The log behind it stays until there are two again.
+// Drop removes a damaged or missing snapshot from the list. No log is released until there are two again.
 func (s *Store) Drop(m *Meta, why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,23 +147,23 @@ func (s *Store) Retire(index uint64) error {
 			kept = append(kept, m)
 			continue
 		}
-		s.logger.Warn("a snapshot that ends before what is lost is set aside", "snapshot", m.ID, "state", m.StateIndex, "lost_to", index)
+		s.logger.Warn("setting aside a snapshot that predates the lost entries", "snapshot", m.ID, "state", m.StateIndex, "lost_to", index)
 		if err := s.Dir.FS.Rename(s.Path(m.ID), s.Path(m.ID)+".before-lost"); err != nil {
-			return fmt.Errorf("set aside a snapshot that ends before what is lost: %w", err)
+			return fmt.Errorf("set aside a snapshot that predates the lost entries: %w", err)
 		}
 	}
 	s.mu.snaps = kept
 	return s.Dir.Sync()
 }
 
-// All are the snapshots, the newest state first.
+// All returns the snapshots, newest first.
 func (s *Store) All() []*Meta {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.mu.snaps)
 }
 
-// Scrub reads every snapshot from the disk and sets aside what is damaged.
+// Scrub reads every snapshot from disk and sets the damaged ones aside.
 func (s *Store) Scrub() {
 	for _, m := range s.All() {
 		if err := verifySnapshot(s.Dir.FS, s.Path(m.ID)); errors.Is(err, datadir.ErrDamaged) || errors.Is(err, os.ErrNotExist) {
@@ -186,7 +186,7 @@ func (s *Store) sortLocked() {
 	sort.Slice(s.mu.snaps, func(i, j int) bool { return s.mu.snaps[i].StateIndex > s.mu.snaps[j].StateIndex })
 }
 
-// Path is where the file of a snapshot lies.
+// Path returns the path of a snapshot's file.
 func (s *Store) Path(id string) string { return s.Dir.Join(id + ".snap") }
 
 // OpenData verifies the checksum of a snapshot's data and opens it. The caller must close the file.
@@ -194,7 +194,7 @@ func (s *Store) OpenData(m *Meta) (file io.Closer, data io.Reader, err error) {
 	return openData(s.Dir.FS, s.Path(m.ID), m)
 }
 
-// Newest gives the newest snapshot, or nil.
+// Newest returns the newest snapshot, or nil.
 func (s *Store) Newest() *Meta {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,7 +204,8 @@ func (s *Store) Newest() *Meta {
 	return s.mu.snaps[0]
 }
 
-// Behind gives the index up to which the log may go as far as snapshots are concerned: that of the older of two.
+// Behind returns the index of the older snapshot, up to which log may be deleted. It returns false if there
+// are fewer than two.
 func (s *Store) Behind() (uint64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -240,7 +241,7 @@ func (s *Store) List() ([]*raft.SnapshotMeta, error) {
 	return out, nil
 }
 
-// Find gives a snapshot, nil when it is not there, and the installation under way, nil for none.
+// Find returns a snapshot and the pending marker, if any. Both are nil if the snapshot does not exist.
 func (s *Store) Find(id string) (*Meta, *Marker) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -266,7 +267,7 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		return m.raftMeta(marker.LabelIndex, marker.LabelTerm), &Reader{f: f, data: data}, nil
 	}
 	if marker != nil {
-		return nil, nil, fmt.Errorf("open snapshot %s: an installation here is not over", id)
+		return nil, nil, fmt.Errorf("open snapshot %s: an installation is still in progress", id)
 	}
 	label, term, pin, err := s.Floor.pin(m)
 	if err != nil {
@@ -290,7 +291,7 @@ type Reader struct {
 	pin  *floorPin // nil in the restore of what was installed here
 }
 
-// Read implements io.Reader. What is sent is read as fast as the peer takes it.
+// Read implements io.Reader. Each read counts as progress of the transfer.
 func (r *Reader) Read(p []byte) (int, error) {
 	n, err := r.data.Read(p)
 	if r.pin != nil {
@@ -306,7 +307,7 @@ func (r *Reader) Assign(peer string) {
 	}
 }
 
-// Close ends the reading. The floor stays held until the receiver has what it needs, or makes no progress.
+// Close closes the file. The floor stays pinned until the receiver catches up or stalls.
 func (r *Reader) Close() error {
 	if r.pin != nil {
 		r.pin.readerClosed()
@@ -314,8 +315,7 @@ func (r *Reader) Close() error {
 	return r.f.Close()
 }
 
-// Create implements raft.SnapshotStore. Raft calls it alike for a snapshot of its own and for one it is sent; which of the two this is
-// shows before the first byte: Persist calls local on the sink.
+// Create implements raft.SnapshotStore. Raft calls it for local and for received snapshots; see Sink.Local.
 func (s *Store) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	if version != 1 {
 		return nil, fmt.Errorf("create snapshot: version %d", version)
@@ -334,7 +334,8 @@ func (s *Store) Create(version raft.SnapshotVersion, index, term uint64, conf ra
 	}, nil
 }
 
-// forwardLocked refuses a local snapshot that is not newer than what is here, or was begun before an installation.
+// forwardLocked refuses a local snapshot that is not newer than what is here, or was begun before an
+// installation.
 func (s *Store) forwardLocked(m *Meta, gen uint64) error {
 	if gen != s.mu.gen || len(s.mu.snaps) > 0 && s.mu.snaps[0].StateIndex >= m.StateIndex {
 		return fmt.Errorf("close snapshot at %d: %w", m.StateIndex, ErrBackwards)

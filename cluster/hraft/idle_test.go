@@ -27,7 +27,7 @@ func newTestTransport(t *testing.T, id, addr string) *Transport {
 	return tr
 }
 
-// TestALeaderThatIsStoppedInMidInstallationDoesNotHoldItsFollower: the connection stays up, and nothing comes. Raft read on for ever, on the
+// TestALeaderThatIsStoppedInMidInstallationDoesNotHoldItsFollower: the connection stays up, and nothing comes. Raft read on forever, on the
 // goroutine that votes.
 func TestALeaderThatIsStoppedInMidInstallationDoesNotHoldItsFollower(t *testing.T) {
 	t.Parallel()
@@ -89,7 +89,7 @@ func (r *slowReader) Read(p []byte) (int, error) {
 func TestASlowInstallationGoesOnAndASlowReceiverDoesNotEndIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &slowReader{each: installPatience - time.Millisecond, ended: make(chan struct{})}
-		r := &impatientReader{Reader: slow, giveUp: func() { close(slow.ended) }}
+		r := &idleTimeoutReader{Reader: slow, giveUp: func() { close(slow.ended) }}
 		for range 3 {
 			_, err := r.Read(make([]byte, 10))
 			require.NoError(t, err)
@@ -104,7 +104,7 @@ func TestASlowInstallationGoesOnAndASlowReceiverDoesNotEndIt(t *testing.T) {
 func TestASilentLeaderSendsNothingOfASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var silent atomic.Bool
-		r := &audibleReader{Reader: bytes.NewReader(make([]byte, 100)), silent: silent.Load}
+		r := &pauseWhenStalledReader{Reader: bytes.NewReader(make([]byte, 100)), silent: silent.Load}
 		start, p := time.Now(), make([]byte, 10)
 		_, err := r.Read(p)
 		require.NoError(t, err)
