@@ -12,23 +12,24 @@ import (
 	"penstock/node/config"
 )
 
-// crowdedConnections are accepted past the limit. Each request on them but those for health and metrics is refused, in so many words. Past
-// those come localConnections, for this machine alone: whoever watches the node from there must not take it for dead.
+// The node accepts crowdedConnections above the limit, to serve health and metrics and answer 429 to the rest.
+// Another localConnections are reserved for loopback, so that a local supervisor can always reach the node.
 const (
 	crowdedConnections = 256
 	localConnections   = 16
 )
 
-// connLimits is how many connections are open at once: served, told that they are too many, of one address, and kept for loopback.
+// connLimits limits open connections: fully served ones, crowded ones, those per address, and the loopback
+// reserve.
 type connLimits struct{ most, extra, each, local int }
 
 func connectionLimits(l config.Limits) connLimits {
 	return connLimits{l.Connections, crowdedConnections, l.ConnectionsPerAddress, localConnections}
 }
 
-// connLimit bounds the connections of a listener. One that comes from an address with its share is closed at once, so that nobody
-// alone keeps the others out, whoever it is: it is not known yet. When all places are taken the connection goes that has waited longest without
-// a request, of those that have never shown a valid token: many addresses together keep nobody out either.
+// connLimit limits the connections of a listener, so that no client can lock others out. A connection from an
+// address at its limit is closed at once. At the overall limit a new connection replaces an old one, which
+// victimLocked chooses.
 type connLimit struct {
 	net.Listener
 
@@ -53,7 +54,7 @@ func limitConnections(l net.Listener, limits connLimits) *connLimit {
 	return c
 }
 
-// resize changes the limits for connections that come; those that are open stay.
+// resize changes the limits for new connections.
 func (l *connLimit) resize(limits connLimits) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -61,7 +62,7 @@ func (l *connLimit) resize(limits connLimits) {
 	l.mu.freed.Broadcast()
 }
 
-// Accept implements net.Listener. It waits while there are too many.
+// Accept implements net.Listener. It blocks while no connection fits.
 func (l *connLimit) Accept() (net.Conn, error) {
 	for {
 		if !l.room() {
@@ -74,11 +75,12 @@ func (l *connLimit) Accept() (net.Conn, error) {
 		if limited := l.admit(c); limited != nil {
 			return limited, nil
 		}
-		_ = c.Close() // its address has its share, or the places left are not for it
+		_ = c.Close() // its address is at the limit, or only the loopback reserve is left
 	}
 }
 
-// room waits until one more may be open; false when the listener was closed. Only Accept makes more, so the room stays.
+// room waits until another connection fits, and returns false if the listener was closed. Only Accept adds
+// connections, so the room cannot be taken meanwhile.
 func (l *connLimit) room() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,7 +90,7 @@ func (l *connLimit) room() bool {
 	return !l.mu.closed
 }
 
-// shareOf is what has a share: an IPv4 address, or the network of an IPv6 one, of which anybody has as many addresses as it likes.
+// shareOf returns the unit of the per-address limit. For IPv6 it is the /64, because one host can use all of it.
 func shareOf(a net.Addr) (share netip.Prefix, local bool) {
 	ap, err := netip.ParseAddrPort(a.String())
 	if err != nil {
@@ -210,7 +212,7 @@ func (l *connLimit) Close() error {
 	return l.Listener.Close()
 }
 
-// limitedConn gives its place back when it is closed.
+// limitedConn frees its slot when it is closed.
 type limitedConn struct {
 	net.Conn
 	of      *connLimit
@@ -281,8 +283,8 @@ func connContext(ctx context.Context, c net.Conn) context.Context {
 	return ctx
 }
 
-// onConnection answers for next. It keeps the connections with a request, and those that have shown a valid token, from giving place to others; on one
-// that is one too many it refuses what is not for health or metrics, and closes it.
+// onConnection tracks the requests on each connection. On connections above the limit it answers only health and
+// metrics requests.
 func onConnection(next http.Handler, clientName func(*http.Request) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, ok := r.Context().Value(connKey{}).(*limitedConn)

@@ -288,7 +288,7 @@ func TestARefusalWhereItIsCarriedOutIsAnswered403(t *testing.T) {
 }
 
 // Where there are no tokens a caller from elsewhere is nobody, who does not get to write to the trail.
-func TestARefusedNobodyLeavesNoRecord(t *testing.T) {
+func TestAnAnonymousRefusalLeavesNoRecord(t *testing.T) {
 	s := newSurface(t)
 	tr := &trail{}
 	s.api.deps.Audit = tr
@@ -315,7 +315,7 @@ func TestAnExportNeedsTheRightToThePayload(t *testing.T) {
 	s.call("GET", "/v1/dlq/export?channel=orders", "", "Authorization: Bearer "+tokens["operator"]).problem(403, "forbidden")
 }
 
-func TestWhatARouteDoesNotKnowIsRefused(t *testing.T) {
+func TestUnknownQueryParametersAreRefused(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	for _, path := range []string{"/v1/channels/orders/events?form=5", "/v1/channels/orders/events?limit=1&limit=2", "/v1/cluster?x", "/v1/channels/orders/ledger?stale=1;x", "/v1/dlq?chanel=orders"} {
@@ -331,7 +331,7 @@ func TestWhatARouteDoesNotKnowIsRefused(t *testing.T) {
 }
 
 // What is not understood is not taken for its opposite: a dry run that is asked for in other words changes nothing.
-func TestAChoiceIsMadeInItsOwnWords(t *testing.T) {
+func TestSwitchesAcceptOnlyTheirOwnValues(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	before := s.Put(orders())
 	changed := orders()

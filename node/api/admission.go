@@ -9,8 +9,8 @@ import (
 	"penstock/internal/cores"
 )
 
-// admission bounds what is under way: requests and the bytes of their bodies. It never waits: what does not fit is refused
-// at once, so that overload costs the client a retry and the node nothing (P8).
+// admission limits the number of running ingest requests and the size of their bodies. It refuses instead of
+// waiting, so overload costs the client a retry and the node nothing (P8).
 type admission struct {
 	mu struct {
 		sync.Mutex
@@ -25,14 +25,14 @@ func newAdmission(requests int, bytes int64) *admission {
 	return a
 }
 
-// resize changes the bounds for what comes; what is under way stays.
+// resize changes the limits for new requests.
 func (a *admission) resize(requests int, bytes int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.maxRequests, a.mu.maxBytes = requests, bytes
 }
 
-// enter admits a request, or refuses it. The caller must leave, with the bytes that it has reserved by then.
+// enter reports whether a request is admitted. If so, the caller must call leave with the bytes it reserved.
 func (a *admission) enter() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -43,7 +43,8 @@ func (a *admission) enter() bool {
 	return true
 }
 
-// reserve takes room for more of a body that holds some. One that is alone always has it: to repeat it later would not help.
+// reserve adds more bytes to a body that already has held. It always succeeds if no other body is in memory,
+// because a retry would not help.
 func (a *admission) reserve(held, more int64) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -54,36 +55,35 @@ func (a *admission) reserve(held, more int64) bool {
 	return true
 }
 
-func (a *admission) give(bytes int64) {
+func (a *admission) release(bytes int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.bytes -= bytes
 }
 
-// errNoRoom: the bodies under way hold all bytes that they may.
+// errNoRoom means that running requests use all of limits.in_flight_bytes.
 var errNoRoom = errors.New("no room for the body")
 
-// room is what one request's body holds. It grows with the bytes that arrive, whatever the request says of its length: those who send slowly, or
-// nothing, must not hold what others need.
-type room struct {
+// reservation is the memory counted for one body. It grows as bytes arrive and ignores Content-Length, so a slow
+// sender cannot block memory that it does not use.
+type reservation struct {
 	of    *admission
 	bytes int64
 }
 
-// shrink gives back what the body turned out not to need.
-func (r *room) shrink(needed int64) {
+// shrink releases the bytes above needed.
+func (r *reservation) shrink(needed int64) {
 	if needed < r.bytes {
-		r.of.give(r.bytes - needed)
+		r.of.release(r.bytes - needed)
 		r.bytes = needed
 	}
 }
 
-// countedBody reserves room before it is held in memory (event.Reserver), and a place on a core before more than a little is done with it
-// (event.Worker).
+// countedBody lets the parser reserve memory (event.Reserver) and CPU time (event.Worker) before it uses them.
 type countedBody struct {
 	io.Reader
 	ctx  context.Context
-	room *room
+	room *reservation
 }
 
 // Work implements event.Worker.
@@ -98,7 +98,6 @@ func (b countedBody) Reserve(n int) error {
 	return nil
 }
 
-// load is what is under way.
 func (a *admission) load() (requests int, bytes int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

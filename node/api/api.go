@@ -1,9 +1,13 @@
-// Package api is the HTTP surface of a node: ingest, reading, channels, cluster, health. The routes, the shapes of answers
-// and the kinds of problems are public and only ever added to (docs/api.md).
+// Package api serves all HTTP routes of a node. Routes, answers and problem types are public and only ever grow
+// (docs/api.md).
 //
-// It owns admission (how many requests and bytes may be under way) and the translation of each outcome into committed,
-// certainly not committed, or unknown (P7). It promises an answer to every request within its deadline, a trickling body
-// included. It holds no state that outlives a request, decides nothing about replication, and starts no goroutine.
+// A request enters at ServeHTTP (routes.go), passes the checks that its row of the route table declares
+// (guard.go), and reaches a handler. Handlers are grouped by subject into small types such as ingestAPI, which
+// share a backend.
+//
+// The package limits running requests and answers each one within its deadline, even if the body trickles in. It
+// reports every write as committed, certainly not committed, or unknown (P7). It makes no decisions about
+// replication, and no goroutine outlives its request.
 package api
 
 import (
@@ -28,7 +32,7 @@ import (
 	"penstock/wal"
 )
 
-// Cluster is what the surface needs of the cluster.
+// Cluster is the part of cluster.Cluster that the API uses.
 type Cluster interface {
 	Propose(ctx context.Context, command []byte) ([]byte, error)
 	ReadIndex(ctx context.Context) (uint64, error)
@@ -45,7 +49,7 @@ type Cluster interface {
 	Transfer(ctx context.Context) error
 	TransferTo(ctx context.Context, id string) error
 	TakeSnapshot() error
-	// Stands tells whether a change of the members would change nothing, and what it would answer then.
+	// Stands reports whether a membership change would have no effect, and returns its result in that case.
 	Stands(ctx context.Context, change, id string) (bool, error)
 }
 
@@ -55,7 +59,7 @@ type Auditor interface {
 	Reject(ctx context.Context, act audit.Act, why string)
 }
 
-// LogStats is what the surface shows of the log.
+// LogStats describes the extent of the log and its disk usage.
 type LogStats interface {
 	FirstIndex() (uint64, error)
 	LastIndex() (uint64, error)
@@ -63,18 +67,17 @@ type LogStats interface {
 	Stats() wal.Stats
 }
 
-// Config bounds the surface. It may change while the surface answers (SetConfig): a request keeps to what it began with or to what
-// came since.
+// Config holds the API's limits. After SetConfig, a running request may see the old or the new values.
 type Config struct {
 	Limits event.Limits
-	// Timeout is the longest a request waits for its commit; a client may ask for less (?timeout=).
+	// Timeout is the deadline of a request. A client may shorten it with ?timeout=.
 	Timeout time.Duration
-	// InFlight bounds the requests, InFlightBytes the bodies, that are under way at once; beyond either the answer is 429.
+	// InFlight and InFlightBytes limit running ingest requests and their bodies. Further requests get 429.
 	InFlight      int
 	InFlightBytes int64
 }
 
-// Deps are the parts the surface shows. All are required.
+// Deps are the parts of the node that the API uses. All are required.
 type Deps struct {
 	NodeID  string
 	Access  *access.Authorizer
@@ -87,7 +90,7 @@ type Deps struct {
 
 	DeadLetters *deadletter.Service
 	Volume      *dlq.Volume
-	// OpenMetrics: /metrics asks for no token.
+	// OpenMetrics serves /metrics without a token.
 	OpenMetrics bool
 	Gatherer    prometheus.Gatherer
 	Metrics     prometheus.Registerer
@@ -98,24 +101,24 @@ type Deps struct {
 type API struct {
 	*backend
 	admit   *admission
-	cores   *cores.Cores  // for whatever takes a core some time
-	pages   *cores.Places // in memory
-	answers *rate.Limiter // of lines about answers that went wrong
+	cores   *cores.Cores  // for CPU-heavy work
+	pages   *cores.Places // pages of events in memory
+	answers *rate.Limiter // limits log lines about failed requests
 	mux     *http.ServeMux
-	longest time.Duration // Longest when the server was made
+	longest time.Duration // the value of Longest at startup
 }
 
-// SetConfig changes the bounds of a running surface.
+// SetConfig changes the limits while the API is serving.
 func (a *API) SetConfig(cfg Config) {
 	a.cfg.Store(&cfg)
 	a.admit.resize(cfg.InFlight, cfg.InFlightBytes)
 }
 
-// Longest is the most that reading a request and answering it may take: that of a tail that waits. A server may give up on
-// a connection behind it.
+// Longest returns the maximum duration of a request, which is that of a waiting tail. The HTTP server uses it as
+// its read and write timeout.
 func (a *API) Longest() time.Duration { return a.config().Timeout + maxTailWait + maxTailWrite }
 
-// New makes the surface.
+// New returns an API and registers its metrics.
 func New(cfg Config, deps Deps) *API {
 	admit, places := newAdmission(cfg.InFlight, cfg.InFlightBytes), cores.New(runtime.GOMAXPROCS(0))
 	a := &API{

@@ -44,58 +44,59 @@ func (a *backend) requestContext(r *http.Request) (context.Context, context.Canc
 	return context.WithTimeout(r.Context(), a.config().Timeout)
 }
 
-// changeContext is of a request that may change something. It has the deadline that the client asked for, but not the
-// connection's end: what was accepted is seen through, and a drain that cuts bodies off cuts no commit off.
+// changeContext returns the context for a write. It has the client's deadline but outlives the connection, so
+// neither a disconnect nor a drain interrupts a commit.
 func (a *backend) changeContext(r *http.Request) (context.Context, context.CancelFunc) {
 	timeout, _ := timeoutOf(r, a.config().Timeout) // accepted has validated it
 	return context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
 }
 
-// channel looks the channel up here, and when it is unknown here once more behind a read index: it may have been made a
-// moment ago through another node.
+// channel looks up a channel. On a miss it catches up and tries again, because the channel may just have been
+// created through another node.
 func (a *backend) channel(ctx context.Context, name string) (fsm.ChannelInfo, *problem) {
 	if ch, ok := a.deps.Machine.Channel(name); ok {
 		return ch, nil
 	}
-	return a.refreshed(ctx, name)
+	return a.latestChannel(ctx, name)
 }
 
-func (a *backend) refreshed(ctx context.Context, name string) (fsm.ChannelInfo, *problem) {
+func (a *backend) latestChannel(ctx context.Context, name string) (fsm.ChannelInfo, *problem) {
 	if prob := a.readIndex(ctx); prob != nil {
 		return fsm.ChannelInfo{}, prob
 	}
-	return a.known(name)
+	return a.localChannel(name)
 }
 
-// known looks the channel up as this node knows it.
-func (a *backend) known(name string) (fsm.ChannelInfo, *problem) {
+// localChannel looks up a channel in this node's state, which may be stale.
+func (a *backend) localChannel(name string) (fsm.ChannelInfo, *problem) {
 	ch, ok := a.deps.Machine.Channel(name)
 	if !ok {
-		return fsm.ChannelInfo{}, newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel", fmt.Sprintf("there is no channel %.128q", name)).notCommitted()
+		return fsm.ChannelInfo{}, newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel",
+			fmt.Sprintf("there is no channel %.128q", name)).notCommitted()
 	}
 	return ch, nil
 }
 
-// shown is the channel whose state a route shows. With ?stale=1 nothing waits for a leader.
-func (a *backend) shown(ctx context.Context, r *http.Request) (fsm.ChannelInfo, *problem) {
+// channelOfPath looks up the channel that a read asks for. With ?stale=1 it never waits for a leader.
+func (a *backend) channelOfPath(ctx context.Context, r *http.Request) (fsm.ChannelInfo, *problem) {
 	name := r.PathValue("channel")
 	if stale(r) {
-		return a.known(name)
+		return a.localChannel(name)
 	}
 	ch, prob := a.channel(ctx, name)
-	return ch, staleHelps(prob)
+	return ch, suggestStale(prob)
 }
 
-// there tells whether a channel that was looked up before is still there. Whatever is read by name after the lookup may be of another channel, which was made
-// under that name since.
-func (a *backend) there(channelIndex uint64) bool {
+// channelExists reports whether a channel still exists. Handlers check it after reading by name, because the
+// name may belong to a new channel by then.
+func (a *backend) channelExists(channelIndex uint64) bool {
 	_, ok := a.deps.Machine.ChannelByIndex(channelIndex)
 	return ok
 }
 
-// deleted answers a read of a channel that went while it was read.
+// deleted is the problem for a channel that was deleted during a read.
 func deleted() *problem {
-	return newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel", "the channel was deleted meanwhile")
+	return newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel", "the channel was deleted during the request")
 }
 
 // fresh makes a read linearizable unless the client asked for ?stale=1.
@@ -103,21 +104,21 @@ func (a *backend) fresh(ctx context.Context, r *http.Request) *problem {
 	if stale(r) {
 		return nil
 	}
-	return staleHelps(a.readIndex(ctx))
+	return suggestStale(a.readIndex(ctx))
 }
 
 func stale(r *http.Request) bool { return r.URL.Query().Get("stale") == "1" }
 
-// staleHelps says so in the refusal of a read whose route takes ?stale=1.
-func staleHelps(prob *problem) *problem {
+// suggestStale adds a hint about ?stale=1 to a 503.
+func suggestStale(prob *problem) *problem {
 	if prob != nil && prob.Status == http.StatusServiceUnavailable {
-		prob.Detail += "; ?stale=1 (--stale on the command line) shows what this node knows"
+		prob.Detail += "; ?stale=1 (--stale on the command line) reads this node's local state"
 	}
 	return prob
 }
 
-// readIndex makes what this node reads next at least as new as everything committed before the call. Without a leader it gives up when a proposal
-// does, after cluster.Config.LeaderWait.
+// readIndex waits until this node has applied everything committed before the call. Without a leader it gives up
+// after cluster.Config.LeaderWait, like a proposal.
 func (a *backend) readIndex(ctx context.Context) *problem {
 	cores.Leave(ctx)
 	switch _, err := a.deps.Cluster.ReadIndex(ctx); {
@@ -129,7 +130,7 @@ func (a *backend) readIndex(ctx context.Context) *problem {
 	return nil
 }
 
-// propose commits a command. What it waits for is the log, not a core.
+// propose commits a command. It releases the request's core while it waits.
 func (a *backend) propose(ctx context.Context, cmd []byte) ([]byte, error) {
 	cores.Leave(ctx)
 	return a.deps.Cluster.Propose(ctx, cmd)
@@ -147,7 +148,7 @@ func (a *backend) commitPlain(ctx context.Context, c command.Command) (result co
 	return result, nil
 }
 
-// readJSON reads a small strict JSON body, which the route table bounds; an empty one leaves v as it is.
+// readJSON decodes a strict JSON body. The route table limits its size. An empty body leaves v unchanged.
 func readJSON(r *http.Request, v any) *problem {
 	b, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -160,7 +161,7 @@ func readJSON(r *http.Request, v any) *problem {
 }
 
 func badJSON(err error) *problem {
-	p := badRequest("the body is no request: " + err.Error()).notCommitted()
+	p := badRequest("invalid request body: " + err.Error()).notCommitted()
 	if e := new(strictjson.Error); errors.As(err, &e) {
 		p.Line, p.Column, p.Byte = e.Line, e.Column, &e.Byte
 	}

@@ -49,7 +49,7 @@ func (a channelAPI) listChannels(r *http.Request) (any, *problem) {
 func (a channelAPI) getChannel(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
-	ch, prob := a.shown(ctx, r)
+	ch, prob := a.channelOfPath(ctx, r)
 	if prob != nil {
 		return nil, prob
 	}
@@ -106,14 +106,14 @@ func badSpec(detail string) *problem {
 	return newProblem(http.StatusBadRequest, kindBadRequest, "bad channel spec", detail).notCommitted()
 }
 
-// dryRun says what applying the spec would change, and what would stand in its way. It changes nothing.
+// dryRun returns the changes that the spec would make, and the reason if it would be refused.
 func (a channelAPI) dryRun(want *spec.Channel, discard bool) map[string]any {
 	out := map[string]any{"name": want.Name, "semantics": want.Semantics, "dry_run": true}
 	changes := spec.Diff(nil, want)
 	if ch, ok := a.deps.Machine.Channel(want.Name); ok {
 		changes = spec.Diff(&ch.Spec, want)
 		out["index"], out["version"] = ch.Index, ch.Version
-		if why := a.goingDeliveries(ch, want); why != "" && !discard {
+		if why := a.deliveriesAtRisk(ch, want); why != "" && !discard {
 			out["refused"] = why
 		}
 	}
@@ -121,8 +121,8 @@ func (a channelAPI) dryRun(want *spec.Channel, discard bool) map[string]any {
 	return out
 }
 
-// goingDeliveries names the emitters that the spec takes out and that still have deliveries to lose; "" when there are none.
-func (a channelAPI) goingDeliveries(ch fsm.ChannelInfo, want *spec.Channel) string {
+// deliveriesAtRisk describes the unresolved deliveries of the emitters that want removes, or returns "".
+func (a channelAPI) deliveriesAtRisk(ch fsm.ChannelInfo, want *spec.Channel) string {
 	var all []string
 	for _, old := range ch.Spec.Emitters {
 		e, ok := a.deps.Machine.EmitterNamed(ch.Index, old.Name)
@@ -141,7 +141,7 @@ func (a channelAPI) deleteChannel(r *http.Request) (any, *problem) {
 	}
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	ch, prob := a.refreshed(ctx, r.PathValue("channel"))
+	ch, prob := a.latestChannel(ctx, r.PathValue("channel"))
 	if prob != nil {
 		return nil, prob
 	}
@@ -154,7 +154,7 @@ func (a channelAPI) deleteChannel(r *http.Request) (any, *problem) {
 func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec.Channel, discard bool, cmd command.Command) (any, *problem) {
 	var detail string
 	if ch, ok := a.deps.Machine.Channel(want.Name); ok && discard {
-		if lost := a.goingDeliveries(ch, want); lost != "" {
+		if lost := a.deliveriesAtRisk(ch, want); lost != "" {
 			detail = "discarded: " + lost
 		}
 	}
@@ -173,11 +173,11 @@ func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec
 		return nil, prob
 	}
 	_ = a.readIndex(ctx) // the change is committed even if this fails
-	a.schemas.forget(a.there)
+	a.schemas.forget(a.channelExists)
 	return a.changeAnswer(want.Name, result), nil
 }
 
-// changeAnswer answers a change of a channel with what the channel is now.
+// changeAnswer describes a channel after a change.
 func (a channelAPI) changeAnswer(name string, result command.ChannelResult) map[string]any {
 	out := map[string]any{"name": name, "index": result.Index, "version": result.Version, "changed": result.Changed}
 	if ch, ok := a.deps.Machine.Channel(name); ok {

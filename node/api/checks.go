@@ -14,8 +14,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// schemas are the compiled schemas of the channels, one each: that of the version that was asked for last. Its size is bounded by the
-// number of channels.
+// schemas caches one compiled schema per channel, for the most recently used version of its spec.
 type schemas struct {
 	mu struct {
 		sync.Mutex
@@ -29,7 +28,7 @@ type compiledSchema struct {
 	err     error
 }
 
-// of compiles the channel's schema, once per version of its spec; nil without one.
+// of returns the channel's compiled schema, or nil if it has none.
 func (s *schemas) of(ch fsm.ChannelInfo) (*spec.Schema, error) {
 	if len(ch.Spec.Schema) == 0 {
 		return nil, nil
@@ -49,17 +48,17 @@ func (s *schemas) of(ch fsm.ChannelInfo) (*spec.Schema, error) {
 }
 
 // forget drops the schemas of channels that are gone.
-func (s *schemas) forget(there func(index uint64) bool) {
+func (s *schemas) forget(exists func(index uint64) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for index := range s.mu.byChannel {
-		if !there(index) {
+		if !exists(index) {
 			delete(s.mu.byChannel, index)
 		}
 	}
 }
 
-// withoutID are the ordinals of the events that came without a producer's id.
+// withoutID returns the ordinals of the events that arrived without a producer's id.
 func withoutID(events []event.Event) (made []int) {
 	for i := range events {
 		if events[i].ServerID {
@@ -69,17 +68,18 @@ func withoutID(events []event.Event) (made []int) {
 	return made
 }
 
-// validate holds the events against the channel's spec, and gives those that came without an id, which made lists, the one that
-// id_from derives. poison marks those that on_invalid: poison keeps all the same; nil when there are none. It may be called again
-// for the same events under a newer spec.
+// validate checks the events against the channel's spec, and applies id_from to those listed in made. poison
+// marks the invalid events that on_invalid: poison keeps, and is nil if there are none. The caller may validate
+// the same events again under a newer spec.
 func (a ingestAPI) validate(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, made []int) (poison []bool, prob *problem) {
 	schema, err := a.schemas.of(ch)
-	if err != nil { // made by a node of another version
-		return nil, newProblem(http.StatusInternalServerError, kindInternal, "the channel's schema cannot be used", err.Error()).notCommitted()
+	if err != nil { // a node of another version accepted this schema
+		return nil, newProblem(http.StatusInternalServerError, kindInternal, "the channel's schema cannot be used",
+			err.Error()).notCommitted()
 	}
 	for i := range events {
 		late := ctx.Err()
-		if schema != nil { // which may make a batch cost seconds
+		if schema != nil { // checking a request can take seconds
 			late = cores.GiveWay(ctx)
 		}
 		if late != nil {
@@ -97,7 +97,7 @@ func (a ingestAPI) validate(ctx context.Context, ch fsm.ChannelInfo, events []ev
 		}
 		if ch.Spec.Semantics == spec.ExactlyOnce && e.ServerID {
 			if field != "id" {
-				field, reason = "id", "an exactly-once channel takes only events with a producer's id"
+				field, reason = "id", "an exactly-once channel requires a producer's id on every event"
 			}
 			return nil, badEvent(i, field, reason)
 		}
@@ -130,7 +130,7 @@ func invalid(ctx context.Context, ch fsm.ChannelInfo, schema *spec.Schema, e *ev
 		}
 		var err error
 		if e.DataKind != event.DataJSON {
-			field, reason = "data", "is no JSON, which the channel's schema or id_from asks for"
+			field, reason = "data", "must be JSON because the channel has a schema or id_from"
 		} else if doc, err = spec.DecodeJSON(e.Data); err != nil {
 			field, reason = "data", err.Error()
 		}

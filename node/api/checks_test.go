@@ -18,7 +18,7 @@ import (
 
 const orderSchema = `{"type":"object","required":["id"],"properties":{"id":{"type":"string"},"n":{"type":"integer"}}}`
 
-func TestASchemaIsHeldAgainstTheData(t *testing.T) {
+func TestDataIsCheckedAgainstTheSchema(t *testing.T) {
 	s := newSurface(t)
 	c := orders()
 	c.Schema = spec.RawJSON(orderSchema)
@@ -35,7 +35,7 @@ func TestASchemaIsHeldAgainstTheData(t *testing.T) {
 		require.Equal(t, "data", s.call("POST", ordersPath, body, "Content-Type: application/json").problem(400, "bad-event").Field, name)
 	}
 	require.Contains(t, s.call("POST", ordersPath, "text", "Content-Type: text/plain", "ce-specversion: 1.0", "ce-id: 1", "ce-source: /s", "ce-type: t").
-		problem(400, "bad-event").Detail, "is no JSON")
+		problem(400, "bad-event").Detail, "must be JSON")
 	require.Equal(t, uint64(1), accepted(t, s))
 
 	c.OnInvalid = "poison"
@@ -64,7 +64,7 @@ func TestASchemaIsCompiledOncePerVersionOfTheSpec(t *testing.T) {
 }
 
 // The batch was checked against a schema that changed before it was committed: it is checked again, under the new one.
-func TestABatchUnderAnOldSchemaIsCheckedAnew(t *testing.T) {
+func TestABatchUnderAnOldSchemaIsCheckedAgain(t *testing.T) {
 	s := newSurface(t)
 	c := orders()
 	c.IDFrom = []string{"/id"}
@@ -187,7 +187,7 @@ func TestADeadLetterNamesItsEventAndTheCauseOfPoison(t *testing.T) {
 	d := show(0, "all")
 	require.Equal(t, []string{"a", "/s"}, []string{d.EventID, d.EventSource})
 	require.Contains(t, d.Cause, "data: does not satisfy the channel's schema: at the top: 'SECRET' does not match pattern")
-	require.Equal(t, "data: does not satisfy the channel's spec; who may consume the channel is told why", show(0, "viewer").Cause)
+	require.Equal(t, "data: does not satisfy the channel's spec; details require the role consumer", show(0, "viewer").Cause)
 	require.Equal(t, `type "x" is not among the channel's types`, show(1, "viewer").Cause)
 	d = show(2, "all")
 	require.Equal(t, "c", d.EventID)
@@ -195,5 +195,5 @@ func TestADeadLetterNamesItsEventAndTheCauseOfPoison(t *testing.T) {
 
 	c.Types = nil
 	s.Put(c)
-	require.Contains(t, show(1, "all").Cause, "kept under an earlier one")
+	require.Contains(t, show(1, "all").Cause, "violated an earlier version")
 }

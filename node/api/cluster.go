@@ -25,27 +25,27 @@ type clusterAnswer struct {
 	Horizon      uint64 `json:"horizon"`
 	Installs     uint64 `json:"installs"`
 	Lease        bool   `json:"lease"`
-	// InDoubt: this node may lack entries that it acknowledged, and neither votes nor leads until it has caught up.
+	// InDoubt means that this node may lack acknowledged entries. It does not vote or lead until it has caught up.
 	InDoubt bool `json:"in_doubt"`
-	// DamagedEntries of this node's log are not repaired yet.
+	// DamagedEntries counts the entries of this node's log that await repair.
 	DamagedEntries uint64         `json:"damaged_entries"`
 	Dedup          dedupAnswer    `json:"dedup"`
 	Waiting        string         `json:"waiting_for,omitempty"`
 	StateHash      stateHash      `json:"state_hash"`
 	Hashes         []ringHash     `json:"hashes"`
 	Members        []memberAnswer `json:"members"`
-	// Known are nodes that gossip shows and that are no members: they can be joined, or were removed.
+	// Known lists the nodes seen in gossip that are not members: candidates and removed members.
 	Known []outsiderAnswer `json:"known"`
 }
 
-// stateHash is of the state at Index: two nodes with the same index have the same hash (I4).
+// stateHash is the hash of the state at Index. Nodes at the same index have the same hash (I4).
 type stateHash struct {
 	Index  uint64            `json:"index"`
 	Hash   string            `json:"hash"`
 	Tables map[string]string `json:"tables"`
 }
 
-// ringHash was taken before the first command at or past K*4096, so it compares between nodes under load.
+// ringHash is taken before the first command at or after index K*4096, so nodes can be compared under load.
 type ringHash struct {
 	K     uint64 `json:"k"`
 	Index uint64 `json:"index"`
@@ -65,19 +65,19 @@ type memberAnswer struct {
 	Incarnation     uint64 `json:"incarnation"`
 	PayloadComplete bool   `json:"payload_complete"`
 	Health          string `json:"health"`
-	toldAnswer
+	metaAnswer
 }
 
-// toldAnswer is what a node tells of itself by gossip.
-type toldAnswer struct {
+// metaAnswer is a node's gossip metadata.
+type metaAnswer struct {
 	Version    string `json:"version,omitempty"`
 	Zone       string `json:"zone,omitempty"`
 	FeatureMin uint32 `json:"feature_min,omitempty"`
 	FeatureMax uint32 `json:"feature_max,omitempty"`
 }
 
-func toldOf(t cluster.NodeInfo) toldAnswer {
-	return toldAnswer{Version: t.Version, Zone: t.Zone, FeatureMin: t.FeatureMin, FeatureMax: t.FeatureMax}
+func metaOf(t cluster.NodeInfo) metaAnswer {
+	return metaAnswer{Version: t.Version, Zone: t.Zone, FeatureMin: t.FeatureMin, FeatureMax: t.FeatureMax}
 }
 
 type outsiderAnswer struct {
@@ -86,7 +86,7 @@ type outsiderAnswer struct {
 	HTTP      string `json:"http"`
 	Health    string `json:"health"`
 	WasMember bool   `json:"was_member"`
-	toldAnswer
+	metaAnswer
 }
 
 func (a clusterAPI) clusterStatus(r *http.Request) (any, *problem) {
@@ -111,7 +111,7 @@ func (a clusterAPI) clusterStatus(r *http.Request) (any, *problem) {
 	}
 	for _, o := range a.deps.Cluster.Outsiders() {
 		out.Known = append(out.Known, outsiderAnswer{
-			ID: o.ID, Raft: o.RaftAddr, HTTP: o.HTTPAddr, Health: string(o.Health), WasMember: o.Was, toldAnswer: toldOf(o.NodeInfo),
+			ID: o.ID, Raft: o.RaftAddr, HTTP: o.HTTPAddr, Health: string(o.Health), WasMember: o.Was, metaAnswer: metaOf(o.NodeInfo),
 		})
 	}
 	return out, nil
@@ -121,7 +121,7 @@ func memberOf(m cluster.Member, last uint64) memberAnswer {
 	out := memberAnswer{
 		ID: m.ID, Suffrage: m.Suffrage, Raft: m.RaftAddr, HTTP: m.HTTPAddr, Leader: m.Leader, Reachable: m.Reachable,
 		LastIndex: m.LastIndex, AppliedIndex: m.Applied, Incarnation: m.Incarnation, PayloadComplete: m.PayloadComplete,
-		Health: string(m.Health), toldAnswer: toldOf(m.NodeInfo),
+		Health: string(m.Health), metaAnswer: metaOf(m.NodeInfo),
 	}
 	if last > m.LastIndex {
 		out.Lag = last - m.LastIndex
@@ -129,7 +129,7 @@ func memberOf(m cluster.Member, last uint64) memberAnswer {
 	return out
 }
 
-// snapshot takes one now, on this node.
+// snapshot takes a snapshot on this node.
 func (a clusterAPI) snapshot(r *http.Request) (any, *problem) {
 	if err := a.deps.Cluster.TakeSnapshot(); err != nil {
 		return nil, newProblem(http.StatusConflict, kindConflict, "no snapshot taken", err.Error())

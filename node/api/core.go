@@ -9,17 +9,18 @@ import (
 	"penstock/internal/cores"
 )
 
-// offCore is where a handler writes its answer: how long that takes is up to the client, so the request's place on a core is given back first.
+// offCore releases the request's core before it writes an answer, because the client controls how long that
+// takes.
 //
-// A large answer keeps a core busy as well, as long as its client reads as fast as it is written. So it is written on a place, in parts, until the
-// client is found to be slower.
+// Writing a large answer to a fast client is CPU-heavy too. So offCore writes it in parts while holding a core,
+// until the client turns out to be slow.
 type offCore struct {
 	http.ResponseWriter
 	ctx  context.Context
 	slow bool
 }
 
-// answerPart is how much of a large answer is written at once: well under a millisecond of a core.
+// answerPart is the size of one such part. Writing it takes well under a millisecond.
 const answerPart = 256 << 10
 
 // Unwrap lets http.ResponseController reach the connection.
@@ -44,7 +45,7 @@ func (o *offCore) Write(p []byte) (int, error) {
 	return written + n, err
 }
 
-// waitForCore waits for the request's place on a core, before an answer is made that may take a while.
+// waitForCore must be called before CPU-heavy work.
 func waitForCore(ctx context.Context) *problem {
 	if err := cores.Step(ctx); err != nil {
 		return busy(err)
@@ -52,16 +53,16 @@ func waitForCore(ctx context.Context) *problem {
 	return nil
 }
 
-// busy answers a request that found no place within its deadline.
+// busy is the problem for a request that got no core before its deadline.
 func busy(err error) *problem {
-	return newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded", "this node has more to compute than its cores can: "+err.Error()).notCommitted()
+	return newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded",
+		"all CPU cores of this node are busy: "+err.Error()).notCommitted()
 }
 
-// isBusy tells whether that is why something failed.
 func isBusy(err error) bool { return errors.Is(err, cores.ErrNoPlace) }
 
-// whole makes an answer in many small parts on one place, then writes all of it.
-func (a *API) whole(make http.Handler) http.HandlerFunc {
+// buffered collects a handler's many small writes, so that it needs a core only once.
+func (a *backend) buffered(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.requestContext(r)
 		defer cancel()
@@ -69,17 +70,17 @@ func (a *API) whole(make http.Handler) http.HandlerFunc {
 			prob.write(w)
 			return
 		}
-		kept := &keptBody{ResponseWriter: w}
-		make.ServeHTTP(kept, r)
+		kept := &bufferedBody{ResponseWriter: w}
+		next.ServeHTTP(kept, r)
 		_, _ = w.Write(kept.Bytes())
 	}
 }
 
-// keptBody keeps the body of an answer; status and header go through.
-type keptBody struct {
+// bufferedBody buffers the body of an answer, and passes the status and headers through.
+type bufferedBody struct {
 	http.ResponseWriter
 	bytes.Buffer
 }
 
 // Write implements io.Writer.
-func (k *keptBody) Write(p []byte) (int, error) { return k.Buffer.Write(p) }
+func (k *bufferedBody) Write(p []byte) (int, error) { return k.Buffer.Write(p) }

@@ -97,7 +97,7 @@ type slowClient struct {
 
 func (s slowClient) Write(p []byte) (int, error) { <-s.reads; return s.ResponseRecorder.Write(p) }
 
-func TestNobodyHoldsACoreWhileItsClientReads(t *testing.T) {
+func TestNoRequestHoldsACoreWhileItsClientReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())

@@ -19,7 +19,7 @@ type deadLetterAPI struct{ *backend }
 const (
 	// maxDeadLetters bounds one listing.
 	maxDeadLetters = 1000
-	// namedBytes bounds the payload that one listing decompresses to name the events. What is left without a name has it when it is asked for by id.
+	// namedBytes limits the payload that one listing decompresses to find event ids.
 	namedBytes = 64 << 20
 )
 
@@ -41,16 +41,16 @@ type deadLetterAnswer struct {
 	MaxRetries     int            `json:"max_retries"`
 	InReplay       bool           `json:"in_replay"`
 
-	// Of one that is asked for by its id, and in a listing with ?events=1, as long as the log holds the event.
+	// Set in a lookup by id and with ?events=1, while the log still has the event.
 	EventID     string `json:"event_id,omitempty"`
 	EventSource string `json:"event_source,omitempty"`
-	// Cause is why the event was kept as poison. Only by id.
+	// Cause explains why the event was kept as poison. Set only in a lookup by id.
 	Cause string `json:"cause,omitempty"`
-	// Failures are the failed attempts that the owner remembers, replays included, oldest first. Only by id.
+	// Failures lists the failed attempts and replays, oldest first. Set only in a lookup by id.
 	Failures []failureAnswer `json:"failures,omitempty"`
 }
 
-// failureAnswer is one failed attempt. What the destination answered may quote the event, so it is for those who may read that.
+// failureAnswer is one failed attempt. Only consumers see Response, because it may quote the event.
 type failureAnswer struct {
 	At       string `json:"at"`
 	Class    string `json:"class"`
@@ -59,7 +59,7 @@ type failureAnswer struct {
 	Response string `json:"response,omitempty"`
 }
 
-// resolvedAnswer is a dead letter that was resolved a while ago: what a replay with an unknown status came to.
+// resolvedAnswer is a recently resolved dead letter. It shows how a replay with an unknown status ended.
 type resolvedAnswer struct {
 	ID         string         `json:"id"`
 	Channel    string         `json:"channel,omitempty"`
@@ -77,7 +77,7 @@ func deadLetterOf(d fsm.DeadLetter) deadLetterAnswer {
 	}
 }
 
-// listDeadLetters shows what the replicated state holds: the same on every node, without payloads.
+// listDeadLetters lists dead letters from the replicated state, without payloads.
 func (a deadLetterAPI) listDeadLetters(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
@@ -89,7 +89,7 @@ func (a deadLetterAPI) listDeadLetters(r *http.Request) (any, *problem) {
 	if after := q.Get("after"); after != "" {
 		c := &query.After
 		if n, err := fmt.Sscanf(after, "%d.%d.%d", &c.ChannelIndex, &c.EmitterIndex, &c.Seq); n != 3 || err != nil {
-			return nil, badRequest(fmt.Sprintf("after %.64q: want what next said", after))
+			return nil, badRequest(fmt.Sprintf("after %.64q: want the value of next from the previous page", after))
 		}
 	}
 	if prob := waitForCore(ctx); prob != nil {
@@ -110,7 +110,7 @@ func (a deadLetterAPI) listDeadLetters(r *http.Request) (any, *problem) {
 	return answer, nil
 }
 
-// nameEvents fills in which event each dead letter is of, as far as that many bytes of payload and the request's deadline reach.
+// nameEvents fills in event ids and sources until it has read left bytes of payload or ctx ends.
 func (a deadLetterAPI) nameEvents(ctx context.Context, page []fsm.DeadLetter, out []deadLetterAnswer, left int) {
 	opened := map[*logread.Batch]bool{}
 	for i, d := range page {
@@ -119,7 +119,7 @@ func (a deadLetterAPI) nameEvents(ctx context.Context, page []fsm.DeadLetter, ou
 		}
 		it, err := a.deps.Reader.At(d.ChannelIndex, d.Position)
 		if err != nil {
-			continue // gone or lost: the rest of the list is of use all the same
+			continue // the event is deleted or lost, but the rest of the list is still useful
 		}
 		if !opened[it.Batch] {
 			if it.Batch.PayloadBytes() > left {
@@ -150,11 +150,12 @@ func (a deadLetterAPI) getDeadLetter(r *http.Request) (any, *problem) {
 		}
 		return out, nil
 	default:
-		return nil, newProblem(http.StatusNotFound, kindNotFound, "no such dead letter", "it is unknown, or was resolved too long ago")
+		return nil, newProblem(http.StatusNotFound, kindNotFound, "no such dead letter",
+			"the id is unknown, or the dead letter was resolved too long ago")
 	}
 }
 
-// withEvent names the event of a dead letter, too. Where the event cannot be read, what the state knows is said all the same.
+// withEvent describes a dead letter with its failures and, if it is still readable, its event.
 func (a deadLetterAPI) withEvent(r *http.Request, d fsm.DeadLetter) deadLetterAnswer {
 	out := deadLetterOf(d)
 	mayRead := a.mayConsume(r, d.Channel)
@@ -177,8 +178,8 @@ func (a deadLetterAPI) withEvent(r *http.Request, d fsm.DeadLetter) deadLetterAn
 	return out
 }
 
-// causeOfPoison holds an event that was kept as poison against the channel's spec once more: the log keeps that it was invalid, not why.
-// What is wrong with its data may quote them, so it is for those who may read them.
+// causeOfPoison validates a poison event again, because the log does not store the reason. Only consumers see
+// details, because they may quote the data.
 func (a deadLetterAPI) causeOfPoison(r *http.Request, ch fsm.ChannelInfo, e event.Event) string {
 	schema, err := a.schemas.of(ch)
 	if err != nil {
@@ -190,12 +191,12 @@ func (a deadLetterAPI) causeOfPoison(r *http.Request, ch fsm.ChannelInfo, e even
 	}
 	switch field {
 	case "":
-		return "none under the channel's present spec: it was kept under an earlier one"
+		return "the event is valid now, but violated an earlier version of the channel's spec"
 	case "type":
 		return reason
 	}
 	if !a.mayConsume(r, ch.Name) {
-		return field + ": does not satisfy the channel's spec; who may consume the channel is told why"
+		return field + ": does not satisfy the channel's spec; details require the role consumer"
 	}
 	return field + ": " + reason
 }

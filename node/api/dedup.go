@@ -14,22 +14,22 @@ import (
 // dedupAnswer is the memory of producer ids over all channels. It is the same on every node at the same index.
 type dedupAnswer struct {
 	Bytes         uint64 `json:"bytes"`
-	RefusingBytes uint64 `json:"refusing_bytes"` // of it, of channels that refuse new ids rather than forget old ones
-	BoundBytes    uint64 `json:"bound_bytes"`    // 0 until every member knows that there is a bound
+	RefusingBytes uint64 `json:"refusing_bytes"` // the part used by channels with on_full: refuse
+	BoundBytes    uint64 `json:"bound_bytes"`    // 0 until every member supports the bound
 }
 
 func dedupOf(d fsm.DedupInfo) dedupAnswer {
 	return dedupAnswer{Bytes: d.Bytes, RefusingBytes: d.Refusing, BoundBytes: d.Bound}
 }
 
-// channelDedup is what a channel remembers of producer ids.
+// channelDedup describes the producer ids that a channel remembers.
 type channelDedup struct {
 	Keys  uint64 `json:"keys"`
 	Bytes uint64 `json:"bytes"`
-	// Window is the effective one: an id that came so long ago or less is recognised. It is what the spec declares unless ids had to be forgotten early.
+	// Window is the effective dedup window. It is shorter than the spec's if ids had to be dropped early.
 	Window    spec.Duration `json:"window"`
 	Shortened bool          `json:"shortened"`
-	// Full, 0 to 1, is how much of what the channel may remember is taken.
+	// Full is the used fraction of the channel's share, from 0 to 1.
 	Full float64 `json:"full"`
 }
 
@@ -79,11 +79,11 @@ func (a clusterAPI) commitBound(ctx context.Context, bound spec.Size) *problem {
 	return nil
 }
 
-// fullDetail says which bound a refused batch met.
+// fullDetail names the dedup limit that a request has hit.
 func fullDetail(c fsm.ChannelInfo) string {
 	const what = "the channel has dedup.on_full: refuse, and "
 	if most := c.Spec.Dedup.MaxKeys; most > 0 && c.DedupKeys >= uint64(most)/10*9 {
-		return what + "the ids within its window are as many as dedup.max_keys allows"
+		return what + "its dedup window has reached dedup.max_keys"
 	}
-	return what + "the ids within its window fill its part of the cluster's bound (penstock cluster dedup-bound)"
+	return what + "its dedup window has used up its share of the cluster's bound (penstock cluster dedup-bound)"
 }

@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// drainState lets a shutdown answer every accepted request: new ones are refused, those under way finish, and one whose
-// body is still being read is cut off and told that it was not committed.
+// drainState lets a shutdown answer every accepted request. New writes are refused, and running ones finish.
+// Unfinished uploads are interrupted and reported as not committed.
 type drainState struct {
-	// begun is closed when the drain begins, idle once it has begun and no accepted request is left.
+	// begun is closed when the drain starts. idle is closed when the last accepted request has ended after that.
 	begun, idle chan struct{}
 
 	mu struct {
 		sync.Mutex
 		closing bool
-		cut     bool // bodies that begin to be read now are cut off at once, too
+		cut     bool // also interrupt uploads that start from now on
 		bodies  map[*http.ResponseController]struct{}
-		active  int // accepted requests: those that may change something
+		active  int // accepted writes
 		running int // handlers of any kind
 		quiet   chan struct{}
 	}
@@ -36,7 +36,7 @@ func (d *drainState) draining() bool {
 	return d.mu.closing
 }
 
-// enter counts a request in; false once draining has begun.
+// enter registers a write. It returns false once the drain has started.
 func (d *drainState) enter() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -56,7 +56,7 @@ func (d *drainState) leave() {
 	}
 }
 
-// reading registers a body for cutBodies; the returned func ends that.
+// reading registers an upload for cutBodies until done is called.
 func (d *drainState) reading(rc *http.ResponseController, deadline time.Time) (done func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -69,8 +69,8 @@ func (d *drainState) reading(rc *http.ResponseController, deadline time.Time) (d
 	}
 }
 
-// goOn gives a body that is read until a later deadline.
-func (d *drainState) goOn(rc *http.ResponseController, deadline time.Time) {
+// extend moves the deadline of an upload.
+func (d *drainState) extend(rc *http.ResponseController, deadline time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.setDeadline(rc, deadline)
@@ -80,7 +80,7 @@ func (d *drainState) setDeadline(rc *http.ResponseController, deadline time.Time
 	if d.mu.cut {
 		deadline = time.Now()
 	}
-	_ = rc.SetReadDeadline(deadline) // a writer that has no connection has no deadline either
+	_ = rc.SetReadDeadline(deadline) // fails only without a connection
 }
 
 // begin refuses new requests from now on.
@@ -97,7 +97,7 @@ func (d *drainState) begin() {
 	}
 }
 
-// cutBodies makes every body read fail, those under way and those to come.
+// cutBodies interrupts all current and future uploads.
 func (d *drainState) cutBodies() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -107,7 +107,7 @@ func (d *drainState) cutBodies() {
 	}
 }
 
-// run counts a handler in.
+// run registers a handler until done is called.
 func (d *drainState) run() (done func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -138,13 +138,14 @@ func (d *drainState) quiet() <-chan struct{} {
 	return d.mu.quiet
 }
 
-// accepted guards a request that may change something: once accepted it is answered before the node stops, and none is
-// accepted once the drain has begun. Its body must have arrived within the request's timeout (pacedBody).
+// accepted wraps the handler of a write. The node answers an accepted write before it stops, and accepts none
+// during a drain. The body must arrive within the request's timeout.
 func (a *API) accepted(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if !a.drain.enter() {
-			w.Header().Set("Connection", "close") // the body is not read, and this node has nothing more to say
-			newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down", "this node takes no new requests; try another").notCommitted().write(w)
+			w.Header().Set("Connection", "close") // the body is not read
+			newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down",
+				"this node is shutting down; try another node").notCommitted().write(w)
 			return
 		}
 		defer a.drain.leave()
@@ -162,39 +163,38 @@ func (a *API) accepted(h http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// leastRate is how many bytes a second a body must have brought on average, once half of its time is over.
-const leastRate = 16 << 10
+// minUploadRate is the rate, in bytes per second, at which an upload earns more time.
+const minUploadRate = 16 << 10
 
-// pacedBody must arrive within its time, and one that brings little within half of it: for a byte now and then nobody gets a request's place, and
-// the memory that it holds, for as long as for an honest body.
+// pacedBody gives an upload half of the request's timeout, and more as bytes arrive. A trickling client
+// therefore holds its admission for less time than an honest one.
 type pacedBody struct {
 	io.ReadCloser
 	drain  *drainState
 	rc     *http.ResponseController
 	begun  time.Time
 	within time.Duration
-	n, at  int64 // bytes read; at the deadline that is set
+	n, at  int64 // bytes read so far, and when the deadline was last set
 }
 
 func (b *pacedBody) deadline() time.Time {
-	return b.begun.Add(min(b.within, b.within/2+time.Duration(b.n)*time.Second/leastRate))
+	return b.begun.Add(min(b.within, b.within/2+time.Duration(b.n)*time.Second/minUploadRate))
 }
 
 func (b *pacedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.n += int64(n)
-	if b.n-b.at >= leastRate/8 && err == nil {
+	if b.n-b.at >= minUploadRate/8 && err == nil {
 		b.at = b.n
-		b.drain.goOn(b.rc, b.deadline())
+		b.drain.extend(b.rc, b.deadline())
 	}
 	return n, err
 }
 
-// BeginDrain makes readiness false, refuses new requests that may change something with 503, and answers those that wait
-// for events.
+// BeginDrain makes /readyz fail, refuses new writes with 503, and ends waiting tails.
 func (a *API) BeginDrain() { a.drain.begin() }
 
-// CutBodies ends the uploads that are still under way: each is answered 503, certainly not committed.
+// CutBodies interrupts running uploads. Each gets a 503 and is certainly not committed.
 func (a *API) CutBodies() { a.drain.cutBodies() }
 
 // WaitDrained returns once every accepted request has been answered, or with ctx's error.
@@ -207,7 +207,7 @@ func (a *API) WaitDrained(ctx context.Context) error {
 	}
 }
 
-// WaitQuiet returns once no handler runs any more, or with ctx's error. After it the parts may be closed.
+// WaitQuiet waits until no handler is running or ctx ends. If it returns nil, the Deps may be closed.
 func (a *API) WaitQuiet(ctx context.Context) error {
 	select {
 	case <-a.drain.quiet():

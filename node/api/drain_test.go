@@ -191,7 +191,7 @@ func TestABodyThatBringsLittleIsGivenUpEarlier(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 10*time.Second, rc.read.Sub(b.begun), "never more than there is")
 	d.cutBodies()
-	d.goOn(b.rc, time.Now().Add(time.Hour))
+	d.extend(b.rc, time.Now().Add(time.Hour))
 	require.False(t, rc.read.After(time.Now()), "what was cut off stays so")
 }
 

@@ -16,12 +16,12 @@ import (
 // explainAPI finds an event by its id and describes its deliveries.
 type explainAPI struct{ *backend }
 
-// maxExplained bounds how many events one answer explains: the same id may stand in several channels and sources.
+// maxExplained limits the events in one answer. An id can occur in several channels and sources.
 const maxExplained = 20
 
 type explainAnswer struct {
 	Events []explained `json:"events"`
-	// Incomplete: the deadline came before the whole readable log was looked at; there may be older ones.
+	// Incomplete means that the search stopped early, so there may be older events.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 
@@ -36,20 +36,20 @@ type explained struct {
 	Deliveries []deliveryExplained `json:"deliveries"`
 }
 
-// found is an event that was located: by the dedup table or by a scan.
+// found is an event located by the dedup table or by a scan.
 type found struct {
 	channel fsm.ChannelInfo
 	pos     event.Position
 	seq     uint64
 	stamp   int64
 	event   event.Event
-	poison  bool // it was kept, but is invalid on its channel
-	// readable: event, stamp and poison are filled in.
+	poison  bool // kept although it is invalid
+	// readable means that event, stamp and poison are set.
 	readable bool
 }
 
-// explain tells where one event is. Within the dedup window the replicated table knows; past it, and for ids the server
-// made, the readable log is scanned, newest first, within the request's deadline.
+// explain finds an event in the dedup table. For older events and server-generated ids it scans the log, newest
+// first, until the request's deadline.
 func (a explainAPI) explain(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
@@ -77,9 +77,10 @@ func (a explainAPI) explain(r *http.Request) (any, *problem) {
 		return out, nil
 	case !complete:
 		return nil, newProblem(http.StatusServiceUnavailable, kindOverloaded, "scan not finished",
-			"the readable log is too long to scan within the deadline, or an entry of it is lost, and what was looked at does not hold the event")
+			"the event was not found before the search reached the deadline or a lost log entry")
 	default:
-		return nil, newProblem(http.StatusNotFound, kindNotFound, "no such event", fmt.Sprintf("no channel holds an event %.128q that can still be read (those of an Idempotency-Key K are K/0, K/1, …)", id))
+		return nil, newProblem(http.StatusNotFound, kindNotFound, "no such event",
+			fmt.Sprintf("no readable event has the id %.128q (events sent with Idempotency-Key K have the ids K/0, K/1, …)", id))
 	}
 }
 
@@ -109,7 +110,7 @@ func (a explainAPI) locate(ctx context.Context, id, source string) (out []found,
 	return a.scanFor(ctx, hash, id, source)
 }
 
-// read fills in the event at f's position; an event the log no longer holds leaves f not readable.
+// read loads the event at f's position. f stays unreadable if the log no longer has it.
 func (f *found) read(log *logread.Reader) error {
 	it, err := log.At(f.channel.Index, f.pos)
 	var gone *logread.GoneError
@@ -126,13 +127,13 @@ func (f *found) read(log *logread.Reader) error {
 	return err
 }
 
-// tip is where the numbering of a channel's events stands at an applied index.
+// tip is a channel's last sequence number at an applied index.
 type tip struct {
 	channel      fsm.ChannelInfo
 	applied, seq uint64
 }
 
-// tips are those of all channels by creation index, and the highest of their applied indexes.
+// tips returns the tip of every channel by creation index, and the highest applied index among them.
 func (a explainAPI) tips() (byIndex map[uint64]*tip, newest uint64) {
 	byIndex = make(map[uint64]*tip)
 	for _, ch := range a.deps.Machine.Channels() {
@@ -144,9 +145,9 @@ func (a explainAPI) tips() (byIndex map[uint64]*tip, newest uint64) {
 	return byIndex, newest
 }
 
-// scanFor reads the readable log once, backward: what was sent last is asked for most, and counting down from a channel's
-// tip numbers its events wherever the log begins. It ends with ctx, after maxExplained events, or before an entry that is lost: nobody knows how
-// far to count down for that one.
+// scanFor scans the log backwards. Recent events are the most likely targets, and counting down from the tip
+// gives sequence numbers wherever the log starts. The scan stops when ctx ends or after maxExplained events. It
+// also stops at a lost entry, because the number of events in it is unknown.
 func (a explainAPI) scanFor(ctx context.Context, hash uint64, id, source string) (out []found, complete bool, err error) {
 	tips, index := a.tips()
 	first, err := a.deps.Reader.First()
@@ -200,7 +201,7 @@ func (a explainAPI) scanFor(ctx context.Context, hash uint64, id, source string)
 	return a.scanCarried(ctx, tips, out, first, id, source)
 }
 
-// scanCarried looks among the events that were carried, whose positions lie below the readable log.
+// scanCarried searches the carried events, whose positions are before the start of the log.
 func (a explainAPI) scanCarried(ctx context.Context, tips map[uint64]*tip, out []found, first uint64, id, source string) ([]found, bool, error) {
 	for _, t := range tips {
 		for seq := uint64(0); ; {

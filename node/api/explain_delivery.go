@@ -33,12 +33,11 @@ type deliveryExplained struct {
 	DeadLetterID string `json:"dead_letter_id,omitempty"`
 }
 
-// resolved is a delivery whose outcome is to be found in the log.
+// resolved is a finished delivery whose outcome must be looked up in the log.
 type resolved struct {
 	emitter fsm.EmitterInfo
 	answer  *deliveryExplained
-	// epoch is the highest that was in force when the entry looked at was applied, as far as was seen: outcomes of a lower one
-	// are in the log, but were refused.
+	// epoch is the highest epoch seen so far in the scan. The state machine refused outcomes with a lower one.
 	epoch uint64
 	done  bool
 }
@@ -61,13 +60,13 @@ func (a explainAPI) explainDeliveries(ctx context.Context, f found) []deliveryEx
 	return out
 }
 
-// stateResolved is the state of a delivery as long as no more is known than that it is over.
+// stateResolved is the state of a finished delivery whose outcome has not been found.
 const stateResolved = "resolved"
 
 func (a explainAPI) explainDelivery(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
 	switch {
 	case f.seq <= em.StartSeq:
-		d.State, d.Next = "not-started", "nothing: the emitter started behind this event"
+		d.State, d.Next = "not-started", "nothing: the emitter started after this event"
 	case a.explainDead(f, em, d):
 	case !a.deps.Machine.Resolved(em.EmitterRef, f.seq):
 		a.explainPending(ctx, f, em, d)
@@ -88,9 +87,9 @@ func (a explainAPI) explainDead(f found, em fsm.EmitterInfo, d *deliveryExplaine
 	case em.Paused:
 		d.Next = "the emitter is paused"
 	case l.State == fsm.StateDead && !em.Spec.DeadLetter.Exhausted(l.Redeliveries):
-		d.Next = fmt.Sprintf("%s replays it by schedule (%d of %d done), or at once by penstock dlq replay %s", keeper, l.Redeliveries, l.MaxRetries, l.ID)
+		d.Next = fmt.Sprintf("%s replays it on schedule (%d of %d done); to replay it now, run penstock dlq replay %s", keeper, l.Redeliveries, l.MaxRetries, l.ID)
 	default:
-		d.Next = fmt.Sprintf("nothing by itself: it is kept in the dead-letter volume of %s", keeper)
+		d.Next = fmt.Sprintf("nothing automatic: it is kept in the dead-letter volume of %s", keeper)
 	}
 	return true
 }
@@ -99,14 +98,14 @@ func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterI
 	d.State = "pending"
 	run, closed := a.deps.Machine.CompactionOf(em.EmitterRef, f.seq)
 	if !closed {
-		d.Next = fmt.Sprintf("its compaction is still open: it closes at %d events, at its bytes, or %s after its first event",
+		d.Next = fmt.Sprintf("its compaction is still open: it closes at %d events, at its size limit, or %s after its first event",
 			em.Spec.Compaction.Events, time.Duration(em.Spec.Compaction.Linger))
 		return
 	}
 	var err error
 	var lost *logread.LostError
 	if d.CompactionID, err = a.compactionID(ctx, em, run.First, run.Last); errors.As(err, &lost) {
-		d.Next = "nothing: " + lost.Error() + "; the emitter stays behind it until it is taken away and declared again"
+		d.Next = "nothing: " + lost.Error() + "; the emitter is stuck until you remove it and add it again"
 		return
 	}
 	r, tried := a.deps.Machine.Retry(em.EmitterRef, run.First)
@@ -120,31 +119,31 @@ func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterI
 	case em.Paused:
 		d.Next = "the emitter is paused"
 	case r.Attempted && em.Semantics == spec.AtMostOnce:
-		d.Next = fmt.Sprintf("nothing more is sent: %s has begun its only attempt, and will tell how it ended", em.Owner)
+		d.Next = fmt.Sprintf("nothing more is sent: %s has begun its only attempt, and will report the result", em.Owner)
 	case !tried || r.Attempts == 0:
 		d.Next = em.Owner + " sends it in turn"
 		if em.Order != spec.OrderNone {
-			d.Next += ", behind what stands before it under order " + string(em.Order)
+			d.Next += ", after earlier events, because of order " + string(em.Order)
 		}
 	default:
 		a.explainRetry(f, em, run, r, d)
 	}
 }
 
-// explainRetry says when the owner tries again, reckoned as the owner does. Only the owner knows what may put it off: a
-// Retry-After of the destination, an open breaker, and whether slots are free.
+// explainRetry computes the next attempt in the same way as the owner. It cannot see delays caused by
+// Retry-After, an open breaker or busy slots.
 func (a explainAPI) explainRetry(f found, em fsm.EmitterInfo, run fsm.Compaction, r fsm.RetryInfo, d *deliveryExplained) {
 	tried := emit.Tried{
 		Attempts: r.Attempts, FirstFailed: time.Unix(0, r.FirstFailed), LastFailed: time.Unix(0, r.LastFailed), Class: r.Class,
 	}
-	// Of a run of several events any may have a key, so such a run is taken for bound to a lane.
+	// Any event of a compaction may have a key, so assume that one with several events is bound to a lane.
 	bound := em.Order == spec.OrderTotal || em.Order == spec.OrderKey && (f.event.OrderKey() != "" || run.First != run.Last)
 	next := emit.Next(em.Spec.Retry, emit.Seed(em.EmitterRef, run.First), tried, bound && em.OnKeyFailure == "park", 0)
 	d.NextAttempt = next.At.UTC().Format(time.RFC3339Nano)
 	ttl := time.Duration(em.Spec.Retry.TTL)
 	switch {
 	case next.Parked:
-		d.Next = fmt.Sprintf("%s tries again at the slowest pace for as long as it takes: its key is parked (%s), and what follows waits", em.Owner, next.Spent)
+		d.Next = fmt.Sprintf("%s keeps retrying at the longest interval: its key is parked (%s), and later events wait", em.Owner, next.Spent)
 	case next.Spent != "":
 		d.Next = fmt.Sprintf("%s tries once more, then gives it up: %s", em.Owner, next.Spent)
 	default:
@@ -161,8 +160,7 @@ func (a explainAPI) explainRetry(f found, em fsm.EmitterInfo, run fsm.Compaction
 	}
 }
 
-// explainResolved finds outcomes in the log, in one pass from the event on: once a delivery is resolved the state machine
-// keeps only the count.
+// explainResolved scans the log for outcomes, because the state machine only counts resolved deliveries.
 func (a explainAPI) explainResolved(ctx context.Context, f found, open []*resolved) {
 	applied, _ := a.deps.Machine.Applied()
 	first, err := a.deps.Reader.First()
@@ -189,8 +187,8 @@ func (a explainAPI) explainResolved(ctx context.Context, f found, open []*resolv
 	}
 }
 
-// outcomesIn takes what one command says about the deliveries and returns how many it settled.
-func (a explainAPI) outcomesIn(ctx context.Context, c []byte, seq uint64, open []*resolved) (settled int) {
+// outcomesIn applies one command to the deliveries, and returns how many of them it finished.
+func (a explainAPI) outcomesIn(ctx context.Context, c []byte, seq uint64, open []*resolved) (finished int) {
 	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes && kind != command.KindAssign {
 		return 0
 	}
@@ -205,15 +203,15 @@ func (a explainAPI) outcomesIn(ctx context.Context, c []byte, seq uint64, open [
 		case command.Outcomes:
 			if o, ok := r.outcome(cmd, seq); ok {
 				if r.done = a.explainOutcome(ctx, o, seq, r.emitter, r.answer); r.done {
-					settled++
+					finished++
 				}
 			}
 		}
 	}
-	return settled
+	return finished
 }
 
-// assigned: whether the state machine took it or refused it as stale, the epoch was above IfEpoch from there on.
+// assigned raises the epoch. It is above IfEpoch whether the command was applied or refused as stale.
 func (r *resolved) assigned(cmd command.Assign) {
 	for _, item := range cmd.Items {
 		if item.ChannelIndex == r.emitter.ChannelIndex && item.EmitterIndex == r.emitter.EmitterIndex {
@@ -236,8 +234,8 @@ func (r *resolved) outcome(cmd command.Outcomes, seq uint64) (command.Outcome, b
 	return command.Outcome{}, false
 }
 
-// explainOutcome takes one outcome. final is false when others may follow: failed attempts before the end, and what became
-// of a dead letter after it.
+// explainOutcome applies one outcome. final is false after a failed attempt or a dead letter, because more
+// outcomes may follow.
 func (a explainAPI) explainOutcome(ctx context.Context, o command.Outcome, seq uint64, em fsm.EmitterInfo, d *deliveryExplained) (final bool) {
 	d.Attempts += o.Attempts
 	d.LastAttempt, d.LastStatus, d.LastReason = stampText(o.At), int(o.Status), o.Reason
@@ -255,7 +253,7 @@ func (a explainAPI) explainOutcome(ctx context.Context, o command.Outcome, seq u
 		d.LastClass = o.Class.String()
 		return false
 	}
-	// The run is the compaction; an outcome may name a part of one. Once the run is forgotten the outcome is what there is.
+	// An outcome may cover only part of a compaction. Use its range only if the compaction is forgotten.
 	run, ok := a.deps.Machine.CompactionOf(em.EmitterRef, seq)
 	if !ok {
 		run = fsm.Compaction{First: o.First, Last: o.Last}

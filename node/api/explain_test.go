@@ -104,9 +104,9 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	require.Equal(t, "dead", d.State)
 	require.Equal(t, fsm.DeadLetterID(em.EmitterRef, event.Position{Index: r.Index}), d.DeadLetterID)
 	require.Equal(t, 410, d.LastStatus)
-	require.Contains(t, d.Next, "n1 replays it by schedule (0 of 5 done)")
+	require.Contains(t, d.Next, "n1 replays it on schedule (0 of 5 done)")
 	require.Equal(t, "poison", s.delivery("b").State)
-	require.Contains(t, s.delivery("b").Next, "nothing by itself")
+	require.Contains(t, s.delivery("b").Next, "nothing automatic")
 
 	var list struct {
 		DeadLetters []deadLetterAnswer `json:"dead_letters"`
@@ -243,7 +243,7 @@ func TestAParkedKeyIsTriedAtTheSlowestPace(t *testing.T) {
 	due, err := time.Parse(time.RFC3339Nano, d.NextAttempt)
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, due.Sub(first), 59*time.Minute)
-	require.Contains(t, s.delivery("b").Next, "behind what stands before it under order total")
+	require.Contains(t, s.delivery("b").Next, "after earlier events, because of order total")
 }
 
 // An outcome of an old epoch stands in the log, but the state machine refused it: explain must not believe it.
@@ -260,7 +260,7 @@ func TestOutcomesOfAnOldEpochAreNotBelieved(t *testing.T) {
 	require.Equal(t, "discarded", s.delivery("a").State)
 }
 
-func TestExplainFindsWhatTheServerNamed(t *testing.T) {
+func TestExplainFindsServerGeneratedIDs(t *testing.T) {
 	s, em := hooked(t, nil)
 	var sent ingestAnswer
 	s.call("POST", ordersPath+"?detail=1", `{"x":1}`, "Content-Type: application/json").ok(&sent)

@@ -9,7 +9,7 @@ func (a clusterAPI) healthz(r *http.Request) (any, *problem) {
 	return map[string]string{"status": "ok", "node_id": a.deps.NodeID}, nil
 }
 
-// readyz is 200 only when this node has caught up and can answer requests, its drain has not begun, and a leader is known.
+// readyz answers 200 if this node has caught up, knows a leader, and is not draining.
 func (a clusterAPI) readyz(r *http.Request) (any, *problem) {
 	err := a.deps.Ready()
 	if err != nil && !a.mayView(r) { // the reason can contain names and addresses of other nodes

@@ -21,16 +21,16 @@ type ingestAPI struct {
 	admit *admission
 }
 
-// staleSpecRetries bounds how often a batch is validated anew because the channel changed under it.
+// staleSpecRetries limits how often a request is validated again because the channel's spec changed.
 const staleSpecRetries = 3
 
-// ingestAnswer is the 200 of an ingest request.
+// ingestAnswer is the body of a successful ingest request.
 type ingestAnswer struct {
 	Index      uint64 `json:"index"`
 	Accepted   uint32 `json:"accepted"`
 	Duplicates uint32 `json:"duplicates"`
 	Poisoned   uint32 `json:"poisoned"`
-	// Conflicts are the duplicates whose content is not that of the first event with their id.
+	// Conflicts counts the duplicates whose content differs from the original.
 	Conflicts uint32        `json:"conflicts,omitempty"`
 	Events    []eventAnswer `json:"events,omitempty"`
 }
@@ -39,13 +39,14 @@ type eventAnswer struct {
 	ID       string         `json:"id"`
 	Source   string         `json:"source"`
 	Position event.Position `json:"position"`
-	// DuplicateOf is where the first is; Conflict says that its content differs. Deduplicated is false for an id the server made.
+	// DuplicateOf is the position of the original, and Conflict means that the content differs. Deduplicated is
+	// false for a server-generated id.
 	DuplicateOf  *event.Position `json:"duplicate_of,omitempty"`
 	Conflict     bool            `json:"conflict,omitempty"`
 	Deduplicated bool            `json:"deduplicated"`
 }
 
-// ingest takes the events of one request: all or nothing, answered 200 only once they are fsynced on a majority (P1).
+// ingest accepts all events of a request or none. It answers 200 only after an fsync on a majority (P1).
 func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	if prob := a.charge(r.Context(), 0, 0); prob != nil { // spares parsing the body
 		prob.write(w)
@@ -55,7 +56,7 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 		a.overloaded().write(w)
 		return
 	}
-	held := room{of: a.admit}
+	held := reservation{of: a.admit}
 	defer func() { a.admit.leave(held.bytes) }()
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
@@ -72,11 +73,14 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 
 func (a ingestAPI) overloaded() *problem {
 	return newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded",
-		fmt.Sprintf("%d requests or %d body bytes are under way", a.config().InFlight, a.config().InFlightBytes)).notCommitted()
+		fmt.Sprintf("this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d)", a.config().InFlight, a.config().InFlightBytes)).notCommitted()
 }
 
-// accept reads the events and commits them. held is what admission counts for the body.
-func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Request, held *room) (*ingestAnswer, *problem) {
+// accept parses, validates and commits the events.
+//
+// Validation uses this node's copy of the spec, which may be out of date. The batch therefore carries the spec's
+// version. If the state machine refuses it as stale, accept catches up and validates the events again.
+func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Request, held *reservation) (*ingestAnswer, *problem) {
 	offset, err := offsetOf(r)
 	if err != nil {
 		return nil, badRequest(err.Error()).notCommitted()
@@ -110,7 +114,7 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 	for range staleSpecRetries {
 		poison, prob := a.validate(ctx, ch, events, made)
 		if prob == nil {
-			prob = a.room(ch)
+			prob = a.checkCapacity(ch)
 		}
 		if prob != nil {
 			a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
@@ -124,18 +128,18 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 			return a.answer(r, result, events)
 		}
 		derived := len(ch.Spec.IDFrom) > 0
-		if ch, prob = a.refreshed(ctx, ch.Name); prob != nil {
+		if ch, prob = a.latestChannel(ctx, ch.Name); prob != nil {
 			return nil, prob
 		}
 		if derived != (len(ch.Spec.IDFrom) > 0) {
-			break // whether an Idempotency-Key makes the ids was settled as the body was read
+			break // the parser has already decided whether the ids come from Idempotency-Key
 		}
 	}
 	return nil, newProblem(http.StatusServiceUnavailable, kindNotCommitted, "channel changing",
-		"the channel's spec changed while the batch was on its way").notCommitted()
+		"the channel's spec changed during the request").notCommitted()
 }
 
-// bytesOf is what the events hold, for admission: their text, which is little less than what they would be in a structured event, attributes included.
+// bytesOf estimates the memory of the events, attributes included.
 func bytesOf(events []event.Event) (n int64) {
 	for i := range events {
 		n += int64(events[i].StructuredSize())
@@ -143,18 +147,19 @@ func bytesOf(events []event.Event) (n int64) {
 	return n
 }
 
-// parse reads the body. A drain, a client that sends too slowly, or want of room, ends it.
-func (a ingestAPI) parse(ctx context.Context, w http.ResponseWriter, r *http.Request, ch fsm.ChannelInfo, held *room) ([]event.Event, *problem) {
+// parse reads the body. It fails on a drain, on a slow upload, and when memory or CPU time runs out.
+func (a ingestAPI) parse(ctx context.Context, w http.ResponseWriter, r *http.Request, ch fsm.ChannelInfo, held *reservation) ([]event.Event, *problem) {
 	events, err := event.ParseHTTP(r.Header, countedBody{r.Body, ctx, held}, a.config().Limits, event.Defaults{
 		Source: ch.Spec.Source, Type: ch.Spec.Type, IDFromData: len(ch.Spec.IDFrom) > 0,
 	}, newID)
 	if err == nil {
 		return events, nil
 	}
-	// What stays of a refused body is not read: the connection is closed behind the answer.
+	// Close the connection instead of reading the rest of a refused body.
 	w.Header().Set("Connection", "close")
 	if a.drain.draining() && errors.Is(err, os.ErrDeadlineExceeded) {
-		return nil, newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down", "the body was not read to its end").notCommitted()
+		return nil, newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down",
+			"the shutdown interrupted the upload").notCommitted()
 	}
 	if errors.Is(err, errNoRoom) {
 		return nil, a.overloaded()
@@ -171,9 +176,10 @@ func (a ingestAPI) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event
 	var none command.BatchResult
 	key, ok := a.deps.Machine.HashKey()
 	if !ok {
-		return none, newProblem(http.StatusServiceUnavailable, kindNoLeader, "not ready", "the cluster has not been initialized yet").notCommitted()
+		return none, newProblem(http.StatusServiceUnavailable, kindNoLeader, "not ready",
+			"the cluster has not been initialized yet").notCommitted()
 	}
-	// The batch is encoded right behind the head of its command: its payload may be megabytes.
+	// Append the batch to the command's header, to avoid copying megabytes of payload.
 	propose, err := event.EncodeBatch(command.EncodeBatch(nil), event.BatchHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version, Offset: offset}, key, events, poison)
 	if err != nil {
 		return none, eventProblem(err)
@@ -193,16 +199,17 @@ func (a ingestAPI) answer(r *http.Request, result command.BatchResult, events []
 	switch result.Status {
 	case command.OK:
 	case command.NoSuchChannel:
-		return nil, newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel", "the channel was deleted while the batch was on its way").notCommitted()
+		return nil, newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel",
+			"the channel was deleted during the request").notCommitted()
 	case command.TooMany:
 		return nil, newProblem(http.StatusConflict, kindConflict, "too many source offsets",
-			"the channel keeps no offset for a further source and partition").notCommitted()
+			"the channel cannot store an offset for another source and partition").notCommitted()
 	case command.DedupFull:
 		ch, _ := a.deps.Machine.Channel(r.PathValue("channel"))
 		return nil, newProblem(http.StatusTooManyRequests, kindOverloaded, "dedup window full",
 			fullDetail(ch)).notCommitted().retryAfter(5 * time.Second)
 	default:
-		return nil, newProblem(http.StatusInternalServerError, kindInternal, "batch refused", fmt.Sprint(result.Status)).notCommitted()
+		return nil, newProblem(http.StatusInternalServerError, kindInternal, "request refused", fmt.Sprint(result.Status)).notCommitted()
 	}
 	a.metrics.events.WithLabelValues("accepted").Add(float64(result.Accepted))
 	a.metrics.events.WithLabelValues("duplicate").Add(float64(result.Duplicates))
@@ -232,32 +239,31 @@ func detail(result command.BatchResult, events []event.Event) []eventAnswer {
 		if i >= len(out) {
 			continue
 		}
-		// An event has one position for ever: that of the first. Nothing stands where the repeated one came in.
+		// A duplicate has no position of its own, so report the original's.
 		out[i].Position, out[i].DuplicateOf, out[i].Conflict = d.Of, &d.Of, d.Conflict
 	}
 	return out
 }
 
-// room refuses new events while an emitter of the channel has more undelivered than retention.max_unresolved (P8). It looks
-// at what this node has applied, so the bound may be passed by what is under way.
+// checkCapacity refuses events while an emitter's backlog exceeds retention.max_unresolved (P8). It uses the
+// applied state, so requests in flight can overshoot the limit.
 //
-// A disk that is nearly full, and a log at its bound, refuse too, before the log can fail: outcomes and what Raft needs still
-// fit then.
-func (a ingestAPI) room(ch fsm.ChannelInfo) *problem {
+// It also refuses events when the disk or the log is nearly full, to leave room for outcomes and Raft's entries.
+func (a ingestAPI) checkCapacity(ch fsm.ChannelInfo) *problem {
 	stats, full := a.deps.Log.Stats(), ""
 	switch {
 	case stats.LowWater:
 		full = "the log's file system is below its low-water mark"
 	case stats.MaxBytes > 0 && stats.RetainedBytes >= stats.MaxBytes:
-		full = fmt.Sprintf("the log holds wal.max_bytes (%d bytes)", stats.MaxBytes)
+		full = fmt.Sprintf("the log has reached wal.max_bytes (%d bytes)", stats.MaxBytes)
 	}
 	if full != "" {
 		return newProblem(http.StatusInsufficientStorage, kindStorageFull, "storage full",
-			full+"; delivery goes on and makes room").notCommitted().retryAfter(5 * time.Second)
+			full+"; deliveries continue and will free space").notCommitted().retryAfter(5 * time.Second)
 	}
 	most := uint64(ch.Spec.Retention.MaxUnresolved)
 	if ch.Spec.Retention.OnUnresolved == "dead_letter" {
-		most += most / 8 // the owner makes room while the destination fails; one that is only slow is waited for
+		most += most / 8 // lets the owner dead-letter the excess first if the destination is failing
 	}
 	for _, e := range ch.Spec.Emitters {
 		info, ok := a.deps.Machine.EmitterNamed(ch.Index, e.Name)
@@ -270,17 +276,18 @@ func (a ingestAPI) room(ch fsm.ChannelInfo) *problem {
 }
 
 func badEvent(ordinal int, field, reason string) *problem {
-	p := newProblem(http.StatusBadRequest, kindBadEvent, "bad event", fmt.Sprintf("event %d: %s: %s", ordinal, field, reason)).notCommitted()
+	p := newProblem(http.StatusBadRequest, kindBadEvent, "bad event",
+		fmt.Sprintf("event %d: %s: %s", ordinal, field, reason)).notCommitted()
 	p.Ordinal, p.Field = &ordinal, field
 	return p
 }
 
-// offsetOf reads ?source=S&partition=P&offset=POSITION:RECORD[:closed]. All of source and offset, or neither.
+// offsetOf parses ?source=S&partition=P&offset=POSITION:RECORD[:closed]. It returns nil if there is no offset.
 func offsetOf(r *http.Request) (*event.Offset, error) {
 	q := r.URL.Query()
 	if !q.Has("offset") {
 		if q.Has("source") || q.Has("partition") {
-			return nil, errors.New("source and partition go with offset=POSITION:RECORD[:closed]")
+			return nil, errors.New("source and partition require offset=POSITION:RECORD[:closed]")
 		}
 		return nil, nil
 	}
@@ -298,7 +305,7 @@ func offsetOf(r *http.Request) (*event.Offset, error) {
 // maxSourceBytes bounds the name of a source and of a partition.
 const maxSourceBytes = 256
 
-// sameOffset tells whether a request without events, with a source offset or none, leaves things as they are: an offset never goes down.
+// sameOffset reports whether committing o, which may be nil, would change nothing. Offsets never decrease.
 func (a ingestAPI) sameOffset(ctx context.Context, channel string, o *event.Offset) (bool, *problem) {
 	if o == nil {
 		return true, nil
@@ -310,7 +317,7 @@ func (a ingestAPI) sameOffset(ctx context.Context, channel string, o *event.Offs
 	if !stands() {
 		return false, nil
 	}
-	if _, prob := a.refreshed(ctx, channel); prob != nil { // it may be the offset of a channel that is gone
+	if _, prob := a.latestChannel(ctx, channel); prob != nil { // the channel may have been deleted
 		return false, prob
 	}
 	return stands(), nil

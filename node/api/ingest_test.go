@@ -162,7 +162,7 @@ func golden(t *testing.T, name, got string) {
 	require.Equal(t, string(want), indented.String())
 }
 
-func TestTypesAreHeldAgainstTheSpec(t *testing.T) {
+func TestTypesAreCheckedAgainstTheSpec(t *testing.T) {
 	s := newSurface(t)
 	c := orders()
 	c.Types = []string{"t"}
@@ -191,7 +191,7 @@ func TestExactlyOnceTakesOnlyProducersIDs(t *testing.T) {
 	s.call("POST", ordersPath, `{}`, "Content-Type: application/json", "Idempotency-Key: k").ok(nil)
 }
 
-func TestABatchUnderAnOldSpecIsValidatedAnew(t *testing.T) {
+func TestABatchUnderAnOldSpecIsValidatedAgain(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	proposals, changes := 0, 1
@@ -252,7 +252,7 @@ func zipped(t *testing.T, body string) string {
 
 // A body that is on its way holds about what has come of it, whatever it is said to be: with what it may become, sixteen would fill all room there
 // is, and refuse everybody else's events for as long as somebody trickles.
-func TestBodiesOnTheirWayHoldWhatHasCome(t *testing.T) {
+func TestUploadsReserveOnlyReceivedBytes(t *testing.T) {
 	s := newSurface(t, func(c *Config) { c.Limits.BodyBytes, c.InFlightBytes = 1<<20, 4<<20 })
 	s.Put(orders())
 	server := s.serve()
@@ -314,7 +314,7 @@ func TestOneBodyAloneHasRoom(t *testing.T) {
 
 	require.True(t, s.api.admit.reserve(0, 1))
 	s.call("POST", ordersPath, zipped(t, whole), batchType, "Content-Encoding: gzip").problem(429, "overloaded")
-	s.api.admit.give(1)
+	s.api.admit.release(1)
 	require.Zero(t, s.api.admit.mu.bytes)
 }
 

@@ -11,7 +11,7 @@ type ledgerAnswer struct {
 	Emitters     []ledgerRow `json:"emitters"`
 }
 
-// ledgerRow is P3 for one emitter, counted from where it started: accepted is the sum of the six behind it.
+// ledgerRow counts one emitter's deliveries since its start. Accepted is the sum of the next six fields (P3).
 type ledgerRow struct {
 	Emitter   string `json:"emitter"`
 	Owner     string `json:"owner"`
@@ -25,23 +25,23 @@ type ledgerRow struct {
 	Pending   uint64 `json:"pending"`
 	Balanced  bool   `json:"balanced"`
 	Paused    bool   `json:"paused,omitempty"`  // by an operator
-	Removed   bool   `json:"removed,omitempty"` // no longer in the spec; what it came to
+	Removed   bool   `json:"removed,omitempty"` // no longer in the spec; the counts are final
 }
 
-// ledger shows the balance. It is read under one lock of the state machine, so it is of one applied index (I5).
+// ledger returns a channel's counts. All of them belong to the same applied index (I5).
 func (a channelAPI) ledger(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
 		return nil, prob
 	}
-	ch, prob := a.shown(ctx, r)
+	ch, prob := a.channelOfPath(ctx, r)
 	if prob != nil {
 		return nil, prob
 	}
-	applied := a.deps.Cluster.Applied() // before the ledger is read: it holds all up to here, or more
+	applied := a.deps.Cluster.Applied() // read first, so that the ledger is at least this recent
 	l, ok := a.deps.Machine.LedgerOf(ch.Name)
-	if !ok || !a.there(ch.Index) {
+	if !ok || !a.channelExists(ch.Index) {
 		return nil, deleted()
 	}
 	out := ledgerAnswer{Channel: ch.Name, AppliedIndex: max(l.AppliedIndex, applied), Accepted: l.Accepted, Duplicates: l.Duplicates, Balanced: true, Emitters: []ledgerRow{}}

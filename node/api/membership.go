@@ -20,7 +20,7 @@ type memberRequest struct {
 	Force    bool   `json:"force"`
 }
 
-// addMember adds a node that is known by its hello as a non-voter, or makes a non-voter a voter once it holds every needed payload.
+// addMember adds a known node as a non-voter, or promotes a non-voter that has every needed payload.
 func (a clusterAPI) addMember(r *http.Request) (any, *problem) {
 	var req memberRequest
 	if prob := readJSON(r, &req); prob != nil {
@@ -36,7 +36,7 @@ func (a clusterAPI) addMember(r *http.Request) (any, *problem) {
 	}
 }
 
-// demoteMember takes a voter's vote.
+// demoteMember turns a voter into a non-voter.
 func (a clusterAPI) demoteMember(r *http.Request) (any, *problem) {
 	var req memberRequest
 	if prob := readJSON(r, &req); prob != nil {
@@ -55,7 +55,7 @@ func (a clusterAPI) removeMember(r *http.Request) (any, *problem) {
 func (a clusterAPI) changeMembers(r *http.Request, action string, req memberRequest, do func(context.Context) error) (any, *problem) {
 	switch {
 	case req.ID == "" || len(req.ID) > 63:
-		return nil, badRequest("id: the node's id is missing, or too long").notCommitted()
+		return nil, badRequest("id: want a node id of 1 to 63 bytes").notCommitted()
 	case len(req.Reason) > maxActReason:
 		return nil, badRequest(fmt.Sprintf("reason: want at most %d bytes", maxActReason)).notCommitted()
 	}
@@ -65,7 +65,7 @@ func (a clusterAPI) changeMembers(r *http.Request, action string, req memberRequ
 	return map[string]string{"id": req.ID, "status": "ok"}, nil
 }
 
-// transfer hands leadership to a node, or to the best one.
+// transfer hands leadership to the given node, or else to the best candidate.
 func (a clusterAPI) transfer(r *http.Request) (any, *problem) {
 	var req struct {
 		To     string `json:"to"`
@@ -75,7 +75,7 @@ func (a clusterAPI) transfer(r *http.Request) (any, *problem) {
 		return nil, prob
 	}
 	if len(req.To) > 63 || len(req.Reason) > maxActReason {
-		return nil, badRequest("to, reason: too long").notCommitted()
+		return nil, badRequest(fmt.Sprintf("want at most 63 bytes in to, and %d in reason", maxActReason)).notCommitted()
 	}
 	err := a.clusterAct(r, "cluster.transfer", memberRequest{ID: req.To, Reason: req.Reason}, func(ctx context.Context) error {
 		return transferTo(ctx, a.deps.Cluster, req.To)
@@ -93,7 +93,7 @@ func transferTo(ctx context.Context, c Cluster, id string) error {
 	return c.TransferTo(ctx, id)
 }
 
-// clusterAct does one act between its audit intent and its outcome (P9). One that changes nothing, since it is so already, leaves neither.
+// clusterAct runs an act between its audit intent and outcome (P9). An act without effect leaves no record.
 func (a clusterAPI) clusterAct(r *http.Request, action string, req memberRequest, do func(context.Context) error) error {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
@@ -127,10 +127,10 @@ func actResult(err error) (result, detail string) {
 	return fsm.AuditUnknown, err.Error()
 }
 
-// memberProblem tells a refusal and a missing leader, after which nothing was done, from a change that was begun and whose
-// end is not known: Raft may still commit it (P7).
+// memberProblem separates changes that certainly did not happen from those that Raft may still commit (P7).
 func (a clusterAPI) memberProblem(err error, title string) *problem {
-	p := newProblem(http.StatusGatewayTimeout, kindUnknownOutcome, "unknown outcome", "it was begun and may still happen: "+err.Error())
+	p := newProblem(http.StatusGatewayTimeout, kindUnknownOutcome, "unknown outcome",
+		"the change has started and may still be committed: "+err.Error())
 	p.Committed = "unknown"
 	switch {
 	case errors.Is(err, audit.ErrQuota):

@@ -6,7 +6,7 @@ import (
 	"penstock/internal/cores"
 )
 
-// metrics are those of the surface. Labels come from the route table and the status code alone, never from a request (B51).
+// metrics are the API's metrics. Labels come from the route table and status codes, never from a request (B51).
 type metrics struct {
 	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec

@@ -31,7 +31,7 @@ func (a channelAPI) offsets(r *http.Request) (any, *problem) {
 	if prob := a.fresh(ctx, r); prob != nil {
 		return nil, prob
 	}
-	ch, prob := a.shown(ctx, r)
+	ch, prob := a.channelOfPath(ctx, r)
 	if prob != nil {
 		return nil, prob
 	}
@@ -45,20 +45,20 @@ func (a channelAPI) offsets(r *http.Request) (any, *problem) {
 		}
 		out = append(out, offsetAnswerOf(event.Offset{Source: o.Source, Partition: o.Partition, SourceOffset: o.Offset}))
 	}
-	if !a.there(ch.Index) {
+	if !a.channelExists(ch.Index) {
 		return nil, deleted()
 	}
 	return map[string]any{"offsets": out}, nil
 }
 
-// offset answers 404 when nothing was committed for the source: absent is never 0.
+// offset answers 404 if the source has no offset, so that a client cannot mistake that for offset 0.
 func (a channelAPI) offset(r *http.Request) (any, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
 		return nil, prob
 	}
-	ch, prob := a.shown(ctx, r)
+	ch, prob := a.channelOfPath(ctx, r)
 	if prob != nil {
 		return nil, prob
 	}
@@ -67,11 +67,12 @@ func (a channelAPI) offset(r *http.Request) (any, *problem) {
 		return nil, a.notAllowed(err)
 	}
 	o, ok := a.deps.Machine.Offset(ch.Name, source, partition)
-	if !a.there(ch.Index) { // "nothing was committed" would be said of another channel
+	if !a.channelExists(ch.Index) { // the result may belong to a new channel with the same name
 		return nil, deleted()
 	}
 	if !ok {
-		return nil, newProblem(http.StatusNotFound, kindNotFound, "no offset", fmt.Sprintf("nothing was committed for source %.128q, partition %.128q", source, partition))
+		return nil, newProblem(http.StatusNotFound, kindNotFound, "no offset",
+			fmt.Sprintf("nothing was committed for source %.128q, partition %.128q", source, partition))
 	}
 	return offsetAnswerOf(event.Offset{Source: source, Partition: partition, SourceOffset: o}), nil
 }

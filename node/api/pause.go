@@ -30,7 +30,7 @@ func (a channelAPI) setPaused(r *http.Request, action string, paused bool) (any,
 	if prob := a.readIndex(ctx); prob != nil {
 		return nil, prob
 	}
-	ch, prob := a.known(channel)
+	ch, prob := a.localChannel(channel)
 	if prob != nil {
 		return nil, a.reject(ctx, act, prob)
 	}

@@ -16,7 +16,7 @@ import (
 // problemPrefix makes a problem's stable type from its kind.
 const problemPrefix = "urn:penstock:problem:"
 
-// The kinds of problems. They are part of the public surface: people's scripts match on them.
+// The kinds of problems. They are stable, because clients match on them.
 const (
 	kindBadEvent        = "bad-event"
 	kindBadRequest      = "bad-request"
@@ -39,14 +39,14 @@ const (
 	kindInternal        = "internal"
 )
 
-// problem is an RFC 9457 problem. Members beside the standard ones stand only where they say something.
+// problem is an RFC 9457 problem. Extension members are omitted when empty.
 type problem struct {
 	Type   string `json:"type"`
 	Title  string `json:"title"`
 	Status int    `json:"status"`
 	Detail string `json:"detail,omitempty"`
 
-	// Of a bad event: which one (from 0), and where in the decompressed body.
+	// The number of a bad event, from 0, and its location in the decompressed body.
 	Ordinal *int   `json:"ordinal,omitempty"`
 	Line    int    `json:"line,omitempty"`
 	Column  int    `json:"column,omitempty"`
@@ -54,13 +54,13 @@ type problem struct {
 	Field   string `json:"field,omitempty"`
 	Limit   int64  `json:"limit,omitempty"`
 
-	// First is the first readable index (of gone).
+	// First is the first readable index, for the kind gone.
 	First uint64 `json:"first,omitempty"`
-	// Leader is the node to try instead, where one is known.
+	// Leader is the current leader, if known.
 	Leader string `json:"leader,omitempty"`
 	// RetryAfter is also sent as the header of that name, in whole seconds.
 	RetryAfter int `json:"retry_after_seconds,omitempty"`
-	// Committed says what is known of the request's effect: "no" or "unknown".
+	// Committed is "no" or "unknown".
 	Committed string `json:"committed,omitempty"`
 }
 
@@ -77,8 +77,8 @@ func badRequest(detail string) *problem {
 	return newProblem(http.StatusBadRequest, kindBadRequest, "bad request", detail)
 }
 
-// write answers with the problem. Every 429 and 503 says when to come back (P8). A write error means the client is gone;
-// there is nobody left to tell.
+// write sends the problem. Every 429 and 503 has a Retry-After (P8). Write errors are ignored, because they mean
+// that the client is gone.
 func (p *problem) write(w http.ResponseWriter) {
 	if p.Status == http.StatusTooManyRequests || p.Status == http.StatusServiceUnavailable {
 		p.RetryAfter = max(1, p.RetryAfter)
@@ -93,7 +93,7 @@ func (p *problem) write(w http.ResponseWriter) {
 	_ = json.NewEncoder(w).Encode(p)
 }
 
-// RefuseConnection answers a request that came on a connection too many, and ends the connection.
+// RefuseConnection answers 429 on a connection above the limit, and closes it.
 func RefuseConnection(w http.ResponseWriter) {
 	w.Header().Set("Connection", "close")
 	newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded", "too many connections are open").notCommitted().write(w)
@@ -110,7 +110,7 @@ func (p *problem) notCommitted() *problem {
 	return p
 }
 
-// eventProblem turns what event found wrong into the answer that names it.
+// eventProblem converts an error of package event.
 func eventProblem(err error) *problem {
 	var e *event.Error
 	if !errors.As(err, &e) {
@@ -134,12 +134,13 @@ func eventProblem(err error) *problem {
 	return p
 }
 
-// bodyProblem says why a body was not read to its end.
+// bodyProblem converts an error from reading the body.
 func bodyProblem(err error) *problem {
 	var tooLong *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLong):
-		p := newProblem(http.StatusRequestEntityTooLarge, kindTooLarge, "too large", fmt.Sprintf("the body is at most %d bytes", tooLong.Limit))
+		p := newProblem(http.StatusRequestEntityTooLarge, kindTooLarge, "too large",
+			fmt.Sprintf("the body exceeds the limit of %d bytes", tooLong.Limit))
 		p.Limit = tooLong.Limit
 		return p
 	case errors.Is(err, os.ErrDeadlineExceeded):
@@ -164,7 +165,7 @@ func (a *backend) proposeProblem(err error, events int) *problem {
 		p = newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down", err.Error())
 	case cluster.ReasonForbidden:
 		return newProblem(http.StatusForbidden, kindForbidden, "not allowed", err.Error()).notCommitted()
-	case cluster.ReasonTooLarge: // it would be too large tomorrow as well
+	case cluster.ReasonTooLarge: // a retry cannot succeed
 		return newProblem(http.StatusRequestEntityTooLarge, kindTooLarge, "too large", err.Error()).notCommitted()
 	}
 	p.Leader = a.deps.Cluster.Status().Leader

@@ -120,14 +120,14 @@ func (a deadLetterAPI) export(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	w.Header().Set("Cache-Control", "no-store")
-	_ = http.NewResponseController(w).Flush()   // the first record that is asked for may stand behind gigabytes of others
-	out := bufio.NewWriterSize(w, exportBuffer) // each write gives the place on a core back
+	_ = http.NewResponseController(w).Flush()   // the first matching record may come after gigabytes of others
+	out := bufio.NewWriterSize(w, exportBuffer) // each write releases the core
 	n, err := a.deps.Volume.Export(r.Context(), out, keep)
 	if err == nil {
 		err = out.Flush()
 	}
 	if err != nil {
 		a.deps.Logger.Warn("export of dead letters ended early", "records", n, "error", err)
-		panic(http.ErrAbortHandler) // the client must not take a part for the whole
+		panic(http.ErrAbortHandler) // the client must see that the export is incomplete
 	}
 }

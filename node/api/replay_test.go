@@ -93,7 +93,7 @@ func TestRefusedRequestsLeaveARejectionAndNothingElse(t *testing.T) { // B25, P9
 	require.False(t, s.Machine.Emitters()[0].Paused)
 }
 
-func TestAnEmitterThatIsNotThereIsAnsweredWithThoseThatAre(t *testing.T) {
+func TestAnUnknownEmitterListsTheExistingOnes(t *testing.T) {
 	s := newSurface(t)
 	s.DeadLetters("n1", 1)
 	code, p := s.post("/v1/emitters/c/nobody/pause", "")

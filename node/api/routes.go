@@ -15,30 +15,30 @@ import (
 	"penstock/node/access"
 )
 
-// route is one line of the public surface, with all that is checked before its handler sees a request.
+// route declares an endpoint and the checks that run before its handler.
 type route struct {
 	pattern string
-	// need is who may ask; the zero value is everybody. A channel in the pattern is the channel the role is needed on.
+	// need is the required role, on the pattern's channel if it has one. The zero value is public.
 	need access.Need
-	// query are the parameters it knows; nil: any, and they are not looked at.
+	// query lists the allowed parameters. If it is nil, the query is not checked.
 	query []string
-	// body is the most bytes its body may have on the wire; 0: it is not read; eventsBody: what the limits say.
+	// body limits the body's size on the wire. 0 means no body, and eventsBody means limits.body_bytes.
 	body int64
-	// change: it may change something, so it is answered before the node stops, and not begun once the node is stopping.
+	// change marks a write. A stopping node finishes running writes and refuses new ones.
 	change bool
-	// action is its name in the audit trail, also of a refusal.
+	// action names the route in the audit record of a 403.
 	action string
-	// stream: its answer may take as long as its client goes on reading it.
+	// stream lifts the time limit for as long as the client keeps reading.
 	stream bool
 	handle http.HandlerFunc
 }
 
-// Who may do what, by what it is. Every route names one of these, or is everybody's in so many words.
+// The roles that routes require. Public routes must say so explicitly.
 var (
 	everybody = access.Need{}
 	produces  = access.NeedAny(access.Producer)
 	consumes  = access.NeedAny(access.Consumer)
-	follows   = access.NeedAny(access.Producer, access.Consumer, access.Viewer) // what a producer needs to resume, without payload
+	follows   = access.NeedAny(access.Producer, access.Consumer, access.Viewer) // producers need offsets to resume
 	views     = access.NeedAny(access.Viewer)
 	operates  = access.NeedAny(access.Operator)
 	audits    = access.NeedAny(access.Operator, access.Admin)
@@ -49,11 +49,11 @@ var (
 
 const (
 	eventsBody   = -1
-	maxSmallBody = 64 << 10 // of a request that is a few ids or a reason
-	maxWireExtra = 64 << 10 // what an encoding may add to a body of events
+	maxSmallBody = 64 << 10 // enough for a few ids and a reason
+	maxWireExtra = 64 << 10 // overhead of a content encoding
 )
 
-// table is the whole public surface (docs/api.md, docs/access.md).
+// table lists all routes of the HTTP port (docs/api.md, docs/access.md).
 func (a *API) table() []route {
 	ingest, tail, explain := ingestAPI{a.backend, a.admit}, tailAPI{a.backend, a.pages}, explainAPI{a.backend}
 	channels, letters, nodes := channelAPI{a.backend}, deadLetterAPI{a.backend}, clusterAPI{a.backend}
@@ -62,38 +62,57 @@ func (a *API) table() []route {
 		scrapes = everybody
 	}
 	return []route{
-		{pattern: "POST /v1/channels/{channel}/events", need: produces, query: q("source", "partition", "offset", "detail", "timeout"), body: eventsBody, change: true, handle: ingest.ingest},
+		{pattern: "POST /v1/channels/{channel}/events", need: produces, query: q("source", "partition", "offset", "detail", "timeout"),
+			body: eventsBody, change: true, handle: ingest.ingest},
 		{pattern: "GET /v1/channels/{channel}/events", need: consumes, query: q("from", "limit", "wait"), handle: tail.tail},
 		{pattern: "GET /v1/channels/{channel}/ledger", need: views, query: q("stale"), handle: asJSON(channels.ledger)},
-		{pattern: "GET /v1/channels/{channel}/offsets", need: follows, query: q("stale"), handle: a.paged(asJSON(channels.offsets))},
-		{pattern: "GET /v1/channels/{channel}/offsets/{source}/{partition}", need: follows, query: q("stale"), handle: asJSON(channels.offset)},
+		{pattern: "GET /v1/channels/{channel}/offsets", need: follows, query: q("stale"),
+			handle: a.paged(asJSON(channels.offsets))},
+		{pattern: "GET /v1/channels/{channel}/offsets/{source}/{partition}", need: follows, query: q("stale"),
+			handle: asJSON(channels.offset)},
 		{pattern: "GET /v1/channels", need: views, query: q("stale"), handle: a.paged(asJSON(channels.listChannels))},
 		{pattern: "GET /v1/channels/{channel}", need: views, query: q("stale"), handle: a.paged(asJSON(channels.getChannel))},
-		{pattern: "PUT /v1/channels/{channel}", need: administs, query: q("discard", "dry_run", "reason", "timeout"), body: maxSpecBytes, change: true, action: "channel.put", handle: asJSON(channels.putChannel)},
-		{pattern: "DELETE /v1/channels/{channel}", need: administs, query: q("discard", "reason", "timeout"), change: true, action: "channel.delete", handle: asJSON(channels.deleteChannel)},
+		{pattern: "PUT /v1/channels/{channel}", need: administs, query: q("discard", "dry_run", "reason", "timeout"),
+			body: maxSpecBytes, change: true, action: "channel.put", handle: asJSON(channels.putChannel)},
+		{pattern: "DELETE /v1/channels/{channel}", need: administs, query: q("discard", "reason", "timeout"),
+			change: true, action: "channel.delete", handle: asJSON(channels.deleteChannel)},
 		{pattern: "GET /v1/events/{id...}", need: views, query: q("source", "stale"), handle: asJSON(explain.explain)},
-		{pattern: "GET /v1/dlq", need: views, query: q("channel", "emitter", "state", "after", "events", "stale"), handle: a.paged(asJSON(letters.listDeadLetters))},
+		{pattern: "GET /v1/dlq", need: views, query: q("channel", "emitter", "state", "after", "events", "stale"),
+			handle: a.paged(asJSON(letters.listDeadLetters))},
 		{pattern: "GET /v1/dlq/{id}", need: views, query: q("stale"), handle: asJSON(letters.getDeadLetter)},
 		{pattern: "GET /v1/cluster", need: views, query: q(), handle: asJSON(nodes.clusterStatus)},
-		{pattern: "POST /v1/cluster/members", need: administs, query: q("timeout"), body: maxSmallBody, change: true, action: "cluster.join", handle: asJSON(nodes.addMember)},
-		{pattern: "DELETE /v1/cluster/members/{id}", need: administs, query: q("timeout", "force", "reason"), change: true, action: "cluster.remove", handle: asJSON(nodes.removeMember)},
-		{pattern: "POST /v1/cluster/members/{id}/demote", need: administs, query: q("timeout"), body: maxSmallBody, change: true, action: "cluster.demote", handle: asJSON(nodes.demoteMember)},
-		{pattern: "POST /v1/cluster/transfer", need: administs, query: q("timeout"), body: maxSmallBody, change: true, action: "cluster.transfer", handle: asJSON(nodes.transfer)},
-		{pattern: "POST /v1/cluster/snapshot", need: administs, query: q("timeout"), change: true, action: "cluster.snapshot", handle: asJSON(nodes.snapshot)},
-		{pattern: "PUT /v1/cluster/dedup", need: bounds, query: q("reason", "timeout"), body: maxSmallBody, change: true, action: "cluster.dedup", handle: asJSON(nodes.boundDedup)},
+		{pattern: "POST /v1/cluster/members", need: administs, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "cluster.join", handle: asJSON(nodes.addMember)},
+		{pattern: "DELETE /v1/cluster/members/{id}", need: administs, query: q("timeout", "force", "reason"),
+			change: true, action: "cluster.remove", handle: asJSON(nodes.removeMember)},
+		{pattern: "POST /v1/cluster/members/{id}/demote", need: administs, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "cluster.demote", handle: asJSON(nodes.demoteMember)},
+		{pattern: "POST /v1/cluster/transfer", need: administs, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "cluster.transfer", handle: asJSON(nodes.transfer)},
+		{pattern: "POST /v1/cluster/snapshot", need: administs, query: q("timeout"),
+			change: true, action: "cluster.snapshot", handle: asJSON(nodes.snapshot)},
+		{pattern: "PUT /v1/cluster/dedup", need: bounds, query: q("reason", "timeout"),
+			body: maxSmallBody, change: true, action: "cluster.dedup", handle: asJSON(nodes.boundDedup)},
 		{pattern: "GET /healthz", need: everybody, handle: asJSON(nodes.healthz)},
 		{pattern: "GET /readyz", need: everybody, handle: asJSON(nodes.readyz)},
-		{pattern: "GET /metrics", need: scrapes, handle: a.paged(a.whole(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{})))},
-		{pattern: "POST /v1/dlq/replay", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "dlq.replay", handle: asJSON(letters.replay)},
-		{pattern: "POST /v1/dlq/discard", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "dlq.discard", handle: asJSON(letters.discard)},
-		{pattern: "GET /v1/dlq/export", need: exports, query: q("channel", "emitter", "state"), stream: true, handle: letters.export},
-		{pattern: "POST /v1/emitters/{channel}/{emitter}/pause", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "emitter.pause", handle: asJSON(channels.pause)},
-		{pattern: "POST /v1/emitters/{channel}/{emitter}/resume", need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: "emitter.resume", handle: asJSON(channels.resume)},
-		{pattern: "GET /v1/audit", need: audits, query: q("after", "limit", "order", "open", "action", "stale"), handle: a.paged(asJSON(nodes.listAudit))},
+		{pattern: "GET /metrics", need: scrapes,
+			handle: a.paged(a.buffered(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{})))},
+		{pattern: "POST /v1/dlq/replay", need: operates, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "dlq.replay", handle: asJSON(letters.replay)},
+		{pattern: "POST /v1/dlq/discard", need: operates, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "dlq.discard", handle: asJSON(letters.discard)},
+		{pattern: "GET /v1/dlq/export", need: exports, query: q("channel", "emitter", "state"), stream: true,
+			handle: letters.export},
+		{pattern: "POST /v1/emitters/{channel}/{emitter}/pause", need: operates, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "emitter.pause", handle: asJSON(channels.pause)},
+		{pattern: "POST /v1/emitters/{channel}/{emitter}/resume", need: operates, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "emitter.resume", handle: asJSON(channels.resume)},
+		{pattern: "GET /v1/audit", need: audits, query: q("after", "limit", "order", "open", "action", "stale"),
+			handle: a.paged(asJSON(nodes.listAudit))},
 	}
 }
 
-// q is a list of known parameters, which an empty one is too.
+// q returns a non-nil list of parameters.
 func q(names ...string) []string { return append([]string{}, names...) }
 
 func (a *API) newMux(routes []route) *http.ServeMux {
@@ -116,7 +135,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	took := time.Since(start)
 	a.metrics.requests.WithLabelValues(route, strconv.Itoa(rec.status)).Inc()
 	a.metrics.seconds.WithLabelValues(route).Observe(took.Seconds())
-	a.logged(r, route, rec.status, took)
+	a.logAnswer(r, route, rec.status, took)
 }
 
 // dispatch serves the request and returns the label of its route.
@@ -143,26 +162,26 @@ func asJSON(handle func(*http.Request) (any, *problem)) http.HandlerFunc {
 	}
 }
 
-// requestHeader carries the id by which a request is found in the log and in the audit trail.
+// requestHeader carries the request's id, which also appears in the log and the audit trail.
 const requestHeader = "X-Request-Id"
 
 func plainID(id string) bool {
 	return id != "" && len(id) <= 128 && !strings.ContainsFunc(id, func(c rune) bool { return c <= ' ' || c > '~' })
 }
 
-// recovered answers a request whose handler panicked, and makes sure that it is seen: a broken invariant must not pass for a lost
-// connection.
+// recovered logs, counts and answers a handler's panic, so that a bug does not look like a lost connection.
 func (a *API) recovered(w http.ResponseWriter, q *http.Request, route string) {
 	p := recover()
 	if p == nil {
 		return
 	}
-	if p == http.ErrAbortHandler { //nolint:errorlint // net/http compares it so, too
+	if p == http.ErrAbortHandler { //nolint:errorlint // same comparison as in net/http
 		panic(p)
 	}
 	a.metrics.panics.Inc()
 	a.deps.Logger.Error("a handler panicked: this is a bug", "route", route, "request", q.Header.Get(requestHeader), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-	prob := newProblem(http.StatusInternalServerError, kindInternal, "internal error", "a bug; the log has it under this request id")
+	prob := newProblem(http.StatusInternalServerError, kindInternal, "internal error",
+		"this is a bug; search the node's log for the request id")
 	if q.Method != http.MethodGet && q.Method != http.MethodHead {
 		prob.Committed = "unknown"
 	}
@@ -170,8 +189,8 @@ func (a *API) recovered(w http.ResponseWriter, q *http.Request, route string) {
 	prob.write(w)
 }
 
-// logged is one line for each answer that the operator of the node may have to do something about, and for every one at debug.
-func (a *API) logged(q *http.Request, route string, status int, took time.Duration) {
+// logAnswer logs server errors as warnings, and all other answers at debug level.
+func (a *API) logAnswer(q *http.Request, route string, status int, took time.Duration) {
 	level := slog.LevelDebug
 	if status >= 500 && status != http.StatusServiceUnavailable && a.answers.Allow() {
 		level = slog.LevelWarn
@@ -180,7 +199,7 @@ func (a *API) logged(q *http.Request, route string, status int, took time.Durati
 		"request", q.Header.Get(requestHeader), "remote", q.RemoteAddr)
 }
 
-// noRoute answers a request that no route takes: 405 where the path exists with another method, else 404.
+// noRoute answers 405 if the path exists with another method, and 404 otherwise.
 func noRoute(w http.ResponseWriter, r *http.Request, fallback http.Handler) {
 	probe := &statusProbe{header: make(http.Header)}
 	fallback.ServeHTTP(probe, r)
@@ -192,7 +211,7 @@ func noRoute(w http.ResponseWriter, r *http.Request, fallback http.Handler) {
 	newProblem(http.StatusNotFound, kindNotFound, "no such route", "see docs/api.md for the routes").write(w)
 }
 
-// statusProbe takes an answer's status and headers and throws its body away.
+// statusProbe records an answer's status and headers, and discards its body.
 type statusProbe struct {
 	header http.Header
 	status int

@@ -13,7 +13,7 @@ import (
 	"penstock/cluster"
 )
 
-func TestWhatNoRouteTakesIsAProblemToo(t *testing.T) {
+func TestUnknownRoutesAnswerWithAProblem(t *testing.T) {
 	s := newSurface(t)
 	for _, path := range []string{"/", "/v1", "/v1/nothing", "/v1/channels/orders/nothing", "/v2/channels"} {
 		s.get(path).problem(404, "not-found")
@@ -184,7 +184,7 @@ func TestMetricsHaveBoundedLabels(t *testing.T) {
 	require.Contains(t, a.body, `route="other"`)
 }
 
-func TestEveryProblemTellsWhenToComeBackWhereThatHelps(t *testing.T) {
+func TestRetryableProblemsHaveRetryAfter(t *testing.T) {
 	for _, status := range []int{http.StatusTooManyRequests, http.StatusServiceUnavailable} {
 		w := &headerOnly{header: http.Header{}}
 		newProblem(status, "x", "x", "x").write(w)

@@ -80,7 +80,7 @@ func (g slowReaderGuard) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
-// pageSlot is one request's place among the pages that are in memory, held or not. One goroutine uses it.
+// pageSlot is one request's claim on a slot. enter and leave may be repeated, but not concurrently.
 type pageSlot struct {
 	of    *cores.Places
 	owner string

@@ -5,16 +5,16 @@ import (
 	"time"
 )
 
-// streamCheck is how often a stream's writer looks whether it may go on.
+// streamCheck is how often a stream checks the client's permission again.
 const streamCheck = time.Second
 
-// streamWriter writes an answer that may take as long as it likes while its client reads: each part has maxTailWrite. It ends when whoever asked may
-// not have it any more.
+// streamWriter writes an answer without an overall time limit. The client must read each part within
+// maxTailWrite. The stream ends if the client loses its permission.
 type streamWriter struct {
 	http.ResponseWriter
 	rc    *http.ResponseController
 	still func() error
-	at    time.Time // of the last look
+	at    time.Time // time of the last check
 }
 
 // Unwrap lets http.ResponseController reach the connection.
@@ -27,7 +27,7 @@ func (s *streamWriter) Write(p []byte) (int, error) {
 			return 0, err
 		}
 		s.at = now
-		_ = s.rc.SetWriteDeadline(now.Add(maxTailWrite)) // a writer that has no connection has no deadline either
+		_ = s.rc.SetWriteDeadline(now.Add(maxTailWrite)) // fails only without a connection
 	}
 	return s.ResponseWriter.Write(p)
 }

@@ -23,20 +23,20 @@ type tailAPI struct {
 const (
 	defaultTailEvents = 1000
 	maxTailEvents     = 10_000
-	// maxTailBytes bounds one answer; an event that would pass it starts the next one.
+	// maxTailBytes limits a page. An event that does not fit starts the next one.
 	maxTailBytes = 8 << 20
 	maxTailWait  = 60 * time.Second
-	// maxTailEntries and maxTailLook bound the log entries that one look reads and its time, so that a channel with few
-	// events costs no more than one with many: the answer then is short or empty, and Penstock-Next says where to go on.
+	// maxTailEntries and maxTailScan limit one scan of the log, so that a sparse channel costs no more than a busy
+	// one. The page may then be short or empty, and the client continues at Penstock-Next.
 	maxTailEntries = 50_000
-	maxTailLook    = 2 * time.Second
-	// tailPause lets entries gather before one who waits looks again: thousands are applied a second.
+	maxTailScan    = 2 * time.Second
+	// tailPause lets entries accumulate before a waiting tail scans again.
 	tailPause = 10 * time.Millisecond
-	// maxTailWrite is how long a client may take to read a page; slower ones are cut off, and go on from where they were.
+	// maxTailWrite is the time a client has to read a page.
 	maxTailWrite = 30 * time.Second
 )
 
-// tail gives committed events of a channel in order. Any node answers, from its own log, up to what it has applied.
+// tail returns a channel's events in order, from this node's log up to its applied index.
 func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 	q, prob := tailQueryOf(r)
 	if prob != nil {
@@ -78,10 +78,10 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 }
 
 type tailQuery struct {
-	from  event.Position
-	given bool
-	limit int
-	wait  time.Duration
+	from    event.Position
+	hasFrom bool
+	limit   int
+	wait    time.Duration
 }
 
 func tailQueryOf(r *http.Request) (tailQuery, *problem) {
@@ -94,7 +94,7 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 		if err != nil {
 			return bad(fmt.Errorf("from: %w", err))
 		}
-		q.from, q.given = p, p.Index > 0
+		q.from, q.hasFrom = p, p.Index > 0
 	}
 	if s := v.Get("limit"); s != "" {
 		n, err := strconv.Atoi(s)
@@ -106,15 +106,15 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 	if s := v.Get("wait"); s != "" {
 		d, err := time.ParseDuration(s)
 		if err != nil || d < 0 {
-			return bad(fmt.Errorf("wait %q: want a duration with a unit, as 10s", s))
+			return bad(fmt.Errorf("wait %q: want a duration with a unit, such as 10s", s))
 		}
 		q.wait = min(d, maxTailWait)
 	}
 	return q, nil
 }
 
-// page collects one answer, waiting for up to q.wait while there is nothing. The slot is held on entry, given back while it
-// waits, and held again when there is a body.
+// page builds one page, and waits up to q.wait for the first event. The caller holds the slot. page releases it
+// while waiting, and holds it whenever it returns events.
 func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, q tailQuery) ([]byte, event.Position, error) {
 	deadline := time.NewTimer(q.wait)
 	defer deadline.Stop()
@@ -125,7 +125,7 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 		}
 		changed := a.deps.Machine.Changed()
 		body, at, err := a.collect(ctx, channelIndex, next, q)
-		if !a.there(channelIndex) {
+		if !a.channelExists(channelIndex) {
 			return nil, next, errDeleted
 		}
 		if err != nil || len(body) > 0 || q.wait == 0 || ctx.Err() != nil {
@@ -133,7 +133,7 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 		}
 		next = at
 		if applied := a.deps.Cluster.Applied(); next.Index <= applied {
-			continue // stopped within the bounds of one look, not at the end
+			continue // the scan hit its limit before the end of the log
 		}
 		if more := a.waitMore(ctx, slot, changed, deadline.C); !more {
 			return nil, next, nil
@@ -144,11 +144,11 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 	}
 }
 
-// errDeleted: the channel that was asked for is gone, also when there is another one of its name. To go on behind what was looked at would skip the first
-// events of that one.
-var errDeleted = errors.New("the channel was deleted while its events were read; one that has its name now is another: ask for it anew")
+// errDeleted ends a tail even if a new channel has the same name. Continuing would skip that channel's first
+// events.
+var errDeleted = errors.New("the channel was deleted during the request; repeat the request to read a new channel with the same name")
 
-// waitMore waits for the next entry to be applied; false when the request is to be answered with nothing.
+// waitMore waits for the next applied entry. If it returns false, the client gets an empty page.
 func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan struct{}, deadline <-chan time.Time) bool {
 	cores.Leave(ctx)
 	slot.leave()
@@ -169,35 +169,35 @@ func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan st
 	return slot.enter(ctx) == nil
 }
 
-// collect makes one page of what is applied, within the bounds of one look; an empty one is no end.
+// collect scans the applied log once. An empty page does not mean that the log has ended.
 func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Position, q tailQuery) ([]byte, event.Position, error) {
 	first, err := a.deps.Reader.First()
 	if err != nil {
 		return nil, from, err
 	}
-	through := a.deps.Cluster.Applied() // first: no command lies between what is applied now and this
+	through := a.deps.Cluster.Applied() // read first, so that no command lies between applied and through
 	applied, _ := a.deps.Machine.Applied()
 	to, limit := applied, q.limit
 	if begin := max(from.Index, first); applied > begin {
 		to = min(applied, begin+maxTailEntries)
 	}
 	scan := a.deps.Reader.Scan
-	if !q.given {
-		scan = a.deps.Reader.Resume // whoever asks from the beginning does not mind where that is
+	if !q.hasFrom {
+		scan = a.deps.Reader.Resume // without ?from=, start wherever the log starts
 	}
-	look, cancel := context.WithTimeout(ctx, maxTailLook)
+	scanCtx, cancel := context.WithTimeout(ctx, maxTailScan)
 	defer cancel()
 	var body []byte
 	var failed error
 	full := event.Position{}
-	next, err := scan(look, channelIndex, from, to, func(it logread.Item) bool {
+	next, err := scan(scanCtx, channelIndex, from, to, func(it logread.Item) bool {
 		e, err := it.Batch.Event(it.I)
 		if err != nil {
 			failed = err
 			return false
 		}
 		p, before := it.Position(), len(body)
-		if cores.Step(look) != nil {
+		if cores.Step(scanCtx) != nil {
 			full = p
 			return false
 		}
@@ -218,14 +218,14 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 	if !full.IsZero() {
 		next = full
 	}
-	if next.Index > applied && next.Index <= through { // what lies between is Raft's own
+	if next.Index > applied && next.Index <= through { // skip Raft's own entries
 		next = event.Position{Index: through + 1}
 	}
 	if err != nil && len(body) > 0 && ctx.Err() == nil {
-		return body, next, nil // what lies before an entry that cannot be read is an answer; whoever goes on is told of that one
+		return body, next, nil // the next page reports the unreadable entry
 	}
-	if look.Err() != nil && errors.Is(err, look.Err()) {
-		err = nil // the time of this look is over: what it found is an answer, and next says where to go on
+	if scanCtx.Err() != nil && errors.Is(err, scanCtx.Err()) {
+		err = nil // the scan ran out of time, so return a short page
 	}
 	return body, next, err
 }

@@ -233,14 +233,14 @@ func TestALongScanGivesShortPages(t *testing.T) {
 			s.Send("other", fmt.Sprint(i))
 		}
 		s.Send("orders", "last")
-		s.Log.(*testbed.MemLog).BeforeRead = func(uint64) error { time.Sleep(maxTailLook / 8); return nil }
+		s.Log.(*testbed.MemLog).BeforeRead = func(uint64) error { time.Sleep(maxTailScan / 8); return nil }
 		var got []string
 		next, pages := "1", 0
 		for ; len(got) < 2; pages++ {
 			require.Less(t, pages, 10)
 			before := time.Now()
 			p := s.tail("?from=" + next)
-			require.LessOrEqual(t, time.Since(before), maxTailLook+maxTailLook/8)
+			require.LessOrEqual(t, time.Since(before), maxTailScan+maxTailScan/8)
 			require.NotEqual(t, next, p.next, "it comes further")
 			got, next = append(got, p.ids...), p.next
 		}
@@ -262,7 +262,7 @@ func TestAWaitGoesOnThroughALongScan(t *testing.T) {
 			s.Send("other", fmt.Sprint(i))
 		}
 		s.Send("orders", "last")
-		s.Log.(*testbed.MemLog).BeforeRead = func(uint64) error { time.Sleep(maxTailLook / 8); return nil }
+		s.Log.(*testbed.MemLog).BeforeRead = func(uint64) error { time.Sleep(maxTailScan / 8); return nil }
 		require.Equal(t, []string{"last"}, s.tail("?from=1&wait=60s").ids)
 	})
 }
@@ -331,7 +331,7 @@ func TestAWaitEndsInTime(t *testing.T) {
 }
 
 // 34 connections of one consumer that did not read kept all other consumers out.
-func TestSoManyPagesAreInMemoryAndHalfOfThemOneClients(t *testing.T) {
+func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())

@@ -8,7 +8,7 @@ import (
 	"penstock/fsm"
 )
 
-// metrics shows the audit trail at each scrape.
+// metrics reads the open intents at each scrape.
 type metrics struct {
 	machine *fsm.Machine
 	now     func() time.Time
@@ -19,7 +19,7 @@ var (
 	oldestDesc = prometheus.NewDesc("penstock_audit_oldest_open_seconds", "Age of the oldest operator's act without a recorded result; 0 if there is none.", nil, nil)
 )
 
-// NewMetrics gives the collector of the audit trail; now is the cluster's clock.
+// NewMetrics returns the collector for the audit trail. now is the cluster's clock.
 func NewMetrics(m *fsm.Machine, now func() time.Time) prometheus.Collector {
 	return &metrics{machine: m, now: now}
 }

@@ -29,8 +29,8 @@ const (
 // mirrorPage is the number of records read under one lock of the state machine.
 const mirrorPage = 1000
 
-// Mirror copies the audit trail to a file of this node, a line for each intent and one for each outcome, so that it can be
-// read and shipped without asking the cluster. The trail itself is the replicated one; the file may be removed at any time.
+// Mirror copies the audit trail to a local file, with one line per intent and one per outcome. The file can be
+// shipped elsewhere, and removed at any time. All exported fields are required.
 type Mirror struct {
 	Path    string
 	Machine *fsm.Machine
@@ -39,7 +39,7 @@ type Mirror struct {
 	last uint64              // number of the newest intent written
 	open map[uint64]struct{} // written without their outcome
 	read bool
-	torn bool // the last write failed, and may have left a part of a line
+	torn bool // the last write failed and may have left a partial line
 }
 
 // Run copies until ctx ends.
@@ -47,7 +47,7 @@ func (m *Mirror) Run(ctx context.Context) {
 	for {
 		changed := m.Machine.Changed()
 		if err := m.copy(); err != nil {
-			m.Logger.Warn("audit trail is not mirrored to its file", "file", m.Path, "error", err)
+			m.Logger.Warn("cannot copy the audit trail to its file", "file", m.Path, "error", err)
 		}
 		select {
 		case <-changed:
@@ -55,14 +55,14 @@ func (m *Mirror) Run(ctx context.Context) {
 			_ = m.copy()
 			return
 		}
-		select { // many entries are applied a second, few of them are audit
+		select { // most applied entries are not audit records
 		case <-time.After(500 * time.Millisecond):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// copy writes what is new, and makes it durable.
+// copy appends the new records and fsyncs the file.
 func (m *Mirror) copy() error {
 	if !m.read {
 		if err := m.resume(); err != nil {
@@ -70,7 +70,7 @@ func (m *Mirror) copy() error {
 		}
 		m.read = true
 	}
-	next := progress{last: m.last, open: maps.Clone(m.open)}
+	next := cursor{last: m.last, open: maps.Clone(m.open)}
 	lines := m.outcomes(nil, next.open)
 	for {
 		page := m.Machine.Audit(fsm.AuditQuery{After: next.last, Limit: mirrorPage})
@@ -95,7 +95,7 @@ func (m *Mirror) copy() error {
 		}
 		if err := m.append(lines); err != nil {
 			m.torn = true
-			return err // all of it is written again
+			return err // the next call writes all these lines again
 		}
 		m.torn = false
 	}
@@ -103,13 +103,13 @@ func (m *Mirror) copy() error {
 	return nil
 }
 
-// progress is how far the file will be once a write has succeeded.
-type progress struct {
+// cursor is the state of the file after a successful write.
+type cursor struct {
 	last uint64
 	open map[uint64]struct{}
 }
 
-// outcomes are those of intents that were written without; what has one, or is not remembered any more, leaves open.
+// outcomes appends the outcomes of the intents in open. It removes closed and forgotten intents from open.
 func (m *Mirror) outcomes(lines []byte, open map[uint64]struct{}) []byte {
 	for _, seq := range slices.Sorted(maps.Keys(open)) {
 		page := m.Machine.Audit(fsm.AuditQuery{After: seq - 1, Limit: 1})
@@ -165,7 +165,7 @@ func (m *Mirror) rotate(now time.Time) error {
 	return err
 }
 
-// resume finds where the file ends. A torn last line is ended, so that it merges with nothing.
+// resume finds the last record in the file. It terminates a torn last line, so that the next line stays intact.
 func (m *Mirror) resume() error {
 	m.open = map[uint64]struct{}{}
 	f, err := os.Open(m.Path)

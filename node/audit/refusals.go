@@ -7,8 +7,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// How many refusals of one actor and action leave a record at once, and how far apart those that follow are: twice as far each time while it goes
-// on, so that no flood, however long, pushes out of the trail what was done.
+// The first refusalsAtOnce refusals of an actor and action are all recorded. After that the interval between
+// records doubles each time, so even a long flood recorded few records.
 const (
 	refusalsAtOnce   = 5
 	refusalsApart    = time.Minute
@@ -16,7 +16,7 @@ const (
 	maxRefusalKinds  = 4096
 )
 
-// refusals says which refused acts leave a record.
+// refusals decides which refused acts get a record.
 type refusals struct {
 	mu    sync.Mutex
 	kinds map[refusalKind]*refused
@@ -25,9 +25,9 @@ type refusals struct {
 
 type refusalKind struct{ actor, action string }
 
-// refused is what was refused of one kind.
+// refused tracks the refusals of one actor and action.
 type refused struct {
-	records, without int // left; refused since the last of them
+	records, skipped int // records written; refusals since the last record
 	last, next       time.Time
 	apart            time.Duration
 }
@@ -36,8 +36,8 @@ func newRefusals() *refusals {
 	return &refusals{kinds: map[refusalKind]*refused{}, all: rate.NewLimiter(rate.Every(10*time.Second), 100)}
 }
 
-// record tells whether a refusal leaves a record, and how many of its kind left none since the last that did.
-func (r *refusals) record(actor, action string, now time.Time) (leaves bool, without int) {
+// record reports whether a refusal gets a record, and how many were skipped since the previous one.
+func (r *refusals) record(actor, action string, now time.Time) (recorded bool, skipped int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	k := r.kindLocked(refusalKind{actor, action}, now)
@@ -46,18 +46,18 @@ func (r *refusals) record(actor, action string, now time.Time) (leaves bool, wit
 	}
 	k.last = now
 	if now.Before(k.next) || !r.all.AllowN(now, 1) {
-		k.without++
+		k.skipped++
 		return false, 0
 	}
 	if k.records++; k.records >= refusalsAtOnce {
 		k.apart = min(max(2*k.apart, refusalsApart), refusalsApartMax)
 		k.next = now.Add(k.apart)
 	}
-	without, k.without = k.without, 0
-	return true, without
+	skipped, k.skipped = k.skipped, 0
+	return true, skipped
 }
 
-// kindLocked is nil when there are too many. One that was quiet for a day begins anew.
+// kindLocked returns the state for key, or nil if the map is full. The state is reset after a quiet day.
 func (r *refusals) kindLocked(key refusalKind, now time.Time) *refused {
 	k := r.kinds[key]
 	if k != nil && now.Sub(k.last) < refusalsApartMax {

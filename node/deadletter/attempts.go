@@ -9,13 +9,13 @@ import (
 	"penstock/fsm"
 )
 
-// attemptsMethod is the request between nodes.
+// attemptsMethod asks an owner for a dead letter's attempts.
 const attemptsMethod = "dlq.attempts"
 
-// attemptsWithin bounds how long an owner may take to look into its volume: what the replicated state knows is said without it.
+// attemptsWithin limits the wait for the owner.
 const attemptsWithin = 2 * time.Second
 
-// Attempt is a failed attempt at a delivery, by a replay or before it was a dead letter, as it stands in answers.
+// Attempt is a failed delivery attempt or replay.
 type Attempt struct {
 	At       time.Time `json:"at"`
 	Class    string    `json:"class"`
@@ -24,7 +24,8 @@ type Attempt struct {
 	Response []byte    `json:"response,omitempty"` // the beginning of the destination's answer
 }
 
-// Attempts are those that the owner's volume remembers of an open dead letter, oldest first; none when the owner does not answer, or knows of none.
+// Attempts returns the attempts stored in the owner's volume, oldest first. It returns nil if the owner does not
+// answer within two seconds.
 func (s *Service) Attempts(ctx context.Context, d fsm.DeadLetter) []Attempt {
 	ctx, cancel := context.WithTimeout(ctx, attemptsWithin)
 	defer cancel()

@@ -91,15 +91,15 @@ func (x *cut) bury(kind delivery.Kind, first, last uint64) {
 	require.Equal(x.T, command.OK, x.Report(x.e, o))
 }
 
-func (x *cut) replayer(t *testing.T, sink emit.Sink) (*emit.Replayer, *letters) {
+func (x *cut) replayer(t *testing.T, sink emit.Sink) (*emit.Replayer, *replaySource) {
 	a, l := x.attached(t, sink)
 	return a.r, l
 }
 
-func (x *cut) attached(t *testing.T, sink emit.Sink) (*attached, *letters) {
+func (x *cut) attached(t *testing.T, sink emit.Sink) (*replayers, *replaySource) {
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
 	require.NoError(t, err)
-	l := &letters{
+	l := &replaySource{
 		info: x.e, nodeID: "n1", machine: x.Machine, reader: logread.New(x.Log, x.Machine, 1<<20), cluster: x.Bed, volume: volume,
 		log: slog.New(slog.DiscardHandler),
 	}
@@ -111,7 +111,7 @@ func (x *cut) attached(t *testing.T, sink emit.Sink) (*attached, *letters) {
 		r.Close()
 		require.NoError(t, volume.Close())
 	})
-	return &attached{r: r, cfg: cfg, deps: deps, ctx: t.Context()}, l
+	return &replayers{r: r, cfg: cfg, deps: deps, ctx: t.Context()}, l
 }
 
 // replay replays the letter of a delivery by hand.
@@ -262,7 +262,7 @@ func TestAReplayToAnotherEmitterEndsBeforeTheNextOwnerBegins(t *testing.T) {
 	}()
 	require.Eventually(t, func() bool {
 		_, err := a.through(a.cfg, a.deps)
-		return errors.Is(err, errStopsHere)
+		return errors.Is(err, errStopping)
 	}, 5*time.Second, time.Millisecond, "nothing new begins")
 	select {
 	case <-ended:

@@ -18,8 +18,7 @@ import (
 // discarded is the state of an id that Discard gave up.
 const discarded emit.ReplayState = "discarded"
 
-// Discard gives up dead letters and poison, under one committed intent. ErrNoIntent means that nothing was discarded. When none of them is there,
-// there is no intent either.
+// Discard gives up the dead letters in act.Targets. The notes on Replay apply here too.
 func (s *Service) Discard(ctx context.Context, act audit.Act) (a Result, err error) {
 	groups, statuses := s.group(act.Targets)
 	if len(groups) == 0 {

@@ -14,36 +14,37 @@ import (
 	"penstock/node/logread"
 )
 
-// upkeepEvery is how often the volume is looked after.
+// upkeepEvery is the interval between rounds of Upkeep.
 const upkeepEvery = 5 * time.Second
 
-// VolumeKeeper keeps this node's volume the view that it is meant to be: it has a record for each open dead letter of the emitters
-// that this node owns, under their present epoch, rebuilt from the state machine and the log, and no others.
+// VolumeKeeper keeps this node's volume in line with the replicated state: one record for each open dead letter
+// of the emitters that this node owns. It rebuilds missing records from the log. It is not safe for concurrent
+// use.
 type VolumeKeeper struct {
 	NodeID  string
 	Machine *fsm.Machine
 	Reader  *logread.Reader
 	Volume  *dlq.Volume
 	Logger  *slog.Logger
-	// CaughtUp tells whether this node has applied, once since its start, everything committed before; nil: it has. Until then
-	// it knows too little to say which records are no longer needed, and leaves the volume alone.
+	// CaughtUp reports whether this node has caught up since its start, and nil means yes. Until then the keeper
+	// leaves the volume alone, because it cannot know which records are obsolete.
 	CaughtUp func() bool
 
 	rebuilt map[delivery.EmitterRef]uint64 // epoch for which the volume was filled
-	pruneAt time.Time                      // not before
-	lookAt  time.Time                      // when it is pruned whatever the counts say
+	pruneAt time.Time                      // earliest time of the next prune
+	forceAt time.Time                      // time of the next unconditional prune
 }
 
-// pruneEvery is how often records that are no longer open are looked for, which reads the whole volume: not while there are as many as
-// there are open letters, and for at most a pruneShare-th of the time, whatever the volume weighs. lookEvery is how often it is done all
-// the same, since files that were taken away make up in the count for records that should have gone.
+// Pruning reads the whole volume. It runs at most every pruneEvery and for at most 1/pruneShare of the time, and
+// only if the number of records differs from the number of open dead letters. It also runs every
+// forcePruneEvery, because deleted files can hide obsolete records in that count.
 const (
-	pruneEvery = time.Minute
-	pruneShare = 20
-	lookEvery  = time.Hour
+	pruneEvery      = time.Minute
+	pruneShare      = 20
+	forcePruneEvery = time.Hour
 )
 
-// Run looks after the volume until ctx ends.
+// Run calls Upkeep periodically until ctx ends.
 func (k *VolumeKeeper) Run(ctx context.Context) {
 	k.rebuilt = map[delivery.EmitterRef]uint64{}
 	for k.CaughtUp != nil && !k.CaughtUp() {
@@ -65,7 +66,7 @@ func (k *VolumeKeeper) Run(ctx context.Context) {
 	}
 }
 
-// Upkeep is one round.
+// Upkeep probes a failed volume, adds missing records and removes obsolete ones. It logs failures.
 func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 	if k.CaughtUp != nil && !k.CaughtUp() {
 		return
@@ -75,24 +76,24 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 	}
 	if err := k.Volume.Failing(); err != nil {
 		if err := k.Volume.Probe(); err != nil {
-			k.Logger.Error("dead-letter volume fails; this node gives its emitters up", "error", err)
+			k.Logger.Error("dead-letter volume failed; this node is handing over its emitters", "error", err)
 			return
 		}
 		k.Logger.Info("dead-letter volume works again")
 	}
 	if err := k.Volume.Maintain(ctx); err != nil {
-		k.Logger.Warn("dead-letter volume cannot be looked after", "error", err)
+		k.Logger.Warn("maintenance of the dead-letter volume failed", "error", err)
 		return
 	}
 	moved := k.fill(ctx)
-	if now := time.Now(); moved || (now.After(k.pruneAt) && (k.Volume.Len() != k.open() || now.After(k.lookAt))) {
+	if now := time.Now(); moved || (now.After(k.pruneAt) && (k.Volume.Len() != k.open() || now.After(k.forceAt))) {
 		k.prune(ctx)
 		k.pruneAt = time.Now().Add(max(pruneEvery, pruneShare*time.Since(now)))
-		k.lookAt = now.Add(lookEvery)
+		k.forceAt = now.Add(forcePruneEvery)
 	}
 }
 
-// fill gives the volume the records of emitters that are new here, and tells whether one left.
+// fill adds the records of newly owned emitters, and reports whether an emitter has moved away.
 func (k *VolumeKeeper) fill(ctx context.Context) (moved bool) {
 	for _, e := range k.Machine.Emitters() {
 		at := e.EmitterRef
@@ -118,11 +119,11 @@ func (k *VolumeKeeper) open() (n int) {
 	return n
 }
 
-// rebuild fills the volume with what a new owner does not hold.
+// rebuild adds an emitter's missing records, and reports whether it succeeded.
 func (k *VolumeKeeper) rebuild(ctx context.Context, e fsm.EmitterInfo) bool {
 	added, err := k.Volume.Rebuild(ctx, k.records(e))
 	if err != nil {
-		k.Logger.Warn("dead letters are not all in the volume yet", "channel", e.Channel, "emitter", e.Emitter, "added", added, "error", err)
+		k.Logger.Warn("cannot rebuild the dead-letter volume; will retry", "channel", e.Channel, "emitter", e.Emitter, "added", added, "error", err)
 		return false
 	}
 	if added > 0 {
@@ -131,9 +132,9 @@ func (k *VolumeKeeper) rebuild(ctx context.Context, e fsm.EmitterInfo) bool {
 	return true
 }
 
-// records are the open dead letters of an emitter as records of its present epoch.
+// records yields the emitter's open dead letters that the volume lacks.
 func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
-	l := &letters{info: e, nodeID: k.NodeID, machine: k.Machine, reader: k.Reader, volume: k.Volume, log: k.Logger}
+	l := &replaySource{info: e, nodeID: k.NodeID, machine: k.Machine, reader: k.Reader, volume: k.Volume, log: k.Logger}
 	return func(yield func(dlq.Record, error) bool) {
 		l.each(func(d fsm.DeadLetter) bool {
 			if k.Volume.Holds(d.ID) {
@@ -141,7 +142,7 @@ func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 			}
 			ev, _, err := eventAt(k.Reader, d.ChannelIndex, d.Position)
 			if lost := (*logread.LostError)(nil); errors.As(err, &lost) {
-				k.Logger.Warn("the event of a dead letter is lost; the others go into the volume without it", "id", d.ID, "error", err)
+				k.Logger.Warn("skipping a dead letter in the rebuild because its event is lost", "id", d.ID, "error", err)
 				return true
 			}
 			if err != nil {
@@ -154,7 +155,7 @@ func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 	}
 }
 
-// recordOf is what the state machine knows of a dead letter; the answers of the destination stayed with the owner before.
+// recordOf builds a record from the replicated state. Only the previous owner has the destination's answers.
 func recordOf(d *fsm.DeadLetter, e fsm.EmitterInfo) dlq.Record {
 	state := dlq.Dead
 	if d.State == fsm.StatePoison {
@@ -173,7 +174,7 @@ func limitsOf(e spec.Emitter) delivery.Limits {
 	return delivery.Limits{TTL: time.Duration(e.Retry.TTL), MaxAttempts: e.Retry.MaxAttempts, MaxRetries: e.DeadLetter.MaxRetries}
 }
 
-// mine tells whether an id is that of an open dead letter of an emitter that this node owns.
+// mine reports whether id is an open dead letter of an emitter that this node owns.
 func (k *VolumeKeeper) mine(id string) bool {
 	f := k.Machine.FindLetter(id)
 	if !f.Open {
@@ -183,31 +184,30 @@ func (k *VolumeKeeper) mine(id string) bool {
 	return ok && e.Owner == k.NodeID
 }
 
-// keeps tells whether a record that was not known as open stays.
+// keeps reports whether a record must stay although mine did not find it.
 func (k *VolumeKeeper) keeps(r *dlq.Record) bool {
 	e, ok := k.Machine.Emitter(r.EmitterRef)
 	if !ok {
 		return false
 	}
 	if e.Owner != k.NodeID {
-		return e.Owner == "" // moving: keep it until somebody has it
+		return e.Owner == "" // keep it until the emitter has a new owner
 	}
-	// In this order: an outcome that is applied between the two looks makes a dead letter, which is open then.
+	// The order matters: if the outcome is applied between the two checks, the second one finds the dead letter.
 	if !k.Machine.Resolved(r.EmitterRef, r.Seq) {
-		return true // written, and its outcome is on the way
+		return true // its outcome is not committed yet
 	}
 	_, open := k.Machine.DeadLetterOf(r.EmitterRef, r.Seq)
 	return open
 }
 
-// prune removes records that are resolved, and those of emitters that another node owns: its volume holds them once it has
-// rebuilt, and until then the state machine does.
+// prune removes resolved records and those of other nodes' emitters. The new owner rebuilds the latter.
 func (k *VolumeKeeper) prune(ctx context.Context) {
 	removed, err := k.Volume.Prune(ctx, k.mine, k.keeps)
 	if err != nil {
-		k.Logger.Warn("resolved records stay in the dead-letter volume for now", "error", err)
+		k.Logger.Warn("cannot prune the dead-letter volume; will retry", "error", err)
 	}
 	if removed > 0 {
-		k.Logger.Info("records that are resolved or moved left the dead-letter volume", "records", removed)
+		k.Logger.Info("pruned resolved and moved records from the dead-letter volume", "records", removed)
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"penstock/node/logread"
 )
 
-// letters is the authority over one emitter's dead letters as emit's Replayer asks it: the state machine, and the log.
-type letters struct {
+// replaySource gives an emit.Replayer one emitter's dead letters, from the state machine and the log.
+type replaySource struct {
 	info    fsm.EmitterInfo
 	nodeID  string
 	machine *fsm.Machine
@@ -26,14 +26,14 @@ type letters struct {
 	volume  *dlq.Volume
 	log     *slog.Logger
 
-	// claimed are the letters whose replay is under way in this process, or may be, and by which claim: what else is claimed in
-	// this epoch an earlier process left behind.
+	// claimed maps the dead letters that this process may be replaying to their claims. Any other claim in this
+	// epoch is a leftover of an earlier process.
 	mu      sync.Mutex
 	claimed map[uint64][16]byte
 }
 
-// begin notes what is about to be claimed, unless another claim of ours has it.
-func (l *letters) begin(id [16]byte, seqs []uint64) {
+// begin records a claim before it is proposed. An existing claim takes precedence.
+func (l *replaySource) begin(id [16]byte, seqs []uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.claimed == nil {
@@ -46,8 +46,8 @@ func (l *letters) begin(id [16]byte, seqs []uint64) {
 	}
 }
 
-// end forgets what the claim had.
-func (l *letters) end(id [16]byte, seqs ...uint64) {
+// end forgets a claim.
+func (l *replaySource) end(id [16]byte, seqs ...uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, s := range seqs {
@@ -58,13 +58,13 @@ func (l *letters) end(id [16]byte, seqs ...uint64) {
 }
 
 // resolved forgets a letter whose outcome is committed.
-func (l *letters) resolved(seq uint64) {
+func (l *replaySource) resolved(seq uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.claimed, seq)
 }
 
-func (l *letters) underWay(seq uint64) bool {
+func (l *replaySource) replaying(seq uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_, ok := l.claimed[seq]
@@ -73,7 +73,7 @@ func (l *letters) underWay(seq uint64) bool {
 
 const pageSize = 1000
 
-func (l *letters) query(after uint64, limit int) fsm.LetterQuery {
+func (l *replaySource) query(after uint64, limit int) fsm.LetterQuery {
 	return fsm.LetterQuery{
 		Channel: l.info.Channel, Emitter: l.info.Emitter, Limit: limit,
 		After: fsm.LetterCursor{ChannelIndex: l.info.ChannelIndex, EmitterIndex: l.info.EmitterIndex, Seq: after},
@@ -81,7 +81,7 @@ func (l *letters) query(after uint64, limit int) fsm.LetterQuery {
 }
 
 // each calls fn for each open letter of the emitter until it returns false.
-func (l *letters) each(fn func(fsm.DeadLetter) bool) {
+func (l *replaySource) each(fn func(fsm.DeadLetter) bool) {
 	q := l.query(0, pageSize)
 	for more := true; more; {
 		var page []fsm.DeadLetter
@@ -95,7 +95,7 @@ func (l *letters) each(fn func(fsm.DeadLetter) bool) {
 }
 
 // Replayable implements emit.Letters.
-func (l *letters) Replayable(_ context.Context, after uint64, limit int) ([]emit.OpenLetter, error) {
+func (l *replaySource) Replayable(_ context.Context, after uint64, limit int) ([]emit.OpenLetter, error) {
 	q := l.query(after, limit)
 	q.Replayable = true
 	page, _, _ := l.machine.DeadLetterPage(q)
@@ -113,9 +113,10 @@ func (l *letters) Replayable(_ context.Context, after uint64, limit int) ([]emit
 	return out, nil
 }
 
-// letterOf says what a letter is replayed under. Poison that was never sent, since its event was kept as such, is no part of what its
-// compaction is at the destination: under the compaction's id it would replace, or be taken for, what was delivered of it.
-func (l *letters) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
+// letterOf chooses the compaction id for a replay. An event kept as poison was never sent with its compaction,
+// so it gets its own id. Otherwise the destination would treat it as a repeat, or overwrite the delivered
+// events.
+func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 	x := emit.OpenLetter{
 		ID: d.ID, Seq: d.Seq, Poison: d.State == fsm.StatePoison, Redeliveries: d.Redeliveries, CompactionID: d.CompactionID,
 	}
@@ -137,7 +138,7 @@ func (l *letters) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 }
 
 // Find implements emit.Letters.
-func (l *letters) Find(_ context.Context, id string) (emit.OpenLetter, delivery.LetterState, error) {
+func (l *replaySource) Find(_ context.Context, id string) (emit.OpenLetter, delivery.LetterState, error) {
 	switch f := l.machine.FindLetter(id); {
 	case f.Closed:
 		return emit.OpenLetter{}, delivery.LetterResolved, nil
@@ -152,7 +153,7 @@ func (l *letters) Find(_ context.Context, id string) (emit.OpenLetter, delivery.
 }
 
 // Siblings implements emit.Letters.
-func (l *letters) Siblings(_ context.Context, of emit.OpenLetter) (out []emit.OpenLetter, err error) {
+func (l *replaySource) Siblings(_ context.Context, of emit.OpenLetter) (out []emit.OpenLetter, err error) {
 	all := l.machine.CompactionLetters(l.info.EmitterRef, of.Seq)
 	for i := range all {
 		if (all[i].State == fsm.StatePoison) != of.Poison {
@@ -170,7 +171,7 @@ func (l *letters) Siblings(_ context.Context, of emit.OpenLetter) (out []emit.Op
 }
 
 // Load implements emit.Letters.
-func (l *letters) Load(_ context.Context, list []emit.OpenLetter) ([]emit.Delivery, error) {
+func (l *replaySource) Load(_ context.Context, list []emit.OpenLetter) ([]emit.Delivery, error) {
 	out := make([]emit.Delivery, 0, len(list))
 	for _, x := range list {
 		d, ok := l.machine.DeadLetterOf(l.info.EmitterRef, x.Seq)
@@ -197,7 +198,7 @@ func eventAt(r *logread.Reader, channelIndex uint64, p event.Position) (event.Ev
 }
 
 // Claim implements emit.Letters.
-func (l *letters) Claim(ctx context.Context, c emit.Claim, seqs []uint64) ([]delivery.LetterState, error) {
+func (l *replaySource) Claim(ctx context.Context, c emit.Claim, seqs []uint64) ([]delivery.LetterState, error) {
 	l.begin(c.ID, seqs)
 	states, err := l.propose(ctx, command.ReplayClaim{
 		EmitterRef: l.info.EmitterRef, Epoch: l.info.Epoch, Node: l.nodeID,
@@ -212,12 +213,12 @@ func (l *letters) Claim(ctx context.Context, c emit.Claim, seqs []uint64) ([]del
 }
 
 // Release implements emit.Letters.
-func (l *letters) Release(ctx context.Context, c emit.Claim, seqs []uint64) error {
+func (l *replaySource) Release(ctx context.Context, c emit.Claim, seqs []uint64) error {
 	defer l.end(c.ID, seqs...)
 	return l.release(ctx, c, seqs)
 }
 
-func (l *letters) release(ctx context.Context, c emit.Claim, seqs []uint64) error {
+func (l *replaySource) release(ctx context.Context, c emit.Claim, seqs []uint64) error {
 	_, err := l.propose(ctx, command.ReplayRelease{
 		EmitterRef: l.info.EmitterRef, Epoch: l.info.Epoch, Node: l.nodeID, ID: c.ID, Seqs: seqs,
 	})
@@ -225,17 +226,17 @@ func (l *letters) release(ctx context.Context, c emit.Claim, seqs []uint64) erro
 }
 
 // Over implements emit.Letters.
-func (l *letters) Over(c emit.Claim, seqs []uint64) { l.end(c.ID, seqs...) }
+func (l *replaySource) Over(c emit.Claim, seqs []uint64) { l.end(c.ID, seqs...) }
 
 // ReleaseStale implements emit.Letters.
-func (l *letters) ReleaseStale(ctx context.Context) error {
-	// What the process before had committed is known here only now.
+func (l *replaySource) ReleaseStale(ctx context.Context) error {
+	// Catch up, to see the claims of the previous process.
 	if _, err := l.cluster.ReadIndex(ctx); err != nil {
 		return err
 	}
 	claims := map[[16]byte][]uint64{}
 	l.each(func(d fsm.DeadLetter) bool {
-		if d.Claimed && !l.underWay(d.Seq) {
+		if d.Claimed && !l.replaying(d.Seq) {
 			claims[d.ClaimID] = append(claims[d.ClaimID], d.Seq)
 		}
 		return true
@@ -250,7 +251,7 @@ func (l *letters) ReleaseStale(ctx context.Context) error {
 	return nil
 }
 
-func (l *letters) propose(ctx context.Context, c command.Command) ([]delivery.LetterState, error) {
+func (l *replaySource) propose(ctx context.Context, c command.Command) ([]delivery.LetterState, error) {
 	return proposeLetters(ctx, l.cluster, c)
 }
 
@@ -272,7 +273,7 @@ func proposeLetters(ctx context.Context, through Cluster, c command.Command) ([]
 }
 
 // Resolved implements emit.Letters.
-func (l *letters) Resolved(ctx context.Context, results []emit.ReplayResult) {
+func (l *replaySource) Resolved(ctx context.Context, results []emit.ReplayResult) {
 	changes := make([]dlq.Change, len(results))
 	for i, r := range results {
 		l.resolved(r.Letter.Seq)
@@ -282,6 +283,6 @@ func (l *letters) Resolved(ctx context.Context, results []emit.ReplayResult) {
 		}
 	}
 	if err := l.volume.Update(ctx, changes); err != nil {
-		l.log.Warn("dead-letter volume does not take the end of a replay; maintenance will", "error", err)
+		l.log.Warn("cannot write the result of a replay to the dead-letter volume", "error", err)
 	}
 }

@@ -17,22 +17,22 @@ import (
 	"penstock/fsm"
 )
 
-// RunReplays runs the replays of an emitter while ctx lasts, next to its Run, whose sink and gate they share. It returns when all of
-// them have ended.
+// RunReplays runs an emitter's scheduled and manual replays until ctx ends, and waits for them to finish. They
+// share the emitter's sink and throttle.
 func (s *Service) RunReplays(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps) {
 	rc := emit.ReplayConfig{Config: cfg, Scan: s.deps.Scan}
-	rd := emit.ReplayDeps{Deps: deps, Letters: &letters{
+	rd := emit.ReplayDeps{Deps: deps, Letters: &replaySource{
 		info: info, nodeID: s.deps.NodeID, machine: s.deps.Machine, reader: s.deps.Reader, cluster: s.deps.Cluster,
 		volume: s.deps.Volume, log: s.deps.Logger,
 	}, Paused: func() string { return s.pausedOf(info) }}
 	r, err := emit.NewReplayer(ctx, rc, rd)
 	if err != nil {
-		s.deps.Logger.Error("replays do not run", "channel", info.Channel, "emitter", info.Emitter, "error", err)
+		s.deps.Logger.Error("cannot start replays", "channel", info.Channel, "emitter", info.Emitter, "error", err)
 		return
 	}
-	a := &attached{r: r, cfg: rc, deps: rd, ctx: ctx}
+	a := &replayers{r: r, cfg: rc, deps: rd, ctx: ctx}
 	defer a.end()
-	defer context.AfterFunc(ctx, a.end)() // an attempt under way has its grace from now on; r.Run returns only behind it
+	defer context.AfterFunc(ctx, a.end)() // start the grace period at once, because r.Run waits for running attempts
 	if !r.Prepare(ctx) {
 		return
 	}
@@ -42,13 +42,13 @@ func (s *Service) RunReplays(ctx context.Context, info fsm.EmitterInfo, cfg emit
 	r.Run(ctx)
 }
 
-func (s *Service) set(at delivery.EmitterRef, a *attached) {
+func (s *Service) set(at delivery.EmitterRef, a *replayers) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.replayers[at] = a
 }
 
-func (s *Service) unset(at delivery.EmitterRef, a *attached) {
+func (s *Service) unset(at delivery.EmitterRef, a *replayers) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.replayers[at] == a {
@@ -91,13 +91,13 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 	a := s.mu.replayers[delivery.EmitterRef{ChannelIndex: q.ChannelIndex, EmitterIndex: q.EmitterIndex}]
 	s.mu.Unlock()
 	if a == nil {
-		return same(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter does not run on "+s.deps.NodeID+" now"), nil
+		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter does not run on "+s.deps.NodeID+" now"), nil
 	}
 	claim := emit.Claim{Force: q.Force}
 	copy(claim.ID[:], q.Intent)
-	// The intent was committed before we were asked; this node may not have applied it yet, nor the letters.
+	// This node may not have applied the intent or the dead letters yet.
 	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
-		return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), nil
+		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), nil
 	}
 	if q.To == "" {
 		return a.r.Replay(ctx, claim, q.IDs, q.DryRun)
@@ -105,16 +105,16 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 	return s.replayTo(ctx, a, claim, q)
 }
 
-// replayTo sends to another emitter of the channel; the dead letter is then delivered.
-func (s *Service) replayTo(ctx context.Context, a *attached, claim emit.Claim, q request) ([]emit.ReplayStatus, error) {
+// replayTo sends to another emitter of the channel. On success the dead letter counts as delivered.
+func (s *Service) replayTo(ctx context.Context, a *replayers, claim emit.Claim, q request) ([]emit.ReplayStatus, error) {
 	other, ok := s.deps.Machine.EmitterNamed(q.ChannelIndex, q.To)
 	if !ok {
 		c, _ := s.deps.Machine.ChannelByIndex(q.ChannelIndex)
-		return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+UnknownEmitter(c, q.To).Error()), nil
+		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+UnknownEmitter(c, q.To).Error()), nil
 	}
 	sink, err := emit.NewSink(other.Spec, s.deps.Sinks)
 	if err != nil {
-		return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), nil
+		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), nil
 	}
 	deps := a.deps
 	deps.Sink, deps.Throttle = sink, nil
@@ -122,8 +122,8 @@ func (s *Service) replayTo(ctx context.Context, a *attached, claim emit.Claim, q
 	cfg := a.cfg
 	cfg.Through = q.To
 	r, err := a.through(cfg, deps)
-	if errors.Is(err, errStopsHere) {
-		return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), sink.Close()
+	if errors.Is(err, errStopping) {
+		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), sink.Close()
 	}
 	if err != nil {
 		return nil, errors.Join(err, sink.Close())
@@ -133,7 +133,7 @@ func (s *Service) replayTo(ctx context.Context, a *attached, claim emit.Claim, q
 	return all, errors.Join(err, sink.Close())
 }
 
-// UnknownEmitter names the emitters that the channel has to whoever asked for another.
+// UnknownEmitter returns an error that lists the emitters of c.
 func UnknownEmitter(c fsm.ChannelInfo, name string) error {
 	var names []string
 	for _, e := range c.Spec.Emitters {
@@ -145,12 +145,12 @@ func UnknownEmitter(c fsm.ChannelInfo, name string) error {
 	return fmt.Errorf("no such emitter %.128q: channel %s has %s", name, c.Name, strings.Join(names, ", "))
 }
 
-// attached is an emitter that this node runs.
-type attached struct {
+// replayers are the Replayers of one emitter that runs on this node.
+type replayers struct {
 	r    *emit.Replayer
 	cfg  emit.ReplayConfig
 	deps emit.ReplayDeps
-	ctx  context.Context // of the emitter
+	ctx  context.Context // ends when the emitter stops
 
 	mu struct {
 		sync.Mutex
@@ -159,15 +159,15 @@ type attached struct {
 	}
 }
 
-var errStopsHere = errors.New("the emitter stops here")
+var errStopping = errors.New("the emitter is stopping on this node")
 
-// through makes a Replayer to another emitter's sink. It ends with this emitter, whose dead letters it claims: the next one to run it takes a
-// claim that it does not know for a leftover.
-func (a *attached) through(cfg emit.ReplayConfig, deps emit.ReplayDeps) (*emit.Replayer, error) {
+// through creates a Replayer for another emitter's sink. It must end with this emitter, because the next run
+// would release its claims as leftovers.
+func (a *replayers) through(cfg emit.ReplayConfig, deps emit.ReplayDeps) (*emit.Replayer, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.ended {
-		return nil, errStopsHere
+		return nil, errStopping
 	}
 	r, err := emit.NewReplayer(a.ctx, cfg, deps)
 	if err != nil {
@@ -180,7 +180,7 @@ func (a *attached) through(cfg emit.ReplayConfig, deps emit.ReplayDeps) (*emit.R
 	return r, nil
 }
 
-func (a *attached) close(r *emit.Replayer) {
+func (a *replayers) close(r *emit.Replayer) {
 	r.Close()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -188,7 +188,7 @@ func (a *attached) close(r *emit.Replayer) {
 }
 
 // end returns when every replay of the emitter's dead letters has ended.
-func (a *attached) end() {
+func (a *replayers) end() {
 	a.mu.Lock()
 	a.mu.ended = true
 	all := slices.Collect(maps.Keys(a.mu.others))

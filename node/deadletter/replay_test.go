@@ -24,12 +24,14 @@ func TestAnAnswerOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) { // K20, K21
 	ids := w.DeadLetters("n2", 2)
 	s := newService(w)
 	for name, answer := range map[string]func(request) ([]byte, error){
-		"none":     func(request) ([]byte, error) { return nil, errors.New("connection lost") },
-		"garbage":  func(request) ([]byte, error) { return []byte("{"), nil },
-		"too few":  func(q request) ([]byte, error) { return json.Marshal(same(q.IDs[:1], emit.ReplayDelivered, "")) },
-		"no state": func(q request) ([]byte, error) { return json.Marshal(same(q.IDs, "", "")) },
+		"none":    func(request) ([]byte, error) { return nil, errors.New("connection lost") },
+		"garbage": func(request) ([]byte, error) { return []byte("{"), nil },
+		"too few": func(q request) ([]byte, error) {
+			return json.Marshal(statusForAll(q.IDs[:1], emit.ReplayDelivered, ""))
+		},
+		"no state": func(q request) ([]byte, error) { return json.Marshal(statusForAll(q.IDs, "", "")) },
 		"another's": func(q request) ([]byte, error) {
-			return json.Marshal(same([]string{"x", "y"}, emit.ReplayDelivered, ""))
+			return json.Marshal(statusForAll([]string{"x", "y"}, emit.ReplayDelivered, ""))
 		},
 	} {
 		w.OnCall = func(node string, body []byte) ([]byte, error) {
@@ -48,7 +50,7 @@ func TestAnAnswerOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) { // K20, K21
 		var q request
 		require.NoError(t, json.Unmarshal(body, &q))
 		require.Positive(t, q.Within)
-		return json.Marshal(same(q.IDs, emit.ReplayDelivered, ""))
+		return json.Marshal(statusForAll(q.IDs, emit.ReplayDelivered, ""))
 	}
 	a, err := s.Replay(t.Context(), audit.Act{Actor: "a", Targets: []string{ids[0], "ff", ids[0], ids[1]}}, ReplayOptions{})
 	require.NoError(t, err)
@@ -83,8 +85,8 @@ func TestStaleClaimsAreReleasedAndThoseUnderWayAreNot(t *testing.T) {
 	w := testbed.New(t)
 	w.DeadLetters("n1", 3)
 	info := w.Machine.Emitters()[0]
-	l := &letters{info: info, nodeID: "n1", machine: w.Machine, cluster: w, log: slog.New(slog.DiscardHandler)}
-	before := &letters{info: info, nodeID: "n1", machine: w.Machine, cluster: w, log: l.log} // the process before
+	l := &replaySource{info: info, nodeID: "n1", machine: w.Machine, cluster: w, log: slog.New(slog.DiscardHandler)}
+	before := &replaySource{info: info, nodeID: "n1", machine: w.Machine, cluster: w, log: l.log} // the process before
 	old, mine, other := emit.Claim{ID: [16]byte{1}, Scheduled: true}, emit.Claim{ID: [16]byte{2}, Scheduled: true}, emit.Claim{ID: [16]byte{3}, Scheduled: true}
 	_, err := before.Claim(t.Context(), old, []uint64{1})
 	require.NoError(t, err)

@@ -20,12 +20,12 @@ import (
 	"penstock/node/logread"
 )
 
-// Cluster is what this package needs of the cluster.
+// Cluster is the part of cluster.Cluster that this package uses.
 type Cluster interface {
 	Propose(ctx context.Context, command []byte) ([]byte, error)
 	ReadIndex(ctx context.Context) (uint64, error)
 	Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error)
-	Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
+	Handle(replayMethod string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
 	Now() time.Time
 }
 
@@ -42,37 +42,37 @@ type Deps struct {
 	Logger  *slog.Logger
 }
 
-// Service carries out what operators ask, and runs a Replayer beside each emitter that this node runs.
+// Service replays and discards dead letters. It is safe for concurrent use.
 type Service struct {
 	deps Deps
 
 	mu struct {
 		sync.Mutex
-		replayers map[delivery.EmitterRef]*attached
+		replayers map[delivery.EmitterRef]*replayers
 	}
 }
 
-// method is the request between nodes.
-const method = "dlq.replay"
+// replayMethod asks an owner to replay dead letters.
+const replayMethod = "dlq.replay"
 
-// New makes the service and answers other nodes from now on.
+// New returns a Service and registers its handlers for other nodes' requests.
 func New(deps Deps) *Service {
 	s := &Service{deps: deps}
-	s.mu.replayers = map[delivery.EmitterRef]*attached{}
-	deps.Cluster.Handle(method, s.handle)
+	s.mu.replayers = map[delivery.EmitterRef]*replayers{}
+	deps.Cluster.Handle(replayMethod, s.handle)
 	deps.Cluster.Handle(attemptsMethod, s.handleAttempts)
 	return s
 }
 
-// ReplayOptions are those of a replay.
+// ReplayOptions modify a replay.
 type ReplayOptions struct {
-	Force  bool   // poison too
-	DryRun bool   // attempts nothing, and needs no intent
+	Force  bool   // also replay poison
+	DryRun bool   // send nothing and leave no audit record
 	To     string // another emitter of the same channel
 }
 
-// stated is the reason as the audit trail has it: with what makes this replay another act than a plain one.
-func (o ReplayOptions) stated(reason string) string {
+// auditReason prefixes the operator's reason with the options.
+func (o ReplayOptions) auditReason(reason string) string {
 	if o.Force {
 		reason = "forced: " + reason
 	}
@@ -82,22 +82,23 @@ func (o ReplayOptions) stated(reason string) string {
 	return reason
 }
 
-// Result is what an act came to, id by id.
+// Result has one status for each requested id, in order. Intent is zero if the act left no audit record.
 type Result struct {
 	Intent   [16]byte
 	Statuses []emit.ReplayStatus
 	Counts   map[emit.ReplayState]int
 }
 
-// Replay replays dead letters wherever their owners are, under one committed intent. ErrNoIntent means that nothing was dispatched. When none of
-// them is there to be sent, there is no intent either.
+// Replay asks the owners to replay the dead letters in act.Targets, under one audit intent. It looks the ids up
+// in this node's state, so the caller should do a linearizable read first. If there is nothing to do, it leaves
+// no record. After audit.ErrNoIntent nothing was done.
 func (s *Service) Replay(ctx context.Context, act audit.Act, o ReplayOptions) (a Result, err error) {
 	groups, statuses := s.group(act.Targets)
-	s.keepPaused(groups, statuses)
+	s.refusePaused(groups, statuses)
 	if o.DryRun || len(groups) == 0 {
 		return s.replay(ctx, act.Targets, groups, statuses, o, a)
 	}
-	act.Reason = o.stated(act.Reason)
+	act.Reason = o.auditReason(act.Reason)
 	noIntent := s.deps.Audit.Do(ctx, act, func(intent [16]byte) (result, detail string) {
 		a.Intent = intent
 		a, err = s.replay(ctx, act.Targets, groups, statuses, o, a)
@@ -130,7 +131,7 @@ func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][
 	return a, nil
 }
 
-// within is the time an owner may take so that its answer still reaches us.
+// within returns the owner's time limit, which leaves time for the answer to travel back.
 func within(ctx context.Context) time.Duration {
 	at, ok := ctx.Deadline()
 	if !ok {
@@ -144,8 +145,7 @@ type ownedBy struct {
 	place delivery.EmitterRef
 }
 
-// group sorts the ids by the owner of their emitter, and answers those that are no open dead letters: as of a linearizable read, since what the
-// operator saw on another node must be known here, too.
+// group groups the open dead letters by emitter. All other ids get their final status.
 func (s *Service) group(ids []string) (groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
 	groups, statuses = map[ownedBy][]string{}, map[string]emit.ReplayStatus{}
 	for _, id := range ids {
@@ -158,7 +158,7 @@ func (s *Service) group(ids []string) (groups map[ownedBy][]string, statuses map
 		case !f.Open:
 			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayNotFound}
 		default:
-			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayUnknown, Detail: "no result in time; look the id up"}
+			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayUnknown, Detail: "no result in time; check the id with penstock dlq show"}
 			at := f.Letter.EmitterRef
 			e, _ := s.deps.Machine.Emitter(at)
 			key := ownedBy{e.Owner, at}
@@ -168,9 +168,8 @@ func (s *Service) group(ids []string) (groups map[ownedBy][]string, statuses map
 	return groups, statuses
 }
 
-// keepPaused answers for the letters of paused emitters: a pause stops every attempt, and an operator who asks for a replay
-// meanwhile is told so. A discard is no attempt.
-func (s *Service) keepPaused(groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
+// refusePaused removes paused emitters from groups, because a pause stops replays too.
+func (s *Service) refusePaused(groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
 	for at, ids := range groups {
 		paused := s.pausedOf(fsm.EmitterInfo{EmitterRef: at.place})
 		if paused == "" {
@@ -183,7 +182,7 @@ func (s *Service) keepPaused(groups map[ownedBy][]string, statuses map[string]em
 	}
 }
 
-// fill makes the statuses in the order of the ids, and checks that they add up (K20).
+// fill orders and counts the statuses, and checks that every id has one (K20).
 func (a *Result) fill(ids []string, statuses map[string]emit.ReplayStatus) error {
 	for _, id := range ids {
 		a.Statuses = append(a.Statuses, statuses[id])
@@ -198,7 +197,7 @@ func (a *Result) fill(ids []string, statuses map[string]emit.ReplayStatus) error
 	return nil
 }
 
-// outcome is the outcome for the audit trail. What was resolved before is no failure: nothing is left to be done.
+// outcome summarises the result for the audit trail. An id that was already resolved counts as a success.
 func (a *Result) outcome(err error) (result, detail string) {
 	switch {
 	case err != nil:
@@ -223,38 +222,38 @@ func (a *Result) text() string {
 // askOwner sends the request to the owner of its emitter.
 func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.ReplayStatus {
 	if owner == "" {
-		return same(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter has no owner now")
+		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter has no owner now")
 	}
 	if owner == s.deps.NodeID {
 		all, err := s.replayHere(ctx, q)
 		if err != nil {
-			return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
+			return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
 		}
 		return all
 	}
 	body, err := json.Marshal(q)
 	if err != nil {
-		return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
+		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
 	}
-	answer, err := s.deps.Cluster.Call(ctx, owner, method, body)
+	answer, err := s.deps.Cluster.Call(ctx, owner, replayMethod, body)
 	if err != nil {
 		var call *peer.CallError
 		if errors.As(err, &call) && !call.Started {
-			return same(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
+			return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
 		}
-		return same(q.IDs, emit.ReplayUnknown, "node "+owner+" did not answer in time; look the id up")
+		return statusForAll(q.IDs, emit.ReplayUnknown, "node "+owner+" did not answer in time; check the id with penstock dlq show")
 	}
 	var all []emit.ReplayStatus
 	if err := json.Unmarshal(answer, &all); err != nil {
-		return same(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; look the id up")
+		return statusForAll(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; check the id with penstock dlq show")
 	}
-	if _, err := emit.CountReplay(q.IDs, all); err != nil { // K20: checked before it is answered
-		return same(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; look the id up")
+	if _, err := emit.CountReplay(q.IDs, all); err != nil { // K20
+		return statusForAll(q.IDs, emit.ReplayUnknown, "the answer of node "+owner+" is not complete; check the id with penstock dlq show")
 	}
 	return all
 }
 
-func same(ids []string, state emit.ReplayState, detail string) []emit.ReplayStatus {
+func statusForAll(ids []string, state emit.ReplayState, detail string) []emit.ReplayStatus {
 	all := make([]emit.ReplayStatus, len(ids))
 	for i, id := range ids {
 		all[i] = emit.ReplayStatus{ID: id, State: state, Detail: detail}
@@ -262,7 +261,7 @@ func same(ids []string, state emit.ReplayState, detail string) []emit.ReplayStat
 	return all
 }
 
-// pausedOf is the emitter's name while it is paused, else "".
+// pausedOf returns the emitter's name if it is paused, and "" otherwise.
 func (s *Service) pausedOf(e fsm.EmitterInfo) string {
 	if now, ok := s.deps.Machine.Emitter(e.EmitterRef); ok && now.Paused {
 		return now.Emitter

@@ -18,7 +18,7 @@ func (s *surface) anew(id string) {
 }
 
 // R12: a reader that waited for the old channel was sent on to behind the first events of the new one.
-func TestAWaitingReaderSkipsNothingOfAChannelMadeAnew(t *testing.T) {
+func TestAWaitingReaderSkipsNothingOfARecreatedChannel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
@@ -50,7 +50,7 @@ func TestAWaitEndsWithItsChannel(t *testing.T) {
 }
 
 // What is read by the name after the lookup may be of another channel: it is not shown as that of the one which was asked for.
-func TestNoAnswerIsOfAnotherChannelOfTheName(t *testing.T) {
+func TestAnAnswerNeverMixesTwoChannelsWithOneName(t *testing.T) {
 	for _, path := range []string{"/events?from=1", "/offsets"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSurface(t)
