@@ -2,19 +2,19 @@ package delivery
 
 import "time"
 
-// Attempt is one failed attempt as the emitter's owner remembers it.
+// Attempt describes one failed attempt, as recorded by the emitter's owner.
 type Attempt struct {
 	At     time.Time
 	Class  Class
-	Status int    // of HTTP; 0 for none
+	Status int    // HTTP status; 0 if there is none
 	Reason string // one line, at most MaxReason bytes
-	// Body is the beginning of the destination's answer, at most 1 KiB.
+	// Body is the start of the destination's response, at most 1 KiB.
 	Body []byte
 }
 
-// Limits are the retries that a delivery was allowed. 0 is no limit.
+// Limits is the retry budget of a delivery. A zero field means no limit.
 type Limits struct {
-	TTL         time.Duration // from the first failed attempt on
+	TTL         time.Duration // counted from the first failed attempt
 	MaxAttempts int
 	MaxRetries  int // replays of the dead letter
 }

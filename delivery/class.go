@@ -2,7 +2,7 @@ package delivery
 
 import "fmt"
 
-// Class says what a failed attempt means for the delivery. The numbers go through the log and never change.
+// Class determines how a failed attempt is handled. The numbers are stored in the log and never change.
 type Class uint8
 
 // The classes.
@@ -13,8 +13,8 @@ const (
 	ClassTransient Class = 1
 	// ClassPermanent: another attempt would fail too; the delivery becomes a dead letter now.
 	ClassPermanent Class = 2
-	// ClassAuth: the destination refuses the credentials. Handled as transient, under a name of its own, because a rotated secret must
-	// not lose data.
+	// ClassAuth: the destination rejected the credentials. It is handled like ClassTransient, because
+	// rotating a secret must not lose data.
 	ClassAuth Class = 3
 	// ClassPoison: no attempt can ever succeed; the delivery becomes poison now.
 	ClassPoison Class = 4
@@ -22,7 +22,7 @@ const (
 
 var classes = [...]string{ClassNone: "", ClassTransient: "transient", ClassPermanent: "permanent", ClassAuth: "auth", ClassPoison: "poison"}
 
-// String gives the name used in specs, metrics and answers; "" for ClassNone.
+// String returns the name used in specs, metrics and responses, or "" for ClassNone.
 func (c Class) String() string {
 	if int(c) < len(classes) {
 		return classes[c]
@@ -30,7 +30,7 @@ func (c Class) String() string {
 	return "unknown"
 }
 
-// ParseClass reads the name of a failure's class.
+// ParseClass parses the name of a failure class.
 func ParseClass(s string) (Class, error) {
 	for c, name := range classes {
 		if s == name && s != "" {

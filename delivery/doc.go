@@ -1,6 +1,6 @@
-// Package delivery has the words for what happens to a delivery, one event at one emitter: the kinds of outcome, the classes of
-// failure, an attempt, and the limits of retries. The code that delivers, the dead-letter volume and the replicated log share them, so
-// that none of them has to translate another's numbers.
+// Package delivery defines the vocabulary of deliveries: emitter references, outcome kinds, failure classes,
+// attempts, retry limits and dead-letter states. A delivery is one event for one emitter.
 //
-// It is a leaf: it holds no behaviour beyond names, and imports nothing of this module.
+// Packages emit, dlq and fsm share these types, so none of them has to translate another's numbers. The
+// package has no logic beyond names, and imports nothing from this module.
 package delivery

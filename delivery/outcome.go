@@ -1,11 +1,11 @@
 package delivery
 
-// Kind says what is now known of some deliveries. The numbers go through the log and never change.
+// Kind is the kind of an outcome. The numbers are stored in the log and never change.
 type Kind uint8
 
 // The kinds of outcome.
 const (
-	// Delivered: the destination has it. Final.
+	// Delivered: the destination accepted the events. Final.
 	Delivered Kind = 1
 	// Failed: an attempt failed, the deliveries stay pending.
 	Failed Kind = 2
@@ -30,7 +30,7 @@ var kinds = [...]string{
 	Replayed: "replayed", ReplayFailed: "replay-failed", Discarded: "discarded",
 }
 
-// String gives the name used in metrics, logs and answers.
+// String returns the name used in metrics, logs and responses.
 func (k Kind) String() string {
 	if int(k) < len(kinds) && k != 0 {
 		return kinds[k]
@@ -38,10 +38,10 @@ func (k Kind) String() string {
 	return "unknown"
 }
 
-// Final reports whether the deliveries are resolved by an outcome of this kind.
+// Final reports whether an outcome of this kind resolves its deliveries.
 func (k Kind) Final() bool { return k != Failed && k != Attempted && k != ReplayFailed }
 
-// MaxReason bounds the reason of an outcome in bytes.
+// MaxReason is the maximum length of an outcome's reason, in bytes.
 const MaxReason = 256
 
 // LetterState is the state in which a lookup, claim, release or discard found a dead letter. The numbers are

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// clear puts aside what somebody made under a name that a file of this volume is about to get. A directory there kept the volume closed for good,
-// and a file would be lost under ours.
-func (v *Volume) clear(name string) error {
+// moveAside renames any foreign file or directory that has a name the volume needs. A directory would block the
+// volume permanently, and a file would be overwritten.
+func (v *Volume) moveAside(name string) error {
 	_, err := v.fs.Stat(v.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -25,7 +25,7 @@ func (v *Volume) clear(name string) error {
 	return v.fs.SyncDir(v.dir)
 }
 
-// isOurs tells whether only a file of this volume may have that name.
+// isOurs reports whether the name is reserved for the volume's files.
 func isOurs(name string) bool {
 	_, sealed := sealedNumber(name)
 	return sealed || isLeftover(name) || name == activeName || name == quarantineName

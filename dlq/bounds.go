@@ -14,15 +14,15 @@ import (
 	"penstock/internal/vfs"
 )
 
-// The policies of a volume at its bound.
+// The overflow policies of a full volume.
 const (
-	// Block refuses what would pass a bound: nothing is lost, the emitter is held. MaxAge then only shows in the metrics.
+	// Block rejects new records, so the emitter is held and nothing is lost. MaxAge affects only metrics.
 	Block = "block"
-	// DropOldest makes room by giving up the oldest records, each of them told to Config.Discard first.
+	// DropOldest deletes the oldest records, after passing them to Config.Discard.
 	DropOldest = "drop_oldest"
 )
 
-// Drop is a record that has to go so that the volume stays within its bounds.
+// Drop describes a record that must be deleted to keep the volume within its limits.
 type Drop struct {
 	ID               string
 	State            State
@@ -36,9 +36,8 @@ type Drop struct {
 	Cause    string // max_files, max_bytes or max_age
 }
 
-// Maintain does what time asks for: it seals an active file that is old enough, compacts when there are many files, notices
-// files that an operator took away, and under drop_oldest gives up records past max_age. Call it now and then, also
-// while nothing is appended.
+// Maintain seals an old active file, compacts if there are many files, and notices deleted files. With
+// DropOldest it also drops records older than MaxAge. Call it periodically, even while the volume is idle.
 func (v *Volume) Maintain(ctx context.Context) error {
 	v.mu.Lock()
 	if err := v.usable(); err != nil {
@@ -60,29 +59,29 @@ func (v *Volume) usable() error {
 	switch {
 	case v.closed:
 		return ErrClosed
-	case v.away:
+	case v.unopened:
 		return v.failing
 	}
 	return nil
 }
 
-// Failing is why the volume takes no records, other than that it is at its bound: I/O error, read-only, file system full. nil
-// when it does. The node then gives its emitters to another one.
+// Failing returns the error that prevents writes, such as an I/O error or a full file system, or nil. ErrFull
+// does not count. While the volume is failing, the node hands its emitters to other nodes.
 func (v *Volume) Failing() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.failing
 }
 
-// Probe writes, fsyncs and removes a little file, to see whether a volume that failed works again, and opens one that could not be
-// opened before.
+// Probe tests whether a failing volume works again by writing, fsyncing and removing a small file. It first
+// opens the volume if Open could not.
 func (v *Volume) Probe() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.closed {
 		return ErrClosed
 	}
-	if v.away {
+	if v.unopened {
 		if err := v.open(); err != nil {
 			return fmt.Errorf("open dead-letter volume: %w", err)
 		}
@@ -127,8 +126,7 @@ func (v *Volume) maintainLocked() error {
 	return nil
 }
 
-// room refuses what would pass a bound. Before it does it looks at the directory again, since an operator may have taken files
-// away, and compacts.
+// room returns ErrFull if n more bytes do not fit, even after checking for deleted files and compacting.
 func (v *Volume) room(n int64) error {
 	if v.over(n) == "" {
 		return nil
@@ -147,7 +145,7 @@ func (v *Volume) room(n int64) error {
 	return nil
 }
 
-// over names the bound that n more bytes would pass, "" for none.
+// over returns the name of the limit that n more bytes would exceed, or "".
 func (v *Volume) over(n int64) string {
 	switch {
 	case v.bytes()+n > v.cfg.MaxBytes:
@@ -158,7 +156,7 @@ func (v *Volume) over(n int64) string {
 	return ""
 }
 
-// refresh drops the sealed files that are gone, and what was known of the active one if that is gone.
+// refresh forgets the files that were deleted externally.
 func (v *Volume) refresh() error {
 	for i := len(v.sealed) - 1; i >= 0; i-- {
 		info, err := v.fs.Stat(v.path(sealedName(v.sealed[i].number)))
@@ -173,7 +171,7 @@ func (v *Volume) refresh() error {
 	return v.checkActive()
 }
 
-// vanished forgets the i-th sealed file when err says that it is gone; any other error comes back.
+// vanished forgets the i-th sealed file if err is fs.ErrNotExist, and returns err otherwise.
 func (v *Volume) vanished(i int, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -211,8 +209,7 @@ func (v *Volume) reindex() error {
 	return nil
 }
 
-// checkActive notices that the active file was taken away or cut behind our back: what is appended to a file without a name
-// would be lost.
+// checkActive detects an externally deleted or truncated active file, where appends would be lost.
 func (v *Volume) checkActive() error {
 	if v.active.size == 0 || v.broken {
 		return nil
@@ -244,8 +241,8 @@ func (v *Volume) checkActive() error {
 	return nil
 }
 
-// compact makes the volume smaller without losing a record: replaced repeats go, and neighbours among the sealed files are
-// joined while two of them fit one, so that files sealed by age do not use up max_files.
+// compact removes superseded records and merges small adjacent files, so that files sealed by age do not use
+// up max_files.
 func (v *Volume) compact() error {
 	for i := len(v.sealed) - 1; i >= 0; i-- {
 		if v.sealed[i].replaced == 0 {
@@ -267,8 +264,8 @@ func (v *Volume) compact() error {
 	return nil
 }
 
-// merge joins the i-th sealed file into the next one. The joined content is durable under the younger name before the older
-// one goes; a crash between the two repeats records, which fold.
+// merge joins the i-th sealed file into the next one. The result is durable before the older file is deleted,
+// so a crash only leaves harmless duplicates.
 func (v *Volume) merge(i int) error {
 	a, b := v.sealed[i], v.sealed[i+1]
 	tmp := v.path(sealedName(b.number) + tmpSuffix)
@@ -281,7 +278,7 @@ func (v *Volume) merge(i int) error {
 	if err := v.fs.Rename(tmp, v.path(sealedName(b.number))); err != nil {
 		return err
 	}
-	// From here on every record of the older file stands in the younger one too.
+	// From here on the newer file also contains every record of the older one.
 	for h, p := range v.index.at {
 		if p.number() == a.number {
 			v.index.at[h] = indexEntry(b.number<<1) | p&1
@@ -293,7 +290,7 @@ func (v *Volume) merge(i int) error {
 	b.oldestDead, b.oldestPoisoned = oldest(a.oldestDead, b.oldestDead), oldest(a.oldestPoisoned, b.oldestPoisoned)
 	v.sealed[i].replaced = a.records
 	v.sealed[i+1] = b
-	v.unsettled = true
+	v.dirUnsynced = true
 	if err := v.syncDirIfNeeded(); err != nil {
 		return err
 	}
@@ -301,7 +298,7 @@ func (v *Volume) merge(i int) error {
 		return err
 	}
 	v.sealed = slices.Delete(v.sealed, i, i+1)
-	v.unsettled = true
+	v.dirUnsynced = true
 	return v.syncDirIfNeeded()
 }
 
@@ -320,7 +317,7 @@ func oldest(a, b time.Time) time.Time {
 	return a
 }
 
-// bytes is what the records take on disk.
+// bytes returns the size of all record files.
 func (v *Volume) bytes() int64 {
 	n := v.active.size
 	for _, s := range v.sealed {
@@ -389,7 +386,7 @@ func (v *Volume) dropExpired(ctx context.Context) error {
 	return nil
 }
 
-// dropFrom tells Discard of the chosen records of a file, and removes them when it agrees.
+// dropFrom passes the chosen records of a file to Discard, and removes them if it succeeds.
 func (v *Volume) dropFrom(ctx context.Context, number uint64, cause string, choose func(*Record) bool) (int, error) {
 	var drops []Drop
 	chosen := map[string]bool{}

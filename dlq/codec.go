@@ -17,7 +17,7 @@ import (
 // Version is the version of the line format.
 const Version = 1
 
-// ErrTooNew: a record was written by a newer version of Penstock. Nothing is touched.
+// ErrTooNew means that a newer version of Penstock wrote a record. The files are left unchanged.
 var ErrTooNew = errors.New("dead-letter format is newer than this version reads")
 
 // A line is one JSON object:
@@ -28,8 +28,8 @@ var ErrTooNew = errors.New("dead-letter format is newer than this version reads"
 //	+-----------------------------+--------------------------------+----------------------+----+
 //	|<------------ CRC-32C covers these bytes --------------------->|
 //
-// data stands verbatim when it is JSON that fits a line and reads back to the same bytes, and as base64 otherwise, so the
-// event's bytes are kept exactly, whatever they are. Times are RFC 3339 with nanoseconds, UTC.
+// The data is stored verbatim if it is single-line JSON that reads back identically, and as base64 otherwise.
+// Either way its bytes are preserved. Times are RFC 3339 with nanoseconds, in UTC.
 type line struct {
 	V               int         `json:"v"`
 	ID              string      `json:"id"`
@@ -150,8 +150,8 @@ func fitsVerbatim(e *event.Event) bool {
 	return !space(d[0]) && !space(d[len(d)-1]) && !bytes.Equal(d, []byte("null"))
 }
 
-// ParseLine reads a line, with or without its newline. It fails on anything that AppendLine would not have written: a line
-// that was cut, changed by one bit or edited by hand is no record. ErrTooNew is told apart from damage.
+// ParseLine parses a line, with or without its newline. A truncated, corrupted or hand-edited line fails the
+// checksum. A valid line of a later format yields ErrTooNew.
 func ParseLine(b []byte) (Record, error) {
 	b = bytes.TrimSuffix(b, []byte("\n"))
 	if err := checkLine(b); err != nil {

@@ -6,9 +6,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// index says for each id where its latest record stands, and so folds repeats. It costs about 24 bytes an id, whatever the
-// record weighs: five gigabytes of records of a kilobyte are about 120 MB. Two ids with one 64-bit hash count as one, which
-// shows in the counts and nowhere else: whoever looks an id up compares it whole.
+// index maps each id to the file with its latest record. It takes about 24 bytes per id, or 120 MB for 5 GB
+// of 1 kB records. Ids with the same 64-bit hash count as one, but Get compares the full id.
 type index struct {
 	at           map[uint64]indexEntry
 	dead, poison int
@@ -63,7 +62,7 @@ func (x *index) drop(h uint64) {
 	}
 }
 
-// dropFile forgets every id whose latest record stood in the file.
+// dropFile forgets every id whose latest record was in the file.
 func (x *index) dropFile(number uint64) {
 	for h, p := range x.at {
 		if p.number() == number {

@@ -38,7 +38,7 @@ func (v *Volume) Get(id string) (Record, bool, error) {
 		r, found, err = v.find(sealedName(p.number()), size, id) // sealed since
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return Record{}, false, nil // taken away
+		return Record{}, false, nil // deleted externally
 	}
 	return r, found, err
 }
@@ -93,8 +93,8 @@ func (v *Volume) All() iter.Seq2[Record, error] {
 	}
 }
 
-// Export writes the latest line of each id byte for byte as it stands in the files, of those that keep asks for; nil takes
-// all. It gives their number. What is there from the beginning to the end of it is written, once.
+// Export writes the latest line of each id that keep accepts, unchanged, and returns the count. A nil keep
+// accepts all. A record that exists throughout the export is written exactly once.
 func (v *Volume) Export(ctx context.Context, w io.Writer, keep func(*Record) bool) (n int, err error) {
 	done := map[uint64]bool{}
 	write := func(id uint64, line []byte) error {
@@ -130,10 +130,10 @@ func (v *Volume) Export(ctx context.Context, w io.Writer, keep func(*Record) boo
 	return n, nil
 }
 
-// exportPasses bounds how often an export looks for records that went to another file while it ran: one that is damaged is never found.
+// exportPasses limits the passes that look for moved records, because a damaged one is never found.
 const exportPasses = 4
 
-// numbersOf are the files with records of other ids than those.
+// numbersOf returns the files that contain ids not in done.
 func (v *Volume) numbersOf(done map[uint64]bool) []uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -146,7 +146,7 @@ func (v *Volume) numbersOf(done map[uint64]bool) []uint64 {
 	return slices.Sorted(maps.Keys(left))
 }
 
-// numbers are the files that there are now, the active one included.
+// numbers returns the numbers of all current files, including the active one.
 func (v *Volume) numbers() []uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -160,12 +160,12 @@ func (v *Volume) numbers() []uint64 {
 	return all
 }
 
-// latestOf calls fn with the line of each id whose latest record stands in the file. Damaged lines are passed over. The file is opened once: it
-// may be sealed, or written anew, between the look for the latest records and the reading of them.
+// latestOf calls fn for each intact line of the file that is the latest of its id. It uses one handle for
+// both passes, because the file may be sealed or rewritten in between.
 func (v *Volume) latestOf(number uint64, fn func(id uint64, line []byte) error) (err error) {
 	f, name, size, err := v.openNumbered(number)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // taken away, or nothing is left in it
+		return nil // deleted or emptied
 	}
 	if err != nil {
 		return err
@@ -187,9 +187,9 @@ func (v *Volume) latestOf(number uint64, fn func(id uint64, line []byte) error) 
 	})
 }
 
-// openNumbered opens a file by its number. size is what of it is whole, -1 for all.
+// openNumbered opens a file by number. size is its durable length, or -1 for the whole file.
 func (v *Volume) openNumbered(number uint64) (f vfs.File, name string, size int64, err error) {
-	v.mu.Lock() // so that the name is that of the file until it is open
+	v.mu.Lock() // prevents a rename before the file is open
 	defer v.mu.Unlock()
 	name, size = v.nameOf(number), -1
 	if name == activeName {
@@ -199,9 +199,8 @@ func (v *Volume) openNumbered(number uint64) (f vfs.File, name string, size int6
 	return f, name, size, err
 }
 
-// Rebuild appends the records whose ids the volume does not hold, a few at a time, and returns when they are durable: how a new
-// owner fills its volume from the state machine and the log. A record that is there already, of whatever epoch, knows more than
-// a rebuilt one and stays. It may be repeated.
+// Rebuild durably appends the records that the volume lacks. A new owner uses it to fill its volume from the
+// state machine and the log. Existing records are kept, because they have more detail. It is idempotent.
 func (v *Volume) Rebuild(ctx context.Context, records iter.Seq2[Record, error]) (added int, err error) {
 	var batch []Record
 	size := 0
@@ -236,16 +235,16 @@ func (v *Volume) Rebuild(ctx context.Context, records iter.Seq2[Record, error]) 
 	return added, nil
 }
 
-// Len is how many ids the volume holds, as far as it knows without looking at its directory.
+// Len returns the number of ids in the index, without checking the directory.
 func (v *Volume) Len() int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.index.dead + v.index.poison
 }
 
-// Prune removes the records that are not wanted: those that were resolved while this node did not look, or that belong to another
-// owner now. It gives their number. It reads every file once; open is asked first, by id, and only those that it does not know are
-// parsed for keep, since most are open and parsing takes most of the time.
+// Prune removes the records that neither open nor keep accepts, and returns their number. These are records
+// resolved elsewhere or now belonging to another owner. It reads every file once. Because parsing is slow, it
+// calls keep only for ids that open rejects.
 func (v *Volume) Prune(ctx context.Context, open func(id string) bool, keep func(*Record) bool) (removed int, err error) {
 	for _, number := range v.numbers() {
 		if err := ctx.Err(); err != nil {
@@ -271,7 +270,7 @@ func (v *Volume) Prune(ctx context.Context, open func(id string) bool, keep func
 	return removed, nil
 }
 
-// unwanted are the ids of a file that neither open nor keep wants.
+// unwanted returns the ids in a file that neither open nor keep accepts.
 func (v *Volume) unwanted(number uint64, open func(id string) bool, keep func(*Record) bool) (map[string]bool, error) {
 	gone := map[string]bool{}
 	return gone, v.eachLineOf(number, func(_ span, line []byte, whole bool) error {
@@ -281,7 +280,7 @@ func (v *Volume) unwanted(number uint64, open func(id string) bool, keep func(*R
 		}
 		if r, err := ParseLine(line); errors.Is(err, ErrTooNew) {
 			return err
-		} else if err == nil && !keep(&r) { // damaged lines are the next start's
+		} else if err == nil && !keep(&r) { // the next Open handles damaged lines
 			gone[r.ID] = true
 		}
 		return nil

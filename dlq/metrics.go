@@ -6,8 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Stats is what the volume holds. An id that stands in the files twice counts once; Bytes are those of the record files, as
-// du counts them.
+// Stats summarises the volume. Duplicate ids count once. Bytes is the size of the record files.
 type Stats struct {
 	Dead, Poison               int
 	OldestDead, OldestPoisoned time.Time // zero when there is none
@@ -17,7 +16,7 @@ type Stats struct {
 	Full bool
 }
 
-// Stats counts, from memory but for the files that an operator took away.
+// Stats returns the current figures, after checking for externally deleted files.
 func (v *Volume) Stats() (Stats, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

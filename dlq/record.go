@@ -7,7 +7,7 @@ import (
 	"penstock/event"
 )
 
-// State tells the two queues apart.
+// State distinguishes dead letters from poison.
 type State string
 
 // The states of a record.
@@ -16,9 +16,9 @@ const (
 	Poison State = "poison"
 )
 
-// Record is one dead-lettered or poison delivery.
+// Record is the stored form of a dead letter or poison delivery.
 type Record struct {
-	// ID is the stable id: the same for the same delivery on every node and at every repeat. The caller makes it.
+	// ID is set by the caller, and must be the same for a delivery on every node and every repeat.
 	ID    string
 	State State
 	// At is deadLetteredAt of a dead letter and poisonedAt of a poison record.
@@ -29,11 +29,11 @@ type Record struct {
 	Seq          uint64
 	Position     event.Position
 	CompactionID string
-	// Owner and Epoch say who wrote it; a record of an old epoch is history.
+	// Owner and Epoch identify the writer, which may no longer be the owner.
 	Owner string
 	Epoch uint64
 
-	// Class and Status are those of the last attempt; Cause is the rule that ended the delivery, Reason what the last attempt met.
+	// Class, Status and Reason describe the last attempt. Cause names the rule that ended the retries.
 	Class         delivery.Class
 	Status        int
 	Cause, Reason string
@@ -47,6 +47,6 @@ type Record struct {
 	FirstFailedAt, LastFailedAt time.Time
 	Attempts                    []delivery.Attempt
 
-	// Event is what was to be delivered, its data byte for byte.
+	// Event is the undelivered event, with its data unchanged.
 	Event event.Event
 }

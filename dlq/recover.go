@@ -8,14 +8,11 @@ import (
 	"os"
 )
 
-// recover brings the directory in order after whatever ended the last process:
+// recover cleans up the directory at startup. It removes interrupted rewrites, moves invalid lines to the
+// quarantine, and seals the active file if any record remains in it.
 //
-//   - Rewrites that did not finish are removed: their originals are whole.
-//   - Lines of sealed files that are no records move to the quarantine.
-//   - The active file is scanned likewise, and sealed when a record is left in it.
-//
-// A crash in the middle of this repeats some of it: a line may then stand in the quarantine twice, a record in two files.
-// Nothing is lost, because the quarantine is durable before a file is rewritten, and a rewrite before its original goes.
+// A crash during recovery can duplicate lines but loses none. The quarantine is durable before a file is
+// rewritten, and a rewrite is durable before its original is deleted.
 func (v *Volume) recover() error {
 	entries, err := v.fs.ReadDir(v.dir)
 	if err != nil {
@@ -23,7 +20,7 @@ func (v *Volume) recover() error {
 	}
 	for _, e := range entries { // first: a rewrite below uses the same names
 		if e.IsDir() && isOurs(e.Name()) {
-			if err := v.clear(e.Name()); err != nil {
+			if err := v.moveAside(e.Name()); err != nil {
 				return err
 			}
 			continue
@@ -56,7 +53,7 @@ func (v *Volume) recoverActive() error {
 		return nil
 	}
 	number := v.next
-	if err := v.clear(sealedName(number)); err != nil {
+	if err := v.moveAside(sealedName(number)); err != nil {
 		return err
 	}
 	s, err := v.scrub(number, activeName, sealedName(number))
@@ -73,8 +70,8 @@ func (v *Volume) recoverActive() error {
 // span is a range of bytes of a file.
 type span struct{ from, to int64 }
 
-// scrub leaves only records in the file name, under the name target, durable; the rest is in the quarantine. A file without a
-// record in it goes.
+// scrub durably moves a file's valid records to target and the rest to the quarantine. It deletes a file
+// without valid records.
 func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 	s := segment{number: number}
 	var bad []span
@@ -107,8 +104,8 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 	return s, nil
 }
 
-// scanLine reads what the index needs of a line. A line of this version with the right checksum is what AppendLine wrote; all others
-// are read in full, to tell damage from a newer version. A start reads every line there is, and this is ten times as fast.
+// scanLine reads only the fields that the index needs, which is ten times as fast as ParseLine. It parses
+// unusual lines in full, to distinguish damage from a newer version.
 func scanLine(line []byte) (Record, error) {
 	if id, state, ok := headOf(line); ok && checkLine(line) == nil {
 		if at := timeOf(line); !at.IsZero() {
@@ -118,7 +115,7 @@ func scanLine(line []byte) (Record, error) {
 	return ParseLine(line)
 }
 
-// keep moves what is good of the file name to target.
+// keep moves the valid part of the file name to target.
 func (v *Volume) keep(name, target string, good int64, bad []span) error {
 	switch {
 	case good == 0:
@@ -184,7 +181,7 @@ func (v *Volume) rewrite(name, target string, bad []span) (err error) {
 	return v.fs.SyncDir(v.dir)
 }
 
-// goodSpans is what lies between the bad ones.
+// goodSpans returns the spans between the bad ones.
 func goodSpans(bad []span, size int64) []span {
 	var good []span
 	var at int64

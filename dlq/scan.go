@@ -68,7 +68,7 @@ func (v *Volume) eachLine(name string, size int64, fn func(at span, line []byte,
 	return v.eachLineIn(f, name, size, fn)
 }
 
-// eachLineIn is eachLine of an open file, which stays the same whatever takes its name meanwhile. It may be called again.
+// eachLineIn is eachLine for an open file. It may be called repeatedly.
 func (v *Volume) eachLineIn(f io.ReaderAt, name string, size int64, fn func(at span, line []byte, whole bool) error) error {
 	if size < 0 {
 		size = math.MaxInt64

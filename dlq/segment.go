@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// segment is what is known of one file.
+// segment describes one record file.
 type segment struct {
 	number                     uint64
 	size                       int64
 	records                    int // lines; repeats of an id count
-	replaced                   int // of these, how many a later record replaced
+	replaced                   int // lines superseded by a later record
 	oldestDead, oldestPoisoned time.Time
 }
 
@@ -49,7 +49,7 @@ func sealedNumber(name string) (number uint64, ok bool) {
 	return number, err == nil && number > 0
 }
 
-// isLeftover tells whether a name is that of a rewrite of ours that did not finish.
+// isLeftover reports whether name is the temporary file of an interrupted rewrite.
 func isLeftover(name string) bool {
 	base, ok := strings.CutSuffix(name, tmpSuffix)
 	if !ok {

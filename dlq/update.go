@@ -15,24 +15,23 @@ import (
 	"penstock/internal/vfs"
 )
 
-// Change is what became of a dead letter in a replay.
+// Change is an update to a record after a replay or discard.
 type Change struct {
 	ID string
-	// Resolved: it was delivered or discarded, and that is committed. Its records go.
+	// Resolved deletes the id's records. The delivery or discard must already be committed.
 	Resolved bool
 	// RedeliveryCount is the count of replays now; it never goes down.
 	RedeliveryCount int
-	// Attempt is the replay that failed, nil when there is none to add.
+	// Attempt, if set, is a failed replay to add to the history.
 	Attempt *delivery.Attempt
 }
 
 // attemptsKept bounds the attempts that a record lists.
 const attemptsKept = 8
 
-// Update rewrites the files that hold the changed records: temporary file, fsync, rename, fsync of the directory. Every other
-// record in them stays byte for byte, but for repeats that a later record replaced, which go. A crash at any point leaves the
-// old file or the new one. Ids that the volume does not hold are passed over. Call it after the outcome is committed: a record
-// that is here too long is harmless, one that went too early is not.
+// Update atomically rewrites each file that contains a changed record. It drops superseded duplicates, leaves
+// other records unchanged, and ignores unknown ids. Call it only after the outcome is committed, because
+// deleting a record late is harmless but deleting it early is not.
 func (v *Volume) Update(ctx context.Context, changes []Change) error {
 	byFile := map[uint64]bool{}
 	byID := make(map[string]*Change, len(changes))
@@ -42,7 +41,7 @@ func (v *Volume) Update(ctx context.Context, changes []Change) error {
 		if p, ok := v.index.at[hashID([]byte(changes[i].ID))]; ok {
 			byFile[p.number()] = true
 			if changes[i].Resolved {
-				v.repeatsOf(changes[i].ID, byFile)
+				v.addFilesWithRepeats(changes[i].ID, byFile)
 			}
 		}
 	}
@@ -51,7 +50,7 @@ func (v *Volume) Update(ctx context.Context, changes []Change) error {
 	if err != nil {
 		return fmt.Errorf("update dead-letter volume: %w", err)
 	}
-	for _, number := range slices.Sorted(keys(byFile)) { // oldest first: a repeat never comes back by a crash
+	for _, number := range slices.Sorted(keys(byFile)) { // oldest first, so that a crash cannot revive a duplicate
 		if err := v.updateFile(ctx, number, func(id []byte) edit {
 			c := byID[string(id)]
 			switch {
@@ -87,8 +86,8 @@ type edit struct {
 	change func(*Record)
 }
 
-// repeatsOf adds the files that may hold earlier records of an id. Only files known to hold replaced records are looked at.
-func (v *Volume) repeatsOf(id string, files map[uint64]bool) {
+// addFilesWithRepeats adds the files that contain superseded records.
+func (v *Volume) addFilesWithRepeats(id string, files map[uint64]bool) {
 	for i := range v.sealed {
 		if v.sealed[i].replaced > 0 {
 			files[v.sealed[i].number] = true
@@ -96,7 +95,7 @@ func (v *Volume) repeatsOf(id string, files map[uint64]bool) {
 	}
 }
 
-// updateFile rewrites one file by number; one that is gone is no error.
+// updateFile rewrites one file by number. It ignores a missing file.
 func (v *Volume) updateFile(ctx context.Context, number uint64, decide func(id []byte) edit) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -118,7 +117,7 @@ func (v *Volume) updateFile(ctx context.Context, number uint64, decide func(id [
 	return v.rewriteSealed(i, decide)
 }
 
-// sealActive seals what is durable, whatever happened to the file before.
+// sealActive seals the durable part of the active file, even after a failed write.
 func (v *Volume) sealActive() error {
 	if v.broken {
 		return v.repairActive()
@@ -130,7 +129,7 @@ func (v *Volume) sealActive() error {
 	return nil
 }
 
-// plan is what the first pass over a file finds.
+// plan is the result of the first pass over a file.
 type plan struct {
 	last map[uint64]int64 // where the last record of an id begins
 	bad  []span
@@ -230,19 +229,19 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 	} else {
 		v.sealed[i] = next
 	}
-	v.unsettled = true
+	v.dirUnsynced = true
 	return v.syncDirIfNeeded()
 }
 
-// syncDirIfNeeded makes names durable that a failed fsync of the directory left in doubt.
+// syncDirIfNeeded fsyncs the directory if a rename or removal may not be durable yet.
 func (v *Volume) syncDirIfNeeded() error {
-	if !v.unsettled {
+	if !v.dirUnsynced {
 		return nil
 	}
 	if err := v.fs.SyncDir(v.dir); err != nil {
 		return err
 	}
-	v.unsettled = false
+	v.dirUnsynced = false
 	return nil
 }
 
@@ -281,7 +280,7 @@ func (w *lineWriter) flush() error {
 	return err
 }
 
-// timeOf reads deadLetteredAt or poisonedAt, which stand right behind the state; zero when they do not.
+// timeOf extracts deadLetteredAt or poisonedAt from the start of a line, or returns zero.
 func timeOf(line []byte) time.Time {
 	for _, name := range [...]string{`","deadLetteredAt":"`, `","poisonedAt":"`} {
 		if _, rest, ok := bytes.Cut(line[:min(len(line), 512)], []byte(name)); ok {

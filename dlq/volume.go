@@ -23,8 +23,8 @@ import (
 
 // Errors of a volume.
 var (
-	// ErrFull: the volume is at its bound. Nothing was written; there is room again when records are replayed or discarded, or
-	// when an operator takes sealed files away.
+	// ErrFull means that the volume is at its limit and nothing was written. To make room, replay or discard
+	// records, or remove sealed files.
 	ErrFull = errors.New("dead-letter volume is at its bound")
 	// ErrForeign: the directory is the volume of another node.
 	ErrForeign = errors.New("dead-letter volume belongs to another node")
@@ -32,34 +32,34 @@ var (
 	ErrClosed = errors.New("dead-letter volume is closed")
 )
 
-// errIdentity: the identity of the volume cannot be read. That costs the volume, not the node and its vote.
+// errIdentity reports an unreadable VOLUME file. It disables the volume but does not stop the node.
 var errIdentity = errors.New("is damaged")
 
-// Config of a volume. NodeID is required.
+// Config configures a Volume. NodeID is required.
 type Config struct {
 	NodeID string
 	FS     vfs.FS // nil: the real one
-	// MaxFiles and MaxBytes bound sealed files, and all records together. Defaults 100 and 5 GiB.
+	// MaxFiles limits the number of sealed files (default 100), and MaxBytes the total size (default 5 GiB).
 	MaxFiles int
 	MaxBytes int64
 	// SegmentBytes is the size at which the active file is sealed. Default 32 MiB.
 	SegmentBytes int64
 	// SealAge is the age at which Maintain seals the active file. Default 10 minutes.
 	SealAge time.Duration
-	// MaxAge bounds the age of records; 0 is no bound. Overflow says what happens at the bounds: Block, the default, or
-	// DropOldest, which needs Discard: it is told the records that are about to go, and returns nil when their discard is
-	// committed. It is called without a lock held and may be told of the same record again after a crash.
+	// MaxAge limits the age of records; 0 means no limit. Overflow is Block (the default) or DropOldest.
+	// DropOldest requires Discard, which must commit the discard of the given records before it returns nil.
+	// Discard is called without the volume's main lock, and may see a record again after a crash.
 	MaxAge   time.Duration
 	Overflow string
 	Discard  func(ctx context.Context, drops []Drop) error
-	// MaxLineBytes is the longest line taken for a record. Default 64 MiB.
+	// MaxLineBytes is the maximum length of a record. Default 64 MiB.
 	MaxLineBytes int
 	Now          func() time.Time // for ages in metrics; nil: time.Now
 	Logger       *slog.Logger
 	Registerer   prometheus.Registerer
 }
 
-// Volume is the open volume of this node. Its methods may be called by any goroutine.
+// Volume is this node's dead-letter volume. It is safe for concurrent use.
 type Volume struct {
 	cfg     Config
 	fs      vfs.FS
@@ -71,15 +71,15 @@ type Volume struct {
 	// mu is held during I/O: appends are serial, and a slow disk is a slow volume.
 	mu          sync.Mutex
 	sealed      []segment // in order of number
-	next        uint64    // number of the next sealed file, and in the index of the active one; not used again in this process's life
-	active      segment   // size is what is durable
+	next        uint64    // the number that the active file will get; never reused by this process
+	active      segment   // its size counts only durable bytes
 	activeSince time.Time // of its first record
 	file        vfs.File  // of the active segment; nil while there is none open
 	index       index
 	broken      bool  // the active file may hold more than its durable size
-	unsettled   bool  // a name may not be durable yet
-	failing     error // the last append failed, and not at a bound
-	away        bool  // it could not be opened yet, and holds nothing; then failing says why
+	dirUnsynced bool  // a name may not be durable yet
+	failing     error // the last write error, other than ErrFull
+	unopened    bool  // not opened yet; failing has the reason
 	closed      bool
 
 	dropMu     sync.Mutex // one drop at a time; taken before mu
@@ -96,10 +96,10 @@ const (
 	dirMode        = 0o700
 )
 
-// Open locks the volume, recovers it and makes it ready for Append.
+// Open locks and recovers the volume.
 //
-// A volume that is there and cannot be used now (read-only, full, an I/O error) is no error: it is Failing, takes no record and shows
-// none until Probe has opened it. The node has a vote and a log to take care of meanwhile.
+// If an existing volume is temporarily unusable (read-only, disk full, I/O error), Open still succeeds, so
+// that the node can vote and replicate. The volume is then Failing and empty until Probe opens it.
 func Open(dir string, cfg Config) (*Volume, error) {
 	v := &Volume{cfg: cfg.withDefaults(), dir: dir, next: 1, index: newIndex()}
 	v.fs, v.log = v.cfg.FS, v.cfg.Logger.With("volume", dir)
@@ -128,8 +128,8 @@ func Open(dir string, cfg Config) (*Volume, error) {
 func (v *Volume) open() (err error) {
 	v.sealed, v.next, v.active, v.index = nil, 1, segment{}, newIndex()
 	defer func() {
-		if v.failing, v.away = err, err != nil; v.away {
-			v.sealed, v.index = nil, newIndex() // what was read so far would show as all there is
+		if v.failing, v.unopened = err, err != nil; v.unopened {
+			v.sealed, v.index = nil, newIndex() // do not expose a partial index
 		}
 	}()
 	if err := v.fs.MkdirAll(v.dir, dirMode); err != nil {
@@ -147,7 +147,7 @@ func (v *Volume) open() (err error) {
 	return v.recover()
 }
 
-// mayComeBack tells what is wrong with the disk of a volume that was in use here from what is wrong with the configuration.
+// mayComeBack reports whether err is a disk fault on an existing volume, not a configuration error.
 func (v *Volume) mayComeBack(err error) bool {
 	for _, never := range []error{vfs.ErrLocked, ErrForeign, ErrTooNew, fs.ErrPermission} {
 		if errors.Is(err, never) {
@@ -204,7 +204,7 @@ type identity struct {
 	Node   string `json:"node"`
 }
 
-// checkIdentity refuses the volume of another node: its records would pass for ours.
+// checkIdentity rejects another node's volume, and creates the identity of a new one.
 func (v *Volume) checkIdentity() error {
 	b, err := vfs.ReadFile(v.fs, v.path(identityName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -230,8 +230,8 @@ func (v *Volume) checkIdentity() error {
 	return nil
 }
 
-// Append writes the records and returns nil when they, and the name of their file, are durable. After an error none, some or
-// all of them may be found later; writing them again is right, since records fold by id.
+// Append returns nil once the records and their file's name are durable. After an error, any of them may have
+// been written. Retrying is safe, because the latest record of an id wins.
 func (v *Volume) Append(ctx context.Context, records []Record) error {
 	if len(records) == 0 {
 		return nil
@@ -263,7 +263,7 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 	if v.closed {
 		return ErrClosed
 	}
-	if v.away {
+	if v.unopened {
 		return fmt.Errorf("append to dead-letter volume: not open: %w", v.failing)
 	}
 	if err := v.append(lines); err != nil {
@@ -281,7 +281,7 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 	}
 	if v.active.size >= v.cfg.SegmentBytes {
 		if err := v.seal(); err != nil {
-			// What was appended is durable. The next append mends this first.
+			// The records are durable. The next append repairs the file first.
 			v.broken = true
 			v.log.Warn("dead-letter file cannot be sealed", "error", err)
 		}
@@ -306,7 +306,7 @@ func (v *Volume) count(s *segment, number uint64, r *Record) {
 	}
 }
 
-// append writes lines behind the durable end of the active file.
+// append writes lines at the durable end of the active file.
 func (v *Volume) append(lines []byte) error {
 	if v.broken {
 		if err := v.repairActive(); err != nil {
@@ -335,7 +335,7 @@ func (v *Volume) append(lines []byte) error {
 		err = v.fs.SyncDir(v.dir)
 	}
 	if err != nil {
-		// This file is not trusted beyond its durable size, nor written to through this handle again.
+		// Trust only the durable part of this file, and never write through this handle again.
 		v.broken = true
 		return errors.Join(err, v.closeFile())
 	}
@@ -344,7 +344,7 @@ func (v *Volume) append(lines []byte) error {
 	return nil
 }
 
-// repairActive cuts the active file back to what is durable and seals it, so that a failed write or fsync is never built upon.
+// repairActive truncates the active file to its durable size and seals it, after a failed write or fsync.
 func (v *Volume) repairActive() error {
 	if err := v.closeFile(); err != nil {
 		v.log.Debug("close active dead-letter file", "error", err)
@@ -373,12 +373,12 @@ func (v *Volume) repairActive() error {
 	return nil
 }
 
-// seal gives the active file its number.
+// seal renames the active file to its sealed name.
 func (v *Volume) seal() error {
 	if err := v.closeFile(); err != nil {
 		return err
 	}
-	if err := v.clear(sealedName(v.next)); err != nil {
+	if err := v.moveAside(sealedName(v.next)); err != nil {
 		return err
 	}
 	if err := v.fs.Rename(v.path(activeName), v.path(sealedName(v.next))); err != nil {
@@ -405,7 +405,7 @@ func (v *Volume) closeFile() error {
 	return f.Close()
 }
 
-// Close gives the volume up. It does not seal: the next start does.
+// Close unlocks the volume. The next Open seals the active file.
 func (v *Volume) Close() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()

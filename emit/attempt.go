@@ -15,17 +15,17 @@ type attemptDone struct {
 	deliveries []Delivery
 	res        Result
 	took       time.Duration
-	err        error // the payload could not be read again, or nothing be sent for want of something of this node's
-	gone       bool  // the source no longer has it pending
-	notMade    bool  // no lease, or told to stop before it began
+	err        error // the payload could not be reloaded, or this node lacked a resource
+	gone       bool  // the compaction is no longer pending
+	notMade    bool  // no lease, or cancelled before sending
 	made       bool
 	cutOff     bool
-	cause      string // no attempt: it is to be given up, and why
+	cause      string // if set, the reason to give up without an attempt
 }
 
 func (r *runner) atMostOnce() bool { return r.cfg.Semantics == spec.AtMostOnce }
 
-// mayStart: a held emitter, one without the lease, one that stops and one whose dead letters wait for the volume start nothing.
+// mayStart reports whether the runner may start new attempts.
 func (r *runner) mayStart() bool {
 	return !r.held && !r.leaseLost && !r.stop.stopping && !r.lettersFull()
 }
@@ -40,7 +40,7 @@ func (r *runner) startAttempts(now time.Time) {
 			return
 		}
 		if r.atMostOnce() && !cs.announced {
-			// The slot is held from here on: only what is sent at once is announced.
+			// Keep the slot during the commit, so that an announced attempt can be sent immediately.
 			out := cs.newOutcome(r.cfg.Now())
 			r.report(cs, delivery.Attempted, []Outcome{out})
 			continue
@@ -49,8 +49,8 @@ func (r *runner) startAttempts(now time.Time) {
 	}
 }
 
-// admitNext takes the next work that the gate lets in, nil when it lets in none: then gateAt says when to ask again. While the
-// breaker is open both kinds may ask, since each has its own probe.
+// admitNext takes the next compaction that the throttle admits. If there is none, it returns nil and sets
+// throttleAt. While the breaker is open it tries both queues, because each has its own probe.
 func (r *runner) admitNext(now time.Time) *compactionState {
 	kinds := [...]bool{r.sched.next(), false}
 	if r.throttle.Open() {
@@ -65,7 +65,7 @@ func (r *runner) admitNext(now time.Time) *compactionState {
 			return r.sched.pick(retry)
 		}
 		if again.IsZero() && r.sched.inFlight == 0 {
-			again = now.Add(throttlePoll) // others keep it busy, and leave it unseen
+			again = now.Add(throttlePoll) // a replay has the slot, and its end will not wake the loop
 		}
 		if !again.IsZero() && (r.throttleAt.IsZero() || again.Before(r.throttleAt)) {
 			r.throttleAt = again
@@ -77,7 +77,7 @@ func (r *runner) admitNext(now time.Time) *compactionState {
 	return nil
 }
 
-// launch makes one attempt on its own goroutine; w holds a slot.
+// launch makes one attempt in a new goroutine. cs must hold a slot.
 func (r *runner) launch(cs *compactionState) {
 	id, first, last, deliveries := cs.id, cs.first, cs.last, cs.deliveries
 	r.reserve(cs)
@@ -141,7 +141,7 @@ func (r *runner) onAttempt(d attemptDone) {
 		r.meter.attempt("delivered", d.took)
 		r.onDelivered(cs)
 	case d.cutOff && !r.atMostOnce():
-		// Costs no attempt; the delivery stays pending for whoever comes next.
+		// This does not count as an attempt. The delivery stays pending for the next Run.
 		r.meter.attempt("cut_off", d.took)
 		r.sched.add(cs, now)
 	default:
@@ -199,7 +199,8 @@ func (r *runner) onFailed(cs *compactionState, d attemptDone) {
 	r.giveUp(cs, delivery.Dead, res.Class, cause, out)
 }
 
-// spent says why a delivery is to be given up, "" while it is not. Nothing is given up on the word of an earlier owner alone.
+// spent returns the reason to give up on cs, or "" to keep retrying. It requires a failure in this Run:
+// failures under earlier owners are not enough.
 func (r *runner) spent(cs *compactionState, class delivery.Class) string {
 	if !cs.failedHere {
 		return ""
@@ -207,8 +208,8 @@ func (r *runner) spent(cs *compactionState, class delivery.Class) string {
 	return Spent(r.cfg.Emitter.Retry, cs.tried(class))
 }
 
-// parks tells whether a lane waits for its head instead of letting it become a dead letter. Poison never parks: waiting could
-// not help it. What stands in no lane has nothing that could wait for it.
+// parks reports whether cs blocks its lanes instead of becoming a dead letter. Poison is never parked,
+// because waiting cannot help it.
 func (r *runner) parks(cs *compactionState) bool {
 	return cs.keys != nil && r.cfg.OnKeyFailure == "park"
 }
@@ -233,8 +234,8 @@ func (r *runner) retryLater(cs *compactionState, class delivery.Class, asked tim
 	r.shed(cs)
 }
 
-// remember keeps the attempt for a dead letter: the last few, with the beginning of the answer, while memory allows; beyond
-// that the last one, without it.
+// remember adds an attempt to the history kept for a dead letter. When memory is short, only the latest
+// attempt is kept, without the response body.
 func (r *runner) remember(cs *compactionState, out Outcome, body []byte) {
 	a := delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: body}
 	if r.remembered > r.cfg.MemoryBytes/2 {
@@ -258,7 +259,7 @@ func (r *runner) forget(cs *compactionState) {
 
 func attemptBytes(a delivery.Attempt) int { return 96 + len(a.Reason) + len(a.Body) }
 
-// logState logs when a destination begins to fail and when it works again, at most once a minute each way round.
+// logState logs when the destination starts failing and when it recovers, each at most once a minute.
 func (r *runner) logState(failing bool, reason string) {
 	if failing == r.failing || (failing && time.Since(r.loggedAt) < time.Minute) {
 		return

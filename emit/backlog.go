@@ -7,15 +7,15 @@ import (
 	"penstock/delivery"
 )
 
-// causeBacklog is why the oldest deliveries of an emitter end that has more undelivered than its channel allows.
+// causeBacklog is the cause recorded for deliveries given up because the backlog is over its limit.
 const causeBacklog = "more than retention.max_unresolved is undelivered, the destination fails, and on_unresolved is dead_letter"
 
-// backlogAhead bounds what is given up and not committed yet, and so how far below the bound it leads.
+// backlogAhead limits the compactions given up but not yet committed, and thus the overshoot.
 const backlogAhead = 64
 
-// giveUpBacklog makes dead letters of the oldest deliveries that wait while Config.Overfull says so and the destination fails, as
-// an attempt of this Run has shown. They need no failed attempt of their own: with the destination down most get none. What is in
-// flight is left alone.
+// giveUpBacklog turns the oldest waiting deliveries into dead letters while the backlog is over its limit and
+// this Run has seen the destination fail. They need no failed attempt of their own, because most get none
+// during an outage. Attempts in flight are not affected.
 func (r *runner) giveUpBacklog(now time.Time) {
 	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || r.throttle.Healthy(now) {
 		return
@@ -29,12 +29,12 @@ func (r *runner) giveUpBacklog(now time.Time) {
 	}
 }
 
-// mayGiveUp tells whether one more may be given up without an attempt now.
+// mayGiveUp reports whether another compaction may be given up without an attempt now.
 func (r *runner) mayGiveUp() bool {
 	return r.mayStart() && r.givingUp < backlogAhead && r.sched.inFlight < r.sched.slots
 }
 
-// startGivingUp loads the payload of a work that holds a slot and is to become dead letters without another attempt.
+// startGivingUp loads the payload of cs in order to write its dead letters. cs must hold a slot.
 func (r *runner) startGivingUp(cs *compactionState, cause string) {
 	cs.backlog = true
 	r.givingUp++
@@ -50,7 +50,7 @@ func (r *runner) startGivingUp(cs *compactionState, cause string) {
 	})
 }
 
-// onBacklog gives a work up whose payload is loaded.
+// onBacklog gives up on cs once its payload is loaded.
 func (r *runner) onBacklog(cs *compactionState, cause string) {
 	out := cs.newOutcome(r.cfg.Now())
 	if n := len(cs.history); n > 0 {
@@ -59,8 +59,8 @@ func (r *runner) onBacklog(cs *compactionState, cause string) {
 	r.giveUp(cs, delivery.Dead, delivery.ClassTransient, cause, out)
 }
 
-// takeOldest takes about the oldest work that waits, if it is to be taken, and gives it a slot: retries first, since they have been here
-// longest.
+// takeOldest assigns a slot to roughly the oldest waiting compaction, if take accepts it. Retries come first,
+// because they have waited longest.
 func (s *schedule) takeOldest(take func(*compactionState) bool) (cs *compactionState) {
 	switch again, waiting := s.again.len(), len(s.waiting); {
 	case again > 0 && take(s.again.front()):

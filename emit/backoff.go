@@ -11,7 +11,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// Seed is a delivery's share of the jitter: the same for the compaction that begins at the sequence number first on every node.
+// Seed returns the jitter seed of the compaction that starts at first. It is the same on every node.
 func Seed(ref delivery.EmitterRef, first uint64) uint64 {
 	var b [24]byte
 	binary.LittleEndian.PutUint64(b[0:], ref.ChannelIndex)
@@ -20,9 +20,9 @@ func Seed(ref delivery.EmitterRef, first uint64) uint64 {
 	return xxhash.Sum64(b[:])
 }
 
-// Backoff is the wait after the attempt-th failed attempt (1 is the first): retry.backoff.min doubled attempt-1 times, at
-// most max, spread by the jitter j over [base(1-j), base(1+j)], and cut to [min, max]. It depends on nothing but its
-// arguments, so every node, and explain, sees the same schedule. It never overflows.
+// Backoff returns the wait after the given failed attempt, counted from 1. The base is retry.backoff.min
+// doubled attempt-1 times, up to max. Jitter j spreads it over [base(1-j), base(1+j)], clamped to [min, max].
+// Backoff is pure, so every node and explain compute the same schedule. It never overflows.
 func Backoff(retry spec.Retry, deliverySeed uint64, attempt int) time.Duration {
 	lo, hi := backoffBounds(retry)
 	base := lo
@@ -42,8 +42,8 @@ func Backoff(retry spec.Retry, deliverySeed uint64, attempt int) time.Duration {
 	return min(to, from+float64ToDuration(float64(to-from)*fraction(deliverySeed, attempt)))
 }
 
-// retryDelay is Backoff, or longer when the destination asked for it: Retry-After is honoured with a little jitter on top, so
-// that those who were sent away together do not come back together, and is bounded by backoff.max.
+// retryDelay returns Backoff or the destination's Retry-After, whichever is longer, up to backoff.max. It
+// adds jitter to Retry-After, so that requests rejected together do not return together.
 func retryDelay(retry spec.Retry, seed uint64, attempt int, asked time.Duration) time.Duration {
 	wait := Backoff(retry, seed, attempt)
 	if asked <= 0 {

@@ -9,27 +9,28 @@ import (
 	"penstock/event"
 )
 
-// compactionState is one compaction (or the poison part of one) between being read and its committed end. The loop goroutine owns it.
+// compactionState tracks a compaction, or its poison part, from the read until its final outcome is
+// committed. The loop goroutine owns it.
 type compactionState struct {
 	id          string
 	first, last uint64 // of the whole compaction
 	seed        uint64
 
-	// deliveries are nil while they are shed to save memory; bytes is their weight, counted in runner.loaded while they are held.
+	// deliveries is nil while the payload is dropped. Otherwise its size, bytes, counts in runner.loaded.
 	deliveries []Delivery
 	bytes      int
-	reserved   int // of bytes, counted in runner.reloading while they are read again
+	reserved   int // bytes counted in runner.reloading during a reload
 
-	keys    []uint64 // lanes it stands in; nil when it is bound to none
-	blocked int      // lanes in which another stands before it
+	keys    []uint64 // its lanes; nil if it has none
+	blocked int      // number of lanes in which it is not at the head
 
-	attempts   uint32 // all of them, by whomever
-	unreported uint32 // of these, not yet in a report
-	failedHere bool   // one failed in this Run: only then may it be given up
+	attempts   uint32 // total, by all owners
+	unreported uint32 // attempts not yet reported
+	failedHere bool   // an attempt failed in this Run
 	announced  bool   // at-most-once: the only attempt is announced
 	retry      bool   // holds a slot as a retry
 	parked     bool
-	backlog    bool      // given up without an attempt, since too much is undelivered or the breaker was open for its ttl
+	backlog    bool      // being given up without an attempt, by giveUpBacklog or giveUpSpent
 	due        time.Time // local clock; zero is now
 
 	firstFailed, lastFailed time.Time // cluster clock
@@ -45,7 +46,7 @@ func (cs *compactionState) tried(class delivery.Class) Tried {
 // historyKept bounds the attempts that are remembered for a dead letter.
 const historyKept = 8
 
-// stretch is an unbroken run of sequence numbers and where their events are.
+// stretch is a contiguous range of sequence numbers, with the positions of their events.
 type stretch struct {
 	first, last uint64
 	positions   []event.Position
@@ -65,8 +66,8 @@ func stretches(deliveries []Delivery) []stretch {
 	return out
 }
 
-// lastStretch is the highest sequence number at which an outcome of these deliveries may begin: that of the last unbroken run of them that
-// ends alike, as poison or not.
+// lastStretch returns the highest sequence number at which an outcome for these deliveries can start. That is
+// the start of the last contiguous range that is either all poison or free of it.
 func lastStretch(deliveries []Delivery) uint64 {
 	i := len(deliveries) - 1
 	for i > 0 && deliveries[i-1].Seq+1 == deliveries[i].Seq && deliveries[i-1].Poison == deliveries[i].Poison {
@@ -75,7 +76,7 @@ func lastStretch(deliveries []Delivery) uint64 {
 	return deliveries[i].Seq
 }
 
-// split parts the poison deliveries from the others; both keep their order, and the others their memory if none is poison.
+// split separates poison from the other deliveries, preserving order. Without poison it does not copy.
 func split(deliveries []Delivery) (good, poison []Delivery) {
 	for i := range deliveries {
 		if deliveries[i].Poison {
@@ -93,7 +94,7 @@ func split(deliveries []Delivery) (good, poison []Delivery) {
 	return good, poison
 }
 
-// weight is about what the deliveries take in memory.
+// weight estimates the memory used by the deliveries, in bytes.
 func weight(deliveries []Delivery) int {
 	n := 0
 	for i := range deliveries {
@@ -106,7 +107,7 @@ func weight(deliveries []Delivery) int {
 	return n
 }
 
-// oneLine makes a reason fit for the log and for people: valid UTF-8, no control characters, at most MaxReason bytes.
+// oneLine sanitises a reason: valid UTF-8, no control characters, at most MaxReason bytes.
 func oneLine(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if r < 0x20 || r == 0x7f {

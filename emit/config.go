@@ -10,56 +10,57 @@ import (
 	"penstock/internal/spec"
 )
 
-// Config says which emitter a Run is and within which bounds it works.
+// Config identifies the emitter of a Run and sets its limits.
 type Config struct {
 	Channel string
 	delivery.EmitterRef
-	// Emitter is the emitter's spec after defaults: Retry, Concurrency and DeadLetter are read here.
+	// Emitter is the spec with defaults applied. Run uses Retry, Concurrency and DeadLetter.
 	Emitter      spec.Emitter
 	Semantics    spec.Semantics
 	Order        spec.Order
-	OnKeyFailure string // park | skip; read under order key and total
-	// Node and Epoch are the owner, for dead-letter records and logs.
+	OnKeyFailure string // park or skip; applies to order key and total
+	// Node and Epoch identify the owner in dead-letter records and logs.
 	Node  string
 	Epoch uint64
 
-	// Window is how many deliveries may lie between the oldest unresolved one and the newest one read. Default 65,536.
+	// Window limits how many deliveries Run reads beyond the oldest unresolved one. Default 65,536.
 	Window uint64
-	// MemoryBytes bounds the payload held for deliveries that wait; what is over it is read again when its turn comes.
-	// Default 32 MiB.
+	// MemoryBytes limits the payload kept in memory. The rest is reloaded when needed. Default 32 MiB.
 	MemoryBytes int
-	// OutcomeLinger and OutcomeBatch say how long and how many finished outcomes are gathered before they are proposed.
-	// Defaults 3 ms and 1024.
+	// Outcomes are proposed after OutcomeLinger (default 3 ms), or as soon as OutcomeBatch of them (default
+	// 1024) are waiting.
 	OutcomeLinger time.Duration
 	OutcomeBatch  int
-	// OutcomeInterval is how far apart the proposals of a busy emitter begin that nothing waits for: a crash repeats what it delivered in
-	// that time. Default 50 ms.
+	// OutcomeInterval is the minimum time between a busy emitter's proposals, unless it is blocked on one. A
+	// crash repeats the deliveries of this interval. Default 50 ms.
 	OutcomeInterval time.Duration
-	// Grace is how long attempts in flight may go on after Run was told to end; then they are cut off, which costs no attempt.
-	// Default 2 s. HandoverGrace is the same when it ends by ErrHandover, so that what the destination is slow to answer is not
-	// sent again by the next Run: default 10 s. Drain is how long known outcomes may take to be committed after that. Default 5 s.
+	// Grace is how long attempts in flight may continue after Run is cancelled (default 2 s). They are then
+	// aborted and not counted. HandoverGrace replaces it if the cause is ErrHandover, so that the next Run
+	// need not repeat slow requests (default 10 s). Drain is the time allowed after that for committing
+	// outcomes (default 5 s).
 	Grace, HandoverGrace, Drain time.Duration
-	// Hurry, once closed, leaves what is in flight no more than Grace, also when Run was told to end by ErrHandover before.
+	// Closing Hurry shortens the remaining HandoverGrace to at most Grace.
 	Hurry <-chan struct{}
-	// Now is the cluster's clock, for what is recorded and for ttl. Default time.Now. Waits use the local monotonic clock.
+	// Now is the cluster's clock, used for records and the TTL. Waits use the local monotonic clock. Default
+	// time.Now.
 	Now func() time.Time
-	// Pending, when set, is asked once a second for the metric penstock_emit_lag_events.
+	// Pending, if set, counts the unresolved deliveries. Run polls it for penstock_emit_lag_events.
 	Pending func() uint64
-	// Overfull, when set, tells whether more is undelivered than the channel allows. While it does and the destination fails, the
-	// oldest deliveries that wait become dead letters. nil: never.
+	// Overfull, if set, reports whether the backlog exceeds the channel's limit. While it does and the
+	// destination is failing, the oldest waiting deliveries become dead letters.
 	Overfull func() bool
 }
 
-// Deps are what a Run works with. Source, Proposer, DeadLetters, Lease and Sink are required. Run does not close the Sink.
+// Deps holds the dependencies of a Run. All are required unless marked. Run does not close the Sink.
 type Deps struct {
 	Source      Source
 	Proposer    Proposer
 	DeadLetters DeadLetterWriter
 	Lease       Lease
 	Sink        Sink
-	Throttle    *Throttle    // nil: one of its own; share it with the Replayer of the emitter
-	Metrics     *Metrics     // nil: none
-	Logger      *slog.Logger // nil: none
+	Throttle    *Throttle    // optional; share it with the emitter's Replayer
+	Metrics     *Metrics     // optional
+	Logger      *slog.Logger // optional
 }
 
 func (c Config) withDefaults() Config {
@@ -96,7 +97,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// validate refuses what would retry without a pause or for ever (L17), whoever let it through.
+// validate rejects settings that would retry without a pause or forever (L17).
 func (c Config) validate() error {
 	var errs []error
 	if c.Emitter.Retry.Backoff.Min <= 0 {

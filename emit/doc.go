@@ -1,25 +1,36 @@
-// Package emit runs emitters: it takes the pending compactions of one emitter, delivers them through a sink, retries,
-// classifies, gives up well, and reports what happened as outcomes that go through the log.
+// Package emit delivers the pending compactions of one emitter through a sink. A compaction is a batch of
+// events delivered together. The package handles ordering, retries, dead letters and replay, and computes the
+// placement of emitters on nodes. Package emit/sink defines the interface to a destination.
 //
-// It owns: lanes (what may be in flight together), the retry schedule, budgets, the order of process, mark, ack, and the pure
-// placement of emitters on nodes. Package emit/sink is the contract of a kind; emit/webhook, emit/file and emit/stdout are the
-// kinds.
+// # From a failed webhook to its replay
 //
-// It promises:
-//   - A delivery is done only after its outcome was committed. A crash before that repeats the attempt, with the same ids (P6).
-//   - A dead letter is written and fsynced before its outcome is proposed (I8). If it cannot be, the delivery stays pending and
-//     the emitter is held: it starts nothing new until a write succeeds.
-//   - Nothing is given up before one attempt of this Run has failed.
-//   - Under order key or total an event is first sent only after everything before it in its lane was delivered or its end was
-//     committed. A late repeat is possible, an inversion of first arrivals is not.
-//   - At-most-once: the attempt is announced in the log before it is made, and is never made twice.
-//   - One Run shares nothing with another but what the caller passes in: a failing emitter slows none of the others.
-//   - Memory is bounded: by Config.Window compactions, Config.MemoryBytes of payload and Config.Emitter.Concurrency attempts.
+//  1. [Run] reads a compaction from its [Source] (read.go). The compaction waits for earlier events with the
+//     same key and for a free slot (schedule.go), and then for the [Throttle].
+//  2. The sink makes one attempt (attempt.go). After a transient failure, [Next] schedules a retry
+//     (retry.go).
+//  3. After a permanent failure, or when the retry budget is spent, Run gives up (giveup.go). It fsyncs one
+//     [DeadLetter] per event to this node's volume (package dlq).
+//  4. Only then does Run commit the outcome (outcomes.go). From here on the state machine is the authority
+//     on the dead letter (fsm/letters.go), and the log keeps its event. The volume is just a copy.
+//  5. An operator (replay.go) or the schedule (rescan.go) starts a replay. The [Replayer] looks up the
+//     [OpenLetter] and commits a claim on it, which excludes other replays and discards (fsm/replay.go).
+//  6. The Replayer reads the event from the log, sends it with its original ids, commits the outcome, and
+//     finally updates the volume (replayer.go).
 //
-// Without the lease a Run starts no attempt and proposes nothing; it waits, keeps its epoch, and goes on when the lease is
-// back. It ends with ErrStaleEpoch when an outcome is refused because somebody else owns the emitter now.
+// # Guarantees
 //
-// DESIGN.md in this folder has the life of a compaction and the decisions.
+//   - A delivery is done only once its outcome is committed. After an earlier crash the attempt is repeated
+//     with the same ids (P6).
+//   - A dead letter is fsynced before its outcome is proposed (I8). If the write fails, the delivery stays
+//     pending and the emitter is held: it starts nothing new until a write succeeds.
+//   - A Run gives up on no deliverable event until one of its own attempts has failed.
+//   - With order key or total, an event is first sent only after all earlier events of its lane are delivered
+//     or have a committed final outcome. Repeats may arrive late, but first arrivals are in order.
+//   - With at-most-once, the attempt is announced in the log first and is never repeated.
+//   - Runs share only their [Deps], so a failing emitter does not slow down the others.
+//   - Config.Window, Config.MemoryBytes and Config.Emitter.Concurrency bound the memory.
+//   - Without the lease, a Run neither starts attempts nor proposes. It resumes when the lease returns.
 //
-// It keeps nothing on disk, knows nothing of the log, of Raft or of other nodes; node adapts those to the interfaces here.
+// The package stores nothing and knows nothing of Raft; node/owner implements its interfaces. DESIGN.md in
+// this directory explains the decisions.
 package emit

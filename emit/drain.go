@@ -9,8 +9,8 @@ import (
 	"penstock/delivery"
 )
 
-// stopState is how far the end of a Run has come: attempts in flight may finish, then are cut off, then known outcomes are
-// committed, each within a bound.
+// stopState tracks the shutdown of a Run. Attempts may finish until cutAt, and are then cancelled. At leaveAt
+// the Run stops waiting for them. Outcomes may be committed until drainAt.
 type stopState struct {
 	stopping                bool
 	cutAt, leaveAt, drainAt time.Time
@@ -18,7 +18,7 @@ type stopState struct {
 	lastErr                 error
 }
 
-// stuckWait is how long a sink may take to notice that it was cut off; then it is left behind and its result ignored.
+// stuckWait is how long a sink may take to notice cancellation. After that its result is ignored.
 const stuckWait = 2 * time.Second
 
 func (s *stopState) next(now time.Time) time.Time {
@@ -30,7 +30,7 @@ func (s *stopState) next(now time.Time) time.Time {
 	return s.drainAt
 }
 
-// graceOf is how long attempts in flight may go on once ctx has ended.
+// graceOf returns how long attempts in flight may continue after ctx is cancelled.
 func (c Config) graceOf(ctx context.Context) time.Duration {
 	select {
 	case <-c.Hurry:
@@ -43,14 +43,14 @@ func (c Config) graceOf(ctx context.Context) time.Duration {
 	return c.Grace
 }
 
-// within bounds the end, from now on; it never puts it off.
+// within sets the shutdown deadlines relative to now. It never extends them.
 func (s *stopState) within(now time.Time, grace, drain time.Duration) {
 	if cut := now.Add(grace); s.cutAt.IsZero() || cut.Before(s.cutAt) {
 		s.cutAt, s.leaveAt, s.drainAt = cut, cut.Add(stuckWait), cut.Add(stuckWait+drain)
 	}
 }
 
-// beginStop stops reading and starting. What was to be announced and is not yet proposed stays unannounced.
+// beginStop stops new reads and attempts, and drops at-most-once announcements not yet proposed.
 func (r *runner) beginStop(now time.Time, grace time.Duration) {
 	r.stop.stopping = true
 	r.stop.within(now, grace, r.cfg.Drain)
@@ -67,7 +67,7 @@ func (r *runner) beginStop(now time.Time, grace time.Duration) {
 	r.outbox = kept
 }
 
-// drained tells whether the loop may end, and with what.
+// drained reports whether the loop may exit, and with which error.
 func (r *runner) drained(now time.Time) (bool, error) {
 	if !r.stop.cut && !now.Before(r.stop.cutAt) {
 		r.stop.cut = true
@@ -87,8 +87,8 @@ func (r *runner) drained(now time.Time) (bool, error) {
 	return true, r.notDrained()
 }
 
-// reportUnwritten turns dead letters that the volume does not take into plain failed attempts: the deliveries stay pending,
-// and what is known about them is not lost.
+// reportUnwritten reports dead letters that could not be written as ordinary failed attempts. The deliveries
+// stay pending and keep their attempt counts.
 func (r *runner) reportUnwritten() {
 	for _, l := range r.letters {
 		if l.outcome.Attempts > 0 {
@@ -110,7 +110,7 @@ func (r *runner) notDrained() error {
 	return errors.Join(fmt.Errorf("%w: %d left", ErrNotDrained, n), r.stop.lastErr)
 }
 
-// waitAttempts waits for attempts that were cut off, so that the sink may be closed. A sink that does not notice is left behind.
+// waitAttempts waits up to stuckWait for cancelled attempts, so that the sink can be closed.
 func (r *runner) waitAttempts() {
 	ended := make(chan struct{})
 	go func() {

@@ -2,16 +2,15 @@ package emit
 
 import "penstock/internal/spec"
 
-// lanes says what may be in flight together.
+// lanes enforces the channel's order. A lane is a queue, and a compaction may be sent only when it is at the
+// head of all its lanes. Compactions enter in log order, so this cannot deadlock.
 //
-//   - order none: everything.
-//   - order key: a compaction stands in the lane of each key that its events have, and may go only when it is the first in all
-//     of them. Whole compactions are attempted, so one with the keys A and B makes later ones with A or B wait, and waits for
-//     earlier ones with A or B. Events without a key bind nothing. Works enter in log order, so this cannot deadlock.
-//   - order total: there is one lane, and everything stands in it.
+//   - order none: there are no lanes.
+//   - order key: a compaction joins one lane for each key among its events. Events without a key add none.
+//   - order total: all compactions share one lane.
 //
-// A work leaves its lanes when it was delivered, or, if it ends otherwise, when its end is committed: had a later event of the
-// lane been sent before that, a crash could make the earlier one arrive for the first time after it.
+// A compaction leaves its lanes as soon as it is delivered. For any other final outcome it waits for the
+// commit. Otherwise a crash could make it arrive for the first time after a later event.
 type lanes struct {
 	order spec.Order
 	byKey map[uint64][]*compactionState
@@ -21,7 +20,7 @@ func newLanes(order spec.Order) *lanes {
 	return &lanes{order: order, byKey: map[uint64][]*compactionState{}}
 }
 
-// enter puts w at the end of its lanes and tells whether it may go at once.
+// enter appends cs to its lanes and reports whether it may be sent immediately.
 func (l *lanes) enter(cs *compactionState) bool {
 	cs.keys = l.keysOf(cs.deliveries)
 	for _, k := range cs.keys {
@@ -33,7 +32,7 @@ func (l *lanes) enter(cs *compactionState) bool {
 	return cs.blocked == 0
 }
 
-// leave takes w, which stands first in all its lanes, out of them, and returns those that may go now.
+// leave removes cs from the head of its lanes and returns the compactions that this unblocks.
 func (l *lanes) leave(cs *compactionState) (free []*compactionState) {
 	for _, k := range cs.keys {
 		rest := l.byKey[k][1:]
@@ -50,7 +49,7 @@ func (l *lanes) leave(cs *compactionState) (free []*compactionState) {
 	return free
 }
 
-// binds tells whether the deliveries stand in any lane.
+// binds reports whether the deliveries belong to any lane.
 func (l *lanes) binds(deliveries []Delivery) bool { return len(l.keysOf(deliveries)) > 0 }
 
 func (l *lanes) keysOf(deliveries []Delivery) []uint64 {

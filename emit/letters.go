@@ -6,7 +6,7 @@ import (
 	"penstock/delivery"
 )
 
-// unwrittenLetter is a work that is given up and whose records are not on disk yet.
+// unwrittenLetter is a compaction that was given up and whose records are not on disk yet.
 type unwrittenLetter struct {
 	cs      *compactionState
 	kind    delivery.Kind
@@ -14,7 +14,7 @@ type unwrittenLetter struct {
 	cause   string
 }
 
-// giveUp sends a work to the volume; its outcome is proposed only after the records are on disk (I8).
+// giveUp queues cs for the volume. Its outcome is proposed only after the records are on disk (I8).
 func (r *runner) giveUp(cs *compactionState, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
 	out.Class = class
 	if out.Reason == "" {
@@ -23,10 +23,10 @@ func (r *runner) giveUp(cs *compactionState, kind delivery.Kind, class delivery.
 	r.letters = append(r.letters, unwrittenLetter{cs: cs, kind: kind, outcome: out, cause: cause})
 }
 
-// lettersFull tells whether so much waits for the volume that nothing more should be started.
+// lettersFull reports whether the queue for the volume is too long to start more attempts.
 func (r *runner) lettersFull() bool { return len(r.letters)+len(r.writing) >= max(64, 2*r.sched.slots) }
 
-// flushLetters writes everything that waits, one write at a time.
+// flushLetters writes all queued dead letters, unless a write is already running.
 func (r *runner) flushLetters(now time.Time) {
 	if r.writing != nil || len(r.letters) == 0 || now.Before(r.lettersAt) {
 		return

@@ -8,7 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics are those of all emitters of a node. Labels come from configuration only: channel, emitter, outcome, class.
+// Metrics holds the metrics of all emitters on a node. Label values never come from requests.
 type Metrics struct {
 	attempts  *prometheus.CounterVec
 	outcomes  *prometheus.CounterVec
@@ -63,7 +63,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-// Forget drops every series of an emitter, for when it was removed from its channel.
+// Forget deletes all series of an emitter. Call it when the emitter is removed from its channel.
 func (m *Metrics) Forget(channel, emitter string) {
 	labels := prometheus.Labels{"channel": channel, "emitter": emitter}
 	m.attempts.DeletePartialMatch(labels)
@@ -74,7 +74,7 @@ func (m *Metrics) Forget(channel, emitter string) {
 	m.forgetGauges(channel, emitter)
 }
 
-// forgetGauges drops what only an owner can tell: a former owner would show stale figures.
+// forgetGauges deletes the gauges, because a former owner would export stale values.
 func (m *Metrics) forgetGauges(channel, emitter string) {
 	for _, g := range []*prometheus.GaugeVec{m.lag, m.inFlight, m.waiting, m.held, m.parked, m.breaker} {
 		g.DeleteLabelValues(channel, emitter)
@@ -91,7 +91,7 @@ func newMeter(m *Metrics, channel, emitter string) *meter {
 	if m == nil {
 		m = NewMetrics(nil)
 	}
-	// A count that begins at what was lost at once is no increase to Prometheus: all that alerts look at is there from the start.
+	// Create the counters at zero, because Prometheus does not count a series' first value as an increase.
 	for _, outcome := range []delivery.Kind{delivery.Delivered, delivery.Dead, delivery.Poison, delivery.Lost} {
 		m.outcomes.WithLabelValues(channel, emitter, outcome.String())
 	}

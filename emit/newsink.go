@@ -13,22 +13,22 @@ import (
 	"penstock/internal/vfs"
 )
 
-// SinkDeps is what the kinds need of their node.
+// SinkDeps holds the node's settings and resources that sinks need.
 type SinkDeps struct {
-	// DataDir is what a relative directory of a file emitter stands under.
+	// DataDir is the base for a file emitter's relative directory.
 	DataDir string
 	NodeID  string
 	// Secret resolves a reference (${env:NAME}, ${file:/path}); nil for webhook.ResolveReference.
 	Secret func(reference string) (string, error)
 	// TLS is the webhooks' client configuration; nil for the system's roots.
 	TLS *tls.Config
-	// FS is where files go; nil for the real one.
+	// FS is the file system for file emitters; nil means the real one.
 	FS vfs.FS
-	// Stdout is what the stdout kind writes to; required for it.
+	// Stdout is the writer for stdout emitters, which require it.
 	Stdout io.Writer
 }
 
-// NewSink makes the sink of an emitter's kind. It does not reach for a webhook's destination.
+// NewSink creates the sink for an emitter. It does not contact a webhook's destination.
 func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 	switch {
 	case e.Kind == "webhook" && e.Webhook != nil:

@@ -8,30 +8,29 @@ import (
 	"penstock/internal/spec"
 )
 
-// Tried is what is known of the attempts at a compaction, whoever made them.
+// Tried summarises the attempts at a compaction, by all its owners.
 type Tried struct {
 	Attempts                uint32
 	FirstFailed, LastFailed time.Time
-	Class                   delivery.Class // of the last one
+	Class                   delivery.Class // of the last attempt
 }
 
-// NextAttempt is when a delivery is tried next and why: the answer of the emitter and of explain, which is why it depends on
-// nothing but its arguments.
+// NextAttempt describes when a delivery is tried next, and why.
 type NextAttempt struct {
-	// At is when the next attempt is due; zero means at once. It may come later: while the breaker is open, the destination
-	// asked to be left alone, all slots are taken, or an earlier event of its lane is not through.
+	// At is the earliest time of the attempt; zero means immediately. An open breaker, Retry-After, busy
+	// slots or an earlier event in the lane can delay it.
 	At time.Time
-	// Spent names the bound of the budget that is used up; "" while none is. A spent delivery is given up when another attempt
-	// of the present epoch has failed, or parks.
+	// Spent names the exhausted retry limit, if any. The delivery is then given up or parked once another
+	// attempt fails in the current epoch.
 	Spent string
-	// Parked: it stays at the head of its lane and is tried at the slowest pace for as long as it takes.
+	// Parked means that the delivery blocks its lane and is retried indefinitely at the longest backoff.
 	Parked bool
-	// Last: the ttl ends with this attempt.
+	// Last means that the TTL expires with this attempt.
 	Last bool
 }
 
-// Next gives the next attempt at a compaction. parks tells whether it would park instead of becoming a dead letter, asked is
-// what Retry-After said, 0 without it.
+// Next computes the next attempt at a compaction. It is pure, so the emitter and explain agree. Set parks if
+// the compaction would be parked instead of given up. asked is the Retry-After delay, or 0.
 func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duration) NextAttempt {
 	if t.Attempts == 0 {
 		return NextAttempt{}
@@ -53,7 +52,7 @@ func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duratio
 	return n
 }
 
-// Spent says why a delivery whose last attempt failed is to be given up, "" while it is not.
+// Spent returns the reason to give up on a delivery after a failed attempt, or "" to keep retrying.
 func Spent(retry spec.Retry, t Tried) string {
 	ttl := time.Duration(retry.TTL)
 	switch {

@@ -5,20 +5,21 @@ import (
 	"time"
 )
 
-// outage is what a Run remembers while the breaker is open: how far the deliveries reached at some moments since, oldest first.
+// outage samples the end of the backlog while the breaker is open, oldest sample first.
 type outage struct{ marks []mark }
 
 type mark struct {
 	at  time.Time
-	tip uint64 // deliveries up to it were waiting then
+	tip uint64 // deliveries up to this sequence number were waiting at that time
 }
 
-// outageMarks is about how many marks are kept of one ttl, and so how exactly a budget ends: to a sixteenth of it.
+// outageMarks is the number of samples per TTL. Expiry is therefore accurate to 1/16 of the TTL.
 const outageMarks = 16
 
-// giveUpSpent ends the budgets of deliveries that wait behind an open breaker. Few of them get an attempt then, which would have to
-// fail for each: what failed here is given up once its ttl is over, and all of it once the breaker was open for a ttl while it waited,
-// since each probe that failed says the same of all that wait. max_attempts needs attempts.
+// giveUpSpent enforces the TTL while the breaker is open, when most deliveries get no attempts. A delivery
+// expires one TTL after its first failure, provided that it has failed in this Run. It also expires after
+// waiting behind the open breaker for a whole TTL, because the failed probes stand in for its own attempts.
+// max_attempts counts only real attempts.
 func (r *runner) giveUpSpent(now time.Time) {
 	ttl := time.Duration(r.cfg.Emitter.Retry.TTL)
 	since, open := r.throttle.OpenSince()
@@ -44,8 +45,8 @@ func (r *runner) outlived(cs *compactionState, since, now time.Time, ttl time.Du
 	return own || (now.Sub(since) >= ttl && cs.last <= r.outage.tipAt(now.Add(-ttl)))
 }
 
-// markOutage notes how far the deliveries reach. Everything before the oldest work here is resolved, so the tip is at least as many
-// behind it as are pending.
+// markOutage takes a sample. Everything before the oldest admitted compaction is resolved, so adding the
+// pending count gives a lower bound for the end of the backlog.
 func (r *runner) markOutage(now time.Time, ttl time.Duration) {
 	o := &r.outage
 	n := len(o.marks)
@@ -62,7 +63,7 @@ func (r *runner) markOutage(now time.Time, ttl time.Duration) {
 	o.marks = append(o.marks, mark{at: now, tip: tip})
 }
 
-// tipAt is how far the deliveries reached at a moment, at least.
+// tipAt returns a lower bound for the end of the backlog at the given time.
 func (o *outage) tipAt(at time.Time) (tip uint64) {
 	for _, m := range o.marks {
 		if m.at.After(at) {
@@ -73,7 +74,7 @@ func (o *outage) tipAt(at time.Time) (tip uint64) {
 	return tip
 }
 
-// takeFront takes a work that may be started, and is at the front of its queue, if it is to be taken, and gives it a slot.
+// takeFront assigns a slot to the head of either ready queue, if take accepts it.
 func (s *schedule) takeFront(take func(*compactionState) bool) *compactionState {
 	for _, q := range [...]*fifo[*compactionState]{&s.again, &s.first} {
 		if q.len() > 0 && take(q.front()) {

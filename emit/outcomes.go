@@ -11,7 +11,7 @@ import (
 	"penstock/internal/chaos"
 )
 
-// report is what is to be committed about a work, in one proposal.
+// report holds outcomes of one compaction that must be committed in the same proposal.
 type report struct {
 	cs       *compactionState
 	kind     delivery.Kind
@@ -19,8 +19,7 @@ type report struct {
 	n        int // deliveries that it resolves
 }
 
-// newOutcome begins a report of the whole work. At grows from report to report of a work, so that the state machine can tell
-// a repeat after an unknown result from a new one.
+// newOutcome returns an outcome for the whole compaction. See Outcome.At for why the time must increase.
 func (cs *compactionState) newOutcome(now time.Time) Outcome {
 	if !now.After(cs.lastFailed) {
 		now = cs.lastFailed.Add(1)
@@ -29,7 +28,7 @@ func (cs *compactionState) newOutcome(now time.Time) Outcome {
 	return out
 }
 
-// resolve reports the end of a work whose deliveries are loaded: one outcome for each unbroken stretch of them.
+// resolve queues the final outcomes of cs, one per contiguous range. Its deliveries must be loaded.
 func (r *runner) resolve(cs *compactionState, kind delivery.Kind, like Outcome) {
 	parts := stretches(cs.deliveries)
 	outcomes := make([]Outcome, len(parts))
@@ -47,7 +46,7 @@ func (r *runner) resolve(cs *compactionState, kind delivery.Kind, like Outcome) 
 	r.outbox[len(r.outbox)-1].n = n
 }
 
-// report queues outcomes for the next proposal. Reports of one work are committed in the order in which they are made.
+// report queues outcomes for the next proposal. Reports for one compaction are committed in order.
 func (r *runner) report(cs *compactionState, kind delivery.Kind, outcomes []Outcome) {
 	for i := range outcomes {
 		outcomes[i].Kind = kind
@@ -62,12 +61,12 @@ func (r *runner) report(cs *compactionState, kind delivery.Kind, outcomes []Outc
 	r.outbox = append(r.outbox, report{cs: cs, kind: kind, outcomes: outcomes})
 }
 
-// busyDeliveries is how many deliveries a proposal is about from which on the emitter counts as busy.
+// An emitter counts as busy if its last proposal covered at least busyDeliveries deliveries.
 const busyDeliveries = 16
 
-// outboxDue is when what is finished is to be proposed although it is not much. A command costs every node an fsync, however few
-// outcomes it carries, so those of a busy emitter keep a distance: what ended in between goes with the next. Nothing waits for an
-// outcome that says delivered or failed; what somebody waits for (an announcement, an end that frees a lane) never keeps it.
+// outboxDue returns when a partly filled outbox must be proposed. Every command costs each node an fsync, so
+// a busy emitter spaces out its proposals. It does not do so while it is waiting for an outcome to commit,
+// such as an announcement or an outcome that frees a lane.
 func (r *runner) outboxDue() time.Time {
 	due := r.outboxSince.Add(r.cfg.OutcomeLinger)
 	if apart := r.proposedAt.Add(r.cfg.OutcomeInterval); r.busy && r.awaited == 0 && apart.After(due) {
@@ -76,11 +75,11 @@ func (r *runner) outboxDue() time.Time {
 	return due
 }
 
-// awaited tells whether something of this emitter waits until an outcome of the kind is committed.
+// awaited reports whether the emitter waits for outcomes of this kind to commit.
 func awaited(k delivery.Kind) bool { return k != delivery.Delivered && k != delivery.Failed }
 
-// flushOutcomes proposes what is finished once enough of it is there or it has waited long enough. One proposal is under way
-// at a time; what finishes meanwhile goes with the next, so batches grow with the load.
+// flushOutcomes proposes the outbox when it is full or due. Only one proposal runs at a time, so proposals
+// grow with the load.
 func (r *runner) flushOutcomes(now time.Time) {
 	if r.proposing != nil || len(r.outbox) == 0 {
 		return
@@ -98,8 +97,8 @@ func (r *runner) flushOutcomes(now time.Time) {
 	r.proposing = r.outbox[:n:n]
 	r.outbox = r.outbox[n:]
 	r.outboxSince, r.proposedAt = now, now
-	// In log order, each work's own reports still as they were made: the state machine moves a mark over what is resolved in order, and
-	// keeps a bit for each delivery that is not.
+	// Sort into log order. The state machine only advances a mark for deliveries resolved in order, but
+	// stores a bit for each of the others.
 	slices.SortStableFunc(r.proposing, func(a, b report) int { return cmp.Compare(a.cs.first, b.cs.first) })
 	deliveries := 0
 	var outcomes []Outcome
@@ -115,14 +114,14 @@ func (r *runner) flushOutcomes(now time.Time) {
 	r.helpers.Go(func() { r.proposed <- r.propose(outcomes) })
 }
 
-// positionsPerProposal bounds a command: it is reached by dead letters of large compactions only.
+// positionsPerProposal limits a command's size. Only dead letters of large compactions reach it.
 const positionsPerProposal = 16_384
 
 // proposeTimeout bounds one proposal; after it the result is unknown and the same outcomes are proposed again.
 const proposeTimeout = 10 * time.Second
 
-// propose commits outcomes however often it takes, while the lease is valid. It returns nil, ErrStaleEpoch, or the last
-// error when workCtx ended.
+// propose retries until the outcomes are committed, and pauses while the lease is lost. It returns nil,
+// ErrStaleEpoch, or the last error once writeCtx is cancelled.
 func (r *runner) propose(outcomes []Outcome) error {
 	var last error
 	for failures := 0; ; {
@@ -159,7 +158,7 @@ func (r *runner) propose(outcomes []Outcome) error {
 func (r *runner) onProposed(err error) {
 	reports := r.proposing
 	r.proposing = nil
-	if err != nil { // only when workCtx ended
+	if err != nil { // only after writeCtx is cancelled
 		r.stop.lastErr = err
 		r.outbox = append(reports, r.outbox...)
 		for i := range reports {

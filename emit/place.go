@@ -8,10 +8,10 @@ import (
 	"penstock/delivery"
 )
 
-// MoveAfter is how long an owner must have been silent, with its lease out, before its emitters move.
+// MoveAfter is how long an owner with an expired lease must be silent before its emitters move.
 const MoveAfter = 5 * time.Second
 
-// Placement is an emitter and who has it now; Owner "" is nobody. Heir is whom the owner is handing it over to, "" for nobody.
+// Placement is the ownership of an emitter. Owner is "" if it has none. NextOwner is set during a handover.
 type Placement struct {
 	delivery.EmitterRef
 	Owner, NextOwner string
@@ -21,12 +21,12 @@ type Placement struct {
 // Node is a node as the leader sees it.
 type Node struct {
 	ID string
-	// Live: its lease is not out.
+	// Live means that its lease has not expired.
 	Live bool
-	// Silent is how long nothing was heard of it.
+	// Silent is the time since the leader last heard from it.
 	Silent time.Duration
-	// Eligible: it may be given emitters (payload-complete voter, volume works, not leaving). A node that is live and not
-	// eligible hands over what it has.
+	// Eligible means that it may own emitters: it is a voter with all payloads and a working volume, and is
+	// not leaving. A live node that is not eligible hands over its emitters.
 	Eligible bool
 }
 
@@ -35,17 +35,18 @@ type Assignment struct {
 	delivery.EmitterRef
 	Node    string
 	IfEpoch uint64
-	// Handover: the owner lives, and is to end what it has in flight before the other one begins. To the owner itself: it is to go on,
-	// its heir is gone.
+	// Handover means that the owner is alive and finishes its attempts before Node starts. A handover to the
+	// owner itself cancels an earlier one whose target is gone.
 	Handover bool
-	// Rebalance: it is for an even load only, and may wait.
+	// Rebalance means that the move only evens out the load, so it may wait.
 	Rebalance bool
 }
 
-// Place says which emitters should change hands. It is pure, and sticky: an owner that lives keeps what it has, but that one
-// emitter a call goes from the fullest to the emptiest node when they differ by two or more, so that a cluster whose nodes
-// came up one by one ends up even. What an owner that lives is to give up it hands over. An emitter that nobody may take stays
-// where it is: it is held.
+// Place returns the ownership changes to make. It is a pure function.
+//
+// A live, eligible owner keeps its emitters, with one exception: each call may move one emitter from the most
+// to the least loaded node if they differ by two or more. Emitters leave a live owner by handover. If no node
+// is eligible, nothing moves.
 func Place(emitters []Placement, nodes []Node) []Assignment {
 	byID := map[string]Node{}
 	load := map[string]int{}
@@ -93,8 +94,8 @@ func Place(emitters []Placement, nodes []Node) []Assignment {
 	return rebalance(sorted, load)
 }
 
-// dropVacated takes the nodes out of load all of whose emitters are on their way to others: such a node is about to lose its vote, or to
-// stop, so nothing new goes there, although it is fit and soon empty. If that is true of all of them, it is of none.
+// dropVacated removes from load the nodes that are handing over all their emitters. They are about to stop or
+// lose their vote, so they must not get new ones. If that would remove every node, it removes none.
 func dropVacated(load map[string]int, emitters []Placement) {
 	keeps, gives := map[string]bool{}, map[string]bool{}
 	for _, p := range emitters {
@@ -118,7 +119,7 @@ func dropVacated(load map[string]int, emitters []Placement) {
 	}
 }
 
-// rebalance moves the last emitter of the fullest node to the emptiest, when that makes the cluster more even.
+// rebalance moves one emitter from the most to the least loaded node, if that evens out the load.
 func rebalance(sorted []Placement, load map[string]int) []Assignment {
 	emptiest, fullest := extremes(load)
 	if load[fullest]-load[emptiest] < 2 {
@@ -134,7 +135,7 @@ func rebalance(sorted []Placement, load map[string]int) []Assignment {
 	return nil
 }
 
-// extremes gives the emptiest and the fullest node, the smaller id on a tie.
+// extremes returns the least and the most loaded node. The smaller id wins a tie.
 func extremes(load map[string]int) (emptiest, fullest string) {
 	ids := make([]string, 0, len(load))
 	for id := range load {

@@ -14,14 +14,14 @@ type readDone struct {
 	err error
 }
 
-// readMore asks for the next compaction when there is room for it: in the window, in memory, and in the queue of first
-// attempts, which needs to hold no more than keeps the slots busy.
+// readMore reads the next compaction if the window, the memory and the queue of first attempts have room.
+// That queue only needs to keep the slots busy.
 func (r *runner) readMore(now time.Time) {
 	if r.reading || r.held || now.Before(r.readAt) || r.loaded >= r.cfg.MemoryBytes ||
 		r.sched.first.len() >= max(32, 2*r.sched.slots) || r.lettersFull() || r.windowFull() {
 		return
 	}
-	// In one lane there is nothing to be found further on, so nothing is read that would have to be shed.
+	// With a single lane, reading far ahead cannot find anything to send.
 	if r.cfg.Order == spec.OrderTotal && (r.admitted.len() >= totalAhead || r.loaded >= r.cfg.MemoryBytes/2) {
 		return
 	}
@@ -36,11 +36,11 @@ func (r *runner) readMore(now time.Time) {
 // totalAhead bounds the compactions read ahead under order total.
 const totalAhead = 1024
 
-// windowFull tells whether what is read next would lie beyond the window of the oldest unresolved delivery.
+// windowFull reports whether the next read would exceed the window.
 func (r *runner) windowFull() bool { return r.beyond(max(r.after+1, r.ahead)) }
 
-// beyond tells whether an outcome that begins at seq would be refused: the window is the state machine's, and it refuses the whole
-// report, however often it comes, with the very outcome in it that would move the window on.
+// beyond reports whether an outcome starting at seq is outside the state machine's window. Proposing it would
+// deadlock, because the whole proposal is rejected, including any outcome that advances the window.
 func (r *runner) beyond(seq uint64) bool {
 	return r.admitted.len() > 0 && seq-r.admitted.front().first >= r.cfg.Window
 }
@@ -67,17 +67,17 @@ func (r *runner) onRead(d readDone) {
 	}
 	r.readErrs, r.readAt = 0, time.Time{}
 	if last := lastStretch(d.c.Deliveries); r.beyond(last) {
-		// Earlier Runs have resolved what lies between, or its outcomes begin within it. It is read again once there is room.
+		// Deliveries resolved by earlier Runs left a gap. Read this again once the window has advanced.
 		r.ahead = last
 		return
 	}
-	// The window counts deliveries, so the walk goes on behind the compaction's last one.
+	// The window counts deliveries, so continue after the compaction's last one.
 	r.after = max(d.c.First, d.c.Last)
 	r.admit(d.c)
 }
 
-// admit takes a compaction in: what is poison goes to the letters, what was announced under at-most-once is lost, the rest
-// stands in its lanes.
+// admit starts tracking a compaction. Poison is given up immediately. Under at-most-once, deliveries already
+// announced are lost. The rest enter their lanes.
 func (r *runner) admit(c Compaction) {
 	good, poison := split(c.Deliveries)
 	if len(poison) > 0 {
@@ -101,7 +101,7 @@ func (r *runner) admit(c Compaction) {
 	cs.firstFailed, cs.lastFailed = c.Prior.FirstFailed, c.Prior.LastFailed
 	now := time.Now()
 	if cs.attempts > 0 {
-		// The schedule goes on where the last owner stood. A clock that moved cannot make it wait longer than it would have.
+		// Continue the previous owner's schedule. A clock change must not lengthen the wait.
 		wait := Next(r.cfg.Emitter.Retry, cs.seed, cs.tried(c.Prior.Class), r.lanes.binds(good) && r.cfg.OnKeyFailure == "park", 0).At.Sub(cs.lastFailed)
 		cs.due = now.Add(min(wait, wait-r.cfg.Now().Sub(cs.lastFailed)))
 	}
@@ -123,7 +123,7 @@ func (r *runner) track(c *Compaction, deliveries []Delivery) *compactionState {
 	return cs
 }
 
-// shed lets go of the payload of a work that waits when memory is more than half used; it is read again at its turn.
+// shed drops a waiting compaction's payload if over half the memory is in use. It is reloaded later.
 func (r *runner) shed(cs *compactionState) {
 	if r.loaded > r.cfg.MemoryBytes/2 {
 		r.unload(cs)
@@ -137,7 +137,7 @@ func (r *runner) unload(cs *compactionState) {
 	}
 }
 
-// finish takes a work whose end is committed out of the window.
+// finish removes cs from the window after its final outcome is committed.
 func (r *runner) finish(cs *compactionState) {
 	cs.done = true
 	if cs.backlog {
@@ -163,14 +163,14 @@ func (r *runner) leaveLanes(cs *compactionState) {
 	}
 }
 
-// exceedsMemory tells whether the payload of a work would have to be read again and memory has no room for it now. One at a time may always
-// be read, however large; what waits for the volume is still held.
+// exceedsMemory reports whether cs needs a reload that does not fit in memory now. Any size fits if nothing
+// else is in flight or waiting for the volume.
 func (r *runner) exceedsMemory(cs *compactionState) bool {
 	others := r.sched.inFlight + len(r.letters) + len(r.writing)
 	return cs.deliveries == nil && others > 0 && r.loaded+r.reloading+cs.bytes > r.cfg.MemoryBytes
 }
 
-// reserve counts what is about to be read again, until the attempt has ended.
+// reserve accounts for the payload about to be reloaded, until the attempt ends.
 func (r *runner) reserve(cs *compactionState) {
 	if cs.deliveries == nil {
 		cs.reserved = cs.bytes
@@ -178,7 +178,7 @@ func (r *runner) reserve(cs *compactionState) {
 	}
 }
 
-// reload reads the payload of a shed work again. ok is false when the source no longer has it pending.
+// reload reads a dropped payload again. ok is false if the compaction is no longer pending.
 func (r *runner) reload(ctx context.Context, first uint64) (deliveries []Delivery, ok bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
@@ -190,5 +190,5 @@ func (r *runner) reload(ctx context.Context, first uint64) (deliveries []Deliver
 	return good, c.First == first && len(good) > 0, nil
 }
 
-// reloadTimeout bounds a reload: Next blocks when the compaction was resolved by somebody else and nothing follows it.
+// reloadTimeout is needed because Source.Next blocks if the last compaction was resolved elsewhere.
 const reloadTimeout = 10 * time.Second

@@ -12,108 +12,108 @@ import (
 	"penstock/internal/spec"
 )
 
-// MaxReplayIDs bounds the ids of one manual replay.
+// MaxReplayIDs is the maximum number of ids in one manual replay.
 const MaxReplayIDs = 50
 
-// ReplayState is what became of one id of a manual replay.
+// ReplayState is the result for one id of a manual replay.
 type ReplayState string
 
-// The states. The counts of an answer add up to its ids.
+// The replay states. Each requested id gets exactly one.
 const (
 	ReplayDelivered ReplayState = "delivered"
-	// ReplayNotDelivered: an attempt failed, or could certainly not be made; the dead letter stays.
+	// ReplayNotDelivered: the attempt failed or was definitely not made. The dead letter remains.
 	ReplayNotDelivered ReplayState = "failed"
 	ReplayNotFound     ReplayState = "not_found"
 	ReplayResolved     ReplayState = "resolved"
 	ReplayInProgress   ReplayState = "in_progress"
 	ReplayForbidden    ReplayState = "forbidden"
-	// ReplayUnknown: the answer did not come in time; look the id up, do not repeat blindly (K21).
+	// ReplayUnknown: there was no result in time. Look up the id before repeating the replay (K21).
 	ReplayUnknown ReplayState = "unknown"
-	// ReplayWould is the answer of a dry run for what a replay would attempt.
+	// ReplayWould: a dry run found that a replay would attempt this id.
 	ReplayWould ReplayState = "would_replay"
 )
 
-// ReplayStatus is the answer for one id. It holds no payload.
+// ReplayStatus is the response for one id. It contains no payload.
 type ReplayStatus struct {
 	ID     string
 	State  ReplayState
 	Detail string
 }
 
-// OpenLetter is an open dead letter.
+// OpenLetter identifies a committed dead letter that can be replayed. LetterStore.Load reads its event.
 type OpenLetter struct {
 	ID           string
 	Seq          uint64
 	Poison       bool
 	Redeliveries uint32
-	// CompactionID is what it is replayed under: that of the compaction it was sent with. An event that was kept as poison and so was
-	// never sent with its compaction has one of its own.
+	// CompactionID is the id used for the replay, normally that of the original compaction. An event accepted
+	// as poison was never sent with its compaction, so it has its own id.
 	CompactionID string
-	// Shared: the compaction has several events. What went out together is replayed together, under the same id and in the same form.
+	// Shared means that the compaction has several events. They are replayed together, in the original form.
 	Shared bool
 }
 
-// LetterStore is the authority over the dead letters of one emitter: the replicated state, and the log for their events.
+// LetterStore gives a Replayer access to one emitter's dead letters in the replicated state and the log.
 type LetterStore interface {
-	// Replayable gives at most limit letters above the sequence number after that a scheduled replay may take: dead, in no
-	// replay, below max_retries.
+	// Replayable returns up to limit letters with Seq > after that qualify for a scheduled replay: not
+	// poison, not claimed, and below max_retries.
 	Replayable(ctx context.Context, after uint64, limit int) ([]OpenLetter, error)
-	// Find looks one up. State is LetterOpen, LetterInProgress, LetterResolved or LetterNotFound.
+	// Find looks up an id. The state is LetterOpen, LetterInProgress, LetterResolved or LetterNotFound.
 	Find(ctx context.Context, id string) (OpenLetter, delivery.LetterState, error)
-	// Siblings gives the open letters that went out in one compaction with a Shared one and are of its state, itself among them,
-	// ascending.
+	// Siblings returns the open letters that were sent together with the Shared letter l and have its state
+	// (dead or poison). The result includes l and is in ascending order.
 	Siblings(ctx context.Context, l OpenLetter) ([]OpenLetter, error)
 	// Load reads the deliveries of letters, in their order.
 	Load(ctx context.Context, letters []OpenLetter) ([]Delivery, error)
-	// Claim reserves letters by a committed command: LetterOpen for each that is now ours, else why not. claim names it, so
-	// that it may be repeated after an unknown result. ErrStaleEpoch: the emitter has another owner. Any other error means
-	// that it may or may not hold.
+	// Claim commits a reservation of the letters. It returns LetterOpen for each one reserved, and otherwise
+	// the reason. Repeating a claim is safe. After any error but ErrStaleEpoch, the claim may or may not have
+	// been committed.
 	Claim(ctx context.Context, claim Claim, seqs []uint64) ([]delivery.LetterState, error)
-	// Release gives letters back that were claimed and not attempted.
+	// Release gives up the claim on letters that were not attempted.
 	Release(ctx context.Context, claim Claim, seqs []uint64) error
-	// Over tells that letters are under way no more, although what became of them, and of their claim, is not known.
+	// Over notes that a replay ended with an unknown result, so that ReleaseStale may release its claim.
 	Over(claim Claim, seqs []uint64)
-	// ReleaseStale gives back what is claimed in this epoch and not under way here: an earlier process of this node claimed it. It
-	// is called while replays are under way.
+	// ReleaseStale releases this epoch's claims that have no running replay, such as those from before a
+	// restart. It is called concurrently with replays.
 	ReleaseStale(ctx context.Context) error
-	// Resolved tells the volume, after the outcome is committed, that records go or have failed once more. It may fail: the
-	// volume is a view.
+	// Resolved updates the volume after the outcome is committed. It may fail: the volume is only a copy.
 	Resolved(ctx context.Context, results []ReplayResult)
 }
 
-// Claim names a replay.
+// Claim identifies a replay.
 type Claim struct {
-	ID        [16]byte // of the audit intent, when an operator asked
+	ID        [16]byte // the audit intent's id, for a manual replay
 	Scheduled bool
-	Force     bool // poison too
+	Force     bool // also replay poison
 }
 
-// ReplayResult is what a replay made of a letter.
+// ReplayResult is the result of replaying one letter.
 type ReplayResult struct {
 	Letter    OpenLetter
 	Delivered bool
-	Attempt   delivery.Attempt // when it failed
+	Attempt   delivery.Attempt // set if the replay failed
 }
 
-// ReplayConfig says how an emitter's dead letters are replayed.
+// ReplayConfig configures the replay of an emitter's dead letters.
 type ReplayConfig struct {
-	Config // of the emitter; Grace bounds what is under way at the end
+	Config // the emitter's; Grace also applies to running replays
 
 	// Scan is the interval of scheduled replays. Default 1 minute.
 	Scan time.Duration
-	// Rate bounds scheduled replays a second. A scan begins at one a second and doubles with each success. Default 20.
+	// Rate is the maximum number of scheduled replays per second. A scan starts at one per second and doubles
+	// its rate after each success. Default 20.
 	Rate float64
-	// Parallel bounds the attempts of manual replays. Default 4.
+	// Parallel limits the concurrent attempts of manual replays. Default 4.
 	Parallel int
-	// Through names the emitter whose destination is used instead of this one's; the outcome says so.
+	// Through names another emitter whose destination is used instead. The outcome records this.
 	Through string
 }
 
-// ReplayDeps are what a Replayer works with. All but Metrics and Logger of Deps are required, Paused, Source and DeadLetters are not.
+// ReplayDeps holds the dependencies of a Replayer. Proposer, Lease, Sink and Letters are required.
 type ReplayDeps struct {
 	Deps
 	Letters LetterStore
-	// Paused names the emitter whose pause stops the attempts, "" when none does; nil: never. It is asked before each.
+	// Paused, if set, is called before each attempt. It names the paused emitter that blocks it, or is "".
 	Paused func() string
 }
 
@@ -131,7 +131,7 @@ func (c ReplayConfig) withDefaults() ReplayConfig {
 	return c
 }
 
-// replies are the answers to the ids of one request. The first for an id stays; one that nobody waits for holds nobody up.
+// replies collects the statuses for one request. The first status for an id wins, and put never blocks.
 type replies struct {
 	mu      sync.Mutex
 	of      map[string]ReplayStatus
@@ -148,7 +148,7 @@ func newReplies(ids []string) *replies {
 	return a
 }
 
-// put answers for an id. Siblings that nobody asked for are not answered.
+// put records a status. It ignores siblings that were not requested.
 func (a *replies) put(s ReplayStatus) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -173,9 +173,9 @@ func (a *replies) inOrder(ids []string) []ReplayStatus {
 	return out
 }
 
-// Replay makes one attempt at each of the ids and answers for each of them, in order, when ctx ends at the latest: what is
-// still under way then is unknown, and goes on by itself. Repeated ids are attempted once and answered each time. The caller
-// has committed an audit intent, whose id the claim carries.
+// Replay makes one attempt per distinct id and returns a status for each element of ids, in order. If ctx
+// ends first, running attempts continue in the background and are reported as unknown. The caller must have
+// committed the audit intent named by the claim.
 func (r *Replayer) Replay(ctx context.Context, claim Claim, ids []string, dryRun bool) ([]ReplayStatus, error) {
 	if len(ids) == 0 || len(ids) > MaxReplayIDs {
 		return nil, fmt.Errorf("replay: %d ids, want 1 to %d", len(ids), MaxReplayIDs)
@@ -189,9 +189,9 @@ func (r *Replayer) Replay(ctx context.Context, claim Claim, ids []string, dryRun
 	return a.inOrder(ids), nil
 }
 
-// startGroups looks the ids up and starts what is to be attempted.
+// startGroups looks up the ids and starts their replays.
 func (r *Replayer) startGroups(ctx context.Context, claim Claim, ids []string, dryRun bool, a *replies) {
-	taken := map[string]bool{} // ids that were looked at, or that another one's unit answers
+	taken := map[string]bool{} // ids already handled, possibly as siblings
 	for _, id := range ids {
 		if taken[id] {
 			continue
@@ -224,7 +224,8 @@ func (r *Replayer) startGroups(ctx context.Context, claim Claim, ids []string, d
 	}
 }
 
-// forbids says why a letter may not be replayed, "" when it may. The claim asks the same of the replicated state; a dry run claims nothing.
+// forbids returns why l may not be replayed, or "". The state machine checks the same for a claim, but a dry
+// run makes no claim.
 func (r *Replayer) forbids(l OpenLetter, claim Claim) string {
 	switch {
 	case r.cfg.Semantics == spec.AtMostOnce:
@@ -237,8 +238,8 @@ func (r *Replayer) forbids(l OpenLetter, claim Claim) string {
 
 const detailStopping = "not sent: the emitter stops here"
 
-// together gives the letters that are replayed with l: a destination that tells compactions apart would take a part for the whole, and
-// one that tells webhook-ids apart would take single events for new ones.
+// together returns the letters to replay with l. A destination that deduplicates by compaction id would
+// mistake a part for the whole. One that uses webhook-id would treat single events as new.
 func (r *Replayer) together(ctx context.Context, l OpenLetter) ([]OpenLetter, error) {
 	if !l.Shared {
 		return []OpenLetter{l}, nil
@@ -275,10 +276,10 @@ func stateOf(s delivery.LetterState) ReplayState {
 	return ReplayNotFound
 }
 
-// ReplayCounts are the counts of an answer.
+// ReplayCounts is the number of ids in each state.
 type ReplayCounts map[ReplayState]int
 
-// CountReplay checks that the answer is complete: one status for each id, in their order, each of a known state (K20).
+// CountReplay counts the statuses. It fails unless each id has one, in order, with a known state (K20).
 func CountReplay(ids []string, all []ReplayStatus) (ReplayCounts, error) {
 	if len(ids) != len(all) {
 		return nil, fmt.Errorf("%d ids, %d statuses", len(ids), len(all))

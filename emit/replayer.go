@@ -13,19 +13,19 @@ import (
 	"penstock/internal/chaos"
 )
 
-// Replayer replays the dead letters of one emitter on its owner: by schedule, and by hand.
+// Replayer runs the scheduled and manual replays of one emitter on its owner. It is safe for concurrent use.
 //
-// It promises: a letter is attempted only under a claim that is committed, so that one record is never in two replays, on any
-// node; its record changes only after the outcome is committed; every repeat carries the ids of the first attempt; scheduled
-// replays pass the gate of the destination as retries do, one at a time, and stop when they fail.
+// It sends a letter only under a committed claim, so no letter is in two replays at once on any node. It
+// updates the volume only after the outcome is committed. Replays carry the ids of the first attempt.
+// Scheduled replays run one at a time, pass the Throttle like retries, and stop when they keep failing.
 type Replayer struct {
 	cfg   ReplayConfig
 	deps  ReplayDeps
 	meter *meter
 	log   *slog.Logger
 
-	emits    context.Context // of the emitter
-	ctx      context.Context // of everything under way
+	emits    context.Context // the emitter's context
+	ctx      context.Context // the context of all running replays
 	cancel   context.CancelFunc
 	slots    chan struct{}
 	throttle *Throttle
@@ -37,13 +37,13 @@ type Replayer struct {
 	groups sync.WaitGroup
 }
 
-// replayGroup is what is attempted at once: one letter, or the open ones that went out in one compaction.
+// replayGroup is the content of one attempt: a single letter, or the open letters of one compaction.
 type replayGroup struct {
 	claim   Claim
 	letters []OpenLetter
 	answer  func(ReplayStatus)
-	entered bool // through the gate
-	skip    bool // not by schedule, or not now
+	entered bool // admitted by the throttle
+	skip    bool // this scan must not replay it
 }
 
 func (g *replayGroup) seqs() []uint64 {
@@ -60,7 +60,8 @@ func (g *replayGroup) all(state ReplayState, detail string) {
 	}
 }
 
-// NewReplayer makes a Replayer; Prepare comes first, Run schedules, Close ends what is under way. It shares the Sink and the Gate of the emitter's Run.
+// NewReplayer returns a Replayer, which shares the Sink and Throttle of the emitter's Run. Call Prepare
+// first, then Run for scheduled replays, and finally Close.
 func NewReplayer(ctx context.Context, cfg ReplayConfig, deps ReplayDeps) (*Replayer, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -86,8 +87,8 @@ func NewReplayer(ctx context.Context, cfg ReplayConfig, deps ReplayDeps) (*Repla
 	return r, nil
 }
 
-// Close takes nothing new, gives what is under way its grace, and then cuts it off: the claims of what was cut off are given back by
-// the next scan, or the next process, or end with the epoch.
+// Close rejects new replays, waits for running ones for the grace period, and then cancels them. Their claims
+// end with the next scan, restart or epoch.
 func (r *Replayer) Close() {
 	r.mu.Lock()
 	r.mu.closed = true
@@ -107,7 +108,7 @@ func (r *Replayer) Close() {
 	r.cancel()
 }
 
-// start runs a unit on a goroutine of its own; false when the Replayer is closed.
+// start replays g in a new goroutine. It returns false if the Replayer is closed.
 func (r *Replayer) start(g replayGroup) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -118,7 +119,7 @@ func (r *Replayer) start(g replayGroup) bool {
 		select {
 		case r.slots <- struct{}{}:
 			defer func() { <-r.slots }()
-			if r.isClosed() { // what waited for a slot is not under way
+			if r.isClosed() { // the grace period is only for replays already running
 				g.all(ReplayNotDelivered, detailStopping)
 				return
 			}
@@ -130,7 +131,7 @@ func (r *Replayer) start(g replayGroup) bool {
 	return true
 }
 
-// PausedDetail says why nothing was sent.
+// PausedDetail returns the status detail for a replay blocked by a paused emitter.
 func PausedDetail(emitter string) string {
 	return "not sent: the emitter " + emitter + " is paused; resume it first"
 }
@@ -141,8 +142,8 @@ func (r *Replayer) isClosed() bool {
 	return r.mu.closed
 }
 
-// attempt claims, sends, commits and tells the volume, in this order. ok tells whether the destination took it, made whether
-// it was asked at all.
+// attempt claims the letters, sends them, commits the outcome and updates the volume, in that order. made
+// reports whether a request was sent, and ok whether the destination accepted it.
 func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 	var res Result
 	counts := false
@@ -190,7 +191,7 @@ func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 		g.all(ReplayNotDelivered, "not sent: "+oneLine(res.Reason))
 		return false, false
 	}
-	if !res.OK && r.ctx.Err() != nil { // cut off: whether it arrived nobody knows, and it costs no attempt
+	if !res.OK && r.ctx.Err() != nil { // cancelled: it may have arrived, and does not count as an attempt
 		r.deps.Letters.Over(g.claim, g.seqs())
 		g.all(ReplayUnknown, "cut off; look the id up")
 		return false, true
@@ -200,7 +201,7 @@ func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 	return res.OK, true
 }
 
-// claim reserves the letters of a unit, all or none, and answers for those it could not get.
+// claim reserves all letters of g or none. On failure it reports a status for each.
 func (r *Replayer) claim(g *replayGroup) bool {
 	ctx, cancel := context.WithTimeout(r.ctx, proposeTimeout)
 	defer cancel()
@@ -209,7 +210,7 @@ func (r *Replayer) claim(g *replayGroup) bool {
 		err = errors.New("the claim was answered in part")
 	}
 	if err != nil {
-		if !errors.Is(err, ErrStaleEpoch) { // it may hold: give it back
+		if !errors.Is(err, ErrStaleEpoch) { // the claim may have been committed
 			r.release(g)
 		}
 		g.all(ReplayNotDelivered, "not sent: "+oneLine(err.Error()))
@@ -247,7 +248,7 @@ func (r *Replayer) releaseSeqs(claim Claim, seqs []uint64) {
 	}
 }
 
-// finish commits the outcome, however often it takes while the lease is valid, and then tells the volume.
+// finish commits the outcome and then updates the volume.
 func (r *Replayer) finish(g replayGroup, res Result, took time.Duration) {
 	out := Outcome{Kind: delivery.Replayed, Attempts: 1, At: r.cfg.Now(), Status: res.Status}
 	label, state := "delivered", ReplayDelivered

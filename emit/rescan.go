@@ -7,17 +7,18 @@ import (
 	"time"
 )
 
-// The stop rules of a scan: so many failures in a row, or more than half of at least so many attempts.
+// A scan stops after scanFailures consecutive failures, or if over half of at least scanSample attempts fail.
 const (
 	scanFailures = 3
 	scanSample   = 10
 	scanPage     = 64
 )
 
-// Run replays by schedule until ctx ends: every Scan, each letter that is below max_retries at most once, one at a time, at a
-// bounded and ramped rate. A destination that does not work at full pace gets one replay a scan, as a probe. A scan ends when
-// its replays fail; the next one goes on behind the letter it ended at, so that those which fail never keep the others from
-// their turn.
+// Run performs scheduled replays until ctx ends. Each scan tries every letter below max_retries at most once,
+// one at a time, at a limited and increasing rate. An unhealthy destination gets a single probe.
+//
+// A scan stops early if its replays fail. The next scan resumes from there, so failing letters do not starve
+// the others.
 func (r *Replayer) Run(ctx context.Context) {
 	// Emitters that share an interval do not scan at the same moment.
 	spread := float64ToDuration(float64(r.cfg.Scan) * fraction(Seed(r.cfg.EmitterRef, 0), 1))
@@ -32,8 +33,8 @@ func (r *Replayer) Run(ctx context.Context) {
 	}
 }
 
-// Prepare gives back what an earlier process of this node claimed in this epoch. Call it before anything is replayed; it tries
-// until it succeeds or ctx ends, and tells which.
+// Prepare releases the claims that this node made in this epoch before a restart. Call it before any replay.
+// It retries until ctx ends, and reports whether it succeeded.
 func (r *Replayer) Prepare(ctx context.Context) bool {
 	for ctx.Err() == nil {
 		if r.releaseStale(ctx) {
@@ -54,7 +55,7 @@ func (r *Replayer) releaseStale(ctx context.Context) bool {
 	return err == nil
 }
 
-// scan goes once round the letters, beginning above after, and gives where the next scan begins.
+// scan visits each letter once, starting above after and wrapping around. It returns where to resume.
 func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 	var (
 		start, wrapped = after, after == 0
@@ -101,7 +102,7 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 			}
 			after = last
 			ok, made := r.attemptNow(g)
-			if !made { // taken by somebody else, or not to be had now
+			if !made { // claimed by another replay, or currently unavailable
 				sleep(ctx, 50*time.Millisecond)
 				continue
 			}
@@ -122,7 +123,7 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 	}
 }
 
-// attemptNow attempts a unit that is through the gate, unless the Replayer is closed. Close waits for it as for those by hand.
+// attemptNow replays a group admitted by the throttle, unless the Replayer is closed. Close waits for it.
 func (r *Replayer) attemptNow(g replayGroup) (ok, made bool) {
 	r.mu.Lock()
 	if r.mu.closed {
@@ -136,7 +137,7 @@ func (r *Replayer) attemptNow(g replayGroup) (ok, made bool) {
 	return r.attempt(g)
 }
 
-// nextGroup takes the next unit off the page.
+// nextGroup removes the next group from the page.
 func (r *Replayer) nextGroup(ctx context.Context, page *[]OpenLetter) replayGroup {
 	first := (*page)[0]
 	g := replayGroup{claim: Claim{Scheduled: true}, letters: (*page)[:1:1], answer: func(ReplayStatus) {}}
@@ -154,7 +155,7 @@ func (r *Replayer) nextGroup(ctx context.Context, page *[]OpenLetter) replayGrou
 	return g
 }
 
-// exhausted tells whether one of a unit has had all its scheduled replays: then none of them has another, since they only go together.
+// exhausted reports whether any letter of g has reached max_retries, which rules out the whole group.
 func (r *Replayer) exhausted(g *replayGroup) bool {
 	return slices.ContainsFunc(g.letters, func(l OpenLetter) bool { return r.cfg.Emitter.DeadLetter.Exhausted(l.Redeliveries) })
 }

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// Run runs one emitter until ctx ends, or until it turns out that another epoch owns it.
+// Run delivers for one emitter until ctx ends or the emitter has a new epoch. It pauses while the lease is
+// lost. It may be called again for the same emitter and epoch.
 //
-// It returns nil when ctx ended and every outcome that it knew is committed, ErrNotDrained when some could not be, and
-// ErrStaleEpoch when an outcome was refused. Losing the lease does not end it: it pauses and goes on when the lease is back.
-// It may be called again for the same emitter and epoch.
+// After ctx ends, Run returns nil if it committed all its outcomes, and ErrNotDrained otherwise. It returns
+// ErrStaleEpoch if the state machine rejects an outcome because the epoch has changed.
 func Run(ctx context.Context, cfg Config, deps Deps) error {
 	if err := errors.Join(cfg.withDefaults().validate(), deps.validate()); err != nil {
 		return fmt.Errorf("run emitter %s/%s: %w", cfg.Channel, cfg.Emitter.Name, err)
@@ -34,9 +34,9 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 	return nil
 }
 
-// runner is the state of one Run. Its loop goroutine owns every field that is no channel, context or interface; short-lived
-// goroutines do the waiting (one read, one proposal and one write of letters at a time, and the attempts) and answer through
-// channels with room for all of them, so that none is ever stuck.
+// runner is the state of one Run. The loop goroutine owns all fields except channels, contexts and
+// interfaces. Short-lived goroutines do the blocking work: the attempts, and at most one read, one proposal
+// and one dead-letter write. They report through buffered channels, so their sends never block.
 type runner struct {
 	cfg   Config
 	deps  Deps
@@ -58,28 +58,28 @@ type runner struct {
 	written  chan error
 
 	// reading
-	admitted   fifo[*compactionState] // in log order, from the oldest unresolved on
+	admitted   fifo[*compactionState] // in log order, starting with the oldest unresolved
 	after      uint64
-	ahead      uint64 // where the last outcome begins of a compaction that was read and lies beyond the window
+	ahead      uint64 // the window must reach this sequence number before reading resumes
 	reading    bool
 	readAt     time.Time // not before
 	readErrs   int
-	loaded     int // bytes of payload held by works
-	remembered int // bytes of their histories
+	loaded     int // bytes of payload in memory
+	remembered int // bytes of attempt histories
 
 	lanes    *lanes
 	sched    schedule
 	throttle *Throttle
-	// throttleAt is when the gate is asked again; zero when an end will tell, or nothing is stopped by it.
+	// throttleAt is when to try the throttle again; zero if no timer is needed.
 	throttleAt time.Time
 
 	// outcomes
 	outbox      []report
 	outboxSince time.Time
-	awaited     int // reports of the outbox that something waits for
+	awaited     int // reports in the outbox that the emitter is waiting for
 	proposing   []report
 	proposedAt  time.Time // when the last proposal began
-	busy        bool      // it was about many deliveries
+	busy        bool      // the last proposal covered many deliveries
 
 	// dead letters
 	letters   []unwrittenLetter
@@ -91,7 +91,7 @@ type runner struct {
 	leaseLost bool
 	failing   bool
 	anyFailed bool // an attempt of this Run failed
-	givingUp  int  // works with backlog set
+	givingUp  int  // compactions with backlog set
 	loggedAt  time.Time
 	parked    int
 	lagAt     time.Time
@@ -127,7 +127,7 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	return r
 }
 
-// loop is the one owner of the state.
+// loop starts all work that is due, waits for one result or timer, and repeats.
 func (r *runner) loop(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -177,7 +177,7 @@ func (r *runner) loop(ctx context.Context) error {
 	}
 }
 
-// leasePoll is how often a lapsed lease is asked for again: nothing signals its return.
+// leasePoll is how often an expired lease is checked, because nothing signals its renewal.
 const leasePoll = 50 * time.Millisecond
 
 func (r *runner) checkLease(lost *<-chan struct{}) {
@@ -243,7 +243,7 @@ func (r *runner) showGauges(now time.Time) {
 	}
 }
 
-// pause is a bounded backoff for our own helpers, not for deliveries: doubled from lo to hi.
+// pause returns an exponential backoff from lo to hi for internal operations. Deliveries use Backoff.
 func pause(lo, hi time.Duration, failures int) time.Duration {
 	for i := 1; i < failures && lo < hi; i++ {
 		lo *= 2

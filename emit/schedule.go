@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// schedule holds the works that may be started: first attempts and due retries, each first in first out, and the retries that
-// wait for their time.
+// schedule holds the compactions not blocked by a lane. It has a queue of first attempts, a queue of due
+// retries, and a heap of retries that are not due yet.
 type schedule struct {
 	first, again fifo[*compactionState]
 	waiting      retryHeap
@@ -17,7 +17,7 @@ type schedule struct {
 	lastPickWasRetry bool
 }
 
-// add files w by whether it is due and whether it was attempted before.
+// add puts cs into the appropriate queue.
 func (s *schedule) add(cs *compactionState, now time.Time) {
 	switch {
 	case cs.due.After(now):
@@ -29,20 +29,18 @@ func (s *schedule) add(cs *compactionState, now time.Time) {
 	}
 }
 
-// promoteDue moves the retries whose time has come.
+// promoteDue moves due retries from the heap to their queue.
 func (s *schedule) promoteDue(now time.Time) {
 	for len(s.waiting) > 0 && !s.waiting[0].due.After(now) {
 		s.again.push(heap.Pop(&s.waiting).(*compactionState))
 	}
 }
 
-// ready tells whether a slot is free and a work waits for it.
+// ready reports whether a slot is free and a compaction is waiting for it.
 func (s *schedule) ready() bool { return s.inFlight < s.slots && s.first.len()+s.again.len() > 0 }
 
-// next tells whether the next work to start is a retry.
-//
-// While both kinds wait they take turns, and retries hold at most half of the slots: first attempts are never stuck behind
-// retries that hang, and retries are never starved.
+// next reports whether a retry should start next. While both queues are non-empty they take turns, and
+// retries use at most half of the slots. So hanging retries cannot block first attempts, and neither starves.
 func (s *schedule) next() (retry bool) {
 	retry = s.again.len() > 0
 	if retry && s.first.len() > 0 {
@@ -51,7 +49,7 @@ func (s *schedule) next() (retry bool) {
 	return retry
 }
 
-// waits tells whether a work of that kind may be started.
+// waits reports whether the chosen queue is non-empty.
 func (s *schedule) waits(retry bool) bool {
 	if retry {
 		return s.again.len() > 0
@@ -59,7 +57,7 @@ func (s *schedule) waits(retry bool) bool {
 	return s.first.len() > 0
 }
 
-// front is the next work of that kind; one waits.
+// front returns the head of the chosen queue, which must be non-empty.
 func (s *schedule) front(retry bool) *compactionState {
 	if retry {
 		return s.again.front()
@@ -67,7 +65,7 @@ func (s *schedule) front(retry bool) *compactionState {
 	return s.first.front()
 }
 
-// pick takes a work of that kind and gives it a slot.
+// pick removes the head of the chosen queue and assigns it a slot.
 func (s *schedule) pick(retry bool) *compactionState {
 	var cs *compactionState
 	if retry {
@@ -82,7 +80,7 @@ func (s *schedule) pick(retry bool) *compactionState {
 	return cs
 }
 
-// release gives back the slot of w.
+// release frees the slot of cs.
 func (s *schedule) release(cs *compactionState) {
 	s.inFlight--
 	if cs.retry {
@@ -91,7 +89,7 @@ func (s *schedule) release(cs *compactionState) {
 	}
 }
 
-// retryHeap orders works by when they are due, the older one first on a tie.
+// retryHeap orders compactions by due time, then by age.
 type retryHeap []*compactionState
 
 func (h retryHeap) Len() int { return len(h) }

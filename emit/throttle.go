@@ -10,17 +10,17 @@ import (
 	"penstock/internal/spec"
 )
 
-// Throttle decides how hard one destination may be pressed. One Run and the replays of the same emitter beside it share one; the next
-// Run gets a new one.
+// Throttle limits the load on one destination. A Run shares it with the emitter's Replayer, and the next Run
+// gets a new one. It is safe for concurrent use.
 //
-//   - The breaker opens after breakerFailures failures in a row, whatever the events were: network errors, timeouts, 5xx, 408,
-//     425, refused credentials. While it is open it is probed, further and further apart up to probeMax: by one retry at a time
-//     and, beside it, by one first attempt at a time, so that a new event finds out at once that only the old ones fail. One
-//     success closes it. A refusal of one event (other 4xx) is an answer: it closes it too.
-//   - After it closes, attempts in flight ramp up from one, doubling as they succeed, so that what has gathered does not knock
-//     the destination over again. A failure on the way halves them.
-//   - A 429, or any Retry-After, holds the whole emitter until then (bounded by backoff.max, a little jitter on top), and halves
-//     the attempts in flight: it is about the destination, not about the event.
+//   - The circuit breaker opens after breakerFailures consecutive failures: network errors, timeouts, 5xx,
+//     408, 425 or rejected credentials. While it is open, only probes pass, at growing intervals of up to
+//     probeMax. Retries and first attempts have one probe each, so a new event quickly reveals if only old
+//     events fail. One success closes the breaker. So does the rejection of a single event (other 4xx).
+//   - After the breaker closes, concurrency starts at one and doubles as attempts succeed, so that the
+//     backlog does not overload the destination again. A failure during this ramp halves it.
+//   - A 429 or any Retry-After pauses the whole emitter for that time plus jitter, up to backoff.max. It also
+//     halves the concurrency.
 type Throttle struct {
 	mu      sync.Mutex
 	breaker circuitbreaker.CircuitBreaker[any]
@@ -28,17 +28,17 @@ type Throttle struct {
 	seed    uint64
 	slots   int
 
-	limit     int // attempts in flight that are allowed now
+	limit     int // current concurrency limit
 	inFlight  int
 	gained    int // successes since the limit rose
-	holds     int // holds in a row
+	holds     int // consecutive pauses requested by the destination
 	heldUntil time.Time
 	wasOpen   bool
 	openSince time.Time
-	probes    [2]probe // of first attempts, of retries
+	probes    [2]probe // see probeIndex
 }
 
-// probe is one of the two ways in while the breaker is open.
+// probe tracks the test attempts of one kind while the breaker is open.
 type probe struct {
 	busy     bool
 	failures int // in a row
@@ -57,7 +57,7 @@ const (
 	probeMax        = 10 * time.Second
 )
 
-// NewThrottle makes the gate of an emitter; seed spreads emitters that fail together.
+// NewThrottle returns a Throttle for e. The seed staggers emitters that fail at the same time.
 func NewThrottle(e spec.Emitter, seed uint64) *Throttle { return newThrottle(e, seed, breakerFailures) }
 
 func newThrottle(e spec.Emitter, seed uint64, failures uint) *Throttle {
@@ -68,14 +68,14 @@ func newThrottle(e spec.Emitter, seed uint64, failures uint) *Throttle {
 	lo, _ := backoffBounds(e.Retry)
 	return &Throttle{
 		retry: e.Retry, seed: seed, slots: slots, limit: slots,
-		// The library counts and gives out the probe; how long to wait for it is ours, since its delay cannot grow.
+		// The library counts failures. Throttle times the probes, because the library's delay cannot grow.
 		breaker: circuitbreaker.NewBuilder[any]().WithFailureThreshold(failures).WithSuccessThresholdRatio(1, 2).
 			WithDelay(min(lo, probeMax)).Build(),
 	}
 }
 
-// Enter asks to begin a first attempt or a retry. When it says no, ask again at the time given; zero means when an attempt has
-// ended. Each yes is followed by one Leave.
+// Enter requests permission for a first attempt or a retry. If ok, the caller must call Leave once. Otherwise
+// it should try again at the returned time or, if that is zero, when an attempt ends.
 func (t *Throttle) Enter(now time.Time, retry bool) (ok bool, again time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -100,10 +100,10 @@ func (t *Throttle) Enter(now time.Time, retry bool) (ok bool, again time.Time) {
 	return true, time.Time{}
 }
 
-// throttlePoll is how often a gate is asked again when nothing tells when it opens.
+// throttlePoll is the polling interval when it is unknown when the throttle will admit an attempt.
 const throttlePoll = 50 * time.Millisecond
 
-// Leave ends an attempt. made is false when it was not made, or cut off by us: it then says nothing of the destination.
+// Leave ends an attempt. Pass made = false if it was never sent or was cancelled; res is then ignored.
 func (t *Throttle) Leave(now time.Time, res Result, made, retry bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -114,18 +114,18 @@ func (t *Throttle) Leave(now time.Time, res Result, made, retry bool) {
 	switch {
 	case made:
 		t.record(now, res, p)
-	case probing: // used up for nothing
+	case probing: // the probe was wasted
 		t.breaker.Open()
 		p.at = now
 	}
 }
 
-// Note tells of an attempt that did not ask, such as a replay by hand.
+// Note records an attempt that bypassed Enter, such as a manual replay.
 func (t *Throttle) Note(now time.Time, res Result) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if res.OK && t.breaker.IsOpen() {
-		t.breaker.HalfOpen() // the library does not count what comes while it is open, and this one was a probe that succeeded
+		t.breaker.HalfOpen() // treat it as a probe: the library ignores results while open
 	}
 	t.record(now, res, &t.probes[0])
 }
@@ -135,14 +135,14 @@ func (t *Throttle) record(now time.Time, res Result, p *probe) {
 	failed := !res.OK && !throttled && res.Class != delivery.ClassPermanent && res.Class != delivery.ClassPoison
 	switch {
 	case throttled:
-		if !now.Before(t.heldUntil) { // those in flight together are refused together
+		if !now.Before(t.heldUntil) { // count concurrent rejections once
 			t.holds++
 			t.limit, t.gained = max(1, t.limit/2), 0
 		}
 		if until := now.Add(retryDelay(t.retry, t.seed, t.holds, res.RetryAfter)); until.After(t.heldUntil) {
 			t.heldUntil = until
 		}
-		t.breaker.RecordSuccess() // it answers
+		t.breaker.RecordSuccess() // the destination is responding
 	case failed:
 		t.holds = 0
 		if t.limit < t.slots {
@@ -171,7 +171,7 @@ func (t *Throttle) record(now time.Time, res Result, p *probe) {
 	t.wasOpen = open
 }
 
-// ramp doubles the limit when as many attempts succeeded as it allows.
+// ramp doubles the limit after that many successes.
 func (t *Throttle) ramp() {
 	if t.limit >= t.slots {
 		return
@@ -181,28 +181,28 @@ func (t *Throttle) ramp() {
 	}
 }
 
-// Open tells whether attempts are only probes.
+// Open reports whether the breaker is open.
 func (t *Throttle) Open() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return !t.breaker.IsClosed()
 }
 
-// OpenSince tells since when attempts are only probes; false when they are not.
+// OpenSince returns the time at which the breaker opened, and whether it is still open.
 func (t *Throttle) OpenSince() (time.Time, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.openSince, !t.breaker.IsClosed()
 }
 
-// Healthy tells whether the destination works at full pace, so that replays may be added to its load.
+// Healthy reports whether the destination runs at full concurrency, and can thus take replays too.
 func (t *Throttle) Healthy(now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.breaker.IsClosed() && !now.Before(t.heldUntil) && t.limit >= t.slots
 }
 
-// Limit is how many attempts may be in flight now, and whether the breaker is open.
+// Limit returns the current concurrency limit and whether the breaker is open.
 func (t *Throttle) Limit() (limit int, open bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"penstock/event"
 )
 
-// The words shared with the kinds, see package sink.
+// Aliases for the types of package sink.
 type (
 	Sink       = sink.Sink
 	Delivery   = sink.Delivery
@@ -19,29 +19,30 @@ type (
 	Result     = sink.Result
 )
 
-// Outcome is what a Run reports through the log about the channel sequence numbers First..Last.
+// Outcome is a result for the channel sequence numbers First..Last. Run commits it to the log.
 //
-// A final outcome names exactly deliveries that the Source gave; a compaction that came with gaps (some of it resolved
-// earlier, or poison) is reported as one outcome for each unbroken stretch. Failed and Attempted name the whole compaction.
+// A final outcome covers only deliveries returned by the Source. A compaction with gaps, from poison or
+// deliveries resolved earlier, gets one outcome per contiguous range. Failed and Attempted always cover the
+// whole compaction.
 type Outcome struct {
 	First, Last uint64
 	Kind        delivery.Kind
-	// Attempts made since the last report of this compaction, this one included.
+	// Attempts counts the attempts since the previous report for this compaction.
 	Attempts uint32
-	// At is when the last attempt ended, by Config.Now. It grows from report to report of one compaction, so that a report
-	// repeated after an unknown result can be told from a new one.
+	// At is when the last attempt ended, by Config.Now. It increases with every report for a compaction, so
+	// the state machine can recognise a repeated proposal.
 	At     time.Time
 	Class  delivery.Class
 	Status int
 	// Reason is at most MaxReason bytes of valid UTF-8.
 	Reason string
-	// Positions, of Dead and Poison, are those of First..Last in order.
+	// Positions lists the positions of First..Last. It is set for Dead and Poison.
 	Positions []event.Position
-	// CompactionID, of Dead and Poison, is that of the whole compaction.
+	// CompactionID is the id of the whole compaction. It is set for Dead and Poison.
 	CompactionID string
 }
 
-// DeadLetter is one delivery on its way to this node's volume.
+// DeadLetter is a delivery that was given up, with everything to be recorded on this node's volume.
 type DeadLetter struct {
 	Channel, Emitter string
 	delivery.EmitterRef
@@ -51,13 +52,13 @@ type DeadLetter struct {
 	Seq          uint64
 	Position     event.Position
 	Event        event.Event
-	// Poison tells a poison record from a dead letter.
+	// Poison distinguishes poison from an ordinary dead letter.
 	Poison bool
 	Class  delivery.Class
 	Status int
-	// Cause says which rule ended it, Reason what the last attempt met.
+	// Cause names the rule that ended the retries. Reason is the error of the last attempt.
 	Cause, Reason string
-	// Attempts counts all of them; History holds those that this owner knows, oldest first.
+	// Attempts is the total count. History lists the attempts known to this owner, oldest first.
 	Attempts                uint32
 	History                 []delivery.Attempt
 	FirstFailed, LastFailed time.Time
@@ -65,24 +66,24 @@ type DeadLetter struct {
 	Limits                  delivery.Limits
 }
 
-// Source gives the pending compactions of one emitter, in log order.
+// Source provides the pending compactions of one emitter, in log order.
 type Source interface {
-	// Next returns the pending compaction with the lowest First > after. It blocks until there is one, and returns ctx's error
-	// when ctx ends first. It is called by several goroutines at once: by one that walks forward, and by those that read a
-	// compaction again for a retry, with after = First - 1.
+	// Next returns the pending compaction with the lowest First > after. It blocks until there is one or ctx
+	// ends. It must be safe for concurrent use: one goroutine reads ahead, while others reload compactions
+	// for retries with after = First - 1.
 	Next(ctx context.Context, after uint64) (Compaction, error)
 }
 
 // Proposer commits outcomes.
 type Proposer interface {
-	// Propose commits all outcomes with one command, in order. ErrStaleEpoch (wrapped or not) ends the Run. After any other
-	// error the same outcomes are proposed again, so they must be idempotent: the first may have been committed.
+	// Propose commits the outcomes in order. An error matching ErrStaleEpoch ends the Run. After any other
+	// error Run proposes the same outcomes again, so committing them must be idempotent.
 	Propose(ctx context.Context, outcomes []Outcome) error
 }
 
-// DeadLetterWriter is this node's volume.
+// DeadLetterWriter writes dead letters to this node's volume.
 type DeadLetterWriter interface {
-	// Write returns nil only after an fsync of file and directory (I8). After an error the same records come again.
+	// Write returns nil only after an fsync of file and directory (I8). After an error, Run retries it.
 	Write(ctx context.Context, letters []DeadLetter) error
 }
 
@@ -90,18 +91,18 @@ type DeadLetterWriter interface {
 type Lease interface {
 	// Valid tells whether the lease is held now, by the monotonic clock.
 	Valid() bool
-	// Lost is closed when the lease lapses; ask again after it is back.
+	// Lost returns a channel that is closed when the lease expires. Call it again after a renewal.
 	Lost() <-chan struct{}
 }
 
 // Errors of Run.
 var (
-	// ErrStaleEpoch: another epoch owns the emitter. A Proposer returns it; Run ends with it.
+	// ErrStaleEpoch means that the emitter has a new epoch. A Proposer returns it, and Run passes it on.
 	ErrStaleEpoch = errors.New("stale epoch: the emitter has another owner")
-	// ErrHandover is the cause to cancel a Run with whose emitter goes on in another Run, here or on another node: attempts in
-	// flight have Config.HandoverGrace, since what is cut off is sent again.
+	// ErrHandover is the cancellation cause for a Run whose emitter continues in another Run, on any node.
+	// Attempts in flight then get Config.HandoverGrace, because aborted attempts are repeated.
 	ErrHandover = errors.New("the emitter goes on elsewhere")
-	// ErrNotDrained: Run was told to end and could not commit each outcome that it knew. Nothing is lost: those deliveries are
-	// still pending and are repeated under the same ids.
+	// ErrNotDrained means that a cancelled Run could not commit all its outcomes. Nothing is lost: those
+	// deliveries stay pending and are repeated with the same ids.
 	ErrNotDrained = errors.New("known outcomes were not committed before the drain ended")
 )

@@ -7,9 +7,9 @@ import (
 	"strings"
 )
 
-// AppendStructured appends the event in the JSON event format, on one line without a line break at its end. extra are
-// extensions to add; they take the place of the event's own of the same name. Data of JSON stands as the producer sent
-// it, except that a value with line breaks loses the white space between its tokens.
+// AppendStructured appends the event in the JSON event format, as one line without a trailing newline. The
+// extra extensions override the event's own. JSON data is copied unchanged, except that multi-line data loses
+// the white space between its tokens.
 func (e *Event) AppendStructured(dst []byte, extra ...Extension) []byte {
 	member := func(name, value string) {
 		if value != "" {
@@ -50,7 +50,7 @@ func (e *Event) AppendStructured(dst []byte, extra ...Extension) []byte {
 	return append(dst, '}')
 }
 
-// StructuredSize is about how many bytes AppendStructured appends, more rather than less: what is to be reserved for many.
+// StructuredSize generously estimates the size of AppendStructured's output, for sizing buffers.
 func (e *Event) StructuredSize() int {
 	n := 160 + len(e.ID) + len(e.Source) + len(e.Type) + len(e.Subject) + len(e.Time) + len(e.DataContentType) + len(e.DataSchema)
 	for _, x := range e.Extensions {

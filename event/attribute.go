@@ -7,18 +7,18 @@ import (
 	"unicode/utf8"
 )
 
-// The rules for attributes are those of CloudEvents 1.0.2, section 3.1, with bounds, and with three decisions of ours: an
-// empty optional attribute counts as absent, an integer extension may have 64 bits (CloudEvents says 32), and a name may
-// have 64 characters (CloudEvents says it should not have more than 20).
+// Attributes follow CloudEvents 1.0.2, section 3.1, with size limits and three deviations. An empty optional
+// attribute counts as absent. Integers may have 64 bits instead of 32. Names may have 64 characters instead
+// of the recommended 20.
 
-// The extension attributes that Penstock itself puts on events it shows (GET /v1/channels/{channel}/events). In a request
-// they are dropped, so that what was read from one channel can be sent to another: the position is always the server's.
+// Penstock adds these extensions to the events returned by GET /v1/channels/{channel}/events. It drops them
+// on ingest, so events read from one channel can be sent to another.
 const (
 	ExtensionIndex   = "penstockindex"
 	ExtensionOrdinal = "penstockordinal"
 )
 
-// setAttribute gives e the attribute name. It checks the name and the value, and refuses what is already there.
+// setAttribute validates and sets an attribute. It rejects duplicates.
 func (e *Event) setAttribute(name, value string, kind ExtensionKind, seen *attributeSet) *Error {
 	if len(value) > MaxAttributeBytes {
 		err := tooLarge(MaxAttributeBytes, "%d bytes, more than the limit of %d for an attribute", len(value), MaxAttributeBytes)
@@ -42,7 +42,7 @@ func (e *Event) setAttribute(name, value string, kind ExtensionKind, seen *attri
 	return nil
 }
 
-// attributeSet remembers what one event has been given already, the extensions apart.
+// attributeSet records the core attributes seen so far in one event.
 type attributeSet uint16
 
 const (
@@ -104,10 +104,10 @@ func (e *Event) addExtension(name, value string, kind ExtensionKind) *Error {
 	return nil
 }
 
-// isOwn tells whether only the server may give the extension.
+// isOwn reports whether the extension is reserved for the server.
 func isOwn(name string) bool { return name == ExtensionIndex || name == ExtensionOrdinal }
 
-// producers is the number of extensions but the server's own: what it shows has those beside as many as an event may have.
+// producers counts the producer's extensions. The server's own do not count towards the limit.
 func (e *Event) producers() (n int) {
 	for _, x := range e.Extensions {
 		if !isOwn(x.Name) {
@@ -117,7 +117,7 @@ func (e *Event) producers() (n int) {
 	return n
 }
 
-// checkName says what is wrong with the name of an extension attribute, or "".
+// checkName returns the reason why an extension name is invalid, or "".
 func checkName(name string) string {
 	if name == "" {
 		return "an attribute name is empty"
@@ -145,8 +145,8 @@ func shown(name string) string {
 	return name
 }
 
-// checkText says what is wrong with the value of an attribute, or "". CloudEvents excludes control characters,
-// surrogates and noncharacters; without them a value can stand in a header, a log line or a terminal.
+// checkText returns the reason why an attribute value is invalid, or "". CloudEvents forbids control
+// characters, surrogates and noncharacters, which makes values safe for headers, logs and terminals.
 func checkText(value string) string {
 	for i := 0; i < len(value); {
 		c := value[i]
@@ -202,7 +202,7 @@ func validTime(s string) bool {
 	return err == nil
 }
 
-// dropOwn takes away the extensions that only the server may give.
+// dropOwn removes the extensions reserved for the server.
 func (e *Event) dropOwn() {
 	if e.producers() < len(e.Extensions) {
 		e.Extensions = slices.DeleteFunc(e.Extensions, func(x Extension) bool { return isOwn(x.Name) })

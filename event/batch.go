@@ -40,8 +40,8 @@ const (
 	knownEventFlag = FlagServerID | FlagPoison
 )
 
-// MaxPayloadBytes bounds the events of one batch before compression, and so what a reader allocates for a batch. Requests
-// that would pass it (thousands of small events that each carry kilobytes of attributes) are refused by EncodeBatch.
+// MaxPayloadBytes limits the uncompressed events of a batch, and thus a reader's allocations. A request can
+// exceed it with thousands of small events that share large attributes. EncodeBatch rejects it then.
 const MaxPayloadBytes = 128 << 20
 
 // MaxOffsetNameBytes bounds the source and the partition of a source offset.
@@ -53,7 +53,7 @@ type Offset struct {
 	SourceOffset
 }
 
-// BatchHeader is what a batch says about all its events.
+// BatchHeader holds the fields shared by all events of a batch.
 type BatchHeader struct {
 	// ChannelIndex is the creation index of the channel, SpecVersion the version of its spec that validated the events.
 	ChannelIndex, SpecVersion uint64
@@ -61,17 +61,17 @@ type BatchHeader struct {
 	Offset *Offset
 }
 
-// Flags say what an event is apart from its content.
+// Flags are properties of an event that are not part of its content.
 type Flags uint8
 
 const (
 	// FlagServerID: the id was made by the server; the event is not deduplicated and its dedup key is zero.
 	FlagServerID Flags = 1 << 0
-	// FlagPoison: the event is kept, but invalid on its channel: poison at every emitter.
+	// FlagPoison: the event is stored although it is invalid for its channel. No emitter delivers it.
 	FlagPoison Flags = 1 << 1
 )
 
-// Envelope is what the state machine needs to know of an event. It stands uncompressed in the batch.
+// Envelope is the metadata that the state machine needs for an event. It is stored uncompressed.
 type Envelope struct {
 	// DedupKey is DedupKeyOf the event, or zero with FlagServerID.
 	DedupKey [16]byte
@@ -82,8 +82,8 @@ type Envelope struct {
 	Flags  Flags
 }
 
-// EncodeBatch appends the batch of the events. poison, if not nil, says for each event whether it is poison. The payload
-// is compressed here, once; stored as it is when that does not save a sixteenth. dst grows once, to the size of the whole.
+// EncodeBatch appends a batch of the events, growing dst once. poison is nil or has one flag per event. The
+// payload is compressed if that saves at least 1/16.
 func EncodeBatch(dst []byte, hdr BatchHeader, key HashKey, events []Event, poison []bool) ([]byte, error) {
 	if poison != nil && len(poison) != len(events) {
 		return nil, fmt.Errorf("encode batch: %d events, %d poison marks", len(events), len(poison))

@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Batch is a decoded batch. Its header and envelopes are read at once; the payload stays compressed until Events.
+// Batch is a decoded batch. Its payload stays compressed until Events is called.
 type Batch struct {
 	hdr        BatchHeader
 	envelopes  []byte // count times envelopeSize
@@ -36,11 +36,11 @@ func (b *Batch) Envelope(i int) Envelope {
 	}
 }
 
-// DedupKey is that of event i, where it stands.
+// DedupKey returns a pointer to the dedup key of event i within the batch.
 func (b *Batch) DedupKey(i int) *[16]byte { return (*[16]byte)(b.envelopes[i*envelopeSize:]) }
 
-// DecodeBatch reads the structure of a batch. The result aliases b. It decompresses nothing and allocates nothing that
-// grows with b; every length is checked against the bytes that are there. Errors wrap ErrNotBatch.
+// DecodeBatch validates the structure of a batch, including every length, without decompressing it. The
+// result aliases b, and its allocations do not grow with b. Errors wrap ErrNotBatch.
 func DecodeBatch(b []byte) (*Batch, error) {
 	if len(b) < batchHeader {
 		return nil, fmt.Errorf("%w: %d bytes, the header has %d", ErrNotBatch, len(b), batchHeader)
@@ -109,7 +109,7 @@ func decodeOffset(b []byte) (*Offset, []byte, error) {
 	return &Offset{Source: names[:source], Partition: names[source:], SourceOffset: so}, b[source+partition:], nil
 }
 
-// Events decompresses the payload and decodes all events. It allocates at most PayloadBytes and what the events take.
+// Events decompresses and decodes all events. It allocates at most PayloadBytes plus the events themselves.
 // Errors wrap ErrNotBatch.
 func (b *Batch) Events() ([]Event, error) {
 	payload := b.payload

@@ -18,24 +18,25 @@ import (
 // for ever (empty gzip members, skippable zstd frames).
 const compressedSlack = 64 << 10
 
-// firstBuffer is what is allocated for a body before any of it has arrived, whatever its length is said to be: from there the buffer grows as bytes
-// arrive (grownBy), so that one who sends slowly holds little more than was sent.
+// firstBuffer caps the initial buffer regardless of Content-Length. The buffer grows only as data arrives, so
+// a slow client cannot hold much more memory than it has sent.
 const firstBuffer = 8 << 10
 
 // grownBy is how many times larger a buffer becomes when it is full.
 const grownBy = 4
 
-// maxHint bounds what is allocated at once for what a whole compressed body may become.
+// maxHint caps the initial buffer for a decompressed body.
 const maxHint = 512 << 10
 
 // maxWindow bounds the memory of a zstd decoder. RFC 8878 asks decoders to support 8 MiB.
 const maxWindow = 8 << 20
 
-// Reserver is a body whose memory is counted: it is asked before a buffer for it grows by n bytes, and may refuse. Reading then ends with its error.
+// Reserver can be implemented by a request body to account for memory. ParseHTTP calls Reserve before it
+// grows a buffer by n bytes, and stops if it returns an error.
 type Reserver interface{ Reserve(n int) error }
 
-// Worker is a body whose reader shares the cores with others: it is asked before n bytes are inflated or parsed, while nothing large is held for them
-// yet. It may wait, and it may refuse: reading then ends with its error.
+// Worker can be implemented by a request body to limit CPU use. ParseHTTP calls Work before it decompresses
+// or parses n bytes, and before it allocates for that. Work may block. An error stops parsing.
 type Worker interface{ Work(n int) error }
 
 func workOf(body io.Reader) func(n int) error {
@@ -45,9 +46,8 @@ func workOf(body io.Reader) func(n int) error {
 	return func(int) error { return nil }
 }
 
-// readBody reads a body to its end and undoes one Content-Encoding. The bound is on the decompressed bytes, and reading
-// stops one byte behind it: a small body that would grow to gigabytes is never inflated. It is decompressed once it is there: no window is held for
-// one that is still on its way.
+// readBody reads and decompresses a body. It stops one byte past limit, which defeats decompression bombs. It
+// decompresses only after the upload is complete, so slow clients do not hold a decoder.
 func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, error) {
 	encoding, refused := contentEncoding(h)
 	if refused != nil {
@@ -58,7 +58,7 @@ func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, er
 	}
 	most := limit
 	if encoding != "" {
-		most += compressedSlack - 1 // reading goes one byte behind it
+		most += compressedSlack - 1 // read goes one byte past the limit
 	}
 	hint := 0
 	if n, err := strconv.ParseInt(h.Get("Content-Length"), 10, 64); err == nil && n > 0 {
@@ -84,10 +84,10 @@ func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, er
 	return inflate(encoding, b, limit, over, reserve, workOf(body))
 }
 
-// smallBody is how large a compressed body may turn out, and how large its window may be, to be inflated as a small one.
+// smallBody limits the output and the window of the first, cheap attempt to decompress.
 const smallBody = 16 << 10
 
-// inflate asks for work by what the body may become, because nobody knows that before. So it is first taken for a small one.
+// inflate decompresses a body of unknown size. It tries smallBody first, to avoid requesting work for limit.
 func inflate(encoding string, wire []byte, limit int, over func() error, reserve, work func(int) error) ([]byte, error) {
 	if len(wire) <= smallBody {
 		if err := work(smallBody); err != nil {
@@ -141,16 +141,15 @@ func contentEncoding(h http.Header) (string, *Error) {
 
 var errLimit = errors.New("limit passed")
 
-// bodyBuffer is how a stream is read into memory.
+// bodyBuffer holds the parameters for reading a stream into memory.
 type bodyBuffer struct {
 	limit   int // of bytes; one more is errLimit
-	hint    int // how many there will be, perhaps
-	first   int // the most that is allocated before any of them is there
+	hint    int // expected size
+	first   int // maximum initial allocation
 	reserve func(n int) error
 }
 
-// read reads to the end, or fails with errLimit one byte behind limit. Reading on to the end of the stream is what
-// checks its trailer.
+// read reads to EOF, which also verifies a stream's trailer. It returns errLimit one byte past limit.
 func (g bodyBuffer) read(r io.Reader) ([]byte, error) {
 	size := min(max(g.hint, 511), g.limit, g.first) + 1
 	if err := g.reserve(size); err != nil {

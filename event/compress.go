@@ -8,21 +8,21 @@ import (
 	"github.com/klauspost/compress/s2"
 )
 
-// The compressor of payloads is S2: on batches of webhooks it takes a seventh of the CPU of zstd's fastest level, and a third
-// to decompress, for payloads that are a third to a half larger (docs/benchmarks.md). Compression is done once, by one node, but it stood
-// first in every profile of ingest; the bytes it leaves cost each node less than it does.
+// Payloads are compressed with S2, because compression dominated the ingest profile. On webhook batches S2
+// needs 1/7 of the CPU of zstd's fastest level, and 1/3 to decompress. Its output is a third to a half larger
+// (docs/benchmarks.md).
 
 // compressFrom is the size from which compression is tried at all. A smaller payload fits into one block of the log
 // anyway.
 const compressFrom = 4096
 
-// What does not get smaller is found out by samples: to try all of it was a fortieth of the CPU of ingest, for nothing.
+// Incompressible payloads are detected by sampling, because compressing them wasted 2.5% of ingest CPU.
 const (
 	sampledFrom = 32 << 10
 	sampleBytes = 4 << 10
 )
 
-// compress gives payload as it is to be stored: compressed, in the room of scratch, if that saves at least a sixteenth.
+// compress compresses payload into scratch. It returns payload itself unless that saves at least 1/16.
 func compress(scratch *buffer, payload []byte) (stored []byte, compressed bool) {
 	if len(payload) < compressFrom {
 		return payload, false
@@ -43,8 +43,8 @@ func compress(scratch *buffer, payload []byte) (stored []byte, compressed bool) 
 
 func worth(stored, payload int) bool { return stored <= payload-payload/16 }
 
-// dense tells whether neither the start of payload, nor its middle, nor its end gets smaller. Blocks that only repeat further apart than a sample
-// is long are stored as they are.
+// dense reports whether samples from the start, middle and end of payload are all incompressible. It misses
+// repetitions that are further apart than one sample.
 func dense(room, payload []byte) bool {
 	for _, at := range []int{0, (len(payload) - sampleBytes) / 2, len(payload) - sampleBytes} {
 		if worth(len(s2.Encode(room, payload[at:at+sampleBytes])), sampleBytes) {
@@ -71,7 +71,7 @@ func decompress(b []byte, raw int) ([]byte, error) {
 	return out, nil
 }
 
-// buffers are what batches are put together in. None outlives the call that got it.
+// buffers pools scratch space for encoding. A buffer must not outlive the call that took it.
 var buffers = sync.Pool{New: func() any { return new(buffer) }}
 
 type buffer struct{ b []byte }
@@ -86,7 +86,7 @@ func getBuffer(n int) *buffer {
 	return x
 }
 
-// putBuffer gives a buffer back, unless a rare large one would then be kept for all the small.
+// putBuffer returns a buffer to the pool, unless it is unusually large.
 func putBuffer(x *buffer) {
 	if cap(x.b) <= 4*DefaultBodyBytes {
 		buffers.Put(x)

@@ -8,18 +8,18 @@ import (
 	"unicode/utf8"
 )
 
-// ErrorKind says which answer a refused request gets.
+// ErrorKind determines the HTTP status of a rejected request.
 type ErrorKind uint8
 
 // The kinds of refusal.
 const (
 	// BadEvent: an event, or the body around it, is malformed (400).
 	BadEvent ErrorKind = iota + 1
-	// TooLarge: a documented limit is passed (413); Limit holds it.
+	// TooLarge: the request exceeds Error.Limit (413).
 	TooLarge
-	// UnsupportedType: the Content-Type is none that this package reads (415).
+	// UnsupportedType: the Content-Type is not supported (415).
 	UnsupportedType
-	// UnsupportedEncoding: the Content-Encoding is none of gzip, zstd, identity, or several of them (415).
+	// UnsupportedEncoding: the Content-Encoding is not exactly one of gzip, zstd and identity (415).
 	UnsupportedEncoding
 )
 
@@ -38,27 +38,26 @@ func (k ErrorKind) String() string {
 	return "unknown"
 }
 
-// NoOrdinal is the ordinal of an error that is not about one event, and NoByte the byte of one that has no place in the
-// body. Both are -1, since 0 is a real place.
+// NoOrdinal and NoByte mark an Error that is not tied to one event or one byte.
 const (
 	NoOrdinal = -1
 	NoByte    = -1
 )
 
-// Error is why a request was refused, and where. Nothing of the request was accepted.
+// Error describes why and where a request was rejected. None of its events was accepted.
 type Error struct {
 	Kind ErrorKind
-	// Ordinal is the place of the event in the request, from 0, or NoOrdinal.
+	// Ordinal is the zero-based index of the event in the request, or NoOrdinal.
 	Ordinal int
-	// Line and Column are the place in the decompressed body, from 1; Column counts characters. 0 when there is no place.
+	// Line and Column (in characters) locate the error in the decompressed body, from 1. 0 means unknown.
 	Line, Column int
-	// Byte is the same place in bytes from 0, or NoByte.
+	// Byte is the same location as a zero-based offset, or NoByte.
 	Byte int64
-	// Field is the CloudEvents attribute or the header that is wrong, if one is.
+	// Field names the invalid attribute or header, if any.
 	Field string
-	// Reason says what is wrong, in words for the producer.
+	// Reason explains the error to the producer.
 	Reason string
-	// Limit is the limit that was passed, in the unit Reason names; 0 when none was.
+	// Limit is the exceeded limit, in the unit given in Reason, or 0.
 	Limit int64
 }
 
@@ -77,19 +76,19 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// refuse makes an Error without a place.
+// refuse returns an Error without a location.
 func refuse(kind ErrorKind, field, format string, args ...any) *Error {
 	return &Error{Kind: kind, Ordinal: NoOrdinal, Byte: NoByte, Field: field, Reason: fmt.Sprintf(format, args...)}
 }
 
-// tooLarge makes an Error for a passed limit.
+// tooLarge returns an Error for an exceeded limit.
 func tooLarge(limit int, format string, args ...any) *Error {
 	e := refuse(TooLarge, "", format, args...)
 	e.Limit = int64(limit)
 	return e
 }
 
-// at gives e its place: the byte of body, and the line and column that follow from it.
+// at sets the location of e to byte i of body.
 func (e *Error) at(body []byte, i int) *Error {
 	i = min(i, len(body))
 	before := body[:i]
@@ -100,11 +99,11 @@ func (e *Error) at(body []byte, i int) *Error {
 	return e
 }
 
-// of gives e its event.
+// of sets the ordinal of e.
 func (e *Error) of(ordinal int) *Error {
 	e.Ordinal = ordinal
 	return e
 }
 
-// ErrNotBatch is wrapped by every error of DecodeBatch and Batch.Events: the bytes are no batch that this version reads.
+// ErrNotBatch is wrapped by every error from DecodeBatch and Batch.Events.
 var ErrNotBatch = errors.New("not a batch")

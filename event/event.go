@@ -1,16 +1,14 @@
-// Package event is the vocabulary at the bottom of Penstock: the CloudEvents 1.0 event as it is accepted, stored and
-// delivered, its position in the log, the source offset, and the codecs between them and the outside (HTTP content modes,
-// NDJSON) and the inside (the batch, see docs/format/batch.md).
+// Package event defines CloudEvents 1.0 events, their log positions, and source offsets. It also has their
+// codecs: the HTTP content modes, NDJSON, and the stored batch (docs/format/batch.md).
 //
-// It promises that the bytes of an event's data are never changed: what a producer sent is what is stored and what a
-// destination gets, to the byte, except where an output format needs one line, when white space between JSON tokens may go.
+// An event's data is stored and delivered byte for byte as the producer sent it. The one exception is that
+// single-line output formats may drop white space between JSON tokens.
 //
-// It does no I/O of its own, keeps no state, reads no clock, and imports nothing else of this module.
+// The package does no I/O of its own, reads no clock, and imports nothing else from this module.
 package event
 
-// Event is one CloudEvents 1.0 event. The zero value of an optional attribute means "absent".
-//
-// An Event is a value: after it was returned by this package its byte slices are shared and must not be written to.
+// Event is one CloudEvents 1.0 event. An optional attribute is absent if it has the zero value. Events
+// returned by this package share their byte slices, so callers must not modify them.
 type Event struct {
 	// ID, Source and Type are required by CloudEvents and never empty in an accepted event.
 	ID, Source, Type string
@@ -18,22 +16,22 @@ type Event struct {
 	Subject, Time, DataContentType, DataSchema string
 	// Extensions are the extension attributes, sorted by name, names unique.
 	Extensions []Extension
-	// Data is the payload, byte for byte as the producer sent it. What it is, DataKind says.
+	// Data is the payload, byte for byte as the producer sent it.
 	Data []byte
-	// DataKind says how Data travels in a structured event.
+	// DataKind determines how Data is represented in a structured event.
 	DataKind DataKind
 	// ServerID is true when the producer gave no id and the receiving node made one. Such an event is not deduplicated.
 	ServerID bool
 }
 
-// DataKind says what the bytes of Event.Data are.
+// DataKind describes the content of Event.Data.
 type DataKind uint8
 
 // The kinds of data. They are part of the batch format (docs/format/batch.md) and never change.
 const (
 	// DataNone: the event has no data member at all (different from JSON null).
 	DataNone DataKind = 0
-	// DataJSON: Data is one JSON text; in a structured event it stands as the member "data".
+	// DataJSON: Data is one JSON text; in a structured event it is the member "data".
 	DataJSON DataKind = 1
 	// DataText: Data is UTF-8 text that is not JSON; in a structured event it is the JSON string "data".
 	DataText DataKind = 2
@@ -71,7 +69,7 @@ func (e *Event) Extension(name string) (value string, ok bool) {
 	return "", false
 }
 
-// OrderKey is what order "key" keeps together: the extension partitionkey, else the subject, else "" (no key).
+// OrderKey returns the key for order "key": the partitionkey extension, or else the subject. It may be "".
 func (e *Event) OrderKey() string {
 	if k, ok := e.Extension("partitionkey"); ok && k != "" {
 		return k

@@ -7,13 +7,11 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// HashKey is the cluster's random key for dedup keys. It is made once, goes through the log, and never changes: whoever
-// does not know it cannot make two ids collide.
+// HashKey is the cluster's permanent random key for dedup hashes. Without it, ids cannot be made to collide.
 type HashKey [32]byte
 
-// DedupKeyOf is the 128-bit keyed hash of (channel, source, id): the first half of SHA-256 over the key, the channel's
-// creation index, and both texts with their lengths in front. The length of a truncated digest does not matter here, and
-// SHA-256 instructions make it a fraction of a microsecond.
+// DedupKeyOf returns the 128-bit keyed hash of (channel, source, id). It is the first half of the SHA-256 of
+// the key, the channel's creation index, the length-prefixed source, and the id.
 func DedupKeyOf(k HashKey, channelIndex uint64, source, id string) [16]byte {
 	var stack [256]byte
 	b := append(stack[:0], k[:]...)
@@ -25,11 +23,10 @@ func DedupKeyOf(k HashKey, channelIndex uint64, source, id string) [16]byte {
 	return [16]byte(sum[:16])
 }
 
-// IDHashOf is the hash by which an event is looked up by its id alone. It is not keyed: who finds by it compares the id.
+// IDHashOf returns the hash for looking up an event by id. It is not keyed, so callers must compare the id.
 func IDHashOf(id string) uint64 { return xxhash.Sum64String(id) }
 
-// ContentHashOf hashes all of an event but its id and source, which the dedup key covers. Two events of one producer id
-// with different content hashes are a conflict.
+// ContentHashOf hashes an event except for its id and source. Duplicates with different hashes conflict.
 func ContentHashOf(e *Event) uint64 {
 	var d xxhash.Digest
 	d.Reset()
@@ -40,7 +37,7 @@ func ContentHashOf(e *Event) uint64 {
 	return d.Sum64()
 }
 
-// orderKeyOf hashes what order "key" keeps together; 0 is no key.
+// orderKeyOf hashes the event's OrderKey. 0 means no key.
 func orderKeyOf(e *Event) uint64 {
 	key := e.OrderKey()
 	if key == "" {

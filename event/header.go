@@ -28,7 +28,7 @@ func (e *Event) BinaryHeaders() http.Header {
 	switch {
 	case e.DataContentType != "":
 		h["Content-Type"] = []string{e.DataContentType}
-	case e.DataKind == DataJSON: // what its absence means in a JSON event, said where it means nothing
+	case e.DataKind == DataJSON: // implied in a JSON event, but not in binary mode
 		h["Content-Type"] = []string{"application/json"}
 	}
 	return h
@@ -58,8 +58,8 @@ func encodeHeader(value string) string {
 	return string(out)
 }
 
-// decodeHeader is the reverse, with what the binding asks of receivers: a value in double quotes is unquoted first, then
-// one round of percent-decoding follows. A percent sign that two hexadecimal digits do not follow stands for itself.
+// decodeHeader removes surrounding double quotes and then percent-decodes once, as the binding requires. A
+// percent sign without two hexadecimal digits is kept.
 func decodeHeader(value string) string {
 	value = strings.TrimSpace(value)
 	if len(value) >= 2 && value[0] == '"' && value[len(value)-1] == '"' {
@@ -105,7 +105,7 @@ func unhex(c byte) byte {
 	return c - '0'
 }
 
-// oneHeader decodes the value of a header that may stand only once.
+// oneHeader decodes a header that may appear only once.
 func oneHeader(name string, values []string) (string, *Error) {
 	if len(values) != 1 {
 		return "", refuse(BadEvent, name, "given more than once")
@@ -134,8 +134,7 @@ func firstHeader(h http.Header, names ...string) (value, name string, err *Error
 	return "", http.CanonicalHeaderKey(names[0]), nil
 }
 
-// idempotencyKey reads the header Idempotency-Key: a structured-field string, which stands in double quotes, or, as most
-// clients send it, the bare text. "" when there is none.
+// idempotencyKey returns the Idempotency-Key header, or "". It accepts both the quoted and the bare form.
 func idempotencyKey(h http.Header) (string, *Error) {
 	const name = "Idempotency-Key"
 	values := h[name]

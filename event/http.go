@@ -16,13 +16,12 @@ import (
 //	application/json, any +json          one event whose data is the whole body, of any JSON type
 //	application/x-ndjson                 one event per line; empty lines are skipped
 //
-// The last two are wrapped with the source and type of the headers Penstock-Source and Penstock-Type (or ce-source and
-// ce-type), else those of def, and with an id: K/ordinal when the request has an Idempotency-Key K, else one from newID,
-// which marks the event as ServerID. On CloudEvents, which bring their ids, the Idempotency-Key has no effect, and neither with
-// IDFromData.
+// The last two modes take source and type from the headers Penstock-Source and Penstock-Type (or ce-source
+// and ce-type), or else from def. With an Idempotency-Key K, the ids are K/ordinal. Otherwise they come from
+// newID, and ServerID is set. The key is ignored for CloudEvents and with IDFromData.
 //
-// A request is all or nothing: on an error no event is returned. A refusal is an *Error; any other error is the
-// connection's, or what the body answered as a Reserver or a Worker. The Data of the events alias one buffer that belongs to them.
+// On any error no events are returned. An invalid request yields an *Error. Other errors come from body,
+// including its Reserver and Worker methods. The events' Data slices share one buffer.
 func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID func() string) ([]Event, error) {
 	lim = lim.WithDefaults()
 	m, contentType, refused := contentMode(h)
@@ -160,7 +159,7 @@ func parseBatch(b []byte, lim Limits) ([]Event, *Error) {
 	return events, nil
 }
 
-// wrapper makes events of plain JSON.
+// wrapper turns plain JSON into events.
 type wrapper struct {
 	base  Event // what all events of the request share
 	key   string
@@ -205,7 +204,7 @@ func (w *wrapper) wrap(data []byte, contentType string, ordinal int) Event {
 	return e
 }
 
-// whole makes one event of the body, white space around the value included.
+// whole wraps the entire body as one event, including surrounding white space.
 func (w *wrapper) whole(b []byte, contentType string, lim Limits) ([]Event, *Error) {
 	if bad := checkJSON(b, lim.Depth); bad != nil {
 		return nil, refuse(BadEvent, "", "%s", bad.reason).at(b, bad.at).of(0)
@@ -213,7 +212,7 @@ func (w *wrapper) whole(b []byte, contentType string, lim Limits) ([]Event, *Err
 	return []Event{w.wrap(b, contentType, 0)}, nil
 }
 
-// lines makes one event of each line that holds more than white space. There is no limit of a line but that of an event.
+// lines wraps each non-blank line as an event. The event size limit applies to each line.
 func (w *wrapper) lines(b []byte, lim Limits) ([]Event, *Error) {
 	events := make([]Event, 0, min(bytes.Count(b, []byte{'\n'})+1, lim.Events))
 	for start := 0; start < len(b); {

@@ -5,12 +5,12 @@ import (
 	"fmt"
 )
 
-// Joiner makes one batch of events that lie in others, byte for byte as they are there: nothing is decoded or hashed again.
-// The zero value is an empty one.
+// Joiner builds a batch from events of other batches, without decoding or hashing them again. The zero value
+// is ready to use.
 type Joiner struct {
 	envelopes, payload []byte
 
-	// The batch added from last, decompressed, and where its events begin.
+	// The most recent source batch, its decompressed payload, and the offsets of its events.
 	from   *Batch
 	plain  []byte
 	starts []int
@@ -51,14 +51,13 @@ func (j *Joiner) open(b *Batch) error {
 // Len is the number of events added.
 func (j *Joiner) Len() int { return len(j.envelopes) / envelopeSize }
 
-// Bytes is their size before compression.
+// Bytes returns the uncompressed size of the events added.
 func (j *Joiner) Bytes() int { return len(j.payload) }
 
 // Reset makes it empty again.
 func (j *Joiner) Reset() { j.envelopes, j.payload = j.envelopes[:0], j.payload[:0] }
 
-// Encode gives the batch of the events added, for a channel. It has no spec version and no source offset: those were
-// committed with the events.
+// Encode returns the batch. It omits the spec version and source offset, which are already committed.
 func (j *Joiner) Encode(channelIndex uint64) []byte {
 	scratch := getBuffer(0)
 	defer putBuffer(scratch)

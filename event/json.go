@@ -19,7 +19,7 @@ import (
 //
 // FuzzJSON holds it against encoding/json.
 
-// syntaxError is what is wrong with a JSON text, and at which byte of it.
+// syntaxError describes invalid JSON at a byte offset.
 type syntaxError struct {
 	at     int
 	reason string
@@ -38,8 +38,8 @@ func checkJSON(b []byte, depth int) *syntaxError {
 	return s.err
 }
 
-// scanner walks over a JSON text. Its methods take the index to start at and return the index behind what they read;
-// after a fault they return len(b) and err is set.
+// scanner walks over a JSON text. Its methods take a start index and return the index after the part read. On
+// an error they set err and return len(b).
 type scanner struct {
 	b     []byte
 	depth int // the limit, for the message
@@ -53,7 +53,7 @@ func (s *scanner) fail(at int, format string, args ...any) int {
 	return len(s.b)
 }
 
-// unexpected reports what stands at index at instead of want.
+// unexpected records that want was expected at the given index.
 func (s *scanner) unexpected(at int, want string) int {
 	rest := s.b[min(at, len(s.b)):]
 	switch {
@@ -116,8 +116,8 @@ func (s *scanner) literal(i int, word string) int {
 	return i + len(word)
 }
 
-// object reads an object. When member is not nil it is called in place of reading each value, with where the key starts
-// and ends (quotes included) and where the value starts, and returns the index behind the value.
+// object reads an object. If member is not nil, it reads each value instead. It gets the bounds of the quoted
+// key and the start of the value, and returns the index after the value.
 func (s *scanner) object(i, depth int, member func(key, keyEnd, value int) int) int {
 	if depth <= 0 {
 		return s.fail(i, "nested deeper than the limit of %d levels", s.depth)
@@ -163,8 +163,7 @@ func (s *scanner) object(i, depth int, member func(key, keyEnd, value int) int) 
 	}
 }
 
-// array reads an array. When element is not nil it is called in place of reading each value, with where it starts, and
-// returns the index behind it.
+// array reads an array. If element is not nil, it reads each value instead and returns the index after it.
 func (s *scanner) array(i, depth int, element func(value int) int) int {
 	if depth <= 0 {
 		return s.fail(i, "nested deeper than the limit of %d levels", s.depth)

@@ -94,8 +94,7 @@ func appendQuoted[T string | []byte](dst []byte, text T) []byte {
 	return append(dst, '"')
 }
 
-// appendOneLine appends the JSON text b: as it is when it holds no line break, else without the white space between its
-// tokens. Inside strings nothing changes (a raw line break cannot stand there). b has been accepted by the scanner.
+// appendOneLine appends the valid JSON text b. If b has line breaks, it drops the white space between tokens.
 func appendOneLine(dst, b []byte) []byte {
 	if bytes.IndexByte(b, '\n') < 0 && bytes.IndexByte(b, '\r') < 0 {
 		return append(dst, b...)

@@ -13,15 +13,15 @@ type Limits struct {
 	Depth int
 }
 
-// The defaults of Limits, and the fixed bounds of an event's attributes. The bounds of attributes are not configurable:
-// they keep names and values fit for headers, labels in logs and the batch format.
+// The defaults and maximums of Limits. The attribute limits are fixed, so that names and values always fit in
+// headers, logs and the batch format.
 const (
 	DefaultEventBytes = 1 << 20
 	DefaultBodyBytes  = 4 << 20
 	DefaultEvents     = 10_000
 	DefaultDepth      = 512
 
-	// MaxBodyBytes, MaxEvents and MaxDepth are the most that can be configured; more is lowered to them.
+	// MaxBodyBytes, MaxEvents and MaxDepth cap the configurable limits.
 	MaxBodyBytes = 64 << 20
 	MaxEvents    = 100_000
 	MaxDepth     = 10_000
@@ -36,7 +36,7 @@ const (
 	MaxIdempotencyKeyBytes = 255
 )
 
-// WithDefaults fills the zero fields and lowers what is above the maximum.
+// WithDefaults returns l with zero fields set to their defaults, and all fields capped at their maximums.
 func (l Limits) WithDefaults() Limits {
 	pick := func(value, ifZero, most int) int {
 		if value <= 0 {
@@ -51,9 +51,9 @@ func (l Limits) WithDefaults() Limits {
 	return l
 }
 
-// Defaults are the attributes that plain JSON is wrapped with when the request names none.
+// Defaults holds the attributes for plain JSON if the request does not set them.
 type Defaults struct {
 	Source, Type string
-	// IDFromData: the channel makes ids of the data, so that an Idempotency-Key makes none.
+	// IDFromData means that the channel derives ids from the data, so Idempotency-Key is ignored.
 	IDFromData bool
 }

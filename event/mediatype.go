@@ -12,7 +12,7 @@ type mediaType struct {
 }
 
 func parseMediaType(s string) (mediaType, error) {
-	switch s { // the two that nearly all requests have, without work
+	switch s { // fast path for the most common types
 	case "application/json", "application/x-ndjson":
 		return mediaType{name: s}, nil
 	}
@@ -68,9 +68,8 @@ const (
 const accepted = "application/json, application/x-ndjson, application/cloudevents+json, application/cloudevents-batch+json, " +
 	"or any type with the ce-* headers of CloudEvents binary mode"
 
-// contentMode decides by Content-Type first (the batch type before the structured one, whose prefix it shares), then by
-// the presence of ce-* headers. ce-source and ce-type alone do not make a binary event: they name what plain JSON is
-// wrapped with.
+// contentMode decides by Content-Type first, then by the presence of ce-* headers. ce-source and ce-type
+// alone do not select binary mode, because they also apply to plain JSON.
 func contentMode(h http.Header) (mode, string, *Error) {
 	if len(h["Content-Type"]) > 1 {
 		return 0, "", refuse(BadEvent, "Content-Type", "given more than once")

@@ -10,16 +10,16 @@ import (
 // SourceOffsetSize is the encoded size of a SourceOffset in bytes.
 const SourceOffsetSize = 24
 
-// SourceOffset says how far a source has been read, per (channel, source, partition).
+// SourceOffset records how far a producer has read, per (channel, source, partition).
 //
 //	 0        8        16       24
 //	+--------+--------+--------+
 //	|position| record | closed |   three little-endian u64; closed is 0 or 1
 //	+--------+--------+--------+
 //
-// Absent is absent, never a zero value: a position of 0 is a real position.
+// The zero value is a real offset. It does not mean absent.
 type SourceOffset struct {
-	// Position is the source's own: a byte, a Kafka offset, an LSN.
+	// Position is defined by the source, for example a byte offset, a Kafka offset or an LSN.
 	Position uint64
 	// Record counts records within Position's unit, as the source defines it.
 	Record uint64
@@ -27,7 +27,7 @@ type SourceOffset struct {
 	Closed bool
 }
 
-// Merge gives the offset after both were committed: maximum, maximum, or. It never goes down (I7).
+// Merge returns the field-wise maximum of both offsets, so an offset never decreases (I7).
 func (o SourceOffset) Merge(p SourceOffset) SourceOffset {
 	return SourceOffset{Position: max(o.Position, p.Position), Record: max(o.Record, p.Record), Closed: o.Closed || p.Closed}
 }
@@ -57,7 +57,7 @@ func DecodeSourceOffset(b []byte) (SourceOffset, error) {
 	}, nil
 }
 
-// String gives POSITION:RECORD with :closed behind it when it is.
+// String returns POSITION:RECORD[:closed].
 func (o SourceOffset) String() string {
 	s := strconv.FormatUint(o.Position, 10) + ":" + strconv.FormatUint(o.Record, 10)
 	if o.Closed {

@@ -7,10 +7,11 @@ import (
 	"strings"
 )
 
-// Position is where an event was first committed: the index of its log entry and its ordinal in it. It never changes (I6).
+// Position is where an event was first committed: a log index and an ordinal within that entry. It never
+// changes (I6).
 //
-// The ordinal counts every event of every batch of the entry in the order they stand there, those rejected at apply
-// included, so that positions follow from the log alone. The zero Position is no position: indexes start at 1.
+// The ordinal counts the events of all batches in the entry, including rejected ones, so positions depend
+// only on the log. The zero Position is unset, because indexes start at 1.
 type Position struct {
 	Index   uint64
 	Ordinal uint32
@@ -21,7 +22,7 @@ func (p Position) String() string {
 	return strconv.FormatUint(p.Index, 10) + "." + strconv.FormatUint(uint64(p.Ordinal), 10)
 }
 
-// IsZero tells whether p is no position.
+// IsZero reports whether p is unset.
 func (p Position) IsZero() bool { return p.Index == 0 }
 
 // Compare orders positions as the log does.
@@ -32,10 +33,10 @@ func (p Position) Compare(q Position) int {
 	return cmp.Compare(p.Ordinal, q.Ordinal)
 }
 
-// MarshalText and UnmarshalText make a Position a string in JSON.
+// MarshalText encodes p like String.
 func (p Position) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
 
-// UnmarshalText accepts what ParsePosition does.
+// UnmarshalText decodes p like ParsePosition.
 func (p *Position) UnmarshalText(b []byte) error {
 	q, err := ParsePosition(string(b))
 	if err != nil {

@@ -17,12 +17,12 @@ import (
 //
 // kind is DataKind. The length of the whole stands in the event's envelope, so data needs none.
 
-// appendEvent appends the event as it stands in the payload of a batch.
+// appendEvent appends the event in the batch payload format.
 func appendEvent(dst []byte, e *Event) []byte {
 	return append(appendAttributes(dst, e, true), e.Data...)
 }
 
-// recordBound is at least what appendEvent appends, and little more.
+// recordBound returns a close upper bound for the size of appendEvent's output.
 func recordBound(e *Event) int {
 	const length = 10 // the longest uvarint
 	n := 1 + 8*length + len(e.ID) + len(e.Source) + len(e.Type) + len(e.Subject) + len(e.Time) + len(e.DataContentType) +
@@ -125,7 +125,7 @@ func attributesEnd(b []byte) (int, error) {
 	return i, nil
 }
 
-// stringReader reads what attributesEnd has walked over.
+// stringReader reads attributes that attributesEnd has validated.
 type stringReader struct{ s string }
 
 func (r *stringReader) byte() byte {

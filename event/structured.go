@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// ParseStructured reads one structured CloudEvent, as AppendStructured writes it: a line of tail, of a delivered file, of
-// a dead letter. The extensions penstockindex and penstockordinal are kept. Errors are of type *Error. Data aliases b.
+// ParseStructured is the inverse of AppendStructured. Unlike ParseHTTP, it keeps the extensions penstockindex
+// and penstockordinal. Errors have type *Error. Data aliases b.
 func ParseStructured(b []byte) (Event, error) {
 	s := scanner{b: b, depth: MaxDepth}
 	var e Event
@@ -23,7 +23,7 @@ func ParseStructured(b []byte) (Event, error) {
 	return e, nil
 }
 
-// refusal makes an Error of the scanner's fault.
+// refusal converts the scanner's error to an Error.
 func (s *scanner) refusal() *Error {
 	return refuse(BadEvent, "", "%s", s.err.reason).at(s.b, s.err.at)
 }
@@ -34,7 +34,7 @@ type member struct {
 	start, end int
 }
 
-// envelope is what is gathered of a structured event before its data can be understood: datacontenttype may come last.
+// envelope collects members to be interpreted at the end, because datacontenttype may come last.
 type envelope struct {
 	seen         attributeSet
 	specVersion  string
@@ -50,7 +50,7 @@ func (s *scanner) structured(i int, e *Event) (int, *Error) {
 	var env envelope
 	var refused *Error
 	end := s.object(i, 1, func(key, keyEnd, value int) int {
-		behind := s.value(value, s.depth) // the envelope itself is no level of the data
+		behind := s.value(value, s.depth) // the envelope does not count towards the depth
 		if s.err != nil {
 			return behind
 		}
@@ -196,7 +196,7 @@ func (env *envelope) check() *Error {
 	return nil
 }
 
-// takeData gives e its data. A data member of a JSON event is sliced out of the text as it stands.
+// takeData sets the data of e. JSON data aliases the input.
 func (s *scanner) takeData(e *Event, env *envelope) *Error {
 	switch {
 	case env.base64.set:
@@ -241,7 +241,7 @@ func (s *scanner) takeBase64(e *Event, m member) *Error {
 		return refuse(BadEvent, "data_base64", "must be a string").at(s.b, m.start)
 	}
 	in := raw[1 : len(raw)-1]
-	if bytes.IndexByte(in, '\\') >= 0 { // nobody has to escape any of base64's characters
+	if bytes.IndexByte(in, '\\') >= 0 { // rare, because base64 needs no escapes
 		text, ok := unquote(raw)
 		if !ok {
 			return refuse(BadEvent, "data_base64", "is no base64").at(s.b, m.start)
@@ -258,7 +258,7 @@ func (s *scanner) takeBase64(e *Event, m member) *Error {
 	return nil
 }
 
-// takeBody gives e the body of a binary-mode request as its data.
+// takeBody sets the data of e from a binary-mode body.
 func (e *Event) takeBody(body []byte, depth int) *Error {
 	if len(body) == 0 {
 		return nil

@@ -10,13 +10,13 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// Bounds of the audit trail, the same on every node for ever.
+// Limits of the audit trail. They affect the replicated state and must never change.
 const (
 	maxOpenIntents  = 1_000
 	maxTargets      = 1_000
 	MaxAuditRecords = 10_000           // records kept; open intents are never dropped
 	MaxAuditBytes   = 16 << 20         // of their text
-	intentLife      = 10 * 60 * second // an intent without an outcome for so long closes as unknown
+	intentLife      = 10 * 60 * second // after this time an open intent is closed as unknown
 )
 
 // The results of an intent.
@@ -28,9 +28,9 @@ const (
 	AuditUnknown  = "unknown"
 )
 
-// AuditRecord is one operator's act: its intent, and its outcome once there is one.
+// AuditRecord describes one operator action: its intent and, once known, its outcome.
 type AuditRecord struct {
-	Seq                              uint64 // rises by one from record to record
+	Seq                              uint64 // consecutive record number
 	ID                               [16]byte
 	At                               int64 // stamp of the intent, unix nanoseconds
 	Actor, Action, Reason, RequestID string
@@ -71,17 +71,17 @@ func (a *audit) add(r *AuditRecord) {
 	}
 }
 
-// openIntent is the intent with that id, if it has no outcome.
+// openIntent reports whether the intent exists and has no outcome yet.
 func (a *audit) openIntent(id [16]byte) bool {
 	r := a.byID[id]
 	return r != nil && r.Open
 }
 
-// applyIntent takes an intent. The same id again changes nothing: the proposer may not know that it was committed.
+// applyIntent records an intent. It is idempotent, because the proposer may retry.
 func (s *state) applyIntent(c command.AuditIntent) command.PlainResult {
 	switch {
 	case c.ID == [16]byte{} || len(c.Targets) > maxTargets:
-		return command.PlainResult{Status: command.Malformed, Message: fmt.Sprintf("an intent has an id and at most %d targets", maxTargets)}
+		return command.PlainResult{Status: command.Malformed, Message: fmt.Sprintf("an intent needs an id and at most %d targets", maxTargets)}
 	case s.audit.byID[c.ID] != nil:
 		return command.PlainResult{Status: command.OK}
 	case s.audit.open >= maxOpenIntents:
@@ -100,7 +100,7 @@ func (s *state) applyIntent(c command.AuditIntent) command.PlainResult {
 	return command.PlainResult{Status: command.OK}
 }
 
-// applyAuditOutcome closes an intent; the first outcome stays.
+// applyAuditOutcome closes an intent. The first outcome wins.
 func (s *state) applyAuditOutcome(c command.AuditOutcome) command.PlainResult {
 	r := s.audit.byID[c.ID]
 	switch {
@@ -126,14 +126,14 @@ func (s *state) closeIntent(r *AuditRecord, result, detail string) {
 	s.mark(auditRow(r.Seq))
 }
 
-// abandonIntent closes an intent whose act was cut short, so that nobody can tell any more what came of it (I9).
+// abandonIntent closes the intent of an interrupted action as unknown (I9).
 func (s *state) abandonIntent(id [16]byte, why string) {
 	if r := s.audit.byID[id]; r != nil && r.Open {
 		s.closeIntent(r, AuditUnknown, why)
 	}
 }
 
-// expireIntents closes the intents that have been without an outcome for too long: whoever was to report it is gone.
+// expireIntents closes intents older than intentLife, whose proposers are presumed gone.
 func (s *state) expireIntents() {
 	if s.audit.open == 0 {
 		return
@@ -146,7 +146,7 @@ func (s *state) expireIntents() {
 	s.pruneAudit()
 }
 
-// pruneAudit drops the oldest closed records beyond the bounds. The newest record stays, since numbers go on from it.
+// pruneAudit drops the oldest closed records over the limits. It keeps the newest for the numbering.
 func (s *state) pruneAudit() {
 	a := &s.audit
 	extra := len(a.records) - MaxAuditRecords
@@ -203,16 +203,16 @@ func (a *audit) readRow(seq uint64, r *wire.Reader) {
 	}
 }
 
-// AuditQuery chooses audit records.
+// AuditQuery selects audit records.
 type AuditQuery struct {
 	After    uint64 // records above this number
-	Limit    int    // at most so many; 0 = 100
-	Newest   bool   // the newest ones, newest first; After is then the lower end
-	OpenOnly bool   // without an outcome only
-	Action   string // of this action only; "" = all. A trailing * takes every action that begins so
+	Limit    int    // maximum number of records; 0 means 100
+	Newest   bool   // return the newest records, newest first; After still applies
+	OpenOnly bool   // only records without an outcome
+	Action   string // only this action, or this prefix with a trailing *; "" matches all
 }
 
-// Audit gives audit records, oldest first unless the query says otherwise.
+// Audit returns the matching records, oldest first unless q.Newest is set.
 func (m *Machine) Audit(q AuditQuery) []AuditRecord {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -260,7 +260,7 @@ func matches(pattern, s string) bool {
 	return pattern == "" || pattern == s
 }
 
-// AuditOf is the record of one intent, as long as it is kept.
+// AuditOf returns the record of an intent, unless it has been pruned.
 func (m *Machine) AuditOf(id [16]byte) (AuditRecord, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -273,7 +273,7 @@ func (m *Machine) AuditOf(id [16]byte) (AuditRecord, bool) {
 	return c, true
 }
 
-// OpenIntents is the number of intents without an outcome, and the stamp of the oldest; 0 without one.
+// OpenIntents returns the number of open intents and the stamp of the oldest, or zeros.
 func (m *Machine) OpenIntents() (n int, oldest int64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

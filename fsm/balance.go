@@ -7,7 +7,7 @@ type Balance struct {
 	Rows                 []BalanceRow
 }
 
-// BalanceRow is one emitter's row, whose the emitter is, and whether an operator has paused it.
+// BalanceRow is an emitter's ledger row with its owner and pause state.
 type BalanceRow struct {
 	LedgerRow
 	Owner  string
@@ -15,7 +15,7 @@ type BalanceRow struct {
 	Paused bool
 }
 
-// LedgerOf is the whole balance of a channel, read at once: its emitters as the spec has them, then those removed, oldest first.
+// LedgerOf returns a consistent balance of a channel: emitters in spec order, then removed ones by age.
 func (m *Machine) LedgerOf(name string) (Balance, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

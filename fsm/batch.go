@@ -8,7 +8,7 @@ import (
 // batchFormat is the version of the event batch that this binary reads (docs/format/batch.md).
 const batchFormat = 1
 
-// entryState is what applying one entry has to remember between its commands.
+// entryState is the state shared by the commands of one entry.
 type entryState struct {
 	index   uint64
 	batches int    // batch commands so far
@@ -16,7 +16,7 @@ type entryState struct {
 	rejects *EntryRejects
 }
 
-// reject notes that an event of the entry does not count.
+// reject returns the entry's record of rejected events, creating it if necessary.
 func (s *state) reject(at *entryState) *EntryRejects {
 	if at.rejects == nil {
 		at.rejects = &EntryRejects{}
@@ -27,8 +27,8 @@ func (s *state) reject(at *entryState) *EntryRejects {
 	return at.rejects
 }
 
-// applyBatch takes the events of one request, or refuses them all. A refused batch is certainly not committed; its events
-// keep their ordinals, so that positions follow from the log alone, and the reject bitmap tells readers to pass them over.
+// applyBatch accepts the events of one request, or rejects them all. Rejected events keep their ordinals, so
+// that positions depend only on the log. Readers skip them by the reject bitmap.
 func (s *state) applyBatch(at *entryState, body []byte) (command.BatchResult, error) {
 	if err := checkBatchFormat(body); err != nil {
 		return command.BatchResult{}, err
@@ -54,7 +54,7 @@ func (s *state) applyBatch(at *entryState, body []byte) (command.BatchResult, er
 	return res, nil
 }
 
-// admit tells whether a batch may be applied at all.
+// admit returns OK, or the reason to reject the whole batch.
 func (s *state) admit(c *channel, b *event.Batch) command.Status {
 	h := b.Header()
 	switch {
@@ -71,8 +71,8 @@ func (s *state) admit(c *channel, b *event.Batch) command.Status {
 	return command.OK
 }
 
-// takeBatch decides per event, in order: the first event of a producer id wins, inside the batch too, and a later one is a
-// duplicate, in conflict when its content differs.
+// takeBatch accepts or deduplicates each event in order. The first event with a producer id wins, even within
+// a batch. A duplicate with different content is marked as a conflict.
 func (s *state) takeBatch(c *channel, b *event.Batch, at *entryState, res *command.BatchResult) {
 	if c.entry != at.index {
 		c.entry = at.index
@@ -133,11 +133,11 @@ func (s *state) takeBatch(c *channel, b *event.Batch, at *entryState, res *comma
 	s.mark(c.rowTally)
 }
 
-// dedupWeight is about what an accepted event adds to the next checkpoint.
+// dedupWeight estimates the bytes that an accepted event adds to the next checkpoint.
 const dedupWeight = 64
 
-// prepareEmitters readies the emitters of a channel for new events: an open run past its linger is cut, an emitter with nothing left
-// to do gets the entry being applied as its point. It gives the emitters whose runs are more than single events.
+// prepareEmitters runs before new events are added. It closes overdue compactions and points idle emitters at
+// the current entry. It returns the emitters that group several events per compaction.
 func (s *state) prepareEmitters(c *channel) []*emitter {
 	s.gathering = s.gathering[:0]
 	for _, e := range c.emitters {
@@ -155,7 +155,7 @@ func (s *state) prepareEmitters(c *channel) []*emitter {
 	return s.gathering
 }
 
-// cutAfterBatch brings the emitters up to date after a batch that accepted so many events.
+// cutAfterBatch closes the compactions that do not wait for further events.
 func (s *state) cutAfterBatch(c *channel, accepted uint64) {
 	for _, e := range c.emitters {
 		switch {

@@ -10,14 +10,14 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// MaxCarriedSpans bounds what the state machine remembers of carried events, about 24 bytes a span and 300 a run. Beyond it nothing more is
-// carried, and the floor waits for deliveries alone.
+// MaxCarriedSpans limits the state kept for carried events: about 24 bytes per span and 300 per run. At the
+// limit carrying stops, and only deliveries advance the floor.
 const MaxCarriedSpans = 1 << 20
 
-// carried are the events of one channel whose bytes were appended to the log again (DESIGN 4.8), as runs without gaps in
-// sequence number. A run stays while somebody needs one of its events.
+// carried tracks a channel's events that were copied to the end of the log (DESIGN 4.8), as runs of
+// consecutive sequence numbers. A run is kept while an emitter needs any of its events.
 //
-// Invariant: runs are ascending and do not overlap; positions rise with sequence numbers, so they ascend in both.
+// Invariant: runs do not overlap, and ascend in both sequence number and position.
 type carried struct {
 	runs          []*carriedRun
 	bytes, events uint64 // of all runs; bytes uncompressed
@@ -25,7 +25,7 @@ type carried struct {
 
 func (c *carried) count(r *carriedRun) { c.bytes, c.events = c.bytes+r.bytes, c.events+r.count }
 
-// carriedRun is where events first.. were committed, and where their bytes lie now.
+// carriedRun records the original positions of consecutive events and their current location.
 type carriedRun struct {
 	first    uint64
 	count    uint64
@@ -37,7 +37,7 @@ type carriedRun struct {
 
 func (r *carriedRun) last() uint64 { return r.first + r.count - 1 }
 
-// from gives the place of the first run that ends at or after seq.
+// from returns the index of the first run that ends at or after seq.
 func (c *carried) from(seq uint64) int {
 	return sort.Search(len(c.runs), func(i int) bool { return c.runs[i].last() >= seq })
 }
@@ -70,10 +70,10 @@ func lastOf(spans []command.Span) event.Position {
 	return event.Position{Index: x.Index, Ordinal: x.Ordinal + x.Count - 1}
 }
 
-// locations counts the carried runs by the entry that holds their bytes, so that the lowest such entry, which the floor must not
-// pass, costs nothing to know.
+// locations counts carried runs per log entry. This makes the lowest such entry, which limits the floor,
+// cheap to find.
 type locations struct {
-	order  []uint64 // ascending; those without runs go from the front
+	order  []uint64 // ascending; unused entries are removed from the front
 	counts map[uint64]int
 	spans  int // of all runs
 }
@@ -122,7 +122,8 @@ func (s *state) removeCarried(c *channel, i int) {
 	s.mark(r.row)
 }
 
-// applyCarry moves the bytes of events that are still needed, and lie where the proposer thought, to the entry being applied.
+// applyCarry relocates events to the current entry, if they are still needed and have not moved since the
+// command was proposed.
 func (s *state) applyCarry(at *entryState, c command.Carry) command.PlainResult {
 	ch := s.channels[c.ChannelIndex]
 	if ch == nil {
@@ -157,11 +158,11 @@ func (s *state) applyCarry(at *entryState, c command.Carry) command.PlainResult 
 	return command.PlainResult{Status: command.OK}
 }
 
-// checkLocation tells whether the bytes of all events of a carry lie where it says, and gives the run that they are a part of if they
-// were carried before.
+// checkLocation reports whether all events of x are where x expects them. If they were carried before, it
+// also returns their run.
 func (c *channel) checkLocation(x *command.Carry, last uint64) (old *carriedRun, ok bool) {
 	i := c.carried.from(x.First)
-	if i < len(c.carried.runs) && c.carried.runs[i].first <= last { // some were carried before: all must have been, together
+	if i < len(c.carried.runs) && c.carried.runs[i].first <= last { // all must come from this one run
 		old = c.carried.runs[i]
 		return old, old.first <= x.First && last <= old.last() && old.location == x.Old && slices.Equal(old.part(x.First, last), x.Spans)
 	}
@@ -170,7 +171,7 @@ func (c *channel) checkLocation(x *command.Carry, last uint64) (old *carriedRun,
 	return nil, x.Old == 0 && before && after
 }
 
-// keepPart keeps lo..hi of a run that was taken apart, if somebody needs it.
+// keepPart keeps lo..hi of a split run, if it is still needed.
 func (s *state) keepPart(c *channel, r *carriedRun, lo, hi uint64) {
 	if lo > hi || !c.needs(lo, hi) {
 		return
@@ -181,7 +182,7 @@ func (s *state) keepPart(c *channel, r *carriedRun, lo, hi uint64) {
 	})
 }
 
-// dropCarried forgets the runs among the sequence numbers first..last that nobody needs any more.
+// dropCarried removes the runs overlapping first..last that are no longer needed.
 func (s *state) dropCarried(c *channel, first, last uint64) {
 	for i := c.carried.from(first); i < len(c.carried.runs) && c.carried.runs[i].first <= last; {
 		if r := c.carried.runs[i]; c.needs(r.first, r.last()) {
@@ -192,12 +193,13 @@ func (s *state) dropCarried(c *channel, first, last uint64) {
 	}
 }
 
-// needs tells whether an event of first..last may still be asked for.
+// needs reports whether any emitter still needs an event in first..last.
 func (c *channel) needs(first, last uint64) bool {
 	return slices.ContainsFunc(c.emitters, func(e *emitter) bool { return e.needs(first, last) })
 }
 
-// needs: a compaction is needed whole, for its id and its members, until all of it is resolved; a dead letter until it is closed.
+// needs reports whether e still needs an event in first..last. It needs a whole compaction until all of it is
+// resolved, and a dead letter until it is closed.
 func (e *emitter) needs(first, last uint64) bool {
 	first = max(first, e.start+1)
 	if first > last {
@@ -219,9 +221,9 @@ func (e *emitter) needs(first, last uint64) bool {
 	return false
 }
 
-// hasPendingCompaction tells whether a closed run that has a part in first..last is not wholly resolved.
+// hasPendingCompaction reports whether a closed compaction overlapping first..last is partly unresolved.
 func (e *emitter) hasPendingCompaction(first, last uint64) (yes bool) {
-	// What ends at or below low is resolved; the run that holds low may reach beyond it.
+	// Everything up to low is resolved, but the compaction containing low may extend beyond it.
 	e.compactions.each(min(max(first, e.low), last), func(r Compaction) bool {
 		if r.First > last {
 			return false
@@ -232,10 +234,10 @@ func (e *emitter) hasPendingCompaction(first, last uint64) (yes bool) {
 	return yes
 }
 
-// frontier: nothing up to it is needed of the log where it was committed, if all of the channel is.
+// frontier returns a sequence number up to which every delivery is resolved or carried.
 func (e *emitter) frontier() uint64 { return max(e.low, e.held) }
 
-// base is the last sequence number before the run that holds the lowest unresolved delivery.
+// base returns the last sequence number before the compaction with the lowest unresolved delivery.
 func (e *emitter) base() uint64 {
 	if r, ok := e.compactions.find(e.low + 1); ok && r.First <= e.low {
 		return r.First - 1
@@ -243,8 +245,8 @@ func (e *emitter) base() uint64 {
 	return e.low
 }
 
-// moveNeed finds the lowest delivery whose bytes are needed where they were committed: what is resolved or carried before it
-// does not hold the floor. Called after whatever resolves or carries.
+// moveNeed advances e.held and e.need past resolved and carried deliveries, so that the floor can rise. Call
+// it after resolving or carrying.
 func (s *state) moveNeed(e *emitter) {
 	base := e.base()
 	at := base
@@ -293,7 +295,7 @@ func (s *state) readCarried(c *channel, row string, first uint64, in *wire.Reade
 	s.locations.add(r)
 }
 
-// dropCarriedOf forgets the carried runs that outcomes of the emitter ended: those of their whole compactions.
+// dropCarriedOf removes the runs that are no longer needed in the compactions touched by the outcomes.
 func (s *state) dropCarriedOf(e *emitter, all []command.Outcome) {
 	for i := 0; i < len(all) && len(e.ch.carried.runs) > 0; i++ {
 		first, last := all[i].First, all[i].Last

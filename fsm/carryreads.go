@@ -8,14 +8,14 @@ import (
 	"penstock/fsm/command"
 )
 
-// CarriedRun is a run of a channel's events whose bytes lie in a carry command of another entry than they were committed in.
+// CarriedRun is a range of a channel's events that a carry command copied to a later entry.
 type CarriedRun struct {
 	First, Last uint64 // sequence numbers
 	Location    uint64 // entry of the carry command
 	Spans       []command.Span
 }
 
-// Position is that of a sequence number of the run.
+// Position returns the original position of the event with sequence number seq.
 func (r *CarriedRun) Position(seq uint64) event.Position {
 	at := r.First
 	for _, x := range r.Spans {
@@ -42,11 +42,11 @@ func (r *CarriedRun) SeqAt(p event.Position) (uint64, bool) {
 	return 0, false
 }
 
-func (r *carriedRun) info() CarriedRun { // the spans are never written again
+func (r *carriedRun) info() CarriedRun { // spans is immutable
 	return CarriedRun{First: r.first, Last: r.last(), Location: r.location, Spans: r.spans}
 }
 
-// Carried is the first carried run of a channel that ends at or after a sequence number. Its spans must not be written to.
+// Carried returns a channel's first carried run that ends at or after seq. Do not modify its spans.
 func (m *Machine) Carried(channelIndex, seq uint64) (CarriedRun, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -61,7 +61,7 @@ func (m *Machine) Carried(channelIndex, seq uint64) (CarriedRun, bool) {
 	return c.carried.runs[i].info(), true
 }
 
-// CarriedAt is the first carried run of a channel that ends at or after a position. Its spans must not be written to.
+// CarriedAt returns a channel's first carried run that ends at or after p. Do not modify its spans.
 func (m *Machine) CarriedAt(channelIndex uint64, p event.Position) (CarriedRun, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -76,10 +76,10 @@ func (m *Machine) CarriedAt(channelIndex uint64, p event.Position) (CarriedRun, 
 	return c.carried.runs[i].info(), true
 }
 
-// CarriedTotal is how much is carried, over all channels.
+// CarriedTotal is the amount of carried data in all channels.
 type CarriedTotal struct{ Events, Bytes, Spans uint64 }
 
-// CarriedTotal is how much is carried now, over all channels.
+// CarriedTotal returns the current amount of carried data.
 func (m *Machine) CarriedTotal() (t CarriedTotal) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -93,8 +93,8 @@ func (m *Machine) CarriedTotal() (t CarriedTotal) {
 	return t
 }
 
-// Needed is a run of a channel's events that somebody still needs. Location is the entry of the carry command that holds their
-// bytes; 0: they lie where they were committed.
+// Needed is a range of events that an emitter still needs. Location is the entry of the carry command that
+// holds them, or 0 if they were never carried.
 type Needed struct {
 	ChannelIndex, First, Last, Location uint64
 }
@@ -102,9 +102,9 @@ type Needed struct {
 // neededPiece bounds one Needed, in events.
 const neededPiece = 4096
 
-// NeededBelow gives at most limit runs of needed events that hold the floor below an index, by channel. The last one of a
-// channel may reach beyond the index, up to the next point: as long as one of them lies where it was committed, the floor stays
-// at the point before it. Once all of them are carried the floor is at or above the index.
+// NeededBelow returns up to limit ranges of events that keep the floor below index, by channel. Carrying all
+// such ranges raises the floor to at least index. A channel's last range may extend past index to the next
+// point, because the floor only moves from point to point.
 func (m *Machine) NeededBelow(index uint64, limit int) (all []Needed) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -118,7 +118,7 @@ func (m *Machine) NeededBelow(index uint64, limit int) (all []Needed) {
 	return all
 }
 
-// neededCarried are the parts of carried runs that are needed and lie below index.
+// neededCarried appends the needed parts of the carried runs located below index.
 func (c *channel) neededCarried(all []Needed, index uint64, limit int) []Needed {
 	for _, r := range c.carried.runs {
 		if r.location >= index {
@@ -134,13 +134,13 @@ func (c *channel) neededCarried(all []Needed, index uint64, limit int) []Needed 
 	return all
 }
 
-// neededPlain are needed events that were not carried and may lie below index.
+// neededPlain appends the needed events that were never carried and may be below index.
 func (c *channel) neededPlain(all []Needed, index uint64, limit int) []Needed {
 	if len(all) >= limit {
 		return all
 	}
 	for first, end := uint64(1), c.seqBelow(index); first <= end; {
-		// Stretches between two carried runs, so that what is carried does not use the limit up.
+		// Visit only the gaps between carried runs, so that carried events do not use up the limit.
 		last := end
 		if i := c.carried.from(first); i < len(c.carried.runs) {
 			if r := c.carried.runs[i]; r.first <= first {
@@ -160,7 +160,7 @@ func (c *channel) neededPlain(all []Needed, index uint64, limit int) []Needed {
 	return all
 }
 
-// seqBelow is at or above the last sequence number that lies below index, as far as the points tell.
+// seqBelow returns an upper bound for the last sequence number below index.
 func (c *channel) seqBelow(index uint64) uint64 {
 	if p, ok := c.points.after(func(p *point) bool { return p.index < index }); ok {
 		return p.seq - 1
@@ -168,7 +168,7 @@ func (c *channel) seqBelow(index uint64) uint64 {
 	return c.seq
 }
 
-// neededRanges are the needed ones of first..last as ascending ranges of at most neededPiece, at most limit of them.
+// neededRanges returns up to limit ascending ranges of needed events within first..last.
 func (c *channel) neededRanges(first, last uint64, limit int) []seqRange {
 	var all []seqRange
 	for _, e := range c.emitters {
@@ -213,7 +213,7 @@ func (e *emitter) neededRanges(all []seqRange, first, last uint64, limit int) []
 // seqRange is an inclusive range of sequence numbers.
 type seqRange struct{ First, Last uint64 }
 
-// ranges gathers ranges of sequence numbers within first..last, up to most of them, those from `from` on its own.
+// ranges appends ranges clipped to first..last until len(all) is most. It leaves all[:from] unchanged.
 type ranges struct {
 	all         []seqRange
 	from, most  int
@@ -233,9 +233,9 @@ func (g *ranges) add(lo, hi uint64) bool {
 	return len(g.all) < g.most
 }
 
-// NeededEstimate is about how much of the log below an index somebody needs, and how much there is in all from the floor on, in
-// uncompressed bytes: what tells whether carrying is worth it (DESIGN 4.8). What was carried counts once, where it lies now: counted where it was
-// committed, too, a backlog would seem worth being carried again and again.
+// NeededEstimate estimates the needed and total uncompressed bytes between the floor and index. Their ratio
+// shows whether carrying is worthwhile (DESIGN 4.8). Carried events count only at their current location,
+// because a backlog would otherwise be carried over and over.
 func (m *Machine) NeededEstimate(index uint64) (needed, total uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -266,8 +266,8 @@ func (m *Machine) NeededEstimate(index uint64) (needed, total uint64) {
 	return needed, total
 }
 
-// pointFrom is where the channel's events from the floor on begin, as far as points tell: at or before it when some of them are needed where they
-// were committed, else behind it.
+// pointFrom returns the channel's point nearest the floor. If needed is set it prefers one at or below the
+// floor; otherwise it returns the first one at or above.
 func (c *channel) pointFrom(floor uint64, needed bool) (first point, ok bool) {
 	if needed {
 		first, ok = c.points.find(func(p *point) bool { return p.index <= floor })
@@ -283,7 +283,7 @@ func (c *channel) pointFrom(floor uint64, needed bool) (first point, ok bool) {
 	return first, ok
 }
 
-// within is about how much of first..last is carried.
+// within estimates how much of first..last is carried.
 func (c *carried) within(first, last uint64) (events, bytes uint64) {
 	for _, r := range c.runs[c.from(first):] {
 		if r.first > last {
@@ -295,7 +295,7 @@ func (c *carried) within(first, last uint64) (events, bytes uint64) {
 	return events, bytes
 }
 
-// bytesAt is about how many bytes lie before a sequence number.
+// bytesAt estimates the bytes of all events before seq.
 func (c *channel) bytesAt(seq uint64) uint64 {
 	if seq > c.seq {
 		return c.bytes
@@ -304,7 +304,7 @@ func (c *channel) bytesAt(seq uint64) uint64 {
 	return p.bytes
 }
 
-// pendingBelow counts what of the deliveries up to end is pending or a dead letter, and not carried; a little too much.
+// pendingBelow slightly overestimates the pending and dead deliveries up to end that are not carried.
 func (e *emitter) pendingBelow(end uint64) uint64 {
 	n := uint64(0)
 	if at := e.frontier(); at < end {

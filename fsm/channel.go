@@ -12,7 +12,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// channel is one channel, with everything that hangs on it.
+// channel is the complete state of one channel.
 type channel struct {
 	index     uint64 // creation index
 	version   uint64
@@ -21,7 +21,7 @@ type channel struct {
 
 	seq        uint64 // sequence number of the last accepted event
 	duplicates uint64
-	poisoned   uint64 // accepted ones that no emitter can deliver
+	poisoned   uint64 // accepted events that no emitter can deliver
 	bytes      uint64 // uncompressed, of all accepted events
 	lastStamp  int64  // of the entry of the last accepted event
 
@@ -33,8 +33,8 @@ type channel struct {
 	offsets  map[offsetID]*offset
 	retired  []LedgerRow // of removed emitters, oldest first
 
-	// entry is the entry being applied and entryPoint the point of its first event of this channel. Both mean nothing
-	// between two entries and are no part of the state.
+	// entry is the entry being applied, and entryPoint locates its first event for this channel. Both are
+	// scratch values outside the replicated state.
 	entry      uint64
 	entryPoint point
 
@@ -75,12 +75,12 @@ func (c *channel) emitterNamed(name string) *emitter {
 	return nil
 }
 
-// putChannel creates a channel or changes it to the given spec.
+// putChannel creates or updates a channel. An identical canonical spec changes nothing, not even the version.
 //
-// The same canonical spec again changes nothing and keeps the version. Emitters are matched by name: one that stays keeps
-// its creation index, owner, epoch and progress, whatever else of it changed, its kind included; a new one starts where its
-// start says, resolved now; one that goes must have no pending or dead deliveries unless Discard says so. An emitter that
-// changes or goes has its open run cut first (DESIGN 4.11).
+// Emitters are matched by name. An existing one keeps its creation index, owner, epoch and progress, even if
+// its kind changes. A new one has its start resolved now. A removed one must have no pending or dead
+// deliveries, unless Discard is set. Changing or removing an emitter closes its open compaction (DESIGN
+// 4.11).
 func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelResult {
 	want, err := spec.ParseStored(p.Spec)
 	if err != nil || want.Name == "" {
@@ -102,7 +102,7 @@ func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelRe
 	s.lengthenDedup(c, &want)
 	old := c.emitters
 	c.spec, c.canonical, c.version = want, bytes.Clone(p.Spec), c.version+1
-	// The old list stays in place until the new one is whole: new emitters start at or above the floor that it holds.
+	// Keep the old list until the new one is complete, because new emitters start from the floor it holds.
 	next := make([]*emitter, 0, len(want.Emitters))
 	for i := range want.Emitters {
 		next = append(next, s.putEmitter(index, c, &c.spec.Emitters[i]))
@@ -115,7 +115,7 @@ func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelRe
 	}
 	s.dropCarried(c, 1, c.seq)
 	if !dedups(&c.spec) {
-		// Keys kept from before would answer for events that were since accepted without a look at them.
+		// Events are no longer checked against the old keys, so those keys would give wrong answers later.
 		for len(c.dedup.generations) > 0 {
 			s.dropGeneration(c)
 		}
@@ -155,7 +155,7 @@ func (s *state) refusePut(c *channel, want *spec.Channel, p command.ChannelPut) 
 	return res, res.Status != 0
 }
 
-// blockers names the emitters that would go and still have deliveries to lose; "" when there are none.
+// blockers describes the emitters whose removal would lose deliveries, or returns "".
 func blockers(c *channel, goes func(*emitter) bool) string {
 	var all []string
 	for _, e := range c.emitters {
@@ -167,7 +167,7 @@ func blockers(c *channel, goes func(*emitter) bool) string {
 	return strings.Join(all, "; ")
 }
 
-// putEmitter gives the emitter of that name, changed to the new spec, or a new one.
+// putEmitter updates or creates the emitter with the given name.
 func (s *state) putEmitter(index uint64, c *channel, want *spec.Emitter) *emitter {
 	if e := c.emitterNamed(want.Name); e != nil {
 		if !sameEmitter(&e.spec, want) {
@@ -190,8 +190,7 @@ func (s *state) putEmitter(index uint64, c *channel, want *spec.Emitter) *emitte
 	return e
 }
 
-// retireEmitter removes an emitter: its open run is cut, what is pending, dead or poison becomes discarded, and the ledger
-// keeps its last row.
+// retireEmitter removes an emitter and discards its open deliveries. The ledger keeps its final row.
 func (s *state) retireEmitter(c *channel, e *emitter) {
 	s.cutOpen(e)
 	row := e.ledger()
@@ -205,7 +204,7 @@ func (s *state) retireEmitter(c *channel, e *emitter) {
 	s.forget(e)
 }
 
-// deleteChannel removes a channel and all that hangs on it.
+// deleteChannel removes a channel and all its state.
 func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 	c := s.names[d.Name]
 	if c == nil {
@@ -262,7 +261,7 @@ func compareOffsets(a, b offsetID) int {
 	return cmp.Or(strings.Compare(a.source, b.source), strings.Compare(a.partition, b.partition))
 }
 
-// byIndex are the emitters by creation index.
+// byIndex returns the emitters sorted by creation index.
 func (c *channel) byIndex() []*emitter {
 	all := slices.Clone(c.emitters)
 	slices.SortFunc(all, func(a, b *emitter) int { return cmp.Compare(a.index, b.index) })

@@ -6,9 +6,9 @@ import (
 	"penstock/fsm/command"
 )
 
-// Check tells whether Apply of this binary can take a command. An error means that every node of this version would end on it for good, so
-// whoever leads refuses it before it is in the log. It reads the first bytes of what is frequent, and decodes only what is rare. A body that is
-// merely malformed passes: Apply answers it, on every node alike.
+// Check returns an error if applying the command would permanently stop every node of this version. The
+// leader calls it to keep such commands out of the log. It decodes only rare commands in full. A malformed
+// body passes, because Apply rejects it in the same way on every node.
 func Check(b []byte) error {
 	kind, body, err := command.Split(b)
 	if err != nil {
@@ -26,7 +26,7 @@ func Check(b []byte) error {
 		return nil
 	}
 	switch c := c.(type) {
-	case command.Carry: // Apply of this version answers "malformed", that of a later one would take it: the states would part
+	case command.Carry: // a later version would accept a batch that this one rejects, and states would diverge
 		return checkBatchFormat(c.Body)
 	case command.Feature:
 		return checkFeature(c)
@@ -34,7 +34,7 @@ func Check(b []byte) error {
 	return nil
 }
 
-// CheckEntry is Check for each command of an entry as it stands in the log. Commands whose frame is malformed are an error, too.
+// CheckEntry calls Check for each command of an encoded entry. Malformed framing is also an error.
 func CheckEntry(data []byte) error {
 	entry, err := command.DecodeEntry(data)
 	if err != nil {

@@ -9,24 +9,24 @@ import (
 	"slices"
 )
 
-// Checkpoint makes the state durable: the rows that changed since the last one, the applied index and the hash, in one
-// step. Applying goes on while the rows are written. An error is final, but for ErrNoSpace: then the checkpoint before stays,
-// the log keeps what came since, and a later one writes it all.
+// Checkpoint atomically persists the changed rows, the applied index and the hash. Apply may run during the
+// write. Errors are fatal, except for ErrNoSpace: the previous checkpoint then stays valid, the log keeps the
+// entries since, and a later checkpoint writes all the changes.
 func (m *Machine) Checkpoint() error {
 	m.storeMu.Lock()
 	defer m.storeMu.Unlock()
 	return m.checkpointLocked()
 }
 
-// CheckpointDue tells whether half of Config.DirtyBytes has changed. Who then calls Checkpoint from a goroutine of its own
-// spares Apply from doing it, and from waiting for the disk.
+// CheckpointDue reports whether half of Config.DirtyBytes has changed. Calling Checkpoint from another
+// goroutine at that point saves Apply from waiting for the disk.
 func (m *Machine) CheckpointDue() bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.weight >= m.cfg.DirtyBytes/2
 }
 
-// Unsaved is about how many bytes the next checkpoint will write.
+// Unsaved estimates the bytes that the next checkpoint will write.
 func (m *Machine) Unsaved() int64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -49,7 +49,8 @@ func (m *Machine) checkpointLocked() error {
 	defer m.mu.Unlock()
 	if err != nil {
 		if errors.Is(err, ErrNoSpace) {
-			// Restore holds storeMu too, so the state is the same. The weight begins anew, so that Apply does not try at every entry.
+			// s is still current, because Restore needs storeMu. Leave weight reset, so that Apply does not
+			// retry at every entry.
 			for i := range rows {
 				s.unsaved[string(append([]byte{rows[i].Table}, rows[i].Key...))] = struct{}{}
 			}
@@ -97,7 +98,7 @@ func (s *state) allRows(yield func(Row) bool) {
 	}
 }
 
-// Dump writes every row of the state, one line each, in order: equal states give equal dumps, byte for byte (I4).
+// Dump writes every row in order, one per line. Equal states produce identical dumps (I4).
 func (m *Machine) Dump(w io.Writer) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -117,7 +118,7 @@ func (m *Machine) Dump(w io.Writer) error {
 	return bw.Flush()
 }
 
-// StateHash is the hash of the whole state at the applied index, and one per table, by the table's name.
+// StateHash returns the applied index, the hash of the whole state, and the hash of each table by name.
 func (m *Machine) StateHash() (index uint64, hash string, tables map[string]string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

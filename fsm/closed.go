@@ -6,21 +6,21 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// Bounds of the memory of resolved dead letters, the same on every node for ever.
+// Limits of closedLetters. They affect the replicated state and must never change.
 const (
 	closedChunk = 256
 	maxClosed   = 128 * closedChunk
 )
 
-// closedLetters remembers the dead letters that were resolved last, so that an id whose replay had an unknown outcome can be looked
-// up: it is a ring of chunks, the oldest of which goes whole.
+// closedLetters remembers recently closed dead letters, so that clients can look up a replay with an unknown
+// outcome. When it is full, its oldest chunk is dropped.
 type closedLetters struct {
 	first  uint64 // number of the first chunk
 	chunks [][]closedLetter
 	byID   map[[16]byte]*closedLetter
 }
 
-// closedLetter is one of them. Its chunk's array never moves, so that byID may point into it.
+// closedLetter is an element of a chunk. Chunks are never reallocated, so byID can point into them.
 type closedLetter struct {
 	ref      delivery.EmitterRef
 	seq      uint64

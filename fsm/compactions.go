@@ -2,25 +2,25 @@ package fsm
 
 import "sort"
 
-// Compaction is a closed compaction: the deliveries First..Last of one emitter, by channel sequence number.
+// Compaction is a closed range of channel sequence numbers that one emitter delivers together.
 type Compaction struct{ First, Last uint64 }
 
-// compactions are the closed runs of one emitter, without gaps from one to the next. Equal lengths in a row are one pair, so that
-// a backlog of runs cut by count, single events above all, costs a few bytes however long it is.
+// compactions lists an emitter's closed compactions, which are contiguous. The list is run-length encoded, so
+// any backlog of equally long compactions takes only a few bytes.
 type compactions struct{ chunks []*compactionChunk }
 
 type compactionPair struct{ length, count uint64 }
 
 const pairsPerRow = 256
 
-// compactionChunk holds the runs first..last. Once another chunk follows, it never changes.
+// compactionChunk covers the sequence numbers first..last. Only the last chunk ever changes.
 type compactionChunk struct {
 	first, last uint64
 	pairs       []compactionPair
 	row         string
 }
 
-// add appends count runs of the given length, the first of which begins at first, and gives the row that changed.
+// add appends count compactions of the given length, starting at first, and returns the changed row.
 func (r *compactions) add(e *emitter, first, length, count uint64) string {
 	n := len(r.chunks)
 	if n > 0 {
@@ -42,7 +42,7 @@ func (r *compactions) add(e *emitter, first, length, count uint64) string {
 	return c.row
 }
 
-// each calls f with the closed runs in order, from the one that holds seq (or the first one known), until f is false.
+// each calls f for the compactions that end at or after seq, in order, until f returns false.
 func (r *compactions) each(seq uint64, f func(Compaction) bool) {
 	i := sort.Search(len(r.chunks), func(i int) bool { return r.chunks[i].last >= seq })
 	for ; i < len(r.chunks); i++ {
@@ -72,7 +72,7 @@ func (c *compactionChunk) each(seq uint64, f func(Compaction) bool) bool {
 	return true
 }
 
-// find gives the closed run that holds seq.
+// find returns the closed compaction containing seq.
 func (r *compactions) find(seq uint64) (found Compaction, ok bool) {
 	r.each(seq, func(at Compaction) bool {
 		found, ok = at, at.First <= seq && seq <= at.Last

@@ -9,7 +9,7 @@ import (
 	"penstock/event"
 )
 
-// DeadLetter is one open dead letter or poison delivery.
+// DeadLetter is the replicated record of an open dead letter or poison delivery.
 type DeadLetter struct {
 	ID               string // stable: DeadLetterID
 	Channel, Emitter string
@@ -21,17 +21,17 @@ type DeadLetter struct {
 	Status       uint16
 	Attempts     uint32
 	Redeliveries uint32 // replays that failed
-	MaxRetries   int    // of the emitter's spec: at or above it no replay is scheduled
-	Claimed      bool   // a replay of it is under way
+	MaxRetries   int    // from the spec: scheduled replays stop when Redeliveries reaches it
+	Claimed      bool   // a replay is running
 	ClaimedAt    int64  // stamp
 	ClaimID      [16]byte
 	Reason       string
-	At           int64  // of the last attempt, unix nanoseconds, as the owner said
+	At           int64  // time of the last attempt as reported by the owner, in Unix nanoseconds
 	Stamp        int64  // of the entry that made it a dead letter
-	Node         string // the owner then, and its epoch
+	Node         string // the owner at that time
 	Epoch        uint64
-	Owner        string // the emitter's owner now, whose volume has the record; "" without one
-	CompactionID string // of the compaction it was sent with, as the owner said
+	Owner        string // the current owner, whose volume has the record; "" if none
+	CompactionID string // id of the original compaction, as reported by the owner
 }
 
 // The states of a dead letter.
@@ -40,8 +40,7 @@ const (
 	StatePoison = "poison"
 )
 
-// DeadLetters are the open dead letters by channel name, emitter and sequence number; "" takes every channel, emitter or
-// state.
+// DeadLetters returns open dead letters by channel name, emitter and sequence number. "" matches everything.
 func (m *Machine) DeadLetters(channel, emitter, state string) []DeadLetter {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -117,7 +116,7 @@ func (e *emitter) deadLetter(d *letterRange, i int) DeadLetter {
 	return l
 }
 
-// DeadLetterID is the id of a dead letter, for ever: 32 hex digits of a hash of (channel, emitter, position).
+// DeadLetterID returns the permanent id of a dead letter, as 32 hex digits:
 //
 //	SHA-256("penstock dead letter 1" | channel u64le | emitter u64le | index u64le | ordinal u64le), first 16 bytes
 func DeadLetterID(ref delivery.EmitterRef, p event.Position) string {

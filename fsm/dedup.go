@@ -8,14 +8,15 @@ import (
 	"penstock/internal/spec"
 )
 
-// dedup is what a channel remembers of producer ids.
+// dedup holds the producer ids that a channel has seen.
 //
-// Keys are appended to chunks of at most chunkKeys, in the order of the log; a chunk that is full or whose generation is
-// closed never changes again, so that a checkpoint writes it once. Chunks belong to generations of a sixteenth of the
-// window, which are dropped whole. Over the chunks lies an index, an open hash table in shards, rebuilt from them at load:
-// a slot holds 32 bits of the key and a reference (chunk number, place). Slots of dropped chunks are not erased, only seen
-// to be dead, and go when their shard is rebuilt; so dropping a generation costs nothing at the moment it happens. Where a slot belongs is
-// in those 32 bits too, so that a rebuild reads no keys, which lie all over the memory.
+// Keys are appended in log order to chunks of at most chunkKeys. A chunk is immutable once it is full or its
+// generation is closed, so a checkpoint writes it only once. A generation covers 1/16 of the window and is
+// dropped as a whole.
+//
+// The index is a sharded open-addressing hash table, rebuilt from the chunks on load. A slot holds 32 bits of
+// the key and a reference (chunk number, offset). Dropping a generation is cheap, because its slots stay
+// until their shard is rebuilt. The 32 bits also determine a slot's position, so a rebuild reads no keys.
 //
 // A key costs 44 bytes in its chunk and 11 to 16 in the index.
 type dedup struct {
@@ -24,9 +25,9 @@ type dedup struct {
 	generations []generation  // oldest first; the last one is open unless closed
 	closed      bool          // the last generation takes no more keys
 	keys        uint64        // live keys
-	shortened   int64         // stamp up to which keys were dropped; before the first dedup-bound command only those before their time; 0 = never
+	shortened   int64         // stamp up to which keys were dropped, or 0; without a bound, only early drops count
 	shards      []dedupShard  // nil until the first key
-	room        []uint64      // of the shard that was rebuilt last, for the next: all 0
+	room        []uint64      // zeroed slots left by the last rebuild, for reuse
 	shrunk      int           // shards that shrink has looked at
 }
 
@@ -37,14 +38,14 @@ const (
 	windowParts  = 16 // generations in a window
 )
 
-// generation is the keys of one stretch of stamps.
+// generation groups the keys of one time interval.
 type generation struct {
 	from, to int64 // stamps of its first and its last key
 	chunks   uint64
 	keys     uint64
 }
 
-// dedupChunk keeps fields apart, so that no padding is paid. index and seq are differences to the chunk's base.
+// dedupChunk stores one slice per field to avoid padding. index and seq are relative to the chunk's base.
 type dedupChunk struct {
 	number             uint64
 	baseIndex, baseSeq uint64
@@ -62,7 +63,7 @@ type dedupShard struct {
 
 func newDedup() dedup { return dedup{} }
 
-// seen is what is remembered of one key.
+// seen describes the first event with a key.
 type seen struct {
 	position event.Position
 	content  uint64
@@ -86,11 +87,11 @@ func (c *dedupChunk) at(i int) seen {
 func shardOf(key *[16]byte) int  { return int(key[0]) }
 func tagOf(key *[16]byte) uint64 { return uint64(binary.LittleEndian.Uint32(key[1:])|1) << 32 }
 
-// lineSlots are the slots of a line of the processor's cache.
+// lineSlots is the number of slots in a CPU cache line.
 const lineSlots = 8
 
-// startOf is where the search for a slot, or for a tag, begins in a shard of n slots: at the line as far into it as the tag is into all tags. Most searches
-// end in that line, and with millions of keys it is the lines that cost.
+// startOf maps a slot or tag proportionally to the start of a cache line in a shard of n slots. Most searches
+// end in that line, which matters because cache misses dominate with millions of keys.
 func startOf(slot uint64, n int) int { return int(slot>>33*uint64(n/lineSlots)>>31) * lineSlots }
 
 // entry follows a slot to its key; nil when the chunk is gone.
@@ -126,7 +127,7 @@ func (d *dedup) find(key *[16]byte) (seen, bool) {
 	return seen{}, false
 }
 
-// after is the slot behind slot i of n; the first is behind the last.
+// after returns the slot after i, wrapping around at n.
 func after(i, n int) int {
 	if i++; i < n {
 		return i
@@ -155,7 +156,7 @@ func (sh *dedupShard) put(slot uint64) {
 	sh.used++
 }
 
-// rebuild gives a shard room for as many keys as it has live ones again, and drops its dead slots.
+// rebuild resizes a shard to twice its live keys and drops its dead slots.
 func (d *dedup) rebuild(sh *dedupShard) {
 	old, live := sh.slots, 0
 	for _, slot := range old {
@@ -164,7 +165,7 @@ func (d *dedup) rebuild(sh *dedupShard) {
 		}
 	}
 	size := roomFor(live)
-	if cap(d.room) < size || cap(d.room) > 2*size { // what a burst needed is not passed on from shard to shard after it
+	if cap(d.room) < size || cap(d.room) > 2*size { // do not keep reusing a burst's oversized buffer
 		d.room = make([]uint64, size+size/16)
 	}
 	sh.slots, sh.used = d.room[:size], 0
@@ -177,8 +178,8 @@ func (d *dedup) rebuild(sh *dedupShard) {
 	d.room = old[:cap(old)]
 }
 
-// shrink gives memory of the index back after keys were dropped: all of it with the last key, otherwise that of a sixteenth of the shards,
-// where it is far more than the live keys need. Without it the index of a flood would stay for as long as its channel is quiet.
+// shrink frees index memory after keys were dropped. Each call checks 1/16 of the shards and rebuilds the
+// oversized ones. Otherwise a quiet channel would keep the index of an earlier flood.
 func (d *dedup) shrink() {
 	if d.keys == 0 {
 		d.shards, d.room, d.chunks = nil, nil, nil
@@ -194,16 +195,16 @@ func (d *dedup) shrink() {
 	}
 }
 
-// live tells whether the chunk of a slot is still there. One of an older chunk with the same number may pass: entry sees to that.
+// live reports whether a slot's chunk exists. Reused chunk numbers cause false positives; see entry.
 func (d *dedup) live(slot uint64) bool {
 	return slot != 0 && (slot>>12&(chunkNumbers-1)-d.firstChunk)&(chunkNumbers-1) < uint64(len(d.chunks))
 }
 
-// indexPasses: each pass over the keys fills so small a part of the index that it stays in the processor's cache. In one pass nearly
-// every key would miss it: 10 million took 5 s, and take 1 s so.
+// The index is built in indexPasses passes, so that each pass fills a part that fits the CPU cache. For 10
+// million keys this takes 1 s instead of 5 s.
 const indexPasses = 16
 
-// index builds the index over the chunks anew, each shard with its final size.
+// index rebuilds the index from the chunks, allocating each shard at its final size.
 func (d *dedup) index() {
 	if d.keys == 0 {
 		return
@@ -234,8 +235,8 @@ func (d *dedup) index() {
 	}
 }
 
-// touch reads the slots that the keys of a batch begin at. The reads do not wait for one another, so that the processor fetches
-// many at once; find and put, one key after the other, would wait for the memory at each when there are millions of keys.
+// touch prefetches the first slot of each key in a batch. These reads are independent, so the CPU overlaps
+// their cache misses. find and put would stall on each one in turn.
 func (d *dedup) touch(b *event.Batch) (all uint64) {
 	if d.shards == nil {
 		return 0
@@ -249,10 +250,10 @@ func (d *dedup) touch(b *event.Batch) (all uint64) {
 	return all
 }
 
-// roomFor is the number of slots for so many live keys, and half as many to come: whole lines.
+// roomFor returns the slots for n keys and 50% growth, rounded up to whole cache lines.
 func roomFor(n int) int { return (2*n/lineSlots + 1) * lineSlots }
 
-// remember remembers a key. The caller has opened a generation.
+// remember adds a key. The caller must have opened a generation.
 func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq uint64) {
 	d := &c.dedup
 	g := &d.generations[len(d.generations)-1]
@@ -260,7 +261,7 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 	if chunk == nil {
 		number := d.firstChunk + uint64(len(d.chunks))
 		chunk = &dedupChunk{number: number, baseIndex: p.Index, baseSeq: seq, row: rowKey(tableDedup, c.index, number)}
-		if g.chunks > 0 { // the one before is full, and so will this one be: all of its room at once, and no more than that
+		if g.chunks > 0 { // the previous chunk filled up, so allocate this one at full size
 			chunk.grow(chunkKeys)
 		}
 		d.chunks = append(d.chunks, chunk)
@@ -292,9 +293,9 @@ func (d *dedup) openChunk(g *generation, index, seq uint64) *dedupChunk {
 	return c
 }
 
-// openGeneration makes the last generation one that takes keys at the state's stamp. A generation is closed when it spans
-// a sixteenth of the window, or holds a sixteenth of the keys allowed (so that shorten has something small to drop); under the
-// bound on all channels also when it holds a sixteenth of the channel's keys.
+// openGeneration ensures that the last generation accepts keys. A generation is closed when it spans 1/16 of
+// the window or holds 1/16 of the allowed keys, so that keys can be dropped in small steps. With a
+// cluster-wide bound, it is also closed when it holds 1/16 of the channel's current keys.
 func (s *state) openGeneration(c *channel) {
 	d, limit := &c.dedup, &c.spec.Dedup
 	if n := len(d.generations); n > 0 && !d.closed {
@@ -340,11 +341,11 @@ func (s *state) dropGeneration(c *channel) {
 	s.mark(c.rowGenerations)
 }
 
-// unboundedKeys is what a channel without max_keys may hold while there is no bound over all channels: a cluster whose members have not all been
-// heard since an upgrade must not run out of memory. It was the default of the first release.
+// unboundedKeys limits a channel without max_keys until the cluster-wide bound is set, so that a partly
+// upgraded cluster cannot run out of memory. It was the default in the first release.
 const unboundedKeys = 10_000_000
 
-// maxKeys is how many ids a channel may hold; 0 for as many as the bound over all channels leaves.
+// maxKeys returns a channel's limit on ids, or 0 if only the cluster-wide bound applies.
 func (s *state) maxKeys(d *spec.Dedup) uint64 {
 	if d.MaxKeys <= 0 && s.dedupBound == 0 {
 		return unboundedKeys
@@ -352,8 +353,8 @@ func (s *state) maxKeys(d *spec.Dedup) uint64 {
 	return uint64(max(d.MaxKeys, 0))
 }
 
-// makeRoom sees to it that the keys of a batch may be remembered; false when the batch must be refused. These are the rules
-// before the first dedup-bound command.
+// makeRoom makes room for a batch's keys, or returns false if the batch must be rejected. The rules here
+// apply until the first dedup-bound command.
 func (s *state) makeRoom(c *channel, b *event.Batch) bool {
 	if s.dedupBound > 0 {
 		return s.admitKeys(c, b)

@@ -9,31 +9,29 @@ import (
 	"penstock/internal/spec"
 )
 
-// The bound on the memory that producer ids take, over all channels together.
+// This file bounds the memory used by the producer ids of all channels together.
 //
-// It holds from the first dedup-bound command in the log on. Before it the rules are those of the first release, byte for byte,
-// so that nodes which applied the same entries with different releases agree.
+// The bound applies from the first dedup-bound command in the log. Until then the rules of the first release
+// apply exactly, so that different releases compute the same state.
 //
-// A channel either gives way (on_full: shorten) or refuses (on_full: refuse).
-//   - Channels that refuse get their ids remembered for the whole window. Together they hold at most seven eighths of the bound, and each at
-//     most seven eighths of what the others of them leave of that. So a flood on one leaves room for the next, and for the
-//     channels that give way.
-//   - Channels that give way are never refused. When an entry has been applied and the ids exceed the bound, the channel
-//     that holds most of what may be dropped loses its oldest generation, until the bound holds. So a flood shortens its own
-//     window, and not that of a channel that holds less.
+//   - Channels with on_full: refuse keep their ids for the whole window. Together they may use 7/8 of the
+//     bound. Each may use 7/8 of the part of that share left by the others. So a flood on one channel leaves
+//     room for the rest.
+//   - Channels with on_full: shorten never reject events. While the total exceeds the bound, the one with the
+//     most droppable ids loses its oldest generation. So a flood shortens only its own window.
 //
-// An entry is applied before room is made for it: an id that was within the window when it arrived is recognised. Every decision
-// follows from the replicated state alone. What is counted changes by a batch or by a generation, and the largest channel is the top of a
-// heap: an event costs the same with one channel and with ten thousand.
+// Ids are dropped after an entry is applied, so an id that arrives within the window is always recognised.
+// Decisions depend only on the replicated state. Totals change per batch or generation, and a heap finds the
+// largest channel, so the cost per event does not depend on the number of channels.
 
-// The bound on the memory of producer ids, in bytes. The most is a quarter of what chunkNumbers can tell apart, if one channel holds it all.
+// Range and default of the bound, in bytes. At the maximum, one channel uses a quarter of chunkNumbers.
 const (
 	MinDedupBound     = 1 << 20
 	MaxDedupBound     = 1 << 36
 	DefaultDedupBound = 1 << 30
 )
 
-// What ids cost in memory. The numbers decide what is remembered: they are the same on every node for ever.
+// The memory charged for ids. These numbers affect the replicated state and must never change.
 const (
 	dedupKeyBytes     = 64   // 44 in its chunk, 16 in the index, and room to grow in both
 	dedupChunkBytes   = 512  // the chunk itself and its row's hash
@@ -42,22 +40,22 @@ const (
 	leastGeneration   = 1024 // keys
 )
 
-// dedupCount is what a channel holds, as it was counted last.
+// dedupCount is a channel's memory use as of the last countDedup.
 type dedupCount struct {
-	bytes     uint64 // all of it
-	spare     uint64 // of it, what lies before the newest generation
+	bytes     uint64 // total
+	spare     uint64 // the part outside the newest generation
 	refuse    bool   // on_full
 	heapIndex int    // in dedupTotal.yielding, from 1; 0 = not there
 }
 
-// dedupTotal is what all channels hold. It follows from the rows.
+// dedupTotal is the memory use of all channels. It is derived from the rows.
 type dedupTotal struct {
 	bytes    uint64
-	refusing uint64       // of it, by channels that refuse
-	yielding dedupHolders // the channels that give way and hold any
+	refusing uint64       // the part used by channels with on_full: refuse
+	yielding dedupHolders // non-empty channels with on_full: shorten
 }
 
-// dedupHolders is a heap with the channel on top that is next to give way.
+// dedupHolders is a heap. Its top is the next channel to lose a generation.
 type dedupHolders []*channel
 
 func (h dedupHolders) Len() int { return len(h) }
@@ -141,7 +139,7 @@ func (s *state) uncountDedup(c *channel) {
 	s.countDedup(c)
 }
 
-// refusingLimit is how much a channel that refuses may hold.
+// refusingLimit returns the bytes that a channel with on_full: refuse may use.
 func (s *state) refusingLimit(c *channel) uint64 {
 	others := s.remembered.refusing
 	if c.held.refuse {
@@ -151,8 +149,7 @@ func (s *state) refusingLimit(c *channel) uint64 {
 	return (all - min(others, all)) / 8 * 7
 }
 
-// admitKeys tells whether the ids of a batch may be remembered. Only a channel that refuses can say no, and never to a batch
-// without new ids.
+// admitKeys reports whether a batch's ids fit. It is false only for new ids with on_full: refuse.
 func (s *state) admitKeys(c *channel, b *event.Batch) bool {
 	s.expireDedup(c)
 	if !refusesFull(&c.spec) || s.keysFit(c, uint64(b.Len())) {
@@ -162,7 +159,7 @@ func (s *state) admitKeys(c *channel, b *event.Batch) bool {
 	return fresh == 0 || s.keysFit(c, fresh)
 }
 
-// keysFit tells whether a channel that refuses may remember so many ids more.
+// keysFit reports whether a channel with on_full: refuse has room for n more ids.
 func (s *state) keysFit(c *channel, n uint64) bool {
 	if most := c.spec.Dedup.MaxKeys; most > 0 && c.dedup.keys+n > uint64(most) {
 		return false
@@ -174,7 +171,7 @@ func (s *state) keysFit(c *channel, n uint64) bool {
 	return c.held.bytes+more <= s.refusingLimit(c)
 }
 
-// fresh is how many events of the batch have an id that is not remembered.
+// fresh counts the batch's events with an unknown producer id.
 func (d *dedup) fresh(b *event.Batch) (n uint64) {
 	for i := range b.Len() {
 		x := b.Envelope(i)
@@ -188,7 +185,7 @@ func (d *dedup) fresh(b *event.Batch) (n uint64) {
 	return n
 }
 
-// fitDedup makes the bounds hold again at the end of an entry: first each changed channel's own, then the one over all.
+// fitDedup runs after each entry. It enforces each channel's limit, then the cluster-wide bound.
 func (s *state) fitDedup() {
 	for _, c := range s.crowded {
 		d, most := &c.dedup, uint64(max(c.spec.Dedup.MaxKeys, 0))
@@ -203,7 +200,7 @@ func (s *state) fitDedup() {
 	}
 }
 
-// lengthenDedup is for a channel whose window is about to be longer: what was older than the present one is gone.
+// lengthenDedup records, before a window grows, that ids older than the current window are already gone.
 func (s *state) lengthenDedup(c *channel, want *spec.Channel) {
 	if s.dedupBound > 0 && c.seq > 0 && want.Dedup.Window > c.spec.Dedup.Window {
 		c.dedup.shortened = max(c.dedup.shortened, s.stamp-int64(c.spec.Dedup.Window))
@@ -211,15 +208,15 @@ func (s *state) lengthenDedup(c *channel, want *spec.Channel) {
 	}
 }
 
-// fitRefusing is for a channel that refuses from now on and holds more than such a channel may: its whole window is promised
-// from now on, not for the ids before.
+// fitRefusing trims a channel that has just switched to on_full: refuse to its limit. The full window is
+// guaranteed only for ids that arrive after the switch.
 func (s *state) fitRefusing(c *channel) {
 	for s.dedupBound > 0 && c.held.refuse && c.held.bytes > s.refusingLimit(c) {
 		s.dropGeneration(c)
 	}
 }
 
-// boundDedup sets the bound. It is refused when channels that refuse would have to forget ids for it.
+// boundDedup sets the bound, unless channels with on_full: refuse would have to forget ids.
 func (s *state) boundDedup(b command.DedupBound) command.PlainResult {
 	switch {
 	case s.feature < FeatureDedupBound:

@@ -1,20 +1,28 @@
-// Package fsm is the deterministic state machine: what the committed log means. It owns the channels and their specs,
-// source offsets, dedup keys, the sequence numbers of accepted events, compactions, who owns which emitter under which
-// epoch, what became of each delivery, the ledger, who may replay which dead letter, the audit trail, and from these the
-// floor and the horizon of the log.
+// Package fsm is the deterministic state machine that interprets the committed log. It tracks channels,
+// source offsets, dedup keys, compactions, emitter ownership, delivery outcomes, dead letters and the audit
+// trail. It stores no payloads, does not know which nodes are alive, and sends nothing.
 //
-// It promises that applying the same log gives the same state byte for byte, from the start or from any checkpoint or
-// snapshot (I4); that the ledger balances at every applied index (I5); that a compaction's members and an event's position
-// never change (I6); that a source offset never goes down (I7); and that the floor never passes a pending delivery or an
-// open dead letter (I3). To keep these it reads no clock, no random source and no network, starts no goroutine, and decides
-// time only from the stamps of entries.
+// # Terms
 //
-// The state lives in memory as typed objects. Each object is also a row, (table, key) -> bytes, in one canonical encoding
-// (tables.go). Rows are what a checkpoint stores, a snapshot carries, the state hash adds up and Dump prints, so that the
-// four can never tell different stories. A Store keeps the rows on disk; fsm/checkpoint is the one on bbolt.
+//   - A stamp is the cluster time in a log entry, in Unix nanoseconds. It is the only clock here.
+//   - A sequence number counts the accepted events of a channel, starting at 1.
+//   - A batch is the events of one ingest request. A compaction is a range of events delivered together.
+//   - The floor is the lowest log index that deliveries need. The horizon is the lowest readable index.
 //
-// One goroutine calls Apply and Restore. Every other method may be called from any goroutine; reads return copies. An error
-// of Apply, Checkpoint or Restore is final: the process must end (DESIGN 4.13, 4.16, I11).
+// # Guarantees
 //
-// It does not hold payload (the log does), does not know who is alive (the leader does), and sends nothing.
+//   - The same log produces the same state byte for byte, also from any checkpoint or snapshot (I4). The
+//     package therefore uses no system clock, randomness, network or goroutines.
+//   - The ledger balances at every applied index (I5).
+//   - A compaction's members and an event's position never change (I6).
+//   - A source offset never decreases (I7).
+//   - The floor never passes a pending delivery or an open dead letter (I3).
+//
+// # Storage and concurrency
+//
+// The state lives in memory. Each object also has one canonical encoding as a row (tables.go). Checkpoints,
+// snapshots, the state hash and Dump all use these rows, so they cannot disagree. A [Store] persists them.
+//
+// One goroutine calls Apply and Restore. All other methods are safe for concurrent use. Unless documented
+// otherwise, the process must exit after an error from Apply, Checkpoint or Restore (DESIGN 4.13, 4.16, I11).
 package fsm

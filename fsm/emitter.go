@@ -8,10 +8,10 @@ import (
 	"penstock/internal/spec"
 )
 
-// emitter is one destination of a channel and how far it is. Its deliveries are the channel's sequence numbers above
-// start; those up to cut belong to closed runs, those above it to the open run; resolvedSet says which are resolved.
+// emitter is the progress of one destination. Its deliveries are the channel's sequence numbers above start.
+// Those up to cut are in closed compactions, and cut+1..ch.seq is the open compaction.
 //
-// Invariants: start <= low <= ... <= cut <= ch.seq, and the open run is cut+1..ch.seq.
+// Invariant: start <= low <= cut <= ch.seq.
 type emitter struct {
 	ch    *channel
 	index uint64 // creation index
@@ -19,7 +19,7 @@ type emitter struct {
 	spec  spec.Emitter
 
 	owner     string
-	nextOwner string // who gets it once the owner has ended what it has in flight; "" while it is to stay
+	nextOwner string // the target of a pending handover, or ""
 	epoch     uint64
 	paused    bool
 	start     uint64
@@ -29,23 +29,22 @@ type emitter struct {
 	open        openCompaction
 	compactions compactions
 
-	// need is a point at or below the lowest delivery that the log must still hold where it was committed: of the run of the
-	// lowest unresolved one, or of the lowest that is not carried. While there is none it means nothing. It is what the floor
-	// waits for, and only moves up.
+	// need holds back the floor, and only increases. It is a point at or below the first event still needed
+	// at its original position. It is meaningless while there is no such event.
 	need point
-	// held: every delivery up to it is resolved or carried; 0 when that says no more than low does.
+	// Every delivery up to held is resolved or carried. It is 0 if low already implies that.
 	held uint64
 
 	delivered, dead, poison, discarded, lost uint64
 
-	retries map[uint64]*retry // by the first sequence number of the run
+	retries map[uint64]*retry // by the compaction's first sequence number
 	letters []*letterRange    // ascending
 	claims  map[uint64]*claim // replays under way, by sequence number
 
 	rowEmitter, rowProgress string
 }
 
-// openCompaction is what is gathered since the last cut: how much, and since when by the stamp of its first event.
+// openCompaction counts the events since the last cut. since is the stamp of the first one.
 type openCompaction struct {
 	events, bytes uint64
 	since         int64
@@ -67,12 +66,12 @@ func (e *emitter) ref() delivery.EmitterRef {
 
 func sameEmitter(a, b *spec.Emitter) bool { return reflect.DeepEqual(a, b) }
 
-// pending counts from the set itself, not from the counters, so that the ledger can be checked against it (I5).
+// pending is computed from the resolved set, so that it can cross-check the ledger's counters (I5).
 func (e *emitter) pending() uint64 { return e.ch.seq - e.low - e.count }
 
-// unresolvedBytes is about how much is undelivered. The sizes of single events are not known any more, so what lies between the lowest
-// one that is needed and the tip, and what was carried, counts by the share of it that is pending: one delivery that waits for hours
-// must not count for all that was delivered behind it.
+// unresolvedBytes estimates the size of the backlog. Individual event sizes are not stored, so it scales the
+// bytes since need, and the carried bytes, by the pending fraction. One stuck delivery thus does not count
+// for everything delivered after it.
 func (e *emitter) unresolvedBytes() (n uint64) {
 	c, pending := e.ch, e.pending()
 	if e.frontier() < c.seq {
@@ -84,7 +83,7 @@ func (e *emitter) unresolvedBytes() (n uint64) {
 	return n
 }
 
-// share is the part-th share of so many, all of it at most.
+// share returns bytes * part / of, capped at bytes.
 func share(bytes, part, of uint64) uint64 {
 	if part >= of {
 		return bytes
@@ -121,7 +120,7 @@ func (s *state) markEmitter(e *emitter) {
 	s.mark(rowKey(tableNextOwners, e.ch.index, e.index))
 }
 
-// forget ends what others hold of an emitter that goes: claims, and the ids of its dead letters.
+// forget removes the claims and dead-letter ids of an emitter that is being deleted.
 func (s *state) forget(e *emitter) {
 	s.endClaims(e, "the emitter was removed")
 	for _, d := range e.letters {
@@ -132,7 +131,7 @@ func (s *state) forget(e *emitter) {
 	s.markEmitter(e)
 }
 
-// cutOpen closes the open run.
+// cutOpen closes the open compaction.
 func (s *state) cutOpen(e *emitter) {
 	if e.open.events == 0 {
 		return
@@ -143,12 +142,12 @@ func (s *state) cutOpen(e *emitter) {
 	e.open = openCompaction{}
 }
 
-// due tells whether the open run is past its linger.
+// due reports whether the open compaction is past its linger time.
 func (e *emitter) due(stamp int64) bool {
 	return e.open.events > 0 && stamp-e.open.since >= int64(e.spec.Compaction.Linger)
 }
 
-// gather adds one accepted event, of so many bytes, to the open run and cuts where the bounds say.
+// gather adds an event of the given size to the open compaction, and cuts at the spec's limits.
 func (s *state) gather(e *emitter, bytes uint64) {
 	limit := &e.spec.Compaction
 	if limit.Bytes > 0 && e.open.events > 0 && e.open.bytes+bytes > uint64(limit.Bytes) {
@@ -164,18 +163,18 @@ func (s *state) gather(e *emitter, bytes uint64) {
 	}
 }
 
-// gatherSingles adds count accepted events to an emitter whose runs are single events.
+// gatherSingles adds count events as one compaction each.
 func (s *state) gatherSingles(e *emitter, count uint64) {
 	s.cutOpen(e)
 	s.mark(e.compactions.add(e, e.cut+1, 1, count))
 	e.cut += count
 }
 
-// single tells whether every event is a run of its own.
+// single reports whether every event is its own compaction.
 func (e *emitter) single() bool { return e.spec.Compaction.Events <= 1 }
 
-// cutBacklog cuts the events between start and the tip for an emitter that starts in the past. The sizes of single events
-// are not known any more, only those between points: a stretch over the bound by bytes is cut evenly.
+// cutBacklog divides existing events into compactions for an emitter that starts in the past. Only the sizes
+// between points are known, so a range over the byte limit is split evenly.
 func (s *state) cutBacklog(e *emitter) {
 	c := e.ch
 	if e.single() {
@@ -218,7 +217,7 @@ func (s *state) gatherStretch(e *emitter, events, bytes uint64) {
 	}
 }
 
-// tick closes the open runs past their linger.
+// tick closes the compactions that are past their linger time.
 func (s *state) tick() {
 	for _, c := range s.order {
 		for _, e := range c.emitters {

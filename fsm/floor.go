@@ -1,12 +1,11 @@
 package fsm
 
-// floor is the lowest index that a delivery still needs (I3): at or below the entry that holds the bytes of every pending
-// delivery and of every open dead letter, which is the one that committed it or the one that carried it; the next index when
-// there are none.
+// floor returns the lowest index that deliveries still need (I3), or the next index if they need none. It is
+// at or below the current location of every pending delivery and open dead letter.
 //
-// It never goes down: a busy emitter's point only moves up, one that becomes busy does so at the entry being applied,
-// a dead letter's own index is at or above the point that the delivery was held by, what is carried goes to the entry being
-// applied, and a new emitter starts at or above the floor.
+// The floor never decreases. A busy emitter's point only rises, and an idle one restarts at the current
+// entry. A new dead letter is at or above the point that held its delivery. Carried events move to the
+// current entry. A new emitter starts at or above the floor.
 func (s *state) floor() uint64 {
 	floor := min(s.index+1, s.locations.lowest())
 	for _, c := range s.order {
@@ -20,7 +19,7 @@ func (s *state) floor() uint64 {
 	return floor
 }
 
-// Kept is the lowest index that retention.keep alone holds. It rises with the stamps.
+// Kept returns the lowest index that retention.keep requires. It rises over time.
 func (m *Machine) Kept() uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -35,17 +34,17 @@ func (s *state) keptAll() uint64 {
 	return h
 }
 
-// moveHorizon raises the horizon to what the floor and the channels' keep allow, and forgets what lies behind it.
+// moveHorizon raises the horizon as far as the floor and retention.keep allow.
 func (s *state) moveHorizon() {
 	s.raiseHorizon(min(s.floor(), s.keptAll()))
 }
 
-// yield raises the horizon over what is only kept.
+// yield raises the horizon regardless of retention.keep, but not above the floor.
 func (s *state) yield(index uint64) {
 	s.raiseHorizon(min(index, s.floor()))
 }
 
-// raiseHorizon forgets what lies behind h. The horizon never goes down, so what yielded stays gone whatever keep says later.
+// raiseHorizon forgets everything below h. The horizon never decreases, even if keep is extended later.
 func (s *state) raiseHorizon(h uint64) {
 	if h <= s.horizon {
 		return
@@ -65,8 +64,7 @@ func (s *state) raiseHorizon(h uint64) {
 	}
 }
 
-// kept is the lowest index that the channel wants to stay readable: that of the first point whose stretch of events does
-// not lie wholly before stamp - keep.
+// kept returns the index of the first point with events newer than stamp - keep.
 func (c *channel) kept(stamp int64) uint64 {
 	cutoff := stamp - int64(c.spec.Retention.Keep)
 	if c.lastStamp <= cutoff {

@@ -6,18 +6,17 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// headVersion is the version of the rows and of the head that stands beside them, in a checkpoint and in a snapshot. The
-// layouts in tables.go belong to it. A newer one is refused.
+// headVersion versions the head and the row layouts (tables.go) in checkpoints and snapshots.
 const headVersion = 1
 
-// ErrTooNew is a checkpoint or snapshot of a later version of Penstock.
+// ErrTooNew reports a checkpoint or snapshot written by a later version of Penstock.
 type ErrTooNew struct{ Version uint64 }
 
 func (e *ErrTooNew) Error() string {
 	return fmt.Sprintf("state format version %d, this binary knows %d: it is too old for these data", e.Version, headVersion)
 }
 
-// head is what a set of rows is labelled with.
+// head is the header of a set of rows.
 //
 //	+---------+-------+------+-------+---------------------+
 //	| version | index | term | count | { table n, sum 4x8 } |
@@ -43,8 +42,8 @@ func (h *head) encode() []byte {
 	return dst
 }
 
-// listed are the tables that stand in heads and hashes: those of the first release always, a later one while it has rows, so
-// that states without such rows are the same bytes for every binary.
+// listed returns the tables included in heads and hashes. Tables added after the first release count only if
+// they have rows, so that all releases encode a state without them identically.
 func listed(sums *[tableEnd]sum) []table {
 	var all []table
 	for t := tableMeta; t < tableEnd; t++ {
@@ -77,7 +76,7 @@ func decodeHead(b []byte) (h head, err error) {
 	return h, nil
 }
 
-// loader builds a state from rows and proves it by their head.
+// loader builds a state from rows and verifies it against their head.
 type loader struct {
 	s   *state
 	buf []byte

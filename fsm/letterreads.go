@@ -7,27 +7,27 @@ import (
 	"penstock/event"
 )
 
-// LetterLookup is what is known of a dead letter by its id. None of Open and Settled set: it is unknown, or was resolved longer
-// ago than is remembered.
+// LetterLookup is the result of FindLetter. If neither Open nor Closed is set, the id is unknown or was
+// closed too long ago.
 type LetterLookup struct {
 	Open   bool
-	Letter DeadLetter // while open
+	Letter DeadLetter // if Open
 	Closed bool
-	Result delivery.Kind // when settled: Replayed or Discarded
-	At     int64         // when settled: the stamp
-	// Where it was, when settled.
+	Result delivery.Kind // if Closed: Replayed or Discarded
+	At     int64         // if Closed: the stamp
+	// If Closed, these fields identify the delivery.
 	delivery.EmitterRef
 	Seq      uint64
 	Position event.Position
 }
 
-// FindLetter looks a dead letter up by its id, which resolves an unknown outcome of a replay.
+// FindLetter looks up a dead letter by id, for example after a replay with an unknown outcome.
 func (m *Machine) FindLetter(id string) LetterLookup {
 	var key [16]byte
 	if len(id) != 2*len(key) {
 		return LetterLookup{}
 	}
-	// One letter has one id: upper-case digits would be another name of it, and two names two replays.
+	// Reject upper-case digits, because a second spelling of an id could cause a second replay.
 	if _, err := hex.Decode(key[:], []byte(id)); err != nil || hex.EncodeToString(key[:]) != id {
 		return LetterLookup{}
 	}
@@ -46,20 +46,20 @@ func (m *Machine) FindLetter(id string) LetterLookup {
 	return LetterLookup{}
 }
 
-// LetterCursor is a place among the dead letters, which are ordered by channel, emitter (by creation) and sequence number.
+// LetterCursor is a pagination cursor. Dead letters are ordered by its fields.
 type LetterCursor struct{ ChannelIndex, EmitterIndex, Seq uint64 }
 
-// LetterQuery chooses open dead letters. "" and 0 take all.
+// LetterQuery selects open dead letters. Empty filters match everything.
 type LetterQuery struct {
 	Channel, Emitter, State string
 	After                   LetterCursor
 	Limit                   int // 0 = 100
-	// Replayable takes only what a scheduled replay may take: dead, unclaimed, below max_retries.
+	// Replayable selects only letters fit for a scheduled replay: dead, unclaimed and below max_retries.
 	Replayable bool
 }
 
-// DeadLetterPage is at most Limit open dead letters behind the cursor, and where to go on; more is false at the end. A page
-// costs what it holds, and not what lies before it.
+// DeadLetterPage returns up to q.Limit open dead letters after the cursor, the next cursor, and whether more
+// follow. It does not scan the letters of earlier pages.
 func (m *Machine) DeadLetterPage(q LetterQuery) (page []DeadLetter, next LetterCursor, more bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -96,7 +96,7 @@ func (m *Machine) DeadLetterPage(q LetterQuery) (page []DeadLetter, next LetterC
 	return page, next, false
 }
 
-// openLetters are the open letters of an emitter above a sequence number that the query wants.
+// openLetters iterates over the emitter's matching open letters with Seq > after.
 func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(DeadLetter) bool) {
 	return func(yield func(DeadLetter) bool) {
 		for _, d := range e.letters[max(e.lettersAt(after)-1, 0):] {
@@ -119,7 +119,7 @@ func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(DeadLetter)
 	}
 }
 
-// LetterTotals are the open dead letters of one emitter.
+// LetterTotals summarises the open dead letters of one emitter.
 type LetterTotals struct {
 	Channel, Emitter string
 	delivery.EmitterRef

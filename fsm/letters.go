@@ -9,7 +9,7 @@ import (
 	"penstock/fsm/command"
 )
 
-// letterRange is a stretch of deliveries without gaps that became dead letters, or poison, by one outcome.
+// letterRange is a contiguous range of deliveries that one outcome turned into dead letters or poison.
 type letterRange struct {
 	first    uint64
 	letters  []letterSlot
@@ -18,23 +18,23 @@ type letterRange struct {
 	status   uint16
 	attempts uint32
 	reason   string
-	at       int64  // of the last attempt, as the owner said
-	stamp    int64  // of the entry that told
+	at       int64  // time of the last attempt, as reported by the owner
+	stamp    int64  // of the entry with the outcome
 	node     string // the owner that holds the record
 	epoch    uint64
-	// compaction is the id of the compaction that they were sent with; other letters, and deliveries, may be of it too.
+	// compaction is the id of their compaction, which may contain other deliveries too.
 	compaction [16]byte
 	row        string
 }
 
-// letterSlot is one of them; open until it was replayed or discarded.
+// letterSlot is one dead letter in a letterRange. A successful replay or a discard closes it.
 type letterSlot struct {
 	position event.Position
 	replays  uint32
 	closed   bool
 }
 
-// addLetters makes dead letters, or poison, of what is unresolved among the outcome's deliveries.
+// addLetters turns the outcome's unresolved deliveries into dead letters or poison.
 func (s *state) addLetters(e *emitter, o *command.Outcome) {
 	attempts := e.attemptsOf(o)
 	proto := letterRange{
@@ -68,14 +68,14 @@ func (e *emitter) insertLetters(d *letterRange) {
 	e.letters = slices.Insert(e.letters, e.lettersAt(d.first), d)
 }
 
-// closeLetters takes the report of a replay, or a discard, of dead letters. What is not an open dead letter is passed over.
-func (s *state) closeLetters(e *emitter, o *command.Outcome) {
+// updateLetters applies a replay outcome or a discard to the open dead letters in its range.
+func (s *state) updateLetters(e *emitter, o *command.Outcome) {
 	for i := max(e.lettersAt(o.First)-1, 0); i < len(e.letters) && e.letters[i].first <= o.Last; {
 		d, open := e.letters[i], false
 		for j := range d.letters {
 			l := &d.letters[j]
 			if seq := d.first + uint64(j); !l.closed && o.First <= seq && seq <= o.Last {
-				s.closeLetter(e, d, l, seq, o)
+				s.updateLetter(e, d, l, seq, o)
 			}
 			open = open || !l.closed
 		}
@@ -88,9 +88,9 @@ func (s *state) closeLetters(e *emitter, o *command.Outcome) {
 	}
 }
 
-// closeLetter ends the claim of a letter and, unless the replay failed, the letter. A failure counts only while the letter is
-// claimed: a report that comes twice, after an unknown outcome, counts once.
-func (s *state) closeLetter(e *emitter, d *letterRange, l *letterSlot, seq uint64, o *command.Outcome) {
+// updateLetter ends a letter's claim, and closes the letter unless the replay failed. A failure counts only
+// while the letter is claimed, so a repeated proposal counts once.
+func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint64, o *command.Outcome) {
 	claimed := e.claims[seq] != nil
 	s.unclaim(e, seq)
 	if o.Kind == delivery.ReplayFailed {
@@ -118,7 +118,7 @@ func (s *state) closeLetter(e *emitter, d *letterRange, l *letterSlot, seq uint6
 	}
 }
 
-// indexLetters makes the open letters of a stretch findable by id.
+// indexLetters adds the open letters of d to the index by id.
 func (s *state) indexLetters(e *emitter, d *letterRange) {
 	for i := range d.letters {
 		if !d.letters[i].closed {
@@ -127,7 +127,7 @@ func (s *state) indexLetters(e *emitter, d *letterRange) {
 	}
 }
 
-// removeLetters drops the i-th stretch. Dead letters mostly go from the front, which must not move all the others.
+// removeLetters drops the i-th range. It avoids copying in the common case of the first range.
 func (e *emitter) removeLetters(i int) {
 	if i == 0 {
 		e.letters[0] = nil

@@ -8,15 +8,15 @@ import (
 	"penstock/fsm/command"
 )
 
-// Config of a Machine. The zero value is good.
+// Config configures a Machine. The zero value is valid.
 type Config struct {
-	// DirtyBytes is about how much may change before Apply makes a checkpoint by itself. Default 64 MiB.
+	// DirtyBytes is roughly how much may change before Apply itself checkpoints. Default 64 MiB.
 	DirtyBytes int64
 }
 
 const defaultDirtyBytes = 64 << 20
 
-// Machine is the state machine over its store.
+// Machine is the state machine, backed by a Store.
 type Machine struct {
 	cfg   Config
 	store Store
@@ -27,7 +27,7 @@ type Machine struct {
 	mu struct {
 		sync.RWMutex
 		*state
-		changed chan struct{} // closed at the next change; nil when nobody asked
+		changed chan struct{} // closed at the next change; nil without waiters
 		err     error         // the first failure; final
 	}
 }
@@ -66,14 +66,14 @@ func load(store Store) (s *state, err error) {
 	return l.finish(h)
 }
 
-// Apply applies one committed entry and gives one result per command, in order. An entry at or below the applied index is
-// skipped (nil, nil) if it is the one that was applied. An error is final: the process must end, since a node that skips
-// what others apply is no longer one of them.
+// Apply applies a committed entry and returns one result per command. For an entry that it has already
+// applied, it returns (nil, nil). After an error the process must exit, because a node that skipped an entry
+// would diverge from the others.
 func (m *Machine) Apply(index, term uint64, data []byte) ([][]byte, error) {
 	results, heavy, err := m.apply(index, term, data)
 	if err == nil && heavy {
 		if err = m.Checkpoint(); errors.Is(err, ErrNoSpace) {
-			err = nil // the log holds it; whoever looks after the checkpoints tells
+			err = nil // the log still has the entry; the checkpoint loop reports the problem
 		}
 	}
 	return results, err
@@ -110,7 +110,7 @@ func (m *Machine) failLocked(err error) error {
 	return err
 }
 
-// applyEntry is the whole of what an entry does to the state.
+// applyEntry makes all state changes for one entry.
 func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 	if term < s.term {
 		return nil, fmt.Errorf("term %d after term %d", term, s.term)
@@ -141,11 +141,10 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 	return results, nil
 }
 
-// entryWeight is about what an entry without events adds to the next checkpoint.
+// entryWeight estimates the bytes that an entry without events adds to the next checkpoint.
 const entryWeight = 256
 
-// ring keeps the hash of the state before the first command at or past k*4096, under k, so that nodes can be compared
-// while they are under load.
+// ring records a RingHash every ringEvery indexes, so that nodes can be compared under load.
 func (s *state) ring(index uint64) {
 	k, last := index/ringEvery, uint64(0)
 	if n := len(s.hashes); n > 0 {
@@ -170,8 +169,8 @@ func (s *state) ring(index uint64) {
 	}
 }
 
-// applyCommand applies one command and appends its result. Unknown kinds and versions are errors; everything else that is
-// wrong with a command is a result, since the proposer must learn of it and every node must answer alike.
+// applyCommand applies one command and appends its result. Only unknown kinds and versions are errors. Any
+// other problem becomes a result for the proposer, identical on every node.
 func (s *state) applyCommand(out []byte, at *entryState, b []byte) ([]byte, error) {
 	kind, body, err := command.Split(b)
 	if err != nil {
@@ -234,7 +233,7 @@ func (s *state) applyCommand(out []byte, at *entryState, b []byte) ([]byte, erro
 	return nil, fmt.Errorf("kind %s: %w", kind, command.ErrUnknown)
 }
 
-// appendMalformed answers a command of a known kind and version whose body cannot be read.
+// appendMalformed appends the result for a known command whose body cannot be decoded.
 func (s *state) appendMalformed(out []byte, kind command.Kind, err error) []byte {
 	switch kind {
 	case command.KindChannelPut, command.KindChannelDelete:
@@ -258,7 +257,7 @@ func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
 	return command.PlainResult{Status: command.OK}
 }
 
-// raiseFeature raises the feature level; it never goes down. A level above what this binary knows ends the process.
+// raiseFeature raises the feature level. A level unknown to this binary is a fatal error.
 func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 	if err := checkFeature(f); err != nil {
 		return command.PlainResult{}, err

@@ -8,13 +8,13 @@ import (
 	"penstock/internal/mutant"
 )
 
-// retry is what is known of the attempts at a run that is not wholly resolved.
+// retry is a RetryInfo with its row key.
 type retry struct {
 	RetryInfo
 	row string
 }
 
-// RetryInfo is what is known of the attempts at a run that is not wholly resolved yet.
+// RetryInfo summarises the attempts at a compaction that is not fully resolved.
 type RetryInfo struct {
 	Attempts                uint32
 	FirstFailed, LastFailed int64 // unix nanoseconds, of attempts; 0 = none failed
@@ -24,8 +24,8 @@ type RetryInfo struct {
 	Attempted               bool // at-most-once: the only attempt was allowed, so it may have been made
 }
 
-// applyOutcomes takes the report of an emitter's owner. Either all of it is in form and counts, or none does. A delivery
-// that is resolved stays as it was said first, so that a report may come twice.
+// applyOutcomes applies an owner's outcomes, or none of them if any is invalid. The first final outcome of a
+// delivery wins, so repeating the command is safe.
 func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 	e := s.emitter(o.EmitterRef)
 	switch {
@@ -56,8 +56,8 @@ func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 	return command.OutcomesResult{Status: command.OK}
 }
 
-// validOutcome tells whether an outcome is about deliveries that exist, lie in closed runs and within the window, and whether it
-// names the position of each that becomes a dead letter.
+// validOutcome reports whether o covers existing deliveries in closed compactions within the window, and
+// lists a position for each dead letter.
 func (e *emitter) validOutcome(o *command.Outcome) bool {
 	if o.First <= e.start || o.First > o.Last || o.Last > e.cut || o.First > e.low+Window {
 		return false
@@ -90,12 +90,12 @@ func (s *state) applyOutcome(e *emitter, o *command.Outcome) {
 	case delivery.Failed, delivery.Attempted:
 		s.noteAttempt(e, o)
 	case delivery.Replayed, delivery.ReplayFailed, delivery.Discarded:
-		s.closeLetters(e, o)
+		s.updateLetters(e, o)
 	}
 }
 
-// resolveRange resolves what is unresolved of the outcome's deliveries, calls each with it, and gives their number.
-// Attempts known of runs that are wholly resolved now are forgotten.
+// resolveRange resolves the outcome's unresolved deliveries, calls each for them, and returns their number.
+// It drops the retry state of compactions that are now fully resolved.
 func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint64)) (n uint64) {
 	if each == nil {
 		n = s.resolveAll(e, max(o.First, e.low+1), o.Last)
@@ -117,7 +117,7 @@ func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint6
 	return n
 }
 
-// noteAttempt adds to what is known of the attempts at the run that holds the outcome's first delivery.
+// noteAttempt updates the retry state of the compaction containing o.First.
 func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	found, ok := e.compactions.find(o.First)
 	if !ok || e.hasAll(o.First, o.Last) {
@@ -134,7 +134,7 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 		return
 	}
 	if o.At <= t.LastFailed {
-		return // the same report again, after an unknown outcome: the owner's times rise from report to report
+		return // a repeated proposal: every new report has a later time
 	}
 	t.Attempts += o.Attempts
 	if t.FirstFailed == 0 || o.At < t.FirstFailed {
@@ -144,7 +144,7 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	t.Class, t.Status, t.Reason = o.Class, o.Status, o.Reason
 }
 
-// attemptsOf is the number of attempts reported for the run that holds the outcome, with those of the outcome itself.
+// attemptsOf returns the total attempts at the outcome's compaction, including those in o.
 func (e *emitter) attemptsOf(o *command.Outcome) (attempts uint32) {
 	found, ok := e.compactions.find(o.First)
 	if !ok {

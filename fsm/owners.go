@@ -2,7 +2,7 @@ package fsm
 
 import "penstock/fsm/command"
 
-// assign gives emitters to nodes. Each item counts alone; the answer is StaleEpoch or NoSuchEmitter if any was refused.
+// assign sets owners, each independently. If any is rejected, the status is StaleEpoch or NoSuchEmitter.
 func (s *state) assign(a command.Assign) command.PlainResult {
 	return s.eachOwned(a.Items, func(e *emitter, item *command.Assignment) command.Status {
 		s.endClaims(e, "the emitter got another owner")
@@ -15,10 +15,9 @@ func (s *state) assign(a command.Assign) command.PlainResult {
 	})
 }
 
-// handover names who is to have an emitter next. Its owner, which alone knows what it has in flight, ends that and then assigns
-// the emitter itself; until then the epoch is its own, and its outcomes count. When that is its owner, it is to stay after all: the
-// heir goes, the epoch stays, and what the owner has in flight still counts. An emitter without an owner, or without an heir that
-// could go, is not handed over.
+// handover sets an emitter's next owner. The epoch stays, so the current owner's outcomes still count. That
+// owner finishes its attempts and then proposes the assignment itself. Naming the current owner cancels a
+// pending handover. An item is malformed if there is no owner, or nothing to cancel.
 func (s *state) handover(h command.Handover) command.PlainResult {
 	return s.eachOwned(h.Items, func(e *emitter, item *command.Assignment) command.Status {
 		stays := item.Node == e.owner

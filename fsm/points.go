@@ -6,17 +6,16 @@ import (
 	"strconv"
 )
 
-// How dense the points are. More points cost memory (40 bytes each), fewer make a reader scan further from a point.
+// The density of points. Each costs 40 bytes, but with fewer of them readers scan further.
 const (
-	pointEvents  = 64          // a new point once so many events came since the last
-	pointSpan    = 60 * second // or so much time by stamps, so that keep is not held up by a slow channel
+	pointEvents  = 64          // add a point after this many events
+	pointSpan    = 60 * second // or after this time, so that a slow channel's events expire
 	pointsPerRow = 128
 	noIndex      = math.MaxUint64
 	startLatest  = "latest"
 )
 
-// point says where a sequence number lies in the log: seq is the one the first accepted event of the channel in entry
-// index got.
+// point maps a sequence number to the log: seq is the channel's first accepted event in entry index.
 type point struct {
 	seq, index uint64
 	stamp      int64  // of that entry
@@ -75,8 +74,8 @@ func (p *points) after(before func(*point) bool) (point, bool) {
 	return c[j], true
 }
 
-// prune drops the chunks that lie behind the horizon whole, and gives their rows. The last point at or below the horizon
-// stays.
+// prune drops the chunks entirely below the horizon and returns their rows. It keeps the last point at or
+// below the horizon.
 func (p *points) prune(horizon uint64) (rows []string) {
 	for len(p.chunks) > 1 && p.chunks[1].points[0].index <= horizon {
 		rows = append(rows, p.chunks[0].row)
@@ -98,8 +97,8 @@ func (s *state) addPoint(c *channel) {
 	s.mark(c.points.add(c.index, c.entryPoint))
 }
 
-// pointAt is the greatest known point at or below seq. The emitters' own points count too: they are exact where an
-// emitter became busy, and the only ones that are sure to lie at or above the floor.
+// pointAt returns the greatest known point at or below seq. It includes the emitters' need points, because
+// only those are guaranteed to be at or above the floor.
 func (c *channel) pointAt(seq uint64) (point, bool) {
 	best, ok := c.points.find(func(p *point) bool { return p.seq <= seq })
 	for _, e := range c.emitters {
@@ -115,9 +114,9 @@ func (c *channel) tip() point {
 	return point{seq: c.seq + 1, index: noIndex, bytes: c.bytes}
 }
 
-// startPoint resolves an emitter's start. Earliest is the first point at or above the floor: what lies below may be gone
-// on some node. An index starts at the last point at or below it, so that a few events before it may come too, never one
-// after it be missed; below the floor it is earliest.
+// startPoint resolves an emitter's start. Earliest is the first point at or above the floor, because some
+// nodes may have deleted older entries. An index is rounded down to a point, but not below earliest. The
+// emitter may thus get a few events from before the index.
 func (s *state) startPoint(c *channel, start string) point {
 	if start == startLatest || start == "" {
 		return c.tip()

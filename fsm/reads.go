@@ -8,10 +8,10 @@ import (
 	"penstock/internal/spec"
 )
 
-// The reads. Each sees one applied index as a whole; two reads may see two. The specs they give share memory with the
-// state and must not be written to; everything else is a copy.
+// Each read sees the state at a single applied index, but two reads may see different ones. Results are
+// copies, except for specs, which callers must not modify.
 
-// ChannelInfo is what is known of a channel.
+// ChannelInfo describes a channel.
 type ChannelInfo struct {
 	Name       string
 	Index      uint64 // creation index
@@ -19,31 +19,31 @@ type ChannelInfo struct {
 	Spec       spec.Channel
 	Accepted   uint64
 	Duplicates uint64
-	Poisoned   uint64 // of the accepted ones
+	Poisoned   uint64 // included in Accepted
 	Bytes      uint64 // uncompressed, of all accepted events
 	Seq        uint64 // sequence number of the last accepted event
 
 	DedupKeys   uint64
-	DedupWindow int64   // effective, in nanoseconds: an id that came so long ago or less is recognised; at most the declared window
-	DedupBytes  uint64  // what the ids cost in memory, on every node
-	DedupFull   float64 // 0 to 1: how much of what it may remember is taken. At 1 new ids are refused or, beyond max_keys with on_full: shorten, old ones forgotten
+	DedupWindow int64   // effective window in nanoseconds, at most the declared one
+	DedupBytes  uint64  // memory used by the ids on each node
+	DedupFull   float64 // used fraction of the channel's id limit; at 1, on_full applies
 }
 
 // DedupInfo is the memory of the ids of all channels, in bytes.
 type DedupInfo struct {
 	Bytes    uint64
-	Refusing uint64 // of it, what is held by channels that refuse new ids rather than forget old ones
+	Refusing uint64 // the part used by channels with on_full: refuse
 	Bound    uint64 // 0 before the cluster has one
 }
 
-// Dedup tells how much memory the ids of all channels take, and may take.
+// Dedup returns the memory use and limit for the ids of all channels.
 func (m *Machine) Dedup() DedupInfo {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return DedupInfo{Bytes: m.mu.remembered.bytes, Refusing: m.mu.remembered.refusing, Bound: m.mu.dedupBound}
 }
 
-// EmitterInfo is what is known of an emitter.
+// EmitterInfo describes an emitter.
 type EmitterInfo struct {
 	Channel string
 	delivery.EmitterRef
@@ -54,15 +54,15 @@ type EmitterInfo struct {
 	Order                 spec.Order
 	OnKeyFailure          string
 	Owner                 string
-	NextOwner             string // whom the owner is to hand it over to; "" while it is to stay
+	NextOwner             string // the target of a pending handover, or ""
 	Epoch                 uint64
 	Paused                bool
 	StartSeq              uint64 // its deliveries are the sequence numbers above it
 	LowWater              uint64 // every delivery up to it is resolved
-	CutSeq                uint64 // every delivery up to it is in a closed run
+	CutSeq                uint64 // every delivery up to it is in a closed compaction
 	NextSeq               uint64 // the next event's
 	Pending, Dead, Poison uint64
-	UnresolvedBytes       uint64 // uncompressed, of the pending deliveries, at the mean size of what was accepted since the lowest
+	UnresolvedBytes       uint64 // estimated uncompressed size of the pending deliveries
 }
 
 // LedgerRow is the balance of one emitter (P3): Accepted = the sum of all the others.
@@ -78,8 +78,7 @@ func (l LedgerRow) Balanced() bool {
 	return l.Accepted == l.Delivered+l.Dead+l.Poison+l.Discarded+l.Lost+l.Pending
 }
 
-// Point says where a sequence number lies in the log: Seq is the one that the first accepted event of the channel in entry
-// Index got.
+// Point maps a sequence number to the log: Seq is the channel's first accepted event in entry Index.
 type Point struct{ Seq, Index uint64 }
 
 // RingHash is the hash of the state before the first command at or past K*4096; Index is the entry applied last before it.
@@ -108,8 +107,8 @@ func (m *Machine) Applied() (index, term uint64) {
 	return m.mu.index, m.mu.term
 }
 
-// OwnersIndex is an index such that a node that has applied it knows every move of an emitter applied here: that of the last
-// one, or where this process began.
+// OwnersIndex returns an index that covers every ownership change applied here. It is the index of the last
+// change, or the index at which the state was loaded.
 func (m *Machine) OwnersIndex() uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -123,15 +122,15 @@ func (m *Machine) Stamp() int64 {
 	return m.mu.stamp
 }
 
-// Err is the failure that ended the machine, if any.
+// Err returns the fatal error that stopped the machine, if any.
 func (m *Machine) Err() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.err
 }
 
-// Changed gives a channel that is closed when the next entry has been applied. Ask again after, and read the state after
-// asking, not before.
+// Changed returns a channel that is closed once the next entry is applied. To avoid missing a change, call it
+// before reading the state.
 func (m *Machine) Changed() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -229,7 +228,7 @@ func (s *state) info(c *channel) ChannelInfo {
 		Poisoned: c.poisoned, Bytes: c.bytes, Seq: c.seq, DedupKeys: c.dedup.keys, DedupWindow: int64(c.spec.Dedup.Window),
 		DedupBytes: c.held.bytes, DedupFull: s.dedupFull(c),
 	}
-	if c.dedup.shortened > 0 { // keys up to there are gone, be it for their number or because the window was shorter then
+	if c.dedup.shortened > 0 { // older keys were dropped, by a limit or an earlier, shorter window
 		info.DedupWindow = min(info.DedupWindow, s.stamp-c.dedup.shortened)
 	}
 	return info
@@ -245,7 +244,7 @@ func (s *state) dedupFull(c *channel) (full float64) {
 	return min(full, 1)
 }
 
-// Emitters are all emitters, sorted by channel name and then as the spec has them.
+// Emitters returns all emitters, sorted by channel name and then in spec order.
 func (m *Machine) Emitters() []EmitterInfo {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -258,7 +257,7 @@ func (m *Machine) Emitters() []EmitterInfo {
 	return all
 }
 
-// Emitter finds an emitter by the creation indexes.
+// Emitter looks up an emitter.
 func (m *Machine) Emitter(ref delivery.EmitterRef) (EmitterInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -279,7 +278,7 @@ func (e *emitter) info() EmitterInfo {
 	}
 }
 
-// Compactions are at most limit closed compactions that end at or after fromSeq and still hold an unresolved delivery, in order.
+// Compactions returns, in order, up to limit closed, unresolved compactions that end at or after fromSeq.
 func (m *Machine) Compactions(ref delivery.EmitterRef, fromSeq uint64, limit int) []Compaction {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -297,7 +296,7 @@ func (m *Machine) Compactions(ref delivery.EmitterRef, fromSeq uint64, limit int
 	return all
 }
 
-// CompactionOf is the closed compaction that holds seq, as long as it is remembered: while it or one near it is unresolved.
+// CompactionOf returns the closed compaction containing seq. Resolved compactions are eventually forgotten.
 func (m *Machine) CompactionOf(ref delivery.EmitterRef, seq uint64) (Compaction, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -320,8 +319,8 @@ func (m *Machine) Point(channelIndex, seq uint64) (Point, bool) {
 	return Point{Seq: p.seq, Index: p.index}, ok
 }
 
-// PointAtIndex is the greatest known point of the channel at or below a log index: what lies at or after it can be
-// numbered by reading on from it.
+// PointAtIndex returns the channel's greatest known point at or below a log index. A reader can number later
+// events by counting from it.
 func (m *Machine) PointAtIndex(channelIndex, index uint64) (Point, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -333,8 +332,8 @@ func (m *Machine) PointAtIndex(channelIndex, index uint64) (Point, bool) {
 	return Point{Seq: p.seq, Index: p.index}, ok
 }
 
-// Resolved tells whether a delivery is resolved: delivered, dead, poison, lost or discarded. Sequence numbers that are no
-// deliveries of the emitter count as resolved below its start.
+// Resolved reports whether a delivery is delivered, dead, poison, lost or discarded. It is also true for an
+// unknown emitter, and for events before the emitter's start.
 func (m *Machine) Resolved(ref delivery.EmitterRef, seq uint64) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -342,7 +341,7 @@ func (m *Machine) Resolved(ref delivery.EmitterRef, seq uint64) bool {
 	return e == nil || e.has(seq)
 }
 
-// ResolvedOf are the resolved ones among the deliveries first..last, ascending; see Resolved.
+// ResolvedOf returns the resolved sequence numbers in first..last, ascending. See Resolved.
 func (m *Machine) ResolvedOf(ref delivery.EmitterRef, first, last uint64) (all []uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -358,7 +357,7 @@ func (m *Machine) ResolvedOf(ref delivery.EmitterRef, first, last uint64) (all [
 	return all
 }
 
-// Retry is what is known of the attempts at the run that begins with, or holds, first.
+// Retry returns the retry state of the compaction containing first.
 func (m *Machine) Retry(ref delivery.EmitterRef, first uint64) (RetryInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -377,7 +376,7 @@ func (m *Machine) Retry(ref delivery.EmitterRef, first uint64) (RetryInfo, bool)
 	return t.RetryInfo, true
 }
 
-// TickDue tells whether an open run is past its linger at that stamp. The leader then proposes a Tick.
+// TickDue reports whether any open compaction is overdue at stamp. The leader then proposes a Tick.
 func (m *Machine) TickDue(stamp int64) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -391,7 +390,7 @@ func (m *Machine) TickDue(stamp int64) bool {
 	return false
 }
 
-// Rejects says what does not count of entry index; false when all of it does. Below the horizon nothing is known.
+// Rejects returns an entry's rejected events. It returns false if it has none or is below the horizon.
 func (m *Machine) Rejects(index uint64) (EntryRejects, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -402,7 +401,7 @@ func (m *Machine) Rejects(index uint64) (EntryRejects, bool) {
 	return EntryRejects{refused: slices.Clone(r.refused), bits: slices.Clone(r.bits)}, true
 }
 
-// Offset is a source offset; absent is absent, never zero.
+// Offset returns a source offset, or false if none was committed.
 func (m *Machine) Offset(channel, source, partition string) (event.SourceOffset, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -435,8 +434,8 @@ func (m *Machine) Offsets(channel string) []SourceOffset {
 	return all
 }
 
-// Lookup finds events by the hash of their id (event.IDHashOf), in the dedup window only: newest last. Another id may have
-// the same hash, so the caller compares the event.
+// Lookup finds events in the dedup window by event.IDHashOf, oldest first. Hashes can collide, so the caller
+// must compare the ids.
 func (m *Machine) Lookup(idHash uint64) []Found {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

@@ -1,13 +1,12 @@
 package fsm
 
-// EntryRejects says which events and batches of one entry do not count: duplicates, and every event of a refused batch.
-// The zero value rejects nothing.
+// EntryRejects lists the duplicates and rejected batches of one entry. The zero value rejects nothing.
 type EntryRejects struct {
 	refused []uint32 // refused batch commands of the entry, counted from 0, ascending
-	bits    []byte   // by ordinal; ends with its last bit that is set
+	bits    []byte   // by ordinal, without trailing zero bytes
 }
 
-// Batch tells whether the i-th batch command of the entry (counted from 0, batch commands only) was refused as a whole.
+// Batch reports whether the entry's i-th batch command, counted from 0, was rejected as a whole.
 func (r *EntryRejects) Batch(i int) bool {
 	for _, n := range r.refused {
 		if int(n) == i {
@@ -17,7 +16,7 @@ func (r *EntryRejects) Batch(i int) bool {
 	return false
 }
 
-// Event tells whether the event with that ordinal does not count. It is true for each event of a refused batch, too.
+// Event reports whether the event with this ordinal is a duplicate or part of a rejected batch.
 func (r *EntryRejects) Event(ordinal uint32) bool {
 	i := int(ordinal / 8)
 	return i < len(r.bits) && r.bits[i]>>(ordinal%8)&1 == 1

@@ -11,8 +11,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// claim is a replay of one dead letter that is under way. While it stands nobody else may replay or discard the letter: this
-// is what keeps one record out of two replays, on any node. It ends with the outcome, with a release, and with the epoch.
+// claim reserves a dead letter for a running replay. It blocks other replays and discards on every node. An
+// outcome, a release or a new epoch ends it.
 type claim struct {
 	id        [16]byte
 	scheduled bool
@@ -20,13 +20,13 @@ type claim struct {
 	row       string
 }
 
-// letterRef says where an open dead letter is.
+// letterRef locates an open dead letter.
 type letterRef struct {
 	e   *emitter
 	seq uint64
 }
 
-// letterAt is the letter of a delivery, open or not; nil when it is none.
+// letterAt returns the open or closed letter for a delivery, or nil.
 func (e *emitter) letterAt(seq uint64) (*letterRange, *letterSlot) {
 	i := e.lettersAt(seq) - 1
 	if i < 0 {
@@ -39,8 +39,8 @@ func (e *emitter) letterAt(seq uint64) (*letterRange, *letterSlot) {
 	return nil, nil
 }
 
-// CompactionLetters are the open letters, dead or poison, of the compaction that the letter of a delivery belongs to, ascending; none
-// when that is no open letter, itself alone when its compaction is not known.
+// CompactionLetters returns, in order, the open letters in the same compaction as the letter at seq. It
+// returns nil if that letter is not open, and only that letter if its compaction is unknown.
 func (m *Machine) CompactionLetters(ref delivery.EmitterRef, seq uint64) (all []DeadLetter) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -55,7 +55,7 @@ func (m *Machine) CompactionLetters(ref delivery.EmitterRef, seq uint64) (all []
 	if d.compaction == [16]byte{} {
 		return []DeadLetter{e.deadLetter(d, int(seq-d.first))}
 	}
-	// A compaction has no gaps, so its stretches of letters stand next to each other.
+	// A compaction has no gaps, so its letter ranges are adjacent.
 	from := e.lettersAt(seq) - 1
 	for from > 0 && e.letters[from-1].compaction == d.compaction {
 		from--
@@ -73,8 +73,8 @@ func (m *Machine) CompactionLetters(ref delivery.EmitterRef, seq uint64) (all []
 	return all
 }
 
-// KeptPoisonID is what an event that was kept as poison within a compaction of several is replayed under, for ever: its compaction goes
-// out, and has its id, without it.
+// KeptPoisonID returns the permanent replay id of an event accepted as poison within a larger compaction. The
+// event needs its own id, because the compaction is delivered without it.
 //
 //	SHA-256("penstock kept poison 1" | compaction id, as hex | index, ordinal u64le), first 16 bytes as hex
 func KeptPoisonID(compaction string, p event.Position) string {
@@ -82,7 +82,7 @@ func KeptPoisonID(compaction string, p event.Position) string {
 	return hex.EncodeToString(id[:])
 }
 
-// openLetter is the open letter of a delivery, and otherwise what it is.
+// openLetter returns the state of a delivery's letter, and the letter if it is open.
 func (e *emitter) openLetter(seq uint64) (*letterRange, *letterSlot, delivery.LetterState) {
 	d, l := e.letterAt(seq)
 	switch {
@@ -137,7 +137,7 @@ func (s *state) claimLetter(e *emitter, seq uint64, c *command.ReplayClaim) deli
 	return delivery.LetterOpen
 }
 
-// releaseLetters takes claims back that came to nothing.
+// releaseLetters ends claims that did not lead to an outcome.
 func (s *state) releaseLetters(c command.ReplayRelease) command.LettersResult {
 	e := s.emitter(c.EmitterRef)
 	switch {
@@ -164,8 +164,8 @@ func (s *state) unclaim(e *emitter, seq uint64) {
 	}
 }
 
-// endClaims ends every claim of an emitter because its epoch ended. Whether the old owner's replays arrived nobody knows: the
-// letters stay open, and the intents behind them close as unknown (I9).
+// endClaims ends all claims at the end of an epoch. The old owner's replays may or may not have arrived, so
+// the letters stay open and their intents are closed as unknown (I9).
 func (s *state) endClaims(e *emitter, why string) {
 	for _, seq := range e.claimed() {
 		k := e.claims[seq]
@@ -189,7 +189,7 @@ func (e *emitter) claimed() []uint64 {
 	return seqs
 }
 
-// discard gives up dead letters for an open intent (P9). What is in a replay stays.
+// discard closes dead letters under an open intent (P9). It skips claimed letters.
 func (s *state) discard(c command.Discard) command.LettersResult {
 	e := s.emitter(c.EmitterRef)
 	switch {
@@ -205,7 +205,7 @@ func (s *state) discard(c command.Discard) command.LettersResult {
 			state = delivery.LetterInProgress
 		}
 		if state == delivery.LetterOpen {
-			s.closeLetters(e, &command.Outcome{First: seq, Last: seq, Kind: delivery.Discarded})
+			s.updateLetters(e, &command.Outcome{First: seq, Last: seq, Kind: delivery.Discarded})
 		}
 		res.States = append(res.States, state)
 	}

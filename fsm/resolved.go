@@ -4,7 +4,7 @@ import "math/bits"
 
 const blockBits = 4096
 
-// block is the resolved ones among blockBits deliveries; bit i is sequence number i of the block.
+// block is a bitmap of blockBits consecutive deliveries. A set bit means resolved.
 type block struct {
 	words [blockBits / 64]uint64
 	row   string
@@ -65,7 +65,7 @@ func (s *state) resolve(e *emitter, seq uint64) {
 	}
 }
 
-// resolveEach resolves what is unresolved of first..last, calls each with it, and gives their number.
+// resolveEach resolves the unresolved deliveries in first..last, calls each for them, and counts them.
 func (s *state) resolveEach(e *emitter, first, last uint64, each func(seq uint64)) (n uint64) {
 	for seq := first; seq <= last; seq++ {
 		if e.has(seq) {
@@ -78,8 +78,7 @@ func (s *state) resolveEach(e *emitter, first, last uint64, each func(seq uint64
 	return n
 }
 
-// resolveAll resolves what is unresolved of first..last, all of it above low, and gives their number: what resolve does for each, at
-// the cost of a word of 64.
+// resolveAll is resolveEach without the callback, 64 deliveries at a time. first must be above low.
 func (s *state) resolveAll(e *emitter, first, last uint64) (n uint64) {
 	r := &e.resolvedSet
 	if first > last {
@@ -108,8 +107,8 @@ func (s *state) resolveAll(e *emitter, first, last uint64) (n uint64) {
 	return n
 }
 
-// eachWord calls f with each word that holds a part of first..last and the mask of that part, makes the blocks that are not there if
-// told to, passes them over if not, and drops those that f has emptied. The blocks go through s.mark.
+// eachWord calls f with each word overlapping first..last and the mask of the overlap. It skips missing
+// blocks unless create is set. It marks the blocks that it visits, and drops empty ones.
 func (s *state) eachWord(e *emitter, first, last uint64, create bool, f func(word *uint64, mask uint64)) {
 	r := &e.resolvedSet
 	for n := first / blockBits; n <= last/blockBits; n++ {

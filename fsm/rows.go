@@ -22,8 +22,8 @@ func rowKey(t table, parts ...uint64) string {
 	return string(b)
 }
 
-// sum is one row's hash, or the sum of the hashes of a table's rows: four lanes, added apart. Adding and subtracting rows
-// in any order gives the same sum, so that the hash of the whole state costs only the rows that changed (DESIGN 4.14).
+// sum is the hash of a row, or the word-by-word sum of a table's row hashes. Addition is commutative, so
+// updating the state hash only requires hashing the changed rows (DESIGN 4.14).
 type sum [4]uint64
 
 func (s *sum) add(o sum) {
@@ -50,14 +50,14 @@ func hashRow(buf []byte, key string, value []byte) (sum, []byte) {
 	return s, buf
 }
 
-// tracker follows which rows changed.
+// tracker records which rows have changed.
 type tracker struct {
 	sums    [tableEnd]sum
 	rows    map[string]sum      // every row of the state as of the last flush, with its hash
 	dirty   map[string]struct{} // changed since the last flush
 	unsaved map[string]struct{} // changed since the last checkpoint
-	weight  int64               // rough bytes of the unsaved rows, but for those of put off
-	putOff  int64               // of rows that a checkpoint found no space for
+	weight  int64               // estimated bytes of unsaved rows, excluding putOff
+	putOff  int64               // bytes of rows postponed because the disk was full
 	buf     []byte
 	last    string // scratch of remember: the row marked last
 }
@@ -66,7 +66,7 @@ func newTracker() tracker {
 	return tracker{rows: map[string]sum{}, dirty: map[string]struct{}{}, unsaved: map[string]struct{}{}}
 }
 
-// mark notes that the row may have changed, come or gone.
+// mark notes that a row may have been changed, added or deleted.
 func (t *tracker) mark(key string) { t.dirty[key] = struct{}{} }
 
 // flush brings sums and rows up to date with the state. The order does not matter: sums add up.

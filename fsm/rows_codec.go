@@ -12,7 +12,7 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// The codecs of the rows below a channel; their layouts stand in tables.go.
+// This file encodes the rows that belong to a channel. tables.go documents the layouts.
 
 func appendPoint(dst []byte, p, base point) []byte {
 	dst = wire.AppendUint(wire.AppendUint(dst, p.seq-base.seq), p.index-base.index)

@@ -23,7 +23,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ErrSnapshot is the root of every error about what a snapshot stream holds.
+// ErrSnapshot is wrapped by errors about a damaged snapshot stream.
 var ErrSnapshot = errors.New("damaged snapshot")
 
 // Snapshot is one state in the store, kept readable until Close.
@@ -57,7 +57,7 @@ func (s *Snapshot) Index() uint64 { return s.head.index }
 // Term is the term of the entry at Index.
 func (s *Snapshot) Term() uint64 { return s.head.term }
 
-// Close lets the store forget the snapshot. It may be called more than once.
+// Close releases the snapshot. It may be called more than once.
 func (s *Snapshot) Close() error { return s.view.Close() }
 
 // WriteTo writes the stream. It may be called more than once, and gives the same bytes each time.
@@ -122,8 +122,8 @@ func (w *snapshotWriter) block(b []byte, turn uint32) {
 	w.write(b)
 }
 
-// Restore replaces everything, memory and store, by the state in a snapshot stream. The stream is read and verified to its
-// end first: on an error of the stream nothing was replaced and the machine goes on with what it had.
+// Restore replaces the state in memory and in the store with a snapshot. It verifies the whole stream first,
+// so a bad stream leaves the machine unchanged and usable.
 func (m *Machine) Restore(r io.Reader) error {
 	s, err := readSnapshot(r)
 	if err != nil {
@@ -203,7 +203,7 @@ func readSnapshot(r io.Reader) (*state, error) {
 	}
 }
 
-// readBlock reads one block into buf, growing it; last tells the end block, whose crc is turned.
+// readBlock reads one block into buf. last is true for the final block, whose CRC is inverted.
 func readBlock(r io.Reader, buf []byte) (b []byte, last bool, err error) {
 	var h [8]byte
 	if _, err := io.ReadFull(r, h[:]); err != nil {
@@ -213,7 +213,7 @@ func readBlock(r io.Reader, buf []byte) (b []byte, last bool, err error) {
 	if n > snapshotMaximum {
 		return nil, false, fmt.Errorf("%w: block of %d bytes", ErrSnapshot, n)
 	}
-	// Grow as the bytes come: a damaged length must not make us allocate what is not there.
+	// Grow the buffer as data arrives, so that a damaged length cannot cause a huge allocation.
 	b = buf[:0]
 	for uint32(len(b)) < n {
 		step := min(n-uint32(len(b)), 1<<20)

@@ -8,28 +8,28 @@ import (
 	"penstock/event"
 )
 
-// Bounds that are the same on every node for ever: they decide what is accepted.
+// These limits affect the replicated state and must never change.
 const (
 	maxChannels   = 10_000
 	maxEmitters   = 64
 	maxPartitions = 65_536 // source offsets of one channel
 	maxRetired    = 64     // removed emitters whose last ledger a channel remembers
 
-	// Window is how many deliveries beyond its low-water mark an emitter may have outcomes for; beyond it that emitter
-	// waits. It bounds retry state and the set of resolved deliveries (DESIGN 4.12).
+	// Window is how far beyond its low-water mark an emitter may report outcomes, in deliveries. It bounds
+	// the retry state and the resolved set (DESIGN 4.12).
 	Window = 65_536
 
 	// FeatureLevel is the highest feature level this binary knows.
 	FeatureLevel = 2
 
-	FeatureDedupBound = 2 // from this level on there are dedup-bound commands
+	FeatureDedupBound = 2 // the level that enables dedup-bound commands
 
 	ringEvery  = 4096 // indexes between two hashes of the ring
 	ringHashes = 64   // hashes kept
 	second     = int64(1e9)
 )
 
-// state is everything the log has said so far. Only Apply changes it, and every change marks its row.
+// state is the result of all applied entries. Only Apply changes it, and every change marks its row.
 type state struct {
 	tracker
 
@@ -55,21 +55,20 @@ type state struct {
 
 	dedupBound uint64     // bytes that the ids of all channels may take; 0 = not bounded yet
 	remembered dedupTotal // follows from the rows
-	crowded    []*channel // scratch of fitDedup: those that took ids beyond their max_keys in the entry being applied
+	crowded    []*channel // scratch of fitDedup: channels that exceeded max_keys in this entry
 
 	terms  termRing
 	hashes []RingHash
 
-	gathering []*emitter // scratch of wake
-	touched   uint64     // what dedup.touch read; means nothing
+	gathering []*emitter // scratch of prepareEmitters
+	touched   uint64     // keeps the compiler from eliminating dedup.touch
 
-	// owners is the index of the last entry that gave an emitter to a node, or where this process began; moved says that the
-	// entry being applied did. Neither is part of the state.
+	// owners backs OwnersIndex. moved is set if the current entry changed an owner. Neither is replicated.
 	owners uint64
 	moved  bool
 }
 
-// cluster is what ClusterInit said.
+// cluster holds the values from ClusterInit.
 type cluster struct {
 	set  bool
 	id   [16]byte
@@ -89,8 +88,7 @@ func newState() *state {
 	return s
 }
 
-// create gives out the next creation index: at least the index of the entry, and never one twice, however many channels
-// and emitters one entry creates.
+// create returns a new, unique creation index, which is at least the entry's index.
 func (s *state) create(index uint64) uint64 {
 	s.created = max(index, s.created+1)
 	s.mark(rowCreated)
@@ -118,9 +116,8 @@ func (s *state) emitter(ref delivery.EmitterRef) *emitter {
 	return c.emitter(ref.EmitterIndex)
 }
 
-// advance moves the state's clock to the stamp of the entry about to be applied, and once in a second of that clock does
-// the housekeeping: old dedup generations go, intents without an outcome close, and the horizon moves up with what lies behind it. All of it follows from
-// the state and the stamp alone.
+// advance moves the clock to the next entry's stamp. Once per second of that clock, it expires dedup
+// generations and audit intents, and raises the horizon.
 func (s *state) advance(stamp int64) {
 	before := s.stamp
 	s.stamp = max(s.stamp, stamp)

@@ -103,7 +103,7 @@ const (
 
 var metaRows = []string{rowClock, rowCluster, rowCreated, rowFeature}
 
-// rowID is a row's key taken apart.
+// rowID is a parsed row key.
 type rowID struct {
 	table table
 	key   string
@@ -220,7 +220,7 @@ func (c *channel) appendRow(dst []byte, id rowID) ([]byte, bool) {
 	return dst, false
 }
 
-// readRow puts a row back. Rows come in the order of their keys.
+// readRow loads a row. Rows must arrive in key order.
 func (s *state) readRow(row string, value []byte) error {
 	id := parseRow(row)
 	if id.table == 0 || id.table >= tableEnd {

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// The ring of applied entries: a node that was given a snapshot is then sent older entries again (DESIGN 4.4) and must
-// skip them, but only if they are the very entries that it applied.
+// After installing a snapshot, a node receives older entries again (DESIGN 4.4). The ring of applied entries
+// lets it verify that they match before it skips them.
 const (
 	termSlots   = 8192
 	termsPerRow = 256
@@ -40,8 +40,7 @@ func (r *termRing) at(i int) appliedEntry {
 	return r.slots[(r.next+uint64(i))%termSlots]
 }
 
-// check tells whether an entry at or below the applied index is the one that was applied. Entries older than the ring
-// cannot be told and pass.
+// check verifies that a repeated entry is the one that was applied. Entries older than the ring pass.
 func (r *termRing) check(index, term uint64) error {
 	n := len(r.slots)
 	if n == 0 || index < r.at(0).index {
@@ -73,7 +72,7 @@ func (r *termRing) row(n uint64) []appliedEntry {
 	return r.slots[lo:min(lo+termsPerRow, len(r.slots))]
 }
 
-// setRow puts back what row gave; rows come in ascending order.
+// setRow is the inverse of row. Rows must arrive in ascending order.
 func (r *termRing) setRow(n uint64, entries []appliedEntry) error {
 	if uint64(len(r.slots)) != n*termsPerRow || len(r.slots)+len(entries) > termSlots {
 		return fmt.Errorf("row %d of the applied ring is out of place", n)

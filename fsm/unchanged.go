@@ -2,7 +2,7 @@ package fsm
 
 import "bytes"
 
-// ChannelIs gives the channel of that name when its spec is this canonical one already: a ChannelPut of it would change nothing.
+// ChannelIs returns the named channel if it already has exactly this canonical spec.
 func (m *Machine) ChannelIs(name string, canonical []byte) (ChannelInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

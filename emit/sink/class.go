@@ -10,11 +10,11 @@ import (
 // Classifier turns the HTTP status of a failed attempt into a class.
 type Classifier struct {
 	exact    map[int]delivery.Class // by status
-	hundreds [10]delivery.Class     // by status / 100; None where nothing is overridden
+	hundreds [10]delivery.Class     // by status / 100; ClassNone if not overridden
 }
 
-// NewClassifier reads the overrides of an emitter's spec: a status ("404") or a hundred ("5xx") to a class's name.
-// A status wins over its hundred.
+// NewClassifier parses an emitter's overrides, which map a status ("404") or a range ("5xx") to a class name.
+// A status takes precedence over its range.
 func NewClassifier(overrides map[string]string) (*Classifier, error) {
 	c := &Classifier{exact: map[int]delivery.Class{}}
 	for key, name := range overrides {
@@ -35,8 +35,8 @@ func NewClassifier(overrides map[string]string) (*Classifier, error) {
 	return c, nil
 }
 
-// Class gives the class of a status that is no success. A redirect is permanent: it is never followed, and the spec's URL
-// has to be mended by a person. Anything out of the ordinary is transient, since retrying within a budget loses nothing.
+// Class returns the class of an unsuccessful status. Redirects are permanent, because they are never followed
+// and an operator must fix the URL. Unusual statuses are transient, because a retry loses nothing.
 func (c *Classifier) Class(status int) delivery.Class {
 	if class, ok := c.exact[status]; ok {
 		return class

@@ -1,7 +1,7 @@
-// Package sink is what an emitter's kind has to do: deliver one compaction in one attempt and say how it went.
+// Package sink defines the interface that each kind of destination implements: make one attempt to deliver a
+// compaction, and report the result. It also maps HTTP statuses to failure classes.
 //
-// It owns the words that emit and its kinds share (Delivery, Compaction, Class, Result) and the table from HTTP status to
-// class. It promises nothing about retries, order, budgets or outcomes: those are package emit's. It does no I/O.
+// It does no I/O. Retries, ordering and outcomes belong to package emit.
 package sink
 
 import (
@@ -15,16 +15,16 @@ import (
 
 // Sink delivers compactions to one destination.
 type Sink interface {
-	// Deliver makes one attempt at the whole compaction and reports it. It is called by many goroutines at once.
+	// Deliver makes one attempt to deliver the whole compaction. It must be safe for concurrent use.
 	//
-	// It returns soon after ctx ends; what it returns then is not counted, unless it is OK. Two calls with the same
-	// compaction send the same bytes under the same ids (P6). It keeps no reference to c.
+	// It must return soon after ctx ends; a failure is then not counted. Two calls with the same compaction
+	// must send the same bytes with the same ids (P6). It must not retain c.
 	Deliver(ctx context.Context, c *Compaction) Result
-	// Close frees connections and files. No Deliver runs or follows.
+	// Close releases connections and files. It is called after the last Deliver.
 	Close() error
 }
 
-// Delivery is one event at one emitter.
+// Delivery is one event for one emitter.
 type Delivery struct {
 	// Seq is the channel sequence number, Position where the event was first committed.
 	Seq      uint64
@@ -32,24 +32,25 @@ type Delivery struct {
 	Event    event.Event
 	// OrderKey is the hash of the event's order key; 0 means that it has none.
 	OrderKey uint64
-	// Poison says that the event can never be delivered; it gets no attempt.
+	// Poison means that the event can never be delivered, so it gets no attempt.
 	Poison bool
 }
 
-// Compaction is a closed run of a channel's events, cut for one emitter. Its id and members never change (I6).
+// Compaction is a batch of consecutive events that one emitter delivers together. Its id and members never
+// change (I6).
 type Compaction struct {
 	ID string
-	// First and Last are the channel sequence numbers of the run, inclusive.
+	// First and Last are its channel sequence numbers, inclusive.
 	First, Last uint64
-	// Deliveries are the unresolved ones of the run, in log order.
+	// Deliveries are its unresolved deliveries, in log order.
 	Deliveries []Delivery
-	// Part, of a replay: the run has several events, and First and Last are those of Deliveries only.
+	// Part is set in a replay if the original had several events. First and Last then cover only Deliveries.
 	Part bool
-	// Prior is what the replicated state knows of earlier attempts.
+	// Prior describes earlier attempts.
 	Prior Prior
 }
 
-// Events are those of the deliveries.
+// Events iterates over the events of the deliveries.
 func (c *Compaction) Events() iter.Seq[event.Event] {
 	return func(yield func(event.Event) bool) {
 		for i := range c.Deliveries {
@@ -60,11 +61,11 @@ func (c *Compaction) Events() iter.Seq[event.Event] {
 	}
 }
 
-// Several tells whether the run has several events, however few are left to be sent: what decides on form and id must not change
-// from the first attempt to the last replay (P6).
+// Several reports whether the compaction originally had several events. Sinks choose the format and id by it,
+// because these must not change between the first attempt and the last replay (P6).
 func (c *Compaction) Several() bool { return c.Part || c.Last > c.First }
 
-// Prior is the replicated memory of a compaction's failed attempts, whoever made them.
+// Prior is the replicated record of a compaction's failed attempts, by all its owners.
 type Prior struct {
 	Attempts                uint32
 	FirstFailed, LastFailed time.Time
@@ -75,26 +76,27 @@ type Prior struct {
 	Attempted bool
 }
 
-// Result is how an attempt went.
+// Result is the result of an attempt.
 type Result struct {
 	// OK means delivered; the other fields are then for information.
 	OK bool
-	// NotMade: nothing was sent, for want of something of this node's own, as a descriptor. It is no attempt, and made in a moment.
+	// NotMade means that nothing was sent, because this node lacked a resource such as a file descriptor. It
+	// does not count as an attempt, and is retried shortly.
 	NotMade bool
 	// Status is the HTTP status, 0 where there is none.
 	Status int
-	// Class says what to do about a failure.
+	// Class determines how a failure is handled.
 	Class delivery.Class
-	// RetryAfter is how long the destination asked to be left alone; 0 when it did not ask.
+	// RetryAfter is the delay requested by the destination, or 0.
 	RetryAfter time.Duration
-	// Reason is one line for people; it holds no secret.
+	// Reason is one human-readable line. It must not contain secrets.
 	Reason string
-	// Body is the beginning of the answer, at most BodyKept bytes. It stays on the owner.
+	// Body is the start of the response, at most BodyKept bytes. It is not replicated.
 	Body []byte
 }
 
-// NoDescriptor is the result when this node may open no more files or connections.
+// NoDescriptor is the result when this node has run out of file descriptors.
 var NoDescriptor = Result{NotMade: true, Class: delivery.ClassTransient, Reason: "this node has too many open files (ulimit -n)"}
 
-// BodyKept is how much of a destination's answer is kept with a dead letter.
+// BodyKept is the number of response bytes kept with a dead letter.
 const BodyKept = 1 << 10

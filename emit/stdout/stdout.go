@@ -1,7 +1,7 @@
-// Package stdout delivers events as lines: one structured CloudEvent of JSON per event, on one writer.
+// Package stdout writes each event as one line of structured CloudEvents JSON.
 //
-// It promises whole lines: all lines of a compaction are written in one piece, and never mixed with those of another emitter
-// of this process. It does not promise that a repeat can be told apart: nothing behind a pipe dedups, hence idempotent_by none.
+// It writes a compaction in one piece, never interleaved with other emitters of this process. A pipe does not
+// deduplicate repeats, so this kind has idempotent_by none.
 package stdout
 
 import (
@@ -15,11 +15,10 @@ import (
 // Sink writes to one writer.
 type Sink struct{ w io.Writer }
 
-// turn is held while writing. It is one for the process, as standard output is, and a channel, so that waiting for it ends
-// with the attempt.
+// turn is a process-wide lock on standard output. It is a channel so that waiting can be cancelled.
 var turn = make(chan struct{}, 1)
 
-// New writes to w.
+// New returns a Sink that writes to w.
 func New(w io.Writer) *Sink { return &Sink{w: w} }
 
 // Deliver writes the compaction's lines.
@@ -43,5 +42,5 @@ func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
 	return sink.Result{OK: true}
 }
 
-// Close leaves the writer open: it is not ours.
+// Close does nothing, because the caller owns the writer.
 func (s *Sink) Close() error { return nil }

@@ -7,13 +7,13 @@ import (
 	"penstock/internal/boltcheck"
 )
 
-// ErrDamaged is a file that is not, or is no longer, what was written into it. The state can be made again without it.
+// ErrDamaged reports a corrupt checkpoint file. The state can be rebuilt without it.
 var ErrDamaged = errors.New("checkpoint is damaged")
 
-// errPanic marks damage that bbolt met with a panic.
+// errPanic marks damage that made bbolt panic.
 var errPanic = errors.New("bbolt gave up")
 
-// verify reads the file before bbolt does, which opens no damaged file without a panic that may be in a goroutine of its own.
+// verify checks the file first, because a damaged one can make bbolt panic in its own goroutine.
 func verify(path string) error {
 	err := boltcheck.File(path)
 	if errors.Is(err, boltcheck.ErrDamaged) {
@@ -22,8 +22,7 @@ func verify(path string) error {
 	return err
 }
 
-// catch turns a panic of bbolt into ErrDamaged: the file has changed since it was verified. It is deferred around reads of
-// the file only.
+// catch turns a bbolt panic, from damage after verify, into ErrDamaged. Defer it around reads only.
 func catch(path string, err *error) {
 	if p := recover(); p != nil {
 		*err = panicked(path, p)

@@ -1,15 +1,10 @@
-// Package checkpoint keeps the rows of the state machine on disk, in one bbolt file. It implements fsm.Store.
+// Package checkpoint implements fsm.Store with one bbolt file, plus a ".new" file during Replace.
 //
-// It owns one file and, while the file is replaced, the same name with .new behind it. It promises that a Write is whole or
-// not there at all after a crash, that it is fsynced when it returns, and that open views go on showing what they showed.
-// Files of a later format are refused, never misread, and a file that bbolt cannot read is ErrDamaged, never a panic. It
-// knows nothing of what the rows mean; fsm verifies them by the hash in the head.
+// Writes are atomic and fsynced, and do not affect open views. A later format yields ErrTooNew. An unreadable
+// file yields ErrDamaged instead of a panic. The rows are opaque here; fsm verifies their hash.
 //
-// Layout: bucket "penstock" holds "format" (u32le) and "head"; one bucket per table, named by the table's number as one
-// byte, holds the rows.
-//
-// bbolt's own consistency comes from its two meta pages and copy on write; the freelist is not written (NoFreelistSync) but
-// found again at open, which a commit is the cheaper for.
+// Bucket "penstock" holds "format" (u32le) and "head". Each table has a bucket whose name is the table's
+// number as one byte. To make commits cheaper, bbolt's freelist is not stored but rebuilt on open.
 package checkpoint
 
 import (
@@ -30,15 +25,14 @@ import (
 	"penstock/internal/watchdog"
 )
 
-// Config of a Store. The zero value is good.
+// Config configures a Store. The zero value is valid.
 type Config struct {
-	// Stall is how long one write or fsync may take before Fatal is called (I11), in time during which this process was
-	// running. Default 10 s.
+	// Stall is how long a write or fsync may take before Fatal is called (I11). Time during which the process
+	// is paused does not count. Default 10 s.
 	Stall time.Duration
 	// Fatal is called when a write stalls; it must end the process. Default: panic.
 	Fatal func(error)
-	// Room is how many bytes the file may take of the disk beyond what it has: what else shares the disk may need the rest. A write that
-	// may need more is not begun. nil: as many as there are.
+	// Room, if set, returns the bytes by which the file may grow. Write fails early if it might need more.
 	Room func() int64
 }
 
@@ -55,10 +49,10 @@ var (
 	keyHead    = []byte("head")
 )
 
-// ErrInUse is a file that another process has open.
+// ErrInUse means that another process has the file open.
 var ErrInUse = errors.New("checkpoint is in use by another process")
 
-// ErrTooNew is a file of a later version of Penstock.
+// ErrTooNew means that a later version of Penstock wrote the file.
 var ErrTooNew = errors.New("checkpoint is of a later version of Penstock")
 
 // Store is one bbolt file.
@@ -83,7 +77,7 @@ func Open(path string, cfg Config) (*Store, error) {
 	if cfg.Fatal == nil {
 		cfg.Fatal = func(err error) { panic(err) }
 	}
-	// A leftover of a Replace that did not reach its rename was never true.
+	// Remove the leftover of an interrupted Replace.
 	if err := os.Remove(path + ".new"); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("open checkpoint: %w", err)
 	}
@@ -102,7 +96,7 @@ func Open(path string, cfg Config) (*Store, error) {
 // slowest is the pace, in bytes a second, below which a disk counts as stalled.
 const slowest = 4 << 20
 
-// watch calls Fatal if done is not called in time for so many bytes: a checkpoint that had to wait for space may be large.
+// watch calls Fatal unless done is called in time. The limit grows with the size of the write.
 func (s *Store) watch(what string, bytes int) (done func()) {
 	limit := s.cfg.Stall + time.Duration(bytes)*time.Second/slowest
 	return watchdog.Start(limit, func() {
@@ -110,8 +104,7 @@ func (s *Store) watch(what string, bytes int) (done func()) {
 	}).Stop
 }
 
-// Write implements fsm.Store. A transaction that finds no space has touched no page that anything refers to: it is not a fault of
-// the disk, and may be made again.
+// Write implements fsm.Store. Running out of space modifies no live page, so it is safe to retry.
 func (s *Store) Write(head []byte, rows []fsm.Row) error {
 	err := s.write(head, rows)
 	if vfs.IsNoSpace(err) {
@@ -162,8 +155,7 @@ func putRow(tx *bolt.Tx, r fsm.Row) error {
 	return b.Put(r.Key, r.Value)
 }
 
-// Replace implements fsm.Store: the rows go to a new file, which takes the place of the old one by its name once it is
-// whole and fsynced.
+// Replace implements fsm.Store. It writes and fsyncs a new file, and renames it over the old one.
 func (s *Store) Replace(head []byte, rows func(yield func(fsm.Row) bool)) error {
 	next := s.path + ".new"
 	if err := os.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -218,7 +210,7 @@ func (s *Store) fill(f *file, head []byte, rows func(yield func(fsm.Row) bool)) 
 	})
 	if err != nil {
 		if tx != nil {
-			_ = tx.Rollback() // the first error says it all
+			_ = tx.Rollback() // report the first error
 		}
 		return err
 	}
@@ -245,7 +237,7 @@ func (s *Store) Close() error {
 	return f.release()
 }
 
-// Look tells when the file is no longer where it was opened (vfs.ErrMisplaced), so that a start would not find what is written.
+// Look returns vfs.ErrMisplaced if the file was moved or deleted, so that a restart would not find it.
 func (s *Store) Look() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -268,7 +260,7 @@ func (s *Store) acquire() (*file, error) {
 	return s.mu.file, nil
 }
 
-// file is an open bbolt file. It is closed when the last of its holders lets go: the store, and each open view.
+// file is a reference-counted bbolt file, held by the store and by each open view.
 type file struct {
 	db  *bolt.DB
 	raw *os.File // the one under db
@@ -278,9 +270,8 @@ type file struct {
 	}
 }
 
-// growth is by how much the file may grow when so many rows of so many bytes in all are written: each may have a page of its own written anew
-// elsewhere, and pages are half full at worst. What is free in the file is used first; but values that need several pages in a row may not fit
-// there, so little that is free does not count.
+// growth estimates the worst-case growth for a write: each row may copy a page, and pages may be half full.
+// Free pages count only if they are plentiful, because large values need contiguous ones.
 func (f *file) growth(rows, bytes int64) int64 {
 	used, free, page := f.pages()
 	need := min(rows, used) + 2*(bytes/page) + spareFew
@@ -290,15 +281,15 @@ func (f *file) growth(rows, bytes int64) int64 {
 	return need * page
 }
 
-// spareFew are pages of the tree above the rows, and of what every write changes.
+// spareFew is an allowance, in pages, for branch and metadata pages.
 const spareFew = 32
 
-// pages tells how many pages hold something, how many of the file's are free, and how large one is. Info is asked inside a transaction, which
-// holds the map in place: it looks at the map, and a write that grows the file takes that away meanwhile (a crash of the process).
+// pages returns the used and free page counts and the page size. Info must run inside a transaction, because
+// it reads the memory map and would crash if a concurrent write remapped it.
 func (f *file) pages() (used, free, page int64) {
 	stats := f.db.Stats()
 	free = int64(stats.FreePageN + stats.PendingPageN)
-	_ = f.db.View(func(tx *bolt.Tx) error { // of a file that is open: it cannot fail
+	_ = f.db.View(func(tx *bolt.Tx) error { // cannot fail on an open file
 		page = int64(f.db.Info().PageSize)
 		used = tx.Size()/page - free
 		return nil
@@ -306,7 +297,7 @@ func (f *file) pages() (used, free, page int64) {
 	return used, free, page
 }
 
-// Size is what the rows take in the file, and by how much the file may grow when rows of so many bytes are written.
+// Size returns the bytes in use, and the possible growth from writing unsaved bytes of rows.
 func (s *Store) Size(unsaved int64) (used, growth int64) {
 	f, err := s.acquire()
 	if err != nil {
@@ -340,7 +331,7 @@ func openFile(path string) (_ *file, err error) {
 	}
 	var raw *os.File
 	defer func() {
-		// What bbolt holds after a panic is anybody's guess, and closing it may wait for ever. Its lock goes with the file.
+		// After a panic, closing bbolt may block forever. Closing the raw file releases its lock.
 		if errors.Is(err, errPanic) && raw != nil {
 			_ = raw.Close()
 		}

@@ -17,7 +17,7 @@ func decodeCarry(r *wire.Reader) Command {
 	return Carry{ChannelIndex: r.Uint(), First: r.Uint(), Old: r.Uint(), Spans: ReadSpans(r), Body: r.Bytes()}
 }
 
-// AppendSpans appends spans as they stand in commands and rows.
+// AppendSpans appends the encoding of spans used in commands and rows.
 func AppendSpans(dst []byte, spans []Span) []byte {
 	dst = wire.AppendUint(dst, uint64(len(spans)))
 	last, stamp := uint64(0), int64(0)
@@ -29,7 +29,7 @@ func AppendSpans(dst []byte, spans []Span) []byte {
 	return dst
 }
 
-// ReadSpans reads what AppendSpans wrote. Spans that are empty, or not in ascending order, are malformed.
+// ReadSpans is the inverse of AppendSpans. It fails r on empty or unordered spans.
 func ReadSpans(r *wire.Reader) []Span {
 	spans := make([]Span, 0, r.Count(4))
 	last, next, stamp := uint64(0), uint64(0), int64(0)

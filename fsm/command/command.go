@@ -14,7 +14,7 @@ type Command interface {
 	Append(dst []byte) []byte
 }
 
-// ClusterInit is the first command of a cluster: its identity and the key of its dedup hashes. The first one wins.
+// ClusterInit sets the cluster's identity and the key for its dedup hashes. The first one wins.
 type ClusterInit struct {
 	ClusterID [16]byte
 	Key       event.HashKey
@@ -27,8 +27,8 @@ type Batch struct{ Body []byte }
 // ChannelPut creates or changes a channel. Spec is the canonical JSON of a spec that the proposing node validated.
 type ChannelPut struct {
 	Spec      []byte
-	IfVersion uint64 // the version it must replace; 0 = any, or none
-	Discard   bool   // emitters that go away may have pending or dead deliveries; those become discarded
+	IfVersion uint64 // required current version; 0 skips the check
+	Discard   bool   // allow removing emitters with open deliveries, and discard those
 }
 
 // ChannelDelete removes a channel.
@@ -37,24 +37,24 @@ type ChannelDelete struct {
 	Discard bool
 }
 
-// Tick carries nothing but the stamp of its entry, so that open runs past their linger are closed.
+// Tick closes the compactions that are past their linger time at the entry's stamp.
 type Tick struct{}
 
-// Assign gives emitters to nodes. Each item counts alone; each raises the epoch.
+// Assign sets the owners of emitters. Each item is applied independently and starts a new epoch.
 type Assign struct{ Items []Assignment }
 
-// Assignment gives one emitter to Node ("" = to nobody) if its epoch is still IfEpoch.
+// Assignment makes Node the owner if the emitter's epoch is still IfEpoch. An empty Node means no owner.
 type Assignment struct {
 	delivery.EmitterRef
 	Node    string
 	IfEpoch uint64
 }
 
-// Handover asks the owners of emitters, which live, to give them up to others: each of them stops taking new work, ends what is in
-// flight, commits what it knows, and then assigns the emitter to Node itself. Each item counts alone; none raises the epoch.
+// Handover asks live owners to pass on their emitters. Each owner finishes its attempts, commits the
+// outcomes, and then assigns the emitter to Node. Items are applied independently and keep the epoch.
 type Handover struct{ Items []Assignment }
 
-// Outcomes reports what the owner of an emitter did, under its epoch.
+// Outcomes reports delivery results. It is valid only from the emitter's owner in the current epoch.
 type Outcomes struct {
 	delivery.EmitterRef
 	Epoch    uint64
@@ -62,14 +62,14 @@ type Outcomes struct {
 	Outcomes []Outcome
 }
 
-// Carry appends old needed events again so that the log behind them can go (DESIGN 4.8): the events of one channel with the
-// sequence numbers from First on, without gaps. It changes where their bytes are, and nothing else: not their positions, ids,
-// order, nor what becomes of them.
+// Carry copies old events that are still needed to the end of the log, so that old segments can be deleted
+// (DESIGN 4.8). It covers consecutive events of one channel. Their positions, ids, order and delivery state
+// do not change.
 type Carry struct {
 	ChannelIndex uint64
 	First        uint64 // sequence number
-	Old          uint64 // entry of the carry that holds their bytes, 0: where they were committed; ignored if that is no longer so
-	Spans        []Span // where they were committed
+	Old          uint64 // entry of their previous carry, or 0; a mismatch voids the command
+	Spans        []Span // their original positions
 	Body         []byte // an event batch of just these events
 }
 
@@ -88,23 +88,22 @@ func CountSpans(spans []Span) (n uint64) {
 	return n
 }
 
-// Yield raises the horizon: what lies below Index and nobody needs is no longer readable, whatever retention.keep says. It
-// is what a node proposes whose disk or log is nearly full.
+// Yield raises the horizon to Index regardless of retention.keep, but never above the floor. A node proposes
+// it when its disk or log is nearly full.
 type Yield struct{ Index uint64 }
 
-// DedupBound bounds the memory that the ids of all channels take, in bytes. With the first one in the log the rules change by
-// which ids are forgotten or refused.
+// DedupBound limits the memory for the producer ids of all channels, in bytes. The first such command also
+// switches the state machine to the rules in fsm/dedupbound.go.
 type DedupBound struct{ Bytes uint64 }
 
-// AuditIntent is an operator's act before it is dispatched (I9, P9). The id is the proposer's; the same one again changes
-// nothing.
+// AuditIntent records an operator action before it runs (I9, P9). Repeating an ID has no effect.
 type AuditIntent struct {
 	ID                               [16]byte
 	Actor, Action, Reason, RequestID string
 	Targets                          []string
 }
 
-// AuditOutcome closes an intent. The first one stays.
+// AuditOutcome closes an intent. The first outcome wins.
 type AuditOutcome struct {
 	ID     [16]byte
 	Result string // success | failure | rejected | timeout | unknown
@@ -137,16 +136,17 @@ func (Yield) Kind() Kind         { return KindYield }
 func (Handover) Kind() Kind      { return KindHandover }
 func (DedupBound) Kind() Kind    { return KindDedupBound }
 
-// version is the version byte that this binary writes, and the only one it reads, of every kind.
+// version is the only command version that this binary reads and writes.
 const version = 1
 
 // Encode gives the bytes of one command.
 func Encode(c Command) []byte { return c.Append(nil) }
 
-// EncodeBatch gives the batch command around an encoded event batch.
+// EncodeBatch wraps an encoded event batch in a command.
 func EncodeBatch(body []byte) []byte { return Batch{Body: body}.Append(make([]byte, 0, len(body)+2)) }
 
-// Split reads kind and version and gives the body, which aliases b. ErrUnknown when either is unknown.
+// Split returns a command's kind and its body, which aliases b. It returns ErrUnknown for an unknown kind or
+// version.
 func Split(b []byte) (Kind, []byte, error) {
 	if len(b) < 2 {
 		return 0, nil, fmt.Errorf("decode command: %w: %d bytes", ErrMalformed, len(b))

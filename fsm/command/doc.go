@@ -1,14 +1,13 @@
-// Package command is what goes through the log: the entry frame, the commands inside it, and the results that the state
-// machine answers them with. The formats are described in docs/format/command.md.
+// Package command encodes log entries, the commands in them, and the state machine's results. See
+// docs/format/command.md for the formats.
 //
-// It promises that a format once written is read for ever: kinds have fixed numbers, every kind carries its own version
-// byte, and each (kind, version) has a committed fixture in testdata/format. A kind or version that this binary does not
-// know is ErrUnknown, and whoever applies the log ends the process on it: skipping a command would make nodes differ
-// (DESIGN 4.16). What a given version accepts never changes either; a change of it is a new version, proposed only once
-// the cluster's feature level allows it.
+// Every released format stays readable. Kinds have fixed numbers and their own version byte, and each version
+// has a fixture in testdata/format. Any change needs a new version, which nodes propose only once the
+// cluster's feature level allows it. An unknown kind or version yields ErrUnknown. The process must then
+// exit, because skipping a command would make nodes diverge (DESIGN 4.16).
 //
-// Decoders never panic, never allocate for more than their input can hold, and alias the input for byte slices. The package
-// does no I/O, reads no clock and keeps no state.
+// Decoders never panic, and their allocations are bounded by the input size. Decoded byte slices alias the
+// input. The package does no I/O, reads no clock and keeps no state.
 package command
 
 import (
@@ -17,10 +16,10 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// ErrUnknown is a kind, or a version of a kind, that this binary does not know. The process must end.
+// ErrUnknown reports a kind or version unknown to this binary. The process must exit.
 var ErrUnknown = errors.New("unknown command kind or version: this binary is too old for the log")
 
-// ErrMalformed is the root of every other decoding error.
+// ErrMalformed is wrapped by all other decoding errors.
 var ErrMalformed = wire.ErrCorrupt
 
 // Bounds of names and other short texts in commands, in bytes. Decoding refuses longer ones.
@@ -29,10 +28,10 @@ const (
 	maxText = 1024
 )
 
-// Kind says what a command is.
+// Kind identifies the type of a command.
 type Kind uint8
 
-// The kinds. The numbers are part of the format and never change; 0 is never valid, so that zeroed bytes are no command.
+// The command kinds. The numbers never change. 0 is invalid, so zeroed bytes never decode as a command.
 const (
 	KindClusterInit   Kind = 1
 	KindBatch         Kind = 2
@@ -64,7 +63,7 @@ var kindNames = [...]string{
 	KindHandover: "handover", KindDedupBound: "dedup-bound",
 }
 
-// String is the kind's name, as it stands in docs/format/command.md.
+// String returns the name used in docs/format/command.md.
 func (k Kind) String() string {
 	if int(k) < len(kindNames) && kindNames[k] != "" {
 		return kindNames[k]

@@ -10,7 +10,7 @@ import (
 
 // The entry frame. Constants of the format: they never change.
 const (
-	entryMagic   = 0xE7 // not zero, and no first byte of a command
+	entryMagic   = 0xE7 // differs from zero and from every command kind
 	entryVersion = 1
 	entryHead    = 10 + binary.MaxVarintLen32
 )
@@ -41,7 +41,7 @@ func AppendEntry(dst []byte, stamp int64, commands [][]byte) []byte {
 	return dst
 }
 
-// DecodeEntry reads one frame. The commands alias b. It checks the frame only, not what the commands hold.
+// DecodeEntry decodes the frame without validating the commands, which alias b.
 func DecodeEntry(b []byte) (Entry, error) {
 	if len(b) >= 2 && b[0] == entryMagic && b[1] != entryVersion {
 		return Entry{}, fmt.Errorf("decode entry: version %d: %w", b[1], ErrUnknown)

@@ -8,7 +8,7 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// Outcome is what became of the deliveries First..Last of one emitter.
+// Outcome is a result for the deliveries First..Last of one emitter.
 type Outcome struct {
 	First, Last uint64 // channel sequence numbers, inclusive
 	Kind        delivery.Kind
@@ -17,11 +17,11 @@ type Outcome struct {
 	Class       delivery.Class
 	Status      uint16 // HTTP status, 0 = none
 	Reason      string // at most MaxReason bytes
-	// Positions are those of the deliveries First..Last, each of them, in order. Dead and Poison only: the state machine
-	// keeps no payload and finds the dead letter's event in the log by them.
+	// Positions lists the position of each delivery, for Dead and Poison only. The state machine stores no
+	// payloads, so it needs these to locate the events.
 	Positions []event.Position
-	// Compaction is the id of the compaction that they were sent with, of which they may be a part. With Positions only: what a
-	// later owner rebuilds, and replays, must carry the same id (P6).
+	// Compaction is the id of their compaction, encoded only with Positions. A later owner needs it to
+	// rebuild and replay the dead letters with the same id (P6).
 	Compaction [16]byte
 }
 
@@ -39,7 +39,7 @@ func appendOutcome(dst []byte, o *Outcome) []byte {
 	dst = append(wire.AppendWord(dst, uint64(o.At)), byte(o.Class))
 	dst = wire.AppendUint(dst, uint64(o.Status))
 	dst = wire.AppendString(dst, cutText(o.Reason, delivery.MaxReason))
-	dst = AppendPositions(dst, o.Positions)
+	dst = appendPositions(dst, o.Positions)
 	if len(o.Positions) > 0 {
 		dst = append(dst, o.Compaction[:]...)
 	}
@@ -68,14 +68,14 @@ func readOutcome(r *wire.Reader) Outcome {
 	}
 	o.Status = uint16(status)
 	o.Reason = r.String(delivery.MaxReason)
-	if o.Positions = ReadPositions(r); len(o.Positions) > 0 {
+	if o.Positions = readPositions(r); len(o.Positions) > 0 {
 		copy(o.Compaction[:], r.Raw(len(o.Compaction)))
 	}
 	return o
 }
 
-// AppendPositions appends a list of positions in log order, each index as the difference to the one before.
-func AppendPositions(dst []byte, ps []event.Position) []byte {
+// appendPositions appends a list of positions in log order, each index as the difference to the one before.
+func appendPositions(dst []byte, ps []event.Position) []byte {
 	dst = wire.AppendUint(dst, uint64(len(ps)))
 	last := uint64(0)
 	for _, p := range ps {
@@ -85,8 +85,8 @@ func AppendPositions(dst []byte, ps []event.Position) []byte {
 	return dst
 }
 
-// ReadPositions reads what AppendPositions wrote. It is exported for the rows of the state machine.
-func ReadPositions(r *wire.Reader) []event.Position {
+// readPositions is the inverse of appendPositions.
+func readPositions(r *wire.Reader) []event.Position {
 	n := r.Count(2)
 	if n == 0 {
 		return nil

@@ -7,23 +7,22 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// ReplayClaim asks for the right to replay dead letters or poison of one emitter: while a letter is claimed nobody else may
-// replay or discard it. Only the owner of the epoch may ask; a claim ends with an outcome, a release, or the epoch.
+// ReplayClaim reserves dead letters or poison for a replay, which blocks other replays and discards. Only the
+// current owner may claim. An outcome, a release or a new epoch ends the claim.
 type ReplayClaim struct {
 	delivery.EmitterRef
 	Epoch uint64
 	Node  string
-	// ID names the claim, so that the same claim may be sent twice. Of a replay that an operator asked for it is the id of the
-	// audit intent, which must be open.
+	// ID makes the claim idempotent. For a manual replay it must be the id of an open audit intent.
 	ID [16]byte
-	// Scheduled is a replay by the owner itself: it needs no intent, and is bound by max_retries.
+	// Scheduled marks an automatic replay. It needs no intent, and is limited by max_retries.
 	Scheduled bool
-	// Force lets poison be replayed too. Operators only.
+	// Force allows a manual replay of poison.
 	Force bool
 	Seqs  []uint64 // ascending
 }
 
-// ReplayRelease gives claimed letters back without an attempt having been made.
+// ReplayRelease ends a claim without recording an attempt.
 type ReplayRelease struct {
 	delivery.EmitterRef
 	Epoch uint64
@@ -32,7 +31,7 @@ type ReplayRelease struct {
 	Seqs  []uint64 // ascending
 }
 
-// Discard gives up dead letters or poison of one emitter, for an audit intent that is open. Any node may ask.
+// Discard gives up dead letters or poison of one emitter. Any node may propose it under an open intent.
 type Discard struct {
 	delivery.EmitterRef
 	Intent [16]byte

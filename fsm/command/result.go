@@ -7,27 +7,27 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// Status is the answer to a command. The numbers are part of the format. Every status but OK means that the command
-// changed nothing, which for a batch is "certainly not committed".
+// Status is the result code of a command. The numbers are part of the format. Any status but OK means that
+// the command had no effect. Assign and Handover still apply their other items.
 type Status uint8
 
 // The statuses.
 const (
 	OK                 Status = 1
-	StaleSpec          Status = 2  // the batch was validated by another version of the channel's spec: validate again, retry
-	NoSuchChannel      Status = 3  // also: the channel was deleted and made anew since
-	DedupFull          Status = 4  // the channel may remember no more ids and on_full is refuse
-	Malformed          Status = 5  // the proposer sent what no proposer should
-	StaleEpoch         Status = 6  // another owner, another epoch
-	NoSuchEmitter      Status = 7  //
-	VersionMismatch    Status = 8  // IfVersion does not hold
-	HasDeliveries      Status = 9  // what would go has pending or dead deliveries, and Discard was not said
+	StaleSpec          Status = 2  // the batch was validated against another spec version; validate again and retry
+	NoSuchChannel      Status = 3  // also if the channel was deleted and recreated
+	DedupFull          Status = 4  // no room for more ids, and on_full is refuse
+	Malformed          Status = 5  // the command is invalid
+	StaleEpoch         Status = 6  // the owner or epoch has changed
+	NoSuchEmitter      Status = 7  // the emitter or its channel does not exist
+	VersionMismatch    Status = 8  // IfVersion does not match
+	HasDeliveries      Status = 9  // the removal would lose deliveries, and Discard is not set
 	NotEnabled         Status = 10 // the command's feature is not enabled
 	AlreadyInitialized Status = 11 // the cluster has another id already
-	TooMany            Status = 12 // a bound on channels, emitters, source partitions or open audit intents
-	NoSuchIntent       Status = 13 // no act without an open audit intent, no outcome without an intent (I9)
+	TooMany            Status = 12 // a limit on channels, emitters, partitions, open intents or carried spans
+	NoSuchIntent       Status = 13 // the required audit intent is missing or closed (I9)
 	AlreadyClosed      Status = 14 // the intent has another outcome
-	NotNeeded          Status = 15 // a carry of events that nobody needs, or that lie elsewhere by now
+	NotNeeded          Status = 15 // the events of a carry are no longer needed, or have moved
 )
 
 var statusNames = [...]string{
@@ -45,7 +45,7 @@ func (s Status) String() string {
 	return "unknown"
 }
 
-// The results begin with the kind of result and a version. They live as long as one answer travels between two nodes.
+// A result starts with its kind and a version. Results are sent between nodes but never stored.
 const (
 	resultBatch    = 0xB1
 	resultChannel  = 0xB2
@@ -61,15 +61,15 @@ type BatchResult struct {
 	Count        uint32 // events of the batch; Count = Accepted + Duplicates when OK
 	Accepted     uint32
 	Duplicates   uint32
-	Poisoned     uint32 // of the accepted ones: kept, poison at every emitter
+	Poisoned     uint32 // accepted events that are poison for every emitter
 	Dups         []Dup  // by ordinal
 }
 
 // Dup is one event that was not accepted because its producer id was seen before.
 type Dup struct {
-	Ordinal  uint32         // in the entry, as of all positions
-	Of       event.Position // the first one
-	Conflict bool           // its content differs from the first one's
+	Ordinal  uint32         // within the entry
+	Of       event.Position // the original event
+	Conflict bool           // its content differs from the original
 }
 
 // ChannelResult answers ChannelPut and ChannelDelete.
@@ -77,8 +77,8 @@ type ChannelResult struct {
 	Status  Status
 	Index   uint64 // creation index of the channel
 	Version uint64 // of its spec
-	Changed bool   // false when the very same spec was there already
-	Message string // why not
+	Changed bool   // false if the spec was identical
+	Message string // the reason for a rejection
 }
 
 // OutcomesResult answers Outcomes.

@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// cache keeps decoded entries, least recently used out first, within a bound in bytes. An entry is immutable once the
-// state machine has applied it, so nothing here is ever invalidated; positions below the horizon are the reader's to refuse.
+// cache is an LRU cache of decoded entries, limited in bytes. Applied entries are immutable, so it needs no
+// invalidation. The Reader hides entries below the horizon.
 type cache struct {
 	limit int64
 	mu    struct {

@@ -20,7 +20,7 @@ type carry struct {
 func (e *Entry) addCarry(raw []byte, index uint64) error {
 	c, err := command.Decode(raw)
 	if errors.Is(err, command.ErrMalformed) {
-		return nil // the state machine answered it so
+		return nil // the state machine rejected it too
 	}
 	if err != nil {
 		return err
@@ -35,10 +35,10 @@ func (e *Entry) addCarry(raw []byte, index uint64) error {
 	return nil
 }
 
-// carriedTries bounds how often a run is looked up again that was carried elsewhere while it was read.
+// carriedTries limits the retries when events are carried elsewhere during a read.
 const carriedTries = 5
 
-// ErrMoved is carried events that were carried elsewhere, again and again, while they were read.
+// ErrMoved means that carried events kept moving while they were being read.
 var ErrMoved = errors.New("carried events moved while they were read")
 
 // carriedItems calls fn for the events lo..hi of a carried run until it returns false.
@@ -69,7 +69,7 @@ func (r *Reader) carriedItems(channelIndex uint64, run fsm.CarriedRun, lo, hi ui
 	return false, fmt.Errorf("read log: entry %d does not hold the carried events %d to %d", run.Location, run.First, run.Last)
 }
 
-// At reads one event by its position, wherever its bytes lie now. GoneError: nowhere.
+// At reads the event at a position, even if it was carried. It returns a GoneError if it was deleted.
 func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 	var out Item
 	for range carriedTries {
@@ -104,15 +104,15 @@ func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 	return Item{}, fmt.Errorf("event at %s: %w", p, ErrMoved)
 }
 
-// Cursor says where in the log the event with a sequence number was committed. The zero Place is none.
+// Cursor pairs an event's sequence number with its position. The zero Cursor is unset.
 type Cursor struct {
 	Seq uint64
 	At  event.Position
 }
 
-// Numbered calls fn for each accepted event of the channel from a sequence number on, with its number, up to and including the
-// entry at to, until fn returns false. It begins at hint when that is nearer than what the state machine knows, and leaves
-// there where it found the last event in the log, so that who reads on from there passes nothing again. hint may be nil.
+// Numbered calls fn for the channel's accepted events from seq through log index to, until fn returns false.
+// If hint is not nil, it starts there when that is closer than the nearest point. It also updates hint, so
+// that consecutive calls do not scan the same events.
 func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hint *Cursor, fn func(Numbered) bool) error {
 	if hint == nil {
 		hint = new(Cursor)
@@ -134,7 +134,7 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 			}
 			continue
 		}
-		until := uint64(0) // the first event that is to be had from a carry again
+		until := uint64(0) // the next carried event
 		if ok {
 			until = run.First
 		}
@@ -159,7 +159,7 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 			return fn(n)
 		})
 		var gone *GoneError
-		if errors.As(err, &gone) && moved < carriedTries { // carried meanwhile, perhaps
+		if errors.As(err, &gone) && moved < carriedTries { // it may have been carried in the meantime
 			if now, ok := r.state.Carried(channelIndex, seq); ok && now.First <= seq {
 				moved++
 				continue
@@ -171,8 +171,8 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 	}
 }
 
-// Resume is Scan that does not mind what is gone: it goes on with the next event there is. The zero position is the
-// beginning: the oldest event that is needed, or the first readable entry. Entries that are lost are passed.
+// Resume is like Scan, but skips deleted events instead of failing. The zero position starts at the oldest
+// readable event.
 func (r *Reader) Resume(ctx context.Context, channelIndex uint64, from event.Position, to uint64, fn func(Item) bool) (event.Position, error) {
 	for {
 		first, err := r.First()
@@ -192,10 +192,10 @@ func (r *Reader) Resume(ctx context.Context, channelIndex uint64, from event.Pos
 	}
 }
 
-// Scan calls fn for each accepted event of the channel (by creation index) from a position up to and including the entry
-// at to, in order, until fn returns false. It returns the position to go on from, never one below from; when ctx ends that
-// is where it had come to. Entries that are lost are passed. A position that is gone gives GoneError: below the first readable index only the positions of
-// events that were carried can be asked for, and from those on only such events are left.
+// Scan calls fn for the channel's accepted events from a position through log index to, until fn returns
+// false or ctx ends. It returns the position to continue from, which is never below from. It skips lost
+// entries. Below the first readable index only carried events remain, and any other starting position yields
+// a GoneError.
 func (r *Reader) Scan(ctx context.Context, channelIndex uint64, from event.Position, to uint64, fn func(Item) bool) (event.Position, error) {
 	first, err := r.First()
 	if err != nil {
@@ -215,8 +215,8 @@ func (r *Reader) Scan(ctx context.Context, channelIndex uint64, from event.Posit
 	return r.scanLog(ctx, channelIndex, from, to, fn)
 }
 
-// scanCarried shows the carried events at or after from that were committed below first. next is where to go on: the position
-// of a carried event, or first.
+// scanCarried visits the carried events from a position up to the index first. next is the position of the
+// next such event, or first.
 func (r *Reader) scanCarried(ctx context.Context, channelIndex uint64, from event.Position, first uint64, fn func(Item) bool) (next event.Position, more bool, err error) {
 	more = true
 	for moved := 0; from.Index < first; {

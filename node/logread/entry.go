@@ -10,7 +10,7 @@ import (
 	"penstock/fsm/command"
 )
 
-// What a cached entry costs beside its bytes, and each of its events beside its own.
+// The cache overhead per entry and per event, in bytes.
 const (
 	entryOverhead = 256
 	eventOverhead = int64(unsafe.Sizeof(event.Event{}))
@@ -21,18 +21,18 @@ type Entry struct {
 	Index uint64
 	// Stamp is the entry's time in Unix nanoseconds; 0 for an entry that carries no commands.
 	Stamp int64
-	// Commands are the raw commands, Batches those of them that commit events, in order.
+	// Commands holds all raw commands, and Batches the decoded event batches among them, in order.
 	Commands [][]byte
 	Batches  []*Batch
-	// Lost: it stands for an entry that is lost (LostEntry): nobody knows how many events of which channel that held.
+	// Lost marks the placeholder of a lost entry. See LostEntry.
 	Lost bool
-	// carries are the events of other entries whose bytes lie here; whether they still count the state machine says.
+	// carries holds events copied from older entries. The state machine knows which copies are current.
 	carries []*carry
 
 	size int64
 }
 
-// Batch is one batch of an entry, with what the state machine decided about it.
+// Batch is an event batch together with the state machine's rejections.
 type Batch struct {
 	Index        uint64
 	Stamp        int64

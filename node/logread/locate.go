@@ -19,7 +19,8 @@ func (r *Reader) Walk(ctx context.Context, channelIndex, index, seq, to uint64, 
 	return r.walk(ctx, channelIndex, Cursor{Seq: seq, At: event.Position{Index: index}}, to, fn)
 }
 
-// walk is Walk from an event on.
+// walk numbers the channel's accepted events from a cursor through log index to, until fn returns false. It
+// stops at a lost entry with a LostError, because all later numbers could be wrong (I6).
 func (r *Reader) walk(ctx context.Context, channelIndex uint64, from Cursor, to uint64, fn func(Numbered) bool) error {
 	lost := func(index uint64) error { return &LostError{Index: index} }
 	seq := from.Seq

@@ -1,10 +1,8 @@
-// Package logread reads committed events back out of this node's log: it is the one place where log entry, command,
-// batch and reject bitmap come together again, for tail, explain and the emitters alike.
+// Package logread reads committed events from this node's log, for tail, explain and the emitters.
 //
-// It owns a byte-bounded cache of decoded entries. It promises to show an event exactly when the state machine accepted
-// it, once, at the position where it was first committed, whether its bytes lie there or were carried since (DESIGN 4.8), and
-// never to read above what the state machine has applied.
-// It writes nothing and knows nothing of channels' specs or of who asks.
+// It returns exactly the events that the state machine accepted, each once and at its original position, even
+// if it was carried since (DESIGN 4.8). It never reads beyond the applied index. It keeps a size-limited
+// cache of decoded entries, writes nothing, and does no authorization.
 package logread
 
 import (
@@ -18,27 +16,27 @@ import (
 	"penstock/fsm/command"
 )
 
-// Log is what this package needs of the log.
+// Log provides the raw log entries.
 type Log interface {
 	GetLog(index uint64, out *raft.Log) error
 	FirstIndex() (uint64, error)
 }
 
-// State is what this package needs of the state machine.
+// State is the part of fsm.Machine that a Reader uses.
 type State interface {
 	Applied() (index, term uint64)
 	Horizon() uint64
 	Rejects(index uint64) (fsm.EntryRejects, bool)
 	// Point is the greatest known point of the log at or below a sequence number of the channel.
 	Point(channelIndex, seq uint64) (fsm.Point, bool)
-	// Carried and CarriedAt are the first carried run that ends at or after a sequence number, or a position.
+	// Carried and CarriedAt return the first carried run that ends at or after a sequence number or position.
 	Carried(channelIndex, seq uint64) (fsm.CarriedRun, bool)
 	CarriedAt(channelIndex uint64, p event.Position) (fsm.CarriedRun, bool)
 }
 
-// GoneError says that the log no longer reaches down to the index that was asked for.
+// GoneError reports that the requested index is no longer in the log.
 type GoneError struct {
-	// Index was asked for; First is the lowest index that can be read.
+	// Index is the requested index, and First the lowest readable one.
 	Index, First uint64
 }
 
@@ -67,8 +65,7 @@ func (r *Reader) First() (uint64, error) {
 	return max(first, r.state.Horizon(), 1), nil
 }
 
-// Entry returns the decoded entry at index, which must not be above the applied index. An entry without batches (a no-op,
-// a configuration, other commands) has none.
+// Entry returns the decoded entry at index, which must not be above the applied index.
 func (r *Reader) Entry(index uint64) (*Entry, error) {
 	if e, ok := r.cache.get(index); ok {
 		return r.visible(e)
@@ -88,8 +85,8 @@ func (r *Reader) Entry(index uint64) (*Entry, error) {
 	return r.visible(e)
 }
 
-// visible refuses an entry below the horizon, whose reject bitmap may be gone already. It is asked after the bitmap was
-// read: the horizon only rises, so an entry that is visible now had its bitmap then.
+// visible rejects an entry below the horizon, whose reject bitmap may be gone. Call it after reading the
+// bitmap: the horizon only rises, so an entry that is visible now still had its bitmap then.
 func (r *Reader) visible(e *Entry) (*Entry, error) {
 	if horizon := r.state.Horizon(); e.Index < horizon {
 		return nil, &GoneError{Index: e.Index, First: horizon}

@@ -10,19 +10,19 @@ import (
 // Item is one accepted event of a scan.
 type Item struct {
 	Batch *Batch
-	// I is the event's place in Batch.
+	// I is the event's index in Batch.
 	I int
 }
 
 // Position is where the event was first committed.
 func (it Item) Position() event.Position { return it.Batch.Position(it.I) }
 
-// scanLog is Scan over what lies where it was committed.
+// scanLog is Scan for events at their original location.
 func (r *Reader) scanLog(ctx context.Context, channelIndex uint64, from event.Position, to uint64, fn func(Item) bool) (event.Position, error) {
 	return r.scanEntries(ctx, channelIndex, from, to, func(uint64) error { return nil }, fn)
 }
 
-// scanEntries is scanLog that asks lost whether to go on behind an entry that is lost.
+// scanEntries is scanLog with a callback for lost entries, which can stop the scan with an error.
 func (r *Reader) scanEntries(ctx context.Context, channelIndex uint64, from event.Position, to uint64, lost func(index uint64) error, fn func(Item) bool) (event.Position, error) {
 	for index := from.Index; index <= to; index++ {
 		here := event.Position{Index: index}

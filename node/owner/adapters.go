@@ -11,21 +11,21 @@ import (
 	"penstock/fsm/command"
 )
 
-// DeadLetterVolume is what this package needs of the node's dead-letter volume.
+// DeadLetterVolume stores this node's dead-letter records.
 type DeadLetterVolume interface {
 	// Append returns once the records are fsynced, file and directory (I8).
 	Append(ctx context.Context, records []dlq.Record) error
 }
 
-// maxOutcomeBytes bounds one command of outcomes. A thousand dead compactions name each position of theirs, and the cluster
-// takes no command that it could not send; it would refuse the same outcomes for ever.
+// maxOutcomeBytes limits one Outcomes command. Dead outcomes list every position, so they could exceed the
+// cluster's size limit and be rejected forever.
 const maxOutcomeBytes = 1 << 20
 
-// outcomeBytes is at least what an outcome takes in a command.
+// outcomeBytes returns an upper bound for the encoded size of o.
 func outcomeBytes(o *emit.Outcome) int { return 80 + len(o.Reason) + 15*len(o.Positions) }
 
-// proposer commits an emitter's outcomes, in order, as one command or as few as they fit into. Outcomes are idempotent, so
-// that an error after the first of several commands does no harm: all of them come again.
+// proposer commits an emitter's outcomes in order, in as few commands as possible. A partial failure is
+// harmless, because outcomes are idempotent and the caller retries them all.
 type proposer struct {
 	deps Deps
 	info fsm.EmitterInfo
@@ -95,7 +95,7 @@ func (d *volumeWriter) Write(ctx context.Context, letters []emit.DeadLetter) err
 	return d.deps.Dead.Append(ctx, records)
 }
 
-// record is the delivery as the volume keeps it, under the id the state machine gives it.
+// record converts a dead letter for the volume, using the same id as the state machine.
 func record(l *emit.DeadLetter) dlq.Record {
 	r := dlq.Record{
 		ID: fsm.DeadLetterID(l.EmitterRef, l.Position), State: dlq.Dead, At: l.At,

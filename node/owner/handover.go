@@ -13,34 +13,34 @@ import (
 	"penstock/fsm/command"
 )
 
-// A planned move: the leader names an heir (a handover), the owner stops the emitter as it does at any other end, and gives it to
-// the heir once nothing of it is under way and all that it knows is committed. So nothing is sent by both. An owner that cannot
-// do so in time loses it all the same, as a dead one does. When the heir is gone before that, the leader takes the handover back: the
-// owner goes on in its epoch, once what it has stopped has ended.
+// A handover moves an emitter without repeating deliveries. The leader first names the next owner. The
+// current owner stops the emitter, commits its outcomes, and then assigns it to the next owner. If it takes
+// too long, the leader reassigns the emitter as if the owner had died. If the next owner disappears first,
+// the leader cancels the handover, and the owner restarts the emitter in the same epoch.
 
 const (
-	// handoverLimit is how long a leader waits for an owner that lives before it gives an emitter to its heir itself. It is above
-	// what the end of an emitter may take.
+	// handoverLimit is how long the leader waits before it forces a handover. It must exceed the time that an
+	// emitter may take to stop.
 	handoverLimit = 30 * time.Second
-	// leaveLimit bounds how long a node that stops tries to give away what it owns, if Deps.Leave does not.
+	// leaveLimit is the default for Deps.Leave.
 	leaveLimit = 2 * time.Second
 	// assignPause is the wait before an assignment is proposed again.
 	assignPause = 100 * time.Millisecond
 )
 
-// handovers are the emitters that this node is giving away.
+// handovers tracks the emitters that this node is handing over.
 type handovers struct {
-	begun map[ownership]bool // terms of ownership that this node is ending; owned by the goroutine of Run
+	begun map[ownership]bool // owned by the goroutine of Run
 	wg    sync.WaitGroup
 }
 
-// epochOf names one term of ownership, whatever the version of the channel.
+// epochOf identifies an emitter's epoch, ignoring the channel version.
 func epochOf(info fsm.EmitterInfo) ownership {
 	return ownership{ref: info.EmitterRef, epoch: info.Epoch}
 }
 
-// handOver gives away each emitter of this node that has an heir and nothing running. What it has begun to give away it does not
-// start again in the same epoch.
+// handOver starts the assignment of each stopped emitter that has a next owner. From then on, the emitter
+// never runs here again in the same epoch.
 func (r *Runners) handOver(ctx context.Context, all []fsm.EmitterInfo) {
 	ours := map[ownership]bool{}
 	for _, info := range all {
@@ -62,9 +62,9 @@ func (r *Runners) handOver(ctx context.Context, all []fsm.EmitterInfo) {
 	}
 }
 
-// assignToNextOwner proposes the assignment to the heir until the emitter is not this node's in this epoch any more. The heir may change
-// meanwhile: the one named last gets it. When there is none any more this node takes the emitter itself, in a new epoch: an assignment
-// proposed before may still be on its way, and nothing runs here that a new epoch could cut off.
+// assignToNextOwner proposes the assignment to the latest next owner until it succeeds or the epoch ends. If
+// the handover was cancelled, this node assigns the emitter to itself. The new epoch invalidates any earlier
+// proposal still in flight, and interrupts nothing because the emitter is stopped.
 func (r *Runners) assignToNextOwner(ctx context.Context, info fsm.EmitterInfo) {
 	for ctx.Err() == nil {
 		now, ok := r.deps.Machine.Emitter(info.EmitterRef)
@@ -94,8 +94,8 @@ func (r *Runners) assign(ctx context.Context, items []command.Assignment) error 
 	return err
 }
 
-// leave stops every runner, and then gives what this node owns to nodes that may take it, so that they need not wait until its
-// lease is out. What could not say all it knows stays: its outcomes may still be on their way.
+// leave stops all runners and assigns their emitters to other nodes, which then need not wait for the lease
+// to expire. It skips emitters with uncommitted outcomes, because those may still commit.
 func (r *Runners) leave(ctx context.Context) {
 	uncommitted := r.stopAll()
 	close(r.atRest)
@@ -120,7 +120,7 @@ func (r *Runners) leave(ctx context.Context) {
 	r.deps.Logger.Info("emitters handed over", "emitters", len(items))
 }
 
-// distribute gives each emitter of a node to the heir it has, or to the emptiest of the heirs.
+// distribute assigns each emitter of a node to its next owner, or else to the least loaded candidate.
 func distribute(all []fsm.EmitterInfo, from string, candidates []string, except map[delivery.EmitterRef]bool) (items []command.Assignment) {
 	load := map[string]int{}
 	for _, e := range all {
@@ -140,8 +140,7 @@ func distribute(all []fsm.EmitterInfo, from string, candidates []string, except 
 	return items
 }
 
-// stopAll stops every runner at once, so that the slowest flush bounds the whole and not their sum. It gives those that have
-// outcomes which are not committed.
+// stopAll stops all runners in parallel and returns the emitters with uncommitted outcomes.
 func (r *Runners) stopAll() (uncommitted map[delivery.EmitterRef]bool) {
 	close(r.hurry)
 	for _, run := range r.running {
@@ -161,9 +160,8 @@ func (r *Runners) stopAll() (uncommitted map[delivery.EmitterRef]bool) {
 	return uncommitted
 }
 
-// endedUncommitted waits until a runner has ended with the node, whatever it was told to stop for, and tells whether it has outcomes that
-// are not committed. Then the node has not drained, unless the epoch is over: what a moved emitter could not say its next owner finds
-// pending.
+// endedUncommitted waits for a runner and reports whether it left uncommitted outcomes. If so, it marks the
+// node as not drained, unless the emitter has moved: the new owner then repeats those deliveries.
 func (r *Runners) endedUncommitted(run *runner) bool {
 	<-run.done
 	if !run.uncommitted {
@@ -176,8 +174,8 @@ func (r *Runners) endedUncommitted(run *runner) bool {
 	return true
 }
 
-// Vacate hands over everything a node owns to others, before it loses its vote, and waits until it has nothing left or ctx ends. It
-// may be called on any node.
+// Vacate hands over all emitters of a node that is about to lose its vote. It waits until the node owns none,
+// ctx ends or handoverLimit passes. It may be called on any node.
 func (p *Placer) Vacate(ctx context.Context, node string, candidates []string) {
 	ctx, cancel := context.WithTimeout(ctx, handoverLimit)
 	defer cancel()

@@ -1,9 +1,8 @@
-// Package owner runs the emitters this node owns and, while it leads, decides who owns which.
+// Package owner runs the emitters that this node owns. On the leader it also assigns emitters to nodes.
 //
-// It owns the adapters between emit (which knows deliveries), fsm (which knows what is pending and whose it is), the log
-// (which holds the events), cluster (which commits outcomes and grants the lease) and dlq (which holds this node's dead
-// letters). It promises that an emitter runs here only while the replicated state names this node as its owner in the
-// epoch the runner was started with; the lease is emit's to check. It decides nothing about retries or classes.
+// It connects emit to fsm (pending deliveries and ownership), the log (events), cluster (commits and the
+// lease) and dlq (dead letters). A runner is stopped as soon as the replicated state no longer names this
+// node as the owner in the runner's epoch. Checking the lease, retries and failure classes are left to emit.
 package owner
 
 import (
@@ -23,58 +22,57 @@ import (
 // restartPause is the wait before an emitter that could not run is tried again.
 const restartPause = time.Second
 
-// Cluster is what this package needs of the cluster.
+// Cluster commits commands and provides the cluster's time.
 type Cluster interface {
 	Propose(ctx context.Context, command []byte) ([]byte, error)
 	Now() time.Time
 }
 
-// Deps are the parts an owner works with. All but the durations are required.
+// Deps holds the dependencies of Runners. The durations and functions are optional.
 type Deps struct {
 	NodeID  string
 	Machine *fsm.Machine
 	Reader  *logread.Reader
 	Cluster Cluster
 	Lease   emit.Lease
-	// CaughtUp tells whether this node has applied, once since its start, everything committed before; nil: it has.
+	// CaughtUp reports whether this node has caught up with the committed log since it started.
 	CaughtUp func() bool
 	Dead     DeadLetterVolume
 	Sinks    emit.SinkDeps
 	Metrics  *emit.Metrics
 	Logger   *slog.Logger
-	// Grace is how long attempts in flight may go on once an emitter is to stop with the node, HandoverGrace once it is to go on
-	// elsewhere, Flush how long its known outcomes may then take to be committed; 0 is emit's default.
+	// Grace, HandoverGrace and Flush become Grace, HandoverGrace and Drain of emit.Config.
 	Grace, HandoverGrace, Flush time.Duration
-	// Leave bounds how long a node that stops tries to give away what it owns; 0 is 2 s.
+	// Leave limits how long a stopping node tries to hand over its emitters. Default 2 s.
 	Leave time.Duration
-	// NextOwners gives the nodes that may take over what this node owns when it stops; nil, or none: what it owns stays its own until
-	// it has been silent for long enough.
+	// NextOwners returns the nodes that may take over when this node stops. Without any, its emitters move
+	// only after emit.MoveAfter.
 	NextOwners func() []string
-	// RunReplays, when set, runs next to each emitter's Run, with the same sink and gate, until its ctx ends: replays.
+	// RunReplays runs alongside each emit.Run until ctx ends, with the same sink and throttle.
 	RunReplays func(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps)
 }
 
 // Runners runs one emit.Run for each emitter this node owns.
 type Runners struct {
 	deps Deps
-	// Owned by the goroutine of Run: the runners that should run, and the last one of an emitter that was told to stop.
+	// The active runners, and each emitter's last cancelled runner. Owned by the goroutine of Run.
 	running  map[ownership]*runner
 	stopping map[delivery.EmitterRef]*runner
-	// ended is signalled when a runner has ended; given are the handovers under way.
+	// ended is signalled when a runner exits.
 	ended     chan struct{}
 	handovers handovers
-	// hurry is closed when the node stops: what is handed over then ends as soon as everything else.
+	// hurry is closed when the node stops, which shortens the grace period of handovers.
 	hurry chan struct{}
-	// atRest is closed once nothing runs any more.
+	// atRest is closed once all runners have exited.
 	atRest chan struct{}
 
 	notDrained atomic.Bool
-	// run runs an emitter once, newSink makes its sink; runOnce and emit.NewSink but in tests.
+	// run and newSink are runOnce and emit.NewSink, except in tests.
 	run     func(ctx context.Context, info fsm.EmitterInfo) error
 	newSink func(spec.Emitter, emit.SinkDeps) (emit.Sink, error)
 }
 
-// ownership names one term of ownership: a change of any part of it means a new runner.
+// ownership identifies a runner. If any field changes, the runner is replaced.
 type ownership struct {
 	ref            delivery.EmitterRef
 	epoch, version uint64
@@ -91,7 +89,7 @@ type runner struct {
 	uncommitted bool // it ended with outcomes that are not committed; set before done is closed
 }
 
-// New makes Runners; Run starts them.
+// New returns Runners that do nothing until Run is called.
 func New(deps Deps) *Runners {
 	r := &Runners{
 		deps: deps, running: make(map[ownership]*runner), stopping: make(map[delivery.EmitterRef]*runner), ended: make(chan struct{}, 1),
@@ -101,8 +99,8 @@ func New(deps Deps) *Runners {
 	return r
 }
 
-// Run keeps the set of runners equal to what the replicated state says until ctx ends, then stops them all and waits:
-// each flushes the outcomes it already knows, within the bound that flush gives, and what is at rest then goes to other nodes.
+// Run starts and stops runners to match the replicated state. When ctx ends it stops them all, waits up to
+// Deps.Flush for their outcomes to commit, and hands the drained emitters to other nodes.
 func (r *Runners) Run(ctx context.Context) {
 	if !r.awaitCaughtUp(ctx) {
 		close(r.atRest)
@@ -119,7 +117,7 @@ func (r *Runners) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		// Many entries are applied a second and few of them move an owner: look at most every 20 ms.
+		// Few entries change an owner, so check at most every 20 ms.
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
@@ -128,8 +126,8 @@ func (r *Runners) Run(ctx context.Context) {
 	}
 }
 
-// awaitCaughtUp waits until this node has applied, once since its start, all that was committed before. What it reads until
-// then is its state of long ago: it would send again what it has delivered, or what another node owns now.
+// awaitCaughtUp waits until this node has caught up after its start. With stale state it would repeat
+// deliveries, or deliver for emitters that have moved.
 func (r *Runners) awaitCaughtUp(ctx context.Context) bool {
 	for r.deps.CaughtUp != nil && !r.deps.CaughtUp() {
 		select {
@@ -141,10 +139,10 @@ func (r *Runners) awaitCaughtUp(ctx context.Context) bool {
 	return true
 }
 
-// reconcile stops and starts. Stopping may take as long as an attempt in flight, so nothing waits for it but the next
-// runner of the same emitter, here or on the node it is handed over to.
+// reconcile stops and starts runners. It does not wait for them to stop, because that can take as long as an
+// attempt. Only the emitter's next runner waits, on this node or the next owner.
 func (r *Runners) reconcile(ctx context.Context) {
-	all := r.deps.Machine.Emitters() // one look for all of it: what it says to run is not to be given away, and the other way round
+	all := r.deps.Machine.Emitters() // read once, so that no emitter is both started and handed over
 	want := r.wanted(all)
 	for k, run := range r.running {
 		if _, ok := want[k]; ok {
@@ -173,10 +171,10 @@ func (r *Runners) reconcile(ctx context.Context) {
 	r.handOver(ctx, all)
 }
 
-// errMoved is why a runner is stopped whose epoch is over: what it does from now on is not counted.
+// errMoved cancels a runner whose epoch has ended. Its outcomes no longer count.
 var errMoved = errors.New("the emitter has another owner")
 
-// stopCause is the cause to stop a runner with that is to stop alone, not with the node. In its epoch it still has time to end well.
+// stopCause returns the cause for cancelling a single runner. A current epoch gets the longer grace period.
 func (r *Runners) stopCause(info fsm.EmitterInfo) error {
 	now, ok := r.deps.Machine.Emitter(info.EmitterRef)
 	if !ok || now.Epoch != info.Epoch {
@@ -185,7 +183,7 @@ func (r *Runners) stopCause(info fsm.EmitterInfo) error {
 	return emit.ErrHandover
 }
 
-// nameInUse tells whether there is an emitter by that name, the same or one made anew: its metrics are labelled alike.
+// nameInUse reports whether an emitter has this name. A recreated one shares the metric labels.
 func (r *Runners) nameInUse(info fsm.EmitterInfo) bool {
 	ch, ok := r.deps.Machine.Channel(info.Channel)
 	if ok {
@@ -205,7 +203,7 @@ func (r *Runners) wanted(all []fsm.EmitterInfo) map[ownership]fsm.EmitterInfo {
 	return want
 }
 
-// start runs the emitter once the one before it, if it still runs, has ended: two must not write the same files.
+// start runs the emitter after its previous runner has exited, because both would write the same files.
 func (r *Runners) start(ctx context.Context, info fsm.EmitterInfo, before *runner) *runner {
 	ctx, cancel := context.WithCancelCause(ctx)
 	run := &runner{info: info, cancel: cancel, done: make(chan struct{})}
@@ -215,7 +213,7 @@ func (r *Runners) start(ctx context.Context, info fsm.EmitterInfo, before *runne
 		defer close(run.done)
 		if before != nil {
 			<-before.done
-			if ctx.Err() != nil { // it never runs: what the one before knew is still all that is known
+			if ctx.Err() != nil { // cancelled before it ran: inherit the previous runner's result
 				run.uncommitted = before.uncommitted && before.info.Epoch == info.Epoch
 				return
 			}
@@ -232,9 +230,9 @@ func (r *Runners) signalEnd() {
 	}
 }
 
-// keepRunning runs the emitter until ctx ends. A run that ends by itself (a sink that cannot be opened, say) is started
-// anew: while the state names this node the emitter is its duty. One that ended since its epoch is over is not: every
-// attempt it made would be one too many. This node has only not applied yet what the leader knows, and will stop it then.
+// keepRunning runs the emitter until ctx ends. It restarts the emitter after an error, such as a sink that
+// cannot be opened. ErrStaleEpoch is the exception, because further attempts would be duplicates. This node
+// will cancel ctx once it has applied the new assignment.
 func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncommitted bool) {
 	logger := r.deps.Logger.With("channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
 	for ctx.Err() == nil {
@@ -286,7 +284,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 	return emit.Run(ctx, cfg, deps)
 }
 
-// startReplays starts what runs next to an emitter; the func it gives ends that and waits for it, before the sink is closed.
+// startReplays starts Deps.RunReplays and returns a function that stops it and waits.
 func (r *Runners) startReplays(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps) func() {
 	if r.deps.RunReplays == nil {
 		return func() {}
@@ -312,7 +310,7 @@ func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 	}
 }
 
-// overfull tells whether the emitter has more undelivered than its channel allows; nil unless that is to end in dead letters.
+// overfull returns emit.Config.Overfull for the emitter: nil unless on_unresolved is dead_letter.
 func overfull(m *fsm.Machine, info fsm.EmitterInfo) func() bool {
 	ch, ok := m.Channel(info.Channel)
 	if !ok || ch.Spec.Retention.OnUnresolved != "dead_letter" {
@@ -334,11 +332,11 @@ func pending(m *fsm.Machine, info fsm.EmitterInfo) uint64 {
 	return now.Pending
 }
 
-// AtRest is closed when no emitter runs here any more, once the ctx of Run has ended: what is left of Run then is to give away what
-// this node owns.
+// AtRest returns a channel that is closed once Run is cancelled and all emitters have stopped. Run may still
+// be handing them over.
 func (r *Runners) AtRest() <-chan struct{} { return r.atRest }
 
-// Flushed is nil when, after AtRest, no emitter knows an outcome that it could not commit.
+// Flushed returns emit.ErrNotDrained if an emitter left uncommitted outcomes. Call it after AtRest.
 func (r *Runners) Flushed() error {
 	if r.notDrained.Load() {
 		return emit.ErrNotDrained

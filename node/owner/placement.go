@@ -10,11 +10,11 @@ import (
 	"penstock/fsm/command"
 )
 
-// placementInterval is how often a leader looks whether an emitter needs another owner.
+// placementInterval is how often the leader checks whether an emitter needs a new owner.
 const placementInterval = 200 * time.Millisecond
 
-// Members tells a leader whom emitters may be given to; ok is false on a node that must not assign: a follower, or a
-// leader that has not yet waited out the leases its predecessor granted.
+// Members returns the nodes to consider for placement. ok is false on a follower, and on a new leader until
+// the leases granted by its predecessor have expired.
 type Members func() (nodes []emit.Node, ok bool)
 
 // Placer gives every emitter an owner while this node leads.
@@ -24,18 +24,17 @@ type Placer struct {
 	Members Members
 	Logger  *slog.Logger
 
-	// Owned by Run: whether the last proposal failed, which is logged once; since when the load has been uneven; and since when an
-	// owner has been asked to hand an emitter over.
+	// Owned by Run: whether the last proposal failed, when the load became uneven, and when each pending
+	// handover was first seen.
 	failing     bool
 	unevenSince time.Time
 	asked       map[ownership]time.Time
 }
 
-// unevenFor is how long the load must have been uneven before emitters are moved for it alone: a node that stops has told so by
-// then, and is given nothing more.
+// unevenFor delays rebalancing. It gives a stopping node time to announce that it takes no emitters.
 const unevenFor = 1500 * time.Millisecond
 
-// Run looks every placementInterval until ctx ends.
+// Run checks the placement every placementInterval until ctx ends.
 func (p *Placer) Run(ctx context.Context) {
 	tick := time.NewTicker(placementInterval)
 	defer tick.Stop()
@@ -89,7 +88,7 @@ func (p *Placer) plan(now time.Time) []emit.Assignment {
 	return plan
 }
 
-// late gives the emitters to their heirs whose owners live and have not handed them over in time.
+// late returns forced assignments for the handovers that live owners did not finish in time.
 func (p *Placer) late(emitters []fsm.EmitterInfo, nodes []emit.Node, now time.Time) (due []emit.Assignment) {
 	lives := map[string]bool{}
 	for _, n := range nodes {
@@ -115,8 +114,8 @@ func (p *Placer) late(emitters []fsm.EmitterInfo, nodes []emit.Node, now time.Ti
 	return due
 }
 
-// propose commits the assignments. Losing the race against a change of state is normal: each carries the epoch it was
-// planned on, the state machine refuses a stale one, and the next look plans anew.
+// propose commits the assignments. Races are harmless: the state machine rejects an assignment with a stale
+// epoch, and the next round plans again.
 func (p *Placer) propose(ctx context.Context, assignments []emit.Assignment) error {
 	var now, later []command.Assignment
 	for _, a := range assignments {

@@ -13,11 +13,10 @@ import (
 	"penstock/node/logread"
 )
 
-// compactionsAhead is how many closed compactions are asked of the state machine at a time.
+// compactionsAhead is how many compactions are fetched from the state machine at a time.
 const compactionsAhead = 256
 
-// source gives one emitter its pending compactions, in order: which ones the state machine says, their events the log.
-// It is safe for concurrent use: one goroutine walks forward, others read a compaction again for a retry.
+// source implements emit.Source. It takes the ranges from the state machine and the events from the log.
 type source struct {
 	machine *fsm.Machine
 	reader  *logread.Reader
@@ -25,15 +24,15 @@ type source struct {
 
 	mu struct {
 		sync.Mutex
-		// compactions are the next closed compactions behind the sequence number from, as the state machine gave them.
+		// compactions caches the closed compactions after the sequence number from.
 		compactions []fsm.Compaction
 		from        uint64
-		// at is where the last run read ended, so that the walk forward passes each event once and not once per run.
+		// at is where the last read ended, so that reading ahead visits each event only once.
 		at logread.Cursor
 	}
 }
 
-// Next returns the next compaction with an unresolved delivery behind the sequence number after. It waits for one.
+// Next waits for and returns the next pending compaction that starts above after.
 func (s *source) Next(ctx context.Context, after uint64) (emit.Compaction, error) {
 	for {
 		next, err := s.awaitCompaction(ctx, after)
@@ -54,7 +53,7 @@ func (s *source) Next(ctx context.Context, after uint64) (emit.Compaction, error
 	}
 }
 
-// awaitCompaction waits for the next run. The state machine is asked to tell of its next entry only when there is none yet.
+// awaitCompaction waits for the next compaction. It subscribes to changes only if there is none yet.
 func (s *source) awaitCompaction(ctx context.Context, after uint64) (fsm.Compaction, error) {
 	if next, ok := s.nextCompaction(after); ok {
 		return next, nil
@@ -76,7 +75,7 @@ func (s *source) nextCompaction(after uint64) (fsm.Compaction, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if after < s.mu.from {
-		// A retry looks back; the walk forward keeps what it has.
+		// This is a reload for a retry. Leave the cache alone.
 		compactions := s.machine.Compactions(s.ref, after+1, 1)
 		if len(compactions) == 0 {
 			return fsm.Compaction{}, false
@@ -96,11 +95,11 @@ func (s *source) nextCompaction(after uint64) (fsm.Compaction, bool) {
 	return s.mu.compactions[0], true
 }
 
-// materialize reads the run's events. The compaction's id comes from its first and last position, whatever is resolved of
-// it (I6).
+// materialize reads a compaction's events. Its id derives from its first and last position, even if those
+// deliveries are resolved (I6).
 //
-// overtaken tells that an outcome was applied while the log was read: what was given is not what is pending now, and a file of half
-// of a run would replace the whole one, which has the same id. The state machine is asked before and after, for the run as a whole.
+// overtaken means that an outcome was applied during the read, so the caller must try again. Otherwise a file
+// with part of the compaction could replace the complete file with the same id.
 func (s *source) materialize(ctx context.Context, next fsm.Compaction) (c emit.Compaction, overtaken bool, err error) {
 	c = emit.Compaction{First: next.First, Last: next.Last}
 	applied, _ := s.machine.Applied()
@@ -114,11 +113,11 @@ func (s *source) materialize(ctx context.Context, next fsm.Compaction) (c emit.C
 	}
 	c.ID = s.machine.CompactionID(s.ref, ends[0], ends[1])
 	c.Prior = s.prior(next.First)
-	// Deliveries are never unresolved again, so as many are the same ones.
+	// The resolved set only grows, so comparing sizes is enough.
 	return c, len(s.machine.ResolvedOf(s.ref, next.First, next.Last)) != len(resolved), nil
 }
 
-// read fills c with the events of the run that are not among the resolved ones, and gives the positions of its first and last.
+// read fills c with the unresolved events, and returns the compaction's first and last position.
 func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resolved []uint64, c *emit.Compaction) (ends [2]event.Position, err error) {
 	c.Deliveries = make([]emit.Delivery, 0, min(int(next.Last-next.First+1)-len(resolved), 16_384))
 	reached := uint64(0)
@@ -138,7 +137,7 @@ func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resol
 		err = failed
 	}
 	if err == nil && (ends[0].IsZero() || reached != next.Last) {
-		err = fmt.Errorf("the log shows sequence numbers up to %d only", reached) // an id made of this would not be the id (I6)
+		err = fmt.Errorf("the log shows sequence numbers up to %d only", reached) // the id would be wrong (I6)
 	}
 	if err == nil {
 		s.remember(hint)

@@ -12,7 +12,7 @@ import (
 // tickInterval bounds how late a compaction may be closed past its linger.
 const tickInterval = 50 * time.Millisecond
 
-// Ticker proposes a tick when an open run is past its linger. Only a leader does: IsLeader says so.
+// Ticker proposes a tick when an open compaction is past its linger time. It acts only on the leader.
 type Ticker struct {
 	Machine  *fsm.Machine
 	Cluster  Cluster
@@ -22,7 +22,7 @@ type Ticker struct {
 	failing bool // owned by Run: the last proposal failed, which is logged once
 }
 
-// Run looks every tickInterval until ctx ends.
+// Run checks every tickInterval until ctx ends.
 func (t *Ticker) Run(ctx context.Context) {
 	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()

@@ -17,7 +17,7 @@ const (
 	carryEvents = 4096    // in one command
 )
 
-// carry goes on with a pass, as far as the budget allows.
+// carry continues the current pass as far as the budget allows.
 func (k *LogKeeper) carry(ctx context.Context) error {
 	for k.budget > 0 && k.Cluster.IsLeader() {
 		list := k.Machine.NeededBelow(k.pass, carryList)
@@ -44,7 +44,7 @@ func (k *LogKeeper) carry(ctx context.Context) error {
 	return nil
 }
 
-// carryRun carries one run in commands of a bounded size and gives the number of events that went.
+// carryRun carries one range in size-limited commands and returns the number of events moved.
 func (k *LogKeeper) carryRun(ctx context.Context, x fsm.Needed) (moved uint64, err error) {
 	p := piece{keeper: k, ctx: ctx, next: x}
 	applied, _ := k.Machine.Applied()
@@ -98,7 +98,7 @@ func (p *piece) add(n logread.Numbered) bool {
 	return true
 }
 
-// flush proposes what was gathered.
+// flush proposes the collected events.
 func (p *piece) flush() error {
 	n := uint64(p.joiner.Len())
 	if n == 0 {

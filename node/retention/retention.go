@@ -1,19 +1,18 @@
-// Package retention keeps the log of a node within its bounds while what holds it is little: it carries old needed events so
-// that the log behind them can go (DESIGN 4.8), lets what is only kept go when the node is short of room, and then takes the
-// snapshots that log must lie behind before it may go.
+// Package retention keeps a node's log within its size limit. If a few old events hold back a lot of log, it
+// carries them to the end of the log (DESIGN 4.8). When space is short, it also takes the snapshots that
+// allow old segments to be deleted.
 //
-// The order of yielding, when the log is past three quarters of wal.max_bytes or its file system below the low-water mark:
+// Space is short when the log exceeds 3/4 of wal.max_bytes, or the disk is below the low-water mark. Then:
 //
-//  1. what retention.keep holds, oldest first;
-//  2. needed events are carried also where it is less worth it;
-//  3. at the bound, or below the mark, new events are refused with 507 (node/api). Outcomes and what Raft needs go on.
+//  1. Events held only by retention.keep are deleted, oldest first.
+//  2. Events are carried even for a smaller gain.
+//  3. At the limit or below the mark, node/api rejects new events with 507. Outcomes and Raft continue.
 //
-// Raft keeps the last entries, and the log the stretch from the older of two snapshots on. Once all is delivered and nothing new is taken, entries
-// that change nothing are appended to move both on: else a few large ones would hold the log at its bound for ever.
+// Raft retains its latest entries, and the log retains everything since the older of two snapshots. A few
+// large entries could thus keep an idle log full forever, so the package appends no-ops to push them out.
 //
-// It owns one goroutine's worth of decisions and no state that matters: everything it does is a command that the state machine
-// may ignore. It promises to carry only while this node leads, at no more than a tenth of what is written (and a little, when
-// nothing is), and never to let go of what is needed: the floor sees to that.
+// Only the leader carries, at up to a tenth of the ingest rate plus a small allowance. The package has no
+// durable state. The state machine validates its commands, and the floor protects all needed events.
 package retention
 
 import (
@@ -29,19 +28,19 @@ import (
 	"penstock/wal"
 )
 
-// Cluster is what this package needs of the cluster.
+// Cluster commits commands and takes snapshots.
 type Cluster interface {
 	Propose(ctx context.Context, command []byte) ([]byte, error)
 	IsLeader() bool
-	// LogMayGo is the index below which the log may go but for what is needed or kept.
+	// LogMayGo returns the index below which Raft and the snapshots no longer need the log.
 	LogMayGo() uint64
 	TakeSnapshot() error
 }
 
-// Log is what this package needs of the log.
+// Log reports the size of the log.
 type Log interface{ Stats() wal.Stats }
 
-// LogKeeper looks after the log. All fields but Registerer are required.
+// LogKeeper frees space in the log. All exported fields are required.
 type LogKeeper struct {
 	Machine      *fsm.Machine
 	Reader       *logread.Reader
@@ -52,8 +51,8 @@ type LogKeeper struct {
 	Logger       *slog.Logger
 
 	// Owned by Run.
-	pass       uint64 // carry all that holds the floor below it; 0: nothing to do
-	accepted   uint64 // bytes accepted at the last look
+	pass       uint64 // the floor that the current pass aims for; 0 if idle
+	accepted   uint64 // total bytes accepted as of the last round
 	budget     int64  // bytes that may be carried now
 	yieldedAt  time.Time
 	snapshotAt time.Time
@@ -64,21 +63,21 @@ type LogKeeper struct {
 const (
 	every        = time.Second
 	releaseEvery = 50 * time.Millisecond
-	// worth: a pass begins when at most a quarter of what it frees must be carried; half when room is short.
+	// A pass must free worth times the bytes that it carries, or worthShort times when space is short.
 	worth, worthShort = 4, 2
-	// share is the part of what is accepted that may be carried, spare what may be in a second besides.
+	// The carry budget grows by 1/share of the accepted bytes, plus spare bytes per second.
 	share             = 10
 	spare, spareShort = 1 << 20, 16 << 20
 	budgetMost        = 16 << 20
-	// yieldEvery lets what yielded go before more does.
+	// yieldEvery gives one yield time to free space before the next.
 	yieldEvery    = 5 * time.Second
 	snapshotEvery = 15 * time.Second
 	proposeWithin = 10 * time.Second
-	// pushMost bounds the entries that change nothing, in snapshotEvery.
+	// pushMost limits the no-ops per snapshotEvery.
 	pushMost = 256
 )
 
-// Metrics are those of a Keeper.
+// Metrics holds the counters of a LogKeeper.
 type Metrics struct {
 	carried, carriedBytes, yields prometheus.Counter
 }
@@ -99,10 +98,10 @@ func NewMetrics(r prometheus.Registerer, m *fsm.Machine) *Metrics {
 	return x
 }
 
-// Use sets where the keeper counts what it does; without it nothing is counted.
+// Use enables metrics. Call it before Run.
 func (k *LogKeeper) Use(m *Metrics) { k.metrics = m }
 
-// Run looks after the log until ctx ends.
+// Run calls Round once a second until ctx ends.
 func (k *LogKeeper) Run(ctx context.Context) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -142,7 +141,7 @@ func (k *LogKeeper) release(ctx context.Context) {
 	}
 }
 
-// Round is one look, a second after the one before.
+// Round checks the log once. The carry budget assumes one call per second.
 func (k *LogKeeper) Round(ctx context.Context) error {
 	stats := k.Log.Stats()
 	short := stats.LowWater || stats.MaxBytes > 0 && stats.RetainedBytes >= stats.MaxBytes/4*3
@@ -165,7 +164,7 @@ func (k *LogKeeper) Round(ctx context.Context) error {
 	return k.carry(ctx)
 }
 
-// earn adds what may be carried since the last look.
+// earn adds one round's allowance to the carry budget.
 func (k *LogKeeper) earn(short bool) {
 	total := uint64(0)
 	for _, c := range k.Machine.Channels() {
@@ -175,14 +174,14 @@ func (k *LogKeeper) earn(short bool) {
 	if short {
 		extra = spareShort
 	}
-	if k.accepted > 0 && total > k.accepted { // a channel that was deleted takes its bytes along
+	if k.accepted > 0 && total > k.accepted { // deleting a channel lowers the total
 		extra += int64(total-k.accepted) / share
 	}
 	k.accepted = total
 	k.budget = min(k.budget+extra, budgetMost)
 }
 
-// makeRoom lets what is only kept go, and takes the snapshots that log must lie behind: without new events none would be due.
+// makeRoom overrides retention.keep and takes snapshots, which would not be due without new events.
 func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 	floor, horizon := k.Machine.Floor(), k.Machine.Horizon()
 	if to := min(middle(stats), floor); to > horizon && time.Since(k.yieldedAt) >= yieldEvery {
@@ -208,10 +207,10 @@ func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 	return k.push(ctx, stats)
 }
 
-// full tells whether new events are refused for want of room (node/api).
+// full reports whether node/api rejects new events for lack of space.
 func full(s wal.Stats) bool { return s.LowWater || s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes }
 
-// held tells whether a segment or more is held by nothing but Raft and the snapshots.
+// held reports whether Raft and the snapshots alone retain at least one segment.
 func (k *LogKeeper) held(s wal.Stats) bool {
 	behind := max(min(k.Cluster.LogMayGo(), s.Allowed+1), s.First)
 	return k.span(s, behind, k.wanted()) >= k.SegmentBytes
@@ -220,8 +219,7 @@ func (k *LogKeeper) held(s wal.Stats) bool {
 // wanted is the index below which nothing is needed or kept.
 func (k *LogKeeper) wanted() uint64 { return min(k.Machine.Floor(), k.Machine.Horizon()) }
 
-// push appends as many entries as it takes for Raft to keep none of those below wanted, one at least so that there is something new, and takes the
-// snapshot that lets go of them.
+// push appends no-ops (at least one) until Raft's trailing entries are past wanted, then takes a snapshot.
 func (k *LogKeeper) push(ctx context.Context, s wal.Stats) error {
 	end := k.wanted() + k.Trailing
 	for range min(max(end, s.Last+1)-s.Last, pushMost) {
@@ -235,7 +233,7 @@ func (k *LogKeeper) push(ctx context.Context, s wal.Stats) error {
 // middle is the index with half of the log before it.
 func middle(s wal.Stats) uint64 { return s.First + (s.Last-s.First)/2 }
 
-// span is about how many bytes of the log lie from one index to another.
+// span estimates the bytes of log between two indexes.
 func (k *LogKeeper) span(s wal.Stats, from, to uint64) int64 {
 	if from >= to || s.Last <= s.First {
 		return 0
@@ -243,9 +241,9 @@ func (k *LogKeeper) span(s wal.Stats, from, to uint64) int64 {
 	return int64(float64(s.RetainedBytes) * float64(to-from) / float64(s.Last-s.First+1))
 }
 
-// target is the index up to which the log could go if what holds it were carried, when that is worth it; else 0.
+// target returns the floor that carrying could reach, or 0 if it is not worthwhile.
 func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
-	limit := min(k.Cluster.LogMayGo(), max(k.Machine.Kept(), k.Machine.Horizon())) // what yielded stays gone
+	limit := min(k.Cluster.LogMayGo(), max(k.Machine.Kept(), k.Machine.Horizon())) // a yield is permanent
 	floor := k.Machine.Floor()
 	if floor >= limit {
 		return 0
@@ -255,7 +253,7 @@ func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 		times = worthShort
 	}
 	gain := k.span(stats, max(floor, stats.First), limit)
-	if gain < k.SegmentBytes { // nothing would go
+	if gain < k.SegmentBytes { // no segment would be freed
 		return 0
 	}
 	needed, total := k.Machine.NeededEstimate(limit)

@@ -1,4 +1,4 @@
-// Package sinktest makes compactions for tests of emitter kinds, and holds what every kind must do.
+// Package sinktest provides test compactions and the conformance tests that every sink must pass.
 package sinktest
 
 import (
@@ -11,7 +11,7 @@ import (
 	"penstock/event"
 )
 
-// Awkward are data that careless code changes on the way.
+// Awkward lists JSON values that careless re-encoding would change.
 var Awkward = []string{
 	`{"n":228930314431312345,"m":9007199254740993,"z":-0,"e":1e400,"f":0.1000}`,
 	`{"b":1,"a":2,"b":3}`,
@@ -22,7 +22,7 @@ var Awkward = []string{
 	` 7 `,
 }
 
-// Compaction gives a compaction with one event for each data.
+// Compaction returns a compaction with one event per element of data.
 func Compaction(id string, data ...string) *sink.Compaction {
 	c := &sink.Compaction{ID: id, First: 1, Last: uint64(len(data))}
 	for i, d := range data {
@@ -38,8 +38,8 @@ func Compaction(id string, data ...string) *sink.Compaction {
 	return c
 }
 
-// Run holds a sink to the contract of sink.Sink as far as every kind can be held to it. received gives all that the
-// destination has got so far, in the order in which it came.
+// Run tests s against the contract of sink.Sink. received must return everything that the destination has
+// received so far, in order.
 func Run(t *testing.T, s sink.Sink, received func() []string) {
 	t.Helper()
 	t.Run("RepeatsSendTheSameBytes", func(t *testing.T) {

@@ -1,9 +1,8 @@
-// Package wire is the little binary language that commands, results and state rows are written in: unsigned varints,
-// zigzag varints, fixed little-endian words, and byte strings with their length before them.
+// Package wire provides the encoding primitives for commands, results and state rows: varints, little-endian
+// words and length-prefixed byte strings.
 //
-// It promises that a Reader never reads past its input, never allocates for more than its input can hold, accepts only the
-// shortest form of a varint (so that equal values have equal bytes), and keeps its first error. It knows no format: the
-// box diagrams stand above the codecs that use it.
+// A Reader never reads past its input, and the input size bounds its allocations. It accepts only the
+// shortest form of a varint, so equal values have equal encodings.
 package wire
 
 import (
@@ -12,7 +11,7 @@ import (
 	"fmt"
 )
 
-// ErrCorrupt is the root of every decoding error of this package.
+// ErrCorrupt is wrapped by every decoding error.
 var ErrCorrupt = errors.New("malformed bytes")
 
 // AppendUint appends v as an unsigned varint.
@@ -42,13 +41,13 @@ func AppendBytes(dst, b []byte) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(b))), b...)
 }
 
-// Reader reads what the Append functions wrote. After an error every read gives the zero value; ask Done or Err at the end.
+// Reader decodes a byte slice. After an error all reads return zero values; check Done or Err at the end.
 type Reader struct {
 	b   []byte
 	err error
 }
 
-// NewReader reads from b, which the results of Bytes and Rest alias.
+// NewReader returns a Reader for b. The results of Bytes and Rest alias b.
 func NewReader(b []byte) Reader { return Reader{b: b} }
 
 // Err is the first error.
@@ -65,7 +64,7 @@ func (r *Reader) Done() error {
 // Len is the number of bytes left.
 func (r *Reader) Len() int { return len(r.b) }
 
-// Fail records an error; the first one stays.
+// Fail records an error, unless there already is one.
 func (r *Reader) Fail(format string, args ...any) {
 	if r.err == nil {
 		r.err = fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, args...))
@@ -164,8 +163,8 @@ func (r *Reader) String(limit int) string {
 	return string(b)
 }
 
-// Count reads the number of things that follow, each at least size bytes long: a count that cannot be true is an error
-// before anything is allocated for it.
+// Count reads the number of items that follow, each at least size bytes long. It fails if they cannot fit in
+// the remaining input, so the result is safe to allocate.
 func (r *Reader) Count(size int) int {
 	n := r.Uint()
 	if n > uint64(len(r.b)/size) {
