@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"slices"
 	"time"
 
@@ -325,8 +324,6 @@ func (v *Volume) bytes() int64 {
 	}
 	return n
 }
-
-func keys[V any](m map[uint64]V) func(func(uint64) bool) { return maps.Keys(m) }
 
 // makeRoom gives up the oldest file. It holds no lock while Discard runs.
 func (v *Volume) makeRoom(ctx context.Context) error {

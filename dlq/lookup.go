@@ -67,32 +67,6 @@ func (v *Volume) Holds(id string) bool {
 	return ok
 }
 
-// All gives each id once, with its latest record, oldest file first. One record is in memory at a time, and nothing is locked
-// while the caller looks at it. What is appended or changed meanwhile may or may not show.
-func (v *Volume) All() iter.Seq2[Record, error] {
-	return func(yield func(Record, error) bool) {
-		stop := errors.New("stop")
-		for _, number := range v.numbers() {
-			err := v.latestOf(number, func(_ uint64, line []byte) error {
-				r, err := ParseLine(line)
-				if err != nil {
-					return err
-				}
-				if !yield(r, nil) {
-					return stop
-				}
-				return nil
-			})
-			if errors.Is(err, stop) {
-				return
-			}
-			if err != nil && !yield(Record{}, err) {
-				return
-			}
-		}
-	}
-}
-
 // Export writes the latest line of each id that keep accepts, unchanged, and returns the count. A nil keep
 // accepts all. A record that exists throughout the export is written exactly once.
 func (v *Volume) Export(ctx context.Context, w io.Writer, keep func(*Record) bool) (n int, err error) {

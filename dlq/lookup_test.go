@@ -134,8 +134,7 @@ func TestRandomVolumes(t *testing.T) {
 				require.NoError(rt, err)
 			}
 			got := map[string]int{}
-			for r, err := range v.All() {
-				require.NoError(rt, err)
+			for _, r := range latest(rt, v) {
 				got[r.ID] = r.RedeliveryCount
 			}
 			require.Equal(rt, model, got)

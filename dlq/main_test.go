@@ -74,10 +74,16 @@ func open(t *testing.T, fsys vfs.FS, change ...func(*Config)) *Volume {
 
 func all(t *testing.T, v *Volume) (out []Record) {
 	t.Helper()
-	require.NoError(t, v.Records(func(r Record) error {
-		out = append(out, r)
-		return nil
-	}))
+	for _, number := range v.numbers() {
+		name, size := v.nameOf(number), int64(-1)
+		if name == activeName {
+			size = v.active.size
+		}
+		require.NoError(t, v.records(name, size, func(r Record) error {
+			out = append(out, r)
+			return nil
+		}))
+	}
 	return out
 }
 

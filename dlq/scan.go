@@ -6,38 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"math"
 )
-
-// Records calls fn for each record, oldest file first, in the order in which they were written; an id may come twice, and
-// the later one counts. It streams, holds no lock while fn runs, and sees at least what was durable when it was called. A line
-// that has become damaged since the start is skipped and logged; the next start moves it to the quarantine. An error of fn
-// ends it.
-func (v *Volume) Records(fn func(Record) error) error {
-	v.mu.Lock()
-	if v.closed {
-		v.mu.Unlock()
-		return ErrClosed
-	}
-	files := append([]segment(nil), v.sealed...)
-	active, next := v.active.size, v.next
-	v.mu.Unlock()
-	for _, s := range files {
-		err := v.records(sealedName(s.number), -1, fn)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // taken away meanwhile
-			return err
-		}
-	}
-	if active == 0 {
-		return nil
-	}
-	err := v.records(activeName, active, fn)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = v.records(sealedName(next), active, fn) // sealed since
-	}
-	return err
-}
 
 func (v *Volume) records(name string, size int64, fn func(Record) error) error {
 	return v.eachLine(name, size, func(at span, line []byte, whole bool) error {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"time"
@@ -41,7 +42,7 @@ func (v *Volume) Update(ctx context.Context, changes []Change) error {
 		if p, ok := v.index.at[hashID([]byte(changes[i].ID))]; ok {
 			byFile[p.number()] = true
 			if changes[i].Resolved {
-				v.addFilesWithRepeats(changes[i].ID, byFile)
+				v.addFilesWithRepeats(byFile)
 			}
 		}
 	}
@@ -50,7 +51,7 @@ func (v *Volume) Update(ctx context.Context, changes []Change) error {
 	if err != nil {
 		return fmt.Errorf("update dead-letter volume: %w", err)
 	}
-	for _, number := range slices.Sorted(keys(byFile)) { // oldest first, so that a crash cannot revive a duplicate
+	for _, number := range slices.Sorted(maps.Keys(byFile)) { // oldest first, so that a crash cannot revive a duplicate
 		if err := v.updateFile(ctx, number, func(id []byte) edit {
 			c := byID[string(id)]
 			switch {
@@ -87,7 +88,7 @@ type edit struct {
 }
 
 // addFilesWithRepeats adds the files that contain superseded records.
-func (v *Volume) addFilesWithRepeats(id string, files map[uint64]bool) {
+func (v *Volume) addFilesWithRepeats(files map[uint64]bool) {
 	for i := range v.sealed {
 		if v.sealed[i].replaced > 0 {
 			files[v.sealed[i].number] = true

@@ -1,6 +1,8 @@
 package dlq
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -17,10 +19,13 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-func latest(t *testing.T, v *Volume) map[string]Record {
-	t.Helper()
+func latest(t require.TestingT, v *Volume) map[string]Record {
+	var export bytes.Buffer
+	_, err := v.Export(context.Background(), &export, nil)
+	require.NoError(t, err)
 	out := map[string]Record{}
-	for r, err := range v.All() {
+	for line := range bytes.Lines(export.Bytes()) {
+		r, err := ParseLine(line)
 		require.NoError(t, err)
 		require.NotContains(t, out, r.ID, "an id came twice")
 		out[r.ID] = r

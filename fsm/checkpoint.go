@@ -1,11 +1,8 @@
 package fsm
 
 import (
-	"bufio"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 )
 
@@ -96,26 +93,6 @@ func (s *state) allRows(yield func(Row) bool) {
 			return
 		}
 	}
-}
-
-// Dump writes every row in order, one per line. Equal states produce identical dumps (I4).
-func (m *Machine) Dump(w io.Writer) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	s := m.mu.state
-	s.flush()
-	bw := bufio.NewWriter(w)
-	fmt.Fprintf(bw, "index %d term %d\n", s.index, s.term)
-	var line []byte
-	for r := range s.allRows {
-		line = append(append(line[:0], table(r.Table).String()...), ' ')
-		line = append(hex.AppendEncode(line, r.Key), ' ')
-		line = append(hex.AppendEncode(line, r.Value), '\n')
-		if _, err := bw.Write(line); err != nil {
-			return fmt.Errorf("dump: %w", err)
-		}
-	}
-	return bw.Flush()
 }
 
 // StateHash returns the applied index, the hash of the whole state, and the hash of each table by name.

@@ -21,7 +21,7 @@
 // # Storage and concurrency
 //
 // The state lives in memory. Each object also has one canonical encoding as a row (tables.go). Checkpoints,
-// snapshots, the state hash and Dump all use these rows, so they cannot disagree. A [Store] persists them.
+// snapshots and the state hash all use these rows, so they cannot disagree. A [Store] persists them.
 //
 // One goroutine calls Apply and Restore. All other methods are safe for concurrent use. Unless documented
 // otherwise, the process must exit after an error from Apply, Checkpoint or Restore (DESIGN 4.13, 4.16, I11).

@@ -1,7 +1,9 @@
 package fsm
 
 import (
+	"bufio"
 	"bytes"
+	"encoding/hex"
 	"fmt"
 	"io"
 	"maps"
@@ -211,3 +213,23 @@ func positions(index uint64, first, count uint32) (all []event.Position) {
 }
 
 func bytesReader(b []byte) io.Reader { return bytes.NewReader(b) }
+
+// Dump writes every row in order, one per line. Equal states produce identical dumps (I4).
+func (m *Machine) Dump(w io.Writer) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.mu.state
+	s.flush()
+	bw := bufio.NewWriter(w)
+	fmt.Fprintf(bw, "index %d term %d\n", s.index, s.term)
+	var line []byte
+	for r := range s.allRows {
+		line = append(append(line[:0], table(r.Table).String()...), ' ')
+		line = append(hex.AppendEncode(line, r.Key), ' ')
+		line = append(hex.AppendEncode(line, r.Value), '\n')
+		if _, err := bw.Write(line); err != nil {
+			return fmt.Errorf("dump: %w", err)
+		}
+	}
+	return bw.Flush()
+}

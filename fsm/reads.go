@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"slices"
 
 	"penstock/delivery"
@@ -319,19 +320,6 @@ func (m *Machine) Point(channelIndex, seq uint64) (Point, bool) {
 	return Point{Seq: p.seq, Index: p.index}, ok
 }
 
-// PointAtIndex returns the channel's greatest known point at or below a log index. A reader can number later
-// events by counting from it.
-func (m *Machine) PointAtIndex(channelIndex, index uint64) (Point, bool) {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	c := m.mu.channels[channelIndex]
-	if c == nil {
-		return Point{}, false
-	}
-	p, ok := c.points.find(func(p *point) bool { return p.index <= index })
-	return Point{Seq: p.seq, Index: p.index}, ok
-}
-
 // Resolved reports whether a delivery is delivered, dead, poison, lost or discarded. It is also true for an
 // unknown emitter, and for events before the emitter's start.
 func (m *Machine) Resolved(ref delivery.EmitterRef, seq uint64) bool {
@@ -476,4 +464,15 @@ func (m *Machine) EmitterNamed(channelIndex uint64, name string) (EmitterInfo, b
 		return EmitterInfo{}, false
 	}
 	return e.info(), true
+}
+
+// ChannelIs returns the named channel if it already has exactly this canonical spec.
+func (m *Machine) ChannelIs(name string, canonical []byte) (ChannelInfo, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.names[name]
+	if c == nil || !bytes.Equal(c.canonical, canonical) {
+		return ChannelInfo{}, false
+	}
+	return m.mu.info(c), true
 }

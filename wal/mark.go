@@ -198,7 +198,7 @@ type marker struct {
 	redo bool // the other slot is bad: write it in any case
 	both bool // the other slot says the same as last
 	// place is watchFiles' alone.
-	place vfs.Place
+	place vfs.PathCheck
 }
 
 func openMarker(fsys vfs.FS, dir string, last mark, doubt error) (*marker, error) {

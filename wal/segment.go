@@ -30,7 +30,7 @@ type segment struct {
 	// unsound: the file must be written again before it can be trusted whole.
 	unsound bool
 	// place is watchFiles' alone.
-	place vfs.Place
+	place vfs.PathCheck
 	// quarantine: when it has left the chain, the file is kept apart, not removed.
 	quarantine bool
 }

@@ -47,7 +47,7 @@ type StableStore struct {
 	Path string
 	Raw  *os.File // the one under bolt
 	// Place belongs to the goroutine that checks for removed files.
-	Place vfs.Place
+	Place vfs.PathCheck
 	// volatile stands in for bolt under the planted bug VoteNotPersisted; nil otherwise.
 	volatile *volatileValues
 	stall    time.Duration

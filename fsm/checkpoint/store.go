@@ -62,8 +62,8 @@ type Store struct {
 
 	mu struct {
 		sync.Mutex
-		file  *file // nil once closed
-		place vfs.Place
+		file      *file // nil once closed
+		pathCheck vfs.PathCheck
 	}
 }
 
@@ -176,7 +176,7 @@ func (s *Store) Replace(head []byte, rows func(yield func(fsm.Row) bool)) error 
 	}
 	err = errors.Join(os.Rename(next, s.path), vfs.AwaitDescriptors(vfs.OS).SyncDir(filepath.Dir(s.path)))
 	if err == nil {
-		s.mu.file, s.mu.place = f, vfs.Place{}
+		s.mu.file, s.mu.pathCheck = f, vfs.PathCheck{}
 	}
 	s.mu.Unlock()
 	if err != nil {
@@ -244,7 +244,7 @@ func (s *Store) Look() error {
 	if s.mu.file == nil {
 		return nil
 	}
-	if err := s.mu.place.Look(os.Stat, s.path, s.mu.file.raw); err != nil {
+	if err := s.mu.pathCheck.Look(os.Stat, s.path, s.mu.file.raw); err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
 	return nil

@@ -1,14 +1,11 @@
-// Package boltcheck reads a bbolt file and says whether bbolt can.
+// Package boltcheck verifies that bbolt can read a file without panicking. bbolt panics on most damage,
+// sometimes in its own goroutines, where the caller cannot recover.
 //
-// bbolt answers most damage with a panic, part of it in goroutines of its own, where nobody can recover it. What passes here
-// it opens and reads without one.
+// The check validates every number before using it and visits each page once, so it always terminates. Each
+// reachable page must have a correct header, contain its elements, have ordered keys, and be neither free nor
+// referenced twice. Unreachable pages and the content of values are not checked.
 //
-// It promises to read nothing but the file, to follow no number before it has checked it, and to end on every file: a page
-// is visited once. Each page that can be reached must be where and what it says it is, hold its elements within itself, keep
-// the order of keys, and be neither free nor reached twice. Pages that cannot be reached are not looked at, and what the
-// values hold is their owner's business.
-//
-// It takes no lock: the caller makes sure that nobody writes to the file meanwhile.
+// The package takes no lock. The caller must prevent concurrent writes.
 package boltcheck
 
 import (
@@ -32,20 +29,20 @@ const (
 	flagBucket   = 0x01 // of a leaf element
 )
 
-// ErrDamaged is a file that bbolt cannot read.
+// ErrDamaged means that bbolt cannot read the file.
 var ErrDamaged = errors.New("not a whole bbolt file")
 
 var native = binary.NativeEndian // as bbolt writes
 
-// File checks the file at path. One that is missing or empty is good: bbolt makes it.
+// File checks the file at path. A missing or empty file passes, because bbolt initialises it.
 func File(path string) error { return with(path, check) }
 
-// Metas checks that both pages that name the root are good. bbolt goes on with the older one when the newer is not, and so with what was
-// there before the last commit: for some owners that is worse than no file. A crash spoils neither, as long as the disk writes a sector whole
-// or not at all. A file that is missing or empty is good.
+// Metas checks that both meta pages are valid. If the newer one is damaged, bbolt silently loses the last
+// commit, which for some callers is worse than losing the file. A crash damages neither page as long as
+// sector writes are atomic. A missing or empty file passes.
 func Metas(path string) error { return with(path, checkMetas) }
 
-// with opens the file for a check; there is nothing to check in one that is missing or empty.
+// with opens the file and runs check, unless the file is missing or empty.
 func with(path string, check func(f io.ReaderAt, size int64) error) error {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -105,7 +102,7 @@ func damage(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrDamaged, fmt.Sprintf(format, args...))
 }
 
-// page is the bytes of one page with those it overflows into.
+// page is one page including its overflow pages.
 type page struct {
 	id    uint64
 	flags uint16
@@ -185,7 +182,7 @@ func (c *checker) tree(id uint64, low, high []byte) error {
 		if err != nil {
 			return err
 		}
-		for _, root := range buckets { // the page is not looked at any more: its memory may be used again
+		for _, root := range buckets { // p is no longer used, so its buffer may be reused
 			if err := c.tree(root, nil, nil); err != nil {
 				return err
 			}
@@ -271,7 +268,7 @@ func bucket(id uint64, value []byte) ([]uint64, error) {
 	return leaf(page{id: id, flags: flagLeaf, count: int(native.Uint16(b[10:])), b: b}, nil, nil)
 }
 
-// content is key and value of the element at byte at; they begin pos behind it.
+// content returns the key and value of the element at byte at. pos is relative to the element.
 func (p page) content(at int, pos, ksize, vsize uint32) (key, value []byte, err error) {
 	from := uint64(at) + uint64(pos)
 	middle := from + uint64(ksize)

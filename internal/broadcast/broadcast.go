@@ -1,9 +1,9 @@
-// Package broadcast tells waiting goroutines that something changed.
+// Package broadcast notifies waiting goroutines of a change.
 package broadcast
 
 import "sync"
 
-// Signal tells any number of waiters that something changed. A waiter takes the channel, looks, and then waits.
+// Signal wakes any number of waiters. A waiter calls Wait, checks its condition, and then receives.
 type Signal struct {
 	mu sync.Mutex
 	ch chan struct{}

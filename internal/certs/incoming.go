@@ -57,7 +57,7 @@ func (c *incoming) CloseWrite() error {
 // budget is the time, CPU and input that one handshake may use.
 type budget struct {
 	ctx    context.Context
-	cpu    *cores.Places
+	cpu    *cores.Slots
 	source string
 	bytes  int
 	held   bool

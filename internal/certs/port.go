@@ -36,7 +36,7 @@ const recordHandshake = 0x16
 type Port struct {
 	mode      Mode
 	store     *Store
-	cpu       *cores.Places
+	cpu       *cores.Slots
 	plaintext atomic.Uint64
 }
 
@@ -44,7 +44,7 @@ type Port struct {
 // Incoming handshakes get half of the cores, and source addresses take turns.
 func NewPort(mode Mode, store *Store) *Port {
 	n := max(1, runtime.GOMAXPROCS(0)/2)
-	return &Port{mode: mode, store: store, cpu: cores.NewPlaces(n, n)}
+	return &Port{mode: mode, store: store, cpu: cores.NewSlots(n, n)}
 }
 
 // Mode returns the port's mode. A nil port is Off.

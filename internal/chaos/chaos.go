@@ -1,11 +1,11 @@
-// Package chaos lets a process end itself with SIGKILL at random moments, biased to the dangerous ones, so that anyone can
-// see that a cluster of theirs survives it. Off by default; PENSTOCK_CHAOS_MODE=yes turns it on, loudly.
+// Package chaos makes the process kill itself with SIGKILL at a random moment, preferably a dangerous one.
+// Operators can use it to verify that their cluster survives crashes. Only PENSTOCK_CHAOS_MODE=yes enables
+// it, and the process then logs a warning.
 //
-// With PENSTOCK_CHAOS_MODE_TRIGGER=FILE the moment is not random: once FILE is there, the process that first crosses the point
-// whose name stands in it takes the file away and ends. Tests say with it at which step a process is to die.
+// Tests choose the moment with PENSTOCK_CHAOS_MODE_TRIGGER=FILE. The first process to reach the point named
+// in FILE deletes the file and kills itself.
 //
-// It promises that Point costs one atomic load when it is off, that nothing but the environment turns it on, and that it
-// never ends another process. It does not start the process again: that is the supervisor's work.
+// When disabled, Point costs one atomic load. The package never kills another process and restarts nothing.
 package chaos
 
 import (
@@ -20,17 +20,17 @@ import (
 	"time"
 )
 
-// Defaults of PENSTOCK_CHAOS_MODE_MIN and _MAX: a kill comes so long after the start.
+// Defaults of PENSTOCK_CHAOS_MODE_MIN and _MAX, the range of the delay between start and kill.
 const (
 	defaultMin = 15 * time.Second
 	defaultMax = 60 * time.Second
-	// patience is how long an armed process waits to cross a dangerous point before it ends wherever it is.
+	// patience is the longest that an armed process waits for a Point before it dies anyway.
 	patience = 3 * time.Second
-	// oneIn: an armed process ends at one of so many points it crosses, so that not only the most frequent is hit.
+	// An armed process dies at a Point with probability 1/oneIn, so that rarer points are hit too.
 	oneIn = 8
 )
 
-// Mode is chaos mode in this process.
+// Mode is the state of chaos mode in this process.
 type Mode struct {
 	log     *slog.Logger
 	kill    func()
@@ -55,7 +55,7 @@ func Point(name string) {
 	}
 }
 
-// pulled ends the process if the trigger names this point. Of several processes that cross it, the one that removes the file ends.
+// pulled kills the process if the trigger file names this point and this process manages to delete it.
 func (m *Mode) pulled(name string) {
 	b, err := os.ReadFile(m.trigger)
 	if err == nil && strings.TrimSpace(string(b)) == name && os.Remove(m.trigger) == nil {
@@ -63,11 +63,11 @@ func (m *Mode) pulled(name string) {
 	}
 }
 
-// Settings are what the environment says.
+// Settings is the configuration read from the environment.
 type Settings struct {
 	On       bool
 	Min, Max time.Duration
-	// Trigger is a file that names the point at which the process that crosses it first ends; then Min and Max mean nothing.
+	// Trigger is the path of a file that names the point to die at. If set, Min and Max are ignored.
 	Trigger string
 }
 
@@ -107,7 +107,7 @@ func parse(v string) (time.Duration, error) {
 	return time.ParseDuration(v + "s")
 }
 
-// Start turns chaos mode on as the settings say; stop turns it off again. It is a no-op when they say off.
+// Start enables chaos mode if s.On is set, and returns a function that disables it.
 func Start(s Settings, log *slog.Logger) (stop func()) {
 	return start(s, log, func() { _ = syscall.Kill(os.Getpid(), syscall.SIGKILL) })
 }

@@ -1,13 +1,11 @@
-// Package cores bounds the work that requests have done by the cores there are, so that the process always finds one soon for what must not wait:
-// Raft's heartbeats first.
+// Package cores limits CPU-heavy request work to the number of cores, so that Raft heartbeats stay on time.
 //
-// The scheduler lets goroutines that are busy run in turn, 10 ms each: behind some hundred of them a heartbeat comes too late, and the leader is
-// lost. So whatever may keep a core busy for a millisecond or more (inflating, parsing, schemas, pages of events, scans, exports, metrics) is done on
-// one of a few places. What is small passes without one: it would wait for longer than it takes.
+// Go's scheduler runs busy goroutines for 10 ms each. Behind a few hundred of them a heartbeat is late, and
+// the leader is lost. So work that may take a millisecond or more needs one of a few slots: decompression,
+// parsing, schema checks, scans, exports and metrics. Small requests need none.
 //
-// A request begins with Begin, and its context carries its place. A place is for computing: it is left before anything is waited for, be it the
-// log, another node or a client that reads its answer slowly. The package knows nothing of what the work is. Work that no request asked for
-// (emitters, retention) has no place and needs none: it is bounded where it is started.
+// Begin attaches a request's state to its context. The request must release its slot before it waits for the
+// log, another node or a slow client. Background work such as emitters has its own limits and uses no slots.
 package cores
 
 import (
@@ -16,37 +14,37 @@ import (
 )
 
 const (
-	// Free is how many bytes a request may have inflated or parsed without a place: some 0.2 ms of a core.
+	// Free is the number of bytes that a request may process without a slot: about 0.2 ms of CPU.
 	Free = 64 << 10
-	// turn is how long a place is held while others wait, where the work can be interrupted.
+	// turn is how long interruptible work may hold a slot while others wait.
 	turn = 10 * time.Millisecond
 )
 
-// Cores are the places of one process. It is safe for concurrent use.
-type Cores struct{ places, long *Places }
+// Cores holds the slots of one process. It is safe for concurrent use.
+type Cores struct{ slots, long *Slots }
 
-// New makes as many places as there are cores. Half as many more, at least one, are for work that cannot be interrupted for long, so that all else
-// never waits for that.
+// New creates one slot per core. It adds half as many (at least one) for Long, so that uninterruptible work
+// never blocks the rest.
 func New(cores int) *Cores {
 	long := max(1, cores/2)
-	return &Cores{places: NewPlaces(cores, cores), long: NewPlaces(long, long)}
+	return &Cores{slots: NewSlots(cores, cores), long: NewSlots(long, long)}
 }
 
-// Busy is how many places are taken.
-func (c *Cores) Busy() int { return c.places.Held() + c.long.Held() }
+// Busy returns the number of slots in use.
+func (c *Cores) Busy() int { return c.slots.Held() + c.long.Held() }
 
 type key struct{}
 
-// work is what one request does. One goroutine uses it at a time.
+// work is the state of one request. Only one goroutine may use it at a time.
 type work struct {
 	of    *Cores
 	owner string
 	held  bool
-	since time.Time // held
+	since time.Time // when the slot was taken
 	spent int
 }
 
-// Begin makes the context of a request that asks in owner's name. Whoever begins must Leave at the end of the request.
+// Begin returns the context for a request by owner. The caller must call Leave when the request ends.
 func Begin(ctx context.Context, of *Cores, owner string) context.Context {
 	return context.WithValue(ctx, key{}, &work{of: of, owner: owner})
 }
@@ -56,8 +54,8 @@ func workOf(ctx context.Context) *work {
 	return w
 }
 
-// Spend says that n bytes are about to be inflated or parsed, or as much other work is to be done. Once a request has spent more than Free in all it
-// waits for a place. One that has a place goes on: it would wait with all in memory that it has inflated. An error is ErrNoPlace.
+// Spend accounts for n bytes of upcoming work. Once the total exceeds Free it waits for a slot, or returns
+// ErrNoSlot. A request that has a slot keeps it, so that it does not wait while holding large buffers.
 func Spend(ctx context.Context, n int) error {
 	w := workOf(ctx)
 	if w == nil {
@@ -69,7 +67,7 @@ func Spend(ctx context.Context, n int) error {
 	return w.step(ctx)
 }
 
-// GiveWay is Step for a request that may be small: one without a place goes on without.
+// GiveWay is like Step, but never takes a slot for a request that has none.
 func GiveWay(ctx context.Context) error {
 	if w := workOf(ctx); w != nil && w.held {
 		return w.step(ctx)
@@ -77,8 +75,8 @@ func GiveWay(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Step is for the loops of work that may take long, in place of a look at ctx.Err, which it gives: it takes a place if the request has none,
-// and lets others go first when the request has held it for a turn.
+// Step replaces ctx.Err in long loops. It takes a slot if the request has none, and yields to waiting
+// requests after each turn.
 func Step(ctx context.Context) error {
 	w := workOf(ctx)
 	if w == nil {
@@ -91,18 +89,18 @@ func (w *work) step(ctx context.Context) error {
 	if err := ctx.Err(); err != nil && w.held {
 		return err
 	}
-	if w.held && (time.Since(w.since) < turn || !w.of.places.Wanted()) {
+	if w.held && (time.Since(w.since) < turn || !w.of.slots.Wanted()) {
 		return nil
 	}
 	w.leave()
-	if err := w.of.places.Enter(ctx, w.owner); err != nil {
+	if err := w.of.slots.Enter(ctx, w.owner); err != nil {
 		return err
 	}
 	w.held, w.since = true, time.Now()
 	return nil
 }
 
-// Leave gives the request's place back, if it has one: at its end, and before it waits for anything else.
+// Leave releases the request's slot, if any. Call it before blocking and when the request ends.
 func Leave(ctx context.Context) {
 	if w := workOf(ctx); w != nil {
 		w.leave()
@@ -112,12 +110,12 @@ func Leave(ctx context.Context) {
 func (w *work) leave() {
 	if w.held {
 		w.held = false
-		w.of.places.Leave(w.owner)
+		w.of.slots.Leave(w.owner)
 	}
 }
 
-// Briefly does what computes but may wait, too, as writing to a client does: the request has a place for a turn, and is without one from then on. It tells
-// whether that turn was enough. After an error, ErrNoPlace, do was not called.
+// Briefly runs work that may block, such as a write to a client. It holds a slot for at most one turn, and
+// reports whether do finished in that time. If it returns an error, do was not called.
 func Briefly(ctx context.Context, do func()) (enough bool, err error) {
 	w := workOf(ctx)
 	if w == nil {
@@ -127,8 +125,8 @@ func Briefly(ctx context.Context, do func()) (enough bool, err error) {
 	if err := w.step(ctx); err != nil {
 		return false, err
 	}
-	w.held = false // but by the timer, which gives it back unless it is stopped before
-	end := time.AfterFunc(turn, func() { w.of.places.Leave(w.owner) })
+	w.held = false // the timer owns the slot now
+	end := time.AfterFunc(turn, func() { w.of.slots.Leave(w.owner) })
 	defer func() {
 		enough = end.Stop()
 		w.held = enough
@@ -137,8 +135,7 @@ func Briefly(ctx context.Context, do func()) (enough bool, err error) {
 	return false, nil
 }
 
-// Long does what keeps a core busy for more than a turn and cannot be interrupted, on a place of its own kind. An error is ErrNoPlace, and do was not
-// called.
+// Long runs uninterruptible work of more than a turn in a separate slot. After ErrNoSlot, do was not called.
 func Long(ctx context.Context, do func()) error {
 	w := workOf(ctx)
 	if w == nil {

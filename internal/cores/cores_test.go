@@ -16,7 +16,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // One with a thousand requests does not keep another with one waiting for more than a turn.
 func TestOwnersAreServedInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := NewPlaces(1, 1)
+		p := NewSlots(1, 1)
 		require.NoError(t, p.Enter(t.Context(), "first"))
 		var got []string
 		enter := func(owner string) {
@@ -47,14 +47,14 @@ func TestOwnersAreServedInTurn(t *testing.T) {
 
 func TestAWaitEndsWithItsContextAndLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := NewPlaces(2, 1)
+		p := NewSlots(2, 1)
 		require.NoError(t, p.Enter(t.Context(), "a"))
 		for _, owner := range []string{"a", "a", "a"} { // there is a place, but not for it
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			begin := time.Now()
 			err := p.Enter(ctx, owner)
 			cancel()
-			require.ErrorIs(t, err, ErrNoPlace)
+			require.ErrorIs(t, err, ErrNoSlot)
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 			require.Equal(t, time.Second, time.Since(begin))
 		}
@@ -69,9 +69,9 @@ func TestAWaitEndsWithItsContextAndLeavesNothing(t *testing.T) {
 
 // Whoever comes, leaves or gives up at the same moment: no place is lost, and none is given twice.
 func TestPlacesAreNeitherLostNorDoubled(t *testing.T) {
-	const places = 3
-	p := NewPlaces(places, 2)
-	inside := make(chan struct{}, places)
+	const slots = 3
+	p := NewSlots(slots, 2)
+	inside := make(chan struct{}, slots)
 	done := make(chan error)
 	for i := range 64 {
 		go func() {
@@ -85,7 +85,7 @@ func TestPlacesAreNeitherLostNorDoubled(t *testing.T) {
 					case inside <- struct{}{}:
 						<-inside
 					default:
-						done <- fmt.Errorf("more than %d inside", places)
+						done <- fmt.Errorf("more than %d inside", slots)
 						return
 					}
 					p.Leave(owner)
@@ -98,7 +98,7 @@ func TestPlacesAreNeitherLostNorDoubled(t *testing.T) {
 		require.NoError(t, <-done)
 	}
 	require.Zero(t, p.Held())
-	require.Equal(t, places, p.mu.free)
+	require.Equal(t, slots, p.mu.free)
 	require.False(t, p.Wanted())
 }
 
@@ -130,9 +130,9 @@ func TestABodyIsParsedInTheTurnThatInflatedIt(t *testing.T) {
 		time.Sleep(2 * turn)
 		begin := time.Now()
 		require.NoError(t, Spend(ctx, 4<<20))
-		require.True(t, c.places.Wanted(), "the other one still waits")
+		require.True(t, c.slots.Wanted(), "the other one still waits")
 		require.NoError(t, GiveWay(ctx))
-		require.False(t, c.places.Wanted(), "where it may be interrupted it lets others go first")
+		require.False(t, c.slots.Wanted(), "where it may be interrupted it lets others go first")
 		require.Equal(t, begin, time.Now())
 		Leave(ctx)
 		require.NoError(t, GiveWay(ctx))
@@ -203,7 +203,7 @@ func TestNobodyWaitsForWhatCannotBeInterrupted(t *testing.T) {
 		Leave(ctx)
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		require.ErrorIs(t, Long(short, func() { t.Error("two at once") }), ErrNoPlace)
+		require.ErrorIs(t, Long(short, func() { t.Error("two at once") }), ErrNoSlot)
 		close(end)
 		synctest.Wait()
 		require.Zero(t, c.Busy())

@@ -1,10 +1,8 @@
-// Package destination is a webhook receiver that behaves as it is told: the other side of delivery in tests, in the process of
-// a test or as a process of its own (test/destination).
+// Package destination is a scriptable webhook receiver for tests. test/destination runs it as a process.
 //
-// A path POST /hook/NAME follows the script NAME, step by step, the last one for ever; without a script it answers 200. It
-// records what it received, ids, order and times, and counts every request, answered or not. Scripts are set by
-// PUT /control/NAME, and GET /control/NAME gives what was received. It promises to do exactly what a step says, and decides
-// nothing by itself. It does not check signatures.
+// POST /hook/NAME follows the steps of script NAME and then repeats the last one. Without a script it
+// responds with 200. PUT /control/NAME sets a script. GET /control/NAME returns the ids and times of all
+// requests received, answered or not. Signatures are not checked.
 package destination
 
 import (
@@ -21,20 +19,20 @@ import (
 
 // Step is one behaviour. The zero value answers 200.
 type Step struct {
-	// Times is how many requests it holds for; 0 is one, and the last step holds for ever.
+	// Times is the number of requests that this step handles; 0 means one.
 	Times int `json:"times,omitempty"`
 	// Status of the answer; 0 is 200.
 	Status int `json:"status,omitempty"`
-	// RetryAfter is the header as it stands; "date:5s" and "date:-5s" become a date that far from now.
+	// RetryAfter is the literal header value. "date:5s" and "date:-5s" become a date relative to now.
 	RetryAfter string `json:"retry_after,omitempty"`
-	// Location is that of a redirect.
+	// Location is the target of a redirect.
 	Location string `json:"location,omitempty"`
 	// Body of the answer.
 	Body string `json:"body,omitempty"`
 	// Delay before the answer.
 	Delay Duration `json:"delay,omitempty"`
-	// Fault is what goes wrong: hang (no answer until the client leaves), drip (a byte of the answer each DripEvery), reset (the
-	// connection, before an answer), reset_after (it, behind the status line), close (without an answer).
+	// Fault is one of: hang (no response), drip (one byte per DripEvery), reset (RST before the response),
+	// reset_after (RST after the headers), close (disconnect without a response).
 	Fault     string   `json:"fault,omitempty"`
 	DripEvery Duration `json:"drip_every,omitempty"` // default 1s
 }
@@ -111,7 +109,7 @@ func (s *Server) Received(name string) []Received {
 	return append([]Received(nil), s.hook(name).received...)
 }
 
-// Stop ends what hangs and drips.
+// Stop ends all hanging and dripping responses.
 func (s *Server) Stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -210,7 +208,7 @@ func (s Step) retryAfter(now time.Time) string {
 	return now.Add(d).UTC().Format(http.TimeFormat)
 }
 
-// onConnection takes the connection from the server and treats it as the step says.
+// onConnection hijacks the connection and applies the step's fault.
 func (s Step) onConnection(w http.ResponseWriter, r *http.Request, stop <-chan struct{}) {
 	conn, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
@@ -265,7 +263,7 @@ func wait(ctx context.Context, stop <-chan struct{}, d time.Duration) bool {
 	return false
 }
 
-// Listen serves on an address until ctx ends, and gives the address that it got.
+// Listen serves in the background until ctx ends. It returns the bound address and a channel for the result.
 func (s *Server) Listen(ctx context.Context, address string) (string, <-chan error, error) {
 	l, err := net.Listen("tcp", address)
 	if err != nil {

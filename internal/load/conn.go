@@ -50,11 +50,11 @@ func (c *conn) close() {
 	}
 }
 
-// roundTrip sends one request. wrote tells, when there is an error, whether the node may have got all of it.
+// roundTrip sends one request. After an error, wrote reports whether the node may have received it.
 func (c *conn) roundTrip(raw []byte) (a answer, wrote bool, err error) {
 	_ = c.conn.SetDeadline(time.Now().Add(c.timeout))
 	if _, err := c.conn.Write(raw); err != nil {
-		// Go writes all or fails; a node acts on no request whose body did not come to its end.
+		// The body is incomplete, so the node will not act on it.
 		c.close()
 		return answer{}, false, err
 	}

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unread is what the kernel is told to write to, and with MSG_TRUNC does not (tcp(7)): its memory is never touched.
+// unread is a dummy buffer. With MSG_TRUNC the kernel never writes to it (tcp(7)).
 var unread [1 << 20]byte
 
 // drop passes over the next n bytes of a connection.

@@ -1,10 +1,8 @@
-// Package load is the load generator of `penstock bench ingest` and the shape of what it finds, which the comparison under
-// bench/ shares.
+// Package load is the load generator behind `penstock bench ingest`. bench/ shares its result types.
 //
-// It promises to be lean, so that it is not what is measured: requests are laid out before the clock starts, only their ids
-// are written while it runs, and connections are plain HTTP/1.1 without a transport in between. Every event has an id that no
-// earlier run used. A run ends by itself, at its number of events or its time, whichever comes first, and each request by its
-// timeout. It repeats nothing: what was refused, and what has an unknown outcome, is counted apart (P7).
+// To keep its own cost low, it builds requests before the clock starts, patches only their ids, and uses raw
+// HTTP/1.1 connections. Event ids are unique across runs. A run ends at its event count or its duration,
+// whichever comes first. It never retries, and counts rejections and unknown outcomes separately (P7).
 package load
 
 import (
@@ -17,12 +15,12 @@ import (
 	"time"
 )
 
-// Config is one run.
+// Config configures one run.
 type Config struct {
 	// Addresses are the nodes, host:port; connections go to them in turn.
 	Addresses []string
 	Channel   string
-	// Events is how many to send at most, rounded up to whole requests; Duration how long. Both are bounds, and required.
+	// Events (rounded up to whole requests) and Duration limit the run. Both are required.
 	Events   int
 	Duration time.Duration
 	// Size is the bytes of an event's data, Batch the events of one request.
@@ -30,16 +28,15 @@ type Config struct {
 	// Payload is the kind: Random, JSON, or Files with Texts, each one JSON value.
 	Payload string
 	Texts   [][]byte
-	// Connections are opened before the clock starts. InFlight bounds the requests under way; HTTP/1.1 has at most one on a
-	// connection. 0 is as many as connections.
+	// Connections are opened before the clock starts. InFlight limits concurrent requests. Its default and
+	// maximum is one per connection.
 	Connections, InFlight int
-	// Rate is events per second, sent on a schedule that does not wait for answers (open loop); 0 sends the next request when
-	// one is answered (closed loop). In an open loop latency counts from the moment a request was due, so that a stall of the
-	// server is seen by all the requests it held up (no coordinated omission).
+	// Rate is the events per second of an open loop, which does not wait for responses. Latency then counts
+	// from when a request was due, which avoids coordinated omission. 0 selects a closed loop.
 	Rate float64
 	// Timeout bounds one request.
 	Timeout time.Duration
-	// Token is shown with each request; "": none.
+	// Token, if set, is sent with each request.
 	Token string
 	// TLS secures the connections; nil means plaintext.
 	TLS *tls.Config
@@ -55,7 +52,7 @@ const (
 	MaxDuration    = 24 * time.Hour
 )
 
-// Validate says what is wrong with c.
+// Validate returns an error for the first invalid setting.
 func (c *Config) Validate() error {
 	switch {
 	case len(c.Addresses) == 0:
@@ -84,7 +81,7 @@ func (c *Config) Validate() error {
 	return nil
 }
 
-// run is what the workers of one run share.
+// run is the state shared by the workers.
 type run struct {
 	cfg      Config
 	requests []*request
@@ -151,7 +148,7 @@ func (r *run) measure(ctx context.Context) *Result {
 	return out
 }
 
-// turn gives the number of the next request and waits until it is due. In an open loop due is when that is, else the zero time.
+// turn waits until the next request is due and returns its number. due is zero in a closed loop.
 func (r *run) turn(ctx context.Context) (n int64, due time.Time, ok bool) {
 	n = r.next.Add(1) - 1
 	if n >= r.total || ctx.Err() != nil {

@@ -10,12 +10,12 @@ import (
 
 // The kinds of payloads.
 const (
-	Random = "random" // bytes that nothing compresses
+	Random = "random" // incompressible bytes
 	JSON   = "json"   // the shapes of webhooks, padded to the size with text
-	Files  = "files"  // what the user gave
+	Files  = "files"  // supplied by the user
 )
 
-// payloads makes one event's data after the other, no two of them alike.
+// payloads generates event data.
 type payloads struct {
 	cfg Config
 	rng *rand.Rand
@@ -43,9 +43,8 @@ func (p *payloads) bytes(n int) []byte {
 	return b[:n]
 }
 
-// webhook is one JSON object of one of four shapes: what repeats in real ones (member names, hosts, nulls, the same name in several
-// URLs) repeats, what does not (ids, times, amounts, names, hashes) is drawn anew. A member of text brings it to the size; when the
-// size is too small for a shape, the text is all there is.
+// webhook returns a JSON object in one of four realistic shapes. Member names and hosts repeat, while ids,
+// times and amounts are random. A text member pads it to the size. Very small sizes get only text.
 func (p *payloads) webhook() []byte {
 	var b bytes.Buffer
 	switch p.n % 4 {
@@ -133,7 +132,7 @@ func (p *payloads) text(b *bytes.Buffer, n int) {
 	}
 }
 
-// phrases are what people write into such fields: much the same, in another order.
+// phrases is the vocabulary for free-text fields.
 var phrases = strings.Split("the customer asked for|a new delivery address|please call before|as discussed on the phone|the build failed on|the main branch|"+
 	"it works again since|we have seen this|in the last release|thank you for|your quick answer|no change in behaviour|see the ticket for|more details|"+
 	"on two of three machines|after the update|the disk is nearly full|a refund was made|to the card that|was used before|closes the issue|"+

@@ -10,11 +10,10 @@ import (
 	"time"
 )
 
-// Receiver takes webhooks, over HTTP/1.1 without TLS, and throws them away. In the field it would be another machine; here it shares the cores with
-// what is measured, so it does no more than a receiver must: net/http reads the head of each request, and the kernel drops the
-// body without a copy where it can. Its fields are set before Serve.
+// Receiver accepts plaintext HTTP/1.1 webhooks and discards them. It shares the CPU with the system under
+// test, so it parses only the headers and lets the kernel drop the body. Set its fields before Serve.
 type Receiver struct {
-	// Took is called before each answer with the path and the size of the body, by many goroutines at once.
+	// Took is called concurrently, before each response, with the path and the body size.
 	Took func(path string, size int64)
 
 	mu    sync.Mutex
@@ -63,7 +62,7 @@ func (r *Receiver) hangUp() {
 	}
 }
 
-// serve takes one request after another. What goes wrong is for the sender to see.
+// serve handles the requests of one connection. It leaves reporting errors to the sender.
 func (r *Receiver) serve(conn *net.TCPConn) {
 	in := bufio.NewReader(conn)
 	for {

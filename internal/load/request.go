@@ -8,7 +8,7 @@ import (
 	"fmt"
 )
 
-// laidOut bounds the bytes of all requests that are laid out ahead, and thereby how many different ones there are.
+// laidOut and mostRequests limit the total size and the number of prebuilt requests.
 const (
 	laidOut      = 32 << 20
 	mostRequests = 64
@@ -20,7 +20,7 @@ const (
 	counterDigits = 10
 )
 
-// request is one request as it goes over the wire, but for its number in the ids.
+// request is a prebuilt request with placeholders for its number.
 type request struct {
 	raw      []byte
 	counters []int // where the number of the request goes, as counterDigits hexadecimal digits
@@ -40,7 +40,7 @@ func (r *request) stamp(dst []byte, n int64) []byte {
 	return dst
 }
 
-// layOut makes different requests, enough of them that a run does not compress better than what it stands for.
+// layOut builds enough distinct requests that a run does not compress unrealistically well.
 func layOut(cfg Config) ([]*request, error) {
 	run := make([]byte, runDigits/2)
 	if _, err := rand.Read(run); err != nil {
@@ -69,8 +69,8 @@ func Payloads(cfg Config) [][]byte {
 	return out
 }
 
-// layOutOne: one event goes in binary mode; JSON of several as lines, whose ids follow from the Idempotency-Key; random bytes of
-// several as a batch of CloudEvents with data_base64.
+// layOutOne builds one request. A single event uses binary mode. Several use NDJSON with an Idempotency-Key,
+// or a CloudEvents batch if the data is random bytes.
 func layOutOne(cfg Config, p *payloads, run string) *request {
 	var head, body bytes.Buffer
 	var inHead, inBody []int

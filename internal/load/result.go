@@ -9,7 +9,7 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Result is what a run found. Requests, and events, are each in exactly one place:
+// Result holds the measurements of a run. Each event is counted exactly once:
 //
 //	events = accepted + duplicates + refused + unknown + not_sent
 type Result struct {
@@ -23,14 +23,14 @@ type Result struct {
 	tally
 	Seconds         float64 `json:"seconds"`
 	EventsPerSecond float64 `json:"events_per_second"` // accepted
-	// Latency is in a closed loop from a request's start to its answer; in an open loop from when it was due, and Service from
-	// its start. Requests that were answered 200 only.
+	// Latency counts from when a request was sent (closed loop) or due (open loop). Service, set in an open
+	// loop, counts from when it was sent. Both cover only responses with status 200.
 	Latency Latency  `json:"latency_ms"`
 	Service *Latency `json:"service_ms,omitempty"`
-	// Corrected: Latency holds no coordinated omission.
+	// Corrected means that Latency is free of coordinated omission.
 	Corrected bool `json:"corrected"`
-	// ClientCPU is user and system time of this process while it measured; ServerCPU that of the nodes, by their own
-	// metrics, when they could all be asked.
+	// ClientCPU is this process's user and system time during the run. ServerCPU is the same for the nodes,
+	// if all their metrics were available.
 	ClientCPU float64  `json:"client_cpu_seconds"`
 	ServerCPU *float64 `json:"server_cpu_seconds,omitempty"`
 
@@ -49,7 +49,7 @@ type tally struct {
 	Unknown    int64 `json:"unknown"`  // may be committed or not
 	NotSent    int64 `json:"not_sent"`
 	BytesSent  int64 `json:"bytes_sent"`
-	// Faults are requests by what went wrong; at most maxFaults kinds, the rest under "other".
+	// Faults counts failed requests by cause. Causes beyond maxFaults are counted as "other".
 	Faults map[string]int64 `json:"faults"`
 }
 
@@ -66,7 +66,7 @@ func (t *tally) count(text string, n int64) {
 	t.Faults[text] += n
 }
 
-// faultText leaves out what differs from connection to connection.
+// faultText strips connection-specific details from an error.
 func faultText(err error) string {
 	if n, ok := err.(*net.OpError); ok {
 		err = fmt.Errorf("%s: %w", n.Op, n.Err)
@@ -145,7 +145,7 @@ func (r *Result) finish(took time.Duration, cpu float64) {
 	}
 }
 
-// Failed tells whether some events were not accepted for sure.
+// Failed reports whether any event was rejected, not sent, or has an unknown outcome.
 func (r *Result) Failed() bool { return r.Refused+r.Unknown+r.NotSent > 0 }
 
 // Per100k gives CPU seconds for 100 000 accepted events.

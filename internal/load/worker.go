@@ -57,7 +57,7 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// send makes one request and counts what became of it. A request that was begun is waited for, also past the end of the run.
+// send makes one request and counts its result. It waits for the response even after the run ends.
 func (w *worker) send(ctx context.Context, c *conn, n int64, due time.Time) (ok bool) {
 	w.buf = w.r.requests[n%int64(len(w.r.requests))].stamp(w.buf[:0], n)
 	events := int64(w.r.cfg.Batch)

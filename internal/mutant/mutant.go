@@ -1,8 +1,6 @@
-// Package mutant plants bugs on purpose, so that the fault harness can show that it would find them. Product code asks at
-// marked places `if mutant.On(mutant.X)`; without the build tag `mutants` On is the constant false, the compiler drops
-// the branch, and the shipped binary holds no trace of it.
-//
-// It promises exactly that. It does nothing else, keeps no state, and is no place for experiments or switches.
+// Package mutant plants deliberate bugs, so that the fault harness can prove that it detects them. Product
+// code guards each bug with `if mutant.On(mutant.X)`. Without the build tag `mutants`, On is constantly false
+// and the compiler removes the branch. Do not use this package for experiments or feature flags.
 package mutant
 
 // Name is one planted bug.
@@ -20,7 +18,7 @@ const (
 	NoBaseRecord         Name = "no-base-record"          // wal: Reset keeps no durable base (DESIGN 4.4)
 	WipedNodeKeepsID     Name = "wiped-node-keeps-id"     // cluster: the incarnation check at open time is left out (DESIGN 4.7)
 	VoteNotPersisted     Name = "vote-not-persisted"      // cluster: term and vote are kept in memory only (DESIGN 4.1)
-	CommitBeforeOwnFsync Name = "commit-before-own-fsync" // cluster: a leader applies, and lets the others apply, what its own disk has not yet (I1)
+	CommitBeforeOwnFsync Name = "commit-before-own-fsync" // cluster: entries are applied before the leader's own fsync (I1)
 	WallClockLeads       Name = "wall-clock-leads"        // cluster: a new leader takes the time from its own wall clock (DESIGN 4.15)
 )
 

@@ -13,7 +13,7 @@ const Built = true
 
 var chosen = choose(os.Getenv("PENSTOCK_MUTANT"))
 
-// choose refuses an unknown name: a mutant that never was planted would look like one that nothing catches.
+// choose exits on an unknown name, because a bug that was never planted would look undetected.
 func choose(name string) Name {
 	n := Name(name)
 	if name != "" && !slices.Contains(All(), n) {

@@ -1,7 +1,7 @@
-// Package strictjson decodes the small JSON bodies of requests that act. What encoding/json passes over in silence is refused with its place: a second
-// value or anything else behind the first, a key that is not known, and one that is given twice. Half of a request must not be taken for the whole.
+// Package strictjson decodes small JSON request bodies strictly, so that no part of a request is silently
+// ignored. It rejects trailing data, unknown keys and duplicate keys, and reports their position.
 //
-// It reads no stream and bounds no size: who calls it has the whole text.
+// The caller reads the body and limits its size.
 package strictjson
 
 import (
@@ -16,7 +16,7 @@ import (
 // maxDepth bounds how deep a text may be nested.
 const maxDepth = 100
 
-// Error is what is wrong with a text, and where.
+// Error describes invalid JSON and its position.
 type Error struct {
 	Line, Column int   // from 1; columns are bytes
 	Byte         int64 // from 0
@@ -34,7 +34,8 @@ func at(b []byte, offset int64, format string, args ...any) *Error {
 	}
 }
 
-// Decode decodes b, one JSON object, into v, a pointer to a struct. A text of white space leaves v as it is. Every error is an *Error.
+// Decode decodes one JSON object into the struct pointer v. Blank input leaves v unchanged. Errors have type
+// *Error.
 func Decode(b []byte, v any) error {
 	start := len(b) - len(bytes.TrimLeft(b, " \t\r\n"))
 	if start == len(b) {
@@ -52,7 +53,7 @@ func Decode(b []byte, v any) error {
 	return placed(b, keys, d.Decode(v))
 }
 
-// placed gives an error of encoding/json its place.
+// placed adds a position to an error from encoding/json.
 func placed(b []byte, keys map[string]int64, err error) error {
 	if err == nil {
 		return nil
@@ -60,7 +61,7 @@ func placed(b []byte, keys map[string]int64, err error) error {
 	if wrong := new(json.UnmarshalTypeError); errors.As(err, &wrong) {
 		return at(b, wrong.Offset, "%s: a JSON %s, want %s", wrong.Field, wrong.Value, wrong.Type)
 	}
-	// encoding/json tells which key it does not know, but not where.
+	// encoding/json names the unknown key but not its position.
 	if quoted, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
 		if name, uerr := strconv.Unquote(quoted); uerr == nil {
 			return at(b, keys[name], "unknown key %.128q", name)
@@ -69,14 +70,13 @@ func placed(b []byte, keys map[string]int64, err error) error {
 	return at(b, 0, "%s", err)
 }
 
-// Check refuses a text that is not one JSON value with nothing behind it, and a key that an object has twice: encoding/json would let the last one
-// win. Every error is an *Error.
+// Check verifies that b is exactly one JSON value without duplicate keys. Errors have type *Error.
 func Check(b []byte) error {
 	_, err := check(b, false)
 	return err
 }
 
-// check is Check that gives where each key stands first.
+// check is like Check, and also returns the first offset of each key.
 func check(b []byte, fold bool) (keys map[string]int64, err error) {
 	if err := syntax(b); err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func check(b []byte, fold bool) (keys map[string]int64, err error) {
 	return w.keys, nil
 }
 
-// syntax refuses what is not one JSON text.
+// syntax verifies that b is exactly one JSON value.
 func syntax(b []byte) error {
 	err := json.Unmarshal(b, new(json.RawMessage))
 	wrong := new(json.SyntaxError)
@@ -106,12 +106,12 @@ func syntax(b []byte) error {
 	return at(b, wrong.Offset-1, "%s", wrong)
 }
 
-// walk goes over a text whose syntax is right.
+// walk traverses syntactically valid JSON.
 type walk struct {
 	b    []byte
 	d    *json.Decoder
 	keys map[string]int64
-	fold bool // names that differ in case only are one name, as they are to encoding/json where it fills a struct
+	fold bool // compare keys case-insensitively, as encoding/json does for structs
 }
 
 func (w *walk) value(depth int) error {
@@ -141,7 +141,7 @@ func (w *walk) value(depth int) error {
 	return err
 }
 
-// key reads one.
+// key reads an object key and rejects duplicates.
 func (w *walk) key(seen map[string]bool) error {
 	before := w.d.InputOffset()
 	t, err := w.d.Token()

@@ -9,20 +9,20 @@ import (
 	"time"
 )
 
-// NoDescriptor tells whether err says that this process, or the machine, may open no more files just now. Nothing was touched.
+// NoDescriptor reports whether err means that the process or the system has run out of file descriptors.
 func NoDescriptor(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
 const (
 	descriptorRetry = 20 * time.Millisecond
-	// descriptorWait is less than a disk may take to answer before it counts as stalled.
+	// descriptorWait is shorter than the limit for a stalled disk.
 	descriptorWait = 5 * time.Second
 	// descriptorsKept are enough for the next few files of a log, each of which stays open, and for their folder.
 	descriptorsKept = 8
 )
 
-// AwaitDescriptor calls open again while there is no descriptor for it, for 5 s at most. open must have done nothing when it fails so.
+// AwaitDescriptor retries open for up to 5 s while descriptors are exhausted. open must be safe to retry.
 func AwaitDescriptor(open func() error) error {
 	for began := time.Now(); ; time.Sleep(descriptorRetry) {
 		if err := open(); !NoDescriptor(err) || time.Since(began) > descriptorWait {
@@ -31,8 +31,8 @@ func AwaitDescriptor(open func() error) error {
 	}
 }
 
-// KeepingFS opens files also when all descriptors are taken: it keeps a few of its own, gives one up for each file that needs it, and takes new
-// ones when there are some again. When those are used up, too, it waits as AwaitDescriptor does.
+// KeepingFS keeps a few file descriptors in reserve, so that it can open files when the process has run out.
+// It refills the reserve when possible. If the reserve is empty, it waits like AwaitDescriptor.
 type KeepingFS struct {
 	FS
 	mu   sync.Mutex
@@ -40,7 +40,7 @@ type KeepingFS struct {
 	over bool // closed: keeps none
 }
 
-// KeepDescriptors makes a KeepingFS over fsys. Close gives up what it keeps.
+// KeepDescriptors wraps fsys in a KeepingFS. The caller must close it.
 func KeepDescriptors(fsys FS) *KeepingFS {
 	k := &KeepingFS{FS: fsys}
 	k.refill()
@@ -122,7 +122,7 @@ func (k *KeepingFS) ReadDir(name string) (list []fs.DirEntry, err error) {
 // FreeBytes implements FreeSpacer.
 func (k *KeepingFS) FreeBytes(dir string) (int64, error) { return FreeBytes(k.FS, dir) }
 
-// Close gives the descriptors up; the file system can be used on.
+// Close releases the reserve. The file system remains usable.
 func (k *KeepingFS) Close() error {
 	k.mu.Lock()
 	k.over = true

@@ -1,14 +1,7 @@
-// Package vfs is the file system that everything durable in Penstock is
-// written through, so that tests can put a crashable or a failing one in its
-// place.
+// Package vfs is the file system interface for durable data. It lets tests simulate crashes and faults.
 //
-// It owns the interface, the operating system's implementation ([OS]) and the
-// helper for small files that are replaced whole ([WriteFileAtomic]). The
-// sub-package memfs keeps files in memory and can be cloned as a power cut
-// would leave them; errfs wraps any FS and makes chosen operations fail, fall
-// short or hang.
+// [OS] is the real implementation, and [WriteFileAtomic] replaces small files. Package memfs simulates power
+// cuts in memory. Package errfs makes chosen operations fail, write partially or hang.
 //
-// It promises what its methods say about durability and no more: it never
-// retries, never buffers, and never turns an error into a log line. It knows
-// no file format.
+// Each method documents its durability. The package does not buffer, log, or retry failed I/O.
 package vfs

@@ -32,8 +32,7 @@ func (osFS) Remove(name string) error { return os.Remove(name) }
 
 func (osFS) ReadDir(name string) ([]fs.DirEntry, error) { return os.ReadDir(name) }
 
-// MkdirAll also makes the new folder's own name durable, and those of the
-// parents it created, so that what is synced inside cannot vanish with them.
+// MkdirAll also fsyncs the name of each new directory, so that a crash cannot lose the files inside.
 func (osFS) MkdirAll(name string, perm fs.FileMode) error {
 	if _, err := os.Stat(name); err == nil {
 		return os.MkdirAll(name, perm) // reports a file in the way

@@ -21,7 +21,7 @@ func dropCache(f *os.File) error {
 	})
 }
 
-// writeOut leaves it to Sync where the file system, or whatever stands in for the kernel, does not know the call.
+// writeOut does nothing if sync_file_range is unavailable. Sync then writes the data.
 func writeOut(f *os.File, off, n int64) error {
 	const all = unix.SYNC_FILE_RANGE_WAIT_BEFORE | unix.SYNC_FILE_RANGE_WRITE | unix.SYNC_FILE_RANGE_WAIT_AFTER
 	err := control(f, func(fd int) error { return unix.SyncFileRange(fd, off, n, all) })
@@ -63,7 +63,7 @@ func control(f *os.File, fn func(fd int) error) error {
 	return ferr
 }
 
-// freeBytes counts what is left to a user without privileges.
+// freeBytes returns the space available to unprivileged users.
 func freeBytes(dir string) (int64, error) {
 	var st unix.Statfs_t
 	for {

@@ -6,31 +6,31 @@ import (
 	"unsafe"
 )
 
-// Direct is implemented by files that can be written around the page cache. What is written once and not read soon need not go through it: by
-// measurement a new page of the cache costs seven times the CPU of the whole direct write.
+// Direct is implemented by files that can bypass the page cache, for data that is not read again soon.
+// Allocating a cache page was measured at seven times the CPU cost of a direct write.
 type Direct interface {
-	// SetDirect turns it on or off. While it is on, the address, the length and the place in the file of each write are multiples of a block.
-	// An error means that the file system cannot, and that nothing has changed.
+	// SetDirect enables or disables direct I/O. While it is enabled, the address, length and offset of each
+	// write must be block-aligned. After an error the mode is unchanged.
 	SetDirect(on bool) error
 }
 
 const (
 	directBlock = 4096     // no disk in use has larger blocks
-	pieceFrom   = 64 << 10 // less is left to the Sync: to wait for the disk twice costs more than it saves
+	pieceFrom   = 64 << 10 // smaller writes are left to Sync, to avoid waiting for the disk twice
 )
 
-// PieceWriter writes a new file once, front to back. Each piece is on the disk before the next is written: left to the Sync at the end, all of
-// it would go there at once, and whoever syncs meanwhile, the log above all, would wait behind it. Nothing is durable before that Sync.
+// PieceWriter writes a new file sequentially, and sends each piece to the disk before the next. Otherwise the
+// final Sync would write everything at once and delay the log's fsyncs. Only that Sync makes it durable.
 //
-// A piece goes around the page cache where the file system can and the piece allows: as a bufio.Writer of a size in whole blocks hands them on, but for the last.
+// Block-aligned pieces, such as those from a suitably sized bufio.Writer, bypass the page cache if possible.
 type PieceWriter struct {
 	f      File
 	off    int64
-	direct bool // now
-	cached bool // the file system cannot
+	direct bool // direct I/O is enabled
+	cached bool // direct I/O is unsupported
 }
 
-// NewPieceWriter writes f, which is empty.
+// NewPieceWriter returns a writer for the empty file f.
 func NewPieceWriter(f File) *PieceWriter { return &PieceWriter{f: f} }
 
 // Write implements io.Writer.
@@ -52,14 +52,14 @@ func (w *PieceWriter) fit(p []byte) int {
 	return len(p) / directBlock * directBlock
 }
 
-// around writes p around the page cache, or nothing of it where that cannot be done.
+// around writes p with direct I/O, or writes nothing if that is unsupported.
 func (w *PieceWriter) around(p []byte) (int, error) {
 	if len(p) == 0 || !w.set(true) {
 		return 0, nil
 	}
 	n, err := w.f.Write(p)
 	w.off += int64(n)
-	if n == 0 && errors.Is(err, syscall.EINVAL) { // it said that it could
+	if n == 0 && errors.Is(err, syscall.EINVAL) { // unsupported, although SetDirect succeeded
 		w.cached = true
 		return 0, nil
 	}

@@ -13,7 +13,7 @@ import (
 // ErrLocked is returned by [FS.Lock] when another holder has the lock.
 var ErrLocked = errors.New("locked by another process")
 
-// DiskFault tells whether err is what a disk that fails answers: an I/O error, or that its file system takes no more writes.
+// DiskFault reports whether err indicates a failing disk: an I/O error or a read-only file system.
 func DiskFault(err error) bool {
 	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS)
 }
@@ -45,7 +45,7 @@ type File interface {
 type FS interface {
 	// Open opens for reading.
 	Open(name string) (File, error)
-	// Create opens for reading and writing, emptied.
+	// Create creates or truncates a file, and opens it for reading and writing.
 	Create(name string) (File, error)
 	// OpenFile takes the flags of package os.
 	OpenFile(name string, flag int, perm fs.FileMode) (File, error)
@@ -75,26 +75,23 @@ type CacheDropper interface {
 
 // Writeback is implemented by files whose content can be sent to the disk before a Sync, so that the Sync finds little to do.
 type Writeback interface {
-	// WriteOut sends that part of the file to the disk and waits until it is there. It makes nothing durable: only Sync does.
+	// WriteOut writes a range to the disk and waits for it. Only Sync makes it durable.
 	WriteOut(off, n int64) error
 }
 
 // FreeSpacer is implemented by file systems that know how much room is left.
 type FreeSpacer interface {
-	// FreeBytes is what this process may still write in a folder's file system.
+	// FreeBytes returns the space available to this process on dir's file system.
 	FreeBytes(dir string) (int64, error)
 }
 
-// IsNoSpace tells a disk that is full from one that fails: a write that was
-// refused for want of room, which there may be in a moment. A quota that is
-// used up is the same to whoever writes, and to the operator who has to make room.
-// So is a new file for which there is no descriptor (NoDescriptor).
+// IsNoSpace reports whether err is a temporary shortage rather than a disk fault: a full disk, an exhausted
+// quota, or no free file descriptor.
 func IsNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || NoDescriptor(err)
 }
 
-// FreeBytes asks the file system; an error wrapping errors.ErrUnsupported when
-// it does not know.
+// FreeBytes returns the free space in dir, or errors.ErrUnsupported if fsys is not a FreeSpacer.
 func FreeBytes(fsys FS, dir string) (int64, error) {
 	if f, ok := fsys.(FreeSpacer); ok {
 		return f.FreeBytes(dir)

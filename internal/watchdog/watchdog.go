@@ -1,13 +1,10 @@
-// Package watchdog tells that an operation takes too long, in time during which this process was running.
+// Package watchdog detects operations that take too long, counting only time in which the process ran.
 //
-// It owns the measure: a limit is walked in ticks of a tenth of it (a second at the most), and a tick that came much later
-// than it was due does not count. A process that was stopped, or starved, or whose machine was suspended, saw nothing of what
-// its disk did meanwhile; an operation that has hung counts on from there.
+// It measures in ticks of a tenth of the limit, at most one second each, and ignores very late ticks. So a
+// stopped, starved or suspended process does not blame its disk for the pause.
 //
-// It promises that what it calls is called at most once, never before the limit has passed, and on a process that runs no
-// later than about two ticks after it. Starting a watch costs one timer and no goroutine.
-//
-// It does not stop the operation, and does not decide what a hang means: its callers end the process (I11).
+// The callback runs at most once and never before the limit. In a running process it is at most about two
+// ticks late. A watch costs one timer and no goroutine. It does not stop the operation; callers exit (I11).
 package watchdog
 
 import (
@@ -42,7 +39,7 @@ func start(limit time.Duration, expired func(), now func() time.Time) *Watch {
 	return w
 }
 
-// Stop ends the watch. When it returns, expired is not called any more, or was called already and may still run.
+// Stop ends the watch. A callback that was already triggered may still run.
 func (w *Watch) Stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -66,7 +63,7 @@ func (w *Watch) over() bool {
 		return false
 	}
 	now := w.now()
-	// Twice the tick: timers of a busy process are a little late, and that time it was running.
+	// Allow two ticks, because timers fire a little late in a busy process.
 	if since := now.Sub(w.asked); since <= 2*w.tick {
 		w.running += since
 	}

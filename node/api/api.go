@@ -102,7 +102,7 @@ type API struct {
 	*backend
 	admit   *admission
 	cores   *cores.Cores  // for CPU-heavy work
-	pages   *cores.Places // pages of events in memory
+	pages   *cores.Slots  // pages of events in memory
 	answers *rate.Limiter // limits log lines about failed requests
 	mux     *http.ServeMux
 	longest time.Duration // the value of Longest at startup

@@ -59,7 +59,7 @@ func busy(err error) *problem {
 		"all CPU cores of this node are busy: "+err.Error()).notCommitted()
 }
 
-func isBusy(err error) bool { return errors.Is(err, cores.ErrNoPlace) }
+func isBusy(err error) bool { return errors.Is(err, cores.ErrNoSlot) }
 
 // buffered collects a handler's many small writes, so that it needs a core only once.
 func (a *backend) buffered(next http.Handler) http.HandlerFunc {

@@ -322,7 +322,7 @@ func TestAScanNumbersEventsWhereverTheLogBegins(t *testing.T) {
 	}
 	require.Empty(t, s.Machine.Lookup(event.IDHashOf("y")), "past the dedup window")
 	first := s.Machine.Horizon()
-	point, ok := s.Machine.PointAtIndex(em.ChannelIndex, first)
+	point, ok := s.Machine.Point(em.ChannelIndex, 10)
 	require.True(t, ok)
 	require.Less(t, point.Index, first, "the log begins between two points")
 	require.Equal(t, "pending", s.delivery("y").State)

@@ -19,7 +19,7 @@ const (
 	slowTime = 2 * time.Second
 )
 
-func newPageSlots() *cores.Places { return cores.NewPlaces(maxPages, maxPages/2) }
+func newPageSlots() *cores.Slots { return cores.NewSlots(maxPages, maxPages/2) }
 
 // paged applies these rules to a handler whose answers can be large.
 func (a *backend) paged(handle http.HandlerFunc) http.HandlerFunc {
@@ -82,7 +82,7 @@ func (g slowReaderGuard) Write(p []byte) (written int, err error) {
 
 // pageSlot is one request's claim on a slot. enter and leave may be repeated, but not concurrently.
 type pageSlot struct {
-	of    *cores.Places
+	of    *cores.Slots
 	owner string
 	held  bool
 }

@@ -17,7 +17,7 @@ import (
 // tailAPI serves pages of events to consumers.
 type tailAPI struct {
 	*backend
-	pages *cores.Places
+	pages *cores.Slots
 }
 
 const (

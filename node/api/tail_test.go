@@ -341,7 +341,7 @@ func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		require.ErrorIs(t, s.api.pages.Enter(ctx, "slow"), cores.ErrNoPlace)
+		require.ErrorIs(t, s.api.pages.Enter(ctx, "slow"), cores.ErrNoSlot)
 		require.Equal(t, []string{"a"}, s.tail("?from=1").ids, "who reads is not kept out by who does not")
 		for i := range maxPages / 2 {
 			require.NoError(t, s.api.pages.Enter(t.Context(), fmt.Sprint(i)))

@@ -61,3 +61,22 @@ func (r *Reader) scanEntries(ctx context.Context, channelIndex uint64, from even
 	}
 	return event.Position{Index: to + 1}, nil
 }
+
+// Numbered is an event with its sequence number in its channel.
+type Numbered struct {
+	Item
+	Seq uint64
+}
+
+// walk numbers the channel's accepted events from a cursor through log index to, until fn returns false. It
+// stops at a lost entry with a LostError, because all later numbers could be wrong (I6).
+func (r *Reader) walk(ctx context.Context, channelIndex uint64, from Cursor, to uint64, fn func(Numbered) bool) error {
+	lost := func(index uint64) error { return &LostError{Index: index} }
+	seq := from.Seq
+	_, err := r.scanEntries(ctx, channelIndex, from.At, to, lost, func(it Item) bool {
+		more := fn(Numbered{Item: it, Seq: seq})
+		seq++
+		return more
+	})
+	return err
+}

@@ -1,11 +1,8 @@
-// Package errfs wraps a file system so that chosen operations fail, fall short
-// or hang, and so that a test can look at the moment before each of them.
+// Package errfs wraps a file system to inject faults in tests.
 //
-// It owns nothing but the interception: an [Injector] is asked before each
-// operation and answers nil (let it through), an error (the operation fails
-// without having been done), or *[Short] (a write that stops half-way). An
-// injector may also block (a stall) or take a crash clone of the file system
-// below. It makes no choice by itself and has no random numbers.
+// It calls an [Injector] before each operation. The injector returns nil to allow the operation, an error to
+// fail it without effect, or a *[Short] for a partial write. It may also block, or take a crash clone of the
+// underlying file system. The package itself uses no randomness.
 package errfs
 
 import (
@@ -18,7 +15,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// Kind says what an operation is.
+// Kind is the type of an operation.
 type Kind string
 
 // The operations an injector sees.
@@ -52,7 +49,7 @@ type Op struct {
 	Size   int
 }
 
-// Injector is asked before each operation. Calls come from any goroutine.
+// Injector is called before each operation. It must be safe for concurrent use.
 type Injector func(Op) error
 
 // Short makes a write store only its first Bytes bytes and then fail with Err.

@@ -1,16 +1,11 @@
-// Package memfs is a file system in memory that knows what a power cut would
-// leave of it.
+// Package memfs is an in-memory file system that can simulate a power cut.
 //
-// It keeps, for each file, which 512-byte sectors were written since the last
-// Sync and what was there before, and for each folder, which names changed
-// since the last SyncDir. [FS.CrashClone] makes an independent file system of
-// what is durable plus a seeded choice of what is not: any subset of unsynced
-// sectors, the old or the new size of a file, and for each folder a prefix of
-// its unsynced name changes (a journalling file system keeps their order).
+// It tracks each file's unsynced 512-byte sectors and each directory's unsynced name changes. [FS.CrashClone]
+// returns a copy with all durable data and a seeded selection of the rest: any subset of sectors, the old or
+// new size of each file, and a prefix of each directory's changes, as a journalling file system would keep.
 //
-// It does not model: a sector that is itself torn, reordering of name changes
-// within one folder, or a disk that lies about a flush. Locks do not survive a
-// clone, as they do not survive a process.
+// It does not model torn sectors, reordered changes within a directory, or disks that ignore flushes. Locks
+// do not survive a clone.
 package memfs
 
 import (
@@ -30,7 +25,7 @@ import (
 
 const sectorSize = 512
 
-// FS implements vfs.FS. The zero value is not usable: New.
+// FS implements vfs.FS. Create one with New.
 type FS struct {
 	// mu guards everything, also the content of files: operations are short.
 	mu    sync.Mutex
@@ -40,8 +35,7 @@ type FS struct {
 	capacity int64
 }
 
-// SetCapacity makes the file system as large as that: writes that would grow a
-// file past it fail with ENOSPC. 0 takes the bound away.
+// SetCapacity limits the total size of all files. Writes beyond it fail with ENOSPC. 0 means no limit.
 func (f *FS) SetCapacity(bytes int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -1,7 +1,5 @@
-// Package watchdogtest stops a real process while it waits for its disk.
-//
-// It promises that the process was stopped as a whole and went on afterwards, with its operation still outstanding for a
-// moment. It does not know what a watch is; whoever counts the pause ends the process, and fails the test.
+// Package watchdogtest pauses a real process during a simulated disk operation. If the code under test
+// mistakes the pause for a stalled disk, the process exits and the test fails.
 package watchdogtest
 
 import (
@@ -24,8 +22,8 @@ const (
 	Pause = Limit + time.Second/2
 )
 
-// Run runs operation in a process of its own, which is this test again, and stops that for longer than Limit while the
-// operation is in disk. disk returns a moment after the process goes on. The test fails if the process does.
+// Run re-executes the test to run operation in a child process. When operation calls disk, Run pauses the
+// child for longer than Limit. disk returns shortly after the child resumes. The child must succeed.
 func Run(t *testing.T, operation func(disk func())) {
 	t.Helper()
 	if os.Getenv(child) != "" {

@@ -51,7 +51,7 @@ type Verifier struct {
 	cfg        Config
 	algorithms []jose.SignatureAlgorithm
 	keys       *keyCache
-	cores      *cores.Places
+	cores      *cores.Slots
 	verified   *lru.Cache[[sha256.Size]byte, *Identity] // by the hash of the token
 }
 
@@ -68,7 +68,7 @@ func New(cfg Config) (*Verifier, error) {
 	}
 	log := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)).With("issuer", cfg.Issuer)
 	half := max(1, runtime.GOMAXPROCS(0)/2)
-	v := &Verifier{cfg: cfg, keys: newKeyCache(cfg.fetchKeys, log), cores: cores.NewPlaces(half, half)}
+	v := &Verifier{cfg: cfg, keys: newKeyCache(cfg.fetchKeys, log), cores: cores.NewSlots(half, half)}
 	v.verified, _ = lru.New[[sha256.Size]byte, *Identity](maxCached) // fails only for a size below 1
 	for _, name := range cfg.Algorithms {
 		v.algorithms = append(v.algorithms, jose.SignatureAlgorithm(name))

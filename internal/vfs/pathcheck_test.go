@@ -28,7 +28,7 @@ func TestAFileThatIsNotInItsPlaceIsTold(t *testing.T) { // F09
 			f, err := os.Create(path)
 			require.NoError(t, err)
 			defer f.Close()
-			var p Place
+			var p PathCheck
 			require.NoError(t, p.Look(os.Stat, path, f))
 			require.NoError(t, take(path))
 			require.ErrorIs(t, p.Look(os.Stat, path, f), ErrMisplaced)
@@ -43,7 +43,7 @@ func TestALookRaisesNoFalseAlarm(t *testing.T) {
 	defer a.Close()
 	b := filepath.Join(t.TempDir(), "b")
 	require.NoError(t, os.WriteFile(b, nil, 0o600))
-	var p Place
+	var p PathCheck
 	for range 3 {
 		require.NoError(t, p.Look(os.Stat, b, a))
 	}

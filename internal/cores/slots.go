@@ -8,12 +8,12 @@ import (
 	"sync"
 )
 
-// ErrNoPlace: the context ended before there was a place. The error wraps that of the context, too.
-var ErrNoPlace = errors.New("no place was free in time")
+// ErrNoSlot means that the context ended before a slot was free. It is returned with the context's error.
+var ErrNoSlot = errors.New("no place was free in time")
 
-// Places bounds how many do something at once. Those who wait are served in turn, one of each owner after the other, so that the many requests of
-// one token do not keep those of another waiting. It is safe for concurrent use.
-type Places struct {
+// Slots is a semaphore that serves owners round-robin, so that one token's requests cannot starve another's.
+// It is safe for concurrent use.
+type Slots struct {
 	each int // the most that one owner holds
 	mu   struct {
 		sync.Mutex
@@ -24,21 +24,21 @@ type Places struct {
 	}
 }
 
-type waiter struct{ ready chan struct{} } // closed, under the lock, when the place is its
+type waiter struct{ ready chan struct{} } // closed under the lock when it gets a slot
 
-// NewPlaces makes n places, of which one owner holds at most each.
-func NewPlaces(n, each int) *Places {
-	p := &Places{each: each}
+// NewSlots returns n slots. One owner may hold at most each of them.
+func NewSlots(n, each int) *Slots {
+	p := &Slots{each: each}
 	p.mu.free, p.mu.held, p.mu.waiting = n, map[string]int{}, map[string][]*waiter{}
 	return p
 }
 
-// Enter waits for a place until ctx ends; then the error is ErrNoPlace. Whoever entered must leave.
-func (p *Places) Enter(ctx context.Context, owner string) error {
+// Enter waits for a slot, or returns ErrNoSlot when ctx ends. On success the caller must call Leave.
+func (p *Slots) Enter(ctx context.Context, owner string) error {
 	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("%w: %w", ErrNoPlace, err)
+		return fmt.Errorf("%w: %w", ErrNoSlot, err)
 	}
-	w := p.line(owner)
+	w := p.enqueue(owner)
 	select {
 	case <-w.ready:
 		return nil
@@ -52,25 +52,25 @@ func (p *Places) Enter(ctx context.Context, owner string) error {
 	default:
 		p.forgetLocked(owner, w)
 	}
-	return fmt.Errorf("%w: %w", ErrNoPlace, ctx.Err())
+	return fmt.Errorf("%w: %w", ErrNoSlot, ctx.Err())
 }
 
-// Leave gives a place back that owner holds.
-func (p *Places) Leave(owner string) {
+// Leave releases one of owner's slots.
+func (p *Slots) Leave(owner string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.leaveLocked(owner)
 }
 
-// Wanted tells whether anybody waits.
-func (p *Places) Wanted() bool {
+// Wanted reports whether any caller is waiting.
+func (p *Slots) Wanted() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.mu.turns) > 0
 }
 
-// Held is how many places are taken.
-func (p *Places) Held() (n int) {
+// Held returns the number of slots in use.
+func (p *Slots) Held() (n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, held := range p.mu.held {
@@ -79,7 +79,7 @@ func (p *Places) Held() (n int) {
 	return n
 }
 
-func (p *Places) line(owner string) *waiter {
+func (p *Slots) enqueue(owner string) *waiter {
 	w := &waiter{ready: make(chan struct{})}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,7 +91,7 @@ func (p *Places) line(owner string) *waiter {
 	return w
 }
 
-func (p *Places) leaveLocked(owner string) {
+func (p *Slots) leaveLocked(owner string) {
 	p.mu.free++
 	if p.mu.held[owner]--; p.mu.held[owner] == 0 {
 		delete(p.mu.held, owner)
@@ -99,8 +99,8 @@ func (p *Places) leaveLocked(owner string) {
 	p.serveLocked()
 }
 
-// serveLocked gives free places to those whose turn it is.
-func (p *Places) serveLocked() {
+// serveLocked hands free slots to the next waiters.
+func (p *Slots) serveLocked() {
 	for p.mu.free > 0 {
 		at := slices.IndexFunc(p.mu.turns, func(owner string) bool { return p.mu.held[owner] < p.each })
 		if at < 0 {
@@ -116,8 +116,8 @@ func (p *Places) serveLocked() {
 	}
 }
 
-// forgetLocked takes w from the line, and its owner from the turns when nobody else waits for that one.
-func (p *Places) forgetLocked(owner string, w *waiter) {
+// forgetLocked dequeues w, and removes its owner from turns if it has no other waiters.
+func (p *Slots) forgetLocked(owner string, w *waiter) {
 	left := p.mu.waiting[owner]
 	if left[0] == w {
 		left = left[1:]
@@ -132,7 +132,7 @@ func (p *Places) forgetLocked(owner string, w *waiter) {
 }
 
 // Blocks reports whether a waiting request could proceed if owner left.
-func (p *Places) Blocks(owner string) bool {
+func (p *Slots) Blocks(owner string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.ContainsFunc(p.mu.turns, func(next string) bool { return next == owner || p.mu.held[next] < p.each })

@@ -2,6 +2,7 @@ package emit
 
 import (
 	"encoding/binary"
+	"fmt"
 	"math"
 	"time"
 
@@ -10,6 +11,66 @@ import (
 	"penstock/delivery"
 	"penstock/internal/spec"
 )
+
+// Tried summarises the attempts at a compaction, by all its owners.
+type Tried struct {
+	Attempts                uint32
+	FirstFailed, LastFailed time.Time
+	Class                   delivery.Class // of the last attempt
+}
+
+// NextAttempt describes when a delivery is tried next, and why.
+type NextAttempt struct {
+	// At is the earliest time of the attempt; zero means immediately. An open breaker, Retry-After, busy
+	// slots or an earlier event in the lane can delay it.
+	At time.Time
+	// Spent names the exhausted retry limit, if any. The delivery is then given up or parked once another
+	// attempt fails in the current epoch.
+	Spent string
+	// Parked means that the delivery blocks its lane and is retried indefinitely at the longest backoff.
+	Parked bool
+	// Last means that the TTL expires with this attempt.
+	Last bool
+}
+
+// Next computes the next attempt at a compaction. It is pure, so the emitter and explain agree. Set parks if
+// the compaction would be parked instead of given up. asked is the Retry-After delay, or 0.
+func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duration) NextAttempt {
+	if t.Attempts == 0 {
+		return NextAttempt{}
+	}
+	n := NextAttempt{Spent: Spent(retry, t)}
+	n.Parked = n.Spent != "" && parks
+	wait := retryDelay(retry, seed, int(min(t.Attempts, 1<<30)), asked)
+	if n.Parked {
+		wait = max(wait, Backoff(retry, seed, 1<<30))
+	} else if ttl := time.Duration(retry.TTL); ttl > 0 && asked <= 0 {
+		// The last attempt is made when the ttl ends rather than a whole backoff after it.
+		left := ttl - t.LastFailed.Sub(t.FirstFailed)
+		lo, _ := backoffBounds(retry)
+		if left = max(left, lo); left <= wait {
+			wait, n.Last = left, true
+		}
+	}
+	n.At = t.LastFailed.Add(wait)
+	return n
+}
+
+// Spent returns the reason to give up on a delivery after a failed attempt, or "" to keep retrying.
+func Spent(retry spec.Retry, t Tried) string {
+	ttl := time.Duration(retry.TTL)
+	switch {
+	case t.Attempts == 0:
+		return ""
+	case t.Class == delivery.ClassPermanent:
+		return "the destination refused it for good"
+	case retry.MaxAttempts > 0 && int64(t.Attempts) >= int64(retry.MaxAttempts):
+		return fmt.Sprintf("retry.max_attempts %d used up", retry.MaxAttempts)
+	case ttl > 0 && t.LastFailed.Sub(t.FirstFailed) >= ttl:
+		return fmt.Sprintf("retry.ttl %s used up after %d attempts", ttl, t.Attempts)
+	}
+	return ""
+}
 
 // Seed returns the jitter seed of the compaction that starts at first. It is the same on every node.
 func Seed(ref delivery.EmitterRef, first uint64) uint64 {

@@ -1,0 +1,241 @@
+package emit
+
+import (
+	"container/heap"
+	"fmt"
+	"time"
+
+	"penstock/delivery"
+)
+
+// unwrittenLetter is a compaction that was given up and whose records are not on disk yet.
+type unwrittenLetter struct {
+	cs      *compactionState
+	kind    delivery.Kind
+	outcome Outcome
+	cause   string
+}
+
+// giveUp queues cs for the volume. Its outcome is proposed only after the records are on disk (I8).
+func (r *runner) giveUp(cs *compactionState, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
+	out.Class = class
+	if out.Reason == "" {
+		out.Reason = cause
+	}
+	r.letters = append(r.letters, unwrittenLetter{cs: cs, kind: kind, outcome: out, cause: cause})
+}
+
+// lettersFull reports whether the queue for the volume is too long to start more attempts.
+func (r *runner) lettersFull() bool { return len(r.letters)+len(r.writing) >= max(64, 2*r.sched.slots) }
+
+// flushLetters writes all queued dead letters, unless a write is already running.
+func (r *runner) flushLetters(now time.Time) {
+	if r.writing != nil || len(r.letters) == 0 || now.Before(r.lettersAt) {
+		return
+	}
+	r.writing, r.letters = r.letters, nil
+	var records []DeadLetter
+	for i := range r.writing {
+		records = r.appendRecords(records, &r.writing[i])
+	}
+	r.helpers.Go(func() { r.written <- r.deps.DeadLetters.Write(r.writeCtx, records) })
+}
+
+func (r *runner) onWritten(err error) {
+	letters := r.writing
+	r.writing = nil
+	if err != nil {
+		// Neither delivered nor durably queued: the deliveries stay pending and the emitter is held (K8).
+		r.letters = append(letters, r.letters...)
+		r.writeErrs++
+		r.lettersAt = time.Now().Add(pause(250*time.Millisecond, 5*time.Second, r.writeErrs))
+		if !r.held {
+			r.held = true
+			r.lagAt = time.Time{}
+			r.log.Error("dead letters cannot be written, emitter is held", "error", err)
+		}
+		return
+	}
+	if r.held {
+		r.held = false
+		r.lagAt = time.Time{}
+		r.log.Info("dead letters can be written again, emitter goes on")
+	}
+	r.writeErrs, r.lettersAt = 0, time.Time{}
+	for _, l := range letters {
+		r.resolve(l.cs, l.kind, l.outcome)
+	}
+}
+
+func (r *runner) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadLetter {
+	for _, d := range l.cs.deliveries {
+		records = append(records, DeadLetter{
+			Channel: r.cfg.Channel, Emitter: r.cfg.Emitter.Name,
+			EmitterRef: r.cfg.EmitterRef,
+			Node:       r.cfg.Node, Epoch: r.cfg.Epoch,
+			CompactionID: l.cs.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
+			Poison: l.kind == delivery.Poison, Class: l.outcome.Class, Status: l.outcome.Status,
+			Cause: l.cause, Reason: l.outcome.Reason,
+			Attempts: l.cs.attempts, History: l.cs.history,
+			FirstFailed: l.cs.firstFailed, LastFailed: l.cs.lastFailed, At: l.outcome.At,
+			Limits: delivery.Limits{
+				TTL:         time.Duration(r.cfg.Emitter.Retry.TTL),
+				MaxAttempts: r.cfg.Emitter.Retry.MaxAttempts,
+				MaxRetries:  r.cfg.Emitter.DeadLetter.MaxRetries,
+			},
+		})
+	}
+	return records
+}
+
+// causeBacklog is the cause recorded for deliveries given up because the backlog is over its limit.
+const causeBacklog = "more than retention.max_unresolved is undelivered, the destination fails, and on_unresolved is dead_letter"
+
+// backlogAhead limits the compactions given up but not yet committed, and thus the overshoot.
+const backlogAhead = 64
+
+// giveUpBacklog turns the oldest waiting deliveries into dead letters while the backlog is over its limit and
+// this Run has seen the destination fail. They need no failed attempt of their own, because most get none
+// during an outage. Attempts in flight are not affected.
+func (r *runner) giveUpBacklog(now time.Time) {
+	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || r.throttle.Healthy(now) {
+		return
+	}
+	for r.mayGiveUp() && r.cfg.Overfull() {
+		cs := r.sched.takeOldest(func(cs *compactionState) bool { return !r.exceedsMemory(cs) })
+		if cs == nil {
+			return
+		}
+		r.startGivingUp(cs, causeBacklog)
+	}
+}
+
+// mayGiveUp reports whether another compaction may be given up without an attempt now.
+func (r *runner) mayGiveUp() bool {
+	return r.mayStart() && r.givingUp < backlogAhead && r.sched.inFlight < r.sched.slots
+}
+
+// startGivingUp loads the payload of cs in order to write its dead letters. cs must hold a slot.
+func (r *runner) startGivingUp(cs *compactionState, cause string) {
+	cs.backlog = true
+	r.givingUp++
+	first, deliveries := cs.first, cs.deliveries
+	r.reserve(cs)
+	r.attempts.Go(func() {
+		d := attemptDone{cs: cs, deliveries: deliveries, cause: cause}
+		if d.deliveries == nil {
+			good, ok, err := r.reload(r.attemptCtx, first)
+			d.deliveries, d.gone, d.err = good, !ok, err
+		}
+		r.results <- d
+	})
+}
+
+// onBacklog gives up on cs once its payload is loaded.
+func (r *runner) onBacklog(cs *compactionState, cause string) {
+	out := cs.newOutcome(r.cfg.Now())
+	if n := len(cs.history); n > 0 {
+		out.Status, out.Reason = cs.history[n-1].Status, cs.history[n-1].Reason
+	}
+	r.giveUp(cs, delivery.Dead, delivery.ClassTransient, cause, out)
+}
+
+// takeOldest assigns a slot to roughly the oldest waiting compaction, if take accepts it. Retries come first,
+// because they have waited longest.
+func (s *schedule) takeOldest(take func(*compactionState) bool) (cs *compactionState) {
+	switch again, waiting := s.again.len(), len(s.waiting); {
+	case again > 0 && take(s.again.front()):
+		cs = s.again.pop()
+	case again == 0 && waiting > 0 && take(s.waiting[0]):
+		cs = heap.Pop(&s.waiting).(*compactionState)
+	case again+waiting == 0 && s.first.len() > 0 && take(s.first.front()):
+		cs = s.first.pop()
+	default:
+		return nil
+	}
+	s.inFlight++
+	cs.retry = false
+	return cs
+}
+
+// outage samples the end of the backlog while the breaker is open, oldest sample first.
+type outage struct{ marks []mark }
+
+type mark struct {
+	at  time.Time
+	tip uint64 // deliveries up to this sequence number were waiting at that time
+}
+
+// outageMarks is the number of samples per TTL. Expiry is therefore accurate to 1/16 of the TTL.
+const outageMarks = 16
+
+// giveUpSpent enforces the TTL while the breaker is open, when most deliveries get no attempts. A delivery
+// expires one TTL after its first failure, provided that it has failed in this Run. It also expires after
+// waiting behind the open breaker for a whole TTL, because the failed probes stand in for its own attempts.
+// max_attempts counts only real attempts.
+func (r *runner) giveUpSpent(now time.Time) {
+	ttl := time.Duration(r.cfg.Emitter.Retry.TTL)
+	since, open := r.throttle.OpenSince()
+	if !open || ttl <= 0 || !r.anyFailed || r.atMostOnce() {
+		r.outage.marks = nil
+		return
+	}
+	r.markOutage(now, ttl)
+	for r.mayGiveUp() {
+		cs := r.sched.takeFront(func(cs *compactionState) bool { return r.outlived(cs, since, now, ttl) })
+		if cs == nil {
+			return
+		}
+		r.startGivingUp(cs, fmt.Sprintf("retry.ttl %s used up after %d attempts, the last of it behind an open breaker", ttl, cs.attempts))
+	}
+}
+
+func (r *runner) outlived(cs *compactionState, since, now time.Time, ttl time.Duration) bool {
+	if r.parks(cs) || r.exceedsMemory(cs) {
+		return false
+	}
+	own := cs.failedHere && r.cfg.Now().Sub(cs.firstFailed) >= ttl
+	return own || (now.Sub(since) >= ttl && cs.last <= r.outage.tipAt(now.Add(-ttl)))
+}
+
+// markOutage takes a sample. Everything before the oldest admitted compaction is resolved, so adding the
+// pending count gives a lower bound for the end of the backlog.
+func (r *runner) markOutage(now time.Time, ttl time.Duration) {
+	o := &r.outage
+	n := len(o.marks)
+	if r.cfg.Pending == nil || r.admitted.len() == 0 || (n > 0 && now.Sub(o.marks[n-1].at) < ttl/outageMarks) {
+		return
+	}
+	tip := r.admitted.front().first - 1 + r.cfg.Pending()
+	if n > 0 {
+		tip = max(tip, o.marks[n-1].tip)
+	}
+	for len(o.marks) > 1 && now.Sub(o.marks[1].at) >= ttl {
+		o.marks = o.marks[1:]
+	}
+	o.marks = append(o.marks, mark{at: now, tip: tip})
+}
+
+// tipAt returns a lower bound for the end of the backlog at the given time.
+func (o *outage) tipAt(at time.Time) (tip uint64) {
+	for _, m := range o.marks {
+		if m.at.After(at) {
+			break
+		}
+		tip = m.tip
+	}
+	return tip
+}
+
+// takeFront assigns a slot to the head of either ready queue, if take accepts it.
+func (s *schedule) takeFront(take func(*compactionState) bool) *compactionState {
+	for _, q := range [...]*fifo[*compactionState]{&s.again, &s.first} {
+		if q.len() > 0 && take(q.front()) {
+			cs := q.pop()
+			s.inFlight++
+			cs.retry = false
+			return cs
+		}
+	}
+	return nil
+}
