@@ -22,7 +22,7 @@ func TestAVolumeWhoseIdentityIsCutIsFailingAndComesBack(t *testing.T) {
 			require.NoError(t, vfs.WriteFileAtomic(fsys, filepath.Join(dir, identityName), []byte(content), fileMode))
 
 			v = open(t, fsys)
-			require.ErrorContains(t, v.Failing(), "if the volume is node n1's, remove that file")
+			require.ErrorContains(t, v.Failing(), "if the volume belongs to node n1, remove that file")
 			require.Error(t, v.Append(t.Context(), records(4, 4)))
 			require.NoError(t, fsys.Remove(filepath.Join(dir, identityName)))
 			require.NoError(t, v.Probe())

@@ -176,7 +176,7 @@ func (v *Volume) vanished(i int, err error) error {
 		return err
 	}
 	gone := v.sealed[i]
-	v.log.Warn("dead-letter file was taken away", "file", sealedName(gone.number), "records", gone.records)
+	v.log.Warn("dead-letter file was deleted externally", "file", sealedName(gone.number), "records", gone.records)
 	v.sealed = slices.Delete(v.sealed, i, i+1)
 	v.index.dropFile(gone.number)
 	return v.reindex()
@@ -216,7 +216,7 @@ func (v *Volume) checkActive() error {
 	info, err := v.fs.Stat(v.path(activeName))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		v.log.Warn("active dead-letter file was taken away", "records", v.active.records)
+		v.log.Warn("active dead-letter file was deleted externally", "records", v.active.records)
 		if err := v.closeFile(); err != nil {
 			v.log.Debug("close active dead-letter file", "error", err)
 		}
@@ -226,7 +226,7 @@ func (v *Volume) checkActive() error {
 	case err != nil:
 		return err
 	case info.Size() < v.active.size:
-		v.log.Warn("active dead-letter file was cut", "bytes", info.Size(), "expected", v.active.size)
+		v.log.Warn("active dead-letter file was truncated externally", "bytes", info.Size(), "expected", v.active.size)
 		if err := v.closeFile(); err != nil {
 			v.log.Debug("close active dead-letter file", "error", err)
 		}

@@ -18,7 +18,7 @@ import (
 const Version = 1
 
 // ErrTooNew means that a newer version of Penstock wrote a record. The files are left unchanged.
-var ErrTooNew = errors.New("dead-letter format is newer than this version reads")
+var ErrTooNew = errors.New("dead-letter format is too new for this version")
 
 // A line is one JSON object:
 //
@@ -185,7 +185,7 @@ func checkLine(b []byte) error {
 		return errors.New("dead letter: no checksum at its end")
 	}
 	if _, err := hex.Decode(sum[:], tail[len(crcPrefix):len(crcPrefix)+8]); err != nil {
-		return errors.New("dead letter: checksum is no hexadecimal number")
+		return errors.New("dead letter: checksum is not hexadecimal")
 	}
 	if crc32.Checksum(body, castagnoli) != binary.BigEndian.Uint32(sum[:]) {
 		return errors.New("dead letter: checksum does not match")

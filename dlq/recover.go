@@ -29,7 +29,7 @@ func (v *Volume) recover() error {
 			if err := v.fs.Remove(v.path(e.Name())); err != nil {
 				return err
 			}
-			v.log.Info("leftover of a rewrite removed", "file", e.Name())
+			v.log.Info("removed the temporary file of an interrupted rewrite", "file", e.Name())
 		}
 	}
 	for _, e := range entries { // sorted, so sealed files come by number
@@ -242,6 +242,6 @@ func (v *Volume) quarantine(name string, bad []span) (err error) {
 		return err
 	}
 	v.metrics.quarantined.Add(float64(len(bad)))
-	v.log.Error("lines that are no dead letters moved to the quarantine", "file", name, "lines", len(bad))
+	v.log.Error("moved invalid lines to the quarantine file", "file", name, "lines", len(bad))
 	return nil
 }

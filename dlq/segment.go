@@ -73,9 +73,9 @@ func (v *Volume) moveAside(name string) error {
 	}
 	aside := fmt.Sprintf("%s.aside-%d", name, time.Now().UnixNano())
 	if err := v.fs.Rename(v.path(name), v.path(aside)); err != nil {
-		return fmt.Errorf("put aside what is in the place of %s: %w", name, err)
+		return fmt.Errorf("move foreign file %s aside: %w", name, err)
 	}
-	v.log.Warn("something that is not of this volume was in the place of its next file, and is put aside", "file", name, "aside", aside)
+	v.log.Warn("moved a foreign file aside because the volume needs its name", "file", name, "aside", aside)
 	return v.fs.SyncDir(v.dir)
 }
 

@@ -25,7 +25,7 @@ import (
 var (
 	// ErrFull means that the volume is at its limit and nothing was written. To make room, replay or discard
 	// records, or remove sealed files.
-	ErrFull = errors.New("dead-letter volume is at its bound")
+	ErrFull = errors.New("dead-letter volume is full")
 	// ErrForeign: the directory is the volume of another node.
 	ErrForeign = errors.New("dead-letter volume belongs to another node")
 	// ErrClosed: the volume was closed.
@@ -108,7 +108,7 @@ func Open(dir string, cfg Config) (*Volume, error) {
 		return nil, errors.New("open dead-letter volume: no node id")
 	}
 	if o := v.cfg.Overflow; o != Block && (o != DropOldest || cfg.Discard == nil) {
-		return nil, fmt.Errorf("open dead-letter volume: overflow %q: want %s, or %s with a way to discard", o, Block, DropOldest)
+		return nil, fmt.Errorf("open dead-letter volume: overflow %q: want %s, or %s with a Discard function", o, Block, DropOldest)
 	}
 	if err := v.open(); err != nil {
 		if !v.mayComeBack(err) {
@@ -219,13 +219,13 @@ func (v *Volume) checkIdentity() error {
 	}
 	var id identity
 	if err := json.Unmarshal(b, &id); err != nil {
-		return fmt.Errorf("%s %w (%w); if the volume is node %s's, remove that file", identityName, errIdentity, err, v.cfg.NodeID)
+		return fmt.Errorf("%s %w (%w); if the volume belongs to node %s, remove that file", identityName, errIdentity, err, v.cfg.NodeID)
 	}
 	if id.Format > Version {
 		return fmt.Errorf("%w: format %d", ErrTooNew, id.Format)
 	}
 	if id.Node != v.cfg.NodeID {
-		return fmt.Errorf("%w: it is %q's, this is %q", ErrForeign, id.Node, v.cfg.NodeID)
+		return fmt.Errorf("%w: its owner is %q, but this node is %q", ErrForeign, id.Node, v.cfg.NodeID)
 	}
 	return nil
 }

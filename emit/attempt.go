@@ -267,8 +267,8 @@ func (r *runner) logState(failing bool, reason string) {
 	r.failing = failing
 	r.loggedAt = time.Now()
 	if failing {
-		r.log.Warn("attempts fail", "reason", reason)
+		r.log.Warn("destination is failing", "reason", reason)
 		return
 	}
-	r.log.Info("attempts succeed again")
+	r.log.Info("destination recovered")
 }

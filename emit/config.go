@@ -104,7 +104,7 @@ func (c Config) validate() error {
 		errs = append(errs, errors.New("retry.backoff.min must be above 0"))
 	}
 	if c.Emitter.Retry.TTL <= 0 && c.Emitter.Retry.MaxAttempts <= 0 {
-		errs = append(errs, errors.New("retry.ttl and retry.max_attempts are both without limit"))
+		errs = append(errs, errors.New("retry.ttl and retry.max_attempts cannot both be unlimited"))
 	}
 	if c.Emitter.Concurrency < 1 {
 		errs = append(errs, errors.New("concurrency must be at least 1"))
@@ -112,7 +112,7 @@ func (c Config) validate() error {
 	switch c.Semantics {
 	case spec.AtMostOnce, spec.AtLeastOnce, spec.ExactlyOnce:
 	default:
-		errs = append(errs, fmt.Errorf("semantics %q is none of the three", c.Semantics))
+		errs = append(errs, fmt.Errorf("unknown semantics %q", c.Semantics))
 	}
 	return errors.Join(errs...)
 }

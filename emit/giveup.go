@@ -52,14 +52,14 @@ func (r *runner) onWritten(err error) {
 		if !r.held {
 			r.held = true
 			r.lagAt = time.Time{}
-			r.log.Error("dead letters cannot be written, emitter is held", "error", err)
+			r.log.Error("cannot write dead letters; emitter is held", "error", err)
 		}
 		return
 	}
 	if r.held {
 		r.held = false
 		r.lagAt = time.Time{}
-		r.log.Info("dead letters can be written again, emitter goes on")
+		r.log.Info("dead letters can be written again; emitter resumed")
 	}
 	r.writeErrs, r.lettersAt = 0, time.Time{}
 	for _, l := range letters {

@@ -48,5 +48,5 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 	case e.Kind == "stdout" && deps.Stdout != nil:
 		return stdout.New(deps.Stdout), nil
 	}
-	return nil, fmt.Errorf("emitter %q: kind %q cannot be built", e.Name, e.Kind)
+	return nil, fmt.Errorf("emitter %q: kind %q is unknown or not configured", e.Name, e.Kind)
 }

@@ -149,7 +149,7 @@ func (r *runner) propose(outcomes []Outcome) error {
 		r.meter.proposed("failed")
 		last = err
 		if failures++; failures == 1 {
-			r.log.Warn("outcomes cannot be committed, trying on", "error", err)
+			r.log.Warn("cannot commit outcomes; retrying", "error", err)
 		}
 		sleep(r.writeCtx, pause(20*time.Millisecond, 2*time.Second, failures))
 	}

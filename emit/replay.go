@@ -167,7 +167,7 @@ func (a *replies) inOrder(ids []string) []ReplayStatus {
 	out := make([]ReplayStatus, len(ids))
 	for i, id := range ids {
 		if out[i] = a.of[id]; out[i].ID == "" {
-			out[i] = ReplayStatus{ID: id, State: ReplayUnknown, Detail: "no result in time; look the id up"}
+			out[i] = ReplayStatus{ID: id, State: ReplayUnknown, Detail: "timed out; look up the id for the result"}
 		}
 	}
 	return out
@@ -229,14 +229,14 @@ func (r *Replayer) startGroups(ctx context.Context, claim Claim, ids []string, d
 func (r *Replayer) forbids(l OpenLetter, claim Claim) string {
 	switch {
 	case r.cfg.Semantics == spec.AtMostOnce:
-		return "an at-most-once channel attempts nothing again"
+		return "an at-most-once channel does not allow replays"
 	case l.Poison && !claim.Force:
 		return "poison is replayed only with force"
 	}
 	return ""
 }
 
-const detailStopping = "not sent: the emitter stops here"
+const detailStopping = "not sent: the emitter is stopping on this node"
 
 // together returns the letters to replay with l. A destination that deduplicates by compaction id would
 // mistake a part for the whole. One that uses webhook-id would treat single events as new.
@@ -249,7 +249,7 @@ func (r *Replayer) together(ctx context.Context, l OpenLetter) ([]OpenLetter, er
 		return nil, fmt.Errorf("its compaction cannot be read: %w", err)
 	}
 	if !slices.ContainsFunc(all, func(x OpenLetter) bool { return x.ID == l.ID }) {
-		return nil, errors.New("it was resolved meanwhile")
+		return nil, errors.New("the dead letter is already resolved")
 	}
 	return all, nil
 }
@@ -289,10 +289,10 @@ func CountReplay(ids []string, all []ReplayStatus) (ReplayCounts, error) {
 		switch s.State {
 		case ReplayDelivered, ReplayNotDelivered, ReplayNotFound, ReplayResolved, ReplayInProgress, ReplayForbidden, ReplayUnknown, ReplayWould:
 		default:
-			return nil, fmt.Errorf("state %q of %s", s.State, s.ID)
+			return nil, fmt.Errorf("unknown state %q for %s", s.State, s.ID)
 		}
 		if s.ID != ids[i] {
-			return nil, errors.New("a status is of another id")
+			return nil, errors.New("a status does not match its id")
 		}
 		counts[s.State]++
 	}

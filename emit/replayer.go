@@ -174,7 +174,7 @@ func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 	}
 	if err != nil || r.ctx.Err() != nil || !r.deps.Lease.Valid() {
 		r.release(&g)
-		r.log.Warn("dead letter is not replayed", "id", g.letters[0].ID, "error", err)
+		r.log.Warn("cannot replay dead letter", "id", g.letters[0].ID, "error", err)
 		g.all(ReplayNotDelivered, "not sent: the event cannot be read")
 		return false, false
 	}
@@ -193,7 +193,7 @@ func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 	}
 	if !res.OK && r.ctx.Err() != nil { // cancelled: it may have arrived, and does not count as an attempt
 		r.deps.Letters.Over(g.claim, g.seqs())
-		g.all(ReplayUnknown, "cut off; look the id up")
+		g.all(ReplayUnknown, "interrupted; look up the id for the result")
 		return false, true
 	}
 	counts = true
@@ -207,7 +207,7 @@ func (r *Replayer) claim(g *replayGroup) bool {
 	defer cancel()
 	states, err := r.deps.Letters.Claim(ctx, g.claim, g.seqs())
 	if err == nil && len(states) != len(g.letters) {
-		err = errors.New("the claim was answered in part")
+		err = errors.New("incomplete response to the claim")
 	}
 	if err != nil {
 		if !errors.Is(err, ErrStaleEpoch) { // the claim may have been committed
@@ -231,7 +231,7 @@ func (r *Replayer) claim(g *replayGroup) bool {
 	for i, l := range g.letters {
 		s := ReplayStatus{ID: l.ID, State: stateOf(states[i])}
 		if states[i] == delivery.LetterOpen {
-			s = ReplayStatus{ID: l.ID, State: ReplayInProgress, Detail: "another letter of its compaction is not free"}
+			s = ReplayStatus{ID: l.ID, State: ReplayInProgress, Detail: "another dead letter of the same batch is unavailable"}
 		}
 		g.answer(s)
 	}
@@ -244,7 +244,7 @@ func (r *Replayer) releaseSeqs(claim Claim, seqs []uint64) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), proposeTimeout)
 	defer cancel()
 	if err := r.deps.Letters.Release(ctx, claim, seqs); err != nil {
-		r.log.Warn("replay claims are not released; they end with the epoch", "error", err)
+		r.log.Warn("cannot release replay claims; they expire with the epoch", "error", err)
 	}
 }
 
@@ -270,9 +270,9 @@ func (r *Replayer) finish(g replayGroup, res Result, took time.Duration) {
 		outcomes = append(outcomes, o)
 	}
 	if err := r.commit(outcomes); err != nil {
-		r.log.Warn("outcome of a replay is not committed", "id", g.letters[0].ID, "delivered", res.OK, "error", err)
+		r.log.Warn("cannot commit the outcome of a replay", "id", g.letters[0].ID, "delivered", res.OK, "error", err)
 		r.deps.Letters.Over(g.claim, g.seqs())
-		g.all(ReplayUnknown, "the outcome is not committed; look the id up")
+		g.all(ReplayUnknown, "the outcome is not committed; look up the id for the result")
 		return
 	}
 	chaos.Point("replay.after_outcome")

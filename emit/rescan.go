@@ -50,7 +50,7 @@ func (r *Replayer) releaseStale(ctx context.Context) bool {
 	defer cancel()
 	err := r.deps.Letters.ReleaseStale(ctx)
 	if err != nil {
-		r.log.Warn("replay claims of an earlier process are not released", "error", err)
+		r.log.Warn("cannot release stale replay claims", "error", err)
 	}
 	return err == nil
 }
@@ -115,7 +115,7 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 				row, rate = row+1, min(1, r.cfg.Rate)
 			}
 			if row >= scanFailures || (row > 0 && !healthy) || (tried >= scanSample && 2*failed > tried) {
-				log.Warn("scheduled replay stopped: too many fail", "tried", tried, "failed", failed)
+				log.Warn("scheduled replay stopped: too many failures", "tried", tried, "failed", failed)
 				return after
 			}
 			sleep(ctx, float64ToDuration(float64(time.Second)/rate))

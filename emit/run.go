@@ -22,7 +22,7 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 	}
 	r := newRunner(ctx, cfg.withDefaults(), deps)
 	defer r.meter.stop()
-	r.log.Debug("emitter runs")
+	r.log.Debug("emitter loop started")
 	err := r.loop(ctx)
 	r.cutOff()
 	r.stopReading()
@@ -32,7 +32,7 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 	if err != nil {
 		return fmt.Errorf("run emitter %s/%s: %w", cfg.Channel, cfg.Emitter.Name, err)
 	}
-	r.log.Debug("emitter ended")
+	r.log.Debug("emitter loop ended")
 	return nil
 }
 
@@ -193,11 +193,11 @@ func (r *runner) checkLease(lost *<-chan struct{}) {
 	r.leaseLost = !valid
 	if valid {
 		*lost = r.deps.Lease.Lost()
-		r.log.Info("lease is back, emitter goes on")
+		r.log.Info("lease renewed; emitter resumed")
 		return
 	}
 	*lost = nil
-	r.log.Warn("lease lost, emitter pauses")
+	r.log.Warn("lease lost; emitter paused")
 }
 
 // untilNext is how long the loop may sleep when nothing comes in.
@@ -366,6 +366,6 @@ func (r *runner) waitAttempts() {
 	select {
 	case <-ended:
 	case <-timer.C:
-		r.log.Error("an attempt does not end although it was cut off")
+		r.log.Error("abandoning an attempt that ignored cancellation")
 	}
 }

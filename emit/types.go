@@ -101,7 +101,7 @@ var (
 	ErrStaleEpoch = errors.New("stale epoch: the emitter has another owner")
 	// ErrHandover is the cancellation cause for a Run whose emitter continues in another Run, on any node.
 	// Attempts in flight then get Config.HandoverGrace, because aborted attempts are repeated.
-	ErrHandover = errors.New("the emitter goes on elsewhere")
+	ErrHandover = errors.New("the emitter is being handed over")
 	// ErrNotDrained means that a cancelled Run could not commit all its outcomes. Nothing is lost: those
 	// deliveries stay pending and are repeated with the same ids.
 	ErrNotDrained = errors.New("known outcomes were not committed before the drain ended")

@@ -123,14 +123,14 @@ func checkName(name string) string {
 		return "an attribute name is empty"
 	}
 	if len(name) > MaxNameBytes {
-		return "an attribute name has at most 64 characters"
+		return "an attribute name must have at most 64 characters"
 	}
 	if name == "data" {
 		return "an attribute must not be called data"
 	}
 	for i := 0; i < len(name); i++ {
 		if c := name[i]; (c < 'a' || c > 'z') && (c < '0' || c > '9') {
-			return "an attribute name has only the letters a to z and digits"
+			return "an attribute name may contain only the letters a to z and digits"
 		}
 	}
 	return ""
@@ -159,9 +159,9 @@ func checkText(value string) string {
 		case r == utf8.RuneError && size <= 1:
 			return "not valid UTF-8"
 		case r < 0x20 || 0x7F <= r && r <= 0x9F:
-			return "holds a control character"
+			return "contains a control character"
 		case 0xFDD0 <= r && r <= 0xFDEF || r&0xFFFE == 0xFFFE:
-			return "holds a Unicode noncharacter"
+			return "contains a Unicode noncharacter"
 		}
 		i += size
 	}
@@ -178,7 +178,7 @@ func (e *Event) checkAttributes() *Error {
 	case e.Type == "":
 		return refuse(BadEvent, "type", "is required and must not be empty")
 	case e.Time != "" && !validTime(e.Time):
-		return refuse(BadEvent, "time", "%q is no RFC 3339 time such as 2018-04-05T17:31:00Z", shown(e.Time))
+		return refuse(BadEvent, "time", "%q is not an RFC 3339 time such as 2018-04-05T17:31:00Z", shown(e.Time))
 	}
 	return nil
 }

@@ -122,7 +122,7 @@ func inflateTo(encoding string, wire []byte, limit, window int, over func() erro
 	case errors.Is(err, zstd.ErrWindowSizeExceeded):
 		return nil, tooLarge(maxWindow, "the zstd window is larger than the limit of %d bytes", maxWindow)
 	}
-	return nil, refuse(BadEvent, "", "the body is no valid %s stream: %v", encoding, err)
+	return nil, refuse(BadEvent, "", "the body is not a valid %s stream: %v", encoding, err)
 }
 
 // contentEncoding returns "gzip", "zstd" or "" for none. Several encodings are not unwrapped.
@@ -139,7 +139,7 @@ func contentEncoding(h http.Header) (string, *Error) {
 	return "", refuse(UnsupportedEncoding, "Content-Encoding", "%q is not supported; send gzip, zstd or identity, one of them", shown(raw))
 }
 
-var errLimit = errors.New("limit passed")
+var errLimit = errors.New("limit exceeded")
 
 // bodyBuffer holds the parameters for reading a stream into memory.
 type bodyBuffer struct {

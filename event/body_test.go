@@ -108,7 +108,7 @@ func TestB53BadStreamsAre400AndUnknownEncodings415(t *testing.T) {
 				continue // an empty zstd stream is an empty body
 			}
 			_, err := parse(t, header("Content-Type", "application/x-ndjson", "Content-Encoding", encoding), b)
-			require.Contains(t, requireRefused(t, err, BadEvent, encoding, name).Reason, "no valid "+encoding+" stream", name)
+			require.Contains(t, requireRefused(t, err, BadEvent, encoding, name).Reason, "not a valid "+encoding+" stream", name)
 		}
 	}
 	for _, encoding := range []string{"br", "deflate", "gzip, gzip", "gzip,zstd", "compress", "aes128gcm", "gzip;q=1"} {

@@ -54,7 +54,7 @@ func dense(room, payload []byte) bool {
 	return true
 }
 
-var errSize = errors.New("the payload has not the size its header says")
+var errSize = errors.New("the payload size does not match its header")
 
 // decompress undoes compress. It never allocates more than raw, which the caller has bounded.
 func decompress(b []byte, raw int) ([]byte, error) {

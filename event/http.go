@@ -85,7 +85,7 @@ func parseBinary(h http.Header, contentType string, body []byte, lim Limits) ([]
 			specVersion = value
 			continue
 		case "datacontenttype":
-			return nil, refuse(BadEvent, header, "must not be sent in binary mode; Content-Type says it").of(0)
+			return nil, refuse(BadEvent, header, "must not be sent in binary mode; use Content-Type").of(0)
 		}
 		if err := e.setAttribute(name, value, ExtensionString, &seen); err != nil {
 			return nil, err.of(0)
@@ -94,7 +94,7 @@ func parseBinary(h http.Header, contentType string, body []byte, lim Limits) ([]
 	e.DataContentType = contentType
 	env := envelope{specVersion: specVersion}
 	if err := env.check(); err != nil {
-		err.Reason += " (header ce-specversion; its absence with other ce-* headers is no plain JSON either)"
+		err.Reason += " (header ce-specversion; the ce-* headers of this request select binary mode)"
 		return nil, err.of(0)
 	}
 	if err := e.checkAttributes(); err != nil {

@@ -83,11 +83,11 @@ func contentMode(h http.Header) (mode, string, *Error) {
 		return 0, "", refuse(UnsupportedType, "Content-Type", "is missing; send %s", accepted)
 	}
 	if len(raw) > MaxAttributeBytes || checkText(raw) != "" {
-		return 0, "", refuse(UnsupportedType, "Content-Type", "is no media type")
+		return 0, "", refuse(UnsupportedType, "Content-Type", "is not a valid media type")
 	}
 	media, err := parseMediaType(raw)
 	if err != nil {
-		return 0, "", refuse(UnsupportedType, "Content-Type", "%q is no media type: %v", shown(raw), err)
+		return 0, "", refuse(UnsupportedType, "Content-Type", "%q is not a valid media type: %v", shown(raw), err)
 	}
 	m := modeBinary
 	switch {

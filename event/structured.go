@@ -84,7 +84,7 @@ func (s *scanner) member(e *Event, env *envelope, key, keyEnd, start, end int) *
 		return refuse(BadEvent, "", "a lone surrogate in an attribute name").at(s.b, key)
 	}
 	if len(name) > MaxNameBytes {
-		return refuse(BadEvent, shown(name), "an attribute name has at most 64 characters").at(s.b, key)
+		return refuse(BadEvent, shown(name), "an attribute name must have at most 64 characters").at(s.b, key)
 	}
 	again := func() *Error { return refuse(BadEvent, name, "given more than once").at(s.b, key) }
 	switch name {
@@ -138,7 +138,7 @@ func (s *scanner) attribute(start, end int) (value string, kind ExtensionKind, n
 	case '"':
 		value, ok := attributeText(raw)
 		if !ok {
-			return "", 0, false, refuse(BadEvent, "", "holds a lone surrogate")
+			return "", 0, false, refuse(BadEvent, "", "contains a lone surrogate")
 		}
 		return value, ExtensionString, false, nil
 	case 't', 'f':
@@ -146,11 +146,11 @@ func (s *scanner) attribute(start, end int) (value string, kind ExtensionKind, n
 	case 'n':
 		return "", 0, true, nil
 	case '{', '[':
-		return "", 0, false, refuse(BadEvent, "", "an attribute is a string, an integer or a boolean, not an object or array")
+		return "", 0, false, refuse(BadEvent, "", "an attribute must be a string, an integer or a boolean, not an object or array")
 	}
 	n, parseErr := strconv.ParseInt(string(raw), 10, 64)
 	if parseErr != nil {
-		return "", 0, false, refuse(BadEvent, "", "%s is no integer of 64 bits; send it as a string", shown(string(raw)))
+		return "", 0, false, refuse(BadEvent, "", "%s is not a 64-bit integer; send it as a string", shown(string(raw)))
 	}
 	return strconv.FormatInt(n, 10), ExtensionInteger, false, nil
 }
@@ -187,11 +187,11 @@ func attributeText(quoted []byte) (string, bool) {
 func (env *envelope) check() *Error {
 	switch {
 	case env.specVersion == "":
-		return refuse(BadEvent, "specversion", "is required; it is \"1.0\"")
+		return refuse(BadEvent, "specversion", "is required and must be \"1.0\"")
 	case env.specVersion != "1.0":
-		return refuse(BadEvent, "specversion", "%q is not supported; it is \"1.0\"", shown(env.specVersion))
+		return refuse(BadEvent, "specversion", "%q is not supported; use \"1.0\"", shown(env.specVersion))
 	case env.data.set && env.base64.set:
-		return refuse(BadEvent, "data", "data and data_base64 exclude each other")
+		return refuse(BadEvent, "data", "data and data_base64 are mutually exclusive")
 	}
 	return nil
 }
@@ -209,7 +209,7 @@ func (s *scanner) takeData(e *Event, env *envelope) *Error {
 	if e.DataContentType != "" {
 		var err error
 		if media, err = parseMediaType(e.DataContentType); err != nil {
-			return refuse(BadEvent, "datacontenttype", "%q is no media type", shown(e.DataContentType)).at(s.b, env.data.start)
+			return refuse(BadEvent, "datacontenttype", "%q is not a valid media type", shown(e.DataContentType)).at(s.b, env.data.start)
 		}
 	}
 	if media.isJSON() {
@@ -244,14 +244,14 @@ func (s *scanner) takeBase64(e *Event, m member) *Error {
 	if bytes.IndexByte(in, '\\') >= 0 { // rare, because base64 needs no escapes
 		text, ok := unquote(raw)
 		if !ok {
-			return refuse(BadEvent, "data_base64", "is no base64").at(s.b, m.start)
+			return refuse(BadEvent, "data_base64", "is not valid base64").at(s.b, m.start)
 		}
 		in = []byte(text)
 	}
 	data := make([]byte, base64.StdEncoding.DecodedLen(len(in)))
 	n, err := base64.StdEncoding.Decode(data, in)
 	if err != nil {
-		return refuse(BadEvent, "data_base64", "is no base64: %v", err).at(s.b, m.start)
+		return refuse(BadEvent, "data_base64", "is not valid base64: %v", err).at(s.b, m.start)
 	}
 	data = data[:n]
 	e.Data, e.DataKind = data, DataBinary

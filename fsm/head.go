@@ -13,7 +13,7 @@ const headVersion = 1
 type ErrTooNew struct{ Version uint64 }
 
 func (e *ErrTooNew) Error() string {
-	return fmt.Sprintf("state format version %d, this binary knows %d: it is too old for these data", e.Version, headVersion)
+	return fmt.Sprintf("state format version %d, this binary knows %d: it is too old for this data", e.Version, headVersion)
 }
 
 // head is the header of a set of rows.
@@ -105,7 +105,7 @@ func (l *loader) finish(h head) (*state, error) {
 	l.s.index, l.s.term, l.s.owners = h.index, h.term, h.index
 	for t := tableMeta; t < tableEnd; t++ {
 		if l.s.tracker.sums[t] != h.sums[t] {
-			return nil, fmt.Errorf("the rows of table %s do not give the hash that was stored with them", t)
+			return nil, fmt.Errorf("the rows of table %s do not match their stored hash", t)
 		}
 	}
 	for _, c := range l.s.order {

@@ -162,7 +162,7 @@ func readSnapshot(r io.Reader) (*state, error) {
 		return nil, fmt.Errorf("%w: %w", ErrSnapshot, err)
 	}
 	if string(start[:len(snapshotMagic)]) != snapshotMagic {
-		return nil, fmt.Errorf("%w: no snapshot begins like this", ErrSnapshot)
+		return nil, fmt.Errorf("%w: wrong magic number", ErrSnapshot)
 	}
 	if v := binary.LittleEndian.Uint32(start[len(snapshotMagic):]); v != snapshotVersion {
 		return nil, &ErrTooNew{Version: uint64(v)}
@@ -183,7 +183,7 @@ func readSnapshot(r io.Reader) (*state, error) {
 		}
 		if last {
 			if binary.LittleEndian.Uint64(b) != rows {
-				return nil, fmt.Errorf("%w: %d rows, the end says %d", ErrSnapshot, rows, binary.LittleEndian.Uint64(b))
+				return nil, fmt.Errorf("%w: %d rows, but the trailer says %d", ErrSnapshot, rows, binary.LittleEndian.Uint64(b))
 			}
 			if _, err := br.ReadByte(); err != io.EOF {
 				return nil, fmt.Errorf("%w: bytes after the end", ErrSnapshot)

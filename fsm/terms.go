@@ -56,10 +56,10 @@ func (r *termRing) check(index, term uint64) error {
 		}
 	}
 	if lo == n || r.at(lo).index != index {
-		return fmt.Errorf("entry %d term %d comes again, but no command was applied at that index", index, term)
+		return fmt.Errorf("entry %d term %d is repeated, but no command was applied at that index", index, term)
 	}
 	if got := r.at(lo).term; got != term {
-		return fmt.Errorf("entry %d comes again with term %d, but it was applied with term %d", index, term, got)
+		return fmt.Errorf("entry %d is repeated with term %d, but it was applied with term %d", index, term, got)
 	}
 	return nil
 }

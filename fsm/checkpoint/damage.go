@@ -11,7 +11,7 @@ import (
 var ErrDamaged = errors.New("checkpoint is damaged")
 
 // errPanic marks damage that made bbolt panic.
-var errPanic = errors.New("bbolt gave up")
+var errPanic = errors.New("bbolt panicked")
 
 // verify checks the file first, because a damaged one can make bbolt panic in its own goroutine.
 func verify(path string) error {

@@ -53,7 +53,7 @@ var (
 var ErrInUse = errors.New("checkpoint is in use by another process")
 
 // ErrTooNew means that a later version of Penstock wrote the file.
-var ErrTooNew = errors.New("checkpoint is of a later version of Penstock")
+var ErrTooNew = errors.New("checkpoint was written by a later version of Penstock")
 
 // Store is one bbolt file.
 type Store struct {
@@ -100,7 +100,7 @@ const slowest = 4 << 20
 func (s *Store) watch(what string, bytes int) (done func()) {
 	limit := s.cfg.Stall + time.Duration(bytes)*time.Second/slowest
 	return watchdog.Start(limit, func() {
-		s.cfg.Fatal(fmt.Errorf("checkpoint: %s has taken over %s", what, limit))
+		s.cfg.Fatal(fmt.Errorf("checkpoint: %s has taken longer than %s", what, limit))
 	}).Stop
 }
 
@@ -126,7 +126,7 @@ func (s *Store) write(head []byte, rows []fsm.Row) error {
 	defer func() { _ = f.release() }()
 	if s.cfg.Room != nil {
 		if need := f.growth(int64(len(rows)), int64(size)); need > 0 && need > s.cfg.Room() {
-			return fmt.Errorf("%w: it may need %d bytes more, and the disk has %d beside what the log needs", fsm.ErrNoSpace, need, s.cfg.Room())
+			return fmt.Errorf("%w: it may need %d more bytes, but only %d are free after the log's share", fsm.ErrNoSpace, need, s.cfg.Room())
 		}
 	}
 	err = f.db.Update(func(tx *bolt.Tx) error {

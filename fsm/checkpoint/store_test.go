@@ -145,7 +145,7 @@ func TestAStalledWriteIsFatal(t *testing.T) { // I11
 	s, err := Open(filepath.Join(t.TempDir(), "state"), Config{Stall: time.Millisecond, Fatal: func(err error) { fatal <- err }})
 	require.NoError(t, err)
 	done := s.watch("a test", 0)
-	require.ErrorContains(t, <-fatal, "a test has taken over 1ms")
+	require.ErrorContains(t, <-fatal, "a test has taken longer than 1ms")
 	done()
 	require.NoError(t, s.Close())
 }
@@ -194,5 +194,5 @@ func TestTheMachineVerifiesTheHashAtOpen(t *testing.T) {
 	require.NoError(t, v.Close())
 	require.NoError(t, s.Write(head, []fsm.Row{bad}))
 	_, err = fsm.Open(s, fsm.Config{})
-	require.ErrorContains(t, err, "do not give the hash")
+	require.ErrorContains(t, err, "do not match their stored hash")
 }

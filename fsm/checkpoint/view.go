@@ -47,7 +47,7 @@ func openView(path string, f *file) (_ *view, err error) {
 	defer catch(path, &err)
 	meta := tx.Bucket(bucketMeta)
 	if meta == nil {
-		return nil, fmt.Errorf("%w: %s: no bucket of the head", ErrDamaged, path)
+		return nil, fmt.Errorf("%w: %s: the metadata bucket is missing", ErrDamaged, path)
 	}
 	return &view{path: path, file: f, tx: tx, head: bytes.Clone(meta.Get(keyHead))}, nil
 }

@@ -30,7 +30,7 @@ const (
 )
 
 // ErrDamaged means that bbolt cannot read the file.
-var ErrDamaged = errors.New("not a whole bbolt file")
+var ErrDamaged = errors.New("invalid bbolt file")
 
 var native = binary.NativeEndian // as bbolt writes
 
@@ -148,7 +148,7 @@ func grow(b []byte, n int64) []byte {
 func (c *checker) readAt(b []byte, at int64) error {
 	_, err := c.f.ReadAt(b, at)
 	if errors.Is(err, io.EOF) {
-		return damage("byte %d is behind the end of the file", at+int64(len(b))-1)
+		return damage("byte %d is past the end of the file", at+int64(len(b))-1)
 	}
 	return err
 }
@@ -194,7 +194,7 @@ func (c *checker) tree(id uint64, low, high []byte) error {
 
 func (c *checker) branch(p page, low, high []byte) error {
 	if p.count == 0 {
-		return damage("page %d is a branch of nothing", p.id)
+		return damage("page %d is an empty branch", p.id)
 	}
 	keys := make([][]byte, p.count+1)
 	for i := range p.count {

@@ -42,7 +42,7 @@ func readMeta(f io.ReaderAt, size int64) (meta, error) {
 		}
 	}
 	if !found {
-		return meta{}, damage("neither of its two first pages is good")
+		return meta{}, damage("both meta pages are invalid")
 	}
 	if s := best.pageSize; s < 512 || s > 1024<<14 || s&(s-1) != 0 {
 		return meta{}, damage("pages of %d bytes", s)

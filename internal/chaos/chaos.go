@@ -118,12 +118,12 @@ func start(s Settings, log *slog.Logger, kill func()) (stop func()) {
 	}
 	m := &Mode{log: log, kill: kill, trigger: s.Trigger, stop: make(chan struct{}), done: make(chan struct{})}
 	if s.Trigger != "" {
-		log.Warn("CHAOS MODE IS ON: this process will end itself with SIGKILL at the point that a file names", "file", s.Trigger)
+		log.Warn("CHAOS MODE IS ON: this process will kill itself with SIGKILL at the point named in the trigger file", "file", s.Trigger)
 		active.Store(m)
 		return func() { active.CompareAndSwap(m, nil) }
 	}
 	after := s.Min + time.Duration(rand.Int64N(int64(s.Max-s.Min)+1))
-	log.Warn("CHAOS MODE IS ON: this process will end itself with SIGKILL", "after", after.Round(time.Millisecond).String(), "min", s.Min.String(), "max", s.Max.String())
+	log.Warn("CHAOS MODE IS ON: this process will kill itself with SIGKILL", "after", after.Round(time.Millisecond).String(), "min", s.Min.String(), "max", s.Max.String())
 	active.Store(m)
 	go m.run(after)
 	return func() {

@@ -9,7 +9,7 @@ import (
 )
 
 // ErrNoSlot means that the context ended before a slot was free. It is returned with the context's error.
-var ErrNoSlot = errors.New("no place was free in time")
+var ErrNoSlot = errors.New("timed out waiting for a free slot")
 
 // Slots is a semaphore that serves owners round-robin, so that one token's requests cannot starve another's.
 // It is safe for concurrent use.

@@ -72,7 +72,7 @@ func (c *conn) roundTrip(raw []byte) (a answer, wrote bool, err error) {
 	} else {
 		c.body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 		if err == nil && len(c.body) > maxAnswer {
-			err = errors.New("an answer without an end")
+			err = errors.New("response body is too large")
 		}
 	}
 	if err != nil || resp.Close {

@@ -72,7 +72,7 @@ func (c *Config) Validate() error {
 	case c.Rate < 0:
 		return fmt.Errorf("a rate of %g: want 0 (closed loop) or more", c.Rate)
 	case c.Timeout <= 0:
-		return fmt.Errorf("a timeout of %s", c.Timeout)
+		return fmt.Errorf("a timeout of %s: want more than 0s", c.Timeout)
 	case c.Payload == Files && len(c.Texts) == 0:
 		return errors.New("payload files: no file given")
 	case c.Payload != Files && c.Payload != Random && c.Payload != JSON:

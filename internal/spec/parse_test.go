@@ -161,10 +161,10 @@ func TestJSONIsAsStrict(t *testing.T) {
 		{`{"dedup":{"window":true}}`, `want a string`},
 		{`{"retention":{"max_unresolved":1e9}}`, `want a whole number`},
 		{`{"dedup":{"max_keys":-1}}`, `want a whole number`},
-		{`{"name":"a"} x`, `1:14: something follows the JSON text`},
+		{`{"name":"a"} x`, `1:14: unexpected data after the JSON value`},
 		{`[]`, `1:1: sequence was used where mapping is expected`},
 		{`{"emitters":[1]}`, `1:14: int was used where mapping is expected`},
-		{``, `1:1: the JSON text is not whole`},
+		{``, `1:1: the JSON text is incomplete`},
 		{strings.Repeat(`{"schema":`, 200) + "1" + strings.Repeat("}", 200), `nested deeper`},
 	} {
 		_, err := ParseJSON([]byte(c.doc))

@@ -99,9 +99,9 @@ func syntax(b []byte) error {
 	case !errors.As(err, &wrong):
 		return at(b, 0, "%s", err)
 	case strings.HasSuffix(wrong.Error(), "after top-level value"):
-		return at(b, wrong.Offset-1, "something follows the JSON text: want one, and nothing behind it")
+		return at(b, wrong.Offset-1, "unexpected data after the JSON value")
 	case strings.HasPrefix(wrong.Error(), "unexpected end"):
-		return at(b, int64(len(b)), "the JSON text is not whole")
+		return at(b, int64(len(b)), "the JSON text is incomplete")
 	}
 	return at(b, wrong.Offset-1, "%s", wrong)
 }

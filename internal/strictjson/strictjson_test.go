@@ -16,15 +16,15 @@ type request struct {
 
 func TestWhatEncodingJSONPassesOverIsRefusedWithItsPlace(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
-		{`{"ids":["a"]}{"ids":["b"]}`, `1:14: something follows the JSON text`},
-		{"{\"ids\":[\"a\"]}\n{\"ids\":[\"b\"]}\n", `2:1: something follows the JSON text`},
-		{`{"ids":["a"]} rubbish`, `1:15: something follows`},
-		{`{"ids":["a"]}]`, `1:14: something follows`},
+		{`{"ids":["a"]}{"ids":["b"]}`, `1:14: unexpected data after the JSON value`},
+		{"{\"ids\":[\"a\"]}\n{\"ids\":[\"b\"]}\n", `2:1: unexpected data after the JSON value`},
+		{`{"ids":["a"]} rubbish`, `1:15: unexpected data`},
+		{`{"ids":["a"]}]`, `1:14: unexpected data`},
 		{"{\n  \"force\": true,\n  \"dryrun\": true}", `3:3: unknown key "dryrun"`},
 		{`{"ids":["a"],"ids":["b"]}`, `1:14: the key "ids" is given twice`},
 		{`{"ids":["a"],"IDs":["b"]}`, `1:14: the key "IDs" is given twice`},
 		{`{"reason": 5}`, `1:13: reason: a JSON number, want string`},
-		{`{"ids":`, `1:8: the JSON text is not whole`},
+		{`{"ids":`, `1:8: the JSON text is incomplete`},
 		{`{"ids":["a"}`, `1:12: invalid character`},
 		{`{"ids" "a"}`, `1:8: invalid character`},
 		{`["a"]`, `1:1: want a JSON object`},

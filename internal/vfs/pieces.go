@@ -69,7 +69,7 @@ func (w *PieceWriter) around(p []byte) (int, error) {
 // through writes p through the page cache and on to the disk.
 func (w *PieceWriter) through(p []byte) (int, error) {
 	if w.direct && !w.set(false) {
-		return 0, errors.New("write around the page cache cannot be turned off")
+		return 0, errors.New("cannot disable direct I/O")
 	}
 	n, err := w.f.Write(p)
 	if out, ok := w.f.(Writeback); ok && err == nil && len(p) >= pieceFrom {

@@ -140,7 +140,7 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 		}
 		p, found := r.state.Point(channelIndex, seq)
 		if !found {
-			return fmt.Errorf("no point of the log at or before sequence number %d", seq)
+			return fmt.Errorf("no known log position at or before sequence number %d", seq)
 		}
 		from := Cursor{Seq: p.Seq, At: event.Position{Index: p.Index}}
 		if hint.Seq != 0 && hint.Seq <= seq && hint.Seq >= p.Seq {

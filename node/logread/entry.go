@@ -104,5 +104,5 @@ func isLost(e *raft.Log) bool { return e.Type == raft.LogNoop && string(e.Data) 
 type LostError struct{ Index uint64 }
 
 func (e *LostError) Error() string {
-	return fmt.Sprintf("entry %d is lost: it was damaged when this cluster was recovered, and nobody knows how many events it held", e.Index)
+	return fmt.Sprintf("entry %d is lost: it was damaged when this cluster was recovered, and its number of events is unknown", e.Index)
 }

@@ -61,7 +61,7 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 		}
 		if len(o.Positions) > 0 {
 			if n, err := hex.Decode(cmd.Outcomes[i].Compaction[:], []byte(o.CompactionID)); err != nil || n != 16 {
-				return fmt.Errorf("outcomes: compaction id %q", o.CompactionID)
+				return fmt.Errorf("outcomes: invalid compaction id %q", o.CompactionID)
 			}
 		}
 	}

@@ -388,7 +388,7 @@ func TestNoEmitterIsGivenAwayWhileItRuns(t *testing.T) {
 			return nil
 		}
 		deps := depsOf(b)
-		deps.Logger = slog.New(onMessage{Handler: slog.DiscardHandler, message: "emitter starts here", done: &atomic.Bool{}, do: func() {
+		deps.Logger = slog.New(onMessage{Handler: slog.DiscardHandler, message: "starting emitter on this node", done: &atomic.Bool{}, do: func() {
 			b.Commit(command.Handover{Items: []command.Assignment{assignment(e, "n2")}})
 		}})
 		runners := New(deps)

@@ -148,7 +148,7 @@ func (r *Runners) reconcile(ctx context.Context) {
 		if _, ok := want[k]; ok {
 			continue
 		}
-		r.deps.Logger.Info("emitter stops here", "channel", run.info.Channel, "emitter", run.info.Emitter, "epoch", run.info.Epoch)
+		r.deps.Logger.Info("stopping emitter on this node", "channel", run.info.Channel, "emitter", run.info.Emitter, "epoch", run.info.Epoch)
 		run.cancel(r.stopCause(run.info))
 		delete(r.running, k)
 		r.stopping[k.ref] = run
@@ -207,7 +207,7 @@ func (r *Runners) wanted(all []fsm.EmitterInfo) map[ownership]fsm.EmitterInfo {
 func (r *Runners) start(ctx context.Context, info fsm.EmitterInfo, before *runner) *runner {
 	ctx, cancel := context.WithCancelCause(ctx)
 	run := &runner{info: info, cancel: cancel, done: make(chan struct{})}
-	r.deps.Logger.Info("emitter starts here", "channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
+	r.deps.Logger.Info("starting emitter on this node", "channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
 	go func() {
 		defer r.signalEnd()
 		defer close(run.done)
@@ -263,7 +263,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 	}
 	defer func() {
 		if err := sink.Close(); err != nil {
-			r.deps.Logger.Warn("sink not closed", "channel", info.Channel, "emitter", info.Emitter, "error", err)
+			r.deps.Logger.Warn("cannot close sink", "channel", info.Channel, "emitter", info.Emitter, "error", err)
 		}
 	}()
 	cfg := runConfig(info, r.deps)

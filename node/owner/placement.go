@@ -53,7 +53,7 @@ func (p *Placer) Run(ctx context.Context) {
 // note logs when proposals begin to fail.
 func (p *Placer) note(ctx context.Context, err error, emitters int) {
 	if err != nil && !p.failing && ctx.Err() == nil {
-		p.Logger.Warn("owners not assigned", "emitters", emitters, "error", err)
+		p.Logger.Warn("cannot assign emitter owners", "emitters", emitters, "error", err)
 	}
 	p.failing = err != nil
 }
@@ -106,7 +106,7 @@ func (p *Placer) late(emitters []fsm.EmitterInfo, nodes []emit.Node, now time.Ti
 		}
 		asked[k] = since
 		if now.Sub(since) >= handoverLimit {
-			p.Logger.Warn("emitter not handed over in time, it moves", "channel", e.Channel, "emitter", e.Emitter, "owner", e.Owner, "to", e.NextOwner)
+			p.Logger.Warn("emitter not handed over in time; forcing the move", "channel", e.Channel, "emitter", e.Emitter, "owner", e.Owner, "to", e.NextOwner)
 			due = append(due, emit.Assignment{EmitterRef: e.EmitterRef, Node: e.NextOwner, IfEpoch: e.Epoch})
 		}
 	}

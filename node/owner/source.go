@@ -137,7 +137,7 @@ func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resol
 		err = failed
 	}
 	if err == nil && (ends[0].IsZero() || reached != next.Last) {
-		err = fmt.Errorf("the log shows sequence numbers up to %d only", reached) // the id would be wrong (I6)
+		err = fmt.Errorf("the log ends at sequence number %d", reached) // the id would be wrong (I6)
 	}
 	if err == nil {
 		s.remember(hint)

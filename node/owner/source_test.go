@@ -301,5 +301,5 @@ func TestAShortLogGivesAnErrorAndNoCompaction(t *testing.T) {
 	empty := command.AppendEntry(nil, 1, nil)
 	require.NoError(t, b.Log.StoreLogs([]*raft.Log{{Index: last, Term: 1, Type: raft.LogCommand, Data: empty}}))
 	_, err := sourceOf(b, 1<<20).Next(context.Background(), 0)
-	require.ErrorContains(t, err, "up to 2 only")
+	require.ErrorContains(t, err, "ends at sequence number 2")
 }

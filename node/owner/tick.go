@@ -44,7 +44,7 @@ func (t *Ticker) propose(ctx context.Context) {
 	defer cancel()
 	_, err := t.Cluster.Propose(ctx, command.Encode(command.Tick{}))
 	if err != nil && !t.failing && ctx.Err() == nil {
-		t.Logger.Warn("tick not committed", "error", err)
+		t.Logger.Warn("cannot commit tick", "error", err)
 	}
 	t.failing = err != nil
 }

@@ -22,7 +22,7 @@ func (k *LogKeeper) carry(ctx context.Context) error {
 	for k.budget > 0 && k.Cluster.IsLeader() {
 		list := k.Machine.NeededBelow(k.pass, carryList)
 		if len(list) == 0 {
-			k.Logger.Info("carried what held the log", "to", k.pass, "floor", k.Machine.Floor())
+			k.Logger.Info("finished carrying old events", "to", k.pass, "floor", k.Machine.Floor())
 			k.pass = 0
 			return nil
 		}

@@ -118,7 +118,7 @@ func (k *LogKeeper) Run(ctx context.Context) {
 		}
 		if err := k.Round(ctx); err != nil && ctx.Err() == nil {
 			if !k.failing {
-				k.Logger.Warn("log is not kept within its bounds for now", "error", err)
+				k.Logger.Warn("cannot free log space; retrying", "error", err)
 			}
 			k.failing = true
 		} else {
@@ -192,7 +192,7 @@ func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 		if k.metrics != nil {
 			k.metrics.yields.Inc()
 		}
-		k.Logger.Warn("short of room for the log: kept events go early", "from", horizon, "to", to, "retained", stats.RetainedBytes, "low", stats.LowWater)
+		k.Logger.Warn("log space is low; deleting events before retention.keep expires", "from", horizon, "to", to, "retained", stats.RetainedBytes, "low", stats.LowWater)
 	}
 	if !k.held(stats) || time.Since(k.snapshotAt) < snapshotEvery {
 		return nil
@@ -260,7 +260,7 @@ func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 	if needed*times > max(total, uint64(gain)) {
 		return 0
 	}
-	k.Logger.Info("old events are carried so that log can go", "floor", floor, "to", limit, "bytes_about", needed, "frees_about", gain)
+	k.Logger.Info("carrying old events forward to free log space", "floor", floor, "to", limit, "bytes_about", needed, "frees_about", gain)
 	return limit
 }
 
