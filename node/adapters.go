@@ -17,7 +17,7 @@ import (
 	"penstock/wal"
 )
 
-// stateMachine is the state machine as cluster declares it.
+// stateMachine adapts fsm.Machine for the cluster.
 type stateMachine struct{ *fsm.Machine }
 
 // Snapshot implements replica.StateMachine.
@@ -29,7 +29,7 @@ func (s stateMachine) Snapshot() (replica.Snapshot, error) {
 	return snap, nil
 }
 
-// repairableLog is the log as cluster repairs it.
+// repairableLog adapts wal.Log for the cluster.
 type repairableLog struct{ *wal.Log }
 
 var _ replica.Log = repairableLog{}
@@ -59,7 +59,7 @@ func (l repairableLog) Recheck(ctx context.Context, index uint64) error {
 	return err
 }
 
-// minScrubRate is the least rate of a scrub, in bytes a second: a small log is done in no time.
+// minScrubRate is the minimum scrub rate in bytes per second, so that a small log finishes quickly.
 const minScrubRate = 8 << 20
 
 // Scrub implements replica.Log.
@@ -69,10 +69,10 @@ func (l repairableLog) Scrub(ctx context.Context, within time.Duration) error {
 	return err
 }
 
-// readableLog is the log as events are read from it: an entry that turns out damaged is repaired in the background.
+// readableLog adapts wal.Log for readers. Reading a damaged entry starts its repair in the background.
 type readableLog struct {
 	*wal.Log
-	mend func(index uint64)
+	repair func(index uint64)
 }
 
 // GetLog implements logread.Log.
@@ -80,12 +80,12 @@ func (l readableLog) GetLog(index uint64, out *raft.Log) error {
 	err := l.Log.GetLog(index, out)
 	var damage *wal.DamageError
 	if errors.As(err, &damage) {
-		l.mend(index)
+		l.repair(index)
 	}
 	return err
 }
 
-// members is the cluster as the placement of owners sees it.
+// members adapts the cluster's membership for emitter placement.
 func members(c *cluster.Cluster) owner.Members {
 	return func() ([]emit.Node, bool) {
 		nodes, ok := c.Owners()
@@ -104,13 +104,13 @@ func members(c *cluster.Cluster) owner.Members {
 	}
 }
 
-// unfitOwner tells whether a member says of itself that it is to own nothing.
+// unfitOwner reports whether a member has declared that it cannot own emitters.
 func unfitOwner(m *cluster.Member) bool {
 	var r reported
 	return len(m.Extra) > 0 && json.Unmarshal(m.Extra, &r) == nil && (r.VolumeFails || r.Leaving)
 }
 
-// lease is this node's owner lease as emit declares it.
+// lease adapts the cluster's owner lease to emit.Lease.
 type lease struct{ cluster *cluster.Cluster }
 
 func leaseOf(c *cluster.Cluster) emit.Lease { return lease{c} }

@@ -7,23 +7,24 @@ import (
 	"penstock/node/config"
 )
 
-// descriptors shares what the process may open between connections and everything else: log segments, other nodes, destinations. Connections come
-// last: one too many of them must not keep the log from its next file. Only touched by serve before the loops start, then by reloads.
+// descriptors divides the process's file descriptors between HTTP connections and everything else.
+// Connections get only the remainder, so they cannot prevent the log from opening a file. serve uses it
+// before the loops start, and after that only reloads does.
 type descriptors struct {
-	most    int // what the process may open; 0: nobody knows, and nothing is lowered
+	most    int // the open-file limit; 0 if unknown
 	count   func() int
-	own     int // open but for connections, at the last look
+	own     int // open descriptors other than connections, when last counted
 	lowered bool
 }
 
-// ownDescriptors is what is taken for granted where the open files cannot be counted.
+// ownDescriptors is the assumed number of open files if they cannot be counted.
 const ownDescriptors = 128
 
 func newDescriptors() *descriptors {
 	return &descriptors{most: raiseDescriptors(), count: openDescriptors, own: ownDescriptors}
 }
 
-// openDescriptors counts what this process has open; -1 where that cannot be seen, or not now.
+// openDescriptors counts this process's open descriptors, or returns -1.
 func openDescriptors() int {
 	d, err := os.Open("/dev/fd")
 	if err != nil {
@@ -37,7 +38,8 @@ func openDescriptors() int {
 	return len(names) - 1
 }
 
-// fit lowers limits to what is left for connections, of which so many are open. Room to grow stays for the rest: an eighth of all, 32 at least.
+// fit lowers the connection limits to the available descriptors, given open connections. It reserves 1/8 of
+// all descriptors, at least 32, for other files.
 func (d *descriptors) fit(want connLimits, open int, log *slog.Logger) connLimits {
 	if d.most == 0 {
 		return want
@@ -53,17 +55,17 @@ func (d *descriptors) fit(want connLimits, open int, log *slog.Logger) connLimit
 	room = max(room, 8)
 	fits := connLimits{extra: min(want.extra, room/8), local: min(want.local, room/8)}
 	fits.most = min(want.most, room-fits.extra-fits.local)
-	// Above most: idle connections then give place to another also where all are of one address.
+	// Allow more than most, so that idle connections are evicted even if all come from one address.
 	fits.each = min(want.each, fits.most+fits.extra)
 	if !d.lowered {
-		log.Warn("limits.connections is lowered to what this process may open: raise its limit of open files (ulimit -n, LimitNOFILE)",
+		log.Warn("limits.connections is lowered to fit the open-file limit; raise that limit (ulimit -n, LimitNOFILE)",
 			"limits.connections", want.most, "lowered_to", fits.most, "open_files_limit", d.most, "needed_beside", d.own)
 	}
 	d.lowered = true
 	return fits
 }
 
-// fitConnections has the listener take as many connections as there are descriptors for, and close idle ones that have become too many.
+// fitConnections adjusts the listener to the available descriptors and closes excess idle connections.
 func (n *Node) fitConnections(limits config.Limits) {
 	n.listener.resize(n.descriptors.fit(connectionLimits(limits), n.listener.opened(), n.log))
 	if n.descriptors.lowered {
@@ -77,8 +79,7 @@ func (l *connLimit) opened() int {
 	return l.mu.open
 }
 
-// trim closes connections that wait for a request and never showed a valid token, the one that has waited longest first, while more are open than
-// are served.
+// trim closes idle unauthenticated connections, longest idle first, while too many are open.
 func (l *connLimit) trim() {
 	for {
 		l.mu.Lock()

@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// raiseDescriptors raises the soft limit of open files to the hard one, and gives what then holds; 0 when it is not known.
+// raiseDescriptors tries to raise the open-file limit to the hard limit. It returns the result, or 0.
 func raiseDescriptors() int {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {

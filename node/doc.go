@@ -1,9 +1,9 @@
-// Package node is the composition root: it alone knows all the parts and wires them. See docs/ARCHITECTURE.md for the
-// picture.
+// Package node wires all parts of a Penstock node together. See docs/ARCHITECTURE.md for an overview.
 //
-// It owns the life cycle of one node: directories, the lock, the order in which parts open and close, the listeners, the
-// drain, the clean-stop marker, the metrics registry. It promises that a node that returns nil from Run has answered each
-// request it accepted, committed each outcome it knew, and synced its log and checkpoint; and that without that the next
-// start counts as unclean. Everything else is decided in the parts: node/api (HTTP), node/owner (who emits what),
-// node/logread (events out of the log), node/config (what the user said).
+// It manages the node's life cycle: the data directory, startup and shutdown order, listeners, draining, and
+// the metrics registry. If Run returns nil, the node has answered every accepted request, committed every
+// known outcome, and synced its log and checkpoint. Otherwise the next start counts as unclean.
+//
+// The logic is in the subpackages, such as node/api (HTTP), node/owner (running emitters), node/logread
+// (reading events) and node/config (settings).
 package node

@@ -9,26 +9,26 @@ import (
 )
 
 const (
-	// uploadGrace is how long a drain lets uploads go on before it cuts them, if its time allows.
+	// uploadGrace is the longest that a drain waits for uploads before it aborts them.
 	uploadGrace = 2 * time.Second
-	// hurryLimit is how long a drain may still take once it is to hurry.
+	// hurryLimit is how long a drain may continue after Options.Hurry is closed.
 	hurryLimit = 5 * time.Second
 	// shutdownLimit bounds the wait for answers to be written, and for handlers whose connection was closed to notice.
 	shutdownLimit = time.Second
 )
 
-// The phases of a drain share its time: uploads come first, then attempts in flight, then the outcomes that are known. What
-// is cut off is no failed drain; what would not fit into a short drain must therefore be cut sooner. Last of them, what this node
-// owns is given away, which is no failure either when nobody takes it.
+// Each phase of a drain gets a share of its time: uploads, attempts in flight, committing outcomes, and
+// handing over emitters. Aborting an upload, attempt or handover does not fail the drain, so a short drain
+// aborts them early.
 func uploadsFor(drain time.Duration) time.Duration    { return min(uploadGrace, drain/4) }
 func emitterGrace(drain time.Duration) time.Duration  { return min(2*time.Second, drain/8) }
 func handoverGrace(drain time.Duration) time.Duration { return min(10*time.Second, drain/3) }
 func emitterFlush(drain time.Duration) time.Duration  { return min(5*time.Second, drain/4) }
 func leaveFor(drain time.Duration) time.Duration      { return min(2*time.Second, drain/8) }
 
-// drain stops the node in the order that keeps the promise of DESIGN 7: refuse new work, answer what was accepted,
-// commit the outcomes that are known, hand over leadership, sync log and checkpoint, and only then leave the marker of a
-// clean stop. Anything that cannot be done within the drain time makes it a failed drain: exit 14, no marker.
+// drain stops the node in the order required by DESIGN 7. It rejects new work, answers accepted requests,
+// commits known outcomes, transfers leadership, and syncs the log and checkpoint. Only then does it write the
+// clean-stop marker. If it runs out of time, the node exits with code 14 and no marker.
 func (n *Node) drain(server *http.Server, stopLoops func(), loopsDone <-chan struct{}) error {
 	limit := time.Duration(n.cfg.Drain)
 	n.log.Info("draining", "limit", limit.String())
@@ -36,7 +36,7 @@ func (n *Node) drain(server *http.Server, stopLoops func(), loopsDone <-chan str
 	defer cancel()
 	close(n.leaving)
 	n.cluster.Leave()
-	n.api.BeginDrain() // before anything cuts an upload: whoever is cut is told that the node shuts down
+	n.api.BeginDrain() // first, so that aborted uploads are answered with shutting-down
 	defer n.hurryWith(ctx, cancel)()
 
 	var failures []error
@@ -46,7 +46,7 @@ func (n *Node) drain(server *http.Server, stopLoops func(), loopsDone <-chan str
 		}
 	}
 	failed("answer accepted requests", n.finishRequests(ctx))
-	// Emitters stop once no request waits on them: what they know of outcomes they commit now, while there is a leader.
+	// Stop the emitters after the requests that wait for them, but while there still is a leader.
 	stopLoops()
 	failed("commit known outcomes", n.waitOutcomes(ctx, loopsDone))
 	if err := n.cluster.Drain(ctx); err != nil {
@@ -57,8 +57,8 @@ func (n *Node) drain(server *http.Server, stopLoops func(), loopsDone <-chan str
 	return n.leave(failures)
 }
 
-// leave marks the stop as clean, if it is, and gives the directory up: in this order, since whoever opens the directory next
-// takes the marker away before its own stop can be unclean.
+// leave writes the clean-stop marker if there were no failures, and then unlocks the directory. In the
+// opposite order, the marker could appear after the next process has started, and hide its crash.
 func (n *Node) leave(failures []error) error {
 	if len(failures) == 0 {
 		if err := leaveCleanStop(n.dir); err != nil {
@@ -66,7 +66,7 @@ func (n *Node) leave(failures []error) error {
 		}
 	}
 	if err := n.lock.Unlock(); err != nil {
-		n.log.Warn("data directory not unlocked", "error", err)
+		n.log.Warn("cannot unlock the data directory", "error", err)
 	}
 	if len(failures) > 0 {
 		return exitWith(ExitDrainFailed, "drain failed", errors.Join(failures...))
@@ -75,7 +75,7 @@ func (n *Node) leave(failures []error) error {
 	return nil
 }
 
-// hurryWith cuts the drain of ctx short once Options.Hurry is closed; the returned func ends that.
+// hurryWith shortens the drain once Options.Hurry is closed, until stop is called.
 func (n *Node) hurryWith(ctx context.Context, cancel context.CancelFunc) (stop func()) {
 	over := make(chan struct{})
 	go func() {
@@ -84,7 +84,7 @@ func (n *Node) hurryWith(ctx context.Context, cancel context.CancelFunc) (stop f
 		case <-over:
 			return
 		}
-		n.log.Info("drain hurries", "limit", hurryLimit.String())
+		n.log.Info("shortening the drain", "limit", hurryLimit.String())
 		n.api.CutBodies()
 		select {
 		case <-time.After(hurryLimit):
@@ -96,8 +96,8 @@ func (n *Node) hurryWith(ctx context.Context, cancel context.CancelFunc) (stop f
 	return func() { close(over) }
 }
 
-// finishRequests waits until each accepted request has its answer. Uploads still under way after the grace are cut off and
-// answered: certainly not committed.
+// finishRequests waits for all accepted requests. After the grace period it aborts unfinished uploads, and
+// answers them as not committed.
 func (n *Node) finishRequests(ctx context.Context) error {
 	grace := time.AfterFunc(uploadsFor(time.Duration(n.cfg.Drain)), n.api.CutBodies)
 	defer grace.Stop()
@@ -111,10 +111,10 @@ func (n *Node) waitOutcomes(ctx context.Context, loopsDone <-chan struct{}) erro
 	return n.runners.Flushed()
 }
 
-// waitLoops waits until the loops have ended. When the time is over and no emitter runs any more, what this node owns may still be on
-// its way to others: for that there is a little time left.
+// waitLoops waits for the background loops. If ctx ends after all emitters have stopped, it allows the extra
+// time leave for handing them over.
 func waitLoops(ctx context.Context, atRest, loopsDone <-chan struct{}, leave time.Duration) error {
-	over := errors.New("the drain time is over")
+	over := errors.New("the drain timed out")
 	select {
 	case <-loopsDone:
 		return nil
@@ -133,7 +133,7 @@ func waitLoops(ctx context.Context, atRest, loopsDone <-chan struct{}, leave tim
 	}
 }
 
-// stopServing lets the answers out, closes every connection, and waits for the handlers, which read the log and the state.
+// stopServing flushes responses, closes all connections, and waits for handlers that use the log and state.
 func (n *Node) stopServing(server *http.Server) {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownLimit)
 	defer cancel()
@@ -143,6 +143,6 @@ func (n *Node) stopServing(server *http.Server) {
 	quiet, cancelQuiet := context.WithTimeout(context.Background(), shutdownLimit)
 	defer cancelQuiet()
 	if err := n.api.WaitQuiet(quiet); err != nil {
-		n.log.Warn("requests still run that nobody waits for", "error", err)
+		n.log.Warn("abandoning requests that are still running", "error", err)
 	}
 }

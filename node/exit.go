@@ -6,17 +6,17 @@ import (
 	"syscall"
 )
 
-// The exit codes of a server (beside 0 and 1). They are part of the public surface.
+// The server's exit codes other than 0 and 1. They are part of the public interface.
 const (
 	ExitDiskFault   = 10
 	ExitForeign     = 11 // a foreign, wiped or restored data directory
 	ExitInUse       = 12
 	ExitTooNew      = 13
 	ExitDrainFailed = 14
-	ExitRemoved     = 15 // the node is no member of the cluster any more; it was drained before
+	ExitRemoved     = 15 // the node was removed from the cluster, and has drained
 )
 
-// ExitError is an error that ends the process with a code of its own.
+// ExitError is an error with a specific process exit code.
 type ExitError struct {
 	Code int
 	Err  error
@@ -29,7 +29,7 @@ func exitWith(code int, operation string, err error) error {
 	return &ExitError{Code: code, Err: fmt.Errorf("%s: %w", operation, err)}
 }
 
-// ExitCode is the code a process that ends with err exits with.
+// ExitCode returns the process exit code for err.
 func ExitCode(err error) int {
 	if err == nil {
 		return 0
@@ -41,15 +41,15 @@ func ExitCode(err error) int {
 	return 1
 }
 
-// InUseError: another process listens on an address that the configuration gives this node.
+// InUseError reports that another process is listening on one of this node's addresses.
 type InUseError struct {
-	Key  string // of the configuration, as node.raft
+	Key  string // the setting, such as node.raft
 	Addr string
 }
 
 func (e *InUseError) Error() string { return e.Key + ": " + e.Addr + " is in use by another process" }
 
-// listenError names the setting behind an address that cannot be listened on.
+// listenError adds the name of the setting to an error from listening on addr.
 func listenError(key, addr string, err error) error {
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return &InUseError{Key: key, Addr: addr}

@@ -10,21 +10,21 @@ import (
 	"penstock/fsm/command"
 )
 
-// featureMin and fsm.FeatureLevel are the feature levels this program can run at: what every member tells by gossip.
+// This binary supports the feature levels featureMin to fsm.FeatureLevel, and gossips that range.
 const featureMin = 1
 
-// featureLook is how often a leader looks whether the cluster lacks something that all members know by now.
-const featureLook = 250 * time.Millisecond
+// featurePoll is how often the leader checks for features to enable.
+const featurePoll = 250 * time.Millisecond
 
-// featureCluster is what features needs of the cluster.
+// featureCluster is the part of the cluster that features uses.
 type featureCluster interface {
 	Propose(ctx context.Context, command []byte) ([]byte, error)
 	IsLeader() bool
 	Members() []cluster.Member
 }
 
-// features raises the cluster's feature level once every member tells that it knows it, and then gives the cluster what begins
-// with a command: the bound on the ids of all channels. Only a leader does, and nothing is written once all is there.
+// features runs on the leader. It raises the cluster's feature level once every member supports it, and then
+// sets the initial dedup bound.
 type features struct {
 	nodeID  string
 	machine *fsm.Machine
@@ -35,7 +35,7 @@ type features struct {
 }
 
 func (f *features) run(ctx context.Context) {
-	tick := time.NewTicker(featureLook)
+	tick := time.NewTicker(featurePoll)
 	defer tick.Stop()
 	for {
 		select {
@@ -69,7 +69,7 @@ func (f *features) lacking() command.Command {
 	return nil
 }
 
-// allKnow tells whether every member can run at that level. A member that was not heard yet, or is down, may be an older program.
+// allKnow reports whether every member is known to support level. A silent member may run an older release.
 func (f *features) allKnow(level uint32) bool {
 	for _, m := range f.cluster.Members() {
 		if m.ID != f.nodeID && m.FeatureMax < level {
@@ -79,7 +79,7 @@ func (f *features) allKnow(level uint32) bool {
 	return true
 }
 
-// firstDedupBound is the default, or as often twice that as leaves room beside the ids that channels which refuse hold from before.
+// firstDedupBound doubles the default until channels with on_full: refuse use at most half of it.
 func firstDedupBound(held fsm.DedupInfo) uint64 {
 	bound := uint64(fsm.DefaultDedupBound)
 	for held.Refusing > bound/2 && bound < fsm.MaxDedupBound {
@@ -94,7 +94,7 @@ func (f *features) propose(ctx context.Context, c command.Command) {
 	answer, err := f.cluster.Propose(ctx, command.Encode(c))
 	if err != nil {
 		if !f.failing && ctx.Err() == nil {
-			f.log.Warn("feature not enabled", "command", c.Kind().String(), "error", err)
+			f.log.Warn("cannot enable feature", "command", c.Kind().String(), "error", err)
 		}
 		f.failing = true
 		return

@@ -78,7 +78,7 @@ func TestFeaturesWaitForTheOldestMember(t *testing.T) {
 		defer cancel()
 		f := &features{nodeID: "n1", machine: machine, cluster: c, log: slog.New(slog.DiscardHandler)}
 		go f.run(ctx)
-		pass := func() { time.Sleep(3 * featureLook); synctest.Wait() }
+		pass := func() { time.Sleep(3 * featurePoll); synctest.Wait() }
 
 		c.set(true, 1)
 		pass()

@@ -8,13 +8,13 @@ import (
 	"penstock/node/config"
 )
 
-// CheckGossipKeys tells whether the keys that cluster.gossip_keys refers to are there and are keys.
+// CheckGossipKeys verifies that the references in cluster.gossip_keys resolve to valid keys.
 func (o Options) CheckGossipKeys(c config.Config) error {
 	_, err := o.gossipKeys(c)
 	return err
 }
 
-// gossipKeys reads the keys that cluster.gossip_keys refers to, as they are now. An error names the reference, never the key.
+// gossipKeys resolves cluster.gossip_keys. Errors name the reference, never the key.
 func (o Options) gossipKeys(c config.Config) ([][]byte, error) {
 	if len(o.GossipKeys) > 0 {
 		return o.GossipKeys, nil
@@ -23,7 +23,7 @@ func (o Options) gossipKeys(c config.Config) ([][]byte, error) {
 	for _, ref := range c.Cluster.GossipKeys {
 		text, err := webhook.ResolveReference(ref)
 		if err != nil {
-			return nil, fmt.Errorf("cluster.gossip_keys: %w; `penstock cluster keygen` makes a key, the same for all nodes", err)
+			return nil, fmt.Errorf("cluster.gossip_keys: %w; `penstock cluster keygen` creates a key; use the same key on all nodes", err)
 		}
 		key, err := gossip.ParseKey(text)
 		if err != nil {

@@ -9,27 +9,28 @@ import (
 	"penstock/cluster"
 )
 
-// stuckAfter is how long the state machine may stand still while committed commands wait for it. A checkpoint that had to wait for space on a
-// full disk, and holds up the entry behind which it is made, takes less; what it may take, the checkpoint's own limit says.
+// stuckAfter is how long the state machine may make no progress while committed entries wait. It allows for a
+// large checkpoint, which blocks Apply and has its own time limit.
 const stuckAfter = 5 * time.Minute
 
-// liveness tells a supervisor whether the node gets on. It asks nothing of the other nodes and of no destination: a node without a majority, or
-// whose disk is only slow, is no better after a restart (a disk that hangs ends the process by itself, I11).
+// liveness lets a supervisor check whether the node is making progress. It ignores other nodes and
+// destinations, because a restart does not fix a lost quorum or a slow disk. A hung disk already stops the
+// process (I11).
 type liveness struct {
 	status func() cluster.Status
 
 	mu      sync.Mutex
-	asking  chan struct{} // closed when the look that is under way has come back; nil: none is
+	asking  chan struct{} // closed when the running status call returns; nil if there is none
 	applied uint64
 	handed  uint64
-	since   time.Time // both are what they are since then
-	behind  bool      // and committed commands waited for all that time
+	since   time.Time // applied and handed have not changed since then
+	behind  bool      // committed entries have been waiting since then
 }
 
 func newLiveness(status func() cluster.Status) *liveness { return &liveness{status: status} }
 
-// check is nil while the locks of log, state and cluster can be had before ctx ends, and the state follows the commits. One that hangs is
-// waited for by all later ones.
+// check returns an error if the log, state or cluster stays locked until ctx ends, or if applying is stuck.
+// Concurrent checks share one status call, so a hang does not pile up goroutines.
 func (p *liveness) check(ctx context.Context) error {
 	p.mu.Lock()
 	asking := p.asking
@@ -42,12 +43,12 @@ func (p *liveness) check(ctx context.Context) error {
 	select {
 	case <-asking:
 	case <-ctx.Done():
-		return fmt.Errorf("the node does not answer about itself: %w", ctx.Err())
+		return fmt.Errorf("the node's status check is not responding: %w", ctx.Err())
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if stood := time.Since(p.since); p.behind && stood > stuckAfter {
-		return fmt.Errorf("the state stands at %d for %s although more is committed", p.applied, stood.Round(time.Second))
+		return fmt.Errorf("the state machine has been stuck at index %d for %s with committed entries waiting", p.applied, stood.Round(time.Second))
 	}
 	return nil
 }

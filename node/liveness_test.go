@@ -40,7 +40,7 @@ func TestProgressIsAnAnswerAndAStateThatFollows(t *testing.T) {
 		s.Behind = true
 		require.NoError(t, minutes(10, func() { s.CommitIndex += 9; s.AppliedIndex++ }), "behind, and it moves")
 		require.NoError(t, minutes(10, func() { s.HandedIndex++ }), "a start that passes over what the state holds")
-		require.ErrorContains(t, minutes(6, func() { s.CommitIndex++ }), "the state stands at")
+		require.ErrorContains(t, minutes(6, func() { s.CommitIndex++ }), "stuck at index")
 		s.Behind = false
 		require.NoError(t, check(), "it has caught up")
 		s.Behind = true

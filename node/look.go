@@ -7,8 +7,8 @@ import (
 
 const lookEvery = time.Second
 
-// watchCheckpoint notices when the state's file is taken away under the node: a start would find an old state, or none. Log and cluster look after their
-// own files.
+// watchCheckpoint stops the node if the checkpoint file is deleted or replaced, because a restart would find
+// an old state or none. The log and the cluster watch their own files.
 func (n *Node) watchCheckpoint(ctx context.Context) {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()

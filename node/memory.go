@@ -6,9 +6,8 @@ import (
 	"runtime/metrics"
 )
 
-// A state of ten million producer ids is half a gigabyte of arrays without a pointer in them: collecting it costs next to
-// nothing, and letting the heap double before it is done costs as much memory again. So the room that the heap may grow by
-// is bounded in bytes, not as a share of what lives.
+// Ten million producer ids take half a gigabyte of pointer-free arrays. Collecting them is nearly free, but
+// letting the heap double first wastes as much memory again. So heap growth is limited in bytes.
 const (
 	heapRoom      = 256 << 20
 	loadPercent   = 25 // while the state is loaded
@@ -17,10 +16,10 @@ const (
 	liveHeapBytes = "/gc/heap/live:bytes"
 )
 
-// gcOurs tells whether nobody else has said how memory is to be used.
+// gcOurs reports whether the operator has left garbage collection unconfigured.
 func gcOurs() bool { return os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" }
 
-// tuneGC sets how far the heap may grow for what lives now. Called now and then.
+// tuneGC adapts the GC percentage to the live heap. It is called periodically.
 func tuneGC() {
 	if !gcOurs() {
 		return

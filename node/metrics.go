@@ -15,7 +15,7 @@ func newRegistry() *prometheus.Registry {
 	return r
 }
 
-// quorumMetrics shows how far the cluster is from losing its majority, as this node sees it; the leader sees it best.
+// quorumMetrics exports this node's view of the quorum's safety margin. The leader's is the most accurate.
 type quorumMetrics struct {
 	members                  func() []cluster.Member
 	voters, reachable, spare *prometheus.Desc

@@ -36,17 +36,17 @@ import (
 
 const (
 	checkpointInterval = 30 * time.Second
-	checkpointLook     = 250 * time.Millisecond
+	checkpointPoll     = 250 * time.Millisecond
 	// entryCacheBytes bounds the decoded entries that tail and the emitters share.
 	entryCacheBytes = 64 << 20
 )
 
-// Node is one running node. Its parts are opened in the order of the fields and closed in the reverse.
+// Node is one running node.
 type Node struct {
 	*storage
 	opts Options
 
-	running config.Config // with what was reloaded since; reloads' own
+	running config.Config // the configuration including reloads; owned by reloads
 
 	fresh       bool // the directory held no state when it was opened
 	cleanStart  bool
@@ -54,23 +54,23 @@ type Node struct {
 	access      *access.Authorizer
 	tls         *tlsPorts
 	listener    *connLimit
-	descriptors *descriptors // see there
+	descriptors *descriptors
 	cluster     *cluster.Cluster
 	volume      *dlq.Volume
-	clock       atomic.Pointer[cluster.Cluster] // cluster, for now: the volume is opened first and looks at the time at any moment
+	clock       atomic.Pointer[cluster.Cluster] // used by now, which the volume may call before cluster is set
 	reader      *logread.Reader
 	audit       *audit.Trail
 	deadLetters *deadletter.Service
 	runners     *owner.Runners
 	placer      *owner.Placer
-	leaving     chan struct{} // closed when it drains, and is to be given nothing more
+	leaving     chan struct{} // closed when the drain starts
 	retention   *retention.LogKeeper
 	api         *api.API
-	acts        chan audit.Act // of this node's own, for the audit
+	acts        chan audit.Act // this node's own actions, for the audit trail
 	removed     chan error     // what the cluster says when this node is no longer a member
 }
 
-// open opens every part. What was opened before a part failed is closed again.
+// open opens all parts. If one fails, it closes the others.
 func open(cfg config.Config, opts Options) (n *Node, err error) {
 	n = &Node{storage: newStorage(cfg, opts.Logger, opts.Fatal), running: cfg, opts: opts, registry: newRegistry(), removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{})}
 	defer func() {
@@ -115,7 +115,7 @@ func open(cfg config.Config, opts Options) (n *Node, err error) {
 	return n, nil
 }
 
-// startError keeps the exit code that a part's error asks for.
+// startError wraps a part's error and assigns the matching exit code.
 func startError(part string, err error) error {
 	var port *peer.ListenError
 	if errors.As(err, &port) {
@@ -129,7 +129,7 @@ func startError(part string, err error) error {
 	switch {
 	case isTooNew(err):
 		return &ExitError{Code: ExitTooNew, Err: err}
-	case errors.Is(err, dlq.ErrForeign): // the volume may be looked at before the cluster's own identity is
+	case errors.Is(err, dlq.ErrForeign): // the volume is opened before the cluster checks its identity
 		return &ExitError{Code: ExitForeign, Err: err}
 	case errors.Is(err, errState), vfs.DiskFault(err):
 		return &ExitError{Code: ExitDiskFault, Err: err}
@@ -158,7 +158,7 @@ func (n *Node) openDeadLetters() (err error) {
 	return err
 }
 
-// now is the cluster's time, which dead letters are stamped with. A wall clock may be far from it.
+// now returns the cluster's time for dead letters. It may differ widely from the wall clock.
 func (n *Node) now() time.Time {
 	if c := n.clock.Load(); c != nil {
 		return c.Now()
@@ -166,7 +166,7 @@ func (n *Node) now() time.Time {
 	return time.Now()
 }
 
-// dropDeadLetters discards what the volume gives up at its bound. Nothing is appended before the service is there.
+// dropDeadLetters implements dlq.Config.Discard. n.deadLetters is set before the first append.
 func (n *Node) dropDeadLetters(ctx context.Context, drops []dlq.Drop) error {
 	return n.deadLetters.Drop(ctx, drops)
 }
@@ -189,7 +189,7 @@ func (n *Node) openCluster() (err error) {
 		SnapshotBytes: int64(c.Cluster.SnapshotBytes), TrailingLogs: uint64(c.Cluster.TrailingEntries),
 		Admit:       peerauth.New(c.Node.ID, n.access, n.machine).Admit,
 		AppendEntry: command.AppendEntry, Check: fsm.Check, InitCommand: initCommand, ReportExtra: n.report,
-		SnapshotRoom: n.roomBeside, Lock: n.lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
+		SnapshotRoom: n.spaceForState, Lock: n.lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
 		Removed:    func(err error) { n.removed <- err },
 		ScrubEvery: scrubEvery(c.WAL.Scrub), Audit: n.act,
 	}, repairableLog{n.wal}, stateMachine{n.machine})
@@ -206,8 +206,8 @@ func initCommand(clusterID [16]byte, name string) []byte {
 	return command.Encode(cmd)
 }
 
-// reported is what a node tells the others of itself beside the indexes: the newest comparable state hash, whether it can keep
-// dead letters, and whether it is about to stop.
+// reported is the extra status that a node sends to its peers: its latest comparable state hash, and whether
+// its volume is failing or it is stopping.
 type reported struct {
 	fsm.RingHash
 	VolumeFails bool `json:",omitempty"`
@@ -250,7 +250,7 @@ func (n *Node) openRunners() {
 		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.deadLetters.RunReplays,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
-		NextOwners: func() []string { return heirs(n.cluster, n.cfg.Node.ID) },
+		NextOwners: func() []string { return nextOwners(n.cluster, n.cfg.Node.ID) },
 	})
 	n.placer = &owner.Placer{Machine: n.machine, Cluster: n.cluster, Members: members(n.cluster), Logger: n.log}
 }
@@ -263,7 +263,7 @@ func (n *Node) openRetention() {
 	n.retention.Use(retention.NewMetrics(n.registry, n.machine))
 }
 
-// openBridges shows what the cluster and its libraries report of themselves.
+// openBridges registers the metrics of the quorum and of the Raft and gossip libraries.
 func (n *Node) openBridges() error {
 	b, err := processBridge()
 	if err != nil {
@@ -275,7 +275,7 @@ func (n *Node) openBridges() error {
 }
 
 func (n *Node) openAPI() {
-	n.api = api.New(surfaceOf(n.cfg.Limits), api.Deps{
+	n.api = api.New(apiConfig(n.cfg.Limits), api.Deps{
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
 		Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume,
@@ -283,16 +283,16 @@ func (n *Node) openAPI() {
 	})
 }
 
-// surfaceOf are the bounds of the surface.
-func surfaceOf(l config.Limits) api.Config {
+// apiConfig converts the configured limits for the API.
+func apiConfig(l config.Limits) api.Config {
 	return api.Config{
 		Limits:  event.Limits{EventBytes: int(l.EventBytes), BodyBytes: int(l.BodyBytes), Events: l.Events, Depth: l.Depth},
 		Timeout: time.Duration(l.Request), InFlight: l.InFlight, InFlightBytes: int64(l.InFlightBytes),
 	}
 }
 
-// ready is nil while this node has caught up and can answer: it is in contact with a leader that has a quorum (the lease
-// says so), and has applied what the log holds up to the leader's commit.
+// ready returns nil if this node can serve requests. It needs a lease from a leader with a quorum, must have
+// caught up with the committed log, and needs free space.
 func (n *Node) ready() error {
 	if err := lacking(n.cluster.Status(), n.cluster.Lease().Valid()); err != nil {
 		return err
@@ -303,25 +303,25 @@ func (n *Node) ready() error {
 	return lackingSpace(n.wal.Stats())
 }
 
-// lackingSpace says why the log takes no new events. A quota does not show in what the file system calls free.
+// lackingSpace explains why the log rejects new events. Free space does not reflect quotas.
 func lackingSpace(s wal.Stats) error {
 	switch {
 	case !s.LowWater:
 		return nil
 	case s.FreeBytes > s.LowWaterBytes+s.LowWaterBytes/8:
-		return fmt.Errorf("the log's file system refuses new files, though %d bytes are free: is a quota used up, or every descriptor (ulimit -n)?", s.FreeBytes)
+		return fmt.Errorf("the log's file system refuses new files, though %d bytes are free: check disk quotas and the open-file limit (ulimit -n)", s.FreeBytes)
 	default:
-		return fmt.Errorf("the log's file system is below its low-water mark: %d bytes free, wanted are %d", s.FreeBytes, s.LowWaterBytes)
+		return fmt.Errorf("the log's file system is below its low-water mark: %d bytes free, %d required", s.FreeBytes, s.LowWaterBytes)
 	}
 }
 
-// lacking says what a node still lacks of the cluster, and what to do where that is somebody's to do.
+// lacking explains why the node is not ready in the cluster, with a remedy if the operator must act.
 func lacking(s cluster.Status, lease bool) error {
 	switch {
 	case s.Waiting != "":
 		return fmt.Errorf("waiting for %s", s.Waiting)
 	case s.Outside:
-		return fmt.Errorf("%s is no member yet: penstock cluster join %s", s.NodeID, s.NodeID)
+		return fmt.Errorf("%s is not a member yet: penstock cluster join %s", s.NodeID, s.NodeID)
 	case s.Leader == "":
 		return errors.New("no leader is known")
 	case !lease:
@@ -332,7 +332,7 @@ func lacking(s cluster.Status, lease bool) error {
 	return nil
 }
 
-// startLoops starts what runs in the background; the channel is closed when all of it has ended.
+// startLoops starts the background loops and returns a channel that is closed when all have exited.
 func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	var wg sync.WaitGroup
 	ticker := &owner.Ticker{Machine: n.machine, Cluster: n.cluster, IsLeader: n.cluster.IsLeader, Logger: n.log}
@@ -363,10 +363,10 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	return done
 }
 
-// checkpoints bounds what a restart replays: every 30 s, and as soon as so much has changed that apply would soon have to
-// stop for one itself.
+// checkpoints limits the log that a restart must replay. It writes a checkpoint every 30 s, or earlier if
+// Apply would soon have to write one itself.
 func (n *Node) checkpoints(ctx context.Context) {
-	tick := time.NewTicker(checkpointLook)
+	tick := time.NewTicker(checkpointPoll)
 	defer tick.Stop()
 	last, late := time.Now(), postponed{}
 	n.keepStartReserve()
@@ -376,7 +376,7 @@ func (n *Node) checkpoints(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		n.tellNeed()
+		n.reserveStateSpace()
 		if !n.machine.CheckpointDue() && time.Since(last) < checkpointInterval {
 			continue
 		}

@@ -214,7 +214,7 @@ func TestAnUploadThatNeverEndsDoesNotFailADrain(t *testing.T) {
 
 func TestANodeThatIsNoMemberYetSaysHowItBecomesOne(t *testing.T) {
 	s := cluster.Status{NodeID: "n9", Outside: true}
-	require.EqualError(t, lacking(s, false), "n9 is no member yet: penstock cluster join n9")
+	require.EqualError(t, lacking(s, false), "n9 is not a member yet: penstock cluster join n9")
 	s.Outside = false
 	require.EqualError(t, lacking(s, false), "no leader is known")
 	s.Leader, s.Ready = "n1", true
@@ -262,7 +262,7 @@ func opened(t *testing.T, cfg config.Config) *Node {
 // A quota is used up while the file system shows free bytes: then it is not the mark that is to blame.
 func TestWhyTheLogTakesNoEventsNamesAQuota(t *testing.T) {
 	require.NoError(t, lackingSpace(wal.Stats{FreeBytes: 1, LowWaterBytes: 2}))
-	require.ErrorContains(t, lackingSpace(wal.Stats{LowWater: true, FreeBytes: 100, LowWaterBytes: 128}), "100 bytes free, wanted are 128")
+	require.ErrorContains(t, lackingSpace(wal.Stats{LowWater: true, FreeBytes: 100, LowWaterBytes: 128}), "100 bytes free, 128 required")
 	require.ErrorContains(t, lackingSpace(wal.Stats{LowWater: true, FreeBytes: 1 << 30, LowWaterBytes: 128}), "quota")
 }
 

@@ -8,8 +8,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Raft, its stable store and memberlist report to one place of the process, by names of their own that come and go with their versions.
-// What is worth watching of it is shown under names that stay. Several nodes in one process (penstock dev) show the same sums.
+// Raft, its stable store and memberlist report to a process-wide sink, under names that change between
+// versions. The bridge exports the useful ones under stable names. Nodes in one process (penstock dev) share
+// the totals.
 const (
 	bridgedCount   = iota // a counter
 	bridgedValue          // a gauge
@@ -41,7 +42,7 @@ var bridged = []struct {
 	{"memberlist.udp.received", "penstock_gossip_received_bytes_total", "Gossip: bytes received in packets.", bridgedCount},
 }
 
-// bridge is the sink that the libraries report to. It keeps nothing of what it does not know, and no label: those are of peers.
+// bridge is the libraries' metrics sink. It drops unknown metrics and all labels, which name peers.
 type bridge struct {
 	counts  map[string]prometheus.Counter
 	values  map[string]prometheus.Gauge
@@ -49,7 +50,7 @@ type bridge struct {
 	all     []prometheus.Collector
 }
 
-// processBridge is made once in a process: that is how the libraries want it.
+// processBridge is created once, because the libraries use a global sink.
 var processBridge = sync.OnceValues(func() (*bridge, error) {
 	b := &bridge{counts: map[string]prometheus.Counter{}, values: map[string]prometheus.Gauge{}, seconds: map[string]prometheus.Histogram{}}
 	for _, m := range bridged {
@@ -85,7 +86,7 @@ func (b *bridge) IncrCounter(key []string, v float32) {
 	}
 }
 
-// AddSample implements metrics.MetricSink. What some versions report as a sample and others as a gauge is a gauge here.
+// AddSample implements metrics.MetricSink. Some library versions report gauges as samples.
 func (b *bridge) AddSample(key []string, v float32) {
 	k := strings.Join(key, ".")
 	if h, ok := b.seconds[k]; ok {

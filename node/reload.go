@@ -8,12 +8,12 @@ import (
 	"penstock/node/config"
 )
 
-// tokensLook is how often the file of tokens is looked at, beside SIGHUP: what mounts secrets sends no signal.
-const tokensLook = time.Second
+// tokensPoll is how often the token file is polled, because updating a mounted secret sends no SIGHUP.
+const tokensPoll = time.Second
 
-// reloads takes over what can change in a running node, and tokens as soon as their file changes.
+// reloads applies new configurations, and reloads tokens and certificates when their files change.
 func (n *Node) reloads(ctx context.Context) {
-	tick := time.NewTicker(tokensLook)
+	tick := time.NewTicker(tokensPoll)
 	defer tick.Stop()
 	for {
 		select {
@@ -23,9 +23,9 @@ func (n *Node) reloads(ctx context.Context) {
 			n.tls.reload(n.log)
 			changes, err := n.access.Refresh()
 			if err != nil {
-				n.log.Error("tokens not taken over; those that were stay good", "error", err)
+				n.log.Error("cannot reload tokens; the previous tokens remain valid", "error", err)
 			} else if len(changes) > 0 {
-				n.log.Info("tokens taken over", "changed", changes)
+				n.log.Info("tokens reloaded", "changed", changes)
 			}
 			n.fitConnections(n.running.Limits)
 		case <-ctx.Done():
@@ -34,11 +34,11 @@ func (n *Node) reloads(ctx context.Context) {
 	}
 }
 
-// reload changes all that can be changed, or nothing, and says what.
+// reload applies the reloadable settings and logs the changes. After an error only tokens may have changed.
 func (n *Node) reload(next config.Config) {
 	tokensOff := next.Auth.Tokens == "" && n.running.Auth.Tokens != ""
 	if tokensOff {
-		// A file that lost its auth section must not open the node to everybody: only a restart does that, which is an act.
+		// A missing auth section must not disable authentication. That requires a deliberate restart.
 		next.Auth.Tokens = n.running.Auth.Tokens
 	}
 	keys, err := n.opts.gossipKeys(next)
@@ -47,19 +47,19 @@ func (n *Node) reload(next config.Config) {
 		tokens, err = n.access.Load(next.Auth.Tokens)
 	}
 	if err == nil {
-		err = n.cluster.SetGossipKeys(keys) // they are good; what it may still refuse is to begin or to end sealing
+		err = n.cluster.SetGossipKeys(keys) // can still fail if this would turn encryption on or off
 	}
 	if err != nil {
-		n.log.Error("configuration not taken over: nothing was changed but tokens, perhaps", "error", err)
+		n.log.Error("configuration not reloaded; only the tokens may have changed", "error", err)
 		return
 	}
 	now, restart := n.running.Changes(&next)
 	if tokensOff {
 		restart = append(restart, config.Change{Key: "auth.tokens", From: next.Auth.Tokens, To: "none"})
-		n.log.Warn("the tokens stay: a node that runs cannot be opened to everybody", "auth.tokens", next.Auth.Tokens)
+		n.log.Warn("keeping the tokens: disabling authentication requires a restart", "auth.tokens", next.Auth.Tokens)
 	}
 	n.running = n.running.Reloaded(&next)
-	n.api.SetConfig(surfaceOf(n.running.Limits))
+	n.api.SetConfig(apiConfig(n.running.Limits))
 	n.audit.SetWindow(time.Duration(n.running.Limits.AuditWindow))
 	n.fitConnections(n.running.Limits)
 	if n.opts.Level != nil {
@@ -68,7 +68,7 @@ func (n *Node) reload(next config.Config) {
 			n.opts.Level.Set(level)
 		}
 	}
-	n.log.Info("configuration taken over", "changed", lines(now), "tokens", tokens, "needs_restart", lines(restart))
+	n.log.Info("configuration reloaded", "changed", lines(now), "tokens", tokens, "needs_restart", lines(restart))
 }
 
 func lines(changes []config.Change) []string {

@@ -14,36 +14,36 @@ import (
 	"penstock/node/config"
 )
 
-// Options are what a process gives a node beside its configuration.
+// Options connects a node to its process.
 type Options struct {
 	Logger *slog.Logger
 	// Stdout is where stdout emitters write.
 	Stdout io.Writer
 	// Ready is called once, when the node is ready for the first time.
 	Ready func(Info)
-	// Reload brings configurations to take over what can change in a running node; nil: none come.
+	// Reload, if set, delivers new configurations for the running node.
 	Reload <-chan config.Config
-	// Level is that of Logger, so that a reload can change it; nil: it cannot.
+	// Level, if set, controls Logger's level, so that a reload can change it.
 	Level *slog.LevelVar
-	// Hurry, when closed, cuts short what a drain waits for: uploads at once, everything else within hurryLimit.
+	// Closing Hurry shortens a drain: uploads are aborted immediately, and the rest within hurryLimit.
 	Hurry <-chan struct{}
 	// Version of the program, shown to the other nodes.
 	Version string
-	// GossipKeys stand in the place of cluster.gossip_keys: random keys that are kept nowhere, of a cluster that lives in one process.
+	// GossipKeys overrides cluster.gossip_keys, for a cluster in one process with temporary keys.
 	GossipKeys [][]byte
-	// Fatal ends the process on a fault after which nothing may be answered (I11). nil: os.Exit.
+	// Fatal must end the process after a fault that makes further responses unsafe (I11). Default os.Exit.
 	Fatal func(code int, err error)
 }
 
-// Info says where a ready node answers.
+// Info describes a ready node.
 type Info struct {
 	NodeID string
 	HTTP   string
-	// Progress is nil while the node gets on, whatever becomes of others; a supervisor may start it anew when it is not.
+	// Progress returns an error if this node itself is stuck. A supervisor may then restart it.
 	Progress func(context.Context) error
 }
 
-// Run runs one node until ctx ends, then drains it. nil means a clean stop; ExitCode gives the code of anything else.
+// Run runs a node until ctx ends and then drains it. It returns nil after a clean stop. See ExitCode.
 func Run(ctx context.Context, cfg config.Config, opts Options) error {
 	opts = opts.withDefaults(cfg)
 	n, err := open(cfg, opts)
@@ -67,7 +67,7 @@ func (o Options) withDefaults(cfg config.Config) Options {
 	if o.Fatal == nil {
 		logger := o.Logger
 		o.Fatal = func(code int, err error) {
-			logger.Error("the process ends: nothing may be answered after this", "error", err, "exit_code", code)
+			logger.Error("exiting after a fatal error", "error", err, "exit_code", code)
 			os.Exit(code)
 		}
 	}
@@ -88,7 +88,7 @@ func (n *Node) run(ctx context.Context) error {
 	return n.serve(ctx, listener)
 }
 
-// serve serves until ctx ends or the listener fails. Either way what was accepted is drained.
+// serve serves until ctx ends, the listener fails or the node is removed. It then drains the node.
 func (n *Node) serve(ctx context.Context, listener net.Listener) error {
 	server := n.server()
 	served := make(chan error, 1)
@@ -107,16 +107,16 @@ func (n *Node) serve(ctx context.Context, listener net.Listener) error {
 	case err := <-served:
 		return errors.Join(fmt.Errorf("serve HTTP: %w", err), n.drain(server, stop, done))
 	case err := <-n.removed:
-		n.log.Warn("drained and stopped: this node was removed", "error", err)
+		n.log.Warn("this node was removed; draining and stopping", "error", err)
 		if err := n.drain(server, stop, done); err != nil {
-			n.log.Warn("the drain of a removed node", "error", err)
+			n.log.Warn("cannot drain the removed node", "error", err)
 		}
 		return exitWith(ExitRemoved, "run", err)
 	}
 	return n.drain(server, stop, done)
 }
 
-// origin says for the log what this start follows.
+// origin returns log attributes that describe the previous stop.
 func (n *Node) origin() []any {
 	if n.fresh {
 		return []any{"fresh", true}
@@ -129,7 +129,7 @@ func (n *Node) server() *http.Server {
 		Handler:           onConnection(n.api, n.clientName),
 		ConnContext:       connContext,
 		ReadHeaderTimeout: time.Duration(n.cfg.Limits.Header),
-		// Bodies have their own, nearer deadlines. These two are for what has none: a client that does not read its answer.
+		// Request bodies have shorter deadlines. These two catch clients that do not read the response.
 		ReadTimeout:    n.api.Longest(),
 		WriteTimeout:   n.api.Longest(),
 		IdleTimeout:    time.Duration(n.cfg.Limits.Idle),
@@ -138,7 +138,7 @@ func (n *Node) server() *http.Server {
 	}
 }
 
-// announce tells Options.Ready the first time the node is ready.
+// announce calls Options.Ready when the node first becomes ready.
 func (n *Node) announce(ctx context.Context, addr string) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()

@@ -10,20 +10,20 @@ import (
 	"penstock/internal/vfs"
 )
 
-// What lets a node with a full disk go on, and start: the log's reserve (wal.Config.ReserveBytes), which is given back while it
-// runs, and this file, which is given up at a start only. What a start must write, the incarnation above all, is a few pages.
+// Two reserves keep a node working on a full disk. The log releases its own (wal.Config.ReserveBytes) at run
+// time. This file is released only at startup, which must write a few pages such as the incarnation.
 const (
 	startReserveName  = "reserve"
 	startReserveBytes = 1 << 20
-	// tightBytes: with less free than this a start gives the reserves up.
+	// With less than tightBytes free, startup releases both reserves.
 	tightBytes = 1 << 20
 )
 
-// freeAtStart gives the reserves back when the disk is full.
+// freeAtStart deletes the reserves if the disk is full.
 func freeAtStart(dir string) error {
 	free, err := vfs.FreeBytes(vfs.OS, dir)
 	if err != nil || free >= tightBytes {
-		return nil // not known: then it shows where something is written
+		return nil // if free space is unknown, a later write reports any problem
 	}
 	return errors.Join(remove(filepath.Join(dir, startReserveName)), remove(filepath.Join(dir, "wal", "reserve")))
 }
@@ -35,7 +35,7 @@ func remove(path string) error {
 	return nil
 }
 
-// keepStartReserve makes the file again once there is room. It is no failure when there is none.
+// keepStartReserve recreates the startup reserve if there is room.
 func (n *Node) keepStartReserve() {
 	path := filepath.Join(n.cfg.Node.DataDir, startReserveName)
 	if _, err := os.Lstat(path); err == nil || n.wal.Stats().LowWater {
@@ -48,38 +48,38 @@ func (n *Node) keepStartReserve() {
 	}
 	if err != nil {
 		_ = os.Remove(tmp)
-		n.log.Warn("no room for the reserve of a start", "error", err)
+		n.log.Warn("cannot create the startup disk reserve", "error", err)
 	}
 }
 
-// roomBeside is how many bytes of the disk the checkpoint or a snapshot may take. The log's share is left free, a segment and what is missing of
-// its reserve: the log cannot wait for space, they can. In the end, when the log grows no more, the last checkpoint may have it all.
-func (s *storage) roomBeside() int64 {
+// spaceForState returns the bytes available to a checkpoint or snapshot. It leaves room for one log segment and
+// the log's reserve, because the log cannot wait for space. The final checkpoint may use everything.
+func (s *storage) spaceForState() int64 {
 	free, err := vfs.FreeBytes(vfs.OS, s.cfg.Node.DataDir)
 	if err != nil || s.closing.Load() {
-		return math.MaxInt64 // not known, or all: then it shows in the write
+		return math.MaxInt64 // no limit: the write itself reports a full disk
 	}
 	segment := int64(s.cfg.WAL.SegmentBytes)
 	return free - segment - max(0, segment-s.wal.Stats().ReserveBytes)
 }
 
-// tellNeed has the log count what the next checkpoint may grow by, and what the next snapshot takes beside the two that are there: new events are
-// refused while there is room for both.
-func (n *Node) tellNeed() {
+// reserveStateSpace makes the log reserve space for the next checkpoint and snapshot. New events are thus rejected
+// while both still fit.
+func (n *Node) reserveStateSpace() {
 	used, growth := n.store.Size(n.machine.Unsaved())
 	n.wal.NeedBeside(used + growth)
 }
 
-// postponed tells of a checkpoint that found no space, once until one succeeds.
+// postponed logs when checkpoints start failing for lack of space, and when they recover.
 type postponed struct{ since time.Time }
 
 func (p *postponed) note(n *Node, err error) {
 	switch {
 	case err != nil && p.since.IsZero():
 		p.since = time.Now()
-		n.log.Error("no space for a checkpoint; it is made once there is, and a start until then replays more of the log", "error", err)
+		n.log.Error("no space for a checkpoint; until one succeeds, a restart replays more of the log", "error", err)
 	case err == nil && !p.since.IsZero():
-		n.log.Info("checkpoints are made again", "after", time.Since(p.since).Round(time.Second).String())
+		n.log.Info("checkpoints resumed", "after", time.Since(p.since).Round(time.Second).String())
 		p.since = time.Time{}
 	}
 }

@@ -87,7 +87,7 @@ func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 	require.Eventually(t, func() bool { return stats().ReserveBytes == segment && stats().Spares == 1 }, 10*time.Second, 10*time.Millisecond)
 	require.False(t, stats().LowWater)
 	fillBut(t, dir, 7*segment/2) // more than the log's own low-water mark
-	n.tellNeed()
+	n.reserveStateSpace()
 	require.Eventually(t, func() bool { return stats().LowWater }, 10*time.Second, 10*time.Millisecond)
 	require.GreaterOrEqual(t, stats().LowWaterBytes, 2*segment+unsaved)
 
@@ -99,12 +99,12 @@ func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 	require.ErrorIs(t, n.machine.Checkpoint(), fsm.ErrNoSpace)
 	require.NoError(t, os.Remove(filepath.Join(dir, "filler")))
 	require.NoError(t, n.machine.Checkpoint())
-	n.tellNeed()
+	n.reserveStateSpace()
 	require.Eventually(t, func() bool { return !stats().LowWater }, 10*time.Second, 10*time.Millisecond)
 
 	free, err := vfs.FreeBytes(vfs.OS, dir)
 	require.NoError(t, err)
-	require.LessOrEqual(t, n.roomBeside(), free-segment)
+	require.LessOrEqual(t, n.spaceForState(), free-segment)
 	require.NoError(t, n.closeParts())
-	require.Greater(t, n.roomBeside(), free)
+	require.Greater(t, n.spaceForState(), free)
 }

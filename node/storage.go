@@ -113,7 +113,7 @@ func (s *storage) openCheckpoint() error {
 
 // loadState opens the checkpoint. It returns errState if the checkpoint is damaged.
 func (s *storage) loadState(path string) (err error) {
-	s.store, err = checkpoint.Open(path, checkpoint.Config{Fatal: s.fatalDisk, Room: s.roomBeside})
+	s.store, err = checkpoint.Open(path, checkpoint.Config{Fatal: s.fatalDisk, Room: s.spaceForState})
 	if errors.Is(err, checkpoint.ErrDamaged) {
 		return fmt.Errorf("%w: %w", errState, err)
 	}

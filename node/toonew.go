@@ -13,7 +13,7 @@ import (
 	"penstock/wal"
 )
 
-// tooNew is what each part says of files, and of entries of the log, that a later version wrote.
+// tooNew lists the errors for files and log entries written by a later version.
 var tooNew = []error{wal.ErrTooNew, checkpoint.ErrTooNew, dlq.ErrTooNew, datadir.ErrTooNew, command.ErrUnknown}
 
 func isTooNew(err error) bool {
@@ -26,8 +26,8 @@ func isTooNew(err error) bool {
 	return errors.As(err, &state)
 }
 
-// Apply implements cluster.StateMachine. An entry that this version does not know ends the process with a code of its own, since it would end it at
-// each start again. So does one whose frame is malformed: its checksum was right, so some program wrote it that way.
+// Apply maps an unknown entry to ExitTooNew, because restarting would not help. It does the same for a
+// malformed frame: the checksum was valid, so some version wrote it that way.
 func (s stateMachine) Apply(index, term uint64, data []byte) ([][]byte, error) {
 	results, err := s.Machine.Apply(index, term, data)
 	if errors.Is(err, command.ErrMalformed) {

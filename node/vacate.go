@@ -7,16 +7,16 @@ import (
 	"penstock/cluster"
 )
 
-// heirs are the nodes that seem fit to take over what a node owns, as far as this one knows. None without a leader: nothing could
+// nextOwners are the nodes that seem fit to take over what a node owns, as far as this one knows. None without a leader: nothing could
 // be given to them.
-func heirs(c *cluster.Cluster, from string) []string {
+func nextOwners(c *cluster.Cluster, from string) []string {
 	if c.Leader() == "" {
 		return nil
 	}
-	return heirsAmong(c.Members(), from)
+	return nextOwnersAmong(c.Members(), from)
 }
 
-func heirsAmong(members []cluster.Member, from string) (ids []string) {
+func nextOwnersAmong(members []cluster.Member, from string) (ids []string) {
 	for _, m := range members {
 		if m.ID != from && m.Suffrage == "voter" && m.Reachable && m.PayloadComplete && !unfitOwner(&m) {
 			ids = append(ids, m.ID)
@@ -49,7 +49,7 @@ func (v vacating) Remove(ctx context.Context, id string, force bool) error {
 type vacancy struct {
 	members func() []cluster.Member
 	// vacate moves what a node owns to the heirs, until it owns nothing or ctx ends.
-	vacate func(ctx context.Context, id string, heirs []string)
+	vacate func(ctx context.Context, id string, nextOwners []string)
 	// limit is how long that may take; it is what the end of an emitter may take, and no request's time is cut for it.
 	limit time.Duration
 	// leaving is closed when this node stops, which waits for the request.
@@ -74,7 +74,7 @@ func (n *Node) vacancy() vacancy {
 func (v vacancy) before(ctx context.Context, id string, force bool) (context.Context, context.CancelFunc) {
 	end, limited := ctx.Deadline()
 	members := v.members()
-	to := heirsAmong(members, id)
+	to := nextOwnersAmong(members, id)
 	if !limited || len(to) == 0 || !cluster.MayLoseVote(members, id, force) {
 		return context.WithCancel(ctx)
 	}

@@ -145,7 +145,7 @@ func reloads(ctx context.Context, manager *notifier, logger *slog.Logger, load f
 			manager.reloading()
 			cfg, err := load()
 			if err != nil {
-				logger.Error("configuration not taken over: nothing was changed", "error", err)
+				logger.Error("configuration not reloaded: nothing was changed", "error", err)
 				manager.reloaded()
 				continue
 			}

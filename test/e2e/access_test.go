@@ -250,7 +250,7 @@ func TestSIGHUPTakesOverWhatItCan(t *testing.T) {
 	logged(`"msg":"answered"`) // a line of debug
 
 	reload("limits: {depth: many}\n")
-	logged("configuration not taken over")
+	logged("configuration not reloaded")
 	reload("auth: {tokens: \"${file:/nowhere}\"}\n")
 	logged("tokens from ${file:/nowhere}")
 	status, _ = p.post("/v1/channels/orders/events", "application/json", []byte(`1`))

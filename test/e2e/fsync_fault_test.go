@@ -57,7 +57,7 @@ func TestHungFsyncOfTheLeaderFreezesNobodyElse(t *testing.T) {
 	t.Logf("next ack %s after the fsync hung", took.Round(time.Millisecond))
 	require.NotEqual(t, victim, g.leader())
 	eventually(t, 30*time.Second, "the stalled node gives up", func() error {
-		if !strings.Contains(tailOf(victim.logTo, 1<<20), "the process ends") {
+		if !strings.Contains(tailOf(victim.logTo, 1<<20), "exiting after a fatal error") {
 			return errors.New("not yet")
 		}
 		return nil

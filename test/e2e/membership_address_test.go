@@ -191,7 +191,7 @@ func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 		for _, p := range g.nodes {
 			p.signal(syscall.SIGHUP)
 			eventually(t, 20*time.Second, p.id+" took the keys over", func() error {
-				if n := strings.Count(tailOf(p.logTo, 1<<20), "configuration taken over"); n < steps {
+				if n := strings.Count(tailOf(p.logTo, 1<<20), "configuration reloaded"); n < steps {
 					return fmt.Errorf("%d times", n)
 				}
 				return nil

@@ -1,8 +1,6 @@
-// Package testbed is one node's state for the tests of node and the packages below it: a real state machine over a real
-// checkpoint file, a log, and a stand-in for the cluster that commits each proposal at once as an entry of its own.
-//
-// It promises that what it commits went through the same codec, log and state machine as in a running node. It has no
-// Raft, no network and no goroutines; time is a counter.
+// Package testbed simulates one node for the tests of node and its subpackages. It uses the real codec, state
+// machine and checkpoint file. A fake cluster commits each proposal immediately as its own entry. There is no
+// Raft, network or goroutine, and time is a counter.
 package testbed
 
 import (
@@ -26,7 +24,7 @@ import (
 	"penstock/wal"
 )
 
-// Log is what the bed appends to and the code under test reads.
+// Log is the log that the Bed writes and the code under test reads.
 type Log interface {
 	StoreLogs(logs []*raft.Log) error
 	GetLog(index uint64, out *raft.Log) error
@@ -36,25 +34,25 @@ type Log interface {
 	Stats() wal.Stats
 }
 
-// Bed is one node's state. It implements the cluster as node/api and node/owner declare it. Its methods may be called from
-// any goroutine; the exported fields are set before that.
+// Bed is one node's state, and implements the cluster interfaces of node's subpackages. Set its exported
+// fields first; the methods are then safe for concurrent use.
 type Bed struct {
 	T       testing.TB
 	Machine *fsm.Machine
 	Store   *checkpoint.Store
 	Log     Log
 
-	// BeforePropose is asked before a proposal is committed; an error is the proposal's, and nothing is committed.
+	// BeforePropose runs before a commit. An error fails the proposal without committing it.
 	BeforePropose func(ctx context.Context, cmd []byte) error
-	// AfterPropose is asked once it is committed; an error is what the proposer gets all the same.
+	// AfterPropose runs after a commit. An error is returned to the proposer despite the commit.
 	AfterPropose func(cmd []byte) error
 	// OnCall answers requests to other nodes.
 	OnCall func(node string, body []byte) ([]byte, error)
-	// ReadIndexError is what ReadIndex answers.
+	// ReadIndexError is returned by ReadIndex.
 	ReadIndexError error
-	// MemberError is what membership changes and transfers answer.
+	// MemberError is returned by membership changes and transfers.
 	MemberError error
-	// Clock is what Now gives; nil: the stamp of the last entry.
+	// Clock, if set, replaces the stamp of the last entry in Now.
 	Clock func() time.Time
 
 	mu struct {
@@ -242,7 +240,7 @@ func (b *Bed) Now() time.Time {
 	return time.Unix(0, b.mu.stamp).UTC()
 }
 
-// Status is of a node that follows the leader n2.
+// Status describes a follower of the leader n2.
 func (b *Bed) Status() cluster.Status {
 	applied, _ := b.Machine.Applied()
 	return cluster.Status{
@@ -275,7 +273,7 @@ func (Lease) Valid() bool { return true }
 // Lost implements cluster.Lease: it never closes.
 func (Lease) Lost() <-chan struct{} { return nil }
 
-// Acts are the membership changes that were asked for.
+// Acts returns the requested membership changes.
 func (b *Bed) Acts() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -310,7 +308,7 @@ func (b *Bed) Transfer(context.Context) error { return b.act("transfer", "") }
 // TransferTo records the act.
 func (b *Bed) TransferTo(_ context.Context, id string) error { return b.act("transfer", id) }
 
-// Stands is false: each change may change something.
+// Stands always returns false, so no change is skipped as redundant.
 func (b *Bed) Stands(context.Context, string, string) (bool, error) { return false, nil }
 
 // TakeSnapshot records the act.
