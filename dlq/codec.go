@@ -140,7 +140,7 @@ func appendCRC(dst []byte, start int) []byte {
 	return append(dst, crcSuffix...)
 }
 
-// fitsVerbatim tells whether the data reads back to the same bytes from the middle of a JSON line.
+// fitsVerbatim reports whether the data reads back to the same bytes from the middle of a JSON line.
 func fitsVerbatim(e *event.Event) bool {
 	d := e.Data
 	if e.DataKind != event.DataJSON || len(d) == 0 || bytes.ContainsAny(d, "\r\n") || !utf8.Valid(d) || !json.Valid(d) {

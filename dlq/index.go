@@ -31,7 +31,7 @@ func newIndex() index { return index{at: map[uint64]indexEntry{}} }
 
 func hashID(id []byte) uint64 { return xxhash.Sum64(id) }
 
-// put notes the record as the latest of its id, and gives the number of the file that held the one before.
+// put notes the record as the latest of its id, and returns the number of the file that held the one before.
 func (x *index) put(h uint64, p indexEntry) (before uint64, repeat bool) {
 	old, repeat := x.at[h]
 	if repeat {

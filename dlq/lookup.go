@@ -16,7 +16,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// Get gives the latest record of an id. It reads the one file that holds it.
+// Get returns the latest record of an id. It reads the one file that holds it.
 func (v *Volume) Get(id string) (Record, bool, error) {
 	v.mu.Lock()
 	if v.closed {
@@ -59,7 +59,7 @@ func (v *Volume) find(name string, size int64, id string) (r Record, found bool,
 	return r, found, err
 }
 
-// Holds tells whether the volume has a record of the id.
+// Holds reports whether the volume has a record of the id.
 func (v *Volume) Holds(id string) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -55,7 +55,7 @@ type Record struct {
 	Event event.Event
 }
 
-// line gives the JSON form, without the data.
+// line returns the JSON form, without the data.
 func (r *Record) line() *line {
 	l := &line{
 		V: Version, ID: r.ID, State: r.State,
@@ -97,7 +97,7 @@ func eventLine(e *event.Event) lineEvent {
 	return l
 }
 
-// record checks the JSON form and gives the record.
+// record checks the JSON form and returns the record.
 func (l *line) record() (Record, error) {
 	r := Record{
 		ID: l.ID, State: l.State, Channel: l.Channel, Emitter: l.Emitter,

@@ -27,8 +27,9 @@ func (v *Volume) records(name string, size int64, fn func(Record) error) error {
 	})
 }
 
-// eachLine calls fn for each line of the first size bytes of a file, all of it when size is negative. line holds its newline,
-// and is nil when the line is longer than MaxLineBytes; whole is false for a last line without a newline. line is reused.
+// eachLine calls fn for each line of the first size bytes of a file, all of it when size is negative. line
+// holds its newline, and is nil when the line is longer than MaxLineBytes; whole is false for a last line
+// without a newline. line is reused.
 func (v *Volume) eachLine(name string, size int64, fn func(at span, line []byte, whole bool) error) (err error) {
 	f, err := v.fs.Open(v.path(name))
 	if err != nil {

@@ -137,7 +137,7 @@ func float64ToDuration(f float64) time.Duration {
 	return time.Duration(f)
 }
 
-// fraction is a fixed point in [0, 1) for each seed and attempt (splitmix64).
+// fraction returns a fixed point in [0, 1) for each seed and attempt (splitmix64).
 func fraction(seed uint64, attempt int) float64 {
 	z := seed + uint64(attempt)*0x9e3779b97f4a7c15
 	z = (z ^ (z >> 30)) * 0xbf58476d1ce4e5b9

@@ -200,7 +200,7 @@ func (r *runner) checkLease(lost *<-chan struct{}) {
 	r.log.Warn("lease lost; emitter paused")
 }
 
-// untilNext is how long the loop may sleep when nothing comes in.
+// untilNext returns how long the loop may sleep when nothing comes in.
 func (r *runner) untilNext(now time.Time) time.Duration {
 	next := r.lagAt
 	sooner := func(t time.Time) {

@@ -89,7 +89,7 @@ type DeadLetterWriter interface {
 
 // Lease is this node's right to run emitters.
 type Lease interface {
-	// Valid tells whether the lease is held now, by the monotonic clock.
+	// Valid reports whether the lease is held now, by the monotonic clock.
 	Valid() bool
 	// Lost returns a channel that is closed when the lease expires. Call it again after a renewal.
 	Lost() <-chan struct{}

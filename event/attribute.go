@@ -58,7 +58,7 @@ const (
 	attrBase64
 )
 
-// add tells whether bit is new, and remembers it.
+// add reports whether bit is new, and remembers it.
 func (s *attributeSet) add(bit attributeSet) bool {
 	if *s&bit != 0 {
 		return false
@@ -183,8 +183,8 @@ func (e *Event) checkAttributes() *Error {
 	return nil
 }
 
-// validTime tells whether s is an RFC 3339 time. The standard library accepts more (one digit of hours, a comma, any
-// zone) and less (no leap second, no lower-case t and z).
+// validTime reports whether s is an RFC 3339 time. The standard library accepts more (one digit of hours, a
+// comma, any zone) and less (no leap second, no lower-case t and z).
 func validTime(s string) bool {
 	s = strings.ToUpper(s)
 	if len(s) < len("2006-01-02T15:04:05Z") || s[13] != ':' || strings.Contains(s, ",") {

@@ -17,7 +17,7 @@ import (
 //	+---------------------------------------------------------------------------------------------------+
 //	| count envelopes of 48 bytes                                                                       |
 //	+---------------------------------------------------------------------------------------------------+
-//	| payload, stored bytes: count events one behind the other, raw bytes; S2 if flags say so           |
+//	| payload, stored bytes: count events one after the other , raw bytes; S2 if flags say so           |
 //	+---------------------------------------------------------------------------------------------------+
 //
 // An envelope:
@@ -55,7 +55,8 @@ type Offset struct {
 
 // BatchHeader holds the fields shared by all events of a batch.
 type BatchHeader struct {
-	// ChannelIndex is the creation index of the channel, SpecVersion the version of its spec that validated the events.
+	// ChannelIndex is the creation index of the channel, SpecVersion the version of its spec that validated
+	// the events.
 	ChannelIndex, SpecVersion uint64
 	// Offset is committed together with the events, if there is one.
 	Offset *Offset

@@ -14,8 +14,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// compressedSlack is how much longer than the limit a compressed body may be. It stops streams that decompress to nothing
-// for ever (empty gzip members, skippable zstd frames).
+// compressedSlack is how much longer than the limit a compressed body may be. It stops streams that
+// decompress to nothing forever (empty gzip members, skippable zstd frames).
 const compressedSlack = 64 << 10
 
 // firstBuffer caps the initial buffer regardless of Content-Length. The buffer grows only as data arrives, so

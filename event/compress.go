@@ -12,8 +12,8 @@ import (
 // needs 1/7 of the CPU of zstd's fastest level, and 1/3 to decompress. Its output is a third to a half larger
 // (docs/benchmarks.md).
 
-// compressFrom is the size from which compression is tried at all. A smaller payload fits into one block of the log
-// anyway.
+// compressFrom is the size from which compression is tried at all. A smaller payload fits into one block of
+// the log anyway.
 const compressFrom = 4096
 
 // Incompressible payloads are detected by sampling, because compressing them wasted 2.5% of ingest CPU.
@@ -76,7 +76,7 @@ var buffers = sync.Pool{New: func() any { return new(buffer) }}
 
 type buffer struct{ b []byte }
 
-// getBuffer gives an empty buffer with room for n bytes.
+// getBuffer returns an empty buffer with room for n bytes.
 func getBuffer(n int) *buffer {
 	x := buffers.Get().(*buffer)
 	if cap(x.b) < n {

@@ -23,7 +23,7 @@ const (
 	UnsupportedEncoding
 )
 
-// String gives the stable name of the kind.
+// String returns the stable name of the kind.
 func (k ErrorKind) String() string {
 	switch k {
 	case BadEvent:

@@ -20,7 +20,8 @@ type Event struct {
 	Data []byte
 	// DataKind determines how Data is represented in a structured event.
 	DataKind DataKind
-	// ServerID is true when the producer gave no id and the receiving node made one. Such an event is not deduplicated.
+	// ServerID is true when the producer gave no id and the receiving node made one. Such an event is not
+	// deduplicated.
 	ServerID bool
 }
 

@@ -6,8 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// BinaryHeaders gives the headers of the event in binary mode: its attributes as ce-*, percent-encoded, and Content-Type.
-// The body is Data as it is.
+// BinaryHeaders gives the headers of the event in binary mode: its attributes as ce-*, percent-encoded, and
+// Content-Type. The body is Data as it is.
 func (e *Event) BinaryHeaders() http.Header {
 	h := make(http.Header, 8+len(e.Extensions))
 	set := func(key, value string) {
@@ -34,8 +34,8 @@ func (e *Event) BinaryHeaders() http.Header {
 	return h
 }
 
-// encodeHeader percent-encodes an attribute value for a header (CloudEvents HTTP binding, section 3.1.3.2): space, double
-// quote, percent, and all that is not printable ASCII.
+// encodeHeader percent-encodes an attribute value for a header (CloudEvents HTTP binding, section 3.1.3.2):
+// space, double quote, percent, and all that is not printable ASCII.
 func encodeHeader(value string) string {
 	const hex = "0123456789ABCDEF"
 	plain := func(c byte) bool { return c > 0x20 && c < 0x7F && c != '"' && c != '%' }

@@ -48,7 +48,7 @@ func (j *Joiner) open(b *Batch) error {
 	return nil
 }
 
-// Len is the number of events added.
+// Len returns the number of events added.
 func (j *Joiner) Len() int { return len(j.envelopes) / envelopeSize }
 
 // Bytes returns the uncompressed size of the events added.

@@ -234,7 +234,7 @@ func (s *scanner) digits(i int) int {
 	return i
 }
 
-// str reads a string whose opening quote stands at i.
+// str reads a string whose opening quote is at i.
 func (s *scanner) str(i int) int {
 	start := i
 	i++
@@ -262,17 +262,18 @@ func (s *scanner) str(i int) int {
 	}
 }
 
-// plainRun returns the index of the first byte at or after i that is not ASCII, or is a quote, a backslash or a control
-// character. Eight bytes at a time: this loop is where most of the time of ingest goes.
+// plainRun returns the index of the first byte at or after i that is not ASCII, or is a quote, a backslash or
+// a control character. Eight bytes at a time: this loop is where most of the time of ingest goes.
 func plainRun(b []byte, i int) int {
 	const ones, highs = 0x0101010101010101, 0x8080808080808080
 	for i+8 <= len(b) {
 		w := binary.LittleEndian.Uint64(b[i:])
 		quote, slash := w^(ones*'"'), w^(ones*'\\')
-		// The high bit of a byte is set where the byte is ≥ 0x80, < 0x20, '"' or '\\'. A borrow may set it in a higher
-		// byte too, never in a lower one, so the lowest set bit is right.
+		// The high bit of a byte is set where the byte is ≥ 0x80, < 0x20, '"' or '\\'. A borrow may set it in
+		// a higher byte too, never in a lower one, so the lowest set bit is right.
 		stop := (w | (w - ones*0x20) | (quote - ones) | (slash - ones)) & highs
-		// For bytes ≥ 0x80 in quote or slash the subtraction may leave the high bit set; those stop anyway through w.
+		// For bytes ≥ 0x80 in quote or slash the subtraction may leave the high bit set; those stop anyway
+		// through w.
 		if stop != 0 {
 			return i + bits.TrailingZeros64(stop)/8
 		}
@@ -284,7 +285,7 @@ func plainRun(b []byte, i int) int {
 	return i
 }
 
-// escape reads the escape whose backslash stands at i.
+// escape reads the escape whose backslash is at i.
 func (s *scanner) escape(i int) int {
 	if i+1 >= len(s.b) {
 		return s.unexpected(i+1, "the rest of an escape")

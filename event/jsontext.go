@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// unquote decodes a JSON string that the scanner has accepted, quotes included. ok is false when it holds a lone
-// surrogate escape, which no UTF-8 text can express.
+// unquote decodes a JSON string that the scanner has accepted, quotes included. ok is false when it holds a
+// lone surrogate escape, which no UTF-8 text can express.
 func unquote(quoted []byte) (text string, ok bool) {
 	in := quoted[1 : len(quoted)-1]
 	if bytes.IndexByte(in, '\\') < 0 {
@@ -115,7 +115,7 @@ func appendOneLine(dst, b []byte) []byte {
 	return dst
 }
 
-// stringEnd returns the index behind the string whose opening quote stands at i.
+// stringEnd returns the index after the string whose opening quote is at i.
 func stringEnd(b []byte, i int) int {
 	for i++; i < len(b); i++ {
 		switch b[i] {

@@ -2,8 +2,8 @@ package event
 
 // Limits bound one ingest request. A zero field means its default. They are documented in docs/events.md.
 type Limits struct {
-	// EventBytes bounds one event as the producer sent it: the line (NDJSON), the body (JSON, binary mode), the JSON
-	// object (structured and batch mode). Default 1 MiB.
+	// EventBytes bounds one event as the producer sent it: the line (NDJSON), the body (JSON, binary mode),
+	// the JSON object (structured and batch mode). Default 1 MiB.
 	EventBytes int
 	// BodyBytes bounds the body of a request after decompression. Default 4 MiB.
 	BodyBytes int

@@ -29,7 +29,8 @@ func (m mediaType) isJSON() bool {
 	return sub == "json" || strings.HasSuffix(sub, "+json")
 }
 
-// isText tells whether bytes of this type are text for readers, so that a structured event shows them as a string.
+// isText reports whether bytes of this type are text for readers, so that a structured event shows them as a
+// string.
 func (m mediaType) isText() bool {
 	if !m.isUTF8() {
 		return false

@@ -23,7 +23,7 @@ type SourceOffset struct {
 	Position uint64
 	// Record counts records within Position's unit, as the source defines it.
 	Record uint64
-	// Closed says that the source has ended.
+	// Closed means that the source has ended.
 	Closed bool
 }
 

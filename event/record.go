@@ -15,7 +15,7 @@ import (
 //
 //	extension: kind u8, name (uvarint length, bytes), value (uvarint length, bytes)
 //
-// kind is DataKind. The length of the whole stands in the event's envelope, so data needs none.
+// kind is DataKind. The length of the whole is in the event's envelope, so data needs none.
 
 // appendEvent appends the event in the batch payload format.
 func appendEvent(dst []byte, e *Event) []byte {
@@ -93,8 +93,8 @@ func decodeEvent(b []byte, e *Event) error {
 
 var errShort = errors.New("an event is shorter than its attributes")
 
-// attributesEnd walks over the attributes without copying and returns where the data starts. After it, stringReader
-// cannot run off the end. Every length is checked against what is left before it is used.
+// attributesEnd walks over the attributes without copying and returns where the data starts. After it,
+// stringReader cannot run off the end. Every length is checked against what is left before it is used.
 func attributesEnd(b []byte) (int, error) {
 	i := 1 // kind
 	skip := func() bool {

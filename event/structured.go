@@ -41,7 +41,7 @@ type envelope struct {
 	data, base64 member
 }
 
-// structured reads one CloudEvent in the JSON event format that starts at i, and returns the index behind it.
+// structured reads one CloudEvent in the JSON event format that starts at i, and returns the index after it.
 func (s *scanner) structured(i int, e *Event) (int, *Error) {
 	if i >= len(s.b) || s.b[i] != '{' {
 		s.unexpected(i, "a CloudEvent, a JSON object")

@@ -53,7 +53,7 @@ func newAudit() audit { return audit{byID: map[[16]byte]*AuditRecord{}} }
 
 func auditRow(seq uint64) string { return rowKey(tableAudit, seq) }
 
-// Size is the number of bytes that the record counts towards MaxAuditBytes.
+// Size returns the number of bytes that the record counts towards MaxAuditBytes.
 func (r *AuditRecord) Size() int {
 	n := 128 + len(r.Actor) + len(r.Action) + len(r.Reason) + len(r.RequestID) + len(r.Detail)
 	for _, t := range r.Targets {

@@ -42,7 +42,7 @@ func (c *carried) from(seq uint64) int {
 	return sort.Search(len(c.runs), func(i int) bool { return c.runs[i].last() >= seq })
 }
 
-// covers gives the run that holds seq, or nil.
+// covers returns the run that holds seq, or nil.
 func (c *carried) covers(seq uint64) *carriedRun {
 	if i := c.from(seq); i < len(c.runs) && c.runs[i].first <= seq {
 		return c.runs[i]
@@ -50,7 +50,7 @@ func (c *carried) covers(seq uint64) *carriedRun {
 	return nil
 }
 
-// part is the spans of the sequence numbers lo..hi of the run.
+// part returns the spans of the sequence numbers lo..hi of the run.
 func (r *carriedRun) part(lo, hi uint64) (spans []command.Span) {
 	at := r.first
 	for _, x := range r.spans {

@@ -27,7 +27,7 @@ func (r *CarriedRun) Position(seq uint64) event.Position {
 	return event.Position{}
 }
 
-// SeqAt gives the lowest sequence number of the run whose position is not below p; false when there is none.
+// SeqAt returns the lowest sequence number of the run whose position is not below p; false when there is none.
 func (r *CarriedRun) SeqAt(p event.Position) (uint64, bool) {
 	at := r.First
 	for _, x := range r.Spans {
@@ -220,7 +220,7 @@ type ranges struct {
 	first, last uint64
 }
 
-// add adds lo..hi and tells whether there is room for more.
+// add adds lo..hi and reports whether there is room for more.
 func (g *ranges) add(lo, hi uint64) bool {
 	lo, hi = max(lo, g.first), min(hi, g.last)
 	if n := len(g.all); n > g.from && g.all[n-1].Last+1 == lo && hi-g.all[n-1].First < neededPiece {

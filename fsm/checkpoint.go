@@ -60,7 +60,7 @@ func (m *Machine) checkpointLocked() error {
 	return nil
 }
 
-// takeUnsaved gives the rows to write, sorted, and counts them as saved.
+// takeUnsaved returns the rows to write, sorted, and counts them as saved.
 func (s *state) takeUnsaved() (head, []Row) {
 	s.flush()
 	keys := make([]string, 0, len(s.unsaved))

@@ -81,7 +81,7 @@ func (r *compactions) find(seq uint64) (found Compaction, ok bool) {
 	return found, ok
 }
 
-// prune drops closed chunks wholly at or below low, and gives their rows.
+// prune drops closed chunks wholly at or below low, and returns their rows.
 func (r *compactions) prune(low uint64) (rows []string) {
 	for len(r.chunks) > 1 && r.chunks[0].last <= low {
 		rows = append(rows, r.chunks[0].row)

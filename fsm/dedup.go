@@ -281,7 +281,7 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 	}
 }
 
-// openChunk is the chunk that takes the next key, or nil when a new one must begin.
+// openChunk returns the chunk that takes the next key, or nil when a new one must begin.
 func (d *dedup) openChunk(g *generation, index, seq uint64) *dedupChunk {
 	if g.chunks == 0 {
 		return nil
@@ -380,5 +380,5 @@ func (s *state) makeRoom(c *channel, b *event.Batch) bool {
 	return true
 }
 
-// dedups tells whether the channel remembers producer ids at all.
+// dedups reports whether the channel remembers producer ids at all.
 func dedups(c *spec.Channel) bool { return c.Dedup.Window > 0 }

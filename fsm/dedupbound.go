@@ -100,7 +100,7 @@ func (d *dedup) bytes() uint64 {
 	return dedupChannelBytes + min(d.keys, dedupShards)*dedupShardBytes + dedupCost(d.keys, uint64(len(d.chunks)))
 }
 
-// spare is the cost of all generations but the newest.
+// spare returns the cost of all generations but the newest.
 func (d *dedup) spare() uint64 {
 	if len(d.generations) < 2 {
 		return 0

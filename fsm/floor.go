@@ -70,7 +70,8 @@ func (c *channel) kept(stamp int64) uint64 {
 	if c.lastStamp <= cutoff {
 		return noIndex
 	}
-	// The last point with prev <= cutoff begins the first stretch to keep: every stretch before it ends by then.
+	// The last point with prev <= cutoff begins the first stretch to keep: every stretch before it ends by
+	// then.
 	if p, ok := c.points.find(func(p *point) bool { return p.prev <= cutoff }); ok {
 		return p.index
 	}

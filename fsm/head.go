@@ -100,7 +100,7 @@ func (l *loader) row(t uint8, key, value []byte) error {
 	return nil
 }
 
-// finish checks the rows against the head and gives the state.
+// finish checks the rows against the head and returns the state.
 func (l *loader) finish(h head) (*state, error) {
 	l.s.index, l.s.term, l.s.owners = h.index, h.term, h.index
 	for t := tableMeta; t < tableEnd; t++ {

@@ -41,7 +41,7 @@ const (
 	StatePoison = "poison"
 )
 
-// DeadLetterOf is the open dead letter of one delivery.
+// DeadLetterOf returns the open dead letter of one delivery.
 func (m *Machine) DeadLetterOf(ref delivery.EmitterRef, seq uint64) (DeadLetter, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -96,7 +96,7 @@ func letterID(ref delivery.EmitterRef, p event.Position) [16]byte {
 	return hashID("penstock dead letter 1", nil, ref.ChannelIndex, ref.EmitterIndex, p.Index, uint64(p.Ordinal))
 }
 
-// CompactionID is the id of a compaction, the same on every attempt, failover, restart and replay (P6, I6).
+// CompactionID returns the id of a compaction, the same on every attempt, failover, restart and replay (P6, I6).
 //
 //	SHA-256("penstock compaction 1" | cluster id [16] | channel u64le | emitter u64le | first: index, ordinal u64le |
 //	        last: index, ordinal u64le), first 16 bytes as hex
@@ -241,7 +241,7 @@ type LetterTotals struct {
 	OldestDead, OldestPoison int64 // stamps; 0 without one
 }
 
-// LetterTotals are the totals of every emitter that has open dead letters or poison.
+// LetterTotals returns the totals of every emitter that has open dead letters or poison.
 func (m *Machine) LetterTotals() []LetterTotals {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

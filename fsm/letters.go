@@ -138,8 +138,8 @@ func (e *emitter) removeLetters(i int) {
 	e.letters = slices.Delete(e.letters, i, i+1)
 }
 
-// oldestLetter is the index of the lowest open dead letter or poison whose event was not carried, or noIndex. Positions rise
-// with sequence numbers.
+// oldestLetter returns the index of the lowest open dead letter or poison whose event was not carried, or
+// noIndex. Positions rise with sequence numbers.
 func (e *emitter) oldestLetter() uint64 {
 	for _, d := range e.letters {
 		for i := range d.letters {

@@ -39,7 +39,7 @@ func (p *points) last() (point, bool) {
 	return c[len(c)-1], true
 }
 
-// add appends a point and gives the row that changed.
+// add appends a point and returns the row that changed.
 func (p *points) add(channelIndex uint64, pt point) string {
 	if n := len(p.chunks); n == 0 || len(p.chunks[n-1].points) == pointsPerRow {
 		p.chunks = append(p.chunks, &pointChunk{row: rowKey(tablePoints, channelIndex, pt.seq)})
@@ -49,7 +49,7 @@ func (p *points) add(channelIndex uint64, pt point) string {
 	return c.row
 }
 
-// find gives the last point for which before is true; before must be true for a prefix of the points.
+// find returns the last point for which before is true; before must be true for a prefix of the points.
 func (p *points) find(before func(*point) bool) (point, bool) {
 	i := sort.Search(len(p.chunks), func(i int) bool { return !before(&p.chunks[i].points[0]) })
 	if i == 0 {
@@ -60,7 +60,7 @@ func (p *points) find(before func(*point) bool) (point, bool) {
 	return c[j-1], true
 }
 
-// after gives the first point for which before is false.
+// after returns the first point for which before is false.
 func (p *points) after(before func(*point) bool) (point, bool) {
 	i := sort.Search(len(p.chunks), func(i int) bool {
 		c := p.chunks[i].points
@@ -109,7 +109,7 @@ func (c *channel) pointAt(seq uint64) (point, bool) {
 	return best, ok
 }
 
-// tip is the point of the next event, whose entry is not known yet.
+// tip returns the point of the next event, whose entry is not known yet.
 func (c *channel) tip() point {
 	return point{seq: c.seq + 1, index: noIndex, bytes: c.bytes}
 }

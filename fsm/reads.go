@@ -74,7 +74,7 @@ type LedgerRow struct {
 	Removed                                                     bool // no longer in the spec; its last balance
 }
 
-// Balanced tells whether the row balances.
+// Balanced reports whether the row balances.
 func (l LedgerRow) Balanced() bool {
 	return l.Accepted == l.Delivered+l.Dead+l.Poison+l.Discarded+l.Lost+l.Pending
 }
@@ -82,7 +82,8 @@ func (l LedgerRow) Balanced() bool {
 // Point maps a sequence number to the log: Seq is the channel's first accepted event in entry Index.
 type Point struct{ Seq, Index uint64 }
 
-// RingHash is the hash of the state before the first command at or past K*4096; Index is the entry applied last before it.
+// RingHash is the hash of the state before the first command at or past K*4096; Index is the entry applied
+// last before it.
 type RingHash struct {
 	K, Index uint64
 	Hash     string
@@ -101,7 +102,7 @@ type SourceOffset struct {
 	Offset            event.SourceOffset
 }
 
-// Applied is the index and term of the last applied entry.
+// Applied returns the index and term of the last applied entry.
 func (m *Machine) Applied() (index, term uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -116,7 +117,7 @@ func (m *Machine) OwnersIndex() uint64 {
 	return m.mu.owners
 }
 
-// Stamp is the stamp of the last applied entry; it never goes back.
+// Stamp returns the stamp of the last applied entry; it never goes back.
 func (m *Machine) Stamp() int64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -141,49 +142,50 @@ func (m *Machine) Changed() <-chan struct{} {
 	return m.mu.changed
 }
 
-// ClusterID is the id of the cluster; false before ClusterInit was applied.
+// ClusterID returns the id of the cluster; false before ClusterInit was applied.
 func (m *Machine) ClusterID() ([16]byte, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.cluster.id, m.mu.cluster.set
 }
 
-// ClusterName is the name given by ClusterInit.
+// ClusterName returns the name given by ClusterInit.
 func (m *Machine) ClusterName() string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.cluster.name
 }
 
-// HashKey is the cluster's key of dedup hashes; false before ClusterInit was applied.
+// HashKey returns the cluster's key of dedup hashes; false before ClusterInit was applied.
 func (m *Machine) HashKey() (event.HashKey, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.cluster.key, m.mu.cluster.set
 }
 
-// Feature is the feature level of the cluster.
+// Feature returns the feature level of the cluster.
 func (m *Machine) Feature() uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.feature
 }
 
-// Floor is the lowest index that is still needed; the applied index + 1 when none is. It never goes down.
+// Floor returns the lowest index that is still needed; the applied index + 1 when none is. It never goes down.
 func (m *Machine) Floor() uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.floor()
 }
 
-// Horizon is the lowest index that may be read, at or below Floor. It never goes down and is the same on every node.
+// Horizon returns the lowest index that may be read, at or below Floor. It never goes down and is the same on
+// every node.
 func (m *Machine) Horizon() uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.horizon
 }
 
-// Hashes are the ring of state hashes, ascending.
+// Hashes returns the ring of state hashes, ascending.
 func (m *Machine) Hashes() []RingHash {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -212,7 +214,7 @@ func (m *Machine) ChannelByIndex(index uint64) (ChannelInfo, bool) {
 	return m.mu.info(c), true
 }
 
-// Channels are all channels, sorted by name.
+// Channels returns all channels, sorted by name.
 func (m *Machine) Channels() []ChannelInfo {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -308,7 +310,7 @@ func (m *Machine) CompactionOf(ref delivery.EmitterRef, seq uint64) (Compaction,
 	return e.compactions.find(seq)
 }
 
-// Point is the greatest known point at or below seq. For a pending delivery it lies at or above the floor.
+// Point returns the greatest known point at or below seq. For a pending delivery it lies at or above the floor.
 func (m *Machine) Point(channelIndex, seq uint64) (Point, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -404,7 +406,7 @@ func (m *Machine) Offset(channel, source, partition string) (event.SourceOffset,
 	return o.value, true
 }
 
-// Offsets are the source offsets of a channel, sorted by source and partition.
+// Offsets returns the source offsets of a channel, sorted by source and partition.
 func (m *Machine) Offsets(channel string) []SourceOffset {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -442,7 +444,7 @@ func (m *Machine) Lookup(idHash uint64) []Found {
 	return all
 }
 
-// byName are the channels sorted by name.
+// byName returns the channels sorted by name.
 func (s *state) byName() []*channel {
 	all := slices.Clone(s.order)
 	slices.SortFunc(all, func(a, b *channel) int {

@@ -176,7 +176,7 @@ func (s *state) endClaims(e *emitter, why string) {
 	}
 }
 
-// claimed are the claimed sequence numbers, ascending.
+// claimed returns the claimed sequence numbers, ascending.
 func (e *emitter) claimed() []uint64 {
 	if len(e.claims) == 0 {
 		return nil

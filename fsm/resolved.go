@@ -28,7 +28,7 @@ func (r *resolvedSet) has(seq uint64) bool {
 	return b != nil && b.words[seq%blockBits/64]>>(seq%64)&1 == 1
 }
 
-// hasAll tells whether all of first..last are resolved.
+// hasAll reports whether all of first..last are resolved.
 func (r *resolvedSet) hasAll(first, last uint64) bool {
 	if last <= r.low {
 		return true

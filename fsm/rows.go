@@ -11,8 +11,8 @@ import (
 // table is the number of a table. The numbers are part of the checkpoint and snapshot formats and never change.
 type table uint8
 
-// A row's key within the machine is the table's number and then the key of the row, as one string. Numbers in keys are
-// big-endian, so that keys sort as the numbers do.
+// A row's key within the machine is the table's number and then the key of the row, as one string. Numbers in
+// keys are big-endian, so that keys sort as the numbers do.
 func rowKey(t table, parts ...uint64) string {
 	b := make([]byte, 1, 1+8*len(parts))
 	b[0] = byte(t)
@@ -91,7 +91,7 @@ func (s *state) flush() {
 	clear(t.dirty)
 }
 
-// hash is the hash of the whole flushed state, and of each table.
+// hash returns the hash of the whole flushed state, and of each table.
 func (s *state) hash() (string, map[string]string) {
 	all := sha256.New()
 	b := binary.LittleEndian.AppendUint64(nil, s.index)
@@ -109,5 +109,5 @@ func (s *state) hash() (string, map[string]string) {
 	return hex.EncodeToString(all.Sum(nil)[:16]), tables
 }
 
-// sortedRows are the keys of every row of the flushed state, in order.
+// sortedRows returns the keys of every row of the flushed state, in order.
 func (s *state) sortedRows() []string { return slices.Sorted(maps.Keys(s.tracker.rows)) }

@@ -243,7 +243,8 @@ func (d *dedup) appendChunk(dst []byte, number uint64) ([]byte, bool) {
 	return dst, true
 }
 
-// readChunk reads the keys of a chunk; the index over them is built with the generations, when the first number is known.
+// readChunk reads the keys of a chunk; the index over them is built with the generations, when the first
+// number is known.
 func (d *dedup) readChunk(row string, number uint64, r *wire.Reader) {
 	c := &dedupChunk{number: number, row: row, baseIndex: r.Uint(), baseSeq: r.Uint()}
 	n := r.Count(35)

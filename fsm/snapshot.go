@@ -51,16 +51,16 @@ func (m *Machine) Snapshot() (*Snapshot, error) {
 	return &Snapshot{view: view, head: h, raw: append([]byte(nil), view.Head()...)}, nil
 }
 
-// Index is the applied index of the state in the snapshot.
+// Index returns the applied index of the state in the snapshot.
 func (s *Snapshot) Index() uint64 { return s.head.index }
 
-// Term is the term of the entry at Index.
+// Term returns the term of the entry at Index.
 func (s *Snapshot) Term() uint64 { return s.head.term }
 
 // Close releases the snapshot. It may be called more than once.
 func (s *Snapshot) Close() error { return s.view.Close() }
 
-// WriteTo writes the stream. It may be called more than once, and gives the same bytes each time.
+// WriteTo writes the stream. It may be called more than once, and returns the same bytes each time.
 //
 //	+------------+---------+   +--------+--------+---------+   +---------+-----+
 //	| "PNSTSNAP" | version |   | length | crc32c | payload |   | payload | ... |    u32le each

@@ -26,7 +26,7 @@ type Store interface {
 
 // View is a read-only view of a Store, unaffected by later writes. Any number may be open.
 type View interface {
-	// Head is the head that was written last; nil when the store is empty. Valid until Close.
+	// Head returns the head that was written last; nil when the store is empty. Valid until Close.
 	Head() []byte
 	// Rows calls f for each row in (table, key) order, until f fails. f must not retain the slices.
 	Rows(f func(Row) error) error

@@ -14,13 +14,14 @@ const (
 
 type appliedEntry struct{ index, term uint64 }
 
-// termRing holds the last termSlots applied entries. Entry number n since the beginning lies in slot n % termSlots.
+// termRing holds the last termSlots applied entries. Entry number n since the beginning lies in slot n %
+// termSlots.
 type termRing struct {
 	slots []appliedEntry // grows to termSlots, then is a ring
 	next  uint64         // number of the next entry
 }
 
-// push adds an entry and gives the number of the row that changed.
+// push adds an entry and returns the number of the row that changed.
 func (r *termRing) push(e appliedEntry) (row uint64) {
 	slot := r.next % termSlots
 	if slot == uint64(len(r.slots)) {
@@ -32,7 +33,7 @@ func (r *termRing) push(e appliedEntry) (row uint64) {
 	return slot / termsPerRow
 }
 
-// at gives the i-th oldest entry of the ring.
+// at returns the i-th oldest entry of the ring.
 func (r *termRing) at(i int) appliedEntry {
 	if len(r.slots) < termSlots {
 		return r.slots[i]

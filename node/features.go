@@ -52,7 +52,7 @@ func (f *features) run(ctx context.Context) {
 	}
 }
 
-// lacking is the command that the cluster needs next, or nil.
+// lacking returns the command that the cluster needs next, or nil.
 func (f *features) lacking() command.Command {
 	_, initialized := f.machine.HashKey()
 	switch {

@@ -8,7 +8,7 @@ import (
 	"penstock/fsm"
 )
 
-// newRegistry is the registry of one node: every part registers its own metrics with it.
+// newRegistry returns the registry of one node: every part registers its own metrics with it.
 func newRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -54,7 +54,8 @@ func (q *quorumMetrics) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// stateMetrics shows the replicated state at each scrape. fsm itself knows no metrics: it is deterministic and pure.
+// stateMetrics shows the replicated state at each scrape. fsm itself knows no metrics: it is deterministic
+// and pure.
 type stateMetrics struct {
 	machine                               *fsm.Machine
 	applied, floor, horizon               *prometheus.Desc

@@ -199,7 +199,8 @@ func (n *Node) openCluster() (err error) {
 	return err
 }
 
-// initCommand is the first command of a new cluster: its id, and a random key for the hashes of producer ids.
+// initCommand returns the first command of a new cluster: its id, and a random key for the hashes of producer
+// ids.
 func initCommand(clusterID [16]byte, name string) []byte {
 	cmd := command.ClusterInit{ClusterID: clusterID, Name: name}
 	rand.Read(cmd.Key[:])

@@ -11,7 +11,8 @@ import (
 	"penstock/fsm"
 )
 
-// view is one read transaction. bbolt does not reuse the pages that it sees, so the file grows while one is open.
+// view is one read transaction. bbolt does not reuse the pages that it sees, so the file grows while one is
+// open.
 type view struct {
 	path string
 	file *file

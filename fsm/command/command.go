@@ -24,7 +24,8 @@ type ClusterInit struct {
 // Batch is the events of one ingest request; Body is the event batch of docs/format/batch.md.
 type Batch struct{ Body []byte }
 
-// ChannelPut creates or changes a channel. Spec is the canonical JSON of a spec that the proposing node validated.
+// ChannelPut creates or changes a channel. Spec is the canonical JSON of a spec that the proposing node
+// validated.
 type ChannelPut struct {
 	Spec      []byte
 	IfVersion uint64 // required current version; 0 skips the check
@@ -80,7 +81,7 @@ type Span struct {
 	Stamp int64 // of the entry
 }
 
-// CountSpans is the number of events in spans.
+// CountSpans returns the number of events in spans.
 func CountSpans(spans []Span) (n uint64) {
 	for i := range spans {
 		n += uint64(spans[i].Count)
@@ -139,7 +140,7 @@ func (DedupBound) Kind() Kind    { return KindDedupBound }
 // version is the only command version that this binary reads and writes.
 const version = 1
 
-// Encode gives the bytes of one command.
+// Encode returns the bytes of one command.
 func Encode(c Command) []byte { return c.Append(nil) }
 
 // EncodeBatch wraps an encoded event batch in a command.

@@ -15,7 +15,8 @@ const (
 	entryHead    = 10 + binary.MaxVarintLen32
 )
 
-// Entry is the payload of one Raft log entry: the stamp of the leader's clock (DESIGN 4.15) and the commands, in order.
+// Entry is the payload of one Raft log entry: the stamp of the leader's clock (DESIGN 4.15) and the commands,
+// in order.
 type Entry struct {
 	Stamp    int64 // unix nanoseconds
 	Commands [][]byte

@@ -113,7 +113,8 @@ func readSeqs(r *wire.Reader) []uint64 {
 
 const resultLetters = 0xB5
 
-// LettersResult answers ReplayClaim, ReplayRelease and Discard: one state per sequence number, in order, when OK.
+// LettersResult answers ReplayClaim, ReplayRelease and Discard: one state per sequence number, in order, when
+// OK.
 type LettersResult struct {
 	Status Status
 	States []delivery.LetterState

@@ -37,7 +37,7 @@ var statusNames = [...]string{
 	NoSuchIntent: "no-such-intent", AlreadyClosed: "already-closed", NotNeeded: "not-needed",
 }
 
-// String is the status's name.
+// String returns the status's name.
 func (s Status) String() string {
 	if int(s) < len(statusNames) && statusNames[s] != "" {
 		return statusNames[s]

@@ -137,7 +137,7 @@ func (c *checker) read(id uint64, buf []byte) (p page, err error) {
 	return p, err
 }
 
-// grow gives n bytes that begin with those of b.
+// grow returns n bytes that begin with those of b.
 func grow(b []byte, n int64) []byte {
 	if int64(cap(b)) >= n {
 		return b[:n]
@@ -221,7 +221,7 @@ func (c *checker) branch(p page, low, high []byte) error {
 	return nil
 }
 
-// leaf checks one leaf page and gives the root pages of the buckets in it.
+// leaf checks one leaf page and returns the root pages of the buckets in it.
 func leaf(p page, low, high []byte) (buckets []uint64, err error) {
 	var last []byte
 	for i := range p.count {

@@ -28,7 +28,8 @@ const (
 	metaSize = 64
 )
 
-// readMeta finds the page size like bbolt does: by the first page, or the first size at which there is a good second page.
+// readMeta finds the page size like bbolt does: by the first page, or the first size at which there is a good
+// second page.
 func readMeta(f io.ReaderAt, size int64) (meta, error) {
 	best, found := metaAt(f, 0)
 	for pageSize := int64(1024); pageSize <= 1024<<14; pageSize <<= 1 {

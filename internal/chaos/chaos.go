@@ -71,8 +71,8 @@ type Settings struct {
 	Trigger string
 }
 
-// FromEnv reads PENSTOCK_CHAOS_MODE (yes or nothing), PENSTOCK_CHAOS_MODE_MIN and _MAX (seconds, or a duration with its unit) and
-// PENSTOCK_CHAOS_MODE_TRIGGER (a file).
+// FromEnv reads PENSTOCK_CHAOS_MODE (yes or nothing), PENSTOCK_CHAOS_MODE_MIN and _MAX (seconds, or a
+// duration with its unit) and PENSTOCK_CHAOS_MODE_TRIGGER (a file).
 func FromEnv(getenv func(string) string) (Settings, error) {
 	s := Settings{Min: defaultMin, Max: defaultMax}
 	switch v := getenv("PENSTOCK_CHAOS_MODE"); v {

@@ -102,7 +102,7 @@ func (s *Server) Script(name string, steps ...Step) {
 	*s.hook(name) = hook{steps: steps}
 }
 
-// Received gives the requests of a hook, in the order in which they came.
+// Received returns the requests of a hook, in the order in which they came.
 func (s *Server) Received(name string) []Received {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,7 +121,7 @@ func (s *Server) Stop() {
 	}
 }
 
-// next records a request and gives the step for it.
+// next records a request and returns the step for it.
 func (s *Server) next(name string, r Received) (Step, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

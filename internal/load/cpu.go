@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// CPUSeconds is the user and system time of this process so far.
+// CPUSeconds returns the user and system time of this process so far.
 func CPUSeconds() float64 {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {

@@ -10,7 +10,7 @@ import (
 // unread is a dummy buffer. With MSG_TRUNC the kernel never writes to it (tcp(7)).
 var unread [1 << 20]byte
 
-// drop passes over the next n bytes of a connection.
+// drop skips the next n bytes of a connection.
 func drop(conn *net.TCPConn, n int64) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {

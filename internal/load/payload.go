@@ -112,7 +112,7 @@ func (p *payloads) alert(b *bytes.Buffer) {
 		p.bytes(8), p.rng.Float64()*1e4)
 }
 
-// small is a JSON string of the size, or a digit.
+// small returns a JSON string of the size, or a digit.
 func (p *payloads) small() []byte {
 	if p.cfg.Size < 2 {
 		return []byte{'0' + byte(p.rng.IntN(10))}

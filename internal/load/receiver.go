@@ -82,7 +82,7 @@ func (r *Receiver) serve(conn *net.TCPConn) {
 	}
 }
 
-// skip passes over the body of q and gives its size.
+// skip skips the body of q and returns its size.
 func skip(conn *net.TCPConn, in *bufio.Reader, q *http.Request) (int64, error) {
 	if q.ContentLength < 0 {
 		return io.Copy(io.Discard, q.Body)

@@ -74,7 +74,7 @@ func faultText(err error) string {
 	return fmt.Sprintf("%.200s", err)
 }
 
-// kindOf is the last part of a problem's type.
+// kindOf returns the last part of a problem's type.
 func kindOf(problemType string) string {
 	if problemType == "" {
 		return "(no problem document)"
@@ -148,5 +148,5 @@ func (r *Result) finish(took time.Duration, cpu float64) {
 // Failed reports whether any event was rejected, not sent, or has an unknown outcome.
 func (r *Result) Failed() bool { return r.Refused+r.Unknown+r.NotSent > 0 }
 
-// Per100k gives CPU seconds for 100 000 accepted events.
+// Per100k returns CPU seconds for 100 000 accepted events.
 func (r *Result) Per100k(cpu float64) float64 { return cpu / max(float64(r.Accepted), 1) * 1e5 }

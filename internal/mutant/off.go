@@ -2,7 +2,7 @@
 
 package mutant
 
-// Built tells whether this binary can have planted bugs.
+// Built reports whether this binary can have planted bugs.
 const Built = false
 
 // On is always false in a binary without the build tag.

@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// Built tells whether this binary can have planted bugs.
+// Built reports whether this binary can have planted bugs.
 const Built = true
 
 var chosen = choose(os.Getenv("PENSTOCK_MUTANT"))
@@ -26,5 +26,5 @@ func choose(name string) Name {
 	return n
 }
 
-// On tells whether the bug was chosen with PENSTOCK_MUTANT.
+// On reports whether the bug was chosen with PENSTOCK_MUTANT.
 func On(n Name) bool { return n == chosen }

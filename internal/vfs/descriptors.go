@@ -18,7 +18,8 @@ const (
 	descriptorRetry = 20 * time.Millisecond
 	// descriptorWait is shorter than the limit for a stalled disk.
 	descriptorWait = 5 * time.Second
-	// descriptorsKept are enough for the next few files of a log, each of which stays open, and for their folder.
+	// descriptorsKept are enough for the next few files of a log, each of which stays open, and for their
+	// folder.
 	descriptorsKept = 8
 )
 

@@ -44,7 +44,7 @@ func (w *PieceWriter) Write(p []byte) (int, error) {
 	return n + k, err
 }
 
-// fit is how much of p can go around the page cache.
+// fit returns how much of p can go around the page cache.
 func (w *PieceWriter) fit(p []byte) int {
 	if w.cached || len(p) < pieceFrom || w.off%directBlock != 0 || uintptr(unsafe.Pointer(unsafe.SliceData(p)))%directBlock != 0 {
 		return 0
@@ -79,7 +79,7 @@ func (w *PieceWriter) through(p []byte) (int, error) {
 	return n, err
 }
 
-// set turns direct writes on or off, and tells whether they are as wanted.
+// set turns direct writes on or off, and reports whether they are as wanted.
 func (w *PieceWriter) set(on bool) bool {
 	if w.direct == on {
 		return true

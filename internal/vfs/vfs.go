@@ -35,7 +35,7 @@ type File interface {
 	// Truncate sets the size; new bytes read as zero. Durable after Sync.
 	Truncate(size int64) error
 	Stat() (fs.FileInfo, error)
-	// Name is the path the file was opened with.
+	// Name returns the path the file was opened with.
 	Name() string
 }
 
@@ -73,7 +73,8 @@ type CacheDropper interface {
 	DropCache() error
 }
 
-// Writeback is implemented by files whose content can be sent to the disk before a Sync, so that the Sync finds little to do.
+// Writeback is implemented by files whose content can be sent to the disk before a Sync, so that the Sync
+// finds little to do.
 type Writeback interface {
 	// WriteOut writes a range to the disk and waits for it. Only Sync makes it durable.
 	WriteOut(off, n int64) error

@@ -27,7 +27,8 @@ type Watch struct {
 	running time.Duration
 }
 
-// Start calls expired, from a goroutine of its own, once the process has been running for limit, unless Stop is called first.
+// Start calls expired, from a goroutine of its own, once the process has been running for limit, unless Stop
+// is called first.
 func Start(limit time.Duration, expired func()) *Watch { return start(limit, expired, time.Now) }
 
 func start(limit time.Duration, expired func(), now func() time.Time) *Watch {

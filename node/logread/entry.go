@@ -50,7 +50,7 @@ type Batch struct {
 	err     error
 }
 
-// Accepted tells whether the i-th event of the batch exists, that is, was not rejected at apply.
+// Accepted reports whether the i-th event of the batch exists, that is, was not rejected at apply.
 func (b *Batch) Accepted(i int) bool {
 	if b.Refused {
 		return false
@@ -58,7 +58,7 @@ func (b *Batch) Accepted(i int) bool {
 	return b.rejects == nil || !b.rejects.Event(b.FirstOrdinal+uint32(i))
 }
 
-// Position is the position of the i-th event.
+// Position returns the position of the i-th event.
 func (b *Batch) Position(i int) event.Position {
 	for _, x := range b.spans {
 		if i < int(x.Count) {
@@ -80,7 +80,8 @@ func (b *Batch) StampOf(i int) int64 {
 	return b.Stamp
 }
 
-// Event is the i-th event. The first call decompresses the batch; the result is shared and must not be changed.
+// Event returns the i-th event. The first call decompresses the batch; the result is shared and must not be
+// changed.
 func (b *Batch) Event(i int) (event.Event, error) {
 	b.decode.Do(func() { b.events, b.err = b.Events() })
 	if b.err != nil {

@@ -27,7 +27,7 @@ type State interface {
 	Applied() (index, term uint64)
 	Horizon() uint64
 	Rejects(index uint64) (fsm.EntryRejects, bool)
-	// Point is the greatest known point of the log at or below a sequence number of the channel.
+	// Point returns the greatest known point of the log at or below a sequence number of the channel.
 	Point(channelIndex, seq uint64) (fsm.Point, bool)
 	// Carried and CarriedAt return the first carried run that ends at or after a sequence number or position.
 	Carried(channelIndex, seq uint64) (fsm.CarriedRun, bool)
@@ -56,7 +56,7 @@ func New(log Log, state State, cacheBytes int64) *Reader {
 	return &Reader{log: log, state: state, cache: newCache(cacheBytes)}
 }
 
-// First is the lowest index whose events can be read on this node.
+// First returns the lowest index whose events can be read on this node.
 func (r *Reader) First() (uint64, error) {
 	first, err := r.log.FirstIndex()
 	if err != nil {

@@ -14,7 +14,7 @@ type Item struct {
 	I int
 }
 
-// Position is where the event was first committed.
+// Position returns where the event was first committed.
 func (it Item) Position() event.Position { return it.Batch.Position(it.I) }
 
 // scanLog is Scan for events at their original location.

@@ -31,7 +31,8 @@ type proposer struct {
 	info fsm.EmitterInfo
 }
 
-// Propose returns nil once the outcomes are committed, and emit.ErrStaleEpoch when another owner has taken over.
+// Propose returns nil once the outcomes are committed, and emit.ErrStaleEpoch when another owner has taken
+// over.
 func (p *proposer) Propose(ctx context.Context, outcomes []emit.Outcome) error {
 	for len(outcomes) > 0 {
 		n, size := 0, 0

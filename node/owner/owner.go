@@ -323,7 +323,7 @@ func overfull(m *fsm.Machine, info fsm.EmitterInfo) func() bool {
 	}
 }
 
-// pending is how many deliveries of the emitter are not resolved.
+// pending returns how many deliveries of the emitter are not resolved.
 func pending(m *fsm.Machine, info fsm.EmitterInfo) uint64 {
 	now, ok := m.Emitter(info.EmitterRef)
 	if !ok {

@@ -145,7 +145,7 @@ func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resol
 	return ends, err
 }
 
-// hint is where the last compaction read ended.
+// hint returns where the last compaction read ended.
 func (s *source) hint() logread.Cursor {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -78,7 +78,7 @@ type piece struct {
 	err    error
 }
 
-// add takes the next event of the run, and tells whether another may follow.
+// add takes the next event of the run, and reports whether another may follow.
 func (p *piece) add(n logread.Numbered) bool {
 	size := int(n.Batch.Envelope(n.I).Length)
 	if p.joiner.Len() > 0 && (p.joiner.Len() >= carryEvents || p.joiner.Bytes()+size > carryBytes) {

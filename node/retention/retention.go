@@ -216,7 +216,7 @@ func (k *LogKeeper) held(s wal.Stats) bool {
 	return k.span(s, behind, k.wanted()) >= k.SegmentBytes
 }
 
-// wanted is the index below which nothing is needed or kept.
+// wanted returns the index below which nothing is needed or kept.
 func (k *LogKeeper) wanted() uint64 { return min(k.Machine.Floor(), k.Machine.Horizon()) }
 
 // push appends no-ops (at least one) until Raft's trailing entries are past wanted, then takes a snapshot.
@@ -230,7 +230,7 @@ func (k *LogKeeper) push(ctx context.Context, s wal.Stats) error {
 	return k.Cluster.TakeSnapshot()
 }
 
-// middle is the index with half of the log before it.
+// middle returns the index with half of the log before it.
 func middle(s wal.Stats) uint64 { return s.First + (s.Last-s.First)/2 }
 
 // span estimates the bytes of log between two indexes.

@@ -50,10 +50,10 @@ type Reader struct {
 // NewReader returns a Reader for b. The results of Bytes and Rest alias b.
 func NewReader(b []byte) Reader { return Reader{b: b} }
 
-// Err is the first error.
+// Err returns the first error.
 func (r *Reader) Err() error { return r.err }
 
-// Done is the first error, or an error when bytes are left over.
+// Done returns the first error, or an error when bytes are left over.
 func (r *Reader) Done() error {
 	if r.err == nil && len(r.b) > 0 {
 		r.Fail("%d bytes left over", len(r.b))
@@ -61,7 +61,7 @@ func (r *Reader) Done() error {
 	return r.err
 }
 
-// Len is the number of bytes left.
+// Len returns the number of bytes left.
 func (r *Reader) Len() int { return len(r.b) }
 
 // Fail records an error, unless there already is one.

@@ -56,7 +56,7 @@ func (f *FS) free() int64 {
 	return max(f.capacity-f.root.bytes(), 0)
 }
 
-// bytes is the size of a file, or of all files below a folder.
+// bytes returns the size of a file, or of all files below a folder.
 func (n *node) bytes() (sum int64) {
 	sum = int64(len(n.data))
 	for _, c := range n.entries {
@@ -65,7 +65,7 @@ func (n *node) bytes() (sum int64) {
 	return sum
 }
 
-// room says whether a file may grow to size.
+// room reports whether a file may grow to size.
 func (f *FS) room(n *node, size int64) bool {
 	grow := size - int64(len(n.data))
 	return grow <= 0 || f.capacity == 0 || grow <= f.free()

@@ -33,7 +33,7 @@ func (l *MemLog) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// Stats says that there is room.
+// Stats means that there is room.
 func (l *MemLog) Stats() wal.Stats { return wal.Stats{} }
 
 // GetLog reads an entry.
@@ -54,7 +54,7 @@ func (l *MemLog) GetLog(index uint64, out *raft.Log) error {
 	return nil
 }
 
-// Reads is how many entries were read.
+// Reads returns how many entries were read.
 func (l *MemLog) Reads() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -68,14 +68,14 @@ func (l *MemLog) DropBefore(index uint64) {
 	l.first = index
 }
 
-// FirstIndex is the lowest index that can be read.
+// FirstIndex returns the lowest index that can be read.
 func (l *MemLog) FirstIndex() (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.first, nil
 }
 
-// LastIndex is the highest.
+// LastIndex returns the highest.
 func (l *MemLog) LastIndex() (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

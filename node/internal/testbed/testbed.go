@@ -137,7 +137,8 @@ func (b *Bed) Put(c spec.Channel) fsm.ChannelInfo {
 	return info
 }
 
-// Batch makes a batch command of events with these ids for the channel as it is now; "" is an id that the server made.
+// Batch makes a batch command of events with these ids for the channel as it is now; "" is an id that the
+// server made.
 func (b *Bed) Batch(channel string, ids ...string) command.Batch {
 	events := make([]event.Event, len(ids))
 	for i, id := range ids {
@@ -155,7 +156,7 @@ func (b *Bed) BatchOf(channel string, events ...event.Event) command.Batch {
 	return command.Batch{Body: body}
 }
 
-// Event is an event with that id.
+// Event returns an event with that id.
 func Event(id string) event.Event {
 	e := event.Event{ID: id, Source: "/bed", Type: "test", DataKind: event.DataJSON, Data: fmt.Appendf(nil, `{"id":%q}`, id)}
 	if id == "" {
@@ -173,7 +174,7 @@ func (b *Bed) Send(channel string, ids ...string) command.BatchResult {
 	return r
 }
 
-// Emitter is the named emitter as it is now.
+// Emitter returns the named emitter as it is now.
 func (b *Bed) Emitter(channel, name string) fsm.EmitterInfo {
 	info, ok := b.Machine.Channel(channel)
 	require.True(b.T, ok)
@@ -221,7 +222,7 @@ func (b *Bed) Propose(ctx context.Context, cmd []byte) ([]byte, error) {
 	return results[0], nil
 }
 
-// ReadIndex is the last index, or ReadIndexError.
+// ReadIndex returns the last index, or ReadIndexError.
 func (b *Bed) ReadIndex(ctx context.Context) (uint64, error) {
 	if b.ReadIndexError != nil {
 		return 0, b.ReadIndexError
@@ -249,7 +250,7 @@ func (b *Bed) Status() cluster.Status {
 	}
 }
 
-// Applied is the whole log: each command is applied when it is committed.
+// Applied returns the whole log: each command is applied when it is committed.
 func (b *Bed) Applied() uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
