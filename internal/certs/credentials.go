@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -86,9 +87,20 @@ func (c *Credentials) Expiry() map[string]time.Time { return c.expiry }
 // Trusts reports whether one of the chains that a handshake verified is still good: it has not expired, and its
 // root is still a trusted CA. It checks no signature, so it is cheap enough for every request.
 func (c *Credentials) Trusts(chains [][]*x509.Certificate, now time.Time) bool {
-	return slices.ContainsFunc(chains, func(chain []*x509.Certificate) bool {
-		return !now.After(firstExpiry(chain)) && slices.ContainsFunc(c.cas, chain[len(chain)-1].Equal)
-	})
+	for _, chain := range chains {
+		issued, root := chain[:len(chain)-1], chain[len(chain)-1]
+		if len(issued) > 0 && now.After(firstExpiry(issued)) {
+			continue
+		}
+		for _, ca := range c.cas {
+			// Compare name and key, because a PKI may extend a CA by signing it again.
+			sameKey := bytes.Equal(ca.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo)
+			if sameKey && bytes.Equal(ca.RawSubject, root.RawSubject) && !now.After(ca.NotAfter) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // Session is the result of a handshake between two nodes.
