@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -65,6 +66,7 @@ type options struct {
 	env                         []string
 	// more is added to each node's configuration, {id} being its id; token is what the clients of the group show.
 	more, token string
+	tls         *tls.Config // of the clients; nil for plaintext
 }
 
 // group is a cluster of real processes.
@@ -284,11 +286,11 @@ func (p *proc) clientAs(token string) *client.Client {
 	p.g.t.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	key := p.http + " " + token
+	key := fmt.Sprintf("%s %s %p", p.http, token, p.g.opts.tls)
 	if c, ok := p.clients[key]; ok {
 		return c
 	}
-	c, err := client.New(client.Config{Addresses: []string{p.http}, Token: token})
+	c, err := client.New(client.Config{Addresses: []string{p.http}, Token: token, TLS: p.g.opts.tls})
 	require.NoError(p.g.t, err)
 	p.g.t.Cleanup(c.Close)
 	if p.clients == nil {
@@ -308,7 +310,7 @@ func newClient(t *testing.T, addresses ...string) *client.Client {
 
 // client asks any node.
 func (g *group) client() *client.Client {
-	c, err := client.New(client.Config{Addresses: g.addresses(), Token: g.opts.token})
+	c, err := client.New(client.Config{Addresses: g.addresses(), Token: g.opts.token, TLS: g.opts.tls})
 	require.NoError(g.t, err)
 	g.t.Cleanup(c.Close)
 	return c
