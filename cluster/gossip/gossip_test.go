@@ -90,3 +90,13 @@ func TestKeysRotate(t *testing.T) {
 	_, err = ParseKey("AAAA")
 	require.ErrorContains(t, err, "not 3")
 }
+
+func TestSetRemovesSeveralKeysAtOnce(t *testing.T) {
+	keys := [][]byte{NewKey(), NewKey(), NewKey(), NewKey()}
+	ring, err := NewKeyring(keys)
+	require.NoError(t, err)
+	require.NoError(t, ring.Set(keys[:1]))
+	for i, key := range keys {
+		require.Equal(t, i == 0, ring.Holds(key), "key %d", i)
+	}
+}

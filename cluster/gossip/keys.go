@@ -8,6 +8,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/memberlist"
@@ -87,12 +88,9 @@ func (k *Keyring) Set(keys [][]byte) error {
 	if err := k.ring.UseKey(keys[0]); err != nil {
 		return err
 	}
-	for _, old := range k.ring.GetKeys() {
-		kept := false
-		for _, key := range keys {
-			kept = kept || bytes.Equal(key, old)
-		}
-		if kept {
+	// Go backwards, because RemoveKey shifts the slice that GetKeys returned.
+	for _, old := range slices.Backward(k.ring.GetKeys()) {
+		if slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
 			continue
 		}
 		if err := k.ring.RemoveKey(old); err != nil {
