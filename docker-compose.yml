@@ -18,7 +18,7 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   networks: [penstock]
-  secrets: [tokens, gossip_key]
+  mem_limit: ${PENSTOCK_MEMORY:-4g}   # the producer ids alone may take 1 GiB (docs/limits.md)
   healthcheck:                       # ready, not only alive: what depends_on and `up --wait` want to know
     test: ["CMD", "/usr/local/bin/penstock", "health", "--ready", "--timeout", "4s"]
     interval: 3s
@@ -38,6 +38,12 @@ services:
       - ./deploy/compose/penstock.yaml:/etc/penstock/penstock.yaml:ro
       - n1-data:/var/lib/penstock
       - n1-dlq:/var/lib/penstock-dlq
+    secrets:
+      - {source: tokens, target: /etc/penstock/tokens.yaml}
+      - {source: gossip_key, target: /etc/penstock/tls/gossip.key}
+      - {source: ca, target: /etc/penstock/tls/ca.pem}
+      - {source: n1_cert, target: /etc/penstock/tls/node.pem}
+      - {source: n1_key, target: /etc/penstock/tls/node.key}
 
   n2:
     <<: *node
@@ -47,6 +53,12 @@ services:
       - ./deploy/compose/penstock.yaml:/etc/penstock/penstock.yaml:ro
       - n2-data:/var/lib/penstock
       - n2-dlq:/var/lib/penstock-dlq
+    secrets:
+      - {source: tokens, target: /etc/penstock/tokens.yaml}
+      - {source: gossip_key, target: /etc/penstock/tls/gossip.key}
+      - {source: ca, target: /etc/penstock/tls/ca.pem}
+      - {source: n2_cert, target: /etc/penstock/tls/node.pem}
+      - {source: n2_key, target: /etc/penstock/tls/node.key}
 
   n3:
     <<: *node
@@ -56,6 +68,12 @@ services:
       - ./deploy/compose/penstock.yaml:/etc/penstock/penstock.yaml:ro
       - n3-data:/var/lib/penstock
       - n3-dlq:/var/lib/penstock-dlq
+    secrets:
+      - {source: tokens, target: /etc/penstock/tokens.yaml}
+      - {source: gossip_key, target: /etc/penstock/tls/gossip.key}
+      - {source: ca, target: /etc/penstock/tls/ca.pem}
+      - {source: n3_cert, target: /etc/penstock/tls/node.pem}
+      - {source: n3_key, target: /etc/penstock/tls/node.key}
 
   prometheus:
     profiles: [metrics]
@@ -63,6 +81,10 @@ services:
     command: ["--config.file=/etc/penstock/compose/prometheus.yml", "--storage.tsdb.path=/prometheus", "--storage.tsdb.retention.time=15d"]
     restart: unless-stopped
     networks: [penstock]
+    read_only: true
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    mem_limit: 1g
     secrets: [viewer]
     ports: ["127.0.0.1:${PENSTOCK_PORT_PROMETHEUS:-9090}:9090"]
     volumes:                         # as in deploy/, so that the rules lie where prometheus.yml looks for them
@@ -70,8 +92,8 @@ services:
       - ./deploy/prometheus/alerts.yml:/etc/penstock/prometheus/alerts.yml:ro
       - prometheus-data:/prometheus
 
-# A network of its own, on which each node has an address and a name. The nodes know each other by name: an address may
-# change when a container is made anew or comes back to the network.
+# The nodes know each other by name, because an address may change when a container is recreated. Prometheus shares the
+# network, but it has no certificate for the Raft and gossip ports.
 networks:
   penstock: {}
 
@@ -85,8 +107,16 @@ volumes:
   n3-dlq: {}
   prometheus-data: {}
 
-# Made by `make secrets`. The nodes get hashes, and the key they know each other by; Prometheus gets the token of a viewer.
+# Created by `make secrets`. Each node gets only its own TLS key, and Prometheus only a viewer's token. The nodes mount
+# theirs outside /run/secrets, because channels may refer to the files in that directory.
 secrets:
   tokens: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/tokens.yaml"}
   gossip_key: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/gossip.key"}
   viewer: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/viewer.token"}
+  ca: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/tls/ca.pem"}
+  n1_cert: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/tls/n1.pem"}
+  n1_key: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/tls/n1.key"}
+  n2_cert: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/tls/n2.pem"}
+  n2_key: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/tls/n2.key"}
+  n3_cert: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/tls/n3.pem"}
+  n3_key: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/tls/n3.key"}

@@ -5,16 +5,24 @@ node:
   http: 0.0.0.0:7070
   raft: 0.0.0.0:7071
   gossip: 0.0.0.0:7072
-  # TLS is not built yet. Raft and gossip stay on the network of docker-compose.yml, HTTP is published on loopback only.
+  # For HTTP only, which docker-compose.yml publishes on loopback. Remove this line together with "http: off" below.
   insecure_plaintext: true
 
 cluster:
   name: compose
   seeds: ["n1:7072", "n2:7072", "n3:7072"]
-  gossip_keys: ["${file:/run/secrets/gossip_key}"]  # what the nodes know one another by, made by make-tokens.sh
+  gossip_keys: ["${file:/etc/penstock/tls/gossip.key}"]  # what the nodes know one another by, made by make-tokens.sh
+
+tls:
+  cert: /etc/penstock/tls/node.pem
+  key: /etc/penstock/tls/node.key
+  ca: /etc/penstock/tls/ca.pem
+  http: off
+  raft: require
+  gossip: require
 
 auth:
-  tokens: ${file:/run/secrets/tokens}  # hashes and roles, made by make-tokens.sh; SIGHUP reads it again
+  tokens: ${file:/etc/penstock/tokens.yaml}  # hashes and roles, made by make-tokens.sh; SIGHUP reads it again
 
 dead_letter:
   directory: /var/lib/penstock-dlq

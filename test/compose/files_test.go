@@ -30,7 +30,9 @@ type composeFile struct {
 		Environment     map[string]string `yaml:"environment"`
 		Ports           []string          `yaml:"ports"`
 		Volumes         []string          `yaml:"volumes"`
-		Secrets         []string          `yaml:"secrets"`
+		SecurityOpt     []string          `yaml:"security_opt"`
+		MemLimit        string            `yaml:"mem_limit"`
+		Secrets         []any             `yaml:"secrets"`
 		Healthcheck     struct {
 			Test []string `yaml:"test"`
 		} `yaml:"healthcheck"`
@@ -55,6 +57,7 @@ func TestComposeFileSaysWhatAnOperatorNeeds(t *testing.T) {
 	readYAML(t, "docker-compose.yml", &f)
 	var config struct {
 		Drain   string
+		TLS     struct{ Raft, Gossip string }
 		Cluster struct{ Seeds []string }
 	}
 	readYAML(t, "deploy/compose/penstock.yaml", &config)
@@ -70,10 +73,14 @@ func TestComposeFileSaysWhatAnOperatorNeeds(t *testing.T) {
 		require.Contains(t, config.Cluster.Seeds, name+":7072")
 		require.Empty(t, s.Profiles, "the nodes start without a profile")
 		require.Equal(t, "unless-stopped", s.Restart)
-		require.True(t, s.ReadOnly)
-		require.Equal(t, []string{"ALL"}, s.CapDrop)
 		require.Equal(t, []string{"penstock"}, s.Networks)
-		require.Equal(t, []string{"tokens", "gossip_key"}, s.Secrets)
+		var sources []any
+		for _, secret := range s.Secrets {
+			mount := secret.(map[string]any)
+			require.Regexp(t, "^/etc/penstock/", mount["target"], "channels may read /run/secrets")
+			sources = append(sources, mount["source"])
+		}
+		require.Equal(t, []any{"tokens", "gossip_key", "ca", name + "_cert", name + "_key"}, sources)
 		require.Subset(t, s.Healthcheck.Test, []string{"CMD", "/usr/local/bin/penstock", "health"}, "in exec form: there is no shell")
 		grace, err := time.ParseDuration(s.StopGracePeriod)
 		require.NoError(t, err)
@@ -85,7 +92,14 @@ func TestComposeFileSaysWhatAnOperatorNeeds(t *testing.T) {
 			mounted[volume] = name + dir
 		}
 	}
+	require.Equal(t, []any{"viewer"}, f.Services["prometheus"].Secrets)
+	require.Equal(t, "require", config.TLS.Raft)
+	require.Equal(t, "require", config.TLS.Gossip)
 	for name, s := range f.Services {
+		require.True(t, s.ReadOnly, name)
+		require.Equal(t, []string{"ALL"}, s.CapDrop, name)
+		require.Equal(t, []string{"no-new-privileges:true"}, s.SecurityOpt, name)
+		require.NotEmpty(t, s.MemLimit, name)
 		for _, p := range s.Ports {
 			require.True(t, strings.HasPrefix(p, "127.0.0.1:"), "%s publishes %s beyond loopback", name, p)
 		}
@@ -142,7 +156,10 @@ func TestNodeConfigurationOfComposeIsAccepted(t *testing.T) {
 	for _, name := range nodes {
 		cmd := exec.Command(binary, "config", "check", filepath.Join(root, "deploy/compose/penstock.yaml"))
 		cmd.Env = append(os.Environ(), "PENSTOCK_AUTH_TOKENS=${file:"+filepath.Join(secrets, "tokens.yaml")+"}", // where the host has them
-			"PENSTOCK_CLUSTER_GOSSIP_KEYS=${file:"+filepath.Join(secrets, "gossip.key")+"}")
+			"PENSTOCK_CLUSTER_GOSSIP_KEYS=${file:"+filepath.Join(secrets, "gossip.key")+"}",
+			"PENSTOCK_TLS_CA="+filepath.Join(secrets, "tls", "ca.pem"),
+			"PENSTOCK_TLS_CERT="+filepath.Join(secrets, "tls", name+".pem"),
+			"PENSTOCK_TLS_KEY="+filepath.Join(secrets, "tls", name+".key"))
 		for k, v := range f.Services[name].Environment {
 			if k == "PENSTOCK_NODE_ADVERTISE" {
 				v = "127.0.0.1:7071" // the name resolves on the network of the project only
