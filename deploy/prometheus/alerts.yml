@@ -305,6 +305,33 @@ groups:
           summary: "{{ $labels.channel }} recognises repeats for less time than declared"
           description: "It took more ids than there is memory for, and forgot the oldest. A repeat that comes later than the effective window is accepted again."
           runbook: docs/operations.md#penstockdedupwindowshortened
+      - alert: PenstockTLSNotRequired
+        expr: "max by (instance, port) (penstock_tls_mode{mode=\"accept\"}) == 1"
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.port }} port of {{ $labels.instance }} still accepts plaintext"
+          description: "The mode accept protects nothing yet. Switch the port to require."
+          runbook: docs/operations.md#penstocktlsnotrequired
+      - alert: PenstockCertificateExpiresSoon
+        expr: "min by (instance, certificate) (penstock_tls_expiry_timestamp_seconds) - time() < 14 * 86400"
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
+          description: "After that, clients and other nodes refuse this node."
+          runbook: docs/operations.md#penstockcertificateexpiressoon
+      - alert: PenstockTLSReloadFailing
+        expr: "max by (instance) (penstock_tls_reload_failing) == 1"
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot load its TLS files"
+          description: "The node uses the previous files, and would not start again."
+          runbook: docs/operations.md#penstocktlsreloadfailing
       - alert: PenstockPanics
         expr: "sum by (instance) (increase(penstock_node_panics_total[10m])) > 0"
         for: 0m

@@ -1005,6 +1005,83 @@ tests:
         alertname: PenstockDedupWindowShortened
         exp_alerts: []
   - interval: 1m
+    name: PenstockTLSNotRequired fires
+    input_series:
+      - series: 'penstock_tls_mode{instance="a",port="raft",mode="accept"}'
+        values: '1x70'
+    alert_rule_test:
+      - eval_time: 65m
+        alertname: PenstockTLSNotRequired
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+              port: raft
+            exp_annotations:
+              summary: "The raft port of a still accepts plaintext"
+              description: "The mode accept protects nothing yet. Switch the port to require."
+              runbook: docs/operations.md#penstocktlsnotrequired
+  - interval: 1m
+    name: PenstockTLSNotRequired is quiet
+    input_series:
+      - series: 'penstock_tls_mode{instance="a",port="raft",mode="require"}'
+        values: '1x70'
+    alert_rule_test:
+      - eval_time: 65m
+        alertname: PenstockTLSNotRequired
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockCertificateExpiresSoon fires
+    input_series:
+      - series: 'penstock_tls_expiry_timestamp_seconds{instance="a",certificate="node"}'
+        values: '1123200x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockCertificateExpiresSoon
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+              certificate: node
+            exp_annotations:
+              summary: "The node certificate of a expires within 14 days"
+              description: "After that, clients and other nodes refuse this node."
+              runbook: docs/operations.md#penstockcertificateexpiressoon
+  - interval: 1m
+    name: PenstockCertificateExpiresSoon is quiet
+    input_series:
+      - series: 'penstock_tls_expiry_timestamp_seconds{instance="a",certificate="node"}'
+        values: '1296000x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockCertificateExpiresSoon
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockTLSReloadFailing fires
+    input_series:
+      - series: 'penstock_tls_reload_failing{instance="a"}'
+        values: '1x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockTLSReloadFailing
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a cannot load its TLS files"
+              description: "The node uses the previous files, and would not start again."
+              runbook: docs/operations.md#penstocktlsreloadfailing
+  - interval: 1m
+    name: PenstockTLSReloadFailing is quiet
+    input_series:
+      - series: 'penstock_tls_reload_failing{instance="a"}'
+        values: '0x26 1 1 0x10'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockTLSReloadFailing
+        exp_alerts: []
+  - interval: 1m
     name: PenstockPanics fires
     input_series:
       - series: 'penstock_node_panics_total{instance="a"}'

@@ -60,7 +60,7 @@ type Cluster struct {
 	// GossipKeys authenticate nodes on the Raft and gossip ports, and encrypt gossip. A node uses the first
 	// key and accepts all of them. Each is a reference, ${file:PATH} or ${env:NAME}, to 16, 24 or 32 random
 	// bytes in base64.
-	GossipKeys []string `yaml:"gossip_keys" reload:"true" sample:"${file:/etc/penstock/gossip.key}" doc:"shared keys that authenticate nodes (penstock cluster keygen); the first is used, all are accepted"`
+	GossipKeys []string `yaml:"gossip_keys" reload:"true" sample:"${file:/etc/penstock/tls/gossip.key}" doc:"shared keys that authenticate nodes (penstock cluster keygen); the first is used, all are accepted"`
 	// A follower starts a pre-vote after Heartbeat without contact. A candidate waits for votes for Election.
 	// A leader steps down after Lease without contact with a quorum.
 	Heartbeat     spec.Duration `yaml:"heartbeat" doc:"a follower starts an election after this long without a leader"`

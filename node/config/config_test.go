@@ -18,7 +18,7 @@ const good = `node:
   data_dir: /tmp/penstock-config-test
 cluster:
   seeds: ["127.0.0.1:7072", "127.0.0.1:7082", "127.0.0.1:7092"]
-  gossip_keys: ["${file:/etc/penstock/gossip.key}"]
+  gossip_keys: ["${file:/etc/penstock/tls/gossip.key}"]
 `
 
 func write(t *testing.T, text string) string {
@@ -49,7 +49,7 @@ func TestExampleLoads(t *testing.T) {
 	c.origins = nil
 	def.Node.ID, def.Node.DataDir, def.Cluster.Name = "n1", "/var/lib/penstock", "prod"
 	def.Cluster.Seeds = []string{"127.0.0.1:7072", "127.0.0.1:7082", "127.0.0.1:7092"}
-	def.Cluster.GossipKeys = []string{"${file:/etc/penstock/gossip.key}"}
+	def.Cluster.GossipKeys = []string{"${file:/etc/penstock/tls/gossip.key}"}
 	require.Equal(t, def, c, "the example states the defaults")
 }
 
