@@ -261,7 +261,7 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 	if chunk == nil {
 		number := d.firstChunk + uint64(len(d.chunks))
 		chunk = &dedupChunk{number: number, baseIndex: p.Index, baseSeq: seq, row: rowKey(tableDedup, c.index, number)}
-		if g.chunks > 0 { // the previous chunk filled up, so allocate this one at full size
+		if g.chunks > 0 || d.flooded() { // the chunk will probably fill up, so allocate it once
 			chunk.grow(chunkKeys)
 		}
 		d.chunks = append(d.chunks, chunk)
@@ -279,6 +279,12 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 		s.mark(chunk.row)
 		s.last = chunk.row
 	}
+}
+
+// flooded reports whether the previous generation was large. It guides allocation only, never the state.
+func (d *dedup) flooded() bool {
+	n := len(d.generations)
+	return n > 1 && d.generations[n-2].keys > chunkKeys && d.keys > windowParts*chunkKeys
 }
 
 // openChunk returns the chunk that takes the next key, or nil when a new one must begin.

@@ -234,6 +234,7 @@ func (d *dedup) appendChunk(dst []byte, number uint64) ([]byte, bool) {
 	}
 	c := d.chunks[number-d.firstChunk]
 	dst = wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, c.baseIndex), c.baseSeq), uint64(len(c.keys)))
+	dst = slices.Grow(dst, 38*len(c.keys)) // 32 fixed bytes per key, and three varints that are usually short
 	for i := range c.keys {
 		dst = append(dst, c.keys[i][:]...)
 		dst = wire.AppendWord(wire.AppendWord(dst, c.ids[i]), c.contents[i])
