@@ -38,3 +38,16 @@ func TestWhatWasNeverSentIsNoAttempt(t *testing.T) {
 		})
 	}
 }
+
+func TestR06AReplayWithoutADescriptorUsesNoRedelivery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newGraveyard(1)
+		w.deliver = func(context.Context, *Compaction) Result { return sink.NoDescriptor }
+		all, err := replayer(t, w, g).Replay(t.Context(), operator, []string{"id1"}, false)
+		require.NoError(t, err)
+		synctest.Wait()
+		require.Equal(t, []ReplayState{ReplayNotDelivered}, states(all))
+		require.Zero(t, g.letters[0].Redeliveries)
+		require.Zero(t, g.letters[0].holder, "the claim is released")
+	})
+}
