@@ -1,7 +1,7 @@
-// Command jepsen is Penstock's black-box fault harness: it runs a cluster of real processes, breaks it in every way that
-// README.md lists, and judges what clients, destinations and disks say afterwards.
+// Command jepsen is Penstock's black-box fault harness. It runs a cluster of real processes, injects the
+// faults listed in README.md, and checks the evidence from clients, destinations and disks.
 //
-// It uses the public API and, for the logs, a read-only decoder; it holds no code of the product's state machine.
+// It uses the public API and a read-only log decoder. It shares no code with the product's state machine.
 package main
 
 import (
@@ -18,7 +18,8 @@ import (
 	"penstock/jepsen/control"
 )
 
-// Exit codes: 0 PASS, 1 the harness failed, 2 usage, 3 FAIL, 4 INVALID or UNKNOWN, 5 the machine lacks something (doctor).
+// Exit codes: 0 PASS, 1 the harness failed, 2 usage, 3 FAIL, 4 INVALID or UNKNOWN, 5 the machine lacks
+// something (doctor).
 const (
 	exitLacks   = 5
 	exitHarness = 1
@@ -47,7 +48,7 @@ func main() {
 
 type usageError struct{ error }
 
-// lackError: something that the harness needs does not work on this machine, which is no failure of anything.
+// lackError means that this machine lacks a capability that the harness needs. It is not a test failure.
 type lackError struct{ error }
 
 func report(err error) int {

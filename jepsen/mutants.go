@@ -22,7 +22,7 @@ import (
 	"penstock/jepsen/runner"
 )
 
-// hunt is how a planted bug is looked for.
+// hunt describes how to detect one planted bug.
 type hunt struct {
 	nemesis []string
 	time    time.Duration
@@ -30,7 +30,7 @@ type hunt struct {
 	by      []string // the checks of which one must fail: those whose claim the bug breaks
 }
 
-// hunts: each bug has the faults that should show it, and the checks that are to. The run's bound is three minutes with everything.
+// hunts returns, for each bug, the faults that should trigger it and the checks that should detect it.
 func hunts() map[mutant.Name]hunt {
 	return map[mutant.Name]hunt{
 		mutant.AckBeforeFsync:       {[]string{"power-fresh"}, 30 * time.Second, busy, lost},
@@ -48,10 +48,10 @@ func hunts() map[mutant.Name]hunt {
 	}
 }
 
-// lost are the checks that see what was acknowledged and is gone.
+// lost lists the checks that detect the loss of acknowledged events.
 var lost = []string{"set", "positions", "logs"}
 
-// setUp is the run of a hunt, without the bug.
+// setUp returns the run of a hunt, without the bug.
 func (h hunt) setUp(o runner.Options) runner.Options {
 	o.Nemesis, o.Time, o.Out = h.nemesis, h.time, ""
 	if h.tune != nil {
@@ -61,14 +61,14 @@ func (h hunt) setUp(o runner.Options) runner.Options {
 	return o
 }
 
-// control names the run that hunts of the same faults and options share: the same binary and seed without a bug. What fails there
-// too is no sign of one.
+// control names the control run, which has the same faults, options, binary and seed but no bug. A failure
+// that also occurs there does not count as detection.
 func (h hunt) control(o runner.Options) mutant.Name {
 	o = h.setUp(o)
 	return mutant.Name(fmt.Sprintf("control of %s %v %s %s %s %d %v seed %d", strings.Join(o.Nemesis, ","), o.Time, o.Workload, o.Segment, o.Keep, o.Trailing, o.Think, o.Seed))
 }
 
-// catches tells whether a verdict shows the bug: one of the checks that its claim belongs to has failed.
+// catches reports whether a verdict shows the bug: one of the checks that its claim belongs to has failed.
 func (h hunt) catches(v check.Verdict) bool {
 	return v.Verdict == check.Fail && slices.ContainsFunc(failed(v), func(name string) bool { return slices.Contains(h.by, name) })
 }
@@ -79,7 +79,8 @@ func small(o *runner.Options) { o.Segment, o.Snapshot = "1MiB", "1MiB" }
 // busy lets many acknowledgements come in a short time.
 func busy(o *runner.Options) { o.Think = 10 * time.Millisecond }
 
-// letters has nothing but events that are given up: their records must be on disk when the power is cut at the end.
+// letters has nothing but events that are given up: their records must be on disk when the power is cut at
+// the end.
 func letters(o *runner.Options) { o.Workload, o.Think = "letters", 10*time.Millisecond }
 
 // trimmed also lets the log go as early as it may, so that a new node needs a snapshot.
@@ -88,7 +89,8 @@ func trimmed(o *runner.Options) {
 	o.Keep, o.Trailing, o.Think = "0s", 16, 10*time.Millisecond
 }
 
-// standing also keeps the floor where it is, so that each new node gets its state at the very index at which the log of the one before begins.
+// standing also keeps the floor where it is, so that each new node gets its state at the very index at which
+// the log of the one before begins.
 func standing(o *runner.Options) {
 	trimmed(o)
 	o.Workload = "orders"
@@ -194,7 +196,8 @@ func parseShard(s string) (mine, of int, err error) {
 	return mine, of, nil
 }
 
-// chase runs the hunt of one mutant, or its control without the bug. FAIL by the right check is a catch; INVALID and UNKNOWN are not.
+// chase runs the hunt of one mutant, or its control without the bug. FAIL by the right check is a catch;
+// INVALID and UNKNOWN are not.
 func chase(cmd *cobra.Command, o runner.Options, name mutant.Name, control bool) caught {
 	h := hunts()[name]
 	o = h.setUp(o)
@@ -232,8 +235,8 @@ func fingerprint(paths ...string) (string, error) {
 	return hex.EncodeToString(h.Sum(nil)[:8]), nil
 }
 
-// resumed are the options of a hunt. One that an earlier call did has its seed, and its control is the run with that one, which may
-// still be to be had.
+// resumed returns a hunt's options. A hunt from an earlier invocation keeps its seed, which its control
+// needs.
 func resumed(o runner.Options, done map[mutant.Name]caught, name mutant.Name) runner.Options {
 	if c, have := done[name]; have {
 		o.Seed = c.Seed
@@ -241,10 +244,10 @@ func resumed(o runner.Options, done map[mutant.Name]caught, name mutant.Name) ru
 	return o
 }
 
-// decided: a run that was INVALID, or that the harness failed in, has shown nothing and is to be had again.
+// decided reports whether the run had a usable verdict. Otherwise it must be repeated.
 func (c caught) decided() bool { return c.Verdict == check.Fail || c.Verdict == check.Pass }
 
-// decided are the results that are kept.
+// decided returns the results that are kept.
 func decided(done map[mutant.Name]caught) map[mutant.Name]caught {
 	kept := map[mutant.Name]caught{}
 	for name, c := range done {
@@ -282,7 +285,8 @@ func saveState(path string, done map[mutant.Name]caught) error {
 	return os.Rename(path+".tmp", path)
 }
 
-// counts tells whether a hunt shows that its bug is found: it was caught, and the same run without the bug passed.
+// counts reports whether a hunt shows that its bug is found: it was caught, and the same run without the bug
+// passed.
 func counts(done map[mutant.Name]caught, name, control mutant.Name) bool {
 	return done[name].Caught && done[control].Verdict == check.Pass
 }

@@ -46,7 +46,7 @@ func parseOpen(list []string) (openList, error) {
 	return open, nil
 }
 
-// covers tells whether an outcome is a failure that is known, and nothing more than that.
+// covers reports whether an outcome is a failure that is known, and nothing more than that.
 func (l openList) covers(scenario string, out outcome) bool {
 	allowed, ok := l[scenario]
 	if !ok || out.Verdict != check.Fail || len(out.Failed) == 0 {
@@ -78,8 +78,8 @@ func (s scenario) play(cmd *cobra.Command, o runner.Options) outcome {
 	return out
 }
 
-// outcomeOf: a failure of the harness itself counts as INVALID, but makes nothing of what was seen to be wrong; and only a run
-// that did too little, and nothing else, may be played again.
+// outcomeOf turns a harness error into INVALID, unless a violation was found. Only a vacuous run may be
+// retried.
 func outcomeOf(v check.Verdict, err error) outcome {
 	out := outcome{Verdict: v.Verdict, Why: v.Why, Failed: failed(v), Vacuous: err == nil && v.Vacuous()}
 	if err == nil {
@@ -155,8 +155,8 @@ func summarize(cmd *cobra.Command, path string, done []outcome) error {
 	return nil
 }
 
-// overall is the worst verdict that is not known to be open: FAIL over INVALID over UNKNOWN. Nothing played is INVALID; what was
-// played again for having done too little is listed, and the second try counts. What the machine lacks the means for is listed, too.
+// overall returns the worst verdict: FAIL, then INVALID, then UNKNOWN. An empty suite is INVALID. Known
+// failures, retried vacuous runs and scenarios that this machine cannot run do not count.
 func overall(done []outcome) (worst check.Status, passed, open int) {
 	rank := []check.Status{check.Pass, check.Unknown, check.Invalid, check.Fail}
 	worst = check.Pass

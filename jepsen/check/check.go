@@ -1,8 +1,8 @@
-// Package check judges the stored evidence of one run: the clients' histories, the destinations' own logs, what the nodes
-// showed at the end, their logs and dead-letter files.
+// Package check evaluates the evidence of one run: client histories, destination logs, the nodes' final
+// state, their logs and their dead-letter files.
 //
-// It promises that it reads nothing but its Input, so that a stored run can be judged again, that what it cannot decide is
-// UNKNOWN and never PASS, and that a run in which too little happened is INVALID. The checks are independent of each other.
+// It reads only its Input, so a stored run can be checked again. An undecidable check is UNKNOWN, never PASS.
+// A run with too little activity is INVALID. The checks are independent of each other.
 package check
 
 import (
@@ -17,7 +17,7 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// Status is the outcome of one check, and of the whole.
+// Status is the outcome of one check or of a whole run.
 type Status string
 
 // The outcomes.
@@ -25,11 +25,11 @@ const (
 	Pass    Status = "PASS"
 	Fail    Status = "FAIL"
 	Unknown Status = "UNKNOWN"  // could not be decided, e.g. a time-out
-	Invalid Status = "INVALID"  // of the whole only: too little happened to say anything
-	LeftOut Status = "LEFT OUT" // of one check only: what it reads is out of reach
+	Invalid Status = "INVALID"  // runs only: too little happened
+	LeftOut Status = "LEFT OUT" // checks only: the evidence is not available
 )
 
-// maxViolations bounds what is kept of one check; Total counts all.
+// maxViolations limits the violations stored per check. Total counts all.
 const maxViolations = 25
 
 // Result is the outcome of one check.
@@ -59,8 +59,7 @@ func (r *Result) leaveOut(why string) *Result {
 	return r
 }
 
-// compared makes sure that a check which found nothing wrong has looked at something: nothing at all is UNKNOWN, or LEFT OUT where
-// there is a reason why there can be nothing.
+// compared prevents a check that examined nothing from passing. It becomes UNKNOWN, or LEFT OUT if excused.
 func (r *Result) compared(n int, excused bool, reason string) *Result {
 	switch {
 	case n > 0 || r.Status != Pass:
@@ -81,7 +80,7 @@ func (r *Result) unknown(format string, args ...any) {
 	}
 }
 
-// Expect is what a run must have done to count.
+// Expect is the minimum activity for a run to be valid.
 type Expect struct {
 	MinAcks      int      `json:"min_acks"`      // acknowledged events
 	MinFaults    int      `json:"min_faults"`    // confirmed activations
@@ -89,11 +88,11 @@ type Expect struct {
 	Scenarios    int      `json:"scenarios"`     // planned activations
 	Channels     []string `json:"channels"`      // those with writers
 	MinFinalRead int      `json:"min_final"`     // nodes that must have been read whole at the end
-	Reachable    bool     `json:"own_cluster"`   // a cluster of the user's: no volumes, logs or files to look at
+	Reachable    bool     `json:"own_cluster"`   // an existing cluster, whose disks cannot be inspected
 	WindowNanos  int64    `json:"dedup_window"`  // of the channel whose windows and budgets end during the run; 0: there is none
 	TTLNanos     int64    `json:"retry_ttl"`     // of that channel
 	BackoffNanos int64    `json:"retry_backoff"` // of that channel, always the same
-	Trimmed      bool     `json:"trimmed"`       // resolved events may be gone: what readers saw before counts as well
+	Trimmed      bool     `json:"trimmed"`       // resolved events may be deleted, so earlier reads count too
 	Quiet        bool     `json:"deliveries_in"` // all deliveries were resolved at the end
 }
 
@@ -118,7 +117,7 @@ type DeadRecord struct {
 	Torn    bool   `json:"torn,omitempty"` // a last line without its end
 }
 
-// Final is what was collected after the heal.
+// Final is the evidence collected after all faults were healed.
 type Final struct {
 	Ledgers     map[string]map[string]client.Ledger `json:"ledgers"` // node -> channel
 	DeadLetters map[string][]client.DeadLetter      `json:"dead_letters"`
@@ -126,10 +125,10 @@ type Final struct {
 	Files       []FileOut                           `json:"files"`
 	DeadRecords []DeadRecord                        `json:"dead_records"`
 	Liveness    []Liveness                          `json:"liveness"`
-	Alarms      []string                            `json:"alarms,omitempty"` // what the runtime said in a node's log: panics, data races
+	Alarms      []string                            `json:"alarms,omitempty"` // panics and data races in the nodes' logs
 }
 
-// Liveness is one thing that had to happen within a bound after the heal.
+// Liveness is one condition that had to be met in time after the faults were healed.
 type Liveness struct {
 	Name  string `json:"name"`
 	Took  int64  `json:"took"` // ns
@@ -148,7 +147,7 @@ type Input struct {
 	Attempts     []destination.Attempt
 	Final        Final
 	Logs         map[string]*oracle.Log // by node; nil when they could not be read
-	Holes        []string               // what of the evidence is missing or was cut short
+	Holes        []string               // missing or truncated evidence
 }
 
 // EmitterInfo is one emitter of the workload.
@@ -164,14 +163,14 @@ type Verdict struct {
 	Checks  []Result `json:"checks"`
 }
 
-// Vacuous tells whether the run is INVALID for no other reason than that too little happened in it.
+// Vacuous reports whether too little activity is the only reason that the run is INVALID.
 func (v Verdict) Vacuous() bool {
 	return v.Verdict == Invalid && !slices.ContainsFunc(v.Checks, func(r Result) bool {
 		return r.Name != vacuityName && r.Status != Pass && r.Status != LeftOut
 	})
 }
 
-// Judge runs every check. A violation outweighs a lack of evidence: what was seen to be wrong stays wrong.
+// Judge runs every check. A violation fails the run even if other evidence is missing.
 func Judge(in Input) Verdict {
 	known := gather(in.Ops)
 	known.holes = len(in.Holes) > 0
@@ -200,8 +199,7 @@ func Judge(in Input) Verdict {
 	return v
 }
 
-// checkEvidence: the records are all there. A history with a hole proves nothing good, so that without it nothing passes; what the
-// rest shows to be wrong stays wrong.
+// checkEvidence verifies that the records are complete. An incomplete history can fail but cannot pass.
 func checkEvidence(in Input, _ *facts) *Result {
 	r := newResult("evidence")
 	r.Numbers["operations"] = int64(len(in.Ops))

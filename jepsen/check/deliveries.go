@@ -48,8 +48,8 @@ func deadBy(in Input) map[string]map[string]bool {
 	return dead
 }
 
-// checkDeliveries: each stored event reached its destination or is a dead letter; a destination got nothing that is not
-// stored. Repeats are allowed by at-least-once; they are counted.
+// checkDeliveries: each stored event reached its destination or is a dead letter; a destination got nothing
+// that is not stored. Repeats are allowed by at-least-once; they are counted.
 func checkDeliveries(in Input, f *facts) *Result {
 	r := newResult("deliveries")
 	kept, dead, written := keptBy(in.Attempts), deadBy(in), deadInFiles(in)
@@ -102,8 +102,8 @@ func checkDeliveries(in Input, f *facts) *Result {
 	return r
 }
 
-// pendingOf is how many deliveries of an emitter any node's ledger has pending. The ledgers are read before the destinations' logs, so what is
-// missing in those is at most as much.
+// pendingOf returns the highest pending count in any node's ledger. Ledgers are read before the destinations'
+// logs, so it bounds the deliveries missing there.
 func pendingOf(in Input, e EmitterInfo) (most uint64, told bool) {
 	for _, ledgers := range in.Final.Ledgers {
 		for _, row := range ledgers[e.Channel].Emitters {
@@ -115,7 +115,7 @@ func pendingOf(in Input, e EmitterInfo) (most uint64, told bool) {
 	return most, told
 }
 
-// changed fails when the data of an event is, at a place where it was delivered or put aside, not what was written.
+// changed fails the check if a delivered or dead-lettered event differs from the one written.
 func changed(r *Result, f *facts, in Input, emitter, event, sum, where string) {
 	i := slices.IndexFunc(in.Emitters, func(e EmitterInfo) bool { return e.Name == emitter })
 	if i < 0 || sum == "" {
@@ -128,8 +128,8 @@ func changed(r *Result, f *facts, in Input, emitter, event, sum, where string) {
 	}
 }
 
-// checkKeyOrder: at an emitter of an ordered channel, the first arrivals of each key come in log order. (The harness's
-// writers use one key each and number their events.) A repeat of an earlier event is no violation.
+// checkKeyOrder: at an emitter of an ordered channel, the first arrivals of each key come in log order. (The
+// harness's writers use one key each and number their events.) A repeat of an earlier event is no violation.
 func checkKeyOrder(in Input, _ *facts) *Result {
 	r := newResult("order per key")
 	ordered, keys := false, 0
@@ -158,8 +158,9 @@ func checkKeyOrder(in Input, _ *facts) *Result {
 	return r.compared(keys, !ordered, "no channel of the workload is ordered")
 }
 
-// checkIDs: on every repeat a delivery carries the same compaction id and webhook id, and a compaction has the same members
-// in the same order (I6). A repeat may leave out members that were resolved meanwhile, never add or reorder one.
+// checkIDs: on every repeat a delivery carries the same compaction id and webhook id, and a compaction has
+// the same members in the same order (I6). A repeat may leave out members that were resolved meanwhile, never
+// add or reorder one.
 func checkIDs(in Input, _ *facts) *Result {
 	r := newResult("ids")
 	compactionOf := map[string]string{} // emitter + event -> compaction
@@ -198,7 +199,7 @@ func checkIDs(in Input, _ *facts) *Result {
 	return r.compared(len(in.Attempts), false, "")
 }
 
-// subsequence tells whether a can be had from b by leaving members out.
+// subsequence reports whether a is a subsequence of b.
 func subsequence(a, b []string) bool {
 	for _, x := range a {
 		i := slices.Index(b, x)
@@ -210,7 +211,8 @@ func subsequence(a, b []string) bool {
 	return true
 }
 
-// disksLost are the hosts whose data volumes were replaced: the files delivered to them, and the terms they knew, are gone with those.
+// disksLost returns the hosts whose data volumes were replaced: the files delivered to them, and the terms
+// they knew, are gone with those.
 func disksLost(in Input) map[string]bool {
 	lost := map[string]bool{}
 	for _, f := range in.Faults {
@@ -223,8 +225,8 @@ func disksLost(in Input) map[string]bool {
 	return lost
 }
 
-// checkFiles: a file emitter's files, united by name over all nodes, hold each stored event exactly once; the same name has
-// the same bytes wherever it lies.
+// checkFiles: a file emitter's files, united by name over all nodes, hold each stored event exactly once; the
+// same name has the same bytes wherever it lies.
 func checkFiles(in Input, f *facts) *Result {
 	r := newResult("files")
 	if in.Expect.Reachable {

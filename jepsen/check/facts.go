@@ -12,7 +12,7 @@ import (
 // key names one event of a channel.
 type key struct{ channel, source, id string }
 
-// fate is what the clients were told about one event.
+// fate summarises the responses for one event.
 type fate struct {
 	ok, info, fail int    // completed attempts by outcome
 	open           int    // attempts without completion: unknown as well
@@ -112,7 +112,8 @@ func (f *facts) addWrite(p pair) {
 	}
 }
 
-// ackPosition is where the event stands by an answer: its own position, or that of the first when it was a repeat.
+// ackPosition returns where the event stands by an answer: its own position, or that of the first when it was
+// a repeat.
 func ackPosition(a history.Ack) string { return cmp.Or(a.DuplicateOf, a.Position) }
 
 // comparePositions orders INDEX.ORD as the log does.
@@ -129,8 +130,8 @@ func splitPosition(s string) (index, ordinal uint64) {
 	return index, ordinal
 }
 
-// stored is what a channel holds: the union over all final reads, in log order. (That they are the same is a check of its
-// own; the union makes the others say what is wrong beside it.) In a trimmed run what readers saw before belongs to it.
+// stored returns the union of all final reads of a channel, in log order. In a trimmed run it includes
+// earlier reads. checkDivergence verifies separately that the nodes agree.
 func (f *facts) stored(channel string) []history.Seen {
 	byPosition := f.shown(channel)
 	if f.trimmed {
@@ -159,8 +160,8 @@ func (f *facts) shown(channel string) map[string]history.Seen {
 	return byPosition
 }
 
-// mayBeGone tells whether an event may stand nowhere any more: where resolved events yield, one that was acknowledged below the
-// horizon, or one of which nobody knows where it is.
+// mayBeGone reports whether retention may have deleted an event: it is below the horizon, or its position is
+// unknown.
 func (f *facts) mayBeGone(k key) bool {
 	e := f.fates[k]
 	if !f.trimmed || e == nil {
@@ -170,7 +171,8 @@ func (f *facts) mayBeGone(k key) bool {
 	return e.ok > 0 && index < f.horizon || e.ok == 0 && e.info+e.open > 0
 }
 
-// due is what a channel must have delivered: what is stored, and in a trimmed run what was acknowledged, seen by a reader or not.
+// due returns the events that must be delivered: all stored ones and, in a trimmed run, all acknowledged
+// ones.
 func (f *facts) due(channel string) []history.Seen {
 	all := f.stored(channel)
 	if !f.trimmed {
@@ -189,7 +191,8 @@ func (f *facts) due(channel string) []history.Seen {
 	return all
 }
 
-// counted is how many events a channel may have accepted: those that are due, and any of those that may be gone unseen.
+// counted returns how many events a channel may have accepted: those that are due, and any of those that may
+// be gone unseen.
 func (f *facts) counted(channel string) (least, most uint64) {
 	due := f.due(channel)
 	have := map[key]bool{}
@@ -215,7 +218,7 @@ func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K {
 	return keys
 }
 
-// number is the counter at the end of an event id: NAME-7 or SOURCE/PARTITION/7.
+// number returns the counter at the end of an event id: NAME-7 or SOURCE/PARTITION/7.
 func number(id string) (uint64, bool) {
 	i := strings.LastIndexAny(id, "-/")
 	n, err := strconv.ParseUint(id[i+1:], 10, 64)

@@ -9,23 +9,23 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// lingering is how long an old owner's attempts may go on arriving, from the first that comes too late: those under way
-// when its lease ended, and those a paused process had decided on before the pause, arrive at once when it resumes.
+// lingering is how long an old owner's late attempts may keep arriving, counted from the first. It covers
+// attempts in flight when the lease expired, and those that a paused process sends when it resumes.
 const lingering = int64(6e9)
 
 // burst is how many of them there may be: what a process can have under way at once (16 by default), with room.
 const burst = 48
 
-// handOver is how long an owner that lives may take to learn that one of its emitters goes to another node to even out the load:
-// it holds its lease and sends on, as fast as the destination takes it, until it has applied the entry or an outcome is refused.
+// handOver is how long an owner that lives may take to learn that one of its emitters goes to another node to
+// even out the load: it holds its lease and sends on, as fast as the destination takes it, until it has
+// applied the entry or an outcome is refused.
 const handOver = skew / 4
 
 // skew is how far the stamps of the log may be from the clock of the destinations.
 const skew = int64(2e9)
 
-// checkFencing: once the log gave an emitter to another node, the old owner's attempts end; and a process that had not sent
-// for the emitter since its start, so that nothing can have been under way, does not begin to. (It compares the stamps of the
-// log with the times at the destinations; harness, nodes and destinations share one clock.)
+// checkFencing verifies that an old owner stops sending once the log has reassigned the emitter, and that a
+// restarted one does not begin. It compares log stamps with destination times, which share one clock.
 func checkFencing(in Input, _ *facts) *Result {
 	r := newResult("fencing")
 	if in.Expect.Reachable {
@@ -88,10 +88,9 @@ func checkFencing(in Input, _ *facts) *Result {
 	return r.compared(int(r.Numbers["attempts"]), state.First > 2, "the logs begin above the creation of the channels: whose an emitter was is not known")
 }
 
-// learned is from when on a node knows that it lost an emitter to the owner at a place in its terms. A node that is silent or has
-// given up loses all it has in one entry, and sends nothing any more when that is proposed: it knows from the stamp on. One that
-// keeps some lives, and the load is evened out: the stamp is of the proposal, and nothing says that the entry is committed before
-// the new owner sends.
+// learned returns the time from which a node must know that it has lost an emitter. A silent or stopping node
+// loses all its emitters at once and has stopped by the entry's stamp. A node that keeps some is being
+// rebalanced and needs longer, because the stamp precedes the commit.
 func learned(in Input, owners map[string][]oracle.Owner, emitter, from string, at int) int64 {
 	terms := owners[emitter]
 	since := terms[at].Since
@@ -107,7 +106,7 @@ func learned(in Input, owners map[string][]oracle.Owner, emitter, from string, a
 	return max(begins, since+handOver)
 }
 
-// has tells whether the log gives any emitter to a node at a time.
+// has reports whether the log gives any emitter to a node at a time.
 func has(owners map[string][]oracle.Owner, node string, at int64) bool {
 	for _, terms := range owners {
 		if i := ownership(terms, at); i >= 0 && terms[i].Node == node {
@@ -117,7 +116,7 @@ func has(owners map[string][]oracle.Owner, node string, at int64) bool {
 	return false
 }
 
-// latest is the last of the times up to a moment, 0 when there is none.
+// latest returns the last of the times up to a moment, 0 when there is none.
 func latest(times []int64, upTo int64) int64 {
 	var found int64
 	for _, t := range times {
@@ -128,7 +127,7 @@ func latest(times []int64, upTo int64) int64 {
 	return found
 }
 
-// ownership is the place in terms of the one in force at a time, -1 when there was none yet.
+// ownership returns the place in terms of the one in force at a time, -1 when there was none yet.
 func ownership(terms []oracle.Owner, at int64) int {
 	found := -1
 	for i, t := range terms {
@@ -139,7 +138,7 @@ func ownership(terms []oracle.Owner, at int64) int {
 	return found
 }
 
-// hostOf is the host of a node id; a replaced node n2r1 runs on n2.
+// hostOf returns the host of a node id; a replaced node n2r1 runs on n2.
 func hostOf(id string) string {
 	host, _, _ := strings.Cut(id, "r")
 	return host

@@ -6,7 +6,8 @@ import (
 	"penstock/jepsen/destination"
 )
 
-// strictAttempts is after how many attempts an emitter that gives up does so, unless one of them is refused for good.
+// strictAttempts is after how many attempts an emitter that gives up does so, unless one of them is refused
+// for good.
 const strictAttempts = 4
 
 // tried is what the destination of an emitter saw of one event.
@@ -41,8 +42,8 @@ func givesUp(in Input) map[string]bool {
 	return names
 }
 
-// checkGivenUp: an event is a dead letter only of an emitter that gives up, and only after its destination refused it for good or
-// as often as the channel allows. Anything else is a delivery that was due and was put aside.
+// checkGivenUp verifies that a dead letter is justified: its emitter gives up, and the destination rejected
+// it permanently or as often as the channel allows.
 func checkGivenUp(r *Result, in Input, emitter, event, where string, tries map[string]tried) {
 	allowed, known := givesUp(in)[emitter]
 	if !known {

@@ -8,8 +8,9 @@ import (
 	"penstock/jepsen/client"
 )
 
-// checkLedger: every node has a row for each emitter that balances (P3), the counts are those of what is stored and of the dead letters
-// listed, nothing is lost or discarded, and nothing is pending once deliveries were given time.
+// checkLedger: every node has a row for each emitter that balances (P3), the counts are those of what is
+// stored and of the dead letters listed, nothing is lost or discarded, and nothing is pending once deliveries
+// were given time.
 func checkLedger(in Input, f *facts) *Result {
 	r := newResult("ledger")
 	if len(in.Final.Ledgers) == 0 {
@@ -44,7 +45,7 @@ func checkLedger(in Input, f *facts) *Result {
 	return r.compared(rows, false, "")
 }
 
-// everyRow: a node that tells no balance, or leaves an emitter out of it, has shown none that is right.
+// everyRow verifies that each node reports a ledger row for each emitter.
 func everyRow(r *Result, in Input, channel string) {
 	told := 0
 	for _, node := range sortedKeys(in.Final.Ledgers) {
@@ -116,8 +117,8 @@ func deadInFiles(in Input) map[string]bool {
 	return found
 }
 
-// checkDeadLetters: each dead letter the cluster lists stands in the dead-letter files of some node, and was in fact given up
-// after attempts that its destination saw.
+// checkDeadLetters verifies that each listed dead letter is in some node's files, and that the destination
+// saw its failed attempts.
 func checkDeadLetters(in Input, f *facts) *Result {
 	r := newResult("dead letters")
 	if in.Expect.Reachable {

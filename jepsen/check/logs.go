@@ -7,8 +7,8 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// checkLogs reads what the nodes left on disk: the committed prefix is the same on all of them (I2), without gaps and on a
-// majority, and the events that count by the harness's own reckoning are those that the nodes showed.
+// checkLogs verifies the logs on disk. The committed prefix must be identical (I2), free of gaps, and on a
+// majority. The events that the oracle derives from it must match those that the nodes returned.
 func checkLogs(in Input, f *facts) *Result {
 	r := newResult("logs")
 	if in.Expect.Reachable {
@@ -58,8 +58,8 @@ func checkLogs(in Input, f *facts) *Result {
 	return r
 }
 
-// durable: after the last power cut, which no start has mended, each committed entry lies on the disks of a majority. One that lay
-// on fewer was committed by a promise: another cut in its place would have lost it (P1).
+// durable verifies that each committed entry is on a majority of disks after the final power cut, before any
+// repair. Otherwise a different power cut could have lost it (P1).
 func durable(r *Result, in Input, committed uint64) {
 	began := map[string]uint64{}
 	for _, o := range in.Observations {
@@ -78,7 +78,7 @@ func durable(r *Result, in Input, committed uint64) {
 	}
 }
 
-// committedIndex is the highest index any node said was committed.
+// committedIndex returns the highest index any node said was committed.
 func committedIndex(observations []history.Observation) uint64 {
 	var top uint64
 	for _, o := range observations {
@@ -181,8 +181,8 @@ func checkLeaders(in Input, _ *facts) *Result {
 	return r.compared(len(leader), false, "")
 }
 
-// checkReactions: the nemesis saw nothing it must not see, e.g. a node that ran on after a failed fsync, or one that ended by
-// itself; and no process wrote of a panic or a data race.
+// checkReactions fails on forbidden behaviour, such as surviving a failed fsync, an unexpected exit, a panic
+// or a data race.
 func checkReactions(in Input, _ *facts) *Result {
 	r := newResult("reactions")
 	for _, f := range in.Faults {
@@ -201,7 +201,7 @@ func checkReactions(in Input, _ *facts) *Result {
 	return r
 }
 
-// checkLiveness: what had to happen after the heal happened within its bound.
+// checkLiveness verifies that the cluster recovered in time after the faults were healed.
 func checkLiveness(in Input, _ *facts) *Result {
 	r := newResult("liveness")
 	if len(in.Final.Liveness) == 0 {

@@ -16,8 +16,8 @@ import (
 // linearizableBound limits the search for one partition; past it the answer is UNKNOWN.
 const linearizableBound = 5 * time.Second
 
-// checkOffsets: per (source, partition) the records are 1, 2, 3, … without gap or repeat, and reach at least as far as the
-// highest acknowledged or read offset.
+// checkOffsets: per (source, partition) the records are 1, 2, 3, … without gap or repeat, and reach at least
+// as far as the highest acknowledged or read offset.
 func checkOffsets(in Input, f *facts) *Result {
 	r := newResult("source offsets")
 	reached := map[string]uint64{} // source/partition -> highest certain offset
@@ -87,8 +87,8 @@ func writesOffsets(in Input) bool { return slices.Contains(in.Expect.Channels, o
 
 func readsOffset(f string) bool { return f == history.ReadOffset || f == history.FinalOffset }
 
-// checkFinalOffsets: at the end each node gives of each partition, the long finished ones too, the highest offset that was
-// acknowledged or more, and what the log says. (Porcupine sees these reads as well, and cannot always decide.)
+// checkFinalOffsets verifies that each node's final offset for every partition matches the log and is at
+// least the highest acknowledged one. Porcupine sees these reads too, but may time out.
 func checkFinalOffsets(r *Result, in Input, f *facts, channel string) {
 	acked := map[string]uint64{}
 	read := map[string]map[string]*history.Offset{} // node -> partition
@@ -166,8 +166,8 @@ var register = porcupine.Model{
 	DescribeOperation: func(in, out any) string { return fmt.Sprintf("%+v -> %v", in, out) },
 }
 
-// checkLinearizable: each partition's commits and linearizable reads behave as one register. A commit whose outcome is
-// unknown may take effect at any later time, or never.
+// checkLinearizable: each partition's commits and linearizable reads behave as one register. A commit whose
+// outcome is unknown may take effect at any later time, or never.
 func checkLinearizable(in Input, f *facts) *Result {
 	r := newResult("linearizable offsets")
 	partitions := map[string][]porcupine.Operation{}

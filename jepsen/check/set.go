@@ -6,8 +6,8 @@ import (
 	"penstock/jepsen/history"
 )
 
-// checkSet: every acknowledged event is there on every node, once, with its bytes; nothing is there that was never sent or
-// that was certainly not committed. What was unknown may be there ("recovered") or not.
+// checkSet verifies that every node has each acknowledged event exactly once and unchanged, and no event that
+// was never sent or was rejected. Events with an unknown outcome may be present ("recovered") or absent.
 func checkSet(in Input, f *facts) *Result {
 	r := newResult("set")
 	for _, channel := range in.Expect.Channels {
@@ -84,8 +84,8 @@ func checkSetOn(r *Result, f *facts, channel, node string, seen []history.Seen) 
 	}
 }
 
-// checkKeptSomewhere: where resolved events may be gone, each acknowledged one was shown by some node or kept by a
-// destination, or is a dead letter.
+// checkKeptSomewhere: where resolved events may be gone, each acknowledged one was shown by some node or kept
+// by a destination, or is a dead letter.
 func checkKeptSomewhere(r *Result, in Input, f *facts, channel string) {
 	there, dead := map[string]bool{}, map[string]bool{}
 	for _, s := range f.stored(channel) {
@@ -136,8 +136,8 @@ func checkExpected(r *Result, f *facts, k key, s history.Seen, node string) {
 	}
 }
 
-// checkPositions: an event has one position for ever (I6), in every answer and at every node, and what a reader once saw as
-// committed is still there at the end; one reader sees positions that only rise, and leaves none out.
+// checkPositions verifies that an event has the same position everywhere (I6), that events once read remain,
+// and that each reader sees increasing positions without gaps.
 func checkPositions(in Input, f *facts) *Result {
 	r := newResult("positions")
 	at := map[key]string{}
@@ -201,7 +201,7 @@ func checkPositions(in Input, f *facts) *Result {
 	return r
 }
 
-// passedOver: a reader follows a channel from its beginning, page after page. What it was not shown on the way it will never get.
+// passedOver fails the check if a reader's pages skipped an event.
 func passedOver(r *Result, f *facts, channel, reader string, finals map[string]history.Seen) {
 	last := ""
 	seen := map[string]bool{}
@@ -223,7 +223,8 @@ func rising(r *Result, channel, who string, seen []history.Seen) {
 	}
 }
 
-// checkDivergence: all nodes show the same events at the same positions, from the highest of their first readable indexes.
+// checkDivergence: all nodes show the same events at the same positions, from the highest of their first
+// readable indexes.
 func checkDivergence(in Input, f *facts) *Result {
 	r := newResult("divergence")
 	compared := 0
@@ -239,7 +240,8 @@ func checkDivergence(in Input, f *facts) *Result {
 				start = seen[0].Position
 			}
 		}
-		// Only a node that answers 410 below some index may start later; such a one is the exception, so say how much was compared.
+		// Only a node that answers 410 below some index may start later; such a one is the exception, so say
+		// how much was compared.
 		reference := from(f.final[channel][nodes[0]], start)
 		r.Numbers["compared "+channel] = int64(len(reference))
 		compared += len(reference)
@@ -280,7 +282,8 @@ func describe(a, b []history.Seen, i int) string {
 	return one(a) + " against " + one(b)
 }
 
-// checkWriterOrder: a writer has one request under way at a time, so its events stand in the log in the order it wrote them.
+// checkWriterOrder: a writer has one request under way at a time, so its events stand in the log in the order
+// it wrote them.
 func checkWriterOrder(in Input, f *facts) *Result {
 	r := newResult("writer order")
 	for _, channel := range in.Expect.Channels {

@@ -10,19 +10,20 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// Tolerance is how far the end of a window or a budget may be off: a hundredth, or a second where that is more.
+// Tolerance returns the allowed error for a window or retry budget: 1%, but at least one second.
 func Tolerance(d time.Duration) time.Duration { return max(d/100, time.Second) }
 
-// Forgotten is how long after its first event an id may still be known: ids are dropped a sixteenth of the window at a time.
+// Forgotten returns the time after which an id must be forgotten. Ids expire in steps of 1/16 of the window.
 func Forgotten(window time.Duration) time.Duration { return window + window/16 + Tolerance(window) }
 
 // untimed is why the checks of time have nothing to say in most runs.
 const untimed = "no window and no budget ends during such a run"
 
-// round gives a time since the start of the run for people.
+// round returns a time since the start of the run for people.
 func round(nanos int64) time.Duration { return time.Duration(nanos).Round(10 * time.Millisecond) }
 
-// repeats are the answers about each id of the timed channel, in the order of the requests. One that is not known, or still open, is among them.
+// repeats returns the answers about each id of the timed channel, in the order of the requests. One that is
+// not known, or still open, is among them.
 func repeats(f *facts) map[string][]pair {
 	byID := map[string][]pair{}
 	for _, p := range f.pairs {
@@ -36,7 +37,8 @@ func repeats(f *facts) map[string][]pair {
 	return byID
 }
 
-// checkWindows: by the harness's own monotonic clock an id is taken once in its window, to the end of it, and is forgotten soon after.
+// checkWindows verifies by the harness's clock that an id is deduplicated for its whole window, and is
+// forgotten soon after.
 func checkWindows(in Input, f *facts) *Result {
 	r := newResult("dedup windows")
 	if in.Expect.WindowNanos == 0 {
@@ -97,8 +99,9 @@ type listing struct {
 	fresh    []history.Seen
 }
 
-// checkBudgets: an event that its destination refuses becomes a dead letter when its ttl is over by the harness's own clock: never before, and no
-// later than one backoff after it. While no owner can give it up, it waits until one can.
+// checkBudgets: an event that its destination refuses becomes a dead letter when its ttl is over by the
+// harness's own clock: never before, and no later than one backoff after it. While no owner can give it up,
+// it waits until one can.
 func checkBudgets(in Input, f *facts) *Result {
 	r := newResult("retry budgets")
 	if in.Expect.TTLNanos == 0 {
@@ -170,7 +173,8 @@ const (
 	electing = int64(5 * time.Second)
 )
 
-// disturbances are the times in which an emitter may have no owner that acts: a node is down, or the leader is new.
+// disturbances returns the times in which an emitter may have no owner that acts: a node is down, or the
+// leader is new.
 func disturbances(in Input) (all []span) {
 	down := map[string]int64{}
 	for _, f := range in.Faults {
@@ -198,7 +202,7 @@ func disturbances(in Input) (all []span) {
 	return all
 }
 
-// calm is the first moment from t on that lies in no disturbance.
+// calm returns the first moment from t on that lies in no disturbance.
 func calm(busy []span, t int64) int64 {
 	for _, s := range busy {
 		if s.from <= t && t < s.to {
@@ -215,8 +219,8 @@ type stamped struct {
 	stamp    int64
 }
 
-// checkClusterTime: the instants on the log's entries are as far apart as the requests that made them, over every change of leader and outage, and
-// none is of 1970.
+// checkClusterTime: the instants on the log's entries are as far apart as the requests that made them, over
+// every change of leader and outage, and none is of 1970.
 func checkClusterTime(in Input, f *facts) *Result {
 	r := newResult("cluster time")
 	if in.Expect.WindowNanos == 0 {

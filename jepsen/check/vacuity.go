@@ -6,8 +6,8 @@ import (
 	"penstock/jepsen/history"
 )
 
-// activations counts those that began and those that were confirmed, by kind. One that found nothing to do is none; one that a
-// violation came of has shown more than it had to. What has no number of its own is a moment by itself, e.g. a kill by chaos mode.
+// activations counts started and confirmed faults by kind. Skipped ones do not count, and a violation counts
+// as confirmation. A record without an id, such as a chaos-mode kill, is its own activation.
 func activations(faults []history.Fault) (begun, confirmed map[string]int) {
 	type act struct {
 		kind string
@@ -41,12 +41,12 @@ func activations(faults []history.Fault) (begun, confirmed map[string]int) {
 
 const vacuityName = "enough happened"
 
-// minSpread is in how many tenths of the run something must have been acknowledged. Faults that stop all writes take half of
-// the time at most.
+// minSpread is in how many tenths of the run something must have been acknowledged. Faults that stop all
+// writes take half of the time at most.
 const minSpread = 5
 
-// spread counts the tenths of the run, from the first write to the last operation of any client, in which events were
-// acknowledged for the first time.
+// spread counts the tenths of the run, from the first write to the last operation of any client, in which
+// events were acknowledged for the first time.
 func spread(f *facts) int {
 	var from, to int64
 	for _, op := range f.ops {
@@ -72,7 +72,7 @@ func spread(f *facts) int {
 	return n
 }
 
-// checkVacuity: a run that did too little says nothing. Its failure makes the verdict INVALID.
+// checkVacuity makes a run with too little activity INVALID.
 func checkVacuity(in Input, f *facts) *Result {
 	r := newResult(vacuityName)
 	acks := 0

@@ -1,8 +1,8 @@
-// Package client speaks the public HTTP routes of one node, as any user would, and sorts each answer into done, certainly
-// not done, and unknown (P7).
+// Package client calls the public HTTP API of one node. It classifies each response as done, definitely not
+// done, or unknown (P7).
 //
-// It promises that an answer counts as done only after its whole body was read and parsed, and that everything it cannot
-// place is unknown. It never retries: that is the workload's decision, and each try is an operation of its own.
+// A response counts as done only after its whole body is parsed. Anything unrecognised is unknown. The client
+// never retries, because the workload records each try as a separate operation.
 package client
 
 import (
@@ -37,7 +37,7 @@ const maxBody = 64 << 20
 type Client struct {
 	// Node is its id, Base its URL.
 	Node, Base string
-	// Token goes with each request, when there is one. Set it before the first.
+	// Token, if set, is sent with each request. Set it before the first.
 	Token string
 	http  *http.Client
 }
@@ -47,7 +47,7 @@ func New(node, base string, timeout time.Duration) *Client {
 	return NewDial(node, base, timeout, (&net.Dialer{Timeout: timeout}).DialContext)
 }
 
-// NewDial is New with a way of its own to connect.
+// NewDial is like New with a custom dialer.
 func NewDial(node, base string, timeout time.Duration, dial func(ctx context.Context, network, addr string) (net.Conn, error)) *Client {
 	transport := &http.Transport{
 		DialContext:         dial,
@@ -61,7 +61,7 @@ func NewDial(node, base string, timeout time.Duration, dial func(ctx context.Con
 	}}
 }
 
-// Answer is what came back.
+// Answer is the result of a request.
 type Answer struct {
 	Outcome Outcome
 	Status  int
@@ -71,7 +71,7 @@ type Answer struct {
 	Err     error
 }
 
-// Do sends one request. It never returns an error of its own: what went wrong is in the answer.
+// Do sends one request. Failures are reported in the Answer.
 func (c *Client) Do(ctx context.Context, method, path string, query url.Values, contentType string, body []byte) Answer {
 	u := c.Base + path
 	if len(query) > 0 {
@@ -101,7 +101,7 @@ func (c *Client) Do(ctx context.Context, method, path string, query url.Values, 
 	return answer
 }
 
-// ofError: only a connection that never stood has certainly done nothing.
+// ofError classifies a transport error. Only a failure to connect is definitely not done.
 func ofError(err error) Outcome {
 	var op *net.OpError
 	if errors.Is(err, syscall.ECONNREFUSED) || (errors.As(err, &op) && op.Op == "dial") {
@@ -110,8 +110,8 @@ func ofError(err error) Outcome {
 	return Unknown
 }
 
-// ofStatus places a whole answer. 504 is the product's "unknown outcome"; any other 5xx without a problem type that says
-// "certainly not" is unknown as well.
+// ofStatus places a whole answer. 504 is the product's "unknown outcome"; any other 5xx without a problem
+// type that says "certainly not" is unknown as well.
 func ofStatus(status int, body []byte) (Outcome, string) {
 	problem := ""
 	if status >= 400 {

@@ -6,5 +6,5 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Sum is a short hash of an event's data, to tell that what comes out is what went in.
+// Sum returns a short hash of an event's data, for detecting changes.
 func Sum(data []byte) string { return strconv.FormatUint(xxhash.Sum64(data), 36) }

@@ -96,7 +96,7 @@ type Page struct {
 	First  uint64 // of a 410: the first readable index
 }
 
-// Cluster reads what the node says of itself and its cluster.
+// Cluster returns the node's view of the cluster.
 func (c *Client) Cluster(ctx context.Context) (Cluster, error) {
 	var v Cluster
 	return v, c.GetJSON(ctx, "/v1/cluster", nil, &v)
@@ -118,7 +118,7 @@ func (c *Client) DeadLetters(ctx context.Context, channel string) (list []DeadLe
 	return v.DeadLetters, v.Truncated, err
 }
 
-// Ready tells whether the node answers /readyz with 200.
+// Ready reports whether the node answers /readyz with 200.
 func (c *Client) Ready(ctx context.Context) bool {
 	return c.Do(ctx, http.MethodGet, "/readyz", nil, "", nil).Outcome == Done
 }

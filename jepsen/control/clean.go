@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WorkRoot is where runs keep images and mounts.
+// WorkRoot returns where runs keep images and mounts.
 func WorkRoot() string { return filepath.Join(os.TempDir(), "penstock-jepsen-work") }
 
 // Lock makes sure that one harness works on this machine at a time. The lock goes with the process.
@@ -60,8 +60,8 @@ func Leftovers(ctx context.Context) ([]string, error) {
 	return left, nil
 }
 
-// Clean removes the leftovers: processes inside our namespaces, mounts, loop devices, namespaces (their links go with
-// them), images. It returns what it removed.
+// Clean removes and returns the leftovers of earlier runs: processes in the harness's namespaces, mounts,
+// loop devices, namespaces and images.
 func Clean(ctx context.Context) ([]string, error) {
 	var removed []string
 	var errs []error
@@ -149,10 +149,11 @@ type loop struct{ name, image string }
 // imagesDir is below the directory that --images names.
 const imagesDir = "penstock-jepsen-images"
 
-// ImagesOf is where a run keeps its volume images when they are not to lie with its work files.
+// ImagesOf returns the directory below dir for a run's volume images.
 func ImagesOf(dir, run string) string { return filepath.Join(dir, imagesDir, run) }
 
-// elsewhere tells whether the image lies where ImagesOf says, maybe in memory. Its device is all that knows of it.
+// elsewhere reports whether the image lies where ImagesOf says, maybe in memory. Its device is all that knows
+// of it.
 func (l loop) elsewhere() bool {
 	return filepath.Base(filepath.Dir(filepath.Dir(l.image))) == imagesDir
 }

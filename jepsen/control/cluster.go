@@ -30,9 +30,9 @@ type Options struct {
 	Snapshot   string   // cluster.snapshot_bytes, default 4MiB: small, so that snapshots are frequent
 	Trailing   int      // cluster.trailing_entries, default 8192
 	ConfigTail string   // appended to each node's configuration file
-	// Clocks is how far each node's wall clock is ahead of the machine's at first, in order n1..nN; without them all have the machine's.
+	// Clocks optionally sets the initial wall-clock offset of each node, in the order n1..nN.
 	Clocks []time.Duration
-	// Exited is told every end of a node's process, and whether what the harness did to it allows that end.
+	// Exited is called whenever a node's process exits. expected means that an injected fault explains it.
 	Exited func(n *Node, e Exit, expected bool)
 }
 
@@ -48,17 +48,18 @@ type Node struct {
 	allowed        allowances
 }
 
-// URL is the base of the node's HTTP routes.
+// URL returns the base of the node's HTTP routes.
 func (n *Node) URL() string { return fmt.Sprintf("http://%s:%d", n.Addr, PortHTTP) }
 
-// DataDir and DLQDir are the product's own directories; they lie below the mount points, so that a volume that is not
-// mounted can never be mistaken for an empty data directory.
+// DataDir returns the node's data directory. Like DLQDir it is below the mount point, so that an unmounted
+// volume is never mistaken for an empty directory.
 func (n *Node) DataDir() string { return filepath.Join(n.Data.Mount, "penstock") }
 
-// DLQDir is the node's dead-letter directory. It belongs to the node id: a replaced node gets one of its own beside the old.
+// DLQDir returns the node's dead-letter directory. It belongs to the node id: a replaced node gets one of its
+// own beside the old.
 func (n *Node) DLQDir() string { return filepath.Join(n.DLQ.Mount, "dead-letters-"+n.ID) }
 
-// Cluster is all that one run made. Its methods are safe for concurrent use as long as no two work on the same node.
+// Cluster holds the resources of one run. Concurrent calls must work on different nodes.
 type Cluster struct {
 	Options Options
 	Net     *Network
@@ -67,7 +68,7 @@ type Cluster struct {
 	removes []func(context.Context) error
 }
 
-// Open lays network and volumes; no process runs yet. It refuses when leftovers of another run exist.
+// Open creates the network and volumes but starts no process. It fails if another run left resources behind.
 func Open(ctx context.Context, o Options) (*Cluster, error) {
 	if o.Nodes < 1 || o.Nodes > 7 {
 		return nil, fmt.Errorf("cluster of %d nodes: want 1 to 7", o.Nodes)
@@ -181,10 +182,10 @@ func (c *Cluster) prepare(n *Node) error {
 	return nil
 }
 
-// Nodes are the members in order n1..nN.
+// Nodes returns the members in order n1..nN.
 func (c *Cluster) Nodes() []*Node { return slices.Clone(c.nodes) }
 
-// Addr is the address of a node's or an extra host.
+// Addr returns the address of a node's or an extra host.
 func (c *Cluster) Addr(host string) string { return c.Net.Addr(host) }
 
 // StartAll starts every node that does not run.
@@ -198,8 +199,8 @@ func (c *Cluster) StartAll() error {
 	return errors.Join(errs...)
 }
 
-// PowerCut drops what the node did not fsync on both volumes, then kills the process. The volumes stay unmounted.
-// A process that sees the dead volumes first ends with the code of a disk fault.
+// PowerCut drops the unsynced data on both volumes, kills the process, and leaves the volumes unmounted. The
+// process may notice first and exit with a disk fault.
 func (c *Cluster) PowerCut(ctx context.Context, n *Node, flag uint32) (Exit, error) {
 	defer n.Allow(ExitDiskFault)()
 	cutErr := errors.Join(n.Data.Shutdown(flag), n.DLQ.Shutdown(flag))
@@ -242,7 +243,8 @@ func (c *Cluster) LoseDisk(ctx context.Context, n *Node) error {
 	return os.MkdirAll(n.DataDir(), 0o755)
 }
 
-// Rename gives a node whose disk was lost a new id; its next start is that of a new member. It returns the old id.
+// Rename gives a node whose disk was lost a new id; its next start is that of a new member. It returns the
+// old id.
 func (c *Cluster) Rename(n *Node) (old string, err error) {
 	old = n.ID
 	n.generation++
@@ -267,8 +269,7 @@ func (c *Cluster) StopAll(ctx context.Context, grace time.Duration) {
 	}
 }
 
-// CutAll cuts the power of every node at once and mounts the volumes again: what the disks hold is there to be read, and no
-// process has mended anything of it.
+// CutAll cuts the power of all nodes at once, and remounts the volumes for inspection before any recovery.
 func (c *Cluster) CutAll(ctx context.Context) error {
 	errs := make([]error, len(c.nodes))
 	var wg sync.WaitGroup
@@ -284,7 +285,7 @@ func (c *Cluster) CutAll(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// Close kills every node and removes everything in reverse order of its making.
+// Close kills every node and removes all resources in reverse order.
 func (c *Cluster) Close(ctx context.Context) error {
 	c.StopAll(ctx, 0)
 	var errs []error

@@ -13,17 +13,17 @@ import (
 	"time"
 )
 
-// Compose is a running Compose project, worked on through the engine's command line (and so through DOCKER_HOST). Only
-// containers that carry the project's label are ever touched, and of those only the ones that publish a node's HTTP port.
-// Nothing of it is made or removed here.
+// Compose controls a running Compose project through the Docker CLI, and so honours DOCKER_HOST. It touches
+// only containers with the project's label that publish a node's HTTP port. It creates and removes nothing.
 type Compose struct {
 	Project    string
 	Containers []*Container
-	// Gateway is this machine's address on the project's network: where a destination can be reached from the containers.
+	// Gateway is this machine's address on the project's network: where a destination can be reached from the
+	// containers.
 	Gateway string
 }
 
-// Container is one node of a Compose project. No two may work on the same one at a time.
+// Container is one node of a Compose project. It is not safe for concurrent use.
 type Container struct {
 	Name     string // the service's name, which is the node's id in the project's file
 	ID       string
@@ -31,7 +31,7 @@ type Container struct {
 	Networks []Attachment
 }
 
-// Attachment is a container's place on a network, as it was when the project was found, so that it can be given back.
+// Attachment records a container's original network settings, so that they can be restored.
 type Attachment struct {
 	Network string
 	Aliases []string
@@ -65,7 +65,8 @@ type inspected struct {
 	}
 }
 
-// FindCompose looks a project up by its label. Every node must run, since only then its port and network can be seen.
+// FindCompose looks a project up by its label. Every node must run, since only then its port and network can
+// be seen.
 func FindCompose(ctx context.Context, project string) (*Compose, error) {
 	out, err := tool(ctx, "docker", "ps", "-aq", "--no-trunc", "--filter", "label=com.docker.compose.project="+project)
 	if err != nil {
@@ -155,7 +156,7 @@ func (n *Container) until(ctx context.Context, what string, wanted func(inspecte
 	}
 }
 
-// Kill is SIGKILL. It returns once the engine has reaped the process, which says 137; a restart policy does not act on it.
+// Kill sends SIGKILL and waits for exit code 137. This does not trigger the restart policy.
 func (n *Container) Kill(ctx context.Context) error {
 	if _, err := tool(ctx, "docker", "kill", "--signal", "KILL", n.ID); err != nil {
 		return err
@@ -163,7 +164,7 @@ func (n *Container) Kill(ctx context.Context) error {
 	return n.until(ctx, "was killed", func(in inspected) bool { return !in.State.Running && in.State.ExitCode == 137 })
 }
 
-// Start starts it when it does not run.
+// Start starts the container unless it is running.
 func (n *Container) Start(ctx context.Context) error {
 	if _, err := tool(ctx, "docker", "start", n.ID); err != nil {
 		return err
@@ -171,8 +172,8 @@ func (n *Container) Start(ctx context.Context) error {
 	return n.until(ctx, "runs", func(in inspected) bool { return in.State.Running })
 }
 
-// Pause freezes every process in it. It returns once the engine says so and the node answers nothing more. On a busy machine the
-// engine may give up to freeze a process that keeps forking threads, so it is asked up to pauseTries times.
+// Pause freezes the container and waits until the node stops responding. Freezing can fail on a busy machine,
+// so it tries up to pauseTries times.
 func (n *Container) Pause(ctx context.Context) error {
 	for try := 1; ; try++ {
 		_, err := tool(ctx, "docker", "pause", n.ID)
@@ -189,14 +190,13 @@ func (n *Container) Pause(ctx context.Context) error {
 	return n.silent(ctx)
 }
 
-// Unpause lets it go on.
+// Unpause resumes the container.
 func (n *Container) Unpause(ctx context.Context) error {
 	_, err := tool(ctx, "docker", "unpause", n.ID)
 	return err
 }
 
-// Disconnect takes it off its networks, with every connection it has. It returns once the engine shows it on none and its
-// published port answers nothing more.
+// Disconnect detaches the container from all networks, and waits until its port stops responding.
 func (n *Container) Disconnect(ctx context.Context) error {
 	for _, a := range n.Networks {
 		if _, err := tool(ctx, "docker", "network", "disconnect", a.Network, n.ID); err != nil {
@@ -209,7 +209,7 @@ func (n *Container) Disconnect(ctx context.Context) error {
 	return n.silent(ctx)
 }
 
-// Connect brings it back under its names. Its address may be another one.
+// Connect reattaches the container under its original names. Its address may change.
 func (n *Container) Connect(ctx context.Context) error {
 	for _, a := range n.Networks {
 		words := []string{"network", "connect"}
@@ -226,7 +226,7 @@ func (n *Container) Connect(ctx context.Context) error {
 	return n.until(ctx, "is connected", func(in inspected) bool { return len(in.NetworkSettings.Networks) == len(n.Networks) })
 }
 
-// Heal undoes whatever of the above is in force, and tells whether it started the container anew.
+// Heal undoes all faults on the container, and reports whether it had to restart it.
 func (n *Container) Heal(ctx context.Context) (started bool, err error) {
 	in, err := inspect(ctx, n.ID)
 	if err != nil {
@@ -249,7 +249,8 @@ func (n *Container) Heal(ctx context.Context) (started bool, err error) {
 	return started, errors.Join(errs...)
 }
 
-// silent confirms from outside that the node answers nothing: within a second no answer came, not even an unready one.
+// silent confirms from outside that the node answers nothing: within a second no answer came, not even an
+// unready one.
 func (n *Container) silent(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -17,7 +17,7 @@ const (
 	PortDebug  = 7073
 )
 
-// NodeConfig is what differs between the nodes of one cluster.
+// NodeConfig holds the per-node settings.
 type NodeConfig struct {
 	ID, Addr        string
 	DataDir, DLQDir string
@@ -30,8 +30,8 @@ type NodeConfig struct {
 	Trailing        int // entries kept behind a snapshot
 }
 
-// YAML is the node's configuration file. HTTP listens on loopback too, where the operator's routes are. The nodes talk plain text inside namespaces that nothing else can reach, which the
-// product wants to be told in so many words.
+// YAML returns the node's configuration file. HTTP also listens on loopback, for the operator routes.
+// Plaintext is explicitly allowed, because the namespaces are isolated.
 func (c NodeConfig) YAML() string {
 	seeds := make([]string, len(c.Seeds))
 	for i, s := range c.Seeds {

@@ -32,8 +32,9 @@ const (
 	queueNumber   = 7
 )
 
-// Delay holds every TCP packet that reaches a host for a while: the kernel hands packet ids to user space (NFQUEUE), which
-// answers "accept" later. With jitter, packets overtake each other. netem would be the usual tool; it is often not there.
+// Delay holds every TCP packet that reaches a host for a while: the kernel hands packet ids to user space
+// (NFQUEUE), which answers "accept" later. With jitter, packets overtake each other. netem would be the usual
+// tool; it is often not there.
 type Delay struct {
 	network *Network
 	host    string
@@ -185,10 +186,10 @@ func packetIDs(b []byte) []uint32 {
 	return ids
 }
 
-// Host is whose packets are held.
+// Host returns the host whose packets are delayed.
 func (d *Delay) Host() string { return d.host }
 
-// Packets counts what was held so far; it is the confirmation.
+// Packets returns the number of packets delayed so far, which confirms the fault.
 func (d *Delay) Packets() int64 { return d.packets.Load() }
 
 // Stop ends the delay; packets still held are let go when their time is over.
@@ -208,8 +209,8 @@ func (d *Delay) Stop(ctx context.Context) error {
 	return err
 }
 
-// release closes the queue once nobody reads from it or has a verdict to write: the number of a closed descriptor is soon that of a
-// connection to a node, which would lose answers to the one and get verdicts into its requests by the other.
+// release closes the queue after its last use. Closing it earlier would let a connection reuse the
+// descriptor, and receive the queue's reads and writes.
 func (d *Delay) release() error {
 	d.ending.Store(true)
 	<-d.done

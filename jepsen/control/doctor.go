@@ -18,10 +18,10 @@ type Capability struct {
 	OK     bool
 	Detail string
 	Needed string // which nemeses or parts do without it
-	Spared bool   // without it the scenarios that need it are left out, and all others are played
+	Spared bool   // if it is missing, only the scenarios that need it are skipped
 }
 
-// Doctor tries every fault tool once, for real, and says what works here.
+// Doctor tries every fault tool once and reports which ones work on this machine.
 func Doctor(ctx context.Context, run string) []Capability {
 	var caps []Capability
 	add := func(name, needed string, detail string, err error) {
@@ -81,9 +81,8 @@ func doctorNetwork(ctx context.Context, network *Network, add func(string, strin
 	add("packet delay (NFQUEUE)", "delay", detail, err)
 }
 
-// reach dials from namespace a to b and wants the dial to work or to time out.
-// reach tells whether b answers a, which must be so, or must not. A bridge that was laid a moment ago may lose the first packets, and they are sent
-// again after a second: a machine is not found wanting for that.
+// reach verifies that namespace a can or cannot connect to b, as wanted. It allows for a retransmission,
+// because a new bridge may lose its first packets.
 func reach(network *Network, want bool) error {
 	var listener net.Listener
 	err := InNamespace(network.Namespace("b"), func() (err error) {

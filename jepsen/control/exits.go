@@ -8,18 +8,20 @@ import (
 
 // The product's exit codes that the harness brings about.
 const (
-	ExitDamage    = 3  // damage in the log that nobody can repair just then
+	ExitDamage    = 3  // log damage that cannot currently be repaired
 	ExitDiskFault = 10 // a write or fsync failed
 	ExitWiped     = 11 // a wiped, foreign or restored directory
-	ExitRemoved   = 15 // no member any more
+	ExitRemoved   = 15 // removed from the cluster
 
 	exitDrainFailed = 14 // of a drain that SIGTERM began
 )
 
-// lingering is how long an allowance goes on after it was taken back: what it was for may end a process a moment later.
+// lingering is how long an allowance goes on after it was taken back: what it was for may end a process a
+// moment later.
 const lingering = 2 * time.Second
 
-// allowances say with which exit codes a node's process may end by itself, because something is done to it that must end it.
+// allowances say with which exit codes a node's process may end by itself, because something is done to it
+// that must end it.
 type allowances struct {
 	mu    sync.Mutex
 	codes map[int]int       // code -> acts that allow it
@@ -48,8 +50,7 @@ func (a *allowances) add(codes []int) (withdraw func()) {
 	})
 }
 
-// expect tells whether somebody expected this end: a SIGKILL that the harness sent, the two ways in which a process that got
-// its SIGTERM may end, or an exit code that an act allows.
+// expect reports whether a signal from the harness or an active fault explains the exit.
 func (a *allowances) expect(e Exit) bool {
 	if e.Signal != 0 {
 		return e.Signal == syscall.SIGKILL && e.Sent[syscall.SIGKILL]

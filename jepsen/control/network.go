@@ -25,7 +25,7 @@ type Network struct {
 	removes []func(context.Context) error
 }
 
-// NewNetwork lays the hub and the harness's link. On error what was made is removed again.
+// NewNetwork creates the hub and the harness's link. It cleans up after an error.
 func NewNetwork(ctx context.Context, run string) (*Network, error) {
 	subnet, err := freeSubnet()
 	if err != nil {
@@ -92,13 +92,13 @@ func (n *Network) AddHost(ctx context.Context, host string, number int) (addr st
 	return addr, nil
 }
 
-// Namespace is the name of a host's network namespace.
+// Namespace returns the name of a host's network namespace.
 func (n *Network) Namespace(host string) string { return prefix + n.Run + "-" + host }
 
-// HostAddr is the harness's own address on the bridge.
+// HostAddr returns the harness's own address on the bridge.
 func (n *Network) HostAddr() string { return n.subnet + ".1" }
 
-// Addr is a host's address, "" when there is no such host.
+// Addr returns a host's address, "" when there is no such host.
 func (n *Network) Addr(host string) string { return n.hosts[host] }
 
 // Firewall runs iptables inside a host's namespace.

@@ -30,14 +30,16 @@ func (e Exit) String() string {
 	return fmt.Sprintf("exit code %d", e.Code)
 }
 
-// Process is one child of the harness. Start it again after it ended as often as needed. Safe for concurrent use.
+// Process is one child of the harness. Start it again after it ended as often as needed. Safe for concurrent
+// use.
 type Process struct {
 	Name      string
 	namespace string
 	argv      []string
 	env       []string
 	logPath   string
-	// OnExit is told each end before anybody can see it. Set it before the first start.
+	// OnExit is called for each exit before it becomes visible to other callers. Set it before the first
+	// start.
 	OnExit func(Exit)
 	// Clock is its wall clock, nil for the machine's. Set it before the first start.
 	Clock *WallClock
@@ -54,7 +56,7 @@ func NewProcess(name, namespace, logPath string, env, argv []string) *Process {
 	return &Process{Name: name, namespace: namespace, argv: argv, env: env, logPath: logPath}
 }
 
-// Start runs it; an error when it runs already.
+// Start starts the process. It fails if the process is already running.
 func (p *Process) Start() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -119,14 +121,14 @@ func (p *Process) SetEnv(env []string) {
 	p.env = env
 }
 
-// Running tells whether the process was started and not yet reaped.
+// Running reports whether the process was started and not yet reaped.
 func (p *Process) Running() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.runningLocked()
 }
 
-// PID is the process id, 0 when it does not run.
+// PID returns the process id, 0 when it does not run.
 func (p *Process) PID() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -136,7 +138,7 @@ func (p *Process) PID() int {
 	return p.cmd.Process.Pid
 }
 
-// LastExit is how the process last ended; ok is false when it never did or runs.
+// LastExit returns how the process last ended; ok is false when it never did or runs.
 func (p *Process) LastExit() (exit Exit, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -146,7 +148,7 @@ func (p *Process) LastExit() (exit Exit, ok bool) {
 	return p.exit, true
 }
 
-// ErrNotRunning is what signals to an ended process give.
+// ErrNotRunning is returned when signalling a process that has exited.
 var ErrNotRunning = errors.New("process does not run")
 
 // Signal sends one signal to the process itself.
@@ -165,8 +167,8 @@ func (p *Process) Signal(sig syscall.Signal) error {
 	return nil
 }
 
-// Kill sends SIGKILL and waits until the process is reaped. One that had ended by itself is waited for too, and gives
-// ErrNotRunning.
+// Kill sends SIGKILL and waits until the process is reaped. One that had ended by itself is waited for too,
+// and gives ErrNotRunning.
 func (p *Process) Kill(ctx context.Context) (Exit, error) {
 	err := p.Signal(syscall.SIGKILL)
 	if err != nil && !errors.Is(err, ErrNotRunning) {
@@ -210,7 +212,7 @@ func (p *Process) Wait(ctx context.Context) (Exit, error) {
 	}
 }
 
-// Stopped tells whether the kernel holds the process stopped (state T), which confirms a pause.
+// Stopped reports whether the kernel holds the process stopped (state T), which confirms a pause.
 func (p *Process) Stopped() bool {
 	pid := p.PID()
 	if pid == 0 {

@@ -13,10 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// spawner starts processes from one operating system thread that never ends: PDEATHSIG is bound to the thread that forked,
-// so the children die when the harness does and not when the Go runtime retires a thread. The thread enters the child's
-// network namespace for the fork only. (`ip netns exec` is no alternative: it also copies the mount table, and a volume
-// another node holds in such a copy could never be unmounted for a power cut.)
+// spawner starts processes from one operating system thread that never ends: PDEATHSIG is bound to the thread
+// that forked, so the children die when the harness does and not when the Go runtime retires a thread. The
+// thread enters the child's network namespace for the fork only. (`ip netns exec` is no alternative: it also
+// copies the mount table, and a volume another node holds in such a copy could never be unmounted for a power
+// cut.)
 type spawner struct {
 	once sync.Once
 	work chan func()
@@ -39,7 +40,8 @@ func (s *spawner) start(cmd *exec.Cmd, namespace string, clock *WallClock) error
 	return <-result
 }
 
-// startWith starts a process, with a wall clock of its own if there is one. Only the thread that forked may trace it.
+// startWith starts a process, with a wall clock of its own if there is one. Only the thread that forked may
+// trace it.
 func startWith(cmd *exec.Cmd, namespace string, clock *WallClock) error {
 	if clock == nil {
 		return startIn(cmd, namespace)
@@ -108,7 +110,8 @@ func InNamespace(namespace string, f func() error) error {
 	return <-result
 }
 
-// Dialer dials from inside a namespace. With 127.0.0.1 that is the node's own loopback, where it answers operators.
+// Dialer dials from inside a namespace. With 127.0.0.1 that is the node's own loopback, where it answers
+// operators.
 func Dialer(namespace string) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	return func(ctx context.Context, network, addr string) (conn net.Conn, err error) {
 		err = InNamespace(namespace, func() (err error) {

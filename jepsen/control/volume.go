@@ -14,7 +14,8 @@ import (
 
 // Shutdown flags of FS_IOC_SHUTDOWN (include/uapi/linux/fs.h).
 const (
-	// ShutdownFlush commits the journal first: renames are kept, un-synced appends are torn, new files have no bytes.
+	// ShutdownFlush commits the journal first: renames are kept, un-synced appends are torn, new files have
+	// no bytes.
 	ShutdownFlush = 1
 	// ShutdownDrop drops everything that was not fsynced, directory entries included: a power cut.
 	ShutdownDrop = 2
@@ -103,11 +104,10 @@ func (v *Volume) format(ctx context.Context) error {
 	return err
 }
 
-// Remount mounts the volume; the journal is replayed by the kernel.
+// Remount mounts the volume, and the kernel replays its journal.
 //
-// A container that was started meanwhile on this machine may hold a copy of the mount: then the file system lives on behind
-// the unmount, shut down as it was, and the mount brings it back dead. The image gets another device in that case, and with
-// it a file system that knows nothing of the old one.
+// A container started in the meantime may hold a copy of the old mount, which keeps the shut-down file system
+// alive. In that case Remount attaches the image to a new loop device.
 func (v *Volume) Remount(ctx context.Context) error {
 	if v.mounted {
 		return nil
@@ -208,7 +208,8 @@ func (v *Volume) Sync() error {
 	return nil
 }
 
-// Wipe replaces the file system by an empty one: a lost disk. The volume must be unmounted; it is mounted again after it.
+// Wipe replaces the file system by an empty one: a lost disk. The volume must be unmounted; it is mounted
+// again after it.
 func (v *Volume) Wipe(ctx context.Context) error {
 	if v.mounted {
 		return fmt.Errorf("wipe %s: still mounted", v.Mount)
@@ -221,7 +222,7 @@ func (v *Volume) Wipe(ctx context.Context) error {
 
 const filler = ".jepsen-filler"
 
-// Fill takes all free space; it returns the bytes left to others, which is the confirmation.
+// Fill uses up the free space and returns the bytes that remain, which confirms the fault.
 func (v *Volume) Fill() (left int64, err error) {
 	if !v.mounted {
 		return 0, fmt.Errorf("fill %s: not mounted", v.Mount)
@@ -254,7 +255,7 @@ func (v *Volume) Unfill() error {
 	return err
 }
 
-// Free is the space an ordinary process could still take.
+// Free returns the space an ordinary process could still take.
 func (v *Volume) Free() (int64, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(v.Mount, &st); err != nil {

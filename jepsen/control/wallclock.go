@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// ErrNoWallClock is what a process with a wall clock of its own gives at its start on a machine where there is none to be had.
+// ErrNoWallClock means that this machine cannot give a process its own wall clock.
 var ErrNoWallClock = errors.New("no process can have a wall clock of its own here")
 
-// WallClocks tells why a process cannot have a wall clock of its own on this machine, nil when it can. It tries it once, with a process that sleeps.
+// WallClocks returns nil if this machine supports per-process wall clocks. It tests this once.
 var WallClocks = sync.OnceValue(func() error {
 	argv := []string{"/bin/sleep", "60"}
 	p := NewProcess("wall clock", "", os.DevNull, nil, argv)
@@ -46,13 +46,13 @@ type WallClock struct {
 	place  int64 // of the offset in the memory of that process
 }
 
-// NewWallClock prepares the clock of a program. What a process runs before that in a chain of execs, such as a shell or nsenter, has the
-// machine's clock. Offsets are whole seconds; what is more is cut off.
+// NewWallClock prepares a clock for binary. Wrappers executed before it, such as nsenter, keep the machine's
+// clock. The offset is truncated to whole seconds.
 func NewWallClock(binary string, offset time.Duration) *WallClock {
 	return &WallClock{binary: binary, offset: offset.Truncate(time.Second)}
 }
 
-// Offset is how far the clock is ahead of the machine's.
+// Offset returns how far the clock is ahead of the machine's.
 func (c *WallClock) Offset() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -89,7 +89,7 @@ func (c *WallClock) take(pid int) error {
 	return nil
 }
 
-// drop says that the process has ended.
+// drop means that the process has ended.
 func (c *WallClock) drop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -19,8 +19,9 @@ const haveWallClocks = true
 
 var errMachine error // there is no such reason here
 
-// clockCode takes the place of __vdso_clock_gettime: it asks the kernel, and adds an offset in seconds to the two wall clocks. The offset lies
-// behind the code, aligned, so that it changes at once for every thread; an operand inside the code could be read half old, half new.
+// clockCode takes the place of __vdso_clock_gettime: it asks the kernel, and adds an offset in seconds to the
+// two wall clocks. The offset lies behind the code, aligned, so that it changes at once for every thread; an
+// operand inside the code could be read half old, half new.
 var clockCode = []byte{
 	0x53,       // push rbx
 	0x89, 0xfb, // mov ebx, edi
@@ -41,7 +42,8 @@ var clockCode = []byte{
 // operandAt is where the distance to the offset stands in clockCode; it counts from the instruction behind it.
 const operandAt = 26
 
-// giveClock follows a process from its exec to that of the program want, replaces the clock there, and detaches.
+// giveClock follows a process from its exec to that of the program want, replaces the clock there, and
+// detaches.
 func giveClock(pid int, want fs.FileInfo, offset time.Duration) (place int64, err error) {
 	if err := followExec(pid, want); err != nil {
 		return 0, err
@@ -50,10 +52,11 @@ func giveClock(pid int, want fs.FileInfo, offset time.Duration) (place int64, er
 	return place, errors.Join(err, unix.PtraceDetach(pid))
 }
 
-// execBound is how long what comes before the program may take. A process that hangs there would hold up every other start.
+// execBound is how long what comes before the program may take. A process that hangs there would hold up
+// every other start.
 const execBound = 20 * time.Second
 
-// followExec returns when the process stands at the exec of want.
+// followExec returns when the process is at the exec of want.
 func followExec(pid int, want fs.FileInfo) error {
 	defer time.AfterFunc(execBound, func() { _ = syscall.Kill(pid, syscall.SIGKILL) }).Stop()
 	for first := true; ; first = false {
@@ -82,7 +85,8 @@ func followExec(pid int, want fs.FileInfo) error {
 	}
 }
 
-// replaceClock writes clockCode over the function in the process's own copy of the vDSO and tells where the offset lies.
+// replaceClock writes clockCode over the function in the process's own copy of the vDSO and tells where the
+// offset lies.
 func replaceClock(pid int, offset time.Duration) (place int64, err error) {
 	base, size, err := vdsoOf(pid)
 	if err != nil {
@@ -134,7 +138,7 @@ func vdsoOf(pid int) (base, size int64, err error) {
 	return 0, 0, errors.New("it has no vDSO")
 }
 
-// clockSymbol is where clock_gettime lies in the vDSO, and how long it is.
+// clockSymbol returns where clock_gettime lies in the vDSO, and how long it is.
 func clockSymbol(image []byte) (value, size uint64, err error) {
 	f, err := elf.NewFile(bytes.NewReader(image))
 	if err != nil {
@@ -152,7 +156,8 @@ func clockSymbol(image []byte) (value, size uint64, err error) {
 	return 0, 0, errors.New("the vDSO has no clock_gettime")
 }
 
-// pokeOffset changes the offset. What lies there must be the old one: anything else is the memory of another process.
+// pokeOffset changes the offset. What lies there must be the old one: anything else is the memory of another
+// process.
 func pokeOffset(pid int, place int64, was, offset time.Duration) error {
 	mem, err := os.OpenFile(fmt.Sprintf("/proc/%d/mem", pid), os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {

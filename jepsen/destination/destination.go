@@ -1,8 +1,8 @@
-// Package destination is a webhook receiver in a process of its own that keeps its own fsynced log of every attempt and
-// fails on command. It is the outside witness of what was delivered.
+// Package destination is a webhook receiver that runs as a separate process and fails on command. Its log is
+// the independent record of deliveries.
 //
-// It promises that an attempt stands in its log, fsynced, before it is answered with 200, and that an attempt it refused is
-// logged as such. It knows nothing of Penstock but the headers a webhook carries.
+// It fsyncs each attempt to that log before responding with 200, and also logs rejected attempts. It knows
+// nothing about Penstock except the webhook headers.
 package destination
 
 import (
@@ -25,7 +25,7 @@ import (
 // Mode says how the destination answers from now on.
 type Mode string
 
-// The modes. What is in brackets after the name is the class of failure it makes.
+// The modes, and the failures that they cause.
 const (
 	Good      Mode = "ok"
 	Refuse    Mode = "503"        // transient

@@ -1,5 +1,5 @@
-// Package fakenode is a small in-memory stand-in for a Penstock node with the public routes the harness uses, for the
-// harness's own tests only: it proves histories and checkers without the product, and can be told to misbehave.
+// Package fakenode is an in-memory fake of a Penstock node that can misbehave on demand. The harness uses it
+// to test its own histories and checkers.
 package fakenode
 
 import (
@@ -20,7 +20,7 @@ type stored struct {
 	index    uint64
 }
 
-// Store is what the nodes of one fake cluster share.
+// Store is the shared state of a fake cluster.
 type Store struct {
 	mu       sync.Mutex
 	index    uint64
@@ -29,8 +29,8 @@ type Store struct {
 	offsets  map[string]history.Offset
 	requests int
 
-	// LoseEvery acknowledges every n-th request without storing it; UnknownEvery stores and answers 504; DropEvery
-	// answers 503 no-leader; ForgetIDs accepts duplicates. 0 is off.
+	// LoseEvery acknowledges every n-th request without storing it; UnknownEvery stores and answers 504;
+	// DropEvery answers 503 no-leader; ForgetIDs accepts duplicates. 0 is off.
 	LoseEvery, UnknownEvery, DropEvery int
 	ForgetIDs                          bool
 }
@@ -40,7 +40,7 @@ func NewStore() *Store {
 	return &Store{index: 1, events: map[string][]stored{}, ids: map[string]string{}, offsets: map[string]history.Offset{}}
 }
 
-// Handler is one node of it.
+// Handler returns the HTTP API of one fake node.
 func (s *Store) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /v1/channels/{channel}/events", s.ingest)

@@ -1,9 +1,8 @@
-// Package history is the record of one run: what each client invoked and what it was told, what each nemesis did, what the
-// nodes said about themselves. One JSON object a line, one file per writer of records, outside every faulted mount.
+// Package history records a run: client operations, faults and node observations. Each writer has its own
+// JSONL file, outside the volumes that receive faults.
 //
-// It promises that a record's time is the harness's monotonic clock since the start of the run, that an outcome that is not
-// known is "info" and never "ok" nor "fail", and that Load gives back what was written, so that a run can be judged again.
-// It judges nothing.
+// Times are monotonic and count from the start of the run. An unknown outcome is always "info", never "ok" or
+// "fail". The files can be read back, so a run can be checked again.
 package history
 
 import (
@@ -21,7 +20,7 @@ import (
 	"time"
 )
 
-// Type says what a record reports.
+// Type is the type of a record.
 type Type string
 
 // The record types, as in Jepsen.
@@ -29,7 +28,7 @@ const (
 	Invoke Type = "invoke"
 	OK     Type = "ok"   // certainly done, and the whole answer was parsed
 	Fail   Type = "fail" // certainly not done
-	Info   Type = "info" // nobody knows
+	Info   Type = "info" // outcome unknown
 )
 
 // The functions of client operations.
@@ -53,7 +52,7 @@ type Seen struct {
 	Sum      string `json:"sum,omitempty"` // short hash of the data
 }
 
-// Ack is what an ingest answer says of one event.
+// Ack is the ingest response for one event.
 type Ack struct {
 	ID          string `json:"id"`
 	Source      string `json:"source,omitempty"`
@@ -120,7 +119,7 @@ const (
 	Violation = "violation" // the product reacted in a way it must not, e.g. ran on after a failed fsync
 )
 
-// Observation is what a node said of itself at one moment.
+// Observation is a node's self-reported status at one moment.
 type Observation struct {
 	T           int64             `json:"t"`
 	Node        string            `json:"node"`
@@ -142,7 +141,7 @@ type Clock struct{ start time.Time }
 // NewClock starts a run's clock.
 func NewClock() Clock { return Clock{start: time.Now()} }
 
-// Now is the time since the start in nanoseconds.
+// Now returns the time since the start in nanoseconds.
 func (c Clock) Now() int64 { return int64(time.Since(c.start)) }
 
 // Writer appends records of one kind to one file. Safe for concurrent use.
@@ -155,7 +154,8 @@ type Writer[T any] struct {
 	err     error
 }
 
-// countSuffix is of the file beside a history that says how many records it has, written when the history is closed.
+// countSuffix is of the file beside a history that says how many records it has, written when the history is
+// closed.
 const countSuffix = ".records"
 
 // Create opens a new history file.
@@ -192,7 +192,7 @@ func (w *Writer[T]) Close() error {
 	return errors.Join(err, os.WriteFile(w.path+countSuffix, strconv.AppendInt(nil, int64(w.records), 10), 0o644))
 }
 
-// ReadWhole is Read of a file that must have been closed with every record in it. What there is of it is returned beside the error.
+// ReadWhole is like Read, but also fails if the file is incomplete. It still returns the records found.
 func ReadWhole[T any](path string) ([]T, error) {
 	records, err := Read[T](path)
 	count, countErr := os.ReadFile(path + countSuffix)
@@ -227,8 +227,8 @@ func Read[T any](path string) ([]T, error) {
 	}
 }
 
-// ReadOps loads every client's history of a directory, in the order of time. Of one that is not whole it loads what there is; the
-// error names them all.
+// ReadOps loads all client histories in a directory, sorted by time. It loads incomplete ones as far as
+// possible and lists them in the error.
 func ReadOps(dir string) ([]Op, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -26,7 +26,8 @@ const (
 	dateSlack   = 3 * time.Second // a Date has whole seconds, and an answer takes its time
 )
 
-// clockStep is one way to change the clocks. The ways come in turn, whatever the seed, so that a run of a few minutes has had each.
+// clockStep is one way to change the clocks. The ways come in turn, whatever the seed, so that a run of a few
+// minutes has had each.
 type clockStep struct {
 	what   string
 	to     func(i int) time.Duration         // how far the clock of the i-th node is then ahead of the machine's
@@ -51,10 +52,11 @@ func clockSteps() []clockStep {
 	}
 }
 
-// To1970 is the offset of a clock that has lost its time: it began at 0 a day ago.
+// To1970 returns the offset of a clock that has lost its time: it began at 0 a day ago.
 func To1970() time.Duration { return -time.Since(time.Unix(0, 0)) + 24*time.Hour }
 
-// stepClocks steps the clocks while the nodes run, but for an outage, in which they are stepped while none does.
+// stepClocks steps the clocks while the nodes run, but for an outage, in which they are stepped while none
+// does.
 func stepClocks(ctx context.Context, a *Act) error {
 	steps := clockSteps()
 	step := steps[int(a.clockSteps.Add(1)-1)%len(steps)]
@@ -157,7 +159,7 @@ func killLeader(ctx context.Context, a *Act) error {
 	return restart(ctx, a, leader)
 }
 
-// awaitLeader gives the leader; a clock leaves no cluster without one for long.
+// awaitLeader returns the leader; a clock leaves no cluster without one for long.
 func awaitLeader(ctx context.Context, a *Act) (*control.Node, error) {
 	for {
 		host := a.Leader()

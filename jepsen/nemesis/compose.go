@@ -22,7 +22,7 @@ type ContainerFault struct {
 	restarts    bool // what runs after undo is a new process
 }
 
-// ContainerFaults lists them. Their names are those of the faults of processes where they do the same.
+// ContainerFaults lists the container faults. They share the names of equivalent process faults.
 func ContainerFaults() []ContainerFault {
 	return []ContainerFault{
 		{Name: "kill", What: "SIGKILL of a container, the leader's in half of the cases; started again", Confirmed: "the engine has reaped it with code 137",
@@ -63,7 +63,7 @@ func ExpandContainers(names []string) ([]string, error) {
 	return slices.Compact(kinds), nil
 }
 
-// ContainerEnv is what the faults of containers work with.
+// ContainerEnv holds the dependencies of container faults.
 type ContainerEnv struct {
 	Compose *control.Compose
 	Clock   history.Clock
@@ -105,8 +105,7 @@ func (e *ContainerEnv) release(c *control.Container) {
 	delete(e.claimed, c)
 }
 
-// RunContainers carries out a plan on containers; each fault holds one of them. A kind that was planned and never confirmed then
-// gets two more chances, alone. It returns when all is undone; ctx ends it early, and undoes what is under way.
+// RunContainers is like Run for containers. Each fault claims one container.
 func RunContainers(ctx context.Context, env *ContainerEnv, windows []Window) {
 	var seen sync.Map
 	log := env.Log
@@ -128,7 +127,7 @@ func RunContainers(ctx context.Context, env *ContainerEnv, windows []Window) {
 	}
 }
 
-// plan carries out the windows and gives the number of the last activation.
+// plan carries out the windows and returns the number of the last activation.
 func (e *ContainerEnv) plan(ctx context.Context, windows []Window) (id int) {
 	start := time.Now()
 	for _, w := range windows {

@@ -33,14 +33,15 @@ func damageFaults() []Fault {
 	}
 }
 
-// damages allows the ways in which a node that finds the damage may end. It may find some of it much later, when nobody can give
-// what it lacks, and ends with the code for that.
+// damages allows the ways in which a node that finds the damage may end. It may find some of it much later,
+// when nobody can give what it lacks, and ends with the code for that.
 func (a *Act) damages(n *control.Node) {
 	a.allow(n, control.ExitDiskFault, control.ExitWiped)
 	n.Allow(control.ExitDamage)
 }
 
-// victims lists the files that damage may touch: segments of the log and snapshots, not the identity or the locks.
+// victims lists the files that damage may touch: segments of the log and snapshots, not the identity or the
+// locks.
 func victims(n *control.Node) ([]string, error) {
 	var files []string
 	err := filepath.WalkDir(n.DataDir(), func(path string, d fs.DirEntry, err error) error {
@@ -65,7 +66,8 @@ func victims(n *control.Node) ([]string, error) {
 	return files, err
 }
 
-// pick prefers what hurts: a segment of the log in three of four cases, a snapshot in one of eight, else anything.
+// pick prefers what hurts: a segment of the log in three of four cases, a snapshot in one of eight, else
+// anything.
 func pick(a *Act, files []string) string {
 	want := ""
 	switch n := a.Rand.IntN(8); {
@@ -156,7 +158,7 @@ func flipPair(ctx context.Context, a *Act) error {
 	return nil
 }
 
-// newestSegment is the segment of the log that was written last.
+// newestSegment returns the segment of the log that was written last.
 func newestSegment(n *control.Node) (string, error) {
 	files, err := victims(n)
 	if err != nil {
@@ -165,7 +167,8 @@ func newestSegment(n *control.Node) (string, error) {
 	return newestOf(files)
 }
 
-// newestOf is the segment among files that was written last; one that was only just begun holds too little to be damaged.
+// newestOf returns the segment among files that was written last; one that was only just begun holds too
+// little to be damaged.
 func newestOf(files []string) (newest string, err error) {
 	var at time.Time
 	for _, path := range files {
@@ -246,7 +249,8 @@ func readBack(path string, want map[int64]byte) error {
 	return nil
 }
 
-// usedBytes is the size without the zeros a file was filled ahead with: a flip in there would damage nothing.
+// usedBytes returns the size without the zeros a file was filled ahead with: a flip in there would damage
+// nothing.
 func usedBytes(f *os.File) (int64, error) {
 	info, err := f.Stat()
 	if err != nil {

@@ -19,7 +19,8 @@ func destinationFaults() []Fault {
 	}}
 }
 
-// modes are named as the destination process knows them. 400 makes dead letters, so it is for emitters that may have them.
+// modes are named as the destination process knows them. 400 makes dead letters, so it is for emitters that
+// may have them.
 var modes = []string{"503", "429", "reset", "200-reset", "hang", "slow", "flaky", "flaky-keep"}
 
 func refuseAll(ctx context.Context, a *Act) error { return failWith(ctx, a, "strict", "400") }

@@ -86,8 +86,8 @@ func failSync(_ context.Context, a *Act) error {
 	return err
 }
 
-// afterFailedSync: the process must have ended by itself (I11); one that runs on after failed fsyncs is a violation, and is
-// killed so that it comes back clean.
+// afterFailedSync: the process must have ended by itself (I11); one that runs on after failed fsyncs is a
+// violation, and is killed so that it comes back clean.
 func afterFailedSync(ctx context.Context, a *Act) error {
 	n := a.Nodes[0]
 	bound, cancel := context.WithTimeout(ctx, 10*time.Second)

@@ -1,7 +1,6 @@
-// Package nemesis breaks things: processes, power, disks, files, links, destinations.
+// Package nemesis injects faults into processes, power, disks, files, links and destinations.
 //
-// It promises that each activation is confirmed by what was seen to happen (an exit, a stopped process, a refused write,
-// packets counted, injected calls in a trace), never by the request alone; that everything it did is undone at its end; and
-// that the plan follows from the seed. A damaging kind (damage, lost disk) acts alone and on one node, after all nodes were
-// healthy, since that is what P2 promises to survive.
+// Each activation is confirmed by an observed effect, such as an exit, a failed write or counted packets.
+// Every fault is undone at its end, and the seed determines the plan. Destructive faults (damage, lost disk)
+// run alone, on one node of a healthy cluster, because that is the scope of P2.
 package nemesis

@@ -13,7 +13,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// Env is what faults work with.
+// Env holds the dependencies of faults.
 type Env struct {
 	Cluster *control.Cluster
 	Clock   history.Clock
@@ -22,11 +22,11 @@ type Env struct {
 	Leader func() string
 	// Healthy returns when every node runs, is ready and has caught up, or with an error when ctx ends.
 	Healthy func(ctx context.Context) error
-	// Destination sets the mode of one emitter's destination; Failures counts what that refused so far.
+	// Destination sets the mode of an emitter's destination. Failures counts its failed attempts so far.
 	Destination func(ctx context.Context, emitter, mode string) error
 	Failures    func(ctx context.Context, emitter string) (int, error)
 	Emitters    []string // webhook emitters
-	// Owner is the host that owns an emitter, as a node other than not tells it.
+	// Owner returns the host that owns an emitter. It does not ask the node named by not.
 	Owner func(ctx context.Context, emitter, not string) (host string, err error)
 	// Join and Remove change the membership; they are how a lost disk comes back under a new id.
 	Join   func(ctx context.Context, id string) error
@@ -39,20 +39,22 @@ type Env struct {
 	Transfer func(ctx context.Context, id string) error
 	// First is the lowest index in a node's log.
 	First func(ctx context.Context, host string) (uint64, error)
-	// Date is the wall clock of a node, as its answers tell it.
+	// Date returns a node's wall clock, from its HTTP Date header.
 	Date   func(ctx context.Context, host string) (time.Time, error)
 	TmpDir string // for traces
 
 	mu      sync.Mutex
 	claimed map[string]bool
 	failed  map[string]bool // emitters whose destinations fail by some act
-	// member is held by the one fault that changes the membership: of three nodes no majority is left when two are changed at once.
+	// member is held by the one fault that changes the membership: of three nodes no majority is left when
+	// two are changed at once.
 	member sync.Mutex
 	// clockSteps counts the steps of the clocks so far.
 	clockSteps atomic.Int64
 }
 
-// claim reserves nodes for one fault, so that no two act on the same process or volume. want is a preferred host.
+// claim reserves nodes for one fault, so that no two act on the same process or volume. want is a preferred
+// host.
 func (e *Env) claim(r *rand.Rand, n int, want string) []*control.Node {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -76,7 +78,7 @@ func (e *Env) claim(r *rand.Rand, n int, want string) []*control.Node {
 	return free[:n]
 }
 
-// seize reserves the destination of one emitter for one act; failing tells whether some act has it.
+// seize reserves the destination of one emitter for one act; failing reports whether some act has it.
 func (e *Env) seize(emitter string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -143,7 +145,8 @@ func (a *Act) log(phase, format string, args ...any) {
 
 func (a *Act) confirm(format string, args ...any) { a.log(history.Confirmed, format, args...) }
 
-// allow lets a node's process end by itself with these exit codes until the act is over and, where it did damage, healed.
+// allow lets a node's process end by itself with these exit codes until the act is over and, where it did
+// damage, healed.
 func (a *Act) allow(n *control.Node, codes ...int) {
 	a.withdraw = append(a.withdraw, n.Allow(codes...))
 }
@@ -151,7 +154,7 @@ func (a *Act) allow(n *control.Node, codes ...int) {
 // later registers what undoes a step; the steps are undone in reverse order.
 func (a *Act) later(f func(context.Context) error) { a.undo = append(a.undo, f) }
 
-// Fault is one kind.
+// Fault describes one kind of fault.
 type Fault struct {
 	Name string
 	// What it does and how it is confirmed, for `jepsen list` and the README.
@@ -162,7 +165,7 @@ type Fault struct {
 	Leader bool
 	// Alone: nothing else in the same window. Damage: also waits for health before and after.
 	Alone, Damage bool
-	// Clocks: the nodes need wall clocks of their own, so it is no part of the mixes.
+	// Clocks means that it needs per-node wall clocks, so mixes exclude it.
 	Clocks bool
 	// Long: holds for most of a window. Repeat: several times in a window.
 	Long, Repeat bool
@@ -178,7 +181,7 @@ func Kinds() []Fault {
 	return slices.Concat(processFaults(), powerFaults(), networkFaults(), diskFaults(), damageFaults(), destinationFaults(), ownerFaults(), memberFaults(), clockFaults())
 }
 
-// Find gives the fault of a name.
+// Find returns the fault of a name.
 func Find(name string) (Fault, bool) {
 	i := slices.IndexFunc(Kinds(), func(f Fault) bool { return f.Name == name })
 	if i < 0 {

@@ -23,7 +23,7 @@ func networkFaults() []Fault {
 
 func (a *Act) mark() string { return fmt.Sprintf("pj%d", a.ID) }
 
-// hosts gives all nodes in random order, the leader first when asked for.
+// hosts returns all nodes in random order, the leader first when asked for.
 func (a *Act) hosts(leaderFirst bool) []*control.Node {
 	nodes := a.Cluster.Nodes()
 	a.Rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
@@ -37,8 +37,8 @@ func (a *Act) hosts(leaderFirst bool) []*control.Node {
 	return nodes
 }
 
-// block drops at `at` what comes from `from`, before any other rule: one that holds packets back in user space accepts them there,
-// and what is accepted comes to no later rule.
+// block drops at `at` what comes from `from`, before any other rule: one that holds packets back in user
+// space accepts them there, and what is accepted comes to no later rule.
 func (a *Act) block(ctx context.Context, at, from *control.Node) error {
 	return a.rule(ctx, a.dropping(at, from))
 }

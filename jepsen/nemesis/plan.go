@@ -21,8 +21,8 @@ type Window struct {
 	Steps      []Step
 }
 
-// Plan lays windows over the run: each draws its own mix, about a quarter stay without faults, every kind comes once before
-// any comes at random, and the last tenth of a window is left for undoing. It follows from its arguments alone.
+// Plan deterministically divides a run into windows, each with its own mix of faults. About a quarter have
+// none. Every kind appears once before any is repeated. The last tenth of a window is left for undoing.
 func Plan(kinds []string, total time.Duration, seed uint64) []Window {
 	if len(kinds) == 0 || total <= 0 {
 		return nil
@@ -70,7 +70,8 @@ func shuffled(r *rand.Rand, kinds []string) []string {
 	return s
 }
 
-// draw takes one to three kinds: first those that were not seen yet, then any. A kind that acts alone comes alone.
+// draw takes one to three kinds: first those that were not seen yet, then any. A kind that acts alone comes
+// alone.
 func draw(r *rand.Rand, kinds []string, queue *[]string, left int) []string {
 	want := 1 + r.IntN(3)
 	if len(*queue) > left {

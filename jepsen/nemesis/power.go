@@ -26,7 +26,8 @@ func powerFaults() []Fault {
 	}
 }
 
-// cutFlag: mostly a plain power cut, at times one right after a journal commit, which tears appends and leaves empty files.
+// cutFlag: mostly a plain power cut, at times one right after a journal commit, which tears appends and
+// leaves empty files.
 func cutFlag(a *Act) uint32 {
 	if a.Rand.IntN(3) == 0 {
 		return control.ShutdownFlush
@@ -59,8 +60,9 @@ func cutAll(ctx context.Context, a *Act, nodes []*control.Node, flag uint32) err
 	})
 }
 
-// powerFresh cuts the power of all a moment after all was synced. A node that acknowledges before its fsync loses nothing
-// visible by a cut at any time: a log that ends below its own mark refuses to start. This leaves the marks behind.
+// powerFresh cuts the power of all a moment after all was synced. A node that acknowledges before its fsync
+// loses nothing visible by a cut at any time: a log that ends below its own mark refuses to start. This
+// leaves the marks behind.
 func powerFresh(ctx context.Context, a *Act) error {
 	a.Hold = min(a.Hold, time.Second)
 	if err := fresh(a, a.Nodes); err != nil {
@@ -69,8 +71,8 @@ func powerFresh(ctx context.Context, a *Act) error {
 	return cutPower(ctx, a, control.ShutdownDrop) // a commit of the journal would write some of it back after all
 }
 
-// powerName cuts the power of all when a file of the file emitter has just got its name. Later the journal of the file system would have
-// made it durable by itself, with whatever else it commits.
+// powerName cuts the power of all when a file of the file emitter has just got its name. Later the journal of
+// the file system would have made it durable by itself, with whatever else it commits.
 func powerName(ctx context.Context, a *Act) error {
 	a.Hold = min(a.Hold, time.Second)
 	before := delivered(a.Nodes)
@@ -90,15 +92,17 @@ func delivered(nodes []*control.Node) (n int) {
 	return n
 }
 
-// fresh syncs the volumes and lets a moment pass, too short for most marks, long enough for some acknowledgements.
+// fresh syncs the volumes and lets a moment pass, too short for most marks, long enough for some
+// acknowledgements.
 func fresh(a *Act, nodes []*control.Node) error {
 	err := each(nodes, func(n *control.Node) error { return errors.Join(n.Data.Sync(), n.DLQ.Sync()) })
 	time.Sleep(time.Duration(20+a.Rand.IntN(100)) * time.Millisecond)
 	return err
 }
 
-// pauseKill leaves a majority that lacks acknowledged events, unless every one was fsynced on a majority. One node (A) is paused while the others commit.
-// Then one of these (B) loses power, the last one (C) is paused, A resumes and B restarts. With more than three nodes, the others share the part of A or C.
+// pauseKill leaves a majority that lacks acknowledged events, unless every one was fsynced on a majority. One
+// node (A) is paused while the others commit. Then one of these (B) loses power, the last one (C) is paused,
+// A resumes and B restarts. With more than three nodes, the others share the part of A or C.
 func pauseKill(ctx context.Context, a *Act) error {
 	third := max(1, (len(a.Nodes)-1)/2)
 	late, rest := a.Nodes[:third], a.Nodes[third:]

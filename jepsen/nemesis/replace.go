@@ -60,15 +60,16 @@ func replace(ctx context.Context, a *Act, n *control.Node) error {
 	return a.Remove(ctx, old)
 }
 
-// replaceBound is for three to seven nodes that each start twice and catch up, on a machine that has other work too.
+// replaceBound is for three to seven nodes that each start twice and catch up, on a machine that has other
+// work too.
 const replaceBound = 150 * time.Second
 
 // joinBound is for one of them.
 const joinBound = 40 * time.Second
 
-// replaceAll replaces every node in turn, the leader last. What was pending when it began may afterwards be known only from
-// what a snapshot and the log behind it brought to each new node; and each snapshot but the first comes from a node that
-// was itself set up from one.
+// replaceAll replaces every node in turn, the leader last. What was pending when it began may afterwards be
+// known only from what a snapshot and the log behind it brought to each new node; and each snapshot but the
+// first comes from a node that was itself set up from one.
 func replaceAll(ctx context.Context, a *Act) error {
 	a.Hold = 0
 	if err := cutLogs(ctx, a); err != nil {
@@ -122,7 +123,8 @@ func replaceAll(ctx context.Context, a *Act) error {
 	return nil
 }
 
-// cutLogs takes snapshots until every log begins above its first entries, as far as the channels' retention lets it.
+// cutLogs takes snapshots until every log begins above its first entries, as far as the channels' retention
+// lets it.
 func cutLogs(ctx context.Context, a *Act) error {
 	for range 10 {
 		if err := snapshots(ctx, a); err != nil {

@@ -24,8 +24,8 @@ const (
 	secondHold    = 5 * time.Second
 )
 
-// Run carries out the plan; a kind that was planned and never confirmed then gets two more chances, alone. It returns when
-// all is undone; ctx ends it early, and undoes what is under way.
+// Run executes the plan. Any kind that was never confirmed then gets two more tries on its own. Run returns
+// once all faults are undone, even if ctx ends early.
 func Run(ctx context.Context, env *Env, windows []Window) error {
 	confirmed := watchConfirmed(env)
 	id, ok := plan(ctx, env, windows)

@@ -10,9 +10,9 @@ type Thin struct {
 	Unknown  int      // logs that could not be read so far
 }
 
-// TooFew names the indexes up to upTo that fewer than a majority of the logs hold. What lies below where a log begins is in its
-// snapshot. began says where the log of a node began when the node told it last; it counts for a log without any entry. A log
-// that could not be read to its end may hold what was not read of it.
+// TooFew returns the indexes up to upTo that are on fewer than a majority of the logs. Indexes below a log's
+// start count as held in its snapshot. For an empty log, began provides the start last reported by the node.
+// The unreadable part of a log may hold any index.
 func TooFew(logs map[string]*Log, upTo uint64, began map[string]uint64) (thin []Thin, from uint64) {
 	names := nodes(logs)
 	first, have := map[string]uint64{}, map[string]map[uint64]bool{}

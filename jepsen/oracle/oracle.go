@@ -1,9 +1,9 @@
-// Package oracle reads the logs the nodes left on disk and computes by itself what they commit to: which bytes stand at
-// which index, which events count and where, what the source offsets are. The product's state machine has no say in it.
+// Package oracle reads the nodes' logs from disk and independently computes the accepted events, their
+// positions and the source offsets.
 //
-// It promises that it only reads, that it decodes in one file (decode.go), and that its rules are written again from the
-// design rather than shared with the product: first wins by (channel, source, id) within the dedup window by entry
-// timestamps, among batches whose channel creation index and spec version are current at their index.
+// It never writes, and only decode.go uses the product's codecs. Its rules are reimplemented from the design:
+// a batch counts if its channel and spec version are current, and the first event with a given (channel,
+// source, id) in the dedup window wins.
 package oracle
 
 import (
@@ -79,7 +79,7 @@ type Offset struct {
 	Closed            bool
 }
 
-// Log is what one node's log holds.
+// Log is the content of one node's log.
 type Log struct {
 	Node    string  `json:"node"`
 	Entries []Entry `json:"entries"`
@@ -90,7 +90,7 @@ type Log struct {
 // Accepted is one event that counts.
 type Accepted struct{ Position, Source, ID string }
 
-// State is what a log says once it is applied.
+// State is the result of applying a log.
 type State struct {
 	First      uint64 // index of the first entry that was there
 	Last       uint64
@@ -111,7 +111,8 @@ type channel struct {
 	seen     map[string]int64 // source + id -> stamp of the first
 }
 
-// Differences compares logs of several nodes up to index upTo and names each index at which two hold different entries.
+// Differences compares logs of several nodes up to index upTo and names each index at which two hold
+// different entries.
 func Differences(logs map[string]*Log, upTo uint64) []string {
 	var found []string
 	type holder struct {
@@ -149,7 +150,7 @@ func Gaps(l *Log) []string {
 	return found
 }
 
-// Union is the longest log the nodes have together, up to index upTo.
+// Union returns the longest log the nodes have together, up to index upTo.
 func Union(logs map[string]*Log, upTo uint64) []Entry {
 	at := map[uint64]Entry{}
 	for _, l := range logs {
@@ -167,7 +168,7 @@ func Union(logs map[string]*Log, upTo uint64) []Entry {
 	return all
 }
 
-// Horizon is the highest index up to which the log, as far as it is committed, let resolved events go for lack of space; 0 is never.
+// Horizon returns the highest index of any Yield command up to upTo, or 0.
 func Horizon(logs map[string]*Log, upTo uint64) (top uint64) {
 	for _, l := range logs {
 		for _, e := range l.Entries {
@@ -191,7 +192,7 @@ func nodes(logs map[string]*Log) []string {
 	return names
 }
 
-// Apply computes what the entries commit to.
+// Apply computes the state that results from the entries.
 func Apply(entries []Entry) State {
 	s := State{Accepted: map[string][]Accepted{}, Duplicates: map[string]uint64{}, Offsets: map[string]Offset{}, Owners: map[string][]Owner{}}
 	emitters := map[uint64]string{}
@@ -223,8 +224,8 @@ func Apply(entries []Entry) State {
 	return s
 }
 
-// put: a spec that is already there changes nothing; any other raises the version by one. A new channel and each of its new
-// emitters takes the next creation index, which is at least the index of the entry.
+// put: a spec that is already there changes nothing; any other raises the version by one. A new channel and
+// each of its new emitters takes the next creation index, which is at least the index of the entry.
 func put(index uint64, p *Put, byName map[string]*channel, byIndex map[uint64]*channel, emitters map[uint64]string, created *uint64) {
 	create := func() uint64 {
 		*created = max(index, *created+1)

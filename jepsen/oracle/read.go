@@ -1,6 +1,6 @@
 package oracle
 
-// Read decodes the log in a node's log directory. What could not be read is said in Problem; what came before it is kept.
+// Read decodes a node's log directory. After an error it sets Problem and keeps the earlier entries.
 func Read(node, dir string) *Log {
 	l := &Log{Node: node}
 	err := walk(dir, func(r record) error {

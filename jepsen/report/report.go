@@ -1,5 +1,5 @@
-// Package report writes one run as one HTML file that needs nothing else: the verdict, each check, and a timeline of
-// operations, latency, leaders and faults as SVG. It judges nothing.
+// Package report renders a run as a self-contained HTML file: the verdict, each check, and an SVG timeline of
+// operations, latency, leaders and faults.
 package report
 
 import (
@@ -14,7 +14,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// Run is what is reported.
+// Run is the input of a report.
 type Run struct {
 	Title   string
 	Options any

@@ -18,8 +18,8 @@ const (
 	rowTall     = 16.0
 )
 
-// timeline draws, over one axis of time: the latency of each write by outcome, the acknowledgement rate, who led, the
-// intervals of the faults.
+// timeline draws, over one axis of time: the latency of each write by outcome, the acknowledgement rate, who
+// led, the intervals of the faults.
 func timeline(in check.Input) string {
 	end := int64(1)
 	for _, op := range in.Ops {
@@ -44,7 +44,8 @@ func timeline(in check.Input) string {
 	return fmt.Sprintf(`<svg viewBox="0 0 %.0f %.0f" width="100%%" font-size="11" font-family="system-ui,sans-serif" role="img" aria-label="timeline of the run">%s</svg>`, width, y+24, grid.String()+b.String())
 }
 
-// writes: one dot per write attempt (thinned out evenly when there are very many), height is the latency up to 5 s, by square root.
+// writes: one dot per write attempt (thinned out evenly when there are very many), height is the latency up
+// to 5 s, by square root.
 func writes(b *strings.Builder, ops []history.Op, x func(int64) float64, top float64) {
 	invoked := map[string]int64{}
 	total := 0

@@ -9,10 +9,11 @@ import (
 	"strings"
 )
 
-// alarming is how a line of a process's output begins when the Go runtime speaks: no fault makes any of that right.
+// alarming is how a line of a process's output begins when the Go runtime speaks: no fault makes any of that
+// right.
 var alarming = []string{"panic: ", "fatal error: ", "WARNING: DATA RACE", "runtime: out of memory", "unexpected fault address"}
 
-// alarms are the first such lines in the output of every process whose log lies in dir.
+// alarms returns the first such lines in the output of every process whose log lies in dir.
 func alarms(dir string) (found []string, err error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.log"))
 	if err != nil {

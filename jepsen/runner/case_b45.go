@@ -32,8 +32,8 @@ func caseB45(ctx context.Context, o Options, rounds int, _ time.Duration) error 
 	})
 }
 
-// roundB45 cuts the power of one node after the other while writes go on, starts the first two to go (or all, at once), and
-// wants everything that was acknowledged from those that are up.
+// roundB45 cuts the power of one node after the other while writes go on, starts the first two to go (or all,
+// at once), and wants everything that was acknowledged from those that are up.
 func (r *run) roundB45(ctx context.Context, order []int, round int, atOnce bool, acked map[string]string) error {
 	nodes := r.cluster.Nodes()
 	if err := r.healthy(ctx); err != nil {
@@ -111,8 +111,8 @@ func (r *run) allHold(ctx context.Context, nodes []int, acked map[string]string)
 	return nil
 }
 
-// load writes until it is stopped, puts what was acknowledged into acked, and tells how much that was. A write whose outcome
-// is not known counts as nothing.
+// load writes until it is stopped, puts what was acknowledged into acked, and tells how much that was. A
+// write whose outcome is not known counts as nothing.
 func (r *run) load(ctx context.Context, prefix string, acked map[string]string) (stop func() int) {
 	writing, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -73,8 +73,8 @@ func caseS15(ctx context.Context, o Options, _ int, hold time.Duration) error {
 	})
 }
 
-// gaps writes steadily to one node, heals after hold, goes on for ten seconds, and returns the longest time without an ack
-// from just before the heal on, and how many acks there were in all.
+// gaps writes steadily to one node, heals after hold, goes on for ten seconds, and returns the longest time
+// without an ack from just before the heal on, and how many acks there were in all.
 func (r *run) gaps(ctx context.Context, node string, hold time.Duration, heal func() error) (longest time.Duration, acks int) {
 	i := slices.IndexFunc(r.clients, func(c *client.Client) bool { return c.Node == node })
 	healAt := time.Now().Add(hold)

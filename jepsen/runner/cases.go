@@ -14,19 +14,19 @@ import (
 	"penstock/jepsen/workload"
 )
 
-// errVacuous says that a case did too little to count.
+// errVacuous means that a case did too little to count.
 var errVacuous = errors.New("INVALID")
 
-// Vacuous tells whether the error of a case means that it showed nothing.
+// Vacuous reports whether the error of a case means that it showed nothing.
 func Vacuous(err error) bool { return errors.Is(err, errVacuous) }
 
-// Case is one report from the users of similar systems as a scenario of its own.
+// Case is a scenario based on a bug report from users of a similar system.
 type Case struct {
 	Name, What string
 	Run        func(ctx context.Context, o Options, rounds int, hold time.Duration) error
 }
 
-// Cases lists them.
+// Cases lists all cases.
 func Cases() []Case {
 	return []Case{
 		{"B45", "under load, power-off of all nodes at staggered times; then two come back, in every pairing and order, or all at once: a leader with the newest log in 15s, nothing acked lost, the third joins, terms rise by 5 at most", caseB45},

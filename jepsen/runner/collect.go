@@ -18,9 +18,8 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// collect cuts the power of all nodes and takes from their volumes what the checkers need: logs, delivered files, dead
-// letters. What was acknowledged, delivered or given up must be on the disks now, without a start that rebuilds one from
-// another: a dead letter's record was fsynced before its outcome, or it is missing here (I8).
+// collect cuts the power of all nodes and reads their logs, delivered files and dead letters. No node
+// restarts first, so anything that was not fsynced in time is missing here (I8).
 func (r *run) collect(ctx context.Context) error {
 	errs := []error{os.MkdirAll(r.path("logs"), 0o755)}
 	if r.cluster != nil {
@@ -61,7 +60,8 @@ func (r *run) collectFiles(n *control.Node) error {
 	})
 }
 
-// collectDead reads the lines of one node's dead-letter volume. A line without its end is torn, wherever it stands.
+// collectDead reads the lines of one node's dead-letter volume. A line without its end is torn, wherever it
+// stands.
 func (r *run) collectDead(n *control.Node) error {
 	return walkFiles(n.DLQ.Mount, func(path string, data []byte) error {
 		if !strings.Contains(filepath.Base(path), "jsonl") {

@@ -23,7 +23,8 @@ func (o *Options) completeCompose() error {
 	return err
 }
 
-// layCompose finds the project's nodes. From then on it is a cluster of the user's, with faults that the harness has.
+// layCompose finds the project's nodes. From then on it is a cluster of the user's, with faults that the
+// harness has.
 func (r *run) layCompose(ctx context.Context) error {
 	project, err := control.FindCompose(ctx, r.o.Compose)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package runner leads one run from its options to its verdict: lay the cluster, start clients and nemesis, heal, watch what
-// must come back within its bounds, read everything, judge, write the report.
+// Package runner executes one run. It creates the cluster, starts the clients and the nemesis, heals the
+// faults, waits for recovery, collects and checks the evidence, and writes the report.
 //
-// It promises that what it made is removed whatever happens, that the evidence of each run lies in one directory outside the
-// faulted mounts, and that Recheck judges that directory again.
+// It always removes its resources. The evidence is stored in one directory outside the faulted volumes, and
+// Recheck can evaluate it again.
 package runner

@@ -88,7 +88,7 @@ func (r *run) nemesisEnv() *nemesis.Env {
 	}
 }
 
-// owner is the host that owns an emitter, as any node but one tells it; "" when none does.
+// owner returns the host that owns an emitter, as any node but one tells it; "" when none does.
 func (r *run) owner(ctx context.Context, emitter, not string) (string, error) {
 	err := fmt.Errorf("no emitter %s", emitter)
 	for _, e := range workload.Emitters() {
@@ -114,7 +114,8 @@ func (r *run) owner(ctx context.Context, emitter, not string) (string, error) {
 	return "", err
 }
 
-// stands tells whether a refusal says that the change is there: of an earlier try, whose answer did not arrive.
+// stands reports whether a refusal says that the change is there: of an earlier try, whose answer did not
+// arrive.
 func stands(method string, a client.Answer) bool {
 	if a.Status != http.StatusConflict {
 		return false

@@ -16,14 +16,16 @@ import (
 	"penstock/jepsen/workload"
 )
 
-// extraRounds is how many more leaders may be ended than asked for, in place of those that turned out not to lead.
+// extraRounds is how many more leaders may be ended than asked for, in place of those that turned out not to
+// lead.
 const extraRounds = 5
 
-// steadyBytes holds what ten minutes of full load leave on a node: some 2 GiB of log and 1 GiB of state on two cores. The image is sparse.
+// steadyBytes holds what ten minutes of full load leave on a node: some 2 GiB of log and 1 GiB of state on
+// two cores. The image is sparse.
 const steadyBytes = 12 << 30
 
-// Failover measures on one cluster: kills of the leader, clean stops of the leader, and elections under full load. What was
-// measured is stored in dir also when it ended early.
+// Failover measures leader kills, clean leader stops, and elections under full load. It stores the results in
+// dir even if it ends early.
 func Failover(ctx context.Context, o Options, kills, handovers int, steady time.Duration) (m Measured, dir string, err error) {
 	if steady > 0 {
 		o.DataBytes = steadyBytes
@@ -62,7 +64,8 @@ func Failover(ctx context.Context, o Options, kills, handovers int, steady time.
 	return m, dir, err
 }
 
-// lose ends the leader and returns how long writes stopped; then it starts it again and waits until all nodes are equal.
+// lose ends the leader and returns how long writes stopped; then it starts it again and waits until all nodes
+// are equal.
 func (r *run) lose(ctx context.Context, gently bool) (Sample, error) {
 	bounded, cancel := context.WithTimeout(ctx, 4*boundReady)
 	defer cancel()
@@ -129,16 +132,17 @@ func (r *run) lookAll(ctx context.Context) (term uint64, err error) {
 // stopBound is how long a leader that is to stop may take to: its drain, and some.
 const stopBound = 15 * time.Second
 
-// gap is the longest time without an acknowledgement since a start, up to that of a write which was sent once the old leader was
-// gone. What the leader that is to go still acknowledges itself is no end of the measurement: it may stop writes afterwards.
+// gap is the longest time without an acknowledgement since a start, up to that of a write which was sent once
+// the old leader was gone. What the leader that is to go still acknowledges itself is no end of the
+// measurement: it may stop writes afterwards.
 type gap struct {
 	mu            sync.Mutex
 	last, longest time.Duration
 	over          bool
 }
 
-// acked notes an acknowledgement, by its time since the start; gone says that it is of a write that only another leader can have
-// taken. It tells whether that was the end.
+// acked notes an acknowledgement, by its time since the start; gone says that it is of a write that only
+// another leader can have taken. It reports whether that was the end.
 func (g *gap) acked(at time.Duration, gone bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -150,7 +154,7 @@ func (g *gap) acked(at time.Duration, gone bool) bool {
 	return gone
 }
 
-// took is the longest gap, -1 when no write was acknowledged once the old leader was gone.
+// took returns the longest gap, -1 when no write was acknowledged once the old leader was gone.
 func (g *gap) took() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -160,9 +164,9 @@ func (g *gap) took() time.Duration {
 	return g.longest
 }
 
-// probe sends a new write every 10 ms to each node that is left, each with a deadline of its own, until one is acknowledged that
-// was sent after the old leader was gone, and gives the longest gap between acknowledgements from start on. (A client that waits
-// on one request would measure its own patience.)
+// probe sends a new write every 10 ms to each node that is left, each with a deadline of its own, until one
+// is acknowledged that was sent after the old leader was gone, and returns the longest gap between
+// acknowledgements from start on. (A client that waits on one request would measure its own patience.)
 func (r *run) probe(ctx context.Context, start time.Time, dead string, gone func() bool) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, stopBound+boundLeader)
 	defer cancel()

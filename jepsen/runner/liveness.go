@@ -56,8 +56,8 @@ func (r *run) liveness(ctx context.Context) {
 	})
 }
 
-// everywhere: after the heal each node takes writes of each channel, and knows all as members with a vote, and nobody else.
-// A cluster that goes on somehow may have lost a channel, a node's ingest or a vote for good.
+// everywhere verifies that each node accepts writes for each channel and lists exactly the expected voters. A
+// cluster can look alive although it has lost a channel, one node's ingest or a vote.
 func (r *run) everywhere(ctx context.Context) {
 	if len(r.channels()) > 0 {
 		r.within(ctx, "ack of each node and channel", r.patience(boundAck), func(ctx context.Context) error {
@@ -114,8 +114,8 @@ func membersAre(have []client.Member, ids []string) error {
 	return fmt.Errorf("members are %v, want %v", list, ids)
 }
 
-// settled: a writer that tried one request at every node until long after the heal, and never had an answer, is a node's or a
-// channel's failure to come back.
+// settled: a writer that tried one request at every node until long after the heal, and never had an answer,
+// is a node's or a channel's failure to come back.
 func (r *run) settled(unsettled []string) {
 	l := check.Liveness{Name: "writers settled", OK: len(unsettled) == 0, Bound: int64(r.scaled(settleBound))}
 	if !l.OK {
@@ -124,8 +124,8 @@ func (r *run) settled(unsettled []string) {
 	r.final.Liveness = append(r.final.Liveness, l)
 }
 
-// patience is the bound, or a fraction of it once the cluster has failed to come back: nothing more is to be learned from
-// waiting, and the verdict is FAIL already.
+// patience returns the bound, or a fraction of it once the cluster has failed to come back: nothing more is
+// to be learned from waiting, and the verdict is FAIL already.
 func (r *run) patience(bound time.Duration) time.Duration {
 	for _, l := range r.final.Liveness {
 		if !l.OK {
@@ -170,7 +170,8 @@ func (r *run) anyLedger(ctx context.Context, channel string) (client.Ledger, err
 	return client.Ledger{}, errors.Join(errs...)
 }
 
-// ledgerAt reads a channel's ledger of one node once it counts all up to an index, or as it is when it does not get there in time.
+// ledgerAt reads a channel's ledger of one node once it counts all up to an index, or as it is when it does
+// not get there in time.
 func (r *run) ledgerAt(ctx context.Context, c *client.Client, channel string, index uint64) (l client.Ledger, err error) {
 	bounded, cancel := context.WithTimeout(ctx, r.scaled(r.patience(boundAck)))
 	defer cancel()
@@ -243,8 +244,8 @@ func (r *run) finalReads(ctx context.Context) error {
 	return nil
 }
 
-// bookReads: a replay by schedule may end between the reading of one node's ledger and the next. What differs then is read anew, and what still
-// differs after that is no coincidence: the last reading is judged.
+// bookReads limits how often differing ledgers are read again, because a scheduled replay may finish between
+// two reads. The last reading is judged.
 const bookReads = 4
 
 // readBooks reads each node's ledgers, and the dead letters once.
@@ -272,7 +273,7 @@ func (r *run) readBooks(ctx context.Context, target uint64) {
 	}
 }
 
-// booksAgree tells whether all nodes count as many dead letters as are listed.
+// booksAgree reports whether all nodes count as many dead letters as are listed.
 func (r *run) booksAgree() bool {
 	for _, ledgers := range r.final.Ledgers {
 		for channel, l := range ledgers {

@@ -17,7 +17,7 @@ import (
 	"penstock/jepsen/workload"
 )
 
-// Load reads the evidence of a stored run. What is missing of it stands in Holes.
+// Load reads the evidence of a stored run, and lists missing parts in Holes.
 func Load(dir string) (check.Input, error) {
 	var in check.Input
 	var o Options
@@ -57,7 +57,7 @@ func Load(dir string) (check.Input, error) {
 	return in, nil
 }
 
-// formed tells whether the run came as far as having clients.
+// formed reports whether the run came as far as having clients.
 func formed(f check.Final) bool {
 	return len(f.Liveness) > 0 && !slices.ContainsFunc(f.Liveness, func(l check.Liveness) bool { return l.Name == formsName && !l.OK })
 }
@@ -65,7 +65,7 @@ func formed(f check.Final) bool {
 // formsName is the first thing that liveness looks at.
 const formsName = "cluster forms"
 
-// resolved tells whether the run waited until no delivery was pending.
+// resolved reports whether the run waited until no delivery was pending.
 func resolved(f check.Final) bool {
 	for _, l := range f.Liveness {
 		if l.Name == "deliveries resolved" {
@@ -102,7 +102,8 @@ func expect(o Options, windows []nemesis.Window) check.Expect {
 	return e
 }
 
-// outlives tells whether a run takes longer than its channels keep what is resolved, with room for all that comes after the faults.
+// outlives reports whether a run takes longer than its channels keep what is resolved, with room for all that
+// comes after the faults.
 func outlives(o Options) bool {
 	keep, err := time.ParseDuration(o.Keep)
 	return o.Keep != "" && (err != nil || keep < o.Time+30*time.Minute)

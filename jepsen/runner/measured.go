@@ -12,19 +12,21 @@ import (
 	"penstock/jepsen/history"
 )
 
-// Targets of failover (issue: settled by measurement).
+// Failover targets, chosen by measurement.
 const (
 	targetMedian   = time.Second
 	targetP99      = 3 * time.Second
 	targetHandover = 300 * time.Millisecond
-	// worstHandover is for each of them: one that was announced must not take longer than the death of a leader takes at the median.
+	// worstHandover is for each of them: one that was announced must not take longer than the death of a
+	// leader takes at the median.
 	worstHandover = time.Second
 	targetEqual   = 30 * time.Second
-	// steadyFloor is what counts as load at all, in events per second: a cluster that does nothing elects nobody.
+	// steadyFloor is what counts as load at all, in events per second: a cluster that does nothing elects
+	// nobody.
 	steadyFloor = 200
 )
 
-// Sample is one leader that was ended.
+// Sample is the measurement of one leader change.
 type Sample struct {
 	Node string        `json:"node"`
 	Exit string        `json:"exit"`
@@ -47,14 +49,15 @@ type Measured struct {
 // Steady is the time of full load without faults.
 type Steady struct {
 	From, To            int64  // history.Clock
-	TermFrom, TermTo    uint64 // the highest any node told, asked anew at both ends
+	TermFrom, TermTo    uint64 // the highest term of any node, at the start and the end
 	Acks                int64  // events acknowledged
 	LongestGapWithoutOK time.Duration
 }
 
 func (s Steady) took() time.Duration { return time.Duration(s.To - s.From) }
 
-// Judge gives the verdict with its reasons: FAIL when a target was missed, INVALID when less was measured than was asked for.
+// Judge gives the verdict with its reasons: FAIL when a target was missed, INVALID when less was measured
+// than was asked for.
 func (m Measured) Judge() (check.Status, []string) {
 	var fails, short []string
 	fail := func(format string, args ...any) { fails = append(fails, fmt.Sprintf(format, args...)) }
@@ -130,7 +133,7 @@ func took(samples []Sample) (d []time.Duration) {
 	return d
 }
 
-// String is the table that is printed.
+// String returns the table that is printed.
 func (m Measured) String() string {
 	var b strings.Builder
 	row := func(name string, d []time.Duration, target string) {
@@ -152,7 +155,7 @@ func (m Measured) String() string {
 	return b.String()
 }
 
-// quantile is the nearest rank: the smallest sample that at least a part p of all is not above.
+// quantile returns the nearest rank: the smallest sample that at least a part p of all is not above.
 func quantile(d []time.Duration, p float64) time.Duration {
 	s := slices.Clone(d)
 	slices.Sort(s)
@@ -161,8 +164,8 @@ func quantile(d []time.Duration, p float64) time.Duration {
 
 const measuredFile = "failover.json"
 
-// RecheckFailover judges a stored measurement again; ok is false when dir holds none. Elections under steady load are counted
-// anew from what the nodes told all the time.
+// RecheckFailover evaluates a stored measurement again; ok is false if dir has none. It recounts the
+// elections from the recorded observations.
 func RecheckFailover(dir string) (m Measured, ok bool, err error) {
 	if err := readJSON(filepath.Join(dir, measuredFile), &m); err != nil {
 		return m, false, nil

@@ -58,8 +58,9 @@ const statePrefix = "at "
 // stateAt names the hash of the whole state at an index: nodes that tell it of the same index must agree.
 func stateAt(index uint64) string { return statePrefix + strconv.FormatUint(index, 10) }
 
-// sameState asks all nodes, again and again, until they have told the hashes of their states at one and the same index, or ctx
-// ends: a run that is too short for the hashes under load has something to compare all the same.
+// sameState asks all nodes, again and again, until they have told the hashes of their states at one and the
+// same index, or ctx ends: a run that is too short for the hashes under load has something to compare all the
+// same.
 func (o *observer) sameState(ctx context.Context, clients []*client.Client) error {
 	told := map[string]map[string]bool{} // index -> nodes
 	var mu sync.Mutex
@@ -110,7 +111,8 @@ func (o *observer) note(obs history.Observation) {
 	o.out.Append(obs)
 }
 
-// leader is the host that last called itself leader of the highest term, "" when none did within two seconds.
+// leader returns the host that last called itself leader of the highest term, "" when none did within two
+// seconds.
 func (o *observer) leader() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -123,7 +125,8 @@ func (o *observer) leader() string {
 	return best.Node
 }
 
-// highest is the highest applied index any node has shown so far: what every node gets to, and every reader.
+// highest returns the highest applied index any node has shown so far: what every node gets to, and every
+// reader.
 func (o *observer) highest() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -43,24 +43,25 @@ type Options struct {
 	Patience  float64       `json:"patience,omitempty"`   // factor on the bounds of the liveness phase, for slow machines; 0 is 1
 	Quiet     bool          `json:"-"`                    // no progress on standard error
 
-	// Clocks is how far each node's wall clock is ahead of the machine's at first; none: all have the machine's.
+	// Clocks optionally sets the initial wall-clock offset of each node.
 	Clocks []time.Duration `json:"clocks,omitempty"`
-	// Window is the dedup window of a channel whose ids are sent again just before it ends, and after it; half of it is the ttl of that channel's
-	// retries. 0: the run has no such channel.
+	// Window is the dedup window of a channel whose ids are sent again just before it ends, and after it;
+	// half of it is the ttl of that channel's retries. 0: the run has no such channel.
 	Window time.Duration `json:"window,omitempty"`
 	// SlowStart is how long each new connection between the nodes takes until the cluster has formed.
 	SlowStart time.Duration `json:"slow_start,omitempty"`
 
-	// Endpoints name a cluster that stands already: nothing is laid and nothing broken, FaultCommand may do that.
+	// Endpoints selects an existing cluster. The harness then injects faults only through FaultCommand.
 	Endpoints    []string `json:"endpoints,omitempty"`
 	FaultCommand string   `json:"fault_command,omitempty"`
 	Listen       string   `json:"listen,omitempty"` // where the destination listens, as the cluster can reach it
-	// Compose names a running Compose project: its containers are the nodes, and are killed, paused and disconnected.
+	// Compose names a running Compose project: its containers are the nodes, and are killed, paused and
+	// disconnected.
 	Compose   string `json:"compose,omitempty"`
-	TokenFile string `json:"token_file,omitempty"` // of a cluster that stands already: all roles
+	TokenFile string `json:"token_file,omitempty"` // for an existing cluster; needs all roles
 }
 
-// Workloads are the known ones.
+// Workloads returns the available workloads.
 func Workloads() map[string]string {
 	return map[string]string{
 		"mixed":   "writers with order per key, writers whose destination gives up, source-offset writers, readers everywhere",
@@ -139,7 +140,7 @@ func Defaults() Options {
 	}
 }
 
-// RunsDir is where runs are stored when nothing else is said.
+// RunsDir returns the default directory for stored runs.
 func RunsDir() string { return filepath.Join(os.TempDir(), "penstock-jepsen-runs") }
 
 func writeJSON(path string, v any) error {

@@ -15,7 +15,8 @@ import (
 	"penstock/jepsen/history"
 )
 
-// external runs the user's own fault command in turns: begin, hold, end. Exit code 0 of both confirms the fault.
+// external runs the user's own fault command in turns: begin, hold, end. Exit code 0 of both confirms the
+// fault.
 func (r *run) external(ctx context.Context) error {
 	deadline := time.Now().Add(r.o.Time)
 	if r.o.FaultCommand == "" {
@@ -45,7 +46,8 @@ func (r *run) external(ctx context.Context) error {
 	return nil
 }
 
-// layOwn takes a cluster that stands already. Its channels of these names are somebody's: it is refused when one is there.
+// layOwn takes a cluster that stands already. Its channels of these names are somebody's: it is refused when
+// one is there.
 func (r *run) layOwn(ctx context.Context) error {
 	for i, e := range r.o.Endpoints {
 		c := client.New(fmt.Sprintf("n%d", i+1), strings.TrimSuffix(e, "/"), requestTimeout)
@@ -75,8 +77,8 @@ func (r *run) settle(ctx context.Context) error {
 	return nil
 }
 
-// unused makes sure that every endpoint answers and that no channel of the run is there yet, be it of an earlier run, whose
-// events would be taken for this one's, or of the user's own.
+// unused makes sure that every endpoint answers and that no channel of the run is there yet, be it of an
+// earlier run, whose events would be taken for this one's, or of the user's own.
 func (r *run) unused(ctx context.Context) error {
 	for _, c := range r.clients {
 		for _, channel := range r.channels() {

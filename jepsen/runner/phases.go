@@ -84,12 +84,12 @@ func (r *run) within(ctx context.Context, name string, bound time.Duration, f fu
 	return err == nil
 }
 
-// scaled is a bound on this machine.
+// scaled returns a bound on this machine.
 func (r *run) scaled(bound time.Duration) time.Duration {
 	return time.Duration(float64(bound) * max(1, r.o.Patience))
 }
 
-// errEnded says that a node's process has ended: nobody starts it again, so there is nothing to wait for.
+// errEnded means that a node's process has ended: nobody starts it again, so there is nothing to wait for.
 var errEnded = errors.New("the process has ended")
 
 // poll asks until f is content; its last complaint is the error. It does not wait for a process that has ended.
@@ -125,8 +125,8 @@ func (r *run) channels() []string {
 	return nil
 }
 
-// crew is the clients at work. What each returns is of its history: one that could not be written whole is no evidence, and an
-// error of the harness.
+// crew is the clients at work. What each returns is of its history: one that could not be written whole is no
+// evidence, and an error of the harness.
 type crew struct {
 	wg   sync.WaitGroup
 	mu   sync.Mutex
@@ -207,7 +207,8 @@ func (r *run) startOffsets(stop, last context.Context, launch func(func() error,
 	return nil
 }
 
-// offsetWriters is half of the others, and at least two; with none of those there are none, and the run has to say that it shows nothing.
+// offsetWriters is half of the others, and at least two; with none of those there are none, and the run has
+// to say that it shows nothing.
 func offsetWriters(writers int) int {
 	if writers <= 0 {
 		return 0
@@ -215,7 +216,7 @@ func offsetWriters(writers int) int {
 	return max(2, writers/2)
 }
 
-// safety is the phase with faults.
+// safety returns the phase with faults.
 func (r *run) safety(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, r.o.Time+10*time.Minute)
 	defer cancel()

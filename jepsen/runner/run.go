@@ -46,8 +46,8 @@ type run struct {
 	verdict    check.Verdict
 }
 
-// Run carries out one run and returns where it is stored and its verdict. An error means that the harness failed; a verdict that
-// is FAIL beside it stands all the same.
+// Run executes one run and returns its directory and verdict. An error means that the harness itself failed,
+// but a FAIL verdict is still valid then.
 func Run(ctx context.Context, o Options) (dir string, v check.Verdict, err error) {
 	if err := o.complete(); err != nil {
 		return "", v, err
@@ -70,7 +70,8 @@ func Run(ctx context.Context, o Options) (dir string, v check.Verdict, err error
 	return r.dir, r.verdict, err
 }
 
-// play does everything; it leaves the evidence in the run's directory, and the nodes' directories too when the run failed.
+// play does everything; it leaves the evidence in the run's directory, and the nodes' directories too when
+// the run failed.
 func (r *run) play(ctx context.Context) (err error) {
 	if err := r.lay(ctx); err != nil {
 		return err
@@ -103,7 +104,8 @@ func (r *run) play(ctx context.Context) (err error) {
 	}
 	stopWatching()
 	watchers.Wait()
-	// What stands in the evidence is judged whatever else went wrong: an error of the harness hides no violation.
+	// What stands in the evidence is judged whatever else went wrong: an error of the harness hides no
+	// violation.
 	err = errors.Join(err, r.collect(ctx), observations.Close(), r.faults.Close())
 	r.stopDestinations(context.WithoutCancel(ctx)) // what is still under way at one is logged now, or never
 	var judging error
@@ -133,8 +135,9 @@ func (r *run) fault(f history.Fault) {
 	r.say("%-16s %-9s %v %s", f.Kind, f.Phase, f.Targets, f.Detail)
 }
 
-// exited records the end of a node's process. One that nothing the harness did allows is a violation, whatever else is under way:
-// a node that crashes, and is started again by the next fault or the heal, must not pass for one that was killed.
+// exited records the end of a node's process. One that nothing the harness did allows is a violation,
+// whatever else is under way: a node that crashes, and is started again by the next fault or the heal, must
+// not pass for one that was killed.
 func (r *run) exited(n *control.Node, e control.Exit, expected bool) {
 	if r.o.Chaos && e.Signal == syscall.SIGKILL {
 		expected = true // it kills itself

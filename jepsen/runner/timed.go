@@ -16,7 +16,7 @@ import (
 // minWindow leaves room for what its end may be off by.
 const minWindow = 10 * time.Second
 
-// OwnClocks tells whether the nodes of such a run need wall clocks of their own.
+// OwnClocks reports whether the nodes of such a run need wall clocks of their own.
 func (o Options) OwnClocks() bool {
 	kinds, _ := nemesis.Expand(o.Nemesis)
 	return len(o.Clocks) > 0 || slices.ContainsFunc(kinds, func(kind string) bool { f, _ := nemesis.Find(kind); return f.Clocks })

@@ -11,13 +11,13 @@ import (
 
 // The channels of a run.
 const (
-	// Orders keeps order per key and never gives up: what is written must arrive, each key in order.
+	// Orders is ordered by key and never gives up, so every event must arrive.
 	Orders = "orders"
-	// Letters gives up soon: what its destination refuses becomes dead letters.
+	// Letters gives up quickly, so rejected events become dead letters.
 	Letters = "letters"
 	// Offsets carries source offsets.
 	Offsets = "offsets"
-	// Load takes what a measurement writes as fast as the cluster takes it. It is no part of other runs.
+	// Load receives the full-speed writes of measurements. Other runs do not have it.
 	Load = "load"
 )
 
@@ -49,8 +49,7 @@ const (
 		"retry":` + patient + `,"file":{"directory":"out"}}`
 )
 
-// Specs gives each channel's spec as JSON; base gives the URL of an emitter's webhook receiver, keep how long resolved
-// events stay readable.
+// Specs returns each channel's spec as JSON. base returns an emitter's webhook URL; keep is the retention.
 func Specs(base func(emitter string) string, keep string) map[string]string {
 	return map[string]string{
 		Orders:  channel(Orders, "key", "30m", keep, hook(base, "hook", one, patient)+","+hook(base, "batch", many, patient)+","+files),
@@ -59,8 +58,8 @@ func Specs(base func(emitter string) string, keep string) map[string]string {
 	}
 }
 
-// LoadSpec is that of Load. Its window is a minute: ten minutes at full speed are more ids than a channel remembers, and then it refuses. What was
-// delivered need not be kept.
+// LoadSpec returns the spec of Load. Its dedup window is one minute, because ten minutes at full speed would
+// exceed the limit on ids. Delivered events are not kept.
 func LoadSpec() map[string]string {
 	return map[string]string{Load: channel(Load, "none", "1m", "0s", files)}
 }
@@ -75,7 +74,7 @@ func channel(name, order, window, keep, emitters string) string {
 		"dedup":{"window":%q,"max_keys":10000000,"on_full":"refuse"},"retention":{"keep":%q},"emitters":[%s]}`, name, order, window, keep, emitters)
 }
 
-// Apply puts the channels, in any order, to any node that takes them, until all stand or ctx ends.
+// Apply creates the channels through any node, and retries until all exist or ctx ends.
 func Apply(ctx context.Context, clients []*client.Client, specs map[string]string) error {
 	for name, spec := range specs {
 		for try := 0; ; try++ {

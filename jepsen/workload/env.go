@@ -16,7 +16,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// Env is what all clients of a run share.
+// Env is the state shared by all clients of a run.
 type Env struct {
 	Clients []*client.Client // one per node
 	Clock   history.Clock
@@ -31,7 +31,7 @@ type Env struct {
 	unsettled []string // writers that had to give a request up
 }
 
-// Unsettled names the writers whose last request was never answered as done, however long they tried at every node.
+// Unsettled returns the writers whose last request never succeeded on any node.
 func (e *Env) Unsettled() []string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -94,7 +94,8 @@ func (r *recorder) complete(op history.Op, a client.Answer) history.Op {
 	return op
 }
 
-// node picks a node: mostly the one used before, as real clients do, sometimes another, always another after a failure.
+// node picks a node: mostly the one used before, as real clients do, sometimes another, always another after
+// a failure.
 func (r *recorder) node(current *client.Client, failed bool) *client.Client {
 	if current != nil && !failed && r.random.IntN(20) != 0 {
 		return current
@@ -115,7 +116,7 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// payload is the data of one event: who wrote it, its number, and padding that differs in size.
+// payload returns the data of one event: who wrote it, its number, and padding that differs in size.
 func payload(r *rand.Rand, process string, n uint64) []byte {
 	const letters = "abcdefghijklmnopqrstuvwxyz0123456789"
 	size := 16 + r.IntN(240)

@@ -16,8 +16,8 @@ import (
 // opsPerPartition keeps partitions small enough for the linearizability checker.
 const opsPerPartition = 120
 
-// OffsetWriter is a source that commits how far it has been read together with its records. After an unknown outcome it
-// does what a real source does after a crash: it asks where it was and goes on from there.
+// OffsetWriter is a source that commits how far it has been read together with its records. After an unknown
+// outcome it does what a real source does after a crash: it asks where it was and goes on from there.
 type OffsetWriter struct {
 	rec  *recorder
 	node *client.Client
@@ -34,13 +34,13 @@ func NewOffsetWriter(env *Env, name string) (*OffsetWriter, error) {
 	return &OffsetWriter{rec: rec}, nil
 }
 
-// Source is its source name.
+// Source returns the writer's source name.
 func (w *OffsetWriter) Source() string { return w.rec.name }
 
-// Partition is the one it is at.
+// Partition returns the current partition.
 func (w *OffsetWriter) Partition() string { return fmt.Sprintf("p%d", w.partition.Load()) }
 
-// Run writes partition after partition until stop is done. Its error is of the history.
+// Run writes partition after partition until stop is done. It returns only errors from writing the history.
 func (w *OffsetWriter) Run(stop, last context.Context) error {
 	for stop.Err() == nil {
 		if !w.onePartition(stop, last) {
@@ -122,7 +122,8 @@ func readOffset(ctx context.Context, rec *recorder, c *client.Client, f, source,
 	return o, a
 }
 
-// OffsetReader reads the offsets of the given writers at one node, so that the reads can be checked for linearizability.
+// OffsetReader reads the offsets of the given writers at one node, so that the reads can be checked for
+// linearizability.
 type OffsetReader struct {
 	rec     *recorder
 	node    *client.Client
@@ -148,8 +149,8 @@ func (r *OffsetReader) Run(stop context.Context) error {
 	return r.rec.out.Close()
 }
 
-// Every reads each partition the writers have been at, once, also those that were done long ago: what a snapshot left out of them
-// nobody else would ask for. It is an error when ctx ends before the node has answered for all.
+// Every reads all partitions once, including finished ones, which would reveal an incomplete snapshot. It
+// fails if ctx ends first.
 func (r *OffsetReader) Every(ctx context.Context) error {
 	for _, w := range r.writers {
 		for n := int64(0); n <= w.partition.Load(); n++ {

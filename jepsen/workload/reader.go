@@ -45,8 +45,8 @@ func (r *Reader) Follow(stop context.Context) error {
 	return r.rec.out.Close()
 }
 
-// Whole reads the channel from its first readable index to index `to`, and reports an error when the node does not show it
-// before ctx ends.
+// Whole reads the channel from its first readable index to index `to`, and reports an error when the node
+// does not show it before ctx ends.
 func (r *Reader) Whole(ctx context.Context, to uint64) error {
 	from := "1"
 	for {

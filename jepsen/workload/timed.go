@@ -16,8 +16,8 @@ import (
 // Timed is the channel whose dedup window and retry budget end during the run. It is no part of other runs.
 const Timed = "timed"
 
-// TimedHook is its emitter. The destination refuses the events whose ids begin with "doomed", and takes all others, so that it never seems to
-// be down as a whole.
+// TimedHook is its emitter. The destination refuses the events whose ids begin with "doomed", and takes all
+// others, so that it never seems to be down as a whole.
 const TimedHook = "timed-hook"
 
 const (
@@ -29,14 +29,14 @@ const (
 	headStart    = 300 * time.Millisecond // of the repeat before the window's end; it may take a second try
 )
 
-// TimedSpec is the spec of Timed: its window, and the ttl of its retries.
+// TimedSpec returns the spec of Timed: its window, and the ttl of its retries.
 func TimedSpec(base string, window, ttl time.Duration) map[string]string {
 	retry := fmt.Sprintf(`{"ttl":%q,"max_attempts":0,"backoff":{"min":%q,"max":%q,"jitter":0}}`, ttl, TimedBackoff, TimedBackoff)
 	return map[string]string{Timed: channel(Timed, "none", window.String(), "0s", hook(func(string) string { return base }, TimedHook, one, retry))}
 }
 
-// Repeats writes events to Timed and sends each id twice more: just before its window ends, when it must be a duplicate, and after it is
-// forgotten, when it must be new.
+// Repeats writes events to Timed and sends each id twice more: just before its window ends, when it must be a
+// duplicate, and after it is forgotten, when it must be new.
 type Repeats struct {
 	env    *Env
 	window time.Duration
@@ -49,7 +49,7 @@ func NewRepeats(env *Env, window time.Duration) (*Repeats, error) {
 	return &Repeats{env, window, out}, err
 }
 
-// Run writes until stop is done. Its error is of the history.
+// Run writes until stop is done. It returns only errors from writing the history.
 func (r *Repeats) Run(stop context.Context) error {
 	var ids sync.WaitGroup
 	for n := 1; stop.Err() == nil; n++ {
@@ -100,13 +100,13 @@ type LetterWatch struct {
 	admin []*client.Client
 }
 
-// NewLetterWatch opens its history. Dead letters are asked for where operators are answered.
+// NewLetterWatch opens its history. The admin clients must be able to reach the operator routes.
 func NewLetterWatch(env *Env, admin []*client.Client) (*LetterWatch, error) {
 	rec, err := env.recorder("letters-" + Timed)
 	return &LetterWatch{rec, admin}, err
 }
 
-// Run looks until stop is done. Its error is of the history.
+// Run looks until stop is done. It returns only errors from writing the history.
 func (l *LetterWatch) Run(stop context.Context) error {
 	known, at := map[string]bool{}, 0
 	for ; stop.Err() == nil; pause(stop, lettersEvery) {

@@ -30,8 +30,9 @@ type sent struct {
 	body      []byte
 }
 
-// Every resendEvery-th request is one of the last resendKept done ones over again, as from a producer that restarted from
-// an old point of its own: nothing of it may count twice, whatever became of the nodes in between.
+// Every resendEvery-th request is one of the last resendKept done ones over again, as from a producer that
+// restarted from an old point of its own: nothing of it may count twice, whatever became of the nodes in
+// between.
 const (
 	resendEvery = 30
 	resendKept  = 400
@@ -46,7 +47,8 @@ func NewWriter(env *Env, name, channel string, batch int, think time.Duration) (
 	return &Writer{rec: rec, channel: channel, batch: max(1, batch), think: think}, nil
 }
 
-// Run writes until stop is done; the request under way then is retried until last is done. Its error is of the history.
+// Run writes until stop is done; the request under way then is retried until last is done. It returns only
+// errors from writing the history.
 func (w *Writer) Run(stop, last context.Context) error {
 	for stop.Err() == nil {
 		n := 1 + w.rec.random.IntN(w.batch)
@@ -107,7 +109,8 @@ func (w *Writer) settle(ctx context.Context, ids, sums []string, body []byte) bo
 	return false
 }
 
-// Probe writes one event to one node, and to no other, until it is acknowledged or ctx ends. It keeps a history of its own.
+// Probe writes one event to one node, and to no other, until it is acknowledged or ctx ends. It keeps a
+// history of its own.
 func Probe(ctx context.Context, env *Env, c *client.Client, channel string) error {
 	w, err := NewWriter(env, "probe-"+channel+"-"+c.Node, channel, 1, 0)
 	if err != nil {
