@@ -4,7 +4,7 @@
 # make test-systems    all other tests: attacks, upgrades, real servers, repeats, exhaustive forms
 # make jepsen          the fault harness; also jepsen-short, jepsen-mutants and jepsen-chaos
 # make check           gofmt, go vet and staticcheck
-# make bench           benchmarks
+# make bench           benchmarks; also bench-builds
 # make soak            the long form of every test that has one
 # make image, up, down the container image, and three nodes in Docker Compose
 #
@@ -29,7 +29,7 @@ UNIT = $(shell $(GO) list ./... | grep -v '^penstock/test/')
 E2E  = ./test/...
 WITH_BINARY := PENSTOCK_BINARY=$(CURDIR)/bin/penstock
 
-.PHONY: build test test-systems unit e2e check fmt vet deps rules demo bench soak clean
+.PHONY: build test test-systems unit e2e check fmt vet deps rules demo bench bench-builds bin/compare soak clean
 .PHONY: jepsen jepsen-deps jepsen-short jepsen-mutants jepsen-chaos
 .PHONY: image image-of-binary compose-installed secrets up down
 
@@ -154,12 +154,18 @@ down: compose-installed
 # bench/ is a separate module, so that those systems stay out of go.mod.
 SECONDS   ?= 3
 ROUNDS    ?= 3
-PARTS     ?= ingest,emit
+PARTS     ?= ingest,emit,tls
 BENCH_DIR ?= $(CURDIR)/bin
 
-bench: build
-	cd bench && $(GO) build -o $(CURDIR)/bin/compare ./compare
-	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS)
+bin/compare:
+	cd bench && $(COMPILE) build -o $(CURDIR)/$@ ./compare
+
+bench: build bin/compare
+	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) $(ARGS)
+
+# Compares this build with an older binary, and prints the table: make bench-builds OLD=path/to/penstock
+bench-builds: build bin/compare
+	bin/compare -binary bin/penstock -old '$(OLD)' -dir $(BENCH_DIR) -seconds 1 -parts builds $(ARGS)
 
 # The long forms (PENSTOCK_FULL=1) take hours and about 40 GiB of disk. Tests that create a file system need root.
 # SOAK selects tests: make soak SOAK=TestB35

@@ -27,7 +27,7 @@ type options struct {
 
 // comparisons are the values of -parts. Each returns its tables as Markdown.
 var comparisons = map[string]func(context.Context, options) (string, error){
-	"ingest": compareIngest, "emit": compareEmit, "builds": compareBuilds,
+	"ingest": compareIngest, "emit": compareEmit, "tls": compareTLS, "builds": compareBuilds,
 }
 
 func (o *options) duration() time.Duration { return time.Duration(o.seconds * float64(time.Second)) }
@@ -49,7 +49,7 @@ func main() {
 	flag.Float64Var(&o.seconds, "seconds", 3, "duration of one measurement")
 	flag.IntVar(&o.rounds, "rounds", 3, "repetitions in the parts ingest and emit")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
-	flag.StringVar(&parts, "parts", "ingest,emit", "comma-separated list of: ingest, emit, builds")
+	flag.StringVar(&parts, "parts", "ingest,emit,tls", "comma-separated list of: ingest, emit, tls, builds")
 	flag.StringVar(&o.only, "only", "", "in the part ingest, measure only systems whose name contains this text")
 	flag.Parse()
 	o.parts = strings.Split(parts, ",")

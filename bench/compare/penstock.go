@@ -20,6 +20,7 @@ import (
 // penstock is the system under test, as a user runs it: defaults, dedup on.
 type penstock struct {
 	binary string
+	tlsDir string // certificates from "penstock tls init"; empty for no TLS
 	http   []string
 	nodes  []*process
 }
@@ -59,7 +60,7 @@ func (p *penstock) start(dir string) error {
 		file := filepath.Join(dir, id+".yaml")
 		text := fmt.Sprintf("node: {id: %s, data_dir: %q, http: %q, raft: %q, gossip: %q, debug: %q}\ncluster: {name: bench, seeds: [%s], gossip_keys: [\"${file:%s}\"]}\n",
 			id, filepath.Join(dir, id), addresses[i], addresses[3+i], addresses[6+i], addresses[9+i], seeds, key)
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(text+p.tlsSection(id)), 0o600); err != nil {
 			return err
 		}
 		node, err := start(filepath.Join(dir, id+".log"), p.binary, "server", "--config", file)
@@ -68,17 +69,19 @@ func (p *penstock) start(dir string) error {
 		}
 		p.nodes = append(p.nodes, node)
 	}
-	for _, a := range p.http {
-		c, err := client.New(client.Config{Addresses: []string{a}, Timeout: 2 * time.Second})
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		if err := eventually(time.Minute, a+" ready", func() error { return c.Ready(context.Background()) }); err != nil {
-			return err
-		}
+	if out, err := p.command(context.Background(), "health", "--ready", "--wait", "1m").CombinedOutput(); err != nil {
+		return fmt.Errorf("wait for the nodes: %w: %s", err, out)
 	}
 	return nil
+}
+
+// command returns a penstock command that talks to the cluster.
+func (p *penstock) command(ctx context.Context, args ...string) *exec.Cmd {
+	flags := []string{"--addr", strings.Join(p.http, ","), "--output", "json"}
+	if p.tlsDir != "" {
+		flags = append(flags, "--ca", p.caFile())
+	}
+	return exec.CommandContext(ctx, p.binary, append(flags, args...)...)
 }
 
 func (p *penstock) processes() []*process { return p.nodes }
@@ -119,8 +122,7 @@ const maxRefusedOneIn = 50
 
 // verb runs a penstock command and decodes its JSON output. A failed command counts if it printed a result.
 func (p *penstock) verb(ctx context.Context, out any, args ...string) error {
-	cmd := exec.CommandContext(ctx, p.binary, append([]string{"--addr", strings.Join(p.http, ","), "--output", "json"}, args...)...)
-	b, err := cmd.Output()
+	b, err := p.command(ctx, args...).Output()
 	if err != nil && json.Unmarshal(b, out) != nil {
 		var exit *exec.ExitError
 		if errors.As(err, &exit) {

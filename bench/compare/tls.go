@@ -1,0 +1,50 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// compareTLS compares a cluster that requires TLS on all ports with one that uses none.
+func compareTLS(ctx context.Context, o options) (string, error) {
+	dir := filepath.Join(o.dir, "tls")
+	create := exec.CommandContext(ctx, o.binary, "tls", "init", "--dir", dir, "--cluster", "bench", "n1", "n2", "n3")
+	if out, err := create.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("create certificates: %w: %s", err, out)
+	}
+	setups := []*penstock{{binary: o.binary}, {binary: o.binary, tlsDir: dir}}
+	all, err := inTurn(ctx, o, setups, func(p *penstock) ([]figure, error) {
+		return ingestFigures(ctx, o, p, jsonBatches, randomBatches)
+	})
+	if err != nil {
+		return "", err
+	}
+	plain, secure := all[0], all[1]
+	var b strings.Builder
+	var ratios []claim
+	b.WriteString(seriesCaption(o) + "| | plain | TLS |\n|---|---:|---:|\n")
+	for i, f := range plain[0] {
+		fmt.Fprintf(&b, "| %s | %s | %s |\n", f.name, plain.cell(i), secure.cell(i))
+		_, unit, _ := strings.Cut(f.name, ": ")
+		ratios = append(ratios, claim{f.name + ", TLS ÷ plain", secure.median(i) / plain.median(i), f.lowerIsBetter, tlsTargets[unit]})
+	}
+	return b.String() + "\n" + claimTable(ratios), nil
+}
+
+// tlsTargets bound the ratios, by the unit of the figure.
+var tlsTargets = map[string]float64{"events/s": 0.8, "p50 ms": 1.2}
+
+// tlsSection returns the TLS part of a node's configuration.
+func (p *penstock) tlsSection(id string) string {
+	if p.tlsDir == "" {
+		return ""
+	}
+	node := filepath.Join(p.tlsDir, id)
+	return fmt.Sprintf("tls: {cert: %q, key: %q, ca: %q, http: require, raft: require, gossip: require}\n",
+		node+".pem", node+".key", p.caFile())
+}
+
+func (p *penstock) caFile() string { return filepath.Join(p.tlsDir, "ca.pem") }
