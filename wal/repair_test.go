@@ -612,9 +612,15 @@ func TestARunningNodeAppendsBetweenTwoSegmentsOfARepair(t *testing.T) {
 		switch {
 		case op.Kind == errfs.Rename && filepath.Base(op.Path) == repairName(2):
 			go func() { stored <- l.StoreLogs(next) }()
-			time.Sleep(50 * time.Millisecond) // it waits for its turn
+			time.Sleep(500 * time.Millisecond) // lets the append queue up, also on a busy machine
 		case op.Kind == errfs.Open && filepath.Base(op.Path) == repairName(3)+tmpSuffix:
-			between = len(stored) == 1
+			// The append has had its turn, but its goroutine may not have reported yet.
+			select {
+			case err := <-stored:
+				stored <- err
+				between = true
+			case <-time.After(5 * time.Second):
+			}
 		}
 		return nil
 	})

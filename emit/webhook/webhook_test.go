@@ -258,7 +258,7 @@ func TestB20NetworkFaultsAreTransientAndNameTheFault(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, closed.Close())
 	resets := serveRaw(t, func(c net.Conn) { _ = c.(*net.TCPConn).SetLinger(0) })
-	silent := serveRaw(t, func(c net.Conn) { time.Sleep(400 * time.Millisecond) })
+	silent := serveRaw(t, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) }) // until the client gives up
 	garbage := serveRaw(t, func(c net.Conn) { _, _ = io.WriteString(c, "hello\r\n\r\n") })
 	wrongCertificate := httptest.NewTLSServer(http.NotFoundHandler())
 	wrongCertificate.Config.ErrorLog = log.New(io.Discard, "", 0)

@@ -316,7 +316,7 @@ func TestFollowEndsWithItsContextAndItsReader(t *testing.T) {
 func TestAStreamIsGivenUpOnlyWhenNothingComes(t *testing.T) {
 	stall := make(chan struct{})
 	n := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		for range 8 {
+		for range 15 {
 			_, _ = io.WriteString(w, "line\n")
 			_ = http.NewResponseController(w).Flush()
 			time.Sleep(100 * time.Millisecond) // it is the time that is tried
@@ -326,14 +326,14 @@ func TestAStreamIsGivenUpOnlyWhenNothingComes(t *testing.T) {
 		}
 	})
 	defer close(stall)
-	c, err := New(Config{Addresses: []string{n.URL}, Timeout: 400 * time.Millisecond})
+	c, err := New(Config{Addresses: []string{n.URL}, Timeout: time.Second})
 	require.NoError(t, err)
 	defer c.Close()
-	for path, want := range map[string]string{"/whole": "", "/stall": "nothing came for 400ms"} {
+	for path, want := range map[string]string{"/whole": "", "/stall": "nothing came for 1s"} {
 		resp, err := c.do(context.Background(), request{method: http.MethodGet, path: path, stream: true})
 		require.NoError(t, err)
 		b, err := io.ReadAll(resp.Body)
-		require.Equal(t, 8, strings.Count(string(b), "line\n"), path)
+		require.Equal(t, 15, strings.Count(string(b), "line\n"), path)
 		if want == "" {
 			require.NoError(t, err)
 		} else {

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -175,8 +174,7 @@ func recoverNode(t *testing.T, p *proc) (r recovered) {
 // takes new nodes in, which come to the same state.
 func comesBack(t *testing.T, p *proc, r recovered, before []stored) {
 	t.Helper()
-	g := &group{t: t, opts: p.g.opts, gossipKey: p.g.gossipKey, dir: filepath.Join(p.g.dir, "joined-"+strconv.Itoa(int(r.LastIndex))+strconv.Itoa(len(r.Holes))+strconv.Itoa(int(r.CutAt))), nodes: []*proc{p}}
-	require.NoError(t, os.MkdirAll(g.dir, 0o700))
+	g := &group{t: t, opts: p.g.opts, gossipKey: p.g.gossipKey, dir: t.TempDir(), nodes: []*proc{p}}
 	defer func() {
 		for _, n := range g.nodes {
 			n.kill()
