@@ -92,6 +92,7 @@ func suiteCommand() *cobra.Command {
 	var each, mixed time.Duration
 	var open, only []string
 	var again bool
+	var shard string
 	cmd := &cobra.Command{
 		Use: "suite", Short: "each nemesis alone, then mixed, then the cases: about 26 minutes; --short: about 6", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -99,6 +100,10 @@ func suiteCommand() *cobra.Command {
 				return err
 			}
 			known, err := parseOpen(open)
+			if err != nil {
+				return usageError{err}
+			}
+			mine, of, err := parseShard(shard)
 			if err != nil {
 				return usageError{err}
 			}
@@ -111,7 +116,7 @@ func suiteCommand() *cobra.Command {
 				if cmd.Context().Err() != nil {
 					return cmd.Context().Err()
 				}
-				if len(only) > 0 && !slices.Contains(only, s.name) {
+				if i%of != mine || len(only) > 0 && !slices.Contains(only, s.name) {
 					continue
 				}
 				one := o
@@ -142,6 +147,7 @@ func suiteCommand() *cobra.Command {
 	cmd.Flags().DurationVar(&mixed, "mixed", 100*time.Second, "time with faults of each mix")
 	cmd.Flags().StringSliceVar(&open, "open", nil, "scenarios that are known to be open, with the checks that may fail: bitflip=liveness+logs; listed, but not counted")
 	cmd.Flags().BoolVar(&again, "again", true, "play a scenario that did too little, and nothing else, once more with another seed; both are listed. A FAIL or an error of the harness is never played again")
+	cmd.Flags().StringVar(&shard, "shard", "0/1", "I/N: run every N-th scenario, starting with number I")
 	cmd.Flags().StringSliceVar(&only, "only", nil, "only these scenarios")
 	return cmd
 }
