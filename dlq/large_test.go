@@ -10,11 +10,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/systems"
 )
 
 // TestAVolumeOfFiveGigabytesOpensInBoundedTimeAndMemory: every record is read at the start, one at a time; what stays in memory is an
 // index of about 50 bytes a record. The short form is 64 MiB, PENSTOCK_FULL=1 runs 5 GB in 200 files.
 func TestAVolumeOfFiveGigabytesOpensInBoundedTimeAndMemory(t *testing.T) {
+	systems.Only(t)
 	files, perFile := 4, 1600 // of about 10 KB
 	if os.Getenv("PENSTOCK_FULL") == "1" {
 		files, perFile = 200, 2500

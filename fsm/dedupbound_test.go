@@ -14,6 +14,7 @@ import (
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/internal/systems"
 )
 
 // F12: with events all the time, an id is recognised until the very end of its window, under the rules of before the bound and under it.
@@ -259,6 +260,7 @@ type boundModel struct {
 // snapshots between: the bytes never exceed the bound once an entry is applied, no id is taken twice within the window that was
 // shown, only a channel that refuses refuses, and every node comes to the same state.
 func TestTheBoundHoldsAndNothingIsTakenTwiceWithinTheShownWindow(t *testing.T) {
+	systems.Only(t)
 	for n := range uint64(10) {
 		seed := n
 		if n == 0 {
@@ -457,6 +459,7 @@ func TestGoldenSnapshotWithABoundRestoresForEver(t *testing.T) {
 
 // Once the bound is reached the memory is flat, however many ids come after: what is dropped is given back, with its part of the index.
 func TestMemoryIsFlatAtTheBound(t *testing.T) {
+	systems.Only(t)
 	s := newState()
 	s.dedupBound = 16 * MinDedupBound
 	c := newChannel(1)

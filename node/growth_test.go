@@ -6,13 +6,17 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/systems"
 )
 
 // F03: events that come one at a time take a block of the log each. Counted by their payload they let it grow to 64 times what
 // cluster.snapshot_bytes says before the first of it went.
 func TestSmallEventsKeepTheLogWithinItsBound(t *testing.T) {
+	systems.Only(t)
 	cfg := single(t)
 	cfg.Cluster.SnapshotBytes = 1 << 20
 	r := start(t, cfg)
@@ -23,6 +27,9 @@ func TestSmallEventsKeepTheLogWithinItsBound(t *testing.T) {
 	defer client.CloseIdleConnections()
 	event := `"` + strings.Repeat("x", 98) + `"`
 	for i := range 3000 {
+		// A node checks only a few times a second whether a snapshot is due. The log grows meanwhile, so without
+		// a limit on the rate the result would depend on the speed of the machine.
+		time.Sleep(4 * time.Millisecond)
 		resp, err := client.Post("http://"+cfg.Node.HTTP+"/v1/channels/orders/events", "application/x-ndjson", strings.NewReader(event))
 		require.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/systems"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 )
@@ -142,6 +143,7 @@ func TestWhateverChangesTheLogWaitsForTheFsyncBeforeIt(t *testing.T) {
 // is there, what is there is what was appended, the mark never said more than
 // was durable, and nothing of it is taken for damage.
 func TestCrashWithAnUnsyncedBatchLosesNothingDurable(t *testing.T) {
+	systems.Only(t)
 	type point struct {
 		what          string
 		disk          *memfs.FS

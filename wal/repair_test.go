@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/systems"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
@@ -210,6 +211,7 @@ func repairCrashes(t *testing.T, img image, fn func(l *Log)) []*memfs.FS {
 // log comes back with the damage or without it, never with less than there
 // was, and a second repair completes it.
 func TestCrashInARepairLosesNothing(t *testing.T) {
+	systems.Only(t)
 	sp := newSpecimen(t)
 	n := 0
 	for what, img := range sp.damages() {

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/systems"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/memfs"
 )
@@ -295,6 +296,7 @@ func TestFlippedBitIsNeverSilent(t *testing.T) {
 // TestEveryBitOfALastBatchIsGuarded is exhaustive where it matters most: the
 // batch that no mark covers must not pass for torn.
 func TestEveryBitOfALastBatchIsGuarded(t *testing.T) {
+	systems.Only(t)
 	fsys := memfs.New()
 	l, err := Open(testDir, testConfig(t, fsys))
 	require.NoError(t, err)

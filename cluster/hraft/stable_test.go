@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/systems"
 	"penstock/internal/watchdog/watchdogtest"
 )
 
@@ -146,6 +147,7 @@ func TestAHangingWriteToTheStableStoreIsFatalAndAPauseOfTheProcessIsNot(t *testi
 
 // Any flipped bit leaves the newest term and vote, or none: bbolt alone would go on from the meta page before it.
 func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
+	systems.Only(t)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "stable.db")
 	s, err := OpenStable(dir, true, nil)

@@ -15,12 +15,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm"
+	"penstock/internal/systems"
 )
 
 // TestS10ABurstDoesNotSlowTheCheckpointsAfterIt is S10: a burst inflates the file, what it held goes, and then the file holds
 // mostly free pages. A list of them must not be written on each commit: a small checkpoint writes as little as before, and
 // the file does not grow any more.
 func TestS10ABurstDoesNotSlowTheCheckpointsAfterIt(t *testing.T) {
+	systems.Only(t)
 	path := filepath.Join(t.TempDir(), "fsm.db")
 	s, err := Open(path, Config{})
 	require.NoError(t, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm"
+	"penstock/internal/systems"
 	"penstock/internal/watchdog/watchdogtest"
 )
 
@@ -64,6 +65,7 @@ func requireDamaged(t *testing.T, path string, err error, what string) {
 // bbolt answers damage with a panic. Whatever page it is, the start must end with an error that names the file, or not be
 // touched by it; and the file must be free again.
 func TestADamagedPageIsAnErrorThatNamesTheFile(t *testing.T) {
+	systems.Only(t)
 	path, content := filled(t)
 	zero, ones := make([]byte, page), bytes.Repeat([]byte{0xff}, page)
 	found := 0

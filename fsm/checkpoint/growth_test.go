@@ -16,6 +16,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/internal/systems"
 )
 
 // grower applies batches of events with producer ids that were never seen, whose dedup keys are spread as the keyed hash spreads
@@ -150,6 +151,7 @@ func heap() int64 {
 // still grows, new memory is dearer than all the rest; and over a tenth of its size, as this once measured, a
 // collection was in all of the time or in none, and the result one of two, 2 apart.
 func TestGrowthOfProducerIDs(t *testing.T) {
+	systems.Only(t)
 	total, states := uint64(500_000), 1
 	full := os.Getenv("PENSTOCK_FULL") == "1"
 	if full {

@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	bolt "go.etcd.io/bbolt"
+
+	"penstock/internal/systems"
 )
 
 // made is a file with what bbolt can do: branches, pages that overflow, inline and nested buckets, freed pages.
@@ -111,6 +113,7 @@ func walk(t *testing.T, path string, opts bolt.Options) {
 }
 
 func TestWhatPassesBboltReads(t *testing.T) {
+	systems.Only(t)
 	for name, opts := range kinds {
 		path, content := made(t, opts)
 		random, passed, found := rand.New(rand.NewPCG(3, 4)), 0, 0
