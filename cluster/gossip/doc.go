@@ -1,10 +1,10 @@
-// Package gossip finds the nodes of a cluster and suspects the dead, by memberlist. What it says is a hint: who is a member, and who
-// votes, is for Raft's configuration alone, and whoever is dialled at an address heard here must name itself (package cluster).
+// Package gossip uses memberlist to discover nodes and to detect failed ones. Its results are only hints.
+// Raft's configuration alone decides membership and votes, and gossip never removes a member.
 //
-// It owns the keys of the gossip port, the metadata a node tells of itself, and memberlist over a transport that shares that port with
-// the hellos of package cluster: streams are handed to it by the caller, packets are UDP on the same port number. It never removes
-// anybody from anything.
+// The package owns the gossip keys, each node's metadata, and memberlist's transport. The transport shares
+// the gossip port with the hellos of package cluster. The caller supplies authenticated TCP streams. Packets
+// use UDP on the same port number, encrypted with the gossip key.
 //
-// A node appears under its id and incarnation ("n1#17"), so that one that comes back under a new address is a new appearance and not a
-// conflict with the one before, which dies by itself; of several appearances of one id the highest incarnation is shown.
+// A node's name in memberlist is its id and incarnation ("n1#17"). A node that restarts at a new address
+// therefore does not conflict with its old entry, which expires. Callers see only the highest incarnation.
 package gossip

@@ -18,26 +18,26 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Config is what gossip needs to run. All but Changed are required.
+// Config configures gossip. All fields except Changed are required.
 type Config struct {
 	Self    Meta
 	Label   string // streams and packets under another label are dropped; at most 255 bytes
 	Keys    *Keyring
 	Packets net.PacketConn // UDP on the gossip port; Close closes it
 	Dial    func(ctx context.Context, addr string) (net.Conn, error)
-	// Advertise gives the address the others send to.
+	// Advertise returns the address that other nodes send to.
 	Advertise func() (netip.AddrPort, error)
-	// Allow refuses what another node says of itself, with the reason.
+	// Allow returns an error to reject another node's metadata.
 	Allow func(Meta) error
-	// Changed is told that a node came, went or changed. It must not block.
+	// Changed is called when a node joins, leaves or changes. It must not block.
 	Changed func()
 	Logger  *slog.Logger
 }
 
-// State is what gossip thinks of a node.
+// State is a node's health according to gossip.
 type State string
 
-// The states of a node. Left: it said goodbye.
+// The states of a node. Left means that it announced its shutdown.
 const (
 	Alive State = "alive"
 	Dead  State = "dead"
@@ -49,13 +49,13 @@ type Node struct {
 	Meta
 	Addr  string // host:port of its gossip port
 	State State
-	Since time.Time // of the state
+	Since time.Time // when the state began
 }
 
 // forgetAfter is how long a node that died or left is shown.
 const forgetAfter = 24 * time.Hour
 
-// Gossip is one node's part in it.
+// Gossip is this node's memberlist instance. It is safe for concurrent use.
 type Gossip struct {
 	cfg   Config
 	trans *transport
@@ -67,7 +67,7 @@ type Gossip struct {
 	byName map[string]Node
 }
 
-// Start joins nobody yet.
+// Start starts gossip without contacting any node. The caller must call Close.
 func Start(cfg Config) (*Gossip, error) {
 	g := &Gossip{cfg: cfg, byName: map[string]Node{}, trans: newTransport(cfg)}
 	mc := memberlist.DefaultLANConfig()
@@ -75,7 +75,7 @@ func Start(cfg Config) (*Gossip, error) {
 	mc.Keyring = cfg.Keys.ring
 	mc.Delegate, mc.Events, mc.Alive, mc.Conflict = (*delegate)(g), (*delegate)(g), (*delegate)(g), (*delegate)(g)
 	mc.TCPTimeout = 5 * time.Second
-	mc.EnableCompression = false // what nodes say is short, and much of it random
+	mc.EnableCompression = false // messages are short and mostly random
 	mc.Logger = log.New(logWriter{cfg.Logger}, "", 0)
 	var err error
 	if g.list, err = memberlist.Create(mc); err != nil {
@@ -85,10 +85,10 @@ func Start(cfg Config) (*Gossip, error) {
 	return g, nil
 }
 
-// Serve hands a stream over that came in on the gossip port, and returns when it is done with.
+// Serve passes an incoming stream to memberlist, and returns when memberlist has finished with it.
 func (g *Gossip) Serve(conn net.Conn) { g.trans.serve(conn) }
 
-// Join exchanges all that is known with the nodes at the addresses (IP:port).
+// Join exchanges the full state with the nodes at the addresses (IP:port).
 func (g *Gossip) Join(addrs []string) error {
 	if len(addrs) == 0 {
 		return nil
@@ -97,7 +97,7 @@ func (g *Gossip) Join(addrs []string) error {
 	return err
 }
 
-// Nodes gives every node known, this one included, by id: of several appearances the newest.
+// Nodes returns the newest incarnation of every known node, including this one, sorted by id.
 func (g *Gossip) Nodes() []Node {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -126,7 +126,7 @@ func newer(a, b Node) bool {
 	return a.Since.After(b.Since)
 }
 
-// Node gives one node.
+// Node returns the node with the id, and reports whether it is known.
 func (g *Gossip) Node(id string) (Node, bool) {
 	for _, n := range g.Nodes() {
 		if n.ID == id {
@@ -136,14 +136,14 @@ func (g *Gossip) Node(id string) (Node, bool) {
 	return Node{}, false
 }
 
-// goodbye bounds each of the two messages of one.
+// goodbye limits each of the two broadcasts in Close.
 const goodbye = 500 * time.Millisecond
 
-// Close says goodbye, waiting for at most a second, and stops.
+// Close announces the shutdown, waits at most a second for that, and stops gossip.
 func (g *Gossip) Close() error {
 	g.leaving.Store(true)
 	if err := errors.Join(g.list.UpdateNode(goodbye), g.list.Leave(goodbye)); err != nil {
-		g.cfg.Logger.Debug("gossip: goodbye not sent", "error", err)
+		g.cfg.Logger.Debug("gossip: could not announce the shutdown", "error", err)
 	}
 	return g.list.Shutdown()
 }
@@ -151,7 +151,7 @@ func (g *Gossip) Close() error {
 func (g *Gossip) set(n *memberlist.Node, state State) {
 	m, err := decodeMeta(n.Meta)
 	if err != nil {
-		return // Allow refused it before
+		return // NotifyAlive has already rejected it
 	}
 	g.mu.Lock()
 	g.byName[n.Name] = Node{Meta: m, Addr: n.Address(), State: state, Since: time.Now()}
@@ -161,7 +161,7 @@ func (g *Gossip) set(n *memberlist.Node, state State) {
 	}
 }
 
-// delegate is the Gossip as memberlist calls it, some of it under memberlist's lock: nothing here calls back.
+// delegate receives memberlist's callbacks. It never calls memberlist, because some run under its lock.
 type delegate Gossip
 
 // NodeMeta implements memberlist.Delegate.
@@ -190,7 +190,7 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 		return err
 	}
 	if n.Name != m.name() {
-		return errors.New("name and metadata do not agree")
+		return errors.New("the node's name does not match its metadata")
 	}
 	if n.Name == d.cfg.Self.name() && m.Directory == d.cfg.Self.Directory {
 		return nil
@@ -213,14 +213,14 @@ func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	(*Gossip)(d).set(n, state)
 }
 
-// NotifyConflict implements memberlist.ConflictDelegate: the same incarnation at two addresses, which two processes on copies of one
-// directory are. Allow counts it.
+// NotifyConflict implements memberlist.ConflictDelegate. Two processes on copies of one data directory cause
+// a conflict. Allow counts it.
 func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
-	d.cfg.Logger.Error("gossip: one incarnation of a node at two addresses: is its directory a copy?",
+	d.cfg.Logger.Error("gossip: the same node runs at two addresses; its data directory may have been copied",
 		"peer", existing.Name, "address", existing.Address(), "other", other.Address())
 }
 
-// logWriter gives memberlist's lines to the log. They are for whoever looks into gossip itself: what a user must know is said elsewhere.
+// logWriter logs memberlist's lines at debug level. Package cluster logs the events that operators need.
 type logWriter struct{ logger *slog.Logger }
 
 // Write implements io.Writer.

@@ -14,22 +14,22 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// ErrKey: what came in was sealed, or proved, with a key that is not in the ring, or with none.
+// ErrKey means that a message or proof was not made with any key in the ring.
 var ErrKey = errors.New("not made with a gossip key of this node")
 
-var errNoKey = fmt.Errorf("%w: it has none", ErrKey)
+var errNoKey = fmt.Errorf("%w: this node has no keys", ErrKey)
 
-// NewKey makes a random key, for AES-256.
+// NewKey returns a random AES-256 key.
 func NewKey() []byte {
 	key := make([]byte, 32)
 	rand.Read(key)
 	return key
 }
 
-// FormatKey writes a key as ParseKey reads it.
+// FormatKey is the inverse of ParseKey.
 func FormatKey(key []byte) string { return base64.StdEncoding.EncodeToString(key) }
 
-// ParseKey reads a key as it is configured: 16, 24 or 32 bytes in base64 (AES-128, -192, -256).
+// ParseKey decodes a key of 16, 24 or 32 bytes from base64.
 func ParseKey(text string) ([]byte, error) {
 	key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(text))
 	if err != nil {
@@ -45,13 +45,13 @@ func checkKey(key []byte) error {
 	return nil
 }
 
-// Keyring seals and proves with its first key, and opens and checks with any. A ring that was made without keys does neither, for good: it is that of a
-// node that has no peers. It is safe for concurrent use.
+// Keyring encrypts and signs with its first key, and accepts any of its keys. A node without peers has an
+// empty ring, which refuses everything and stays empty. A Keyring is safe for concurrent use.
 type Keyring struct {
 	ring *memberlist.Keyring // nil: no keys
 }
 
-// NewKeyring makes a ring.
+// NewKeyring returns a ring with the keys, each of 16, 24 or 32 bytes.
 func NewKeyring(keys [][]byte) (*Keyring, error) {
 	if len(keys) == 0 {
 		return &Keyring{}, nil
@@ -64,13 +64,13 @@ func NewKeyring(keys [][]byte) (*Keyring, error) {
 	return k, k.Set(keys)
 }
 
-// Sealed tells whether the ring has keys.
+// Sealed reports whether the ring has keys.
 func (k *Keyring) Sealed() bool { return k.ring != nil }
 
-// Set replaces the keys. The new ones are there before the old ones go, so nothing that is under way is lost.
+// Set replaces the keys. It adds before it removes, so the ring is never empty. It cannot fill an empty ring.
 func (k *Keyring) Set(keys [][]byte) error {
 	if k.Sealed() != (len(keys) > 0) {
-		return errors.New("a node that runs with gossip keys keeps some, and one without gets none: that needs a restart")
+		return errors.New("adding the first gossip key or removing the last one needs a restart")
 	}
 	for _, key := range keys {
 		if err := checkKey(key); err != nil {
@@ -100,10 +100,10 @@ func (k *Keyring) Set(keys [][]byte) error {
 	return nil
 }
 
-// sealedVersion opens a sealed message.
+// sealedVersion is the first byte of a sealed message.
 const sealedVersion = 1
 
-// Seal gives the message as it travels; bound is authenticated with it and must be the same at Open.
+// Seal encrypts a message. bound is authenticated but not included, and Open must get the same bytes.
 //
 //	+---------+-------+------------+-----+
 //	| version | nonce | ciphertext | tag |   AES-GCM
@@ -123,13 +123,13 @@ func (k *Keyring) Seal(message, bound []byte) ([]byte, error) {
 	return aead.Seal(out, out[1:], message, bound), nil
 }
 
-// Open is the inverse of Seal, with any key of the ring. Other than sealed with one of them gives ErrKey.
+// Open is the inverse of Seal. It returns ErrKey if no key in the ring fits.
 func (k *Keyring) Open(b, bound []byte) ([]byte, error) {
 	if !k.Sealed() {
 		return nil, errNoKey
 	}
 	if len(b) == 0 || b[0] != sealedVersion {
-		return nil, fmt.Errorf("%w: it is plain", ErrKey)
+		return nil, fmt.Errorf("%w: the message is not encrypted", ErrKey)
 	}
 	for _, key := range k.ring.GetKeys() {
 		aead, err := newAEAD(key)

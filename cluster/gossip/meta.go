@@ -8,18 +8,18 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Meta is what a node tells of itself with every sign of life.
+// Meta is the description that a node gossips about itself.
 type Meta struct {
 	ID          string   // at most 63 bytes
-	Directory   [16]byte // a hash of the id
+	Directory   [16]byte // a hash of the data directory's id
 	Incarnation uint64
 	Cluster     [16]byte
-	Raft, HTTP  string // as the others dial them
+	Raft, HTTP  string // advertised addresses
 	Version     string // of the program
 	Zone        string // as configured
 	// FeatureMin and FeatureMax are the feature levels the node can run at.
 	FeatureMin, FeatureMax uint32
-	// Leaving: it is about to stop on purpose. memberlist knows a goodbye from a death, but does not tell.
+	// Leaving marks a planned shutdown. memberlist's callbacks do not distinguish it from a failure.
 	Leaving bool
 }
 
@@ -32,8 +32,8 @@ const (
 	maxText     = 300 // a DNS name and a port
 )
 
-// encode gives the metadata within memberlist's limit. What does not fit, which takes very long names, is left out from the end: the
-// hello tells it again.
+// encode stays within memberlist's size limit by leaving out texts that do not fit. That takes very long
+// names, and the hello carries the addresses too.
 //
 //	version u8 · flags u8 (1: leaving) · directory 16 · cluster 16 · incarnation · feature min · feature max (uvarint)
 //	then, each with its length (uvarint): id · raft · version · zone · http
@@ -49,7 +49,7 @@ func (m *Meta) encode() []byte {
 	}
 	texts := []string{m.ID, m.Raft, m.Version, m.Zone, m.HTTP}
 	for i, s := range texts {
-		rest := len(texts) - 1 - i // one byte each for the empty ones behind
+		rest := len(texts) - 1 - i // each later text needs at least its length byte
 		if len(s) > maxText || len(b)+2+len(s)+rest > memberlist.MetaMaxSize {
 			s = ""
 		}
@@ -59,9 +59,9 @@ func (m *Meta) encode() []byte {
 	return b
 }
 
-var errMeta = errors.New("metadata of another kind")
+var errMeta = errors.New("malformed gossip metadata")
 
-// decodeMeta reads what encode wrote. Bytes behind what it knows are a later version's.
+// decodeMeta is the inverse of encode. It ignores trailing bytes, which a later version may add.
 func decodeMeta(b []byte) (Meta, error) {
 	var m Meta
 	if len(b) < 34 || b[0] != metaVersion {

@@ -9,7 +9,7 @@ import (
 // ProofSize is the length of a proof in bytes.
 const ProofSize = sha256.Size
 
-// Prove shows that this node holds the first key of the ring: HMAC-SHA256 of the message. Without keys there is nothing to show: ErrKey.
+// Prove returns the HMAC-SHA256 of the message with the first key, or ErrKey if the ring is empty.
 func (k *Keyring) Prove(message []byte) ([]byte, error) {
 	if !k.Sealed() {
 		return nil, errNoKey
@@ -17,7 +17,7 @@ func (k *Keyring) Prove(message []byte) ([]byte, error) {
 	return sum(k.ring.GetPrimaryKey(), message), nil
 }
 
-// Check gives the key of the ring that a proof of the message was made with, or ErrKey.
+// Check returns the key that made the proof, or ErrKey.
 func (k *Keyring) Check(message, proof []byte) (key []byte, err error) {
 	if k.Sealed() {
 		for _, key := range k.ring.GetKeys() {
@@ -29,7 +29,7 @@ func (k *Keyring) Check(message, proof []byte) (key []byte, err error) {
 	return nil, ErrKey
 }
 
-// Holds tells whether a key is in the ring.
+// Holds reports whether a key is in the ring.
 func (k *Keyring) Holds(key []byte) bool {
 	return k.Sealed() && slices.ContainsFunc(k.ring.GetKeys(), func(have []byte) bool { return hmac.Equal(have, key) })
 }
@@ -40,7 +40,7 @@ func sum(key, message []byte) []byte {
 	return mac.Sum(nil)
 }
 
-// First is the key that this node proves and seals with; nil without keys.
+// First returns the key that this node signs and encrypts with, or nil if the ring is empty.
 func (k *Keyring) First() []byte {
 	if !k.Sealed() {
 		return nil

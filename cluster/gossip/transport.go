@@ -46,7 +46,7 @@ func (t *transport) listen() {
 		if t.ctx.Err() != nil {
 			return
 		}
-		if err != nil || n == 0 { // an ICMP answer to an earlier packet, as a rule
+		if err != nil || n == 0 { // usually an ICMP error for an earlier packet
 			continue
 		}
 		select {
@@ -57,7 +57,7 @@ func (t *transport) listen() {
 	}
 }
 
-// FinalAdvertiseAddr implements memberlist.Transport. The name is resolved anew each time.
+// FinalAdvertiseAddr implements memberlist.Transport. It resolves the name on every call.
 func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	a, err := t.advertise()
 	if err != nil {
@@ -68,7 +68,7 @@ func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 
 // WriteTo implements memberlist.Transport.
 func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
-	a, err := netip.ParseAddrPort(addr) // memberlist speaks of nodes by IP address
+	a, err := netip.ParseAddrPort(addr) // memberlist uses IP addresses only
 	if err != nil {
 		return time.Time{}, fmt.Errorf("send a packet: %w", err)
 	}
@@ -107,7 +107,8 @@ func (t *transport) Shutdown() error {
 	return err
 }
 
-// heldConn tells when memberlist is done with a stream: its goroutine is the listener's, which closes what it returns from.
+// heldConn signals when memberlist closes a stream. serve must wait for that, because the listener closes a
+// connection as soon as its handler returns.
 type heldConn struct {
 	net.Conn
 	once sync.Once
@@ -120,7 +121,7 @@ func (c *heldConn) Close() error {
 	return c.Conn.Close()
 }
 
-// serve gives a stream to memberlist and returns when it is done with.
+// serve passes a stream to memberlist and waits until it is closed.
 func (t *transport) serve(conn net.Conn) {
 	held := &heldConn{Conn: conn, done: make(chan struct{})}
 	select {

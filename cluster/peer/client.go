@@ -19,7 +19,7 @@ const (
 	dialWithin     = DialTimeout + headerDeadline
 )
 
-// CallError is why a request to another node failed, and how far it came.
+// CallError says why a request to another node failed, and how far it got.
 type CallError struct {
 	Node, Method string
 	// Started is false only when the other node certainly did not begin to work on the request.
@@ -36,18 +36,18 @@ func (e *CallError) Error() string {
 func (e *CallError) Unwrap() error { return e.Err }
 
 var (
-	// ErrClosed: this node is closed.
+	// ErrClosed means that this node has shut down.
 	ErrClosed = errors.New("cluster closed")
-	// ErrBusy: too many requests wait for the other node, or are at work there.
+	// ErrBusy means that too many requests are in flight. This one was not started.
 	ErrBusy = errors.New("too many requests")
-	// ErrNoMethod: the other node does not know the method.
+	// ErrNoMethod means that the other node does not know the method.
 	ErrNoMethod = errors.New("no such method")
-	// ErrConnClosed: the connection ended before the answer came.
+	// ErrConnClosed means that the connection ended before the answer arrived.
 	ErrConnClosed = errors.New("connection lost")
-	errAbandoned  = errors.New("no answer yet, and another node leads")
+	errAbandoned  = errors.New("the leader changed before the answer arrived")
 )
 
-// Lane is one of two connections to a peer, so that small requests with short deadlines do not queue behind large ones.
+// Lane is one of two connections to a peer. Small, urgent requests never queue behind large ones.
 type Lane uint8
 
 // The lanes.
@@ -61,7 +61,7 @@ type laneKey struct {
 	lane Lane
 }
 
-// Client keeps one connection per peer and lane, dialled when needed.
+// Client keeps one connection per peer and lane, and dials on demand. It is safe for concurrent use.
 type Client struct {
 	dial   func(ctx context.Context, node string) (net.Conn, error)
 	ctx    context.Context // of its dials
@@ -73,12 +73,12 @@ type Client struct {
 		closed bool
 		lanes  map[laneKey]*peerConn
 		dials  map[laneKey]*dialling
-		// retired ones end with their last answer.
+		// A retired connection closes after its last answer.
 		retired []*peerConn
 	}
 }
 
-// NewClient makes a client; dial connects to a node by its name. Close ends it.
+// NewClient returns a client that reaches nodes through dial. The caller must close it.
 func NewClient(dial func(ctx context.Context, node string) (net.Conn, error)) *Client {
 	c := &Client{dial: dial}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
@@ -86,7 +86,8 @@ func NewClient(dial func(ctx context.Context, node string) (net.Conn, error)) *C
 	return c
 }
 
-// Call sends one request and waits for its answer, the context's end, or the loss of the connection. Every error is a *CallError.
+// Call sends one request. It returns when the answer arrives, the context ends or the connection breaks.
+// Every error is a *CallError.
 func (c *Client) Call(ctx context.Context, l Lane, node, method string, body []byte) ([]byte, error) {
 	fail := func(started bool, err error) ([]byte, error) {
 		return nil, &CallError{Node: node, Method: method, Started: started, Err: err}
@@ -111,7 +112,7 @@ func (c *Client) Call(ctx context.Context, l Lane, node, method string, body []b
 	case a := <-reply:
 		return a.result(node, method)
 	case <-pc.done:
-		select { // the answer may have come with the end
+		select { // the answer may have arrived just before
 		case a := <-reply:
 			return a.result(node, method)
 		default:
@@ -122,7 +123,8 @@ func (c *Client) Call(ctx context.Context, l Lane, node, method string, body []b
 	}
 }
 
-// TimeLeft is how long a call under ctx may take: until its deadline, at most MaxTimeout, or DefaultCall without one.
+// TimeLeft returns the time until the context's deadline, at most MaxTimeout. Without a deadline it returns
+// DefaultCall.
 func TimeLeft(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(time.Until(deadline), MaxTimeout)
@@ -149,7 +151,7 @@ func (a answer) result(node, method string) ([]byte, error) {
 	return nil, e
 }
 
-// register finds or makes a connection and the place of one request on it.
+// register reserves a request id on the lane's connection, and dials if needed.
 func (c *Client) register(ctx context.Context, key laneKey, method string) (*peerConn, uint64, chan answer, error) {
 	for {
 		pc, err := c.conn(ctx, key)
@@ -162,8 +164,8 @@ func (c *Client) register(ctx context.Context, key laneKey, method string) (*pee
 	}
 }
 
-// dialling is one dial that all requests for a lane wait for. After a change of leader there may be hundreds, and a connection for each would take the
-// places of those that work.
+// dialling is a dial that all requests for a lane share. After a change of leader there may be hundreds, and
+// a connection for each would exceed the peer's limit.
 type dialling struct {
 	done chan struct{}
 	pc   *peerConn
@@ -183,7 +185,7 @@ func (c *Client) conn(ctx context.Context, key laneKey) (*peerConn, error) {
 	}
 }
 
-// connect makes the connection of a lane. No request's context ends it, since others wait for it too.
+// connect dials a lane. It ignores the context of the first request, because others wait for it too.
 func (c *Client) connect(key laneKey) (*peerConn, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, dialWithin)
 	defer cancel()
@@ -207,7 +209,7 @@ func (c *Client) connect(key laneKey) (*peerConn, error) {
 	return pc, nil
 }
 
-// existing gives the connection of a lane, or the dial for one that is under way from now on.
+// existing returns the lane's usable connection. If there is none, it starts or joins a dial.
 func (c *Client) existing(key laneKey) (*peerConn, *dialling, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -274,7 +276,7 @@ type peerConn struct {
 	conn net.Conn
 	done chan struct{}
 
-	write chan struct{} // a lock over the write of one frame that a caller can give up waiting for
+	write chan struct{} // locks w; a channel, so that a caller can stop waiting
 	w     *bufio.Writer
 
 	mu struct {
@@ -309,13 +311,13 @@ func (p *peerConn) register(method string) (uint64, chan answer, error) {
 	return p.mu.next, reply, nil
 }
 
-// waitingCall waits for its answer. Whoever takes it out of the map sends one, and only once.
+// waitingCall is a request without an answer yet. Only the goroutine that removes it from the map may reply.
 type waitingCall struct {
 	method string
 	reply  chan answer // capacity 1
 }
 
-// Abandon ends the wait for answers of a node to one method, as the loss of the connection would. Other requests stay.
+// Abandon fails the waiting calls of one method to one node, with an unknown outcome. Other calls continue.
 func (c *Client) Abandon(node, method string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -345,7 +347,7 @@ func (p *peerConn) retire() {
 	p.endIdleLocked()
 }
 
-// endIdleLocked ends a retired connection that nobody waits on.
+// endIdleLocked closes a retired connection once no request is waiting.
 func (p *peerConn) endIdleLocked() {
 	if p.mu.retired && len(p.mu.waiting) == 0 {
 		p.conn.Close()

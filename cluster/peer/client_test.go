@@ -154,7 +154,7 @@ func TestListenerHoldsNothingForASilentConnection(t *testing.T) {
 	require.Eventually(t, func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return len(l.mu.places.all()) == 0
+		return len(l.mu.conns.all()) == 0
 	}, headerDeadline+2*time.Second, 5*time.Millisecond, "connections that prove nothing are closed")
 }
 
@@ -172,7 +172,7 @@ func TestSilentConnectionsGiveWayToAPeer(t *testing.T) {
 	require.Equal(t, "fast", string(b))
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	require.LessOrEqual(t, len(l.mu.places.silent), maxSilent)
+	require.LessOrEqual(t, len(l.mu.conns.pending), maxHandshakes)
 }
 
 // After a change of leader hundreds of requests may wait for a connection to it. One dial serves them all, and its failure ends their wait.

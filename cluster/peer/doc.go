@@ -1,10 +1,10 @@
 // Package peer carries requests between the nodes of a cluster.
 //
-// A Listener accepts the connections of one port. Nothing of a connection counts before both ends have proved a shared key
-// (handshake.go). After that its header says what it is for: Raft, requests, a hello or gossip. A Client keeps connections to the other
-// nodes and sends requests over them; a Server answers them. Each request names a method, has a deadline, and carries the grant of the
-// user it is made for.
+// An Endpoint dials and listens. It authenticates every connection before use: with TLS if that is
+// configured, and always with the gossip key (handshake.go). The connection's header names its purpose: Raft,
+// requests, a hello or gossip. A Client sends requests to other nodes, and a Server answers them. Each
+// request names a method, has a deadline, and carries the grant of the user who caused it.
 //
-// Every number is bounded: connections in all, of one address and of one node, requests at work, and the bytes of a frame. When a call
-// fails, its CallError says whether the other node may have begun to work on the request.
+// The package limits connections (in total, per address and per node), requests in progress, and the size of
+// a frame. When a call fails, its CallError says whether the other node may have started on the request.
 package peer

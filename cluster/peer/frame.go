@@ -19,7 +19,8 @@ import (
 //	         | u32    | u8   | u64 | u8     |      |
 //	         +--------+------+-----+--------+------+
 //
-// Integers are little-endian; length counts what follows it. The body of an answer with a status other than ok is the error text.
+// Integers are little-endian, and length counts the bytes after it. Unless the status is ok, the body of an
+// answer is the error text.
 const (
 	frameRequest = 1
 	frameAnswer  = 2
@@ -31,18 +32,19 @@ const (
 	statusUnknown = 3 // not started: no such method
 	statusRefused = 4 // not started: the grant is refused
 
-	statusAbandoned = 255 // never sent: the asking node waits no longer
+	statusAbandoned = 255 // local only: the caller stopped waiting
 
 	requestFixed = 16
 )
 
+// ErrFrame means that a message is malformed or larger than 16 MiB.
 var ErrFrame = errors.New("bad frame")
 
 type request struct {
 	id     uint64
 	millis uint32
 	method string
-	grant  []byte // for whom, see WithGrant; empty when the asking node acts by itself
+	grant  []byte // see WithGrant; empty for a node's own request
 	body   []byte
 }
 
@@ -83,7 +85,7 @@ func (a *answer) writeTo(w *bufio.Writer) error {
 	return w.Flush()
 }
 
-// readFrame reads one frame, less its length, which is bounded.
+// readFrame returns one frame without its length field.
 func readFrame(r *bufio.Reader) ([]byte, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -96,10 +98,11 @@ func readFrame(r *bufio.Reader) ([]byte, error) {
 	return ReadGrowing(r, int(n))
 }
 
-// readAhead is how much is allocated for what another node only said that it will send.
+// readAhead is the most memory that a length field alone can make this node allocate.
 const readAhead = 256 << 10
 
-// ReadGrowing reads n bytes, and takes memory as they come: at most four times as much as has come, or readAhead.
+// ReadGrowing reads n bytes and allocates as they arrive: 256 KiB at first, then at most four times the bytes
+// received.
 func ReadGrowing(r io.Reader, n int) ([]byte, error) {
 	b := make([]byte, min(n, readAhead))
 	at := 0

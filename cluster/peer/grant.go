@@ -6,19 +6,20 @@ import (
 	"fmt"
 )
 
-// A grant says for whom something is done: opaque bytes that the caller puts into the context of Propose, Call or a membership change.
-// It travels with the request to the node that carries it out, and Config.Admit looks at it there once more, so that who was removed is
-// refused wherever the request came in. What a node does by itself carries none.
+// A grant identifies the user behind a request. It is opaque to this package. The caller puts it into the
+// context, and it travels to the node that carries the request out. That node checks it again, so a removed
+// user is refused wherever the request arrived. A node's own requests carry no grant.
 
 // maxGrant bounds the bytes of a grant.
 const maxGrant = 4 << 10
 
-// ErrForbidden: the node that was to carry the request out refuses its grant. Nothing was done.
+// ErrForbidden means that the executing node refused the request. Nothing was done.
 var ErrForbidden = errors.New("forbidden")
 
 type grantKey struct{}
 
-// WithGrant gives what is done under the context to the holder of the grant; nil makes it the node's own.
+// WithGrant returns a context whose requests carry the grant, of at most 4 KiB. With nil they are the node's
+// own.
 func WithGrant(ctx context.Context, grant []byte) context.Context {
 	if len(grant) == 0 && GrantOf(ctx) == nil {
 		return ctx
@@ -26,7 +27,7 @@ func WithGrant(ctx context.Context, grant []byte) context.Context {
 	return context.WithValue(ctx, grantKey{}, grant)
 }
 
-// GrantOf is the grant of the context, nil when there is none.
+// GrantOf returns the context's grant, or nil.
 func GrantOf(ctx context.Context) []byte {
 	grant, _ := ctx.Value(grantKey{}).([]byte)
 	return grant

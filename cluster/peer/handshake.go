@@ -12,45 +12,48 @@ import (
 	"penstock/cluster/uid"
 )
 
-// Nothing of a connection counts before both sides have proved that they hold a key of cluster.gossip_keys. It takes one round trip.
+// Both sides must prove that they hold a key of cluster.gossip_keys before a connection is used. This takes
+// one round trip.
 //
 //	dialler   +--------+-------+              header.go; the nonce is new for each connection
 //	          | header | nonce |
 //	          |        | 16    |
 //	          +--------+-------+
 //	acceptor  +-------+-------+
-//	          | nonce | proof |               only for a header that it would take: its proof can be used for no other node's
+//	          | nonce | proof |               only if it accepts the header
 //	          | 16    | 32    |
 //	          +-------+-------+
 //	dialler   +-------+
-//	          | proof |                       32 zeros when it does not know the acceptor's key; what the connection is for follows
+//	          | proof |                       zeros if it does not know the acceptor's key
 //	          | 32    |
 //	          +-------+
 //
-// A proof is HMAC-SHA256, under the first key of its side, of
+// A proof is an HMAC-SHA256, with the sender's first key, of
 //
 //	"penstock acceptor" or "penstock dialler" · header · the dialler's nonce · the acceptor's nonce
 //
-// so that it is good for one side of one connection of one kind, between the two nodes and in the cluster that the header names. The other side
-// takes a proof by any key of its ring, which is what lets keys be changed while connections are made. What follows on the connection is not
-// protected: whoever can change packets on their way needs TLS against him.
+// It is therefore valid only for one side of one connection, with the kind, nodes and cluster in the header.
+// The receiver accepts any key in its ring, so that keys can rotate. The handshake does not protect the
+// traffic that follows. Only TLS does.
 const (
 	nonceSize     = 16
 	acceptorLabel = "penstock acceptor"
 	diallerLabel  = "penstock dialler"
 )
 
-var ErrUnproven = errors.New("the connection was closed before the other side proved a gossip key: it is of another cluster, is not the node that was meant, or runs a version that makes no proofs (docs/upgrade.md)")
+// ErrUnproven means that the other side hung up before it proved a gossip key.
+var ErrUnproven = errors.New("the other node closed the connection during the handshake; possible causes: " +
+	"TLS settings (docs/tls.md), another cluster or node id, or an incompatible version (docs/upgrade.md)")
 
-// errMute: somebody took the connection and said nothing.
-var ErrSilent = errors.New("no answer from who listens there")
+// ErrSilent means that the other side accepted the connection but did not answer in time.
+var ErrSilent = errors.New("the other side accepted the connection but did not answer")
 
-// signed is the message that one side proves a key with.
+// signed returns the message that one side's proof covers.
 func signed(label string, h Header, dialler, acceptor []byte) []byte {
 	return slices.Concat([]byte(label), h.encode(), dialler, acceptor)
 }
 
-// receive is the acceptor's part: it gives the header and the key that the dialler proved. allowed refuses a header.
+// receive is the acceptor's part. It returns the header and the key that the dialler proved.
 func receive(conn net.Conn, keys *gossip.Keyring, allowed func(Header) error) (Header, []byte, error) {
 	h, err := readHeader(conn)
 	if err != nil {

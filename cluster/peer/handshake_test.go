@@ -28,14 +28,14 @@ func plainEndpoint(t *testing.T) *Endpoint {
 	return NewEndpoint(testRing(t, testKey), TLS{}, slog.New(slog.DiscardHandler))
 }
 
-// greeted is what came of one handshake on both sides.
+// greeted is the result of one handshake on both sides.
 type greeted struct {
 	header   Header
 	accepted error
 	dialled  error
 }
 
-// greet has both sides of a handshake run over a pipe. between may change or keep what goes either way.
+// greet runs both sides of a handshake.
 func greet(t *testing.T, dialler, acceptor *gossip.Keyring, h Header, allowed func(Header) error) (g greeted) {
 	t.Helper()
 	near, far := tcpPair(t)
@@ -70,7 +70,7 @@ var (
 	testHeader = Header{Kind: KindPeer, Cluster: fixedID(101), From: "n1", To: "n2"}
 )
 
-// Both ends prove a key before anything of a connection counts, with any two rings that a change of the key passes through.
+// The handshake works between any two neighbouring steps of a key rotation.
 func TestBothEndsProveAKey(t *testing.T) {
 	for name, c := range map[string]struct{ dialler, acceptor [][]byte }{
 		"the same":                      {[][]byte{testKey}, [][]byte{testKey}},
@@ -101,7 +101,7 @@ func TestWithoutTheKeyNeitherEndGoesOn(t *testing.T) {
 	require.ErrorIs(t, g.dialled, ErrUnproven)
 }
 
-// A node proves nothing for a header that it does not take: whoever sits at a stopped node's address could show that proof to a peer as his own.
+// Otherwise an attacker at a stopped node's address could relay the proof to a peer.
 func TestARefusedHeaderGetsNoProof(t *testing.T) {
 	near, far := tcpPair(t)
 	go func() {
@@ -114,7 +114,7 @@ func TestARefusedHeaderGetsNoProof(t *testing.T) {
 	require.Empty(t, got)
 }
 
-// What one side sent is of no use to anybody else: not again, not to the side that it came from, and not for another header.
+// A recorded proof cannot be replayed, reflected, or used with another header.
 func TestAProofIsGoodOnce(t *testing.T) {
 	keys := testRing(t, testKey)
 	// A peer connects, and somebody on the way writes down what it says.
@@ -217,30 +217,30 @@ func TestADialEndsWithItsContextWhileTheOtherSideIsSilent(t *testing.T) {
 	require.Less(t, time.Since(began), time.Second)
 }
 
-// Security hole 4: whoever holds connections without a key keeps nobody out, whatever header he writes; and one address cannot take the places of others.
+// Unauthenticated connections cannot lock out a peer, and one address cannot crowd out the others.
 func TestConnectionsWithoutAKeyGiveWay(t *testing.T) {
-	p := newPlaces()
-	from := func(addr string) *place {
+	p := newConnTable()
+	from := func(addr string) *inbound {
 		near, _ := net.Pipe()
-		return p.wait(addressed{near, addr})
+		return p.add(addressed{near, addr})
 	}
 	honest := from("192.0.2.1:1")
-	for range 10 * maxSilent {
+	for range 10 * maxHandshakes {
 		from("198.51.100.7:1")
 	}
-	require.Len(t, p.silent, maxSilent)
-	require.True(t, p.seat(honest, "n1"), "the oldest of all, from an address with few")
-	for range 10 * maxSilent {
+	require.Len(t, p.pending, maxHandshakes)
+	require.True(t, p.promote(honest, "n1"), "the oldest of all, from an address with few")
+	for range 10 * maxHandshakes {
 		from("[2001:db8::1]:1")
 		from("[2001:db8::2]:1") // the same machine, for all we know
 	}
 	require.Len(t, p.sources, 2)
-	require.InDelta(t, maxSilent/2, p.sources[p.silent[0].source], 1, "shared")
+	require.InDelta(t, maxHandshakes/2, p.sources[p.pending[0].source], 1, "shared")
 
-	var first *place
+	var first *inbound
 	for i := range maxPerPeer + 5 { // a peer's own connections of before it lost power, say
 		n := from("192.0.2.2:1")
-		require.True(t, p.seat(n, "n2"))
+		require.True(t, p.promote(n, "n2"))
 		if i == 0 {
 			first = n
 		}
@@ -249,10 +249,10 @@ func TestConnectionsWithoutAKeyGiveWay(t *testing.T) {
 	require.NotContains(t, p.peers["n2"], first)
 	require.Len(t, p.peers["n1"], 1, "and no other's")
 	for _, n := range p.all() {
-		p.leave(n)
-		p.leave(n)
+		p.remove(n)
+		p.remove(n)
 	}
-	require.Zero(t, len(p.sources)+len(p.peers)+len(p.silent)+p.proven)
+	require.Zero(t, len(p.sources)+len(p.peers)+len(p.pending)+p.proven)
 }
 
 type addressed struct {
@@ -268,7 +268,7 @@ func (a addressed) RemoteAddr() net.Addr {
 	return addr
 }
 
-// A length that another node only said takes no memory.
+// A length field alone allocates little memory.
 func TestAFrameTakesMemoryAsItComes(t *testing.T) {
 	said := append([]byte{0, 0, 0, 1}, make([]byte, 1000)...) // 16 MiB
 	allocated := testing.Benchmark(func(b *testing.B) {

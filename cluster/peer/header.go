@@ -10,23 +10,24 @@ import (
 	"penstock/cluster/uid"
 )
 
-// A connection opens with one header, before anything else; the accepting side closes what it does not like and says nothing. Behind the header
-// both sides prove that they hold a gossip key (handshake.go).
+// Every connection starts with a header. The acceptor closes the connection without an answer if it refuses
+// the header. Otherwise both sides go on to prove a gossip key (handshake.go).
 //
 //	+--------+---------+------+-------+------------+----------+--------+--------+------+----+
 //	| magic  | version | kind | group | cluster id | from len | to len | crc32c | from | to |
 //	| "PSTK" | u8      | u8   | u16   | 16 bytes   | u8       | u8     | u32    |      |    |
 //	+--------+---------+------+-------+------------+----------+--------+--------+------+----+
 //
-// Integers are little-endian; the CRC covers all but itself. `to` is the node the dialler means: when two nodes swapped addresses,
-// the wrong one refuses, so no vote and no entry ever reaches a node under another's name. group is 0 until there are several.
+// Integers are little-endian, and the CRC covers all other fields. `to` is the intended node, and any other
+// node refuses the connection. So votes and entries never reach the wrong node after two nodes swap
+// addresses. group is reserved and must be 0.
 const (
 	headerMagic   = "PSTK"
-	headerVersion = 2 // 1 had no proofs behind it
+	headerVersion = 2 // version 1 had no proofs
 	headerFixed   = 30
 )
 
-// Kind is what a connection is for.
+// Kind is the purpose of a connection.
 type Kind uint8
 
 // The kinds of connections.
@@ -38,7 +39,7 @@ const (
 	KindGossip Kind = 4
 )
 
-// Header opens a connection. From and To are the names of the nodes.
+// Header starts a connection. From and To are node ids.
 type Header struct {
 	Kind     Kind
 	Group    uint16
@@ -48,7 +49,8 @@ type Header struct {
 
 var (
 	errBadHeader = errors.New("bad connection header")
-	ErrVersion   = errors.New("another version of the connection header")
+	// ErrVersion means that the other node runs an incompatible version of Penstock.
+	ErrVersion = errors.New("another version of the connection header")
 )
 
 func (h Header) encode() []byte {
@@ -69,7 +71,7 @@ func headerCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[:26], headerTable), headerTable, b[headerFixed:])
 }
 
-// readHeader reads exactly the header and no byte more.
+// readHeader never reads past the header.
 func readHeader(r io.Reader) (Header, error) {
 	b := make([]byte, headerFixed, headerFixed+2*maxNodeID)
 	if _, err := io.ReadFull(r, b); err != nil {
@@ -80,7 +82,7 @@ func readHeader(r io.Reader) (Header, error) {
 		return Header{}, fmt.Errorf("%w: % x", errBadHeader, b[:8])
 	}
 	if b[4] != headerVersion {
-		return Header{}, fmt.Errorf("%w: %d, this one speaks %d", ErrVersion, b[4], headerVersion)
+		return Header{}, fmt.Errorf("%w: %d, this node speaks %d", ErrVersion, b[4], headerVersion)
 	}
 	b = b[:headerFixed+from+to]
 	if _, err := io.ReadFull(r, b[headerFixed:]); err != nil {
@@ -101,7 +103,7 @@ func readHeader(r io.Reader) (Header, error) {
 // maxNodeID keeps an id within the one length byte of the connection header.
 const maxNodeID = 63
 
-// CheckNodeID refuses a name that no node may have.
+// CheckNodeID returns an error unless id has 1 to 63 letters, digits, dots, underscores or hyphens.
 func CheckNodeID(id string) error {
 	if id == "" || len(id) > maxNodeID {
 		return fmt.Errorf("node id %q: must be 1 to %d characters", id, maxNodeID)

@@ -14,12 +14,11 @@ import (
 )
 
 const (
-	headerDeadline = 3 * time.Second // for the header of a new connection and the proofs behind it
-	DialTimeout    = time.Second
+	headerDeadline = 3 * time.Second // for the TLS handshake, the header and the proofs together
+	DialTimeout    = time.Second     // for the TCP connection
 )
 
-// keepAlive finds a dead peer in 11 s: one that loses power in the middle of what it sends says nothing more, not even that. (Of a peer that hangs
-// see cluster/hraft/idle.go.)
+// keepAlive detects within 11 s a peer that lost power, and so never closed its connections.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
 
 // Policy is the caller's part in admitting connections.
@@ -31,8 +30,9 @@ type Policy struct {
 	Refused func(reason, why string)
 }
 
-// Listener accepts connections on one port, has each prove its key in a goroutine of its own with a deadline, and hands the connection to
-// the handler of its kind. The handler runs on that goroutine; the connection is closed when it returns.
+// Listener accepts connections on one port. Each connection gets a goroutine, which authenticates it and then
+// runs the handler of its kind. The connection is closed when the handler returns. A Listener is safe for
+// concurrent use.
 type Listener struct {
 	policy   Policy
 	endpoint *Endpoint
@@ -44,12 +44,12 @@ type Listener struct {
 	mu struct {
 		sync.Mutex
 		closed   bool
-		places   *places
+		conns    *connTable
 		handlers map[Kind]func(net.Conn, Header)
 	}
 }
 
-// ListenError: an address of this node cannot be listened on.
+// ListenError means that the node cannot listen on one of its addresses.
 type ListenError struct {
 	Port string // raft or gossip
 	Addr string
@@ -61,7 +61,7 @@ func (e *ListenError) Error() string {
 }
 func (e *ListenError) Unwrap() error { return e.Err }
 
-// Listen opens a port, raft or gossip.
+// Listen opens the port named "raft" or "gossip". Every error is a *ListenError.
 func (e *Endpoint) Listen(port, addr string, policy Policy) (*Listener, error) {
 	cfg := net.ListenConfig{KeepAliveConfig: keepAlive}
 	ln, err := cfg.Listen(context.Background(), "tcp", addr)
@@ -72,20 +72,20 @@ func (e *Endpoint) Listen(port, addr string, policy Policy) (*Listener, error) {
 	if port == "gossip" {
 		l.port = e.tls.Gossip
 	}
-	l.mu.places = newPlaces()
+	l.mu.conns = newConnTable()
 	l.mu.handlers = map[Kind]func(net.Conn, Header){}
 	l.wg.Go(l.run)
 	return l, nil
 }
 
-// Handle sets what serves connections of a kind. Without one they are closed.
+// Handle sets the handler for one kind of connection. Connections without a handler are closed.
 func (l *Listener) Handle(kind Kind, fn func(net.Conn, Header)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.handlers[kind] = fn
 }
 
-// Addr is where the port is bound.
+// Addr returns the bound address.
 func (l *Listener) Addr() *net.TCPAddr { return l.ln.Addr().(*net.TCPAddr) }
 
 func (l *Listener) run() {
@@ -95,7 +95,7 @@ func (l *Listener) run() {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // out of descriptors, most likely: the others wait, we do not spin
+		if err != nil { // probably out of file descriptors, so back off
 			l.logger.Warn("accept a peer connection", "error", err)
 			time.Sleep(pause)
 			pause = min(2*pause, time.Second)
@@ -106,19 +106,19 @@ func (l *Listener) run() {
 		if l.mu.closed {
 			conn.Close()
 		} else {
-			p := l.mu.places.wait(conn)
+			p := l.mu.conns.add(conn)
 			l.wg.Go(func() { l.serve(p) })
 		}
 		l.mu.Unlock()
 	}
 }
 
-func (l *Listener) serve(p *place) {
+func (l *Listener) serve(p *inbound) {
 	defer func() {
 		p.conn.Close()
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.mu.places.leave(p)
+		l.mu.conns.remove(p)
 	}()
 	conn, h, err := l.endpoint.accept(p.conn, l.port, l.policy.Allowed)
 	if err != nil {
@@ -128,10 +128,10 @@ func (l *Listener) serve(p *place) {
 	}
 	defer conn.Close()
 	l.mu.Lock()
-	seated := l.mu.places.seat(p, h.From)
+	admitted := l.mu.conns.promote(p, h.From)
 	fn := l.mu.handlers[h.Kind]
 	l.mu.Unlock()
-	if seated && fn != nil {
+	if admitted && fn != nil {
 		fn(conn, h)
 	}
 }
@@ -152,12 +152,12 @@ func (l *Listener) report(remote net.Addr, err error) {
 }
 
 // Drop closes the connections of one peer.
-func (l *Listener) Drop(peer string) { l.closeThose(func(p *place) bool { return p.peer == peer }) }
+func (l *Listener) Drop(peer string) { l.closeIf(func(p *inbound) bool { return p.peer == peer }) }
 
-func (l *Listener) closeThose(chosen func(*place) bool) {
+func (l *Listener) closeIf(chosen func(*inbound) bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, p := range l.mu.places.all() {
+	for _, p := range l.mu.conns.all() {
 		if chosen(p) {
 			p.conn.Close()
 		}
@@ -170,7 +170,7 @@ func (l *Listener) Close() error {
 	l.mu.Lock()
 	l.mu.closed = true
 	l.mu.Unlock()
-	l.closeThose(func(*place) bool { return true })
+	l.closeIf(func(*inbound) bool { return true })
 	l.wg.Wait()
 	return err
 }

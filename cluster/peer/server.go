@@ -9,21 +9,22 @@ import (
 )
 
 const (
-	maxControl = 256              // small requests one node serves at once, over all peers
+	maxControl = 256              // small requests in progress, from all peers
 	maxBulk    = 2048             // proposals and the methods of other packages
-	peerWrite  = 5 * time.Second  // for one frame to go out
-	MaxTimeout = 60 * time.Second // of one request
+	peerWrite  = 5 * time.Second  // to write one frame
+	MaxTimeout = 60 * time.Second // the longest that a request may take
 )
 
-// Handler answers one peer request. body is the handler's to keep.
+// Handler answers one request from the node from. It may keep body.
 type Handler func(ctx context.Context, from string, body []byte) ([]byte, error)
 
-// Server answers peer requests. The number at work is bounded; one too many is refused at once and was not started.
+// Server answers requests from other nodes. It refuses a request at once if its lane is full. It is safe for
+// concurrent use.
 type Server struct {
 	ctx   context.Context
 	node  string
 	admit func(Request) error // nil admits every request
-	slots [2]chan struct{}    // by lane: proposals that wait do not keep a lease from being renewed
+	slots [2]chan struct{}    // by lane, so that waiting proposals cannot block a lease renewal
 	wg    sync.WaitGroup
 
 	mu struct {
@@ -37,7 +38,7 @@ type method struct {
 	lane Lane
 }
 
-// NewServer makes the server of a node. Requests end with ctx; admit may refuse a request, and nil admits every one.
+// NewServer returns a server whose requests end with ctx. admit may refuse a request; nil accepts all.
 func NewServer(ctx context.Context, node string, admit func(Request) error) *Server {
 	s := &Server{ctx: ctx, node: node, admit: admit}
 	s.slots[LaneControl] = make(chan struct{}, maxControl)
@@ -46,14 +47,14 @@ func NewServer(ctx context.Context, node string, admit func(Request) error) *Ser
 	return s
 }
 
-// Handle sets what answers the requests for one method, and on which lane they are counted.
+// Handle sets the handler of a method, and the lane whose limit applies to it.
 func (s *Server) Handle(name string, l Lane, fn Handler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.methods[name] = method{fn, l}
 }
 
-// Method gives the handler of a method, for a node that calls itself.
+// Method returns the handler of a method, for a node that calls itself.
 func (s *Server) Method(name string) (Handler, bool) {
 	m, ok := s.method(name)
 	return m.fn, ok
@@ -66,7 +67,8 @@ func (s *Server) method(name string) (method, bool) {
 	return m, ok
 }
 
-// Serve runs one connection until it breaks. Requests already at work end by themselves; their answers go nowhere.
+// Serve reads requests until the connection breaks. Requests in progress then finish, but their answers are
+// lost.
 func (s *Server) Serve(conn net.Conn, h Header) {
 	r := bufio.NewReaderSize(conn, 64<<10)
 	out := &answerWriter{conn: conn, w: bufio.NewWriterSize(conn, 64<<10)}
@@ -130,5 +132,5 @@ func (o *answerWriter) send(a answer) {
 	}
 }
 
-// Wait returns when no request is at work any more. Its connections must be closed.
+// Wait waits for all requests in progress. The caller must close the connections first.
 func (s *Server) Wait() { s.wg.Wait() }

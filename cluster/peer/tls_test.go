@@ -189,7 +189,7 @@ func TestSilentAndStalledConnectionsHoldNothing(t *testing.T) {
 	ca := newCA()
 	a, b := newTLSNode(t, "a", "raft", certs.Require, ca), newTLSNode(t, "b", "raft", certs.Require, ca)
 	var strangers []net.Conn
-	for i := range maxSilent + 20 {
+	for i := range maxHandshakes + 20 {
 		conn := must(net.Dial("tcp", b.addr()))
 		defer conn.Close()
 		conn.Write([]byte{0x16, 3, 1}[:i%4])

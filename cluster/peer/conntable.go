@@ -1,0 +1,109 @@
+package peer
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+
+	"penstock/internal/certs"
+)
+
+const (
+	maxInbound    = 1024 // authenticated connections on one port
+	maxPerPeer    = 64   // from one peer; one more closes its oldest, which is probably dead
+	maxHandshakes = 256  // connections in their handshake
+)
+
+// connTable enforces the connection limits of one port. The listener's lock guards it.
+type connTable struct {
+	pending []*inbound // in their handshake, oldest first
+	sources map[netip.Prefix]int
+	peers   map[string][]*inbound // by name, oldest first
+	proven  int
+}
+
+// inbound is one accepted connection.
+type inbound struct {
+	conn   net.Conn
+	source netip.Prefix
+	peer   string // empty during the handshake
+}
+
+func newConnTable() *connTable {
+	return &connTable{sources: map[netip.Prefix]int{}, peers: map[string][]*inbound{}}
+}
+
+// add registers a new connection. If too many are in their handshake, it closes the oldest one from the
+// busiest address. Real peers finish quickly, and one address cannot crowd out the others.
+func (p *connTable) add(conn net.Conn) *inbound {
+	n := &inbound{conn: conn, source: certs.Source(conn)}
+	p.pending = append(p.pending, n)
+	p.sources[n.source]++
+	if len(p.pending) > maxHandshakes {
+		most := p.pending[0].source
+		for source, count := range p.sources {
+			if count > p.sources[most] {
+				most = source
+			}
+		}
+		i := slices.IndexFunc(p.pending, func(s *inbound) bool { return s.source == most })
+		p.pending[i].conn.Close()
+		p.endHandshake(p.pending[i])
+	}
+	return n
+}
+
+// endHandshake removes a connection from the pending ones, if it is among them.
+func (p *connTable) endHandshake(n *inbound) {
+	i := slices.Index(p.pending, n)
+	if i < 0 {
+		return
+	}
+	p.pending = slices.Delete(p.pending, i, i+1)
+	if p.sources[n.source]--; p.sources[n.source] == 0 {
+		delete(p.sources, n.source)
+	}
+}
+
+// promote counts an authenticated connection against its peer. It returns false if the port is full, or if
+// the connection was evicted in the meantime.
+func (p *connTable) promote(n *inbound, peer string) bool {
+	if !slices.Contains(p.pending, n) {
+		return false
+	}
+	p.endHandshake(n)
+	if of := p.peers[peer]; len(of) >= maxPerPeer {
+		of[0].conn.Close()
+		p.remove(of[0])
+	}
+	if p.proven >= maxInbound {
+		return false
+	}
+	n.peer = peer
+	p.peers[peer] = append(p.peers[peer], n)
+	p.proven++
+	return true
+}
+
+// remove forgets a connection. It may be called twice.
+func (p *connTable) remove(n *inbound) {
+	p.endHandshake(n)
+	of := p.peers[n.peer]
+	i := slices.Index(of, n)
+	if i < 0 {
+		return
+	}
+	p.proven--
+	if p.peers[n.peer] = slices.Delete(of, i, i+1); len(of) == 1 {
+		delete(p.peers, n.peer)
+	}
+}
+
+// all returns every open connection.
+func (p *connTable) all() []*inbound {
+	out := slices.Clone(p.pending)
+	for _, of := range p.peers {
+		out = append(out, of...)
+	}
+	return out
+}
