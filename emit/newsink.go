@@ -1,7 +1,7 @@
 package emit
 
 import (
-	"crypto/tls"
+	"cmp"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -13,40 +13,68 @@ import (
 	"penstock/internal/vfs"
 )
 
-// SinkDeps holds the node's settings and resources that sinks need.
+// SinkDeps holds the node's resources and settings for sinks.
 type SinkDeps struct {
-	// DataDir is the base for a file emitter's relative directory.
+	// DataDir is the base of a file emitter's relative directory.
 	DataDir string
+	// OwnDirs are the node's own directories, wherever they are mounted. File emitters must stay out of them.
+	OwnDirs []string
 	NodeID  string
-	// Secret resolves a reference (${env:NAME}, ${file:/path}); nil for webhook.ResolveReference.
-	Secret func(reference string) (string, error)
-	// TLS is the webhooks' client configuration; nil for the system's roots.
-	TLS *tls.Config
-	// FS is the file system for file emitters; nil means the real one.
+	// Secrets is required for webhooks whose spec has references.
+	Secrets webhook.Secrets
+	// DenyPrivate turns deny_private on for every webhook.
+	DenyPrivate bool
+	// FS is the file system of file emitters; nil means the real one.
 	FS vfs.FS
-	// Stdout is the writer for stdout emitters, which require it.
+	// Stdout is required for stdout emitters.
 	Stdout io.Writer
 }
 
-// NewSink creates the sink for an emitter. It does not contact a webhook's destination.
+// NewSink creates the sink for an emitter. It does not connect to a webhook's destination.
 func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 	switch {
 	case e.Kind == "webhook" && e.Webhook != nil:
-		return webhook.New(webhook.Config{
-			Webhook: *e.Webhook, Concurrency: e.Concurrency, Classes: e.Classes, Resolve: deps.Secret, TLS: deps.TLS,
-		})
+		w := *e.Webhook
+		w.DenyPrivate = w.DenyPrivate || deps.DenyPrivate
+		return webhook.New(webhook.Config{Webhook: w, Concurrency: e.Concurrency, Classes: e.Classes, Secrets: deps.Secrets})
 	case e.Kind == "file" && e.File != nil:
-		dir := e.File.Directory
+		dir := filepath.Clean(e.File.Directory)
 		if !filepath.IsAbs(dir) {
 			dir = filepath.Join(deps.DataDir, dir)
 		}
-		fsys := deps.FS
-		if fsys == nil {
-			fsys = vfs.OS
+		if deps.reserved(dir) {
+			return nil, fmt.Errorf("emitter %q: file.directory %q is reserved for the node's own files", e.Name, e.File.Directory)
 		}
-		return file.Open(fsys, dir, deps.NodeID)
+		return file.Open(cmp.Or[vfs.FS](deps.FS, vfs.OS), dir, deps.NodeID)
 	case e.Kind == "stdout" && deps.Stdout != nil:
 		return stdout.New(deps.Stdout), nil
 	}
 	return nil, fmt.Errorf("emitter %q: kind %q is unknown or not configured", e.Name, e.Kind)
+}
+
+// reserved reports whether dir belongs to the node. Validation of the spec cannot decide this for absolute
+// paths and symbolic links, because they differ from node to node.
+func (d SinkDeps) reserved(dir string) bool {
+	dir = realPath(dir)
+	for _, own := range d.OwnDirs {
+		if rel, err := filepath.Rel(realPath(own), dir); err == nil && filepath.IsLocal(rel) {
+			return true
+		}
+	}
+	rel, err := filepath.Rel(realPath(d.DataDir), dir)
+	return err == nil && spec.ReservedDirectory(rel)
+}
+
+// realPath returns an absolute path in which the symbolic links of the existing part are resolved.
+func realPath(path string) string {
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(realPath(parent), filepath.Base(path))
+	}
+	return path
 }

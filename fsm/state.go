@@ -20,7 +20,10 @@ const (
 	Window = 65_536
 
 	// FeatureLevel is the highest feature level this binary knows.
-	FeatureLevel = 2
+	FeatureLevel = 3
+
+	// FeatureWebhookSecrets is the first level with webhook.tls and with references in webhook.url.
+	FeatureWebhookSecrets = 3
 
 	FeatureDedupBound = 2 // the level that enables dedup-bound commands
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"penstock/cluster/gossip"
-	"penstock/emit/webhook"
+	"penstock/internal/secret"
 	"penstock/node/config"
 )
 
@@ -21,7 +21,7 @@ func (o Options) gossipKeys(c config.Config) ([][]byte, error) {
 	}
 	var keys [][]byte
 	for _, ref := range c.Cluster.GossipKeys {
-		text, err := webhook.ResolveReference(ref)
+		text, err := secret.Resolve(ref)
 		if err != nil {
 			return nil, fmt.Errorf("cluster.gossip_keys: %w; `penstock cluster keygen` creates a key; use the same key on all nodes", err)
 		}

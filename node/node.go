@@ -21,6 +21,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/secret"
 	"penstock/internal/vfs"
 	"penstock/node/access"
 	"penstock/node/access/peerauth"
@@ -46,6 +47,7 @@ type Node struct {
 	*storage
 	opts Options
 
+	secrets *secret.Store
 	running config.Config // the configuration including reloads; owned by reloads
 
 	fresh       bool // the directory held no state when it was opened
@@ -237,7 +239,8 @@ func (n *Node) report() json.RawMessage {
 }
 
 func (n *Node) openRunners() {
-	sinks := emit.SinkDeps{DataDir: n.cfg.Node.DataDir, NodeID: n.cfg.Node.ID, Stdout: n.opts.Stdout}
+	n.secrets = secret.NewStore(n.cfg.SecretPolicy())
+	sinks := n.sinkDeps()
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.deadLetters = deadletter.New(deadletter.Deps{
 		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Volume: n.volume, Sinks: sinks,

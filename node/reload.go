@@ -59,6 +59,7 @@ func (n *Node) reload(next config.Config) {
 		n.log.Warn("keeping the tokens: disabling authentication requires a restart", "auth.tokens", next.Auth.Tokens)
 	}
 	n.running = n.running.Reloaded(&next)
+	n.secrets.SetPolicy(n.running.SecretPolicy())
 	n.api.SetConfig(apiConfig(n.running.Limits))
 	n.audit.SetWindow(time.Duration(n.running.Limits.AuditWindow))
 	n.fitConnections(n.running.Limits)

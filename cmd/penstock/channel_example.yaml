@@ -26,9 +26,9 @@ channels:
           url: https://billing.example.com/events
           # timeout: 15s           # of one attempt
           secrets:                 # one or two, by reference only; the value has the form whsec_BASE64
-            - ${env:BILLING_SECRET}
+            - ${env:PENSTOCK_SECRET_BILLING}
           headers:
-            Authorization: Bearer ${file:/run/secrets/billing-token}
+            Authorization: Bearer ${file:/etc/penstock/secrets/billing-token}
           # deny_private: false    # true: refuse to connect to an address that is not public
         # classes: {"404": transient}  # what a status means, where it is not the usual
         # batch: {events: 1, bytes: 0, linger: 0s}  # more events: several in one request

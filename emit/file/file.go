@@ -1,15 +1,13 @@
-// Package file delivers each compaction as one file of NDJSON: a structured CloudEvent per line, in log order.
+// Package file delivers each batch as one NDJSON file, with one structured CloudEvent per line, in log order.
 //
-//		DIRECTORY/COMPACTION_ID.ndjson                the delivery
-//	DIRECTORY/.COMPACTION_ID~NODE~RUN.ndjson.tmp   one being written
+//	DIRECTORY/COMPACTION_ID.ndjson                 a delivered batch
+//	DIRECTORY/.COMPACTION_ID~NODE~RUN.ndjson.tmp   a batch being written
 //
-// It promises: a file that has its name is whole and durable (temporary file, fsync, rename, fsync of the directory), and its
-// content never changes, because the name is the compaction's id, whose members never change (I6), and the bytes depend on
-// them alone: a retry, on this node or another, overwrites the file with itself. So consumers may take the union of the files
-// by name over all nodes.
+// A file with its final name is complete and durable: it was written, fsynced and renamed, and then the
+// directory was fsynced. Its content never changes, because the events of a batch never change (I6). A retry
+// on any node writes the same bytes. So consumers can merge the files of all nodes by name.
 //
-// Temporary files that an earlier process of this node left behind are removed when the sink is opened; those of other nodes
-// on shared storage, and whatever else lies there, are left alone. A file that was delivered is never removed.
+// Open removes temporary files left by earlier processes of this node. The package removes nothing else.
 package file
 
 import (
@@ -38,7 +36,7 @@ type Sink struct {
 	node string
 }
 
-// run tells the temporary files of this process from those of earlier ones.
+// run distinguishes the temporary files of this process from those of earlier ones.
 var run = strings.ReplaceAll(uuid.NewString(), "-", "")[:12]
 
 const (
@@ -58,7 +56,7 @@ func Open(fsys vfs.FS, dir, node string) (*Sink, error) {
 	return s, nil
 }
 
-// makeDir creates missing folders and makes each durable in its parent.
+// makeDir creates missing directories and fsyncs their parents.
 func (s *Sink) makeDir(dir string) error {
 	if _, err := s.fs.Stat(dir); err == nil || !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -92,11 +90,11 @@ func (s *Sink) removeLeftovers() error {
 	return nil
 }
 
-// Deliver writes the compaction's file. Any failure is transient: a full disk or a missing right is mended by people, and
-// nothing is lost while the budget lasts.
+// Deliver writes the batch's file. File system errors are transient, because an operator can fix a full disk
+// or a missing permission while the retries last.
 func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
 	if c.ID == "" || strings.ContainsAny(c.ID, "/\\\x00") {
-		return sink.Result{Class: delivery.ClassPoison, Reason: "the compaction id is no file name"}
+		return sink.Result{Class: delivery.ClassPoison, Reason: "the compaction id is not a valid file name"}
 	}
 	if ctx.Err() != nil {
 		return cutOff
@@ -150,11 +148,11 @@ func (s *Sink) write(ctx context.Context, c *sink.Compaction) (err error) {
 	return nil
 }
 
-// pieceBytes is how much is encoded and written at a time: what stays in a core's cache between the two, and little memory however large the
-// compaction and however many are written at once. vfs.PieceWriter says what becomes of each.
+// pieceBytes is the amount encoded and written at a time. It fits into a core's cache, and it keeps memory
+// use independent of the batch size. See also vfs.PieceWriter.
 const pieceBytes = 256 << 10
 
-// pieces are the buffers for it.
+// pieces pools the write buffers.
 var pieces = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, pieceBytes) }}
 
 // writeLines writes each event as a line, piece by piece.

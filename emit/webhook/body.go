@@ -7,20 +7,22 @@ import (
 	"sync/atomic"
 )
 
-// body is the text of one request with several events. It is put together in memory that is used again: such bodies are most of what delivery
-// allocates. The transport may read a body, and close it, after the answer has come, and may ask for another copy; so the memory goes
-// back when the attempt and every reader are done, and never when one is not closed.
+// body is a pooled buffer for a request with several events. Without the pool, these buffers would be most of
+// the memory that delivery allocates.
+//
+// It is reference-counted, because the transport may read or close a body after the response has arrived, and
+// may ask for another reader. If a reader is never closed, the buffer is left to the garbage collector.
 type body struct {
 	text  []byte
 	users atomic.Int32
 }
 
-// bodyMost is the largest text whose memory is kept: a rare large one is not held for all the small.
+// bodyMost is the capacity of the largest buffer that returns to the pool.
 const bodyMost = 1 << 20
 
 var bodies = sync.Pool{New: func() any { return new(body) }}
 
-// newBody gives an empty body, held by the caller until release.
+// newBody returns an empty body. The caller must release it.
 func newBody() *body {
 	b := bodies.Get().(*body)
 	b.text = b.text[:0]
@@ -34,7 +36,7 @@ func (b *body) release() {
 	}
 }
 
-// reader reads the text from its start. Only who holds the body may ask for one.
+// reader returns a new reader of the whole text. The caller must still hold the body.
 func (b *body) reader() io.ReadCloser {
 	b.users.Add(1)
 	return &bodyReader{body: b}

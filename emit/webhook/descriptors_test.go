@@ -15,7 +15,7 @@ import (
 
 func TestR06ADialWithoutADescriptorIsNotAnAttempt(t *testing.T) {
 	s := newSink(t, newReceiver(t).URL)
-	s.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
+	s.pool.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Err: os.NewSyscallError("socket", syscall.EMFILE)}
 	}
 	require.Equal(t, sink.NoDescriptor, s.Deliver(t.Context(), sinktest.Compaction("c", "1")))

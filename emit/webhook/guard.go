@@ -7,24 +7,26 @@ import (
 	"syscall"
 )
 
-// errPrivate: webhook.deny_private is set and the destination's address is not one of the public internet.
+// errPrivate means that deny_private blocked a connection.
 var errPrivate = errors.New("the address is private and deny_private is set")
 
-// special are ranges that no public destination has, besides those netip names itself.
+// globalIPv6 is the only IPv6 range with public addresses. NAT64 and IPv4-translated addresses are outside it.
+var globalIPv6 = netip.MustParsePrefix("2000::/3")
+
+// special lists the non-public ranges that netip has no predicate for.
 var special = func() (all []netip.Prefix) {
 	for _, p := range []string{
-		"0.0.0.0/8", "100.64.0.0/10", "192.0.0.0/24", "192.0.2.0/24", "192.88.99.0/24", "198.18.0.0/15", "198.51.100.0/24",
-		"203.0.113.0/24", "240.0.0.0/4", // IPv4: this network, carrier NAT, protocols, documentation, benchmarks, reserved
-		"::/96", "64:ff9b::/96", "64:ff9b:1::/48", "100::/64", "2001::/32", "2001:db8::/32", "2002::/16", "fec0::/10", // IPv6:
-		// IPv4 in IPv6 in all its forms (compatible, NAT64, Teredo, 6to4), discard, documentation, site-local
+		"0.0.0.0/8", "100.64.0.0/10", "198.18.0.0/15", "240.0.0.0/4", // this network, carrier NAT, benchmarks, reserved
+		"192.0.0.0/24", "2001::/23", "192.88.99.0/24", "2002::/16", // protocol assignments such as Teredo; 6to4
+		"192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24", "2001:db8::/32", "3fff::/20", // documentation
 	} {
 		all = append(all, netip.MustParsePrefix(p))
 	}
 	return all
 }()
 
-// denyPrivate refuses a connection by the address that is about to be dialled, so that no spelling of a host (decimal,
-// IPv4-mapped IPv6, with a zone) and no name that resolves to a private address gets past it. Nothing was sent yet.
+// denyPrivate checks the address just before it is dialled. That covers every spelling of a host (decimal,
+// IPv4-mapped, with a zone) and every name that resolves to a private address.
 func denyPrivate(_, address string, _ syscall.RawConn) error {
 	ap, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -38,7 +40,7 @@ func denyPrivate(_, address string, _ syscall.RawConn) error {
 
 func public(a netip.Addr) bool {
 	a = a.WithZone("").Unmap()
-	if !a.IsGlobalUnicast() || a.IsPrivate() || a.IsLoopback() || a.IsLinkLocalUnicast() {
+	if !a.IsGlobalUnicast() || a.IsPrivate() || a.Is6() && !globalIPv6.Contains(a) {
 		return false
 	}
 	for _, p := range special {

@@ -29,29 +29,24 @@ const (
 	HeaderPosition     = "Penstock-Position"
 )
 
-// oneWrite is a body that net/http sends in one write with the headers, if its reader is one that it knows.
+// oneWrite is the largest body that net/http sends in one write with the headers, given a bytes.Reader.
 const oneWrite = 3 << 10
 
 const batchType = "application/cloudevents-batch+json; charset=utf-8"
 
-// request builds the request of one attempt. A non-nil result says why it cannot be built: what cannot be encoded is poison,
-// a secret that cannot be had, or cannot be sent as it is, is auth. The text of several events is put into several, which the caller holds until
-// the attempt is over.
-func (s *Sink) request(ctx context.Context, c *sink.Compaction, several *body) (*http.Request, *sink.Result) {
+// request builds the request of one attempt, or returns the result that explains why it cannot. A batch of
+// several events is encoded into several, which the caller must hold until the attempt ends.
+func (t target) request(ctx context.Context, c *sink.Compaction, several *body) (*http.Request, *sink.Result) {
 	header, text := encode(c, several)
-	keys, headers, err := s.secretsAndHeaders()
-	if err != nil {
-		return nil, &sink.Result{Class: delivery.ClassAuth, Reason: err.Error()}
-	}
-	for name, value := range headers {
+	for name, value := range t.headers {
 		header.Set(name, value)
 	}
 	now := time.Now()
 	id := messageID(c)
 	header.Set(HeaderID, id)
 	header.Set(HeaderTimestamp, strconv.FormatInt(now.Unix(), 10))
-	if len(keys) > 0 {
-		header.Set(HeaderSignature, sign(keys, id, now, text))
+	if len(t.keys) > 0 {
+		header.Set(HeaderSignature, sign(t.keys, id, now, text))
 	}
 	header.Set(HeaderCompactionID, c.ID)
 	header.Set(HeaderPosition, c.Deliveries[0].Position.String())
@@ -69,7 +64,7 @@ func (s *Sink) request(ctx context.Context, c *sink.Compaction, several *body) (
 	if c.Several() && !pooled {
 		text = bytes.Clone(text)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.url, bytes.NewReader(text))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, t.url, bytes.NewReader(text))
 	if err != nil {
 		return nil, &sink.Result{Class: delivery.ClassPermanent, Reason: "the URL is not usable"}
 	}
@@ -84,7 +79,7 @@ func (s *Sink) request(ctx context.Context, c *sink.Compaction, several *body) (
 	return req, nil
 }
 
-// encode gives binary mode for a run of one event and batch mode for one of several. The bytes depend on the events alone.
+// encode uses binary mode for one event and batch mode for several. The bytes depend only on the events.
 func encode(c *sink.Compaction, several *body) (http.Header, []byte) {
 	if !c.Several() {
 		e := &c.Deliveries[0].Event
@@ -94,10 +89,11 @@ func encode(c *sink.Compaction, several *body) (http.Header, []byte) {
 	return http.Header{"Content-Type": {batchType}}, several.text
 }
 
-// messageID is the webhook-id. For a run of one event it is a hash of the pair (source, id), which is what names an event: receivers
-// drop a webhook-id that they have seen, so two sources that both count from 1 must not share ids, and an event accepted
-// again after the dedup window keeps its own. For a run of several events it is the compaction's id, also when one of them is left.
-// Neither holds a dot, which separates the parts of the signed text.
+// messageID returns the webhook-id, by which receivers drop repeats.
+//
+// For a single event it is a hash of source and id. So two sources may use the same ids, and an event that is
+// accepted again after the dedup window keeps its webhook-id. For a batch of several it is the compaction id,
+// even if only one event is left. Neither contains a dot, which separates the parts of the signed text.
 func messageID(c *sink.Compaction) string {
 	if c.Several() {
 		return c.ID
@@ -112,7 +108,7 @@ func messageID(c *sink.Compaction) string {
 	return "evt_" + hex.EncodeToString(h.Sum(nil)[:16])
 }
 
-// sign gives the header for the keys: HMAC-SHA256 over ID.TIMESTAMP.BODY.
+// sign returns the header for the keys: HMAC-SHA256 over ID.TIMESTAMP.BODY.
 func sign(keys [][]byte, id string, at time.Time, body []byte) string {
 	signatures := make([]string, len(keys))
 	for i, key := range keys {
@@ -124,7 +120,7 @@ func sign(keys [][]byte, id string, at time.Time, body []byte) string {
 	return strings.Join(signatures, " ")
 }
 
-// validHeaderValue refuses what net/http would refuse to send.
+// validHeaderValue reports whether net/http can send v.
 func validHeaderValue(v string) bool {
 	for i := range len(v) {
 		if c := v[i]; (c < 0x20 && c != '\t') || c == 0x7f {

@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// parseRetryAfter gives how long an answer asks to wait, 0 when it does not, or says it in no form that exists.
+// parseRetryAfter returns the wait that a response asks for, or 0. The caller must limit the result.
 //
-// Both forms count: whole seconds, and a date, which is measured against the answer's own Date when it has one, so that the
-// difference between two clocks does not matter. What is in the past, negative, or junk ("1000abc") is ignored. Of a repeated
-// header the longest wait that makes sense counts. Whoever asks bounds the result.
+// It accepts whole seconds and dates. A date is compared with the response's own Date header if there is one,
+// so clock skew does not matter. Past, negative and malformed values are ignored. If the header is repeated,
+// the longest wait wins.
 func parseRetryAfter(h http.Header, now time.Time) time.Duration {
 	var longest time.Duration
 	for _, v := range h.Values("Retry-After") {
@@ -33,7 +33,7 @@ func parseRetryAfter(h http.Header, now time.Time) time.Duration {
 	return longest
 }
 
-// parseSeconds reads digits and nothing else; too many of them are a long time.
+// parseSeconds accepts only digits. A huge number saturates instead of overflowing.
 func parseSeconds(s string) (time.Duration, bool) {
 	if s == "" {
 		return 0, false
@@ -45,7 +45,7 @@ func parseSeconds(s string) (time.Duration, bool) {
 			return 0, false
 		}
 		if n = n*10 + int64(s[i]-'0'); n > most/10 {
-			n = most / 10 // stays there: bounded, and cannot overflow with one more digit
+			n = most / 10 // leaves room for one more digit
 		}
 	}
 	return time.Duration(n) * time.Second, true

@@ -1,74 +1,80 @@
 package webhook
 
 import (
+	"context"
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"os"
-	"regexp"
+	"net/http"
+	"net/url"
 	"strings"
+
+	"penstock/internal/secret"
 )
 
-// ResolveReference replaces each ${env:NAME} and ${file:/path} in s; the white space at the end of a file is dropped. What is no
-// reference stands for itself. Errors name the reference, never a value.
-func ResolveReference(s string) (string, error) {
-	var failed error
-	out := references.ReplaceAllStringFunc(s, func(ref string) string {
-		kind, name, _ := strings.Cut(ref[2:len(ref)-1], ":")
-		if kind == "env" {
-			value, ok := os.LookupEnv(name)
-			if !ok {
-				failed = errors.Join(failed, fmt.Errorf("secret %s: not set", ref))
-			}
-			return value
-		}
-		b, err := os.ReadFile(name)
-		if err != nil {
-			failed = errors.Join(failed, fmt.Errorf("secret %s: %w", ref, errors.Unwrap(err)))
-		}
-		return strings.TrimRight(string(b), " \t\r\n")
-	})
-	if failed != nil {
-		return "", failed
-	}
-	return out, nil
+// Secrets reads the secrets that a spec refers to.
+type Secrets interface {
+	// Read returns the current value of one reference. It must return when ctx ends.
+	Read(ctx context.Context, ref string) (string, error)
 }
 
-var references = regexp.MustCompile(`\$\{(?:env|file):[^}]+\}`)
+// target is the spec with its references resolved, for one attempt.
+type target struct {
+	url       string
+	keys      [][]byte
+	headers   map[string]string
+	transport *http.Transport
+}
 
-// secretsAndHeaders resolves what the spec refers to. An error is a secret that cannot be had, or cannot be used as it is.
-func (s *Sink) secretsAndHeaders() (keys [][]byte, headers map[string]string, err error) {
-	for i, ref := range s.secrets {
-		value, err := s.resolve(ref)
+// resolve reads the secrets of one attempt. An error means that a secret is missing or unusable. The events
+// are not at fault, and the next rotation may fix it.
+func (s *Sink) resolve(ctx context.Context) (t target, err error) {
+	read := func(ref string) (string, error) { return s.secrets.Read(ctx, ref) }
+	t.url, err = secret.Replace(s.spec.URL, func(ref string) (string, error) {
+		value, err := read(ref)
+		return pathSafe.Replace(url.QueryEscape(value)), err
+	})
+	if err != nil {
+		return t, err
+	}
+	for i, ref := range s.spec.Secrets {
+		value, err := secret.Replace(ref, read)
 		if err != nil {
-			return nil, nil, err
+			return t, err
 		}
 		key, err := signingKey(value)
 		if err != nil {
-			return nil, nil, fmt.Errorf("secret %d of the webhook: %w", i+1, err)
+			return t, fmt.Errorf("secret %d of the webhook: %w", i+1, err)
 		}
-		keys = append(keys, key)
+		t.keys = append(t.keys, key)
 	}
-	headers = make(map[string]string, len(s.headers))
-	for name, ref := range s.headers {
-		value, err := s.resolve(ref)
-		if err != nil {
-			return nil, nil, err
+	t.headers = make(map[string]string, len(s.spec.Headers))
+	for name, text := range s.spec.Headers {
+		if t.headers[name], err = secret.Replace(text, read); err != nil {
+			return t, err
 		}
-		// The value came from outside, now: that it cannot be sent says nothing of the event, and the next rotation mends it.
-		if !validHeaderValue(value) {
-			return nil, nil, fmt.Errorf("header %s of the webhook: what its secret holds now has a line break or another control character", name)
+		if !validHeaderValue(t.headers[name]) {
+			return t, fmt.Errorf("header %s of the webhook: its secret contains a line break or another control character", name)
 		}
-		headers[name] = value
 	}
-	return keys, headers, nil
+	pems := s.spec.TLS
+	for _, field := range []*string{&pems.CA, &pems.Cert, &pems.Key} {
+		if *field, err = secret.Replace(*field, read); err != nil {
+			return t, err
+		}
+	}
+	t.transport, err = s.pool.transportFor(pems)
+	return t, err
 }
 
-// signingKey decodes a Standard Webhooks secret: whsec_ and base64; the prefix may be missing.
-func signingKey(secret string) ([]byte, error) {
-	key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(strings.TrimSpace(secret), "whsec_"))
+// pathSafe adjusts a query-escaped value so that it means the same in a path and in a query.
+var pathSafe = strings.NewReplacer("+", "%20", "%2F", "/")
+
+// signingKey decodes a Standard Webhooks secret: base64, with an optional prefix whsec_.
+func signingKey(text string) ([]byte, error) {
+	key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(strings.TrimSpace(text), "whsec_"))
 	if err != nil {
-		return nil, errors.New("not whsec_ and base64")
+		return nil, errors.New("want whsec_ followed by base64")
 	}
 	if len(key) == 0 {
 		return nil, errors.New("is empty")

@@ -1,34 +1,38 @@
-// Package webhook delivers compactions over HTTP: a run of one event as a CloudEvent in binary mode, one of several in batch mode,
-// whatever is left of it, signed as Standard Webhooks says.
+// Package webhook delivers batches over HTTP, signed according to Standard Webhooks. A batch of one event
+// uses CloudEvents binary mode. A batch of several uses batch mode, even if only one event is left to send.
 //
-// Headers of a request, besides those of CloudEvents and of the spec:
+// Each request has these headers, in addition to those of CloudEvents and of the spec:
 //
 //	webhook-id              the same on every retry, failover, restart and replay; see messageID
 //	webhook-timestamp       unix seconds of this attempt
 //	webhook-signature       "v1,BASE64" for each secret, one or two, with a space between
-//	Penstock-Compaction-Id  the compaction's id
-//	Penstock-Position       INDEX.ORD of the compaction's first event; grows along a lane
+//	Penstock-Compaction-Id  the batch's id
+//	Penstock-Position       INDEX.ORD of the batch's first event; grows along a lane
 //
-// It promises: in binary mode the body is the event's data byte for byte; the signature covers exactly the bytes sent; a
-// redirect is never followed, so nothing is sent to another host; a 2xx status line is success, whatever becomes of the body
-// after it; with deny_private nothing is sent to an address that is not public, however it is spelled; reasons never hold the
-// URL or a secret. Connections, descriptors and memory are bounded per sink: at most one connection per attempt in flight, an
-// answer is read to 64 KiB and kept to 1 KiB. Names are resolved again at least once a minute and after each failure to connect.
+// Guarantees:
+//   - In binary mode, the body is the event's data byte for byte. The signature covers exactly the bytes
+//     sent.
+//   - Redirects are never followed. With deny_private, only public addresses are dialled.
+//   - A 2xx status is a success, even if reading the response body fails.
+//   - A failure reason never contains the URL, a secret or text from the response.
+//   - Each attempt uses at most one connection. It reads up to 64 KiB of the response and keeps 1 KiB.
+//   - Host names are resolved again at least once a minute, and after each connection failure.
 //
-// It does not retry, and follows no proxy settings of the environment.
+// The package does not retry, and it ignores proxy settings in the environment.
 package webhook
 
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -38,41 +42,35 @@ import (
 	"penstock/internal/vfs"
 )
 
-// Config is what a webhook needs.
+// Config configures a Sink.
 type Config struct {
 	Webhook spec.Webhook
 	// Concurrency bounds the connections. Default 16.
 	Concurrency int
 	// Classes are the emitter's overrides.
 	Classes map[string]string
-	// Resolve turns a secret reference into its value. It is asked at each attempt, so that a rotated secret is taken up.
-	// Default ResolveReference.
-	Resolve func(reference string) (string, error)
-	// TLS is the client's TLS configuration; nil for the system's roots.
-	TLS *tls.Config
+	// Secrets is required if Webhook has references. Every attempt reads them again.
+	Secrets Secrets
 }
 
-// Sink is a webhook destination.
+// Sink is a webhook destination. It is safe for concurrent use.
 type Sink struct {
-	url         string
-	headers     map[string]string
-	secrets     []string
+	spec        spec.Webhook
+	secrets     Secrets
 	timeout     time.Duration
 	classes     *sink.Classifier
-	resolve     func(string) (string, error)
-	transport   *http.Transport
-	client      *http.Client
+	pool        *pool
 	lastRefresh atomic.Int64 // unix ns
 }
 
 const (
-	drainedBytes  = 64 << 10
-	drainTime     = time.Second // for the body of an answer whose status is known
-	refreshEvery  = time.Minute
-	defaultWithin = 15 * time.Second
+	drainedBytes   = 64 << 10
+	drainTime      = time.Second // for the body of an answer whose status is known
+	refreshEvery   = time.Minute
+	defaultTimeout = 15 * time.Second
 )
 
-// New checks the configuration. It does not reach for the destination or the secrets.
+// New validates cfg. It does not connect to the destination or read any secret.
 func New(cfg Config) (*Sink, error) {
 	u, err := url.Parse(cfg.Webhook.URL)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
@@ -85,59 +83,33 @@ func New(cfg Config) (*Sink, error) {
 	if len(cfg.Webhook.Secrets) > 2 {
 		return nil, errors.New("webhook: at most two secrets")
 	}
-	s := &Sink{
-		url: cfg.Webhook.URL, headers: cfg.Webhook.Headers, secrets: cfg.Webhook.Secrets,
-		timeout: time.Duration(cfg.Webhook.Timeout), classes: classes, resolve: cfg.Resolve,
-		transport: newTransport(cfg),
-	}
+	s := &Sink{spec: cfg.Webhook, secrets: cfg.Secrets, timeout: cfg.Webhook.Timeout.Duration(), classes: classes, pool: newPool(cfg)}
 	if s.timeout <= 0 {
-		s.timeout = defaultWithin
-	}
-	if s.resolve == nil {
-		s.resolve = ResolveReference
-	}
-	s.client = &http.Client{
-		Transport:     s.transport,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		s.timeout = defaultTimeout
 	}
 	s.lastRefresh.Store(time.Now().UnixNano())
 	return s, nil
-}
-
-func newTransport(cfg Config) *http.Transport {
-	concurrency := cfg.Concurrency
-	if concurrency <= 0 {
-		concurrency = 16
-	}
-	dialer := &net.Dialer{Timeout: 10 * time.Second, KeepAlive: 15 * time.Second}
-	if cfg.Webhook.DenyPrivate {
-		dialer.Control = denyPrivate
-	}
-	return &http.Transport{
-		DialContext:            dialer.DialContext,
-		TLSClientConfig:        cfg.TLS,
-		TLSHandshakeTimeout:    10 * time.Second,
-		MaxConnsPerHost:        concurrency,
-		MaxIdleConns:           concurrency,
-		MaxIdleConnsPerHost:    concurrency,
-		IdleConnTimeout:        30 * time.Second,
-		MaxResponseHeaderBytes: 64 << 10,
-		DisableCompression:     true,
-	}
 }
 
 // Deliver makes one attempt.
 func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.timeout, errTimeout)
 	defer cancel()
+	t, err := s.resolve(ctx)
+	if vfs.NoDescriptor(err) {
+		return sink.NoDescriptor
+	}
+	if err != nil {
+		return sink.Result{Class: delivery.ClassAuth, Reason: err.Error()}
+	}
 	several := newBody()
 	defer several.release()
-	req, fail := s.request(ctx, c, several)
+	req, fail := t.request(ctx, c, several)
 	if fail != nil {
 		return *fail
 	}
 	s.refresh(false)
-	resp, err := s.client.Do(req)
+	resp, err := t.transport.RoundTrip(req) // unlike http.Client, this never follows a redirect
 	if err != nil {
 		s.refresh(true)
 		if vfs.NoDescriptor(err) { // for a connection, so nothing was sent
@@ -158,23 +130,23 @@ func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
 
 // Close closes idle connections.
 func (s *Sink) Close() error {
-	s.transport.CloseIdleConnections()
+	s.pool.closeIdle()
 	return nil
 }
 
 var errTimeout = errors.New("timeout")
 
-// refresh drops idle connections now and then, and after each failure, so that the name is resolved again: a connection that
-// is always busy would otherwise stick to an address that has moved.
+// refresh closes idle connections periodically and after each failure, so that the host name is resolved
+// again. Otherwise a busy connection would stay with an old address forever.
 func (s *Sink) refresh(now bool) {
 	last, t := s.lastRefresh.Load(), time.Now().UnixNano()
 	if (now || t-last >= int64(refreshEvery)) && s.lastRefresh.CompareAndSwap(last, t) {
-		s.transport.CloseIdleConnections()
+		s.pool.closeIdle()
 	}
 }
 
-// readHead keeps the beginning of an answer and drains the rest within bounds of bytes and time, so that the connection can
-// be used again. Its errors do not matter: the status has said it all.
+// readHead returns the start of the response body. It drains the rest, within limits of size and time, so
+// that the connection can be reused. It ignores errors, because the status alone decides the outcome.
 func readHead(resp *http.Response, cancel context.CancelFunc) []byte {
 	body := resp.Body
 	if resp.ContentLength == 0 {
@@ -205,17 +177,22 @@ func statusReason(status int) string {
 	return text
 }
 
-// networkReason says what went wrong without the URL, which may hold a secret.
+// networkReason describes a failed request. Viewers can read the reason but must not see payloads. So only
+// known kinds of errors keep their text: net/http quotes malformed responses, which may echo the request.
 func (s *Sink) networkReason(ctx context.Context, err error) string {
 	if errors.Is(context.Cause(ctx), errTimeout) {
 		return fmt.Sprintf("no answer within %s", s.timeout)
 	}
-	var ue *url.Error
-	if errors.As(err, &ue) {
-		err = ue.Err
-	}
-	if errors.Is(err, io.EOF) {
+	var network *net.OpError
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx).Error()
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return "connection closed before an answer"
+	case errors.As(err, &network):
+		return network.Error()
+	case os.IsTimeout(err), strings.HasPrefix(err.Error(), "tls: "):
+		return err.Error()
 	}
-	return err.Error()
+	return "the destination did not send a valid HTTP response"
 }

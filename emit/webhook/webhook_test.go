@@ -25,6 +25,7 @@ import (
 	"penstock/emit/sink"
 	"penstock/emit/sink/sinktest"
 	"penstock/event"
+	"penstock/internal/secret"
 	"penstock/internal/spec"
 )
 
@@ -80,6 +81,7 @@ func (r *receiver) last(t *testing.T) request {
 func newSink(t *testing.T, url string, change ...func(*Config)) *Sink {
 	t.Helper()
 	cfg := Config{Webhook: spec.Webhook{URL: url, Timeout: spec.Duration(5 * time.Second)}}
+	cfg.Secrets = secret.NewStore(secret.Policy{Dirs: []string{filepath.Dir(t.TempDir())}, Env: []string{"PENSTOCK_TEST_*"}})
 	for _, c := range change {
 		c(&cfg)
 	}

@@ -124,6 +124,16 @@ type Webhook struct {
 	// DenyPrivate allows connections to public internet addresses only. It is off by default, because many
 	// destinations are inside a private network.
 	DenyPrivate bool `json:"deny_private,omitempty" yaml:"deny_private"`
+	// TLS is left out of the stored form when it is empty, because older nodes do not know the key.
+	TLS WebhookTLS `json:"tls,omitzero" yaml:"tls"`
+}
+
+// WebhookTLS holds references to PEM texts. CA replaces the system's root certificates. Cert and Key are the
+// client certificate.
+type WebhookTLS struct {
+	CA   string `json:"ca,omitempty" yaml:"ca"`
+	Cert string `json:"cert,omitempty" yaml:"cert"`
+	Key  string `json:"key,omitempty" yaml:"key"`
 }
 
 // File writes one NDJSON file per batch. A relative Directory is inside the owner's data directory.

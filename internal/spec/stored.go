@@ -4,6 +4,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+
+	"penstock/internal/secret"
 )
 
 // storedEmitter is Emitter with the keys of the stored form, in which batch is called compaction. The stored
@@ -45,11 +48,12 @@ func (c *Channel) Canonical() []byte {
 }
 
 // ParseStored parses the spec in a log entry. Unlike ParseJSON, it rejects keys that an older node would
-// reject, because all nodes must make the same decision.
-func ParseStored(b []byte) (Channel, error) {
+// reject, because all nodes must make the same decision. allowTLS says that all nodes know webhook.tls.
+func ParseStored(b []byte, allowTLS bool) (Channel, error) {
 	var newer struct {
 		Emitters []struct {
-			Batch json.RawMessage
+			Batch   json.RawMessage
+			Webhook struct{ TLS json.RawMessage }
 		}
 	}
 	_ = json.Unmarshal(b, &newer) // ParseJSON reports malformed input
@@ -57,6 +61,17 @@ func ParseStored(b []byte) (Channel, error) {
 		if e.Batch != nil {
 			return Channel{}, errors.New("parse channel: the stored form has no key batch")
 		}
+		if e.Webhook.TLS != nil && !allowTLS {
+			return Channel{}, errors.New("parse channel: webhook.tls needs a higher feature level")
+		}
 	}
 	return ParseJSON(b)
+}
+
+// UsesWebhookSecrets reports whether a webhook has TLS settings or a reference in its URL. Older nodes support
+// neither.
+func (c *Channel) UsesWebhookSecrets() bool {
+	return slices.ContainsFunc(c.Emitters, func(e Emitter) bool {
+		return e.Webhook != nil && (e.Webhook.TLS != WebhookTLS{} || secret.HasReference(e.Webhook.URL))
+	})
 }

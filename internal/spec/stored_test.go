@@ -29,7 +29,7 @@ func TestBatchIsShownToUsersAndStoredAsCompaction(t *testing.T) {
 		next.Emitters[0].Compaction.Events = 8
 		require.Equal(t, []Change{{"emitters[e].batch.events", "7", "8"}}, Diff(&c, &next))
 
-		_, err = ParseStored(text)
+		_, err = ParseStored(text, true)
 		require.Equal(t, key == "batch", err != nil, "older nodes reject batch in the log")
 	}
 }

@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"maps"
 	"math"
 	"net/http"
 	"net/url"
@@ -103,17 +104,21 @@ func (f *File) validate(p *problems, path string) {
 	if !filepath.IsAbs(f.Directory) && !filepath.IsLocal(f.Directory) {
 		p.add(path+".directory", "%q leaves the data directory; give an absolute path or one without ..", f.Directory)
 	}
+	if f.Directory != "" && ReservedDirectory(f.Directory) {
+		p.add(path+".directory", "%q is reserved for the node's own files; use another name, such as out", f.Directory)
+	}
 }
 
 func (w *Webhook) validate(p *problems, path string) {
 	w.validateURL(p, path+".url")
+	w.validateTLS(p, path+".tls")
 	inRange(p, path+".timeout", w.Timeout, Duration(1e6), maxTimeout)
 	if len(w.Secrets) > 2 {
 		p.add(path+".secrets", "%d, more than 2 (the old and the new key)", len(w.Secrets))
 	}
 	for i, s := range w.Secrets {
 		if !validSecret(s) { // the value stays out of the message
-			p.add(path+".secrets["+strconv.Itoa(i)+"]", "want a reference, ${env:NAME} or ${file:/path}, because specs are replicated and shown to viewers")
+			p.add(path+".secrets["+strconv.Itoa(i)+"]", wantReference)
 		}
 	}
 	if len(w.Headers) > 64 {
@@ -127,6 +132,8 @@ func (w *Webhook) validate(p *problems, path string) {
 		case slices.Contains(ownHeaders, http.CanonicalHeaderKey(name)), strings.HasPrefix(lower, "ce-"),
 			strings.HasPrefix(lower, "webhook-"), strings.HasPrefix(lower, "penstock-"):
 			p.add(path+".headers", "%q is set by Penstock", name)
+		case value == redacted:
+			p.add(path+".headers["+name+"]", wasRedacted)
 		case credential.MatchString(name) && !strings.Contains(value, "${env:") && !strings.Contains(value, "${file:"):
 			p.add(path+".headers["+name+"]", "contains a credential: use a reference, ${env:NAME} or ${file:/path}")
 		case len(value) > maxText || strings.ContainsFunc(value, func(r rune) bool { return r < 0x20 && r != '\t' || r == 0x7F }):
@@ -144,6 +151,30 @@ var (
 	secretFile = regexp.MustCompile(`^\$\{file:/[^{}\x00-\x1f]+\}$`)
 )
 
+const (
+	wantReference = "want a reference, ${env:NAME} or ${file:/path}, because specs are replicated and shown to viewers"
+	wasRedacted   = "contains the placeholder " + redacted + " from `channel show`; use the real value or a reference"
+)
+
+func (w *Webhook) validateTLS(p *problems, path string) {
+	if w.TLS == (WebhookTLS{}) {
+		return
+	}
+	if !strings.HasPrefix(strings.ToLower(w.URL), "https:") {
+		p.add(path, "needs a url with https")
+	}
+	if (w.TLS.Cert == "") != (w.TLS.Key == "") {
+		p.add(path, "cert and key must be set together")
+	}
+	refs := map[string]string{"ca": w.TLS.CA, "cert": w.TLS.Cert, "key": w.TLS.Key}
+	for _, key := range sortedKeys(refs) {
+		if refs[key] != "" && !validSecret(refs[key]) {
+			p.add(path+"."+key, wantReference)
+		}
+	}
+}
+
+// validateURL never quotes the URL, because it may contain a secret and errors reach the audit trail.
 func (w *Webhook) validateURL(p *problems, path string) {
 	if w.URL == "" {
 		p.add(path, "is required")
@@ -152,18 +183,20 @@ func (w *Webhook) validateURL(p *problems, path string) {
 	u, err := url.Parse(w.URL)
 	switch {
 	case err != nil:
-		p.add(path, "is no URL, as https://host/path") // the error would quote it, with what may be a password in it
+		p.add(path, "is not a URL such as https://host/path; references are allowed only in the path and the query")
 	case len(w.URL) > maxText:
 		p.add(path, "%d bytes, more than %d", len(w.URL), maxText)
 	case u.User != nil:
-		p.add(path, "holds a user name or password, which would be shown; use headers")
+		p.add(path, "contains a user name or password; use an Authorization header with a reference")
+	case strings.Contains(u.RawQuery, redacted):
+		p.add(path, wasRedacted)
 	case u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.Opaque != "":
-		p.add(path, "%q is no absolute URL with http or https and a host", w.URL)
+		p.add(path, "is not an absolute URL with http or https and a host")
 	case u.Fragment != "" || strings.HasSuffix(w.URL, "#"):
-		p.add(path, "%q has a fragment, which is never sent", w.URL)
+		p.add(path, "has a fragment, which is never sent")
 	case u.Port() != "":
 		if n, err := strconv.Atoi(u.Port()); err != nil || n < 1 || n > 65535 {
-			p.add(path, "%q: the port is not between 1 and 65535", w.URL)
+			p.add(path, "the port is not between 1 and 65535")
 		}
 	}
 }
@@ -171,11 +204,4 @@ func (w *Webhook) validateURL(p *problems, path string) {
 // validSecret reports whether s is a reference. A literal secret would end up in the log and in backups.
 func validSecret(s string) bool { return secretEnv.MatchString(s) || secretFile.MatchString(s) }
 
-func sortedKeys(m map[string]string) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
-}
+func sortedKeys(m map[string]string) []string { return slices.Sorted(maps.Keys(m)) }

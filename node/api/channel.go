@@ -30,7 +30,7 @@ type channelAnswer struct {
 }
 
 func channelOf(c fsm.ChannelInfo) channelAnswer {
-	return channelAnswer{Name: c.Name, Index: c.Index, Version: c.Version, Accepted: c.Accepted, Dedup: channelDedupOf(c), Spec: c.Spec}
+	return channelAnswer{Name: c.Name, Index: c.Index, Version: c.Version, Accepted: c.Accepted, Dedup: channelDedupOf(c), Spec: c.Spec.Redacted()}
 }
 
 func (a channelAPI) listChannels(r *http.Request) (any, *problem) {
@@ -80,6 +80,10 @@ func (a channelAPI) putChannel(r *http.Request) (any, *problem) {
 	}
 	if prob := a.readIndex(ctx); prob != nil {
 		return nil, prob
+	}
+	if want.UsesWebhookSecrets() && a.deps.Machine.Feature() < fsm.FeatureWebhookSecrets {
+		return nil, newProblem(http.StatusConflict, kindConflict, "channel not changed",
+			"webhook.tls and references in webhook.url are available once all members are upgraded and running").notCommitted()
 	}
 	if dryRun {
 		return a.dryRun(&want, discards(r)), nil

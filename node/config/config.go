@@ -23,6 +23,7 @@ type Config struct {
 	Cluster    Cluster       `yaml:"cluster" doc:"cluster settings; use the same values on every node"`
 	WAL        WAL           `yaml:"wal" doc:"the log on this node's disk"`
 	DeadLetter DeadLetter    `yaml:"dead_letter" doc:"this node's dead-letter volume"`
+	Emitters   Emitters      `yaml:"emitters" doc:"the secrets and addresses that channels may use on this node"`
 	Limits     Limits        `yaml:"limits" doc:"limits on HTTP requests and connections"`
 	Drain      spec.Duration `yaml:"drain" doc:"time allowed to finish accepted work after SIGTERM"`
 	Log        Log           `yaml:"log" doc:"what the process writes to stderr"`
@@ -135,6 +136,7 @@ func Default() Config {
 		DeadLetter: DeadLetter{
 			MaxFiles: 100, MaxBytes: 5 * gib, Overflow: "block", Scan: ms(60_000),
 		},
+		Emitters: defaultEmitters(),
 		Limits: Limits{
 			EventBytes: mib, BodyBytes: 4 * mib, Events: 10_000, Depth: 512, InFlight: 4096, InFlightBytes: 64 * mib, Request: ms(10_000),
 			HeaderBytes: 64 * kib, Header: ms(5_000), Idle: ms(120_000), Connections: 4096, ConnectionsPerAddress: 1024,

@@ -57,8 +57,8 @@ func variable(key string) string {
 // platform matches the variables that Kubernetes sets for a service whose name starts with penstock.
 var platform = regexp.MustCompile(`_SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?$|_PORT(_[0-9]+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?$`)
 
-// others are the PENSTOCK_ variables that are not the configuration's: of the command line, of the fault harness and of tests. A
-// secret that the configuration refers to (${env:...}) is best named without the prefix, or begins with PENSTOCK_SECRET_.
+// others matches PENSTOCK_ variables that are not settings: those of the command line, the fault harness and
+// the tests, and the secrets of channels.
 var others = regexp.MustCompile(`^PENSTOCK_(ADDR|CA|CERT|KEY|CONFIG|OUTPUT|TOKEN|TOKENS|TOKEN_FILE|MUTANT|FULL|BINARY|CORPUS|(SECRET|CHAOS|TEST|BENCH|WRITE)_\w+)$`)
 
 // environ applies the PENSTOCK_* variables. An unknown key in a known section is an error, as in the file.

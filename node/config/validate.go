@@ -41,6 +41,7 @@ func (c *Config) Validate() error {
 	k.membership()
 	k.timers()
 	k.storage()
+	k.emitters()
 	k.limits()
 	k.logging()
 	return errors.Join(k.errs...)

@@ -83,10 +83,10 @@ func TestDevIsReadyWithin5s(t *testing.T) {
 // a webhook receiver get each of them once, signed and unchanged.
 func TestPayloadsSentToAFollowerAreDeliveredByteForByte(t *testing.T) {
 	t.Parallel()
-	g := startGroup(t, options{})
+	secret := filepath.Join(t.TempDir(), "secret")
+	g := startGroup(t, options{more: "emitters: {secret_dirs: [" + filepath.Dir(secret) + "]}\n"})
 	hook := startReceiver(t)
 	files := payloads(t)
-	secret := filepath.Join(t.TempDir(), "secret")
 	require.NoError(t, os.WriteFile(secret, []byte(webhookSecret+"\n"), 0o600))
 	c := g.client()
 	ctx := context.Background()

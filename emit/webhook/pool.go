@@ -1,0 +1,96 @@
+package webhook
+
+import (
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"penstock/internal/spec"
+)
+
+// rotationGrace is how long the previous TLS settings stay in use while the new ones are invalid. Certificate
+// and key are separate files, so they do not match for a moment during a rotation.
+const rotationGrace = time.Minute
+
+// pool holds the connections of one sink, and replaces them when the CA or the client certificate changes.
+type pool struct {
+	refs spec.WebhookTLS // as in the spec
+
+	mu           sync.Mutex
+	transport    *http.Transport
+	loaded       bool
+	pems         spec.WebhookTLS // the resolved values that transport uses, once loaded
+	invalidSince time.Time
+}
+
+func newPool(cfg Config) *pool {
+	concurrency := cmp.Or(max(cfg.Concurrency, 0), 16)
+	dialer := &net.Dialer{Timeout: 10 * time.Second, KeepAlive: 15 * time.Second}
+	if cfg.Webhook.DenyPrivate {
+		dialer.Control = denyPrivate
+	}
+	return &pool{refs: cfg.Webhook.TLS, transport: &http.Transport{
+		DialContext:            dialer.DialContext,
+		TLSHandshakeTimeout:    10 * time.Second,
+		MaxConnsPerHost:        concurrency,
+		MaxIdleConns:           concurrency,
+		MaxIdleConnsPerHost:    concurrency,
+		IdleConnTimeout:        30 * time.Second,
+		MaxResponseHeaderBytes: 64 << 10,
+		DisableCompression:     true,
+	}}
+}
+
+// transportFor returns a transport that uses the given PEM texts. Attempts that are running on the previous
+// transport finish there.
+func (p *pool) transportFor(pems spec.WebhookTLS) (*http.Transport, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.loaded || pems != p.pems {
+		config, err := p.tlsConfig(pems)
+		if err != nil {
+			p.invalidSince = cmp.Or(p.invalidSince, time.Now())
+			if p.loaded && time.Since(p.invalidSince) < rotationGrace {
+				return p.transport, nil
+			}
+			return nil, err
+		}
+		p.transport.CloseIdleConnections()
+		p.transport = p.transport.Clone()
+		p.transport.TLSClientConfig = config
+	}
+	p.loaded, p.pems, p.invalidSince = true, pems, time.Time{}
+	return p.transport, nil
+}
+
+// tlsConfig decides by the references which parts are required, so that an empty file is an error and never
+// means the system's roots.
+func (p *pool) tlsConfig(pems spec.WebhookTLS) (*tls.Config, error) {
+	config := &tls.Config{}
+	if p.refs.CA != "" {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM([]byte(pems.CA)) {
+			return nil, errors.New("webhook.tls.ca contains no PEM certificate")
+		}
+	}
+	if p.refs.Cert != "" {
+		pair, err := tls.X509KeyPair([]byte(pems.Cert), []byte(pems.Key))
+		if err != nil {
+			return nil, fmt.Errorf("webhook.tls.cert and key: %w", err)
+		}
+		config.Certificates = []tls.Certificate{pair}
+	}
+	return config, nil
+}
+
+func (p *pool) closeIdle() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.transport.CloseIdleConnections()
+}

@@ -1,0 +1,73 @@
+package webhook
+
+import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/delivery"
+	"penstock/emit/sink/sinktest"
+	"penstock/internal/spec"
+)
+
+func pemOf(kind string, der []byte) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+}
+
+func selfSigned(t *testing.T, name string) (cert, key string) {
+	pub, private, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	template := &x509.Certificate{DNSNames: []string{name}, NotAfter: time.Now().Add(time.Hour)}
+	certDER, err := x509.CreateCertificate(rand.Reader, template, template, pub, private)
+	require.NoError(t, err)
+	keyDER, err := x509.MarshalPKCS8PrivateKey(private)
+	require.NoError(t, err)
+	return pemOf("CERTIFICATE", certDER), pemOf("PRIVATE KEY", keyDER)
+}
+
+func TestOwnCAAndClientCertificateRotate(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, r.TLS.PeerCertificates[0].DNSNames[0])
+	}))
+	server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
+	server.StartTLS()
+	defer server.Close()
+	dir := t.TempDir()
+	write := func(name, text string) string {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		return "${file:" + filepath.Join(dir, name) + "}"
+	}
+	oldCert, oldKey := selfSigned(t, "old")
+	newCert, newKey := selfSigned(t, "new")
+	s := newSink(t, server.URL, func(c *Config) {
+		c.Webhook.TLS = spec.WebhookTLS{CA: write("ca", ""), Cert: write("cert", oldCert), Key: write("key", oldKey)}
+	})
+	c := sinktest.Compaction("c", "1")
+	seenAs := func() string { return string(s.Deliver(t.Context(), c).Body) }
+
+	require.Contains(t, s.Deliver(t.Context(), c).Reason, "webhook.tls.ca", "an empty file does not mean the system's roots")
+	write("ca", pemOf("CERTIFICATE", server.Certificate().Raw))
+	require.Equal(t, "old", seenAs())
+	write("cert", newCert)
+	require.Equal(t, "old", seenAs(), "half a rotation fails no attempt")
+	s.pool.invalidSince = time.Now().Add(-rotationGrace)
+	require.Equal(t, delivery.ClassAuth, s.Deliver(t.Context(), c).Class, "an unfinished rotation becomes visible")
+	write("key", newKey)
+	require.Equal(t, "new", seenAs())
+	write("ca", oldCert)
+	require.Contains(t, s.Deliver(t.Context(), c).Reason, "unknown authority", "open connections do not outlive their CA")
+}

@@ -1,0 +1,107 @@
+// Package secret resolves references to secrets: ${env:NAME} and ${file:/path}.
+//
+// A node trusts the references in its own configuration (Resolve). It does not trust those in channel specs,
+// because a webhook sends their values to a URL of the spec's choice. A Store confines them to the places that
+// the node's configuration allows. Errors name the reference and never contain its value.
+package secret
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"regexp"
+	"strings"
+	"syscall"
+)
+
+// MaxBytes is the maximum size of a secret file, and of all secrets in one text together.
+const MaxBytes = 64 << 10
+
+var (
+	reference = regexp.MustCompile(`\$\{(?:env|file):[^}]+\}`)
+
+	errTooLarge = fmt.Errorf("larger than %d bytes", MaxBytes)
+)
+
+// HasReference reports whether text contains a reference.
+func HasReference(text string) bool { return reference.MatchString(text) }
+
+// Replace replaces each reference in text by the result of value. It does not search the results for further
+// references.
+func Replace(text string, value func(ref string) (string, error)) (string, error) {
+	var failed error
+	size := 0
+	out := reference.ReplaceAllStringFunc(text, func(ref string) (v string) {
+		if failed != nil {
+			return ""
+		}
+		v, failed = value(ref)
+		if size += len(v); size > MaxBytes {
+			failed = errTooLarge
+		}
+		if failed != nil {
+			failed = fmt.Errorf("secret %s: %w", ref, failed)
+		}
+		return v
+	})
+	if failed != nil {
+		return "", failed
+	}
+	return out, nil
+}
+
+// Resolve replaces the references in text, wherever they point. Use it only for the node's own configuration.
+func Resolve(text string) (string, error) {
+	return Replace(text, func(ref string) (string, error) {
+		name, isFile := parse(ref)
+		if !isFile {
+			return readEnv(name)
+		}
+		return readFile(os.OpenFile, name, nil)
+	})
+}
+
+func parse(ref string) (name string, isFile bool) {
+	kind, name, _ := strings.Cut(strings.TrimSuffix(ref, "}"), ":")
+	return name, kind == "${file"
+}
+
+func readEnv(name string) (string, error) {
+	value, ok := os.LookupEnv(name)
+	if !ok {
+		return "", errors.New("not set")
+	}
+	return value, nil
+}
+
+// readFile returns a regular file without its trailing white space, unless one of the reserved references
+// points to the same file. It checks the open file, so the path cannot be swapped after the check.
+func readFile(open func(string, int, fs.FileMode) (*os.File, error), name string, reserved []string) (string, error) {
+	f, err := open(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO would block otherwise
+	if err != nil {
+		return "", cmp.Or(errors.Unwrap(err), err) // the reference already has the path
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return "", err
+	}
+	if !info.Mode().IsRegular() {
+		return "", errors.New("not a regular file")
+	}
+	for _, ref := range reserved {
+		if path, isFile := parse(ref); isFile {
+			if own, err := os.Stat(path); err == nil && os.SameFile(own, info) {
+				return "", errReserved
+			}
+		}
+	}
+	b, err := io.ReadAll(io.LimitReader(f, MaxBytes+1))
+	if len(b) > MaxBytes {
+		return "", errTooLarge
+	}
+	return strings.TrimRight(string(b), " \t\r\n"), err
+}

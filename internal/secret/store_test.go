@@ -1,0 +1,95 @@
+package secret
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestHole7OnlyAllowedRegularFilesAreRead(t *testing.T) {
+	top := t.TempDir()
+	t.Chdir(top)
+	for name, text := range map[string]string{
+		"token": "hush", "in-other/key": "hush", "in/gossip": "hush", "in/..v1/key": "value\n", "in/large": strings.Repeat("x", MaxBytes+1),
+	} {
+		require.NoError(t, os.MkdirAll(filepath.Dir(name), 0o700))
+		require.NoError(t, os.WriteFile(name, []byte(text), 0o600))
+	}
+	for link, target := range map[string]string{
+		"in/..data": "..v1", "in/key": "..data/key", // a Kubernetes secret volume
+		"mount": "in", "in/relative": "../token", "in/absolute": top + "/token", "in/up": "..", "in/alias": "gossip",
+	} {
+		require.NoError(t, os.Symlink(target, link))
+	}
+	require.NoError(t, os.Link("in/gossip", "in/hard"))
+	require.NoError(t, syscall.Mkfifo("in/fifo", 0o600))
+	ref := func(name string) string { return "${file:" + top + "/" + name + "}" }
+	s := NewStore(Policy{Dirs: []string{top + "/in", top + "/mount/", "/dev"}, Reserved: []string{ref("in/gossip")}})
+
+	for _, name := range []string{"in/key", "mount/key"} {
+		value, err := s.Read(t.Context(), ref(name))
+		require.NoError(t, err)
+		require.Equal(t, "value", value)
+	}
+	for want, refs := range map[string][]string{
+		"emitters.secret_dirs": {ref("token"), ref("missing"), ref("in/../token"), ref("in-other/key"), "${file:in/key}", "${file:/proc/self/environ}"},
+		"escapes":              {ref("in/relative"), ref("in/absolute"), ref("in/up/token")},
+		"own configuration":    {ref("in/gossip"), ref("in/./gossip"), ref("in/alias"), ref("in/hard"), ref("mount/gossip")},
+		"not a regular file":   {ref("in/fifo"), ref("in"), "${file:/dev/zero}"},
+		"larger than 65536":    {ref("in/large")},
+	} {
+		for _, ref := range refs {
+			value, err := s.Read(t.Context(), ref)
+			require.ErrorContains(t, err, want, ref)
+			require.Empty(t, value)
+		}
+	}
+}
+
+func TestHole7OnlyAllowedVariablesAreRead(t *testing.T) {
+	s := NewStore(Policy{Env: []string{"HOOK_*", "EXACT"}, Reserved: []string{"${env:HOOK_GOSSIP}"}})
+	for name, allowed := range map[string]bool{"HOOK_A": true, "EXACT": true, "EXACTLY": false, "HOME": false, "HOOK_GOSSIP": false} {
+		t.Setenv(name, "value")
+		_, err := s.Read(t.Context(), "${env:"+name+"}")
+		require.Equal(t, allowed, err == nil, name)
+	}
+	s.SetPolicy(Policy{})
+	_, err := s.Read(t.Context(), "${env:EXACT}")
+	require.ErrorContains(t, err, "emitters.secret_env")
+}
+
+func TestHole7ReferencesDoNotMultiplyOrNest(t *testing.T) {
+	t.Setenv("LARGE", strings.Repeat("x", MaxBytes))
+	_, err := Resolve("${env:LARGE}${env:LARGE}")
+	require.ErrorIs(t, err, errTooLarge)
+	t.Setenv("NESTED", "${env:HOME}")
+	value, err := Resolve("a ${env:NESTED}")
+	require.NoError(t, err)
+	require.Equal(t, "a ${env:HOME}", value)
+}
+
+func TestHole7HangingReadsAreLimitedInTimeAndNumber(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewStore(Policy{})
+		var started atomic.Int32
+		for range 2 * maxReads {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			_, err := s.within(ctx, func() (string, error) {
+				started.Add(1)
+				<-t.Context().Done()
+				return "", nil
+			})
+			cancel()
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}
+		require.EqualValues(t, maxReads, started.Load())
+	})
+}

@@ -1,0 +1,50 @@
+package spec
+
+import (
+	"maps"
+	"strings"
+
+	"penstock/internal/secret"
+)
+
+// redacted replaces a value that viewers must not see. Validate rejects it, so that a spec copied from the
+// output cannot overwrite the real value.
+const redacted = "REDACTED"
+
+// Redacted returns a copy for viewers. It hides the literal values in the query of webhook URLs and in custom
+// headers, because either may be a credential. References stay visible.
+func (c *Channel) Redacted() Channel {
+	out := c.clone()
+	for _, e := range out.Emitters {
+		w := e.Webhook
+		if w == nil {
+			continue
+		}
+		w.URL, w.Headers = redactQuery(w.URL), maps.Clone(w.Headers)
+		for name, value := range w.Headers {
+			if !secret.HasReference(value) {
+				w.Headers[name] = redacted
+			}
+		}
+	}
+	return out
+}
+
+func redactQuery(address string) string {
+	base, query, _ := strings.Cut(address, "?")
+	if query == "" {
+		return address
+	}
+	params := strings.Split(query, "&")
+	for i, param := range params {
+		name, value, _ := strings.Cut(param, "=")
+		switch {
+		case validSecret(value):
+		case strings.Trim(value, "=") == "": // a bare token, perhaps with base64 padding
+			params[i] = redacted
+		default:
+			params[i] = name + "=" + redacted
+		}
+	}
+	return base + "?" + strings.Join(params, "&")
+}

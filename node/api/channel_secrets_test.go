@@ -1,0 +1,40 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm"
+	"penstock/fsm/command"
+)
+
+func (s *surface) putWebhook(fields string) answer {
+	return s.call("PUT", "/v1/channels/c", `{"semantics":"at-least-once","order":"none","emitters":[{"name":"e","kind":"webhook","webhook":{`+fields+`}}]}`)
+}
+
+func TestHole17ViewersSeeNoLiteralQueryOrHeaderValues(t *testing.T) {
+	s := newSurface(t)
+	s.putWebhook(`"url":"https://x.example/in?k=hush&hush&hush==","headers":{"X-Auth":"hush","X-Ref":"${env:A}"}`).ok(nil)
+	for _, path := range []string{"/v1/channels", "/v1/channels/c"} {
+		var shown any
+		s.get(path).ok(&shown)
+		require.NotContains(t, fmt.Sprint(shown), "hush")
+		require.Contains(t, fmt.Sprint(shown), "https://x.example/in?k=REDACTED&")
+		require.Contains(t, fmt.Sprint(shown), "${env:A}")
+	}
+	stored, _ := s.api.deps.Machine.Channel("c")
+	require.Equal(t, 4, strings.Count(string(stored.Spec.Canonical()), "hush"), "the emitter keeps the real values")
+	s.putWebhook(`"url":"https://x.example/","headers":{"X-Auth":"REDACTED"}`).problem(400, "bad-request")
+}
+
+func TestNewWebhookSettingsWaitForTheOldestNode(t *testing.T) {
+	for _, fields := range []string{`"url":"https://x.example/${env:A}"`, `"url":"https://x.example/","tls":{"ca":"${env:A}"}`} {
+		s := newSurface(t)
+		require.Contains(t, s.putWebhook(fields).problem(409, "conflict").Detail, "upgraded")
+		s.Commit(command.Feature{Level: fsm.FeatureWebhookSecrets})
+		s.putWebhook(fields).ok(nil)
+	}
+}

@@ -1,0 +1,58 @@
+package config
+
+import (
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"penstock/internal/secret"
+)
+
+// Emitters limits the access of channel specs to this node's machine and network. A spec cannot override it.
+type Emitters struct {
+	SecretDirs  []string `yaml:"secret_dirs" reload:"true" sample:"/etc/penstock/secrets" doc:"directories whose files channels may use as secrets"`
+	SecretEnv   []string `yaml:"secret_env" reload:"true" sample:"PENSTOCK_SECRET_*" doc:"variables that channels may use as secrets; a final * matches any ending"`
+	DenyPrivate bool     `yaml:"deny_private" doc:"webhooks may connect to public internet addresses only, regardless of their spec"`
+}
+
+// defaultEmitters leaves out /run/secrets, because Kubernetes mounts the service account's token there.
+func defaultEmitters() Emitters {
+	return Emitters{SecretDirs: []string{"/etc/penstock/secrets"}, SecretEnv: []string{"PENSTOCK_SECRET_*"}}
+}
+
+var envPattern = regexp.MustCompile(`^[A-Za-z_]\w*\*?$`)
+
+func (k *checker) emitters() {
+	for _, dir := range k.Emitters.SecretDirs {
+		data, _ := filepath.Abs(k.Node.DataDir)
+		if rel, err := filepath.Rel(dir, data); err != nil || filepath.IsLocal(rel) {
+			k.bad("emitters.secret_dirs", dir, "want absolute directories that do not contain node.data_dir")
+		}
+	}
+	for _, name := range k.Emitters.SecretEnv {
+		if !envPattern.MatchString(name) {
+			k.bad("emitters.secret_env", name, "want names of variables, or prefixes followed by *")
+		}
+	}
+}
+
+// SecretPolicy returns the secrets that channels may use. It reserves every secret that the configuration
+// itself uses: all references, and the files of TLS keys.
+func (c *Config) SecretPolicy() secret.Policy {
+	p := secret.Policy{Dirs: c.Emitters.SecretDirs, Env: c.Emitters.SecretEnv}
+	for key, field := range schemaOf(c).fields {
+		values, _ := field.Interface().([]string)
+		if one, ok := field.Interface().(string); ok && one != "" {
+			values = []string{one}
+		}
+		for _, v := range values {
+			switch {
+			case secret.HasReference(v):
+				p.Reserved = append(p.Reserved, v)
+			case strings.HasPrefix(key, "tls.") && strings.HasSuffix(key, "key"):
+				p.Reserved = append(p.Reserved, "${file:"+v+"}")
+			}
+		}
+	}
+	return p
+}

@@ -1,0 +1,17 @@
+package node
+
+import (
+	"path/filepath"
+
+	"penstock/emit"
+)
+
+// sinkDeps returns the resources of this node that emitters may use.
+func (n *Node) sinkDeps() emit.SinkDeps {
+	dir := n.cfg.Node.DataDir
+	return emit.SinkDeps{
+		NodeID: n.cfg.Node.ID, Stdout: n.opts.Stdout, Secrets: n.secrets, DenyPrivate: n.cfg.Emitters.DenyPrivate,
+		DataDir: dir,
+		OwnDirs: []string{filepath.Join(dir, "wal"), filepath.Join(dir, "snapshots"), n.cfg.DeadLetterDirectory()},
+	}
+}
