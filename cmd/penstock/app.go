@@ -19,11 +19,12 @@ import (
 
 // The exit codes of verbs; a server's further ones come from node.ExitCode.
 const (
-	exitOK      = 0
-	exitFailed  = 1
-	exitUsage   = 2
-	exitDamage  = 3
-	exitUnknown = 4
+	exitOK          = 0
+	exitFailed      = 1
+	exitUsage       = 2
+	exitDamage      = 3
+	exitUnknown     = 4
+	exitNothingSent = 5
 )
 
 // app is one run of the command line, with everything it touches passed in.
@@ -51,6 +52,7 @@ var (
 
 // run parses and executes; it returns the exit code.
 func (a *app) run(ctx context.Context, args []string) int {
+	a.stdout, a.stderr = escaper{a.stdout}, escaper{a.stderr}
 	root := a.root()
 	root.SetArgs(args)
 	root.SetIn(a.stdin)
@@ -98,6 +100,8 @@ func exitCode(err error) int {
 		return exitOK
 	case errors.Is(err, errActUnknown):
 		return exitUnknown
+	case errors.Is(err, errNothingSent):
+		return exitNothingSent
 	case errors.As(err, &usage):
 		return exitUsage
 	case errors.As(err, &damage):

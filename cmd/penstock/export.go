@@ -24,7 +24,7 @@ func (a *app) dlqExport() *cobra.Command {
 			"those of the emitters that it owns: when --addr leaves one out that has some, the verb names what is missing, and fails.",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if file == "" {
-				return a.export(cmd.Context(), f, a.stdout)
+				return a.export(cmd.Context(), f, a.payloadOut())
 			}
 			return intoNewFile(file, func(w io.Writer) error { return a.export(cmd.Context(), f, w) })
 		},

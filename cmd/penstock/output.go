@@ -37,13 +37,13 @@ func row(w io.Writer, cells ...any) {
 	fmt.Fprintln(w)
 }
 
-// plain is a text for one line of a terminal. What a producer, a destination or another operator wrote must not steer it.
+// plain makes s safe for one table cell. It replaces characters one for one, so that columns stay aligned.
 func plain(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\t' || r == '\n':
 			return ' '
-		case unicode.IsControl(r):
+		case controlsTerminal(r):
 			return unicode.ReplacementChar
 		}
 		return r

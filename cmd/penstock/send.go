@@ -20,13 +20,18 @@ func (a *app) sendCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "send CHANNEL [FILE...]",
 		Short: "Send events from files or standard input",
-		Long: "Sends each .ndjson or .jsonl file line by line, each other file as one JSON event, and standard input (no file, or -)\n" +
-			"as NDJSON. CloudEvents pass through as they are. What is refused for the moment, and what has an unknown outcome, is\n" +
-			"sent again under the same ids: a file sent twice within the dedup window is accepted once (--fresh: twice). Standard input\n" +
-			"has no name to be known by, and gets new ids on each run.\n\n" +
-			"With --source one input, also standard input, is resumable: each request commits the offset behind its last event in the\n" +
-			"same entry, and the next run goes on from there:\n\n" +
-			"  tail -f -n +1 app.log | penstock send orders --source app",
+		Long: `Send events to a channel. A .ndjson or .jsonl file has one event per line, and so does standard input
+(no file, or -). Any other file is one JSON event. CloudEvents are passed through unchanged.
+
+After a temporary failure or an unknown outcome, the request is retried with the same ids. A file that you
+send twice within the dedup window is accepted once, unless you use --fresh. Events from standard input get
+new ids on each run.
+
+With --source, the offset in the input is committed together with the events, and the next run resumes there:
+
+  tail -f -n +1 app.log | penstock send orders --source app
+
+The exit code is 5 if there was nothing to send.`,
 		Args: args(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			var size spec.Size
@@ -82,12 +87,29 @@ func (a *app) send(ctx context.Context, cfg feed.Config, files []string) error {
 		}
 	}
 	progress.end()
-	s := f.Summary()
-	if s.Resumed != "" { // what was left out must not be left out silently: it may be another input under an old name
-		a.talk("penstock: went on from %s (byte:record), which is committed for source %q; another input needs another --source or --partition", s.Resumed, cfg.Source)
+	return a.reportSend(f.Summary(), cfg.Source, failed)
+}
+
+// errNothingSent has its own exit code. The command keeps no state, so only the caller knows whether an earlier
+// run sent this input, or whether another producer moved the offset.
+var errNothingSent = errors.New("nothing was sent")
+
+func (a *app) reportSend(s feed.Summary, source string, failed error) error {
+	if s.Resumed != "" {
+		a.talk("penstock: skipped the input up to %s (byte:record), the committed offset of source %q; "+
+			"a different input needs its own --source or --partition", s.Resumed, source)
 	}
-	if failed != nil && s.Sent+s.Unknown == 0 {
-		return failed // a row of zeros says nothing beside it
+	switch {
+	case failed != nil && s.Sent+s.Unknown == 0:
+		return failed // a row of zeros would look like a result
+	case failed != nil:
+	case s.Sent == 0 && s.Resumed != "":
+		failed = fmt.Errorf("%w: the input has no events after that offset; "+
+			"if you did not send it before, another producer is using this source", errNothingSent)
+	case s.Sent == 0:
+		failed = fmt.Errorf("%w: the input is empty", errNothingSent)
+	case s.Conflicts > 0:
+		failed = fmt.Errorf("%d of %d events were dropped, because events with different content already have their ids", s.Conflicts, s.Sent)
 	}
 	return errors.Join(failed, a.print(s, func(w io.Writer) {
 		row(w, "SENT", "ACCEPTED", "DUPLICATES", "POISONED", "RETRIES", "UNKNOWN", "LAST INDEX")
@@ -141,10 +163,8 @@ type progress struct {
 
 func (a *app) progress() *progress {
 	p := &progress{app: a, start: time.Now()}
-	if f, ok := a.stderr.(*os.File); ok {
-		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
-			p.w = f
-		}
+	if isTerminal(a.stderr) {
+		p.w = unescaped(a.stderr)
 	}
 	return p
 }

@@ -97,7 +97,7 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 	untilEnd, end := context.WithCancel(context.WithoutCancel(ctx)) // a drain is watched, too
 	defer end()
 	err = node.Run(ctx, cfg, node.Options{
-		Logger: logger, Level: &level, Stdout: a.stdout, Hurry: hurry, Version: version,
+		Logger: logger, Level: &level, Stdout: a.payloadOut(), Hurry: hurry, Version: version,
 		Ready: func(info node.Info) {
 			manager.ready()
 			if every := watchdogEvery(a.getenv); every > 0 {

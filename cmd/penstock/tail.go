@@ -58,7 +58,7 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, fo
 	defer c.Close()
 	ctx, cancel := interruptible(ctx)
 	defer cancel()
-	out := bufio.NewWriterSize(a.stdout, 64<<10)
+	out := bufio.NewWriterSize(a.payloadOut(), 64<<10)
 	shown := 0
 	show := func(e client.TailEvent) error {
 		if err := a.printEvent(out, e); err != nil {
@@ -128,6 +128,6 @@ func (a *app) printEvent(w io.Writer, e client.TailEvent) error {
 			data = string(r[:shownData]) + "…"
 		}
 	}
-	_, err = fmt.Fprintf(w, "%-10s  %s  %s  %s  %s\n", e.Position, ev.Type, ev.Source, ev.ID, data)
+	_, err = fmt.Fprintf(w, "%-10s  %s  %s  %s  %s\n", e.Position, plain(ev.Type), plain(ev.Source), plain(ev.ID), data)
 	return err
 }

@@ -166,7 +166,10 @@ func TestKilledSourceResumes(t *testing.T) {
 		_ = cmd.Wait()
 	}
 	require.Equal(t, 4, interrupted)
-	runPenstock(t, 0, "", args...)
+	last := command(args...)
+	_ = last.Run()
+	require.Contains(t, []int{0, 5}, last.ProcessState.ExitCode(), "5 if the killed runs had already sent everything")
+	runPenstock(t, 5, "", args...)
 	got := tailAll(t, g.nodes[0], "lines")
 	require.Len(t, got, lines)
 	for i, s := range got {

@@ -58,6 +58,7 @@ type Summary struct {
 	Sent       uint64 `json:"sent"` // acknowledged events: accepted, duplicates and poisoned
 	Accepted   uint64 `json:"accepted"`
 	Duplicates uint64 `json:"duplicates"`
+	Conflicts  uint64 `json:"conflicts,omitempty"` // duplicates whose content differs from the first event with their id
 	Poisoned   uint64 `json:"poisoned"`
 	Retries    uint64 `json:"retries"` // requests repeated
 	Unknown    uint64 `json:"unknown"` // events of the request that was given up with its outcome unknown
@@ -256,6 +257,7 @@ func (f *Feed) count(res client.SendResult, records []record) {
 	s := &f.summary
 	s.Accepted += uint64(res.Accepted)
 	s.Duplicates += uint64(res.Duplicates)
+	s.Conflicts += uint64(res.Conflicts)
 	s.Poisoned += uint64(res.Poisoned)
 	s.Sent += uint64(len(records))
 	s.LastIndex = max(s.LastIndex, res.Index)

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/stretchr/testify/require"
+)
+
+// screen is a buffer that claims to be a character device.
+type screen struct{ bytes.Buffer }
+
+func (*screen) Stat() (fs.FileInfo, error) { return os.Stat(os.DevNull) }
+
+func TestHole10NoCommandPassesControlCharactersToATerminal(t *testing.T) {
+	const evil = "evil\u009b2J\u202e\u2066\x7f"
+	const line = `{"specversion":"1.0","id":"` + "\u202e" + `","source":"/s","type":"t","data":"` + evil + `","penstockindex":5,"penstockordinal":0}` + "\n"
+	f := newFake(t, nil)
+	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Penstock-Applied", "9")
+		w.Header().Set("Penstock-Next", "10.0")
+		switch r.URL.Path {
+		case "/v1/channels/c/events", "/v1/dlq/export":
+			fmt.Fprint(w, line)
+		case "/v1/dlq":
+			fmt.Fprint(w, `{"dead_letters":[{"reason":"`+evil+`"}]}`)
+		case "/v1/dlq/d":
+			fmt.Fprint(w, `{"reason":"`+evil+`"}`)
+		default: // a server that is not Penstock
+			http.Error(w, evil+"\x1b[2J\r\x9b.", http.StatusTeapot)
+		}
+	})
+	for _, command := range []string{"dlq show d", "dlq list", "dlq export", "tail c -n 1", "channel list", "cluster status"} {
+		for _, output := range []string{"table", "json"} {
+			var out screen
+			a := &app{stdout: &out, stderr: &out}
+			a.run(t.Context(), append(strings.Fields(command), "-o", output, "--addr", f.URL))
+			require.Contains(t, out.String(), "evil", command)
+			require.True(t, utf8.Valid(out.Bytes()), command)
+			require.False(t, strings.ContainsAny(out.String(), "\u009b\u202e\u2066\x7f\x1b\r"), "%s: %q", command, out.String())
+		}
+	}
+
+	_, out, _ := cli(t, f, "", "dlq", "show", "d", "-o", "json")
+	var shown struct{ Reason string }
+	require.NoError(t, json.Unmarshal([]byte(out), &shown))
+	require.Equal(t, evil, shown.Reason, "escaping keeps the meaning of JSON")
+	for _, command := range []string{"tail c -n 1 -o json", "dlq export"} {
+		_, out, _ = cli(t, f, "", strings.Fields(command)...)
+		require.Equal(t, line, out, "a pipe gets events byte for byte")
+	}
+}
