@@ -41,6 +41,7 @@ func TestGrantIsCheckedWhereTheRequestIsCarriedOut(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "shop", string(b), "the handler is told for whom")
 	}
+	require.Error(t, leader.c.net.admitPeer(peer.Request{From: "n9", Method: MethodPropose, Body: []byte("x")}), "n9 is not a member")
 	removed.Store(&leader.id)
 	for _, n := range nodes {
 		_, err := n.c.Propose(as("shop"), []byte("after"))

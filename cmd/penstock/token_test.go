@@ -102,6 +102,13 @@ func TestAnEntryIsAddedToTheFileOfTokens(t *testing.T) {
 	require.Contains(t, errs, "cannot append the entry")
 	require.NoFileExists(t, filepath.Join(dir, "d.token"))
 
+	require.NoError(t, os.WriteFile(table, []byte("oidc:\n  - {match: {groups: ops}, allow: [viewer]}"), 0o640))
+	code, _, errs = cli(t, nil, "", "token", "new", "q", "--allow", "producer:x source=erp/*", "--quota-events", "5", "--quota-bytes", "1MiB",
+		"--write", filepath.Join(dir, "q.token"), "--add", table)
+	require.Zero(t, code, errs)
+	require.Regexp(t, `(?s)^oidc:.*\ntokens:.*source=erp/\*.*events: 5\s+bytes: 1MiB`, names())
+	require.NotContains(t, before, "quota", "older versions can read an entry without a quota")
+
 	code, _, _ = cli(t, nil, "", "token", "new", "e", "--allow", "viewer", "--add", table)
 	require.Equal(t, exitUsage, code, "where the token is to go must be said")
 }

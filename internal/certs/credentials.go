@@ -15,11 +15,13 @@ var ErrCertificate = errors.New("certificate refused")
 
 // Credentials are one consistent version of a node's certificates, keys and trusted CAs. They never change.
 type Credentials struct {
-	cluster    string
-	node, http *tls.Certificate
-	cas        []*x509.Certificate
-	roots      *x509.CertPool // never nil, because nil would mean the system's CAs
-	expiry     map[string]time.Time
+	cluster     string
+	node, http  *tls.Certificate
+	cas         []*x509.Certificate
+	roots       *x509.CertPool      // never nil, because nil would mean the system's CAs
+	clientCAs   []*x509.Certificate // cas, and those for HTTP clients only
+	clientRoots *x509.CertPool
+	expiry      map[string]time.Time
 }
 
 func newCredentials(f Files, content map[string]string, self Identity) (c *Credentials, err error) {
@@ -29,7 +31,13 @@ func newCredentials(f Files, content map[string]string, self Identity) (c *Crede
 			return nil, fmt.Errorf("%s: %w", f.CA, err)
 		}
 	}
-	c.roots = poolOf(c.cas)
+	if f.ClientCA != "" {
+		if c.clientCAs, err = parseCertificates([]byte(content[f.ClientCA])); err != nil {
+			return nil, fmt.Errorf("%s: %w", f.ClientCA, err)
+		}
+	}
+	c.clientCAs = append(c.clientCAs, c.cas...)
+	c.roots, c.clientRoots = poolOf(c.cas), poolOf(c.clientCAs)
 	var chain []*x509.Certificate
 	if c.node, chain, err = parsePair(f.Cert, f.Key, content); err != nil {
 		return nil, err
@@ -87,12 +95,16 @@ func (c *Credentials) Expiry() map[string]time.Time { return c.expiry }
 // Trusts reports whether one of the chains that a handshake verified is still good: it has not expired, and its
 // root is still a trusted CA. It checks no signature, so it is cheap enough for every request.
 func (c *Credentials) Trusts(chains [][]*x509.Certificate, now time.Time) bool {
+	return trusted(c.cas, chains, now)
+}
+
+func trusted(cas []*x509.Certificate, chains [][]*x509.Certificate, now time.Time) bool {
 	for _, chain := range chains {
 		issued, root := chain[:len(chain)-1], chain[len(chain)-1]
 		if len(issued) > 0 && now.After(firstExpiry(issued)) {
 			continue
 		}
-		for _, ca := range c.cas {
+		for _, ca := range cas {
 			// Compare name and key, because a PKI may extend a CA by signing it again.
 			sameKey := bytes.Equal(ca.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo)
 			if sameKey && bytes.Equal(ca.RawSubject, root.RawSubject) && !now.After(ca.NotAfter) {
@@ -160,8 +172,8 @@ func (c *Credentials) httpConfig() *tls.Config {
 			tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 		},
 	}
-	if len(c.cas) > 0 {
-		cfg.ClientAuth, cfg.ClientCAs = tls.VerifyClientCertIfGiven, c.roots
+	if len(c.clientCAs) > 0 {
+		cfg.ClientAuth, cfg.ClientCAs = tls.VerifyClientCertIfGiven, c.clientRoots
 	}
 	return cfg
 }

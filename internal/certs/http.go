@@ -51,7 +51,7 @@ func (p *Port) renewing(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch current := p.Current(); {
 		case r.TLS == nil:
-		case len(r.TLS.VerifiedChains) > 0 && !current.Trusts(r.TLS.VerifiedChains, time.Now()):
+		case len(r.TLS.VerifiedChains) > 0 && !trusted(current.clientCAs, r.TLS.VerifiedChains, time.Now()):
 			anonymous := *r.TLS
 			anonymous.VerifiedChains, anonymous.PeerCertificates = nil, nil
 			r = r.WithContext(r.Context())

@@ -10,6 +10,7 @@ import (
 type Files struct {
 	Cert, Key string // the node's certificate, followed by any intermediates, and its key
 	CA        string // the CAs of nodes and clients; optional if only HTTP uses TLS
+	ClientCA  string // optional; more CAs for HTTP clients, which cannot vouch for a node
 
 	HTTPCert, HTTPKey string // optional; the HTTP port presents them instead of Cert and Key
 }
@@ -17,7 +18,7 @@ type Files struct {
 // read returns the content of each file by its path.
 func (f Files) read() (map[string]string, error) {
 	content := map[string]string{}
-	for _, path := range []string{f.Cert, f.Key, f.CA, f.HTTPCert, f.HTTPKey} {
+	for _, path := range []string{f.Cert, f.Key, f.CA, f.ClientCA, f.HTTPCert, f.HTTPKey} {
 		if path == "" {
 			continue
 		}

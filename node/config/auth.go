@@ -39,6 +39,9 @@ func (k *checker) auth() {
 	if a.OpenMetrics && !a.Required() {
 		k.bad("auth.open_metrics", "true", "means nothing without auth.tokens or auth.issuer, because everything is open")
 	}
+	if k.TLS.ClientCA != "" && !a.Required() {
+		k.bad("tls.client_ca", k.TLS.ClientCA, "needs auth.tokens to give certificates roles; without it the node is open to everyone")
+	}
 	if a.Issuer == "" {
 		if a.Audience+a.IssuerCA+a.NameClaim != "" || len(a.Algorithms) > 0 {
 			k.bad("auth.issuer", "", "must be set if audience, issuer_ca, algorithms or name_claim is set")

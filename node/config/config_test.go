@@ -132,6 +132,7 @@ func TestB49BadSettingsAreNamed(t *testing.T) {
 		"disk with seeds":         {in("wal", "storage: disk"), []string{"cluster.seeds", "disk"}},
 		"auth":                    {in("auth", "issuer: https://x"), []string{"auth.audience", "must be set"}},
 		"plain issuer":            {in("auth", "issuer: http://id.example\n  audience: a"), []string{"n.yaml:8:", "auth.issuer", "https://"}},
+		"client CA alone":         {in("tls", "client_ca: ca.pem"), []string{"tls.client_ca", "open to everyone"}},
 		"audience alone":          {in("auth", "audience: a"), []string{"auth.issuer", "must be set"}},
 		"algorithm none":          {in("auth", "issuer: https://x\n  audience: a\n  algorithms: [none]"), []string{"auth.algorithms", "RS256"}},
 		"a token in the file":     {in("auth", "tokens: pst_0123456789"), []string{"n.yaml:8:11: ", "auth.tokens", "${file:"}},

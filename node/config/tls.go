@@ -11,6 +11,7 @@ type TLS struct {
 	Cert     string     `yaml:"cert" sample:"# /etc/penstock/tls/n1.pem" doc:"this node's certificate (penstock tls init)"`
 	Key      string     `yaml:"key" sample:"# /etc/penstock/tls/n1.key" doc:"its private key"`
 	CA       string     `yaml:"ca" sample:"# /etc/penstock/tls/ca.pem" doc:"the CAs that sign node and client certificates"`
+	ClientCA string     `yaml:"client_ca" sample:"# /etc/penstock/tls/company-ca.pem" doc:"more CAs for client certificates; they cannot sign nodes"`
 	HTTPCert string     `yaml:"http_cert" sample:"# /etc/penstock/tls/public.pem" doc:"another certificate for the HTTP port; default: cert"`
 	HTTPKey  string     `yaml:"http_key" sample:"# /etc/penstock/tls/public.key" doc:"its private key"`
 	HTTP     certs.Mode `yaml:"http" sample:"# require" doc:"off | accept | require; default: require if cert is set, else off"`
@@ -20,7 +21,7 @@ type TLS struct {
 
 // Files returns the paths of the PEM files.
 func (t TLS) Files() certs.Files {
-	return certs.Files{Cert: t.Cert, Key: t.Key, CA: t.CA, HTTPCert: t.HTTPCert, HTTPKey: t.HTTPKey}
+	return certs.Files{Cert: t.Cert, Key: t.Key, CA: t.CA, ClientCA: t.ClientCA, HTTPCert: t.HTTPCert, HTTPKey: t.HTTPKey}
 }
 
 // Mode applies the default to one of the fields HTTP, Raft and Gossip.
