@@ -139,7 +139,7 @@ func tryGet(c net.Conn) int {
 	return int(line[9]-'0')*100 + int(line[10]-'0')*10 + int(line[11]-'0')
 }
 
-// Those who have shown no token keep nobody out together: the one of them that has waited longest gives its place, and loopback has a few of its own.
+// Anonymous connections cannot lock others out, because the oldest idle one gives way.
 func TestManyAddressesKeepNobodyOut(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

@@ -205,7 +205,6 @@ func TestAccessDocument(t *testing.T) {
 	require.Equal(t, want, old, "docs/access.md: run this test with -update")
 }
 
-// While there are no tokens, what an operator or admin may do answers on this machine only.
 func TestWithoutTokensPrivilegedRoutesAnswerOnLoopbackOnly(t *testing.T) {
 	s, _, tr := guarded(t)
 	open, err := access.Open(access.Config{})
@@ -254,7 +253,7 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	tr.take()
 	acts := s.Acts()
 
-	// A refused act of somebody leaves a record; nobody does not get to write.
+	// Only an authenticated caller's refusal leaves a record.
 	s.call("DELETE", "/v1/cluster/members/n3", "", as("viewer")).problem(403, "forbidden")
 	s.call("POST", "/v1/dlq/replay", "{}", as("producer")).problem(403, "forbidden")
 	s.call("DELETE", "/v1/cluster/members/n3", "").problem(401, "unauthorized")
@@ -287,7 +286,7 @@ func TestARefusalWhereItIsCarriedOutIsAnswered403(t *testing.T) {
 	s.call("DELETE", "/v1/cluster/members/n3", "", "Authorization: Bearer "+tokens["admin"]).problem(403, "forbidden")
 }
 
-// Where there are no tokens a caller from elsewhere is nobody, who does not get to write to the trail.
+// Without tokens, a remote caller is anonymous and must not be able to write to the trail.
 func TestAnAnonymousRefusalLeavesNoRecord(t *testing.T) {
 	s := newSurface(t)
 	tr := &trail{}
@@ -330,7 +329,7 @@ func TestUnknownQueryParametersAreRefused(t *testing.T) {
 	s.get("/healthz?cache=1").ok(nil)
 }
 
-// What is not understood is not taken for its opposite: a dry run that is asked for in other words changes nothing.
+// A misspelled dry run must not be executed for real.
 func TestSwitchesAcceptOnlyTheirOwnValues(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	before := s.Put(orders())
@@ -374,7 +373,7 @@ func TestAPanicIsAnsweredAndCounted(t *testing.T) {
 	require.PanicsWithValue(t, http.ErrAbortHandler, func() { s.call("GET", "/v1/audit", "", as) })
 }
 
-// A token that is removed while its request waits gets nothing of what comes then.
+// A waiting tail gets no more events after its token is removed.
 func TestATailThatWaitsEndsWithItsToken(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	s.Put(orders())
@@ -400,7 +399,7 @@ func TestATailThatWaitsEndsWithItsToken(t *testing.T) {
 	a.problem(401, "unauthorized")
 }
 
-// What was accepted is answered before a node stops, and what would come too late is refused: of every request that may change something.
+// Every route except GET must be marked as a write, so that a drain waits for it.
 func TestEveryChangeOutlastsADrain(t *testing.T) {
 	s, _, _ := guarded(t)
 	for _, r := range s.api.table() {

@@ -161,7 +161,7 @@ func TestADryRunShowsTheDifferenceAndChangesNothing(t *testing.T) {
 	require.Equal(t, info.Version, now.Version)
 }
 
-// Whoever looks at poison wants to know which event it is and what is wrong with it; a viewer, who may see no payload, is told no value.
+// A viewer sees the event's id and the invalid field, but no values.
 func TestADeadLetterNamesItsEventAndTheCauseOfPoison(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	c := orders()

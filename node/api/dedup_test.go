@@ -10,7 +10,6 @@ import (
 	"penstock/internal/spec"
 )
 
-// The bound is changed through the log, and shown with what it bounds.
 func TestDedupBoundIsChangedAndShown(t *testing.T) {
 	s := newSurface(t)
 	s.call("PUT", "/v1/cluster/dedup", `{"bound":"4MiB"}`).problem(409, "conflict")

@@ -174,7 +174,7 @@ func TestATricklingBodyIsAnsweredWithinTheTimeout(t *testing.T) {
 	require.Zero(t, s.api.admit.mu.requests)
 }
 
-// Who brings little is given half of the time; who brings 16 KiB a second, all of it.
+// A trickling upload gets half of the timeout. At 16 KiB a second it gets all of it.
 func TestABodyThatBringsLittleIsGivenUpEarlier(t *testing.T) {
 	rc := &deadlines{}
 	var d drainState
@@ -227,7 +227,7 @@ func TestAConnectionGoesOnAfterASlowChangeWithoutABody(t *testing.T) {
 	answerOf(t, resp, err).ok(nil)
 }
 
-// An answer that comes before the body is whole reaches who still sends it: a reset would leave them with an unknown outcome.
+// An early answer must reach a client that is still sending. A reset would leave the outcome unknown.
 func TestARefusalReachesAClientThatStillSends(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
@@ -246,7 +246,7 @@ func TestARefusalReachesAClientThatStillSends(t *testing.T) {
 	refused(503, "shutting-down")
 }
 
-// What a client sees when it leaves is nothing; but what it sent was accepted, so it is seen through.
+// An accepted request is completed even if its client disconnects.
 func TestAClientThatLeavesDoesNotUndoItsCommit(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())

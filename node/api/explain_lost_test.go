@@ -13,8 +13,7 @@ import (
 	"penstock/node/logread"
 )
 
-// An entry that is lost held events that nobody can count: what lies before it is not numbered by counting down from the tip, as then the state
-// of another delivery would be told.
+// A lost entry has an unknown number of events. Counting across it would show the state of another delivery.
 func TestAScanNumbersNothingAcrossAnEntryThatIsLost(t *testing.T) {
 	s, em := hooked(t, func(c *spec.Channel) { c.Dedup.Window = 0 })
 	s.Send("orders", "", "")

@@ -139,7 +139,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	require.Equal(t, "discarded", gone.State, "what became of it is remembered for a while")
 }
 
-// An emitter that was removed and declared anew is another one: only that is paused.
+// An emitter that is removed and added again is a new emitter. Only the new one is paused.
 func TestTheLedgerSaysWhichEmitterIsPaused(t *testing.T) {
 	s := newSurface(t)
 	c := orders()

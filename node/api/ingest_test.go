@@ -28,7 +28,7 @@ import (
 
 const ordersPath = "/v1/channels/orders/events"
 
-// Every way a proposal can end has one answer, and the answer says what is known of its effect (P7, case B43).
+// Each result of a proposal has its own answer, which says whether it was committed (P7, B43).
 func TestEveryOutcomeOfAProposalHasItsOwnAnswer(t *testing.T) {
 	no, unknown := cluster.NotCommitted, cluster.Unknown
 	for _, c := range []struct {
@@ -250,8 +250,7 @@ func zipped(t *testing.T, body string) string {
 	return b.String()
 }
 
-// A body that is on its way holds about what has come of it, whatever it is said to be: with what it may become, sixteen would fill all room there
-// is, and refuse everybody else's events for as long as somebody trickles.
+// If uploads reserved their declared size, sixteen trickling clients could lock all producers out.
 func TestUploadsReserveOnlyReceivedBytes(t *testing.T) {
 	s := newSurface(t, func(c *Config) { c.Limits.BodyBytes, c.InFlightBytes = 1<<20, 4<<20 })
 	s.Put(orders())
@@ -274,8 +273,7 @@ func TestUploadsReserveOnlyReceivedBytes(t *testing.T) {
 	require.Eventually(t, func() bool { _, held := s.api.admit.load(); return held == 0 }, 10*time.Second, time.Millisecond)
 }
 
-// A compressed body is counted as what it becomes only while it is read: small ones must not shut the others out for as
-// long as their commit takes.
+// A compressed body keeps its extra reservation only while it is read, and not during its commit.
 func TestACompressedBodyIsCountedAsWhatItTurnsOutToBe(t *testing.T) {
 	s := newSurface(t, func(c *Config) { c.InFlightBytes = int64(c.Limits.BodyBytes) })
 	s.Put(orders())
@@ -292,8 +290,8 @@ func TestACompressedBodyIsCountedAsWhatItTurnsOutToBe(t *testing.T) {
 	require.Zero(t, s.api.admit.mu.bytes)
 }
 
-// What one body takes may be more than in_flight_bytes, which is at least body_bytes: compressed it counts twice while it is read. It has room
-// when nothing else does: a 429 would be one for ever.
+// A compressed body counts twice while it is read, so it can exceed in_flight_bytes. It must be admitted when it
+// is alone, because otherwise every retry would get 429.
 func TestOneBodyAloneHasRoom(t *testing.T) {
 	s := newSurface(t, func(c *Config) {
 		c.InFlightBytes = 100_000
@@ -318,7 +316,7 @@ func TestOneBodyAloneHasRoom(t *testing.T) {
 	require.Zero(t, s.api.admit.mu.bytes)
 }
 
-// What was read into attributes is held as long as what was read into data.
+// Attributes count towards the reservation for as long as data does.
 func TestAttributesAreCountedWhileTheirCommitTakes(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())

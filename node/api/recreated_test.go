@@ -10,14 +10,14 @@ import (
 	"penstock/fsm/command"
 )
 
-// anew deletes the channel orders, makes another one of its name, and sends it an event.
-func (s *surface) anew(id string) {
+// recreate deletes the channel orders, creates it again, and sends it an event.
+func (s *surface) recreate(id string) {
 	s.Commit(command.ChannelDelete{Name: "orders", Discard: true})
 	s.Put(orders())
 	s.Send("orders", id)
 }
 
-// R12: a reader that waited for the old channel was sent on to behind the first events of the new one.
+// R12: a reader that waited on the old channel skipped the first events of the new one.
 func TestAWaitingReaderSkipsNothingOfARecreatedChannel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
@@ -28,7 +28,7 @@ func TestAWaitingReaderSkipsNothingOfARecreatedChannel(t *testing.T) {
 		begin := time.Now()
 		go func() { got <- s.get("/v1/channels/orders/events?wait=60s&from=" + next) }()
 		synctest.Wait()
-		s.anew("new")
+		s.recreate("new")
 		(<-got).problem(404, "no-such-channel")
 		require.Less(t, time.Since(begin), time.Second, "not at the end of the wait")
 		require.Equal(t, []string{"new"}, s.tail("?wait=60s&from="+next).ids, "it goes on from where it was")
@@ -49,7 +49,7 @@ func TestAWaitEndsWithItsChannel(t *testing.T) {
 	})
 }
 
-// What is read by the name after the lookup may be of another channel: it is not shown as that of the one which was asked for.
+// The channel can be recreated between the lookup and a read by name.
 func TestAnAnswerNeverMixesTwoChannelsWithOneName(t *testing.T) {
 	for _, path := range []string{"/events?from=1", "/offsets"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -60,7 +60,7 @@ func TestAnAnswerNeverMixesTwoChannelsWithOneName(t *testing.T) {
 			got := make(chan answer)
 			go func() { got <- s.get("/v1/channels/orders" + path) }()
 			synctest.Wait()
-			s.anew("new")
+			s.recreate("new")
 			give()
 			(<-got).problem(404, "no-such-channel")
 		})

@@ -118,7 +118,7 @@ func TestWithoutACommittedIntentNothingIsDispatched(t *testing.T) { // P9
 	code, _ = s.post("/v1/dlq/discard", `{"ids":["`+ids[0]+`"],"reason":"r"}`)
 	require.Equal(t, 504, code)
 
-	// F10: what cannot be known is no reason to wait a second time, for the intent.
+	// F10: after a failed read, the node does not wait again for the intent.
 	s.BeforePropose, s.ReadIndexError = nil, errors.New("no leader within 3s")
 	before := s.Applied()
 	for path, body := range map[string]string{
@@ -174,7 +174,7 @@ func TestOnlyTheIDOfALetterNamesIt(t *testing.T) {
 	require.Zero(t, n, "each act has its outcome")
 }
 
-// Nobody knows what came of a request is said only where that is so (P7).
+// The outcome is reported as unknown only if it really is unknown (P7).
 func TestAnActThatWasNotBegunIsAnsweredSo(t *testing.T) {
 	s := newSurface(t)
 	ids := s.DeadLetters("n1", 1)

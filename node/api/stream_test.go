@@ -14,7 +14,7 @@ import (
 	"penstock/node/access"
 )
 
-// A stream lasts as long as its client reads it, whatever the server gives an answer; it ends with the right to it.
+// A stream outlives the server's write timeout, but ends when the client loses its permission.
 func TestAStreamOutlastsTheTimeOfAnAnswer(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	parts := make(chan string)
@@ -55,7 +55,7 @@ func TestAStreamOutlastsTheTimeOfAnAnswer(t *testing.T) {
 	require.ErrorIs(t, err, access.ErrUnknown)
 }
 
-// A server gives an answer what its limits were when it was made; one that was raised since is given in full.
+// The server's timeouts are fixed at startup, but a limit raised by a reload must still apply.
 func TestARaisedLimitHoldsForTheAnswer(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())

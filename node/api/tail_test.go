@@ -63,7 +63,7 @@ func (l damagedLog) GetLog(index uint64, out *raft.Log) error {
 	return l.Log.GetLog(index, out)
 }
 
-// TestAPageEndsBeforeAnEntryThatCannotBeRead: everything before it is shown, the request that begins at it is told, and behind it one may go on.
+// Only the request that starts at the unreadable entry fails. The events before and after it can be read.
 func TestAPageEndsBeforeAnEntryThatCannotBeRead(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
@@ -173,7 +173,7 @@ func TestTailWithoutFromBeginsAtTheFirstReadableIndex(t *testing.T) {
 	require.Equal(t, all, s.tail("?from=0"))
 }
 
-// Whoever waits until it has seen all up to a status's applied index gets there, also when the last entries are Raft's own.
+// A client can reach the applied index even if the last entries are Raft's own.
 func TestTheEndOfTheLogIsReachedBehindEntriesWithoutCommands(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
@@ -189,7 +189,7 @@ func TestTheEndOfTheLogIsReachedBehindEntriesWithoutCommands(t *testing.T) {
 	s.get("/v1/channels/orders/ledger").ok(&l)
 	require.Equal(t, end, l.AppliedIndex)
 
-	// And again, from behind them: a linearizable read leaves an entry each time.
+	// Again, starting after those entries.
 	for range 3 {
 		s.Noop()
 		p = s.tail("?wait=1ms&from=" + event.Position{Index: s.Applied()}.String())
@@ -220,7 +220,7 @@ func TestTailRefusesWhatItCannotRead(t *testing.T) {
 	s.get("/v1/channels/orders/events?from=1").problem(500, "internal")
 }
 
-// The time of one look is bounded: what was found by then is the answer, with where to go on, and not an error.
+// A scan that runs out of time returns a short page and the next position, and no error.
 func TestALongScanGivesShortPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
@@ -250,7 +250,7 @@ func TestALongScanGivesShortPages(t *testing.T) {
 	})
 }
 
-// One who waits looks on by itself over a long stretch without an event of the channel.
+// A waiting tail keeps scanning through a long stretch of other channels' events.
 func TestAWaitGoesOnThroughALongScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)

@@ -58,7 +58,7 @@ func TestF04ASourceOffsetThatIsKnownIsNotWrittenAgain(t *testing.T) {
 	require.Equal(t, before+1, s.Applied(), "events are written whatever comes with them")
 }
 
-// F10: the refusal of a read says what helps where the route takes it, and only there.
+// F10: a refused read suggests ?stale=1 only on routes that accept it.
 func TestF10ARefusedReadSaysThatStaleHelps(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())

@@ -53,7 +53,7 @@ func TestTheMirrorHasEachIntentAndEachOutcomeOnce(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 }
 
-// What one failed write held is in the file once a write succeeds, intents and outcomes alike.
+// The lines of a failed write reach the file with the next successful one.
 func TestTheMirrorWritesAgainWhatAFailedWriteHeld(t *testing.T) {
 	w := testbed.New(t)
 	path := filepath.Join(t.TempDir(), "audit.jsonl")

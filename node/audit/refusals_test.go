@@ -12,7 +12,7 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-// Whoever is refused again and again, on every action that there is, must not push out of the trail what was done: it keeps 10,000 records.
+// A month of refusals on every action must use only a small part of the trail's 10,000 records.
 func TestAFloodOfRefusalsDoesNotPushTheTrailOut(t *testing.T) {
 	r, now, records, counted := newRefusals(), time.Unix(1e9, 0), 0, 0
 	const hours = 24 * 30

@@ -28,7 +28,7 @@ import (
 	"penstock/node/logread"
 )
 
-// outcomes proposes what a replay reports, as the owner does.
+// outcomes proposes the results of a replay, like the owner.
 type outcomes struct {
 	b *testbed.Bed
 	e fsm.EmitterInfo
@@ -78,7 +78,7 @@ func newCut(t *testing.T) *cut {
 	return x
 }
 
-// good is what goes out of the compaction.
+// good returns the valid events of the compaction.
 func (x *cut) good() *emit.Compaction {
 	return &emit.Compaction{ID: x.id, First: 1, Last: 4, Deliveries: []emit.Delivery{x.all[0], x.all[2], x.all[3]}}
 }
@@ -123,7 +123,7 @@ func (x *cut) replay(r *emit.Replayer, seq uint64, force bool) emit.ReplayStatus
 	return all[0]
 }
 
-// A forced replay of poison must not replace what was delivered of its compaction: the file has the compaction's name.
+// The delivered file is named after the compaction, so a forced replay of poison must not overwrite it.
 func TestAForcedReplayOfPoisonLeavesTheDeliveredFileAlone(t *testing.T) {
 	x, fsys := newCut(t), memfs.New()
 	sink, err := file.Open(fsys, "/out", "n1")

@@ -47,7 +47,7 @@ func TestALeftoverRecordOfAPendingDeliveryMakesRoom(t *testing.T) {
 	require.Len(t, x.Machine.DeadLetters("", "", ""), 2, "none was discarded for it")
 }
 
-// What an earlier owner left behind is never committed: the epoch is over.
+// An earlier owner's leftover can never be committed, because its epoch is over.
 func TestALeftoverRecordOfAnEarlierEpochMakesRoomAtOnce(t *testing.T) {
 	x := newCut(t)
 	s := newService(x.Bed)
@@ -58,7 +58,7 @@ func TestALeftoverRecordOfAnEarlierEpochMakesRoomAtOnce(t *testing.T) {
 	require.NoError(t, s.Drop(t.Context(), []dlq.Drop{drop}))
 }
 
-// What is being replayed stays; the trail says that the others are gone all the same.
+// A dead letter in a replay stays. The audit record still counts the others as discarded.
 func TestADropBesideAReplayTellsWhatWasDiscarded(t *testing.T) {
 	x := newCut(t)
 	s := newService(x.Bed)

@@ -82,8 +82,7 @@ func TestAPartOfACompactionIsRebuiltAsItWas(t *testing.T) {
 	}
 }
 
-// A node that starts knows only what its last checkpoint held. What it does not know of is not gone: the records, and what the
-// destination answered then, stay as they are until it has caught up.
+// A starting node knows only its last checkpoint. It must keep unknown records until it has caught up.
 func TestRecordsAreLeftAloneUntilTheNodeHasCaughtUp(t *testing.T) {
 	b := testbed.New(t)
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
@@ -117,7 +116,7 @@ func (l holed) GetLog(index uint64, out *raft.Log) error {
 	return l.Log.GetLog(index, out)
 }
 
-// After a recovery that lost an entry the volume has the dead letters that there are: one whose event nobody has holds no other back.
+// After a recovery, one lost event must not keep the other dead letters out of the volume.
 func TestALostEventKeepsNoOtherDeadLetterOutOfTheVolume(t *testing.T) {
 	b := testbed.New(t)
 	c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{
