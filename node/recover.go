@@ -20,26 +20,26 @@ import (
 	"penstock/wal"
 )
 
-// RecoverOptions say how a cluster that lost its majority is recovered from one node.
+// RecoverOptions control the recovery of a cluster from one node after the loss of its majority.
 type RecoverOptions struct {
-	// Do it; otherwise only look.
+	// Do performs the recovery. Without it, Recover only plans.
 	Do bool
-	// CutUnknown is the index of an entry that this version cannot apply, and that the log is to be cut at; 0: it is cut at none.
+	// CutUnknown, if not 0, cuts the log at that index. It must be the first entry unknown to this version.
 	CutUnknown uint64
 	// Actor and Reason go into the report, and into the audit trail once the node leads.
 	Actor, Reason string
 	Logger        *slog.Logger
 }
 
-// RecoverReport is what was found, and what was done when NewClusterID is set. On the disk one without it is of a recovery that was begun.
+// RecoverReport describes a recovery. NewClusterID is set only when the recovery is complete.
 type RecoverReport struct {
 	rescue.Recovery
 	MayLose []string `json:"may_lose"`
 	Actor   string   `json:"actor"`
 	Reason  string   `json:"reason"`
-	// DamagedLog is where the log with its holes was put, when one without was written in its place.
+	// DamagedLog is the new path of the damaged log, if the log was rewritten.
 	DamagedLog string `json:"damaged_log,omitempty"`
-	// Path is where the report was written; empty after a look.
+	// Path is the path of the report's file. It is empty after a dry run.
 	Path string `json:"-"`
 }
 
@@ -111,7 +111,7 @@ func (s *storage) recoverFrom(report *RecoverReport, rewriteLog func(found rescu
 	if err := report.write(s.dir); err != nil {
 		return startError("recover", fmt.Errorf("%w; nothing was changed", err))
 	}
-	if err := s.wal.Repair(nil); err != nil { // as a start does: damage that cost no entry is in nobody's plan, and nothing can be appended behind it
+	if err := s.wal.Repair(nil); err != nil { // damage that cost no entry is not in the plan, but blocks appends
 		return startError("recover", fmt.Errorf("repair the log: %w; nothing was changed", err))
 	}
 	var fresh *wal.Log
@@ -178,7 +178,7 @@ func (r *RecoverReport) name() string {
 	return "recovered-" + r.At.Format("20060102T150405.000Z") + ".json"
 }
 
-// auditRecoveries brings recoveries into the trail once this node leads: there was no cluster to tell before.
+// auditRecoveries adds offline recoveries to the audit trail once this node leads.
 func (n *Node) auditRecoveries(ctx context.Context) {
 	reports, _ := filepath.Glob(filepath.Join(n.cfg.Node.DataDir, reportPattern+auditDue))
 	for _, due := range reports {
@@ -203,7 +203,7 @@ func (n *Node) auditRecovery(ctx context.Context, due string) bool {
 		err = json.Unmarshal(b, &r)
 	}
 	if err != nil {
-		n.log.Error("the report of a recovery cannot be read; its record says no more than that it was", "file", due, "error", err)
+		n.log.Error("cannot read a recovery report; its audit record will have no details", "file", due, "error", err)
 	}
 	act := audit.Act{
 		Actor: r.Actor, Action: "cluster.recover", Reason: r.Reason, RequestID: filepath.Base(strings.TrimSuffix(due, auditDue)), Targets: []string{n.cfg.Node.ID},
@@ -222,11 +222,11 @@ func (n *Node) auditRecovery(ctx context.Context, due string) bool {
 		result, detail = fsm.AuditUnknown, "begun "+detail+"; it was cut short, or failed"
 	}
 	if err := n.audit.Do(ctx, act, func([16]byte) (string, string) { return result, detail }); err != nil {
-		n.log.Warn("the record of a recovery is still due", "error", err)
+		n.log.Warn("cannot write the audit record of a recovery; retrying", "error", err)
 		return false
 	}
 	if err := n.dir.Remove(filepath.Base(due)); err != nil {
-		n.log.Warn("the record of a recovery is made, and may be made again", "error", err)
+		n.log.Warn("the audit record of a recovery was written, and may be repeated after a restart", "error", err)
 	}
 	return true
 }

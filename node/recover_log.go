@@ -35,7 +35,7 @@ const copied = 4 << 20
 func (s *storage) rewriteLog(found rescue.Recovery, last uint64) (*wal.Log, error) {
 	fresh := s.dir.Join(newLogDir)
 	if err := os.RemoveAll(fresh); err != nil {
-		return nil, fmt.Errorf("remove what an earlier try left: %w", err)
+		return nil, fmt.Errorf("remove the log of an earlier attempt: %w", err)
 	}
 	l, err := wal.Open(fresh, s.walConfig())
 	if err != nil {
@@ -45,7 +45,7 @@ func (s *storage) rewriteLog(found rescue.Recovery, last uint64) (*wal.Log, erro
 		to: l, from: s.wal, last: last, needed: s.machine.Horizon(), holes: found.Holes, terms: lostTerms(s.wal.Damage(), found.StateTerms),
 	}
 	if err := rewrite.copy(); err != nil {
-		return nil, fmt.Errorf("write the log anew: %w", errors.Join(err, l.Close(), os.RemoveAll(fresh)))
+		return nil, fmt.Errorf("rewrite the log: %w", errors.Join(err, l.Close(), os.RemoveAll(fresh)))
 	}
 	return l, nil
 }
@@ -120,9 +120,9 @@ type logRewrite struct {
 // firstEntries are the first configuration and the first leader's no-op: never a payload, and part of every snapshot.
 const firstEntries = 2
 
-// begin is the index behind which the new log begins. The first entries of a log that begins at 1 are left behind: from such a log a new node would
-// be sent everything, and apply all of it but what is lost; one that begins later is sent after a snapshot, which has what the lost entries did. So is
-// what is lost at its beginning and needed by nobody: of a log that is gone whole there may be no end of it.
+// begin returns the base of the new log. It drops the first two entries, because a new node would replay a
+// log that starts at 1 and silently miss the lost entries. With a later start, the node gets a snapshot
+// first. It also drops leading lost entries that are no longer needed, because there can be very many.
 func (a *logRewrite) begin(base uint64) uint64 {
 	if a.last > firstEntries {
 		base = max(base, firstEntries)
@@ -169,7 +169,8 @@ func (a *logRewrite) copy() error {
 	return nil
 }
 
-// entry is the entry at index, or what stands for it; before is the term of the one before it, which a lost entry whose term nobody knows gets.
+// entry returns the entry at index, or a placeholder if it is lost. If the lost term is unknown, the
+// placeholder gets before, the term of the previous entry.
 func (a *logRewrite) entry(index, before uint64) (*raft.Log, error) {
 	e := &raft.Log{}
 	err := a.from.GetLog(index, e)

@@ -56,6 +56,6 @@ func (s *storage) firstUnknown(plan *rescue.Recovery) (*rescue.UnknownEntry, err
 }
 
 func unknownEntry(u *rescue.UnknownEntry) error {
-	return fmt.Errorf("entry %d: %w (%s); nothing was changed. Recover with the version that wrote it; if there is none, --cut-unknown %d gives up that entry and all behind it",
+	return fmt.Errorf("entry %d: %w (%s); nothing was changed. Recover with the version that wrote it; if there is none, --cut-unknown %d gives up that entry and all later ones",
 		u.Index, command.ErrUnknown, u.Why, u.Index)
 }
