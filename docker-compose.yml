@@ -108,7 +108,7 @@ volumes:
   prometheus-data: {}
 
 # Created by `make secrets`. Each node gets only its own TLS key, and Prometheus only a viewer's token. The nodes mount
-# theirs outside /run/secrets, because channels may refer to the files in that directory.
+# theirs outside /run/secrets, so that you can open that directory to channels (emitters.secret_dirs).
 secrets:
   tokens: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/tokens.yaml"}
   gossip_key: {file: "${PENSTOCK_SECRETS:-./deploy/compose/secrets}/gossip.key"}

@@ -77,7 +77,7 @@ func TestComposeFileSaysWhatAnOperatorNeeds(t *testing.T) {
 		var sources []any
 		for _, secret := range s.Secrets {
 			mount := secret.(map[string]any)
-			require.Regexp(t, "^/etc/penstock/", mount["target"], "channels may read /run/secrets")
+			require.Regexp(t, "^/etc/penstock/", mount["target"], "an operator may open /run/secrets to channels")
 			sources = append(sources, mount["source"])
 		}
 		require.Equal(t, []any{"tokens", "gossip_key", "ca", name + "_cert", name + "_key"}, sources)
