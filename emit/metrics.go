@@ -45,9 +45,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}, labels),
 		lag:      gauge("penstock_emit_lag_events", "Unresolved deliveries, as counted by the emitter's owner."),
 		inFlight: gauge("penstock_emit_in_flight", "Running attempts."),
-		waiting:  gauge("penstock_emit_retries_waiting", "Compactions waiting for their next attempt."),
+		waiting:  gauge("penstock_emit_retries_waiting", "Batches waiting for their next attempt."),
 		held:     gauge("penstock_emit_held", "1 while the emitter is held, because the node cannot write dead letters."),
-		parked:   gauge("penstock_emit_parked", "Compactions with used-up retries that block their order key (on_key_failure: park)."),
+		parked:   gauge("penstock_emit_parked", "Batches with used-up retries that block their order key (on_key_failure: park)."),
 		breaker:  gauge("penstock_emit_breaker_open", "1 while the circuit breaker is open: Penstock only probes the destination."),
 		replays: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_replays_total",

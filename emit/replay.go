@@ -246,7 +246,7 @@ func (r *Replayer) together(ctx context.Context, l OpenLetter) ([]OpenLetter, er
 	}
 	all, err := r.deps.Letters.Siblings(ctx, l)
 	if err != nil {
-		return nil, fmt.Errorf("its compaction cannot be read: %w", err)
+		return nil, fmt.Errorf("its batch cannot be read: %w", err)
 	}
 	if !slices.ContainsFunc(all, func(x OpenLetter) bool { return x.ID == l.ID }) {
 		return nil, errors.New("the dead letter is already resolved")

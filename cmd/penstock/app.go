@@ -17,7 +17,7 @@ import (
 	"penstock/wal"
 )
 
-// The exit codes of verbs; a server's further ones come from node.ExitCode.
+// The exit codes of client commands. node.ExitCode has the additional codes of a server.
 const (
 	exitOK          = 0
 	exitFailed      = 1
@@ -27,7 +27,7 @@ const (
 	exitNothingSent = 5
 )
 
-// app is one run of the command line, with everything it touches passed in.
+// app is one run of the command line. Its streams and environment are fields, so that tests can set them.
 type app struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
@@ -41,10 +41,11 @@ type app struct {
 	stale     bool
 }
 
-// usageError is a command line that cannot be meant.
+// usageError marks invalid arguments or flags.
 type usageError struct{ error }
 
-// errReported fails a verb that has already said why, in its data; errActUnknown likewise, with the code of an unknown outcome.
+// errReported fails a command whose output already explains the failure. errActUnknown does the same with the
+// exit code for an unknown outcome.
 var (
 	errReported   = errors.New("")
 	errActUnknown = fmt.Errorf("%w", errReported)
@@ -66,12 +67,12 @@ func (a *app) run(ctx context.Context, args []string) int {
 	return exitCode(err)
 }
 
-// hint says what to do about an error that a new user meets.
+// hint returns advice for the errors that new users run into.
 func (a *app) hint(err error) string {
 	p, answered := client.AsProblem(err)
 	switch {
 	case !answered && errors.Is(err, syscall.ECONNREFUSED):
-		return " (is the node running? --addr or $PENSTOCK_ADDR says where)"
+		return " (is the node running? set its address with --addr or $PENSTOCK_ADDR)"
 	case !answered && errors.Is(err, syscall.ECONNRESET):
 		return " (is this the node's HTTP port?)"
 	case !answered:
@@ -84,10 +85,10 @@ func (a *app) hint(err error) string {
 	return ""
 }
 
-// tokenHint says where a verb takes its token from, to whoever was asked for one.
+// tokenHint explains how to pass a token.
 func (a *app) tokenHint() string {
 	if t, err := a.token(); err == nil && t != "" {
-		return " (the token of --token-file, $PENSTOCK_TOKEN_FILE or $PENSTOCK_TOKEN is none that this node knows)"
+		return " (the node did not accept the token from --token-file, $PENSTOCK_TOKEN_FILE or $PENSTOCK_TOKEN)"
 	}
 	return " (--token-file FILE, $PENSTOCK_TOKEN_FILE or $PENSTOCK_TOKEN)"
 }
@@ -115,17 +116,17 @@ func exitCode(err error) int {
 func (a *app) root() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "penstock",
-		Short: "Takes events over HTTP, keeps them on a majority of disks, delivers them",
-		Long: "Penstock takes events over HTTP, commits each batch through Raft with an fsync on a majority before it answers,\n" +
-			"and then delivers every event to the emitters of its channel, with retry and a dead letter queue.",
+		Short: "Accept events over HTTP, store them durably and deliver them",
+		Long: `Penstock accepts events over HTTP. It acknowledges a request once a majority of the nodes has it on disk.
+It then delivers every event to the emitters of its channel, with retries and a dead letter queue.`,
 		SilenceErrors: true, SilenceUsage: true,
 	}
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	f := root.PersistentFlags()
 	f.StringVar(&a.addr, "addr", a.defaultAddr(), "nodes to talk to, comma-separated host:port (or $PENSTOCK_ADDR)")
 	f.StringVarP(&a.output, "output", "o", "table", "table | json")
-	f.StringVar(&a.tokenFile, "token-file", a.defaultTokenFile(), "file with the token to show (or $PENSTOCK_TOKEN_FILE; $PENSTOCK_TOKEN is the token itself)")
-	f.DurationVar(&a.timeout, "timeout", 15*time.Second, "bound on one attempt at one node")
+	f.StringVar(&a.tokenFile, "token-file", a.defaultTokenFile(), "file that contains your token (or $PENSTOCK_TOKEN_FILE, or the token itself in $PENSTOCK_TOKEN)")
+	f.DurationVar(&a.timeout, "timeout", 15*time.Second, "timeout for one request to one node")
 	a.addTLSFlags(root)
 	root.PersistentPreRunE = func(*cobra.Command, []string) error {
 		if a.output != "table" && a.output != "json" {
@@ -140,8 +141,8 @@ func (a *app) root() *cobra.Command {
 	return root
 }
 
-// addCompletion adds cobra's verb, once the output it is to write to is set. Cobra's own shows its help for a shell it does
-// not know, and calls that a success.
+// addCompletion adds cobra's completion command. Call it after the output is set. It makes an unknown shell a
+// usage error, where cobra would print help and succeed.
 func addCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	for _, c := range root.Commands() {
@@ -172,12 +173,12 @@ func (a *app) defaultAddr() string {
 
 func (a *app) defaultTokenFile() string {
 	if a.getenv("PENSTOCK_TOKEN") != "" {
-		return "" // it says more than a file that a profile names; a flag says more than either
+		return "" // precedence: the flag, then $PENSTOCK_TOKEN, then $PENSTOCK_TOKEN_FILE
 	}
 	return a.getenv("PENSTOCK_TOKEN_FILE")
 }
 
-// group makes c a command that only holds others: alone it prints its help, a word it does not know is a usage error.
+// group makes c a container for subcommands. It prints its help, or rejects an unknown subcommand.
 func group(c *cobra.Command) *cobra.Command {
 	c.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
@@ -189,7 +190,7 @@ func group(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// nearest names the commands that a word with a typing error in it may mean.
+// nearest suggests commands for a mistyped word.
 func nearest(cmd *cobra.Command, word string) string {
 	cmd.SuggestionsMinimumDistance = 2 // cobra sets its default only where it makes the error itself
 	near := cmd.SuggestionsFor(word)
@@ -199,7 +200,7 @@ func nearest(cmd *cobra.Command, word string) string {
 	return "; did you mean " + strings.Join(near, " or ") + "?"
 }
 
-// args makes a count that does not fit a usage error.
+// args turns a wrong number of arguments into a usage error.
 func args(check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, list []string) error {
 		if err := check(cmd, list); err != nil {
@@ -209,9 +210,9 @@ func args(check cobra.PositionalArgs) cobra.PositionalArgs {
 	}
 }
 
-// mayBeStale gives a verb that only reads the flag --stale.
+// mayBeStale adds --stale to a read-only command.
 func (a *app) mayBeStale(c *cobra.Command) *cobra.Command {
-	c.Flags().BoolVar(&a.stale, "stale", false, "show what the node knows, also without a majority; it may be old")
+	c.Flags().BoolVar(&a.stale, "stale", false, "read the node's local state, which needs no quorum but may be out of date")
 	return c
 }
 
@@ -234,15 +235,15 @@ func (a *app) connect() (*client.Client, error) {
 	return c, nil
 }
 
-// interruptible ends with the first SIGINT or SIGTERM, so that a verb can still say how far it got.
+// interruptible returns a context that ends on SIGINT or SIGTERM, so a command can report its progress.
 func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 }
 
-// patience bounds how long a verb waits for a cluster without a leader. A test has less.
+// patience limits how long a command waits for a leader. Tests shorten it.
 var patience = 20 * time.Second
 
-// patiently repeats an idempotent change while the cluster cannot take it, for at most patience.
+// patiently retries an idempotent change after temporary failures, for at most patience.
 func patiently(ctx context.Context, change func() error) error {
 	deadline := time.Now().Add(patience)
 	for {

@@ -25,7 +25,7 @@ func (a *app) benchCommand() *cobra.Command {
 	return c
 }
 
-// ingestFlags are what becomes a load.Config.
+// ingestFlags holds the flags of bench ingest.
 type ingestFlags struct {
 	cfg   load.Config
 	size  string
@@ -38,17 +38,20 @@ func (a *app) benchIngest() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "ingest [CHANNEL]",
 		Short: "Send events and measure rate and latency",
-		Long: "Sends events with ids of their own to a channel (default: bench, made without emitters when it is not there) until --events or\n" +
-			"--duration is reached. Without --rate each answer is followed by the next request (closed loop); with it requests follow a\n" +
-			"schedule, and latency counts from when a request was due, so that a stall is seen by all the requests it held up.\n\n" +
-			"Nothing is repeated: what was refused, not sent, or has an unknown outcome is counted apart. Exit code 1 when there is any of\n" +
-			"these, 4 when an outcome is unknown.\n\n" +
-			"Where there are tokens it needs viewer (members, CPU of the nodes) and producer of the channel; admin to make the channel.",
+		Long: `Send events with unique ids until --events or --duration is reached. The default channel is bench.
+If the channel does not exist, it is created without emitters.
+
+Without --rate, each response triggers the next request (closed loop). With --rate, requests follow a schedule.
+Latency then counts from the scheduled time, so a stall shows up in every request that it delays.
+
+Requests are not retried. The exit code is 1 if any were refused or not sent, and 4 if an outcome is unknown.
+
+Required roles: viewer and producer, and admin to create the channel.`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			var size spec.Size
 			if err := size.UnmarshalText([]byte(f.size)); err != nil {
-				return usageError{fmt.Errorf("--size %q: want a size with a unit, as 1KiB", f.size)}
+				return usageError{fmt.Errorf("--size %q: want a size with a unit, such as 1KiB", f.size)}
 			}
 			f.cfg.Size, f.cfg.Channel, f.cfg.Timeout = int(size), "bench", a.timeout
 			if len(list) == 1 {
@@ -58,17 +61,17 @@ func (a *app) benchIngest() *cobra.Command {
 		},
 	}
 	fs := c.Flags()
-	fs.IntVar(&f.cfg.Events, "events", 100_000, "events to send at most, rounded up to whole requests")
-	fs.DurationVar(&f.cfg.Duration, "duration", time.Minute, "how long to send at most")
-	fs.StringVar(&f.size, "size", "1KiB", "data of one event")
-	fs.IntVar(&f.cfg.Batch, "batch", 1, "events of one request")
+	fs.IntVar(&f.cfg.Events, "events", 100_000, "maximum number of events, rounded up to whole requests")
+	fs.DurationVar(&f.cfg.Duration, "duration", time.Minute, "maximum duration")
+	fs.StringVar(&f.size, "size", "1KiB", "payload size of one event")
+	fs.IntVar(&f.cfg.Batch, "batch", 1, "events per request")
 	fs.IntVar(&f.cfg.Connections, "connections", 16, "connections, opened before the clock starts")
-	fs.IntVar(&f.cfg.InFlight, "in-flight", 0, "requests under way at most (default: one on each connection)")
+	fs.IntVar(&f.cfg.InFlight, "in-flight", 0, "maximum concurrent requests (default: one per connection)")
 	fs.Float64Var(&f.cfg.Rate, "rate", 0, "events per second on a schedule (open loop); 0 is a closed loop")
 	fs.StringVar(&f.cfg.Payload, "payload", load.JSON, "json (shaped like webhooks, padded to --size) | random | files")
-	fs.StringSliceVar(&f.files, "file", nil, "JSON (one value) or NDJSON files for --payload files; --size does not count then")
-	fs.StringVar(&f.to, "to", "given", "given (the addresses of --addr, in turn) | leader | all (members)")
-	fs.Uint64Var(&f.cfg.Seed, "seed", 1, "of the payloads; ids differ in each run")
+	fs.StringSliceVar(&f.files, "file", nil, "JSON or NDJSON files for --payload files; --size is then ignored")
+	fs.StringVar(&f.to, "to", "given", "target nodes: given (those in --addr) | leader | all")
+	fs.Uint64Var(&f.cfg.Seed, "seed", 1, "random seed for payloads; ids differ in each run")
 	return c
 }
 
@@ -138,7 +141,7 @@ func ingestTable(w io.Writer, r *load.Result) {
 	}
 	l("latency:", r.Latency)
 	if r.Service != nil {
-		l("of that service:", *r.Service)
+		l("service time:", *r.Service)
 	}
 	row(w, "CPU of this client:", fmt.Sprintf("%.2f s, %.2f s per 100000 events", r.ClientCPU, r.Per100k(r.ClientCPU)))
 	if r.ServerCPU != nil {
@@ -178,7 +181,7 @@ func targets(to string, given []string, c client.Cluster) ([]string, error) {
 	return out, nil
 }
 
-// benchChannel makes the channel when it is not there. It deduplicates, keeps nothing, and never refuses for the number of ids.
+// benchChannel creates the channel if needed. It deduplicates, retains nothing and never refuses new ids.
 func benchChannel(ctx context.Context, c *client.Client, name string) error {
 	_, err := c.Channel(ctx, name)
 	if !client.NotFound(err) {
@@ -190,11 +193,11 @@ func benchChannel(ctx context.Context, c *client.Client, name string) error {
 }
 
 func quote(s string) string {
-	b, _ := json.Marshal(s) // a string always can be
+	b, _ := json.Marshal(s) // cannot fail for a string
 	return string(b)
 }
 
-// readTexts reads the values of --payload files: each line of an .ndjson or .jsonl file, or the whole of another.
+// readTexts reads the payloads: one per line from .ndjson and .jsonl files, and one from any other file.
 func readTexts(files []string) ([][]byte, error) {
 	var out [][]byte
 	for _, name := range files {
@@ -218,7 +221,7 @@ func readTexts(files []string) ([][]byte, error) {
 		}
 	}
 	if len(files) > 0 && len(out) == 0 {
-		return nil, errors.New("--file: no JSON value in there")
+		return nil, errors.New("--file: no JSON values found")
 	}
 	return out, nil
 }

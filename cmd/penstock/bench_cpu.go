@@ -13,7 +13,7 @@ import (
 	"penstock/internal/client"
 )
 
-// serverCPU is the CPU time of all members so far, by their own metrics. An error when one of them does not tell.
+// serverCPU sums the CPU seconds in the metrics of all members. It fails if any member does not answer.
 func (a *app) serverCPU(ctx context.Context, c client.Cluster, token string) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

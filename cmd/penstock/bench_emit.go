@@ -19,7 +19,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// emitFlags are what is measured by bench emit.
+// emitFlags holds the flags of bench emit.
 type emitFlags struct {
 	kind, size, listen string
 	events, batch      int
@@ -27,7 +27,7 @@ type emitFlags struct {
 	limit, delay       time.Duration
 }
 
-// emitResult is what was found.
+// emitResult is the output of bench emit.
 type emitResult struct {
 	Kind            string  `json:"kind"`
 	Events          int64   `json:"events"`
@@ -37,7 +37,7 @@ type emitResult struct {
 	Concurrency     int     `json:"concurrency"`
 	Seconds         float64 `json:"seconds"` // from resume to the last outcome committed
 	EventsPerSecond float64 `json:"events_per_second"`
-	Requests        int64   `json:"requests,omitempty"`          // the receiver got
+	Requests        int64   `json:"requests,omitempty"`          // seen by the receiver
 	BytesReceived   int64   `json:"bytes_received,omitempty"`    //
 	ClientCPU       float64 `json:"client_cpu_seconds"`          // of this process: the receiver
 	ServerCPU       float64 `json:"server_cpu_seconds"`          // of all nodes; 0 when they could not all be asked
@@ -49,22 +49,24 @@ func (a *app) benchEmit() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "emit",
 		Short: "Measure delivery from the log to a webhook receiver or files",
-		Long: "Makes a channel with one paused emitter, fills it, resumes the emitter, and measures until the outcome of the last event is\n" +
-			"committed. The webhook receiver is this process; it answers 200 (after --delay). The channel is removed again; files of the\n" +
-			"file emitter stay under bench-emit in the data directory of the node that owned it. Where there are tokens it needs admin, operator\n" +
-			"and producer:bench-emit-*.",
+		Long: `Create a channel with a paused emitter, fill it, resume the emitter, and measure the time until the last
+delivery is committed. This process acts as the webhook receiver and answers 200 after --delay.
+
+The channel is deleted afterwards. A file emitter leaves its files in bench-emit, in its owner's data directory.
+
+Required roles: admin, operator and producer:bench-emit-*.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.emit(cmd.Context(), f) },
 	}
 	fs := c.Flags()
 	fs.StringVar(&f.kind, "kind", spec.KindWebhook, "webhook | file")
 	fs.IntVar(&f.events, "events", 20_000, "events to deliver")
-	fs.IntVar(&f.batch, "batch", 1, "events of one compaction: of one request, or one file")
-	fs.StringVar(&f.size, "size", "1KiB", "data of one event")
-	fs.IntVar(&f.concurrency, "concurrency", 16, "attempts at once")
+	fs.IntVar(&f.batch, "batch", 1, "events per batch (one webhook request or one file)")
+	fs.StringVar(&f.size, "size", "1KiB", "payload size of one event")
+	fs.IntVar(&f.concurrency, "concurrency", 16, "concurrent delivery attempts")
 	fs.DurationVar(&f.limit, "duration", 2*time.Minute, "give up after this long")
 	fs.DurationVar(&f.delay, "delay", 0, "how long the receiver takes to answer")
-	fs.StringVar(&f.listen, "listen", "127.0.0.1:0", "where the receiver listens; the nodes must reach it there")
+	fs.StringVar(&f.listen, "listen", "127.0.0.1:0", "listen address of the receiver; the nodes must be able to reach it")
 	return c
 }
 
@@ -72,7 +74,7 @@ func (a *app) emit(ctx context.Context, f emitFlags) error {
 	var size spec.Size
 	switch err := size.UnmarshalText([]byte(f.size)); {
 	case err != nil || size < 1 || size > load.MaxSize:
-		return usageError{fmt.Errorf("--size %q: want a size with a unit, as 1KiB", f.size)}
+		return usageError{fmt.Errorf("--size %q: want a size with a unit, such as 1KiB", f.size)}
 	case f.kind != spec.KindWebhook && f.kind != spec.KindFile:
 		return usageError{fmt.Errorf("--kind %q: want webhook or file", f.kind)}
 	case f.events < 1 || f.batch < 1 || f.batch > load.MaxBatch || f.concurrency < 1 || f.limit <= 0:
@@ -97,14 +99,14 @@ func (a *app) emit(ctx context.Context, f emitFlags) error {
 		return err
 	}
 	return a.print(r, func(w io.Writer) {
-		row(w, "delivered:", fmt.Sprintf("%d events in compactions of %d, %.2f s, %.0f events/s", r.Delivered, r.Batch, r.Seconds, r.EventsPerSecond))
+		row(w, "delivered:", fmt.Sprintf("%d events in batches of %d, %.2f s, %.0f events/s", r.Delivered, r.Batch, r.Seconds, r.EventsPerSecond))
 		row(w, "received:", fmt.Sprintf("%d requests, %d bytes", r.Requests, r.BytesReceived))
 		row(w, "CPU of this client:", fmt.Sprintf("%.2f s", r.ClientCPU))
 		row(w, "CPU of all nodes:", fmt.Sprintf("%.2f s, %.2f s per 100000 events", r.ServerCPU, r.Per100k))
 	})
 }
 
-// emitOnce fills a channel of its own, lets it be delivered, and removes it.
+// emitOnce fills a temporary channel, waits for the deliveries and deletes the channel.
 func (a *app) emitOnce(ctx context.Context, c *client.Client, f emitFlags, rec *receiver, r *emitResult) error {
 	name, err := f.channel(ctx, c, rec)
 	if err != nil {
@@ -182,7 +184,7 @@ func (f *emitFlags) channel(ctx context.Context, c *client.Client, rec *receiver
 	return name, err
 }
 
-// fill ingests the events and gives how many there are at least.
+// fill sends the events and returns the number that were certainly accepted.
 func (a *app) fill(ctx context.Context, f emitFlags, r *emitResult, channel string) (int64, error) {
 	addresses, err := targets("given", client.SplitAddresses(a.addr), client.Cluster{})
 	if err != nil {
@@ -212,7 +214,7 @@ func (a *app) fill(ctx context.Context, f emitFlags, r *emitResult, channel stri
 	return filled.Accepted, nil
 }
 
-// delivered waits until all accepted events are, at least n.
+// delivered waits until all accepted events, and at least n, are delivered.
 func delivered(ctx context.Context, c *client.Client, channel string, n uint64) (uint64, error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -236,7 +238,7 @@ func delivered(ctx context.Context, c *client.Client, channel string, n uint64) 
 	}
 }
 
-// receiver is a webhook that takes everything.
+// receiver is a webhook destination that accepts every request.
 type receiver struct {
 	url             string
 	listener        net.Listener

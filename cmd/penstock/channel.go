@@ -29,9 +29,10 @@ func (a *app) channelApply() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Create or change the channels of a YAML file (- is standard input)",
-		Long: "Creates or changes each channel of a YAML file (- is standard input), and says back its semantics. The whole file is\n" +
-			"checked before anything of it is applied; channels it does not name are left alone; the same file again changes\n" +
-			"nothing. `penstock channel example` prints a commented file; docs/channels.md explains every field.",
+		Long: `Create or update the channels in a YAML file (- is standard input), and print the delivery guarantee of each.
+The whole file is validated first. Other channels are not affected, and applying a file twice changes nothing.
+
+Run "penstock channel example" for a commented file. docs/channels.md explains every field.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {
@@ -47,14 +48,14 @@ func (a *app) channelApply() *cobra.Command {
 			return a.applyChannels(cmd.Context(), channels, o)
 		},
 	}
-	c.Flags().StringVarP(&file, "file", "f", "", "YAML file with channels:")
-	c.Flags().BoolVar(&o.Discard, "discard", false, "drop the pending and dead deliveries of emitters that go away")
-	c.Flags().StringVar(&o.Reason, "reason", "", "for the audit trail")
-	c.Flags().BoolVar(&o.DryRun, "dry-run", false, "show what would change, and change nothing; fails when it would be refused")
+	c.Flags().StringVarP(&file, "file", "f", "", "YAML file that declares the channels")
+	c.Flags().BoolVar(&o.Discard, "discard", false, "drop the pending and dead deliveries of removed emitters")
+	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
+	c.Flags().BoolVar(&o.DryRun, "dry-run", false, "show the changes without applying them; fails if they would be refused")
 	return c
 }
 
-// readChannels checks a whole file before anything of it is applied.
+// readChannels parses and validates the whole file, so that a bad file changes nothing.
 func (a *app) readChannels(file string) ([]spec.Channel, error) {
 	var b []byte
 	var err error
@@ -150,7 +151,7 @@ func (a *app) dryRunChannels(ctx context.Context, channels []spec.Channel, o cli
 	return errors.Join(err, refused)
 }
 
-// mentionDiscard adds the way out to a refusal to drop deliveries.
+// mentionDiscard suggests --discard when a change was refused because it would drop deliveries.
 func mentionDiscard(err error, o client.PutOptions) error {
 	p, ok := client.AsProblem(err)
 	if !ok || p.Status != http.StatusConflict || o.Discard || !strings.Contains(p.Detail, " deliveries") {
@@ -164,7 +165,7 @@ var channelExample string
 
 func (a *app) channelExample() *cobra.Command {
 	return &cobra.Command{
-		Use: "example", Short: "Print a commented file for apply", Args: args(cobra.NoArgs),
+		Use: "example", Short: "Print a commented example of a channel file", Args: args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			_, err := io.WriteString(a.stdout, channelExample)
 			return err
@@ -202,7 +203,7 @@ func (a *app) channelList() *cobra.Command {
 
 func (a *app) channelShow() *cobra.Command {
 	return &cobra.Command{
-		Use: "show CHANNEL", Short: "Show one channel and its whole spec", Args: args(cobra.ExactArgs(1)),
+		Use: "show CHANNEL", Short: "Show a channel and its spec", Args: args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()
 			if err != nil {
@@ -230,7 +231,7 @@ func (a *app) channelShow() *cobra.Command {
 func (a *app) channelDelete() *cobra.Command {
 	var o client.PutOptions
 	c := &cobra.Command{
-		Use: "delete CHANNEL", Short: "Delete a channel; one with pending or dead deliveries only with --discard", Args: args(cobra.ExactArgs(1)),
+		Use: "delete CHANNEL", Short: "Delete a channel (needs --discard if it has pending or dead deliveries)", Args: args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()
 			if err != nil {
@@ -244,6 +245,6 @@ func (a *app) channelDelete() *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&o.Discard, "discard", false, "drop its pending and dead deliveries")
-	c.Flags().StringVar(&o.Reason, "reason", "", "for the audit trail")
+	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
 	return c
 }

@@ -134,7 +134,7 @@ func TestExitCodes(t *testing.T) {
 		{exitUsage, "completion foo", `unknown command "foo" for "penstock completion"`},
 		{exitUsage, "completion bash x", `unknown command "x"`},
 		{exitUsage, "dlq list --state foo", "want dead or poison"},
-		{exitUsage, "tail c -n -1", "0 is no limit"},
+		{exitUsage, "tail c -n -1", "0 means no limit"},
 		{exitUsage, "ledger a b", "usage: penstock ledger [CHANNEL]"},
 		{exitUsage, "ledger --nonsense", "unknown flag"},
 		{exitUsage, "ledger --output xml", "want table or json"},
@@ -173,7 +173,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	for _, c := range []struct{ args, says string }{
 		{"ledger c", "(see `penstock channel list`)\n"},
 		{"cluster status", "404 not-found: told so\n"},
-		{"ledger c --addr 127.0.0.1:1", "connection refused (is the node running? --addr or $PENSTOCK_ADDR says where)\n"},
+		{"ledger c --addr 127.0.0.1:1", "connection refused (is the node running? set its address with --addr or $PENSTOCK_ADDR)\n"},
 		{"chanel list", `unknown command "chanel" for "penstock"; did you mean channel?`},
 		{"dlq lst", `unknown command "lst" for "penstock dlq"; did you mean list?`},
 		{"nonsense", "unknown command \"nonsense\" for \"penstock\"\n"},

@@ -10,7 +10,7 @@ import (
 )
 
 func (a *app) clusterCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "cluster", Short: "Look at the cluster and change its members"})
+	c := group(&cobra.Command{Use: "cluster", Short: "Inspect the cluster and change its members"})
 	c.AddCommand(a.clusterStatus(), a.clusterMembers(),
 		a.clusterJoin(), a.clusterPromote(), a.clusterDemote(), a.clusterRemove(), a.clusterReplace(), a.clusterTransfer(), a.clusterDedupBound(),
 		a.clusterRecover(), a.clusterKeygen())
@@ -39,7 +39,7 @@ func (a *app) clusterStatus() *cobra.Command {
 				row(w, "leader:", fmt.Sprintf("%s, term %d", s.Leader, s.Term))
 				row(w, "log:", fmt.Sprintf("%d to %d, committed %d, applied %d, floor %d", s.FirstIndex, s.LastIndex, s.CommitIndex, s.AppliedIndex, s.Floor))
 				if s.InDoubt {
-					row(w, "in doubt:", "yes; it neither votes nor leads until it has caught up")
+					row(w, "in doubt:", "yes; this node will not vote or lead until it has caught up")
 				}
 				if s.DamagedEntries > 0 {
 					row(w, "damaged:", fmt.Sprintf("%d entries of the log, not repaired yet", s.DamagedEntries))
@@ -52,7 +52,7 @@ func (a *app) clusterStatus() *cobra.Command {
 					return
 				}
 				row(w)
-				row(w, "NO MEMBER", "HEALTH", "HTTP", "RAFT", "VERSION", "ZONE", "WAS MEMBER")
+				row(w, "NON-MEMBER", "HEALTH", "HTTP", "RAFT", "VERSION", "ZONE", "WAS MEMBER")
 				for _, o := range s.Known {
 					row(w, o.ID, o.Health, o.HTTP, o.Raft, o.Version, o.Zone, yesNo(o.WasMember))
 				}

@@ -14,7 +14,7 @@ import (
 	"penstock/internal/client"
 )
 
-// memberVerb is a verb that changes the members through any node.
+// memberVerb builds a command that changes the membership through any node.
 func (a *app) memberVerb(use, short, long string, nodes int, change func(ctx context.Context, c *client.Client, ids []string) error) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Long: long, Args: args(cobra.ExactArgs(nodes)),
@@ -45,41 +45,42 @@ func anys(list []string) []any {
 func (a *app) clusterJoin() *cobra.Command {
 	var voter bool
 	var wait time.Duration
-	c := a.memberVerb("join NODE", "Take a running node in, as a nonvoter",
-		"Takes a node in that runs with this cluster's seeds. It gets state and log, and no vote. With --voter it gets its vote as soon as it\n"+
-			"holds every needed payload; a node that is a member already is only waited for.",
+	c := a.memberVerb("join NODE", "Add a running node as a nonvoter",
+		`Add a node that is running with this cluster's seeds. It receives the state and the log, but does not vote.
+With --voter, the command waits until the node has caught up and then promotes it, even if it had joined before.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
 			if !voter {
 				return a.takeIn(ctx, c, ids[0])
 			}
 			return a.makeVoter(ctx, c, ids[0], wait)
 		})
-	c.Flags().BoolVar(&voter, "voter", false, "wait until it has caught up, and give it its vote")
-	c.Flags().DurationVar(&wait, "wait", 10*time.Minute, "with --voter: for how long at most")
+	c.Flags().BoolVar(&voter, "voter", false, "wait until the node has caught up, then promote it")
+	c.Flags().DurationVar(&wait, "wait", 10*time.Minute, "maximum time to wait with --voter")
 	return c
 }
 
 func (a *app) clusterPromote() *cobra.Command {
 	var wait time.Duration
-	c := a.memberVerb("promote NODE", "Give a nonvoter that has caught up its vote",
-		"Refused until the node holds every needed payload and is close to the leader. --wait asks again until then.",
+	c := a.memberVerb("promote NODE", "Make a nonvoter a voter",
+		"Make a nonvoter a voter. This is refused until the node has caught up with the leader; --wait keeps trying.",
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
 			return a.promote(ctx, c, ids[0], wait)
 		})
-	c.Flags().DurationVar(&wait, "wait", 0, "how long to wait until it has caught up")
+	c.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the node to catch up")
 	return c
 }
 
 func memberFlags(c *cobra.Command, o *client.MemberOptions) *cobra.Command {
-	c.Flags().BoolVar(&o.Force, "force", false, "although no voter is left to spare; it is in the audit trail")
-	c.Flags().StringVar(&o.Reason, "reason", "", "for the audit trail")
+	c.Flags().BoolVar(&o.Force, "force", false, "proceed even if the cluster then tolerates no failure (recorded in the audit trail)")
+	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
 	return c
 }
 
 func (a *app) clusterDemote() *cobra.Command {
 	var o client.MemberOptions
-	return memberFlags(a.memberVerb("demote NODE", "Take a member's vote",
-		"A leader hands over first. Refused when nothing could be committed afterwards, and without --force when no voter would be left to spare.",
+	return memberFlags(a.memberVerb("demote NODE", "Make a voter a nonvoter",
+		`Make a voter a nonvoter. A leader transfers its leadership first.
+The change is refused if it would leave no quorum. It needs --force if it would leave no spare voter.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
 			return changeOnce(ctx, c, func() error { return c.DemoteMember(ctx, ids[0], o) }, func(s client.Cluster) bool {
 				m := memberOf(s, ids[0])
@@ -90,17 +91,20 @@ func (a *app) clusterDemote() *cobra.Command {
 
 func (a *app) clusterRemove() *cobra.Command {
 	var o client.MemberOptions
-	return memberFlags(a.memberVerb("remove NODE", "Take a node out, also a dead one, also the leader",
-		"A leader hands over first. The node drains and exits 15 when it learns of it; join takes it in again, unless its directory was lost:\n"+
-			"then it needs a new id. Refused when nothing could be committed afterwards, and without --force when no voter would be left to spare.",
+	return memberFlags(a.memberVerb("remove NODE", "Remove a node from the cluster",
+		`Remove a node, whether it is running or not. A leader transfers its leadership first. The node drains and
+exits with code 15. It can join again later, but needs a new id if it has lost its data directory.
+
+The change is refused if it would leave no quorum. It needs --force if it would leave no spare voter.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error { return takeOut(ctx, c, ids[0], o) }), &o)
 }
 
 func (a *app) clusterReplace() *cobra.Command {
 	var o client.MemberOptions
 	var wait time.Duration
-	c := memberFlags(a.memberVerb("replace OLD NEW", "Put a running new node in the place of one, which may be dead",
-		"Joins NEW, waits until it holds every needed payload, gives it its vote, then removes OLD. Repeated after it was interrupted it goes on.",
+	c := memberFlags(a.memberVerb("replace OLD NEW", "Replace a member with a new, running node",
+		`Add NEW, wait until it has caught up, promote it, and remove OLD. OLD may be down.
+If the command is interrupted, run it again to continue.`,
 		2, func(ctx context.Context, c *client.Client, ids []string) error {
 			if err := a.makeVoter(ctx, c, ids[1], wait); err != nil {
 				return err
@@ -131,8 +135,8 @@ func takeOut(ctx context.Context, c *client.Client, id string, o client.MemberOp
 	return changeOnce(ctx, c, func() error { return c.RemoveMember(ctx, id, o) }, func(s client.Cluster) bool { return memberOf(s, id) == nil })
 }
 
-// changeOnce makes a change of the members that cannot be made twice: the second is refused, since the first was made or goes on. While it is
-// certainly not made it is asked for again, for at most patience. Once its outcome is unknown the members tell, and after patience it stays unknown.
+// changeOnce makes a membership change that is not idempotent. It retries only while the change was certainly
+// not made. After an unknown outcome it polls the member list instead. Both end after patience.
 func changeOnce(ctx context.Context, c *client.Client, change func() error, made func(client.Cluster) bool) error {
 	deadline := time.Now().Add(patience)
 	var unknown error
@@ -169,14 +173,14 @@ func (a *app) makeVoter(ctx context.Context, c *client.Client, id string, wait t
 		if err := a.takeIn(ctx, c, id); err != nil {
 			return err
 		}
-		a.talk("%s is a member without a vote; it gets state and log", id)
+		a.talk("%s joined as a nonvoter and is catching up", id)
 	} else if m.Suffrage == "voter" {
 		return nil
 	}
 	return a.promote(ctx, c, id, wait)
 }
 
-// takeIn makes a node a member without a vote. One that was started a moment ago has not introduced itself yet: it is waited for.
+// takeIn adds a nonvoter. It waits for a node that has just started and is not known to the cluster yet.
 func (a *app) takeIn(ctx context.Context, c *client.Client, id string) error {
 	deadline, said := time.Now().Add(patience), false
 	for {
@@ -195,8 +199,8 @@ func (a *app) takeIn(ctx context.Context, c *client.Client, id string) error {
 	}
 }
 
-// introduced waits until the cluster knows a node, or for so long that asking again is no harm: each request to take one in that is refused is in the
-// audit trail. It is false when there is no point in asking again.
+// introduced waits a while for the cluster to discover a node, and reports whether another join is worth
+// trying. It polls the status, because every refused join would add a record to the audit trail.
 func introduced(ctx context.Context, c *client.Client, id string) bool {
 	for until := time.Now().Add(5 * time.Second); time.Now().Before(until); {
 		select {
@@ -212,7 +216,7 @@ func introduced(ctx context.Context, c *client.Client, id string) bool {
 	return true
 }
 
-// promote asks until the node may have its vote: the refusal says what is missing.
+// promote retries until the node has caught up or wait is over.
 func (a *app) promote(ctx context.Context, c *client.Client, id string, wait time.Duration) error {
 	deadline, said := time.Now().Add(wait), ""
 	for {
@@ -240,7 +244,7 @@ func (a *app) promote(ctx context.Context, c *client.Client, id string, wait tim
 
 func (a *app) clusterTransfer() *cobra.Command {
 	return &cobra.Command{
-		Use: "transfer [NODE]", Short: "Hand leadership to a node, or to the best one", Args: args(cobra.MaximumNArgs(1)),
+		Use: "transfer [NODE]", Short: "Transfer leadership to NODE, or to the most suitable voter", Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()
 			if err != nil {

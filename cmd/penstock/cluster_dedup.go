@@ -13,10 +13,12 @@ import (
 func (a *app) clusterDedupBound() *cobra.Command {
 	var reason string
 	c := &cobra.Command{
-		Use: "dedup-bound SIZE", Short: "Bound the memory that producer ids take on each node",
-		Long: "Bounds the memory that the ids of all channels take together, for example 2GiB; the same on every node. At the bound a channel with\n" +
-			"dedup.on_full: shorten forgets its oldest ids early, and one with refuse answers 429. `cluster status` shows the bound and what\n" +
-			"is taken, `channel show` the effective window. Needs operator or admin.",
+		Use: "dedup-bound SIZE", Short: "Limit the memory for producer ids on each node",
+		Long: `Limit the memory for the producer ids of all channels, for example to 2GiB. The limit applies to every node.
+At the limit, a channel with dedup.on_full: shorten forgets its oldest ids early, and one with refuse answers 429.
+
+"cluster status" shows the limit and the usage. "channel show" shows a channel's effective dedup window.
+Required role: operator or admin.`,
 		Args: args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			size, err := spec.ParseSize(list[0])
@@ -35,7 +37,7 @@ func (a *app) clusterDedupBound() *cobra.Command {
 			return a.print(d, func(w io.Writer) { row(w, "dedup:", dedupText(d)) })
 		},
 	}
-	c.Flags().StringVar(&reason, "reason", "", "for the audit trail")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
 	return c
 }
 

@@ -13,9 +13,9 @@ func (a *app) clusterKeygen() *cobra.Command {
 	var write string
 	c := &cobra.Command{
 		Use:   "keygen",
-		Short: "Make the random key by which the nodes of a cluster know one another",
-		Long: "Makes a random key, asks no node, and keeps nothing. Every node of one cluster gets the same one: cluster.gossip_keys refers to its file.\n" +
-			"Whoever has it can take part as a node, so that it belongs to the nodes alone.",
+		Short: "Generate the shared key that authenticates the nodes of a cluster",
+		Long: `Generate a random key, without contacting any node. Copy it to every node and refer to it in
+cluster.gossip_keys. Keep it secret, because the nodes use it to authenticate each other.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			key := gossip.FormatKey(gossip.NewKey())
@@ -25,9 +25,9 @@ func (a *app) clusterKeygen() *cobra.Command {
 			if err := writeSecret(write, key); err != nil {
 				return err
 			}
-			return a.print(map[string]string{"file": write}, func(w io.Writer) { fmt.Fprintf(w, "the key is in %s: the same file on every node\n", write) })
+			return a.print(map[string]string{"file": write}, func(w io.Writer) { fmt.Fprintf(w, "the key is in %s; copy this file to every node\n", write) })
 		},
 	}
-	c.Flags().StringVar(&write, "write", "", "write the key into this new file, for its owner alone, instead of showing it")
+	c.Flags().StringVar(&write, "write", "", "write the key to this new file (mode 0600) instead of printing it")
 	return c
 }

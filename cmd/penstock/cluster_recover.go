@@ -21,11 +21,12 @@ func (a *app) clusterRecover() *cobra.Command {
 	var cutUnknown uint64
 	c := &cobra.Command{
 		Use:   "recover --config FILE",
-		Short: "Offline, when a majority is lost for good: make this node the only voter, with all it has",
-		Long: "Works on the data directory of a node that does not run. Without --yes it only says what it would do and what may be lost.\n" +
-			"Use it when a majority of the voters' disks is gone for good, on the survivor whose log goes furthest (compare LAST of each).\n" +
-			"The cluster gets a new id: nodes of before are refused and come back empty, under new ids, by join. Afterwards set cluster.seeds\n" +
-			"to this node (and the new ones), start it, and join the others.",
+		Short: "Make a stopped node the only voter, after a majority is permanently lost",
+		Long: `Rebuild a cluster from the data directory of one stopped node. Use this only if a majority of the voters'
+disks is permanently lost. Without --yes, the command only prints its plan and the possible losses.
+
+Run it on the survivor with the longest log (compare "log LAST"). Then set cluster.seeds to this node and start it.
+The cluster gets a new id, so the other nodes must join again, with new ids and empty data directories.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			cfg, err := config.Load(file, a.environ, nil)
@@ -41,19 +42,19 @@ func (a *app) clusterRecover() *cobra.Command {
 				return err
 			}
 			if !yes {
-				return errors.New("nothing was changed: --yes does it")
+				return errors.New("dry run: nothing was changed; run again with --yes to apply")
 			}
 			return nil
 		},
 	}
 	c.Flags().StringVar(&file, "config", a.getenv("PENSTOCK_CONFIG"), "YAML file of the node (or $PENSTOCK_CONFIG)")
-	c.Flags().BoolVar(&yes, "yes", false, "do it")
-	c.Flags().Uint64Var(&cutUnknown, "cut-unknown", 0, "index of an entry that no released version knows: cut the log there, and lose it and all behind it")
-	c.Flags().StringVar(&reason, "reason", "", "for the report and the audit trail")
+	c.Flags().BoolVar(&yes, "yes", false, "apply the plan")
+	c.Flags().Uint64Var(&cutUnknown, "cut-unknown", 0, "index of an entry that no released version can read; it and all later entries are dropped")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the report and the audit trail")
 	return c
 }
 
-// localActor is who does something on this machine without a cluster to ask.
+// localActor identifies the local user for the audit record of an offline command.
 func localActor() string {
 	name := "uid " + fmt.Sprint(os.Getuid())
 	if u, err := user.Current(); err == nil {
@@ -72,7 +73,7 @@ func printRecovery(w io.Writer, r *node.RecoverReport) {
 	}
 	row(w, "voters:", strings.Join(r.Voters, ", ")+" -> "+r.Node+" alone")
 	for _, p := range r.Others {
-		row(w, "node "+p.ID+":", fmt.Sprintf("its log ended at %d when this one last heard of it", p.LastIndex))
+		row(w, "node "+p.ID+":", fmt.Sprintf("last known log index: %d", p.LastIndex))
 	}
 	for _, line := range r.MayLose {
 		row(w, "may be lost:", line)
@@ -81,7 +82,7 @@ func printRecovery(w io.Writer, r *node.RecoverReport) {
 		row(w, "done:", "the cluster is now "+r.NewClusterID)
 		row(w, "report:", r.Path)
 		if r.DamagedLog != "" {
-			row(w, "damaged log:", r.DamagedLog+" (remove it when nobody needs it any more)")
+			row(w, "damaged log:", r.DamagedLog+" (delete it when you no longer need it)")
 		}
 	}
 }

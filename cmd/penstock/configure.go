@@ -16,7 +16,7 @@ import (
 func (a *app) configCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "config", Short: "Check a node's configuration, or print an example"})
 	check := &cobra.Command{
-		Use: "check FILE", Short: "Check a configuration file, with the PENSTOCK_ variables over it, and the files of tokens and keys it names", Args: args(cobra.ExactArgs(1)),
+		Use: "check FILE", Short: "Validate a configuration file, the PENSTOCK_ variables, and the referenced tokens and keys", Args: args(cobra.ExactArgs(1)),
 		RunE: func(_ *cobra.Command, list []string) error {
 			cfg, err := config.Load(list[0], a.environ, nil)
 			if err != nil {

@@ -24,10 +24,10 @@ import (
 	"penstock/node/config"
 )
 
-// devReadyWithin is how long after its start a development cluster waits for owners before it says READY without them.
+// devReadyWithin limits how long the READY line waits for emitters to get their owners.
 const devReadyWithin = 4500 * time.Millisecond
 
-// devStep is between the ports of one node and those of the next.
+// devStep is the distance between the ports of two nodes.
 const devStep = 10
 
 type devOptions struct {
@@ -42,10 +42,9 @@ func (a *app) devCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a whole cluster in one process, for development",
-		Long: "Runs N nodes with real Raft on loopback and a sample channel demo (at-least-once, one file emitter under DIR/out).\n" +
-			"Node i listens on 7070 + 10(i-1) and the three ports behind it. Prints a READY line once the channel takes events\n" +
-			"and its emitter has an owner.\n" +
-			"Without --data everything lies in a temporary directory that is removed at the end.",
+		Long: `Run a real Raft cluster on loopback, with a sample channel named demo that writes files to DIR/out.
+Each node uses four ports, starting at 7070, 7080, 7090 and so on. A READY line appears when you can send events.
+Without --data, the cluster uses a temporary directory and deletes it on exit.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.nodes < 1 || o.nodes > 9 {
@@ -62,8 +61,8 @@ func (a *app) devCommand() *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.IntVar(&o.nodes, "nodes", 3, "how many")
-	f.StringVar(&o.data, "data", "", "directory to keep everything in")
+	f.IntVar(&o.nodes, "nodes", 3, "number of nodes")
+	f.StringVar(&o.data, "data", "", "directory for the nodes' data and the delivered files")
 	f.IntVar(&o.portBase, "port-base", 7070, "HTTP port of the first node")
 	f.StringVar(&logLevel, "log-level", "warn", "debug | info | warn | error")
 	return c
@@ -97,7 +96,7 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 		}
 		configs = append(configs, cfg)
 	}
-	keys := [][]byte{gossip.NewKey()} // of this run: nobody else can take part
+	keys := [][]byte{gossip.NewKey()} // known only to this process
 	ready := make(chan node.Info, o.nodes)
 	errs := make(chan error, o.nodes+1)
 	var running sync.WaitGroup
@@ -107,7 +106,7 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 			if err != nil {
 				errs <- fmt.Errorf("node %s: %w", cfg.Node.ID, err)
 			}
-			cancel() // the cluster stands and falls as one
+			cancel() // when one node stops, all stop
 		})
 	}
 	running.Go(func() {
@@ -120,7 +119,7 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 	close(errs)
 	var all []error
 	for err := range errs {
-		if busy := new(node.InUseError); errors.As(err, &busy) { // of another development cluster all ports are, and one says it
+		if busy := new(node.InUseError); errors.As(err, &busy) { // report only the first of several busy ports
 			return fmt.Errorf("%w; choose others with --port-base PORT", err)
 		}
 		all = append(all, err)
@@ -138,7 +137,7 @@ func devConfig(o devOptions, i int) config.Config {
 	c.Node.DataDir = filepath.Join(o.data, c.Node.ID)
 	c.Node.HTTP, c.Node.Raft, c.Node.Gossip, c.Node.Debug = addr(i, 0), addr(i, 1), addr(i, 2), addr(i, 3)
 	c.Cluster.Name = "dev"
-	c.WAL.SegmentBytes = 16 << 20 // each is filled with zeros when it is made, which all nodes do at once on one disk
+	c.WAL.SegmentBytes = 16 << 20 // small, because all nodes zero-fill their segments at once on one disk
 	if o.nodes == 1 {
 		c.WAL.Storage = config.StorageDisk
 		return c
@@ -149,7 +148,7 @@ func devConfig(o devOptions, i int) config.Config {
 	return c
 }
 
-// demoChannel is the sample channel; its file emitter writes to one directory of all nodes, as on shared storage.
+// demoChannel returns the sample channel. All nodes write to the same directory, as on shared storage.
 func demoChannel(data string) (spec.Channel, error) {
 	c := spec.Channel{
 		Name: "demo", Semantics: spec.AtLeastOnce, Order: spec.OrderNone,
@@ -163,8 +162,8 @@ func demoChannel(data string) (spec.Channel, error) {
 	return c, c.Validate()
 }
 
-// welcome waits until every node is ready, makes the sample channel, and says so on standard output once the channel's
-// emitters have owners, or at readyBy.
+// welcome waits for all nodes and creates the sample channel. It prints READY when the channel's emitters
+// have owners, or at readyBy.
 func (a *app) welcome(ctx context.Context, o devOptions, configs []config.Config, ready <-chan node.Info, readyBy time.Time) error {
 	for range configs {
 		select {
@@ -191,19 +190,19 @@ func (a *app) welcome(ctx context.Context, o devOptions, configs []config.Config
 		return fmt.Errorf("sample channel: %w", err)
 	}
 	if err := awaitOwners(ctx, c, ch.Name, readyBy); err != nil {
-		a.talk("%v; events are taken, and delivered once it has one", err)
+		a.talk("%v; events are accepted now and will be delivered once it has one", err)
 	}
 	out := filepath.Join(o.data, "out")
 	if a.output == "json" {
 		return json.NewEncoder(a.stdout).Encode(map[string]any{"ready": true, "addresses": addresses, "channel": ch.Name, "data": o.data, "out": out})
 	}
 	fmt.Fprintf(a.stdout, "READY %s channel=%s out=%s\n", strings.Join(addresses, ","), ch.Name, out)
-	a.talk("try: echo '{\"hello\":\"world\"}' | penstock send demo --addr %s; penstock ledger --addr %s; Ctrl-C ends it", addresses[0], addresses[0])
+	a.talk("try: echo '{\"hello\":\"world\"}' | penstock send demo --addr %s; penstock ledger --addr %s; press Ctrl-C to stop", addresses[0], addresses[0])
 	return nil
 }
 
-// awaitOwners waits until each emitter of the channel has an owner, so that the first event is delivered at once, but not
-// past the deadline. A leader gives emitters away once the leases of its predecessor are over, 2 s after the election.
+// awaitOwners waits until each emitter has an owner, or until the deadline. A new leader assigns emitters
+// only after its predecessor's leases have expired, 2 s after the election.
 func awaitOwners(ctx context.Context, c *client.Client, channel string, deadline time.Time) error {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()

@@ -12,7 +12,7 @@ import (
 )
 
 func (a *app) dlqCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "dlq", Short: "Look at dead letters, replay and discard them"})
+	c := group(&cobra.Command{Use: "dlq", Short: "Inspect, replay and discard dead letters"})
 	c.AddCommand(a.dlqList(), a.dlqShow(), a.dlqReplay(), a.dlqDiscard(), a.dlqExport())
 	return c
 }
@@ -20,7 +20,7 @@ func (a *app) dlqCommand() *cobra.Command {
 func (a *app) dlqList() *cobra.Command {
 	f := client.DeadLetterFilter{Events: true}
 	c := &cobra.Command{
-		Use: "list", Short: "List dead letters and poison", Args: args(cobra.NoArgs),
+		Use: "list", Short: "List dead letters and poison events", Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.State != "" && f.State != "dead" && f.State != "poison" {
 				return usageError{fmt.Errorf("--state %q: want dead or poison", f.State)}
@@ -32,7 +32,7 @@ func (a *app) dlqList() *cobra.Command {
 			defer c.Close()
 			letters, err := c.DeadLetters(cmd.Context(), f)
 			if err == nil && len(letters) == 0 && f.Channel != "" {
-				_, err = c.Channel(cmd.Context(), f.Channel) // a name with a typing error in it has no dead letters either
+				_, err = c.Channel(cmd.Context(), f.Channel) // report a mistyped name instead of an empty list
 			}
 			if err != nil {
 				return err
@@ -45,8 +45,8 @@ func (a *app) dlqList() *cobra.Command {
 			})
 		},
 	}
-	c.Flags().StringVar(&f.Channel, "channel", "", "only of this channel")
-	c.Flags().StringVar(&f.Emitter, "emitter", "", "only of this emitter")
+	c.Flags().StringVar(&f.Channel, "channel", "", "filter by channel")
+	c.Flags().StringVar(&f.Emitter, "emitter", "", "filter by emitter")
 	c.Flags().StringVar(&f.State, "state", "", "dead | poison")
 	return a.mayBeStale(c)
 }

@@ -20,8 +20,9 @@ func (a *app) dlqExport() *cobra.Command {
 	var file string
 	c := &cobra.Command{
 		Use: "export", Short: "Copy the dead-letter records of all nodes, byte for byte", Args: args(cobra.NoArgs),
-		Long: "Copies the records in the volumes of the nodes of --addr, payloads included, as JSON lines, each dead letter once. Each node keeps\n" +
-			"those of the emitters that it owns: when --addr leaves one out that has some, the verb names what is missing, and fails.",
+		Long: `Export dead letters as JSON lines, including their payloads. Each dead letter appears once.
+A node stores only the dead letters of its own emitters, so list all nodes in --addr. If records are missing,
+the command names their node and fails.`,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if file == "" {
 				return a.export(cmd.Context(), f, a.payloadOut())
@@ -29,14 +30,15 @@ func (a *app) dlqExport() *cobra.Command {
 			return intoNewFile(file, func(w io.Writer) error { return a.export(cmd.Context(), f, w) })
 		},
 	}
-	c.Flags().StringVar(&f.Channel, "channel", "", "only of this channel")
-	c.Flags().StringVar(&f.Emitter, "emitter", "", "only of this emitter")
+	c.Flags().StringVar(&f.Channel, "channel", "", "filter by channel")
+	c.Flags().StringVar(&f.Emitter, "emitter", "", "filter by emitter")
 	c.Flags().StringVar(&f.State, "state", "", "dead | poison")
-	c.Flags().StringVar(&file, "file", "", "write to this new file, mode 0600, and not to standard output; FILE.part until it is whole")
+	c.Flags().StringVar(&file, "file", "", "write to this new file (mode 0600), which is named FILE.part until it is complete")
 	return c
 }
 
-// export asks each node for what it keeps. What was open before and after is all in it, or the error says what is not.
+// export collects the records of every node. It fails if it missed a dead letter that was open both before
+// and after the export.
 func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer) error {
 	c, err := a.connect()
 	if err != nil {
@@ -51,7 +53,7 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 	var failed error
 	for _, address := range client.SplitAddresses(a.addr) {
 		failed = errors.Join(failed, a.exportOf(ctx, address, f, out))
-		out.line = out.line[:0] // of a node whose answer broke off
+		out.line = out.line[:0] // drop the partial line of an interrupted response
 	}
 	after, err := c.DeadLetters(ctx, f)
 	if err != nil {
@@ -67,7 +69,7 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 		}
 	}
 	for _, owner := range slices.Sorted(maps.Keys(missing)) {
-		failed = errors.Join(failed, fmt.Errorf("%d dead letters of node %s are missing: name it in --addr, or wait until it holds them", missing[owner], owner))
+		failed = errors.Join(failed, fmt.Errorf("%d dead letters of node %s are missing: add the node to --addr, or wait until it has written them", missing[owner], owner))
 	}
 	return failed
 }
@@ -83,7 +85,7 @@ func (a *app) exportOf(ctx context.Context, address string, f client.DeadLetterF
 	return c.Export(ctx, f, w)
 }
 
-// once passes on lines of dead letters, each id once: one whose emitter moved a moment ago is on two nodes.
+// once drops records with a repeated id. Just after an emitter has moved, its records are on two nodes.
 type once struct {
 	w    io.Writer
 	seen map[string]bool
@@ -104,7 +106,7 @@ func (o *once) Write(p []byte) (int, error) {
 			ID string `json:"id"`
 		}
 		if err := json.Unmarshal(o.line, &head); err != nil {
-			return 0, fmt.Errorf("a line is no record: %w", err)
+			return 0, fmt.Errorf("invalid dead-letter record: %w", err)
 		}
 		if !o.seen[head.ID] {
 			o.seen[head.ID] = true

@@ -11,18 +11,18 @@ import (
 	"penstock/internal/client"
 )
 
-// healthEvery is the pause between two looks of --wait.
+// healthEvery is the polling interval of --wait.
 const healthEvery = 200 * time.Millisecond
 
-// healthCommand is for health checks that can run nothing but this binary: the container image holds no shell.
+// healthCommand exists because the container image has no shell or curl for health checks.
 func (a *app) healthCommand() *cobra.Command {
 	var ready bool
 	var wait time.Duration
 	c := &cobra.Command{
 		Use:   "health",
-		Short: "Tell whether every node of --addr is alive, or ready",
-		Long: "Asks every node of --addr for /healthz, with --ready for /readyz: caught up, able to answer, a leader known.\n" +
-			"Exit code 1 when one is not. With --wait it asks again until all are, for at most so long.",
+		Short: "Check that every node in --addr is alive, or ready",
+		Long: `Check /healthz of every node in --addr, or /readyz with --ready. A node is ready when it has caught up,
+can serve requests and knows a leader. The exit code is 1 if any node fails the check.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			states, err := a.untilHealthy(cmd.Context(), ready, wait)
@@ -32,12 +32,12 @@ func (a *app) healthCommand() *cobra.Command {
 			return a.printHealth(states)
 		},
 	}
-	c.Flags().BoolVar(&ready, "ready", false, "ask for readiness, not only for life")
-	c.Flags().DurationVar(&wait, "wait", 0, "ask again until all are, for at most so long")
+	c.Flags().BoolVar(&ready, "ready", false, "check readiness instead of liveness")
+	c.Flags().DurationVar(&wait, "wait", 0, "keep checking for up to this long, until all nodes pass")
 	return c
 }
 
-// nodeHealth is what one address answered.
+// nodeHealth is the result for one address.
 type nodeHealth struct {
 	Addr   string `json:"addr"`
 	OK     bool   `json:"ok"`
@@ -58,7 +58,7 @@ func (a *app) untilHealthy(ctx context.Context, ready bool, wait time.Duration) 
 	}
 }
 
-// look asks each address by itself: the client of several would be content with the first that answers.
+// look checks each address with its own client, because a shared client would fail over to a healthy node.
 func (a *app) look(ctx context.Context, ready bool) (states []nodeHealth, all bool, err error) {
 	tlsConfig, err := a.tlsConfig()
 	if err != nil {

@@ -13,9 +13,9 @@ import (
 func (a *app) ledgerCommand() *cobra.Command {
 	return a.mayBeStale(&cobra.Command{
 		Use:   "ledger [CHANNEL]",
-		Short: "Show that every accepted event is in exactly one state at every emitter",
-		Long: "Shows per channel and emitter: accepted = delivered + dead + poison + discarded + lost + pending. Exit code 1 when a\n" +
-			"balance does not hold.",
+		Short: "Count the events of each emitter by delivery state",
+		Long: `Show the ledger of each emitter: accepted = delivered + dead + poison + discarded + lost + pending.
+The exit code is 1 if a ledger does not balance.`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()
@@ -81,7 +81,7 @@ func (a *app) printLedgers(ledgers []client.Ledger) error {
 	return nil
 }
 
-// holds checks the sum itself: the node's own word is not enough for the one number that matters.
+// holds checks the sum again instead of relying on the node's answer.
 func holds(e client.LedgerRow) bool { return e.Balanced && e.Accepted == e.Sum() }
 
 func (a *app) explainCommand() *cobra.Command {
@@ -105,12 +105,12 @@ func (a *app) explainCommand() *cobra.Command {
 					explainEvent(w, e)
 				}
 				if x.Incomplete {
-					row(w, "incomplete:", "not the whole readable log was looked at; there may be others")
+					row(w, "incomplete:", "only part of the log was searched, so other events may have this id")
 				}
 			})
 		},
 	}
-	c.Flags().StringVar(&source, "source", "", "only the event of this source")
+	c.Flags().StringVar(&source, "source", "", "filter by the event's source")
 	return a.mayBeStale(c)
 }
 
@@ -135,7 +135,7 @@ func explainEvent(w io.Writer, e client.ExplainedEvent) {
 		if d.LastClass != "" {
 			row(w, "  last failure:", lastFailure(d))
 		}
-		row(w, "  compaction:", d.CompactionID)
+		row(w, "  batch:", d.CompactionID)
 		if d.DeadLetterID != "" {
 			row(w, "  dead letter:", d.DeadLetterID)
 		}
@@ -154,7 +154,7 @@ func lastFailure(d client.Delivery) string {
 	return s
 }
 
-// in says how far off a time is, for people.
+// in formats the time remaining until stamp.
 func in(stamp string) string {
 	t, err := time.Parse(time.RFC3339Nano, stamp)
 	if err != nil || time.Until(t) <= 0 {

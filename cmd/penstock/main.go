@@ -1,9 +1,7 @@
-// Command penstock is the whole product in one binary: the server, the development cluster, and the verbs that talk to a
-// cluster over its HTTP API. The verbs are thin: what they do is in node and in internal/client.
+// Command penstock contains the server, the development cluster and the client commands. The commands are
+// thin: their logic is in node and internal/client.
 //
-// Data goes to standard output, talk to standard error. Exit codes: 0 ok, 1 failed, 2 usage, 3 damage found, 4 unknown
-// outcome; of a server also 10 disk fault, 11 foreign, wiped or restored directory, 12 directory in use, 13 format too
-// new, 14 drain failed, 15 removed from the cluster.
+// Data goes to standard output and messages go to standard error. docs/cli.md lists the exit codes.
 package main
 
 import (

@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// notifier tells the service manager how the process is (sd_notify); without one, as in a shell, it tells nobody.
+// notifier reports the process state to the service manager (sd_notify). Without one, it does nothing.
 type notifier struct {
 	socket string // $NOTIFY_SOCKET
 	log    *slog.Logger
-	up     atomic.Bool // ready was said
+	up     atomic.Bool // READY=1 was sent
 }
 
 func (n *notifier) say(state string) {
@@ -34,7 +34,7 @@ func (n *notifier) say(state string) {
 		_ = c.Close()
 	}
 	if err != nil {
-		n.log.Warn("the service manager was not told", "state", state, "error", err)
+		n.log.Warn("cannot notify the service manager", "state", state, "error", err)
 	}
 }
 
@@ -43,7 +43,7 @@ func (n *notifier) ready() {
 	n.say("READY=1")
 }
 
-// watchdog tells it every so often, while ctx lasts and the node makes progress; it kills and starts anew what it does not hear of.
+// watchdog sends keep-alives while the node makes progress. Without them, the service manager restarts it.
 func (n *notifier) watchdog(ctx context.Context, every time.Duration, progress func(context.Context) error) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -55,7 +55,7 @@ func (n *notifier) watchdog(ctx context.Context, every time.Duration, progress f
 		case err == nil:
 			n.say("WATCHDOG=1")
 		case ctx.Err() == nil:
-			n.log.Error("no progress: the service manager is not told that this node is well", "error", err)
+			n.log.Error("no progress: withholding the watchdog keep-alive", "error", err)
 		}
 		select {
 		case <-tick.C:
@@ -65,7 +65,7 @@ func (n *notifier) watchdog(ctx context.Context, every time.Duration, progress f
 	}
 }
 
-// watchdogEvery is half of what the service manager waits for (WatchdogSec of the unit); 0 when it asks for nothing, or not this process.
+// watchdogEvery returns half of the unit's WatchdogSec, or 0 if this process has no watchdog.
 func watchdogEvery(getenv func(string) string) time.Duration {
 	if pid := getenv("WATCHDOG_PID"); pid != "" && pid != strconv.Itoa(os.Getpid()) {
 		return 0
@@ -79,8 +79,8 @@ func watchdogEvery(getenv func(string) string) time.Duration {
 
 func (n *notifier) stopping() { n.say("STOPPING=1") }
 
-// reloading is followed by reloaded once the configuration was read. While the node is not ready yet neither says anything: to the service manager
-// READY=1 would mean that it is, and from then on it waits for the watchdog.
+// reloading and reloaded bracket a reload. Both do nothing before the node is ready, because READY=1 would
+// report readiness too early and start the watchdog.
 func (n *notifier) reloading() {
 	var t unix.Timespec
 	if n.up.Load() && unix.ClockGettime(unix.CLOCK_MONOTONIC, &t) == nil {

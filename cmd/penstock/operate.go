@@ -16,7 +16,7 @@ import (
 	"penstock/internal/client"
 )
 
-// replayTimeout is so long that a destination which hangs for the usual webhook.timeout has failed, and is not unknown, when the answer comes.
+// replayTimeout exceeds the default webhook.timeout, so a hanging destination counts as failed, not unknown.
 const replayTimeout = 25 * time.Second
 
 func (a *app) dlqReplay() *cobra.Command {
@@ -24,9 +24,14 @@ func (a *app) dlqReplay() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "replay ID...",
 		Short: "Replay 1 to 50 dead letters by id",
-		Long: "Makes one attempt at each dead letter, on the node that owns its emitter. See first that the destination works. A status is\n" +
-			"one of delivered, failed, not_found, resolved, in_progress, forbidden, unknown; look an unknown one up with dlq show.\n" +
-			"One that is resolved already is no failure. More than 50: penstock dlq list | awk 'NR > 1 { print $1 }' | xargs -n 50 penstock dlq replay",
+		Long: `Make one delivery attempt for each dead letter. Check first that the destination works.
+
+Each id gets a status: delivered, failed, not_found, resolved, in_progress, forbidden or unknown.
+The status resolved is not a failure. If a status is unknown, check it with "dlq show".
+
+To replay more than 50:
+
+  penstock dlq list | awk 'NR > 1 { print $1 }' | xargs -n 50 penstock dlq replay`,
 		Args: args(cobra.RangeArgs(1, 50)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if !cmd.Flags().Changed("timeout") {
@@ -35,9 +40,9 @@ func (a *app) dlqReplay() *cobra.Command {
 			return a.act(cmd, list, r, (*client.Client).Replay, "delivered", "resolved", "would_replay")
 		},
 	}
-	c.Flags().StringVar(&r.Reason, "reason", "", "for the audit trail")
-	c.Flags().BoolVar(&r.Force, "force", false, "poison too")
-	c.Flags().BoolVar(&r.DryRun, "dry-run", false, "say what would be attempted, and attempt nothing")
+	c.Flags().StringVar(&r.Reason, "reason", "", "reason to record in the audit trail")
+	c.Flags().BoolVar(&r.Force, "force", false, "also replay poison events")
+	c.Flags().BoolVar(&r.DryRun, "dry-run", false, "show the planned attempts without making them")
 	c.Flags().StringVar(&r.To, "to", "", "send to this emitter of the channel instead")
 	return c
 }
@@ -45,19 +50,19 @@ func (a *app) dlqReplay() *cobra.Command {
 func (a *app) dlqDiscard() *cobra.Command {
 	var r client.ActRequest
 	c := &cobra.Command{
-		Use: "discard ID... --reason TEXT", Short: "Give up 1 to 50 dead letters by id", Args: args(cobra.RangeArgs(1, 50)),
+		Use: "discard ID... --reason TEXT", Short: "Discard 1 to 50 dead letters by id", Args: args(cobra.RangeArgs(1, 50)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if r.Reason == "" {
-				return usageError{fmt.Errorf("--reason is required: it stands in the audit trail")}
+				return usageError{fmt.Errorf("--reason is required for the audit trail")}
 			}
 			return a.act(cmd, list, r, (*client.Client).Discard, "discarded", "resolved")
 		},
 	}
-	c.Flags().StringVar(&r.Reason, "reason", "", "for the audit trail (required)")
+	c.Flags().StringVar(&r.Reason, "reason", "", "reason to record in the audit trail (required)")
 	return c
 }
 
-// act fails when an id did not come to one of the good ends, with the code of an unknown outcome when one is unknown.
+// act runs a replay or a discard. It fails if any id failed, with exitUnknown if any outcome is unknown.
 func (a *app) act(cmd *cobra.Command, ids []string, r client.ActRequest,
 	do func(*client.Client, context.Context, client.ActRequest) (client.ActResult, error), good ...string) error {
 	c, err := a.connect()
@@ -92,10 +97,10 @@ func (a *app) act(cmd *cobra.Command, ids []string, r client.ActRequest,
 	return nil
 }
 
-// intoNewFile writes a file that is there only when all of it is: FILE.part until then, which a failure removes.
+// intoNewFile writes FILE.part and renames it when it is complete. A failure removes the partial file.
 func intoNewFile(file string, fill func(io.Writer) error) (err error) {
 	if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(fmt.Errorf("%s is there already", file), err)
+		return errors.Join(fmt.Errorf("%s already exists", file), err)
 	}
 	part := file + ".part"
 	if err := os.Remove(part); err != nil && !errors.Is(err, fs.ErrNotExist) { // of a run that was killed
@@ -122,7 +127,7 @@ func (a *app) auditCommand() *cobra.Command {
 	var limit int
 	var open bool
 	c := &cobra.Command{
-		Use: "audit", Short: "List operators' acts, the newest first", Args: args(cobra.NoArgs),
+		Use: "audit", Short: "List the audit trail, newest first", Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.connect()
 			if err != nil {
@@ -145,12 +150,12 @@ func (a *app) auditCommand() *cobra.Command {
 			})
 		},
 	}
-	c.Flags().IntVarP(&limit, "limit", "n", 50, "at most so many, up to 1000")
-	c.Flags().BoolVar(&open, "open", false, "only those without an outcome")
+	c.Flags().IntVarP(&limit, "limit", "n", 50, "maximum number of records, up to 1000")
+	c.Flags().BoolVar(&open, "open", false, "show only operations without an outcome")
 	return a.mayBeStale(c)
 }
 
-// someOf names what an act was about: the first id, and how many more.
+// someOf abbreviates a list to its first id and the number of others.
 func someOf(ids []string) string {
 	switch len(ids) {
 	case 0:
@@ -167,8 +172,8 @@ func (a *app) emitterCommand() *cobra.Command {
 		use, short string
 		paused     bool
 	}{
-		{"pause", "Stop the attempts of an emitter; its deliveries stay pending", true},
-		{"resume", "Go on with a paused emitter", false},
+		{"pause", "Pause an emitter; its deliveries stay pending", true},
+		{"resume", "Resume a paused emitter", false},
 	} {
 		var reason string
 		sub := &cobra.Command{
@@ -189,7 +194,7 @@ func (a *app) emitterCommand() *cobra.Command {
 				return a.print(map[string]any{"channel": channel, "emitter": emitter, "paused": verb.paused}, func(w io.Writer) { row(w, verb.use, list[0], "done") })
 			},
 		}
-		sub.Flags().StringVar(&reason, "reason", "", "for the audit trail")
+		sub.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
 		c.AddCommand(sub)
 	}
 	return c

@@ -30,7 +30,7 @@ func TestAnExportIsThereWholeOrNotAtAll(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 	require.NoFileExists(t, file+".part")
 
-	require.ErrorContains(t, intoNewFile(file, func(io.Writer) error { panic("not asked") }), "is there already")
+	require.ErrorContains(t, intoNewFile(file, func(io.Writer) error { panic("not asked") }), "already exists")
 }
 
 // A script that asks for JSON gets some, of every verb.

@@ -9,7 +9,7 @@ import (
 	"unicode"
 )
 
-// print writes v as JSON, or what table writes.
+// print writes v as JSON, or calls table, depending on --output.
 func (a *app) print(v any, table func(w io.Writer)) error {
 	if a.output == "json" {
 		e := json.NewEncoder(a.stdout)

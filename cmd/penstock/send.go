@@ -36,28 +36,28 @@ The exit code is 5 if there was nothing to send.`,
 		RunE: func(cmd *cobra.Command, list []string) error {
 			var size spec.Size
 			if err := size.UnmarshalText([]byte(maxBytes)); err != nil || size <= 0 || size > 1<<30 {
-				return usageError{fmt.Errorf("--batch-bytes %q: want a size with a unit, as 1MiB", maxBytes)}
+				return usageError{fmt.Errorf("--batch-bytes %q: want a size with a unit, such as 1MiB", maxBytes)}
 			}
 			if cfg.Source == "" && (cfg.Partition != "" || cfg.Close) {
-				return usageError{errors.New("--partition and --close go with --source")}
+				return usageError{errors.New("--partition and --close require --source")}
 			}
 			if cfg.Source != "" && len(list) > 2 {
-				return usageError{errors.New("--source names one input; send several files with a source or partition each")}
+				return usageError{errors.New("--source allows only one input; send each file separately, with its own source or partition")}
 			}
 			cfg.Channel, cfg.MaxBytes = list[0], int(size)
 			return a.send(cmd.Context(), cfg, list[1:])
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&cfg.Source, "source", "", "name of the source, to resume by")
+	f.StringVar(&cfg.Source, "source", "", "name under which the offset is stored, so that the next run can resume")
 	f.StringVar(&cfg.Partition, "partition", "", "partition of the source (default 0)")
-	f.BoolVar(&cfg.Close, "close", false, "with the last event say that the source has ended")
-	f.BoolVar(&cfg.Fresh, "fresh", false, "new ids on this run: what was sent before is sent as new events")
+	f.BoolVar(&cfg.Close, "close", false, "mark the source as closed after the last event")
+	f.BoolVar(&cfg.Fresh, "fresh", false, "use new ids, so that events sent before are accepted again")
 	f.StringVar(&cfg.EventSource, "event-source", "", "source attribute of plain JSON (default: the channel's)")
 	f.StringVar(&cfg.EventType, "event-type", "", "type attribute of plain JSON (default: the channel's)")
-	f.StringVar(&maxBytes, "batch-bytes", maxBytes, "bytes of one request")
-	f.IntVar(&cfg.MaxEvents, "batch-events", 1000, "events of one request")
-	f.DurationVar(&cfg.RetryFor, "retry-for", 2*time.Minute, "how long one request is repeated before giving up")
+	f.StringVar(&maxBytes, "batch-bytes", maxBytes, "maximum size of one request")
+	f.IntVar(&cfg.MaxEvents, "batch-events", 1000, "maximum number of events in one request")
+	f.DurationVar(&cfg.RetryFor, "retry-for", 2*time.Minute, "how long to retry one request before giving up")
 	return c
 }
 
@@ -117,7 +117,7 @@ func (a *app) reportSend(s feed.Summary, source string, failed error) error {
 	}))
 }
 
-// input is standard input, whose reading ends with ctx: a terminal, or a pipe that stays open, may bring nothing for ever.
+// input returns standard input with reads that end with ctx, because a terminal or a pipe may block forever.
 func (a *app) input(ctx context.Context) io.Reader {
 	if f, ok := a.stdin.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
@@ -130,7 +130,7 @@ func (a *app) input(ctx context.Context) io.Reader {
 type waitingReader struct {
 	ctx  context.Context
 	from io.Reader
-	b    []byte // the reader's own: one that is given up may still be written to
+	b    []byte // private, because an abandoned read may still write to it
 }
 
 func (r *waitingReader) Read(p []byte) (int, error) {
@@ -178,7 +178,7 @@ func (p *progress) show(s feed.Summary) {
 	fmt.Fprintf(p.w, "\r\033[Ksent %d events, %.1f MiB, %.0f/s, %d retries", s.Sent, float64(s.Bytes)/(1<<20), rate, s.Retries)
 }
 
-// waiting says, once in a while, why nothing moves. A single failed try is no news.
+// waiting returns a callback that occasionally prints why sending is stalled. It ignores the first failures.
 func (p *progress) waiting(limit time.Duration) func(error) {
 	var tries int
 	var said time.Time
@@ -188,7 +188,7 @@ func (p *progress) waiting(limit time.Duration) func(error) {
 		}
 		said = time.Now()
 		p.end()
-		p.app.talk("penstock: repeating for up to %s: %v%s", limit, err, p.app.hint(err))
+		p.app.talk("penstock: retrying for up to %s: %v%s", limit, err, p.app.hint(err))
 	}
 }
 

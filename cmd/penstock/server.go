@@ -18,14 +18,14 @@ import (
 	"penstock/node/config"
 )
 
-// serverFlags are the settings with a flag of their own; any other goes by --set KEY=VALUE.
+// serverFlags lists the settings that have their own flag. All others use --set KEY=VALUE.
 var serverFlags = []struct{ flag, key, usage string }{
 	{"id", "node.id", "id of the node, unique in the cluster"},
-	{"data-dir", "node.data_dir", "directory of all its state"},
-	{"http", "node.http", "address of ingest and administration"},
-	{"raft", "node.raft", "address of the log between nodes"},
-	{"gossip", "node.gossip", "address by which nodes find one another"},
-	{"advertise", "node.advertise", "Raft address as the others dial it"},
+	{"data-dir", "node.data_dir", "directory for the node's state"},
+	{"http", "node.http", "listen address for the HTTP API"},
+	{"raft", "node.raft", "listen address for Raft"},
+	{"gossip", "node.gossip", "listen address for gossip"},
+	{"advertise", "node.advertise", "Raft address that other nodes dial"},
 	{"seeds", "cluster.seeds", "gossip addresses of the first nodes, comma-separated"},
 }
 
@@ -36,10 +36,11 @@ func (a *app) serverCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "server --config FILE",
 		Short: "Run one node",
-		Long: "Runs one node until SIGTERM or SIGINT, then drains it: every accepted request is answered, everything known is\n" +
-			"committed and synced, leadership is handed over. A second signal hurries. SIGHUP reads file and variables anew and says\n" +
-			"what of it a running node takes over. Flags win over PENSTOCK_SECTION_KEY\n" +
-			"variables, and those over the file (penstock config example).",
+		Long: `Run one node. Flags override PENSTOCK_SECTION_KEY variables, which override the file.
+Run "penstock config example" to see all settings.
+
+SIGTERM or SIGINT drains the node: it answers accepted requests, commits pending results and transfers its
+leadership. A second signal shortens the drain. SIGHUP reloads the configuration and logs the changes.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			overrides := map[string]string{}
@@ -67,7 +68,7 @@ func (a *app) serverCommand() *cobra.Command {
 	f.StringVar(&file, "config", a.getenv("PENSTOCK_CONFIG"), "YAML file (or $PENSTOCK_CONFIG)")
 	f.String("log-format", "json", "json | text (log.format)")
 	f.String("log-level", "info", "debug | info | warn | error (log.level)")
-	f.StringArrayVar(&set, "set", nil, "KEY=VALUE, any setting of the file, as --set drain=10s")
+	f.StringArrayVar(&set, "set", nil, "override any setting, for example --set drain=10s")
 	for i, s := range serverFlags {
 		f.StringVar(&values[i], s.flag, "", s.usage+" ("+s.key+")")
 	}
@@ -94,7 +95,7 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 	defer stop()
 	manager := &notifier{socket: a.getenv("NOTIFY_SOCKET"), log: logger}
 	defer context.AfterFunc(ctx, manager.stopping)()
-	untilEnd, end := context.WithCancel(context.WithoutCancel(ctx)) // a drain is watched, too
+	untilEnd, end := context.WithCancel(context.WithoutCancel(ctx)) // the watchdog also covers the drain
 	defer end()
 	err = node.Run(ctx, cfg, node.Options{
 		Logger: logger, Level: &level, Stdout: a.payloadOut(), Hurry: hurry, Version: version,
@@ -109,7 +110,7 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 	return sayHowToMove(err)
 }
 
-// sayHowToMove names the flag that takes a node off a port in use.
+// sayHowToMove adds the flag for choosing another port to an "address in use" error.
 func sayHowToMove(err error) error {
 	var busy *node.InUseError
 	if !errors.As(err, &busy) {
@@ -130,7 +131,7 @@ func warn(logger *slog.Logger, cfg config.Config) {
 	}
 }
 
-// reloads reads the configuration anew at each SIGHUP, while ctx lasts. One that is wrong changes nothing.
+// reloads loads the configuration on each SIGHUP until ctx ends. An invalid one is logged and ignored.
 func reloads(ctx context.Context, manager *notifier, logger *slog.Logger, load func() (config.Config, error)) <-chan config.Config {
 	out, signals := make(chan config.Config), make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGHUP)

@@ -23,12 +23,12 @@ func (a *app) tailCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "tail CHANNEL",
 		Short: "Print the committed events of a channel, in order",
-		Long: "Prints committed events in order from the first readable one, or --from; with -f it goes on as events are committed.\n" +
-			"With --output json each line is the structured CloudEvent with the extensions penstockindex and penstockordinal.",
+		Long: `Print committed events in order, starting at the oldest readable event or at --from.
+With --output json, each line is a structured CloudEvent with the extensions penstockindex and penstockordinal.`,
 		Args: args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if limit < 0 {
-				return usageError{fmt.Errorf("--limit %d: want a count, 0 is no limit", limit)}
+				return usageError{fmt.Errorf("--limit %d: want a count, 0 means no limit", limit)}
 			}
 			var o client.TailOptions
 			if from != "" {
@@ -42,8 +42,8 @@ func (a *app) tailCommand() *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&from, "from", "", "first position, INDEX or INDEX.ORD")
-	c.Flags().BoolVarP(&follow, "follow", "f", false, "wait for more")
-	c.Flags().IntVarP(&limit, "limit", "n", 0, "stop after so many events; 0 is no limit")
+	c.Flags().BoolVarP(&follow, "follow", "f", false, "keep waiting for new events")
+	c.Flags().IntVarP(&limit, "limit", "n", 0, "stop after this many events; 0 means no limit")
 	return c
 }
 
@@ -68,7 +68,7 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, fo
 			return errEnough
 		}
 		if follow {
-			return out.Flush() // whoever watches sees it now
+			return out.Flush() // show each event as it arrives
 		}
 		return nil
 	}
@@ -79,18 +79,18 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, fo
 	}
 	err = errors.Join(ignoreEnd(err), ignoreEnd(out.Flush()))
 	if first, gone := client.Gone(err); gone {
-		return fmt.Errorf("%w (go on with --from %d)", err, first)
+		return fmt.Errorf("%w (continue with --from %d)", err, first)
 	}
 	return err
 }
 
-// readToEnd reads pages up to what the answering node had applied.
+// readToEnd reads pages up to the node's applied index.
 func readToEnd(ctx context.Context, c *client.Client, channel string, o client.TailOptions, show func(client.TailEvent) error) error {
 	broken := 0
 	for {
 		end, err := c.Tail(ctx, channel, o, show)
 		if err != nil && end.Events > 0 && broken < 5 && !errors.Is(err, errEnough) && ctx.Err() == nil {
-			broken++ // a page that broke off goes on behind its last event
+			broken++ // resume an interrupted page after its last event
 			o.From = end.Next
 			continue
 		}
@@ -101,7 +101,7 @@ func readToEnd(ctx context.Context, c *client.Client, channel string, o client.T
 	}
 }
 
-// ignoreEnd makes an interrupt, a reached limit and a reader that went away a normal end.
+// ignoreEnd treats an interrupt, a reached limit and a closed pipe as success.
 func ignoreEnd(err error) error {
 	if errors.Is(err, errEnough) || errors.Is(err, context.Canceled) || errors.Is(err, syscall.EPIPE) {
 		return nil

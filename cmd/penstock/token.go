@@ -15,8 +15,8 @@ import (
 	"penstock/node/access"
 )
 
-// token is what the verbs show to the nodes: what --token-file holds, else $PENSTOCK_TOKEN, else what $PENSTOCK_TOKEN_FILE names, else none. It is
-// no flag itself: every user of a machine sees the flags of every process.
+// token returns the token from --token-file, $PENSTOCK_TOKEN or $PENSTOCK_TOKEN_FILE, in this order. There is
+// no flag for the token itself, because every local user can read the arguments of a process.
 func (a *app) token() (string, error) {
 	if a.tokenFile == "" {
 		return a.getenv("PENSTOCK_TOKEN"), nil
@@ -33,7 +33,7 @@ func (a *app) token() (string, error) {
 }
 
 func (a *app) tokenCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "token", Short: "Make a token, or the hash of one, for a node's file of tokens"})
+	c := group(&cobra.Command{Use: "token", Short: "Generate and hash access tokens"})
 	c.AddCommand(a.tokenNew(), a.tokenHash())
 	return c
 }
@@ -43,16 +43,17 @@ func (a *app) tokenNew() *cobra.Command {
 	var write, add string
 	c := &cobra.Command{
 		Use:   "new NAME --allow ROLE[:CHANNEL]...",
-		Short: "Make a token, and the entry for the file that auth.tokens names",
-		Long: "Makes a random token. The entry, with its hash, goes under tokens: in the file that auth.tokens names, on every node; the token\n" +
-			"goes to whoever is to use it, and is kept nowhere else. Roles: producer:CHANNEL, consumer:CHANNEL (a * at the end stands for any\n" +
-			"rest), viewer, operator, admin. A deny wins over every allow.\n\n" +
-			"With --write FILE and --add TABLE nothing is left to copy: the token goes into FILE, its entry to the end of TABLE.",
+		Short: "Generate a token and its entry for the token file",
+		Long: `Generate a random token and an entry with its hash. Give the token to its user; Penstock keeps no copy.
+Add the entry to the token file (auth.tokens) on every node, or let --write and --add store both.
+
+Roles: producer:CHANNEL, consumer:CHANNEL, viewer, operator, admin. A * at the end of a channel matches any
+ending. --deny overrides --allow.`,
 		Args: args(cobra.ExactArgs(1)),
 		RunE: func(_ *cobra.Command, list []string) error {
 			e.Name = list[0]
 			if add != "" && write == "" {
-				return usageError{errors.New("--add goes with --write, which says where the token itself is to go")}
+				return usageError{errors.New("--add requires --write, which names the file for the token itself")}
 			}
 			token := access.NewToken()
 			hash, err := access.Hash(token)
@@ -81,7 +82,7 @@ func (a *app) tokenNew() *cobra.Command {
 			}
 			if add != "" {
 				if err := appendTo(add, table); err != nil {
-					return errors.Join(err, os.Remove(write)) // a token that no table knows is of no use
+					return errors.Join(err, os.Remove(write)) // a token without an entry is useless
 				}
 				return a.print(map[string]any{"name": e.Name, "file": write, "table": add}, func(w io.Writer) {
 					fmt.Fprintf(w, "%s: the token is in %s, its entry in %s\n", e.Name, write, add)
@@ -90,12 +91,12 @@ func (a *app) tokenNew() *cobra.Command {
 			return a.printToken(token, e, string(text))
 		},
 	}
-	c.Flags().StringArrayVar(&e.Allow, "allow", nil, "a role, as viewer, producer:orders or 'producer:orders source=erp/*'; may be repeated")
-	c.Flags().StringArrayVar(&e.Deny, "deny", nil, "a role it shall not hold, whatever is allowed; may be repeated")
+	c.Flags().StringArrayVar(&e.Allow, "allow", nil, "role to grant, such as viewer, producer:orders or 'producer:orders source=erp/*'; may be repeated")
+	c.Flags().StringArrayVar(&e.Deny, "deny", nil, "role to deny even if --allow grants it; may be repeated")
 	c.Flags().Int64Var(&e.Quota.Events, "quota-events", 0, "events per second that each node accepts from this token; 0: no limit")
 	c.Flags().TextVar(&e.Quota.Bytes, "quota-bytes", e.Quota.Bytes, "the same for the `size` of the events, as 10MiB")
-	c.Flags().StringVar(&write, "write", "", "write the token into this new file, for its owner alone, instead of showing it")
-	c.Flags().StringVar(&add, "add", "", "add the entry to this file of tokens, which is made when it is not there (with --write)")
+	c.Flags().StringVar(&write, "write", "", "write the token to this new file (mode 0600) instead of printing it")
+	c.Flags().StringVar(&add, "add", "", "append the entry to this token file, creating it if needed (requires --write)")
 	return c
 }
 
@@ -109,13 +110,13 @@ func (a *app) printToken(token string, e access.Entry, text string) error {
 	}
 	return a.print(v, func(w io.Writer) {
 		if token != "" {
-			fmt.Fprintf(w, "# The token. It is shown this once and kept nowhere.\n%s\n\n", token)
+			fmt.Fprintf(w, "# The token. Save it now, because it cannot be shown again.\n%s\n\n", token)
 		}
-		fmt.Fprintf(w, "# For the file that auth.tokens names, on every node.\n%s", text)
+		fmt.Fprintf(w, "# Add this to the token file (auth.tokens) on every node.\n%s", text)
 	})
 }
 
-// tableWith gives what must be appended to a file of tokens so that it holds one entry more, and reads the outcome as a node would.
+// tableWith returns the text that adds an entry to a token file. It checks that a node can parse the result.
 func tableWith(path, text string) ([]byte, error) {
 	old, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(old) == 0 {
@@ -143,7 +144,7 @@ func tableWith(path, text string) ([]byte, error) {
 	return []byte(entry), nil
 }
 
-// appendTo adds to a file in place: its owner and mode stay, and a container that holds the file itself, not its name, sees it.
+// appendTo appends in place, so that the owner and mode stay and a bind mount of the file sees the change.
 func appendTo(path string, text []byte) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
@@ -153,7 +154,7 @@ func appendTo(path string, text []byte) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// writeSecret makes a file that only its owner reads, and never writes over one.
+// writeSecret creates a file with mode 0600. It never overwrites one.
 func writeSecret(path, secret string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {

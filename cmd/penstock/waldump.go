@@ -32,7 +32,7 @@ func (a *app) walCommand() *cobra.Command {
 	return c
 }
 
-// walDir takes a node's data directory, or the log's own.
+// walDir accepts a node's data directory or the log directory itself.
 func walDir(dir string) string {
 	inside := filepath.Join(dir, "wal")
 	if info, err := os.Stat(inside); err == nil && info.IsDir() {

@@ -1,16 +1,16 @@
 #!/bin/sh
-# make-tokens.sh DIR [PENSTOCK]: the secrets of the nodes of docker-compose.yml, made once; what is there is never touched.
+# make-tokens.sh DIR [PENSTOCK] creates the secrets for docker-compose.yml. It keeps existing ones.
 #
-#   DIR/tokens.yaml      hashes and roles: all that the nodes get of the tokens
-#   DIR/gossip.key       what the nodes know each other by: whoever has it can take part as one
+#   DIR/tokens.yaml      token hashes and roles, for the nodes
+#   DIR/gossip.key       the shared key that authenticates the nodes
 #   DIR/tls/             a CA and the nodes' certificates; the containers can read all but ca.key
-#   DIR/admin.token      every role: the first day's token, also for the fault harness
+#   DIR/admin.token      has every role; for initial setup and the fault harness
 #   DIR/producer.token   sends to any channel and reads its offsets, nothing else
 #   DIR/viewer.token     sees everything but payloads; Prometheus scrapes with it
 #
-# tokens.yaml, gossip.key and viewer.token are readable for the containers' users; DIR itself is for its owner alone.
+# The containers' users can read tokens.yaml, gossip.key and viewer.token. Only its owner can open DIR.
 #
-# Another one, after which `docker compose kill -s HUP` makes the nodes read it at once:
+# To add a token, run this command and then `docker compose kill -s HUP`:
 #
 #   penstock token new NAME --allow ROLE --write DIR/NAME.token --add DIR/tokens.yaml
 set -eu

@@ -1,5 +1,5 @@
-# What the three nodes of docker-compose.yml share. What differs (node.id, node.advertise) comes from their environment;
-# any other key may too, as PENSTOCK_SECTION_KEY. `penstock config example` explains every key.
+# Settings shared by the three nodes of docker-compose.yml. Per-node settings (node.id, node.advertise) come
+# from PENSTOCK_SECTION_KEY variables. `penstock config example` explains every key.
 node:
   data_dir: /var/lib/penstock
   http: 0.0.0.0:7070
@@ -11,7 +11,7 @@ node:
 cluster:
   name: compose
   seeds: ["n1:7072", "n2:7072", "n3:7072"]
-  gossip_keys: ["${file:/etc/penstock/tls/gossip.key}"]  # what the nodes know one another by, made by make-tokens.sh
+  gossip_keys: ["${file:/etc/penstock/tls/gossip.key}"]  # authenticates the nodes; made by make-tokens.sh
 
 tls:
   cert: /etc/penstock/tls/node.pem
@@ -27,4 +27,4 @@ auth:
 dead_letter:
   directory: /var/lib/penstock-dlq
 
-drain: 30s                           # docker-compose.yml gives 40s before it kills
+drain: 30s                           # docker-compose.yml waits 40s before it kills a node

@@ -9,7 +9,7 @@ groups:
           severity: warning
         annotations:
           summary: "More than 100 open dead letters at {{ $labels.channel }}/{{ $labels.emitter }}"
-          description: "Deliveries of this emitter used up their budget, or were refused for good, and nobody has replayed or discarded them."
+          description: "Deliveries ran out of retries or were rejected permanently. Replay or discard them."
           runbook: docs/operations.md#penstockdeadletterdepth
       - alert: PenstockDeadLetterAge
         expr: "max by (instance) (penstock_dlq_oldest_seconds) > 86400"
@@ -18,7 +18,7 @@ groups:
           severity: warning
         annotations:
           summary: "The oldest dead letter on {{ $labels.instance }} is over a day old"
-          description: "A dead letter holds the log: nothing behind its event can be truncated."
+          description: "The log must keep the event of a dead letter until you replay or discard it."
           runbook: docs/operations.md#penstockdeadletterage
       - alert: PenstockDeadLetterMaxAge
         expr: "max by (instance) (penstock_dlq_oldest_seconds > penstock_dlq_max_age_seconds and penstock_dlq_max_age_seconds > 0) > 0"
@@ -27,7 +27,7 @@ groups:
           severity: warning
         annotations:
           summary: "The oldest dead letter on {{ $labels.instance }} is past dead_letter.max_age"
-          description: "With overflow: block nothing is dropped by age; somebody has to replay or discard it."
+          description: "With overflow: block, old dead letters are not dropped. Replay or discard them."
           runbook: docs/operations.md#penstockdeadlettermaxage
       - alert: PenstockDeadLetterRate
         expr: "sum by (channel, emitter) (rate(penstock_emit_deliveries_total{outcome=\"dead\"}[5m])) > 0.1"
@@ -36,7 +36,7 @@ groups:
           severity: critical
         annotations:
           summary: "Deliveries become dead letters at {{ $labels.channel }}/{{ $labels.emitter }}"
-          description: "More than one delivery in ten seconds is given up."
+          description: "More than one delivery every ten seconds becomes a dead letter."
           runbook: docs/operations.md#penstockdeadletterrate
       - alert: PenstockPoisonDepth
         expr: "max by (channel, emitter) (penstock_fsm_poison_deliveries) > 0"
@@ -45,7 +45,7 @@ groups:
           severity: warning
         annotations:
           summary: "Poison events at {{ $labels.channel }}/{{ $labels.emitter }}"
-          description: "Events that can never be delivered as they are: they cannot be encoded, break the schema or are of an unknown type. They are never retried by themselves."
+          description: "These events cannot be encoded, violate the schema or have an unknown type. They are never retried automatically."
           runbook: docs/operations.md#penstockpoisondepth
       - alert: PenstockPoisonAge
         expr: "max by (instance) (penstock_poison_oldest_seconds) > 86400"
@@ -54,7 +54,7 @@ groups:
           severity: warning
         annotations:
           summary: "The oldest poison event on {{ $labels.instance }} is over a day old"
-          description: "It holds the log, as a dead letter does."
+          description: "The log must keep a poison event until you replay or discard it."
           runbook: docs/operations.md#penstockpoisonage
       - alert: PenstockPoisonRate
         expr: "sum by (channel, emitter) (rate(penstock_emit_deliveries_total{outcome=\"poison\"}[5m])) > 0.1"
@@ -63,7 +63,7 @@ groups:
           severity: critical
         annotations:
           summary: "Events become poison at {{ $labels.channel }}/{{ $labels.emitter }}"
-          description: "A producer sends what the channel cannot deliver, again and again."
+          description: "A producer keeps sending events that the channel cannot deliver."
           runbook: docs/operations.md#penstockpoisonrate
       - alert: PenstockDeadLetterVolumeBytes
         expr: "max by (instance) (penstock_dlq_size_bytes) > 4e9"
@@ -72,7 +72,7 @@ groups:
           severity: warning
         annotations:
           summary: "The dead-letter volume on {{ $labels.instance }} holds over 4 GB"
-          description: "At `dead_letter.max_bytes` (5 GiB unless set) the emitters are held, or the oldest records are dropped, as `overflow` says."
+          description: "At `dead_letter.max_bytes` (default 5 GiB), the node holds its emitters or drops the oldest records, depending on `overflow`."
           runbook: docs/operations.md#penstockdeadlettervolumebytes
       - alert: PenstockDeadLetterVolumeFull
         expr: "max by (instance) (penstock_dlq_full) > 0"
@@ -80,7 +80,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The dead-letter volume on {{ $labels.instance }} is at its bound"
+          summary: "The dead-letter volume on {{ $labels.instance }} is full"
           description: "Emitters of this node are held: they deliver nothing until there is room. Nothing is lost."
           runbook: docs/operations.md#penstockdeadlettervolumefull
       - alert: PenstockDeadLetterWriteFailures
@@ -89,7 +89,7 @@ groups:
           severity: critical
         annotations:
           summary: "Dead letters cannot be written on {{ $labels.instance }}"
-          description: "The volume fails: I/O error, read-only, file system full, or at its bound. The deliveries stay pending."
+          description: "The volume has an I/O error, is read-only or is full. The deliveries stay pending."
           runbook: docs/operations.md#penstockdeadletterwritefailures
       - alert: PenstockDeadLetterQuarantine
         expr: "sum by (instance) (increase(penstock_dlq_quarantined_total[1h])) > 0"
@@ -97,7 +97,7 @@ groups:
           severity: warning
         annotations:
           summary: "Damaged lines in the dead-letter volume on {{ $labels.instance }}"
-          description: "Lines that are no records moved to `quarantine.jsonl` (mode 0600), byte for byte. They are never replayed."
+          description: "Invalid lines were moved unchanged to `quarantine.jsonl` (mode 0600). They are never replayed."
           runbook: docs/operations.md#penstockdeadletterquarantine
       - alert: PenstockDeadLettersDropped
         expr: "sum by (instance) (increase(penstock_dlq_dropped_total[5m])) > 0"
@@ -114,7 +114,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.channel }}/{{ $labels.emitter }} is held on {{ $labels.instance }}"
-          description: "Its dead letters cannot be written, so nothing more is attempted."
+          description: "The emitter has stopped delivering because it cannot write dead letters."
           runbook: docs/operations.md#penstockemitterheld
       - alert: PenstockEmitterStuck
         expr: "(max by (channel, emitter) (penstock_fsm_pending_deliveries) > 0) unless on (channel, emitter) (sum by (channel, emitter) (increase(penstock_emit_attempts_total[10m])) > 0)"
@@ -122,7 +122,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.channel }}/{{ $labels.emitter }} has pending deliveries and attempts none"
+          summary: "{{ $labels.channel }}/{{ $labels.emitter }} has pending deliveries but makes no attempts"
           description: "It is paused, held, without an owner, or its owner cannot read the log."
           runbook: docs/operations.md#penstockemitterstuck
       - alert: PenstockBreakerOpen
@@ -132,7 +132,7 @@ groups:
           severity: warning
         annotations:
           summary: "The destination of {{ $labels.channel }}/{{ $labels.emitter }} is down"
-          description: "Attempts fail in a row; it is only probed. Deliveries wait and are not given up meanwhile, unless they have failed for `retry.ttl`, or the probes use up `retry.max_attempts`."
+          description: "After repeated failures, the emitter sends only probes. Deliveries wait until `retry.ttl` expires or the probes use up `retry.max_attempts`."
           runbook: docs/operations.md#penstockbreakeropen
       - alert: PenstockRetryRate
         expr: "sum by (channel, emitter) (rate(penstock_emit_attempts_total{outcome=~\"transient|auth\"}[5m])) / sum by (channel, emitter) (rate(penstock_emit_attempts_total[5m])) > 0.5"
@@ -141,7 +141,7 @@ groups:
           severity: warning
         annotations:
           summary: "More than half of the attempts at {{ $labels.channel }}/{{ $labels.emitter }} fail"
-          description: "The destination is unwell, or asks to be left alone (429)."
+          description: "The destination is failing or is limiting the rate (429)."
           runbook: docs/operations.md#penstockretryrate
       - alert: PenstockDeliveryLag
         expr: "max by (channel, emitter) (penstock_fsm_pending_deliveries) > 50000"
@@ -150,7 +150,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.channel }}/{{ $labels.emitter }} is more than 50 000 deliveries behind"
-          description: "The log keeps every event until it is delivered; at 65 536 deliveries behind the oldest pending one the emitter waits for that one."
+          description: "The log keeps every event until it is delivered. The emitter stalls when it is 65 536 deliveries ahead of its oldest pending one."
           runbook: docs/operations.md#penstockdeliverylag
       - alert: PenstockAuthFailing
         expr: "sum by (channel, emitter) (increase(penstock_emit_attempts_total{outcome=\"auth\"}[10m])) > 0"
@@ -159,15 +159,15 @@ groups:
           severity: critical
         annotations:
           summary: "The destination of {{ $labels.channel }}/{{ $labels.emitter }} refuses the credentials"
-          description: "401 or 403, or a secret that cannot be read on the owner. Deliveries are retried until `retry.ttl`, or for `retry.max_attempts`: there is that much time before they become dead letters."
+          description: "The destination answers 401 or 403, or the owner cannot read a secret. Fix this before `retry.ttl` or `retry.max_attempts` turns the deliveries into dead letters."
           runbook: docs/operations.md#penstockauthfailing
       - alert: PenstockIntentWithoutOutcome
         expr: "max(penstock_audit_oldest_open_seconds) > 120"
         labels:
           severity: warning
         annotations:
-          summary: "An operator's act has no outcome for over two minutes"
-          description: "The node that carried it out ended, or lost the majority, before it could say what came of it. After ten minutes, or when the emitter moves, it closes as `unknown`."
+          summary: "An audited operation has had no outcome for over two minutes"
+          description: "The node stopped or lost its quorum before it recorded the outcome. The record is closed as `unknown` after ten minutes, or when the emitter moves."
           runbook: docs/operations.md#penstockintentwithoutoutcome
       - alert: PenstockLedgerUnbalanced
         expr: "min by (channel) (penstock_fsm_ledger_balanced) < 1"
@@ -175,10 +175,11 @@ groups:
           severity: critical
         annotations:
           summary: "The ledger of {{ $labels.channel }} does not balance"
-          description: "accepted is not the sum of delivered, dead, poison, discarded, lost and pending. That is a bug of Penstock: please report it, with `penstock ledger --output json` and the state hashes of `penstock cluster status` from every node."
+          description: "accepted is not the sum of delivered, dead, poison, discarded, lost and pending. This is a bug in Penstock. Please report it with `penstock ledger --output json` and the state hashes of `penstock cluster status` from every node."
           runbook: docs/operations.md#penstockledgerunbalanced
       - alert: PenstockDeliveriesLost
-        # The second part is for a count that was not there ten minutes ago: it began with what was lost, and increase() sees nothing in it.
+        # The second part covers a series that is less than ten minutes old, because increase() misses its
+        # first value.
         expr: "sum by (channel, emitter) (increase(penstock_emit_deliveries_total{outcome=\"lost\"}[10m])) > 0 or sum by (channel, emitter) (penstock_emit_deliveries_total{outcome=\"lost\"} unless penstock_emit_deliveries_total{outcome=\"lost\"} offset 10m) > 0"
         labels:
           severity: warning
@@ -194,18 +195,18 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No node leads"
-          description: "Nothing is accepted and no outcome is committed until a majority of the voters is up and can reach one another. What was acknowledged is safe. No node at all may be seen, too: all are down, or the scraper's token is not good."
+          summary: "The cluster has no leader"
+          description: "The cluster accepts no events until a majority of the voters is up and connected. Acknowledged events are safe. This alert also fires if no node can be scraped, for example because the scraper's token is invalid."
           runbook: docs/operations.md#penstocknoleader
       - alert: PenstockNodeDown
-        # The job of docker-compose.yml and docs/metrics.md; where yours has another name, write it here.
+        # This is the job name in docker-compose.yml and docs/metrics.md. Change it if yours differs.
         expr: "up{job=\"penstock\"} == 0"
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} is not seen"
-          description: "It is down, cannot be reached, or does not take the scraper's token: no other alert can tell of this node."
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: "The node is down, is unreachable or rejects the scraper's token. No other alert can fire for it."
           runbook: docs/operations.md#penstocknodedown
       - alert: PenstockQuorumAtRisk
         expr: "min by (instance) (penstock_cluster_spare_voters) < 1 and on (instance) (penstock_cluster_is_leader == 1) and on (instance) (penstock_cluster_voters > 1)"
@@ -214,7 +215,7 @@ groups:
           severity: critical
         annotations:
           summary: "One more failure stops the cluster"
-          description: "No voter may fail any more before the majority is lost, as the leader {{ $labels.instance }} sees it."
+          description: "The leader {{ $labels.instance }} has no spare voter. If another voter fails, the cluster loses its quorum."
           runbook: docs/operations.md#penstockquorumatrisk
       - alert: PenstockNodeInDoubt
         expr: "max by (instance) (penstock_cluster_in_doubt) > 0"
@@ -223,7 +224,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} may lack entries that it acknowledged"
-          description: "It takes entries, and neither votes nor leads until it has caught up with a leader. Meanwhile the cluster survives one failure less."
+          description: "The node will not vote or lead until it has caught up. Until then, the cluster tolerates one failure fewer."
           runbook: docs/operations.md#penstocknodeindoubt
       - alert: PenstockLogDamaged
         expr: "max by (instance) (penstock_cluster_damaged_entries) > 0"
@@ -232,7 +233,7 @@ groups:
           severity: critical
         annotations:
           summary: "Entries of the log of {{ $labels.instance }} cannot be read"
-          description: "No other node has given them yet. This node owns no emitter until it is repaired; what only it held is lost."
+          description: "No other node has supplied a copy yet. This node runs no emitters until it is repaired. Entries without another copy are lost."
           runbook: docs/operations.md#penstocklogdamaged
       - alert: PenstockElectedInDoubt
         expr: "max by (instance) (penstock_cluster_doubt_elections_total > (penstock_cluster_doubt_elections_total offset 1d or penstock_cluster_doubt_elections_total * 0)) > 0"
@@ -240,7 +241,7 @@ groups:
           severity: critical
         annotations:
           summary: "Nodes in doubt elected the longest log"
-          description: "Several disks were damaged at once, and {{ $labels.instance }} helped to elect although it was not sure of its own log. Entries that only damaged copies held are lost."
+          description: "Several disks were damaged at once, and {{ $labels.instance }} voted although its log may be incomplete. Entries that existed only on damaged disks are lost."
           runbook: docs/operations.md#penstockelectedindoubt
       - alert: PenstockDiskSpaceLow
         expr: "max by (instance) (penstock_wal_low_water) > 0"
@@ -249,7 +250,7 @@ groups:
           severity: critical
         annotations:
           summary: "The log's disk is nearly full on {{ $labels.instance }}"
-          description: "The node takes no new events (507) and is not ready; delivery goes on and makes room."
+          description: "The node rejects new events (507) and is not ready. Deliveries continue and free up space."
           runbook: docs/operations.md#penstockdiskspacelow
       - alert: PenstockDiskSpaceFalling
         expr: "predict_linear(penstock_wal_free_bytes[1h], 4 * 3600) < 0 and on (instance) (penstock_wal_free_bytes >= 0)"
@@ -257,8 +258,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The log's disk on {{ $labels.instance }} is full within four hours"
-          description: "If it goes on as in the last hour."
+          summary: "The log's disk on {{ $labels.instance }} will be full within four hours"
+          description: "This forecast is based on the last hour."
           runbook: docs/operations.md#penstockdiskspacefalling
       - alert: PenstockClockDeviation
         expr: "abs(penstock_cluster_clock_deviation_seconds) > 1"
@@ -266,8 +267,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The clock of {{ $labels.instance }} deviates from the others'"
-          description: "Windows and budgets do not depend on wall clocks, but this node's log shows wrong instants."
+          summary: "The clock of {{ $labels.instance }} differs from the other nodes"
+          description: "This node's log lines have wrong timestamps. Dedup windows and retry limits are not affected."
           runbook: docs/operations.md#penstockclockdeviation
       - alert: PenstockTimeOffset
         expr: "min(abs(penstock_cluster_time_offset_seconds)) > 60"
@@ -275,8 +276,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The instants that Penstock shows are off by {{ $value | humanizeDuration }}"
-          description: "The wall clocks of a majority were stepped, or were wrong when the cluster was formed. Windows and budgets are right all the same."
+          summary: "Penstock's timestamps are off by {{ $value | humanizeDuration }}"
+          description: "The wall clocks of a majority were stepped, or were wrong when the cluster was formed. Dedup windows and retry limits are not affected."
           runbook: docs/operations.md#penstocktimeoffset
       - alert: PenstockDedupNearlyFull
         expr: "max by (channel) (penstock_fsm_dedup_full_ratio) > 0.8"
@@ -284,8 +285,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.channel }} remembers nearly as many ids as it may"
-          description: "At the end a channel with on_full: refuse answers 429 to new ids, and one with shorten forgets the oldest early."
+          summary: "{{ $labels.channel }} is close to its limit of producer ids"
+          description: "At the limit, a channel with on_full: refuse answers 429 to new ids, and one with shorten forgets the oldest early."
           runbook: docs/operations.md#penstockdedupnearlyfull
       - alert: PenstockDedupMemoryNearBound
         expr: "max(penstock_fsm_dedup_bytes > 0.9 * penstock_fsm_dedup_bound_bytes and penstock_fsm_dedup_bound_bytes > 0) > 0"
@@ -293,8 +294,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The ids of all channels take over nine tenths of the memory that they may"
-          description: "At the bound the channels that hold most ids forget the oldest early; those with on_full: refuse may answer 429."
+          summary: "Producer ids use over 90% of their memory limit"
+          description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: refuse may answer 429."
           runbook: docs/operations.md#penstockdedupmemorynearbound
       - alert: PenstockDedupWindowShortened
         expr: "min by (channel) (penstock_fsm_dedup_window_seconds / penstock_fsm_dedup_declared_window_seconds) < 1"
@@ -302,8 +303,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.channel }} recognises repeats for less time than declared"
-          description: "It took more ids than there is memory for, and forgot the oldest. A repeat that comes later than the effective window is accepted again."
+          summary: "{{ $labels.channel }} has a shorter dedup window than its spec declares"
+          description: "The channel ran out of room for ids and forgot the oldest. A duplicate that arrives after the effective window is accepted again."
           runbook: docs/operations.md#penstockdedupwindowshortened
       - alert: PenstockTLSNotRequired
         expr: "max by (instance, port) (penstock_tls_mode{mode=\"accept\"}) == 1"
@@ -339,5 +340,5 @@ groups:
           severity: critical
         annotations:
           summary: "A request made {{ $labels.instance }} panic"
-          description: "That is a bug of Penstock. The request was answered 500."
+          description: "This is a bug in Penstock. The client received a 500."
           runbook: docs/operations.md#penstockpanics

@@ -1,4 +1,4 @@
-# Each alert: a series that raises it, and one that must not.
+# Each alert is tested with one series that fires it and one that does not.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
@@ -17,7 +17,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "More than 100 open dead letters at c/e"
-              description: "Deliveries of this emitter used up their budget, or were refused for good, and nobody has replayed or discarded them."
+              description: "Deliveries ran out of retries or were rejected permanently. Replay or discard them."
               runbook: docs/operations.md#penstockdeadletterdepth
   - interval: 1m
     name: PenstockDeadLetterDepth is quiet
@@ -42,7 +42,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "The oldest dead letter on a is over a day old"
-              description: "A dead letter holds the log: nothing behind its event can be truncated."
+              description: "The log must keep the event of a dead letter until you replay or discard it."
               runbook: docs/operations.md#penstockdeadletterage
   - interval: 1m
     name: PenstockDeadLetterAge is quiet
@@ -69,7 +69,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "The oldest dead letter on a is past dead_letter.max_age"
-              description: "With overflow: block nothing is dropped by age; somebody has to replay or discard it."
+              description: "With overflow: block, old dead letters are not dropped. Replay or discard them."
               runbook: docs/operations.md#penstockdeadlettermaxage
   - interval: 1m
     name: PenstockDeadLetterMaxAge is quiet
@@ -101,7 +101,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "Deliveries become dead letters at c/e"
-              description: "More than one delivery in ten seconds is given up."
+              description: "More than one delivery every ten seconds becomes a dead letter."
               runbook: docs/operations.md#penstockdeadletterrate
   - interval: 1m
     name: PenstockDeadLetterRate is quiet
@@ -127,7 +127,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "Poison events at c/e"
-              description: "Events that can never be delivered as they are: they cannot be encoded, break the schema or are of an unknown type. They are never retried by themselves."
+              description: "These events cannot be encoded, violate the schema or have an unknown type. They are never retried automatically."
               runbook: docs/operations.md#penstockpoisondepth
   - interval: 1m
     name: PenstockPoisonDepth is quiet
@@ -152,7 +152,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "The oldest poison event on a is over a day old"
-              description: "It holds the log, as a dead letter does."
+              description: "The log must keep a poison event until you replay or discard it."
               runbook: docs/operations.md#penstockpoisonage
   - interval: 1m
     name: PenstockPoisonAge is quiet
@@ -178,7 +178,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "Events become poison at c/e"
-              description: "A producer sends what the channel cannot deliver, again and again."
+              description: "A producer keeps sending events that the channel cannot deliver."
               runbook: docs/operations.md#penstockpoisonrate
   - interval: 1m
     name: PenstockPoisonRate is quiet
@@ -203,7 +203,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "The dead-letter volume on a holds over 4 GB"
-              description: "At `dead_letter.max_bytes` (5 GiB unless set) the emitters are held, or the oldest records are dropped, as `overflow` says."
+              description: "At `dead_letter.max_bytes` (default 5 GiB), the node holds its emitters or drops the oldest records, depending on `overflow`."
               runbook: docs/operations.md#penstockdeadlettervolumebytes
   - interval: 1m
     name: PenstockDeadLetterVolumeBytes is quiet
@@ -227,7 +227,7 @@ tests:
               severity: critical
               instance: a
             exp_annotations:
-              summary: "The dead-letter volume on a is at its bound"
+              summary: "The dead-letter volume on a is full"
               description: "Emitters of this node are held: they deliver nothing until there is room. Nothing is lost."
               runbook: docs/operations.md#penstockdeadlettervolumefull
   - interval: 1m
@@ -253,7 +253,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "Dead letters cannot be written on a"
-              description: "The volume fails: I/O error, read-only, file system full, or at its bound. The deliveries stay pending."
+              description: "The volume has an I/O error, is read-only or is full. The deliveries stay pending."
               runbook: docs/operations.md#penstockdeadletterwritefailures
   - interval: 1m
     name: PenstockDeadLetterWriteFailures is quiet
@@ -278,7 +278,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "Damaged lines in the dead-letter volume on a"
-              description: "Lines that are no records moved to `quarantine.jsonl` (mode 0600), byte for byte. They are never replayed."
+              description: "Invalid lines were moved unchanged to `quarantine.jsonl` (mode 0600). They are never replayed."
               runbook: docs/operations.md#penstockdeadletterquarantine
   - interval: 1m
     name: PenstockDeadLetterQuarantine is quiet
@@ -330,7 +330,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "c/e is held on a"
-              description: "Its dead letters cannot be written, so nothing more is attempted."
+              description: "The emitter has stopped delivering because it cannot write dead letters."
               runbook: docs/operations.md#penstockemitterheld
   - interval: 1m
     name: PenstockEmitterHeld is quiet
@@ -355,7 +355,7 @@ tests:
               channel: c
               emitter: e
             exp_annotations:
-              summary: "c/e has pending deliveries and attempts none"
+              summary: "c/e has pending deliveries but makes no attempts"
               description: "It is paused, held, without an owner, or its owner cannot read the log."
               runbook: docs/operations.md#penstockemitterstuck
   - interval: 1m
@@ -382,7 +382,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "The destination of c/e is down"
-              description: "Attempts fail in a row; it is only probed. Deliveries wait and are not given up meanwhile, unless they have failed for `retry.ttl`, or the probes use up `retry.max_attempts`."
+              description: "After repeated failures, the emitter sends only probes. Deliveries wait until `retry.ttl` expires or the probes use up `retry.max_attempts`."
               runbook: docs/operations.md#penstockbreakeropen
   - interval: 1m
     name: PenstockBreakerOpen is quiet
@@ -410,7 +410,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "More than half of the attempts at c/e fail"
-              description: "The destination is unwell, or asks to be left alone (429)."
+              description: "The destination is failing or is limiting the rate (429)."
               runbook: docs/operations.md#penstockretryrate
   - interval: 1m
     name: PenstockRetryRate is quiet
@@ -438,7 +438,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "c/e is more than 50 000 deliveries behind"
-              description: "The log keeps every event until it is delivered; at 65 536 deliveries behind the oldest pending one the emitter waits for that one."
+              description: "The log keeps every event until it is delivered. The emitter stalls when it is 65 536 deliveries ahead of its oldest pending one."
               runbook: docs/operations.md#penstockdeliverylag
   - interval: 1m
     name: PenstockDeliveryLag is quiet
@@ -464,7 +464,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "The destination of c/e refuses the credentials"
-              description: "401 or 403, or a secret that cannot be read on the owner. Deliveries are retried until `retry.ttl`, or for `retry.max_attempts`: there is that much time before they become dead letters."
+              description: "The destination answers 401 or 403, or the owner cannot read a secret. Fix this before `retry.ttl` or `retry.max_attempts` turns the deliveries into dead letters."
               runbook: docs/operations.md#penstockauthfailing
   - interval: 1m
     name: PenstockAuthFailing is quiet
@@ -487,8 +487,8 @@ tests:
           - exp_labels:
               severity: warning
             exp_annotations:
-              summary: "An operator's act has no outcome for over two minutes"
-              description: "The node that carried it out ended, or lost the majority, before it could say what came of it. After ten minutes, or when the emitter moves, it closes as `unknown`."
+              summary: "An audited operation has had no outcome for over two minutes"
+              description: "The node stopped or lost its quorum before it recorded the outcome. The record is closed as `unknown` after ten minutes, or when the emitter moves."
               runbook: docs/operations.md#penstockintentwithoutoutcome
   - interval: 1m
     name: PenstockIntentWithoutOutcome is quiet
@@ -513,7 +513,7 @@ tests:
               channel: c
             exp_annotations:
               summary: "The ledger of c does not balance"
-              description: "accepted is not the sum of delivered, dead, poison, discarded, lost and pending. That is a bug of Penstock: please report it, with `penstock ledger --output json` and the state hashes of `penstock cluster status` from every node."
+              description: "accepted is not the sum of delivered, dead, poison, discarded, lost and pending. This is a bug in Penstock. Please report it with `penstock ledger --output json` and the state hashes of `penstock cluster status` from every node."
               runbook: docs/operations.md#penstockledgerunbalanced
   - interval: 1m
     name: PenstockLedgerUnbalanced is quiet
@@ -593,8 +593,8 @@ tests:
           - exp_labels:
               severity: critical
             exp_annotations:
-              summary: "No node leads"
-              description: "Nothing is accepted and no outcome is committed until a majority of the voters is up and can reach one another. What was acknowledged is safe. No node at all may be seen, too: all are down, or the scraper's token is not good."
+              summary: "The cluster has no leader"
+              description: "The cluster accepts no events until a majority of the voters is up and connected. Acknowledged events are safe. This alert also fires if no node can be scraped, for example because the scraper's token is invalid."
               runbook: docs/operations.md#penstocknoleader
   - interval: 1m
     name: PenstockNoLeader fires when no node is seen
@@ -608,8 +608,8 @@ tests:
           - exp_labels:
               severity: critical
             exp_annotations:
-              summary: "No node leads"
-              description: "Nothing is accepted and no outcome is committed until a majority of the voters is up and can reach one another. What was acknowledged is safe. No node at all may be seen, too: all are down, or the scraper's token is not good."
+              summary: "The cluster has no leader"
+              description: "The cluster accepts no events until a majority of the voters is up and connected. Acknowledged events are safe. This alert also fires if no node can be scraped, for example because the scraper's token is invalid."
               runbook: docs/operations.md#penstocknoleader
   - interval: 1m
     name: PenstockNoLeader fires beside another cluster that has one
@@ -626,8 +626,8 @@ tests:
               severity: critical
               job: penstock
             exp_annotations:
-              summary: "No node leads"
-              description: "Nothing is accepted and no outcome is committed until a majority of the voters is up and can reach one another. What was acknowledged is safe. No node at all may be seen, too: all are down, or the scraper's token is not good."
+              summary: "The cluster has no leader"
+              description: "The cluster accepts no events until a majority of the voters is up and connected. Acknowledged events are safe. This alert also fires if no node can be scraped, for example because the scraper's token is invalid."
               runbook: docs/operations.md#penstocknoleader
   - interval: 1m
     name: PenstockNodeDown fires
@@ -645,8 +645,8 @@ tests:
               job: penstock
               instance: a
             exp_annotations:
-              summary: "a is not seen"
-              description: "It is down, cannot be reached, or does not take the scraper's token: no other alert can tell of this node."
+              summary: "a cannot be scraped"
+              description: "The node is down, is unreachable or rejects the scraper's token. No other alert can fire for it."
               runbook: docs/operations.md#penstocknodedown
   - interval: 1m
     name: PenstockNodeDown is quiet
@@ -688,7 +688,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "One more failure stops the cluster"
-              description: "No voter may fail any more before the majority is lost, as the leader a sees it."
+              description: "The leader a has no spare voter. If another voter fails, the cluster loses its quorum."
               runbook: docs/operations.md#penstockquorumatrisk
   - interval: 1m
     name: PenstockQuorumAtRisk is quiet
@@ -725,7 +725,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "a may lack entries that it acknowledged"
-              description: "It takes entries, and neither votes nor leads until it has caught up with a leader. Meanwhile the cluster survives one failure less."
+              description: "The node will not vote or lead until it has caught up. Until then, the cluster tolerates one failure fewer."
               runbook: docs/operations.md#penstocknodeindoubt
   - interval: 1m
     name: PenstockNodeInDoubt is quiet
@@ -752,7 +752,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "Entries of the log of a cannot be read"
-              description: "No other node has given them yet. This node owns no emitter until it is repaired; what only it held is lost."
+              description: "No other node has supplied a copy yet. This node runs no emitters until it is repaired. Entries without another copy are lost."
               runbook: docs/operations.md#penstocklogdamaged
   - interval: 1m
     name: PenstockLogDamaged is quiet
@@ -779,7 +779,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "Nodes in doubt elected the longest log"
-              description: "Several disks were damaged at once, and a helped to elect although it was not sure of its own log. Entries that only damaged copies held are lost."
+              description: "Several disks were damaged at once, and a voted although its log may be incomplete. Entries that existed only on damaged disks are lost."
               runbook: docs/operations.md#penstockelectedindoubt
   - interval: 1m
     name: PenstockElectedInDoubt fires when it was so at the first scrape
@@ -795,7 +795,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "Nodes in doubt elected the longest log"
-              description: "Several disks were damaged at once, and a helped to elect although it was not sure of its own log. Entries that only damaged copies held are lost."
+              description: "Several disks were damaged at once, and a voted although its log may be incomplete. Entries that existed only on damaged disks are lost."
               runbook: docs/operations.md#penstockelectedindoubt
   - interval: 1m
     name: PenstockElectedInDoubt is quiet
@@ -829,7 +829,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "The log's disk is nearly full on a"
-              description: "The node takes no new events (507) and is not ready; delivery goes on and makes room."
+              description: "The node rejects new events (507) and is not ready. Deliveries continue and free up space."
               runbook: docs/operations.md#penstockdiskspacelow
   - interval: 1m
     name: PenstockDiskSpaceLow is quiet
@@ -853,8 +853,8 @@ tests:
               severity: warning
               instance: a
             exp_annotations:
-              summary: "The log's disk on a is full within four hours"
-              description: "If it goes on as in the last hour."
+              summary: "The log's disk on a will be full within four hours"
+              description: "This forecast is based on the last hour."
               runbook: docs/operations.md#penstockdiskspacefalling
   - interval: 1m
     name: PenstockDiskSpaceFalling is quiet
@@ -878,8 +878,8 @@ tests:
               severity: warning
               instance: a
             exp_annotations:
-              summary: "The clock of a deviates from the others'"
-              description: "Windows and budgets do not depend on wall clocks, but this node's log shows wrong instants."
+              summary: "The clock of a differs from the other nodes"
+              description: "This node's log lines have wrong timestamps. Dedup windows and retry limits are not affected."
               runbook: docs/operations.md#penstockclockdeviation
   - interval: 1m
     name: PenstockClockDeviation is quiet
@@ -904,8 +904,8 @@ tests:
           - exp_labels:
               severity: warning
             exp_annotations:
-              summary: "The instants that Penstock shows are off by 2h 0m 0s"
-              description: "The wall clocks of a majority were stepped, or were wrong when the cluster was formed. Windows and budgets are right all the same."
+              summary: "Penstock's timestamps are off by 2h 0m 0s"
+              description: "The wall clocks of a majority were stepped, or were wrong when the cluster was formed. Dedup windows and retry limits are not affected."
               runbook: docs/operations.md#penstocktimeoffset
   - interval: 1m
     name: PenstockTimeOffset is quiet
@@ -931,8 +931,8 @@ tests:
               severity: warning
               channel: c
             exp_annotations:
-              summary: "c remembers nearly as many ids as it may"
-              description: "At the end a channel with on_full: refuse answers 429 to new ids, and one with shorten forgets the oldest early."
+              summary: "c is close to its limit of producer ids"
+              description: "At the limit, a channel with on_full: refuse answers 429 to new ids, and one with shorten forgets the oldest early."
               runbook: docs/operations.md#penstockdedupnearlyfull
   - interval: 1m
     name: PenstockDedupNearlyFull is quiet
@@ -957,8 +957,8 @@ tests:
           - exp_labels:
               severity: warning
             exp_annotations:
-              summary: "The ids of all channels take over nine tenths of the memory that they may"
-              description: "At the bound the channels that hold most ids forget the oldest early; those with on_full: refuse may answer 429."
+              summary: "Producer ids use over 90% of their memory limit"
+              description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: refuse may answer 429."
               runbook: docs/operations.md#penstockdedupmemorynearbound
   - interval: 1m
     name: PenstockDedupMemoryNearBound is quiet
@@ -990,8 +990,8 @@ tests:
               severity: warning
               channel: c
             exp_annotations:
-              summary: "c recognises repeats for less time than declared"
-              description: "It took more ids than there is memory for, and forgot the oldest. A repeat that comes later than the effective window is accepted again."
+              summary: "c has a shorter dedup window than its spec declares"
+              description: "The channel ran out of room for ids and forgot the oldest. A duplicate that arrives after the effective window is accepted again."
               runbook: docs/operations.md#penstockdedupwindowshortened
   - interval: 1m
     name: PenstockDedupWindowShortened is quiet
@@ -1095,7 +1095,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "A request made a panic"
-              description: "That is a bug of Penstock. The request was answered 500."
+              description: "This is a bug in Penstock. The client received a 500."
               runbook: docs/operations.md#penstockpanics
   - interval: 1m
     name: PenstockPanics is quiet

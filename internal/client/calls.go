@@ -11,7 +11,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// SendOptions go with one ingest request.
+// SendOptions are the options of one ingest request.
 type SendOptions struct {
 	// IdempotencyKey gives events without an id the ids KEY/ordinal, so that the request may be repeated.
 	IdempotencyKey string
@@ -20,14 +20,14 @@ type SendOptions struct {
 	// Source and Partition with Offset commit a source offset in the same entry.
 	Source, Partition string
 	Offset            *event.SourceOffset
-	// Detail asks for the place of each event.
+	// Detail asks for the position of each event.
 	Detail bool
 	// Header is added to the request (ce-*, Penstock-Source, Penstock-Type).
 	Header http.Header
 }
 
-// Send is one ingest request: all of body is committed, or none. On an error that is Retryable the same call may be made
-// again when every event has a producer's id or an IdempotencyKey was given.
+// Send makes one ingest request, which commits all of body or none. After a Retryable error, the caller may
+// repeat the call if every event has a producer's id or IdempotencyKey is set.
 func (c *Client) Send(ctx context.Context, channel string, body []byte, contentType string, o SendOptions) (SendResult, error) {
 	h := http.Header{}
 	for k, v := range o.Header {
@@ -57,7 +57,7 @@ func (c *Client) Send(ctx context.Context, channel string, body []byte, contentT
 	return out, err
 }
 
-// read is get of a route that takes ?stale=1.
+// read is get for routes that support ?stale=1.
 func (c *Client) read(ctx context.Context, p string, q url.Values, out any) error {
 	if c.stale {
 		if q == nil {
@@ -76,7 +76,7 @@ func (c *Client) change(ctx context.Context, method, p string, q url.Values, bod
 	return c.send(ctx, request{method: method, path: p, query: q, write: true}, body, out)
 }
 
-// settle is change for what may be made again: it says what shall be.
+// settle is change for idempotent requests, which may be repeated at another node.
 func (c *Client) settle(ctx context.Context, method, p string, q url.Values, body, out any) error {
 	return c.send(ctx, request{method: method, path: p, query: q, write: true, again: true}, body, out)
 }
@@ -94,7 +94,7 @@ func (c *Client) send(ctx context.Context, r request, body, out any) error {
 	return c.call(ctx, r, out)
 }
 
-// Channels lists them by name.
+// Channels lists all channels, sorted by name.
 func (c *Client) Channels(ctx context.Context) ([]Channel, error) {
 	var out struct {
 		Channels []Channel `json:"channels"`
@@ -103,18 +103,18 @@ func (c *Client) Channels(ctx context.Context) ([]Channel, error) {
 	return out.Channels, err
 }
 
-// Channel gives one.
+// Channel returns one channel.
 func (c *Client) Channel(ctx context.Context, name string) (Channel, error) {
 	var out Channel
 	err := c.read(ctx, path("channels", name), nil, &out)
 	return out, err
 }
 
-// PutOptions go with a change of a channel.
+// PutOptions are the options of PutChannel and DeleteChannel.
 type PutOptions struct {
-	// Discard allows what would drop pending and dead deliveries.
+	// Discard allows a change that drops pending and dead deliveries.
 	Discard bool
-	// DryRun changes nothing: PutChannel answers what would change.
+	// DryRun makes PutChannel return the changes without applying them.
 	DryRun bool
 	Reason string // for the audit trail
 }
@@ -133,15 +133,15 @@ func (o PutOptions) query() url.Values {
 	return q
 }
 
-// PutChannel creates or changes the channel whose spec is given as JSON. It asks the next node when one gives no outcome.
+// PutChannel creates or updates a channel from a JSON spec. After an unknown outcome it tries the next node.
 func (c *Client) PutChannel(ctx context.Context, name string, specJSON json.RawMessage, o PutOptions) (Applied, error) {
 	var out Applied
 	err := c.settle(ctx, http.MethodPut, path("channels", name), o.query(), specJSON, &out)
 	return out, err
 }
 
-// DeleteChannel removes one; without Discard only when nothing of it is pending or dead. It asks the next node when one
-// gives no outcome; a channel that is then not there has been deleted.
+// DeleteChannel deletes a channel. It needs Discard if deliveries are pending or dead. After an unknown
+// outcome it tries the next node, and then treats a missing channel as success.
 func (c *Client) DeleteChannel(ctx context.Context, name string, o PutOptions) error {
 	err := c.settle(ctx, http.MethodDelete, path("channels", name), o.query(), nil, nil)
 	if Unknown(err) && NotFound(err) {
@@ -150,14 +150,14 @@ func (c *Client) DeleteChannel(ctx context.Context, name string, o PutOptions) e
 	return err
 }
 
-// Ledger gives the balance of a channel.
+// Ledger returns the ledger of a channel.
 func (c *Client) Ledger(ctx context.Context, channel string) (Ledger, error) {
 	var out Ledger
 	err := c.read(ctx, path("channels", channel, "ledger"), nil, &out)
 	return out, err
 }
 
-// Offset gives a source offset as of now (linearizable). Absent is absent: ok is false, and that is no position of 0.
+// Offset reads a source offset linearizably. ok is false if there is none, which differs from position 0.
 func (c *Client) Offset(ctx context.Context, channel, source, partition string) (o event.SourceOffset, ok bool, err error) {
 	var out Offset
 	err = c.read(ctx, path("channels", channel, "offsets", source, partition), nil, &out)
@@ -179,7 +179,7 @@ func (c *Client) Offsets(ctx context.Context, channel string) ([]Offset, error) 
 	return out.Offsets, err
 }
 
-// Explain says where the events with an id are; source, when not empty, narrows it.
+// Explain returns the state of all events with an id. A non-empty source filters them.
 func (c *Client) Explain(ctx context.Context, id, source string) (Explained, error) {
 	q := url.Values{}
 	if source != "" {
@@ -190,13 +190,14 @@ func (c *Client) Explain(ctx context.Context, id, source string) (Explained, err
 	return out, err
 }
 
-// DeadLetterFilter narrows DeadLetters; empty fields do not. Events has their events named, which reads them.
+// DeadLetterFilter selects dead letters. Empty fields match all. Events adds each event's id and source,
+// which the node must read from its log.
 type DeadLetterFilter struct {
 	Channel, Emitter, State string
 	Events                  bool
 }
 
-// DeadLetters lists them all, a page at a time.
+// DeadLetters returns all matching dead letters, fetching them page by page.
 func (c *Client) DeadLetters(ctx context.Context, f DeadLetterFilter) ([]DeadLetter, error) {
 	q := url.Values{}
 	for k, v := range map[string]string{"channel": f.Channel, "emitter": f.Emitter, "state": f.State} {
@@ -224,36 +225,37 @@ func (c *Client) DeadLetters(ctx context.Context, f DeadLetterFilter) ([]DeadLet
 	}
 }
 
-// DeadLetter gives one as the node answers it.
+// DeadLetter returns one dead letter as the node sent it.
 func (c *Client) DeadLetter(ctx context.Context, id string) (json.RawMessage, error) {
 	var out json.RawMessage
 	err := c.read(ctx, path("dlq", id), nil, &out)
 	return out, err
 }
 
-// Cluster gives the answering node's view.
+// Cluster returns the answering node's view.
 func (c *Client) Cluster(ctx context.Context) (Cluster, error) {
 	var out Cluster
 	err := c.get(ctx, path("cluster"), nil, &out)
 	return out, err
 }
 
-// SetMember adds a node as a nonvoter, or promotes or demotes one. It asks the next node when one gives no outcome.
+// SetMember adds a nonvoter, or promotes or demotes a member. After an unknown outcome it tries the next
+// node.
 func (c *Client) SetMember(ctx context.Context, id, suffrage string) error {
 	return c.settle(ctx, http.MethodPost, path("cluster", "members"), nil, map[string]string{"id": id, "suffrage": suffrage}, nil)
 }
 
-// MemberOptions go with a change of the members.
+// MemberOptions are the options of a membership change.
 type MemberOptions struct {
-	// Force takes a vote although no voter is left to spare.
+	// Force allows a change that leaves no spare voter.
 	Force  bool
 	Reason string // for the audit trail
 }
 
-// vacateWait is how long a node that is to lose its vote may hand over its emitters first, beside the time of the request.
+// vacateWait is the extra time for a node to hand over its emitters before it loses its vote.
 const vacateWait = 15 * time.Second
 
-// RemoveMember takes a node out of the cluster.
+// RemoveMember removes a node from the cluster.
 func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) error {
 	q := url.Values{}
 	if o.Force {
@@ -265,7 +267,7 @@ func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) e
 	return c.send(ctx, request{method: http.MethodDelete, path: path("cluster", "members", id), query: q, write: true, wait: vacateWait}, nil, nil)
 }
 
-// DemoteMember takes a node's vote.
+// DemoteMember makes a voter a nonvoter.
 func (c *Client) DemoteMember(ctx context.Context, id string, o MemberOptions) error {
 	body := map[string]any{"force": o.Force, "reason": o.Reason}
 	return c.send(ctx, request{method: http.MethodPost, path: path("cluster", "members", id, "demote"), write: true, wait: vacateWait}, body, nil)
@@ -290,15 +292,15 @@ func (c *Client) BoundDedup(ctx context.Context, bound spec.Size, reason string)
 	return d, err
 }
 
-// Snapshot asks the node that answers for one now.
+// Snapshot asks the answering node to take a snapshot now.
 func (c *Client) Snapshot(ctx context.Context) error {
 	return c.change(ctx, http.MethodPost, path("cluster", "snapshot"), nil, nil, nil)
 }
 
-// Ready tells whether a node answers /readyz with 200; the error is what it lacks.
+// Ready returns nil if a node answers /readyz with 200. Otherwise the error has the reason.
 func (c *Client) Ready(ctx context.Context) error { return c.probe(ctx, "/readyz") }
 
-// Alive tells whether a node's process answers /healthz.
+// Alive returns nil if a node answers /healthz.
 func (c *Client) Alive(ctx context.Context) error { return c.probe(ctx, "/healthz") }
 
 func (c *Client) probe(ctx context.Context, path string) error {

@@ -1,11 +1,11 @@
-// Package client is the HTTP client of a Penstock cluster that the command line, the demo and the tests share: a list of
-// addresses with failover to the next node, a bound on every wait, and errors that keep apart what the API keeps apart
-// (P7): refused for good, certainly not committed, and unknown.
+// Package client is the HTTP client used by the command line, the demo and the tests. It fails over between
+// nodes and limits every wait. Its errors distinguish three outcomes (P7): permanently refused, certainly not
+// committed, and unknown.
 //
-// It promises never to repeat a write of events by itself once a node may have got it: that is the caller's to do, under the
-// same ids. A change that says what shall be (a channel's spec, a member's suffrage) has the same effect twice as once, so
-// the next node is asked when the outcome at one is unknown.
-// It keeps no state but which address answered last, and starts no goroutine of its own.
+// The client never resends events that a node may have received. The caller must do that, with the same ids.
+// It does repeat idempotent changes, such as a channel's spec, at the next node.
+//
+// Its only state is the address that answered last.
 package client
 
 import (
@@ -25,16 +25,16 @@ import (
 	"time"
 )
 
-// Config says whom to ask and how long to wait.
+// Config configures a Client.
 type Config struct {
 	// Addresses are the nodes: host:port, or a URL with scheme http or https. At least one.
 	Addresses []string
-	// Timeout bounds one attempt at one node, waits the server was asked for not counted. Default 15s, a little over the
-	// server's own deadline, so that the server's definite answer comes first.
+	// Timeout limits one attempt at one node, not counting any wait that the request asks for. The default of
+	// 15s exceeds the server's deadline, so that the server's definite answer arrives first.
 	Timeout time.Duration
-	// Token is sent with each request; "" sends none. It stands in no error.
+	// Token is sent with each request, unless it is empty. It never appears in errors.
 	Token string
-	// Stale has reads show what the asked node knows, be it old: they need no majority then.
+	// Stale makes reads return the node's local state, which needs no quorum but may be out of date.
 	Stale bool
 	// TLS configures the default transport. If it is set, an address without a scheme means https.
 	TLS *tls.Config
@@ -42,7 +42,7 @@ type Config struct {
 	Transport http.RoundTripper
 }
 
-// Client talks to one cluster. It is safe for use by several goroutines.
+// Client talks to one cluster. It is safe for concurrent use.
 type Client struct {
 	bases   []string
 	timeout time.Duration
@@ -52,10 +52,10 @@ type Client struct {
 	current atomic.Int64 // index into bases of the node that answered last
 }
 
-// maxAnswer bounds an answer that is read whole.
+// maxAnswer is the maximum size of a response that is read into memory.
 const maxAnswer = 64 << 20
 
-// New makes a client; it connects to nothing yet.
+// New returns a client. It does not connect yet.
 func New(cfg Config) (*Client, error) {
 	if len(cfg.Addresses) == 0 {
 		return nil, errors.New("client: no address given")
@@ -127,15 +127,17 @@ type request struct {
 	query  url.Values
 	header http.Header
 	body   []byte
-	write  bool          // may change state: never repeated once sent, unless
-	again  bool          // it says what shall be, so that twice is the same as once
+	write  bool          // may change state, so it is not repeated once sent
+	again  bool          // an idempotent write, which may be repeated
 	wait   time.Duration // how long the server was asked to wait
-	stream bool          // the answer may take as long as it likes, while there is progress
+	stream bool          // the response has no deadline as long as data keeps arriving
 }
 
-// do tries the nodes in turn from the one that answered last, each at most once. The answer has a 2xx status and its body
-// is the caller's to close; a read moves on after any failure of a node, a write only when it was certainly not committed,
-// or may be made again. An outcome that was unknown at one node stays so, whatever a later one says but yes.
+// do tries each node at most once, starting with the one that answered last. On success the status is 2xx and
+// the caller must close the body.
+//
+// A read fails over after any node failure. A write fails over only if it is idempotent or was certainly not
+// committed. Once an outcome is unknown, only a later success changes that.
 func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 	start := int(c.current.Load())
 	var first, unknown error
@@ -151,7 +153,7 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 		}
 		err = fmt.Errorf("%s: %w", c.bases[n], err)
 		if first == nil || errors.Is(first, errNotSent) {
-			first = err // a node's own word says more than an address nobody listens on
+			first = err // a node's answer is more useful than a connection error
 		}
 		if ctx.Err() != nil || !movesOn(err, r.write) && !(r.again && Unknown(err)) {
 			return nil, stillUnknown(err, unknown)
@@ -167,7 +169,7 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 	return nil, first
 }
 
-// whole reads an answer to its end, so that one that breaks off counts as the attempt's failure.
+// whole reads the entire response, so that a truncated one fails the attempt.
 func whole(resp *http.Response) error {
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	err = errors.Join(err, resp.Body.Close())
@@ -178,8 +180,8 @@ func whole(resp *http.Response) error {
 	return nil
 }
 
-// stillUnknown is err, a node's last word, after an attempt at another node whose outcome is unknown (nil: there was none):
-// that a later one was refused does not say that the earlier one was not committed.
+// stillUnknown marks err as unknown if an earlier attempt's outcome was unknown. A later refusal does not
+// prove that the earlier attempt was not committed.
 func stillUnknown(err, unknown error) error {
 	if unknown == nil || Unknown(err) {
 		return err
@@ -187,10 +189,10 @@ func stillUnknown(err, unknown error) error {
 	return &UnknownError{Err: fmt.Errorf("%w (before that %w)", err, unknown)}
 }
 
-// errNotSent: no byte of the request can have reached the node.
+// errNotSent means that no byte of the request can have reached the node.
 var errNotSent = errors.New("not sent")
 
-// movesOn tells whether the next node may be asked after err.
+// movesOn reports whether the next node may be asked after err.
 func movesOn(err error, write bool) bool {
 	var p *Problem
 	if errors.As(err, &p) {
@@ -236,14 +238,14 @@ func (c *Client) attempt(ctx context.Context, base string, r request) (*http.Res
 	return nil, readProblem(resp, r.write)
 }
 
-// within bounds an attempt: all of it, or of a stream each wait for more, which progress begins anew.
+// within sets the deadline of an attempt. For a stream, each call of progress restarts it.
 func within(parent context.Context, d time.Duration, stream bool) (ctx context.Context, progress, cancel func()) {
 	if !stream {
 		ctx, stop := context.WithTimeout(parent, d)
 		return ctx, func() {}, stop
 	}
 	ctx, end := context.WithCancelCause(parent)
-	timer := time.AfterFunc(d, func() { end(fmt.Errorf("nothing came for %s", d)) })
+	timer := time.AfterFunc(d, func() { end(fmt.Errorf("no data received for %s", d)) })
 	return ctx, func() { timer.Reset(d) }, func() { timer.Stop(); end(context.Canceled) }
 }
 
@@ -272,11 +274,11 @@ func (b *cancelBody) Close() error {
 	return err
 }
 
-// transportError tells a request that never left from one whose fate is unknown.
+// transportError distinguishes a request that was never sent from one with an unknown outcome.
 func transportError(err error, write, wrote bool) error {
 	var u *url.Error
 	if errors.As(err, &u) {
-		err = u.Err // the URL is said by the caller
+		err = u.Err // the caller adds the address
 	}
 	switch {
 	case !wrote:
@@ -307,7 +309,7 @@ func (c *Client) call(ctx context.Context, r request, out any) error {
 	return nil
 }
 
-// path joins escaped segments behind /v1.
+// path joins escaped segments after /v1.
 func path(segments ...string) string {
 	var b strings.Builder
 	b.WriteString("/v1")

@@ -329,7 +329,7 @@ func TestAStreamIsGivenUpOnlyWhenNothingComes(t *testing.T) {
 	c, err := New(Config{Addresses: []string{n.URL}, Timeout: time.Second})
 	require.NoError(t, err)
 	defer c.Close()
-	for path, want := range map[string]string{"/whole": "", "/stall": "nothing came for 1s"} {
+	for path, want := range map[string]string{"/whole": "", "/stall": "no data received for 1s"} {
 		resp, err := c.do(context.Background(), request{method: http.MethodGet, path: path, stream: true})
 		require.NoError(t, err)
 		b, err := io.ReadAll(resp.Body)

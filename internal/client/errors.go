@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Problem is an error answer of a node (RFC 9457), or what could be made of another answer.
+// Problem is a node's error response (RFC 9457). Errors from other servers are converted to one.
 type Problem struct {
 	Type    string `json:"type"`
 	Title   string `json:"title"`
@@ -26,18 +26,18 @@ type Problem struct {
 	Limit   int64  `json:"limit,omitempty"`
 	First   uint64 `json:"first,omitempty"`  // first readable index, with 410
 	Leader  string `json:"leader,omitempty"` // the node to try instead, where one is known
-	// Committed is what is known of a write's effect: "no" or "unknown"; empty when the kind says it.
+	// Committed is the outcome of a write: "no" or "unknown". It is empty if the kind implies the outcome.
 	Committed string `json:"committed,omitempty"`
 
 	// RetryAfter is the header of that name; 0 when absent.
 	RetryAfter time.Duration `json:"-"`
-	typed      bool          // a Penstock node said it, not a proxy before it
+	typed      bool          // sent by a Penstock node, not by a proxy
 }
 
-// problemPrefix stands before the kind in Type.
+// problemPrefix precedes the kind in Type.
 const problemPrefix = "urn:penstock:problem:"
 
-// Kind is the stable name of the problem ("bad-event", "no-leader"), empty when no node said one.
+// Kind returns the problem's stable name, such as "bad-event". It is empty for errors from other servers.
 func (p *Problem) Kind() string {
 	if kind, ok := strings.CutPrefix(p.Type, problemPrefix); ok {
 		return kind
@@ -45,7 +45,7 @@ func (p *Problem) Kind() string {
 	return ""
 }
 
-// Error is one line.
+// Error returns the status, the kind and the detail.
 func (p *Problem) Error() string {
 	title := p.Kind()
 	if title == "" {
@@ -58,16 +58,16 @@ func (p *Problem) Error() string {
 	return s
 }
 
-// UnknownError: a write was sent and no answer says whether it was committed. Repeat it under the same ids.
+// UnknownError means that a write was sent and may or may not be committed. Repeat it with the same ids.
 type UnknownError struct{ Err error }
 
-// Error says so.
+// Error returns the cause, marked as an unknown outcome.
 func (e *UnknownError) Error() string { return "outcome unknown: " + e.Err.Error() }
 
-// Unwrap gives the cause.
+// Unwrap returns the cause.
 func (e *UnknownError) Unwrap() error { return e.Err }
 
-// Unknown tells whether a write that failed with err may have been committed.
+// Unknown reports whether a write that failed with err may have been committed.
 func Unknown(err error) bool {
 	var u *UnknownError
 	if errors.As(err, &u) {
@@ -77,8 +77,8 @@ func Unknown(err error) bool {
 	return errors.As(err, &p) && (p.Kind() == "unknown-outcome" || p.Committed == "unknown")
 }
 
-// Retryable tells whether the same request may be sent again, under the same ids, with a hope: the outcome is unknown, or
-// it was certainly not committed for a reason that passes (429, 503, 507, or no node reached).
+// Retryable reports whether repeating the request with the same ids may succeed. That is the case after an
+// unknown outcome or a temporary failure: 429, 503, 507, or no node reached.
 func Retryable(err error) bool {
 	if Unknown(err) || errors.Is(err, errNotSent) {
 		return true
@@ -94,7 +94,7 @@ func Retryable(err error) bool {
 	return false
 }
 
-// RetryAfter is what the node asked for, 0 when it did not.
+// RetryAfter returns the wait that the node asked for, or 0.
 func RetryAfter(err error) time.Duration {
 	var p *Problem
 	if errors.As(err, &p) {
@@ -103,13 +103,13 @@ func RetryAfter(err error) time.Duration {
 	return 0
 }
 
-// NotFound tells whether err is a node's 404.
+// NotFound reports whether err is a node's 404.
 func NotFound(err error) bool {
 	var p *Problem
 	return errors.As(err, &p) && p.Status == http.StatusNotFound
 }
 
-// Gone gives the first readable index when err is a 410.
+// Gone returns the first readable index when err is a 410.
 func Gone(err error) (first uint64, ok bool) {
 	var p *Problem
 	if errors.As(err, &p) && p.Status == http.StatusGone {
@@ -118,8 +118,7 @@ func Gone(err error) (first uint64, ok bool) {
 	return 0, false
 }
 
-// readProblem makes an error of a non-2xx answer. A 5xx to a write that no node signed (a proxy's) says nothing about the
-// outcome, so that is unknown.
+// readProblem converts a non-2xx response to an error. A proxy's 5xx for a write is an unknown outcome.
 func readProblem(resp *http.Response, write bool) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	p := &Problem{}
@@ -156,7 +155,7 @@ func parseRetryAfter(s string) time.Duration {
 	return 0
 }
 
-// AsProblem gives the node's answer in err.
+// AsProblem returns the node's answer in err.
 func AsProblem(err error) (*Problem, bool) {
 	var p *Problem
 	ok := errors.As(err, &p)

@@ -15,11 +15,11 @@ type ActRequest struct {
 	IDs    []string `json:"ids"`
 	Reason string   `json:"reason,omitempty"`
 	Force  bool     `json:"force,omitempty"`   // replay: poison too
-	DryRun bool     `json:"dry_run,omitempty"` // replay: say what would be attempted
+	DryRun bool     `json:"dry_run,omitempty"` // replay: only list the planned attempts
 	To     string   `json:"to,omitempty"`      // replay: another emitter of the channel
 }
 
-// ActStatus is what became of one id.
+// ActStatus is the outcome for one id.
 type ActStatus struct {
 	ID     string `json:"id"`
 	Status string `json:"status"`
@@ -34,7 +34,7 @@ type ActResult struct {
 	Results   []ActStatus    `json:"results"`
 }
 
-// Replay replays 1 to 50 dead letters. After an error that is Unknown look the ids up, do not repeat.
+// Replay replays 1 to 50 dead letters. After an Unknown error, look up the ids instead of repeating the call.
 func (c *Client) Replay(ctx context.Context, r ActRequest) (ActResult, error) {
 	return c.act(ctx, path("dlq", "replay"), r)
 }
@@ -45,7 +45,7 @@ func (c *Client) Discard(ctx context.Context, r ActRequest) (ActResult, error) {
 }
 
 func (c *Client) act(ctx context.Context, p string, r ActRequest) (ActResult, error) {
-	// The node's own deadline comes first, so that its answer names what is unknown.
+	// The node's deadline expires first, so that its answer can list the ids with an unknown outcome.
 	q := url.Values{"timeout": {(c.timeout * 8 / 10).Round(time.Millisecond).String()}}
 	var out ActResult
 	err := c.change(ctx, http.MethodPost, p, q, r, &out)
@@ -55,7 +55,7 @@ func (c *Client) act(ctx context.Context, p string, r ActRequest) (ActResult, er
 	return out, err
 }
 
-// AuditRecord is one operator's act.
+// AuditRecord is one operation in the audit trail.
 type AuditRecord struct {
 	Seq       uint64   `json:"seq"`
 	ID        string   `json:"id"`
@@ -71,7 +71,7 @@ type AuditRecord struct {
 	ClosedAt  string   `json:"closed_at"`
 }
 
-// Audit gives the newest acts first, at most limit; openOnly those without an outcome.
+// Audit returns up to limit records, newest first. openOnly selects those without an outcome.
 func (c *Client) Audit(ctx context.Context, limit int, openOnly bool) ([]AuditRecord, error) {
 	q := url.Values{"order": {"newest"}, "limit": {strconv.Itoa(limit)}}
 	if openOnly {
@@ -84,7 +84,7 @@ func (c *Client) Audit(ctx context.Context, limit int, openOnly bool) ([]AuditRe
 	return out.Records, err
 }
 
-// exportWait is for what a node may pass over between two records that are asked for.
+// exportWait gives the node time to skip records that do not match the filter.
 const exportWait = 45 * time.Second
 
 // Export copies the records in the answering node's dead-letter volume, byte for byte, for as long as there is progress.
@@ -101,7 +101,7 @@ func (c *Client) Export(ctx context.Context, f DeadLetterFilter, w io.Writer) er
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if _, err := io.Copy(w, resp.Body); err != nil {
-		return fmt.Errorf("export: it ended early: %w", err)
+		return fmt.Errorf("export ended early: %w", err)
 	}
 	return nil
 }

@@ -16,10 +16,10 @@ import (
 	"penstock/event"
 )
 
-// TailOptions narrow one page of committed events.
+// TailOptions select one page of committed events.
 type TailOptions struct {
-	From  event.Position // first wanted; the zero position is the first there is
-	Limit int            // 0: the server's
+	From  event.Position // first position; zero means the oldest readable event
+	Limit int            // 0 means the server's default
 	Wait  time.Duration  // how long a page may wait for its first event; 0 is not at all
 }
 
@@ -33,7 +33,7 @@ type TailEvent struct {
 
 // TailEnd says where a page ended.
 type TailEnd struct {
-	Next    event.Position // where to go on
+	Next    event.Position // start of the next page
 	First   uint64         // first readable index
 	Applied uint64         // applied index of the node
 	Events  int
@@ -42,8 +42,8 @@ type TailEnd struct {
 // maxLine bounds one event on the wire: the largest event an operator may allow, base64-encoded, with its attributes.
 const maxLine = 128 << 20
 
-// Tail reads one page of a channel's committed events, in order, and gives each to fn. When the connection breaks in
-// mid-page, Next is behind the last event given, so going on from there shows none twice and skips none.
+// Tail reads one page of committed events and calls fn for each, in order. If the connection breaks, Next
+// points just after the last event passed to fn, so resuming there neither repeats nor skips events.
 func (c *Client) Tail(ctx context.Context, channel string, o TailOptions, fn func(TailEvent) error) (TailEnd, error) {
 	end := TailEnd{Next: o.From}
 	q := url.Values{}
@@ -66,7 +66,7 @@ func (c *Client) Tail(ctx context.Context, channel string, o TailOptions, fn fun
 	if err := readLines(resp.Body, &end, fn); err != nil {
 		return end, err
 	}
-	// A whole page: the server may point behind entries that hold nothing of this channel.
+	// After a complete page, the server's position may also skip entries of other channels.
 	if next, err := event.ParsePosition(resp.Header.Get("Penstock-Next")); err == nil && next.Compare(end.Next) > 0 {
 		end.Next = next
 	}
@@ -98,7 +98,7 @@ func readLines(body io.Reader, end *TailEnd, fn func(TailEvent) error) error {
 	}
 }
 
-// errLineTooLong: a line over the bound, which is never cut in silence.
+// errLineTooLong reports an oversized line. Lines are never truncated.
 var errLineTooLong = errors.New("line is longer than the limit")
 
 // readLine reads one line of any length up to limit, without the newline. A last line without newline is a broken page.
@@ -137,8 +137,8 @@ func parseTailLine(line []byte) (TailEvent, error) {
 	return TailEvent{Position: event.Position{Index: head.Index, Ordinal: head.Ordinal}, ID: head.ID, Source: head.Source, Raw: line}, nil
 }
 
-// Follow gives every event from o.From on to fn, waiting for new ones, until ctx ends, fn fails, or an error that waiting
-// does not cure; a node that goes away is no such error.
+// Follow calls fn for every event from o.From on, and waits for new ones. It returns when ctx ends, fn fails
+// or a permanent error occurs. It survives the loss of a node.
 func (c *Client) Follow(ctx context.Context, channel string, o TailOptions, fn func(TailEvent) error) error {
 	if o.Wait <= 0 {
 		o.Wait = defaultWait

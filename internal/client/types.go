@@ -18,7 +18,7 @@ type SendResult struct {
 	Events     []SentEvent `json:"events,omitempty"`    // only when asked for
 }
 
-// SentEvent says where one event of a request is.
+// SentEvent is the result for one event of a request.
 type SentEvent struct {
 	ID          string          `json:"id"`
 	Source      string          `json:"source"`
@@ -29,7 +29,7 @@ type SentEvent struct {
 	Deduplicated bool `json:"deduplicated"`
 }
 
-// Channel is one channel as the cluster has it.
+// Channel is a channel's spec and state.
 type Channel struct {
 	Name     string          `json:"name"`
 	Index    uint64          `json:"index"` // where it was created
@@ -39,20 +39,20 @@ type Channel struct {
 	Spec     json.RawMessage `json:"spec"`
 }
 
-// ChannelDedup is what a channel remembers of producer ids.
+// ChannelDedup describes the producer ids that a channel remembers.
 type ChannelDedup struct {
 	Keys  uint64 `json:"keys"`
 	Bytes uint64 `json:"bytes"`
-	// Window is the effective one: an id that came so long ago or less is recognised. Shortened: it is less than declared.
+	// Window is the effective dedup window. Shortened reports that it is shorter than the spec declares.
 	Window    spec.Duration `json:"window"`
 	Shortened bool          `json:"shortened"`
-	Full      float64       `json:"full"` // 0 to 1: how much of what the channel may remember is taken
+	Full      float64       `json:"full"` // used share of the channel's capacity, 0 to 1
 }
 
 // Dedup is the memory of producer ids over all channels, in bytes; Bound is 0 on a cluster without one.
 type Dedup struct {
 	Bytes    uint64 `json:"bytes"`
-	Refusing uint64 `json:"refusing_bytes"` // of it, of channels that refuse new ids rather than forget old ones
+	Refusing uint64 `json:"refusing_bytes"` // the part used by channels with on_full: refuse
 	Bound    uint64 `json:"bound_bytes"`
 }
 
@@ -63,13 +63,13 @@ type Applied struct {
 	Version   uint64 `json:"version"`
 	Changed   bool   `json:"changed"`
 	Semantics string `json:"semantics"`
-	// Of a dry run only: what would change, and why it would be refused ("" when it would not).
+	// Set only by a dry run: the changes, and the reason if they would be refused.
 	DryRun  bool          `json:"dry_run,omitempty"`
 	Changes []spec.Change `json:"changes,omitempty"`
 	Refused string        `json:"refused,omitempty"`
 }
 
-// Ledger is the balance of P3 of one channel.
+// Ledger counts a channel's events by delivery state (P3).
 type Ledger struct {
 	Channel      string      `json:"channel"`
 	AppliedIndex uint64      `json:"applied_index"`
@@ -79,7 +79,7 @@ type Ledger struct {
 	Emitters     []LedgerRow `json:"emitters"`
 }
 
-// LedgerRow is one emitter's: accepted = delivered + dead + poison + discarded + lost + pending.
+// LedgerRow is one emitter's balance: accepted = delivered + dead + poison + discarded + lost + pending.
 type LedgerRow struct {
 	Emitter   string `json:"emitter"`
 	Owner     string `json:"owner"`
@@ -93,7 +93,7 @@ type LedgerRow struct {
 	Pending   uint64 `json:"pending"`
 	Balanced  bool   `json:"balanced"`
 	Paused    bool   `json:"paused,omitempty"`  // by an operator
-	Removed   bool   `json:"removed,omitempty"` // no longer in the spec; what it came to
+	Removed   bool   `json:"removed,omitempty"` // no longer in the spec; these are its final counts
 }
 
 // Sum is the right side of the balance.
@@ -111,14 +111,14 @@ type Offset struct {
 	Hex       string `json:"hex"` // the 24 bytes
 }
 
-// Explained is what is known of the events with one id.
+// Explained describes the events with one id.
 type Explained struct {
 	Events []ExplainedEvent `json:"events"`
-	// Incomplete: not the whole readable log was looked at; there may be others.
+	// Incomplete means that only part of the log was searched, so there may be more events.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 
-// ExplainedEvent is one of them.
+// ExplainedEvent is one event and its deliveries.
 type ExplainedEvent struct {
 	ID         string         `json:"id"`
 	Source     string         `json:"source"`
@@ -161,7 +161,7 @@ type DeadLetter struct {
 	Owner          string         `json:"owner"`
 	CompactionID   string         `json:"compaction_id,omitempty"`
 	Redeliveries   uint32         `json:"redeliveries,omitempty"` // replays that failed
-	// Of the event, if they were asked for and the log holds it.
+	// Set if DeadLetterFilter.Events is true and the log still has the event.
 	EventID     string `json:"event_id,omitempty"`
 	EventSource string `json:"event_source,omitempty"`
 }
@@ -185,14 +185,14 @@ type Cluster struct {
 	Lease        bool   `json:"lease"`
 	// InDoubt: the node may lack entries that it acknowledged, and neither votes nor leads until it has caught up.
 	InDoubt bool `json:"in_doubt"`
-	// DamagedEntries of its log are not repaired yet.
+	// DamagedEntries counts log entries that are not repaired yet.
 	DamagedEntries uint64     `json:"damaged_entries"`
 	Dedup          Dedup      `json:"dedup"`
 	WaitingFor     string     `json:"waiting_for,omitempty"`
 	StateHash      StateHash  `json:"state_hash"`
 	Hashes         []RingHash `json:"hashes"`
 	Members        []Member   `json:"members"`
-	// Known are nodes that gossip shows and that are no members.
+	// Known lists the nodes seen by gossip that are not members.
 	Known []Outsider `json:"known"`
 }
 
@@ -239,5 +239,5 @@ type Member struct {
 	Zone            string `json:"zone,omitempty"`
 }
 
-// defaultWait is how long a following read asks a node to wait for news.
+// defaultWait is how long Follow asks a node to wait for new events.
 const defaultWait = 20 * time.Second

@@ -98,7 +98,7 @@ func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterI
 	d.State = "pending"
 	run, closed := a.deps.Machine.CompactionOf(em.EmitterRef, f.seq)
 	if !closed {
-		d.Next = fmt.Sprintf("its compaction is still open: it closes at %d events, at its size limit, or %s after its first event",
+		d.Next = fmt.Sprintf("its batch is still open: it closes at %d events, at its size limit, or %s after its first event",
 			em.Spec.Compaction.Events, time.Duration(em.Spec.Compaction.Linger))
 		return
 	}

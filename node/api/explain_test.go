@@ -182,7 +182,7 @@ func TestExplainNamesAnOpenCompaction(t *testing.T) {
 	})
 	s.Send("orders", "a")
 	d := s.delivery("a")
-	require.Contains(t, d.Next, "its compaction is still open: it closes at 100 events")
+	require.Contains(t, d.Next, "its batch is still open: it closes at 100 events")
 	require.Empty(t, d.CompactionID)
 }
 

@@ -26,8 +26,8 @@ type Config struct {
 	Emitters   Emitters      `yaml:"emitters" doc:"the secrets and addresses that channels may use on this node"`
 	Limits     Limits        `yaml:"limits" doc:"limits on HTTP requests and connections"`
 	Drain      spec.Duration `yaml:"drain" doc:"time allowed to finish accepted work after SIGTERM"`
-	Log        Log           `yaml:"log" doc:"what the process writes to stderr"`
-	Auth       Auth          `yaml:"auth" doc:"who may do what (docs/access.md)"`
+	Log        Log           `yaml:"log" doc:"logging to stderr"`
+	Auth       Auth          `yaml:"auth" doc:"authentication and roles (docs/access.md)"`
 	TLS        TLS           `yaml:"tls" doc:"encryption; changed files are reloaded (docs/tls.md)"`
 
 	origins map[string]origin // the origin of each explicit value; nil in a Config built by hand

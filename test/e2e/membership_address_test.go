@@ -106,7 +106,7 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 	stdout, stderr := runPenstock(t, 1, "", "cluster", "recover", "--config", survivor.config)
 	require.Contains(t, stdout, "lost for good")
 	require.Contains(t, stdout, "n1, n2, n3 -> n1 alone")
-	require.Contains(t, stderr, "nothing was changed: --yes does it")
+	require.Contains(t, stderr, "nothing was changed; run again with --yes")
 	stdout, _ = runPenstock(t, 0, "", "cluster", "recover", "--config", survivor.config, "--yes", "--reason", "two disks burnt")
 	require.Contains(t, stdout, "the cluster is now")
 	reports, err := filepath.Glob(filepath.Join(survivor.dir, "recovered-*.json"))

@@ -1,10 +1,10 @@
-// Package feed sends the events of files and streams to a channel: it splits them into requests under the limits, gives
-// events without an id one that is the same whenever the same bytes are sent from the same place, repeats what was refused
-// for the moment or whose outcome is unknown under those ids, and, with a source and partition, goes on where the committed
-// source offset says the last run got to.
+// Package feed sends the events in files and streams to a channel, split into requests.
 //
-// It promises that every event of an input is accepted once or reported, however often requests were repeated, and that no
-// line is cut or skipped in silence whatever its length (case B01). It keeps nothing on disk; the cluster holds the offset.
+// Events without an id get one that depends only on their bytes and their origin. So the feed can safely
+// retry after temporary failures and unknown outcomes. With a source, it resumes at the offset that the last
+// run committed. It keeps nothing on disk.
+//
+// Every event is either accepted once or reported. No line is silently cut or skipped (case B01).
 package feed
 
 import (
@@ -26,19 +26,19 @@ import (
 	"penstock/internal/client"
 )
 
-// Sender is what the feed needs of the client.
+// Sender is the part of the client that a Feed uses.
 type Sender interface {
 	Send(ctx context.Context, channel string, body []byte, contentType string, o client.SendOptions) (client.SendResult, error)
 	Offset(ctx context.Context, channel, source, partition string) (event.SourceOffset, bool, error)
 }
 
-// Config says how to send.
+// Config configures a Feed.
 type Config struct {
 	Channel string
 	// MaxBytes and MaxEvents bound one request; one event larger than MaxBytes is sent alone. Defaults 1 MiB and 1000.
 	MaxBytes, MaxEvents int
-	// Source and Partition make the input resumable; each request then commits the offset behind its last event in the same
-	// entry. Close says with the last request that the source has ended.
+	// Source and Partition make the input resumable: each request also commits the offset after its last
+	// event. Close marks the source as closed in the last request.
 	Source, Partition string
 	Close             bool
 	// Fresh makes new ids on each run, so that the same file sent again makes new events.
@@ -47,13 +47,13 @@ type Config struct {
 	EventSource, EventType string
 	// RetryFor bounds how long one request is repeated. Default 2m.
 	RetryFor time.Duration
-	// Progress, when set, is told after each request.
+	// Progress, when set, is called after each request.
 	Progress func(Summary)
-	// Waiting, when set, is told why a request is about to be repeated.
+	// Waiting, when set, is called with the error before each retry.
 	Waiting func(error)
 }
 
-// Summary counts what happened so far.
+// Summary holds the counts so far.
 type Summary struct {
 	Sent       uint64 `json:"sent"` // acknowledged events: accepted, duplicates and poisoned
 	Accepted   uint64 `json:"accepted"`
@@ -64,17 +64,17 @@ type Summary struct {
 	Unknown    uint64 `json:"unknown"` // events of the request that was given up with its outcome unknown
 	Bytes      uint64 `json:"bytes"`
 	LastIndex  uint64 `json:"last_index"`
-	Resumed    string `json:"resumed,omitempty"` // the source offset this run went on from
+	Resumed    string `json:"resumed,omitempty"` // the source offset at which this run started
 }
 
-// ErrInterrupted ends a stream whose reader was stopped. The lines before are sent, unless the error says otherwise.
+// ErrInterrupted means that reading was cancelled. Earlier lines were sent, unless the error says otherwise.
 var ErrInterrupted = errors.New("interrupted")
 
-// Feed sends inputs one after another. Not for use by several goroutines.
+// Feed sends inputs one after another. It is not safe for concurrent use.
 type Feed struct {
 	cfg     Config
 	sender  Sender
-	run     string // names this run where ids must not repeat those of another
+	run     string // random; makes ids unique to this run where needed
 	host    string
 	summary Summary
 }
@@ -97,10 +97,10 @@ func New(cfg Config, s Sender) *Feed {
 	return &Feed{cfg: cfg, sender: s, run: rand.Text(), host: host}
 }
 
-// Summary gives the counts.
+// Summary returns the counts.
 func (f *Feed) Summary() Summary { return f.summary }
 
-// Lines tells whether a file of that name holds one event per line; any other is one event as a whole.
+// Lines reports whether a file with this name has one event per line. Any other file is a single event.
 func Lines(name string) bool {
 	switch strings.ToLower(filepath.Ext(name)) {
 	case ".ndjson", ".jsonl":
@@ -129,15 +129,16 @@ func (f *Feed) File(ctx context.Context, path string) error {
 	return f.input(ctx, in, b, func(<-chan time.Time) (record, error) { return in.next() })
 }
 
-// Stream sends NDJSON from r as it comes: a line waits at most 50 ms for others. Its events get ids of this run unless a source
-// names them. When ctx ends, what was read is still sent; a read from r that does not end with ctx outlives the call.
+// Stream sends NDJSON from r as it arrives; a line waits at most 50 ms for others. Without a source, its ids
+// are unique to this run. When ctx ends, lines already read are still sent. A read from r that ignores ctx
+// outlives the call.
 func (f *Feed) Stream(ctx context.Context, name string, r io.Reader) error {
 	in := newReader(r, true)
 	b := &batch{name: name, scope: f.run}
 	if err := f.resume(ctx, in, b, r); err != nil {
 		return err
 	}
-	done := make(chan struct{}) // not ctx: what was read before an interrupt is still taken
+	done := make(chan struct{}) // not ctx, because lines read before an interrupt are still sent
 	defer close(done)
 	err := f.input(ctx, in, b, newLive(in, done).next)
 	if err == nil {
@@ -146,7 +147,7 @@ func (f *Feed) Stream(ctx context.Context, name string, r io.Reader) error {
 	return errors.Join(f.rest(ctx, b), err)
 }
 
-// resume goes to where the offset of the source stands.
+// resume skips to the committed offset of the source.
 func (f *Feed) resume(ctx context.Context, in *reader, b *batch, r io.Reader) error {
 	if f.cfg.Source == "" {
 		return nil
@@ -169,7 +170,7 @@ func (f *Feed) resume(ctx context.Context, in *reader, b *batch, r io.Reader) er
 	return nil
 }
 
-// input sends the records that next gives until the input ends. next is told when the request being filled is due.
+// input sends the records from next until the input ends. due fires when the current request should be sent.
 func (f *Feed) input(ctx context.Context, in *reader, b *batch, next func(due <-chan time.Time) (record, error)) error {
 	var due <-chan time.Time
 	for {
@@ -184,7 +185,7 @@ func (f *Feed) input(ctx context.Context, in *reader, b *batch, next func(due <-
 		case err == io.EOF:
 			return f.last(ctx, b, in.offset())
 		case errors.Is(err, context.Canceled):
-			return fmt.Errorf("%s: %w behind line %d", b.name, ErrInterrupted, in.line)
+			return fmt.Errorf("%s: %w after line %d", b.name, ErrInterrupted, in.line)
 		case err != nil:
 			return fmt.Errorf("%s:%d: %w", b.name, in.line+1, err)
 		}
@@ -200,8 +201,8 @@ func (f *Feed) input(ctx context.Context, in *reader, b *batch, next func(due <-
 	}
 }
 
-// rest sends what a stream brought before a line that could not be read, or before the user's interrupt. (A file is cut into requests by its
-// bytes alone, so what is left of one waits for the next run.)
+// rest sends the lines of a stream that were read before an error or an interrupt. Files do not use it,
+// because a shorter request would get different ids than in the next run.
 func (f *Feed) rest(ctx context.Context, b *batch) error {
 	if len(b.records) == 0 {
 		return nil
@@ -214,7 +215,7 @@ func (f *Feed) rest(ctx context.Context, b *batch) error {
 	return f.flush(ctx, b)
 }
 
-// last sends what is left. The offset stands behind trailing empty lines too.
+// last sends the remaining records. The offset includes trailing empty lines.
 func (f *Feed) last(ctx context.Context, b *batch, end event.SourceOffset) error {
 	moved := end.Position > b.end.Position
 	end.Closed = f.cfg.Close || b.closed
@@ -234,7 +235,7 @@ func (f *Feed) flush(ctx context.Context, b *batch) error {
 	return err
 }
 
-// send makes one request of records, or, when a node finds it too large, two of the halves: a 413 is certainly not committed.
+// send sends records in one request. After a 413, which is certainly not committed, it sends two halves.
 func (f *Feed) send(ctx context.Context, b *batch, records []record) error {
 	res, err := f.request(ctx, b, records)
 	if p, ok := client.AsProblem(err); ok && p.Status == http.StatusRequestEntityTooLarge && len(records) > 1 && !client.Unknown(err) {
@@ -324,7 +325,7 @@ func (f *Feed) repeat(ctx context.Context, call func() error) error {
 		}
 		wait := max(pause/2+jitter(pause/2), min(client.RetryAfter(err), maxAsked))
 		if time.Now().Add(wait).After(deadline) {
-			return fmt.Errorf("given up after %s: %w", f.cfg.RetryFor, err)
+			return fmt.Errorf("gave up after %s: %w", f.cfg.RetryFor, err)
 		}
 		if f.cfg.Waiting != nil {
 			f.cfg.Waiting(err)
@@ -366,7 +367,7 @@ func (b *batch) add(r record) {
 	b.end = r.end
 }
 
-// key names a request by where its bytes come from and what they are: the same bytes from the same place get the same ids.
+// key derives the idempotency key from the request's bytes and their origin.
 func (b *batch) key(records []record, body []byte) string {
 	if len(records) == 0 {
 		return ""
@@ -381,7 +382,7 @@ func (b *batch) key(records []record, body []byte) string {
 func (b *batch) locate(records []record, err error) error {
 	p, ok := client.AsProblem(err)
 	if ok && p.Kind() == "bad-event" && len(records) == 1 && records[0].manyLines() {
-		return fmt.Errorf("%s: %w; it was sent as one event: for one per line name it .ndjson, or pipe it in", b.name, err)
+		return fmt.Errorf("%s: %w; the file was sent as one event; for one event per line, name it .ndjson or pipe it in", b.name, err)
 	}
 	if !ok || p.Ordinal == nil || *p.Ordinal < 0 || *p.Ordinal >= len(records) || records[*p.Ordinal].kind == whole {
 		return fmt.Errorf("%s: %w", b.name, err)

@@ -12,11 +12,11 @@ const (
 	grace = 5 * time.Second
 )
 
-// errLingered says that the request which is being filled has waited long enough.
+// errLingered means that the current request has waited long enough for more lines.
 var errLingered = errors.New("nothing more came in time")
 
-// live reads a stream ahead of the feed, in a goroutine of its own: the end of `tail -f` never comes, and what it has said is
-// wanted now. The goroutine ends with the input, or when done is closed.
+// live reads a stream in its own goroutine, so that the feed can send lines while a read blocks, as with
+// `tail -f`. The goroutine ends with the input, or when done is closed.
 type live struct {
 	records chan record
 	err     error // of the reader; set before records is closed
@@ -42,7 +42,7 @@ func newLive(in *reader, done <-chan struct{}) *live {
 	return l
 }
 
-// next gives the next record, or errLingered when due fires before there is one.
+// next returns the next record, or errLingered when due fires before there is one.
 func (l *live) next(due <-chan time.Time) (record, error) {
 	select {
 	case rec, ok := <-l.records:

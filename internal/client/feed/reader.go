@@ -11,7 +11,7 @@ import (
 	"penstock/event"
 )
 
-// kind is how a record travels; a request holds records of one kind.
+// kind determines how a record is encoded. All records of a request have the same kind.
 type kind uint8
 
 const (
@@ -29,13 +29,13 @@ type record struct {
 	end   event.SourceOffset // position = byte behind it, record = lines read
 }
 
-// manyLines tells a file that is no JSON as a whole, but begins with a line that is.
+// manyLines reports whether a file that was sent as one event looks like NDJSON.
 func (r *record) manyLines() bool {
 	first, _, more := bytes.Cut(r.data, []byte("\n"))
 	return r.kind == whole && more && json.Valid(first)
 }
 
-// maxRecord bounds the memory for one record: far over what any node takes, so that the node's answer names the limit.
+// maxRecord limits the memory for one record. It exceeds any node's limit, so users see the node's error.
 const maxRecord = 128 << 20
 
 var errTooLong = fmt.Errorf("longer than %d bytes", maxRecord)
@@ -56,7 +56,7 @@ func (r *reader) offset() event.SourceOffset {
 	return event.SourceOffset{Position: r.pos, Record: r.line}
 }
 
-// next gives the next record; empty lines are read over. io.EOF ends the input.
+// next returns the next record, or io.EOF. It skips empty lines.
 func (r *reader) next() (record, error) {
 	if !r.lines {
 		return r.whole()
@@ -112,14 +112,14 @@ func (r *reader) whole() (record, error) {
 	case len(b) > maxRecord:
 		return record{}, errTooLong
 	case len(b) == 0:
-		return record{}, errors.New("the file is empty, which is no JSON value")
+		return record{}, errors.New("the file is empty; want one JSON value")
 	}
 	r.pos, r.line = uint64(len(b)), 1
 	return record{data: b, kind: whole, line: 1, end: r.offset()}, nil
 }
 
-// skip goes to an offset of an earlier run. A seekable input is checked to still be the one that was read: not shorter, and
-// with a line's end at the offset.
+// skip advances to the offset of an earlier run. To detect a replaced file, it checks that a seekable input
+// is long enough and has a line end at the offset.
 func (r *reader) skip(src io.Reader, at event.SourceOffset) error {
 	if at.Position == 0 {
 		return nil
@@ -132,7 +132,7 @@ func (r *reader) skip(src io.Reader, at event.SourceOffset) error {
 	}
 	n, err := io.CopyN(io.Discard, r.r, int64(at.Position))
 	if err == io.EOF {
-		return fmt.Errorf("the input has only %d bytes: not the one that was read before", n)
+		return fmt.Errorf("the input has only %d bytes, so it is not the one that was sent before", n)
 	}
 	r.pos, r.line = at.Position, at.Record
 	return err
@@ -141,7 +141,7 @@ func (r *reader) skip(src io.Reader, at event.SourceOffset) error {
 func (r *reader) seek(s io.ReadSeeker, size int64, at event.SourceOffset) error {
 	pos := int64(at.Position)
 	if pos < 0 || pos > size {
-		return fmt.Errorf("the input has only %d bytes: not the one that was read before", size)
+		return fmt.Errorf("the input has only %d bytes, so it is not the one that was sent before", size)
 	}
 	if r.lines && pos < size {
 		if _, err := s.Seek(pos-1, io.SeekStart); err != nil {
@@ -152,7 +152,7 @@ func (r *reader) seek(s io.ReadSeeker, size int64, at event.SourceOffset) error 
 			return err
 		}
 		if around[0] != '\n' && around[1] != '\n' {
-			return errors.New("no line ends there: not the input that was read before")
+			return errors.New("no line ends there, so this is not the input that was sent before")
 		}
 	}
 	if _, err := s.Seek(pos, io.SeekStart); err != nil {
@@ -163,7 +163,7 @@ func (r *reader) seek(s io.ReadSeeker, size int64, at event.SourceOffset) error 
 	return nil
 }
 
-// cloudEvent tells whether a JSON text is a structured CloudEvent. Anything else is the data of one.
+// cloudEvent reports whether a JSON text is a structured CloudEvent. Anything else is the data of one.
 func cloudEvent(b []byte) bool {
 	if !bytes.Contains(b, []byte(`"specversion"`)) {
 		return false
