@@ -394,7 +394,8 @@ func (v *Volume) dropFrom(ctx context.Context, number uint64, cause string, choo
 		if choose(&r) && v.isLatest(r.ID, number) {
 			chosen[r.ID] = true
 			drops = append(drops, Drop{
-				ID: r.ID, State: r.State, Channel: r.Channel, Emitter: r.Emitter, EmitterRef: r.EmitterRef, Seq: r.Seq, Position: r.Position, Owner: r.Owner, Epoch: r.Epoch, At: r.At, Cause: cause,
+				ID: r.ID, State: r.State, Channel: r.Channel, Emitter: r.Emitter, EmitterRef: r.EmitterRef,
+				Seq: r.Seq, Position: r.Position, Owner: r.Owner, Epoch: r.Epoch, At: r.At, Cause: cause,
 			})
 		}
 		return nil

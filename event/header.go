@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 )
 
-// BinaryHeaders gives the headers of the event in binary mode: its attributes as ce-*, percent-encoded, and
+// BinaryHeaders returns the headers of the event in binary mode: its attributes as ce-*, percent-encoded, and
 // Content-Type. The body is Data as it is.
 func (e *Event) BinaryHeaders() http.Header {
 	h := make(http.Header, 8+len(e.Extensions))

@@ -9,7 +9,7 @@ import (
 	"penstock/node/audit"
 )
 
-// scrubEvery is the interval as cluster takes it, where 0 means its default.
+// scrubEvery converts the configured interval for the cluster, where 0 selects the default.
 func scrubEvery(d spec.Duration) time.Duration {
 	if d == 0 {
 		return -1
@@ -17,7 +17,7 @@ func scrubEvery(d spec.Duration) time.Duration {
 	return time.Duration(d)
 }
 
-// act has an act of this node's own recorded: the log of the process has it in any case.
+// act queues one of this node's own actions for the audit trail. The process log has it in any case.
 func (n *Node) act(action, detail string) {
 	select {
 	case n.acts <- audit.Act{Actor: "node " + n.cfg.Node.ID, Action: action, Reason: detail}:
@@ -25,7 +25,7 @@ func (n *Node) act(action, detail string) {
 	}
 }
 
-// recordActs gives the audit what act was told. What has happened is recorded until it is, or this node ends.
+// recordActs commits the actions queued by act. It retries each until it succeeds or ctx ends.
 func (n *Node) recordActs(ctx context.Context) {
 	for {
 		select {

@@ -7,8 +7,8 @@ import (
 	"penstock/cluster"
 )
 
-// nextOwners are the nodes that seem fit to take over what a node owns, as far as this one knows. None without a leader: nothing could
-// be given to them.
+// nextOwners returns the nodes that appear able to take over the emitters of from. It returns none while
+// there is no leader, because no assignment could be committed.
 func nextOwners(c *cluster.Cluster, from string) []string {
 	if c.Leader() == "" {
 		return nil
@@ -25,7 +25,7 @@ func nextOwnersAmong(members []cluster.Member, from string) (ids []string) {
 	return ids
 }
 
-// vacating is the cluster as operators change it: a live node that is to lose its vote hands over its emitters first.
+// vacating wraps the cluster for the API, so that a live node hands over its emitters before losing its vote.
 type vacating struct {
 	*cluster.Cluster
 	first vacancy
@@ -45,12 +45,12 @@ func (v vacating) Remove(ctx context.Context, id string, force bool) error {
 	return v.Cluster.Remove(ctx, id, force)
 }
 
-// vacancy makes a node that is to lose its vote own nothing.
+// vacancy moves all emitters off a node that is about to lose its vote.
 type vacancy struct {
 	members func() []cluster.Member
-	// vacate moves what a node owns to the heirs, until it owns nothing or ctx ends.
+	// vacate hands the node's emitters to nextOwners, and waits until it owns none or ctx ends.
 	vacate func(ctx context.Context, id string, nextOwners []string)
-	// limit is how long that may take; it is what the end of an emitter may take, and no request's time is cut for it.
+	// limit bounds vacate. It is the time that an emitter may take to stop, on top of the request's timeout.
 	limit time.Duration
 	// leaving is closed when this node stops, which waits for the request.
 	leaving <-chan struct{}
@@ -69,8 +69,8 @@ func (n *Node) vacancy() vacancy {
 	}
 }
 
-// before gives the ctx for the change itself, which has as much time as it would have had without this. What the leader would refuse, as
-// far as this node knows, moves nothing.
+// before vacates the node, unless the leader would probably reject the change. It returns the context for the
+// change, with the time that ctx originally had left.
 func (v vacancy) before(ctx context.Context, id string, force bool) (context.Context, context.CancelFunc) {
 	end, limited := ctx.Deadline()
 	members := v.members()

@@ -52,7 +52,7 @@ var decoders = [...]func(r *wire.Reader) Command{
 	KindAuditOutcome: decodeAuditOutcome,
 	KindFeature:      func(r *wire.Reader) Command { return Feature{Level: r.Uint()} },
 	KindEmitterPause: func(r *wire.Reader) Command {
-		return EmitterPause{EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}, Paused: r.Bool()}
+		return EmitterPause{EmitterRef: readEmitterRef(r), Paused: r.Bool()}
 	},
 	KindReplayClaim:   decodeReplayClaim,
 	KindReplayRelease: decodeReplayRelease,
@@ -117,7 +117,7 @@ func appendAssignments(dst []byte, items []Assignment) []byte {
 func readAssignments(r *wire.Reader) (items []Assignment) {
 	for range r.Count(4) {
 		items = append(items, Assignment{
-			EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}, Node: r.String(maxName), IfEpoch: r.Uint(),
+			EmitterRef: readEmitterRef(r), Node: r.String(maxName), IfEpoch: r.Uint(),
 		})
 	}
 	return items
@@ -179,4 +179,8 @@ func appendPosition(dst []byte, p event.Position) []byte {
 
 func readPosition(r *wire.Reader) event.Position {
 	return event.Position{Index: r.Uint(), Ordinal: r.Uint32()}
+}
+
+func readEmitterRef(r *wire.Reader) delivery.EmitterRef {
+	return delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}
 }

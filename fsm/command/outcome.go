@@ -114,7 +114,7 @@ func (c Outcomes) Append(dst []byte) []byte {
 }
 
 func decodeOutcomes(r *wire.Reader) Command {
-	c := Outcomes{EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}, Epoch: r.Uint(), Node: r.String(maxName)}
+	c := Outcomes{EmitterRef: readEmitterRef(r), Epoch: r.Uint(), Node: r.String(maxName)}
 	const smallest = 16 // bytes of an outcome whose every varint is one byte
 	n := r.Count(smallest)
 	if n > 0 {

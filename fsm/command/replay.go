@@ -52,7 +52,7 @@ func (c ReplayClaim) Append(dst []byte) []byte {
 }
 
 func decodeReplayClaim(r *wire.Reader) Command {
-	c := ReplayClaim{EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}, Epoch: r.Uint(), Node: r.String(maxName)}
+	c := ReplayClaim{EmitterRef: readEmitterRef(r), Epoch: r.Uint(), Node: r.String(maxName)}
 	copy(c.ID[:], r.Raw(len(c.ID)))
 	c.Scheduled, c.Force, c.Seqs = r.Bool(), r.Bool(), readSeqs(r)
 	return c
@@ -66,7 +66,7 @@ func (c ReplayRelease) Append(dst []byte) []byte {
 }
 
 func decodeReplayRelease(r *wire.Reader) Command {
-	c := ReplayRelease{EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}, Epoch: r.Uint(), Node: r.String(maxName)}
+	c := ReplayRelease{EmitterRef: readEmitterRef(r), Epoch: r.Uint(), Node: r.String(maxName)}
 	copy(c.ID[:], r.Raw(len(c.ID)))
 	c.Seqs = readSeqs(r)
 	return c
@@ -79,7 +79,7 @@ func (c Discard) Append(dst []byte) []byte {
 }
 
 func decodeDiscard(r *wire.Reader) Command {
-	c := Discard{EmitterRef: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()}}
+	c := Discard{EmitterRef: readEmitterRef(r)}
 	copy(c.Intent[:], r.Raw(len(c.Intent)))
 	c.Seqs = readSeqs(r)
 	return c
