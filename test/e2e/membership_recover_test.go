@@ -174,10 +174,13 @@ func recoverNode(t *testing.T, p *proc) (r recovered) {
 // takes new nodes in, which come to the same state.
 func comesBack(t *testing.T, p *proc, r recovered, before []stored) {
 	t.Helper()
-	g := &group{t: t, opts: p.g.opts, gossipKey: p.g.gossipKey, dir: t.TempDir(), nodes: []*proc{p}}
+	g := &group{t: t, opts: p.g.opts, gossipKey: p.g.gossipKey, dir: p.g.t.TempDir(), nodes: []*proc{p}}
 	defer func() {
 		for _, n := range g.nodes {
 			n.kill()
+			if n != p && p.g.t.Failed() {
+				t.Logf("--- log of %s\n%s", n.id, tailOf(n.logTo, 6000))
+			}
 		}
 	}()
 	p.start()
