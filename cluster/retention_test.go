@@ -16,7 +16,7 @@ func TestAfterABurstASnapshotIsDueEarly(t *testing.T) {
 		look := func(grown int64, seconds int) (due bool) {
 			for range seconds * 4 {
 				due = q.due(grown, 0, grown, interval) || due
-				time.Sleep(snapshotLook)
+				time.Sleep(time.Second / 4)
 			}
 			return due
 		}
@@ -39,7 +39,7 @@ func TestAttemptsAtADeadDestinationDoNotKeepTheLogOfABurst(t *testing.T) {
 		due := false
 		for grown := int64(1 << 20); !due && grown < interval/2; grown += 2 << 10 { // 8 KiB a second
 			due = q.due(grown, 0, grown, interval)
-			time.Sleep(snapshotLook)
+			time.Sleep(time.Second / 4)
 		}
 		require.True(t, due)
 	})
@@ -55,7 +55,7 @@ func TestTheLogOfABurstGoesAlsoWhenASnapshotEndedIt(t *testing.T) {
 			if q.due(grown, between, grown, interval) {
 				taken, grown, between = taken+1, 0, grown
 			}
-			time.Sleep(snapshotLook)
+			time.Sleep(time.Second / 4)
 		}
 		require.Equal(t, 1, taken)
 	})
@@ -67,7 +67,7 @@ func TestAnIdleNodeTakesNoSnapshots(t *testing.T) {
 		var q quietLog
 		for range 60 * 4 {
 			require.False(t, q.due(0, 50<<20, 0, 128<<20))
-			time.Sleep(snapshotLook)
+			time.Sleep(time.Second / 4)
 		}
 	})
 }

@@ -18,7 +18,7 @@ type snapshotter struct {
 }
 
 const (
-	snapshotLook    = 250 * time.Millisecond
+	snapshotLook    = 50 * time.Millisecond // the log keeps at least two such intervals of writes
 	snapshotTimeout = 10 * time.Minute
 	snapshotRetry   = 30 // seconds after one that failed
 )

@@ -37,6 +37,12 @@ func TestSmallEventsKeepTheLogWithinItsBound(t *testing.T) {
 		require.NoError(t, resp.Body.Close())
 		require.Equal(t, 200, resp.StatusCode)
 		if i%100 == 0 {
+			// Undelivered events must stay in the log, and a new leader delivers nothing for one lease.
+			deadline := time.Now().Add(time.Minute)
+			for r.metric("penstock_cluster_applied_index")-r.metric("penstock_cluster_floor_index") > 200 {
+				require.True(t, time.Now().Before(deadline), "delivery does not catch up")
+				time.Sleep(5 * time.Millisecond)
+			}
 			most = max(most, r.metric("penstock_wal_retained_bytes"))
 		}
 	}
