@@ -97,7 +97,7 @@ services:
 networks:
   penstock: {}
 
-# Data and dead letters apart. A data volume that was lost or emptied must come back under a new node id.
+# Data and dead letters apart. If a data volume is lost, see "A lost disk" in docs/operations.md.
 volumes:
   n1-data: {}
   n1-dlq: {}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"penstock/cluster/peer"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
 )
@@ -15,7 +16,7 @@ import (
 // findCluster finds the cluster of an empty node. It joins the cluster of any peer, or bootstraps a new one.
 func (j *joiner) findCluster(ours *hello, answers []helloAnswer) error {
 	if j.cfg.Single {
-		return j.replica.Bootstrap([]string{ours.Self.ID})
+		return j.replica.Bootstrap([]string{ours.Self.VoterID()})
 	}
 	var found uid.ID
 	for _, a := range answers {
@@ -37,14 +38,14 @@ func (j *joiner) findCluster(ours *hello, answers []helloAnswer) error {
 		j.life.waitingFor(missing)
 		return nil
 	}
-	if members[0] != ours.Self.ID {
-		j.life.waitingFor(fmt.Sprintf("node %s to make the cluster", members[0]))
+	if first := peer.NameOf(members[0]); first != ours.Self.ID {
+		j.life.waitingFor(fmt.Sprintf("node %s to make the cluster", first))
 		return nil
 	}
 	return j.replica.Bootstrap(members)
 }
 
-// bootstrapMembers returns the sorted ids of the seeds if all have answered and have the same seed list. Otherwise
+// bootstrapMembers returns the sorted voter ids of the seeds if all have answered and have the same seed list. Otherwise
 // it describes the obstacle.
 func bootstrapMembers(seeds []string, ours *hello, answers []helloAnswer) (members []string, missing string) {
 	byAddr := map[string]helloAnswer{}
@@ -61,13 +62,13 @@ func bootstrapMembers(seeds []string, ours *hello, answers []helloAnswer) (membe
 			absent = append(absent, fmt.Sprintf("seed %s: not asked", seed))
 		case a.SeedsHash != ours.SeedsHash:
 			absent = append(absent, fmt.Sprintf("seed %s (%s): %s", seed, a.Self.ID, otherSeeds(seeds, a.Seeds)))
-		case slices.Contains(members, a.Self.ID):
+		case hasName(members, a.Self.ID):
 			absent = append(absent, fmt.Sprintf("seed %s: is node %s, as another seed is", seed, a.Self.ID))
 		default:
-			members = append(members, a.Self.ID)
+			members = append(members, a.Self.VoterID())
 		}
 	}
-	if len(absent) == 0 && !slices.Contains(members, ours.Self.ID) {
+	if len(absent) == 0 && !slices.Contains(members, ours.Self.VoterID()) {
 		absent = append(absent, "a seed with state: this node is not among the seeds and does not make a cluster")
 	}
 	if len(absent) > 0 {

@@ -65,5 +65,5 @@ func (n *network) hasMember(id string) bool {
 	} else {
 		conf, _ = n.replica.Peers.Configuration()
 	}
-	return slices.ContainsFunc(conf.Servers, func(s raft.Server) bool { return string(s.ID) == id })
+	return slices.ContainsFunc(conf.Servers, func(s raft.Server) bool { return peer.NameOf(s.ID) == id })
 }

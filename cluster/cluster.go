@@ -105,7 +105,8 @@ func (c *Cluster) assemble(log replica.Log, sm replica.StateMachine) (err error)
 	}
 	if c.replica, err = replica.Open(replica.Config{
 		Dir: datadir.OnDisk(c.cfg.DataDir), NodeID: c.cfg.NodeID, Name: c.cfg.Name, Single: c.cfg.Single, Logger: c.logger,
-		Fatal: c.life.fatal, PeerMoved: c.net.moved, SnapshotDamaged: c.metrics.damagedSnapshots.Inc,
+		Certified: c.cfg.TLS.Required(),
+		Fatal:     c.life.fatal, PeerMoved: c.net.moved, SnapshotDamaged: c.metrics.damagedSnapshots.Inc,
 	}, log, sm); err != nil {
 		return err
 	}
@@ -216,6 +217,7 @@ func (n repairNode) PeersByContact() (ids []string) {
 		r, _ := n.view.reports.get(p.ID)
 		ids, heard[p.ID] = append(ids, p.ID), r.heard
 	}
+	ids = slices.Compact(slices.Sorted(slices.Values(ids))) // a name may have several records
 	slices.SortStableFunc(ids, func(a, b string) int { return heard[b].Compare(heard[a]) })
 	return ids
 }

@@ -125,6 +125,7 @@ func TestMayVoteNamesItsReason(t *testing.T) {
 		base:   &base{cfg: Config{NodeID: "n1"}, logger: logger, metrics: m, replica: b.replica(t), life: newLifecycle(logger, nil)},
 		voters: map[string]voterReport{},
 	}
+	v.replica.NodeID = "n1"
 	require.NoError(t, v.replica.Peers.Configure(raft.Configuration{Servers: []raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n3"}}}, 1))
 	candidate := replica.Position{Index: 50, Term: 3}
 	reports := func(id string, last uint64, inDoubt bool) {

@@ -49,7 +49,13 @@ func (a *fsmAdapter) Apply(e *raft.Log) any {
 
 // StoreConfiguration implements raft.ConfigurationStore. Raft calls it for each committed configuration.
 func (a *fsmAdapter) StoreConfiguration(index uint64, conf raft.Configuration) {
-	if err := a.c.replica.Peers.Configure(conf, index); err != nil {
+	err := a.c.replica.Peers.Configure(conf, index)
+	for _, s := range seatsOf(conf.Servers) {
+		if err == nil && s.swapped() { // the last applied command is the audit intent, or a later one
+			err = a.c.replica.Peers.NoteReplacement(s.voter(), a.c.replica.State.Stamp())
+		}
+	}
+	if err != nil {
 		a.c.life.fatal(datadir.ExitDisk, fmt.Errorf("store the members as of %d: %w", index, err))
 	}
 	a.c.view.changed.Fire()

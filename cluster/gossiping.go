@@ -160,6 +160,10 @@ func (s *gossiper) allow(m gossip.Meta) error {
 	switch {
 	case m.Cluster != s.replica.ClusterID():
 		return s.net.refuse("foreign", m.ID, fmt.Sprintf("node %s gossips for cluster %s", m.ID, uid.ID(m.Cluster)))
+	case s.replica.Certified: // a name may move to another directory, so only the incarnation counts
+		if m.ID == s.cfg.NodeID || ok && known.Incarnation > m.Incarnation {
+			return errPast
+		}
 	case m.ID == s.cfg.NodeID && m.Directory != s.replica.Identity.Get().Directory.Shown():
 		return s.net.refuse("conflict", m.ID, "another node gossips under the id of this one, from another directory; its Raft address is "+m.Raft)
 	case m.ID == s.cfg.NodeID:

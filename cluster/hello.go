@@ -38,7 +38,7 @@ type hello struct {
 	SeedsHash   uint64       `json:"seeds_hash"`
 	// Seeds is sent until the node has a cluster.
 	Seeds []string `json:"seeds,omitempty"`
-	// Voters are those of the newest configuration the node holds, as of ConfigIndex.
+	// Voters are the voter ids of the newest configuration the node holds, as of ConfigIndex.
 	Voters      []string `json:"voters,omitempty"`
 	ConfigIndex uint64   `json:"config_index,omitempty"`
 	// Members are all of that configuration, with or without a vote.
@@ -47,6 +47,8 @@ type hello struct {
 	// You is the responder's earlier record of the sender. Unlike says why the sender cannot be that node.
 	You    *replica.Peer `json:"you,omitempty"`
 	Unlike string        `json:"unlike,omitempty"`
+	// Namesake is the responder's latest record of the sender's name under another voter id.
+	Namesake *replica.Peer `json:"namesake,omitempty"`
 	// Boot identifies the process. It reveals a second process with our node id.
 	Boot uid.ID `json:"boot"`
 	// Supersedes are the clusters that were recovered as this one.
@@ -100,6 +102,9 @@ func decodeHello(b []byte) (*hello, error) {
 	if err := json.Unmarshal(b, h); err != nil {
 		return nil, fmt.Errorf("decode hello: %w", err)
 	}
+	if !peer.IsVoterOf(h.Self.ID, h.Self.VoterID()) {
+		return nil, fmt.Errorf("decode hello: %.100q is not a voter id of node %.100q", h.Self.Voter, h.Self.ID)
+	}
 	return h, peer.CheckNodeID(h.Self.ID)
 }
 
@@ -139,10 +144,12 @@ func (j *joiner) answerHello(conn net.Conn, h peer.Header) {
 		j.logger.Debug("hello not taken", "remote", conn.RemoteAddr().String(), "from", h.From, "says", asked.Self.ID)
 		return
 	}
+	// The record is read before the configuration. In the other order, a node that was just added would look removed.
+	you, unlike := j.replica.Peers.Check(asked.Self)
 	ours := j.ourHello()
-	if known, ok := j.replica.Peers.Get(asked.Self.ID); ok && known.Member {
-		told := known.Public()
-		ours.You, ours.Unlike = &told, known.Mismatch(asked.Self)
+	ours.You, ours.Unlike = you, unlike
+	if other, ok := j.replica.Peers.Namesake(asked.Self); ok {
+		ours.Namesake = new(other.Public())
 	}
 	if err := writeHello(conn, ours, j.net.keys); err != nil {
 		return
@@ -190,16 +197,24 @@ func (j *joiner) askAll(ctx context.Context) []helloAnswer {
 	}
 	addrs = append(addrs, j.gossip.hints()...)
 	answers := j.askEach(ctx, addrs)
-	if j.claimed {
-		return answers
-	}
-	var known []string
+	previous := slices.DeleteFunc(j.previousAddresses(answers), func(addr string) bool { return slices.Contains(addrs, addr) })
+	return append(answers, j.askEach(ctx, previous)...)
+}
+
+// previousAddresses returns the addresses at which another process may still run under this starting node's name.
+func (j *joiner) previousAddresses(answers []helloAnswer) (addrs []string) {
 	for _, a := range answers {
-		if a.err == nil && a.You != nil && a.You.Gossip != "" && !slices.Contains(addrs, a.You.Gossip) {
-			known = append(known, a.You.Gossip)
+		if a.err != nil || j.life.phase().started() {
+			continue
+		}
+		if a.You != nil && a.You.Gossip != "" && (!j.claimed || a.Unlike != "") {
+			addrs = append(addrs, a.You.Gossip)
+		}
+		if a.Namesake != nil && a.Namesake.Gossip != "" {
+			addrs = append(addrs, a.Namesake.Gossip)
 		}
 	}
-	return append(answers, j.askEach(ctx, known)...)
+	return addrs
 }
 
 // askEach asks all addresses at once and gives the answers in their order.

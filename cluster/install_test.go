@@ -51,7 +51,7 @@ func (b *storeBench) replica(t *testing.T) *replica.Replica {
 	require.NoError(t, err)
 	return &replica.Replica{
 		Config: replica.Config{Logger: slog.New(slog.DiscardHandler)},
-		Log:    hraft.NewLogStore(b.log), WAL: b.log, State: b.sm, Snapshots: b.store, Peers: bk, Doubt: d,
+		Log:    hraft.NewLogStore(b.log), WAL: b.log, State: b.sm, Snapshots: b.store, Peers: bk, Doubt: d, Identity: &replica.IdentityFile{},
 	}
 }
 

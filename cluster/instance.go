@@ -98,7 +98,7 @@ func (n transportNode) SendingSnapshot(peer string) {
 func (c *Cluster) raftConfig() *raft.Config {
 	t := c.cfg.Timers
 	return &raft.Config{
-		ProtocolVersion: raft.ProtocolVersionMax, LocalID: raft.ServerID(c.cfg.NodeID),
+		ProtocolVersion: raft.ProtocolVersionMax, LocalID: raft.ServerID(c.replica.VoterID()),
 		HeartbeatTimeout: t.Heartbeat, ElectionTimeout: t.Election, LeaderLeaseTimeout: t.Lease, CommitTimeout: t.Commit,
 		MaxAppendEntries: 64, BatchApplyCh: true, ShutdownOnRemove: false,
 		// Snapshots are ours to trigger. TrailingLogs keeps a compaction from ever being a whole-log delete.
@@ -108,7 +108,7 @@ func (c *Cluster) raftConfig() *raft.Config {
 }
 
 func (c *Cluster) newInstance() (*raftInstance, error) {
-	in := &raftInstance{stream: hraft.NewStreamLayer(c.cfg.NodeID, c.net.dialRaft), events: make(chan raft.Observation, 64)}
+	in := &raftInstance{stream: hraft.NewStreamLayer(c.replica.VoterID(), c.net.dialRaft), events: make(chan raft.Observation, 64)}
 	log := &hraft.LazyLog{LogStore: c.replica.Log, Leads: in.leading, Over: c.life.over}
 	in.trans = hraft.NewTransport(hraft.TransportConfig{
 		Stream: in.stream, MaxBytes: c.cfg.AppendBytes, Node: transportNode{c, in}, Log: c.replica.Log, Logger: c.raftLogger,

@@ -36,7 +36,8 @@ type joiner struct {
 	opened    time.Time
 
 	// Only the goroutine of run uses these.
-	claimed    bool // this start has its own incarnation
+	claimed    bool   // this start has its own incarnation
+	outdated   string // a peer's evidence that the directory is an old copy, until the voter id is renewed
 	removal    sync.Once
 	remembered replica.RememberedEnd
 }
@@ -80,21 +81,25 @@ func (j *joiner) round(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if busy := silentAddress(answers); busy != "" && !j.claimed && time.Since(j.opened) < busyPatience {
+	if busy := j.silentAddress(answers); busy != "" && time.Since(j.opened) < busyPatience {
 		j.life.waitingFor("an answer from " + busy + ", this node's previous address")
 		return nil
 	}
-	if err := j.claimIncarnation(); vfs.IsNoSpace(err) { // there may be space in a moment
+	renewed, err := j.renewIfLost(ours, answers)
+	if err == nil && !renewed {
+		err = j.claimIncarnation(answers)
+	}
+	if vfs.IsNoSpace(err) { // there may be space in a moment
 		j.life.waitingFor(err.Error())
 		return nil
-	} else if err != nil {
+	} else if err != nil || renewed { // the answers were about the old voter id
 		return err
 	}
 	if index, ok := removedAt(ours, answers); ok {
 		j.removal.Do(func() { j.removed(index) })
 		return nil
 	}
-	j.noteOutside(notMember(ours, answers))
+	j.noteStanding(ours, answers)
 	j.gossip.round(answers)
 	if j.life.phase().started() {
 		return nil
@@ -119,6 +124,10 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, answers []helloAnswer
 		j.life.waitingFor(missing)
 		return nil
 	}
+	if displaced(ours, answers) && !ours.Self.NewVoter {
+		j.life.waitingFor("a majority to confirm that this node's voter id was replaced")
+		return nil
+	}
 	if j.life.phase() == phaseRepairing {
 		if err := j.repairLog(ctx, peersWithState(ours, answers)); err != nil {
 			return err
@@ -135,8 +144,8 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, answers []helloAnswer
 	if j.life.phase() != phaseJoining {
 		return nil
 	}
-	if err := j.replica.CheckTerm(); err != nil {
-		return err
+	if err := j.replica.CheckTerm(); err != nil || j.replica.VoterID() != ours.Self.VoterID() {
+		return err // a new voter id needs another round of hellos
 	}
 	return j.startRaft()
 }
@@ -194,8 +203,8 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 		case a.ClusterName != ours.ClusterName:
 			a.err = fmt.Errorf("belongs to cluster %q", a.ClusterName)
 		case slices.Contains(a.Supersedes, ours.ClusterID) && !ours.ClusterID.IsZero():
-			return nil, datadir.Foreign("this directory is of cluster %s, which was recovered as %s (node %s); bring the node back under a new id",
-				ours.ClusterID, a.ClusterID, a.Self.ID)
+			return nil, datadir.Foreign("this directory is of cluster %s, which was recovered as %s (node %s); bring the node back under a new id; %s",
+				ours.ClusterID, a.ClusterID, a.Self.ID, datadir.KeepName)
 		case !a.ClusterID.IsZero() && !ours.ClusterID.IsZero() && a.ClusterID != ours.ClusterID:
 			j.net.refuse("foreign", a.Self.ID, fmt.Sprintf("node %s at %s belongs to another cluster by the name %q", a.Self.ID, a.addr, a.ClusterName))
 			a.err = fmt.Errorf("belongs to another cluster, %s, by the name %q", a.ClusterID, a.ClusterName)
@@ -209,8 +218,11 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 				j.remembered.Add(a.Self.ID, a.You.LogEnd())
 			case j.life.phase().started(): // it was compared when it started, and has not changed its disk since
 				j.net.refuse("conflict", a.Self.ID, fmt.Sprintf("node %s has a conflicting record of this node, which keeps running: %s", a.Self.ID, a.Unlike))
+			case j.mayRenew() && a.You.VoterID() == ours.Self.VoterID():
+				j.outdated = fmt.Sprintf("node %s says: %s", a.Self.ID, a.Unlike)
 			default:
-				refused = fmt.Errorf("refused by node %s: %w; bring the node back under a new id", a.Self.ID, datadir.Wiped("%s", a.Unlike))
+				refused = fmt.Errorf("refused by node %s: %w; bring the node back under a new id; %s",
+					a.Self.ID, datadir.Wiped("%s", a.Unlike), datadir.KeepName)
 				continue
 			}
 		}
@@ -223,24 +235,24 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 
 // claimIncarnation raises the incarnation once, after a round of hellos found no other process with this id and no
 // later start. If a copy of a running node's directory raised it earlier, peers would refuse the original.
-func (j *joiner) claimIncarnation() error {
+func (j *joiner) claimIncarnation(answers []helloAnswer) error {
 	if j.claimed {
-		return nil
+		return j.claimName(answers)
 	}
 	if err := j.replica.Identity.Update(func(id *replica.Identity) { id.Incarnation++ }); err != nil {
 		return err
 	}
 	j.claimed = true
 	broadcast.Poke(j.gossip.news) // announce it at once
-	return nil
+	return j.claimName(answers)
 }
 
 // silentAddress returns this node's previous address if a process listens there without answering. That process
 // may be the busy original of a copied directory.
-func silentAddress(answers []helloAnswer) string {
-	for _, a := range answers {
-		if a.err == nil && a.You != nil && slices.ContainsFunc(answers, func(b helloAnswer) bool { return b.mute && b.addr == a.You.Gossip }) {
-			return a.You.Gossip
+func (j *joiner) silentAddress(answers []helloAnswer) string {
+	for _, addr := range j.previousAddresses(answers) {
+		if slices.ContainsFunc(answers, func(a helloAnswer) bool { return a.mute && a.addr == addr }) {
+			return addr
 		}
 	}
 	return ""
@@ -255,11 +267,19 @@ func (j *joiner) sameID(ours *hello, a *helloAnswer) error {
 	return datadir.Foreign("the id %s is used by a node that runs at %s; start this one under a new id", a.Self.ID, a.addr)
 }
 
-// removedAt reports whether this node was removed, and at which index. A majority of the voters of the newest
-// committed configuration must confirm it.
+// removedAt reports whether this node's voter id was a member and is confirmed to be absent now.
 func removedAt(ours *hello, answers []helloAnswer) (index uint64, removed bool) {
+	remembered := slices.ContainsFunc(answers, func(a helloAnswer) bool { return a.err == nil && a.Self.ID != ours.Self.ID && a.You != nil })
+	if !remembered && !slices.Contains(ours.Members, ours.Self.VoterID()) {
+		return 0, false
+	}
+	return absentAt(ours, answers)
+}
+
+// absentAt reports whether the newest committed configuration lacks this node's voter id, and returns its index.
+// A majority of its voters must confirm it.
+func absentAt(ours *hello, answers []helloAnswer) (index uint64, absent bool) {
 	var newest *hello
-	was := slices.Contains(ours.Members, ours.Self.ID)
 	for _, a := range answers {
 		if a.err != nil || a.Self.ID == ours.Self.ID {
 			continue
@@ -267,14 +287,13 @@ func removedAt(ours *hello, answers []helloAnswer) (index uint64, removed bool) 
 		if newest == nil || a.ConfigIndex > newest.ConfigIndex {
 			newest = a.hello
 		}
-		was = was || a.You != nil
 	}
-	if newest == nil || !was || newest.ConfigIndex < ours.ConfigIndex || len(newest.Voters) == 0 || slices.Contains(newest.Members, ours.Self.ID) {
+	if newest == nil || newest.ConfigIndex < ours.ConfigIndex || len(newest.Voters) == 0 || slices.Contains(newest.Members, ours.Self.VoterID()) {
 		return 0, false
 	}
 	agree := map[string]bool{} // one may have answered at several addresses
 	for _, a := range answers {
-		if a.err == nil && a.ConfigIndex == newest.ConfigIndex && slices.Contains(newest.Voters, a.Self.ID) {
+		if a.err == nil && a.ConfigIndex == newest.ConfigIndex && slices.Contains(newest.Voters, a.Self.VoterID()) {
 			agree[a.Self.ID] = true
 		}
 	}
@@ -283,19 +302,19 @@ func removedAt(ours *hello, answers []helloAnswer) (index uint64, removed bool) 
 
 // notMember reports whether the cluster has members and this node is not one of them.
 func notMember(ours *hello, answers []helloAnswer) bool {
-	members, index := ours.Members, ours.ConfigIndex
-	for _, a := range answers {
-		if a.err == nil && !a.ClusterID.IsZero() && len(a.Members) > 0 && a.ConfigIndex > index {
-			members, index = a.Members, a.ConfigIndex
-		}
-	}
-	return len(members) > 0 && !slices.Contains(members, ours.Self.ID)
+	members := newestConfig(ours, answers).Members
+	return len(members) > 0 && !hasName(members, ours.Self.ID)
 }
 
-func (j *joiner) noteOutside(is bool) {
-	j.view.st.Lock()
-	defer j.view.st.Unlock()
-	j.view.st.outside = is
+// newestConfig returns the hello with the newest configuration.
+func newestConfig(ours *hello, answers []helloAnswer) *hello {
+	newest := ours
+	for _, a := range answers {
+		if a.err == nil && !a.ClusterID.IsZero() && len(a.Members) > 0 && a.ConfigIndex > newest.ConfigIndex {
+			newest = a.hello
+		}
+	}
+	return newest
 }
 
 // removed asks the process to end because this node is no longer a member.
@@ -313,14 +332,14 @@ func (j *joiner) removed(index uint64) {
 // quorumMissing describes the answers that Raft's start still waits for, or returns "".
 func quorumMissing(ours *hello, answers []helloAnswer) string {
 	voters, index := ours.Voters, ours.ConfigIndex
-	present := map[string]bool{ours.Self.ID: true}
+	present := map[string]bool{ours.Self.VoterID(): true}
 	var silent []string
 	for _, a := range answers {
 		if a.err != nil {
 			silent = append(silent, fmt.Sprintf("%s: %v", a.addr, a.err))
 			continue
 		}
-		present[a.Self.ID] = true
+		present[a.Self.VoterID()] = true
 		if a.ConfigIndex > index || voters == nil {
 			voters, index = a.Voters, a.ConfigIndex
 		}

@@ -10,6 +10,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
+	"penstock/cluster/peer"
 	"penstock/cluster/replica"
 )
 
@@ -17,6 +18,7 @@ import (
 // entries are applied, the clock is set, and the cluster's first command is committed.
 type leaderTerm struct {
 	*base
+	self    string // this node's voter id
 	term    uint64
 	since   time.Time
 	raft    *raft.Raft
@@ -80,21 +82,22 @@ func (c *Cluster) watch(in *raftInstance) {
 func (c *Cluster) updateView(in *raftInstance) {
 	term := in.raft.CurrentTerm()
 	state := in.raft.State()
-	_, leader := in.raft.LeaderWithID()
+	_, leaderID := in.raft.LeaderWithID()
+	leader := peer.NameOf(leaderID)
 	if in.raft.CurrentTerm() != term {
 		return // the term changed while reading; the next call follows soon
 	}
 	leads := state == raft.Leader
 	c.view.st.Lock()
 	t := c.view.st.leaderTerm
-	changed := c.view.st.state != state || c.view.st.leader != string(leader) || c.view.st.term != term
-	if c.view.st.leader != string(leader) || leads && c.view.st.term != term {
+	changed := c.view.st.state != state || c.view.st.leader != leader || c.view.st.term != term
+	if c.view.st.leader != leader || leads && c.view.st.term != term {
 		c.view.st.leaderSince = time.Now()
 		if leader != "" {
 			c.metrics.leaderChanges.Inc()
 		}
 	}
-	c.view.st.state, c.view.st.leader, c.view.st.term = state, string(leader), term
+	c.view.st.state, c.view.st.leader, c.view.st.term = state, leader, term
 	var ended *leaderTerm
 	if t != nil && (!leads || t.term != term || t.raft != in.raft) {
 		ended, c.view.st.leaderTerm, t = t, nil, nil
@@ -106,18 +109,18 @@ func (c *Cluster) updateView(in *raftInstance) {
 	}
 	before := c.view.st.forwardTo
 	if leader != "" {
-		c.view.st.forwardTo = string(leader)
+		c.view.st.forwardTo = leader
 	}
 	c.view.st.Unlock()
 	if ended != nil {
 		ended.cancel()
 	}
-	if before != "" && leader != "" && before != string(leader) && before != c.cfg.NodeID {
+	if before != "" && leader != "" && before != leader && before != c.cfg.NodeID {
 		c.life.wg.Go(func() { c.abandonProposals(before) })
 	}
 	if changed {
 		c.metrics.observe(leads, term)
-		c.logger.Info("raft state", "state", state.String(), "term", term, "leader", string(leader))
+		c.logger.Info("raft state", "state", state.String(), "term", term, "leader", leader)
 		c.view.changed.Fire()
 	}
 }
@@ -155,6 +158,7 @@ func (c *Cluster) endLeaderTerm(in *raftInstance) {
 
 func (c *Cluster) newLeaderTerm(in *raftInstance, term uint64) *leaderTerm {
 	t := &leaderTerm{base: c.base, term: term, since: time.Now(), raft: in.raft, trans: in.trans, ready: make(chan struct{}), grants: newGrants()}
+	t.self = string(in.trans.LocalAddr())
 	t.reads.wake = make(chan struct{}, 1)
 	t.ctx, t.cancel = context.WithCancel(c.life.ctx)
 	t.commits = newGroupCommit(c.cfg.EntryBytes, c.buildEntry, func(data []byte, timeout time.Duration) raft.ApplyFuture {

@@ -404,11 +404,12 @@ func TestANewLeaderWaitsForTheVotersBeforeItJudgesAChange(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
 	now := leader.c.view.leaderTerm()
-	next := &leaderTerm{base: now.base, term: now.term + 1, since: time.Now(), raft: now.raft, trans: now.trans}
+	next := &leaderTerm{base: now.base, self: now.self, term: now.term + 1, since: time.Now(), raft: now.raft, trans: now.trans}
 	remove := memberChange{Op: opRemove, ID: followerOf(nodes, leader).id, Force: true}
-	require.ErrorIs(t, next.allowed(remove), ErrNoLeader, "it is asked again")
+	servers := now.raft.GetConfiguration().Configuration().Servers
+	require.ErrorIs(t, next.allowed(servers, remove), ErrNoLeader, "it is asked again")
 	next.since = time.Now().Add(-reachableAfter)
-	require.ErrorIs(t, next.allowed(remove), ErrRefused, "by now they are dead")
+	require.ErrorIs(t, next.allowed(servers, remove), ErrRefused, "by now they are dead")
 }
 
 func TestMembersChangeOneByOne(t *testing.T) {

@@ -14,6 +14,8 @@ const reachableAfter = 2 * time.Second
 // Member is one node of Raft's newest configuration as this node knows it.
 type Member struct {
 	ID              string
+	VoterID         string // Raft's id for the node; the other fields describe this id
+	Replacement     string // the new voter id that is taking the place of VoterID, or ""
 	Suffrage        string // voter or nonvoter
 	RaftAddr        string
 	GossipAddr      string
@@ -48,22 +50,26 @@ func (c *Cluster) Members() []Member {
 	leader := c.Leader()
 	now := time.Now()
 	out := make([]Member, 0, len(conf.Servers))
-	for _, s := range conf.Servers {
-		m := Member{ID: string(s.ID), Suffrage: suffrage(s.Suffrage), Leader: string(s.ID) == leader, LastContact: -1}
-		info, known := c.replica.Peers.Get(m.ID)
-		if m.ID == c.cfg.NodeID {
+	self := c.replica.VoterID()
+	for _, s := range seatsOf(conf.Servers) {
+		m := Member{ID: s.name(), VoterID: s.oldest(), Suffrage: suffrage(s[0].Suffrage), Leader: s.name() == leader, LastContact: -1}
+		if s.replacing() {
+			m.Replacement = s.newest()
+		}
+		info, known := c.replica.Peers.Voter(m.VoterID)
+		if m.VoterID == self {
 			info, known = c.net.self(), true
 		}
 		if known {
 			m.RaftAddr, m.GossipAddr, m.HTTPAddr, m.Incarnation, m.LastIndex = info.Raft, info.Gossip, info.HTTP, info.Incarnation, info.LastIndex
 		}
-		if r, ok := c.view.reports.get(m.ID); ok {
+		if r, ok := c.view.reports.ofVoter(m.VoterID); ok {
 			m.LastContact = now.Sub(r.heard)
 			m.LastIndex, m.Applied, m.Incarnation = r.Self.LastIndex, r.Applied, r.Self.Incarnation
 			m.PayloadComplete, m.Extra = r.PayloadComplete, r.Extra
 			m.Reachable = m.LastContact < reachableAfter+reportPause
 		}
-		m.Reachable = m.Reachable || m.ID == c.cfg.NodeID
+		m.Reachable = m.Reachable || m.VoterID == self
 		g, gossiped := c.gossip.node(m.ID)
 		m.NodeInfo = told(g)
 		m.Health = healthOf(m.Reachable, m.LastContact >= 0, g.State, gossiped)

@@ -26,11 +26,12 @@ const (
 	opDemote   memberOp = "demote"
 	opRemove   memberOp = "remove"
 	opTransfer memberOp = "transfer"
+	opReplace  memberOp = "replace"
 )
 
 type memberChange struct {
 	Op memberOp `json:"op"`
-	ID string   `json:"id"`
+	ID string   `json:"id"` // a name in a request, a voter id after planChange
 	// Force allows a change after which the cluster tolerates no failure.
 	Force bool `json:"force,omitempty"`
 }
@@ -60,6 +61,12 @@ func (c *Cluster) Demote(ctx context.Context, id string, force bool) error {
 // Remove removes a live or dead member. A leader hands over first. For force, see Demote.
 func (c *Cluster) Remove(ctx context.Context, id string, force bool) error {
 	return c.change(ctx, memberChange{opRemove, id, force})
+}
+
+// Replace moves a node's vote from its lost voter id to its new one, without the waiting times of Replacer. It is
+// refused until the new id has caught up, and while the old one answers.
+func (c *Cluster) Replace(ctx context.Context, id string) error {
+	return c.change(ctx, memberChange{Op: opReplace, ID: id})
 }
 
 // Transfer hands leadership to the live voter with the longest log.
@@ -127,7 +134,7 @@ func mayBeMade(err error) bool {
 // stepAside hands leadership over before the leader loses its vote. It first checks that the change is allowed.
 func (c *Cluster) stepAside(ctx context.Context, m memberChange) error {
 	if t := c.view.readyTerm(); t != nil {
-		if err := t.allowed(m); errors.Is(err, ErrNoLeader) {
+		if _, err := t.planChange(m); errors.Is(err, ErrNoLeader) {
 			return nil // too early to tell: change asks again
 		} else if err != nil {
 			return err
@@ -189,17 +196,32 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 	}
 	defer c.changing.Unlock()
 	_, prev := c.replica.Peers.Configuration()
-	if m.Op == opTransfer {
-		if m.ID == c.cfg.NodeID {
-			return nil
-		}
-		if m.ID == "" {
-			m.ID = t.successor()
-		}
+	if m.Op == opTransfer && m.ID == c.cfg.NodeID {
+		return nil
 	}
-	if err := t.allowed(m); err != nil {
+	changes, err := t.planChange(m)
+	if err != nil {
 		return err
 	}
+	return t.commitChanges(ctx, prev, changes)
+}
+
+// commitChanges commits changes in order. The first applies only to the configuration at index prev, and each
+// later one only to the result of its predecessor. The caller holds Cluster.changing.
+func (t *leaderTerm) commitChanges(ctx context.Context, prev uint64, changes []memberChange) (err error) {
+	for i, m := range changes {
+		if prev, err = t.commitChange(ctx, prev, m); err != nil && i > 0 {
+			// Not wrapped, because ErrRefused and ErrNoLeader promise that nothing changed.
+			return fmt.Errorf("interrupted after %d of %d steps: %v", i, len(changes), err)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// commitChange passes one change to Raft, and returns the index of the new configuration.
+func (t *leaderTerm) commitChange(ctx context.Context, prev uint64, m memberChange) (index uint64, err error) {
 	deadline, _ := ctx.Deadline()
 	wait := max(time.Until(deadline), time.Millisecond)
 	id, addr := raft.ServerID(m.ID), raft.ServerAddress(m.ID)
@@ -216,18 +238,21 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 	case opTransfer:
 		f = t.raft.LeadershipTransferToServer(id, addr)
 	default:
-		return fmt.Errorf("%w: unknown member change %q", ErrRefused, m.Op)
+		return 0, fmt.Errorf("%w: unknown member change %q", ErrRefused, m.Op)
 	}
-	err := await(ctx, f)
+	err = await(ctx, f)
 	if m.Op == opTransfer {
-		c.life.spawn(func() { t.guardTransfer() })
+		t.life.spawn(func() { t.guardTransfer() })
 	}
 	if err != nil {
-		return changeError(m, err)
+		return 0, changeError(m, err)
 	}
-	c.logger.Info("members changed", "change", string(m.Op), "peer", m.ID, "forced", m.Force)
-	c.view.changed.Fire()
-	return nil
+	t.logger.Info("members changed", "change", string(m.Op), "peer", m.ID, "forced", m.Force)
+	t.view.changed.Fire()
+	if m.Op == opTransfer {
+		return prev, nil
+	}
+	return f.(raft.IndexFuture).Index(), nil
 }
 
 // changeError separates changes that certainly failed from those that may still take effect.

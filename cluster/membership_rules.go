@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -12,9 +13,37 @@ import (
 // promoteMaxLag is how many entries a node may be behind the leader when it becomes a voter, or is to lead.
 const promoteMaxLag = 1024
 
-// allowed refuses unsafe or pointless changes that Raft would accept.
-func (t *leaderTerm) allowed(m memberChange) error {
+// planChange turns a request about a node into checked changes of its voter ids.
+func (t *leaderTerm) planChange(m memberChange) ([]memberChange, error) {
 	servers := t.raft.GetConfiguration().Configuration().Servers
+	s := seatOf(servers, m.ID)
+	switch {
+	case m.Op == opTransfer && m.ID == "":
+		m.ID = t.successor()
+	case m.Op == opNonvoter:
+		return []memberChange{{Op: opNonvoter, ID: t.currentVoter(m.ID)}}, t.joinable(servers, m.ID)
+	case len(s) == 0:
+		return nil, fmt.Errorf("%w: %s is not a member", ErrRefused, m.ID)
+	case m.Op == opReplace:
+		return t.planSwap(servers, s)
+	case s.replacing() && m.Op != opRemove:
+		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrRefused, m.ID)
+	default:
+		var changes []memberChange
+		for _, server := range slices.Backward(s) { // the oldest goes last, so no other id inherits its lease (V5)
+			m.ID = string(server.ID)
+			if err := t.allowed(servers, m); err != nil {
+				return nil, err
+			}
+			changes = append(changes, m)
+		}
+		return changes, nil
+	}
+	return []memberChange{m}, t.allowed(servers, m)
+}
+
+// allowed refuses unsafe or pointless changes of a voter id that Raft would accept.
+func (t *leaderTerm) allowed(servers []raft.Server, m memberChange) error {
 	var found *raft.Server
 	for _, s := range servers {
 		if string(s.ID) == m.ID {
@@ -22,8 +51,6 @@ func (t *leaderTerm) allowed(m memberChange) error {
 		}
 	}
 	switch {
-	case m.Op == opNonvoter:
-		return t.joinable(m.ID, found)
 	case m.Op == opTransfer && m.ID == "":
 		return fmt.Errorf("%w: there is no other live voter to lead", ErrRefused)
 	case found == nil:
@@ -42,22 +69,22 @@ func (t *leaderTerm) allowed(m memberChange) error {
 	return t.keepsQuorum(servers, m)
 }
 
-func (t *leaderTerm) joinable(id string, found *raft.Server) error {
+func (t *leaderTerm) joinable(servers []raft.Server, id string) error {
 	if err := peer.CheckNodeID(id); err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}
-	if found != nil {
+	if len(seatOf(servers, id)) > 0 {
 		return fmt.Errorf("%w: %s is a member already", ErrRefused, id)
 	}
 	if p, ok := t.replica.Peers.Get(id); !ok || p.Raft == "" {
 		return fmt.Errorf("%w: node %s has not said hello yet; start it with this cluster's seeds", ErrRefused, id)
 	}
-	return nil
+	return t.understood(servers, t.currentVoter(id))
 }
 
 // upToDate refuses a node that is in doubt, lacks needed entries, or lags far behind.
 func (t *leaderTerm) upToDate(id string) error {
-	r, ok := t.view.reports.get(id)
+	r, ok := t.view.reports.ofVoter(id)
 	switch {
 	case !ok || time.Since(r.heard) > reportFresh:
 		return fmt.Errorf("%w: no report from node %s in the last seconds", ErrRefused, id)
@@ -80,10 +107,13 @@ func (t *leaderTerm) mayLead(s raft.Server) error {
 	if s.Suffrage != raft.Voter {
 		return fmt.Errorf("%w: %s has no vote", ErrRefused, s.ID)
 	}
+	if t.currentVoter(peer.NameOf(s.ID)) != string(s.ID) {
+		return fmt.Errorf("%w: the voter id of %s is being replaced", ErrRefused, peer.NameOf(s.ID))
+	}
 	if !t.inContact(string(s.ID)) {
 		return fmt.Errorf("%w: this leader has no contact with %s", ErrRefused, s.ID)
 	}
-	r, reported := t.view.reports.get(string(s.ID))
+	r, reported := t.view.reports.ofVoter(string(s.ID))
 	if reported && r.InDoubt {
 		return inDoubt(string(s.ID))
 	}
@@ -98,10 +128,10 @@ func (t *leaderTerm) successor() string {
 	best, most := "", uint64(0)
 	for _, s := range t.raft.GetConfiguration().Configuration().Servers {
 		id := string(s.ID)
-		if id == t.cfg.NodeID || t.mayLead(s) != nil {
+		if id == t.self || t.mayLead(s) != nil {
 			continue
 		}
-		if r, _ := t.view.reports.get(id); best == "" || r.Self.LastIndex > most {
+		if r, _ := t.view.reports.ofVoter(id); best == "" || r.Self.LastIndex > most {
 			best, most = id, r.Self.LastIndex
 		}
 	}
@@ -173,7 +203,7 @@ func spares(id string, before, after tally, force bool) error {
 	return nil
 }
 
-// inContact reports whether a node has lately accepted something from this leader.
+// inContact reports whether a voter id has lately accepted something from this leader.
 func (t *leaderTerm) inContact(id string) bool {
-	return id == t.cfg.NodeID || time.Since(t.trans.Contacts.At(id, t.term)) < reachableAfter
+	return id == t.self || time.Since(t.trans.Contacts.At(id, t.term)) < reachableAfter
 }

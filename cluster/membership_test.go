@@ -155,13 +155,13 @@ func TestANewLeaderHandsOverAlthoughItsReportsAreOld(t *testing.T) {
 	}
 	tn := leader.c.view.leaderTerm()
 	successor := func(heard, since time.Time) string {
-		c := &base{cfg: leader.c.cfg, view: &view{}} // with a table that no report reaches
+		c := &base{cfg: leader.c.cfg, replica: leader.c.replica, view: &view{}} // with a table that no report reaches
 		for _, n := range nodes {
 			r, _ := leader.c.view.reports.get(n.id)
 			r.heard = heard
 			c.view.reports.put(r)
 		}
-		return (&leaderTerm{base: c, term: tn.term, raft: tn.raft, trans: tn.trans, ctx: tn.ctx, since: since}).successor()
+		return (&leaderTerm{base: c, self: tn.self, term: tn.term, raft: tn.raft, trans: tn.trans, ctx: tn.ctx, since: since}).successor()
 	}
 	now := time.Now()
 	require.NotEmpty(t, successor(now, now.Add(-time.Minute)))

@@ -52,7 +52,8 @@ func (n *network) listen() error {
 	}
 	n.raftPort.Handle(peer.KindPeer, n.server.Serve)
 	n.raftPort.Handle(peer.KindRaft, func(conn net.Conn, h peer.Header) {
-		if in := n.view.instance(); in != nil {
+		// The voter id may have changed during the handshake, but not after Raft has started.
+		if in := n.view.instance(); in != nil && h.To == n.replica.VoterID() {
 			in.stream.Serve(conn, h)
 		}
 	})
@@ -104,6 +105,7 @@ func (n *network) self() replica.Peer {
 	id := n.replica.Identity.Get()
 	return replica.Peer{
 		ID: id.NodeID, Directory: id.Directory, Incarnation: id.Incarnation,
+		Voter: id.Voter, NewVoter: id.NewVoter, KnowsVoterIDs: true,
 		Raft: n.raftAddr, Gossip: n.gossipAddr, HTTP: n.cfg.HTTPAdvertise,
 	}
 }
@@ -135,7 +137,10 @@ func (n *network) acceptPeer(h peer.Header) error {
 		return errors.New("this node has no cluster yet")
 	case h.Cluster != uid.ID(id):
 		return fmt.Errorf("cluster %s", h.Cluster)
-	case h.To != n.cfg.NodeID:
+	case h.Kind == peer.KindRaft && h.To != n.replica.VoterID():
+		// Raft counts an answer for the id that it dialed, so this disk would count as the lost one too (V2).
+		return fmt.Errorf("meant for voter %q", h.To)
+	case h.Kind != peer.KindRaft && h.To != n.cfg.NodeID:
 		return fmt.Errorf("meant for node %q", h.To)
 	case peer.CheckNodeID(h.From) != nil:
 		return fmt.Errorf("from %q", h.From)
@@ -170,16 +175,20 @@ func (n *network) dialRaft(ctx context.Context, node string) (net.Conn, error) {
 	return n.dialNode(ctx, node, peer.KindRaft)
 }
 
+// dialNode connects to a voter id for Raft, and to a name otherwise.
 func (n *network) dialNode(ctx context.Context, node string, kind peer.Kind) (net.Conn, error) {
-	addr := n.raftAddr
+	addr, find := n.raftAddr, n.replica.Peers.Get
+	if kind == peer.KindRaft {
+		find = n.replica.Peers.Voter
+	}
 	if node != n.cfg.NodeID {
-		p, ok := n.replica.Peers.Get(node)
+		p, ok := find(node)
 		if !ok || p.Raft == "" {
 			return nil, fmt.Errorf("dial node %s: its address is not known", node)
 		}
 		addr = p.Raft
 	}
-	if err := n.linkUp(node); err != nil {
+	if err := n.linkUp(peer.NameOf(node)); err != nil {
 		return nil, err
 	}
 	conn, err := n.endpoint.Dial(ctx, addr, peer.Header{Kind: kind, Cluster: n.replica.ClusterID(), From: n.cfg.NodeID, To: node})

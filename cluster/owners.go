@@ -52,12 +52,14 @@ func (c *Cluster) renew(ctx context.Context, leader string) bool {
 
 // askLease sends the leader this node's lease state and applied index.
 //
-//	question  | held u8 | applied u64 |     answer  | granted u8 |     integers are little-endian
+//	question  | held u8 | applied u64 | voter id, unless it is the name |
+//	answer  | granted u8 |     integers are little-endian
 func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaseTTL/2)
 	defer cancel()
 	applied, _ := c.replica.State.Applied()
 	question := binary.LittleEndian.AppendUint64([]byte{0}, applied)
+	question = append(question, c.replica.Identity.Get().Voter...)
 	if c.lease.Valid() {
 		question[0] = 1
 	}
@@ -82,8 +84,8 @@ var errSilentLeader = errors.New("the leader is silent: a write to its log is ou
 // that has a new owner.
 func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) ([]byte, error) {
 	came := time.Now()
-	if len(question) != 9 {
-		return nil, fmt.Errorf("lease question of %d bytes, want 9", len(question))
+	if len(question) < 9 {
+		return nil, fmt.Errorf("lease question of %d bytes, want at least 9", len(question))
 	}
 	t := c.view.leaderTerm()
 	if t == nil {
@@ -104,10 +106,15 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 	if t.ctx.Err() != nil {
 		return nil, ErrNoLeader
 	}
-	member, votes := suffrageOf(t.raft, from)
-	if !member {
+	voter := cmp.Or(string(question[9:]), from)
+	s := seatOf(t.raft.GetConfiguration().Configuration().Servers, from)
+	if len(s) == 0 {
 		return nil, fmt.Errorf("%w: %s is not a member", ErrRefused, from)
 	}
+	if !s.mayLease(voter) {
+		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrRefused, from)
+	}
+	votes := s.voter() == voter
 	if !votes && !t.grants.withoutVote(from, time.Now()) {
 		return []byte{0}, nil
 	}
@@ -117,15 +124,6 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 	}
 	t.grants.grant(from, votes, time.Now(), c.cfg.LeaseTTL)
 	return []byte{1}, nil
-}
-
-func suffrageOf(r *raft.Raft, id string) (member, votes bool) {
-	for _, s := range r.GetConfiguration().Configuration().Servers {
-		if string(s.ID) == id {
-			return true, s.Suffrage == raft.Voter
-		}
-	}
-	return false, false
 }
 
 // forEver is a silence after which every emitter moves.
@@ -154,30 +152,30 @@ func (c *Cluster) Owners() (nodes []OwnerNode, ok bool) {
 		return nil, false
 	}
 	t.grants.look(now)
-	servers := t.raft.GetConfiguration().Configuration().Servers
+	seats := seatsOf(t.raft.GetConfiguration().Configuration().Servers)
 	voters := map[string]bool{}
-	for _, s := range servers {
-		voters[string(s.ID)] = s.Suffrage == raft.Voter
+	for _, s := range seats {
+		voters[s.name()] = s[0].Suffrage == raft.Voter
 	}
 	// A former voter keeps its emitters until its lease expires.
 	held := t.grants.outlasts(voters, now)
 	for _, id := range held {
 		nodes = append(nodes, OwnerNode{ID: id})
 	}
-	for _, s := range servers {
-		id := string(s.ID)
+	for _, s := range seats {
+		id := s.name()
 		if slices.Contains(held, id) {
 			continue
 		}
 		n := OwnerNode{ID: id}
 		n.Live, n.Silent = t.grants.state(id, now, t.since)
-		if !n.Live && s.Suffrage != raft.Voter {
+		if !n.Live && !voters[id] {
 			n.Silent = forEver // move its emitters at once, before it gets another lease
 		}
 		// A returning node has a lease before it reports. Until then it keeps its emitters and gets no new ones.
-		r, known := c.view.reports.get(id)
+		r, known := c.view.reports.ofVoter(s.oldest())
 		n.Live = n.Live && known && now.Sub(r.heard) < reportFresh
-		n.Eligible = n.Live && s.Suffrage == raft.Voter && r.PayloadComplete
+		n.Eligible = n.Live && voters[id] && r.PayloadComplete
 		nodes = append(nodes, n)
 	}
 	slices.SortFunc(nodes, func(a, b OwnerNode) int { return cmp.Compare(a.ID, b.ID) })

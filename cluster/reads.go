@@ -122,7 +122,7 @@ func (t *leaderTerm) heardQuorum(since time.Time) bool {
 			continue
 		}
 		voters++
-		if string(s.ID) == t.cfg.NodeID || t.trans.Contacts.At(string(s.ID), t.term).After(since) {
+		if string(s.ID) == t.self || t.trans.Contacts.At(string(s.ID), t.term).After(since) {
 			have++
 		}
 	}

@@ -65,7 +65,7 @@ func TestF04AReadDoesNotJoinARoundUnderWay(t *testing.T) {
 	nodes, leader := startCalm(t, 3)
 	now := leader.c.view.leaderTerm()
 	// The same term, but only the test tells it when a request was accepted.
-	held := &leaderTerm{base: now.base, term: now.term, raft: now.raft, trans: &hraft.Transport{}}
+	held := &leaderTerm{base: now.base, self: now.self, term: now.term, raft: now.raft, trans: &hraft.Transport{}}
 	held.reads.wake = make(chan struct{}, 1)
 	var cancel context.CancelFunc
 	held.ctx, cancel = context.WithCancel(t.Context())
@@ -112,7 +112,7 @@ func TestF04ANodeInALaterTermDoesNotCountItself(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
 	now := leader.c.view.leaderTerm()
-	deposed := &leaderTerm{base: now.base, term: now.term - 1, raft: now.raft, trans: &hraft.Transport{}}
+	deposed := &leaderTerm{base: now.base, self: now.self, term: now.term - 1, raft: now.raft, trans: &hraft.Transport{}}
 	for _, n := range otherNodes(nodes, leader) {
 		deposed.trans.Contacts.Note(n.id, deposed.term, time.Now().Add(time.Minute))
 	}

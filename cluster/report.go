@@ -69,6 +69,14 @@ func (t *reportTable) get(id string) (report, bool) {
 	return r, ok
 }
 
+// ofVoter returns the newest report of a node if it came from the given voter id.
+func (t *reportTable) ofVoter(id string) (report, bool) {
+	if r, ok := t.get(peer.NameOf(id)); ok && r.Self.VoterID() == id {
+		return r, true
+	}
+	return report{}, false
+}
+
 func (t *reportTable) all(now time.Time) []report {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -191,7 +199,7 @@ func (p *reporter) updateSecondHand(r report) {
 		return
 	}
 	p.view.reports.put(r)
-	p.replica.Peers.NoteEnd(r.Self.ID, r.Self.LogEnd())
+	p.replica.Peers.NoteEnd(r.Self.VoterID(), r.Self.LogEnd())
 }
 
 // serve takes a node's report on the leader.
@@ -200,8 +208,8 @@ func (p *reporter) serve(_ context.Context, from string, body []byte) ([]byte, e
 	if err := json.Unmarshal(body, &r); err != nil {
 		return nil, fmt.Errorf("decode report: %w", err)
 	}
-	if r.Self.ID != from {
-		return nil, fmt.Errorf("report of %q from %q", r.Self.ID, from)
+	if r.Self.ID != from || !peer.IsVoterOf(from, r.Self.VoterID()) {
+		return nil, fmt.Errorf("report of %q from %q", r.Self.VoterID(), from)
 	}
 	t := p.view.leaderTerm()
 	if t == nil {
@@ -212,8 +220,8 @@ func (p *reporter) serve(_ context.Context, from string, body []byte) ([]byte, e
 	}
 	r.heard = time.Now()
 	p.view.reports.put(r)
-	p.replica.Peers.NoteEnd(from, r.Self.LogEnd())
-	p.replica.Floor.Reached(from, r.Base, r.Self.LastIndex)
+	p.replica.Peers.NoteEnd(r.Self.VoterID(), r.Self.LogEnd())
+	p.replica.Floor.Reached(r.Self.VoterID(), r.Base, r.Self.LastIndex)
 	a := reportAnswer{Term: t.term}
 	if t.isReady() {
 		a.Now, _ = p.clock.Now()

@@ -72,7 +72,8 @@ func (c *Cluster) filterElection(rpc raft.RPC) bool {
 	if in := c.view.instance(); in != nil {
 		term = in.raft.CurrentTerm()
 	}
-	head := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.cfg.NodeID), Addr: []byte(c.cfg.NodeID)}
+	self := []byte(c.replica.VoterID())
+	head := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self}
 	if _, pre := rpc.Command.(*raft.RequestPreVoteRequest); pre {
 		rpc.Respond(&raft.RequestPreVoteResponse{RPCHeader: head, Term: term}, nil)
 	} else {

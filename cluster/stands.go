@@ -73,17 +73,14 @@ func (c *Cluster) standsHere(ctx context.Context, m memberChange) (bool, error) 
 	if m.Op == opTransfer {
 		return true, nil
 	}
-	return true, t.allowed(m)
+	_, err := t.planChange(m)
+	return true, err
 }
 
 // stands reports whether the members are already as the change would have them.
 func (m memberChange) stands(servers []raft.Server, leader string) bool {
-	member, votes := false, false
-	for _, s := range servers {
-		if string(s.ID) == m.ID {
-			member, votes = true, s.Suffrage == raft.Voter
-		}
-	}
+	s := seatOf(servers, m.ID)
+	member, votes := len(s) > 0, s.voter() != ""
 	switch m.Op {
 	case opNonvoter:
 		return member

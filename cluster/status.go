@@ -15,6 +15,10 @@ type Status struct {
 	Waiting string
 	// Outside means that this node has not been added to the cluster yet.
 	Outside bool
+	// Replacing means that this node has a new voter id, which has not taken the place of the old one yet.
+	Replacing bool
+	// MajorityLost holds advice for the operator if too many voters have lost their data.
+	MajorityLost string
 	// Ready means that this node has caught up once since its start, and knows a leader.
 	Ready       bool
 	Leader      string
@@ -57,7 +61,14 @@ func (c *Cluster) Status() Status {
 	c.view.st.Lock()
 	s.State, s.Leader, s.LeaderSince, s.Term = strings.ToLower(c.view.st.state.String()), c.view.st.leader, c.view.st.leaderSince, c.view.st.term
 	s.Outside = c.view.st.outside && s.Leader == "" // it may have been joined since the last hello
+	if s.Leader == "" {
+		s.Replacing, s.MajorityLost = c.view.st.displaced, c.view.st.majorityLost
+	}
 	c.view.st.Unlock()
+	if in := c.view.instance(); in != nil {
+		own := seatOf(in.raft.GetConfiguration().Configuration().Servers, c.cfg.NodeID)
+		s.Replacing = s.Replacing || len(own) > 0 && own.oldest() != c.replica.VoterID()
+	}
 	_, s.Waiting = c.life.progress()
 	s.Ready = s.Ready && s.Leader != ""
 	s.AppliedIndex, _ = c.replica.State.Applied()

@@ -48,12 +48,16 @@ type story struct {
 	nodes []*testNode
 	hung  map[*testNode]func() // resumes the node's disk
 	acked []string
+	tls   *healing // set by bootstrap-tls
 }
 
 func (s *story) step(verb string, args []string) {
 	switch verb {
 	case "bootstrap":
 		s.nodes, _ = startCalm(s.t, s.number(args[0]))
+	case "bootstrap-tls":
+		s.tls = startHealing(s.t, s.number(args[0]))
+		s.nodes = s.tls.nodes
 	case "write":
 		for range s.number(args[0]) {
 			s.write(fmt.Sprint("event ", len(s.acked)))
@@ -83,6 +87,10 @@ func (s *story) nodeStep(verb string, n *testNode, args []string) {
 		n.stop()
 	case "wipe":
 		n.wipe()
+	case "admit":
+		s.tls.admit(n)
+	case "heal":
+		s.tls.heal(n)
 	case "lose-last":
 		last, _ := n.log.LastIndex()
 		require.NoError(s.t, n.log.CutAt(last+1-uint64(s.number(args[0])), 0))
@@ -118,7 +126,7 @@ func (s *story) check(n *testNode, pairs []string) error {
 	state := map[string]any{
 		"voters": strings.Join(members["voter"], ","), "nonvoters": strings.Join(members["nonvoter"], ","),
 		"outside": status.Outside, "in-doubt": status.InDoubt, "complete": status.PayloadComplete,
-		"installs": status.Installs, "first-index": status.FirstIndex, "missing": len(missing),
+		"installs": status.Installs, "first-index": status.FirstIndex, "missing": len(missing), "replacing": status.Replacing,
 	}
 	for _, pair := range pairs {
 		key, want, _ := strings.Cut(pair, "=")

@@ -141,8 +141,8 @@ func (k *timekeeper) otherVoters(r *raft.Raft) (others []string, voters int) {
 			continue
 		}
 		voters++
-		if string(s.ID) != k.cfg.NodeID {
-			others = append(others, string(s.ID))
+		if name := peer.NameOf(s.ID); name != k.cfg.NodeID {
+			others = append(others, name)
 		}
 	}
 	return others, voters

@@ -21,14 +21,16 @@ type view struct {
 	applied broadcast.Signal // fires when the state machine advances
 	st      struct {
 		sync.Mutex
-		state       raft.RaftState
-		term        uint64
-		leader      string // "" if unknown
-		leaderSince time.Time
-		leaderTerm  *leaderTerm // nil unless this node leads
-		forwardTo   string      // the last known leader, which may still have proposals from this node
-		outside     bool        // this node has not been added to the cluster yet
-		scanned     uint64      // no command lies between the applied index and this one
+		state        raft.RaftState
+		term         uint64
+		leader       string // "" if unknown
+		leaderSince  time.Time
+		leaderTerm   *leaderTerm // nil unless this node leads
+		forwardTo    string      // the last known leader, which may still have proposals from this node
+		outside      bool        // this node has not been added to the cluster yet
+		displaced    bool        // another voter id has this node's seat
+		majorityLost string      // advice for the operator if too many voters have lost their data
+		scanned      uint64      // no command lies between the applied index and this one
 	}
 }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -45,7 +46,8 @@ type voteGuard struct {
 
 // logState is a node's answer to a node in doubt.
 type logState struct {
-	Started  bool             `json:"started"` // its Raft runs, so its repair is over
+	Voter    string           `json:"voter,omitempty"` // its voter id, unless that is its name
+	Started  bool             `json:"started"`         // its Raft runs, so its repair is over
 	Leading  bool             `json:"leading"`
 	Term     uint64           `json:"term"`
 	Last     uint64           `json:"last"`
@@ -103,12 +105,12 @@ func (v *voteGuard) lastResort(candidate replica.Position) error {
 		})
 		return errors.New("its state is ahead of the candidate's log")
 	}
-	voters, sure := v.replica.Voters(), 0
+	self, voters, sure := v.replica.VoterID(), v.replica.Voters(), 0
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, id := range voters {
 		switch r := v.voters[id]; {
-		case id == v.cfg.NodeID:
+		case id == self:
 		case !r.Started || time.Since(r.at) > voterReportFresh:
 			return fmt.Errorf("voter %s is not running", id)
 		case r.Leading || (replica.Position{Index: r.Last, Term: r.LastTerm}).After(candidate):
@@ -186,11 +188,13 @@ func (v *voteGuard) pollVoters(ctx context.Context) {
 	defer cancel()
 	var wg sync.WaitGroup
 	for _, id := range v.replica.Voters() {
-		if id == v.cfg.NodeID {
+		name := peer.NameOf(id)
+		if name == v.cfg.NodeID {
 			continue
 		}
 		wg.Go(func() {
-			if s, err := v.ask(ctx, id, logStateQuestion{}); err == nil {
+			// A new disk under the same name cannot speak for the log of the old one.
+			if s, err := v.ask(ctx, name, logStateQuestion{}); err == nil && cmp.Or(s.Voter, name) == id {
 				v.mu.Lock()
 				defer v.mu.Unlock()
 				v.voters[id] = voterReport{s, time.Now()}
@@ -228,6 +232,7 @@ func (v *voteGuard) serve(ctx context.Context, _ string, body []byte) ([]byte, e
 	}
 	t := v.view.readyTerm()
 	s := logState{Last: end.Index, LastTerm: end.Term, InDoubt: v.replica.InDoubt(), Started: v.view.instance() != nil}
+	s.Voter = v.replica.Identity.Get().Voter
 	if t != nil {
 		s.Leading, s.Term = true, t.term
 	}

@@ -322,8 +322,12 @@ func lackingSpace(s wal.Stats) error {
 // lacking explains why the node is not ready in the cluster, with a remedy if the operator must act.
 func lacking(s cluster.Status, lease bool) error {
 	switch {
+	case s.MajorityLost != "":
+		return errors.New(s.MajorityLost)
 	case s.Waiting != "":
 		return fmt.Errorf("waiting for %s", s.Waiting)
+	case s.Replacing:
+		return fmt.Errorf("%s lost its data and is catching up; it gets its vote back after cluster.replace_lost, or with: penstock cluster replace %[1]s", s.NodeID)
 	case s.Outside:
 		return fmt.Errorf("%s is not a member yet: penstock cluster join %s", s.NodeID, s.NodeID)
 	case s.Leader == "":
@@ -349,6 +353,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.watchCheckpoint(ctx) })
 	wg.Go(func() { n.auditRecoveries(ctx) })
 	wg.Go(func() { n.recordActs(ctx) })
+	wg.Go(func() { n.replaceLostVoters(ctx) })
 	wg.Go(func() { n.retention.Run(ctx) })
 	wg.Go(func() { n.access.Run(ctx) })
 	wg.Go(func() { n.reloads(ctx) })

@@ -68,12 +68,15 @@ func OnlyCopy(what string) error {
 	return LogDamaged("%s: a cluster of one has no other copy; restore a backup of the disk, or keep the remaining data with `penstock cluster recover`", what)
 }
 
+// KeepName tells the operator how a node with a lost directory can avoid a new node id.
+const KeepName = "if all nodes require TLS, an empty directory can rejoin under the same name (docs/operations.md)"
+
 // WithRemedy adds advice for the operator to an error about a damaged vote store or peer store.
 func WithRemedy(err error) error {
 	if !errors.Is(err, ErrDamaged) {
 		return err
 	}
-	return fmt.Errorf("%w; bring the node back under a new id, or, if it is the only voter, keep the remaining data with `penstock cluster recover`", err)
+	return fmt.Errorf("%w; bring the node back under a new id, or, if it is the only voter, keep the remaining data with `penstock cluster recover`; %s", err, KeepName)
 }
 
 // Exit makes an error of a kind that ends the process with code.

@@ -5,6 +5,8 @@ import (
 	"net"
 
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/peer"
 )
 
 // The library believes the sender's name inside an RPC, and does not say which connection the RPC came from. A node
@@ -46,7 +48,7 @@ func (t *Transport) receive(conn *trackedConn, logger *Logger) {
 }
 
 // checkSender looks at every field in which the library reads a sender's name, including the deprecated ones.
-func checkSender(command any, peer string) error {
+func checkSender(command any, from string) error {
 	header := command.(raft.WithRPCHeader).GetRPCHeader()
 	var deprecated []byte
 	switch req := command.(type) {
@@ -60,8 +62,8 @@ func checkSender(command any, peer string) error {
 		deprecated = req.Leader
 	}
 	for _, name := range [][]byte{header.ID, header.Addr, deprecated} {
-		if len(name) > 0 && string(name) != peer {
-			return fmt.Errorf("node %s sent it under the name %.64q", peer, name)
+		if len(name) > 0 && !peer.IsVoterOf(from, string(name)) {
+			return fmt.Errorf("node %s sent it under the name %.64q", from, name)
 		}
 	}
 	return nil

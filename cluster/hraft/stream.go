@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// StreamLayer carries the connections of one Raft instance. Raft's addresses are node ids, which dialNode
+// StreamLayer carries the connections of one Raft instance. Raft's addresses are voter ids, which dialNode
 // resolves.
 //
 // Close closes incoming and outgoing connections. Raft's shutdown waits for RPCs in progress, and its
@@ -73,7 +73,7 @@ func (s *StreamLayer) Accept() (net.Conn, error) {
 	}
 }
 
-// Dial implements raft.StreamLayer; address is a node id.
+// Dial implements raft.StreamLayer; address is a voter id.
 func (s *StreamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), min(timeout, peer.DialTimeout))
 	defer cancel()
@@ -89,10 +89,10 @@ func (s *StreamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	return tc, nil
 }
 
-// Drop closes the connections with one peer.
-func (s *StreamLayer) Drop(peer string) {
+// Drop closes the connections with one peer, given by its name or by one of its voter ids.
+func (s *StreamLayer) Drop(id string) {
 	for _, tc := range s.snapshot() {
-		if tc.peer == peer {
+		if tc.peer == id || peer.NameOf(tc.peer) == id {
 			tc.Close()
 		}
 	}
@@ -122,7 +122,7 @@ func (s *StreamLayer) Close() error {
 	return nil
 }
 
-// Addr implements net.Listener. It returns the node id, under which Raft stores votes.
+// Addr implements net.Listener. It returns the voter id, under which Raft stores votes.
 func (s *StreamLayer) Addr() net.Addr { return nodeAddr(s.id) }
 
 type nodeAddr string

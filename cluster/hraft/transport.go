@@ -27,7 +27,7 @@ const KeptConnections = 3
 //
 //   - Heartbeats go through the main loop. The stock fast path changes the term concurrently, so a leader
 //     could write an entry in a term that it never won (hashicorp/raft#695).
-//   - A server's address is its node id, because Raft stores votes by address.
+//   - A server's address is its voter id, because Raft stores votes by address.
 //   - AppendEntries is cut to a byte limit. Raft continues after the last entry sent.
 //   - While a local write hangs for over silentAfter, nothing is sent, so the others elect a new leader.
 //   - Outgoing commit indexes and successful answers cover only durable entries (I1; LogStore.StoreLogs).

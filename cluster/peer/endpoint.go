@@ -17,6 +17,11 @@ import (
 // TLS holds the TLS side of the two ports between nodes. The zero value turns TLS off.
 type TLS struct{ Raft, Gossip *certs.Port }
 
+// Required reports whether every connection between nodes proves the other side's name with a certificate.
+func (t TLS) Required() bool {
+	return t.Raft.Mode() == certs.Require && t.Gossip.Mode() == certs.Require
+}
+
 // Endpoint is this node's end of all connections to other nodes. It authenticates them, and renews them when keys
 // or certificates change (renew.go). It is safe for concurrent use.
 type Endpoint struct {
@@ -56,10 +61,10 @@ func (e *Endpoint) dial(ctx context.Context, addr string, h Header, port *certs.
 	if err != nil {
 		return nil, err
 	}
-	l := &link{Conn: tcp, tcp: tcp, endpoint: e, port: port, to: h.To, ownKey: e.keys.First()}
+	l := &link{Conn: tcp, tcp: tcp, endpoint: e, port: port, to: NameOf(h.To), ownKey: e.keys.First()}
 	err = bounded(ctx, tcp, func() (err error) {
 		if port.Mode() != certs.Off {
-			if l.Conn, l.session, err = port.DialNode(tcp, h.To); err != nil {
+			if l.Conn, l.session, err = port.DialNode(tcp, l.to); err != nil {
 				return err
 			}
 		}

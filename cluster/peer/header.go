@@ -44,7 +44,7 @@ type Header struct {
 	Kind     Kind
 	Group    uint16
 	Cluster  uid.ID
-	From, To string
+	From, To string // on a Raft connection, To is a voter id (V2)
 }
 
 var (
@@ -73,12 +73,12 @@ func headerCRC(b []byte) uint32 {
 
 // readHeader never reads past the header.
 func readHeader(r io.Reader) (Header, error) {
-	b := make([]byte, headerFixed, headerFixed+2*maxNodeID)
+	b := make([]byte, headerFixed, headerFixed+maxNodeID+maxVoterID)
 	if _, err := io.ReadFull(r, b); err != nil {
 		return Header{}, fmt.Errorf("read connection header: %w", err)
 	}
 	from, to := int(b[24]), int(b[25])
-	if string(b[:4]) != headerMagic || from > maxNodeID || to > maxNodeID {
+	if string(b[:4]) != headerMagic || from > maxNodeID || to > maxVoterID {
 		return Header{}, fmt.Errorf("%w: % x", errBadHeader, b[:8])
 	}
 	if b[4] != headerVersion {

@@ -70,7 +70,9 @@ func (r *Repairer) Close() { r.fetches.closeAll() }
 func (r *Repairer) AtStartup(ctx context.Context, nodes []string, patient bool) (waiting string, err error) {
 	failed := r.repair(ctx, nodes)
 	lost := r.replica.BlockingDamage()
-	silent := slices.DeleteFunc(r.replica.Voters(), func(v string) bool { return v == r.replica.NodeID || slices.Contains(nodes, v) })
+	silent := slices.DeleteFunc(r.replica.Voters(), func(v string) bool {
+		return peer.NameOf(v) == r.replica.NodeID || slices.Contains(nodes, peer.NameOf(v))
+	})
 	switch {
 	case ctx.Err() != nil:
 		return "", ctx.Err()

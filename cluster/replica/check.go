@@ -188,14 +188,18 @@ func (r *Replica) coverEnd() error {
 }
 
 // CheckTerm refuses a stable store whose term is older than the log's. A term is durable before its entries, so
-// the file must be an old copy, with an old vote.
+// the file must be an old copy, with an old vote. A node that may take a new voter id does so instead.
 func (r *Replica) CheckTerm() error {
 	end, err := r.LogEnd()
 	if err != nil {
 		return err
 	}
 	if term, err := r.Stable.GetUint64([]byte("CurrentTerm")); err != nil || term < end.Term {
-		return datadir.Damaged("the stable store says term %d, the log ends with term %d: an older vote was restored; add the node again under a new id (%v)", term, end.Term, err)
+		if err == nil && r.MayRenew() {
+			return r.replaceOldVote(end.Term)
+		}
+		return datadir.Damaged("the stable store says term %d, the log ends with term %d: an older vote was restored; add the node again under a new id (%v); %s",
+			term, end.Term, err, datadir.KeepName)
 	}
 	return nil
 }

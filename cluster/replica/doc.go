@@ -1,7 +1,7 @@
 // Package replica holds everything that one node stores, and makes it consistent before Raft starts. It never
 // uses the network. Besides the log and the state machine, which the caller opens, it manages these files:
 //
-//	identity          the node, its directory, its incarnation and its cluster (identity.go)
+//	identity          the node, its voter id, its directory, its incarnation and its cluster (identity.go)
 //	peers             the members, and this node's memory of them (peers.go)
 //	stable.db         term and vote (package hraft)
 //	doubt             present while the log may lack acknowledged entries (doubt.go)

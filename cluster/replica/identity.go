@@ -10,12 +10,15 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
+	"penstock/cluster/peer"
 	"penstock/cluster/uid"
 )
 
 const (
 	identityMagic   = "PSid"
 	identityVersion = 1
+	// An identity with a voter id has its own version. An older program would ignore the id, and vote under the name.
+	identityVersionVoter = 2
 )
 
 // Identity names the owner of a data directory.
@@ -32,19 +35,26 @@ type Identity struct {
 	Bootstrap   []string `json:"bootstrap,omitempty"`
 	// Supersedes are the ids this cluster had before it was recovered with a majority lost; nodes of those are refused.
 	Supersedes []uid.ID `json:"supersedes,omitempty"`
+	// Voter is the voter id, unless that is the bare NodeID. NewVoter means that this process created it.
+	Voter    string `json:"voter,omitempty"`
+	NewVoter bool   `json:"-"`
 }
 
 // IdentityFile holds the Identity of a data directory.
 type IdentityFile struct {
-	file datadir.Sealed
-	mu   sync.Mutex // held while the file is written, so that only durable values are seen
-	id   Identity
+	file, voterFile datadir.Sealed // the same file in its two versions
+	mu              sync.Mutex     // held while the file is written, so that only durable values are seen
+	id              Identity
 }
 
 // ReadIdentity reads the identity of dir. It refuses a directory of another node or cluster.
 func ReadIdentity(dir datadir.Dir, nodeID, clusterName string) (*IdentityFile, error) {
 	f := newIdentityFile(dir)
-	switch err := f.file.Load(&f.id); {
+	err := f.file.Load(&f.id)
+	if errors.Is(err, datadir.ErrTooNew) {
+		err = f.voterFile.Load(&f.id)
+	}
+	switch {
 	case err != nil:
 		return nil, err
 	case f.id.NodeID != nodeID:
@@ -55,8 +65,9 @@ func ReadIdentity(dir datadir.Dir, nodeID, clusterName string) (*IdentityFile, e
 	return f, nil
 }
 
-// openIdentity is like ReadIdentity, but creates the identity of an empty directory.
-func openIdentity(dir datadir.Dir, nodeID, clusterName string) (*IdentityFile, error) {
+// openIdentity is like ReadIdentity, but creates the identity of an empty directory, with a random voter id if
+// tagged is set.
+func openIdentity(dir datadir.Dir, nodeID, clusterName string, tagged bool) (*IdentityFile, error) {
 	if f, err := ReadIdentity(dir, nodeID, clusterName); !errors.Is(err, fs.ErrNotExist) {
 		return f, err
 	}
@@ -66,11 +77,19 @@ func openIdentity(dir datadir.Dir, nodeID, clusterName string) (*IdentityFile, e
 		}
 	}
 	f := newIdentityFile(dir)
-	return f, f.Update(func(id *Identity) { id.NodeID, id.ClusterName, id.Directory = nodeID, clusterName, uid.New() })
+	return f, f.Update(func(id *Identity) {
+		id.NodeID, id.ClusterName, id.Directory = nodeID, clusterName, uid.New()
+		if tagged {
+			id.Voter, id.NewVoter = peer.NewVoterID(nodeID), true
+		}
+	})
 }
 
 func newIdentityFile(dir datadir.Dir) *IdentityFile {
-	return &IdentityFile{file: dir.Sealed("identity", identityMagic, identityVersion)}
+	return &IdentityFile{
+		file:      dir.Sealed("identity", identityMagic, identityVersion),
+		voterFile: dir.Sealed("identity", identityMagic, identityVersionVoter),
+	}
 }
 
 // Get returns the identity. The caller must not modify its slices.
@@ -86,7 +105,11 @@ func (f *IdentityFile) Update(change func(*Identity)) error {
 	defer f.mu.Unlock()
 	id := f.id
 	change(&id)
-	if err := f.file.Save(id); err != nil {
+	file := f.file
+	if id.Voter != "" {
+		file = f.voterFile
+	}
+	if err := file.Save(id); err != nil {
 		return err
 	}
 	f.id = id
@@ -96,7 +119,7 @@ func (f *IdentityFile) Update(change func(*Identity)) error {
 // ClusterID returns the id of the node's cluster, or zero if it has none yet.
 func (r *Replica) ClusterID() uid.ID { return r.Identity.Get().ClusterID }
 
-// Bootstrap makes a new cluster of members. The identity is durable before the first entry, which may be written again after a crash.
+// Bootstrap makes a new cluster of the given voter ids. The identity is durable before the first entry, which may be written again after a crash.
 func (r *Replica) Bootstrap(members []string) error {
 	id := uid.New()
 	r.Logger.Info("making a new cluster", "cluster_id", id.String(), "members", members)

@@ -37,6 +37,14 @@ type Peer struct {
 	LastTerm  uint64 `json:"last_term,omitempty"`
 	Member    bool   `json:"member,omitempty"`
 
+	// Voter is the voter id, unless that is the bare ID. NewVoter means that the peer's running process created it.
+	Voter    string `json:"voter,omitempty"`
+	NewVoter bool   `json:"new_voter,omitempty"`
+	// KnowsVoterIDs is false for versions that take every id in a configuration for a name.
+	KnowsVoterIDs bool `json:"knows_voter_ids,omitempty"`
+	// TookOver is the cluster's time, in Unix nanoseconds, at which this voter id replaced a lost one.
+	TookOver int64 `json:"took_over,omitempty"`
+
 	// Elsewhere is an unconfirmed gossip address of a later start, reported by a third node.
 	Elsewhere string `json:"-"`
 }
@@ -50,8 +58,9 @@ type Peer struct {
 // The store also holds the end of this node's own log. That reveals an older copy of the log even if all peers are
 // down.
 type PeerStore struct {
-	file datadir.Sealed
-	self string
+	file      datadir.Sealed
+	self      string
+	certified bool // see Config.Certified
 	// moved is called, outside the lock, when the Raft address of a node changed.
 	moved func(id string)
 	// fatal ends the process if an identity cannot be saved.
@@ -59,7 +68,7 @@ type PeerStore struct {
 
 	mu struct {
 		sync.Mutex
-		peers  map[string]*Peer
+		peers  map[string]*Peer // by voter id (names.go)
 		config raft.Configuration
 		index  uint64 // of config
 		own    Position
@@ -96,7 +105,7 @@ func OpenPeers(dir datadir.Dir, self string, fresh bool, moved func(string), fat
 		return nil, err
 	}
 	for _, p := range f.Peers {
-		b.mu.peers[p.ID] = &p
+		b.mu.peers[p.VoterID()] = &p
 	}
 	b.mu.config, b.mu.index = raft.Configuration{Servers: f.Config}, f.ConfigIndex
 	b.mu.own = f.Own
@@ -154,22 +163,22 @@ const maxLeap = 8
 
 // UpdateFirstHand records a node's description of itself. It returns ErrWiped if that contradicts the record.
 func (b *PeerStore) UpdateFirstHand(p Peer) error {
-	if p.ID == b.self || peer.CheckNodeID(p.ID) != nil {
+	if p.ID == b.self || !p.wellFormed() {
 		return nil
 	}
 	b.mu.Lock()
-	k := b.mu.peers[p.ID]
+	if _, why := b.checkLocked(p); why != "" {
+		b.mu.Unlock()
+		return datadir.Wiped("%s", why)
+	}
+	k, before := b.mu.peers[p.VoterID()], b.currentLocked(p.ID, "")
 	if k == nil {
 		if len(b.mu.peers) >= maxPeers {
 			b.mu.Unlock()
 			return errors.New("too many nodes known")
 		}
-		k = &Peer{ID: p.ID}
-		b.mu.peers[p.ID] = k
-	}
-	if why := k.Mismatch(p); why != "" {
-		b.mu.Unlock()
-		return datadir.Wiped("%s", why)
+		k = emptyRecord(p.VoterID())
+		b.mu.peers[p.VoterID()] = k
 	}
 	if k.Directory == p.Directory {
 		p.Incarnation = min(p.Incarnation, k.Incarnation+maxLeap)
@@ -182,6 +191,7 @@ func (b *PeerStore) UpdateFirstHand(p Peer) error {
 		k.LastIndex, k.LastTerm = 0, 0 // another disk, another log
 	}
 	k.Directory, k.Incarnation = p.Directory, p.Incarnation
+	k.NewVoter, k.KnowsVoterIDs = p.NewVoter, p.KnowsVoterIDs
 	if renewed {
 		k.Elsewhere = ""
 	}
@@ -189,6 +199,9 @@ func (b *PeerStore) UpdateFirstHand(p Peer) error {
 		k.Raft, k.Gossip, k.HTTP = p.Raft, p.Gossip, p.HTTP
 		b.mu.dirty = b.mu.dirty || k.Member
 	}
+	current := b.currentLocked(p.ID, "")
+	moved = moved && k == current || current != before
+	b.pruneLocked(p.ID)
 	var err error
 	if renewed && k.Member {
 		err = b.saveLocked()
@@ -206,25 +219,30 @@ func (b *PeerStore) UpdateFirstHand(p Peer) error {
 
 // UpdateSecondHand records a third node's report about p. It only supplies addresses.
 func (b *PeerStore) UpdateSecondHand(p Peer) {
-	if p.ID == b.self || peer.CheckNodeID(p.ID) != nil {
+	if p.ID == b.self || !p.wellFormed() {
 		return
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	k := b.mu.peers[p.ID]
+	k := b.mu.peers[p.VoterID()]
 	switch {
 	case k == nil && len(b.mu.peers) >= maxPeers:
 	case k == nil:
-		b.mu.peers[p.ID] = &Peer{ID: p.ID, Incarnation: p.Incarnation, Raft: p.Raft, Gossip: p.Gossip, HTTP: p.HTTP}
+		b.mu.peers[p.VoterID()] = &Peer{
+			ID: p.ID, Voter: p.Voter, KnowsVoterIDs: p.KnowsVoterIDs,
+			Incarnation: p.Incarnation, Raft: p.Raft, Gossip: p.Gossip, HTTP: p.HTTP,
+		}
+		b.pruneLocked(p.ID)
 	case k.Incarnation >= p.Incarnation && k.Raft != "":
 	case k.Directory.IsZero():
 		k.Incarnation, k.Raft, k.Gossip, k.HTTP = p.Incarnation, p.Raft, p.Gossip, p.HTTP
+		k.KnowsVoterIDs = p.KnowsVoterIDs
 	case p.Gossip != k.Gossip:
 		k.Elsewhere = p.Gossip
 	}
 }
 
-// NoteEnd records the end of a peer's log. The record never moves back, because it is the evidence for a loss.
+// NoteEnd records the end of a voter id's log. The record never moves back, because it is the evidence for a loss.
 func (b *PeerStore) NoteEnd(id string, end Position) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -270,29 +288,18 @@ func (b *PeerStore) Configure(conf raft.Configuration, index uint64) error {
 	b.mu.config, b.mu.index = conf, index
 	for _, s := range conf.Servers {
 		id := string(s.ID)
-		if id == b.self {
+		if peer.NameOf(id) == b.self {
 			continue
 		}
 		if b.mu.peers[id] == nil {
-			b.mu.peers[id] = &Peer{ID: id}
+			b.mu.peers[id] = emptyRecord(id)
 		}
 		b.mu.peers[id].Member = true
 	}
 	return b.saveLocked()
 }
 
-// Get returns the record of a peer.
-func (b *PeerStore) Get(id string) (Peer, bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	p := b.mu.peers[id]
-	if p == nil {
-		return Peer{}, false
-	}
-	return *p, true
-}
-
-// All returns the known peers, sorted by id.
+// All returns all records, sorted by voter id.
 func (b *PeerStore) All() []Peer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -303,10 +310,14 @@ func (b *PeerStore) All() []Peer {
 	return out
 }
 
-// Configured reports whether a node is in the newest committed configuration.
+// Configured reports whether a voter id is in the newest committed configuration.
 func (b *PeerStore) Configured(id string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	return b.configuredLocked(id)
+}
+
+func (b *PeerStore) configuredLocked(id string) bool {
 	return slices.ContainsFunc(b.mu.config.Servers, func(s raft.Server) bool { return string(s.ID) == id })
 }
 
@@ -328,7 +339,7 @@ func (b *PeerStore) ForceConfiguration(conf raft.Configuration, index uint64) er
 	return b.Configure(conf, index)
 }
 
-// Voters returns the voters of the newest committed configuration.
+// Voters returns the ids of the voters in the newest committed configuration.
 func (r *Replica) Voters() (ids []string) {
 	conf, _ := r.Peers.Configuration()
 	for _, s := range conf.Servers {
@@ -342,5 +353,5 @@ func (r *Replica) Voters() (ids []string) {
 // OnlyVoter reports whether no other node has a vote. Such a node would elect itself even in doubt.
 func (r *Replica) OnlyVoter() bool {
 	voters := r.Voters()
-	return r.Single || len(voters) == 1 && voters[0] == r.NodeID
+	return r.Single || len(voters) == 1 && voters[0] == r.VoterID()
 }

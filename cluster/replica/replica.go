@@ -44,6 +44,7 @@ type Config struct {
 	Dir          datadir.Dir
 	NodeID, Name string // of the node and its cluster; a directory with other names is refused
 	Single       bool   // the node is configured as a cluster of one
+	Certified    bool   // peers prove their names with certificates, so a node may return under a new voter id
 	Logger       *slog.Logger
 
 	Fatal           func(exitCode int, err error) // called when a vote or a peer cannot be saved
@@ -78,18 +79,19 @@ func Open(cfg Config, log Log, state StateMachine) (*Replica, error) {
 }
 
 func (r *Replica) open() (err error) {
-	if r.Identity, err = openIdentity(r.Dir, r.NodeID, r.Name); err != nil {
+	if r.Identity, err = openIdentity(r.Dir, r.NodeID, r.Name, r.Certified && !r.Single); err != nil {
 		return err
 	}
 	fresh := r.ClusterID().IsZero()
-	if r.Stable, err = hraft.OpenStable(r.Dir.Path, fresh, r.Fatal); err != nil {
-		return datadir.WithRemedy(err)
-	}
 	if r.Doubt, err = OpenDoubt(r.Dir); err != nil {
 		return err
 	}
 	if r.Peers, err = OpenPeers(r.Dir, r.NodeID, fresh, r.PeerMoved, r.Fatal); err != nil {
 		return datadir.WithRemedy(err)
+	}
+	r.Peers.certified = r.Certified
+	if err := r.openStable(fresh); err != nil {
+		return err
 	}
 	if r.InDoubt() && r.OnlyVoter() { // a dry run of recover may have noted the doubt
 		return datadir.OnlyCopy(r.Doubt.Note().Why)

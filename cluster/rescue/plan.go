@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster/datadir"
+	"penstock/cluster/peer"
 	"penstock/cluster/replica"
 )
 
@@ -56,7 +57,7 @@ func (r *recovering) inspect() error {
 	}
 	for _, s := range conf.Servers {
 		if s.Suffrage == raft.Voter {
-			r.plan.Voters = append(r.plan.Voters, string(s.ID))
+			r.plan.Voters = append(r.plan.Voters, peer.NameOf(s.ID))
 		}
 	}
 	if r.plan.cut > state {

@@ -142,7 +142,8 @@ func (r *recovering) do() error {
 
 // onlyVoter is the configuration with this node alone.
 func (r *recovering) onlyVoter() raft.Configuration {
-	return raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(r.cfg.NodeID), Address: raft.ServerAddress(r.cfg.NodeID)}}}
+	id := r.replica.VoterID()
+	return raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(id), Address: raft.ServerAddress(id)}}}
 }
 
 // rebuild renames damaged files and creates a new stable store. The peer store is written later.

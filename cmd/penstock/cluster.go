@@ -82,6 +82,9 @@ func (a *app) clusterMembers() *cobra.Command {
 func printMembers(w io.Writer, members []client.Member) {
 	row(w, "NODE", "SUFFRAGE", "LEADER", "HEALTH", "HTTP", "RAFT", "LAST", "APPLIED", "LAG", "INCARNATION", "VERSION", "ZONE")
 	for _, m := range members {
+		if m.Replacement != "" {
+			m.Health = "replacing"
+		}
 		row(w, m.ID, m.Suffrage, yesNo(m.Leader), m.Health, m.HTTP, m.Raft, m.LastIndex, m.AppliedIndex, m.Lag, m.Incarnation, m.Version, m.Zone)
 	}
 }

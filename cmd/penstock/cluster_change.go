@@ -93,7 +93,7 @@ func (a *app) clusterRemove() *cobra.Command {
 	var o client.MemberOptions
 	return memberFlags(a.memberVerb("remove NODE", "Remove a node from the cluster",
 		`Remove a node, whether it is running or not. A leader transfers its leadership first. The node drains and
-exits with code 15. It can join again later, but needs a new id if it has lost its data directory.
+exits with code 15. It can join again later. Without TLS it needs a new id if it has lost its data directory.
 
 The change is refused if it would leave no quorum. It needs --force if it would leave no spare voter.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error { return takeOut(ctx, c, ids[0], o) }), &o)
@@ -102,10 +102,16 @@ The change is refused if it would leave no quorum. It needs --force if it would 
 func (a *app) clusterReplace() *cobra.Command {
 	var o client.MemberOptions
 	var wait time.Duration
-	c := memberFlags(a.memberVerb("replace OLD NEW", "Replace a member with a new, running node",
+	c := memberFlags(a.memberVerb("replace OLD [NEW]", "Replace a member with a new node, or with its new disk",
 		`Add NEW, wait until it has caught up, promote it, and remove OLD. OLD may be down.
-If the command is interrupted, run it again to continue.`,
+If the command is interrupted, run it again to continue.
+
+Without NEW, OLD has lost its disk and is running again with an empty one. It gets its vote back as soon as it
+has caught up, instead of after cluster.replace_lost. This needs TLS between all nodes.`,
 		2, func(ctx context.Context, c *client.Client, ids []string) error {
+			if len(ids) == 1 {
+				return a.replaceDisk(ctx, c, ids[0], o.Reason, wait)
+			}
 			if err := a.makeVoter(ctx, c, ids[1], wait); err != nil {
 				return err
 			}
@@ -118,7 +124,8 @@ If the command is interrupted, run it again to continue.`,
 			}
 			return takeOut(ctx, c, ids[0], o)
 		}), &o)
-	c.Flags().DurationVar(&wait, "wait", 10*time.Minute, "how long NEW may take to catch up")
+	c.Args = args(cobra.RangeArgs(1, 2))
+	c.Flags().DurationVar(&wait, "wait", 10*time.Minute, "how long the node may take to catch up")
 	return c
 }
 

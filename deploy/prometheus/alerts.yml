@@ -217,6 +217,15 @@ groups:
           summary: "One more failure stops the cluster"
           description: "The leader {{ $labels.instance }} has no spare voter. If another voter fails, the cluster loses its quorum."
           runbook: docs/operations.md#penstockquorumatrisk
+      - alert: PenstockMemberBeingReplaced
+        expr: "max by (instance) (penstock_cluster_replacing_members) > 0 and on (instance) (penstock_cluster_is_leader == 1)"
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node lost its data and has no vote"
+          description: "The leader {{ $labels.instance }} is replacing it. Meanwhile the cluster survives one failure less."
+          runbook: docs/operations.md#penstockmemberbeingreplaced
       - alert: PenstockNodeInDoubt
         expr: "max by (instance) (penstock_cluster_in_doubt) > 0"
         for: 2m

@@ -710,6 +710,35 @@ tests:
         alertname: PenstockQuorumAtRisk
         exp_alerts: []
   - interval: 1m
+    name: PenstockMemberBeingReplaced fires
+    input_series:
+      - series: 'penstock_cluster_replacing_members{instance="a"}'
+        values: '1x40'
+      - series: 'penstock_cluster_is_leader{instance="a"}'
+        values: '1x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockMemberBeingReplaced
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "A node lost its data and has no vote"
+              description: "The leader a is replacing it. Meanwhile the cluster survives one failure less."
+              runbook: docs/operations.md#penstockmemberbeingreplaced
+  - interval: 1m
+    name: PenstockMemberBeingReplaced is quiet
+    input_series:
+      - series: 'penstock_cluster_replacing_members{instance="a"}'
+        values: '1x10 0x30'
+      - series: 'penstock_cluster_is_leader{instance="a"}'
+        values: '1x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockMemberBeingReplaced
+        exp_alerts: []
+  - interval: 1m
     name: PenstockNodeInDoubt fires
     input_series:
       - series: 'penstock_cluster_in_doubt{instance="a"}'

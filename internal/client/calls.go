@@ -267,6 +267,12 @@ func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) e
 	return c.send(ctx, request{method: http.MethodDelete, path: path("cluster", "members", id), query: q, write: true, wait: vacateWait}, nil, nil)
 }
 
+// ReplaceMember moves a node's vote from its lost data directory to its new one.
+func (c *Client) ReplaceMember(ctx context.Context, id, reason string) error {
+	body := map[string]string{"reason": reason}
+	return c.send(ctx, request{method: http.MethodPost, path: path("cluster", "members", id, "replace"), write: true}, body, nil)
+}
+
 // DemoteMember makes a voter a nonvoter.
 func (c *Client) DemoteMember(ctx context.Context, id string, o MemberOptions) error {
 	body := map[string]any{"force": o.Force, "reason": o.Reason}

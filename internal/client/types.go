@@ -225,6 +225,8 @@ type RingHash struct {
 type Member struct {
 	ID              string `json:"id"`
 	Suffrage        string `json:"suffrage"`
+	VoterID         string `json:"voter_id,omitempty"`
+	Replacement     string `json:"replacement,omitempty"` // the new voter id of a node that lost its disk
 	Raft            string `json:"raft"`
 	HTTP            string `json:"http"`
 	Leader          bool   `json:"leader"`

@@ -112,6 +112,7 @@ var mayDo = map[string]string{
 	"POST /v1/cluster/members":                                "admin",
 	"DELETE /v1/cluster/members/{id}":                         "admin",
 	"POST /v1/cluster/members/{id}/demote":                    "admin",
+	"POST /v1/cluster/members/{id}/replace":                   "admin",
 	"POST /v1/cluster/transfer":                               "admin",
 	"POST /v1/cluster/snapshot":                               "admin",
 	"PUT /v1/cluster/dedup":                                   "operator admin",

@@ -45,6 +45,7 @@ type Cluster interface {
 	AddNonvoter(ctx context.Context, id string) error
 	Promote(ctx context.Context, id string) error
 	Demote(ctx context.Context, id string, force bool) error
+	Replace(ctx context.Context, id string) error
 	Remove(ctx context.Context, id string, force bool) error
 	Transfer(ctx context.Context) error
 	TransferTo(ctx context.Context, id string) error

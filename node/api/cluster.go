@@ -55,6 +55,8 @@ type ringHash struct {
 type memberAnswer struct {
 	ID              string `json:"id"`
 	Suffrage        string `json:"suffrage"`
+	VoterID         string `json:"voter_id,omitempty"`
+	Replacement     string `json:"replacement,omitempty"` // the new voter id of a node that lost its disk
 	Raft            string `json:"raft"`
 	HTTP            string `json:"http"`
 	Leader          bool   `json:"leader"`
@@ -121,7 +123,7 @@ func memberOf(m cluster.Member, last uint64) memberAnswer {
 	out := memberAnswer{
 		ID: m.ID, Suffrage: m.Suffrage, Raft: m.RaftAddr, HTTP: m.HTTPAddr, Leader: m.Leader, Reachable: m.Reachable,
 		LastIndex: m.LastIndex, AppliedIndex: m.Applied, Incarnation: m.Incarnation, PayloadComplete: m.PayloadComplete,
-		Health: string(m.Health), metaAnswer: metaOf(m.NodeInfo),
+		Health: string(m.Health), metaAnswer: metaOf(m.NodeInfo), VoterID: m.VoterID, Replacement: m.Replacement,
 	}
 	if last > m.LastIndex {
 		out.Lag = last - m.LastIndex

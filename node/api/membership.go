@@ -46,6 +46,18 @@ func (a clusterAPI) demoteMember(r *http.Request) (any, *problem) {
 	return a.changeMembers(r, "cluster.demote", req, func(ctx context.Context) error { return a.deps.Cluster.Demote(ctx, req.ID, req.Force) })
 }
 
+// replaceMember moves a node's vote from its lost data directory to its new one.
+func (a clusterAPI) replaceMember(r *http.Request) (any, *problem) {
+	var body struct {
+		Reason string `json:"reason"`
+	}
+	if prob := readJSON(r, &body); prob != nil {
+		return nil, prob
+	}
+	req := memberRequest{ID: r.PathValue("id"), Reason: body.Reason}
+	return a.changeMembers(r, "cluster.replace", req, func(ctx context.Context) error { return a.deps.Cluster.Replace(ctx, req.ID) })
+}
+
 func (a clusterAPI) removeMember(r *http.Request) (any, *problem) {
 	q := r.URL.Query()
 	req := memberRequest{ID: r.PathValue("id"), Reason: q.Get("reason"), Force: q.Get("force") == "1"}

@@ -87,6 +87,8 @@ func (a *API) table() []route {
 			change: true, action: "cluster.remove", handle: asJSON(nodes.removeMember)},
 		{pattern: "POST /v1/cluster/members/{id}/demote", need: administs, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "cluster.demote", handle: asJSON(nodes.demoteMember)},
+		{pattern: "POST /v1/cluster/members/{id}/replace", need: administs, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "cluster.replace", handle: asJSON(nodes.replaceMember)},
 		{pattern: "POST /v1/cluster/transfer", need: administs, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "cluster.transfer", handle: asJSON(nodes.transfer)},
 		{pattern: "POST /v1/cluster/snapshot", need: administs, query: q("timeout"),

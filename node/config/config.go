@@ -37,7 +37,7 @@ type Config struct {
 
 // Node holds the node's identity and addresses. Addresses are host:port.
 type Node struct {
-	ID      string `yaml:"id" sample:"n1" doc:"unique in the cluster and never reused; a node that lost its disk needs a new id"`
+	ID      string `yaml:"id" sample:"n1" doc:"unique in the cluster; without TLS, a node that lost its disk needs a new id"`
 	DataDir string `yaml:"data_dir" sample:"/var/lib/penstock" doc:"directory for all of this node's state"`
 	HTTP    string `yaml:"http" doc:"ingest and administration"`
 	Raft    string `yaml:"raft" doc:"the log between the nodes"`
@@ -71,6 +71,8 @@ type Cluster struct {
 	// TrailingEntries matters only when snapshots follow each other quickly. Usually more entries are kept,
 	// because the log is truncated only up to the older of two snapshots.
 	TrailingEntries int `yaml:"trailing_entries" doc:"log entries kept behind a snapshot for followers that lag"`
+	// ReplaceLost applies only if tls.raft and tls.gossip are require.
+	ReplaceLost Delay `yaml:"replace_lost" doc:"with TLS, a node that lost its disk gets its vote back after this long; off waits for penstock cluster replace"`
 }
 
 // The values of wal.storage. The value s3 is reserved and rejected.
@@ -130,9 +132,12 @@ const (
 // clustered node, cluster.seeds and cluster.gossip_keys.
 func Default() Config {
 	return Config{
-		Node:    Node{HTTP: "127.0.0.1:7070", Raft: "127.0.0.1:7071", Gossip: "127.0.0.1:7072"},
-		Cluster: Cluster{Name: "penstock", Heartbeat: ms(400), Election: ms(400), Lease: ms(400), SnapshotBytes: 128 * mib, TrailingEntries: 16},
-		WAL:     WAL{Storage: StorageClustered, MaxBytes: 50 * gib, SegmentBytes: 64 * mib, Scrub: spec.Duration(24 * time.Hour)},
+		Node: Node{HTTP: "127.0.0.1:7070", Raft: "127.0.0.1:7071", Gossip: "127.0.0.1:7072"},
+		Cluster: Cluster{
+			Name: "penstock", Heartbeat: ms(400), Election: ms(400), Lease: ms(400), SnapshotBytes: 128 * mib, TrailingEntries: 16,
+			ReplaceLost: Delay(10 * time.Minute),
+		},
+		WAL: WAL{Storage: StorageClustered, MaxBytes: 50 * gib, SegmentBytes: 64 * mib, Scrub: spec.Duration(24 * time.Hour)},
 		DeadLetter: DeadLetter{
 			MaxFiles: 100, MaxBytes: 5 * gib, Overflow: "block", Scan: ms(60_000),
 		},

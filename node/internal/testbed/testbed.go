@@ -297,6 +297,9 @@ func (b *Bed) Promote(_ context.Context, id string) error { return b.act("promot
 // Demote records the act.
 func (b *Bed) Demote(_ context.Context, id string, _ bool) error { return b.act("demote", id) }
 
+// Replace records the act.
+func (b *Bed) Replace(_ context.Context, id string) error { return b.act("replace", id) }
+
 // Remove records the act.
 func (b *Bed) Remove(_ context.Context, id string, _ bool) error { return b.act("remove", id) }
 

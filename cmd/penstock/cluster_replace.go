@@ -1,0 +1,61 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"penstock/internal/client"
+)
+
+// replaceDisk moves a node's vote to its new data directory, and waits until the old voter id is gone. It asks only
+// when the new id is a member, because each refusal leaves an audit record.
+func (a *app) replaceDisk(ctx context.Context, c *client.Client, id, reason string, wait time.Duration) error {
+	start, said := time.Now(), ""
+	var nextRequest time.Time
+	for {
+		s, err := c.Cluster(ctx)
+		if err != nil {
+			return err
+		}
+		state := id + " has not returned with a new data directory; that needs TLS between all nodes, and a leader"
+		switch m := memberOf(s, id); {
+		case m == nil && len(s.Members) > 0:
+			return fmt.Errorf("%s is not a member", id)
+		case m == nil:
+		case m.Replacement == "" && !nextRequest.IsZero():
+			return nil
+		case m.Replacement == "" && m.Reachable && time.Since(start) > patience: // a dead node looks reachable for some seconds
+			a.talk("%s is running with its data, so there is nothing left to replace", id)
+			return nil
+		case m.Replacement == "":
+		case time.Now().Before(nextRequest):
+			state = said
+		default:
+			nextRequest, state = time.Now().Add(5*time.Second), m.Replacement+" is taking the place of "+m.VoterID
+			if m.Suffrage != "voter" { // the leader finishes by itself
+				break
+			}
+			err := c.ReplaceMember(ctx, id, reason)
+			if p, ok := errors.AsType[*client.Problem](err); ok && p.Kind() == "conflict" {
+				state = strings.TrimPrefix(p.Detail, "refused: ")
+			} else if err != nil && !client.Unknown(err) && !client.Retryable(err) {
+				return err
+			}
+		}
+		if time.Since(start) > wait {
+			return fmt.Errorf("not finished after %s: %s", wait, state)
+		}
+		if state != said {
+			said = state
+			a.talk("waiting: %s", state)
+		}
+		select {
+		case <-time.After(300 * time.Millisecond):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
