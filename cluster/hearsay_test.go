@@ -18,6 +18,7 @@ func TestNobodyIsToldAnothersDirectory(t *testing.T) {
 	asking := followerOf(nodes, leader)
 	eventually(t, 10*time.Second, func() bool { r, ok := leader.c.view.reports.get(asking.id); return ok && r.Self.ID != "" }, "reported")
 	victim := otherNodes(otherNodes(nodes, leader), asking)[0]
+	eventually(t, 10*time.Second, func() bool { _, ok := leader.c.view.reports.get(victim.id); return ok }, "the third node reported")
 	a := asking.c.joiner.ask(within(t, 5*time.Second), leader.cfg.GossipAddr)
 	require.NoError(t, a.err)
 	require.NotNil(t, a.You)

@@ -339,7 +339,7 @@ func TestRecoverMakesADamagedVoteAndBookAnew(t *testing.T) {
 			require.Equal(t, []string{"n1"}, plan.Voters)
 			if name != "new" {
 				require.Equal(t, []string{replica.PeersName, hraft.StableName}, plan.Rebuilt)
-				require.Contains(t, strings.Join(plan.MayLose(), "\n"), "The file stable.db is damaged or gone")
+				require.Contains(t, strings.Join(plan.MayLose(), "\n"), "The file stable.db is damaged or missing")
 			}
 			done, err := rescue.Recover(cfg, n.log, n.sm)
 			require.NoError(t, err)
