@@ -117,7 +117,7 @@ func (c Config) withDefaults() Config {
 	if c.Fatal == nil {
 		logger := c.Logger
 		c.Fatal = func(code int, err error) {
-			logger.Error("the process ends", "exit_code", code, "error", err)
+			logger.Error("exiting after a fatal error", "exit_code", code, "error", err)
 			os.Exit(code)
 		}
 	}

@@ -34,17 +34,22 @@ func TestTheClustersTimeFollowsNoWallClock(t *testing.T) {
 		off[i].Store(int64(by))
 	}
 	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	commit(t, "x", nodes...)
-	began, first := time.Now(), time.Unix(0, leader.sm.Stamp())
+	// stamp commits an entry. The leader stamped it at a moment within blur of at.
+	stamp := func() (stamp, at time.Time, blur time.Duration) {
+		leader := awaitLeader(t, nodes...)
+		before := time.Now()
+		leader.propose(t, "x")
+		blur = time.Since(before) / 2
+		return time.Unix(0, awaitLeader(t, nodes...).sm.Stamp()), before.Add(blur), blur
+	}
+	first, began, firstBlur := stamp()
 	steps := 0
 	holds := func(what string) {
 		t.Helper()
 		steps++
-		awaitLeader(t, nodes...).propose(t, what)
-		leader := awaitLeader(t, nodes...)
-		passed, moved := time.Since(began), time.Unix(0, leader.sm.Stamp()).Sub(first)
-		require.InDelta(t, passed.Seconds(), moved.Seconds(), 0.1*float64(steps)+0.005*passed.Seconds(), what)
+		last, at, blur := stamp()
+		passed, moved := at.Sub(began), last.Sub(first)
+		require.InDelta(t, passed.Seconds(), moved.Seconds(), 0.1*float64(steps)+0.005*passed.Seconds()+(firstBlur+blur).Seconds(), what)
 	}
 	for i := range off { // set right, one by one
 		off[i].Store(0)
