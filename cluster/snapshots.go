@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/snapshot"
 )
 
 // snapshotter takes a local snapshot whenever one is due.
@@ -91,6 +93,9 @@ func (c *Cluster) TakeSnapshot() error {
 	defer c.snapshots.mu.Unlock()
 	return c.snapshots.take()
 }
+
+// Export takes a snapshot and holds the log that belongs to it, for a backup. The caller must close the result.
+func (c *Cluster) Export() (*snapshot.Export, error) { return c.replica.Floor.Export(c.TakeSnapshot) }
 
 // LogMayGo returns the index below which snapshots and Raft no longer need the log, or 0 without two snapshots.
 func (c *Cluster) LogMayGo() uint64 {

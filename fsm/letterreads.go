@@ -101,7 +101,9 @@ func letterID(ref delivery.EmitterRef, p event.Position) [16]byte {
 //	SHA-256("penstock compaction 1" | cluster id [16] | channel u64le | emitter u64le | first: index, ordinal u64le |
 //	        last: index, ordinal u64le), first 16 bytes as hex
 func (m *Machine) CompactionID(ref delivery.EmitterRef, first, last event.Position) string {
-	id, _ := m.ClusterID()
+	m.mu.RLock()
+	id := m.mu.clusterAt(last.Index)
+	m.mu.RUnlock()
 	return compactionID(id, ref, first, last)
 }
 

@@ -155,29 +155,34 @@ func (m *Machine) Restore(r io.Reader) error {
 	return nil
 }
 
-func readSnapshot(r io.Reader) (*state, error) {
-	br := bufio.NewReaderSize(r, snapshotBlock)
+func readSnapshotHead(r io.Reader) (head, error) {
 	var start [len(snapshotMagic) + 4]byte
-	if _, err := io.ReadFull(br, start[:]); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrSnapshot, err)
+	if _, err := io.ReadFull(r, start[:]); err != nil {
+		return head{}, fmt.Errorf("%w: %w", ErrSnapshot, err)
 	}
 	if string(start[:len(snapshotMagic)]) != snapshotMagic {
-		return nil, fmt.Errorf("%w: wrong magic number", ErrSnapshot)
+		return head{}, fmt.Errorf("%w: wrong magic number", ErrSnapshot)
 	}
 	if v := binary.LittleEndian.Uint32(start[len(snapshotMagic):]); v != snapshotVersion {
-		return nil, &ErrTooNew{Version: uint64(v)}
+		return head{}, &ErrTooNew{Version: uint64(v)}
 	}
-	first, _, err := readBlock(br, nil)
+	first, _, err := readBlock(r, nil)
+	if err != nil {
+		return head{}, err
+	}
+	return decodeHead(first)
+}
+
+func readSnapshot(r io.Reader) (*state, error) {
+	br := bufio.NewReaderSize(r, snapshotBlock)
+	h, err := readSnapshotHead(br)
 	if err != nil {
 		return nil, err
 	}
-	h, err := decodeHead(first)
-	if err != nil {
-		return nil, err
-	}
+	var buf []byte
 	l, rows := newLoader(), uint64(0)
 	for {
-		b, last, err := readBlock(br, first[:0])
+		b, last, err := readBlock(br, buf)
 		if err != nil {
 			return nil, err
 		}
@@ -190,7 +195,7 @@ func readSnapshot(r io.Reader) (*state, error) {
 			}
 			return l.finish(h)
 		}
-		first = b
+		buf = b
 		for p := wire.NewReader(b); p.Len() > 0; rows++ {
 			t, key, value := p.Byte(), p.Bytes(), p.Bytes()
 			if err := p.Err(); err != nil {

@@ -42,6 +42,7 @@ type state struct {
 	created     uint64 // the last creation index given out
 
 	cluster  cluster
+	forks    []fork // one for each restore, ascending
 	feature  uint64
 	channels map[uint64]*channel // by creation index
 	names    map[string]*channel

@@ -53,6 +53,7 @@ import (
 //	22  held         channel, emitter             seq n
 //	23  heirs        channel, emitter             node s
 //	24  bounds       "dedup"                      bytes n
+//	25  forks        index                        cluster id [16]
 const (
 	tableMeta        table = 1
 	tableChannel     table = 2
@@ -78,7 +79,8 @@ const (
 	tableHeld        table = 22
 	tableNextOwners  table = 23
 	tableBounds      table = 24
-	tableEnd         table = 25
+	tableForks       table = 25
+	tableEnd         table = 26
 )
 
 var tableNames = [tableEnd]string{
@@ -87,7 +89,7 @@ var tableNames = [tableEnd]string{
 	tableOffset: "offsets", tableRejects: "rejects", tableDedup: "dedup", tableGenerations: "generations",
 	tableTerms: "applied", tableHashes: "hashes", tableRetired: "retired", tableAudit: "audit",
 	tableClaims: "claims", tableClosed: "settled", tableCarried: "carried", tableHeld: "held",
-	tableNextOwners: "heirs", tableBounds: "bounds",
+	tableNextOwners: "heirs", tableBounds: "bounds", tableForks: "forks",
 }
 
 func (t table) String() string { return tableNames[t] }
@@ -140,6 +142,8 @@ func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 		return s.audit.appendRow(dst, id.nums[0])
 	case tableClosed:
 		return s.closedLetters.appendRow(dst, id.nums[0])
+	case tableForks:
+		return s.appendFork(dst, id.nums[0])
 	case tableBounds:
 		return wire.AppendUint(dst, s.dedupBound), s.dedupBound > 0
 	}
@@ -257,6 +261,9 @@ func (s *state) readTable(row string, id rowID, r *wire.Reader) error {
 		return nil
 	case tableClosed:
 		s.closedLetters.readRow(id.nums[0], r)
+		return nil
+	case tableForks:
+		s.readFork(id.nums[0], r)
 		return nil
 	case tableBounds:
 		if row != rowDedupBound {

@@ -27,6 +27,7 @@ import (
 	"penstock/node/access/peerauth"
 	"penstock/node/api"
 	"penstock/node/audit"
+	"penstock/node/backup"
 	"penstock/node/config"
 	"penstock/node/deadletter"
 	"penstock/node/logread"
@@ -67,6 +68,7 @@ type Node struct {
 	placer      *owner.Placer
 	leaving     chan struct{} // closed when the drain starts
 	retention   *retention.LogKeeper
+	backups     *backup.Source
 	api         *api.API
 	acts        chan audit.Act // this node's own actions, for the audit trail
 	removed     chan error     // what the cluster says when this node is no longer a member
@@ -93,6 +95,9 @@ func open(cfg config.Config, opts Options) (n *Node, err error) {
 	if n.lock, err = datadir.LockDir(cfg.Node.DataDir); err != nil {
 		return n, startError("data directory", err)
 	}
+	if err = backup.CheckFinished(n.dir); err != nil {
+		return n, err
+	}
 	if err = freeAtStart(cfg.Node.DataDir); err != nil {
 		return n, exitWith(ExitDiskFault, "start on a full disk", err)
 	}
@@ -113,6 +118,7 @@ func open(cfg config.Config, opts Options) (n *Node, err error) {
 	n.reader = logread.New(readableLog{n.wal, n.cluster.Repair}, n.machine, entryCacheBytes)
 	n.openRunners()
 	n.openRetention()
+	n.openBackups()
 	n.openAPI()
 	return n, nil
 }
@@ -282,7 +288,7 @@ func (n *Node) openAPI() {
 	n.api = api.New(apiConfig(n.cfg.Limits), api.Deps{
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
-		Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume,
+		Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups,
 		Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 	})
 }
@@ -355,6 +361,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.recordActs(ctx) })
 	wg.Go(func() { n.replaceLostVoters(ctx) })
 	wg.Go(func() { n.retention.Run(ctx) })
+	wg.Go(func() { n.scheduleBackups(ctx) })
 	wg.Go(func() { n.access.Run(ctx) })
 	wg.Go(func() { n.reloads(ctx) })
 	keeper := &deadletter.VolumeKeeper{

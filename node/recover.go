@@ -16,6 +16,7 @@ import (
 	"penstock/cluster/rescue"
 	"penstock/fsm"
 	"penstock/node/audit"
+	"penstock/node/backup"
 	"penstock/node/config"
 	"penstock/wal"
 )
@@ -85,6 +86,9 @@ func openOffline(cfg config.Config, log *slog.Logger) (_ *storage, err error) {
 	s := newStorage(cfg, log, func(code int, err error) { log.Error("recover", "error", err, "exit_code", code) })
 	if s.lock, err = datadir.LockDir(s.dir.Path); err != nil {
 		return nil, startError("data directory", err)
+	}
+	if err := backup.CheckFinished(s.dir); err != nil {
+		return nil, errors.Join(err, s.unlock())
 	}
 	// Opening the log replaces a lost mark. So the loss is recorded first, even in a dry run and in a
 	// cluster of one: otherwise the next start would take a log of unknown length for complete.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
@@ -71,11 +70,7 @@ func openRecovering(cfg Config, log replica.Log, sm replica.StateMachine) (*reco
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	rep, damaged, err := replica.OpenDamaged(replica.Config{
-		Dir: datadir.OnDisk(cfg.DataDir), NodeID: cfg.NodeID, Name: cfg.Name, Logger: cfg.Logger,
-		Fatal:     func(_ int, err error) { cfg.Logger.Error("recover", "error", err) },
-		PeerMoved: func(string) {}, SnapshotDamaged: func() {},
-	}, log, sm)
+	rep, damaged, err := replica.OpenDamaged(cfg.replica(), log, sm)
 	if err != nil {
 		return nil, err
 	}

@@ -207,7 +207,7 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 }
 
 // openData opens the data of a snapshot after it has read all of it and checked its CRC.
-func openData(fsys vfs.FS, path string, m *Meta) (io.Closer, io.Reader, error) {
+func openData(fsys vfs.FS, path string, m *Meta) (io.Closer, *io.SectionReader, error) {
 	f, err := fsys.Open(path)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open snapshot: %w", err)

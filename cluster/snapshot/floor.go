@@ -22,7 +22,7 @@ const (
 )
 
 // Floor is the only caller of Log.SetFloor. It passes the minimum of the state machine's floor and horizon,
-// the older snapshot, and all pins. With fewer than two snapshots it releases nothing.
+// the older snapshot, all pins and all exports. With fewer than two snapshots it releases nothing.
 //
 // One lock covers choosing a label and raising the floor, so the log always holds a label in use (I3).
 type Floor struct {
@@ -35,14 +35,15 @@ type Floor struct {
 
 	mu struct {
 		sync.Mutex
-		pins map[*floorPin]struct{}
+		pins    map[*floorPin]struct{}
+		exports map[*Export]struct{}
 	}
 }
 
 // NewFloor makes the floor of a node.
 func NewFloor(log *hraft.LogStore, sm State, snaps *Store, logger *slog.Logger) *Floor {
 	k := &Floor{log: log, sm: sm, snaps: snaps, logger: logger}
-	k.mu.pins = map[*floorPin]struct{}{}
+	k.mu.pins, k.mu.exports = map[*floorPin]struct{}{}, map[*Export]struct{}{}
 	return k
 }
 
@@ -168,6 +169,9 @@ func (k *Floor) Advance() {
 			continue
 		}
 		floor = min(floor, p.label)
+	}
+	for x := range k.mu.exports {
+		floor = min(floor, x.next.Load())
 	}
 	k.log.SetFloor(floor)
 }

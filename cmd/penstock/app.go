@@ -14,6 +14,7 @@ import (
 
 	"penstock/internal/client"
 	"penstock/node"
+	"penstock/node/backup/archive"
 	"penstock/wal"
 )
 
@@ -105,8 +106,10 @@ func exitCode(err error) int {
 		return exitNothingSent
 	case errors.As(err, &usage):
 		return exitUsage
-	case errors.As(err, &damage):
+	case errors.As(err, &damage), errors.Is(err, archive.ErrDamaged):
 		return exitDamage
+	case errors.Is(err, archive.ErrTooNew):
+		return node.ExitTooNew
 	case client.Unknown(err):
 		return exitUnknown
 	}
@@ -138,6 +141,7 @@ It then delivers every event to the emitters of its channel, with retries and a 
 	root.AddCommand(a.devCommand(), a.serverCommand(), a.channelCommand(), a.sendCommand(), a.tailCommand(), a.ledgerCommand(),
 		a.explainCommand(), a.dlqCommand(), a.auditCommand(), a.emitterCommand(), a.clusterCommand(), a.healthCommand(), a.configCommand(), a.tokenCommand(), a.walCommand(),
 		a.tlsCommand(), a.benchCommand(), a.versionCommand())
+	root.AddCommand(backupCommand(a), restoreCommand(a))
 	return root
 }
 

@@ -8,12 +8,14 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"penstock/internal/client"
+	"penstock/internal/vfs"
 )
 
 // replayTimeout exceeds the default webhook.timeout, so a hanging destination counts as failed, not unknown.
@@ -120,7 +122,10 @@ func intoNewFile(file string, fill func(io.Writer) error) (err error) {
 	if err = errors.Join(err, to.Close()); err != nil {
 		return errors.Join(err, os.Remove(part))
 	}
-	return os.Rename(part, file)
+	if err := os.Rename(part, file); err != nil {
+		return err
+	}
+	return vfs.OS.SyncDir(filepath.Dir(file))
 }
 
 func (a *app) auditCommand() *cobra.Command {

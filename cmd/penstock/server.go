@@ -30,9 +30,6 @@ var serverFlags = []struct{ flag, key, usage string }{
 }
 
 func (a *app) serverCommand() *cobra.Command {
-	var file string
-	var set []string
-	values := make([]string, len(serverFlags))
 	c := &cobra.Command{
 		Use:   "server --config FILE",
 		Short: "Run one node",
@@ -42,37 +39,58 @@ Run "penstock config example" to see all settings.
 SIGTERM or SIGINT drains the node: it answers accepted requests, commits pending results and transfers its
 leadership. A second signal shortens the drain. SIGHUP reloads the configuration and logs the changes.`,
 		Args: args(cobra.NoArgs),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			overrides := map[string]string{}
-			for i, f := range serverFlags {
-				if cmd.Flags().Changed(f.flag) {
-					overrides[f.key] = values[i]
-				}
-			}
-			for _, kv := range set {
-				k, v, ok := strings.Cut(kv, "=")
-				if !ok {
-					return usageError{fmt.Errorf("--set %q: want KEY=VALUE", kv)}
-				}
-				overrides[k] = v
-			}
-			for flag, key := range map[string]string{"log-format": "log.format", "log-level": "log.level"} {
-				if cmd.Flags().Changed(flag) {
-					overrides[key] = cmd.Flags().Lookup(flag).Value.String()
-				}
-			}
-			return a.serve(cmd.Context(), file, overrides)
-		},
 	}
-	f := c.Flags()
-	f.StringVar(&file, "config", a.getenv("PENSTOCK_CONFIG"), "YAML file (or $PENSTOCK_CONFIG)")
-	f.String("log-format", "json", "json | text (log.format)")
-	f.String("log-level", "info", "debug | info | warn | error (log.level)")
-	f.StringArrayVar(&set, "set", nil, "override any setting, for example --set drain=10s")
-	for i, s := range serverFlags {
-		f.StringVar(&values[i], s.flag, "", s.usage+" ("+s.key+")")
+	settings := addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		overrides, err := settings.overrides()
+		if err != nil {
+			return err
+		}
+		return a.serve(cmd.Context(), settings.file, overrides)
 	}
 	return c
+}
+
+// settingFlags are the flags that configure a node.
+type settingFlags struct {
+	cmd  *cobra.Command
+	file string
+	set  []string
+}
+
+func addSettingFlags(c *cobra.Command, defaultFile string) *settingFlags {
+	s, f := &settingFlags{cmd: c}, c.Flags()
+	f.StringVar(&s.file, "config", defaultFile, "YAML file (or $PENSTOCK_CONFIG)")
+	f.String("log-format", "json", "json | text (log.format)")
+	f.String("log-level", "info", "debug | info | warn | error (log.level)")
+	f.StringArrayVar(&s.set, "set", nil, "override any setting, for example --set drain=10s")
+	for _, s := range serverFlags {
+		f.String(s.flag, "", s.usage+" ("+s.key+")")
+	}
+	return s
+}
+
+// overrides returns the settings from the command line, by key.
+func (s *settingFlags) overrides() (map[string]string, error) {
+	overrides := map[string]string{}
+	take := func(flag, key string) {
+		if f := s.cmd.Flags().Lookup(flag); f.Changed {
+			overrides[key] = f.Value.String()
+		}
+	}
+	for _, f := range serverFlags {
+		take(f.flag, f.key)
+	}
+	for _, kv := range s.set {
+		k, v, ok := strings.Cut(kv, "=")
+		if !ok {
+			return nil, usageError{fmt.Errorf("--set %q: want KEY=VALUE", kv)}
+		}
+		overrides[k] = v
+	}
+	take("log-format", "log.format")
+	take("log-level", "log.level")
+	return overrides, nil
 }
 
 func (a *app) serve(ctx context.Context, file string, overrides map[string]string) error {

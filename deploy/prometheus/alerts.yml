@@ -342,6 +342,24 @@ groups:
           summary: "{{ $labels.instance }} cannot load its TLS files"
           description: "The node uses the previous files, and would not start again."
           runbook: docs/operations.md#penstocktlsreloadfailing
+      - alert: PenstockBackupOverdue
+        expr: "max by (instance) (time() - penstock_backup_newest_timestamp_seconds > 2 * (penstock_backup_interval_seconds > 0))"
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has no recent backup"
+          description: "Its newest scheduled backup is older than two intervals, or there is none."
+          runbook: docs/operations.md#penstockbackupoverdue
+      - alert: PenstockBackupFailed
+        expr: "sum by (instance, trigger) (increase(penstock_backup_runs_total{result='failure'}[1h])) > 0 unless sum by (instance, trigger) (increase(penstock_backup_runs_total{result='success'}[1h])) > 0"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A backup of {{ $labels.instance }} failed"
+          description: "The node's log has the reason."
+          runbook: docs/operations.md#penstockbackupfailed
       - alert: PenstockPanics
         expr: "sum by (instance) (increase(penstock_node_panics_total[10m])) > 0"
         for: 0m

@@ -1111,6 +1111,69 @@ tests:
         alertname: PenstockTLSReloadFailing
         exp_alerts: []
   - interval: 1m
+    name: PenstockBackupOverdue fires
+    input_series:
+      - series: 'penstock_backup_newest_timestamp_seconds{instance="a"}'
+        values: '0x120'
+      - series: 'penstock_backup_interval_seconds{instance="a"}'
+        values: '600x120'
+    alert_rule_test:
+      - eval_time: 100m
+        alertname: PenstockBackupOverdue
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a has no recent backup"
+              description: "Its newest scheduled backup is older than two intervals, or there is none."
+              runbook: docs/operations.md#penstockbackupoverdue
+  - interval: 1m
+    name: PenstockBackupOverdue is quiet
+    input_series:
+      - series: 'penstock_backup_newest_timestamp_seconds{instance="a"}'
+        values: '0+60x120'
+      - series: 'penstock_backup_interval_seconds{instance="a"}'
+        values: '600x120'
+      - series: 'penstock_backup_newest_timestamp_seconds{instance="b"}'
+        values: '0x120'
+      - series: 'penstock_backup_interval_seconds{instance="b"}'
+        values: '0x120'
+    alert_rule_test:
+      - eval_time: 100m
+        alertname: PenstockBackupOverdue
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockBackupFailed fires
+    input_series:
+      - series: 'penstock_backup_runs_total{instance="a",trigger="request",result="failure"}'
+        values: '0x70 1x50'
+      - series: 'penstock_backup_runs_total{instance="a",trigger="request",result="success"}'
+        values: '3x120'
+    alert_rule_test:
+      - eval_time: 100m
+        alertname: PenstockBackupFailed
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+              trigger: request
+            exp_annotations:
+              summary: "A backup of a failed"
+              description: "The node's log has the reason."
+              runbook: docs/operations.md#penstockbackupfailed
+  - interval: 1m
+    name: PenstockBackupFailed is quiet
+    input_series:
+      - series: 'penstock_backup_runs_total{instance="a",trigger="request",result="failure"}'
+        values: '0x70 1x50'
+      - series: 'penstock_backup_runs_total{instance="a",trigger="request",result="success"}'
+        values: '3x75 4x45'
+    alert_rule_test:
+      - eval_time: 100m
+        alertname: PenstockBackupFailed
+        exp_alerts: []
+  - interval: 1m
     name: PenstockPanics fires
     input_series:
       - series: 'penstock_node_panics_total{instance="a"}'

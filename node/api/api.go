@@ -88,6 +88,7 @@ type Deps struct {
 	Log     LogStats
 	Ready   func() error
 	Audit   Auditor
+	Backups Backups
 
 	DeadLetters *deadletter.Service
 	Volume      *dlq.Volume

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"penstock/cluster/peer"
@@ -58,7 +59,7 @@ func (r route) channelOf(q *http.Request) string {
 	if c := q.PathValue("channel"); c != "" {
 		return c
 	}
-	if len(r.need.Also) > 0 { // an export of dead letters, for one channel or for all
+	if len(r.need.Also) > 0 && slices.Contains(r.query, "channel") { // an export of dead letters, for one channel or for all
 		return q.URL.Query().Get("channel")
 	}
 	return ""

@@ -61,7 +61,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*Config)) *surface {
 	auditor := audit.New(b, b.Machine, 24*time.Hour, log)
 	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: auditor, Volume: volume, Logger: log})
 	return &surface{Bed: b, t: t, api: New(cfg, Deps{
-		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume,
+		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{},
 		Cluster: b, Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Log: b.Log,
 		Ready: func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),
 	})}

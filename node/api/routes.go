@@ -45,6 +45,7 @@ var (
 	administs = access.NeedAny(access.Admin)
 	bounds    = access.NeedAny(access.Operator, access.Admin)
 	exports   = access.Need{Any: []access.Role{access.Operator}, Also: []access.Role{access.Consumer}} // dead letters with payload
+	backsUp   = access.Need{Any: []access.Role{access.Admin}, Also: []access.Role{access.Consumer}}    // of every channel
 )
 
 const (
@@ -93,6 +94,8 @@ func (a *API) table() []route {
 			body: maxSmallBody, change: true, action: "cluster.transfer", handle: asJSON(nodes.transfer)},
 		{pattern: "POST /v1/cluster/snapshot", need: administs, query: q("timeout"),
 			change: true, action: "cluster.snapshot", handle: asJSON(nodes.snapshot)},
+		{pattern: "POST /v1/cluster/backup", need: backsUp, query: q("reason"),
+			stream: true, action: "cluster.backup", handle: nodes.backup},
 		{pattern: "PUT /v1/cluster/dedup", need: bounds, query: q("reason", "timeout"),
 			body: maxSmallBody, change: true, action: "cluster.dedup", handle: asJSON(nodes.boundDedup)},
 		{pattern: "GET /healthz", need: everybody, handle: asJSON(nodes.healthz)},

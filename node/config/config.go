@@ -24,6 +24,7 @@ type Config struct {
 	WAL        WAL           `yaml:"wal" doc:"the log on this node's disk"`
 	DeadLetter DeadLetter    `yaml:"dead_letter" doc:"this node's dead-letter volume"`
 	Emitters   Emitters      `yaml:"emitters" doc:"the secrets and addresses that channels may use on this node"`
+	Backup     Backup        `yaml:"backup" doc:"backups from this node (docs/backup.md)"`
 	Limits     Limits        `yaml:"limits" doc:"limits on HTTP requests and connections"`
 	Drain      spec.Duration `yaml:"drain" doc:"time allowed to finish accepted work after SIGTERM"`
 	Log        Log           `yaml:"log" doc:"logging to stderr"`
@@ -142,6 +143,7 @@ func Default() Config {
 			MaxFiles: 100, MaxBytes: 5 * gib, Overflow: "block", Scan: ms(60_000),
 		},
 		Emitters: defaultEmitters(),
+		Backup:   defaultBackup(),
 		Limits: Limits{
 			EventBytes: mib, BodyBytes: 4 * mib, Events: 10_000, Depth: 512, InFlight: 4096, InFlightBytes: 64 * mib, Request: ms(10_000),
 			HeaderBytes: 64 * kib, Header: ms(5_000), Idle: ms(120_000), Connections: 4096, ConnectionsPerAddress: 1024,

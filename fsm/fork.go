@@ -1,0 +1,49 @@
+package fsm
+
+import "penstock/fsm/internal/wire"
+
+// fork records that the entries after index belong to a restored cluster.
+type fork struct {
+	index uint64
+	id    [16]byte
+}
+
+// Fork gives all later events compaction ids of their own. A restored cluster reuses the positions that the old one
+// assigned after the backup. With the same ids, a destination would drop new events as repeats. Compactions that
+// end at or before the applied index keep their ids, because they do hold the same events (P6).
+//
+// Fork changes the state outside the log. Call it only offline, before the first snapshot of a new cluster whose
+// nodes all start from that snapshot.
+func (m *Machine) Fork(id [16]byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.mu.state
+	s.forks = append(s.forks, fork{s.index, id})
+	s.mark(rowKey(tableForks, s.index))
+}
+
+// clusterAt returns the id of the cluster that wrote the entry at index.
+func (s *state) clusterAt(index uint64) [16]byte {
+	id := s.cluster.id
+	for _, f := range s.forks {
+		if f.index < index {
+			id = f.id
+		}
+	}
+	return id
+}
+
+func (s *state) appendFork(dst []byte, index uint64) ([]byte, bool) {
+	for _, f := range s.forks {
+		if f.index == index {
+			return append(dst, f.id[:]...), true
+		}
+	}
+	return dst, false
+}
+
+func (s *state) readFork(index uint64, r *wire.Reader) {
+	f := fork{index: index}
+	copy(f.id[:], r.Raw(len(f.id)))
+	s.forks = append(s.forks, f)
+}

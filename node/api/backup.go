@@ -1,0 +1,86 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"penstock/internal/cores"
+	"penstock/node/backup"
+	"penstock/node/backup/archive"
+)
+
+// Backups takes backups. See backup.Source.
+type Backups interface {
+	Take(ctx context.Context, trigger backup.Trigger, to backup.Destination) error
+}
+
+var errStopping = errors.New("the node is stopping")
+
+// backup streams a backup. Its audit record is complete before the first byte is sent, because even a partial
+// backup reveals data, and because a stream may outlast an open intent.
+func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
+	act := actOf(r, "cluster.backup", r.URL.Query().Get("reason"), a.deps.NodeID)
+	prob := checkReason(act.Reason, maxReason)
+	if prob != nil {
+		prob.write(w)
+		return
+	}
+	cores.Leave(r.Context())
+	ctx, cancel := a.untilDrain(r.Context())
+	defer cancel(nil)
+	started := false
+	err := a.deps.Backups.Take(ctx, backup.Requested, func(ctx context.Context, h archive.Header, write func(io.Writer) error) error {
+		auditCtx, cancel := a.requestContext(r)
+		defer cancel()
+		detail := fmt.Sprintf("download started: index %d, state hash %s", h.Index, h.StateHash)
+		if prob = a.audited(auditCtx, act, detail, func() *problem { return nil }); prob != nil {
+			return errors.New(prob.Detail)
+		}
+		started = true
+		w.Header().Set("Content-Type", "application/octet-stream")
+		w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", backup.FileName(h)))
+		w.Header().Set("Cache-Control", "no-store")
+		defer interruptWrites(ctx, w)()
+		return write(w)
+	})
+	switch {
+	case err == nil:
+	case started:
+		panic(http.ErrAbortHandler) // the client must see that the backup is incomplete
+	case prob != nil:
+		prob.write(w)
+	default: // 503 makes the client try the next node
+		newProblem(http.StatusServiceUnavailable, kindNotReady, "cannot take a backup", err.Error()).notCommitted().write(w)
+	}
+}
+
+// untilDrain returns a context that ends when the node begins to stop.
+func (a *backend) untilDrain(parent context.Context) (context.Context, context.CancelCauseFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	go func() {
+		select {
+		case <-a.drain.begun:
+			cancel(errStopping)
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
+}
+
+// interruptWrites makes a blocked write to w fail when ctx ends. It does not touch w after stop has returned.
+func interruptWrites(ctx context.Context, w http.ResponseWriter) (stop func()) {
+	done := make(chan struct{})
+	prevent := context.AfterFunc(ctx, func() {
+		defer close(done)
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now()) // fails only without a connection
+	})
+	return func() {
+		if !prevent() {
+			<-done
+		}
+	}
+}

@@ -1,0 +1,58 @@
+package api
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/node/access"
+	"penstock/node/audit"
+	"penstock/node/backup"
+	"penstock/node/backup/archive"
+)
+
+type fixedBackup struct{}
+
+func (fixedBackup) Take(ctx context.Context, _ backup.Trigger, to backup.Destination) error {
+	return to(ctx, archive.Header{}, func(w io.Writer) error {
+		_, err := io.WriteString(w, "all payloads")
+		return err
+	})
+}
+
+func TestBackupNeedsTheConsumerRoleOnEveryChannel(t *testing.T) {
+	s, _, _ := guarded(t)
+	for rules, want := range map[string]int{
+		`allow: [admin, "consumer:*"]`:                             200,
+		`allow: [operator, "consumer:*"]`:                          403,
+		`allow: [admin, "consumer:orders"]`:                        403,
+		`allow: [admin, "consumer:*"], deny: ["consumer:payroll"]`: 403,
+	} {
+		token, path := access.NewToken(), filepath.Join(t.TempDir(), "tokens.yaml")
+		hash, err := access.Hash(token)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(path, []byte(`tokens: [{name: ada, hash: "`+hash+`", `+rules+`}]`), 0o600))
+		s.api.deps.Access, err = access.Open(access.Config{Tokens: "${file:" + path + "}"})
+		require.NoError(t, err)
+		require.Equal(t, want, s.ask("POST /v1/cluster/backup", token).code, rules)
+		require.NotEqual(t, 200, s.ask("POST /v1/cluster/backup?channel=orders", token).code, rules)
+	}
+}
+
+type failingTrail struct{ Auditor }
+
+func (failingTrail) Do(context.Context, audit.Act, func([16]byte) (string, string)) error {
+	return audit.ErrNoIntent
+}
+
+func TestBackupSendsNothingWithoutAnAuditRecord(t *testing.T) {
+	s, tokens, _ := guarded(t)
+	s.api.deps.Audit = failingTrail{}
+	a := s.ask("POST /v1/cluster/backup", tokens["all"])
+	require.GreaterOrEqual(t, a.code, 500)
+	require.NotContains(t, string(a.body), "all payloads")
+}

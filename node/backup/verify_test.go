@@ -1,0 +1,42 @@
+package backup
+
+import (
+	"bytes"
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/node/backup/archive"
+)
+
+func fixture(t *testing.T) []byte {
+	b, err := os.ReadFile("testdata/v1.backup")
+	require.NoError(t, err)
+	return b
+}
+
+func TestFixtureVerifies(t *testing.T) {
+	s, err := Verify(bytes.NewReader(fixture(t)))
+	require.NoError(t, err)
+	require.Equal(t, "6c15ed5b5639d031ed31d31b9944843f", s.StateHash)
+	require.Equal(t, &Contents{Channels: 1, Emitters: 1, Pending: 3}, s.Contents)
+}
+
+func TestVerifyFindsInconsistenciesBehindValidChecksums(t *testing.T) {
+	for want, change := range map[string]func(*archive.Header){
+		"its header says": func(h *archive.Header) { h.StateHash = "other" },
+		"needs entry 10":  func(h *archive.Header) { h.Base = h.Index },
+	} {
+		r, err := archive.NewReader(bytes.NewReader(fixture(t)))
+		require.NoError(t, err)
+		h, out := r.Header, new(bytes.Buffer)
+		change(&h)
+		require.NoError(t, archive.Write(out, h, r, func(index uint64) (archive.Entry, error) {
+			return archive.Entry{Index: index, Term: h.Term}, nil
+		}))
+		_, err = Verify(out)
+		require.ErrorIs(t, err, archive.ErrDamaged)
+		require.ErrorContains(t, err, want)
+	}
+}

@@ -1,0 +1,37 @@
+package config
+
+import (
+	"path/filepath"
+	"time"
+
+	"penstock/internal/spec"
+)
+
+// Backup configures this node's scheduled backups, and limits all of its backups.
+type Backup struct {
+	Directory      string        `yaml:"directory" sample:"# /mnt/backups/penstock" doc:"an existing directory for scheduled backups; without it there are none"`
+	Every          spec.Duration `yaml:"every" doc:"interval between scheduled backups"`
+	Keep           int           `yaml:"keep" doc:"number of scheduled backups that this node keeps"`
+	Timeout        spec.Duration `yaml:"timeout" doc:"any backup is aborted after this long"`
+	BytesPerSecond spec.Size     `yaml:"bytes_per_second" doc:"maximum rate of any backup"`
+}
+
+func defaultBackup() Backup {
+	return Backup{Every: spec.Duration(6 * time.Hour), Keep: 8, Timeout: spec.Duration(time.Hour), BytesPerSecond: 64 * mib}
+}
+
+func (k *checker) backup() {
+	b := k.Backup
+	k.span("backup.every", b.Every, time.Second, 365*24*time.Hour)
+	k.number("backup.keep", b.Keep, 1, 10_000)
+	k.span("backup.timeout", b.Timeout, time.Second, 24*time.Hour)
+	k.size("backup.bytes_per_second", b.BytesPerSecond, 64*kib, 1024*gib)
+	if b.Directory == "" || k.Node.DataDir == "" {
+		return
+	}
+	data, _ := filepath.Abs(k.Node.DataDir)
+	dir, _ := filepath.Abs(b.Directory)
+	if rel, err := filepath.Rel(data, dir); err == nil && filepath.IsLocal(rel) {
+		k.bad("backup.directory", b.Directory, "want a directory outside node.data_dir, because backups must survive its loss")
+	}
+}

@@ -1,0 +1,60 @@
+package node
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/rescue"
+	"penstock/cluster/uid"
+	"penstock/node/backup"
+	"penstock/node/backup/archive"
+	"penstock/node/config"
+)
+
+// RestoreReport describes a finished restore.
+type RestoreReport struct {
+	backup.Summary
+	NewClusterID string `json:"new_cluster_id"`
+	// Paused lists the emitters that the restore paused, as CHANNEL/EMITTER.
+	Paused []string `json:"paused"`
+}
+
+// Restore fills an empty data directory from a backup, offline. The node becomes the only voter of a new cluster.
+// It is safe to repeat after a failure or a crash.
+func Restore(cfg config.Config, from io.Reader, opts backup.RestoreOptions, log *slog.Logger) (report RestoreReport, err error) {
+	r, err := archive.NewReader(from)
+	if err != nil {
+		return report, err
+	}
+	s := newStorage(cfg, log, Options{Logger: log}.withDefaults(cfg).Fatal)
+	if s.lock, err = datadir.LockDir(s.dir.Path); err != nil {
+		return report, startError("data directory", err)
+	}
+	err = backup.Into(s.dir, cfg.DeadLetterDirectory(), func() error {
+		report, err = s.restore(r, opts)
+		return errors.Join(err, s.closeFiles())
+	})
+	return report, errors.Join(err, s.unlock())
+}
+
+func (s *storage) restore(r *archive.Reader, opts backup.RestoreOptions) (report RestoreReport, err error) {
+	if err := s.openWAL(0, s.markLost, nil); err != nil {
+		return report, startError("log", err)
+	}
+	if err := s.openCheckpoint(); err != nil {
+		return report, startError("state", err)
+	}
+	load := func(id uid.ID) (first []byte, err error) {
+		if report.Summary, err = backup.Load(r, s.machine, s.wal); err != nil {
+			return nil, err
+		}
+		s.machine.Fork(id)
+		report.NewClusterID = id.String()
+		first, report.Paused = backup.FirstEntry(s.machine, r.Header, opts)
+		return first, nil
+	}
+	err = rescue.Adopt(s.recoverConfig(), repairableLog{s.wal}, stateMachine{s.machine}, load)
+	return report, err
+}
