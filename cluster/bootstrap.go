@@ -24,7 +24,7 @@ func (j *joiner) findCluster(ours *hello, answers []helloAnswer) error {
 			continue
 		}
 		if !found.IsZero() && found != a.ClusterID {
-			j.life.waitingFor(fmt.Sprintf("one answer: the seeds belong to two clusters, %s and %s", found, a.ClusterID))
+			j.life.waitingFor(fmt.Sprintf("agreement: the seeds belong to two clusters, %s and %s", found, a.ClusterID))
 			return nil
 		}
 		found = a.ClusterID
@@ -69,7 +69,7 @@ func bootstrapMembers(seeds []string, ours *hello, answers []helloAnswer) (membe
 		}
 	}
 	if len(absent) == 0 && !slices.Contains(members, ours.Self.VoterID()) {
-		absent = append(absent, "a seed with state: this node is not among the seeds and does not make a cluster")
+		absent = append(absent, "a seed with state: this node is not among the seeds and cannot bootstrap a cluster")
 	}
 	if len(absent) > 0 {
 		return nil, strings.Join(absent, "; ")

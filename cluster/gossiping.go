@@ -165,11 +165,11 @@ func (s *gossiper) allow(m gossip.Meta) error {
 			return errPast
 		}
 	case m.ID == s.cfg.NodeID && m.Directory != s.replica.Identity.Get().Directory.Shown():
-		return s.net.refuse("conflict", m.ID, "another node gossips under the id of this one, from another directory; its Raft address is "+m.Raft)
+		return s.net.refuse("conflict", m.ID, "another node gossips with this node's id and a different data directory; its Raft address is "+m.Raft)
 	case m.ID == s.cfg.NodeID:
 		return errPast
 	case ok && known.Member && !known.Directory.IsZero() && known.Directory.Shown() != m.Directory:
-		return s.net.refuse("conflict", m.ID, fmt.Sprintf("a node gossips under the id %s from another directory than is known; its Raft address is %s", m.ID, m.Raft))
+		return s.net.refuse("conflict", m.ID, fmt.Sprintf("a node gossips with the id %s and an unknown data directory; its Raft address is %s", m.ID, m.Raft))
 	case ok && known.Directory.Shown() == m.Directory && known.Incarnation > m.Incarnation:
 		return errPast
 	}

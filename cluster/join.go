@@ -203,11 +203,11 @@ func (j *joiner) filterAnswers(ours *hello, answers []helloAnswer) ([]helloAnswe
 		case a.ClusterName != ours.ClusterName:
 			a.err = fmt.Errorf("belongs to cluster %q", a.ClusterName)
 		case slices.Contains(a.Supersedes, ours.ClusterID) && !ours.ClusterID.IsZero():
-			return nil, datadir.Foreign("this directory is of cluster %s, which was recovered as %s (node %s); bring the node back under a new id; %s",
+			return nil, datadir.Foreign("this directory belongs to cluster %s, which was recovered as %s (node %s); bring the node back under a new id; %s",
 				ours.ClusterID, a.ClusterID, a.Self.ID, datadir.KeepName)
 		case !a.ClusterID.IsZero() && !ours.ClusterID.IsZero() && a.ClusterID != ours.ClusterID:
-			j.net.refuse("foreign", a.Self.ID, fmt.Sprintf("node %s at %s belongs to another cluster by the name %q", a.Self.ID, a.addr, a.ClusterName))
-			a.err = fmt.Errorf("belongs to another cluster, %s, by the name %q", a.ClusterID, a.ClusterName)
+			j.net.refuse("foreign", a.Self.ID, fmt.Sprintf("node %s at %s belongs to another cluster named %q", a.Self.ID, a.addr, a.ClusterName))
+			a.err = fmt.Errorf("belongs to another cluster, %s, named %q", a.ClusterID, a.ClusterName)
 		case a.Self.ID == ours.Self.ID && a.Boot != j.boot:
 			if a.err = j.sameID(ours, a); !j.life.phase().started() {
 				return nil, a.err

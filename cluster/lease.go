@@ -6,7 +6,7 @@ import (
 )
 
 // Lease is this node's right to run the emitters it owns (DESIGN 4.17). It runs on the monotonic clock from before the node asked
-// for it. A node whose lease lapsed stops, keeps its epochs, and goes on when the lease is renewed.
+// for it. A node whose lease lapsed stops, keeps its epochs, and resumes when the lease is renewed.
 type Lease interface {
 	// Valid reports whether the lease holds now.
 	Valid() bool

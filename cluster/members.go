@@ -119,7 +119,7 @@ type Outsider struct {
 	NodeInfo
 }
 
-// Outsiders returns the nodes that gossip shows and Raft's configuration does not hold, by id.
+// Outsiders returns the nodes known to gossip but missing from Raft's configuration, sorted by id.
 func (c *Cluster) Outsiders() []Outsider {
 	members := map[string]bool{c.cfg.NodeID: true}
 	for _, m := range c.Members() {

@@ -42,7 +42,7 @@ func (m memberChange) fromVoter() bool { return m.Op == opRemove || m.Op == opDe
 // ErrRefused means that a membership change was refused and had no effect.
 var ErrRefused = errors.New("refused")
 
-// AddNonvoter makes a node, which must have said hello, a member without a vote. It is sent state and log from then on.
+// AddNonvoter adds a member without a vote and starts replication to it. The node must have sent a hello.
 func (c *Cluster) AddNonvoter(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opNonvoter, ID: id})
 }

@@ -53,7 +53,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		return n
 	}
 	m.repaired = counter("repaired_entries_total", "Lost log entries restored from another node.")
-	m.doubtElections = counter("doubt_elections_total", "Elections in which nodes in doubt took part, because the other voters were no majority. The longest log won.")
+	m.doubtElections = counter("doubt_elections_total", "Elections in which nodes in doubt took part, because the other voters were not a majority. The longest log won.")
 	m.damagedSnapshots = counter("damaged_snapshots_total", "Damaged snapshots, renamed and kept.")
 	m.all = append(m.all, m.leaderChanges, m.proposals, m.installs, m.refused, m.gossipNodes)
 	for _, r := range []string{"conflict", "foreign", "key", "tls", "version"} {

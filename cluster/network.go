@@ -251,5 +251,5 @@ func (n *network) refuse(reason, peer, why string) error {
 func (n *network) refuseStranger(reason, why string) { n.refuse(reason, "", why) }
 
 // SetGossipKeys replaces the keys of a running node. A rotation has three steps, each on every node: add the new key
-// behind the old one, put it first, remove the old one. peer.Endpoint renews the open connections.
+// after the old one, put it first, remove the old one. peer.Endpoint renews the open connections.
 func (c *Cluster) SetGossipKeys(keys [][]byte) error { return c.net.keys.Set(keys) }

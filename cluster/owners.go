@@ -85,7 +85,7 @@ var errSilentLeader = errors.New("the leader is silent: a write to its log is ou
 func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) ([]byte, error) {
 	came := time.Now()
 	if len(question) < 9 {
-		return nil, fmt.Errorf("lease question of %d bytes, want at least 9", len(question))
+		return nil, fmt.Errorf("lease request of %d bytes, want at least 9", len(question))
 	}
 	t := c.view.leaderTerm()
 	if t == nil {

@@ -92,7 +92,7 @@ var errOverloaded = errors.New("too many bytes in flight")
 
 func checkSize(command []byte) *ProposeError {
 	if len(command) > maxCommand {
-		return notCommitted(ReasonTooLarge, fmt.Errorf("command of %d bytes, the most is %d", len(command), maxCommand))
+		return notCommitted(ReasonTooLarge, fmt.Errorf("command of %d bytes exceeds the limit of %d", len(command), maxCommand))
 	}
 	return nil
 }

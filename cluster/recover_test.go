@@ -280,7 +280,7 @@ func TestALogThatBeginsBehindTheStateIsNotRecovered(t *testing.T) {
 	dropped := &memLog{base: 4, baseTerm: 1, entries: n.log.entries[4:]}
 	_, err := rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, dropped, &toySM{})
 	require.ErrorIs(t, err, datadir.ErrDamaged)
-	require.ErrorContains(t, err, "the log begins behind 4, and the state on this disk ends at 0")
+	require.ErrorContains(t, err, "the log begins after 4, and the state on this disk ends at 0")
 	require.ErrorContains(t, err, "restore a backup of the disk")
 	require.Equal(t, before, readDirFiles(t, n.dir))
 }

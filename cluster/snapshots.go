@@ -87,7 +87,7 @@ func (s *snapshotter) interval() int64 {
 	return due
 }
 
-// TakeSnapshot takes a snapshot of this node's state now. Nothing new since the last one is no error.
+// TakeSnapshot takes a snapshot of this node's state now. An unchanged state is not an error.
 func (c *Cluster) TakeSnapshot() error {
 	c.snapshots.mu.Lock()
 	defer c.snapshots.mu.Unlock()

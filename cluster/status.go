@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Status is this node as it sees itself.
+// Status is this node's view of its own state.
 type Status struct {
 	NodeID, ClusterName string
 	ClusterID           string // hex; empty before there is a cluster

@@ -54,7 +54,7 @@ func (k *timekeeper) open() error {
 	case errors.Is(err, fs.ErrNotExist):
 	case errors.Is(err, datadir.ErrDamaged):
 		saved = clock.Saved{}
-		k.logger.Warn("the saved time of the cluster is damaged, it is read from the other nodes", "error", err)
+		k.logger.Warn("the saved cluster time is damaged; reading it from the other nodes", "error", err)
 	case err != nil:
 		return fmt.Errorf("read the cluster's time: %w", err)
 	}

@@ -186,7 +186,7 @@ func (r *runner) giveUpSpent(now time.Time) {
 		if cs == nil {
 			return
 		}
-		r.startGivingUp(cs, fmt.Sprintf("retry.ttl %s used up after %d attempts, the last of it behind an open breaker", ttl, cs.attempts))
+		r.startGivingUp(cs, fmt.Sprintf("retry.ttl %s used up after %d attempts, while the circuit breaker was open", ttl, cs.attempts))
 	}
 }
 

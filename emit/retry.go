@@ -63,7 +63,7 @@ func Spent(retry spec.Retry, t Tried) string {
 	case t.Attempts == 0:
 		return ""
 	case t.Class == delivery.ClassPermanent:
-		return "the destination refused it for good"
+		return "the destination refused it permanently"
 	case retry.MaxAttempts > 0 && int64(t.Attempts) >= int64(retry.MaxAttempts):
 		return fmt.Sprintf("retry.max_attempts %d used up", retry.MaxAttempts)
 	case ttl > 0 && t.LastFailed.Sub(t.FirstFailed) >= ttl:

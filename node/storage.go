@@ -85,7 +85,7 @@ func (s *storage) markLost(error) error {
 }
 
 func (s *storage) noteLostMark(error) error {
-	return replica.NoteDoubt(s.dir.Path, "the log's mark is lost: how far the log reached is not known")
+	return replica.NoteDoubt(s.dir.Path, "the log's mark is lost: the log's former length is unknown")
 }
 
 var errState = errors.New("the checkpoint is damaged")

@@ -36,7 +36,7 @@ func (s stateMachine) Apply(index, term uint64, data []byte) ([][]byte, error) {
 	return results, codedTooNew(err)
 }
 
-// Restore implements cluster.StateMachine.
+// Restore implements replica.StateMachine.
 func (s stateMachine) Restore(r io.Reader) error { return codedTooNew(s.Machine.Restore(r)) }
 
 func codedTooNew(err error) error {

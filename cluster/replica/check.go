@@ -145,10 +145,10 @@ func (r *Replica) coverBase(newest *snapshot.Meta) (Need, error) {
 		if r.Single {
 			return 0, datadir.Damaged("the log begins after %d, and no snapshot and no state reach it", base)
 		}
-		r.Logger.Error("no snapshot and no state reach the log's base: one is fetched from a peer", "base", base, "applied", applied)
+		r.Logger.Error("no snapshot and no state reach the log's base; fetching a snapshot from a peer", "base", base, "applied", applied)
 		return NeedSnapshot, nil
 	}
-	r.Logger.Warn("no good snapshot reaches the log's base: the state machine makes one", "base", base, "applied", applied)
+	r.Logger.Warn("no good snapshot reaches the log's base; taking a new snapshot", "base", base, "applied", applied)
 	return NeedNothing, r.WriteSnapshot(conf, index)
 }
 

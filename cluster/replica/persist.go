@@ -48,7 +48,7 @@ type fsmSnapshot struct {
 
 var errAborted = errors.New("raft is being stopped")
 
-// Persist implements raft.FSMSnapshot. It runs beside Apply.
+// Persist implements raft.FSMSnapshot. It runs concurrently with Apply.
 func (f *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	k, ok := sink.(*snapshot.Sink)
 	if !ok {

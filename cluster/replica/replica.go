@@ -153,7 +153,7 @@ func (r *Replica) checkFresh(fresh bool) error {
 	}
 	applied, _ := r.State.Applied()
 	if fresh && (last > 0 || applied > 0 || r.Snapshots.Newest() != nil) {
-		return datadir.Damaged("a log that ends at %d and a state at %d, but no cluster they belong to", last, applied)
+		return datadir.Damaged("the log ends at %d and the state at %d, but the directory has no cluster id", last, applied)
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func (r *recovering) inspect() error {
 	if base, _ := r.replica.Log.Base(); r.plan.cut == 0 {
 		return datadir.LogDamaged("neither a log nor a state is left on this disk: there is nothing to recover; %s", otherWays)
 	} else if state < base {
-		return datadir.LogDamaged("the log begins behind %d, and the state on this disk ends at %d: the changes in between are lost; %s", base, state, otherWays)
+		return datadir.LogDamaged("the log begins after %d, and the state on this disk ends at %d: the changes in between are lost; %s", base, state, otherWays)
 	}
 	if r.plan.Term, err = r.newestTerm(); err != nil {
 		return err

@@ -94,7 +94,7 @@ func (r *Recovery) MayLose() []string {
 		}
 	}
 	if u := r.Unknown; u != nil && u.Index == r.CutAt {
-		out = append(out, fmt.Sprintf("The log is cut at entry %d, which this version does not know (%s). It and the %d entries behind it are lost for the cluster. No node "+
+		out = append(out, fmt.Sprintf("The log is cut at entry %d, which this version does not know (%s). It and the %d entries after it are lost for the cluster. No node "+
 			"of this version acknowledged any of them; a leader of a later version may have.", u.Index, u.Why, r.LastIndex-u.Index))
 	} else if r.CutAt > 0 {
 		out = append(out, fmt.Sprintf("The log of this node is damaged at %d, above its state: it is cut there. The later entries are saved as files, but the cluster loses them.", r.CutAt))

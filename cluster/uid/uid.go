@@ -11,7 +11,7 @@ import (
 // ID is a random 128-bit id, written as hex.
 type ID [16]byte
 
-// IsZero tells whether id was never set.
+// IsZero reports whether id was never set.
 func (id ID) IsZero() bool { return id == ID{} }
 
 func (id ID) String() string { return hex.EncodeToString(id[:]) }
@@ -37,13 +37,14 @@ func (id *ID) UnmarshalText(b []byte) error {
 	return err
 }
 
-// Shown is what gossip, which every node passes on, shows of a directory id: enough to tell two apart, and of no use to pass for one.
+// Shown returns a hash of a directory id for use in gossip. The hash distinguishes directories, but cannot be
+// used to impersonate one.
 func (id ID) Shown() ID {
 	sum := sha256.Sum256(append([]byte("penstock directory"), id[:]...))
 	return ID(sum[:16])
 }
 
-// New makes an id.
+// New returns a random id.
 func New() ID {
 	var id ID
 	rand.Read(id[:])

@@ -165,7 +165,7 @@ func (s *Server) serveControl(w http.ResponseWriter, r *http.Request, name strin
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(s.Received(name))
 	default:
-		http.Error(w, "PUT steps or GET what was received", http.StatusMethodNotAllowed)
+		http.Error(w, "use PUT to set the steps, or GET to list the received requests", http.StatusMethodNotAllowed)
 	}
 }
 

@@ -60,7 +60,7 @@ type FS interface {
 	// SyncDir makes the names in a folder durable.
 	SyncDir(name string) error
 	// Lock takes an exclusive lock on a file that it creates when missing. It
-	// does not wait: a lock held elsewhere is ErrLocked. Closing gives it up,
+	// does not wait: a lock held elsewhere is ErrLocked. Closing releases it,
 	// and so does the end of the process.
 	Lock(name string) (io.Closer, error)
 }
@@ -110,10 +110,10 @@ func ReadFile(fsys FS, name string) (b []byte, err error) {
 	return io.ReadAll(f)
 }
 
-// WriteFileAtomic replaces a file whole: a crash at any point leaves the old
+// WriteFileAtomic replaces a whole file: a crash at any point leaves the old
 // content or the new one, and on return the new one is durable. It writes a
-// temporary file beside it (name + ".tmp"), syncs, renames, and syncs the
-// folder; one caller per name at a time.
+// temporary file next to it (name + ".tmp"), syncs, renames, and syncs the
+// directory. Calls for the same name must not overlap.
 func WriteFileAtomic(fsys FS, name string, data []byte, perm fs.FileMode) error {
 	tmp := name + ".tmp"
 	f, err := fsys.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, perm)

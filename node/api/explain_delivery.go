@@ -145,17 +145,17 @@ func (a explainAPI) explainRetry(f found, em fsm.EmitterInfo, run fsm.Compaction
 	case next.Parked:
 		d.Next = fmt.Sprintf("%s keeps retrying at the longest interval: its key is parked (%s), and later events wait", em.Owner, next.Spent)
 	case next.Spent != "":
-		d.Next = fmt.Sprintf("%s tries once more, then gives it up: %s", em.Owner, next.Spent)
+		d.Next = fmt.Sprintf("%s tries once more, then gives up: %s", em.Owner, next.Spent)
 	default:
 		d.Next = em.Owner + " tries again"
 		if next.Last {
 			d.Next += " for the last time"
 		}
 		if ttl > 0 {
-			d.Next += "; given up after " + tried.FirstFailed.Add(ttl).UTC().Format(time.RFC3339)
+			d.Next += "; gives up after " + tried.FirstFailed.Add(ttl).UTC().Format(time.RFC3339)
 		}
 		if retry := em.Spec.Retry; retry.MaxAttempts > 0 {
-			d.Next += fmt.Sprintf("; given up after %d attempts", retry.MaxAttempts)
+			d.Next += fmt.Sprintf("; gives up after %d attempts", retry.MaxAttempts)
 		}
 	}
 }

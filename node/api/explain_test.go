@@ -80,7 +80,7 @@ func TestExplainFollowsADeliveryToItsEnd(t *testing.T) {
 	require.NoError(t, err)
 	wait := emit.Backoff(em.Spec.Retry, emit.Seed(em.EmitterRef, 1), 1)
 	require.Equal(t, at.Add(wait).UTC(), due, "what the owner reckons with")
-	require.Contains(t, d.Next, "n1 tries again; given up after ")
+	require.Contains(t, d.Next, "n1 tries again; gives up after ")
 
 	require.Equal(t, command.OK, s.Report(em, outcome(delivery.Delivered, 1, at.Add(time.Second))))
 	d = s.delivery("a")
