@@ -236,7 +236,7 @@ func TestAParkedKeyIsTriedAtTheSlowestPace(t *testing.T) {
 	first := s.Now()
 	require.Equal(t, command.OK, s.Report(em, failed(1, first, delivery.ClassTransient)))
 	require.NotContains(t, s.delivery("a").Next, "parked")
-	require.Contains(t, s.delivery("a").Next, "given up after 2 attempts")
+	require.Contains(t, s.delivery("a").Next, "gives up after 2 attempts")
 	require.Equal(t, command.OK, s.Report(em, failed(1, first.Add(time.Second), delivery.ClassTransient)))
 	d := s.delivery("a")
 	require.Contains(t, d.Next, "parked")
