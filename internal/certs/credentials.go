@@ -136,9 +136,7 @@ func (c *Credentials) verifyNode(chain []*x509.Certificate, usage x509.ExtKeyUsa
 	case want != "" && id.Name != want:
 		return nil, fmt.Errorf("%w: it is for node %q, want node %q", ErrCertificate, id.Name, want)
 	}
-	chains, err := chain[0].Verify(x509.VerifyOptions{
-		Roots: c.roots, Intermediates: poolOf(chain[1:]), KeyUsages: []x509.ExtKeyUsage{usage},
-	})
+	chains, err := verifyChain(chain, c.roots, usage)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ErrCertificate, id, err)
 	}
@@ -160,7 +158,8 @@ func (c *Credentials) nodeConfig(verify func(tls.ConnectionState) error) *tls.Co
 	}
 }
 
-func (c *Credentials) httpConfig() *tls.Config {
+// httpConfig returns the configuration for one handshake, which sets in.chains.
+func (c *Credentials) httpConfig(in *incoming) *tls.Config {
 	cfg := &tls.Config{
 		MinVersion:             tls.VersionTLS12,
 		Certificates:           []tls.Certificate{*c.http},
@@ -173,7 +172,13 @@ func (c *Credentials) httpConfig() *tls.Config {
 		},
 	}
 	if len(c.clientCAs) > 0 {
-		cfg.ClientAuth, cfg.ClientCAs = tls.VerifyClientCertIfGiven, c.clientRoots
+		cfg.ClientAuth, cfg.ClientCAs = tls.RequestClientCert, c.clientRoots
+		cfg.VerifyConnection = func(s tls.ConnectionState) (err error) {
+			if len(s.PeerCertificates) > 0 {
+				in.chains, err = verifyChain(s.PeerCertificates, c.clientRoots, x509.ExtKeyUsageClientAuth)
+			}
+			return err
+		}
 	}
 	return cfg
 }

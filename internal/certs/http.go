@@ -32,7 +32,7 @@ func (p *Port) Serve(server *http.Server, listener net.Listener) error {
 		if connContext != nil {
 			ctx = connContext(ctx, in.Conn)
 		}
-		return context.WithValue(ctx, credentialsKey{}, in.own)
+		return context.WithValue(ctx, incomingKey{}, in)
 	}
 	server.Handler = p.renewing(server.Handler)
 
@@ -43,22 +43,26 @@ func (p *Port) Serve(server *http.Server, listener net.Listener) error {
 	return server.Serve(l) // closes l
 }
 
-type credentialsKey struct{}
+type incomingKey struct{}
 
 // renewing keeps a connection from outliving its certificates. After a rotation the server closes the connection
 // behind the next response, so that the client reconnects without losing a request.
 func (p *Port) renewing(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch current := p.Current(); {
-		case r.TLS == nil:
-		case len(r.TLS.VerifiedChains) > 0 && !trusted(current.clientCAs, r.TLS.VerifiedChains, time.Now()):
-			anonymous := *r.TLS
-			anonymous.VerifiedChains, anonymous.PeerCertificates = nil, nil
+		in, current := r.Context().Value(incomingKey{}).(*incoming), p.Current()
+		if r.TLS != nil && in.own != current {
+			w.Header().Set("Connection", "close")
+		}
+		if len(in.chains) > 0 {
+			state := *r.TLS
+			if trusted(current.clientCAs, in.chains, time.Now()) {
+				state.VerifiedChains = in.chains
+			} else {
+				state.PeerCertificates = nil
+				w.Header().Set("Connection", "close")
+			}
 			r = r.WithContext(r.Context())
-			r.TLS = &anonymous
-			w.Header().Set("Connection", "close")
-		case r.Context().Value(credentialsKey{}) != current:
-			w.Header().Set("Connection", "close")
+			r.TLS = &state
 		}
 		next.ServeHTTP(w, r)
 	})
@@ -103,7 +107,7 @@ func (l *httpListener) run() {
 func (l *httpListener) handshake(conn net.Conn) (net.Conn, error) {
 	defer context.AfterFunc(l.ctx, func() { conn.Close() })()
 	in := &incoming{Conn: conn, own: l.port.Current()}
-	ready, err := l.port.accept(in, in.own.httpConfig(), time.Now().Add(l.server.ReadHeaderTimeout))
+	ready, err := l.port.accept(in, in.own.httpConfig(in), time.Now().Add(l.server.ReadHeaderTimeout))
 	if errors.Is(err, ErrPlaintext) {
 		const text = "This port requires TLS: use https://, or --ca with the penstock command.\n"
 		fmt.Fprintf(conn, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\n"+

@@ -2,6 +2,7 @@ package certs
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"net"
 	"net/netip"
@@ -25,6 +26,8 @@ type incoming struct {
 	unread []byte       // the first byte, until Read has returned it
 	budget *budget      // nil outside the handshake
 	own    *Credentials // of the handshake; set on the HTTP port only
+
+	chains [][]*x509.Certificate // the verified chains of an HTTP client's certificate
 }
 
 func (c *incoming) Read(p []byte) (int, error) {
