@@ -55,6 +55,9 @@ type Node struct {
 // forgetAfter is how long a node that died or left is shown.
 const forgetAfter = 24 * time.Hour
 
+// maxNodes limits the known nodes. A packet needs no certificate, so any holder of the key can invent nodes.
+const maxNodes = 256
+
 // Gossip is this node's memberlist instance. It is safe for concurrent use.
 type Gossip struct {
 	cfg   Config
@@ -161,6 +164,26 @@ func (g *Gossip) set(n *memberlist.Node, state State) {
 	}
 }
 
+// makeRoom forgets the node that stopped first, if a new name would exceed maxNodes. It fails if all are alive.
+func (g *Gossip) makeRoom(name string) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if _, known := g.byName[name]; known || len(g.byName) < maxNodes {
+		return nil
+	}
+	oldest := ""
+	for other, n := range g.byName {
+		if n.State != Alive && (oldest == "" || n.Since.Before(g.byName[oldest].Since)) {
+			oldest = other
+		}
+	}
+	if oldest == "" {
+		return fmt.Errorf("gossip already knows %d live nodes", maxNodes)
+	}
+	delete(g.byName, oldest)
+	return nil
+}
+
 // delegate receives memberlist's callbacks. It never calls memberlist, because some run under its lock.
 type delegate Gossip
 
@@ -195,7 +218,10 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	if n.Name == d.cfg.Self.name() && m.Directory == d.cfg.Self.Directory {
 		return nil
 	}
-	return d.cfg.Allow(m)
+	if err := d.cfg.Allow(m); err != nil {
+		return err
+	}
+	return (*Gossip)(d).makeRoom(n.Name)
 }
 
 // NotifyJoin implements memberlist.EventDelegate.

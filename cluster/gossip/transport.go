@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net"
@@ -34,23 +35,23 @@ func newTransport(cfg Config) *transport {
 		packetCh: make(chan *memberlist.Packet), streamCh: make(chan net.Conn),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
-	t.wg.Go(t.listen)
+	t.wg.Go(func() { t.listen(cfg.Label, cfg.Keys) })
 	return t
 }
 
 // listen ends when the socket is closed.
-func (t *transport) listen() {
+func (t *transport) listen(label string, keys *Keyring) {
+	buf := make([]byte, maxPacket)
 	for {
-		buf := make([]byte, maxPacket)
 		n, from, err := t.packets.ReadFrom(buf)
 		if t.ctx.Err() != nil {
 			return
 		}
-		if err != nil || n == 0 { // usually an ICMP error for an earlier packet
+		if err != nil || !safePacket(buf[:n], label, keys) { // err is usually an ICMP error for an earlier packet
 			continue
 		}
 		select {
-		case t.packetCh <- &memberlist.Packet{Buf: buf[:n:n], From: from, Timestamp: time.Now()}:
+		case t.packetCh <- &memberlist.Packet{Buf: bytes.Clone(buf[:n]), From: from, Timestamp: time.Now()}:
 		case <-t.ctx.Done():
 			return
 		}
