@@ -40,8 +40,8 @@ const (
 	knownEventFlag = FlagServerID | FlagPoison
 )
 
-// MaxPayloadBytes limits the uncompressed events of a batch, and thus a reader's allocations. A request can
-// exceed it with thousands of small events that share large attributes. EncodeBatch rejects it then.
+// MaxPayloadBytes limits the uncompressed events of a batch, and thus a reader's allocations. EncodeBatch
+// rejects a larger batch.
 const MaxPayloadBytes = 128 << 20
 
 // MaxOffsetNameBytes bounds the source and the partition of a source offset.

@@ -54,9 +54,15 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 		}
 		if m == modeJSON {
 			events, refused = w.whole(b, contentType, lim)
-		} else {
-			events, refused = w.lines(b, lim)
+			break
 		}
+		most := min(bytes.Count(b, []byte{'\n'})+1, lim.Events)
+		if added := most * (w.base.StructuredSize() + len(w.key)); added > cheapWrapping {
+			if err := workOf(body)(added); err != nil {
+				return nil, err
+			}
+		}
+		events, refused = w.lines(b, most, lim)
 	}
 	if refused != nil {
 		return nil, refused
@@ -75,6 +81,7 @@ func parseBinary(h http.Header, contentType string, body []byte, lim Limits) ([]
 		if !isAttributeHeader(header) {
 			continue
 		}
+		header = shown(header) // errors quote it; a name that this shortens is too long anyway
 		value, err := oneHeader(header, values)
 		if err != nil {
 			return nil, err.of(0)
@@ -159,6 +166,10 @@ func parseBatch(b []byte, lim Limits) ([]Event, *Error) {
 	return events, nil
 }
 
+// cheapWrapping is the size of attributes that a wrapper may add without asking the Worker. Thousands of short
+// lines take far more time and memory than the size of their body suggests.
+const cheapWrapping = 256 << 10
+
 // wrapper turns plain JSON into events.
 type wrapper struct {
 	base  Event // what all events of the request share
@@ -213,8 +224,12 @@ func (w *wrapper) whole(b []byte, contentType string, lim Limits) ([]Event, *Err
 }
 
 // lines wraps each non-blank line as an event. The event size limit applies to each line.
-func (w *wrapper) lines(b []byte, lim Limits) ([]Event, *Error) {
-	events := make([]Event, 0, min(bytes.Count(b, []byte{'\n'})+1, lim.Events))
+//
+// Each event is stored with its own copy of the source and the type. These copies have a limit too, because two
+// long headers could otherwise turn a body of 20 KB into a batch of 80 MB.
+func (w *wrapper) lines(b []byte, most int, lim Limits) ([]Event, *Error) {
+	events := make([]Event, 0, most)
+	copied, maxCopied := len(w.base.Source)+len(w.base.Type), max(lim.BodyBytes, DefaultBodyBytes)
 	for start := 0; start < len(b); {
 		end := len(b)
 		if n := bytes.IndexByte(b[start:], '\n'); n >= 0 {
@@ -230,6 +245,10 @@ func (w *wrapper) lines(b []byte, lim Limits) ([]Event, *Error) {
 				return nil, tooLarge(lim.EventBytes, "the line is larger than the limit of %d bytes for an event", lim.EventBytes).
 					at(b, from).of(ordinal)
 			}
+			if (ordinal+1)*copied > maxCopied {
+				return nil, tooLarge(maxCopied, "the source and type, repeated for each line, exceed the limit of %d bytes; "+
+					"send fewer lines in one request", maxCopied).at(b, from)
+			}
 			line := b[from:to:to]
 			if bad := checkJSON(line, lim.Depth); bad != nil {
 				return nil, refuse(BadEvent, "", "%s", bad.reason).at(b, from+bad.at).of(ordinal)
@@ -237,6 +256,9 @@ func (w *wrapper) lines(b []byte, lim Limits) ([]Event, *Error) {
 			events = append(events, w.wrap(line, "application/json", ordinal))
 		}
 		start = end + 1
+	}
+	if len(events) < most/2 { // free the room of blank lines
+		events = append([]Event{}, events...)
 	}
 	return events, nil
 }

@@ -69,7 +69,7 @@ func (o SourceOffset) String() string {
 // ParseSourceOffset reads POSITION:RECORD[:closed].
 func ParseSourceOffset(s string) (SourceOffset, error) {
 	bad := func() (SourceOffset, error) {
-		return SourceOffset{}, fmt.Errorf("source offset %q: want POSITION:RECORD or POSITION:RECORD:closed", s)
+		return SourceOffset{}, fmt.Errorf("source offset %q: want POSITION:RECORD or POSITION:RECORD:closed", shown(s))
 	}
 	parts := strings.Split(s, ":")
 	if len(parts) < 2 || len(parts) > 3 || (len(parts) == 3 && parts[2] != "closed") {

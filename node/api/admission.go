@@ -16,11 +16,23 @@ type admission struct {
 		sync.Mutex
 		maxRequests, requests int
 		maxBytes, bytes       int64
+		shares                map[string]share // by caller, while it has a running request
 	}
 }
 
+// share is the part of both limits that one caller uses.
+type share struct {
+	requests int
+	bytes    int64
+}
+
+// A caller may use up to shareRatio times as much as it leaves free, so that its stalled uploads cannot lock
+// other producers out. A caller alone gets 7/8 of each limit. By default the rest holds a body of the largest size.
+const shareRatio = 7
+
 func newAdmission(requests int, bytes int64) *admission {
 	a := &admission{}
+	a.mu.shares = map[string]share{}
 	a.resize(requests, bytes)
 	return a
 }
@@ -32,50 +44,59 @@ func (a *admission) resize(requests int, bytes int64) {
 	a.mu.maxRequests, a.mu.maxBytes = requests, bytes
 }
 
-// enter reports whether a request is admitted. If so, the caller must call leave with the bytes it reserved.
-func (a *admission) enter() bool {
+// enter admits a request of the named caller. If it reports true, the request must call leave.
+func (a *admission) enter(caller string) (reservation, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.mu.requests >= a.mu.maxRequests {
-		return false
+	own, free := a.mu.shares[caller], a.mu.maxRequests-a.mu.requests-1
+	if free < 0 || own.requests > 0 && own.requests+1 > shareRatio*free {
+		return reservation{}, false
 	}
+	own.requests++
 	a.mu.requests++
-	return true
+	a.mu.shares[caller] = own
+	return reservation{of: a, caller: caller}, true
 }
 
-// reserve adds more bytes to a body that already has held. It always succeeds if no other body is in memory,
-// because a retry would not help.
-func (a *admission) reserve(held, more int64) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.mu.bytes+more > a.mu.maxBytes && a.mu.bytes > held {
-		return false
-	}
-	a.mu.bytes += more
-	return true
-}
-
-func (a *admission) release(bytes int64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.mu.bytes -= bytes
-}
-
-// errNoRoom means that running requests use all of limits.in_flight_bytes.
+// errNoRoom means that running requests use all of limits.in_flight_bytes, or all of the caller's share.
 var errNoRoom = errors.New("no room for the body")
 
 // reservation is the memory counted for one body. It grows as bytes arrive and ignores Content-Length, so a slow
 // sender cannot block memory that it does not use.
 type reservation struct {
-	of    *admission
-	bytes int64
+	of     *admission
+	caller string
+	bytes  int64
 }
 
-// shrink releases the bytes above needed.
-func (r *reservation) shrink(needed int64) {
-	if needed < r.bytes {
-		r.of.release(r.bytes - needed)
-		r.bytes = needed
+// resize sets the reserved bytes, and reports whether they fit. A caller's only body may exceed the share, and
+// the node's only body may exceed the limit, because a retry would not help.
+func (r *reservation) resize(bytes int64) bool {
+	a, more := r.of, bytes-r.bytes
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	own, free := a.mu.shares[r.caller], a.mu.maxBytes-a.mu.bytes-more
+	overLimit := a.mu.bytes > r.bytes && free < 0
+	overShare := own.bytes > r.bytes && own.bytes+more > shareRatio*free
+	if more > 0 && (overLimit || overShare) {
+		return false
+	}
+	own.bytes += more
+	a.mu.bytes += more
+	a.mu.shares[r.caller], r.bytes = own, bytes
+	return true
+}
+
+func (r *reservation) leave() {
+	a := r.of
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.requests--
+	a.mu.bytes -= r.bytes
+	if own := a.mu.shares[r.caller]; own.requests > 1 {
+		a.mu.shares[r.caller] = share{own.requests - 1, own.bytes - r.bytes}
+	} else {
+		delete(a.mu.shares, r.caller)
 	}
 }
 
@@ -91,10 +112,9 @@ func (b countedBody) Work(n int) error { return cores.Spend(b.ctx, n) }
 
 // Reserve implements event.Reserver.
 func (b countedBody) Reserve(n int) error {
-	if !b.room.of.reserve(b.room.bytes, int64(n)) {
+	if !b.room.resize(b.room.bytes + int64(n)) {
 		return errNoRoom
 	}
-	b.room.bytes += int64(n)
 	return nil
 }
 
@@ -102,13 +122,6 @@ func (a *admission) load() (requests int, bytes int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.mu.requests, a.mu.bytes
-}
-
-func (a *admission) leave(bytes int64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.mu.requests--
-	a.mu.bytes -= bytes
 }
 
 // crowded reports whether more than half of either limit is in use.

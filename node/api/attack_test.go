@@ -110,8 +110,8 @@ func TestHole8SlowReadersLockNoProducerOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t, func(c *Config) { c.InFlight = 4 })
 		s.Put(orders())
-		for range 4 {
-			s.stall("127.0.0.2", "POST", ordersPath+"?detail=1", "1")
+		for i := range 4 {
+			s.stall(fmt.Sprint("127.0.0.", 2+i), "POST", ordersPath+"?detail=1", "1")
 		}
 		time.Sleep(slowTime + time.Second)
 		s.call("POST", ordersPath, batch("a"), batchType).ok(nil)

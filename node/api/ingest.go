@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -52,12 +53,12 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 		prob.write(w)
 		return
 	}
-	if !a.admit.enter() {
+	held, ok := a.admit.enter(ActorOf(r))
+	if !ok {
 		a.overloaded().write(w)
 		return
 	}
-	held := reservation{of: a.admit}
-	defer func() { a.admit.leave(held.bytes) }()
+	defer held.leave()
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	answer, prob := a.accept(ctx, w, r, &held)
@@ -73,7 +74,8 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 
 func (a ingestAPI) overloaded() *problem {
 	return newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded",
-		fmt.Sprintf("this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d)", a.config().InFlight, a.config().InFlightBytes)).notCommitted()
+		fmt.Sprintf("this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d), or this caller its share",
+			a.config().InFlight, a.config().InFlightBytes)).notCommitted()
 }
 
 // accept parses, validates and commits the events.
@@ -95,7 +97,11 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 		return nil, prob
 	}
 	size := bytesOf(events)
-	held.shrink(size)
+	dropPadding(events, size, held.bytes)
+	if !held.resize(size) {
+		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
+		return nil, a.overloaded()
+	}
 	if prob := a.admitEvents(ctx, offset, events, size); prob != nil {
 		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
 		return nil, prob
@@ -145,6 +151,17 @@ func bytesOf(events []event.Event) (n int64) {
 		n += int64(events[i].StructuredSize())
 	}
 	return n
+}
+
+// dropPadding copies the events' data if their body is mostly white space. The data would otherwise keep the whole
+// body in memory, uncounted. The buffers of an ordinary compressed body are up to five times as large as its events.
+func dropPadding(events []event.Event, size, buffers int64) {
+	if buffers <= 5*size+32<<10 {
+		return
+	}
+	for i := range events {
+		events[i].Data = bytes.Clone(events[i].Data)
+	}
 }
 
 // parse reads the body. It fails on a drain, on a slow upload, and when memory or CPU time runs out.

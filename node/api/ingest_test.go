@@ -222,22 +222,29 @@ func TestAdmissionRefusesAtOnceAndGivesBackWhatItHeld(t *testing.T) {
 		c.Limits.BodyBytes, c.Limits.EventBytes = 10_000, 10_000
 	})
 	s.Put(orders())
-	require.True(t, s.api.admit.enter())
-	require.True(t, s.api.admit.reserve(0, 9_000))
+	first := s.occupy("first", 9_000)
 	p := s.call("POST", ordersPath, batch(strings.Repeat("x", 2000)), batchType).problem(429, "overloaded")
 	require.Equal(t, "no", p.Committed)
 	s.call("POST", ordersPath, batch("small"), batchType).ok(nil)
-	require.True(t, s.api.admit.enter())
+	second := s.occupy("second", 0)
 	s.call("POST", ordersPath, batch("a"), batchType).problem(429, "overloaded")
-	s.api.admit.leave(0)
-	s.api.admit.leave(9_000)
+	second.leave()
+	first.leave()
 
 	for _, body := range []string{batch("b"), "[", batch("b"), ""} {
 		s.call("POST", ordersPath, body, batchType)
 		s.call("POST", ordersPath, zipped(t, body), batchType, "Content-Encoding: gzip")
 	}
+	require.Empty(t, s.api.admit.mu.shares)
 	require.Zero(t, s.api.admit.mu.requests)
 	require.Zero(t, s.api.admit.mu.bytes)
+}
+
+// occupy admits a request of another caller.
+func (s *surface) occupy(caller string, bytes int64) *reservation {
+	held, ok := s.api.admit.enter(caller)
+	require.True(s.t, ok && held.resize(bytes))
+	return &held
 }
 
 func zipped(t *testing.T, body string) string {
@@ -310,9 +317,9 @@ func TestOneBodyAloneHasRoom(t *testing.T) {
 	s.api.ServeHTTP(w, r)
 	require.Equal(t, 200, w.Code, w.Body)
 
-	require.True(t, s.api.admit.reserve(0, 1))
+	other := s.occupy("other", 1)
 	s.call("POST", ordersPath, zipped(t, whole), batchType, "Content-Encoding: gzip").problem(429, "overloaded")
-	s.api.admit.release(1)
+	other.leave()
 	require.Zero(t, s.api.admit.mu.bytes)
 }
 
