@@ -18,7 +18,18 @@ import (
 // and key are separate files, so they do not match for a moment during a rotation.
 const rotationGrace = time.Minute
 
-// pool holds the connections of one sink, and replaces them when the CA or the client certificate changes.
+const (
+	// idleTimeout is below the 5 s of Node and Apache, because a request that crosses their close fails.
+	idleTimeout = 4 * time.Second
+	// maxAge is how long a connection gets new requests. A busy one would otherwise never follow a DNS change.
+	maxAge = time.Minute
+	// After renewFailures consecutive failures the pool reconnects early, at most once per renewPause.
+	renewFailures = 2
+	renewPause    = 10 * time.Second
+)
+
+// pool holds the connections of one sink. It replaces them when they are old, when attempts keep failing, and
+// when the CA or the client certificate changes.
 type pool struct {
 	refs spec.WebhookTLS // as in the spec
 
@@ -27,6 +38,9 @@ type pool struct {
 	loaded       bool
 	pems         spec.WebhookTLS // the resolved values that transport uses, once loaded
 	invalidSince time.Time
+	renewed      time.Time
+	renewedEarly time.Time
+	failures     int // consecutive
 }
 
 func newPool(cfg Config) *pool {
@@ -41,7 +55,7 @@ func newPool(cfg Config) *pool {
 		MaxConnsPerHost:        concurrency,
 		MaxIdleConns:           concurrency,
 		MaxIdleConnsPerHost:    concurrency,
-		IdleConnTimeout:        30 * time.Second,
+		IdleConnTimeout:        idleTimeout,
 		MaxResponseHeaderBytes: 64 << 10,
 		DisableCompression:     true,
 	}}
@@ -52,6 +66,9 @@ func newPool(cfg Config) *pool {
 func (p *pool) transportFor(pems spec.WebhookTLS) (*http.Transport, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if time.Since(p.renewed) >= maxAge {
+		p.renew()
+	}
 	if !p.loaded || pems != p.pems {
 		config, err := p.tlsConfig(pems)
 		if err != nil {
@@ -61,12 +78,31 @@ func (p *pool) transportFor(pems spec.WebhookTLS) (*http.Transport, error) {
 			}
 			return nil, err
 		}
-		p.transport.CloseIdleConnections()
-		p.transport = p.transport.Clone()
+		p.renew()
 		p.transport.TLSClientConfig = config
 	}
 	p.loaded, p.pems, p.invalidSince = true, pems, time.Time{}
 	return p.transport, nil
+}
+
+// renew makes later attempts use new connections. The caller holds mu.
+func (p *pool) renew() {
+	p.transport.CloseIdleConnections() // also closes the busy ones once they become idle
+	p.transport, p.renewed = p.transport.Clone(), time.Now()
+}
+
+// noteAttempt counts the failures that a server at an outdated address could cause.
+func (p *pool) noteAttempt(failed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !failed {
+		p.failures = 0
+		return
+	}
+	if p.failures++; p.failures >= renewFailures && time.Since(p.renewedEarly) >= renewPause {
+		p.renew()
+		p.renewedEarly = p.renewed
+	}
 }
 
 // tlsConfig decides by the references which parts are required, so that an empty file is an error and never

@@ -32,7 +32,17 @@ const (
 // oneWrite is the largest body that net/http sends in one write with the headers, given a bytes.Reader.
 const oneWrite = 3 << 10
 
-const batchType = "application/cloudevents-batch+json; charset=utf-8"
+const (
+	structuredType = "application/cloudevents+json; charset=utf-8"
+	batchType      = "application/cloudevents-batch+json; charset=utf-8"
+)
+
+// The limits for an event's headers in binary mode. Many servers accept 8 KiB in 100 headers, and the request's
+// other headers need room too.
+const (
+	maxBinaryHeaderBytes = 6 << 10
+	maxBinaryHeaders     = 64
+)
 
 // request builds the request of one attempt, or returns the result that explains why it cannot. A batch of
 // several events is encoded into several, which the caller must hold until the attempt ends.
@@ -72,6 +82,8 @@ func (t target) request(ctx context.Context, c *sink.Compaction, several *body) 
 		req.GetBody = func() (io.ReadCloser, error) { return several.reader(), nil }
 		req.Body = several.reader()
 	}
+	req.URL.RawQuery = escapeQuery(req.URL.RawQuery)
+	preventResend(header)
 	req.Header = header
 	if host := header.Get("Host"); host != "" { // net/http sends Request.Host only
 		req.Host = host
@@ -79,11 +91,55 @@ func (t target) request(ctx context.Context, c *sink.Compaction, several *body) 
 	return req, nil
 }
 
-// encode uses binary mode for one event and batch mode for several. The bytes depend only on the events.
+// preventResend keeps net/http from repeating a request that the destination may have read, which would break
+// at-most-once. The transport does that for a POST with one of these headers, but it looks only for the
+// canonical spelling.
+func preventResend(header http.Header) {
+	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
+		if values, ok := header[name]; ok {
+			delete(header, name)
+			header[strings.ToLower(name)] = values
+		}
+	}
+}
+
+// escapeQuery percent-encodes the bytes that servers refuse in a query, because net/http escapes only the path.
+// Separators and existing escapes stay as they are.
+func escapeQuery(query string) string {
+	var out strings.Builder
+	for _, c := range []byte(query) {
+		if c <= ' ' || c > '~' || strings.IndexByte("\"<>\\^`{|}", c) >= 0 {
+			fmt.Fprintf(&out, "%%%02X", c)
+		} else {
+			out.WriteByte(c)
+		}
+	}
+	return out.String()
+}
+
+// fitsBinaryMode reports whether a receiver can read the event from these headers. A CloudEvents content type
+// would make the receiver mistake the data for the event.
+func fitsBinaryMode(header http.Header) bool {
+	contentType := strings.ToLower(strings.TrimSpace(header.Get("Content-Type")))
+	if strings.HasPrefix(contentType, "application/cloudevents") {
+		return false
+	}
+	size := 0
+	for name, values := range header {
+		size += len(name) + len(values[0]) + len(": \r\n")
+	}
+	return size <= maxBinaryHeaderBytes && len(header) <= maxBinaryHeaders
+}
+
+// encode uses batch mode for several events. For one event it uses binary mode if possible, and otherwise
+// structured mode. The bytes depend only on the events.
 func encode(c *sink.Compaction, several *body) (http.Header, []byte) {
 	if !c.Several() {
 		e := &c.Deliveries[0].Event
-		return e.BinaryHeaders(), e.Data
+		if header := e.BinaryHeaders(); fitsBinaryMode(header) {
+			return header, e.Data
+		}
+		return http.Header{"Content-Type": {structuredType}}, e.AppendStructured(make([]byte, 0, e.StructuredSize()))
 	}
 	several.text = event.AppendBatchJSON(several.text, c.Events())
 	return http.Header{"Content-Type": {batchType}}, several.text

@@ -1,5 +1,6 @@
 // Package webhook delivers batches over HTTP, signed according to Standard Webhooks. A batch of one event
-// uses CloudEvents binary mode. A batch of several uses batch mode, even if only one event is left to send.
+// uses CloudEvents binary mode, or structured mode if its headers would be too large or its data is itself a
+// CloudEvent. A batch of several uses batch mode, even if only one event is left to send.
 //
 // Each request has these headers, in addition to those of CloudEvents and of the spec:
 //
@@ -16,7 +17,7 @@
 //   - A 2xx status is a success, even if reading the response body fails.
 //   - A failure reason never contains the URL, a secret or text from the response.
 //   - Each attempt uses at most one connection. It reads up to 64 KiB of the response and keeps 1 KiB.
-//   - Host names are resolved again at least once a minute, and after each connection failure.
+//   - Host names are resolved again at least once a minute, and after repeated failures.
 //
 // The package does not retry, and it ignores proxy settings in the environment.
 package webhook
@@ -33,7 +34,6 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"penstock/delivery"
@@ -55,18 +55,16 @@ type Config struct {
 
 // Sink is a webhook destination. It is safe for concurrent use.
 type Sink struct {
-	spec        spec.Webhook
-	secrets     Secrets
-	timeout     time.Duration
-	classes     *sink.Classifier
-	pool        *pool
-	lastRefresh atomic.Int64 // unix ns
+	spec    spec.Webhook
+	secrets Secrets
+	timeout time.Duration
+	classes *sink.Classifier
+	pool    *pool
 }
 
 const (
 	drainedBytes   = 64 << 10
 	drainTime      = time.Second // for the body of an answer whose status is known
-	refreshEvery   = time.Minute
 	defaultTimeout = 15 * time.Second
 )
 
@@ -87,7 +85,6 @@ func New(cfg Config) (*Sink, error) {
 	if s.timeout <= 0 {
 		s.timeout = defaultTimeout
 	}
-	s.lastRefresh.Store(time.Now().UnixNano())
 	return s, nil
 }
 
@@ -108,10 +105,10 @@ func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
 	if fail != nil {
 		return *fail
 	}
-	s.refresh(false)
 	resp, err := t.transport.RoundTrip(req) // unlike http.Client, this never follows a redirect
+	s.pool.noteAttempt(err != nil || resp.StatusCode >= 300 && resp.StatusCode != http.StatusTooManyRequests)
 	if err != nil {
-		s.refresh(true)
+		s.pool.closeIdle()         // the other connections may be dead too
 		if vfs.NoDescriptor(err) { // for a connection, so nothing was sent
 			return sink.NoDescriptor
 		}
@@ -135,15 +132,6 @@ func (s *Sink) Close() error {
 }
 
 var errTimeout = errors.New("timeout")
-
-// refresh closes idle connections periodically and after each failure, so that the host name is resolved
-// again. Otherwise a busy connection would stay with an old address forever.
-func (s *Sink) refresh(now bool) {
-	last, t := s.lastRefresh.Load(), time.Now().UnixNano()
-	if (now || t-last >= int64(refreshEvery)) && s.lastRefresh.CompareAndSwap(last, t) {
-		s.pool.closeIdle()
-	}
-}
 
 // readHead returns the start of the response body. It drains the rest, within limits of size and time, so
 // that the connection can be reused. It ignores errors, because the status alone decides the outcome.

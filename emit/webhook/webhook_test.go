@@ -384,16 +384,6 @@ func TestConnectionsAreBoundedAndReused(t *testing.T) {
 	require.LessOrEqual(t, len(conns), 4)
 }
 
-func TestMovedNameIsResolvedAgainAfterAFailure(t *testing.T) {
-	r := newReceiver(t)
-	s := newSink(t, r.URL)
-	require.True(t, s.Deliver(t.Context(), sinktest.Compaction("c", "1")).OK)
-	s.lastRefresh.Store(time.Now().Add(-2 * refreshEvery).UnixNano())
-	before := s.lastRefresh.Load()
-	require.True(t, s.Deliver(t.Context(), sinktest.Compaction("c", "1")).OK)
-	require.NotEqual(t, before, s.lastRefresh.Load(), "idle connections were dropped")
-}
-
 func TestSecretsAreReferencesResolvedAtEachAttempt(t *testing.T) {
 	r := newReceiver(t)
 	file := filepath.Join(t.TempDir(), "secret")

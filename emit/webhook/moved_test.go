@@ -1,0 +1,96 @@
+package webhook
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/sink/sinktest"
+)
+
+// movingHost is a host name whose servers are told apart by their status. A connection stays with the server
+// that the name had when it was dialled.
+type movingHost struct {
+	status, dials atomic.Int32
+	sink          *Sink
+}
+
+func newMovingHost(t *testing.T, status int32) *movingHost {
+	h := &movingHost{sink: newSink(t, "http://hooks.invalid")}
+	h.status.Store(status)
+	h.sink.pool.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
+		h.dials.Add(1)
+		client, server := net.Pipe()
+		go answerWith(server, h.status.Load())
+		return client, nil
+	}
+	return h
+}
+
+func answerWith(c net.Conn, status int32) {
+	for in := bufio.NewReader(c); ; {
+		req, err := http.ReadRequest(in)
+		if err != nil {
+			return
+		}
+		_, _ = io.Copy(io.Discard, req.Body)
+		time.Sleep(time.Second)
+		fmt.Fprintf(c, "HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n", status)
+	}
+}
+
+func (h *movingHost) deliver() int {
+	return h.sink.Deliver(context.Background(), sinktest.Compaction("c", "1")).Status
+}
+
+func TestF05BusyConnectionsFollowAMovedNameWithinAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newMovingHost(t, 200)
+		var senders sync.WaitGroup
+		for range 5 {
+			senders.Go(func() {
+				for range 60 {
+					h.deliver()
+				}
+				assert.Equal(t, 202, h.deliver())
+			})
+			time.Sleep(100 * time.Millisecond)
+		}
+		h.status.Store(202)
+		senders.Wait()
+	})
+}
+
+func TestF05RepeatedFailuresResolveTheNameAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newMovingHost(t, 503)
+		h.deliver()
+		h.status.Store(500)
+		h.deliver()
+		for range 5 {
+			require.Equal(t, 500, h.deliver())
+		}
+		require.EqualValues(t, 2, h.dials.Load(), "a failing destination does not get a connection per attempt")
+	})
+}
+
+func TestR05AnIdleConnectionIsClosedBeforeCommonServersCloseIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newMovingHost(t, 200)
+		h.deliver()
+		time.Sleep(4900 * time.Millisecond)
+		h.deliver()
+		require.EqualValues(t, 2, h.dials.Load())
+	})
+}

@@ -1,0 +1,77 @@
+package webhook
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/sink/sinktest"
+	"penstock/event"
+)
+
+// requireStructured delivers one changed event and checks that the whole event is in the body.
+func requireStructured(t *testing.T, change func(*event.Event)) {
+	t.Helper()
+	r := newReceiver(t)
+	s := newSink(t, r.URL)
+	c := sinktest.Compaction("c", "[]")
+	require.True(t, s.Deliver(t.Context(), c).OK)
+	binary := r.last(t)
+
+	e := &c.Deliveries[0].Event
+	change(e)
+	require.True(t, s.Deliver(t.Context(), c).OK)
+	got := r.last(t)
+	require.Equal(t, "application/cloudevents+json; charset=utf-8", got.header.Get("Content-Type"))
+	require.Equal(t, e.AppendStructured(nil), got.body)
+	require.Empty(t, got.header.Get("Ce-Id"))
+	require.Equal(t, binary.header.Get(HeaderID), got.header.Get(HeaderID))
+}
+
+func TestR01AnEventThatCarriesACloudEventIsStructured(t *testing.T) {
+	for _, contentType := range []string{
+		"application/cloudevents+json", "application/cloudevents-batch+json", " Application/CloudEvents+avro; v=1",
+	} {
+		requireStructured(t, func(e *event.Event) { e.DataContentType = contentType })
+	}
+}
+
+func TestR07AnEventWithLargeHeadersIsStructured(t *testing.T) {
+	requireStructured(t, func(e *event.Event) { e.Subject = strings.Repeat("注文", 680) })
+	for count, size := range map[int]int{45: 200, 64: 1} {
+		requireStructured(t, func(e *event.Event) {
+			for i := range count {
+				e.Extensions = append(e.Extensions, event.Extension{Name: fmt.Sprint("x", i), Value: strings.Repeat("v", size)})
+			}
+		})
+	}
+}
+
+func TestR05AnAttemptIsOneRequest(t *testing.T) {
+	large := `"` + strings.Repeat("x", oneWrite) + `"`
+	for _, name := range []string{"Idempotency-Key", "x-idempotency-key"} {
+		for _, data := range [][]string{{"1"}, {""}, {large, large}} {
+			r := newReceiver(t)
+			r.answer = func(http.ResponseWriter, *http.Request) {
+				if len(r.all()) == 2 {
+					panic(http.ErrAbortHandler)
+				}
+			}
+			s := newSink(t, r.URL, func(c *Config) { c.Webhook.Headers = map[string]string{name: "k"} })
+			require.True(t, s.Deliver(t.Context(), sinktest.Compaction("c", data...)).OK)
+			require.False(t, s.Deliver(t.Context(), sinktest.Compaction("c", data...)).OK)
+			require.Len(t, r.all(), 2)
+			require.Equal(t, "k", r.last(t).header.Get(name))
+		}
+	}
+}
+
+func TestR17TheQueryOfAStoredURLIsEscaped(t *testing.T) {
+	r := newReceiver(t)
+	r.answer = func(w http.ResponseWriter, req *http.Request) { fmt.Fprint(w, req.RequestURI) }
+	res := newSink(t, r.URL+`/n?team=on call&q="ü"&sig=a%2Fb+c=&l[]=1`).Deliver(t.Context(), sinktest.Compaction("c", "1"))
+	require.Equal(t, `/n?team=on%20call&q=%22%C3%BC%22&sig=a%2Fb+c=&l[]=1`, string(res.Body))
+}
