@@ -85,6 +85,9 @@ func (v *Volume) Probe() error {
 			return fmt.Errorf("open dead-letter volume: %w", err)
 		}
 	}
+	if err := v.checkDirectory(); err != nil {
+		return fmt.Errorf("open dead-letter volume: %w", err)
+	}
 	name := v.path(activeName + tmpSuffix)
 	err := v.writeTo(name, func(f vfs.File) error {
 		_, err := f.Write(make([]byte, 4096))
@@ -103,6 +106,12 @@ func (v *Volume) Probe() error {
 }
 
 func (v *Volume) maintainLocked() error {
+	if err := v.checkDirectory(); err != nil {
+		return err
+	}
+	if err := v.checkActive(); err != nil {
+		return err
+	}
 	if err := v.syncDirIfNeeded(); err != nil {
 		return err
 	}
@@ -208,7 +217,12 @@ func (v *Volume) reindex() error {
 	return nil
 }
 
-// checkActive detects an externally deleted or truncated active file, where appends would be lost.
+// activeReplaced reports whether the open active file has lost its name, as after sed -i.
+func (v *Volume) activeReplaced() bool {
+	return v.file != nil && errors.Is(v.place.Look(v.fs.Stat, v.path(activeName), v.file), vfs.ErrMisplaced)
+}
+
+// checkActive detects an externally deleted, replaced or resized active file, where appends would be lost.
 func (v *Volume) checkActive() error {
 	if v.active.size == 0 || v.broken {
 		return nil
@@ -225,8 +239,8 @@ func (v *Volume) checkActive() error {
 		return v.reindex()
 	case err != nil:
 		return err
-	case info.Size() < v.active.size:
-		v.log.Warn("active dead-letter file was truncated externally", "bytes", info.Size(), "expected", v.active.size)
+	case info.Size() != v.active.size || v.activeReplaced():
+		v.log.Warn("active dead-letter file was changed externally", "bytes", info.Size(), "expected", v.active.size)
 		if err := v.closeFile(); err != nil {
 			v.log.Debug("close active dead-letter file", "error", err)
 		}

@@ -70,11 +70,12 @@ type Volume struct {
 
 	// mu is held during I/O: appends are serial, and a slow disk is a slow volume.
 	mu          sync.Mutex
-	sealed      []segment // in order of number
-	next        uint64    // the number that the active file will get; never reused by this process
-	active      segment   // its size counts only durable bytes
-	activeSince time.Time // of its first record
-	file        vfs.File  // of the active segment; nil while there is none open
+	sealed      []segment     // in order of number
+	next        uint64        // the number that the active file will get; never reused by this process
+	active      segment       // its size counts only durable bytes
+	activeSince time.Time     // of its first record
+	file        vfs.File      // of the active segment; nil while there is none open
+	place       vfs.PathCheck // of file
 	index       index
 	broken      bool  // the active file may hold more than its durable size
 	dirUnsynced bool  // a name may not be durable yet
@@ -145,6 +146,22 @@ func (v *Volume) open() (err error) {
 		return err
 	}
 	return v.recover()
+}
+
+// checkDirectory opens the volume again, with a new lock, if its directory was moved, removed or emptied.
+func (v *Volume) checkDirectory() error {
+	if _, err := v.fs.Stat(v.path(identityName)); !errors.Is(err, fs.ErrNotExist) {
+		return nil // the caller's next operation reports any other error
+	}
+	v.log.Warn("dead-letter directory was moved or removed externally; creating it again")
+	if err := errors.Join(v.closeFile(), v.unlock()); err != nil {
+		v.log.Debug("close the files of the previous dead-letter directory", "error", err)
+	}
+	v.lock, v.broken = nil, false
+	next := v.next + 1
+	err := v.open()
+	v.next = max(v.next, next)
+	return err
 }
 
 // mayComeBack reports whether err is a disk fault on an existing volume, not a configuration error.
@@ -308,6 +325,9 @@ func (v *Volume) count(s *segment, number uint64, r *Record) {
 
 // append writes lines at the durable end of the active file.
 func (v *Volume) append(lines []byte) error {
+	if err := v.checkDirectory(); err != nil {
+		return err
+	}
 	if v.broken {
 		if err := v.repairActive(); err != nil {
 			return err
@@ -326,6 +346,8 @@ func (v *Volume) append(lines []byte) error {
 			return err
 		}
 		v.file, v.active, v.activeSince = f, segment{}, v.cfg.Now()
+		v.place = vfs.PathCheck{}
+		v.activeReplaced() // the first look learns the identity of the file
 	}
 	_, err := v.file.WriteAt(lines, v.active.size)
 	if err == nil && !mutant.On(mutant.OutcomeBeforeDLQSync) {

@@ -99,7 +99,7 @@ func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
 	if ctx.Err() != nil {
 		return cutOff
 	}
-	err := s.write(ctx, c)
+	err := s.publish(ctx, c)
 	if errors.Is(err, errCutOff) {
 		return cutOff
 	}
@@ -116,6 +116,26 @@ var (
 	cutOff    = sink.Result{Class: delivery.ClassTransient, Reason: "cut off"}
 	errCutOff = errors.New("cut off")
 )
+
+// publish writes the file and makes its name durable. If a consumer has moved or removed the directory, publish
+// creates it again within the same attempt, because an at-most-once emitter gets no second one.
+func (s *Sink) publish(ctx context.Context, c *sink.Compaction) error {
+	err := s.write(ctx, c)
+	if errors.Is(err, fs.ErrNotExist) {
+		if err := s.makeDir(s.dir); err != nil {
+			return fmt.Errorf("create directory: %w", bare(err))
+		}
+		err = s.write(ctx, c)
+	}
+	if err != nil {
+		return err
+	}
+	// The point of no return: from here on the delivery is durable.
+	if err := s.fs.SyncDir(s.dir); err != nil {
+		return fmt.Errorf("sync directory: %w", bare(err))
+	}
+	return nil
+}
 
 func (s *Sink) write(ctx context.Context, c *sink.Compaction) (err error) {
 	tmp := filepath.Join(s.dir, "."+c.ID+"~"+s.node+"~"+run+tmpSuffix)
@@ -140,10 +160,6 @@ func (s *Sink) write(ctx context.Context, c *sink.Compaction) (err error) {
 	}
 	if err = s.fs.Rename(tmp, filepath.Join(s.dir, c.ID+suffix)); err != nil {
 		return fmt.Errorf("rename: %w", bare(err))
-	}
-	// The point of no return: from here on the delivery is durable.
-	if err = s.fs.SyncDir(s.dir); err != nil {
-		return fmt.Errorf("sync directory: %w", bare(err))
 	}
 	return nil
 }

@@ -1,0 +1,51 @@
+package dlq
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/vfs"
+)
+
+// onDisk returns a volume on the real file system that holds record 1.
+func onDisk(t *testing.T) *Volume {
+	v, err := Open(filepath.Join(t.TempDir(), "dlq"), Config{NodeID: "n1"})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, v.Close()) })
+	require.NoError(t, v.Append(t.Context(), records(1, 1)))
+	return v
+}
+
+func TestF06AMovedVolumeIsCreatedAgain(t *testing.T) {
+	for name, first := range map[string]func(*Volume) error{
+		"append":   func(*Volume) error { return nil },
+		"probe":    (*Volume).Probe,
+		"maintain": func(v *Volume) error { return v.Maintain(t.Context()) },
+	} {
+		v := onDisk(t)
+		require.NoError(t, os.Rename(v.dir, v.dir+".done"))
+		require.NoError(t, first(v), name)
+		require.NoError(t, v.Append(t.Context(), records(2, 2)), name)
+		require.Equal(t, records(2, 2), all(t, v), name)
+		require.FileExists(t, v.path(identityName))
+		_, err := Open(v.dir, Config{NodeID: "n1"})
+		require.ErrorIs(t, err, vfs.ErrLocked, name)
+	}
+}
+
+func TestF07AReplacedActiveFileIsNoticed(t *testing.T) {
+	v := onDisk(t)
+	require.NoError(t, vfs.WriteFileAtomic(vfs.OS, v.path(activeName), []byte(lineOf(t, record(1))), fileMode))
+	require.NoError(t, v.Append(t.Context(), records(2, 2)))
+	require.Equal(t, []string{"1", "2"}, ids(all(t, v)))
+}
+
+func TestF07AnActiveFileThatGrewIsNotOverwritten(t *testing.T) {
+	v := onDisk(t)
+	require.NoError(t, os.WriteFile(v.path(activeName), []byte(lineOf(t, record(1))+lineOf(t, record(2))), fileMode))
+	require.NoError(t, v.Append(t.Context(), records(3, 3)))
+	require.Equal(t, []string{"1", "2", "3"}, ids(all(t, v)))
+}

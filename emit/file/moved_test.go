@@ -1,0 +1,37 @@
+package file
+
+import (
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/sink/sinktest"
+	"penstock/internal/vfs"
+	"penstock/internal/vfs/errfs"
+)
+
+func TestF06AMovedDirectoryIsCreatedAgainWithinTheAttempt(t *testing.T) {
+	for name, moment := range map[string]func(errfs.Op) bool{
+		"before the attempt": func(errfs.Op) bool { return true },
+		"during the attempt": func(op errfs.Op) bool { return op.Kind == errfs.Rename },
+	} {
+		dir := filepath.Join(t.TempDir(), "out")
+		fsys := errfs.Wrap(vfs.OS, nil)
+		s, err := Open(fsys, dir, "n1")
+		require.NoError(t, err)
+		move := sync.OnceValue(func() error { return os.Rename(dir, dir+".done") })
+		fsys.Set(func(op errfs.Op) error {
+			if moment(op) {
+				return move()
+			}
+			return nil
+		})
+		res := s.Deliver(t.Context(), sinktest.Compaction(id, "1"))
+		require.True(t, res.OK, "%s: %s", name, res.Reason)
+		require.FileExists(t, filepath.Join(dir, id+suffix))
+		require.NoFileExists(t, filepath.Join(dir+".done", id+suffix))
+	}
+}
