@@ -1,6 +1,7 @@
 package emit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -181,7 +182,14 @@ func (r *Replayer) Replay(ctx context.Context, claim Claim, ids []string, dryRun
 		return nil, fmt.Errorf("replay: %d ids, want 1 to %d", len(ids), MaxReplayIDs)
 	}
 	a := newReplies(ids)
-	r.startGroups(ctx, claim, ids, dryRun, a)
+	groups := r.findGroups(ctx, claim, ids, a)
+	if dryRun {
+		for _, g := range groups {
+			g.all(ReplayWould, "")
+		}
+	} else {
+		r.start(groups)
+	}
 	select {
 	case <-a.all:
 	case <-ctx.Done():
@@ -189,8 +197,8 @@ func (r *Replayer) Replay(ctx context.Context, claim Claim, ids []string, dryRun
 	return a.inOrder(ids), nil
 }
 
-// startGroups looks up the ids and starts their replays.
-func (r *Replayer) startGroups(ctx context.Context, claim Claim, ids []string, dryRun bool, a *replies) {
+// findGroups returns the groups to replay, in log order. It answers the ids that cannot be replayed.
+func (r *Replayer) findGroups(ctx context.Context, claim Claim, ids []string, a *replies) (groups []replayGroup) {
 	taken := map[string]bool{} // ids already handled, possibly as siblings
 	for _, id := range ids {
 		if taken[id] {
@@ -214,14 +222,10 @@ func (r *Replayer) startGroups(ctx context.Context, claim Claim, ids []string, d
 		for _, l := range letters {
 			taken[l.ID] = true
 		}
-		g := replayGroup{claim: claim, letters: letters, answer: a.put}
-		switch {
-		case dryRun:
-			g.all(ReplayWould, "")
-		case !r.start(g):
-			g.all(ReplayNotDelivered, detailStopping)
-		}
+		groups = append(groups, replayGroup{claim: claim, letters: letters, lanes: r.lanesOf(ctx, letters), answer: a.put})
 	}
+	slices.SortFunc(groups, func(a, b replayGroup) int { return cmp.Compare(a.letters[0].Seq, b.letters[0].Seq) })
+	return groups
 }
 
 // forbids returns why l may not be replayed, or "". The state machine checks the same for a claim, but a dry

@@ -89,7 +89,7 @@ func (g *graveyard) Siblings(_ context.Context, of OpenLetter) (out []OpenLetter
 
 func (g *graveyard) Load(_ context.Context, letters []OpenLetter) (out []Delivery, err error) {
 	for _, l := range letters {
-		out = append(out, Delivery{Seq: l.Seq, Position: event.Position{Index: l.Seq}, Event: event.Event{ID: "e" + l.ID}})
+		out = append(out, Delivery{Seq: l.Seq, OrderKey: 1 + l.Seq%4, Position: event.Position{Index: l.Seq}, Event: event.Event{ID: "e" + l.ID}})
 	}
 	return out, nil
 }

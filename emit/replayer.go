@@ -18,6 +18,7 @@ import (
 // It sends a letter only under a committed claim, so no letter is in two replays at once on any node. It
 // updates the volume only after the outcome is committed. Replays carry the ids of the first attempt.
 // Scheduled replays run one at a time, pass the Throttle like retries, and stop when they keep failing.
+// The letters of one lane are replayed in log order, one at a time, and a failure stops the later ones.
 type Replayer struct {
 	cfg   ReplayConfig
 	deps  ReplayDeps
@@ -29,6 +30,7 @@ type Replayer struct {
 	cancel   context.CancelFunc
 	slots    chan struct{}
 	throttle *Throttle
+	order    replayOrder
 
 	mu struct {
 		sync.Mutex
@@ -41,6 +43,7 @@ type Replayer struct {
 type replayGroup struct {
 	claim   Claim
 	letters []OpenLetter
+	lanes   []uint64
 	answer  func(ReplayStatus)
 	entered bool // admitted by the throttle
 	skip    bool // this scan must not replay it
@@ -78,6 +81,7 @@ func NewReplayer(ctx context.Context, cfg ReplayConfig, deps ReplayDeps) (*Repla
 		cfg: cfg, deps: deps, meter: newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name), throttle: deps.Throttle,
 		log:   logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
 		slots: make(chan struct{}, cfg.Parallel),
+		order: replayOrder{newest: map[uint64]*replayTurn{}},
 	}
 	if r.throttle == nil {
 		r.throttle = NewThrottle(cfg.Emitter, Seed(cfg.EmitterRef, 0))
@@ -108,27 +112,44 @@ func (r *Replayer) Close() {
 	r.cancel()
 }
 
-// start replays g in a new goroutine. It returns false if the Replayer is closed.
-func (r *Replayer) start(g replayGroup) bool {
+// start replays each group in a new goroutine, unless the Replayer is closed.
+func (r *Replayer) start(groups []replayGroup) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.mu.closed {
-		return false
+	// Take all turns first, because a turn that has ended no longer stops later ones.
+	turns := make([]*replayTurn, len(groups))
+	for i, g := range groups {
+		turns[i] = r.order.take(g.lanes, true)
 	}
-	r.groups.Go(func() {
-		select {
-		case r.slots <- struct{}{}:
-			defer func() { <-r.slots }()
-			if r.isClosed() { // the grace period is only for replays already running
-				g.all(ReplayNotDelivered, detailStopping)
-				return
-			}
-			r.attempt(g)
-		case <-r.ctx.Done():
+	for i, g := range groups {
+		if r.mu.closed {
 			g.all(ReplayNotDelivered, detailStopping)
+			r.order.end(turns[i])
+			continue
 		}
-	})
-	return true
+		r.groups.Go(func() { r.attemptInTurn(g, turns[i]) })
+	}
+}
+
+// attemptInTurn waits for the earlier replays of g's lanes and for a slot, and then makes the attempt.
+func (r *Replayer) attemptInTurn(g replayGroup, turn *replayTurn) {
+	defer r.order.end(turn)
+	g.answer = turn.watch(g.answer)
+	if !turn.wait() {
+		g.all(ReplayNotDelivered, "not sent: it is ordered behind dead letter "+turn.blocker+", which was not delivered")
+		return
+	}
+	select {
+	case r.slots <- struct{}{}:
+		defer func() { <-r.slots }()
+		if r.isClosed() { // the grace period is only for replays already running
+			g.all(ReplayNotDelivered, detailStopping)
+			return
+		}
+		r.attempt(g)
+	case <-r.ctx.Done():
+		g.all(ReplayNotDelivered, detailStopping)
+	}
 }
 
 // PausedDetail returns the status detail for a replay blocked by a paused emitter.

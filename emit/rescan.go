@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"slices"
 	"time"
+
+	"penstock/internal/spec"
 )
 
 // A scan stops after scanFailures consecutive failures, or if over half of at least scanSample attempts fail.
@@ -18,7 +20,7 @@ const (
 // one at a time, at a limited and increasing rate. An unhealthy destination gets a single probe.
 //
 // A scan stops early if its replays fail. The next scan resumes from there, so failing letters do not starve
-// the others.
+// the others. Within a lane, a letter waits until the earlier ones are resolved or have reached max_retries.
 func (r *Replayer) Run(ctx context.Context) {
 	// Emitters that share an interval do not scan at the same moment.
 	spread := float64ToDuration(float64(r.cfg.Scan) * fraction(Seed(r.cfg.EmitterRef, 0), 1))
@@ -64,7 +66,14 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 		rate           = min(1, r.cfg.Rate)
 		delivered      int
 		log            = r.log
+		held           = heldLanes{}
 	)
+	switch r.cfg.Order {
+	case spec.OrderTotal: // only the oldest letter may be sent
+		start, after, wrapped = 0, 0, true
+	case spec.OrderKey: // the letters up to start hold their lanes, so the first round must see them
+		after = 0
+	}
 	defer func() {
 		if tried > 0 {
 			log.Info("scheduled replay ended", "tried", tried, "delivered", delivered)
@@ -81,12 +90,13 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 				return 0
 			}
 			after, wrapped = 0, true
+			clear(held)
 			continue
 		}
 		for len(page) > 0 {
 			g := r.nextGroup(ctx, &page)
 			last := g.letters[len(g.letters)-1].Seq
-			if g.skip {
+			if r.exhausted(&g) {
 				after = last
 				continue
 			}
@@ -96,12 +106,21 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 			if ctx.Err() != nil || !r.deps.Lease.Valid() {
 				return after
 			}
+			g.lanes = r.lanesOf(ctx, g.letters)
+			if g.skip || held.containsAny(g.lanes) || !wrapped && last <= start {
+				held.add(g.lanes)
+				after = last
+				continue
+			}
 			healthy := r.throttle.Healthy(time.Now())
 			if g.entered, _ = r.throttle.Enter(time.Now(), true); !g.entered {
 				return after
 			}
 			after = last
 			ok, made := r.attemptNow(g)
+			if !ok {
+				held.add(g.lanes)
+			}
 			if !made { // claimed by another replay, or currently unavailable
 				sleep(ctx, 50*time.Millisecond)
 				continue
@@ -123,10 +142,15 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 	}
 }
 
-// attemptNow replays a group admitted by the throttle, unless the Replayer is closed. Close waits for it.
+// attemptNow replays a group admitted by the throttle, unless the Replayer is closed or a manual replay is
+// using one of its lanes. Close waits for it.
 func (r *Replayer) attemptNow(g replayGroup) (ok, made bool) {
 	r.mu.Lock()
-	if r.mu.closed {
+	var turn *replayTurn
+	if !r.mu.closed {
+		turn = r.order.take(g.lanes, false)
+	}
+	if turn == nil {
 		r.mu.Unlock()
 		r.throttle.Leave(time.Now(), Result{}, false, true)
 		return false, false
@@ -134,6 +158,8 @@ func (r *Replayer) attemptNow(g replayGroup) (ok, made bool) {
 	r.groups.Add(1)
 	r.mu.Unlock()
 	defer r.groups.Done()
+	defer r.order.end(turn)
+	g.answer = turn.watch(g.answer)
 	return r.attempt(g)
 }
 
@@ -151,7 +177,6 @@ func (r *Replayer) nextGroup(ctx context.Context, page *[]OpenLetter) replayGrou
 			*page = (*page)[1:]
 		}
 	}
-	g.skip = g.skip || r.exhausted(&g)
 	return g
 }
 

@@ -155,7 +155,7 @@ func newLanes(order spec.Order) *lanes {
 
 // enter appends cs to its lanes and reports whether it may be sent immediately.
 func (l *lanes) enter(cs *compactionState) bool {
-	cs.keys = l.keysOf(cs.deliveries)
+	cs.keys = laneKeys(l.order, cs.deliveries)
 	for _, k := range cs.keys {
 		if len(l.byKey[k]) > 0 {
 			cs.blocked++
@@ -183,10 +183,10 @@ func (l *lanes) leave(cs *compactionState) (free []*compactionState) {
 }
 
 // binds reports whether the deliveries belong to any lane.
-func (l *lanes) binds(deliveries []Delivery) bool { return len(l.keysOf(deliveries)) > 0 }
+func (l *lanes) binds(deliveries []Delivery) bool { return len(laneKeys(l.order, deliveries)) > 0 }
 
-func (l *lanes) keysOf(deliveries []Delivery) []uint64 {
-	switch l.order {
+func laneKeys(order spec.Order, deliveries []Delivery) []uint64 {
+	switch order {
 	case spec.OrderTotal:
 		return []uint64{0}
 	case spec.OrderKey:

@@ -1,0 +1,103 @@
+package emit
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/spec"
+)
+
+// orderedReplay has 20 dead letters with four keys. Its destination is slower for older events.
+type orderedReplay struct {
+	*Replayer
+	ids []string
+
+	mu      sync.Mutex
+	arrived map[uint64][]uint64 // sequence numbers by lane
+}
+
+func withOrders(t *testing.T, fails func(seq uint64, elapsed time.Duration) bool, test func(*testing.T, *orderedReplay)) {
+	for order, lanes := range map[spec.Order]uint64{spec.OrderKey: 4, spec.OrderTotal: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			w, g, start := newHarness(t), newGraveyard(20), time.Now()
+			o := &orderedReplay{arrived: map[uint64][]uint64{}}
+			for _, l := range slices.Backward(g.letters) {
+				o.ids = append(o.ids, l.ID)
+			}
+			w.deliver = func(_ context.Context, c *Compaction) Result {
+				time.Sleep(time.Duration(21-c.First) * 100 * time.Millisecond)
+				if fails(c.First, time.Since(start)) {
+					return transient()
+				}
+				o.mu.Lock()
+				defer o.mu.Unlock()
+				o.arrived[c.First%lanes] = append(o.arrived[c.First%lanes], c.First)
+				return Result{OK: true}
+			}
+			o.Replayer = replayer(t, w, g, func(c *ReplayConfig) { c.Order = order })
+			test(t, o)
+		})
+	}
+}
+
+func (o *orderedReplay) requireInOrder(t *testing.T, want int) {
+	t.Helper()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	total := 0
+	for _, seqs := range o.arrived {
+		require.IsIncreasing(t, seqs)
+		total += len(seqs)
+	}
+	require.Equal(t, want, total)
+}
+
+func (o *orderedReplay) runFor(d time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	defer cancel()
+	o.Run(ctx)
+}
+
+func TestR11AManualReplayKeepsTheOrderAndStopsALaneAtAFailure(t *testing.T) {
+	withOrders(t, func(seq uint64, _ time.Duration) bool { return seq == 12 }, func(t *testing.T, o *orderedReplay) {
+		all, err := o.Replay(t.Context(), operator, o.ids, false)
+		require.NoError(t, err)
+		o.requireInOrder(t, map[spec.Order]int{spec.OrderKey: 17, spec.OrderTotal: 11}[o.cfg.Order])
+		require.Equal(t, ReplayNotDelivered, all[0].State)
+		require.Contains(t, all[0].Detail, "id12")
+	})
+}
+
+func TestR11ScheduledReplaysKeepTheOrderAfterAnOutage(t *testing.T) {
+	withOrders(t, func(_ uint64, d time.Duration) bool { return d < 3*time.Minute }, func(t *testing.T, o *orderedReplay) {
+		o.runFor(time.Hour)
+		o.requireInOrder(t, 20)
+	})
+}
+
+func TestR11ALetterWithoutRetriesLeftFreesItsLane(t *testing.T) {
+	withOrders(t, func(seq uint64, _ time.Duration) bool { return seq == 1 }, func(t *testing.T, o *orderedReplay) {
+		o.runFor(time.Hour)
+		o.requireInOrder(t, 19)
+	})
+}
+
+func TestR11ConcurrentReplaysDoNotOvertakeEachOther(t *testing.T) {
+	withOrders(t, func(uint64, time.Duration) bool { return false }, func(t *testing.T, o *orderedReplay) {
+		var all sync.WaitGroup
+		for i := range byte(2) {
+			all.Go(func() { o.scan(t.Context(), 0) })
+			synctest.Wait()
+			all.Go(func() { _, _ = o.Replay(t.Context(), Claim{ID: [16]byte{i + 1}}, o.ids, false) })
+			synctest.Wait()
+		}
+		all.Wait()
+		o.requireInOrder(t, 20)
+	})
+}
