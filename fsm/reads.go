@@ -54,6 +54,7 @@ type EmitterInfo struct {
 	Semantics             spec.Semantics
 	Order                 spec.Order
 	OnKeyFailure          string
+	Retention             spec.Retention
 	Owner                 string
 	NextOwner             string // the target of a pending handover, or ""
 	Epoch                 uint64
@@ -274,7 +275,7 @@ func (m *Machine) Emitter(ref delivery.EmitterRef) (EmitterInfo, bool) {
 func (e *emitter) info() EmitterInfo {
 	c := e.ch
 	return EmitterInfo{
-		Channel: c.spec.Name, EmitterRef: e.ref(), ChannelVersion: c.version, Emitter: e.name,
+		Channel: c.spec.Name, EmitterRef: e.ref(), ChannelVersion: c.version, Emitter: e.name, Retention: c.spec.Retention,
 		Spec: e.spec, Semantics: c.spec.Semantics, Order: c.spec.Order, OnKeyFailure: c.spec.OnKeyFailure, Owner: e.owner, NextOwner: e.nextOwner,
 		Epoch: e.epoch, Paused: e.paused, StartSeq: e.start, LowWater: e.low, CutSeq: e.cut, NextSeq: c.seq + 1,
 		Pending: e.pending(), Dead: e.dead, Poison: e.poison, UnresolvedBytes: e.unresolvedBytes(),

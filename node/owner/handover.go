@@ -34,11 +34,6 @@ type handovers struct {
 	wg    sync.WaitGroup
 }
 
-// epochOf identifies an emitter's epoch, ignoring the channel version.
-func epochOf(info fsm.EmitterInfo) ownership {
-	return ownership{ref: info.EmitterRef, epoch: info.Epoch}
-}
-
 // handOver starts the assignment of each stopped emitter that has a next owner. From then on, the emitter
 // never runs here again in the same epoch.
 func (r *Runners) handOver(ctx context.Context, all []fsm.EmitterInfo) {
@@ -47,7 +42,7 @@ func (r *Runners) handOver(ctx context.Context, all []fsm.EmitterInfo) {
 		if info.Owner != r.deps.NodeID {
 			continue
 		}
-		k := epochOf(info)
+		k := ownershipOf(info)
 		ours[k] = true
 		if info.NextOwner == "" || r.stopping[k.ref] != nil || r.handovers.begun[k] {
 			continue

@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -74,12 +75,20 @@ type Runners struct {
 
 // ownership identifies a runner. If any field changes, the runner is replaced.
 type ownership struct {
-	ref            delivery.EmitterRef
-	epoch, version uint64
+	ref   delivery.EmitterRef
+	epoch uint64
 }
 
 func ownershipOf(info fsm.EmitterInfo) ownership {
-	return ownership{info.EmitterRef, info.Epoch, info.ChannelVersion}
+	return ownership{info.EmitterRef, info.Epoch}
+}
+
+// sameSettings reports whether a runner that was started with a also serves b. It must cover every part of the
+// channel that runConfig uses.
+func sameSettings(a, b fsm.EmitterInfo) bool {
+	return a.ChannelVersion == b.ChannelVersion ||
+		a.Semantics == b.Semantics && a.Order == b.Order && a.OnKeyFailure == b.OnKeyFailure &&
+			overfullAbove(a) == overfullAbove(b) && reflect.DeepEqual(a.Spec, b.Spec)
 }
 
 type runner struct {
@@ -145,7 +154,8 @@ func (r *Runners) reconcile(ctx context.Context) {
 	all := r.deps.Machine.Emitters() // read once, so that no emitter is both started and handed over
 	want := r.wanted(all)
 	for k, run := range r.running {
-		if _, ok := want[k]; ok {
+		if info, ok := want[k]; ok && sameSettings(run.info, info) {
+			run.info.ChannelVersion = info.ChannelVersion
 			continue
 		}
 		r.deps.Logger.Info("stopping emitter on this node", "channel", run.info.Channel, "emitter", run.info.Emitter, "epoch", run.info.Epoch)
@@ -195,7 +205,7 @@ func (r *Runners) nameInUse(info fsm.EmitterInfo) bool {
 func (r *Runners) wanted(all []fsm.EmitterInfo) map[ownership]fsm.EmitterInfo {
 	want := make(map[ownership]fsm.EmitterInfo)
 	for _, info := range all {
-		if info.Owner != r.deps.NodeID || info.Paused || info.NextOwner != "" || r.handovers.begun[epochOf(info)] {
+		if info.Owner != r.deps.NodeID || info.Paused || info.NextOwner != "" || r.handovers.begun[ownershipOf(info)] {
 			continue
 		}
 		want[ownershipOf(info)] = info
@@ -310,13 +320,20 @@ func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 	}
 }
 
+// overfullAbove returns the backlog in bytes above which deliveries become dead letters, or 0 if they never do.
+func overfullAbove(info fsm.EmitterInfo) uint64 {
+	if info.Retention.OnUnresolved != "dead_letter" {
+		return 0
+	}
+	return uint64(info.Retention.MaxUnresolved)
+}
+
 // overfull returns emit.Config.Overfull for the emitter: nil unless on_unresolved is dead_letter.
 func overfull(m *fsm.Machine, info fsm.EmitterInfo) func() bool {
-	ch, ok := m.Channel(info.Channel)
-	if !ok || ch.Spec.Retention.OnUnresolved != "dead_letter" {
+	most := overfullAbove(info)
+	if most == 0 {
 		return nil
 	}
-	most := uint64(ch.Spec.Retention.MaxUnresolved)
 	return func() bool {
 		now, ok := m.Emitter(info.EmitterRef)
 		return ok && now.UnresolvedBytes > most

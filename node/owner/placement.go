@@ -99,7 +99,7 @@ func (p *Placer) late(emitters []fsm.EmitterInfo, nodes []emit.Node, now time.Ti
 		if e.NextOwner == "" || !lives[e.Owner] {
 			continue
 		}
-		k := epochOf(e)
+		k := ownershipOf(e)
 		since, ok := p.asked[k]
 		if !ok {
 			since = now

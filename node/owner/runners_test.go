@@ -151,7 +151,7 @@ func TestAnEmitterNeverRunsTwiceAtOnce(t *testing.T) {
 			waitIdle()
 		}
 		c := orders(stdout("out"))
-		c.Dedup.MaxKeys = 77
+		c.Emitters[0].Concurrency = 77
 		b.Put(c) // another version of the spec
 		waitIdle()
 		time.Sleep(time.Minute)
@@ -346,5 +346,37 @@ func TestNoEmitterStartsBeforeTheNodeHasCaughtUp(t *testing.T) {
 		require.Equal(t, "+out/1", r.text())
 		cancel()
 		<-done
+	})
+}
+
+func TestR09OnlyItsOwnSettingsRestartAnEmitter(t *testing.T) {
+	bubble(t, func(t *testing.T, b *testbed.Bed) {
+		owned(b)
+		r := &runs{}
+		_, stop := started(b, r)
+		defer stop()
+		c, want := orders(stdout("out")), "+out/1"
+		for i, step := range []struct {
+			restarts bool
+			change   func()
+		}{
+			{false, func() { c.Retention.Keep *= 2 }},
+			{false, func() { c.Retention.MaxUnresolved = 2 << 20 }},
+			{false, func() { c.Emitters = append(c.Emitters, stdout("other")) }},
+			{true, func() { c.Emitters[0].Concurrency = 3 }},
+			{true, func() { c.Order = spec.OrderKey }},
+			{true, func() { c.OnKeyFailure = "skip" }},
+			{true, func() { c.Retention.OnUnresolved = "dead_letter" }},
+			{true, func() { c.Retention.MaxUnresolved *= 2 }},
+			{false, func() { c.Types = []string{"t"} }},
+		} {
+			step.change()
+			b.Put(c)
+			waitIdle()
+			if step.restarts {
+				want += " -out/1 +out/1"
+			}
+			require.Equal(t, want, r.text(), "step %d", i)
+		}
 	})
 }
