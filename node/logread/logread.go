@@ -79,6 +79,9 @@ func (r *Reader) Entry(index uint64) (*Entry, error) {
 	}
 	e, err := r.decode(&raw)
 	if err != nil {
+		if _, gone := r.visible(&Entry{Index: index}); gone != nil { // decode may have lacked the reject bitmap
+			return nil, gone
+		}
 		return nil, fmt.Errorf("read log: entry %d: %w", index, err)
 	}
 	r.cache.put(e)
@@ -132,6 +135,10 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 			continue
 		}
 		b, err := event.DecodeBatch(body)
+		if err != nil && rejected && rejects.Batch(batches) {
+			batches++ // the state machine gave this malformed batch a number, but no ordinals
+			continue
+		}
 		if err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}

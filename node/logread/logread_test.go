@@ -334,3 +334,17 @@ func TestReadingOnFromAHintShowsTheSame(t *testing.T) {
 		}
 	}
 }
+
+func TestAMalformedBatchHidesNothingElseOfItsEntry(t *testing.T) {
+	b := testbed.New(t)
+	c := b.Put(channel("orders"))
+	malformed := b.Batch("orders", "x", "y")
+	malformed.Body = malformed.Body[:len(malformed.Body)-1]
+	index, results := b.Commit(b.Batch("orders", "a"), malformed, b.Batch("orders", "a", "b"))
+	res, err := command.DecodeBatchResult(results[1])
+	require.NoError(t, err)
+	require.Equal(t, command.Malformed, res.Status)
+
+	all, _ := shown(t, New(b.Log, b.Machine, cacheBytes), c.Index, event.Position{Index: 1}, index)
+	require.Equal(t, []string{fmt.Sprintf("a@%d.0", index), fmt.Sprintf("b@%d.2", index)}, all)
+}
