@@ -31,6 +31,8 @@ With --source, the offset in the input is committed together with the events, an
 
   tail -f -n +1 app.log | penstock send orders --source app
 
+A last line without a newline then waits for the next run, unless you use --close.
+
 The exit code is 5 if there was nothing to send.`,
 		Args: args(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
@@ -99,10 +101,15 @@ func (a *app) reportSend(s feed.Summary, source string, failed error) error {
 		a.talk("penstock: skipped the input up to %s (byte:record), the committed offset of source %q; "+
 			"a different input needs its own --source or --partition", s.Resumed, source)
 	}
+	if s.Unfinished > 0 {
+		a.talk("penstock: line %d was not sent, because it has no newline yet; if the input is complete, use --close", s.Unfinished)
+	}
 	switch {
 	case failed != nil && s.Sent+s.Unknown == 0:
 		return failed // a row of zeros would look like a result
 	case failed != nil:
+	case s.Sent == 0 && s.Unfinished > 0:
+		failed = errNothingSent
 	case s.Sent == 0 && s.Resumed != "":
 		failed = fmt.Errorf("%w: the input has no events after that offset; "+
 			"if you did not send it before, another producer is using this source", errNothingSent)

@@ -23,6 +23,10 @@ func TestHole6SendReportsThatItSentNothing(t *testing.T) {
 	code, _, errs = cli(t, f, "1\n2\n3\n", "send", "c", "--source", "erp")
 	require.Zero(t, code, errs)
 	require.Contains(t, errs, "skipped the input up to 4:2")
+
+	code, _, errs = cli(t, f, "1\n2\n3", "send", "c", "--source", "erp")
+	require.Equal(t, 5, code, errs)
+	require.Contains(t, errs, "line 3 was not sent")
 }
 
 func TestHole6SendFailsIfOtherEventsTookItsIDs(t *testing.T) {

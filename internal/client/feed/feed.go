@@ -64,7 +64,8 @@ type Summary struct {
 	Unknown    uint64 `json:"unknown"` // events of the request that was given up with its outcome unknown
 	Bytes      uint64 `json:"bytes"`
 	LastIndex  uint64 `json:"last_index"`
-	Resumed    string `json:"resumed,omitempty"` // the source offset at which this run started
+	Resumed    string `json:"resumed,omitempty"`         // the source offset at which this run started
+	Unfinished uint64 `json:"unfinished_line,omitempty"` // the number of a last line that waits for its newline
 }
 
 // ErrInterrupted means that reading was cancelled. Earlier lines were sent, unless the error says otherwise.
@@ -77,6 +78,7 @@ type Feed struct {
 	run     string // random; makes ids unique to this run where needed
 	host    string
 	summary Summary
+	stored  fingerprint // as committed for the source
 }
 
 // New makes a feed.
@@ -120,7 +122,7 @@ func (f *Feed) File(ctx context.Context, path string) error {
 	if abs, err := filepath.Abs(path); err == nil && !f.cfg.Fresh {
 		scope = f.host + "\x00" + abs
 	}
-	in := newReader(file, Lines(path))
+	in := newReader(file, Lines(path), f.growing())
 	b := &batch{name: path, scope: scope}
 	if err := f.resume(ctx, in, b, file); err != nil {
 		return err
@@ -133,7 +135,7 @@ func (f *Feed) File(ctx context.Context, path string) error {
 // are unique to this run. When ctx ends, lines already read are still sent. A read from r that ignores ctx
 // outlives the call.
 func (f *Feed) Stream(ctx context.Context, name string, r io.Reader) error {
-	in := newReader(r, true)
+	in := newReader(r, true, f.growing())
 	b := &batch{name: name, scope: f.run}
 	if err := f.resume(ctx, in, b, r); err != nil {
 		return err
@@ -147,6 +149,9 @@ func (f *Feed) Stream(ctx context.Context, name string, r io.Reader) error {
 	return errors.Join(f.rest(ctx, b), err)
 }
 
+// growing reports whether a later run may continue the input.
+func (f *Feed) growing() bool { return f.cfg.Source != "" && !f.cfg.Close }
+
 // resume skips to the committed offset of the source.
 func (f *Feed) resume(ctx context.Context, in *reader, b *batch, r io.Reader) error {
 	if f.cfg.Source == "" {
@@ -155,17 +160,23 @@ func (f *Feed) resume(ctx context.Context, in *reader, b *batch, r io.Reader) er
 	if !f.cfg.Fresh {
 		b.scope = "source\x00" + f.cfg.Source + "\x00" + f.cfg.Partition
 	}
-	at, ok, err := f.offset(ctx)
+	// The fingerprint is written after the offset and read before it, so it never covers more.
+	head, _, err := f.offset(ctx, f.cfg.Partition+fingerprintSuffix)
+	if err != nil {
+		return fmt.Errorf("read offset of source %q: %w", f.cfg.Source, err)
+	}
+	f.stored = fingerprint(head.Position)
+	at, ok, err := f.offset(ctx, f.cfg.Partition)
 	if err != nil {
 		return fmt.Errorf("read offset of source %q: %w", f.cfg.Source, err)
 	}
 	if !ok {
 		return nil
 	}
-	f.summary.Resumed = at.String()
-	if err := in.skip(r, at); err != nil {
+	if err := in.skip(r, at, f.stored); err != nil {
 		return fmt.Errorf("%s: resume at %s: %w", b.name, at, err)
 	}
+	f.summary.Resumed = at.String()
 	b.end, b.closed = at, at.Closed
 	return nil
 }
@@ -183,6 +194,7 @@ func (f *Feed) input(ctx context.Context, in *reader, b *batch, next func(due <-
 			due = nil
 			continue
 		case err == io.EOF:
+			f.summary.Unfinished = in.unfinished
 			return f.last(ctx, b, in.offset())
 		case errors.Is(err, context.Canceled):
 			return fmt.Errorf("%s: %w after line %d", b.name, ErrInterrupted, in.line)
@@ -251,7 +263,10 @@ func (f *Feed) send(ctx context.Context, b *batch, records []record) error {
 		return b.locate(records, err)
 	}
 	f.count(res, records)
-	return nil
+	if len(records) == 0 {
+		return nil
+	}
+	return f.storeFingerprint(ctx, records[len(records)-1].head)
 }
 
 func (f *Feed) count(res client.SendResult, records []record) {
@@ -301,9 +316,9 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (client.
 	return res, err
 }
 
-func (f *Feed) offset(ctx context.Context) (o event.SourceOffset, ok bool, err error) {
+func (f *Feed) offset(ctx context.Context, partition string) (o event.SourceOffset, ok bool, err error) {
 	err = f.repeat(ctx, func() (err error) {
-		o, ok, err = f.sender.Offset(ctx, f.cfg.Channel, f.cfg.Source, f.cfg.Partition)
+		o, ok, err = f.sender.Offset(ctx, f.cfg.Channel, f.cfg.Source, partition)
 		return err
 	})
 	return o, ok, err

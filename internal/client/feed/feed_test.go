@@ -29,13 +29,17 @@ type cluster struct {
 	accepted []string // data, in order
 	keys     []string
 	offset   *event.SourceOffset
+	head     event.SourceOffset // the fingerprint; its requests are not counted
 	requests int
 	types    []string
 	// before and after the commit of request n
 	before, after func(n int) error
 }
 
-func (c *cluster) Offset(context.Context, string, string, string) (event.SourceOffset, bool, error) {
+func (c *cluster) Offset(_ context.Context, _, _, partition string) (event.SourceOffset, bool, error) {
+	if strings.HasSuffix(partition, ".fingerprint") {
+		return c.head, c.head.Position != 0, nil
+	}
 	if c.offset == nil {
 		return event.SourceOffset{}, false, nil
 	}
@@ -43,6 +47,10 @@ func (c *cluster) Offset(context.Context, string, string, string) (event.SourceO
 }
 
 func (c *cluster) Send(ctx context.Context, _ string, body []byte, contentType string, o client.SendOptions) (client.SendResult, error) {
+	if strings.HasSuffix(o.Partition, ".fingerprint") {
+		c.head = c.head.Merge(*o.Offset)
+		return client.SendResult{}, nil
+	}
 	c.requests++
 	c.types = append(c.types, contentType)
 	if ctx.Err() != nil {
@@ -161,11 +169,11 @@ func TestB01LongLinesArriveWhole(t *testing.T) {
 
 func TestLinesKeepTheirBytes(t *testing.T) {
 	c := &cluster{}
-	f := New(Config{Source: "s"}, c)
+	f := New(Config{Source: "s", Close: true}, c)
 	text := "\n {\"a\": 1.0, \"a\":  2} \r\n\n\t\n228930314431312345\n\"\u2028\"\nnull"
 	require.NoError(t, f.Stream(ctx, "stdin", strings.NewReader(text)))
 	require.Equal(t, []string{" {\"a\": 1.0, \"a\":  2} ", "228930314431312345", "\"\u2028\"", "null"}, c.accepted)
-	require.Equal(t, event.SourceOffset{Position: uint64(len(text)), Record: 7}, *c.offset)
+	require.Equal(t, event.SourceOffset{Position: uint64(len(text)), Record: 7, Closed: true}, *c.offset)
 }
 
 func TestWholeFilesAndCloudEventsPassThrough(t *testing.T) {

@@ -17,6 +17,7 @@ type kind uint8
 const (
 	linePlain      kind = iota // one line of NDJSON, wrapped by the node
 	lineCloudEvent             // one line that is a CloudEvent and keeps its id
+	lineCut                    // an invalid last line without newline; sent alone, so that the node refuses only it
 	whole                      // a file that is one event
 )
 
@@ -27,6 +28,7 @@ type record struct {
 	line  uint64             // from 1; 1 for a whole file
 	start uint64             // byte
 	end   event.SourceOffset // position = byte behind it, record = lines read
+	head  fingerprint        // of the input up to end
 }
 
 // manyLines reports whether a file that was sent as one event looks like NDJSON.
@@ -46,10 +48,14 @@ type reader struct {
 	lines bool
 	pos   uint64
 	line  uint64
+	head  fingerprint // of the input up to pos
+
+	growing    bool   // the input may still be written, so a last line without newline is left for the next run
+	unfinished uint64 // the number of that line, or 0
 }
 
-func newReader(r io.Reader, lines bool) *reader {
-	return &reader{r: bufio.NewReaderSize(r, 256<<10), lines: lines}
+func newReader(r io.Reader, lines, growing bool) *reader {
+	return &reader{r: bufio.NewReaderSize(r, 256<<10), lines: lines, growing: growing}
 }
 
 func (r *reader) offset() event.SourceOffset {
@@ -67,6 +73,7 @@ func (r *reader) next() (record, error) {
 		if err != nil {
 			return record{}, err
 		}
+		line, ended := bytes.CutSuffix(line, []byte("\n"))
 		data := bytes.TrimSuffix(line, []byte("\r"))
 		if len(bytes.TrimSpace(data)) == 0 {
 			continue
@@ -74,18 +81,19 @@ func (r *reader) next() (record, error) {
 		k := linePlain
 		if cloudEvent(data) {
 			k = lineCloudEvent
+		} else if !ended && !json.Valid(data) {
+			k = lineCut
 		}
-		return record{data: data, kind: k, line: r.line, start: start, end: r.offset()}, nil
+		return record{data: data, kind: k, line: r.line, start: start, end: r.offset(), head: r.head}, nil
 	}
 }
 
-// readLine reads one line of any length. A last line without newline counts.
+// readLine reads one line of any length, including its newline if it has one.
 func (r *reader) readLine() ([]byte, error) {
 	var line []byte
 	for {
 		part, err := r.r.ReadSlice('\n')
 		line = append(line, part...)
-		r.pos += uint64(len(part))
 		switch {
 		case len(line) > maxRecord:
 			return nil, errTooLong
@@ -93,11 +101,16 @@ func (r *reader) readLine() ([]byte, error) {
 			continue
 		case err == io.EOF && len(line) == 0:
 			return nil, io.EOF
+		case err == io.EOF && r.growing:
+			r.unfinished = r.line + 1
+			return nil, io.EOF
 		case err != nil && err != io.EOF:
 			return nil, err
 		}
 		r.line++
-		return bytes.TrimSuffix(line, []byte("\n")), nil
+		r.pos += uint64(len(line))
+		r.head = r.head.extend(line)
+		return line, nil
 	}
 }
 
@@ -115,15 +128,23 @@ func (r *reader) whole() (record, error) {
 		return record{}, errors.New("the file is empty; want one JSON value")
 	}
 	r.pos, r.line = uint64(len(b)), 1
-	return record{data: b, kind: whole, line: 1, end: r.offset()}, nil
+	return record{data: b, kind: whole, line: 1, end: r.offset(), head: r.head.extend(b)}, nil
 }
 
-// skip advances to the offset of an earlier run. To detect a replaced file, it checks that a seekable input
-// is long enough and has a line end at the offset.
-func (r *reader) skip(src io.Reader, at event.SourceOffset) error {
+// skip advances to the offset of an earlier run. To detect a replaced input, it checks the fingerprint and the
+// length. A seekable input must also have a line end at the offset.
+func (r *reader) skip(src io.Reader, at event.SourceOffset, want fingerprint) error {
 	if at.Position == 0 {
 		return nil
 	}
+	head, err := r.r.Peek(int(min(at.Position, fingerprintBytes)))
+	if err != nil && err != io.EOF {
+		return err
+	}
+	if !want.matches(head) {
+		return errOtherInput
+	}
+	r.head = r.head.extend(head)
 	if s, ok := src.(io.ReadSeeker); ok {
 		size, err := s.Seek(0, io.SeekEnd)
 		if err == nil {
