@@ -131,12 +131,16 @@ It then delivers every event to the emitters of its channel, with retries and a 
 	f.StringVar(&a.tokenFile, "token-file", a.defaultTokenFile(), "file that contains your token (or $PENSTOCK_TOKEN_FILE, or the token itself in $PENSTOCK_TOKEN)")
 	f.DurationVar(&a.timeout, "timeout", 15*time.Second, "timeout for one request to one node")
 	a.addTLSFlags(root)
-	root.PersistentPreRunE = func(*cobra.Command, []string) error {
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if a.output == "yaml" && cmd.Annotations[printsYAML] != "" {
+			return nil
+		}
 		if a.output != "table" && a.output != "json" {
 			return usageError{fmt.Errorf("--output %q: want table or json", a.output)}
 		}
 		return nil
 	}
+	root.AddCommand(secretCommand(a))
 	group(root)
 	root.AddCommand(a.devCommand(), a.serverCommand(), a.channelCommand(), a.sendCommand(), a.tailCommand(), a.ledgerCommand(),
 		a.explainCommand(), a.dlqCommand(), a.auditCommand(), a.emitterCommand(), a.clusterCommand(), a.healthCommand(), a.configCommand(), a.tokenCommand(), a.walCommand(),

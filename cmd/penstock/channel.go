@@ -204,6 +204,9 @@ func (a *app) channelList() *cobra.Command {
 func (a *app) channelShow() *cobra.Command {
 	return &cobra.Command{
 		Use: "show CHANNEL", Short: "Show a channel and its spec", Args: args(cobra.ExactArgs(1)),
+		Long: `Show a channel and its spec. With -o yaml, print only the spec, as a file for "channel apply".
+Literal header and query values of webhooks are printed as REDACTED. Fill them in before you apply the file.`,
+		Annotations: map[string]string{printsYAML: "yes"},
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()
 			if err != nil {
@@ -213,6 +216,9 @@ func (a *app) channelShow() *cobra.Command {
 			ch, err := c.Channel(cmd.Context(), list[0])
 			if err != nil {
 				return err
+			}
+			if a.output == "yaml" {
+				return writeChannelFile(a.stdout, ch.Spec)
 			}
 			return a.print(ch, func(w io.Writer) {
 				row(w, "CHANNEL", "INDEX", "VERSION", "ACCEPTED")
@@ -226,6 +232,15 @@ func (a *app) channelShow() *cobra.Command {
 			})
 		},
 	}
+}
+
+func writeChannelFile(w io.Writer, channel json.RawMessage) error {
+	text, err := spec.FormatYAML(channel)
+	if err != nil {
+		return err
+	}
+	_, err = w.Write(text)
+	return err
 }
 
 func (a *app) channelDelete() *cobra.Command {

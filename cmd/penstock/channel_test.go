@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"net/http"
 	"os"
 	"regexp"
@@ -83,4 +84,24 @@ func TestChannelShowNamesTheIndexAnIndex(t *testing.T) {
 	code, out, errs := cli(t, f, "", "channel", "show", "c")
 	require.Zero(t, code, errs)
 	require.Regexp(t, `CHANNEL +INDEX +VERSION +ACCEPTED\nc +7 +2 +5\n`, out)
+}
+
+func TestChannelShowPrintsYAMLThatApplyTakesUnchanged(t *testing.T) {
+	const awkward = `channels: [{name: "1.10", semantics: at-least-once, order: none, types: ["null", "a: #b", "ü<'\"😀"],
+  schema: {properties: {"1": {enum: [1.5, "2", null, "a\nb", {}], pattern: '^\d+$'}}}, emitters: [{name: o, kind: stdout}]}]`
+	for _, text := range []string{uncomment(channelExample), awkward} {
+		want, err := spec.ParseYAML([]byte(text))
+		require.NoError(t, err)
+		shown, err := json.Marshal(map[string]any{"spec": want[0].Redacted()})
+		require.NoError(t, err)
+		path := "/v1/channels/" + want[0].Name
+		f := newFake(t, map[string]string{"GET " + path: string(shown), "PUT " + path: "{}"})
+
+		code, out, errs := cli(t, f, "", "channel", "show", want[0].Name, "-o", "yaml")
+		require.Zero(t, code, errs)
+		require.Contains(t, out, "channels:\n  - name: ")
+		code, _, errs = cli(t, f, out, "channel", "apply", "-f", "-")
+		require.Zero(t, code, errs)
+		require.Equal(t, "PUT "+path+" "+string(want[0].Canonical()), f.requests[1])
+	}
 }

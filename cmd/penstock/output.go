@@ -9,6 +9,9 @@ import (
 	"unicode"
 )
 
+// printsYAML is the annotation of commands that also accept --output yaml.
+const printsYAML = "prints-yaml"
+
 // print writes v as JSON, or calls table, depending on --output.
 func (a *app) print(v any, table func(w io.Writer)) error {
 	if a.output == "json" {

@@ -1,0 +1,43 @@
+package main
+
+import (
+	"crypto/rand"
+	"encoding/base64"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+)
+
+func secretCommand(a *app) *cobra.Command {
+	c := group(&cobra.Command{Use: "secret", Short: "Generate the secrets that sign webhooks"})
+	c.AddCommand(secretNew(a))
+	return c
+}
+
+func secretNew(a *app) *cobra.Command {
+	var write string
+	c := &cobra.Command{
+		Use:   "new",
+		Short: "Generate a webhook signing secret",
+		Long: `Generate a random Standard Webhooks secret, without contacting any node. Give it to the receiver and to
+every node, and refer to it in webhook.secrets, for example as ${file:/etc/penstock/secrets/billing}.`,
+		Args: args(cobra.NoArgs),
+		RunE: func(*cobra.Command, []string) error {
+			var key [32]byte
+			_, _ = rand.Read(key[:]) // never fails
+			secret := "whsec_" + base64.StdEncoding.EncodeToString(key[:])
+			if write == "" {
+				return a.print(map[string]string{"secret": secret}, func(w io.Writer) { fmt.Fprintln(w, secret) })
+			}
+			if err := writeSecret(write, secret); err != nil {
+				return err
+			}
+			return a.print(map[string]string{"file": write}, func(w io.Writer) {
+				fmt.Fprintf(w, "the secret is in %s; copy this file to every node and to the receiver\n", write)
+			})
+		},
+	}
+	c.Flags().StringVar(&write, "write", "", "write the secret to this new file (mode 0600) instead of printing it")
+	return c
+}
