@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/goccy/go-yaml"
+	"github.com/goccy/go-yaml/ast"
 
 	"penstock/internal/strictjson"
 )
@@ -29,8 +30,13 @@ func ParseYAML(b []byte) ([]Channel, error) {
 		return nil, fmt.Errorf("parse channels: %d bytes, at most %d", len(b), maxDocument)
 	}
 	var doc document
+	var root ast.Node
 	d := yaml.NewDecoder(bytes.NewReader(b), yaml.Strict())
-	if err := d.Decode(&doc); err != nil && !errors.Is(err, io.EOF) {
+	err := d.Decode(&root)
+	if err == nil && root != nil {
+		err = yaml.NodeToValue(keepText(root, reflect.TypeFor[document]()), &doc, yaml.Strict())
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("parse channels: %w", placed(err, b, reflect.TypeFor[document]()))
 	}
 	if err := d.Decode(&struct{}{}); !errors.Is(err, io.EOF) {

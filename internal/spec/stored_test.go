@@ -41,3 +41,25 @@ func TestBatchAndCompactionTogetherAreRejected(t *testing.T) {
 	_, err = ParseYAML([]byte("channels: [" + string(text) + "]"))
 	require.ErrorContains(t, err, `emitter "e" has both batch and compaction`)
 }
+
+func TestR16R17UnusableURLsAreRefusedButStillLoad(t *testing.T) {
+	for address, want := range map[string]string{
+		"http://h/notify?team=on call":  "white space",
+		"http://h/hook ":                "white space",
+		"http://h/hook\u00a0":           "white space",
+		"http://h/?token=${HOOK_TOKEN}": "malformed reference",
+		"http://h/${env:TOKEN":          "malformed reference",
+		"http://h/${file:relative}":     "malformed reference",
+		"http://h/?token=${env:TOKEN}":  "",
+		"http://h/${file:/my keys/a}":   "",
+	} {
+		c, err := ParseStored(withEmitter(`"kind":"webhook","webhook":{"url":"`+address+`"}`), true)
+		require.NoError(t, err)
+		require.Equal(t, address, c.Emitters[0].Webhook.URL)
+		if want == "" {
+			require.NoError(t, c.Validate(), address)
+		} else {
+			require.ErrorContains(t, c.Validate(), want, address)
+		}
+	}
+}

@@ -10,6 +10,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
+
+	"penstock/internal/secret"
 )
 
 func (e *Emitter) validate(p *problems, path string) {
@@ -181,6 +184,7 @@ func (w *Webhook) validateURL(p *problems, path string) {
 		return
 	}
 	u, err := url.Parse(w.URL)
+	literal := withoutReferences(w.URL)
 	switch {
 	case err != nil:
 		p.add(path, "is not a URL such as https://host/path; references are allowed only in the path and the query")
@@ -194,11 +198,26 @@ func (w *Webhook) validateURL(p *problems, path string) {
 		p.add(path, "is not an absolute URL with http or https and a host")
 	case u.Fragment != "" || strings.HasSuffix(w.URL, "#"):
 		p.add(path, "has a fragment, which is never sent")
+	case strings.ContainsFunc(literal, unicode.IsSpace):
+		p.add(path, "contains white space; remove it, or write a space as %%20")
+	case strings.Contains(literal, "${"):
+		p.add(path, "contains a malformed reference; want ${env:NAME} or ${file:/path}")
 	case u.Port() != "":
 		if n, err := strconv.Atoi(u.Port()); err != nil || n < 1 || n > 65535 {
 			p.add(path, "the port is not between 1 and 65535")
 		}
 	}
+}
+
+// withoutReferences removes the well-formed references from text.
+func withoutReferences(text string) string {
+	rest, _ := secret.Replace(text, func(ref string) (string, error) { // fails only far above maxText
+		if validSecret(ref) {
+			return "", nil
+		}
+		return ref, nil
+	})
+	return rest
 }
 
 // validSecret reports whether s is a reference. A literal secret would end up in the log and in backups.
