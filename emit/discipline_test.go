@@ -82,7 +82,7 @@ func TestL17RetryWithoutBackoff(t *testing.T) {
 }
 
 func TestL17UnboundedBudget(t *testing.T) {
-	require.ErrorContains(t, channel(func(c *spec.Channel) { c.Emitters[0].Retry.TTL, c.Emitters[0].Retry.MaxAttempts = 0, 0 }), "for ever")
+	require.ErrorContains(t, channel(func(c *spec.Channel) { c.Emitters[0].Retry.TTL, c.Emitters[0].Retry.MaxAttempts = 0, 0 }), "forever")
 	cfg := config()
 	cfg.Emitter.Retry.TTL, cfg.Emitter.Retry.MaxAttempts = 0, 0
 	require.ErrorContains(t, cfg.validate(), "cannot both be unlimited")
