@@ -51,7 +51,7 @@ test: deps fmt vet unit e2e
 
 # A test belongs here if it calls systems.Only. The last line tries every damaged bit of a log: under the race
 # detector, the same tests take only a sample.
-test-systems: deps build bin/promtool bin/prometheus
+test-systems: deps receiver-deps build bin/promtool bin/prometheus
 	@$(MAKE) -s jepsen-deps || echo "could not install the tools of the fault harness: their tests will be skipped"
 	$(WITH_BINARY) GO=$(GO) test/systems.sh $(ARGS)
 	$(GO) test -vet=off -timeout 30m -run 'TestEach.*OfALogIsClassified' ./wal
@@ -75,6 +75,19 @@ e2e: deps build
 bin/promtool bin/prometheus &:
 	@mkdir -p bin/deb && cd bin/deb && apt-get update -q >/dev/null && apt-get download -q prometheus >/dev/null 2>&1 && \
 		dpkg -x prometheus_*.deb . && mv usr/bin/promtool usr/bin/prometheus .. && cd .. && rm -rf deb
+
+# The example receivers are tested against PostgreSQL.
+.PHONY: receiver-deps
+receiver-deps: bin/node_modules
+	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || { export DEBIAN_FRONTEND=noninteractive; $(APT_INSTALL) postgresql; }
+	@/usr/bin/python3 -c 'import psycopg2' 2>/dev/null || { $(APT_INSTALL) python3-psycopg2; }
+	@command -v node >/dev/null || { $(APT_INSTALL) nodejs; }
+
+# Node's driver is only unpacked, because its package cannot be installed next to a Node from another source.
+bin/node_modules:
+	@mkdir -p $@.deb && cd $@.deb && apt-get update -q >/dev/null && apt-get download -q node-pg node-split2 node-xtend && \
+		for package in *.deb; do dpkg -x $$package . || exit; done
+	@mv $@.deb/usr/share/nodejs $@ && rm -rf $@.deb
 
 rules: bin/promtool
 	PENSTOCK_SYSTEMS=1 PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 ./test/rules

@@ -101,6 +101,8 @@ var arrows = []struct {
 	// Black boxes: the public API, and the read-only decoder of the log.
 	{"jepsen", []string{"event", "delivery", "internal", "wal", "fsm/command"}},
 	{"test", []string{"event", "delivery", "internal", "wal", "fsm/command"}},
+	// Only the test of the examples is part of this module. It sends with the real emitter.
+	{"examples", []string{"event", "internal", "emit"}},
 	// A module of its own, so that what we are measured against stays out of the product's go.mod.
 	{"bench", []string{"event", "internal", "wal"}},
 }

@@ -22,7 +22,9 @@ func TestEveryExampleOfAChannelIsAccepted(t *testing.T) {
 	texts := []string{out, uncomment(out)}
 	doc, err := os.ReadFile("../../docs/channels.md")
 	require.NoError(t, err)
-	blocks := yamlBlock.FindAllStringSubmatch(string(doc), -1)
+	receiving, err := os.ReadFile("../../docs/receiving.md")
+	require.NoError(t, err)
+	blocks := yamlBlock.FindAllStringSubmatch(string(doc)+string(receiving), -1)
 	require.GreaterOrEqual(t, len(blocks), 2)
 	for _, b := range blocks {
 		texts = append(texts, b[1])
