@@ -63,9 +63,7 @@ func TestMalformedBodiesAreAnsweredAndNotEnabledIsSaid(t *testing.T) {
 	res, err := command.DecodePlainResult(r.apply(command.ClusterInit{ClusterID: [16]byte{2}})[0])
 	require.NoError(t, err)
 	require.Equal(t, command.AlreadyInitialized, res.Status)
-	id, ok := r.m.ClusterID()
-	require.True(t, ok)
-	require.Equal(t, [16]byte{1}, id)
+	require.Equal(t, [16]byte{1}, r.m.mu.cluster.id)
 	require.Equal(t, "one", r.m.ClusterName())
 	require.EqualValues(t, 1, r.m.Feature())
 }

@@ -143,13 +143,6 @@ func (m *Machine) Changed() <-chan struct{} {
 	return m.mu.changed
 }
 
-// ClusterID returns the id of the cluster; false before ClusterInit was applied.
-func (m *Machine) ClusterID() ([16]byte, bool) {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	return m.mu.cluster.id, m.mu.cluster.set
-}
-
 // ClusterName returns the name given by ClusterInit.
 func (m *Machine) ClusterName() string {
 	m.mu.RLock()

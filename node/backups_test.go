@@ -23,6 +23,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/checkpoint"
 	"penstock/fsm/command"
+	"penstock/internal/certs"
 	"penstock/node/backup"
 	"penstock/node/backup/archive"
 	"penstock/node/config"
@@ -179,6 +180,32 @@ func TestRestorePausesEmittersBeforeTheNodeStarts(t *testing.T) {
 			require.Contains(t, fresh.stdout.String(), payload)
 		}
 	}
+}
+
+// A node that joins the restored cluster would act on the old cluster's configurations.
+func TestRestoredLogHoldsOnlyTheNewConfiguration(t *testing.T) {
+	t.Parallel()
+	first, second := single(t), single(t)
+	second.Node.ID = "second"
+	second.TLS.Raft, second.TLS.Gossip, second.WAL.Storage = certs.Require, certs.Require, config.StorageClustered
+	_, err := restoreFrom(first, backupFixture(t), backup.RestoreOptions{}) // puts a configuration above the floor
+	require.NoError(t, err)
+	_, err = restoreFrom(second, startExposed(t, first).post("/v1/cluster/backup", ""), backup.RestoreOptions{})
+	require.NoError(t, err)
+
+	s, err := openOffline(second, nil)
+	require.NoError(t, err)
+	defer s.closeOffline()
+	var members []raft.Server
+	for i := s.wal.Stats().First; i <= s.wal.Stats().Last; i++ {
+		var e raft.Log
+		require.NoError(t, s.wal.GetLog(i, &e))
+		if e.Type == raft.LogConfiguration {
+			members = append(members, raft.DecodeConfiguration(e.Data).Servers...)
+		}
+	}
+	require.Len(t, members, 1)
+	require.Contains(t, members[0].ID, "second@", "with required TLS, the voter id is random")
 }
 
 func TestFailedRestoreBlocksTheNodeUntilItIsRepeated(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/rescue"
 	"penstock/cluster/uid"
+	"penstock/internal/certs"
 	"penstock/node/backup"
 	"penstock/node/backup/archive"
 	"penstock/node/config"
@@ -55,6 +56,8 @@ func (s *storage) restore(r *archive.Reader, opts backup.RestoreOptions) (report
 		first, report.Paused = backup.FirstEntry(s.machine, r.Header, opts)
 		return first, nil
 	}
-	err = rescue.Adopt(s.recoverConfig(), repairableLog{s.wal}, stateMachine{s.machine}, load)
+	cfg, tls := s.recoverConfig(), s.cfg.TLS
+	cfg.Certified = !s.cfg.Single() && tls.Mode(tls.Raft) == certs.Require && tls.Mode(tls.Gossip) == certs.Require
+	err = rescue.Adopt(cfg, repairableLog{s.wal}, stateMachine{s.machine}, load)
 	return report, err
 }

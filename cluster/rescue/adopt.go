@@ -56,7 +56,7 @@ func Adopt(cfg Config, log replica.Log, sm replica.StateMachine, load func(id ui
 
 func (cfg Config) replica() replica.Config {
 	return replica.Config{
-		Dir: datadir.OnDisk(cfg.DataDir), NodeID: cfg.NodeID, Name: cfg.Name, Logger: cfg.Logger,
+		Dir: datadir.OnDisk(cfg.DataDir), NodeID: cfg.NodeID, Name: cfg.Name, Certified: cfg.Certified, Logger: cfg.Logger,
 		Fatal:     func(_ int, err error) { cfg.Logger.Error("cannot save a file", "error", err) },
 		PeerMoved: func(string) {}, SnapshotDamaged: func() {},
 	}

@@ -17,6 +17,8 @@ import (
 // Config describes the node to recover. The caller has locked its directory, and opened its log and state.
 type Config struct {
 	NodeID, Name, DataDir string
+	// Certified makes Adopt create a random voter id. See replica.Config.
+	Certified bool
 	// Lost lists the unreadable entries. Last is 0 if the end of a range is unknown.
 	Lost []LostEntries
 	// Unknown is set if the operator wants the log cut at an entry that this version cannot apply.

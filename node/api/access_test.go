@@ -405,6 +405,10 @@ func TestATailThatWaitsEndsWithItsToken(t *testing.T) {
 func TestEveryChangeOutlastsADrain(t *testing.T) {
 	s, _, _ := guarded(t)
 	for _, r := range s.api.table() {
+		if r.stream { // a drain aborts a stream, which may take an hour
+			require.False(t, r.change, r.pattern)
+			continue
+		}
 		require.Equal(t, !strings.HasPrefix(r.pattern, "GET "), r.change, r.pattern)
 	}
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,7 +82,7 @@ func (s *Source) Take(ctx context.Context, trigger Trigger, to Destination) erro
 func (s *Source) take(ctx context.Context, to Destination) (h archive.Header, size int64, err error) {
 	x, h, err := s.export(ctx)
 	if err != nil {
-		return h, 0, err
+		return h, 0, cmp.Or(context.Cause(ctx), err)
 	}
 	// The watcher closes the export, so that a destination that hangs in a write cannot hold the log.
 	ctx, abort := context.WithCancelCause(ctx)
