@@ -69,7 +69,7 @@ func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 	doubt := func(n *testNode) {
 		// A barrier that is far off keeps the node in doubt.
 		n.c.votes.mu.Lock()
-		n.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1}
+		n.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1 << 40}
 		n.c.votes.mu.Unlock()
 		require.NoError(t, n.c.replica.Doubt.Raise(0, "a test"))
 		eventually(t, 10*time.Second, func() bool { r, _ := leader.c.view.reports.get(n.id); return r.InDoubt }, "%s says so", n.id)
@@ -108,6 +108,9 @@ func TestADoubtEndsWithOneBarrierHoweverFarTheLogHadReached(t *testing.T) {
 	leader.propose(t, "a")
 	awaitSame(t, nodes...)
 	victim, before := followerOf(nodes, leader), leader.c.Status().LastIndex
+	victim.c.votes.mu.Lock()
+	victim.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1} // of an earlier term, and lost since
+	victim.c.votes.mu.Unlock()
 	require.NoError(t, victim.c.replica.Doubt.Raise(1<<40, "a test"))
 	eventually(t, 20*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "the doubt does not end")
 	var e raft.Log

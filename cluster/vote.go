@@ -86,8 +86,8 @@ func (v *voteGuard) mayVote(candidate replica.Position) error {
 
 // mayStand reports whether this node may ask for votes, which includes a vote for itself.
 func (v *voteGuard) mayStand() bool {
-	end, err := v.replica.LogEnd()
-	return err == nil && v.mayVote(end) == nil
+	end, _ := v.replica.LogEnd() // only lastResort uses it, and refuses if the log is unreadable
+	return v.mayVote(end) == nil
 }
 
 // lastResort is the exception for a node in doubt. It may vote if the voters without doubt are no majority, all
@@ -147,7 +147,8 @@ func (v *voteGuard) run(ctx context.Context) {
 			v.endDoubt("this node was elected as the best of all voters")
 		case leader == "":
 			v.pollVoters(ctx)
-		case barrier.Index == 0 && leader != v.cfg.NodeID:
+		case barrier.Term < in.raft.CurrentTerm() && leader != v.cfg.NodeID:
+			// Once per term, because an election of last resort can lose even a committed barrier.
 			v.askBarrier(ctx, in, leader)
 		}
 	}

@@ -112,7 +112,7 @@ func (r *Repairer) repairFrom(ctx context.Context, node string, w wanted) error 
 		}
 		good := w.accept(answer, from)
 		if len(good) > 0 {
-			if err := r.putBack(good, w.openEnd && from > w.first); err != nil {
+			if err := r.putBack(ctx, good, w.openEnd && from > w.first); err != nil {
 				return fmt.Errorf("entries %d to %d: %w", good[0].Index, good[len(good)-1].Index, err)
 			}
 			r.repaired.Add(float64(len(good)))
@@ -127,11 +127,13 @@ func (r *Repairer) repairFrom(ctx context.Context, node string, w wanted) error 
 }
 
 // putBack writes fetched entries. The first ones close an open end, so later ones are appended.
-func (r *Repairer) putBack(entries []*raft.Log, appended bool) error {
+func (r *Repairer) putBack(ctx context.Context, entries []*raft.Log, appended bool) error {
 	if r.node.Repairing() { // once Raft runs, it maintains the term itself
 		if err := r.replica.RaiseTerm(entries[len(entries)-1].Term); err != nil {
 			return err
 		}
+	} else if ctx.Err() != nil { // the node may have been closed before Raft started
+		return ctx.Err()
 	}
 	if appended {
 		return r.replica.Log.Log.StoreLogs(entries)

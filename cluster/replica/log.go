@@ -99,10 +99,10 @@ func (r *Replica) DurableEnd() (Position, error) {
 	return Position{Index: durable, Term: term}, nil
 }
 
-// HoldsCommitted reports whether the log holds a committed entry, or begins after it.
+// HoldsCommitted reports whether the log durably holds a committed entry, or begins after it.
 func (r *Replica) HoldsCommitted(entry Position) bool {
 	base, _ := r.Log.Base()
-	return base > entry.Index || r.Log.Holds(entry.Index, entry.Term)
+	return base > entry.Index || r.Log.Holds(entry.Index, entry.Term) && r.Log.Durable() >= entry.Index
 }
 
 // BlockingDamage returns the damage that keeps Raft from starting: everything except holes below its start.
