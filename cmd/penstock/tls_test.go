@@ -1,9 +1,13 @@
 package main
 
 import (
+	"crypto/tls"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -42,4 +46,25 @@ func TestTLSVerbsCreateAndRenewButNeverReplaceAnotherHoldersKey(t *testing.T) {
 	require.NotEqual(t, own, key("n1"))
 	_, shown, _ := cli(t, nil, "", "tls", "show", filepath.Join(dir, "n1.pem"))
 	require.Contains(t, shown, "localhost,n1.example,127.0.0.1,192.0.2.1,::1", "a renewal keeps the hosts")
+}
+
+func TestExpectClusterSendsNothingToAnotherClusterOfTheSameCA(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "tls")
+	code, _, errs := cli(t, nil, "", "tls", "init", "--cluster", "staging", "n1", "--dir", dir)
+	require.Equal(t, exitOK, code, errs)
+	cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "n1.pem"), filepath.Join(dir, "n1.key"))
+	require.NoError(t, err)
+	var requests atomic.Int32
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
+	server.TLS = &tls.Config{Certificates: []tls.Certificate{cert}}
+	server.StartTLS()
+	defer server.Close()
+	ask := func(cluster string) string {
+		_, _, errs := cli(t, nil, "", "channel", "list", "--addr", server.URL, "--ca", filepath.Join(dir, "ca.pem"), "--expect-cluster", cluster)
+		return errs
+	}
+	require.Contains(t, ask("prod"), `not a node of cluster "prod"`)
+	require.Zero(t, requests.Load())
+	ask("staging")
+	require.NotZero(t, requests.Load())
 }
