@@ -60,9 +60,10 @@ type Config struct {
 	AppendEntry func(dst []byte, stamp int64, commands [][]byte) []byte
 	// Check refuses a command that this binary could not apply, because committing it would stop every node. The
 	// leader calls it for each command, so it must be cheap. nil accepts all.
-	Check       func(command []byte) error
-	InitCommand func(clusterID [16]byte, name string) []byte // the first command of a new cluster; nil for none
-	ReportExtra func() json.RawMessage                       // shown in Members of every node; nil for none
+	Check        func(command []byte) error
+	FeatureLevel func() uint64                                // the level that a new member must support; nil for any
+	InitCommand  func(clusterID [16]byte, name string) []byte // the first command of a new cluster; nil for none
+	ReportExtra  func() json.RawMessage                       // shown in Members of every node; nil for none
 
 	// Audit records an action that this node took by itself. It may be nil, and must not block.
 	Audit func(action, detail string)

@@ -29,6 +29,7 @@ type Member struct {
 	PayloadComplete bool
 	Extra           json.RawMessage
 	Health          Health
+	Down            bool // according to gossip alone
 	NodeInfo
 }
 
@@ -38,6 +39,15 @@ type NodeInfo struct {
 	Zone    string
 	// FeatureMin and FeatureMax are the feature levels it can run at.
 	FeatureMin, FeatureMax uint32
+}
+
+// FeatureLimit returns the highest feature level that the member allows. It is 0 for a member that is down, because
+// the operator may be installing an older version on it.
+func (m Member) FeatureLimit() uint32 {
+	if m.Down {
+		return 0
+	}
+	return m.FeatureMax
 }
 
 // Members returns the members in the order of the configuration.
@@ -71,7 +81,10 @@ func (c *Cluster) Members() []Member {
 		}
 		m.Reachable = m.Reachable || m.VoterID == self
 		g, gossiped := c.gossip.node(m.ID)
-		m.NodeInfo = told(g)
+		m.NodeInfo, m.Down = told(g), gossiped && g.State != gossip.Alive
+		if m.ID == c.cfg.NodeID {
+			m.NodeInfo = c.cfg.NodeInfo // a cluster of one may not gossip
+		}
 		m.Health = healthOf(m.Reachable, m.LastContact >= 0, g.State, gossiped)
 		out = append(out, m)
 	}

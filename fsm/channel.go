@@ -82,7 +82,7 @@ func (c *channel) emitterNamed(name string) *emitter {
 // deliveries, unless Discard is set. Changing or removing an emitter closes its open compaction (DESIGN
 // 4.11).
 func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelResult {
-	want, err := spec.ParseStored(p.Spec, s.feature >= FeatureWebhookSecrets)
+	want, err := s.parseSpec(p.Spec)
 	if err != nil || want.Name == "" {
 		return command.ChannelResult{Status: command.Malformed, Message: fmt.Sprintf("spec: %v", err)}
 	}

@@ -219,7 +219,7 @@ func (s *state) fitRefusing(c *channel) {
 // boundDedup sets the bound, unless channels with on_full: refuse would have to forget ids.
 func (s *state) boundDedup(b command.DedupBound) command.PlainResult {
 	switch {
-	case s.feature < FeatureDedupBound:
+	case s.feature < levelDedupBound:
 		return command.PlainResult{Status: command.NotEnabled, Message: "a member may run a release that does not know this bound"}
 	case b.Bytes < MinDedupBound || b.Bytes > MaxDedupBound:
 		return command.PlainResult{Status: command.Malformed, Message: fmt.Sprintf("%d bytes: want %d to %d", b.Bytes, MinDedupBound, MaxDedupBound)}

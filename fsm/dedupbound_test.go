@@ -40,7 +40,7 @@ func TestF12AnIDIsKnownUntilTheEndOfItsWindow(t *testing.T) {
 
 // bound raises the feature level and bounds the ids of all channels.
 func (r *harness) bound(bytes uint64) command.PlainResult {
-	r.apply(command.Feature{Level: FeatureDedupBound})
+	r.apply(command.Feature{Level: levelDedupBound})
 	res, err := command.DecodePlainResult(r.apply(command.DedupBound{Bytes: bytes})[0])
 	require.NoError(r.t, err)
 	return res

@@ -20,6 +20,8 @@ func (m *Machine) Fork(id [16]byte) {
 	s := m.mu.state
 	s.forks = append(s.forks, fork{s.index, id})
 	s.mark(rowKey(tableForks, s.index))
+	s.feature = max(s.feature, levelForks) // keeps out the versions that cannot read this row
+	s.mark(rowFeature)
 }
 
 // clusterAt returns the id of the cluster that wrote the entry at index.

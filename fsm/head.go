@@ -3,6 +3,7 @@ package fsm
 import (
 	"fmt"
 
+	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
 )
 
@@ -107,6 +108,10 @@ func (l *loader) finish(h head) (*state, error) {
 		if l.s.tracker.sums[t] != h.sums[t] {
 			return nil, fmt.Errorf("the rows of table %s do not match their stored hash", t)
 		}
+	}
+	// Only after the hashes, because a damaged row must not pass for the work of a later version.
+	if err := checkFeature(command.Feature{Level: l.s.feature}); err != nil {
+		return nil, err
 	}
 	for _, c := range l.s.order {
 		l.s.countDedup(c)

@@ -19,14 +19,6 @@ const (
 	// the retry state and the resolved set (DESIGN 4.12).
 	Window = 65_536
 
-	// FeatureLevel is the highest feature level this binary knows.
-	FeatureLevel = 3
-
-	// FeatureWebhookSecrets is the first level with webhook.tls and with references in webhook.url.
-	FeatureWebhookSecrets = 3
-
-	FeatureDedupBound = 2 // the level that enables dedup-bound commands
-
 	ringEvery  = 4096 // indexes between two hashes of the ring
 	ringHashes = 64   // hashes kept
 	second     = int64(1e9)

@@ -301,9 +301,7 @@ func (s *state) readMeta(row string, r *wire.Reader) error {
 	case rowCreated:
 		s.created = r.Uint()
 	case rowFeature:
-		if s.feature = r.Uint(); s.feature > FeatureLevel {
-			return fmt.Errorf("feature level %d, this binary knows %d", s.feature, FeatureLevel)
-		}
+		s.feature = r.Uint()
 	case rowCluster:
 		s.cluster.set = r.Bool()
 		copy(s.cluster.id[:], r.Raw(len(s.cluster.id)))

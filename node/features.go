@@ -8,10 +8,28 @@ import (
 	"penstock/cluster"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/node/config"
 )
 
-// This binary supports the feature levels featureMin to fsm.FeatureLevel, and gossips that range.
+// A node gossips that it allows the feature levels featureMin to featureMax.
 const featureMin = 1
+
+// featureMax applies the operator's hold. To its peers a held node looks like an older version, so one such node
+// holds the level under any leader.
+func featureMax(c config.Cluster) uint32 {
+	if c.MaxFeatureLevel == 0 {
+		return fsm.FeatureLevel
+	}
+	return uint32(min(c.MaxFeatureLevel, fsm.FeatureLevel))
+}
+
+// checkCommand runs on the leader. It refuses a command that this binary, or another member's, could not apply.
+func (n *Node) checkCommand(b []byte) error {
+	if err := fsm.Check(b); err != nil {
+		return err
+	}
+	return n.machine.CheckEnabled(b)
+}
 
 // featurePoll is how often the leader checks for features to enable.
 const featurePoll = 250 * time.Millisecond
@@ -26,7 +44,6 @@ type featureCluster interface {
 // features runs on the leader. It raises the cluster's feature level once every member supports it, and then
 // sets the initial dedup bound.
 type features struct {
-	nodeID  string
 	machine *fsm.Machine
 	cluster featureCluster
 	log     *slog.Logger
@@ -54,29 +71,31 @@ func (f *features) run(ctx context.Context) {
 
 // lacking returns the command that the cluster needs next, or nil.
 func (f *features) lacking() command.Command {
-	_, initialized := f.machine.HashKey()
-	switch {
-	case !initialized:
+	if _, initialized := f.machine.HashKey(); !initialized {
 		return nil
-	case f.machine.Feature() < fsm.FeatureLevel:
-		if !f.allKnow(fsm.FeatureLevel) {
-			return nil
+	}
+	if level := commonLevel(f.cluster.Members()); level > f.machine.Feature() {
+		return command.Feature{Level: level}
+	}
+	if held := f.machine.Dedup(); held.Bound == 0 {
+		bound := command.DedupBound{Bytes: firstDedupBound(held)}
+		if f.machine.CheckEnabled(command.Encode(bound)) == nil {
+			return bound
 		}
-		return command.Feature{Level: fsm.FeatureLevel}
-	case f.machine.Dedup().Bound == 0:
-		return command.DedupBound{Bytes: firstDedupBound(f.machine.Dedup())}
 	}
 	return nil
 }
 
-// allKnow reports whether every member is known to support level. A silent member may run an older release.
-func (f *features) allKnow(level uint32) bool {
-	for _, m := range f.cluster.Members() {
-		if m.ID != f.nodeID && m.FeatureMax < level {
-			return false
-		}
+// commonLevel returns the highest level that all members allow, including nonvoters and this node.
+func commonLevel(members []cluster.Member) uint64 {
+	if len(members) == 0 {
+		return 0
 	}
-	return true
+	level := uint32(fsm.FeatureLevel)
+	for _, m := range members {
+		level = min(level, m.FeatureLimit())
+	}
+	return uint64(level)
 }
 
 // firstDedupBound doubles the default until channels with on_full: refuse use at most half of it.

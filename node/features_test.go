@@ -3,6 +3,9 @@ package node
 import (
 	"context"
 	"log/slog"
+	"net/http"
+	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -33,9 +36,11 @@ func (c *appliedAtOnce) set(leader bool, level uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.leader = leader
-	c.members = []cluster.Member{
-		{ID: "n1"}, {ID: "n2", NodeInfo: cluster.NodeInfo{FeatureMax: fsm.FeatureLevel}}, {ID: "n3", NodeInfo: cluster.NodeInfo{FeatureMax: level}},
-	}
+	c.members = []cluster.Member{allowing(fsm.FeatureLevel), allowing(fsm.FeatureLevel + 1), allowing(level)}
+}
+
+func allowing(level uint32) cluster.Member {
+	return cluster.Member{NodeInfo: cluster.NodeInfo{FeatureMax: level}}
 }
 
 func (c *appliedAtOnce) applied() uint64 {
@@ -76,31 +81,64 @@ func TestFeaturesWaitForTheOldestMember(t *testing.T) {
 		c := &appliedAtOnce{t: t, machine: machine}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		f := &features{nodeID: "n1", machine: machine, cluster: c, log: slog.New(slog.DiscardHandler)}
+		f := &features{machine: machine, cluster: c, log: slog.New(slog.DiscardHandler)}
 		go f.run(ctx)
 		pass := func() { time.Sleep(3 * featurePoll); synctest.Wait() }
 
-		c.set(true, 1)
+		c.set(true, 0)
 		pass()
 		require.Zero(t, c.applied(), "the cluster is not initialized")
 		_, err := c.Propose(ctx, command.Encode(command.ClusterInit{ClusterID: [16]byte{1}, Key: event.HashKey{1}, Name: "c"}))
 		require.NoError(t, err)
 		pass()
-		require.EqualValues(t, 1, c.applied(), "n3 runs an older program")
+		require.EqualValues(t, 1, c.applied(), "the version of n3 is unknown")
 		c.set(false, fsm.FeatureLevel)
 		pass()
 		require.EqualValues(t, 1, c.applied(), "only a leader proposes")
+		c.set(true, 2)
+		pass()
+		require.EqualValues(t, 2, machine.Feature(), "the level rises as far as the oldest member allows")
+		require.NotZero(t, machine.Dedup().Bound)
 		c.set(true, fsm.FeatureLevel)
 		pass()
 		require.EqualValues(t, fsm.FeatureLevel, machine.Feature())
 		require.EqualValues(t, fsm.DefaultDedupBound, machine.Dedup().Bound)
-		require.EqualValues(t, 3, c.applied())
+		require.EqualValues(t, 4, c.applied())
 		pass()
-		require.EqualValues(t, 3, c.applied(), "nothing is written once all is there")
+		require.EqualValues(t, 4, c.applied(), "nothing is written once all is there")
 	})
 }
 
 func TestTheFirstBoundLeavesRoomBesideWhatIsHeld(t *testing.T) {
 	require.EqualValues(t, 1<<30, firstDedupBound(fsm.DedupInfo{Bytes: 8 << 30, Refusing: 1 << 29}))
 	require.EqualValues(t, 8<<30, firstDedupBound(fsm.DedupInfo{Refusing: 3 << 30}))
+}
+
+func TestStoppedMemberHoldsTheFeatureLevel(t *testing.T) {
+	stopped := allowing(fsm.FeatureLevel)
+	stopped.Down = true
+	require.Zero(t, commonLevel([]cluster.Member{allowing(fsm.FeatureLevel), stopped}), "it may return with an older version")
+}
+
+func TestHeldNodeRefusesNewFeaturesUntilTheHoldEnds(t *testing.T) {
+	cfg := single(t)
+	cfg.Cluster.MaxFeatureLevel = 2
+	for _, step := range []struct {
+		level  string
+		status int
+		answer string
+	}{{"2", http.StatusConflict, "waiting for " + cfg.Node.ID}, {strconv.Itoa(fsm.FeatureLevel), http.StatusOK, `"changed":true`}} {
+		r := start(t, cfg)
+		require.Eventually(t, func() bool {
+			_, status := r.request("GET", "/v1/cluster", "", nil)
+			return strings.Contains(status, `"feature_level":`+step.level)
+		}, time.Minute, 20*time.Millisecond)
+		status, answer := r.request("PUT", "/v1/channels/c", "application/json", strings.NewReader(`{"semantics":"at-least-once",
+			"order":"none","emitters":[{"name":"e","kind":"webhook","webhook":{"url":"http://127.0.0.1:1/${env:PENSTOCK_SECRET_A}"}}]}`))
+		require.Equal(t, step.status, status, answer)
+		require.Contains(t, answer, step.answer)
+		r.stop()
+		require.NoError(t, r.wait())
+		cfg.Cluster.MaxFeatureLevel = 0
+	}
 }

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"runtime"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
@@ -13,6 +15,22 @@ func newRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r
+}
+
+// versionMetrics show the progress of an upgrade.
+func versionMetrics(version string, m *fsm.Machine) []prometheus.Collector {
+	return []prometheus.Collector{
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "penstock_build_info", Help: "Always 1; the labels version and goversion describe the binary.",
+			ConstLabels: prometheus.Labels{"version": version, "goversion": runtime.Version()},
+		}, func() float64 { return 1 }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "penstock_fsm_feature_level", Help: "Feature level of the cluster; it never falls.",
+		}, func() float64 { return float64(m.Feature()) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "penstock_fsm_supported_feature_level", Help: "Highest feature level of this binary.",
+		}, func() float64 { return fsm.FeatureLevel }),
+	}
 }
 
 // quorumMetrics exports this node's view of the quorum's safety margin. The leader's is the most accurate.

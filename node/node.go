@@ -190,13 +190,14 @@ func (n *Node) openCluster() (err error) {
 		RaftAddr: c.Node.Raft, RaftAdvertise: c.RaftAdvertise(),
 		GossipAddr: c.Node.Gossip, GossipAdvertise: c.GossipAdvertise(), HTTPAdvertise: c.HTTPAdvertise(),
 		Seeds: c.Cluster.Seeds, Single: c.Single(), GossipKeys: keys, TLS: peer.TLS{Raft: n.tls.raft, Gossip: n.tls.gossip},
-		NodeInfo: cluster.NodeInfo{Version: n.opts.Version, Zone: c.Node.Zone, FeatureMin: featureMin, FeatureMax: fsm.FeatureLevel},
+		NodeInfo:     cluster.NodeInfo{Version: n.opts.Version, Zone: c.Node.Zone, FeatureMin: featureMin, FeatureMax: featureMax(c.Cluster)},
+		FeatureLevel: n.machine.Feature,
 		Timers: cluster.Timers{
 			Heartbeat: time.Duration(c.Cluster.Heartbeat), Election: time.Duration(c.Cluster.Election), Lease: time.Duration(c.Cluster.Lease),
 		},
 		SnapshotBytes: int64(c.Cluster.SnapshotBytes), TrailingLogs: uint64(c.Cluster.TrailingEntries),
 		Admit:       peerauth.New(c.Node.ID, n.access, n.machine).Admit,
-		AppendEntry: command.AppendEntry, Check: fsm.Check, InitCommand: initCommand, ReportExtra: n.report,
+		AppendEntry: command.AppendEntry, Check: n.checkCommand, InitCommand: initCommand, ReportExtra: n.report,
 		SnapshotRoom: n.spaceForState, Lock: n.lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
 		Removed:    func(err error) { n.removed <- err },
 		ScrubEvery: scrubEvery(c.WAL.Scrub), Audit: n.act,
@@ -280,6 +281,7 @@ func (n *Node) openBridges() error {
 		return fmt.Errorf("metrics of the libraries: %w", err)
 	}
 	n.registry.MustRegister(b.all...)
+	n.registry.MustRegister(versionMetrics(n.opts.Version, n.machine)...)
 	n.registry.MustRegister(newQuorumMetrics(n.cluster.Members))
 	return nil
 }
@@ -350,7 +352,7 @@ func lacking(s cluster.Status, lease bool) error {
 func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	var wg sync.WaitGroup
 	ticker := &owner.Ticker{Machine: n.machine, Cluster: n.cluster, IsLeader: n.cluster.IsLeader, Logger: n.log}
-	enabling := &features{nodeID: n.cfg.Node.ID, machine: n.machine, cluster: n.cluster, log: n.log}
+	enabling := &features{machine: n.machine, cluster: n.cluster, log: n.log}
 	wg.Go(func() { n.runners.Run(ctx) })
 	wg.Go(func() { n.placer.Run(ctx) })
 	wg.Go(func() { enabling.run(ctx) })

@@ -124,8 +124,7 @@ func (s *storage) loadState(path string) (err error) {
 	if err == nil {
 		return nil
 	}
-	var later *fsm.ErrTooNew
-	if !errors.As(err, &later) && !errors.Is(err, syscall.EIO) {
+	if !isTooNew(err) && !errors.Is(err, syscall.EIO) {
 		// Only this node writes the checkpoint, so any other error means damage.
 		err = fmt.Errorf("%w: %w", errState, err)
 	}

@@ -142,6 +142,13 @@ It then delivers every event to the emitters of its channel, with retries and a 
 	}
 	root.AddCommand(secretCommand(a))
 	group(root)
+	showVersion := root.Flags().Bool("version", false, "print the version")
+	root.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *showVersion {
+			return a.versionCommand().RunE(cmd, nil)
+		}
+		return cmd.Help()
+	}
 	root.AddCommand(a.devCommand(), a.serverCommand(), a.channelCommand(), a.sendCommand(), a.tailCommand(), a.ledgerCommand(),
 		a.explainCommand(), a.dlqCommand(), a.auditCommand(), a.emitterCommand(), a.clusterCommand(), a.healthCommand(), a.configCommand(), a.tokenCommand(), a.walCommand(),
 		a.tlsCommand(), a.benchCommand(), a.versionCommand())

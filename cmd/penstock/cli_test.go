@@ -358,4 +358,14 @@ func TestCompletionIsThere(t *testing.T) {
 	code, out, _ := cli(t, nil, "", "version")
 	require.Zero(t, code)
 	require.Contains(t, out, "penstock dev (go")
+	_, flagged, _ := cli(t, nil, "", "--version")
+	require.Equal(t, out, flagged)
+}
+
+func TestStatusShowsTheMembersThatAllowAHigherFeatureLevel(t *testing.T) {
+	f := newFake(t, map[string]string{
+		"GET /v1/cluster": `{"feature_level":2,"members":[{"id":"n1","feature_max":3},{"id":"n2","feature_max":2}]}`,
+	})
+	_, out, _ := cli(t, f, "", "cluster", "status")
+	require.Contains(t, out, "level 2, n1 allows 3\n")
 }

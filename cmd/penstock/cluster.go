@@ -44,6 +44,9 @@ func (a *app) clusterStatus() *cobra.Command {
 				if s.DamagedEntries > 0 {
 					row(w, "damaged:", fmt.Sprintf("%d entries of the log, not repaired yet", s.DamagedEntries))
 				}
+				if s.FeatureLevel > 0 {
+					row(w, "features:", featureText(s))
+				}
 				row(w, "dedup:", dedupText(s.Dedup))
 				row(w, "state hash:", fmt.Sprintf("%s at %d", s.StateHash.Hash, s.StateHash.Index))
 				row(w)
@@ -77,6 +80,17 @@ func (a *app) clusterMembers() *cobra.Command {
 			return a.print(map[string]any{"members": s.Members}, func(w io.Writer) { printMembers(w, s.Members) })
 		},
 	}
+}
+
+// featureText shows the cluster's feature level, and the members whose limit differs from it.
+func featureText(s client.Cluster) string {
+	text := fmt.Sprintf("level %d", s.FeatureLevel)
+	for _, m := range s.Members {
+		if m.FeatureMax != 0 && m.FeatureMax != s.FeatureLevel {
+			text += fmt.Sprintf(", %s allows %d", m.ID, m.FeatureMax)
+		}
+	}
+	return text
 }
 
 func printMembers(w io.Writer, members []client.Member) {

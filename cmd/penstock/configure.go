@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"io"
 	"runtime"
-	"runtime/debug"
 
 	"github.com/spf13/cobra"
 
+	"penstock/fsm"
 	"penstock/node"
 	"penstock/node/access"
 	"penstock/node/config"
@@ -49,22 +49,17 @@ func (a *app) configCommand() *cobra.Command {
 	return c
 }
 
-// version is set by the linker (see Makefile).
-var version = "dev"
+// The Makefile sets these through the linker, from the file VERSION and from git.
+var version, revision = "dev", ""
 
 func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version", Args: args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
-			revision := ""
-			if info, ok := debug.ReadBuildInfo(); ok {
-				for _, s := range info.Settings {
-					if s.Key == "vcs.revision" {
-						revision = s.Value
-					}
-				}
+			v := map[string]any{
+				"version": version, "revision": revision, "go": runtime.Version(),
+				"platform": runtime.GOOS + "/" + runtime.GOARCH, "feature_level": fsm.FeatureLevel,
 			}
-			v := map[string]string{"version": version, "revision": revision, "go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH}
 			return a.print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "penstock %s (%s, %s)\n", version, v["go"], v["platform"])
 			})

@@ -183,6 +183,7 @@ type Cluster struct {
 	Horizon      uint64 `json:"horizon"`
 	Installs     uint64 `json:"installs"` // snapshots this node installed since it started
 	Lease        bool   `json:"lease"`
+	FeatureLevel uint64 `json:"feature_level,omitempty"` // 0 if the node does not report it
 	// InDoubt: the node may lack entries that it acknowledged, and neither votes nor leads until it has caught up.
 	InDoubt bool `json:"in_doubt"`
 	// DamagedEntries counts log entries that are not repaired yet.
@@ -239,6 +240,7 @@ type Member struct {
 	Health          string `json:"health"`
 	Version         string `json:"version,omitempty"`
 	Zone            string `json:"zone,omitempty"`
+	FeatureMax      uint64 `json:"feature_max,omitempty"`
 }
 
 // defaultWait is how long Follow asks a node to wait for new events.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"penstock/internal/secret"
 )
@@ -47,31 +48,36 @@ func (c *Channel) Canonical() []byte {
 	return b
 }
 
-// ParseStored parses the spec in a log entry. Unlike ParseJSON, it rejects keys that an older node would
-// reject, because all nodes must make the same decision. allowTLS says that all nodes know webhook.tls.
-func ParseStored(b []byte, allowTLS bool) (Channel, error) {
-	var newer struct {
-		Emitters []struct {
-			Batch   json.RawMessage
-			Webhook struct{ TLS json.RawMessage }
-		}
-	}
-	_ = json.Unmarshal(b, &newer) // ParseJSON reports malformed input
-	for _, e := range newer.Emitters {
-		if e.Batch != nil {
-			return Channel{}, errors.New("parse channel: the stored form has no key batch")
-		}
-		if e.Webhook.TLS != nil && !allowTLS {
-			return Channel{}, errors.New("parse channel: webhook.tls needs a higher feature level")
-		}
+// ParseStored parses the spec in a log entry. Unlike ParseJSON, it rejects the key batch as an older node does,
+// because all nodes must make the same decision.
+func ParseStored(b []byte) (Channel, error) {
+	if HasKey(b, "emitters.batch") {
+		return Channel{}, errors.New("parse channel: the stored form has no key batch")
 	}
 	return ParseJSON(b)
 }
 
-// UsesWebhookSecrets reports whether a webhook has TLS settings or a reference in its URL. Older nodes support
-// neither.
-func (c *Channel) UsesWebhookSecrets() bool {
+// HasKey reports whether a JSON object has a key such as "emitters.webhook.tls", with any value. The path may lead
+// through arrays of objects. Like encoding/json, it ignores case.
+func HasKey(b []byte, path string) bool {
+	objects := make([]map[string]json.RawMessage, 1)
+	if json.Unmarshal(b, &objects[0]) != nil {
+		_ = json.Unmarshal(b, &objects) // other values have no keys
+	}
+	first, rest, nested := strings.Cut(path, ".")
+	for _, object := range objects {
+		for key, value := range object {
+			if strings.EqualFold(key, first) && (!nested || HasKey(value, rest)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// HasReferenceInURL reports whether the URL of a webhook refers to a secret.
+func (c *Channel) HasReferenceInURL() bool {
 	return slices.ContainsFunc(c.Emitters, func(e Emitter) bool {
-		return e.Webhook != nil && (e.Webhook.TLS != WebhookTLS{} || secret.HasReference(e.Webhook.URL))
+		return e.Webhook != nil && secret.HasReference(e.Webhook.URL)
 	})
 }

@@ -29,7 +29,7 @@ func TestBatchIsShownToUsersAndStoredAsCompaction(t *testing.T) {
 		next.Emitters[0].Compaction.Events = 8
 		require.Equal(t, []Change{{"emitters[e].batch.events", "7", "8"}}, Diff(&c, &next))
 
-		_, err = ParseStored(text, true)
+		_, err = ParseStored(text)
 		require.Equal(t, key == "batch", err != nil, "older nodes reject batch in the log")
 	}
 }
@@ -53,7 +53,7 @@ func TestR16R17UnusableURLsAreRefusedButStillLoad(t *testing.T) {
 		"http://h/?token=${env:TOKEN}":  "",
 		"http://h/${file:/my keys/a}":   "",
 	} {
-		c, err := ParseStored(withEmitter(`"kind":"webhook","webhook":{"url":"`+address+`"}`), true)
+		c, err := ParseStored(withEmitter(`"kind":"webhook","webhook":{"url":"` + address + `"}`))
 		require.NoError(t, err)
 		require.Equal(t, address, c.Emitters[0].Webhook.URL)
 		if want == "" {

@@ -81,17 +81,16 @@ func (a channelAPI) putChannel(r *http.Request) (any, *problem) {
 	if prob := a.readIndex(ctx); prob != nil {
 		return nil, prob
 	}
-	if want.UsesWebhookSecrets() && a.deps.Machine.Feature() < fsm.FeatureWebhookSecrets {
-		return nil, newProblem(http.StatusConflict, kindConflict, "channel not changed",
-			"webhook.tls and references in webhook.url are available once all members are upgraded and running").notCommitted()
+	cmd := command.ChannelPut{Spec: want.Canonical(), Discard: discards(r)}
+	if prob := a.requireEnabled(cmd, "channel not changed"); prob != nil {
+		return nil, prob
 	}
 	if dryRun {
 		return a.dryRun(&want, discards(r)), nil
 	}
-	if ch, same := a.deps.Machine.ChannelIs(want.Name, want.Canonical()); same {
+	if ch, same := a.deps.Machine.ChannelIs(want.Name, cmd.Spec); same {
 		return a.changeAnswer(ch.Name, command.ChannelResult{Index: ch.Index, Version: ch.Version}), nil
 	}
-	cmd := command.ChannelPut{Spec: want.Canonical(), Discard: discards(r)}
 	return a.changeChannel(ctx, act, &want, discards(r), cmd)
 }
 

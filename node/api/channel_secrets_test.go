@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/fsm"
 	"penstock/fsm/command"
 )
 
@@ -34,7 +33,7 @@ func TestNewWebhookSettingsWaitForTheOldestNode(t *testing.T) {
 	for _, fields := range []string{`"url":"https://x.example/${env:A}"`, `"url":"https://x.example/","tls":{"ca":"${env:A}"}`} {
 		s := newSurface(t)
 		require.Contains(t, s.putWebhook(fields).problem(409, "conflict").Detail, "upgraded")
-		s.Commit(command.Feature{Level: fsm.FeatureWebhookSecrets})
+		s.Commit(command.Feature{Level: 3})
 		s.putWebhook(fields).ok(nil)
 	}
 }

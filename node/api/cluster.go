@@ -25,6 +25,7 @@ type clusterAnswer struct {
 	Horizon      uint64 `json:"horizon"`
 	Installs     uint64 `json:"installs"`
 	Lease        bool   `json:"lease"`
+	FeatureLevel uint64 `json:"feature_level"`
 	// InDoubt means that this node may lack acknowledged entries. It does not vote or lead until it has caught up.
 	InDoubt bool `json:"in_doubt"`
 	// DamagedEntries counts the entries of this node's log that await repair.
@@ -101,7 +102,7 @@ func (a clusterAPI) clusterStatus(r *http.Request) (any, *problem) {
 		CommitIndex: s.CommitIndex, AppliedIndex: s.AppliedIndex, FirstIndex: first, LastIndex: last, BaseIndex: base,
 		Floor: a.deps.Machine.Floor(), Horizon: a.deps.Machine.Horizon(), Installs: s.Installs,
 		Lease: a.deps.Cluster.Lease().Valid(), Waiting: s.Waiting, InDoubt: s.InDoubt, DamagedEntries: s.DamagedEntries,
-		Dedup:  dedupOf(a.deps.Machine.Dedup()),
+		Dedup: dedupOf(a.deps.Machine.Dedup()), FeatureLevel: a.deps.Machine.Feature(),
 		Hashes: []ringHash{}, Members: []memberAnswer{}, Known: []outsiderAnswer{},
 	}
 	out.StateHash.Index, out.StateHash.Hash, out.StateHash.Tables = a.deps.Machine.StateHash()

@@ -62,12 +62,11 @@ func (a clusterAPI) boundDedup(r *http.Request) (any, *problem) {
 }
 
 func (a clusterAPI) commitBound(ctx context.Context, bound spec.Size) *problem {
-	// The command must not enter the log before every member can apply it.
-	if a.deps.Machine.Feature() < fsm.FeatureDedupBound {
-		return newProblem(http.StatusConflict, kindConflict, "bound not changed",
-			"a member may run a release that does not know this bound").notCommitted()
+	cmd := command.DedupBound{Bytes: uint64(bound)}
+	if prob := a.requireEnabled(cmd, "bound not changed"); prob != nil {
+		return prob
 	}
-	switch result, prob := a.commitPlain(ctx, command.DedupBound{Bytes: uint64(bound)}); {
+	switch result, prob := a.commitPlain(ctx, cmd); {
 	case prob != nil:
 		return prob
 	case result.Status == command.Malformed:

@@ -73,7 +73,8 @@ type Cluster struct {
 	// because the log is truncated only up to the older of two snapshots.
 	TrailingEntries int `yaml:"trailing_entries" doc:"log entries kept behind a snapshot for followers that lag"`
 	// ReplaceLost applies only if tls.raft and tls.gossip are require.
-	ReplaceLost Delay `yaml:"replace_lost" doc:"with TLS, a node that lost its disk gets its vote back after this long; off waits for penstock cluster replace"`
+	ReplaceLost     Delay `yaml:"replace_lost" doc:"with TLS, a node that lost its disk gets its vote back after this long; off waits for penstock cluster replace"`
+	MaxFeatureLevel int   `yaml:"max_feature_level" doc:"keeps the cluster's feature level from rising above this, so that you can undo an upgrade; 0 for no limit"`
 }
 
 // The values of wal.storage. The value s3 is reserved and rejected.

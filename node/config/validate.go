@@ -191,6 +191,7 @@ func (k *checker) storage() {
 	}
 	k.size("cluster.snapshot_bytes", k.Cluster.SnapshotBytes, mib, 1024*gib)
 	k.number("cluster.trailing_entries", k.Cluster.TrailingEntries, 16, 10_000_000)
+	k.number("cluster.max_feature_level", k.Cluster.MaxFeatureLevel, 0, 1000)
 
 	d := k.DeadLetter
 	if d.Directory != "" && k.Node.DataDir != "" && filepath.Clean(d.Directory) == filepath.Clean(k.Node.DataDir) {

@@ -50,6 +50,7 @@ type writers struct {
 	stop    chan struct{}
 	wg      sync.WaitGroup
 	unknown atomic.Int64
+	pause   sync.Mutex // no new batch starts while a test holds it
 	// lastAck is when the newest 200 arrived, in Unix nanoseconds: what a failover is measured by.
 	lastAck atomic.Int64
 	mu      struct {
@@ -76,7 +77,9 @@ func startWriters(t *testing.T, channel string, addresses []string, n, size int)
 
 func (w *writers) write(name string, clients []*client.Client) {
 	for first := 0; ; first += w.size {
+		w.pause.Lock()
 		body := batch(name, first, w.size)
+		w.pause.Unlock()
 		w.note(w.mu.sent, name, first)
 		for {
 			select {

@@ -3,9 +3,11 @@ package e2e
 import (
 	"cmp"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -16,29 +18,145 @@ import (
 )
 
 const (
-	// rollingFrom is a commit whose nodes can share a cluster with this build. PENSTOCK_ROLLING_FROM overrides it.
-	rollingFrom = "4c46765"
+	// lastRelease is the commit of the last release. PENSTOCK_ROLLING_FROM overrides it.
+	lastRelease      = "4c46765"
+	lastReleaseLevel = 2
+	// newKey and newValue are webhook settings above that feature level.
+	newKey   = `"url":"https://127.0.0.1:1/","tls":{"ca":"${env:PENSTOCK_SECRET_CA}"}`
+	newValue = `"url":"https://127.0.0.1:1/${env:PENSTOCK_SECRET_PATH}"`
+
 	// stoppedFrom is a commit from before nodes proved a shared key, so only its files are compatible.
 	// PENSTOCK_STOPPED_FROM overrides it.
 	stoppedFrom = "058ecf7"
 )
 
-// After each restart every node leads once, so that both builds lead and follow the other.
+// Every node leads a mixed cluster with each binary: on the way up, or on the way back while the level is held.
 func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
 	systems.Only(t)
-	u := startOldCluster(t, cmp.Or(os.Getenv("PENSTOCK_ROLLING_FROM"), rollingFrom))
+	u := startOldCluster(t, cmp.Or(os.Getenv("PENSTOCK_ROLLING_FROM"), lastRelease))
+	old := u.opts.binary
+	n1, n2, n3 := u.nodes[0], u.nodes[1], u.nodes[2]
+
+	u.restart(n1, binary)
+	u.leadInTurnAtOldLevel()
+	u.restart(n2, binary)
+	u.leadInTurnAtOldLevel()
+	u.checkLeaderRefusesForOldNode(n3)
+
+	t.Log("all nodes are upgraded, and one holds the level")
+	u.restart(n3, binary, fmt.Sprint("PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=", lastReleaseLevel))
+	u.leadInTurnAtOldLevel()
+
+	t.Log("one node goes back, with files that this build wrote")
+	u.snapshot(n1)
+	u.restart(n1, old)
+	u.restart(n3, binary)
+	u.leadInTurnAtOldLevel()
+
+	t.Log("the level rises after the last upgrade")
+	u.restart(n1, binary)
 	for _, p := range u.nodes {
-		require.Zero(t, p.term(time.Minute))
+		eventually(t, time.Minute, p.id+" accepts the new key", func() error {
+			if status, answer := p.putWebhook(newKey); status >= 300 {
+				return fmt.Errorf("%d %s", status, answer)
+			}
+			return nil
+		})
+		require.Greater(t, p.metric("penstock_fsm_feature_level"), float64(lastReleaseLevel))
+	}
+	u.checkOldNodeCannotJoin()
+
+	t.Log("going back now fails, and does no harm")
+	require.Zero(t, n2.term(time.Minute))
+	n2.binary = old
+	n2.start()
+	require.Equal(t, 13, n2.exit(time.Minute))
+	n2.binary = binary
+	n2.start()
+	n2.waitReady(time.Minute)
+	u.checkNothingLost()
+}
+
+func (u *upgrade) restart(p *proc, binary string, env ...string) {
+	require.Zero(u.t, p.term(time.Minute))
+	u.load.waitAcks(100, time.Minute)
+	p.binary, u.opts.env = binary, env
+	p.start()
+	p.waitReady(time.Minute)
+}
+
+func (u *upgrade) snapshot(p *proc) {
+	eventually(u.t, time.Minute, "a snapshot on "+p.id, func() error { return p.client().Snapshot(u.t.Context()) })
+}
+
+func (p *proc) putWebhook(fields string) (status int, answer string) {
+	spec := channelSpec("new", "", `{"name":"e","kind":"webhook","webhook":{`+fields+`}}`)
+	return p.do(http.MethodPut, "/v1/channels/new", "application/json", spec)
+}
+
+// leadInTurnAtOldLevel checks that every node refuses the new key, whichever node leads.
+func (u *upgrade) leadInTurnAtOldLevel() {
+	for _, leader := range u.nodes {
+		u.makeLeader(leader)
 		u.load.waitAcks(100, time.Minute)
-		p.binary = binary
-		p.start()
-		p.waitReady(time.Minute)
-		for _, next := range u.nodes {
-			u.makeLeader(next)
-			u.load.waitAcks(100, time.Minute)
+		for _, p := range u.nodes {
+			if p.binary != binary {
+				u.checkRefused(p, newKey, "tls") // an unknown key for the last release
+				continue
+			}
+			u.checkRefused(p, newKey, "webhook.tls needs feature level")
+			u.checkRefused(p, newValue, "webhook.url needs feature level")
+			require.EqualValues(u.t, lastReleaseLevel, p.metric("penstock_fsm_feature_level"))
 		}
 	}
-	u.checkNothingLost()
+	u.checkSameHashes()
+}
+
+func (u *upgrade) checkRefused(p *proc, fields, reason string) {
+	eventually(u.t, time.Minute, p.id+" refuses "+fields, func() error {
+		status, answer := p.putWebhook(fields)
+		if status >= 500 { // an election
+			return fmt.Errorf("%d %s", status, answer)
+		}
+		require.GreaterOrEqual(u.t, status, 400, answer)
+		require.Contains(u.t, answer, reason)
+		return nil
+	})
+}
+
+// checkLeaderRefusesForOldNode sends a value that the only old node does not recognize as new, and so forwards.
+func (u *upgrade) checkLeaderRefusesForOldNode(old *proc) {
+	eventually(u.t, time.Minute, "the leader refuses the new value", func() error {
+		u.makeLeader(u.nodes[0])
+		status, answer := old.putWebhook(newValue)
+		if strings.Contains(answer, "webhook.url needs feature level") {
+			return nil
+		}
+		old.do(http.MethodDelete, "/v1/channels/new", "", nil) // the old node may have won an election
+		return fmt.Errorf("%d %s", status, answer)
+	})
+}
+
+// checkSameHashes compares the states of the running versions at one index. The load pauses for that.
+func (u *upgrade) checkSameHashes() {
+	u.load.pause.Lock()
+	defer u.load.pause.Unlock()
+	waitApplied(u.t, u.group)
+}
+
+func (u *upgrade) checkOldNodeCannotJoin() {
+	n4 := u.add("n4") // runs the last release
+	n4.start()
+	eventually(u.t, time.Minute, "the old node is refused for its level", func() error {
+		err := u.c.SetMember(u.t.Context(), "n4", "nonvoter")
+		require.Error(u.t, err)
+		if strings.Contains(err.Error(), fmt.Sprint("allows at most ", lastReleaseLevel)) {
+			return nil
+		}
+		return err
+	})
+	n4.kill()
+	u.nodes = u.nodes[:3]
 }
 
 // One node stops cleanly and one is killed, so that this build opens both kinds of data directory.
@@ -78,7 +196,7 @@ func startOldCluster(t *testing.T, commit string) *upgrade {
 	t.Cleanup(func() { u.load.halt() })
 	u.load.waitAcks(500, time.Minute)
 	for _, p := range u.nodes {
-		eventually(t, time.Minute, "a snapshot on "+p.id, func() error { return p.client().Snapshot(t.Context()) })
+		u.snapshot(p)
 	}
 	u.load.waitAcks(500, time.Minute)
 	return u

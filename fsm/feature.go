@@ -1,0 +1,85 @@
+package fsm
+
+import (
+	"fmt"
+
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+)
+
+// FeatureLevel is the highest feature level this binary knows. All features of one release share a level.
+const FeatureLevel = 3
+
+const (
+	levelDedupBound = 2
+	levelForks      = 3
+)
+
+// features lists the additions to the log since level 1 (DESIGN 4.16). A released line never changes, because
+// every version must apply an old log in the same way.
+//
+// The state has no lines of its own. Only a feature listed here may write a new table or row format, so the
+// state stays readable for older versions until the level rises. Fork works outside the log, so it raises the
+// level itself.
+var features = []feature{
+	{level: levelDedupBound, name: "the dedup bound", kind: command.KindDedupBound},
+	{level: 3, name: "webhook.tls", key: "emitters.webhook.tls"},
+	{level: 3, name: "a reference in webhook.url", value: (*spec.Channel).HasReferenceInURL},
+}
+
+// feature has exactly one of kind, key and value.
+type feature struct {
+	level uint64
+	name  string // for the operator
+
+	kind  command.Kind             // a new command
+	key   string                   // a new key of the stored spec, which must be omitted when it is not set
+	value func(*spec.Channel) bool // a new value of an old key; older versions store it but cannot act on it
+}
+
+func (f feature) refusal(level uint64) error {
+	return fmt.Errorf("%s needs feature level %d, but the cluster is at level %d", f.name, f.level, level)
+}
+
+// CheckEnabled returns an error if an encoded command uses a feature above the cluster's level. The level never
+// falls, so a command that passes stays valid. For events, it takes no lock and allocates nothing.
+func (m *Machine) CheckEnabled(b []byte) error {
+	kind, _, err := command.Split(b)
+	if err != nil {
+		return err
+	}
+	for _, f := range features {
+		if kind != f.kind && kind != command.KindChannelPut {
+			continue
+		}
+		if level := m.Feature(); level < f.level && (kind == f.kind || f.usedByPut(b)) {
+			return f.refusal(level)
+		}
+	}
+	return nil
+}
+
+// usedByPut reports whether an encoded ChannelPut uses the feature. It leaves malformed input to Apply.
+func (f feature) usedByPut(b []byte) bool {
+	c, err := command.Decode(b)
+	if err != nil {
+		return false
+	}
+	stored := c.(command.ChannelPut).Spec
+	if f.value == nil {
+		return f.key != "" && spec.HasKey(stored, f.key)
+	}
+	channel, err := spec.ParseStored(stored)
+	return err == nil && f.value(&channel)
+}
+
+// parseSpec rejects the keys above the cluster's level, as an older node does. Apply cannot rely on CheckEnabled,
+// because an older leader may have committed the spec.
+func (s *state) parseSpec(stored []byte) (spec.Channel, error) {
+	for _, f := range features {
+		if f.key != "" && s.feature < f.level && spec.HasKey(stored, f.key) {
+			return spec.Channel{}, f.refusal(s.feature)
+		}
+	}
+	return spec.ParseStored(stored)
+}
