@@ -6,13 +6,16 @@
 # make check           gofmt, go vet and staticcheck
 # make bench           benchmarks; also bench-builds
 # make soak            the long form of every test that has one
+# make release         binaries, packages, images, SBOMs and checksums in dist/
 # make image, up, down the container image, and three nodes in Docker Compose
 #
 # You need Go, and a container engine for the last line. The targets install everything else from Debian's packages.
 
 GO       ?= go
-VERSION  ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-LDFLAGS  := -s -w -X main.version=$(VERSION)
+REVISION := $(shell git describe --always --exclude '*' --dirty 2>/dev/null || echo unknown)
+# Only "make release" builds binaries with the bare version.
+VERSION  ?= $(shell cat VERSION)-dev.$(REVISION)
+LDFLAGS  := -s -w -X main.version=$(VERSION) -X main.revision=$(REVISION)
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
 # Every go command gets the same flags, including those that tests start. So each package is compiled only twice:
@@ -31,7 +34,7 @@ WITH_BINARY := PENSTOCK_BINARY=$(CURDIR)/bin/penstock
 
 .PHONY: build test test-systems unit e2e check fmt vet deps rules demo bench bench-builds bin/compare soak clean
 .PHONY: jepsen jepsen-deps jepsen-short jepsen-mutants jepsen-chaos
-.PHONY: image image-of-binary compose-installed secrets up down
+.PHONY: image image-of-binary compose-installed secrets up down release release-deps
 
 build:
 	$(COMPILE) build -ldflags '$(LDFLAGS)' -o bin/penstock ./cmd/penstock
@@ -144,6 +147,16 @@ image-of-binary:
 	docker build --build-arg TREE=$(TREE) --build-arg VERSION=$(VERSION) -t $(IMAGE):latest -t $(IMAGE):$(VERSION) .
 	docker run --rm --network none $(IMAGE):$(VERSION) version   # a binary that is not static would not start
 
+DIST      ?= dist
+PLATFORMS ?= linux/amd64 linux/arm64 darwin/arm64
+
+release-deps:
+	@{ command -v rpmbuild && command -v jq && [ -r $(CA_CERTIFICATES) ]; } >/dev/null || \
+		{ $(APT_INSTALL) rpm jq ca-certificates; }
+
+release: release-deps
+	GO=$(GO) GOGC=400 deploy/release/build.sh $(DIST) $(PLATFORMS)
+
 # The three nodes of docker-compose.yml, with Compose v2 where it is installed, else v1.
 COMPOSE ?= $(shell if docker compose version >/dev/null 2>&1; then echo docker compose; else echo docker-compose; fi)
 NODES   := 127.0.0.1:$(or $(PENSTOCK_PORT_N1),7070),127.0.0.1:$(or $(PENSTOCK_PORT_N2),7080),127.0.0.1:$(or $(PENSTOCK_PORT_N3),7090)
@@ -188,4 +201,4 @@ soak: deps jepsen-deps build bin/promtool
 	PENSTOCK_FULL=1 $(WITH_BINARY) PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 -p 1 -parallel 1 -timeout 6h -run '$(SOAK)' -v $(E2E)
 
 clean:
-	rm -rf bin demo-data coverage.out
+	rm -rf bin dist demo-data coverage.out
