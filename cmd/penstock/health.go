@@ -22,7 +22,8 @@ func (a *app) healthCommand() *cobra.Command {
 		Use:   "health",
 		Short: "Check that every node in --addr is alive, or ready",
 		Long: `Check /healthz of every node in --addr, or /readyz with --ready. A node is ready when it has caught up,
-can serve requests and knows a leader. The exit code is 1 if any node fails the check.`,
+can serve requests and knows a leader. The exit code is 1 if any node fails the check.
+The check needs no token. With a viewer's token, --ready also shows why a node is not ready.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			states, err := a.untilHealthy(cmd.Context(), ready, wait)
@@ -64,9 +65,13 @@ func (a *app) look(ctx context.Context, ready bool) (states []nodeHealth, all bo
 	if err != nil {
 		return nil, false, err
 	}
+	var token string
+	if ready {
+		token, _ = a.token() // it only reveals the reason, so an unreadable file must not fail the check
+	}
 	all = true
 	for _, addr := range client.SplitAddresses(a.addr) {
-		c, err := client.New(client.Config{Addresses: []string{addr}, Timeout: a.timeout, TLS: tlsConfig})
+		c, err := client.New(client.Config{Addresses: []string{addr}, Timeout: a.timeout, Token: token, TLS: tlsConfig})
 		if err != nil {
 			return nil, false, usageError{fmt.Errorf("--addr: %w", err)}
 		}

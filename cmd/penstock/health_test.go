@@ -3,6 +3,8 @@ package main
 import (
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 
@@ -49,4 +51,22 @@ func TestHealthWaitsUntilAllAreReady(t *testing.T) {
 
 	code, _, _ = cli(t, nil, "", "health", "--ready", "--wait", "300ms", "--timeout", "1s", "--addr", "127.0.0.1:1")
 	require.Equal(t, exitFailed, code, "the wait has an end")
+}
+
+func TestHealthSendsTheTokenButDoesNotNeedIt(t *testing.T) {
+	var header atomic.Value
+	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
+		header.Store(q.Header.Get("Authorization"))
+	}))
+	t.Cleanup(s.Close)
+	file := filepath.Join(t.TempDir(), "token")
+	sent := func() any {
+		code, out, _ := cli(t, nil, "", "health", "--ready", "--addr", s.URL, "--token-file", file)
+		require.Equal(t, exitOK, code, out)
+		return header.Load()
+	}
+
+	require.Empty(t, sent())
+	require.NoError(t, os.WriteFile(file, []byte("secret\n"), 0o600))
+	require.Equal(t, "Bearer secret", sent())
 }
