@@ -94,7 +94,11 @@ func (k *timekeeper) takeOver(t *leaderTerm) error {
 	now := clock.Decide(append(others, k.Clock.Reading()), stamp)
 	k.Clock.Lead(now)
 	if asked {
-		k.logger.Info("the cluster's time was read from the voters", "answers", len(others)+1, "time", time.Unix(0, now).UTC(), "since_last_entry", time.Duration(now-stamp).String())
+		attrs := []any{"answers", len(others) + 1, "time", time.Unix(0, now).UTC()}
+		if stamp != 0 { // a new cluster has no entry yet
+			attrs = append(attrs, "since_last_entry", time.Duration(now-stamp).String())
+		}
+		k.logger.Info("the cluster's time was read from the voters", attrs...)
 	}
 	return k.save()
 }

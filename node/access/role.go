@@ -106,10 +106,13 @@ func (n Need) String() string {
 
 // on describes the requirement for one channel.
 func (n Need) on(channel string) string {
-	if channel == "" || !slices.ContainsFunc(slices.Concat(n.Any, n.Also), Role.perChannel) {
+	if !slices.ContainsFunc(slices.Concat(n.Any, n.Also), Role.perChannel) {
 		return n.String()
 	}
-	return fmt.Sprintf("%s of %.128q", n, channel)
+	if channel == "" {
+		return n.String() + " for all channels (*)"
+	}
+	return fmt.Sprintf("%s for channel %.128q", n, channel)
 }
 
 // holds reports whether the rules give the role on the channel. "" means all present and future channels.

@@ -83,7 +83,8 @@ func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor acce
 	default:
 		a.metrics.refusals.WithLabelValues("unauthorized").Inc()
 		w.Header().Set("WWW-Authenticate", `Bearer realm="penstock"`)
-		detail := "this route needs " + r.need.String() + ": Authorization: Bearer TOKEN"
+		detail := "this route needs " + r.need.String() + ": Authorization: Bearer TOKEN, " +
+			"with a token from this node's token file or a JWT from its auth.issuer"
 		if reason, ok := strings.CutPrefix(err.Error(), access.ErrUnknown.Error()+": "); ok {
 			detail = reason
 		}
