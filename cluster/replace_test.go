@@ -23,7 +23,8 @@ import (
 	"penstock/internal/vfs"
 )
 
-// TestLostDisk runs its scenarios at once, whatever -parallel says, because they mostly wait for timers.
+// TestLostDisk runs four scenarios at a time, whatever -parallel says. They mostly wait for timers, but with all
+// at once the TLS handshakes can miss their deadlines under the race detector.
 func TestLostDisk(t *testing.T) {
 	systems.Only(t)
 	scenarios := map[string]func(*testing.T){
@@ -36,6 +37,7 @@ func TestLostDisk(t *testing.T) {
 		"an old copy gets a new id":                oldCopyGetsNewID,
 		"a replaced directory disturbs no node":    replacedDirectoryReturns,
 		"the old disk returns in time":             oldDiskReturnsInTime,
+		"a cut-off process exits once replaced":    cutOffProcessExits,
 		"the new disk is lost too":                 newDiskIsLostToo,
 		"the new id neither leads nor delivers":    newIDNeitherLeadsNorDelivers,
 		"bare names are taken over":                bareNamesAreTakenOver,
@@ -43,8 +45,10 @@ func TestLostDisk(t *testing.T) {
 		"a nonvoter stays a nonvoter":              nonvoterStaysNonvoter,
 	}
 	var wg sync.WaitGroup
+	slots := make(chan struct{}, 4)
 	for name, scenario := range scenarios {
-		wg.Go(func() { t.Run(name, scenario) })
+		slots <- struct{}{}
+		wg.Go(func() { t.Run(name, scenario); <-slots })
 	}
 	wg.Wait()
 }
@@ -223,6 +227,26 @@ func oldDiskReturnsInTime(t *testing.T) {
 		h.heal(n)
 		require.Equal(t, old, n.voter())
 	}
+}
+
+func cutOffProcessExits(t *testing.T) {
+	h := startHealing(t, 3)
+	old := h.follower()
+	twin := old.twin()
+	h.nodes = append(otherNodes(h.nodes, old), twin)
+	old.c.net.blocked.Store(new(func(string) bool { return true })) // only its own hellos still get through
+	h.await("the old process is cut off", func() bool {
+		for _, n := range h.nodes {
+			old.c.net.moved(n.id)
+			old.c.net.raftPort.Drop(n.id)
+		}
+		return old.c.Leader() == "" && !contact(h.leader(), old.voter())
+	})
+	twin.start()
+	h.heal(twin)
+	require.False(t, old.c.Lease().Valid())
+	old.requireFatal(time.Minute, datadir.ExitForeign)
+	require.ErrorContains(t, old.c.life.failure(), "has taken this one's place")
 }
 
 func newDiskIsLostToo(t *testing.T) {
