@@ -2,6 +2,7 @@
 # make demo            three nodes, a few thousand events, and a killed leader
 # make test            package tests with the race detector, and one path through each feature
 # make test-systems    all other tests: attacks, upgrades, real servers, repeats, exhaustive forms
+# make test-kubernetes the Helm chart against a real API server, which takes long to build
 # make jepsen          the fault harness; also jepsen-short, jepsen-mutants and jepsen-chaos
 # make check           gofmt, go vet and staticcheck
 # make bench           benchmarks; also bench-builds
@@ -91,6 +92,21 @@ bin/node_modules:
 	@mkdir -p $@.deb && cd $@.deb && apt-get update -q >/dev/null && apt-get download -q node-pg node-split2 node-xtend && \
 		for package in *.deb; do dpkg -x $$package . || exit; done
 	@mv $@.deb/usr/share/nodejs $@ && rm -rf $@.deb
+
+# tools/kubernetes pins helm and Kubernetes. They are built without optimization, which is much faster.
+export KUBE_BIN ?= $(CURDIR)/bin/kubernetes
+KUBE_BUILD := $(COMPILE) -C tools/kubernetes build -buildvcs=false -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w'
+
+.PHONY: chart-tools test-kubernetes
+test-systems soak: chart-tools
+
+chart-tools:
+	$(KUBE_BUILD) -o $(KUBE_BIN)/ helm.sh/helm/v4/cmd/helm ./strict
+
+test-kubernetes: build chart-tools
+	$(KUBE_BUILD) -o $(KUBE_BIN)/etcd go.etcd.io/etcd/server/v3
+	$(KUBE_BUILD) -o $(KUBE_BIN)/ $(addprefix k8s.io/kubernetes/cmd/,kubectl kube-apiserver kube-controller-manager)
+	PENSTOCK_SYSTEMS=1 $(WITH_BINARY) $(GO) test -vet=off -count=1 -timeout 30m -v ./test/kubernetes
 
 rules: bin/promtool
 	PENSTOCK_SYSTEMS=1 PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 ./test/rules

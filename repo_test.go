@@ -97,7 +97,8 @@ var arrows = []struct {
 	{"emit", []string{"event", "delivery", "internal"}},
 	{"dlq", []string{"event", "delivery", "internal"}},
 	{"node", []string{"event", "delivery", "internal", "wal", "fsm", "cluster", "emit", "dlq"}},
-	{"cmd", []string{"event", "delivery", "internal", "wal", "fsm", "cluster", "emit", "dlq", "node"}},
+	{"cmd", []string{"event", "delivery", "internal", "wal", "fsm", "cluster", "emit", "dlq", "node", "deploy/helm"}},
+	{"deploy/helm", nil},
 	// Black boxes: the public API, and the read-only decoder of the log.
 	{"jepsen", []string{"event", "delivery", "internal", "wal", "fsm/command"}},
 	{"test", []string{"event", "delivery", "internal", "wal", "fsm/command"}},

@@ -47,24 +47,7 @@ The exit code is 1 if a ledger does not balance.`,
 
 func (a *app) printLedgers(ledgers []client.Ledger) error {
 	balanced := true
-	err := a.print(map[string]any{"ledgers": ledgers}, func(w io.Writer) {
-		row(w, "CHANNEL", "EMITTER", "OWNER", "ACCEPTED", "DELIVERED", "DEAD", "POISON", "DISCARDED", "LOST", "PENDING", "BALANCED")
-		for _, l := range ledgers {
-			if len(l.Emitters) == 0 {
-				row(w, l.Channel, "", "", l.Accepted, "", "", "", "", "", "", yesNo(l.Balanced))
-			}
-			for _, e := range l.Emitters {
-				owner := e.Owner
-				switch {
-				case e.Removed:
-					owner = "(removed)"
-				case e.Paused:
-					owner += " (paused)"
-				}
-				row(w, l.Channel, e.Emitter, owner, e.Accepted, e.Delivered, e.Dead, e.Poison, e.Discarded, e.Lost, e.Pending, yesNo(holds(e)))
-			}
-		}
-	})
+	err := a.print(map[string]any{"ledgers": ledgers}, func(w io.Writer) { ledgerTable(w, ledgers) })
 	if err != nil {
 		return err
 	}
@@ -79,6 +62,25 @@ func (a *app) printLedgers(ledgers []client.Ledger) error {
 		return errReported
 	}
 	return nil
+}
+
+func ledgerTable(w io.Writer, ledgers []client.Ledger) {
+	row(w, "CHANNEL", "EMITTER", "OWNER", "ACCEPTED", "DELIVERED", "DEAD", "POISON", "DISCARDED", "LOST", "PENDING", "BALANCED")
+	for _, l := range ledgers {
+		if len(l.Emitters) == 0 {
+			row(w, l.Channel, "", "", l.Accepted, "", "", "", "", "", "", yesNo(l.Balanced))
+		}
+		for _, e := range l.Emitters {
+			owner := e.Owner
+			switch {
+			case e.Removed:
+				owner = "(removed)"
+			case e.Paused:
+				owner += " (paused)"
+			}
+			row(w, l.Channel, e.Emitter, owner, e.Accepted, e.Delivered, e.Dead, e.Poison, e.Discarded, e.Lost, e.Pending, yesNo(holds(e)))
+		}
+	}
 }
 
 // holds checks the sum again instead of relying on the node's answer.

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"penstock/deploy/helm"
+	"penstock/internal/client"
+	"penstock/internal/drill"
+	"penstock/internal/drill/kubernetes"
+)
+
+var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
+
+func drillCommand(a *app) *cobra.Command {
+	c := group(&cobra.Command{Use: "drill", Short: "Test your platform and its storage"})
+	c.AddCommand(drillKubernetesCommand(a), drillFsyncCommand(a), drillFillCommand())
+	return c
+}
+
+func drillKubernetesCommand(a *app) *cobra.Command {
+	cfg := kubernetes.Config{Chart: helm.Files}
+	var pullSecret string
+	c := &cobra.Command{
+		Use:   "kubernetes --namespace NEW --image IMAGE",
+		Short: "Install Penstock in a new namespace, damage it, and check that no event is lost",
+		Long: `Create a namespace and install three nodes with your helm and kubectl. Then delete a pod and its claims under
+load, fill the dead-letter volumes, and restore a backup. An existing namespace is refused.
+
+The verdict is PASS (exit code 0), FAIL (1) or NOT PROVEN (4). After PASS the namespace is deleted. Otherwise it
+stays, so that you can read the logs.`,
+		Args: args(cobra.NoArgs),
+		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if !namespaceName.MatchString(cfg.Namespace) {
+				return usageError{fmt.Errorf("--namespace %q: want a new namespace, 1 to 63 of a-z, 0-9 and -", cfg.Namespace)}
+			}
+			if cfg.Wait < time.Second || cfg.Wait > time.Hour {
+				return usageError{fmt.Errorf("--wait %s: want 1s to 1h", cfg.Wait)}
+			}
+			if pullSecret != "" {
+				if cfg.PullSecret, err = os.ReadFile(pullSecret); err != nil {
+					return usageError{fmt.Errorf("--pull-secret: %w", err)}
+				}
+			}
+			ctx, stop := interruptible(cmd.Context())
+			defer stop()
+			return runDrill(ctx, a, cfg)
+		},
+	}
+	f := c.Flags()
+	f.StringVar(&cfg.Namespace, "namespace", "", "namespace to create")
+	f.StringVar(&cfg.Image, "image", "", "image of this version of Penstock, unless --values names it")
+	f.StringArrayVarP(&cfg.Values, "values", "f", nil, "file with chart values, such as storage classes; may be repeated")
+	f.StringVar(&cfg.Context, "context", "", "context in your kubeconfig (default: the current one)")
+	f.StringVar(&cfg.ClusterDomain, "cluster-domain", "cluster.local", "DNS domain of the Kubernetes cluster")
+	f.StringVar(&pullSecret, "pull-secret", "", "Docker config.json to store in the namespace, for a private registry")
+	f.DurationVar(&cfg.Wait, "wait", 10*time.Minute, "limit for each wait, such as for a pod to return")
+	return c
+}
+
+func runDrill(ctx context.Context, a *app, cfg kubernetes.Config) error {
+	release, err := kubernetes.Open(ctx, cfg)
+	if err != nil {
+		return usageError{err}
+	}
+	defer release.Close()
+	a.talk("context %s, namespace %s", release.Context, cfg.Namespace)
+	report := drill.Run(ctx, release, drill.Config{
+		Domain: cfg.Domain(), Wait: cfg.Wait, Progress: func(step string) { a.talk("step: %s", step) },
+	})
+	if report.Verdict == drill.Pass {
+		if err := release.Remove(ctx); err != nil {
+			a.talk("could not delete the namespace: %v", err)
+		}
+	} else if release.Created() {
+		a.talk("the namespace stays; remove it with: kubectl --context %s delete namespace %s", release.Context, cfg.Namespace)
+	}
+	return printDrill(a, report)
+}
+
+func printDrill(a *app, report drill.Report) error {
+	err := a.print(report, func(w io.Writer) {
+		row(w, "STEP", "VERDICT", "DETAIL")
+		for _, r := range report.Steps {
+			row(w, r.Step, r.Verdict, r.Detail)
+		}
+		if report.Ledger != nil {
+			row(w)
+			ledgerTable(w, []client.Ledger{*report.Ledger})
+		}
+		row(w)
+		row(w, report.Verdict)
+	})
+	switch report.Verdict {
+	case drill.Fail:
+		return errReported
+	case drill.NotProven:
+		return errActUnknown
+	}
+	return err
+}

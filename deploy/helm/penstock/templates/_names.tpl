@@ -1,0 +1,24 @@
+{{/* Objects are named after the release alone, because the pods' names are node ids and appear in certificates. */}}
+
+{{- define "penstock.labels" -}}
+app.kubernetes.io/name: penstock
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{/* The component keeps the pods of helm test out of the Services and the disruption budget. */}}
+{{- define "penstock.nodeLabels" -}}
+{{ include "penstock.labels" . }}
+app.kubernetes.io/component: node
+{{- end }}
+
+{{- define "penstock.domain" -}}
+{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* Takes (list ROOT PORT). Returns the addresses of all pods, separated by commas. */}}
+{{- define "penstock.addresses" -}}
+{{- $root := first . }}
+{{- range $i := until (int $root.Values.replicas) }}
+{{- if $i }},{{ end }}{{ $root.Release.Name }}-{{ $i }}.{{ include "penstock.domain" $root }}:{{ last $ }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,66 @@
+# docs/kubernetes.md explains the installation. The chart refers to Secrets by name and creates none.
+
+image: ""                  # required: REPOSITORY:TAG or REPOSITORY@DIGEST
+imagePullPolicy: IfNotPresent
+imagePullSecrets: []       # [{name: registry}]
+
+replicas: 3                # 3, 5 or 7; a later change does not add or remove members by itself
+clusterDomain: cluster.local
+
+secrets:
+  tls: ""                  # required: ca.pem, gossip.key, and POD.pem and POD.key for each pod
+  tokens: ""               # required: tokens.yaml, and viewer.token for helm test and the ServiceMonitor
+  channels: ""             # optional: files that channels may use as ${file:/etc/penstock/secrets/KEY}
+
+# Each replica gets both claims for itself. Kubernetes does not allow changes to these values after the installation.
+storage:
+  data:
+    size: 50Gi             # whole Gi; wal.max_bytes defaults to 60% of it
+    className: ""          # empty: the default storage class
+    accessMode: ReadWriteOnce  # or ReadWriteOncePod, which is stricter and needs a CSI driver
+  deadLetters:
+    size: 10Gi             # whole Gi; dead_letter.max_bytes defaults to 60% of it
+    className: ""
+    accessMode: ReadWriteOnce
+
+# Settings of the nodes, as in "penstock config example". A change restarts the pods one at a time.
+# cluster.name defaults to the name of the release.
+config: {}
+
+drainSeconds: 30           # Kubernetes waits 10 seconds longer before it kills a node
+minReadySeconds: 30        # pause between two pods of an upgrade; DNS caches must learn the pod's new address
+startupSeconds: 1800       # limit for a start, which reads the whole log
+
+# The pods mount their claims but run no node. Use it for "penstock restore" and "penstock cluster recover".
+maintenance: false
+
+spreadOverHosts: required  # preferred: replicas may share a host, and then fail together
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+
+resources:
+  requests: {cpu: 500m, memory: 2Gi}
+  limits: {memory: 4Gi}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+serviceMonitor:
+  enabled: false           # needs the Prometheus Operator
+  interval: 15s
+  labels: {}
+
+test:
+  claimSize: 1Gi           # for the fsync probe, in the storage class of the data
+  fsyncLimit: 100ms        # the probe fails if the 99th percentile is slower

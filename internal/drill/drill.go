@@ -1,0 +1,150 @@
+// Package drill installs a cluster on a platform, damages it, and checks that every acknowledged event survives.
+//
+// A step passes only with evidence that its fault happened. If the platform cannot cause the fault, the step is not
+// proven. The drill sees the nodes only through their public API. It does not cut power, so it cannot detect a disk
+// that ignores fsync.
+package drill
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"penstock/internal/client"
+)
+
+// Name is the name of the drill's cluster, release and channel.
+const Name = "drill"
+
+// Nodes lists the ids of the drill's nodes, which are also the names of their pods.
+var Nodes = []string{Name + "-0", Name + "-1", Name + "-2"}
+
+// Platform runs the nodes. No method waits for readiness. Address may be called concurrently with any method.
+type Platform interface {
+	// Install starts the nodes. It must fail rather than touch an existing installation.
+	Install(ctx context.Context, s Secrets) error
+	// Test runs the installation's own checks.
+	Test(ctx context.Context) error
+	// Address returns a loopback address that currently leads to the node's HTTP port.
+	Address(ctx context.Context, node string) (string, error)
+	// Restart replaces the nodes' processes and keeps their volumes. It returns after the old processes have ended.
+	Restart(ctx context.Context, nodes ...string) error
+	// Wipe is like Restart, but also replaces both volumes of each node with empty ones.
+	Wipe(ctx context.Context, nodes ...string) error
+	// Maintenance sets whether processes that start from now on are idle instead of running a node.
+	Maintenance(ctx context.Context, on bool) error
+	// Exec runs penstock with the node's volumes and configuration. stdin may be nil.
+	Exec(ctx context.Context, node string, stdin io.Reader, args ...string) error
+}
+
+// Verdict is the result of a step or of the whole drill.
+type Verdict string
+
+// One failed step fails the drill. The drill passes only if all steps pass.
+const (
+	Pass      Verdict = "PASS"
+	Fail      Verdict = "FAIL"
+	NotProven Verdict = "NOT PROVEN"
+)
+
+// Result is the outcome of one step. Detail has the evidence, or the reason why the step did not pass.
+type Result struct {
+	Step    string  `json:"step"`
+	Verdict Verdict `json:"verdict"`
+	Detail  string  `json:"detail"`
+}
+
+// Report is the outcome of a drill. Ledger is the last one that the drill could read, or nil.
+type Report struct {
+	Steps   []Result       `json:"steps"`
+	Ledger  *client.Ledger `json:"ledger"`
+	Verdict Verdict        `json:"verdict"`
+}
+
+// Config holds the settings of a drill. All are required.
+type Config struct {
+	Domain   string            // a node's DNS name is its id, a dot and Domain
+	Wait     time.Duration     // limit for each condition that the drill waits for
+	Progress func(step string) // called before each step
+}
+
+// unproven marks an error that prevented an experiment. Every other error is a finding.
+type unproven struct{ error }
+
+type drill struct {
+	Config
+	platform Platform
+	cluster  *client.Client // fails over between the nodes
+	nodes    map[string]*client.Client
+	producer producer
+	ledger   *client.Ledger
+}
+
+// Run carries out the drill, and leaves the installation in place.
+func Run(ctx context.Context, p Platform, cfg Config) Report {
+	d := &drill{Config: cfg, platform: p}
+	defer d.disconnect()
+	report, stopped := Report{Verdict: Pass}, false
+	for _, step := range []struct {
+		name string
+		run  func(context.Context) (evidence string, err error)
+	}{
+		{"install", d.install},
+		{"helm test", d.selfTest},
+		{"delete a pod", d.deletePod},
+		{"delete a pod and its claims", d.deleteClaims},
+		{"fill the dead-letter volumes", d.fillVolumes},
+		{"restore a backup", d.restoreBackup},
+	} {
+		if stopped {
+			report.Steps = append(report.Steps, Result{step.name, NotProven, "not run"})
+			continue
+		}
+		d.Progress(step.name)
+		evidence, err := step.run(ctx)
+		if err == nil {
+			err = d.verify(ctx)
+		}
+		result := Result{step.name, Pass, evidence}
+		switch {
+		case err == nil:
+		case ctx.Err() != nil:
+			result, stopped = Result{step.name, NotProven, "interrupted"}, true
+		case errors.As(err, new(unproven)):
+			// Only a healthy cluster goes on, or the next step would get the blame for this one.
+			installed := len(report.Steps) > 0
+			result, stopped = Result{step.name, NotProven, err.Error()}, !installed || d.awaitHealthy(ctx) != nil
+		default:
+			result, stopped = Result{step.name, Fail, err.Error()}, true
+		}
+		if err != nil {
+			report.Verdict = result.Verdict
+		}
+		report.Steps = append(report.Steps, result)
+	}
+	report.Ledger = d.ledger
+	return report
+}
+
+// await repeats check until it succeeds. After d.Wait it returns the last error.
+func (d *drill) await(ctx context.Context, goal string, check func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, d.Wait)
+	defer cancel()
+	var last error
+	for {
+		err := check(ctx)
+		if err == nil {
+			return nil
+		}
+		if last == nil || ctx.Err() == nil { // an attempt that the deadline cut short explains nothing
+			last = err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("waited %s for %s: %w", d.Wait, goal, last)
+		case <-time.After(250 * time.Millisecond):
+		}
+	}
+}

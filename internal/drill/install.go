@@ -1,0 +1,143 @@
+package drill
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"penstock/internal/certs"
+	"penstock/internal/client"
+)
+
+// Secrets holds the files of the chart's two Secrets, by file name.
+type Secrets struct{ TLS, Tokens map[string][]byte }
+
+const tokenFile = `tokens:
+  - {name: drill, hash: "sha256:%x", allow: [admin, operator, "producer:*", "consumer:*"]}
+  - {name: viewer, hash: "sha256:%x", allow: [viewer]}
+`
+
+// The channel needs no destination outside the pods. Its emitters write files, and an event of another type becomes
+// poison, which goes to the dead-letter volume.
+//
+// The emitter "backlog" stays paused until the backup is restored. So every event is pending through all faults.
+// Delivered events would prove less, because a new node does not have to receive them (DESIGN 4.4).
+const (
+	live        = "live"
+	backlog     = "backlog"
+	channelSpec = `{
+		"name": "drill", "semantics": "at-least-once", "order": "none", "types": ["valid"], "on_invalid": "poison",
+		"dedup": {"window": "24h"}, "retention": {"keep": "24h"},
+		"emitters": [
+			{"name": "live", "kind": "file", "file": {"directory": "drill-live"}},
+			{"name": "backlog", "kind": "file", "file": {"directory": "drill-backlog"}}
+		]
+	}`
+)
+
+// newSecrets creates credentials for one drill. They last a week, so that a failed drill can be examined.
+func newSecrets(domain string) (Secrets, error) {
+	expiry := time.Now().AddDate(0, 0, 7)
+	ca, err := certs.NewAuthority(Name, expiry)
+	if err != nil {
+		return Secrets{}, err
+	}
+	admin, viewer, key := []byte(rand.Text()), []byte(rand.Text()), make([]byte, 32)
+	rand.Read(key)
+	s := Secrets{
+		TLS: map[string][]byte{"ca.pem": ca.Cert, "gossip.key": base64.StdEncoding.AppendEncode(nil, key)},
+		Tokens: map[string][]byte{
+			"tokens.yaml": fmt.Appendf(nil, tokenFile, sha256.Sum256(admin), sha256.Sum256(viewer)),
+			"admin.token": admin, "viewer.token": viewer,
+		},
+	}
+	for _, id := range Nodes {
+		pair, err := ca.Issue(certs.Node, id, []string{id, id + "." + domain}, expiry)
+		if err != nil {
+			return Secrets{}, err
+		}
+		s.TLS[id+".pem"], s.TLS[id+".key"] = pair.Cert, pair.Key
+	}
+	return s, nil
+}
+
+// connect creates the clients. They use node ids as host names, so TLS verifies that the right node answers.
+func (d *drill) connect(s Secrets) (err error) {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(s.TLS["ca.pem"])
+	transport := &http.Transport{
+		TLSClientConfig: &tls.Config{RootCAs: roots}, TLSHandshakeTimeout: 10 * time.Second, DialContext: d.dial,
+	}
+	open := func(addresses ...string) (*client.Client, error) {
+		return client.New(client.Config{Addresses: addresses, Token: string(s.Tokens["admin.token"]), Transport: transport})
+	}
+	var all []string
+	d.nodes = map[string]*client.Client{}
+	for _, id := range Nodes {
+		address := "https://" + id + ":7070"
+		if d.nodes[id], err = open(address); err != nil {
+			return err
+		}
+		all = append(all, address)
+	}
+	d.cluster, err = open(all...)
+	return err
+}
+
+func (d *drill) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	id, _, _ := net.SplitHostPort(address)
+	address, err := d.platform.Address(ctx, id)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: err} // makes the client try the next node
+	}
+	return new(net.Dialer).DialContext(ctx, network, address)
+}
+
+func (d *drill) disconnect() {
+	if d.cluster != nil {
+		d.cluster.Close() // all clients share its transport
+	}
+}
+
+func (d *drill) install(ctx context.Context) (string, error) {
+	if err := d.start(ctx); err != nil {
+		return "", unproven{err}
+	}
+	return "three voters are ready, with TLS and tokens", nil
+}
+
+func (d *drill) start(ctx context.Context) error {
+	secrets, err := newSecrets(d.Domain)
+	if err != nil {
+		return err
+	}
+	if err := d.connect(secrets); err != nil {
+		return err
+	}
+	if err := d.platform.Install(ctx, secrets); err != nil {
+		return err
+	}
+	if err := d.awaitHealthy(ctx); err != nil {
+		return err
+	}
+	return d.await(ctx, "the channel", func(ctx context.Context) error {
+		if _, err := d.cluster.PutChannel(ctx, Name, []byte(channelSpec), client.PutOptions{}); err != nil {
+			return err
+		}
+		return d.cluster.PauseEmitter(ctx, Name, backlog, true, "drill")
+	})
+}
+
+func (d *drill) selfTest(ctx context.Context) (string, error) {
+	if err := d.platform.Test(ctx); err != nil {
+		return "", unproven{err}
+	}
+	return "readiness, ledger and fsync probe passed", nil
+}

@@ -1,0 +1,89 @@
+package kubernetes
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/drill"
+	"penstock/internal/systems"
+)
+
+func runDrill(t *testing.T, p drill.Platform) drill.Report {
+	report := drill.Run(t.Context(), p, drill.Config{Domain: drillConfig.Domain(), Wait: 2 * time.Minute, Progress: func(string) {}})
+	for _, r := range report.Steps {
+		t.Logf("%s: %s: %s", r.Step, r.Verdict, r.Detail)
+	}
+	return report
+}
+
+func TestDrillPassesOnTheRenderedChart(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	p := newProcesses(t)
+	if !p.tmpfs {
+		leaveOut(t, "filling a volume needs the right to mount a small one")
+	}
+	report := runDrill(t, p)
+	require.Equal(t, drill.Pass, report.Verdict)
+	require.NotZero(t, report.Ledger.Emitters[0].Delivered)
+	require.NotZero(t, report.Ledger.Emitters[0].Poison)
+
+	// A kubelet sends no token and does not verify the certificate.
+	kubelet := http.Client{Timeout: time.Minute, Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+	container := p.container("drill-0")
+	for _, probe := range []string{"startupProbe", "livenessProbe", "readinessProbe"} {
+		get := container.at(probe + ".httpGet")
+		port := container.named("ports", get.text("port")).at("containerPort").value
+		url := get.text("scheme") + "://" + p.addresses[fmt.Sprint("drill-0:", port)] + get.text("path")
+		require.Eventually(t, func() bool {
+			resp, err := kubelet.Get(url)
+			return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
+		}, time.Minute, 100*time.Millisecond, url)
+	}
+}
+
+// ephemeral is a platform whose volumes disappear with their pod.
+type ephemeral struct{ *processes }
+
+func (p ephemeral) Restart(ctx context.Context, pods ...string) error { return p.Wipe(ctx, pods...) }
+
+func TestDrillFailsIfAVolumeDisappearsWithItsPod(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	report := runDrill(t, ephemeral{newProcesses(t)})
+	require.Equal(t, drill.Fail, report.Verdict)
+	require.Contains(t, report.Steps[2].Detail, "the volume did not outlive the pod")
+	require.Equal(t, "not run", report.Steps[3].Detail)
+}
+
+// inert is a platform that cannot fill a volume, and only pretends to cause the other faults.
+type inert struct{ *processes }
+
+func (inert) Restart(context.Context, ...string) error { return nil }
+func (inert) Wipe(context.Context, ...string) error    { return nil }
+
+func (inert) Exec(_ context.Context, _ string, _ io.Reader, args ...string) error {
+	if args[0] == "drill" {
+		return errors.New("will not fill")
+	}
+	return nil
+}
+
+func TestDrillProvesNothingWithoutRealFaults(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	report := runDrill(t, inert{newProcesses(t)})
+	require.Equal(t, drill.NotProven, report.Verdict)
+	for i, reason := range []string{"did not restart", "still has its old data", "will not fill", "old cluster is still running"} {
+		require.Equal(t, drill.NotProven, report.Steps[2+i].Verdict)
+		require.Contains(t, report.Steps[2+i].Detail, reason)
+	}
+}

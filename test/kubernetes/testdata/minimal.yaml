@@ -1,0 +1,2 @@
+image: registry.example/penstock:1
+secrets: {tls: tls, tokens: tokens}

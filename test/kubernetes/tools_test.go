@@ -1,0 +1,86 @@
+package kubernetes
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+const chart = "../../deploy/helm/penstock"
+
+// The Makefile builds the program and the pinned tools.
+var (
+	penstock, _ = filepath.Abs(cmp.Or(os.Getenv("PENSTOCK_BINARY"), "../../bin/penstock"))
+	toolDir, _  = filepath.Abs(cmp.Or(os.Getenv("KUBE_BIN"), "../../bin/kubernetes"))
+)
+
+// leaveOut skips the test, with a warning that is visible without -v.
+func leaveOut(t *testing.T, reason string) {
+	bar := strings.Repeat("!", 100)
+	fmt.Printf("%s\n%s LEFT OUT: %s\n%s\n", bar, t.Name(), reason, bar)
+	t.Skip(reason)
+}
+
+// try runs a pinned tool and returns its standard output.
+func try(stdin, tool string, args ...string) (string, error) {
+	var stderr strings.Builder
+	cmd := exec.Command(filepath.Join(toolDir, tool), args...)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w: %s%s", tool, err, out, &stderr)
+	}
+	return string(out), nil
+}
+
+func run(t *testing.T, tool string, args ...string) string {
+	t.Helper()
+	out, err := try("", tool, args...)
+	require.NoError(t, err)
+	return out
+}
+
+// background starts a process. kill ends it and may be called twice. A failed test shows the end of its output.
+func background(t *testing.T, name string, cmd *exec.Cmd) (kill func(), err error) {
+	var out strings.Builder
+	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	kill = sync.OnceFunc(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
+	t.Cleanup(func() {
+		if kill(); t.Failed() {
+			t.Logf("%s:\n%s", name, out.String()[max(0, out.Len()-2500):])
+		}
+	})
+	return kill, nil
+}
+
+var portsTaken atomic.Int32
+
+// freePort stays below the ephemeral ports, so that no connection takes the port while its node restarts.
+func freePort(t *testing.T) string {
+	for range 2000 {
+		port := fmt.Sprint(3000 + (os.Getpid()*64+int(portsTaken.Add(1)))%2000)
+		if l, err := net.Listen("tcp", "127.0.0.1:"+port); err == nil {
+			require.NoError(t, l.Close())
+			return port
+		}
+	}
+	require.FailNow(t, "no free port")
+	return ""
+}
