@@ -104,7 +104,7 @@ func (r *Release) Created() bool { return r.created }
 // Install creates the namespace, the Secrets and the release. It fails if the namespace exists.
 func (r *Release) Install(ctx context.Context, s drill.Secrets) error {
 	if err := r.kubectl(ctx, nil, "create", "namespace", r.Namespace); err != nil {
-		return fmt.Errorf("the drill needs a new namespace, because it deletes pods and claims: %w", err)
+		return fmt.Errorf("create a new namespace for the drill: %w", err)
 	}
 	r.created = true
 	secrets := []any{secret("tls", "Opaque", s.TLS), secret("tokens", "Opaque", s.Tokens)}

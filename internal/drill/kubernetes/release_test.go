@@ -36,7 +36,7 @@ func TestAnExistingNamespaceIsLeftAlone(t *testing.T) {
 	r, calls := scripted(t, "echo AlreadyExists >&2; exit 1")
 	report := drill.Run(t.Context(), r, drill.Config{Domain: "example", Wait: time.Minute, Progress: func(string) {}})
 	require.Equal(t, drill.NotProven, report.Verdict)
-	require.Regexp(t, "needs a new namespace.*AlreadyExists", report.Steps[0].Detail)
+	require.Regexp(t, "a new namespace.*AlreadyExists", report.Steps[0].Detail)
 	require.Error(t, r.Remove(t.Context()))
 	require.Equal(t, "create --context=staging --namespace=new namespace new\n", calls())
 }
