@@ -128,6 +128,16 @@ func (h *healing) vacate(n *testNode) {
 	})
 }
 
+// noticed waits until the leader knows the node's latest start. Before that it may give a vacant seat's vote to the
+// id that has just stopped.
+func (h *healing) noticed(n *testNode) {
+	h.t.Helper()
+	h.await("the leader knows "+n.voter(), func() bool {
+		p, _ := h.leader().c.replica.Peers.Get(n.id)
+		return p.VoterID() == n.voter()
+	})
+}
+
 // heal runs the replacement of each node to its end, and checks V3 for every configuration in the log.
 func (h *healing) heal(nodes ...*testNode) {
 	h.t.Helper()

@@ -224,6 +224,7 @@ func oldDiskReturnsInTime(t *testing.T) {
 			h.vacate(n)
 		}
 		mount(n)
+		h.noticed(n)
 		h.heal(n)
 		require.Equal(t, old, n.voter())
 	}
@@ -256,6 +257,7 @@ func newDiskIsLostToo(t *testing.T) {
 	h.admit(n)
 	h.vacate(n)
 	n.loseDisk()
+	h.noticed(n)
 	h.heal(n)
 }
 
