@@ -243,6 +243,13 @@ func TestSlowBackupHoldsTheLogOnlyWhileItRuns(t *testing.T) {
 	e.releaseLog()
 	require.Greater(t, e.node.wal.Stats().First, s.Index)
 
+	request, cancel := context.WithCancel(t.Context())
+	stalled := func(context.Context, archive.Header, func(io.Writer) error) error {
+		cancel()
+		return os.ErrDeadlineExceeded
+	}
+	require.ErrorIs(t, e.node.backups.Take(request, backup.Requested, stalled), os.ErrDeadlineExceeded)
+
 	later, err := restoreFrom(single(t), e.post("/v1/cluster/backup", ""), backup.RestoreOptions{})
 	require.NoError(t, err)
 	require.Greater(t, later.Base, s.Index, "deleted events are left out")

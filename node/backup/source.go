@@ -102,8 +102,9 @@ func (s *Source) take(ctx context.Context, to Destination) (h archive.Header, si
 		}
 		return out.Flush()
 	})
-	if err != nil && ctx.Err() != nil {
-		err = context.Cause(ctx)
+	// A failed write cancels its request, and then says more than the cancellation.
+	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(cause, context.Canceled) {
+		err = cause
 	}
 	return h, size, err
 }

@@ -60,7 +60,7 @@ func TestFixtureIsWrittenByteForByte(t *testing.T) {
 func TestRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		base := rapid.Uint64Range(MinBase, 1<<62).Draw(t, "base")
-		size := rapid.SampledFrom([]int{0, 1, statePiece - 1, statePiece, statePiece + 1}).Draw(t, "state")
+		size := rapid.IntRange(0, 100).Draw(t, "state")
 		c := content{header: Header{Base: base, BaseTerm: 1, Index: base, Term: 1}, state: make([]byte, size)}
 		for _, data := range rapid.SliceOf(rapid.String()).Draw(t, "entries") {
 			c.header.Index++
@@ -71,6 +71,16 @@ func TestRoundTrip(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, c, got)
 	})
+}
+
+func TestStateSpansFrames(t *testing.T) {
+	_, c := fixture(t)
+	for _, size := range []int{statePiece - 1, statePiece, statePiece + 1} {
+		c.state = make([]byte, size)
+		got, err := decode(c.encode(t))
+		require.NoError(t, err)
+		require.Equal(t, c, got)
+	}
 }
 
 func TestEveryCutAndEveryChangedByteIsDetected(t *testing.T) {

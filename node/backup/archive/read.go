@@ -31,7 +31,7 @@ type Reader struct {
 
 // NewReader reads the header of a backup.
 func NewReader(in io.Reader) (*Reader, error) {
-	r := &Reader{in: bufio.NewReaderSize(in, 64<<10), sum: sha256.New()}
+	r := &Reader{in: bufio.NewReader(in), sum: sha256.New()}
 	preamble, err := r.take(nil, len(magic)+4)
 	if err != nil {
 		return nil, err
