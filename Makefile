@@ -96,6 +96,8 @@ bin/node_modules:
 # tools/kubernetes pins helm and Kubernetes. They are built without optimization, which is much faster.
 export KUBE_BIN ?= $(CURDIR)/bin/kubernetes
 KUBE_BUILD := $(COMPILE) -C tools/kubernetes build -buildvcs=false -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w'
+# Without this, the API server calls itself v0.0.0, and helm refuses to install the chart.
+KUBE_VERSION = $(shell $(GO) -C tools/kubernetes list -m -f '{{.Version}}' k8s.io/kubernetes)
 
 .PHONY: chart-tools test-kubernetes
 test-systems soak: chart-tools
@@ -105,7 +107,8 @@ chart-tools:
 
 test-kubernetes: build chart-tools
 	$(KUBE_BUILD) -o $(KUBE_BIN)/etcd go.etcd.io/etcd/server/v3
-	$(KUBE_BUILD) -o $(KUBE_BIN)/ $(addprefix k8s.io/kubernetes/cmd/,kubectl kube-apiserver kube-controller-manager)
+	$(KUBE_BUILD) -ldflags='-s -w -X k8s.io/component-base/version.gitVersion=$(KUBE_VERSION)' \
+		-o $(KUBE_BIN)/ $(addprefix k8s.io/kubernetes/cmd/,kubectl kube-apiserver kube-controller-manager)
 	PENSTOCK_SYSTEMS=1 $(WITH_BINARY) $(GO) test -vet=off -count=1 -timeout 30m -v ./test/kubernetes
 
 rules: bin/promtool
