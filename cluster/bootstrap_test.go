@@ -18,6 +18,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
+	"penstock/internal/systems"
 )
 
 func (n *testNode) requireFatal(within time.Duration, code int) {
@@ -265,6 +266,7 @@ func TestS05SecondProcessIsRefusedAndALeftOverLockIsNot(t *testing.T) {
 
 // B45: after a power-off any two that come back lead on, and the third joins; the terms do not run away.
 func TestB45RestartInEveryOrder(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)

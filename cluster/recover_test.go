@@ -102,7 +102,7 @@ func TestRecoverRefusesWhatItCannotKeep(t *testing.T) {
 	plan, err := rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Equal(t, applied+1, plan.CutAt)
-	require.Equal(t, []rescue.LostEntries{{2, 2}}, plan.Holes)
+	require.Equal(t, []rescue.LostEntries{{First: 2, Last: 2}}, plan.Holes)
 	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "Entries 2 to 2")
 }
 
@@ -216,7 +216,7 @@ func TestALogThatEndsBeforeItsStateIsRecoveredWithTheState(t *testing.T) {
 		short := &memLog{entries: n.log.entries[:last]}
 		plan, err := rescue.Plan(cfg, short, n.sm)
 		require.NoError(t, err)
-		require.Equal(t, []rescue.LostEntries{{last + 1, applied}}, plan.Holes)
+		require.Equal(t, []rescue.LostEntries{{First: last + 1, Last: applied}}, plan.Holes)
 		require.Contains(t, plan.Doubt.String(), fmt.Sprintf("its log ends at %d, before its state", last), "nobody knows what stood behind the state")
 
 		identity := readDirFiles(t, n.dir)
@@ -402,7 +402,7 @@ func TestANodeThatWaitedForTheEndOfItsLogIsRecovered(t *testing.T) {
 	}}
 	plan, err := rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
-	require.Equal(t, []rescue.LostEntries{{3, state}}, plan.Holes)
+	require.Equal(t, []rescue.LostEntries{{First: 3, Last: state}}, plan.Holes)
 	_, err = rescue.Recover(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	n.log = fresh

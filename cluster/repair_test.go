@@ -17,6 +17,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
+	"penstock/internal/systems"
 	"penstock/wal"
 )
 
@@ -218,6 +219,7 @@ func TestRepairInterruptedAtEachStepGoesOn(t *testing.T) {
 
 // Whatever bits of the logs of two nodes are flipped, in whatever order the three start: all that was committed is there again.
 func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -319,6 +321,7 @@ func TestAnOlderLogPutBackNeverMakesAMajority(t *testing.T) {
 // An older copy of the log, and a bit of it flipped as well: that the damage is repaired says nothing of the end, so it is compared all the same.
 // The one that lends the entry remembers how far the log was, and has not got what is lost.
 func TestAnOlderLogPutBackWithDamageIsComparedToo(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	nodes, plain := filledNodes(t, 40)
 	old := filepath.Join(t.TempDir(), "wal")
@@ -383,6 +386,7 @@ func TestDamageUnderARunningNodeIsRepairedInPlace(t *testing.T) {
 
 // A node that hangs comes first by its name, and has no say in whether another repairs the damage in time.
 func TestDamageUnderARunningNodeDoesNotWaitForANodeThatHangs(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	nodes, plain := filledNodes(t, 60)
 	for _, n := range nodes {
@@ -469,6 +473,7 @@ func (n *walNode) requireCleanStop() {
 
 // The others have what is lost, and the disk has no room to write it down: the node waits for room, however long, and gives up nothing.
 func TestARepairOnAFullDiskWaitsAndCutsNothing(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	nodes, plain := filledNodes(t, 60)
 	want := nodes[0].sm.commands()
@@ -492,6 +497,7 @@ func TestARepairOnAFullDiskWaitsAndCutsNothing(t *testing.T) {
 // The same entry lost on all three, as in the test above, but their states have applied it and more. A log that ends before them must not lead: its new
 // entries would come under indexes that stand for others in the states, which end the process. Without those states the log does lead.
 func TestNoLogLeadsThatEndsBeforeTheStatesOfNodesInDoubt(t *testing.T) {
+	systems.Only(t)
 	t.Parallel()
 	nodes, plain := filledNodes(t, 60)
 	for _, n := range nodes {

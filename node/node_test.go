@@ -32,8 +32,10 @@ import (
 )
 
 // memberlist's Shutdown does not wait for a probe under way, which ends by itself at its time-out.
+// Raft never answers a future that is pending when it shuts down (hashicorp/raft#498).
 func TestMain(m *testing.M) {
-	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).triggerFunc"))
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).triggerFunc"),
+		goleak.IgnoreTopFunction("github.com/hashicorp/raft.(*deferError).Error"))
 }
 
 var portsTried atomic.Int64

@@ -60,6 +60,7 @@ func TestRecoverTakesAStateAheadOfItsLog(t *testing.T) {
 		"log lost": func(cfg config.Config) error { return os.RemoveAll(filepath.Join(cfg.Node.DataDir, logDir)) },
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			cfg := stoppedWithSegments(t)
 			require.NoError(t, damage(cfg))
 			err := Run(t.Context(), cfg, quiet())
@@ -92,6 +93,7 @@ func TestRecoverTakesAStateAheadOfItsLog(t *testing.T) {
 // Nothing can be appended behind a segment whose header is damaged, though it cost no entry: the entry that makes this node the only voter could not be
 // either, when the directory had another cluster id already.
 func TestRecoverMendsDamageThatCostNoEntry(t *testing.T) {
+	t.Parallel()
 	cfg := stoppedWithEvents(t)
 	overwrite(t, newestSegment(t, cfg), 20, []byte("damage"))
 	done, err := Recover(cfg, RecoverOptions{Do: true, Actor: "ops"})
@@ -107,6 +109,7 @@ func TestRecoverMendsDamageThatCostNoEntry(t *testing.T) {
 
 // All is done but for putting the new log in its place. The old one is refused until the recovery is repeated.
 func TestARecoveryCutShortBeforeTheRenamesIsRepeated(t *testing.T) {
+	t.Parallel()
 	cfg := stoppedWithSegments(t)
 	require.NoError(t, os.Remove(newestSegment(t, cfg)))
 	plan, err := Recover(cfg, RecoverOptions{})

@@ -26,6 +26,7 @@ import (
 func TestARecoveryCutShortBetweenTheRenamesIsGoneOnWith(t *testing.T) {
 	for _, next := range []string{"a recovery", "a start"} {
 		t.Run(next, func(t *testing.T) {
+			t.Parallel()
 			cfg := stoppedWithEvents(t)
 			place, fresh := filepath.Join(cfg.Node.DataDir, logDir), filepath.Join(cfg.Node.DataDir, newLogDir)
 			require.NoError(t, os.Rename(place, fresh))
@@ -101,6 +102,7 @@ func damageEvents(t *testing.T, cfg config.Config) (lost uint64) {
 // What is damaged lies above the state, so the log is cut there. The recovery gives up what stood behind: the log's mark, which knows of it, had a cluster
 // of one refused as damaged at each start after.
 func TestAClusterOfOneStartsAfterItsLogWasCut(t *testing.T) {
+	t.Parallel()
 	cfg := stoppedWithEvents(t)
 	r := start(t, cfg)
 	for range 10 {
@@ -141,6 +143,7 @@ func readReport(t *testing.T, path string) (r RecoverReport) {
 
 // From before the first change on there is a report, and its audit record is due, whatever fails (P9). What fails is done by the next run.
 func TestARecoveryThatFailsIsReportedAndAudited(t *testing.T) {
+	t.Parallel()
 	cfg, lost := stoppedWithDamage(t)
 	plan, err := Recover(cfg, RecoverOptions{})
 	require.NoError(t, err)
@@ -184,6 +187,7 @@ func TestARecoveryThatFailsIsReportedAndAudited(t *testing.T) {
 
 // A look makes the lost mark of a log anew, so it notes the doubt: what was refused before it is refused after it, and only doing it ends that.
 func TestALookKeepsTheDoubtOfALogWithoutItsMark(t *testing.T) {
+	t.Parallel()
 	cfg := stoppedWithEvents(t)
 	require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, logDir, "mark")))
 	refused := func(when string) {
@@ -213,6 +217,7 @@ func TestALookKeepsTheDoubtOfALogWithoutItsMark(t *testing.T) {
 
 // Without a report nothing is changed.
 func TestARecoveryThatCannotBeReportedIsNotBegun(t *testing.T) {
+	t.Parallel()
 	cfg := stoppedWithEvents(t)
 	before, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
 	require.NoError(t, err)

@@ -65,6 +65,7 @@ func TestAnEntryThatNoVersionKnowsHasAWayOut(t *testing.T) {
 		"feature level": command.Encode(command.Feature{Level: 1000}), "malformed frame": {99},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			cfg := stoppedWithEvents(t)
 			at := withUnknownEntry(t, cfg, raw)
 			code, err := runToTheEnd(t, cfg)

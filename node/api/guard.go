@@ -30,7 +30,7 @@ func (a *API) guard(r route) http.Handler {
 			badRequest(err.Error()).notCommitted().write(w)
 			return
 		}
-		if r.change && r.body == 0 && hasBody(q) { // the body would be ignored silently
+		if r.action != "" && r.body == 0 && hasBody(q) { // the body would be ignored silently
 			closeUnread(w, q)
 			badRequest("this route takes no body: its parameters are in the path and the query").notCommitted().write(w)
 			return

@@ -24,7 +24,6 @@ func TestNoRouteTakesHalfOfABody(t *testing.T) {
 		"POST /v1/dlq/discard":       `{"ids":["none"],"reason":"r"}`,
 		"POST /v1/cluster/members":   `{"id":"n9"}`,
 	}
-	without := []string{"POST /v1/cluster/snapshot", "DELETE"}
 	path := strings.NewReplacer("{channel}", "orders", "{emitter}", "f", "{id}", "n9")
 	tried := 0
 	for route := range matrix(t) {
@@ -38,7 +37,7 @@ func TestNoRouteTakesHalfOfABody(t *testing.T) {
 			body = `{}`
 		}
 		place := `:[0-9]+: `
-		if strings.HasPrefix(route, without[0]) || strings.HasPrefix(route, without[1]) {
+		if method == "DELETE" || pattern == "/v1/cluster/snapshot" || pattern == "/v1/cluster/backup" {
 			place = "takes no body"
 		}
 		for what, bad := range map[string]string{
