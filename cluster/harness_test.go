@@ -14,6 +14,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -445,7 +446,14 @@ func startCalm(t *testing.T, n int) (nodes []*testNode, leader *testNode) {
 	nodes = newTestNodes(t, n)
 	calm(nodes)
 	startAll(nodes)
-	return nodes, awaitLeader(t, nodes...)
+	// A majority is enough for an election, so the last node may still be starting.
+	eventually(t, time.Minute, func() bool {
+		leader = leaderOf(nodes...)
+		return leader != nil && !slices.ContainsFunc(nodes, func(n *testNode) bool {
+			return !contact(leader, n.id) || n.c.Leader() != leader.id || len(n.sm.commands()) == 0
+		})
+	}, "the nodes do not all follow one leader")
+	return nodes, leader
 }
 
 func otherNodes(nodes []*testNode, but *testNode) (others []*testNode) {

@@ -288,7 +288,7 @@ func TestWhatAStoppingNodeOwnsIsSharedOut(t *testing.T) {
 		}
 		return out
 	}
-	require.Equal(t, []string{"1 to n2 if 4", "2 to n3 if 0", "4 to n3 if 0", "5 to n2 if 0"}, to(distribute(all, "n1", []string{"n2", "n3"}, map[delivery.EmitterRef]bool{{Emitter: 6}: true})),
+	require.Equal(t, []string{"1 to n2 if 4", "2 to n3 if 0", "4 to n3 if 0", "5 to n2 if 0"}, to(distribute(all, "n1", []string{"n2", "n3"}, map[delivery.EmitterRef]bool{{EmitterIndex: 6}: true})),
 		"evenly, to its heir if that takes it, and what could not say all it knows stays")
 }
 
