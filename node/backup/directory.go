@@ -102,10 +102,11 @@ func (d directory) readBack(ctx context.Context, path string) error {
 	return r.Entries(func(archive.Entry) error { return ctx.Err() })
 }
 
-// prune removes the oldest backups. It spares the latest one, whose name sorts first if the clock was set back.
+// prune removes the oldest backups. It ignores files dated after the latest one, because a clock was wrong and
+// their real age is unknown.
 func (d directory) prune(latest time.Time) error {
 	others, err := d.list()
-	others = slices.DeleteFunc(others, latest.Truncate(time.Second).Equal)
+	others = slices.DeleteFunc(others, func(t time.Time) bool { return !t.Before(latest.Truncate(time.Second)) })
 	for ; err == nil && len(others) >= d.keep; others = others[1:] {
 		err = d.fs.Remove(d.pathOf(others[0]))
 	}

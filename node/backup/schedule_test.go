@@ -85,10 +85,12 @@ func TestCrashAlwaysLeavesACompleteBackup(t *testing.T) {
 	})
 }
 
-func TestLatestBackupSurvivesAClockThatWasSetBack(t *testing.T) {
-	d := directory{fs: diskWith(t, "/d/n1-20990101T000000Z.backup"), path: "/d", prefix: "n1-", keep: 1}
-	require.NoError(t, storeAt(d.store, time.Unix(1, 5), fixture(t)))
-	require.Equal(t, []string{"n1-19700101T000001Z.backup"}, namesIn(t, d.fs))
+func TestRecentBackupsSurviveAClockThatWasSetBack(t *testing.T) {
+	d := directory{fs: diskWith(t, "/d/n1-20990101T000000Z.backup"), path: "/d", prefix: "n1-", keep: 2}
+	for second := range int64(3) {
+		require.NoError(t, storeAt(d.store, time.Unix(second+1, 5), fixture(t)))
+	}
+	require.Equal(t, []string{"n1-19700101T000002Z.backup", "n1-19700101T000003Z.backup", "n1-20990101T000000Z.backup"}, namesIn(t, d.fs))
 }
 
 func TestScheduledBackupLeavesRoomForTheLog(t *testing.T) {
