@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/datadir"
+	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
 	"penstock/internal/systems"
@@ -333,4 +334,43 @@ func TestNoVoteBeforeAMajorityAnswered(t *testing.T) {
 	var pe *ProposeError
 	require.ErrorAs(t, err, &pe)
 	require.Equal(t, NotCommitted, pe.Outcome)
+}
+
+// A copy that raised its incarnation while no peer answered would pass for the later start that peers remember.
+func TestAnOldCopyThatStartsBeforeItsPeersIsRefused(t *testing.T) {
+	t.Parallel()
+	nodes, _ := startCalm(t, 3)
+	victim, witness := nodes[1], nodes[0]
+	victim.stop()
+	copied := filepath.Join(t.TempDir(), "copy")
+	copyDir(t, victim.dir, copied)
+	victim.start()
+	eventually(t, 20*time.Second, func() bool {
+		p, _ := witness.c.replica.Peers.Get(victim.id)
+		return p.Incarnation == 2
+	}, "the second start is not known")
+	for _, n := range nodes {
+		n.stop()
+	}
+	require.NoError(t, os.RemoveAll(victim.dir))
+	copyDir(t, copied, victim.dir)
+	victim.start()
+	eventually(t, 20*time.Second, func() bool { return victim.c.Status().Waiting != "" }, "it does not wait for peers")
+	witness.start()
+	victim.requireFatal(20*time.Second, datadir.ExitForeign)
+}
+
+// A repair raises the stored term, which would erase the only sign of an old vote store.
+func TestARepairDoesNotHideAnOldVote(t *testing.T) {
+	t.Parallel()
+	nodes, _ := filledNodes(t, 20)
+	stable, err := hraft.OpenStable(nodes[0].dir, false, func(int, error) {})
+	require.NoError(t, err)
+	require.NoError(t, stable.SetUint64([]byte("CurrentTerm"), 1))
+	require.NoError(t, stable.Close())
+	nodes[0].flip(10)
+	for _, n := range nodes {
+		n.start()
+	}
+	nodes[0].requireFatal(20*time.Second, datadir.ExitDisk)
 }

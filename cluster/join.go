@@ -85,6 +85,11 @@ func (j *joiner) round(ctx context.Context) error {
 		j.life.waitingFor("an answer from " + busy + ", this node's previous address")
 		return nil
 	}
+	if !j.claimed && ours.HasState && len(peersWithState(ours, answers)) == 0 && quorumMissing(ours, answers) != "" {
+		// No peer has compared the incarnation yet. By raising it, an old copy would pass for a later start.
+		j.noteStanding(ours, answers)
+		return j.startUp(ctx, ours, answers)
+	}
 	renewed, err := j.renewIfLost(ours, answers)
 	if err == nil && !renewed {
 		err = j.claimIncarnation(answers)
@@ -127,6 +132,10 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, answers []helloAnswer
 	if displaced(ours, answers) && !ours.Self.NewVoter {
 		j.life.waitingFor("a majority to confirm that this node's voter id was replaced")
 		return nil
+	}
+	// Repairs and fetched snapshots raise the term, which would hide an old vote store.
+	if err := j.replica.CheckTerm(); err != nil || j.replica.VoterID() != ours.Self.VoterID() {
+		return err
 	}
 	if j.life.phase() == phaseRepairing {
 		if err := j.repairLog(ctx, peersWithState(ours, answers)); err != nil {

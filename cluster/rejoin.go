@@ -104,8 +104,9 @@ func majorityLost(ours *hello, answers []helloAnswer) string {
 	if len(lost) == 0 || len(voters)-len(lost) > len(voters)/2 {
 		return ""
 	}
-	return fmt.Sprintf("%d of %d voters have lost their data %v, so there is no majority to replace them: "+
-		"bring their disks back, or run `penstock cluster recover` on a node that has its data", len(lost), len(voters), lost)
+	return fmt.Sprintf("%d of %d voters have lost their data or their vote %v, so there is no majority to replace them: "+
+		"bring their disks back, or run `penstock cluster recover` without --yes on every node "+
+		"and recover the one whose log is furthest", len(lost), len(voters), lost)
 }
 
 // noteStanding publishes the conclusions from a round of hellos for Status.

@@ -42,7 +42,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	binary := prometheus(t)
-	g, k := startGuarded(t, options{nodes: 1, single: true}, oneOfEach)
+	g, k := startGuarded(t, options{nodes: 1, single: true, more: tlsSection(newPKI(t), "accept")}, oneOfEach)
 	p, c, ctx := g.nodes[0], g.client(), context.Background()
 	refused := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1}`)
 	_, err := c.PutChannel(ctx, "orders", channelSpec("orders", "", fileEmitter("files", "out", ""), refused), client.PutOptions{})

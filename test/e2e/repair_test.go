@@ -292,7 +292,7 @@ func TestTheWayOutWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 	}
 	eventually(t, 40*time.Second, "a node says that nobody may lead", func() error {
 		for _, p := range g.nodes {
-			if strings.Contains(tailOf(p.logTo, 1<<20), "lets no log lead that ends before its own state") {
+			if strings.Contains(tailOf(p.logTo, 1<<20), "refuses candidates whose log ends before its own state") {
 				return nil
 			}
 		}
