@@ -342,3 +342,20 @@ func TestTestsThatDocumentsNameExist(t *testing.T) {
 		}
 	}
 }
+
+// A planted bug whose hook was lost in an edit would make the fault harness look blind.
+func TestEveryPlantedBugHasAHook(t *testing.T) {
+	var product []byte
+	for _, s := range sources(t) {
+		if !s.test {
+			product = append(product, s.text...)
+		}
+	}
+	list, err := os.ReadFile("internal/mutant/mutant.go")
+	require.NoError(t, err)
+	names := regexp.MustCompile(`(\w+) +Name = `).FindAllStringSubmatch(string(list), -1)
+	require.NotEmpty(t, names)
+	for _, name := range names {
+		require.True(t, bytes.Contains(product, []byte("mutant.On(mutant."+name[1]+")")), name[1])
+	}
+}

@@ -17,12 +17,16 @@ const (
 // checkFeatureLevel refuses a new member that could not apply this cluster's log. It leaves a node that has
 // not said hello to joinable.
 func (s *gossiper) checkFeatureLevel(ctx context.Context, name string) error {
-	if p, _ := s.replica.Peers.Get(name); p.Raft == "" || s.cfg.FeatureLevel == nil {
+	p, _ := s.replica.Peers.Get(name)
+	if p.Raft == "" || s.cfg.FeatureLevel == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, gossipWait)
 	defer cancel()
 	n, ok := s.latestStart(name)
+	if !ok && p.Member {
+		return nil // a removed node exits before it gossips, so it must be added while it is down
+	}
 	for ; !ok; n, ok = s.latestStart(name) {
 		if !sleep(ctx, gossipPoll) {
 			return fmt.Errorf("%w: gossip has not shown the version of node %s yet; check that it is running", ErrRefused, name)

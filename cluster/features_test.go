@@ -4,7 +4,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/replica"
 )
 
 func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
@@ -38,4 +41,13 @@ func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
 
 	n4.stop()
 	eventually(t, busyPatience, func() bool { return leader.c.Members()[3].FeatureLimit() == 0 }, "a stopped member allows no level")
+}
+
+func TestARemovedNodeCanBeAddedAgainWhileItIsDown(t *testing.T) {
+	r := newStoreBench(t, t.TempDir()).replica(t)
+	require.NoError(t, r.Peers.UpdateFirstHand(replica.Peer{ID: "n2", Directory: fixedID(2), Incarnation: 1, Raft: "n2:7071"}))
+	require.NoError(t, r.Peers.Configure(raft.Configuration{Servers: []raft.Server{{ID: "n1"}, {ID: "n2"}}}, 1))
+	require.NoError(t, r.Peers.Configure(oneServer, 2))
+	s := &gossiper{base: &base{replica: r, cfg: Config{FeatureLevel: func() uint64 { return 3 }}}}
+	require.NoError(t, s.checkFeatureLevel(t.Context(), "n2"))
 }

@@ -17,6 +17,7 @@ import (
 	"penstock/cluster/clock"
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
+	"penstock/internal/mutant"
 	"penstock/internal/vfs"
 )
 
@@ -92,6 +93,9 @@ func (k *timekeeper) takeOver(t *leaderTerm) error {
 	}
 	stamp := k.replica.State.Stamp()
 	now := clock.Decide(append(others, k.Clock.Reading()), stamp)
+	if mutant.On(mutant.WallClockLeads) {
+		now = max(k.wall(), stamp)
+	}
 	k.Clock.Lead(now)
 	if asked {
 		attrs := []any{"answers", len(others) + 1, "time", time.Unix(0, now).UTC()}
