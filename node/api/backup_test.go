@@ -38,8 +38,8 @@ func TestBackupNeedsTheConsumerRoleOnEveryChannel(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte(`tokens: [{name: ada, hash: "`+hash+`", `+rules+`}]`), 0o600))
 		s.api.deps.Access, err = access.Open(access.Config{Tokens: "${file:" + path + "}"})
 		require.NoError(t, err)
-		require.Equal(t, want, s.ask("POST /v1/cluster/backup", token).code, rules)
-		require.NotEqual(t, 200, s.ask("POST /v1/cluster/backup?channel=orders", token).code, rules)
+		require.Equal(t, want, s.call("POST", "/v1/cluster/backup", "", "Authorization: Bearer "+token).code, rules)
+		require.NotEqual(t, 200, s.call("POST", "/v1/cluster/backup?channel=orders", "", "Authorization: Bearer "+token).code, rules)
 	}
 }
 
@@ -52,7 +52,7 @@ func (failingTrail) Do(context.Context, audit.Act, func([16]byte) (string, strin
 func TestBackupSendsNothingWithoutAnAuditRecord(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	s.api.deps.Audit = failingTrail{}
-	a := s.ask("POST /v1/cluster/backup", tokens["all"])
+	a := s.call("POST", "/v1/cluster/backup", "", "Authorization: Bearer "+tokens["all"])
 	require.GreaterOrEqual(t, a.code, 500)
 	require.NotContains(t, string(a.body), "all payloads")
 }
