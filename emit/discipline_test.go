@@ -69,7 +69,6 @@ func TestL17DedupWithoutTTL(t *testing.T) {
 		})
 	}
 	require.Error(t, exactly(0), "no window")
-	require.Error(t, exactly(time.Minute), "shorter than the retries go on")
 	require.NoError(t, exactly(time.Hour))
 	require.Error(t, exactly(100*365*24*time.Hour), "a window without an end is none")
 }

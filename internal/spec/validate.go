@@ -174,8 +174,8 @@ func (c *Channel) validateTypes(p *problems) {
 	}
 }
 
-// validateExactlyOnce checks that every repeat can be recognised: by each destination, and by Penstock for as
-// long as a delivery may be retried.
+// validateExactlyOnce checks that every repeat can be recognised: by each destination, and by Penstock for the
+// whole dedup window. That window is about producers, so it does not depend on the emitters' retries.
 func (c *Channel) validateExactlyOnce(p *problems) {
 	if c.Semantics != ExactlyOnce {
 		return
@@ -188,12 +188,6 @@ func (c *Channel) validateExactlyOnce(p *problems) {
 		path := "emitters[" + e.Name + "]"
 		if e.IdempotentBy == ByNone {
 			p.add(path+".idempotent_by", "none, but exactly-once needs a destination that recognises a repeat by event-id or compaction-id")
-		}
-		switch {
-		case e.Retry.TTL == 0:
-			p.add(path+".retry.ttl", "0s means no limit, but exactly-once needs one that the dedup window covers")
-		case e.Retry.TTL > c.Dedup.Window:
-			p.add("dedup.window", "%v is shorter than %s.retry.ttl of %v; exactly-once needs a window at least as long", c.Dedup.Window, path, e.Retry.TTL)
 		}
 	}
 }

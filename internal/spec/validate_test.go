@@ -117,7 +117,7 @@ func TestAllProblemsAreSaidAtOnce(t *testing.T) {
 	}
 }
 
-// P4: exactly-once is refused unless every destination recognises repeats, and for as long as there may be any.
+// P4: exactly-once is refused unless every destination recognises repeats.
 func TestExactlyOnceIsRefusedWhereItCannotBeKept(t *testing.T) {
 	exact := func() Channel {
 		c := valid()
@@ -128,19 +128,17 @@ func TestExactlyOnceIsRefusedWhereItCannotBeKept(t *testing.T) {
 	ok := exact()
 	require.NoError(t, ok.Validate())
 	for want, change := range map[string]func(c *Channel){
-		"emitters[w].idempotent_by: none, but exactly-once":          func(c *Channel) { c.Emitters[0].IdempotentBy = ByNone },
-		"emitters[s].idempotent_by: none, but exactly-once":          func(c *Channel) { c.Emitters = valid().Emitters },
-		"dedup.window: 29m59s is shorter than emitters[w].retry.ttl": func(c *Channel) { c.Dedup.Window = Duration(30*time.Minute - time.Second) },
-		"emitters[w].retry.ttl: 0s means no limit, but exactly-once": func(c *Channel) { c.Emitters[0].Retry = Retry{MaxAttempts: 3, Backoff: defaultBackoff()} },
-		"dedup.on_full: shorten would silently break exactly-once":   func(c *Channel) { c.Dedup.OnFull = "shorten" },
+		"emitters[w].idempotent_by: none, but exactly-once":        func(c *Channel) { c.Emitters[0].IdempotentBy = ByNone },
+		"emitters[s].idempotent_by: none, but exactly-once":        func(c *Channel) { c.Emitters = valid().Emitters },
+		"dedup.on_full: shorten would silently break exactly-once": func(c *Channel) { c.Dedup.OnFull = "shorten" },
 	} {
 		c := exact()
 		change(&c)
 		require.ErrorContains(t, c.Validate(), want)
 	}
-	equal := exact()
-	equal.Dedup.Window = Duration(30 * time.Minute)
-	require.NoError(t, equal.Validate(), "a window of exactly the ttl is enough")
+	short := exact()
+	short.Dedup.Window = Duration(time.Second)
+	require.NoError(t, short.Validate(), "the window follows the producers, not retry.ttl")
 }
 
 func TestTotalOrderDefaultsToOneAtATime(t *testing.T) {

@@ -1,0 +1,27 @@
+package spec
+
+import (
+	"math"
+	"time"
+)
+
+// RepeatWindow returns how long the emitter's destination must remember an id to recognise its retries and its
+// scheduled replays. scan is the owner's dead_letter.scan. The result is in whole seconds, at most about ten years.
+//
+// The window does not include waits that have no limit: a pause, a parked event, or a dead letter that waits for
+// its turn or for the end of an outage.
+func (e *Emitter) RepeatWindow(scan time.Duration) Duration {
+	round := e.Retry.Backoff.Max.Duration().Seconds() // one wait and one attempt
+	if e.Webhook != nil {
+		round += e.Webhook.Timeout.Duration().Seconds()
+	}
+	retries := maxKeep.Duration().Seconds()
+	if e.Retry.TTL > 0 {
+		retries = e.Retry.TTL.Duration().Seconds() + round // Retry-After can delay the last attempt
+	}
+	if e.Retry.MaxAttempts > 0 {
+		retries = min(retries, float64(e.Retry.MaxAttempts)*round)
+	}
+	seconds := min(retries+float64(e.DeadLetter.MaxRetries)*scan.Seconds(), maxKeep.Duration().Seconds())
+	return Duration(math.Ceil(seconds)) * Duration(time.Second)
+}
