@@ -1,0 +1,81 @@
+package pluginv1
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+)
+
+// Extension returns the value of an extension attribute, or "".
+func (x *Event) Extension(name string) string {
+	for _, e := range x.GetExtensions() {
+		if e.GetName() == name {
+			return e.GetValue()
+		}
+	}
+	return ""
+}
+
+// OrderKey returns the partitionkey extension, or else the subject.
+func (x *Event) OrderKey() string {
+	if key := x.Extension("partitionkey"); key != "" {
+		return key
+	}
+	return x.GetSubject()
+}
+
+// AppendJSON appends the event in the CloudEvents JSON format, on one line. The same event always gives the same bytes.
+// It fails if data of the kind JSON is not JSON, and then returns dst as it was.
+func (x *Event) AppendJSON(dst []byte) ([]byte, error) {
+	out := append(dst, `{"specversion":"1.0"`...)
+	for _, a := range [...][2]string{
+		{"id", x.Id}, {"source", x.Source}, {"type", x.Type}, {"subject", x.Subject}, {"time", x.Time},
+		{"datacontenttype", x.DataContentType}, {"dataschema", x.DataSchema},
+	} {
+		if a[1] != "" {
+			out = appendString(appendKey(out, a[0]), a[1])
+		}
+	}
+	for _, e := range x.Extensions {
+		out = appendKey(out, e.Name)
+		if e.Kind == ExtensionKind_EXTENSION_KIND_STRING {
+			out = appendString(out, e.Value)
+		} else {
+			out = append(out, e.Value...)
+		}
+	}
+	switch x.DataKind {
+	case DataKind_DATA_KIND_JSON:
+		buf := bytes.NewBuffer(appendKey(out, "data"))
+		if err := json.Compact(buf, x.Data); err != nil {
+			return dst, fmt.Errorf("encode data: %w", err)
+		}
+		out = buf.Bytes()
+	case DataKind_DATA_KIND_TEXT:
+		out = appendString(appendKey(out, "data"), string(x.Data))
+	case DataKind_DATA_KIND_BINARY:
+		out = append(appendKey(out, "data_base64"), '"')
+		out = append(base64.StdEncoding.AppendEncode(out, x.Data), '"')
+	}
+	return append(out, '}'), nil
+}
+
+func appendKey(dst []byte, key string) []byte {
+	return append(appendString(append(dst, ','), key), ':')
+}
+
+func appendString(dst []byte, s string) []byte {
+	dst = append(dst, '"')
+	for i := range len(s) {
+		switch c := s[i]; {
+		case c == '"' || c == '\\':
+			dst = append(dst, '\\', c)
+		case c < 0x20:
+			dst = fmt.Appendf(dst, `\u%04x`, c)
+		default:
+			dst = append(dst, c)
+		}
+	}
+	return append(dst, '"')
+}

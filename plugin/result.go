@@ -1,0 +1,61 @@
+package plugin
+
+import (
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// Delivered says that the event is now durable at the destination.
+func Delivered() *Result { return &Result{Status: StatusDelivered} }
+
+// AlreadyThere says that an earlier attempt delivered the event.
+func AlreadyThere() *Result { return &Result{Status: StatusAlreadyThere} }
+
+// Failed says that the event was not delivered, and why.
+func Failed(class Class, err error) *Result {
+	return &Result{Status: StatusFailed, Failure: class, Reason: message(err)}
+}
+
+// All gives every event of the batch the same result.
+func All(batch *SinkBatch, r *Result) []*Result {
+	return slices.Repeat([]*Result{r}, len(batch.Deliveries))
+}
+
+// Checked is the finding for one step of a check. The step passed if err is nil.
+func Checked(subject string, err error) *Finding {
+	if err != nil {
+		return &Finding{Subject: subject, Detail: message(err)}
+	}
+	return &Finding{Subject: subject, Ok: true}
+}
+
+// Permanent marks an error that another attempt would meet too. The mark survives wrapping. Unmarked errors are transient.
+func Permanent(err error) error { return classified{err, codes.FailedPrecondition} }
+
+// Auth marks an error as a refusal of the credentials.
+func Auth(err error) error { return classified{err, codes.Unauthenticated} }
+
+// ClassOf returns the class of a call's error, on either side of the socket.
+func ClassOf(err error) Class {
+	switch status.Code(err) {
+	case codes.Unauthenticated, codes.PermissionDenied:
+		return ClassAuth
+	case codes.InvalidArgument, codes.FailedPrecondition:
+		return ClassPermanent
+	}
+	return ClassTransient
+}
+
+type classified struct {
+	error
+	code codes.Code
+}
+
+func (c classified) Unwrap() error              { return c.error }
+func (c classified) GRPCStatus() *status.Status { return status.New(c.code, c.Error()) }
+
+// message returns valid UTF-8, because protobuf refuses any other string.
+func message(err error) string { return strings.ToValidUTF8(status.Convert(err).Message(), "\uFFFD") }
