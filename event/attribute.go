@@ -18,6 +18,12 @@ const (
 	ExtensionOrdinal = "penstockordinal"
 )
 
+// ExtensionInvalid holds the reason why a record could not become an event (see Invalid). Ingest drops it too.
+const ExtensionInvalid = "penstockinvalid"
+
+// ExtensionKey holds the order key (CloudEvents, extension "Partitioning").
+const ExtensionKey = "partitionkey"
+
 // setAttribute validates and sets an attribute. It rejects duplicates.
 func (e *Event) setAttribute(name, value string, kind ExtensionKind, seen *attributeSet) *Error {
 	if len(value) > MaxAttributeBytes {
@@ -105,7 +111,9 @@ func (e *Event) addExtension(name, value string, kind ExtensionKind) *Error {
 }
 
 // isOwn reports whether the extension is reserved for the server.
-func isOwn(name string) bool { return name == ExtensionIndex || name == ExtensionOrdinal }
+func isOwn(name string) bool {
+	return name == ExtensionIndex || name == ExtensionOrdinal || name == ExtensionInvalid
+}
 
 // producers counts the producer's extensions. The server's own do not count towards the limit.
 func (e *Event) producers() (n int) {

@@ -7,6 +7,8 @@
 // The package does no I/O of its own, reads no clock, and imports nothing else from this module.
 package event
 
+import "time"
+
 // Event is one CloudEvents 1.0 event. An optional attribute is absent if it has the zero value. Events
 // returned by this package share their byte slices, so callers must not modify them.
 type Event struct {
@@ -23,6 +25,9 @@ type Event struct {
 	// ServerID is true when the producer gave no id and the receiving node made one. Such an event is not
 	// deduplicated.
 	ServerID bool
+	// ServerTime is true when the receiving node set Time. The content hash then ignores Time, so that a repeated
+	// request is no conflict. The log does not store this field.
+	ServerTime bool
 }
 
 // DataKind describes the content of Event.Data.
@@ -72,8 +77,13 @@ func (e *Event) Extension(name string) (value string, ok bool) {
 
 // OrderKey returns the key for order "key": the partitionkey extension, or else the subject. It may be "".
 func (e *Event) OrderKey() string {
-	if k, ok := e.Extension("partitionkey"); ok && k != "" {
+	if k, ok := e.Extension(ExtensionKey); ok && k != "" {
 		return k
 	}
 	return e.Subject
+}
+
+// SetServerTime sets Time to the moment at which a node received the event, in UTC with milliseconds.
+func (e *Event) SetServerTime(t time.Time) {
+	e.Time, e.ServerTime = t.UTC().Truncate(time.Millisecond).Format(time.RFC3339Nano), true
 }

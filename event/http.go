@@ -18,7 +18,8 @@ import (
 //
 // The last two modes take source and type from the headers Penstock-Source and Penstock-Type (or ce-source
 // and ce-type), or else from def. With an Idempotency-Key K, the ids are K/ordinal. Otherwise they come from
-// newID, and ServerID is set. The key is ignored for CloudEvents and with IDFromData.
+// newID, and ServerID is set. The key is ignored for CloudEvents and with IDFromData. Penstock-Key (or
+// ce-partitionkey) is the order key of all events in these two modes.
 //
 // On any error no events are returned. An invalid request yields an *Error. Other errors come from body,
 // including its Reserver and Worker methods. The events' Data slices share one buffer.
@@ -196,7 +197,14 @@ func newWrapper(h http.Header, def Defaults, newID func() string) (*wrapper, *Er
 			return nil, err
 		}
 	}
-	var err *Error
+	orderKey, _, err := firstHeader(h, "Penstock-Key", "Ce-Partitionkey")
+	if err != nil {
+		return nil, err
+	}
+	w.base.SetKey(orderKey)
+	if !def.Time.IsZero() {
+		w.base.SetServerTime(def.Time)
+	}
 	w.key, err = idempotencyKey(h)
 	if def.IDFromData {
 		w.key = ""
@@ -225,11 +233,11 @@ func (w *wrapper) whole(b []byte, contentType string, lim Limits) ([]Event, *Err
 
 // lines wraps each non-blank line as an event. The event size limit applies to each line.
 //
-// Each event is stored with its own copy of the source and the type. These copies have a limit too, because two
+// Each event is stored with its own copy of the source, type and key. These copies have a limit too, because
 // long headers could otherwise turn a body of 20 KB into a batch of 80 MB.
 func (w *wrapper) lines(b []byte, most int, lim Limits) ([]Event, *Error) {
 	events := make([]Event, 0, most)
-	copied, maxCopied := len(w.base.Source)+len(w.base.Type), max(lim.BodyBytes, DefaultBodyBytes)
+	copied, maxCopied := len(w.base.Source)+len(w.base.Type)+len(w.base.OrderKey()), max(lim.BodyBytes, DefaultBodyBytes)
 	for start := 0; start < len(b); {
 		end := len(b)
 		if n := bytes.IndexByte(b[start:], '\n'); n >= 0 {
@@ -246,7 +254,7 @@ func (w *wrapper) lines(b []byte, most int, lim Limits) ([]Event, *Error) {
 					at(b, from).of(ordinal)
 			}
 			if (ordinal+1)*copied > maxCopied {
-				return nil, tooLarge(maxCopied, "the source and type, repeated for each line, exceed the limit of %d bytes; "+
+				return nil, tooLarge(maxCopied, "the key, source and type, repeated for each line, exceed the limit of %d bytes; "+
 					"send fewer lines in one request", maxCopied).at(b, from)
 			}
 			line := b[from:to:to]

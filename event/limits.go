@@ -1,5 +1,7 @@
 package event
 
+import "time"
+
 // Limits bound one ingest request. A zero field means its default. They are documented in docs/events.md.
 type Limits struct {
 	// EventBytes bounds one event as the producer sent it: the line (NDJSON), the body (JSON, binary mode),
@@ -54,6 +56,8 @@ func (l Limits) WithDefaults() Limits {
 // Defaults holds the attributes for plain JSON if the request does not set them.
 type Defaults struct {
 	Source, Type string
+	// Time is when the request arrived. If it is zero, the events have no time.
+	Time time.Time
 	// IDFromData means that the channel derives ids from the data, so Idempotency-Key is ignored.
 	IDFromData bool
 }

@@ -69,8 +69,8 @@ const (
 const accepted = "application/json, application/x-ndjson, application/cloudevents+json, application/cloudevents-batch+json, " +
 	"or any type with the ce-* headers of CloudEvents binary mode"
 
-// contentMode decides by Content-Type first, then by the presence of ce-* headers. ce-source and ce-type
-// alone do not select binary mode, because they also apply to plain JSON.
+// contentMode decides by Content-Type first, then by the presence of ce-* headers. ce-source, ce-type and
+// ce-partitionkey alone do not select binary mode, because they also apply to plain JSON.
 func contentMode(h http.Header) (mode, string, *Error) {
 	if len(h["Content-Type"]) > 1 {
 		return 0, "", refuse(BadEvent, "Content-Type", "given more than once")
@@ -119,7 +119,8 @@ func contentMode(h http.Header) (mode, string, *Error) {
 
 func hasBinaryHeaders(h http.Header) bool {
 	for name := range h {
-		if isAttributeHeader(name) && !strings.EqualFold(name, "ce-source") && !strings.EqualFold(name, "ce-type") {
+		if isAttributeHeader(name) && !strings.EqualFold(name, "ce-source") && !strings.EqualFold(name, "ce-type") &&
+			!strings.EqualFold(name, "ce-partitionkey") {
 			return true
 		}
 	}

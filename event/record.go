@@ -33,7 +33,7 @@ func recordBound(e *Event) int {
 	return n
 }
 
-// appendAttributes appends all but the data; without identity, id and source count as empty.
+// appendAttributes appends all but the data; without identity, id, source and a server's time count as empty.
 func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 	dst = append(dst, byte(e.DataKind))
 	if identity {
@@ -44,7 +44,11 @@ func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 	}
 	dst = appendString(dst, e.Type)
 	dst = appendString(dst, e.Subject)
-	dst = appendString(dst, e.Time)
+	if identity || !e.ServerTime {
+		dst = appendString(dst, e.Time)
+	} else {
+		dst = append(dst, 0)
+	}
 	dst = appendString(dst, e.DataContentType)
 	dst = appendString(dst, e.DataSchema)
 	dst = binary.AppendUvarint(dst, uint64(len(e.Extensions)))

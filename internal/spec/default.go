@@ -136,7 +136,7 @@ func (c *Channel) normalize() {
 	orElse(&c.Source, "/channels/"+c.Name)
 	orElse(&c.Type, defaultType)
 	orElse(&c.Dedup.OnFull, defaultOnFull(c.Semantics))
-	c.Types, c.IDFrom = orNil(c.Types), orNil(c.IDFrom)
+	c.Types, c.IDFrom, c.KeyFrom = orNil(c.Types), orNil(c.IDFrom), orNil(c.KeyFrom)
 	if c.Emitters == nil {
 		c.Emitters = []Emitter{}
 	}

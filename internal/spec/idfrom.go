@@ -11,26 +11,31 @@ import (
 	"strings"
 )
 
-// maxIDFrom and maxPointer bound id_from.
+// maxPointers and maxPointer bound id_from and key_from.
 const (
-	maxIDFrom  = 8
-	maxPointer = 256
+	maxPointers = 8
+	maxPointer  = 256
 )
 
-func (c *Channel) validateIDFrom(p *problems) {
-	if len(c.IDFrom) > maxIDFrom {
-		p.add("id_from", "%d fields, more than %d", len(c.IDFrom), maxIDFrom)
+func (p *problems) pointers(field string, list []string) {
+	if len(list) > maxPointers {
+		p.add(field, "%d fields, more than %d", len(list), maxPointers)
 	}
-	for i, pointer := range c.IDFrom {
-		path := "id_from[" + strconv.Itoa(i) + "]"
-		switch {
-		case len(pointer) > maxPointer:
-			p.add(path, "%d bytes, more than %d", len(pointer), maxPointer)
-		case !validPointer(pointer):
-			p.add(path, "%q is not a JSON Pointer such as /order/id (RFC 6901)", pointer)
-		case slices.Index(c.IDFrom, pointer) < i:
-			p.add(path, "%q is listed twice", pointer)
+	for i, pointer := range list {
+		path := field + "[" + strconv.Itoa(i) + "]"
+		p.pointer(path, pointer)
+		if slices.Index(list, pointer) < i {
+			p.add(path, "%.256q is listed twice", pointer)
 		}
+	}
+}
+
+func (p *problems) pointer(path, pointer string) {
+	switch {
+	case len(pointer) > maxPointer:
+		p.add(path, "%d bytes, more than %d", len(pointer), maxPointer)
+	case !validPointer(pointer):
+		p.add(path, "%q is not a JSON Pointer such as /order/id (RFC 6901)", pointer)
 	}
 }
 
@@ -55,26 +60,37 @@ func DeriveID(doc any, pointers []string) (string, error) {
 	h := sha256.New()
 	h.Write([]byte("penstock id 1"))
 	for _, pointer := range pointers {
-		value, ok := lookUp(doc, pointer)
-		var kind byte
-		var text string
-		switch v := value.(type) {
-		case string:
-			kind, text = 's', v
-		case json.Number:
-			kind, text = 'n', string(v)
-		case bool:
-			kind, text = 'b', strconv.FormatBool(v)
-		default:
-			if !ok {
-				return "", fmt.Errorf("%s is missing", pointer)
-			}
-			return "", fmt.Errorf("%s is not a string, number or boolean", pointer)
+		kind, text, err := scalarAt(doc, pointer)
+		if err != nil {
+			return "", err
 		}
 		h.Write(binary.LittleEndian.AppendUint64([]byte{kind}, uint64(len(text))))
 		h.Write([]byte(text))
 	}
 	return hex.EncodeToString(h.Sum(nil)[:16]), nil
+}
+
+// TextAt returns the string, number or boolean at a valid JSON Pointer, as text. Any other value is an error. doc
+// comes from DecodeJSON.
+func TextAt(doc any, pointer string) (string, error) {
+	_, text, err := scalarAt(doc, pointer)
+	return text, err
+}
+
+func scalarAt(doc any, pointer string) (kind byte, text string, err error) {
+	value, ok := lookUp(doc, pointer)
+	if !ok {
+		return 0, "", fmt.Errorf("%s is missing", pointer)
+	}
+	switch v := value.(type) {
+	case string:
+		return 's', v, nil
+	case json.Number:
+		return 'n', string(v), nil
+	case bool:
+		return 'b', strconv.FormatBool(v), nil
+	}
+	return 0, "", fmt.Errorf("%s is not a string, number or boolean", pointer)
 }
 
 func lookUp(doc any, pointer string) (any, bool) {

@@ -37,6 +37,9 @@ type Channel struct {
 	Types        []string  `json:"types,omitempty" yaml:"types"`
 	Schema       RawJSON   `json:"schema,omitempty" yaml:"schema"`
 	IDFrom       []string  `json:"id_from,omitempty" yaml:"id_from"`
+	KeyFrom      []string  `json:"key_from,omitempty" yaml:"key_from"`
+	OnMissingKey string    `json:"on_missing_key,omitempty" yaml:"on_missing_key"`
+	Inbound      *Inbound  `json:"inbound,omitempty" yaml:"inbound"`
 	OnInvalid    string    `json:"on_invalid" yaml:"on_invalid"` // reject | poison
 	Retention    Retention `json:"retention" yaml:"retention"`
 	Emitters     []Emitter `json:"emitters" yaml:"emitters"`

@@ -114,7 +114,9 @@ func (c *Channel) Validate() error {
 			p.add("schema", "%v", err)
 		}
 	}
-	c.validateIDFrom(p)
+	p.pointers("id_from", c.IDFrom)
+	c.validateKey(p)
+	c.validateInbound(p)
 	inRange(p, "dedup.window", c.Dedup.Window, minWindow, maxWindow)
 	inRange(p, "dedup.max_keys", c.Dedup.MaxKeys, 0, maxKeys)
 	p.oneOf("dedup.on_full", c.Dedup.OnFull, OnFullRefuse, OnFullShorten)

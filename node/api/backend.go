@@ -14,6 +14,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/cores"
 	"penstock/internal/strictjson"
+	"penstock/node/intake"
 )
 
 // backend gives the handlers access to the node. Each group of routes is a type of its own that embeds it.
@@ -22,7 +23,7 @@ type backend struct {
 	deps    Deps
 	drain   drainState
 	metrics *metrics
-	schemas schemas
+	intake  intake.Checker
 }
 
 func (a *backend) config() *Config { return a.cfg.Load() }

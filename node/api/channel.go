@@ -176,7 +176,7 @@ func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec
 		return nil, prob
 	}
 	_ = a.readIndex(ctx) // the change is committed even if this fails
-	a.schemas.forget(a.channelExists)
+	a.intake.Forget(a.channelExists)
 	return a.changeAnswer(want.Name, result), nil
 }
 

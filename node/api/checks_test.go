@@ -46,23 +46,6 @@ func TestDataIsCheckedAgainstTheSchema(t *testing.T) {
 	require.Equal(t, uint32(1), got.Poisoned)
 }
 
-func TestASchemaIsCompiledOncePerVersionOfTheSpec(t *testing.T) {
-	s := newSurface(t)
-	c := orders()
-	c.Schema = spec.RawJSON(orderSchema)
-	info := s.Put(c)
-	first, err := s.api.schemas.of(info)
-	require.NoError(t, err)
-	again, _ := s.api.schemas.of(info)
-	require.Same(t, first, again)
-	c.Schema = spec.RawJSON(`{"type":"array"}`)
-	next, _ := s.api.schemas.of(s.Put(c))
-	require.NotSame(t, first, next)
-	require.Len(t, s.api.schemas.mu.byChannel, 1)
-	s.call("DELETE", "/v1/channels/orders", "").ok(nil)
-	require.Empty(t, s.api.schemas.mu.byChannel)
-}
-
 // The batch was checked against a schema that changed before it was committed: it is checked again, under the new one.
 func TestABatchUnderAnOldSchemaIsCheckedAgain(t *testing.T) {
 	s := newSurface(t)

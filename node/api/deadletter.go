@@ -181,24 +181,18 @@ func (a deadLetterAPI) withEvent(r *http.Request, d fsm.DeadLetter) deadLetterAn
 // causeOfPoison validates a poison event again, because the log does not store the reason. Only consumers see
 // details, because they may quote the data.
 func (a deadLetterAPI) causeOfPoison(r *http.Request, ch fsm.ChannelInfo, e event.Event) string {
-	schema, err := a.schemas.of(ch)
-	if err != nil {
-		return "the channel's schema cannot be used: " + err.Error()
-	}
-	field, reason, err := invalid(r.Context(), ch, schema, &e)
-	if err != nil {
+	v, err := a.intake.Cause(r.Context(), ch, e)
+	switch {
+	case err != nil:
 		return "not known: " + err.Error()
-	}
-	switch field {
-	case "":
+	case v == nil:
 		return "the event is valid now, but violated an earlier version of the channel's spec"
-	case "type":
-		return reason
+	case v.Field == "type":
+		return v.Reason
+	case !a.mayConsume(r, ch.Name):
+		return v.Field + ": does not satisfy the channel's spec; details require the role consumer"
 	}
-	if !a.mayConsume(r, ch.Name) {
-		return field + ": does not satisfy the channel's spec; details require the role consumer"
-	}
-	return field + ": " + reason
+	return v.Field + ": " + v.Reason
 }
 
 func (a deadLetterAPI) mayConsume(r *http.Request, channel string) bool {

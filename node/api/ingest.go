@@ -14,6 +14,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/node/intake"
 )
 
 // ingestAPI accepts events.
@@ -116,22 +117,17 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 			return &ingestAnswer{Index: index}, nil
 		}
 	}
-	made := withoutID(events)
 	for range staleSpecRetries {
-		poison, prob := a.validate(ctx, ch, events, made)
-		if prob == nil {
-			prob = a.checkCapacity(ch)
-		}
+		checked, poison, prob := a.validate(ctx, ch, events, intake.FollowSpec)
 		if prob != nil {
-			a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
 			return nil, prob
 		}
-		result, prob := a.commit(ctx, ch, offset, events, poison)
+		result, prob := a.commit(ctx, ch, offset, checked, poison)
 		if prob != nil {
 			return nil, prob
 		}
 		if result.Status != command.StaleSpec {
-			return a.answer(r, result, events)
+			return a.answer(r, result, checked)
 		}
 		derived := len(ch.Spec.IDFrom) > 0
 		if ch, prob = a.latestChannel(ctx, ch.Name); prob != nil {
@@ -141,8 +137,26 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 			break // the parser has already decided whether the ids come from Idempotency-Key
 		}
 	}
-	return nil, newProblem(http.StatusServiceUnavailable, kindNotCommitted, "channel changing",
+	return nil, channelChanging()
+}
+
+func channelChanging() *problem {
+	return newProblem(http.StatusServiceUnavailable, kindNotCommitted, "channel changing",
 		"the channel's spec changed during the request").notCommitted()
+}
+
+// validate checks that the events fit the channel's spec, and that there is room for them.
+func (a ingestAPI) validate(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, policy intake.Policy) (checked []event.Event, poison []bool, prob *problem) {
+	checked, poison, err := a.intake.Check(ctx, ch, events, policy)
+	if err != nil {
+		prob = checkProblem(err)
+	} else {
+		prob = a.checkCapacity(ch)
+	}
+	if prob != nil {
+		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
+	}
+	return checked, poison, prob
 }
 
 // bytesOf estimates the memory of the events, attributes included.
@@ -167,24 +181,27 @@ func dropPadding(events []event.Event, size, buffers int64) {
 // parse reads the body. It fails on a drain, on a slow upload, and when memory or CPU time runs out.
 func (a ingestAPI) parse(ctx context.Context, w http.ResponseWriter, r *http.Request, ch fsm.ChannelInfo, held *reservation) ([]event.Event, *problem) {
 	events, err := event.ParseHTTP(r.Header, countedBody{r.Body, ctx, held}, a.config().Limits, event.Defaults{
-		Source: ch.Spec.Source, Type: ch.Spec.Type, IDFromData: len(ch.Spec.IDFrom) > 0,
+		Source: ch.Spec.Source, Type: ch.Spec.Type, Time: time.Now(), IDFromData: len(ch.Spec.IDFrom) > 0,
 	}, newID)
-	if err == nil {
-		return events, nil
+	if err != nil {
+		return nil, a.uploadProblem(w, err)
 	}
-	// Close the connection instead of reading the rest of a refused body.
+	return events, nil
+}
+
+// uploadProblem converts an error from reading a body. It closes the connection instead of reading the rest.
+func (a ingestAPI) uploadProblem(w http.ResponseWriter, err error) *problem {
 	w.Header().Set("Connection", "close")
-	if a.drain.draining() && errors.Is(err, os.ErrDeadlineExceeded) {
-		return nil, newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down",
+	switch {
+	case a.drain.draining() && errors.Is(err, os.ErrDeadlineExceeded):
+		return newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down",
 			"the shutdown interrupted the upload").notCommitted()
+	case errors.Is(err, errNoRoom):
+		return a.overloaded()
+	case isBusy(err):
+		return busy(err)
 	}
-	if errors.Is(err, errNoRoom) {
-		return nil, a.overloaded()
-	}
-	if isBusy(err) {
-		return nil, busy(err)
-	}
-	return nil, eventProblem(err)
+	return eventProblem(err)
 }
 
 func newID() string { return uuid.Must(uuid.NewV7()).String() }
@@ -290,13 +307,6 @@ func (a ingestAPI) checkCapacity(ch fsm.ChannelInfo) *problem {
 		}
 	}
 	return nil
-}
-
-func badEvent(ordinal int, field, reason string) *problem {
-	p := newProblem(http.StatusBadRequest, kindBadEvent, "bad event",
-		fmt.Sprintf("event %d: %s: %s", ordinal, field, reason)).notCommitted()
-	p.Ordinal, p.Field = &ordinal, field
-	return p
 }
 
 // offsetOf parses ?source=S&partition=P&offset=POSITION:RECORD[:closed]. It returns nil if there is no offset.

@@ -51,6 +51,9 @@ func (c *Checker) Admit(q peer.Request) error {
 	if err != nil {
 		return nil // fsm.Check refuses it next, with an error that lets the client retry after an upgrade
 	}
+	if kind == command.KindBatch && len(q.Grant) == 0 && q.Member {
+		return c.checkOwnBatch(q.From, body)
+	}
 	actor, channel, err := c.check(q, kind.String(), commands[kind])
 	if err != nil || kind != command.KindBatch || !c.auth.Enabled() {
 		return err
@@ -108,6 +111,19 @@ func (c *Checker) checkBatch(from string, a access.Actor, channel string, body [
 		return fmt.Errorf("%w: read the sources: %w", access.ErrForbidden, err)
 	}
 	return sources.Check(batch.Header().Offset, events)
+}
+
+// checkOwnBatch checks a batch that a member proposes without a caller. The channel must have a way in that needs
+// no token.
+func (c *Checker) checkOwnBatch(from string, body []byte) error {
+	if batch, err := event.DecodeBatch(body); err == nil {
+		// If the versions differ, the state machine refuses the batch as stale, or the sender is a moment ahead.
+		ch, ok := c.channels.ChannelByIndex(batch.Header().ChannelIndex)
+		if !ok || ch.Version != batch.Header().SpecVersion || ch.Spec.Inbound != nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("%w: batch from node %s names no caller", access.ErrForbidden, from)
 }
 
 func (c *Checker) nameOf(index uint64) (string, bool) {

@@ -1,0 +1,91 @@
+package event
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strconv"
+)
+
+// FromRecord turns a record of another system into an event. It never fails, because such a system cannot correct
+// a record: the result for an unusable record is that of Invalid.
+//
+// The attributes of r may hold any bytes, and its extensions may have any order. FromRecord derives DataKind from
+// DataContentType. The result shares r.Data.
+func FromRecord(r Event, lim Limits) Event {
+	e, err := checkRecord(r, lim.WithDefaults())
+	if err != nil {
+		return Invalid(r, err.Error())
+	}
+	return e
+}
+
+func checkRecord(r Event, lim Limits) (Event, *Error) {
+	e := Event{ServerID: r.ServerID, ServerTime: r.ServerTime}
+	if len(r.Data) > lim.EventBytes {
+		return e, tooLarge(lim.EventBytes, "%d bytes, more than the limit of %d for an event", len(r.Data), lim.EventBytes)
+	}
+	var seen attributeSet
+	for _, name := range [...]string{"id", "source", "type", "subject", "time", "datacontenttype", "dataschema"} {
+		value, _ := r.core(name)
+		if err := e.setAttribute(name, *value, ExtensionString, &seen); err != nil {
+			return e, err
+		}
+	}
+	for _, x := range r.Extensions {
+		if x.Name == "specversion" {
+			return e, refuse(BadEvent, x.Name, "is not an extension")
+		}
+		if err := e.setAttribute(x.Name, x.Value, x.Kind, &seen); err != nil {
+			return e, err
+		}
+	}
+	e.dropOwn()
+	if err := e.checkAttributes(); err != nil {
+		return e, err
+	}
+	err := e.takeBody(r.Data, lim.Depth)
+	return e, err
+}
+
+// maxReason bounds the reason of an invalid record, in characters. With every character escaped, the reason still
+// fits an attribute.
+const maxReason = 400
+
+// Invalid returns the event under which an unusable record is stored as poison. Its data is the record's raw bytes,
+// and ExtensionInvalid holds the reason. It keeps the id, source, type and order key of r, so that a repeated record
+// is a duplicate. A hash replaces each of these that is not a valid attribute.
+func Invalid(r Event, reason string) Event {
+	quoted := strconv.Quote(fmt.Sprintf("%.*s", maxReason, reason))
+	if reason == "" || len(reason) > maxReason || checkText(reason) != "" {
+		reason = quoted
+	}
+	e := Event{
+		ID: attributeOrHash(r.ID), Source: attributeOrHash(r.Source), Type: attributeOrHash(r.Type),
+		ServerID:        r.ServerID || r.ID == "", // records without an id are not duplicates of each other
+		DataContentType: "application/octet-stream", Data: r.Data, DataKind: DataBinary,
+		Extensions: []Extension{{Name: ExtensionInvalid, Value: reason}},
+	}
+	e.SetKey(r.OrderKey())
+	return e
+}
+
+// SetKey sets the order key, which may hold any bytes: a hash replaces a key that is not a valid attribute. An empty
+// key changes nothing. SetKey reports false if the event has no room for another extension. Copies of e are not
+// affected.
+func (e *Event) SetKey(key string) bool {
+	if key == "" {
+		return true
+	}
+	e.Extensions = slices.DeleteFunc(slices.Clone(e.Extensions), func(x Extension) bool { return x.Name == ExtensionKey })
+	return e.addExtension(ExtensionKey, attributeOrHash(key), ExtensionString) == nil
+}
+
+func attributeOrHash(value string) string {
+	if value != "" && len(value) <= MaxAttributeBytes && checkText(value) == "" {
+		return value
+	}
+	sum := sha256.Sum256([]byte(value))
+	return hex.EncodeToString(sum[:16])
+}

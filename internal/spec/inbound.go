@@ -1,0 +1,134 @@
+package spec
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// The signature schemes of inbound webhooks.
+const (
+	SchemeGitHub   = "github"
+	SchemeStripe   = "stripe"
+	SchemeSlack    = "slack"
+	SchemeShopify  = "shopify"
+	SchemeStandard = "standard-webhooks"
+	SchemeHMAC     = "hmac"
+)
+
+const maxTolerance = Duration(24 * time.Hour)
+
+// Inbound lets another service send its webhooks to the channel, with a signature instead of a token
+// (docs/inbound.md). A zero field means the default of the scheme.
+type Inbound struct {
+	Scheme string `json:"scheme" yaml:"scheme"`
+	// Secrets holds one or two references. The node that receives a request resolves them.
+	Secrets []string `json:"secrets" yaml:"secrets"`
+	// Tolerance is how far a signed timestamp may differ from the node's clock, in either direction.
+	Tolerance Duration `json:"tolerance,omitzero" yaml:"tolerance"`
+	HMAC      HMAC     `json:"hmac,omitzero" yaml:"hmac"`
+
+	ID     Selector `json:"id,omitzero" yaml:"id"`
+	Type   Selector `json:"type,omitzero" yaml:"type"`
+	Key    Selector `json:"key,omitzero" yaml:"key"`
+	Source Selector `json:"source,omitzero" yaml:"source"`
+}
+
+// HMAC describes the signature of a sender that has no scheme of its own.
+type HMAC struct {
+	Header    string `json:"header" yaml:"header"`
+	Prefix    string `json:"prefix,omitempty" yaml:"prefix"`       // before the signature, such as sha256=
+	Algorithm string `json:"algorithm,omitempty" yaml:"algorithm"` // sha256 (default) | sha512 | sha1
+	Encoding  string `json:"encoding,omitempty" yaml:"encoding"`   // hex (default) | base64
+	// TimestampHeader names a header with Unix seconds.
+	TimestampHeader string `json:"timestamp_header,omitempty" yaml:"timestamp_header"`
+	// Signed is the signed text, with the placeholders {timestamp} and {body}. The default is {body}.
+	Signed string `json:"signed,omitempty" yaml:"signed"`
+}
+
+// Selector names one value of a request: a header, or a field of the body by its JSON Pointer.
+type Selector struct {
+	Header string `json:"header,omitempty" yaml:"header"`
+	Field  string `json:"field,omitempty" yaml:"field"`
+}
+
+func (c *Channel) validateInbound(p *problems) {
+	in := c.Inbound
+	if in == nil {
+		return
+	}
+	p.oneOf("inbound.scheme", in.Scheme, SchemeGitHub, SchemeStripe, SchemeSlack, SchemeShopify, SchemeStandard, SchemeHMAC)
+	if n := len(in.Secrets); n < 1 || n > 2 {
+		p.add("inbound.secrets", "%d secrets; want one, or two during a rotation", n)
+	}
+	for i, ref := range in.Secrets {
+		if !validSecret(ref) {
+			p.add(fmt.Sprintf("inbound.secrets[%d]", i), "want a reference, ${env:NAME} or ${file:/path}, because every viewer can read a spec")
+		}
+	}
+	if in.Scheme == SchemeHMAC {
+		in.HMAC.validate(p)
+	} else if in.HMAC != (HMAC{}) {
+		p.add("inbound.hmac", "applies only to the scheme hmac")
+	}
+	in.validateTolerance(p)
+	in.ID.validate(p, "inbound.id")
+	in.Type.validate(p, "inbound.type")
+	in.Key.validate(p, "inbound.key")
+	in.Source.validate(p, "inbound.source")
+
+	// Each of these specs would make every webhook poison.
+	if c.Order == OrderKey && c.OnMissingKey != MissingKeyUnordered && in.Key == (Selector{}) && len(c.KeyFrom) == 0 {
+		p.add("inbound.key", "is required by order: key, unless the channel has key_from or on_missing_key: unordered")
+	}
+	if c.Semantics == ExactlyOnce && in.Scheme == SchemeHMAC && in.ID == (Selector{}) && len(c.IDFrom) == 0 {
+		p.add("inbound.id", "is required by exactly-once, unless the channel has id_from")
+	}
+}
+
+func (in *Inbound) validateTolerance(p *problems) {
+	switch {
+	case in.Tolerance == 0:
+	case in.Scheme == SchemeGitHub, in.Scheme == SchemeShopify, in.Scheme == SchemeHMAC && in.HMAC.TimestampHeader == "":
+		p.add("inbound.tolerance", "has no effect, because this sender signs no timestamp")
+	default:
+		inRange(p, "inbound.tolerance", in.Tolerance, Duration(time.Second), maxTolerance)
+	}
+}
+
+func (h HMAC) validate(p *problems) {
+	p.headerName("inbound.hmac.header", h.Header)
+	if h.Algorithm != "" {
+		p.oneOf("inbound.hmac.algorithm", h.Algorithm, "sha256", "sha512", "sha1")
+	}
+	if h.Encoding != "" {
+		p.oneOf("inbound.hmac.encoding", h.Encoding, "hex", "base64")
+	}
+	if h.TimestampHeader != "" {
+		p.headerName("inbound.hmac.timestamp_header", h.TimestampHeader)
+	}
+	rest := strings.Replace(strings.Replace(h.Signed, "{body}", "", 1), "{timestamp}", "", 1)
+	switch {
+	case h.Signed != "" && !strings.Contains(h.Signed, "{body}"), strings.ContainsAny(rest, "{}"):
+		p.add("inbound.hmac.signed", "%.64q must have {body} once, may have {timestamp} once, and no other placeholder", h.Signed)
+	case strings.Contains(h.Signed, "{timestamp}") != (h.TimestampHeader != ""):
+		p.add("inbound.hmac.signed", "{timestamp} and timestamp_header need each other, because anyone can change an unsigned timestamp")
+	}
+}
+
+func (s Selector) validate(p *problems, path string) {
+	switch {
+	case s.Header != "" && s.Field != "":
+		p.add(path, "has both header and field; keep one")
+	case s.Header != "":
+		p.headerName(path+".header", s.Header)
+	case s.Field != "":
+		p.pointer(path+".field", s.Field)
+	}
+}
+
+func (p *problems) headerName(path, name string) {
+	if !headerName.MatchString(name) {
+		p.add(path, "%.64q is not the name of a header", name)
+	}
+}

@@ -1,0 +1,44 @@
+package spec
+
+import (
+	"fmt"
+	"strings"
+)
+
+// The values of on_missing_key. A stored spec without the field predates it, and behaves as unordered.
+const (
+	MissingKeyReject    = "reject"
+	MissingKeyUnordered = "unordered"
+)
+
+// RequiresKey reports whether an event without an order key is invalid for the channel.
+func (c *Channel) RequiresKey() bool {
+	return c.Order == OrderKey && c.OnMissingKey == MissingKeyReject
+}
+
+// MissingKeyUnset reports whether the channel orders by key, but does not say how to treat an event without one.
+func (c *Channel) MissingKeyUnset() bool { return c.Order == OrderKey && c.OnMissingKey == "" }
+
+func (c *Channel) validateKey(p *problems) {
+	p.pointers("key_from", c.KeyFrom)
+	if c.OnMissingKey != "" {
+		p.oneOf("on_missing_key", c.OnMissingKey, MissingKeyReject, MissingKeyUnordered)
+	}
+}
+
+// DeriveKey returns the values at the JSON Pointers, joined by slashes. Different values may give the same key,
+// which only orders more events than necessary. An empty value is an error, as are those that TextAt refuses.
+func DeriveKey(doc any, pointers []string) (string, error) {
+	parts := make([]string, len(pointers))
+	for i, pointer := range pointers {
+		text, err := TextAt(doc, pointer)
+		if err != nil {
+			return "", err
+		}
+		if text == "" {
+			return "", fmt.Errorf("%s is empty", pointer)
+		}
+		parts[i] = text
+	}
+	return strings.Join(parts, "/"), nil
+}

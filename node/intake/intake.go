@@ -1,0 +1,101 @@
+// Package intake checks events against their channel's spec before they are committed: id_from, key_from,
+// on_missing_key, types and schema. Every way into a channel uses it.
+//
+// It decides which events are refused and which are poison. It reads no requests and commits nothing.
+package intake
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/internal/spec"
+)
+
+// Policy says how Check treats an invalid event.
+type Policy uint8
+
+const (
+	// FollowSpec applies the channel's on_invalid. It is for producers, which can correct a request.
+	FollowSpec Policy = iota
+	// KeepInvalid makes every invalid event poison. It is for senders that never repeat or correct a record.
+	KeepInvalid
+)
+
+// Violation describes why an event is invalid for its channel.
+type Violation struct {
+	Ordinal int // of the event, from 0
+	// Field is "id", "key", "type" or "data". Reason may quote the event's data.
+	Field, Reason string
+}
+
+func (v *Violation) Error() string {
+	return fmt.Sprintf("event %d: %s: %s", v.Ordinal, v.Field, v.Reason)
+}
+
+// ErrSchema means that this node cannot compile a schema that a node of another version accepted.
+var ErrSchema = errors.New("the channel's schema cannot be used")
+
+// Checker checks events. The zero value is ready, and safe for concurrent use.
+type Checker struct{ schemas schemas }
+
+// Forget frees the compiled schemas of channels that no longer exist.
+func (c *Checker) Forget(exists func(channelIndex uint64) bool) { c.schemas.forget(exists) }
+
+// Check returns the arguments for event.EncodeBatch: the events with their derived ids and keys, and the poison
+// marks, which are nil if all events are valid. It does not change events, so the caller may check them again under
+// a newer spec.
+//
+// The error is a *Violation (never with KeepInvalid), wraps ErrSchema, or means that ctx ended before the checks did.
+func (c *Checker) Check(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, policy Policy) (checked []event.Event, poison []bool, err error) {
+	schema, err := c.schemas.of(ch)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%w: %w", ErrSchema, err)
+	}
+	if len(ch.Spec.IDFrom)+len(ch.Spec.KeyFrom) > 0 {
+		events = slices.Clone(events)
+	}
+	for i := range events {
+		late := ctx.Err()
+		if schema != nil { // checking a request can take seconds
+			late = cores.GiveWay(ctx)
+		}
+		if late != nil {
+			return nil, nil, late
+		}
+		v, err := rules{&ch.Spec, schema}.apply(ctx, &events[i])
+		if err != nil {
+			return nil, nil, err
+		}
+		if v == nil {
+			continue
+		}
+		// Without an id, each repeat of the request would add another poison event.
+		if policy == FollowSpec && (ch.Spec.OnInvalid != "poison" || lacksID(&ch.Spec, &events[i])) {
+			v.Ordinal = i
+			return nil, nil, v
+		}
+		if poison == nil {
+			poison = make([]bool, len(events))
+		}
+		poison[i] = true
+	}
+	return events, poison, nil
+}
+
+// Cause returns the reason why a stored event is invalid under the channel's present spec, or nil if it is valid.
+func (c *Checker) Cause(ctx context.Context, ch fsm.ChannelInfo, e event.Event) (*Violation, error) {
+	schema, err := c.schemas.of(ch)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrSchema, err)
+	}
+	return rules{&ch.Spec, schema}.apply(ctx, &e)
+}
+
+func lacksID(c *spec.Channel, e *event.Event) bool {
+	return e.ServerID && c.Semantics == spec.ExactlyOnce
+}

@@ -1,0 +1,113 @@
+package intake
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"penstock/event"
+	"penstock/internal/cores"
+	"penstock/internal/spec"
+)
+
+// rules are the demands of one version of a channel.
+type rules struct {
+	spec   *spec.Channel
+	schema *spec.Schema // nil if the channel has none
+}
+
+// document is an event's decoded data, or the reason why it cannot be decoded.
+type document struct {
+	value any
+	err   error
+}
+
+var errNotJSON = errors.New("must be JSON because the channel has a schema, id_from or key_from")
+
+// apply derives the event's id and key, and returns the first violation. An error means that ctx ended first.
+func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
+	if reason, ok := e.Extension(event.ExtensionInvalid); ok {
+		return &Violation{Field: "data", Reason: reason}, nil
+	}
+	doc := document{err: errNotJSON}
+	if e.DataKind == event.DataJSON && (r.schema != nil || r.derivesID(e) || r.derivesKey(e)) {
+		if err := cores.Spend(ctx, len(e.Data)); err != nil {
+			return nil, err
+		}
+		doc.value, doc.err = spec.DecodeJSON(e.Data)
+	}
+	if v := cmp.Or(r.identify(e, doc), r.order(e, doc)); v != nil {
+		return v, nil
+	}
+	switch {
+	case len(r.spec.Types) > 0 && !slices.Contains(r.spec.Types, e.Type):
+		return &Violation{Field: "type", Reason: fmt.Sprintf("type %.128q is not among the channel's types", e.Type)}, nil
+	case r.schema == nil:
+		return nil, nil
+	case doc.err != nil:
+		return &Violation{Field: "data", Reason: doc.err.Error()}, nil
+	}
+	err := r.schema.Check(ctx, doc.value)
+	if err == nil || errors.Is(err, spec.ErrUnchecked) {
+		return nil, err
+	}
+	return &Violation{Field: "data", Reason: "does not satisfy the channel's schema: " + err.Error()}, nil
+}
+
+func (r rules) derivesID(e *event.Event) bool { return len(r.spec.IDFrom) > 0 && e.ServerID }
+
+func (r rules) derivesKey(e *event.Event) bool {
+	if len(r.spec.KeyFrom) == 0 {
+		return false
+	}
+	key, _ := e.Extension(event.ExtensionKey)
+	return key == ""
+}
+
+// identify applies id_from, and checks that an exactly-once channel gets an id.
+func (r rules) identify(e *event.Event, doc document) *Violation {
+	switch {
+	case r.derivesID(e) && doc.err == nil:
+		id, err := spec.DeriveID(doc.value, r.spec.IDFrom)
+		if err != nil {
+			return &Violation{Field: "id", Reason: "cannot be derived from the data: " + err.Error()}
+		}
+		e.ID, e.ServerID = id, false
+	case lacksID(r.spec, e):
+		return &Violation{Field: "id", Reason: "an exactly-once channel requires a producer's id on every event"}
+	case r.derivesID(e):
+		return &Violation{Field: "data", Reason: doc.err.Error()}
+	}
+	return nil
+}
+
+// order applies key_from and on_missing_key. A subject does not make up for a missing field of key_from, because
+// the event would silently leave the order of its real key.
+func (r rules) order(e *event.Event, doc document) *Violation {
+	var err error
+	if r.derivesKey(e) {
+		err = r.deriveKey(e, doc)
+	}
+	switch {
+	case !r.spec.RequiresKey():
+	case err != nil:
+		return &Violation{Field: "key", Reason: "cannot be derived from the data: " + err.Error()}
+	case e.OrderKey() == "":
+		return &Violation{Field: "key", Reason: "is required by order: key; send the header Penstock-Key (penstock send --event-key) " +
+			"or the attribute partitionkey or subject, or give the channel key_from or on_missing_key: unordered"}
+	}
+	return nil
+}
+
+func (r rules) deriveKey(e *event.Event, doc document) error {
+	if doc.err != nil {
+		return doc.err
+	}
+	key, err := spec.DeriveKey(doc.value, r.spec.KeyFrom)
+	if err == nil && !e.SetKey(key) {
+		return fmt.Errorf("the key needs an extension attribute, but the event already has %d", event.MaxExtensions)
+	}
+	return err
+}
