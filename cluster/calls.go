@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -48,12 +49,16 @@ func (n *network) admit(ctx context.Context, method string, body []byte) error {
 	return peer.Admit(n.cfg.Admit, q, n.cfg.NodeID)
 }
 
+// leavingFor is how long a removed node may finish its last requests.
+const leavingFor = time.Minute
+
 // admitPeer asks Config.Admit about another node's request.
 func (n *network) admitPeer(q peer.Request) error {
 	if n.cfg.Admit == nil {
 		return nil
 	}
 	q.Member = n.hasMember(q.From)
+	q.Leaving = !q.Member && n.replica.Peers.MemberWithin(q.From, leavingFor)
 	return n.cfg.Admit(q)
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/gossip"
 	"penstock/cluster/replica"
 )
 
@@ -43,11 +44,23 @@ func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
 	eventually(t, busyPatience, func() bool { return leader.c.Members()[3].FeatureLimit() == 0 }, "a stopped member allows no level")
 }
 
-func TestARemovedNodeCanBeAddedAgainWhileItIsDown(t *testing.T) {
+func TestGossipCannotChangeTheFeatureLevelOfAMember(t *testing.T) {
+	forged := func(level uint32) gossip.Node { return gossip.Node{Meta: gossip.Meta{FeatureMax: level}} }
+	require.EqualValues(t, 2, featureMaxOf(replica.Peer{FeatureMax: 2}, forged(9)))
+	require.EqualValues(t, 4, featureMaxOf(replica.Peer{FeatureMax: 4}, forged(1)))
+	require.EqualValues(t, 3, featureMaxOf(replica.Peer{}, forged(9)), "an older version")
+}
+
+func TestARemovedNodeKeepsItsLevelAndLosesItsRights(t *testing.T) {
 	r := newStoreBench(t, t.TempDir()).replica(t)
-	require.NoError(t, r.Peers.UpdateFirstHand(replica.Peer{ID: "n2", Directory: fixedID(2), Incarnation: 1, Raft: "n2:7071"}))
+	require.NoError(t, r.Peers.UpdateFirstHand(replica.Peer{ID: "n2", Directory: fixedID(2), Incarnation: 1, Raft: "n2:7071", FeatureMax: 4}))
 	require.NoError(t, r.Peers.Configure(raft.Configuration{Servers: []raft.Server{{ID: "n1"}, {ID: "n2"}}}, 1))
 	require.NoError(t, r.Peers.Configure(oneServer, 2))
-	s := &gossiper{base: &base{replica: r, cfg: Config{FeatureLevel: func() uint64 { return 3 }}}}
-	require.NoError(t, s.checkFeatureLevel(t.Context(), "n2"))
+
+	p, _ := r.Peers.Get("n2")
+	cfg := Config{FeatureLevel: func() uint64 { return 4 }}
+	require.NoError(t, cfg.checkFeatureLevel(p), "it can be added again while it is down")
+	require.True(t, r.Peers.MemberWithin("n2", leavingFor))
+	require.False(t, r.Peers.MemberWithin("n2", 0))
+	require.False(t, r.Peers.MemberWithin("n3", leavingFor))
 }

@@ -79,7 +79,7 @@ func (s *gossiper) start() (*gossip.Gossip, error) {
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			return s.net.endpoint.Dial(ctx, addr, peer.Header{Kind: peer.KindGossip, Cluster: cluster, From: s.cfg.NodeID})
 		},
-		Advertise: s.advertise, Allow: s.allow, Logger: s.logger,
+		Advertise: s.advertise, Allow: s.allow, Confirmed: s.confirmed, Logger: s.logger,
 		Changed: func() { broadcast.Poke(s.news) },
 	})
 	if err != nil {
@@ -174,6 +174,11 @@ func (s *gossiper) allow(m gossip.Meta) error {
 		return errPast
 	}
 	return nil
+}
+
+func (s *gossiper) confirmed(m gossip.Meta) bool {
+	known, ok := s.replica.Peers.Get(m.ID)
+	return ok && known.Incarnation == m.Incarnation && known.Directory.Shown() == m.Directory
 }
 
 func (s *gossiper) node(id string) (gossip.Node, bool) {

@@ -33,7 +33,7 @@ type Member struct {
 	NodeInfo
 }
 
-// NodeInfo is a node's description of itself. It is empty until gossip has delivered it.
+// NodeInfo is a node's description of itself. Only FeatureMax is authenticated; the rest arrives by gossip.
 type NodeInfo struct {
 	Version string
 	Zone    string
@@ -82,6 +82,8 @@ func (c *Cluster) Members() []Member {
 		m.Reachable = m.Reachable || m.VoterID == self
 		g, gossiped := c.gossip.node(m.ID)
 		m.NodeInfo, m.Down = told(g), gossiped && g.State != gossip.Alive
+		current, _ := c.replica.Peers.Get(m.ID) // during a replacement, the new voter id runs the node's binary
+		m.FeatureMax = featureMaxOf(current, g)
 		if m.ID == c.cfg.NodeID {
 			m.NodeInfo = c.cfg.NodeInfo // a cluster of one may not gossip
 		}

@@ -191,11 +191,6 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 	if t == nil {
 		return ErrNoLeader
 	}
-	if m.Op == opNonvoter {
-		if err := c.gossip.checkFeatureLevel(ctx, m.ID); err != nil {
-			return err
-		}
-	}
 	if !c.changing.TryLock() {
 		return fmt.Errorf("%w: another change of the members is under way", ErrRefused)
 	}

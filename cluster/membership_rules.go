@@ -76,8 +76,12 @@ func (t *leaderTerm) joinable(servers []raft.Server, id string) error {
 	if len(seatOf(servers, id)) > 0 {
 		return fmt.Errorf("%w: %s is a member already", ErrRefused, id)
 	}
-	if p, ok := t.replica.Peers.Get(id); !ok || p.Raft == "" {
+	p, ok := t.replica.Peers.Get(id)
+	if !ok || p.Raft == "" {
 		return fmt.Errorf("%w: node %s has not said hello yet; start it with this cluster's seeds", ErrRefused, id)
+	}
+	if err := t.cfg.checkFeatureLevel(p); err != nil {
+		return err
 	}
 	return t.understood(servers, t.currentVoter(id))
 }

@@ -150,13 +150,17 @@ func (t *leaderTerm) currentVoter(name string) string {
 // planAdmission adds a new voter id to a seat, without a vote. The id must be as young as the process that
 // presents it, so it cannot come from an old copy of a directory.
 func (t *leaderTerm) planAdmission(servers []raft.Server, s seat, id string) ([]memberChange, error) {
-	if p, _ := t.replica.Peers.Voter(id); !t.replica.Certified || !p.NewVoter || p.Member {
+	p, _ := t.replica.Peers.Voter(id)
+	if !t.replica.Certified || !p.NewVoter || p.Member {
 		return nil, nil
 	}
 	if t.inContact(s.oldest()) || t.inContact(s.newest()) {
 		return nil, fmt.Errorf("%s asks to be admitted, but the node has just answered under another voter id", id)
 	}
 	if err := t.understood(servers, id); err != nil {
+		return nil, err
+	}
+	if err := t.cfg.checkFeatureLevel(p); err != nil {
 		return nil, err
 	}
 	add := memberChange{Op: opNonvoter, ID: id}

@@ -299,7 +299,8 @@ func (n *Node) openAPI() {
 func apiConfig(l config.Limits) api.Config {
 	return api.Config{
 		Limits:  event.Limits{EventBytes: int(l.EventBytes), BodyBytes: int(l.BodyBytes), Events: l.Events, Depth: l.Depth},
-		Timeout: time.Duration(l.Request), InFlight: l.InFlight, InFlightBytes: int64(l.InFlightBytes),
+		Timeout: time.Duration(l.Request), InFlightBytes: int64(l.InFlightBytes),
+		InFlight: min(l.InFlight, l.Connections), // otherwise one caller's share could hold every connection
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Config configures gossip. All fields except Changed are required.
+// Config configures gossip. All fields except Changed and Confirmed are required.
 type Config struct {
 	Self    Meta
 	Label   string // streams and packets under another label are dropped; at most 255 bytes
@@ -29,6 +29,8 @@ type Config struct {
 	Advertise func() (netip.AddrPort, error)
 	// Allow returns an error to reject another node's metadata.
 	Allow func(Meta) error
+	// Confirmed reports whether this start of the node has said hello. Invented nodes cannot crowd such a node out.
+	Confirmed func(Meta) bool
 	// Changed is called when a node joins, leaves or changes. It must not block.
 	Changed func()
 	Logger  *slog.Logger
@@ -221,7 +223,11 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	if err := d.cfg.Allow(m); err != nil {
 		return err
 	}
-	return (*Gossip)(d).makeRoom(n.Name)
+	err = (*Gossip)(d).makeRoom(n.Name)
+	if err != nil && d.cfg.Confirmed != nil && d.cfg.Confirmed(m) {
+		return nil
+	}
+	return err
 }
 
 // NotifyJoin implements memberlist.EventDelegate.

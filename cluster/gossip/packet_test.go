@@ -107,6 +107,9 @@ func TestTheNumberOfNodesIsLimited(t *testing.T) {
 	}
 	require.Equal(t, 256, len(g.Nodes()))
 	require.NoError(t, d.NotifyAlive(node(0)), "a known node")
+	g.cfg.Confirmed = func(m Meta) bool { return m.ID == "x999" }
+	require.NoError(t, d.NotifyAlive(node(999)), "invented nodes do not keep a real one out")
+	require.Error(t, d.NotifyAlive(node(998)))
 
 	d.NotifyLeave(node(0))
 	require.NoError(t, d.NotifyAlive(node(1000)), "a dead node makes room")

@@ -35,11 +35,12 @@ func GrantOf(ctx context.Context) []byte {
 
 // Request describes a request that a node is about to carry out.
 type Request struct {
-	From   string // the node that sent it
-	Member bool   // whether From is a member of the cluster; Server leaves this to its caller
-	Method string
-	Grant  []byte // empty if From acts on its own behalf
-	Body   []byte // must not be modified or retained
+	From    string // the node that sent it
+	Member  bool   // whether From is a member of the cluster; Server leaves this to its caller
+	Leaving bool   // whether From has just been removed; also left to the caller
+	Method  string
+	Grant   []byte // empty if From acts on its own behalf
+	Body    []byte // must not be modified or retained
 }
 
 // Admit returns an error that wraps ErrForbidden if admit refuses the request. A nil admit accepts everything.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -44,6 +45,8 @@ type Peer struct {
 	KnowsVoterIDs bool `json:"knows_voter_ids,omitempty"`
 	// TookOver is the cluster's time, in Unix nanoseconds, at which this voter id replaced a lost one.
 	TookOver int64 `json:"took_over,omitempty"`
+	// FeatureMax is the highest feature level that it allows. It is 0 for versions up to level 3.
+	FeatureMax uint32 `json:"feature_max,omitempty"`
 
 	// Elsewhere is an unconfirmed gossip address of a later start, reported by a third node.
 	Elsewhere string `json:"-"`
@@ -73,6 +76,8 @@ type PeerStore struct {
 		index  uint64 // of config
 		own    Position
 		dirty  bool
+		// replaced is, by name, when a configuration with that node was last replaced. It is not saved.
+		replaced map[string]time.Time
 	}
 }
 
@@ -86,7 +91,7 @@ type peersFile struct {
 // newPeerStore returns an empty store.
 func newPeerStore(dir datadir.Dir, self string, moved func(string), fatal func(int, error)) *PeerStore {
 	b := &PeerStore{file: dir.Sealed(PeersName, peersMagic, peersVersion), self: self, moved: moved, fatal: fatal}
-	b.mu.peers = map[string]*Peer{}
+	b.mu.peers, b.mu.replaced = map[string]*Peer{}, map[string]time.Time{}
 	return b
 }
 
@@ -191,7 +196,7 @@ func (b *PeerStore) UpdateFirstHand(p Peer) error {
 		k.LastIndex, k.LastTerm = 0, 0 // another disk, another log
 	}
 	k.Directory, k.Incarnation = p.Directory, p.Incarnation
-	k.NewVoter, k.KnowsVoterIDs = p.NewVoter, p.KnowsVoterIDs
+	k.NewVoter, k.KnowsVoterIDs, k.FeatureMax = p.NewVoter, p.KnowsVoterIDs, p.FeatureMax
 	if renewed {
 		k.Elsewhere = ""
 	}
@@ -229,14 +234,14 @@ func (b *PeerStore) UpdateSecondHand(p Peer) {
 	case k == nil && len(b.mu.peers) >= maxPeers:
 	case k == nil:
 		b.mu.peers[p.VoterID()] = &Peer{
-			ID: p.ID, Voter: p.Voter, KnowsVoterIDs: p.KnowsVoterIDs,
+			ID: p.ID, Voter: p.Voter, KnowsVoterIDs: p.KnowsVoterIDs, FeatureMax: p.FeatureMax,
 			Incarnation: p.Incarnation, Raft: p.Raft, Gossip: p.Gossip, HTTP: p.HTTP,
 		}
 		b.pruneLocked(p.ID)
 	case k.Incarnation >= p.Incarnation && k.Raft != "":
 	case k.Directory.IsZero():
 		k.Incarnation, k.Raft, k.Gossip, k.HTTP = p.Incarnation, p.Raft, p.Gossip, p.HTTP
-		k.KnowsVoterIDs = p.KnowsVoterIDs
+		k.KnowsVoterIDs, k.FeatureMax = p.KnowsVoterIDs, p.FeatureMax
 	case p.Gossip != k.Gossip:
 		k.Elsewhere = p.Gossip
 	}
@@ -285,6 +290,9 @@ func (b *PeerStore) Configure(conf raft.Configuration, index uint64) error {
 	if index < b.mu.index {
 		return nil
 	}
+	for _, s := range b.mu.config.Servers {
+		b.mu.replaced[peer.NameOf(s.ID)] = time.Now()
+	}
 	b.mu.config, b.mu.index = conf, index
 	for _, s := range conf.Servers {
 		id := string(s.ID)
@@ -319,6 +327,14 @@ func (b *PeerStore) Configured(id string) bool {
 
 func (b *PeerStore) configuredLocked(id string) bool {
 	return slices.ContainsFunc(b.mu.config.Servers, func(s raft.Server) bool { return string(s.ID) == id })
+}
+
+// MemberWithin reports whether a node was in the committed configuration at any time during the last d.
+func (b *PeerStore) MemberWithin(name string, d time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return time.Since(b.mu.replaced[name]) < d ||
+		slices.ContainsFunc(b.mu.config.Servers, func(s raft.Server) bool { return peer.NameOf(s.ID) == name })
 }
 
 // Configuration returns the newest committed configuration and its index.

@@ -33,8 +33,8 @@ func (a *app) tlsConfig() (*tls.Config, error) {
 	if (a.tls.cert == "") != (a.tls.key == "") {
 		return nil, usageError{errors.New("--cert and --key must be set together")}
 	}
-	if a.tls.cluster != "" && strings.Contains(a.addr, "http://") {
-		return nil, usageError{errors.New("--expect-cluster needs TLS, but --addr has an http:// address")}
+	if a.tls != (tlsFlags{}) && strings.Contains(a.addr, "http://") {
+		return nil, usageError{errors.New("--ca, --cert and --expect-cluster (or their variables) need TLS, but --addr has an http:// address")}
 	}
 	cfg, err := certs.ClientConfig(a.tls.ca, a.tls.cert, a.tls.key)
 	if err != nil || a.tls.cluster == "" {

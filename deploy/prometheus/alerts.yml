@@ -342,6 +342,15 @@ groups:
           summary: "{{ $labels.instance }} cannot load its TLS files"
           description: "The node uses the previous files, and would not start again."
           runbook: docs/operations.md#penstocktlsreloadfailing
+      - alert: PenstockIssuerUnreachable
+        expr: "max by (instance) (penstock_node_oidc_issuer_failing) == 1"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot fetch the keys of the OIDC issuer"
+          description: "The node keeps the last keys for 24 hours. After that, or after a restart, it refuses OIDC tokens."
+          runbook: docs/operations.md#penstockissuerunreachable
       - alert: PenstockBackupOverdue
         expr: "max by (instance) (time() - penstock_backup_newest_timestamp_seconds > 2 * (penstock_backup_interval_seconds > 0))"
         for: 1h

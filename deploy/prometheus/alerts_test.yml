@@ -1111,6 +1111,31 @@ tests:
         alertname: PenstockTLSReloadFailing
         exp_alerts: []
   - interval: 1m
+    name: PenstockIssuerUnreachable fires
+    input_series:
+      - series: 'penstock_node_oidc_issuer_failing{instance="a"}'
+        values: '1x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockIssuerUnreachable
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a cannot fetch the keys of the OIDC issuer"
+              description: "The node keeps the last keys for 24 hours. After that, or after a restart, it refuses OIDC tokens."
+              runbook: docs/operations.md#penstockissuerunreachable
+  - interval: 1m
+    name: PenstockIssuerUnreachable is quiet
+    input_series:
+      - series: 'penstock_node_oidc_issuer_failing{instance="a"}'
+        values: '0x22 1x6 0x10'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockIssuerUnreachable
+        exp_alerts: []
+  - interval: 1m
     name: PenstockBackupOverdue fires
     input_series:
       - series: 'penstock_backup_newest_timestamp_seconds{instance="a"}'

@@ -30,6 +30,13 @@ type share struct {
 // other producers out. A caller alone gets 7/8 of each limit. By default the rest holds a body of the largest size.
 const shareRatio = 7
 
+// Several callers together could still take everything. So 1/reserveRatio of each limit is kept for callers with a
+// single request of at most smallBody bytes.
+const (
+	reserveRatio = 32
+	smallBody    = 64 << 10
+)
+
 func newAdmission(requests int, bytes int64) *admission {
 	a := &admission{}
 	a.mu.shares = map[string]share{}
@@ -49,7 +56,8 @@ func (a *admission) enter(caller string) (reservation, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	own, free := a.mu.shares[caller], a.mu.maxRequests-a.mu.requests-1
-	if free < 0 || own.requests > 0 && own.requests+1 > shareRatio*free {
+	overShare := own.requests+1 > shareRatio*free || free < a.mu.maxRequests/reserveRatio
+	if free < 0 || own.requests > 0 && overShare {
 		return reservation{}, false
 	}
 	own.requests++
@@ -67,7 +75,17 @@ type reservation struct {
 	of     *admission
 	caller string
 	bytes  int64
+	read   int64 // bytes of the body as sent
 }
+
+// The parser's buffers are at most bufferRatio times as large as the uncompressed body, plus bufferExtra.
+const (
+	bufferRatio = 5
+	bufferExtra = 32 << 10
+)
+
+// bodyBytes is a lower bound for the uncompressed size of the body. Call it right after parsing.
+func (r *reservation) bodyBytes() int64 { return max(r.read, (r.bytes-bufferExtra)/bufferRatio) }
 
 // resize sets the reserved bytes, and reports whether they fit. A caller's only body may exceed the share, and
 // the node's only body may exceed the limit, because a retry would not help.
@@ -76,7 +94,8 @@ func (r *reservation) resize(bytes int64) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	own, free := a.mu.shares[r.caller], a.mu.maxBytes-a.mu.bytes-more
-	overLimit := a.mu.bytes > r.bytes && free < 0
+	inReserve := own.bytes+more > smallBody && free < a.mu.maxBytes/reserveRatio
+	overLimit := a.mu.bytes > r.bytes && (free < 0 || inReserve)
 	overShare := own.bytes > r.bytes && own.bytes+more > shareRatio*free
 	if more > 0 && (overLimit || overShare) {
 		return false
@@ -105,6 +124,13 @@ type countedBody struct {
 	io.Reader
 	ctx  context.Context
 	room *reservation
+}
+
+// Read implements io.Reader.
+func (b countedBody) Read(p []byte) (int, error) {
+	n, err := b.Reader.Read(p)
+	b.room.read += int64(n)
+	return n, err
 }
 
 // Work implements event.Worker.

@@ -105,10 +105,11 @@ func (a *backend) notAllowed(err error) *problem {
 // moves an offset counts as one event, because it also costs a commit.
 func (a ingestAPI) admitEvents(ctx context.Context, offset *event.Offset, events []event.Event, bytes int64) *problem {
 	c := callerOf(ctx)
+	overQuota := a.charge(ctx, int64(max(1, len(events))), bytes)
 	if err := c.auth.Sources(c.Actor, c.channel).Check(offset, events); err != nil {
 		return a.notAllowed(err)
 	}
-	return a.charge(ctx, int64(max(1, len(events))), bytes)
+	return overQuota
 }
 
 // charge counts against the caller's quota, or returns 429 if it is used up.

@@ -94,7 +94,7 @@ func (r route) checkQuery(raw string) error {
 	if len(r.query) > 0 {
 		known = strings.Join(r.query, ", ")
 	}
-	return fmt.Errorf("query: unknown parameter %s; known: %s", strings.Join(unknown[:min(len(unknown), 10)], ", "), known)
+	return fmt.Errorf("query: unknown parameter %.256s; known: %s", strings.Join(unknown[:min(len(unknown), 10)], ", "), known)
 }
 
 // bound limits the size of the body, and the time to read it on routes that change nothing. It extends the

@@ -94,16 +94,18 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	events, prob := a.parse(ctx, w, r, ch, held)
 	if prob != nil {
+		a.deps.Access.Charge(callerOf(ctx).Actor, 1, held.bodyBytes())
 		a.metrics.events.WithLabelValues("rejected").Inc()
 		return nil, prob
 	}
 	size := bytesOf(events)
+	charged := max(size, held.bodyBytes())
 	dropPadding(events, size, held.bytes)
 	if !held.resize(size) {
 		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
 		return nil, a.overloaded()
 	}
-	if prob := a.admitEvents(ctx, offset, events, size); prob != nil {
+	if prob := a.admitEvents(ctx, offset, events, charged); prob != nil {
 		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
 		return nil, prob
 	}
@@ -168,9 +170,9 @@ func bytesOf(events []event.Event) (n int64) {
 }
 
 // dropPadding copies the events' data if their body is mostly white space. The data would otherwise keep the whole
-// body in memory, uncounted. The buffers of an ordinary compressed body are up to five times as large as its events.
+// body in memory, uncounted.
 func dropPadding(events []event.Event, size, buffers int64) {
-	if buffers <= 5*size+32<<10 {
+	if buffers <= bufferRatio*size+bufferExtra {
 		return
 	}
 	for i := range events {

@@ -101,3 +101,35 @@ func TestRefusalsDoNotEchoLongInput(t *testing.T) {
 		require.Less(t, len(got.body), 2000, name)
 	}
 }
+
+func TestPaddingAndBrokenBodiesCountAgainstTheQuota(t *testing.T) {
+	s := newSurface(t)
+	s.Put(orders())
+	const entry = `allow: ["producer:orders"], quota: {bytes: 1KiB}`
+	as := s.withEntries(map[string]string{"padded": entry, "broken": entry})
+	padding := strings.Repeat(" ", 500<<10)
+	s.call("POST", ordersPath, padding+batch("a"), batchType, as["padded"]).ok(nil)
+	s.call("POST", ordersPath, padding+"]", batchType, as["broken"])
+	for _, name := range []string{"padded", "broken"} {
+		s.call("POST", ordersPath, batch("b"), batchType, as[name]).problem(429, "quota-exceeded")
+	}
+}
+
+func TestTwentyCallersTogetherLockNoSmallRequestOut(t *testing.T) {
+	a := newAdmission(4096, 64<<20)
+	for _, caller := range strings.Split("abcdefghijklmnopqrst", "") {
+		for held, ok := a.enter(caller); ok; held, ok = a.enter(caller) {
+			for held.bytes < 4<<20 && held.resize(held.bytes+4<<10) {
+			}
+		}
+	}
+	held, ok := a.enter("honest")
+	require.True(t, ok)
+	require.True(t, held.resize(64<<10))
+}
+
+func TestTheRefusalOfUnknownParametersIsShort(t *testing.T) {
+	long := strings.Repeat("%F3%A0%80%81", 64) // each is quoted as ten bytes
+	err := route{query: []string{"detail"}}.checkQuery("a" + long + "&b" + long + "&c" + long)
+	require.Less(t, len(err.Error()), 400)
+}

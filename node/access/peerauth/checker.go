@@ -76,7 +76,7 @@ func (c *Checker) checkMethod(q peer.Request) error {
 // check applies a policy, and returns the actor and channel of the grant if there is one.
 func (c *Checker) check(q peer.Request, name string, p policy) (a access.Actor, channel string, err error) {
 	switch {
-	case !q.Member && !p.outsiders:
+	case !q.Member && !(q.Leaving && p.leaving):
 		return a, "", fmt.Errorf("%w: %s from node %s, which is not a member", access.ErrForbidden, name, q.From)
 	case len(q.Grant) == 0 && p.nodes:
 		return a, "", nil

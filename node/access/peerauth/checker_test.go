@@ -54,6 +54,7 @@ func newLeader(t testing.TB) leader {
 // send forwards a request from n2 with a grant that claims to need no role. "node" and "outsider" have no grant.
 func (l leader) send(sender, method string, body []byte) (err error) {
 	q := peer.Request{From: "n2", Member: !strings.HasPrefix(sender, "outsider"), Method: method, Body: body}
+	q.Leaving = !q.Member
 	if r := l.requests[strings.TrimPrefix(sender, "outsider+")]; r != nil {
 		q.Grant, err = l.auth.Grant(l.auth.Recognize(r), access.Need{}, "orders")
 		require.NoError(l.t, err)
@@ -136,4 +137,11 @@ func BenchmarkAuthorizeIngest(b *testing.B) {
 			}
 		})
 	}
+}
+
+func TestANodeThatWasRemovedLongAgoCommitsNothing(t *testing.T) {
+	q := peer.Request{From: "n2", Method: cluster.MethodPropose, Body: command.Encode(command.AuditOutcome{})}
+	require.ErrorContains(t, New("n1", nil, nil).Admit(q), "not a member")
+	q.Body = command.Encode(command.Batch{})
+	require.ErrorContains(t, New("n1", nil, nil).Admit(q), "not a member")
 }

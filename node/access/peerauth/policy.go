@@ -8,9 +8,9 @@ import (
 
 // policy says who may send a command or call a method. The zero value refuses everyone.
 type policy struct {
-	roles     []access.Role // a client needs one of these; without any, no client may
-	nodes     bool          // a node may send it on its own behalf, without a grant
-	outsiders bool          // the sending node need not be a member
+	roles   []access.Role // a client needs one of these; without any, no client may
+	nodes   bool          // a node may send it on its own behalf, without a grant
+	leaving bool          // a node that has just been removed may still send it
 }
 
 var (
@@ -23,7 +23,7 @@ var (
 
 var commands = map[command.Kind]policy{
 	// A node that was just removed still forwards the batches that it has accepted.
-	command.KindBatch: {roles: producer, outsiders: true},
+	command.KindBatch: {roles: producer, leaving: true},
 
 	command.KindChannelPut:    {roles: admin},
 	command.KindChannelDelete: {roles: admin},
@@ -42,7 +42,7 @@ var commands = map[command.Kind]policy{
 	command.KindDedupBound:  {roles: staff, nodes: true}, // the leader sets the first bound
 	command.KindAuditIntent: {roles: staff, nodes: true},
 	// A node that was asked to remove itself records the result when it is no longer a member.
-	command.KindAuditOutcome: {roles: staff, nodes: true, outsiders: true},
+	command.KindAuditOutcome: {roles: staff, nodes: true, leaving: true},
 
 	command.KindClusterInit: {nodes: true},
 	command.KindTick:        {nodes: true},
