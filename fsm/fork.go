@@ -1,8 +1,12 @@
 package fsm
 
-import "penstock/fsm/internal/wire"
+import (
+	"slices"
 
-// fork records that the entries after index belong to a restored cluster.
+	"penstock/fsm/internal/wire"
+)
+
+// fork records that the entries after index belong to a restored or recovered cluster.
 type fork struct {
 	index uint64
 	id    [16]byte
@@ -17,7 +21,15 @@ type fork struct {
 func (m *Machine) Fork(id [16]byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := m.mu.state
+	m.mu.fork(id)
+}
+
+// levelRecoveryForks is the level from which a ClusterInit with a new id forks. Below it, every version ignores that
+// command. So a recovery can write it without knowing the level at the end of the log.
+const levelRecoveryForks = 4
+
+func (s *state) fork(id [16]byte) {
+	s.forks = slices.DeleteFunc(s.forks, func(f fork) bool { return f.index == s.index }) // one row per index
 	s.forks = append(s.forks, fork{s.index, id})
 	s.mark(rowKey(tableForks, s.index))
 	s.feature = max(s.feature, levelForks) // keeps out the versions that cannot read this row

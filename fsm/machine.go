@@ -248,6 +248,8 @@ func (s *state) appendMalformed(out []byte, kind command.Kind, err error) []byte
 
 func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
 	switch {
+	case s.cluster.set && s.cluster.id != c.ClusterID && s.feature >= levelRecoveryForks:
+		s.fork(c.ClusterID)
 	case s.cluster.set && s.cluster.id != c.ClusterID:
 		return command.PlainResult{Status: command.AlreadyInitialized, Message: "the cluster has another id"}
 	case !s.cluster.set:

@@ -14,7 +14,9 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
 	"penstock/cluster/rescue"
+	"penstock/cluster/uid"
 	"penstock/fsm"
+	"penstock/fsm/command"
 	"penstock/node/audit"
 	"penstock/node/backup"
 	"penstock/node/config"
@@ -121,6 +123,10 @@ func (s *storage) recoverFrom(report *RecoverReport, rewriteLog func(found rescu
 	var fresh *wal.Log
 	cfg := s.recoverConfig()
 	cfg.Unknown = report.Unknown
+	// New events reuse the positions of lost ones, but must not reuse their compaction ids. Stamp 0 keeps the time.
+	cfg.FirstEntry = func(id uid.ID) []byte {
+		return command.AppendEntry(nil, 0, [][]byte{initCommand(id, s.cfg.Cluster.Name)})
+	}
 	cfg.Rewrite = func(found rescue.Recovery, last uint64) (_ replica.Log, err error) {
 		fresh, err = rewriteLog(found, last)
 		return repairableLog{fresh}, err

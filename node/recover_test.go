@@ -15,6 +15,9 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/rescue"
+	"penstock/delivery"
+	"penstock/event"
+	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/vfs"
 	"penstock/node/config"
@@ -232,4 +235,27 @@ func TestARecoveryThatCannotBeReportedIsNotBegun(t *testing.T) {
 	after, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
 	require.NoError(t, err)
 	require.Equal(t, before, after)
+}
+
+func TestARecoveryGivesOnlyLaterEventsNewCompactionIDs(t *testing.T) {
+	t.Parallel()
+	cfg := single(t)
+	idsAfterStart := func() (kept, later string) {
+		r := startExposed(t, cfg)
+		m := r.node.machine
+		require.Eventually(t, func() bool { return m.Feature() == fsm.FeatureLevel }, time.Minute, 10*time.Millisecond)
+		at := func(index uint64) string {
+			return m.CompactionID(delivery.EmitterRef{}, event.Position{Index: index}, event.Position{Index: index})
+		}
+		kept, later = at(3), at(1000)
+		r.stop()
+		require.NoError(t, r.wait())
+		return kept, later
+	}
+	kept, later := idsAfterStart()
+	_, err := Recover(cfg, RecoverOptions{Do: true, Actor: "ops"})
+	require.NoError(t, err)
+	keptNow, laterNow := idsAfterStart()
+	require.Equal(t, kept, keptNow)
+	require.NotEqual(t, later, laterNow)
 }

@@ -28,7 +28,9 @@ type Config struct {
 	// Rewrite returns a copy of the log up to last, with a placeholder for each lost entry. Recover calls it first if
 	// there are holes. The caller puts the copy in place after Recover returns.
 	Rewrite func(found Recovery, last uint64) (replica.Log, error)
-	Logger  *slog.Logger
+	// FirstEntry returns the first entry of the new cluster for Recover. It is nil if there is none.
+	FirstEntry func(id uid.ID) []byte
+	Logger     *slog.Logger
 }
 
 // recovering is a recovery in progress.
@@ -130,7 +132,11 @@ func (r *recovering) do() error {
 	}
 	conf := r.onlyVoter()
 	entry := &raft.Log{Index: r.plan.cut + 1, Term: term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)}
-	if err := r.kept.StoreLogs([]*raft.Log{entry}); err != nil {
+	entries := []*raft.Log{entry}
+	if r.cfg.FirstEntry != nil {
+		entries = append(entries, &raft.Log{Index: entry.Index + 1, Term: term, Type: raft.LogCommand, Data: r.cfg.FirstEntry(id)})
+	}
+	if err := r.kept.StoreLogs(entries); err != nil {
 		return fmt.Errorf("write the entry that makes this node the only voter: %w", err)
 	}
 	r.plan.ConfigIndex = entry.Index

@@ -14,7 +14,8 @@ type Command interface {
 	Append(dst []byte) []byte
 }
 
-// ClusterInit sets the cluster's identity and the key for its dedup hashes. The first one wins.
+// ClusterInit sets the cluster's identity and the key for its dedup hashes. The first one wins. A later one with
+// another id marks a recovery: the events after it get compaction ids of their own.
 type ClusterInit struct {
 	ClusterID [16]byte
 	Key       event.HashKey
