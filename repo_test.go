@@ -127,7 +127,7 @@ func TestImportsFollowTheArrows(t *testing.T) {
 		require.GreaterOrEqual(t, at, 0, "%s: its folder has no place in the arrows", s.path)
 		for _, imported := range s.imports(t) {
 			folder, ours := strings.CutPrefix(imported, module+"/")
-			if !ours || under(folder, arrows[at].folder) {
+			if !ours || under(folder, arrows[at].folder, "plugin") { // the protocol is a module that imports nothing of ours
 				continue
 			}
 			if s.test && under(folder, testsMay[s.dir]...) {

@@ -21,6 +21,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/vfs"
 	"penstock/node/access"
@@ -49,6 +50,7 @@ type Node struct {
 	opts Options
 
 	secrets *secret.Store
+	plugins *pluginhost.Host
 	running config.Config // the configuration including reloads; owned by reloads
 
 	fresh       bool // the directory held no state when it was opened
@@ -247,6 +249,7 @@ func (n *Node) report() json.RawMessage {
 
 func (n *Node) openRunners() {
 	n.secrets = secret.NewStore(n.cfg.SecretPolicy())
+	n.openPlugins()
 	sinks := n.sinkDeps()
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.deadLetters = deadletter.New(deadletter.Deps{

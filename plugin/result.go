@@ -57,5 +57,11 @@ type classified struct {
 func (c classified) Unwrap() error              { return c.error }
 func (c classified) GRPCStatus() *status.Status { return status.New(c.code, c.Error()) }
 
+// maxMessage keeps a result within the 1 KiB that the node allows on average.
+const maxMessage = 1000
+
 // message returns valid UTF-8, because protobuf refuses any other string.
-func message(err error) string { return strings.ToValidUTF8(status.Convert(err).Message(), "\uFFFD") }
+func message(err error) string {
+	text := status.Convert(err).Message()
+	return strings.ToValidUTF8(text[:min(len(text), maxMessage)], "?")
+}

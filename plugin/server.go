@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -27,6 +28,12 @@ type server struct {
 func (s *server) track(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	s.calls.RLock()
 	defer s.calls.RUnlock()
+	// The node kills a plugin that misses the deadline. Giving up earlier lets the connector report the reason.
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/10*9)
+		defer cancel()
+	}
 	return handle(ctx, req)
 }
 

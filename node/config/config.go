@@ -24,6 +24,7 @@ type Config struct {
 	WAL        WAL           `yaml:"wal" doc:"the log on this node's disk"`
 	DeadLetter DeadLetter    `yaml:"dead_letter" doc:"this node's dead-letter volume"`
 	Emitters   Emitters      `yaml:"emitters" doc:"the secrets and addresses that channels may use on this node"`
+	Plugins    Plugins       `yaml:"plugins" doc:"the programs that channels may run on this node (docs/plugins.md)"`
 	Backup     Backup        `yaml:"backup" doc:"backups from this node (docs/backup.md)"`
 	Limits     Limits        `yaml:"limits" doc:"limits on HTTP requests and connections"`
 	Drain      spec.Duration `yaml:"drain" doc:"time allowed to finish accepted work after SIGTERM"`

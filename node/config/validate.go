@@ -42,6 +42,7 @@ func (c *Config) Validate() error {
 	k.timers()
 	k.storage()
 	k.emitters()
+	k.plugins()
 	k.backup()
 	k.limits()
 	k.logging()

@@ -1,0 +1,106 @@
+package pluginhost
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/status"
+
+	"penstock/plugin"
+	"penstock/plugin/pluginv1"
+)
+
+// The limits of an answer, in bytes.
+const (
+	maxAnswer      = 1 << 20
+	maxSourceBatch = 64 << 20
+	maxResult      = 1 << 10 // added to maxAnswer for each delivery
+)
+
+// exitWait is how long a call with a broken connection waits for the exit status, which explains more.
+const exitWait = 2 * time.Second
+
+func (p *Process) dialOptions() []grpc.DialOption {
+	return []grpc.DialOption{
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer), grpc.ForceCodecV2(newCodec(p.end))),
+		grpc.WithMaxHeaderListSize(maxAnswer),
+		grpc.WithStreamInterceptor(onlyOutput),
+	}
+}
+
+// onlyOutput refuses go-plugin's broker stream, because every message on it would start a goroutine in the node.
+func onlyOutput(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	if method != "/plugin.GRPCStdio/StreamStdio" {
+		return nil, errors.ErrUnsupported
+	}
+	return open(ctx, d, cc, method, opts...)
+}
+
+// Invoke makes one call. It ends the process if the answer is late, too large or malformed. plugin.ClassOf classifies
+// its errors, which contain no secrets.
+func (p *Process) Invoke(ctx context.Context, method string, request, answer any, opts ...grpc.CallOption) error {
+	if err := p.Err(); err != nil {
+		return err
+	}
+	deadline, limit := time.Now().Add(p.spec.Timeout.Duration()), answerLimit(request)
+	callCtx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	err := p.conn.Invoke(callCtx, method, request, answer, append([]grpc.CallOption{grpc.MaxCallRecvMsgSize(limit)}, opts...)...)
+	s, name := status.Convert(err), path.Base(method)
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return fmt.Errorf("plugin %s: %s: %w", p.spec.Name, name, ctx.Err())
+	case !time.Now().Before(deadline):
+		p.end(fmt.Errorf("no answer to %s within its timeout of %v", name, p.spec.Timeout))
+	case s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: received message larger"):
+		p.end(fmt.Errorf("its answer to %s has more than %d bytes", name, limit))
+	case s.Code() == codes.Unavailable && p.conn.GetState() != connectivity.Ready:
+		if sleep(p.life, exitWait) {
+			p.end(fmt.Errorf("its connection broke: %s", p.Clean(s.Message())))
+		}
+	}
+	if err := p.Err(); err != nil {
+		return err
+	}
+	return callError{status.Newf(s.Code(), "plugin %s: %s", p.spec.Name, p.Clean(s.Message()))}
+}
+
+func answerLimit(request any) int {
+	switch r := request.(type) {
+	case *pluginv1.ReadRequest:
+		return maxSourceBatch
+	case *plugin.SinkBatch:
+		return maxAnswer + maxResult*len(r.Deliveries)
+	}
+	return maxAnswer
+}
+
+// NewStream fails, because the protocol has no streams.
+func (p *Process) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// callError is an error that the plugin returned. Its text lacks gRPC's prefix.
+type callError struct{ status *status.Status }
+
+func (e callError) Error() string              { return e.status.Message() }
+func (e callError) GRPCStatus() *status.Status { return e.status }
+
+// sleep reports whether d passed before ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}

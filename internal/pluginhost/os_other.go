@@ -1,0 +1,16 @@
+//go:build !linux
+
+package pluginhost
+
+import (
+	"os"
+	"syscall"
+)
+
+// Other systems are for development. There max_memory is not enforced, and a plugin survives a killed node.
+
+func processAttributes() *syscall.SysProcAttr { return nil }
+func killGroup(p *os.Process) error           { return p.Kill() }
+func yieldToNode(int)                         {}
+func shortPath(dir *os.File) string           { return dir.Name() }
+func residentBytes(int) int64                 { return 0 }

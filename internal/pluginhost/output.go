@@ -1,0 +1,114 @@
+package pluginhost
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+const (
+	// Lines above this rate are dropped. The burst holds a stack trace.
+	linesPerSecond, lineBurst = 20, 200
+	// Output above this rate ends the plugin, because reading it takes the node's CPU time.
+	bytesPerSecond, byteBurst = 256 << 10, 1 << 20
+
+	maxLine = 16 << 10
+)
+
+var errFlood = errors.New("it floods its output with more than 256 KiB a second")
+
+// output copies the lines of a process into the node's log.
+type output struct {
+	process      *Process
+	logger       *slog.Logger
+	lines, bytes *rate.Limiter
+	dropped      atomic.Int64
+	last         atomic.Value // string
+}
+
+func newOutput(p *Process, logger *slog.Logger) *output {
+	return &output{
+		process: p, logger: logger,
+		lines: rate.NewLimiter(linesPerSecond, lineBurst), bytes: rate.NewLimiter(bytesPerSecond, byteBurst),
+	}
+}
+
+// log takes level and message from a line in the JSON format of log/slog. Any other line is logged as it is.
+func (o *output) log(line string) {
+	if !o.lines.Allow() {
+		o.dropped.Add(1)
+		return
+	}
+	level := slog.LevelInfo
+	var fields map[string]json.RawMessage
+	if json.Unmarshal([]byte(line), &fields) == nil && fields["msg"] != nil {
+		_ = json.Unmarshal(fields["level"], &level) // an unknown level stays info
+		line = unquote(fields["msg"])
+		for _, key := range slices.Sorted(maps.Keys(fields)) {
+			if key != "msg" && key != "level" && key != "time" && len(line) < maxText {
+				line += " " + key + "=" + unquote(fields[key])
+			}
+		}
+	}
+	line = o.process.Clean(line)
+	if last, _ := o.last.Load().(string); !strings.HasPrefix(last, "panic: ") { // a stack trace follows that line
+		o.last.Store(line)
+	}
+	attrs := []any{"text", line}
+	if n := o.dropped.Swap(0); n > 0 {
+		attrs = append(attrs, "lines_dropped", n)
+	}
+	o.logger.Log(context.Background(), level, "plugin output", attrs...)
+}
+
+func unquote(value json.RawMessage) (text string) {
+	if json.Unmarshal(value, &text) != nil {
+		return string(value)
+	}
+	return text
+}
+
+// lastWords returns the end of an error message about the exit of the process.
+func (o *output) lastWords() string {
+	if last, ok := o.last.Load().(string); ok {
+		return "; its last output: " + last
+	}
+	return ""
+}
+
+// stream returns a writer that passes each line to handle. One goroutine may use it.
+func (o *output) stream(handle func(line string)) io.Writer {
+	return &lineWriter{output: o, handle: handle}
+}
+
+type lineWriter struct {
+	output *output
+	handle func(string)
+	line   []byte
+}
+
+func (w *lineWriter) Write(b []byte) (int, error) {
+	if !w.output.bytes.AllowN(time.Now(), len(b)) {
+		w.output.process.end(errFlood)
+		return 0, errFlood
+	}
+	for part := range bytes.Lines(b) {
+		text, complete := bytes.CutSuffix(part, []byte("\n"))
+		w.line = append(w.line, text[:min(len(text), maxLine-len(w.line))]...)
+		if complete && len(w.line) > 0 {
+			w.handle(string(w.line))
+			w.line = w.line[:0]
+		}
+	}
+	return len(b), nil
+}

@@ -1,0 +1,164 @@
+package pluginhost
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	goplugin "github.com/hashicorp/go-plugin"
+	"github.com/hashicorp/go-plugin/runner"
+	"google.golang.org/grpc"
+
+	"penstock/internal/spec"
+	"penstock/plugin"
+	"penstock/plugin/pluginv1"
+)
+
+const (
+	// startTimeout is the time for the handshake.
+	startTimeout = 30 * time.Second
+	// stopTimeout is the time between the request to stop and SIGKILL.
+	stopTimeout = 2 * time.Second
+)
+
+var errStopped = errors.New("the node stopped it")
+
+// Process is one running plugin. It is the connection for the clients of package pluginv1, and is safe for
+// concurrent use.
+type Process struct {
+	// Instance has the resolved configuration, for Open, Check and Cleanup. It contains secrets.
+	Instance *plugin.Instance
+
+	spec    spec.Plugin
+	secrets *strings.Replacer
+	client  *goplugin.Client
+	conn    *grpc.ClientConn
+	pid     int
+
+	life context.Context // its end kills the process, and its cause says why
+	end  context.CancelCauseFunc
+	done chan struct{}
+
+	resident atomic.Int64
+	gauges   atomic.Pointer[map[string]float64]
+}
+
+// Start starts a process that nobody restarts. ctx bounds only the start. The caller must call Close or Kill.
+func (h *Host) Start(ctx context.Context, g spec.Plugin, id *plugin.Instance) (*Process, error) {
+	return h.start(ctx, g, id, h.cfg.Secrets)
+}
+
+func (h *Host) start(ctx context.Context, g spec.Plugin, id *plugin.Instance, secrets Secrets) (_ *Process, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("start plugin %s: %w", g.Name, err)
+		}
+	}()
+	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("no handshake within %v", startTimeout))
+	defer cancel()
+	p := &Process{spec: g, done: make(chan struct{})}
+	if p.Instance, p.secrets, err = configure(ctx, g, id, secrets); err != nil {
+		return nil, err
+	}
+	path, err := h.find(g.Name)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := privateDir(h.cfg.Dir)
+	if err != nil {
+		return nil, err
+	}
+	p.life, p.end = context.WithCancelCause(context.Background())
+	defer context.AfterFunc(ctx, func() { p.end(context.Cause(ctx)) })()
+	log := h.cfg.Logger.With("channel", id.Channel, roleName(id), id.Name, "plugin", g.Name)
+	if err := p.connect(newChild(p, path, h.environment(), newOutput(p, log)), dir); err != nil {
+		return nil, err
+	}
+	go p.watch()
+	return p, nil
+}
+
+func privateDir(dir string) (string, error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return "", err
+	}
+	if err := os.Chmod(dir, 0o700); err != nil {
+		return "", err
+	}
+	return filepath.Abs(dir)
+}
+
+// connect starts the child and makes the handshake.
+func (p *Process) connect(c *child, dir string) error {
+	p.client = goplugin.NewClient(&goplugin.ClientConfig{
+		HandshakeConfig: goplugin.HandshakeConfig{
+			ProtocolVersion: pluginv1.ProtocolVersion, MagicCookieKey: pluginv1.CookieKey, MagicCookieValue: pluginv1.CookieValue,
+		},
+		Plugins:          goplugin.PluginSet{},
+		AllowedProtocols: []goplugin.Protocol{goplugin.ProtocolGRPC},
+		SkipHostEnv:      true,
+		UnixSocketConfig: &goplugin.UnixSocketConfig{TempDir: dir},
+		RunnerFunc: func(_ hclog.Logger, cmd *exec.Cmd, dir string) (runner.Runner, error) {
+			c.prepare(dir, cmd.Env)
+			return c, nil
+		},
+		Logger:     hclog.NewNullLogger(),
+		SyncStdout: c.output.stream(c.output.log), SyncStderr: c.output.stream(c.output.log),
+		GRPCDialOptions: p.dialOptions(),
+	})
+	protocol, err := p.client.Client()
+	if err != nil {
+		if cause := context.Cause(p.life); cause != nil && !errors.Is(cause, errStopped) {
+			err = cause
+		}
+		p.end(err)
+		p.client.Kill()
+		return errors.New(p.Clean(err.Error()))
+	}
+	p.conn = protocol.(*goplugin.GRPCClient).Conn
+	return nil
+}
+
+// Kill ends the process at once, and waits until it is gone. Running and later calls fail with the first cause.
+func (p *Process) Kill(cause error) {
+	p.end(cause)
+	<-p.done
+}
+
+// Close asks the plugin to stop, kills it after two seconds, and waits until it is gone.
+func (p *Process) Close() {
+	defer time.AfterFunc(stopTimeout, func() { p.end(errStopped) }).Stop()
+	if p.Err() == nil {
+		// A plugin may exit before it answers.
+		_ = p.conn.Invoke(p.life, "/plugin.GRPCController/Shutdown", &pluginv1.Empty{}, &pluginv1.Empty{})
+	}
+	<-p.done
+}
+
+// Done is closed when the process is gone and its directory is removed.
+func (p *Process) Done() <-chan struct{} { return p.done }
+
+// Err returns the reason for the end of the process, or nil while it runs.
+func (p *Process) Err() error {
+	if cause := context.Cause(p.life); cause != nil {
+		return fmt.Errorf("plugin %s ended: %w", p.spec.Name, cause)
+	}
+	return nil
+}
+
+// maxText is the length at which a plugin's text is cut.
+const maxText = 2 << 10
+
+// Clean makes a text from the plugin fit for logs and answers: one line of at most 2 KiB, without the secrets.
+func (p *Process) Clean(text string) string {
+	text = p.secrets.Replace(text)
+	text = strings.ToValidUTF8(text[:min(len(text), maxText)], "")
+	return strings.Map(func(r rune) rune { return max(r, ' ') }, text)
+}

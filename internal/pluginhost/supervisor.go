@@ -1,0 +1,129 @@
+package pluginhost
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"penstock/internal/spec"
+	"penstock/plugin"
+)
+
+// The wait before a restart doubles from minBackoff to maxBackoff. A process that lived for stableAfter resets it.
+const (
+	minBackoff  = 100 * time.Millisecond
+	maxBackoff  = 10 * time.Second
+	stableAfter = time.Minute
+)
+
+// Supervisor keeps one process running for a source or an emitter. It is safe for concurrent use.
+type Supervisor struct {
+	host *Host
+	spec spec.Plugin
+	id   *plugin.Instance
+	log  *slog.Logger
+
+	current  atomic.Pointer[launch]
+	failures atomic.Uint64
+	stop     context.CancelFunc
+	stopped  chan struct{}
+}
+
+// launch is one try to start the plugin. Its other fields are set before ready is closed.
+type launch struct {
+	ready   chan struct{}
+	process *Process
+	err     error
+	next    *launch
+}
+
+func newLaunch() *launch { return &launch{ready: make(chan struct{})} }
+
+// Supervise starts the plugin in the background, and again whenever it ends, until Close. id needs neither connector nor
+// configuration. Every start reads the secrets anew.
+func (h *Host) Supervise(g spec.Plugin, id *plugin.Instance) *Supervisor {
+	ctx, stop := context.WithCancel(context.Background())
+	s := &Supervisor{
+		host: h, spec: g, id: id, stop: stop, stopped: make(chan struct{}),
+		log: h.cfg.Logger.With("channel", id.Channel, roleName(id), id.Name, "plugin", g.Name),
+	}
+	s.current.Store(newLaunch())
+	h.metrics.add(s)
+	go s.run(ctx)
+	return s
+}
+
+func (s *Supervisor) run(ctx context.Context) {
+	defer close(s.stopped)
+	var logged string
+	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		l, began := s.current.Load(), time.Now()
+		err := s.runOnce(ctx, l)
+		s.current.Store(l.next)
+		if ctx.Err() != nil {
+			return
+		}
+		s.failures.Add(1)
+		if time.Since(began) >= stableAfter {
+			backoff, logged = minBackoff, ""
+		}
+		if err.Error() != logged {
+			logged = err.Error()
+			s.log.Warn("plugin failed; restarting it", "error", err, "backoff", backoff.String())
+		}
+		if !sleep(ctx, backoff) {
+			return
+		}
+	}
+}
+
+// runOnce returns the reason why the process ended or did not start.
+func (s *Supervisor) runOnce(ctx context.Context, l *launch) error {
+	l.process, l.err = s.host.Start(ctx, s.spec, s.id)
+	l.next = newLaunch()
+	close(l.ready)
+	if l.err != nil {
+		return l.err
+	}
+	s.log.Info("plugin started", "pid", l.process.pid)
+	select {
+	case <-l.process.Done():
+	case <-ctx.Done():
+		l.process.Close()
+	}
+	return l.process.Err()
+}
+
+// Process returns the running process. Without one, it waits for the next start and returns its result.
+func (s *Supervisor) Process(ctx context.Context) (*Process, error) {
+	l := s.current.Load()
+	if p := l.started(); p != nil && p.Err() != nil {
+		l = l.next
+	}
+	select {
+	case <-l.ready:
+		return l.process, l.err
+	case <-s.stopped:
+		return nil, errStopped
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// started returns the process, or nil if there is none yet.
+func (l *launch) started() *Process {
+	select {
+	case <-l.ready:
+		return l.process
+	default:
+		return nil
+	}
+}
+
+// Close stops the process and waits until it is gone.
+func (s *Supervisor) Close() {
+	s.stop()
+	<-s.stopped
+	s.host.metrics.remove(s)
+}

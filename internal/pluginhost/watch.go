@@ -1,0 +1,67 @@
+package pluginhost
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"time"
+
+	goplugin "github.com/hashicorp/go-plugin"
+	health "google.golang.org/grpc/health/grpc_health_v1"
+
+	"penstock/plugin/pluginv1"
+)
+
+const (
+	healthInterval = time.Second
+	memoryInterval = 200 * time.Millisecond
+)
+
+var gaugeName = regexp.MustCompile(`^[a-z][a-z0-9_]{0,62}$`)
+
+// watch checks the health of the process until it ends, and then cleans up.
+func (p *Process) watch() {
+	defer close(p.done)
+	for sleep(p.life, healthInterval) {
+		if err := p.CheckHealth(p.life); err != nil {
+			p.end(err)
+		}
+	}
+	p.client.Kill()
+}
+
+// CheckHealth asks the plugin's health service, and reads its gauges.
+func (p *Process) CheckHealth(ctx context.Context) error {
+	state, err := health.NewHealthClient(p).Check(ctx, &health.HealthCheckRequest{Service: goplugin.GRPCServiceName})
+	if err != nil {
+		return fmt.Errorf("health check: %v", err) // not wrapped, because its class says nothing about other calls
+	}
+	if state.Status != health.HealthCheckResponse_SERVING {
+		return fmt.Errorf("health check: the plugin is %v", state.Status)
+	}
+	answer, err := pluginv1.NewConnectorClient(p).Gauges(ctx, &pluginv1.Empty{})
+	if err != nil {
+		return fmt.Errorf("read gauges: %v", err)
+	}
+	if len(answer.Gauges) > pluginv1.MaxGauges {
+		return fmt.Errorf("it has %d gauges, more than %d", len(answer.Gauges), pluginv1.MaxGauges)
+	}
+	for name := range answer.Gauges {
+		if !gaugeName.MatchString(name) {
+			return fmt.Errorf("its gauge %.70q does not match %v", p.Clean(name), gaugeName)
+		}
+	}
+	p.gauges.Store(&answer.Gauges)
+	return nil
+}
+
+// watchMemory polls, because a node usually may not create a cgroup, and Linux ignores RLIMIT_RSS.
+func (p *Process) watchMemory() {
+	for sleep(p.life, memoryInterval) {
+		resident := residentBytes(p.pid)
+		p.resident.Store(resident)
+		if resident > int64(p.spec.MaxMemory) {
+			p.end(fmt.Errorf("it has %d MiB resident, more than its max_memory of %v", resident>>20, p.spec.MaxMemory))
+		}
+	}
+}
