@@ -87,17 +87,22 @@ func (s *state) applyIntent(c command.AuditIntent) command.PlainResult {
 	case s.audit.open >= maxOpenIntents:
 		return command.PlainResult{Status: command.TooMany, Message: fmt.Sprintf("%d intents have no outcome yet", s.audit.open)}
 	}
-	seq := uint64(1)
-	if n := len(s.audit.records); n > 0 {
-		seq = s.audit.records[n-1].Seq + 1
-	}
-	s.audit.add(&AuditRecord{
-		Seq: seq, ID: c.ID, At: s.stamp, Actor: c.Actor, Action: c.Action, Reason: c.Reason, RequestID: c.RequestID,
+	s.appendAudit(&AuditRecord{
+		ID: c.ID, At: s.stamp, Actor: c.Actor, Action: c.Action, Reason: c.Reason, RequestID: c.RequestID,
 		Targets: slices.Clone(c.Targets), Open: true,
 	})
-	s.mark(auditRow(seq))
-	s.pruneAudit()
 	return command.PlainResult{Status: command.OK}
+}
+
+// appendAudit gives a record the next number and adds it to the trail.
+func (s *state) appendAudit(r *AuditRecord) {
+	r.Seq = 1
+	if n := len(s.audit.records); n > 0 {
+		r.Seq = s.audit.records[n-1].Seq + 1
+	}
+	s.audit.add(r)
+	s.mark(auditRow(r.Seq))
+	s.pruneAudit()
 }
 
 // applyAuditOutcome closes an intent. The first outcome wins.

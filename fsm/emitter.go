@@ -5,6 +5,7 @@ import (
 	"reflect"
 
 	"penstock/delivery"
+	"penstock/fsm/command"
 	"penstock/internal/spec"
 )
 
@@ -120,9 +121,12 @@ func (s *state) markEmitter(e *emitter) {
 	s.mark(rowKey(tableNextOwners, e.ch.index, e.index))
 }
 
-// forget removes the claims and dead-letter ids of an emitter that is being deleted.
+// forget removes the claims, job and dead-letter ids of an emitter that is being deleted.
 func (s *state) forget(e *emitter) {
 	s.endClaims(e, "the emitter was removed")
+	if j := s.jobs.using(e.ref()); j != nil {
+		endJob(s, j, command.JobAborted, "emitter "+e.name+" was removed")
+	}
 	for _, d := range e.letters {
 		for i := range d.letters {
 			delete(s.open, letterID(e.ref(), d.letters[i].position))

@@ -28,6 +28,9 @@ var features = []feature{
 	{level: 4, name: "key_from", key: "key_from"},
 	{level: 4, name: "on_missing_key", key: "on_missing_key"},
 	{level: 4, name: "inbound", key: "inbound"},
+	{level: 4, name: "a replay job", kind: command.KindJobStart},
+	{level: 4, name: "a replay job", kind: command.KindJobControl},
+	{level: 4, name: "a replay job", kind: command.KindJobProgress},
 }
 
 // feature has exactly one of kind, key and value.

@@ -34,12 +34,12 @@ func (s *state) keptAll() uint64 {
 	return h
 }
 
-// moveHorizon raises the horizon as far as the floor and retention.keep allow.
+// moveHorizon raises the horizon as far as the floor, retention.keep and replay jobs allow.
 func (s *state) moveHorizon() {
-	s.raiseHorizon(min(s.floor(), s.keptAll()))
+	s.raiseHorizon(min(s.floor(), s.keptAll(), s.jobs.kept(s.channels)))
 }
 
-// yield raises the horizon regardless of retention.keep, but not above the floor.
+// yield raises the horizon regardless of retention.keep and replay jobs, but not above the floor.
 func (s *state) yield(index uint64) {
 	s.raiseHorizon(min(index, s.floor()))
 }

@@ -169,7 +169,8 @@ type LetterQuery struct {
 	Channel, Emitter, State string
 	After                   LetterCursor
 	Limit                   int // 0 = 100
-	// Replayable selects only letters fit for a scheduled replay: dead, unclaimed and below max_retries.
+	// Replayable selects only letters fit for a scheduled replay: dead, unclaimed and below max_retries. An
+	// emitter has none while a job reads its dead letters.
 	Replayable bool
 }
 
@@ -187,7 +188,7 @@ func (m *Machine) DeadLetterPage(q LetterQuery) (page []DeadLetter, next LetterC
 			continue
 		}
 		for _, e := range c.byIndex() {
-			if q.Emitter != "" && e.name != q.Emitter {
+			if q.Emitter != "" && e.name != q.Emitter || q.Replayable && m.mu.jobs.overLetters(e.ref()) != nil {
 				continue
 			}
 			var after uint64

@@ -222,6 +222,13 @@ func (s *state) applyCommand(out []byte, at *entryState, b []byte) ([]byte, erro
 		return s.releaseLetters(c).Append(out), nil
 	case command.Discard:
 		return s.discard(c).Append(out), nil
+	case command.JobStart:
+		return startJob(s, at.index, c).Append(out), nil
+	case command.JobControl:
+		return controlJob(s, c).Append(out), nil
+	case command.JobProgress:
+		s.weight += int64(len(b))
+		return advanceJob(s, c).Append(out), nil
 	case command.Carry:
 		return s.applyCarry(at, c).Append(out), nil
 	case command.DedupBound:

@@ -125,6 +125,9 @@ func (s *state) claimLetter(e *emitter, seq uint64, c *command.ReplayClaim) deli
 		}
 		return delivery.LetterInProgress
 	}
+	if j := s.jobs.overLetters(e.ref()); j != nil && (c.Scheduled || j.Next <= seq && seq <= j.Last) {
+		return delivery.LetterInProgress
+	}
 	switch {
 	case e.ch.spec.Semantics == spec.AtMostOnce, d.poison && !c.Force, d.poison && c.Scheduled:
 		return delivery.LetterForbidden

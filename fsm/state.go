@@ -44,6 +44,7 @@ type state struct {
 	rejectLine []uint64 // the keys of rejects, ascending
 
 	audit         audit
+	jobs          jobs
 	closedLetters closedLetters
 	open          map[[16]byte]letterRef // open dead letters by id; follows from the rows
 

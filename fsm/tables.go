@@ -54,6 +54,9 @@ import (
 //	23  heirs        channel, emitter             node s
 //	24  bounds       "dedup"                      bytes n
 //	25  forks        index                        cluster id [16]
+//	26  jobs         job                          job-start, job results, state 1, channel, emitter, to, actor, detail,
+//	                                              filter: s, started z, ended z, batch events, batch bytes, next, last,
+//	                                              total, expired: n, count n, { type s }
 const (
 	tableMeta        table = 1
 	tableChannel     table = 2
@@ -80,7 +83,8 @@ const (
 	tableNextOwners  table = 23
 	tableBounds      table = 24
 	tableForks       table = 25
-	tableEnd         table = 26
+	tableJobs        table = 26
+	tableEnd         table = 27
 )
 
 var tableNames = [tableEnd]string{
@@ -89,7 +93,7 @@ var tableNames = [tableEnd]string{
 	tableOffset: "offsets", tableRejects: "rejects", tableDedup: "dedup", tableGenerations: "generations",
 	tableTerms: "applied", tableHashes: "hashes", tableRetired: "retired", tableAudit: "audit",
 	tableClaims: "claims", tableClosed: "settled", tableCarried: "carried", tableHeld: "held",
-	tableNextOwners: "heirs", tableBounds: "bounds", tableForks: "forks",
+	tableNextOwners: "heirs", tableBounds: "bounds", tableForks: "forks", tableJobs: "jobs",
 }
 
 func (t table) String() string { return tableNames[t] }
@@ -142,6 +146,8 @@ func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 		return s.audit.appendRow(dst, id.nums[0])
 	case tableClosed:
 		return s.closedLetters.appendRow(dst, id.nums[0])
+	case tableJobs:
+		return s.jobs.appendRow(dst, id.nums[0])
 	case tableForks:
 		return s.appendFork(dst, id.nums[0])
 	case tableBounds:
@@ -261,6 +267,9 @@ func (s *state) readTable(row string, id rowID, r *wire.Reader) error {
 		return nil
 	case tableClosed:
 		s.closedLetters.readRow(id.nums[0], r)
+		return nil
+	case tableJobs:
+		s.jobs = append(s.jobs, readJob(id.nums[0], r))
 		return nil
 	case tableForks:
 		s.readFork(id.nums[0], r)

@@ -28,6 +28,7 @@ import (
 //	emitter-pause   | channel n | emitter n | paused b |
 //	replay-claim    | channel n | emitter n | epoch n | node s | id [16] | scheduled b | force b | seqs |
 //	replay-release  | channel n | emitter n | epoch n | node s | id [16] | seqs |
+//	job-*           see job.go
 //	yield           | index n |
 //	handover        | as assign |
 //	dedup-bound     | bytes n |
@@ -60,6 +61,9 @@ var decoders = [...]func(r *wire.Reader) Command{
 	KindYield:         func(r *wire.Reader) Command { return Yield{Index: r.Uint()} },
 	KindHandover:      func(r *wire.Reader) Command { return Handover{Items: readAssignments(r)} },
 	KindDedupBound:    func(r *wire.Reader) Command { return DedupBound{Bytes: r.Uint()} },
+	KindJobStart:      func(r *wire.Reader) Command { return ReadJobStart(r) },
+	KindJobControl:    decodeJobControl,
+	KindJobProgress:   decodeJobProgress,
 }
 
 // Append implements Command.

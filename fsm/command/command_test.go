@@ -52,6 +52,12 @@ func samples() map[string]Command {
 		"audit-outcome": AuditOutcome{ID: id, Result: "success", Detail: "2 delivered"},
 		"feature":       Feature{Level: 1},
 		"emitter-pause": EmitterPause{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Paused: true},
+		"job-start": JobStart{ID: id, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Target: 9, FromLog: true, Force: true, NewIDs: true,
+			Type: "order.*", Error: "4xx", Since: 1_700_000_000_000_000_000, FromIndex: 300, Interval: 10_000_000},
+		"job-control": JobControl{ID: id, State: JobPaused},
+		"job-progress": JobProgress{ID: id, Epoch: 4, Node: "n2", From: 5, Next: 300, Resolved: []uint64{5, 299}, JobResults: JobResults{
+			Delivered: 2, Failed: 3, Skipped: 4, Gone: 5, Failures: []JobFailure{{p(1000, 4), 3, 410, "gone"}}, Blocked: []uint64{1 << 63},
+		}},
 		"replay-claim": ReplayClaim{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, Node: "n2", ID: id, Scheduled: true, Force: true,
 			Seqs: []uint64{1, 5, 1 << 40}},
 		"replay-release": ReplayRelease{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, Node: "n2", ID: id, Seqs: []uint64{300}},

@@ -51,8 +51,11 @@ const (
 	KindYield         Kind = 16
 	KindHandover      Kind = 17
 	KindDedupBound    Kind = 18
+	KindJobStart      Kind = 19
+	KindJobControl    Kind = 20
+	KindJobProgress   Kind = 21
 
-	lastKind = KindDedupBound
+	lastKind = KindJobProgress
 )
 
 var kindNames = [...]string{
@@ -61,6 +64,7 @@ var kindNames = [...]string{
 	KindAuditOutcome: "audit-outcome", KindFeature: "feature", KindEmitterPause: "emitter-pause",
 	KindReplayClaim: "replay-claim", KindReplayRelease: "replay-release", KindDiscard: "discard", KindYield: "yield",
 	KindHandover: "handover", KindDedupBound: "dedup-bound",
+	KindJobStart: "job-start", KindJobControl: "job-control", KindJobProgress: "job-progress",
 }
 
 // String returns the name used in docs/format/command.md.

@@ -134,7 +134,7 @@ func (k *LogKeeper) release(ctx context.Context) {
 		return
 	}
 	floor := k.Machine.Floor() // first, so that Kept has seen every entry below it
-	free := min(floor, k.Machine.Kept())
+	free := min(floor, k.Machine.Kept(), k.Machine.KeptForJobs())
 	// Every entry leaves the floor just above the horizon, this one included. That alone is no reason.
 	if k.span(k.Log.Stats(), k.Machine.Horizon()+1, free) >= k.SegmentBytes {
 		_, _ = k.propose(ctx, command.Yield{Index: free}) // on failure, the next second releases it

@@ -27,6 +27,8 @@ var commands = map[command.Kind]policy{
 
 	command.KindChannelPut:    {roles: admin},
 	command.KindChannelDelete: {roles: admin},
+	command.KindJobStart:      {roles: operator},
+	command.KindJobControl:    {roles: operator},
 	command.KindEmitterPause:  {roles: operator},
 
 	// Removing a member moves its emitters first.
@@ -46,6 +48,7 @@ var commands = map[command.Kind]policy{
 
 	command.KindClusterInit: {nodes: true},
 	command.KindTick:        {nodes: true},
+	command.KindJobProgress: {nodes: true},
 	command.KindCarry:       {nodes: true},
 	command.KindYield:       {nodes: true},
 	command.KindFeature:     {nodes: true},

@@ -1,0 +1,186 @@
+package command
+
+import (
+	"penstock/delivery"
+	"penstock/event"
+	"penstock/fsm/internal/wire"
+)
+
+// JobState is the state of a replay job. The numbers are stored in the log and never change.
+type JobState uint8
+
+// The states. The last three are final.
+const (
+	JobRunning   JobState = 1
+	JobPaused    JobState = 2
+	JobCancelled JobState = 3
+	JobDone      JobState = 4 // it reached the end of its range, with or without failures
+	JobAborted   JobState = 5 // it could not continue
+)
+
+// Final reports whether a job in this state has ended.
+func (s JobState) Final() bool { return s >= JobCancelled }
+
+// String returns the name used in responses and metrics.
+func (s JobState) String() string {
+	if s < JobRunning || s > JobAborted {
+		return "unknown"
+	}
+	return [...]string{"running", "paused", "cancelled", "done", "aborted"}[s-JobRunning]
+}
+
+// JobStart creates a replay job (DESIGN 4.18). Repeating it has no effect.
+type JobStart struct {
+	ID [16]byte // of an open audit intent
+	delivery.EmitterRef
+	// Target is the creation index of the receiving emitter. If it is not EmitterIndex, the job sends copies.
+	Target uint64
+	// FromLog selects the events that the emitter has finished, instead of its dead letters.
+	FromLog bool
+	Force   bool // select poison too
+	NewIDs  bool
+
+	Type      string // an event type, or a prefix followed by *; "" selects all
+	Error     string // a dead letter's status ("404"), status range ("4xx") or class; "" selects all
+	Since     int64  // lowest stamp of the event, or of the dead letter
+	FromIndex uint64 // lowest log index of the event
+	Interval  int64  // nanoseconds per event; 0 means no rate limit
+}
+
+// JobControl pauses, resumes or cancels a job.
+type JobControl struct {
+	ID    [16]byte
+	State JobState
+}
+
+// JobProgress moves a job's cursor. It is valid only from the owner of the job's target, and only while the cursor
+// is at From. So a repeated proposal counts once.
+type JobProgress struct {
+	ID         [16]byte
+	Epoch      uint64
+	Node       string
+	From, Next uint64 // sequence numbers
+	JobResults
+	Resolved []uint64 // the delivered dead letters, ascending
+}
+
+// JobResults are the results of a job, or of a part of it. The counts are in events.
+type JobResults struct {
+	Delivered, Failed uint64
+	Skipped           uint64 // not selected, or resolved by something else
+	Gone              uint64 // no longer in the log
+	Failures          []JobFailure
+	Blocked           []uint64 // order keys that the job must not send any more
+}
+
+// JobFailure describes the undelivered events of one batch.
+type JobFailure struct {
+	Position event.Position // of the first one
+	Events   uint32
+	Status   uint32
+	Reason   string
+}
+
+// Kind implements Command.
+func (JobStart) Kind() Kind    { return KindJobStart }
+func (JobControl) Kind() Kind  { return KindJobControl }
+func (JobProgress) Kind() Kind { return KindJobProgress }
+
+// Append implements Command.
+func (c JobStart) Append(dst []byte) []byte { return AppendJobStart(head(dst, KindJobStart), c) }
+
+// AppendJobStart appends the encoding used in the command and in rows:
+//
+//	| id [16] | channel n | emitter n | target n | from log b | force b | new ids b | type s | error s | since z |
+//	| from index n | interval z |
+func AppendJobStart(dst []byte, c JobStart) []byte {
+	dst = wire.AppendUint(append(dst, c.ID[:]...), c.ChannelIndex)
+	dst = wire.AppendUint(wire.AppendUint(dst, c.EmitterIndex), c.Target)
+	dst = wire.AppendBool(wire.AppendBool(wire.AppendBool(dst, c.FromLog), c.Force), c.NewIDs)
+	dst = wire.AppendString(wire.AppendString(dst, c.Type), c.Error)
+	return wire.AppendInt(wire.AppendUint(wire.AppendInt(dst, c.Since), c.FromIndex), c.Interval)
+}
+
+// ReadJobStart is the inverse of AppendJobStart.
+func ReadJobStart(r *wire.Reader) JobStart {
+	return JobStart{
+		ID: readJobID(r), EmitterRef: readEmitterRef(r), Target: r.Uint(), FromLog: r.Bool(), Force: r.Bool(), NewIDs: r.Bool(),
+		Type: r.String(maxText), Error: r.String(maxName), Since: r.Int(), FromIndex: r.Uint(), Interval: r.Int(),
+	}
+}
+
+func readJobID(r *wire.Reader) (id [16]byte) {
+	copy(id[:], r.Raw(len(id)))
+	return id
+}
+
+// Append appends | id [16] | state 1 |.
+func (c JobControl) Append(dst []byte) []byte {
+	return append(append(head(dst, KindJobControl), c.ID[:]...), byte(c.State))
+}
+
+func decodeJobControl(r *wire.Reader) Command {
+	return JobControl{ID: readJobID(r), State: JobState(r.Byte())}
+}
+
+// Append appends | id [16] | epoch n | node s | from n | next n | results | seqs |.
+func (c JobProgress) Append(dst []byte) []byte {
+	dst = wire.AppendUint(append(head(dst, KindJobProgress), c.ID[:]...), c.Epoch)
+	dst = wire.AppendUint(wire.AppendUint(wire.AppendString(dst, c.Node), c.From), c.Next)
+	return appendSeqs(AppendJobResults(dst, c.JobResults), c.Resolved)
+}
+
+func decodeJobProgress(r *wire.Reader) Command {
+	return JobProgress{
+		ID: readJobID(r), Epoch: r.Uint(), Node: r.String(maxName), From: r.Uint(), Next: r.Uint(),
+		JobResults: ReadJobResults(r), Resolved: readSeqs(r),
+	}
+}
+
+// AppendJobResults appends the encoding used in the command and in rows:
+//
+//	| delivered n | failed n | skipped n | gone n | count n | { index n, ordinal n, events n, status n, reason s } ... |
+//	| count n | { key w } ... |
+func AppendJobResults(dst []byte, x JobResults) []byte {
+	for _, n := range [...]uint64{x.Delivered, x.Failed, x.Skipped, x.Gone, uint64(len(x.Failures))} {
+		dst = wire.AppendUint(dst, n)
+	}
+	for _, f := range x.Failures {
+		dst = wire.AppendUint(wire.AppendUint(appendPosition(dst, f.Position), uint64(f.Events)), uint64(f.Status))
+		dst = wire.AppendString(dst, cutText(f.Reason, maxName))
+	}
+	dst = wire.AppendUint(dst, uint64(len(x.Blocked)))
+	for _, key := range x.Blocked {
+		dst = wire.AppendWord(dst, key)
+	}
+	return dst
+}
+
+// ReadJobResults is the inverse of AppendJobResults.
+func ReadJobResults(r *wire.Reader) JobResults {
+	x := JobResults{Delivered: r.Uint(), Failed: r.Uint(), Skipped: r.Uint(), Gone: r.Uint()}
+	for range r.Count(5) {
+		x.Failures = append(x.Failures, JobFailure{Position: readPosition(r), Events: r.Uint32(), Status: r.Uint32(), Reason: r.String(maxName)})
+	}
+	for range r.Count(8) {
+		x.Blocked = append(x.Blocked, r.Word())
+	}
+	return x
+}
+
+// MaxJobFailures is the length of a job's list of failures. Later ones are only counted. It affects the replicated
+// state and must never change.
+const MaxJobFailures = 1000
+
+// Add adds the results of a later part of the job. It only appends to the slices, so earlier copies of x stay valid.
+func (x *JobResults) Add(more JobResults) {
+	x.Delivered += more.Delivered
+	x.Failed += more.Failed
+	x.Skipped += more.Skipped
+	x.Gone += more.Gone
+	x.Failures = append(x.Failures, more.Failures[:min(len(more.Failures), MaxJobFailures-len(x.Failures))]...)
+	x.Blocked = append(x.Blocked, more.Blocked...)
+}
+
+// Events returns the sum of the counts.
+func (x *JobResults) Events() uint64 { return x.Delivered + x.Failed + x.Skipped + x.Gone }

@@ -1,0 +1,215 @@
+package fsm
+
+import (
+	"encoding/hex"
+	"slices"
+	"strconv"
+
+	"penstock/delivery"
+	"penstock/fsm/command"
+	"penstock/fsm/internal/wire"
+)
+
+// Job is a replay job: a cursor over a fixed range of a channel's sequence numbers. Callers must not modify its
+// slices.
+type Job struct {
+	command.JobStart
+	Channel, Emitter, To string // names; To is that of Target
+	Actor                string
+
+	State          command.JobState
+	Detail         string // why it was aborted
+	Started, Ended int64  // stamps
+
+	// The target's settings at the start. Every owner must cut the same batches, even if the spec changes.
+	BatchEvents, BatchBytes uint64
+	Types                   []string
+	Filter                  string
+
+	Next, Last uint64 // the rest of the range
+	Total      uint64 // the events to examine
+	// Expired is an upper bound for the requested events that had left the log at the start. Total excludes them.
+	Expired uint64
+	command.JobResults
+
+	index uint64 // creation index
+}
+
+// Name returns the job's id as 32 hex digits.
+func (j *Job) Name() string { return hex.EncodeToString(j.ID[:]) }
+
+// Pending returns the number of events without a result.
+func (j *Job) Pending() uint64 { return j.Total - j.Events() }
+
+// TargetRef identifies the receiving emitter, whose owner runs the job.
+func (j *Job) TargetRef() delivery.EmitterRef {
+	return delivery.EmitterRef{ChannelIndex: j.ChannelIndex, EmitterIndex: j.Target}
+}
+
+// Resolves reports whether the job closes the dead letters that it delivers. Other jobs never change the ledger.
+func (j *Job) Resolves() bool { return !j.FromLog && j.Target == j.EmitterIndex }
+
+// SelectsType reports whether the job selects events of this type.
+func (j *Job) SelectsType(eventType string) bool { return matches(j.Type, eventType) }
+
+// SelectsLetter reports whether the job selects a dead letter, apart from its event's type.
+func (j *Job) SelectsLetter(d *DeadLetter) bool {
+	if d.State == StatePoison && !j.Force || d.Stamp < j.Since || d.Stamp > j.Started || d.Position.Index < j.FromIndex {
+		return false
+	}
+	if j.Error == "" || j.Error == d.Class.String() {
+		return true
+	}
+	status := strconv.Itoa(int(d.Status))
+	return j.Error == status || j.Error == status[:1]+"xx"
+}
+
+// BatchID returns the id of the job's batch with these sequence numbers:
+//
+//	SHA-256("penstock job batch 1" | job id [16] | { seq u64le } ...), first 16 bytes as hex
+func (j *Job) BatchID(seqs []uint64) string {
+	id := hashID("penstock job batch 1", j.ID[:], seqs...)
+	return hex.EncodeToString(id[:])
+}
+
+// EventID returns the id that replaces an event's own if NewIDs is set:
+//
+//	SHA-256("penstock job event 1" | job id [16] | seq u64le), first 16 bytes as hex
+func (j *Job) EventID(seq uint64) string {
+	id := hashID("penstock job event 1", j.ID[:], seq)
+	return hex.EncodeToString(id[:])
+}
+
+// Jobs returns the unfinished jobs and the latest finished ones, oldest first.
+func (m *Machine) Jobs() []Job {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	all := make([]Job, len(m.mu.jobs))
+	for i, j := range m.mu.jobs {
+		all[i] = *j
+	}
+	return all
+}
+
+// Job looks up a job.
+func (m *Machine) Job(id [16]byte) (Job, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if j := m.mu.jobs.byID(id); j != nil {
+		return *j, true
+	}
+	return Job{}, false
+}
+
+// JobOf returns the unfinished job that reads from the emitter or sends to it.
+func (m *Machine) JobOf(ref delivery.EmitterRef) (Job, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if j := m.mu.jobs.using(ref); j != nil {
+		return *j, true
+	}
+	return Job{}, false
+}
+
+// PlanJob returns the job that c would create now, or the reason for its refusal. It changes nothing.
+func (m *Machine) PlanJob(c command.JobStart) (Job, command.PlainResult) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return planJob(m.mu.state, c)
+}
+
+// KeptForJobs returns the lowest index that unfinished jobs have yet to read. Like Kept, it holds back the
+// horizon until a command.Yield overrides it.
+func (m *Machine) KeptForJobs() uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.jobs.kept(m.mu.channels)
+}
+
+// SeqFrom returns the first sequence number of a channel that a reader can locate without the entries below index.
+// It returns 0 if the channel does not exist.
+func (m *Machine) SeqFrom(channelIndex, index uint64) uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if c := m.mu.channels[channelIndex]; c != nil {
+		return c.seqBelow(index) + 1
+	}
+	return 0
+}
+
+// jobs is sorted by creation index.
+type jobs []*Job
+
+func (all jobs) find(match func(*Job) bool) *Job {
+	if i := slices.IndexFunc(all, match); i >= 0 {
+		return all[i]
+	}
+	return nil
+}
+
+func (all jobs) byID(id [16]byte) *Job { return all.find(func(j *Job) bool { return j.ID == id }) }
+
+func (all jobs) using(ref delivery.EmitterRef) *Job {
+	return all.find(func(j *Job) bool { return !j.State.Final() && (j.EmitterRef == ref || j.TargetRef() == ref) })
+}
+
+// overLetters returns the unfinished job that reads the emitter's dead letters, or nil. Such a job takes the place
+// of claims: it excludes manual replays in the rest of its range, and all scheduled ones.
+func (all jobs) overLetters(ref delivery.EmitterRef) *Job {
+	return all.find(func(j *Job) bool { return !j.State.Final() && !j.FromLog && j.EmitterRef == ref })
+}
+
+func (all jobs) unfinished() (n int) {
+	for _, j := range all {
+		if !j.State.Final() {
+			n++
+		}
+	}
+	return n
+}
+
+func (all jobs) kept(channels map[uint64]*channel) uint64 {
+	index := uint64(noIndex)
+	for _, j := range all {
+		if j.FromLog && !j.State.Final() {
+			// After a yield the point may be pruned. Its index is then 0, which keeps the rest of the log.
+			p, _ := channels[j.ChannelIndex].points.find(func(p *point) bool { return p.seq <= j.Next })
+			index = min(index, p.index)
+		}
+	}
+	return index
+}
+
+func (j *Job) row() string { return rowKey(tableJobs, j.index) }
+
+func (all jobs) appendRow(dst []byte, index uint64) ([]byte, bool) {
+	j := all.find(func(j *Job) bool { return j.index == index })
+	if j == nil {
+		return dst, false
+	}
+	dst = append(command.AppendJobResults(command.AppendJobStart(dst, j.JobStart), j.JobResults), byte(j.State))
+	for _, text := range [...]string{j.Channel, j.Emitter, j.To, j.Actor, j.Detail, j.Filter} {
+		dst = wire.AppendString(dst, text)
+	}
+	dst = wire.AppendInt(wire.AppendInt(dst, j.Started), j.Ended)
+	for _, n := range [...]uint64{j.BatchEvents, j.BatchBytes, j.Next, j.Last, j.Total, j.Expired, uint64(len(j.Types))} {
+		dst = wire.AppendUint(dst, n)
+	}
+	for _, t := range j.Types {
+		dst = wire.AppendString(dst, t)
+	}
+	return dst, true
+}
+
+func readJob(index uint64, r *wire.Reader) *Job {
+	text := func() string { return string(r.Bytes()) }
+	j := &Job{
+		index: index, JobStart: command.ReadJobStart(r), JobResults: command.ReadJobResults(r), State: command.JobState(r.Byte()),
+		Channel: text(), Emitter: text(), To: text(), Actor: text(), Detail: text(), Filter: text(), Started: r.Int(), Ended: r.Int(),
+		BatchEvents: r.Uint(), BatchBytes: r.Uint(), Next: r.Uint(), Last: r.Uint(), Total: r.Uint(), Expired: r.Uint(),
+	}
+	for range r.Count(1) {
+		j.Types = append(j.Types, text())
+	}
+	return j
+}

@@ -1,0 +1,185 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	"penstock/delivery"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+)
+
+// Limits of replay jobs. They affect the replicated state and must never change.
+const (
+	maxUnfinishedJobs = 16
+	maxJobs           = 64
+	maxBlockedKeys    = 65_536 // of one job
+)
+
+func jobRefusal(status command.Status, format string, args ...any) command.PlainResult {
+	return command.PlainResult{Status: status, Message: fmt.Sprintf(format, args...)}
+}
+
+// planJob checks c and fixes the job's range. It does not change s.
+func planJob(s *state, c command.JobStart) (Job, command.PlainResult) {
+	j := Job{JobStart: c, State: command.JobRunning, Started: s.stamp}
+	e, target := s.emitter(j.EmitterRef), s.emitter(j.TargetRef())
+	switch {
+	case e == nil || target == nil:
+		return j, jobRefusal(command.NoSuchEmitter, "the emitter was removed")
+	case e.ch.spec.Semantics == spec.AtMostOnce:
+		return j, jobRefusal(command.Malformed, "an at-most-once channel does not allow replays")
+	case s.jobs.unfinished() >= maxUnfinishedJobs:
+		return j, jobRefusal(command.TooMany, "the cluster has %d unfinished jobs, which is the limit", maxUnfinishedJobs)
+	}
+	for _, x := range []*emitter{e, target} {
+		if other := s.jobs.using(x.ref()); other != nil {
+			return j, jobRefusal(command.TooMany, "emitter %s is in use by job %s; wait for it or cancel it", x.name, other.Name())
+		}
+	}
+	j.Channel, j.Emitter, j.To = e.ch.spec.Name, e.name, target.name
+	j.BatchEvents, j.BatchBytes = uint64(max(target.spec.Compaction.Events, 1)), uint64(target.spec.Compaction.Bytes)
+	if j.FromLog {
+		j.coverLog(e, s.horizon)
+	} else {
+		j.coverLetters(e)
+	}
+	return j, command.PlainResult{Status: command.OK}
+}
+
+// coverLog starts the range at a point, so its first events may be too old to be selected. The range ends at the
+// low-water mark, because the job must not overtake the first delivery of an event.
+func (j *Job) coverLog(e *emitter, horizon uint64) {
+	c := e.ch
+	from, _ := c.points.find(func(p *point) bool { return p.prev < j.Since || p.index <= j.FromIndex })
+	if c.lastStamp < j.Since {
+		from = c.tip()
+	}
+	j.Last = e.low
+	wanted := min(max(from.seq, 1), j.Last+1)
+	j.Next = min(max(wanted, c.seqBelow(horizon)+1), j.Last+1)
+	j.Expired, j.Total = j.Next-wanted, j.Last+1-j.Next
+}
+
+func (j *Job) coverLetters(e *emitter) {
+	j.Next = 1
+	for _, d := range e.letters {
+		letter := DeadLetter{State: d.state(), Class: d.class, Status: d.status, Stamp: d.stamp}
+		for i, l := range d.letters {
+			if letter.Position = l.position; !l.closed && j.SelectsLetter(&letter) {
+				j.Total, j.Last = j.Total+1, d.first+uint64(i)
+			}
+		}
+	}
+}
+
+func startJob(s *state, index uint64, c command.JobStart) command.PlainResult {
+	if s.jobs.byID(c.ID) != nil {
+		return command.PlainResult{Status: command.OK}
+	}
+	if !s.audit.openIntent(c.ID) {
+		return jobRefusal(command.NoSuchIntent, "a job needs an open audit intent")
+	}
+	j, res := planJob(s, c)
+	if res.Status != command.OK {
+		return res
+	}
+	if len(s.jobs) == maxJobs {
+		oldest := slices.IndexFunc(s.jobs, func(j *Job) bool { return j.State.Final() })
+		s.mark(s.jobs[oldest].row())
+		s.jobs = slices.Delete(s.jobs, oldest, oldest+1)
+	}
+	j.index, j.Actor = s.create(index), s.audit.byID[c.ID].Actor
+	s.jobs = append(s.jobs, &j)
+	s.mark(j.row())
+	if j.Total == 0 {
+		endJob(s, &j, command.JobDone, "")
+	}
+	return res
+}
+
+func controlJob(s *state, c command.JobControl) command.PlainResult {
+	j := s.jobs.byID(c.ID)
+	switch {
+	case j == nil || c.State < command.JobRunning || c.State > command.JobCancelled:
+		return jobRefusal(command.Malformed, "no such job or state")
+	case j.State == c.State:
+	case j.State.Final():
+		return jobRefusal(command.AlreadyClosed, "the job is %s", j.State)
+	case c.State == command.JobCancelled:
+		endJob(s, j, c.State, "")
+	default:
+		j.State = c.State
+		s.mark(j.row())
+	}
+	return command.PlainResult{Status: command.OK}
+}
+
+// advanceJob also accepts the progress of a job that has ended, because its last attempts may end after it.
+func advanceJob(s *state, c command.JobProgress) command.PlainResult {
+	j := s.jobs.byID(c.ID)
+	if j == nil {
+		return jobRefusal(command.Malformed, "no such job")
+	}
+	e := s.emitter(j.TargetRef())
+	switch {
+	case e == nil || e.epoch != c.Epoch || e.owner != c.Node || c.Node == "":
+		return jobRefusal(command.StaleEpoch, "the emitter has another owner")
+	case c.Next == j.Next: // a repeated proposal
+		return command.PlainResult{Status: command.OK}
+	case c.From != j.Next || c.Next < c.From || c.Next > j.Last+1:
+		return jobRefusal(command.Malformed, "progress from %d to %d, but the job is at %d of %d", c.From, c.Next, j.Next, j.Last)
+	}
+	j.Next = c.Next
+	j.Add(c.JobResults)
+	j.Total = max(j.Total, j.Events()) // a selected dead letter takes the others of its batch along
+	s.mark(j.row())
+	if j.Resolves() && len(c.Resolved) > 0 {
+		resolveLetters(s, e, c.Resolved)
+	}
+	switch {
+	case j.State.Final():
+		j.Blocked = nil
+	case j.Next > j.Last:
+		j.Skipped += j.Pending() // dead letters that were discarded before their turn
+		endJob(s, j, command.JobDone, "")
+	case len(j.Blocked) > maxBlockedKeys:
+		endJob(s, j, command.JobAborted, fmt.Sprintf("events of more than %d keys have failed", maxBlockedKeys))
+	}
+	return command.PlainResult{Status: command.OK}
+}
+
+// resolveLetters closes dead letters as replayed. Unlike updateLetters, it moves the emitter's list only once,
+// because a job closes thousands of letters in the middle of it.
+func resolveLetters(s *state, e *emitter, seqs []uint64) {
+	for _, seq := range seqs {
+		if d, l := e.letterAt(seq); l != nil && !l.closed {
+			s.updateLetter(e, d, l, seq, &command.Outcome{Kind: delivery.Replayed})
+		}
+	}
+	first, last := seqs[0], seqs[len(seqs)-1]
+	from, to := max(e.lettersAt(first)-1, 0), e.lettersAt(last)
+	open := slices.DeleteFunc(e.letters[from:to], func(d *letterRange) bool {
+		return !slices.ContainsFunc(d.letters, func(l letterSlot) bool { return !l.closed })
+	})
+	e.letters = slices.Delete(e.letters, from+len(open), to)
+	s.dropCarried(e.ch, first, last)
+	s.mark(e.rowProgress)
+}
+
+// endJob records the job's outcome in the audit trail, in the same entry, so no crash can lose it (P9). The outcome
+// has a record of its own, because a job can run much longer than an intent stays open.
+func endJob(s *state, j *Job, state command.JobState, detail string) {
+	j.State, j.Detail, j.Ended, j.Blocked = state, detail, s.stamp, nil
+	s.mark(j.row())
+	result := AuditFailure
+	if state == command.JobDone && j.Failed+j.Gone == 0 {
+		result = AuditSuccess
+	}
+	s.appendAudit(&AuditRecord{
+		ID: hashID("penstock job end 1", j.ID[:]), At: s.stamp, Actor: j.Actor, Action: "job.end", Reason: detail,
+		Targets: []string{j.Name()}, Result: result, ClosedAt: s.stamp,
+		Detail: fmt.Sprintf("%s: %d delivered, %d failed, %d skipped, %d gone, %d pending",
+			state, j.Delivered, j.Failed, j.Skipped, j.Gone, j.Pending()),
+	})
+}
