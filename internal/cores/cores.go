@@ -42,6 +42,9 @@ type work struct {
 	held  bool
 	since time.Time // when the slot was taken
 	spent int
+	// used is the time in a slot that has not been charged yet. See flood.go.
+	used   time.Duration
+	exempt bool
 }
 
 // Begin returns the context for a request by owner. The caller must call Leave when the request ends.
@@ -110,6 +113,8 @@ func Leave(ctx context.Context) {
 func (w *work) leave() {
 	if w.held {
 		w.held = false
+		w.used += time.Since(w.since)
+		w.charge()
 		w.of.slots.Leave(w.owner)
 	}
 }
@@ -129,7 +134,10 @@ func Briefly(ctx context.Context, do func()) (enough bool, err error) {
 	end := time.AfterFunc(turn, func() { w.of.slots.Leave(w.owner) })
 	defer func() {
 		enough = end.Stop()
-		w.held = enough
+		if w.held = enough; !enough {
+			w.used += turn
+			w.charge()
+		}
 	}()
 	do()
 	return false, nil

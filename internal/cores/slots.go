@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 )
 
 // ErrNoSlot means that the context ended before a slot was free. It is returned with the context's error.
@@ -20,7 +21,8 @@ type Slots struct {
 		free    int
 		held    map[string]int
 		waiting map[string][]*waiter
-		turns   []string // the owners that wait, each once, the next one first
+		resting map[string]time.Time // flooding owners, and the end of their latest rest
+		turns   []string             // the owners that wait, each once, the next one first
 	}
 }
 
@@ -30,6 +32,7 @@ type waiter struct{ ready chan struct{} } // closed under the lock when it gets 
 func NewSlots(n, each int) *Slots {
 	p := &Slots{each: each}
 	p.mu.free, p.mu.held, p.mu.waiting = n, map[string]int{}, map[string][]*waiter{}
+	p.mu.resting = map[string]time.Time{}
 	return p
 }
 
@@ -102,7 +105,7 @@ func (p *Slots) leaveLocked(owner string) {
 // serveLocked hands free slots to the next waiters.
 func (p *Slots) serveLocked() {
 	for p.mu.free > 0 {
-		at := slices.IndexFunc(p.mu.turns, func(owner string) bool { return p.mu.held[owner] < p.each })
+		at := slices.IndexFunc(p.mu.turns, p.mayEnterLocked)
 		if at < 0 {
 			return
 		}

@@ -14,6 +14,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/cores"
 	"penstock/node/intake"
 )
 
@@ -60,6 +61,7 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer held.leave()
+	cores.Exempt(r.Context())
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	answer, prob := a.accept(ctx, w, r, &held)
@@ -94,13 +96,17 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	events, prob := a.parse(ctx, w, r, ch, held)
 	if prob != nil {
+		cores.Wasted(ctx)
 		a.deps.Access.Charge(callerOf(ctx).Actor, 1, held.bodyBytes())
 		a.metrics.events.WithLabelValues("rejected").Inc()
 		return nil, prob
 	}
 	size := bytesOf(events)
 	charged := max(size, held.bodyBytes())
-	dropPadding(events, size, held.bytes)
+	if held.bytes > bufferRatio*size+bufferExtra {
+		cores.Wasted(ctx)
+		dropPadding(events)
+	}
 	if !held.resize(size) {
 		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
 		return nil, a.overloaded()
@@ -169,12 +175,9 @@ func bytesOf(events []event.Event) (n int64) {
 	return n
 }
 
-// dropPadding copies the events' data if their body is mostly white space. The data would otherwise keep the whole
+// dropPadding copies the events' data out of a body that is mostly white space. The data would otherwise keep the whole
 // body in memory, uncounted.
-func dropPadding(events []event.Event, size, buffers int64) {
-	if buffers <= bufferRatio*size+bufferExtra {
-		return
-	}
+func dropPadding(events []event.Event) {
 	for i := range events {
 		events[i].Data = bytes.Clone(events[i].Data)
 	}

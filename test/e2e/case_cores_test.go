@@ -79,7 +79,7 @@ func honestly(ctx context.Context, g *group, token string) (took []time.Duration
 		if resp.StatusCode != http.StatusOK {
 			failed = append(failed, fmt.Sprintf("%s after %s: %s", p.id, time.Since(begin), answer))
 		}
-		time.Sleep(20 * time.Millisecond)
+		time.Sleep(5 * time.Millisecond)
 	}
 	slices.Sort(took)
 	return took, failed
@@ -130,6 +130,7 @@ func TestRequestsDoNotCostTheLeadership(t *testing.T) {
 		name, token string
 		crowd       crowd
 	}{
+		{"no crowd", "viewer", crowd{}},
 		{"bodies that inflate", "producer", crowd{200, post, g.nodes}},
 		{"pages of events", "consumer", crowd{100, get("/v1/channels/orders/events?limit=10000"), g.nodes}},
 		{"pages of the leader", "consumer", crowd{100, get("/v1/channels/orders/events?limit=10000"), leader}},
@@ -143,7 +144,7 @@ func TestRequestsDoNotCostTheLeadership(t *testing.T) {
 			answers := make(chan map[int]int)
 			go func() { answers <- c.crowd.run(during, k.tokens[c.token]) }()
 			took, failed := honestly(during, g, k.tokens["producer"])
-			t.Logf("the crowd was answered %v; %d honest events, half of them within %s, all within %s", <-answers, len(took), took[len(took)/2], took[len(took)-1])
+			t.Logf("the crowd was answered %v; %d honest events, p50 %s, p99 %s, max %s", <-answers, len(took), took[len(took)/2], took[len(took)*99/100], took[len(took)-1])
 			require.Empty(t, failed)
 			require.Less(t, took[len(took)-1], 2*time.Second)
 			after, err := g.client().Cluster(ctx)
