@@ -29,7 +29,8 @@ func (s *state) reject(at *entryState) *EntryRejects {
 
 // applyBatch accepts the events of one request, or rejects them all. Rejected events keep their ordinals, so
 // that positions depend only on the log. Readers skip them by the reject bitmap.
-func (s *state) applyBatch(at *entryState, body []byte) (command.BatchResult, error) {
+// fence can reject the batch of a source. It is nil for a producer's batch.
+func (s *state) applyBatch(at *entryState, body []byte, fence func(*channel) command.Status) (command.BatchResult, error) {
 	if err := checkBatchFormat(body); err != nil {
 		return command.BatchResult{}, err
 	}
@@ -45,7 +46,7 @@ func (s *state) applyBatch(at *entryState, body []byte) (command.BatchResult, er
 	res.Count = uint32(b.Len())
 	at.ordinal += res.Count
 	c := s.channels[b.Header().ChannelIndex]
-	if status := s.admit(c, b); status != command.OK {
+	if status := s.admit(c, b, fence); status != command.OK {
 		s.reject(at).refuse(number, res.FirstOrdinal, res.Count)
 		res.Status = status
 		return res, nil
@@ -55,13 +56,20 @@ func (s *state) applyBatch(at *entryState, body []byte) (command.BatchResult, er
 }
 
 // admit returns OK, or the reason to reject the whole batch.
-func (s *state) admit(c *channel, b *event.Batch) command.Status {
+func (s *state) admit(c *channel, b *event.Batch, fence func(*channel) command.Status) command.Status {
+	if c != nil && fence != nil {
+		if status := fence(c); status != command.OK {
+			return status
+		}
+	}
 	h := b.Header()
 	switch {
 	case c == nil:
 		return command.NoSuchChannel
 	case c.version != h.SpecVersion:
 		return command.StaleSpec
+	case h.Offset != nil && c.spec.HasSource(h.Offset.Source): // a producer could make the source skip records
+		return command.StaleEpoch
 	case h.Offset != nil && len(c.offsets) >= maxPartitions &&
 		c.offsets[offsetID{h.Offset.Source, h.Offset.Partition}] == nil:
 		return command.TooMany

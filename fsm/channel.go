@@ -113,6 +113,7 @@ func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelRe
 			s.retireEmitter(c, e)
 		}
 	}
+	sourceRules{s}.put(index, c)
 	s.dropCarried(c, 1, c.seq)
 	if !dedups(&c.spec) {
 		// Events are no longer checked against the old keys, so those keys would give wrong answers later.
@@ -151,6 +152,9 @@ func (s *state) refusePut(c *channel, want *spec.Channel, p command.ChannelPut) 
 		if res.Message != "" {
 			res.Status = command.HasDeliveries
 		}
+	}
+	if res.Status == 0 {
+		res.Status, res.Message = sourceRules{s}.refuse(c, want)
 	}
 	return res, res.Status != 0
 }
@@ -220,6 +224,7 @@ func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 	for _, e := range c.emitters {
 		s.forget(e)
 	}
+	sourceRules{s}.remove(c, func(string) bool { return false })
 	s.markChannel(c)
 	s.uncountDedup(c)
 	s.removeChannel(c)

@@ -14,9 +14,10 @@ func Check(b []byte) error {
 	if err != nil {
 		return err
 	}
+	if batch, ok := command.EventBatch(kind, body); ok {
+		return checkBatchFormat(batch)
+	}
 	switch kind {
-	case command.KindBatch:
-		return checkBatchFormat(body)
 	case command.KindCarry, command.KindFeature:
 	default:
 		return nil

@@ -19,11 +19,8 @@ type emitter struct {
 	name  string
 	spec  spec.Emitter
 
-	owner     string
-	nextOwner string // the target of a pending handover, or ""
-	epoch     uint64
-	paused    bool
-	start     uint64
+	placement
+	start uint64
 
 	resolvedSet
 	cut         uint64

@@ -31,6 +31,9 @@ var features = []feature{
 	{level: 4, name: "a replay job", kind: command.KindJobStart},
 	{level: 4, name: "a replay job", kind: command.KindJobControl},
 	{level: 4, name: "a replay job", kind: command.KindJobProgress},
+	{level: 4, name: "sources", key: "sources"},
+	{level: 4, name: "a batch of a source", kind: command.KindSourceBatch},
+	{level: 4, name: "the cleanup of a source", kind: command.KindSourceForget},
 }
 
 // feature has exactly one of kind, key and value.

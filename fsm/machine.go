@@ -177,7 +177,7 @@ func (s *state) applyCommand(out []byte, at *entryState, b []byte) ([]byte, erro
 		return nil, err
 	}
 	if kind == command.KindBatch { // the hot path: no command object
-		res, err := s.applyBatch(at, body)
+		res, err := s.applyBatch(at, body, nil)
 		if err != nil {
 			return nil, err
 		}
@@ -194,6 +194,11 @@ func (s *state) applyCommand(out []byte, at *entryState, b []byte) ([]byte, erro
 		return s.putChannel(at.index, c).Append(out), nil
 	case command.ChannelDelete:
 		return s.deleteChannel(c).Append(out), nil
+	case command.SourceBatch:
+		res, err := sourceRules{s}.commit(at, c)
+		return res.Append(out), err
+	case command.SourceForget:
+		return sourceRules{s}.applyForget(c).Append(out), nil
 	case command.Tick:
 		s.tick()
 		return command.PlainResult{Status: command.OK}.Append(out), nil
@@ -245,6 +250,8 @@ func (s *state) appendMalformed(out []byte, kind command.Kind, err error) []byte
 	switch kind {
 	case command.KindChannelPut, command.KindChannelDelete:
 		return command.ChannelResult{Status: command.Malformed, Message: err.Error()}.Append(out)
+	case command.KindSourceBatch:
+		return command.BatchResult{Status: command.Malformed}.Append(out)
 	case command.KindOutcomes:
 		return command.OutcomesResult{Status: command.Malformed}.Append(out)
 	case command.KindReplayClaim, command.KindReplayRelease, command.KindDiscard:

@@ -39,6 +39,7 @@ type state struct {
 	channels map[uint64]*channel // by creation index
 	names    map[string]*channel
 	order    []*channel // by creation index
+	sources  sources
 
 	rejects    map[uint64]*EntryRejects
 	rejectLine []uint64 // the keys of rejects, ascending

@@ -57,6 +57,9 @@ import (
 //	26  jobs         job                          job-start, job results, state 1, channel, emitter, to, actor, detail,
 //	                                              filter: s, started z, ended z, batch events, batch bytes, next, last,
 //	                                              total, expired: n, count n, { type s }
+//	27  sources      source                       channel name s, channel n, active b, removed at z, revision n, spec s,
+//	                                              owner s, next owner s, epoch n, paused b
+//	28  checkpoints  source                       last batch n, stamp z, checkpoint s, accepted n, duplicates n, poisoned n
 const (
 	tableMeta        table = 1
 	tableChannel     table = 2
@@ -84,13 +87,16 @@ const (
 	tableBounds      table = 24
 	tableForks       table = 25
 	tableJobs        table = 26
-	tableEnd         table = 27
+	tableSources     table = 27
+	tableCheckpoints table = 28
+	tableEnd         table = 29
 )
 
 var tableNames = [tableEnd]string{
 	tableMeta: "meta", tableChannel: "channels", tableTally: "tallies", tablePoints: "points", tableEmitter: "emitters",
 	tableProgress: "progress", tableResolved: "resolved", tableCompactions: "runs", tableRetry: "retries", tableDead: "dead",
 	tableOffset: "offsets", tableRejects: "rejects", tableDedup: "dedup", tableGenerations: "generations",
+	tableSources: "sources", tableCheckpoints: "checkpoints",
 	tableTerms: "applied", tableHashes: "hashes", tableRetired: "retired", tableAudit: "audit",
 	tableClaims: "claims", tableClosed: "settled", tableCarried: "carried", tableHeld: "held",
 	tableNextOwners: "heirs", tableBounds: "bounds", tableForks: "forks", tableJobs: "jobs",
@@ -138,6 +144,8 @@ func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 			return dst, false
 		}
 		return r.appendRow(dst), true
+	case tableSources, tableCheckpoints:
+		return s.sources.appendRow(dst, id)
 	case tableTerms:
 		return s.appendTerms(dst, id.nums[0])
 	case tableHashes:
@@ -257,6 +265,8 @@ func (s *state) readTable(row string, id rowID, r *wire.Reader) error {
 		s.rejects[id.nums[0]] = readRejects(r)
 		s.rejectLine = append(s.rejectLine, id.nums[0])
 		return nil
+	case tableSources, tableCheckpoints:
+		return s.sources.readRow(id, r)
 	case tableTerms:
 		return s.readTerms(id.nums[0], r)
 	case tableHashes:

@@ -34,6 +34,7 @@ import (
 	"penstock/node/logread"
 	"penstock/node/owner"
 	"penstock/node/retention"
+	"penstock/node/source"
 	"penstock/wal"
 )
 
@@ -51,6 +52,7 @@ type Node struct {
 
 	secrets *secret.Store
 	plugins *pluginhost.Host
+	sources *source.Service
 	running config.Config // the configuration including reloads; owned by reloads
 
 	fresh       bool // the directory held no state when it was opened
@@ -250,6 +252,7 @@ func (n *Node) report() json.RawMessage {
 func (n *Node) openRunners() {
 	n.secrets = secret.NewStore(n.cfg.SecretPolicy())
 	n.openPlugins()
+	n.openSources()
 	sinks := n.sinkDeps()
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.deadLetters = deadletter.New(deadletter.Deps{
@@ -260,7 +263,7 @@ func (n *Node) openRunners() {
 	n.runners = owner.New(owner.Deps{
 		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster,
 		CaughtUp: func() bool { return n.cluster.Status().Ready },
-		Lease:    leaseOf(n.cluster), Dead: n.volume,
+		Lease:    leaseOf(n.cluster), Dead: n.volume, Sources: n.sources,
 		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.deadLetters.RunReplays,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
@@ -294,7 +297,7 @@ func (n *Node) openAPI() {
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
 		Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups,
-		Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
+		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 	})
 }
 

@@ -220,13 +220,26 @@ Literal header and query values of webhooks are printed as REDACTED. Fill them i
 			if a.output == "yaml" {
 				return writeChannelFile(a.stdout, ch.Spec)
 			}
-			return a.print(ch, func(w io.Writer) {
+			shown := struct {
+				client.Channel
+				Sources []client.Source `json:"sources,omitempty"`
+			}{Channel: ch}
+			if spec.HasKey(ch.Spec, "sources") {
+				if shown.Sources, err = c.Sources(cmd.Context(), ch.Name); err != nil {
+					return err
+				}
+			}
+			return a.print(shown, func(w io.Writer) {
 				row(w, "CHANNEL", "INDEX", "VERSION", "ACCEPTED")
 				row(w, ch.Name, ch.Index, ch.Version, ch.Accepted)
 				fmt.Fprintln(w)
 				row(w, "ids remembered:", fmt.Sprintf("%d, %s", ch.Dedup.Keys, mib(ch.Dedup.Bytes)))
 				row(w, "dedup window:", windowText(ch.Dedup))
 				fmt.Fprintln(w)
+				if len(shown.Sources) > 0 {
+					printSources(w, shown.Sources)
+					fmt.Fprintln(w)
+				}
 				indented, _ := json.MarshalIndent(ch.Spec, "", "  ")
 				fmt.Fprintln(w, string(indented))
 			})

@@ -173,34 +173,43 @@ func someOf(ids []string) string {
 
 func (a *app) emitterCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "emitter", Short: "Pause and resume emitters"})
+	c.AddCommand(pauseCommands(a, "emitter", "Pause an emitter; its deliveries stay pending", (*client.Client).PauseEmitter)...)
+	return c
+}
+
+type pauseFunc func(c *client.Client, ctx context.Context, channel, name string, paused bool, reason string) error
+
+// pauseCommands returns pause and resume for emitters or for sources.
+func pauseCommands(a *app, kind, pauseHelp string, set pauseFunc) (all []*cobra.Command) {
+	target := "CHANNEL/" + strings.ToUpper(kind)
 	for _, verb := range []struct {
 		use, short string
 		paused     bool
 	}{
-		{"pause", "Pause an emitter; its deliveries stay pending", true},
-		{"resume", "Resume a paused emitter", false},
+		{"pause", pauseHelp, true},
+		{"resume", "Resume a paused " + kind, false},
 	} {
 		var reason string
 		sub := &cobra.Command{
-			Use: verb.use + " CHANNEL/EMITTER", Short: verb.short, Args: args(cobra.ExactArgs(1)),
+			Use: verb.use + " " + target, Short: verb.short, Args: args(cobra.ExactArgs(1)),
 			RunE: func(cmd *cobra.Command, list []string) error {
-				channel, emitter, ok := strings.Cut(list[0], "/")
-				if !ok || channel == "" || emitter == "" {
-					return usageError{fmt.Errorf("%q: want CHANNEL/EMITTER", list[0])}
+				channel, name, ok := strings.Cut(list[0], "/")
+				if !ok || channel == "" || name == "" {
+					return usageError{fmt.Errorf("%q: want %s", list[0], target)}
 				}
 				c, err := a.connect()
 				if err != nil {
 					return err
 				}
 				defer c.Close()
-				if err := c.PauseEmitter(cmd.Context(), channel, emitter, verb.paused, reason); err != nil {
+				if err := set(c, cmd.Context(), channel, name, verb.paused, reason); err != nil {
 					return err
 				}
-				return a.print(map[string]any{"channel": channel, "emitter": emitter, "paused": verb.paused}, func(w io.Writer) { row(w, verb.use, list[0], "done") })
+				return a.print(map[string]any{"channel": channel, kind: name, "paused": verb.paused}, func(w io.Writer) { row(w, verb.use, list[0], "done") })
 			},
 		}
 		sub.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
-		c.AddCommand(sub)
+		all = append(all, sub)
 	}
-	return c
+	return all
 }

@@ -25,7 +25,7 @@ func restoreCommand(a *app) *cobra.Command {
 The node becomes the only voter of a new cluster. Start it, then start the other nodes with empty data
 directories and add each with "penstock cluster join ID --voter". Do not restore on more than one node.
 
-All emitters are paused, because the old cluster may still be delivering. If a restore fails, run it again.`,
+All emitters and sources are paused, because the old cluster may still be delivering. If a restore fails, run it again.`,
 	}
 	settings := addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
 	c.RunE = func(*cobra.Command, []string) error {
@@ -71,7 +71,7 @@ func restore(a *app, cfg config.Config, from string, opts backup.RestoreOptions)
 		}
 		row(w, "next:", "start this node; add other nodes with `penstock cluster join ID --voter`")
 		if len(report.Paused) > 0 {
-			row(w, "then:", "make sure that the old cluster is stopped, and run `penstock emitter resume` for each emitter")
+			row(w, "then:", "make sure that the old cluster is stopped, and run `penstock emitter resume` or `source resume` for each")
 		}
 	})
 }

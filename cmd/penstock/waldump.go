@@ -113,7 +113,7 @@ func (d *dumpedEntry) decode(data []byte) {
 			return
 		}
 		dc := dumpedCommand{Kind: kind.String(), Bytes: len(body)}
-		if kind == command.KindBatch {
+		if body, ok := command.EventBatch(kind, body); ok {
 			if b, err := event.DecodeBatch(body); err != nil {
 				d.Error = err.Error()
 			} else {

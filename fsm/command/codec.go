@@ -29,6 +29,7 @@ import (
 //	replay-claim    | channel n | emitter n | epoch n | node s | id [16] | scheduled b | force b | seqs |
 //	replay-release  | channel n | emitter n | epoch n | node s | id [16] | seqs |
 //	job-*           see job.go
+//	source-batch, source-forget: see source.go
 //	yield           | index n |
 //	handover        | as assign |
 //	dedup-bound     | bytes n |
@@ -48,6 +49,8 @@ var decoders = [...]func(r *wire.Reader) Command{
 	KindTick:         func(*wire.Reader) Command { return Tick{} },
 	KindAssign:       func(r *wire.Reader) Command { return Assign{Items: readAssignments(r)} },
 	KindOutcomes:     decodeOutcomes,
+	KindSourceBatch:  decodeSourceBatch,
+	KindSourceForget: func(r *wire.Reader) Command { return SourceForget{Source: r.Uint(), Revision: r.Uint()} },
 	KindCarry:        decodeCarry,
 	KindAuditIntent:  decodeAuditIntent,
 	KindAuditOutcome: decodeAuditOutcome,

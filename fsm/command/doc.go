@@ -54,8 +54,10 @@ const (
 	KindJobStart      Kind = 19
 	KindJobControl    Kind = 20
 	KindJobProgress   Kind = 21
+	KindSourceBatch   Kind = 22
+	KindSourceForget  Kind = 23
 
-	lastKind = KindJobProgress
+	lastKind = KindSourceForget
 )
 
 var kindNames = [...]string{
@@ -65,6 +67,7 @@ var kindNames = [...]string{
 	KindReplayClaim: "replay-claim", KindReplayRelease: "replay-release", KindDiscard: "discard", KindYield: "yield",
 	KindHandover: "handover", KindDedupBound: "dedup-bound",
 	KindJobStart: "job-start", KindJobControl: "job-control", KindJobProgress: "job-progress",
+	KindSourceBatch: "source-batch", KindSourceForget: "source-forget",
 }
 
 // String returns the name used in docs/format/command.md.

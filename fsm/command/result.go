@@ -19,14 +19,14 @@ const (
 	DedupFull          Status = 4  // no room for more ids, and on_full is refuse
 	Malformed          Status = 5  // the command is invalid
 	StaleEpoch         Status = 6  // the owner or epoch has changed
-	NoSuchEmitter      Status = 7  // the emitter or its channel does not exist
-	VersionMismatch    Status = 8  // IfVersion does not match
+	NoSuchEmitter      Status = 7  // the emitter, the source or its channel does not exist
+	VersionMismatch    Status = 8  // IfVersion does not match, or the source has moved on
 	HasDeliveries      Status = 9  // the removal would lose deliveries, and Discard is not set
 	NotEnabled         Status = 10 // the command's feature is not enabled
 	AlreadyInitialized Status = 11 // the cluster has another id already
 	TooMany            Status = 12 // a limit on channels, emitters, partitions, open intents or carried spans
 	NoSuchIntent       Status = 13 // the required audit intent is missing or closed (I9)
-	AlreadyClosed      Status = 14 // the intent has another outcome
+	AlreadyClosed      Status = 14 // the intent has another outcome, or the source's batch is already committed
 	NotNeeded          Status = 15 // the events of a carry are no longer needed, or have moved
 )
 

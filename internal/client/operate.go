@@ -108,9 +108,5 @@ func (c *Client) Export(ctx context.Context, f DeadLetterFilter, w io.Writer) er
 
 // PauseEmitter stops or resumes the attempts of an emitter; its deliveries stay pending.
 func (c *Client) PauseEmitter(ctx context.Context, channel, emitter string, paused bool, reason string) error {
-	verb := "resume"
-	if paused {
-		verb = "pause"
-	}
-	return c.change(ctx, http.MethodPost, path("emitters", channel, emitter, verb), nil, map[string]string{"reason": reason}, nil)
+	return c.change(ctx, http.MethodPost, path("emitters", channel, emitter, pauseVerb(paused)), nil, map[string]string{"reason": reason}, nil)
 }

@@ -64,9 +64,7 @@ func (s *Supervisor) collect(out chan<- prometheus.Metric, labels []string) {
 	}
 	out <- prometheus.MustNewConstMetric(upDesc, prometheus.GaugeValue, 1, labels...)
 	out <- prometheus.MustNewConstMetric(residentDesc, prometheus.GaugeValue, float64(p.resident.Load()), labels...)
-	if gauges := p.gauges.Load(); gauges != nil {
-		for name, value := range *gauges {
-			out <- prometheus.MustNewConstMetric(gaugeDesc, prometheus.GaugeValue, value, append(labels, name)...)
-		}
+	for name, value := range p.Gauges() {
+		out <- prometheus.MustNewConstMetric(gaugeDesc, prometheus.GaugeValue, value, append(labels, name)...)
 	}
 }

@@ -65,3 +65,11 @@ func (p *Process) watchMemory() {
 		}
 	}
 }
+
+// Gauges returns the measurements of the last health check. The caller must not modify them.
+func (p *Process) Gauges() map[string]float64 {
+	if gauges := p.gauges.Load(); gauges != nil {
+		return *gauges
+	}
+	return nil
+}

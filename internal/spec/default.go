@@ -137,6 +137,7 @@ func (c *Channel) normalize() {
 	orElse(&c.Type, defaultType)
 	orElse(&c.Dedup.OnFull, defaultOnFull(c.Semantics))
 	c.Types, c.IDFrom, c.KeyFrom = orNil(c.Types), orNil(c.IDFrom), orNil(c.KeyFrom)
+	c.normalizeSources()
 	if c.Emitters == nil {
 		c.Emitters = []Emitter{}
 	}
@@ -207,6 +208,7 @@ func orNil[T any](s []T) []T {
 // clone copies c deeply enough that ApplyDefaults on the copy does not change c.
 func (c *Channel) clone() Channel {
 	out := *c
+	out.Sources = slices.Clone(c.Sources)
 	out.Emitters = slices.Clone(c.Emitters)
 	for i := range out.Emitters {
 		e := &out.Emitters[i]

@@ -33,7 +33,7 @@ func Diff(from, to *Channel) []Change {
 	return all
 }
 
-// valueOf returns the spec as users see it, but with the emitters in an object keyed by name.
+// valueOf returns the spec as users see it, but with the emitters and sources in objects keyed by name.
 func valueOf(c *Channel) any {
 	if c == nil {
 		return nil
@@ -46,22 +46,26 @@ func valueOf(c *Channel) any {
 	if err != nil || !ok {
 		return nil
 	}
+	m["emitters"], m["sources"] = keyedByName(m["emitters"]), keyedByName(m["sources"])
+	return m
+}
+
+func keyedByName(value any) map[string]any {
 	byName := map[string]any{}
-	list, _ := m["emitters"].([]any)
+	list, _ := value.([]any)
 	for _, e := range list {
 		if e, ok := e.(map[string]any); ok {
 			name, _ := e["name"].(string)
 			byName[name] = e
 		}
 	}
-	m["emitters"] = byName
-	return m
+	return byName
 }
 
 func diffValues(all *[]Change, path string, from, to any) {
 	a, isA := from.(map[string]any)
 	b, isB := to.(map[string]any)
-	if path != "schema" && (isA || from == nil) && (isB || to == nil) && (isA || isB) && (path == "" || path == "emitters" || isA && isB) {
+	if path != "schema" && (isA || from == nil) && (isB || to == nil) && (isA || isB) && (path == "" || path == "emitters" || path == "sources" || isA && isB) {
 		keys := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
 		slices.Sort(keys)
 		for _, k := range slices.Compact(keys) {
@@ -79,8 +83,8 @@ func joinPath(path, key string) string {
 	switch path {
 	case "":
 		return key
-	case "emitters":
-		return "emitters[" + key + "]"
+	case "emitters", "sources":
+		return path + "[" + key + "]"
 	}
 	return path + "." + key
 }

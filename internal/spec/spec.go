@@ -42,6 +42,7 @@ type Channel struct {
 	Inbound      *Inbound  `json:"inbound,omitempty" yaml:"inbound"`
 	OnInvalid    string    `json:"on_invalid" yaml:"on_invalid"` // reject | poison
 	Retention    Retention `json:"retention" yaml:"retention"`
+	Sources      []Source  `json:"sources,omitempty" yaml:"sources"`
 	Emitters     []Emitter `json:"emitters" yaml:"emitters"`
 
 	// complete is set by ParseYAML, ParseJSON and ApplyDefaults. After that, a zero is an explicit value and

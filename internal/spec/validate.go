@@ -125,6 +125,7 @@ func (c *Channel) Validate() error {
 		p.add("retention.max_unresolved", "%v is not at least %v", c.Retention.MaxUnresolved, minUnresolved)
 	}
 	c.validateOnUnresolved(p)
+	c.validateSources(p)
 	if len(c.Emitters) > MaxEmitters {
 		p.add("emitters", "%d, more than %d", len(c.Emitters), MaxEmitters)
 	}

@@ -93,6 +93,7 @@ var mayDo = map[string]string{
 	"POST /v1/channels/{channel}/events":                      "producer",
 	"GET /v1/channels/{channel}/events":                       "consumer",
 	"GET /v1/channels/{channel}/ledger":                       "viewer operator admin",
+	"GET /v1/channels/{channel}/sources":                      "viewer operator admin",
 	"GET /v1/channels/{channel}/offsets":                      "producer consumer viewer operator admin",
 	"GET /v1/channels/{channel}/offsets/{source}/{partition}": "producer consumer viewer operator admin",
 	"GET /v1/channels":                                        "viewer operator admin",
@@ -107,6 +108,8 @@ var mayDo = map[string]string{
 	"GET /v1/dlq/export":                                      "", // operator and consumer: only one that has both
 	"POST /v1/emitters/{channel}/{emitter}/pause":             "operator",
 	"POST /v1/emitters/{channel}/{emitter}/resume":            "operator",
+	"POST /v1/sources/{channel}/{source}/pause":               "operator",
+	"POST /v1/sources/{channel}/{source}/resume":              "operator",
 	"GET /v1/audit":                                           "operator admin",
 	"GET /v1/cluster":                                         "viewer operator admin",
 	"POST /v1/cluster/members":                                "admin",

@@ -89,6 +89,7 @@ type Deps struct {
 	Ready   func() error
 	Audit   Auditor
 	Backups Backups
+	Sources Sources
 
 	DeadLetters *deadletter.Service
 	Volume      *dlq.Volume

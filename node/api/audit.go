@@ -32,8 +32,8 @@ func pathTargets(r *http.Request) []string {
 	if target == "" {
 		return nil
 	}
-	if emitter := r.PathValue("emitter"); emitter != "" {
-		target += "/" + emitter
+	if name := cmp.Or(r.PathValue("emitter"), r.PathValue("source")); name != "" {
+		target += "/" + name
 	}
 	return []string{target[:min(len(target), maxTarget)]}
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -25,6 +26,7 @@ import (
 	"penstock/node/deadletter"
 	"penstock/node/internal/testbed"
 	"penstock/node/logread"
+	"penstock/node/source"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -61,7 +63,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*Config)) *surface {
 	auditor := audit.New(b, b.Machine, 24*time.Hour, log)
 	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: auditor, Volume: volume, Logger: log})
 	return &surface{Bed: b, t: t, api: New(cfg, Deps{
-		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{},
+		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{}, Sources: noSources{},
 		Cluster: b, Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Log: b.Log,
 		Ready: func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),
 	})}
@@ -170,3 +172,7 @@ func answerOf(t testing.TB, resp *http.Response, err error) answer {
 	require.NoError(t, err)
 	return answer{t: t, code: resp.StatusCode, header: resp.Header, body: string(b)}
 }
+
+type noSources struct{}
+
+func (noSources) Status(context.Context, string) []source.Status { return nil }

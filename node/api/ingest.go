@@ -240,6 +240,9 @@ func (a ingestAPI) answer(r *http.Request, result command.BatchResult, events []
 	case command.NoSuchChannel:
 		return nil, newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel",
 			"the channel was deleted during the request").notCommitted()
+	case command.StaleEpoch:
+		return nil, newProblem(http.StatusConflict, kindConflict, "offset belongs to a source",
+			"one of the channel's sources has this name, and only that source may move its offsets").notCommitted()
 	case command.TooMany:
 		return nil, newProblem(http.StatusConflict, kindConflict, "too many source offsets",
 			"the channel cannot store an offset for another source and partition").notCommitted()

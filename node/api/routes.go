@@ -71,6 +71,7 @@ func (a *API) table() []route {
 			handle: a.paged(asJSON(channels.offsets))},
 		{pattern: "GET /v1/channels/{channel}/offsets/{source}/{partition}", need: follows, query: q("stale"),
 			handle: asJSON(channels.offset)},
+		{pattern: "GET /v1/channels/{channel}/sources", need: views, query: q("stale"), handle: asJSON(channels.sources)},
 		{pattern: "GET /v1/channels", need: views, query: q("stale"), handle: a.paged(asJSON(channels.listChannels))},
 		{pattern: "GET /v1/channels/{channel}", need: views, query: q("stale"), handle: a.paged(asJSON(channels.getChannel))},
 		{pattern: "PUT /v1/channels/{channel}", need: administs, query: q("discard", "dry_run", "reason", "timeout"),
@@ -112,6 +113,10 @@ func (a *API) table() []route {
 			body: maxSmallBody, change: true, action: "emitter.pause", handle: asJSON(channels.pause)},
 		{pattern: "POST /v1/emitters/{channel}/{emitter}/resume", need: operates, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "emitter.resume", handle: asJSON(channels.resume)},
+		{pattern: "POST /v1/sources/{channel}/{source}/pause", need: operates, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "source.pause", handle: asJSON(channels.pauseSource)},
+		{pattern: "POST /v1/sources/{channel}/{source}/resume", need: operates, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "source.resume", handle: asJSON(channels.resumeSource)},
 		{pattern: "GET /v1/audit", need: audits, query: q("after", "limit", "order", "open", "action", "stale"),
 			handle: a.paged(asJSON(nodes.listAudit))},
 	}

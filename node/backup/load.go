@@ -59,16 +59,17 @@ type RestoreOptions struct {
 
 // FirstEntry returns the entry that starts a restored cluster. It takes the emitters from their old owners, pauses
 // them, and records the restore in the audit trail. paused lists the emitters that were running, as CHANNEL/EMITTER.
+// Sources are treated in the same way, so that the restored cluster takes no records away from the old one.
 func FirstEntry(m *fsm.Machine, h archive.Header, opts RestoreOptions) (entry []byte, paused []string) {
 	var commands [][]byte
 	add := func(c command.Command) { commands = append(commands, command.Encode(c)) }
 	id, paused := [16]byte(uuid.New()), []string{}
 	add(command.AuditIntent{ID: id, Actor: opts.Actor, Action: "cluster.restore", Reason: opts.Reason})
-	for _, e := range m.Emitters() {
-		add(command.Assign{Items: []command.Assignment{{EmitterRef: e.EmitterRef, IfEpoch: e.Epoch}}})
+	for _, e := range m.Ownerships() {
+		add(command.Assign{Items: []command.Assignment{{EmitterRef: e.Ref, IfEpoch: e.Epoch}}})
 		if !e.Paused && !opts.NoPause {
-			add(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
-			paused = append(paused, e.Channel+"/"+e.Emitter)
+			add(command.EmitterPause{EmitterRef: e.Ref, Paused: true})
+			paused = append(paused, e.Channel+"/"+e.Name)
 		}
 	}
 	add(command.AuditOutcome{ID: id, Result: fsm.AuditSuccess, Detail: fmt.Sprintf(

@@ -131,7 +131,8 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 				return nil, fmt.Errorf("command %d: %w", i, err)
 			}
 		}
-		if kind != command.KindBatch {
+		body, ok := command.EventBatch(kind, body)
+		if !ok {
 			continue
 		}
 		b, err := event.DecodeBatch(body)

@@ -36,7 +36,7 @@ type handovers struct {
 
 // handOver starts the assignment of each stopped emitter that has a next owner. From then on, the emitter
 // never runs here again in the same epoch.
-func (r *Runners) handOver(ctx context.Context, all []fsm.EmitterInfo) {
+func (r *Runners) handOver(ctx context.Context, all []fsm.Ownership) {
 	ours := map[ownership]bool{}
 	for _, info := range all {
 		if info.Owner != r.deps.NodeID {
@@ -60,15 +60,15 @@ func (r *Runners) handOver(ctx context.Context, all []fsm.EmitterInfo) {
 // assignToNextOwner proposes the assignment to the latest next owner until it succeeds or the epoch ends. If
 // the handover was cancelled, this node assigns the emitter to itself. The new epoch invalidates any earlier
 // proposal still in flight, and interrupts nothing because the emitter is stopped.
-func (r *Runners) assignToNextOwner(ctx context.Context, info fsm.EmitterInfo) {
+func (r *Runners) assignToNextOwner(ctx context.Context, info fsm.Ownership) {
 	for ctx.Err() == nil {
-		now, ok := r.deps.Machine.Emitter(info.EmitterRef)
+		now, ok := r.deps.Machine.Ownership(info.Ref)
 		if !ok || now.Epoch != info.Epoch {
 			return
 		}
 		to := cmp.Or(now.NextOwner, r.deps.NodeID)
 		if r.assign(ctx, []command.Assignment{assignment(now, to)}) == nil {
-			r.deps.Logger.Info("emitter handed over", "channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch, "to", to)
+			r.deps.Logger.Info(info.Kind+" handed over", "channel", info.Channel, info.Kind, info.Name, "epoch", info.Epoch, "to", to)
 			return
 		}
 		select {
@@ -78,8 +78,8 @@ func (r *Runners) assignToNextOwner(ctx context.Context, info fsm.EmitterInfo) {
 	}
 }
 
-func assignment(info fsm.EmitterInfo, node string) command.Assignment {
-	return command.Assignment{EmitterRef: info.EmitterRef, Node: node, IfEpoch: info.Epoch}
+func assignment(info fsm.Ownership, node string) command.Assignment {
+	return command.Assignment{EmitterRef: info.Ref, Node: node, IfEpoch: info.Epoch}
 }
 
 func (r *Runners) assign(ctx context.Context, items []command.Assignment) error {
@@ -104,7 +104,7 @@ func (r *Runners) leave(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cmp.Or(r.deps.Leave, leaveLimit))
 	defer cancel()
-	items := distribute(r.deps.Machine.Emitters(), r.deps.NodeID, candidates, uncommitted)
+	items := distribute(r.deps.Machine.Ownerships(), r.deps.NodeID, candidates, uncommitted)
 	if len(items) == 0 {
 		return
 	}
@@ -116,13 +116,13 @@ func (r *Runners) leave(ctx context.Context) {
 }
 
 // distribute assigns each emitter of a node to its next owner, or else to the least loaded candidate.
-func distribute(all []fsm.EmitterInfo, from string, candidates []string, except map[delivery.EmitterRef]bool) (items []command.Assignment) {
+func distribute(all []fsm.Ownership, from string, candidates []string, except map[delivery.EmitterRef]bool) (items []command.Assignment) {
 	load := map[string]int{}
 	for _, e := range all {
 		load[cmp.Or(e.NextOwner, e.Owner)]++
 	}
 	for _, e := range all {
-		if e.Owner != from || except[e.EmitterRef] {
+		if e.Owner != from || except[e.Ref] {
 			continue
 		}
 		to := e.NextOwner
@@ -162,7 +162,7 @@ func (r *Runners) endedUncommitted(run *runner) bool {
 	if !run.uncommitted {
 		return false
 	}
-	now, ok := r.deps.Machine.Emitter(run.info.EmitterRef)
+	now, ok := r.deps.Machine.Ownership(run.info.Ref)
 	if ok && now.Epoch == run.info.Epoch {
 		r.notDrained.Store(true)
 	}
@@ -179,7 +179,7 @@ func (p *Placer) Vacate(ctx context.Context, node string, candidates []string) {
 		changed := p.Machine.Changed()
 		var due []emit.Assignment
 		owns := false
-		all := p.Machine.Emitters()
+		all := p.Machine.Ownerships()
 		for _, a := range distribute(all, node, candidates, nil) {
 			owns = true
 			k := ownership{ref: a.EmitterRef, epoch: a.IfEpoch}

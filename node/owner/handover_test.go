@@ -142,7 +142,7 @@ func (p *pair) end() {
 
 func (p *pair) handOver(to string) {
 	e := p.emitter()
-	p.Commit(command.Handover{Items: []command.Assignment{assignment(e, to)}})
+	p.Commit(command.Handover{Items: []command.Assignment{moveOf(e, to)}})
 }
 
 // An owner that lives, and is to give an emitter up under load, ends what it has in flight and commits that first: no event is
@@ -278,9 +278,9 @@ func TestANodeThatNobodyTakesFromLeavesInTime(t *testing.T) {
 
 func TestWhatAStoppingNodeOwnsIsSharedOut(t *testing.T) {
 	ref := func(i uint64) delivery.EmitterRef { return delivery.EmitterRef{EmitterIndex: i} }
-	all := []fsm.EmitterInfo{
-		{EmitterRef: ref(1), Owner: "n1", Epoch: 4}, {EmitterRef: ref(2), Owner: "n1"}, {EmitterRef: ref(3), Owner: "n2"}, {EmitterRef: ref(4), Owner: "n1", NextOwner: "n3"},
-		{EmitterRef: ref(5), Owner: "n1", NextOwner: "n9"}, {EmitterRef: ref(6), Owner: "n1"},
+	all := []fsm.Ownership{
+		{Ref: ref(1), Owner: "n1", Epoch: 4}, {Ref: ref(2), Owner: "n1"}, {Ref: ref(3), Owner: "n2"}, {Ref: ref(4), Owner: "n1", NextOwner: "n3"},
+		{Ref: ref(5), Owner: "n1", NextOwner: "n9"}, {Ref: ref(6), Owner: "n1"},
 	}
 	to := func(items []command.Assignment) (out []string) {
 		for _, a := range items {
@@ -389,7 +389,7 @@ func TestNoEmitterIsGivenAwayWhileItRuns(t *testing.T) {
 		}
 		deps := depsOf(b)
 		deps.Logger = slog.New(onMessage{Handler: slog.DiscardHandler, message: "starting emitter on this node", done: &atomic.Bool{}, do: func() {
-			b.Commit(command.Handover{Items: []command.Assignment{assignment(e, "n2")}})
+			b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, "n2")}})
 		}})
 		runners := New(deps)
 		runners.run = r.run
@@ -438,9 +438,9 @@ func TestAHandoverThatIsTakenBackTooLateStartsNothingInTheOldEpoch(t *testing.T)
 					time.Sleep(3 * time.Second)
 					return lost
 				}
-				b.Commit(command.Handover{Items: []command.Assignment{assignment(e, "n2")}})
+				b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, "n2")}})
 				time.Sleep(time.Second)
-				b.Commit(command.Handover{Items: []command.Assignment{assignment(e, "n1")}})
+				b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, "n1")}})
 				require.Empty(t, b.Emitter("orders", "out").NextOwner)
 				time.Sleep(time.Second)
 				require.Equal(t, "+out/1 -out/1", r.text())
@@ -478,4 +478,8 @@ func TestANodeThatIsVacatedGetsNothingMeanwhile(t *testing.T) {
 		}
 		vacate.Wait()
 	})
+}
+
+func moveOf(e fsm.EmitterInfo, node string) command.Assignment {
+	return command.Assignment{EmitterRef: e.EmitterRef, Node: node, IfEpoch: e.Epoch}
 }

@@ -1,4 +1,5 @@
 // Package owner runs the emitters that this node owns. On the leader it also assigns emitters to nodes.
+// Sources are placed, started and handed over by the same code. task.go has the differences.
 //
 // It connects emit to fsm (pending deliveries and ownership), the log (events), cluster (commits and the
 // lease) and dlq (dead letters). A runner is stopped as soon as the replicated state no longer names this
@@ -36,6 +37,7 @@ type Deps struct {
 	Reader  *logread.Reader
 	Cluster Cluster
 	Lease   emit.Lease
+	Sources Sources
 	// CaughtUp reports whether this node has caught up with the committed log since it started.
 	CaughtUp func() bool
 	Dead     DeadLetterVolume
@@ -79,8 +81,8 @@ type ownership struct {
 	epoch uint64
 }
 
-func ownershipOf(info fsm.EmitterInfo) ownership {
-	return ownership{info.EmitterRef, info.Epoch}
+func ownershipOf(info fsm.Ownership) ownership {
+	return ownership{info.Ref, info.Epoch}
 }
 
 // sameSettings reports whether a runner that was started with a also serves b. It must cover every part of the
@@ -92,7 +94,8 @@ func sameSettings(a, b fsm.EmitterInfo) bool {
 }
 
 type runner struct {
-	info        fsm.EmitterInfo
+	info        fsm.Ownership
+	task        task
 	cancel      context.CancelCauseFunc
 	done        chan struct{}
 	uncommitted bool // it ended with outcomes that are not committed; set before done is closed
@@ -151,14 +154,13 @@ func (r *Runners) awaitCaughtUp(ctx context.Context) bool {
 // reconcile stops and starts runners. It does not wait for them to stop, because that can take as long as an
 // attempt. Only the emitter's next runner waits, on this node or the next owner.
 func (r *Runners) reconcile(ctx context.Context) {
-	all := r.deps.Machine.Emitters() // read once, so that no emitter is both started and handed over
+	all := r.deps.Machine.Ownerships() // read once, so that no emitter is both started and handed over
 	want := r.wanted(all)
 	for k, run := range r.running {
-		if info, ok := want[k]; ok && sameSettings(run.info, info) {
-			run.info.ChannelVersion = info.ChannelVersion
+		if _, ok := want[k]; ok && run.task.current() {
 			continue
 		}
-		r.deps.Logger.Info("stopping emitter on this node", "channel", run.info.Channel, "emitter", run.info.Emitter, "epoch", run.info.Epoch)
+		r.deps.Logger.Info("stopping "+run.info.Kind+" on this node", "channel", run.info.Channel, run.info.Kind, run.info.Name, "epoch", run.info.Epoch)
 		run.cancel(r.stopCause(run.info))
 		delete(r.running, k)
 		r.stopping[k.ref] = run
@@ -167,15 +169,18 @@ func (r *Runners) reconcile(ctx context.Context) {
 		select {
 		case <-run.done:
 			delete(r.stopping, ref)
-			if !r.nameInUse(run.info) {
-				r.deps.Metrics.Forget(run.info.Channel, run.info.Emitter)
+			if run.info.Kind == fsm.KindEmitter && !r.nameInUse(run.info) {
+				r.deps.Metrics.Forget(run.info.Channel, run.info.Name)
 			}
 		default:
 		}
 	}
 	for k, info := range want {
-		if _, ok := r.running[k]; !ok {
-			r.running[k] = r.start(ctx, info, r.stopping[k.ref])
+		if r.running[k] != nil {
+			continue
+		}
+		if t, ok := r.taskOf(info); ok {
+			r.running[k] = r.start(ctx, info, t, r.stopping[k.ref])
 		}
 	}
 	r.handOver(ctx, all)
@@ -185,8 +190,8 @@ func (r *Runners) reconcile(ctx context.Context) {
 var errMoved = errors.New("the emitter has another owner")
 
 // stopCause returns the cause for cancelling a single runner. A current epoch gets the longer grace period.
-func (r *Runners) stopCause(info fsm.EmitterInfo) error {
-	now, ok := r.deps.Machine.Emitter(info.EmitterRef)
+func (r *Runners) stopCause(info fsm.Ownership) error {
+	now, ok := r.deps.Machine.Ownership(info.Ref)
 	if !ok || now.Epoch != info.Epoch {
 		return errMoved
 	}
@@ -194,16 +199,16 @@ func (r *Runners) stopCause(info fsm.EmitterInfo) error {
 }
 
 // nameInUse reports whether an emitter has this name. A recreated one shares the metric labels.
-func (r *Runners) nameInUse(info fsm.EmitterInfo) bool {
+func (r *Runners) nameInUse(info fsm.Ownership) bool {
 	ch, ok := r.deps.Machine.Channel(info.Channel)
 	if ok {
-		_, ok = r.deps.Machine.EmitterNamed(ch.Index, info.Emitter)
+		_, ok = r.deps.Machine.EmitterNamed(ch.Index, info.Name)
 	}
 	return ok
 }
 
-func (r *Runners) wanted(all []fsm.EmitterInfo) map[ownership]fsm.EmitterInfo {
-	want := make(map[ownership]fsm.EmitterInfo)
+func (r *Runners) wanted(all []fsm.Ownership) map[ownership]fsm.Ownership {
+	want := make(map[ownership]fsm.Ownership)
 	for _, info := range all {
 		if info.Owner != r.deps.NodeID || info.Paused || info.NextOwner != "" || r.handovers.begun[ownershipOf(info)] {
 			continue
@@ -213,11 +218,11 @@ func (r *Runners) wanted(all []fsm.EmitterInfo) map[ownership]fsm.EmitterInfo {
 	return want
 }
 
-// start runs the emitter after its previous runner has exited, because both would write the same files.
-func (r *Runners) start(ctx context.Context, info fsm.EmitterInfo, before *runner) *runner {
+// start runs the task after its previous runner has exited, because both would write the same files.
+func (r *Runners) start(ctx context.Context, info fsm.Ownership, t task, before *runner) *runner {
 	ctx, cancel := context.WithCancelCause(ctx)
-	run := &runner{info: info, cancel: cancel, done: make(chan struct{})}
-	r.deps.Logger.Info("starting emitter on this node", "channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
+	run := &runner{info: info, task: t, cancel: cancel, done: make(chan struct{})}
+	r.deps.Logger.Info("starting "+info.Kind+" on this node", "channel", info.Channel, info.Kind, info.Name, "epoch", info.Epoch)
 	go func() {
 		defer r.signalEnd()
 		defer close(run.done)
@@ -228,7 +233,7 @@ func (r *Runners) start(ctx context.Context, info fsm.EmitterInfo, before *runne
 				return
 			}
 		}
-		run.uncommitted = r.keepRunning(ctx, info)
+		run.uncommitted = t.run(ctx)
 	}()
 	return run
 }

@@ -64,13 +64,13 @@ func (p *Placer) plan(now time.Time) []emit.Assignment {
 		p.unevenSince, p.asked = time.Time{}, nil
 		return nil
 	}
-	emitters := p.Machine.Emitters()
+	emitters := p.Machine.Ownerships()
 	if len(emitters) == 0 {
 		return nil
 	}
 	placed := make([]emit.Placement, len(emitters))
 	for i, e := range emitters {
-		placed[i] = emit.Placement{EmitterRef: e.EmitterRef, Owner: e.Owner, NextOwner: e.NextOwner, Epoch: e.Epoch}
+		placed[i] = emit.Placement{EmitterRef: e.Ref, Owner: e.Owner, NextOwner: e.NextOwner, Epoch: e.Epoch}
 	}
 	if late := p.late(emitters, nodes, now); len(late) > 0 {
 		return late
@@ -89,7 +89,7 @@ func (p *Placer) plan(now time.Time) []emit.Assignment {
 }
 
 // late returns forced assignments for the handovers that live owners did not finish in time.
-func (p *Placer) late(emitters []fsm.EmitterInfo, nodes []emit.Node, now time.Time) (due []emit.Assignment) {
+func (p *Placer) late(emitters []fsm.Ownership, nodes []emit.Node, now time.Time) (due []emit.Assignment) {
 	lives := map[string]bool{}
 	for _, n := range nodes {
 		lives[n.ID] = n.Live
@@ -106,8 +106,8 @@ func (p *Placer) late(emitters []fsm.EmitterInfo, nodes []emit.Node, now time.Ti
 		}
 		asked[k] = since
 		if now.Sub(since) >= handoverLimit {
-			p.Logger.Warn("emitter not handed over in time; forcing the move", "channel", e.Channel, "emitter", e.Emitter, "owner", e.Owner, "to", e.NextOwner)
-			due = append(due, emit.Assignment{EmitterRef: e.EmitterRef, Node: e.NextOwner, IfEpoch: e.Epoch})
+			p.Logger.Warn(e.Kind+" not handed over in time; forcing the move", "channel", e.Channel, e.Kind, e.Name, "owner", e.Owner, "to", e.NextOwner)
+			due = append(due, emit.Assignment{EmitterRef: e.Ref, Node: e.NextOwner, IfEpoch: e.Epoch})
 		}
 	}
 	p.asked = asked

@@ -236,7 +236,7 @@ func TestOnlyAnEmitterThatStopsWithTheNodeFailsTheDrain(t *testing.T) {
 // that are not committed all the same; so has one whose successor here had no time to begin.
 func TestAnEmitterThatIsHandedOverWhileTheNodeStopsFailsTheDrainToo(t *testing.T) {
 	handOver := func(b *testbed.Bed, e fsm.EmitterInfo, to string) {
-		b.Commit(command.Handover{Items: []command.Assignment{assignment(e, to)}})
+		b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, to)}})
 		waitIdle()
 	}
 	for _, steps := range [][]string{{"n2"}, {"n2", "n1"}, {"n2", "n1", "n2"}} {

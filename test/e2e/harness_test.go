@@ -24,12 +24,18 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/plugin"
+	"penstock/plugin/pluginv1"
 )
 
 // binary is the penstock under test, built once for the run (or given by PENSTOCK_BINARY).
 var binary string
 
 func TestMain(m *testing.M) {
+	if os.Getenv(pluginv1.CookieKey) != "" {
+		plugin.Serve(map[string]plugin.Connector{"counter": {Source: &counter{}}})
+		return
+	}
 	os.Exit(func() int {
 		if b := os.Getenv("PENSTOCK_BINARY"); b != "" {
 			binary = b

@@ -41,8 +41,8 @@ func prometheus(t *testing.T) string {
 func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	binary := prometheus(t)
-	g, k := startGuarded(t, options{nodes: 1, single: true, more: tlsSection(newPKI(t), "accept")}, oneOfEach)
+	binary, upstream := prometheus(t), t.TempDir()
+	g, k := startGuarded(t, options{nodes: 1, single: true, env: counterEnv(t), more: tlsSection(newPKI(t), "accept")}, oneOfEach)
 	p, c, ctx := g.nodes[0], g.client(), context.Background()
 	refused := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1}`)
 	_, err := c.PutChannel(ctx, "orders", channelSpec("orders", "", fileEmitter("files", "out", ""), refused), client.PutOptions{})
@@ -58,6 +58,8 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 		return err
 	})
 	_, err = c.Replay(ctx, client.ActRequest{IDs: []string{letters[0].ID}})
+	require.NoError(t, err)
+	_, err = c.PutChannel(ctx, "numbers", channelSpec("numbers", counterSource(upstream)), client.PutOptions{})
 	require.NoError(t, err)
 
 	dir, addr := t.TempDir(), freeAddr(t)

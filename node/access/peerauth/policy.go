@@ -46,6 +46,9 @@ var commands = map[command.Kind]policy{
 	// A node that was asked to remove itself records the result when it is no longer a member.
 	command.KindAuditOutcome: {roles: staff, nodes: true, leaving: true},
 
+	command.KindSourceBatch:  {nodes: true},
+	command.KindSourceForget: {nodes: true},
+
 	command.KindClusterInit: {nodes: true},
 	command.KindTick:        {nodes: true},
 	command.KindJobProgress: {nodes: true},
@@ -57,6 +60,7 @@ var commands = map[command.Kind]policy{
 // methods lists the requests that a node makes for a client, by their names on the wire.
 var methods = map[string]policy{
 	cluster.MethodMember: {roles: admin},
+	"source.status":      {roles: viewer},
 	"dlq.replay":         {roles: operator},
 	"dlq.attempts":       {roles: viewer},
 }

@@ -1,0 +1,112 @@
+package fsm
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+
+	"penstock/fsm/command"
+	"penstock/fsm/internal/wire"
+	"penstock/internal/spec"
+)
+
+// SourceInfo describes a source.
+type SourceInfo struct {
+	Ownership
+	SourceProgress
+	Index        uint64 // creation index
+	ChannelIndex uint64
+	Revision     uint64 // rises with each change of Spec or Removed
+	Spec         spec.Source
+	Removed      bool  // only the cleanup upstream remains
+	RemovedAt    int64 // a stamp
+}
+
+// Sources returns all sources, removed ones included, oldest first.
+func (m *Machine) Sources() (all []SourceInfo) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, x := range m.mu.sources {
+		all = append(all, x.info())
+	}
+	return all
+}
+
+// Source finds a source by creation index.
+func (m *Machine) Source(index uint64) (SourceInfo, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	x := m.mu.sources.at(index)
+	if x == nil {
+		return SourceInfo{}, false
+	}
+	return x.info(), true
+}
+
+// ResumePoint returns a source's progress and its offsets as of the same batch. It reports false for a removed source.
+func (m *Machine) ResumePoint(index uint64) (SourceProgress, []command.PartitionOffset, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	x := m.mu.sources.at(index)
+	if x == nil || !x.active {
+		return SourceProgress{}, nil, false
+	}
+	return x.progress, m.mu.channels[x.channelIndex].offsetsOf(x.spec.Name), true
+}
+
+func (x *source) info() SourceInfo {
+	return SourceInfo{
+		Ownership: x.ownership(), SourceProgress: x.progress, Index: x.index, ChannelIndex: x.channelIndex,
+		Revision: x.revision, Spec: x.spec, Removed: !x.active, RemovedAt: x.removedAt,
+	}
+}
+
+// offsetsOf returns the offsets of one source, sorted by partition.
+func (c *channel) offsetsOf(source string) (all []command.PartitionOffset) {
+	for id, o := range c.offsets {
+		if id.source == source {
+			all = append(all, command.PartitionOffset{Partition: id.partition, SourceOffset: o.value})
+		}
+	}
+	slices.SortFunc(all, func(a, b command.PartitionOffset) int { return strings.Compare(a.Partition, b.Partition) })
+	return all
+}
+
+func (all sources) appendRow(dst []byte, id rowID) ([]byte, bool) {
+	x := all.at(id.nums[0])
+	if x == nil {
+		return dst, false
+	}
+	if p := &x.progress; id.table == tableCheckpoints {
+		dst = wire.AppendBytes(wire.AppendInt(wire.AppendUint(dst, p.LastBatch), p.LastStamp), p.Checkpoint)
+		return wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, p.Accepted), p.Duplicates), p.Poisoned), true
+	}
+	dst = wire.AppendUint(wire.AppendString(dst, x.channel), x.channelIndex)
+	dst = wire.AppendInt(wire.AppendBool(dst, x.active), x.removedAt)
+	dst = wire.AppendBytes(wire.AppendUint(dst, x.revision), x.canonical)
+	dst = wire.AppendString(wire.AppendString(dst, x.owner), x.nextOwner)
+	return wire.AppendBool(wire.AppendUint(dst, x.epoch), x.paused), true
+}
+
+func (all *sources) readRow(id rowID, r *wire.Reader) error {
+	if id.table == tableSources {
+		x := &source{
+			index: id.nums[0], channel: r.String(1024), channelIndex: r.Uint(), active: r.Bool(), removedAt: r.Int(),
+			revision: r.Uint(), canonical: bytes.Clone(r.Bytes()),
+			placement: placement{owner: r.String(1024), nextOwner: r.String(1024), epoch: r.Uint(), paused: r.Bool()},
+		}
+		*all = append(*all, x)
+		return json.Unmarshal(x.canonical, &x.spec)
+	}
+	x := all.at(id.nums[0])
+	if x == nil {
+		return errors.New("the source is missing")
+	}
+	x.progress = SourceProgress{
+		LastBatch: r.Uint(), LastStamp: r.Int(), Checkpoint: bytes.Clone(r.Bytes()),
+		Accepted: r.Uint(), Duplicates: r.Uint(), Poisoned: r.Uint(),
+	}
+	return nil
+}

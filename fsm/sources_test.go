@@ -1,0 +1,128 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+)
+
+func withSource(start map[string]string) spec.Channel {
+	c := channelOf("c")
+	c.Sources = []spec.Source{{Name: "s", StartOffsets: start}}
+	return c
+}
+
+func newSourceHarness(t *testing.T) *harness {
+	r := newHarness(t)
+	r.apply(command.Feature{Level: 4})
+	require.Equal(t, command.OK, r.put(withSource(map[string]string{"p": "5:0"})).Status)
+	r.moveSource("n1")
+	r.reopen() // later changes must mark their rows
+	t.Cleanup(func() {
+		reopened := r.reopen()
+		require.Equal(t, dumpOf(t, r.m), dumpOf(t, reopened))
+		require.Equal(t, r.m.Ownerships(), reopened.Ownerships())
+	})
+	return r
+}
+
+func (r *harness) source() SourceInfo { return r.m.Sources()[0] }
+
+func (r *harness) moveSource(node string) {
+	r.apply(command.Assign{Items: []command.Assignment{{EmitterRef: r.source().Ref, Node: node, IfEpoch: r.source().Epoch}}})
+}
+
+// nextBatch has one event that dedup cannot catch. n is its id, checkpoint and offset.
+func (r *harness) nextBatch(n byte) command.SourceBatch {
+	x := r.source()
+	c, _ := r.m.Channel("c")
+	return command.SourceBatch{
+		Source: x.Index, Epoch: x.Epoch, After: x.LastBatch, ID: uint64(n), Checkpoint: []byte{n},
+		Offsets: offsetAt(uint64(n)), Body: batchOf(r.t, c.Index, c.Version, nil, "").Body,
+	}
+}
+
+func offsetAt(position uint64) []command.PartitionOffset {
+	return []command.PartitionOffset{{Partition: "p", SourceOffset: event.SourceOffset{Position: position}}}
+}
+
+func (r *harness) commitSource(b command.SourceBatch) command.Status {
+	res, err := command.DecodeBatchResult(r.apply(b)[0])
+	require.NoError(r.t, err)
+	return res.Status
+}
+
+func TestRefusedSourceBatchMovesNeitherEventsNorCheckpointNorOffsets(t *testing.T) {
+	for want, spoil := range map[command.Status]func(*harness, *command.SourceBatch){
+		command.StaleEpoch:      func(r *harness, _ *command.SourceBatch) { r.moveSource("n2") },
+		command.AlreadyClosed:   func(_ *harness, b *command.SourceBatch) { b.ID = b.After },
+		command.VersionMismatch: func(_ *harness, b *command.SourceBatch) { b.After-- },
+		command.NoSuchEmitter:   func(_ *harness, b *command.SourceBatch) { b.Source++ },
+		command.StaleSpec:       func(r *harness, _ *command.SourceBatch) { r.put(withSource(map[string]string{"p": "99:0"})) },
+		command.Malformed:       func(_ *harness, b *command.SourceBatch) { b.Checkpoint = make([]byte, command.MaxCheckpointBytes+1) },
+	} {
+		t.Run(want.String(), func(t *testing.T) {
+			r := newSourceHarness(t)
+			require.Equal(t, command.OK, r.commitSource(r.nextBatch(10)))
+			b := r.nextBatch(20)
+			spoil(r, &b)
+			require.Equal(t, want, r.commitSource(b))
+			progress, offsets, _ := r.m.ResumePoint(r.source().Index)
+			require.Equal(t, []byte{10}, progress.Checkpoint)
+			require.Equal(t, offsetAt(10), offsets)
+			c, _ := r.m.Channel("c")
+			require.EqualValues(t, 1, c.Accepted)
+		})
+	}
+}
+
+func TestProducersAndSourcesNeverShareOffsets(t *testing.T) {
+	r := newSourceHarness(t)
+	ahead := &event.Offset{Source: "s", Partition: "p", SourceOffset: event.SourceOffset{Position: 99}}
+	require.Equal(t, command.StaleEpoch, r.sendWith("c", ahead, "a").Status)
+	_, offsets, _ := r.m.ResumePoint(r.source().Index)
+	require.Equal(t, offsetAt(5), offsets, "the start offset")
+
+	r.put(channelOf("c"))
+	require.Equal(t, command.OK, r.sendWith("c", ahead, "a").Status)
+	require.Contains(t, r.put(withSource(nil)).Message, "a producer has committed offsets")
+}
+
+func TestRemovedSourceOutlivesItsChannelUntilItIsForgotten(t *testing.T) {
+	r := newSourceHarness(t)
+	r.apply(command.ChannelDelete{Name: "c"})
+	r.moveSource("n2")
+	x := r.reopen().Sources()[0]
+	require.True(t, x.Removed)
+	require.Equal(t, "n2", x.Owner)
+	r.apply(command.SourceForget{Source: x.Index, Revision: x.Revision})
+	require.Empty(t, r.m.Sources())
+}
+
+func TestNewSourceCancelsTheCleanupOfItsNamesakeAndInheritsNoProgress(t *testing.T) {
+	r := newSourceHarness(t)
+	r.commitSource(r.nextBatch(10))
+	late := r.nextBatch(20)
+	r.put(channelOf("c"))
+	removed := r.source()
+	r.put(withSource(nil))
+	r.apply(command.SourceForget{Source: removed.Index, Revision: removed.Revision})
+	require.Equal(t, command.VersionMismatch, r.commitSource(late))
+	progress, offsets, ok := r.m.ResumePoint(removed.Index)
+	require.True(t, ok)
+	require.Empty(t, progress.Checkpoint)
+	require.Empty(t, offsets)
+}
+
+func TestPausedSourceGetsNoCleanup(t *testing.T) {
+	for first := range 2 {
+		r := newSourceHarness(t)
+		steps := []command.Command{command.EmitterPause{EmitterRef: r.source().Ref, Paused: true}, command.ChannelDelete{Name: "c"}}
+		r.apply(steps[first], steps[1-first])
+		require.Empty(t, r.m.Sources())
+	}
+}

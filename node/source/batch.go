@@ -1,0 +1,140 @@
+package source
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/plugin/pluginv1"
+)
+
+// These bounds keep a batch below the 8 MiB of one command.
+const (
+	maxRecords = 2000
+	// askedBytes is the max_bytes of a Read. A plugin counts roughly, so only batchBytes is enforced.
+	askedBytes = 1 << 20
+	// batchBytes bounds a batch without the data of its largest record.
+	batchBytes = 3 << 20
+	// recordBytes bounds the data of one event. A larger record is kept in several poison events.
+	recordBytes = 4 << 20
+)
+
+// batch is a plugin's answer to a Read, checked and converted.
+type batch struct {
+	events []event.Event
+	// overflow holds all but the last part of a record above recordBytes. Each needs a command of its own. They commit
+	// before the checkpoint, so a crash can repeat them but cannot lose them.
+	overflow []event.Event
+	ack      *pluginv1.AckRequest // nil if there is nothing to commit
+}
+
+func readRequest(limits event.Limits) *pluginv1.ReadRequest {
+	return &pluginv1.ReadRequest{
+		MaxRecords: uint32(min(limits.Events, maxRecords)), MaxBytes: uint32(min(limits.BodyBytes, askedBytes)),
+		MaxWaitMs: uint32(readWait.Milliseconds()),
+	}
+}
+
+// newBatch fails only for a fault of the plugin. A bad record becomes poison.
+func newBatch(req *pluginv1.ReadRequest, answer *pluginv1.SourceBatch, limits event.Limits) (*batch, error) {
+	size := proto.Size(answer)
+	if size == 0 {
+		return &batch{}, nil
+	}
+	if err := checkBounds(req, answer, size); err != nil {
+		return nil, err
+	}
+	b := &batch{
+		events: make([]event.Event, len(answer.Records)),
+		ack:    &pluginv1.AckRequest{Checkpoint: answer.Checkpoint, Offsets: answer.Offsets, Receipt: answer.Receipt},
+	}
+	for i, record := range answer.Records {
+		switch raw, err := rawEvent(record.GetEvent()); {
+		case err != nil:
+			return nil, fmt.Errorf("record %d: %w", i, err)
+		case len(raw.Data) > recordBytes: // checkBounds allows only one
+			parts := split(raw)
+			b.overflow, b.events[i] = parts[:len(parts)-1], parts[len(parts)-1]
+		case record.Poison != "":
+			b.events[i] = event.Invalid(raw, record.Poison)
+		default:
+			b.events[i] = event.FromRecord(raw, limits)
+		}
+	}
+	return b, nil
+}
+
+func checkBounds(req *pluginv1.ReadRequest, answer *pluginv1.SourceBatch, size int) error {
+	largest := 0
+	for _, r := range answer.Records {
+		largest = max(largest, len(r.GetEvent().GetData()))
+	}
+	switch {
+	case len(answer.Records) > int(req.MaxRecords):
+		return fmt.Errorf("%d records, but max_records is %d", len(answer.Records), req.MaxRecords)
+	case len(answer.Checkpoint) > command.MaxCheckpointBytes:
+		return fmt.Errorf("a checkpoint of %d bytes, more than %d", len(answer.Checkpoint), command.MaxCheckpointBytes)
+	case size-largest > batchBytes:
+		return fmt.Errorf("a batch of %d bytes, but max_bytes is %d", size, req.MaxBytes)
+	}
+	for _, o := range answer.Offsets {
+		if len(o.Partition) > event.MaxOffsetNameBytes {
+			return fmt.Errorf("a partition name of %d bytes, more than %d", len(o.Partition), event.MaxOffsetNameBytes)
+		}
+	}
+	return nil
+}
+
+// contentTypes has the default content type of each kind of data, because the content type decides the stored kind.
+var contentTypes = map[pluginv1.DataKind]string{
+	pluginv1.DataKind_DATA_KIND_JSON: "application/json",
+	pluginv1.DataKind_DATA_KIND_TEXT: "text/plain",
+}
+
+// rawEvent returns the input for event.FromRecord.
+func rawEvent(e *pluginv1.Event) (event.Event, error) {
+	if e.GetId() == "" {
+		return event.Event{}, errors.New("the event has no id")
+	}
+	raw := event.Event{
+		ID: e.Id, Source: e.Source, Type: e.Type, Subject: e.Subject, Time: e.Time, DataSchema: e.DataSchema,
+		DataContentType: cmp.Or(e.DataContentType, contentTypes[e.DataKind]), Data: e.Data,
+	}
+	for _, x := range e.Extensions {
+		if !fitsKind(x) {
+			return raw, fmt.Errorf("extension %.64q: %.64q is not a value of the kind %v", x.Name, x.Value, x.Kind)
+		}
+		raw.Extensions = append(raw.Extensions, event.Extension{Name: x.Name, Value: x.Value, Kind: event.ExtensionKind(x.Kind)})
+	}
+	return raw, nil
+}
+
+// fitsKind matters because integers and booleans are written into JSON without quotes.
+func fitsKind(x *pluginv1.Extension) bool {
+	switch x.Kind {
+	case pluginv1.ExtensionKind_EXTENSION_KIND_INTEGER:
+		n, err := strconv.ParseInt(x.Value, 10, 64)
+		return err == nil && strconv.FormatInt(n, 10) == x.Value
+	case pluginv1.ExtensionKind_EXTENSION_KIND_BOOLEAN:
+		return x.Value == "true" || x.Value == "false"
+	}
+	return x.Kind == pluginv1.ExtensionKind_EXTENSION_KIND_STRING
+}
+
+// split keeps a record's bytes in poison events with the ids ID#1, ID#2 and so on.
+func split(raw event.Event) (parts []event.Event) {
+	chunks := slices.Collect(slices.Chunk(raw.Data, recordBytes))
+	for i, chunk := range chunks {
+		part := raw
+		part.ID, part.Data = fmt.Sprintf("%s#%d", raw.ID, i+1), chunk
+		reason := fmt.Sprintf("part %d of %d of a record of %d bytes, which is too large for an event", i+1, len(chunks), len(raw.Data))
+		parts = append(parts, event.Invalid(part, reason))
+	}
+	return parts
+}

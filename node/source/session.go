@@ -1,0 +1,177 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/plugin/pluginv1"
+)
+
+const (
+	// readWait is how long a Read may wait for records. It is below the shortest timeout of a plugin.
+	readWait = 500 * time.Millisecond
+	// idlePause follows a batch without records, so that a plugin that never waits cannot occupy a core.
+	idlePause = 10 * time.Millisecond
+	// dedupPause is the wait while the dedup window is full. It is long, because each try adds the batch to the log.
+	dedupPause = 5 * time.Second
+)
+
+var errRemoved = errors.New("the source was removed")
+
+// session is the work with one process. It holds at most two batches: one is read while the other commits.
+type session struct {
+	*runner
+	plugin Plugin
+	last   uint64 // the id of the last committed batch
+}
+
+// read commits the plugin's batches until something fails or ctx ends. It never returns nil.
+func (r *runner) read(ctx context.Context, p Plugin) error {
+	progress, offsets, ok := r.Machine.ResumePoint(r.info.Index)
+	if !ok {
+		return errRemoved
+	}
+	if err := p.Open(ctx, progress.Checkpoint, pluginOffsets(offsets)); err != nil {
+		return fmt.Errorf("open: %w", err)
+	}
+	s := &session{runner: r, plugin: p, last: progress.LastBatch}
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	finish, release := withGrace(ctx, r.Grace)
+	defer release()
+	batches := make(chan *batch)
+	var readErr error
+	reader.Go(func() {
+		defer close(batches)
+		readErr = s.readAhead(ctx, batches)
+	})
+	for b := range batches {
+		if err := s.take(ctx, finish, b); err != nil {
+			return err
+		}
+		r.setState(stateRunning, nil)
+	}
+	return readErr
+}
+
+// withGrace returns a context that ends some time after ctx.
+func withGrace(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })
+	return longer, func() { stop(); cancel() }
+}
+
+func (s *session) readAhead(ctx context.Context, batches chan<- *batch) error {
+	for ctx.Err() == nil {
+		limits := s.Ingest.Limits()
+		req := readRequest(limits)
+		answer, err := s.plugin.Read(ctx, req)
+		if err != nil {
+			return fmt.Errorf("read: %w", err)
+		}
+		b, err := newBatch(req, answer, limits)
+		if err != nil {
+			return fmt.Errorf("the plugin broke the protocol: %w", err)
+		}
+		select {
+		case batches <- b:
+		case <-ctx.Done():
+		}
+		if len(answer.GetRecords()) == 0 {
+			sleep(ctx, idlePause)
+		}
+	}
+	return ctx.Err()
+}
+
+// take commits and acknowledges a batch. Waiting ends with ctx, but a running call only with finish.
+func (s *session) take(ctx, finish context.Context, b *batch) error {
+	if b.ack == nil {
+		return nil
+	}
+	for _, part := range b.overflow {
+		if err := s.commit(ctx, finish, command.SourceBatch{}, []event.Event{part}); err != nil {
+			return err
+		}
+	}
+	progress := command.SourceBatch{Checkpoint: b.ack.Checkpoint, Offsets: commandOffsets(b.ack.Offsets)}
+	if err := s.commit(ctx, finish, progress, b.events); err != nil {
+		return err
+	}
+	// The point of no return: the other system may now delete the records.
+	if err := s.plugin.Ack(finish, b.ack); err != nil {
+		return fmt.Errorf("acknowledge: %w", err)
+	}
+	return nil
+}
+
+// commit proposes the batch until it is committed or refused for good. Every try has the same id, so a try with an
+// unknown outcome can be repeated even on a channel without dedup.
+func (s *session) commit(ctx, finish context.Context, cmd command.SourceBatch, events []event.Event) error {
+	cmd.Source, cmd.Epoch, cmd.After, cmd.ID = s.info.Index, s.info.Epoch, s.last, rand.Uint64()
+	for ctx.Err() == nil {
+		status, err := s.try(finish, cmd, events)
+		pause := retryPause
+		switch {
+		case err != nil:
+		case status == command.OK, status == command.AlreadyClosed:
+			s.last = cmd.ID
+			return nil
+		case status == command.StaleSpec:
+			err = s.catchUp(ctx)
+		case status == command.DedupFull:
+			err, pause = errors.New("the channel's dedup window is full"), dedupPause
+		case status == command.TooMany:
+			return errors.New("commit: the channel cannot store the offsets of more partitions")
+		default:
+			return fmt.Errorf("commit: the source has changed or moved (%v)", status)
+		}
+		if err != nil {
+			s.setState(stateWaiting, err)
+			sleep(ctx, pause)
+		}
+	}
+	return ctx.Err()
+}
+
+// try validates the events against the current spec and proposes them once.
+func (s *session) try(ctx context.Context, cmd command.SourceBatch, events []event.Event) (command.Status, error) {
+	ch, ok := s.Machine.ChannelByIndex(s.info.ChannelIndex)
+	if !ok {
+		return command.NoSuchChannel, nil
+	}
+	encoded, err := s.Ingest.EncodeRecords(ctx, command.Encode(cmd), ch, events)
+	if err != nil {
+		return 0, err
+	}
+	answer, err := s.propose(ctx, encoded)
+	if err != nil {
+		return 0, fmt.Errorf("commit: %w", err)
+	}
+	result, err := command.DecodeBatchResult(answer)
+	return result.Status, err
+}
+
+func pluginOffsets(offsets []command.PartitionOffset) (out []*pluginv1.Offset) {
+	for _, o := range offsets {
+		out = append(out, &pluginv1.Offset{Partition: o.Partition, Position: o.Position, Record: o.Record, Closed: o.Closed})
+	}
+	return out
+}
+
+func commandOffsets(offsets []*pluginv1.Offset) (out []command.PartitionOffset) {
+	for _, o := range offsets {
+		out = append(out, command.PartitionOffset{
+			Partition: o.Partition, SourceOffset: event.SourceOffset{Position: o.Position, Record: o.Record, Closed: o.Closed},
+		})
+	}
+	return out
+}

@@ -1,0 +1,109 @@
+package source
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"penstock/fsm"
+)
+
+// statusMethod asks a node for the health of the sources that it runs for one channel.
+const statusMethod = "source.status"
+
+// statusWithin limits the wait for one owner.
+const statusWithin = time.Second
+
+// The states of a source. docs/sources.md explains them.
+const (
+	stateStarting = "starting"
+	stateRunning  = "running"
+	stateWaiting  = "waiting"
+	stateFailing  = "failing"
+	statePaused   = "paused"
+	stateUnknown  = "unknown"
+)
+
+// Health is the part of a source's status that only its owner knows.
+type Health struct {
+	State    string             `json:"state"`
+	Error    string             `json:"error,omitempty"`
+	Failures uint64             `json:"failures"` // since the source started on this owner
+	Gauges   map[string]float64 `json:"gauges,omitempty"`
+}
+
+// Status describes a source in the API.
+type Status struct {
+	Name string `json:"name"`
+	Health
+	Removed    bool      `json:"removed,omitempty"`
+	Owner      string    `json:"owner"`
+	Epoch      uint64    `json:"epoch"`
+	Accepted   uint64    `json:"accepted"`
+	Duplicates uint64    `json:"duplicates"`
+	Poisoned   uint64    `json:"poisoned"`
+	LastCommit time.Time `json:"last_commit,omitzero"`
+}
+
+// Status describes the sources of a channel, including removed ones that await their cleanup. It asks their owners.
+func (s *Service) Status(ctx context.Context, channel string) []Status {
+	all := []Status{}
+	byOwner := map[string]map[uint64]Health{"": {}, s.deps.NodeID: s.healthHere(channel)}
+	for _, info := range s.deps.Machine.Sources() {
+		if info.Channel != channel {
+			continue
+		}
+		if _, asked := byOwner[info.Owner]; !asked {
+			byOwner[info.Owner] = s.ask(ctx, info.Owner, channel)
+		}
+		all = append(all, statusOf(info, byOwner[info.Owner]))
+	}
+	return all
+}
+
+func statusOf(info fsm.SourceInfo, reported map[uint64]Health) Status {
+	st := Status{
+		Name: info.Name, Health: reported[info.Index], Removed: info.Removed, Owner: info.Owner, Epoch: info.Epoch,
+		Accepted: info.Accepted, Duplicates: info.Duplicates, Poisoned: info.Poisoned,
+	}
+	if info.LastStamp != 0 {
+		st.LastCommit = time.Unix(0, info.LastStamp).UTC()
+	}
+	switch {
+	case st.State != "": // also for a paused source that has not stopped yet
+	case info.Paused:
+		st.State = statePaused
+	case reported == nil:
+		st.State, st.Error = stateUnknown, "the owner does not answer"
+	default:
+		st.State = stateStarting
+	}
+	return st
+}
+
+// ask returns nil if the node does not answer.
+func (s *Service) ask(ctx context.Context, node, channel string) (reported map[uint64]Health) {
+	ctx, cancel := context.WithTimeout(ctx, statusWithin)
+	defer cancel()
+	answer, err := s.deps.Cluster.Call(ctx, node, statusMethod, []byte(channel))
+	if err != nil || json.Unmarshal(answer, &reported) != nil {
+		return nil
+	}
+	return reported
+}
+
+func (s *Service) handleStatus(_ context.Context, _ string, channel []byte) ([]byte, error) {
+	return json.Marshal(s.healthHere(string(channel)))
+}
+
+func (s *Service) healthHere(channel string) map[uint64]Health {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := map[uint64]Health{}
+	for index, r := range s.mu.runners {
+		if r.info.Channel == channel {
+			all[index] = r.health()
+		}
+	}
+	return all
+}

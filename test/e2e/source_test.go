@@ -1,0 +1,118 @@
+package e2e
+
+import (
+	"fmt"
+	"strconv"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/client"
+	"penstock/internal/systems"
+)
+
+// counting is a cluster whose channel "numbers" has the source counter.
+type counting struct {
+	*group
+	upstream string
+}
+
+func startCounting(t *testing.T, opts options) counting {
+	opts.env = counterEnv(t)
+	upstream := t.TempDir()
+	c := counting{startGroup(t, opts), upstream}
+	spec := channelSpec("numbers", `"key_from":["/k"],`+counterSource(upstream), fileEmitter("out", "out", ""))
+	eventually(t, time.Minute, "the channel", func() error {
+		_, err := c.client().PutChannel(t.Context(), "numbers", spec, client.PutOptions{})
+		return err
+	})
+	return c
+}
+
+func (c counting) await(what string, done func(client.Source) bool) (s client.Source) {
+	api := c.client()
+	eventually(c.t, time.Minute, what, func() error {
+		all, err := api.Sources(c.t.Context(), "numbers")
+		if err != nil || !done(all[0]) {
+			return fmt.Errorf("sources %+v, error %v", all, err)
+		}
+		s = all[0]
+		return nil
+	})
+	return s
+}
+
+func (c counting) flowing() client.Source {
+	before := c.await("a running source", func(s client.Source) bool { return s.State == "running" })
+	return c.await("more events", func(s client.Source) bool { return s.Accepted > before.Accepted+20 })
+}
+
+// verify pauses the source, and requires each number once and in order.
+func (c counting) verify() []stored {
+	c.run(0, "", "source", "pause", "numbers/in")
+	s := c.await("the pause", func(s client.Source) bool { return s.State == "paused" })
+	require.Zero(c.t, s.Duplicates, "the checkpoint alone must prevent repeats")
+	require.Equal(c.t, s.Accepted/10, s.Poisoned)
+	all := tailAll(c.t, c.leader(), "numbers")
+	require.GreaterOrEqual(c.t, len(all), int(s.Accepted))
+	for i, e := range all {
+		require.Equal(c.t, strconv.Itoa(101+i), e.id)
+	}
+	c.t.Logf("%d records, each once; epoch %d", len(all), s.Epoch)
+	return all
+}
+
+func TestSourceStartsAtGivenOffsetsKeepsPoisonAndCleansUp(t *testing.T) {
+	t.Parallel()
+	c := startCounting(t, options{nodes: 1, single: true})
+	c.flowing()
+	c.await("the gauge", func(s client.Source) bool { return len(s.Gauges) > 0 })
+	shown, _ := c.run(0, "", "channel", "show", "numbers")
+	require.Regexp(t, `in +running +n1 .*\nin: lag_records 7`, shown)
+	all := c.verify()
+	require.Contains(t, all[0].raw, `"partitionkey":"a"`)
+	require.Contains(t, all[9].raw, `"data_base64":"e/8="`)
+
+	c.run(0, "", "source", "resume", "numbers/in")
+	c.run(0, "", "channel", "delete", "numbers", "--discard")
+	eventually(t, time.Minute, "the end of the cleanup", func() error {
+		if all, err := c.client().Sources(t.Context(), "numbers"); err == nil {
+			return fmt.Errorf("sources %+v", all)
+		}
+		return nil
+	})
+	require.NoDirExists(t, c.upstream)
+}
+
+func TestSourceLosesAndRepeatsNothingWhenPluginOwnerAndLeaderAreKilled(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	c := startCounting(t, options{})
+	c.flowing()
+	pid := numberIn(c.upstream, "pid")
+	require.Positive(t, pid)
+	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
+	without := func(p *proc, stop func(*proc)) {
+		stop(p)
+		c.await("another owner", func(s client.Source) bool { return s.Owner != p.id })
+		c.flowing()
+		p.start()
+		p.waitReady(time.Minute)
+	}
+	without(c.byID(c.flowing().Owner), (*proc).kill)
+	without(c.leader(), (*proc).kill)
+	without(c.byID(c.flowing().Owner), func(p *proc) {
+		require.Zero(t, p.term(time.Minute))
+		require.Contains(t, tailOf(p.logTo, 30), "handed over")
+	})
+
+	frozen := c.byID(c.flowing().Owner) // it wakes up with a batch of its old epoch
+	frozen.signal(syscall.SIGSTOP)
+	pid = numberIn(c.upstream, "pid")
+	require.Eventually(t, func() bool { return numberIn(c.upstream, "pid") != pid }, time.Minute, 50*time.Millisecond)
+	frozen.signal(syscall.SIGCONT)
+	c.flowing()
+	c.verify()
+}
