@@ -26,27 +26,22 @@ func TestSmallEventsKeepTheLogWithinItsBound(t *testing.T) {
 	client, most := &http.Client{Transport: &http.Transport{}}, 0.0
 	defer client.CloseIdleConnections()
 	event := `"` + strings.Repeat("x", 98) + `"`
-	for i := range 3000 {
-		// A node checks only a few times a second whether a snapshot is due. The log grows meanwhile, so without
-		// a limit on the rate the result would depend on the speed of the machine.
-		time.Sleep(4 * time.Millisecond)
+	for i := range 10_000 {
 		resp, err := client.Post("http://"+cfg.Node.HTTP+"/v1/channels/orders/events", "application/x-ndjson", strings.NewReader(event))
 		require.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
 		require.NoError(t, err)
 		require.NoError(t, resp.Body.Close())
 		require.Equal(t, 200, resp.StatusCode)
-		if i%100 == 0 {
-			// Undelivered events must stay in the log, and a new leader delivers nothing for one lease.
-			deadline := time.Now().Add(time.Minute)
-			for r.metric("penstock_cluster_applied_index")-r.metric("penstock_cluster_floor_index") > 200 {
-				require.True(t, time.Now().Before(deadline), "delivery does not catch up")
-				time.Sleep(5 * time.Millisecond)
-			}
+		if i == 0 { // undelivered events must stay in the log, and a new leader delivers nothing for one lease
+			require.Eventually(t, func() bool { return r.stdout.String() != "" }, time.Minute, 10*time.Millisecond)
+		}
+		if i%50 == 0 {
 			most = max(most, r.metric("penstock_wal_retained_bytes"))
 		}
 	}
-	require.Greater(t, r.metric("penstock_wal_appended_bytes_total"), 12e6, "without bound it would be as much")
+	require.Greater(t, r.metric("penstock_wal_appended_bytes_total"), 40e6, "without bound it would be as much")
+	t.Logf("the log held at most %.1f MiB", most/(1<<20))
 	require.Less(t, most, float64(8<<20))
 	r.stop()
 	require.NoError(t, r.wait())
