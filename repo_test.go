@@ -112,6 +112,19 @@ var arrows = []struct {
 // worth something over real damage of the real log.
 var testsMay = map[string][]string{"cluster": {"wal"}}
 
+// Nodes with different versions of the CEL library must compute the same state. The state machine may import any
+// package in internal, so none of them may lead to the library.
+func TestTheStateMachineCannotReachCEL(t *testing.T) {
+	for _, s := range sources(t) {
+		if !under(s.dir, "fsm", "event", "delivery", "internal") || s.dir == "internal/filter" {
+			continue
+		}
+		for _, imported := range s.imports(t) {
+			require.False(t, under(imported, "cel.dev", module+"/internal/filter"), "%s imports %s", s.path, imported)
+		}
+	}
+}
+
 func TestImportsFollowTheArrows(t *testing.T) {
 	for _, s := range sources(t) {
 		if s.dir == "." {

@@ -44,6 +44,10 @@ func (k Kind) Final() bool { return k != Failed && k != Attempted && k != Replay
 // MaxReason is the maximum length of an outcome's reason, in bytes.
 const MaxReason = 256
 
+// ReasonNeverSent is the reason of poison that was left out of its batch before the first attempt. A replay gives such
+// an event an id of its own and recognises it by this text, so the text never changes.
+const ReasonNeverSent = "the event is poison: it is invalid, or the emitter's filter could not decide it within the cost limit"
+
 // LetterState is the state in which a lookup, claim, release or discard found a dead letter. The numbers are
 // part of the format of command results and never change.
 type LetterState uint8

@@ -82,7 +82,7 @@ func (r *runner) admit(c Compaction) {
 	good, poison := split(c.Deliveries)
 	if len(poison) > 0 {
 		cs := r.track(&c, poison)
-		r.giveUp(cs, delivery.Poison, delivery.ClassPoison, "the event is poison: it was kept but can never be delivered", cs.newOutcome(r.cfg.Now()))
+		r.giveUp(cs, delivery.Poison, delivery.ClassPoison, delivery.ReasonNeverSent, cs.newOutcome(r.cfg.Now()))
 	}
 	if len(good) == 0 {
 		return

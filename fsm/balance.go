@@ -10,9 +10,10 @@ type Balance struct {
 // BalanceRow is an emitter's ledger row with its owner and pause state.
 type BalanceRow struct {
 	LedgerRow
-	Owner  string
-	Epoch  uint64
-	Paused bool
+	Owner    string
+	Epoch    uint64
+	Paused   bool
+	Draining bool
 }
 
 // LedgerOf returns a consistent balance of a channel: emitters in spec order, then removed ones by age.
@@ -25,7 +26,7 @@ func (m *Machine) LedgerOf(name string) (Balance, bool) {
 	}
 	b := Balance{AppliedIndex: m.mu.index, Accepted: c.seq, Duplicates: c.duplicates}
 	for _, e := range c.emitters {
-		b.Rows = append(b.Rows, BalanceRow{LedgerRow: e.ledger(), Owner: e.owner, Epoch: e.epoch, Paused: e.paused})
+		b.Rows = append(b.Rows, BalanceRow{LedgerRow: e.ledger(), Owner: e.owner, Epoch: e.epoch, Paused: e.paused, Draining: e.spec.Draining})
 	}
 	for _, r := range c.retired {
 		b.Rows = append(b.Rows, BalanceRow{LedgerRow: r})

@@ -199,7 +199,7 @@ func (c *channel) needs(first, last uint64) bool {
 }
 
 // needs reports whether e still needs an event in first..last. It needs a whole compaction until all of it is
-// resolved, and a dead letter until it is closed.
+// resolved (but see sparse), and a dead letter until it is closed.
 func (e *emitter) needs(first, last uint64) bool {
 	first = max(first, e.start+1)
 	if first > last {
@@ -221,8 +221,11 @@ func (e *emitter) needs(first, last uint64) bool {
 	return false
 }
 
-// hasPendingCompaction reports whether a closed compaction overlapping first..last is partly unresolved.
+// hasPendingCompaction reports whether a partly unresolved compaction needs an event in first..last.
 func (e *emitter) hasPendingCompaction(first, last uint64) (yes bool) {
+	if e.sparse() {
+		return e.nextNeeded(first, last) <= last
+	}
 	// Everything up to low is resolved, but the compaction containing low may extend beyond it.
 	e.compactions.each(min(max(first, e.low), last), func(r Compaction) bool {
 		if r.First > last {
@@ -254,8 +257,8 @@ func (s *state) moveNeed(e *emitter) {
 		for at = max(at, e.held); at < e.ch.seq; {
 			if r := e.ch.carried.covers(at + 1); r != nil {
 				at = r.last()
-			} else if r, ok := e.compactions.find(at + 1); ok && e.hasAll(r.First, r.Last) {
-				at = r.Last
+			} else if last := e.unneededAfter(at); last > at {
+				at = last
 			} else {
 				break
 			}
@@ -272,6 +275,17 @@ func (s *state) moveNeed(e *emitter) {
 		e.need = p
 		s.mark(e.rowProgress)
 	}
+}
+
+// unneededAfter returns the end of a run of events after seq that no pending compaction needs, or else seq.
+func (e *emitter) unneededAfter(seq uint64) uint64 {
+	if e.sparse() {
+		return e.nextNeeded(seq+1, e.ch.seq) - 1
+	}
+	if r, ok := e.compactions.find(seq + 1); ok && e.hasAll(r.First, r.Last) {
+		return r.Last
+	}
+	return seq
 }
 
 func (c *channel) appendCarried(dst []byte, first uint64) ([]byte, bool) {

@@ -139,7 +139,7 @@ func (c *channel) neededPlain(all []Needed, index uint64, limit int) []Needed {
 	if len(all) >= limit {
 		return all
 	}
-	for first, end := uint64(1), c.seqBelow(index); first <= end; {
+	for first, end := c.firstUncarried(), c.seqBelow(index); first <= end; {
 		// Visit only the gaps between carried runs, so that carried events do not use up the limit.
 		last := end
 		if i := c.carried.from(first); i < len(c.carried.runs) {
@@ -158,6 +158,21 @@ func (c *channel) neededPlain(all []Needed, index uint64, limit int) []Needed {
 		first = last + 1
 	}
 	return all
+}
+
+// firstUncarried returns a lower bound for the first needed event that was never carried.
+func (c *channel) firstUncarried() uint64 {
+	first := c.seq + 1
+	for _, e := range c.emitters {
+		first = min(first, max(e.base(), e.held)+1)
+		for _, d := range e.letters {
+			if r := c.carried.covers(d.first); r == nil || r.last()+1 < d.first+uint64(len(d.letters)) {
+				first = min(first, d.first)
+				break
+			}
+		}
+	}
+	return first
 }
 
 // seqBelow returns an upper bound for the last sequence number below index.
@@ -189,7 +204,12 @@ func (c *channel) neededRanges(first, last uint64, limit int) []seqRange {
 
 func (e *emitter) neededRanges(all []seqRange, first, last uint64, limit int) []seqRange {
 	g := ranges{all: all, from: len(all), most: len(all) + limit, first: max(first, e.start+1), last: last}
-	if begin := max(first, e.low); begin <= last {
+	if e.sparse() {
+		end := min(last, e.cut)
+		for seq := e.nextNeeded(first, end); seq <= end && g.add(seq, seq); {
+			seq = e.nextNeeded(seq+1, end)
+		}
+	} else if begin := max(first, e.low); begin <= last {
 		e.compactions.each(begin, func(r Compaction) bool {
 			return r.First <= last && (e.hasAll(r.First, r.Last) || g.add(r.First, r.Last))
 		})
@@ -308,8 +328,7 @@ func (c *channel) bytesAt(seq uint64) uint64 {
 func (e *emitter) pendingBelow(end uint64) uint64 {
 	n := uint64(0)
 	if at := e.frontier(); at < end {
-		n = end - at
-		n -= min(n, e.count)
+		n = e.countUnresolved(at+1, end)
 	}
 	for _, d := range e.letters {
 		if d.first > end {

@@ -105,6 +105,9 @@ func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelRe
 	// Keep the old list until the new one is complete, because new emitters start from the floor it holds.
 	next := make([]*emitter, 0, len(want.Emitters))
 	for i := range want.Emitters {
+		if w := &want.Emitters[i]; w.Draining && c.emitterNamed(w.Name) == nil {
+			continue // it has drained already
+		}
 		next = append(next, s.putEmitter(index, c, &c.spec.Emitters[i]))
 	}
 	c.emitters = next
@@ -145,6 +148,8 @@ func (s *state) refusePut(c *channel, want *spec.Channel, p command.ChannelPut) 
 		res.Status, res.Message = command.TooMany, fmt.Sprintf("more than %d emitters", maxEmitters)
 	case c == nil && len(s.channels) >= maxChannels:
 		res.Status, res.Message = command.TooMany, fmt.Sprintf("more than %d channels", maxChannels)
+	case c != nil && c.selectionOverflow(want) != "":
+		res.Status, res.Message = command.TooMany, c.selectionOverflow(want)
 	case c != nil && !p.Discard:
 		res.Message = blockers(c, func(e *emitter) bool {
 			return !slices.ContainsFunc(want.Emitters, func(w spec.Emitter) bool { return w.Name == e.name })
@@ -176,6 +181,7 @@ func (s *state) putEmitter(index uint64, c *channel, want *spec.Emitter) *emitte
 	if e := c.emitterNamed(want.Name); e != nil {
 		if !sameEmitter(&e.spec, want) {
 			s.cutOpen(e)
+			e.changeSelection(s, want.Selection())
 			e.spec = *want
 		}
 		s.mark(e.rowProgress)
@@ -198,6 +204,9 @@ func (s *state) putEmitter(index uint64, c *channel, want *spec.Emitter) *emitte
 func (s *state) retireEmitter(c *channel, e *emitter) {
 	s.cutOpen(e)
 	row := e.ledger()
+	if e.drained(s) { // only events that it does not want are undecided
+		row.Filtered, row.Pending = row.Filtered+row.Pending, 0
+	}
 	row.Discarded += row.Pending + row.Dead + row.Poison
 	row.Pending, row.Dead, row.Poison, row.Removed = 0, 0, 0, true
 	c.retired = append(c.retired, row)

@@ -26,6 +26,7 @@ type emitter struct {
 	cut         uint64
 	open        openCompaction
 	compactions compactions
+	routing     routing
 
 	// need holds back the floor, and only increases. It is a point at or below the first event still needed
 	// at its original position. It is meaningless while there is no such event.
@@ -94,7 +95,7 @@ func share(bytes, part, of uint64) uint64 {
 func (e *emitter) ledger() LedgerRow {
 	return LedgerRow{
 		Emitter: e.name, EmitterIndex: e.index, Accepted: e.ch.seq - e.start, Delivered: e.delivered, Dead: e.dead,
-		Poison: e.poison, Discarded: e.discarded, Lost: e.lost, Pending: e.pending(),
+		Poison: e.poison, Discarded: e.discarded, Lost: e.lost, Filtered: e.routing.filtered, Pending: e.pending(),
 	}
 }
 
@@ -114,6 +115,7 @@ func (s *state) markEmitter(e *emitter) {
 	for _, d := range e.letters {
 		s.mark(d.row)
 	}
+	s.mark(e.rowRouting())
 	s.mark(rowKey(tableHeld, e.ch.index, e.index))
 	s.mark(rowKey(tableNextOwners, e.ch.index, e.index))
 }
@@ -218,9 +220,10 @@ func (s *state) gatherStretch(e *emitter, events, bytes uint64) {
 	}
 }
 
-// tick closes the compactions that are past their linger time.
+// tick closes the compactions that are past their linger time, and removes drained emitters.
 func (s *state) tick() {
 	for _, c := range s.order {
+		c.retireDrained(s)
 		for _, e := range c.emitters {
 			if e.due(s.stamp) {
 				s.cutOpen(e)

@@ -34,6 +34,10 @@ var features = []feature{
 	{level: 4, name: "sources", key: "sources"},
 	{level: 4, name: "a batch of a source", kind: command.KindSourceBatch},
 	{level: 4, name: "the cleanup of a source", kind: command.KindSourceForget},
+	{level: 4, name: "filtering", kind: command.KindVerdicts},
+	{level: 4, name: "types at an emitter", key: "emitters.types"},
+	{level: 4, name: "filter", key: "emitters.filter"},
+	{level: 4, name: "draining", key: "emitters.draining"},
 }
 
 // feature has exactly one of kind, key and value.

@@ -234,6 +234,9 @@ func (s *state) applyCommand(out []byte, at *entryState, b []byte) ([]byte, erro
 	case command.JobProgress:
 		s.weight += int64(len(b))
 		return advanceJob(s, c).Append(out), nil
+	case command.Verdicts:
+		s.weight += int64(len(b))
+		return applyVerdicts(s, c).Append(out), nil
 	case command.Carry:
 		return s.applyCarry(at, c).Append(out), nil
 	case command.DedupBound:

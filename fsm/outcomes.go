@@ -56,10 +56,10 @@ func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 	return command.OutcomesResult{Status: command.OK}
 }
 
-// validOutcome reports whether o covers existing deliveries in closed compactions within the window, and
+// validOutcome reports whether o covers decided deliveries in closed compactions within the window, and
 // lists a position for each dead letter.
 func (e *emitter) validOutcome(o *command.Outcome) bool {
-	if o.First <= e.start || o.First > o.Last || o.Last > e.cut || o.First > e.low+Window {
+	if o.First <= e.start || o.First > o.Last || o.Last > e.lastDecided() || o.First > e.low+Window {
 		return false
 	}
 	if o.Kind != delivery.Dead && o.Kind != delivery.Poison {

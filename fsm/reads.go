@@ -62,6 +62,8 @@ type EmitterInfo struct {
 	StartSeq              uint64 // its deliveries are the sequence numbers above it
 	LowWater              uint64 // every delivery up to it is resolved
 	CutSeq                uint64 // every delivery up to it is in a closed compaction
+	DecidedSeq            uint64 // no delivery up to it waits for the filter
+	Filtered              uint64
 	NextSeq               uint64 // the next event's
 	Pending, Dead, Poison uint64
 	UnresolvedBytes       uint64 // estimated uncompressed size of the pending deliveries
@@ -69,15 +71,15 @@ type EmitterInfo struct {
 
 // LedgerRow is the balance of one emitter (P3): Accepted = the sum of all the others.
 type LedgerRow struct {
-	Emitter                                                     string
-	EmitterIndex                                                uint64
-	Accepted, Delivered, Dead, Poison, Discarded, Lost, Pending uint64
-	Removed                                                     bool // no longer in the spec; its last balance
+	Emitter                                                               string
+	EmitterIndex                                                          uint64
+	Accepted, Delivered, Filtered, Dead, Poison, Discarded, Lost, Pending uint64
+	Removed                                                               bool // no longer in the spec; its last balance
 }
 
 // Balanced reports whether the row balances.
 func (l LedgerRow) Balanced() bool {
-	return l.Accepted == l.Delivered+l.Dead+l.Poison+l.Discarded+l.Lost+l.Pending
+	return l.Accepted == l.Delivered+l.Filtered+l.Dead+l.Poison+l.Discarded+l.Lost+l.Pending
 }
 
 // Point maps a sequence number to the log: Seq is the channel's first accepted event in entry Index.
@@ -271,17 +273,22 @@ func (e *emitter) info() EmitterInfo {
 		Channel: c.spec.Name, EmitterRef: e.ref(), ChannelVersion: c.version, Emitter: e.name, Retention: c.spec.Retention,
 		Spec: e.spec, Semantics: c.spec.Semantics, Order: c.spec.Order, OnKeyFailure: c.spec.OnKeyFailure, Owner: e.owner, NextOwner: e.nextOwner,
 		Epoch: e.epoch, Paused: e.paused, StartSeq: e.start, LowWater: e.low, CutSeq: e.cut, NextSeq: c.seq + 1,
+		DecidedSeq: e.lastDecided(), Filtered: e.routing.filtered,
 		Pending: e.pending(), Dead: e.dead, Poison: e.poison, UnresolvedBytes: e.unresolvedBytes(),
 	}
 }
 
 // Compactions returns, in order, up to limit closed, unresolved compactions that end at or after fromSeq.
+// It leaves out those that wait for the filter.
 func (m *Machine) Compactions(ref delivery.EmitterRef, fromSeq uint64, limit int) []Compaction {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	e := m.mu.emitter(ref)
 	if e == nil || limit <= 0 || e.low >= e.cut {
 		return nil
+	}
+	if e.routes() {
+		return e.decidedCompactions(fromSeq, limit)
 	}
 	var all []Compaction
 	e.compactions.each(max(fromSeq, e.low+1), func(r Compaction) bool {
@@ -316,7 +323,7 @@ func (m *Machine) Point(channelIndex, seq uint64) (Point, bool) {
 	return Point{Seq: p.seq, Index: p.index}, ok
 }
 
-// Resolved reports whether a delivery is delivered, dead, poison, lost or discarded. It is also true for an
+// Resolved reports whether a delivery is delivered, filtered, dead, poison, lost or discarded. It is also true for an
 // unknown emitter, and for events before the emitter's start.
 func (m *Machine) Resolved(ref delivery.EmitterRef, seq uint64) bool {
 	m.mu.RLock()
@@ -329,7 +336,10 @@ func (m *Machine) Resolved(ref delivery.EmitterRef, seq uint64) bool {
 func (m *Machine) ResolvedOf(ref delivery.EmitterRef, first, last uint64) (all []uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	e := m.mu.emitter(ref)
+	return resolvedOf(m.mu.emitter(ref), first, last)
+}
+
+func resolvedOf(e *emitter, first, last uint64) (all []uint64) {
 	if e != nil && e.low < first && e.count == 0 {
 		return nil
 	}
@@ -360,13 +370,14 @@ func (m *Machine) Retry(ref delivery.EmitterRef, first uint64) (RetryInfo, bool)
 	return t.RetryInfo, true
 }
 
-// TickDue reports whether any open compaction is overdue at stamp. The leader then proposes a Tick.
+// TickDue reports whether any open compaction is overdue at stamp, or an emitter has drained.
+// The leader then proposes a Tick.
 func (m *Machine) TickDue(stamp int64) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	for _, c := range m.mu.order {
 		for _, e := range c.emitters {
-			if e.due(stamp) {
+			if e.due(stamp) || e.drained(m.mu.state) {
 				return true
 			}
 		}

@@ -172,3 +172,40 @@ func (b *block) ones() (n uint64) {
 	}
 	return n
 }
+
+// word returns the bits of seq and of the later deliveries in the same word, with seq as bit 0.
+func (r *resolvedSet) word(seq uint64) uint64 {
+	b := r.blocks[seq/blockBits]
+	if b == nil {
+		return 0
+	}
+	return b.words[seq%blockBits/64] >> (seq % 64)
+}
+
+// nextUnresolved returns the first unresolved delivery in first..last, or last+1.
+func (r *resolvedSet) nextUnresolved(first, last uint64) uint64 {
+	for seq := max(first, r.low+1); seq <= last; {
+		run := bits.TrailingZeros64(^r.word(seq))
+		if run == 0 {
+			return seq
+		}
+		seq += uint64(run)
+	}
+	return last + 1
+}
+
+// countUnresolved counts the unresolved deliveries in first..last. Requires low < first <= last.
+func (r *resolvedSet) countUnresolved(first, last uint64) uint64 {
+	n := last - first + 1
+	for number, b := range r.blocks {
+		from, to := max(first, number*blockBits), min(last, number*blockBits+blockBits-1)
+		if to+1-from == blockBits {
+			n -= b.ones()
+			continue
+		}
+		for seq := from; seq <= to; seq++ {
+			n -= r.word(seq) & 1
+		}
+	}
+	return n
+}

@@ -77,6 +77,8 @@ func (e *emitter) appendRow(dst []byte, id rowID) ([]byte, bool) {
 		return e.appendRetry(dst, id.nums[2])
 	case tableClaims:
 		return e.appendClaim(dst, id.nums[2])
+	case tableRouting:
+		return e.routing.appendRow(dst)
 	case tableHeld:
 		return wire.AppendUint(dst, e.held), e.held > 0
 	case tableNextOwners:
@@ -109,6 +111,8 @@ func (e *emitter) readRow(row string, id rowID, r *wire.Reader) {
 		e.letters = append(e.letters, readLetters(row, id.nums[2], r))
 	case tableClaims:
 		e.claims[id.nums[2]] = readClaim(row, r)
+	case tableRouting:
+		e.routing.readRow(r)
 	case tableHeld:
 		e.held = r.Uint()
 	case tableNextOwners:
@@ -305,6 +309,12 @@ func appendRetired(dst []byte, rows []LedgerRow) []byte {
 			dst = wire.AppendUint(dst, n)
 		}
 	}
+	// Older versions cannot read this column, and it is 0 below its feature level.
+	if slices.ContainsFunc(rows, func(l LedgerRow) bool { return l.Filtered > 0 }) {
+		for _, l := range rows {
+			dst = wire.AppendUint(dst, l.Filtered)
+		}
+	}
 	return dst
 }
 
@@ -314,6 +324,11 @@ func readRetired(r *wire.Reader) (rows []LedgerRow) {
 			Emitter: r.String(1024), EmitterIndex: r.Uint(), Accepted: r.Uint(), Delivered: r.Uint(), Dead: r.Uint(),
 			Poison: r.Uint(), Discarded: r.Uint(), Lost: r.Uint(), Removed: true,
 		})
+	}
+	if r.Len() > 0 {
+		for i := range rows {
+			rows[i].Filtered = r.Uint()
+		}
 	}
 	return rows
 }

@@ -42,7 +42,7 @@ import (
 //	15  applied      row of the ring              count n, { index n, term n }
 //	16  hashes       k                            index n, hash s
 //	17  retired      channel                      count n, { name s, emitter n, accepted, delivered, dead, poison,
-//	                                              discarded, lost: n }
+//	                                              discarded, lost: n }; then, unless all are 0, { filtered n }
 //	18  audit        number                       id [16], at z, actor s, action s, reason s, request id s, count n,
 //	                                              { target s }, open b, result s, detail s, closed at z
 //	19  claims       channel, emitter, seq        id [16], scheduled b, stamp z
@@ -60,6 +60,8 @@ import (
 //	27  sources      source                       channel name s, channel n, active b, removed at z, revision n, spec s,
 //	                                              owner s, next owner s, epoch n, paused b
 //	28  checkpoints  source                       last batch n, stamp z, checkpoint s, accepted n, duplicates n, poisoned n
+//	29  routing      channel, emitter             decided n, selected n, filtered n, drain to n, count n, { last n, draining b,
+//	                                              filter s, count n, { type s } }, count n, { too costly seq n }
 const (
 	tableMeta        table = 1
 	tableChannel     table = 2
@@ -89,7 +91,8 @@ const (
 	tableJobs        table = 26
 	tableSources     table = 27
 	tableCheckpoints table = 28
-	tableEnd         table = 29
+	tableRouting     table = 29
+	tableEnd         table = 30
 )
 
 var tableNames = [tableEnd]string{
@@ -99,7 +102,7 @@ var tableNames = [tableEnd]string{
 	tableSources: "sources", tableCheckpoints: "checkpoints",
 	tableTerms: "applied", tableHashes: "hashes", tableRetired: "retired", tableAudit: "audit",
 	tableClaims: "claims", tableClosed: "settled", tableCarried: "carried", tableHeld: "held",
-	tableNextOwners: "heirs", tableBounds: "bounds", tableForks: "forks", tableJobs: "jobs",
+	tableNextOwners: "heirs", tableBounds: "bounds", tableForks: "forks", tableJobs: "jobs", tableRouting: "routing",
 }
 
 func (t table) String() string { return tableNames[t] }
@@ -166,7 +169,8 @@ func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 		return dst, false
 	}
 	switch id.table {
-	case tableEmitter, tableProgress, tableResolved, tableCompactions, tableRetry, tableDead, tableClaims, tableHeld, tableNextOwners:
+	case tableEmitter, tableProgress, tableResolved, tableCompactions, tableRetry, tableDead, tableClaims, tableHeld, tableNextOwners,
+		tableRouting:
 		e := c.emitter(id.nums[1])
 		if e == nil {
 			return dst, false
@@ -299,7 +303,8 @@ func (s *state) readTable(row string, id rowID, r *wire.Reader) error {
 	case tableCarried:
 		s.readCarried(c, row, id.nums[1], r)
 		return nil
-	case tableEmitter, tableProgress, tableResolved, tableCompactions, tableRetry, tableDead, tableClaims, tableHeld, tableNextOwners:
+	case tableEmitter, tableProgress, tableResolved, tableCompactions, tableRetry, tableDead, tableClaims, tableHeld, tableNextOwners,
+		tableRouting:
 		e := c.emitter(id.nums[1])
 		if e == nil {
 			return fmt.Errorf("emitter %d of channel %d is missing", id.nums[1], id.nums[0])

@@ -84,7 +84,7 @@ func (q *quorumMetrics) Collect(ch chan<- prometheus.Metric) {
 type stateMetrics struct {
 	machine                               *fsm.Machine
 	applied, floor, horizon               *prometheus.Desc
-	accepted, duplicates, keys            *prometheus.Desc
+	accepted, duplicates, filtered, keys  *prometheus.Desc
 	dedupBytes, dedupBound                *prometheus.Desc
 	window, declared, full                *prometheus.Desc
 	pending, dead, poison, epoch, balance *prometheus.Desc
@@ -101,6 +101,7 @@ func newStateMetrics(m *fsm.Machine) *stateMetrics {
 		horizon:    desc("horizon_index", "Lowest index that can still be read."),
 		accepted:   desc("accepted_events_total", "Events accepted on the channel since it was created.", "channel"),
 		duplicates: desc("duplicate_events_total", "Events refused as duplicates since the channel was created.", "channel"),
+		filtered:   desc("filtered_deliveries_total", "Events that the emitter did not select, since it was created.", "channel", "emitter"),
 		keys:       desc("dedup_keys", "Producer ids remembered for dedup.", "channel"),
 		dedupBytes: desc("dedup_bytes", "Memory used by the ids of all channels, as counted for the limit."),
 		dedupBound: desc("dedup_bound_bytes", "Memory limit for the ids of all channels; 0 until every member supports the limit."),
@@ -120,7 +121,7 @@ func newStateMetrics(m *fsm.Machine) *stateMetrics {
 func (c *stateMetrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.applied, c.floor, c.horizon, c.accepted, c.duplicates, c.keys, c.dedupBytes, c.dedupBound, c.window, c.declared, c.full,
-		c.pending, c.dead, c.poison, c.epoch, c.balance,
+		c.filtered, c.pending, c.dead, c.poison, c.epoch, c.balance,
 	} {
 		ch <- d
 	}
@@ -148,6 +149,7 @@ func (c *stateMetrics) Collect(ch chan<- prometheus.Metric) {
 		gauge(c.balance, balanced(c.machine, ci.Name), ci.Name)
 	}
 	for _, e := range c.machine.Emitters() {
+		ch <- prometheus.MustNewConstMetric(c.filtered, prometheus.CounterValue, float64(e.Filtered), e.Channel, e.Emitter)
 		gauge(c.pending, e.Pending, e.Channel, e.Emitter)
 		gauge(c.dead, e.Dead, e.Channel, e.Emitter)
 		gauge(c.poison, e.Poison, e.Channel, e.Emitter)

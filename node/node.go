@@ -34,6 +34,7 @@ import (
 	"penstock/node/logread"
 	"penstock/node/owner"
 	"penstock/node/retention"
+	"penstock/node/routing"
 	"penstock/node/source"
 	"penstock/wal"
 )
@@ -69,6 +70,7 @@ type Node struct {
 	audit       *audit.Trail
 	deadLetters *deadletter.Service
 	runners     *owner.Runners
+	router      *routing.Router
 	placer      *owner.Placer
 	leaving     chan struct{} // closed when the drain starts
 	retention   *retention.LogKeeper
@@ -269,6 +271,9 @@ func (n *Node) openRunners() {
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
 		NextOwners: func() []string { return nextOwners(n.cluster, n.cfg.Node.ID) },
 	})
+	n.router = routing.New(routing.Deps{
+		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Metrics: n.registry, Logger: n.log,
+	})
 	n.placer = &owner.Placer{Machine: n.machine, Cluster: n.cluster, Members: members(n.cluster), Logger: n.log}
 }
 
@@ -361,6 +366,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	ticker := &owner.Ticker{Machine: n.machine, Cluster: n.cluster, IsLeader: n.cluster.IsLeader, Logger: n.log}
 	enabling := &features{machine: n.machine, cluster: n.cluster, log: n.log}
 	wg.Go(func() { n.runners.Run(ctx) })
+	wg.Go(func() { n.router.Run(ctx) })
 	wg.Go(func() { n.placer.Run(ctx) })
 	wg.Go(func() { enabling.run(ctx) })
 	wg.Go(func() { ticker.Run(ctx) })

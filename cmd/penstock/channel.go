@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"penstock/internal/client"
+	"penstock/internal/filter"
 	"penstock/internal/spec"
 )
 
@@ -74,7 +75,7 @@ func (a *app) readChannels(file string) ([]spec.Channel, error) {
 	var errs []error
 	for i := range channels {
 		channels[i].ApplyDefaults()
-		if err := channels[i].Validate(); err != nil {
+		if err := errors.Join(channels[i].Validate(), filter.Validate(&channels[i])); err != nil {
 			errs = append(errs, fmt.Errorf("%s: channel %q: %w", file, channels[i].Name, err))
 		}
 	}

@@ -14,7 +14,7 @@ func (a *app) ledgerCommand() *cobra.Command {
 	return a.mayBeStale(&cobra.Command{
 		Use:   "ledger [CHANNEL]",
 		Short: "Count the events of each emitter by delivery state",
-		Long: `Show the ledger of each emitter: accepted = delivered + dead + poison + discarded + lost + pending.
+		Long: `Show the ledger of each emitter: accepted = delivered + filtered + dead + poison + discarded + lost + pending.
 The exit code is 1 if a ledger does not balance.`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
@@ -65,10 +65,10 @@ func (a *app) printLedgers(ledgers []client.Ledger) error {
 }
 
 func ledgerTable(w io.Writer, ledgers []client.Ledger) {
-	row(w, "CHANNEL", "EMITTER", "OWNER", "ACCEPTED", "DELIVERED", "DEAD", "POISON", "DISCARDED", "LOST", "PENDING", "BALANCED")
+	row(w, "CHANNEL", "EMITTER", "OWNER", "ACCEPTED", "DELIVERED", "FILTERED", "DEAD", "POISON", "DISCARDED", "LOST", "PENDING", "BALANCED")
 	for _, l := range ledgers {
 		if len(l.Emitters) == 0 {
-			row(w, l.Channel, "", "", l.Accepted, "", "", "", "", "", "", yesNo(l.Balanced))
+			row(w, l.Channel, "", "", l.Accepted, "", "", "", "", "", "", "", yesNo(l.Balanced))
 		}
 		for _, e := range l.Emitters {
 			owner := e.Owner
@@ -77,8 +77,10 @@ func ledgerTable(w io.Writer, ledgers []client.Ledger) {
 				owner = "(removed)"
 			case e.Paused:
 				owner += " (paused)"
+			case e.Draining:
+				owner += " (draining)"
 			}
-			row(w, l.Channel, e.Emitter, owner, e.Accepted, e.Delivered, e.Dead, e.Poison, e.Discarded, e.Lost, e.Pending, yesNo(holds(e)))
+			row(w, l.Channel, e.Emitter, owner, e.Accepted, e.Delivered, e.Filtered, e.Dead, e.Poison, e.Discarded, e.Lost, e.Pending, yesNo(holds(e)))
 		}
 	}
 }

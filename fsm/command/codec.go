@@ -30,6 +30,7 @@ import (
 //	replay-release  | channel n | emitter n | epoch n | node s | id [16] | seqs |
 //	job-*           see job.go
 //	source-batch, source-forget: see source.go
+//	verdicts        | see verdicts.go |
 //	yield           | index n |
 //	handover        | as assign |
 //	dedup-bound     | bytes n |
@@ -61,6 +62,7 @@ var decoders = [...]func(r *wire.Reader) Command{
 	KindReplayClaim:   decodeReplayClaim,
 	KindReplayRelease: decodeReplayRelease,
 	KindDiscard:       decodeDiscard,
+	KindVerdicts:      decodeVerdicts,
 	KindYield:         func(r *wire.Reader) Command { return Yield{Index: r.Uint()} },
 	KindHandover:      func(r *wire.Reader) Command { return Handover{Items: readAssignments(r)} },
 	KindDedupBound:    func(r *wire.Reader) Command { return DedupBound{Bytes: r.Uint()} },

@@ -39,7 +39,7 @@ type ChannelDelete struct {
 	Discard bool
 }
 
-// Tick closes the compactions that are past their linger time at the entry's stamp.
+// Tick closes the compactions that are past their linger time at the entry's stamp, and removes drained emitters.
 type Tick struct{}
 
 // Assign sets the owners of emitters. Each item is applied independently and starts a new epoch.

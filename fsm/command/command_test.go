@@ -30,6 +30,10 @@ func samples() map[string]Command {
 		"assign": Assign{Items: []Assignment{
 			{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Node: "n1", IfEpoch: 3}, {EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 1 << 40}, IfEpoch: 128},
 		}},
+		"verdicts": Verdicts{Node: "n2", Items: []VerdictRange{{
+			EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, First: 200, Last: 900,
+			Selected: []uint64{200, 201, 700}, TooCostly: []uint64{201},
+		}}},
 		"handover": Handover{Items: []Assignment{{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Node: "n3", IfEpoch: 300}}},
 		"outcomes": Outcomes{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, Node: "n2", Outcomes: []Outcome{
 			{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 1, At: 1_700_000_000_000_000_000, Status: 200},

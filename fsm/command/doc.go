@@ -56,8 +56,9 @@ const (
 	KindJobProgress   Kind = 21
 	KindSourceBatch   Kind = 22
 	KindSourceForget  Kind = 23
+	KindVerdicts      Kind = 24
 
-	lastKind = KindSourceForget
+	lastKind = KindVerdicts
 )
 
 var kindNames = [...]string{
@@ -67,7 +68,7 @@ var kindNames = [...]string{
 	KindReplayClaim: "replay-claim", KindReplayRelease: "replay-release", KindDiscard: "discard", KindYield: "yield",
 	KindHandover: "handover", KindDedupBound: "dedup-bound",
 	KindJobStart: "job-start", KindJobControl: "job-control", KindJobProgress: "job-progress",
-	KindSourceBatch: "source-batch", KindSourceForget: "source-forget",
+	KindSourceBatch: "source-batch", KindSourceForget: "source-forget", KindVerdicts: "verdicts",
 }
 
 // String returns the name used in docs/format/command.md.

@@ -79,26 +79,28 @@ type Ledger struct {
 	Emitters     []LedgerRow `json:"emitters"`
 }
 
-// LedgerRow is one emitter's balance: accepted = delivered + dead + poison + discarded + lost + pending.
+// LedgerRow is one emitter's balance: accepted = delivered + filtered + dead + poison + discarded + lost + pending.
 type LedgerRow struct {
 	Emitter   string `json:"emitter"`
 	Owner     string `json:"owner"`
 	Epoch     uint64 `json:"epoch"`
 	Accepted  uint64 `json:"accepted"`
 	Delivered uint64 `json:"delivered"`
+	Filtered  uint64 `json:"filtered"`
 	Dead      uint64 `json:"dead"`
 	Poison    uint64 `json:"poison"`
 	Discarded uint64 `json:"discarded"`
 	Lost      uint64 `json:"lost"`
 	Pending   uint64 `json:"pending"`
 	Balanced  bool   `json:"balanced"`
-	Paused    bool   `json:"paused,omitempty"`  // by an operator
-	Removed   bool   `json:"removed,omitempty"` // no longer in the spec; these are its final counts
+	Paused    bool   `json:"paused,omitempty"`   // by an operator
+	Draining  bool   `json:"draining,omitempty"` // takes no new events
+	Removed   bool   `json:"removed,omitempty"`  // no longer in the spec; these are its final counts
 }
 
 // Sum is the right side of the balance.
 func (r LedgerRow) Sum() uint64 {
-	return r.Delivered + r.Dead + r.Poison + r.Discarded + r.Lost + r.Pending
+	return r.Delivered + r.Filtered + r.Dead + r.Poison + r.Discarded + r.Lost + r.Pending
 }
 
 // Offset is a source offset.

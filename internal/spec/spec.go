@@ -73,8 +73,11 @@ type Retention struct {
 // Emitter is one destination of a channel. Kind determines which of Webhook, File and Stdout is set.
 type Emitter struct {
 	Name         string            `json:"name" yaml:"name"`
-	Kind         string            `json:"kind" yaml:"kind"`   // webhook | file | stdout
-	Start        string            `json:"start" yaml:"start"` // latest | earliest | an index
+	Kind         string            `json:"kind" yaml:"kind"`                   // webhook | file | stdout
+	Start        string            `json:"start" yaml:"start"`                 // latest | earliest | an index
+	Types        []string          `json:"types,omitempty" yaml:"types"`       // exact, or a prefix such as order.*
+	Filter       string            `json:"filter,omitempty" yaml:"filter"`     // a CEL expression
+	Draining     bool              `json:"draining,omitempty" yaml:"draining"` // takes no new events, and is removed when done
 	IdempotentBy string            `json:"idempotent_by" yaml:"idempotent_by"`
 	Compaction   Compaction        `json:"batch" yaml:"batch"`
 	Retry        Retry             `json:"retry" yaml:"retry"`

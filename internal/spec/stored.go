@@ -16,6 +16,9 @@ type storedEmitter struct {
 	Name         string            `json:"name" yaml:"name"`
 	Kind         string            `json:"kind" yaml:"kind"`
 	Start        string            `json:"start" yaml:"start"`
+	Types        []string          `json:"types,omitempty" yaml:"types"`
+	Filter       string            `json:"filter,omitempty" yaml:"filter"`
+	Draining     bool              `json:"draining,omitempty" yaml:"draining"`
 	IdempotentBy string            `json:"idempotent_by" yaml:"idempotent_by"`
 	Compaction   Compaction        `json:"compaction" yaml:"compaction"`
 	Retry        Retry             `json:"retry" yaml:"retry"`

@@ -108,7 +108,7 @@ func (c *Channel) Validate() error {
 	p.oneOf("on_invalid", c.OnInvalid, "reject", "poison")
 	p.text("source", c.Source)
 	p.text("type", c.Type)
-	c.validateTypes(p)
+	p.types("types", c.Types)
 	if len(c.Schema) > 0 {
 		if _, err := CompileSchema(c.Schema); err != nil {
 			p.add("schema", "%v", err)
@@ -162,13 +162,13 @@ func (c *Channel) validateOnUnresolved(p *problems) {
 	}
 }
 
-func (c *Channel) validateTypes(p *problems) {
-	if len(c.Types) > MaxTypes {
-		p.add("types", "%d, more than %d", len(c.Types), MaxTypes)
+func (p *problems) types(list string, types []string) {
+	if len(types) > MaxTypes {
+		p.add(list, "%d, more than %d", len(types), MaxTypes)
 	}
 	seen := map[string]bool{}
-	for i, t := range c.Types {
-		path := "types[" + strconv.Itoa(i) + "]"
+	for i, t := range types {
+		path := list + "[" + strconv.Itoa(i) + "]"
 		p.text(path, t)
 		if seen[t] {
 			p.add(path, "%q is listed twice", t)

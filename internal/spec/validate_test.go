@@ -49,6 +49,8 @@ func TestEachRuleRefusesWithItsField(t *testing.T) {
 		"max_keys":           {func(c *Channel) { c.Dedup.MaxKeys = -1 }, `dedup.max_keys: -1 is not between 0 and`},
 		"on_full":            {func(c *Channel) { c.Dedup.OnFull = "forget" }, `dedup.on_full: "forget" is not one of refuse, shorten`},
 		"max_unresolved":     {func(c *Channel) { c.Retention.MaxUnresolved = 0 }, `retention.max_unresolved: 0B is not at least 1MiB`},
+		"emitter types":      {func(c *Channel) { c.Emitters[0].Types = []string{"a.*", "*.b"} }, `.types[1]: "*.b": * is allowed only at the end`},
+		"no emitter types":   {func(c *Channel) { c.Emitters[0].Types = []string{} }, `.types: is empty`},
 		"on_unresolved":      {func(c *Channel) { c.Retention.OnUnresolved = "x" }, `retention.on_unresolved: "x"`},
 		"emitters":           {func(c *Channel) { c.Emitters = make([]Emitter, 65) }, `emitters: 65, more than 64`},
 		"emitter name":       {func(c *Channel) { c.Emitters[0].Name = "" }, `emitters[0].name: "" is not a valid name`},

@@ -213,6 +213,10 @@ func TestEachCheckerFindsItsPlantedViolation(t *testing.T) {
 			row := &in.Final.Ledgers["n1"]["orders"].Emitters[0]
 			row.Delivered, row.Lost = 9, 1
 		}},
+		{"filtered without a filter", "ledger", "which has no filter", func(in *Input) {
+			row := &in.Final.Ledgers["n1"]["orders"].Emitters[0]
+			row.Delivered, row.Filtered = 9, 1
+		}},
 		{"discarded by nobody", "ledger", "nobody discarded any", func(in *Input) {
 			row := &in.Final.Ledgers["n1"]["orders"].Emitters[0]
 			row.Delivered, row.Discarded = 9, 1

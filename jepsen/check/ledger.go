@@ -73,12 +73,15 @@ func andMaybe(n uint64) string {
 }
 
 func checkRow(r *Result, in Input, node, channel string, row client.LedgerRow, dead uint64) {
-	sum := row.Delivered + row.Dead + row.Poison + row.Discarded + row.Lost + row.Pending
+	sum := row.Delivered + row.Filtered + row.Dead + row.Poison + row.Discarded + row.Lost + row.Pending
 	if sum != row.Accepted {
 		r.fail("%s: the ledger of %s/%s does not balance: accepted %d, states sum up to %d", node, channel, row.Emitter, row.Accepted, sum)
 	}
 	if row.Lost > 0 {
 		r.fail("%s: %d lost deliveries of %s/%s on an at-least-once channel", node, row.Lost, channel, row.Emitter)
+	}
+	if row.Filtered > 0 {
+		r.fail("%s: %d filtered deliveries of %s/%s, which has no filter", node, row.Filtered, channel, row.Emitter)
 	}
 	if row.Discarded > 0 {
 		r.fail("%s: %d discarded deliveries of %s/%s, and nobody discarded any", node, row.Discarded, channel, row.Emitter)

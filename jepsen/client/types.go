@@ -73,6 +73,7 @@ type LedgerRow struct {
 	Epoch     uint64 `json:"epoch"`
 	Accepted  uint64 `json:"accepted"`
 	Delivered uint64 `json:"delivered"`
+	Filtered  uint64 `json:"filtered"`
 	Dead      uint64 `json:"dead"`
 	Poison    uint64 `json:"poison"`
 	Discarded uint64 `json:"discarded"`

@@ -10,6 +10,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/filter"
 	"penstock/internal/spec"
 	"penstock/node/audit"
 )
@@ -197,6 +198,9 @@ func channelProblem(r command.ChannelResult) *problem {
 		return newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel", r.Message).notCommitted()
 	case command.Malformed:
 		return badSpec(r.Message)
+	case command.HasDeliveries:
+		return newProblem(http.StatusConflict, kindConflict, "channel not changed",
+			r.Message+"; set draining: true at an emitter to let it finish first").notCommitted()
 	default:
 		return newProblem(http.StatusConflict, kindConflict, "channel not changed", r.Message).notCommitted()
 	}
@@ -207,6 +211,9 @@ func channelSpec(name string, body []byte) (spec.Channel, error) {
 	c, err := spec.ParseNamedJSON(name, body)
 	if err == nil {
 		err = c.Validate()
+	}
+	if err == nil {
+		err = filter.Validate(&c)
 	}
 	if err == nil && c.Name != name {
 		err = fmt.Errorf("name: the body says %.128q, the path %.128q", c.Name, name)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"penstock/delivery"
@@ -116,6 +117,8 @@ func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterI
 	switch {
 	case em.Owner == "":
 		d.Next = "it waits for the emitter to be given an owner"
+	case run.Last > em.DecidedSeq:
+		d.Next = em.Owner + " has yet to apply the filter to its batch"
 	case em.Paused:
 		d.Next = "the emitter is paused"
 	case r.Attempted && em.Semantics == spec.AtMostOnce:
@@ -189,7 +192,7 @@ func (a explainAPI) explainResolved(ctx context.Context, f found, open []*resolv
 
 // outcomesIn applies one command to the deliveries, and returns how many of them it finished.
 func (a explainAPI) outcomesIn(ctx context.Context, c []byte, seq uint64, open []*resolved) (finished int) {
-	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes && kind != command.KindAssign {
+	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes && kind != command.KindAssign && kind != command.KindVerdicts {
 		return 0
 	}
 	decoded, err := command.Decode(c)
@@ -200,6 +203,11 @@ func (a explainAPI) outcomesIn(ctx context.Context, c []byte, seq uint64, open [
 		switch cmd := decoded.(type) {
 		case command.Assign:
 			r.assigned(cmd)
+		case command.Verdicts:
+			if !r.done && r.filteredBy(cmd, seq) {
+				r.done, r.answer.State, r.answer.Next = true, "filtered", "nothing: it did not match the emitter's types or filter, or the emitter was draining"
+				finished++
+			}
 		case command.Outcomes:
 			if o, ok := r.outcome(cmd, seq); ok {
 				if r.done = a.explainOutcome(ctx, o, seq, r.emitter, r.answer); r.done {
@@ -218,6 +226,12 @@ func (r *resolved) assigned(cmd command.Assign) {
 			r.epoch = max(r.epoch, item.IfEpoch+1)
 		}
 	}
+}
+
+func (r *resolved) filteredBy(cmd command.Verdicts, seq uint64) bool {
+	return slices.ContainsFunc(cmd.Items, func(v command.VerdictRange) bool {
+		return v.EmitterRef == r.emitter.EmitterRef && v.Epoch >= r.epoch && v.First <= seq && seq <= v.Last && !slices.Contains(v.Selected, seq)
+	})
 }
 
 func (r *resolved) outcome(cmd command.Outcomes, seq uint64) (command.Outcome, bool) {
@@ -255,6 +269,9 @@ func (a explainAPI) explainOutcome(ctx context.Context, o command.Outcome, seq u
 	}
 	// An outcome may cover only part of a compaction. Use its range only if the compaction is forgotten.
 	run, ok := a.deps.Machine.CompactionOf(em.EmitterRef, seq)
+	if !ok && em.Filtered > 0 && em.Spec.Compaction.Events > 1 {
+		return final // the ends of the compaction may have been filtered
+	}
 	if !ok {
 		run = fsm.Compaction{First: o.First, Last: o.Last}
 	}
@@ -265,21 +282,18 @@ func (a explainAPI) explainOutcome(ctx context.Context, o command.Outcome, seq u
 // compactionID reads the positions of a compaction's ends from the log.
 func (a explainAPI) compactionID(ctx context.Context, em fsm.EmitterInfo, first, last uint64) (string, error) {
 	applied, _ := a.deps.Machine.Applied()
-	var from, to event.Position
-	err := a.deps.Reader.Numbered(ctx, em.ChannelIndex, first, applied, nil, func(n logread.Numbered) bool {
-		if n.Seq == first {
-			from = n.Position()
+	var ends []event.Position
+	for _, seq := range [...]uint64{first, last} {
+		err := a.deps.Reader.Numbered(ctx, em.ChannelIndex, seq, applied, nil, func(n logread.Numbered) bool {
+			ends = append(ends, n.Position())
+			return false
+		})
+		if err != nil {
+			return "", err
 		}
-		if n.Seq == last {
-			to = n.Position()
-		}
-		return n.Seq < last
-	})
-	if err != nil {
-		return "", err
 	}
-	if from.IsZero() || to.IsZero() {
+	if len(ends) < 2 {
 		return "", fmt.Errorf("sequence numbers %d to %d are not all in the log", first, last)
 	}
-	return a.deps.Machine.CompactionID(em.EmitterRef, from, to), nil
+	return a.deps.Machine.CompactionID(em.EmitterRef, ends[0], ends[1]), nil
 }

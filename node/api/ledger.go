@@ -11,21 +11,23 @@ type ledgerAnswer struct {
 	Emitters     []ledgerRow `json:"emitters"`
 }
 
-// ledgerRow counts one emitter's deliveries since its start. Accepted is the sum of the next six fields (P3).
+// ledgerRow counts one emitter's deliveries since its start. Accepted is the sum of the next seven fields (P3).
 type ledgerRow struct {
 	Emitter   string `json:"emitter"`
 	Owner     string `json:"owner"`
 	Epoch     uint64 `json:"epoch"`
 	Accepted  uint64 `json:"accepted"`
 	Delivered uint64 `json:"delivered"`
+	Filtered  uint64 `json:"filtered"`
 	Dead      uint64 `json:"dead"`
 	Poison    uint64 `json:"poison"`
 	Discarded uint64 `json:"discarded"`
 	Lost      uint64 `json:"lost"`
 	Pending   uint64 `json:"pending"`
 	Balanced  bool   `json:"balanced"`
-	Paused    bool   `json:"paused,omitempty"`  // by an operator
-	Removed   bool   `json:"removed,omitempty"` // no longer in the spec; the counts are final
+	Paused    bool   `json:"paused,omitempty"`   // by an operator
+	Draining  bool   `json:"draining,omitempty"` // takes no new events
+	Removed   bool   `json:"removed,omitempty"`  // no longer in the spec; the counts are final
 }
 
 // ledger returns a channel's counts. All of them belong to the same applied index (I5).
@@ -48,8 +50,8 @@ func (a channelAPI) ledger(r *http.Request) (any, *problem) {
 	for _, e := range l.Rows {
 		row := ledgerRow{
 			Emitter: e.Emitter, Owner: e.Owner, Epoch: e.Epoch, Accepted: e.Accepted, Delivered: e.Delivered, Dead: e.Dead,
-			Poison: e.Poison, Discarded: e.Discarded, Lost: e.Lost, Pending: e.Pending,
-			Balanced: e.Balanced(), Paused: e.Paused, Removed: e.Removed,
+			Poison: e.Poison, Discarded: e.Discarded, Lost: e.Lost, Filtered: e.Filtered, Pending: e.Pending,
+			Balanced: e.Balanced(), Paused: e.Paused, Draining: e.Draining, Removed: e.Removed,
 		}
 		out.Balanced = out.Balanced && row.Balanced
 		out.Emitters = append(out.Emitters, row)

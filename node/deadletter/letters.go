@@ -131,7 +131,7 @@ func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 	if err != nil {
 		return x, fmt.Errorf("dead letter %s: %w", d.ID, err)
 	}
-	if it.Batch.Envelope(it.I).Flags&event.FlagPoison != 0 {
+	if it.Batch.Envelope(it.I).Flags&event.FlagPoison != 0 || d.Reason == delivery.ReasonNeverSent {
 		x.Shared, x.CompactionID = false, fsm.KeptPoisonID(d.CompactionID, d.Position)
 	}
 	return x, nil

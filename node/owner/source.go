@@ -2,7 +2,9 @@ package owner
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -103,13 +105,18 @@ func (s *source) nextCompaction(after uint64) (fsm.Compaction, bool) {
 func (s *source) materialize(ctx context.Context, next fsm.Compaction) (c emit.Compaction, overtaken bool, err error) {
 	c = emit.Compaction{First: next.First, Last: next.Last}
 	applied, _ := s.machine.Applied()
-	resolved := s.machine.ResolvedOf(s.ref, next.First, next.Last)
+	resolved, tooCostly := s.machine.Excluded(s.ref, next)
 	if uint64(len(resolved)) == next.Last-next.First+1 {
 		return c, false, nil
 	}
 	ends, err := s.read(ctx, next, applied, resolved, &c)
 	if err != nil {
 		return c, false, err
+	}
+	for i := range c.Deliveries {
+		if _, found := slices.BinarySearch(tooCostly, c.Deliveries[i].Seq); found {
+			c.Deliveries[i].Poison = true
+		}
 	}
 	c.ID = s.machine.CompactionID(s.ref, ends[0], ends[1])
 	c.Prior = s.prior(next.First)
@@ -118,11 +125,12 @@ func (s *source) materialize(ctx context.Context, next fsm.Compaction) (c emit.C
 }
 
 // read fills c with the unresolved events, and returns the compaction's first and last position.
+// It skips the resolved events between the two, because the log may no longer hold those that were filtered.
 func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resolved []uint64, c *emit.Compaction) (ends [2]event.Position, err error) {
 	c.Deliveries = make([]emit.Delivery, 0, min(int(next.Last-next.First+1)-len(resolved), 16_384))
 	reached := uint64(0)
 	hint, failed := s.hint(), error(nil)
-	err = s.reader.Numbered(ctx, s.ref.ChannelIndex, next.First, to, &hint, func(n logread.Numbered) bool {
+	visit := func(n logread.Numbered) bool {
 		if n.Seq == next.First {
 			ends[0] = n.Position()
 		}
@@ -131,18 +139,21 @@ func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resol
 		} else if failed = appendDelivery(c, &n); failed != nil {
 			return false
 		}
-		return n.Seq < next.Last
-	})
-	if err == nil {
-		err = failed
+		return n.Seq < next.Last && (len(resolved) == 0 || resolved[0] != n.Seq+1)
 	}
-	if err == nil && (ends[0].IsZero() || reached != next.Last) {
-		err = fmt.Errorf("the log ends at sequence number %d", reached) // the id would be wrong (I6)
+	for from := next.First; from <= next.Last; {
+		if err := s.reader.Numbered(ctx, s.ref.ChannelIndex, from, to, &hint, visit); err != nil || failed != nil {
+			return ends, errors.Join(err, failed)
+		}
+		if reached < from {
+			return ends, fmt.Errorf("the log ends at sequence number %d", reached) // the id would be wrong (I6)
+		}
+		for from = reached + 1; from < next.Last && len(resolved) > 0 && resolved[0] == from; from++ {
+			resolved = resolved[1:]
+		}
 	}
-	if err == nil {
-		s.remember(hint)
-	}
-	return ends, err
+	s.remember(hint)
+	return ends, nil
 }
 
 // hint returns where the last compaction read ended.

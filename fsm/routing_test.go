@@ -1,0 +1,189 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"penstock/delivery"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+)
+
+// routed drives the channel c, whose only emitter is owned by n1.
+type routed struct {
+	*harness
+	spec spec.Emitter
+	info EmitterInfo
+}
+
+func newRouted(t require.TestingT, batch int, filter string) *routed {
+	r := &routed{harness: newHarness(t), spec: fileEmitter("e", batch, 0, spec.Duration(second))}
+	r.apply(command.Feature{Level: 4})
+	require.Equal(t, command.OK, r.setFilter(filter).Status)
+	r.info = r.own(r.emitter("c", 0))
+	return r
+}
+
+func (r *routed) setFilter(text string) command.ChannelResult {
+	r.spec.Filter = text
+	return r.put(channelOf("c", r.spec))
+}
+
+func (r *routed) accept(n int) command.BatchResult { return r.send("c", make([]string, n)...) }
+
+func (r *routed) decide(first, last uint64, selected ...uint64) command.Status {
+	res, err := command.DecodePlainResult(r.apply(command.Verdicts{Node: "n1", Items: []command.VerdictRange{
+		{EmitterRef: r.info.EmitterRef, Epoch: r.info.Epoch, First: first, Last: last, Selected: selected},
+	}})[0])
+	require.NoError(r.t, err)
+	return res.Status
+}
+
+func (r *routed) deliver(first, last uint64) command.Status {
+	return r.report(r.info, command.Outcome{First: first, Last: last, Kind: delivery.Delivered})
+}
+
+func TestABatchWaitsForAllItsVerdictsAndTheFirstVerdictStands(t *testing.T) {
+	r := newRouted(t, 4, "not CEL at all")
+	r.accept(9)
+	require.Equal(t, command.OK, r.decide(1, 3, 2))
+	require.Empty(t, r.m.Compactions(r.info.EmitterRef, 0, 10))
+	require.Equal(t, command.Malformed, r.deliver(2, 4))
+	require.Equal(t, command.NotNeeded, r.decide(1, 4))
+	require.Equal(t, command.Malformed, r.decide(5, 8), "a gap")
+	require.Equal(t, command.Malformed, r.decide(4, 9), "an open batch")
+	require.Equal(t, command.Malformed, r.decide(4, 5, 8), "an event outside the range")
+	next := r.own(r.info)
+	require.Equal(t, command.StaleEpoch, r.decide(4, 8))
+	r.info = next
+	require.Equal(t, command.OK, r.decide(4, 8))
+	require.Equal(t, []Compaction{{1, 4}}, r.m.Compactions(r.info.EmitterRef, 0, 10))
+	require.EqualValues(t, 7, r.ledger("c")[0].Filtered)
+}
+
+func TestTheSeventeenthUndecidedFilterChangeIsRefused(t *testing.T) {
+	r := newRouted(t, 1, "first")
+	for i := range 16 {
+		r.accept(1)
+		require.Equal(t, command.OK, r.setFilter(fmt.Sprint(i)).Status)
+	}
+	require.Equal(t, command.OK, r.setFilter("it replaces a filter without events").Status)
+	r.accept(1)
+	require.Equal(t, command.TooMany, r.setFilter("last").Status)
+	require.Equal(t, command.Malformed, r.decide(1, 2), "two filters in one range")
+	require.Equal(t, command.OK, r.decide(1, 1))
+	require.Equal(t, command.OK, r.setFilter("last").Status)
+}
+
+// In this model, a filter of n letters selects the multiples of n+1.
+func TestLedgerBalancesAtEveryIndexAcrossFilterChanges(t *testing.T) {
+	selects := func(filter string, seq uint64) bool { return seq%uint64(len(filter)+1) == 0 }
+	filters := rapid.SampledFrom([]string{"", "a", "aaaaaa", fmt.Sprintf("%099d", 0)})
+	rapid.Check(t, func(t *rapid.T) {
+		current := filters.Draw(t, "filter")
+		r := newRouted(t, rapid.SampledFrom([]int{1, 5, 70}).Draw(t, "batch"), current)
+		wanted, delivered := []bool{false}, uint64(0)
+		t.Repeat(map[string]func(*rapid.T){
+			"accept": func(t *rapid.T) {
+				for range r.accept(rapid.IntRange(1, 90).Draw(t, "events")).Accepted {
+					wanted = append(wanted, selects(current, uint64(len(wanted))))
+				}
+			},
+			"change": func(t *rapid.T) {
+				if next := filters.Draw(t, "filter"); r.setFilter(next).Status == command.OK {
+					current = next
+				}
+			},
+			"decide": func(t *rapid.T) {
+				all := r.m.Undecided("n1")
+				if len(all) == 0 || all[0].First > all[0].Last {
+					return
+				}
+				u, selected := all[0], []uint64(nil)
+				last := u.Last - rapid.Uint64Range(0, u.Last-u.First).Draw(t, "left")
+				for seq := u.First; seq <= last; seq++ {
+					if selects(u.Selection.Filter, seq) {
+						selected = append(selected, seq)
+					}
+				}
+				require.Equal(t, command.OK, r.decide(u.First, last, selected...))
+			},
+			"deliver": func(t *rapid.T) {
+				if all := r.m.Compactions(r.info.EmitterRef, 0, 50); len(all) > 0 {
+					c := rapid.SampledFrom(all).Draw(t, "compaction")
+					require.Equal(t, command.OK, r.deliver(c.First, c.Last))
+					delivered += countOf(wanted[c.First:c.Last+1], true)
+				}
+			},
+			"restart": func(t *rapid.T) {
+				again := r.reopen()
+				require.Equal(t, dumpOf(t, r.m), dumpOf(t, again))
+				require.Equal(t, r.m.Undecided("n1"), again.Undecided("n1"))
+			},
+			"": func(t *rapid.T) {
+				row, e := r.ledger("c")[0], r.m.mu.emitter(r.info.EmitterRef)
+				require.True(t, row.Balanced(), "%+v", row)
+				require.Equal(t, delivered, row.Delivered)
+				require.Equal(t, countOf(wanted[1:e.lastDecided()+1], false), row.Filtered)
+				r.checkShortcuts(e)
+			},
+		})
+	})
+}
+
+func countOf(all []bool, value bool) uint64 {
+	return uint64(len(slices.DeleteFunc(slices.Clone(all), func(b bool) bool { return b != value })))
+}
+
+// checkShortcuts compares the functions that skip filtered events with a plain scan.
+func (r *routed) checkShortcuts(e *emitter) {
+	var ready []Compaction
+	var needed, found []uint64
+	e.compactions.each(1, func(c Compaction) bool {
+		if e.hasAll(c.First, c.Last) {
+			return true
+		}
+		if c.Last <= e.lastDecided() {
+			ready = append(ready, c)
+		}
+		for seq := c.First; seq <= c.Last; seq++ {
+			if !e.has(seq) || seq == c.First || seq == c.Last {
+				needed = append(needed, seq)
+			}
+		}
+		return true
+	})
+	for seq := e.nextNeeded(1, e.cut); seq <= e.cut; seq = e.nextNeeded(seq+1, e.cut) {
+		found = append(found, seq)
+	}
+	require.Equal(r.t, needed, found)
+	require.Equal(r.t, ready, r.m.Compactions(e.ref(), 0, 1<<20))
+	if e.low < e.ch.seq {
+		require.Equal(r.t, e.pending(), e.countUnresolved(e.low+1, e.ch.seq))
+	}
+}
+
+func TestR23ADrainingEmitterLeavesAfterItsLastDeliveryAndDeadLetter(t *testing.T) {
+	r := newRouted(t, 1, "")
+	at := r.accept(2).Index
+	r.spec.Draining = true
+	r.setFilter("")
+	r.accept(3)
+	require.Equal(t, []Compaction{{1, 1}, {2, 2}}, r.m.Compactions(r.info.EmitterRef, 0, 10))
+	r.deliver(1, 1)
+	require.False(t, r.reopen().TickDue(r.stamp), "one is pending")
+	r.report(r.info, command.Outcome{First: 2, Last: 2, Kind: delivery.Dead, Positions: positions(at, 1, 1)})
+	require.False(t, r.m.TickDue(r.stamp), "one is a dead letter")
+	r.report(r.info, command.Outcome{First: 2, Last: 2, Kind: delivery.Replayed})
+	require.True(t, r.m.TickDue(r.stamp))
+	r.apply(command.Tick{})
+
+	want := []LedgerRow{{Emitter: "e", EmitterIndex: r.info.EmitterIndex, Accepted: 5, Delivered: 2, Filtered: 3, Removed: true}}
+	require.Equal(t, want, ledgerOf(t, r.reopen(), "c"))
+	require.True(t, r.setFilter("changed").Changed)
+	require.Equal(t, want, r.ledger("c"), "a later version of the spec does not bring it back")
+}

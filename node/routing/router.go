@@ -1,0 +1,171 @@
+// Package routing applies the filters of the emitters that this node owns, and commits the verdicts.
+//
+// It runs apart from delivery, so it also decides for an emitter that is paused or whose destination is down. The
+// state machine offers a batch for delivery only after all its events have a verdict. So a batch has the same events
+// at every owner (I6).
+//
+// One goroutine does all the work, in rounds. The emitters of a channel share the parsed events, and all verdicts of
+// a round share one commit. The package has no durable state.
+package routing
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/delivery"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/node/logread"
+)
+
+const (
+	// roundPause separates rounds that have caught up, because each commit costs every node an fsync.
+	roundPause = 5 * time.Millisecond
+	// idlePause is the wait after a failure, and while no emitter of this node has a filter.
+	idlePause     = 100 * time.Millisecond
+	commitTimeout = 10 * time.Second
+	// rangesPerCommand keeps a command below 1 MiB, because a range takes at most two bytes per event.
+	rangesPerCommand = 128
+)
+
+// Cluster commits commands.
+type Cluster interface {
+	Propose(ctx context.Context, command []byte) ([]byte, error)
+}
+
+// Deps holds the dependencies of a Router. All are required.
+type Deps struct {
+	NodeID  string
+	Machine *fsm.Machine
+	Reader  *logread.Reader
+	Cluster Cluster
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
+}
+
+// Router decides the events of this node's emitters. The goroutine of Run owns its state.
+type Router struct {
+	deps     Deps
+	filters  map[delivery.EmitterRef]*emitterFilter
+	failures prometheus.Counter
+}
+
+// New returns a Router that does nothing until Run is called.
+func New(deps Deps) *Router {
+	r := &Router{deps: deps, failures: prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "penstock_emit_filter_errors_total",
+		Help: "Evaluations of a filter without a result, for example because a field is missing. The event is filtered.",
+	})}
+	deps.Metrics.MustRegister(r.failures)
+	return r
+}
+
+// Run decides events until ctx ends.
+func (r *Router) Run(ctx context.Context) {
+	failing := false
+	for ctx.Err() == nil {
+		changed := r.deps.Machine.Changed()
+		more, err := r.round(ctx)
+		if err != nil && !failing && ctx.Err() == nil {
+			r.deps.Logger.Warn("cannot commit the verdicts of filters; retrying", "error", err)
+		}
+		failing = err != nil
+		switch {
+		case failing || len(r.filters) == 0:
+			wait(ctx, idlePause, nil)
+		case !more:
+			wait(ctx, roundPause, nil)
+			wait(ctx, idlePause, changed)
+		}
+	}
+}
+
+// round decides one chunk of events for each emitter. more reports that an emitter advanced but is still behind.
+func (r *Router) round(ctx context.Context) (more bool, err error) {
+	var verdicts []command.VerdictRange
+	for _, group := range r.groups() {
+		events, err := readChunk(ctx, r.deps, group)
+		if ctx.Err() != nil {
+			return false, ctx.Err()
+		}
+		for _, f := range group {
+			f.noteRead(err)
+			if len(events) == 0 {
+				continue
+			}
+			v, failures := f.decide(events)
+			r.failures.Add(float64(failures))
+			verdicts, more = append(verdicts, v), more || v.Last < f.Last
+		}
+	}
+	for part := range slices.Chunk(verdicts, rangesPerCommand) {
+		if err := r.commit(ctx, part); err != nil {
+			return false, err
+		}
+	}
+	return more, nil
+}
+
+// start identifies an event.
+type start struct{ channelIndex, seq uint64 }
+
+// groups updates r.filters, and groups those with work by their first undecided event.
+func (r *Router) groups() map[start][]*emitterFilter {
+	known, groups := r.filters, map[start][]*emitterFilter{}
+	r.filters = make(map[delivery.EmitterRef]*emitterFilter, len(known))
+	for _, u := range r.deps.Machine.Undecided(r.deps.NodeID) {
+		f := known[u.EmitterRef]
+		if f == nil || !f.Selection.Equal(u.Selection) {
+			f = newEmitterFilter(u, r.deps.Logger)
+		}
+		f.Undecided, r.filters[u.EmitterRef] = u, f
+		if at := (start{u.ChannelIndex, u.First}); u.First <= u.Last {
+			groups[at] = append(groups[at], f)
+		}
+	}
+	return groups
+}
+
+// commit returns once this node has applied the verdicts, so that the next round does not repeat them.
+func (r *Router) commit(ctx context.Context, verdicts []command.VerdictRange) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	answer, err := r.deps.Cluster.Propose(ctx, command.Encode(command.Verdicts{Node: r.deps.NodeID, Items: verdicts}))
+	if err != nil {
+		return err
+	}
+	result, err := command.DecodePlainResult(answer)
+	if err != nil {
+		return err
+	}
+	if result.Status == command.Malformed { // any other refusal means that this node's state is behind
+		return fmt.Errorf("verdicts refused: %v", result.Status)
+	}
+	for ctx.Err() == nil {
+		changed := r.deps.Machine.Changed()
+		if !slices.ContainsFunc(verdicts, r.unapplied) {
+			return nil
+		}
+		wait(ctx, commitTimeout, changed)
+	}
+	return ctx.Err()
+}
+
+func (r *Router) unapplied(v command.VerdictRange) bool {
+	e, ok := r.deps.Machine.Emitter(v.EmitterRef)
+	return ok && e.Epoch == v.Epoch && e.DecidedSeq < v.First
+}
+
+// wait returns after d, or earlier if ctx ends or wake is closed.
+func wait(ctx context.Context, d time.Duration, wake <-chan struct{}) {
+	select {
+	case <-time.After(d):
+	case <-wake:
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,104 @@
+package routing
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+	"penstock/node/logread"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// routerWith creates the channel c, with the emitters e0, e1 and so on.
+func routerWith(t *testing.T, filters ...string) (*Router, *testbed.Bed) {
+	b := testbed.New(t)
+	b.Commit(command.Feature{Level: 4})
+	setFilters(b, filters...)
+	for _, e := range b.Machine.Emitters() {
+		b.Own(e, "n1")
+	}
+	return New(Deps{
+		NodeID: "n1", Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b,
+		Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
+	}), b
+}
+
+func setFilters(b *testbed.Bed, filters ...string) {
+	c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone}
+	for i, f := range filters {
+		c.Emitters = append(c.Emitters, spec.Emitter{Name: fmt.Sprint("e", i), Kind: spec.KindStdout, Filter: f})
+	}
+	b.Put(c)
+}
+
+func runRound(t *testing.T, r *Router) (more bool) {
+	more, err := r.round(t.Context())
+	require.NoError(t, err)
+	return more
+}
+
+func TestSixtyEmittersShareOneCommit(t *testing.T) {
+	var filters, ids []string
+	for i := range 60 {
+		filters, ids = append(filters, fmt.Sprintf(`data.id == "%d"`, i)), append(ids, fmt.Sprint(i))
+	}
+	r, b := routerWith(t, filters...)
+	sent := b.Send("c", ids...)
+	runRound(t, r)
+	runRound(t, r)
+	require.Equal(t, sent.Index+1, b.Applied())
+	for i, e := range b.Machine.Emitters() {
+		seq := uint64(i + 1)
+		require.Equal(t, []fsm.Compaction{{First: seq, Last: seq}}, b.Machine.Compactions(e.EmitterRef, 0, 100))
+	}
+}
+
+func TestAPausedEmitterDecidesEachEventByTheFilterOfItsTime(t *testing.T) {
+	r, b := routerWith(t, `event.id.startsWith("a")`)
+	ref := b.Emitter("c", "e0").EmitterRef
+	b.Commit(command.EmitterPause{EmitterRef: ref, Paused: true})
+	b.Send("c", "a1", "b1")
+	setFilters(b, `event.id.startsWith("b")`)
+	b.Send("c", "a2", "b2")
+	runRound(t, r)
+	runRound(t, r)
+	require.Equal(t, []uint64{2, 3}, b.Machine.ResolvedOf(ref, 1, 4))
+}
+
+func TestAnExpensiveFilterFallsBehindAloneAndDropsNothing(t *testing.T) {
+	r, b := routerWith(t, `data.contains("a text of over ten bytes")`, `false`, `does not compile`)
+	large := testbed.Event("")
+	large.Data = fmt.Appendf(nil, "%q", strings.Repeat("x", 500_000))
+	b.Commit(b.BatchOf("c", large, large, large))
+	require.True(t, runRound(t, r))
+	require.EqualValues(t, 2, b.Emitter("c", "e0").DecidedSeq)
+	require.EqualValues(t, 3, b.Emitter("c", "e1").Filtered)
+	require.False(t, runRound(t, r))
+	for _, name := range []string{"e0", "e2"} {
+		resolved, tooCostly := b.Machine.Excluded(b.Emitter("c", name).EmitterRef, fsm.Compaction{First: 1, Last: 3})
+		require.Empty(t, resolved)
+		require.Equal(t, []uint64{1, 2, 3}, tooCostly)
+	}
+}
+
+func TestAnInvalidEventIsNotFiltered(t *testing.T) {
+	r, b := routerWith(t, `false`)
+	e := b.Emitter("c", "e0")
+	body, err := event.EncodeBatch(nil, event.BatchHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion},
+		event.HashKey{1}, []event.Event{testbed.Event("a"), testbed.Event("b")}, []bool{true, false})
+	require.NoError(t, err)
+	b.Commit(command.Batch{Body: body})
+	runRound(t, r)
+	require.Equal(t, []uint64{2}, b.Machine.ResolvedOf(e.EmitterRef, 1, 2))
+}
