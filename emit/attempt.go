@@ -144,6 +144,8 @@ func (r *runner) onAttempt(d attemptDone) {
 		// This does not count as an attempt. The delivery stays pending for the next Run.
 		r.meter.attempt("cut_off", d.took)
 		r.sched.add(cs, now)
+	case d.res.Failures != nil:
+		r.divide(cs, d)
 	default:
 		if d.cutOff {
 			d.res = Result{Class: delivery.ClassTransient, Reason: "cut off at shutdown; the destination may have it"}
@@ -161,6 +163,8 @@ func (r *runner) onDelivered(cs *compactionState) {
 	r.unpark(cs)
 	r.leaveLanes(cs)
 }
+
+const causePoison = "the event cannot be encoded for this destination"
 
 func (r *runner) onFailed(cs *compactionState, d attemptDone) {
 	res := d.res
@@ -187,7 +191,7 @@ func (r *runner) onFailed(cs *compactionState, d attemptDone) {
 		return
 	}
 	if res.Class == delivery.ClassPoison {
-		r.giveUp(cs, delivery.Poison, res.Class, "the event cannot be encoded for this destination", out)
+		r.giveUp(cs, delivery.Poison, res.Class, causePoison, out)
 		return
 	}
 	cause := r.spent(cs, res.Class)

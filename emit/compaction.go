@@ -36,7 +36,8 @@ type compactionState struct {
 	firstFailed, lastFailed time.Time // cluster clock
 	history                 []delivery.Attempt
 
-	done bool
+	partOf *division // nil for a whole compaction
+	done   bool
 }
 
 func (cs *compactionState) tried(class delivery.Class) Tried {

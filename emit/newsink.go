@@ -6,6 +6,7 @@ import (
 	"io"
 	"path/filepath"
 
+	"penstock/delivery"
 	"penstock/emit/file"
 	"penstock/emit/stdout"
 	"penstock/emit/webhook"
@@ -28,6 +29,26 @@ type SinkDeps struct {
 	FS vfs.FS
 	// Stdout is required for stdout emitters.
 	Stdout io.Writer
+	// Plugins and Sender are required for plugin emitters.
+	Plugins PluginSinks
+	Sender  Sender
+}
+
+// PluginSinks opens the sinks of plugin emitters.
+type PluginSinks interface {
+	Open(e spec.Emitter, sender Sender) (Sink, error)
+}
+
+// Sender is the emitter whose deliveries go to a sink, with its owner's epoch.
+type Sender struct {
+	delivery.EmitterRef
+	Epoch uint64
+}
+
+// For returns a copy of d with the sender.
+func (d SinkDeps) For(ref delivery.EmitterRef, epoch uint64) SinkDeps {
+	d.Sender = Sender{ref, epoch}
+	return d
 }
 
 // NewSink creates the sink for an emitter. It does not connect to a webhook's destination.
@@ -46,6 +67,8 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 			return nil, fmt.Errorf("emitter %q: file.directory %q is reserved for the node's own files", e.Name, e.File.Directory)
 		}
 		return file.Open(cmp.Or[vfs.FS](deps.FS, vfs.OS), dir, deps.NodeID)
+	case e.Kind == spec.KindPlugin && e.Plugin != nil && deps.Plugins != nil:
+		return deps.Plugins.Open(e, deps.Sender)
 	case e.Kind == "stdout" && deps.Stdout != nil:
 		return stdout.New(deps.Stdout), nil
 	}

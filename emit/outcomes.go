@@ -175,7 +175,7 @@ func (r *runner) onProposed(err error) {
 			r.launch(rep.cs)
 		case rep.kind.Final():
 			r.meter.resolved(rep.kind, rep.n)
-			r.finish(rep.cs)
+			r.finishReported(rep.cs)
 		}
 	}
 }

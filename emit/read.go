@@ -66,7 +66,11 @@ func (r *runner) onRead(d readDone) {
 		r.log.Info("pending deliveries can be read again")
 	}
 	r.readErrs, r.readAt = 0, time.Time{}
-	if last := lastStretch(d.c.Deliveries); r.beyond(last) {
+	last := lastStretch(d.c.Deliveries)
+	if r.cfg.Emitter.Kind == spec.KindPlugin { // each event may get an outcome of its own
+		last = d.c.Last
+	}
+	if r.beyond(last) {
 		// Deliveries resolved by earlier Runs left a gap. Read this again once the window has advanced.
 		r.ahead = last
 		return

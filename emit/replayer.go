@@ -201,7 +201,7 @@ func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 	}
 	c := Compaction{
 		ID: g.letters[0].CompactionID, First: deliveries[0].Seq, Last: deliveries[len(deliveries)-1].Seq, Deliveries: deliveries,
-		Part: g.letters[0].Shared,
+		Part: g.letters[0].Shared, Replay: true,
 	}
 	began := time.Now()
 	chaos.Point("replay.before_send")
@@ -269,26 +269,34 @@ func (r *Replayer) releaseSeqs(claim Claim, seqs []uint64) {
 	}
 }
 
-// finish commits the outcome and then updates the volume.
-func (r *Replayer) finish(g replayGroup, res Result, took time.Duration) {
-	out := Outcome{Kind: delivery.Replayed, Attempts: 1, At: r.cfg.Now(), Status: res.Status}
-	label, state := "delivered", ReplayDelivered
+// outcomeOf returns the outcome for a result, its label in metrics, and the state for the operator.
+func (r *Replayer) outcomeOf(res Result, at time.Time) (Outcome, string, ReplayState) {
+	out := Outcome{Kind: delivery.Replayed, Attempts: 1, At: at, Status: res.Status}
 	if r.cfg.Through != "" {
 		out.Reason = "through emitter " + r.cfg.Through
 	}
-	if !res.OK {
-		if res.Class == delivery.ClassNone || res.Class > delivery.ClassPoison {
-			res.Class = delivery.ClassTransient
-		}
-		out.Kind, out.Class, out.Reason = delivery.ReplayFailed, res.Class, oneLine(res.Reason)
-		label, state = "failed", ReplayNotDelivered
+	if res.OK {
+		return out, "delivered", ReplayDelivered
 	}
+	if res.Class == delivery.ClassNone || res.Class > delivery.ClassPoison {
+		res.Class = delivery.ClassTransient
+	}
+	out.Kind, out.Class, out.Reason = delivery.ReplayFailed, res.Class, oneLine(res.Reason)
+	return out, "failed", ReplayNotDelivered
+}
+
+// finish commits the outcomes and then updates the volume.
+func (r *Replayer) finish(g replayGroup, res Result, took time.Duration) {
+	at := r.cfg.Now()
+	_, label, _ := r.outcomeOf(res, at)
 	r.meter.attempt("replay_"+label, took)
-	outcomes := make([]Outcome, 0, len(g.letters))
-	for _, p := range stretches(deliveriesOf(g.letters)) {
-		o := out
-		o.First, o.Last = p.first, p.last
-		outcomes = append(outcomes, o)
+	var outcomes []Outcome
+	for run, res := range res.Runs(deliveriesOf(g.letters)) {
+		out, _, _ := r.outcomeOf(res, at)
+		for _, p := range stretches(run) {
+			out.First, out.Last = p.first, p.last
+			outcomes = append(outcomes, out)
+		}
 	}
 	if err := r.commit(outcomes); err != nil {
 		r.log.Warn("cannot commit the outcome of a replay", "id", g.letters[0].ID, "delivered", res.OK, "error", err)
@@ -299,6 +307,8 @@ func (r *Replayer) finish(g replayGroup, res Result, took time.Duration) {
 	chaos.Point("replay.after_outcome")
 	results := make([]ReplayResult, len(g.letters))
 	for i, l := range g.letters {
+		res := res.Of(l.Seq)
+		out, label, state := r.outcomeOf(res, at)
 		results[i] = ReplayResult{Letter: l, Delivered: res.OK}
 		if !res.OK {
 			results[i].Letter.Redeliveries++
@@ -306,8 +316,8 @@ func (r *Replayer) finish(g replayGroup, res Result, took time.Duration) {
 		}
 		r.meter.replayed(label)
 		r.log.Info("dead letter replayed", "id", l.ID, "result", label, "status", res.Status, "reason", out.Reason)
+		g.answer(ReplayStatus{ID: l.ID, State: state, Detail: out.Reason})
 	}
-	g.all(state, out.Reason)
 	r.deps.Letters.Resolved(context.WithoutCancel(r.ctx), results)
 }
 

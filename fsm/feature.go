@@ -25,6 +25,8 @@ var features = []feature{
 	{level: levelDedupBound, name: "the dedup bound", kind: command.KindDedupBound},
 	{level: 3, name: "webhook.tls", key: "emitters.webhook.tls"},
 	{level: 3, name: "a reference in webhook.url", value: (*spec.Channel).HasReferenceInURL},
+	{level: 4, name: "a plugin emitter", key: "emitters.plugin"},
+	{level: 4, name: "schemas", key: "schemas"},
 	{level: 4, name: "key_from", key: "key_from"},
 	{level: 4, name: "on_missing_key", key: "on_missing_key"},
 	{level: 4, name: "inbound", key: "inbound"},

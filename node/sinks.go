@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 
 	"penstock/emit"
+	"penstock/node/connector"
 )
 
 // sinkDeps returns the resources of this node that emitters may use.
@@ -13,5 +14,6 @@ func (n *Node) sinkDeps() emit.SinkDeps {
 		NodeID: n.cfg.Node.ID, Stdout: n.opts.Stdout, Secrets: n.secrets, DenyPrivate: n.cfg.Emitters.DenyPrivate,
 		DataDir: dir,
 		OwnDirs: []string{filepath.Join(dir, "wal"), filepath.Join(dir, "snapshots"), n.cfg.DeadLetterDirectory()},
+		Plugins: connector.Sinks{Host: n.plugins, Machine: n.machine, Scan: n.cfg.DeadLetter.Scan.Duration()},
 	}
 }

@@ -46,6 +46,10 @@ type Compaction struct {
 	Deliveries []Delivery
 	// Part is set in a replay if the original had several events. First and Last then cover only Deliveries.
 	Part bool
+	// Replay is set if the events are dead letters or poison.
+	Replay bool
+	// Job is the id of a replay job that sends resolved events again on purpose, or "".
+	Job string
 	// Prior describes earlier attempts.
 	Prior Prior
 }
@@ -93,6 +97,9 @@ type Result struct {
 	Reason string
 	// Body is the start of the response, at most BodyKept bytes. It is not replicated.
 	Body []byte
+	// Failures is set by a sink that answers for each event, if some failed. It holds them by sequence number, and the
+	// other events are delivered. OK is then false, and Class and Reason are those of one failure.
+	Failures map[uint64]Failure
 }
 
 // NoDescriptor is the result when this node has run out of file descriptors.

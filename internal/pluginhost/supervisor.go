@@ -1,7 +1,9 @@
 package pluginhost
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -108,6 +110,14 @@ func (s *Supervisor) Process(ctx context.Context) (*Process, error) {
 		return nil, errStopped
 	case <-ctx.Done():
 		return nil, ctx.Err()
+	}
+}
+
+// RestartIfSecretsChanged ends p if it was started with secrets that have been rotated since.
+func (s *Supervisor) RestartIfSecretsChanged(ctx context.Context, p *Process) {
+	now, _, err := configure(ctx, s.spec, s.id, s.host.cfg.Secrets)
+	if err == nil && !bytes.Equal(now.Config, p.Instance.Config) {
+		p.Kill(errors.New("its secrets have changed"))
 	}
 }
 

@@ -11,6 +11,7 @@ const (
 	KindWebhook = "webhook"
 	KindFile    = "file"
 	KindStdout  = "stdout"
+	KindPlugin  = "plugin"
 )
 
 // The values of idempotent_by: the id by which a destination recognises repeats.
@@ -45,6 +46,9 @@ func defaultBackoff() Backoff {
 func defaultCompaction(kind string) Compaction {
 	if kind == KindFile {
 		return Compaction{Events: 10_000, Bytes: defaultCompactionBytes, Linger: Duration(time.Second)}
+	}
+	if kind == KindPlugin {
+		return Compaction{Events: 1000, Bytes: defaultCompactionBytes, Linger: Duration(100 * time.Millisecond)}
 	}
 	return Compaction{Events: 1}
 }
@@ -138,6 +142,9 @@ func (c *Channel) normalize() {
 	orElse(&c.Dedup.OnFull, defaultOnFull(c.Semantics))
 	c.Types, c.IDFrom, c.KeyFrom = orNil(c.Types), orNil(c.IDFrom), orNil(c.KeyFrom)
 	c.normalizeSources()
+	if len(c.Schemas) == 0 {
+		c.Schemas = nil
+	}
 	if c.Emitters == nil {
 		c.Emitters = []Emitter{}
 	}
@@ -148,6 +155,9 @@ func (c *Channel) normalize() {
 			orElse(&e.Concurrency, 1)
 		}
 		orElse(&e.Concurrency, defaultConcurrency)
+		if e.Plugin != nil {
+			e.Plugin.normalize()
+		}
 		if len(e.Classes) == 0 {
 			e.Classes = nil
 		}
@@ -213,6 +223,9 @@ func (c *Channel) clone() Channel {
 	for i := range out.Emitters {
 		e := &out.Emitters[i]
 		e.Classes = maps.Clone(e.Classes)
+		if e.Plugin != nil {
+			e.Plugin = new(*e.Plugin)
+		}
 		if e.Webhook != nil {
 			w := *e.Webhook
 			e.Webhook = &w

@@ -12,6 +12,9 @@ import (
 // its turn or for the end of an outage.
 func (e *Emitter) RepeatWindow(scan time.Duration) Duration {
 	round := e.Retry.Backoff.Max.Duration().Seconds() // one wait and one attempt
+	if e.Plugin != nil {
+		round += e.Plugin.Timeout.Duration().Seconds()
+	}
 	if e.Webhook != nil {
 		round += e.Webhook.Timeout.Duration().Seconds()
 	}

@@ -45,6 +45,9 @@ type Channel struct {
 	Sources      []Source  `json:"sources,omitempty" yaml:"sources"`
 	Emitters     []Emitter `json:"emitters" yaml:"emitters"`
 
+	// Schemas holds the versions of the schema, by dataschema.
+	Schemas map[string]RawJSON `json:"schemas,omitempty" yaml:"schemas"`
+
 	// complete is set by ParseYAML, ParseJSON and ApplyDefaults. After that, a zero is an explicit value and
 	// is not replaced by a default.
 	complete bool
@@ -70,10 +73,10 @@ type Retention struct {
 	OnUnresolved  string   `json:"on_unresolved" yaml:"on_unresolved"` // refuse | dead_letter
 }
 
-// Emitter is one destination of a channel. Kind determines which of Webhook, File and Stdout is set.
+// Emitter is one destination of a channel. Kind determines which of Webhook, File, Stdout and Plugin is set.
 type Emitter struct {
 	Name         string            `json:"name" yaml:"name"`
-	Kind         string            `json:"kind" yaml:"kind"`                   // webhook | file | stdout
+	Kind         string            `json:"kind" yaml:"kind"`                   // webhook | file | stdout | plugin
 	Start        string            `json:"start" yaml:"start"`                 // latest | earliest | an index
 	Types        []string          `json:"types,omitempty" yaml:"types"`       // exact, or a prefix such as order.*
 	Filter       string            `json:"filter,omitempty" yaml:"filter"`     // a CEL expression
@@ -87,6 +90,7 @@ type Emitter struct {
 	Webhook      *Webhook          `json:"webhook,omitempty" yaml:"webhook"`
 	File         *File             `json:"file,omitempty" yaml:"file"`
 	Stdout       *Stdout           `json:"stdout,omitempty" yaml:"stdout"`
+	Plugin       *Plugin           `json:"plugin,omitempty" yaml:"plugin"`
 
 	complete bool // as in Channel
 }

@@ -28,6 +28,7 @@ type storedEmitter struct {
 	Webhook      *Webhook          `json:"webhook,omitempty" yaml:"webhook"`
 	File         *File             `json:"file,omitempty" yaml:"file"`
 	Stdout       *Stdout           `json:"stdout,omitempty" yaml:"stdout"`
+	Plugin       *Plugin           `json:"plugin,omitempty" yaml:"plugin"`
 
 	complete bool
 }

@@ -35,8 +35,8 @@ const (
 	maxTimeout         = Duration(10 * time.Minute)
 )
 
-// notYet lists planned emitter kinds, which get a more specific error.
-var notYet = []string{"s3", "kafka", "nats", "sqs", "amqp", "redis", "postgres"}
+// connectors are easily mistaken for emitter kinds, so they get a more specific error.
+var connectors = []string{"s3", "kafka", "nats", "sqs", "postgres"}
 
 // problems collects validation errors. Each names the field's path, its value and the allowed values.
 type problems struct{ list []error }
@@ -117,6 +117,7 @@ func (c *Channel) Validate() error {
 	p.pointers("id_from", c.IDFrom)
 	c.validateKey(p)
 	c.validateInbound(p)
+	c.validateSchemaVersions(p)
 	inRange(p, "dedup.window", c.Dedup.Window, minWindow, maxWindow)
 	inRange(p, "dedup.max_keys", c.Dedup.MaxKeys, 0, maxKeys)
 	p.oneOf("dedup.on_full", c.Dedup.OnFull, OnFullRefuse, OnFullShorten)

@@ -44,16 +44,16 @@ var classKey = regexp.MustCompile(`^[345](xx|[0-9][0-9])$`)
 func (e *Emitter) validateKind(p *problems, path string) {
 	switch {
 	case e.Kind == "":
-		p.add(path+".kind", "is required; use webhook, file or stdout")
-	case slices.Contains(notYet, e.Kind):
-		p.add(path+".kind", "%s is not built yet; use webhook, file or stdout", e.Kind)
+		p.add(path+".kind", "is required; use webhook, file, stdout or plugin")
+	case slices.Contains(connectors, e.Kind):
+		p.add(path+".kind", "%s is a connector; use kind: plugin with plugin: {name: %[1]s}", e.Kind)
 	default:
-		p.oneOf(path+".kind", e.Kind, KindWebhook, KindFile, KindStdout)
+		p.oneOf(path+".kind", e.Kind, KindWebhook, KindFile, KindStdout, KindPlugin)
 	}
 	for _, s := range []struct {
 		kind string
 		set  bool
-	}{{KindWebhook, e.Webhook != nil}, {KindFile, e.File != nil}, {KindStdout, e.Stdout != nil}} {
+	}{{KindWebhook, e.Webhook != nil}, {KindFile, e.File != nil}, {KindStdout, e.Stdout != nil}, {KindPlugin, e.Plugin != nil}} {
 		if s.set && s.kind != e.Kind {
 			p.add(path+"."+s.kind, "is set, but the kind is %q", e.Kind)
 		}
@@ -73,6 +73,12 @@ func (e *Emitter) validateKind(p *problems, path string) {
 		if e.File != nil {
 			e.File.validate(p, path+".file")
 		}
+	case KindPlugin:
+		if e.Plugin == nil {
+			p.add(path+".plugin", "is required, with its name")
+			return
+		}
+		e.Plugin.validate(p, path+".plugin")
 	case KindStdout:
 		if e.IdempotentBy != ByNone {
 			p.add(path+".idempotent_by", "%q, but standard output cannot recognise repeats: leave it out or use none", e.IdempotentBy)

@@ -112,7 +112,7 @@ func (s *Service) replayTo(ctx context.Context, a *replayers, claim emit.Claim, 
 		c, _ := s.deps.Machine.ChannelByIndex(q.ChannelIndex)
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+UnknownEmitter(c, q.To).Error()), nil
 	}
-	sink, err := emit.NewSink(other.Spec, s.deps.Sinks)
+	sink, err := emit.NewSink(other.Spec, s.deps.Sinks.For(a.cfg.EmitterRef, a.cfg.Epoch))
 	if err != nil {
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), nil
 	}

@@ -29,7 +29,7 @@ const (
 // Violation describes why an event is invalid for its channel.
 type Violation struct {
 	Ordinal int // of the event, from 0
-	// Field is "id", "key", "type" or "data". Reason may quote the event's data.
+	// Field is "id", "key", "type", "dataschema" or "data". Reason may quote the event's data.
 	Field, Reason string
 }
 
@@ -74,8 +74,9 @@ func (c *Checker) Check(ctx context.Context, ch fsm.ChannelInfo, events []event.
 		if v == nil {
 			continue
 		}
+		keep := ch.Spec.OnInvalid == "poison" || v.Field == fieldDataSchema
 		// Without an id, each repeat of the request would add another poison event.
-		if policy == FollowSpec && (ch.Spec.OnInvalid != "poison" || lacksID(&ch.Spec, &events[i])) {
+		if policy == FollowSpec && (!keep || lacksID(&ch.Spec, &events[i])) {
 			v.Ordinal = i
 			return nil, nil, v
 		}

@@ -14,8 +14,8 @@ import (
 
 // rules are the demands of one version of a channel.
 type rules struct {
-	spec   *spec.Channel
-	schema *spec.Schema // nil if the channel has none
+	spec    *spec.Channel
+	schemas versions // nil if the channel has none
 }
 
 // document is an event's decoded data, or the reason why it cannot be decoded.
@@ -24,6 +24,10 @@ type document struct {
 	err   error
 }
 
+// fieldDataSchema marks an unknown schema version. Such an event is always kept as poison, because its producer may
+// just have been deployed before the channel's spec.
+const fieldDataSchema = "dataschema"
+
 var errNotJSON = errors.New("must be JSON because the channel has a schema, id_from or key_from")
 
 // apply derives the event's id and key, and returns the first violation. An error means that ctx ended first.
@@ -31,8 +35,10 @@ func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
 	if reason, ok := e.Extension(event.ExtensionInvalid); ok {
 		return &Violation{Field: "data", Reason: reason}, nil
 	}
+	version := r.spec.SchemaVersion(e.DataSchema)
+	schema := r.schemas[version]
 	doc := document{err: errNotJSON}
-	if e.DataKind == event.DataJSON && (r.schema != nil || r.derivesID(e) || r.derivesKey(e)) {
+	if e.DataKind == event.DataJSON && (schema != nil || r.derivesID(e) || r.derivesKey(e)) {
 		if err := cores.Spend(ctx, len(e.Data)); err != nil {
 			return nil, err
 		}
@@ -44,12 +50,14 @@ func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
 	switch {
 	case len(r.spec.Types) > 0 && !slices.Contains(r.spec.Types, e.Type):
 		return &Violation{Field: "type", Reason: fmt.Sprintf("type %.128q is not among the channel's types", e.Type)}, nil
-	case r.schema == nil:
+	case schema == nil && version != "":
+		return &Violation{Field: fieldDataSchema, Reason: fmt.Sprintf("%.128q is not among the channel's schemas", version)}, nil
+	case schema == nil:
 		return nil, nil
 	case doc.err != nil:
 		return &Violation{Field: "data", Reason: doc.err.Error()}, nil
 	}
-	err := r.schema.Check(ctx, doc.value)
+	err := schema.Check(ctx, doc.value)
 	if err == nil || errors.Is(err, spec.ErrUnchecked) {
 		return nil, err
 	}

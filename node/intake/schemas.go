@@ -7,7 +7,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// schemas caches one compiled schema per channel, for the most recently used version of its spec.
+// schemas caches the compiled schemas of each channel, for the most recently used version of its spec.
 type schemas struct {
 	mu struct {
 		sync.Mutex
@@ -17,13 +17,13 @@ type schemas struct {
 
 type compiledSchema struct {
 	version uint64
-	schema  *spec.Schema
+	schemas versions
 	err     error
 }
 
-// of returns the channel's compiled schema, or nil if it has none.
-func (s *schemas) of(ch fsm.ChannelInfo) (*spec.Schema, error) {
-	if len(ch.Spec.Schema) == 0 {
+// of returns the channel's compiled schemas, or nil if it has none.
+func (s *schemas) of(ch fsm.ChannelInfo) (versions, error) {
+	if len(ch.Spec.Schema)+len(ch.Spec.Schemas) == 0 {
 		return nil, nil
 	}
 	s.mu.Lock()
@@ -31,13 +31,29 @@ func (s *schemas) of(ch fsm.ChannelInfo) (*spec.Schema, error) {
 	c, ok := s.mu.byChannel[ch.Index]
 	if !ok || c.version != ch.Version {
 		c.version = ch.Version
-		c.schema, c.err = spec.CompileSchema(ch.Spec.Schema)
+		c.schemas, c.err = compile(ch.Spec.Schema, ch.Spec.Schemas)
 		if s.mu.byChannel == nil {
 			s.mu.byChannel = map[uint64]compiledSchema{}
 		}
 		s.mu.byChannel[ch.Index] = c
 	}
-	return c.schema, c.err
+	return c.schemas, c.err
+}
+
+// versions holds a channel's schemas by spec.Channel.SchemaVersion.
+type versions map[string]*spec.Schema
+
+func compile(unnamed spec.RawJSON, named map[string]spec.RawJSON) (all versions, err error) {
+	all = versions{}
+	for version, text := range named {
+		if all[version], err = spec.CompileSchema(text); err != nil {
+			return nil, err
+		}
+	}
+	if len(unnamed) > 0 {
+		all[""], err = spec.CompileSchema(unnamed)
+	}
+	return all, err
 }
 
 // forget drops the schemas of channels that are gone.

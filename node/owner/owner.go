@@ -272,7 +272,7 @@ func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncomm
 }
 
 func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
-	sink, err := r.newSink(info.Spec, r.deps.Sinks)
+	sink, err := r.newSink(info.Spec, r.deps.Sinks.For(info.EmitterRef, info.Epoch))
 	if err != nil {
 		return err
 	}

@@ -274,12 +274,13 @@ type Instance struct {
 	Role      Role   `protobuf:"varint,2,opt,name=role,proto3,enum=penstock.plugin.v1.Role" json:"role,omitempty"`
 	// Config is a JSON object with resolved secrets. Describe may get the references instead of the secrets.
 	Config []byte `protobuf:"bytes,3,opt,name=config,proto3" json:"config,omitempty"`
-	// The id of the cluster. Empty in Describe and Check.
+	// The id of the cluster. A sink gets a new one after a restore or recovery, which uses sequence numbers again.
+	// It may be empty in Describe and Check.
 	ClusterId string `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Channel   string `protobuf:"bytes,5,opt,name=channel,proto3" json:"channel,omitempty"`
 	// The name of the source or emitter.
 	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
-	// Generation differs when a channel is deleted and created again, because sequence numbers then start anew.
+	// Generation differs when the source or emitter is deleted and created again, because epochs then start anew.
 	Generation uint64 `protobuf:"varint,7,opt,name=generation,proto3" json:"generation,omitempty"`
 	// Epoch grows with each new owner. A restarted plugin gets the same epoch again. Refuse lower epochs to fence.
 	Epoch         uint64 `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`

@@ -198,8 +198,13 @@ type SinkBatch struct {
 	// The channel promises an order. After a transient or auth failure of one event, the sink must not write the later
 	// events of the batch, and fails them too.
 	Ordered bool `protobuf:"varint,5,opt,name=ordered,proto3" json:"ordered,omitempty"`
-	// No owner from this epoch on sends a lower seq again, not even in a replay. Such marks can be deleted.
-	SettledBelow  uint64 `protobuf:"varint,6,opt,name=settled_below,json=settledBelow,proto3" json:"settled_below,omitempty"`
+	// No owner from this epoch on sends a lower seq again, except in a job. Such marks can be deleted.
+	SettledBelow uint64 `protobuf:"varint,6,opt,name=settled_below,json=settledBelow,proto3" json:"settled_below,omitempty"`
+	// The host tries permanent failures again too (on_key_failure: park), so they also hold back the later events.
+	Parks bool `protobuf:"varint,7,opt,name=parks,proto3" json:"parks,omitempty"`
+	// If set, the id of a replay job by which an operator sends events again, even those below settled_below. The
+	// emitter's own marks do not apply to them. A sink recognises repeats within the job by marks under this id.
+	Job           string `protobuf:"bytes,8,opt,name=job,proto3" json:"job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -274,6 +279,20 @@ func (x *SinkBatch) GetSettledBelow() uint64 {
 		return x.SettledBelow
 	}
 	return 0
+}
+
+func (x *SinkBatch) GetParks() bool {
+	if x != nil {
+		return x.Parks
+	}
+	return false
+}
+
+func (x *SinkBatch) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
 }
 
 type Result struct {
@@ -390,7 +409,7 @@ const file_sink_proto_rawDesc = "" +
 	"sink.proto\x12\x12penstock.plugin.v1\x1a\x0fconnector.proto\"M\n" +
 	"\bDelivery\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12/\n" +
-	"\x05event\x18\x02 \x01(\v2\x19.penstock.plugin.v1.EventR\x05event\"\xdf\x01\n" +
+	"\x05event\x18\x02 \x01(\v2\x19.penstock.plugin.v1.EventR\x05event\"\x87\x02\n" +
 	"\tSinkBatch\x12#\n" +
 	"\rcompaction_id\x18\x01 \x01(\tR\fcompactionId\x12<\n" +
 	"\n" +
@@ -399,7 +418,9 @@ const file_sink_proto_rawDesc = "" +
 	"\apartial\x18\x03 \x01(\bR\apartial\x12\x16\n" +
 	"\x06replay\x18\x04 \x01(\bR\x06replay\x12\x18\n" +
 	"\aordered\x18\x05 \x01(\bR\aordered\x12#\n" +
-	"\rsettled_below\x18\x06 \x01(\x04R\fsettledBelow\"\x89\x01\n" +
+	"\rsettled_below\x18\x06 \x01(\x04R\fsettledBelow\x12\x14\n" +
+	"\x05parks\x18\a \x01(\bR\x05parks\x12\x10\n" +
+	"\x03job\x18\b \x01(\tR\x03job\"\x89\x01\n" +
 	"\x06Result\x122\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1a.penstock.plugin.v1.StatusR\x06status\x123\n" +
 	"\afailure\x18\x02 \x01(\x0e2\x19.penstock.plugin.v1.ClassR\afailure\x12\x16\n" +

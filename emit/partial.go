@@ -1,0 +1,95 @@
+package emit
+
+import (
+	"slices"
+
+	"penstock/delivery"
+)
+
+// division is an attempt whose events had different results. The events with a final result form parts, which are
+// resolved like small compactions. The whole compaction waits in its lanes until every part is committed. So the order
+// holds, and a reload finds only the events that are still to be tried.
+type division struct {
+	whole *compactionState
+	parts int         // not yet committed
+	rest  attemptDone // the events to try again, with the first one's failure
+}
+
+// divide handles an attempt with a result for each event.
+func (r *runner) divide(cs *compactionState, d attemptDone) {
+	div := &division{whole: cs, rest: attemptDone{cs: cs, took: d.took}}
+	var delivered []Delivery
+	for run, res := range d.res.Runs(cs.deliveries) {
+		switch {
+		case res.OK:
+			delivered = append(delivered, run...)
+		case r.atMostOnce(), res.Class == delivery.ClassPoison, res.Class == delivery.ClassPermanent && !r.parks(cs):
+			r.failPart(div.newPart(run), res)
+		default:
+			if div.rest.deliveries == nil {
+				div.rest.res = res
+			}
+			div.rest.deliveries = append(div.rest.deliveries, run...)
+		}
+	}
+	if len(delivered) > 0 { // one part, so that they are committed together
+		part := div.newPart(delivered)
+		r.resolve(part, delivery.Delivered, part.newOutcome(r.cfg.Now()))
+	}
+	if div.rest.deliveries == nil { // otherwise onFailed counts the attempt
+		r.meter.attempt(d.res.Class.String(), d.took)
+	}
+	r.continueWhole(div)
+}
+
+// newPart returns a part that includes the attempt. Its memory stays counted with the whole.
+func (div *division) newPart(deliveries []Delivery) *compactionState {
+	div.parts++
+	cs := div.whole
+	return &compactionState{
+		partOf: div, id: cs.id, first: cs.first, last: cs.last, deliveries: deliveries,
+		attempts: cs.attempts + 1, unreported: cs.unreported + 1,
+		firstFailed: cs.firstFailed, lastFailed: cs.lastFailed, history: slices.Clip(cs.history),
+	}
+}
+
+func (r *runner) failPart(part *compactionState, res Result) {
+	out := part.newOutcome(r.cfg.Now())
+	out.Class, out.Reason = res.Class, oneLine(res.Reason)
+	if part.lastFailed = out.At; part.firstFailed.IsZero() {
+		part.firstFailed = out.At
+	}
+	part.history = append(part.history, delivery.Attempt{At: out.At, Class: out.Class, Reason: out.Reason})
+	switch {
+	case r.atMostOnce():
+		r.resolve(part, delivery.Lost, out)
+	case res.Class == delivery.ClassPoison:
+		r.giveUp(part, delivery.Poison, res.Class, causePoison, out)
+	default:
+		r.giveUp(part, delivery.Dead, res.Class, Spent(r.cfg.Emitter.Retry, part.tried(res.Class)), out)
+	}
+}
+
+// finishReported finishes a compaction or a part after the commit of its final outcome.
+func (r *runner) finishReported(cs *compactionState) {
+	if cs.partOf == nil {
+		r.finish(cs)
+		return
+	}
+	cs.partOf.parts--
+	r.continueWhole(cs.partOf)
+}
+
+// continueWhole finishes the compaction or retries its rest, once all parts are committed.
+func (r *runner) continueWhole(div *division) {
+	switch cs := div.whole; {
+	case div.parts > 0:
+	case div.rest.deliveries == nil:
+		r.finish(cs)
+	default:
+		r.unload(cs)
+		cs.deliveries, cs.bytes = div.rest.deliveries, weight(div.rest.deliveries)
+		r.loaded += cs.bytes
+		r.onFailed(cs, div.rest)
+	}
+}

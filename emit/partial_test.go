@@ -1,0 +1,101 @@
+package emit
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/delivery"
+	"penstock/emit/sink"
+	"penstock/internal/spec"
+)
+
+// mixedOnce fails the events 2, 3 and 5 of the first attempt, each with another class, and delivers all others.
+func mixedOnce(w *harness) {
+	w.deliver = func(context.Context, *Compaction) Result {
+		if len(w.order()) > 1 {
+			return Result{OK: true}
+		}
+		return Result{Class: delivery.ClassTransient, Reason: "busy", Failures: map[uint64]sink.Failure{
+			2: {Class: delivery.ClassPoison, Reason: "no such column"},
+			3: {Class: delivery.ClassPermanent, Reason: "constraint"},
+			5: {Class: delivery.ClassTransient, Reason: "busy"},
+		}}
+	}
+}
+
+func TestEachEventOfABatchGetsItsOwnOutcome(t *testing.T) {
+	const ok, poison, dead, lost = delivery.Delivered, delivery.Poison, delivery.Dead, delivery.Lost
+	for name, c := range map[string]struct {
+		change  func(*Config)
+		later   [][]uint64
+		kinds   []delivery.Kind
+		reasons []string
+	}{
+		"skip": {func(*Config) {}, [][]uint64{{5}, {6}}, []delivery.Kind{ok, poison, dead, ok, ok, ok}, []string{"no such column", "constraint"}},
+		"reloaded": {func(c *Config) { c.MemoryBytes = 1 },
+			[][]uint64{{5}, {6}}, []delivery.Kind{ok, poison, dead, ok, ok, ok}, []string{"no such column", "constraint"}},
+		"park": {func(c *Config) { c.OnKeyFailure = "park" },
+			[][]uint64{{3, 5}, {6}}, []delivery.Kind{ok, poison, ok, ok, ok, ok}, []string{"no such column"}},
+		"last attempt": {func(c *Config) { c.Emitter.Retry.MaxAttempts = 1 },
+			[][]uint64{{6}}, []delivery.Kind{ok, poison, dead, ok, dead, ok}, []string{"no such column", "constraint", "busy"}},
+		"at most once": {func(c *Config) { c.Semantics = spec.AtMostOnce }, [][]uint64{{6}}, []delivery.Kind{ok, lost, lost, ok, lost, ok}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, cfg := newHarness(t), config()
+				cfg.Order, cfg.OnKeyFailure = spec.OrderKey, "skip"
+				c.change(&cfg)
+				mixedOnce(w)
+				w.add(5, 9)
+				w.add(1, 9)
+				stop := w.start(cfg)
+				time.Sleep(time.Minute)
+				noError(t, stop)
+
+				require.Len(t, w.sends, 1+len(c.later))
+				for i, want := range c.later {
+					require.Equal(t, want, w.sends[1+i].seqs)
+				}
+				for i, want := range c.kinds {
+					require.Equal(t, want, w.kind(uint64(i+1)), "event %d", i+1)
+				}
+				require.Len(t, w.letters, len(c.reasons))
+				for i, l := range w.letters {
+					require.Equal(t, []any{c.reasons[i], "c1", uint32(1)}, []any{l.Reason, l.CompactionID, l.Attempts})
+				}
+			})
+		})
+	}
+}
+
+func TestTheRestOfABatchWaitsUntilItsPartsAreCommitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		mixedOnce(w)
+		w.propose = func([]Outcome) error { return errRefused }
+		w.add(5)
+		defer noError(t, w.start(config()))
+		time.Sleep(time.Minute)
+		require.Equal(t, []string{"c1"}, w.order())
+		w.set(func() { w.propose = nil })
+		time.Sleep(time.Minute)
+		require.Equal(t, []string{"c1", "c1"}, w.order())
+	})
+}
+
+func TestAReplayResolvesOnlyTheLettersThatArrived(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newGraveyard(2)
+		g.letters[0].Shared, g.letters[1].Shared = true, true
+		mixedOnce(w)
+		all, err := replayer(t, w, g).Replay(t.Context(), operator, []string{"id1", "id2"}, false)
+		require.NoError(t, err)
+		require.Equal(t, []ReplayState{ReplayDelivered, ReplayNotDelivered}, states(all))
+		require.Equal(t, "no such column", all[1].Detail)
+		require.Equal(t, 1, g.open())
+	})
+}

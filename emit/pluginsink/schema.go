@@ -1,0 +1,58 @@
+package pluginsink
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"penstock/delivery"
+	"penstock/emit/sink"
+	"penstock/internal/spec"
+	"penstock/plugin"
+	"penstock/plugin/pluginv1"
+)
+
+// prepareAll prepares every schema version in c. An unknown or refused version fails only its own events.
+func (s session) prepareAll(ctx context.Context, channel *spec.Channel, c *sink.Compaction, failures map[uint64]sink.Failure) error {
+	if s.prepared == nil {
+		return nil
+	}
+	versions := map[string]sink.Failure{}
+	for i := range c.Deliveries {
+		d := &c.Deliveries[i]
+		version := channel.SchemaVersion(d.Event.DataSchema)
+		failure, seen := versions[version]
+		if !seen {
+			var err error
+			if failure, err = s.prepare(ctx, channel, version); err != nil {
+				return err
+			}
+			versions[version] = failure
+		}
+		if failure.Class != delivery.ClassNone {
+			failures[d.Seq] = failure
+		}
+	}
+	return nil
+}
+
+// prepare returns the failure for the version's events, if any, or an error for the whole batch.
+func (s session) prepare(ctx context.Context, channel *spec.Channel, version string) (sink.Failure, error) {
+	schema, known := channel.SchemaOf(version)
+	if !known {
+		return sink.Failure{Class: delivery.ClassPoison, Reason: fmt.Sprintf("dataschema %.128q is not among the channel's schemas", version)}, nil
+	}
+	if len(schema) == 0 || s.prepared[version] == string(schema) {
+		return sink.Failure{}, nil
+	}
+	_, err := pluginv1.NewSchemaClient(s.process).Prepare(ctx, &plugin.SchemaVersion{DataSchema: version, JsonSchema: schema})
+	if err == nil {
+		s.prepared[version] = string(schema)
+		return sink.Failure{}, nil
+	}
+	err = fmt.Errorf("prepare schema %.128s: %w", cmp.Or(version, "of the channel"), err)
+	if plugin.ClassOf(err) != plugin.ClassPermanent || parks(channel) { // no event may overtake a parked one
+		return sink.Failure{}, err
+	}
+	return sink.Failure{Class: delivery.ClassPermanent, Reason: err.Error()}, nil
+}

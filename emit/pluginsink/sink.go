@@ -1,0 +1,151 @@
+// Package pluginsink makes one delivery attempt through a sink plugin. It opens each new process, tells it the schemas
+// that a batch needs, and checks its answer. Package pluginhost runs the process, and package emit retries.
+package pluginsink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"penstock/delivery"
+	"penstock/emit/sink"
+	"penstock/internal/pluginhost"
+	"penstock/internal/spec"
+	"penstock/plugin"
+	"penstock/plugin/pluginv1"
+)
+
+// Config describes one emitter of the kind plugin.
+type Config struct {
+	Emitter  spec.Emitter
+	Instance *plugin.Instance
+	// Scan is the node's dead_letter.scan.
+	Scan time.Duration
+	// Channel returns the present spec, because a new schema version does not restart the emitter.
+	Channel func() spec.Channel
+	// SettledBelow returns the lowest sequence number that is pending, dead or poison.
+	SettledBelow func() uint64
+}
+
+// Sink implements sink.Sink.
+type Sink struct {
+	cfg        Config
+	supervisor *pluginhost.Supervisor
+	// session holds the one session. An attempt takes it out while it opens the plugin or prepares a schema.
+	session chan session
+}
+
+// session is the sink's knowledge about an open process.
+type session struct {
+	process *pluginhost.Process
+	// prepared maps a dataschema to the schema that the process was told. It is nil if the plugin prepares none.
+	prepared map[string]string
+}
+
+// New starts the plugin in the background. The first attempt opens it.
+func New(host *pluginhost.Host, cfg Config) *Sink {
+	s := &Sink{cfg: cfg, supervisor: host.Supervise(*cfg.Emitter.Plugin, cfg.Instance), session: make(chan session, 1)}
+	s.session <- session{}
+	return s
+}
+
+// Close stops the plugin.
+func (s *Sink) Close() error {
+	s.supervisor.Close()
+	return nil
+}
+
+// Deliver implements sink.Sink.
+func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
+	p, err := s.supervisor.Process(ctx)
+	if err != nil {
+		return failed(err)
+	}
+	res := s.deliver(ctx, p, c)
+	if res.Class == delivery.ClassAuth {
+		s.supervisor.RestartIfSecretsChanged(ctx, p)
+	}
+	return res
+}
+
+func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, c *sink.Compaction) sink.Result {
+	channel, failures := s.cfg.Channel(), map[uint64]sink.Failure{}
+	if err := s.getReady(ctx, p, &channel, c, failures); err != nil {
+		return failed(err)
+	}
+	batch := newBatch(&channel, c, failures)
+	if len(batch.Deliveries) == 0 {
+		return summarize(c, failures)
+	}
+	batch.SettledBelow = s.cfg.SettledBelow()
+	answer, err := pluginv1.NewSinkClient(p).Deliver(ctx, batch)
+	if err != nil {
+		return failed(err)
+	}
+	if err := answer.Validate(batch); err != nil {
+		p.Kill(fmt.Errorf("its answer to Deliver is invalid: %w", err))
+		return failed(p.Err())
+	}
+	for i, r := range answer.Results {
+		if r.Status == plugin.StatusFailed {
+			failures[batch.Deliveries[i].Seq] = sink.Failure{Class: classes[r.Failure], Reason: p.Clean(r.Reason)}
+		}
+	}
+	return summarize(c, failures)
+}
+
+// getReady opens a new process and prepares the schemas of c. It adds the events that cannot be sent to failures.
+func (s *Sink) getReady(ctx context.Context, p *pluginhost.Process, channel *spec.Channel, c *sink.Compaction, failures map[uint64]sink.Failure) error {
+	var open session
+	select {
+	case open = <-s.session:
+		defer func() { s.session <- open }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if open.process != p {
+		next, err := s.open(ctx, p, channel.Semantics)
+		if plugin.ClassOf(err) == plugin.ClassPermanent {
+			return errors.New(err.Error()) // transient for the events, because the fault is in the configuration
+		}
+		if err != nil {
+			return err
+		}
+		open = next
+	}
+	return open.prepareAll(ctx, channel, c, failures)
+}
+
+// open checks the exactness again, because this node's plugin may differ from the one that accepted the spec.
+func (s *Sink) open(ctx context.Context, p *pluginhost.Process, semantics spec.Semantics) (session, error) {
+	d, err := pluginv1.NewConnectorClient(p).Describe(ctx, p.Instance)
+	if err != nil {
+		return session{}, err
+	}
+	if err := CheckExactness(d, semantics, &s.cfg.Emitter, s.cfg.Scan); err != nil {
+		return session{}, err
+	}
+	open := session{process: p}
+	if d.PreparesSchemas {
+		open.prepared = map[string]string{}
+	}
+	_, err = pluginv1.NewSinkClient(p).Open(ctx, p.Instance)
+	return open, err
+}
+
+// CheckExactness returns an error if a channel promises more than the sink declares (P4).
+func CheckExactness(d *plugin.Description, semantics spec.Semantics, e *spec.Emitter, scan time.Duration) error {
+	if err := d.Validate(); err != nil {
+		return fmt.Errorf("plugin %s: %w", e.Plugin.Name, err)
+	}
+	switch need := e.RepeatWindow(scan); {
+	case semantics != spec.ExactlyOnce:
+	case d.Exactness == plugin.ExactnessNone:
+		return fmt.Errorf("the channel is exactly-once, but plugin %s does not recognise repeats with this configuration; use at-least-once", e.Plugin.Name)
+	case d.DedupWindowMs > 0 && d.DedupWindowMs < uint64(need.Duration().Milliseconds()):
+		return fmt.Errorf("the channel is exactly-once, but the destination recognises a repeat for only %v, and retries and replays take up to %v; "+
+			"widen its window, or lower retry.ttl, retry.backoff.max and dead_letter.max_retries", spec.Duration(d.DedupWindowMs)*spec.Duration(time.Millisecond), need)
+	}
+	return nil
+}

@@ -1,0 +1,38 @@
+package sink
+
+import (
+	"iter"
+
+	"penstock/delivery"
+)
+
+// Failure is the failure of one event in a compaction. Its class is never ClassNone.
+type Failure struct {
+	Class  delivery.Class
+	Reason string
+}
+
+// Of returns the result for one event of the compaction.
+func (r Result) Of(seq uint64) Result {
+	if r.Failures == nil {
+		return r
+	}
+	f, failed := r.Failures[seq]
+	return Result{OK: !failed, Class: f.Class, Reason: f.Reason}
+}
+
+// Runs splits deliveries into runs of neighbours with the same result.
+func (r Result) Runs(deliveries []Delivery) iter.Seq2[[]Delivery, Result] {
+	return func(yield func([]Delivery, Result) bool) {
+		for rest := deliveries; len(rest) > 0; {
+			n, first := 1, rest[0].Seq
+			for n < len(rest) && r.Failures[rest[n].Seq] == r.Failures[first] {
+				n++
+			}
+			if !yield(rest[:n:n], r.Of(first)) {
+				return
+			}
+			rest = rest[n:]
+		}
+	}
+}

@@ -1,0 +1,41 @@
+package spec
+
+import (
+	"maps"
+	"net/url"
+	"slices"
+)
+
+const maxSchemaVersions = 64
+
+// SchemaVersion returns the version for an event with this dataschema. "" stands for the key schema. A channel without
+// the key schemas ignores the attribute.
+func (c *Channel) SchemaVersion(dataSchema string) string {
+	if len(c.Schemas) == 0 {
+		return ""
+	}
+	return dataSchema
+}
+
+// SchemaOf returns the schema of a version. The version "" is always known, but may have no schema.
+func (c *Channel) SchemaOf(version string) (schema RawJSON, known bool) {
+	if version == "" {
+		return c.Schema, true
+	}
+	schema, known = c.Schemas[version]
+	return schema, known
+}
+
+func (c *Channel) validateSchemaVersions(p *problems) {
+	if len(c.Schemas) > maxSchemaVersions {
+		p.add("schemas", "%d, more than %d", len(c.Schemas), maxSchemaVersions)
+		return
+	}
+	for _, version := range slices.Sorted(maps.Keys(c.Schemas)) {
+		if u, err := url.Parse(version); err != nil || !u.IsAbs() || len(version) > maxText {
+			p.add("schemas", "%.128q is not a dataschema; want an absolute URI such as urn:orders:2", version)
+		} else if _, err := CompileSchema(c.Schemas[version]); err != nil {
+			p.add("schemas["+version+"]", "%v", err)
+		}
+	}
+}

@@ -1,0 +1,52 @@
+// Package connector joins plugins to the replicated state and to the API. It gives each sink its identity, and checks
+// a channel's plugins for an administrator. Package pluginhost runs the processes.
+package connector
+
+import (
+	"encoding/hex"
+	"errors"
+	"time"
+
+	"penstock/emit"
+	"penstock/emit/pluginsink"
+	"penstock/fsm"
+	"penstock/internal/pluginhost"
+	"penstock/internal/spec"
+	"penstock/plugin"
+)
+
+// Sinks implements emit.PluginSinks.
+type Sinks struct {
+	Host    *pluginhost.Host
+	Machine *fsm.Machine
+	// Scan is the node's dead_letter.scan.
+	Scan time.Duration
+}
+
+// Open returns a sink for the destination of e. Marks and epochs are the sender's. So a replay through another
+// emitter neither fences that emitter nor is taken for one of its repeats.
+func (s Sinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error) {
+	info, ok := s.Machine.Emitter(sender.EmitterRef)
+	first, _ := s.Machine.ChannelByIndex(sender.ChannelIndex)
+	if !ok {
+		return nil, errors.New("the emitter was removed")
+	}
+	name, history := e.Name, s.Machine.HistoryID()
+	if name != info.Emitter {
+		name += ".from." + info.Emitter
+	}
+	return pluginsink.New(s.Host, pluginsink.Config{
+		Emitter: e, Scan: s.Scan,
+		Instance: &plugin.Instance{
+			Role: plugin.RoleSink, ClusterId: hex.EncodeToString(history[:]), Channel: info.Channel, Name: name,
+			Generation: sender.EmitterIndex, Epoch: sender.Epoch,
+		},
+		Channel: func() spec.Channel {
+			if now, ok := s.Machine.ChannelByIndex(sender.ChannelIndex); ok {
+				return now.Spec
+			}
+			return first.Spec
+		},
+		SettledBelow: func() uint64 { return s.Machine.SettledBelow(sender.EmitterRef) },
+	}), nil
+}
