@@ -1,0 +1,38 @@
+// Command penstock-connect is the plugin with Penstock's own connectors. A node finds it beside its own binary, and
+// starts one process for each source and emitter.
+package main
+
+import (
+	"fmt"
+	"os"
+	"runtime"
+
+	"penstock/plugin"
+)
+
+// The build sets these.
+var version, revision = "dev", "unknown"
+
+var connectors = map[string]plugin.Connector{}
+
+const usage = `penstock-connect has the connectors of Penstock. Install it beside penstock: the node starts it.
+
+  penstock-connect version     print the version
+  penstock connector check     try a connector's configuration
+`
+
+func main() {
+	if len(os.Args) == 1 {
+		plugin.Serve(connectors)
+		return
+	}
+	switch os.Args[1] {
+	case "version", "--version":
+		fmt.Printf("penstock-connect %s (%s, revision %s)\n", version, runtime.Version(), revision)
+	case "help", "--help", "-h":
+		fmt.Print(usage)
+	default:
+		fmt.Fprint(os.Stderr, usage)
+		os.Exit(2)
+	}
+}

@@ -1,0 +1,173 @@
+package suite
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Cluster is three real nodes with one channel.
+type Cluster struct {
+	t     testing.TB
+	dir   string
+	addrs []string
+	nodes map[string]*Process // by id
+}
+
+// StartCluster returns when all nodes are ready.
+func StartCluster(t testing.TB) *Cluster {
+	c := &Cluster{t: t, dir: t.TempDir(), nodes: map[string]*Process{}}
+	key := c.file(base64.StdEncoding.EncodeToString([]byte("a gossip key for tests, 32 bytes")))
+	seeds := []string{FreeAddr(t), FreeAddr(t), FreeAddr(t)}
+	for i, gossip := range seeds {
+		id, addr := fmt.Sprint("n", i+1), FreeAddr(t)
+		config := c.file(string(JSON(t, Map{
+			"node":     Map{"id": id, "data_dir": t.TempDir(), "http": addr, "raft": FreeAddr(t), "gossip": gossip, "debug": ""},
+			"cluster":  Map{"name": "connect", "seeds": seeds, "gossip_keys": []string{"${file:" + key + "}"}},
+			"wal":      Map{"segment_bytes": "16MiB"},
+			"emitters": Map{"secret_dirs": []string{c.dir}},
+		})))
+		node := NewProcess(t, Binary(t, "penstock"), "server", "--config", config)
+		node.Env = []string{"AWS_EC2_METADATA_DISABLED=true"}
+		node.Start()
+		c.nodes[id], c.addrs = node, append(c.addrs, addr)
+	}
+	c.waitReady()
+	return c
+}
+
+func (c *Cluster) waitReady() {
+	out, err := c.Run("health", "--ready", "--wait", patience.String())
+	require.NoError(c.t, err, out)
+}
+
+// file writes a new file in the directory from which the nodes take secrets.
+func (c *Cluster) file(content string) (path string) {
+	f, err := os.CreateTemp(c.dir, "")
+	require.NoError(c.t, err)
+	_, err = f.WriteString(content)
+	require.NoError(c.t, errors.Join(err, f.Close()))
+	return f.Name()
+}
+
+// Run runs a penstock command against the cluster, and returns all its output.
+func (c *Cluster) Run(args ...string) (string, error) {
+	args = append([]string{"--addr", strings.Join(c.addrs, ",")}, args...)
+	out, err := exec.CommandContext(c.t.Context(), Binary(c.t, "penstock"), args...).CombinedOutput()
+	return string(out), err
+}
+
+// request asks one node after the other, until one answers 200. It is safe for concurrent use.
+func (c *Cluster) request(method, path string, body []byte) (answer []byte, err error) {
+	for _, addr := range c.addrs {
+		if answer, err = roundTrip(method, "http://"+addr+path, body); err == nil {
+			break
+		}
+	}
+	return answer, err
+}
+
+func roundTrip(method, url string, body []byte) ([]byte, error) {
+	req, err := http.NewRequest(method, url, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	req.Close = true
+	req.Header.Set("Content-Type", "application/cloudevents-batch+json")
+	resp, err := (&http.Client{Timeout: patience}).Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	answer, err := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s: %s", resp.Status, answer)
+	}
+	return answer, err
+}
+
+func (c *Cluster) get(path string, v any) {
+	Eventually(c.t, "GET "+path, func() error {
+		answer, err := c.request(http.MethodGet, path, nil)
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(answer, v)
+	})
+}
+
+// owner returns a node that runs connectors, and their process ids.
+func (c *Cluster) owner() (node *Process, connectors []int) {
+	Eventually(c.t, "a connector", func() error {
+		for _, node = range c.nodes {
+			if connectors = node.children(); len(connectors) > 0 {
+				return nil
+			}
+		}
+		return errors.New("no node has a child process")
+	})
+	return node, connectors
+}
+
+// KillConnectors kills the connectors of all nodes, at least one.
+func (c *Cluster) KillConnectors() {
+	c.owner()
+	for _, node := range c.nodes {
+		for _, pid := range node.children() {
+			_ = syscall.Kill(pid, syscall.SIGKILL)
+		}
+	}
+}
+
+// KillOwner kills a node that runs a connector, calls meanwhile, and starts the node again.
+func (c *Cluster) KillOwner(meanwhile func()) {
+	node, _ := c.owner()
+	c.kill(node, meanwhile)
+}
+
+// KillLeader kills the leader, calls meanwhile, and starts the node again.
+func (c *Cluster) KillLeader(meanwhile func()) {
+	var status struct{ Leader string }
+	Eventually(c.t, "a leader", func() error {
+		if c.get("/v1/cluster", &status); status.Leader == "" {
+			return errors.New("none is known")
+		}
+		return nil
+	})
+	c.kill(c.nodes[status.Leader], meanwhile)
+}
+
+func (c *Cluster) kill(node *Process, meanwhile func()) {
+	node.Stop()
+	meanwhile()
+	node.Start()
+	c.waitReady()
+}
+
+// logs returns the output of all nodes.
+func (c *Cluster) logs() (all string) {
+	for _, node := range c.nodes {
+		all += node.Log()
+	}
+	return all
+}
+
+// Metrics returns the metrics of all nodes that answer.
+func (c *Cluster) Metrics() (all string) {
+	for _, addr := range c.addrs {
+		text, _ := roundTrip(http.MethodGet, "http://"+addr+"/metrics", nil)
+		all += string(text)
+	}
+	return all
+}

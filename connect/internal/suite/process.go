@@ -1,0 +1,124 @@
+package suite
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// patience bounds every wait. It is long, because the tests must hold on a loaded machine.
+const patience = 90 * time.Second
+
+// Eventually repeats f until it returns nil.
+func Eventually(t testing.TB, what string, f func() error) {
+	t.Helper()
+	deadline := time.Now().Add(patience)
+	for err := f(); err != nil; err = f() {
+		if time.Now().After(deadline) {
+			t.Fatalf("waited %s for %s: %v", patience, what, err)
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+var portsTried atomic.Int64
+
+// FreeAddr returns a loopback address below the ephemeral ports, so that no connection takes it while its server is down.
+func FreeAddr(t testing.TB) (addr string) {
+	Eventually(t, "a free port", func() error {
+		addr = fmt.Sprintf("127.0.0.1:%d", 10_000+(int64(os.Getpid())*211+portsTried.Add(1))%22_000)
+		l, err := net.Listen("tcp", addr)
+		if err != nil {
+			return err
+		}
+		return l.Close()
+	})
+	return addr
+}
+
+// Binary finds a program beside PENSTOCK_BINARY, or else in PATH.
+func Binary(t testing.TB, name string) string {
+	t.Helper()
+	path, err := exec.LookPath(filepath.Join(filepath.Dir(os.Getenv("PENSTOCK_BINARY")), name))
+	if err != nil {
+		path, err = exec.LookPath(name)
+	}
+	require.NoError(t, err, "make test-connect builds %s and sets PENSTOCK_BINARY", name)
+	return path
+}
+
+// Process is a server that a test can crash and start again. It never outlives the test.
+type Process struct {
+	// Set these before Start.
+	Env   []string
+	User  *syscall.Credential
+	Crash syscall.Signal // the signal that Stop sends
+
+	t    testing.TB
+	argv []string
+	log  string
+	cmd  *exec.Cmd
+}
+
+// NewProcess does not start the process. If the test fails, it prints the end of the process's output.
+func NewProcess(t testing.TB, argv ...string) *Process {
+	p := &Process{Crash: syscall.SIGKILL, t: t, argv: argv, log: filepath.Join(t.TempDir(), "log")}
+	t.Cleanup(func() {
+		p.Stop()
+		if log := p.Log(); t.Failed() {
+			t.Logf("output of %s:\n%s", argv[0], log[max(0, len(log)-2500):])
+		}
+	})
+	return p
+}
+
+// Start starts the process, and does not wait until it is ready.
+func (p *Process) Start() {
+	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	require.NoError(p.t, err)
+	defer log.Close()
+	cmd := exec.Command(p.argv[0], p.argv[1:]...)
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", append(os.Environ(), p.Env...), log, log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: p.Crash, Credential: p.User}
+	require.NoError(p.t, cmd.Start())
+	p.cmd = cmd
+}
+
+// Stop crashes the process if it runs, and waits for its end.
+func (p *Process) Stop() {
+	if p.cmd == nil {
+		return
+	}
+	_ = p.cmd.Process.Signal(p.Crash)
+	_ = p.cmd.Wait()
+	p.cmd = nil
+}
+
+// Log returns the output of all runs.
+func (p *Process) Log() string {
+	b, _ := os.ReadFile(p.log)
+	return string(b)
+}
+
+// children returns the ids of the processes that p started and that still run.
+func (p *Process) children() (pids []int) {
+	files, _ := filepath.Glob("/proc/[0-9]*/stat")
+	for _, file := range files {
+		var pid, parent int
+		var name, state string
+		stat, _ := os.ReadFile(file)
+		_, err := fmt.Sscan(string(stat), &pid, &name, &state, &parent)
+		if err == nil && p.cmd != nil && parent == p.cmd.Process.Pid && state != "Z" {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}

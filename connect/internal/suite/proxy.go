@@ -1,0 +1,105 @@
+package suite
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Proxy forwards TCP connections to a server, and loses answers on demand.
+type Proxy struct {
+	Addr string
+
+	t    testing.TB
+	next atomic.Pointer[loss]
+}
+
+// loss is an order to lose one answer.
+type loss struct {
+	marker []byte
+	done   chan struct{}
+}
+
+// NewProxy forwards to target until the test ends.
+func NewProxy(t testing.TB, target string) *Proxy {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	p := &Proxy{Addr: listener.Addr().String(), t: t}
+	var running sync.WaitGroup
+	running.Go(func() {
+		for {
+			client, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			running.Go(func() { p.serve(client, target) })
+		}
+	})
+	t.Cleanup(func() {
+		listener.Close()
+		running.Wait()
+	})
+	return p
+}
+
+// LoseAnswer forwards the next request that contains marker, and cuts the connection when the server answers.
+// It returns after the cut.
+func (p *Proxy) LoseAnswer(marker string) {
+	l := &loss{[]byte(marker), make(chan struct{})}
+	p.next.Store(l)
+	select {
+	case <-l.done:
+	case <-time.After(patience):
+		p.t.Fatalf("the server answered no request that contains %q", marker)
+	}
+}
+
+func (p *Proxy) serve(client net.Conn, target string) {
+	defer client.Close()
+	defer context.AfterFunc(p.t.Context(), func() { client.Close() })()
+	server, err := net.Dial("tcp", target)
+	if err != nil {
+		return
+	}
+	var matched atomic.Pointer[loss]
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	requests.Go(func() {
+		forward(server, client, func(request []byte) bool {
+			if l := p.next.Load(); l != nil && bytes.Contains(request, l.marker) {
+				matched.Store(l)
+			}
+			return true
+		})
+	})
+	forward(client, server, func([]byte) bool {
+		l := matched.Load()
+		if l == nil || !p.next.CompareAndSwap(l, nil) {
+			return true
+		}
+		close(l.done)
+		return false
+	})
+}
+
+// forward copies until a connection fails or pass refuses a chunk. It then closes both connections.
+func forward(to, from net.Conn, pass func([]byte) bool) {
+	defer to.Close()
+	defer from.Close()
+	buf := make([]byte, 64<<10)
+	for {
+		n, err := from.Read(buf)
+		if err != nil || !pass(buf[:n]) {
+			return
+		}
+		if _, err := to.Write(buf[:n]); err != nil {
+			return
+		}
+	}
+}
