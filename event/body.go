@@ -84,6 +84,11 @@ func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, er
 	return inflate(encoding, b, limit, over, reserve, workOf(body))
 }
 
+// ReadRaw reads a body of at most lim.BodyBytes, without decompressing it. Errors are as for ParseHTTP.
+func ReadRaw(body io.Reader, lim Limits) ([]byte, error) {
+	return readBody(nil, body, lim.WithDefaults().BodyBytes, "body")
+}
+
 // smallBody limits the output and the window of the first, cheap attempt to decompress.
 const smallBody = 16 << 10
 

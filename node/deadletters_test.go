@@ -71,7 +71,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 	r := start(t, cfg)
 	status, out := r.do(http.MethodPut, "/v1/channels/orders", fmt.Sprintf(
 		`{"name":"orders","semantics":"at-least-once","order":"none","emitters":[{"name":"billing","kind":"webhook","webhook":{"url":%q}}]}`, web.URL+"/hook/it"))
-	require.Equal(t, 200, status, out)
+	require.Equal(t, 201, status, out)
 	for i := range 6 {
 		status, out := r.do(http.MethodPost, "/v1/channels/orders/events", fmt.Sprintf(`{"n":%d}`, i))
 		require.Equal(t, 200, status, out)

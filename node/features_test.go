@@ -127,7 +127,7 @@ func TestHeldNodeRefusesNewFeaturesUntilTheHoldEnds(t *testing.T) {
 		level  string
 		status int
 		answer string
-	}{{"2", http.StatusConflict, "waiting for " + cfg.Node.ID}, {strconv.Itoa(fsm.FeatureLevel), http.StatusOK, `"changed":true`}} {
+	}{{"2", http.StatusConflict, "waiting for " + cfg.Node.ID}, {strconv.Itoa(fsm.FeatureLevel), http.StatusCreated, `"changed":true`}} {
 		r := start(t, cfg)
 		require.Eventually(t, func() bool {
 			_, status := r.request("GET", "/v1/cluster", "", nil)

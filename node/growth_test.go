@@ -22,7 +22,7 @@ func TestSmallEventsKeepTheLogWithinItsBound(t *testing.T) {
 	r := start(t, cfg)
 	code, body := r.request("PUT", "/v1/channels/orders", "application/json", strings.NewReader(
 		`{"semantics":"at-least-once","order":"none","retention":{"keep":"0s"},"emitters":[{"name":"out","kind":"stdout"}]}`))
-	require.Equal(t, 200, code, body)
+	require.Equal(t, 201, code, body)
 	client, most := &http.Client{Transport: &http.Transport{}}, 0.0
 	defer client.CloseIdleConnections()
 	event := `"` + strings.Repeat("x", 98) + `"`

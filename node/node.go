@@ -301,8 +301,8 @@ func (n *Node) openAPI() {
 	n.api = api.New(apiConfig(n.cfg.Limits), api.Deps{
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
-		Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups,
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
+		Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
 	})
 }
 

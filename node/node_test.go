@@ -129,7 +129,7 @@ func (r *running) putChannel(name string) {
 	r.t.Helper()
 	code, body := r.request("PUT", "/v1/channels/"+name, "application/json",
 		strings.NewReader(`{"semantics":"at-least-once","order":"none","emitters":[{"name":"out","kind":"stdout"}]}`))
-	require.Equal(r.t, 200, code, body)
+	require.Contains(r.t, []int{200, 201}, code, body)
 }
 
 func (r *running) marker() bool {

@@ -97,6 +97,7 @@ func (a *app) applyChannels(ctx context.Context, channels []spec.Channel, o clie
 			failed = fmt.Errorf("channel %q: %w", ch.Name, mentionDiscard(failed, o))
 			break
 		}
+		printWarnings(a, one)
 		applied = append(applied, one)
 	}
 	if failed != nil && len(applied) == 0 {
@@ -105,14 +106,26 @@ func (a *app) applyChannels(ctx context.Context, channels []spec.Channel, o clie
 	err = a.print(map[string]any{"channels": applied}, func(w io.Writer) {
 		row(w, "CHANNEL", "SEMANTICS", "VERSION", "RESULT")
 		for _, c := range applied {
-			result := "unchanged"
-			if c.Changed {
-				result = "changed"
-			}
-			row(w, c.Name, c.Semantics, c.Version, result)
+			row(w, c.Name, c.Semantics, c.Version, resultOf(c))
 		}
 	})
 	return errors.Join(failed, err)
+}
+
+func resultOf(c client.Applied) string {
+	switch {
+	case !c.Changed:
+		return "unchanged"
+	case c.Version == 1:
+		return "created"
+	}
+	return "changed"
+}
+
+func printWarnings(a *app, c client.Applied) {
+	for _, warning := range c.Warnings {
+		a.talk("penstock: warning: channel %s: %s", c.Name, warning)
+	}
 }
 
 // dryRunChannels shows what applying the channels would change, field by field.
@@ -132,6 +145,7 @@ func (a *app) dryRunChannels(ctx context.Context, channels []spec.Channel, o cli
 		if one.Refused != "" {
 			refused = errors.Join(refused, fmt.Errorf("channel %q would be refused: %s (--discard drops them)", ch.Name, one.Refused))
 		}
+		printWarnings(a, one)
 		would = append(would, one)
 	}
 	err = a.print(map[string]any{"channels": would}, func(w io.Writer) {

@@ -4,6 +4,8 @@ channels:
   - name: orders                   # 1 to 63 of a-z 0-9 . _ -
     semantics: at-least-once       # at-most-once | at-least-once | exactly-once; required
     order: key                     # none | key | total; required
+    key_from: [/customer]          # fields of the data that form the order key, unless the event brings its own
+    on_missing_key: reject         # reject | unordered: how order key treats an event without a key
     # on_key_failure: park         # park | skip: whether later events of a key wait for a failing event
     # source: /channels/orders     # CloudEvents source given to plain JSON
     # type: penstock.event         # CloudEvents type given to plain JSON

@@ -24,7 +24,9 @@ func TestEveryExampleOfAChannelIsAccepted(t *testing.T) {
 	require.NoError(t, err)
 	receiving, err := os.ReadFile("../../docs/receiving.md")
 	require.NoError(t, err)
-	blocks := yamlBlock.FindAllStringSubmatch(string(doc)+string(receiving), -1)
+	inbound, err := os.ReadFile("../../docs/inbound.md")
+	require.NoError(t, err)
+	blocks := yamlBlock.FindAllStringSubmatch(string(doc)+string(receiving)+string(inbound), -1)
 	require.GreaterOrEqual(t, len(blocks), 2)
 	for _, b := range blocks {
 		texts = append(texts, b[1])

@@ -57,6 +57,7 @@ The exit code is 5 if there was nothing to send.`,
 	f.BoolVar(&cfg.Fresh, "fresh", false, "use new ids, so that events sent before are accepted again")
 	f.StringVar(&cfg.EventSource, "event-source", "", "source attribute of plain JSON (default: the channel's)")
 	f.StringVar(&cfg.EventType, "event-type", "", "type attribute of plain JSON (default: the channel's)")
+	f.StringVar(&cfg.EventKey, "event-key", "", "order key of plain JSON (default: from the channel's key_from)")
 	f.StringVar(&maxBytes, "batch-bytes", maxBytes, "maximum size of one request")
 	f.IntVar(&cfg.MaxEvents, "batch-events", 1000, "maximum number of events in one request")
 	f.DurationVar(&cfg.RetryFor, "retry-for", 2*time.Minute, "how long to retry one request before giving up")

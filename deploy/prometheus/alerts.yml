@@ -56,6 +56,22 @@ groups:
           summary: "The oldest poison event on {{ $labels.instance }} is over a day old"
           description: "The log must keep a poison event until you replay or discard it."
           runbook: docs/operations.md#penstockpoisonage
+      - alert: PenstockPoisonAccepted
+        expr: 'sum by (instance) (increase(penstock_node_ingest_events_total{result="poisoned"}[15m])) > 0'
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} accepted invalid events as poison"
+          description: "A signed webhook or another event could not be used. Its raw bytes are kept."
+          runbook: docs/operations.md#penstockpoisonaccepted
+      - alert: PenstockInboundRefused
+        expr: 'sum by (instance) (increase(penstock_node_refused_requests_total{reason="inbound"}[15m])) > 0'
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refused inbound webhooks"
+          description: "The cause was not a wrong signature. Some senders do not repeat a webhook."
+          runbook: docs/operations.md#penstockinboundrefused
       - alert: PenstockPoisonRate
         expr: "sum by (channel, emitter) (rate(penstock_emit_deliveries_total{outcome=\"poison\"}[5m])) > 0.1"
         for: 5m

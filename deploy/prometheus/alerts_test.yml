@@ -164,6 +164,56 @@ tests:
         alertname: PenstockPoisonAge
         exp_alerts: []
   - interval: 1m
+    name: PenstockPoisonAccepted fires
+    input_series:
+      - series: 'penstock_node_ingest_events_total{instance="n1",result="poisoned"}'
+        values: "0x5 1x10"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: PenstockPoisonAccepted
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: n1
+            exp_annotations:
+              summary: "n1 accepted invalid events as poison"
+              description: "A signed webhook or another event could not be used. Its raw bytes are kept."
+              runbook: docs/operations.md#penstockpoisonaccepted
+  - interval: 1m
+    name: PenstockPoisonAccepted is quiet
+    input_series:
+      - series: 'penstock_node_ingest_events_total{instance="n1",result="poisoned"}'
+        values: "1x15"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: PenstockPoisonAccepted
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockInboundRefused fires
+    input_series:
+      - series: 'penstock_node_refused_requests_total{instance="n1",reason="inbound"}'
+        values: "0x5 1x10"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: PenstockInboundRefused
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: n1
+            exp_annotations:
+              summary: "n1 refused inbound webhooks"
+              description: "The cause was not a wrong signature. Some senders do not repeat a webhook."
+              runbook: docs/operations.md#penstockinboundrefused
+  - interval: 1m
+    name: PenstockInboundRefused is quiet
+    input_series:
+      - series: 'penstock_node_refused_requests_total{instance="n1",reason="inbound"}'
+        values: "1x15"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: PenstockInboundRefused
+        exp_alerts: []
+  - interval: 1m
     name: PenstockPoisonRate fires
     input_series:
       - series: 'penstock_emit_deliveries_total{channel="c",emitter="e",outcome="poison",instance="a"}'

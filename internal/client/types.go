@@ -58,11 +58,12 @@ type Dedup struct {
 
 // Applied is the answer to a PUT of a channel.
 type Applied struct {
-	Name      string `json:"name"`
-	Index     uint64 `json:"index"`
-	Version   uint64 `json:"version"`
-	Changed   bool   `json:"changed"`
-	Semantics string `json:"semantics"`
+	Name      string   `json:"name"`
+	Index     uint64   `json:"index"`
+	Version   uint64   `json:"version"`
+	Changed   bool     `json:"changed"`
+	Semantics string   `json:"semantics"`
+	Warnings  []string `json:"warnings,omitempty"`
 	// Set only by a dry run: the changes, and the reason if they would be refused.
 	DryRun  bool          `json:"dry_run,omitempty"`
 	Changes []spec.Change `json:"changes,omitempty"`
@@ -126,7 +127,7 @@ type ExplainedEvent struct {
 	Source     string         `json:"source"`
 	Channel    string         `json:"channel"`
 	Position   event.Position `json:"position"`
-	AcceptedAt string         `json:"accepted_at"`
+	AcceptedAt string         `json:"accepted_at,omitempty"`
 	Readable   bool           `json:"readable"` // false once the log no longer holds it: its deliveries are resolved
 	Deliveries []Delivery     `json:"deliveries"`
 }
@@ -137,12 +138,12 @@ type Delivery struct {
 	State        string `json:"state"`
 	CompactionID string `json:"compaction_id"`
 	Attempts     uint32 `json:"attempts"`
-	LastAttempt  string `json:"last_attempt"`
+	LastAttempt  string `json:"last_attempt,omitempty"`
 	LastClass    string `json:"last_class"`
 	LastStatus   int    `json:"last_status"`
 	LastReason   string `json:"last_reason"`
 	Next         string `json:"next"`
-	NextAttempt  string `json:"next_attempt"`
+	NextAttempt  string `json:"next_attempt,omitempty"`
 	Owner        string `json:"owner"`
 	Epoch        uint64 `json:"epoch"`
 	DeadLetterID string `json:"dead_letter_id"`

@@ -29,6 +29,9 @@ var (
 // HasReference reports whether text contains a reference.
 func HasReference(text string) bool { return reference.MatchString(text) }
 
+// References returns the references in text, in order.
+func References(text string) []string { return reference.FindAllString(text, -1) }
+
 // Replace replaces each reference in text by the result of value. It does not search the results for further
 // references.
 func Replace(text string, value func(ref string) (string, error)) (string, error) {

@@ -9,20 +9,24 @@ import (
 
 // Change is one field that differs between two specs. From is empty for an addition, To for a removal.
 type Change struct {
-	Path string `json:"path"`
-	From string `json:"from,omitempty"`
-	To   string `json:"to,omitempty"`
+	Path string          `json:"path"`
+	From json.RawMessage `json:"from,omitempty"`
+	To   json.RawMessage `json:"to,omitempty"`
 }
+
+// maxShown bounds a value in Change.String, in bytes.
+const maxShown = 2000
 
 // String formats the change on one line.
 func (c Change) String() string {
+	from, to := cut(string(c.From), maxShown), cut(string(c.To), maxShown)
 	switch {
-	case c.From == "":
-		return fmt.Sprintf("+ %s: %s", c.Path, c.To)
-	case c.To == "":
-		return fmt.Sprintf("- %s: %s", c.Path, c.From)
+	case from == "":
+		return fmt.Sprintf("+ %s: %s", c.Path, to)
+	case to == "":
+		return fmt.Sprintf("- %s: %s", c.Path, from)
 	}
-	return fmt.Sprintf("~ %s: %s -> %s", c.Path, c.From, c.To)
+	return fmt.Sprintf("~ %s: %s -> %s", c.Path, from, to)
 }
 
 // Diff lists the fields that differ between two specs, with their values as JSON. It matches emitters by
@@ -73,8 +77,8 @@ func diffValues(all *[]Change, path string, from, to any) {
 		}
 		return
 	}
-	x, y := shown(from), shown(to)
-	if x != y {
+	x, y := encoded(from), encoded(to)
+	if !slices.Equal(x, y) {
 		*all = append(*all, Change{Path: path, From: x, To: y})
 	}
 }
@@ -89,13 +93,10 @@ func joinPath(path, key string) string {
 	return path + "." + key
 }
 
-func shown(v any) string {
+func encoded(v any) json.RawMessage {
 	if v == nil {
-		return ""
+		return nil
 	}
-	b, err := json.Marshal(v)
-	if err != nil {
-		return ""
-	}
-	return cut(string(b), 2000)
+	b, _ := json.Marshal(v) // v was decoded from JSON
+	return b
 }

@@ -25,5 +25,5 @@ func TestSourceErrorsNameTheField(t *testing.T) {
 
 func TestDiffMatchesSourcesByName(t *testing.T) {
 	from, to := channelWithSources(t, `{name: a, plugin: {name: p}}`), channelWithSources(t, `{name: a, plugin: {name: q}}`)
-	require.Equal(t, []Change{{"sources[a].plugin.name", `"p"`, `"q"`}}, Diff(from, to))
+	require.Equal(t, []Change{{"sources[a].plugin.name", []byte(`"p"`), []byte(`"q"`)}}, Diff(from, to))
 }

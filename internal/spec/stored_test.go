@@ -27,7 +27,7 @@ func TestBatchIsShownToUsersAndStoredAsCompaction(t *testing.T) {
 
 		next := c.clone()
 		next.Emitters[0].Compaction.Events = 8
-		require.Equal(t, []Change{{"emitters[e].batch.events", "7", "8"}}, Diff(&c, &next))
+		require.Equal(t, []Change{{"emitters[e].batch.events", []byte("7"), []byte("8")}}, Diff(&c, &next))
 
 		_, err = ParseStored(text)
 		require.Equal(t, key == "batch", err != nil, "older nodes reject batch in the log")

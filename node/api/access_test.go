@@ -121,6 +121,7 @@ var mayDo = map[string]string{
 	"POST /v1/cluster/backup":                                 "", // admin and consumer
 	"PUT /v1/cluster/dedup":                                   "operator admin",
 	"GET /metrics":                                            "viewer operator admin",
+	"POST /v1/channels/{channel}/inbound":                     "everybody",
 	"GET /healthz":                                            "everybody",
 	"GET /readyz":                                             "everybody",
 }
@@ -342,7 +343,7 @@ func TestSwitchesAcceptOnlyTheirOwnValues(t *testing.T) {
 	changed.Retention.Keep *= 2
 	changed.ApplyDefaults()
 	as := "Authorization: Bearer " + tokens["all"]
-	for _, query := range []string{"dry_run=true", "dry_run", "discard=yes"} {
+	for _, query := range []string{"dry_run=yes", "dry_run", "discard=yes"} {
 		p := s.call("PUT", "/v1/channels/orders?"+query, string(changed.Canonical()), as).problem(400, "bad-request")
 		require.Contains(t, p.Detail, "want 1 or 0")
 	}
@@ -350,7 +351,7 @@ func TestSwitchesAcceptOnlyTheirOwnValues(t *testing.T) {
 	require.Equal(t, before.Version, now.Version)
 	for path, status := range map[string]int{
 		"/v1/dlq/export?state=posion": 400, "/v1/dlq/export?state=poison&channel=": 200, "/v1/dlq?state=posion": 400, "/v1/dlq?state=&stale=0": 200,
-		"/v1/audit?order=newst": 400, "/v1/audit?open=true": 400, "/v1/audit?order=newest&open=1": 200,
+		"/v1/audit?order=newst": 400, "/v1/audit?open=on": 400, "/v1/audit?order=newest&open=1": 200,
 	} {
 		require.Equal(t, status, s.call("GET", path, "", as).code, path)
 	}

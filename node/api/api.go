@@ -25,6 +25,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
+	"penstock/internal/secret"
 	"penstock/node/access"
 	"penstock/node/audit"
 	"penstock/node/deadletter"
@@ -90,6 +91,7 @@ type Deps struct {
 	Audit   Auditor
 	Backups Backups
 	Sources Sources
+	Secrets *secret.Store
 
 	DeadLetters *deadletter.Service
 	Volume      *dlq.Volume
@@ -109,11 +111,14 @@ type API struct {
 	answers *rate.Limiter // limits log lines about failed requests
 	mux     *http.ServeMux
 	longest time.Duration // the value of Longest at startup
+
+	admitInbound *admission // see inboundAPI
 }
 
 // SetConfig changes the limits while the API is serving.
 func (a *API) SetConfig(cfg Config) {
 	a.cfg.Store(&cfg)
+	a.admitInbound.resize(inboundLimits(cfg))
 	a.admit.resize(cfg.InFlight, cfg.InFlightBytes)
 }
 
@@ -127,7 +132,7 @@ func New(cfg Config, deps Deps) *API {
 	a := &API{
 		backend: &backend{deps: deps, metrics: newMetrics(deps.Metrics, admit, places)},
 		admit:   admit, answers: rate.NewLimiter(5, 20),
-		cores: places, pages: newPageSlots(),
+		cores: places, pages: newPageSlots(), admitInbound: newAdmission(inboundLimits(cfg)),
 	}
 	a.cfg.Store(&cfg)
 	a.longest = a.Longest()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 
@@ -83,7 +82,7 @@ func (a *backend) actProblem(err error) *problem {
 }
 
 func (a clusterAPI) listAudit(r *http.Request) (any, *problem) {
-	q, prob := auditQueryOf(r.URL.Query())
+	q, prob := auditQueryOf(r)
 	if prob != nil {
 		return nil, prob
 	}
@@ -106,8 +105,9 @@ func (a clusterAPI) listAudit(r *http.Request) (any, *problem) {
 	return answer, nil
 }
 
-func auditQueryOf(v url.Values) (fsm.AuditQuery, *problem) {
-	q := fsm.AuditQuery{Newest: v.Get("order") == "newest", OpenOnly: v.Get("open") == "1", Action: v.Get("action")}
+func auditQueryOf(r *http.Request) (fsm.AuditQuery, *problem) {
+	v := r.URL.Query()
+	q := fsm.AuditQuery{Newest: v.Get("order") == "newest", OpenOnly: isOn(r, "open"), Action: v.Get("action")}
 	var err error
 	if q.After, err = strconv.ParseUint(cmp.Or(v.Get("after"), "0"), 10, 64); err != nil {
 		return q, badRequest(fmt.Sprintf("after %.64q: want the seq of a record", v.Get("after")))

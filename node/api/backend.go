@@ -108,7 +108,7 @@ func (a *backend) fresh(ctx context.Context, r *http.Request) *problem {
 	return suggestStale(a.readIndex(ctx))
 }
 
-func stale(r *http.Request) bool { return r.URL.Query().Get("stale") == "1" }
+func stale(r *http.Request) bool { return isOn(r, "stale") }
 
 // suggestStale adds a hint about ?stale=1 to a 503.
 func suggestStale(prob *problem) *problem {

@@ -54,7 +54,7 @@ func (a channelAPI) getChannel(r *http.Request) (any, *problem) {
 	if prob != nil {
 		return nil, prob
 	}
-	return channelOf(ch), nil
+	return versioned{body: channelOf(ch), index: ch.Index, version: ch.Version}, nil
 }
 
 func (a channelAPI) putChannel(r *http.Request) (any, *problem) {
@@ -71,7 +71,7 @@ func (a channelAPI) putChannel(r *http.Request) (any, *problem) {
 	if prob := waitForCore(ctx); prob != nil { // validation compiles the schema
 		return nil, prob
 	}
-	dryRun := r.URL.Query().Get("dry_run") == "1"
+	dryRun := isOn(r, "dry_run")
 	want, err := channelSpec(r.PathValue("channel"), body)
 	switch {
 	case err != nil && dryRun:
@@ -79,23 +79,49 @@ func (a channelAPI) putChannel(r *http.Request) (any, *problem) {
 	case err != nil:
 		return nil, a.reject(ctx, act, badSpec(err.Error()))
 	}
+	return a.applySpec(ctx, r, act, &want)
+}
+
+// applySpec makes a valid spec the channel's, or only describes the change in a dry run.
+func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Act, want *spec.Channel) (any, *problem) {
 	if prob := a.readIndex(ctx); prob != nil {
 		return nil, prob
 	}
-	cmd := command.ChannelPut{Spec: want.Canonical(), Discard: discards(r)}
+	a.awaitFeatures(ctx)
+	have, _ := a.deps.Machine.Channel(want.Name)
+	version, prob := ifMatch(r, have)
+	if prob != nil {
+		return nil, prob
+	}
+	a.defaultMissingKey(want, &have.Spec)
+	cmd := command.ChannelPut{Spec: want.Canonical(), Discard: discards(r), IfVersion: version}
 	if prob := a.requireEnabled(cmd, "channel not changed"); prob != nil {
 		return nil, prob
 	}
-	if dryRun {
-		return a.dryRun(&want, discards(r)), nil
+	if isOn(r, "dry_run") {
+		return a.withWarnings(ctx, want, a.dryRun(want, discards(r))), nil
 	}
-	if ch, same := a.deps.Machine.ChannelIs(want.Name, cmd.Spec); same {
-		return a.changeAnswer(ch.Name, command.ChannelResult{Index: ch.Index, Version: ch.Version}), nil
+	ch, same := a.deps.Machine.ChannelIs(want.Name, cmd.Spec)
+	result := command.ChannelResult{Index: ch.Index, Version: ch.Version}
+	if !same {
+		if result, prob = a.changeChannel(ctx, act, want, discards(r), cmd); prob != nil {
+			return nil, prob
+		}
 	}
-	return a.changeChannel(ctx, act, &want, discards(r), cmd)
+	return versioned{
+		body:  a.withWarnings(ctx, want, a.changeAnswer(want.Name, result)),
+		index: result.Index, version: result.Version, created: result.Changed && result.Version == 1,
+	}, nil
 }
 
-func discards(r *http.Request) bool { return r.URL.Query().Get("discard") == "1" }
+func (a channelAPI) withWarnings(ctx context.Context, want *spec.Channel, answer map[string]any) map[string]any {
+	if warnings := a.warnings(ctx, want); len(warnings) > 0 {
+		answer["warnings"] = warnings
+	}
+	return answer
+}
+
+func discards(r *http.Request) bool { return isOn(r, "discard") }
 
 func channelAct(r *http.Request, action string) (audit.Act, *problem) {
 	reason := r.URL.Query().Get("reason")
@@ -149,13 +175,17 @@ func (a channelAPI) deleteChannel(r *http.Request) (any, *problem) {
 	if prob != nil {
 		return nil, prob
 	}
+	if _, prob := ifMatch(r, ch); prob != nil {
+		return nil, prob
+	}
 	cmd := command.ChannelDelete{Name: ch.Name, Discard: discards(r)}
-	return a.changeChannel(ctx, act, &spec.Channel{Name: ch.Name}, discards(r), cmd)
+	result, prob := a.changeChannel(ctx, act, &spec.Channel{Name: ch.Name}, discards(r), cmd)
+	return a.changeAnswer(ch.Name, result), prob
 }
 
 // changeChannel commits cmd, which turns the channel into want. It returns once this node has applied the change,
 // so that the client's next request sees it.
-func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec.Channel, discard bool, cmd command.Command) (any, *problem) {
+func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec.Channel, discard bool, cmd command.Command) (command.ChannelResult, *problem) {
 	var detail string
 	if ch, ok := a.deps.Machine.Channel(want.Name); ok && discard {
 		if lost := a.deliveriesAtRisk(ch, want); lost != "" {
@@ -174,11 +204,11 @@ func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec
 		return channelProblem(result)
 	})
 	if prob != nil {
-		return nil, prob
+		return result, prob
 	}
 	_ = a.readIndex(ctx) // the change is committed even if this fails
 	a.intake.Forget(a.channelExists)
-	return a.changeAnswer(want.Name, result), nil
+	return result, nil
 }
 
 // changeAnswer describes a channel after a change.
@@ -196,6 +226,8 @@ func channelProblem(r command.ChannelResult) *problem {
 		return nil
 	case command.NoSuchChannel:
 		return newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel", r.Message).notCommitted()
+	case command.VersionMismatch:
+		return preconditionFailed(r.Message)
 	case command.Malformed:
 		return badSpec(r.Message)
 	case command.HasDeliveries:

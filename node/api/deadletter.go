@@ -100,7 +100,7 @@ func (a deadLetterAPI) listDeadLetters(r *http.Request) (any, *problem) {
 	for _, d := range page {
 		out = append(out, deadLetterOf(d))
 	}
-	if q.Get("events") == "1" {
+	if isOn(r, "events") {
 		a.nameEvents(ctx, page, out, namedBytes)
 	}
 	answer := map[string]any{"dead_letters": out, "truncated": more}

@@ -57,7 +57,7 @@ func closeUnread(w http.ResponseWriter, q *http.Request) {
 }
 
 var (
-	onOff = []string{"1", "0"}
+	onOff = []string{"1", "0", "true", "false"}
 	// choices lists the values of enumerated parameters. An error message shows the first two.
 	choices = map[string][]string{
 		"detail": onOff, "discard": onOff, "dry_run": onOff, "force": onOff, "open": onOff, "stale": onOff,
@@ -65,7 +65,13 @@ var (
 	}
 )
 
-// checkQuery refuses unknown parameters and values, so that a typo such as ?dry_run=true cannot cause a real change.
+// isOn reports whether a switch in the query is set. checkQuery has refused all values but those of onOff.
+func isOn(r *http.Request, name string) bool {
+	value := r.URL.Query().Get(name)
+	return value == "1" || value == "true"
+}
+
+// checkQuery refuses unknown parameters and values, so that a typo such as ?dry_run=yes cannot cause a real change.
 func (r route) checkQuery(raw string) error {
 	if r.query == nil || raw == "" {
 		return nil

@@ -19,6 +19,7 @@ import (
 
 	"penstock/dlq"
 	"penstock/event"
+	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/internal/vfs/memfs"
 	"penstock/node/access"
@@ -64,6 +65,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*Config)) *surface {
 	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: auditor, Volume: volume, Logger: log})
 	return &surface{Bed: b, t: t, api: New(cfg, Deps{
 		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{}, Sources: noSources{},
+		Secrets: secret.NewStore(secret.Policy{Env: []string{"TEST_*"}}),
 		Cluster: b, Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Log: b.Log,
 		Ready: func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),
 	})}
@@ -131,7 +133,7 @@ func batch(ids ...string) string {
 
 func (a answer) ok(into any) answer {
 	a.t.Helper()
-	require.Equal(a.t, 200, a.code, a.body)
+	require.Contains(a.t, []int{200, 201}, a.code, a.body)
 	if into != nil {
 		require.NoError(a.t, json.Unmarshal([]byte(a.body), into), a.body)
 	}

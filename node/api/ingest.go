@@ -262,7 +262,7 @@ func (a ingestAPI) answer(r *http.Request, result command.BatchResult, events []
 			out.Conflicts++
 		}
 	}
-	if r.URL.Query().Get("detail") == "1" {
+	if isOn(r, "detail") {
 		out.Events = detail(result, events)
 	}
 	return out, nil

@@ -60,7 +60,7 @@ func (a clusterAPI) replaceMember(r *http.Request) (any, *problem) {
 
 func (a clusterAPI) removeMember(r *http.Request) (any, *problem) {
 	q := r.URL.Query()
-	req := memberRequest{ID: r.PathValue("id"), Reason: q.Get("reason"), Force: q.Get("force") == "1"}
+	req := memberRequest{ID: r.PathValue("id"), Reason: q.Get("reason"), Force: isOn(r, "force")}
 	return a.changeMembers(r, "cluster.remove", req, func(ctx context.Context) error { return a.deps.Cluster.Remove(ctx, req.ID, req.Force) })
 }
 

@@ -29,12 +29,13 @@ func newMetrics(reg prometheus.Registerer, admit *admission, places *cores.Cores
 		}, []string{"result"}),
 	}
 	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "penstock_node_refused_requests_total", Help: "Refused requests: no valid credential (unauthorized), no permission (forbidden), over a quota (quota), or an OIDC token that could not be checked (unverified).",
+		Name: "penstock_node_refused_requests_total", Help: "Refused requests: no valid credential (unauthorized), no permission (forbidden), over a quota (quota), or an OIDC token that could not be checked (unverified). " +
+			"Inbound webhooks: a wrong signature (signature), any other cause (inbound).",
 	}, []string{"reason"})
 	m.panics = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "penstock_node_panics_total", Help: "Panics in request handlers; any value above 0 is a bug.",
 	})
-	for _, r := range []string{"unauthorized", "forbidden", "quota", "unverified"} {
+	for _, r := range []string{"unauthorized", "forbidden", "quota", "unverified", "signature", "inbound"} {
 		m.refusals.WithLabelValues(r)
 	}
 	for _, r := range []string{"accepted", "duplicate", "poisoned", "rejected", "unknown"} {

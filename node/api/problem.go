@@ -26,6 +26,7 @@ const (
 	kindNotFound        = "not-found"
 	kindGone            = "gone"
 	kindConflict        = "conflict"
+	kindPrecondition    = "precondition-failed"
 	kindUnauthorized    = "unauthorized"
 	kindForbidden       = "forbidden"
 	kindOverloaded      = "overloaded"
@@ -99,9 +100,13 @@ func RefuseConnection(w http.ResponseWriter) {
 	newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded", "too many connections are open").notCommitted().write(w)
 }
 
-func writeJSON(w http.ResponseWriter, v any) {
+func setJSONHeaders(w http.ResponseWriter) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
+}
+
+func writeJSON(w http.ResponseWriter, v any) {
+	setJSONHeaders(w)
 	_ = json.NewEncoder(w).Encode(v)
 }
 

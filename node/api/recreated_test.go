@@ -17,8 +17,8 @@ func (s *surface) recreate(id string) {
 	s.Send("orders", id)
 }
 
-// R12: a reader that waited on the old channel skipped the first events of the new one.
-func TestAWaitingReaderSkipsNothingOfARecreatedChannel(t *testing.T) {
+// A reader that waited on the old channel skipped the first events of the new one.
+func TestR12AWaitingReaderSkipsNothingOfARecreatedChannel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())

@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"golang.org/x/time/rate"
 
 	"penstock/node/access"
 )
@@ -58,6 +59,7 @@ const (
 func (a *API) table() []route {
 	ingest, tail, explain := ingestAPI{a.backend, a.admit}, tailAPI{a.backend, a.pages}, explainAPI{a.backend}
 	channels, letters, nodes := channelAPI{a.backend}, deadLetterAPI{a.backend}, clusterAPI{a.backend}
+	webhooks := inboundAPI{ingestAPI{a.backend, a.admitInbound}, &rate.Sometimes{Interval: time.Minute}}
 	scrapes := views
 	if a.deps.OpenMetrics {
 		scrapes = everybody
@@ -65,6 +67,8 @@ func (a *API) table() []route {
 	return []route{
 		{pattern: "POST /v1/channels/{channel}/events", need: produces, query: q("source", "partition", "offset", "detail", "timeout"),
 			body: eventsBody, change: true, handle: ingest.ingest},
+		{pattern: "POST /v1/channels/{channel}/inbound", need: everybody, // the handler demands a signature
+			body: eventsBody, change: true, handle: webhooks.receive},
 		{pattern: "GET /v1/channels/{channel}/events", need: consumes, query: q("from", "limit", "wait"), handle: tail.tail},
 		{pattern: "GET /v1/channels/{channel}/ledger", need: views, query: q("stale"), handle: asJSON(channels.ledger)},
 		{pattern: "GET /v1/channels/{channel}/offsets", need: follows, query: q("stale"),
@@ -166,6 +170,10 @@ func asJSON(handle func(*http.Request) (any, *problem)) http.HandlerFunc {
 		answer, prob := handle(r)
 		if prob != nil {
 			prob.write(w)
+			return
+		}
+		if v, ok := answer.(versioned); ok {
+			v.write(w)
 			return
 		}
 		writeJSON(w, answer)

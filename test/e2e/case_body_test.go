@@ -28,7 +28,7 @@ func TestNoRouteTakesHalfOfABody(t *testing.T) {
 	tried := 0
 	for route := range matrix(t) {
 		method, pattern, _ := strings.Cut(route, " ")
-		if method == "GET" || strings.HasSuffix(pattern, "/events") { // events have their own rules
+		if method == "GET" || strings.HasSuffix(pattern, "/events") || strings.HasSuffix(pattern, "/inbound") { // events have their own rules
 			continue
 		}
 		tried++

@@ -90,7 +90,7 @@ func TestCertificateRolesAndQuotasThroughAnyNode(t *testing.T) {
 		return answer
 	}
 	const channel = "/v1/channels/orders"
-	expect(200, g.nodes[0], "ada", "PUT", channel, `{"semantics":"at-least-once","order":"none","schema":{"type":"object"}}`)
+	expect(201, g.nodes[0], "ada", "PUT", channel, `{"semantics":"at-least-once","order":"none","schema":{"type":"object"}}`)
 	for _, p := range g.nodes {
 		expect(401, p, "anonymous", "DELETE", channel, "")
 		expect(401, p, "n1", "DELETE", channel, "")

@@ -45,7 +45,7 @@ func startWithIssuer(t *testing.T) ssoCluster {
 	for _, p := range c.nodes {
 		p.waitReady(time.Minute)
 	}
-	c.follower().expect(200, c.issuer.Login("ada", "platform"), "PUT", "/v1/channels/orders", string(channelSpec("orders", "")))
+	c.follower().expect(201, c.issuer.Login("ada", "platform"), "PUT", "/v1/channels/orders", string(channelSpec("orders", "")))
 	return c
 }
 
@@ -104,7 +104,7 @@ func TestOIDCRolesHoldThroughAnyNode(t *testing.T) {
 		p.expect(200, shop, "POST", ordersEvents, "{}")
 		p.expect(200, shop, "GET", ordersEvents, "")
 		p.expect(403, shop, "DELETE", "/v1/channels/orders", "")
-		p.expect(200, admin, "PUT", "/v1/channels/"+p.id, string(channelSpec(p.id, "")))
+		p.expect(201, admin, "PUT", "/v1/channels/"+p.id, string(channelSpec(p.id, "")))
 		p.expect(403, admin, "POST", ordersEvents, "{}")
 		p.expect(403, guest, "DELETE", "/v1/channels/orders", "")
 	}

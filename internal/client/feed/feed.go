@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -43,8 +44,8 @@ type Config struct {
 	Close             bool
 	// Fresh makes new ids on each run, so that the same file sent again makes new events.
 	Fresh bool
-	// EventSource and EventType wrap plain JSON; empty: the channel's.
-	EventSource, EventType string
+	// EventSource, EventType and EventKey wrap plain JSON; empty: the channel's.
+	EventSource, EventType, EventKey string
 	// RetryFor bounds how long one request is repeated. Default 2m.
 	RetryFor time.Duration
 	// Progress, when set, is called after each request.
@@ -291,6 +292,9 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (client.
 	o := client.SendOptions{IdempotencyKey: b.key(records, body), Header: http.Header{}}
 	if f.cfg.EventSource != "" {
 		o.Header.Set("Penstock-Source", f.cfg.EventSource)
+	}
+	if f.cfg.EventKey != "" {
+		o.Header.Set("Penstock-Key", url.PathEscape(f.cfg.EventKey))
 	}
 	if f.cfg.EventType != "" {
 		o.Header.Set("Penstock-Type", f.cfg.EventType)

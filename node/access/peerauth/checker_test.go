@@ -115,6 +115,7 @@ func TestHole6TheLeaderChecksChannelAndSourcesOfABatch(t *testing.T) {
 	require.NoError(t, propose("producer", batch(t, orders, nil, "any")))
 	require.ErrorContains(t, propose("producer", batch(t, secret, nil, "any")), `for channel "secret"`)
 	require.NoError(t, propose("producer", batch(t, 99, nil, "any")), "a deleted channel is 404, not 403")
+	require.ErrorContains(t, propose("node", batch(t, orders, nil, "any")), "names no caller", "the channel has no inbound part")
 	require.NoError(t, propose("erp", batch(t, orders, &event.Offset{Source: "erp/a"}, "erp/a", "erp/b")))
 	require.ErrorContains(t, propose("erp", batch(t, orders, nil, "erp/a", "shop")), `event 1 has the source "shop"`)
 	require.ErrorContains(t, propose("erp", batch(t, orders, &event.Offset{Source: "shop"})), `the offset has the source "shop"`)

@@ -259,7 +259,10 @@ func (b *Bed) Applied() uint64 {
 
 // Members are n1 and n2.
 func (b *Bed) Members() []cluster.Member {
-	return []cluster.Member{{ID: "n1", Suffrage: "voter", Reachable: true}, {ID: "n2", Suffrage: "voter", Leader: true, Reachable: true}}
+	return []cluster.Member{
+		{ID: "n1", Suffrage: "voter", Reachable: true},
+		{ID: "n2", Suffrage: "voter", Leader: true, Reachable: true, NodeInfo: cluster.NodeInfo{FeatureMax: 1}}, // only tests raise the level
+	}
 }
 
 // Lease always holds.

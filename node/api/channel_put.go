@@ -1,0 +1,95 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/secret"
+	"penstock/internal/spec"
+)
+
+// versioned is an answer about one version of a channel.
+type versioned struct {
+	body           any
+	index, version uint64
+	created        bool
+}
+
+func (v versioned) write(w http.ResponseWriter) {
+	w.Header().Set("ETag", etag(v.index, v.version))
+	if v.created {
+		setJSONHeaders(w)
+		w.WriteHeader(http.StatusCreated)
+	}
+	writeJSON(w, v.body)
+}
+
+// etag includes the creation index, because the versions of a recreated channel begin at 1 again.
+func etag(index, version uint64) string { return strconv.Quote(fmt.Sprintf("%d-%d", index, version)) }
+
+// ifMatch evaluates the header If-Match (RFC 9110, section 13.1.1) for a channel, which is zero if it does not exist.
+// It returns the version that the state machine must still find, or 0 for any.
+func ifMatch(r *http.Request, ch fsm.ChannelInfo) (version uint64, prob *problem) {
+	lines := r.Header.Values("If-Match")
+	if len(lines) == 0 {
+		return 0, nil
+	}
+	if ch.Version == 0 {
+		return 0, preconditionFailed("the channel does not exist")
+	}
+	current := etag(ch.Index, ch.Version)
+	for tag := range strings.SplitSeq(strings.Join(lines, ","), ",") {
+		if tag = strings.TrimSpace(tag); tag == current || tag == "*" {
+			return ch.Version, nil
+		}
+	}
+	return 0, preconditionFailed("the channel's ETag is " + current)
+}
+
+func preconditionFailed(detail string) *problem {
+	return newProblem(http.StatusPreconditionFailed, kindPrecondition, "channel not changed", detail).notCommitted()
+}
+
+// defaultMissingKey sets on_missing_key to reject if the spec leaves it open. It is no ordinary default, because it
+// has two exceptions: a channel that predates the field keeps working, and older members do not know the field.
+func (a channelAPI) defaultMissingKey(want, have *spec.Channel) {
+	if !want.MissingKeyUnset() || have.MissingKeyUnset() {
+		return
+	}
+	want.OnMissingKey = spec.MissingKeyReject
+	if a.deps.Machine.CheckEnabled(command.Encode(command.ChannelPut{Spec: want.Canonical()})) != nil {
+		want.OnMissingKey = ""
+	}
+}
+
+// warnings lists the likely mistakes of a valid spec. An unreadable secret is no error, because it may be
+// installed later, or only on other nodes.
+func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) (out []string) {
+	if want.MissingKeyUnset() {
+		out = append(out, "order: key accepts events without a key and does not order them; "+
+			"set on_missing_key to reject or unordered (needs feature level 4)")
+	}
+	ctx, cancel := context.WithTimeout(ctx, secretCheck)
+	defer cancel()
+	refs := secret.References(string(want.Canonical()))
+	slices.Sort(refs)
+	for _, ref := range slices.Compact(refs) {
+		if _, err := a.deps.Secrets.Read(ctx, ref); err != nil {
+			out = append(out, fmt.Sprintf("node %s cannot read the secret %s: %v", a.deps.NodeID, ref, err))
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return out
+}
+
+// secretCheck limits the time for reading a spec's secrets, so that a hanging file system cannot block a change.
+const secretCheck = time.Second

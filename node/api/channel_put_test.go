@@ -1,0 +1,105 @@
+package api
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster"
+	"penstock/fsm"
+	"penstock/fsm/command"
+)
+
+func (s *surface) putByKey(fields string, headers ...string) answer {
+	return s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"key"`+fields+`}`, headers...)
+}
+
+// upgradedCluster has only members that allow every feature.
+type upgradedCluster struct{ Cluster }
+
+func (upgradedCluster) Members() []cluster.Member {
+	return []cluster.Member{{ID: "n1", NodeInfo: cluster.NodeInfo{FeatureMax: fsm.FeatureLevel}}}
+}
+
+func TestANewChannelRefusesEventsWithoutAKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.api.deps.Cluster = upgradedCluster{s.Bed}
+		time.AfterFunc(time.Second, func() { s.Commit(command.Feature{Level: fsm.FeatureLevel}) }) // the cluster has just formed
+		require.NotContains(t, s.putByKey("").ok(nil).body, "warnings")
+		require.Contains(t, s.putByKey("").ok(nil).body, `"changed":false`)
+		require.Equal(t, "key", s.call("POST", ordersPath, "{}", jsonType).problem(400, "bad-event").Field)
+		s.call("POST", ordersPath, "{}", jsonType, "Penstock-Key: a").ok(nil)
+		s.call("POST", ordersPath, "{}", jsonType, "ce-partitionkey: b").ok(nil)
+
+		s.putByKey(`,"key_from":["/k"],"on_missing_key":"unordered"`).ok(nil)
+		s.call("POST", ordersPath, "{\"k\":\"c\"}\n{}", "Content-Type: application/x-ndjson").ok(nil)
+		var keys []string
+		for _, e := range s.storedEvents() {
+			keys = append(keys, e.OrderKey())
+		}
+		require.Equal(t, []string{"a", "b", "c", ""}, keys)
+
+		s.putByKey("").ok(nil)
+		s.call("POST", ordersPath, "{}", jsonType).problem(400, "bad-event")
+	})
+}
+
+func TestAnOlderChannelKeepsAcceptingEventsWithoutAKey(t *testing.T) {
+	s := newSurface(t)
+	s.Commit(command.Feature{Level: 3})
+	require.Contains(t, s.putByKey("").ok(nil).body, "does not order them")
+	s.Commit(command.Feature{Level: fsm.FeatureLevel})
+	require.Contains(t, s.putByKey(`,"type":"changed"`).ok(nil).body, "does not order them")
+	s.call("POST", ordersPath, "{}", jsonType).ok(nil)
+	s.putByKey(`,"on_missing_key":"reject"`).ok(nil)
+	s.call("POST", ordersPath, "{}", jsonType).problem(400, "bad-event")
+}
+
+func TestIfMatchPreventsALostUpdate(t *testing.T) {
+	s := newSurface(t)
+	s.putByKey("", "If-Match: *").problem(412, "precondition-failed")
+	created := s.putByKey("")
+	require.Equal(t, 201, created.code)
+	first := created.header.Get("ETag")
+	require.Equal(t, first, s.get("/v1/channels/orders").header.Get("ETag"))
+	changed := s.putByKey(`,"type":"a"`, `If-Match: "999", `+first)
+	require.Equal(t, 200, changed.code)
+	s.putByKey(`,"type":"b"`, "If-Match: "+first).problem(412, "precondition-failed")
+	s.call("DELETE", "/v1/channels/orders", "", "If-Match: "+first).problem(412, "precondition-failed")
+
+	s.BeforePropose = func(context.Context, []byte) error { s.Put(orders()); return nil } // after the node's own check
+	s.putByKey(`,"type":"b"`, "If-Match: "+changed.header.Get("ETag")).problem(412, "precondition-failed")
+	s.BeforePropose = nil
+
+	s.call("DELETE", "/v1/channels/orders", "").ok(nil)
+	require.NotEqual(t, first, s.putByKey("").header.Get("ETag"))
+}
+
+func TestADryRunShowsValuesAndUnreadableSecrets(t *testing.T) {
+	s := newSurface(t)
+	t.Setenv("TEST_SET", "x")
+	var got struct{ Warnings []string }
+	body := s.call("PUT", "/v1/channels/c?dry_run=true", `{"semantics":"at-least-once","order":"none","emitters":[{"name":"e",
+		"kind":"webhook","webhook":{"url":"http://127.0.0.1/","secrets":["${env:TEST_NOPE}","${env:TEST_SET}"]}}]}`).ok(&got).body
+	require.Equal(t, []string{"node n1 cannot read the secret ${env:TEST_NOPE}: not set"}, got.Warnings)
+	require.Contains(t, body, `{"path":"dedup","to":{"max_keys":0,`)
+	require.Empty(t, s.Machine.Channels())
+}
+
+func TestPlainJSONGetsATimeThatMakesNoConflict(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		var got ingestAnswer
+		for range 2 {
+			time.Sleep(1500 * time.Millisecond)
+			s.call("POST", ordersPath, "{}", jsonType, "Idempotency-Key: k").ok(&got)
+		}
+		require.Equal(t, ingestAnswer{Index: got.Index, Duplicates: 1}, got)
+		require.Equal(t, "2000-01-01T00:00:01.5Z", s.storedEvents()[0].Time)
+	})
+}

@@ -1,0 +1,128 @@
+package inbound
+
+import (
+	"cmp"
+	"fmt"
+	"mime"
+	"net/url"
+	"sync"
+
+	"penstock/event"
+	"penstock/internal/spec"
+)
+
+// places lists where each sender puts the id and the type. The first place with a value counts.
+var places = map[string]struct{ id, typ []spec.Selector }{
+	spec.SchemeGitHub: {
+		id:  []spec.Selector{{Header: "X-GitHub-Delivery"}},
+		typ: []spec.Selector{{Header: "X-GitHub-Event"}},
+	},
+	spec.SchemeStripe: {
+		id:  []spec.Selector{{Field: "/id"}},
+		typ: []spec.Selector{{Field: "/type"}},
+	},
+	spec.SchemeSlack: {
+		id:  []spec.Selector{{Field: "/event_id"}, {Field: "/trigger_id"}},
+		typ: []spec.Selector{{Field: "/event/type"}, {Field: "/type"}, {Field: "/command"}},
+	},
+	spec.SchemeShopify: { // X-Shopify-Event-Id would not do: webhooks of different topics share it
+		id:  []spec.Selector{{Header: "X-Shopify-Webhook-Id"}},
+		typ: []spec.Selector{{Header: "X-Shopify-Topic"}},
+	},
+	spec.SchemeStandard: {
+		id:  []spec.Selector{{Header: "Webhook-Id"}, {Header: "Svix-Id"}},
+		typ: []spec.Selector{{Field: "/type"}},
+	},
+}
+
+// Message is the content of a verified request to one channel.
+type Message struct {
+	request Request
+	channel *spec.Channel
+	fields  func() any // decodes the body on the first call
+}
+
+// Message must be called only after Verify has passed. The channel must have an inbound part.
+func (r Request) Message(channel *spec.Channel) Message {
+	return Message{request: r, channel: channel, fields: sync.OnceValue(r.decode)}
+}
+
+// decode returns the fields of a JSON body or of a form, or nil. GitHub and Slack can wrap JSON in the form field
+// payload.
+func (r Request) decode() any {
+	body := r.Body
+	if media, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")); media == "application/x-www-form-urlencoded" {
+		form, _ := url.ParseQuery(string(body)) // the readable fields still count
+		if !form.Has("payload") {
+			fields := map[string]any{}
+			for name := range form {
+				fields[name] = form.Get(name)
+			}
+			return fields
+		}
+		body = []byte(form.Get("payload"))
+	}
+	doc, _ := spec.DecodeJSON(body) // event.FromRecord reports broken JSON, with its position
+	return doc
+}
+
+// Challenge returns the answer if the sender only tests the URL. Such a message is not an event.
+func (m Message) Challenge() (answer string, ok bool) {
+	if m.channel.Inbound.Scheme != spec.SchemeSlack {
+		return "", false
+	}
+	if m.first(spec.Selector{Field: "/type"}) == "url_verification" {
+		return m.first(spec.Selector{Field: "/challenge"}), true
+	}
+	return "", m.first(spec.Selector{Field: "/ssl_check"}) == "1"
+}
+
+// Event returns the message as an event, with the raw body as its data. If it cannot be one, the result is that of
+// event.Invalid.
+func (m Message) Event(lim event.Limits, newID func() string) event.Event {
+	in, usual := m.channel.Inbound, places[m.channel.Inbound.Scheme]
+	if len(m.channel.IDFrom) > 0 {
+		usual.id = nil
+	}
+	id, noID := m.attribute("id", in.ID, usual.id)
+	typ, noType := m.attribute("type", in.Type, usual.typ)
+	source, noSource := m.attribute("source", in.Source, nil)
+	e := event.Event{
+		ID: id, Type: cmp.Or(typ, m.channel.Type), Source: cmp.Or(source, m.channel.Source),
+		DataContentType: m.request.Header.Get("Content-Type"), Data: m.request.Body,
+	}
+	if id == "" {
+		e.ID, e.ServerID = newID(), true
+	}
+	e.SetServerTime(m.request.Received)
+	e.SetKey(m.first(in.Key)) // on_missing_key decides about a missing one
+	if err := cmp.Or(noID, noType, noSource); err != nil {
+		return event.Invalid(e, err.Error())
+	}
+	return event.FromRecord(e, lim)
+}
+
+// attribute returns the value that the spec selects, which must exist, or else the one in the sender's usual place.
+func (m Message) attribute(name string, selected spec.Selector, usual []spec.Selector) (string, error) {
+	if selected == (spec.Selector{}) {
+		return m.first(usual...), nil
+	}
+	if value := m.first(selected); value != "" {
+		return value, nil
+	}
+	return "", fmt.Errorf("inbound.%s: the request has no value at %s", name, cmp.Or(selected.Header, selected.Field))
+}
+
+// first returns the first of the selected values that is not empty.
+func (m Message) first(selectors ...spec.Selector) string {
+	for _, s := range selectors {
+		value := m.request.Header.Get(s.Header)
+		if s.Field != "" {
+			value, _ = spec.TextAt(m.fields(), s.Field)
+		}
+		if value != "" {
+			return value
+		}
+	}
+	return ""
+}
