@@ -7,13 +7,18 @@ import (
 	"os"
 	"runtime"
 
+	"penstock/connect/postgres"
+	"penstock/connect/s3"
 	"penstock/plugin"
 )
 
 // The build sets these.
 var version, revision = "dev", "unknown"
 
-var connectors = map[string]plugin.Connector{}
+var connectors = map[string]plugin.Connector{
+	"postgres": {Source: postgres.Source{}, Sink: postgres.Sink{}},
+	"s3":       {Sink: s3.Sink{}},
+}
 
 const usage = `penstock-connect has the connectors of Penstock. Install it beside penstock: the node starts it.
 

@@ -1,0 +1,116 @@
+// Package columns turns a channel's JSON Schemas into typed columns, for sinks that write tables.
+//
+// Only the top-level "properties" become columns. The sinks also store the whole event, so nothing else is lost.
+package columns
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"penstock/plugin"
+)
+
+// Type is the type of a column.
+type Type string
+
+// The types. JSON holds objects, arrays and properties that have several types.
+const (
+	Boolean Type = "boolean"
+	Integer Type = "integer"
+	Number  Type = "number"
+	String  Type = "string"
+	JSON    Type = "json"
+)
+
+// reservedPrefix begins the names of the columns that every event has.
+const reservedPrefix = "ce_"
+
+// widest returns the type that holds the values of both. The empty type holds none.
+func widest(a, b Type) Type {
+	switch {
+	case a == "" || a == b:
+		return b
+	case a == Integer && b == Number, a == Number && b == Integer:
+		return Number
+	}
+	return JSON
+}
+
+// Set is columns by name. Every column may be null.
+type Set map[string]Type
+
+// Names returns the names in sorted order.
+func (s Set) Names() []string { return slices.Sorted(maps.Keys(s)) }
+
+// Parse returns the columns of a JSON Schema. Its errors are permanent.
+func Parse(jsonSchema []byte) (Set, error) {
+	var schema any
+	if err := json.Unmarshal(jsonSchema, &schema); err != nil {
+		return nil, plugin.Permanent(fmt.Errorf("read the schema: %w", err))
+	}
+	set := Set{}
+	properties, _ := keyword(schema, "properties").(map[string]any)
+	for name, property := range properties {
+		if name == "" || strings.HasPrefix(name, reservedPrefix) {
+			return nil, plugin.Permanent(fmt.Errorf("property %q: a column needs a name that does not begin with %s", name, reservedPrefix))
+		}
+		set[name] = typeOf(keyword(property, "type"))
+	}
+	return set, nil
+}
+
+// keyword returns nil for the schemas true and false.
+func keyword(schema any, name string) any {
+	object, _ := schema.(map[string]any)
+	return object[name]
+}
+
+func typeOf(declared any) (t Type) {
+	names, ok := declared.([]any)
+	if !ok {
+		names = []any{declared}
+	}
+	for _, name := range names {
+		if name, _ := name.(string); name != "null" {
+			t = widest(t, Type(name))
+		}
+	}
+	if !slices.Contains([]Type{Boolean, Integer, Number, String}, t) {
+		return JSON
+	}
+	return t
+}
+
+// Versions holds the columns of each prepared version. The zero value is ready, and safe for concurrent use.
+type Versions struct {
+	mu   sync.Mutex
+	sets map[string]Set // by dataschema; replaced, never changed, because layouts share it
+}
+
+// Put records the columns of a version.
+func (v *Versions) Put(dataSchema string, set Set) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	sets := map[string]Set{}
+	maps.Copy(sets, v.sets)
+	sets[dataSchema] = set
+	v.sets = sets
+}
+
+// Layout returns the columns of the versions that the deliveries use.
+func (v *Versions) Layout(deliveries []*plugin.Delivery) *Layout {
+	v.mu.Lock()
+	l := &Layout{Types: Set{}, versions: v.sets}
+	v.mu.Unlock()
+	for _, d := range deliveries {
+		for name, t := range l.version(d.Event) {
+			l.Types[name] = widest(l.Types[name], t)
+		}
+	}
+	l.Names = l.Types.Names()
+	return l
+}

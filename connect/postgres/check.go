@@ -1,0 +1,95 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"penstock/plugin"
+)
+
+// step is one step of a check. Its query returns one row for each problem.
+type step struct {
+	subject string
+	query   string
+	args    []any
+}
+
+func (c connection) check(ctx context.Context, steps []step) []*plugin.Finding {
+	pool, err := c.connect(ctx)
+	findings := []*plugin.Finding{plugin.Checked("log in", err)}
+	if err != nil {
+		return findings
+	}
+	defer pool.Close()
+	for _, s := range steps {
+		problems, err := list[string](ctx, pool, s.query+" LIMIT 10", s.args...)
+		if len(problems) > 0 {
+			err = errors.New(strings.Join(problems, "; "))
+		}
+		findings = append(findings, plugin.Checked(s.subject, err))
+	}
+	return findings
+}
+
+func (c sourceConfig) steps() []step {
+	if c.Outbox != "" {
+		return []step{
+			{"columns", `SELECT '' FROM (` + selectOutbox(c.Outbox) + `) AS outbox WHERE false`, []any{0}},
+			privileges(c.Outbox, "SELECT", "DELETE"),
+		}
+	}
+	return []step{
+		{"wal_level", `SELECT format('wal_level is %s: run ALTER SYSTEM SET wal_level = logical, and restart the server', setting)
+			FROM pg_settings WHERE name = 'wal_level' AND setting <> 'logical'`, nil},
+		{"role", `SELECT format('run ALTER ROLE %I REPLICATION', rolname) FROM pg_roles
+			WHERE rolname = current_user AND NOT (rolreplication OR rolsuper)
+			AND pg_has_role(to_regrole('rds_replication'), 'member') IS NOT TRUE`, nil},
+		{"publication", missingPublication, []any{c.Publication}},
+		{"replica identity", `SELECT format('UPDATE and DELETE fail on %s: add a primary key, or set REPLICA IDENTITY FULL', c.oid::regclass)
+			FROM pg_publication JOIN pg_publication_tables USING (pubname)
+			JOIN pg_namespace n ON nspname = schemaname JOIN pg_class c ON relnamespace = n.oid AND relname = tablename
+			WHERE pubname = $1 AND (pubupdate OR pubdelete) AND relreplident <> 'f' AND pg_get_replica_identity_index(c.oid) IS NULL
+			AND relkind = 'r'`, []any{c.Publication}},
+		{"slot", `SELECT format('the slot has plugin %L, database %L and wal_status %L: choose another name', plugin, database, wal_status)
+			FROM pg_replication_slots WHERE slot_name = $1
+			AND (plugin IS DISTINCT FROM 'pgoutput' OR database <> current_database() OR wal_status = 'lost')
+			UNION ALL SELECT 'no slot is free: raise max_replication_slots' FROM pg_replication_slots
+			HAVING count(*) FILTER (WHERE slot_name <> $1) >= current_setting('max_replication_slots')::int`, []any{c.Slot}},
+	}
+}
+
+const missingPublication = `SELECT format('publication %1$I does not exist: run CREATE PUBLICATION %1$I FOR TABLE ...', $1::text)
+	WHERE NOT EXISTS (SELECT FROM pg_publication WHERE pubname = $1)`
+
+func (c sinkConfig) steps() []step {
+	steps := []step{
+		{"writable", `SELECT 'the server is a standby, or default_transaction_read_only is on'
+			WHERE current_setting('transaction_read_only')::bool`, nil},
+		creatable(marksTable), privileges(marksTable, "SELECT", "INSERT", "DELETE"),
+		creatable(ownersTable), privileges(ownersTable, "SELECT", "INSERT", "UPDATE"),
+	}
+	if c.Table != "" {
+		return append(steps, creatable(c.Table), privileges(c.Table, "INSERT"))
+	}
+	for _, target := range c.targets() {
+		steps = append(steps, step{"table " + string(target), `SELECT 'the table has no primary key'
+			WHERE NOT EXISTS (SELECT FROM pg_constraint WHERE contype = 'p' AND conrelid = $1::regclass)`, []any{target.sql()}},
+			privileges(target, "SELECT", "INSERT", "UPDATE", "DELETE"))
+	}
+	return steps
+}
+
+// creatable passes if the table exists or the role may create it.
+func creatable(table tableName) step {
+	schema, _, qualified := strings.Cut(string(table), ".")
+	return step{"table " + string(table), `SELECT format('it does not exist: run GRANT CREATE ON SCHEMA %I TO %I', name, current_user)
+		FROM (SELECT CASE WHEN $3 THEN $2::text ELSE current_schema END) AS schema (name)
+		WHERE to_regclass($1) IS NULL AND NOT has_schema_privilege(name, 'CREATE')`, []any{table.sql(), schema, qualified}}
+}
+
+// privileges passes if the table does not exist.
+func privileges(table tableName, needed ...string) step {
+	return step{"privileges on " + string(table), `SELECT format('run GRANT %s ON %s TO %I', p, to_regclass($1), current_user)
+		FROM unnest($2::text[]) AS p WHERE NOT has_table_privilege(to_regclass($1), p)`, []any{table.sql(), needed}}
+}

@@ -1,0 +1,171 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"penstock/connect/internal/config"
+	"penstock/plugin"
+)
+
+const (
+	connectTimeout = 10 * time.Second
+	// maxName is the length in bytes at which PostgreSQL silently cuts a name.
+	maxName = 63
+)
+
+// connection has the settings that source and sink share.
+type connection struct {
+	URL      string      `json:"url"`
+	Password string      `json:"password"`
+	TLS      *config.TLS `json:"tls"`
+}
+
+// fileParameters would let a spec read files outside the node's directories for secrets.
+var fileParameters = []string{"passfile", "service", "servicefile", "sslcert", "sslkey", "sslrootcert"}
+
+// validate never quotes the URL, because it may contain a password.
+func (c connection) validate() error {
+	u, err := url.Parse(c.URL)
+	if err != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" {
+		return errors.New("url must have the form postgres://USER@HOST:PORT/DATABASE")
+	}
+	query := u.Query()
+	if _, set := u.User.Password(); set || query.Has("password") {
+		return errors.New("url must not contain a password: set password to a reference such as ${file:/path}")
+	}
+	for name := range query {
+		if slices.Contains(fileParameters, strings.TrimSpace(name)) {
+			return fmt.Errorf("url must not have the parameter %s: use password and tls", name)
+		}
+	}
+	if c.TLS != nil && query.Has("sslmode") {
+		return errors.New("set either tls or the url's sslmode, because tls always means verify-full")
+	}
+	return nil
+}
+
+// connect returns a pool that has logged in once. The pool replaces broken connections.
+func (c connection) connect(ctx context.Context) (*pgxpool.Pool, error) {
+	settings, err := pgxpool.ParseConfig(c.URL)
+	if err != nil {
+		return nil, plugin.Permanent(fmt.Errorf("url: %w", err))
+	}
+	conn := &settings.ConnConfig.Config
+	conn.Password = c.Password
+	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
+	conn.RuntimeParams["application_name"] = cmp.Or(conn.RuntimeParams["application_name"], "penstock")
+	conn.RuntimeParams["client_encoding"] = "UTF8"
+	if err := c.requireTLS(conn); err != nil {
+		return nil, err
+	}
+	pool, err := pgxpool.NewWithConfig(ctx, settings)
+	if err != nil {
+		return nil, fmt.Errorf("create the pool: %w", err)
+	}
+	if err := pool.Ping(ctx); err != nil {
+		pool.Close()
+		return nil, classify(err)
+	}
+	return pool, nil
+}
+
+// requireTLS also covers the fallbacks, because by default one of them is plaintext.
+func (c connection) requireTLS(conn *pgconn.Config) error {
+	base, err := c.TLS.Client()
+	if base == nil {
+		return err
+	}
+	for _, fallback := range conn.Fallbacks {
+		fallback.TLSConfig = base.Clone()
+		fallback.TLSConfig.ServerName = cmp.Or(base.ServerName, fallback.Host)
+	}
+	base.ServerName = cmp.Or(base.ServerName, conn.Host)
+	conn.TLSConfig = base
+	return nil
+}
+
+// begin overrides three defaults of the server. Marks need each statement to see the latest commits. A frozen owner
+// must not hold locks for ever. And a commit must be on disk before the node hears of it.
+const begin = `BEGIN ISOLATION LEVEL READ COMMITTED;
+	SET LOCAL idle_in_transaction_session_timeout = '30s';
+	SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'`
+
+// transact commits durably if f returns nil.
+func transact(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) error {
+	return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{BeginQuery: begin}, f)
+}
+
+// SQLSTATE codes and classes, from appendix A of PostgreSQL's manual.
+const (
+	stateBadData     = "22"
+	stateConstraint  = "23"
+	stateBadLogin    = "28"
+	stateNoPrivilege = "42501"
+	stateOverLimit   = "54"
+	stateRaised      = "P0"
+)
+
+func hasState(err error, states ...string) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && slices.ContainsFunc(states, func(s string) bool { return strings.HasPrefix(e.Code, s) })
+}
+
+// classify marks refused credentials. Other errors keep their class.
+func classify(err error) error {
+	if hasState(err, stateBadLogin, stateNoPrivilege) {
+		return plugin.Auth(err)
+	}
+	return err
+}
+
+// tableName is TABLE or SCHEMA.TABLE, spelled as in the catalog and without quotes.
+type tableName string
+
+func (n tableName) validate(key string) error {
+	parts := strings.Split(string(n), ".")
+	if len(parts) > 2 || slices.ContainsFunc(parts, func(p string) bool { return p == "" || len(p) > maxName }) {
+		return fmt.Errorf("%s must be TABLE or SCHEMA.TABLE, with 1 to %d bytes in each name", key, maxName)
+	}
+	return nil
+}
+
+func (n tableName) sql() string { return quote(strings.Split(string(n), ".")...) }
+
+// quote returns a name, possibly qualified, that is safe in SQL.
+func quote(parts ...string) string { return pgx.Identifier(parts).Sanitize() }
+
+// querier is a pool or a transaction.
+type querier interface {
+	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
+}
+
+// list returns the only column of a query's rows.
+func list[T any](ctx context.Context, db querier, sql string, args ...any) ([]T, error) {
+	rows, err := db.Query(ctx, sql, args...)
+	if err != nil {
+		return nil, err
+	}
+	return pgx.CollectRows(rows, pgx.RowTo[T])
+}
+
+// primaryKey returns the key columns of a table, which is given by its quoted name or its OID.
+func primaryKey(ctx context.Context, db querier, table string) ([]string, error) {
+	key, err := list[string](ctx, db, `SELECT attname FROM pg_constraint
+		JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
+		WHERE contype = 'p' AND conrelid = $1::regclass ORDER BY attnum`, table)
+	if err != nil {
+		return nil, fmt.Errorf("read the primary key of %s: %w", table, err)
+	}
+	return key, nil
+}

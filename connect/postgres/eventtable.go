@@ -1,0 +1,94 @@
+package postgres
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"penstock/connect/internal/columns"
+	"penstock/plugin"
+)
+
+const (
+	eventColumns     = "ce_seq bigint NOT NULL, ce_id text NOT NULL, ce_source text NOT NULL, ce_type text NOT NULL, ce_event jsonb NOT NULL"
+	eventColumnNames = "ce_seq, ce_id, ce_source, ce_type, ce_event"
+)
+
+// eventTable writes one row for each event.
+type eventTable struct {
+	pool     *pgxpool.Pool
+	name     tableName
+	versions columns.Versions
+}
+
+// write uses COPY in text format, so that the server converts each value to the type of its column.
+func (t *eventTable) write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.Delivery) error {
+	layout := t.versions.Layout(deliveries)
+	rows, err := encodeRows(layout, deliveries)
+	if err != nil {
+		return refusal{err, plugin.ClassPoison}
+	}
+	names := eventColumnNames
+	for _, name := range layout.Names {
+		names += ", " + quote(name)
+	}
+	_, err = tx.Conn().PgConn().CopyFrom(ctx, bytes.NewReader(rows), "COPY "+t.name.sql()+" ("+names+") FROM STDIN")
+	if hasState(err, stateBadData) {
+		return refusal{err, plugin.ClassPoison}
+	}
+	if err != nil {
+		return fmt.Errorf("copy into %s: %w", t.name, err)
+	}
+	return nil
+}
+
+func encodeRows(layout *columns.Layout, deliveries []*plugin.Delivery) ([]byte, error) {
+	const typicalAttributes = 256 // bytes
+	size := 0
+	for _, d := range deliveries {
+		size += len(d.Event.Data) + typicalAttributes
+	}
+	rows := make([]byte, 0, size)
+	var event []byte
+	for _, d := range deliveries {
+		values, err := layout.Values(d.Event)
+		if err != nil {
+			return nil, err
+		}
+		if event, err = d.Event.AppendJSON(event[:0]); err != nil {
+			return nil, err
+		}
+		rows = strconv.AppendUint(rows, d.Seq, 10)
+		for _, field := range [][]byte{[]byte(d.Event.Id), []byte(d.Event.Source), []byte(d.Event.Type), event} {
+			rows = appendField(rows, field)
+		}
+		for _, v := range values {
+			if v == nil {
+				rows = append(rows, "\t\\N"...)
+			} else {
+				rows = appendField(rows, fmt.Append(nil, v))
+			}
+		}
+		rows = append(rows, '\n')
+	}
+	return rows, nil
+}
+
+// copyEscapes has the letter that follows the backslash, for each byte that COPY's text format must escape.
+var copyEscapes = [256]byte{'\\': '\\', '\t': 't', '\n': 'n', '\r': 'r'}
+
+func appendField(dst, field []byte) []byte {
+	dst = append(dst, '\t')
+	from := 0
+	for i, c := range field {
+		if letter := copyEscapes[c]; letter != 0 {
+			dst = append(append(dst, field[from:i]...), '\\', letter)
+			from = i + 1
+		}
+	}
+	return append(dst, field[from:]...)
+}

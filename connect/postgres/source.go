@@ -1,0 +1,164 @@
+package postgres
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"penstock/connect/internal/config"
+	"penstock/plugin"
+)
+
+// sourceConfig has either Publication and Slot, or Outbox.
+type sourceConfig struct {
+	connection
+	Publication string          `json:"publication"`
+	Slot        string          `json:"slot"`
+	Heartbeat   config.Duration `json:"heartbeat"`
+	Outbox      tableName       `json:"outbox"`
+	Poll        config.Duration `json:"poll"`
+}
+
+// slotName is PostgreSQL's own rule.
+var slotName = regexp.MustCompile(`^[a-z0-9_]{1,63}$`)
+
+func readSourceConfig(in *plugin.Instance) (sourceConfig, error) {
+	c := sourceConfig{Heartbeat: config.Duration(10 * time.Second), Poll: config.Duration(100 * time.Millisecond)}
+	if err := in.DecodeConfig(&c); err != nil {
+		return c, err
+	}
+	if err := c.connection.validate(); err != nil {
+		return c, err
+	}
+	switch {
+	case c.Outbox != "" && c.Publication == "" && c.Slot == "":
+		return c, c.Outbox.validate("outbox")
+	case c.Outbox != "" || c.Publication == "":
+		return c, errors.New("set either publication and slot, or outbox")
+	case !slotName.MatchString(c.Slot):
+		return c, errors.New("slot must have 1 to 63 of a-z, 0-9 and _")
+	}
+	return c, nil
+}
+
+// Source implements plugin.SourceConnector.
+type Source struct{}
+
+// Describe validates the configuration.
+func (Source) Describe(in *plugin.Instance) (*plugin.Description, error) {
+	_, err := readSourceConfig(in)
+	return &plugin.Description{}, err
+}
+
+// Check names the missing settings and privileges, each with its remedy.
+func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
+	c, err := readSourceConfig(in)
+	if err != nil {
+		return []*plugin.Finding{plugin.Checked("config", err)}
+	}
+	return c.check(ctx, c.steps())
+}
+
+// Open resumes after the checkpoint. Without one it begins at the slot, or with all rows of the outbox.
+func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.Source, error) {
+	c, err := readSourceConfig(req.Instance)
+	if err != nil {
+		return nil, err
+	}
+	from, err := decodeCheckpoint(req.Checkpoint)
+	if err != nil {
+		return nil, err
+	}
+	pool, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	open := openReplication
+	if c.Outbox != "" {
+		open = openOutbox
+	}
+	source, err := open(ctx, c, pool, from)
+	if err != nil {
+		pool.Close()
+	}
+	return source, classify(err)
+}
+
+// Cleanup drops the slot, which would otherwise make the server keep its WAL for ever.
+func (Source) Cleanup(ctx context.Context, in *plugin.Instance) error {
+	c, err := readSourceConfig(in)
+	if err != nil || c.Slot == "" {
+		return err
+	}
+	pool, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	return slot{pool, c.Slot}.drop(ctx)
+}
+
+// checkpoint is stored as JSON in the node's log, which has the checksum.
+type checkpoint struct {
+	Version int `json:"version"`
+
+	// Stream identifies the server, the database, and the publication or outbox.
+	Stream string `json:"stream,omitempty"`
+	// Every transaction that committed before LSN is in the channel.
+	LSN uint64 `json:"lsn,omitempty"`
+	// So are the first Changes of the transaction that commits at Commit.
+	Commit  uint64 `json:"commit,omitempty"`
+	Changes uint64 `json:"changes,omitempty"`
+
+	// These rows of the outbox are in the channel, and may not be deleted yet.
+	IDs   []int64 `json:"ids,omitempty"`
+	XMins []int64 `json:"xmins,omitempty"`
+}
+
+const checkpointVersion = 1
+
+func (c checkpoint) encode() []byte {
+	c.Version = checkpointVersion
+	b, _ := json.Marshal(c) // numbers and strings always encode
+	return b
+}
+
+func decodeCheckpoint(b []byte) (c checkpoint, err error) {
+	if len(b) > 0 && (json.Unmarshal(b, &c) != nil || c.Version != checkpointVersion) {
+		err = plugin.Permanent(fmt.Errorf("the checkpoint is not version %d of the connector postgres", checkpointVersion))
+	}
+	return c, err
+}
+
+// eventSource returns a CloudEvents source, which must be a URI reference.
+func eventSource(parts ...string) string {
+	return (&url.URL{Path: "/postgres/" + strings.Join(parts, "/")}).EscapedPath()
+}
+
+// collector gathers records within the limits of one Read.
+type collector struct {
+	limits  *plugin.ReadRequest
+	records []*plugin.Record
+	bytes   int
+}
+
+// add reports whether the record fits. The first one always does.
+func (c *collector) add(r *plugin.Record) bool {
+	bytes := c.bytes + proto.Size(r)
+	if len(c.records) > 0 && (len(c.records) >= int(c.limits.MaxRecords) || bytes > int(c.limits.MaxBytes)) {
+		return false
+	}
+	c.records, c.bytes = append(c.records, r), bytes
+	return true
+}
+
+func maxWait(req *plugin.ReadRequest) time.Duration {
+	return time.Duration(req.MaxWaitMs) * time.Millisecond
+}

@@ -1,0 +1,158 @@
+package postgres
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"penstock/connect/internal/pgtest"
+	"penstock/connect/internal/suite"
+	"penstock/plugin"
+)
+
+// host plays the node for one source.
+type host struct {
+	t          *testing.T
+	instance   *plugin.Instance
+	source     plugin.Source
+	checkpoint []byte
+	events     []*plugin.Event
+}
+
+func newHost(t *testing.T, db *pgtest.Server, config suite.Map) *host {
+	h := &host{t: t, instance: suite.Instance(t, pgtest.Config(db.Addr).With(config))}
+	t.Cleanup(h.close)
+	require.NoError(t, h.open())
+	return h
+}
+
+// replicate creates a table, and reads it through a publication and a slot of the same name.
+func replicate(t *testing.T, db *pgtest.Server, table, columns string) *host {
+	db.SQL(fmt.Sprintf(`CREATE TABLE %[1]s (%s); CREATE PUBLICATION %[1]s FOR TABLE %[1]s`, table, columns))
+	return newHost(t, db, suite.Map{"publication": table, "slot": table, "heartbeat": "100ms"})
+}
+
+func (h *host) open() error {
+	source, err := Source{}.Open(h.t.Context(), &plugin.OpenSourceRequest{Instance: h.instance, Checkpoint: h.checkpoint})
+	if err == nil {
+		h.source = source
+	}
+	return err
+}
+
+func (h *host) close() {
+	if h.source != nil {
+		require.NoError(h.t, h.source.Close())
+		h.source = nil
+	}
+}
+
+func (h *host) restart() {
+	h.close()
+	suite.Eventually(h.t, "the source to open", h.open)
+}
+
+func (h *host) read() *plugin.SourceBatch {
+	batch, err := h.source.Read(h.t.Context(), &plugin.ReadRequest{MaxRecords: 1000, MaxBytes: 1 << 20, MaxWaitMs: 200})
+	require.NoError(h.t, err)
+	require.LessOrEqual(h.t, len(batch.GetRecords()), 1000)
+	return batch
+}
+
+func (h *host) commit(batch *plugin.SourceBatch) {
+	h.checkpoint = batch.Checkpoint
+	for _, r := range batch.Records {
+		h.events = append(h.events, r.Event)
+	}
+}
+
+// runUntil reads, commits and acknowledges.
+func (h *host) runUntil(done func() bool) {
+	h.t.Helper()
+	suite.Eventually(h.t, "the source", func() error {
+		if batch := h.read(); batch != nil {
+			h.commit(batch)
+			require.NoError(h.t, h.source.Ack(h.t.Context(), &plugin.AckRequest{Checkpoint: batch.Checkpoint}))
+		}
+		if !done() {
+			return fmt.Errorf("%d events, checkpoint %s", len(h.events), h.checkpoint)
+		}
+		return nil
+	})
+}
+
+func (h *host) take(total int) { h.runUntil(func() bool { return len(h.events) >= total }) }
+
+func testLargeTransaction(t *testing.T, db *pgtest.Server) {
+	const rows = 4500
+	h := replicate(t, db, "large", "n int PRIMARY KEY")
+	db.SQL(fmt.Sprintf(`INSERT INTO large SELECT generate_series(0, %d); INSERT INTO large VALUES (%d)`, rows-2, rows-1))
+	for len(h.events) < rows {
+		h.take(len(h.events) + 1)
+		h.read() // these batches are never committed
+		h.read()
+		h.restart()
+	}
+	ids := map[string]bool{}
+	for n, e := range h.events {
+		require.Equal(t, fmt.Sprintf(`{"op":"insert","table":"public.large","after":{"n":%d}}`, n), string(e.Data))
+		ids[e.Id] = true
+	}
+	require.Equal(t, rows, len(ids))
+}
+
+func testHeartbeat(t *testing.T, db *pgtest.Server) {
+	const mebibyte = 1 << 20
+	h := replicate(t, db, "quiet", "n int PRIMARY KEY")
+	db.SQL(`CREATE TABLE busy AS SELECT repeat('x', 1000) FROM generate_series(1, 5000)`)
+	suite.Eventually(t, "the lag to show while nothing is read", func() error {
+		if lag := plugin.Gauges()["slot_lag_bytes"]; lag < 4*mebibyte {
+			return fmt.Errorf("it is %v", lag)
+		}
+		return nil
+	})
+	h.runUntil(func() bool {
+		db.SQL(`RESET ROLE; CHECKPOINT`) // the server frees WAL only up to a record that it otherwise writes every 15 s
+		return plugin.Gauges()["slot_lag_bytes"] < mebibyte && plugin.Gauges()["slot_retained_bytes"] < mebibyte
+	})
+	require.Empty(t, h.events)
+}
+
+func testLostSlot(t *testing.T, db *pgtest.Server) {
+	h := replicate(t, db, "lost", "n int PRIMARY KEY")
+	h.runUntil(func() bool { return h.checkpoint != nil })
+	h.close()
+	suite.Eventually(t, "the cleanup", func() error { return Source{}.Cleanup(t.Context(), h.instance) })
+	require.ErrorContains(t, h.open(), `replication slot "lost" does not exist`)
+	db.SQL(`INSERT INTO lost VALUES (1); SELECT pg_create_logical_replication_slot('lost', 'pgoutput')`)
+	require.ErrorContains(t, h.open(), "changes may be missing")
+}
+
+const createOutbox = `CREATE TABLE outbox (id bigserial PRIMARY KEY, type text DEFAULT 'test', subject text, data text);`
+
+func testOutbox(t *testing.T, db *pgtest.Server) {
+	db.SQL(createOutbox)
+	slow, err := pgx.Connect(t.Context(), db.AdminURL("app"))
+	require.NoError(t, err)
+	defer slow.Close(t.Context())
+	_, err = slow.Exec(t.Context(), `BEGIN; INSERT INTO outbox (data) VALUES ('1')`)
+	require.NoError(t, err)
+	db.SQL(`INSERT INTO outbox (data) VALUES ('2')`)
+
+	h := newHost(t, db, suite.Map{"outbox": "outbox"})
+	h.commit(h.read())
+	require.Nil(t, h.read(), "reading ahead must not return the row again")
+	_, err = slow.Exec(t.Context(), `COMMIT`)
+	require.NoError(t, err)
+	h.restart() // the acknowledgement is lost
+	h.take(2)
+
+	db.SQL(`TRUNCATE outbox RESTART IDENTITY; INSERT INTO outbox (data) VALUES ('3')`)
+	h.restart() // the checkpoint names another row with the same id
+	h.take(3)
+	require.Equal(t, "213", fmt.Sprintf("%s%s%s", h.events[0].Data, h.events[1].Data, h.events[2].Data))
+	require.NotEqual(t, h.events[1].Id, h.events[2].Id)
+	require.Equal(t, "0", db.SQL(`SELECT count(*) FROM outbox`))
+}

@@ -1,0 +1,123 @@
+package s3
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+	sdk "github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go"
+
+	"penstock/plugin"
+)
+
+const (
+	// probeName begins with an underscore, because query engines skip such files.
+	probeName = "_penstock_probe"
+	// digestKey is the metadata that identifies an object's events.
+	digestKey = "penstock-events"
+	// maxRead bounds the memory for an object that is read back.
+	maxRead = 256 << 20
+)
+
+var errExists = errors.New("the object exists")
+
+// bucket holds the objects under one prefix.
+type bucket struct {
+	client       *sdk.Client
+	name, prefix string
+}
+
+func newBucket(ctx context.Context, s settings) (bucket, error) {
+	config, err := s.Load(ctx)
+	if err != nil {
+		return bucket{}, err
+	}
+	client := sdk.NewFromConfig(config, func(o *sdk.Options) {
+		o.UsePathStyle = s.PathStyle
+		o.DisableLogOutputChecksumValidationSkipped = true
+	})
+	return bucket{client, s.Bucket, s.Prefix}, nil
+}
+
+// create returns errExists if the name is taken.
+func (b bucket) create(ctx context.Context, name, contentType, digest string, body []byte) error {
+	_, err := b.client.PutObject(ctx, &sdk.PutObjectInput{
+		Bucket: &b.name, Key: new(b.prefix + name), IfNoneMatch: new("*"),
+		ContentType: &contentType, Metadata: map[string]string{digestKey: digest}, Body: bytes.NewReader(body),
+	})
+	if statusOf(err) == http.StatusPreconditionFailed {
+		return errExists
+	}
+	return b.describe("create", name, err)
+}
+
+// digest returns the digest with which the object was created.
+func (b bucket) digest(ctx context.Context, name string) (string, error) {
+	out, err := b.client.HeadObject(ctx, &sdk.HeadObjectInput{Bucket: &b.name, Key: new(b.prefix + name)})
+	if err != nil {
+		return "", b.describe("look at", name, err)
+	}
+	return out.Metadata[digestKey], nil
+}
+
+func (b bucket) read(ctx context.Context, name string) ([]byte, error) {
+	out, err := b.client.GetObject(ctx, &sdk.GetObjectInput{Bucket: &b.name, Key: new(b.prefix + name)})
+	if err != nil {
+		return nil, b.describe("read", name, err)
+	}
+	defer out.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(out.Body, maxRead+1))
+	if len(body) > maxRead {
+		err = fmt.Errorf("it has more than %d bytes", maxRead)
+	}
+	return body, b.describe("read", name, err)
+}
+
+func (b bucket) list(ctx context.Context) error {
+	_, err := b.client.ListObjectsV2(ctx, &sdk.ListObjectsV2Input{Bucket: &b.name, Prefix: &b.prefix, MaxKeys: new(int32(1))})
+	return b.describe("list", "", err)
+}
+
+// probe tries the requests that a repeated delivery needs, so that a missing permission shows at the start.
+func (b bucket) probe(ctx context.Context) error {
+	for range 2 {
+		err := b.create(ctx, probeName, "text/plain", digestOf(nil), nil)
+		if errors.Is(err, errExists) {
+			_, err = b.digest(ctx, probeName)
+			return err
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return errors.New("the server ignores If-None-Match, so a repeated delivery could replace an object and lose events")
+}
+
+// describe adds the object and the class. No answer of the server is permanent, because none is the events' fault.
+func (b bucket) describe(action, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	status := statusOf(err)
+	if answer, ok := errors.AsType[smithy.APIError](err); ok {
+		// The SDK's text has long request ids before the reason, and the node shortens reasons.
+		err = fmt.Errorf("status %d: %w", status, answer)
+	}
+	err = fmt.Errorf("%s s3://%s/%s%s: %w", action, b.name, b.prefix, name, err)
+	if status == http.StatusUnauthorized || status == http.StatusForbidden {
+		return plugin.Auth(err)
+	}
+	return err
+}
+
+func statusOf(err error) int {
+	if e, ok := errors.AsType[*awshttp.ResponseError](err); ok {
+		return e.HTTPStatusCode()
+	}
+	return 0
+}

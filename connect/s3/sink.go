@@ -1,0 +1,160 @@
+package s3
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+
+	"penstock/connect/internal/columns"
+	"penstock/plugin"
+)
+
+// format is the content of objects.
+type format interface {
+	contentType() string
+	// encode leaves out each delivery that does not fit, and tells refuse. The same input gives the same bytes.
+	encode(deliveries []*plugin.Delivery, layout *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error)
+	// seqs returns the sequence numbers of an object's events.
+	seqs(object []byte) ([]uint64, error)
+}
+
+// maxEncoders bounds the memory that encoding takes on a machine with many cores.
+const maxEncoders = 4
+
+type sink struct {
+	bucket    bucket
+	format    format
+	extension string
+	versions  columns.Versions
+	encoders  chan struct{} // a semaphore
+}
+
+func newSink(ctx context.Context, in *plugin.Instance) (*sink, error) {
+	s, err := readSettings(in)
+	if err != nil {
+		return nil, err
+	}
+	b, err := newBucket(ctx, s)
+	if err != nil {
+		return nil, err
+	}
+	encoders := make(chan struct{}, min(runtime.GOMAXPROCS(0), maxEncoders))
+	return &sink{bucket: b, format: formats[s.Format], extension: s.Format, encoders: encoders}, nil
+}
+
+// Prepare accepts every change, because each object has a schema of its own.
+func (s *sink) Prepare(_ context.Context, version *plugin.SchemaVersion) error {
+	set, err := columns.Parse(version.JsonSchema)
+	if err == nil {
+		s.versions.Put(version.DataSchema, set)
+	}
+	return err
+}
+
+// outcomes has the results so far, by sequence number.
+type outcomes map[uint64]*plugin.Result
+
+func (o outcomes) set(seqs []uint64, r *plugin.Result) {
+	for _, seq := range seqs {
+		o[seq] = r
+	}
+}
+
+// open returns the deliveries without a result.
+func (o outcomes) open(deliveries []*plugin.Delivery) []*plugin.Delivery {
+	return slices.DeleteFunc(slices.Clone(deliveries), func(d *plugin.Delivery) bool { return o[d.Seq] != nil })
+}
+
+// Deliver writes the object ID.EXT. An existing object does not prove that the events are there, because an earlier
+// attempt may have had only some of them. The rest then goes to ID-1.EXT, and so on. Every writer takes these names
+// in order and leaves out the events of the earlier ones, so no event is in two objects.
+func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
+	known := make(outcomes, len(batch.Deliveries))
+	first := batch.CompactionId
+	if batch.Job != "" { // a replay job sends delivered events again on purpose
+		first = "job-" + batch.Job + "-" + first
+	}
+	name := first
+	for part, open := 1, batch.Deliveries; len(open) > 0; part, open = part+1, known.open(open) {
+		if err := s.write(ctx, name+"."+s.extension, open, known); err != nil {
+			return nil, err
+		}
+		name = fmt.Sprintf("%s-%d", first, part)
+	}
+	results := make([]*plugin.Result, len(batch.Deliveries))
+	for i, d := range batch.Deliveries {
+		results[i] = known[d.Seq]
+	}
+	return results, nil
+}
+
+// write creates one object, or learns which events it has.
+func (s *sink) write(ctx context.Context, name string, deliveries []*plugin.Delivery, known outcomes) error {
+	body, err := s.encode(ctx, deliveries, known)
+	if err != nil {
+		return fmt.Errorf("encode %s: %w", name, err)
+	}
+	var seqs []uint64
+	for _, d := range known.open(deliveries) {
+		seqs = append(seqs, d.Seq)
+	}
+	if len(seqs) == 0 {
+		return nil
+	}
+	result := plugin.Delivered()
+	err = s.bucket.create(ctx, name, s.format.contentType(), digestOf(seqs), body)
+	if errors.Is(err, errExists) {
+		result = plugin.AlreadyThere()
+		seqs, err = s.content(ctx, name, seqs)
+	}
+	if err == nil {
+		known.set(seqs, result)
+	}
+	return err
+}
+
+func (s *sink) encode(ctx context.Context, deliveries []*plugin.Delivery, known outcomes) ([]byte, error) {
+	select {
+	case s.encoders <- struct{}{}:
+		defer func() { <-s.encoders }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	return s.format.encode(deliveries, s.versions.Layout(deliveries), func(d *plugin.Delivery, err error) {
+		known[d.Seq] = plugin.Failed(plugin.ClassPoison, err)
+	})
+}
+
+// content returns the sequence numbers in an object. It downloads the object only if they are not the expected ones.
+func (s *sink) content(ctx context.Context, name string, expected []uint64) ([]uint64, error) {
+	digest, err := s.bucket.digest(ctx, name)
+	if err != nil || digest == digestOf(expected) {
+		return expected, err
+	}
+	body, err := s.bucket.read(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	seqs, err := s.format.seqs(body)
+	if err == nil && digest != digestOf(seqs) {
+		err = errors.New("its events do not match its metadata, so somebody else has written it")
+	}
+	return seqs, s.bucket.describe("decode", name, err)
+}
+
+// digestOf is the SHA-256 of the numbers, each as 8 bytes, big-endian.
+func digestOf(seqs []uint64) string {
+	b := make([]byte, 0, 8*len(seqs))
+	for _, seq := range seqs {
+		b = binary.BigEndian.AppendUint64(b, seq)
+	}
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:])
+}
+
+func (s *sink) Close() error { return nil }
