@@ -367,6 +367,24 @@ groups:
           summary: "{{ $labels.instance }} cannot fetch the keys of the OIDC issuer"
           description: "The node keeps the last keys for 24 hours. After that, or after a restart, it refuses OIDC tokens."
           runbook: docs/operations.md#penstockissuerunreachable
+      - alert: PenstockSourceDown
+        expr: "max by (channel, source) (penstock_source_up) == 0"
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Source {{ $labels.channel }}/{{ $labels.source }} is not reading"
+          description: "Records pile up in the other system. penstock source list shows the reason."
+          runbook: docs/operations.md#penstocksourcedown
+      - alert: PenstockSourceCleanupAbandoned
+        expr: "sum by (instance) (increase(penstock_source_cleanups_abandoned_total[1h])) > 0"
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} could not clean up after a removed source"
+          description: "A replication slot or a consumer may be left in the other system."
+          runbook: docs/operations.md#penstocksourcecleanupabandoned
       - alert: PenstockBackupOverdue
         expr: "max by (instance) (time() - penstock_backup_newest_timestamp_seconds > 2 * (penstock_backup_interval_seconds > 0))"
         for: 1h

@@ -1249,6 +1249,57 @@ tests:
         alertname: PenstockBackupFailed
         exp_alerts: []
   - interval: 1m
+    name: PenstockSourceDown fires
+    input_series:
+      - series: 'penstock_source_up{instance="a",channel="c",source="s"}'
+        values: '0x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockSourceDown
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              channel: c
+              source: s
+            exp_annotations:
+              summary: "Source c/s is not reading"
+              description: "Records pile up in the other system. penstock source list shows the reason."
+              runbook: docs/operations.md#penstocksourcedown
+  - interval: 1m
+    name: PenstockSourceDown is quiet
+    input_series:
+      - series: 'penstock_source_up{instance="a",channel="c",source="s"}'
+        values: '1x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockSourceDown
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockSourceCleanupAbandoned fires
+    input_series:
+      - series: 'penstock_source_cleanups_abandoned_total{instance="a"}'
+        values: '0x10 1x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockSourceCleanupAbandoned
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a could not clean up after a removed source"
+              description: "A replication slot or a consumer may be left in the other system."
+              runbook: docs/operations.md#penstocksourcecleanupabandoned
+  - interval: 1m
+    name: PenstockSourceCleanupAbandoned is quiet
+    input_series:
+      - series: 'penstock_source_cleanups_abandoned_total{instance="a"}'
+        values: '0x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockSourceCleanupAbandoned
+        exp_alerts: []
+  - interval: 1m
     name: PenstockPanics fires
     input_series:
       - series: 'penstock_node_panics_total{instance="a"}'

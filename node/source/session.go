@@ -114,7 +114,7 @@ func (s *session) take(ctx, finish context.Context, b *batch) error {
 }
 
 // commit proposes the batch until it is committed or refused for good. Every try has the same id, so a try with an
-// unknown outcome can be repeated even on a channel without dedup.
+// unknown outcome can be repeated without relying on the dedup window.
 func (s *session) commit(ctx, finish context.Context, cmd command.SourceBatch, events []event.Event) error {
 	cmd.Source, cmd.Epoch, cmd.After, cmd.ID = s.info.Index, s.info.Epoch, s.last, rand.Uint64()
 	for ctx.Err() == nil {

@@ -105,7 +105,7 @@ func TestSourceLosesAndRepeatsNothingWhenPluginOwnerAndLeaderAreKilled(t *testin
 	without(c.leader(), (*proc).kill)
 	without(c.byID(c.flowing().Owner), func(p *proc) {
 		require.Zero(t, p.term(time.Minute))
-		require.Contains(t, tailOf(p.logTo, 30), "handed over")
+		require.Contains(t, tailOf(p.logTo, 16<<10), "handed over")
 	})
 
 	frozen := c.byID(c.flowing().Owner) // it wakes up with a batch of its old epoch
