@@ -7,6 +7,7 @@ import (
 	"os"
 	"runtime"
 
+	"penstock/connect/kafka"
 	"penstock/connect/postgres"
 	"penstock/connect/s3"
 	"penstock/plugin"
@@ -16,6 +17,7 @@ import (
 var version, revision = "dev", "unknown"
 
 var connectors = map[string]plugin.Connector{
+	"kafka":    {Source: kafka.Source{}, Sink: kafka.Sink{}},
 	"postgres": {Source: postgres.Source{}, Sink: postgres.Sink{}},
 	"s3":       {Sink: s3.Sink{}},
 }

@@ -1,0 +1,104 @@
+package kafka
+
+import (
+	"crypto/rand"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"penstock/plugin"
+)
+
+// The records of one emitter in the compacted topic. PREFIX is Instance.Key and "/v1/". Kafka's CRC covers them.
+//
+//	key               value
+//	PREFIX epoch      the epoch of the last writer, in decimal
+//	PREFIX barrier    random text
+//	PREFIX N          512 bytes: bit i%8 of byte i/8 is set if the event with the sequence number 4096*N + i is written
+//
+// Marks are per event, because two attempts of one batch can have different events.
+const (
+	epochKey    = "epoch"
+	barrierKey  = "barrier"
+	blockEvents = 4096
+)
+
+type block [blockEvents / 8]byte
+
+// marks is the set of written events that the node may still send again.
+type marks struct {
+	topic, prefix string
+	epoch         uint64
+	blocks        map[uint64]block
+	pruned        uint64 // the blocks below this number are deleted
+}
+
+func newMarks(topic string, in *plugin.Instance) *marks {
+	return &marks{topic: topic, prefix: in.Key() + "/v1/", epoch: in.Epoch, blocks: map[uint64]block{}}
+}
+
+func (m *marks) has(seq uint64) bool {
+	return m.blocks[seq/blockEvents][seq%blockEvents/8]&(1<<(seq%8)) != 0
+}
+
+// add marks the ascending seqs and forgets settled blocks. It returns the records that store this change.
+func (m *marks) add(seqs []uint64, settledBelow uint64) []*kgo.Record {
+	records := append(m.prune(settledBelow/blockEvents), m.record(epochKey, strconv.AppendUint(nil, m.epoch, 10)))
+	for len(seqs) > 0 {
+		n := seqs[0] / blockEvents
+		b := m.blocks[n]
+		for ; len(seqs) > 0 && seqs[0]/blockEvents == n; seqs = seqs[1:] {
+			b[seqs[0]%blockEvents/8] |= 1 << (seqs[0] % 8)
+		}
+		m.blocks[n] = b
+		records = append(records, m.record(strconv.FormatUint(n, 10), b[:]))
+	}
+	plugin.SetGauge("marks_bytes", float64(len(m.blocks)*len(block{})))
+	return records
+}
+
+func (m *marks) prune(below uint64) (tombstones []*kgo.Record) {
+	if below <= m.pruned {
+		return nil
+	}
+	m.pruned = below
+	for n := range m.blocks {
+		if n < below {
+			delete(m.blocks, n)
+			tombstones = append(tombstones, m.record(strconv.FormatUint(n, 10), nil))
+		}
+	}
+	return tombstones
+}
+
+func (m *marks) barrier() *kgo.Record { return m.record(barrierKey, []byte(rand.Text())) }
+
+func (m *marks) record(name string, value []byte) *kgo.Record {
+	return &kgo.Record{Topic: m.topic, Key: []byte(m.prefix + name), Value: value}
+}
+
+// load applies one record of the topic. It fails for a former owner, whose marks a later one may have deleted.
+func (m *marks) load(r *kgo.Record) error {
+	name, ours := strings.CutPrefix(string(r.Key), m.prefix)
+	if !ours || name == barrierKey {
+		return nil
+	}
+	if name == epochKey {
+		epoch, err := strconv.ParseUint(string(r.Value), 10, 64)
+		if err == nil && epoch > m.epoch {
+			err = fmt.Errorf("the emitter has a newer owner: epoch %d has replaced %d", epoch, m.epoch)
+		}
+		return err
+	}
+	switch n, err := strconv.ParseUint(name, 10, 64); {
+	case err == nil && len(r.Value) == 0:
+		delete(m.blocks, n)
+	case err == nil && len(r.Value) == len(block{}):
+		m.blocks[n] = block(r.Value)
+	default:
+		return fmt.Errorf("the record with the key %q is not a mark", r.Key)
+	}
+	return nil
+}

@@ -1,0 +1,104 @@
+package kafka
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"penstock/plugin"
+)
+
+// monitorEvery is the pause between two looks at the topics. Tests shorten it.
+var monitorEvery = 5 * time.Second
+
+// monitor finds new partitions and unreachable brokers, and publishes the source's progress. It has its own
+// goroutine, because the lag matters most while the node calls no Read.
+type monitor struct {
+	client     *kgo.Client
+	cfg        sourceConfig
+	cancel     context.CancelFunc
+	running    sync.WaitGroup
+	groupFails bool // owned by run
+
+	mu     sync.Mutex
+	acked  map[string]int64 // by partition name
+	layout *layout          // nil once Read has taken it
+	err    error            // of the last look
+}
+
+func startMonitor(client *kgo.Client, cfg sourceConfig, l *layout, committed map[string]int64) *monitor {
+	ctx, cancel := context.WithCancel(context.Background())
+	m := &monitor{client: client, cfg: cfg, cancel: cancel, acked: maps.Clone(committed)}
+	m.running.Go(func() { m.run(ctx, l) })
+	return m
+}
+
+func (m *monitor) run(ctx context.Context, l *layout) {
+	for {
+		if l != nil {
+			m.publish(ctx, l)
+		}
+		select {
+		case <-time.After(monitorEvery):
+		case <-ctx.Done():
+			return
+		}
+		var err error
+		l, err = fetchLayout(ctx, m.client, m.cfg.Topics)
+		m.mu.Lock()
+		m.layout, m.err = l, err
+		m.mu.Unlock()
+	}
+}
+
+// publish sets the gauges and the group's offsets. Only monitoring tools read those, so a failure stops nothing.
+func (m *monitor) publish(ctx context.Context, l *layout) {
+	var lag int64
+	var offsets kadm.Offsets
+	m.mu.Lock()
+	for p, b := range l.partitions {
+		offset, ok := m.acked[p.String()]
+		lag += max(0, b.end-max(offset, b.start))
+		if ok {
+			offsets.AddOffset(p.topic, p.number, offset, -1)
+		}
+	}
+	m.mu.Unlock()
+	plugin.SetGauge("lag_records", float64(lag))
+	plugin.SetGauge("partitions", float64(len(l.partitions)))
+	if m.cfg.Group == "" || len(offsets) == 0 {
+		return
+	}
+	err := kadm.NewClient(m.client).CommitAllOffsets(ctx, m.cfg.Group, offsets)
+	if err != nil && !m.groupFails && ctx.Err() == nil {
+		slog.Warn("cannot commit offsets to the consumer group", "group", m.cfg.Group, "error", err)
+	}
+	m.groupFails = err != nil
+}
+
+// newLayout returns each layout once, and nil in between.
+func (m *monitor) newLayout() (*layout, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	l := m.layout
+	m.layout = nil
+	return l, m.err
+}
+
+func (m *monitor) acknowledge(offsets []*plugin.Offset) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, o := range offsets {
+		m.acked[o.Partition] = int64(o.Position)
+	}
+}
+
+func (m *monitor) stop() {
+	m.cancel()
+	m.running.Wait()
+}

@@ -1,0 +1,73 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// Sizes of a record batch, in bytes.
+const (
+	minBatchBytes   = 512      // the client's minimum
+	maxBatchBytes   = 64 << 20 // the largest event
+	marksBatchBytes = 64 << 10
+)
+
+// prepareTopics creates the topic of the marks if necessary. It returns the size limit of the events' topic.
+func prepareTopics(ctx context.Context, client *kgo.Client, cfg sinkConfig) (maxBytes int, err error) {
+	admin := kadm.NewClient(client)
+	limit, err := topicSetting(ctx, admin, cfg.Topic, "max.message.bytes")
+	if err != nil {
+		return 0, err
+	}
+	if maxBytes, err = strconv.Atoi(limit); err != nil {
+		return 0, fmt.Errorf("read max.message.bytes of topic %s: %w", cfg.Topic, err)
+	}
+	if err = requireCompaction(ctx, admin, cfg.MarksTopic); errors.Is(err, kerr.UnknownTopicOrPartition) {
+		err = createMarksTopic(ctx, admin.CreateTopics, cfg.MarksTopic)
+	}
+	return min(max(maxBytes, minBatchBytes), maxBatchBytes), err
+}
+
+// createFunc is CreateTopics or ValidateCreateTopics of kadm.Client.
+type createFunc func(ctx context.Context, partitions int32, replicas int16, configs map[string]*string, topics ...string) (kadm.CreateTopicResponses, error)
+
+// createMarksTopic asks for short-lived segments. Each new producer reads the whole topic, and Kafka compacts only
+// closed segments.
+func createMarksTopic(ctx context.Context, create createFunc, topic string) error {
+	const brokerDefault = -1
+	settings := map[string]*string{"cleanup.policy": new("compact"), "segment.ms": new("600000")}
+	resp, err := create(ctx, 1, brokerDefault, settings, topic)
+	if err = cmp.Or(err, resp.Error()); err != nil {
+		return fmt.Errorf("create topic %s: %w", topic, err)
+	}
+	return nil
+}
+
+func requireCompaction(ctx context.Context, admin *kadm.Client, topic string) error {
+	policy, err := topicSetting(ctx, admin, topic, "cleanup.policy")
+	if err == nil && policy != "compact" {
+		err = fmt.Errorf("topic %s has cleanup.policy=%s, so Kafka would delete marks; set it to compact", topic, policy)
+	}
+	return err
+}
+
+func topicSetting(ctx context.Context, admin *kadm.Client, topic, key string) (string, error) {
+	all, err := admin.DescribeTopicConfigs(ctx, topic)
+	described, missing := all.On(topic, nil)
+	if err = cmp.Or(err, missing, described.Err); err != nil {
+		return "", fmt.Errorf("describe topic %s: %w", topic, err)
+	}
+	for _, setting := range described.Configs {
+		if setting.Key == key {
+			return setting.MaybeValue(), nil
+		}
+	}
+	return "", fmt.Errorf("describe topic %s: the broker does not report %s", topic, key)
+}
