@@ -33,6 +33,8 @@ func (r *runner) mayStart() bool {
 // startAttempts fills the free slots.
 func (r *runner) startAttempts(now time.Time) {
 	r.throttleAt = time.Time{}
+	r.sched.newestFirst = now.Before(r.newestUntil)
+	r.startRequested()
 	r.giveUpSpent(now)
 	for r.mayStart() && r.sched.ready() {
 		cs := r.admitNext(now)
@@ -52,6 +54,7 @@ func (r *runner) startAttempts(now time.Time) {
 // admitNext takes the next compaction that the throttle admits. If there is none, it returns nil and sets
 // throttleAt. While the breaker is open it tries both queues, because each has its own probe.
 func (r *runner) admitNext(now time.Time) *compactionState {
+	r.deferHeld(now)
 	kinds := [...]bool{r.sched.next(), false}
 	if r.throttle.Open() {
 		kinds = [...]bool{false, true}
@@ -60,7 +63,7 @@ func (r *runner) admitNext(now time.Time) *compactionState {
 		if !r.sched.waits(retry) || (i == 1 && kinds[0] == retry) || r.exceedsMemory(r.sched.front(retry)) {
 			continue
 		}
-		ok, again := r.throttle.Enter(now, retry)
+		ok, again := r.throttle.enter(now, retry)
 		if ok {
 			return r.sched.pick(retry)
 		}
@@ -111,8 +114,13 @@ func (r *runner) onAttempt(d attemptDone) {
 	cs := d.cs
 	now := time.Now()
 	r.reloading, cs.reserved = r.reloading-cs.reserved, 0
-	if d.cause == "" {
-		r.throttle.Leave(now, d.res, d.made && !d.cutOff, cs.retry)
+	switch {
+	case cs.operator != nil:
+		r.onRequested(now, d)
+	case d.cause == "":
+		if refusing := r.throttle.leave(now, d.res, d.made && !d.cutOff, cs.request()); refusing {
+			r.newestUntil = now.Add(newestFirstFor)
+		}
 	}
 	r.sched.release(cs)
 	if d.gone {
@@ -160,7 +168,6 @@ func (r *runner) onDelivered(cs *compactionState) {
 	r.logState(false, "")
 	out := cs.newOutcome(r.cfg.Now())
 	r.resolve(cs, delivery.Delivered, out)
-	r.unpark(cs)
 	r.leaveLanes(cs)
 }
 
@@ -185,6 +192,10 @@ func (r *runner) onFailed(cs *compactionState, d attemptDone) {
 		cs.firstFailed = out.At
 	}
 	r.remember(cs, out, res.Body)
+	r.noteAnswer(cs, time.Now(), res.Status, res.RetryAfter)
+	if cs.limited && cs.attempts > 1 {
+		r.sched.yield()
+	}
 
 	if r.atMostOnce() {
 		r.resolve(cs, delivery.Lost, out)
@@ -196,8 +207,8 @@ func (r *runner) onFailed(cs *compactionState, d attemptDone) {
 	}
 	cause := r.spent(cs, res.Class)
 	if cause == "" || r.parks(cs) {
-		r.retryLater(cs, res.Class, res.RetryAfter)
-		r.report(cs, delivery.Failed, []Outcome{out})
+		out.RetryAfter = res.RetryAfter
+		r.retryLater(cs, out)
 		return
 	}
 	r.giveUp(cs, delivery.Dead, res.Class, cause, out)
@@ -218,20 +229,13 @@ func (r *runner) parks(cs *compactionState) bool {
 	return cs.keys != nil && r.cfg.OnKeyFailure == "park"
 }
 
-func (r *runner) unpark(cs *compactionState) {
-	if cs.parked {
-		cs.parked = false
-		r.parked--
+// retryLater reports the failed attempt, and sets the time of the next one.
+func (r *runner) retryLater(cs *compactionState, out Outcome) {
+	next := r.plan(cs, out.Class, out.RetryAfter)
+	if r.stuck[cs] {
+		out.Head, out.Parked = cs.deliveries[0].Position, next.Parked
 	}
-}
-
-// retryLater sets the time of the next attempt.
-func (r *runner) retryLater(cs *compactionState, class delivery.Class, asked time.Duration) {
-	next := Next(r.cfg.Emitter.Retry, cs.seed, cs.tried(class), r.parks(cs), asked)
-	if next.Parked && !cs.parked {
-		cs.parked = true
-		r.parked++
-	}
+	r.report(cs, delivery.Failed, []Outcome{out})
 	now := time.Now()
 	cs.due = now.Add(next.At.Sub(cs.lastFailed))
 	r.sched.add(cs, now)

@@ -21,6 +21,7 @@ type compactionState struct {
 	bytes      int
 	reserved   int // bytes counted in runner.reloading during a reload
 
+	key     uint64   // see commonKey
 	keys    []uint64 // its lanes; nil if it has none
 	blocked int      // number of lanes in which it is not at the head
 
@@ -30,18 +31,22 @@ type compactionState struct {
 	announced  bool   // at-most-once: the only attempt is announced
 	retry      bool   // holds a slot as a retry
 	parked     bool
+	limited    bool      // its last attempt was rate-limited
 	backlog    bool      // being given up without an attempt, by giveUpBacklog or giveUpSpent
 	due        time.Time // local clock; zero is now
 
-	firstFailed, lastFailed time.Time // cluster clock
+	firstFailed, lastFailed time.Time     // cluster clock
+	paused                  time.Duration // of the emitter, since firstFailed
 	history                 []delivery.Attempt
 
-	partOf *division // nil for a whole compaction
-	done   bool
+	partOf   *division           // nil for a whole compaction
+	operator chan<- ReplayStatus // set while an operator waits for its attempt
+
+	done bool
 }
 
 func (cs *compactionState) tried(class delivery.Class) Tried {
-	return Tried{Attempts: cs.attempts, FirstFailed: cs.firstFailed, LastFailed: cs.lastFailed, Class: class}
+	return Tried{Attempts: cs.attempts, FirstFailed: cs.firstFailed, LastFailed: cs.lastFailed, Class: class, Paused: cs.paused}
 }
 
 // historyKept bounds the attempts that are remembered for a dead letter.

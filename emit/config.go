@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"time"
 
 	"penstock/delivery"
@@ -23,8 +24,11 @@ type Config struct {
 	Node  string
 	Epoch uint64
 
-	// Window limits how many deliveries Run reads beyond the oldest unresolved one. Default 65,536.
-	Window uint64
+	// Window returns how many deliveries Run may read beyond the oldest unresolved one. The result never
+	// shrinks. Default: no limit.
+	Window func() uint64
+	// MaxWaiting limits the unresolved compactions that Run tracks. Default 65,536.
+	MaxWaiting int
 	// MemoryBytes limits the payload kept in memory. The rest is reloaded when needed. Default 32 MiB.
 	MemoryBytes int
 	// Outcomes are proposed after OutcomeLinger (default 3 ms), or as soon as OutcomeBatch of them (default
@@ -46,6 +50,9 @@ type Config struct {
 	Now func() time.Time
 	// Pending, if set, counts the unresolved deliveries. Run polls it for penstock_emit_lag_events.
 	Pending func() uint64
+	// Resolved, if set, reports whether all deliveries from first to last are resolved. Run polls it for
+	// stuck compactions, because operators may discard them.
+	Resolved func(first, last uint64) bool
 	// Overfull, if set, reports whether the backlog exceeds the channel's limit. While it does and the
 	// destination is failing, the oldest waiting deliveries become dead letters.
 	Overfull func() bool
@@ -59,13 +66,17 @@ type Deps struct {
 	Lease       Lease
 	Sink        Sink
 	Throttle    *Throttle    // optional; share it with the emitter's Replayer
+	Control     *Control     // optional
 	Metrics     *Metrics     // optional
 	Logger      *slog.Logger // optional
 }
 
 func (c Config) withDefaults() Config {
-	if c.Window == 0 {
-		c.Window = 65_536
+	if c.Window == nil {
+		c.Window = func() uint64 { return math.MaxUint64 }
+	}
+	if c.MaxWaiting == 0 {
+		c.MaxWaiting = 65_536
 	}
 	if c.MemoryBytes == 0 {
 		c.MemoryBytes = 32 << 20

@@ -194,7 +194,7 @@ func (r *runner) outlived(cs *compactionState, since, now time.Time, ttl time.Du
 	if r.parks(cs) || r.exceedsMemory(cs) {
 		return false
 	}
-	own := cs.failedHere && r.cfg.Now().Sub(cs.firstFailed) >= ttl
+	own := cs.failedHere && r.cfg.Now().Sub(cs.firstFailed)-cs.paused >= ttl
 	return own || (now.Sub(since) >= ttl && cs.last <= r.outage.tipAt(now.Add(-ttl)))
 }
 
@@ -206,7 +206,7 @@ func (r *runner) markOutage(now time.Time, ttl time.Duration) {
 	if r.cfg.Pending == nil || r.admitted.len() == 0 || (n > 0 && now.Sub(o.marks[n-1].at) < ttl/outageMarks) {
 		return
 	}
-	tip := r.admitted.front().first - 1 + r.cfg.Pending()
+	tip := r.oldest(r.after) - 1 + r.cfg.Pending()
 	if n > 0 {
 		tip = max(tip, o.marks[n-1].tip)
 	}

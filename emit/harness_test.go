@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sort"
 	"sync"
 	"testing"
 	"time"
@@ -96,10 +97,8 @@ func (w *harness) Next(ctx context.Context, after uint64) (Compaction, error) {
 				return Compaction{}, err
 			}
 		}
-		for _, c := range w.compactions {
-			if c.First <= after {
-				continue
-			}
+		from := sort.Search(len(w.compactions), func(i int) bool { return w.compactions[i].First > after })
+		for _, c := range w.compactions[from:] {
 			out := c
 			out.Deliveries = nil
 			for _, d := range c.Deliveries {
@@ -147,6 +146,7 @@ func (w *harness) Propose(_ context.Context, outcomes []Outcome) error {
 				p.Attempts += o.Attempts
 			}
 			p.LastFailed, p.Class, p.Status, p.Reason = o.At, o.Class, o.Status, o.Reason
+			p.RetryAfter = o.RetryAfter
 			w.prior[o.First] = p
 		default:
 			for seq := o.First; seq <= o.Last; seq++ {

@@ -118,7 +118,7 @@ func TestWindowBoundsWhatIsReadAhead(t *testing.T) {
 			return Result{OK: true}
 		}
 		cfg := config()
-		cfg.Window = 50
+		cfg.Window = func() uint64 { return 50 }
 		for range 200 {
 			w.add(1)
 		}
@@ -174,7 +174,7 @@ func TestNothingIsReportedBeyondTheWindow(t *testing.T) {
 				}
 				before(w)
 				cfg := config()
-				cfg.Window = window
+				cfg.Window = func() uint64 { return window }
 				stop := w.start(cfg)
 				time.Sleep(5 * time.Minute)
 				noError(t, stop)

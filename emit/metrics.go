@@ -18,6 +18,9 @@ type Metrics struct {
 	waiting   *prometheus.GaugeVec
 	held      *prometheus.GaugeVec
 	parked    *prometheus.GaugeVec
+	limited   *prometheus.GaugeVec
+	pace      *prometheus.GaugeVec
+	stuck     *prometheus.GaugeVec
 	breaker   *prometheus.GaugeVec
 	replays   *prometheus.CounterVec
 	proposals *prometheus.CounterVec
@@ -48,6 +51,9 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		waiting:  gauge("penstock_emit_retries_waiting", "Batches waiting for their next attempt."),
 		held:     gauge("penstock_emit_held", "1 while the emitter is held, because the node cannot write dead letters."),
 		parked:   gauge("penstock_emit_parked", "Batches with used-up retries that block their order key (on_key_failure: park)."),
+		limited:  gauge("penstock_emit_rate_limited", "Batches that wait because their last attempt got a 429 or a Retry-After."),
+		pace:     gauge("penstock_emit_pace", "Requests per second to which 429 answers have slowed the whole emitter; 0 if they have not."),
+		stuck:    gauge("penstock_emit_stuck_key_seconds", "The longest time for which a failing batch has been blocking its order key."),
 		breaker:  gauge("penstock_emit_breaker_open", "1 while the circuit breaker is open: Penstock only probes the destination."),
 		replays: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_replays_total",
@@ -58,6 +64,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}, []string{"channel", "emitter", "outcome"}),
 	}
 	if reg != nil {
+		reg.MustRegister(m.limited, m.pace, m.stuck)
 		reg.MustRegister(m.attempts, m.outcomes, m.seconds, m.lag, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.replays, m.proposals)
 	}
 	return m
@@ -76,7 +83,7 @@ func (m *Metrics) Forget(channel, emitter string) {
 
 // forgetGauges deletes the gauges, because a former owner would export stale values.
 func (m *Metrics) forgetGauges(channel, emitter string) {
-	for _, g := range []*prometheus.GaugeVec{m.lag, m.inFlight, m.waiting, m.held, m.parked, m.breaker} {
+	for _, g := range []*prometheus.GaugeVec{m.lag, m.limited, m.pace, m.stuck, m.inFlight, m.waiting, m.held, m.parked, m.breaker} {
 		g.DeleteLabelValues(channel, emitter)
 	}
 }
@@ -124,6 +131,12 @@ func (m *meter) gauges(inFlight, waiting, parked int, held, open bool) {
 	m.m.parked.WithLabelValues(m.channel, m.emitter).Set(float64(parked))
 	m.m.held.WithLabelValues(m.channel, m.emitter).Set(asFloat(held))
 	m.m.breaker.WithLabelValues(m.channel, m.emitter).Set(asFloat(open))
+}
+
+func (m *meter) waits(limited int, pace float64, stuck time.Duration) {
+	m.m.limited.WithLabelValues(m.channel, m.emitter).Set(float64(limited))
+	m.m.pace.WithLabelValues(m.channel, m.emitter).Set(pace)
+	m.m.stuck.WithLabelValues(m.channel, m.emitter).Set(stuck.Seconds())
 }
 
 func (m *meter) lag(pending uint64) {

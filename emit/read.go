@@ -3,6 +3,7 @@ package emit
 import (
 	"context"
 	"errors"
+	"sort"
 	"time"
 
 	"penstock/delivery"
@@ -14,11 +15,16 @@ type readDone struct {
 	err error
 }
 
-// readMore reads the next compaction if the window, the memory and the queue of first attempts have room.
-// That queue only needs to keep the slots busy.
+// wantsMore reports whether the memory and the queue of first attempts have room. That queue only needs to
+// keep the slots busy, unless the runner is looking for newer events.
+func (r *runner) wantsMore() bool {
+	return !r.held && r.loaded+r.reloading < r.cfg.MemoryBytes && r.waiting < r.cfg.MaxWaiting && !r.lettersFull() &&
+		(r.sched.first.len() < max(32, 2*r.sched.slots) || r.sched.newestFirst)
+}
+
+// readMore reads the next compaction if there is room for it.
 func (r *runner) readMore(now time.Time) {
-	if r.reading || r.held || now.Before(r.readAt) || r.loaded >= r.cfg.MemoryBytes ||
-		r.sched.first.len() >= max(32, 2*r.sched.slots) || r.lettersFull() || r.windowFull() {
+	if r.reading || now.Before(r.readAt) || !r.wantsMore() || r.windowFull() {
 		return
 	}
 	// With a single lane, reading far ahead cannot find anything to send.
@@ -42,7 +48,22 @@ func (r *runner) windowFull() bool { return r.beyond(max(r.after+1, r.ahead)) }
 // beyond reports whether an outcome starting at seq is outside the state machine's window. Proposing it would
 // deadlock, because the whole proposal is rejected, including any outcome that advances the window.
 func (r *runner) beyond(seq uint64) bool {
-	return r.admitted.len() > 0 && seq-r.admitted.front().first >= r.cfg.Window
+	distance := seq - r.oldest(seq)
+	if distance >= r.window {
+		r.window = r.cfg.Window()
+	}
+	return distance >= r.window
+}
+
+// oldest returns the start of the oldest unresolved compaction that was read, or seq if that is lower.
+func (r *runner) oldest(seq uint64) uint64 {
+	if r.admitted.len() > 0 {
+		seq = min(seq, r.admitted.front().first)
+	}
+	for _, firsts := range r.spill.byKey {
+		seq = min(seq, firsts.front())
+	}
+	return seq
 }
 
 func (r *runner) onRead(d readDone) {
@@ -75,9 +96,15 @@ func (r *runner) onRead(d readDone) {
 		r.ahead = last
 		return
 	}
+	if r.mustAwaitSpill(&d.c) {
+		r.readAt = time.Now().Add(time.Second)
+		return
+	}
 	// The window counts deliveries, so continue after the compaction's last one.
 	r.after = max(d.c.First, d.c.Last)
-	r.admit(d.c)
+	if !r.trySpill(&d.c) {
+		r.admit(d.c)
+	}
 }
 
 // admit starts tracking a compaction. Poison is given up immediately. Under at-most-once, deliveries already
@@ -101,28 +128,38 @@ func (r *runner) admit(c Compaction) {
 		r.resolve(cs, delivery.Lost, out)
 		return
 	}
-	cs.attempts = c.Prior.Attempts
-	cs.firstFailed, cs.lastFailed = c.Prior.FirstFailed, c.Prior.LastFailed
-	now := time.Now()
-	if cs.attempts > 0 {
-		// Continue the previous owner's schedule. A clock change must not lengthen the wait.
-		wait := Next(r.cfg.Emitter.Retry, cs.seed, cs.tried(c.Prior.Class), r.lanes.binds(good) && r.cfg.OnKeyFailure == "park", 0).At.Sub(cs.lastFailed)
-		cs.due = now.Add(min(wait, wait-r.cfg.Now().Sub(cs.lastFailed)))
+	now, free := time.Now(), r.lanes.enter(cs)
+	if c.Prior.Attempts > 0 {
+		r.resume(cs, c.Prior, now)
 	}
-	if r.lanes.enter(cs) {
+	if free {
 		r.sched.add(cs, now)
 	}
-	if cs.blocked > 0 || cs.due.After(now) {
+	if !free || cs.due.After(now) || r.sched.newestFirst {
 		r.shed(cs)
 	}
+}
+
+// resume continues the schedule of an earlier Run, including the wait that the destination asked for (R10).
+func (r *runner) resume(cs *compactionState, p Prior, now time.Time) {
+	cs.attempts, cs.firstFailed, cs.lastFailed, cs.paused = p.Attempts, p.FirstFailed, p.LastFailed, p.Paused
+	failed := now.Add(-max(0, r.cfg.Now().Sub(p.LastFailed))) // a clock change must not lengthen the wait
+	cs.due = failed.Add(r.plan(cs, p.Class, p.RetryAfter).At.Sub(p.LastFailed))
+	r.noteAnswer(cs, failed, p.Status, p.RetryAfter)
 }
 
 func (r *runner) track(c *Compaction, deliveries []Delivery) *compactionState {
 	cs := &compactionState{
 		id: c.ID, first: c.First, last: c.Last, seed: Seed(r.cfg.EmitterRef, c.First),
-		deliveries: deliveries, bytes: weight(deliveries),
+		deliveries: deliveries, bytes: weight(deliveries), key: commonKey(r.cfg.Order, deliveries),
 	}
 	r.loaded += cs.bytes
+	r.waiting++
+	all := r.admitted.all()
+	if n := len(all); n > 0 && all[n-1].first > cs.first { // it comes from the spill
+		r.admitted.insert(sort.Search(n, func(i int) bool { return all[i].first > cs.first }), cs)
+		return cs
+	}
 	r.admitted.push(cs)
 	return cs
 }
@@ -144,16 +181,21 @@ func (r *runner) unload(cs *compactionState) {
 // finish removes cs from the window after its final outcome is committed.
 func (r *runner) finish(cs *compactionState) {
 	cs.done = true
+	r.waiting--
+	cs.answer(ReplayDelivered, "")
 	if cs.backlog {
 		cs.backlog = false
 		r.givingUp--
 	}
 	r.unload(cs)
 	r.forget(cs)
-	r.unpark(cs)
+	r.setLimited(cs, false)
 	r.leaveLanes(cs)
 	for r.admitted.len() > 0 && r.admitted.front().done {
 		r.admitted.pop()
+	}
+	if r.admitted.len() > 2*r.waiting+1024 { // finished ones pile up behind one that waits
+		r.admitted.deleteFunc(func(cs *compactionState) bool { return cs.done })
 	}
 }
 
@@ -162,6 +204,7 @@ func (r *runner) leaveLanes(cs *compactionState) {
 		return
 	}
 	now := time.Now()
+	delete(r.stuck, cs)
 	for _, free := range r.lanes.leave(cs) {
 		r.sched.add(free, now)
 	}

@@ -339,7 +339,7 @@ func TestScheduledReplayStopsAtMaxRetriesAndSparesADestinationThatFails(t *testi
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(40)
 		g.letters[39].Poison = true
-		w.deliver = result(transient())
+		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 400})
 		r := replayer(t, w, g)
 		require.True(t, r.Prepare(t.Context()))
 		ctx, cancel := context.WithCancel(t.Context())

@@ -218,6 +218,13 @@ func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 		return false, true
 	}
 	counts = true
+	someArrived := res.OK || res.Failures != nil && len(res.Failures) < len(deliveries)
+	if g.claim.Scheduled && !someArrived && !r.blamesLetter(res) {
+		r.meter.attempt("replay_failed", time.Since(began))
+		r.release(&g)
+		g.all(ReplayNotDelivered, oneLine(res.Reason))
+		return false, true
+	}
 	r.finish(g, res, time.Since(began))
 	return res.OK, true
 }

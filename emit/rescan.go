@@ -113,7 +113,7 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 				continue
 			}
 			healthy := r.throttle.Healthy(time.Now())
-			if g.entered, _ = r.throttle.Enter(time.Now(), true); !g.entered {
+			if g.entered = r.awaitThrottle(ctx); !g.entered {
 				return after
 			}
 			after = last
@@ -140,6 +140,25 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 			sleep(ctx, float64ToDuration(float64(time.Second)/rate))
 		}
 	}
+}
+
+// awaitThrottle waits up to one scan interval for the throttle to admit a replay. It does not wait for an open
+// breaker.
+func (r *Replayer) awaitThrottle(ctx context.Context) bool {
+	for end := time.Now().Add(r.cfg.Scan); ctx.Err() == nil; {
+		ok, again := r.throttle.Enter(time.Now(), true)
+		if ok || again.IsZero() || again.After(end) || r.throttle.Open() {
+			return ok
+		}
+		sleep(ctx, time.Until(again))
+	}
+	return false
+}
+
+// blamesLetter reports whether a failed scheduled replay counts towards max_retries. It does if the
+// destination rejected the letter, or is accepting other events. An outage or a rate limit costs nothing.
+func (r *Replayer) blamesLetter(res Result) bool {
+	return rejected(res) || !rateLimited(res.Status, res.RetryAfter) && r.throttle.workedSince(time.Now().Add(-r.cfg.Scan))
 }
 
 // attemptNow replays a group admitted by the throttle, unless the Replayer is closed or a manual replay is

@@ -17,11 +17,15 @@ type Tried struct {
 	Attempts                uint32
 	FirstFailed, LastFailed time.Time
 	Class                   delivery.Class // of the last attempt
+	Paused                  time.Duration  // of the emitter, since FirstFailed
 }
+
+// used returns the part of the TTL that was used up at the last attempt.
+func (t Tried) used() time.Duration { return t.LastFailed.Sub(t.FirstFailed) - t.Paused }
 
 // NextAttempt describes when a delivery is tried next, and why.
 type NextAttempt struct {
-	// At is the earliest time of the attempt; zero means immediately. An open breaker, Retry-After, busy
+	// At is the earliest time of the attempt; zero means immediately. The throttle, a held key, busy
 	// slots or an earlier event in the lane can delay it.
 	At time.Time
 	// Spent names the exhausted retry limit, if any. The delivery is then given up or parked once another
@@ -46,7 +50,7 @@ func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duratio
 		wait = max(wait, Backoff(retry, seed, 1<<30))
 	} else if ttl := time.Duration(retry.TTL); ttl > 0 && asked <= 0 {
 		// The last attempt is made when the ttl ends rather than a whole backoff after it.
-		left := ttl - t.LastFailed.Sub(t.FirstFailed)
+		left := ttl - t.used()
 		lo, _ := backoffBounds(retry)
 		if left = max(left, lo); left <= wait {
 			wait, n.Last = left, true
@@ -66,7 +70,7 @@ func Spent(retry spec.Retry, t Tried) string {
 		return "the destination refused it permanently"
 	case retry.MaxAttempts > 0 && int64(t.Attempts) >= int64(retry.MaxAttempts):
 		return fmt.Sprintf("retry.max_attempts %d used up", retry.MaxAttempts)
-	case ttl > 0 && t.LastFailed.Sub(t.FirstFailed) >= ttl:
+	case ttl > 0 && t.used() >= ttl:
 		return fmt.Sprintf("retry.ttl %s used up after %d attempts", ttl, t.Attempts)
 	}
 	return ""

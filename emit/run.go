@@ -24,6 +24,7 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 	defer r.meter.stop()
 	r.log.Debug("emitter loop started")
 	err := r.loop(ctx)
+	close(r.deps.Control.ended)
 	r.cutOff()
 	r.stopReading()
 	r.stopWrites()
@@ -37,7 +38,7 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 }
 
 // runner is the state of one Run. The loop goroutine owns all fields except channels, contexts and
-// interfaces. Short-lived goroutines do the blocking work: the attempts, and at most one read, one proposal
+// interfaces. Short-lived goroutines do the blocking work: the attempts, and at most two reads, one proposal
 // and one dead-letter write. They report through buffered channels, so their sends never block.
 type runner struct {
 	cfg   Config
@@ -55,13 +56,17 @@ type runner struct {
 	attempts    sync.WaitGroup
 
 	reads    chan readDone
+	refills  chan refillDone
 	results  chan attemptDone
 	proposed chan error
 	written  chan error
 
 	// reading
 	admitted   fifo[*compactionState] // in log order, starting with the oldest unresolved
+	waiting    int                    // admitted and not done
+	spill      spill
 	after      uint64
+	window     uint64 // the last result of Config.Window
 	ahead      uint64 // the window must reach this sequence number before reading resumes
 	reading    bool
 	readAt     time.Time // not before
@@ -73,7 +78,12 @@ type runner struct {
 	sched    schedule
 	throttle *Throttle
 	// throttleAt is when to try the throttle again; zero if no timer is needed.
-	throttleAt time.Time
+	throttleAt  time.Time
+	newestUntil time.Time // see schedule.newestFirst
+	holds       keyHolds
+	limited     int                       // compactions with limited set
+	stuck       map[*compactionState]bool // have failed, and are in a lane
+	requested   fifo[*compactionState]    // by operators, waiting for a slot
 
 	// outcomes
 	outbox      []report
@@ -95,7 +105,6 @@ type runner struct {
 	anyFailed bool // an attempt of this Run failed
 	givingUp  int  // compactions with backlog set
 	loggedAt  time.Time
-	parked    int
 	lagAt     time.Time
 	outage    outage
 	reloading int // bytes that are being read again
@@ -118,6 +127,13 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		lanes:    newLanes(cfg.Order),
 		sched:    schedule{slots: cfg.Emitter.Concurrency},
 		throttle: deps.Throttle,
+		refills:  make(chan refillDone, 1),
+		spill:    spill{byKey: map[uint64]*fifo[uint64]{}},
+		holds:    keyHolds{},
+		stuck:    map[*compactionState]bool{},
+	}
+	if deps.Control == nil {
+		r.deps.Control = NewControl()
 	}
 	if r.throttle == nil {
 		r.throttle = NewThrottle(cfg.Emitter, Seed(cfg.EmitterRef, 0))
@@ -138,15 +154,16 @@ func (r *runner) loop(ctx context.Context) error {
 	for {
 		now := time.Now()
 		r.checkLease(&lost)
-		if !r.stop.stopping {
-			r.readMore(now)
-		}
+		r.everySecond(now)
 		r.sched.promoteDue(now)
 		r.giveUpBacklog(now)
 		r.startAttempts(now)
+		if !r.stop.stopping {
+			r.refill(now)
+			r.readMore(now)
+		}
 		r.flushLetters(now)
 		r.flushOutcomes(now)
-		r.showGauges(now)
 		if r.stop.stopping {
 			if end, err := r.drained(now); end {
 				return err
@@ -165,6 +182,10 @@ func (r *runner) loop(ctx context.Context) error {
 		case <-lost:
 		case d := <-r.reads:
 			r.onRead(d)
+		case d := <-r.refills:
+			r.onRefill(d)
+		case call := <-r.deps.Control.calls:
+			call(r)
 		case d := <-r.results:
 			r.onAttempt(d)
 		case err := <-r.proposed:
@@ -232,14 +253,18 @@ func (r *runner) untilNext(now time.Time) time.Duration {
 	return max(0, next.Sub(now))
 }
 
-// showGauges refreshes the gauges once a second.
-func (r *runner) showGauges(now time.Time) {
+// everySecond does the work that nothing signals, and refreshes the gauges.
+func (r *runner) everySecond(now time.Time) {
 	if now.Before(r.lagAt) {
 		return
 	}
 	r.lagAt = now.Add(time.Second)
+	r.holds.expire(now)
+	r.dropDiscarded()
+	parked, stuckFor := r.stuckTotals()
+	r.meter.waits(r.limited, r.throttle.Pace(), stuckFor)
 	_, open := r.throttle.Limit()
-	r.meter.gauges(r.sched.inFlight, len(r.sched.waiting), r.parked, r.held, open)
+	r.meter.gauges(r.sched.inFlight, len(r.sched.waiting), parked, r.held, open)
 	if r.cfg.Pending != nil {
 		r.meter.lag(r.cfg.Pending())
 	}
@@ -301,7 +326,7 @@ func (r *runner) beginStop(now time.Time, grace time.Duration) {
 	kept := r.outbox[:0]
 	for _, rep := range r.outbox {
 		if rep.kind == delivery.Attempted {
-			r.throttle.Leave(now, Result{}, false, rep.cs.retry)
+			r.throttle.leave(now, Result{}, false, rep.cs.request())
 			r.sched.release(rep.cs)
 			r.awaited--
 			continue

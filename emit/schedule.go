@@ -2,6 +2,7 @@ package emit
 
 import (
 	"container/heap"
+	"slices"
 	"time"
 
 	"penstock/internal/spec"
@@ -17,6 +18,36 @@ type schedule struct {
 	inFlight         int
 	retriesInFlight  int
 	lastPickWasRetry bool
+	owed             int // first attempts that go before the next retry
+	// newestFirst reverses the queue of first attempts. If the destination refuses everything, the queue may
+	// begin with a burst of one tenant, and the other tenants' events are at its end.
+	newestFirst bool
+}
+
+const (
+	// newestFirstFor is longer than the pause between two probes.
+	newestFirstFor = 3 * probeMax
+	// yieldTurns limits rate-limited retries to one attempt in 16 while first attempts wait.
+	yieldTurns = 15
+)
+
+// yield lets first attempts go ahead, because a retry was rate-limited.
+func (s *schedule) yield() { s.owed = min(s.owed+yieldTurns, yieldTurns*s.slots) }
+
+// remove takes the matching retries out of the schedule, and returns them.
+func (s *schedule) remove(match func(*compactionState) bool) (removed []*compactionState) {
+	take := func(cs *compactionState) bool {
+		if !match(cs) {
+			return false
+		}
+		removed = append(removed, cs)
+		return true
+	}
+	s.again.deleteFunc(take)
+	if s.waiting = slices.DeleteFunc(s.waiting, take); len(removed) > 0 {
+		heap.Init(&s.waiting)
+	}
+	return removed
 }
 
 // add puts cs into the appropriate queue.
@@ -31,10 +62,10 @@ func (s *schedule) add(cs *compactionState, now time.Time) {
 	}
 }
 
-// promoteDue moves due retries from the heap to their queue.
+// promoteDue moves due compactions from the heap to their queue.
 func (s *schedule) promoteDue(now time.Time) {
 	for len(s.waiting) > 0 && !s.waiting[0].due.After(now) {
-		s.again.push(heap.Pop(&s.waiting).(*compactionState))
+		s.add(heap.Pop(&s.waiting).(*compactionState), now)
 	}
 }
 
@@ -46,7 +77,7 @@ func (s *schedule) ready() bool { return s.inFlight < s.slots && s.first.len()+s
 func (s *schedule) next() (retry bool) {
 	retry = s.again.len() > 0
 	if retry && s.first.len() > 0 {
-		retry = s.retriesInFlight < max(1, s.slots/2) && !s.lastPickWasRetry
+		retry = s.retriesInFlight < max(1, s.slots/2) && !s.lastPickWasRetry && s.owed == 0
 	}
 	return retry
 }
@@ -64,17 +95,30 @@ func (s *schedule) front(retry bool) *compactionState {
 	if retry {
 		return s.again.front()
 	}
+	if s.newestFirst {
+		return s.first.back()
+	}
 	return s.first.front()
+}
+
+// pop removes and returns the result of front.
+func (s *schedule) pop(retry bool) *compactionState {
+	if retry {
+		return s.again.pop()
+	}
+	if s.newestFirst {
+		return s.first.popBack()
+	}
+	return s.first.pop()
 }
 
 // pick removes the head of the chosen queue and assigns it a slot.
 func (s *schedule) pick(retry bool) *compactionState {
-	var cs *compactionState
+	cs := s.pop(retry)
 	if retry {
-		cs = s.again.pop()
 		s.retriesInFlight++
 	} else {
-		cs = s.first.pop()
+		s.owed = max(0, s.owed-1)
 	}
 	s.inFlight++
 	s.lastPickWasRetry = retry
@@ -121,6 +165,21 @@ type fifo[T any] struct {
 func (q *fifo[T]) len() int { return len(q.items) - q.head }
 func (q *fifo[T]) push(x T) { q.items = append(q.items, x) }
 func (q *fifo[T]) front() T { return q.items[q.head] }
+func (q *fifo[T]) back() T  { return q.items[len(q.items)-1] }
+func (q *fifo[T]) all() []T { return q.items[q.head:] }
+
+func (q *fifo[T]) insert(i int, x T) { q.items = slices.Insert(q.items, q.head+i, x) }
+
+func (q *fifo[T]) deleteFunc(del func(T) bool) {
+	q.items = q.items[:q.head+len(slices.DeleteFunc(q.all(), del))]
+}
+
+func (q *fifo[T]) popBack() T {
+	x := q.back()
+	q.items = slices.Delete(q.items, len(q.items)-1, len(q.items))
+	return x
+}
+
 func (q *fifo[T]) pop() T {
 	var zero T
 	x := q.items[q.head]
@@ -182,8 +241,16 @@ func (l *lanes) leave(cs *compactionState) (free []*compactionState) {
 	return free
 }
 
-// binds reports whether the deliveries belong to any lane.
-func (l *lanes) binds(deliveries []Delivery) bool { return len(laneKeys(l.order, deliveries)) > 0 }
+// before returns the oldest compaction that blocks one of the lanes of cs, or nil.
+func (l *lanes) before(cs *compactionState) (oldest *compactionState) {
+	first := cs.first
+	for _, k := range cs.keys {
+		if lane := l.byKey[k]; len(lane) > 0 && lane[0].first < first {
+			oldest, first = lane[0], lane[0].first
+		}
+	}
+	return oldest
+}
 
 func laneKeys(order spec.Order, deliveries []Delivery) []uint64 {
 	switch order {

@@ -144,31 +144,6 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 	})
 }
 
-func TestAThrottledDestinationIsLeftAloneAsLongAsItAsks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newHarness(t)
-		first := true
-		w.deliver = func(context.Context, *Compaction) Result {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			if first {
-				first = false
-				return Result{Status: 429, Class: delivery.ClassTransient, RetryAfter: 20 * time.Second}
-			}
-			return Result{OK: true}
-		}
-		cfg := config()
-		cfg.Emitter.Concurrency = 1
-		w.add(1)
-		w.add(1)
-		stop := w.start(cfg)
-		time.Sleep(time.Minute)
-		noError(t, stop)
-		require.Len(t, w.sends, 3)
-		require.GreaterOrEqual(t, w.sends[1].at, 20*time.Second, "the other event waits too")
-	})
-}
-
 func TestS21StepsOfTheClockMoveNoRetry(t *testing.T) {
 	for _, step := range []time.Duration{-time.Hour, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {

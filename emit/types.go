@@ -40,6 +40,12 @@ type Outcome struct {
 	Positions []event.Position
 	// CompactionID is the id of the whole compaction. It is set for Dead and Poison.
 	CompactionID string
+	// RetryAfter is the delay that the destination requested. It is set for Failed.
+	RetryAfter time.Duration
+	// Head is the position of the first event, and Parked means that the retries are used up. They are set
+	// for Failed if the compaction blocks a lane.
+	Head   event.Position
+	Parked bool
 }
 
 // DeadLetter is a delivery that was given up, with everything to be recorded on this node's volume.

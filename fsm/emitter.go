@@ -20,7 +20,8 @@ type emitter struct {
 	spec  spec.Emitter
 
 	placement
-	start uint64
+	pausedAt int64 // stamp; 0 if it is running, or was paused below LevelWaits
+	start    uint64
 
 	resolvedSet
 	cut         uint64

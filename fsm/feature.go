@@ -15,6 +15,10 @@ const (
 	levelForks      = 3
 )
 
+// LevelWaits is the feature level from which outcomes may have a command.Wait, the window is wide, and a pause
+// extends retry budgets. Nobody requests these, so they have no line in features: owners check the level.
+const LevelWaits = 4
+
 // features lists the additions to the log since level 1 (DESIGN 4.16). A released line never changes, because
 // every version must apply an old log in the same way.
 //
@@ -27,6 +31,7 @@ var features = []feature{
 	{level: 3, name: "a reference in webhook.url", value: (*spec.Channel).HasReferenceInURL},
 	{level: 4, name: "a plugin emitter", key: "emitters.plugin"},
 	{level: 4, name: "schemas", key: "schemas"},
+	{level: 4, name: "rate", key: "emitters.rate"},
 	{level: 4, name: "key_from", key: "key_from"},
 	{level: 4, name: "on_missing_key", key: "on_missing_key"},
 	{level: 4, name: "inbound", key: "inbound"},

@@ -33,6 +33,7 @@ type DeadLetter struct {
 	Epoch        uint64
 	Owner        string // the current owner, whose volume has the record; "" if none
 	CompactionID string // id of the original compaction, as reported by the owner
+	StuckEvents  int    // pending events of a stuck compaction (see stuck.go); 0 for a real dead letter
 }
 
 // The states of a dead letter.
@@ -138,12 +139,8 @@ type LetterLookup struct {
 
 // FindLetter looks up a dead letter by id, for example after a replay with an unknown outcome.
 func (m *Machine) FindLetter(id string) LetterLookup {
-	var key [16]byte
-	if len(id) != 2*len(key) {
-		return LetterLookup{}
-	}
-	// Reject upper-case digits, because a second spelling of an id could cause a second replay.
-	if _, err := hex.Decode(key[:], []byte(id)); err != nil || hex.EncodeToString(key[:]) != id {
+	key, ok := parseLetterID(id)
+	if !ok {
 		return LetterLookup{}
 	}
 	m.mu.RLock()
@@ -161,10 +158,20 @@ func (m *Machine) FindLetter(id string) LetterLookup {
 	return LetterLookup{}
 }
 
+// parseLetterID rejects upper-case digits, because a second spelling of an id could cause a second replay.
+func parseLetterID(id string) (key [16]byte, ok bool) {
+	if len(id) != 2*len(key) {
+		return key, false
+	}
+	_, err := hex.Decode(key[:], []byte(id))
+	return key, err == nil && hex.EncodeToString(key[:]) == id
+}
+
 // LetterCursor is a pagination cursor. Dead letters are ordered by its fields.
 type LetterCursor struct{ ChannelIndex, EmitterIndex, Seq uint64 }
 
-// LetterQuery selects open dead letters. Empty filters match everything.
+// LetterQuery selects open dead letters. Empty filters match all of them. StateParked and StateRetrying
+// select stuck compactions instead.
 type LetterQuery struct {
 	Channel, Emitter, State string
 	After                   LetterCursor
@@ -214,6 +221,9 @@ func (m *Machine) DeadLetterPage(q LetterQuery) (page []DeadLetter, next LetterC
 
 // openLetters iterates over the emitter's matching open letters with Seq > after.
 func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(DeadLetter) bool) {
+	if q.State == StateParked || q.State == StateRetrying {
+		return e.stuckLetters(q.State, after)
+	}
 	return func(yield func(DeadLetter) bool) {
 		for _, d := range e.letters[max(e.lettersAt(after)-1, 0):] {
 			if (q.State != "" && q.State != d.state()) || (q.Replayable && d.poison) {

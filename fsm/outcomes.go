@@ -12,6 +12,7 @@ import (
 type retry struct {
 	RetryInfo
 	row string
+	id  [16]byte // follows from Head; see stuck.go
 }
 
 // RetryInfo summarises the attempts at a compaction that is not fully resolved.
@@ -21,7 +22,9 @@ type RetryInfo struct {
 	Class                   delivery.Class
 	Status                  uint16
 	Reason                  string
-	Attempted               bool // at-most-once: the only attempt was allowed, so it may have been made
+	Attempted               bool  // at-most-once: the only attempt was allowed, so it may have been made
+	Paused                  int64 // nanoseconds for which the emitter was paused since FirstFailed
+	command.Wait                  // after the last attempt
 }
 
 // applyOutcomes applies an owner's outcomes, or none of them if any is invalid. The first final outcome of a
@@ -35,7 +38,7 @@ func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 		return command.OutcomesResult{Status: command.StaleEpoch}
 	}
 	for i := range o.Outcomes {
-		if !e.validOutcome(&o.Outcomes[i]) {
+		if !e.validOutcome(&o.Outcomes[i], s.feature) {
 			return command.OutcomesResult{Status: command.Malformed}
 		}
 	}
@@ -43,23 +46,42 @@ func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 	for i := range o.Outcomes {
 		s.applyOutcome(e, &o.Outcomes[i])
 	}
+	s.releaseResolved(e, low, o.Outcomes)
+	return command.OutcomesResult{Status: command.OK}
+}
+
+// releaseResolved lets go of the log and the rows that the outcomes have made unnecessary. low is the
+// low-water mark before them.
+func (s *state) releaseResolved(e *emitter, low uint64, outcomes []command.Outcome) {
 	s.mark(e.rowProgress)
 	if e.low > low || len(e.ch.carried.runs) > 0 {
 		s.moveNeed(e)
-		s.dropCarriedOf(e, o.Outcomes)
+		s.dropCarriedOf(e, outcomes)
 	}
 	if e.low > low {
 		for _, row := range e.compactions.prune(e.low) {
 			s.mark(row)
 		}
 	}
-	return command.OutcomesResult{Status: command.OK}
 }
+
+func windowAt(level uint64) uint64 {
+	if level < LevelWaits {
+		return Window
+	}
+	return wideWindow
+}
+
+// Window returns the window at the cluster's feature level. It never shrinks.
+func (m *Machine) Window() uint64 { return windowAt(m.Feature()) }
 
 // validOutcome reports whether o covers decided deliveries in closed compactions within the window, and
 // lists a position for each dead letter.
-func (e *emitter) validOutcome(o *command.Outcome) bool {
-	if o.First <= e.start || o.First > o.Last || o.Last > e.lastDecided() || o.First > e.low+Window {
+func (e *emitter) validOutcome(o *command.Outcome, level uint64) bool {
+	if o.Wait != (command.Wait{}) && (level < LevelWaits || o.Kind != delivery.Failed) {
+		return false
+	}
+	if o.First <= e.start || o.First > o.Last || o.Last > e.lastDecided() || o.First > e.low+windowAt(level) {
 		return false
 	}
 	if o.Kind != delivery.Dead && o.Kind != delivery.Poison {
@@ -142,6 +164,7 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	}
 	t.LastFailed = max(t.LastFailed, o.At)
 	t.Class, t.Status, t.Reason = o.Class, o.Status, o.Reason
+	t.setWait(e.ref(), o.Wait)
 }
 
 // attemptsOf returns the total attempts at the outcome's compaction, including those in o.

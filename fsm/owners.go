@@ -60,8 +60,25 @@ func (s *state) pause(p command.EmitterPause) command.PlainResult {
 		return command.PlainResult{Status: command.NoSuchEmitter}
 	}
 	o.edit(&s.tracker).paused = p.Paused
+	if e, ok := o.(*emitter); ok {
+		s.timePause(e)
+	}
 	if x, ok := o.(*source); ok && x.paused && !x.active { // a paused source gets no cleanup
 		sourceRules{s}.drop(x)
 	}
 	return command.PlainResult{Status: command.OK}
+}
+
+// timePause notes the start of a pause. At its end, it credits the time to the running retry budgets (R24).
+func (s *state) timePause(e *emitter) {
+	switch {
+	case e.paused && e.pausedAt == 0 && s.feature >= LevelWaits:
+		e.pausedAt = s.stamp
+	case !e.paused && e.pausedAt != 0:
+		for _, t := range e.retries {
+			t.Paused += max(0, s.stamp-max(e.pausedAt, t.FirstFailed))
+			s.mark(t.row)
+		}
+		e.pausedAt = 0
+	}
 }

@@ -291,12 +291,15 @@ func (m *Machine) Compactions(ref delivery.EmitterRef, fromSeq uint64, limit int
 		return e.decidedCompactions(fromSeq, limit)
 	}
 	var all []Compaction
-	e.compactions.each(max(fromSeq, e.low+1), func(r Compaction) bool {
-		if r.Last >= fromSeq && !e.hasAll(r.First, r.Last) {
+	for seq, gap := e.nextUnresolved(fromSeq, e.cut), true; gap && len(all) < limit; {
+		gap = false // jump over resolved deliveries, because millions may follow a stuck one
+		e.compactions.each(seq, func(r Compaction) bool {
 			all = append(all, r)
-		}
-		return len(all) < limit
-	})
+			seq = e.nextUnresolved(r.Last+1, e.cut)
+			gap = seq > r.Last+1
+			return !gap && len(all) < limit
+		})
+	}
 	return all
 }
 
@@ -330,6 +333,14 @@ func (m *Machine) Resolved(ref delivery.EmitterRef, seq uint64) bool {
 	defer m.mu.RUnlock()
 	e := m.mu.emitter(ref)
 	return e == nil || e.has(seq)
+}
+
+// AllResolved reports whether Resolved is true for all of first..last.
+func (m *Machine) AllResolved(ref delivery.EmitterRef, first, last uint64) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	return e == nil || e.hasAll(first, last)
 }
 
 // ResolvedOf returns the resolved sequence numbers in first..last, ascending. See Resolved.

@@ -9,6 +9,7 @@ import (
 
 	"penstock/delivery"
 	"penstock/event"
+	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
 )
 
@@ -59,7 +60,11 @@ func (e *emitter) appendRow(dst []byte, id rowID) ([]byte, bool) {
 	switch id.table {
 	case tableEmitter:
 		dst = wire.AppendUint(wire.AppendString(dst, e.owner), e.epoch)
-		return wire.AppendUint(wire.AppendBool(dst, e.paused), e.start), true
+		dst = wire.AppendUint(wire.AppendBool(dst, e.paused), e.start)
+		if e.pausedAt != 0 {
+			dst = wire.AppendInt(dst, e.pausedAt)
+		}
+		return dst, true
 	case tableProgress:
 		return e.appendProgress(dst), true
 	case tableResolved:
@@ -91,6 +96,9 @@ func (e *emitter) readRow(row string, id rowID, r *wire.Reader) {
 	switch id.table {
 	case tableEmitter:
 		e.owner, e.epoch, e.paused, e.start = r.String(1024), r.Uint(), r.Bool(), r.Uint()
+		if r.Len() > 0 {
+			e.pausedAt = r.Int()
+		}
 	case tableProgress:
 		e.readProgress(r)
 	case tableResolved:
@@ -103,10 +111,7 @@ func (e *emitter) readRow(row string, id rowID, r *wire.Reader) {
 	case tableCompactions:
 		e.compactions.readRow(row, id.nums[2], r)
 	case tableRetry:
-		e.retries[id.nums[2]] = &retry{row: row, RetryInfo: RetryInfo{
-			Attempts: r.Uint32(), FirstFailed: r.Int(), LastFailed: r.Int(), Class: delivery.Class(r.Byte()),
-			Status: uint16(r.Uint32()), Reason: r.String(delivery.MaxReason), Attempted: r.Bool(),
-		}}
+		e.retries[id.nums[2]] = e.readRetry(row, r)
 	case tableDead:
 		e.letters = append(e.letters, readLetters(row, id.nums[2], r))
 	case tableClaims:
@@ -174,7 +179,23 @@ func (e *emitter) appendRetry(dst []byte, first uint64) ([]byte, bool) {
 	}
 	dst = wire.AppendInt(wire.AppendInt(wire.AppendUint(dst, uint64(t.Attempts)), t.FirstFailed), t.LastFailed)
 	dst = wire.AppendUint(append(dst, byte(t.Class)), uint64(t.Status))
-	return wire.AppendBool(wire.AppendString(dst, t.Reason), t.Attempted), true
+	dst = wire.AppendBool(wire.AppendString(dst, t.Reason), t.Attempted)
+	if t.Paused != 0 || t.Wait != (command.Wait{}) {
+		dst = t.Wait.Append(wire.AppendInt(dst, t.Paused))
+	}
+	return dst, true
+}
+
+func (e *emitter) readRetry(row string, r *wire.Reader) *retry {
+	t := &retry{row: row, RetryInfo: RetryInfo{
+		Attempts: r.Uint32(), FirstFailed: r.Int(), LastFailed: r.Int(), Class: delivery.Class(r.Byte()),
+		Status: uint16(r.Uint32()), Reason: r.String(delivery.MaxReason), Attempted: r.Bool(),
+	}}
+	if r.Len() > 0 {
+		t.Paused = r.Int()
+		t.setWait(e.ref(), command.ReadWait(r))
+	}
+	return t
 }
 
 func (e *emitter) appendLetters(dst []byte, first uint64) ([]byte, bool) {

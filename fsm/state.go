@@ -16,8 +16,9 @@ const (
 	maxRetired    = 64     // removed emitters whose last ledger a channel remembers
 
 	// Window is how far beyond its low-water mark an emitter may report outcomes, in deliveries. It bounds
-	// the retry state and the resolved set (DESIGN 4.12).
-	Window = 65_536
+	// the resolved set, which takes one bit for each (DESIGN 4.12). From LevelWaits on, wideWindow applies.
+	Window     = 65_536
+	wideWindow = 1 << 28
 
 	ringEvery  = 4096 // indexes between two hashes of the ring
 	ringHashes = 64   // hashes kept

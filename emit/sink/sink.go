@@ -76,6 +76,10 @@ type Prior struct {
 	Class                   delivery.Class
 	Status                  int
 	Reason                  string
+	// RetryAfter is the delay that the last answer requested, or 0.
+	RetryAfter time.Duration
+	// Paused is how long the emitter has been paused since FirstFailed.
+	Paused time.Duration
 	// Attempted is true when the only attempt of an at-most-once delivery was announced.
 	Attempted bool
 }

@@ -23,9 +23,34 @@ type Outcome struct {
 	// Compaction is the id of their compaction, encoded only with Positions. A later owner needs it to
 	// rebuild and replay the dead letters with the same id (P6).
 	Compaction [16]byte
+	// Wait is for Failed only, and needs feature level 4.
+	Wait Wait
 }
 
-// appendOutcome appends one outcome.
+// Wait describes how a compaction waits after a failed attempt.
+type Wait struct {
+	RetryAfter int64 // nanoseconds requested by the destination, or 0
+	// Head is the position of its first pending event. It is set only if the compaction blocks an order key.
+	Head   event.Position
+	Parked bool // its retries are used up
+}
+
+// hasWait is set in the kind of an outcome that ends with a Wait.
+const hasWait = 0x80
+
+// Append appends w, for outcomes and for the state.
+//
+//	| retry after, nanoseconds z | head index n | head ordinal n | parked b |
+func (w Wait) Append(dst []byte) []byte {
+	return wire.AppendBool(appendPosition(wire.AppendInt(dst, w.RetryAfter), w.Head), w.Parked)
+}
+
+// ReadWait is the inverse of Wait.Append.
+func ReadWait(r *wire.Reader) Wait {
+	return Wait{RetryAfter: r.Int(), Head: readPosition(r), Parked: r.Bool()}
+}
+
+// appendOutcome appends one outcome, followed by its Wait if it has one.
 //
 //	+-------+------------+------+----------+------+-------+--------+--------+-------+---------------------------+------------+
 //	| first | last-first | kind | attempts | at   | class | status | reason | count | positions, as differences | compaction |
@@ -35,13 +60,20 @@ type Outcome struct {
 func appendOutcome(dst []byte, o *Outcome) []byte {
 	dst = wire.AppendUint(dst, o.First)
 	dst = wire.AppendUint(dst, o.Last-o.First)
-	dst = wire.AppendUint(append(dst, byte(o.Kind)), uint64(o.Attempts))
+	kind := byte(o.Kind)
+	if o.Wait != (Wait{}) {
+		kind |= hasWait
+	}
+	dst = wire.AppendUint(append(dst, kind), uint64(o.Attempts))
 	dst = append(wire.AppendWord(dst, uint64(o.At)), byte(o.Class))
 	dst = wire.AppendUint(dst, uint64(o.Status))
 	dst = wire.AppendString(dst, cutText(o.Reason, delivery.MaxReason))
 	dst = appendPositions(dst, o.Positions)
 	if len(o.Positions) > 0 {
 		dst = append(dst, o.Compaction[:]...)
+	}
+	if kind&hasWait != 0 {
+		dst = o.Wait.Append(dst)
 	}
 	return dst
 }
@@ -53,7 +85,8 @@ func readOutcome(r *wire.Reader) Outcome {
 	if o.Last < o.First {
 		r.Fail("outcome ends before it begins")
 	}
-	o.Kind = delivery.Kind(r.Byte())
+	kind := r.Byte()
+	o.Kind = delivery.Kind(kind &^ hasWait)
 	if r.Err() == nil && (o.Kind < delivery.Delivered || o.Kind > delivery.Discarded) {
 		r.Fail("outcome kind %d", o.Kind)
 	}
@@ -70,6 +103,11 @@ func readOutcome(r *wire.Reader) Outcome {
 	o.Reason = r.String(delivery.MaxReason)
 	if o.Positions = readPositions(r); len(o.Positions) > 0 {
 		copy(o.Compaction[:], r.Raw(len(o.Compaction)))
+	}
+	if kind&hasWait != 0 {
+		if o.Wait = ReadWait(r); o.Wait == (Wait{}) {
+			r.Fail("empty wait")
+		}
 	}
 	return o
 }

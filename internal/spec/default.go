@@ -35,7 +35,13 @@ const (
 	defaultCompactionBytes = Size(8 << 20)
 )
 
-func defaultRetry() Retry {
+// defaultWebhookTTL covers an outage of three days, and the time to notice its end and catch up.
+const defaultWebhookTTL = Duration(75 * time.Hour)
+
+func defaultRetry(kind string) Retry {
+	if kind == KindWebhook {
+		return Retry{TTL: defaultWebhookTTL, Backoff: defaultBackoff()}
+	}
 	return Retry{TTL: Duration(30 * time.Minute), Backoff: defaultBackoff()}
 }
 
@@ -100,7 +106,7 @@ func presetChannel() Channel {
 // presetEmitter is the same for an emitter of that kind.
 func presetEmitter(kind string) Emitter {
 	e := Emitter{
-		Start: "latest", IdempotentBy: defaultIdempotentBy(kind), Compaction: defaultCompaction(kind), Retry: defaultRetry(),
+		Start: "latest", IdempotentBy: defaultIdempotentBy(kind), Compaction: defaultCompaction(kind), Retry: defaultRetry(kind),
 		DeadLetter: DeadLetter{MaxRetries: defaultMaxRetries}, complete: true,
 	}
 	e.presetKind(kind)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -48,8 +49,8 @@ func TestMinimalChannelGetsTheDocumentedDefaults(t *testing.T) {
 	require.JSONEq(t, `{"window":"10m","max_keys":0,"on_full":"shorten"}`, marshal(t, c.Dedup))
 	require.JSONEq(t, `{"keep":"1h","max_unresolved":"10GiB","on_unresolved":"refuse"}`, marshal(t, c.Retention))
 	w, f, s := c.Emitters[0], c.Emitters[1], c.Emitters[2]
-	require.JSONEq(t, `{"ttl":"30m","max_attempts":0,"backoff":{"min":"1s","max":"5m","jitter":0.2}}`, marshal(t, w.Retry))
-	require.Equal(t, w.Retry, f.Retry)
+	require.JSONEq(t, `{"ttl":"75h","max_attempts":0,"backoff":{"min":"1s","max":"5m","jitter":0.2}}`, marshal(t, w.Retry))
+	require.Equal(t, Retry{TTL: Duration(30 * time.Minute), Backoff: w.Retry.Backoff}, f.Retry)
 	require.JSONEq(t, `{"events":1,"bytes":"0B","linger":"0s"}`, marshal(t, w.Compaction))
 	require.JSONEq(t, `{"events":10000,"bytes":"8MiB","linger":"1s"}`, marshal(t, f.Compaction))
 	require.Equal(t, []string{"event-id", "compaction-id", "none"}, []string{w.IdempotentBy, f.IdempotentBy, s.IdempotentBy})

@@ -87,6 +87,7 @@ type Emitter struct {
 	DeadLetter   DeadLetter        `json:"dead_letter" yaml:"dead_letter"`
 	Classes      map[string]string `json:"classes,omitempty" yaml:"classes"` // status or range ("404", "5xx") -> transient|permanent|auth|poison
 	Concurrency  int               `json:"concurrency" yaml:"concurrency"`   // attempts in flight, 1..1024, default 16
+	Rate         Rate              `json:"rate,omitzero" yaml:"rate,omitempty"`
 	Webhook      *Webhook          `json:"webhook,omitempty" yaml:"webhook"`
 	File         *File             `json:"file,omitempty" yaml:"file"`
 	Stdout       *Stdout           `json:"stdout,omitempty" yaml:"stdout"`

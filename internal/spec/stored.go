@@ -25,6 +25,7 @@ type storedEmitter struct {
 	DeadLetter   DeadLetter        `json:"dead_letter" yaml:"dead_letter"`
 	Classes      map[string]string `json:"classes,omitempty" yaml:"classes"`
 	Concurrency  int               `json:"concurrency" yaml:"concurrency"`
+	Rate         Rate              `json:"rate,omitzero" yaml:"rate,omitempty"`
 	Webhook      *Webhook          `json:"webhook,omitempty" yaml:"webhook"`
 	File         *File             `json:"file,omitempty" yaml:"file"`
 	Stdout       *Stdout           `json:"stdout,omitempty" yaml:"stdout"`

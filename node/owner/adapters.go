@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 
+	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
@@ -22,7 +23,7 @@ type DeadLetterVolume interface {
 const maxOutcomeBytes = 1 << 20
 
 // outcomeBytes returns an upper bound for the encoded size of o.
-func outcomeBytes(o *emit.Outcome) int { return 80 + len(o.Reason) + 15*len(o.Positions) }
+func outcomeBytes(o *emit.Outcome) int { return 112 + len(o.Reason) + 15*len(o.Positions) }
 
 // proposer commits an emitter's outcomes in order, in as few commands as possible. A partial failure is
 // harmless, because outcomes are idempotent and the caller retries them all.
@@ -59,6 +60,9 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 		cmd.Outcomes[i] = command.Outcome{
 			First: o.First, Last: o.Last, Kind: o.Kind, Attempts: o.Attempts, At: o.At.UnixNano(),
 			Class: o.Class, Status: uint16(o.Status), Reason: o.Reason, Positions: o.Positions,
+		}
+		if o.Kind == delivery.Failed && p.deps.Machine.Feature() >= fsm.LevelWaits {
+			cmd.Outcomes[i].Wait = command.Wait{RetryAfter: int64(o.RetryAfter), Head: o.Head, Parked: o.Parked}
 		}
 		if len(o.Positions) > 0 {
 			if n, err := hex.Decode(cmd.Outcomes[i].Compaction[:], []byte(o.CompactionID)); err != nil || n != 16 {

@@ -292,6 +292,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Lease:       r.deps.Lease,
 		Sink:        sink,
 		Throttle:    emit.NewThrottle(info.Spec, emit.Seed(info.EmitterRef, 0)),
+		Control:     emit.NewControl(),
 		Metrics:     r.deps.Metrics,
 		Logger:      r.deps.Logger,
 	}
@@ -321,7 +322,9 @@ func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 		Channel: info.Channel, EmitterRef: info.EmitterRef, Epoch: info.Epoch,
 		Emitter: info.Spec, Semantics: info.Semantics, Order: info.Order, OnKeyFailure: info.OnKeyFailure,
 		Node: deps.NodeID, Now: deps.Cluster.Now, Grace: deps.Grace, HandoverGrace: deps.HandoverGrace, Drain: deps.Flush,
-		Pending: func() uint64 { return pending(deps.Machine, info) }, Overfull: overfull(deps.Machine, info),
+		Window:   deps.Machine.Window,
+		Resolved: func(first, last uint64) bool { return deps.Machine.AllResolved(info.EmitterRef, first, last) },
+		Pending:  func() uint64 { return pending(deps.Machine, info) }, Overfull: overfull(deps.Machine, info),
 	}
 }
 

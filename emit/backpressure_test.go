@@ -1,0 +1,322 @@
+package emit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/time/rate"
+
+	"penstock/delivery"
+	"penstock/internal/spec"
+	"penstock/internal/systems"
+)
+
+func tooMany(retryAfter time.Duration) Result {
+	return Result{Status: 429, Class: delivery.ClassTransient, RetryAfter: retryAfter, Reason: "429"}
+}
+
+// defaultWebhook is an emitter with the defaults of a spec.
+func defaultWebhook(order spec.Order) Config {
+	c := spec.Channel{Order: order, Emitters: []spec.Emitter{{Name: "em", Kind: spec.KindWebhook}}}
+	c.ApplyDefaults()
+	cfg := config()
+	cfg.Order, cfg.Emitter = order, c.Emitters[0]
+	return cfg
+}
+
+// gateway is a destination that decides on arrival and answers after a delay. The harness's mutex guards it.
+type gateway struct {
+	accepted []send
+	refused  int
+}
+
+func (w *harness) gateway(delay time.Duration, refusal Result, admits func(Delivery) bool) *gateway {
+	g := new(gateway)
+	w.deliver = func(_ context.Context, c *Compaction) Result {
+		defer time.Sleep(delay)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if !admits(c.Deliveries[0]) {
+			g.refused++
+			return refusal
+		}
+		g.accepted = append(g.accepted, send{seqs: []uint64{c.First}, at: time.Since(w.began)})
+		return Result{OK: true, Status: 200}
+	}
+	return g
+}
+
+func (g *gateway) lastAt() time.Duration { return g.accepted[len(g.accepted)-1].at }
+
+// requireKeyOrder assumes that event n has the key n mod keys.
+func (g *gateway) requireKeyOrder(t *testing.T, keys uint64) {
+	t.Helper()
+	last := map[uint64]uint64{}
+	for _, s := range g.accepted {
+		seq := s.seqs[0]
+		require.Greater(t, seq, last[seq%keys])
+		last[seq%keys] = seq
+	}
+}
+
+// runUntil runs the emitter until the gateway has accepted n requests.
+func (w *harness) runUntil(cfg Config, g *gateway, n int) {
+	w.t.Helper()
+	defer noError(w.t, w.start(cfg))
+	w.await(g, n)
+}
+
+func (w *harness) await(g *gateway, n int) {
+	w.t.Helper()
+	got := 0
+	for end := time.Now().Add(30 * time.Minute); got < n && time.Now().Before(end); {
+		time.Sleep(time.Second)
+		w.set(func() { got = len(g.accepted) })
+	}
+	require.Equal(w.t, n, got)
+}
+
+func TestOneLimitedTenantDoesNotSlowTheOthers(t *testing.T) {
+	systems.Only(t)
+	const events = 10_000
+	for name, c := range map[string]struct {
+		order spec.Order
+		key   func(seq, tenant uint64) uint64
+	}{
+		"no keys":                   {spec.OrderNone, func(_, _ uint64) uint64 { return 0 }},
+		"a key per tenant":          {spec.OrderNone, func(_, tenant uint64) uint64 { return tenant }},
+		"ordered, a key per tenant": {spec.OrderKey, func(_, tenant uint64) uint64 { return tenant }},
+		"ordered, a key per event":  {spec.OrderKey, func(seq, _ uint64) uint64 { return seq }},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			tenant := func(seq uint64) uint64 { return 1 + uint64(20*fraction(seq, 1)) }
+			took := func(limited uint64) time.Duration {
+				w, others := newHarness(t), 0
+				for seq := uint64(1); seq <= events; seq++ {
+					if w.add(1, c.key(seq, tenant(seq))); tenant(seq) != limited {
+						others++
+					}
+				}
+				g := w.gateway(100*time.Millisecond, tooMany(5*time.Second), func(d Delivery) bool { return tenant(d.Seq) != limited })
+				w.runUntil(defaultWebhook(c.order), g, others)
+				return g.lastAt()
+			}
+			ratio := took(7).Seconds() / took(0).Seconds()
+			t.Logf("%s: %.2f times the time of a healthy destination", name, ratio)
+			require.Less(t, ratio, 1.2, name)
+		})
+	}
+}
+
+// limiters are the usual ways to allow 50 requests a second.
+var limiters = map[string]func() func() bool{
+	"token bucket":       func() func() bool { return rate.NewLimiter(50, 50).Allow },
+	"small token bucket": func() func() bool { return rate.NewLimiter(50, 5).Allow },
+	"fixed window": func() func() bool {
+		counts := map[int64]int{}
+		return func() bool {
+			second := time.Now().Add(300 * time.Millisecond).Unix()
+			counts[second]++
+			return counts[second] <= 50
+		}
+	},
+	"sliding window": func() func() bool {
+		var times []time.Time
+		return func() bool {
+			times = slices.DeleteFunc(times, func(at time.Time) bool { return time.Since(at) >= time.Second })
+			if len(times) == 50 {
+				return false
+			}
+			times = append(times, time.Now())
+			return true
+		}
+	},
+}
+
+func TestATrueLimitIsUsedWithFewRefusals(t *testing.T) {
+	systems.Only(t)
+	const events = 9000
+	for name, limiter := range limiters {
+		for _, c := range []struct {
+			delay, retryAfter time.Duration
+			keys              uint64
+		}{{2 * time.Millisecond, time.Second, 0}, {100 * time.Millisecond, 5 * time.Second, 0}, {20 * time.Millisecond, 0, 200}} {
+			t.Run(fmt.Sprint(name, " ", c.delay), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					w, allow := newHarness(t), limiter()
+					for i := range uint64(events) {
+						w.add(1, min(c.keys, 1+i%200))
+					}
+					g := w.gateway(c.delay, tooMany(c.retryAfter), func(Delivery) bool { return allow() })
+					w.runUntil(defaultWebhook(spec.OrderKey), g, events)
+					used, refused := events/g.lastAt().Seconds()/50, float64(g.refused)/float64(events+g.refused)
+					t.Logf("%.1f %% of the limit used, %.2f %% of the answers were 429", 100*used, 100*refused)
+					require.Greater(t, used, 0.95)
+					require.Less(t, refused, 0.02)
+				})
+			})
+		}
+	}
+}
+
+func TestALargeLimitedTenantSlowsTheEmitterByNoMoreThanItsShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		for range 2400 { // 15 s for a healthy destination
+			w.add(1)
+		}
+		g := w.gateway(100*time.Millisecond, tooMany(5*time.Second), func(d Delivery) bool { return d.Seq%3 != 0 })
+		w.runUntil(defaultWebhook(spec.OrderNone), g, 1600)
+		require.Less(t, g.lastAt(), 23*time.Second)
+	})
+}
+
+func TestOthersPassTheBurstOfALimitedTenantWithoutKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		for range 1100 {
+			w.add(1)
+		}
+		g := w.gateway(10*time.Millisecond, tooMany(5*time.Second), func(d Delivery) bool { return d.Seq > 1000 })
+		w.runUntil(defaultWebhook(spec.OrderNone), g, 100)
+		require.Less(t, g.lastAt(), 3*time.Second)
+		require.Less(t, g.refused, 100)
+	})
+}
+
+func TestADestinationThatLimitsEverythingIsOnlyProbed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		for range 500 {
+			w.add(1)
+		}
+		g := w.gateway(10*time.Millisecond, tooMany(40*time.Second), func(Delivery) bool { return time.Since(w.began) > 5*time.Minute })
+		w.runUntil(defaultWebhook(spec.OrderNone), g, 500)
+		require.Less(t, g.refused, 100)
+		require.Less(t, g.lastAt(), 6*time.Minute)
+	})
+}
+
+func TestThePaceEndsWithTheLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, limiter := newHarness(t), rate.NewLimiter(10, 10)
+		for range 3000 {
+			w.add(1)
+		}
+		g := w.gateway(10*time.Millisecond, tooMany(time.Second), func(Delivery) bool { return time.Since(w.began) > 30*time.Second || limiter.Allow() })
+		w.runUntil(defaultWebhook(spec.OrderNone), g, 3000)
+		require.Less(t, g.refused, 60)
+		require.Less(t, g.lastAt(), 2*time.Minute)
+	})
+}
+
+func TestRateSpacesTheRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := newHarness(t), defaultWebhook(spec.OrderNone)
+		for range 250 {
+			w.add(1)
+		}
+		cfg.Emitter.Rate, _ = spec.ParseRate("50/s")
+		allow := limiters["small token bucket"]()
+		g := w.gateway(100*time.Millisecond, tooMany(0), func(Delivery) bool { return allow() })
+		w.runUntil(cfg, g, 250)
+		require.Zero(t, g.refused)
+		require.InDelta(t, 5, g.lastAt().Seconds(), 0.05)
+	})
+}
+
+func TestR10RetryAfterHoldsTheEventAndItsKeyInTheNextRun(t *testing.T) {
+	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
+		synctest.Test(t, func(t *testing.T) {
+			w, cfg := newHarness(t), defaultWebhook(order)
+			g := w.gateway(0, tooMany(40*time.Second), func(Delivery) bool { return time.Since(w.began) > 0 })
+			w.add(1, 1)
+			stop := w.start(cfg)
+			time.Sleep(3 * time.Second)
+			noError(t, stop)
+			w.add(1, 1)
+			w.add(1, 2)
+			w.runUntil(cfg, g, 3)
+			require.GreaterOrEqual(t, w.sent("c1")[1], 40*time.Second)
+			require.GreaterOrEqual(t, w.sent("c2")[0], 40*time.Second)
+			require.Equal(t, 3*time.Second, w.sent("c3")[0], "another key does not wait")
+		})
+	}
+}
+
+func TestTheBacklogOfAHeldKeyDoesNotStarveTheOthers(t *testing.T) {
+	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
+		synctest.Test(t, func(t *testing.T) {
+			w, cfg, limited := newHarness(t), defaultWebhook(order), true
+			cfg.MaxWaiting = 200
+			for seq := uint64(1); seq <= 2000; seq++ {
+				w.add(1, 1+seq%4)
+			}
+			g := w.gateway(time.Millisecond, tooMany(5*time.Second), func(d Delivery) bool { return !limited || d.Seq%4 != 1 })
+			stop := w.start(cfg)
+			w.await(g, 1500)
+			require.Less(t, time.Since(w.began), 2*time.Second)
+			w.add(2, 2, 3) // a batch with the held key and another one
+			time.Sleep(time.Minute)
+			w.set(func() { limited = false })
+			w.await(g, 2001)
+			noError(t, stop)
+			require.Zero(t, w.pending())
+			if order == spec.OrderKey {
+				g.requireKeyOrder(t, 4)
+			}
+		})
+	}
+}
+
+func TestTheDefaultsCoverAnOutageOfThreeDays(t *testing.T) {
+	systems.Only(t)
+	const outage, keys, every = 72 * time.Hour, 50, 10 * time.Second
+	const events = int(outage / every)
+	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
+		synctest.Test(t, func(t *testing.T) {
+			w, cfg := newHarness(t), defaultWebhook(order)
+			cfg.OnKeyFailure = "skip" // parked events would survive any ttl
+			cfg.Pending = func() (n uint64) {
+				w.set(func() { n = uint64(len(w.compactions) - len(w.resolved)) })
+				return n
+			}
+			g := w.gateway(20*time.Millisecond, transient(), func(Delivery) bool { return time.Since(w.began) > outage })
+			stop := w.start(cfg)
+			for seq := 1; seq <= events; seq++ {
+				w.add(1, uint64(1+seq%keys))
+				time.Sleep(every)
+			}
+			w.await(g, events)
+			noError(t, stop)
+			t.Logf("order %s: %d probes, %d events delivered %s after the return", order, g.refused, events, g.lastAt()-outage)
+			require.Empty(t, w.letters)
+			require.Less(t, float64(g.refused)/outage.Minutes(), 2.1, "probes per minute")
+			require.Less(t, g.lastAt()-outage, 7*time.Minute)
+			require.GreaterOrEqual(t, g.accepted[15].at-g.accepted[0].at, 60*time.Millisecond, "the load rises in steps")
+			if order == spec.OrderKey {
+				g.requireKeyOrder(t, keys)
+			}
+		})
+	}
+}
+
+func TestScheduledReplaysCountOnlyWhileTheDestinationWorks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, letters := newHarness(t), newGraveyard(8)
+		g := w.gateway(0, transient(), func(d Delivery) bool { return time.Since(w.began) > 3*time.Hour && d.Seq != 8 })
+		r := replayer(t, w, letters, func(c *ReplayConfig) { c.Order = spec.OrderKey })
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Hour)
+		defer cancel()
+		r.Run(ctx)
+		require.Len(t, g.accepted, 7)
+		g.requireKeyOrder(t, 4)
+		require.Zero(t, letters.letters[0].Redeliveries)
+		require.NotZero(t, letters.letters[7].Redeliveries, "it failed while the others were accepted")
+	})
+}

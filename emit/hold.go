@@ -1,0 +1,72 @@
+package emit
+
+import (
+	"maps"
+	"net/http"
+	"time"
+
+	"penstock/internal/spec"
+)
+
+// rateLimited reports whether a failed attempt asks the sender to slow down.
+func rateLimited(status int, retryAfter time.Duration) bool {
+	return status == http.StatusTooManyRequests || retryAfter > 0
+}
+
+// keyHolds has the order keys that the destination has rate-limited, each with the end of its wait. Lanes do
+// not suffice, because order none has none, and a compaction that is given up leaves them.
+type keyHolds map[uint64]time.Time
+
+// expire forgets holds a second after their end, so that a key stays listed while it is refused again and again.
+func (h keyHolds) expire(now time.Time) {
+	maps.DeleteFunc(h, func(_ uint64, until time.Time) bool { return now.Sub(until) > time.Second })
+}
+
+// commonKey returns the order key that all deliveries share, or 0.
+func commonKey(order spec.Order, deliveries []Delivery) uint64 {
+	if order == spec.OrderTotal {
+		return 1
+	}
+	for i := 1; i < len(deliveries); i++ {
+		if deliveries[i].OrderKey != deliveries[0].OrderKey {
+			return 0
+		}
+	}
+	return deliveries[0].OrderKey
+}
+
+// noteAnswer holds the key of cs if its attempt at the given time was rate-limited.
+func (r *runner) noteAnswer(cs *compactionState, at time.Time, status int, retryAfter time.Duration) {
+	r.setLimited(cs, rateLimited(status, retryAfter))
+	if !cs.limited || cs.key == 0 || len(r.holds) >= r.cfg.MaxWaiting {
+		return
+	}
+	if until := at.Add(retryDelay(r.cfg.Emitter.Retry, cs.seed, 1, retryAfter)); until.After(r.holds[cs.key]) {
+		r.holds[cs.key] = until
+	}
+}
+
+func (r *runner) setLimited(cs *compactionState, limited bool) {
+	switch {
+	case limited && !cs.limited:
+		r.limited++
+	case !limited && cs.limited:
+		r.limited--
+	}
+	cs.limited = limited
+}
+
+// deferHeld makes the next compactions of both queues wait while their keys are held.
+func (r *runner) deferHeld(now time.Time) {
+	if len(r.holds) == 0 {
+		return
+	}
+	for _, retry := range [...]bool{false, true} {
+		for r.sched.waits(retry) && r.holds[r.sched.front(retry).key].After(now) {
+			cs := r.sched.pop(retry)
+			cs.due = r.holds[cs.key]
+			r.sched.add(cs, now)
+			r.shed(cs)
+		}
+	}
+}

@@ -1,0 +1,116 @@
+package emit
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"penstock/internal/spec"
+)
+
+// spill keeps the backlog of a few held or stuck keys from using up Config.MaxWaiting, which would stop all
+// other keys. It stores only the first sequence number of each compaction. The runner reads the compaction
+// again when its key moves.
+//
+// Invariant: under order key, no compaction is admitted while an earlier one with the same key is in the spill.
+type spill struct {
+	byKey   map[uint64]*fifo[uint64]
+	count   int
+	reading bool
+	readAt  time.Time // not before
+}
+
+const (
+	spillKeys        = 256
+	spillCompactions = 1 << 22 // 32 MiB
+	// A shorter lane does not spill, and is refilled.
+	spillLane = 16
+)
+
+type refillDone struct {
+	key uint64
+	readDone
+}
+
+// mustAwaitSpill reports whether c belongs behind spilled compactions but cannot join them.
+func (r *runner) mustAwaitSpill(c *Compaction) bool {
+	if r.spill.count == 0 || r.cfg.Order != spec.OrderKey {
+		return false
+	}
+	behind := slices.ContainsFunc(c.Deliveries, func(d Delivery) bool { return r.spill.byKey[d.OrderKey] != nil })
+	return behind && (r.spill.count >= spillCompactions || commonKey(r.cfg.Order, c.Deliveries) == 0)
+}
+
+// trySpill reports whether it has put c into the spill.
+func (r *runner) trySpill(c *Compaction) bool {
+	crowded := r.waiting >= r.cfg.MaxWaiting/2
+	if !crowded && r.spill.count == 0 || r.spill.count >= spillCompactions {
+		return false
+	}
+	key := commonKey(r.cfg.Order, c.Deliveries)
+	if r.spill.byKey[key] == nil {
+		lane := r.lanes.byKey[key]
+		merelySlow := len(lane) > 0 && lane[0].attempts == 0
+		// Larger batches mix keys, and would stop at mustAwaitSpill.
+		if !crowded || !r.backedUp(key) || merelySlow || len(r.spill.byKey) == spillKeys || c.Several() {
+			return false
+		}
+		r.spill.byKey[key] = new(fifo[uint64])
+	}
+	r.spill.byKey[key].push(c.First)
+	r.spill.count++
+	return true
+}
+
+// backedUp reports whether a further compaction with this key would only wait.
+func (r *runner) backedUp(key uint64) bool {
+	if r.cfg.Order == spec.OrderNone {
+		_, held := r.holds[key]
+		return held
+	}
+	return len(r.lanes.byKey[key]) >= spillLane
+}
+
+// refill reads the next spilled compaction of a key that can move.
+func (r *runner) refill(now time.Time) {
+	if r.spill.count == 0 || r.spill.reading || now.Before(r.spill.readAt) || !r.wantsMore() {
+		return
+	}
+	for key, firsts := range r.spill.byKey {
+		if r.backedUp(key) {
+			continue
+		}
+		r.spill.reading = true
+		after := firsts.front() - 1
+		r.helpers.Go(func() {
+			ctx, cancel := context.WithTimeout(r.readCtx, reloadTimeout)
+			defer cancel()
+			c, err := r.deps.Source.Next(ctx, after)
+			r.refills <- refillDone{key, readDone{c: c, err: err}}
+		})
+		return
+	}
+}
+
+func (r *runner) onRefill(d refillDone) {
+	r.spill.reading = false
+	if r.stop.stopping || r.readCtx.Err() != nil {
+		return
+	}
+	firsts := r.spill.byKey[d.key]
+	if d.err != nil {
+		if r.spill.readAt.IsZero() {
+			r.log.Error("pending deliveries cannot be read", "after", firsts.front()-1, "error", d.err)
+		}
+		r.spill.readAt = time.Now().Add(time.Second)
+		return
+	}
+	r.spill.readAt = time.Time{}
+	r.spill.count--
+	if firsts.pop() == d.c.First { // otherwise it was resolved meanwhile
+		r.admit(d.c)
+	}
+	if firsts.len() == 0 {
+		delete(r.spill.byKey, d.key)
+	}
+}

@@ -1,0 +1,121 @@
+package fsm
+
+import (
+	"encoding/hex"
+	"slices"
+
+	"penstock/delivery"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+)
+
+// A compaction is stuck if an attempt at it has failed and it blocks an order key. It is still pending, but
+// operators address it like a dead letter, by the id that its first event would have as one.
+const (
+	StateRetrying = "retrying" // stuck, with retries left
+	StateParked   = "parked"   // stuck, and its retries are used up
+)
+
+// setWait records the wait after the latest failed attempt.
+func (t *retry) setWait(ref delivery.EmitterRef, w command.Wait) {
+	if w.Head != t.Head {
+		t.id = letterID(ref, w.Head)
+	}
+	t.Wait = w
+}
+
+// stuckState returns StateRetrying, StateParked, or "" if t is not stuck. It consults the spec, which may have
+// changed since the attempt.
+func (e *emitter) stuckState(t *retry) string {
+	switch {
+	case t == nil || t.Head.IsZero() || e.ch.spec.Order == spec.OrderNone:
+		return ""
+	case t.Parked && e.ch.spec.OnKeyFailure == "park":
+		return StateParked
+	}
+	return StateRetrying
+}
+
+// stuckLetter describes the compaction that contains seq, if it is stuck.
+func (e *emitter) stuckLetter(seq uint64) (DeadLetter, bool) {
+	c, ok := e.compactions.find(seq)
+	t := e.retries[c.First]
+	if !ok || e.stuckState(t) == "" {
+		return DeadLetter{}, false
+	}
+	l := DeadLetter{
+		ID: hex.EncodeToString(t.id[:]), Channel: e.ch.spec.Name, Emitter: e.name, EmitterRef: e.ref(),
+		Seq: e.nextUnresolved(c.First, c.Last), Position: t.Head, State: e.stuckState(t), Class: t.Class, Status: t.Status,
+		Attempts: t.Attempts, Reason: t.Reason, At: t.LastFailed, Epoch: e.epoch, Owner: e.owner,
+	}
+	for at := l.Seq; at <= c.Last; at++ {
+		if !e.has(at) {
+			l.StuckEvents++
+		}
+	}
+	return l, true
+}
+
+// stuckLetters iterates in log order over the stuck compactions in the given state that start above after.
+func (e *emitter) stuckLetters(state string, after uint64) func(func(DeadLetter) bool) {
+	return func(yield func(DeadLetter) bool) {
+		var firsts []uint64
+		for first, t := range e.retries {
+			if first > after && e.stuckState(t) == state {
+				firsts = append(firsts, first)
+			}
+		}
+		slices.Sort(firsts)
+		for _, first := range firsts {
+			if l, ok := e.stuckLetter(first); ok && !yield(l) {
+				return
+			}
+		}
+	}
+}
+
+// StuckAt returns the stuck compaction that contains seq.
+func (m *Machine) StuckAt(ref delivery.EmitterRef, seq uint64) (DeadLetter, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	if e == nil {
+		return DeadLetter{}, false
+	}
+	return e.stuckLetter(seq)
+}
+
+// FindStuck looks up a stuck compaction by id. It visits every compaction with a failed attempt.
+func (m *Machine) FindStuck(id string) (DeadLetter, bool) {
+	key, ok := parseLetterID(id)
+	if !ok {
+		return DeadLetter{}, false
+	}
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, c := range m.mu.order {
+		for _, e := range c.emitters {
+			for first, t := range e.retries {
+				if t.id == key {
+					return e.stuckLetter(first)
+				}
+			}
+		}
+	}
+	return DeadLetter{}, false
+}
+
+// discardStuck discards the whole compaction of the pending delivery seq, and reports whether it was stuck.
+// A compaction cannot lose a single member, because its id stands for its content (I6).
+func (s *state) discardStuck(e *emitter, seq uint64) bool {
+	l, ok := e.stuckLetter(seq)
+	if !ok {
+		return false
+	}
+	c, _ := e.compactions.find(seq)
+	low, outcomes := e.low, []command.Outcome{{First: c.First, Last: c.Last}}
+	e.discarded += s.resolveRange(e, &outcomes[0], nil)
+	s.rememberClosed(closedLetter{ref: e.ref(), seq: l.Seq, position: l.Position, kind: delivery.Discarded, stamp: s.stamp})
+	s.releaseResolved(e, low, outcomes)
+	return true
+}
