@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -22,8 +23,8 @@ func (a *app) dlqList() *cobra.Command {
 	c := &cobra.Command{
 		Use: "list", Short: "List dead letters and poison events", Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if f.State != "" && f.State != "dead" && f.State != "poison" {
-				return usageError{fmt.Errorf("--state %q: want dead or poison", f.State)}
+			if !slices.Contains([]string{"", "dead", "poison", "parked", "retrying"}, f.State) {
+				return usageError{fmt.Errorf("--state %q: want dead, poison, parked or retrying", f.State)}
 			}
 			c, err := a.connect()
 			if err != nil {
@@ -40,6 +41,9 @@ func (a *app) dlqList() *cobra.Command {
 			return a.print(map[string]any{"dead_letters": letters}, func(w io.Writer) {
 				row(w, "ID", "CHANNEL", "EMITTER", "POSITION", "STATE", "CLASS", "STATUS", "ATTEMPTS", "DEAD LETTERED AT", "OWNER", "EVENT", "REASON")
 				for _, d := range letters {
+					if d.Events > 1 {
+						d.State += fmt.Sprintf(" (%d events)", d.Events)
+					}
 					row(w, d.ID, d.Channel, d.Emitter, d.Position, d.State, d.Class, statusText(d.Status), d.Attempts, d.DeadLetteredAt, d.Owner, d.EventID, d.Reason)
 				}
 			})
@@ -47,7 +51,7 @@ func (a *app) dlqList() *cobra.Command {
 	}
 	c.Flags().StringVar(&f.Channel, "channel", "", "filter by channel")
 	c.Flags().StringVar(&f.Emitter, "emitter", "", "filter by emitter")
-	c.Flags().StringVar(&f.State, "state", "", "dead | poison")
+	c.Flags().StringVar(&f.State, "state", "", "dead | poison; parked | retrying for pending events that block their key")
 	return a.mayBeStale(c)
 }
 

@@ -139,11 +139,30 @@ func explainEvent(w io.Writer, e client.ExplainedEvent) {
 		if d.LastClass != "" {
 			row(w, "  last failure:", lastFailure(d))
 		}
+		printWaiting(w, d)
 		row(w, "  batch:", d.CompactionID)
-		if d.DeadLetterID != "" {
+		if d.DeadLetterID != "" && d.State != "pending" {
 			row(w, "  dead letter:", d.DeadLetterID)
 		}
 		row(w, "  owner:", fmt.Sprintf("%s, epoch %d", d.Owner, d.Epoch))
+	}
+}
+
+// printWaiting prints the obstacle of a pending delivery, and the command that removes it.
+func printWaiting(w io.Writer, d client.Delivery) {
+	response, id := d.LastResponse, d.DeadLetterID
+	if b := d.WaitsFor; b != nil {
+		response, id = b.LastResponse, b.DeadLetterID
+		row(w, "  waits for:", fmt.Sprintf("event %q, attempts: %d", b.EventID, b.Attempts))
+		if b.LastReason != "" {
+			row(w, "  its last failure:", b.LastReason)
+		}
+	}
+	if response != "" {
+		row(w, "  last response:", fmt.Sprintf("%q", response))
+	}
+	if id != "" && d.State == "pending" {
+		row(w, "  to free the key:", "penstock dlq replay "+id+", or dlq discard")
 	}
 }
 

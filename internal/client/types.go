@@ -147,6 +147,21 @@ type Delivery struct {
 	Owner        string `json:"owner"`
 	Epoch        uint64 `json:"epoch"`
 	DeadLetterID string `json:"dead_letter_id"`
+
+	LastResponse string   `json:"last_response,omitempty"`
+	WaitsFor     *Blocker `json:"waits_for,omitempty"`
+}
+
+// Blocker is the earlier event that blocks the order key of a pending delivery.
+type Blocker struct {
+	EventID      string         `json:"event_id"`
+	Position     event.Position `json:"position"`
+	Attempts     uint32         `json:"attempts"`
+	LastStatus   int            `json:"last_status,omitempty"`
+	LastReason   string         `json:"last_reason,omitempty"`
+	LastResponse string         `json:"last_response,omitempty"`
+	State        string         `json:"state,omitempty"` // parked or retrying, once an attempt has failed
+	DeadLetterID string         `json:"dead_letter_id,omitempty"`
 }
 
 // DeadLetter is a delivery that is dead or poison.
@@ -164,6 +179,7 @@ type DeadLetter struct {
 	Owner          string         `json:"owner"`
 	CompactionID   string         `json:"compaction_id,omitempty"`
 	Redeliveries   uint32         `json:"redeliveries,omitempty"` // replays that failed
+	Events         int            `json:"events,omitempty"`       // of a parked or retrying batch
 	// Set if DeadLetterFilter.Events is true and the log still has the event.
 	EventID     string `json:"event_id,omitempty"`
 	EventSource string `json:"event_source,omitempty"`

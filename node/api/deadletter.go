@@ -40,6 +40,8 @@ type deadLetterAnswer struct {
 	Redeliveries   uint32         `json:"redeliveries"`
 	MaxRetries     int            `json:"max_retries"`
 	InReplay       bool           `json:"in_replay"`
+	// Events is the size of a parked or retrying batch.
+	Events int `json:"events,omitempty"`
 
 	// Set in a lookup by id and with ?events=1, while the log still has the event.
 	EventID     string `json:"event_id,omitempty"`
@@ -73,7 +75,7 @@ func deadLetterOf(d fsm.DeadLetter) deadLetterAnswer {
 	return deadLetterAnswer{
 		ID: d.ID, Channel: d.Channel, Emitter: d.Emitter, Position: d.Position, State: d.State, Class: d.Class.String(),
 		Status: int(d.Status), Attempts: d.Attempts, Reason: d.Reason, DeadLetteredAt: stampText(d.Stamp), Owner: d.Owner, Epoch: d.Epoch,
-		CompactionID: d.CompactionID, Redeliveries: d.Redeliveries, MaxRetries: d.MaxRetries, InReplay: d.Claimed,
+		CompactionID: d.CompactionID, Redeliveries: d.Redeliveries, MaxRetries: d.MaxRetries, InReplay: d.Claimed, Events: d.StuckEvents,
 	}
 }
 
@@ -140,7 +142,7 @@ func (a deadLetterAPI) getDeadLetter(r *http.Request) (any, *problem) {
 	if prob := a.fresh(ctx, r); prob != nil {
 		return nil, prob
 	}
-	switch l := a.deps.Machine.FindLetter(r.PathValue("id")); {
+	switch l := a.deps.DeadLetters.Find(r.PathValue("id")); {
 	case l.Open:
 		return a.withEvent(r, l.Letter), nil
 	case l.Closed:

@@ -32,6 +32,10 @@ type deliveryExplained struct {
 	Owner        string `json:"owner"`
 	Epoch        uint64 `json:"epoch"`
 	DeadLetterID string `json:"dead_letter_id,omitempty"`
+
+	// LastResponse is shown to consumers only, because it may quote the event.
+	LastResponse string            `json:"last_response,omitempty"`
+	WaitsFor     *blockerExplained `json:"waits_for,omitempty"`
 }
 
 // resolved is a finished delivery whose outcome must be looked up in the log.
@@ -58,6 +62,12 @@ func (a explainAPI) explainDeliveries(ctx context.Context, f found) []deliveryEx
 		}
 	}
 	a.explainResolved(ctx, f, open)
+	for _, r := range open { // the discard of a stuck batch is no outcome
+		if r.answer.State == stateResolved && a.deps.Machine.FindLetter(fsm.DeadLetterID(r.emitter.EmitterRef, f.pos)).Result == delivery.Discarded {
+			r.answer.State, r.answer.Next = "discarded", "nothing: it was discarded"
+		}
+	}
+	a.askOwners(ctx, f, out)
 	return out
 }
 
@@ -114,6 +124,9 @@ func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterI
 		d.Attempts, d.LastClass, d.LastStatus, d.LastReason = r.Attempts, r.Class.String(), int(r.Status), r.Reason
 		d.LastAttempt = stampText(r.LastFailed)
 	}
+	if l, stuck := a.deps.Machine.StuckAt(em.EmitterRef, f.seq); stuck {
+		d.DeadLetterID = l.ID
+	}
 	switch {
 	case em.Owner == "":
 		d.Next = "it waits for the emitter to be given an owner"
@@ -134,14 +147,15 @@ func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterI
 }
 
 // explainRetry computes the next attempt in the same way as the owner. It cannot see delays caused by
-// Retry-After, an open breaker or busy slots.
+// an open breaker or busy slots.
 func (a explainAPI) explainRetry(f found, em fsm.EmitterInfo, run fsm.Compaction, r fsm.RetryInfo, d *deliveryExplained) {
 	tried := emit.Tried{
 		Attempts: r.Attempts, FirstFailed: time.Unix(0, r.FirstFailed), LastFailed: time.Unix(0, r.LastFailed), Class: r.Class,
+		Paused: time.Duration(r.Paused),
 	}
 	// Any event of a compaction may have a key, so assume that one with several events is bound to a lane.
 	bound := em.Order == spec.OrderTotal || em.Order == spec.OrderKey && (f.event.OrderKey() != "" || run.First != run.Last)
-	next := emit.Next(em.Spec.Retry, emit.Seed(em.EmitterRef, run.First), tried, bound && em.OnKeyFailure == "park", 0)
+	next := emit.Next(em.Spec.Retry, emit.Seed(em.EmitterRef, run.First), tried, bound && em.OnKeyFailure == "park", time.Duration(r.RetryAfter))
 	d.NextAttempt = next.At.UTC().Format(time.RFC3339Nano)
 	ttl := time.Duration(em.Spec.Retry.TTL)
 	switch {
@@ -155,11 +169,14 @@ func (a explainAPI) explainRetry(f found, em fsm.EmitterInfo, run fsm.Compaction
 			d.Next += " for the last time"
 		}
 		if ttl > 0 {
-			d.Next += "; gives up after " + tried.FirstFailed.Add(ttl).UTC().Format(time.RFC3339)
+			d.Next += "; gives up after " + tried.FirstFailed.Add(ttl+tried.Paused).UTC().Format(time.RFC3339)
 		}
 		if retry := em.Spec.Retry; retry.MaxAttempts > 0 {
 			d.Next += fmt.Sprintf("; gives up after %d attempts", retry.MaxAttempts)
 		}
+	}
+	if r.RetryAfter > 0 {
+		d.Next += fmt.Sprintf("; the last answer had a Retry-After of %s", time.Duration(r.RetryAfter).Round(time.Second))
 	}
 }
 

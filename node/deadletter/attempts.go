@@ -29,6 +29,10 @@ type Attempt struct {
 func (s *Service) Attempts(ctx context.Context, d fsm.DeadLetter) []Attempt {
 	ctx, cancel := context.WithTimeout(ctx, attemptsWithin)
 	defer cancel()
+	if d.StuckEvents > 0 { // it has no record, so only its last attempt is known
+		w, _ := s.Inspect(ctx, d.Owner, d.EmitterRef, d.Seq, 0)
+		return []Attempt{{At: time.Unix(0, d.At), Class: d.Class.String(), Status: int(d.Status), Error: d.Reason, Response: w.Response}}
+	}
 	if d.Owner == s.deps.NodeID {
 		return attemptsIn(s.deps.Volume, d.ID)
 	}

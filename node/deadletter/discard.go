@@ -41,11 +41,11 @@ func (s *Service) Discard(ctx context.Context, act audit.Act) (a Result, err err
 
 func (s *Service) discard(ctx context.Context, intent [16]byte, at delivery.EmitterRef, ids []string) map[string]emit.ReplayStatus {
 	out := map[string]emit.ReplayStatus{}
-	bySeq := map[uint64]string{}
+	bySeq := map[uint64]fsm.DeadLetter{}
 	var seqs []uint64
 	for _, id := range ids {
-		if f := s.deps.Machine.FindLetter(id); f.Open {
-			bySeq[f.Letter.Seq] = id
+		if f := s.Find(id); f.Open {
+			bySeq[f.Letter.Seq] = f.Letter
 			seqs = append(seqs, f.Letter.Seq)
 		} else {
 			out[id] = emit.ReplayStatus{ID: id, State: emit.ReplayResolved}
@@ -57,12 +57,15 @@ func (s *Service) discard(ctx context.Context, intent [16]byte, at delivery.Emit
 		EmitterRef: at, Intent: intent, Seqs: seqs,
 	})
 	for i, seq := range seqs {
-		st := emit.ReplayStatus{ID: bySeq[seq], State: emit.ReplayUnknown}
+		st := emit.ReplayStatus{ID: bySeq[seq].ID, State: emit.ReplayUnknown}
 		switch {
 		case err != nil:
 			st.Detail = err.Error()
 		case states[i] == delivery.LetterOpen:
 			st.State = discarded
+			if n := bySeq[seq].StuckEvents; n > 1 {
+				st.Detail = fmt.Sprintf("a batch of %d events", n)
+			}
 		case states[i] == delivery.LetterInProgress:
 			st.State = emit.ReplayInProgress
 		case states[i] == delivery.LetterResolved:

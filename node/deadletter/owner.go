@@ -84,7 +84,7 @@ func (s *Service) handle(ctx context.Context, _ string, body []byte) ([]byte, er
 }
 
 // replayHere replays on this node, which must run the emitter.
-func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatus, error) {
+func (s *Service) replayHere(ctx context.Context, q request) (all []emit.ReplayStatus, err error) {
 	ctx, cancel := context.WithTimeout(ctx, min(max(q.Within, time.Millisecond), maxWithin))
 	defer cancel()
 	s.mu.Lock()
@@ -100,9 +100,12 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), nil
 	}
 	if q.To == "" {
-		return a.r.Replay(ctx, claim, q.IDs, q.DryRun)
+		all, err = a.r.Replay(ctx, claim, q.IDs, q.DryRun)
+	} else {
+		all, err = s.replayTo(ctx, a, claim, q)
 	}
-	return s.replayTo(ctx, a, claim, q)
+	s.retryStuck(ctx, a, q, all)
+	return all, err
 }
 
 // replayTo sends to another emitter of the channel. On success the dead letter counts as delivered.

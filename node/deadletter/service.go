@@ -61,6 +61,7 @@ func New(deps Deps) *Service {
 	s.mu.replayers = map[delivery.EmitterRef]*replayers{}
 	deps.Cluster.Handle(replayMethod, s.handle)
 	deps.Cluster.Handle(attemptsMethod, s.handleAttempts)
+	deps.Cluster.Handle(inspectMethod, s.handleInspect)
 	return s
 }
 
@@ -152,7 +153,7 @@ func (s *Service) group(ids []string) (groups map[ownedBy][]string, statuses map
 		if _, seen := statuses[id]; seen {
 			continue
 		}
-		switch f := s.deps.Machine.FindLetter(id); {
+		switch f := s.Find(id); {
 		case f.Closed:
 			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayResolved, Detail: f.Result.String()}
 		case !f.Open:

@@ -79,14 +79,14 @@ func TestHole1EveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		senders := l.admitted(cluster.MethodPropose, []byte{byte(kind), 1})
 		got[senders] = append(got[senders], kind.String())
 	}
-	for _, method := range []string{cluster.MethodMember, "dlq.replay", "dlq.attempts", "cluster.log-read", "cluster.snapshot-read", "unlisted"} {
+	for _, method := range []string{cluster.MethodMember, "dlq.replay", "dlq.attempts", "emitter.inspect", "cluster.log-read", "cluster.snapshot-read", "unlisted"} {
 		senders := l.admitted(method, nil)
 		got[senders] = append(got[senders], method)
 	}
 	require.Equal(t, map[string][]string{
 		"":                      {"unlisted"},
 		"producer":              {"batch"},
-		"viewer operator admin": {"dlq.attempts"},
+		"viewer operator admin": {"dlq.attempts", "emitter.inspect"},
 		"operator":              {"emitter-pause", "job-start", "job-control", "dlq.replay"},
 		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
 		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-batch", "source-forget", "cluster.log-read", "cluster.snapshot-read"},

@@ -63,6 +63,7 @@ var methods = map[string]policy{
 	cluster.MethodMember: {roles: admin},
 	"source.status":      {roles: viewer},
 	"dlq.replay":         {roles: operator},
+	"emitter.inspect":    {roles: viewer},
 	"dlq.attempts":       {roles: viewer},
 }
 

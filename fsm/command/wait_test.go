@@ -1,0 +1,22 @@
+package command
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/delivery"
+	"penstock/event"
+)
+
+func TestGoldenOutcomeWithAWaitDecodesForEver(t *testing.T) {
+	c := Outcomes{Epoch: 4, Node: "n2", Outcomes: []Outcome{
+		{First: 2, Last: 3, Kind: delivery.Failed, Status: 429, Wait: Wait{RetryAfter: 40e9, Head: event.Position{Index: 1000, Ordinal: 4}, Parked: true}},
+		{First: 4, Last: 4, Kind: delivery.Delivered},
+	}}
+	b := golden(t, "outcomes-wait", Encode(c))
+	got, err := Decode(b)
+	require.NoError(t, err)
+	require.Equal(t, c, got)
+	require.Equal(t, b, Encode(c))
+}

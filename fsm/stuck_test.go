@@ -1,0 +1,70 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/delivery"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+)
+
+// failingBatch returns an emitter with two batches of two events, and an outcome that parks the first.
+func failingBatch(r *harness, level uint64) (EmitterInfo, command.Outcome) {
+	r.apply(command.Feature{Level: level})
+	c := channelOf("c", fileEmitter("out", 2, 0, spec.Duration(second)))
+	c.Order = spec.OrderTotal
+	r.put(c)
+	sent := r.send("c", "a", "b", "c", "d")
+	return r.own(r.emitter("c", 0)), command.Outcome{
+		First: 1, Last: 2, Kind: delivery.Failed, Attempts: 1, At: r.stamp, Class: delivery.ClassTransient, Status: 429,
+		Wait: command.Wait{RetryAfter: 40 * second, Head: positions(sent.Index, 0, 1)[0], Parked: true},
+	}
+}
+
+func TestR10TheWaitIsStoredFromItsFeatureLevelOn(t *testing.T) {
+	r := newHarness(t)
+	e, failed := failingBatch(r, LevelWaits-1)
+	require.Equal(t, command.Malformed, r.report(e, failed), "as on an older node")
+	r.apply(command.Feature{Level: LevelWaits})
+	require.Equal(t, command.OK, r.report(e, failed))
+	got, _ := r.reopen().Retry(e.EmitterRef, 1)
+	require.Equal(t, failed.Wait, got.Wait)
+}
+
+func TestR24APauseIsCreditedOnceFromItsFeatureLevelOn(t *testing.T) {
+	for level, want := range map[uint64]int64{LevelWaits - 1: 0, LevelWaits: 20 * second} {
+		r := newHarness(t)
+		e, failed := failingBatch(r, level)
+		failed.Wait = command.Wait{}
+		r.report(e, failed)
+		for _, paused := range []bool{true, true, false, false} {
+			r.stamp += 10 * second
+			r.apply(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: paused})
+			require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
+		}
+		got, _ := r.m.Retry(e.EmitterRef, 1)
+		require.Equal(t, want, got.Paused)
+	}
+}
+
+func TestDiscardResolvesAStuckBatchAndNoOtherPendingOne(t *testing.T) {
+	r := newHarness(t)
+	e, failed := failingBatch(r, LevelWaits)
+	r.report(e, failed)
+	require.Empty(t, r.m.DeadLetters("", "", ""))
+	l, ok := r.reopen().FindStuck(DeadLetterID(e.EmitterRef, failed.Wait.Head))
+	require.True(t, ok)
+	require.Equal(t, 2, l.StuckEvents)
+	require.Equal(t, []DeadLetter{l}, r.m.DeadLetters("", "", StateParked))
+
+	discard := command.Discard{EmitterRef: e.EmitterRef, Intent: [16]byte{1}, Seqs: []uint64{1, 3}}
+	r.apply(command.AuditIntent{ID: discard.Intent, Actor: "ops", Action: "dlq.discard"}, discard, discard)
+	r.report(e, failed) // an attempt that was running
+	row := r.ledger("c")[0]
+	require.EqualValues(t, 2, row.Discarded)
+	require.EqualValues(t, 2, row.Pending)
+	require.Empty(t, r.reopen().DeadLetters("", "", StateParked))
+	require.True(t, r.m.FindLetter(l.ID).Closed)
+}

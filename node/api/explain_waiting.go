@@ -1,0 +1,96 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/node/logread"
+)
+
+// blockerExplained is the earlier event that blocks the order key of a pending delivery.
+type blockerExplained struct {
+	EventID    string         `json:"event_id"`
+	Position   event.Position `json:"position"`
+	Attempts   uint32         `json:"attempts"`
+	LastStatus int            `json:"last_status,omitempty"`
+	LastReason string         `json:"last_reason,omitempty"`
+	// LastResponse is shown to consumers only, because it may quote the event.
+	LastResponse string `json:"last_response,omitempty"`
+	// State and DeadLetterID are set if it is stuck. The id works for show, replay and discard.
+	State        string `json:"state,omitempty"`
+	DeadLetterID string `json:"dead_letter_id,omitempty"`
+}
+
+// askOwnersWithin limits the wait for all owners of one event's deliveries.
+const askOwnersWithin = 2 * time.Second
+
+// askOwners calls explainWaiting for each pending delivery whose emitter should be running.
+func (a explainAPI) askOwners(ctx context.Context, f found, deliveries []deliveryExplained) {
+	ctx, cancel := context.WithTimeout(ctx, askOwnersWithin)
+	defer cancel()
+	for i := range deliveries {
+		d := &deliveries[i]
+		if em, ok := a.deps.Machine.EmitterNamed(f.channel.Index, d.Emitter); ok && d.State == "pending" && em.Owner != "" && !em.Paused {
+			a.explainWaiting(ctx, f, em, d)
+		}
+	}
+}
+
+// explainWaiting adds the owner's view of a pending delivery. Without an answer from the owner, d keeps the
+// explanation from the replicated state.
+func (a explainAPI) explainWaiting(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
+	var orderKey uint64
+	if it, err := a.deps.Reader.At(f.channel.Index, f.pos); err == nil {
+		orderKey = it.Batch.Envelope(it.I).OrderKey
+	}
+	cores.Leave(ctx)
+	w, err := a.deps.DeadLetters.Inspect(ctx, em.Owner, em.EmitterRef, f.seq, orderKey)
+	if err != nil || cores.Step(ctx) != nil {
+		return
+	}
+	var response string
+	if a.deps.Access.Allow(callerOf(ctx).Actor, consumes, em.Channel) == nil {
+		response = strings.ToValidUTF8(string(w.Response), "\uFFFD")
+	}
+	if w.Behind == 0 {
+		d.LastResponse = response
+	} else if b := a.blocker(ctx, em, w.Behind); b != nil {
+		b.LastResponse = response
+		d.WaitsFor = b
+		d.Next = fmt.Sprintf("it waits for event %q (%s), because of order %s", b.EventID, b.Position, em.Order)
+	}
+	if w.KeyHeld > 0 {
+		d.Next += fmt.Sprintf("; the destination has rate-limited its key for another %s", w.KeyHeld.Round(100*time.Millisecond))
+	}
+	switch {
+	case w.BreakerOpen:
+		d.Next += "; the circuit breaker is open, so only probes are sent"
+	case w.Pace > 0:
+		d.Next += fmt.Sprintf("; 429 answers have slowed the emitter to %.0f requests a second", w.Pace)
+	}
+}
+
+// blocker describes the batch that starts at first. It returns nil if the log no longer has it.
+func (a explainAPI) blocker(ctx context.Context, em fsm.EmitterInfo, first uint64) *blockerExplained {
+	r, _ := a.deps.Machine.Retry(em.EmitterRef, first)
+	b := &blockerExplained{Attempts: r.Attempts, LastStatus: int(r.Status), LastReason: r.Reason}
+	if l, stuck := a.deps.Machine.StuckAt(em.EmitterRef, first); stuck {
+		first, b.State, b.DeadLetterID = l.Seq, l.State, l.ID
+	}
+	applied, _ := a.deps.Machine.Applied()
+	err := a.deps.Reader.Numbered(ctx, em.ChannelIndex, first, applied, nil, func(n logread.Numbered) bool {
+		if e, err := n.Batch.Event(n.I); err == nil {
+			b.EventID, b.Position = e.ID, n.Position()
+		}
+		return false
+	})
+	if err != nil || b.Position.IsZero() {
+		return nil
+	}
+	return b
+}

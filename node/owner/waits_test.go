@@ -1,0 +1,66 @@
+package owner
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+)
+
+// failFirstFor runs the bed's emitter until the test ends. Its destination fails the first event for d.
+func failFirstFor(t *testing.T, b *testbed.Bed, d time.Duration) {
+	b.Commit(command.Feature{Level: fsm.LevelWaits})
+	sink, runners := refusingFirst{until: time.Now().Add(d)}, New(depsOf(b))
+	runners.newSink = func(spec.Emitter, emit.SinkDeps) (emit.Sink, error) { return sink, nil }
+	ctx, cancel := context.WithCancel(context.Background())
+	var run sync.WaitGroup
+	run.Go(func() { runners.Run(ctx) })
+	t.Cleanup(func() { cancel(); run.Wait() })
+}
+
+func TestR24APauseCostsNoBudget(t *testing.T) {
+	bubble(t, func(t *testing.T, b *testbed.Bed) {
+		c := orders(stdout("out")) // with a ttl of 30 minutes
+		c.Order = spec.OrderTotal
+		b.Put(c)
+		b.Send("orders", "a")
+		ref := owned(b).EmitterRef
+		failFirstFor(t, b, 24*time.Hour)
+		pass := func(minutes int) {
+			for range minutes {
+				b.Advance(time.Minute)
+				time.Sleep(time.Minute)
+				synctest.Wait()
+			}
+		}
+		pass(5)
+		b.Commit(command.EmitterPause{EmitterRef: ref, Paused: true})
+		pass(60)
+		b.Commit(command.EmitterPause{EmitterRef: ref})
+		pass(20)
+		require.Len(t, b.Machine.DeadLetters("", "", fsm.StateRetrying), 1)
+		pass(10)
+		require.Len(t, b.Machine.DeadLetters("", "", fsm.StateParked), 1)
+	})
+}
+
+func TestAFailingEventDoesNotStopItsEmitterAtTheOldWindow(t *testing.T) {
+	bubble(t, func(t *testing.T, b *testbed.Bed) {
+		for range 8 {
+			b.Send("orders", make([]string, fsm.Window/8+1)...)
+		}
+		require.Equal(t, command.OK, b.Report(owned(b), delivered(2, fsm.Window)))
+		failFirstFor(t, b, time.Hour)
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 1, b.Emitter("orders", "out").Pending)
+	})
+}
