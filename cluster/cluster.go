@@ -56,6 +56,7 @@ type Cluster struct {
 	joiner    *joiner
 
 	lock       *datadir.DirLock // nil if the caller holds it
+	opened     time.Time
 	raftLogger *hraft.Logger
 	lease      *ownerLease
 	inFlight   admission
@@ -74,6 +75,7 @@ func Open(cfg Config, log replica.Log, sm replica.StateMachine) (*Cluster, error
 	}
 	cfg = cfg.withDefaults()
 	c := &Cluster{
+		opened:     time.Now(),
 		base:       &base{cfg: cfg, logger: cfg.Logger, life: newLifecycle(cfg.Logger, cfg.Fatal)},
 		raftLogger: hraft.NewLogger(cfg.Logger), lease: newOwnerLease(time.Now),
 		inFlight: admission{limit: cfg.InFlightBytes}, rebuilds: make(chan struct{}, 1),

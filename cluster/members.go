@@ -88,6 +88,9 @@ func (c *Cluster) Members() []Member {
 			m.NodeInfo = c.cfg.NodeInfo // a cluster of one may not gossip
 		}
 		m.Health = healthOf(m.Reachable, m.LastContact >= 0, g.State, gossiped)
+		if m.Health == HealthSuspect && !m.Reachable && m.LastContact < 0 && now.Sub(c.opened) < firstReports {
+			m.Health = HealthStarting
+		}
 		out = append(out, m)
 	}
 	return out
@@ -97,14 +100,18 @@ func (c *Cluster) Members() []Member {
 type Health string
 
 // A suspect node is heard by only one source. A node that left has stopped cleanly. An unknown node was never
-// heard.
+// heard. A starting node gossips, and its first report cannot be expected yet.
 const (
-	HealthAlive   Health = "alive"
-	HealthSuspect Health = "suspect"
-	HealthDead    Health = "dead"
-	HealthLeft    Health = "left"
-	HealthUnknown Health = "unknown"
+	HealthAlive    Health = "alive"
+	HealthStarting Health = "starting"
+	HealthSuspect  Health = "suspect"
+	HealthDead     Health = "dead"
+	HealthLeft     Health = "left"
+	HealthUnknown  Health = "unknown"
 )
+
+// firstReports is how long after its own start a node waits for the first report of each member.
+const firstReports = 30 * time.Second
 
 // healthOf never calls a reporting node dead, because a firewall may drop gossip packets.
 func healthOf(reports, reported bool, state gossip.State, gossiped bool) Health {

@@ -13,6 +13,7 @@ type Metrics struct {
 	attempts  *prometheus.CounterVec
 	outcomes  *prometheus.CounterVec
 	seconds   *prometheus.HistogramVec
+	latency   *prometheus.HistogramVec
 	lag       *prometheus.GaugeVec
 	inFlight  *prometheus.GaugeVec
 	waiting   *prometheus.GaugeVec
@@ -46,6 +47,10 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "penstock_emit_attempt_seconds", Help: "Duration of delivery attempts, successful or not.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 4, 8),
 		}, labels),
+		latency: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "penstock_emit_delivery_seconds", Help: "Time from accepting an event to delivering it, with retries but without replays.",
+			Buckets: []float64{0.005, 0.025, 0.1, 0.25, 1, 5, 30, 300, 3600, 86_400, 259_200},
+		}, labels),
 		lag:      gauge("penstock_emit_lag_events", "Unresolved deliveries, as counted by the emitter's owner."),
 		inFlight: gauge("penstock_emit_in_flight", "Running attempts."),
 		waiting:  gauge("penstock_emit_retries_waiting", "Batches waiting for their next attempt."),
@@ -65,7 +70,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	}
 	if reg != nil {
 		reg.MustRegister(m.limited, m.pace, m.stuck)
-		reg.MustRegister(m.attempts, m.outcomes, m.seconds, m.lag, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.replays, m.proposals)
+		reg.MustRegister(m.attempts, m.outcomes, m.seconds, m.latency, m.lag, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.replays, m.proposals)
 	}
 	return m
 }
@@ -78,6 +83,7 @@ func (m *Metrics) Forget(channel, emitter string) {
 	m.proposals.DeletePartialMatch(labels)
 	m.replays.DeletePartialMatch(labels)
 	m.seconds.DeletePartialMatch(labels)
+	m.latency.DeletePartialMatch(labels)
 	m.forgetGauges(channel, emitter)
 }
 
@@ -92,6 +98,7 @@ func (m *Metrics) forgetGauges(channel, emitter string) {
 type meter struct {
 	m                *Metrics
 	channel, emitter string
+	latency          prometheus.Observer // looked up once, because every event uses it
 }
 
 func newMeter(m *Metrics, channel, emitter string) *meter {
@@ -105,7 +112,13 @@ func newMeter(m *Metrics, channel, emitter string) *meter {
 	for _, outcome := range []string{"delivered", "transient", "permanent", "auth", "poison", "cut_off"} {
 		m.attempts.WithLabelValues(channel, emitter, outcome)
 	}
-	return &meter{m: m, channel: channel, emitter: emitter}
+	return &meter{m: m, channel: channel, emitter: emitter, latency: m.latency.WithLabelValues(channel, emitter)}
+}
+
+func (m *meter) delivered(deliveries []Delivery, at time.Time) {
+	for i := range deliveries {
+		m.latency.Observe(time.Duration(max(0, at.UnixNano()-deliveries[i].Accepted)).Seconds())
+	}
 }
 
 func (m *meter) attempt(outcome string, took time.Duration) {

@@ -40,6 +40,9 @@ func (r *runner) resolve(cs *compactionState, kind delivery.Kind, like Outcome) 
 		}
 		outcomes[i] = out
 	}
+	if kind == delivery.Delivered {
+		r.meter.delivered(cs.deliveries, like.At)
+	}
 	n := len(cs.deliveries)
 	r.unload(cs)
 	r.report(cs, kind, outcomes)

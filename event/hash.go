@@ -3,6 +3,7 @@ package event
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 
 	"github.com/cespare/xxhash/v2"
 )
@@ -36,6 +37,16 @@ func ContentHashOf(e *Event) uint64 {
 	_, _ = d.Write(b)
 	_, _ = d.Write(e.Data)
 	return d.Sum64()
+}
+
+// WebhookID returns the header webhook-id of the event when it is sent alone. Receivers store it, so it never changes.
+//
+//	"evt_" + SHA-256(length of source u64be | source | id), first 16 bytes as hex
+func (e *Event) WebhookID() string {
+	var stack [256]byte
+	b := binary.BigEndian.AppendUint64(stack[:0], uint64(len(e.Source)))
+	sum := sha256.Sum256(append(append(b, e.Source...), e.ID...))
+	return "evt_" + hex.EncodeToString(sum[:16])
 }
 
 // orderKeyOf hashes the event's OrderKey. 0 means no key.

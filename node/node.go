@@ -294,6 +294,7 @@ func (n *Node) openBridges() error {
 	n.registry.MustRegister(b.all...)
 	n.registry.MustRegister(versionMetrics(n.opts.Version, n.machine)...)
 	n.registry.MustRegister(newQuorumMetrics(n.cluster.Members))
+	n.registry.MustRegister(pendingAge{n.machine, n.cluster.Now})
 	return nil
 }
 

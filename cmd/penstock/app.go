@@ -127,7 +127,7 @@ It then delivers every event to the emitters of its channel, with retries and a 
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	f := root.PersistentFlags()
 	f.StringVar(&a.addr, "addr", a.defaultAddr(), "nodes to talk to, comma-separated host:port (or $PENSTOCK_ADDR)")
-	f.StringVarP(&a.output, "output", "o", "table", "table | json")
+	f.StringVarP(&a.output, "output", "o", "table", "table | wide | json")
 	f.StringVar(&a.tokenFile, "token-file", a.defaultTokenFile(), "file that contains your token (or $PENSTOCK_TOKEN_FILE, or the token itself in $PENSTOCK_TOKEN)")
 	f.DurationVar(&a.timeout, "timeout", 15*time.Second, "timeout for one request to one node")
 	a.addTLSFlags(root)
@@ -135,12 +135,12 @@ It then delivers every event to the emitters of its channel, with retries and a 
 		if a.output == "yaml" && cmd.Annotations[printsYAML] != "" {
 			return nil
 		}
-		if a.output != "table" && a.output != "json" {
-			return usageError{fmt.Errorf("--output %q: want table or json", a.output)}
+		if a.output != "table" && a.output != "wide" && a.output != "json" {
+			return usageError{fmt.Errorf("--output %q: want table, wide or json", a.output)}
 		}
 		return nil
 	}
-	root.AddCommand(secretCommand(a))
+	root.AddCommand(a.clusterStatus(), secretCommand(a))
 	group(root)
 	showVersion := root.Flags().Bool("version", false, "print the version")
 	root.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -137,7 +137,7 @@ func TestExitCodes(t *testing.T) {
 		{exitUsage, "tail c -n -1", "0 means no limit"},
 		{exitUsage, "ledger a b", "usage: penstock ledger [CHANNEL]"},
 		{exitUsage, "ledger --nonsense", "unknown flag"},
-		{exitUsage, "ledger --output xml", "want table or json"},
+		{exitUsage, "ledger --output xml", "want table, wide or json"},
 		{exitUsage, "tail", "accepts 1 arg"},
 		{exitUsage, "tail c --from x", "INDEX"},
 		{exitUsage, "channel apply", "-f FILE"},

@@ -50,15 +50,17 @@ func (a *app) clusterStatus() *cobra.Command {
 				row(w, "dedup:", dedupText(s.Dedup))
 				row(w, "state hash:", fmt.Sprintf("%s at %d", s.StateHash.Hash, s.StateHash.Index))
 				row(w)
-				printMembers(w, s.Members)
+				membersTable(a.output, s.Members)(w)
 				if len(s.Known) == 0 {
 					return
 				}
 				row(w)
-				row(w, "NON-MEMBER", "HEALTH", "HTTP", "RAFT", "VERSION", "ZONE", "WAS MEMBER")
-				for _, o := range s.Known {
-					row(w, o.ID, o.Health, o.HTTP, o.Raft, o.Version, o.Zone, yesNo(o.WasMember))
-				}
+				fitted(a.output, func(w io.Writer) {
+					row(w, "NON-MEMBER", "HEALTH", "HTTP", "RAFT", "VERSION", "ZONE", "WAS MEMBER")
+					for _, o := range s.Known {
+						row(w, o.ID, o.Health, o.HTTP, o.Raft, o.Version, o.Zone, yesNo(o.WasMember))
+					}
+				}, "RAFT")(w)
 			})
 		},
 	}
@@ -77,7 +79,7 @@ func (a *app) clusterMembers() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"members": s.Members}, func(w io.Writer) { printMembers(w, s.Members) })
+			return a.print(map[string]any{"members": s.Members}, membersTable(a.output, s.Members))
 		},
 	}
 }
@@ -91,6 +93,10 @@ func featureText(s client.Cluster) string {
 		}
 	}
 	return text
+}
+
+func membersTable(format string, members []client.Member) func(io.Writer) {
+	return fitted(format, func(w io.Writer) { printMembers(w, members) }, "INCARNATION", "RAFT", "LAST")
 }
 
 func printMembers(w io.Writer, members []client.Member) {

@@ -38,15 +38,15 @@ func (a *app) dlqList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"dead_letters": letters}, func(w io.Writer) {
-				row(w, "ID", "CHANNEL", "EMITTER", "POSITION", "STATE", "CLASS", "STATUS", "ATTEMPTS", "DEAD LETTERED AT", "OWNER", "EVENT", "REASON")
+			return a.print(map[string]any{"dead_letters": letters}, fitted(a.output, func(w io.Writer) {
+				row(w, "ID", "CHANNEL", "EMITTER", "POSITION", "STATE", "CLASS", "STATUS", "ATTEMPTS", "AT", "OWNER", "EVENT", "REASON")
 				for _, d := range letters {
 					if d.Events > 1 {
 						d.State += fmt.Sprintf(" (%d events)", d.Events)
 					}
 					row(w, d.ID, d.Channel, d.Emitter, d.Position, d.State, d.Class, statusText(d.Status), d.Attempts, d.DeadLetteredAt, d.Owner, d.EventID, d.Reason)
 				}
-			})
+			}, "OWNER", "CLASS", "POSITION", "ATTEMPTS"))
 		},
 	}
 	c.Flags().StringVar(&f.Channel, "channel", "", "filter by channel")

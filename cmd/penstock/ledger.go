@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"time"
@@ -11,7 +12,8 @@ import (
 )
 
 func (a *app) ledgerCommand() *cobra.Command {
-	return a.mayBeStale(&cobra.Command{
+	var again bool
+	c := &cobra.Command{
 		Use:   "ledger [CHANNEL]",
 		Short: "Count the events of each emitter by delivery state",
 		Long: `Show the ledger of each emitter: accepted = delivered + filtered + dead + poison + discarded + lost + pending.
@@ -23,31 +25,42 @@ The exit code is 1 if a ledger does not balance.`,
 				return err
 			}
 			defer c.Close()
-			if len(list) == 0 {
-				channels, err := c.Channels(cmd.Context())
-				if err != nil {
-					return err
-				}
-				for _, ch := range channels {
-					list = append(list, ch.Name)
-				}
+			show := func(ctx context.Context) error { return showLedgers(ctx, a, c, list) }
+			if again {
+				return watch(cmd.Context(), a, show)
 			}
-			ledgers := []client.Ledger{}
-			for _, name := range list {
-				l, err := c.Ledger(cmd.Context(), name)
-				if err != nil {
-					return err
-				}
-				ledgers = append(ledgers, l)
-			}
-			return a.printLedgers(ledgers)
+			return show(cmd.Context())
 		},
-	})
+	}
+	c.Flags().BoolVarP(&again, "watch", "w", false, "print the ledger again every two seconds")
+	return a.mayBeStale(c)
+}
+
+// showLedgers prints the ledgers of the listed channels, or of all.
+func showLedgers(ctx context.Context, a *app, c *client.Client, list []string) error {
+	if len(list) == 0 {
+		channels, err := c.Channels(ctx)
+		if err != nil {
+			return err
+		}
+		for _, ch := range channels {
+			list = append(list, ch.Name)
+		}
+	}
+	ledgers := []client.Ledger{}
+	for _, name := range list {
+		l, err := c.Ledger(ctx, name)
+		if err != nil {
+			return err
+		}
+		ledgers = append(ledgers, l)
+	}
+	return a.printLedgers(ledgers)
 }
 
 func (a *app) printLedgers(ledgers []client.Ledger) error {
 	balanced := true
-	err := a.print(map[string]any{"ledgers": ledgers}, func(w io.Writer) { ledgerTable(w, ledgers) })
+	err := a.print(map[string]any{"ledgers": ledgers}, fitted(a.output, func(w io.Writer) { ledgerTable(w, ledgers) }, "BALANCED"))
 	if err != nil {
 		return err
 	}
@@ -91,7 +104,7 @@ func holds(e client.LedgerRow) bool { return e.Balanced && e.Accepted == e.Sum()
 func (a *app) explainCommand() *cobra.Command {
 	var source string
 	c := &cobra.Command{
-		Use:   "explain EVENT_ID",
+		Use:   "explain EVENT_ID|WEBHOOK_ID",
 		Short: "Show where one event is: position, attempts, and what happens next",
 		Args:  args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
@@ -120,6 +133,9 @@ func (a *app) explainCommand() *cobra.Command {
 
 func explainEvent(w io.Writer, e client.ExplainedEvent) {
 	row(w, "event:", e.ID)
+	if e.WebhookID != "" {
+		row(w, "webhook-id:", e.WebhookID)
+	}
 	row(w, "source:", e.Source)
 	row(w, "channel:", e.Channel)
 	row(w, "position:", e.Position)

@@ -143,7 +143,7 @@ func (a *app) auditCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"records": records}, func(w io.Writer) {
+			return a.print(map[string]any{"records": records}, fitted(a.output, func(w io.Writer) {
 				row(w, "SEQ", "AT", "ACTOR", "ACTION", "IDS", "RESULT", "DETAIL", "REASON", "REQUEST")
 				for _, r := range records {
 					result := r.Result
@@ -152,7 +152,7 @@ func (a *app) auditCommand() *cobra.Command {
 					}
 					row(w, r.Seq, r.At, r.Actor, r.Action, someOf(r.IDs), result, r.Detail, r.Reason, r.RequestID)
 				}
-			})
+			}, "REQUEST"))
 		},
 	}
 	c.Flags().IntVarP(&limit, "limit", "n", 50, "maximum number of records, up to 1000")

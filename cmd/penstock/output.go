@@ -20,7 +20,7 @@ func (a *app) print(v any, table func(w io.Writer)) error {
 		e.SetEscapeHTML(false)
 		return e.Encode(v)
 	}
-	w := tabwriter.NewWriter(a.stdout, 0, 0, 2, ' ', 0)
+	w := tabwriter.NewWriter(a.stdout, 0, 0, columnGap, ' ', 0)
 	table(w)
 	return w.Flush()
 }

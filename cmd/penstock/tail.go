@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"syscall"
+	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -19,6 +20,7 @@ import (
 func (a *app) tailCommand() *cobra.Command {
 	var from string
 	var follow bool
+	var since time.Duration
 	var limit int
 	c := &cobra.Command{
 		Use:   "tail CHANNEL",
@@ -30,7 +32,13 @@ With --output json, each line is a structured CloudEvent with the extensions pen
 			if limit < 0 {
 				return usageError{fmt.Errorf("--limit %d: want a count, 0 means no limit", limit)}
 			}
+			if since < 0 {
+				return usageError{fmt.Errorf("--since %s: want a positive duration", since)}
+			}
 			var o client.TailOptions
+			if since > 0 {
+				o.Since = time.Now().Add(-since)
+			}
 			if from != "" {
 				p, err := event.ParsePosition(from)
 				if err != nil {
@@ -42,6 +50,7 @@ With --output json, each line is a structured CloudEvent with the extensions pen
 		},
 	}
 	c.Flags().StringVar(&from, "from", "", "first position, INDEX or INDEX.ORD")
+	c.Flags().DurationVar(&since, "since", 0, "skip events that were accepted longer ago, such as 5m")
 	c.Flags().BoolVarP(&follow, "follow", "f", false, "keep waiting for new events")
 	c.Flags().IntVarP(&limit, "limit", "n", 0, "stop after this many events; 0 means no limit")
 	return c
@@ -128,6 +137,10 @@ func (a *app) printEvent(w io.Writer, e client.TailEvent) error {
 			data = string(r[:shownData]) + "…"
 		}
 	}
-	_, err = fmt.Fprintf(w, "%-10s  %s  %s  %s  %s\n", e.Position, plain(ev.Type), plain(ev.Source), plain(ev.ID), data)
+	head := fmt.Sprintf("%-10s  ", e.Position)
+	if t, err := time.Parse(time.RFC3339Nano, ev.Time); err == nil {
+		head += t.UTC().Format(time.RFC3339) + "  "
+	}
+	_, err = fmt.Fprintf(w, "%s%s  %s  %s  %s\n", head, plain(ev.Type), plain(ev.Source), plain(ev.ID), data)
 	return err
 }

@@ -6,8 +6,6 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
-	"encoding/binary"
-	"encoding/hex"
 	"fmt"
 	"io"
 	"net/http"
@@ -154,14 +152,7 @@ func messageID(c *sink.Compaction) string {
 	if c.Several() {
 		return c.ID
 	}
-	e := &c.Deliveries[0].Event
-	h := sha256.New()
-	var length [8]byte
-	binary.BigEndian.PutUint64(length[:], uint64(len(e.Source)))
-	h.Write(length[:])
-	h.Write([]byte(e.Source))
-	h.Write([]byte(e.ID))
-	return "evt_" + hex.EncodeToString(h.Sum(nil)[:16])
+	return c.Deliveries[0].Event.WebhookID()
 }
 
 // sign returns the header for the keys: HMAC-SHA256 over ID.TIMESTAMP.BODY.

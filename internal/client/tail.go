@@ -19,6 +19,7 @@ import (
 // TailOptions select one page of committed events.
 type TailOptions struct {
 	From  event.Position // first position; zero means the oldest readable event
+	Since time.Time      // if set, events accepted earlier are skipped
 	Limit int            // 0 means the server's default
 	Wait  time.Duration  // how long a page may wait for its first event; 0 is not at all
 }
@@ -49,6 +50,9 @@ func (c *Client) Tail(ctx context.Context, channel string, o TailOptions, fn fun
 	q := url.Values{}
 	if !o.From.IsZero() {
 		q.Set("from", o.From.String())
+	}
+	if !o.Since.IsZero() {
+		q.Set("since", o.Since.UTC().Format(time.RFC3339Nano))
 	}
 	if o.Limit > 0 {
 		q.Set("limit", strconv.Itoa(o.Limit))

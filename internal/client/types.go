@@ -128,6 +128,7 @@ type ExplainedEvent struct {
 	Channel    string         `json:"channel"`
 	Position   event.Position `json:"position"`
 	AcceptedAt string         `json:"accepted_at,omitempty"`
+	WebhookID  string         `json:"webhook_id,omitempty"`
 	Readable   bool           `json:"readable"` // false once the log no longer holds it: its deliveries are resolved
 	Deliveries []Delivery     `json:"deliveries"`
 }

@@ -31,6 +31,8 @@ type explained struct {
 	Channel    string         `json:"channel"`
 	Position   event.Position `json:"position"`
 	AcceptedAt string         `json:"accepted_at,omitempty"`
+	// WebhookID is the header of that name if the event is sent alone. A batch has its compaction id there.
+	WebhookID string `json:"webhook_id,omitempty"`
 	// Readable is false once the log no longer holds the event: its deliveries are resolved.
 	Readable   bool                `json:"readable"`
 	Deliveries []deliveryExplained `json:"deliveries"`
@@ -63,7 +65,10 @@ func (a explainAPI) explain(r *http.Request) (any, *problem) {
 	if prob := waitForCore(ctx); prob != nil {
 		return nil, prob
 	}
-	events, complete, err := a.locate(ctx, id, source)
+	events, complete, err := a.locate(ctx, wantedOf(id, source))
+	if len(events) == 0 && complete && batchWebhookID.MatchString(id) {
+		events, complete, err = a.locateBatch(ctx, id)
+	}
 	switch {
 	case err != nil:
 		return nil, readProblem(err)
@@ -71,6 +76,9 @@ func (a explainAPI) explain(r *http.Request) (any, *problem) {
 		out := explainAnswer{Incomplete: !complete}
 		for _, f := range events {
 			e := explained{ID: id, Source: f.event.Source, Channel: f.channel.Name, Position: f.pos, AcceptedAt: stampText(f.stamp), Readable: f.readable}
+			if f.readable {
+				e.ID, e.WebhookID = f.event.ID, f.event.WebhookID()
+			}
 			e.Deliveries = a.explainDeliveries(ctx, f)
 			out.Events = append(out.Events, e)
 		}
@@ -80,14 +88,13 @@ func (a explainAPI) explain(r *http.Request) (any, *problem) {
 			"the event was not found before the search reached the deadline or a lost log entry")
 	default:
 		return nil, newProblem(http.StatusNotFound, kindNotFound, "no such event",
-			fmt.Sprintf("no readable event has the id %.128q (events sent with Idempotency-Key K have the ids K/0, K/1, …)", id))
+			fmt.Sprintf("no readable event has the id or webhook-id %.128q (events sent with Idempotency-Key K have the ids K/0, K/1, …)", id))
 	}
 }
 
 // locate finds the events with the id. complete is false when the deadline came first.
-func (a explainAPI) locate(ctx context.Context, id, source string) (out []found, complete bool, err error) {
-	hash := event.IDHashOf(id)
-	for _, l := range a.deps.Machine.Lookup(hash) {
+func (a explainAPI) locate(ctx context.Context, w wanted) (out []found, complete bool, err error) {
+	for _, l := range a.deps.Machine.Lookup(w.hash) {
 		if len(out) == maxExplained {
 			return out, false, nil
 		}
@@ -99,7 +106,7 @@ func (a explainAPI) locate(ctx context.Context, id, source string) (out []found,
 		if err := f.read(a.deps.Reader); err != nil {
 			return nil, false, err
 		}
-		if f.readable && (f.event.ID != id || source != "" && f.event.Source != source) {
+		if f.readable && !w.matches(&f.event) {
 			continue
 		}
 		out = append(out, f)
@@ -107,7 +114,7 @@ func (a explainAPI) locate(ctx context.Context, id, source string) (out []found,
 	if len(out) > 0 {
 		return out, true, nil
 	}
-	return a.scanFor(ctx, hash, id, source)
+	return a.scanFor(ctx, w)
 }
 
 // read loads the event at f's position. f stays unreadable if the log no longer has it.
@@ -148,7 +155,7 @@ func (a explainAPI) tips() (byIndex map[uint64]*tip, newest uint64) {
 // scanFor scans the log backwards. Recent events are the most likely targets, and counting down from the tip
 // gives sequence numbers wherever the log starts. The scan stops when ctx ends or after maxExplained events. It
 // also stops at a lost entry, because the number of events in it is unknown.
-func (a explainAPI) scanFor(ctx context.Context, hash uint64, id, source string) (out []found, complete bool, err error) {
+func (a explainAPI) scanFor(ctx context.Context, w wanted) (out []found, complete bool, err error) {
 	tips, index := a.tips()
 	first, err := a.deps.Reader.First()
 	if err != nil {
@@ -167,7 +174,7 @@ func (a explainAPI) scanFor(ctx context.Context, hash uint64, id, source string)
 			return nil, false, err
 		}
 		if e.Lost {
-			out, _, err = a.scanCarried(ctx, tips, out, first, id, source)
+			out, _, err = a.scanCarried(ctx, tips, out, first, w)
 			return out, false, err
 		}
 		for _, b := range slices.Backward(e.Batches) {
@@ -181,14 +188,14 @@ func (a explainAPI) scanFor(ctx context.Context, hash uint64, id, source string)
 				}
 				seq := t.seq
 				t.seq--
-				if b.Envelope(i).IDHash != hash {
+				if b.Envelope(i).IDHash != w.hash && !w.webhookID {
 					continue
 				}
 				ev, err := b.Event(i)
 				if err != nil {
 					return nil, false, err
 				}
-				if ev.ID != id || source != "" && ev.Source != source {
+				if !w.matches(&ev) {
 					continue
 				}
 				out = append(out, found{channel: t.channel, pos: b.Position(i), seq: seq, stamp: b.Stamp, event: ev, readable: true})
@@ -198,11 +205,11 @@ func (a explainAPI) scanFor(ctx context.Context, hash uint64, id, source string)
 			}
 		}
 	}
-	return a.scanCarried(ctx, tips, out, first, id, source)
+	return a.scanCarried(ctx, tips, out, first, w)
 }
 
 // scanCarried searches the carried events, whose positions are before the start of the log.
-func (a explainAPI) scanCarried(ctx context.Context, tips map[uint64]*tip, out []found, first uint64, id, source string) ([]found, bool, error) {
+func (a explainAPI) scanCarried(ctx context.Context, tips map[uint64]*tip, out []found, first uint64, w wanted) ([]found, bool, error) {
 	for _, t := range tips {
 		for seq := uint64(0); ; {
 			run, ok := a.deps.Machine.Carried(t.channel.Index, seq)
@@ -214,7 +221,7 @@ func (a explainAPI) scanCarried(ctx context.Context, tips map[uint64]*tip, out [
 			}
 			err := a.deps.Reader.Numbered(ctx, t.channel.Index, run.First, run.Location, nil, func(n logread.Numbered) bool {
 				ev, err := n.Batch.Event(n.I)
-				if err == nil && ev.ID == id && (source == "" || ev.Source == source) && n.Position().Index < first {
+				if err == nil && w.matches(&ev) && n.Position().Index < first {
 					out = append(out, found{channel: t.channel, pos: n.Position(), seq: n.Seq, stamp: n.Batch.StampOf(n.I), event: ev, readable: true})
 				}
 				return n.Seq < run.Last

@@ -69,7 +69,7 @@ func (a *API) table() []route {
 			body: eventsBody, change: true, handle: ingest.ingest},
 		{pattern: "POST /v1/channels/{channel}/inbound", need: everybody, // the handler demands a signature
 			body: eventsBody, change: true, handle: webhooks.receive},
-		{pattern: "GET /v1/channels/{channel}/events", need: consumes, query: q("from", "limit", "wait"), handle: tail.tail},
+		{pattern: "GET /v1/channels/{channel}/events", need: consumes, query: q("from", "since", "limit", "wait"), handle: tail.tail},
 		{pattern: "GET /v1/channels/{channel}/ledger", need: views, query: q("stale"), handle: asJSON(channels.ledger)},
 		{pattern: "GET /v1/channels/{channel}/offsets", need: follows, query: q("stale"),
 			handle: a.paged(asJSON(channels.offsets))},

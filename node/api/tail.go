@@ -55,6 +55,9 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 		newProblem(http.StatusInternalServerError, kindInternal, "log not readable", err.Error()).write(w)
 		return
 	}
+	if !q.hasFrom && !q.since.IsZero() {
+		q.from = event.Position{Index: a.deps.Machine.IndexBefore(ch.Index, q.since.UnixNano())}
+	}
 	slot := pageSlot{of: a.pages, owner: ActorOf(r)}
 	defer slot.leave()
 	if err := slot.enter(ctx); err != nil {
@@ -80,6 +83,7 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 type tailQuery struct {
 	from    event.Position
 	hasFrom bool
+	since   time.Time // events accepted earlier are skipped
 	limit   int
 	wait    time.Duration
 }
@@ -95,6 +99,13 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 			return bad(fmt.Errorf("from: %w", err))
 		}
 		q.from, q.hasFrom = p, p.Index > 0
+	}
+	if s := v.Get("since"); s != "" {
+		t, err := time.Parse(time.RFC3339Nano, s)
+		if err != nil || !time.Unix(0, t.UnixNano()).Equal(t) {
+			return bad(fmt.Errorf("since %.64q: want an RFC 3339 time, such as 2026-04-05T17:31:00Z", s))
+		}
+		q.since = t
 	}
 	if s := v.Get("limit"); s != "" {
 		n, err := strconv.Atoi(s)
@@ -191,6 +202,9 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 	var failed error
 	full := event.Position{}
 	next, err := scan(scanCtx, channelIndex, from, to, func(it logread.Item) bool {
+		if !q.since.IsZero() && it.Batch.StampOf(it.I) < q.since.UnixNano() {
+			return true
+		}
 		e, err := it.Batch.Event(it.I)
 		if err != nil {
 			failed = err

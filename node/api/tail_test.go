@@ -354,3 +354,18 @@ func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 		require.Equal(t, []string{"a"}, (<-got).ids, "it waits for its turn")
 	})
 }
+
+func TestTailSinceSkipsEarlierEvents(t *testing.T) {
+	s := newSurface(t)
+	s.Put(orders())
+	var times []time.Time
+	for range 8 {
+		s.Advance(25 * time.Second)
+		s.Send("orders", "")
+		times = append(times, s.Now().UTC())
+	}
+	for i, since := range times {
+		require.Equal(t, len(times)-i, strings.Count(s.get(ordersPath+"?since="+since.Format(time.RFC3339Nano)).ok(nil).body, "\n"))
+	}
+	s.get(ordersPath+"?since=5m").problem(400, "bad-request")
+}

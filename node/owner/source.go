@@ -179,6 +179,7 @@ func appendDelivery(c *emit.Compaction, n *logread.Numbered) error {
 	env := n.Batch.Envelope(n.I)
 	c.Deliveries = append(c.Deliveries, emit.Delivery{
 		Seq: n.Seq, Position: n.Position(), Event: ev, OrderKey: env.OrderKey, Poison: env.Flags&event.FlagPoison != 0,
+		Accepted: n.Batch.StampOf(n.I),
 	})
 	return nil
 }

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+const (
+	tableWidth = 120
+	columnGap  = 2
+	// narrowest is the width below which no cell is cut.
+	narrowest = 8
+)
+
+// fitted narrows a table with a heading to tableWidth, unless the output format is wide. It takes these steps until
+// the table fits: it shows times as ages, drops the spare columns in their order, and cuts the longest texts. It
+// never cuts the first column or a number, so that scripts can rely on them.
+func fitted(format string, table func(io.Writer), spare ...string) func(io.Writer) {
+	if format == "wide" {
+		return table
+	}
+	return func(w io.Writer) {
+		var text strings.Builder
+		table(&text)
+		var g grid
+		for line := range strings.Lines(text.String()) {
+			g = append(g, strings.Split(strings.TrimSuffix(line, "\n"), "\t"))
+		}
+		g.fit(spare)
+		for _, cells := range g {
+			fmt.Fprintln(w, strings.Join(cells, "\t"))
+		}
+	}
+}
+
+// grid holds the cells of a table by row. The first row is the heading, and all rows have the same length.
+type grid [][]string
+
+func (g grid) fit(spare []string) {
+	if g.tooWide() {
+		g.rewrite(asAge)
+	}
+	for _, name := range spare {
+		if column := slices.Index(g[0], name); column >= 0 && g.tooWide() {
+			for i := range g {
+				g[i] = slices.Delete(g[i], column, column+1)
+			}
+		}
+	}
+	for most := tableWidth; most >= narrowest && g.tooWide(); most-- {
+		g.rewrite(func(cell string) string { return cutText(cell, most) })
+	}
+}
+
+func (g grid) tooWide() bool {
+	total := -columnGap
+	for column := range g[0] {
+		width := 0
+		for _, cells := range g {
+			width = max(width, utf8.RuneCountInString(cells[column]))
+		}
+		total += width + columnGap
+	}
+	return total > tableWidth
+}
+
+// rewrite changes every cell outside the heading and the first column.
+func (g grid) rewrite(change func(string) string) {
+	for _, cells := range g[1:] {
+		for i := 1; i < len(cells); i++ {
+			cells[i] = change(cells[i])
+		}
+	}
+}
+
+// cutText shortens a text to most characters. It leaves numbers alone.
+func cutText(s string, most int) string {
+	if utf8.RuneCountInString(s) <= most || strings.Trim(s, "0123456789.") == "" {
+		return s
+	}
+	return fmt.Sprintf("%.*s…", most-1, s)
+}
+
+// asAge turns an RFC 3339 time into an age such as "2m ago", and leaves other texts alone.
+func asAge(s string) string {
+	t, err := time.Parse(time.RFC3339Nano, s)
+	if err != nil {
+		return s
+	}
+	switch age := max(0, time.Since(t)); {
+	case age < 2*time.Minute:
+		return fmt.Sprintf("%ds ago", age/time.Second)
+	case age < 2*time.Hour:
+		return fmt.Sprintf("%dm ago", age/time.Minute)
+	case age < 48*time.Hour:
+		return fmt.Sprintf("%dh ago", age/time.Hour)
+	default:
+		return fmt.Sprintf("%dd ago", age/(24*time.Hour))
+	}
+}

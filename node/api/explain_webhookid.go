@@ -1,0 +1,92 @@
+package api
+
+import (
+	"context"
+	"regexp"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/cores"
+	"penstock/node/logread"
+)
+
+// The two forms of the header webhook-id. A producer's id may look the same.
+var (
+	eventWebhookID = regexp.MustCompile(`^evt_[0-9a-f]{32}$`)
+	batchWebhookID = regexp.MustCompile(`^[0-9a-f]{32}$`)
+)
+
+// wanted describes the events that a search looks for.
+type wanted struct {
+	id, source string
+	hash       uint64 // of id
+	// webhookID means that id may be an event's webhook-id. No index has those, so a scan must decode every event.
+	webhookID bool
+}
+
+func wantedOf(id, source string) wanted {
+	return wanted{id: id, source: source, hash: event.IDHashOf(id), webhookID: eventWebhookID.MatchString(id)}
+}
+
+func (w wanted) matches(e *event.Event) bool {
+	return (w.source == "" || e.Source == w.source) && (e.ID == w.id || w.webhookID && e.WebhookID() == w.id)
+}
+
+// locateBatch finds the first events of the batch with an id. The id is a hash, so it tries the batch of each
+// outcome in the log, newest first.
+func (a explainAPI) locateBatch(ctx context.Context, id string) (out []found, complete bool, err error) {
+	first, err := a.deps.Reader.First()
+	if err != nil {
+		return nil, false, err
+	}
+	for index, _ := a.deps.Machine.Applied(); index >= first; index-- {
+		entry, err := a.deps.Reader.Entry(index)
+		if err != nil || cores.Step(ctx) != nil { // the log was cut meanwhile, or the time is up
+			return nil, false, nil
+		}
+		for _, c := range entry.Commands {
+			if em, run, ok := a.batchIn(ctx, c, id); ok {
+				return a.eventsOf(ctx, em, run)
+			}
+		}
+	}
+	return nil, true, nil
+}
+
+// batchIn looks for a batch of several events among the outcomes of one command.
+func (a explainAPI) batchIn(ctx context.Context, c []byte, id string) (em fsm.EmitterInfo, run fsm.Compaction, ok bool) {
+	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes {
+		return em, run, false
+	}
+	decoded, _ := command.Decode(c) // a malformed command has no outcomes
+	cmd, _ := decoded.(command.Outcomes)
+	em.EmitterRef = cmd.EmitterRef
+	for _, o := range cmd.Outcomes {
+		if run, ok = a.deps.Machine.CompactionOf(em.EmitterRef, o.First); !ok {
+			run = fsm.Compaction{First: o.First, Last: o.Last}
+		}
+		if run.First == run.Last {
+			continue
+		}
+		if got, _ := a.compactionID(ctx, em, run.First, run.Last); got == id { // an unreadable batch cannot match
+			return em, run, true
+		}
+	}
+	return em, run, false
+}
+
+// eventsOf reads up to maxExplained events of a batch.
+func (a explainAPI) eventsOf(ctx context.Context, em fsm.EmitterInfo, run fsm.Compaction) (out []found, complete bool, err error) {
+	ch, _ := a.deps.Machine.ChannelByIndex(em.ChannelIndex)
+	applied, _ := a.deps.Machine.Applied()
+	err = a.deps.Reader.Numbered(ctx, em.ChannelIndex, run.First, applied, nil, func(n logread.Numbered) bool {
+		out = append(out, found{channel: ch, pos: n.Position(), seq: n.Seq})
+		complete = n.Seq == run.Last
+		return !complete && len(out) < maxExplained
+	})
+	for i := 0; i < len(out) && err == nil; i++ {
+		err = out[i].read(a.deps.Reader)
+	}
+	return out, complete, err
+}
