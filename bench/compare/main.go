@@ -1,5 +1,5 @@
-// Command compare measures Penstock on this machine: against NATS JetStream and hashicorp/raft, or against
-// another setup of itself. Each system runs as three processes on loopback, one system at a time. Every number is
+// Command compare measures Penstock on this machine: against NATS JetStream, hashicorp/raft and PostgreSQL, or against
+// another setup of itself. The servers run on loopback, one system at a time. Every number is
 // a median. "make bench" runs this command, and lets it write its tables into docs/benchmarks.md.
 package main
 
@@ -27,7 +27,7 @@ type options struct {
 
 // comparisons are the values of -parts. Each returns its tables as Markdown.
 var comparisons = map[string]func(context.Context, options) (string, error){
-	"ingest": compareIngest, "emit": compareEmit, "tls": compareTLS, "builds": compareBuilds,
+	"ingest": compareIngest, "emit": compareEmit, "outbox": compareOutbox, "tls": compareTLS, "builds": compareBuilds,
 }
 
 func (o *options) duration() time.Duration { return time.Duration(o.seconds * float64(time.Second)) }
@@ -47,9 +47,9 @@ func main() {
 	flag.StringVar(&o.doc, "doc", "", "document to write the tables into (default: standard output)")
 	flag.StringVar(&o.old, "old", "", "an older penstock, for the part builds")
 	flag.Float64Var(&o.seconds, "seconds", 3, "duration of one measurement")
-	flag.IntVar(&o.rounds, "rounds", 3, "repetitions in the parts ingest and emit")
+	flag.IntVar(&o.rounds, "rounds", 3, "repetitions in the parts ingest, emit and outbox")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
-	flag.StringVar(&parts, "parts", "ingest,emit,tls", "comma-separated list of: ingest, emit, tls, builds")
+	flag.StringVar(&parts, "parts", "ingest,emit,outbox,tls", "comma-separated list of: ingest, emit, outbox, tls, builds")
 	flag.StringVar(&o.only, "only", "", "in the part ingest, measure only systems whose name contains this text")
 	flag.Parse()
 	o.parts = strings.Split(parts, ",")

@@ -25,10 +25,13 @@ func systems(o options) []system {
 	return out
 }
 
-// peer runs this program as one server of a system, or as the receiver of webhooks.
+// peer runs this program as one server of a system, as the outbox worker, or as the receiver of webhooks.
 func peer(args []string) error {
 	if len(args) == 2 && args[0] == "receiver" {
 		return receive(args[1])
+	}
+	if len(args) == 5 && args[0] == "worker" {
+		return runWorker(args[1], args[2], args[3], args[4])
 	}
 	if len(args) != 10 {
 		return fmt.Errorf("%d arguments", len(args))

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -105,6 +106,27 @@ func usageOf(processes []*process) (usage, error) {
 		u.peak = max(u.peak, peak<<10)
 	}
 	return u, nil
+}
+
+// familyCPU returns the CPU seconds of the processes and their children, including children that have ended.
+func familyCPU(processes []*process) (seconds float64) {
+	var pids []string
+	for _, p := range processes {
+		pids = append(pids, strconv.Itoa(p.cmd.Process.Pid))
+	}
+	all, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
+	for _, proc := range all {
+		stat, _ := os.ReadFile(proc + "/stat") // the process may have ended
+		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
+		if len(fields) < 15 || !slices.Contains(pids, filepath.Base(proc)) && !slices.Contains(pids, fields[1]) {
+			continue
+		}
+		for _, text := range fields[11:15] { // utime, stime, cutime, cstime: proc_pid_stat(5)
+			ticks, _ := strconv.ParseFloat(text, 64)
+			seconds += ticks / clockTicks
+		}
+	}
+	return seconds
 }
 
 // resetPeak resets the peak resident set. If that is not allowed, the peak covers the process's whole life.

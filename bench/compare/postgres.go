@@ -1,0 +1,100 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// postgres is one PostgreSQL server with default settings, so each commit has an fsync, and an outbox table.
+type postgres struct {
+	dir, url string
+	server   *process
+	pool     *pgxpool.Pool
+}
+
+func startPostgres(ctx context.Context, dir string) (*postgres, error) {
+	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb") // the pattern is valid
+	if len(found) == 0 {
+		return nil, errors.New("PostgreSQL is not installed: make receiver-deps")
+	}
+	bin, home := filepath.Dir(found[len(found)-1]), filepath.Join(dir, "postgres")
+	// The server may run as another user, who must be able to create the data directory.
+	if err := errors.Join(os.Chmod(dir, 0o711), os.Mkdir(home, 0o700), os.Chmod(home, 0o733|os.ModeSticky)); err != nil {
+		return nil, err
+	}
+	initdb := unprivileged(bin+"/initdb", "-D", home+"/data", "-U", "bench", "-A", "trust", "--no-locale")
+	if out, err := exec.CommandContext(ctx, initdb[0], initdb[1:]...).CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("initdb (the user postgres must be able to reach -dir): %w: %s", err, out)
+	}
+	address, err := freePorts(1)
+	if err != nil {
+		return nil, err
+	}
+	db := &postgres{dir: dir, url: "postgres://bench@" + address[0] + "/postgres?sslmode=disable&pool_max_conns=32"}
+	if db.pool, err = pgxpool.New(ctx, db.url); err != nil {
+		return nil, err
+	}
+	server := unprivileged(bin+"/postgres", "-D", home+"/data", "-h", "127.0.0.1", "-p", fmt.Sprint(port(address[0])), "-k", "")
+	if db.server, err = start(home+".log", server[0], server[1:]...); err != nil {
+		db.pool.Close()
+		return nil, err
+	}
+	err = eventually(30*time.Second, "PostgreSQL", func() error {
+		_, err := db.pool.Exec(ctx, `CREATE TABLE outbox (id bigserial PRIMARY KEY, created timestamptz DEFAULT now(), data bytea)`)
+		return err
+	})
+	if err != nil {
+		db.stop()
+		return nil, err
+	}
+	return db, nil
+}
+
+// unprivileged returns a command line that does not run as root, which PostgreSQL refuses.
+func unprivileged(command ...string) []string {
+	if os.Getuid() != 0 {
+		return command
+	}
+	return append([]string{"setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "--pdeathsig=QUIT"}, command...)
+}
+
+func (db *postgres) stop() {
+	db.pool.Close()
+	_ = db.server.cmd.Process.Signal(syscall.SIGQUIT) // ends its children too
+	<-db.server.done
+}
+
+// withWorker runs a worker process during use. It empties the table first, so that no run pays for the dead rows
+// of another worker.
+func (db *postgres) withWorker(ctx context.Context, webhookURL string, claim, batch int, use func(route) error) error {
+	if _, err := db.pool.Exec(ctx, `TRUNCATE outbox`); err != nil {
+		return err
+	}
+	worker, err := self(db.dir, "worker", "worker", db.url, webhookURL, fmt.Sprint(claim), fmt.Sprint(batch))
+	if err != nil {
+		return err
+	}
+	defer worker.kill()
+	if err := use(route{db.insert, []*process{db.server, worker}}); err != nil {
+		log, _ := os.ReadFile(worker.log)
+		return fmt.Errorf("%w; the worker's output: %q", err, log)
+	}
+	return nil
+}
+
+func (db *postgres) insert(ctx context.Context, events [][]byte) (err error) {
+	if len(events) == 1 {
+		_, err = db.pool.Exec(ctx, `INSERT INTO outbox (data) VALUES ($1)`, events[0])
+	} else {
+		_, err = db.pool.Exec(ctx, `INSERT INTO outbox (data) SELECT unnest($1::bytea[])`, events)
+	}
+	return err
+}
