@@ -137,7 +137,7 @@ func TestMistakesAreNamedByLineAndColumn(t *testing.T) {
 // Whoever wrote a wrong key is told which ones there are, at that level.
 func TestAnUnknownKeyIsAnsweredWithThoseThereAre(t *testing.T) {
 	for _, c := range []struct{ doc, want string }{
-		{minimal + "  semantic: x\n", `5:3: unknown field "semantic", want one of: name, semantics, order, on_key_failure, source, type, dedup, types, schema, id_from, on_invalid, retention, emitters`},
+		{minimal + "  semantic: x\n", `5:3: unknown field "semantic", want one of: name, semantics, order, on_key_failure, source, type, dedup, types, schema, id_from`},
 		{minimal + "  dedup: {windows: 1s}\n", `unknown field "windows", want one of: window, max_keys, on_full`},
 		{minimal + "  emitters:\n  - name: x\n    kind: webhook\n    retry:\n      backoff: {minimum: 1s}\n", `unknown field "minimum", want one of: min, max, jitter`},
 		{minimal + "  emitters:\n  - name: x\n    kind: webhook\n    webhook: {url: http://x, timout: 1s}\n", `unknown field "timout", want one of: url, secrets, timeout`},

@@ -103,8 +103,8 @@ func (r rules) order(e *event.Event, doc document) *Violation {
 	case err != nil:
 		return &Violation{Field: "key", Reason: "cannot be derived from the data: " + err.Error()}
 	case e.OrderKey() == "":
-		return &Violation{Field: "key", Reason: "is required by order: key; send the header Penstock-Key (penstock send --event-key) " +
-			"or the attribute partitionkey or subject, or give the channel key_from or on_missing_key: unordered"}
+		return &Violation{Field: "key", Reason: "is required by order: key; send plain JSON with Penstock-Key (penstock send --event-key) " +
+			"or a CloudEvent with partitionkey or subject, or give the channel key_from or on_missing_key: unordered"}
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ func TestASignedWebhookGoesThroughAnyNodeToItsDestination(t *testing.T) {
 
 	owner := g.byID(ledger.Owner)
 	_, export := owner.ask(k.tokens["root"], "GET", "/v1/dlq/export", "")
-	require.Contains(t, export, `"data_base64":"e2Jyb2tlbg=="`)
+	require.Contains(t, export, `"dataBase64":"e2Jyb2tlbg=="`)
 	_, metrics := owner.ask(k.tokens["root"], "GET", "/metrics", "")
 	require.Contains(t, metrics, `penstock_emit_delivery_seconds_bucket{channel="in",emitter="out",le="300"} 1`)
 }

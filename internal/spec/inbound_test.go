@@ -1,0 +1,32 @@
+package spec
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestUnusableKeysAndInboundPartsAreRefused(t *testing.T) {
+	const inbound = `order: none, inbound: {secrets: ["${env:A}"], `
+	for _, c := range []struct{ fields, want string }{
+		{`order: key, key_from: [customer]`, `key_from[0]: "customer" is not a JSON Pointer`},
+		{`order: key, on_missing_key: ignore`, `on_missing_key: "ignore" is not one of`},
+		{`order: key, inbound: {scheme: github}`, "inbound.key: is required"},
+		{`order: none, inbound: {scheme: github}`, "inbound.secrets: 0 secrets"},
+		{`order: none, inbound: {scheme: github, secrets: [hush]}`, "inbound.secrets[0]: want a reference"},
+		{inbound + `scheme: gitlab}`, "inbound.scheme"},
+		{inbound + `scheme: github, tolerance: 1m}`, "signs no timestamp"},
+		{inbound + `scheme: stripe, tolerance: 25h}`, "inbound.tolerance"},
+		{inbound + `scheme: stripe, hmac: {header: A}}`, "only to the scheme hmac"},
+		{inbound + `scheme: stripe, id: {header: A, field: /a}}`, "inbound.id: has both"},
+		{inbound + `scheme: hmac}`, "inbound.hmac.header"},
+		{inbound + `scheme: hmac, hmac: {header: A}}`, "inbound.id: is required by exactly-once"},
+		{inbound + `scheme: hmac, hmac: {header: A, signed: "{id}.{body}"}}`, "no other placeholder"},
+		{inbound + `scheme: hmac, hmac: {header: A, timestamp_header: T}}`, "unsigned timestamp"},
+	} {
+		channels, err := ParseYAML([]byte("channels: [{name: c, semantics: exactly-once, " + c.fields + "}]"))
+		require.NoError(t, err, c.fields)
+		require.ErrorContains(t, channels[0].Validate(), c.want)
+		require.NotContains(t, channels[0].Validate().Error(), "hush")
+	}
+}
