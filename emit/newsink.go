@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"time"
 
 	"penstock/delivery"
 	"penstock/emit/file"
@@ -25,6 +26,8 @@ type SinkDeps struct {
 	Secrets webhook.Secrets
 	// DenyPrivate turns deny_private on for every webhook.
 	DenyPrivate bool
+	// Scan is the interval of scheduled replays, a part of the repeat window.
+	Scan time.Duration
 	// FS is the file system of file emitters; nil means the real one.
 	FS vfs.FS
 	// Stdout is required for stdout emitters.
@@ -57,7 +60,9 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 	case e.Kind == "webhook" && e.Webhook != nil:
 		w := *e.Webhook
 		w.DenyPrivate = w.DenyPrivate || deps.DenyPrivate
-		return webhook.New(webhook.Config{Webhook: w, Concurrency: e.Concurrency, Classes: e.Classes, Secrets: deps.Secrets})
+		return webhook.New(webhook.Config{
+			Webhook: w, Concurrency: e.Concurrency, Classes: e.Classes, Secrets: deps.Secrets, RepeatWindow: e.RepeatWindow(deps.Scan).Duration(),
+		})
 	case e.Kind == "file" && e.File != nil:
 		dir := filepath.Clean(e.File.Directory)
 		if !filepath.IsAbs(dir) {

@@ -81,7 +81,7 @@ func (r *Replayer) lanesOf(ctx context.Context, letters []OpenLetter) []uint64 {
 	if r.cfg.Order == spec.OrderKey {
 		deliveries, _ = r.deps.Letters.Load(ctx, letters)
 	}
-	return laneKeys(r.cfg.Order, deliveries)
+	return LaneKeys(r.cfg.Order, deliveries)
 }
 
 // heldLanes are the lanes in which a scan has passed an undelivered letter. The scan sends nothing more in them.

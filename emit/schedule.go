@@ -214,7 +214,7 @@ func newLanes(order spec.Order) *lanes {
 
 // enter appends cs to its lanes and reports whether it may be sent immediately.
 func (l *lanes) enter(cs *compactionState) bool {
-	cs.keys = laneKeys(l.order, cs.deliveries)
+	cs.keys = LaneKeys(l.order, cs.deliveries)
 	for _, k := range cs.keys {
 		if len(l.byKey[k]) > 0 {
 			cs.blocked++
@@ -252,7 +252,8 @@ func (l *lanes) before(cs *compactionState) (oldest *compactionState) {
 	return oldest
 }
 
-func laneKeys(order spec.Order, deliveries []Delivery) []uint64 {
+// LaneKeys returns the distinct keys by which deliveries are ordered. Total order has the single key 0.
+func LaneKeys(order spec.Order, deliveries []Delivery) []uint64 {
 	switch order {
 	case spec.OrderTotal:
 		return []uint64{0}

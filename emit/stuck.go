@@ -60,7 +60,7 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 	own := r.find(seq)
 	if own == nil {
 		unread := []Delivery{{OrderKey: orderKey}}
-		own = &compactionState{first: seq, key: commonKey(r.cfg.Order, unread), keys: laneKeys(r.cfg.Order, unread)}
+		own = &compactionState{first: seq, key: commonKey(r.cfg.Order, unread), keys: LaneKeys(r.cfg.Order, unread)}
 	}
 	w := Waiting{KeyHeld: max(0, time.Until(r.holds[own.key])), Pace: r.throttle.Pace(), BreakerOpen: r.throttle.Open()}
 	head := own

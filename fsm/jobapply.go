@@ -29,6 +29,8 @@ func planJob(s *state, c command.JobStart) (Job, command.PlainResult) {
 		return j, jobRefusal(command.NoSuchEmitter, "the emitter was removed")
 	case e.ch.spec.Semantics == spec.AtMostOnce:
 		return j, jobRefusal(command.Malformed, "an at-most-once channel does not allow replays")
+	case target.spec.Draining && !j.Resolves():
+		return j, jobRefusal(command.Malformed, "emitter %s is draining, so it takes only its own dead letters", target.name)
 	case s.jobs.unfinished() >= maxUnfinishedJobs:
 		return j, jobRefusal(command.TooMany, "the cluster has %d unfinished jobs, which is the limit", maxUnfinishedJobs)
 	}
@@ -40,6 +42,7 @@ func planJob(s *state, c command.JobStart) (Job, command.PlainResult) {
 	j.Channel, j.Emitter, j.To = e.ch.spec.Name, e.name, target.name
 	j.BatchEvents, j.BatchBytes = uint64(max(target.spec.Compaction.Events, 1)), uint64(target.spec.Compaction.Bytes)
 	if j.FromLog {
+		j.Types, j.Filter = e.spec.Types, e.spec.Filter
 		j.coverLog(e, s.horizon)
 	} else {
 		j.coverLetters(e)

@@ -31,6 +31,7 @@ import (
 	"penstock/node/backup"
 	"penstock/node/config"
 	"penstock/node/deadletter"
+	"penstock/node/job"
 	"penstock/node/logread"
 	"penstock/node/owner"
 	"penstock/node/retention"
@@ -69,6 +70,7 @@ type Node struct {
 	reader      *logread.Reader
 	audit       *audit.Trail
 	deadLetters *deadletter.Service
+	jobs        *job.Service
 	runners     *owner.Runners
 	router      *routing.Router
 	placer      *owner.Placer
@@ -122,6 +124,7 @@ func open(cfg config.Config, opts Options) (n *Node, err error) {
 		}
 	}
 	n.reader = logread.New(readableLog{n.wal, n.cluster.Repair}, n.machine, entryCacheBytes)
+	n.openJobs()
 	n.openRunners()
 	n.openRetention()
 	n.openBackups()
@@ -266,7 +269,7 @@ func (n *Node) openRunners() {
 		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster,
 		CaughtUp: func() bool { return n.cluster.Status().Ready },
 		Lease:    leaseOf(n.cluster), Dead: n.volume, Sources: n.sources,
-		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.deadLetters.RunReplays,
+		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.runReplays,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
 		NextOwners: func() []string { return nextOwners(n.cluster, n.cfg.Node.ID) },
@@ -302,6 +305,7 @@ func (n *Node) openAPI() {
 	n.api = api.New(apiConfig(n.cfg.Limits), api.Deps{
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
+		Jobs: n.jobs, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 		Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
 	})

@@ -12,7 +12,7 @@ func (n *Node) sinkDeps() emit.SinkDeps {
 	dir := n.cfg.Node.DataDir
 	return emit.SinkDeps{
 		NodeID: n.cfg.Node.ID, Stdout: n.opts.Stdout, Secrets: n.secrets, DenyPrivate: n.cfg.Emitters.DenyPrivate,
-		DataDir: dir,
+		DataDir: dir, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		OwnDirs: []string{filepath.Join(dir, "wal"), filepath.Join(dir, "snapshots"), n.cfg.DeadLetterDirectory()},
 		Plugins: connector.Sinks{Host: n.plugins, Machine: n.machine, Scan: n.cfg.DeadLetter.Scan.Duration()},
 	}

@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -250,6 +252,9 @@ Literal header and query values of webhooks are printed as REDACTED. Fill them i
 				fmt.Fprintln(w)
 				row(w, "ids remembered:", fmt.Sprintf("%d, %s", ch.Dedup.Keys, mib(ch.Dedup.Bytes)))
 				row(w, "dedup window:", windowText(ch.Dedup))
+				for _, name := range slices.Sorted(maps.Keys(ch.RepeatWindows)) {
+					row(w, "repeat window:", fmt.Sprintf("%s must remember ids for at least %s", name, ch.RepeatWindows[name]))
+				}
 				fmt.Fprintln(w)
 				if len(shown.Sources) > 0 {
 					printSources(w, shown.Sources)

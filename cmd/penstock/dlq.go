@@ -14,7 +14,7 @@ import (
 
 func (a *app) dlqCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "dlq", Short: "Inspect, replay and discard dead letters"})
-	c.AddCommand(a.dlqList(), a.dlqShow(), a.dlqReplay(), a.dlqDiscard(), a.dlqExport())
+	c.AddCommand(a.dlqList(), a.dlqShow(), dlqReplayCommand(a), a.dlqDiscard(), a.dlqExport())
 	return c
 }
 

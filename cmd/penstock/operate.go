@@ -21,34 +21,6 @@ import (
 // replayTimeout exceeds the default webhook.timeout, so a hanging destination counts as failed, not unknown.
 const replayTimeout = 25 * time.Second
 
-func (a *app) dlqReplay() *cobra.Command {
-	var r client.ActRequest
-	c := &cobra.Command{
-		Use:   "replay ID...",
-		Short: "Replay 1 to 50 dead letters by id",
-		Long: `Make one delivery attempt for each dead letter. Check first that the destination works.
-
-Each id gets a status: delivered, failed, not_found, resolved, in_progress, forbidden or unknown.
-The status resolved is not a failure. If a status is unknown, check it with "dlq show".
-
-To replay more than 50:
-
-  penstock dlq list | awk 'NR > 1 { print $1 }' | xargs -n 50 penstock dlq replay`,
-		Args: args(cobra.RangeArgs(1, 50)),
-		RunE: func(cmd *cobra.Command, list []string) error {
-			if !cmd.Flags().Changed("timeout") {
-				a.timeout = replayTimeout
-			}
-			return a.act(cmd, list, r, (*client.Client).Replay, "delivered", "resolved", "would_replay")
-		},
-	}
-	c.Flags().StringVar(&r.Reason, "reason", "", "reason to record in the audit trail")
-	c.Flags().BoolVar(&r.Force, "force", false, "also replay poison events")
-	c.Flags().BoolVar(&r.DryRun, "dry-run", false, "show the planned attempts without making them")
-	c.Flags().StringVar(&r.To, "to", "", "send to this emitter of the channel instead")
-	return c
-}
-
 func (a *app) dlqDiscard() *cobra.Command {
 	var r client.ActRequest
 	c := &cobra.Command{
@@ -77,6 +49,7 @@ func (a *app) act(cmd *cobra.Command, ids []string, r client.ActRequest,
 	if err != nil {
 		return err
 	}
+	a.warn(res.Warnings)
 	err = a.print(res, func(w io.Writer) {
 		row(w, "ID", "STATUS", "DETAIL")
 		for _, s := range res.Results {

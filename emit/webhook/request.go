@@ -25,6 +25,7 @@ const (
 	HeaderSignature    = "webhook-signature"
 	HeaderCompactionID = "Penstock-Compaction-Id"
 	HeaderPosition     = "Penstock-Position"
+	HeaderRepeatWindow = "Penstock-Repeat-Window"
 )
 
 // oneWrite is the largest body that net/http sends in one write with the headers, given a bytes.Reader.
@@ -58,6 +59,7 @@ func (t target) request(ctx context.Context, c *sink.Compaction, several *body) 
 	}
 	header.Set(HeaderCompactionID, c.ID)
 	header.Set(HeaderPosition, c.Deliveries[0].Position.String())
+	header[HeaderRepeatWindow] = t.window
 	if header.Get("User-Agent") == "" {
 		header.Set("User-Agent", "Penstock")
 	}

@@ -23,12 +23,14 @@ type target struct {
 	url       string
 	keys      [][]byte
 	headers   map[string]string
+	window    []string
 	transport *http.Transport
 }
 
 // resolve reads the secrets of one attempt. An error means that a secret is missing or unusable. The events
 // are not at fault, and the next rotation may fix it.
 func (s *Sink) resolve(ctx context.Context) (t target, err error) {
+	t.window = s.window
 	read := func(ref string) (string, error) { return s.secrets.Read(ctx, ref) }
 	t.url, err = secret.Replace(s.spec.URL, func(ref string) (string, error) {
 		value, err := read(ref)

@@ -9,6 +9,7 @@
 //	webhook-signature       "v1,BASE64" for each secret, one or two, with a space between
 //	Penstock-Compaction-Id  the batch's id
 //	Penstock-Position       INDEX.ORD of the batch's first event; grows along a lane
+//	Penstock-Repeat-Window  seconds for which the receiver should remember the ids
 //
 // Guarantees:
 //   - In binary mode, the body is the event's data byte for byte. The signature covers exactly the bytes
@@ -51,6 +52,8 @@ type Config struct {
 	Classes map[string]string
 	// Secrets is required if Webhook has references. Every attempt reads them again.
 	Secrets Secrets
+	// RepeatWindow tells the receiver how long to remember ids. It is sent in whole seconds.
+	RepeatWindow time.Duration
 }
 
 // Sink is a webhook destination. It is safe for concurrent use.
@@ -60,6 +63,7 @@ type Sink struct {
 	timeout time.Duration
 	classes *sink.Classifier
 	pool    *pool
+	window  []string // the value of HeaderRepeatWindow, shared by all requests
 }
 
 const (
@@ -82,6 +86,7 @@ func New(cfg Config) (*Sink, error) {
 		return nil, errors.New("webhook: at most two secrets")
 	}
 	s := &Sink{spec: cfg.Webhook, secrets: cfg.Secrets, timeout: cfg.Webhook.Timeout.Duration(), classes: classes, pool: newPool(cfg)}
+	s.window = []string{strconv.FormatInt(int64(cfg.RepeatWindow/time.Second), 10)}
 	if s.timeout <= 0 {
 		s.timeout = defaultTimeout
 	}

@@ -32,6 +32,7 @@ type ActResult struct {
 	RequestID string         `json:"request_id"`
 	Counts    map[string]int `json:"counts"`
 	Results   []ActStatus    `json:"results"`
+	Warnings  []string       `json:"warnings,omitempty"`
 }
 
 // Replay replays 1 to 50 dead letters. After an Unknown error, look up the ids instead of repeating the call.

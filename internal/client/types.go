@@ -37,6 +37,8 @@ type Channel struct {
 	Accepted uint64          `json:"accepted"`
 	Dedup    ChannelDedup    `json:"dedup"`
 	Spec     json.RawMessage `json:"spec"`
+	// RepeatWindows says, by emitter, how long its destination must remember ids.
+	RepeatWindows map[string]spec.Duration `json:"repeat_windows,omitempty"`
 }
 
 // ChannelDedup describes the producer ids that a channel remembers.

@@ -29,6 +29,7 @@ import (
 	"penstock/node/access"
 	"penstock/node/audit"
 	"penstock/node/deadletter"
+	"penstock/node/job"
 	"penstock/node/logread"
 	"penstock/wal"
 )
@@ -95,6 +96,8 @@ type Deps struct {
 
 	DeadLetters *deadletter.Service
 	Volume      *dlq.Volume
+	Jobs        *job.Service
+	Scan        time.Duration // the interval of scheduled replays
 	// OpenMetrics serves /metrics without a token.
 	OpenMetrics bool
 	Gatherer    prometheus.Gatherer

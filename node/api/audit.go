@@ -50,19 +50,25 @@ func checkReason(reason string, limit int) *problem {
 // If a concurrent change lands after that read, the act counts as having come first.
 func (a *backend) audited(ctx context.Context, act audit.Act, detail string, do func() *problem) (prob *problem) {
 	err := a.deps.Audit.Do(ctx, act, func([16]byte) (string, string) {
-		if prob = do(); prob == nil {
-			return fsm.AuditSuccess, detail
-		}
-		why := strings.TrimPrefix(prob.Type, problemPrefix) + ": " + prob.Detail
-		if prob.Committed == "unknown" {
-			return fsm.AuditUnknown, why
-		}
-		return fsm.AuditFailure, why
+		prob = do()
+		return outcomeOf(prob, detail)
 	})
 	if err != nil {
 		return a.actProblem(err)
 	}
 	return prob
+}
+
+// outcomeOf returns the audit result and detail of an act. success is the detail if prob is nil.
+func outcomeOf(prob *problem, success string) (result, detail string) {
+	if prob == nil {
+		return fsm.AuditSuccess, success
+	}
+	why := strings.TrimPrefix(prob.Type, problemPrefix) + ": " + prob.Detail
+	if prob.Committed == "unknown" {
+		return fsm.AuditUnknown, why
+	}
+	return fsm.AuditFailure, why
 }
 
 // reject records that the act was refused with prob, and returns prob.

@@ -28,10 +28,15 @@ type channelAnswer struct {
 	Accepted uint64       `json:"accepted"`
 	Dedup    channelDedup `json:"dedup"`
 	Spec     spec.Channel `json:"spec"`
+
+	RepeatWindows map[string]spec.Duration `json:"repeat_windows"`
 }
 
-func channelOf(c fsm.ChannelInfo) channelAnswer {
-	return channelAnswer{Name: c.Name, Index: c.Index, Version: c.Version, Accepted: c.Accepted, Dedup: channelDedupOf(c), Spec: c.Spec.Redacted()}
+func (a channelAPI) channelOf(c fsm.ChannelInfo) channelAnswer {
+	return channelAnswer{
+		Name: c.Name, Index: c.Index, Version: c.Version, Accepted: c.Accepted, Dedup: channelDedupOf(c), Spec: c.Spec.Redacted(),
+		RepeatWindows: a.repeatWindows(&c.Spec),
+	}
 }
 
 func (a channelAPI) listChannels(r *http.Request) (any, *problem) {
@@ -42,7 +47,7 @@ func (a channelAPI) listChannels(r *http.Request) (any, *problem) {
 	}
 	out := []channelAnswer{}
 	for _, c := range a.deps.Machine.Channels() {
-		out = append(out, channelOf(c))
+		out = append(out, a.channelOf(c))
 	}
 	return map[string]any{"channels": out}, nil
 }
@@ -54,7 +59,7 @@ func (a channelAPI) getChannel(r *http.Request) (any, *problem) {
 	if prob != nil {
 		return nil, prob
 	}
-	return versioned{body: channelOf(ch), index: ch.Index, version: ch.Version}, nil
+	return versioned{body: a.channelOf(ch), index: ch.Index, version: ch.Version}, nil
 }
 
 func (a channelAPI) putChannel(r *http.Request) (any, *problem) {

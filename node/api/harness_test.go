@@ -26,6 +26,7 @@ import (
 	"penstock/node/audit"
 	"penstock/node/deadletter"
 	"penstock/node/internal/testbed"
+	"penstock/node/job"
 	"penstock/node/logread"
 	"penstock/node/source"
 )
@@ -67,6 +68,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*Config)) *surface {
 		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{}, Sources: noSources{},
 		Secrets: secret.NewStore(secret.Policy{Env: []string{"TEST_*"}}),
 		Cluster: b, Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Log: b.Log,
+		Jobs:  job.New(job.Deps{NodeID: "n1", Machine: b.Machine, Log: b.Log, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Logger: log}),
 		Ready: func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),
 	})}
 }

@@ -34,6 +34,7 @@ type replayAnswer struct {
 	RequestID string                   `json:"request_id"`
 	Counts    map[emit.ReplayState]int `json:"counts"`
 	Results   []statusAnswer           `json:"results"`
+	Warnings  []string                 `json:"warnings,omitempty"`
 }
 
 type statusAnswer struct {
@@ -64,9 +65,13 @@ func (a deadLetterAPI) replay(r *http.Request) (any, *problem) {
 	if prob != nil {
 		return nil, a.reject(r.Context(), act, prob)
 	}
-	return a.resolve(r, func(ctx context.Context) (deadletter.Result, error) {
+	var warnings []string
+	out, prob := a.resolve(r, func(ctx context.Context) (deadletter.Result, error) {
+		warnings = a.lateLetters(req.IDs)
 		return a.deps.DeadLetters.Replay(ctx, act, deadletter.ReplayOptions{Force: req.Force, DryRun: req.DryRun, To: req.To})
 	})
+	out.Warnings = warnings
+	return out, prob
 }
 
 func (a deadLetterAPI) discard(r *http.Request) (any, *problem) {
@@ -87,16 +92,16 @@ func (a deadLetterAPI) discard(r *http.Request) (any, *problem) {
 }
 
 // resolve runs a replay or discard. It catches up first, because the operator may have the ids from another node.
-func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadletter.Result, error)) (any, *problem) {
+func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadletter.Result, error)) (replayAnswer, *problem) {
 	timeout, _ := timeoutOf(r, maxReplayWait) // accepted has validated it
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
 	if prob := a.readIndex(ctx); prob != nil {
-		return nil, prob
+		return replayAnswer{}, prob
 	}
 	result, err := do(ctx)
 	if err != nil {
-		return nil, a.actProblem(err)
+		return replayAnswer{}, a.actProblem(err)
 	}
 	out := replayAnswer{RequestID: r.Header.Get(requestHeader), Counts: result.Counts}
 	if result.Intent != [16]byte{} {

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"golang.org/x/time/rate"
 
+	"penstock/fsm/command"
 	"penstock/node/access"
 )
 
@@ -60,6 +61,7 @@ func (a *API) table() []route {
 	ingest, tail, explain := ingestAPI{a.backend, a.admit}, tailAPI{a.backend, a.pages}, explainAPI{a.backend}
 	channels, letters, nodes := channelAPI{a.backend}, deadLetterAPI{a.backend}, clusterAPI{a.backend}
 	webhooks := inboundAPI{ingestAPI{a.backend, a.admitInbound}, &rate.Sometimes{Interval: time.Minute}}
+	jobs := jobAPI{a.backend}
 	scrapes := views
 	if a.deps.OpenMetrics {
 		scrapes = everybody
@@ -121,6 +123,13 @@ func (a *API) table() []route {
 			body: maxSmallBody, change: true, action: "source.pause", handle: asJSON(channels.pauseSource)},
 		{pattern: "POST /v1/sources/{channel}/{source}/resume", need: operates, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "source.resume", handle: asJSON(channels.resumeSource)},
+		{pattern: "GET /v1/jobs", need: views, query: q("stale"), handle: asJSON(jobs.list)},
+		{pattern: "GET /v1/jobs/{id}", need: views, query: q("stale"), handle: a.paged(asJSON(jobs.get))},
+		{pattern: "POST /v1/jobs", need: operates, query: q("timeout"),
+			body: maxSmallBody, change: true, action: "job.start", handle: asJSON(jobs.start)},
+		jobs.controlRoute("pause", command.JobPaused),
+		jobs.controlRoute("resume", command.JobRunning),
+		jobs.controlRoute("cancel", command.JobCancelled),
 		{pattern: "GET /v1/audit", need: audits, query: q("after", "limit", "order", "open", "action", "stale"),
 			handle: a.paged(asJSON(nodes.listAudit))},
 	}

@@ -502,6 +502,7 @@ func (a *abuse) wrongTypes(t *testing.T, stop <-chan struct{}) {
 		"POST /v1/cluster/transfer":   {"to"},
 		"PUT /v1/cluster/dedup":       {"bound"},
 		"POST /v1/dlq/replay":         {"ids", "reason", "force", "dry_run", "to"},
+		"POST /v1/jobs":               {"kind", "channel", "type", "since", "from_index", "rate", "dry_run"},
 		"POST /v1/dlq/discard":        {"ids", "reason"},
 		"POST /v1/emitters/a/b/pause": {"reason"},
 	}

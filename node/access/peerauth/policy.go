@@ -64,6 +64,7 @@ var methods = map[string]policy{
 	"source.status":      {roles: viewer},
 	"dlq.replay":         {roles: operator},
 	"emitter.inspect":    {roles: viewer},
+	"job.entry":          {nodes: true}, // a job has no client once it has started
 	"dlq.attempts":       {roles: viewer},
 }
 

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"errors"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"penstock/internal/client"
+)
+
+// jobStarter holds the flags that "replay" and "dlq replay" share, and starts their job.
+type jobStarter struct {
+	jobCommands
+	req          client.JobRequest
+	dryRun, wait bool
+}
+
+func newJobStarter(a *app, c *cobra.Command, kind string) *jobStarter {
+	s := &jobStarter{jobCommands: jobCommands{a}, req: client.JobRequest{Kind: kind}}
+	f := c.Flags()
+	f.StringVar(&s.req.Channel, "channel", "", "the job's channel")
+	f.StringVar(&s.req.Emitter, "emitter", "", "the job's emitter")
+	f.StringVar(&s.req.Type, "type", "", "only events of this type, or with a prefix such as order.*")
+	f.StringVar(&s.req.Since, "since", "", "start this long ago (2h), or at this time (RFC 3339)")
+	f.Uint64Var(&s.req.FromIndex, "from-index", 0, "start at this log index")
+	f.StringVar(&s.req.Rate, "rate", "", "send at most this many events, such as 100/s")
+	f.BoolVar(&s.req.NewIDs, "new-ids", false, "give the events new ids, so that the destination cannot ignore them as repeats")
+	f.StringVar(&s.req.Reason, "reason", "", "reason to record in the audit trail")
+	f.BoolVar(&s.dryRun, "dry-run", false, "show the planned attempts without making them")
+	f.BoolVar(&s.wait, "wait", false, waitUsage)
+	return s
+}
+
+func replayCommand(a *app) *cobra.Command {
+	c := &cobra.Command{
+		Use: "replay --channel C --emitter E (--since T | --from-index N)", Short: "Send delivered events again, as a job", Args: args(cobra.NoArgs),
+		Long: `Start a job that sends events from the log to one emitter again. The ledger does not change.
+Try --dry-run first: it counts the events, and those that are gone. For dead letters, use "dlq replay".`,
+	}
+	s := newJobStarter(a, c, client.JobDelivered)
+	c.RunE = func(cmd *cobra.Command, _ []string) error { return s.start(cmd) }
+	return c
+}
+
+func dlqReplayCommand(a *app) *cobra.Command {
+	c := &cobra.Command{
+		Use: "replay (ID... | --channel C --emitter E)", Short: "Replay 1 to 50 dead letters by id, or any number as a job",
+		Long: `Send dead letters again. Check first that the destination works.
+
+With ids, make one attempt for each and wait for its status: delivered, failed, not_found, resolved, in_progress,
+forbidden or unknown. The status resolved is not a failure. If a status is unknown, check it with "dlq show".
+
+With --channel and --emitter, start a job that runs in the cluster. Follow it with "job show".`,
+		Args: args(cobra.MaximumNArgs(50)),
+	}
+	s := newJobStarter(a, c, client.JobDeadLetters)
+	c.Flags().StringVar(&s.req.Error, "error", "", "only dead letters with this status (404), range (4xx) or class (transient)")
+	c.Flags().BoolVar(&s.req.Force, "force", false, "also replay poison events")
+	c.Flags().StringVar(&s.req.To, "to", "", "send to this emitter instead; a job sends copies and leaves the dead letters open")
+	c.RunE = func(cmd *cobra.Command, ids []string) error {
+		if len(ids) == 0 {
+			return s.start(cmd)
+		}
+		r := client.ActRequest{Reason: s.req.Reason, Force: s.req.Force, DryRun: s.dryRun, To: s.req.To}
+		if s.req != (client.JobRequest{Kind: s.req.Kind, Reason: r.Reason, Force: r.Force, To: r.To}) {
+			return usageError{errors.New("ids go only with --to, --force, --dry-run and --reason; the other flags start a job")}
+		}
+		if !cmd.Flags().Changed("timeout") {
+			a.timeout = replayTimeout
+		}
+		return a.act(cmd, ids, r, (*client.Client).Replay, "delivered", "resolved", "would_replay")
+	}
+	return c
+}
+
+func (s *jobStarter) start(cmd *cobra.Command) error {
+	if s.req.Channel == "" || s.req.Emitter == "" {
+		return usageError{errors.New("a job needs --channel and --emitter")}
+	}
+	c, err := s.connect()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if s.dryRun {
+		p, err := c.PreviewJob(cmd.Context(), s.req)
+		if err != nil {
+			return err
+		}
+		s.warn(p.Warnings)
+		return s.print(p, func(w io.Writer) {
+			row(w, "WOULD SEND", "BATCHES", "SKIPPED", "GONE")
+			row(w, p.Selected, p.Batches, p.Skipped, p.Gone)
+		})
+	}
+	j, err := c.StartJob(cmd.Context(), s.req)
+	if err != nil {
+		return err
+	}
+	s.warn(j.Warnings)
+	s.talk("follow the job with: penstock job show %s", plain(j.ID))
+	if s.wait {
+		return s.await(cmd.Context(), c, j.ID)
+	}
+	return s.printJob(j)
+}
+
+// warn prints the server's warnings on standard error.
+func (a *app) warn(warnings []string) {
+	for _, text := range warnings {
+		a.talk("warning: %s", plain(text))
+	}
+}

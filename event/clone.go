@@ -1,0 +1,19 @@
+package event
+
+import (
+	"slices"
+	"strings"
+)
+
+// Clone returns a copy that shares no memory with e. A decoded event keeps its whole batch alive, but its copy does not.
+func (e *Event) Clone() Event {
+	c := *e
+	for _, text := range [...]*string{&c.ID, &c.Source, &c.Type, &c.Subject, &c.Time, &c.DataContentType, &c.DataSchema} {
+		*text = strings.Clone(*text)
+	}
+	c.Data, c.Extensions = slices.Clone(e.Data), slices.Clone(e.Extensions)
+	for i, x := range c.Extensions {
+		c.Extensions[i].Name, c.Extensions[i].Value = strings.Clone(x.Name), strings.Clone(x.Value)
+	}
+	return c
+}

@@ -1,0 +1,86 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/delivery"
+	"penstock/fsm/command"
+)
+
+// withJob returns a state with three dead letters and a job over them.
+func withJob(t *testing.T) (*harness, EmitterInfo, command.JobStart) {
+	r := newHarness(t)
+	r.put(channelOf("c", fileEmitter("e", 1, 0, 0)))
+	sent := r.send("c", "a", "b", "c")
+	e := r.own(r.emitter("c", 0))
+	for i, p := range positions(sent.Index, 0, 3) {
+		r.report(e, command.Outcome{First: uint64(i + 1), Last: uint64(i + 1), Kind: delivery.Dead, Positions: positions(p.Index, p.Ordinal, 1)})
+	}
+	start := command.JobStart{ID: [16]byte{1}, EmitterRef: e.EmitterRef, Target: e.EmitterIndex}
+	require.Equal(t, command.NoSuchIntent, r.jobStatus(start))
+	r.apply(command.AuditIntent{ID: start.ID, Actor: "ops"}, start, start)
+	require.Len(t, r.m.Jobs(), 1)
+	return r, e, start
+}
+
+func (r *harness) jobStatus(c command.Command) command.Status {
+	res, err := command.DecodePlainResult(r.apply(c)[0])
+	require.NoError(r.t, err)
+	return res.Status
+}
+
+func TestJobProgressCountsOnceAndSurvivesARestart(t *testing.T) {
+	r, e, start := withJob(t)
+	first := command.JobProgress{ID: start.ID, Epoch: e.Epoch, Node: e.Owner, From: 1, Next: 3, Resolved: []uint64{2},
+		JobResults: command.JobResults{Delivered: 1, Failed: 1, Failures: []command.JobFailure{{Events: 1, Reason: "no"}}, Blocked: []uint64{9}}}
+	r.reopen()
+	r.apply(first, first)
+	require.Equal(t, first.JobResults, r.m.Jobs()[0].JobResults)
+	require.Equal(t, r.m.Jobs(), r.reopen().Jobs())
+	require.Len(t, r.reopen().DeadLetters("", "", ""), 2)
+	require.True(t, r.ledger("c")[0].Balanced())
+
+	last := command.JobProgress{ID: start.ID, Epoch: e.Epoch, Node: e.Owner, From: 1, Next: 2}
+	require.Equal(t, command.Malformed, r.jobStatus(last), "progress never goes back")
+	last.From, last.Next = 3, 4
+	e = r.own(e)
+	require.Equal(t, command.StaleEpoch, r.jobStatus(last))
+	last.Epoch = e.Epoch
+	require.Equal(t, command.OK, r.jobStatus(last))
+	end := r.reopen().Audit(AuditQuery{Action: "job.end"})[0]
+	require.Equal(t, []string{"ops", AuditFailure, "done: 1 delivered, 1 failed, 1 skipped, 0 gone, 0 pending"}, []string{end.Actor, end.Result, end.Detail})
+}
+
+func TestJobExcludesOtherReplaysUntilItEnds(t *testing.T) {
+	r, e, start := withJob(t)
+	check := func(want delivery.LetterState, scheduled int) {
+		page, _, _ := r.m.DeadLetterPage(LetterQuery{Replayable: true})
+		require.Len(t, page, scheduled)
+		claim := command.ReplayClaim{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: start.ID, Seqs: []uint64{2}}
+		res, err := command.DecodeLettersResult(r.apply(claim)[0])
+		require.NoError(t, err)
+		require.Equal(t, []delivery.LetterState{want}, res.States)
+	}
+	check(delivery.LetterInProgress, 0)
+	r.apply(command.JobControl{ID: start.ID, State: command.JobCancelled})
+	check(delivery.LetterOpen, 3)
+	require.Equal(t, command.AlreadyClosed, r.jobStatus(command.JobControl{ID: start.ID, State: command.JobRunning}))
+}
+
+func TestJobsAreBoundedAndEndWithTheirChannel(t *testing.T) {
+	r, _, start := withJob(t)
+	r.reopen()
+	start.FromLog = true
+	for range maxJobs {
+		r.apply(command.JobControl{ID: start.ID, State: command.JobCancelled})
+		start.ID[0]++
+		r.apply(command.AuditIntent{ID: start.ID}, start)
+	}
+	r.apply(command.ChannelDelete{Name: "c", Discard: true})
+	all := r.reopen().Jobs()
+	require.Len(t, all, maxJobs)
+	require.Equal(t, command.JobAborted, all[maxJobs-1].State)
+	require.Equal(t, uint64(noIndex), r.m.KeptForJobs())
+}

@@ -1,0 +1,147 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"time"
+
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/cores"
+	"penstock/internal/spec"
+	"penstock/node/deadletter"
+	"penstock/node/job"
+)
+
+// previewAnswer is the answer to a dry run.
+type previewAnswer struct {
+	DryRun   bool     `json:"dry_run"`
+	Complete bool     `json:"complete"`
+	Total    uint64   `json:"total"`
+	Selected uint64   `json:"selected"`
+	Batches  uint64   `json:"batches"`
+	Skipped  uint64   `json:"skipped"`
+	Gone     uint64   `json:"gone"`
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+func (a jobAPI) start(r *http.Request) (any, *problem) {
+	ctx, cancel := a.changeContext(r)
+	defer cancel()
+	var req jobRequest
+	prob := readJSON(r, &req)
+	var j fsm.Job
+	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob == nil {
+		if prob := a.readIndex(ctx); prob != nil {
+			return nil, prob
+		}
+		j, prob = a.plan(&req)
+	}
+	act := actOf(r, "job.start", req.Reason, req.Channel+"/"+req.Emitter)
+	switch {
+	case prob != nil && req.DryRun:
+		return nil, prob
+	case prob != nil:
+		return nil, a.reject(ctx, act, prob)
+	case req.DryRun:
+		return a.dryRun(ctx, &j)
+	}
+	first, _ := a.preview(ctx, &j, 1) // only for a warning; the owner retries a failed read
+	warnings := a.warnings(&j, first)
+	detail := fmt.Sprintf("%s to %s (%s)", req.Kind, j.To, cmp.Or(selectionText(j.JobStart), "all"))
+	err := a.deps.Audit.Do(ctx, act, func(intent [16]byte) (string, string) {
+		j.ID, j.Actor = intent, act.Actor
+		prob = a.commit(ctx, j.JobStart)
+		return outcomeOf(prob, detail)
+	})
+	if err != nil {
+		return nil, a.actProblem(err)
+	}
+	if started, ok := a.deps.Machine.Job(j.ID); ok { // a follower may have only the plan yet
+		j = started
+	}
+	out := a.answer(&j)
+	out.Warnings = warnings
+	return out, prob
+}
+
+// plan checks a request against this node's state.
+func (a jobAPI) plan(req *jobRequest) (j fsm.Job, prob *problem) {
+	c, err := req.command(a.deps.Cluster.Now())
+	if err != nil {
+		return j, badRequest(err.Error()).notCommitted()
+	}
+	ch, prob := a.localChannel(req.Channel)
+	if prob != nil {
+		return j, prob
+	}
+	var ends [2]fsm.EmitterInfo
+	for i, name := range []string{req.Emitter, cmp.Or(req.To, req.Emitter)} {
+		var ok bool
+		if ends[i], ok = a.deps.Machine.EmitterNamed(ch.Index, name); !ok {
+			return j, noSuchEmitter(deadletter.UnknownEmitter(ch, name).Error())
+		}
+	}
+	c.EmitterRef, c.Target = ends[0].EmitterRef, ends[1].EmitterIndex
+	j, result := a.deps.Machine.PlanJob(c)
+	if result.Status != command.OK {
+		return j, jobConflict(result.Message)
+	}
+	return j, a.requireEnabled(c, "job refused")
+}
+
+// preview reads up to limit batches, within half of the request's remaining time.
+func (a jobAPI) preview(ctx context.Context, j *fsm.Job, limit uint64) (job.Preview, *problem) {
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+	defer cancel()
+	if prob := waitForCore(ctx); prob != nil {
+		return job.Preview{}, prob
+	}
+	defer cores.Leave(ctx)
+	p, err := a.deps.Jobs.Preview(ctx, j, limit)
+	if err != nil {
+		return p, newProblem(http.StatusInternalServerError, kindInternal, "cannot read the events", err.Error()).notCommitted()
+	}
+	return p, nil
+}
+
+func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job) (any, *problem) {
+	p, prob := a.preview(ctx, j, math.MaxUint64)
+	out := previewAnswer{
+		DryRun: true, Complete: p.Complete, Total: j.Total, Selected: p.Selected, Batches: p.Batches, Skipped: p.Skipped,
+		Gone: j.Expired + p.Gone, Warnings: a.warnings(j, p),
+	}
+	if !p.Complete {
+		out.Warnings = append(out.Warnings, fmt.Sprintf("the dry run had time for only %d of %d events", p.Selected+p.Skipped+p.Gone, j.Total))
+	}
+	return out, prob
+}
+
+// warnings lists the ways in which a job may do less, or more, than the operator expects.
+func (a jobAPI) warnings(j *fsm.Job, p job.Preview) (all []string) {
+	target, _ := a.deps.Machine.Emitter(j.TargetRef())
+	if gone := j.Expired + p.Gone; gone > 0 {
+		all = append(all, fmt.Sprintf("up to %d of the requested events are gone from the log; see retention.keep", gone))
+	}
+	if j.FromLog && target.NextSeq > j.Last+1 {
+		all = append(all, fmt.Sprintf("the newest %d events are left out, because the job ends before the emitter's oldest pending event",
+			target.NextSeq-j.Last-1))
+	}
+	if j.NewIDs {
+		return all
+	}
+	if !j.Resolves() {
+		all = append(all, "a destination that deduplicates by event id ignores the events that it has seen; new_ids (--new-ids) avoids this")
+		if target.Spec.IdempotentBy == spec.ByCompactionID {
+			all = append(all, "this destination deduplicates by batch id, and the job has its own batches, so it takes the events again")
+		}
+	}
+	if p.Oldest != 0 {
+		all = append(all, a.lateReplay(j.TargetRef(), p.Oldest)...)
+	}
+	return all
+}

@@ -1,0 +1,90 @@
+package api
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm"
+	"penstock/fsm/command"
+)
+
+func jobBody(kind, more string) string {
+	return fmt.Sprintf(`{"kind":%q,"channel":"c","emitter":"e",%s}`, kind, more)
+}
+
+func withLettersForJobs(t *testing.T) (*surface, []string) {
+	s := newSurface(t)
+	s.Commit(command.Feature{Level: fsm.FeatureLevel})
+	return s, s.DeadLetters("n1", 3)
+}
+
+func TestBadJobRequestNamesItsField(t *testing.T) {
+	s, _ := withLettersForJobs(t)
+	for field, body := range map[string]string{
+		"kind":       jobBody("all", `"reason":""`),
+		"type":       jobBody(jobDeadLetters, `"type":"*.paid"`),
+		"error":      jobBody(jobDeadLetters, `"error":"4x"`),
+		"since":      jobBody(jobDeadLetters, `"since":"9999-01-01T00:00:00Z"`),
+		"rate":       jobBody(jobDeadLetters, `"rate":"0/s"`),
+		"new_ids":    jobBody(jobDeadLetters, `"new_ids":true`),
+		"to:":        jobBody(jobDeadLetters, `"to":"e"`),
+		"force":      jobBody(jobDelivered, `"since":"1h","force":true`),
+		"from_index": jobBody(jobDelivered, `"reason":""`),
+	} {
+		code, out := s.post("/v1/jobs", body)
+		require.Equal(t, 400, code, body)
+		require.Contains(t, out["detail"], field)
+	}
+	require.Empty(t, s.Machine.Jobs())
+}
+
+func TestEveryActOnAJobIsAudited(t *testing.T) {
+	s, _ := withLettersForJobs(t)
+	body := jobBody(jobDeadLetters, `"rate":"100/s"`)
+	code, out := s.post("/v1/jobs", body)
+	require.Equal(t, 200, code, out)
+	code, _ = s.post("/v1/jobs", body)
+	require.Equal(t, 409, code, "an emitter has one job at a time")
+	for _, verb := range []string{"pause", "pause", "resume", "cancel", "resume"} {
+		s.post(fmt.Sprint("/v1/jobs/", out["id"], "/", verb), "")
+	}
+	var trail []string
+	for _, r := range s.Machine.Audit(fsm.AuditQuery{}) {
+		trail = append(trail, r.Action+" "+r.Result)
+	}
+	require.Equal(t, []string{
+		"job.start success", "job.start rejected", "job.pause success", "job.resume success", "job.cancel success", "job.end failure", "job.resume rejected",
+	}, trail)
+}
+
+func TestDryRunOfAJobWritesNothingAndReportsEventsThatAreGone(t *testing.T) {
+	s, ids := withLettersForJobs(t)
+	body, before := jobBody(jobDelivered, `"from_index":1,"dry_run":true`), s.Applied()
+	_, out := s.post("/v1/jobs", body)
+	require.Equal(t, []any{3.0, 0.0, true}, []any{out["selected"], out["gone"], out["complete"]})
+	require.Contains(t, fmt.Sprint(out["warnings"]), "--new-ids")
+	require.Equal(t, before, s.Applied())
+
+	s.post("/v1/dlq/discard", fmt.Sprintf(`{"ids":[%q,%q,%q],"reason":"r"}`, ids[0], ids[1], ids[2]))
+	s.Advance(2 * time.Hour)
+	s.Commit(command.Tick{})
+	_, out = s.post("/v1/jobs", body)
+	require.Equal(t, []any{0.0, 3.0}, []any{out["selected"], out["gone"]})
+}
+
+func TestReplayBeyondTheRepeatWindowWarns(t *testing.T) {
+	s, ids := withLettersForJobs(t)
+	for _, late := range []bool{false, true} {
+		for path, body := range map[string]string{
+			"/v1/jobs": jobBody(jobDeadLetters, `"dry_run":true`), "/v1/dlq/replay": `{"ids":["` + ids[0] + `"]}`,
+		} {
+			code, out := s.post(path, body)
+			require.Equal(t, 200, code, out)
+			require.Equal(t, late, out["warnings"] != nil, path)
+		}
+		s.Advance(100 * time.Hour)
+	}
+}

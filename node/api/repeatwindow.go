@@ -1,0 +1,45 @@
+package api
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"penstock/delivery"
+	"penstock/internal/spec"
+)
+
+// repeatWindows returns, by emitter, how long the destinations of a channel must remember ids.
+func (a channelAPI) repeatWindows(c *spec.Channel) map[string]spec.Duration {
+	windows := map[string]spec.Duration{}
+	for i := range c.Emitters {
+		windows[c.Emitters[i].Name] = c.Emitters[i].RepeatWindow(a.deps.Scan)
+	}
+	return windows
+}
+
+// lateReplay returns a warning if an event with this stamp is older than the emitter's repeat window.
+func (a *backend) lateReplay(ref delivery.EmitterRef, accepted int64) (warnings []string) {
+	e, ok := a.deps.Machine.Emitter(ref)
+	window := e.Spec.RepeatWindow(a.deps.Scan)
+	if !ok || a.deps.Cluster.Now().Sub(time.Unix(0, accepted)) <= window.Duration() {
+		return nil
+	}
+	return []string{fmt.Sprintf("events are older than the repeat window of %s/%s (%s), so its destination may have forgotten "+
+		"their ids and process them again", e.Channel, e.Emitter, window)}
+}
+
+// lateLetters returns the warnings of lateReplay for the open dead letters among ids, one per emitter.
+func (a deadLetterAPI) lateLetters(ids []string) (warnings []string) {
+	for _, id := range ids {
+		found := a.deps.Machine.FindLetter(id)
+		if !found.Open {
+			continue
+		}
+		if it, err := a.deps.Reader.At(found.Letter.ChannelIndex, found.Letter.Position); err == nil { // the replay reports errors
+			warnings = append(warnings, a.lateReplay(found.Letter.EmitterRef, it.Batch.StampOf(it.I))...)
+		}
+	}
+	slices.Sort(warnings)
+	return slices.Compact(warnings)
+}

@@ -1,0 +1,80 @@
+package job
+
+import (
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/node/logread"
+)
+
+// maxSkipped is the number of skipped events that ends a step, so that a sparse job still moves its cursor.
+const maxSkipped = 16_384
+
+// cutter divides a job's events into steps. A cut depends only on the events since the previous cut. So an owner
+// that starts at any cut finds the same batches as the owner before it (I6).
+type cutter struct {
+	job     *fsm.Job
+	yield   func(*step) bool
+	open    *step
+	stopped bool // yield has returned false
+}
+
+// item is an event read from the log.
+type item struct {
+	emit.Delivery
+	bytes    uint64
+	accepted int64 // stamp
+}
+
+func itemOf(it logread.Item, seq uint64) (item, error) {
+	e, err := it.Batch.Event(it.I)
+	envelope := it.Batch.Envelope(it.I)
+	return item{
+		Delivery: emit.Delivery{Seq: seq, Position: it.Position(), Event: e, OrderKey: envelope.OrderKey},
+		bytes:    uint64(envelope.Length), accepted: it.Batch.StampOf(it.I),
+	}, err
+}
+
+// append copies the event, because a sparse selection would otherwise hold far more memory than the window counts.
+func (s *step) append(it item) {
+	it.Event = it.Event.Clone()
+	if len(s.batch.Deliveries) == 0 {
+		s.batch.First, s.accepted = it.Seq, it.accepted
+	}
+	s.batch.Deliveries, s.batch.Last = append(s.batch.Deliveries, it.Delivery), it.Seq
+	s.bytes += it.bytes
+}
+
+// add puts an event into a batch of the job's own.
+func (c *cutter) add(it item) {
+	if c.job.BatchBytes > 0 && c.open.bytes > 0 && c.open.bytes+it.bytes > c.job.BatchBytes {
+		c.cut(it.Seq)
+	}
+	if c.job.NewIDs {
+		it.Event.ID = c.job.EventID(it.Seq)
+	}
+	c.open.append(it)
+	if uint64(len(c.open.batch.Deliveries)) >= c.job.BatchEvents {
+		c.cut(it.Seq + 1)
+	}
+}
+
+// skip counts n events that the job does not select. The cursor may then pass seq.
+func (c *cutter) skip(seq, n uint64) {
+	if c.open.results.Skipped += n; c.open.results.Skipped >= maxSkipped {
+		c.cut(seq + 1)
+	}
+}
+
+// cut ends the open step. Its batch gets an id from the job, unless it has one.
+func (c *cutter) cut(next uint64) {
+	s := c.open
+	c.open, s.next = new(step), next
+	if s.batch.ID == "" {
+		seqs := make([]uint64, len(s.batch.Deliveries))
+		for i := range seqs {
+			seqs[i] = s.batch.Deliveries[i].Seq
+		}
+		s.batch.ID, s.batch.Job = c.job.BatchID(seqs), c.job.Name()
+	}
+	c.stopped = c.stopped || !c.yield(s)
+}

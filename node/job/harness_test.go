@@ -1,0 +1,176 @@
+package job
+
+import (
+	"context"
+	"log/slog"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+
+	"penstock/delivery"
+	"penstock/emit"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+	"penstock/node/logread"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// harness is a node with channel c and its emitter e. It is also the destination.
+type harness struct {
+	*testbed.Bed
+	t         *testing.T
+	channel   spec.Channel
+	log       logread.Log
+	positions []event.Position // by sequence number - 1
+	answer    func(*emit.Compaction) emit.Result
+
+	mu       sync.Mutex
+	attempts int
+	taken    []taken
+}
+
+type taken struct {
+	seq       uint64
+	id, batch string
+}
+
+func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing.T, *harness)) {
+	bed := testbed.New(t)
+	synctest.Test(t, func(t *testing.T) {
+		h := &harness{Bed: bed, t: t, log: bed.Log, answer: func(*emit.Compaction) emit.Result { return emit.Result{OK: true} }}
+		h.channel = spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: order, Emitters: []spec.Emitter{
+			{Name: "e", Kind: spec.KindStdout, Compaction: spec.Compaction{Events: batch, Linger: spec.Duration(time.Second)}},
+		}}
+		h.Commit(command.Feature{Level: fsm.FeatureLevel})
+		h.Put(h.channel)
+		h.Own(h.Emitter("c", "e"), "n1")
+		test(t, h)
+	})
+}
+
+// Deliver takes between 10 and 70 ms, so concurrent batches overtake each other.
+func (h *harness) Deliver(_ context.Context, c *emit.Compaction) emit.Result {
+	time.Sleep(time.Duration(7-c.First%7) * 10 * time.Millisecond)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.attempts++
+	res := h.answer(c)
+	for _, d := range c.Deliveries {
+		if res.Of(d.Seq).OK {
+			h.taken = append(h.taken, taken{d.Seq, d.Event.ID, c.ID})
+		}
+	}
+	return res
+}
+
+func (h *harness) Close() error { return nil }
+
+func (h *harness) seqs() (all []uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, x := range h.taken {
+		all = append(all, x.seq)
+	}
+	return all
+}
+
+// finished adds n events in one entry, and gives them an outcome. Event number i has the id i, the key i%3 and the
+// type t.(i%2).
+func (h *harness) finished(n int, kind delivery.Kind, status uint16) {
+	events, first := make([]event.Event, n), len(h.positions)+1
+	for i := range events {
+		events[i] = testbed.Event(strconv.Itoa(first + i))
+		events[i].Subject, events[i].Type = strconv.Itoa((first+i)%3), "t."+strconv.Itoa((first+i)%2)
+	}
+	index, _ := h.Commit(h.BatchOf("c", events...))
+	for i := range events {
+		h.positions = append(h.positions, event.Position{Index: index, Ordinal: uint32(i)})
+	}
+	e := h.Emitter("c", "e")
+	for _, c := range h.Machine.Compactions(e.EmitterRef, uint64(first), n) {
+		o := command.Outcome{First: c.First, Last: c.Last, Kind: kind, Status: status}
+		if kind == delivery.Dead || kind == delivery.Poison {
+			o.Positions = h.positions[c.First-1 : c.Last]
+			o.Compaction = uuid.MustParse(h.Machine.CompactionID(e.EmitterRef, h.positions[c.First-1], h.positions[c.Last-1]))
+		}
+		require.Equal(h.t, command.OK, h.Report(e, o))
+	}
+}
+
+func (h *harness) start(c command.JobStart, to string) {
+	c.ID, c.EmitterRef, c.Target = uuid.New(), h.Emitter("c", "e").EmitterRef, h.Emitter("c", to).EmitterIndex
+	h.Commit(command.AuditIntent{ID: c.ID, Actor: "ops"}, c)
+	require.Equal(h.t, c.ID, h.job().ID)
+}
+
+// job returns the newest job.
+func (h *harness) job() fsm.Job {
+	all := h.Machine.Jobs()
+	return all[len(all)-1]
+}
+
+func (h *harness) control(state command.JobState) {
+	h.Commit(command.JobControl{ID: h.job().ID, State: state})
+}
+
+func (h *harness) service(log logread.Log) *Service {
+	return New(Deps{
+		NodeID: "n1", Machine: h.Machine, Log: log, Reader: logread.New(log, h.Machine, 1<<20), Cluster: h.Bed, Logger: slog.New(slog.DiscardHandler),
+	})
+}
+
+// own runs the newest job's target in a new epoch, and shares no memory with earlier owners.
+func (h *harness) own() (stop func()) {
+	e := h.Own(h.Emitter("c", h.job().To), "n1")
+	cfg := emit.Config{
+		EmitterRef: e.EmitterRef, Emitter: e.Spec, Epoch: e.Epoch, Order: e.Order, OnKeyFailure: e.OnKeyFailure,
+		Grace: time.Second, Drain: time.Second, Pending: func() uint64 { return 0 },
+	}
+	ctx, cancel := context.WithCancel(h.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		h.service(h.log).Run(ctx, cfg, emit.Deps{Sink: h, Lease: testbed.Lease{}, Throttle: emit.NewThrottle(e.Spec, 1)})
+	})
+	stop = func() {
+		cancel()
+		running.Wait()
+	}
+	h.t.Cleanup(stop)
+	return stop
+}
+
+func (h *harness) runFor(d time.Duration) {
+	defer h.own()()
+	time.Sleep(d)
+}
+
+// finish runs the newest job to its end, and checks its balance.
+func (h *harness) finish(delivered, failed, skipped, gone uint64) {
+	h.t.Helper()
+	h.runFor(5 * time.Minute)
+	j := h.job()
+	require.Equal(h.t, []uint64{delivered, failed, skipped, gone, 0}, []uint64{j.Delivered, j.Failed, j.Skipped, j.Gone, j.Pending()})
+	require.Equal(h.t, command.JobDone, j.State)
+}
+
+func (h *harness) openLetters() int { return len(h.Machine.DeadLetters("", "", "")) }
+
+// refuse answers every batch that starts at seq with a failure.
+func (h *harness) refuse(seq uint64, failure emit.Result) {
+	h.answer = func(c *emit.Compaction) emit.Result {
+		if c.First == seq {
+			return failure
+		}
+		return emit.Result{OK: true}
+	}
+}

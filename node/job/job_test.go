@@ -1,0 +1,256 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/delivery"
+	"penstock/emit"
+	"penstock/emit/sink"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+	"penstock/node/logread"
+)
+
+func TestR11JobKeepsTheOrderOfAKey(t *testing.T) {
+	for order, keys := range map[spec.Order]uint64{spec.OrderKey: 3, spec.OrderTotal: 1} {
+		inVirtualTime(t, order, 1, func(t *testing.T, h *harness) {
+			h.finished(60, delivery.Dead, 503)
+			h.start(command.JobStart{}, "e")
+			h.finish(60, 0, 0, 0)
+			last := map[uint64]uint64{}
+			for _, seq := range h.seqs() {
+				require.Greater(t, seq, last[seq%keys])
+				last[seq%keys] = seq
+			}
+			require.Equal(t, keys == 1, slices.IsSorted(h.seqs()), "only different keys run in parallel")
+			require.Zero(t, h.openLetters())
+		})
+	}
+}
+
+func TestR11FailureBlocksItsKeyForTheNextOwnerToo(t *testing.T) {
+	inVirtualTime(t, spec.OrderKey, 1, func(t *testing.T, h *harness) {
+		h.finished(90, delivery.Dead, 503)
+		h.refuse(1, emit.Result{Class: delivery.ClassPermanent, Status: 422, Reason: "no"})
+		h.start(command.JobStart{}, "e")
+		h.runFor(600 * time.Millisecond)
+		require.Len(t, h.job().Blocked, 1)
+		h.finish(60, 30, 0, 0)
+		require.Equal(t, 30, h.openLetters())
+		require.Equal(t, command.JobFailure{Position: h.positions[0], Events: 1, Status: 422, Reason: "no"}, h.job().Failures[0])
+	})
+}
+
+func TestJobSelectsByTypeErrorAndAge(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(2, delivery.Dead, 404)
+		since := h.Now().UnixNano() + 1
+		h.finished(2, delivery.Dead, 503)
+		h.finished(2, delivery.Poison, 404)
+		h.finished(4, delivery.Dead, 410)
+		h.start(command.JobStart{Type: "t.1", Error: "4xx", Since: since}, "e")
+		h.finished(2, delivery.Dead, 410)
+		h.finish(2, 0, 2, 0)
+		require.ElementsMatch(t, []uint64{7, 9}, h.seqs())
+		h.start(command.JobStart{Type: "t.*", Error: "404", Force: true}, "e")
+		h.finish(4, 0, 0, 0)
+	})
+}
+
+func TestDeadBatchIsSentWholeUnderItsOriginalID(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
+		h.finished(8, delivery.Dead, 503)
+		letters := h.Machine.DeadLetters("", "", "")
+		h.start(command.JobStart{Type: "t.0"}, "e")
+		h.finish(8, 0, 0, 0)
+		require.Equal(t, 2, h.attempts)
+		for _, x := range h.taken {
+			require.Equal(t, letters[x.seq-1].CompactionID, x.batch)
+		}
+	})
+}
+
+func TestCopyLeavesTheDeadLettersOpen(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
+		h.finished(8, delivery.Dead, 503)
+		h.channel.Emitters = append(h.channel.Emitters, spec.Emitter{Name: "other", Kind: spec.KindStdout})
+		h.Put(h.channel)
+		h.start(command.JobStart{}, "other")
+		h.finish(8, 0, 0, 0)
+		require.Equal(t, 8, h.attempts, "the target's batch size counts")
+		require.Equal(t, 8, h.openLetters())
+	})
+}
+
+func TestRepeatsAfterFailoverHaveTheSameIDs(t *testing.T) {
+	for _, newIDs := range []bool{false, true} {
+		inVirtualTime(t, spec.OrderKey, 4, func(t *testing.T, h *harness) {
+			h.finished(400, delivery.Delivered, 200)
+			h.start(command.JobStart{FromLog: true, Type: "t.1", NewIDs: newIDs}, "e")
+			h.runFor(600 * time.Millisecond)
+			h.BeforePropose = func(context.Context, []byte) error { return errors.New("no leader") }
+			h.runFor(600 * time.Millisecond)
+			h.BeforePropose = nil
+			h.channel.Emitters[0].Compaction.Events = 7
+			h.Put(h.channel)
+			h.finish(200, 0, 200, 0)
+			require.Greater(t, len(h.taken), 200)
+			distinct := map[taken]bool{}
+			for _, x := range h.taken {
+				distinct[x] = true
+				require.Equal(t, newIDs, x.id != strconv.FormatUint(x.seq, 10))
+			}
+			require.Len(t, distinct, 200)
+		})
+	}
+}
+
+func TestRatePauseAndCancel(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(300, delivery.Dead, 503)
+		h.start(command.JobStart{Interval: int64(100 * time.Millisecond)}, "e")
+		h.own()
+		time.Sleep(10 * time.Second)
+		h.control(command.JobPaused)
+		time.Sleep(time.Minute)
+		require.InDelta(t, 98, len(h.seqs()), 2)
+		h.control(command.JobRunning)
+		time.Sleep(10 * time.Second)
+		h.control(command.JobCancelled)
+		time.Sleep(time.Minute)
+		seqs := slices.Sorted(slices.Values(h.seqs()))
+		require.InDelta(t, 200, len(seqs), 10)
+		require.Len(t, slices.Compact(slices.Clone(seqs)), len(seqs), "a pause repeats nothing")
+		require.InDelta(t, len(seqs), h.job().Delivered, 16, "the cursor follows closely")
+		require.EqualValues(t, 300-h.openLetters(), h.job().Delivered)
+	})
+}
+
+func TestBatchGetsFiveAttemptsBesidesRequestsToSlowDown(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(1, delivery.Dead, 503)
+		h.answer = func(*emit.Compaction) emit.Result {
+			if h.attempts <= 2 {
+				return emit.Result{Class: delivery.ClassTransient, Status: 429}
+			}
+			return emit.Result{Class: delivery.ClassTransient, Status: 500}
+		}
+		h.start(command.JobStart{}, "e")
+		h.finish(0, 1, 0, 0)
+		require.Equal(t, 7, h.attempts)
+	})
+}
+
+func TestJobWaitsForAnEarlierReplayAndSkipsItsLetter(t *testing.T) {
+	inVirtualTime(t, spec.OrderTotal, 1, func(t *testing.T, h *harness) {
+		h.finished(2, delivery.Dead, 503)
+		h.start(command.JobStart{Error: "404"}, "e") // empty; it only names the target for own
+		h.own()
+		e := h.Emitter("c", "e")
+		h.Commit(command.ReplayClaim{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: "n1", ID: [16]byte{1}, Scheduled: true, Seqs: []uint64{1}})
+		h.start(command.JobStart{}, "e")
+		time.Sleep(time.Minute)
+		require.Empty(t, h.seqs())
+		h.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Replayed})
+		time.Sleep(time.Minute)
+		require.Equal(t, []uint64{2}, h.seqs())
+		h.finish(1, 0, 1, 0)
+	})
+}
+
+func TestJobHoldsTheLogUntilSpaceIsShort(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 10, func(t *testing.T, h *harness) {
+		for range 3 {
+			h.finished(100, delivery.Delivered, 200)
+		}
+		h.start(command.JobStart{FromLog: true, FromIndex: h.positions[100].Index}, "e")
+		h.Advance(48 * time.Hour)
+		h.Commit(command.Tick{})
+		require.Equal(t, h.positions[100].Index, h.Machine.Horizon())
+		h.Commit(command.Yield{Index: h.positions[100].Index + 1})
+		h.finish(100, 0, 0, 100)
+		require.EqualValues(t, 201, slices.Min(h.seqs()))
+		h.Advance(time.Second)
+		h.Commit(command.Tick{})
+		require.Greater(t, h.Machine.Horizon(), h.positions[299].Index)
+	})
+}
+
+// lateLog is the log of a node that started from a snapshot.
+type lateLog struct {
+	logread.Log
+	first uint64
+}
+
+func (l lateLog) FirstIndex() (uint64, error) { return l.first, nil }
+
+func TestOwnerReadsEntriesThatItLacksFromAnotherMember(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 10, func(t *testing.T, h *harness) {
+		for range 3 {
+			h.finished(100, delivery.Delivered, 200)
+		}
+		h.Log.(*testbed.MemLog).DropBefore(h.positions[100].Index)
+		h.log = lateLog{h.Log, h.positions[200].Index}
+		h.start(command.JobStart{FromLog: true}, "e")
+		h.runFor(time.Minute)
+		require.Zero(t, h.job().Gone, "a member that does not answer may have the entries")
+		other := clusterLog{h.service(h.Log).deps}
+		h.OnCall = func(_ string, body []byte) ([]byte, error) { return other.serve(t.Context(), "n1", body) }
+		h.finish(200, 0, 0, 100)
+	})
+}
+
+func TestJobKeepsTheFilterOfItsStart(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(6, delivery.Delivered, 200)
+		e := &h.channel.Emitters[0]
+		e.Types, e.Filter = []string{"t.1"}, `data.id != "3"`
+		h.Put(h.channel)
+		h.start(command.JobStart{FromLog: true}, "e")
+		e.Types, e.Filter = nil, ""
+		h.Put(h.channel)
+		h.finish(2, 0, 4, 0)
+		require.ElementsMatch(t, []uint64{1, 5}, h.seqs())
+	})
+}
+
+func TestJobRetriesOnlyTheEventsThatMayStillSucceed(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
+		h.finished(4, delivery.Dead, 503)
+		h.answer = func(*emit.Compaction) emit.Result {
+			if h.attempts > 1 {
+				return emit.Result{OK: true}
+			}
+			return emit.Result{Class: delivery.ClassTransient, Failures: map[uint64]sink.Failure{
+				2: {Class: delivery.ClassTransient}, 3: {Class: delivery.ClassPermanent},
+			}}
+		}
+		h.start(command.JobStart{}, "e")
+		h.finish(3, 1, 0, 0)
+		require.Equal(t, []uint64{1, 4, 2}, h.seqs())
+		require.Equal(t, 1, h.openLetters())
+	})
+}
+
+func TestRetryAtTheCursorGoesBeforeLaterBatches(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(500, delivery.Dead, 503)
+		failed := false
+		h.answer = func(c *emit.Compaction) emit.Result {
+			ok := failed || c.First != 1
+			failed = failed || !ok
+			return emit.Result{OK: ok, Class: delivery.ClassTransient}
+		}
+		h.start(command.JobStart{Interval: int64(100 * time.Millisecond)}, "e")
+		h.runFor(10 * time.Second)
+		require.Greater(t, h.job().Delivered, uint64(70))
+	})
+}

@@ -1,0 +1,132 @@
+package job
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/node/deadletter"
+	"penstock/node/logread"
+)
+
+const letterPage = 1000
+
+// readLetters passes the open dead letters in the rest of the job's range to c.
+func (s *Service) readLetters(ctx context.Context, j *fsm.Job, c *cutter) error {
+	r := letterReader{Deps: s.deps, job: j, cutter: c, taken: map[uint64]bool{}}
+	q := fsm.LetterQuery{
+		Channel: j.Channel, Emitter: j.Emitter, Limit: letterPage,
+		After: fsm.LetterCursor{ChannelIndex: j.ChannelIndex, EmitterIndex: j.EmitterIndex, Seq: j.Next - 1},
+	}
+	for more := true; more; {
+		var page []fsm.DeadLetter
+		page, q.After, more = s.deps.Machine.DeadLetterPage(q)
+		for i := range page {
+			d := &page[i]
+			if d.EmitterRef != j.EmitterRef || d.Seq > j.Last || c.stopped {
+				return nil
+			}
+			if err := cores.Step(ctx); err != nil {
+				return err
+			}
+			err := r.read(ctx, d)
+			if _, lost := errors.AsType[*logread.LostError](err); lost {
+				c.open.results.Gone++
+			} else if err != nil {
+				return fmt.Errorf("read dead letter %s: %w", d.ID, err)
+			}
+		}
+	}
+	return nil
+}
+
+type letterReader struct {
+	Deps
+	job    *fsm.Job
+	cutter *cutter
+	taken  map[uint64]bool // later letters that were handled with the first one of their batch
+}
+
+func (r *letterReader) read(ctx context.Context, d *fsm.DeadLetter) error {
+	if r.taken[d.Seq] {
+		delete(r.taken, d.Seq)
+		return nil
+	}
+	if r.job.Resolves() {
+		return r.readBatch(ctx, d)
+	}
+	if !r.job.SelectsLetter(d) {
+		return nil
+	}
+	it, err := r.load(d)
+	switch {
+	case err != nil:
+	case r.job.SelectsType(it.Event.Type):
+		r.cutter.add(it)
+	default:
+		r.cutter.skip(d.Seq, 1)
+	}
+	return err
+}
+
+// readBatch handles the original batch of d. The batch keeps its id, so it is sent whole if the job selects any of
+// its letters.
+func (r *letterReader) readBatch(ctx context.Context, d *fsm.DeadLetter) error {
+	batch, err := deadletter.BatchOf(ctx, r.Machine, r.Reader, d)
+	if err != nil || len(batch) == 0 {
+		return err
+	}
+	letters, candidates := r.take(d.Seq, batch)
+	if batch[0].Seq < d.Seq || candidates == 0 { // in the first case, the cursor has passed the batch
+		return nil
+	}
+	items, selected := make([]item, len(letters)), false
+	for i := range letters {
+		if items[i], err = r.load(&letters[i]); err != nil {
+			r.cutter.open.results.Gone += candidates - 1 // the caller counts one, or drops the step
+			return err
+		}
+		selected = selected || r.job.SelectsLetter(&letters[i]) && r.job.SelectsType(items[i].Event.Type)
+	}
+	if !selected {
+		r.cutter.skip(d.Seq, candidates)
+		return nil
+	}
+	open := r.cutter.open
+	open.batch = emit.Compaction{ID: batch[0].CompactionID, Part: batch[0].Shared, Replay: true}
+	for _, it := range items {
+		open.append(it)
+	}
+	r.cutter.cut(d.Seq + 1)
+	return nil
+}
+
+// take marks the batch's letters after seq as handled. It returns the open letters, and the number of those that
+// count towards the job's total.
+func (r *letterReader) take(seq uint64, batch []emit.OpenLetter) (letters []fsm.DeadLetter, candidates uint64) {
+	for _, l := range batch {
+		d, open := r.Machine.DeadLetterOf(r.job.EmitterRef, l.Seq)
+		if !open {
+			continue
+		}
+		letters = append(letters, d)
+		if d.Seq > seq {
+			r.taken[d.Seq] = true
+		}
+		if r.job.SelectsLetter(&d) {
+			candidates++
+		}
+	}
+	return letters, candidates
+}
+
+func (r *letterReader) load(d *fsm.DeadLetter) (item, error) {
+	it, err := r.Reader.At(d.ChannelIndex, d.Position)
+	if err != nil {
+		return item{}, err
+	}
+	return itemOf(it, d.Seq)
+}

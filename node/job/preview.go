@@ -1,0 +1,31 @@
+package job
+
+import (
+	"cmp"
+	"context"
+
+	"penstock/fsm"
+)
+
+// Preview is the result of a dry run.
+type Preview struct {
+	Selected, Batches, Skipped, Gone uint64
+	Oldest                           int64 // stamp of the first selected event; 0 without one
+	Complete                         bool  // the counts cover the whole range
+}
+
+// Preview reads a planned job's events as its owner would, and sends nothing. It stops early when ctx ends or it has
+// found limit batches.
+func (s *Service) Preview(ctx context.Context, j *fsm.Job, limit uint64) (p Preview, err error) {
+	err = s.read(ctx, j, func(st *step) bool {
+		if n := len(st.batch.Deliveries); n > 0 {
+			p.Selected, p.Batches, p.Oldest = p.Selected+uint64(n), p.Batches+1, cmp.Or(p.Oldest, st.accepted)
+		}
+		p.Skipped, p.Gone, p.Complete = p.Skipped+st.results.Skipped, p.Gone+st.results.Gone, st.next > j.Last
+		return p.Batches < limit
+	})
+	if ctx.Err() != nil {
+		return p, nil
+	}
+	return p, err
+}

@@ -1,0 +1,96 @@
+package job
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"penstock/fsm"
+	"penstock/fsm/command"
+)
+
+// A job commits its progress after commitEvery, or earlier if the command lists commitItems letters and keys.
+const (
+	commitEvery = 200 * time.Millisecond
+	commitItems = 8192
+)
+
+// progress collects the results of consecutive steps and commits them.
+type progress struct {
+	deps Deps
+	cmd  command.JobProgress
+	stop func() // called when the job has ended
+}
+
+func newProgress(deps Deps, j *fsm.Job, epoch uint64, stop func()) *progress {
+	return &progress{deps: deps, stop: stop, cmd: command.JobProgress{ID: j.ID, Epoch: epoch, Node: deps.NodeID, From: j.Next, Next: j.Next}}
+}
+
+// follow commits the window's steps in order, up to its end or to the first interrupted step.
+func (p *progress) follow(ctx context.Context, window <-chan *step) error {
+	tick := time.NewTicker(commitEvery)
+	defer tick.Stop()
+	var (
+		head *step
+		next = window        // nil while there is a head
+		done <-chan struct{} // the head's, or nil
+	)
+	for {
+		select {
+		case head = <-next:
+			if head == nil {
+				return p.commit(ctx)
+			}
+			next, done = nil, head.done
+			continue
+		case <-done:
+			if !head.made {
+				return p.commit(ctx)
+			}
+			next, done = window, nil
+			p.cmd.Add(head.results)
+			p.cmd.Next, p.cmd.Resolved = head.next, append(p.cmd.Resolved, head.resolved...)
+			if len(p.cmd.Resolved)+len(p.cmd.Blocked) < commitItems {
+				continue
+			}
+		case <-tick.C:
+			if j, ok := p.deps.Machine.Job(p.cmd.ID); !ok || j.State.Final() {
+				p.stop()
+			}
+		}
+		if err := p.commit(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// commit proposes the same command until it has an answer or ctx ends.
+func (p *progress) commit(ctx context.Context) error {
+	if p.cmd.Next == p.cmd.From {
+		return nil
+	}
+	slices.Sort(p.cmd.Resolved) // the dead letters and the poison of one batch can interleave
+	res, err := p.propose(ctx)
+	for err != nil && sleep(ctx, pollEvery) {
+		res, err = p.propose(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("commit progress: %w", err)
+	}
+	if res.Status != command.OK {
+		return fmt.Errorf("commit progress: %s: %s", res.Status, res.Message)
+	}
+	p.cmd.From, p.cmd.JobResults, p.cmd.Resolved = p.cmd.Next, command.JobResults{}, nil
+	return nil
+}
+
+func (p *progress) propose(ctx context.Context) (command.PlainResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	answer, err := p.deps.Cluster.Propose(ctx, command.Encode(p.cmd))
+	if err != nil {
+		return command.PlainResult{}, err
+	}
+	return command.DecodePlainResult(answer)
+}

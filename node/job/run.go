@@ -1,0 +1,81 @@
+package job
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"penstock/emit"
+	"penstock/fsm"
+)
+
+// The window holds the steps from the oldest unfinished one on. A larger batch has the window to itself.
+const (
+	windowSteps   = 1024
+	windowBytes   = 16 << 20
+	eventOverhead = 512 // bytes of memory besides the event's own
+)
+
+func (s *step) weight() int64 {
+	return min(int64(s.bytes)+eventOverhead*int64(len(s.batch.Deliveries)), windowBytes)
+}
+
+// run works on one job until it ends, ctx ends or an error occurs. It lasts through a pause of the job, so a pause
+// repeats nothing.
+func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emit.Deps) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	attempts, cutOff := outlast(ctx, cfg.Grace)
+	defer cutOff()
+	commits, giveUp := outlast(ctx, cfg.Grace+cfg.Drain)
+	defer giveUp()
+	var (
+		window  = make(chan *step, windowSteps)
+		memory  = semaphore.NewWeighted(windowBytes)
+		order   = newOrder(j.Blocked, !j.FromLog || cfg.OnKeyFailure == "park")
+		sender  = newSender(attempts, s.deps.Machine, j, cfg, deps)
+		workers sync.WaitGroup
+		readErr error
+	)
+	workers.Go(func() {
+		defer close(window)
+		err := s.read(ctx, j, func(st *step) bool {
+			weight := st.weight()
+			if memory.Acquire(ctx, weight) != nil {
+				return false
+			}
+			st.done = make(chan struct{})
+			select {
+			case window <- st:
+			case <-ctx.Done():
+				return false
+			}
+			turn := order.take(st, emit.LaneKeys(cfg.Order, st.batch.Deliveries))
+			workers.Go(func() {
+				defer memory.Release(weight)
+				turn.run(func() bool { return sender.send(ctx, st) })
+			})
+			return true
+		})
+		if ctx.Err() == nil {
+			readErr = err
+		}
+	})
+	err := newProgress(s.deps, j, cfg.Epoch, stop).follow(commits, window)
+	stop()
+	workers.Wait()
+	return cmp.Or(err, readErr)
+}
+
+// outlast returns a context that ends d after ctx.
+func outlast(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	late, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	context.AfterFunc(ctx, func() {
+		sleep(late, d)
+		cancel()
+	})
+	return late, cancel
+}

@@ -1,0 +1,165 @@
+package job
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"penstock/delivery"
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/fsm/command"
+)
+
+const (
+	// maxAttempts is far below an emitter's usual budget, because the cursor cannot pass a batch that is retried.
+	maxAttempts = 5
+	// throttlePoll is the wait when the throttle cannot say when it will admit an attempt.
+	throttlePoll = 20 * time.Millisecond
+	// giveWay is longer than an emitter's wait between two looks at its throttle.
+	giveWay = 100 * time.Millisecond
+	// burstTime is the part of a rate's allowance that may be used at once. It makes up for late timers.
+	burstTime = 20 * time.Millisecond
+)
+
+// sender makes the attempts of one job. It is safe for concurrent use.
+type sender struct {
+	attempts context.Context // ends after the grace period
+	machine  *fsm.Machine
+	job      *fsm.Job
+	cfg      emit.Config
+	deps     emit.Deps
+	slots    slots         // half of the emitter's, so that new events keep flowing
+	rate     *rate.Limiter // nil without a limit
+}
+
+func newSender(attempts context.Context, m *fsm.Machine, j *fsm.Job, cfg emit.Config, deps emit.Deps) *sender {
+	s := &sender{attempts: attempts, machine: m, job: j, cfg: cfg, deps: deps, slots: slots{size: max(cfg.Emitter.Concurrency/2, 1)}}
+	if every := time.Duration(j.Interval); every > 0 {
+		s.rate = rate.NewLimiter(rate.Every(every), max(int(j.BatchEvents), int(burstTime/every)))
+	}
+	return s
+}
+
+// send delivers the step's batch or gives it up, and reports whether it got that far before ctx ended.
+func (s *sender) send(ctx context.Context, st *step) bool {
+	retry, seed := s.cfg.Emitter.Retry, emit.Seed(s.cfg.EmitterRef, st.batch.First)
+	var tried emit.Tried
+	for failures := 0; len(st.batch.Deliveries) > 0; {
+		res, made := s.attempt(ctx, st)
+		switch {
+		case !made:
+			return false
+		case res.OK:
+			s.succeed(st, st.batch.Deliveries)
+			return true
+		case res.NotMade:
+			sleep(ctx, pollEvery)
+			continue
+		case res.Status != 429 && res.RetryAfter == 0: // a request to slow down uses only the emitter's budget
+			failures++
+		}
+		tried.Attempts, tried.Class, tried.LastFailed = tried.Attempts+1, res.Class, time.Now()
+		if tried.Attempts == 1 {
+			tried.FirstFailed = tried.LastFailed
+		}
+		next := emit.Next(retry, seed, tried, false, res.RetryAfter)
+		if s.settle(st, res, next.Spent != "" || failures == maxAttempts); len(st.batch.Deliveries) > 0 {
+			sleep(ctx, time.Until(next.At))
+		}
+	}
+	return true
+}
+
+// settle records the final results of a failed attempt, which may differ by event. It leaves the events to retry in
+// the batch.
+func (s *sender) settle(st *step, res emit.Result, last bool) {
+	var rest []emit.Delivery
+	for run, res := range res.Runs(st.batch.Deliveries) {
+		switch {
+		case res.OK:
+			s.succeed(st, run)
+		case last, res.Class == delivery.ClassPermanent, res.Class == delivery.ClassPoison:
+			st.fail(run, res)
+		default:
+			rest = append(rest, run...)
+		}
+	}
+	st.batch.Deliveries = rest
+}
+
+func (s *sender) succeed(st *step, deliveries []emit.Delivery) {
+	st.results.Delivered += uint64(len(deliveries))
+	if s.job.Resolves() {
+		for i := range deliveries {
+			st.resolved = append(st.resolved, deliveries[i].Seq)
+		}
+	}
+}
+
+func (s *step) fail(deliveries []emit.Delivery, res emit.Result) {
+	s.results.Add(command.JobResults{Failed: uint64(len(deliveries)), Failures: []command.JobFailure{
+		{Position: deliveries[0].Position, Events: uint32(len(deliveries)), Status: uint32(res.Status), Reason: res.Reason},
+	}})
+}
+
+// attempt waits for permission and makes one attempt. made is false if ctx ended first, or the attempt was cut off.
+func (s *sender) attempt(ctx context.Context, st *step) (res emit.Result, made bool) {
+	s.slots.acquire(st.batch.First)
+	defer s.slots.release()
+	if !s.pace(ctx, len(st.batch.Deliveries)) {
+		return res, false
+	}
+	for ctx.Err() == nil {
+		if !s.mayRun() || s.dropResolved(st) {
+			sleep(ctx, pollEvery)
+			continue
+		}
+		if len(st.batch.Deliveries) == 0 {
+			return emit.Result{OK: true}, true
+		}
+		if ok, again := s.deps.Throttle.Enter(time.Now(), true); !ok {
+			sleep(ctx, min(max(time.Until(again), throttlePoll), pollEvery))
+			continue
+		}
+		res = s.deps.Sink.Deliver(s.attempts, &st.batch)
+		made = res.OK || s.attempts.Err() == nil
+		s.deps.Throttle.Leave(time.Now(), res, made && !res.NotMade, true)
+		return res, made
+	}
+	return res, false
+}
+
+// pace waits for the job's rate. If the job could take all slots of the throttle, it also lets new events go first.
+func (s *sender) pace(ctx context.Context, events int) bool {
+	for ; s.rate != nil && events > 0; events -= s.rate.Burst() {
+		if s.rate.WaitN(ctx, min(events, s.rate.Burst())) != nil {
+			return false
+		}
+	}
+	if limit, _ := s.deps.Throttle.Limit(); limit <= s.slots.size && s.cfg.Pending() > 0 {
+		return sleep(ctx, giveWay)
+	}
+	return true
+}
+
+func (s *sender) mayRun() bool {
+	j, _ := s.machine.Job(s.job.ID)
+	return j.State == command.JobRunning && s.deps.Lease.Valid()
+}
+
+// dropResolved removes the dead letters that were resolved since they were read. It reports whether one is still
+// claimed by a replay that began before the job.
+func (s *sender) dropResolved(st *step) (claimed bool) {
+	if !s.job.Resolves() {
+		return false
+	}
+	st.batch.Deliveries = slices.DeleteFunc(st.batch.Deliveries, func(d emit.Delivery) bool {
+		letter, open := s.machine.DeadLetterOf(s.job.EmitterRef, d.Seq)
+		claimed = claimed || letter.Claimed
+		return !open
+	})
+	return claimed
+}

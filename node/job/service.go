@@ -1,0 +1,124 @@
+package job
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"penstock/cluster"
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/node/logread"
+)
+
+const (
+	// pollEvery is the interval for noticing a new job, a resume, a renewed lease or the end of a claim.
+	pollEvery = 250 * time.Millisecond
+	// restartPause is the wait after an error. The job then continues from its committed cursor.
+	restartPause = 5 * time.Second
+	// callTimeout limits one proposal or one request to another node.
+	callTimeout = 5 * time.Second
+	cacheBytes  = 16 << 20
+)
+
+// Cluster is the part of cluster.Cluster that this package uses.
+type Cluster interface {
+	Propose(ctx context.Context, command []byte) ([]byte, error)
+	ReadIndex(ctx context.Context) (uint64, error)
+	Members() []cluster.Member
+	Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error)
+	Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
+}
+
+// Deps are the parts a Service works with. All are required.
+type Deps struct {
+	NodeID  string
+	Machine *fsm.Machine
+	Log     logread.Log
+	Reader  *logread.Reader
+	Cluster Cluster
+	Logger  *slog.Logger
+}
+
+// Service runs and previews jobs. It is safe for concurrent use.
+type Service struct {
+	deps Deps
+	// history reads finished events. It has its own cache, so that a job does not evict the emitters' entries.
+	history *logread.Reader
+}
+
+// New returns a Service and registers its handler for other nodes' requests.
+func New(deps Deps) *Service {
+	log := clusterLog{deps}
+	deps.Cluster.Handle(entryMethod, log.serve)
+	return &Service{deps: deps, history: logread.New(log, deps.Machine, cacheBytes)}
+}
+
+// Run works on the jobs that send to one emitter until ctx ends. Call it on the emitter's owner, with the arguments
+// of its emit.Run. Running attempts then get cfg.Grace to finish, and their results cfg.Drain to commit.
+func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
+	for sleep(ctx, pollEvery) {
+		j, ok := s.deps.Machine.JobOf(cfg.EmitterRef)
+		if !ok || j.TargetRef() != cfg.EmitterRef || j.State != command.JobRunning {
+			continue
+		}
+		log := s.deps.Logger.With("job", j.Name(), "channel", j.Channel, "emitter", j.To)
+		log.Info("replay job running on this node", "pending", j.Pending())
+		if err := s.resume(ctx, j.ID, cfg, deps); err != nil {
+			log.Warn("replay job interrupted", "error", err)
+			sleep(ctx, restartPause)
+			continue
+		}
+		log.Info("replay job stopped on this node")
+	}
+}
+
+// resume catches up first, because a stale cursor would repeat batches.
+func (s *Service) resume(ctx context.Context, id [16]byte, cfg emit.Config, deps emit.Deps) error {
+	read, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	if _, err := s.deps.Cluster.ReadIndex(read); err != nil {
+		return fmt.Errorf("read the cursor: %w", err)
+	}
+	if j, ok := s.deps.Machine.Job(id); ok && !j.State.Final() {
+		return s.run(ctx, &j, cfg, deps)
+	}
+	return nil
+}
+
+// step moves a job's cursor to next. It has one batch, or only events that are not sent.
+type step struct {
+	batch    emit.Compaction
+	bytes    uint64
+	accepted int64 // stamp of the batch's first event
+	next     uint64
+	results  command.JobResults
+	resolved []uint64      // the dead letters to close
+	made     bool          // the results are complete
+	done     chan struct{} // closed when the fields no longer change
+}
+
+// read yields the job's remaining steps in log order, until yield returns false or ctx ends.
+func (s *Service) read(ctx context.Context, j *fsm.Job, yield func(*step) bool) error {
+	c := &cutter{job: j, yield: yield, open: new(step)}
+	read := s.readLetters
+	if j.FromLog {
+		read = s.readEvents
+	}
+	if err := read(ctx, j, c); err != nil {
+		return err
+	}
+	c.cut(j.Last + 1)
+	return nil
+}
+
+// sleep reports whether ctx is still alive after d.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

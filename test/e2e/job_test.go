@@ -1,0 +1,179 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/client"
+	"penstock/internal/systems"
+)
+
+// batchRecorder is a destination that remembers the batch id of every event id.
+type batchRecorder struct {
+	mu               sync.Mutex
+	status           int
+	window           string
+	batchOf          map[string]string
+	repeats, changed int
+	// From stallAt events on, it records requests but does not answer them, so the next owner must repeat them.
+	stallAt int
+}
+
+func (d *batchRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	events := []struct{ ID string }{{r.Header.Get("ce-id")}}
+	body, err := io.ReadAll(r.Body)
+	if err != nil || events[0].ID == "" && json.Unmarshal(body, &events) != nil {
+		w.WriteHeader(http.StatusBadGateway)
+		return
+	}
+	batch := r.Header.Get("Penstock-Compaction-Id")
+	d.mu.Lock()
+	for _, e := range events {
+		if before, seen := d.batchOf[e.ID]; seen && before == batch {
+			d.repeats++
+		} else if seen {
+			d.changed++
+		}
+		d.batchOf[e.ID] = batch
+	}
+	d.window = r.Header.Get("Penstock-Repeat-Window")
+	status, stall := d.status, d.stallAt > 0 && len(d.batchOf) >= d.stallAt
+	d.mu.Unlock()
+	if stall {
+		<-r.Context().Done()
+	}
+	w.WriteHeader(status)
+}
+
+func (d *batchRecorder) locked(do func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	do()
+}
+
+// finishedEvents sends n events, a multiple of 1000, to a destination that answers with status. The destination then
+// forgets them and answers 200.
+func finishedEvents(g *group, n, status int) *batchRecorder {
+	t, c := g.t, g.client()
+	dest := &batchRecorder{status: status, batchOf: map[string]string{}}
+	web := httptest.NewServer(dest)
+	t.Cleanup(web.Close)
+	t.Cleanup(web.CloseClientConnections)
+	emitter := webhookEmitter("w", web.URL, `"batch":{"events":100,"linger":"10ms"},"dead_letter":{"max_retries":0},"retry":{"ttl":"1h"}`)
+	_, err := c.PutChannel(t.Context(), "orders", channelSpec("orders", "", emitter), client.PutOptions{})
+	require.NoError(t, err)
+	for first := 0; first < n; first += 1000 {
+		sendByID(t, c, "orders", batch("k", first, 1000))
+	}
+	eventually(t, 5*time.Minute, "the first attempts, and the feature level for jobs", func() error {
+		_, err := c.PreviewJob(t.Context(), client.JobRequest{Kind: client.JobDelivered, Channel: "orders", Emitter: "w", Since: "0s"})
+		if err != nil {
+			return err
+		}
+		if l, err := c.Ledger(t.Context(), "orders"); err != nil || l.Emitters[0].Pending > 0 {
+			return fmt.Errorf("%+v, %v", l, err)
+		}
+		return nil
+	})
+	dest.locked(func() { dest.status, dest.batchOf, dest.repeats = http.StatusOK, map[string]string{}, 0 })
+	return dest
+}
+
+func TestReplayJobsFromTheCommandLine(t *testing.T) {
+	t.Parallel()
+	g := startGroup(t, options{nodes: 1, single: true})
+	dest := finishedEvents(g, 1000, http.StatusNotFound)
+	out, _ := g.run(0, "", "dlq", "replay", "--channel", "orders", "--emitter", "w", "--error", "4xx", "--since", "2h", "--wait")
+	require.Regexp(t, `1000 +1000 +0 +0 +0 +0`, out)
+	out, warnings := g.run(0, "", "replay", "--channel", "orders", "--emitter", "w", "--since", "2h", "--dry-run")
+	require.Regexp(t, `1000 +10 +0 +0`, out)
+	require.Contains(t, warnings, "--new-ids")
+	g.run(0, "", "replay", "--channel", "orders", "--emitter", "w", "--since", "2h", "--new-ids", "--wait")
+	out, _ = g.run(0, "", "job", "list")
+	require.Regexp(t, `(?s)delivered +done.*dead_letters +done`, out)
+	out, _ = g.run(0, "", "channel", "show", "orders")
+	require.Contains(t, out, "w must remember ids for at least 1h5m15s")
+	dest.locked(func() {
+		require.Equal(t, 2000, len(dest.batchOf))
+		require.Equal(t, "3915", dest.window)
+	})
+}
+
+// With PENSTOCK_FULL=1, each job has a million events.
+func TestReplayJobSurvivesTheDeathOfOwnerAndLeader(t *testing.T) {
+	systems.Only(t)
+	n := 30_000
+	if os.Getenv("PENSTOCK_FULL") == "1" {
+		n = 1_000_000
+	}
+	t.Run(client.JobDelivered, func(t *testing.T) { replayThroughKills(t, client.JobDelivered, n, http.StatusOK) })
+	t.Run(client.JobDeadLetters, func(t *testing.T) { replayThroughKills(t, client.JobDeadLetters, n, http.StatusNotFound) })
+}
+
+func replayThroughKills(t *testing.T, kind string, n, status int) {
+	g := startGroup(t, options{env: []string{"PENSTOCK_DEAD_LETTER_MAX_BYTES=4GiB"}})
+	c, dest := g.client(), finishedEvents(g, n, status)
+	dest.locked(func() { dest.stallAt = n / 3 })
+	began := time.Now()
+	job, err := c.StartJob(t.Context(), client.JobRequest{Kind: kind, Channel: "orders", Emitter: "w", FromIndex: 1})
+	require.NoError(t, err)
+	follow := func(arrived, delivered int) {
+		eventually(t, 3*time.Minute, "the job's progress", func() error {
+			now, err := c.Job(t.Context(), job.ID)
+			if err != nil {
+				return err
+			}
+			require.GreaterOrEqual(t, now.Delivered, job.Delivered, "progress went back")
+			job = now
+			dest.locked(func() {
+				require.LessOrEqual(t, int(job.Delivered), len(dest.batchOf))
+				if len(dest.batchOf) < arrived || int(job.Delivered) < delivered {
+					err = fmt.Errorf("%d arrived: %+v", len(dest.batchOf), job)
+				}
+			})
+			return err
+		})
+	}
+	owner := func() *proc {
+		owners, err := ownersOf(g, "orders")
+		require.NoError(t, err)
+		return g.byID(owners[0])
+	}
+
+	follow(n/3, 1)
+	first := owner()
+	first.kill() // it stays down, so another node must take over
+	dest.locked(func() { dest.stallAt = 2 * n / 3 })
+	follow(2*n/3, n/3)
+	both := slices.Compact([]*proc{g.leader(), owner()})
+	for _, p := range both {
+		p.kill()
+	}
+	dest.locked(func() { dest.stallAt = 0 })
+	for _, p := range append(both, first) {
+		p.start()
+	}
+	follow(n, n)
+
+	dest.locked(func() {
+		t.Logf("%d events in %s, %d repeated", n, time.Since(began).Round(time.Second), dest.repeats)
+		require.Equal(t, n, len(dest.batchOf))
+		for i := range n {
+			require.NotEmpty(t, dest.batchOf[fmt.Sprint("k-", i)], "event %d", i)
+		}
+		require.Positive(t, dest.repeats)
+		require.Zero(t, dest.changed, "repeats with another batch id")
+	})
+	g.run(0, "", "job", "show", job.ID, "--wait")
+	require.EqualValues(t, n, waitDelivered(t, c, "orders", time.Minute).Emitters[0].Delivered)
+}
