@@ -916,6 +916,164 @@ paths:
           $ref: '#/components/responses/Problem'
       security:
         - token: []
+  /v1/jobs:
+    get:
+      description: Needs viewer.
+      parameters:
+        - in: query
+          name: stale
+          schema:
+            type: boolean
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                properties:
+                  jobs:
+                    items:
+                      $ref: '#/components/schemas/Job'
+                    type: array
+                type: object
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+    post:
+      description: Needs operator.
+      parameters:
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/jobRequest'
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Job'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/jobs/{id}:
+    get:
+      description: Needs viewer.
+      parameters:
+        - in: path
+          name: id
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: stale
+          schema:
+            type: boolean
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Job'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/jobs/{id}/cancel:
+    post:
+      description: Needs operator.
+      parameters:
+        - in: path
+          name: id
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                type: object
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/jobs/{id}/pause:
+    post:
+      description: Needs operator.
+      parameters:
+        - in: path
+          name: id
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                type: object
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/jobs/{id}/resume:
+    post:
+      description: Needs operator.
+      parameters:
+        - in: path
+          name: id
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                type: object
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
   /v1/sources/{channel}/{source}/pause:
     post:
       description: Needs operator.
@@ -1023,6 +1181,10 @@ components:
           items:
             $ref: '#/components/schemas/ActStatus'
           type: array
+        warnings:
+          items:
+            type: string
+          type: array
       type: object
     ActStatus:
       properties:
@@ -1090,6 +1252,27 @@ components:
           format: int64
           type: integer
       type: object
+    Blocker:
+      properties:
+        attempts:
+          format: int64
+          type: integer
+        dead_letter_id:
+          type: string
+        event_id:
+          type: string
+        last_reason:
+          type: string
+        last_response:
+          type: string
+        last_status:
+          format: int64
+          type: integer
+        position:
+          type: string
+        state:
+          type: string
+      type: object
     Channel:
       properties:
         accepted:
@@ -1102,6 +1285,10 @@ components:
           type: integer
         name:
           type: string
+        repeat_windows:
+          additionalProperties:
+            type: string
+          type: object
         spec: {}
         version:
           format: int64
@@ -1209,6 +1396,9 @@ components:
           type: string
         event_source:
           type: string
+        events:
+          format: int64
+          type: integer
         id:
           type: string
         owner:
@@ -1258,6 +1448,8 @@ components:
           type: string
         last_reason:
           type: string
+        last_response:
+          type: string
         last_status:
           format: int64
           type: integer
@@ -1269,6 +1461,8 @@ components:
           type: string
         state:
           type: string
+        waits_for:
+          $ref: '#/components/schemas/Blocker'
       type: object
     Explained:
       properties:
@@ -1299,6 +1493,70 @@ components:
           type: string
         webhook_id:
           type: string
+      type: object
+    Job:
+      properties:
+        actor:
+          type: string
+        channel:
+          type: string
+        delivered:
+          format: int64
+          type: integer
+        detail:
+          type: string
+        emitter:
+          type: string
+        ended_at:
+          type: string
+        failed:
+          format: int64
+          type: integer
+        failures:
+          items:
+            $ref: '#/components/schemas/JobFailure'
+          type: array
+        gone:
+          format: int64
+          type: integer
+        id:
+          type: string
+        kind:
+          type: string
+        pending:
+          format: int64
+          type: integer
+        selection:
+          type: string
+        skipped:
+          format: int64
+          type: integer
+        started_at:
+          type: string
+        state:
+          type: string
+        to:
+          type: string
+        total:
+          format: int64
+          type: integer
+        warnings:
+          items:
+            type: string
+          type: array
+      type: object
+    JobFailure:
+      properties:
+        events:
+          format: int64
+          type: integer
+        position:
+          type: string
+        reason:
+          type: string
+        status:
+          format: int64
+          type: integer
       type: object
     Ledger:
       properties:
@@ -1604,6 +1862,8 @@ components:
           type: string
         plugin:
           $ref: '#/components/schemas/SpecPlugin'
+        rate:
+          type: string
         retry:
           $ref: '#/components/schemas/SpecRetry'
         start:
@@ -1749,6 +2009,36 @@ components:
           additionalProperties:
             type: string
           type: object
+      type: object
+    jobRequest:
+      properties:
+        channel:
+          type: string
+        dry_run:
+          type: boolean
+        emitter:
+          type: string
+        error:
+          type: string
+        force:
+          type: boolean
+        from_index:
+          format: int64
+          type: integer
+        kind:
+          type: string
+        new_ids:
+          type: boolean
+        rate:
+          type: string
+        reason:
+          type: string
+        since:
+          type: string
+        to:
+          type: string
+        type:
+          type: string
       type: object
     memberRequest:
       properties:
