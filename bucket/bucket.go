@@ -1,0 +1,131 @@
+package bucket
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+const (
+	// One attempt may take requestTimeout, plus the time for its bytes at slowestRate. The head has less, so that
+	// one hung beat does not cause a take-over.
+	requestTimeout = 5 * time.Second
+	headTimeout    = 2 * time.Second
+	slowestRate    = 512 << 10 // bytes per second
+
+	firstPause, longestPause = 20 * time.Millisecond, 500 * time.Millisecond
+)
+
+// Bucket sends requests to a Store, and repeats each one until it has a definite answer or its context ends.
+// It is safe for concurrent use.
+type Bucket struct {
+	store    Store
+	metrics  *Metrics
+	logger   *slog.Logger
+	warnings rate.Sometimes
+	// probing makes ErrRefused final. Later it counts as an outage, because credentials get renewed.
+	probing bool
+}
+
+// Open checks that the store honours conditional writes, and returns ErrUnsuited or ErrRefused otherwise. It
+// waits for an unreachable store until ctx ends.
+func Open(ctx context.Context, store Store, metrics *Metrics, logger *slog.Logger) (*Bucket, error) {
+	b := &Bucket{store: store, metrics: metrics, logger: logger, warnings: rate.Sometimes{Interval: 10 * time.Second}, probing: true}
+	if err := b.probe(ctx); err != nil {
+		return nil, fmt.Errorf("probe the store: %w", err)
+	}
+	b.probing = false
+	return b, nil
+}
+
+// retry calls attempt, which returns the bytes that it moved. size is an estimate of those.
+func (b *Bucket) retry(ctx context.Context, method, key string, size int, attempt func(context.Context) (int, error)) error {
+	timeout := requestTimeout + time.Duration(size/slowestRate)*time.Second
+	if key == headKey {
+		timeout = headTimeout
+	}
+	for pause := firstPause; ctx.Err() == nil; pause = min(2*pause, longestPause) {
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		began := time.Now()
+		moved, err := attempt(limited)
+		cancel()
+		definite := err == nil || errors.Is(err, ErrNotFound) || errors.Is(err, ErrCondition)
+		b.metrics.request(method, key, moved, time.Since(began), !definite && ctx.Err() == nil)
+		switch {
+		case err == nil:
+			return nil
+		case definite, b.probing && errors.Is(err, ErrRefused):
+			return fmt.Errorf("%s %s: %w", method, key, err)
+		case ctx.Err() == nil:
+			b.warnings.Do(func() {
+				b.logger.Warn("a request to the bucket failed; retrying", "method", method, "key", key, "error", err)
+			})
+			sleep(ctx, pause/2+rand.N(pause/2))
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (b *Bucket) get(ctx context.Context, key string, size int) (data []byte, version string, err error) {
+	err = b.retry(ctx, methodGet, key, size, func(ctx context.Context) (int, error) {
+		data, version, err = b.store.Get(ctx, key)
+		return len(data), err
+	})
+	return data, version, err
+}
+
+// put returns ErrCondition only if the object is missing or has other bytes. A failed condition alone proves
+// nothing, because an earlier attempt may have succeeded and lost its answer. No two writers send the same bytes.
+func (b *Bucket) put(ctx context.Context, key string, data []byte, ifVersion string) (version string, err error) {
+	failed := b.retry(ctx, methodPut, key, len(data), func(ctx context.Context) (int, error) {
+		version, err = b.store.Put(ctx, key, data, ifVersion)
+		return len(data), err
+	})
+	if !errors.Is(failed, ErrCondition) {
+		return version, failed
+	}
+	found, version, err := b.get(ctx, key, len(data))
+	if errors.Is(err, ErrNotFound) || err == nil && !bytes.Equal(found, data) {
+		return "", failed
+	}
+	return version, err
+}
+
+func (b *Bucket) delete(ctx context.Context, key string) error {
+	return b.retry(ctx, methodDelete, key, 0, func(ctx context.Context) (int, error) { return 0, b.store.Delete(ctx, key) })
+}
+
+// list calls visit for each page of the objects under prefix.
+func (b *Bucket) list(ctx context.Context, prefix string, visit func([]Listed) error) error {
+	for page := ""; ; {
+		var objects []Listed
+		var next string
+		err := b.retry(ctx, methodList, prefix, 0, func(ctx context.Context) (_ int, err error) {
+			objects, next, err = b.store.List(ctx, prefix, page)
+			return 0, err
+		})
+		if err != nil {
+			return err
+		}
+		if err := visit(objects); err != nil || next == "" {
+			return err
+		}
+		page = next
+	}
+}
+
+// sleep returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,107 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"time"
+)
+
+const (
+	pollEvery = 250 * time.Millisecond
+	// longestRound is the most that one poll adds to the holder's silence. A slow poll suggests that the bucket was
+	// away, and then the holder could not write either.
+	longestRound = time.Second
+)
+
+// Config describes a process that wants to write the log. All fields are required.
+type Config struct {
+	Holder Holder
+	// Flush is the least time between two log objects, unless the second one is full.
+	Flush time.Duration
+	// Waiting is called after each poll that found the log held by another process.
+	Waiting func(Head)
+}
+
+// TakeOver follows the log until its holder has released it or is silent, and then claims it. The replica then has
+// every entry. The caller must close the Writer, which outlives ctx.
+func (f *Follower) TakeOver(ctx context.Context, cfg Config) (*Writer, error) {
+	for {
+		h, err := f.awaitVacancy(ctx, cfg.Waiting)
+		if err != nil {
+			return nil, err
+		}
+		if w, err := f.claim(ctx, h, cfg); !errors.Is(err, ErrFenced) {
+			return w, err
+		}
+	}
+}
+
+// awaitVacancy returns a head that is released, or was written at least takeOverAfter ago.
+func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, error) {
+	var seen Head
+	var silence time.Duration
+	for polled := time.Now(); ; sleep(ctx, pollEvery) {
+		h, err := f.CatchUp(ctx)
+		if err != nil {
+			return h, err
+		}
+		silence, polled = silence+min(time.Since(polled), longestRound), time.Now()
+		if h.Nonce != seen.Nonce {
+			seen, silence = h, 0
+			f.bucket.metrics.sawNewObject(h.Epoch)
+		}
+		if h.Released || silence >= takeOverAfter {
+			return h, nil
+		}
+		waiting(h)
+	}
+}
+
+// claim takes the log over. The follower must have caught up with h.
+func (f *Follower) claim(ctx context.Context, h Head, cfg Config) (*Writer, error) {
+	began := time.Now()
+	h.Epoch, h.Holder, h.Released = h.Epoch+1, cfg.Holder, false
+	h, err := f.bucket.writeHead(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	failed := f.fence(ctx, h.Epoch)
+	// A successor may have collected the objects meanwhile. The end that we found, or the damage, is then false.
+	if err := cmp.Or(f.bucket.stillHeld(ctx, h), failed); err != nil {
+		f.at, f.epoch = Mark{}, 0
+		return nil, err
+	}
+	return newWriter(f.bucket, h, began, f.at, cfg.Flush), nil
+}
+
+// fence reads to the end of the log, and occupies every number that an earlier writer may still be sending.
+func (f *Follower) fence(ctx context.Context, epoch uint64) error {
+	if err := f.readLog(ctx, math.MaxUint64); !errors.Is(err, ErrNotFound) {
+		return err
+	}
+	if last, _ := f.replica.Last(); last != f.at.Index {
+		return damaged("the log ends at entry %d, but this node has %d: was the bucket rolled back?", f.at.Index, last)
+	}
+	for covered := 0; covered < window && f.epoch <= epoch; {
+		fence := segment{cluster: f.cluster, epoch: epoch, number: f.at.Number + 1}
+		_, err := f.bucket.put(ctx, logKey(fence.number), fence.encode(), Absent)
+		switch {
+		case err == nil:
+			err = f.take(fence)
+		case errors.Is(err, ErrCondition): // the object is live before our first fence, and dead after it
+			err = required(f.readLog(ctx, fence.number))
+		}
+		if err != nil {
+			return err
+		}
+		if f.epoch == epoch {
+			covered++
+		}
+	}
+	if f.epoch > epoch {
+		return damaged("the log has epoch %d, but the head has %d: was the head rolled back?", f.epoch, epoch)
+	}
+	return nil
+}

@@ -1,0 +1,105 @@
+package bucket
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+)
+
+const deletesAtOnce = 8
+
+// Collector replaces log objects with packs and a snapshot, and deletes the objects that are no longer needed.
+// It is not safe for concurrent use.
+type Collector struct {
+	writer    *Writer
+	key       string // of the catalog
+	catalog   catalog
+	collected Mark
+}
+
+// Collector reads the catalog. Call it only once.
+func (w *Writer) Collector(ctx context.Context) (*Collector, error) {
+	c, err := w.bucket.catalog(ctx, w.claimed)
+	if err != nil {
+		return nil, cmp.Or(w.Confirm(ctx), err) // a successor may have deleted it
+	}
+	return &Collector{writer: w, key: w.claimed.Catalog, catalog: c, collected: w.claimed.Collected}, nil
+}
+
+// Collected returns the mark of the last collection.
+func (c *Collector) Collected() Mark { return c.collected }
+
+// Snapshot describes the snapshot in the bucket. It is zero if there is none.
+func (c *Collector) Snapshot() Snapshot { return c.catalog.Snapshot }
+
+// Collect frees the log objects up to a mark, which is a result of Writer.Durable and not before Collected. A new
+// snapshot also frees the packs up to its base. The log stays complete if Collect fails at any point.
+func (c *Collector) Collect(ctx context.Context, upTo Mark, src Source) error {
+	src.Snapshot = c.notBefore(src.Snapshot)
+	p := &packer{bucket: c.writer.bucket, head: c.writer.claimed, catalog: c.catalog}
+	key, err := p.write(ctx, src, upTo.Index)
+	if err != nil {
+		return err
+	}
+	// The point of no return. A fenced holder fails here, before it deletes anything.
+	if err := c.writer.changeHead(func(h *Head) { h.Catalog, h.Collected = key, upTo }); err != nil {
+		return err
+	}
+	c.key, c.catalog, c.collected = key, p.catalog, upTo
+	return c.sweep(ctx)
+}
+
+// notBefore keeps the base from going down, because the entries below it are gone.
+func (c *Collector) notBefore(s Snapshot) Snapshot {
+	if old := c.catalog.Snapshot; s.Base < old.Base {
+		s.Base, s.BaseTerm = old.Base, old.BaseTerm
+	}
+	return s
+}
+
+// sweep also deletes the leftovers of interrupted collections.
+func (c *Collector) sweep(ctx context.Context) error {
+	b, stored := c.writer.bucket, int64(0)
+	listed := map[string]bool{c.key: true}
+	for _, p := range slices.Concat(c.catalog.State, c.catalog.Packs) {
+		listed[p.Key] = true
+	}
+	err := b.list(ctx, "", func(objects []Listed) error {
+		var deletes errgroup.Group
+		deletes.SetLimit(deletesAtOnce)
+		for _, o := range objects {
+			if listed[o.Key] || !c.mayDelete(o) {
+				stored += o.Bytes
+				continue
+			}
+			deletes.Go(func() error { return b.delete(ctx, o.Key) })
+		}
+		return deletes.Wait()
+	})
+	if err == nil {
+		b.metrics.stored.Store(stored)
+	}
+	return err
+}
+
+// mayDelete judges an object that the catalog does not list. It is right even after a take-over, because a
+// successor uses only the objects of our catalog and those of higher epochs.
+func (c *Collector) mayDelete(o Listed) bool {
+	kind, name, _ := strings.Cut(o.Key, "/")
+	digits, _, _ := strings.Cut(name, "-")
+	n, err := strconv.ParseUint(digits, 10, 64)
+	if err != nil || len(digits) != 20 {
+		return false // not ours
+	}
+	switch kind + "/" {
+	case logPrefix:
+		return n <= c.collected.Number && o.Bytes > fenceBytes
+	case packPrefix, snapshotPrefix, catalogPrefix:
+		return n <= c.writer.claimed.Epoch
+	}
+	return false
+}

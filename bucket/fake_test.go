@@ -1,0 +1,173 @@
+package bucket
+
+import (
+	"context"
+	"crypto/md5"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// objects is the content of a fake store.
+type objects struct {
+	mu   sync.Mutex
+	data map[string][]byte
+	// These make the store overwrite in spite of a condition.
+	ignoresAbsent, ignoresVersion bool
+}
+
+func etag(data []byte) string {
+	if data == nil {
+		return Absent
+	}
+	return fmt.Sprintf("%x", md5.Sum(data))
+}
+
+func (o *objects) keys(prefix string) []string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(o.data)), func(k string) bool { return !strings.HasPrefix(k, prefix) })
+}
+
+// fault is the fate of one request.
+type fault struct {
+	delay      time.Duration // the request takes effect after this, even if its sender is gone
+	refusal    error         // the request has no effect
+	answerLost bool
+}
+
+type faults func(method, key string) fault
+
+var (
+	err409 = errors.New("409 ConditionalRequestConflict")
+	err503 = errors.New("503 SlowDown")
+)
+
+func healthy(string, string) fault { return fault{delay: 10 * time.Millisecond} }
+func away(string, string) fault    { return fault{refusal: err503} }
+
+// only applies f to the requests with the given method and prefix.
+func only(method, prefix string, f fault) faults {
+	return func(m, key string) fault {
+		if m == method && strings.HasPrefix(key, prefix) {
+			return f
+		}
+		return healthy(m, key)
+	}
+}
+
+func flaky(r *rand.Rand) faults {
+	return func(string, string) fault {
+		f := fault{delay: time.Duration(r.ExpFloat64() * float64(40*time.Millisecond))}
+		switch r.IntN(40) {
+		case 0:
+			f.delay = time.Duration(r.IntN(30)) * time.Second
+		case 1, 2:
+			f.refusal = err409
+		case 3, 4:
+			f.refusal = err503
+		case 5, 6, 7:
+			f.answerLost = true
+		}
+		return f
+	}
+}
+
+// fakeStore is one process's connection to the objects.
+type fakeStore struct {
+	*objects
+	faults faults         // guarded by mu
+	count  map[string]int // requests by method; guarded by mu
+}
+
+func (s *fakeStore) set(f faults) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.faults = f
+}
+
+// takeCount returns the requests since the last call.
+func (s *fakeStore) takeCount() map[string]int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer clear(s.count)
+	return maps.Clone(s.count)
+}
+
+type answer struct {
+	data   []byte
+	listed []Listed
+	err    error
+}
+
+func (s *fakeStore) request(ctx context.Context, method, key string, effect func() answer) answer {
+	s.mu.Lock()
+	f := s.faults(method, key)
+	s.count[method]++
+	s.mu.Unlock()
+	if f.refusal != nil {
+		return answer{err: f.refusal}
+	}
+	done := make(chan answer, 1)
+	time.AfterFunc(f.delay, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		done <- effect()
+	})
+	select {
+	case a := <-done:
+		if f.answerLost {
+			return answer{err: errors.New("connection reset")}
+		}
+		return a
+	case <-ctx.Done():
+		return answer{err: ctx.Err()}
+	}
+}
+
+func (s *fakeStore) Put(ctx context.Context, key string, data []byte, ifVersion string) (string, error) {
+	a := s.request(ctx, methodPut, key, func() answer {
+		ignored := ifVersion == Absent && s.ignoresAbsent || ifVersion != Absent && s.ignoresVersion
+		if !ignored && etag(s.data[key]) != ifVersion {
+			return answer{err: ErrCondition}
+		}
+		s.data[key] = data
+		return answer{data: data}
+	})
+	return etag(a.data), a.err
+}
+
+func (s *fakeStore) Get(ctx context.Context, key string) ([]byte, string, error) {
+	a := s.request(ctx, methodGet, key, func() answer {
+		if s.data[key] == nil {
+			return answer{err: ErrNotFound}
+		}
+		return answer{data: s.data[key]}
+	})
+	return a.data, etag(a.data), a.err
+}
+
+func (s *fakeStore) Delete(ctx context.Context, key string) error {
+	return s.request(ctx, methodDelete, key, func() answer { delete(s.data, key); return answer{} }).err
+}
+
+func (s *fakeStore) List(ctx context.Context, prefix, page string) ([]Listed, string, error) {
+	const pageSize = 20
+	a := s.request(ctx, methodList, prefix, func() (a answer) {
+		for _, key := range slices.Sorted(maps.Keys(s.data)) {
+			if key > page && strings.HasPrefix(key, prefix) && len(a.listed) < pageSize {
+				a.listed = append(a.listed, Listed{key, int64(len(s.data[key]))})
+			}
+		}
+		return a
+	})
+	if len(a.listed) < pageSize {
+		return a.listed, "", a.err
+	}
+	return a.listed, a.listed[pageSize-1].Key, nil
+}

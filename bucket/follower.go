@@ -1,0 +1,172 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/google/uuid"
+)
+
+// Replica is a follower's copy of the log. It receives only durable entries, and must hold no others.
+type Replica interface {
+	// Last returns the last entry's index and term, or zeros.
+	Last() (index, term uint64)
+	// Restore replaces all content with a state, and an empty log that ends at s.Base.
+	Restore(s Snapshot, state io.Reader) error
+	// Append adds the entries that follow Last. The state may already include them.
+	Append(entries []Entry) error
+}
+
+// Follower copies the log into a Replica. It is not safe for concurrent use.
+type Follower struct {
+	bucket  *Bucket
+	cluster uuid.UUID
+	replica Replica
+	at      Mark   // read up to here; the replica may be further
+	epoch   uint64 // the highest of the objects read
+}
+
+// Follow returns a follower of the given cluster's log.
+func (b *Bucket) Follow(cluster uuid.UUID, replica Replica) *Follower {
+	return &Follower{bucket: b, cluster: cluster, replica: replica}
+}
+
+// CatchUp reads the head, and copies the log up to its Durable mark. It writes nothing to the bucket.
+func (f *Follower) CatchUp(ctx context.Context) (Head, error) {
+	h, err := f.bucket.existingHead(ctx)
+	for err == nil {
+		failed := f.readThrough(ctx, h)
+		if !errors.Is(failed, ErrDamaged) {
+			return h, failed
+		}
+		// A collection may have deleted the objects meanwhile.
+		catalog := h.Catalog
+		if h, err = f.bucket.existingHead(ctx); err == nil && h.Catalog == catalog {
+			return h, failed
+		}
+	}
+	return h, err
+}
+
+func (f *Follower) readThrough(ctx context.Context, h Head) error {
+	if h.ClusterID != f.cluster {
+		return damaged("the head now belongs to cluster %x", h.ClusterID[:])
+	}
+	if f.at.Number < h.Collected.Number || f.at.Index < h.Collected.Index {
+		if err := f.readCatalog(ctx, h); err != nil {
+			return err
+		}
+		f.at, f.epoch = h.Collected, 0
+	}
+	if err := f.readLog(ctx, h.Durable.Number); err != nil {
+		return required(err)
+	}
+	if f.at.Index < h.Durable.Index {
+		return damaged("the log ends at entry %d, but had reached %d", f.at.Index, h.Durable.Index)
+	}
+	return nil
+}
+
+// readLog reads the log objects up to the number last. It returns ErrNotFound at the first free number.
+func (f *Follower) readLog(ctx context.Context, last uint64) error {
+	first := f.at.Number + 1
+	if last < first {
+		return nil
+	}
+	objects := f.bucket.fetch(ctx, last-first+1, logObjectsAhead, objectBytes, func(i uint64) string { return logKey(first + i) })
+	defer objects.close()
+	for f.at.Number < last {
+		s, err := f.nextSegment(objects, f.at.Number+1)
+		if err != nil {
+			return err
+		}
+		if err := f.take(s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *Follower) nextSegment(objects *fetcher, number uint64) (segment, error) {
+	key, data, err := objects.next()
+	if err != nil {
+		return segment{}, err
+	}
+	s, err := decodeSegment(key, data)
+	if err == nil && (s.cluster != f.cluster || s.number != number) {
+		err = damaged("%s holds object %d of cluster %x", key, s.number, s.cluster[:])
+	}
+	return s, err
+}
+
+// take moves past the next log object.
+func (f *Follower) take(s segment) error {
+	if s.epoch >= f.epoch && len(s.entries) > 0 { // a lower epoch lies behind a fence, and was never acknowledged
+		if first := s.entries[0].Index; first != f.at.Index+1 {
+			return damaged("%s begins with entry %d, want %d", logKey(s.number), first, f.at.Index+1)
+		}
+		if err := f.deliver(s.entries); err != nil {
+			return err
+		}
+		f.at.Index += uint64(len(s.entries))
+	}
+	f.at.Number, f.epoch = s.number, max(f.epoch, s.epoch)
+	return nil
+}
+
+// deliver appends the entries that the replica lacks.
+func (f *Follower) deliver(entries []Entry) error {
+	last, term := f.replica.Last()
+	for i, e := range entries {
+		switch {
+		case e.Index == last && e.Term != term:
+			return damaged("entry %d has term %d, but this node has applied it with term %d: was the bucket rolled back?", last, e.Term, term)
+		case e.Index == last+1:
+			return f.replica.Append(entries[i:])
+		case e.Index > last:
+			return damaged("entries %d to %d are missing", last+1, e.Index-1)
+		}
+	}
+	return nil
+}
+
+// readCatalog brings the replica up to h.Collected from the snapshot and the packs.
+func (f *Follower) readCatalog(ctx context.Context, h Head) error {
+	last, _ := f.replica.Last()
+	if last >= h.Collected.Index {
+		return nil
+	}
+	c, err := f.bucket.catalog(ctx, h)
+	if err != nil {
+		return err
+	}
+	if last < c.Snapshot.Base {
+		if err := f.restore(ctx, c); err != nil {
+			return err
+		}
+	}
+	needed := c.packsAfter(last)
+	packs := f.bucket.fetchParts(ctx, needed)
+	defer packs.close()
+	for range needed {
+		s, err := f.nextSegment(packs, 0)
+		if err != nil {
+			return required(err)
+		}
+		if err := f.deliver(s.entries); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *Follower) restore(ctx context.Context, c catalog) error {
+	state := &stateReader{parts: f.bucket.fetchParts(ctx, c.State)}
+	defer state.parts.close()
+	err := f.replica.Restore(c.Snapshot, state)
+	if err != nil && state.err != nil && state.err != io.EOF {
+		return state.err // the replica need not wrap the errors of its reader
+	}
+	return err
+}

@@ -1,0 +1,67 @@
+package bucket
+
+import (
+	"bytes"
+	"flag"
+	"os"
+	"testing"
+
+	"github.com/google/uuid"
+	"github.com/stretchr/testify/require"
+)
+
+var update = flag.Bool("update", false, "write the fixtures of a new format version")
+
+var sampleSegment = segment{cluster: uuid.UUID{1}, epoch: 2, number: 9, entries: []Entry{
+	{Index: 5, Term: 2 << 16, Type: 1, Data: []byte{}}, {Index: 6, Term: 2 << 16, Data: []byte("command")},
+}}
+
+func checkFixture[T any](t *testing.T, name string, want T, encoded []byte, decode func([]byte) (T, error)) {
+	path := "testdata/" + name + ".v1"
+	if *update {
+		require.NoError(t, os.WriteFile(path, encoded, 0o644))
+	}
+	data, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.Equal(t, data, encoded)
+	got, err := decode(data)
+	require.NoError(t, err)
+	require.Equal(t, want, got)
+	for i := range data {
+		flipped := bytes.Clone(data)
+		flipped[i] ^= 1
+		for _, bad := range [][]byte{flipped, data[:i]} {
+			_, err = decode(bad)
+			require.ErrorIs(t, err, ErrDamaged, "%s, byte %d", name, i)
+		}
+	}
+	data[4]++
+	_, err = decode(endFrame(data[:len(data)-4]))
+	require.ErrorIs(t, err, ErrTooNew)
+}
+
+func TestFixturesDecodeAndEveryDamagedByteIsNoticed(t *testing.T) {
+	h := Head{
+		ClusterID: uuid.UUID{1}, ClusterName: "prod", Epoch: 2, Holder: Holder{"a", "a:7070"}, Released: true, Nonce: uuid.UUID{3},
+		Catalog: "catalog/c", Collected: Mark{8, 4}, Durable: Mark{9, 6},
+	}
+	c := catalog{Snapshot: Snapshot{4, 2, 1}, State: []part{{"snapshot/s", 17, 0}}, Packs: []part{{"pack/p", 99, 4}}}
+	state := []byte("state")
+	checkFixture(t, "log", sampleSegment, sampleSegment.encode(), func(b []byte) (segment, error) { return decodeSegment("", b) })
+	checkFixture(t, "head", h, encodeJSON(headMagic, h), func(b []byte) (Head, error) { return decodeJSON[Head]("", headMagic, b) })
+	checkFixture(t, "catalog", c, encodeJSON(catalogMagic, c), func(b []byte) (catalog, error) { return decodeJSON[catalog]("", catalogMagic, b) })
+	checkFixture(t, "snapshot", state, frame(snapshotMagic, state), func(b []byte) ([]byte, error) { return unframe("", snapshotMagic, b) })
+}
+
+func FuzzSegment(f *testing.F) {
+	body, _ := unframe("", segmentMagic, sampleSegment.encode())
+	for i := range len(body) + 1 {
+		f.Add(body[:i])
+	}
+	f.Fuzz(func(t *testing.T, body []byte) {
+		data := frame(segmentMagic, body)
+		if s, err := decodeSegment("", data); err == nil {
+			require.Equal(t, data, s.encode())
+		}
+	})
+}

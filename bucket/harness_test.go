@@ -1,0 +1,122 @@
+package bucket
+
+import (
+	"bytes"
+	"context"
+	"encoding/gob"
+	"fmt"
+	"io"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+const testFlush = 100 * time.Millisecond
+
+var quiet = slog.New(slog.DiscardHandler)
+
+// simulate runs a test in simulated time, with an empty store.
+func simulate(t *testing.T, test func(*testing.T, *objects)) {
+	synctest.Test(t, func(t *testing.T) { test(t, &objects{data: map[string][]byte{}}) })
+}
+
+func (o *objects) connect() *fakeStore {
+	return &fakeStore{objects: o, faults: healthy, count: map[string]int{}}
+}
+
+// process is one user of the log. Its state is the list of all entries, so a snapshot loses none.
+type process struct {
+	*Writer
+	t         *testing.T
+	store     *fakeStore
+	follower  *Follower
+	collector *Collector
+	entries   []Entry
+	restores  int
+}
+
+func newProcess(t *testing.T, o *objects) *process {
+	p := &process{t: t, store: o.connect()}
+	b, err := Open(t.Context(), p.store, NewMetrics(nil), quiet)
+	require.NoError(t, err)
+	h, err := b.Create(t.Context(), "test")
+	require.NoError(t, err)
+	p.follower = b.Follow(h.ClusterID, (*memReplica)(p))
+	return p
+}
+
+func newHolder(t *testing.T, o *objects) *process {
+	p := newProcess(t, o)
+	require.NoError(t, p.takeOver(t.Context()))
+	return p
+}
+
+func (p *process) takeOver(ctx context.Context) (err error) {
+	if p.Writer, err = p.follower.TakeOver(ctx, Config{Flush: testFlush, Waiting: func(Head) {}}); err != nil {
+		return err
+	}
+	p.t.Cleanup(p.Close)
+	p.collector, err = p.Collector(ctx)
+	return err
+}
+
+// add appends an entry without waiting. Its term is the epoch, so no other process makes the same one.
+func (p *process) add(size int) uint64 {
+	e := Entry{Index: uint64(len(p.entries) + 1), Term: p.claimed.Epoch}
+	e.Data = fmt.Append(make([]byte, size), e.Index)
+	p.entries = append(p.entries, e)
+	_ = p.Append(e) // WaitDurable reports a writer that has ended
+	return e.Index
+}
+
+// write adds one log object per entry.
+func (p *process) write(entries int) {
+	for range entries {
+		require.NoError(p.t, p.WaitDurable(p.add(0), nil))
+	}
+}
+
+// source has a snapshot that needs the entries after base, unless base is 0.
+func (p *process) source(base uint64) Source {
+	src := Source{Entry: func(index uint64) (Entry, error) { return p.entries[index-1], nil }}
+	if base > 0 {
+		var state bytes.Buffer
+		index := p.Durable().Index
+		require.NoError(p.t, gob.NewEncoder(&state).Encode(p.entries[:index]))
+		src.State, src.Snapshot = &state, Snapshot{Index: index, Base: base, BaseTerm: p.entries[base-1].Term}
+	}
+	return src
+}
+
+func (p *process) collect(ctx context.Context, base uint64) error {
+	return p.collector.Collect(ctx, p.Durable(), p.source(base))
+}
+
+type memReplica process
+
+func (r *memReplica) Last() (index, term uint64) {
+	if len(r.entries) == 0 {
+		return 0, 0
+	}
+	return uint64(len(r.entries)), r.entries[len(r.entries)-1].Term
+}
+
+func (r *memReplica) Restore(s Snapshot, state io.Reader) error {
+	var all []Entry
+	if err := gob.NewDecoder(state).Decode(&all); err != nil {
+		return err
+	}
+	r.entries, r.restores = all[:s.Base], r.restores+1
+	return nil
+}
+
+func (r *memReplica) Append(entries []Entry) error {
+	r.entries = append(r.entries, entries...)
+	return nil
+}

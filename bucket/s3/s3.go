@@ -1,0 +1,170 @@
+// Package s3 implements bucket.Store for Amazon S3 and compatible servers. It needs PutObject with If-None-Match
+// and If-Match, GetObject, DeleteObject and ListObjectsV2. The SDK's retries are off, because package bucket
+// repeats and counts requests itself.
+package s3
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/md5"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go"
+	"github.com/aws/smithy-go/logging"
+
+	"penstock/bucket"
+)
+
+// idleConnections is more than the number of requests that package bucket sends at once.
+const idleConnections = 32
+
+// Config names the place of a log.
+type Config struct {
+	Bucket string
+	Prefix string // without a slash at either end
+	// Region defaults to that of the AWS configuration, and then to us-east-1.
+	Region string
+	// Endpoint is the URL of a server other than Amazon's. The bucket's name then goes into the path.
+	Endpoint string
+}
+
+// Store implements bucket.Store.
+type Store struct {
+	client    *s3.Client
+	transport *http.Transport
+	bucket    *string
+	prefix    string
+}
+
+// Open finds credentials by the SDK's default chain. It sends no request to the bucket.
+func Open(ctx context.Context, cfg Config) (*Store, error) {
+	shared, err := config.LoadDefaultConfig(ctx, config.WithRegion(cfg.Region), config.WithLogger(logging.Nop{}),
+		config.WithHTTPClient(awshttp.NewBuildableClient()))
+	if err != nil {
+		return nil, fmt.Errorf("load the AWS configuration: %w", err)
+	}
+	if _, err := shared.Credentials.Retrieve(ctx); err != nil {
+		return nil, fmt.Errorf("find AWS credentials in the environment, the shared files or the machine's role: %w", err)
+	}
+	transport := shared.HTTPClient.(*awshttp.BuildableClient).GetTransport() // includes AWS_CA_BUNDLE
+	transport.MaxIdleConnsPerHost = idleConnections
+	client := s3.NewFromConfig(shared, func(o *s3.Options) {
+		o.Region = cmp.Or(o.Region, "us-east-1")
+		o.Retryer, o.RetryMaxAttempts = aws.NopRetryer{}, 0
+		// A followed redirect could turn a PUT into a GET, whose 200 would pass for a write.
+		o.HTTPClient = &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+		o.ContinueHeaderThresholdBytes = -1
+		// Many compatible servers lack the newer checksums. Content-MD5 and the objects' own CRCs replace them.
+		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
+		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+		if cfg.Endpoint != "" {
+			o.BaseEndpoint, o.UsePathStyle = &cfg.Endpoint, true
+		}
+	})
+	return &Store{client: client, transport: transport, bucket: &cfg.Bucket, prefix: cfg.Prefix + "/"}, nil
+}
+
+// Close closes idle connections.
+func (s *Store) Close() { s.transport.CloseIdleConnections() }
+
+// Put implements bucket.Store.
+func (s *Store) Put(ctx context.Context, key string, data []byte, ifVersion string) (string, error) {
+	sum := md5.Sum(data)
+	in := &s3.PutObjectInput{
+		Bucket: s.bucket, Key: aws.String(s.prefix + key), Body: bytes.NewReader(data),
+		ContentMD5: aws.String(base64.StdEncoding.EncodeToString(sum[:])),
+	}
+	if ifVersion == bucket.Absent {
+		in.IfNoneMatch = aws.String("*")
+	} else {
+		in.IfMatch = &ifVersion
+	}
+	out, err := s.client.PutObject(ctx, in)
+	switch err = classify(err); {
+	case errors.Is(err, bucket.ErrNotFound): // If-Match on a missing object
+		return "", bucket.ErrCondition
+	case err != nil:
+		return "", err
+	}
+	return versionOf(out.ETag)
+}
+
+// versionOf refuses an answer without an ETag, which may come from a proxy and not from the store.
+func versionOf(etag *string) (string, error) {
+	if aws.ToString(etag) == "" {
+		return "", fmt.Errorf("%w: the answer has no ETag", bucket.ErrRefused)
+	}
+	return *etag, nil
+}
+
+// Get implements bucket.Store.
+func (s *Store) Get(ctx context.Context, key string) ([]byte, string, error) {
+	out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: s.bucket, Key: aws.String(s.prefix + key)})
+	if err != nil {
+		return nil, "", classify(err)
+	}
+	defer out.Body.Close()
+	var data bytes.Buffer
+	data.Grow(int(min(max(aws.ToInt64(out.ContentLength), 0), bucket.MaxObjectBytes)) + bytes.MinRead)
+	if _, err := data.ReadFrom(io.LimitReader(out.Body, bucket.MaxObjectBytes)); err != nil { // a larger object fails its CRC
+		return nil, "", fmt.Errorf("read the object: %w", err)
+	}
+	version, err := versionOf(out.ETag)
+	return data.Bytes(), version, err
+}
+
+// Delete implements bucket.Store.
+func (s *Store) Delete(ctx context.Context, key string) error {
+	_, err := s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: s.bucket, Key: aws.String(s.prefix + key)})
+	if err = classify(err); !errors.Is(err, bucket.ErrNotFound) {
+		return err
+	}
+	return nil
+}
+
+// List implements bucket.Store.
+func (s *Store) List(ctx context.Context, prefix, page string) (objects []bucket.Listed, next string, err error) {
+	in := &s3.ListObjectsV2Input{Bucket: s.bucket, Prefix: aws.String(s.prefix + prefix)}
+	if page != "" {
+		in.ContinuationToken = &page
+	}
+	out, err := s.client.ListObjectsV2(ctx, in)
+	if err != nil {
+		return nil, "", classify(err)
+	}
+	for _, o := range out.Contents {
+		objects = append(objects, bucket.Listed{Key: strings.TrimPrefix(aws.ToString(o.Key), s.prefix), Bytes: aws.ToInt64(o.Size)})
+	}
+	return objects, aws.ToString(out.NextContinuationToken), nil
+}
+
+// classify finds the definite answers. A 409 is none: two conditional writes overlapped, and either may win. Nor
+// does a bare 404 mean that an object is missing, because a proxy may have sent it.
+func classify(err error) error {
+	var response *awshttp.ResponseError
+	var api smithy.APIError
+	if !errors.As(err, &response) {
+		return err
+	}
+	if errors.As(err, &api) && api.ErrorCode() == "NoSuchKey" {
+		return bucket.ErrNotFound
+	}
+	switch response.HTTPStatusCode() {
+	case http.StatusPreconditionFailed:
+		return bucket.ErrCondition
+	case http.StatusMovedPermanently, http.StatusNotModified, http.StatusBadRequest, http.StatusUnauthorized,
+		http.StatusForbidden, http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusNotImplemented:
+		return fmt.Errorf("%w: %w", bucket.ErrRefused, err)
+	}
+	return err
+}

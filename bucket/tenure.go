@@ -1,0 +1,70 @@
+package bucket
+
+import (
+	"context"
+	"time"
+)
+
+// Claimed returns the head with which this writer claimed the log.
+func (w *Writer) Claimed() Head { return w.claimed }
+
+// Tenure returns the time for which no other process will claim the log. It is negative if one may have done so.
+//
+// A claim replaces one particular version of the head, which the follower has seen for takeOverAfter. That version
+// is no older than our last successful beat. The promise needs clocks that run at about the same rate, so only
+// leases may rely on it.
+func (w *Writer) Tenure() time.Duration { return takeOverAfter - w.sinceBeat() }
+
+func (w *Writer) sinceBeat() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return time.Since(w.mu.beat)
+}
+
+// Confirm proves that no other process had claimed the log when the call began. It costs one GET and uses no clock.
+func (w *Writer) Confirm(ctx context.Context) error {
+	err := w.bucket.stillHeld(ctx, w.claimed)
+	if err != nil && ctx.Err() == nil {
+		w.stop(err)
+	}
+	return err
+}
+
+func (w *Writer) beatLoop() {
+	for sleep(w.ctx, beatEvery-w.sinceBeat()) {
+		_ = w.changeHead(func(*Head) {}) // an error ends the writer
+	}
+}
+
+// changeHead cannot be interrupted without ending the writer, because the head's version would then be unknown.
+func (w *Writer) changeHead(change func(*Head)) error {
+	var h Head
+	select {
+	case h = <-w.head:
+	case <-w.ctx.Done():
+		return w.Err()
+	}
+	change(&h)
+	h.Durable = w.Durable()
+	began := time.Now()
+	h, err := w.bucket.writeHead(w.ctx, h)
+	if err != nil {
+		w.stop(err)
+		return err
+	}
+	w.bucket.metrics.sawNewObject(h.Epoch)
+	w.mu.Lock()
+	w.mu.beat = began
+	w.mu.Unlock()
+	if !h.Released { // a later beat would only disturb the successor's claim
+		w.head <- h
+	}
+	return nil
+}
+
+// Release lets a follower take over at once, and closes the writer. The caller must no longer rely on Tenure.
+func (w *Writer) Release(ctx context.Context) error {
+	defer w.Close()
+	defer context.AfterFunc(ctx, func() { w.stop(ErrClosed) })()
+	return w.changeHead(func(h *Head) { h.Released = true })
+}
