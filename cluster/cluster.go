@@ -112,6 +112,9 @@ func (c *Cluster) assemble(log replica.Log, sm replica.StateMachine) (err error)
 	}, log, sm); err != nil {
 		return err
 	}
+	if c.cfg.Boundary == nil {
+		c.cfg.Boundary = disks{c.replica.Log}
+	}
 	c.view = &view{replica: c.replica}
 	c.replica.Log.Leads, c.replica.Floor.Stalled = c.view.leads, c.net.dropStalled
 	c.gossip = &gossiper{base: c.base, net: c.net, news: make(chan struct{}, 1)}

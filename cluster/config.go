@@ -54,6 +54,9 @@ type Config struct {
 	// ScrubEvery is the interval for checking old segments and snapshots for damage; 24 h. Negative turns it off.
 	ScrubEvery time.Duration
 
+	// Boundary is set if entries become durable elsewhere than on the voters' disks.
+	Boundary Boundary
+
 	// Clock is the machine's time; the zero value: clock.System.
 	Clock clock.Source
 

@@ -51,12 +51,13 @@ type proposalResult struct {
 
 // groupCommit packs waiting commands into log entries, and returns each command's result to its caller.
 type groupCommit struct {
-	apply  func(data []byte, timeout time.Duration) raft.ApplyFuture
-	build  func(commands [][]byte) []byte // the entry, with its stamp
-	target int                            // bytes of commands an entry aims at
-	pace   *hraft.Pacer                   // observes each entry; may be nil
-	notify chan struct{}
-	wg     sync.WaitGroup
+	apply   func(data []byte, timeout time.Duration) raft.ApplyFuture
+	build   func(commands [][]byte) []byte // the entry, with its stamp
+	target  int                            // bytes of commands an entry aims at
+	pace    *hraft.Pacer                   // observes each entry; may be nil
+	spacing time.Duration                  // see Boundary.EntrySpacing
+	notify  chan struct{}
+	wg      sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
@@ -108,15 +109,21 @@ func (g *groupCommit) propose(ctx context.Context, command []byte, leave func())
 
 // run builds entries until ctx ends. Commands that are still queued then fail with why.
 func (g *groupCommit) run(ctx context.Context, why *ProposeError) {
-	for {
+	var spaced <-chan time.Time
+	for due := false; ; {
 		if ctx.Err() == nil { // stop at once, because a later leader's stamps may be ahead of ours
-			if batch := g.take(); len(batch) > 0 {
+			if batch := g.take(due); len(batch) > 0 {
 				g.submit(batch)
+				if g.spacing > 0 {
+					due, spaced = false, time.After(g.spacing)
+				}
 				continue
 			}
 		}
 		select {
 		case <-g.notify:
+		case <-spaced:
+			due = true
 		case <-ctx.Done():
 			g.close(why)
 			return
@@ -126,10 +133,10 @@ func (g *groupCommit) run(ctx context.Context, why *ProposeError) {
 
 // take removes the commands of the next entry from the queue, or nothing if it is not time for one. A command past its deadline is
 // dropped here, the last moment at which that is certain.
-func (g *groupCommit) take() []*proposal {
+func (g *groupCommit) take(due bool) []*proposal {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.atWork >= entriesAtMost || g.mu.atWork >= entriesAtWork && g.mu.bytes < g.target {
+	if g.mu.atWork >= entriesAtMost || g.mu.atWork >= entriesAtWork && g.mu.bytes < g.target && !due {
 		return nil
 	}
 	var batch []*proposal

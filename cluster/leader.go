@@ -165,7 +165,7 @@ func (c *Cluster) newLeaderTerm(in *raftInstance, term uint64) *leaderTerm {
 		return in.raft.Apply(data, timeout)
 	})
 	in.trans.Pace.Reset()
-	t.commits.pace = in.trans.Pace
+	t.commits.pace, t.commits.spacing = in.trans.Pace, c.cfg.Boundary.EntrySpacing()
 	return t
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -21,7 +20,9 @@ const leaseMargin = 200 * time.Millisecond
 func (c *Cluster) renewals(ctx context.Context) {
 	for {
 		pause := c.cfg.LeaseTTL / 4
-		if leader := c.Leader(); leader != "" && !c.renew(ctx, leader) {
+		leader := c.Leader()
+		aboutToLead := leader == "" && c.cfg.Single
+		if aboutToLead || leader != "" && !c.renew(ctx, leader) {
 			pause = catchUpPoll
 		}
 		if !sleep(ctx, pause) {
@@ -75,8 +76,6 @@ func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, er
 	return len(answer) == 1 && answer[0] == 1, nil
 }
 
-var errSilentLeader = errors.New("the leader is silent: a write to its log is outstanding")
-
 // serveLease grants a lease. The leader first confirms its leadership with requests sent after the question
 // arrived. It records the grant before it answers.
 //
@@ -100,8 +99,8 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 			return nil, fmt.Errorf("no contact with a quorum: %w", ctx.Err())
 		}
 	}
-	if c.replica.Log.Silent() {
-		return nil, errSilentLeader
+	if err := c.cfg.Boundary.CheckLease(c.cfg.LeaseTTL + leaseMargin); err != nil {
+		return nil, err
 	}
 	if t.ctx.Err() != nil {
 		return nil, ErrNoLeader

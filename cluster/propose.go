@@ -119,6 +119,9 @@ func (c *Cluster) proposeHere(ctx context.Context, t *leaderTerm, command []byte
 	if err := c.check(command); err != nil {
 		return nil, err
 	}
+	if err := c.cfg.Boundary.CheckWrite(); err != nil {
+		return nil, notCommitted(ReasonStorage, err)
+	}
 	cost := int64(len(command) + commandExtra)
 	if !c.inFlight.enter(cost) {
 		return nil, notCommitted(ReasonOverloaded, errOverloaded)

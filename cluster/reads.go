@@ -86,6 +86,9 @@ func (t *leaderTerm) readRound() (uint64, error) {
 	if err := t.awaitQuorum(t.ctx, began); err != nil {
 		return 0, err
 	}
+	if err := t.cfg.Boundary.Confirm(t.ctx); err != nil {
+		return 0, err
+	}
 	return t.awaitCommand(last)
 }
 

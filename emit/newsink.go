@@ -19,6 +19,8 @@ import (
 type SinkDeps struct {
 	// DataDir is the base of a file emitter's relative directory.
 	DataDir string
+	// DataDirIsCache means that DataDir may be lost at any time, so file emitters must stay out of it.
+	DataDirIsCache bool
 	// OwnDirs are the node's own directories, wherever they are mounted. File emitters must stay out of them.
 	OwnDirs []string
 	NodeID  string
@@ -71,6 +73,9 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 		if deps.reserved(dir) {
 			return nil, fmt.Errorf("emitter %q: file.directory %q is reserved for the node's own files", e.Name, e.File.Directory)
 		}
+		if err := deps.CheckDurable(e); err != nil {
+			return nil, err
+		}
 		return file.Open(cmp.Or[vfs.FS](deps.FS, vfs.OS), dir, deps.NodeID)
 	case e.Kind == spec.KindPlugin && e.Plugin != nil && deps.Plugins != nil:
 		return deps.Plugins.Open(e, deps.Sender)
@@ -78,6 +83,19 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 		return stdout.New(deps.Stdout), nil
 	}
 	return nil, fmt.Errorf("emitter %q: kind %q is unknown or not configured", e.Name, e.Kind)
+}
+
+// CheckDurable refuses a file emitter whose files would be lost with the data directory.
+func (d SinkDeps) CheckDurable(e spec.Emitter) error {
+	if !d.DataDirIsCache || e.File == nil {
+		return nil
+	}
+	rel, err := filepath.Rel(realPath(d.DataDir), realPath(e.File.Directory))
+	if filepath.IsAbs(e.File.Directory) && err == nil && !filepath.IsLocal(rel) {
+		return nil
+	}
+	return fmt.Errorf("emitter %q: file.directory %q: node.data_dir is only a cache with wal.storage: s3; want an absolute path on a volume that outlives the node",
+		e.Name, e.File.Directory)
 }
 
 // reserved reports whether dir belongs to the node. Validation of the spec cannot decide this for absolute

@@ -19,7 +19,7 @@ func TestHole1TheLeaderRefusesACommandBeyondTheGrant(t *testing.T) {
 	t.Setenv("TEST_TOKENS", fmt.Sprintf(`tokens: [{name: shop, hash: %q, allow: ["producer:orders"]}]`, hash))
 	cfg := single(t)
 	cfg.Auth.Tokens = "${env:TEST_TOKENS}"
-	n, err := open(cfg, Options{Logger: slog.New(slog.DiscardHandler), Fatal: func(_ int, err error) { t.Error(err) }})
+	n, err := open(t.Context(), cfg, Options{Logger: slog.New(slog.DiscardHandler), Fatal: func(_ int, err error) { t.Error(err) }})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, n.close()) }()
 	require.Eventually(t, n.cluster.IsLeader, time.Minute, 10*time.Millisecond)

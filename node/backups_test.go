@@ -39,7 +39,7 @@ type exposed struct {
 func startExposed(t *testing.T, cfg config.Config) exposed {
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &running{t: t, cfg: cfg, stop: cancel, done: make(chan error, 1)}
-	n, err := open(cfg, Options{Logger: slog.New(slog.DiscardHandler), Stdout: &r.stdout}.withDefaults(cfg))
+	n, err := open(t.Context(), cfg, Options{Logger: slog.New(slog.DiscardHandler), Stdout: &r.stdout}.withDefaults(cfg))
 	require.NoError(t, err)
 	listener, err := net.Listen("tcp", cfg.Node.HTTP)
 	require.NoError(t, err)
@@ -213,7 +213,7 @@ func TestFailedRestoreBlocksTheNodeUntilItIsRepeated(t *testing.T) {
 	cfg, data := single(t), backupFixture(t)
 	_, err := restoreFrom(cfg, data[:len(data)-1], backup.RestoreOptions{})
 	require.ErrorIs(t, err, archive.ErrDamaged)
-	_, err = open(cfg, Options{}.withDefaults(cfg))
+	_, err = open(t.Context(), cfg, Options{}.withDefaults(cfg))
 	require.ErrorContains(t, err, "did not finish")
 	_, err = Recover(cfg, RecoverOptions{Do: true})
 	require.ErrorContains(t, err, "did not finish")

@@ -14,6 +14,7 @@ const (
 	ExitTooNew      = 13
 	ExitDrainFailed = 14
 	ExitRemoved     = 15 // the node was removed from the cluster, and has drained
+	ExitFenced      = 16 // another process has taken over the log in the bucket
 )
 
 // ExitError is an error with a specific process exit code.

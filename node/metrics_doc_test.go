@@ -27,7 +27,7 @@ var descriptor = regexp.MustCompile(`fqName: "([^"]+)", help: "([^"]*)", .*varia
 func metricsOf(t *testing.T) []described {
 	t.Helper()
 	cfg := single(t)
-	n, err := open(cfg, Options{Logger: slog.New(slog.DiscardHandler), Stdout: io.Discard}.withDefaults(cfg))
+	n, err := open(t.Context(), cfg, Options{Logger: slog.New(slog.DiscardHandler), Stdout: io.Discard}.withDefaults(cfg))
 	require.NoError(t, err)
 	descs := make(chan *prometheus.Desc)
 	go func() { n.registry.Describe(descs); close(descs) }()

@@ -16,6 +16,7 @@ import (
 	"penstock/cluster"
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
+	"penstock/cluster/replica"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/event"
@@ -52,6 +53,7 @@ type Node struct {
 	*storage
 	opts Options
 
+	home    logHome
 	secrets *secret.Store
 	plugins *pluginhost.Host
 	sources *source.Service
@@ -82,9 +84,10 @@ type Node struct {
 	removed     chan error     // what the cluster says when this node is no longer a member
 }
 
-// open opens all parts. If one fails, it closes the others.
-func open(cfg config.Config, opts Options) (n *Node, err error) {
+// open opens all parts. If one fails, it closes the others. A standby stays in here until it takes over or ctx ends.
+func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err error) {
 	n = &Node{storage: newStorage(cfg, opts.Logger, opts.Fatal), running: cfg, opts: opts, registry: newRegistry(), removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{})}
+	n.home = newLogHome(n)
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.close())
@@ -113,11 +116,16 @@ func open(cfg config.Config, opts Options) (n *Node, err error) {
 	if n.cleanStart, err = takeCleanStop(n.dir); err != nil {
 		return n, exitWith(ExitDiskFault, "start", err)
 	}
+	log, err := n.home.open(ctx)
+	if err != nil {
+		return n, err
+	}
+	n.registry.MustRegister(newStateMetrics(n.machine))
 	for _, part := range []struct {
 		name string
 		open func() error
 	}{
-		{"log", n.openLog}, {"state", n.openState}, {"dead letters", n.openDeadLetters}, {"cluster", n.openCluster}, {"metrics", n.openBridges},
+		{"dead letters", n.openDeadLetters}, {"cluster", func() error { return n.openCluster(log) }}, {"metrics", n.openBridges},
 	} {
 		if err = part.open(); err != nil {
 			return n, startError(part.name, err)
@@ -158,14 +166,6 @@ func (n *Node) openLog() error {
 	return n.openWAL(int64(n.cfg.WAL.SegmentBytes), n.markLost, n.registry)
 }
 
-func (n *Node) openState() error {
-	if err := n.openCheckpoint(); err != nil {
-		return err
-	}
-	n.registry.MustRegister(newStateMetrics(n.machine))
-	return nil
-}
-
 func (n *Node) openDeadLetters() (err error) {
 	n.volume, err = dlq.Open(n.cfg.DeadLetterDirectory(), dlq.Config{
 		NodeID: n.cfg.Node.ID, MaxFiles: n.cfg.DeadLetter.MaxFiles, MaxBytes: int64(n.cfg.DeadLetter.MaxBytes),
@@ -188,14 +188,14 @@ func (n *Node) dropDeadLetters(ctx context.Context, drops []dlq.Drop) error {
 	return n.deadLetters.Drop(ctx, drops)
 }
 
-func (n *Node) openCluster() (err error) {
+func (n *Node) openCluster(log replica.Log) (err error) {
 	c := n.cfg
 	keys, err := n.opts.gossipKeys(c)
 	if err != nil {
 		return err
 	}
-	n.cluster, err = cluster.Open(cluster.Config{
-		NodeID: c.Node.ID, Name: c.Cluster.Name, DataDir: c.Node.DataDir,
+	n.cluster, err = cluster.Open(n.home.configure(cluster.Config{
+		NodeID: c.MemberID(), Name: c.Cluster.Name, DataDir: c.Node.DataDir,
 		RaftAddr: c.Node.Raft, RaftAdvertise: c.RaftAdvertise(),
 		GossipAddr: c.Node.Gossip, GossipAdvertise: c.GossipAdvertise(), HTTPAdvertise: c.HTTPAdvertise(),
 		Seeds: c.Cluster.Seeds, Single: c.Single(), GossipKeys: keys, TLS: peer.TLS{Raft: n.tls.raft, Gossip: n.tls.gossip},
@@ -205,12 +205,12 @@ func (n *Node) openCluster() (err error) {
 			Heartbeat: time.Duration(c.Cluster.Heartbeat), Election: time.Duration(c.Cluster.Election), Lease: time.Duration(c.Cluster.Lease),
 		},
 		SnapshotBytes: int64(c.Cluster.SnapshotBytes), TrailingLogs: uint64(c.Cluster.TrailingEntries),
-		Admit:       peerauth.New(c.Node.ID, n.access, n.machine).Admit,
+		Admit:       peerauth.New(c.MemberID(), n.access, n.machine).Admit,
 		AppendEntry: command.AppendEntry, Check: n.checkCommand, InitCommand: initCommand, ReportExtra: n.report,
 		SnapshotRoom: n.spaceForState, Lock: n.lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
 		Removed:    func(err error) { n.removed <- err },
 		ScrubEvery: scrubEvery(c.WAL.Scrub), Audit: n.act,
-	}, repairableLog{n.wal}, stateMachine{n.machine})
+	}), log, stateMachine{n.machine})
 	if err == nil {
 		n.clock.Store(n.cluster)
 	}
@@ -261,21 +261,21 @@ func (n *Node) openRunners() {
 	sinks := n.sinkDeps()
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.deadLetters = deadletter.New(deadletter.Deps{
-		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Volume: n.volume, Sinks: sinks,
+		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Volume: n.volume, Sinks: sinks,
 		Audit: n.audit, Scan: time.Duration(n.cfg.DeadLetter.Scan), Logger: n.log,
 	})
 	n.registry.MustRegister(audit.NewMetrics(n.machine, n.cluster.Now))
 	n.runners = owner.New(owner.Deps{
-		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster,
+		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster,
 		CaughtUp: func() bool { return n.cluster.Status().Ready },
 		Lease:    leaseOf(n.cluster), Dead: n.volume, Sources: n.sources,
 		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.runReplays,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
-		NextOwners: func() []string { return nextOwners(n.cluster, n.cfg.Node.ID) },
+		NextOwners: func() []string { return nextOwners(n.cluster, n.cfg.MemberID()) },
 	})
 	n.router = routing.New(routing.Deps{
-		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Metrics: n.registry, Logger: n.log,
+		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Metrics: n.registry, Logger: n.log,
 	})
 	n.placer = &owner.Placer{Machine: n.machine, Cluster: n.cluster, Members: members(n.cluster), Logger: n.log}
 }
@@ -323,6 +323,9 @@ func apiConfig(l config.Limits) api.Config {
 // ready returns nil if this node can serve requests. It needs a lease from a leader with a quorum, must have
 // caught up with the committed log, and needs free space.
 func (n *Node) ready() error {
+	if err := n.home.ready(); err != nil {
+		return err
+	}
 	if err := lacking(n.cluster.Status(), n.cluster.Lease().Valid()); err != nil {
 		return err
 	}
@@ -372,6 +375,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	enabling := &features{machine: n.machine, cluster: n.cluster, log: n.log}
 	wg.Go(func() { n.runners.Run(ctx) })
 	wg.Go(func() { n.router.Run(ctx) })
+	wg.Go(func() { n.home.run(ctx) })
 	wg.Go(func() { n.placer.Run(ctx) })
 	wg.Go(func() { enabling.run(ctx) })
 	wg.Go(func() { ticker.Run(ctx) })
@@ -385,7 +389,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.access.Run(ctx) })
 	wg.Go(func() { n.reloads(ctx) })
 	keeper := &deadletter.VolumeKeeper{
-		NodeID: n.cfg.Node.ID, Machine: n.machine, Reader: n.reader, Volume: n.volume, Logger: n.log,
+		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Volume: n.volume, Logger: n.log,
 		CaughtUp: func() bool { return n.cluster.Status().Ready },
 	}
 	mirror := &audit.Mirror{Path: filepath.Join(n.cfg.Node.DataDir, "audit.jsonl"), Machine: n.machine, Logger: n.log}
@@ -432,9 +436,12 @@ func (n *Node) close() error { return errors.Join(n.closeParts(), n.unlock()) }
 
 // closeParts closes every open part, but keeps the data directory locked.
 func (n *Node) closeParts() (err error) {
-	if n.cluster != nil {
-		err = n.cluster.Close()
-	}
+	err = n.home.close(func() error {
+		if n.cluster == nil {
+			return nil
+		}
+		return n.cluster.Close()
+	})
 	if n.volume != nil {
 		err = errors.Join(err, n.volume.Close())
 	}

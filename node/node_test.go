@@ -254,7 +254,7 @@ func TestAPortInUseEndsTheStartAndGivesEverythingBack(t *testing.T) {
 
 // opened is a node whose parts are open and that serves nothing.
 func opened(t *testing.T, cfg config.Config) *Node {
-	n, err := open(cfg, Options{Logger: slog.New(slog.DiscardHandler), Stdout: io.Discard, Fatal: func(code int, err error) {
+	n, err := open(t.Context(), cfg, Options{Logger: slog.New(slog.DiscardHandler), Stdout: io.Discard, Fatal: func(code int, err error) {
 		t.Errorf("fatal %d: %v", code, err)
 	}}.withDefaults(cfg))
 	require.NoError(t, err)

@@ -54,6 +54,9 @@ const (
 
 // Recover works offline on the data directory of a node, which must not run (exit code 12 if it does).
 func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err error) {
+	if cfg.WAL.Storage == config.StorageS3 {
+		return nil, errors.New("with wal.storage: s3 the data directory is only a cache: empty it, and the node reads the log from the bucket")
+	}
 	s, err := openOffline(cfg, opts.Logger)
 	if err != nil {
 		return nil, err
@@ -107,7 +110,7 @@ func (s *storage) closeOffline() error { return errors.Join(s.closeFiles(), s.un
 
 func (s *storage) recoverConfig() rescue.Config {
 	return rescue.Config{
-		NodeID: s.cfg.Node.ID, Name: s.cfg.Cluster.Name, DataDir: s.cfg.Node.DataDir, Lost: lostEntries(s.wal), Mark: owedByMark(s.wal), Logger: s.log,
+		NodeID: s.cfg.MemberID(), Name: s.cfg.Cluster.Name, DataDir: s.cfg.Node.DataDir, Lost: lostEntries(s.wal), Mark: owedByMark(s.wal), Logger: s.log,
 	}
 }
 

@@ -46,7 +46,7 @@ func runToTheEnd(t *testing.T, cfg config.Config) (code int, err error) {
 		default:
 		}
 	}
-	n, err := open(cfg, opts.withDefaults(cfg))
+	n, err := open(t.Context(), cfg, opts.withDefaults(cfg))
 	require.NoError(t, err)
 	defer func() { _ = n.close() }() // its state cannot be stored any more
 	select {

@@ -20,17 +20,21 @@ func (n *Node) reloads(ctx context.Context) {
 		case next := <-n.opts.Reload:
 			n.reload(next)
 		case <-tick.C:
-			n.tls.reload(n.log)
-			changes, err := n.access.Refresh()
-			if err != nil {
-				n.log.Error("cannot reload tokens; the previous tokens remain valid", "error", err)
-			} else if len(changes) > 0 {
-				n.log.Info("tokens reloaded", "changed", changes)
-			}
+			n.refreshCredentials()
 			n.fitConnections(n.running.Limits)
 		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+func (n *Node) refreshCredentials() {
+	n.tls.reload(n.log)
+	changes, err := n.access.Refresh()
+	if err != nil {
+		n.log.Error("cannot reload tokens; the previous tokens remain valid", "error", err)
+	} else if len(changes) > 0 {
+		n.log.Info("tokens reloaded", "changed", changes)
 	}
 }
 

@@ -1,9 +1,12 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
+
+	"github.com/google/uuid"
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/rescue"
@@ -59,5 +62,8 @@ func (s *storage) restore(r *archive.Reader, opts backup.RestoreOptions) (report
 	cfg, tls := s.recoverConfig(), s.cfg.TLS
 	cfg.Certified = !s.cfg.Single() && tls.Mode(tls.Raft) == certs.Require && tls.Mode(tls.Gossip) == certs.Require
 	err = rescue.Adopt(cfg, repairableLog{s.wal}, stateMachine{s.machine}, load)
+	if err == nil && s.cfg.WAL.Storage == config.StorageS3 {
+		err = s.exportToBucket(context.Background(), uuid.MustParse(report.NewClusterID))
+	}
 	return report, err
 }

@@ -21,6 +21,8 @@ type Options struct {
 	Stdout io.Writer
 	// Ready is called once, when the node is ready for the first time.
 	Ready func(Info)
+	// Standby is called once if the node has caught up with a bucket whose log another process holds.
+	Standby func()
 	// Reload, if set, delivers new configurations for the running node.
 	Reload <-chan config.Config
 	// Level, if set, controls Logger's level, so that a reload can change it.
@@ -46,7 +48,11 @@ type Info struct {
 // Run runs a node until ctx ends and then drains it. It returns nil after a clean stop. See ExitCode.
 func Run(ctx context.Context, cfg config.Config, opts Options) error {
 	opts = opts.withDefaults(cfg)
-	n, err := open(cfg, opts)
+	n, err := open(ctx, cfg, opts)
+	if errors.Is(err, errStoppedEarly) {
+		opts.Logger.Info("standby stopped", "detail", err)
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -63,6 +69,9 @@ func (o Options) withDefaults(cfg config.Config) Options {
 	}
 	if o.Ready == nil {
 		o.Ready = func(Info) {}
+	}
+	if o.Standby == nil {
+		o.Standby = func() {}
 	}
 	if o.Fatal == nil {
 		logger := o.Logger
@@ -90,7 +99,7 @@ func (n *Node) run(ctx context.Context) error {
 
 // serve serves until ctx ends, the listener fails or the node is removed. It then drains the node.
 func (n *Node) serve(ctx context.Context, listener net.Listener) error {
-	server := n.server()
+	server := n.server(n.api, n.api.Longest())
 	served := make(chan error, 1)
 	n.descriptors = newDescriptors()
 	n.listener = limitConnections(listener, connectionLimits(n.cfg.Limits))
@@ -124,14 +133,14 @@ func (n *Node) origin() []any {
 	return []any{"unclean", !n.cleanStart}
 }
 
-func (n *Node) server() *http.Server {
+func (n *Node) server(handler http.Handler, longest time.Duration) *http.Server {
 	return &http.Server{
-		Handler:           onConnection(n.api, n.clientName),
+		Handler:           onConnection(handler, n.clientName),
 		ConnContext:       connContext,
 		ReadHeaderTimeout: time.Duration(n.cfg.Limits.Header),
 		// Request bodies have shorter deadlines. These two catch clients that do not read the response.
-		ReadTimeout:    n.api.Longest(),
-		WriteTimeout:   n.api.Longest(),
+		ReadTimeout:    longest,
+		WriteTimeout:   longest,
 		IdleTimeout:    time.Duration(n.cfg.Limits.Idle),
 		MaxHeaderBytes: int(n.cfg.Limits.HeaderBytes),
 		ErrorLog:       slog.NewLogLogger(n.log.Handler(), slog.LevelDebug),

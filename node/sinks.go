@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 
 	"penstock/emit"
+	"penstock/node/config"
 	"penstock/node/connector"
 )
 
@@ -12,7 +13,7 @@ func (n *Node) sinkDeps() emit.SinkDeps {
 	dir := n.cfg.Node.DataDir
 	return emit.SinkDeps{
 		NodeID: n.cfg.Node.ID, Stdout: n.opts.Stdout, Secrets: n.secrets, DenyPrivate: n.cfg.Emitters.DenyPrivate,
-		DataDir: dir, Scan: n.cfg.DeadLetter.Scan.Duration(),
+		DataDir: dir, DataDirIsCache: n.cfg.WAL.Storage == config.StorageS3, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		OwnDirs: []string{filepath.Join(dir, "wal"), filepath.Join(dir, "snapshots"), n.cfg.DeadLetterDirectory()},
 		Plugins: connector.Sinks{Host: n.plugins, Machine: n.machine, Scan: n.cfg.DeadLetter.Scan.Duration()},
 	}

@@ -12,7 +12,7 @@ import (
 
 func (n *Node) openSources() {
 	n.sources = source.New(source.Deps{
-		NodeID: n.cfg.Node.ID, Machine: n.machine, Cluster: n.cluster, Lease: leaseOf(n.cluster), Ingest: sourceIngest{n},
+		NodeID: n.cfg.MemberID(), Machine: n.machine, Cluster: n.cluster, Lease: leaseOf(n.cluster), Ingest: sourceIngest{n},
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), Logger: n.log,
 		Supervise: func(info fsm.SourceInfo) source.Supervisor {
 			return source.Hosted{Supervisor: n.plugins.Supervise(info.Spec.Plugin, &plugin.Instance{

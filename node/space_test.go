@@ -79,7 +79,7 @@ func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 	fatal := func(code int, err error) { t.Errorf("fatal, exit code %d: %v", code, err) }
 	n := &Node{storage: newStorage(cfg, slog.New(slog.DiscardHandler), fatal), registry: prometheus.NewRegistry()}
 	require.NoError(t, n.openLog())
-	require.NoError(t, n.openState())
+	require.NoError(t, n.openCheckpoint())
 	remember(t, n.machine, 400_000)
 	unsaved := n.machine.Unsaved()
 	require.Greater(t, unsaved, int64(5*segment))

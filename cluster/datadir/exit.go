@@ -9,13 +9,15 @@ import (
 
 // Exit codes of a server, DESIGN 6.
 const (
-	ExitFailed  = 1
-	ExitDamage  = 3 // of the log, with no other copy to repair it from
-	ExitDisk    = 10
-	ExitForeign = 11
-	ExitInUse   = 12
-	ExitTooNew  = 13
-	ExitRemoved = 15
+	ExitFailed      = 1
+	ExitDamage      = 3 // of the log, with no other copy to repair it from
+	ExitDisk        = 10
+	ExitForeign     = 11
+	ExitInUse       = 12
+	ExitTooNew      = 13
+	ExitDrainFailed = 14
+	ExitRemoved     = 15
+	ExitFenced      = 16
 )
 
 // ExitError is an error that ends the process with a code of its own.

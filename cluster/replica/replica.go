@@ -71,7 +71,11 @@ type Replica struct {
 // and keeps ownership of log and state. Call Check before Raft starts.
 func Open(cfg Config, log Log, state StateMachine) (*Replica, error) {
 	r := &Replica{Config: cfg, WAL: log, Log: hraft.NewLogStore(log), State: state}
-	if err := r.open(); err != nil {
+	err := r.open()
+	if err == nil {
+		err = r.checkFresh()
+	}
+	if err != nil {
 		r.Close()
 		return nil, err
 	}
@@ -96,10 +100,7 @@ func (r *Replica) open() (err error) {
 	if r.InDoubt() && r.OnlyVoter() { // a dry run of recover may have noted the doubt
 		return datadir.OnlyCopy(r.Doubt.Note().Why)
 	}
-	if err := r.openSnapshots(); err != nil {
-		return err
-	}
-	return r.checkFresh(fresh)
+	return r.openSnapshots()
 }
 
 // OpenDamaged opens the directory for offline recovery, which can do without the peers and the vote. It
@@ -146,13 +147,13 @@ func (r *Replica) openSnapshots() (err error) {
 }
 
 // checkFresh refuses a directory that has a log or a state but no cluster: the identity was replaced under them.
-func (r *Replica) checkFresh(fresh bool) error {
+func (r *Replica) checkFresh() error {
 	last, err := r.Log.LastIndex()
 	if err != nil {
 		return fmt.Errorf("read the end of the log: %w", err)
 	}
 	applied, _ := r.State.Applied()
-	if fresh && (last > 0 || applied > 0 || r.Snapshots.Newest() != nil) {
+	if r.ClusterID().IsZero() && (last > 0 || applied > 0 || r.Snapshots.Newest() != nil) {
 		return datadir.Damaged("the log ends at %d and the state at %d, but the directory has no cluster id", last, applied)
 	}
 	return nil

@@ -54,6 +54,11 @@ func Adopt(cfg Config, log replica.Log, sm replica.StateMachine, load func(id ui
 	return rep.Identity.Update(func(i *replica.Identity) { i.ClusterID = id })
 }
 
+// Resume prepares a directory whose log and state were copied from a bucket. See replica.Rebuild.
+func Resume(cfg Config, log replica.Log, sm replica.StateMachine, id uid.ID, term uint64) error {
+	return replica.Rebuild(cfg.replica(), log, sm, id, term)
+}
+
 func (cfg Config) replica() replica.Config {
 	return replica.Config{
 		Dir: datadir.OnDisk(cfg.DataDir), NodeID: cfg.NodeID, Name: cfg.Name, Certified: cfg.Certified, Logger: cfg.Logger,

@@ -115,13 +115,20 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 	defer context.AfterFunc(ctx, manager.stopping)()
 	untilEnd, end := context.WithCancel(context.WithoutCancel(ctx)) // the watchdog also covers the drain
 	defer end()
+	untilReady, ready := context.WithCancel(untilEnd)
+	defer ready()
+	started := func(ctx context.Context, progress func(context.Context) error) {
+		manager.ready()
+		if every := watchdogEvery(a.getenv); every > 0 {
+			go manager.watchdog(ctx, every, progress)
+		}
+	}
 	err = node.Run(ctx, cfg, node.Options{
 		Logger: logger, Level: &level, Stdout: a.payloadOut(), Hurry: hurry, Version: version,
+		Standby: func() { started(untilReady, func(context.Context) error { return nil }) },
 		Ready: func(info node.Info) {
-			manager.ready()
-			if every := watchdogEvery(a.getenv); every > 0 {
-				go manager.watchdog(untilEnd, every, info.Progress)
-			}
+			ready()
+			started(untilEnd, info.Progress)
 		},
 		Reload: reloads(ctx, manager, logger, func() (config.Config, error) { return config.Load(file, a.environ, overrides) }),
 	})

@@ -3,6 +3,8 @@ package api
 import (
 	"errors"
 	"net/http"
+
+	"penstock/node/access"
 )
 
 func (a clusterAPI) healthz(r *http.Request) (any, *problem) {
@@ -12,7 +14,7 @@ func (a clusterAPI) healthz(r *http.Request) (any, *problem) {
 // readyz answers 200 if this node has caught up, knows a leader, and is not draining.
 func (a clusterAPI) readyz(r *http.Request) (any, *problem) {
 	err := a.deps.Ready()
-	if err != nil && !a.mayView(r) { // the reason can contain names and addresses of other nodes
+	if err != nil && !mayView(a.deps.Access, r) { // the reason can contain names and addresses of other nodes
 		err = errors.New("see this node's log for the reason, or send a token with the role viewer")
 	}
 	if a.drain.draining() {
@@ -24,7 +26,7 @@ func (a clusterAPI) readyz(r *http.Request) (any, *problem) {
 	return map[string]string{"status": "ready", "node_id": a.deps.NodeID}, nil
 }
 
-func (a clusterAPI) mayView(r *http.Request) bool {
-	actor, err := a.deps.Access.Identify(r)
-	return err == nil && a.deps.Access.Allow(actor, views, "") == nil
+func mayView(auth *access.Authorizer, r *http.Request) bool {
+	actor, err := auth.Identify(r)
+	return err == nil && auth.Allow(actor, views, "") == nil
 }

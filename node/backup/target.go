@@ -14,7 +14,7 @@ import (
 const markerName = "restore-unfinished"
 
 // restoredNames are the names that a restore creates, up to the first dot.
-var restoredNames = []string{"wal", "snapshots", "fsm", "stable", "identity", "peers"}
+var restoredNames = []string{"wal", "snapshots", "fsm", "stable", "identity", "peers", "bucket-cache"}
 
 // CheckFinished returns an error if a restore into dir has failed or was interrupted.
 func CheckFinished(dir datadir.Dir) error {

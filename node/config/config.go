@@ -78,18 +78,20 @@ type Cluster struct {
 	MaxFeatureLevel int   `yaml:"max_feature_level" doc:"keeps the cluster's feature level from rising above this, so that you can undo an upgrade; 0 for no limit"`
 }
 
-// The values of wal.storage. The value s3 is reserved and rejected.
+// The values of wal.storage.
 const (
 	StorageClustered = "clustered" // Raft between the voters of the cluster
 	StorageDisk      = "disk"      // a cluster of one: this disk is the only copy
+	StorageS3        = "s3"        // a cluster of one whose log is in a bucket: this disk is a cache
 )
 
 // WAL is the log on this node's disk.
 type WAL struct {
-	Storage      string        `yaml:"storage" doc:"clustered | disk (a cluster of one, no seeds); s3 is not built yet"`
+	Storage      string        `yaml:"storage" doc:"clustered | disk (a cluster of one, no seeds) | s3 (docs/bucket.md)"`
 	MaxBytes     spec.Size     `yaml:"max_bytes" doc:"new events are rejected when the log reaches this size"`
 	SegmentBytes spec.Size     `yaml:"segment_bytes" doc:"size of one log file"`
 	Scrub        spec.Duration `yaml:"scrub" doc:"how often to check the log and snapshots for corruption; 0s disables the check"`
+	S3           S3            `yaml:"s3" doc:"the bucket for storage: s3"`
 }
 
 // DeadLetter is this node's dead-letter volume.
@@ -140,7 +142,10 @@ func Default() Config {
 			Name: "penstock", Heartbeat: ms(400), Election: ms(400), Lease: ms(400), SnapshotBytes: 128 * mib, TrailingEntries: 16,
 			ReplaceLost: Delay(10 * time.Minute),
 		},
-		WAL: WAL{Storage: StorageClustered, MaxBytes: 50 * gib, SegmentBytes: 64 * mib, Scrub: spec.Duration(24 * time.Hour)},
+		WAL: WAL{
+			Storage: StorageClustered, MaxBytes: 50 * gib, SegmentBytes: 64 * mib, Scrub: spec.Duration(24 * time.Hour),
+			S3: S3{Prefix: "penstock", Flush: ms(100)},
+		},
 		DeadLetter: DeadLetter{
 			MaxFiles: 100, MaxBytes: 5 * gib, Overflow: "block", Scan: ms(60_000),
 		},
@@ -158,8 +163,8 @@ func Default() Config {
 
 func ms(n int) spec.Duration { return spec.Duration(n) * spec.Duration(time.Millisecond) }
 
-// Single reports whether this is a cluster of one (wal.storage: disk).
-func (c *Config) Single() bool { return c.WAL.Storage == StorageDisk }
+// Single reports whether this is a cluster of one (wal.storage: disk or s3).
+func (c *Config) Single() bool { return c.WAL.Storage == StorageDisk || c.WAL.Storage == StorageS3 }
 
 // RaftAdvertise is the Raft address the other nodes dial.
 func (c *Config) RaftAdvertise() string {

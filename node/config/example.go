@@ -31,23 +31,28 @@ func Example() string {
 			b.WriteByte('\n')
 			exampleLine(&b, "", f, v.Field(i))
 		default:
-			exampleSection(&b, key, f.Tag.Get("doc"), v.Field(i))
+			b.WriteByte('\n')
+			exampleSection(&b, "", key, f.Tag.Get("doc"), v.Field(i))
 		}
 	}
 	return b.String()
 }
 
 // exampleSection is commented out as a whole when every key in it is.
-func exampleSection(b *strings.Builder, key, doc string, v reflect.Value) {
+func exampleSection(b *strings.Builder, indent, key, doc string, v reflect.Value) {
 	mark := "# "
 	for i := range v.NumField() {
 		if !strings.HasPrefix(v.Type().Field(i).Tag.Get("sample"), "# ") {
 			mark = ""
 		}
 	}
-	fmt.Fprintf(b, "\n%s\n", commented(mark+key+":", doc))
+	fmt.Fprintf(b, "%s\n", commented(indent+mark+key+":", doc))
 	for i := range v.NumField() {
-		exampleLine(b, "  ", v.Type().Field(i), v.Field(i))
+		if f := v.Type().Field(i); f.Type.Kind() == reflect.Struct {
+			exampleSection(b, indent+"  ", f.Tag.Get("yaml"), f.Tag.Get("doc"), v.Field(i))
+		} else {
+			exampleLine(b, indent+"  ", f, v.Field(i))
+		}
 	}
 }
 

@@ -41,6 +41,7 @@ func (c *Config) Validate() error {
 	k.membership()
 	k.timers()
 	k.storage()
+	k.s3()
 	k.emitters()
 	k.plugins()
 	k.backup()
@@ -149,7 +150,7 @@ func (k *checker) membership() {
 		k.bad("node.zone", k.Node.Zone, "want at most 64 bytes")
 	}
 	switch {
-	case k.Single() && len(k.Cluster.Seeds) > 1:
+	case k.WAL.Storage == StorageDisk && len(k.Cluster.Seeds) > 1:
 		k.bad("cluster.seeds", fmt.Sprint(len(k.Cluster.Seeds), " seeds"), "want none with wal.storage: disk, which is a cluster of one")
 	case !k.Single() && len(k.Cluster.Seeds) == 0:
 		k.bad("cluster.seeds", "", "must be set to the gossip addresses of the initial nodes (this node may be one of them); "+
@@ -177,11 +178,9 @@ func (k *checker) timers() {
 
 func (k *checker) storage() {
 	switch k.WAL.Storage {
-	case StorageClustered, StorageDisk:
-	case "s3":
-		k.bad("wal.storage", "s3", "not built yet, want clustered or disk")
+	case StorageClustered, StorageDisk, StorageS3:
 	default:
-		k.bad("wal.storage", k.WAL.Storage, "want clustered or disk (s3 is not built yet)")
+		k.bad("wal.storage", k.WAL.Storage, "want clustered, disk or s3")
 	}
 	if n := k.WAL.SegmentBytes; n < mib || n > wal.MaxSegmentBytes || n%wal.SegmentStep != 0 {
 		k.bad("wal.segment_bytes", n.String(), fmt.Sprintf("want a multiple of %s from %s to %s", spec.Size(wal.SegmentStep), mib, spec.Size(wal.MaxSegmentBytes)))

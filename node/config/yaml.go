@@ -97,6 +97,8 @@ func (w *walker) inside(section string, at *ast.MappingValueNode) {
 	for _, pair := range pairs {
 		key := section + "." + keyOf(pair)
 		switch {
+		case w.section(key):
+			w.inside(key, pair)
 		case w.known(key):
 			w.value(key, pair)
 		default:

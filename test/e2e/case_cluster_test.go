@@ -226,7 +226,7 @@ func TestB49BadSettingsEndTheStartWithOneLine(t *testing.T) {
 		"election too short":     {timers("2s", "1s", "2s"), []string{"cluster.election", `"1s"`, "at least cluster.heartbeat (2s)"}},
 		"unknown key":            {replace("drain: 10s", "drian: 10s"), []string{"drian", `"10s"`, "drain"}},
 		"port in use":            {strings.Replace(string(good), p.http, taken.Addr().String(), 1), []string{"node.http", taken.Addr().String(), "in use"}},
-		"storage s3":             {replace("storage: clustered", "storage: s3"), []string{"wal.storage", `"s3"`, "want clustered or disk"}},
+		"unknown storage":        {replace("storage: clustered", "storage: tape"), []string{"wal.storage", `"tape"`, "want clustered, disk or s3"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			require.NoError(t, os.WriteFile(p.config, []byte(v.config), 0o600))

@@ -1,0 +1,160 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/bucket"
+	"penstock/bucket/s3"
+	"penstock/cluster"
+	"penstock/cluster/datadir"
+	"penstock/cluster/peer"
+	"penstock/cluster/replica"
+	"penstock/cluster/rescue"
+	"penstock/cluster/uid"
+	"penstock/node/audit"
+	"penstock/node/bucketlog"
+)
+
+const (
+	// The epoch is the high part of Raft's term, so that index and term identify an entry across holders.
+	termBits = 16
+	// releaseWithin limits each of the last two writes of a stopping holder.
+	releaseWithin = 3 * time.Second
+	// soleElection is short, because the only voter waits for nobody.
+	soleElection = 50 * time.Millisecond
+)
+
+// inBucket is the logHome for wal.storage: s3.
+type inBucket struct {
+	node   *Node
+	store  *s3.Store
+	bucket *bucket.Bucket
+	log    bucketlog.Log // its Writer is nil on a standby
+}
+
+// open keeps the node a standby until it holds the log.
+func (b *inBucket) open(ctx context.Context) (replica.Log, error) {
+	standby, err := startStandby(b.node)
+	if err != nil {
+		return nil, err
+	}
+	defer standby.stop()
+	if err = b.takeOver(ctx, standby); err == nil {
+		err = b.becomeVoter(ctx)
+	}
+	switch s := b.node.cfg.WAL.S3; {
+	case ctx.Err() != nil:
+		return nil, errStoppedEarly
+	case err != nil:
+		return nil, startError(fmt.Sprintf("s3://%s/%s", s.Bucket, s.Prefix), bucketlog.WithExitCode(err))
+	}
+	return b.log, nil
+}
+
+// openBucket connects to the bucket and probes it. The caller closes the store, unless it is nil.
+func (s *storage) openBucket(ctx context.Context, metrics prometheus.Registerer) (*s3.Store, *bucket.Bucket, error) {
+	c := s.cfg.WAL.S3
+	store, err := s3.Open(ctx, s3.Config{Bucket: c.Bucket, Prefix: c.Prefix, Region: c.Region, Endpoint: c.Endpoint})
+	if err != nil {
+		return nil, nil, err
+	}
+	b, err := bucket.Open(ctx, store, bucket.NewMetrics(metrics), s.log)
+	return store, b, err
+}
+
+func (b *inBucket) takeOver(ctx context.Context, standby *standby) (err error) {
+	n := b.node
+	if b.store, b.bucket, err = n.openBucket(ctx, n.registry); err != nil {
+		return err
+	}
+	dir := cacheDir{n}
+	marker, err := dir.bind(ctx, b.bucket)
+	if err != nil {
+		return err
+	}
+	cache, err := dir.open(marker)
+	if err != nil {
+		return err
+	}
+	b.log = bucketlog.Log{Log: repairableLog{n.wal}, Flush: time.Duration(n.cfg.WAL.S3.Flush)}
+	b.log.Writer, err = b.bucket.Follow(marker.ClusterID, cache).TakeOver(ctx, bucket.Config{
+		Holder: bucket.Holder{Node: n.cfg.Node.ID, Address: n.cfg.HTTPAdvertise()}, Flush: b.log.Flush, Waiting: standby.waiting,
+	})
+	return err
+}
+
+func (b *inBucket) becomeVoter(ctx context.Context) error {
+	n, head := b.node, b.log.Writer.Claimed()
+	n.log.Info("this node holds the log in the bucket", "epoch", head.Epoch, "index", b.log.Durable())
+	defer context.AfterFunc(ctx, b.log.Writer.Close)() // the first entry of a new log waits for the bucket
+	cfg := rescue.Config{NodeID: n.cfg.MemberID(), Name: n.cfg.Cluster.Name, DataDir: n.dir.Path, Logger: n.log}
+	return rescue.Resume(cfg, b.log, stateMachine{n.machine}, uid.ID(head.ClusterID), head.Epoch<<termBits)
+}
+
+// configure gives the cluster no reachable port, because it never has a peer.
+func (b *inBucket) configure(c cluster.Config) cluster.Config {
+	c.Boundary, c.Timers = b.log, cluster.Timers{Heartbeat: soleElection, Election: soleElection}
+	c.RaftAddr, c.RaftAdvertise, c.GossipAddr, c.GossipAdvertise, c.TLS = "127.0.0.1:0", "", "", "", peer.TLS{}
+	return c
+}
+
+func (b *inBucket) run(ctx context.Context) {
+	n := b.node
+	collection := &bucketlog.Collection{Log: b.log, Cluster: n.cluster, Logger: n.log}
+	var wg sync.WaitGroup
+	wg.Go(func() { b.exitOn(collection.Run(ctx)) })
+	wg.Go(func() { b.exitOn(b.watch(ctx)) })
+	wg.Go(func() { audit.Archive(ctx, n.machine, b.bucket, n.now) })
+	wg.Wait()
+}
+
+func (b *inBucket) exitOn(err error) {
+	if err = bucketlog.WithExitCode(err); err != nil {
+		b.node.fatal(datadir.ExitCodeOf(err, datadir.ExitFailed), err)
+	}
+}
+
+// watch returns an error when this node is fenced, or its local log is damaged.
+func (b *inBucket) watch(ctx context.Context) error {
+	for len(b.log.Damage()) == 0 {
+		select {
+		case <-time.After(lookEvery):
+		case <-b.log.Writer.Done():
+			return b.log.Writer.Err()
+		case <-ctx.Done():
+			return nil
+		}
+	}
+	return errors.Join(
+		fmt.Errorf("the local log is damaged, and the next start reads it from the bucket again: %s", replica.Describe(b.log.Damage())),
+		cacheMarkerFile(b.node.dir).Save(cacheMarker{ClusterID: b.log.Writer.Claimed().ClusterID, Discard: true}))
+}
+
+func (b *inBucket) ready() error { return b.log.CheckWrite() }
+
+// close releases the log only after the cluster has dropped its lease.
+func (b *inBucket) close(closeCluster func() error) error {
+	if b.store != nil {
+		defer b.store.Close()
+	}
+	w := b.log.Writer
+	if w == nil {
+		return closeCluster()
+	}
+	// Raft cannot stop while an entry waits for the bucket.
+	giveUp := time.AfterFunc(releaseWithin, w.Close)
+	err := closeCluster()
+	giveUp.Stop()
+	ctx, cancel := context.WithTimeout(context.Background(), releaseWithin)
+	defer cancel()
+	if err := w.Release(ctx); err != nil {
+		b.node.log.Warn("the log in the bucket was not released; a standby takes over after its usual wait", "error", err)
+	}
+	return err
+}

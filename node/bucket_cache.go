@@ -1,0 +1,96 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+
+	"github.com/google/uuid"
+
+	"penstock/bucket"
+	"penstock/cluster/datadir"
+	"penstock/node/bucketlog"
+)
+
+const cacheMarkerName = "bucket-cache"
+
+// cacheMarker says that a data directory is only the cache of a log in a bucket. A node discards log and state
+// only in such a directory, and only if the bucket has that cluster's log.
+type cacheMarker struct {
+	ClusterID uuid.UUID `json:"cluster_id"`
+	// Discard is set from the moment that the cache is found unusable until it is removed.
+	Discard bool `json:"discard,omitempty"`
+}
+
+// cacheDir is the data directory of a node with wal.storage: s3.
+type cacheDir struct{ *Node }
+
+func cacheMarkerFile(dir datadir.Dir) datadir.Sealed { return dir.Sealed(cacheMarkerName, "PSbk", 1) }
+
+// bind checks that directory and bucket belong together. Only a node with an empty directory starts a new log.
+func (d cacheDir) bind(ctx context.Context, b *bucket.Bucket) (m cacheMarker, err error) {
+	err = cacheMarkerFile(d.dir).Load(&m)
+	empty := errors.Is(err, fs.ErrNotExist)
+	switch {
+	case empty && !d.fresh:
+		return m, datadir.Foreign("%s holds a log of another wal.storage; move it with a backup (docs/bucket.md)", d.dir.Path)
+	case !empty && err != nil:
+		return m, err
+	}
+	head, err := b.Head(ctx)
+	if empty && errors.Is(err, bucket.ErrNotFound) {
+		d.log.Info("the bucket has no log under this prefix; starting a new one", "bucket", d.cfg.WAL.S3.Bucket, "prefix", d.cfg.WAL.S3.Prefix)
+		head, err = b.Create(ctx, d.cfg.Cluster.Name)
+	}
+	switch {
+	case err != nil && !errors.Is(err, bucket.ErrNotFound):
+		return m, err
+	case !empty && head.ClusterID != m.ClusterID:
+		return m, datadir.Foreign("%s caches the log of cluster %x, which is not under this prefix; check wal.s3, or use an empty directory", d.dir.Path, m.ClusterID[:])
+	case head.ClusterName != d.cfg.Cluster.Name:
+		return m, datadir.Foreign("the log under this prefix belongs to cluster %q, not to %q", head.ClusterName, d.cfg.Cluster.Name)
+	case empty:
+		m.ClusterID = head.ClusterID
+		return m, cacheMarkerFile(d.dir).Save(m)
+	}
+	return m, nil
+}
+
+// open opens log and state, and starts them anew if they are unusable.
+func (d cacheDir) open(m cacheMarker) (*bucketlog.Cache, error) {
+	if !m.Discard {
+		cache, err := d.openFiles()
+		if err == nil || isTooNew(err) {
+			return cache, err
+		}
+		d.log.Warn("the local copy of the log is unusable; reading it from the bucket again", "error", err)
+	}
+	if err := d.discard(m.ClusterID); err != nil {
+		return nil, err
+	}
+	return d.openFiles()
+}
+
+func (d cacheDir) openFiles() (*bucketlog.Cache, error) {
+	if err := d.openWAL(int64(d.cfg.WAL.SegmentBytes), func(why error) error { return why }, d.registry); err != nil {
+		return nil, err
+	}
+	if err := d.openCheckpoint(); err != nil {
+		return nil, err
+	}
+	return bucketlog.OpenCache(repairableLog{d.wal}, stateMachine{d.machine})
+}
+
+func (d cacheDir) discard(cluster uuid.UUID) error {
+	_ = d.closeFiles() // their content no longer matters
+	d.wal, d.store, d.machine = nil, nil, nil
+	d.closing.Store(false)
+	if err := cacheMarkerFile(d.dir).Save(cacheMarker{ClusterID: cluster, Discard: true}); err != nil {
+		return err
+	}
+	if err := errors.Join(os.RemoveAll(d.dir.Join(logDir)), d.dir.Remove(checkpointName)); err != nil {
+		return err
+	}
+	return cacheMarkerFile(d.dir).Save(cacheMarker{ClusterID: cluster})
+}

@@ -1,0 +1,49 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/google/uuid"
+
+	"penstock/bucket"
+	"penstock/node/bucketlog"
+)
+
+// exportToBucket makes the restored log and state the start of a log under an unused prefix.
+func (s *storage) exportToBucket(ctx context.Context, id uuid.UUID) error {
+	store, b, err := s.openBucket(ctx, nil)
+	if store != nil {
+		defer store.Close()
+	}
+	if err != nil {
+		return err
+	}
+	if _, err := b.Head(ctx); !errors.Is(err, bucket.ErrNotFound) {
+		return errors.Join(fmt.Errorf("wal.s3.prefix %q already has a log: restore into an unused prefix", s.cfg.WAL.S3.Prefix), err)
+	}
+	snap, err := s.machine.Snapshot()
+	if err != nil {
+		return err
+	}
+	state, w := io.Pipe()
+	written := make(chan struct{})
+	go func() {
+		defer close(written)
+		_, err := snap.WriteTo(w)
+		w.CloseWithError(err)
+	}()
+	base, baseTerm := s.wal.Base()
+	err = b.Import(ctx, bucket.Head{ClusterID: id, ClusterName: s.cfg.Cluster.Name, Epoch: snap.Term() >> termBits}, bucket.Source{
+		State: state, Snapshot: bucket.Snapshot{Index: snap.Index(), Base: base, BaseTerm: baseTerm}, Base: base,
+		Entry: func(index uint64) (bucket.Entry, error) { return bucketlog.ReadEntry(s.wal, index) },
+	})
+	state.Close()
+	<-written
+	if err := errors.Join(err, snap.Close()); err != nil {
+		return fmt.Errorf("write the backup to the bucket: %w", err)
+	}
+	return cacheMarkerFile(s.dir).Save(cacheMarker{ClusterID: id})
+}

@@ -1,0 +1,70 @@
+package config
+
+import (
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+
+	"penstock/internal/spec"
+)
+
+// S3 names the bucket for wal.storage: s3. Credentials come from the AWS SDK's default chain.
+type S3 struct {
+	Bucket   string        `yaml:"bucket" sample:"# my-events" doc:"an existing bucket in one region"`
+	Prefix   string        `yaml:"prefix" sample:"# penstock" doc:"all objects of this log lie under it"`
+	Region   string        `yaml:"region" sample:"# eu-west-1" doc:"default: from the AWS configuration"`
+	Endpoint string        `yaml:"endpoint" sample:"# https://s3.example" doc:"for stores other than Amazon S3"`
+	Flush    spec.Duration `yaml:"flush" sample:"# 100ms" doc:"least time between two log objects; shorter is faster and costs more"`
+}
+
+// holderID is the name of the only member with wal.storage: s3. It passes from process to process with the log.
+const holderID = "holder"
+
+// MemberID is the name under which this node votes and owns emitters.
+func (c *Config) MemberID() string {
+	if c.WAL.Storage == StorageS3 {
+		return holderID
+	}
+	return c.Node.ID
+}
+
+var (
+	bucketPattern = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$`)
+	prefixPattern = regexp.MustCompile(`^\w[\w.-]*(/\w[\w.-]*)*$`)
+)
+
+func (k *checker) s3() {
+	s := k.WAL.S3
+	if k.WAL.Storage != StorageS3 {
+		if s.Bucket != "" {
+			k.bad("wal.s3.bucket", s.Bucket, "needs wal.storage: s3; with "+k.WAL.Storage+", nothing is written to a bucket")
+		}
+		return
+	}
+	if !bucketPattern.MatchString(s.Bucket) || strings.HasSuffix(s.Bucket, ".mrap") {
+		k.bad("wal.s3.bucket", s.Bucket, "want the name of one bucket, not a URL, an ARN or a multi-region access point")
+	}
+	if !prefixPattern.MatchString(s.Prefix) || len(s.Prefix) > 512 {
+		k.bad("wal.s3.prefix", s.Prefix, "want up to 512 of A-Z a-z 0-9 . _ - with single slashes in between")
+	}
+	k.span("wal.s3.flush", s.Flush, 10*time.Millisecond, time.Second)
+	if s.Endpoint != "" {
+		k.s3Endpoint(s.Endpoint)
+	}
+	if len(k.Cluster.Seeds)+len(k.Cluster.GossipKeys) > 0 {
+		k.bad("wal.storage", StorageS3, "remove cluster.seeds and cluster.gossip_keys, because holder and standby talk only to the bucket")
+	}
+}
+
+func (k *checker) s3Endpoint(endpoint string) {
+	const key = "wal.s3.endpoint"
+	switch u, err := url.Parse(endpoint); {
+	case strings.Contains(endpoint, "@"):
+		k.errs = append(k.errs, &Fault{Where: k.origins[key].where, Key: key, Value: "(hidden)", Allowed: "want a URL without credentials"})
+	case err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http":
+		k.bad(key, endpoint, "want a URL such as https://s3.example")
+	case u.Scheme == "http" && !loopback(u.Hostname()) && !k.Node.InsecurePlaintext:
+		k.bad(key, endpoint, "want https, or set node.insecure_plaintext: true to send events to the bucket unencrypted")
+	}
+}

@@ -1,0 +1,75 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"penstock/bucket"
+	"penstock/node/api"
+)
+
+// errStoppedEarly ends a node that was told to stop before it held the log. Run reports no error then.
+var errStoppedEarly = errors.New("stopped before the take-over")
+
+// standby serves the HTTP port until this node holds the log in the bucket.
+type standby struct {
+	node   *Node
+	api    *api.Standby
+	server *http.Server
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+	epoch  uint64 // of the holder that was logged last
+}
+
+func startStandby(n *Node) (*standby, error) {
+	listener, err := net.Listen("tcp", n.cfg.Node.HTTP)
+	if err != nil {
+		return nil, listenError("node.http", n.cfg.Node.HTTP, err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	s := &standby{node: n, cancel: cancel, api: api.NewStandby(n.cfg.Node.ID, n.access, n.cfg.Auth.OpenMetrics, n.registry)}
+	s.server = n.server(s.api, time.Duration(n.cfg.Limits.Request))
+	s.wg.Go(func() {
+		if err := n.tls.http.Serve(s.server, limitConnections(listener, connectionLimits(n.cfg.Limits))); !errors.Is(err, http.ErrServerClosed) {
+			n.log.Error("the standby's HTTP port has failed", "error", err)
+		}
+	})
+	s.wg.Go(func() { n.access.Run(ctx) })
+	s.wg.Go(func() { s.refresh(ctx) })
+	return s, nil
+}
+
+func (s *standby) refresh(ctx context.Context) {
+	for {
+		select {
+		case <-time.After(tokensPoll):
+			s.node.refreshCredentials()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// waiting implements bucket.Config.Waiting.
+func (s *standby) waiting(h bucket.Head) {
+	if h.Epoch == s.epoch {
+		return
+	}
+	s.api.SetHolder(h.Holder.Node, h.Holder.Address)
+	s.node.log.Info("this node is a standby", "holder", h.Holder.Node, "holder_http", h.Holder.Address, "epoch", h.Epoch)
+	if s.epoch == 0 {
+		s.node.opts.Standby()
+	}
+	s.epoch = h.Epoch
+}
+
+// stop does not wait for requests, because a slow client must not delay the take-over.
+func (s *standby) stop() {
+	s.cancel()
+	_ = s.server.Close()
+	s.wg.Wait()
+}
