@@ -1,0 +1,87 @@
+package s3
+
+import (
+	"fmt"
+	"log/slog"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+
+	"penstock/bucket"
+	"penstock/internal/testbucket"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func open(t *testing.T, server *testbucket.Server, name string) *Store {
+	for _, pair := range testbucket.Env {
+		key, value, _ := strings.Cut(pair, "=")
+		t.Setenv(key, value)
+	}
+	t.Setenv("AWS_MAX_ATTEMPTS", "5") // must have no effect
+	s, err := Open(t.Context(), Config{Bucket: name, Prefix: "a/b", Endpoint: server.URL})
+	require.NoError(t, err)
+	t.Cleanup(s.Close)
+	return s
+}
+
+func TestTheProbeRefusesAMissingBucketAndIgnoredConditions(t *testing.T) {
+	server := testbucket.InMemory(t)
+	probe := func(name string) error {
+		_, err := bucket.Open(t.Context(), open(t, server, name), bucket.NewMetrics(nil), slog.New(slog.DiscardHandler))
+		return err
+	}
+	require.NoError(t, probe(testbucket.Name))
+	require.ErrorContains(t, probe("other"), "NoSuchBucket")
+	for _, header := range []string{"If-None-Match", "If-Match"} {
+		server.Inject(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+			r.Header.Del(header)
+			server.ServeHTTP(w, r)
+		})
+		require.ErrorIs(t, probe(testbucket.Name), bucket.ErrUnsuited)
+	}
+}
+
+func TestOtherAnswersAreNeitherDefiniteNorRepeated(t *testing.T) {
+	server := testbucket.InMemory(t)
+	s := open(t, server, testbucket.Name)
+	for _, status := range []int{200, 302, 403, 404, 409, 500, 503} {
+		var requests atomic.Int32
+		server.Inject(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+			requests.Add(1)
+			w.Header().Set("Location", r.URL.Path)
+			w.WriteHeader(status)
+		})
+		_, put := s.Put(t.Context(), "key", []byte("x"), bucket.Absent)
+		_, _, get := s.Get(t.Context(), "key")
+		for _, err := range []error{put, get} {
+			require.Error(t, err, status)
+			require.NotErrorIs(t, err, bucket.ErrCondition, status)
+			require.NotErrorIs(t, err, bucket.ErrNotFound, status)
+		}
+		require.EqualValues(t, 2, requests.Load(), status)
+	}
+}
+
+func TestListGoesThroughAllPages(t *testing.T) {
+	server := testbucket.InMemory(t)
+	s := open(t, server, testbucket.Name)
+	for i := range 3 {
+		_, err := s.Put(t.Context(), fmt.Sprint("log/", i), []byte("abc"), bucket.Absent)
+		require.NoError(t, err)
+	}
+	server.Inject(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+		r.URL.RawQuery += "&max-keys=2"
+		server.ServeHTTP(w, r)
+	})
+	_, page, err := s.List(t.Context(), "", "")
+	require.NoError(t, err)
+	rest, page, err := s.List(t.Context(), "", page)
+	require.NoError(t, err)
+	require.Equal(t, []bucket.Listed{{Key: "log/2", Bytes: 3}}, rest)
+	require.Empty(t, page)
+}

@@ -1,0 +1,90 @@
+// Package testbucket starts S3 servers on loopback for tests. Each has one empty bucket, and ends with its test.
+package testbucket
+
+import (
+	"bytes"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+	"github.com/stretchr/testify/require"
+)
+
+// Name is the name of the bucket.
+const Name = "events"
+
+const accessKey, secretKey = "test", "test-secret"
+
+// Env gives the AWS SDK the servers' credentials, and keeps it away from those of the machine.
+var Env = []string{
+	"AWS_ACCESS_KEY_ID=" + accessKey, "AWS_SECRET_ACCESS_KEY=" + secretKey, "AWS_SESSION_TOKEN=", "AWS_PROFILE=",
+	"AWS_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true", "AWS_CONFIG_FILE=" + os.DevNull, "AWS_SHARED_CREDENTIALS_FILE=" + os.DevNull,
+}
+
+// Fault handles a request in place of the server. It may pass the request on.
+type Fault func(w http.ResponseWriter, r *http.Request, server http.Handler)
+
+// Server is an S3 server behind a proxy that injects faults.
+type Server struct {
+	URL   string
+	fault atomic.Pointer[Fault]
+}
+
+// Inject sets the fault for all later requests; nil ends it.
+func (s *Server) Inject(f Fault) { s.fault.Store(&f) }
+
+func serve(t testing.TB, server http.Handler) *Server {
+	s := &Server{}
+	s.Inject(nil)
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			panic(http.ErrAbortHandler)
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		if fault := *s.fault.Load(); fault != nil {
+			fault(w, r, server)
+			return
+		}
+		server.ServeHTTP(w, r)
+	}))
+	t.Cleanup(web.Close)
+	s.URL = web.URL
+	return s
+}
+
+// InMemory starts gofakes3 in this process.
+func InMemory(t testing.TB) *Server {
+	backend := s3mem.New()
+	require.NoError(t, backend.CreateBucket(Name))
+	return serve(t, gofakes3.New(backend).Server())
+}
+
+// Versity starts the given versitygw program on a free address. It checks signatures and keeps objects in files.
+func Versity(t testing.TB, program, addr string) *Server {
+	dir := t.TempDir()
+	require.NoError(t, os.Mkdir(filepath.Join(dir, Name), 0o700))
+	cmd := exec.Command(program, "-p", addr, "-a", accessKey, "-s", secretKey, "-q", "--keep-alive", "posix", dir)
+	cmd.Stderr = os.Stderr
+	require.NoError(t, cmd.Start(), "make bin/versitygw builds it")
+	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
+	require.Eventually(t, func() bool {
+		conn, err := net.Dial("tcp", addr)
+		return err == nil && conn.Close() == nil
+	}, time.Minute, 20*time.Millisecond, "versitygw listens")
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr})
+	proxy.Transport, proxy.ErrorLog = &http.Transport{MaxIdleConnsPerHost: 64}, log.New(io.Discard, "", 0)
+	return serve(t, proxy)
+}

@@ -1,0 +1,119 @@
+package e2e
+
+import (
+	"math"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"maps"
+	"os"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/client"
+	"penstock/internal/load"
+	"penstock/internal/systems"
+	"penstock/internal/testbucket"
+)
+
+// These tests produce the numbers in docs/bucket.md (make bench-bucket). Only their full forms judge times.
+
+// distantBucket counts requests, and gives them a log-normal duration: 40 ms at the median, 100 ms at p99.
+type distantBucket struct{ puts, gets atomic.Int64 }
+
+func (d *distantBucket) serve(w http.ResponseWriter, r *http.Request, server http.Handler) {
+	switch {
+	case r.Method == http.MethodPut, r.URL.Query().Has("list-type"): // the two have the same price
+		d.puts.Add(1)
+	case r.Method == http.MethodGet:
+		d.gets.Add(1)
+	}
+	due := time.After(time.Duration(math.Exp(0.4*rand.NormFloat64()) * float64(40*time.Millisecond)))
+	answer := httptest.NewRecorder()
+	server.ServeHTTP(answer, r)
+	<-due
+	maps.Copy(w.Header(), answer.Header())
+	w.WriteHeader(answer.Code)
+	_, _ = answer.Body.WriteTo(w)
+}
+
+func loadOrders(t *testing.T, p *proc, cfg load.Config) *load.Result {
+	cfg.Addresses, cfg.Channel, cfg.Payload, cfg.Size, cfg.Timeout = []string{p.http}, "orders", load.Random, 256, time.Minute
+	result, err := load.Run(t.Context(), cfg)
+	require.NoError(t, err)
+	return result
+}
+
+func TestBucketMeasureRequestsAndLatency(t *testing.T) {
+	systems.Only(t)
+	full, period := os.Getenv("PENSTOCK_FULL") == "1", time.Duration(scale(t, 20, 2))*time.Second
+	for _, flush := range []time.Duration{50 * time.Millisecond, 100 * time.Millisecond}[:scale(t, 2, 1)] {
+		server, distant := testbucket.InMemory(t), &distantBucket{}
+		server.Inject(distant.serve)
+		p := startGroup(t, onBucket(server, "PENSTOCK_WAL_S3_FLUSH="+flush.String())).nodes[0]
+		p.putOrders(fileEmitter("files", t.TempDir(), ""))
+		waitOwned(t, p.client(), "orders")
+		measure := func(name string, mostPuts float64, cfg load.Config) *load.Result {
+			began, puts, gets, result := time.Now(), distant.puts.Load(), distant.gets.Load(), &load.Result{}
+			if cfg.Events, cfg.Duration = math.MaxInt32, period; cfg.Batch == 0 {
+				time.Sleep(period)
+			} else {
+				result = loadOrders(t, p, cfg)
+			}
+			seconds := time.Since(began).Seconds()
+			putRate, getRate := float64(distant.puts.Load()-puts)/seconds, float64(distant.gets.Load()-gets)/seconds
+			t.Logf("| %s | %s | %.0f events/s | p50 %.0f ms | p99 %.0f ms | %.1f PUT/s | %.1f GET/s | $%.0f |", flush, name,
+				result.EventsPerSecond, result.Latency.P50, result.Latency.P99, putRate, getRate, (putRate*5+getRate*0.4)*30*86400/1e6)
+			require.LessOrEqual(t, putRate+getRate, mostPuts+4/seconds, name)
+			return result
+		}
+		busy := 1/flush.Seconds() + 1.5
+		measure("idle", 0.5, load.Config{})
+		slow := measure("100 events/s", busy, load.Config{Rate: 100, Batch: 1, Connections: 64})
+		measure("10,000 events/s", busy, load.Config{Rate: 10_000, Batch: 100, Connections: 64})
+		closed := measure("10 requests of 100 in flight", busy, load.Config{Batch: 100, Connections: 10})
+		if full {
+			measure("1,000 requests of 1 in flight", busy, load.Config{Batch: 1, Connections: 1000})
+		}
+		if full && flush == 50*time.Millisecond {
+			require.Less(t, slow.Latency.P50, 100.0)
+			require.GreaterOrEqual(t, closed.EventsPerSecond, 10_000.0)
+		}
+		p.kill()
+	}
+}
+
+func TestBucketMeasureColdStart(t *testing.T) {
+	systems.Only(t)
+	events, server, distant := scale(t, 1_000_000, 20_000), startVersity(t), &distantBucket{}
+	opts := onBucket(server)
+	opts.segmentBytes = "64MiB"
+	g := startGroup(t, opts)
+	p := g.nodes[0]
+	_, err := p.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", fileEmitter("files", t.TempDir(), "")), client.PutOptions{})
+	require.NoError(t, err)
+	g.run(0, "", "emitter", "pause", "orders/files", "--reason", "backlog")
+	require.EqualValues(t, events, loadOrders(t, p, load.Config{Events: events, Duration: time.Hour, Batch: 100, Connections: 4}).Accepted)
+	p.kill()
+	p.loseDisks()
+
+	server.Inject(distant.serve)
+	began := time.Now()
+	p.start()
+	p.waitReady(time.Minute)
+	_, _, peak := p.memoryOf()
+	t.Logf("%d events: ready after %s, %d GETs, %.0f MiB, peak memory %d MiB", events, time.Since(began).Round(100*time.Millisecond),
+		distant.gets.Load(), p.metric("penstock_bucket_bytes_total")/(1<<20), peak>>20)
+	require.Less(t, peak, int64(768<<20))
+
+	standby := g.add("n2").startAsStandby()
+	began = time.Now()
+	p.signal(syscall.SIGTERM)
+	standby.waitReady(time.Minute)
+	t.Logf("hand-over in %s", time.Since(began))
+	g.run(0, "", "emitter", "resume", "orders/files", "--reason", "backlog")
+	require.EqualValues(t, events, waitDelivered(t, standby.client(), "orders", 5*time.Minute).Emitters[0].Delivered)
+}

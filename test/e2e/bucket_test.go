@@ -1,0 +1,278 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/client"
+	"penstock/internal/destination"
+	"penstock/internal/systems"
+	"penstock/internal/testbucket"
+)
+
+func startVersity(t *testing.T) *testbucket.Server {
+	return testbucket.Versity(t, "../../bin/versitygw", freeAddr(t))
+}
+
+// onBucket returns the options for one node with its log in the server's bucket.
+func onBucket(s *testbucket.Server, env ...string) options {
+	return options{nodes: 1, single: true, env: slices.Concat(testbucket.Env, []string{
+		"PENSTOCK_WAL_STORAGE=s3", "PENSTOCK_WAL_S3_BUCKET=" + testbucket.Name, "PENSTOCK_WAL_S3_ENDPOINT=" + s.URL, "PENSTOCK_WAL_S3_FLUSH=10ms",
+	}, env)}
+}
+
+func (p *proc) startAsStandby() *proc {
+	p.start()
+	eventually(p.g.t, time.Minute, p.id+" is a standby", func() error {
+		if err := p.client().Ready(p.g.t.Context()); err == nil || !strings.Contains(err.Error(), "the holder is") {
+			return fmt.Errorf("readiness: %v", err)
+		}
+		return nil
+	})
+	return p
+}
+
+func (p *proc) loseDisks() {
+	require.NoError(p.g.t, errors.Join(os.RemoveAll(p.dir), os.RemoveAll(p.dlq)))
+}
+
+// collectBucket takes a snapshot, and waits until the holder has replaced log objects with it.
+func (p *proc) collectBucket() {
+	collections := func() int { return strings.Count(tailOf(p.logTo, 1<<30), "bucket collected") }
+	before := collections()
+	runPenstock(p.g.t, 0, "", "--addr", p.http, "cluster", "snapshot")
+	require.Eventually(p.g.t, func() bool { return collections() > before }, time.Minute, 50*time.Millisecond)
+}
+
+// holdsAll checks the events of "orders" on this node alone.
+func (p *proc) holdsAll(acked map[string]bool) {
+	checkStored(p.g.t, &group{t: p.g.t, nodes: []*proc{p}}, "orders", acked)
+}
+
+func (p *proc) putOrders(emitters ...string) {
+	_, err := p.client().PutChannel(p.g.t.Context(), "orders", channelSpec("orders", `"retention":{"keep":"1h"}`, emitters...), client.PutOptions{})
+	require.NoError(p.g.t, err)
+}
+
+func TestBucketPassesToTheStandbyAfterACleanStop(t *testing.T) {
+	t.Parallel()
+	g := startGroup(t, onBucket(testbucket.InMemory(t)))
+	a, b := g.nodes[0], g.add("n2").startAsStandby()
+	for _, dir := range []string{"out", filepath.Join(a.dir, "out")} {
+		_, err := a.client().PutChannel(t.Context(), "files", channelSpec("files", "", fileEmitter("files", dir, "")), client.PutOptions{})
+		require.ErrorContains(t, err, "only a cache")
+	}
+	a.putOrders(fileEmitter("files", t.TempDir(), ""))
+	status, answer := b.post("/v1/channels/orders/events", batchType, batch("x", 0, 1))
+	require.Equal(t, 503, status)
+	require.Contains(t, answer, `"committed":"no"`)
+	_, err := newClient(t, b.http, a.http).Send(t.Context(), "orders", batch("x", 0, 1), batchType, client.SendOptions{})
+	require.NoError(t, err, "the client goes on to the holder")
+
+	w := startWriters(t, "orders", g.addresses(), 4, 10)
+	defer w.halt()
+	for range 2 { // the second time on a used directory
+		w.waitAcks(200, time.Minute)
+		began := time.Now()
+		require.Zero(t, a.term(time.Minute))
+		b.waitReady(time.Minute)
+		t.Logf("hand-over in %s", time.Since(began))
+		require.NotContains(t, tailOf(a.logTo, 1<<20), "not released")
+		a, b = b, a.startAsStandby()
+	}
+	a.holdsAll(w.halt())
+	require.NotContains(t, tailOf(a.logTo, 1<<20), "unusable")
+	require.Zero(t, b.term(time.Minute), "a standby stops cleanly")
+}
+
+func TestBucketKeepsTheWholeJobWhenAllDisksAreLost(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	b := buryIn(t, onBucket(startVersity(t)), 5)
+	p := b.nodes[0]
+	records := recordsOf(t, p)
+	b.receiver.Script("it", destination.Step{Status: 200})
+	sendByID(t, b.c, "orders", batch("e", 0, 100))
+	p.collectBucket()
+	sendByID(t, b.c, "orders", batch("e", 100, 100))
+	p.kill()
+	p.loseDisks()
+
+	p = b.add("other")
+	p.start()
+	p.waitReady(time.Minute)
+	again, err := p.client().Send(t.Context(), "orders", batch("e", 0, 210), batchType, client.SendOptions{})
+	require.NoError(t, err)
+	require.EqualValues(t, 200, again.Duplicates)
+	eventually(t, time.Minute, "rebuilt dead-letter files and archived audit records", func() error {
+		if len(recordsOf(t, p)) < 5 || p.metric(`penstock_bucket_requests_total{kind="audit",method="put"}`) == 0 {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	require.Equal(t, records, recordsOf(t, p))
+	runPenstock(t, 0, "", append([]string{"--addr", p.http, "dlq", "replay", "--reason", "test"}, b.ids...)...)
+	ledger := waitDelivered(t, p.client(), "orders", time.Minute)
+	require.EqualValues(t, 215, ledger.Accepted)
+	require.EqualValues(t, 215, ledger.Emitters[0].Delivered)
+	arrived := map[string]bool{}
+	for _, r := range b.receiver.Received("it")[5:] {
+		arrived[r.ID] = true
+	}
+	require.Len(t, arrived, 215)
+	status, answer := p.post("/v1/cluster/members", "application/json", []byte(`{"id":"n9"}`))
+	require.Equal(t, 409, status, answer)
+}
+
+func TestBucketFencesASleeperWhichReturnsAsStandby(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g := startGroup(t, onBucket(startVersity(t)))
+	a, b := g.nodes[0], g.add("n2").startAsStandby()
+	a.putOrders(fileEmitter("files", t.TempDir(), ""))
+	w := startWriters(t, "orders", g.addresses(), 8, 10)
+	defer w.halt()
+	w.waitAcks(500, time.Minute)
+	a.signal(syscall.SIGSTOP)
+	began := time.Now()
+	b.waitReady(time.Minute)
+	t.Logf("take-over in %s", time.Since(began))
+	sendByID(t, b.client(), "orders", batch("b", 0, 10))
+	late := make(chan error)
+	go func() {
+		_, err := a.client().Send(t.Context(), "orders", batch("late", 0, 1), batchType, client.SendOptions{})
+		late <- err
+	}()
+	b.collectBucket()
+	a.signal(syscall.SIGCONT)
+	require.Equal(t, 16, a.exit(time.Minute))
+	require.Error(t, <-late)
+
+	a.startAsStandby()
+	w.waitAcks(500, time.Minute)
+	b.kill()
+	a.waitReady(time.Minute)
+	a.holdsAll(w.halt())
+	waitDelivered(t, a.client(), "orders", time.Minute)
+}
+
+func bucketAway(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(503) }
+
+func TestBucketOutageIsNoFailedDisk(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	server, r := testbucket.InMemory(t), startReceiver(t)
+	p := startGroup(t, onBucket(server)).nodes[0]
+	p.putOrders(webhookEmitter("hook", r.url(), ""))
+	send := func(first int) int {
+		status, _ := p.post("/v1/channels/orders/events?timeout=3s", batchType, batch("w", first, 1))
+		return status
+	}
+	waitOwned(t, p.client(), "orders")
+
+	server.Inject(bucketAway)
+	status, _ := p.do("GET", "/v1/channels/orders/offsets", "", nil)
+	require.Equal(t, 503, status, "a read needs the bucket even if nothing waits for it")
+	eventually(t, 10*time.Second, "an idle holder loses its lease", func() error {
+		if _, answer := p.do("GET", "/v1/cluster", "", nil); !strings.Contains(answer, `"lease":false`) {
+			return errors.New(answer)
+		}
+		return nil
+	})
+	require.ErrorContains(t, p.client().Ready(t.Context()), "bucket")
+	server.Inject(nil)
+	p.waitReady(time.Minute)
+
+	server.Inject(bucketAway)
+	require.Equal(t, 504, send(0))
+	require.Equal(t, 503, send(1))
+	time.Sleep(9 * time.Second) // in all, longer than a disk may hang
+	require.Zero(t, r.count(), "nothing is delivered before it is in the bucket")
+	server.Inject(nil)
+	p.waitReady(time.Minute)
+	require.Equal(t, 200, send(2))
+	require.EqualValues(t, 2, waitDelivered(t, p.client(), "orders", time.Minute).Accepted)
+
+	// An entry that reached only the local log must not come back.
+	server.Inject(bucketAway)
+	require.Equal(t, 504, send(3))
+	p.signal(syscall.SIGINT)
+	require.Equal(t, 14, p.term(time.Minute))
+	server.Inject(nil)
+	p.start()
+	p.waitReady(time.Minute)
+	require.EqualValues(t, 2, waitDelivered(t, p.client(), "orders", time.Minute).Accepted)
+}
+
+func TestBucketReplacesADamagedCacheButNeverAnOnlyCopy(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	server := testbucket.InMemory(t)
+	g := startGroup(t, onBucket(server))
+	p := g.nodes[0]
+	p.putOrders()
+	sendByID(t, p.client(), "orders", batch("w", 0, 10))
+	for _, pattern := range []string{"wal/0*", "wal/mark", "fsm.db", "stable.db", "identity"} {
+		require.Zero(t, p.term(time.Minute))
+		files, _ := filepath.Glob(filepath.Join(p.dir, pattern))
+		require.NotEmpty(t, files, pattern)
+		require.NoError(t, os.WriteFile(files[0], []byte(strings.Repeat("damage", 2000)), 0o600))
+		p.start()
+		p.waitReady(time.Minute)
+		require.Len(t, tailAll(t, p, "orders"), 10, pattern)
+	}
+	require.Zero(t, p.term(time.Minute))
+	for want, opts := range map[string]options{
+		"not under this prefix": onBucket(server, "PENSTOCK_WAL_S3_PREFIX=typo"),
+		"belongs to cluster":    onBucket(server, "PENSTOCK_CLUSTER_NAME=other"),
+		"needs wal.storage: s3": {},
+	} {
+		g.opts.env = opts.env
+		p.start()
+		require.Equal(t, 11, p.exit(time.Minute))
+		require.Contains(t, tailOf(p.logTo, 500), want)
+	}
+}
+
+func TestBucketIsFilledFromABackupAndBackedUpAgain(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g := startGroup(t, options{nodes: 1, single: true})
+	p := g.nodes[0]
+	p.putOrders()
+	sendByID(t, p.client(), "orders", batch("w", 0, 10))
+	server := testbucket.InMemory(t)
+	for i, opts := range []options{onBucket(server), onBucket(server, "PENSTOCK_WAL_S3_PREFIX=second"), {}} {
+		backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", p.http)
+		require.Zero(t, p.term(time.Minute))
+		g.opts.env = opts.env
+		p.start()
+		require.Equal(t, 11, p.exit(time.Minute), "the directory belongs to another log")
+		restore := func() string {
+			p.loseDisks()
+			cmd := command("restore", "--from", "-", "--config", p.config)
+			cmd.Stdin, cmd.Env = strings.NewReader(backup), opts.env
+			out, _ := cmd.CombinedOutput()
+			return string(out)
+		}
+		require.Contains(t, restore(), "restored as")
+		if i == 0 {
+			require.Contains(t, restore(), "already has a log")
+			p.loseDisks()
+		}
+		p.start()
+		p.waitReady(time.Minute)
+		sendByID(t, p.client(), "orders", batch("w", 0, 11+i))
+		require.Len(t, tailAll(t, p, "orders"), 11+i)
+	}
+}
