@@ -3,6 +3,7 @@ package bucket
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -134,6 +135,9 @@ func (p *packer) writePack(ctx context.Context, src Source, last uint64) error {
 func (p *packer) upload(ctx context.Context, prefix string, data []byte) (part, error) {
 	key := fmt.Sprintf("%s%020d-%s", prefix, p.head.Epoch, rand.Text())
 	_, err := p.bucket.put(ctx, key, data, Absent)
+	if errors.Is(err, ErrCondition) { // a successor has deleted it between two attempts
+		err = ErrFenced
+	}
 	return part{Key: key, Bytes: len(data)}, err
 }
 

@@ -48,7 +48,7 @@ func TestModelLosesNothingWithThreeProcesses(t *testing.T) {
 func TestModelNeedsEachRule(t *testing.T) {
 	systems.Only(t)
 	for _, m := range []model{
-		{2, 2, 1, keepFences}, {3, 2, 2, recheckHead}, {3, 2, 2, headFirst}, {2, 2, 2, ackInOrder}, {3, 2, 2, wideFences},
+		{2, 2, 2, keepFences}, {3, 2, 2, recheckHead}, {3, 2, 2, headFirst}, {2, 2, 2, ackInOrder}, {3, 2, 4, wideFences},
 	} {
 		t.Run(string(m.without), func(t *testing.T) { require.True(t, m.loses(t)) })
 	}

@@ -1,13 +1,14 @@
 package e2e
 
 import (
+	"maps"
 	"math"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"maps"
 	"os"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
