@@ -5,7 +5,7 @@
 # make test-kubernetes the Helm chart against a real API server, which takes long to build
 # make jepsen          the fault harness; also jepsen-short, jepsen-mutants and jepsen-chaos
 # make check           gofmt, go vet and staticcheck
-# make bench           benchmarks; also bench-builds
+# make bench           benchmarks; also bench-builds and bench-bucket
 # make soak            the long form of every test that has one
 # make release         binaries, packages, images, SBOMs and checksums in dist/
 # make image, up, down the container image, and three nodes in Docker Compose
@@ -79,6 +79,11 @@ e2e: deps build
 bin/promtool bin/prometheus &:
 	@mkdir -p bin/deb && cd bin/deb && apt-get update -q >/dev/null && apt-get download -q prometheus >/dev/null 2>&1 && \
 		dpkg -x prometheus_*.deb . && mv usr/bin/promtool usr/bin/prometheus .. && cd .. && rm -rf deb
+
+# An S3 server that honours conditional writes under concurrency.
+test-systems soak: bin/versitygw
+bin/versitygw:
+	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/versity/versitygw/cmd/versitygw@v1.8.0
 
 # The example receivers are tested against PostgreSQL.
 .PHONY: receiver-deps
@@ -212,11 +217,16 @@ bench: build bin/compare $(if $(findstring outbox,$(PARTS)),receiver-deps)
 bench-builds: build bin/compare
 	bin/compare -binary bin/penstock -old '$(OLD)' -dir $(BENCH_DIR) -seconds 1 -parts builds $(ARGS)
 
+# Prints the measurements of docs/bucket.md in about six minutes.
+.PHONY: bench-bucket
+bench-bucket: build bin/versitygw
+	PENSTOCK_FULL=1 $(WITH_BINARY) $(GO) test -count=1 -timeout 30m -run TestBucketMeasure -v ./test/e2e
+
 # The long forms (PENSTOCK_FULL=1) take hours and about 40 GiB of disk. Tests that create a file system need root.
 # SOAK selects tests: make soak SOAK=TestB35
 SOAK ?= .
 soak: deps jepsen-deps build bin/promtool
-	PENSTOCK_FULL=1 $(GO) test -count=1 -p 1 -timeout 2h -run '$(SOAK)' -v ./fsm/... ./wal ./dlq ./emit
+	PENSTOCK_FULL=1 $(GO) test -count=1 -p 1 -timeout 2h -run '$(SOAK)' -v ./fsm/... ./wal ./bucket ./dlq ./emit
 	PENSTOCK_FULL=1 $(WITH_BINARY) PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 -p 1 -parallel 1 -timeout 6h -run '$(SOAK)' -v $(E2E)
 
 clean:

@@ -16,6 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
+
+	"penstock/bucket"
 )
 
 // described is a metric as the document has it.
@@ -29,6 +31,7 @@ func metricsOf(t *testing.T) []described {
 	cfg := single(t)
 	n, err := open(t.Context(), cfg, Options{Logger: slog.New(slog.DiscardHandler), Stdout: io.Discard}.withDefaults(cfg))
 	require.NoError(t, err)
+	bucket.NewMetrics(n.registry)
 	descs := make(chan *prometheus.Desc)
 	go func() { n.registry.Describe(descs); close(descs) }()
 	byName := map[string]described{}

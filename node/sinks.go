@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 
 	"penstock/emit"
+	"penstock/internal/spec"
 	"penstock/node/config"
 	"penstock/node/connector"
 )
@@ -17,4 +18,14 @@ func (n *Node) sinkDeps() emit.SinkDeps {
 		OwnDirs: []string{filepath.Join(dir, "wal"), filepath.Join(dir, "snapshots"), n.cfg.DeadLetterDirectory()},
 		Plugins: connector.Sinks{Host: n.plugins, Machine: n.machine, Scan: n.cfg.DeadLetter.Scan.Duration()},
 	}
+}
+
+// checkStorage implements api.Deps.CheckStorage.
+func (n *Node) checkStorage(c *spec.Channel) error {
+	for _, e := range c.Emitters {
+		if err := n.sinkDeps().CheckDurable(e); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -26,6 +26,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/internal/secret"
+	"penstock/internal/spec"
 	"penstock/node/access"
 	"penstock/node/audit"
 	"penstock/node/deadletter"
@@ -98,6 +99,8 @@ type Deps struct {
 	Volume      *dlq.Volume
 	Jobs        *job.Service
 	Scan        time.Duration // the interval of scheduled replays
+	// CheckStorage refuses a valid spec that does not suit wal.storage.
+	CheckStorage func(*spec.Channel) error
 	// OpenMetrics serves /metrics without a token.
 	OpenMetrics bool
 	Gatherer    prometheus.Gatherer

@@ -78,6 +78,9 @@ func (a channelAPI) putChannel(r *http.Request) (any, *problem) {
 	}
 	dryRun := isOn(r, "dry_run")
 	want, err := channelSpec(r.PathValue("channel"), body)
+	if err == nil {
+		err = a.deps.CheckStorage(&want)
+	}
 	switch {
 	case err != nil && dryRun:
 		return nil, badSpec(err.Error())

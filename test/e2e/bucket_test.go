@@ -50,7 +50,8 @@ func (p *proc) loseDisks() {
 func (p *proc) collectBucket() {
 	collections := func() int { return strings.Count(tailOf(p.logTo, 1<<30), "bucket collected") }
 	before := collections()
-	runPenstock(p.g.t, 0, "", "--addr", p.http, "cluster", "snapshot")
+	status, answer := p.post("/v1/cluster/snapshot", "", nil)
+	require.Equal(p.g.t, 200, status, answer)
 	require.Eventually(p.g.t, func() bool { return collections() > before }, time.Minute, 50*time.Millisecond)
 }
 
@@ -222,7 +223,7 @@ func TestBucketReplacesADamagedCacheButNeverAnOnlyCopy(t *testing.T) {
 	p := g.nodes[0]
 	p.putOrders()
 	sendByID(t, p.client(), "orders", batch("w", 0, 10))
-	for _, pattern := range []string{"wal/0*", "wal/mark", "fsm.db", "stable.db", "identity"} {
+	for _, pattern := range []string{"wal/seg*", "wal/mark", "fsm.db", "stable.db", "identity"} {
 		require.Zero(t, p.term(time.Minute))
 		files, _ := filepath.Glob(filepath.Join(p.dir, pattern))
 		require.NotEmpty(t, files, pattern)

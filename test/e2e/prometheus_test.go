@@ -18,6 +18,7 @@ import (
 
 	"penstock/internal/client"
 	"penstock/internal/systems"
+	"penstock/internal/testbucket"
 )
 
 // prometheus is Debian's: on the path, in PROMETHEUS, or in bin (make bin/prometheus).
@@ -62,11 +63,13 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	_, err = c.PutChannel(ctx, "numbers", channelSpec("numbers", counterSource(upstream)), client.PutOptions{})
 	require.NoError(t, err)
 
+	onS3 := startGroup(t, onBucket(testbucket.InMemory(t))).nodes[0]
+
 	dir, addr := t.TempDir(), freeAddr(t)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "token"), []byte(k.tokens["viewer"]), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), fmt.Appendf(nil,
-		"global: {scrape_interval: 1s}\nscrape_configs:\n  - job_name: penstock\n    authorization: {credentials_file: %s/token}\n    static_configs: [{targets: [%q]}]\n",
-		dir, p.http), 0o600))
+		"global: {scrape_interval: 1s}\nscrape_configs:\n  - job_name: penstock\n    authorization: {credentials_file: %s/token}\n    static_configs: [{targets: [%q, %q]}]\n",
+		dir, p.http, onS3.http), 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))
 	require.NoError(t, err)
 	defer log.Close()
