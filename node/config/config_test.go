@@ -126,7 +126,7 @@ func TestB49BadSettingsAreNamed(t *testing.T) {
 		"unknown section":         {good + "nodes: {id: n2}\n", []string{"n.yaml:7:1: ", "nodes", "unknown key", "dead_letter"}},
 		"duplicate key":           {at("  id: n2\n"), []string{"n.yaml:3:3: ", "id"}},
 		"s3":                      {in("wal", "storage: s3\n  s3: {bucket: events}"), []string{"n.yaml:8:12: ", "wal.storage", "s3", "remove cluster.seeds"}},
-		"other storage":           {in("wal", "storage: tape"), []string{"wal.storage", "tape", "clustered or disk"}},
+		"other storage":           {in("wal", "storage: tape"), []string{"wal.storage", "tape", "clustered, disk or s3"}},
 		"size without unit":       {in("wal", "max_bytes: 50"), []string{"wal.max_bytes", "50", "unit"}},
 		"size too small":          {in("wal", "max_bytes: 1MiB"), []string{"wal.max_bytes", "1MiB", "256MiB"}},
 		"disk with seeds":         {in("wal", "storage: disk"), []string{"cluster.seeds", "disk"}},

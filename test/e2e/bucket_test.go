@@ -127,7 +127,7 @@ func TestBucketKeepsTheWholeJobWhenAllDisksAreLost(t *testing.T) {
 	require.EqualValues(t, 215, ledger.Accepted)
 	require.EqualValues(t, 215, ledger.Emitters[0].Delivered)
 	arrived := map[string]bool{}
-	for _, r := range b.receiver.Received("it")[5:] {
+	for _, r := range b.receiver.Received("it") {
 		arrived[r.ID] = true
 	}
 	require.Len(t, arrived, 215)
@@ -223,7 +223,7 @@ func TestBucketReplacesADamagedCacheButNeverAnOnlyCopy(t *testing.T) {
 	p := g.nodes[0]
 	p.putOrders()
 	sendByID(t, p.client(), "orders", batch("w", 0, 10))
-	for _, pattern := range []string{"wal/seg*", "wal/mark", "fsm.db", "stable.db", "identity"} {
+	for _, pattern := range []string{"wal/*0000*", "wal/mark", "fsm.db", "stable.db", "identity"} {
 		require.Zero(t, p.term(time.Minute))
 		files, _ := filepath.Glob(filepath.Join(p.dir, pattern))
 		require.NotEmpty(t, files, pattern)
