@@ -13,11 +13,10 @@ import (
 )
 
 const (
-	// One attempt may take requestTimeout, plus the time for its bytes at slowestRate. The head has less, so that
-	// one hung beat does not cause a take-over.
-	requestTimeout = 5 * time.Second
-	headTimeout    = 2 * time.Second
-	slowestRate    = 512 << 10 // bytes per second
+	// The first attempt is cut short, because one hung connection would stall all later entries, or cause a
+	// take-over. Each attempt also gets the time for its bytes at slowestRate.
+	firstTimeout, laterTimeout = time.Second, 4 * time.Second
+	slowestRate                = 512 << 10 // bytes per second
 
 	firstPause, longestPause = 20 * time.Millisecond, 500 * time.Millisecond
 )
@@ -46,12 +45,9 @@ func Open(ctx context.Context, store Store, metrics *Metrics, logger *slog.Logge
 
 // retry calls attempt, which returns the bytes that it moved. size is an estimate of those.
 func (b *Bucket) retry(ctx context.Context, method, key string, size int, attempt func(context.Context) (int, error)) error {
-	timeout := requestTimeout + time.Duration(size/slowestRate)*time.Second
-	if key == headKey {
-		timeout = headTimeout
-	}
-	for pause := firstPause; ctx.Err() == nil; pause = min(2*pause, longestPause) {
-		limited, cancel := context.WithTimeout(ctx, timeout)
+	transfer := time.Duration(size) * time.Second / slowestRate
+	for pause, timeout := firstPause, firstTimeout; ctx.Err() == nil; pause, timeout = min(2*pause, longestPause), laterTimeout {
+		limited, cancel := context.WithTimeout(ctx, timeout+transfer)
 		began := time.Now()
 		moved, err := attempt(limited)
 		cancel()

@@ -23,6 +23,19 @@ func TestALostAnswerOrAConflictDoesNotFenceTheWriter(t *testing.T) {
 	})
 }
 
+func TestOneHungRequestCostsASecond(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		a := newHolder(t, o)
+		a.store.set(func(string, string) fault {
+			a.store.faults = healthy
+			return fault{delay: time.Hour}
+		})
+		began := time.Now()
+		a.write(1)
+		require.Less(t, time.Since(began), 1100*time.Millisecond)
+	})
+}
+
 func TestALoneEntryWaitsForOnePutOnly(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a := newHolder(t, o)

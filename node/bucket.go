@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/bucket"
@@ -17,6 +18,7 @@ import (
 	"penstock/cluster/replica"
 	"penstock/cluster/rescue"
 	"penstock/cluster/uid"
+	"penstock/fsm/command"
 	"penstock/node/audit"
 	"penstock/node/bucketlog"
 )
@@ -92,9 +94,32 @@ func (b *inBucket) takeOver(ctx context.Context, standby *standby) (err error) {
 func (b *inBucket) becomeVoter(ctx context.Context) error {
 	n, head := b.node, b.log.Writer.Claimed()
 	n.log.Info("this node holds the log in the bucket", "epoch", head.Epoch, "index", b.log.Durable())
-	defer context.AfterFunc(ctx, b.log.Writer.Close)() // the first entry of a new log waits for the bucket
+	defer context.AfterFunc(ctx, b.log.Writer.Close)() // the first entries wait for the bucket
+	if err := b.reassign(head.Epoch << termBits); err != nil {
+		return fmt.Errorf("take over emitters and sources: %w", err)
+	}
 	cfg := rescue.Config{NodeID: n.cfg.MemberID(), Name: n.cfg.Cluster.Name, DataDir: n.dir.Path, Logger: n.log}
 	return rescue.Resume(cfg, b.log, stateMachine{n.machine}, uid.ID(head.ClusterID), head.Epoch<<termBits)
+}
+
+// reassign raises the epoch of every emitter and source. The owner's name never changes here, so a destination
+// could not otherwise tell this process from a former holder that wakes up.
+func (b *inBucket) reassign(term uint64) error {
+	m := b.node.machine
+	var commands [][]byte
+	for _, o := range m.Ownerships() {
+		item := command.Assignment{EmitterRef: o.Ref, Node: b.node.cfg.MemberID(), IfEpoch: o.Epoch}
+		commands = append(commands, command.Encode(command.Assign{Items: []command.Assignment{item}}))
+	}
+	if len(commands) == 0 {
+		return nil
+	}
+	e := &raft.Log{Index: b.log.Durable() + 1, Term: term, Type: raft.LogCommand, Data: command.AppendEntry(nil, m.Stamp(), commands)}
+	if err := b.log.StoreLog(e); err != nil {
+		return err
+	}
+	_, err := m.Apply(e.Index, e.Term, e.Data)
+	return err
 }
 
 // configure gives the cluster no reachable port, because it never has a peer.

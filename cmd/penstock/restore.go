@@ -69,7 +69,11 @@ func restore(a *app, cfg config.Config, from string, opts backup.RestoreOptions)
 		for _, emitter := range report.Paused {
 			row(w, "paused:", emitter)
 		}
-		row(w, "next:", "start this node; add other nodes with `penstock cluster join ID --voter`")
+		next := "start this node"
+		if !cfg.Single() {
+			next += "; add other nodes with `penstock cluster join ID --voter`"
+		}
+		row(w, "next:", next)
 		if len(report.Paused) > 0 {
 			row(w, "then:", "make sure that the old cluster is stopped, and run `penstock emitter resume` or `source resume` for each")
 		}

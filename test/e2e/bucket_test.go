@@ -144,6 +144,7 @@ func TestBucketFencesASleeperWhichReturnsAsStandby(t *testing.T) {
 	w := startWriters(t, "orders", g.addresses(), 8, 10)
 	defer w.halt()
 	w.waitAcks(500, time.Minute)
+	waitOwned(t, a.client(), "orders")
 	a.signal(syscall.SIGSTOP)
 	began := time.Now()
 	b.waitReady(time.Minute)
@@ -164,7 +165,8 @@ func TestBucketFencesASleeperWhichReturnsAsStandby(t *testing.T) {
 	b.kill()
 	a.waitReady(time.Minute)
 	a.holdsAll(w.halt())
-	waitDelivered(t, a.client(), "orders", time.Minute)
+	ledger := waitDelivered(t, a.client(), "orders", time.Minute)
+	require.EqualValues(t, 3, ledger.Emitters[0].Epoch, "each holder delivers in an epoch of its own")
 }
 
 func bucketAway(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(503) }
@@ -223,7 +225,7 @@ func TestBucketReplacesADamagedCacheButNeverAnOnlyCopy(t *testing.T) {
 	p := g.nodes[0]
 	p.putOrders()
 	sendByID(t, p.client(), "orders", batch("w", 0, 10))
-	for _, pattern := range []string{"wal/*0000*", "wal/mark", "fsm.db", "stable.db", "identity"} {
+	for _, pattern := range []string{"wal/wal-*", "wal/mark", "fsm.db", "stable.db", "identity"} {
 		require.Zero(t, p.term(time.Minute))
 		files, _ := filepath.Glob(filepath.Join(p.dir, pattern))
 		require.NotEmpty(t, files, pattern)
