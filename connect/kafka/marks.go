@@ -17,6 +17,7 @@ import (
 //	PREFIX epoch      the epoch of the last writer, in decimal
 //	PREFIX barrier    random text
 //	PREFIX N          512 bytes: bit i%8 of byte i/8 is set if the event with the sequence number 4096*N + i is written
+//	PREFIX N/JOB      the same for a replay job; these stay, because a sink does not learn of the end of a job
 //
 // Marks are per event, because two attempts of one batch can have different events.
 const (
@@ -27,33 +28,42 @@ const (
 
 type block [blockEvents / 8]byte
 
+type blockID struct {
+	number uint64
+	job    string // empty for the emitter's own deliveries
+}
+
+func (id blockID) String() string {
+	return strings.TrimSuffix(strconv.FormatUint(id.number, 10)+"/"+id.job, "/")
+}
+
 // marks is the set of written events that the node may still send again.
 type marks struct {
 	topic, prefix string
 	epoch         uint64
-	blocks        map[uint64]block
+	blocks        map[blockID]block
 	pruned        uint64 // the blocks below this number are deleted
 }
 
 func newMarks(topic string, in *plugin.Instance) *marks {
-	return &marks{topic: topic, prefix: in.Key() + "/v1/", epoch: in.Epoch, blocks: map[uint64]block{}}
+	return &marks{topic: topic, prefix: in.Key() + "/v1/", epoch: in.Epoch, blocks: map[blockID]block{}}
 }
 
-func (m *marks) has(seq uint64) bool {
-	return m.blocks[seq/blockEvents][seq%blockEvents/8]&(1<<(seq%8)) != 0
+func (m *marks) has(job string, seq uint64) bool {
+	return m.blocks[blockID{seq / blockEvents, job}][seq%blockEvents/8]&(1<<(seq%8)) != 0
 }
 
 // add marks the ascending seqs and forgets settled blocks. It returns the records that store this change.
-func (m *marks) add(seqs []uint64, settledBelow uint64) []*kgo.Record {
+func (m *marks) add(job string, seqs []uint64, settledBelow uint64) []*kgo.Record {
 	records := append(m.prune(settledBelow/blockEvents), m.record(epochKey, strconv.AppendUint(nil, m.epoch, 10)))
 	for len(seqs) > 0 {
-		n := seqs[0] / blockEvents
-		b := m.blocks[n]
-		for ; len(seqs) > 0 && seqs[0]/blockEvents == n; seqs = seqs[1:] {
+		id := blockID{seqs[0] / blockEvents, job}
+		b := m.blocks[id]
+		for ; len(seqs) > 0 && seqs[0]/blockEvents == id.number; seqs = seqs[1:] {
 			b[seqs[0]%blockEvents/8] |= 1 << (seqs[0] % 8)
 		}
-		m.blocks[n] = b
-		records = append(records, m.record(strconv.FormatUint(n, 10), b[:]))
+		m.blocks[id] = b
+		records = append(records, m.record(id.String(), b[:]))
 	}
 	plugin.SetGauge("marks_bytes", float64(len(m.blocks)*len(block{})))
 	return records
@@ -64,10 +74,10 @@ func (m *marks) prune(below uint64) (tombstones []*kgo.Record) {
 		return nil
 	}
 	m.pruned = below
-	for n := range m.blocks {
-		if n < below {
-			delete(m.blocks, n)
-			tombstones = append(tombstones, m.record(strconv.FormatUint(n, 10), nil))
+	for id := range m.blocks {
+		if id.job == "" && id.number < below {
+			delete(m.blocks, id)
+			tombstones = append(tombstones, m.record(id.String(), nil))
 		}
 	}
 	return tombstones
@@ -92,11 +102,13 @@ func (m *marks) load(r *kgo.Record) error {
 		}
 		return err
 	}
-	switch n, err := strconv.ParseUint(name, 10, 64); {
+	number, job, _ := strings.Cut(name, "/")
+	n, err := strconv.ParseUint(number, 10, 64)
+	switch id := (blockID{n, job}); {
 	case err == nil && len(r.Value) == 0:
-		delete(m.blocks, n)
+		delete(m.blocks, id)
 	case err == nil && len(r.Value) == len(block{}):
-		m.blocks[n] = block(r.Value)
+		m.blocks[id] = block(r.Value)
 	default:
 		return fmt.Errorf("the record with the key %q is not a mark", r.Key)
 	}

@@ -87,6 +87,8 @@ func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, part []*plug
 	switch {
 	case !errors.Is(err, errRefused):
 		return results, err
+	case len(part) == 1 && batch.Parks:
+		return []*plugin.Result{plugin.Failed(plugin.ClassPermanent, err)}, errors.New("an earlier event of the batch is refused")
 	case len(part) == 1:
 		return []*plugin.Result{plugin.Failed(plugin.ClassPermanent, err)}, nil
 	}
@@ -109,10 +111,10 @@ func (s *sink) write(ctx context.Context, batch *plugin.SinkBatch, part []*plugi
 	var seqs []uint64
 	for _, d := range part {
 		switch r, err := s.encode(d.Event, batch.Ordered); {
-		case s.producer.marks.has(d.Seq):
+		case s.producer.marks.has(batch.Job, d.Seq):
 			results = append(results, plugin.AlreadyThere())
 		case err != nil:
-			results = append(results, plugin.Failed(plugin.ClassPermanent, err))
+			return nil, fmt.Errorf("%w: %w", errRefused, err)
 		default:
 			results, records, seqs = append(results, plugin.Delivered()), append(records, r), append(seqs, d.Seq)
 		}
@@ -120,7 +122,7 @@ func (s *sink) write(ctx context.Context, batch *plugin.SinkBatch, part []*plugi
 	if len(records) == 0 {
 		return results, nil
 	}
-	if err := s.producer.commit(ctx, append(records, s.producer.marks.add(seqs, batch.SettledBelow)...)); err != nil {
+	if err := s.producer.commit(ctx, append(records, s.producer.marks.add(batch.Job, seqs, batch.SettledBelow)...)); err != nil {
 		// The transaction may have committed. Only a new producer can find out, from the marks.
 		s.producer.close()
 		s.producer = nil
@@ -135,7 +137,7 @@ func (s *sink) encode(e *plugin.Event, ordered bool) (*kgo.Record, error) {
 		defaultKey = s.instance.Channel
 	}
 	r, err := s.cfg.recordOf(e, defaultKey)
-	if err == nil && len(r.Value) > s.producer.maxBytes { // spares the bisection in the most common case
+	if err == nil && len(r.Value) > s.producer.maxBytes { // spares aborted transactions in the most common case
 		err = fmt.Errorf("%d bytes, but the topic's max.message.bytes is %d: %w", len(r.Value), s.producer.maxBytes, kerr.MessageTooLarge)
 	}
 	return r, err

@@ -62,15 +62,31 @@ func TestRefusedEventFailsAloneAndTheOthersKeepTheirOrder(t *testing.T) {
 	t.Parallel()
 	b, batch := startBrokers(t), batchOf(1, 2, 3, 4, 5)
 	batch.Deliveries[1].Event.Data = make([]byte, 2<<20)
-	batch.Deliveries[3].Event.Type = strings.Repeat("t", 2<<20) // only the bisection finds this one
+	batch.Deliveries[3].Event.Type = strings.Repeat("t", 2<<20) // only the client finds this one
 	require.Equal(t, "DFDFD", b.deliver(b.sink(1), batch))
 	require.Equal(t, []string{"1", "3", "5"}, b.committed())
+}
+
+func TestRefusedEventHoldsBackTheLaterOnesIfTheChannelParks(t *testing.T) {
+	t.Parallel()
+	b, batch := startBrokers(t), batchOf(1, 2, 3, 4)
+	batch.Parks, batch.Deliveries[1].Event.Data = true, make([]byte, 2<<20)
+	require.Equal(t, "DFFF", b.deliver(b.sink(1), batch))
+	require.Equal(t, []string{"1"}, b.committed())
+}
+
+func TestReplayJobWritesDeliveredEventsOnceMore(t *testing.T) {
+	t.Parallel()
+	b, again, later := startBrokers(t), batchOf(1), batchOf(9000)
+	again.Job, later.SettledBelow = "job", 9000
+	s := b.sink(1)
+	require.Equal(t, "DDDA", b.deliver(s, batchOf(1))+b.deliver(s, again)+b.deliver(s, later)+b.deliver(b.sink(2), again))
 }
 
 func TestMarksKeepTheirFormatAndGoOnceSettled(t *testing.T) {
 	in := instance(t, nil, 3)
 	written, loaded, stored := newMarks("m", in), newMarks("m", in), map[string]string{}
-	for _, r := range append(written.add([]uint64{4095, 4096}, 0), written.add([]uint64{4105}, 4100)...) {
+	for _, r := range append(written.add("", []uint64{4095, 4096}, 0), written.add("", []uint64{4105}, 4100)...) {
 		require.NoError(t, loaded.load(r))
 		stored[string(r.Key)] = string(r.Value)
 	}

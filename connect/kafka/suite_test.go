@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"penstock/connect/internal/suite"
@@ -29,11 +30,29 @@ func startSystem(t *testing.T, config func(*brokers) suite.Map, lostRequest stri
 	systems.Only(t)
 	t.Parallel()
 	b, proxy := startBehindProxy(t, kfake.DataDir(t.TempDir()), kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "hunter2"))
+	admitKcat(b)
 	return b, suite.System{
 		Connector: "kafka", Config: config(b).With(loginAs("PLAIN", "hunter2")),
 		WrongCredentials: loginAs("PLAIN", "mistyped"), Denied: "SASL_AUTHENTICATION_FAILED",
-		Stop: b.stop, Start: b.start, LoseAnswer: func() { proxy.LoseAnswer(lostRequest) },
+		Stop: b.stop, Start: func() { b.start(); admitKcat(b) }, LoseAnswer: func() { proxy.LoseAnswer(lostRequest) },
 	}
+}
+
+// admitKcat advertises version 0 of SaslHandshake, as Kafka does. librdkafka requires that, but uses version 1.
+func admitKcat(b *brokers) {
+	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(b.ctx, b.client(asApp))
+	require.NoError(b.t, err)
+	for i, api := range versions.ApiKeys {
+		if api.ApiKey == kmsg.SASLHandshake.Int16() {
+			versions.ApiKeys[i].MinVersion = 0
+		}
+	}
+	b.ControlKey(kmsg.ApiVersions.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
+		b.KeepControl()
+		resp := req.ResponseKind().(*kmsg.ApiVersionsResponse)
+		resp.ApiKeys = versions.ApiKeys
+		return resp, nil, req.(*kmsg.ApiVersionsRequest).ClientSoftwareName == "librdkafka"
+	})
 }
 
 // kcat shares no code with the connector or the broker.

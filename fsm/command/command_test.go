@@ -151,7 +151,7 @@ func TestUnknownKindsAndVersionsAreUnknownNotMalformed(t *testing.T) {
 func TestEveryCutAndEveryLongerFormIsMalformed(t *testing.T) {
 	for name, c := range samples() {
 		b := Encode(c)
-		if c.Kind() == KindBatch {
+		if c.Kind() == KindBatch || c.Kind() == KindSourceBatch {
 			continue // its body is opaque
 		}
 		for n := range b {
@@ -217,4 +217,16 @@ func FuzzDecodeResults(f *testing.F) {
 			require.Equal(t, b, r.Append(nil))
 		}
 	})
+}
+
+// Readers of the log must number the batches of an entry as the state machine does.
+func TestEventBatchFindsEventsExactlyWhereDecodeDoes(t *testing.T) {
+	c := samples()["source-batch"].(SourceBatch)
+	b := Encode(c)
+	for n := 2; n <= len(b); n++ {
+		_, err := Decode(b[:n])
+		_, ok := EventBatch(KindSourceBatch, b[2:n])
+		require.Equal(t, n >= len(b)-len(c.Body), ok, "cut at %d", n)
+		require.Equal(t, err == nil, ok, "cut at %d", n)
+	}
 }
