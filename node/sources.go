@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"encoding/hex"
 	"time"
 
 	"penstock/event"
@@ -15,8 +16,9 @@ func (n *Node) openSources() {
 		NodeID: n.cfg.MemberID(), Machine: n.machine, Cluster: n.cluster, Lease: leaseOf(n.cluster), Ingest: sourceIngest{n},
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), Logger: n.log,
 		Supervise: func(info fsm.SourceInfo) source.Supervisor {
+			history := n.machine.HistoryID()
 			return source.Hosted{Supervisor: n.plugins.Supervise(info.Spec.Plugin, &plugin.Instance{
-				Role: plugin.RoleSource, ClusterId: n.cluster.Status().ClusterID,
+				Role: plugin.RoleSource, ClusterId: hex.EncodeToString(history[:]),
 				Channel: info.Channel, Name: info.Name, Generation: info.ChannelIndex, Epoch: info.Epoch,
 			})}
 		},
