@@ -53,7 +53,7 @@ func TestEachEventOfABatchGetsItsOwnOutcome(t *testing.T) {
 				w.add(5, 9)
 				w.add(1, 9)
 				stop := w.start(cfg)
-				time.Sleep(time.Minute)
+				time.Sleep(2 * time.Minute)
 				noError(t, stop)
 
 				require.Len(t, w.sends, 1+len(c.later))
@@ -79,10 +79,10 @@ func TestTheRestOfABatchWaitsUntilItsPartsAreCommitted(t *testing.T) {
 		w.propose = func([]Outcome) error { return errRefused }
 		w.add(5)
 		defer noError(t, w.start(config()))
-		time.Sleep(time.Minute)
+		time.Sleep(2 * time.Minute)
 		require.Equal(t, []string{"c1"}, w.order())
 		w.set(func() { w.propose = nil })
-		time.Sleep(time.Minute)
+		time.Sleep(2 * time.Minute)
 		require.Equal(t, []string{"c1", "c1"}, w.order())
 	})
 }

@@ -31,6 +31,7 @@ import (
 	"penstock/node/audit"
 	"penstock/node/backup"
 	"penstock/node/config"
+	"penstock/node/connector"
 	"penstock/node/deadletter"
 	"penstock/node/job"
 	"penstock/node/logread"
@@ -307,7 +308,8 @@ func (n *Node) openAPI() {
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
 		Jobs: n.jobs, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
-		Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
+		Connectors: connector.NewChecker(n.plugins, n.cfg.DeadLetter.Scan.Duration()),
+		Audit:      n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
 	})
 }
 

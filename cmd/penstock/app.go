@@ -153,7 +153,7 @@ It then delivers every event to the emitters of its channel, with retries and a 
 		replayCommand(a), jobCommands{a}.command(),
 		a.explainCommand(), a.dlqCommand(), a.auditCommand(), a.emitterCommand(), sourceCommand(a), a.clusterCommand(), a.healthCommand(), a.configCommand(), a.tokenCommand(), a.walCommand(),
 		a.tlsCommand(), a.benchCommand(), a.versionCommand())
-	root.AddCommand(backupCommand(a), restoreCommand(a), drillCommand(a), idleCommand(a))
+	root.AddCommand(connectorCommand(a), backupCommand(a), restoreCommand(a), drillCommand(a), idleCommand(a))
 	return root
 }
 

@@ -63,8 +63,8 @@ func (p *Process) Invoke(ctx context.Context, method string, request, answer any
 		p.end(fmt.Errorf("no answer to %s within its timeout of %v", name, p.spec.Timeout))
 	case s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: received message larger"):
 		p.end(fmt.Errorf("its answer to %s has more than %d bytes", name, limit))
-	case s.Code() == codes.Unavailable && p.conn.GetState() != connectivity.Ready:
-		if sleep(p.life, exitWait) {
+	case s.Code() == codes.Unavailable:
+		if sleep(p.life, exitWait) && p.conn.GetState() != connectivity.Ready {
 			p.end(fmt.Errorf("its connection broke: %s", p.Clean(s.Message())))
 		}
 	}

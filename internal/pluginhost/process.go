@@ -30,6 +30,9 @@ const (
 
 var errStopped = errors.New("the node stopped it")
 
+// ErrStopIgnored is the cause when Close had to kill the process.
+var ErrStopIgnored = fmt.Errorf("it did not exit within %v of the request to stop", stopTimeout)
+
 // Process is one running plugin. It is the connection for the clients of package pluginv1, and is safe for
 // concurrent use.
 type Process struct {
@@ -61,6 +64,9 @@ func (h *Host) start(ctx context.Context, g spec.Plugin, id *plugin.Instance, se
 			err = fmt.Errorf("start plugin %s: %w", g.Name, err)
 		}
 	}()
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("no handshake within %v", startTimeout))
 	defer cancel()
 	p := &Process{spec: g, done: make(chan struct{})}
@@ -134,7 +140,7 @@ func (p *Process) Kill(cause error) {
 
 // Close asks the plugin to stop, kills it after two seconds, and waits until it is gone.
 func (p *Process) Close() {
-	defer time.AfterFunc(stopTimeout, func() { p.end(errStopped) }).Stop()
+	defer time.AfterFunc(stopTimeout, func() { p.end(ErrStopIgnored) }).Stop()
 	if p.Err() == nil {
 		// A plugin may exit before it answers.
 		_ = p.conn.Invoke(p.life, "/plugin.GRPCController/Shutdown", &pluginv1.Empty{}, &pluginv1.Empty{})

@@ -26,11 +26,13 @@ type Plugin struct {
 	MaxMemory Size     `json:"max_memory" yaml:"max_memory"`
 }
 
+// The default bounds of a plugin.
 const (
-	defaultPluginTimeout = Duration(30 * time.Second)
-	defaultPluginMemory  = Size(512 << 20)
-	maxPluginConfig      = 64 << 10
+	DefaultPluginTimeout = Duration(30 * time.Second)
+	DefaultPluginMemory  = Size(512 << 20)
 )
+
+const maxPluginConfig = 64 << 10
 
 var (
 	credentialKey = regexp.MustCompile(`(?i)(password|passphrase|secret|token|(api|private|secret|secret_access)[_-]?key)$`)
@@ -39,8 +41,8 @@ var (
 )
 
 func (g *Plugin) normalize() {
-	orElse(&g.Timeout, defaultPluginTimeout)
-	orElse(&g.MaxMemory, defaultPluginMemory)
+	orElse(&g.Timeout, DefaultPluginTimeout)
+	orElse(&g.MaxMemory, DefaultPluginMemory)
 }
 
 func (g *Plugin) validate(p *problems, path string) {

@@ -100,6 +100,7 @@ var mayDo = map[string]string{
 	"GET /v1/channels/{channel}":                              "viewer operator admin",
 	"PUT /v1/channels/{channel}":                              "admin",
 	"DELETE /v1/channels/{channel}":                           "admin",
+	"POST /v1/channels/{channel}/check":                       "admin",
 	"GET /v1/events/{id...}":                                  "viewer operator admin",
 	"GET /v1/dlq":                                             "viewer operator admin",
 	"GET /v1/dlq/{id}":                                        "viewer operator admin",

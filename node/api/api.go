@@ -29,6 +29,7 @@ import (
 	"penstock/internal/spec"
 	"penstock/node/access"
 	"penstock/node/audit"
+	"penstock/node/connector"
 	"penstock/node/deadletter"
 	"penstock/node/job"
 	"penstock/node/logread"
@@ -101,6 +102,7 @@ type Deps struct {
 	Scan        time.Duration // the interval of scheduled replays
 	// CheckStorage refuses a valid spec that does not suit wal.storage.
 	CheckStorage func(*spec.Channel) error
+	Connectors  *connector.Checker
 	// OpenMetrics serves /metrics without a token.
 	OpenMetrics bool
 	Gatherer    prometheus.Gatherer

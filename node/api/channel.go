@@ -106,6 +106,9 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Ac
 	if prob := a.requireEnabled(cmd, "channel not changed"); prob != nil {
 		return nil, prob
 	}
+	if prob := a.verifyPlugins(ctx, want); prob != nil {
+		return nil, prob
+	}
 	if isOn(r, "dry_run") {
 		return a.withWarnings(ctx, want, a.dryRun(want, discards(r))), nil
 	}

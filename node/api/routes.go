@@ -84,6 +84,8 @@ func (a *API) table() []route {
 			body: maxSpecBytes, change: true, action: "channel.put", handle: asJSON(channels.putChannel)},
 		{pattern: "DELETE /v1/channels/{channel}", need: administs, query: q("discard", "reason", "timeout"),
 			change: true, action: "channel.delete", handle: asJSON(channels.deleteChannel)},
+		{pattern: "POST /v1/channels/{channel}/check", need: administs, query: q("timeout"),
+			body: maxSpecBytes, change: true, action: "connector.check", handle: asJSON(channels.checkConnectors)},
 		{pattern: "GET /v1/events/{id...}", need: views, query: q("source", "stale"), handle: asJSON(explain.explain)},
 		{pattern: "GET /v1/dlq", need: views, query: q("channel", "emitter", "state", "after", "events", "stale"),
 			handle: a.paged(asJSON(letters.listDeadLetters))},

@@ -22,10 +22,10 @@ func TestASchemaIsCompiledOncePerVersionOfTheSpec(t *testing.T) {
 	first, err := c.schemas.of(ch)
 	require.NoError(t, err)
 	again, _ := c.schemas.of(ch)
-	require.Same(t, first, again)
+	require.Same(t, first[""], again[""])
 	ch.Version++
 	next, _ := c.schemas.of(ch)
-	require.NotSame(t, first, next)
+	require.NotSame(t, first[""], next[""])
 	require.Len(t, c.schemas.mu.byChannel, 1)
 	c.Forget(func(uint64) bool { return false })
 	require.Empty(t, c.schemas.mu.byChannel)

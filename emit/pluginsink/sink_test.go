@@ -1,0 +1,156 @@
+package pluginsink
+
+import (
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+
+	"penstock/delivery"
+	"penstock/emit/sink"
+	"penstock/event"
+	"penstock/internal/pluginhost"
+	"penstock/internal/secret"
+	"penstock/internal/spec"
+	"penstock/internal/systems"
+	"penstock/internal/testplugin"
+	"penstock/plugin"
+)
+
+func TestMain(m *testing.M) {
+	testplugin.ServeIfAsked()
+	goleak.VerifyTestMain(m)
+}
+
+// bed is a sink on a real process of testplugin.
+type bed struct {
+	*Sink
+	t       *testing.T
+	dir     string
+	channel spec.Channel
+}
+
+func start(t *testing.T, config testplugin.Config, g spec.Plugin) *bed {
+	b := &bed{t: t, dir: t.TempDir()}
+	self, err := os.Executable()
+	require.NoError(t, err)
+	log, err := os.Create(filepath.Join(b.dir, "log"))
+	require.NoError(t, err)
+	config.Journal, g.Name = filepath.Join(b.dir, "journal"), "test"
+	g.Config, _ = json.Marshal(config)
+	b.channel = spec.Channel{Order: spec.OrderNone, Emitters: []spec.Emitter{{Kind: spec.KindPlugin, Plugin: &g}}}
+	b.channel.ApplyDefaults()
+	b.Sink = New(pluginhost.New(pluginhost.Config{
+		Dir: b.dir, Executables: map[string]pluginhost.Executable{"test": {Path: self}}, Env: []string{"GORACE"},
+		Secrets: secret.NewStore(secret.Policy{Env: []string{"PASSWORD"}}), Logger: slog.New(slog.NewTextHandler(log, nil)),
+	}), Config{
+		Emitter: b.channel.Emitters[0], Instance: &plugin.Instance{Role: plugin.RoleSink},
+		Channel: func() spec.Channel { return b.channel }, SettledBelow: func() uint64 { return 0 },
+	})
+	t.Cleanup(func() { require.NoError(t, errors.Join(b.Close(), log.Close())) })
+	return b
+}
+
+// send delivers one event for each "ID" or "ID DATASCHEMA", numbered from 1.
+func (b *bed) send(events ...string) sink.Result {
+	c := &sink.Compaction{ID: "c", First: 1, Last: uint64(len(events))}
+	for i, e := range events {
+		id, version, _ := strings.Cut(e, " ")
+		c.Deliveries = append(c.Deliveries, sink.Delivery{Seq: uint64(i + 1), Event: event.Event{ID: id, DataSchema: version}})
+	}
+	return b.Deliver(b.t.Context(), c)
+}
+
+func (b *bed) read(file string) string {
+	text, _ := os.ReadFile(filepath.Join(b.dir, file))
+	return strings.Join(strings.Fields(string(text)), " ")
+}
+
+func (b *bed) process() *pluginhost.Process {
+	p, err := b.supervisor.Process(b.t.Context())
+	require.NoError(b.t, err)
+	return p
+}
+
+func TestEachProcessIsToldEachVersionOnceBeforeItsFirstEvent(t *testing.T) {
+	b := start(t, testplugin.Config{}, spec.Plugin{})
+	b.channel.Schema = spec.RawJSON(`{}`)
+	b.channel.Schemas = map[string]spec.RawJSON{"v:1": []byte(`{}`), "v:2": []byte(`{"title":"narrow"}`)}
+	require.True(t, b.send("a").OK)
+	require.Equal(t, map[uint64]sink.Failure{
+		2: {Class: delivery.ClassPermanent, Reason: "prepare schema v:2: plugin test: the column would lose data"},
+		3: {Class: delivery.ClassPoison, Reason: `dataschema "v:3" is not among the channel's schemas`},
+		4: {Class: delivery.ClassTransient, Reason: "it is busy"},
+	}, b.send("b v:1", "c v:2", "d v:3", "busy", "e v:1").Failures)
+	b.process().Kill(errors.New("crash"))
+	require.True(t, b.send("f v:1").OK)
+	b.channel.Order = spec.OrderTotal
+	require.False(t, b.send("parked v:2", "behind v:1").Of(2).OK)
+	require.Equal(t, "open prepare: a prepare:v:1 b e open prepare:v:1 f", b.read("journal"))
+}
+
+func TestARotatedSecretReachesThePluginAndNeverTheLog(t *testing.T) {
+	t.Setenv("PASSWORD", "wrong-horse")
+	b := start(t, testplugin.Config{Password: "${env:PASSWORD}"}, spec.Plugin{})
+	require.Equal(t, sink.Result{Class: delivery.ClassAuth, Reason: "plugin test: password ${env:PASSWORD} is refused"}, b.send("a"))
+	t.Setenv("PASSWORD", "right-horse")
+	require.False(t, b.send("a").OK)
+	require.True(t, b.send("a").OK)
+	require.Contains(t, b.read("log"), `text="refused password=${env:PASSWORD}"`)
+	require.NotContains(t, b.read("log"), "horse")
+}
+
+func TestAnExactlyOnceChannelSendsNothingToASinkThatPromisesLess(t *testing.T) {
+	for reason, config := range map[string]testplugin.Config{
+		"does not recognise repeats": {},
+		"for only 2m":                {Exactness: plugin.ExactnessDedup, WindowMs: 120_000},
+		"needs dedup_window_ms":      {Exactness: plugin.ExactnessDedup},
+	} {
+		b := start(t, config, spec.Plugin{})
+		b.channel.Semantics = spec.ExactlyOnce
+		res := b.send("a")
+		require.Equal(t, delivery.ClassTransient, res.Class)
+		require.Contains(t, res.Reason, reason)
+		require.Empty(t, b.read("journal"))
+	}
+}
+
+func requireEnded(t *testing.T, fault string, g spec.Plugin, reason string) {
+	t.Run(fault, func(t *testing.T) {
+		t.Parallel()
+		b := start(t, testplugin.Config{Fault: fault}, g)
+		first := b.process()
+		res := b.send("a")
+		require.Equal(t, sink.Result{Class: delivery.ClassTransient, Reason: res.Reason}, res, "the event must be tried again")
+		require.Contains(t, res.Reason, reason)
+		<-first.Done()
+		require.NotSame(t, first, b.process())
+		require.Contains(t, b.read("log"), reason)
+		require.Less(t, len(b.read("log")), 512<<10)
+	})
+}
+
+func TestAPluginThatAnswersNonsenseOrDiesIsReplaced(t *testing.T) {
+	requireEnded(t, "no-results", spec.Plugin{}, "0 results for 1 events")
+	requireEnded(t, "no-status", spec.Plugin{}, "result 0 has the status STATUS_UNSPECIFIED")
+	requireEnded(t, "huge-answer", spec.Plugin{}, "its answer to Deliver has more than 1049600 bytes")
+	requireEnded(t, "panic", spec.Plugin{}, "exit status 2; its last output: panic: out of luck")
+}
+
+func TestAPluginThatFloodsHangsOrLeaksIsReplaced(t *testing.T) {
+	systems.Only(t)
+	short := spec.Plugin{Timeout: spec.Duration(3 * time.Second)}
+	requireEnded(t, "many-results", spec.Plugin{}, "more than 262144 messages")
+	requireEnded(t, "flood", spec.Plugin{}, "it floods its output")
+	requireEnded(t, "bad-gauge", spec.Plugin{}, "does not match")
+	requireEnded(t, "hang", short, "no answer to Deliver within its timeout of 3s")
+	requireEnded(t, "freeze", short, "within its timeout of 3s")
+	requireEnded(t, "leak", spec.Plugin{MaxMemory: 128 << 20}, "more than its max_memory of 128MiB")
+}

@@ -1,0 +1,145 @@
+package connector
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"penstock/emit/pluginsink"
+	"penstock/internal/pluginhost"
+	"penstock/internal/spec"
+	"penstock/plugin"
+	"penstock/plugin/pluginv1"
+)
+
+const (
+	// maxProcesses bounds the processes of all checks on a node.
+	maxProcesses = 4
+	maxFindings  = 64
+)
+
+// Checker tries the plugins of a spec in short-lived processes. It is safe for concurrent use.
+type Checker struct {
+	host  *pluginhost.Host
+	scan  time.Duration
+	slots chan struct{}
+}
+
+// NewChecker returns a checker. scan is the node's dead_letter.scan.
+func NewChecker(host *pluginhost.Host, scan time.Duration) *Checker {
+	return &Checker{host: host, scan: scan, slots: make(chan struct{}, maxProcesses)}
+}
+
+// Finding is the result of one step of a check.
+type Finding struct {
+	Path    string `json:"path"` // such as emitters[orders]
+	Subject string `json:"subject"`
+	OK      bool   `json:"ok"`
+	Detail  string `json:"detail,omitempty"`
+}
+
+// use is a source or emitter with a plugin.
+type use struct {
+	path      string
+	plugin    spec.Plugin
+	id        *plugin.Instance
+	emitter   *spec.Emitter // nil for a source
+	semantics spec.Semantics
+}
+
+func usesOf(c *spec.Channel) (all []use) {
+	for _, s := range c.Sources {
+		id := &plugin.Instance{Role: plugin.RoleSource, Channel: c.Name, Name: s.Name}
+		all = append(all, use{path: "sources[" + s.Name + "]", plugin: s.Plugin, id: id})
+	}
+	for _, e := range c.Emitters {
+		if e.Plugin != nil {
+			id := &plugin.Instance{Role: plugin.RoleSink, Channel: c.Name, Name: e.Name}
+			all = append(all, use{path: "emitters[" + e.Name + "]", plugin: *e.Plugin, id: id, emitter: &e, semantics: c.Semantics})
+		}
+	}
+	return all
+}
+
+// Verify returns an error if a plugin of want is missing, refuses its configuration, or cannot keep the channel's
+// guarantee. It skips those that are the same in have, so that a broken plugin does not block other changes.
+func (c *Checker) Verify(ctx context.Context, have, want *spec.Channel) error {
+	old := usesOf(have)
+	uses := slices.DeleteFunc(usesOf(want), func(u use) bool {
+		return slices.ContainsFunc(old, func(o use) bool { return reflect.DeepEqual(o, u) })
+	})
+	errs := make([]error, len(uses))
+	c.each(ctx, uses, func(i int, u use) {
+		d, err := c.host.Describe(ctx, u.plugin, u.id)
+		if err == nil {
+			err = c.exact(u, d)
+		}
+		if err != nil {
+			errs[i] = fmt.Errorf("%s: %w", u.path, err)
+		}
+	})
+	return errors.Join(errs...)
+}
+
+func (c *Checker) exact(u use, d *plugin.Description) error {
+	if u.emitter == nil {
+		return nil
+	}
+	return pluginsink.CheckExactness(d, u.semantics, u.emitter, c.scan)
+}
+
+// Check has each plugin of the channel try its connection, with this node's secrets.
+func (c *Checker) Check(ctx context.Context, channel *spec.Channel) []Finding {
+	uses := usesOf(channel)
+	found := make([][]Finding, len(uses))
+	c.each(ctx, uses, func(i int, u use) {
+		own, err := c.check(ctx, u)
+		first := plugin.Checked("plugin", err)
+		found[i] = append([]Finding{{Path: u.path, Subject: first.Subject, OK: first.Ok, Detail: first.Detail}}, own...)
+	})
+	return append([]Finding{}, slices.Concat(found...)...)
+}
+
+func (c *Checker) check(ctx context.Context, u use) (found []Finding, err error) {
+	p, err := c.host.Start(ctx, u.plugin, u.id)
+	if err != nil {
+		return nil, err
+	}
+	defer p.Close()
+	connector := pluginv1.NewConnectorClient(p)
+	d, err := connector.Describe(ctx, p.Instance)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := connector.Check(ctx, p.Instance)
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range answer.Findings {
+		if len(found) == maxFindings {
+			return found, fmt.Errorf("%d findings, more than %d", len(answer.Findings), maxFindings)
+		}
+		found = append(found, Finding{Path: u.path, Subject: p.Clean(f.Subject), OK: f.Ok, Detail: p.Clean(f.Detail)})
+	}
+	return found, c.exact(u, d)
+}
+
+// each calls do for all uses concurrently. After ctx has ended it needs no slot, because no process starts then.
+func (c *Checker) each(ctx context.Context, uses []use, do func(i int, u use)) {
+	var all sync.WaitGroup
+	for i, u := range uses {
+		all.Go(func() {
+			select {
+			case c.slots <- struct{}{}:
+				defer func() { <-c.slots }()
+			case <-ctx.Done():
+			}
+			do(i, u)
+		})
+	}
+	all.Wait()
+}
