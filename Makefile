@@ -29,7 +29,7 @@ export GORACE ?= atexit_sleep_ms=50
 COMPILE := GOGC=400 $(GO)
 
 # UNIT are the package tests. E2E are the tests that start real processes.
-UNIT = $(shell $(GO) list ./... | grep -v '^penstock/test/')
+UNIT = $(shell $(GO) list ./... penstock/plugin/... | grep -v '^penstock/test/')
 E2E  = ./test/...
 WITH_BINARY := PENSTOCK_BINARY=$(CURDIR)/bin/penstock
 
@@ -66,7 +66,7 @@ fmt:
 
 # With -race, vet shares its compiled packages with the package tests.
 vet: deps
-	CGO_ENABLED=1 $(COMPILE) vet -race ./...
+	CGO_ENABLED=1 $(COMPILE) vet -race ./... penstock/plugin/...
 
 unit: deps
 	CGO_ENABLED=1 $(GO) test -race -vet=off -timeout 30m $(UNIT)
@@ -91,6 +91,18 @@ receiver-deps: bin/node_modules
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || { export DEBIAN_FRONTEND=noninteractive; $(APT_INSTALL) postgresql; }
 	@/usr/bin/python3 -c 'import psycopg2' 2>/dev/null || { $(APT_INSTALL) python3-psycopg2; }
 	@command -v node >/dev/null || { $(APT_INSTALL) nodejs; }
+
+# The example plugin in Python is tested directly, in an image, and under systemd.
+.PHONY: plugin-deps generate
+test-systems soak: plugin-deps
+plugin-deps:
+	@/usr/bin/python3 -c 'import grpc, google.protobuf' 2>/dev/null || { $(APT_INSTALL) python3-grpcio python3-protobuf; }
+	@[ -x /usr/lib/systemd/systemd ] || { $(APT_INSTALL) systemd; }
+
+# Run this after a change in plugin/proto.
+generate:
+	@command -v protoc >/dev/null || { $(APT_INSTALL) protobuf-compiler; }
+	plugin/generate.sh
 
 # Node's driver is only unpacked, because its package cannot be installed next to a Node from another source.
 bin/node_modules:
@@ -121,7 +133,7 @@ rules: bin/promtool
 
 check: fmt vet
 	@if $(GO) run $(STATICCHECK) -version >/dev/null 2>&1; then \
-		$(GO) run $(STATICCHECK) ./...; \
+		$(GO) run $(STATICCHECK) ./... penstock/plugin/...; \
 	else echo "could not download staticcheck; go vet passed"; fi
 
 demo: build

@@ -394,6 +394,15 @@ groups:
           summary: "{{ $labels.instance }} has no recent backup"
           description: "Its newest scheduled backup is older than two intervals, or there is none."
           runbook: docs/operations.md#penstockbackupoverdue
+      - alert: PenstockPluginFailing
+        expr: "sum by (channel, role, name) (increase(penstock_plugin_failures_total[15m])) > 3"
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The plugin of {{ $labels.role }} {{ $labels.channel }}/{{ $labels.name }} keeps failing"
+          description: "It does not start, exits, or crosses a bound. The node's log has the reason."
+          runbook: docs/operations.md#penstockpluginfailing
       - alert: PenstockBackupFailed
         expr: "sum by (instance, trigger) (increase(penstock_backup_runs_total{result='failure'}[1h])) > 0 unless sum by (instance, trigger) (increase(penstock_backup_runs_total{result='success'}[1h])) > 0"
         for: 15m

@@ -1219,6 +1219,29 @@ tests:
         alertname: PenstockBackupOverdue
         exp_alerts: []
   - interval: 1m
+    name: PenstockPluginFailing fires
+    input_series:
+      - series: 'penstock_plugin_failures_total{channel="c",role="emitter",name="e"}'
+        values: '0+1x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockPluginFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, channel: c, role: emitter, name: e}
+            exp_annotations:
+              summary: "The plugin of emitter c/e keeps failing"
+              description: "It does not start, exits, or crosses a bound. The node's log has the reason."
+              runbook: docs/operations.md#penstockpluginfailing
+  - interval: 1m
+    name: PenstockPluginFailing is quiet
+    input_series:
+      - series: 'penstock_plugin_failures_total{channel="c",role="emitter",name="e"}'
+        values: '0x15 1x25'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockPluginFailing
+        exp_alerts: []
+  - interval: 1m
     name: PenstockBackupFailed fires
     input_series:
       - series: 'penstock_backup_runs_total{instance="a",trigger="request",result="failure"}'

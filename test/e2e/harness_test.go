@@ -24,6 +24,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/testplugin"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 )
@@ -33,7 +34,7 @@ var binary string
 
 func TestMain(m *testing.M) {
 	if os.Getenv(pluginv1.CookieKey) != "" {
-		plugin.Serve(map[string]plugin.Connector{"counter": {Source: &counter{}}})
+		plugin.Serve(map[string]plugin.Connector{"counter": {Source: &counter{}}, "test": testplugin.Connector})
 		return
 	}
 	os.Exit(func() int {
