@@ -217,6 +217,35 @@ paths:
           $ref: '#/components/responses/Problem'
       security:
         - token: []
+  /v1/channels/{channel}/check:
+    post:
+      description: Needs admin.
+      parameters:
+        - in: path
+          name: channel
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                type: object
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
   /v1/channels/{channel}/events:
     get:
       description: Needs consumer.

@@ -102,7 +102,7 @@ type Deps struct {
 	Scan        time.Duration // the interval of scheduled replays
 	// CheckStorage refuses a valid spec that does not suit wal.storage.
 	CheckStorage func(*spec.Channel) error
-	Connectors  *connector.Checker
+	Connectors   *connector.Checker
 	// OpenMetrics serves /metrics without a token.
 	OpenMetrics bool
 	Gatherer    prometheus.Gatherer
