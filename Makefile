@@ -216,7 +216,7 @@ down: compose-installed
 # bench/ is a separate module, so that those systems stay out of go.mod.
 SECONDS   ?= 3
 ROUNDS    ?= 3
-PARTS     ?= ingest,emit,outbox,tls
+PARTS     ?= ingest,emit,filters,outbox,tls
 BENCH_DIR ?= $(CURDIR)/bin
 
 bin/compare:

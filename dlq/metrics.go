@@ -47,6 +47,7 @@ type metrics struct {
 var (
 	depthDesc        = prometheus.NewDesc("penstock_dlq_depth", "Dead-letter records in this node's volume.", nil, nil)
 	sizeDesc         = prometheus.NewDesc("penstock_dlq_size_bytes", "Bytes of records in this node's dead-letter volume.", nil, nil)
+	maxBytesDesc     = prometheus.NewDesc("penstock_dlq_max_bytes", "Size limit of the dead-letter volume.", nil, nil)
 	oldestDesc       = prometheus.NewDesc("penstock_dlq_oldest_seconds", "Age of the oldest dead letter in this node's volume; 0 if there is none.", nil, nil)
 	maxAgeDesc       = prometheus.NewDesc("penstock_dlq_max_age_seconds", "dead_letter.max_age of this node; 0: no limit.", nil, nil)
 	fullDesc         = prometheus.NewDesc("penstock_dlq_full", "1 while this node's dead-letter volume is full and emitters are held.", nil, nil)
@@ -74,7 +75,7 @@ func newMetrics(v *Volume) *metrics {
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{depthDesc, sizeDesc, oldestDesc, maxAgeDesc, fullDesc, poisonDesc, poisonOldestDesc} {
+	for _, d := range []*prometheus.Desc{depthDesc, sizeDesc, maxBytesDesc, oldestDesc, maxAgeDesc, fullDesc, poisonDesc, poisonOldestDesc} {
 		ch <- d
 	}
 	m.writeFailures.Describe(ch)
@@ -101,6 +102,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, x float64) { ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, x) }
 	gauge(depthDesc, float64(st.Dead))
 	gauge(sizeDesc, float64(st.Bytes))
+	gauge(maxBytesDesc, float64(m.v.cfg.MaxBytes))
 	gauge(oldestDesc, age(st.OldestDead))
 	gauge(maxAgeDesc, m.v.cfg.MaxAge.Seconds())
 	full := 0.0

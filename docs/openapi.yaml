@@ -1314,6 +1314,8 @@ components:
           type: integer
         name:
           type: string
+        outage:
+          $ref: '#/components/schemas/Outage'
         repeat_windows:
           additionalProperties:
             type: string
@@ -1708,6 +1710,17 @@ components:
         source:
           type: string
       type: object
+    Outage:
+      properties:
+        backlogs:
+          additionalProperties:
+            $ref: '#/components/schemas/Usage'
+          type: object
+        log:
+          $ref: '#/components/schemas/Usage'
+        on_unresolved:
+          type: string
+      type: object
     Outsider:
       properties:
         health:
@@ -2038,6 +2051,17 @@ components:
           additionalProperties:
             type: string
           type: object
+      type: object
+    Usage:
+      properties:
+        bytes:
+          format: int64
+          type: integer
+        covers_seconds:
+          type: number
+        limit_bytes:
+          format: int64
+          type: integer
       type: object
     jobRequest:
       properties:

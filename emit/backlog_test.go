@@ -2,6 +2,7 @@ package emit
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -87,5 +88,27 @@ func TestABacklogOfADestinationThatWorksIsLeftAlone(t *testing.T) {
 		synctest.Wait()
 		require.NoError(t, stop())
 		require.Empty(t, w.letters)
+	})
+}
+
+func TestABacklogThatTheVolumeRefusesIsDeliveredAfterTheOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, back := newHarness(t), time.Now().Add(time.Minute)
+		w.write = func() error { return errors.New("full") }
+		w.deliver = func(context.Context, *Compaction) Result {
+			if time.Now().Before(back) {
+				return transient()
+			}
+			return Result{OK: true, Status: 200}
+		}
+		for range 100 {
+			w.add(1)
+		}
+		cfg := config()
+		cfg.Overfull = func() bool { return true }
+		stop := w.start(cfg)
+		time.Sleep(10 * time.Minute)
+		require.NoError(t, stop())
+		require.Len(t, w.resolved, 100)
 	})
 }

@@ -45,6 +45,9 @@ func (r *runner) onWritten(err error) {
 	letters := r.writing
 	r.writing = nil
 	if err != nil {
+		if letters = r.takeBackBacklog(letters); len(letters) == 0 {
+			return
+		}
 		// Neither delivered nor durably queued: the deliveries stay pending and the emitter is held (K8).
 		r.letters = append(letters, r.letters...)
 		r.writeErrs++
@@ -89,7 +92,7 @@ func (r *runner) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadL
 }
 
 // causeBacklog is the cause recorded for deliveries given up because the backlog is over its limit.
-const causeBacklog = "more than retention.max_unresolved is undelivered, the destination fails, and on_unresolved is dead_letter"
+const causeBacklog = "the backlog exceeds retention.max_unresolved or fills the log, the destination fails, and on_unresolved is dead_letter"
 
 // backlogAhead limits the compactions given up but not yet committed, and thus the overshoot.
 const backlogAhead = 64
@@ -98,7 +101,7 @@ const backlogAhead = 64
 // this Run has seen the destination fail. They need no failed attempt of their own, because most get none
 // during an outage. Attempts in flight are not affected.
 func (r *runner) giveUpBacklog(now time.Time) {
-	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || r.throttle.Healthy(now) {
+	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || now.Before(r.backlogAt) || r.throttle.Healthy(now) {
 		return
 	}
 	for r.mayGiveUp() && r.cfg.Overfull() {
@@ -108,6 +111,27 @@ func (r *runner) giveUpBacklog(now time.Time) {
 		}
 		r.startGivingUp(cs, causeBacklog)
 	}
+}
+
+// backlogPause is how long no backlog is given up after the volume has refused its dead letters.
+const backlogPause = 5 * time.Second
+
+// takeBackBacklog returns unwritten backlog letters to the schedule, and returns the other letters. Those deliveries
+// still have retries. Holding the emitter for them would keep it from noticing that its destination is back.
+func (r *runner) takeBackBacklog(letters []unwrittenLetter) (others []unwrittenLetter) {
+	now := time.Now()
+	r.backlogAt = now.Add(backlogPause)
+	for _, l := range letters {
+		if l.cause != causeBacklog {
+			others = append(others, l)
+			continue
+		}
+		l.cs.backlog = false
+		r.givingUp--
+		r.shed(l.cs)
+		r.sched.add(l.cs, now)
+	}
+	return others
 }
 
 // mayGiveUp reports whether another compaction may be given up without an attempt now.

@@ -97,6 +97,7 @@ type runner struct {
 	letters   []unwrittenLetter
 	writing   []unwrittenLetter
 	lettersAt time.Time // not before
+	backlogAt time.Time // no backlog is given up before
 	writeErrs int
 	held      bool
 

@@ -72,15 +72,15 @@ func (e *emitter) pending() uint64 { return e.ch.seq - e.low - e.count }
 // unresolvedBytes estimates the size of the backlog. Individual event sizes are not stored, so it scales the
 // bytes since need, and the carried bytes, by the pending fraction. One stuck delivery thus does not count
 // for everything delivered after it.
-func (e *emitter) unresolvedBytes() (n uint64) {
-	c, pending := e.ch, e.pending()
-	if e.frontier() < c.seq {
-		n = share(c.bytes-e.need.bytes, pending, c.seq+1-e.need.seq)
+func (e *emitter) unresolvedBytes() uint64 {
+	var bytes, events uint64
+	if e.frontier() < e.ch.seq {
+		bytes, events = e.ch.bytes-e.need.bytes, e.ch.seq+1-e.need.seq
 	}
 	if e.held > 0 {
-		n += share(c.carried.bytes, pending, c.carried.events)
+		bytes, events = bytes+e.ch.carried.bytes, events+e.ch.carried.events
 	}
-	return n
+	return share(bytes, e.pending(), events)
 }
 
 // share returns bytes * part / of, capped at bytes.

@@ -55,6 +55,7 @@ type EmitterInfo struct {
 	Order                 spec.Order
 	OnKeyFailure          string
 	Retention             spec.Retention
+	GivesUpBacklog        bool // see spec.Channel.GivesUpBacklog
 	Owner                 string
 	NextOwner             string // the target of a pending handover, or ""
 	Epoch                 uint64
@@ -273,7 +274,7 @@ func (e *emitter) info() EmitterInfo {
 		Channel: c.spec.Name, EmitterRef: e.ref(), ChannelVersion: c.version, Emitter: e.name, Retention: c.spec.Retention,
 		Spec: e.spec, Semantics: c.spec.Semantics, Order: c.spec.Order, OnKeyFailure: c.spec.OnKeyFailure, Owner: e.owner, NextOwner: e.nextOwner,
 		Epoch: e.epoch, Paused: e.paused, StartSeq: e.start, LowWater: e.low, CutSeq: e.cut, NextSeq: c.seq + 1,
-		DecidedSeq: e.lastDecided(), Filtered: e.routing.filtered,
+		DecidedSeq: e.lastDecided(), Filtered: e.routing.filtered, GivesUpBacklog: c.spec.GivesUpBacklog(),
 		Pending: e.pending(), Dead: e.dead, Poison: e.poison, UnresolvedBytes: e.unresolvedBytes(),
 	}
 }

@@ -79,6 +79,7 @@ type Node struct {
 	placer      *owner.Placer
 	leaving     chan struct{} // closed when the drain starts
 	retention   *retention.LogKeeper
+	forecast    *retention.Forecast
 	backups     *backup.Source
 	api         *api.API
 	acts        chan audit.Act // this node's own actions, for the audit trail
@@ -169,7 +170,7 @@ func (n *Node) openLog() error {
 
 func (n *Node) openDeadLetters() (err error) {
 	n.volume, err = dlq.Open(n.cfg.DeadLetterDirectory(), dlq.Config{
-		NodeID: n.cfg.Node.ID, MaxFiles: n.cfg.DeadLetter.MaxFiles, MaxBytes: int64(n.cfg.DeadLetter.MaxBytes),
+		NodeID: n.cfg.Node.ID, MaxFiles: n.cfg.DeadLetter.MaxFiles, MaxBytes: deadLetterLimit(n.cfg),
 		MaxAge: time.Duration(n.cfg.DeadLetter.MaxAge), Overflow: n.cfg.DeadLetter.Overflow, Discard: n.dropDeadLetters,
 		Logger: n.log, Registerer: n.registry, Now: n.now,
 	})
@@ -273,6 +274,7 @@ func (n *Node) openRunners() {
 		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.runReplays,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
+		Overfull:   func(e fsm.EmitterInfo) bool { return n.retention.Overfull(e) },
 		NextOwners: func() []string { return nextOwners(n.cluster, n.cfg.MemberID()) },
 	})
 	n.router = routing.New(routing.Deps{
@@ -284,9 +286,14 @@ func (n *Node) openRunners() {
 func (n *Node) openRetention() {
 	n.retention = &retention.LogKeeper{
 		Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Log: n.wal, SegmentBytes: int64(n.cfg.WAL.SegmentBytes),
-		Trailing: uint64(n.cfg.Cluster.TrailingEntries), Logger: n.log,
+		MaxBytes: n.wal.Stats().MaxBytes, Trailing: uint64(n.cfg.Cluster.TrailingEntries), Logger: n.log,
 	}
 	n.retention.Use(retention.NewMetrics(n.registry, n.machine))
+	if n.cfg.DeadLetter.Overflow == dlq.DropOldest {
+		n.retention.Drop = n.deadLetters.DropFromLog
+	}
+	n.forecast = retention.NewForecast(n.machine, n.wal)
+	n.registry.MustRegister(n.forecast)
 }
 
 // openBridges registers the metrics of the quorum and of the Raft and gossip libraries.
@@ -306,7 +313,7 @@ func (n *Node) openAPI() {
 	n.api = api.New(apiConfig(n.cfg.Limits), api.Deps{
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
-		Jobs: n.jobs, Scan: n.cfg.DeadLetter.Scan.Duration(),
+		Jobs: n.jobs, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 		Connectors: connector.NewChecker(n.plugins, n.cfg.DeadLetter.Scan.Duration()),
 		Audit:      n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
@@ -387,6 +394,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.recordActs(ctx) })
 	wg.Go(func() { n.replaceLostVoters(ctx) })
 	wg.Go(func() { n.retention.Run(ctx) })
+	wg.Go(func() { n.forecast.Run(ctx) })
 	wg.Go(func() { n.scheduleBackups(ctx) })
 	wg.Go(func() { n.access.Run(ctx) })
 	wg.Go(func() { n.reloads(ctx) })

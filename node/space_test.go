@@ -108,3 +108,10 @@ func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 	require.NoError(t, n.closeParts())
 	require.Greater(t, n.spaceForState(), free)
 }
+
+func TestDefaultLimitsAreSharesOfTheDisk(t *testing.T) {
+	cfg := single(t)
+	onSmallDisk(t, cfg.Node.DataDir, 1000)
+	require.EqualValues(t, 600<<20, logLimit(cfg))
+	require.EqualValues(t, 200<<20, deadLetterLimit(cfg))
+}

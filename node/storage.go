@@ -59,7 +59,7 @@ func (s *storage) fatalDisk(err error) {
 
 func (s *storage) walConfig() wal.Config {
 	return wal.Config{
-		SegmentBytes: int64(s.cfg.WAL.SegmentBytes), MaxBytes: int64(s.cfg.WAL.MaxBytes),
+		SegmentBytes: int64(s.cfg.WAL.SegmentBytes), MaxBytes: logLimit(s.cfg),
 		Logger: s.log, Fatal: s.fatalDisk,
 	}
 }

@@ -260,6 +260,7 @@ Literal header and query values of webhooks are printed as REDACTED. Fill them i
 					printSources(w, shown.Sources)
 					fmt.Fprintln(w)
 				}
+				outageTable(w, ch.Outage)
 				indented, _ := json.MarshalIndent(ch.Spec, "", "  ")
 				fmt.Fprintln(w, string(indented))
 			})

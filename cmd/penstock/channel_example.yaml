@@ -17,7 +17,7 @@ channels:
     #   on_full: shorten           # refuse | shorten: new ids get 429, or the oldest are forgotten early
     # retention:
     #   keep: 1h                   # how long resolved events stay readable, if there is room
-    #   max_unresolved: 10GiB      # new events get 429 when an emitter's backlog reaches this size
+    #   max_unresolved: 0          # limit of one emitter's backlog; 0 is three quarters of the log
     emitters:
       - name: billing
         kind: webhook              # webhook | file | stdout
@@ -32,6 +32,9 @@ channels:
           headers:
             Authorization: Bearer ${file:/etc/penstock/secrets/billing-token}
           # deny_private: false    # true: refuse to connect to an address that is not public
+        # types: [order.*]         # example: only these event types
+        # filter: data.amount > 0  # example: only events for which this CEL expression is true
+        # draining: false          # true: take no new events, deliver the rest, then leave
         # classes: {"404": transient}  # example: retry after a 404
         # batch: {events: 1, bytes: 0, linger: 0s}  # raise events to send several per request
         # retry:

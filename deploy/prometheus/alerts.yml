@@ -81,14 +81,32 @@ groups:
           summary: "Events become poison at {{ $labels.channel }}/{{ $labels.emitter }}"
           description: "A producer keeps sending events that the channel cannot deliver."
           runbook: docs/operations.md#penstockpoisonrate
+      - alert: PenstockBacklogHalfFull
+        expr: "max by (channel, emitter) (penstock_retention_backlog_ratio) > 0.5"
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backlog of {{ $labels.channel }}/{{ $labels.emitter }} is at half of its limit"
+          description: "At the limit, its oldest deliveries become dead letters or the channel refuses events."
+          runbook: docs/operations.md#penstockbackloghalffull
+      - alert: PenstockLogHalfHeld
+        expr: "max by (instance) (penstock_retention_held_ratio) > 0.5"
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Undelivered events and dead letters hold half of the log on {{ $labels.instance }}"
+          description: "When the log is full, all channels refuse events or the oldest dead letters are dropped, depending on `overflow`."
+          runbook: docs/operations.md#penstockloghalfheld
       - alert: PenstockDeadLetterVolumeBytes
-        expr: "max by (instance) (penstock_dlq_size_bytes) > 4e9"
+        expr: "max by (instance) (penstock_dlq_size_bytes / penstock_dlq_max_bytes) > 0.5"
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "The dead-letter volume on {{ $labels.instance }} holds over 4 GB"
-          description: "At `dead_letter.max_bytes` (default 5 GiB), the node holds its emitters or drops the oldest records, depending on `overflow`."
+          summary: "The dead-letter volume on {{ $labels.instance }} is half full"
+          description: "At `dead_letter.max_bytes`, the node holds its emitters or drops the oldest records, depending on `overflow`."
           runbook: docs/operations.md#penstockdeadlettervolumebytes
       - alert: PenstockDeadLetterVolumeFull
         expr: "max by (instance) (penstock_dlq_full) > 0"

@@ -240,8 +240,61 @@ tests:
         alertname: PenstockPoisonRate
         exp_alerts: []
   - interval: 1m
+    name: PenstockBacklogHalfFull fires
+    input_series:
+      - series: 'penstock_retention_backlog_ratio{channel="c",emitter="e"}'
+        values: '0.51x5'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: PenstockBacklogHalfFull
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              channel: c
+              emitter: e
+            exp_annotations:
+              summary: "The backlog of c/e is at half of its limit"
+              description: "At the limit, its oldest deliveries become dead letters or the channel refuses events."
+              runbook: docs/operations.md#penstockbackloghalffull
+  - interval: 1m
+    name: PenstockBacklogHalfFull is quiet
+    input_series:
+      - series: 'penstock_retention_backlog_ratio{channel="c",emitter="e"}'
+        values: '0.49x5'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: PenstockBacklogHalfFull
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockLogHalfHeld fires
+    input_series:
+      - series: 'penstock_retention_held_ratio{instance="a"}'
+        values: '0.51x5'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: PenstockLogHalfHeld
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "Undelivered events and dead letters hold half of the log on a"
+              description: "When the log is full, all channels refuse events or the oldest dead letters are dropped, depending on `overflow`."
+              runbook: docs/operations.md#penstockloghalfheld
+  - interval: 1m
+    name: PenstockLogHalfHeld is quiet
+    input_series:
+      - series: 'penstock_retention_held_ratio{instance="a"}'
+        values: '0.49x5'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: PenstockLogHalfHeld
+        exp_alerts: []
+  - interval: 1m
     name: PenstockDeadLetterVolumeBytes fires
     input_series:
+      - series: 'penstock_dlq_max_bytes{instance="a"}'
+        values: '8000000000x30'
       - series: 'penstock_dlq_size_bytes{instance="a"}'
         values: '4500000000x30'
     alert_rule_test:
@@ -252,12 +305,14 @@ tests:
               severity: warning
               instance: a
             exp_annotations:
-              summary: "The dead-letter volume on a holds over 4 GB"
-              description: "At `dead_letter.max_bytes` (default 5 GiB), the node holds its emitters or drops the oldest records, depending on `overflow`."
+              summary: "The dead-letter volume on a is half full"
+              description: "At `dead_letter.max_bytes`, the node holds its emitters or drops the oldest records, depending on `overflow`."
               runbook: docs/operations.md#penstockdeadlettervolumebytes
   - interval: 1m
     name: PenstockDeadLetterVolumeBytes is quiet
     input_series:
+      - series: 'penstock_dlq_max_bytes{instance="a"}'
+        values: '8000000000x30'
       - series: 'penstock_dlq_size_bytes{instance="a"}'
         values: '1000x30'
     alert_rule_test:

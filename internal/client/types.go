@@ -36,9 +36,24 @@ type Channel struct {
 	Version  uint64          `json:"version"`
 	Accepted uint64          `json:"accepted"`
 	Dedup    ChannelDedup    `json:"dedup"`
+	Outage   *Outage         `json:"outage,omitempty"` // nil in lists, and from older nodes
 	Spec     json.RawMessage `json:"spec"`
 	// RepeatWindows says, by emitter, how long its destination must remember ids.
 	RepeatWindows map[string]spec.Duration `json:"repeat_windows,omitempty"`
+}
+
+// Outage tells how long an outage of a destination the limits of the answering node cover.
+type Outage struct {
+	OnUnresolved string           `json:"on_unresolved"`
+	Log          Usage            `json:"log"`
+	Backlogs     map[string]Usage `json:"backlogs"` // by emitter
+}
+
+// Usage describes one limit. CoversSeconds is nil while no events arrive.
+type Usage struct {
+	Bytes         uint64   `json:"bytes"`
+	LimitBytes    uint64   `json:"limit_bytes"`
+	CoversSeconds *float64 `json:"covers_seconds,omitempty"`
 }
 
 // ChannelDedup describes the producer ids that a channel remembers.

@@ -23,14 +23,13 @@ const (
 
 // The defaults. docs/limits.md lists them.
 const (
-	defaultType          = "penstock.event"
-	defaultKeep          = Duration(time.Hour)
-	defaultMaxUnresolved = Size(10 << 30)
-	defaultWindow        = Duration(10 * time.Minute)
-	defaultConcurrency   = 16
-	defaultDirectory     = "out"
-	defaultTimeout       = Duration(15 * time.Second)
-	defaultMaxRetries    = 5
+	defaultType        = "penstock.event"
+	defaultKeep        = Duration(time.Hour)
+	defaultWindow      = Duration(10 * time.Minute)
+	defaultConcurrency = 16
+	defaultDirectory   = "out"
+	defaultTimeout     = Duration(15 * time.Second)
+	defaultMaxRetries  = 5
 
 	defaultCompactionBytes = Size(8 << 20)
 )
@@ -98,7 +97,7 @@ func presetChannel() Channel {
 		OnKeyFailure: "park",
 		Dedup:        Dedup{Window: defaultWindow},
 		OnInvalid:    "reject",
-		Retention:    Retention{Keep: defaultKeep, MaxUnresolved: defaultMaxUnresolved, OnUnresolved: "refuse"},
+		Retention:    Retention{Keep: defaultKeep},
 		complete:     true,
 	}
 }
@@ -182,8 +181,6 @@ func (c *Channel) fill() {
 	orElse(&c.OnInvalid, d.OnInvalid)
 	orElse(&c.Dedup.Window, d.Dedup.Window)
 	orElse(&c.Retention.Keep, d.Retention.Keep)
-	orElse(&c.Retention.MaxUnresolved, d.Retention.MaxUnresolved)
-	orElse(&c.Retention.OnUnresolved, d.Retention.OnUnresolved)
 }
 
 func (e *Emitter) fill() {

@@ -66,11 +66,12 @@ const (
 	OnFullShorten = "shorten" // the oldest ids are forgotten early
 )
 
-// Retention limits the events that the log keeps for a channel.
+// Retention limits the events that the log keeps for a channel. MaxUnresolved and OnUnresolved stay zero if
+// they are not set, so that an older node applies its own defaults. See BacklogLimit and Channel.GivesUpBacklog.
 type Retention struct {
 	Keep          Duration `json:"keep" yaml:"keep"`
-	MaxUnresolved Size     `json:"max_unresolved" yaml:"max_unresolved"`
-	OnUnresolved  string   `json:"on_unresolved" yaml:"on_unresolved"` // refuse | dead_letter
+	MaxUnresolved Size     `json:"max_unresolved,omitempty" yaml:"max_unresolved"`
+	OnUnresolved  string   `json:"on_unresolved,omitempty" yaml:"on_unresolved"` // refuse | dead_letter
 }
 
 // Emitter is one destination of a channel. Kind determines which of Webhook, File, Stdout and Plugin is set.

@@ -122,7 +122,7 @@ func (c *Channel) Validate() error {
 	inRange(p, "dedup.max_keys", c.Dedup.MaxKeys, 0, maxKeys)
 	p.oneOf("dedup.on_full", c.Dedup.OnFull, OnFullRefuse, OnFullShorten)
 	inRange(p, "retention.keep", c.Retention.Keep, 0, maxKeep)
-	if c.Retention.MaxUnresolved < minUnresolved {
+	if c.Retention.MaxUnresolved != 0 && c.Retention.MaxUnresolved < minUnresolved {
 		p.add("retention.max_unresolved", "%v is not at least %v", c.Retention.MaxUnresolved, minUnresolved)
 	}
 	c.validateOnUnresolved(p)
@@ -153,12 +153,14 @@ func (c *Channel) Validate() error {
 // validateOnUnresolved rejects dead_letter for channels that cannot give up a delivery.
 func (c *Channel) validateOnUnresolved(p *problems) {
 	const path = "retention.on_unresolved"
-	p.oneOf(path, c.Retention.OnUnresolved, "refuse", "dead_letter")
+	if c.Retention.OnUnresolved != "" {
+		p.oneOf(path, c.Retention.OnUnresolved, OnUnresolvedRefuse, OnUnresolvedDeadLetter)
+	}
 	switch {
-	case c.Retention.OnUnresolved != "dead_letter":
+	case c.Retention.OnUnresolved != OnUnresolvedDeadLetter:
 	case c.Semantics == AtMostOnce:
 		p.add(path, "dead_letter, but an at-most-once channel has no dead letters; use refuse")
-	case c.Order != OrderNone && c.OnKeyFailure == "park":
+	case c.parks():
 		p.add(path, "dead_letter conflicts with on_key_failure: park, which never gives up an event; use refuse, or on_key_failure: skip")
 	}
 }

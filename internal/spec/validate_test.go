@@ -48,7 +48,7 @@ func TestEachRuleRefusesWithItsField(t *testing.T) {
 		"window long":        {func(c *Channel) { c.Dedup.Window = Duration(1000 * time.Hour) }, `dedup.window: 1000h is not between`},
 		"max_keys":           {func(c *Channel) { c.Dedup.MaxKeys = -1 }, `dedup.max_keys: -1 is not between 0 and`},
 		"on_full":            {func(c *Channel) { c.Dedup.OnFull = "forget" }, `dedup.on_full: "forget" is not one of refuse, shorten`},
-		"max_unresolved":     {func(c *Channel) { c.Retention.MaxUnresolved = 0 }, `retention.max_unresolved: 0B is not at least 1MiB`},
+		"max_unresolved":     {func(c *Channel) { c.Retention.MaxUnresolved = 1 }, `retention.max_unresolved: 1B is not at least 1MiB`},
 		"emitter types":      {func(c *Channel) { c.Emitters[0].Types = []string{"a.*", "*.b"} }, `.types[1]: "*.b": * is allowed only at the end`},
 		"no emitter types":   {func(c *Channel) { c.Emitters[0].Types = []string{} }, `.types: is empty`},
 		"on_unresolved":      {func(c *Channel) { c.Retention.OnUnresolved = "x" }, `retention.on_unresolved: "x"`},

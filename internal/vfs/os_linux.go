@@ -65,14 +65,23 @@ func control(f *os.File, fn func(fd int) error) error {
 
 // freeBytes returns the space available to unprivileged users.
 func freeBytes(dir string) (int64, error) {
-	var st unix.Statfs_t
+	st, err := statfs(dir)
+	return int64(st.Bavail) * st.Bsize, err
+}
+
+// TotalBytes returns the size of the operating system's file system that holds dir.
+func TotalBytes(dir string) (int64, error) {
+	st, err := statfs(dir)
+	return int64(st.Blocks) * st.Bsize, err
+}
+
+func statfs(dir string) (st unix.Statfs_t, err error) {
 	for {
-		err := unix.Statfs(dir, &st)
-		if err == nil {
-			return int64(st.Bavail) * st.Bsize, nil
+		if err = unix.Statfs(dir, &st); err == nil {
+			return st, nil
 		}
 		if err != unix.EINTR {
-			return 0, fmt.Errorf("free space of %s: %w", dir, err)
+			return st, fmt.Errorf("free space of %s: %w", dir, err)
 		}
 	}
 }

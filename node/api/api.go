@@ -33,6 +33,7 @@ import (
 	"penstock/node/deadletter"
 	"penstock/node/job"
 	"penstock/node/logread"
+	"penstock/node/retention"
 	"penstock/wal"
 )
 
@@ -84,17 +85,18 @@ type Config struct {
 
 // Deps are the parts of the node that the API uses. All are required.
 type Deps struct {
-	NodeID  string
-	Access  *access.Authorizer
-	Cluster Cluster
-	Machine *fsm.Machine
-	Reader  *logread.Reader
-	Log     LogStats
-	Ready   func() error
-	Audit   Auditor
-	Backups Backups
-	Sources Sources
-	Secrets *secret.Store
+	NodeID   string
+	Access   *access.Authorizer
+	Cluster  Cluster
+	Machine  *fsm.Machine
+	Reader   *logread.Reader
+	Log      LogStats
+	Forecast *retention.Forecast
+	Ready    func() error
+	Audit    Auditor
+	Backups  Backups
+	Sources  Sources
+	Secrets  *secret.Store
 
 	DeadLetters *deadletter.Service
 	Volume      *dlq.Volume

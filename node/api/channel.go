@@ -30,6 +30,7 @@ type channelAnswer struct {
 	Spec     spec.Channel `json:"spec"`
 
 	RepeatWindows map[string]spec.Duration `json:"repeat_windows"`
+	Outage        *outageAnswer            `json:"outage,omitempty"` // not in lists
 }
 
 func (a channelAPI) channelOf(c fsm.ChannelInfo) channelAnswer {
@@ -59,7 +60,9 @@ func (a channelAPI) getChannel(r *http.Request) (any, *problem) {
 	if prob != nil {
 		return nil, prob
 	}
-	return versioned{body: a.channelOf(ch), index: ch.Index, version: ch.Version}, nil
+	out := a.channelOf(ch)
+	out.Outage = outageOf(a.deps.Forecast, ch)
+	return versioned{body: out, index: ch.Index, version: ch.Version}, nil
 }
 
 func (a channelAPI) putChannel(r *http.Request) (any, *problem) {
@@ -102,6 +105,7 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Ac
 		return nil, prob
 	}
 	a.defaultMissingKey(want, &have.Spec)
+	want.Retention.KeepFormerDefaults(have.Spec.Retention)
 	cmd := command.ChannelPut{Spec: want.Canonical(), Discard: discards(r), IfVersion: version}
 	if prob := a.requireEnabled(cmd, "channel not changed"); prob != nil {
 		return nil, prob

@@ -28,6 +28,7 @@ import (
 	"penstock/node/internal/testbed"
 	"penstock/node/job"
 	"penstock/node/logread"
+	"penstock/node/retention"
 	"penstock/node/source"
 )
 
@@ -69,6 +70,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*Config)) *surface {
 		Secrets: secret.NewStore(secret.Policy{Env: []string{"TEST_*"}}),
 		Cluster: b, Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Log: b.Log,
 		Jobs:         job.New(job.Deps{NodeID: "n1", Machine: b.Machine, Log: b.Log, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Logger: log}),
+		Forecast:     retention.NewForecast(b.Machine, b.Log),
 		CheckStorage: func(*spec.Channel) error { return nil },
 		Ready:        func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),
 	})}

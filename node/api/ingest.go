@@ -303,8 +303,8 @@ func (a ingestAPI) checkCapacity(ch fsm.ChannelInfo) *problem {
 		return newProblem(http.StatusInsufficientStorage, kindStorageFull, "storage full",
 			full+"; deliveries continue and will free space").notCommitted().retryAfter(5 * time.Second)
 	}
-	most := uint64(ch.Spec.Retention.MaxUnresolved)
-	if ch.Spec.Retention.OnUnresolved == "dead_letter" {
+	most := ch.Spec.Retention.BacklogLimit(stats.MaxBytes)
+	if ch.Spec.GivesUpBacklog() {
 		most += most / 8 // lets the owner dead-letter the excess first if the destination is failing
 	}
 	for _, e := range ch.Spec.Emitters {

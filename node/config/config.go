@@ -88,7 +88,7 @@ const (
 // WAL is the log on this node's disk.
 type WAL struct {
 	Storage      string        `yaml:"storage" doc:"clustered | disk (a cluster of one, no seeds) | s3 (docs/bucket.md)"`
-	MaxBytes     spec.Size     `yaml:"max_bytes" doc:"new events are rejected when the log reaches this size"`
+	MaxBytes     spec.Size     `yaml:"max_bytes" doc:"new events are rejected when the log reaches this size; 0 is 60% of the disk"`
 	SegmentBytes spec.Size     `yaml:"segment_bytes" doc:"size of one log file"`
 	Scrub        spec.Duration `yaml:"scrub" doc:"how often to check the log and snapshots for corruption; 0s disables the check"`
 	S3           S3            `yaml:"s3" doc:"the bucket for storage: s3"`
@@ -98,9 +98,9 @@ type WAL struct {
 type DeadLetter struct {
 	Directory string        `yaml:"directory" sample:"# /var/lib/penstock-dlq" doc:"default: dlq under node.data_dir"`
 	MaxFiles  int           `yaml:"max_files" doc:"maximum number of files; see overflow"`
-	MaxBytes  spec.Size     `yaml:"max_bytes" doc:"maximum total size; see overflow"`
+	MaxBytes  spec.Size     `yaml:"max_bytes" doc:"maximum total size; 0 is 20% of the disk, at most 5GiB"`
 	MaxAge    spec.Duration `yaml:"max_age" doc:"maximum age of a file; 0s means no limit"`
-	Overflow  string        `yaml:"overflow" doc:"at a limit: block (hold the emitter, lose nothing) | drop_oldest"`
+	Overflow  string        `yaml:"overflow" doc:"when the volume or the log is full: block (lose nothing) | drop_oldest"`
 	Scan      spec.Duration `yaml:"scan" doc:"interval between scheduled replays"`
 }
 
@@ -143,11 +143,11 @@ func Default() Config {
 			ReplaceLost: Delay(10 * time.Minute),
 		},
 		WAL: WAL{
-			Storage: StorageClustered, MaxBytes: 50 * gib, SegmentBytes: 64 * mib, Scrub: spec.Duration(24 * time.Hour),
+			Storage: StorageClustered, SegmentBytes: 64 * mib, Scrub: spec.Duration(24 * time.Hour),
 			S3: S3{Prefix: "penstock", Flush: ms(100)},
 		},
 		DeadLetter: DeadLetter{
-			MaxFiles: 100, MaxBytes: 5 * gib, Overflow: "block", Scan: ms(60_000),
+			MaxFiles: 100, Overflow: "block", Scan: ms(60_000),
 		},
 		Emitters: defaultEmitters(),
 		Backup:   defaultBackup(),

@@ -185,7 +185,9 @@ func (k *checker) storage() {
 	if n := k.WAL.SegmentBytes; n < mib || n > wal.MaxSegmentBytes || n%wal.SegmentStep != 0 {
 		k.bad("wal.segment_bytes", n.String(), fmt.Sprintf("want a multiple of %s from %s to %s", spec.Size(wal.SegmentStep), mib, spec.Size(wal.MaxSegmentBytes)))
 	}
-	k.size("wal.max_bytes", k.WAL.MaxBytes, 4*k.WAL.SegmentBytes, 1<<20*gib)
+	if k.WAL.MaxBytes != 0 {
+		k.size("wal.max_bytes", k.WAL.MaxBytes, 4*k.WAL.SegmentBytes, 1<<20*gib)
+	}
 	if k.WAL.Scrub != 0 {
 		k.span("wal.scrub", k.WAL.Scrub, time.Second, 365*24*time.Hour)
 	}
@@ -198,7 +200,9 @@ func (k *checker) storage() {
 		k.bad("dead_letter.directory", d.Directory, "want a separate directory, not node.data_dir itself")
 	}
 	k.number("dead_letter.max_files", d.MaxFiles, 2, 1_000_000)
-	k.size("dead_letter.max_bytes", d.MaxBytes, mib, 1<<20*gib)
+	if d.MaxBytes != 0 {
+		k.size("dead_letter.max_bytes", d.MaxBytes, mib, 1<<20*gib)
+	}
 	k.span("dead_letter.scan", d.Scan, time.Second, 24*time.Hour)
 	if d.MaxAge != 0 {
 		k.span("dead_letter.max_age", d.MaxAge, time.Minute, 100*365*24*time.Hour)

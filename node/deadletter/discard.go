@@ -93,23 +93,42 @@ const draftAge = time.Minute
 // leftover is still pending, and gets a new record when it fails again. If its outcome is committed after all,
 // the dead letter can be listed and replayed as usual, and the next owner rebuilds its record.
 func (s *Service) Drop(ctx context.Context, drops []dlq.Drop) error {
-	act := audit.Act{Actor: "node:" + s.deps.NodeID, Action: "dlq.drop"}
+	var ids []string
 	open := map[delivery.EmitterRef][]uint64{}
 	for _, d := range drops {
 		switch e, ok := s.deps.Machine.Emitter(d.EmitterRef); {
 		case !ok || e.Owner != s.deps.NodeID:
 		case s.deps.Machine.FindLetter(d.ID).Open:
 			open[d.EmitterRef] = append(open[d.EmitterRef], d.Seq)
-			act.Targets = append(act.Targets, d.ID)
+			ids = append(ids, d.ID)
 		case !s.deps.Machine.Resolved(d.EmitterRef, d.Seq) && d.Epoch >= e.Epoch && s.deps.Cluster.Now().Sub(d.At) < draftAge:
 			return fmt.Errorf("dead letter %s is not committed yet", d.ID)
 		}
 	}
-	if len(open) == 0 {
+	if len(ids) == 0 {
 		return nil
 	}
-	act.Reason = "dead_letter." + drops[0].Cause + " reached, overflow is drop_oldest"
-	act.Targets = act.Targets[:min(len(act.Targets), audit.MaxTargets)]
+	return s.auditedDrop(ctx, "dead_letter."+drops[0].Cause+" reached", ids, open)
+}
+
+// DropFromLog discards dead letters whose events fill the log (overflow: drop_oldest), under one audit record.
+func (s *Service) DropFromLog(ctx context.Context, letters []fsm.DeadLetter) error {
+	if len(letters) == 0 {
+		return nil
+	}
+	var ids []string
+	open := map[delivery.EmitterRef][]uint64{}
+	for _, l := range letters {
+		ids, open[l.EmitterRef] = append(ids, l.ID), append(open[l.EmitterRef], l.Seq)
+	}
+	return s.auditedDrop(ctx, "the log is full", ids, open)
+}
+
+func (s *Service) auditedDrop(ctx context.Context, cause string, ids []string, open map[delivery.EmitterRef][]uint64) error {
+	act := audit.Act{
+		Actor: "node:" + s.deps.NodeID, Action: "dlq.drop", Reason: cause + ", overflow is drop_oldest",
+		Targets: ids[:min(len(ids), audit.MaxTargets)],
+	}
 	var err error
 	noIntent := s.deps.Audit.Do(ctx, act, func(intent [16]byte) (result, detail string) {
 		result, detail, err = s.dropOpen(ctx, intent, open)

@@ -51,6 +51,8 @@ type Deps struct {
 	// NextOwners returns the nodes that may take over when this node stops. Without any, its emitters move
 	// only after emit.MoveAfter.
 	NextOwners func() []string
+	// Overfull reports whether an emitter has more undelivered events than this node may keep.
+	Overfull func(fsm.EmitterInfo) bool
 	// RunReplays runs alongside each emit.Run until ctx ends, with the same sink and throttle.
 	RunReplays func(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps)
 }
@@ -90,7 +92,7 @@ func ownershipOf(info fsm.Ownership) ownership {
 func sameSettings(a, b fsm.EmitterInfo) bool {
 	return a.ChannelVersion == b.ChannelVersion ||
 		a.Semantics == b.Semantics && a.Order == b.Order && a.OnKeyFailure == b.OnKeyFailure &&
-			overfullAbove(a) == overfullAbove(b) && reflect.DeepEqual(a.Spec, b.Spec)
+			reflect.DeepEqual(a.Spec, b.Spec)
 }
 
 type runner struct {
@@ -324,28 +326,15 @@ func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 		Node: deps.NodeID, Now: deps.Cluster.Now, Grace: deps.Grace, HandoverGrace: deps.HandoverGrace, Drain: deps.Flush,
 		Window:   deps.Machine.Window,
 		Resolved: func(first, last uint64) bool { return deps.Machine.AllResolved(info.EmitterRef, first, last) },
-		Pending:  func() uint64 { return pending(deps.Machine, info) }, Overfull: overfull(deps.Machine, info),
+		Pending:  func() uint64 { return pending(deps.Machine, info) },
+		Overfull: func() bool { return overfull(deps, info.EmitterRef) },
 	}
 }
 
-// overfullAbove returns the backlog in bytes above which deliveries become dead letters, or 0 if they never do.
-func overfullAbove(info fsm.EmitterInfo) uint64 {
-	if info.Retention.OnUnresolved != "dead_letter" {
-		return 0
-	}
-	return uint64(info.Retention.MaxUnresolved)
-}
-
-// overfull returns emit.Config.Overfull for the emitter: nil unless on_unresolved is dead_letter.
-func overfull(m *fsm.Machine, info fsm.EmitterInfo) func() bool {
-	most := overfullAbove(info)
-	if most == 0 {
-		return nil
-	}
-	return func() bool {
-		now, ok := m.Emitter(info.EmitterRef)
-		return ok && now.UnresolvedBytes > most
-	}
+// overfull implements emit.Config.Overfull. It reads the current spec, so a new limit needs no new runner.
+func overfull(deps Deps, ref delivery.EmitterRef) bool {
+	now, ok := deps.Machine.Emitter(ref)
+	return ok && now.GivesUpBacklog && deps.Overfull != nil && deps.Overfull(now)
 }
 
 // pending returns how many deliveries of the emitter are not resolved.

@@ -366,8 +366,8 @@ func TestR09OnlyItsOwnSettingsRestartAnEmitter(t *testing.T) {
 			{true, func() { c.Emitters[0].Concurrency = 3 }},
 			{true, func() { c.Order = spec.OrderKey }},
 			{true, func() { c.OnKeyFailure = "skip" }},
-			{true, func() { c.Retention.OnUnresolved = "dead_letter" }},
-			{true, func() { c.Retention.MaxUnresolved *= 2 }},
+			{false, func() { c.Retention.OnUnresolved = "dead_letter" }},
+			{false, func() { c.Retention.MaxUnresolved *= 2 }},
 			{false, func() { c.Types = []string{"t"} }},
 		} {
 			step.change()

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	"penstock/event"
 	"penstock/fsm"
@@ -12,7 +15,7 @@ import (
 )
 
 const (
-	carryList   = 64      // runs asked for at a time
+	carryList   = 256     // runs asked for at a time
 	carryBytes  = 1 << 20 // of events in one command, before compression; one event may be larger
 	carryEvents = 4096    // in one command
 )
@@ -26,15 +29,9 @@ func (k *LogKeeper) carry(ctx context.Context) error {
 			k.pass = 0
 			return nil
 		}
-		moved := uint64(0)
-		for _, x := range list {
-			n, err := k.carryRun(ctx, x)
-			if moved += n; err != nil {
-				return err
-			}
-			if k.budget <= 0 || ctx.Err() != nil {
-				return ctx.Err()
-			}
+		moved, err := k.carryRanges(ctx, list)
+		if err != nil {
+			return err
 		}
 		if moved == 0 { // resolved meanwhile, or nothing more may be carried
 			k.pass = 0
@@ -44,9 +41,53 @@ func (k *LogKeeper) carry(ctx context.Context) error {
 	return nil
 }
 
-// carryRun carries one range in size-limited commands and returns the number of events moved.
-func (k *LogKeeper) carryRun(ctx context.Context, x fsm.Needed) (moved uint64, err error) {
-	p := piece{keeper: k, ctx: ctx, next: x}
+// carryRanges carries as much of the list as the budget allows, and returns the number of events moved.
+func (k *LogKeeper) carryRanges(ctx context.Context, list []fsm.Needed) (moved uint64, err error) {
+	g := &proposals{keeper: k}
+	for i := 0; i < len(list) && k.budget > 0 && err == nil; i++ {
+		err = k.carryRun(ctx, g, list[i])
+	}
+	err = errors.Join(err, g.wait())
+	return g.moved.Load(), err
+}
+
+// proposals runs small carry commands at the same time, so that they share log entries. A filter leaves many short
+// ranges, and each would otherwise take an fsync and a block of the log.
+type proposals struct {
+	keeper  *LogKeeper
+	running errgroup.Group
+	bytes   int // of the running commands
+	moved   atomic.Uint64
+}
+
+// add starts a command with events of the given size. It waits once carryBytes are under way.
+func (g *proposals) add(ctx context.Context, c command.Carry, bytes int) error {
+	g.running.Go(func() error {
+		if status, err := g.keeper.propose(ctx, c); err != nil || status != command.OK {
+			return err
+		}
+		n := command.CountSpans(c.Spans)
+		g.moved.Add(n)
+		if m := g.keeper.metrics; m != nil {
+			m.carried.Add(float64(n))
+			m.carriedBytes.Add(float64(bytes))
+		}
+		return nil
+	})
+	if g.bytes += bytes; g.bytes < carryBytes {
+		return nil
+	}
+	return g.wait()
+}
+
+func (g *proposals) wait() error {
+	g.bytes = 0
+	return g.running.Wait()
+}
+
+// carryRun proposes one range in size-limited commands.
+func (k *LogKeeper) carryRun(ctx context.Context, g *proposals, x fsm.Needed) (err error) {
+	p := piece{keeper: k, group: g, ctx: ctx, next: x}
 	applied, _ := k.Machine.Applied()
 	err = k.Reader.Numbered(ctx, x.ChannelIndex, x.First, applied, nil, func(n logread.Numbered) bool {
 		return p.add(n) && n.Seq < x.Last
@@ -54,7 +95,7 @@ func (k *LogKeeper) carryRun(ctx context.Context, x fsm.Needed) (moved uint64, e
 	var gone *logread.GoneError
 	switch {
 	case errors.As(err, &gone) || errors.Is(err, logread.ErrMoved): // resolved, or carried by another leader, while it was read
-		return p.moved, nil
+		return nil
 	case err == nil:
 		err = p.err
 	}
@@ -64,7 +105,7 @@ func (k *LogKeeper) carryRun(ctx context.Context, x fsm.Needed) (moved uint64, e
 	if err != nil {
 		err = fmt.Errorf("carry %d to %d of channel %d: %w", x.First, x.Last, x.ChannelIndex, err)
 	}
-	return p.moved, err
+	return err
 }
 
 // piece gathers the events of one carry command.
@@ -74,7 +115,7 @@ type piece struct {
 	next   fsm.Needed // First is that of the command being gathered
 	joiner event.Joiner
 	spans  []command.Span
-	moved  uint64
+	group  *proposals
 	err    error
 }
 
@@ -104,22 +145,12 @@ func (p *piece) flush() error {
 	if n == 0 {
 		return nil
 	}
-	status, err := p.keeper.propose(p.ctx, command.Carry{
+	err := p.group.add(p.ctx, command.Carry{
 		ChannelIndex: p.next.ChannelIndex, First: p.next.First, Old: p.next.Location, Spans: p.spans, Body: p.joiner.Encode(p.next.ChannelIndex),
-	})
-	if err != nil {
-		return err
-	}
-	if status == command.OK {
-		p.moved += n
-		if m := p.keeper.metrics; m != nil {
-			m.carried.Add(float64(n))
-			m.carriedBytes.Add(float64(p.joiner.Bytes()))
-		}
-	}
+	}, p.joiner.Bytes())
 	p.keeper.budget -= int64(p.joiner.Bytes()) + 256
 	p.next.First += n
 	p.joiner.Reset()
 	p.spans = nil
-	return nil
+	return err
 }

@@ -6,7 +6,8 @@
 //
 //  1. Events held only by retention.keep are deleted, oldest first.
 //  2. Events are carried even for a smaller gain.
-//  3. At the limit or below the mark, node/api rejects new events with 507. Outcomes and Raft continue.
+//  3. With overflow: drop_oldest, the oldest dead letters are discarded if carrying does not help.
+//  4. At the limit or below the mark, node/api rejects new events with 507. Outcomes and Raft continue.
 //
 // Raft retains its latest entries, and the log retains everything since the older of two snapshots. A few
 // large entries could thus keep an idle log full forever, so the package appends no-ops to push them out.
@@ -17,7 +18,9 @@ package retention
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -40,15 +43,20 @@ type Cluster interface {
 // Log reports the size of the log.
 type Log interface{ Stats() wal.Stats }
 
-// LogKeeper frees space in the log. All exported fields are required.
+// LogKeeper frees space in the log. All exported fields but Drop are required.
 type LogKeeper struct {
 	Machine      *fsm.Machine
 	Reader       *logread.Reader
 	Cluster      Cluster
 	Log          Log
 	SegmentBytes int64
+	MaxBytes     int64  // of the log
 	Trailing     uint64 // entries that Raft keeps at the end of the log, whatever their size
 	Logger       *slog.Logger
+	// Drop discards dead letters, with an audit record. It is nil unless overflow is drop_oldest.
+	Drop func(context.Context, []fsm.DeadLetter) error
+
+	dropBelow atomic.Uint64 // the last result of overflowIndex
 
 	// Owned by Run.
 	pass       uint64 // the floor that the current pass aims for; 0 if idle
@@ -146,20 +154,22 @@ func (k *LogKeeper) Round(ctx context.Context) error {
 	stats := k.Log.Stats()
 	short := stats.LowWater || stats.MaxBytes > 0 && stats.RetainedBytes >= stats.MaxBytes/4*3
 	k.earn(short)
+	err := k.dropOldest(ctx, stats)
 	if short {
-		if err := k.makeRoom(ctx, stats); err != nil {
-			return err
-		}
+		err = errors.Join(err, k.makeRoom(ctx, stats))
+	}
+	if err != nil {
+		return err
 	}
 	if !k.Cluster.IsLeader() {
 		k.pass = 0
 		return nil
 	}
 	if k.pass == 0 {
-		k.pass = k.target(stats, short)
-	}
-	if k.pass == 0 {
-		return nil
+		if k.pass = k.target(stats, short); k.pass == 0 {
+			return nil
+		}
+		k.Logger.Info("carrying old events forward to free log space", "floor", k.Machine.Floor(), "to", k.pass)
 	}
 	return k.carry(ctx)
 }
@@ -244,8 +254,11 @@ func (k *LogKeeper) span(s wal.Stats, from, to uint64) int64 {
 // target returns the floor that carrying could reach, or 0 if it is not worthwhile.
 func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 	limit := min(k.Cluster.LogMayGo(), max(k.Machine.Kept(), k.Machine.Horizon())) // a yield is permanent
+	if short {                                                                     // makeRoom overrides keep and the snapshots, but only up to the floor
+		limit = max(limit, middle(stats))
+	}
 	floor := k.Machine.Floor()
-	if floor >= limit {
+	if floor >= limit || k.Machine.CarriedTotal().Spans+carryEvents > fsm.MaxCarriedSpans {
 		return 0
 	}
 	times := uint64(worth)
@@ -260,7 +273,6 @@ func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 	if needed*times > max(total, uint64(gain)) {
 		return 0
 	}
-	k.Logger.Info("carrying old events forward to free log space", "floor", floor, "to", limit, "bytes_about", needed, "frees_about", gain)
 	return limit
 }
 

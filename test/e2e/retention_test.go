@@ -225,7 +225,7 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 	hook.answer(503)
 	_, err := c.PutChannel(ctx, "kept", channelSpec("kept", `"retention":{"keep":"24h"}`, ""), client.PutOptions{})
 	require.NoError(t, err)
-	_, err = c.PutChannel(ctx, "stuck", channelSpec("stuck", "", webhookEmitter("hook", hook.url(), `"retry":{"ttl":"24h","backoff":{"min":"200ms","max":"1s"}}`)), client.PutOptions{})
+	_, err = c.PutChannel(ctx, "stuck", channelSpec("stuck", `"retention":{"max_unresolved":"1GiB"}`, webhookEmitter("hook", hook.url(), `"retry":{"ttl":"24h","backoff":{"min":"200ms","max":"1s"}}`)), client.PutOptions{})
 	require.NoError(t, err)
 	event := func(n int) []byte {
 		raw := make([]byte, 48<<10)

@@ -34,7 +34,13 @@ func (l *MemLog) StoreLogs(logs []*raft.Log) error {
 }
 
 // Stats means that there is room.
-func (l *MemLog) Stats() wal.Stats { return wal.Stats{} }
+func (l *MemLog) Stats() wal.Stats { return wal.Stats{MaxBytes: logBytes} }
+
+// logBytes is the limit of every log of a Bed.
+const logBytes = 1 << 30
+
+// SizeFrom returns 0, because the entries take no disk.
+func (l *MemLog) SizeFrom(uint64) int64 { return 0 }
 
 // GetLog reads an entry.
 func (l *MemLog) GetLog(index uint64, out *raft.Log) error {

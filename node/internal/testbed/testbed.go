@@ -32,6 +32,7 @@ type Log interface {
 	LastIndex() (uint64, error)
 	Base() (index, term uint64)
 	Stats() wal.Stats
+	SizeFrom(index uint64) int64
 }
 
 // Bed is one node's state, and implements the cluster interfaces of node's subpackages. Set its exported
@@ -70,7 +71,7 @@ func New(t testing.TB) *Bed {
 
 // NewOnWAL makes a bed on a real log with small segments in a temporary directory.
 func NewOnWAL(t testing.TB) (*Bed, *wal.Log) {
-	l, err := wal.Open(filepath.Join(t.TempDir(), "wal"), wal.Config{SegmentBytes: wal.MinSegmentBytes, CacheBytes: -1, Logger: slog.New(slog.DiscardHandler)})
+	l, err := wal.Open(filepath.Join(t.TempDir(), "wal"), wal.Config{MaxBytes: logBytes, SegmentBytes: wal.MinSegmentBytes, CacheBytes: -1, Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
 	return newBed(t, l), l

@@ -1,0 +1,176 @@
+package retention
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/delivery"
+	"penstock/fsm"
+	"penstock/wal"
+)
+
+// rateWindow is the time between two samples. A rate covers one to two such windows.
+const rateWindow = time.Minute
+
+// SizedLog also reports the bytes of disk that the entries from an index on occupy.
+type SizedLog interface {
+	Log
+	SizeFrom(index uint64) int64
+}
+
+// Usage describes a limit that an outage uses up. All sizes are in bytes.
+type Usage struct {
+	Bytes, Limit uint64
+	// PerSecond is the growth during an outage, at the recent rate of events.
+	PerSecond float64
+}
+
+// Ratio returns the used share of the limit.
+func (u Usage) Ratio() float64 { return float64(u.Bytes) / float64(max(u.Limit, 1)) }
+
+// SecondsLeft returns how long an outage may last from now on. It reports false if no events arrive.
+func (u Usage) SecondsLeft() (float64, bool) {
+	if u.PerSecond <= 0 {
+		return 0, false
+	}
+	return float64(u.Limit-min(u.Bytes, u.Limit)) / u.PerSecond, true
+}
+
+// Forecast estimates how long an outage this node's limits cover. It is safe for concurrent use.
+type Forecast struct {
+	machine *fsm.Machine
+	log     SizedLog
+	mu      struct {
+		sync.Mutex
+		last         uint64 // the last entry counted in written
+		written      int64
+		older, newer sample
+	}
+}
+
+// sample holds the counters at one time. It never changes.
+type sample struct {
+	at       time.Time
+	written  int64
+	bytes    map[uint64]uint64 // accepted, by channel
+	verdicts map[delivery.EmitterRef]verdictCount
+}
+
+type verdictCount struct{ decided, filtered uint64 }
+
+func verdictsOf(e fsm.EmitterInfo) verdictCount {
+	return verdictCount{e.DecidedSeq - e.StartSeq, e.Filtered}
+}
+
+// NewForecast takes the first sample.
+func NewForecast(m *fsm.Machine, log SizedLog) *Forecast {
+	f := &Forecast{machine: m, log: log}
+	f.mu.last, f.mu.newer = log.Stats().Last, f.sample(0)
+	f.mu.older = f.mu.newer
+	return f
+}
+
+// Run measures the rates until ctx ends.
+func (f *Forecast) Run(ctx context.Context) {
+	tick := time.NewTicker(every)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			f.measure()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// measure counts new entries often, because the log may delete them soon.
+func (f *Forecast) measure() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.written += f.log.SizeFrom(f.mu.last + 1)
+	f.mu.last = f.log.Stats().Last
+	if time.Since(f.mu.newer.at) >= rateWindow {
+		f.mu.older, f.mu.newer = f.mu.newer, f.sample(f.mu.written)
+	}
+}
+
+func (f *Forecast) sample(written int64) sample {
+	s := sample{at: time.Now(), written: written, bytes: map[uint64]uint64{}, verdicts: map[delivery.EmitterRef]verdictCount{}}
+	for _, c := range f.machine.Channels() {
+		s.bytes[c.Index] = c.Bytes
+	}
+	for _, e := range f.machine.Emitters() {
+		s.verdicts[e.EmitterRef] = verdictsOf(e)
+	}
+	return s
+}
+
+// perSecond returns the rate of a counter that has grown by n since the sample.
+func (s sample) perSecond(n float64) float64 { return n / max(time.Since(s.at).Seconds(), 1) }
+
+// Log returns the part of the log that undelivered events and dead letters hold. The growth assumes that nothing can
+// be carried, which is the worst case.
+func (f *Forecast) Log() Usage {
+	u := Usage{Bytes: uint64(f.log.SizeFrom(f.machine.Floor())), Limit: capacity(f.log.Stats())}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	u.PerSecond = f.mu.older.perSecond(float64(f.mu.written - f.mu.older.written))
+	return u
+}
+
+// capacity returns the size at which the log refuses events, by its limit or by the free space.
+func capacity(s wal.Stats) uint64 {
+	if s.FreeBytes < 0 {
+		return uint64(s.MaxBytes)
+	}
+	return uint64(min(s.MaxBytes, s.RetainedBytes+max(0, s.FreeBytes-s.LowWaterBytes)))
+}
+
+// Backlogs returns the undelivered events of the channel's emitters, by name.
+func (f *Forecast) Backlogs(c fsm.ChannelInfo) map[string]Usage {
+	f.mu.Lock()
+	before := f.mu.older
+	f.mu.Unlock()
+	limit := c.Spec.Retention.BacklogLimit(f.log.Stats().MaxBytes)
+	rate := before.perSecond(float64(c.Bytes) - float64(before.bytes[c.Index]))
+	all := map[string]Usage{}
+	for _, declared := range c.Spec.Emitters {
+		e, ok := f.machine.EmitterNamed(c.Index, declared.Name)
+		if !ok {
+			continue
+		}
+		selected := 1.0
+		if now, then := verdictsOf(e), before.verdicts[e.EmitterRef]; now.decided > then.decided {
+			selected -= float64(now.filtered-then.filtered) / float64(now.decided-then.decided)
+		}
+		all[e.Emitter] = Usage{Bytes: e.UnresolvedBytes, Limit: limit, PerSecond: rate * selected}
+	}
+	return all
+}
+
+var (
+	backlogDesc = prometheus.NewDesc("penstock_retention_backlog_ratio",
+		"Used share of retention.max_unresolved. At 1, on_unresolved applies.", []string{"channel", "emitter"}, nil)
+	heldDesc = prometheus.NewDesc("penstock_retention_held_ratio",
+		"Share of the log's space held by undelivered events and dead letters. At 1, new events are refused.", nil, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (f *Forecast) Describe(ch chan<- *prometheus.Desc) {
+	ch <- backlogDesc
+	ch <- heldDesc
+}
+
+// Collect implements prometheus.Collector.
+func (f *Forecast) Collect(ch chan<- prometheus.Metric) {
+	ch <- prometheus.MustNewConstMetric(heldDesc, prometheus.GaugeValue, f.Log().Ratio())
+	logBytes := f.log.Stats().MaxBytes
+	for _, e := range f.machine.Emitters() {
+		u := Usage{Bytes: e.UnresolvedBytes, Limit: e.Retention.BacklogLimit(logBytes)}
+		ch <- prometheus.MustNewConstMetric(backlogDesc, prometheus.GaugeValue, u.Ratio(), e.Channel, e.Emitter)
+	}
+}

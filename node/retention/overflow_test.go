@@ -1,0 +1,112 @@
+package retention
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/delivery"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/node/internal/testbed"
+	"penstock/wal"
+)
+
+func TestAFullLogDropsOnlyTheDeadLettersThatFreeItsOldestPart(t *testing.T) {
+	b := testbed.New(t)
+	b.Put(channel("stuck", 1, 1))
+	e := b.Own(b.Emitter("stuck", "out"), "n1")
+	var at []event.Position
+	for range 80 {
+		at = append(at, event.Position{Index: b.Send("stuck", "").Index})
+	}
+	b.Report(e, command.Outcome{First: 2, Last: 80, Kind: delivery.Dead, Positions: at[1:]})
+	k, _, l := keeperOn(b)
+	k.MaxBytes, l.stats = 1<<20, wal.Stats{Segments: 8, MaxBytes: 800}
+	var dropped []fsm.DeadLetter
+	round := func(retained int64) {
+		l.stats.RetainedBytes = retained
+		require.NoError(t, k.Round(t.Context()))
+	}
+	round(800)
+	require.False(t, k.Overfull(e), "overflow is block")
+	k.Drop = func(_ context.Context, letters []fsm.DeadLetter) error { dropped = letters; return nil }
+	round(800)
+	require.Empty(t, dropped, "a pending delivery holds the log anyway")
+	require.True(t, k.Overfull(e))
+	b.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Dead, Positions: at[:1]})
+	round(699)
+	require.Empty(t, dropped, "there is room")
+	round(700)
+	require.InDelta(t, 20, len(dropped), 3, "two of eight segments")
+	require.EqualValues(t, 1, dropped[0].Seq)
+}
+
+func TestOneOldDeliveryDoesNotLetKeptEventsFillTheLog(t *testing.T) {
+	b := testbed.New(t)
+	b.Put(channel("busy", time.Hour, 1))
+	b.Put(channel("stuck", time.Hour, 1))
+	old := b.Send("stuck", "old")
+	traffic(t, b, 30)
+	k, _, l := keeperOn(b)
+	l.stats.Segments, l.stats.MaxBytes = 8, l.stats.RetainedBytes
+	k.Drop = func(context.Context, []fsm.DeadLetter) error { t.Error("carrying is enough"); return nil }
+	require.NoError(t, k.Round(t.Context()))
+	require.Greater(t, b.Machine.Floor(), old.Index)
+}
+
+// wantingOnePercent makes a channel whose emitter has selected the events 50, 150, ... 1950 of 2000.
+func wantingOnePercent(b *testbed.Bed, batch int) fsm.ChannelInfo {
+	c := channel("picky", 1, batch)
+	c.Emitters[0].Types = []string{"rare"}
+	b.Commit(command.Feature{Level: 4})
+	b.Put(c)
+	e := b.Own(b.Emitter("picky", "out"), "n1")
+	v := command.VerdictRange{EmitterRef: e.EmitterRef, Epoch: e.Epoch, First: 1, Last: 2000}
+	for i := range uint64(20) {
+		b.Send("picky", make([]string, 100)...)
+		v.Selected = append(v.Selected, 100*i+50)
+	}
+	b.Advance(2 * time.Second)
+	b.Commit(command.Verdicts{Node: "n1", Items: []command.VerdictRange{v}})
+	info, _ := b.Machine.Channel("picky")
+	return info
+}
+
+func TestADeadDestinationHoldsOnlyTheEventsThatItWants(t *testing.T) {
+	for batch, held := range map[int]uint64{1: 20, 500: 20 + 2*4} { // a batch also needs its two ends
+		b := testbed.New(t)
+		wantingOnePercent(b, batch)
+		last := b.Applied()
+		k, _, _ := keeperOn(b)
+		require.NoError(t, k.Round(t.Context()))
+		require.Greater(t, b.Machine.Floor(), last)
+		require.Equal(t, held, b.Machine.CarriedTotal().Events)
+	}
+}
+
+// SizeFrom gives each entry 1000 bytes.
+func (l *bedLog) SizeFrom(index uint64) int64 { return int64(l.Applied()+1-index) * 1000 }
+
+func TestForecastDividesTheFreeSpaceByTheRateOfSelectedEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := testbed.New(t)
+		f := NewForecast(b.Machine, &bedLog{Bed: b, stats: wal.Stats{MaxBytes: 400_000, FreeBytes: 261_000}})
+		c := wantingOnePercent(b, 1)
+		time.Sleep(10 * time.Second)
+		f.measure()
+		seconds, _ := f.Backlogs(c)["out"].SecondsLeft()
+		require.InEpsilon(t, 300_000/(float64(c.Bytes)/100/10)-10, seconds, 0.001)
+		require.Equal(t, Usage{Bytes: 21_000, Limit: 261_000, PerSecond: 2400}, f.Log())
+		for range 2 {
+			time.Sleep(rateWindow)
+			f.measure()
+		}
+		_, busy := f.Backlogs(c)["out"].SecondsLeft()
+		require.False(t, busy)
+	})
+}

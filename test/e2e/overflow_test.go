@@ -1,0 +1,122 @@
+package e2e
+
+import (
+	"crypto/rand"
+	"encoding/base64"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/client"
+	"penstock/internal/systems"
+)
+
+// noisyBatch returns n events with ids from first on, whose data is size incompressible bytes.
+func noisyBatch(first, n, size int) []byte {
+	events, raw := make([]string, n), make([]byte, size*3/4)
+	for i := range events {
+		rand.Read(raw)
+		events[i] = fmt.Sprintf(`{"specversion":"1.0","id":"%d","source":"/e2e","type":"t","data":"%s"}`, first+i, base64.StdEncoding.EncodeToString(raw))
+	}
+	return []byte("[" + strings.Join(events, ",") + "]")
+}
+
+// longOutage is one node with a log of 32 MiB and default bounds, a dead destination and a healthy one.
+type longOutage struct {
+	*group
+	dead, healthy *receiver
+	acked         int // the ids below it
+}
+
+func startLongOutage(t *testing.T, env ...string) *longOutage {
+	o := &longOutage{dead: startReceiver(t), healthy: startReceiver(t), group: startGroup(t, options{
+		nodes: 1, single: true, segmentBytes: "1MiB", snapshotBytes: "2MiB", maxBytes: "32MiB", trailing: 16,
+		env: append(env, "PENSTOCK_DEAD_LETTER_SCAN=1s"),
+	})}
+	o.dead.answer(503)
+	putOrders(t, o.client(), "", webhookEmitter("dead", o.dead.url(), quickRetries), webhookEmitter("healthy", o.healthy.url(), ""))
+	waitOwned(t, o.client(), "orders")
+	return o
+}
+
+// send offers 3 events of 32 KiB, and returns the status. Larger requests would leave much of each segment unused.
+func (o *longOutage) send() int {
+	status, _ := o.nodes[0].post("/v1/channels/orders/events", batchType, noisyBatch(o.acked, 3, 32<<10))
+	if status == 200 {
+		o.acked += 3
+	}
+	return status
+}
+
+func (o *longOutage) sendUntil(what string, done func(status int) bool) {
+	eventually(o.t, 90*time.Second, what, func() error {
+		for {
+			if status := o.send(); done(status) {
+				return nil
+			} else if status != 200 {
+				return fmt.Errorf("status %d after %d events", status, o.acked)
+			}
+		}
+	})
+}
+
+// end brings the destination back, and waits until it has all its events and the node accepts new ones.
+func (o *longOutage) end() client.LedgerRow {
+	o.dead.answer(200)
+	o.sendUntil("events are accepted again", func(status int) bool { return status == 200 })
+	waitDelivered(o.t, o.client(), "orders", time.Minute)
+	row := waitRow(o.t, o.client(), "dead", func(r client.LedgerRow) bool { return r.Dead == 0 })
+	require.Len(o.t, o.healthy.takenIDs(o.t), o.acked)
+	require.Len(o.t, o.dead.takenIDs(o.t), o.acked-int(row.Discarded))
+	return row
+}
+
+func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	o := startLongOutage(t)
+	for o.acked < 18*32 { // 18 MiB
+		require.Equal(t, 200, o.send())
+	}
+	waitRow(t, o.client(), "healthy", func(r client.LedgerRow) bool { return r.Pending == 0 })
+	require.InDelta(t, 0.75, o.nodes[0].metric("penstock_retention_backlog_ratio"), 0.05, "PenstockBacklogHalfFull")
+	require.Greater(t, o.nodes[0].metric("penstock_retention_held_ratio"), 0.5, "PenstockLogHalfHeld")
+	shown, _ := o.run(0, "", "channel", "show", "orders")
+	require.Regexp(t, `backlog of dead +18\S* ?MiB +24\S* ?MiB +\w+s +dead_letter`, shown)
+
+	o.sendUntil("the log is full", func(status int) bool { return status == 507 })
+	waitRow(t, o.client(), "dead", func(r client.LedgerRow) bool { return r.Dead > 0 && r.Pending <= 24*32 })
+	require.Zero(t, o.end().Discarded)
+}
+
+func TestAFullDeadLetterVolumeRefusesEventsAndLosesNothing(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	o := startLongOutage(t, "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB")
+	o.sendUntil("the channel refuses events", func(status int) bool {
+		return status == 429 && o.nodes[0].metric("penstock_dlq_write_failures_total") > 0
+	})
+	require.Zero(t, o.end().Discarded)
+}
+
+func TestDropOldestFreesAFullLogAndAuditsEveryDiscard(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	o := startLongOutage(t, "PENSTOCK_DEAD_LETTER_OVERFLOW=drop_oldest")
+	o.sendUntil("more than the log holds", func(int) bool { return o.acked >= 34*32 })
+	row := o.end()
+	var recorded uint64
+	for _, r := range audited(t, o.client(), "dlq.drop") {
+		var n uint64
+		_, err := fmt.Sscanf(r.Detail, "%d discarded", &n)
+		require.NoError(t, err)
+		require.Contains(t, r.Reason, "the log is full")
+		recorded += n
+	}
+	require.Equal(t, row.Discarded, recorded)
+	require.NotContains(t, o.dead.takenIDs(t), "0")
+	require.Less(t, int(row.Discarded), o.acked/2)
+}
