@@ -159,6 +159,15 @@ groups:
           summary: "{{ $labels.channel }}/{{ $labels.emitter }} has pending deliveries but makes no attempts"
           description: "It is paused, held, without an owner, or its owner cannot read the log."
           runbook: docs/operations.md#penstockemitterstuck
+      - alert: PenstockKeyStuck
+        expr: "max by (channel, emitter) (penstock_emit_parked > 0 or (penstock_emit_stuck_key_seconds > 1800 unless penstock_emit_breaker_open > 0))"
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An order key of {{ $labels.channel }}/{{ $labels.emitter }} is stuck"
+          description: "Later events of the key wait. Find the event with `penstock dlq list --state parked` or `--state retrying`."
+          runbook: docs/operations.md#penstockkeystuck
       - alert: PenstockBreakerOpen
         expr: "max by (channel, emitter) (penstock_emit_breaker_open) > 0"
         for: 5m
@@ -184,7 +193,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.channel }}/{{ $labels.emitter }} is more than 50 000 deliveries behind"
-          description: "The log keeps every event until it is delivered. The emitter stalls when it is 65 536 deliveries ahead of its oldest pending one."
+          description: "The log keeps every event until it is delivered."
           runbook: docs/operations.md#penstockdeliverylag
       - alert: PenstockAuthFailing
         expr: "sum by (channel, emitter) (increase(penstock_emit_attempts_total{outcome=\"auth\"}[10m])) > 0"

@@ -473,6 +473,61 @@ tests:
         alertname: PenstockEmitterStuck
         exp_alerts: []
   - interval: 1m
+    name: PenstockKeyStuck fires
+    input_series:
+      - series: 'penstock_emit_parked{channel="c",emitter="e",instance="a"}'
+        values: '1x30'
+      - series: 'penstock_emit_stuck_key_seconds{channel="c",emitter="e",instance="a"}'
+        values: '60x30'
+      - series: 'penstock_emit_breaker_open{channel="c",emitter="e",instance="a"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockKeyStuck
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              channel: c
+              emitter: e
+            exp_annotations:
+              summary: "An order key of c/e is stuck"
+              description: "Later events of the key wait. Find the event with `penstock dlq list --state parked` or `--state retrying`."
+              runbook: docs/operations.md#penstockkeystuck
+  - interval: 1m
+    name: PenstockKeyStuck fires before the event is parked
+    input_series:
+      - series: 'penstock_emit_parked{channel="c",emitter="e",instance="a"}'
+        values: '0x30'
+      - series: 'penstock_emit_stuck_key_seconds{channel="c",emitter="e",instance="a"}'
+        values: '2000x30'
+      - series: 'penstock_emit_breaker_open{channel="c",emitter="e",instance="a"}'
+        values: '0x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockKeyStuck
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              channel: c
+              emitter: e
+            exp_annotations:
+              summary: "An order key of c/e is stuck"
+              description: "Later events of the key wait. Find the event with `penstock dlq list --state parked` or `--state retrying`."
+              runbook: docs/operations.md#penstockkeystuck
+  - interval: 1m
+    name: PenstockKeyStuck is quiet
+    input_series:
+      - series: 'penstock_emit_parked{channel="c",emitter="e",instance="a"}'
+        values: '0x30'
+      - series: 'penstock_emit_stuck_key_seconds{channel="c",emitter="e",instance="a"}'
+        values: '2000x30'
+      - series: 'penstock_emit_breaker_open{channel="c",emitter="e",instance="a"}'
+        values: '1x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockKeyStuck
+        exp_alerts: []
+  - interval: 1m
     name: PenstockBreakerOpen fires
     input_series:
       - series: 'penstock_emit_breaker_open{channel="c",emitter="e",instance="a"}'
@@ -543,7 +598,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "c/e is more than 50 000 deliveries behind"
-              description: "The log keeps every event until it is delivered. The emitter stalls when it is 65 536 deliveries ahead of its oldest pending one."
+              description: "The log keeps every event until it is delivered."
               runbook: docs/operations.md#penstockdeliverylag
   - interval: 1m
     name: PenstockDeliveryLag is quiet
