@@ -140,17 +140,20 @@ var limiters = map[string]func() func() bool{
 
 func TestATrueLimitIsUsedWithFewRefusals(t *testing.T) {
 	systems.Only(t)
-	const events = 9000
+	const events = 18_000 // six minutes, including the search for the limit
 	for name, limiter := range limiters {
 		for _, c := range []struct {
 			delay, retryAfter time.Duration
 			keys              uint64
-		}{{2 * time.Millisecond, time.Second, 0}, {100 * time.Millisecond, 5 * time.Second, 0}, {20 * time.Millisecond, 0, 200}} {
-			t.Run(fmt.Sprint(name, " ", c.delay), func(t *testing.T) {
+		}{
+			{2 * time.Millisecond, time.Second, 0}, {100 * time.Millisecond, 5 * time.Second, 0},
+			{2 * time.Millisecond, time.Second, 20}, {20 * time.Millisecond, 0, 200},
+		} {
+			t.Run(fmt.Sprint(name, " ", c.delay, " ", c.keys), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					w, allow := newHarness(t), limiter()
 					for i := range uint64(events) {
-						w.add(1, min(c.keys, 1+i%200))
+						w.add(1, min(c.keys, 1+i%max(1, c.keys)))
 					}
 					g := w.gateway(c.delay, tooMany(c.retryAfter), func(Delivery) bool { return allow() })
 					w.runUntil(defaultWebhook(spec.OrderKey), g, events)

@@ -27,8 +27,11 @@ type pacer struct {
 // sample counts the answers since a refusal. Any burst allowance was used up at that moment, so the accepted
 // requests show the sustained limit.
 type sample struct {
-	since             time.Time
+	since, last       time.Time
 	accepted, refused int
+	// interrupted means that the emitter ran out of requests, for example because all its keys were held. The
+	// accepted requests then understate the limit.
+	interrupted bool
 }
 
 const (
@@ -43,6 +46,7 @@ const (
 	paceShortRest = 2 * time.Second // after a guess
 
 	sampleAnswers = 32
+	sampleGap     = 150 * time.Millisecond
 	sampleMin     = time.Second
 	sampleMax     = 10 * time.Second
 )
@@ -97,7 +101,7 @@ func (p *pacer) refused(now time.Time, key uint64) overload {
 		}
 	}
 	if p.sample.refused == 0 {
-		p.sample.since = now
+		p.sample.since, p.sample.last = now, now
 	}
 	p.sample.refused++
 	p.judge(now)
@@ -106,6 +110,10 @@ func (p *pacer) refused(now time.Time, key uint64) overload {
 
 // judge changes the rate if the sample is complete.
 func (p *pacer) judge(now time.Time) {
+	if now.Sub(p.sample.last) > max(sampleGap, 8*p.interval()) {
+		p.sample.interrupted = true
+	}
+	p.sample.last = now
 	s := p.sample
 	took, answers := now.Sub(s.since), s.accepted+s.refused
 	if took < sampleMin || took < sampleMax && s.refused < paceRefusals && answers < sampleAnswers {
@@ -115,7 +123,10 @@ func (p *pacer) judge(now time.Time) {
 	switch share := float64(s.refused) / float64(answers); {
 	case s.refused < paceRefusals || share < paceShare || took > sampleMax:
 		p.raise(now, paceStep)
-	case share >= paceMost: // possibly a burst of one tenant, which says little about the limit
+	case s.interrupted && p.rate > 0: // measure again, closer to the limit
+		p.rate, p.rest = max(paceFloor, p.rate/(paceStep*paceStep)), 0
+		p.raiseAt, p.inRow = now.Add(sampleMax/2), 0
+	case s.interrupted, share >= paceMost: // only a guess: the latter may be a burst of one tenant
 		p.lower(now, float64(s.accepted)/took.Seconds(), paceShortRest)
 	case p.rest > 0: // the lower rate did not help, so undo it
 		p.raise(now, paceStep/(1-share))

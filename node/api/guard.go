@@ -58,10 +58,10 @@ func closeUnread(w http.ResponseWriter, q *http.Request) {
 
 var (
 	onOff = []string{"1", "0", "true", "false"}
-	// choices lists the values of enumerated parameters. An error message shows the first two.
+	// choices lists the values of enumerated parameters.
 	choices = map[string][]string{
 		"detail": onOff, "discard": onOff, "dry_run": onOff, "force": onOff, "open": onOff, "stale": onOff,
-		"order": {"newest", "oldest", ""}, "state": {"dead", "poison", ""},
+		"order": {"newest", "oldest", ""}, "state": {"dead", "poison", "parked", "retrying", ""},
 	}
 )
 
@@ -89,7 +89,7 @@ func (r route) checkQuery(raw string) error {
 		case len(list) > 1:
 			return fmt.Errorf("query: %s is given %d times", name, len(list))
 		case fixed && !slices.Contains(choice, list[0]):
-			return fmt.Errorf("query: %s is %.64q, want %s", name, list[0], strings.Join(choice[:2], " or "))
+			return fmt.Errorf("query: %s is %.64q, want %s", name, list[0], strings.TrimSuffix(strings.Join(choice, " or "), " or "))
 		}
 	}
 	if len(unknown) == 0 {

@@ -10,6 +10,7 @@ import (
 
 	"penstock/dlq"
 	"penstock/emit"
+	"penstock/fsm"
 	"penstock/node/deadletter"
 )
 
@@ -116,6 +117,10 @@ func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadle
 // export streams this node's records byte for byte, payloads included: ?channel=&emitter=&state=
 func (a deadLetterAPI) export(w http.ResponseWriter, r *http.Request) {
 	v := r.URL.Query()
+	if state := v.Get("state"); state == fsm.StateParked || state == fsm.StateRetrying {
+		badRequest("state: " + state + " events are still pending, so they have no records to export").write(w)
+		return
+	}
 	var keep func(*dlq.Record) bool
 	if v.Get("channel")+v.Get("emitter")+v.Get("state") != "" {
 		want := func(filter, value string) bool { return filter == "" || filter == value }
