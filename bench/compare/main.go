@@ -19,7 +19,7 @@ import (
 type options struct {
 	binary, old, dir, doc string
 	seconds               float64
-	rounds, runs          int
+	rounds, runs, events  int
 	parts                 []string
 	only                  string
 	host                  *disturbance // of the current part
@@ -28,7 +28,8 @@ type options struct {
 // comparisons are the values of -parts. Each returns its tables as Markdown.
 var comparisons = map[string]func(context.Context, options) (string, error){
 	"ingest": compareIngest, "emit": compareEmit, "outbox": compareOutbox, "tls": compareTLS, "builds": compareBuilds,
-	"filters": compareFilters,
+	"filters":    compareFilters,
+	"connectors": compareConnectors,
 }
 
 func (o *options) duration() time.Duration { return time.Duration(o.seconds * float64(time.Second)) }
@@ -48,9 +49,10 @@ func main() {
 	flag.StringVar(&o.doc, "doc", "", "document to write the tables into (default: standard output)")
 	flag.StringVar(&o.old, "old", "", "an older penstock, for the part builds")
 	flag.Float64Var(&o.seconds, "seconds", 3, "duration of one measurement")
-	flag.IntVar(&o.rounds, "rounds", 3, "repetitions in the parts ingest, emit, filters and outbox")
+	flag.IntVar(&o.rounds, "rounds", 3, "repetitions in the parts ingest, emit, filters, outbox and connectors")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
-	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: ingest, emit, filters, outbox, tls, builds")
+	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: ingest, emit, filters, outbox, tls, connectors, builds")
+	flag.IntVar(&o.events, "events", 200_000, "events in one run of the part connectors")
 	flag.StringVar(&o.only, "only", "", "in the part ingest, measure only systems whose name contains this text")
 	flag.Parse()
 	o.parts = strings.Split(parts, ",")

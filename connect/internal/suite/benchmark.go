@@ -1,0 +1,63 @@
+package suite
+
+import (
+	"encoding/hex"
+	"math/rand/v2"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+)
+
+// Both sides of a benchmark write batches of the same size, and as many at once.
+const (
+	benchBatch       = 1000
+	benchConcurrency = 4
+)
+
+// BenchmarkSink drains a backlog of b.N events of about 1 KiB through a sink. It then has a plain client write as
+// many, which are already encoded and in memory. "make bench" reads the two rates by their units.
+func BenchmarkSink(b *testing.B, connector string, config Map, plain func(first int, events [][]byte) error) {
+	events, encoded := make([]Map, benchBatch), make([][]byte, benchBatch)
+	random, noise := rand.NewChaCha8([32]byte{}), make([]byte, 500)
+	for i := range events {
+		_, _ = random.Read(noise)
+		events[i] = Event(i).With(Map{"data": Map{"n": i, "text": hex.EncodeToString(noise)}})
+		encoded[i] = JSON(b, events[i])
+	}
+	c := StartCluster(b)
+	c.Apply(Map{"emitters": []Map{c.Emitter(connector, config).With(Map{"concurrency": benchConcurrency})}})
+	emitter := func(verb string) {
+		out, err := c.Run("emitter", verb, channelName+"/out", "--reason", "benchmark")
+		require.NoError(b, err, out)
+	}
+	emitter("pause")
+	for first := 0; first < b.N; first += benchBatch {
+		for i, e := range events {
+			e["id"] = Event(first + i)["id"]
+		}
+		require.NoError(b, c.Send(events[:min(benchBatch, b.N-first)]))
+	}
+
+	rate := func(unit string, work func()) {
+		syscall.Sync() // neither side pays for earlier writes
+		began := time.Now()
+		work()
+		b.ReportMetric(float64(b.N)/time.Since(began).Seconds(), unit)
+	}
+	rate("events/s", func() {
+		emitter("resume")
+		c.WaitDelivered(b.N)
+	})
+	rate("plain-events/s", func() {
+		var writers errgroup.Group
+		writers.SetLimit(benchConcurrency)
+		for first := 0; first < b.N; first += benchBatch {
+			writers.Go(func() error { return plain(first, encoded[:min(benchBatch, b.N-first)]) })
+		}
+		require.NoError(b, writers.Wait())
+	})
+	b.ReportMetric(0, "ns/op") // hides a time that includes the setup
+}
