@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -31,23 +32,23 @@ type connection struct {
 	TLS      *config.TLS `json:"tls"`
 }
 
-// fileParameters would let a spec read files outside the node's directories for secrets.
-var fileParameters = []string{"passfile", "service", "servicefile", "sslcert", "sslkey", "sslrootcert"}
+// fileParameter would let a spec read files outside the node's directories for secrets. It is sought in the whole
+// URL, because pgx and net/url need not agree on where the query is.
+var fileParameter = regexp.MustCompile(`[?&][\s+]*(passfile|service|servicefile|sslcert|sslkey|sslrootcert)[\s+]*=`)
 
 // validate never quotes the URL, because it may contain a password.
 func (c connection) validate() error {
 	u, err := url.Parse(c.URL)
-	if err != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" {
+	unescaped, escapeErr := url.PathUnescape(c.URL)
+	if err != nil || escapeErr != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" {
 		return errors.New("url must have the form postgres://USER@HOST:PORT/DATABASE")
 	}
 	query := u.Query()
 	if _, set := u.User.Password(); set || query.Has("password") {
 		return errors.New("url must not contain a password: set password to a reference such as ${file:/path}")
 	}
-	for name := range query {
-		if slices.Contains(fileParameters, strings.TrimSpace(name)) {
-			return fmt.Errorf("url must not have the parameter %s: use password and tls", name)
-		}
+	if m := fileParameter.FindStringSubmatch(unescaped); m != nil {
+		return fmt.Errorf("url must not have the parameter %s: use password and tls", m[1])
 	}
 	if c.TLS != nil && query.Has("sslmode") {
 		return errors.New("set either tls or the url's sslmode, because tls always means verify-full")

@@ -22,6 +22,7 @@ func TestBadConfigurationsNameTheKey(t *testing.T) {
 		"url must have the form":  {"url": "host=db"},
 		"not contain a password":  {"url": "postgres://app:hunter2@db/app"},
 		"parameter sslkey":        {"url": "postgres://db/app?sslkey=/etc/penstock/node.key"},
+		"parameter passfile":      {"url": "postgres://db/app#?%70assfile=/x"},
 		"either tls or":           {"url": "postgres://db/app?sslmode=disable", "tls": suite.Map{}},
 		"either publication":      {"outbox": "o"},
 		"slot must have":          {"slot": "a b"},

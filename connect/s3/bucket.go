@@ -10,7 +10,6 @@ import (
 
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	sdk "github.com/aws/aws-sdk-go-v2/service/s3"
-	"github.com/aws/smithy-go"
 
 	"penstock/plugin"
 )
@@ -104,9 +103,11 @@ func (b bucket) describe(action, name string, err error) error {
 		return nil
 	}
 	status := statusOf(err)
-	if answer, ok := errors.AsType[smithy.APIError](err); ok {
-		// The SDK's text has long request ids before the reason, and the node shortens reasons.
-		err = fmt.Errorf("status %d: %w", status, answer)
+	if e, ok := errors.AsType[*awshttp.ResponseError](err); ok {
+		err = e.Err // the SDK puts long request ids before the reason, and the node shortens reasons
+	}
+	if status != 0 {
+		err = fmt.Errorf("status %d: %w", status, err)
 	}
 	err = fmt.Errorf("%s s3://%s/%s%s: %w", action, b.name, b.prefix, name, err)
 	if status == http.StatusUnauthorized || status == http.StatusForbidden {

@@ -136,6 +136,18 @@ func (c *Cluster) KillOwner(meanwhile func()) {
 	c.kill(node, meanwhile)
 }
 
+// KillSourceOwner is KillOwner for a channel that has a source as well as a sink.
+func (c *Cluster) KillSourceOwner(meanwhile func()) {
+	var status struct{ Sources []struct{ Owner string } }
+	Eventually(c.t, "the source's owner", func() error {
+		if c.get("/v1/channels/"+channelName+"/sources", &status); status.Sources[0].Owner == "" {
+			return errors.New("it has none")
+		}
+		return nil
+	})
+	c.kill(c.nodes[status.Sources[0].Owner], meanwhile)
+}
+
 // KillLeader kills the leader, calls meanwhile, and starts the node again.
 func (c *Cluster) KillLeader(meanwhile func()) {
 	var status struct{ Leader string }
