@@ -1,4 +1,4 @@
-# The image of Penstock: the static binary, CA certificates for webhooks over https, and nothing else. No base image is
+# The image of Penstock: two static binaries, CA certificates for webhooks over https, and nothing else. No base image is
 # pulled. `make image` lays its file tree (TREE) below bin/ and builds it, with the classic builder or with BuildKit.
 # `make release` builds the same image without an engine: keep deploy/release/build.sh in step with the COPY lines.
 #

@@ -1,7 +1,8 @@
-# make build           bin/penstock
+# make build           bin/penstock and bin/penstock-connect; build-core leaves the connectors out
 # make demo            three nodes, a few thousand events, and a killed leader
 # make test            package tests with the race detector, and one path through each feature
 # make test-systems    all other tests: attacks, upgrades, real servers, repeats, exhaustive forms
+# make test-connect    the connectors against real servers; test-systems includes it
 # make test-kubernetes the Helm chart against a real API server, which takes long to build
 # make jepsen          the fault harness; also jepsen-short, jepsen-mutants and jepsen-chaos
 # make check           gofmt, go vet and staticcheck
@@ -33,11 +34,14 @@ UNIT = $(shell $(GO) list ./... penstock/plugin/... | grep -v '^penstock/test/')
 E2E  = ./test/...
 WITH_BINARY := PENSTOCK_BINARY=$(CURDIR)/bin/penstock
 
-.PHONY: build test test-systems unit e2e check fmt vet deps rules demo bench bench-builds bin/compare soak clean
+.PHONY: build build-core test test-systems unit e2e check fmt vet deps rules demo bench bench-builds bin/compare soak clean
 .PHONY: jepsen jepsen-deps jepsen-short jepsen-mutants jepsen-chaos
 .PHONY: image image-of-binary compose-installed secrets up down release release-deps
 
-build:
+build: build-core
+	$(COMPILE) -C connect build -ldflags '$(LDFLAGS)' -o ../bin/penstock-connect ./cmd/penstock-connect
+
+build-core:
 	$(COMPILE) build -ldflags '$(LDFLAGS)' -o bin/penstock ./cmd/penstock
 
 APT_INSTALL := apt-get update -q && apt-get install -qy --no-install-recommends
@@ -72,7 +76,7 @@ unit: deps
 	CGO_ENABLED=1 $(GO) test -race -vet=off -timeout 30m $(UNIT)
 
 # -count=1 turns the test cache off, because the cache does not notice a changed binary.
-e2e: deps build
+e2e: deps build-core
 	$(WITH_BINARY) $(GO) test -vet=off -count=1 -parallel 3 -timeout 30m $(E2E)
 
 # Unpacks Prometheus and promtool from Debian's package, without installing the service.
@@ -86,9 +90,11 @@ bin/versitygw:
 	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/versity/versitygw/cmd/versitygw@v1.8.0
 
 # The example receivers are tested against PostgreSQL.
-.PHONY: receiver-deps
-receiver-deps: bin/node_modules
+.PHONY: postgresql-installed receiver-deps
+postgresql-installed:
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || { export DEBIAN_FRONTEND=noninteractive; $(APT_INSTALL) postgresql; }
+
+receiver-deps: postgresql-installed bin/node_modules
 	@/usr/bin/python3 -c 'import psycopg2' 2>/dev/null || { $(APT_INSTALL) python3-psycopg2; }
 	@command -v node >/dev/null || { $(APT_INSTALL) nodejs; }
 
@@ -109,6 +115,21 @@ bin/node_modules:
 	@mkdir -p $@.deb && cd $@.deb && apt-get update -q >/dev/null && apt-get download -q node-pg node-split2 node-xtend && \
 		for package in *.deb; do dpkg -x $$package . || exit; done
 	@mv $@.deb/usr/share/nodejs $@ && rm -rf $@.deb
+
+# "make test" leaves the module connect out, because compiling its libraries takes minutes.
+.PHONY: connect-deps test-connect
+test-systems soak: connect-deps
+
+connect-deps: postgresql-installed bin/versitygw bin/duckdb
+	@command -v kcat >/dev/null || { $(APT_INSTALL) kcat; }
+
+test-connect: build connect-deps
+	$(WITH_BINARY) GO=$(GO) test/connect.sh $(ARGS)
+
+# Reads Parquet in tests. DuckDB comes as a compiled library in a Go module.
+bin/duckdb:
+	@command -v g++ >/dev/null || { $(APT_INSTALL) g++; }
+	CGO_ENABLED=1 $(COMPILE) -C tools/duckdb build -ldflags=-s -o $(CURDIR)/$@ .
 
 # tools/kubernetes pins helm and Kubernetes. They are built without optimization, which is much faster.
 export KUBE_BIN ?= $(CURDIR)/bin/kubernetes
@@ -132,11 +153,12 @@ rules: bin/promtool
 	PENSTOCK_SYSTEMS=1 PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 ./test/rules
 
 check: fmt vet
+	$(COMPILE) -C connect vet ./...
 	@if $(GO) run $(STATICCHECK) -version >/dev/null 2>&1; then \
-		$(GO) run $(STATICCHECK) ./... penstock/plugin/...; \
+		$(GO) run $(STATICCHECK) ./... penstock/plugin/... && $(GO) -C connect run $(STATICCHECK) ./...; \
 	else echo "could not download staticcheck; go vet passed"; fi
 
-demo: build
+demo: build-core
 	$(GO) run ./test/demo -bin bin/penstock
 
 # The fault harness needs root on Linux. jepsen takes about 26 minutes, jepsen-short about 6, jepsen-mutants more
@@ -151,17 +173,17 @@ jepsen-deps:
 # Known failures, as SCENARIO=CHECK+CHECK. The suite lists them but still passes. See jepsen/README.md.
 JEPSEN_OPEN :=
 
-jepsen: build jepsen-deps
+jepsen: build-core jepsen-deps
 	$(GO) run ./jepsen suite --binary bin/penstock $(if $(JEPSEN_OPEN),--open $(JEPSEN_OPEN)) $(ARGS)
 
-jepsen-short: build jepsen-deps
+jepsen-short: build-core jepsen-deps
 	$(GO) run ./jepsen suite --short --binary bin/penstock $(ARGS)
 
 jepsen-mutants: jepsen-deps
 	$(GO) run ./jepsen mutants $(ARGS)
 
 # Nodes kill themselves at random points for ten minutes. A run with fewer than 20 kills is INVALID.
-jepsen-chaos: build jepsen-deps
+jepsen-chaos: build-core jepsen-deps
 	$(GO) run ./jepsen run --binary bin/penstock --nemesis none --chaos --time 10m --min-faults 20 $(ARGS)
 
 # The image builds with Docker's classic builder and with BuildKit, and pulls nothing. Each build recreates the
@@ -179,6 +201,7 @@ image-of-binary:
 	rm -rf $(TREE)
 	install -d -m 0755 $(TREE)/var/lib/penstock $(TREE)/var/lib/penstock-dlq
 	install -D -m 0755 $(BINARY) $(TREE)/usr/local/bin/penstock
+	[ ! -e $(BINARY)-connect ] || install -m 0755 $(BINARY)-connect $(TREE)/usr/local/bin/penstock-connect
 	install -D -m 0644 $(CA_CERTIFICATES) $(TREE)$(CA_CERTIFICATES)
 	docker build --build-arg TREE=$(TREE) --build-arg VERSION=$(VERSION) -t $(IMAGE):latest -t $(IMAGE):$(VERSION) .
 	docker run --rm --network none $(IMAGE):$(VERSION) version   # a binary that is not static would not start
@@ -201,7 +224,7 @@ compose-installed:
 	@command -v $(firstword $(COMPOSE)) >/dev/null || { echo "this needs Docker Compose, e.g. apt-get install docker-compose"; exit 1; }
 
 # Creates the secrets of the three nodes, unless they exist. The script lists the role of each token.
-secrets: build
+secrets: build-core
 	deploy/compose/make-tokens.sh $(or $(PENSTOCK_SECRETS),deploy/compose/secrets) bin/penstock
 
 up: compose-installed image secrets
@@ -216,13 +239,13 @@ down: compose-installed
 # bench/ is a separate module, so that those systems stay out of go.mod.
 SECONDS   ?= 3
 ROUNDS    ?= 3
-PARTS     ?= ingest,emit,filters,outbox,tls
+PARTS     ?= ingest,emit,filters,outbox,tls,connectors
 BENCH_DIR ?= $(CURDIR)/bin
 
 bin/compare:
 	cd bench && $(COMPILE) build -o $(CURDIR)/$@ ./compare
 
-bench: build bin/compare $(if $(findstring outbox,$(PARTS)),receiver-deps)
+bench: build bin/compare $(if $(findstring outbox,$(PARTS)),receiver-deps) $(if $(findstring connectors,$(PARTS)),connect-deps)
 	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) $(ARGS)
 
 # Compares this build with an older binary, and prints the table: make bench-builds OLD=path/to/penstock
@@ -240,6 +263,7 @@ SOAK ?= .
 soak: deps jepsen-deps build bin/promtool
 	PENSTOCK_FULL=1 $(GO) test -count=1 -p 1 -timeout 2h -run '$(SOAK)' -v ./fsm/... ./wal ./bucket ./dlq ./emit
 	PENSTOCK_FULL=1 $(WITH_BINARY) PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 -p 1 -parallel 1 -timeout 6h -run '$(SOAK)' -v $(E2E)
+	PENSTOCK_FULL=1 $(WITH_BINARY) GO=$(GO) test/connect.sh -run '$(SOAK)' -v
 
 clean:
 	rm -rf bin dist demo-data coverage.out

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs exactly the tests that call systems.Only, which are the tests that "make test" skips. "make test-systems"
-# builds their prerequisites and calls this script. Arguments are passed to go test, for example -v.
+# Runs the tests that "make test" skips: those that call systems.Only, and the connectors.
+# "make test-systems" builds their prerequisites and calls this script. Arguments are passed to go test, for example -v.
 #
 # Packages run one at a time, because several tests measure latency or memory.
 # TestSystemsTestsCanBeFound checks that every call is written in the form that this script looks for.
@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 call='systems.Only(t)'
-directories=$(grep -rlF --include='*_test.go' "$call" . | xargs dirname | sort -u)
+directories=$(grep -rlF --exclude-dir=connect --include='*_test.go' "$call" . | xargs dirname | sort -u)
 status=0
 for dir in $directories; do
 	names=$(awk -F '[ (]' -v call="\t$call" '/^func / { name = $2 } index($0, call) == 1 { print name }' \
@@ -22,4 +22,5 @@ for dir in $directories; do
 	PENSTOCK_SYSTEMS=1 CGO_ENABLED=$cgo "${GO:-go}" -C "$dir" test -vet=off -count=1 -timeout 40m "${flags[@]}" \
 		-run "^($names)\$" "$@" || status=1
 done
+test/connect.sh "$@" || status=1
 exit $status

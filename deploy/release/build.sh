@@ -8,7 +8,7 @@ umask 022
 mkdir -p "$1"
 out=$(realpath "$1")
 shift
-rm -f "$out"/SHA256SUMS "$out"/penstock{,-jepsen}_*
+rm -f "$out"/SHA256SUMS "$out"/penstock{,-connect,-jepsen}_*
 cd "$(dirname "$0")/../.."
 here=$PWD/deploy/release
 work=$(mktemp -d)
@@ -25,8 +25,8 @@ export CGO_ENABLED=0 GOFLAGS=-trimpath GOAMD64=v1 GOARM64=v8.0
 
 # Go's own VCS stamp is off, because it depends on the tags in the clone.
 compile() {
-	GOOS=$os GOARCH=$arch "$go" build -buildvcs=false \
-		-ldflags "-s -w -X main.version=$version -X main.revision=$revision" -o "$2" "$1"
+	GOOS=$os GOARCH=$arch "$go" -C "$1" build -buildvcs=false \
+		-ldflags "-s -w -X main.version=$version -X main.revision=$revision" -o "$2" .
 	"$go" version -m -json "$2" |
 		jq --arg name "$(basename "$2")" --arg version "$version" --arg sha256 "$(digest "$2")" \
 			-f "$here/sbom.jq" >"$2.cdx.json"
@@ -42,6 +42,7 @@ archive() {
 # Usage: package_tree ROOT UNIT-DIRECTORY
 package_tree() {
 	install -D -m 755 "$name" "$1/usr/bin/penstock"
+	install -m 755 "$connect" "$1/usr/bin/penstock-connect"
 	install -D -m 644 LICENSE "$1/usr/share/doc/penstock/copyright"
 	install -d "$1$2"
 	# The comment above [Unit] describes a manual installation.
@@ -70,6 +71,7 @@ build_image() {
 	local root=$tmp/root image=$tmp/image certificates=/etc/ssl/certs/ca-certificates.crt
 	install -d "$image" "$root"/var/lib/{penstock,penstock-dlq}
 	install -D -m 755 "$name" "$root/usr/local/bin/penstock"
+	install -m 755 "$connect" "$root/usr/local/bin/penstock-connect"
 	install -D -m 644 "$certificates" "$root$certificates"
 	archive 0 -C "$root" -cf "$image/layer.tar" etc usr
 	archive 65532 -C "$root" -rf "$image/layer.tar" var
@@ -84,7 +86,9 @@ for platform; do
 	echo "building $version ($revision) for $platform"
 	os=${platform%/*} arch=${platform#*/}
 	name=$out/penstock_${version}_${os}_$arch tmp=$work/$os-$arch
+	connect=$out/penstock-connect_${version}_${os}_$arch
 	compile ./cmd/penstock "$name"
+	compile ./connect/cmd/penstock-connect "$connect"
 	[ "$os" = linux ] || continue
 	compile ./jepsen "$out/penstock-jepsen_${version}_${os}_$arch"
 	build_deb

@@ -37,5 +37,6 @@ fi
 %files
 %defattr(-,root,root,-)
 /usr/bin/penstock
+/usr/bin/penstock-connect
 /usr/lib/systemd/system/penstock.service
 /usr/share/doc/penstock

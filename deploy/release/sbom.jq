@@ -18,6 +18,7 @@ def library($path; $release):
   },
   components: [
     library("stdlib"; .GoVersion | ltrimstr("go")),
-    (.Deps[] | .Replace // . | library(.Path; .Version) + {properties: [{name: "go.sum", value: .Sum}]})
+    # A module without a checksum is a directory of this repository.
+    (.Deps[] | .Replace // . | select(.Sum) | library(.Path; .Version) + {properties: [{name: "go.sum", value: .Sum}]})
   ]
 }

@@ -25,6 +25,7 @@ func TestReleaseIsReproducibleAndInstalls(t *testing.T) {
 	dist := build(t)
 	suffix := "_" + version + "_linux_" + runtime.GOARCH
 	binary := filepath.Join(dist, "penstock"+suffix)
+	connect := filepath.Join(dist, "penstock-connect"+suffix)
 
 	t.Run("checksums", func(t *testing.T) {
 		run(t, exec.Command("env", "-C", dist, "sha256sum", "--check", "SHA256SUMS"))
@@ -32,6 +33,7 @@ func TestReleaseIsReproducibleAndInstalls(t *testing.T) {
 	})
 	t.Run("binaries", func(t *testing.T) {
 		checkBinary(t, binary)
+		checkBinary(t, connect)
 		checkBinary(t, filepath.Join(dist, "penstock-jepsen"+suffix))
 	})
 	t.Run("image", func(t *testing.T) {
@@ -40,6 +42,7 @@ func TestReleaseIsReproducibleAndInstalls(t *testing.T) {
 		run(t, exec.Command("tar", "-C", dir, "-xf", dir+"/layer.tar"))
 		entrypoint := run(t, exec.Command("jq", "-j", ".config.Entrypoint[0]", dir+"/config.json"))
 		run(t, exec.Command("cmp", binary, dir+entrypoint))
+		run(t, exec.Command("cmp", connect, dir+entrypoint+"-connect"))
 	})
 	for _, format := range []string{"deb", "rpm"} {
 		t.Run(format, func(t *testing.T) {
@@ -56,7 +59,7 @@ func build(t *testing.T) (dist string) {
 	return dist
 }
 
-// checkBinary checks that a binary is static and starts, and that its SBOM lists every module.
+// checkBinary checks that a binary is static and starts, and that its SBOM lists every foreign module.
 func checkBinary(t *testing.T, path string) {
 	file, err := elf.Open(path)
 	require.NoError(t, err)
@@ -69,6 +72,9 @@ func checkBinary(t *testing.T, path string) {
 	require.NotEmpty(t, info.Deps)
 	sbom := read(t, path+".cdx.json")
 	for _, module := range info.Deps {
+		if strings.HasPrefix(module.Path, "penstock/") {
+			continue
+		}
 		if module.Replace != nil {
 			module = module.Replace
 		}

@@ -20,6 +20,7 @@ setting() { sed -n "s/^$1=//p" "$unit"; }
 "${install[@]}"
 [ "$(stat -c '%U:%G %a' /etc/penstock)" = "root:penstock 750" ]
 penstock --version
+penstock-connect --version
 
 cat >/etc/penstock/node.yaml <<END
 node: {id: n1, data_dir: /var/lib/penstock}
