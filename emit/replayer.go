@@ -292,6 +292,9 @@ func (r *Replayer) outcomeOf(res Result, at time.Time) (Outcome, string, ReplayS
 	return out, "failed", ReplayNotDelivered
 }
 
+// reasonsPerReplay keeps the outcomes of the largest batch within one command. The volume gets every reason.
+const reasonsPerReplay = 4096
+
 // finish commits the outcomes and then updates the volume.
 func (r *Replayer) finish(g replayGroup, res Result, took time.Duration) {
 	at := r.cfg.Now()
@@ -301,6 +304,9 @@ func (r *Replayer) finish(g replayGroup, res Result, took time.Duration) {
 	for run, res := range res.Runs(deliveriesOf(g.letters)) {
 		out, _, _ := r.outcomeOf(res, at)
 		for _, p := range stretches(run) {
+			if len(outcomes) >= reasonsPerReplay {
+				out.Reason = ""
+			}
 			out.First, out.Last = p.first, p.last
 			outcomes = append(outcomes, out)
 		}

@@ -26,7 +26,6 @@ var handshake = regexp.MustCompile(`^\d+\|\d+\|unix\|[^|]+\|grpc\|?$`)
 type child struct {
 	process *Process
 	cmd     *exec.Cmd
-	dir     *os.File // open until the child has exited
 	output  *output
 	exited  chan struct{}
 
@@ -69,7 +68,7 @@ func (c *child) onStdout(line string) {
 }
 
 func (c *child) Start(context.Context) (err error) {
-	if c.dir, err = os.Open(c.cmd.Dir); err != nil {
+	if c.process.dir, err = os.Open(c.cmd.Dir); err != nil {
 		return err
 	}
 	started := make(chan error)
@@ -82,7 +81,6 @@ func (c *child) run(started chan<- error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	defer close(c.exited)
-	defer c.dir.Close()
 	defer c.greet.Close()
 	if err := c.cmd.Start(); err != nil {
 		started <- err
@@ -109,7 +107,7 @@ func (c *child) Kill(context.Context) error {
 
 // PluginToHost looks for the socket only in the child's own directory.
 func (c *child) PluginToHost(network, address string) (string, string, error) {
-	return network, filepath.Join(shortPath(c.dir), filepath.Base(address)), nil
+	return network, filepath.Join(shortPath(c.process.dir), filepath.Base(address)), nil
 }
 
 func (c *child) HostToPlugin(network, address string) (string, string, error) {

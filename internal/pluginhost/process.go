@@ -44,6 +44,7 @@ type Process struct {
 	client  *goplugin.Client
 	conn    *grpc.ClientConn
 	pid     int
+	dir     *os.File
 
 	life context.Context // its end kills the process, and its cause says why
 	end  context.CancelCauseFunc
@@ -125,11 +126,18 @@ func (p *Process) connect(c *child, dir string) error {
 			err = cause
 		}
 		p.end(err)
-		p.client.Kill()
+		p.cleanUp()
 		return errors.New(p.Clean(err.Error()))
 	}
 	p.conn = protocol.(*goplugin.GRPCClient).Conn
 	return nil
+}
+
+// cleanUp waits for the exit and removes the directory. It closes the connection before the directory, because the
+// socket's path may contain that descriptor's number, which another plugin could get next.
+func (p *Process) cleanUp() {
+	p.client.Kill()
+	p.dir.Close()
 }
 
 // Kill ends the process at once, and waits until it is gone. Running and later calls fail with the first cause.

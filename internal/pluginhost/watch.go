@@ -27,7 +27,7 @@ func (p *Process) watch() {
 			p.end(err)
 		}
 	}
-	p.client.Kill()
+	p.cleanUp()
 }
 
 // CheckHealth asks the plugin's health service, and reads its gauges.

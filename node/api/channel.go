@@ -111,7 +111,10 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Ac
 		return nil, prob
 	}
 	if prob := a.verifyPlugins(ctx, want); prob != nil {
-		return nil, prob
+		if isOn(r, "dry_run") {
+			return nil, prob
+		}
+		return nil, a.reject(ctx, act, prob)
 	}
 	if isOn(r, "dry_run") {
 		return a.withWarnings(ctx, want, a.dryRun(want, discards(r))), nil

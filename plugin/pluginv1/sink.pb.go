@@ -298,7 +298,7 @@ func (x *SinkBatch) GetJob() string {
 type Result struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Status Status                 `protobuf:"varint,1,opt,name=status,proto3,enum=penstock.plugin.v1.Status" json:"status,omitempty"`
-	// Failure and reason belong to STATUS_FAILED. The reason is one line.
+	// Failure and reason belong to STATUS_FAILED. The reason is one line of at most 1000 bytes.
 	Failure       Class  `protobuf:"varint,2,opt,name=failure,proto3,enum=penstock.plugin.v1.Class" json:"failure,omitempty"`
 	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
