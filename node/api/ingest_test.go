@@ -404,6 +404,9 @@ func TestNoNewEventsWhileTooMuchIsUndelivered(t *testing.T) {
 	p := s.call("POST", ordersPath, batch("a"), batchType).problem(429, "overloaded")
 	require.Contains(t, p.Detail, "billing")
 	require.Equal(t, "no", p.Committed)
+	orders, _ := s.api.deps.Machine.Channel("orders")
+	_, refused := s.api.EncodeRecords(t.Context(), nil, orders, nil)
+	require.ErrorContains(t, refused, "billing", "a source must wait too")
 }
 
 // fullDisk is a log whose file system is nearly full.
