@@ -14,30 +14,31 @@ import (
 	"penstock/internal/systems"
 )
 
-// noisyBatch returns n events with ids from first on, whose data is size incompressible bytes.
+// noisyBatch returns n events with ids from first on, and size bytes of data. Only an eighth of it compresses, which
+// makes up for the overhead of the log.
 func noisyBatch(first, n, size int) []byte {
 	events, raw := make([]string, n), make([]byte, size*3/4)
 	for i := range events {
-		rand.Read(raw)
+		rand.Read(raw[len(raw)/8:])
 		events[i] = fmt.Sprintf(`{"specversion":"1.0","id":"%d","source":"/e2e","type":"t","data":"%s"}`, first+i, base64.StdEncoding.EncodeToString(raw))
 	}
 	return []byte("[" + strings.Join(events, ",") + "]")
 }
 
-// longOutage is one node with a log of 32 MiB and default bounds, a dead destination and a healthy one.
+// longOutage is one node with a log of 32 MiB, a dead destination and a healthy one.
 type longOutage struct {
 	*group
 	dead, healthy *receiver
 	acked         int // the ids below it
 }
 
-func startLongOutage(t *testing.T, env ...string) *longOutage {
+func startLongOutage(t *testing.T, settings string, env ...string) *longOutage {
 	o := &longOutage{dead: startReceiver(t), healthy: startReceiver(t), group: startGroup(t, options{
 		nodes: 1, single: true, segmentBytes: "1MiB", snapshotBytes: "2MiB", maxBytes: "32MiB", trailing: 16,
 		env: append(env, "PENSTOCK_DEAD_LETTER_SCAN=1s"),
 	})}
 	o.dead.answer(503)
-	putOrders(t, o.client(), "", webhookEmitter("dead", o.dead.url(), quickRetries), webhookEmitter("healthy", o.healthy.url(), ""))
+	putOrders(t, o.client(), settings, webhookEmitter("dead", o.dead.url(), quickRetries), webhookEmitter("healthy", o.healthy.url(), ""))
 	waitOwned(t, o.client(), "orders")
 	return o
 }
@@ -77,15 +78,15 @@ func (o *longOutage) end() client.LedgerRow {
 func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	o := startLongOutage(t)
-	for o.acked < 18*32 { // 18 MiB
+	o := startLongOutage(t, "")
+	for o.acked < 20*32 { // 20 MiB
 		require.Equal(t, 200, o.send())
 	}
 	waitRow(t, o.client(), "healthy", func(r client.LedgerRow) bool { return r.Pending == 0 })
-	require.InDelta(t, 0.75, o.nodes[0].metric("penstock_retention_backlog_ratio"), 0.05, "PenstockBacklogHalfFull")
+	require.InDelta(t, 20.0/24, o.nodes[0].metric("penstock_retention_backlog_ratio"), 0.05, "PenstockBacklogHalfFull")
 	require.Greater(t, o.nodes[0].metric("penstock_retention_held_ratio"), 0.5, "PenstockLogHalfHeld")
 	shown, _ := o.run(0, "", "channel", "show", "orders")
-	require.Regexp(t, `backlog of dead +18\S* ?MiB +24\S* ?MiB +\w+s +dead_letter`, shown)
+	require.Regexp(t, `backlog of dead +20\S* ?MiB +24\S* ?MiB +\w+s +dead_letter`, shown)
 
 	o.sendUntil("the log is full", func(status int) bool { return status == 507 })
 	waitRow(t, o.client(), "dead", func(r client.LedgerRow) bool { return r.Dead > 0 && r.Pending <= 24*32 })
@@ -95,7 +96,7 @@ func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
 func TestAFullDeadLetterVolumeRefusesEventsAndLosesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	o := startLongOutage(t, "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB")
+	o := startLongOutage(t, `"retention":{"max_unresolved":"4MiB"}`, "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB")
 	o.sendUntil("the channel refuses events", func(status int) bool {
 		return status == 429 && o.nodes[0].metric("penstock_dlq_write_failures_total") > 0
 	})
@@ -105,8 +106,8 @@ func TestAFullDeadLetterVolumeRefusesEventsAndLosesNothing(t *testing.T) {
 func TestDropOldestFreesAFullLogAndAuditsEveryDiscard(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	o := startLongOutage(t, "PENSTOCK_DEAD_LETTER_OVERFLOW=drop_oldest")
-	o.sendUntil("more than the log holds", func(int) bool { return o.acked >= 34*32 })
+	o := startLongOutage(t, "", "PENSTOCK_DEAD_LETTER_OVERFLOW=drop_oldest")
+	o.sendUntil("more than the log holds", func(int) bool { return o.acked >= 38*32 })
 	row := o.end()
 	var recorded uint64
 	for _, r := range audited(t, o.client(), "dlq.drop") {
