@@ -51,7 +51,7 @@ func TestTheExampleOfAChannelNamesTheDefaults(t *testing.T) {
 	require.NoError(t, err)
 	text := uncomment(channelExample)
 	require.Contains(t, text, "    dedup:\n      window: 10m")
-	text = regexp.MustCompile(`(?m)^ *classes: .*\n`).ReplaceAllString(text, "") // has no default to show
+	text = regexp.MustCompile(`(?m)^.*# example: .*\n`).ReplaceAllString(text, "") // these have no default to show
 	said, err := spec.ParseYAML([]byte(text))
 	require.NoError(t, err)
 	require.Equal(t, string(plain[0].Canonical()), string(said[0].Canonical()))
