@@ -38,7 +38,7 @@ channels:
         # classes: {"404": transient}  # example: retry after a 404
         # batch: {events: 1, bytes: 0, linger: 0s}  # raise events to send several per request
         # retry:
-        #   ttl: 30m               # from the first failed attempt; then dead letter
+        #   ttl: 75h               # from the first failed attempt; then dead letter
         #   max_attempts: 0        # 0: no limit
         #   backoff: {min: 1s, max: 5m, jitter: 0.2}
         # dead_letter:
