@@ -35,7 +35,7 @@ func (c connection) check(ctx context.Context, steps []step) []*plugin.Finding {
 func (c sourceConfig) steps() []step {
 	if c.Outbox != "" {
 		return []step{
-			{"columns", `SELECT '' FROM (` + selectOutbox(c.Outbox) + `) AS outbox WHERE false`, []any{0}},
+			{"columns", `SELECT '' FROM (` + selectOutbox(c.Outbox) + `) AS outbox WHERE false`, []any{0, nil}},
 			privileges(c.Outbox, "SELECT", "DELETE"),
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,22 +13,24 @@ import (
 	"penstock/plugin"
 )
 
-// maxOutboxRows keeps the checkpoint below 64 KiB: a row takes at most 32 bytes of it.
+// maxOutboxRows bounds the unacknowledged rows. Each takes up to 32 of the checkpoint's 65,536 bytes.
 const maxOutboxRows = 2000
 
 // outbox moves the rows of a table into the channel.
 //
 // It keeps no cursor, because a row with a low id can commit after one with a high id. It reads the rows that are
-// there, and deletes them once the node has committed them. The checkpoint names the rows of the last batch, so the
+// there, and deletes them once the node has committed them. The checkpoint names all rows not yet deleted, so the
 // next process can finish a lost delete. A row is known by id and xmin, because a sequence can be reset.
 type outbox struct {
 	pool     *pgxpool.Pool
 	table    tableName
 	source   string
 	poll     time.Duration
-	nextPoll time.Time // owned by Read
-	// turn holds a token from a Read until its Ack, because a second Read would find the same rows.
-	turn chan struct{}
+	nextPoll time.Time     // owned by Read
+	acked    chan struct{} // wakes a Read that waits for room
+
+	mu      sync.Mutex
+	unacked []checkpoint // the rows of each batch between its Read and its Ack, oldest first
 }
 
 func openOutbox(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, from checkpoint) (plugin.Source, error) {
@@ -38,7 +41,7 @@ func openOutbox(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, from ch
 	}
 	o := &outbox{
 		pool: pool, table: c.Outbox, source: eventSource(system, database, string(c.Outbox)),
-		poll: time.Duration(c.Poll), turn: make(chan struct{}, 1),
+		poll: time.Duration(c.Poll), acked: make(chan struct{}, 1),
 	}
 	if from.Stream != o.source {
 		return o, nil
@@ -48,7 +51,7 @@ func openOutbox(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, from ch
 
 func selectOutbox(table tableName) string {
 	return `SELECT id::bigint, xmin::text::bigint, coalesce(type::text, ''), coalesce(subject::text, ''), coalesce(data::text, 'null')
-		FROM ` + table.sql() + ` AS o ORDER BY o.id LIMIT $1`
+		FROM ` + table.sql() + ` AS o WHERE o.id NOT IN (SELECT unnest($2::bigint[])) ORDER BY o.id LIMIT $1`
 }
 
 func (o *outbox) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
@@ -56,14 +59,9 @@ func (o *outbox) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 	defer cancel()
 	for {
 		select {
-		case o.turn <- struct{}{}:
-		case <-wait.Done():
-			return nil, ctx.Err()
-		}
-		select {
 		case <-time.After(time.Until(o.nextPoll)):
+		case <-o.acked:
 		case <-wait.Done():
-			<-o.turn
 			return nil, ctx.Err()
 		}
 		batch, err := o.fetch(ctx, req)
@@ -74,18 +72,30 @@ func (o *outbox) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 			return batch, nil
 		}
 		o.nextPoll = time.Now().Add(o.poll)
-		<-o.turn
 	}
 }
 
-// fetch returns nil if the table is empty.
+// unackedRows returns the rows of all batches that await their Ack.
+func (o *outbox) unackedRows() checkpoint {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	all := checkpoint{Stream: o.source, IDs: []int64{}} // nil would be SQL's NULL
+	for _, rows := range o.unacked {
+		all.IDs, all.XMins = append(all.IDs, rows.IDs...), append(all.XMins, rows.XMins...)
+	}
+	return all
+}
+
+// fetch returns nil if there is no new row, or no room for one.
 func (o *outbox) fetch(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
-	rows, err := o.pool.Query(ctx, selectOutbox(o.table), min(req.MaxRecords, maxOutboxRows))
+	skip := o.unackedRows().IDs
+	limit := min(int(req.MaxRecords), maxOutboxRows/2, maxOutboxRows-len(skip))
+	rows, err := o.pool.Query(ctx, selectOutbox(o.table), limit, skip)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
-	batch, at := collector{limits: req}, checkpoint{Stream: o.source}
+	batch, at := collector{limits: req}, checkpoint{}
 	for rows.Next() {
 		var id, xmin int64
 		e := &plugin.Event{Source: o.source, DataContentType: "application/json", DataKind: plugin.DataJSON}
@@ -105,7 +115,11 @@ func (o *outbox) fetch(ctx context.Context, req *plugin.ReadRequest) (*plugin.So
 	if rows.Err() != nil || len(batch.records) == 0 {
 		return nil, rows.Err()
 	}
-	return &plugin.SourceBatch{Records: batch.records, Checkpoint: at.encode()}, nil
+	o.mu.Lock()
+	o.unacked = append(o.unacked, at)
+	o.mu.Unlock()
+	// Batches commit in order, so the earlier ones are in the channel whenever this checkpoint is.
+	return &plugin.SourceBatch{Records: batch.records, Checkpoint: o.unackedRows().encode()}, nil
 }
 
 func (o *outbox) Ack(ctx context.Context, req *plugin.AckRequest) error {
@@ -116,12 +130,14 @@ func (o *outbox) Ack(ctx context.Context, req *plugin.AckRequest) error {
 	if err := o.delete(ctx, at); err != nil {
 		return err
 	}
+	o.mu.Lock()
+	o.unacked = o.unacked[1:]
+	o.mu.Unlock()
 	select {
-	case <-o.turn:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	case o.acked <- struct{}{}:
+	default:
 	}
+	return nil
 }
 
 func (o *outbox) delete(ctx context.Context, at checkpoint) error {

@@ -146,8 +146,9 @@ func testOutbox(t *testing.T, db *pgtest.Server) {
 	require.Nil(t, h.read(), "reading ahead must not return the row again")
 	_, err = slow.Exec(t.Context(), `COMMIT`)
 	require.NoError(t, err)
-	h.restart() // the acknowledgement is lost
-	h.take(2)
+	h.commit(h.read())
+	h.restart() // both acknowledgements are lost
+	require.Nil(t, h.read())
 
 	db.SQL(`TRUNCATE outbox RESTART IDENTITY; INSERT INTO outbox (data) VALUES ('3')`)
 	h.restart() // the checkpoint names another row with the same id
@@ -155,4 +156,8 @@ func testOutbox(t *testing.T, db *pgtest.Server) {
 	require.Equal(t, "213", fmt.Sprintf("%s%s%s", h.events[0].Data, h.events[1].Data, h.events[2].Data))
 	require.NotEqual(t, h.events[1].Id, h.events[2].Id)
 	require.Equal(t, "0", db.SQL(`SELECT count(*) FROM outbox`))
+
+	db.SQL(`INSERT INTO outbox (data) SELECT generate_series(1, 2001)`)
+	require.Len(t, append(h.read().Records, h.read().Records...), maxOutboxRows)
+	require.Nil(t, h.read(), "the checkpoint has no room for another row")
 }
