@@ -8,7 +8,8 @@ import (
 // Status is this node's view of its own state.
 type Status struct {
 	NodeID, ClusterName string
-	ClusterID           string // hex; empty before there is a cluster
+	ClusterID           string   // hex; empty before there is a cluster
+	Supersedes          []string // the ids that the cluster had before its recoveries
 	// State is starting, follower, candidate, leader or closed.
 	State string
 	// Waiting describes the obstacle that holds up startup, and names missing nodes.
@@ -55,6 +56,9 @@ func (c *Cluster) Status() Status {
 		Installs: c.installs.Load(),
 	}
 	s.Incarnation = c.replica.Identity.Get().Incarnation
+	for _, id := range c.replica.Identity.Get().Supersedes {
+		s.Supersedes = append(s.Supersedes, id.String())
+	}
 	if !c.replica.ClusterID().IsZero() {
 		s.ClusterID = c.replica.ClusterID().String()
 	}

@@ -38,6 +38,8 @@ type channel struct {
 	entry      uint64
 	entryPoint point
 
+	offsetEdits uint64 // for OffsetsVersion; also outside the replicated state
+
 	rowSpec, rowTally, rowGenerations, rowRetired string
 }
 
@@ -268,6 +270,7 @@ func (s *state) mergeOffset(c *channel, o *event.Offset) {
 		c.offsets[id] = have
 	}
 	have.value = have.value.Merge(o.SourceOffset)
+	c.offsetEdits++
 	s.mark(have.row)
 }
 

@@ -425,16 +425,7 @@ func (m *Machine) Offset(channel, source, partition string) (event.SourceOffset,
 
 // Offsets returns the source offsets of a channel, sorted by source and partition.
 func (m *Machine) Offsets(channel string) []SourceOffset {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	c := m.mu.names[channel]
-	if c == nil {
-		return nil
-	}
-	all := make([]SourceOffset, 0, len(c.offsets))
-	for id, o := range c.offsets {
-		all = append(all, SourceOffset{Source: id.source, Partition: id.partition, Offset: o.value})
-	}
+	all := m.OffsetsView(channel).Offsets
 	slices.SortFunc(all, func(a, b SourceOffset) int {
 		return compareOffsets(offsetID{a.Source, a.Partition}, offsetID{b.Source, b.Partition})
 	})

@@ -138,6 +138,7 @@ func (s sourceRules) remove(c *channel, stays func(name string) bool) {
 			id := offsetID{x.spec.Name, o.Partition}
 			s.mark(c.offsets[id].row)
 			delete(c.offsets, id)
+			c.offsetEdits++
 		}
 		x.active, x.removedAt = false, s.stamp
 		x.revision++

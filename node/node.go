@@ -35,6 +35,8 @@ import (
 	"penstock/node/deadletter"
 	"penstock/node/job"
 	"penstock/node/logread"
+	"penstock/node/offsets"
+	"penstock/node/offsets/dynamo"
 	"penstock/node/owner"
 	"penstock/node/retention"
 	"penstock/node/routing"
@@ -59,6 +61,9 @@ type Node struct {
 	plugins *pluginhost.Host
 	sources *source.Service
 	running config.Config // the configuration including reloads; owned by reloads
+
+	offsets      *offsets.Publisher
+	offsetsTable *dynamo.Table // nil without offsets.table
 
 	fresh       bool // the directory held no state when it was opened
 	cleanStart  bool
@@ -128,6 +133,7 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 		open func() error
 	}{
 		{"dead letters", n.openDeadLetters}, {"cluster", func() error { return n.openCluster(log) }}, {"metrics", n.openBridges},
+		{"offsets table", func() error { return n.openOffsets(ctx) }},
 	} {
 		if err = part.open(); err != nil {
 			return n, startError(part.name, err)
@@ -313,7 +319,7 @@ func (n *Node) openAPI() {
 	n.api = api.New(apiConfig(n.cfg.Limits), api.Deps{
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
-		Jobs: n.jobs, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
+		Jobs: n.jobs, Offsets: n.offsets, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 		Connectors: connector.NewChecker(n.plugins, n.cfg.DeadLetter.Scan.Duration()),
 		Audit:      n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
@@ -394,6 +400,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.recordActs(ctx) })
 	wg.Go(func() { n.replaceLostVoters(ctx) })
 	wg.Go(func() { n.retention.Run(ctx) })
+	wg.Go(func() { n.offsets.Run(ctx) })
 	wg.Go(func() { n.forecast.Run(ctx) })
 	wg.Go(func() { n.scheduleBackups(ctx) })
 	wg.Go(func() { n.access.Run(ctx) })
@@ -452,6 +459,9 @@ func (n *Node) closeParts() (err error) {
 		}
 		return n.cluster.Close()
 	})
+	if n.offsetsTable != nil {
+		n.offsetsTable.Close()
+	}
 	if n.volume != nil {
 		err = errors.Join(err, n.volume.Close())
 	}

@@ -5,7 +5,6 @@ package s3
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/md5"
 	"encoding/base64"
@@ -17,16 +16,12 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
-	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go"
-	"github.com/aws/smithy-go/logging"
 
 	"penstock/bucket"
+	"penstock/internal/awsconfig"
 )
-
-// idleConnections is more than the number of requests that package bucket sends at once.
-const idleConnections = 32
 
 // Config names the place of a log.
 type Config struct {
@@ -48,21 +43,15 @@ type Store struct {
 
 // Open finds credentials by the SDK's default chain. It sends no request to the bucket.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
-	shared, err := config.LoadDefaultConfig(ctx, config.WithRegion(cfg.Region), config.WithLogger(logging.Nop{}),
-		config.WithHTTPClient(awshttp.NewBuildableClient()))
+	shared, transport, err := awsconfig.Load(ctx, cfg.Region)
 	if err != nil {
-		return nil, fmt.Errorf("load the AWS configuration: %w", err)
+		return nil, err
 	}
 	if _, err := shared.Credentials.Retrieve(ctx); err != nil {
 		return nil, fmt.Errorf("find AWS credentials in the environment, the shared files or the machine's role: %w", err)
 	}
-	transport := shared.HTTPClient.(*awshttp.BuildableClient).GetTransport() // includes AWS_CA_BUNDLE
-	transport.MaxIdleConnsPerHost = idleConnections
 	client := s3.NewFromConfig(shared, func(o *s3.Options) {
-		o.Region = cmp.Or(o.Region, "us-east-1")
 		o.Retryer, o.RetryMaxAttempts = aws.NopRetryer{}, 0
-		// A followed redirect could turn a PUT into a GET, whose 200 would pass for a write.
-		o.HTTPClient = &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 		o.ContinueHeaderThresholdBytes = -1
 		// Many compatible servers lack the newer checksums. Content-MD5 and the objects' own CRCs replace them.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired

@@ -151,7 +151,7 @@ It then delivers every event to the emitters of its channel, with retries and a 
 	}
 	root.AddCommand(a.devCommand(), a.serverCommand(), a.channelCommand(), a.sendCommand(), a.tailCommand(), a.ledgerCommand(),
 		replayCommand(a), jobCommands{a}.command(),
-		a.explainCommand(), a.dlqCommand(), a.auditCommand(), a.emitterCommand(), sourceCommand(a), a.clusterCommand(), a.healthCommand(), a.configCommand(), a.tokenCommand(), a.walCommand(),
+		a.explainCommand(), a.dlqCommand(), a.auditCommand(), a.emitterCommand(), sourceCommand(a), offsetsCommand(a), a.clusterCommand(), a.healthCommand(), a.configCommand(), a.tokenCommand(), a.walCommand(),
 		a.tlsCommand(), a.benchCommand(), a.versionCommand())
 	root.AddCommand(connectorCommand(a), backupCommand(a), restoreCommand(a), drillCommand(a), idleCommand(a))
 	return root

@@ -412,6 +412,24 @@ groups:
           summary: "{{ $labels.instance }} could not clean up after a removed source"
           description: "A replication slot or a consumer may be left in the other system."
           runbook: docs/operations.md#penstocksourcecleanupabandoned
+      - alert: PenstockOffsetsBehind
+        expr: "penstock_offsets_lag_seconds > 300 unless penstock_offsets_conflict == 1"
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot update the offsets table"
+          description: "A source that resumed from the table would repeat more records."
+          runbook: docs/operations.md#penstockoffsetsbehind
+      - alert: PenstockOffsetsConflict
+        expr: "penstock_offsets_conflict == 1"
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has stopped writing to the offsets table"
+          description: "The table holds the offsets of another cluster or history."
+          runbook: docs/operations.md#penstockoffsetsconflict
       - alert: PenstockBackupOverdue
         expr: "max by (instance) (time() - penstock_backup_newest_timestamp_seconds > 2 * (penstock_backup_interval_seconds > 0))"
         for: 1h

@@ -1433,6 +1433,56 @@ tests:
         alertname: PenstockSourceCleanupAbandoned
         exp_alerts: []
   - interval: 1m
+    name: PenstockOffsetsBehind fires
+    input_series:
+      - series: 'penstock_offsets_lag_seconds{instance="a"}'
+        values: '0+60x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockOffsetsBehind
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a cannot update the offsets table"
+              description: "A source that resumed from the table would repeat more records."
+              runbook: docs/operations.md#penstockoffsetsbehind
+  - interval: 1m
+    name: PenstockOffsetsBehind is quiet
+    input_series:
+      - series: 'penstock_offsets_lag_seconds{instance="a"}'
+        values: '0x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockOffsetsBehind
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockOffsetsConflict fires
+    input_series:
+      - series: 'penstock_offsets_conflict{instance="a"}'
+        values: '1x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockOffsetsConflict
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a has stopped writing to the offsets table"
+              description: "The table holds the offsets of another cluster or history."
+              runbook: docs/operations.md#penstockoffsetsconflict
+  - interval: 1m
+    name: PenstockOffsetsConflict is quiet
+    input_series:
+      - series: 'penstock_offsets_conflict{instance="a"}'
+        values: '0x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockOffsetsConflict
+        exp_alerts: []
+  - interval: 1m
     name: PenstockPanics fires
     input_series:
       - series: 'penstock_node_panics_total{instance="a"}'

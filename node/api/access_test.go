@@ -125,6 +125,7 @@ var mayDo = map[string]string{
 	"POST /v1/cluster/members/{id}/replace":                   "admin",
 	"POST /v1/cluster/transfer":                               "admin",
 	"POST /v1/cluster/snapshot":                               "admin",
+	"POST /v1/offsets/publish":                                "admin",
 	"POST /v1/cluster/backup":                                 "", // admin and consumer
 	"PUT /v1/cluster/dedup":                                   "operator admin",
 	"GET /metrics":                                            "viewer operator admin",

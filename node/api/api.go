@@ -96,6 +96,7 @@ type Deps struct {
 	Audit    Auditor
 	Backups  Backups
 	Sources  Sources
+	Offsets  OffsetsPublisher
 	Secrets  *secret.Store
 
 	DeadLetters *deadletter.Service

@@ -52,6 +52,7 @@ var bodies = map[string]struct{ in, out any }{
 	"POST /v1/cluster/members":            {in: memberRequest{}},
 	"POST /v1/cluster/backup":             {out: mediaTypes{"*/*"}},
 	"PUT /v1/cluster/dedup":               {object{"bound": ""}, client.Dedup{}},
+	"POST /v1/offsets/publish":            {client.PublishOptions{}, client.Published{}},
 	"GET /metrics":                        {out: mediaTypes{"text/plain"}},
 }
 

@@ -107,6 +107,8 @@ func (a *API) table() []route {
 			stream: true, action: "cluster.backup", handle: nodes.backup},
 		{pattern: "PUT /v1/cluster/dedup", need: bounds, query: q("reason", "timeout"),
 			body: maxSmallBody, change: true, action: "cluster.dedup", handle: asJSON(nodes.boundDedup)},
+		{pattern: "POST /v1/offsets/publish", need: administs, query: q("reason", "timeout"),
+			body: maxSmallBody, change: true, action: "offsets.publish", handle: asJSON(nodes.publishOffsets)},
 		{pattern: "GET /healthz", need: everybody, handle: asJSON(nodes.healthz)},
 		{pattern: "GET /readyz", need: everybody, handle: asJSON(nodes.readyz)},
 		{pattern: "GET /metrics", need: scrapes,

@@ -26,6 +26,7 @@ type Config struct {
 	Emitters   Emitters      `yaml:"emitters" doc:"the secrets and addresses that channels may use on this node"`
 	Plugins    Plugins       `yaml:"plugins" doc:"the programs that channels may run on this node (docs/plugins.md)"`
 	Backup     Backup        `yaml:"backup" doc:"backups from this node (docs/backup.md)"`
+	Offsets    Offsets       `yaml:"offsets" doc:"a copy of the source offsets in DynamoDB; the same on every node (docs/offsets.md)"`
 	Limits     Limits        `yaml:"limits" doc:"limits on HTTP requests and connections"`
 	Drain      spec.Duration `yaml:"drain" doc:"time allowed to finish accepted work after SIGTERM"`
 	Log        Log           `yaml:"log" doc:"logging to stderr"`

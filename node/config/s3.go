@@ -50,21 +50,20 @@ func (k *checker) s3() {
 	}
 	k.span("wal.s3.flush", s.Flush, 10*time.Millisecond, time.Second)
 	if s.Endpoint != "" {
-		k.s3Endpoint(s.Endpoint)
+		k.endpoint("wal.s3.endpoint", s.Endpoint)
 	}
 	if len(k.Cluster.Seeds)+len(k.Cluster.GossipKeys) > 0 {
 		k.bad("wal.storage", StorageS3, "remove cluster.seeds and cluster.gossip_keys, because holder and standby talk only to the bucket")
 	}
 }
 
-func (k *checker) s3Endpoint(endpoint string) {
-	const key = "wal.s3.endpoint"
+func (k *checker) endpoint(key, endpoint string) {
 	switch u, err := url.Parse(endpoint); {
 	case strings.Contains(endpoint, "@"):
 		k.errs = append(k.errs, &Fault{Where: k.origins[key].where, Key: key, Value: "(hidden)", Allowed: "want a URL without credentials"})
 	case err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http":
-		k.bad(key, endpoint, "want a URL such as https://s3.example")
+		k.bad(key, endpoint, "want a URL such as https://host.example")
 	case u.Scheme == "http" && !loopback(u.Hostname()) && !k.Node.InsecurePlaintext:
-		k.bad(key, endpoint, "want https, or set node.insecure_plaintext: true to send events to the bucket unencrypted")
+		k.bad(key, endpoint, "want https, or set node.insecure_plaintext: true to send data unencrypted")
 	}
 }

@@ -42,6 +42,7 @@ func (c *Config) Validate() error {
 	k.timers()
 	k.storage()
 	k.s3()
+	k.offsets()
 	k.emitters()
 	k.plugins()
 	k.backup()

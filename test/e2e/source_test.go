@@ -20,7 +20,7 @@ type counting struct {
 }
 
 func startCounting(t *testing.T, opts options) counting {
-	opts.env = counterEnv(t)
+	opts.env = append(opts.env, counterEnv(t)...)
 	upstream := t.TempDir()
 	c := counting{startGroup(t, opts), upstream}
 	spec := channelSpec("numbers", `"key_from":["/k"],`+counterSource(upstream), fileEmitter("out", "out", ""))

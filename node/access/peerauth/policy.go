@@ -62,6 +62,7 @@ var commands = map[command.Kind]policy{
 var methods = map[string]policy{
 	cluster.MethodMember: {roles: admin},
 	"source.status":      {roles: viewer},
+	"offsets.publish":    {roles: admin},
 	"dlq.replay":         {roles: operator},
 	"emitter.inspect":    {roles: viewer},
 	"job.entry":          {nodes: true}, // a job has no client once it has started

@@ -1,0 +1,131 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"penstock/internal/client"
+	"penstock/node"
+	"penstock/node/config"
+	"penstock/node/offsets"
+)
+
+func offsetsCommand(a *app) *cobra.Command {
+	c := group(&cobra.Command{Use: "offsets", Short: "Write and read the copy of the source offsets in DynamoDB"})
+	c.AddCommand(publishOffsetsCommand(a), exportOffsetsCommand(a))
+	return c
+}
+
+func publishOffsetsCommand(a *app) *cobra.Command {
+	var opts client.PublishOptions
+	var reason string
+	c := &cobra.Command{
+		Use: "publish", Short: "Bring the table up to date, and wait for that", Args: args(cobra.NoArgs),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := a.connect()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			res, err := c.PublishOffsets(cmd.Context(), opts, reason)
+			if err != nil {
+				return err
+			}
+			return a.print(res, func(w io.Writer) {
+				fmt.Fprintf(w, "published through index %d, generation %d\n", res.Through, res.Generation)
+			})
+		},
+	}
+	c.Flags().BoolVar(&opts.All, "all", false, "write every offset again, for example into an emptied table")
+	c.Flags().BoolVar(&opts.TakeOver, "take-over", false, "replace the offsets of another cluster with this name; implies --all")
+	c.Flags().StringVar(&reason, "reason", "", "reason for the audit trail")
+	return c
+}
+
+func exportOffsetsCommand(a *app) *cobra.Command {
+	c := &cobra.Command{
+		Use: "export", Short: "Print the table as start_offsets; needs a node's configuration, but no cluster", Args: args(cobra.NoArgs),
+	}
+	settings := addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		overrides, err := settings.overrides()
+		if err != nil {
+			return err
+		}
+		cfg, err := config.Load(settings.file, a.environ, overrides)
+		if err != nil {
+			return err
+		}
+		if cfg.Offsets.Table == "" {
+			return usageError{errors.New("offsets.table is not set")}
+		}
+		e, err := exportOffsets(cmd.Context(), cfg)
+		if err != nil {
+			return err
+		}
+		return a.print(e, e.print)
+	}
+	return c
+}
+
+type offsetsExport struct {
+	ClusterID  string    `json:"cluster_id"`
+	Generation uint64    `json:"generation"`
+	Through    uint64    `json:"through"` // 0 until the owner has written all of its offsets
+	Time       time.Time `json:"time,omitzero"`
+	// StartOffsets is keyed by CHANNEL/SOURCE, and then by partition.
+	StartOffsets map[string]map[string]string `json:"start_offsets"`
+}
+
+func exportOffsets(ctx context.Context, cfg config.Config) (*offsetsExport, error) {
+	table, err := node.OpenOffsetsTable(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer table.Close()
+	e := &offsetsExport{StartOffsets: map[string]map[string]string{}}
+	if err := table.Scan(ctx, e.add); err != nil {
+		return nil, err
+	}
+	if e.Generation == 0 && len(e.StartOffsets) == 0 {
+		return nil, fmt.Errorf("table %s has no items for cluster.name %q", cfg.Offsets.Table, cfg.Cluster.Name)
+	}
+	return e, nil
+}
+
+func (e *offsetsExport) add(item offsets.Item) {
+	switch source := item.Key.Channel + "/" + item.Key.Source; {
+	case item.Key == offsets.Through:
+		e.ClusterID, e.Generation, e.Through = item.Writer.ClusterID, item.Writer.Generation, item.Index
+		if item.Stamp != 0 {
+			e.Time = time.Unix(0, item.Stamp).UTC()
+		}
+	case !item.Removed:
+		if e.StartOffsets[source] == nil {
+			e.StartOffsets[source] = map[string]string{}
+		}
+		e.StartOffsets[source][item.Key.Partition] = item.Offset.String()
+	}
+}
+
+// print writes YAML.
+func (e *offsetsExport) print(w io.Writer) {
+	progress := fmt.Sprintf("through index %d at %s", e.Through, e.Time.Format(time.RFC3339))
+	if e.Through == 0 {
+		progress = "INCOMPLETE: offsets may be missing or belong to an earlier cluster"
+	}
+	fmt.Fprintf(w, "# cluster id %s, generation %d, %s\n", e.ClusterID, e.Generation, progress)
+	for _, source := range slices.Sorted(maps.Keys(e.StartOffsets)) {
+		fmt.Fprintf(w, "%q:\n  start_offsets:\n", source)
+		for _, partition := range slices.Sorted(maps.Keys(e.StartOffsets[source])) {
+			fmt.Fprintf(w, "    %q: %q\n", partition, e.StartOffsets[source][partition])
+		}
+	}
+}

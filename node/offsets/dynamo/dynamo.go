@@ -1,0 +1,101 @@
+// Package dynamo implements offsets.Table for Amazon DynamoDB. docs/offsets.md has the layout of the items.
+package dynamo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+
+	"penstock/internal/awsconfig"
+	"penstock/node/offsets"
+)
+
+// requestTimeout includes the SDK's retries. They are safe, because the fence refuses a repeated write.
+const requestTimeout = 10 * time.Second
+
+// fence needs no Raft term, because all leaders of one cluster have the same value at the same index.
+const fence = "attribute_not_exists(commit_index) OR generation < :g OR (generation = :g AND cluster_id = :c AND commit_index < :i)"
+
+// Config names an existing table, and the cluster whose items are meant.
+type Config struct {
+	Table, ClusterName string
+	Region, Endpoint   string // optional
+}
+
+// Table implements offsets.Table.
+type Table struct {
+	cfg       Config
+	client    *dynamodb.Client
+	transport *http.Transport
+}
+
+// Open sends no request, so a node can start while the table or the source of its credentials is down.
+func Open(ctx context.Context, cfg Config) (*Table, error) {
+	shared, transport, err := awsconfig.Load(ctx, cfg.Region)
+	if err != nil {
+		return nil, err
+	}
+	client := dynamodb.NewFromConfig(shared, func(o *dynamodb.Options) {
+		if cfg.Endpoint != "" {
+			o.BaseEndpoint = &cfg.Endpoint
+		}
+	})
+	return &Table{cfg, client, transport}, nil
+}
+
+// Close closes idle connections.
+func (t *Table) Close() { t.transport.CloseIdleConnections() }
+
+// Put implements offsets.Table.
+func (t *Table) Put(ctx context.Context, item offsets.Item) (offsets.Item, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	a := encode(t.cfg.ClusterName, item, time.Now())
+	_, err := t.client.PutItem(ctx, &dynamodb.PutItemInput{
+		TableName: &t.cfg.Table, Item: a, ConditionExpression: new(fence),
+		ExpressionAttributeValues: attributes{":g": a["generation"], ":c": a["cluster_id"], ":i": a["commit_index"]},
+	})
+	if err == nil {
+		return item, nil
+	}
+	if _, refused := errors.AsType[*types.ConditionalCheckFailedException](err); !refused {
+		return offsets.Item{}, fmt.Errorf("write to table %s: %w", t.cfg.Table, err)
+	}
+	// Not every compatible server can return the stored item with its refusal.
+	out, err := t.client.GetItem(ctx, &dynamodb.GetItemInput{
+		TableName: &t.cfg.Table, Key: attributes{"pk": a["pk"], "sk": a["sk"]}, ConsistentRead: new(true),
+	})
+	if err != nil {
+		return offsets.Item{}, fmt.Errorf("read from table %s: %w", t.cfg.Table, err)
+	}
+	return decode(out.Item)
+}
+
+// Scan implements offsets.Table. A query could not find the items of deleted channels.
+func (t *Table) Scan(ctx context.Context, visit func(offsets.Item)) error {
+	pages := dynamodb.NewScanPaginator(t.client, &dynamodb.ScanInput{
+		TableName: &t.cfg.Table, ConsistentRead: new(true), FilterExpression: new("begins_with(pk, :p)"),
+		ExpressionAttributeValues: attributes{":p": text(join(t.cfg.ClusterName, ""))},
+	})
+	for pages.HasMorePages() {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		page, err := pages.NextPage(ctx)
+		cancel()
+		if err != nil {
+			return fmt.Errorf("scan table %s: %w", t.cfg.Table, err)
+		}
+		for _, a := range page.Items {
+			item, err := decode(a)
+			if err != nil {
+				return err
+			}
+			visit(item)
+		}
+	}
+	return nil
+}
