@@ -144,3 +144,24 @@ func TestEventHasTheCoordinatesKeyAndHeadersOfItsRecord(t *testing.T) {
 	require.JSONEq(t, `{"specversion":"1.0","id":"orders/2/17","source":"kafka://c","type":"paid","time":"1970-01-01T00:00:01Z",
 		"partitionkey":"base64:AP8=","kafkaheaders":"ce_id=%FF&ce_type=paid"}`, string(got))
 }
+
+func TestOffsetsWithoutACheckpointResumeUnderTheSameIDs(t *testing.T) {
+	h := newHost(t)
+	h.produce(0, "a", "b", "c")
+	ids := func(n int) (all []string) {
+		for len(all) < n {
+			b, err := h.source.Read(h.ctx, &plugin.ReadRequest{MaxRecords: 10, MaxBytes: 1 << 20, MaxWaitMs: 20})
+			require.NoError(t, err)
+			require.NoError(t, h.ctx.Err())
+			for _, r := range b.Records {
+				all = append(all, r.Event.Source+" "+r.Event.Id)
+			}
+		}
+		return all
+	}
+	require.NoError(t, h.open(nil))
+	before := ids(3)
+	h.committed.Offsets = []*plugin.Offset{{Partition: "orders/0", Position: 1}}
+	require.NoError(t, h.open(suite.Map{"start": "latest"}))
+	require.Equal(t, before[1:], ids(2))
+}

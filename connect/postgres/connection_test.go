@@ -58,6 +58,7 @@ func TestAgainstPostgreSQL(t *testing.T) {
 		"a large transaction resumes in its middle":   testLargeTransaction,
 		"a quiet publication does not hold the WAL":   testHeartbeat,
 		"a slot that has lost changes is refused":     testLostSlot,
+		"offsets alone resume at the same slot":       testOffsetsAlone,
 		"the outbox takes a low id that commits late": testOutbox,
 		"eight owners leave each event once":          testEightOwners,
 		"an old owner is fenced after pruning":        testFencing,

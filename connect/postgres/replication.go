@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -67,6 +68,19 @@ func openReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, fr
 	r.stopWatch = stop
 	r.watching.Go(func() { r.slot.watch(watch, r.heartbeat) })
 	return r, nil
+}
+
+// inheritReplication continues the slot of another cluster's source. The slot is more exact than that source's
+// offsets, which may be old. A new slot would silently skip all changes before its creation.
+func inheritReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, from checkpoint) (plugin.Source, error) {
+	switch _, err := (slot{pool, c.Slot}).measure(ctx); {
+	case errors.Is(err, pgx.ErrNoRows):
+		return nil, plugin.Permanent(fmt.Errorf("slot %s does not exist: changes may be missing; "+
+			"to accept that, give the source a new name and no start_offsets", c.Slot))
+	case err != nil:
+		return nil, err
+	}
+	return openReplication(ctx, c, pool, from)
 }
 
 // start begins the stream and returns its position. It fails if the stream would not continue the checkpoint.

@@ -83,6 +83,8 @@ func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.S
 	open := openReplication
 	if c.Outbox != "" {
 		open = openOutbox
+	} else if len(req.Checkpoint) == 0 && len(req.Offsets) > 0 {
+		open = inheritReplication
 	}
 	source, err := open(ctx, c, pool, from)
 	if err != nil {

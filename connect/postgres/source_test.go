@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
@@ -18,6 +19,7 @@ type host struct {
 	instance   *plugin.Instance
 	source     plugin.Source
 	checkpoint []byte
+	offsets    []*plugin.Offset
 	events     []*plugin.Event
 }
 
@@ -35,7 +37,7 @@ func replicate(t *testing.T, db *pgtest.Server, table, columns string) *host {
 }
 
 func (h *host) open() error {
-	source, err := Source{}.Open(h.t.Context(), &plugin.OpenSourceRequest{Instance: h.instance, Checkpoint: h.checkpoint})
+	source, err := Source{}.Open(h.t.Context(), &plugin.OpenSourceRequest{Instance: h.instance, Checkpoint: h.checkpoint, Offsets: h.offsets})
 	if err == nil {
 		h.source = source
 	}
@@ -62,7 +64,7 @@ func (h *host) read() *plugin.SourceBatch {
 }
 
 func (h *host) commit(batch *plugin.SourceBatch) {
-	h.checkpoint = batch.Checkpoint
+	h.checkpoint, h.offsets = batch.Checkpoint, batch.Offsets
 	for _, r := range batch.Records {
 		h.events = append(h.events, r.Event)
 	}
@@ -127,6 +129,29 @@ func testLostSlot(t *testing.T, db *pgtest.Server) {
 	suite.Eventually(t, "the cleanup", func() error { return Source{}.Cleanup(t.Context(), h.instance) })
 	require.ErrorContains(t, h.open(), `replication slot "lost" does not exist`)
 	db.SQL(`INSERT INTO lost VALUES (1); SELECT pg_create_logical_replication_slot('lost', 'pgoutput')`)
+	require.ErrorContains(t, h.open(), "changes may be missing")
+}
+
+func testOffsetsAlone(t *testing.T, db *pgtest.Server) {
+	h := replicate(t, db, "moved", "n int PRIMARY KEY")
+	db.SQL(`INSERT INTO moved VALUES (1)`)
+	suite.Eventually(t, "a change that is committed but not acknowledged", func() error {
+		if batch := h.read(); len(batch.GetRecords()) > 0 {
+			h.commit(batch)
+			return nil
+		}
+		return errors.New("none yet")
+	})
+	db.SQL(`INSERT INTO moved VALUES (2)`)
+	h.checkpoint = nil
+	h.restart()
+	h.take(3)
+	require.Equal(t, h.events[0].Source+h.events[0].Id, h.events[1].Source+h.events[1].Id)
+	require.Contains(t, string(h.events[2].Data), `{"n":2}`)
+
+	h.close()
+	suite.Eventually(t, "the cleanup", func() error { return Source{}.Cleanup(t.Context(), h.instance) })
+	h.checkpoint = nil
 	require.ErrorContains(t, h.open(), "changes may be missing")
 }
 
