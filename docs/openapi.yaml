@@ -1103,6 +1103,34 @@ paths:
           $ref: '#/components/responses/Problem'
       security:
         - token: []
+  /v1/offsets/publish:
+    post:
+      description: Needs admin.
+      parameters:
+        - in: query
+          name: reason
+          schema:
+            type: string
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/PublishOptions'
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Published'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
   /v1/sources/{channel}/{source}/pause:
     post:
       description: Needs operator.
@@ -1737,6 +1765,22 @@ components:
           type: boolean
         zone:
           type: string
+      type: object
+    PublishOptions:
+      properties:
+        all:
+          type: boolean
+        take_over:
+          type: boolean
+      type: object
+    Published:
+      properties:
+        generation:
+          format: int64
+          type: integer
+        through:
+          format: int64
+          type: integer
       type: object
     RingHash:
       properties:
