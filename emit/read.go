@@ -11,8 +11,16 @@ import (
 )
 
 type readDone struct {
-	c   Compaction
-	err error
+	c        Compaction
+	err      error
+	spillKey uint64 // set for a refill
+}
+
+func (r *runner) startReads(now time.Time) {
+	if !r.stop.stopping {
+		r.refill(now)
+		r.readMore(now)
+	}
 }
 
 // wantsMore reports whether the memory and the queue of first attempts have room. That queue only needs to
@@ -59,6 +67,9 @@ func (r *runner) beyond(seq uint64) bool {
 func (r *runner) oldest(seq uint64) uint64 {
 	if r.admitted.len() > 0 {
 		seq = min(seq, r.admitted.front().first)
+	}
+	if r.spill.count == 0 { // even an empty map is slow to iterate
+		return seq
 	}
 	for _, firsts := range r.spill.byKey {
 		seq = min(seq, firsts.front())

@@ -56,7 +56,6 @@ type runner struct {
 	attempts    sync.WaitGroup
 
 	reads    chan readDone
-	refills  chan refillDone
 	results  chan attemptDone
 	proposed chan error
 	written  chan error
@@ -121,14 +120,13 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		cfg: cfg, deps: deps,
 		meter:    newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
 		log:      logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
-		reads:    make(chan readDone, 1),
+		reads:    make(chan readDone, 2),
 		results:  make(chan attemptDone, cfg.Emitter.Concurrency),
 		proposed: make(chan error, 1),
 		written:  make(chan error, 1),
 		lanes:    newLanes(cfg.Order),
 		sched:    schedule{slots: cfg.Emitter.Concurrency},
 		throttle: deps.Throttle,
-		refills:  make(chan refillDone, 1),
 		spill:    spill{byKey: map[uint64]*fifo[uint64]{}},
 		holds:    keyHolds{},
 		stuck:    map[*compactionState]bool{},
@@ -156,12 +154,12 @@ func (r *runner) loop(ctx context.Context) error {
 		now := time.Now()
 		r.checkLease(&lost)
 		r.everySecond(now)
+		r.startReads(now)
 		r.sched.promoteDue(now)
 		r.giveUpBacklog(now)
 		r.startAttempts(now)
-		if !r.stop.stopping {
-			r.refill(now)
-			r.readMore(now)
+		if len(r.holds) > 0 { // deferHeld may have emptied the queue, and no result would wake the loop
+			r.startReads(now)
 		}
 		r.flushLetters(now)
 		r.flushOutcomes(now)
@@ -182,9 +180,11 @@ func (r *runner) loop(ctx context.Context) error {
 			}
 		case <-lost:
 		case d := <-r.reads:
-			r.onRead(d)
-		case d := <-r.refills:
-			r.onRefill(d)
+			if d.spillKey != 0 {
+				r.onRefill(d)
+			} else {
+				r.onRead(d)
+			}
 		case call := <-r.deps.Control.calls:
 			call(r)
 		case d := <-r.results:

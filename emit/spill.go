@@ -27,11 +27,6 @@ const (
 	spillLane = 16
 )
 
-type refillDone struct {
-	key uint64
-	readDone
-}
-
 // mustAwaitSpill reports whether c belongs behind spilled compactions but cannot join them.
 func (r *runner) mustAwaitSpill(c *Compaction) bool {
 	if r.spill.count == 0 || r.cfg.Order != spec.OrderKey {
@@ -86,18 +81,18 @@ func (r *runner) refill(now time.Time) {
 			ctx, cancel := context.WithTimeout(r.readCtx, reloadTimeout)
 			defer cancel()
 			c, err := r.deps.Source.Next(ctx, after)
-			r.refills <- refillDone{key, readDone{c: c, err: err}}
+			r.reads <- readDone{c: c, err: err, spillKey: key}
 		})
 		return
 	}
 }
 
-func (r *runner) onRefill(d refillDone) {
+func (r *runner) onRefill(d readDone) {
 	r.spill.reading = false
 	if r.stop.stopping || r.readCtx.Err() != nil {
 		return
 	}
-	firsts := r.spill.byKey[d.key]
+	firsts := r.spill.byKey[d.spillKey]
 	if d.err != nil {
 		if r.spill.readAt.IsZero() {
 			r.log.Error("pending deliveries cannot be read", "after", firsts.front()-1, "error", d.err)
@@ -111,6 +106,6 @@ func (r *runner) onRefill(d refillDone) {
 		r.admit(d.c)
 	}
 	if firsts.len() == 0 {
-		delete(r.spill.byKey, d.key)
+		delete(r.spill.byKey, d.spillKey)
 	}
 }
