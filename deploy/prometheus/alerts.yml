@@ -457,6 +457,33 @@ groups:
           summary: "A backup of {{ $labels.instance }} failed"
           description: "The node's log has the reason."
           runbook: docs/operations.md#penstockbackupfailed
+      - alert: PenstockBucketSilent
+        expr: "max by (instance) (penstock_bucket_newest_object_age_seconds) > 10"
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} sees no new object in the bucket"
+          description: "A holder cannot accept events, and a standby cannot take over."
+          runbook: docs/operations.md#penstockbucketsilent
+      - alert: PenstockBucketErrors
+        expr: "sum by (instance) (rate(penstock_bucket_failed_requests_total[5m])) > 0.1"
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Requests of {{ $labels.instance }} to the bucket keep failing"
+          description: "The node repeats them, so acknowledgements or deletions are late."
+          runbook: docs/operations.md#penstockbucketerrors
+      - alert: PenstockBucketTakeOvers
+        expr: "max by (instance) (changes(penstock_bucket_epoch[15m])) > 4"
+        for: 0m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} sees frequent take-overs"
+          description: "Each one interrupts ingest for several seconds."
+          runbook: docs/operations.md#penstockbuckettakeovers
       - alert: PenstockPanics
         expr: "sum by (instance) (increase(penstock_node_panics_total[10m])) > 0"
         for: 0m

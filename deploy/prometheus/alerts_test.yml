@@ -1483,6 +1483,81 @@ tests:
         alertname: PenstockOffsetsConflict
         exp_alerts: []
   - interval: 1m
+    name: PenstockBucketSilent fires
+    input_series:
+      - series: 'penstock_bucket_newest_object_age_seconds{instance="a"}'
+        values: '0+60x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockBucketSilent
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: a
+            exp_annotations:
+              summary: "a sees no new object in the bucket"
+              description: "A holder cannot accept events, and a standby cannot take over."
+              runbook: docs/operations.md#penstockbucketsilent
+  - interval: 1m
+    name: PenstockBucketSilent is quiet
+    input_series:
+      - series: 'penstock_bucket_newest_object_age_seconds{instance="a"}'
+        values: '1x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockBucketSilent
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockBucketErrors fires
+    input_series:
+      - series: 'penstock_bucket_failed_requests_total{instance="a"}'
+        values: '0+60x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockBucketErrors
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "Requests of a to the bucket keep failing"
+              description: "The node repeats them, so acknowledgements or deletions are late."
+              runbook: docs/operations.md#penstockbucketerrors
+  - interval: 1m
+    name: PenstockBucketErrors is quiet
+    input_series:
+      - series: 'penstock_bucket_failed_requests_total{instance="a"}'
+        values: '0+1x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockBucketErrors
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockBucketTakeOvers fires
+    input_series:
+      - series: 'penstock_bucket_epoch{instance="a"}'
+        values: '1+1x40'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockBucketTakeOvers
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a
+            exp_annotations:
+              summary: "a sees frequent take-overs"
+              description: "Each one interrupts ingest for several seconds."
+              runbook: docs/operations.md#penstockbuckettakeovers
+  - interval: 1m
+    name: PenstockBucketTakeOvers is quiet
+    input_series:
+      - series: 'penstock_bucket_epoch{instance="a"}'
+        values: '7x20 8x20'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockBucketTakeOvers
+        exp_alerts: []
+  - interval: 1m
     name: PenstockPanics fires
     input_series:
       - series: 'penstock_node_panics_total{instance="a"}'

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"math/rand/v2"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
@@ -42,7 +44,7 @@ func (d *distantBucket) serve(w http.ResponseWriter, r *http.Request, server htt
 }
 
 func loadOrders(t *testing.T, p *proc, cfg load.Config) *load.Result {
-	cfg.Addresses, cfg.Channel, cfg.Payload, cfg.Size, cfg.Timeout = []string{p.http}, "orders", load.Random, 256, time.Minute
+	cfg.Addresses, cfg.Channel, cfg.Payload, cfg.Size, cfg.Timeout = []string{p.http}, "orders", load.Random, cmp.Or(cfg.Size, 256), time.Minute
 	result, err := load.Run(t.Context(), cfg)
 	require.NoError(t, err)
 	return result
@@ -80,8 +82,8 @@ func TestBucketMeasureRequestsAndLatency(t *testing.T) {
 			measure("1,000 requests of 1 in flight", busy, load.Config{Batch: 1, Connections: 1000})
 		}
 		if full && flush == 50*time.Millisecond {
-			require.Less(t, slow.Latency.P50, 100.0)
-			require.GreaterOrEqual(t, closed.EventsPerSecond, 10_000.0)
+			assert.Less(t, slow.Latency.P50, 100.0)
+			assert.GreaterOrEqual(t, closed.EventsPerSecond, 10_000.0)
 		}
 		p.kill()
 	}

@@ -16,6 +16,7 @@ import (
 
 	"penstock/internal/client"
 	"penstock/internal/destination"
+	"penstock/internal/load"
 	"penstock/internal/systems"
 	"penstock/internal/testbucket"
 )
@@ -277,5 +278,61 @@ func TestBucketIsFilledFromABackupAndBackedUpAgain(t *testing.T) {
 		p.waitReady(time.Minute)
 		sendByID(t, p.client(), "orders", batch("w", 0, 11+i))
 		require.Len(t, tailAll(t, p, "orders"), 11+i)
+	}
+}
+
+func TestBucketHoldsABacklogAndShrinksAfterItsDelivery(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g := startGroup(t, onBucket(testbucket.InMemory(t), "PENSTOCK_WAL_SCRUB=1s"))
+	p := g.nodes[0]
+	spec := channelSpec("orders", `"retention":{"keep":"1s"}`, fileEmitter("files", t.TempDir(), ""))
+	_, err := p.client().PutChannel(t.Context(), "orders", spec, client.PutOptions{})
+	require.NoError(t, err)
+	g.run(0, "", "emitter", "pause", "orders/files", "--reason", "backlog")
+	loadOrders(t, p, load.Config{Events: 300, Size: 100_000, Duration: time.Minute, Batch: 5, Connections: 2})
+	p.collectBucket()
+	require.Greater(t, p.metric("penstock_bucket_stored_bytes"), 20e6)
+
+	// Damage under the running holder costs a restart, and no event.
+	segments, _ := filepath.Glob(filepath.Join(p.dir, "wal", "wal-*"))
+	f, err := os.OpenFile(segments[1], os.O_WRONLY, 0)
+	require.NoError(t, err)
+	_, err = f.WriteAt([]byte("damage"), 200_000)
+	require.NoError(t, errors.Join(err, f.Close()))
+	require.Equal(t, 1, p.exit(time.Minute))
+	p.start()
+	p.waitReady(time.Minute)
+
+	g.run(0, "", "emitter", "resume", "orders/files", "--reason", "backlog")
+	require.EqualValues(t, 300, waitDelivered(t, p.client(), "orders", time.Minute).Emitters[0].Delivered)
+	sent := 0
+	eventually(t, time.Minute, "a small bucket", func() error {
+		sent++
+		sendByID(t, p.client(), "orders", batch("w", sent, 1))
+		p.collectBucket()
+		if stored := p.metric("penstock_bucket_stored_bytes"); stored > 1e6 {
+			return fmt.Errorf("%.0f bytes", stored)
+		}
+		return nil
+	})
+	require.Zero(t, p.term(time.Minute))
+	p.loseDisks()
+	p.start()
+	p.waitReady(time.Minute)
+	require.EqualValues(t, 300+sent, waitDelivered(t, p.client(), "orders", time.Minute).Accepted)
+}
+
+func TestBucketStandbyShowsHolderAndMetricsOnlyToViewers(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g, _ := startGuarded(t, onBucket(testbucket.InMemory(t)), oneOfEach)
+	p := g.add("n2").startAsStandby()
+	require.EqualValues(t, 1, p.metric("penstock_bucket_epoch"))
+	g.opts.token = ""
+	for path, want := range map[string]int{"/healthz": 200, "/readyz": 503, "/v1/cluster": 503, "/metrics": 401} {
+		status, answer := p.do("GET", path, "", nil)
+		require.Equal(t, want, status, path)
+		require.NotContains(t, answer, g.nodes[0].http)
 	}
 }
