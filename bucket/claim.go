@@ -10,17 +10,17 @@ import (
 
 const (
 	pollEvery = 250 * time.Millisecond
-	// longestRound is the most that one poll adds to the holder's silence. A slow poll suggests that the bucket was
-	// away, and then the holder could not write either.
+	// longestRound limits one poll's share of the holder's silence. A slow poll suggests an outage of the bucket,
+	// and then the holder could not write either.
 	longestRound = time.Second
 )
 
-// Config describes a process that wants to write the log. All fields are required.
+// Config describes a future writer. All fields are required.
 type Config struct {
 	Holder Holder
 	// Flush is the least time between two log objects, unless the second one is full.
 	Flush time.Duration
-	// Waiting is called after each poll that found the log held by another process.
+	// Waiting is called after each poll while another process holds the log.
 	Waiting func(Head)
 }
 
@@ -38,7 +38,7 @@ func (f *Follower) TakeOver(ctx context.Context, cfg Config) (*Writer, error) {
 	}
 }
 
-// awaitVacancy returns a head that is released, or was written at least takeOverAfter ago.
+// awaitVacancy returns a released head, or one written at least takeOverAfter ago.
 func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, error) {
 	var seen Head
 	var silence time.Duration
@@ -68,7 +68,7 @@ func (f *Follower) claim(ctx context.Context, h Head, cfg Config) (*Writer, erro
 		return nil, err
 	}
 	failed := f.fence(ctx, h.Epoch)
-	// A successor may have collected the objects meanwhile. The end that we found, or the damage, is then false.
+	// A successor may have collected the objects meanwhile. Our end of the log, or the damage, is then false.
 	if err := cmp.Or(f.bucket.stillHeld(ctx, h), failed); err != nil {
 		f.at, f.epoch = Mark{}, 0
 		return nil, err

@@ -37,13 +37,13 @@ type Writer struct {
 		sync.Mutex
 		last    uint64    // the last index appended
 		queue   []*upload // the objects after durable, in order
-		sent    int       // of those, the ones that are closed and on their way
+		sent    int       // of those, the number already closed and on their way
 		durable Mark
 		beat    time.Time // just before the current head was first sent
 	}
 }
 
-// upload is a log object that is not durable yet.
+// upload is a log object before it is durable.
 type upload struct {
 	segment
 	bytes  int

@@ -50,6 +50,23 @@ func fakeGatherer(target int) (*groupCommit, chan *fakeFuture) {
 	return g, futures
 }
 
+func TestWithSpacingABusyLeaderDoesNotWaitForEarlierEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, futures := fakeGatherer(10_000)
+		g.spacing = 10 * time.Millisecond
+		go g.run(t.Context(), notCommitted(ReasonNoLeader, nil))
+		for range 50 {
+			go g.propose(t.Context(), make([]byte, 10), func() {})
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(time.Second)
+		require.Len(t, futures, entriesAtWork+5)
+		for len(futures) > 0 {
+			(<-futures).commit()
+		}
+	})
+}
+
 func TestIdleLeaderSendsAtOnceAndABusyOneGathers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, futures := fakeGatherer(1000)

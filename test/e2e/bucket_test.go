@@ -326,7 +326,8 @@ func TestBucketHoldsABacklogAndShrinksAfterItsDelivery(t *testing.T) {
 func TestBucketStandbyShowsHolderAndMetricsOnlyToViewers(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g, _ := startGuarded(t, onBucket(testbucket.InMemory(t)), oneOfEach)
+	g, keys := startGuarded(t, onBucket(testbucket.InMemory(t)), oneOfEach)
+	keys.write("n2")
 	p := g.add("n2").startAsStandby()
 	require.EqualValues(t, 1, p.metric("penstock_bucket_epoch"))
 	g.opts.token = ""
