@@ -42,8 +42,8 @@ func (r *runner) readMore(now time.Time) {
 	r.reading = true
 	after := r.after
 	r.helpers.Go(func() {
-		c, err := r.deps.Source.Next(r.readCtx, after)
-		r.reads <- readDone{c: c, err: err}
+		r.next.c, r.next.err = r.deps.Source.Next(r.readCtx, after)
+		r.reads <- &r.next
 	})
 }
 
@@ -77,8 +77,9 @@ func (r *runner) oldest(seq uint64) uint64 {
 	return seq
 }
 
-func (r *runner) onRead(d readDone) {
+func (r *runner) onRead(d *readDone) {
 	r.reading = false
+	defer func() { *d = readDone{} }() // releases the payload
 	if r.stop.stopping || r.readCtx.Err() != nil {
 		return
 	}

@@ -55,7 +55,7 @@ type runner struct {
 	helpers     sync.WaitGroup // reads, proposals, letters
 	attempts    sync.WaitGroup
 
-	reads    chan readDone
+	reads    chan *readDone
 	results  chan attemptDone
 	proposed chan error
 	written  chan error
@@ -68,6 +68,7 @@ type runner struct {
 	window     uint64 // the last result of Config.Window
 	ahead      uint64 // the window must reach this sequence number before reading resumes
 	reading    bool
+	next       readDone  // the reader owns it while reading is set; copies would outgrow its initial stack
 	readAt     time.Time // not before
 	readErrs   int
 	loaded     int // bytes of payload in memory
@@ -120,7 +121,7 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		cfg: cfg, deps: deps,
 		meter:    newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
 		log:      logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
-		reads:    make(chan readDone, 2),
+		reads:    make(chan *readDone, 2),
 		results:  make(chan attemptDone, cfg.Emitter.Concurrency),
 		proposed: make(chan error, 1),
 		written:  make(chan error, 1),

@@ -81,13 +81,13 @@ func (r *runner) refill(now time.Time) {
 			ctx, cancel := context.WithTimeout(r.readCtx, reloadTimeout)
 			defer cancel()
 			c, err := r.deps.Source.Next(ctx, after)
-			r.reads <- readDone{c: c, err: err, spillKey: key}
+			r.reads <- &readDone{c: c, err: err, spillKey: key}
 		})
 		return
 	}
 }
 
-func (r *runner) onRefill(d readDone) {
+func (r *runner) onRefill(d *readDone) {
 	r.spill.reading = false
 	if r.stop.stopping || r.readCtx.Err() != nil {
 		return
