@@ -58,7 +58,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		parked:   gauge("penstock_emit_parked", "Batches with used-up retries that block their order key (on_key_failure: park)."),
 		limited:  gauge("penstock_emit_rate_limited", "Batches that wait because their last attempt got a 429 or a Retry-After."),
 		pace:     gauge("penstock_emit_pace", "Requests per second to which 429 answers have slowed the whole emitter; 0 if they have not."),
-		stuck:    gauge("penstock_emit_stuck_key_seconds", "The longest time for which a failing batch has been blocking its order key."),
+		stuck:    gauge("penstock_emit_oldest_stuck_key_seconds", "The longest time for which a failing batch has been blocking its order key."),
 		breaker:  gauge("penstock_emit_breaker_open", "1 while the circuit breaker is open: Penstock only probes the destination."),
 		replays: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_replays_total",

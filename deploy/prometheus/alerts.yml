@@ -160,7 +160,7 @@ groups:
           description: "It is paused, held, without an owner, or its owner cannot read the log."
           runbook: docs/operations.md#penstockemitterstuck
       - alert: PenstockKeyStuck
-        expr: "max by (channel, emitter) (penstock_emit_parked > 0 or (penstock_emit_stuck_key_seconds > 1800 unless penstock_emit_breaker_open > 0))"
+        expr: "max by (channel, emitter) (penstock_emit_parked > 0 or (penstock_emit_oldest_stuck_key_seconds > 1800 unless penstock_emit_breaker_open > 0))"
         for: 5m
         labels:
           severity: warning

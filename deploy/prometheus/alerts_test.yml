@@ -477,7 +477,7 @@ tests:
     input_series:
       - series: 'penstock_emit_parked{channel="c",emitter="e",instance="a"}'
         values: '1x30'
-      - series: 'penstock_emit_stuck_key_seconds{channel="c",emitter="e",instance="a"}'
+      - series: 'penstock_emit_oldest_stuck_key_seconds{channel="c",emitter="e",instance="a"}'
         values: '60x30'
       - series: 'penstock_emit_breaker_open{channel="c",emitter="e",instance="a"}'
         values: '0x30'
@@ -498,7 +498,7 @@ tests:
     input_series:
       - series: 'penstock_emit_parked{channel="c",emitter="e",instance="a"}'
         values: '0x30'
-      - series: 'penstock_emit_stuck_key_seconds{channel="c",emitter="e",instance="a"}'
+      - series: 'penstock_emit_oldest_stuck_key_seconds{channel="c",emitter="e",instance="a"}'
         values: '2000x30'
       - series: 'penstock_emit_breaker_open{channel="c",emitter="e",instance="a"}'
         values: '0x30'
@@ -519,7 +519,7 @@ tests:
     input_series:
       - series: 'penstock_emit_parked{channel="c",emitter="e",instance="a"}'
         values: '0x30'
-      - series: 'penstock_emit_stuck_key_seconds{channel="c",emitter="e",instance="a"}'
+      - series: 'penstock_emit_oldest_stuck_key_seconds{channel="c",emitter="e",instance="a"}'
         values: '2000x30'
       - series: 'penstock_emit_breaker_open{channel="c",emitter="e",instance="a"}'
         values: '1x30'
