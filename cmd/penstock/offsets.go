@@ -55,11 +55,7 @@ func exportOffsetsCommand(a *app) *cobra.Command {
 	}
 	settings := addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		overrides, err := settings.overrides()
-		if err != nil {
-			return err
-		}
-		cfg, err := config.Load(settings.file, a.environ, overrides)
+		cfg, err := settings.load(a.environ)
 		if err != nil {
 			return err
 		}

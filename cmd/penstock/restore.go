@@ -35,11 +35,7 @@ All emitters and sources are paused, because the old cluster may still be delive
 		if len(opts.Reason) > maxRestoreReason {
 			return usageError{fmt.Errorf("--reason: got %d bytes, want at most %d", len(opts.Reason), maxRestoreReason)}
 		}
-		overrides, err := settings.overrides()
-		if err != nil {
-			return err
-		}
-		cfg, err := config.Load(settings.file, a.environ, overrides)
+		cfg, err := settings.load(a.environ)
 		if err != nil {
 			return err
 		}
