@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"penstock/internal/ctxtime"
 )
 
 const (
@@ -62,7 +64,7 @@ func (b *Bucket) retry(ctx context.Context, method, key string, size int, attemp
 			b.warnings.Do(func() {
 				b.logger.Warn("a request to the bucket failed; retrying", "method", method, "key", key, "error", err)
 			})
-			sleep(ctx, pause/2+rand.N(pause/2))
+			ctxtime.Sleep(ctx, pause/2+rand.N(pause/2))
 		}
 	}
 	return context.Cause(ctx)
@@ -113,15 +115,5 @@ func (b *Bucket) list(ctx context.Context, prefix string, visit func([]Listed) e
 			return err
 		}
 		page = next
-	}
-}
-
-// sleep returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"math"
 	"time"
+
+	"penstock/internal/ctxtime"
 )
 
 const (
@@ -42,7 +44,7 @@ func (f *Follower) TakeOver(ctx context.Context, cfg Config) (*Writer, error) {
 func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, error) {
 	var seen Head
 	var silence time.Duration
-	for polled := time.Now(); ; sleep(ctx, pollEvery) {
+	for polled := time.Now(); ; ctxtime.Sleep(ctx, pollEvery) {
 		h, err := f.CatchUp(ctx)
 		if err != nil {
 			return h, err

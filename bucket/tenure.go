@@ -3,6 +3,8 @@ package bucket
 import (
 	"context"
 	"time"
+
+	"penstock/internal/ctxtime"
 )
 
 // Claimed returns the head with which this writer claimed the log.
@@ -31,7 +33,7 @@ func (w *Writer) Confirm(ctx context.Context) error {
 }
 
 func (w *Writer) beatLoop() {
-	for sleep(w.ctx, beatEvery-w.sinceBeat()) {
+	for ctxtime.Sleep(w.ctx, beatEvery-w.sinceBeat()) {
 		_ = w.changeHead(func(*Head) {}) // an error ends the writer
 	}
 }

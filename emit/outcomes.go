@@ -9,6 +9,7 @@ import (
 
 	"penstock/delivery"
 	"penstock/internal/chaos"
+	"penstock/internal/ctxtime"
 )
 
 // report holds outcomes of one compaction that must be committed in the same proposal.
@@ -132,7 +133,7 @@ func (r *runner) propose(outcomes []Outcome) error {
 			return errors.Join(r.writeCtx.Err(), last)
 		}
 		if !r.deps.Lease.Valid() {
-			sleep(r.writeCtx, leasePoll)
+			ctxtime.Sleep(r.writeCtx, leasePoll)
 			continue
 		}
 		ctx, cancel := context.WithTimeout(r.writeCtx, proposeTimeout)
@@ -154,7 +155,7 @@ func (r *runner) propose(outcomes []Outcome) error {
 		if failures++; failures == 1 {
 			r.log.Warn("cannot commit outcomes; retrying", "error", err)
 		}
-		sleep(r.writeCtx, pause(20*time.Millisecond, 2*time.Second, failures))
+		ctxtime.Sleep(r.writeCtx, pause(20*time.Millisecond, 2*time.Second, failures))
 	}
 }
 
@@ -180,15 +181,5 @@ func (r *runner) onProposed(err error) {
 			r.meter.resolved(rep.kind, rep.n)
 			r.finishReported(rep.cs)
 		}
-	}
-}
-
-// sleep waits for d or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-ctx.Done():
-	case <-t.C:
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/ctxtime"
 	"penstock/internal/spec"
 )
 
@@ -256,7 +257,7 @@ func TestTwoOperatorsAtOnceDeliverOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(20)
 		w.deliver = func(ctx context.Context, _ *Compaction) Result {
-			sleep(ctx, time.Second)
+			ctxtime.Sleep(ctx, time.Second)
 			return Result{OK: true}
 		}
 		var ids []string
@@ -284,7 +285,7 @@ func TestK21ATimeoutIsUnknownAndTheReplayGoesOn(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(2)
 		w.deliver = func(ctx context.Context, c *Compaction) Result {
 			if c.First == 2 {
-				sleep(ctx, 10*time.Second)
+				ctxtime.Sleep(ctx, 10*time.Second)
 			}
 			return Result{OK: true}
 		}
@@ -585,7 +586,7 @@ func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(20)
 		w.deliver = func(ctx context.Context, _ *Compaction) Result {
-			sleep(ctx, time.Second)
+			ctxtime.Sleep(ctx, time.Second)
 			return Result{OK: true}
 		}
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Parallel, c.Grace = 2, 10*time.Second })

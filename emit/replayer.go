@@ -11,6 +11,7 @@ import (
 
 	"penstock/delivery"
 	"penstock/internal/chaos"
+	"penstock/internal/ctxtime"
 )
 
 // Replayer runs the scheduled and manual replays of one emitter on its owner. It is safe for concurrent use.
@@ -176,17 +177,7 @@ func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 			r.throttle.Note(now, res)
 		}
 	}()
-	if !r.deps.Lease.Valid() {
-		g.all(ReplayNotDelivered, "not sent: this node does not hold the lease")
-		return false, false
-	}
-	if r.deps.Paused != nil {
-		if name := r.deps.Paused(); name != "" {
-			g.all(ReplayForbidden, PausedDetail(name))
-			return false, false
-		}
-	}
-	if !r.claim(&g) {
+	if !r.maySend(&g) || !r.claim(&g) {
 		return false, false
 	}
 	deliveries, err := r.deps.Letters.Load(r.ctx, g.letters)
@@ -227,6 +218,21 @@ func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 	}
 	r.finish(g, res, time.Since(began))
 	return res.OK, true
+}
+
+// maySend checks the lease and the pause. If either forbids the replay, it reports a status for each letter.
+func (r *Replayer) maySend(g *replayGroup) bool {
+	if !r.deps.Lease.Valid() {
+		g.all(ReplayNotDelivered, "not sent: this node does not hold the lease")
+		return false
+	}
+	if r.deps.Paused != nil {
+		if name := r.deps.Paused(); name != "" {
+			g.all(ReplayForbidden, PausedDetail(name))
+			return false
+		}
+	}
+	return true
 }
 
 // claim reserves all letters of g or none. On failure it reports a status for each.
@@ -355,6 +361,6 @@ func (r *Replayer) commit(outcomes []Outcome) error {
 		if err == nil || errors.Is(err, ErrStaleEpoch) || r.ctx.Err() != nil {
 			return err
 		}
-		sleep(r.ctx, pause(20*time.Millisecond, 2*time.Second, failures))
+		ctxtime.Sleep(r.ctx, pause(20*time.Millisecond, 2*time.Second, failures))
 	}
 }

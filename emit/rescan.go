@@ -3,9 +3,11 @@ package emit
 import (
 	"context"
 	"crypto/rand"
+	"log/slog"
 	"slices"
 	"time"
 
+	"penstock/internal/ctxtime"
 	"penstock/internal/spec"
 )
 
@@ -24,14 +26,14 @@ const (
 func (r *Replayer) Run(ctx context.Context) {
 	// Emitters that share an interval do not scan at the same moment.
 	spread := float64ToDuration(float64(r.cfg.Scan) * fraction(Seed(r.cfg.EmitterRef, 0), 1))
-	sleep(ctx, spread)
+	ctxtime.Sleep(ctx, spread)
 	var after uint64
 	for ctx.Err() == nil {
 		if r.deps.Lease.Valid() {
 			r.releaseStale(ctx) // a claim of an earlier process may have been committed after Prepare
 			after = r.scan(ctx, after)
 		}
-		sleep(ctx, r.cfg.Scan)
+		ctxtime.Sleep(ctx, r.cfg.Scan)
 	}
 }
 
@@ -42,7 +44,7 @@ func (r *Replayer) Prepare(ctx context.Context) bool {
 		if r.releaseStale(ctx) {
 			return true
 		}
-		sleep(ctx, time.Second)
+		ctxtime.Sleep(ctx, time.Second)
 	}
 	return false
 }
@@ -59,30 +61,19 @@ func (r *Replayer) releaseStale(ctx context.Context) bool {
 
 // scan visits each letter once, starting above after and wrapping around. It returns where to resume.
 func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
-	var (
-		start, wrapped = after, after == 0
-		tried, failed  int
-		row            int // failures in a row
-		rate           = min(1, r.cfg.Rate)
-		delivered      int
-		log            = r.log
-		held           = heldLanes{}
-	)
+	start, wrapped := after, after == 0
+	s := scanProgress{rate: min(1, r.cfg.Rate), held: heldLanes{}}
 	switch r.cfg.Order {
 	case spec.OrderTotal: // only the oldest letter may be sent
 		start, after, wrapped = 0, 0, true
 	case spec.OrderKey: // the letters up to start hold their lanes, so the first round must see them
 		after = 0
 	}
-	defer func() {
-		if tried > 0 {
-			log.Info("scheduled replay ended", "tried", tried, "delivered", delivered)
-		}
-	}()
+	defer s.report(r.log)
 	for {
 		page, err := r.deps.Letters.Replayable(ctx, after, scanPage)
 		if err != nil {
-			log.Warn("dead letters cannot be listed", "error", err)
+			r.log.Warn("dead letters cannot be listed", "error", err)
 			return after
 		}
 		if len(page) == 0 {
@@ -90,7 +81,7 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 				return 0
 			}
 			after, wrapped = 0, true
-			clear(held)
+			clear(s.held)
 			continue
 		}
 		for len(page) > 0 {
@@ -107,8 +98,8 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 				return after
 			}
 			g.lanes = r.lanesOf(ctx, g.letters)
-			if g.skip || held.containsAny(g.lanes) || !wrapped && last <= start {
-				held.add(g.lanes)
+			if g.skip || s.held.containsAny(g.lanes) || !wrapped && last <= start {
+				s.held.add(g.lanes)
 				after = last
 				continue
 			}
@@ -117,29 +108,50 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 				return after
 			}
 			after = last
-			ok, made := r.attemptNow(g)
-			if !ok {
-				held.add(g.lanes)
-			}
-			if !made { // claimed by another replay, or currently unavailable
-				sleep(ctx, 50*time.Millisecond)
-				continue
-			}
-			tried++
-			if ok {
-				delivered++
-				row, rate = 0, min(2*rate, r.cfg.Rate)
-			} else {
-				failed++
-				row, rate = row+1, min(1, r.cfg.Rate)
-			}
-			if row >= scanFailures || (row > 0 && !healthy) || (tried >= scanSample && 2*failed > tried) {
-				log.Warn("scheduled replay stopped: too many failures", "tried", tried, "failed", failed)
+			if !r.scanGroup(ctx, &s, g, healthy) {
 				return after
 			}
-			sleep(ctx, float64ToDuration(float64(time.Second)/rate))
 		}
 	}
+}
+
+// scanProgress holds the results of one scan so far.
+type scanProgress struct {
+	tried, failed int
+	row           int     // failures in a row
+	rate          float64 // replays per second
+	held          heldLanes
+}
+
+func (s *scanProgress) report(log *slog.Logger) {
+	if s.tried > 0 {
+		log.Info("scheduled replay ended", "tried", s.tried, "delivered", s.tried-s.failed)
+	}
+}
+
+// scanGroup replays g and waits until the next replay is due. It reports whether the scan may continue.
+func (r *Replayer) scanGroup(ctx context.Context, s *scanProgress, g replayGroup, healthy bool) bool {
+	ok, made := r.attemptNow(g)
+	if !ok {
+		s.held.add(g.lanes)
+	}
+	if !made { // claimed by another replay, or currently unavailable
+		ctxtime.Sleep(ctx, 50*time.Millisecond)
+		return true
+	}
+	s.tried++
+	if ok {
+		s.row, s.rate = 0, min(2*s.rate, r.cfg.Rate)
+	} else {
+		s.failed++
+		s.row, s.rate = s.row+1, min(1, r.cfg.Rate)
+	}
+	if s.row >= scanFailures || (s.row > 0 && !healthy) || (s.tried >= scanSample && 2*s.failed > s.tried) {
+		r.log.Warn("scheduled replay stopped: too many failures", "tried", s.tried, "failed", s.failed)
+		return false
+	}
+	ctxtime.Sleep(ctx, float64ToDuration(float64(time.Second)/s.rate))
+	return true
 }
 
 // awaitThrottle waits up to one scan interval for the throttle to admit a replay. It does not wait for an open
@@ -150,7 +162,7 @@ func (r *Replayer) awaitThrottle(ctx context.Context) bool {
 		if ok || again.IsZero() || again.After(end) || r.throttle.Open() {
 			return ok
 		}
-		sleep(ctx, time.Until(again))
+		ctxtime.Sleep(ctx, time.Until(again))
 	}
 	return false
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/delivery"
+	"penstock/internal/ctxtime"
 	"penstock/internal/spec"
 )
 
@@ -99,7 +100,7 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 		var second, n, peak, refused, late, lateRefused int
 		w := newHarness(t)
 		w.deliver = func(ctx context.Context, _ *Compaction) Result {
-			sleep(ctx, time.Millisecond)
+			ctxtime.Sleep(ctx, time.Millisecond)
 			since := time.Since(w.began)
 			if since < outage {
 				return Result{Class: delivery.ClassTransient, Reason: "connection refused"}

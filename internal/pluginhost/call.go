@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
+	"penstock/internal/ctxtime"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 )
@@ -64,7 +65,7 @@ func (p *Process) Invoke(ctx context.Context, method string, request, answer any
 	case s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: received message larger"):
 		p.end(fmt.Errorf("its answer to %s has more than %d bytes", name, limit))
 	case s.Code() == codes.Unavailable:
-		if sleep(p.life, exitWait) && p.conn.GetState() != connectivity.Ready {
+		if ctxtime.Sleep(p.life, exitWait) && p.conn.GetState() != connectivity.Ready {
 			p.end(fmt.Errorf("its connection broke: %s", p.Clean(s.Message())))
 		}
 	}
@@ -94,13 +95,3 @@ type callError struct{ status *status.Status }
 
 func (e callError) Error() string              { return e.status.Message() }
 func (e callError) GRPCStatus() *status.Status { return e.status }
-
-// sleep reports whether d passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
-}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"penstock/internal/ctxtime"
 	"penstock/internal/spec"
 	"penstock/plugin"
 )
@@ -74,7 +75,7 @@ func (s *Supervisor) run(ctx context.Context) {
 			logged = err.Error()
 			s.log.Warn("plugin failed; restarting it", "error", err, "backoff", backoff.String())
 		}
-		if !sleep(ctx, backoff) {
+		if !ctxtime.Sleep(ctx, backoff) {
 			return
 		}
 	}

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"sync"
-	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"penstock/emit"
 	"penstock/fsm"
+	"penstock/internal/ctxtime"
 )
 
 // The window holds the steps from the oldest unfinished one on. A larger batch has the window to itself.
@@ -28,9 +28,9 @@ func (s *step) weight() int64 {
 func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emit.Deps) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	attempts, cutOff := outlast(ctx, cfg.Grace)
+	attempts, cutOff := ctxtime.WithGrace(ctx, cfg.Grace)
 	defer cutOff()
-	commits, giveUp := outlast(ctx, cfg.Grace+cfg.Drain)
+	commits, giveUp := ctxtime.WithGrace(ctx, cfg.Grace+cfg.Drain)
 	defer giveUp()
 	var (
 		window  = make(chan *step, windowSteps)
@@ -68,14 +68,4 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 	stop()
 	workers.Wait()
 	return cmp.Or(err, readErr)
-}
-
-// outlast returns a context that ends d after ctx.
-func outlast(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
-	late, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	context.AfterFunc(ctx, func() {
-		sleep(late, d)
-		cancel()
-	})
-	return late, cancel
 }

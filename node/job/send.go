@@ -11,6 +11,7 @@ import (
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/ctxtime"
 )
 
 const (
@@ -56,7 +57,7 @@ func (s *sender) send(ctx context.Context, st *step) bool {
 			s.succeed(st, st.batch.Deliveries)
 			return true
 		case res.NotMade:
-			sleep(ctx, pollEvery)
+			ctxtime.Sleep(ctx, pollEvery)
 			continue
 		case res.Status != 429 && res.RetryAfter == 0: // a request to slow down uses only the emitter's budget
 			failures++
@@ -67,7 +68,7 @@ func (s *sender) send(ctx context.Context, st *step) bool {
 		}
 		next := emit.Next(retry, seed, tried, false, res.RetryAfter)
 		if s.settle(st, res, next.Spent != "" || failures == maxAttempts); len(st.batch.Deliveries) > 0 {
-			sleep(ctx, time.Until(next.At))
+			ctxtime.Sleep(ctx, time.Until(next.At))
 		}
 	}
 	return true
@@ -114,14 +115,14 @@ func (s *sender) attempt(ctx context.Context, st *step) (res emit.Result, made b
 	}
 	for ctx.Err() == nil {
 		if !s.mayRun() || s.dropResolved(st) {
-			sleep(ctx, pollEvery)
+			ctxtime.Sleep(ctx, pollEvery)
 			continue
 		}
 		if len(st.batch.Deliveries) == 0 {
 			return emit.Result{OK: true}, true
 		}
 		if ok, again := s.deps.Throttle.Enter(time.Now(), true); !ok {
-			sleep(ctx, min(max(time.Until(again), throttlePoll), pollEvery))
+			ctxtime.Sleep(ctx, min(max(time.Until(again), throttlePoll), pollEvery))
 			continue
 		}
 		res = s.deps.Sink.Deliver(s.attempts, &st.batch)
@@ -140,7 +141,7 @@ func (s *sender) pace(ctx context.Context, events int) bool {
 		}
 	}
 	if limit, _ := s.deps.Throttle.Limit(); limit <= s.slots.size && s.cfg.Pending() > 0 {
-		return sleep(ctx, giveWay)
+		return ctxtime.Sleep(ctx, giveWay)
 	}
 	return true
 }

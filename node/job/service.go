@@ -10,6 +10,7 @@ import (
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/ctxtime"
 	"penstock/node/logread"
 )
 
@@ -59,7 +60,7 @@ func New(deps Deps) *Service {
 // Run works on the jobs that send to one emitter until ctx ends. Call it on the emitter's owner, with the arguments
 // of its emit.Run. Running attempts then get cfg.Grace to finish, and their results cfg.Drain to commit.
 func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
-	for sleep(ctx, pollEvery) {
+	for ctxtime.Sleep(ctx, pollEvery) {
 		j, ok := s.deps.Machine.JobOf(cfg.EmitterRef)
 		if !ok || j.TargetRef() != cfg.EmitterRef || j.State != command.JobRunning {
 			continue
@@ -68,7 +69,7 @@ func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
 		log.Info("replay job running on this node", "pending", j.Pending())
 		if err := s.resume(ctx, j.ID, cfg, deps); err != nil {
 			log.Warn("replay job interrupted", "error", err)
-			sleep(ctx, restartPause)
+			ctxtime.Sleep(ctx, restartPause)
 			continue
 		}
 		log.Info("replay job stopped on this node")
@@ -112,13 +113,4 @@ func (s *Service) read(ctx context.Context, j *fsm.Job, yield func(*step) bool) 
 	}
 	c.cut(j.Last + 1)
 	return nil
-}
-
-// sleep reports whether ctx is still alive after d.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

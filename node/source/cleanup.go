@@ -8,6 +8,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/ctxtime"
 )
 
 const (
@@ -38,7 +39,7 @@ func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
 	}
 	forget := command.Encode(command.SourceForget{Source: r.info.Index, Revision: r.info.Revision})
 	for {
-		if _, err := r.propose(ctx, forget); err == nil || !sleep(ctx, retryPause) {
+		if _, err := r.propose(ctx, forget); err == nil || !ctxtime.Sleep(ctx, retryPause) {
 			return !cleaned
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"maps"
 	"math"
 	"sync"
-	"time"
 
 	"penstock/fsm"
+	"penstock/internal/ctxtime"
 )
 
 var errLeaseLost = errors.New("this node has lost contact with the leader")
@@ -43,7 +43,7 @@ func (r *runner) repeat(ctx context.Context, do work) bool {
 		} else if r.whileOwner(ctx, do) {
 			return true
 		}
-		sleep(ctx, retryPause)
+		ctxtime.Sleep(ctx, retryPause)
 	}
 	return false
 }
@@ -158,13 +158,4 @@ func (r *runner) health() Health {
 		maps.DeleteFunc(h.Gauges, func(_ string, v float64) bool { return math.IsNaN(v) || math.IsInf(v, 0) })
 	}
 	return h
-}
-
-// sleep reports false if ctx has ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

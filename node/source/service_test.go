@@ -17,6 +17,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/ctxtime"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 	"penstock/plugin/pluginv1"
@@ -141,7 +142,7 @@ func (r *rig) Open(_ context.Context, checkpoint []byte, _ []*pluginv1.Offset) e
 
 func (r *rig) Read(ctx context.Context, _ *pluginv1.ReadRequest) (*pluginv1.SourceBatch, error) {
 	if r.next == 3 {
-		sleep(ctx, readWait)
+		ctxtime.Sleep(ctx, readWait)
 		return &pluginv1.SourceBatch{}, nil
 	}
 	r.next++

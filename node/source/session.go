@@ -10,6 +10,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/internal/ctxtime"
 	"penstock/plugin/pluginv1"
 )
 
@@ -45,7 +46,7 @@ func (r *runner) read(ctx context.Context, p Plugin) error {
 	defer reader.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	finish, release := withGrace(ctx, r.Grace)
+	finish, release := ctxtime.WithGrace(ctx, r.Grace)
 	defer release()
 	batches := make(chan *batch)
 	var readErr error
@@ -60,13 +61,6 @@ func (r *runner) read(ctx context.Context, p Plugin) error {
 		r.setState(stateRunning, nil)
 	}
 	return readErr
-}
-
-// withGrace returns a context that ends some time after ctx.
-func withGrace(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
-	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })
-	return longer, func() { stop(); cancel() }
 }
 
 func (s *session) readAhead(ctx context.Context, batches chan<- *batch) error {
@@ -86,7 +80,7 @@ func (s *session) readAhead(ctx context.Context, batches chan<- *batch) error {
 		case <-ctx.Done():
 		}
 		if len(answer.GetRecords()) == 0 {
-			sleep(ctx, idlePause)
+			ctxtime.Sleep(ctx, idlePause)
 		}
 	}
 	return ctx.Err()
@@ -136,7 +130,7 @@ func (s *session) commit(ctx, finish context.Context, cmd command.SourceBatch, e
 		}
 		if err != nil {
 			s.setState(stateWaiting, err)
-			sleep(ctx, pause)
+			ctxtime.Sleep(ctx, pause)
 		}
 	}
 	return ctx.Err()

@@ -1,0 +1,23 @@
+// Package ctxtime has timers that depend on a context.
+package ctxtime
+
+import (
+	"context"
+	"time"
+)
+
+// Sleep waits for d or until ctx ends. It reports whether ctx is still alive.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// WithGrace returns a context that outlives ctx by grace, so that running work can finish. The caller must cancel it.
+func WithGrace(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })
+	return longer, func() { stop(); cancel() }
+}
