@@ -261,7 +261,7 @@ func (v *Volume) unwanted(number uint64, open func(id string) bool, keep func(*R
 	})
 }
 
-// eachLineOf is eachLine of a file by number; one that is gone has no lines.
+// eachLineOf calls eachLine on the file with this number. A deleted file has no lines.
 func (v *Volume) eachLineOf(number uint64, fn func(at span, line []byte, whole bool) error) (err error) {
 	f, name, size, err := v.openNumbered(number)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -68,7 +68,7 @@ func (h hunt) control(o runner.Options) mutant.Name {
 	return mutant.Name(fmt.Sprintf("control of %s %v %s %s %s %d %v seed %d", strings.Join(o.Nemesis, ","), o.Time, o.Workload, o.Segment, o.Keep, o.Trailing, o.Think, o.Seed))
 }
 
-// catches reports whether a verdict shows the bug: one of the checks that its claim belongs to has failed.
+// catches reports whether one of the checks expected to detect the bug has failed.
 func (h hunt) catches(v check.Verdict) bool {
 	return v.Verdict == check.Fail && slices.ContainsFunc(failed(v), func(name string) bool { return slices.Contains(h.by, name) })
 }
@@ -79,24 +79,23 @@ func small(o *runner.Options) { o.Segment, o.Snapshot = "1MiB", "1MiB" }
 // busy lets many acknowledgements come in a short time.
 func busy(o *runner.Options) { o.Think = 10 * time.Millisecond }
 
-// letters has nothing but events that are given up: their records must be on disk when the power is cut at
-// the end.
+// letters makes every event a dead letter. Their records must survive the power cut at the end.
 func letters(o *runner.Options) { o.Workload, o.Think = "letters", 10*time.Millisecond }
 
-// trimmed also lets the log go as early as it may, so that a new node needs a snapshot.
+// trimmed also deletes the log as early as possible, so a new node needs a snapshot.
 func trimmed(o *runner.Options) {
 	small(o)
 	o.Keep, o.Trailing, o.Think = "0s", 16, 10*time.Millisecond
 }
 
-// standing also keeps the floor where it is, so that each new node gets its state at the very index at which
-// the log of the one before begins.
+// standing also holds the floor still. Each new node then gets its snapshot exactly at the start of the previous
+// node's log.
 func standing(o *runner.Options) {
 	trimmed(o)
 	o.Workload = "orders"
 }
 
-// huntBound: a planted bug that takes longer to be found does not count as caught.
+// huntBound is the time limit for catching a planted bug.
 const huntBound = 3 * time.Minute
 
 // caught is the result of one hunt, or of a control.
@@ -270,7 +269,7 @@ func loadState(path string) (map[mutant.Name]caught, error) {
 	return done, json.Unmarshal(b, &done)
 }
 
-// saveState replaces the file whole, so that an interrupted run leaves the old one.
+// saveState replaces the file atomically, so an interrupted run leaves the old one.
 func saveState(path string, done map[mutant.Name]caught) error {
 	b, err := json.MarshalIndent(decided(done), "", "  ")
 	if err != nil {
@@ -285,8 +284,7 @@ func saveState(path string, done map[mutant.Name]caught) error {
 	return os.Rename(path+".tmp", path)
 }
 
-// counts reports whether a hunt shows that its bug is found: it was caught, and the same run without the bug
-// passed.
+// counts reports whether the hunt caught its bug, and the same run without the bug passed.
 func counts(done map[mutant.Name]caught, name, control mutant.Name) bool {
 	return done[name].Caught && done[control].Verdict == check.Pass
 }

@@ -31,7 +31,7 @@ type outcome struct {
 	Replayed bool         `json:"replayed,omitempty"` // vacuous, and played again: the second try counts in its place
 }
 
-// openList says which scenarios are known to fail, and in which checks. Whatever else fails in them counts.
+// openList maps scenarios to their known failing checks. Any other failure in them counts.
 type openList map[string][]string
 
 func parseOpen(list []string) (openList, error) {
@@ -46,7 +46,7 @@ func parseOpen(list []string) (openList, error) {
 	return open, nil
 }
 
-// covers reports whether an outcome is a failure that is known, and nothing more than that.
+// covers reports whether an outcome failed, and only in the known checks.
 func (l openList) covers(scenario string, out outcome) bool {
 	allowed, ok := l[scenario]
 	if !ok || out.Verdict != check.Fail || len(out.Failed) == 0 {
@@ -94,7 +94,7 @@ func outcomeOf(v check.Verdict, err error) outcome {
 	return out
 }
 
-// playCase carries out one case. One that did too little is INVALID.
+// playCase runs one case. A run with too little activity is INVALID.
 func playCase(cmd *cobra.Command, name string, o runner.Options, rounds int, hold time.Duration) (check.Status, []string) {
 	for _, c := range runner.Cases() {
 		if c.Name != name {
@@ -121,7 +121,7 @@ func played(done []outcome) (n int) {
 	return n
 }
 
-// failed names the checks that failed.
+// failed returns the names of the failed checks.
 func failed(v check.Verdict) (names []string) {
 	for _, r := range v.Checks {
 		if r.Status == check.Fail {

@@ -52,7 +52,7 @@ type vacancy struct {
 	vacate func(ctx context.Context, id string, nextOwners []string)
 	// limit bounds vacate. It is the time that an emitter may take to stop, on top of the request's timeout.
 	limit time.Duration
-	// leaving is closed when this node stops, which waits for the request.
+	// leaving is closed when this node begins to stop. The stop waits for the request.
 	leaving <-chan struct{}
 }
 

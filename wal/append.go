@@ -74,8 +74,8 @@ func (l *Log) tail() *segment {
 	return l.mu.segs[len(l.mu.segs)-1]
 }
 
-// fit says how many entries make the next batch, and how many blocks that
-// takes: all of them, when a fresh segment can hold them.
+// fit returns the number of entries and blocks in the next batch. It takes all entries if a fresh segment can hold
+// them.
 func (l *Log) fit(tail *segment, logs []*raft.Log) (n int, blocks uint32) {
 	room := max(l.cfg.blocks()-1, tail.blocks-tail.end)
 	total := entryBytes(logs[0]) // an entry too large for any gets its own segment
@@ -120,7 +120,7 @@ func (l *Log) writeBatch(tail *segment, raw []byte) error {
 	return err
 }
 
-// syncBatch makes what was written to a segment durable.
+// syncBatch makes the writes to a segment durable.
 func (l *Log) syncBatch(seg *segment) error {
 	chaos.Point("wal.before_fsync")
 	began := time.Now()
@@ -219,9 +219,8 @@ func (l *Log) appendBatch(tail *segment, logs []*raft.Log) error {
 	return nil
 }
 
-// flush is the goroutine that syncs what AppendLogs wrote. Started by Open,
-// stopped by Close, which waits for what is unsynced; blocks on the disk, under
-// the same stall limit as any fsync.
+// flush syncs the writes of AppendLogs. Open starts this goroutine. Close stops it after the last sync. It blocks
+// on the disk, within the stall limit.
 func (l *Log) flush() {
 	defer l.loops.Done()
 	for {

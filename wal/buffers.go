@@ -9,8 +9,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// readBuffers keeps the raw blocks that reads go through. Nothing of them
-// leaves the package: payloads are gathered into slices of their own.
+// readBuffers holds the raw blocks for reads. They never leave the package, because payloads are copied out.
 var readBuffers bufferPool
 
 type bufferPool struct{ pool sync.Pool }
@@ -36,8 +35,8 @@ func isEOF(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// unreadable stands for a block that the disk cannot give: no write of ours
-// leaves such a sector (its generation is zero, the rest of its tag is not).
+// unreadable replaces a block after a read error. No write produces such a sector: its generation is zero, but the
+// rest of its tag is not.
 var unreadable = func() (b [blockSize]byte) {
 	for s := range sectorsPerBlock {
 		b[s*sectorSize+sectorData+4] = 1
@@ -45,9 +44,8 @@ var unreadable = func() (b [blockSize]byte) {
 	return b
 }()
 
-// readAround is ReadAt for whole blocks, over those that cannot be read: a
-// flipped bit is an I/O error where the disk, or the file system, has checksums
-// of its own, and it is to be damage there too, which names its entries and is
+// readAround is ReadAt for whole blocks, but continues past unreadable ones. A disk or file system with checksums
+// reports a flipped bit as an I/O error. This must count as damage too, so the entries can be identified and
 // repaired.
 func readAround(f vfs.File, b []byte, off int64) (int, error) {
 	n, err := f.ReadAt(b, off)

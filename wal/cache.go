@@ -2,7 +2,7 @@ package wal
 
 import "github.com/hashicorp/raft"
 
-// entryOverhead is what a cached entry costs beside its payload.
+// entryOverhead is the memory of a cached entry without its payload.
 const entryOverhead = 128
 
 // tailCache keeps the newest entries, bounded in bytes, as they were stored:

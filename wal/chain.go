@@ -13,7 +13,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// listing is what lies in the directory, by name only.
+// listing holds the file names in the log's directory.
 type listing struct {
 	dir      string
 	segments []uint64 // ascending; those that a finished repair stands for included
@@ -81,8 +81,7 @@ func closeLinks(chain []link) {
 	}
 }
 
-// chainLoader follows the headers from the newest segment back to the oldest
-// that the mark says must be there.
+// chainLoader follows the headers from the newest segment back to the oldest one required by the mark.
 type chainLoader struct {
 	fs       vfs.FS
 	dir      listing
@@ -96,10 +95,9 @@ type chainLoader struct {
 	loose []Damage // of files outside the chain
 }
 
-// load fills chain. A segment file that is not in it is dead: superseded by a
-// newer header, or dropped below mark.first before the crash. On error chain
-// is what there is, unbroken from the newest segment down; the caller closes
-// the files.
+// load fills chain. Any other segment file is dead: a newer header superseded it, or it was dropped below
+// mark.first before the crash. After an error, chain holds the unbroken part from the newest segment down. The
+// caller closes the files.
 func (c *chainLoader) load() error {
 	number, err := c.newest()
 	for err == nil && number > 0 {
@@ -123,9 +121,8 @@ func (c *chainLoader) load() error {
 	return err
 }
 
-// newest is the number to start from. A newer file than the mark names holds
-// nothing that was acked (append.go, markRolled): with a bad header it can be
-// left out.
+// newest returns the segment number to start from. A file newer than the mark holds no acknowledged entry
+// (markRolled in append.go), so it can be skipped if its header is bad.
 func (c *chainLoader) newest() (uint64, error) {
 	newest := uint64(0)
 	if n := len(c.dir.segments); n > 0 {
@@ -227,10 +224,10 @@ func (k *link) readHeader(raw []byte, number uint64) error {
 	return nil
 }
 
-// maxBlocks bounds what a header may say: a position counts in 32 bits.
+// maxBlocks bounds the size in a header, because a position has 32 bits.
 const maxBlocks = math.MaxUint32 / blockData
 
-// connect seals k with what the header of the next segment says about it.
+// connect seals k, using the header of the next segment.
 func connect(k *link, next segmentHeader) error {
 	k.sealedAt, k.liveEnd = next.prevEnd, next.start
 	anew := k.hdr.kind == kindRepair || k.rebuilt != nil && !k.lost()
@@ -264,9 +261,8 @@ func agreesWithMark(k *link, m mark) error {
 	return nil
 }
 
-// highestTag is the newest generation that block 0 of a file was written
-// with, also when that write was torn. Block 0 is written first in every use,
-// so nothing else in the file is newer.
+// highestTag returns the newest generation in block 0 of a file, even after a torn write. Every use writes block 0
+// first, so nothing else in the file is newer.
 func highestTag(fsys vfs.FS, path string) (uint32, error) {
 	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {

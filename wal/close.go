@@ -18,8 +18,7 @@ func (l *Log) Close() error {
 	}
 	if err == nil {
 		defer l.end()
-		// The turn is held for good: whatever was stored is synced, and nothing
-		// more will be.
+		// The turn is never released. All stored entries are synced, and no more can follow.
 		l.markMu.Lock()
 		l.closing = true
 		l.markMu.Unlock()

@@ -34,7 +34,7 @@ type Damage struct {
 // it to match another node's copy with the lost record.
 func PayloadCRC(e *raft.Log) uint32 { return crc32.Update(crcOf(e.Data), castag, e.Extensions) }
 
-// damageError is what a reader of index gets.
+// damageError returns the error for a read of index.
 func (d *Damage) damageError(index uint64) *DamageError {
 	return &DamageError{File: d.File, Offset: d.Offset, Index: index, Kind: d.Kind, Err: d.Err}
 }
@@ -96,7 +96,7 @@ func (l *Log) Damage() []Damage {
 	return out
 }
 
-// cutDamage leaves of a list what lies below index.
+// cutDamage returns the damage below index.
 func cutDamage(list []Damage, index uint64) []Damage {
 	var out []Damage
 	for _, d := range list {

@@ -88,7 +88,7 @@ func (e *encoder) appendRecord(raw []byte, pos int, l *raft.Log) int {
 	return pos + h.size()
 }
 
-// zeroFrom clears what an earlier batch left behind the last record.
+// zeroFrom clears the remains of an earlier batch after the last record.
 func zeroFrom(raw []byte, pos int) {
 	if pos%blockData == 0 {
 		return

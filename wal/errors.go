@@ -14,14 +14,13 @@ var (
 	// ErrStalled means that a write or fsync exceeded Config.StallTimeout. Time
 	// during which the process was paused does not count.
 	ErrStalled = errors.New("wal: disk stalled")
-	// ErrTooNew says that the directory was written by a newer version. That is
-	// not damage: nothing is wrong with the files.
+	// ErrTooNew means that a newer version wrote the directory. The files are not damaged.
 	ErrTooNew = errors.New("wal: format is newer than this program")
-	// ErrInUse says that another process has the directory open.
+	// ErrInUse is returned if another process has the directory open.
 	ErrInUse = errors.New("wal: directory is in use")
 	// ErrNotContiguous refuses entries that would leave a gap, or overlap.
 	ErrNotContiguous = errors.New("wal: entries are not contiguous with the log")
-	// ErrInterrupted ends a wait that its caller gave up.
+	// ErrInterrupted is returned if the caller cancels a wait.
 	ErrInterrupted = errors.New("wal: wait interrupted")
 	// ErrBelowFloor refuses to delete entries that are still needed (I3).
 	ErrBelowFloor = errors.New("wal: range reaches below the floor")

@@ -39,9 +39,8 @@ func (f *fuse) blow(cause error) error {
 	return f.check()
 }
 
-// guard runs one write or fsync (or a few that belong together). An error or
-// a stall blows the fuse; what returns after the fuse blew is never success,
-// not even when the disk came back.
+// guard runs one write or fsync, or a few related ones. An error or a stall blows the fuse. After that no call
+// succeeds, even if the disk recovers.
 func (l *Log) guard(op string, fn func() error) error {
 	return l.guardWait(op, func() error { return ErrStalled }, fn)
 }

@@ -36,8 +36,7 @@ const (
 	kindReplace  segmentKind = 8 // a new base over damage: likewise
 )
 
-// quarantines says that what the segment makes dead may be damaged, and is
-// kept for people to look at, not removed.
+// quarantines reports whether the segments superseded by this kind may be damaged. They are kept for inspection.
 func (k segmentKind) quarantines() bool { return k == kindCut || k == kindReplace }
 
 func (k segmentKind) String() string {
@@ -116,8 +115,7 @@ type segmentHeader struct {
 	prevCopy headerCopy
 }
 
-// headerCopy is what makes a lost header of a known number and generation
-// whole again.
+// headerCopy holds the fields needed to rebuild a lost header, given its number and generation.
 type headerCopy struct {
 	start    uint64 // 0: there is no copy
 	prevTerm uint64

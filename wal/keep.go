@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// appended tells the keeper that there is something new to mark. Only the
-// first append after a mark wakes it, so the ack path pays for one atomic.
+// appended tells the keeper about new entries. Only the first append after a mark wakes it, so an acknowledgement
+// costs one atomic operation.
 func (l *Log) appended() {
 	if l.dirty.CompareAndSwap(false, true) {
 		poke(l.wake)
@@ -29,10 +29,9 @@ func poke(c chan<- struct{}) {
 	}
 }
 
-// keep is the keeper's goroutine: it writes the durable mark at most once an
-// interval (and so also when the log falls idle), and removes files that are
-// no longer part of the log. Started by Open, stopped by Close; it may block
-// on disk, under the same stall limit as any write.
+// keep is the keeper's goroutine. It writes the mark at most once per interval, including after the last append,
+// and removes dropped segments. Open starts it, and Close stops it. It may block on the disk, within the stall
+// limit.
 func (l *Log) keep() {
 	defer l.loops.Done()
 	for {
@@ -72,9 +71,8 @@ func (l *Log) pause(d time.Duration) bool {
 	}
 }
 
-// tidy makes the mark say what is durable now, and then lets go of the files
-// that were taken out of the chain before. Never the other way round: a
-// missing file that a slot of the mark still asks for would be damage.
+// tidy updates the mark, and then retires the segments dropped earlier. The order matters, because a missing file
+// counts as damage while a slot of the mark requires it.
 func (l *Log) tidy() error {
 	l.urgent.Store(false)
 	doomed, err := l.markNow(true)
@@ -87,8 +85,8 @@ func (l *Log) tidy() error {
 	return nil
 }
 
-// markNow writes the mark when it says something new. With take it also hands
-// over the doomed segments, all of which left the chain before that mark.
+// markNow writes the mark if it has changed. With take it also returns the doomed segments. They all left the chain
+// before this mark.
 func (l *Log) markNow(take bool) (doomed []*segment, err error) {
 	l.markMu.Lock()
 	defer l.markMu.Unlock()
@@ -139,11 +137,9 @@ func (l *Log) removeFile(path string) {
 	}
 }
 
-// retire lets go of a segment that left the chain, behind a mark that does not
-// ask for it: its file is kept as a spare while there is room for one, so that
-// the next segment overwrites blocks which the disk and the page cache have
-// already (half the latency of new ones), else it is removed. A file that a
-// reader still holds must not be written again: it is removed.
+// retire disposes of a dropped segment. The mark must no longer require it. The file becomes a spare if there is
+// room, because overwriting existing blocks halves the latency. Otherwise it is removed. A file still held by a
+// reader is always removed, because it must not be overwritten.
 func (l *Log) retire(seg *segment) {
 	l.placing.Lock() // a repaired file may be about to take this one's place, and is what is found then
 	defer l.placing.Unlock()

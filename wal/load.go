@@ -11,8 +11,8 @@ import (
 	"penstock/internal/vfs"
 )
 
-// loaded is what a directory holds, every byte of it verified. Making it only
-// reads (and syncs the newest segment, when it is opened to be written).
+// loaded is the fully verified content of a directory. Loading writes nothing, but syncs the newest segment if the
+// log is opened for writing.
 type loaded struct {
 	dir      listing
 	m        mark
@@ -75,7 +75,7 @@ func load(fsys vfs.FS, path string, flag int, tolerate, noMark bool) (*loaded, e
 	return ld, nil
 }
 
-// scanned is what the scan of one segment said.
+// scanned is the result of scanning one segment.
 type scanned struct {
 	seg      *segment
 	lastTerm uint64
@@ -84,7 +84,7 @@ type scanned struct {
 	err      error
 }
 
-// scanAll verifies the segments side by side: it is what a start waits for.
+// scanAll verifies the segments in parallel, because the node's start waits for it.
 func (ld *loaded) scanAll(chain []link, flag int, tolerate bool) []scanned {
 	out := make([]scanned, len(chain))
 	var wg sync.WaitGroup
@@ -207,7 +207,7 @@ func openFrom(seg *segment, cause *DamageError) *Damage {
 	return &d
 }
 
-// adopt takes over what a scan or a salvage found.
+// adopt stores the result of a scan or a salvage.
 func (s *segment) adopt(out *found, rebuilt, cause *DamageError) {
 	s.offsets, s.n, s.end = out.offsets, out.n, max(out.end, 1)
 	s.damage, s.unsound = nil, out.unsound || rebuilt != nil
@@ -220,7 +220,7 @@ func (s *segment) adopt(out *found, rebuilt, cause *DamageError) {
 	s.damage = append(s.damage, out.damage...)
 }
 
-// stuck is why nothing can be appended behind what was loaded, nil if it can.
+// stuck returns the damage that prevents appending, or nil.
 func (ld *loaded) stuck() *DamageError {
 	if len(ld.segs) == 0 {
 		return nil
@@ -237,8 +237,8 @@ func (ld *loaded) stuck() *DamageError {
 	return nil
 }
 
-// syncAndDropCache makes what the last process wrote durable, and then forgets the
-// cached pages: after a failed fsync the cache may show what the disk never got.
+// syncAndDropCache makes the previous process's writes durable, and then drops the cached pages. After a failed
+// fsync, the cache may hold data that never reached the disk.
 func syncAndDropCache(f vfs.File) error {
 	if err := f.Sync(); err != nil {
 		return fmt.Errorf("wal: %w", err)

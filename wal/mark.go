@@ -132,9 +132,8 @@ func (m *mark) decode(raw []byte) error {
 // errNoMark: there is no mark file.
 var errNoMark = errors.New("mark file is missing")
 
-// readMark returns the newer good slot. doubt is set when the other slot is
-// bad: the mark may then be older than what was written last. (A slot lies in
-// one sector, so a crash leaves the old one or the new one, never a bad one.)
+// readMark returns the newer valid slot. It sets doubt if the other slot is bad, because the mark may then be out
+// of date. A crash cannot leave a bad slot, because a slot fits in one sector.
 func readMark(fsys vfs.FS, dir string) (m mark, doubt, err error) {
 	path := filepath.Join(dir, markName)
 	f, err := fsys.Open(path)
@@ -179,8 +178,8 @@ func readMark(fsys vfs.FS, dir string) (m mark, doubt, err error) {
 	return m, doubt, nil
 }
 
-// createMark makes the file whole, both slots good; or the first one only, for
-// a mark that cannot vouch that what is not there never was.
+// createMark creates the complete file, with one or two valid slots. With one slot, the mark cannot prove that no
+// entries are missing.
 func createMark(fsys vfs.FS, dir string, m mark, slots uint64) error {
 	b := make([]byte, markSlots*blockSize)
 	for slot := range slots {
@@ -209,7 +208,7 @@ func openMarker(fsys vfs.FS, dir string, last mark, doubt error) (*marker, error
 	return &marker{file: f, buf: alignedBuffer(blockSize), last: last, redo: doubt != nil}, nil
 }
 
-// covers reports whether the mark on disk says the same as m already.
+// covers reports whether the mark on disk already matches m.
 func (w *marker) covers(m mark) bool {
 	m.seq, m.at = w.last.seq, w.last.at
 	return m == w.last && !w.redo

@@ -138,7 +138,7 @@ func (l *Log) ensureMark(ld *loaded) error {
 	return nil
 }
 
-// adopt takes over what was loaded, files included.
+// adopt takes over the loaded state and its files.
 func (l *Log) adopt(ld *loaded) {
 	r := &l.recovery
 	*r = ld.tornAt
@@ -152,8 +152,8 @@ func (l *Log) adopt(ld *loaded) {
 	l.mu.last, l.mu.lastTerm = newest.next()-1, ld.lastTerm
 	r.Damaged = l.Damage()
 	for _, seg := range ld.segs {
-		// A crash in a truncation leaves a mark above the end too, and that
-		// means nothing; only a cut owes what it took.
+		// A crash during a truncation also leaves the mark above the end, but loses nothing. Only a cut removes entries
+		// that must come back.
 		r.Short = r.Short || seg.kind == kindCut && ld.m.lastIndex > l.mu.last
 	}
 	l.setDurableLocked() // load synced the newest segment
@@ -210,8 +210,7 @@ func (l *Log) survey(dir listing, m mark) error {
 	return nil
 }
 
-// surveyFile counts the generation that a file was last written with, and says
-// whether it has the size of a segment.
+// surveyFile records a file's latest generation, and reports whether the file has the size of a segment.
 func (l *Log) surveyFile(path string) (fits bool, err error) {
 	gen, err := highestTag(l.fs, path)
 	if err != nil {
@@ -225,8 +224,7 @@ func (l *Log) surveyFile(path string) (fits bool, err error) {
 	return st.Size() == l.cfg.SegmentBytes, nil
 }
 
-// makeAppendable creates the first segment or cuts a torn tail off, writes the mark,
-// and removes what is dead.
+// makeAppendable creates the first segment or cuts off a torn tail. It then writes the mark and removes dead files.
 func (l *Log) makeAppendable(dir listing, torn bool) error {
 	dead := l.dead(dir)
 	// The names seen may not be durable yet.
@@ -299,8 +297,7 @@ func (l *Log) writeBothMarkSlots() error {
 	return l.guard("write mark", l.marker.writeBothSlots)
 }
 
-// isDamagedDead: what made the segment dead cut damage off, or its own header
-// is bad.
+// isDamagedDead reports whether a dead segment was dropped because of damage, or has a bad header.
 func (l *Log) isDamagedDead(n uint64) bool {
 	for _, d := range l.mu.loose {
 		if filepath.Base(d.File) == segmentName(n) {

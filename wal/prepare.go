@@ -41,8 +41,8 @@ type spare struct {
 	blocks uint32
 }
 
-// prepare is the goroutine that makes a spare whenever none is ready. Started
-// by Open, stopped by Close; blocks on disk, and on the writer taking one.
+// prepare creates a spare whenever none is ready. Open starts this goroutine, and Close stops it. It blocks on the
+// disk, and until the writer takes the spare.
 func (l *Log) prepare() {
 	defer l.loops.Done()
 	for {
@@ -53,9 +53,8 @@ func (l *Log) prepare() {
 				l.prep.ready <- s
 			case vfs.IsNoSpace(err):
 				l.prep.noSpace.Store(&err)
-				// Nothing of the log is touched by this: a new file is tried
-				// again. A writer that needs it meanwhile runs into its stall limit,
-				// which then names the lack of space.
+				// The failure has not touched the log, so it is safe to retry with a new file. A waiting writer may reach its
+				// stall limit meanwhile, and then reports the lack of space.
 				if !vfs.NoDescriptor(err) && l.prep.waiting.Load() && l.ReleaseReserve() {
 					continue
 				}
@@ -119,13 +118,11 @@ func (l *Log) makeSpare(blocks uint32, rest restFunc) (s spare, err error) {
 	return spare{path: path, blocks: blocks}, nil
 }
 
-// restFunc pauses behind a step that took so long, when this share of the whole
-// is done.
+// restFunc pauses after a step. took is the step's duration, and done is the finished share of the file.
 type restFunc func(took time.Duration, done float64)
 
-// rest leaves the disk, behind each step, for as long as the step took to those
-// whose events wait for it. Not when the file will be wanted before it is made:
-// a writer waits, or the segment in use fills up faster.
+// rest pauses for as long as the last step took, up to restMost, to leave the disk to appends. It skips the pause
+// if a writer is waiting, or if the current segment fills faster than the spare.
 func (l *Log) rest(took time.Duration, done float64) {
 	if l.prep.waiting.Load() {
 		return
@@ -141,8 +138,7 @@ func (l *Log) rest(took time.Duration, done float64) {
 	}
 }
 
-// writeZeros makes a file of that many zeros, durable on return. It goes to the
-// disk step by step, so that the disk is never busy with much of it.
+// writeZeros creates a durable, zero-filled file. It writes in small steps, so it never occupies the disk for long.
 func (l *Log) writeZeros(path string, size int64, rest restFunc) (err error) {
 	f, err := l.fs.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -208,8 +204,8 @@ func (l *Log) takeSpare(batchBlocks uint32) (s spare, err error) {
 	return s, err
 }
 
-// whyNoSpare is why a writer has waited too long for a spare. Only a disk that
-// answers says that it is full, so that is no stall.
+// whyNoSpare returns the error for a writer that has waited too long for a spare. A full disk still answers, so it
+// does not count as stalled.
 func (l *Log) whyNoSpare() error {
 	if p := l.prep.noSpace.Load(); p != nil {
 		return fmt.Errorf("no space left in %s (%w)", l.dir, *p)
@@ -217,11 +213,9 @@ func (l *Log) whyNoSpare() error {
 	return ErrStalled
 }
 
-// openSegment turns a spare into the newest segment. Its header is durable
-// before the file gets its name, and the name before this returns: from then
-// on the header decides what is live. prev is the segment that holds start-1,
-// nil when none does. The turn must be held. On error nothing changed but that
-// the fuse blew.
+// openSegment turns a spare into the newest segment. It makes the header durable first, and then the file's name.
+// From then on the header decides which entries are live. prev is the segment with start-1, or nil. The caller must
+// hold the turn. An error blows the fuse, and changes nothing else.
 func (l *Log) openSegment(kind segmentKind, start, prevTerm uint64, prev *segment, batchBlocks uint32) (*segment, error) {
 	s, err := l.takeSpare(batchBlocks)
 	if err != nil {

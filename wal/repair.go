@@ -120,8 +120,7 @@ func (l *Log) repairSegments(holes uint64) error {
 	return nil
 }
 
-// hurt are the sealed segments with any damage. What is sealed after this look
-// was whole.
+// hurt returns the sealed segments with damage. Segments sealed after this call were intact.
 func (l *Log) hurt() (out []*segment) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -266,9 +265,8 @@ func (l *Log) hold(seg *segment) bool {
 	return true
 }
 
-// place swaps the repaired file for that of its segment, unless the segment
-// has left the chain. If it leaves meanwhile, what retires its file finds the
-// repaired one.
+// place replaces the segment's file with the repaired one, unless the segment has left the chain. If it leaves
+// meanwhile, the repaired file is retired instead.
 func (l *Log) place(seg, fixed *segment, tmp string) (placed bool, err error) {
 	l.placing.Lock()
 	defer l.placing.Unlock()

@@ -168,8 +168,8 @@ type region struct {
 	last   uint64          // its last entry, 0 when not known
 }
 
-// region takes what is whole in [p, q), and loses the rest up to bound. It
-// returns the block to go on at.
+// region keeps the intact entries in [p, q), and records the others up to bound as lost. It returns the next block
+// to read.
 func (sv *salvager) region(p, q uint32, bound uint64, cause *DamageError) (uint32, error) {
 	raw := make([]byte, int(q-p)*blockSize)
 	if n, err := readAround(sv.file, raw, int64(p)*blockSize); n < len(raw) && !isEOF(err) {
@@ -289,7 +289,7 @@ func (r *region) current(pos, n int) bool {
 	return true
 }
 
-// recordAt reads a record header at pos; good says that its payload is whole too.
+// recordAt reads a record header at pos. good is set if the payload is intact too.
 func (r *region) recordAt(pos int) (h *recordHeader, good, ok bool) {
 	size := int(r.n) * blockData
 	if pos+recordHeaderSize > size || !r.current(pos, recordHeaderSize) {

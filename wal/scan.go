@@ -23,8 +23,7 @@ type scanner struct {
 	// markEnd is the block below which the durable mark vouches for this
 	// segment, 0 when the mark names an older one.
 	markEnd uint32
-	// closed: the mark says that the log was closed with its end at markEnd, so
-	// nothing lies behind it.
+	// closed is set if the mark records a clean close at markEnd. Nothing was written after it.
 	closed bool
 	// noTear is set when the mark itself is in doubt: then nothing may be
 	// called torn.
@@ -99,8 +98,7 @@ func (s *scanner) checkSize() error {
 	return nil
 }
 
-// batchAt returns the batch that starts at block p when every block of it is
-// good. ok is false when not, whatever the reason.
+// batchAt returns the batch at block p. ok is false unless all its blocks are valid.
 func (s *scanner) batchAt(p uint32) (b batch, ok bool, err error) {
 	if p >= s.limit() || p > 0xffff {
 		return batch{}, false, nil
@@ -168,7 +166,7 @@ func crcSpan(raw []byte, pos, n int) uint32 {
 	return c
 }
 
-// verdict is what lies at the place where the next batch would start.
+// verdict classifies the bytes at the start of the next batch.
 type verdict struct {
 	torn       bool
 	tornBlocks uint32 // how far the torn batch reached
@@ -247,8 +245,8 @@ func (s *scanner) kindBehind(p uint32) DamageKind {
 	return DamageBehind
 }
 
-// wholeBatch: all blocks of the batch are good one by one, so nothing was torn
-// off, and what batchAt disliked is a contradiction between them.
+// wholeBatch reports whether each block of the batch is valid by itself. If so, the write was not torn, and batchAt
+// failed because the blocks contradict each other.
 func (s *scanner) wholeBatch(p, reached, batchBlocks uint32) bool {
 	if batchBlocks == 0 || reached != batchBlocks {
 		return false
@@ -285,7 +283,7 @@ func (s *scanner) badBatch(p uint32, index uint64, kind DamageKind) error {
 	return s.damage(p, index, kind, "the batch is not good")
 }
 
-// found is what a whole scan of a segment says.
+// found is the result of a full scan of a segment.
 type found struct {
 	offsets  []uint32 // as segment.offsets
 	n        int

@@ -152,9 +152,8 @@ func (l *Log) scrubHeader(f vfs.File, seg *segment) *DamageError {
 	return nil
 }
 
-// scrubbed makes what was found the segment's; not when the segment was
-// dropped or repaired meanwhile, and its damage with it. It takes the turn, since
-// a repair under way goes by what was found before.
+// scrubbed records a scrub's findings in the segment, unless it was dropped or repaired meanwhile. It takes the
+// turn, because a running repair relies on the earlier findings.
 func (l *Log) scrubbed(seg *segment, out *found, cause *DamageError) []Damage {
 	if l.begin() != nil {
 		return nil

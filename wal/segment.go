@@ -40,7 +40,7 @@ func (s *segment) next() uint64 { return s.start + uint64(s.n) }
 
 func (s *segment) bytes() int64 { return int64(s.blocks) * blockSize }
 
-// append records what a batch added. Log.mu must be held for writing.
+// appendLocked records the entries of a new batch. Log.mu must be held for writing.
 func (s *segment) appendLocked(offsets []uint32) {
 	if len(s.offsets) > 0 {
 		s.offsets = s.offsets[:len(s.offsets)-1] // the old end
@@ -59,7 +59,7 @@ func (s *segment) cutLocked(index uint64) {
 	s.damage = cutDamage(s.damage, index)
 }
 
-// span says where record index lies: its position and one at or behind its end.
+// span returns the position of record index, and a position at or after its end.
 func (s *segment) span(index uint64) (pos, end int) {
 	i := index - s.start
 	return int(s.offsets[i]), int(s.offsets[i+1])

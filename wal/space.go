@@ -15,7 +15,7 @@ import (
 
 const reserveName = "reserve"
 
-// spaceWatch is what is known of the file system's room.
+// spaceWatch tracks the free space of the file system.
 type spaceWatch struct {
 	mu      sync.Mutex   // the ballast file is made or removed
 	reserve atomic.Int64 // size of the ballast that is there
@@ -108,8 +108,7 @@ func (l *Log) checkSpace() {
 	l.space.free.Store(free)
 	missing := l.cfg.ReserveBytes - l.space.reserve.Load()
 	refused := l.prep.noSpace.Load() != nil || !l.space.quota.IsZero()
-	// What the ballast will take again is not free; and a little more must be,
-	// before it counts as over, so that it does not flap.
+	// The space needed to restore the ballast does not count as free. A further margin keeps the state from flapping.
 	all := l.lowWater()
 	low := refused || free-missing < all
 	if l.space.low.Load() && !low {

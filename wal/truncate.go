@@ -67,9 +67,9 @@ func (l *Log) SetFloor(index uint64) {
 	}
 }
 
-// dropLocked takes segments out of the chain that lie wholly below both what
-// Raft allows and the floor's predecessor (whose term a leader still needs),
-// and moves the base up. The base is never 1: a snapshot label is at least 2.
+// dropLocked removes old segments from the chain, and raises the base. A segment must lie wholly below Raft's
+// limit, and below the entry before the floor, because a leader needs that entry's term. The base is never 1,
+// because a snapshot label is at least 2.
 func (l *Log) dropLocked() bool {
 	if l.mu.floor < 2 || l.mu.stuck != nil || l.usable() != nil {
 		return false

@@ -183,7 +183,7 @@ func gone(fsys vfs.FS, k link) bool {
 	return now.hdr.gen != k.hdr.gen
 }
 
-// judge returns a live log's writer the time to finish what looks like damage.
+// judge gives the writer of a live log time to finish, because a write in progress looks like damage.
 func (w *walker) judge(s *scanner, p uint32, index uint64) (err error) {
 	if s.sealedAt > 0 {
 		return s.badBatch(p, index, DamageBlock)

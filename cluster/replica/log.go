@@ -117,7 +117,7 @@ func (r *Replica) BlockingDamage() []LogDamage {
 	return out
 }
 
-// LostEntries counts the entries that cannot be read, an open end as one.
+// LostEntries counts the unreadable entries. Damage with an unknown end counts as one.
 func (r *Replica) LostEntries() (n uint64) {
 	for _, d := range r.WAL.Damage() {
 		switch {

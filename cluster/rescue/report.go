@@ -46,7 +46,7 @@ type Recovery struct {
 	Rebuilt []string `json:"rebuilt,omitempty"`
 	// Doubt is set if the log may lack entries that this node acknowledged.
 	Doubt *Doubt `json:"doubt,omitempty"`
-	// StateTerms are the terms of the entries that the states on this disk end with, by index.
+	// StateTerms maps the last index of each state on this disk to its term.
 	StateTerms map[uint64]uint64 `json:"-"`
 	// ConfigIndex is the entry that makes this node the only voter, once it is done.
 	ConfigIndex uint64 `json:"config_index,omitempty"`

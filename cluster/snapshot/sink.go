@@ -26,8 +26,8 @@ type Sink struct {
 	refused error
 }
 
-// Local says that the state machine of this node is about to write its state at (index, term). gen is the
-// store's generation from before that state was frozen.
+// Local announces a snapshot of this node's own state at (index, term). gen is the store's generation from before
+// the state was frozen.
 func (k *Sink) Local(index, term, gen uint64) error {
 	k.isLocal, k.gen = true, gen
 	k.Meta.StateIndex, k.Meta.StateTerm = index, term
@@ -84,9 +84,8 @@ func (s *Store) admit(label, term uint64) error {
 // ID implements raft.SnapshotSink. Raft asks for it after Close.
 func (k *Sink) ID() string { return k.Meta.ID }
 
-// Close implements raft.SnapshotSink: the snapshot is durable and visible when it returns nil. For an
-// installation the marker is durable before that, so that a crash from here on is completed at the next
-// start.
+// Close implements raft.SnapshotSink. If it returns nil, the snapshot is durable and visible. An installation makes
+// its marker durable first, so the next start can complete it after a crash.
 func (k *Sink) Close() error {
 	if k.done {
 		return nil

@@ -29,10 +29,10 @@ type facts struct {
 	ops   []history.Op
 	pairs map[opKey]pair
 
-	// trimmed: what was resolved may be gone from below the horizon.
+	// trimmed is set if resolved events below the horizon may be deleted.
 	trimmed bool
 	horizon uint64
-	// holes: histories are cut short, so that what was sent is not all known.
+	// holes is set if the histories are truncated, so some sent events are unknown.
 	holes bool
 }
 
@@ -43,7 +43,7 @@ type opKey struct {
 
 type pair struct{ invoke, complete *history.Op }
 
-// gather pairs invocations with completions and sorts what they say.
+// gather pairs invocations with completions, and classifies their results.
 func gather(ops []history.Op) *facts {
 	f := &facts{
 		fates: map[key]*fate{}, final: map[string]map[string][]history.Seen{}, live: map[string]map[string][]history.Seen{},
@@ -112,8 +112,7 @@ func (f *facts) addWrite(p pair) {
 	}
 }
 
-// ackPosition returns where the event stands by an answer: its own position, or that of the first when it was
-// a repeat.
+// ackPosition returns the acknowledged position of an event. For a duplicate, it is the position of the original.
 func ackPosition(a history.Ack) string { return cmp.Or(a.DuplicateOf, a.Position) }
 
 // comparePositions orders INDEX.ORD as the log does.
@@ -149,7 +148,7 @@ func (f *facts) stored(channel string) []history.Seen {
 	return all
 }
 
-// shown is what a channel shows at the end: the union over all final reads, by position.
+// shown returns the union of all final reads of a channel, by position.
 func (f *facts) shown(channel string) map[string]history.Seen {
 	byPosition := map[string]history.Seen{}
 	for _, seen := range f.final[channel] {
@@ -191,8 +190,8 @@ func (f *facts) due(channel string) []history.Seen {
 	return all
 }
 
-// counted returns how many events a channel may have accepted: those that are due, and any of those that may
-// be gone unseen.
+// counted returns bounds for a channel's accepted events. The upper bound includes events possibly deleted before
+// any read.
 func (f *facts) counted(channel string) (least, most uint64) {
 	due := f.due(channel)
 	have := map[key]bool{}

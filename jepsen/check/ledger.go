@@ -8,9 +8,8 @@ import (
 	"penstock/jepsen/client"
 )
 
-// checkLedger: every node has a row for each emitter that balances (P3), the counts are those of what is
-// stored and of the dead letters listed, nothing is lost or discarded, and nothing is pending once deliveries
-// were given time.
+// checkLedger requires a balanced row for each emitter on every node (P3). The counts must match the stored events
+// and the listed dead letters. Nothing may be lost or discarded, or still pending after the time for deliveries.
 func checkLedger(in Input, f *facts) *Result {
 	r := newResult("ledger")
 	if len(in.Final.Ledgers) == 0 {
@@ -109,7 +108,7 @@ func checkRow(r *Result, in Input, node, channel string, row client.LedgerRow, d
 	r.Numbers["dead "+row.Emitter] = int64(row.Dead)
 }
 
-// deadInFiles is what stands whole in some node's dead-letter files, by emitter and event.
+// deadInFiles returns the intact records in the dead-letter files of all nodes, by emitter and event.
 func deadInFiles(in Input) map[string]bool {
 	found := map[string]bool{}
 	for _, d := range in.Final.DeadRecords {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The product's exit codes that the harness brings about.
+// The exit codes of a node under the harness's faults.
 const (
 	ExitDamage    = 3  // log damage that cannot currently be repaired
 	ExitDiskFault = 10 // a write or fsync failed
@@ -16,12 +16,10 @@ const (
 	exitDrainFailed = 14 // of a drain that SIGTERM began
 )
 
-// lingering is how long an allowance goes on after it was taken back: what it was for may end a process a
-// moment later.
+// lingering extends an allowance after its withdrawal, because the fault may still end the process a moment later.
 const lingering = 2 * time.Second
 
-// allowances say with which exit codes a node's process may end by itself, because something is done to it
-// that must end it.
+// allowances lists the exit codes expected from a node under the current faults.
 type allowances struct {
 	mu    sync.Mutex
 	codes map[int]int       // code -> acts that allow it

@@ -33,8 +33,8 @@ func damageFaults() []Fault {
 	}
 }
 
-// damages allows the ways in which a node that finds the damage may end. It may find some of it much later,
-// when nobody can give what it lacks, and ends with the code for that.
+// damages allows the exit codes of a damaged node. The node may find the damage much later, when no peer can supply
+// the lost entries.
 func (a *Act) damages(n *control.Node) {
 	a.allow(n, control.ExitDiskFault, control.ExitWiped)
 	n.Allow(control.ExitDamage)
@@ -66,8 +66,7 @@ func victims(n *control.Node) ([]string, error) {
 	return files, err
 }
 
-// pick prefers what hurts: a segment of the log in three of four cases, a snapshot in one of eight, else
-// anything.
+// pick chooses a log segment in three of four cases, a snapshot in one of eight, and otherwise any file.
 func pick(a *Act, files []string) string {
 	want := ""
 	switch n := a.Rand.IntN(8); {
@@ -119,7 +118,7 @@ func damage(do func(a *Act, path string) (string, error)) func(context.Context, 
 	}
 }
 
-// flipPair: a majority is left that together holds everything, but only if the damaged node knows what it lost.
+// flipPair leaves a majority with every entry between them. This is safe only if the damaged node notices its loss.
 func flipPair(ctx context.Context, a *Act) error {
 	late, victim, others := a.Nodes[:(len(a.Nodes)-1)/2], a.Nodes[len(a.Nodes)-1], a.Nodes[(len(a.Nodes)-1)/2:len(a.Nodes)-1]
 	a.later(func(ctx context.Context) error {
@@ -158,7 +157,7 @@ func flipPair(ctx context.Context, a *Act) error {
 	return nil
 }
 
-// newestSegment returns the segment of the log that was written last.
+// newestSegment returns the most recently written segment of the log.
 func newestSegment(n *control.Node) (string, error) {
 	files, err := victims(n)
 	if err != nil {
@@ -167,8 +166,8 @@ func newestSegment(n *control.Node) (string, error) {
 	return newestOf(files)
 }
 
-// newestOf returns the segment among files that was written last; one that was only just begun holds too
-// little to be damaged.
+// newestOf returns the most recently written segment among files. It skips a segment with too little data to
+// damage.
 func newestOf(files []string) (newest string, err error) {
 	var at time.Time
 	for _, path := range files {
@@ -233,7 +232,7 @@ func flipAfter(a *Act, path string, part float64) (string, error) {
 	return fmt.Sprintf("bits flipped in bytes %v of %d", at, used), readBack(path, wrote)
 }
 
-// readBack makes sure that a file, opened anew, holds these bytes.
+// readBack reopens a file and verifies these bytes.
 func readBack(path string, want map[int64]byte) error {
 	f, err := os.Open(path)
 	if err != nil {

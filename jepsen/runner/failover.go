@@ -16,12 +16,11 @@ import (
 	"penstock/jepsen/workload"
 )
 
-// extraRounds is how many more leaders may be ended than asked for, in place of those that turned out not to
-// lead.
+// extraRounds limits the repeats for rounds whose victim turned out not to be the leader.
 const extraRounds = 5
 
-// steadyBytes holds what ten minutes of full load leave on a node: some 2 GiB of log and 1 GiB of state on
-// two cores. The image is sparse.
+// steadyBytes is a node's disk size for ten minutes of full load: some 2 GiB of log and 1 GiB of state on two
+// cores. The image is sparse.
 const steadyBytes = 12 << 30
 
 // Failover measures leader kills, clean leader stops, and elections under full load. It stores the results in
@@ -129,20 +128,19 @@ func (r *run) lookAll(ctx context.Context) (term uint64, err error) {
 	return term, err
 }
 
-// stopBound is how long a leader that is to stop may take to: its drain, and some.
+// stopBound limits a leader's clean stop. It is the drain time plus a margin.
 const stopBound = 15 * time.Second
 
-// gap is the longest time without an acknowledgement since a start, up to that of a write which was sent once
-// the old leader was gone. What the leader that is to go still acknowledges itself is no end of the
-// measurement: it may stop writes afterwards.
+// gap measures the longest time without an acknowledgement. Only a write sent after the old leader is gone ends the
+// measurement, because the old leader may acknowledge a write and then stall.
 type gap struct {
 	mu            sync.Mutex
 	last, longest time.Duration
 	over          bool
 }
 
-// acked notes an acknowledgement, by its time since the start; gone says that it is of a write that only
-// another leader can have taken. It reports whether that was the end.
+// acked records an acknowledgement at a time since the start. gone is set if only a new leader can have taken the
+// write. It reports whether the measurement has ended.
 func (g *gap) acked(at time.Duration, gone bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -164,9 +162,9 @@ func (g *gap) took() time.Duration {
 	return g.longest
 }
 
-// probe sends a new write every 10 ms to each node that is left, each with a deadline of its own, until one
-// is acknowledged that was sent after the old leader was gone, and returns the longest gap between
-// acknowledgements from start on. (A client that waits on one request would measure its own patience.)
+// probe returns the longest gap between acknowledgements since start. It sends a write to each remaining node every
+// 10 ms, until a write sent after the old leader's end succeeds. Each write has its own deadline, because a single
+// waiting request would measure only the client's timeout.
 func (r *run) probe(ctx context.Context, start time.Time, dead string, gone func() bool) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, stopBound+boundLeader)
 	defer cancel()

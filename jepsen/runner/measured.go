@@ -17,12 +17,11 @@ const (
 	targetMedian   = time.Second
 	targetP99      = 3 * time.Second
 	targetHandover = 300 * time.Millisecond
-	// worstHandover is for each of them: one that was announced must not take longer than the death of a
-	// leader takes at the median.
+	// worstHandover limits every single handover. None may take longer than the median failover after a crash.
 	worstHandover = time.Second
 	targetEqual   = 30 * time.Second
-	// steadyFloor is what counts as load at all, in events per second: a cluster that does nothing elects
-	// nobody.
+	// steadyFloor is the minimum load in events per second. The absence of elections proves nothing on an idle
+	// cluster.
 	steadyFloor = 200
 )
 
@@ -133,7 +132,7 @@ func took(samples []Sample) (d []time.Duration) {
 	return d
 }
 
-// String returns the table that is printed.
+// String formats the results as a table.
 func (m Measured) String() string {
 	var b strings.Builder
 	row := func(name string, d []time.Duration, target string) {
@@ -155,7 +154,7 @@ func (m Measured) String() string {
 	return b.String()
 }
 
-// quantile returns the nearest rank: the smallest sample that at least a part p of all is not above.
+// quantile returns the p-quantile by the nearest-rank method.
 func quantile(d []time.Duration, p float64) time.Duration {
 	s := slices.Clone(d)
 	slices.Sort(s)

@@ -46,8 +46,7 @@ func (r *run) external(ctx context.Context) error {
 	return nil
 }
 
-// layOwn takes a cluster that stands already. Its channels of these names are somebody's: it is refused when
-// one is there.
+// layOwn uses an existing cluster. It fails if one of the run's channel names is taken.
 func (r *run) layOwn(ctx context.Context) error {
 	for i, e := range r.o.Endpoints {
 		c := client.New(fmt.Sprintf("n%d", i+1), strings.TrimSuffix(e, "/"), requestTimeout)
@@ -56,7 +55,7 @@ func (r *run) layOwn(ctx context.Context) error {
 	return r.settle(ctx)
 }
 
-// settle makes sure of a cluster that stands already, and starts the destination that it can reach.
+// settle checks an existing cluster, and starts a destination within its reach.
 func (r *run) settle(ctx context.Context) error {
 	token, err := readToken(r.o.TokenFile)
 	if err != nil {
@@ -77,8 +76,8 @@ func (r *run) settle(ctx context.Context) error {
 	return nil
 }
 
-// unused makes sure that every endpoint answers and that no channel of the run is there yet, be it of an
-// earlier run, whose events would be taken for this one's, or of the user's own.
+// unused checks that every endpoint answers and has none of the run's channels. Such a channel belongs to the user
+// or to an earlier run, and its events would distort the checks.
 func (r *run) unused(ctx context.Context) error {
 	for _, c := range r.clients {
 		for _, channel := range r.channels() {
@@ -94,7 +93,7 @@ func (r *run) unused(ctx context.Context) error {
 	return nil
 }
 
-// readToken reads the file that --token-file names, "" when none is named.
+// readToken reads the file given by --token-file. Without that flag it returns "".
 func readToken(path string) (string, error) {
 	if path == "" {
 		return "", nil

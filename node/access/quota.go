@@ -15,7 +15,7 @@ const (
 	quotaBurst = time.Second
 )
 
-// Quota limits what one caller may send to one node per second. A rate of 0 means no limit.
+// Quota limits one caller's traffic to one node, per second. A rate of 0 means no limit.
 type Quota struct {
 	Events int64     `yaml:"events,omitempty"`
 	Bytes  spec.Size `yaml:"bytes,omitempty"`

@@ -1,7 +1,6 @@
-// Package compose proves what an operator gets from Dockerfile, Makefile and docker-compose.yml: that the files are sound, and,
-// where a container engine runs or can be started, that the three containers they make keep what they acknowledged while one
-// is killed and one is cut off.
+// Package compose tests Dockerfile, Makefile and docker-compose.yml. If a container engine is available, it also
+// runs the three containers, kills one and disconnects one. No acknowledged event may be lost.
 //
-// It promises to touch nothing but what it made: image, project, networks and volumes carry the name of the run and are
-// removed at its end. It talks to published ports on loopback only. It holds no product code.
+// The tests touch only their own image, project, networks and volumes. These are named after the run, and removed
+// at its end. The tests connect only to published ports on loopback. The package has no product code.
 package compose
