@@ -102,8 +102,8 @@ func (v *view) appliedThrough(applied, commit uint64) (through uint64, behind bo
 	return through, behind
 }
 
-// payloadComplete reports whether this node holds every entry that may still be needed: no installation is catching up, the log reaches
-// what is applied, and no entry of it is lost.
+// payloadComplete reports whether this node holds every entry that may still be needed. No installation may be
+// catching up, and the log must reach the applied index without lost entries.
 func (v *view) payloadComplete() (bool, error) {
 	_, catching, err := v.replica.Snapshots.CatchingUp()
 	if err != nil || catching {

@@ -81,7 +81,7 @@ func (c *Change) apply(r *Record) {
 	}
 }
 
-// edit says what to do with a record; the zero value keeps it.
+// edit is a change to a record. The zero value keeps the record.
 type edit struct {
 	remove bool
 	change func(*Record)

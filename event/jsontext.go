@@ -65,7 +65,7 @@ func hex4(b []byte) rune {
 	return rune(n)
 }
 
-// appendQuoted appends text, which is valid UTF-8, as a JSON string. Only what must be escaped is.
+// appendQuoted appends text as a JSON string, with minimal escaping. text must be valid UTF-8.
 func appendQuoted[T string | []byte](dst []byte, text T) []byte {
 	const hex = "0123456789abcdef"
 	dst = append(dst, '"')

@@ -114,8 +114,9 @@ func (s *storage) recoverConfig() rescue.Config {
 	}
 }
 
-// recoverFrom does what the report plans; rewriteLog is Node.rewriteLog. The report, and that its audit record is due, are durable before anything
-// changes (P9): what fails or is cut short later is in the trail all the same. The report is written again with what was done.
+// recoverFrom carries out the report's plan. rewriteLog is Node.rewriteLog. The report and a reminder for its audit
+// record are durable before the first change (P9), so an interrupted recovery is audited too. At the end, the
+// report is written again with the results.
 func (s *storage) recoverFrom(report *RecoverReport, rewriteLog func(found rescue.Recovery, last uint64) (*wal.Log, error)) error {
 	if err := report.write(s.dir); err != nil {
 		return startError("recover", fmt.Errorf("%w; nothing was changed", err))

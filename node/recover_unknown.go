@@ -10,8 +10,9 @@ import (
 	"penstock/fsm/command"
 )
 
-// planRecover looks at what recovering does. An entry above the state that this version cannot apply would end the recovered node at its first
-// start. The log is cut there only when the operator names that very entry; else the plan names it, and nothing can be done with this version.
+// planRecover plans a recovery. An unapplied entry unknown to this version would stop the recovered node at its
+// first start. The log is cut there only if the operator names exactly this entry. Otherwise the plan reports the
+// entry, and this version cannot recover the node.
 func (s *storage) planRecover(opts RecoverOptions) (*rescue.Recovery, error) {
 	cfg := s.recoverConfig()
 	plan, err := rescue.Plan(cfg, repairableLog{s.wal}, stateMachine{s.machine})

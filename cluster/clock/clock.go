@@ -105,7 +105,7 @@ const (
 	saveSlack = 25 * time.Millisecond
 )
 
-// restore goes on from what an earlier process saved.
+// restore continues from the time saved by an earlier process.
 func (c *Clock) restore(s Saved) {
 	if s.Time == 0 {
 		return

@@ -58,7 +58,7 @@ func appendStub(left int) []byte {
 	return binary.LittleEndian.AppendUint64([]byte(stubMark), uint64(left))
 }
 
-// stubOf returns the size of what a stub stands for.
+// stubOf returns the size of the data behind a stub.
 func stubOf(e *raft.Log) (size int, ok bool) {
 	if x := e.Extensions; len(e.Data) == 0 && len(x) == len(stubMark)+8 && string(x[:len(stubMark)]) == stubMark {
 		return int(binary.LittleEndian.Uint64(x[len(stubMark):])), true

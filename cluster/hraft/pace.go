@@ -173,8 +173,8 @@ func (p *Pacer) wait(peer string, bytes int, done <-chan struct{}) {
 	}
 }
 
-// paced shortens a request to a joiner to one chunk, and holds it back, when all in it was committed
-// already. What is being committed goes out at once, so that a joiner that has caught up stays so.
+// paced shortens a request for a joiner to one chunk and delays it, if all its entries are committed. Uncommitted
+// entries are sent at once, so a joiner stays up to date once it has caught up.
 func (t *Transport) paced(peer string, args *raft.AppendEntriesRequest) {
 	if len(args.Entries) == 0 || !t.node.IsLearner(peer) {
 		return

@@ -159,7 +159,7 @@ func unsealValue(key, sealed []byte) ([]byte, error) {
 	return value, nil
 }
 
-// volatileValues are what a store that forgets keeps: a planted bug, in no shipped binary.
+// volatileValues keeps the store's values only in memory. It is a planted bug, and is in no released binary.
 type volatileValues struct{ values sync.Map }
 
 func (s *StableStore) read(key []byte) (_ []byte, err error) {

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// errSilent is what Raft gets for an RPC that a silent leader does not send.
+// errSilent is returned to Raft for each RPC withheld by a silent leader.
 var errSilent = errors.New("not sent: a write to the local log has been outstanding for too long")
 
 var ErrMuzzled = errors.New("this node may have lost entries that it acknowledged: it will not vote or lead until it has caught up")
@@ -131,16 +131,15 @@ func matched(rpc raft.RPC) {
 	}
 }
 
-// bound keeps a commit index that counts this node's copy of entries before their fsync from the followers:
-// they would apply what may be on no majority.
+// bound lowers the commit index in a request if it relies on this node's unsynced entries. Otherwise followers
+// could apply entries before they are durable on a majority.
 func (t *Transport) bound(args *raft.AppendEntriesRequest) {
 	args.LeaderCommitIndex = min(args.LeaderCommitIndex, t.own.Durable())
 }
 
-// answerDurably makes a success wait until what this log holds up to the last entry of the request is
-// durable: a node that led may hold the entries that another leader sends it, unsynced, and Raft stores
-// them no second time. It is enough to look when the request comes: whatever of it is here was here before
-// it was sent, and what Raft stores for it is stored with its fsync.
+// answerDurably delays a success until the log is durable up to the request's last entry. A former leader may
+// already hold these entries unsynced, and Raft does not store them again. One check on arrival is enough, because
+// such entries predate the request, and Raft stores all others with an fsync.
 func (t *Transport) answerDurably(rpc raft.RPC) raft.RPC {
 	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
 	if !ok || len(req.Entries) == 0 || !t.own.Unsynced() {
@@ -319,8 +318,8 @@ func (t *Transport) Close() error {
 	return nil
 }
 
-// contacts remembers, per peer, when the newest request that the peer accepted in a term was *sent*. It is
-// what makes a lease safe: an answer to an old request says nothing about now.
+// contacts remembers, per peer and term, when the newest accepted request was *sent*. A lease must count from then,
+// because a late answer to an old request proves nothing about the present.
 type contacts struct {
 	mu   sync.Mutex
 	term uint64

@@ -113,9 +113,8 @@ func newSnapWriter(fsys vfs.FS, path string) (*snapWriter, error) {
 	return w, nil
 }
 
-// snapPiece is what of a snapshot goes to the disk at once: a large state must not be left to the fsync,
-// since all nodes take their snapshots at about the same time, and would take the leader for dead while the
-// fsyncs of its log wait.
+// snapPiece is the number of snapshot bytes sent to the disk at once. A single fsync of a large state would delay
+// the log's fsyncs, and the leader would look dead. All nodes take their snapshots at about the same time.
 const snapPiece = 256 << 10
 
 func (w *snapWriter) Write(p []byte) (int, error) {

@@ -47,8 +47,8 @@ func NewFloor(log *hraft.LogStore, sm State, snaps *Store, logger *slog.Logger) 
 	return k
 }
 
-// floorPin holds the floor for one transfer: from Open of a snapshot until the receiver's log has reached
-// what ours ended with then.
+// floorPin holds the floor for one transfer. It lasts from Open until the receiver has all entries that this node
+// had at that moment.
 type floorPin struct {
 	keeper   *Floor
 	label    uint64

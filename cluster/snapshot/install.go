@@ -85,7 +85,7 @@ func RestoreState(sm State, data io.Reader) error {
 	return nil
 }
 
-// installed removes what the installed snapshot replaces and moves the marker on.
+// installed removes the data replaced by the installed snapshot, and advances the marker.
 func (s *Store) installed(marker *Marker, until uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

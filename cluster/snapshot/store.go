@@ -334,7 +334,7 @@ func (s *Store) Create(version raft.SnapshotVersion, index, term uint64, conf ra
 	}, nil
 }
 
-// forwardLocked refuses a local snapshot that is not newer than what is here, or was begun before an
+// forwardLocked refuses a local snapshot if it is no newer than the stored ones, or was begun before an
 // installation.
 func (s *Store) forwardLocked(m *Meta, gen uint64) error {
 	if gen != s.mu.gen || len(s.mu.snaps) > 0 && s.mu.snaps[0].StateIndex >= m.StateIndex {

@@ -81,8 +81,7 @@ type node struct {
 	before map[int64][]byte
 	synced int64
 
-	// Folder. durable is what entries were at the last SyncDir; pending are
-	// the changes since, in order.
+	// For a directory: durable has the entries as of the last SyncDir, and pending has the later changes, in order.
 	entries map[string]*node
 	durable map[string]*node
 	pending []change
