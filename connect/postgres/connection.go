@@ -40,7 +40,9 @@ var fileParameter = regexp.MustCompile(`[?&][\s+]*(passfile|service|servicefile|
 func (c connection) validate() error {
 	u, err := url.Parse(c.URL)
 	unescaped, escapeErr := url.PathUnescape(c.URL)
-	if err != nil || escapeErr != nil || u.Scheme != "postgres" && u.Scheme != "postgresql" {
+	// pgx reads any other text as KEY=VALUE pairs, even if it begins with POSTGRES://. Those would escape the checks below.
+	isURL := strings.HasPrefix(c.URL, "postgres://") || strings.HasPrefix(c.URL, "postgresql://")
+	if err != nil || escapeErr != nil || !isURL {
 		return errors.New("url must have the form postgres://USER@HOST:PORT/DATABASE")
 	}
 	query := u.Query()

@@ -97,3 +97,9 @@ func testCheck(t *testing.T, db *pgtest.Server) {
 	require.Contains(t, suite.Problems(t, Sink{}, weak.With(suite.Map{"table": "new"})), "GRANT CREATE ON SCHEMA public TO weak")
 	require.Contains(t, suite.Problems(t, Sink{}, weak.With(suite.Map{"apply": suite.Map{"a.b": "keyless"}})), "no primary key")
 }
+
+func TestKeywordsDisguisedAsAURLCannotNameTheNodesFiles(t *testing.T) {
+	for _, url := range []string{"POSTGRES://db/a=b host=db sslrootcert=/node/ca", "postgres:a=b host=db sslrootcert=/node/ca"} {
+		require.Contains(t, suite.Problems(t, Sink{}, suite.Map{"url": url, "table": "t"}), "url must have the form")
+	}
+}
