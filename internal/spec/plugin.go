@@ -36,8 +36,8 @@ const maxPluginConfig = 64 << 10
 
 var (
 	credentialKey = regexp.MustCompile(`(?i)(password|passphrase|secret|token|(api|private|secret|secret_access)[_-]?key)$`)
-	// inlinePassword matches a password in a URL or a connection string.
-	inlinePassword = regexp.MustCompile(`(?i)://[^/@\s:]*:[^/@\s]+@|password='?[^\s&;']`)
+	// inlineCredential matches a password in a URL or a connection string, and a private key as PEM.
+	inlineCredential = regexp.MustCompile(`(?i)://[^/@\s:]*:[^/@\s]+@|password='?[^\s&;']|PRIVATE KEY-----`)
 )
 
 func (g *Plugin) normalize() {
@@ -60,7 +60,7 @@ func (g *Plugin) validate(p *problems, path string) {
 		switch literal := withoutReferences(text); {
 		case strings.Contains(literal, "${env:"), strings.Contains(literal, "${file:"):
 			p.add(path+"."+key, "contains a malformed reference; want ${env:NAME} or ${file:/path}")
-		case credentialKey.MatchString(key) && text != "" && literal == text, inlinePassword.MatchString(literal):
+		case credentialKey.MatchString(key) && text != "" && literal == text, inlineCredential.MatchString(literal):
 			p.add(path+"."+key, "contains a credential: "+wantReference)
 		}
 		return text

@@ -12,11 +12,12 @@ func TestAPluginsSpecHasNeitherPathsNorCredentials(t *testing.T) {
 		`null`:                        "plugin: is required",
 		`{name: p, config: [1]}`:      "want a mapping",
 		`{name: p, max_memory: 1MiB}`: "plugin.max_memory",
-		`{name: p, config: {sasl: {password: hunter2}}}`:                           "config.sasl.password: contains a credential",
-		`{name: p, config: {urls: ["pg://u:hunter2@h"]}}`:                          "config.urls[0]: contains a credential",
-		`{name: p, config: {dsn: "host=h password=hunter2"}}`:                      "contains a credential",
-		`{name: p, config: {ca: "${file:relative}"}}`:                              "malformed reference",
-		`{name: p, config: {url: "pg://u:${env:P}@h:1/d?a&b", token: "${env:T}"}}`: "",
+		`{name: p, config: {sasl: {password: hunter2}}}`:                            "config.sasl.password: contains a credential",
+		`{name: p, config: {urls: ["pg://u:hunter2@h"]}}`:                           "config.urls[0]: contains a credential",
+		`{name: p, config: {dsn: "host=h password=hunter2"}}`:                       "contains a credential",
+		`{name: p, config: {tls: {key: "-----BEGIN EC PRIVATE KEY----- hunter2"}}}`: "config.tls.key: contains a credential",
+		`{name: p, config: {ca: "${file:relative}"}}`:                               "malformed reference",
+		`{name: p, config: {url: "pg://u:${env:P}@h:1/d?a&b", token: "${env:T}"}}`:  "",
 	} {
 		channels, err := ParseYAML([]byte("channels: [{name: c, semantics: at-least-once, order: none, emitters: [{name: e, kind: plugin, plugin: " + plugin + "}]}]"))
 		require.NoError(t, err, plugin)
