@@ -19,7 +19,7 @@ const (
 	maxRecords = 2000
 	// askedBytes is the max_bytes of a Read. A plugin counts roughly, so only batchBytes is enforced.
 	askedBytes = 1 << 20
-	// batchBytes bounds a batch without the data of its largest record.
+	// batchBytes bounds a batch without its largest record. That record's oversized attributes are not stored.
 	batchBytes = 3 << 20
 	// recordBytes bounds the data of one event. A larger record is kept in several poison events.
 	recordBytes = 4 << 20
@@ -71,16 +71,12 @@ func newBatch(req *pluginv1.ReadRequest, answer *pluginv1.SourceBatch, limits ev
 }
 
 func checkBounds(req *pluginv1.ReadRequest, answer *pluginv1.SourceBatch, size int) error {
-	largest := 0
-	for _, r := range answer.Records {
-		largest = max(largest, len(r.GetEvent().GetData()))
-	}
 	switch {
 	case len(answer.Records) > int(req.MaxRecords):
 		return fmt.Errorf("%d records, but max_records is %d", len(answer.Records), req.MaxRecords)
 	case len(answer.Checkpoint) > command.MaxCheckpointBytes:
 		return fmt.Errorf("a checkpoint of %d bytes, more than %d", len(answer.Checkpoint), command.MaxCheckpointBytes)
-	case size-largest > batchBytes:
+	case size > batchBytes && size-largest(answer.Records) > batchBytes:
 		return fmt.Errorf("a batch of %d bytes, but max_bytes is %d", size, req.MaxBytes)
 	}
 	for _, o := range answer.Offsets {
@@ -89,6 +85,14 @@ func checkBounds(req *pluginv1.ReadRequest, answer *pluginv1.SourceBatch, size i
 		}
 	}
 	return nil
+}
+
+// largest includes the attributes, because a producer of the other system chooses a record's key and headers too.
+func largest(records []*pluginv1.Record) (bytes int) {
+	for _, r := range records {
+		bytes = max(bytes, proto.Size(r))
+	}
+	return bytes
 }
 
 // contentTypes has the default content type of each kind of data, because the content type decides the stored kind.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strconv"
 	"sync"
@@ -242,6 +243,18 @@ func TestRecordLargerThanACommandIsKeptInParts(t *testing.T) {
 		}
 		require.True(r.t, bytes.Equal(r.data, joined))
 	})
+}
+
+func TestRecordWithAHugeKeyIsPoisonAndDoesNotStopTheSource(t *testing.T) {
+	limits := event.Limits{}.WithDefaults()
+	key := &pluginv1.Extension{Name: event.ExtensionKey, Value: string(bytes.Repeat([]byte("k"), 2*batchBytes))}
+	record := &pluginv1.Event{Id: "1", Source: "/s", Type: "t", Data: []byte("raw"), Extensions: []*pluginv1.Extension{key}}
+	b, err := newBatch(readRequest(limits), batchOf(record), limits)
+	require.NoError(t, err)
+	require.Equal(t, "raw", string(b.events[0].Data))
+	kept := fmt.Sprint(b.events[0].Extensions)
+	require.Less(t, len(kept), event.MaxAttributeBytes)
+	require.Contains(t, kept, event.ExtensionInvalid)
 }
 
 func TestNonsenseFromAPluginIsRefused(t *testing.T) {
