@@ -240,6 +240,23 @@ func TestJobRetriesOnlyTheEventsThatMayStillSucceed(t *testing.T) {
 	})
 }
 
+func TestEventsThatASinkHeldBackDoNotOvertakeTheRefusedOne(t *testing.T) {
+	inVirtualTime(t, spec.OrderTotal, 3, func(t *testing.T, h *harness) {
+		h.finished(3, delivery.Dead, 503)
+		h.answer = func(*emit.Compaction) emit.Result {
+			if h.attempts > 1 {
+				return emit.Result{OK: true}
+			}
+			return emit.Result{Class: delivery.ClassTransient, Failures: map[uint64]sink.Failure{
+				2: {Class: delivery.ClassPermanent}, 3: {Class: delivery.ClassTransient},
+			}}
+		}
+		h.start(command.JobStart{}, "e")
+		h.finish(1, 2, 0, 0)
+		require.Equal(t, []uint64{1}, h.seqs())
+	})
+}
+
 func TestRetryAtTheCursorGoesBeforeLaterBatches(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(500, delivery.Dead, 503)

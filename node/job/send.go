@@ -78,12 +78,15 @@ func (s *sender) send(ctx context.Context, st *step) bool {
 // the batch.
 func (s *sender) settle(st *step, res emit.Result, last bool) {
 	var rest []emit.Delivery
+	parks := s.cfg.OnKeyFailure == "park" && len(emit.LaneKeys(s.cfg.Order, st.batch.Deliveries)) > 0
 	for run, res := range res.Runs(st.batch.Deliveries) {
 		switch {
 		case res.OK:
 			s.succeed(st, run)
 		case last, res.Class == delivery.ClassPermanent, res.Class == delivery.ClassPoison:
 			st.fail(run, res)
+			// The sink has held back the later events. A retry would let them overtake the refused one.
+			last = last || parks && res.Class == delivery.ClassPermanent
 		default:
 			rest = append(rest, run...)
 		}
