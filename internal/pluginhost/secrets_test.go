@@ -1,0 +1,26 @@
+package pluginhost
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/spec"
+	"penstock/plugin"
+)
+
+type secretsByReference map[string]string
+
+func (s secretsByReference) Read(_ context.Context, ref string) (string, error) { return s[ref], nil }
+
+func TestSecretsAreHiddenWhenQuotedOrWhenOneBeginsWithAnother(t *testing.T) {
+	secrets := secretsByReference{"${env:A}": "shop", "${env:B}": "shop-hunter2", "${env:C}": `hun"ter\2`}
+	g := spec.Plugin{Config: spec.RawJSON(`{"a": "${env:A}", "b": "${env:B}", "c": "${env:C}"}`)}
+	_, hide, err := configure(t.Context(), g, &plugin.Instance{}, secrets)
+	require.NoError(t, err)
+	for ref, value := range secrets {
+		require.Equal(t, fmt.Sprintf("%s %[1]q", ref), hide.Replace(fmt.Sprintf("%s %[1]q", value)))
+	}
+}
