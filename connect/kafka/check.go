@@ -23,7 +23,10 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 		for _, topic := range cfg.Topics {
 			findings = append(findings, plugin.Checked("topic "+topic, checkTopic(ctx, client, topic, kmsg.ACLOperationRead)))
 		}
-		_, err := fetchLayout(ctx, client, cfg.Topics)
+		l, err := fetchLayout(ctx, client, cfg.Topics)
+		if err == nil {
+			err = l.incomplete()
+		}
 		return append(findings, plugin.Checked("offsets of all partitions", err))
 	})
 }

@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -28,33 +31,55 @@ type layout struct {
 	// something only together with both.
 	uris       map[string]string
 	partitions map[partition]bounds
+	// unavailable has the other partitions, such as those without a leader.
+	unavailable map[partition]error
 }
 
+// fetchLayout fails if a topic is missing, or if no partition is available.
 func fetchLayout(ctx context.Context, client *kgo.Client, topics []string) (*layout, error) {
 	admin := kadm.NewClient(client)
 	meta, err := admin.Metadata(ctx, topics...)
 	if err != nil {
 		return nil, fmt.Errorf("read metadata: %w", err)
 	}
-	l := &layout{uris: map[string]string{}, partitions: map[partition]bounds{}}
+	l := &layout{uris: map[string]string{}, partitions: map[partition]bounds{}, unavailable: map[partition]error{}}
 	for name, t := range meta.Topics {
 		if t.Err != nil {
 			return nil, fmt.Errorf("topic %s: %w", name, t.Err)
 		}
 		l.uris[name] = fmt.Sprintf("kafka://%s/%s/%x", url.PathEscape(meta.Cluster), name, t.ID[:])
 	}
-	starts, err := admin.ListStartOffsets(ctx, topics...)
-	if err = cmp.Or(err, starts.Error()); err != nil {
-		return nil, fmt.Errorf("list start offsets: %w", err)
-	}
-	ends, err := admin.ListCommittedOffsets(ctx, topics...)
-	if err = cmp.Or(err, ends.Error()); err != nil {
-		return nil, fmt.Errorf("list end offsets: %w", err)
-	}
-	starts.Each(func(start kadm.ListedOffset) {
-		if end, ok := ends.Lookup(start.Topic, start.Partition); ok {
-			l.partitions[partition{start.Topic, start.Partition}] = bounds{start.Offset, end.Offset}
+	starts, startsErr := admin.ListStartOffsets(ctx, topics...)
+	ends, endsErr := admin.ListCommittedOffsets(ctx, topics...)
+	meta.Topics.EachPartition(func(d kadm.PartitionDetail) {
+		p := partition{d.Topic, d.Partition}
+		start, startErr := offsetOf(p, starts, startsErr)
+		end, endErr := offsetOf(p, ends, endsErr)
+		if err := cmp.Or(startErr, endErr); err != nil {
+			l.unavailable[p] = fmt.Errorf("list the offsets of partition %v: %w", p, cmp.Or(d.Err, err))
+			return
 		}
+		l.partitions[p] = bounds{start, end}
 	})
+	if err := l.incomplete(); err != nil && len(l.partitions) == 0 {
+		return nil, err
+	}
 	return l, nil
+}
+
+// offsetOf looks p up in the result of a request that may have failed for some brokers.
+func offsetOf(p partition, listed kadm.ListedOffsets, failure error) (int64, error) {
+	if o, ok := listed.Lookup(p.topic, p.number); ok {
+		return o.Offset, o.Err
+	}
+	return 0, cmp.Or(failure, error(kerr.UnknownTopicOrPartition))
+}
+
+// incomplete returns the error of the first unavailable partition, or nil.
+func (l *layout) incomplete() error {
+	if len(l.unavailable) == 0 {
+		return nil
+	}
+	byName := func(a, b partition) int { return cmp.Compare(a.String(), b.String()) }
+	return l.unavailable[slices.MinFunc(slices.Collect(maps.Keys(l.unavailable)), byName)]
 }

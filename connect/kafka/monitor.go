@@ -19,11 +19,14 @@ var monitorEvery = 5 * time.Second
 // monitor finds new partitions and unreachable brokers, and publishes the source's progress. It has its own
 // goroutine, because the lag matters most while the node calls no Read.
 type monitor struct {
-	client     *kgo.Client
-	cfg        sourceConfig
-	cancel     context.CancelFunc
-	running    sync.WaitGroup
-	groupFails bool // owned by run
+	client  *kgo.Client
+	cfg     sourceConfig
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	// run owns these.
+	groupFails  bool
+	unavailable int
 
 	mu     sync.Mutex
 	acked  map[string]int64 // by partition name
@@ -41,6 +44,7 @@ func startMonitor(client *kgo.Client, cfg sourceConfig, l *layout, committed map
 func (m *monitor) run(ctx context.Context, l *layout) {
 	for {
 		if l != nil {
+			m.reportUnavailable(l)
 			m.publish(ctx, l)
 		}
 		select {
@@ -53,6 +57,18 @@ func (m *monitor) run(ctx context.Context, l *layout) {
 		m.mu.Lock()
 		m.layout, m.err = l, err
 		m.mu.Unlock()
+	}
+}
+
+func (m *monitor) reportUnavailable(l *layout) {
+	before := m.unavailable
+	m.unavailable = len(l.unavailable)
+	plugin.SetGauge("partitions_unavailable", float64(m.unavailable))
+	switch {
+	case m.unavailable > before:
+		slog.Warn("partitions are unavailable; reading the others", "partitions", m.unavailable, "error", l.incomplete())
+	case m.unavailable == 0 && before > 0:
+		slog.Info("all partitions are available again")
 	}
 }
 

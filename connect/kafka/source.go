@@ -130,8 +130,13 @@ func newSource(req *plugin.OpenSourceRequest) (s *source, err error) {
 }
 
 // assign begins to consume the partitions that are new in l. Their first offsets go into the next batch, because
-// "latest" would otherwise mean a later place after a restart.
+// "latest" would otherwise mean a later place after a restart. An unavailable partition waits for a later layout.
 func (s *source) assign(l *layout) error {
+	for p, err := range l.unavailable {
+		if s.cfg.Start == "latest" && !s.begun[p.topic] { // it would later count as new, and be read from its start
+			return err
+		}
+	}
 	for topic, uri := range l.uris {
 		switch before, ok := s.checkpoint.URIs[topic]; {
 		case !ok:

@@ -102,3 +102,13 @@ func TestSinkPassesTheFaultSuite(t *testing.T) {
 		},
 	}.Run(t)
 }
+
+func TestKafkaConformsToTheProtocol(t *testing.T) {
+	systems.Only(t)
+	b := startBrokers(t)
+	for p := range int32(3) {
+		b.produce(p, "1", "2", "3", "4")
+	}
+	suite.Conform(t, "kafka", "source", b.sourceConfig())
+	suite.Conform(t, "kafka", "sink", b.sinkConfig())
+}
