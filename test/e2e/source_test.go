@@ -21,8 +21,12 @@ type counting struct {
 
 func startCounting(t *testing.T, opts options) counting {
 	opts.env = append(opts.env, counterEnv(t)...)
+	return declareCounting(t, startGroup(t, opts))
+}
+
+func declareCounting(t *testing.T, g *group) counting {
 	upstream := t.TempDir()
-	c := counting{startGroup(t, opts), upstream}
+	c := counting{g, upstream}
 	spec := channelSpec("numbers", `"key_from":["/k"],`+counterSource(upstream), fileEmitter("out", "out", ""))
 	eventually(t, time.Minute, "the channel", func() error {
 		_, err := c.client().PutChannel(t.Context(), "numbers", spec, client.PutOptions{})
@@ -115,4 +119,24 @@ func TestSourceLosesAndRepeatsNothingWhenPluginOwnerAndLeaderAreKilled(t *testin
 	frozen.signal(syscall.SIGCONT)
 	c.flowing()
 	c.verify()
+}
+
+func TestSourceRunsAndReportsThroughEveryNodeWithTokens(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g, k := startGuarded(t, options{env: counterEnv(t)}, oneOfEach)
+	c := declareCounting(t, g)
+	c.flowing()
+	for _, p := range g.nodes {
+		eventually(t, time.Minute, "the owner's report through "+p.id, func() error {
+			all, err := p.clientAs(k.tokens["viewer"]).Sources(t.Context(), "numbers")
+			if err != nil || all[0].State != "running" {
+				return fmt.Errorf("sources %+v, error %v", all, err)
+			}
+			return nil
+		})
+		p.expect(403, k.tokens["producer"], "GET", "/v1/channels/numbers/sources", "")
+	}
+	g.follower().expect(200, k.tokens["operator"], "POST", "/v1/sources/numbers/in/pause", "")
+	c.await("the pause", func(s client.Source) bool { return s.State == "paused" })
 }
