@@ -106,17 +106,30 @@ func (l *locations) lowest() uint64 {
 	return l.order[0]
 }
 
-func (s *state) addCarried(c *channel, r *carriedRun) {
+// replace puts runs in the place of c.runs[from:to]. If the list shrinks, it moves the shorter side, because a filter
+// can leave a million runs and deliveries remove them from the front.
+func (c *carried) replace(from, to int, runs []*carriedRun) {
+	gap := to - from - len(runs)
+	if gap <= 0 || from >= len(c.runs)-to {
+		c.runs = slices.Replace(c.runs, from, to, runs...)
+		return
+	}
+	copy(c.runs[from+gap:], runs)
+	copy(c.runs[gap:], c.runs[:from])
+	clear(c.runs[:gap])
+	c.runs = c.runs[gap:]
+}
+
+// countCarried accounts for a run that enters the channel's list.
+func (s *state) countCarried(c *channel, r *carriedRun) {
 	r.row = rowKey(tableCarried, c.index, r.first)
-	c.carried.runs = slices.Insert(c.carried.runs, c.carried.from(r.first), r)
 	c.carried.count(r)
 	s.locations.add(r)
 	s.mark(r.row)
 }
 
-func (s *state) removeCarried(c *channel, i int) {
-	r := c.carried.runs[i]
-	c.carried.runs = slices.Delete(c.carried.runs, i, i+1)
+// uncountCarried accounts for a run that leaves the channel's list.
+func (s *state) uncountCarried(c *channel, r *carriedRun) {
 	c.carried.bytes, c.carried.events = c.carried.bytes-r.bytes, c.carried.events-r.count
 	s.locations.remove(r)
 	s.mark(r.row)
@@ -143,14 +156,18 @@ func (s *state) applyCarry(at *entryState, c command.Carry) command.PlainResult 
 	if s.locations.spans+len(c.Spans) > MaxCarriedSpans {
 		return command.PlainResult{Status: command.TooMany, Message: "carried events"}
 	}
+	runs := []*carriedRun{{first: c.First, count: n, spans: slices.Clone(c.Spans), location: at.index, bytes: uint64(b.PayloadBytes())}}
+	from := ch.carried.from(c.First)
+	to := from
 	if old != nil {
-		s.removeCarried(ch, ch.carried.from(c.First))
-		s.keepPart(ch, old, old.first, c.First-1)
-		s.keepPart(ch, old, last+1, old.last())
+		s.uncountCarried(ch, old)
+		runs = slices.Concat(ch.neededPart(old, old.first, c.First-1), runs, ch.neededPart(old, last+1, old.last()))
+		to++
 	}
-	s.addCarried(ch, &carriedRun{
-		first: c.First, count: n, spans: slices.Clone(c.Spans), location: at.index, bytes: uint64(b.PayloadBytes()),
-	})
+	for _, r := range runs {
+		s.countCarried(ch, r)
+	}
+	ch.carried.replace(from, to, runs)
 	s.weight += int64(len(c.Spans)) * 32
 	for _, e := range ch.emitters {
 		s.moveNeed(e)
@@ -171,25 +188,29 @@ func (c *channel) checkLocation(x *command.Carry, last uint64) (old *carriedRun,
 	return nil, x.Old == 0 && before && after
 }
 
-// keepPart keeps lo..hi of a split run, if it is still needed.
-func (s *state) keepPart(c *channel, r *carriedRun, lo, hi uint64) {
+// neededPart returns lo..hi of a split run as one run, or none if it is no longer needed.
+func (c *channel) neededPart(r *carriedRun, lo, hi uint64) []*carriedRun {
 	if lo > hi || !c.needs(lo, hi) {
-		return
+		return nil
 	}
 	n := hi - lo + 1
-	s.addCarried(c, &carriedRun{
-		first: lo, count: n, spans: r.part(lo, hi), location: r.location, bytes: r.bytes * n / r.count,
-	})
+	return []*carriedRun{{first: lo, count: n, spans: r.part(lo, hi), location: r.location, bytes: r.bytes * n / r.count}}
 }
 
 // dropCarried removes the runs overlapping first..last that are no longer needed.
 func (s *state) dropCarried(c *channel, first, last uint64) {
-	for i := c.carried.from(first); i < len(c.carried.runs) && c.carried.runs[i].first <= last; {
-		if r := c.carried.runs[i]; c.needs(r.first, r.last()) {
-			i++
+	var kept []*carriedRun
+	from := c.carried.from(first)
+	to := from
+	for ; to < len(c.carried.runs) && c.carried.runs[to].first <= last; to++ {
+		if r := c.carried.runs[to]; c.needs(r.first, r.last()) {
+			kept = append(kept, r)
 		} else {
-			s.removeCarried(c, i)
+			s.uncountCarried(c, r)
 		}
+	}
+	if len(kept) < to-from {
+		c.carried.replace(from, to, kept)
 	}
 }
 
@@ -282,10 +303,24 @@ func (e *emitter) unneededAfter(seq uint64) uint64 {
 	if e.sparse() {
 		return e.nextNeeded(seq+1, e.ch.seq) - 1
 	}
-	if r, ok := e.compactions.find(seq + 1); ok && e.hasAll(r.First, r.Last) {
-		return r.Last
+	if next, ok := e.pendingCompaction(seq+1, e.cut); ok {
+		return max(seq, next.First-1)
 	}
-	return seq
+	return max(seq, e.cut)
+}
+
+// pendingCompaction returns the first closed compaction that overlaps first..last and is not fully resolved. It jumps
+// over the others, because millions may follow a stuck one.
+func (e *emitter) pendingCompaction(first, last uint64) (Compaction, bool) {
+	end, ok := e.compactions.find(min(last, e.cut))
+	if !ok || first > last {
+		return Compaction{}, false
+	}
+	seq := e.nextUnresolved(e.compactionStart(first), end.Last)
+	if seq > end.Last {
+		return Compaction{}, false
+	}
+	return e.compactions.find(seq)
 }
 
 func (c *channel) appendCarried(dst []byte, first uint64) ([]byte, bool) {

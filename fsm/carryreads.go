@@ -210,9 +210,9 @@ func (e *emitter) neededRanges(all []seqRange, first, last uint64, limit int) []
 			seq = e.nextNeeded(seq+1, end)
 		}
 	} else if begin := max(first, e.low); begin <= last {
-		e.compactions.each(begin, func(r Compaction) bool {
-			return r.First <= last && (e.hasAll(r.First, r.Last) || g.add(r.First, r.Last))
-		})
+		for r, ok := e.pendingCompaction(begin, last); ok && g.add(r.First, r.Last); {
+			r, ok = e.pendingCompaction(r.Last+1, last)
+		}
 	}
 	if last > e.cut {
 		g.add(e.cut+1, last)

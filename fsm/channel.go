@@ -256,9 +256,10 @@ func (s *state) markChannel(c *channel) {
 	for _, o := range c.offsets {
 		s.mark(o.row)
 	}
-	for len(c.carried.runs) > 0 {
-		s.removeCarried(c, len(c.carried.runs)-1)
+	for _, r := range c.carried.runs {
+		s.uncountCarried(c, r)
 	}
+	c.carried.runs = nil
 }
 
 // mergeOffset commits a source offset (I7: it never goes down). The caller has checked the bound on partitions.

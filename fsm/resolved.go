@@ -143,6 +143,12 @@ func (s *state) absorb(e *emitter) {
 		if b == nil {
 			return
 		}
+		if b.full() { // then seq is its first
+			r.count, r.low = r.count-blockBits, r.low+blockBits
+			s.mark(b.row)
+			delete(r.blocks, seq/blockBits)
+			continue
+		}
 		word := &b.words[seq%blockBits/64]
 		run := uint64(bits.TrailingZeros64(^(*word >> (seq % 64)))) // 64 at most: then the word is full, and seq its first
 		if run == 0 {
@@ -166,6 +172,15 @@ func (b *block) empty() bool {
 	return all == 0
 }
 
+func (b *block) full() bool {
+	for _, w := range &b.words {
+		if ^w != 0 {
+			return false
+		}
+	}
+	return true
+}
+
 func (b *block) ones() (n uint64) {
 	for _, w := range b.words {
 		n += uint64(bits.OnesCount64(w))
@@ -185,6 +200,12 @@ func (r *resolvedSet) word(seq uint64) uint64 {
 // nextUnresolved returns the first unresolved delivery in first..last, or last+1.
 func (r *resolvedSet) nextUnresolved(first, last uint64) uint64 {
 	for seq := max(first, r.low+1); seq <= last; {
+		if seq%blockBits == 0 {
+			if b := r.blocks[seq/blockBits]; b != nil && b.full() {
+				seq += blockBits
+				continue
+			}
+		}
 		run := bits.TrailingZeros64(^r.word(seq))
 		if run == 0 {
 			return seq

@@ -1,0 +1,144 @@
+package fsm
+
+import (
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"penstock/delivery"
+	"penstock/event"
+	"penstock/fsm/command"
+)
+
+// behindStuck returns an emitter with n single events, of which only the first is pending.
+func behindStuck(t require.TestingT, n uint64) (*routed, *emitter, []event.Position) {
+	r := newRouted(t, 1, "")
+	at := positions(r.accept(1).Index, 0, 1)
+	e := r.m.mu.emitter(r.info.EmitterRef)
+	e.ch.seq = n
+	r.m.mu.gatherSingles(e, n-1)
+	require.Equal(t, command.OK, r.deliver(2, n))
+	return r, e, at
+}
+
+// Each of these steps holds the state's lock, so it delays every acknowledgement.
+func BenchmarkAFullWindowBehindAStuckEvent(b *testing.B) {
+	for name, step := range map[string]func(*routed, []event.Position){
+		"next":   func(r *routed, _ []event.Position) { r.m.Compactions(r.info.EmitterRef, 2, 1) },
+		"needed": func(r *routed, _ []event.Position) { r.m.NeededBelow(r.index, 10) },
+		"carry":  func(r *routed, at []event.Position) { r.carry(r.carryOf("c", 1, 1, 0, at)) },
+		"free":   func(r *routed, _ []event.Position) { r.deliver(1, 1) },
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				b.StopTimer()
+				r, _, at := behindStuck(b, wideWindow)
+				b.StartTimer()
+				step(r, at)
+			}
+		})
+	}
+}
+
+func BenchmarkRemovingAnEmitterWithManyCarriedRuns(b *testing.B) {
+	const runs = 100_000
+	for b.Loop() {
+		b.StopTimer()
+		r := newRouted(b, 1, "")
+		var at []event.Position
+		for len(at) < runs {
+			at = append(at, positions(r.accept(1000).Index, 0, 1000)...)
+		}
+		carry := r.carryOf("c", 1, 1, 0, at)
+		for i := range at {
+			carry.First, carry.Spans[0].Position = uint64(i+1), at[i]
+			r.m.mu.applyCarry(&entryState{index: r.index}, carry)
+		}
+		empty := channelOf("c")
+		b.StartTimer()
+		r.putWith(command.ChannelPut{Spec: empty.Canonical(), Discard: true})
+	}
+}
+
+func TestJumpsOverWholeBlocksMissNoPendingEvent(t *testing.T) {
+	const last = 6 * blockBits
+	nearEdge := rapid.Custom(func(t *rapid.T) uint64 {
+		return rapid.Uint64Range(1, 5).Draw(t, "block")*blockBits - 2 + rapid.Uint64Range(0, 70).Draw(t, "offset")
+	})
+	rapid.Check(t, func(t *rapid.T) {
+		pending := nearEdge.Draw(t, "pending")
+		r, e, at := behindStuck(t, pending-1)
+		r.m.mu.gatherSingles(e, last-e.cut)
+		e.ch.seq = last
+		r.deliver(pending+1, last)
+		require.Equal(t, []seqRange{{1, 1}, {pending, pending}}, e.ch.neededRanges(1, last, 10))
+		require.Equal(t, command.OK, r.carry(r.carryOf("c", 1, 1, 0, at)))
+		require.Equal(t, pending-1, e.held)
+		r.reopen()
+		r.deliver(1, 1)
+		require.Equal(t, []uint64{pending - 1, 1}, []uint64{e.low, e.pending()})
+		require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
+	})
+}
+
+func TestReplacingCarriedRunsKeepsTheirOrder(t *testing.T) {
+	runs := rapid.SliceOf(rapid.Map(rapid.Uint64(), func(n uint64) *carriedRun { return &carriedRun{first: n} }))
+	rapid.Check(t, func(t *rapid.T) {
+		c, with := carried{runs: runs.Draw(t, "runs")}, runs.Draw(t, "with")
+		from := rapid.IntRange(0, len(c.runs)).Draw(t, "from")
+		to := rapid.IntRange(from, len(c.runs)).Draw(t, "to")
+		want := slices.Concat(c.runs[:from], with, c.runs[to:])
+		c.replace(from, to, with)
+		require.True(t, slices.Equal(want, c.runs))
+	})
+}
+
+// deliveryRows returns a state with a routing row, a wait, a timed pause, a job and a drained emitter.
+func deliveryRows(t *testing.T) *Machine {
+	r := newRouted(t, 1, "")
+	r.spec.Draining = true
+	r.setFilter("")
+	r.accept(1)
+	r.apply(command.Tick{})
+	r.spec.Draining, r.spec.Types = false, []string{"order.*"}
+	r.setFilter("old")
+	r.info = r.own(r.emitter("c", 0))
+	ref, at := r.info.EmitterRef, positions(r.accept(5).Index, 0, 5)
+	r.setFilter("new")
+	r.apply(command.Verdicts{Node: "n1", Items: []command.VerdictRange{
+		{EmitterRef: ref, Epoch: r.info.Epoch, First: 2, Last: 5, Selected: []uint64{2, 3, 5}, TooCostly: []uint64{5}},
+	}})
+	r.report(r.info,
+		command.Outcome{First: 2, Last: 2, Kind: delivery.Dead, Positions: at[:1]},
+		command.Outcome{First: 3, Last: 3, Kind: delivery.Failed, Attempts: 1, At: r.stamp, Wait: command.Wait{RetryAfter: second, Head: at[1]}})
+	job := command.JobStart{ID: [16]byte{1}, EmitterRef: ref, Target: ref.EmitterIndex}
+	r.apply(command.AuditIntent{ID: job.ID, Actor: "ops"}, job, command.EmitterPause{EmitterRef: ref, Paused: true})
+	return r.m
+}
+
+func TestGoldenSnapshotWithRoutingWaitsAndJobsRestoresForEver(t *testing.T) {
+	const path = "testdata/format/v1/snapshot-routing.bin"
+	live := deliveryRows(t)
+	b, err := os.ReadFile(path)
+	if os.IsNotExist(err) && *update {
+		b = snapshotOf(t, live)
+		err = os.WriteFile(path, b, 0o644)
+	}
+	require.NoError(t, err)
+	m, err := readSnapshotMachine(b)
+	require.NoError(t, err)
+	require.Equal(t, b, snapshotOf(t, m))
+
+	e, want := m.mu.names["c"].emitters[0], live.mu.names["c"].emitters[0]
+	require.Equal(t, want.routing, e.routing)
+	require.Equal(t, "old", m.Undecided("n1")[0].Selection.Filter)
+	require.Equal(t, []uint64{5}, e.routing.tooCostly)
+	require.Equal(t, want.retries, e.retries)
+	require.EqualValues(t, second, e.retries[3].RetryAfter)
+	require.NotZero(t, e.pausedAt)
+	require.Equal(t, live.Jobs()[0], m.Jobs()[0])
+	require.EqualValues(t, 1, ledgerOf(t, m, "c")[1].Filtered)
+}
