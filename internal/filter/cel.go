@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"cel.dev/cel-go/cel"
+	celast "cel.dev/cel-go/common/ast"
+	"cel.dev/cel-go/common/overloads"
 	"cel.dev/cel-go/common/types"
 	"cel.dev/cel-go/interpreter"
 
@@ -51,11 +53,26 @@ func compileExpression(text string) (*expression, error) {
 	if t := ast.OutputType(); !t.IsExactType(cel.BoolType) && !t.IsExactType(cel.DynType) {
 		return nil, fmt.Errorf("the result is of type %s; want true or false", t)
 	}
+	if err := checkPatterns(ast.NativeRep()); err != nil {
+		return nil, err
+	}
 	program, err := env.Program(ast, cel.CostTracking(sizeCosts{}), cel.CostLimit(MaxCost), cel.EvalOptions(cel.OptOptimize))
 	if err != nil {
 		return nil, fmt.Errorf("prepare the expression: %w", err)
 	}
 	return &expression{program}, nil
+}
+
+// checkPatterns refuses computed patterns. The library would compile them at every call, and charge nothing for it.
+func checkPatterns(ast *celast.AST) error {
+	for _, call := range celast.MatchDescendants(celast.NavigateAST(ast), celast.FunctionMatcher(overloads.Matches)) {
+		args := call.AsCall().Args()
+		if pattern := args[len(args)-1]; pattern.Kind() != celast.LiteralKind {
+			at := ast.SourceInfo().GetStartLocation(pattern.ID())
+			return fmt.Errorf("%d:%d: the pattern of matches must be a literal", at.Line(), at.Column()+1)
+		}
+	}
+	return nil
 }
 
 func (x *expression) evaluate(in *Input) (v Verdict, cost uint64) {

@@ -76,6 +76,8 @@ func TestBadExpressionsAreRefusedWithTheirPosition(t *testing.T) {
 		`event.type`:                    "want true or false",
 		`event.id.matches("(")`:         "invalid matches argument",
 		`event.id.matches("x{1000}")`:   "500",
+		`data.a.matches(data.b)`:        "must be a literal",
+		`matches(data.a, data.b)`:       "must be a literal",
 	} {
 		require.ErrorContains(t, Validate(&spec.Channel{Emitters: []spec.Emitter{{Name: "e", Filter: text}}}), want, text)
 	}
@@ -91,4 +93,12 @@ func TestCallsAreChargedForTheSizeOfTheData(t *testing.T) {
 	} {
 		require.Equal(t, want, verdictOf(t, spec.Selection{Filter: text}, e), text)
 	}
+}
+
+// The library would parse a number again at each use, and charge nothing for its length.
+func TestALongNumberIsParsedOnce(t *testing.T) {
+	long := "1." + strings.Repeat("0", 1000)
+	data, _ := NewInput(order(`{"a":[` + long + `]}`)).parsedData()
+	require.Equal(t, map[string]any{"a": []any{1.0}}, data)
+	require.Equal(t, Match, verdictOf(t, spec.Selection{Filter: `data > 1000`}, order(`1e999`)))
 }

@@ -62,6 +62,29 @@ func (in *Input) parsedData() (any, bool) {
 		d := json.NewDecoder(bytes.NewReader(in.event.Data))
 		d.UseNumber() // as floats, different ids above 2^53 would be equal
 		in.parsed, in.hasData = true, d.Decode(&in.data) == nil
+		in.data = parseNumbers(in.data)
 	}
 	return in.data, in.hasData
+}
+
+// parseNumbers replaces each json.Number in v. The library would parse it again at every use, at no cost. One long
+// number in a loop could then take minutes.
+func parseNumbers(v any) any {
+	switch v := v.(type) {
+	case json.Number:
+		if n, err := v.Int64(); err == nil {
+			return n
+		}
+		f, _ := v.Float64() // infinite if it is out of range
+		return f
+	case []any:
+		for i := range v {
+			v[i] = parseNumbers(v[i])
+		}
+	case map[string]any:
+		for key, item := range v {
+			v[key] = parseNumbers(item)
+		}
+	}
+	return v
 }

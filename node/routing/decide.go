@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"time"
 
 	"penstock/event"
 	"penstock/fsm"
@@ -13,7 +14,7 @@ import (
 )
 
 const (
-	// A chunk ends at either limit. Only one chunk is in memory at a time.
+	// A chunk ends at either limit. A worker holds one chunk at a time.
 	chunkEvents = 2048
 	chunkBytes  = 2 << 20
 	// roundCost ends an emitter's turn, so that an expensive filter falls behind alone.
@@ -73,7 +74,7 @@ func (f *emitterFilter) noteRead(err error) {
 }
 
 // decide returns verdicts for at least the first event, and counts the failed evaluations. events begins at f.First.
-func (f *emitterFilter) decide(events []candidate) (v command.VerdictRange, failures int) {
+func (f *emitterFilter) decide(events []candidate, end time.Time) (v command.VerdictRange, failures int) {
 	v = command.VerdictRange{EmitterRef: f.EmitterRef, Epoch: f.Epoch, First: f.First}
 	var spent uint64
 	for i, c := range events {
@@ -87,7 +88,7 @@ func (f *emitterFilter) decide(events []candidate) (v command.VerdictRange, fail
 		case filter.Failed:
 			failures++
 		}
-		if spent += cost; v.Last == f.Last || spent >= roundCost {
+		if spent += cost; v.Last == f.Last || spent >= roundCost || cost > 0 && time.Until(end) <= 0 {
 			break
 		}
 	}

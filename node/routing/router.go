@@ -4,8 +4,8 @@
 // state machine offers a batch for delivery only after all its events have a verdict. So a batch has the same events
 // at every owner (I6).
 //
-// One goroutine does all the work, in rounds. The emitters of a channel share the parsed events, and all verdicts of
-// a round share one commit. The package has no durable state.
+// One worker decides in rounds, and a second one takes over the slow filters. The emitters of a channel share the
+// parsed events, and all verdicts of a round share one commit. The package has no durable state.
 package routing
 
 import (
@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -48,35 +49,51 @@ type Deps struct {
 	Logger  *slog.Logger
 }
 
-// Router decides the events of this node's emitters. The goroutine of Run owns its state.
-type Router struct {
-	deps     Deps
-	filters  map[delivery.EmitterRef]*emitterFilter
-	failures prometheus.Counter
+// Router decides the events of this node's emitters.
+type Router struct{ fast, slow worker }
+
+// worker evaluates either the slow filters or all others. The goroutine of run owns filters.
+type worker struct {
+	deps      Deps
+	failures  prometheus.Counter
+	slow      *slowFilters
+	takesSlow bool
+	turn      time.Duration // slowTurn, except in tests
+	filters   map[delivery.EmitterRef]*emitterFilter
 }
 
 // New returns a Router that does nothing until Run is called.
 func New(deps Deps) *Router {
-	r := &Router{deps: deps, failures: prometheus.NewCounter(prometheus.CounterOpts{
+	failures := prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "penstock_emit_filter_errors_total",
 		Help: "Evaluations of a filter without a result, for example because a field is missing. The event is filtered.",
-	})}
-	deps.Metrics.MustRegister(r.failures)
+	})
+	deps.Metrics.MustRegister(failures)
+	w := worker{deps: deps, failures: failures, slow: &slowFilters{until: map[delivery.EmitterRef]time.Time{}}, turn: slowTurn}
+	r := &Router{fast: w, slow: w}
+	r.slow.takesSlow = true
 	return r
 }
 
 // Run decides events until ctx ends.
 func (r *Router) Run(ctx context.Context) {
+	var slow sync.WaitGroup
+	defer slow.Wait()
+	slow.Go(func() { r.slow.run(ctx) })
+	r.fast.run(ctx)
+}
+
+func (w *worker) run(ctx context.Context) {
 	failing := false
 	for ctx.Err() == nil {
-		changed := r.deps.Machine.Changed()
-		more, err := r.round(ctx)
+		changed := w.deps.Machine.Changed()
+		more, err := w.round(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
-			r.deps.Logger.Warn("cannot commit the verdicts of filters; retrying", "error", err)
+			w.deps.Logger.Warn("cannot commit the verdicts of filters; retrying", "error", err)
 		}
 		failing = err != nil
 		switch {
-		case failing || len(r.filters) == 0:
+		case failing || len(w.filters) == 0:
 			wait(ctx, idlePause, nil)
 		case !more:
 			wait(ctx, roundPause, nil)
@@ -86,44 +103,61 @@ func (r *Router) Run(ctx context.Context) {
 }
 
 // round decides one chunk of events for each emitter. more reports that an emitter advanced but is still behind.
-func (r *Router) round(ctx context.Context) (more bool, err error) {
+func (w *worker) round(ctx context.Context) (more bool, err error) {
 	var verdicts []command.VerdictRange
-	for _, group := range r.groups() {
-		events, err := readChunk(ctx, r.deps, group)
-		if ctx.Err() != nil {
-			return false, ctx.Err()
-		}
+	for _, group := range w.groups() {
+		events, err := readChunk(ctx, w.deps, group)
 		for _, f := range group {
+			if ctx.Err() != nil {
+				return false, ctx.Err()
+			}
 			f.noteRead(err)
 			if len(events) == 0 {
 				continue
 			}
-			v, failures := f.decide(events)
-			r.failures.Add(float64(failures))
+			v := w.takeTurn(f, events)
 			verdicts, more = append(verdicts, v), more || v.Last < f.Last
 		}
 	}
 	for part := range slices.Chunk(verdicts, rangesPerCommand) {
-		if err := r.commit(ctx, part); err != nil {
+		if err := w.commit(ctx, part); err != nil {
 			return false, err
 		}
 	}
 	return more, nil
 }
 
+// takeTurn lets one filter decide, and marks it if it is slow.
+func (w *worker) takeTurn(f *emitterFilter, events []candidate) command.VerdictRange {
+	end := time.Now().Add(w.turn)
+	v, failures := f.decide(events, end)
+	w.failures.Add(float64(failures))
+	if f.Selection.Filter != "" && time.Until(end) <= 0 {
+		w.slow.add(f.EmitterRef)
+		if !w.takesSlow {
+			f.log.Warn("the filter is slow; it now runs apart from the others")
+		}
+	}
+	return v
+}
+
 // start identifies an event.
 type start struct{ channelIndex, seq uint64 }
 
-// groups updates r.filters, and groups those with work by their first undecided event.
-func (r *Router) groups() map[start][]*emitterFilter {
-	known, groups := r.filters, map[start][]*emitterFilter{}
-	r.filters = make(map[delivery.EmitterRef]*emitterFilter, len(known))
-	for _, u := range r.deps.Machine.Undecided(r.deps.NodeID) {
+// groups updates w.filters, and groups those with work by their first undecided event.
+func (w *worker) groups() map[start][]*emitterFilter {
+	known, groups := w.filters, map[start][]*emitterFilter{}
+	w.filters = make(map[delivery.EmitterRef]*emitterFilter, len(known))
+	slow := w.slow.current()
+	for _, u := range w.deps.Machine.Undecided(w.deps.NodeID) {
+		if _, isSlow := slow[u.EmitterRef]; isSlow != w.takesSlow {
+			continue
+		}
 		f := known[u.EmitterRef]
 		if f == nil || !f.Selection.Equal(u.Selection) {
-			f = newEmitterFilter(u, r.deps.Logger)
+			f = newEmitterFilter(u, w.deps.Logger)
 		}
-		f.Undecided, r.filters[u.EmitterRef] = u, f
+		f.Undecided, w.filters[u.EmitterRef] = u, f
 		if at := (start{u.ChannelIndex, u.First}); u.First <= u.Last {
 			groups[at] = append(groups[at], f)
 		}
@@ -132,10 +166,10 @@ func (r *Router) groups() map[start][]*emitterFilter {
 }
 
 // commit returns once this node has applied the verdicts, so that the next round does not repeat them.
-func (r *Router) commit(ctx context.Context, verdicts []command.VerdictRange) error {
+func (w *worker) commit(ctx context.Context, verdicts []command.VerdictRange) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	answer, err := r.deps.Cluster.Propose(ctx, command.Encode(command.Verdicts{Node: r.deps.NodeID, Items: verdicts}))
+	answer, err := w.deps.Cluster.Propose(ctx, command.Encode(command.Verdicts{Node: w.deps.NodeID, Items: verdicts}))
 	if err != nil {
 		return err
 	}
@@ -147,8 +181,8 @@ func (r *Router) commit(ctx context.Context, verdicts []command.VerdictRange) er
 		return fmt.Errorf("verdicts refused: %v", result.Status)
 	}
 	for ctx.Err() == nil {
-		changed := r.deps.Machine.Changed()
-		if !slices.ContainsFunc(verdicts, r.unapplied) {
+		changed := w.deps.Machine.Changed()
+		if !slices.ContainsFunc(verdicts, w.unapplied) {
 			return nil
 		}
 		wait(ctx, commitTimeout, changed)
@@ -156,8 +190,8 @@ func (r *Router) commit(ctx context.Context, verdicts []command.VerdictRange) er
 	return ctx.Err()
 }
 
-func (r *Router) unapplied(v command.VerdictRange) bool {
-	e, ok := r.deps.Machine.Emitter(v.EmitterRef)
+func (w *worker) unapplied(v command.VerdictRange) bool {
+	e, ok := w.deps.Machine.Emitter(v.EmitterRef)
 	return ok && e.Epoch == v.Epoch && e.DecidedSeq < v.First
 }
 

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
@@ -43,7 +44,8 @@ func setFilters(b *testbed.Bed, filters ...string) {
 }
 
 func runRound(t *testing.T, r *Router) (more bool) {
-	more, err := r.round(t.Context())
+	r.fast.turn = time.Hour
+	more, err := r.fast.round(t.Context())
 	require.NoError(t, err)
 	return more
 }
@@ -101,4 +103,21 @@ func TestAnInvalidEventIsNotFiltered(t *testing.T) {
 	b.Commit(command.Batch{Body: body})
 	runRound(t, r)
 	require.Equal(t, []uint64{2}, b.Machine.ResolvedOf(e.EmitterRef, 1, 2))
+}
+
+func TestASlowFilterLeavesTheRoundsOfTheOthers(t *testing.T) {
+	r, b := routerWith(t, `data.id == "x"`, "")
+	b.Send("c", "a", "b")
+	r.fast.turn = 0
+	_, err := r.fast.round(t.Context())
+	require.NoError(t, err)
+
+	setFilters(b, `data.id == "x"`, "false")
+	b.Send("c", "c")
+	runRound(t, r)
+	require.EqualValues(t, 1, b.Emitter("c", "e0").DecidedSeq)
+	require.EqualValues(t, 3, b.Emitter("c", "e1").DecidedSeq)
+	_, err = r.slow.round(t.Context())
+	require.NoError(t, err)
+	require.Greater(t, b.Emitter("c", "e0").DecidedSeq, uint64(1))
 }
