@@ -25,6 +25,7 @@ import (
 type inboundAPI struct {
 	ingestAPI
 	warnings *rate.Sometimes // about unusable secrets
+	uploads  *uploads
 }
 
 // inboundLimits returns the size of that admission.
@@ -53,18 +54,25 @@ func (a inboundAPI) receive(w http.ResponseWriter, r *http.Request) {
 func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 	name := r.PathValue("channel")
 	host, _, _ := net.SplitHostPort(r.RemoteAddr)
+	ctx, cancel := a.changeContext(r)
+	defer cancel()
+	upload := a.uploads.newUpload(w, host)
+	defer close(upload.left)
 	held, ok := a.admit.enter(host)
+	for !ok && upload.makeRoom(ctx) {
+		held, ok = a.admit.enter(host)
+	}
 	if !ok {
 		return a.overloaded()
 	}
 	defer held.leave()
-	ctx, cancel := a.changeContext(r)
-	defer cancel()
 	ch, prob := a.inboundChannel(ctx, name, false)
 	if prob != nil {
 		return prob
 	}
-	body, err := event.ReadRaw(countedBody{r.Body, ctx, &held}, a.config().Limits)
+	body, err := upload.read(func() ([]byte, error) {
+		return event.ReadRaw(uploadBody{countedBody{r.Body, ctx, &held}, upload}, a.config().Limits)
+	})
 	if err != nil {
 		return a.uploadProblem(w, err)
 	}

@@ -5,6 +5,8 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"fmt"
+	"net"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -128,6 +130,10 @@ func (x signedExample) test(t *testing.T) {
 	t.Setenv("TEST_NEW", x.secret)
 	s.call("POST", inboundPath, x.body, x.headers...).ok(nil)
 	s.call("POST", inboundPath, x.body, x.headers...).ok(nil)
+	for _, unsigned := range []string{"text/plain", "application/x-www-form-urlencoded"} { // a replay must not hide the id
+		headers := slices.DeleteFunc(slices.Clone(x.headers), func(h string) bool { return strings.HasPrefix(h, "Content-Type") })
+		s.call("POST", inboundPath, x.body, append(headers, "Content-Type: "+unsigned)...).ok(nil)
+	}
 	events := s.storedEvents()
 	require.Len(t, events, 1)
 	require.Equal(t, []string{x.id, x.typ, x.body}, []string{events[0].ID, events[0].Type, string(events[0].Data)})
@@ -211,4 +217,29 @@ func TestInboundVerifiesAgainAfterTheSpecChanged(t *testing.T) {
 	}
 	s.fromGitHub("x", "{}").problem(401, "unauthorized")
 	require.Empty(t, s.storedEvents())
+}
+
+// Behind a proxy, strangers and senders have the same address.
+func TestAStalledUploadGivesWayToASignedWebhook(t *testing.T) {
+	for name, limit := range map[string]func(*Config){
+		"requests": func(c *Config) { c.InFlight = 4 },
+		"bytes":    func(c *Config) { c.InFlightBytes = 4 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSurface(t, limit, func(c *Config) { c.Timeout = time.Minute })
+			s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
+			stranger, err := net.Dial("tcp", s.serve().Listener.Addr().String())
+			require.NoError(t, err)
+			defer stranger.Close()
+			fmt.Fprintf(stranger, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{", inboundPath)
+			require.Eventually(t, func() bool { _, bytes := s.api.admitInbound.load(); return bytes > 0 }, time.Minute, time.Millisecond)
+			time.Sleep(uploadGrace)
+
+			s.call("POST", inboundPath, "{}", jsonType, "X-Hub-Signature-256: sha256="+hexMAC("x", "{}"), "RemoteAddr: 127.0.0.1:1").ok(nil)
+			var status int
+			_, err = fmt.Fscanf(stranger, "HTTP/1.1 %d", &status)
+			require.NoError(t, err)
+			require.Equal(t, 429, status)
+		})
+	}
 }

@@ -60,7 +60,7 @@ const (
 func (a *API) table() []route {
 	ingest, tail, explain := ingestAPI{a.backend, a.admit}, tailAPI{a.backend, a.pages}, explainAPI{a.backend}
 	channels, letters, nodes := channelAPI{a.backend}, deadLetterAPI{a.backend}, clusterAPI{a.backend}
-	webhooks := inboundAPI{ingestAPI{a.backend, a.admitInbound}, &rate.Sometimes{Interval: time.Minute}}
+	webhooks := inboundAPI{ingestAPI{a.backend, a.admitInbound}, &rate.Sometimes{Interval: time.Minute}, new(uploads)}
 	jobs := jobAPI{a.backend}
 	scrapes := views
 	if a.deps.OpenMetrics {

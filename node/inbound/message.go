@@ -44,26 +44,32 @@ type Message struct {
 
 // Message must be called only after Verify has passed. The channel must have an inbound part.
 func (r Request) Message(channel *spec.Channel) Message {
-	return Message{request: r, channel: channel, fields: sync.OnceValue(r.decode)}
+	return Message{request: r, channel: channel, fields: sync.OnceValue(func() any { return r.decode(channel.Inbound.Scheme) })}
 }
 
 // decode returns the fields of a JSON body or of a form, or nil. GitHub and Slack can wrap JSON in the form field
 // payload.
-func (r Request) decode() any {
-	body := r.Body
-	if media, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")); media == "application/x-www-form-urlencoded" {
-		form, _ := url.ParseQuery(string(body)) // the readable fields still count
-		if !form.Has("payload") {
-			fields := map[string]any{}
-			for name := range form {
-				fields[name] = form.Get(name)
-			}
-			return fields
-		}
-		body = []byte(form.Get("payload"))
+//
+// No scheme signs Content-Type. So it must not hide the id of a sender's usual body, or an attacker could replay a
+// request as a new event.
+func (r Request) decode(scheme string) any {
+	if doc, _ := spec.DecodeJSON(r.Body); doc != nil {
+		return doc
 	}
-	doc, _ := spec.DecodeJSON(body) // event.FromRecord reports broken JSON, with its position
-	return doc
+	media, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	if media != "application/x-www-form-urlencoded" && scheme != spec.SchemeSlack {
+		return nil // event.FromRecord reports broken JSON, with its position
+	}
+	form, _ := url.ParseQuery(string(r.Body)) // the readable fields still count
+	if form.Has("payload") {
+		doc, _ := spec.DecodeJSON([]byte(form.Get("payload")))
+		return doc
+	}
+	fields := map[string]any{}
+	for name := range form {
+		fields[name] = form.Get(name)
+	}
+	return fields
 }
 
 // Challenge returns the answer if the sender only tests the URL. Such a message is not an event.

@@ -1,0 +1,103 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// uploadGrace is the time for which an upload keeps its room in any case.
+const uploadGrace = 250 * time.Millisecond
+
+// uploads lists the inbound requests whose bodies are still arriving. Nobody has verified them, so a slow one gives
+// way to a newer request. Otherwise a few idle connections would lock out senders that never repeat a webhook.
+type uploads struct {
+	mu  sync.Mutex
+	all []*upload // oldest first
+}
+
+// upload is one inbound request.
+type upload struct {
+	of      *uploads
+	host    string
+	begun   time.Time
+	conn    *http.ResponseController
+	evicted atomic.Bool
+	left    chan struct{} // the request closes it after it has left the admission
+}
+
+func (l *uploads) newUpload(w http.ResponseWriter, host string) *upload {
+	return &upload{of: l, host: host, begun: time.Now(), conn: http.NewResponseController(w), left: make(chan struct{})}
+}
+
+// read calls f, which reads the body. It returns errNoRoom if a newer request has evicted u meanwhile.
+func (u *upload) read(f func() ([]byte, error)) ([]byte, error) {
+	l := u.of
+	l.mu.Lock()
+	l.all = append(l.all, u)
+	l.mu.Unlock()
+	body, err := f()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.all = slices.DeleteFunc(l.all, func(x *upload) bool { return x == u })
+	if u.evicted.Load() {
+		return nil, errNoRoom
+	}
+	return body, err
+}
+
+// makeRoom evicts one upload, and reports whether its room is free. A request waits only for older ones, so this
+// cannot deadlock.
+func (u *upload) makeRoom(ctx context.Context) bool {
+	victim := u.of.evictFor(u)
+	if victim == nil {
+		return false
+	}
+	select {
+	case <-victim.left:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// evictFor interrupts the oldest upload, or returns nil. An address with other uploads can evict only those.
+func (l *uploads) evictFor(u *upload) *upload {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := max(0, slices.IndexFunc(l.all, func(x *upload) bool { return x != u && x.host == u.host }))
+	if len(l.all) == 0 || u.evicted.Load() || u.begun.Sub(l.all[i].begun) < uploadGrace {
+		return nil
+	}
+	victim := l.all[i]
+	l.all = slices.Delete(l.all, i, i+1)
+	victim.evicted.Store(true)
+	_ = victim.conn.SetReadDeadline(time.Now()) // fails only without a connection
+	return victim
+}
+
+// uploadBody is the countedBody of an upload.
+type uploadBody struct {
+	countedBody
+	upload *upload
+}
+
+// Read checks for an eviction, because pacedBody may have moved the deadline again.
+func (b uploadBody) Read(p []byte) (int, error) {
+	if b.upload.evicted.Load() {
+		return 0, errNoRoom
+	}
+	return b.countedBody.Read(p)
+}
+
+// Reserve implements event.Reserver.
+func (b uploadBody) Reserve(n int) error {
+	err := b.countedBody.Reserve(n)
+	for err != nil && b.upload.makeRoom(b.ctx) {
+		err = b.countedBody.Reserve(n)
+	}
+	return err
+}
