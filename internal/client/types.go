@@ -193,7 +193,7 @@ type DeadLetter struct {
 	Status         int            `json:"status"`
 	Attempts       uint32         `json:"attempts"`
 	Reason         string         `json:"reason"`
-	DeadLetteredAt string         `json:"dead_lettered_at"`
+	DeadLetteredAt string         `json:"dead_lettered_at,omitempty"`
 	Owner          string         `json:"owner"`
 	CompactionID   string         `json:"compaction_id,omitempty"`
 	Redeliveries   uint32         `json:"redeliveries,omitempty"` // replays that failed

@@ -33,7 +33,7 @@ type deadLetterAnswer struct {
 	Status         int            `json:"status,omitempty"`
 	Attempts       uint32         `json:"attempts"`
 	Reason         string         `json:"reason"`
-	DeadLetteredAt string         `json:"dead_lettered_at"`
+	DeadLetteredAt string         `json:"dead_lettered_at,omitempty"`
 	Owner          string         `json:"owner"`
 	Epoch          uint64         `json:"epoch"`
 	CompactionID   string         `json:"compaction_id,omitempty"`

@@ -1,12 +1,14 @@
 package api
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/delivery"
+	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
@@ -28,4 +30,10 @@ func TestExplainTakesTheWebhookIDOfABatch(t *testing.T) {
 	s.Report(em, command.Outcome{First: 1, Last: 2, Kind: delivery.Delivered}, command.Outcome{First: 3, Last: 4, Kind: delivery.Delivered})
 	require.Equal(t, append(s.explain("c"), s.explain("d")...), s.explain(id))
 	s.get("/v1/events/"+strings.Repeat("0", 32)).problem(404, "not-found")
+}
+
+func TestAStuckBatchHasNoEmptyInstant(t *testing.T) {
+	b, err := json.Marshal(deadLetterOf(fsm.DeadLetter{State: fsm.StateParked}))
+	require.NoError(t, err)
+	require.NotContains(t, string(b), "dead_lettered_at")
 }

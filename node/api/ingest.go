@@ -16,6 +16,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/cores"
 	"penstock/node/intake"
+	"penstock/node/retention"
 )
 
 // ingestAPI accepts events.
@@ -302,6 +303,9 @@ func (a ingestAPI) checkCapacity(ch fsm.ChannelInfo) *problem {
 	if full != "" {
 		return newProblem(http.StatusInsufficientStorage, kindStorageFull, "storage full",
 			full+"; deliveries continue and will free space").notCommitted().retryAfter(5 * time.Second)
+	}
+	if retention.WaivesBacklogLimit(&ch.Spec, stats) {
+		return nil
 	}
 	most := ch.Spec.Retention.BacklogLimit(stats.MaxBytes)
 	if ch.Spec.GivesUpBacklog() {

@@ -448,3 +448,24 @@ func TestALogAtItsBoundTakesNoNewEvents(t *testing.T) {
 	p := s.call("POST", ordersPath, batch("a"), batchType).problem(507, "storage-full")
 	require.Contains(t, p.Detail, "wal.max_bytes")
 }
+
+// sizedLog is a log that reports the given sizes.
+type sizedLog struct {
+	testbed.Log
+	stats *wal.Stats
+}
+
+func (l sizedLog) Stats() wal.Stats { return *l.stats }
+
+func TestAParkingChannelTakesEventsWhileTheLogHasRoom(t *testing.T) {
+	b, stats := testbed.New(t), wal.Stats{MaxBytes: 1000, RetainedBytes: 749, FreeBytes: 1 << 30}
+	b.Log = sizedLog{b.Log, &stats}
+	s, c := surfaceOn(t, b), orders()
+	c.Order, c.Emitters = spec.OrderTotal, []spec.Emitter{hook("billing")}
+	s.Put(c)
+	compressible := fmt.Sprintf("%q", strings.Repeat("x", 5000))
+	s.call("POST", ordersPath, compressible, jsonType).ok(nil)
+	s.call("POST", ordersPath, compressible, jsonType).ok(nil)
+	stats.RetainedBytes++
+	s.call("POST", ordersPath, compressible, jsonType).problem(429, "overloaded")
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"penstock/fsm"
+	"penstock/internal/spec"
 	"penstock/wal"
 )
 
@@ -16,6 +17,14 @@ const dropMost = 20_000
 // It is safe for concurrent use.
 func (k *LogKeeper) Overfull(e fsm.EmitterInfo) bool {
 	return e.UnresolvedBytes > e.Retention.BacklogLimit(k.MaxBytes) || k.Machine.PendingBelow(e.EmitterRef, k.dropBelow.Load())
+}
+
+// WaivesBacklogLimit reports whether a channel accepts events whatever its backlog. This applies to the default
+// retention of a channel that cannot give up deliveries. The limit counts uncompressed bytes, so it would stop the
+// channel's other emitters while most of the log is free.
+func WaivesBacklogLimit(c *spec.Channel, s wal.Stats) bool {
+	byDefault := c.Retention.MaxUnresolved == 0 && c.Retention.OnUnresolved == ""
+	return byDefault && !c.GivesUpBacklog() && uint64(s.RetainedBytes) < capacity(s)/4*3
 }
 
 // dropOldest discards the dead letters that hold the oldest part of a full log.
