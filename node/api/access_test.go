@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -389,28 +390,26 @@ func TestAPanicIsAnsweredAndCounted(t *testing.T) {
 
 // A waiting tail gets no more events after its token is removed.
 func TestATailThatWaitsEndsWithItsToken(t *testing.T) {
-	s, tokens, _ := guarded(t)
-	s.Put(orders())
-	s.Send("orders", "a")
-	applied, _ := s.Machine.Applied()
-	got := make(chan answer, 1)
-	go func() {
-		got <- s.call("GET", fmt.Sprintf("/v1/channels/orders/events?from=%d&wait=50s", applied+1), "", "Authorization: Bearer "+tokens["consumer"])
-	}()
-	require.Eventually(t, func() bool {
-		s.api.drain.mu.Lock()
-		defer s.api.drain.mu.Unlock()
-		return s.api.drain.mu.running == 1
-	}, 10*time.Second, time.Millisecond)
-	hash, err := access.Hash(access.NewToken())
-	require.NoError(t, err)
-	path := filepath.Join(t.TempDir(), "tokens.yaml")
-	require.NoError(t, os.WriteFile(path, fmt.Appendf(nil, "tokens:\n  - {name: new, hash: %q, allow: [viewer]}\n", hash), 0o600))
-	_, err = s.api.deps.Access.Load("${file:" + path + "}")
-	require.NoError(t, err)
-	s.Send("orders", "secret")
-	a := within(t, "the tail", 10*time.Second, got)
-	a.problem(401, "unauthorized")
+	synctest.Test(t, func(t *testing.T) {
+		s, tokens, _ := guarded(t)
+		s.Put(orders())
+		s.Send("orders", "a")
+		applied, _ := s.Machine.Applied()
+		got := make(chan answer, 1)
+		go func() {
+			got <- s.call("GET", fmt.Sprintf("/v1/channels/orders/events?from=%d&wait=50s", applied+1), "", "Authorization: Bearer "+tokens["consumer"])
+		}()
+		synctest.Wait()
+		hash, err := access.Hash(access.NewToken())
+		require.NoError(t, err)
+		path := filepath.Join(t.TempDir(), "tokens.yaml")
+		require.NoError(t, os.WriteFile(path, fmt.Appendf(nil, "tokens:\n  - {name: new, hash: %q, allow: [viewer]}\n", hash), 0o600))
+		_, err = s.api.deps.Access.Load("${file:" + path + "}")
+		require.NoError(t, err)
+		s.Send("orders", "secret")
+		a := within(t, "the tail", 10*time.Second, got)
+		a.problem(401, "unauthorized")
+	})
 }
 
 // Every route except GET must be marked as a write, so that a drain waits for it.
