@@ -173,10 +173,10 @@ jepsen-deps:
 # Known failures, as SCENARIO=CHECK+CHECK. The suite lists them but still passes. See jepsen/README.md.
 JEPSEN_OPEN :=
 
-jepsen: build-core jepsen-deps
+jepsen: build-core jepsen-deps bin/versitygw
 	$(GO) run ./jepsen suite --binary bin/penstock $(if $(JEPSEN_OPEN),--open $(JEPSEN_OPEN)) $(ARGS)
 
-jepsen-short: build-core jepsen-deps
+jepsen-short: build-core jepsen-deps bin/versitygw
 	$(GO) run ./jepsen suite --short --binary bin/penstock $(ARGS)
 
 jepsen-mutants: jepsen-deps

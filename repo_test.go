@@ -100,6 +100,8 @@ var arrows = []struct {
 	{"node", []string{"event", "delivery", "internal", "wal", "bucket", "fsm", "cluster", "emit", "dlq"}},
 	{"cmd", []string{"event", "delivery", "internal", "wal", "fsm", "cluster", "emit", "dlq", "node", "deploy/helm"}},
 	{"deploy/helm", nil},
+	// The reference for the state hashes of a log in a bucket.
+	{"jepsen/replay", []string{"fsm", "jepsen/oracle"}},
 	// Black boxes: the public API, and the read-only decoder of the log.
 	{"jepsen", []string{"event", "delivery", "internal", "wal", "fsm/command"}},
 	{"test", []string{"event", "delivery", "internal", "wal", "fsm/command"}},

@@ -29,6 +29,7 @@ func runFlags(cmd *cobra.Command, o *runner.Options) {
 	f.DurationVar(&o.Time, "time", o.Time, "length of the phase with faults")
 	f.Uint64Var(&o.Seed, "seed", uint64(time.Now().UnixNano()%1_000_000), "of plan and clients; printed with the verdict")
 	f.StringVar(&o.Binary, "binary", "", "penstock binary; default: built from ./cmd/penstock")
+	f.StringVar(&o.Bucket.Server, "s3-server", "bin/versitygw", "versitygw binary, for runs on a bucket")
 	f.StringVar(&o.FS, "fs", o.FS, "of the volumes: ext4, xfs or mixed")
 	f.StringVar(&o.Out, "out", "", "directory of the run; default: a new one below "+runner.RunsDir())
 	f.StringVar(&o.Images, "images", "", "directory of the volume images, e.g. /dev/shm for speed; default: with the run's work files")
@@ -70,6 +71,9 @@ func runCommand() *cobra.Command {
 	}
 	runFlags(cmd, &o)
 	cmd.Flags().BoolVar(&o.KeepData, "keep-data", false, "keep the nodes' directories also when the run passed")
+	cmd.Flags().BoolVar(&o.Bucket.On, "bucket", false, "a holder and a standby with wal.storage: s3, instead of a cluster")
+	cmd.Flags().BoolVar(&o.Bucket.KeepDisks, "keep-disks", false, "with --bucket: do not wipe a node's disk at each start")
+	cmd.Flags().BoolVar(&o.Bucket.IgnoreConditions, "ignore-conditions", false, "with --bucket: the store accepts every PUT of a holder that wakes up; the run must FAIL")
 	cmd.Flags().StringSliceVar(&o.Endpoints, "endpoints", nil, "base URLs of a cluster of your own; nothing is laid or broken by the harness")
 	cmd.Flags().StringVar(&o.FaultCommand, "fault-command", "", "with --endpoints: a shell command run with `begin` and `end` in turns")
 	cmd.Flags().StringVar(&o.Listen, "listen", "", "with --endpoints: HOST:PORT of the webhook receiver, as the cluster reaches it; with --compose a port of the network's gateway is taken")

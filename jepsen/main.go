@@ -1,7 +1,7 @@
 // Command jepsen is Penstock's black-box fault harness. It runs a cluster of real processes, injects the
 // faults listed in README.md, and checks the evidence from clients, destinations and disks.
 //
-// It uses the public API and a read-only log decoder. It shares no code with the product's state machine.
+// It uses the public API and a read-only log decoder. Only package replay uses the product's state machine.
 package main
 
 import (

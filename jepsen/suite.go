@@ -37,6 +37,7 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 			{"network", []string{"partition", "partition-oneway", "loss", "delay", "reset"}, 50 * time.Second, 3, "ext4", slow, ""},
 			{"disk", []string{"fsync-slow", "fsync-fail", "dest-fail"}, 40 * time.Second, 3, "xfs", slow, ""},
 			{"clocks", []string{"clocks"}, 40 * time.Second, 3, "ext4", func(o *runner.Options) { slow(o); apart(o) }, ""},
+			onBucket("bucket", 24*time.Second, slow),
 		}
 	}
 	var list []scenario
@@ -64,7 +65,18 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 	for _, c := range runner.Cases() {
 		list = append(list, scenario{name: "case " + c.Name, time: each, nodes: 3, fs: "ext4", report: c.Name})
 	}
-	return list
+	return append(list,
+		onBucket("bucket", 3*time.Minute, func(*runner.Options) {}), // long enough for an outage of a minute
+		onBucket("bucket with a cut log", 24*time.Second, trimmed),
+		onBucket("bucket with kept disks", 24*time.Second, func(o *runner.Options) { trimmed(o); o.Bucket.KeepDisks = true }))
+}
+
+// onBucket plays every fault of a bucket at least once, which takes about a minute.
+func onBucket(name string, least time.Duration, tune func(*runner.Options)) scenario {
+	return scenario{name: name, nemesis: []string{"mixed"}, time: least, nodes: 2, fs: "ext4", tune: func(o *runner.Options) {
+		o.Bucket.On = true
+		tune(o)
+	}}
 }
 
 // slow fits the machines of continuous integration: what must not be seen stays the same, what must come back may take twice

@@ -89,6 +89,7 @@ type Expect struct {
 	Channels     []string `json:"channels"`      // those with writers
 	MinFinalRead int      `json:"min_final"`     // nodes that must have been read whole at the end
 	Reachable    bool     `json:"own_cluster"`   // an existing cluster, whose disks cannot be inspected
+	Bucket       bool     `json:"bucket"`        // two nodes with their log in a bucket
 	WindowNanos  int64    `json:"dedup_window"`  // of the channel whose windows and budgets end during the run; 0: there is none
 	TTLNanos     int64    `json:"retry_ttl"`     // of that channel
 	BackoffNanos int64    `json:"retry_backoff"` // of that channel, always the same
@@ -178,9 +179,13 @@ func Judge(in Input) Verdict {
 		known.horizon = math.MaxUint64 // it moves with the log
 	}
 	known.trimmed = known.horizon > 0
+	fencing := checkFencing
+	if in.Expect.Bucket {
+		fencing = checkOneHolder
+	}
 	checks := []func(Input, *facts) *Result{
 		checkEvidence, checkSet, checkPositions, checkDivergence, checkWriterOrder, checkOffsets, checkLinearizable,
-		checkDeliveries, checkKeyOrder, checkIDs, checkFencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
+		checkDeliveries, checkKeyOrder, checkIDs, fencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness, checkVacuity,
 	}
 	v := Verdict{Verdict: Pass}

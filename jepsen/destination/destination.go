@@ -6,6 +6,7 @@
 package destination
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,6 +40,9 @@ const (
 	Lossy     Mode = "flaky-keep" // every third attempt is kept, but answered by a cut connection
 	Picky     Mode = "picky"      // transient for events whose ids begin with "doomed", all others are kept
 )
+
+// SenderHeader names the sending node where its address cannot.
+const SenderHeader = "Jepsen-Sender"
 
 // Attempt is one line of the destination's log.
 type Attempt struct {
@@ -119,6 +123,7 @@ func (s *Server) receive(w http.ResponseWriter, r *http.Request, emitter string)
 	if name, ok := s.hosts[a.From]; ok {
 		a.From = name
 	}
+	a.From = cmp.Or(r.Header.Get(SenderHeader), a.From)
 	if a.Events, a.Sums, err = eventsOf(r.Header, body); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return

@@ -115,6 +115,7 @@ const (
 	Note      = "note"
 	Skipped   = "skipped"   // it began, and there was nothing it could do
 	Started   = "started"   // a node's process was started
+	Woke      = "woke"      // a paused holder of a bucket was continued
 	Exited    = "exited"    // a node's process ended
 	Violation = "violation" // the product reacted in a way it must not, e.g. ran on after a failed fsync
 )

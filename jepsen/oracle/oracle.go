@@ -83,6 +83,8 @@ type Offset struct {
 type Log struct {
 	Node    string  `json:"node"`
 	Entries []Entry `json:"entries"`
+	// Holders is set for a log in a bucket.
+	Holders []Holder `json:"holders,omitempty"`
 	// Problem is why the log could not be read to its end; empty when it could.
 	Problem string `json:"problem,omitempty"`
 }

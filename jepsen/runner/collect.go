@@ -14,7 +14,6 @@ import (
 
 	"penstock/jepsen/check"
 	"penstock/jepsen/client"
-	"penstock/jepsen/control"
 	"penstock/jepsen/oracle"
 )
 
@@ -27,8 +26,12 @@ func (r *run) collect(ctx context.Context) error {
 		errs = append(errs, r.cluster.CutAll(ctx))
 		for _, n := range r.cluster.Nodes() {
 			log := oracle.Read(n.Host, filepath.Join(n.DataDir(), "wal"))
-			errs = append(errs, writeJSON(r.path("logs", n.Host+".json"), log), r.collectFiles(n), r.collectDead(n))
+			errs = append(errs, writeJSON(r.path("logs", n.Host+".json"), log),
+				r.collectFiles(n.Host, filepath.Join(n.DataDir(), "out")), r.collectDead(n.Host, n.DLQ.Mount))
 		}
+	}
+	if r.pair != nil {
+		errs = append(errs, r.collectBucket())
 	}
 	var err error
 	r.final.Alarms, err = alarms(r.path("nodes"))
@@ -36,14 +39,13 @@ func (r *run) collect(ctx context.Context) error {
 }
 
 // collectFiles reads what the file emitters left on one node.
-func (r *run) collectFiles(n *control.Node) error {
-	dir := filepath.Join(n.DataDir(), "out")
+func (r *run) collectFiles(node, dir string) error {
 	return walkFiles(dir, func(path string, data []byte) error {
 		name := filepath.Base(path)
 		if strings.HasPrefix(name, ".") {
 			return nil // a temporary file of an attempt that was cut off
 		}
-		out := check.FileOut{Node: n.Host, Emitter: "files", Name: name, Sum: client.Sum(data)}
+		out := check.FileOut{Node: node, Emitter: "files", Name: name, Sum: client.Sum(data)}
 		for _, line := range bytes.Split(bytes.TrimSuffix(data, []byte("\n")), []byte("\n")) {
 			var e struct {
 				ID, Source string
@@ -62,15 +64,15 @@ func (r *run) collectFiles(n *control.Node) error {
 
 // collectDead reads the lines of one node's dead-letter volume. A line without its end is torn, wherever it
 // stands.
-func (r *run) collectDead(n *control.Node) error {
-	return walkFiles(n.DLQ.Mount, func(path string, data []byte) error {
+func (r *run) collectDead(node, dir string) error {
+	return walkFiles(dir, func(path string, data []byte) error {
 		if !strings.Contains(filepath.Base(path), "jsonl") {
 			return nil
 		}
 		lines := bufio.NewScanner(bytes.NewReader(data))
 		lines.Buffer(nil, 64<<20)
 		for lines.Scan() {
-			d := check.DeadRecord{Node: n.Host, File: filepath.Base(path)}
+			d := check.DeadRecord{Node: node, File: filepath.Base(path)}
 			var line struct {
 				ID, Emitter string
 				Event       struct{ ID, Source string }

@@ -19,6 +19,9 @@ func (r *run) heal(ctx context.Context) error {
 	for _, e := range webhooks() {
 		errs = append(errs, r.setDestination(ctx, e, "ok"))
 	}
+	if r.pair != nil {
+		errs = append(errs, r.healBucket(ctx))
+	}
 	if r.compose != nil {
 		errs = append(errs, r.healCompose(ctx))
 	}

@@ -86,6 +86,9 @@ func expect(o Options, windows []nemesis.Window) check.Expect {
 	if e.Reachable {
 		e.MinFinalRead = len(o.Endpoints)
 	}
+	if o.Bucket.On {
+		e.Bucket, e.MinFinalRead, e.Scenarios = true, 1, len(o.Kinds)
+	}
 	busy := 0
 	for _, w := range windows {
 		e.Scenarios += len(w.Steps)

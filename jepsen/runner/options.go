@@ -51,6 +51,8 @@ type Options struct {
 	// SlowStart is how long each new connection between the nodes takes until the cluster has formed.
 	SlowStart time.Duration `json:"slow_start,omitempty"`
 
+	Bucket BucketOptions `json:"bucket"`
+
 	// Endpoints selects an existing cluster. The harness then injects faults only through FaultCommand.
 	Endpoints    []string `json:"endpoints,omitempty"`
 	FaultCommand string   `json:"fault_command,omitempty"`
@@ -83,6 +85,8 @@ func (o *Options) complete() error {
 		errs = append(errs, fmt.Errorf("file system %q: want ext4, xfs or mixed", o.FS))
 	}
 	switch {
+	case o.Bucket.On:
+		errs = append(errs, o.completeBucket())
 	case o.Compose != "":
 		errs = append(errs, o.completeCompose())
 	case len(o.Endpoints) > 0:
@@ -96,7 +100,7 @@ func (o *Options) complete() error {
 		errs = append(errs, fmt.Errorf("time %v: want 5s to 24h", o.Time))
 	}
 	if len(o.Endpoints) == 0 && o.Compose == "" {
-		if o.Nodes < 3 || o.Nodes > 7 {
+		if !o.Bucket.On && (o.Nodes < 3 || o.Nodes > 7) {
 			errs = append(errs, fmt.Errorf("%d nodes: want 3 to 7", o.Nodes))
 		}
 		if _, err := os.Stat(o.Binary); err != nil {

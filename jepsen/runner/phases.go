@@ -29,7 +29,7 @@ const (
 // phases: form, warm up, safety (faults), heal, liveness, final reads.
 func (r *run) phases(ctx context.Context) error {
 	if !r.within(ctx, formsName, boundForm, func(ctx context.Context) error {
-		return workload.Apply(ctx, r.admin, workload.Specs(func(e string) string { return r.bases[e] }, r.o.Keep))
+		return workload.Apply(ctx, r.admin, r.specs())
 	}) {
 		return r.speedUp(ctx) // nothing can follow; the liveness check says why
 	}
@@ -220,6 +220,9 @@ func offsetWriters(writers int) int {
 func (r *run) safety(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, r.o.Time+10*time.Minute)
 	defer cancel()
+	if r.pair != nil {
+		return r.playBucket(ctx)
+	}
 	if r.compose != nil {
 		r.composeFaults(ctx)
 		return nil

@@ -18,6 +18,7 @@ import (
 	"penstock/jepsen/control"
 	"penstock/jepsen/history"
 	"penstock/jepsen/nemesis"
+	"penstock/jepsen/pair"
 	"penstock/jepsen/report"
 	"penstock/jepsen/workload"
 )
@@ -31,6 +32,7 @@ type run struct {
 	clock      history.Clock
 	cluster    *control.Cluster // nil for a cluster of the user's
 	compose    *control.Compose // nil unless that is a Compose project
+	pair       *pair.Pair       // nil unless the log is in a bucket
 	clients    []*client.Client
 	admin      []*client.Client // the same nodes, for operator routes, which answer on loopback only
 	dest       []*control.Process
@@ -52,7 +54,7 @@ func Run(ctx context.Context, o Options) (dir string, v check.Verdict, err error
 	if err := o.complete(); err != nil {
 		return "", v, err
 	}
-	if len(o.Endpoints) == 0 && o.Compose == "" { // a cluster of the user's: nothing is laid here
+	if len(o.Endpoints) == 0 && o.Compose == "" && !o.Bucket.On { // the others need no namespaces or volumes
 		unlock, err := control.Lock()
 		if err != nil {
 			return "", v, err
@@ -86,7 +88,9 @@ func (r *run) play(ctx context.Context) (err error) {
 	}
 	r.obs = &observer{clock: r.clock, out: observations, newest: map[string]history.Observation{}}
 	r.env = &workload.Env{Clients: r.clients, Clock: r.clock, Dir: filepath.Join(r.dir, "history"), Seed: r.o.Seed}
-	r.windows = nemesis.Plan(without(r.o.Kinds, "chaos", "external"), r.o.Time, r.o.Seed)
+	if r.pair == nil {
+		r.windows = nemesis.Plan(without(r.o.Kinds, "chaos", "external"), r.o.Time, r.o.Seed)
+	}
 	if err := errors.Join(writeJSON(r.path("options.json"), r.o), writeJSON(r.path("plan.json"), r.windows)); err != nil {
 		return err
 	}
@@ -98,6 +102,9 @@ func (r *run) play(ctx context.Context) (err error) {
 	}
 	if r.cluster != nil {
 		err = errors.Join(r.slowDown(ctx), r.cluster.StartAll())
+	}
+	if r.pair != nil {
+		err = r.pair.Revive() // both race to create the log
 	}
 	if err == nil {
 		err = r.phases(ctx)
@@ -111,8 +118,11 @@ func (r *run) play(ctx context.Context) (err error) {
 	var judging error
 	r.verdict, judging = Recheck(r.dir)
 	err = errors.Join(err, judging)
-	if r.cluster != nil && (r.o.KeepData || err != nil || r.verdict.Verdict == check.Fail) {
+	switch keep := r.o.KeepData || err != nil || r.verdict.Verdict == check.Fail; {
+	case keep && r.cluster != nil:
 		err = errors.Join(err, r.keepData())
+	case !keep && r.pair != nil:
+		err = os.RemoveAll(r.path("data"))
 	}
 	return err
 }
@@ -153,6 +163,8 @@ func (r *run) exited(n *control.Node, e control.Exit, expected bool) {
 // lay makes cluster, clients and destinations; nothing runs yet but the destinations.
 func (r *run) lay(ctx context.Context) error {
 	switch {
+	case r.o.Bucket.On:
+		return r.layBucket(ctx)
 	case r.o.Compose != "":
 		return r.layCompose(ctx)
 	case len(r.o.Endpoints) > 0:
@@ -230,6 +242,9 @@ func (r *run) close(ctx context.Context) error {
 	slow := r.speedUp(ctx) // of a cluster that never started
 	for _, c := range append(slices.Clone(r.clients), r.admin...) {
 		c.Close()
+	}
+	if r.pair != nil {
+		return r.pair.Close()
 	}
 	if r.cluster == nil {
 		return nil

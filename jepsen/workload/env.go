@@ -27,6 +27,8 @@ type Env struct {
 	// LastAck is the time (Clock) of the newest acknowledgement.
 	LastAck atomic.Int64
 
+	probes atomic.Int64 // numbers their histories
+
 	mu        sync.Mutex
 	unsettled []string // writers that had to give a request up
 }

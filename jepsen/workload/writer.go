@@ -112,7 +112,7 @@ func (w *Writer) settle(ctx context.Context, ids, sums []string, body []byte) bo
 // Probe writes one event to one node, and to no other, until it is acknowledged or ctx ends. It keeps a
 // history of its own.
 func Probe(ctx context.Context, env *Env, c *client.Client, channel string) error {
-	w, err := NewWriter(env, "probe-"+channel+"-"+c.Node, channel, 1, 0)
+	w, err := NewWriter(env, fmt.Sprintf("probe%d-%s-%s", env.probes.Add(1), channel, c.Node), channel, 1, 0)
 	if err != nil {
 		return err
 	}
