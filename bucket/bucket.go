@@ -16,9 +16,13 @@ import (
 
 const (
 	// The first attempt is cut short, because one hung connection would stall all later entries, or cause a
-	// take-over. Each attempt also gets the time for its bytes at slowestRate.
+	// take-over. For a download, only the time without progress counts.
 	firstTimeout, laterTimeout = time.Second, 4 * time.Second
-	slowestRate                = 512 << 10 // bytes per second
+	// An upload also gets the time for its bytes at uploadRate, because socket buffers hide its progress. The rate
+	// halves after each timeout, down to slowestRate, so that a slow link finishes too. Both are bytes per second.
+	uploadRate, slowestRate = 512 << 10, 32 << 10
+	// longestAttempt ends a download that only trickles.
+	longestAttempt = 30 * time.Minute
 
 	firstPause, longestPause = 20 * time.Millisecond, 500 * time.Millisecond
 )
@@ -45,14 +49,33 @@ func Open(ctx context.Context, store Store, metrics *Metrics, logger *slog.Logge
 	return b, nil
 }
 
-// retry calls attempt, which returns the bytes that it moved. size is an estimate of those.
-func (b *Bucket) retry(ctx context.Context, method, key string, size int, attempt func(context.Context) (int, error)) error {
-	transfer := time.Duration(size) * time.Second / slowestRate
+// attempt sends a request once, and returns the bytes that it moved.
+type attempt func(ctx context.Context, progress func()) (int, error)
+
+var errStalled = errors.New("no answer in time")
+
+// within returns errStalled if the attempt makes no progress for the given time.
+func (a attempt) within(ctx context.Context, timeout time.Duration) (int, error) {
+	ctx, cancel := context.WithTimeout(ctx, longestAttempt)
+	defer cancel()
+	stall := time.AfterFunc(timeout, cancel)
+	defer stall.Stop()
+	moved, err := a(ctx, func() { stall.Reset(max(timeout, laterTimeout)) })
+	if err != nil && ctx.Err() != nil {
+		err = fmt.Errorf("%w: %w", errStalled, err)
+	}
+	return moved, err
+}
+
+// retry repeats a request that uploads size bytes.
+func (b *Bucket) retry(ctx context.Context, method, key string, size int, try attempt) error {
+	perSecond := uploadRate
 	for pause, timeout := firstPause, firstTimeout; ctx.Err() == nil; pause, timeout = min(2*pause, longestPause), laterTimeout {
-		limited, cancel := context.WithTimeout(ctx, timeout+transfer)
 		began := time.Now()
-		moved, err := attempt(limited)
-		cancel()
+		moved, err := try.within(ctx, timeout+time.Duration(size)*time.Second/time.Duration(perSecond))
+		if errors.Is(err, errStalled) {
+			perSecond = max(perSecond/2, slowestRate)
+		}
 		definite := err == nil || errors.Is(err, ErrNotFound) || errors.Is(err, ErrCondition)
 		b.metrics.request(method, key, moved, time.Since(began), !definite && ctx.Err() == nil)
 		switch {
@@ -70,9 +93,9 @@ func (b *Bucket) retry(ctx context.Context, method, key string, size int, attemp
 	return context.Cause(ctx)
 }
 
-func (b *Bucket) get(ctx context.Context, key string, size int) (data []byte, version string, err error) {
-	err = b.retry(ctx, methodGet, key, size, func(ctx context.Context) (int, error) {
-		data, version, err = b.store.Get(ctx, key)
+func (b *Bucket) get(ctx context.Context, key string) (data []byte, version string, err error) {
+	err = b.retry(ctx, methodGet, key, 0, func(ctx context.Context, progress func()) (int, error) {
+		data, version, err = b.store.Get(ctx, key, progress)
 		return len(data), err
 	})
 	return data, version, err
@@ -81,14 +104,14 @@ func (b *Bucket) get(ctx context.Context, key string, size int) (data []byte, ve
 // put returns ErrCondition only if the object is missing or has other bytes. A failed condition alone proves
 // nothing, because an earlier attempt may have succeeded and lost its answer. No two writers send the same bytes.
 func (b *Bucket) put(ctx context.Context, key string, data []byte, ifVersion string) (version string, err error) {
-	failed := b.retry(ctx, methodPut, key, len(data), func(ctx context.Context) (int, error) {
+	failed := b.retry(ctx, methodPut, key, len(data), func(ctx context.Context, _ func()) (int, error) {
 		version, err = b.store.Put(ctx, key, data, ifVersion)
 		return len(data), err
 	})
 	if !errors.Is(failed, ErrCondition) {
 		return version, failed
 	}
-	found, version, err := b.get(ctx, key, len(data))
+	found, version, err := b.get(ctx, key)
 	if errors.Is(err, ErrNotFound) || err == nil && !bytes.Equal(found, data) {
 		return "", failed
 	}
@@ -96,7 +119,7 @@ func (b *Bucket) put(ctx context.Context, key string, data []byte, ifVersion str
 }
 
 func (b *Bucket) delete(ctx context.Context, key string) error {
-	return b.retry(ctx, methodDelete, key, 0, func(ctx context.Context) (int, error) { return 0, b.store.Delete(ctx, key) })
+	return b.retry(ctx, methodDelete, key, 0, func(ctx context.Context, _ func()) (int, error) { return 0, b.store.Delete(ctx, key) })
 }
 
 // list calls visit for each page of the objects under prefix.
@@ -104,7 +127,7 @@ func (b *Bucket) list(ctx context.Context, prefix string, visit func([]Listed) e
 	for page := ""; ; {
 		var objects []Listed
 		var next string
-		err := b.retry(ctx, methodList, prefix, 0, func(ctx context.Context) (_ int, err error) {
+		err := b.retry(ctx, methodList, prefix, 0, func(ctx context.Context, _ func()) (_ int, err error) {
 			objects, next, err = b.store.List(ctx, prefix, page)
 			return 0, err
 		})

@@ -37,7 +37,7 @@ func (b *Bucket) catalog(ctx context.Context, h Head) (catalog, error) {
 	if h.Catalog == "" {
 		return catalog{}, nil
 	}
-	data, _, err := b.get(ctx, h.Catalog, 0)
+	data, _, err := b.get(ctx, h.Catalog)
 	if err != nil {
 		return catalog{}, required(err)
 	}

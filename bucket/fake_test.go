@@ -142,7 +142,7 @@ func (s *fakeStore) Put(ctx context.Context, key string, data []byte, ifVersion 
 	return etag(a.data), a.err
 }
 
-func (s *fakeStore) Get(ctx context.Context, key string) ([]byte, string, error) {
+func (s *fakeStore) Get(ctx context.Context, key string, _ func()) ([]byte, string, error) {
 	a := s.request(ctx, methodGet, key, func() answer {
 		if s.data[key] == nil {
 			return answer{err: ErrNotFound}

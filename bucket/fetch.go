@@ -25,8 +25,8 @@ const (
 	partsAhead      = 4
 )
 
-// fetch starts to read count objects of about size bytes. The caller must close the result.
-func (b *Bucket) fetch(ctx context.Context, count uint64, ahead, size int, key func(i uint64) string) *fetcher {
+// fetch starts to read count objects. The caller must close the result.
+func (b *Bucket) fetch(ctx context.Context, count uint64, ahead int, key func(i uint64) string) *fetcher {
 	ctx, cancel := context.WithCancel(ctx)
 	f := &fetcher{results: make(chan chan fetched, ahead-1), cancel: cancel}
 	f.wg.Go(func() {
@@ -39,7 +39,7 @@ func (b *Bucket) fetch(ctx context.Context, count uint64, ahead, size int, key f
 				return
 			}
 			f.wg.Go(func() {
-				data, _, err := b.get(ctx, key(i), size)
+				data, _, err := b.get(ctx, key(i))
 				result <- fetched{key(i), data, err}
 			})
 		}
@@ -48,7 +48,7 @@ func (b *Bucket) fetch(ctx context.Context, count uint64, ahead, size int, key f
 }
 
 func (b *Bucket) fetchParts(ctx context.Context, parts []part) *fetcher {
-	return b.fetch(ctx, uint64(len(parts)), partsAhead, partBytes, func(i uint64) string { return parts[i].Key })
+	return b.fetch(ctx, uint64(len(parts)), partsAhead, func(i uint64) string { return parts[i].Key })
 }
 
 // next returns io.EOF after the last object.

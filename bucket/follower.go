@@ -74,7 +74,7 @@ func (f *Follower) readLog(ctx context.Context, last uint64) error {
 	if last < first {
 		return nil
 	}
-	objects := f.bucket.fetch(ctx, last-first+1, logObjectsAhead, objectBytes, func(i uint64) string { return logKey(first + i) })
+	objects := f.bucket.fetch(ctx, last-first+1, logObjectsAhead, func(i uint64) string { return logKey(first + i) })
 	defer objects.close()
 	for f.at.Number < last {
 		s, err := f.nextSegment(objects, f.at.Number+1)

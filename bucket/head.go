@@ -55,7 +55,7 @@ func (b *Bucket) Head(ctx context.Context) (Head, error) {
 		return h, missing
 	}
 	// The first object is a fence, so it stays for ever.
-	if _, _, err := b.get(ctx, logKey(1), 0); err != nil {
+	if _, _, err := b.get(ctx, logKey(1)); err != nil {
 		return h, err
 	}
 	return b.existingHead(ctx) // another process may just have created both
@@ -67,7 +67,7 @@ func (b *Bucket) existingHead(ctx context.Context) (Head, error) {
 }
 
 func (b *Bucket) readHead(ctx context.Context) (Head, error) {
-	data, version, err := b.get(ctx, headKey, 0)
+	data, version, err := b.get(ctx, headKey)
 	if err != nil {
 		return Head{}, err
 	}

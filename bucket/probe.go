@@ -40,7 +40,7 @@ func (b *Bucket) probeConditions(ctx context.Context, key, first string) error {
 		}
 	}
 	// Without the permission to list, S3 answers 403 for a missing object. The end of the log could not be found.
-	if _, _, err := b.get(ctx, key+"-missing", 0); !errors.Is(err, ErrNotFound) {
+	if _, _, err := b.get(ctx, key+"-missing"); !errors.Is(err, ErrNotFound) {
 		return errors.Join(fmt.Errorf("%w: it did not answer 404 for a missing object", ErrUnsuited), err)
 	}
 	return nil

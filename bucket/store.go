@@ -11,8 +11,8 @@ type Store interface {
 	// Put writes an object if its current version is ifVersion, and returns the new version. With Absent, the
 	// object must not exist.
 	Put(ctx context.Context, key string, data []byte, ifVersion string) (version string, err error)
-	// Get reads an object of at most MaxObjectBytes.
-	Get(ctx context.Context, key string) (data []byte, version string, err error)
+	// Get reads an object of at most MaxObjectBytes. It calls progress whenever some bytes have arrived.
+	Get(ctx context.Context, key string, progress func()) (data []byte, version string, err error)
 	// Delete succeeds if the object is missing.
 	Delete(ctx context.Context, key string) error
 	// List returns one page of the objects under prefix, in any order. The first page is "", and so is next

@@ -97,7 +97,7 @@ func versionOf(etag *string) (string, error) {
 }
 
 // Get implements bucket.Store.
-func (s *Store) Get(ctx context.Context, key string) ([]byte, string, error) {
+func (s *Store) Get(ctx context.Context, key string, progress func()) ([]byte, string, error) {
 	out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: s.bucket, Key: aws.String(s.prefix + key)})
 	if err != nil {
 		return nil, "", classify(err)
@@ -105,11 +105,19 @@ func (s *Store) Get(ctx context.Context, key string) ([]byte, string, error) {
 	defer out.Body.Close()
 	var data bytes.Buffer
 	data.Grow(int(min(max(aws.ToInt64(out.ContentLength), 0), bucket.MaxObjectBytes)) + bytes.MinRead)
-	if _, err := data.ReadFrom(io.LimitReader(out.Body, bucket.MaxObjectBytes)); err != nil { // a larger object fails its CRC
+	body := io.TeeReader(out.Body, progressWriter(progress))
+	if _, err := data.ReadFrom(io.LimitReader(body, bucket.MaxObjectBytes)); err != nil { // a larger object fails its CRC
 		return nil, "", fmt.Errorf("read the object: %w", err)
 	}
 	version, err := versionOf(out.ETag)
 	return data.Bytes(), version, err
+}
+
+type progressWriter func()
+
+func (report progressWriter) Write(p []byte) (int, error) {
+	report()
+	return len(p), nil
 }
 
 // Delete implements bucket.Store.

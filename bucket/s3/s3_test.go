@@ -5,8 +5,10 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
@@ -57,7 +59,7 @@ func TestOtherAnswersAreNeitherDefiniteNorRepeated(t *testing.T) {
 			w.WriteHeader(status)
 		})
 		_, put := s.Put(t.Context(), "key", []byte("x"), bucket.Absent)
-		_, _, get := s.Get(t.Context(), "key")
+		_, _, get := s.Get(t.Context(), "key", func() {})
 		for _, err := range []error{put, get} {
 			require.Error(t, err, status)
 			require.NotErrorIs(t, err, bucket.ErrCondition, status)
@@ -84,4 +86,21 @@ func TestListGoesThroughAllPages(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []bucket.Listed{{Key: "log/2", Bytes: 3}}, rest)
 	require.Empty(t, page)
+}
+
+func TestGetReportsProgressBeforeTheObjectIsComplete(t *testing.T) {
+	server, reported := testbucket.InMemory(t), make(chan struct{})
+	server.Inject(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		w.Header().Set("ETag", `"1"`)
+		fmt.Fprint(w, "first")
+		w.(http.Flusher).Flush()
+		select {
+		case <-reported:
+			fmt.Fprint(w, " second")
+		case <-time.After(30 * time.Second):
+		}
+	})
+	data, _, err := open(t, server, testbucket.Name).Get(t.Context(), "key", sync.OnceFunc(func() { close(reported) }))
+	require.NoError(t, err)
+	require.Equal(t, "first second", string(data))
 }
