@@ -161,7 +161,7 @@ check: fmt vet
 demo: build-core
 	$(GO) run ./test/demo -bin bin/penstock
 
-# The fault harness needs root on Linux. jepsen takes about 26 minutes, jepsen-short about 6, jepsen-mutants more
+# The fault harness needs root on Linux. jepsen takes about 33 minutes, jepsen-short about 7, jepsen-mutants more
 # than 20, and jepsen-chaos 11.
 JEPSEN_PACKAGES := iproute2 util-linux iptables e2fsprogs xfsprogs strace
 

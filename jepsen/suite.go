@@ -106,7 +106,7 @@ func suiteCommand() *cobra.Command {
 	var again bool
 	var shard string
 	cmd := &cobra.Command{
-		Use: "suite", Short: "each nemesis alone, then mixed, then the cases: about 26 minutes; --short: about 6", Args: cobra.NoArgs,
+		Use: "suite", Short: "each nemesis alone, then mixed, then the cases: about 33 minutes; --short: about 7", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := ensureBinary(cmd, &o); err != nil {
 				return err
@@ -154,7 +154,7 @@ func suiteCommand() *cobra.Command {
 		},
 	}
 	runFlags(cmd, &o)
-	cmd.Flags().BoolVar(&short, "short", false, "the six-minute form")
+	cmd.Flags().BoolVar(&short, "short", false, "the seven-minute form")
 	cmd.Flags().DurationVar(&each, "each", 16*time.Second, "time with faults of each nemesis alone")
 	cmd.Flags().DurationVar(&mixed, "mixed", 100*time.Second, "time with faults of each mix")
 	cmd.Flags().StringSliceVar(&open, "open", nil, "scenarios that are known to be open, with the checks that may fail: bitflip=liveness+logs; listed, but not counted")

@@ -52,7 +52,7 @@ func oneAcknowledges(r *Result, f *facts, holders []oracle.Holder) {
 	}
 }
 
-// oneDelivers allows a former holder only the requests that it had begun before a hand-over or a pause.
+// oneDelivers allows a former holder only the requests that it had begun before a handover or a pause.
 func oneDelivers(r *Result, in Input, holders []oracle.Holder) {
 	woke := map[string][]int64{}
 	for _, f := range in.Faults {

@@ -19,8 +19,8 @@ func TestAFormerHolderMayOnlyFinishItsRequests(t *testing.T) {
 	}{
 		"a late answer and a late delivery": {99, 3e9, 20.1e9, Pass},
 		"an entry of the successor":         {100, 3e9, 3e9, Fail},
-		"a request after the take-over":     {99, 13e9, 3e9, Fail},
-		"a delivery after the take-over":    {99, 3e9, 12e9, Fail},
+		"a request after the takeover":      {99, 13e9, 3e9, Fail},
+		"a delivery after the takeover":     {99, 3e9, 12e9, Fail},
 		"a delivery long after waking":      {99, 3e9, 22e9, Fail},
 	} {
 		in := Input{

@@ -227,6 +227,9 @@ func rising(r *Result, channel, who string, seen []history.Seen) {
 // readable indexes.
 func checkDivergence(in Input, f *facts) *Result {
 	r := newResult("divergence")
+	if in.Expect.Bucket {
+		return r.leaveOut("only the holder serves reads")
+	}
 	compared := 0
 	for _, channel := range in.Expect.Channels {
 		nodes := sortedKeys(f.final[channel])

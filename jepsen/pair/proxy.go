@@ -32,7 +32,7 @@ const (
 	NoHead           // the head cannot be read, so only a failed condition can stop a former holder
 )
 
-// latest is the longest delay of an abandoned PUT. It is enough for a take-over and a collection.
+// latest is the longest delay of an abandoned PUT. It is enough for a takeover and a collection.
 const latest = 15 * time.Second
 
 // Proxy stands between one node and the store. It is safe for concurrent use.

@@ -34,6 +34,9 @@ func (o *Options) completeBucket() error {
 	if len(o.Endpoints) > 0 || o.Compose != "" || o.Chaos || len(o.Clocks) > 0 || o.Window > 0 {
 		return errors.New("bucket: --endpoints, --compose, --chaos, --clocks and --window do not go with it")
 	}
+	if o.Workload == "none" {
+		return errors.New("bucket: a takeover is measured by a write, so it needs a workload")
+	}
 	known := slices.Sorted(maps.Keys(bucketFaults))
 	if o.Nodes, o.Kinds = 2, o.Nemesis; slices.Contains(o.Nemesis, "mixed") {
 		o.Kinds = known

@@ -92,7 +92,7 @@ func (f *bucketFault) findRoles(ctx context.Context) error {
 }
 
 func (f *bucketFault) awaitTakeOver(ctx context.Context) {
-	f.within(ctx, fmt.Sprintf("take-over after %s %d", f.kind, f.id), boundTakeOver, func(ctx context.Context) error {
+	f.within(ctx, fmt.Sprintf("takeover after %s %d", f.kind, f.id), boundTakeOver, func(ctx context.Context) error {
 		return workload.Probe(ctx, f.run.env, f.successor, f.run.channels()[0]) // the writers may be waiting for the holder
 	})
 }
@@ -128,11 +128,11 @@ func (f *bucketFault) restart(ctx context.Context) error {
 
 // pause wakes the holder only after its successor has deleted log objects, which frees their names.
 func (f *bucketFault) pause(ctx context.Context) error {
-	deleted := f.standby.Proxy.Collected.Load()
+	before := f.standby.Proxy.Collected.Load()
 	if err := f.interrupt(ctx, syscall.SIGSTOP); err != nil {
 		return err
 	}
-	before := deleted
+	deleted := before
 	f.within(ctx, "collection", boundReady, func(ctx context.Context) error {
 		deleted = f.standby.Proxy.Collected.Load()
 		if pause(ctx, 300*time.Millisecond); deleted == before || deleted != f.standby.Proxy.Collected.Load() {
