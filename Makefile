@@ -120,11 +120,18 @@ bin/node_modules:
 .PHONY: connect-deps test-connect
 test-systems soak: connect-deps
 
-connect-deps: postgresql-installed bin/versitygw bin/duckdb
+connect-deps: postgresql-installed bin/versitygw bin/duckdb bin/nats-server bin/kumo
 	@command -v kcat >/dev/null || { $(APT_INSTALL) kcat; }
 
 test-connect: build connect-deps
 	$(WITH_BINARY) GO=$(GO) test/connect.sh $(ARGS)
+
+bin/nats-server:
+	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/nats-io/nats-server/v2@v2.15.3
+
+# Emulates SQS.
+bin/kumo:
+	$(COMPILE) -C tools/kumo build -o $(CURDIR)/$@ .
 
 # Reads Parquet in tests. DuckDB comes as a compiled library in a Go module.
 bin/duckdb:

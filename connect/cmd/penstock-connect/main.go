@@ -8,8 +8,10 @@ import (
 	"runtime"
 
 	"penstock/connect/kafka"
+	"penstock/connect/nats"
 	"penstock/connect/postgres"
 	"penstock/connect/s3"
+	"penstock/connect/sqs"
 	"penstock/plugin"
 )
 
@@ -18,8 +20,10 @@ var version, revision = "dev", "unknown"
 
 var connectors = map[string]plugin.Connector{
 	"kafka":    {Source: kafka.Source{}, Sink: kafka.Sink{}},
+	"nats":     {Source: nats.Source{}, Sink: nats.Sink{}},
 	"postgres": {Source: postgres.Source{}, Sink: postgres.Sink{}},
 	"s3":       {Sink: s3.Sink{}},
+	"sqs":      {Source: sqs.Source{}, Sink: sqs.Sink{}},
 }
 
 const usage = `penstock-connect has the connectors of Penstock. Install it beside penstock: the node starts it.

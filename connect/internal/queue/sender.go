@@ -1,0 +1,108 @@
+package queue
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"penstock/plugin"
+)
+
+// Message is an event on its way to a queue.
+type Message struct {
+	// DedupID is the same in every attempt. It is not the event's id, which is unique only within the event's source
+	// and the channel's dedup window, and which a replay job sends again on purpose.
+	DedupID  string
+	OrderKey string
+	Body     []byte // a structured CloudEvent
+	Result   *plugin.Result
+}
+
+// Sender delivers a batch in several requests.
+type Sender struct {
+	Key string // the instance's key
+	// MaxMessages and MaxBytes limit a request. A larger message goes alone.
+	MaxMessages, MaxBytes int
+	// Concurrency limits the running requests of a batch without order.
+	Concurrency int
+	// Send makes one request, and sets the Result of each message that is delivered or poison. Its error applies to
+	// the other messages. After an error, no more requests begin.
+	Send func(ctx context.Context, messages []*Message) error
+}
+
+// Deliver returns one result for each delivery. It is safe for concurrent use.
+func (s Sender) Deliver(ctx context.Context, batch *plugin.SinkBatch) []*plugin.Result {
+	if batch.Ordered {
+		// A queue can refuse one message and take the next, so each message waits for the answer to the one before.
+		s.MaxMessages, s.Concurrency = 1, 1
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		// The results must reach the node in time. Otherwise a long batch would start from its beginning for ever.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*4/5)
+		defer cancel()
+	}
+	messages := s.encode(batch)
+	running, healthy := errgroup.WithContext(ctx)
+	running.SetLimit(s.Concurrency)
+	for _, request := range s.split(messages) {
+		running.Go(func() error {
+			if err := healthy.Err(); err != nil {
+				return err
+			}
+			return s.send(ctx, request) // a running request finishes, because cancelling it would cause repeats
+		})
+	}
+	err := running.Wait()
+	results := make([]*plugin.Result, len(messages))
+	for i, m := range messages {
+		if results[i] = m.Result; m.Result == nil {
+			results[i] = plugin.Failed(plugin.ClassOf(err), err)
+		}
+	}
+	return results
+}
+
+// send fails unless every message has a result.
+func (s Sender) send(ctx context.Context, request []*Message) error {
+	err := s.Send(ctx, request)
+	for _, m := range request {
+		if m.Result == nil {
+			return cmp.Or(err, errors.New("the server's answer leaves out a message"))
+		}
+	}
+	return err
+}
+
+func (s Sender) encode(batch *plugin.SinkBatch) []*Message {
+	messages := make([]*Message, len(batch.Deliveries))
+	for i, d := range batch.Deliveries {
+		id := sha256.Sum256(fmt.Appendf(nil, "%s/%s/%d", s.Key, batch.Job, d.Seq))
+		body, err := d.Event.AppendJSON(nil)
+		messages[i] = &Message{DedupID: hex.EncodeToString(id[:16]), OrderKey: d.Event.OrderKey(), Body: body}
+		if err != nil {
+			messages[i].Result = plugin.Failed(plugin.ClassPoison, err)
+		}
+	}
+	return messages
+}
+
+func (s Sender) split(messages []*Message) (requests [][]*Message) {
+	last, size := -1, 0
+	for _, m := range messages {
+		if m.Result != nil {
+			continue
+		}
+		if last < 0 || len(requests[last]) == s.MaxMessages || size+len(m.Body) > s.MaxBytes {
+			requests, last, size = append(requests, nil), last+1, 0
+		}
+		requests[last], size = append(requests[last], m), size+len(m.Body)
+	}
+	return requests
+}

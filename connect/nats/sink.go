@@ -1,0 +1,142 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"penstock/connect/internal/config"
+	"penstock/connect/internal/queue"
+	"penstock/plugin"
+)
+
+// errTooLarge is the server's answer to a message above the stream's max_msg_size.
+var errTooLarge = &jetstream.APIError{ErrorCode: 10054}
+
+// Sink publishes events to a stream, which drops repeats within its duplicate window.
+type Sink struct{}
+
+type sinkConfig struct {
+	settings
+	Subject         string          `json:"subject"`
+	DuplicateWindow config.Duration `json:"duplicate_window"`
+}
+
+func parseSink(in *plugin.Instance) (sinkConfig, error) {
+	c := sinkConfig{DuplicateWindow: config.Duration(2 * time.Minute)} // the server's default
+	if err := in.DecodeConfig(&c); err != nil {
+		return c, err
+	}
+	if c.Subject == "" || strings.ContainsAny(c.Subject, "*> \t\r\n") {
+		return c, errors.New("subject is required, without wildcards or spaces")
+	}
+	return c, c.validate()
+}
+
+func (c sinkConfig) check(ctx context.Context, s *session) error {
+	stream := s.stream.CachedInfo().Config
+	if want := time.Duration(c.DuplicateWindow); stream.Duplicates < want {
+		return fmt.Errorf("its duplicate_window is %s, but the sink relies on %s: run nats stream edit --dupe-window", stream.Duplicates, want)
+	}
+	if stream.NoAck {
+		return errors.New("it has no_ack, so it confirms no message")
+	}
+	name, err := s.js.StreamNameBySubject(ctx, c.Subject)
+	if errors.Is(err, jetstream.ErrStreamNotFound) || err == nil && name != c.Stream {
+		return fmt.Errorf("its subjects %v do not include %s", stream.Subjects, c.Subject)
+	}
+	return err
+}
+
+// Describe implements plugin.Checker.
+func (Sink) Describe(in *plugin.Instance) (*plugin.Description, error) {
+	c, err := parseSink(in)
+	return &plugin.Description{Exactness: plugin.ExactnessDedup, DedupWindowMs: uint64(time.Duration(c.DuplicateWindow).Milliseconds())}, err
+}
+
+// Check implements plugin.Checker.
+func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
+	c, err := parseSink(in)
+	if err != nil {
+		return []*plugin.Finding{plugin.Checked("configuration", err)}
+	}
+	return c.try(ctx, c.check)
+}
+
+// Open fails if the stream's duplicate window is shorter than the declared one.
+func (Sink) Open(ctx context.Context, in *plugin.Instance) (plugin.Sink, error) {
+	c, err := parseSink(in)
+	if err != nil {
+		return nil, err
+	}
+	opened, err := c.connect(ctx, c.check)
+	if err != nil {
+		return nil, err
+	}
+	return &sink{config: c, key: in.Key(), session: opened}, nil
+}
+
+type sink struct {
+	plugin.NoSchema
+	config sinkConfig
+	key    string
+
+	mu      sync.Mutex
+	session *session
+}
+
+func (s *sink) connected(ctx context.Context) (*session, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	if s.session.conn.IsClosed() {
+		opened, err := s.config.connect(ctx, s.config.check)
+		if err != nil {
+			return nil, err
+		}
+		s.session = opened
+	}
+	return s.session, nil
+}
+
+func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
+	current, err := s.connected(ctx)
+	if err != nil {
+		return nil, err
+	}
+	send := func(ctx context.Context, messages []*queue.Message) error {
+		return s.publish(ctx, current, messages[0])
+	}
+	return queue.Sender{Key: s.key, MaxMessages: 1, Concurrency: maxRequests, Send: send}.Deliver(ctx, batch), nil
+}
+
+func (s *sink) publish(ctx context.Context, to *session, m *queue.Message) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	msg := &nats.Msg{Subject: s.config.Subject, Data: m.Body, Header: nats.Header{"Content-Type": {"application/cloudevents+json"}}}
+	ack, err := to.js.PublishMsg(ctx, msg, jetstream.WithMsgID(m.DedupID), jetstream.WithExpectStream(s.config.Stream))
+	switch {
+	case errors.Is(err, nats.ErrMaxPayload), errors.Is(err, errTooLarge):
+		m.Result = plugin.Failed(plugin.ClassPoison, fmt.Errorf("publish %d bytes: %w", len(m.Body), err))
+	case err != nil:
+		return to.describe("publish to "+s.config.Subject, err)
+	case ack.Duplicate:
+		m.Result = plugin.AlreadyThere()
+	default:
+		m.Result = plugin.Delivered()
+	}
+	return nil
+}
+
+func (s *sink) Close() error {
+	s.session.conn.Close()
+	return nil
+}

@@ -1,0 +1,99 @@
+package sqs
+
+import (
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
+	"github.com/stretchr/testify/require"
+
+	"penstock/connect/internal/suite"
+)
+
+// shortPolls is needed because kumo notices an expired visibility timeout only at the start of a poll.
+var shortPolls = suite.Map{"wait_time": "1s"}
+
+func (s *server) system(config suite.Map, lostRequests ...string) suite.System {
+	proxy := suite.NewProxy(s.t, s.addr)
+	return suite.System{
+		Connector: "sqs", Config: s.config(config).With(suite.Map{"endpoint": "http://" + proxy.Addr}),
+		WrongCredentials: suite.Map{"access_key_id": "mistyped"}, Denied: "InvalidClientTokenId",
+		Stop: s.stop, Start: s.start,
+		LoseAnswer: func() {
+			proxy.LoseAnswer(lostRequests[0])
+			lostRequests = append(lostRequests[1:], lostRequests[0])
+		},
+	}
+}
+
+func TestSourcePassesTheFaultSuite(t *testing.T) {
+	s := startServer(t, "q")
+	suite.Source{
+		System: s.system(shortPolls, "ReceiveMessage", "DeleteMessageBatch"), Redelivers: true,
+		Write: func(numbers []int) (err error) {
+			for _, n := range numbers {
+				err = errors.Join(err, s.send(fmt.Sprintf(`{"n":%d}`, n)))
+			}
+			return err
+		},
+		WriteBad: func() error { return s.send("{") },
+	}.Run(t)
+	suite.Eventually(t, "an empty queue", func() error {
+		var out struct{ Attributes map[string]string }
+		require.NoError(t, s.call(t.Context(), "GetQueueAttributes", suite.Map{"AttributeNames": []string{"All"}}, &out))
+		if a := out.Attributes; a["ApproximateNumberOfMessages"] != "0" || a["ApproximateNumberOfMessagesNotVisible"] != "0" {
+			return fmt.Errorf("its attributes are %v", a)
+		}
+		return nil
+	})
+}
+
+func TestSinkPassesTheFaultSuite(t *testing.T) {
+	s := startServer(t, "q")
+	suite.Sink{System: s.system(nil, "SendMessageBatch"), IDs: s.ids, Refused: suite.Map{"data": "InvalidMessageContents"}}.Run(t)
+}
+
+func TestConformsToTheProtocol(t *testing.T) {
+	s := startServer(t, "q")
+	require.NoError(t, errors.Join(s.send("1"), s.send("2"), s.send("3")))
+	suite.Conform(t, "sqs", "source", s.config(shortPolls))
+	suite.Conform(t, "sqs", "sink", s.config(nil))
+}
+
+func TestEachEntryGetsItsOwnResultOverTLS(t *testing.T) {
+	s := startServer(t, "q")
+	secure := httptest.NewTLSServer(s)
+	defer secure.Close()
+	config := s.config(suite.Map{"endpoint": secure.URL})
+	require.Contains(t, suite.Problems(t, Sink{}, config), "certificate")
+	config["tls"] = suite.Map{"ca": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}))}
+	sink := suite.OpenSink(t, Sink{}, suite.Instance(t, config))
+	batch := suite.Batch(1, "1", `"InternalError"`, `"InvalidMessageContents"`, "4")
+	require.Equal(t, "delivered transient poison delivered", suite.Deliver(t, sink, batch))
+	require.Equal(t, []string{"1", "4"}, s.ids())
+}
+
+func TestAFIFOQueueKeepsTheOrderAndDropsARepeat(t *testing.T) {
+	s := startServer(t, "q.fifo")
+	sink := suite.OpenSink(t, Sink{}, suite.Instance(t, s.config(nil)))
+	deliver := func(second string) string {
+		batch := suite.Batch(1, "1", second, "3")
+		batch.Ordered = true
+		return suite.Deliver(t, sink, batch)
+	}
+	require.Equal(t, "delivered transient transient", deliver(`"InternalError"`))
+	require.Equal(t, "delivered delivered delivered", deliver("2"))
+	require.Equal(t, []string{"1", "2", "3"}, s.ids())
+}
+
+func TestAMessageKeepsItsGroupTimeAndAttributes(t *testing.T) {
+	e := sourceConfig{Attributes: true}.eventOf(types.Message{
+		Attributes:        map[string]string{"SentTimestamp": "1500", "MessageGroupId": "g"},
+		MessageAttributes: map[string]types.MessageAttributeValue{"ce-type": {StringValue: new("paid")}, "b": {BinaryValue: []byte("abc")}},
+	})
+	require.Equal(t, []string{"paid", "g", "1970-01-01T00:00:01.5Z", "b=YWJj&ce-type=paid"},
+		[]string{e.Type, e.OrderKey(), e.Time, e.Extension("sqsattributes")})
+}
