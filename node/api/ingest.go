@@ -95,25 +95,8 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if prob != nil {
 		return nil, prob
 	}
-	events, prob := a.parse(ctx, w, r, ch, held)
+	events, prob := a.receiveEvents(ctx, w, r, ch, offset, held)
 	if prob != nil {
-		cores.Wasted(ctx)
-		a.deps.Access.Charge(callerOf(ctx).Actor, 1, held.bodyBytes())
-		a.metrics.events.WithLabelValues("rejected").Inc()
-		return nil, prob
-	}
-	size := bytesOf(events)
-	charged := max(size, held.bodyBytes())
-	if held.bytes > bufferRatio*size+bufferExtra {
-		cores.Wasted(ctx)
-		dropPadding(events)
-	}
-	if !held.resize(size) {
-		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
-		return nil, a.overloaded()
-	}
-	if prob := a.admitEvents(ctx, offset, events, charged); prob != nil {
-		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
 		return nil, prob
 	}
 	if len(events) == 0 {
@@ -147,6 +130,34 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 		}
 	}
 	return nil, channelChanging()
+}
+
+// receiveEvents parses the body, and charges its events to the node's memory limit and the caller's quota.
+func (a ingestAPI) receiveEvents(
+	ctx context.Context, w http.ResponseWriter, r *http.Request, ch fsm.ChannelInfo, offset *event.Offset, held *reservation,
+) ([]event.Event, *problem) {
+	events, prob := a.parse(ctx, w, r, ch, held)
+	if prob != nil {
+		cores.Wasted(ctx)
+		a.deps.Access.Charge(callerOf(ctx).Actor, 1, held.bodyBytes())
+		a.metrics.events.WithLabelValues("rejected").Inc()
+		return nil, prob
+	}
+	size := bytesOf(events)
+	charged := max(size, held.bodyBytes())
+	if held.bytes > bufferRatio*size+bufferExtra {
+		cores.Wasted(ctx)
+		dropPadding(events)
+	}
+	if !held.resize(size) {
+		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
+		return nil, a.overloaded()
+	}
+	if prob := a.admitEvents(ctx, offset, events, charged); prob != nil {
+		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
+		return nil, prob
+	}
+	return events, nil
 }
 
 func channelChanging() *problem {
