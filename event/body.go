@@ -31,9 +31,21 @@ const maxHint = 512 << 10
 // maxWindow bounds the memory of a zstd decoder. RFC 8878 asks decoders to support 8 MiB.
 const maxWindow = 8 << 20
 
-// Reserver can be implemented by a request body to account for memory. ParseHTTP calls Reserve before it
-// grows a buffer by n bytes, and stops if it returns an error.
-type Reserver interface{ Reserve(n int) error }
+// Allocator can be implemented by a request body to account for memory and to reuse it.
+type Allocator interface {
+	// Grow returns a copy of b with the capacity size. b is nil for a new buffer. Otherwise it is the last result, which
+	// the caller no longer uses. An error stops parsing.
+	Grow(b []byte, size int) ([]byte, error)
+}
+
+type growFunc func(b []byte, size int) ([]byte, error)
+
+func growOf(body io.Reader) growFunc {
+	if a, ok := body.(Allocator); ok {
+		return a.Grow
+	}
+	return func(b []byte, size int) ([]byte, error) { return append(make([]byte, 0, size), b...), nil }
+}
 
 // Worker can be implemented by a request body to limit CPU use. ParseHTTP calls Work before it decompresses
 // or parses n bytes, and before it allocates for that. Work may block. An error stops parsing.
@@ -67,11 +79,8 @@ func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, er
 		}
 		hint = int(min(n, int64(most)))
 	}
-	reserve := func(int) error { return nil }
-	if r, ok := body.(Reserver); ok {
-		reserve = r.Reserve
-	}
-	b, err := bodyBuffer{limit: most, hint: hint, first: firstBuffer, reserve: reserve}.read(body)
+	grow := growOf(body)
+	b, err := bodyBuffer{limit: most, hint: hint, first: firstBuffer, grow: grow}.read(body)
 	var tooLong *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLong), errors.Is(err, errLimit):
@@ -81,7 +90,7 @@ func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, er
 	case encoding == "":
 		return b, nil
 	}
-	return inflate(encoding, b, limit, over, reserve, workOf(body))
+	return inflate(encoding, b, limit, over, grow, workOf(body))
 }
 
 // ReadRaw reads a body of at most lim.BodyBytes, without decompressing it. Errors are as for ParseHTTP.
@@ -93,27 +102,30 @@ func ReadRaw(body io.Reader, lim Limits) ([]byte, error) {
 const smallBody = 16 << 10
 
 // inflate decompresses a body of unknown size. It tries smallBody first, to avoid requesting work for limit.
-func inflate(encoding string, wire []byte, limit int, over func() error, reserve, work func(int) error) ([]byte, error) {
+func inflate(encoding string, wire []byte, limit int, over func() error, grow growFunc, work func(int) error) ([]byte, error) {
 	if len(wire) <= smallBody {
 		if err := work(smallBody); err != nil {
 			return nil, err
 		}
-		if b, err := inflateTo(encoding, wire, min(limit, smallBody), smallBody, over, reserve); err == nil {
+		if b, err := inflateTo(encoding, wire, min(limit, smallBody), smallBody, over, grow); err == nil {
 			return b, nil
 		}
 	}
 	if err := work(limit); err != nil {
 		return nil, err
 	}
-	return inflateTo(encoding, wire, limit, maxWindow, over, reserve)
+	return inflateTo(encoding, wire, limit, maxWindow, over, grow)
 }
 
-func inflateTo(encoding string, wire []byte, limit, window int, over func() error, reserve func(int) error) ([]byte, error) {
+func inflateTo(encoding string, wire []byte, limit, window int, over func() error, grow growFunc) ([]byte, error) {
 	var noRoom error
 	in, done, err := decoder(encoding, bytes.NewReader(wire), window)
 	if err == nil {
 		var b []byte
-		b, err = bodyBuffer{limit: limit, hint: 4 * len(wire), first: maxHint, reserve: func(n int) error { noRoom = reserve(n); return noRoom }}.read(in)
+		b, err = bodyBuffer{limit: limit, hint: 4 * len(wire), first: maxHint, grow: func(b []byte, size int) ([]byte, error) {
+			b, noRoom = grow(b, size)
+			return b, noRoom
+		}}.read(in)
 		done()
 		if err == nil {
 			return b, nil
@@ -148,19 +160,19 @@ var errLimit = errors.New("limit exceeded")
 
 // bodyBuffer holds the parameters for reading a stream into memory.
 type bodyBuffer struct {
-	limit   int // of bytes; one more is errLimit
-	hint    int // expected size
-	first   int // maximum initial allocation
-	reserve func(n int) error
+	limit int // of bytes; one more is errLimit
+	hint  int // expected size
+	first int // maximum initial allocation
+	grow  growFunc
 }
 
 // read reads to EOF, which also verifies a stream's trailer. It returns errLimit one byte past limit.
 func (g bodyBuffer) read(r io.Reader) ([]byte, error) {
 	size := min(max(g.hint, 511), g.limit, g.first) + 1
-	if err := g.reserve(size); err != nil {
+	b, err := g.grow(nil, size)
+	if err != nil {
 		return nil, err
 	}
-	b := make([]byte, 0, size)
 	for {
 		n, err := r.Read(b[len(b):min(cap(b), g.limit+1)])
 		b = b[:len(b)+n]
@@ -178,11 +190,10 @@ func (g bodyBuffer) read(r io.Reader) ([]byte, error) {
 			if g.hint >= size {
 				next = min(next, g.hint+1)
 			}
-			if err := g.reserve(next - size); err != nil {
+			if b, err = g.grow(b, next); err != nil {
 				return nil, err
 			}
 			size = next
-			b = append(make([]byte, 0, size), b...)
 		}
 	}
 }

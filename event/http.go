@@ -22,7 +22,7 @@ import (
 // ce-partitionkey) is the order key of all events in these two modes.
 //
 // On any error no events are returned. An invalid request yields an *Error. Other errors come from body,
-// including its Reserver and Worker methods. The events' Data slices share one buffer.
+// including its Allocator and Worker methods. The events' Data slices share one buffer.
 func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID func() string) ([]Event, error) {
 	lim = lim.WithDefaults()
 	m, contentType, refused := contentMode(h)

@@ -76,6 +76,7 @@ type reservation struct {
 	caller string
 	bytes  int64
 	read   int64 // bytes of the body as sent
+	body   pooledBody
 }
 
 // The parser's buffers are at most bufferRatio times as large as the uncompressed body, plus bufferExtra.
@@ -106,7 +107,9 @@ func (r *reservation) resize(bytes int64) bool {
 	return true
 }
 
+// leave ends the reservation. The body, and so the data of its events, must not be used afterwards.
 func (r *reservation) leave() {
+	r.body.release()
 	a := r.of
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -119,7 +122,7 @@ func (r *reservation) leave() {
 	}
 }
 
-// countedBody lets the parser reserve memory (event.Reserver) and CPU time (event.Worker) before it uses them.
+// countedBody lets the parser reserve memory (event.Allocator) and CPU time (event.Worker) before it uses them.
 type countedBody struct {
 	io.Reader
 	ctx  context.Context
@@ -136,12 +139,12 @@ func (b countedBody) Read(p []byte) (int, error) {
 // Work implements event.Worker.
 func (b countedBody) Work(n int) error { return cores.Spend(b.ctx, n) }
 
-// Reserve implements event.Reserver.
-func (b countedBody) Reserve(n int) error {
-	if !b.room.resize(b.room.bytes + int64(n)) {
-		return errNoRoom
+// Grow implements event.Allocator.
+func (b countedBody) Grow(buffer []byte, size int) ([]byte, error) {
+	if !b.room.resize(b.room.bytes + int64(size-cap(buffer))) {
+		return nil, errNoRoom
 	}
-	return nil
+	return b.room.body.grow(buffer, size), nil
 }
 
 func (a *admission) load() (requests int, bytes int64) {

@@ -93,11 +93,11 @@ func (b uploadBody) Read(p []byte) (int, error) {
 	return b.countedBody.Read(p)
 }
 
-// Reserve implements event.Reserver.
-func (b uploadBody) Reserve(n int) error {
-	err := b.countedBody.Reserve(n)
+// Grow implements event.Allocator.
+func (b uploadBody) Grow(buffer []byte, size int) ([]byte, error) {
+	grown, err := b.countedBody.Grow(buffer, size)
 	for err != nil && b.upload.makeRoom(b.ctx) {
-		err = b.countedBody.Reserve(n)
+		grown, err = b.countedBody.Grow(buffer, size)
 	}
-	return err
+	return grown, err
 }

@@ -148,6 +148,7 @@ func (a ingestAPI) receiveEvents(
 	if held.bytes > bufferRatio*size+bufferExtra {
 		cores.Wasted(ctx)
 		dropPadding(events)
+		held.body.release()
 	}
 	if !held.resize(size) {
 		a.metrics.events.WithLabelValues("rejected").Add(float64(len(events)))
