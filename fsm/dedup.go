@@ -261,9 +261,7 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 	if chunk == nil {
 		number := d.firstChunk + uint64(len(d.chunks))
 		chunk = &dedupChunk{number: number, baseIndex: p.Index, baseSeq: seq, row: rowKey(tableDedup, c.index, number)}
-		if g.chunks > 0 || d.flooded() { // the chunk will probably fill up, so allocate it once
-			chunk.grow(chunkKeys)
-		}
+		chunk.grow(d.expectedKeys())
 		d.chunks = append(d.chunks, chunk)
 		g.chunks++
 	}
@@ -281,10 +279,17 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 	}
 }
 
-// flooded reports whether the previous generation was large. It guides allocation only, never the state.
-func (d *dedup) flooded() bool {
+// expectedKeys guesses how many keys a new chunk will get, so that it is allocated only once. It never affects the state.
+func (d *dedup) expectedKeys() int {
 	n := len(d.generations)
-	return n > 1 && d.generations[n-2].keys > chunkKeys && d.keys > windowParts*chunkKeys
+	if d.generations[n-1].chunks > 0 {
+		return chunkKeys
+	}
+	if n == 1 {
+		return 0
+	}
+	previous := d.generations[n-2].keys
+	return int(min(chunkKeys, previous+previous/8, d.keys/8)) // the last term bounds the waste after a burst
 }
 
 // openChunk returns the chunk that takes the next key, or nil when a new one must begin.
