@@ -52,22 +52,29 @@ func (cs *compactionState) tried(class delivery.Class) Tried {
 // historyKept bounds the attempts that are remembered for a dead letter.
 const historyKept = 8
 
-// stretch is a contiguous range of sequence numbers, with the positions of their events.
+// stretch is a contiguous range of sequence numbers, with its deliveries.
 type stretch struct {
 	first, last uint64
-	positions   []event.Position
+	deliveries  []Delivery
+}
+
+func (s stretch) positions() []event.Position {
+	out := make([]event.Position, len(s.deliveries))
+	for i := range s.deliveries {
+		out[i] = s.deliveries[i].Position
+	}
+	return out
 }
 
 // stretches splits deliveries where a sequence number is missing.
 func stretches(deliveries []Delivery) []stretch {
 	var out []stretch
-	for _, d := range deliveries {
-		if n := len(out); n > 0 && out[n-1].last+1 == d.Seq {
-			out[n-1].last = d.Seq
-			out[n-1].positions = append(out[n-1].positions, d.Position)
-			continue
+	from := 0
+	for i := range deliveries {
+		if last := deliveries[i].Seq; i+1 == len(deliveries) || deliveries[i+1].Seq != last+1 {
+			out = append(out, stretch{first: deliveries[from].Seq, last: last, deliveries: deliveries[from : i+1]})
+			from = i + 1
 		}
-		out = append(out, stretch{first: d.Seq, last: d.Seq, positions: []event.Position{d.Position}})
 	}
 	return out
 }

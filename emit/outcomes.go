@@ -37,7 +37,7 @@ func (r *runner) resolve(cs *compactionState, kind delivery.Kind, like Outcome) 
 		out := like
 		out.First, out.Last = p.first, p.last
 		if kind == delivery.Dead || kind == delivery.Poison {
-			out.Positions, out.CompactionID = p.positions, cs.id
+			out.Positions, out.CompactionID = p.positions(), cs.id
 		}
 		outcomes[i] = out
 	}

@@ -9,7 +9,7 @@ import (
 // BinaryHeaders returns the headers of the event in binary mode: its attributes as ce-*, percent-encoded, and
 // Content-Type. The body is Data as it is.
 func (e *Event) BinaryHeaders() http.Header {
-	h := make(http.Header, 8+len(e.Extensions))
+	h := make(http.Header, 14+len(e.Extensions)) // with room for the sender's own headers
 	set := func(key, value string) {
 		if value != "" {
 			h[key] = []string{encodeHeader(value)}

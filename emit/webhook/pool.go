@@ -50,7 +50,7 @@ func newPool(cfg Config) *pool {
 		dialer.Control = denyPrivate
 	}
 	return &pool{refs: cfg.Webhook.TLS, transport: &http.Transport{
-		DialContext:            dialer.DialContext,
+		DialContext:            dialWith(dialer),
 		TLSHandshakeTimeout:    10 * time.Second,
 		MaxConnsPerHost:        concurrency,
 		MaxIdleConns:           concurrency,

@@ -18,11 +18,11 @@ import (
 	"penstock/event"
 )
 
-// Header names of a request.
+// Header names of a request, in the canonical form, to which net/http would otherwise convert them each time.
 const (
-	HeaderID           = "webhook-id"
-	HeaderTimestamp    = "webhook-timestamp"
-	HeaderSignature    = "webhook-signature"
+	HeaderID           = "Webhook-Id"
+	HeaderTimestamp    = "Webhook-Timestamp"
+	HeaderSignature    = "Webhook-Signature"
 	HeaderCompactionID = "Penstock-Compaction-Id"
 	HeaderPosition     = "Penstock-Position"
 	HeaderRepeatWindow = "Penstock-Repeat-Window"
