@@ -14,6 +14,12 @@ import (
 	"penstock/plugin/pluginv1"
 )
 
+// These let a usual batch arrive in a few system calls, and without waiting for a window update.
+const (
+	windowBytes = 4 << 20
+	bufferBytes = 256 << 10
+)
+
 // Serve serves the connectors, by name, until the node stops the process. Lines written with log/slog appear in the
 // node's log. Nothing may be written to standard output before Serve.
 func Serve(connectors map[string]Connector) {
@@ -29,7 +35,9 @@ func Serve(connectors map[string]Connector) {
 		Logger:  hclog.New(&hclog.LoggerOptions{Level: hclog.Error}),
 		GRPCServer: func(opts []grpc.ServerOption) *grpc.Server {
 			// The emitter's spec bounds the size of a batch.
-			return grpc.NewServer(append(opts, grpc.MaxRecvMsgSize(math.MaxInt32), grpc.UnaryInterceptor(s.track))...)
+			return grpc.NewServer(append(opts, grpc.MaxRecvMsgSize(math.MaxInt32), grpc.UnaryInterceptor(s.track),
+				grpc.StaticStreamWindowSize(windowBytes), grpc.StaticConnWindowSize(windowBytes),
+				grpc.ReadBufferSize(bufferBytes), grpc.WriteBufferSize(bufferBytes))...)
 		},
 	})
 	if err := s.close(); err != nil {

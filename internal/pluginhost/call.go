@@ -25,6 +25,12 @@ const (
 	maxResult      = 1 << 10 // added to maxAnswer for each delivery
 )
 
+// With gRPC's defaults, a batch of 1 MiB takes dozens of system calls and waits for several window updates.
+const (
+	windowBytes = 4 << 20
+	bufferBytes = 256 << 10
+)
+
 // exitWait is how long a call with a broken connection waits for the exit status, which explains more.
 const exitWait = 2 * time.Second
 
@@ -32,6 +38,8 @@ func (p *Process) dialOptions() []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer), grpc.ForceCodecV2(newCodec(p.end))),
 		grpc.WithMaxHeaderListSize(maxAnswer),
+		grpc.WithStaticStreamWindowSize(windowBytes), grpc.WithStaticConnWindowSize(windowBytes),
+		grpc.WithReadBufferSize(bufferBytes), grpc.WithWriteBufferSize(bufferBytes),
 		grpc.WithStreamInterceptor(onlyOutput),
 	}
 }

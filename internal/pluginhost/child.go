@@ -52,6 +52,7 @@ func (c *child) prepare(dir string, handshakeEnv []string) {
 	c.cmd.Env = slices.Concat([]string{"HOME=" + dir, "TMPDIR=" + dir}, c.cmd.Env, handshakeEnv, []string{
 		goplugin.EnvUnixSocketDir + "=.",
 		"GOMEMLIMIT=" + strconv.FormatInt(int64(c.process.spec.MaxMemory)/4*3, 10),
+		"GOGC=400", // a plugin keeps little besides its batches, so Go's default would collect after nearly every batch
 	})
 }
 
