@@ -35,26 +35,17 @@ func BenchmarkKafkaIn(b *testing.B) {
 	await("paused")
 	k.fill(b.N)
 
-	rate := func(unit string, work func()) {
-		began := time.Now()
-		work()
-		b.ReportMetric(float64(b.N)/time.Since(began).Seconds(), unit)
-	}
-	rate("plain-events/s", func() { k.consume(b.N, func([]*kgo.Record) {}) })
-	rate("events/s", func() {
-		run("resume", "test/in")
-		c.WaitAccepted(b.N)
-	})
-	rate("bridge-events/s", func() {
-		k.consume(b.N, func(records []*kgo.Record) {
-			events := make([]suite.Map, len(records))
-			for i, r := range records {
-				events[i] = suite.Event(3*int(r.Offset) + int(r.Partition))
-				events[i]["data"] = json.RawMessage(r.Value)
-			}
-			require.NoError(b, c.Send(events))
-		})
-	})
+	suite.ReportRate(b, "plain-events/s", k.consumer(func([]*kgo.Record) {}))
+	run("resume", "test/in")
+	suite.ReportRate(b, "events/s", func(n int) int { return c.WaitAccepted(n).Accepted })
+	suite.ReportRate(b, "bridge-events/s", k.consumer(func(records []*kgo.Record) {
+		events := make([]suite.Map, len(records))
+		for i, r := range records {
+			events[i] = suite.Event(3*int(r.Offset) + int(r.Partition))
+			events[i]["data"] = json.RawMessage(r.Value)
+		}
+		require.NoError(b, c.Send(events))
+	}))
 	b.ReportMetric(0, "ns/op") // hides a time that includes the setup
 }
 
@@ -68,12 +59,17 @@ func (b *brokers) fill(n int) {
 	require.NoError(b.t, first.Err())
 }
 
-func (b *brokers) consume(n int, handle func([]*kgo.Record)) {
+// consumer returns a function that consumes until it has handled n records in all, and returns their number.
+func (b *brokers) consumer(handle func([]*kgo.Record)) func(n int) int {
 	client := b.client(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(fetchWait))
-	for n > 0 {
-		fetches := client.PollRecords(b.ctx, 1000)
-		require.NoError(b.t, fetches.Err())
-		handle(fetches.Records())
-		n -= fetches.NumRecords()
+	handled := 0
+	return func(n int) int {
+		for handled < n {
+			fetches := client.PollRecords(b.ctx, 1000)
+			require.NoError(b.t, fetches.Err())
+			handle(fetches.Records())
+			handled += fetches.NumRecords()
+		}
+		return handled
 	}
 }

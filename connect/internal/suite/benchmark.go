@@ -41,23 +41,32 @@ func BenchmarkSink(b *testing.B, connector string, config Map, plain func(first 
 		require.NoError(b, c.Send(events[:min(benchBatch, b.N-first)]))
 	}
 
-	rate := func(unit string, work func()) {
-		syscall.Sync() // neither side pays for earlier writes
-		began := time.Now()
-		work()
-		b.ReportMetric(float64(b.N)/time.Since(began).Seconds(), unit)
-	}
-	rate("events/s", func() {
-		emitter("resume")
-		c.WaitDelivered(b.N)
-	})
-	rate("plain-events/s", func() {
+	syscall.Sync() // neither side pays for earlier writes
+	emitter("resume")
+	ReportRate(b, "events/s", func(n int) int { return c.WaitDelivered(n).Emitters[0].Delivered })
+
+	syscall.Sync()
+	written := 0
+	ReportRate(b, "plain-events/s", func(n int) int {
 		var writers errgroup.Group
 		writers.SetLimit(benchConcurrency)
-		for first := 0; first < b.N; first += benchBatch {
-			writers.Go(func() error { return plain(first, encoded[:min(benchBatch, b.N-first)]) })
+		n = min(b.N, max(n, benchConcurrency*benchBatch)) // the first call opens all connections
+		for written < n {
+			first, batch := written, encoded[:min(benchBatch, n-written)]
+			writers.Go(func() error { return plain(first, batch) })
+			written += len(batch)
 		}
 		require.NoError(b, writers.Wait())
+		return written
 	})
 	b.ReportMetric(0, "ns/op") // hides a time that includes the setup
+}
+
+// ReportRate reports the events per second from the first progress to b.N, which leaves out the time to start a process
+// and to connect. reach returns the number of finished events once there are at least n. The rate is 0 if b.N is too small.
+func ReportRate(b *testing.B, unit string, reach func(n int) int) {
+	before := reach(1)
+	began := time.Now()
+	after := reach(b.N)
+	b.ReportMetric(float64(after-before)/time.Since(began).Seconds(), unit)
 }
