@@ -313,8 +313,7 @@ func TestB51SeriesComeFromConfigurationAndGoWithTheEmitter(t *testing.T) {
 	go func() {
 		done <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w, Metrics: m})
 	}()
-	eventually(t, "delivered", func() bool { return w.kind(50) == delivery.Delivered })
-	require.Equal(t, 50.0, testutil.ToFloat64(m.attempts.WithLabelValues("ch", "em", "delivered")))
+	eventually(t, "delivered", func() bool { return testutil.ToFloat64(m.attempts.WithLabelValues("ch", "em", "delivered")) == 50 })
 	require.Equal(t, 42.0, testutil.ToFloat64(m.lag.WithLabelValues("ch", "em")))
 	cancel()
 	require.NoError(t, <-done)
