@@ -70,10 +70,10 @@ fmt:
 
 # With -race, vet shares its compiled packages with the package tests.
 vet: deps
-	CGO_ENABLED=1 $(COMPILE) vet -race ./... penstock/plugin/...
+	GOGC=400 GO=$(GO) test/race.sh vet ./... penstock/plugin/...
 
 unit: deps
-	CGO_ENABLED=1 $(GO) test -race -vet=off -timeout 30m $(UNIT)
+	GO=$(GO) test/race.sh test -vet=off -timeout 30m $(UNIT)
 
 # -count=1 turns the test cache off, because the cache does not notice a changed binary.
 e2e: deps build-core

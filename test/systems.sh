@@ -15,12 +15,11 @@ for dir in $directories; do
 		"$dir"/*_test.go | paste -sd '|')
 	[ -n "$names" ] || continue
 	case $dir in
-	./test/*) cgo=0 flags=(-parallel 3) ;;
-	*) cgo=1 flags=(-race) ;;
+	./test/*) run=(env CGO_ENABLED=0 "${GO:-go}" test -parallel 3) ;;
+	*) run=("$PWD/test/race.sh" test) ;;
 	esac
 	# Without a package argument, go test also shows the warnings of tests that pass or skip.
-	PENSTOCK_SYSTEMS=1 CGO_ENABLED=$cgo "${GO:-go}" -C "$dir" test -vet=off -count=1 -timeout 40m "${flags[@]}" \
-		-run "^($names)\$" "$@" || status=1
+	(cd "$dir" && PENSTOCK_SYSTEMS=1 "${run[@]}" -vet=off -count=1 -timeout 40m -run "^($names)\$" "$@") || status=1
 done
 test/connect.sh "$@" || status=1
 exit $status
