@@ -29,9 +29,9 @@ export GORACE ?= atexit_sleep_ms=50
 # Less garbage collection makes the compiler faster. Tests must not inherit this, because some measure memory.
 COMPILE := GOGC=400 $(GO)
 
-# UNIT are the package tests. E2E are the tests that start real processes.
-UNIT = $(shell $(GO) list ./... penstock/plugin/... | grep -v '^penstock/test/')
-E2E  = ./test/...
+# UNIT are the package tests. E2E are the tests that start real processes, and the checks of the source tree.
+UNIT = $(shell $(GO) list ./... penstock/plugin/... | grep -v -e '^penstock/test/' -e '^penstock$$')
+E2E  = ./test/... .
 WITH_BINARY := PENSTOCK_BINARY=$(CURDIR)/bin/penstock
 
 .PHONY: build build-core test test-systems unit e2e check fmt vet deps rules demo bench bench-builds bin/compare soak clean
@@ -55,7 +55,10 @@ deps:
 		echo "could not install strace: the tests that fail an fsync will be skipped"
 
 # The two kinds of tests do not overlap, because tests of clusters need free cores to keep their leaders.
-test: deps fmt vet unit e2e
+# The binary for the second kind is built meanwhile, in the time that the first leaves idle.
+test: deps fmt
+	nice -n 19 $(MAKE) build-core & $(MAKE) unit; status=$$?; wait; exit $$status
+	$(MAKE) e2e
 
 # A test belongs here if it calls systems.Only. The last line tries every damaged bit of a log: under the race
 # detector, the same tests take only a sample.
@@ -71,9 +74,11 @@ fmt:
 # With -race, vet shares its compiled packages with the package tests.
 vet: deps
 	GOGC=400 GO=$(GO) test/race.sh vet ./... penstock/plugin/...
+	$(COMPILE) -C connect vet ./...
 
 unit: deps
-	GO=$(GO) test/race.sh test -vet=off -timeout 30m $(UNIT)
+	GOGC=400 GO=$(GO) test/race.sh build ./...
+	GO=$(GO) test/race.sh test -vet=off -p 3 -timeout 30m $(UNIT)
 
 # -count=1 turns the test cache off, because the cache does not notice a changed binary.
 e2e: deps build-core
@@ -160,7 +165,6 @@ rules: bin/promtool
 	PENSTOCK_SYSTEMS=1 PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 ./test/rules
 
 check: fmt vet
-	$(COMPILE) -C connect vet ./...
 	@if $(GO) run $(STATICCHECK) -version >/dev/null 2>&1; then \
 		$(GO) run $(STATICCHECK) ./... penstock/plugin/... && $(GO) -C connect run $(STATICCHECK) ./...; \
 	else echo "could not download staticcheck; go vet passed"; fi

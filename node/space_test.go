@@ -105,7 +105,7 @@ func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 	free, err := vfs.FreeBytes(vfs.OS, dir)
 	require.NoError(t, err)
 	require.LessOrEqual(t, n.spaceForState(), free-segment)
-	require.NoError(t, n.closeParts())
+	require.NoError(t, n.closeFiles())
 	require.Greater(t, n.spaceForState(), free)
 }
 

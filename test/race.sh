@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs "go test" or "go vet" with the race detector: test/race.sh test ./wal
+# Runs "go build", "go test" or "go vet" with the race detector: test/race.sh test ./wal
 #
 # To compile faster, it leaves out debug information and does not optimize the largest libraries.
 set -euo pipefail

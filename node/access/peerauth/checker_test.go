@@ -89,7 +89,7 @@ func TestHole1EveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		"viewer operator admin": {"dlq.attempts", "emitter.inspect"},
 		"operator":              {"emitter-pause", "job-start", "job-control", "dlq.replay"},
 		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
-		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-batch", "source-forget", "cluster.log-read", "cluster.snapshot-read"},
+		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-batch", "source-forget", "verdicts", "cluster.log-read", "cluster.snapshot-read"},
 		"admin node":            {"assign", "handover"},
 		"operator node":         {"outcomes", "replay-claim", "replay-release", "discard"},
 		"operator admin node":   {"audit-intent", "dedup-bound"},
