@@ -3,6 +3,7 @@ package source
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -25,8 +26,15 @@ func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
 	trying, cancel := context.WithTimeout(ctx, max(left, minCleanup))
 	defer cancel()
 	cleaned := r.repeat(trying, func(ctx context.Context, p Plugin) error {
-		if slices.ContainsFunc(r.Machine.Sources(), r.sharesUpstream) {
+		sources := r.Machine.Sources()
+		if slices.ContainsFunc(sources, r.sharesUpstream) {
 			r.Logger.Warn("source not cleaned up upstream, because another source has the same configuration")
+			return nil
+		}
+		if i := slices.IndexFunc(sources, r.namesSameSlot); i >= 0 {
+			r.Logger.Warn("gave up the cleanup of a removed source, because another source names its slot; "+
+				"drop the slot only if they read different servers", "slot", slotOf(r.info), "other", sources[i].Spec.Name)
+			abandoned = true
 			return nil
 		}
 		return p.Cleanup(ctx)
@@ -35,12 +43,13 @@ func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
 		return false
 	}
 	if !cleaned {
+		abandoned = true
 		r.Logger.Error("gave up the cleanup of a removed source; release its resources upstream by hand", "error", r.health().Error)
 	}
 	forget := command.Encode(command.SourceForget{Source: r.info.Index, Revision: r.info.Revision})
 	for {
 		if _, err := r.propose(ctx, forget); err == nil || !ctxtime.Sleep(ctx, retryPause) {
-			return !cleaned
+			return abandoned
 		}
 	}
 }
@@ -48,4 +57,18 @@ func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
 // sharesUpstream reports whether other may use the same resources, as it does after a source was renamed.
 func (r *runner) sharesUpstream(other fsm.SourceInfo) bool {
 	return !other.Removed && bytes.Equal(other.Spec.Plugin.Config, r.info.Spec.Plugin.Config)
+}
+
+// namesSameSlot ignores the address, because one server can have many. The plugin cannot decide this, because the
+// other source may not have connected yet. That source would create the slot again, and miss the changes in between.
+func (r *runner) namesSameSlot(other fsm.SourceInfo) bool {
+	slot := slotOf(r.info)
+	return !other.Removed && slot != "" && slot == slotOf(other)
+}
+
+// slotOf returns the name of the source's replication slot, or "".
+func slotOf(source fsm.SourceInfo) string {
+	var config struct{ Slot string }
+	_ = json.Unmarshal(source.Spec.Plugin.Config, &config) // any other shape names no slot
+	return config.Slot
 }

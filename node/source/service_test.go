@@ -233,6 +233,30 @@ func TestRenamedSourceKeepsItsResourcesUpstream(t *testing.T) {
 	})
 }
 
+func TestSlotThatAnotherSourceNamesIsNotDropped(t *testing.T) {
+	for _, tc := range []struct {
+		removed, other      string
+		cleanups, abandoned int
+	}{
+		{`{"slot":"a"}`, `{"heartbeat":"1s","slot":"a"}`, 0, 1},
+		{`{"slot":"a"}`, `{"slot":"a"}`, 0, 0},
+		{`{"slot":"a"}`, `{"slot":"b"}`, 1, 0},
+		{`{"topic":"a"}`, `{"topic":"b"}`, 1, 0},
+	} {
+		withRig(t, func(r *rig) {
+			put := func(name, config string) {
+				source := spec.Source{Name: name, Plugin: spec.Plugin{Name: "p", Config: spec.RawJSON(config)}}
+				r.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Sources: []spec.Source{source}})
+			}
+			put("in", tc.removed)
+			put("other", tc.other)
+			require.Len(r.t, r.run(time.Minute), 1)
+			require.Equal(r.t, tc.cleanups, r.calls["cleanup"], tc.other)
+			require.Equal(r.t, tc.abandoned, r.service.mu.abandoned, tc.other)
+		})
+	}
+}
+
 func TestRecordLargerThanACommandIsKeptInParts(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.data = bytes.Repeat([]byte("abc"), 3<<20)
