@@ -39,6 +39,7 @@ type Throttle struct {
 	pace     pacer
 	nextAt   time.Time // of any request
 	replayAt time.Time // of the next replay, after one was rate-limited
+	runsTurn time.Time // the end of the Run's headStart
 	refusing bool      // the breaker is open because of rate limits
 	lastOK   time.Time
 }
@@ -75,6 +76,9 @@ const (
 	longProbeMax    = time.Minute
 	// rateSlack is how much lateness the next requests may make up for.
 	rateSlack = 15 * time.Millisecond
+	// headStart reserves the turn after a replay for the Run, which would otherwise race all senders of a job for it.
+	// It is below rateSlack, so an idle Run does not slow the replays.
+	headStart = 5 * time.Millisecond
 )
 
 // NewThrottle returns a Throttle for e. The seed staggers emitters that fail at the same time.
@@ -98,18 +102,24 @@ func newThrottle(e spec.Emitter, seed uint64, failures uint) *Throttle {
 // it should try again at the returned time or, if that is zero, when an attempt ends.
 func (t *Throttle) Enter(now time.Time, retry bool) (ok bool, again time.Time) {
 	t.mu.Lock()
-	again = t.replayAt
-	t.mu.Unlock()
-	if now.Before(again) {
+	defer t.mu.Unlock()
+	if again = later(t.replayAt, t.runsTurn); now.Before(again) {
 		return false, again
 	}
-	return t.enter(now, retry)
+	if ok, again = t.enterLocked(now, retry); ok && t.nextAt.After(now) {
+		t.runsTurn = t.nextAt.Add(headStart)
+	}
+	return ok, again
 }
 
 // enter is Enter for the Run, which holds rate-limited compactions itself.
 func (t *Throttle) enter(now time.Time, retry bool) (ok bool, again time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	return t.enterLocked(now, retry)
+}
+
+func (t *Throttle) enterLocked(now time.Time, retry bool) (ok bool, again time.Time) {
 	p := &t.probes[probeIndex(retry)]
 	switch {
 	case now.Before(t.nextAt):

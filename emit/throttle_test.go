@@ -190,3 +190,23 @@ func TestS21StepsOfTheClockMoveNoRetry(t *testing.T) {
 		})
 	}
 }
+
+func TestReplaysLeaveEveryOtherTurnOfARateToTheRun(t *testing.T) {
+	for runAsks, want := range map[bool][2]int{true: {5, 5}, false: {10, 0}} {
+		throttle, start := NewThrottle(spec.Emitter{}, 1), time.Now()
+		throttle.interval = time.Second
+		var got [2]int
+		for now := start; now.Sub(start) < 9500*time.Millisecond; now = now.Add(time.Millisecond) {
+			if ok, _ := throttle.Enter(now, true); ok { // one of a job's many senders usually asks first
+				got[0]++
+			}
+			if !runAsks {
+				continue
+			}
+			if ok, _ := throttle.enter(now, false); ok {
+				got[1]++
+			}
+		}
+		require.Equal(t, want, got, "the turns of replays and of the Run")
+	}
+}
