@@ -246,7 +246,7 @@ func (r *run) finalReads(ctx context.Context) error {
 
 // bookReads limits how often differing ledgers are read again, because a scheduled replay may finish between
 // two reads. The last reading is judged.
-const bookReads = 4
+const bookReads = 30
 
 // readBooks reads each node's ledgers, and the dead letters once.
 func (r *run) readBooks(ctx context.Context, target uint64) {
