@@ -28,12 +28,17 @@ func (r *runner) giveUp(cs *compactionState, kind delivery.Kind, class delivery.
 // lettersFull reports whether the queue for the volume is too long to start more attempts.
 func (r *runner) lettersFull() bool { return len(r.letters)+len(r.writing) >= max(64, 2*r.sched.slots) }
 
-// flushLetters writes all queued dead letters, unless a write is already running.
+// flushLetters writes the queued dead letters, unless a write is already running.
 func (r *runner) flushLetters(now time.Time) {
 	if r.writing != nil || len(r.letters) == 0 || now.Before(r.lettersAt) {
 		return
 	}
 	r.writing, r.letters = r.letters, nil
+	if n := r.writeLimit; n > 0 && n < len(r.writing) {
+		r.writing, r.letters = r.writing[:n:n], r.writing[n:]
+	} else {
+		r.writeLimit = 0
+	}
 	var records []DeadLetter
 	for i := range r.writing {
 		records = r.appendRecords(records, &r.writing[i])
@@ -50,6 +55,7 @@ func (r *runner) onWritten(err error) {
 		}
 		// Neither delivered nor durably queued: the deliveries stay pending and the emitter is held (K8).
 		r.letters = append(letters, r.letters...)
+		r.writeLimit = max(1, len(letters)/2) // together they may be larger than the whole volume
 		r.writeErrs++
 		r.lettersAt = time.Now().Add(pause(250*time.Millisecond, 5*time.Second, r.writeErrs))
 		if !r.held {

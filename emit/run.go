@@ -94,12 +94,13 @@ type runner struct {
 	busy        bool      // the last proposal covered many deliveries
 
 	// dead letters
-	letters   []unwrittenLetter
-	writing   []unwrittenLetter
-	lettersAt time.Time // not before
-	backlogAt time.Time // no backlog is given up before
-	writeErrs int
-	held      bool
+	letters    []unwrittenLetter
+	writing    []unwrittenLetter
+	lettersAt  time.Time // not before
+	backlogAt  time.Time // no backlog is given up before
+	writeErrs  int
+	writeLimit int // compactions per write after a failed one; 0 for no limit
+	held       bool
 
 	leaseLost bool
 	failing   bool

@@ -1,0 +1,38 @@
+package emit
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/delivery"
+)
+
+// smallVolume drops old letters to make room, but holds only three.
+type smallVolume struct{ *harness }
+
+func (v smallVolume) Write(ctx context.Context, letters []DeadLetter) error {
+	time.Sleep(time.Millisecond)
+	if len(letters) > 3 {
+		return errors.New("full")
+	}
+	return v.harness.Write(ctx, letters)
+}
+
+func TestB21ABurstLargerThanTheVolumeIsWrittenInParts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 410})
+		for range 100 {
+			w.add(1)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.NoError(t, Run(ctx, config(), Deps{Source: w, Proposer: w, DeadLetters: smallVolume{w}, Lease: w, Sink: w}))
+		require.Equal(t, 100, w.dead())
+	})
+}
