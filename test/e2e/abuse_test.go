@@ -575,6 +575,9 @@ func (a *abuse) bigBodies(t *testing.T, stop <-chan struct{}) {
 				line := a.raw(t, p.http, []byte(head+"\r\n"), []byte(body))
 				if method != http.MethodGet && line != "" {
 					want := map[bool]string{true: " 401 ", false: " 4"}[token == ""]
+					if strings.HasSuffix(path, "/inbound") { // it takes no token, and this channel has no such route
+						want = " 404 "
+					}
 					require.Contains(t, line, want, "%s", route)
 				}
 			}

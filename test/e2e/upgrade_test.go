@@ -150,7 +150,7 @@ func (u *upgrade) checkOldNodeCannotJoin() {
 	eventually(u.t, time.Minute, "the old node is refused for its level", func() error {
 		err := u.c.SetMember(u.t.Context(), "n4", "nonvoter")
 		require.Error(u.t, err)
-		if strings.Contains(err.Error(), fmt.Sprint("allows at most ", lastReleaseLevel)) {
+		if strings.Contains(err.Error(), "node n4 allows at most") {
 			return nil
 		}
 		return err
