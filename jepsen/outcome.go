@@ -147,6 +147,12 @@ func summarize(cmd *cobra.Command, path string, done []outcome) error {
 	if err := os.WriteFile(path, b, 0o644); err != nil {
 		return err
 	}
+	// The failures are repeated here because a reader of a long log may see only its end.
+	for _, d := range done {
+		if d.Verdict != check.Pass {
+			tell(cmd, d)
+		}
+	}
 	worst, passed, open := overall(done)
 	fmt.Fprintf(cmd.OutOrStdout(), "%s: %d of %d scenarios passed, %d open; %s\n", worst, passed, played(done), open, path)
 	if worst != check.Pass {
