@@ -48,6 +48,7 @@ type lifecycle struct {
 	wg     sync.WaitGroup
 	logger *slog.Logger
 	exit   func(code int, err error)
+	exited chan struct{} // closed when exit has returned
 
 	mu      sync.Mutex
 	current phase
@@ -57,7 +58,7 @@ type lifecycle struct {
 }
 
 func newLifecycle(logger *slog.Logger, exit func(int, error)) *lifecycle {
-	l := &lifecycle{logger: logger, exit: exit, current: phaseJoining, since: time.Now()}
+	l := &lifecycle{logger: logger, exit: exit, exited: make(chan struct{}), current: phaseJoining, since: time.Now()}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l
 }
@@ -121,7 +122,8 @@ func (l *lifecycle) waitingFor(obstacle string) {
 	}
 }
 
-// fatal ends the process. In tests exit returns, and the node then applies no more entries.
+// fatal ends the process. In tests exit returns, and the node then applies no more entries. Later callers
+// wait for the first, because Raft would panic over their errors before the process has ended.
 func (l *lifecycle) fatal(code int, err error) {
 	l.mu.Lock()
 	first := l.failed == nil
@@ -129,10 +131,13 @@ func (l *lifecycle) fatal(code int, err error) {
 		l.failed = &datadir.ExitError{Code: code, Err: err}
 	}
 	l.mu.Unlock()
-	if first {
-		l.logger.Error("this node cannot continue", "exit_code", code, "error", err)
-		l.exit(code, err)
+	if !first {
+		<-l.exited
+		return
 	}
+	defer close(l.exited)
+	l.logger.Error("this node cannot continue", "exit_code", code, "error", err)
+	l.exit(code, err)
 }
 
 func (l *lifecycle) failure() error {

@@ -75,7 +75,7 @@ type Config struct {
 	// Fatal is called once, with the first write, fsync or stall error, from
 	// the goroutine that met it (I11). It should end the process with the
 	// exit code of a disk fault; when it returns, every later call of the log
-	// fails. It must not wait for calls of the log. Default: panic.
+	// fails. It must not call the log, because all calls wait for it. Default: panic.
 	Fatal func(error)
 }
 

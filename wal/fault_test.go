@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -264,4 +265,24 @@ func TestDiskErrorInPreparationIsFatalNoSpaceIsWaitedOut(t *testing.T) {
 		require.Empty(t, fatal)
 		require.NoError(t, l.Close())
 	}
+}
+
+// Raft panics if a read fails. That panic must not end the process before Fatal does, with the wrong exit code.
+func TestNoCallerSeesAFailureWhileFatalRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		exit, seen := make(chan struct{}), make(chan error, 3)
+		f := newFuse(func(error) { <-exit })
+		go f.blow(syscall.EIO)
+		synctest.Wait()
+		go func() { seen <- f.check() }()
+		go func() { seen <- f.blow(syscall.ENOSPC) }()
+		go func() { <-f.blown; seen <- f.check() }()
+		synctest.Wait()
+		early := len(seen)
+		close(exit)
+		require.Zero(t, early)
+		for range cap(seen) {
+			require.ErrorIs(t, <-seen, syscall.EIO)
+		}
+	})
 }

@@ -13,7 +13,7 @@ import (
 // have thrown the pages away, so a second one that succeeds proves nothing.
 type fuse struct {
 	err   atomic.Pointer[error]
-	blown chan struct{}
+	blown chan struct{} // closed when fatal has returned
 	fatal func(error)
 }
 
@@ -21,9 +21,11 @@ func newFuse(fatal func(error)) *fuse {
 	return &fuse{blown: make(chan struct{}), fatal: fatal}
 }
 
-// check returns the failure, if there was one.
+// check returns the failure, if there was one. It waits for fatal first, which normally ends the process.
+// Otherwise Raft could panic over the error, and the process would end with the wrong exit code.
 func (f *fuse) check() error {
 	if p := f.err.Load(); p != nil {
+		<-f.blown
 		return *p
 	}
 	return nil
@@ -32,11 +34,12 @@ func (f *fuse) check() error {
 // blow records the first failure and reports it; it returns the recorded one.
 func (f *fuse) blow(cause error) error {
 	err := fmt.Errorf("%w: %w", ErrFailed, cause)
-	if f.err.CompareAndSwap(nil, &err) {
-		close(f.blown)
-		f.fatal(err)
+	if !f.err.CompareAndSwap(nil, &err) {
+		return f.check()
 	}
-	return f.check()
+	defer close(f.blown)
+	f.fatal(err)
+	return err
 }
 
 // guard runs one write or fsync, or a few related ones. An error or a stall blows the fuse. After that no call
