@@ -31,9 +31,20 @@ type VolumeKeeper struct {
 	CaughtUp func() bool
 
 	rebuilt map[delivery.EmitterRef]uint64 // epoch for which the volume was filled
+	foreign map[delivery.EmitterRef]tenure // the emitters of other nodes
 	pruneAt time.Time                      // earliest time of the next prune
 	forceAt time.Time                      // time of the next unconditional prune
 }
+
+// tenure counts the rounds of Upkeep in which another node has owned an emitter.
+type tenure struct {
+	epoch  uint64
+	rounds int
+}
+
+// handOverRounds is the round in which a former owner removes its records. The new owner has had two full intervals
+// by then to rebuild them, so the dead letters do not disappear from all volumes in between.
+const handOverRounds = 3
 
 // Pruning reads the whole volume. It runs at most every pruneEvery and for at most 1/pruneShare of the time, and
 // only if the number of records differs from the number of open dead letters. It also runs every
@@ -46,7 +57,6 @@ const (
 
 // Run calls Upkeep periodically until ctx ends.
 func (k *VolumeKeeper) Run(ctx context.Context) {
-	k.rebuilt = map[delivery.EmitterRef]uint64{}
 	for k.CaughtUp != nil && !k.CaughtUp() {
 		select {
 		case <-time.After(100 * time.Millisecond):
@@ -85,7 +95,8 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 		k.Logger.Warn("maintenance of the dead-letter volume failed", "error", err)
 		return
 	}
-	moved := k.fill(ctx)
+	k.fill(ctx)
+	moved := k.countTenures() && k.Volume.Len() != k.open()
 	if now := time.Now(); moved || (now.After(k.pruneAt) && (k.Volume.Len() != k.open() || now.After(k.forceAt))) {
 		k.prune(ctx)
 		k.pruneAt = time.Now().Add(max(pruneEvery, pruneShare*time.Since(now)))
@@ -93,12 +104,11 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 	}
 }
 
-// fill adds the records of newly owned emitters, and reports whether an emitter has moved away.
-func (k *VolumeKeeper) fill(ctx context.Context) (moved bool) {
+// fill adds the records of newly owned emitters.
+func (k *VolumeKeeper) fill(ctx context.Context) {
 	for _, e := range k.Machine.Emitters() {
 		at := e.EmitterRef
 		if e.Owner != k.NodeID {
-			moved = moved || k.rebuilt[at] != 0
 			delete(k.rebuilt, at)
 			continue
 		}
@@ -106,7 +116,25 @@ func (k *VolumeKeeper) fill(ctx context.Context) (moved bool) {
 			k.rebuilt[at] = e.Epoch
 		}
 	}
-	return moved
+}
+
+// countTenures counts a round for each emitter of another node, and reports whether one has reached handOverRounds.
+func (k *VolumeKeeper) countTenures() (reached bool) {
+	before := k.foreign
+	k.foreign = map[delivery.EmitterRef]tenure{}
+	for _, e := range k.Machine.Emitters() {
+		if e.Owner == k.NodeID || e.Owner == "" {
+			continue
+		}
+		t := before[e.EmitterRef]
+		if t.epoch != e.Epoch {
+			t = tenure{epoch: e.Epoch}
+		}
+		t.rounds++
+		k.foreign[e.EmitterRef] = t
+		reached = reached || t.rounds == handOverRounds
+	}
+	return reached
 }
 
 // open counts the open dead letters of the emitters that this node owns.
@@ -191,7 +219,7 @@ func (k *VolumeKeeper) keeps(r *dlq.Record) bool {
 		return false
 	}
 	if e.Owner != k.NodeID {
-		return e.Owner == "" // keep it until the emitter has a new owner
+		return k.foreign[r.EmitterRef].rounds < handOverRounds
 	}
 	// The order matters: if the outcome is applied between the two checks, the second one finds the dead letter.
 	if !k.Machine.Resolved(r.EmitterRef, r.Seq) {
