@@ -120,7 +120,8 @@ type DeadRecord struct {
 
 // Final is the evidence collected after all faults were healed.
 type Final struct {
-	Ledgers     map[string]map[string]client.Ledger `json:"ledgers"` // node -> channel
+	ListedAt    int64                               `json:"listed_at"` // when the ledgers and dead letters were read, in Unix nanoseconds
+	Ledgers     map[string]map[string]client.Ledger `json:"ledgers"`   // node -> channel
 	DeadLetters map[string][]client.DeadLetter      `json:"dead_letters"`
 	Truncated   map[string]bool                     `json:"truncated,omitempty"` // channels with more dead letters than are listed
 	Files       []FileOut                           `json:"files"`

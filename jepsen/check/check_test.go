@@ -635,3 +635,19 @@ func TestWhatYieldsIsJudgedByPosition(t *testing.T) {
 	v = yielded(func(in *Input) { in.Observations[0].Commit = 16 }) // it was proposed and never committed: it lets nothing go
 	require.Contains(t, says(v, "set"), "lost (prefix)")
 }
+
+func TestADeadLetterNeedsNoRecordIfItWasReplayedAfterTheListing(t *testing.T) {
+	const listed = 10 * skew
+	for _, replay := range []struct {
+		at     int64
+		status int
+		want   Status
+	}{{listed + 1, 200, Pass}, {listed + 1, 500, Fail}, {listed - 2*skew, 200, Fail}} {
+		in := good()
+		in.Final.ListedAt, in.Final.DeadRecords = listed, nil
+		in.Attempts = append(in.Attempts, destination.Attempt{
+			At: replay.at, Emitter: "strict", Compaction: "dw1-4", WebhookID: "gw1-4", Events: []string{"/jepsen/w1 w1-4"}, Status: replay.status,
+		})
+		require.Equal(t, replay.want, Judge(in).Verdict, "%+v", replay)
+	}
+}

@@ -2,6 +2,8 @@ package check
 
 import (
 	"fmt"
+	"maps"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -93,7 +95,9 @@ func checkRow(r *Result, in Input, node, channel string, row client.LedgerRow, d
 	}
 	if in.Final.Truncated[channel] { // the files are the evidence then; they may hold more, whose outcome a crash prevented
 		var inFiles uint64
-		for name := range deadInFiles(in) {
+		known := deadInFiles(in)
+		maps.Copy(known, deliveredLate(in))
+		for name := range known {
 			if strings.HasPrefix(name, row.Emitter+" ") {
 				inFiles++
 			}
@@ -119,6 +123,21 @@ func deadInFiles(in Input) map[string]bool {
 	return found
 }
 
+// deliveredLate returns the deliveries that may have been committed after the dead letters were listed, by emitter
+// and event. Scheduled replays go on until the final power cut, and remove the records of the letters they deliver.
+func deliveredLate(in Input) map[string]bool {
+	late := map[string]bool{}
+	for _, a := range in.Attempts {
+		if in.Final.ListedAt == 0 || a.Status != http.StatusOK || a.At < in.Final.ListedAt-skew {
+			continue
+		}
+		for _, event := range a.Events {
+			late[a.Emitter+" "+event] = true
+		}
+	}
+	return late
+}
+
 // checkDeadLetters verifies that each listed dead letter is in some node's files, and that the destination
 // saw its failed attempts.
 func checkDeadLetters(in Input, f *facts) *Result {
@@ -126,7 +145,7 @@ func checkDeadLetters(in Input, f *facts) *Result {
 	if in.Expect.Reachable {
 		return r.leaveOut(outOfReach)
 	}
-	inFiles, tries := deadInFiles(in), triesOf(in.Attempts)
+	inFiles, late, tries := deadInFiles(in), deliveredLate(in), triesOf(in.Attempts)
 	records := map[string]bool{}
 	for _, d := range in.Final.DeadRecords {
 		if !d.Torn {
@@ -154,7 +173,9 @@ func checkDeadLetters(in Input, f *facts) *Result {
 				}
 				continue
 			}
-			if !inFiles[d.Emitter+" "+event] {
+			if late[d.Emitter+" "+event] {
+				r.Numbers["replayed after the listing"]++
+			} else if !inFiles[d.Emitter+" "+event] {
 				r.fail("dead letter %s of %s (%s) is in no dead-letter file of any node", d.ID, d.Emitter, event)
 				checkGivenUp(r, in, d.Emitter, event, "listed as "+d.ID, tries)
 			} else if !records[d.ID+" "+event] {

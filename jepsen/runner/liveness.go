@@ -250,6 +250,7 @@ const bookReads = 30
 
 // readBooks reads each node's ledgers, and the dead letters once.
 func (r *run) readBooks(ctx context.Context, target uint64) {
+	r.final.ListedAt = time.Now().UnixNano()
 	r.final.Ledgers = map[string]map[string]client.Ledger{}
 	r.final.DeadLetters, r.final.Truncated = map[string][]client.DeadLetter{}, map[string]bool{}
 	for i, c := range r.clients {
