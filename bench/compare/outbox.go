@@ -74,6 +74,9 @@ func (r outboxRun) length() time.Duration { return min(r.duration(), longestTrip
 func (r outboxRun) addRow(ctx context.Context, name string, t traffic, path route) error {
 	var trips []trip
 	for _, length := range append([]time.Duration{r.length() / 2}, slices.Repeat([]time.Duration{r.length()}, r.rounds)...) {
+		if err := settle(r.dir); err != nil {
+			return err
+		}
 		one, err := r.destination.measure(ctx, t, path, length)
 		if err != nil {
 			return fmt.Errorf("%s, %s: %w", name, t.name, err)
