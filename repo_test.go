@@ -43,8 +43,8 @@ func sources(t *testing.T) []source {
 			if name := d.Name(); p != "." && (strings.HasPrefix(name, ".") || name == "testdata" || name == "bin" || name == "demo-data") {
 				return filepath.SkipDir
 			}
-			if _, err := os.Stat(filepath.Join(p, "go.mod")); err == nil && p != "." {
-				return filepath.SkipDir // a module of its own: bench
+			if _, err := os.Stat(filepath.Join(p, "go.mod")); err == nil && p != "." && p != "connect" {
+				return filepath.SkipDir // a module of its own, such as bench
 			}
 			return nil
 		}
@@ -100,6 +100,7 @@ var arrows = []struct {
 	{"node", []string{"event", "delivery", "internal", "wal", "bucket", "fsm", "cluster", "emit", "dlq"}},
 	{"cmd", []string{"event", "delivery", "internal", "wal", "fsm", "cluster", "emit", "dlq", "node", "deploy/helm"}},
 	{"deploy/helm", nil},
+	{"connect", nil},
 	// The reference for the state hashes of a log in a bucket.
 	{"jepsen/replay", []string{"fsm", "jepsen/oracle"}},
 	// Black boxes: the public API, and the read-only decoder of the log.

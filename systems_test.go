@@ -11,7 +11,7 @@ import (
 // If test/systems.sh missed a call of systems.Only, neither "make test" nor "make test-systems" would run that test.
 func TestSystemsTestsCanBeFound(t *testing.T) {
 	for _, s := range sources(t) {
-		if s.dir == "." || s.dir == "internal/systems" {
+		if s.dir == "." || s.dir == "internal/systems" || under(s.dir, "connect") { // test/connect.sh runs all its tests
 			continue
 		}
 		require.False(t, strings.Contains(string(s.text), `"PENSTOCK_SYSTEMS"`),
