@@ -43,7 +43,7 @@ func hunts() map[mutant.Name]hunt {
 		mutant.NoBaseRecord:         {[]string{"replace-all"}, 10 * time.Second, standing, []string{"reactions"}},
 		mutant.WipedNodeKeepsID:     {[]string{"lost-disk"}, 10 * time.Second, nil, []string{"reactions"}},
 		mutant.VoteNotPersisted:     {[]string{"kill-all", "kill"}, 30 * time.Second, nil, append([]string{"leaders and terms", "reactions"}, lost...)}, // a node refuses a vote that is older than its log
-		mutant.CommitBeforeOwnFsync: {[]string{"power-fresh"}, 90 * time.Second, busy, lost},
+		mutant.CommitBeforeOwnFsync: {[]string{"power-unsynced"}, 60 * time.Second, unordered, lost},
 		mutant.WallClockLeads:       {[]string{"clocks"}, 40 * time.Second, apart, []string{"cluster time", "dedup windows", "retry budgets"}},
 	}
 }
@@ -81,6 +81,10 @@ func busy(o *runner.Options) { o.Think = 10 * time.Millisecond }
 
 // letters makes every event a dead letter. Their records must survive the power cut at the end.
 func letters(o *runner.Options) { o.Workload, o.Think = "letters", 10*time.Millisecond }
+
+// unordered uses only the channel without an order. Its emitter has no backlog, so the log is idle soon after the
+// writers are.
+func unordered(o *runner.Options) { o.Workload = "letters" }
 
 // trimmed also deletes the log as early as possible, so a new node needs a snapshot.
 func trimmed(o *runner.Options) {

@@ -55,6 +55,9 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 		if f.Name == "replace-all" {
 			s.tune = trimmed
 		}
+		if f.Idle {
+			s.tune = unordered
+		}
 		list = append(list, s)
 	}
 	list = append(list,

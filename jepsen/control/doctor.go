@@ -46,7 +46,7 @@ func Doctor(ctx context.Context, run string) []Capability {
 		add("power cut on "+fs, "power, power-all, pause-kill", detail, err)
 	}
 	detail, err := doctorStrace(ctx)
-	add("strace injection", "fsync-slow, fsync-fail", detail, err)
+	add("strace injection", "fsync-slow, fsync-fail, power-unsynced", detail, err)
 	add("wall clock of its own", "clocks", "", WallClocks())
 	caps[len(caps)-1].Spared = true
 	return caps

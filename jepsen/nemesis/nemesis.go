@@ -39,6 +39,12 @@ type Env struct {
 	Transfer func(ctx context.Context, id string) error
 	// First is the lowest index in a node's log.
 	First func(ctx context.Context, host string) (uint64, error)
+	// Applied returns the highest index that any node has applied.
+	Applied func() uint64
+	// HoldWriters keeps the writers from starting new requests, or lets them go on.
+	HoldWriters func(held bool)
+	// Write sends one event to a node until the node acknowledges it or ctx ends. The history records it.
+	Write func(ctx context.Context, host string) error
 	// Date returns a node's wall clock, from its HTTP Date header.
 	Date   func(ctx context.Context, host string) (time.Time, error)
 	TmpDir string // for traces
@@ -167,6 +173,8 @@ type Fault struct {
 	Alone, Damage bool
 	// Clocks means that it needs per-node wall clocks, so mixes exclude it.
 	Clocks bool
+	// Idle means that it holds the writers, so the group "mixed" excludes it.
+	Idle bool
 	// Long: holds for most of a window. Repeat: several times in a window.
 	Long, Repeat bool
 	// Bound of begin, when it is not beginBound.
@@ -195,7 +203,7 @@ func Groups() map[string][]string {
 	groups := map[string][]string{"all": nil, "crash": nil, "network": nil, "disk": nil, "damage": nil}
 	for _, f := range Kinds() {
 		groups["all"] = append(groups["all"], f.Name)
-		if !f.Damage && !f.Clocks {
+		if !f.Damage && !f.Clocks && !f.Idle {
 			groups["mixed"] = append(groups["mixed"], f.Name)
 		}
 	}

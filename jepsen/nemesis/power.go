@@ -21,6 +21,8 @@ func powerFaults() []Fault {
 			Confirmed: confirmed, begin: powerFresh},
 		{Name: "power-name", Nodes: -1, Repeat: true, What: "a moment after a delivered file got its name the power of every node is cut: at stake are names, which stand in a directory that has an fsync of its own",
 			Confirmed: confirmed, begin: powerName},
+		{Name: "power-unsynced", Nodes: -1, Alone: true, Idle: true, What: "the leader sends one event to the smallest majority and loses power before its own fsync (strace); it restarts with the followers that lack the event",
+			Confirmed: "a delayed call in the trace, EIO seen for the cuts, and a commit by the new majority", begin: powerUnsynced},
 		{Name: "pause-kill", Nodes: -1, Alone: true, What: "the recipe that broke NATS: pause A, let B and C commit, cut the power of B (half of the time a moment after its volume was synced), pause C, resume A, start B, later resume C",
 			Confirmed: "state T seen for each pause, EIO seen for the cut", begin: pauseKill},
 	}
@@ -39,9 +41,7 @@ func power(ctx context.Context, a *Act) error { return cutPower(ctx, a, cutFlag(
 
 func cutPower(ctx context.Context, a *Act, flag uint32) error {
 	a.Hold = min(a.Hold, 6*time.Second)
-	a.later(func(ctx context.Context) error {
-		return each(a.Nodes, func(n *control.Node) error { return restart(ctx, a, n) })
-	})
+	a.later(func(ctx context.Context) error { return restartAll(ctx, a, a.Nodes) })
 	if err := cutAll(ctx, a, a.Nodes, flag); err != nil {
 		return err
 	}

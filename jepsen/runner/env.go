@@ -22,6 +22,7 @@ func (r *run) nemesisEnv() *nemesis.Env {
 	return &nemesis.Env{
 		Cluster: r.cluster, Clock: r.clock, Log: r.fault, Leader: r.obs.leader, Healthy: r.healthy, TmpDir: r.path("nodes"),
 		Emitters: webhooks(), Destination: r.setDestination, Failures: r.destinationFailures,
+		Applied: r.obs.highest, HoldWriters: func(held bool) { r.env.Held.Store(held) }, Write: r.writeOne,
 		Join: func(ctx context.Context, id string) error {
 			for _, suffrage := range []string{"nonvoter", "voter"} { // a vote comes only once it has caught up
 				err := poll(ctx, func(ctx context.Context) error {
@@ -86,6 +87,15 @@ func (r *run) nemesisEnv() *nemesis.Env {
 			})
 		},
 	}
+}
+
+func (r *run) writeOne(ctx context.Context, host string) error {
+	for _, c := range r.clients {
+		if c.Node == host {
+			return workload.Probe(ctx, r.env, c, r.channels()[0])
+		}
+	}
+	return fmt.Errorf("no node %s", host)
 }
 
 // owner returns the host that owns an emitter, as any node but one tells it; "" when none does.

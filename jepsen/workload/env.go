@@ -26,6 +26,8 @@ type Env struct {
 	Acked atomic.Int64
 	// LastAck is the time (Clock) of the newest acknowledgement.
 	LastAck atomic.Int64
+	// Held keeps the writers from starting new requests. Probes ignore it.
+	Held atomic.Bool
 
 	probes atomic.Int64 // numbers their histories
 
@@ -108,6 +110,14 @@ func (r *recorder) node(current *client.Client, failed bool) *client.Client {
 func (e *Env) acked(n int) {
 	e.Acked.Add(int64(n))
 	e.LastAck.Store(e.Clock.Now())
+}
+
+// think is a writer's pause between two requests. It goes on while the writers are held.
+func (e *Env) think(ctx context.Context, d time.Duration) {
+	pause(ctx, d)
+	for e.Held.Load() && ctx.Err() == nil {
+		pause(ctx, 20*time.Millisecond)
+	}
 }
 
 // pause waits unless ctx ends first.

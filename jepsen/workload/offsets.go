@@ -70,7 +70,7 @@ func (w *OffsetWriter) onePartition(stop, last context.Context) bool {
 			}
 		}
 		at += n
-		pause(stop, time.Duration(10+w.rec.random.IntN(60))*time.Millisecond)
+		w.rec.env.think(stop, time.Duration(10+w.rec.random.IntN(60))*time.Millisecond)
 	}
 	return true
 }

@@ -64,7 +64,7 @@ func (w *Writer) Run(stop, last context.Context) error {
 				w.rec.env.gaveUp(fmt.Sprintf("%s at the repeat of %s of %s", w.rec.name, again.ids[0], w.channel))
 			}
 		}
-		pause(stop, w.think/2+time.Duration(w.rec.random.Int64N(int64(w.think)+1)))
+		w.rec.env.think(stop, w.think/2+time.Duration(w.rec.random.Int64N(int64(w.think)+1)))
 	}
 	return w.rec.out.Close()
 }
