@@ -211,6 +211,12 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 	if err != nil {
 		return fmt.Errorf("rewrite %s: %w", name, err)
 	}
+	return v.replaceSealed(i, tmp, next, removed)
+}
+
+// replaceSealed puts the file tmp in the place of the i-th sealed file, or removes both if tmp is empty.
+func (v *Volume) replaceSealed(i int, tmp string, next segment, removed []uint64) (err error) {
+	name := sealedName(next.number)
 	chaos.Point("dlq.before_rename")
 	if next.size == 0 {
 		err = v.fs.Remove(v.path(name))

@@ -295,6 +295,11 @@ func (s *state) readTable(row string, id rowID, r *wire.Reader) error {
 		s.dedupBound = r.Uint()
 		return nil
 	}
+	return s.readChannelTable(row, id, r)
+}
+
+// readChannelTable reads a row that belongs to a channel, or to one of its emitters.
+func (s *state) readChannelTable(row string, id rowID, r *wire.Reader) error {
 	c := s.channels[id.nums[0]]
 	if c == nil {
 		return fmt.Errorf("channel %d is missing", id.nums[0])

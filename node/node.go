@@ -110,18 +110,8 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 		return n, err
 	}
 	n.registry.MustRegister(n.tls)
-	if n.lock, err = datadir.LockDir(cfg.Node.DataDir); err != nil {
-		return n, startError("data directory", err)
-	}
-	if err = backup.CheckFinished(n.dir); err != nil {
+	if err = n.claimDataDir(cfg); err != nil {
 		return n, err
-	}
-	if err = freeAtStart(cfg.Node.DataDir); err != nil {
-		return n, exitWith(ExitDiskFault, "start on a full disk", err)
-	}
-	n.fresh = isFresh(n.dir)
-	if n.cleanStart, err = takeCleanStop(n.dir); err != nil {
-		return n, exitWith(ExitDiskFault, "start", err)
 	}
 	log, err := n.home.open(ctx)
 	if err != nil {
@@ -146,6 +136,24 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 	n.openBackups()
 	n.openAPI()
 	return n, nil
+}
+
+// claimDataDir locks the data directory, and finds out how the last process left it.
+func (n *Node) claimDataDir(cfg config.Config) (err error) {
+	if n.lock, err = datadir.LockDir(cfg.Node.DataDir); err != nil {
+		return startError("data directory", err)
+	}
+	if err = backup.CheckFinished(n.dir); err != nil {
+		return err
+	}
+	if err = freeAtStart(cfg.Node.DataDir); err != nil {
+		return exitWith(ExitDiskFault, "start on a full disk", err)
+	}
+	n.fresh = isFresh(n.dir)
+	if n.cleanStart, err = takeCleanStop(n.dir); err != nil {
+		return exitWith(ExitDiskFault, "start", err)
+	}
+	return nil
 }
 
 // startError wraps a part's error and assigns the matching exit code.

@@ -51,7 +51,15 @@ func (r *recovering) inspect() error {
 	}
 	r.noted = r.replica.Peers.OwnEndAfter(end)
 	r.plan.Doubt = r.doubted()
-	conf, err := r.newestConfiguration(min(r.plan.cut, last))
+	if r.plan.cut > state {
+		r.plan.Unproven = r.plan.cut - state
+	}
+	return r.listMembers(min(r.plan.cut, last))
+}
+
+// listMembers adds to the plan the voters as of index, and the entries that other members have beyond the cut.
+func (r *recovering) listMembers(index uint64) error {
+	conf, err := r.newestConfiguration(index)
 	if err != nil {
 		return err
 	}
@@ -59,9 +67,6 @@ func (r *recovering) inspect() error {
 		if s.Suffrage == raft.Voter {
 			r.plan.Voters = append(r.plan.Voters, peer.NameOf(s.ID))
 		}
-	}
-	if r.plan.cut > state {
-		r.plan.Unproven = r.plan.cut - state
 	}
 	for _, p := range r.replica.Peers.All() {
 		if !p.Member {

@@ -117,6 +117,11 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 	})
 	running.Wait()
 	close(errs)
+	return joinDevErrors(errs)
+}
+
+// joinDevErrors turns the errors of all nodes into one. The channel must be closed.
+func joinDevErrors(errs <-chan error) error {
 	var all []error
 	for err := range errs {
 		if busy := new(node.InUseError); errors.As(err, &busy) { // report only the first of several busy ports

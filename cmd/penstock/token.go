@@ -55,40 +55,7 @@ ending. --deny overrides --allow.`,
 			if add != "" && write == "" {
 				return usageError{errors.New("--add requires --write, which names the file for the token itself")}
 			}
-			token := access.NewToken()
-			hash, err := access.Hash(token)
-			if err != nil {
-				return err
-			}
-			e.Hash = hash
-			text, err := yaml.MarshalWithOptions(map[string]any{"tokens": []access.Entry{e}}, yaml.IndentSequence(true))
-			if err != nil {
-				return err
-			}
-			if _, err := access.ParseTable(text); err != nil {
-				return usageError{err}
-			}
-			var table []byte
-			if add != "" {
-				if table, err = tableWith(add, string(text)); err != nil {
-					return err
-				}
-			}
-			if write != "" {
-				if err := writeSecret(write, token); err != nil {
-					return err
-				}
-				token = ""
-			}
-			if add != "" {
-				if err := appendTo(add, table); err != nil {
-					return errors.Join(err, os.Remove(write)) // a token without an entry is useless
-				}
-				return a.print(map[string]any{"name": e.Name, "file": write, "table": add}, func(w io.Writer) {
-					fmt.Fprintf(w, "%s: the token is in %s, its entry in %s\n", e.Name, write, add)
-				})
-			}
-			return a.printToken(token, e, string(text))
+			return a.issueToken(e, write, add)
 		},
 	}
 	c.Flags().StringArrayVar(&e.Allow, "allow", nil, "role to grant, such as viewer, producer:orders or 'producer:orders source=erp/*'; may be repeated")
@@ -98,6 +65,45 @@ ending. --deny overrides --allow.`,
 	c.Flags().StringVar(&write, "write", "", "write the token to this new file (mode 0600) instead of printing it")
 	c.Flags().StringVar(&add, "add", "", "append the entry to this token file, creating it if needed (requires --write)")
 	return c
+}
+
+// issueToken generates a token for e. It stores the token in the file write and the entry in the file add, and
+// prints the parts that have no file.
+func (a *app) issueToken(e access.Entry, write, add string) error {
+	token := access.NewToken()
+	hash, err := access.Hash(token)
+	if err != nil {
+		return err
+	}
+	e.Hash = hash
+	text, err := yaml.MarshalWithOptions(map[string]any{"tokens": []access.Entry{e}}, yaml.IndentSequence(true))
+	if err != nil {
+		return err
+	}
+	if _, err := access.ParseTable(text); err != nil {
+		return usageError{err}
+	}
+	var table []byte
+	if add != "" {
+		if table, err = tableWith(add, string(text)); err != nil {
+			return err
+		}
+	}
+	if write != "" {
+		if err := writeSecret(write, token); err != nil {
+			return err
+		}
+		token = ""
+	}
+	if add != "" {
+		if err := appendTo(add, table); err != nil {
+			return errors.Join(err, os.Remove(write)) // a token without an entry is useless
+		}
+		return a.print(map[string]any{"name": e.Name, "file": write, "table": add}, func(w io.Writer) {
+			fmt.Fprintf(w, "%s: the token is in %s, its entry in %s\n", e.Name, write, add)
+		})
+	}
+	return a.printToken(token, e, string(text))
 }
 
 func (a *app) printToken(token string, e access.Entry, text string) error {

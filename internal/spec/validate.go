@@ -127,6 +127,12 @@ func (c *Channel) Validate() error {
 	}
 	c.validateOnUnresolved(p)
 	c.validateSources(p)
+	c.validateEmitters(p)
+	c.validateExactlyOnce(p)
+	return errors.Join(p.list...)
+}
+
+func (c *Channel) validateEmitters(p *problems) {
 	if len(c.Emitters) > MaxEmitters {
 		p.add("emitters", "%d, more than %d", len(c.Emitters), MaxEmitters)
 	}
@@ -146,8 +152,6 @@ func (c *Channel) Validate() error {
 			p.add(path+".concurrency", "%d, but total order is delivered one at a time; leave it out or use 1", e.Concurrency)
 		}
 	}
-	c.validateExactlyOnce(p)
-	return errors.Join(p.list...)
 }
 
 // validateOnUnresolved rejects dead_letter for channels that cannot give up a delivery.

@@ -215,10 +215,7 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 			full = p
 			return false
 		}
-		body = e.AppendStructured(body,
-			event.Extension{Name: "penstockindex", Value: strconv.FormatUint(p.Index, 10), Kind: event.ExtensionInteger},
-			event.Extension{Name: "penstockordinal", Value: strconv.FormatUint(uint64(p.Ordinal), 10), Kind: event.ExtensionInteger})
-		body = append(body, '\n')
+		body = appendTailLine(body, &e, p)
 		if before > 0 && len(body) > maxTailBytes {
 			body, full = body[:before], p
 			return false
@@ -242,6 +239,14 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 		err = nil // the scan ran out of time, so return a short page
 	}
 	return body, next, err
+}
+
+// appendTailLine appends an event with its log position, as one line.
+func appendTailLine(body []byte, e *event.Event, p event.Position) []byte {
+	body = e.AppendStructured(body,
+		event.Extension{Name: "penstockindex", Value: strconv.FormatUint(p.Index, 10), Kind: event.ExtensionInteger},
+		event.Extension{Name: "penstockordinal", Value: strconv.FormatUint(uint64(p.Ordinal), 10), Kind: event.ExtensionInteger})
+	return append(body, '\n')
 }
 
 func readProblem(err error) *problem {
