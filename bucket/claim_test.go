@@ -45,6 +45,23 @@ func TestAReleasedLogIsTakenOverAtOnce(t *testing.T) {
 	})
 }
 
+func TestASlowDiskAddsLittleToATakeOver(t *testing.T) {
+	for _, written := range []int{41, 50, 59} { // the holder dies early, midway or late between two beats
+		simulate(t, func(t *testing.T, o *objects) {
+			a, b := newHolder(t, o), newProcess(t, o)
+			b.fsync = 90 * time.Millisecond
+			done := make(chan error, 1)
+			go func() { done <- b.takeOver(t.Context()) }()
+			a.write(written)
+			a.Close()
+			began := time.Now()
+			require.NoError(t, <-done)
+			require.Less(t, time.Since(began), takeOverAfter+time.Second)
+			require.Equal(t, a.entries, b.entries)
+		})
+	}
+}
+
 func TestAnOutageOfTheBucketCausesNoTakeOver(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a, b := newHolder(t, o), newProcess(t, o)

@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -77,15 +78,27 @@ func (f *Follower) readLog(ctx context.Context, last uint64) error {
 	objects := f.bucket.fetch(ctx, last-first+1, logObjectsAhead, func(i uint64) string { return logKey(first + i) })
 	defer objects.close()
 	for f.at.Number < last {
-		s, err := f.nextSegment(objects, f.at.Number+1)
-		if err != nil {
-			return err
-		}
-		if err := f.take(s); err != nil {
+		run, end := f.nextRun(objects, last)
+		if err := cmp.Or(f.take(run...), end); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// nextRun reads log objects until they would fill one. With an error, it also returns the objects before it.
+func (f *Follower) nextRun(objects *fetcher, last uint64) (run []segment, _ error) {
+	for number, size := f.at.Number+1, 0; number <= last && size < objectBytes; number++ {
+		s, err := f.nextSegment(objects, number)
+		if err != nil {
+			return run, err
+		}
+		run, size = append(run, s), size+fenceBytes
+		for _, e := range s.entries {
+			size += e.size()
+		}
+	}
+	return run, nil
 }
 
 func (f *Follower) nextSegment(objects *fetcher, number uint64) (segment, error) {
@@ -100,18 +113,25 @@ func (f *Follower) nextSegment(objects *fetcher, number uint64) (segment, error)
 	return s, err
 }
 
-// take moves past the next log object.
-func (f *Follower) take(s segment) error {
-	if s.epoch >= f.epoch && len(s.entries) > 0 { // a lower epoch lies behind a fence, and was never acknowledged
-		if first := s.entries[0].Index; first != f.at.Index+1 {
-			return damaged("%s begins with entry %d, want %d", logKey(s.number), first, f.at.Index+1)
+// take moves past the next log objects. The replica gets their entries together, because an fsync for each object
+// would add seconds to a take-over on a slow disk.
+func (f *Follower) take(run ...segment) error {
+	var entries []Entry
+	at, epoch := f.at, f.epoch
+	for _, s := range run {
+		if s.epoch >= epoch && len(s.entries) > 0 { // a lower epoch lies behind a fence, and was never acknowledged
+			if first := s.entries[0].Index; first != at.Index+1 {
+				return damaged("%s begins with entry %d, want %d", logKey(s.number), first, at.Index+1)
+			}
+			entries = append(entries, s.entries...)
+			at.Index += uint64(len(s.entries))
 		}
-		if err := f.deliver(s.entries); err != nil {
-			return err
-		}
-		f.at.Index += uint64(len(s.entries))
+		at.Number, epoch = s.number, max(epoch, s.epoch)
 	}
-	f.at.Number, f.epoch = s.number, max(f.epoch, s.epoch)
+	if err := f.deliver(entries); err != nil {
+		return err
+	}
+	f.at, f.epoch = at, epoch
 	return nil
 }
 

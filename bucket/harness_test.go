@@ -39,6 +39,7 @@ type process struct {
 	collector *Collector
 	entries   []Entry
 	restores  int
+	fsync     time.Duration // of each append to the replica
 }
 
 func newProcess(t *testing.T, o *objects) *process {
@@ -117,6 +118,7 @@ func (r *memReplica) Restore(s Snapshot, state io.Reader) error {
 }
 
 func (r *memReplica) Append(entries []Entry) error {
+	time.Sleep(r.fsync)
 	r.entries = append(r.entries, entries...)
 	return nil
 }
