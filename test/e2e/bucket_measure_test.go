@@ -2,12 +2,14 @@ package e2e
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"math"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -50,42 +52,78 @@ func loadOrders(t *testing.T, p *proc, cfg load.Config) *load.Result {
 	return result
 }
 
+// row puts a load on the node, and returns its line of the table. The requests to the bucket may not exceed mostPerSecond.
+func (d *distantBucket) row(p *proc, mostPerSecond float64, cfg load.Config) (string, *load.Result) {
+	t, cpu := p.g.t, p.metric("process_cpu_seconds_total")
+	began, puts, gets, result := time.Now(), d.puts.Load(), d.gets.Load(), &load.Result{}
+	if cfg.Batch == 0 {
+		time.Sleep(cfg.Duration)
+	} else {
+		result = loadOrders(t, p, cfg)
+	}
+	seconds := time.Since(began).Seconds()
+	putRate, getRate := float64(d.puts.Load()-puts)/seconds, float64(d.gets.Load()-gets)/seconds
+	require.LessOrEqual(t, putRate+getRate, mostPerSecond+4/seconds, "%+v", cfg)
+	t.Logf("p99 %.0f ms, %.1f GETs/s, %.2f cores for the node, failed requests: %v",
+		result.Latency.P99, getRate, (p.metric("process_cpu_seconds_total")-cpu)/seconds, result.Faults)
+	dollars := (putRate*5 + getRate*0.4) * 30 * 86400 / 1e6
+	return fmt.Sprintf("%.0f | %.0f ms | %.1f | $%.2f", result.EventsPerSecond, result.Latency.P50, putRate, dollars), result
+}
+
 func TestBucketMeasureRequestsAndLatency(t *testing.T) {
 	systems.Only(t)
 	full, period := os.Getenv("PENSTOCK_FULL") == "1", time.Duration(scale(t, 20, 2))*time.Second
+	table := "\n| flush | load | events/s | p50 | PUTs/s | 30 days |\n|---|---|---:|---:|---:|---:|"
+	defer func() { t.Log(table) }()
 	for _, flush := range []time.Duration{50 * time.Millisecond, 100 * time.Millisecond}[:scale(t, 2, 1)] {
 		server, distant := testbucket.InMemory(t), &distantBucket{}
 		server.Inject(distant.serve)
-		p := startGroup(t, onBucket(server, "PENSTOCK_WAL_S3_FLUSH="+flush.String())).nodes[0]
+		p := startGroup(t, onBucket(server, "PENSTOCK_WAL_S3_FLUSH="+flush.String(), "PENSTOCK_LIMITS_CONNECTIONS_PER_ADDRESS=4096")).nodes[0]
 		p.putOrders(fileEmitter("files", t.TempDir(), ""))
 		waitOwned(t, p.client(), "orders")
-		measure := func(name string, mostPuts float64, cfg load.Config) *load.Result {
-			began, puts, gets, result := time.Now(), distant.puts.Load(), distant.gets.Load(), &load.Result{}
-			if cfg.Events, cfg.Duration = math.MaxInt32, period; cfg.Batch == 0 {
-				time.Sleep(period)
-			} else {
-				result = loadOrders(t, p, cfg)
-			}
-			seconds := time.Since(began).Seconds()
-			putRate, getRate := float64(distant.puts.Load()-puts)/seconds, float64(distant.gets.Load()-gets)/seconds
-			t.Logf("| %s | %s | %.0f events/s | p50 %.0f ms | p99 %.0f ms | %.1f PUT/s | %.1f GET/s | $%.0f |", flush, name,
-				result.EventsPerSecond, result.Latency.P50, result.Latency.P99, putRate, getRate, (putRate*5+getRate*0.4)*30*86400/1e6)
-			require.LessOrEqual(t, putRate+getRate, mostPuts+4/seconds, name)
+		measure := func(name string, mostPerSecond float64, cfg load.Config) *load.Result {
+			cfg.Events, cfg.Duration = math.MaxInt32, period
+			row, result := distant.row(p, mostPerSecond, cfg)
+			table += fmt.Sprintf("\n| %s | %s | %s |", flush, name, row)
 			return result
 		}
 		busy := 1/flush.Seconds() + 1.5
 		measure("idle", 0.5, load.Config{})
-		slow := measure("100 events/s", busy, load.Config{Rate: 100, Batch: 1, Connections: 64})
-		measure("10,000 events/s", busy, load.Config{Rate: 10_000, Batch: 100, Connections: 64})
+		slow := measure("single events", busy, load.Config{Rate: 100, Batch: 1, Connections: 64})
+		measure("requests of 100", busy, load.Config{Rate: 10_000, Batch: 100, Connections: 64})
 		closed := measure("10 requests of 100 in flight", busy, load.Config{Batch: 100, Connections: 10})
-		if full {
-			measure("1,000 requests of 1 in flight", busy, load.Config{Batch: 1, Connections: 1000})
-		}
 		if full && flush == 50*time.Millisecond {
+			measure("1,000 single events in flight", busy, load.Config{Batch: 1, Connections: 1000})
+			measure("2,000 single events in flight", busy, load.Config{Batch: 1, Connections: 2000})
 			assert.Less(t, slow.Latency.P50, 100.0)
 			assert.GreaterOrEqual(t, closed.EventsPerSecond, 10_000.0)
 		}
 		p.kill()
+	}
+}
+
+// Each time runs from the signal to the standby's first acknowledgement, after 3 s of 1,000 events/s.
+func TestBucketMeasureTakeOver(t *testing.T) {
+	systems.Only(t)
+	server := testbucket.InMemory(t)
+	server.Inject(new(distantBucket).serve)
+	g := startGroup(t, onBucket(server, "PENSTOCK_WAL_S3_FLUSH=100ms"))
+	holder, standby := g.nodes[0], g.add("n2")
+	holder.putOrders(fileEmitter("files", t.TempDir(), ""))
+	limits := map[syscall.Signal]time.Duration{syscall.SIGTERM: 2 * time.Second, syscall.SIGKILL: 10 * time.Second}
+	for i, signal := range slices.Repeat([]syscall.Signal{syscall.SIGTERM, syscall.SIGKILL}, 3)[:scale(t, 6, 1)] {
+		standby.startAsStandby()
+		loadOrders(t, holder, load.Config{Events: 3000, Duration: time.Minute, Rate: 1000, Batch: 10, Connections: 64})
+		began := time.Now()
+		holder.signal(signal)
+		standby.sendAt(i + 1)
+		took := time.Since(began)
+		t.Logf("holder %s: the standby acknowledges after %.1f s", signal, took.Seconds())
+		if os.Getenv("PENSTOCK_FULL") == "1" {
+			assert.Less(t, took, limits[signal])
+		}
+		holder.exit(time.Minute)
+		holder, standby = standby, holder
 	}
 }
 
