@@ -63,7 +63,10 @@ func (b *Bucket) Head(ctx context.Context) (Head, error) {
 
 func (b *Bucket) existingHead(ctx context.Context) (Head, error) {
 	h, err := b.readHead(ctx)
-	return h, required(err)
+	if errors.Is(err, ErrNotFound) {
+		return h, damaged("%v; keep all data directories, and see docs/bucket.md#if-the-head-is-lost", err)
+	}
+	return h, err
 }
 
 func (b *Bucket) readHead(ctx context.Context) (Head, error) {

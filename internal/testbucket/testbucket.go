@@ -3,6 +3,7 @@ package testbucket
 
 import (
 	"bytes"
+	"encoding/pem"
 	"io"
 	"log"
 	"net"
@@ -38,8 +39,9 @@ type Fault func(w http.ResponseWriter, r *http.Request, server http.Handler)
 
 // Server is an S3 server behind a proxy that injects faults.
 type Server struct {
-	URL   string
-	fault atomic.Pointer[Fault]
+	URL     string
+	handler http.Handler
+	fault   atomic.Pointer[Fault]
 }
 
 // Inject sets the fault for all later requests; nil ends it.
@@ -61,8 +63,17 @@ func serve(t testing.TB, server http.Handler) *Server {
 		server.ServeHTTP(w, r)
 	}))
 	t.Cleanup(web.Close)
-	s.URL = web.URL
+	s.URL, s.handler = web.URL, web.Config.Handler
 	return s
+}
+
+// ServeTLS also serves the bucket over HTTPS. It returns that URL, and a file for AWS_CA_BUNDLE.
+func (s *Server) ServeTLS(t testing.TB) (endpoint, caFile string) {
+	web := httptest.NewTLSServer(s.handler)
+	t.Cleanup(web.Close)
+	caFile = filepath.Join(t.TempDir(), "ca.pem")
+	require.NoError(t, os.WriteFile(caFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}), 0o600))
+	return web.URL, caFile
 }
 
 // InMemory starts gofakes3 in this process.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -336,4 +337,81 @@ func TestBucketStandbyShowsHolderAndMetricsOnlyToViewers(t *testing.T) {
 		require.Equal(t, want, status, path)
 		require.NotContains(t, answer, g.nodes[0].http)
 	}
+}
+
+func TestBucketPassesPluginsAndOffsetsToTheStandbyOverTLS(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	server, table, pki := startVersity(t), startTable(t, "numbers"), newPKI(t)
+	endpoint, ca := server.ServeTLS(t)
+	self, err := os.Executable()
+	require.NoError(t, err)
+	opts := table.with(onBucket(server, "PENSTOCK_WAL_S3_ENDPOINT="+endpoint, "AWS_CA_BUNDLE="+ca))
+	opts.env = append(opts.env, "PENSTOCK_PLUGINS_EXECUTABLES=counter="+self+",test="+self)
+	opts.more, opts.tls = opts.more+tlsSection(pki, "require"), trusting(t, pki.Cert("ca"))
+	c, journal := counting{startGroup(t, opts), t.TempDir()}, filepath.Join(t.TempDir(), "journal")
+	a, b := c.nodes[0], c.add("n2").startAsStandby()
+	sink := fmt.Sprintf(`{"name":"out","kind":"plugin","plugin":{"name":"test","config":{"journal":%q}}}`, journal)
+	_, err = a.client().PutChannel(t.Context(), "numbers", channelSpec("numbers", `"retention":{"keep":"1h"},`+counterSource(c.upstream), sink), client.PutOptions{})
+	require.NoError(t, err)
+	before := c.flowing()
+	a.kill()
+	b.waitReady(time.Minute)
+	require.Greater(t, c.flowing().Epoch, before.Epoch)
+
+	c.run(0, "", "source", "pause", "numbers/in", "--ca", pki.Cert("ca"))
+	require.Zero(t, c.await("the pause", func(s client.Source) bool { return s.State == "paused" }).Duplicates)
+	all := tailAll(t, b, "numbers")
+	waitDelivered(t, b.client(), "numbers", time.Minute)
+	delivered := strings.Fields(tailOf(journal, 1<<30))
+	for i, e := range all {
+		require.Equal(t, strconv.Itoa(101+i), e.id)
+		poison := strings.HasSuffix(e.id, "0")
+		require.Equal(t, !poison, slices.Contains(delivered, e.id), e.id)
+	}
+	table.await(100 + len(all))
+}
+
+// The test follows "If the head is lost" in docs/bucket.md.
+func TestBucketWithoutItsHeadIsReplacedFromTheHoldersDirectory(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	server := testbucket.InMemory(t)
+	g := startGroup(t, onBucket(server))
+	first, p := g.nodes[0], g.add("n2").startAsStandby()
+	first.putOrders(fileEmitter("files", t.TempDir(), ""))
+	w := startWriters(t, "orders", g.addresses(), 2, 5)
+	defer w.halt()
+	w.waitAcks(100, time.Minute)
+	require.Zero(t, first.term(time.Minute))
+	p.waitReady(time.Minute)
+	w.waitAcks(100, time.Minute)
+
+	remove, err := http.NewRequest(http.MethodDelete, server.URL+"/"+testbucket.Name+"/penstock/head", nil)
+	require.NoError(t, err)
+	status, answer := roundTrip(t, remove)
+	require.Equal(t, http.StatusNoContent, status, answer)
+	require.Contains(t, []int{3, 16}, p.exit(time.Minute))
+	acked := w.halt()
+	p.start() // as a supervisor would; this must leave the local log alone
+	require.Equal(t, 3, p.exit(time.Minute))
+	require.Contains(t, tailOf(p.logTo, 500), "keep all data directories")
+
+	require.NoError(t, os.Remove(filepath.Join(p.dir, "bucket-cache")))
+	g.opts.env = []string{"PENSTOCK_NODE_ID=holder", "PENSTOCK_DEAD_LETTER_DIRECTORY=" + t.TempDir()}
+	p.start()
+	p.waitReady(time.Minute)
+	backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", p.http)
+	require.Zero(t, p.term(time.Minute))
+
+	p.loseDisks()
+	g.opts.env = onBucket(server, "PENSTOCK_WAL_S3_PREFIX=second").env
+	restore := command("restore", "--from", "-", "--config", p.config)
+	restore.Stdin, restore.Env = strings.NewReader(backup), g.opts.env
+	out, err := restore.CombinedOutput()
+	require.NoError(t, err, string(out))
+	p.loseDisks()
+	p.start()
+	p.waitReady(time.Minute)
+	p.holdsAll(acked)
 }
