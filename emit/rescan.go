@@ -170,7 +170,7 @@ func (r *Replayer) awaitThrottle(ctx context.Context) bool {
 // blamesLetter reports whether a failed scheduled replay counts towards max_retries. It does if the
 // destination rejected the letter, or is accepting other events. An outage or a rate limit costs nothing.
 func (r *Replayer) blamesLetter(res Result) bool {
-	return rejected(res) || !rateLimited(res.Status, res.RetryAfter) && r.throttle.workedSince(time.Now().Add(-r.cfg.Scan))
+	return rejected(res) || !rateLimited(res.Status, res.RetryAfter) && r.throttle.WorkedSince(time.Now().Add(-r.cfg.Scan))
 }
 
 // attemptNow replays a group admitted by the throttle, unless the Replayer is closed or a manual replay is

@@ -73,6 +73,16 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 	return w
 }
 
+// Held returns the remaining time for which the destination has rate-limited the common key of the deliveries. It
+// returns 0 without a Run.
+func (c *Control) Held(ctx context.Context, deliveries []Delivery) time.Duration {
+	until := make(chan time.Time, 1)
+	if c == nil || c.call(ctx, func(r *runner) { until <- r.holds[commonKey(r.cfg.Order, deliveries)] }) != nil {
+		return 0
+	}
+	return max(0, time.Until(<-until))
+}
+
 // find returns the unfinished compaction that contains seq, or nil.
 func (r *runner) find(seq uint64) *compactionState {
 	for _, cs := range slices.Backward(r.admitted.all()) { // its poison part comes first

@@ -306,8 +306,8 @@ func (t *Throttle) Pace() float64 {
 	return t.pace.rate
 }
 
-// workedSince reports whether the destination has accepted a request since then, and the breaker is closed.
-func (t *Throttle) workedSince(then time.Time) bool {
+// WorkedSince reports whether the destination has accepted a request since then, and the breaker is closed.
+func (t *Throttle) WorkedSince(then time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.lastOK.After(then) && t.breaker.IsClosed()

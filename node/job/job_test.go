@@ -134,21 +134,6 @@ func TestRatePauseAndCancel(t *testing.T) {
 	})
 }
 
-func TestBatchGetsFiveAttemptsBesidesRequestsToSlowDown(t *testing.T) {
-	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
-		h.finished(1, delivery.Dead, 503)
-		h.answer = func(*emit.Compaction) emit.Result {
-			if h.attempts <= 2 {
-				return emit.Result{Class: delivery.ClassTransient, Status: 429}
-			}
-			return emit.Result{Class: delivery.ClassTransient, Status: 500}
-		}
-		h.start(command.JobStart{}, "e")
-		h.finish(0, 1, 0, 0)
-		require.Equal(t, 7, h.attempts)
-	})
-}
-
 func TestJobWaitsForAnEarlierReplayAndSkipsItsLetter(t *testing.T) {
 	inVirtualTime(t, spec.OrderTotal, 1, func(t *testing.T, h *harness) {
 		h.finished(2, delivery.Dead, 503)

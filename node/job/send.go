@@ -3,6 +3,7 @@ package job
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -15,8 +16,8 @@ import (
 )
 
 const (
-	// maxAttempts is far below an emitter's usual budget, because the cursor cannot pass a batch that is retried.
-	maxAttempts = 5
+	// stragglers is the time after which a success is unlikely to answer a request from before an outage.
+	stragglers = time.Minute
 	// throttlePoll is the wait when the throttle cannot say when it will admit an attempt.
 	throttlePoll = 20 * time.Millisecond
 	// giveWay is longer than an emitter's wait between two looks at its throttle.
@@ -34,6 +35,9 @@ type sender struct {
 	deps     emit.Deps
 	slots    slots         // half of the emitter's, so that new events keep flowing
 	rate     *rate.Limiter // nil without a limit
+
+	mu     sync.Mutex
+	lastOK time.Time // the latest start of a successful attempt
 }
 
 func newSender(attempts context.Context, m *fsm.Machine, j *fsm.Job, cfg emit.Config, deps emit.Deps) *sender {
@@ -46,9 +50,8 @@ func newSender(attempts context.Context, m *fsm.Machine, j *fsm.Job, cfg emit.Co
 
 // send delivers the step's batch or gives it up, and reports whether it got that far before ctx ended.
 func (s *sender) send(ctx context.Context, st *step) bool {
-	retry, seed := s.cfg.Emitter.Retry, emit.Seed(s.cfg.EmitterRef, st.batch.First)
-	var tried emit.Tried
-	for failures := 0; len(st.batch.Deliveries) > 0; {
+	tries := budget{retry: s.cfg.Emitter.Retry, seed: emit.Seed(s.cfg.EmitterRef, st.batch.First)}
+	for len(st.batch.Deliveries) > 0 {
 		res, made := s.attempt(ctx, st)
 		switch {
 		case !made:
@@ -57,21 +60,36 @@ func (s *sender) send(ctx context.Context, st *step) bool {
 			s.succeed(st, st.batch.Deliveries)
 			return true
 		case res.NotMade:
-			ctxtime.Sleep(ctx, pollEvery)
+			ctxtime.Sleep(ctx, max(res.RetryAfter, pollEvery))
 			continue
-		case res.Status != 429 && res.RetryAfter == 0: // a request to slow down uses only the emitter's budget
-			failures++
 		}
-		tried.Attempts, tried.Class, tried.LastFailed = tried.Attempts+1, res.Class, time.Now()
-		if tried.Attempts == 1 {
-			tried.FirstFailed = tried.LastFailed
-		}
-		next := emit.Next(retry, seed, tried, false, res.RetryAfter)
-		if s.settle(st, res, next.Spent != "" || failures == maxAttempts); len(st.batch.Deliveries) > 0 {
-			ctxtime.Sleep(ctx, time.Until(next.At))
+		next, spent := tries.charge(res, s.worksSince)
+		if s.settle(st, res, spent); len(st.batch.Deliveries) > 0 {
+			ctxtime.Sleep(ctx, time.Until(next))
 		}
 	}
 	return true
+}
+
+// worksSince reports whether the destination has accepted a request that began after then.
+func (s *sender) worksSince(then time.Time) bool {
+	if s.deps.Throttle.WorkedSince(then.Add(stragglers)) {
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lastOK.After(then)
+}
+
+func (s *sender) deliver(batch *emit.Compaction) emit.Result {
+	began := time.Now()
+	res := s.deps.Sink.Deliver(s.attempts, batch)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if res.OK && began.After(s.lastOK) {
+		s.lastOK = began
+	}
+	return res
 }
 
 // settle records the final results of a failed attempt, which may differ by event. It leaves the events to retry in
@@ -124,11 +142,14 @@ func (s *sender) attempt(ctx context.Context, st *step) (res emit.Result, made b
 		if len(st.batch.Deliveries) == 0 {
 			return emit.Result{OK: true}, true
 		}
+		if held := s.deps.Control.Held(ctx, st.batch.Deliveries); held > 0 { // the caller waits, without a slot
+			return emit.Result{NotMade: true, RetryAfter: held}, true
+		}
 		if ok, again := s.deps.Throttle.Enter(time.Now(), true); !ok {
 			ctxtime.Sleep(ctx, min(max(time.Until(again), throttlePoll), pollEvery))
 			continue
 		}
-		res = s.deps.Sink.Deliver(s.attempts, &st.batch)
+		res = s.deliver(&st.batch)
 		made = res.OK || s.attempts.Err() == nil
 		s.deps.Throttle.Leave(time.Now(), res, made && !res.NotMade, true)
 		return res, made

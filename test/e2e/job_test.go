@@ -2,13 +2,16 @@ package e2e
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -176,4 +179,44 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 	})
 	g.run(0, "", "job", "show", job.ID, "--wait")
 	require.EqualValues(t, n, waitDelivered(t, c, "orders", time.Minute).Emitters[0].Delivered)
+}
+
+func TestJobLeavesARateLimitedKeyAlone(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g := startGroup(t, options{nodes: 1, single: true})
+	var limited atomic.Bool
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if limited.Swap(false) {
+			w.Header().Set("Retry-After", "300")
+			w.WriteHeader(http.StatusTooManyRequests)
+		}
+	}))
+	t.Cleanup(web.Close)
+	emitter := webhookEmitter("w", web.URL, `"retry":{"ttl":"1h"}`)
+	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", emitter), client.PutOptions{})
+	require.NoError(t, err)
+	send := func(id, key string) {
+		event := fmt.Sprintf(`[{"specversion":"1.0","source":"s","type":"t","id":%q,"subject":%q}]`, id, key)
+		sendByID(t, g.client(), "orders", []byte(event))
+	}
+	await := func(pattern string, args ...string) {
+		eventually(t, time.Minute, pattern, func() error {
+			if out, _ := g.run(0, "", args...); !regexp.MustCompile(pattern).MatchString(out) {
+				return errors.New(out)
+			}
+			return nil
+		})
+	}
+	send("first", "free")
+	send("second", "held")
+	await(`"delivered": *2`, "ledger", "orders", "-o", "json")
+	limited.Store(true)
+	send("third", "held")
+	await("Too Many Requests", "explain", "third")
+	g.run(0, "", "replay", "--channel", "orders", "--emitter", "w", "--since", "1h")
+	await(`"delivered": *[12]`, "job", "list", "-o", "json")
+	time.Sleep(time.Second)
+	out, _ := g.run(0, "", "job", "list", "-o", "json")
+	require.Regexp(t, `"pending": *1`, out)
 }
