@@ -1210,6 +1210,8 @@ components:
   schemas:
     ActRequest:
       properties:
+        copy:
+          type: boolean
         dry_run:
           type: boolean
         force:

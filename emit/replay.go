@@ -108,6 +108,8 @@ type ReplayConfig struct {
 	Parallel int
 	// Through names another emitter whose destination is used instead. The outcome records this.
 	Through string
+	// Copy leaves the dead letters as they are, whatever the result.
+	Copy bool
 }
 
 // ReplayDeps holds the dependencies of a Replayer. Proposer, Lease, Sink and Letters are required.

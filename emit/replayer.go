@@ -209,6 +209,10 @@ func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 		return false, true
 	}
 	counts = true
+	if r.cfg.Copy {
+		r.finishCopy(g, res)
+		return res.OK, true
+	}
 	someArrived := res.OK || res.Failures != nil && len(res.Failures) < len(deliveries)
 	if g.claim.Scheduled && !someArrived && !r.blamesLetter(res) {
 		r.meter.attempt("replay_failed", time.Since(began))
@@ -296,6 +300,19 @@ func (r *Replayer) outcomeOf(res Result, at time.Time) (Outcome, string, ReplayS
 	}
 	out.Kind, out.Class, out.Reason = delivery.ReplayFailed, res.Class, oneLine(res.Reason)
 	return out, "failed", ReplayNotDelivered
+}
+
+// finishCopy reports the results without committing an outcome.
+func (r *Replayer) finishCopy(g replayGroup, res Result) {
+	r.release(&g)
+	for _, l := range g.letters {
+		status := ReplayStatus{ID: l.ID, State: ReplayDelivered, Detail: "copied to " + r.cfg.Through + "; the dead letter stays open"}
+		if res := res.Of(l.Seq); !res.OK {
+			status.State, status.Detail = ReplayNotDelivered, oneLine(res.Reason)
+		}
+		r.log.Info("dead letter copied", "id", l.ID, "to", r.cfg.Through, "result", status.State)
+		g.answer(status)
+	}
 }
 
 // reasonsPerReplay keeps the outcomes of the largest batch within one command. The volume gets every reason.

@@ -57,14 +57,18 @@ With --channel and --emitter, start a job that runs in the cluster. Follow it wi
 	s := newJobStarter(a, c, client.JobDeadLetters)
 	c.Flags().StringVar(&s.req.Error, "error", "", "only dead letters with this status (404), range (4xx) or class (transient)")
 	c.Flags().BoolVar(&s.req.Force, "force", false, "also replay poison events")
-	c.Flags().StringVar(&s.req.To, "to", "", "send to this emitter instead; a job sends copies and leaves the dead letters open")
+	c.Flags().StringVar(&s.req.To, "to", "", "send copies to this emitter; the dead letters stay open")
+	closes := c.Flags().Bool("close", false, "with ids and --to: count the dead letters as delivered")
 	c.RunE = func(cmd *cobra.Command, ids []string) error {
+		if *closes && (len(ids) == 0 || s.req.To == "") {
+			return usageError{errors.New("--close needs ids and --to")}
+		}
 		if len(ids) == 0 {
 			return s.start(cmd)
 		}
-		r := client.ActRequest{Reason: s.req.Reason, Force: s.req.Force, DryRun: s.dryRun, To: s.req.To}
+		r := client.ActRequest{Reason: s.req.Reason, Force: s.req.Force, DryRun: s.dryRun, To: s.req.To, Copy: s.req.To != "" && !*closes}
 		if s.req != (client.JobRequest{Kind: s.req.Kind, Reason: r.Reason, Force: r.Force, To: r.To}) {
-			return usageError{errors.New("ids go only with --to, --force, --dry-run and --reason; the other flags start a job")}
+			return usageError{errors.New("ids go only with --to, --close, --force, --dry-run and --reason; the other flags start a job")}
 		}
 		if !cmd.Flags().Changed("timeout") {
 			a.timeout = replayTimeout

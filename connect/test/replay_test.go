@@ -59,7 +59,7 @@ func TestReplaysAndNewEmittersAreNotTakenForRepeats(t *testing.T) {
 	settle()
 	id := regexp.MustCompile(`"id": *"([^"]+)"`).FindStringSubmatch(run("dlq", "list", "-o", "json"))
 	require.NotNil(t, id)
-	run("dlq", "replay", id[1], "--to", "other")
+	run("dlq", "replay", id[1], "--to", "other", "--close")
 	require.NoError(t, c.Send([]suite.Map{suite.Event(7)}))
 	settle()
 	require.Equal(t, "1223445667", rows("other"), "the replay neither is skipped nor fences the other emitter")

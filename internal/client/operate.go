@@ -17,6 +17,7 @@ type ActRequest struct {
 	Force  bool     `json:"force,omitempty"`   // replay: poison too
 	DryRun bool     `json:"dry_run,omitempty"` // replay: only list the planned attempts
 	To     string   `json:"to,omitempty"`      // replay: another emitter of the channel
+	Copy   bool     `json:"copy,omitempty"`    // replay: with To, the dead letters stay open
 }
 
 // ActStatus is the outcome for one id.

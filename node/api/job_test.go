@@ -88,3 +88,11 @@ func TestReplayBeyondTheRepeatWindowWarns(t *testing.T) {
 		s.Advance(100 * time.Hour)
 	}
 }
+
+func TestCopyByIDNeedsATargetAndItsFeatureLevel(t *testing.T) {
+	s := newSurface(t)
+	code, _ := s.post("/v1/dlq/replay", `{"ids":["a"],"copy":true}`)
+	require.Equal(t, 400, code)
+	code, _ = s.post("/v1/dlq/replay", `{"ids":["a"],"copy":true,"to":"other"}`)
+	require.Equal(t, 409, code)
+}

@@ -19,6 +19,8 @@ const (
 	// maxReplayWait is the default and the highest ?timeout= of a replay or discard.
 	maxReplayWait = 20 * time.Second
 	exportBuffer  = 64 << 10
+	// copyLevel is the feature level for copies. An older owner would close the dead letter.
+	copyLevel = 4
 )
 
 // replayRequest is the body of a replay or a discard.
@@ -28,6 +30,7 @@ type replayRequest struct {
 	Force  bool     `json:"force"`
 	DryRun bool     `json:"dry_run"`
 	To     string   `json:"to"`
+	Copy   bool     `json:"copy"`
 }
 
 type replayAnswer struct {
@@ -56,12 +59,19 @@ func (req *replayRequest) read(r *http.Request) *problem {
 			return badRequest(fmt.Sprintf("ids[%d]: got %d bytes, want 1 to %d", i, len(id), maxIDBytes)).notCommitted()
 		}
 	}
+	if req.Copy && req.To == "" {
+		return badRequest("copy: needs an emitter in to").notCommitted()
+	}
 	return checkReason(req.Reason, maxReason)
 }
 
 func (a deadLetterAPI) replay(r *http.Request) (any, *problem) {
 	var req replayRequest
 	prob := req.read(r)
+	if level := a.deps.Machine.Feature(); prob == nil && req.Copy && level < copyLevel {
+		detail := fmt.Sprintf("a copy needs feature level %d, but the cluster is at level %d", copyLevel, level)
+		prob = newProblem(http.StatusConflict, kindConflict, "replay refused", detail).notCommitted()
+	}
 	act := actOf(r, "dlq.replay", req.Reason, req.IDs...)
 	if prob != nil {
 		return nil, a.reject(r.Context(), act, prob)
@@ -69,7 +79,7 @@ func (a deadLetterAPI) replay(r *http.Request) (any, *problem) {
 	var warnings []string
 	out, prob := a.resolve(r, func(ctx context.Context) (deadletter.Result, error) {
 		warnings = a.lateLetters(req.IDs)
-		return a.deps.DeadLetters.Replay(ctx, act, deadletter.ReplayOptions{Force: req.Force, DryRun: req.DryRun, To: req.To})
+		return a.deps.DeadLetters.Replay(ctx, act, deadletter.ReplayOptions{Force: req.Force, DryRun: req.DryRun, To: req.To, Copy: req.Copy})
 	})
 	out.Warnings = warnings
 	return out, prob
@@ -84,6 +94,8 @@ func (a deadLetterAPI) discard(r *http.Request) (any, *problem) {
 		prob = badRequest("reason: required for a discard").notCommitted()
 	case req.DryRun: // ignoring it would discard for real
 		prob = badRequest("dry_run: not supported for a discard").notCommitted()
+	case req.Copy:
+		prob = badRequest("copy: not supported for a discard").notCommitted()
 	}
 	act := actOf(r, "dlq.discard", req.Reason, req.IDs...)
 	if prob != nil {

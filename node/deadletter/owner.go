@@ -65,6 +65,7 @@ type request struct {
 	Force        bool          `json:"force,omitempty"`
 	DryRun       bool          `json:"dry_run,omitempty"`
 	To           string        `json:"to,omitempty"` // an emitter of the same channel to send to instead
+	Copy         bool          `json:"copy,omitempty"`
 	Within       time.Duration `json:"within"`
 }
 
@@ -108,12 +109,16 @@ func (s *Service) replayHere(ctx context.Context, q request) (all []emit.ReplayS
 	return all, err
 }
 
-// replayTo sends to another emitter of the channel. On success the dead letter counts as delivered.
+// replayTo sends to another emitter of the channel. On success the dead letter counts as delivered, unless
+// the request is for a copy.
 func (s *Service) replayTo(ctx context.Context, a *replayers, claim emit.Claim, q request) ([]emit.ReplayStatus, error) {
 	other, ok := s.deps.Machine.EmitterNamed(q.ChannelIndex, q.To)
 	if !ok {
 		c, _ := s.deps.Machine.ChannelByIndex(q.ChannelIndex)
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+UnknownEmitter(c, q.To).Error()), nil
+	}
+	if q.Copy && other.EmitterRef == a.cfg.EmitterRef {
+		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: a copy needs another emitter than the dead letter's own"), nil
 	}
 	sink, err := emit.NewSink(other.Spec, s.deps.Sinks.For(a.cfg.EmitterRef, a.cfg.Epoch))
 	if err != nil {
@@ -123,7 +128,7 @@ func (s *Service) replayTo(ctx context.Context, a *replayers, claim emit.Claim, 
 	deps.Sink, deps.Throttle = sink, nil
 	deps.Paused = func() string { return cmp.Or(a.deps.Paused(), s.pausedOf(other)) }
 	cfg := a.cfg
-	cfg.Through = q.To
+	cfg.Through, cfg.Copy = q.To, q.Copy
 	r, err := a.through(cfg, deps)
 	if errors.Is(err, errStopping) {
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), sink.Close()

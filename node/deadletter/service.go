@@ -70,6 +70,7 @@ type ReplayOptions struct {
 	Force  bool   // also replay poison
 	DryRun bool   // send nothing and leave no audit record
 	To     string // another emitter of the same channel
+	Copy   bool   // with To: the dead letters stay open
 }
 
 // auditReason prefixes the operator's reason with the options.
@@ -79,6 +80,9 @@ func (o ReplayOptions) auditReason(reason string) string {
 	}
 	if o.To != "" {
 		reason = "to emitter " + o.To + ": " + reason
+	}
+	if o.Copy {
+		reason = "copy " + reason
 	}
 	return reason
 }
@@ -114,7 +118,7 @@ func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][
 	for owner, g := range groups {
 		q := request{
 			ChannelIndex: owner.place.ChannelIndex, EmitterIndex: owner.place.EmitterIndex, Intent: a.Intent[:], IDs: g, Force: o.Force,
-			DryRun: o.DryRun, To: o.To, Within: within(ctx),
+			DryRun: o.DryRun, To: o.To, Copy: o.Copy, Within: within(ctx),
 		}
 		all.Go(func() {
 			got := s.askOwner(ctx, owner.node, q)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"sync"
@@ -200,23 +201,51 @@ func TestJobLeavesARateLimitedKeyAlone(t *testing.T) {
 		event := fmt.Sprintf(`[{"specversion":"1.0","source":"s","type":"t","id":%q,"subject":%q}]`, id, key)
 		sendByID(t, g.client(), "orders", []byte(event))
 	}
-	await := func(pattern string, args ...string) {
-		eventually(t, time.Minute, pattern, func() error {
-			if out, _ := g.run(0, "", args...); !regexp.MustCompile(pattern).MatchString(out) {
-				return errors.New(out)
-			}
-			return nil
-		})
-	}
 	send("first", "free")
 	send("second", "held")
-	await(`"delivered": *2`, "ledger", "orders", "-o", "json")
+	g.awaitOutput(`"delivered": *2`, "ledger", "orders", "-o", "json")
 	limited.Store(true)
 	send("third", "held")
-	await("Too Many Requests", "explain", "third")
+	g.awaitOutput("Too Many Requests", "explain", "third")
 	g.run(0, "", "replay", "--channel", "orders", "--emitter", "w", "--since", "1h")
-	await(`"delivered": *[12]`, "job", "list", "-o", "json")
+	g.awaitOutput(`"delivered": *[12]`, "job", "list", "-o", "json")
 	time.Sleep(time.Second)
 	out, _ := g.run(0, "", "job", "list", "-o", "json")
 	require.Regexp(t, `"pending": *1`, out)
+}
+
+func TestReplayByIDToAnotherEmitterSendsACopy(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g := startGroup(t, options{nodes: 1, single: true})
+	refusing := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(refusing.Close)
+	emitter := webhookEmitter("w", refusing.URL, `"dead_letter":{"max_retries":0}`)
+	dir := t.TempDir()
+	other := fileEmitter("other", dir, `"types":["none"]`)
+	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", emitter, other), client.PutOptions{})
+	require.NoError(t, err)
+	sendByID(t, g.client(), "orders", batch("k", 0, 1))
+	id := g.awaitOutput(`"id": *"([^"]+)"`, "dlq", "list", "-o", "json")[1]
+	g.run(1, "", "dlq", "replay", id, "--to", "w")
+	g.run(0, "", "dlq", "replay", id, "--to", "other")
+	copies, _ := filepath.Glob(filepath.Join(dir, "*.ndjson"))
+	require.Len(t, copies, 1)
+	out, _ := g.run(0, "", "dlq", "list")
+	require.Contains(t, out, id)
+	g.run(0, "", "dlq", "replay", id, "--to", "other", "--close")
+	out, _ = g.run(0, "", "dlq", "list")
+	require.NotContains(t, out, id)
+}
+
+// awaitOutput repeats a command until its output matches, and returns the submatches.
+func (g *group) awaitOutput(pattern string, args ...string) (match []string) {
+	eventually(g.t, time.Minute, pattern, func() error {
+		out, _ := g.run(0, "", args...)
+		if match = regexp.MustCompile(pattern).FindStringSubmatch(out); match == nil {
+			return errors.New(out)
+		}
+		return nil
+	})
+	return match
 }
