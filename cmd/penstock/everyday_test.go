@@ -21,11 +21,15 @@ func TestTablesFit120Columns(t *testing.T) {
 		"GET /v1/dlq": fmt.Sprintf(`{"dead_letters":[{"id":%q,"channel":"orders","emitter":"billing","position":"1234567.12","state":"dead",
 			"class":"permanent","status":422,"dead_lettered_at":%q,"event_id":%[1]q,"reason":%[3]q}]}`, id, at, long),
 		"GET /v1/audit":   fmt.Sprintf(`{"records":[{"seq":1,"ids":[%q],"at":%q,"action":"dlq.replay","request_id":%[1]q,"reason":%[3]q}]}`, id, at, long),
+		"GET /v1/jobs":    fmt.Sprintf(`{"jobs":[{"id":%q,"emitter":%q}]}`, id, long),
+		"GET /v1/jobs/j":  fmt.Sprintf(`{"id":%q,"failures":[{"reason":%q}]}`, id, long),
 		"GET /v1/cluster": fmt.Sprintf(`{"members":[{"id":"penstock-0","http":%q,"raft":%[1]q}]}`, long),
 		"GET /v1/channels/c/ledger": fmt.Sprintf(`{"channel":"c","balanced":true,
 			"emitters":[{"emitter":%q,"accepted":123456789012,"delivered":123456789012,"balanced":true}]}`, long),
 	})
-	for verb, kept := range map[string]string{"dlq list": "\n" + id + " ", "audit": "5h ago", "status": "penstock-0", "ledger c": "123456789012"} {
+	for verb, kept := range map[string]string{
+		"dlq list": "\n" + id + " ", "audit": "5h ago", "status": "penstock-0", "ledger c": "123456789012", "job list": id, "job show j": id,
+	} {
 		code, out, errs := cli(t, f, "", strings.Fields(verb)...)
 		require.Zero(t, code, errs)
 		require.Contains(t, out, kept)

@@ -40,12 +40,12 @@ func (a jobCommands) list() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"jobs": jobs}, func(w io.Writer) {
+			return a.print(map[string]any{"jobs": jobs}, fitted(a.output, func(w io.Writer) {
 				row(w, "ID", "EMITTER", "KIND", "STATE", "DELIVERED", "FAILED", "PENDING")
 				for _, j := range jobs {
 					row(w, j.ID, j.Channel+"/"+j.Emitter, j.Kind, j.State, j.Delivered, j.Failed, j.Pending)
 				}
-			})
+			}))
 		},
 	})
 }
@@ -112,13 +112,16 @@ func (a jobCommands) printJob(j client.Job) error {
 		fmt.Fprintln(w)
 		row(w, "TOTAL", "DELIVERED", "FAILED", "SKIPPED", "GONE", "PENDING")
 		row(w, j.Total, j.Delivered, j.Failed, j.Skipped, j.Gone, j.Pending)
-		if len(j.Failures) > 0 {
-			fmt.Fprintln(w)
+		if len(j.Failures) == 0 {
+			return
+		}
+		fmt.Fprintln(w)
+		fitted(a.output, func(w io.Writer) {
 			row(w, "POSITION", "EVENTS", "STATUS", "REASON")
-		}
-		for _, f := range j.Failures {
-			row(w, f.Position, f.Events, statusText(f.Status), f.Reason)
-		}
+			for _, f := range j.Failures {
+				row(w, f.Position, f.Events, statusText(f.Status), f.Reason)
+			}
+		})(w)
 	})
 }
 
