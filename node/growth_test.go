@@ -15,7 +15,7 @@ import (
 
 // F03: events that come one at a time take a block of the log each. Counted by their payload they let it grow to 64 times what
 // cluster.snapshot_bytes says before the first of it went.
-func TestSmallEventsKeepTheLogWithinItsBound(t *testing.T) {
+func TestF03SmallEventsKeepTheLogWithinItsBound(t *testing.T) {
 	systems.Only(t)
 	cfg := single(t)
 	cfg.Cluster.SnapshotBytes = 1 << 20

@@ -39,7 +39,7 @@ func at(t *testing.T, c *Clock) time.Duration {
 }
 
 // F01: three clocks that agree and are 2 h slow are stepped right together. The old clock jumped by 2 h with the next leader.
-func TestAStepOfAllWallClocksMovesNoWindow(t *testing.T) {
+func TestF01AStepOfAllWallClocksMovesNoWindow(t *testing.T) {
 	var real time.Duration
 	m := newMachine(&real, "a")
 	m.step = -2 * time.Hour
@@ -83,7 +83,7 @@ func TestTheClockSettlesOnTheWallClocks(t *testing.T) {
 }
 
 // F01: a machine without a battery begins in 1970, and the first leader must not.
-func TestANewClusterDoesNotBeginIn1970(t *testing.T) {
+func TestF01ANewClusterDoesNotBeginIn1970(t *testing.T) {
 	walls := func(at ...time.Time) (out []Reading) {
 		for _, w := range at {
 			out = append(out, Reading{Wall: w.UnixNano()})

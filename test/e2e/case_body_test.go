@@ -10,9 +10,9 @@ import (
 	"penstock/internal/client"
 )
 
-// TestNoRouteTakesHalfOfABody: F08. Every documented route that changes something reads its whole body or refuses it with the place: a second object, as a
+// TestF08NoRouteTakesHalfOfABody: F08. Every documented route that changes something reads its whole body or refuses it with the place: a second object, as a
 // pipe of jq sends them, rubbish behind the first, an unknown key and one that is given twice. A route without a body refuses one.
-func TestNoRouteTakesHalfOfABody(t *testing.T) {
+func TestF08NoRouteTakesHalfOfABody(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	p, ctx := g.nodes[0], context.Background()
