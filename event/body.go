@@ -49,6 +49,7 @@ func growOf(body io.Reader) growFunc {
 
 // Worker can be implemented by a request body to limit CPU use. ParseHTTP calls Work before it decompresses
 // or parses n bytes, and before it allocates for that. Work may block. An error stops parsing.
+// During decompression it also calls Work(0), so that the Worker can let others run. That call must not fail.
 type Worker interface{ Work(n int) error }
 
 func workOf(body io.Reader) func(n int) error {
@@ -107,17 +108,17 @@ func inflate(encoding string, wire []byte, limit int, over func() error, grow gr
 		if err := work(smallBody); err != nil {
 			return nil, err
 		}
-		if b, err := inflateTo(encoding, wire, min(limit, smallBody), smallBody, over, grow); err == nil {
+		if b, err := inflateTo(encoding, wire, min(limit, smallBody), smallBody, over, grow, work); err == nil {
 			return b, nil
 		}
 	}
 	if err := work(limit); err != nil {
 		return nil, err
 	}
-	return inflateTo(encoding, wire, limit, maxWindow, over, grow)
+	return inflateTo(encoding, wire, limit, maxWindow, over, grow, work)
 }
 
-func inflateTo(encoding string, wire []byte, limit, window int, over func() error, grow growFunc) ([]byte, error) {
+func inflateTo(encoding string, wire []byte, limit, window int, over func() error, grow growFunc, work func(int) error) ([]byte, error) {
 	var noRoom error
 	in, done, err := decoder(encoding, bytes.NewReader(wire), window)
 	if err == nil {
@@ -125,7 +126,7 @@ func inflateTo(encoding string, wire []byte, limit, window int, over func() erro
 		b, err = bodyBuffer{limit: limit, hint: 4 * len(wire), first: maxHint, grow: func(b []byte, size int) ([]byte, error) {
 			b, noRoom = grow(b, size)
 			return b, noRoom
-		}}.read(in)
+		}}.read(inParts{in, work})
 		done()
 		if err == nil {
 			return b, nil
@@ -140,6 +141,24 @@ func inflateTo(encoding string, wire []byte, limit, window int, over func() erro
 		return nil, tooLarge(maxWindow, "the zstd window is larger than the limit of %d bytes", maxWindow)
 	}
 	return nil, refuse(BadEvent, "", "the body is not a valid %s stream: %v", encoding, err)
+}
+
+// inflatePart is the output between two calls of Work(0).
+const inflatePart = 128 << 10
+
+// inParts interrupts a decoder, which would otherwise fill megabytes in one call.
+type inParts struct {
+	decoder io.Reader
+	work    func(int) error
+}
+
+// Read implements io.Reader.
+func (r inParts) Read(p []byte) (int, error) {
+	if len(p) > inflatePart {
+		p = p[:inflatePart]
+		_ = r.work(0)
+	}
+	return r.decoder.Read(p)
 }
 
 // contentEncoding returns "gzip", "zstd" or "" for none. Several encodings are not unwrapped.

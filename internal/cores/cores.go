@@ -45,6 +45,10 @@ type work struct {
 	// used is the time in a slot that has not been charged yet. See flood.go.
 	used   time.Duration
 	exempt bool
+	// These describe the current turn. See yield.go.
+	floods  bool
+	yielded time.Duration
+	resumed time.Time
 }
 
 // Begin returns the context for a request by owner. The caller must call Leave when the request ends.
@@ -64,6 +68,7 @@ func Spend(ctx context.Context, n int) error {
 	if w == nil {
 		return nil
 	}
+	w.yield()
 	if w.spent += n; w.spent <= Free || w.held {
 		return nil
 	}
@@ -92,6 +97,7 @@ func (w *work) step(ctx context.Context) error {
 	if err := ctx.Err(); err != nil && w.held {
 		return err
 	}
+	w.yield()
 	if w.held && (time.Since(w.since) < turn || !w.of.slots.Wanted()) {
 		return nil
 	}
@@ -100,6 +106,7 @@ func (w *work) step(ctx context.Context) error {
 		return err
 	}
 	w.held, w.since = true, time.Now()
+	w.floods, w.yielded = w.of.slots.floods(w.owner), 0
 	return nil
 }
 

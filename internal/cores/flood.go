@@ -58,6 +58,14 @@ func (p *Slots) rest(owner string, d time.Duration) {
 	time.AfterFunc(d+probation, wake)
 }
 
+// floods reports whether owner is resting or on probation.
+func (p *Slots) floods(owner string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, floods := p.mu.resting[owner]
+	return floods
+}
+
 func (p *Slots) mayEnterLocked(owner string) bool {
 	if until, floods := p.mu.resting[owner]; floods {
 		return p.mu.held[owner] == 0 && !time.Now().Before(until)

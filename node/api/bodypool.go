@@ -6,10 +6,22 @@ import "sync"
 // allocates. The size classes are narrow, so that a buffer is hardly larger than its reservation.
 const (
 	bodyClassBytes = 4 << 10
-	maxPooledBody  = 1 << 20
+	// Buffers above largeBody are rare. Their classes are wider, because narrow ones would hardly be used twice.
+	largeBody       = 1 << 20
+	largeClassBytes = 128 << 10
+	maxPooledBody   = 4<<20 + largeClassBytes
 )
 
 var bodyPools [maxPooledBody/bodyClassBytes + 1]sync.Pool // of *[]byte
+
+// bodyClass returns the index of the pool for size. Its buffers have that many times bodyClassBytes.
+func bodyClass(size int) int {
+	width := bodyClassBytes
+	if size > largeBody {
+		width = largeClassBytes
+	}
+	return (size + width - 1) / width * width / bodyClassBytes
+}
 
 // pooledBody owns one buffer. The zero value has none.
 type pooledBody struct{ buffer *[]byte }
@@ -25,7 +37,7 @@ func (p *pooledBody) grow(b []byte, size int) []byte {
 		p.buffer = nil
 		return append(make([]byte, 0, size), b...)
 	}
-	class := (size + bodyClassBytes - 1) / bodyClassBytes
+	class := bodyClass(size)
 	if p.buffer, _ = bodyPools[class].Get().(*[]byte); p.buffer == nil {
 		p.buffer = new(make([]byte, class*bodyClassBytes))
 	}

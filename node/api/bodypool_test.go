@@ -8,7 +8,7 @@ import (
 )
 
 func TestBodiesInUseNeverShareABuffer(t *testing.T) {
-	for _, size := range []int{1, bodyClassBytes - 1, bodyClassBytes, bodyClassBytes + 1, maxPooledBody, maxPooledBody + 1} {
+	for _, size := range []int{1, bodyClassBytes - 1, bodyClassBytes, bodyClassBytes + 1, largeBody + 1, maxPooledBody, maxPooledBody + 1} {
 		var inUse [][]byte
 		fill := func(b []byte) []byte { return append(b, bytes.Repeat([]byte{byte(len(inUse))}, cap(b)-len(b))...) }
 		for range 3 {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"sync"
 	"time"
 
 	"penstock/event"
@@ -77,7 +78,21 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 	h.Set("Penstock-First", strconv.FormatUint(first, 10))
 	h.Set("Penstock-Applied", strconv.FormatUint(applied, 10))
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(maxTailWrite))
-	_, _ = slowReaderGuard{w, slot.needed}.Write(body)
+	_, err = slowReaderGuard{w, slot.needed}.Write(body)
+	if err == nil && body != nil {
+		pageBuffers.Put(&body)
+	}
+}
+
+// pageBuffers holds the buffers of written pages. Growing a new one allocates five times the page's size, and commits
+// would wait for the copying and the garbage collector.
+var pageBuffers sync.Pool // of *[]byte
+
+func newPageBuffer() []byte {
+	if used, ok := pageBuffers.Get().(*[]byte); ok {
+		return (*used)[:0]
+	}
+	return nil
 }
 
 type tailQuery struct {
@@ -241,8 +256,11 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 	return body, next, err
 }
 
-// appendTailLine appends an event with its log position, as one line.
+// appendTailLine appends an event with its log position, as one line. A nil body starts a page.
 func appendTailLine(body []byte, e *event.Event, p event.Position) []byte {
+	if body == nil {
+		body = newPageBuffer()
+	}
 	body = e.AppendStructured(body,
 		event.Extension{Name: "penstockindex", Value: strconv.FormatUint(p.Index, 10), Kind: event.ExtensionInteger},
 		event.Extension{Name: "penstockordinal", Value: strconv.FormatUint(uint64(p.Ordinal), 10), Kind: event.ExtensionInteger})
