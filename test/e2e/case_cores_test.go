@@ -3,11 +3,9 @@ package e2e
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"io"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -21,16 +19,17 @@ import (
 
 // crowd is many clients that each ask the same again and again, on connections of their own.
 type crowd struct {
-	of   int
-	make func(p *proc) *http.Request
-	at   []*proc
+	of         int
+	make       func(p *proc) *http.Request
+	role       string
+	leaderOnly bool
 }
 
-func (c crowd) run(ctx context.Context, token string) (answers map[int]int) {
+func (c crowd) run(ctx context.Context, targets []*proc, token string) (answers map[int]int) {
 	answers = map[int]int{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, p := range c.at {
+	for _, p := range targets {
 		transport := &http.Transport{MaxIdleConnsPerHost: c.of}
 		defer transport.CloseIdleConnections()
 		for range c.of {
@@ -55,36 +54,6 @@ func (c crowd) run(ctx context.Context, token string) (answers map[int]int) {
 	return answers
 }
 
-// honestly sends one small event after the other, to each node in turn, until ctx ends. It gives how long each took, and what was not answered with 200.
-func honestly(ctx context.Context, g *group, token string) (took []time.Duration, failed []string) {
-	transport := &http.Transport{}
-	defer transport.CloseIdleConnections()
-	for i := 0; ctx.Err() == nil; i++ {
-		p := g.nodes[i%len(g.nodes)]
-		req, err := http.NewRequest(http.MethodPost, "http://"+p.http+"/v1/channels/orders/events", strings.NewReader(fmt.Sprintf(`{"order":%d}`, i)))
-		if err != nil {
-			return took, []string{err.Error()}
-		}
-		req.Header.Set("Authorization", "Bearer "+token)
-		req.Header.Set("Content-Type", "application/json")
-		begin := time.Now()
-		resp, err := transport.RoundTrip(req)
-		if err != nil {
-			failed = append(failed, err.Error())
-			continue
-		}
-		answer, _ := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		took = append(took, time.Since(begin))
-		if resp.StatusCode != http.StatusOK {
-			failed = append(failed, fmt.Sprintf("%s after %s: %s", p.id, time.Since(begin), answer))
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-	slices.Sort(took)
-	return took, failed
-}
-
 // spaces is a body of 4 MiB of nothing, in some hundred bytes.
 func spaces(t *testing.T) []byte {
 	var b bytes.Buffer
@@ -100,18 +69,10 @@ func spaces(t *testing.T) []byte {
 }
 
 // TestRequestsDoNotCostTheLeadership: hundreds of requests at once, each of which keeps a core busy for a while, neither end a leader's term nor keep small
-// events waiting. It measures no speed, which depends on the machine: the term stays, and every event of an honest producer is answered with 200 within 2 s.
-// Without a bound by cores the leader was lost within seconds, and events were refused after 5 s and more.
+// events waiting. The term stays, and every event of an honest producer is answered with 200 within 2 s. The test logs the producer's latency with and without
+// the crowd. Without a bound by cores the leader was lost within seconds, and events were refused after 5 s and more.
 func TestRequestsDoNotCostTheLeadership(t *testing.T) {
 	systems.Only(t)
-	g, k := startGuarded(t, options{}, oneOfEach)
-	ctx := context.Background()
-	_, err := g.client().PutChannel(ctx, "orders", channelSpec("orders", ""), client.PutOptions{})
-	require.NoError(t, err)
-	for i := range 10 {
-		_, err := g.client().Send(ctx, "orders", batch("old", i*1000, 1000), batchType, client.SendOptions{})
-		require.NoError(t, err)
-	}
 	bomb := spaces(t)
 	post := func(p *proc) *http.Request {
 		req, _ := http.NewRequest(http.MethodPost, "http://"+p.http+"/v1/channels/orders/events", bytes.NewReader(bomb))
@@ -125,31 +86,39 @@ func TestRequestsDoNotCostTheLeadership(t *testing.T) {
 			return req
 		}
 	}
-	leader := []*proc{g.leader()}
-	for _, c := range []struct {
-		name, token string
-		crowd       crowd
-	}{
-		{"no crowd", "viewer", crowd{}},
-		{"bodies that inflate", "producer", crowd{200, post, g.nodes}},
-		{"pages of events", "consumer", crowd{100, get("/v1/channels/orders/events?limit=10000"), g.nodes}},
-		{"pages of the leader", "consumer", crowd{100, get("/v1/channels/orders/events?limit=10000"), leader}},
-		{"metrics", "viewer", crowd{300, get("/metrics"), leader}},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			before, err := g.client().Cluster(ctx)
-			require.NoError(t, err)
-			during, cancel := context.WithTimeout(ctx, time.Duration(scale(t, 12, 4))*time.Second)
-			defer cancel()
-			answers := make(chan map[int]int)
-			go func() { answers <- c.crowd.run(during, k.tokens[c.token]) }()
-			took, failed := honestly(during, g, k.tokens["producer"])
-			t.Logf("the crowd was answered %v; %d honest events, p50 %s, p99 %s, max %s", <-answers, len(took), took[len(took)/2], took[len(took)*99/100], took[len(took)-1])
-			require.Empty(t, failed)
-			require.Less(t, took[len(took)-1], 2*time.Second)
-			after, err := g.client().Cluster(ctx)
-			require.NoError(t, err)
-			require.Equal(t, before.Term, after.Term, "no leader was lost")
-		})
+	pages := get("/v1/channels/orders/events?limit=10000")
+	t.Run("bodies that inflate", crowd{of: 200, role: "producer", make: post}.attack)
+	t.Run("pages of events", crowd{of: 100, role: "consumer", make: pages}.attack)
+	t.Run("pages of the leader", crowd{of: 100, role: "consumer", make: pages, leaderOnly: true}.attack)
+	t.Run("metrics", crowd{of: 300, role: "viewer", make: get("/metrics"), leaderOnly: true}.attack)
+}
+
+// attack uses a new cluster, because nodes keep working on the uploads of a crowd that has left.
+func (c crowd) attack(t *testing.T) {
+	g, k := startGuarded(t, options{}, oneOfEach)
+	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", ""), client.PutOptions{})
+	require.NoError(t, err)
+	for i := range 10 {
+		_, err := g.client().Send(t.Context(), "orders", batch("old", i*1000, 1000), batchType, client.SendOptions{})
+		require.NoError(t, err)
 	}
+	targets := g.nodes
+	if c.leaderOnly {
+		targets = []*proc{g.leader()}
+	}
+	normal := g.honestly(t, k.tokens["producer"], time.Duration(scale(t, 15, 1))*time.Second)
+	term := clusterOf(t, g.nodes[0]).Term
+
+	during, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	answers := make(chan map[int]int, 1)
+	go func() { answers <- c.run(during, targets, k.tokens[c.role]) }()
+	attacked := g.honestly(t, k.tokens["producer"], time.Duration(scale(t, 15, 4))*time.Second)
+	cancel()
+
+	t.Logf("the crowd was answered %v", <-answers)
+	t.Logf("normal:   %s", normal)
+	t.Logf("attacked: %s", attacked)
+	require.Less(t, slices.Max(attacked), 2*time.Second)
+	require.Equal(t, term, clusterOf(t, g.nodes[0]).Term, "no leader was lost")
 }

@@ -37,6 +37,13 @@ func TestMain(m *testing.M) {
 		plugin.Serve(map[string]plugin.Connector{"counter": {Source: &counter{}}, "test": testplugin.Connector})
 		return
 	}
+	if config := os.Getenv(honestKey); config != "" {
+		if err := produceHonestly(config); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	os.Exit(func() int {
 		if b := os.Getenv("PENSTOCK_BINARY"); b != "" {
 			binary = b

@@ -89,6 +89,23 @@ func TestReadsAndActsThatChangeNothingLeaveTheLogAlone(t *testing.T) {
 		wg.Wait()
 		require.Equal(t, before, b.logOf())
 	})
+	t.Run("polling the ledger", func(t *testing.T) {
+		before, polls := b.awaitQuiet(), scale(t, 10_000, 300)
+		const pollers = 10
+		var wg sync.WaitGroup
+		for range pollers {
+			wg.Go(func() {
+				for i := range polls / pollers {
+					if status, answer := b.nodes[i%len(b.nodes)].do("GET", "/v1/channels/orders/ledger", "", nil); status != 200 {
+						t.Errorf("GET the ledger: %d %s", status, answer)
+						return
+					}
+				}
+			})
+		}
+		wg.Wait()
+		require.Equal(t, before, b.logOf())
+	})
 	t.Run("F10", func(t *testing.T) {
 		for _, p := range b.nodes[1:] {
 			p.kill()
