@@ -50,6 +50,7 @@ type SinkConnector interface {
 type Sink interface {
 	Schema
 	// Deliver returns one result for each delivery, or one error for all. It must be safe for concurrent use.
+	// A later batch gets the same memory, so Deliver must clone any delivery, event or data that it keeps after its return.
 	Deliver(ctx context.Context, batch *SinkBatch) ([]*Result, error)
 	// Close is called at a clean stop, after all other calls have returned.
 	Close() error

@@ -6,18 +6,15 @@ import (
 	"log/slog"
 	"math"
 	"os"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
 	goplugin "github.com/hashicorp/go-plugin"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/experimental"
 
 	"penstock/plugin/pluginv1"
-)
-
-// These let a usual batch arrive in a few system calls, and without waiting for a window update.
-const (
-	windowBytes = 4 << 20
-	bufferBytes = 256 << 10
+	"penstock/plugin/wire"
 )
 
 // Serve serves the connectors, by name, until the node stops the process. Lines written with log/slog appear in the
@@ -36,8 +33,9 @@ func Serve(connectors map[string]Connector) {
 		GRPCServer: func(opts []grpc.ServerOption) *grpc.Server {
 			// The emitter's spec bounds the size of a batch.
 			return grpc.NewServer(append(opts, grpc.MaxRecvMsgSize(math.MaxInt32), grpc.UnaryInterceptor(s.track),
-				grpc.StaticStreamWindowSize(windowBytes), grpc.StaticConnWindowSize(windowBytes),
-				grpc.ReadBufferSize(bufferBytes), grpc.WriteBufferSize(bufferBytes))...)
+				grpc.ForceServerCodecV2(wire.Codec{}), experimental.BufferPool(wire.Buffers),
+				grpc.StaticStreamWindowSize(wire.WindowBytes), grpc.StaticConnWindowSize(wire.WindowBytes),
+				grpc.ReadBufferSize(wire.BufferBytes), grpc.WriteBufferSize(wire.BufferBytes))...)
 		},
 	})
 	if err := s.close(); err != nil {
@@ -54,9 +52,29 @@ type services struct {
 func (p services) GRPCServer(_ *goplugin.GRPCBroker, g *grpc.Server) error {
 	pluginv1.RegisterConnectorServer(g, connectorService{server: p.server})
 	pluginv1.RegisterSourceServer(g, sourceService{server: p.server})
-	pluginv1.RegisterSinkServer(g, sinkService{server: p.server})
+	g.RegisterService(sinkDescription(), sinkService{server: p.server})
 	pluginv1.RegisterSchemaServer(g, schemaService{server: p.server})
 	return nil
+}
+
+// sinkDescription is the generated one, except that Deliver only borrows the memory of its batch.
+func sinkDescription() *grpc.ServiceDesc {
+	d := pluginv1.Sink_ServiceDesc
+	d.Methods = slices.Clone(d.Methods)
+	i := slices.IndexFunc(d.Methods, func(m grpc.MethodDesc) bool { return m.MethodName == "Deliver" })
+	deliver := d.Methods[i].Handler
+	d.Methods[i].Handler = func(service any, ctx context.Context, decode func(any) error, track grpc.UnaryServerInterceptor) (any, error) {
+		var loan wire.Loan
+		answer, err := deliver(service, ctx, func(batch any) error {
+			loan.Batch = batch.(*SinkBatch)
+			return decode(&loan)
+		}, track)
+		if err == nil {
+			loan.Return()
+		}
+		return answer, err
+	}
+	return &d
 }
 
 func (services) GRPCClient(context.Context, *goplugin.GRPCBroker, *grpc.ClientConn) (any, error) {

@@ -22,10 +22,13 @@ func newBatch(channel *spec.Channel, c *sink.Compaction, failures map[uint64]sin
 		CompactionId: c.ID, Replay: c.Replay, Job: c.Job, Ordered: channel.Order != spec.OrderNone, Parks: parks(channel),
 		Deliveries: make([]*plugin.Delivery, 0, len(c.Deliveries)),
 	}
+	deliveries, events := make([]plugin.Delivery, len(c.Deliveries)), make([]plugin.Event, len(c.Deliveries))
 	for i := range c.Deliveries {
 		d := &c.Deliveries[i]
 		if _, failed := failures[d.Seq]; !failed {
-			batch.Deliveries = append(batch.Deliveries, &plugin.Delivery{Seq: d.Seq, Event: eventOf(&d.Event)})
+			setEvent(&events[i], &d.Event)
+			deliveries[i].Seq, deliveries[i].Event = d.Seq, &events[i]
+			batch.Deliveries = append(batch.Deliveries, &deliveries[i])
 		}
 	}
 	batch.Partial = c.Part || uint64(len(batch.Deliveries)) != c.Last-c.First+1
@@ -34,16 +37,15 @@ func newBatch(channel *spec.Channel, c *sink.Compaction, failures map[uint64]sin
 
 func parks(c *spec.Channel) bool { return c.Order != spec.OrderNone && c.OnKeyFailure == "park" }
 
-// eventOf shares the data with e. The protocol numbers its kinds as package event does.
-func eventOf(e *event.Event) *plugin.Event {
-	out := &plugin.Event{
+// setEvent shares the data with e. The protocol numbers its kinds as package event does.
+func setEvent(out *plugin.Event, e *event.Event) {
+	*out = plugin.Event{
 		Id: e.ID, Source: e.Source, Type: e.Type, Subject: e.Subject, Time: e.Time,
 		DataContentType: e.DataContentType, DataSchema: e.DataSchema, Data: e.Data, DataKind: plugin.DataKind(e.DataKind),
 	}
 	for _, x := range e.Extensions {
 		out.Extensions = append(out.Extensions, &plugin.Extension{Name: x.Name, Value: x.Value, Kind: pluginv1.ExtensionKind(x.Kind)})
 	}
-	return out
 }
 
 // failed is the result when all events failed with err.

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
+	"penstock/plugin"
 )
 
 func TestTheCloudEventsSDKReadsAnEventThatWentThroughTheProtocol(t *testing.T) {
@@ -21,7 +22,9 @@ func TestTheCloudEventsSDKReadsAnEventThatWentThroughTheProtocol(t *testing.T) {
 		e.Extensions = []event.Extension{
 			{Name: "b", Value: "true", Kind: event.ExtensionBoolean}, {Name: "n", Value: "7", Kind: event.ExtensionInteger}, {Name: "s", Value: "7"},
 		}
-		line, err := eventOf(&e).AppendJSON(nil)
+		var out plugin.Event
+		setEvent(&out, &e)
+		line, err := out.AppendJSON(nil)
 		require.NoError(t, err)
 		var got cloudevents.Event
 		require.NoError(t, json.Unmarshal(line, &got))

@@ -11,11 +11,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/status"
 
 	"penstock/internal/ctxtime"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
+	"penstock/plugin/wire"
 )
 
 // The limits of an answer, in bytes.
@@ -25,21 +27,16 @@ const (
 	maxResult      = 1 << 10 // added to maxAnswer for each delivery
 )
 
-// With gRPC's defaults, a batch of 1 MiB takes dozens of system calls and waits for several window updates.
-const (
-	windowBytes = 4 << 20
-	bufferBytes = 256 << 10
-)
-
 // exitWait is how long a call with a broken connection waits for the exit status, which explains more.
 const exitWait = 2 * time.Second
 
 func (p *Process) dialOptions() []grpc.DialOption {
 	return []grpc.DialOption{
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer), grpc.ForceCodecV2(newCodec(p.end))),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer), grpc.ForceCodecV2(codec{end: p.end})),
+		experimental.WithBufferPool(wire.Buffers),
 		grpc.WithMaxHeaderListSize(maxAnswer),
-		grpc.WithStaticStreamWindowSize(windowBytes), grpc.WithStaticConnWindowSize(windowBytes),
-		grpc.WithReadBufferSize(bufferBytes), grpc.WithWriteBufferSize(bufferBytes),
+		grpc.WithStaticStreamWindowSize(wire.WindowBytes), grpc.WithStaticConnWindowSize(wire.WindowBytes),
+		grpc.WithReadBufferSize(wire.BufferBytes), grpc.WithWriteBufferSize(wire.BufferBytes),
 		grpc.WithStreamInterceptor(onlyOutput),
 	}
 }

@@ -3,30 +3,26 @@ package pluginhost
 import (
 	"fmt"
 
-	"google.golang.org/grpc/encoding"
-	protocodec "google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"penstock/plugin/wire"
 )
 
 // maxMessages bounds the messages in one answer. A limit in bytes is not enough, because an empty message takes two
 // bytes on the wire and about a hundred in memory.
 const maxMessages = 1 << 18
 
-// codec is gRPC's protobuf codec, but ends a plugin whose answer is malformed or has too many messages.
+// codec ends a plugin whose answer is malformed or has too many messages.
 type codec struct {
-	encoding.CodecV2
+	wire.Codec
 	end func(error)
 }
 
-func newCodec(end func(error)) codec { return codec{encoding.GetCodecV2(protocodec.Name), end} }
-
 func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
-	buf := data.MaterializeToBuffer(mem.DefaultBufferPool())
-	defer buf.Free()
-	err := decode(buf.ReadOnlyData(), v.(proto.Message))
+	err := decode(wire.Join(data), v.(proto.Message))
 	if err != nil {
 		c.end(fmt.Errorf("its answer is malformed: %w", err))
 	}
@@ -34,10 +30,11 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 }
 
 func decode(b []byte, m proto.Message) error {
-	if countMessages(b, m.ProtoReflect().Descriptor()) > maxMessages {
+	// A shorter answer has no room for so many messages.
+	if len(b) >= 2*maxMessages && countMessages(b, m.ProtoReflect().Descriptor()) > maxMessages {
 		return fmt.Errorf("more than %d messages", maxMessages)
 	}
-	return proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, m)
+	return wire.Decode(b, m)
 }
 
 // countMessages stops at the first malformed field, where decoding stops too. No message of the protocol contains itself.

@@ -30,11 +30,11 @@ func (x *Event) OrderKey() string {
 func (x *Event) AppendJSON(dst []byte) ([]byte, error) {
 	out := append(dst, `{"specversion":"1.0"`...)
 	for _, a := range [...][2]string{
-		{"id", x.Id}, {"source", x.Source}, {"type", x.Type}, {"subject", x.Subject}, {"time", x.Time},
-		{"datacontenttype", x.DataContentType}, {"dataschema", x.DataSchema},
+		{`,"id":`, x.Id}, {`,"source":`, x.Source}, {`,"type":`, x.Type}, {`,"subject":`, x.Subject}, {`,"time":`, x.Time},
+		{`,"datacontenttype":`, x.DataContentType}, {`,"dataschema":`, x.DataSchema},
 	} {
 		if a[1] != "" {
-			out = appendString(appendKey(out, a[0]), a[1])
+			out = appendString(append(out, a[0]...), a[1])
 		}
 	}
 	for _, e := range x.Extensions {

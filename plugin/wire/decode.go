@@ -1,0 +1,149 @@
+package wire
+
+import (
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"penstock/plugin/pluginv1"
+)
+
+// A field's tag is its number, followed by three bits for one of these wire types.
+const (
+	varint    = uint64(protowire.VarintType)
+	delimited = uint64(protowire.BytesType)
+)
+
+// library decodes every field that this file does not name, so a new field of the protocol needs no change here.
+var library = proto.UnmarshalOptions{Merge: true, DiscardUnknown: true}
+
+// Decode is proto.Unmarshal without unknown fields. The data of events shares memory with b.
+func Decode(b []byte, m proto.Message) error {
+	proto.Reset(m)
+	var d decoder
+	switch m := m.(type) {
+	case *pluginv1.SinkBatch:
+		d.sinkBatch(b, m)
+	case *pluginv1.SourceBatch:
+		d.sourceBatch(b, m)
+	default:
+		return library.Unmarshal(b, m)
+	}
+	return d.err
+}
+
+// decoder stops at its first error.
+type decoder struct {
+	err error
+	// recent has the last value of each attribute, by field number, because most events of a batch share them.
+	recent [8]string
+}
+
+type field struct {
+	tag     uint64
+	integer uint64 // of a varint
+	value   []byte // of a delimited field
+	raw     []byte // with its tag
+}
+
+// next moves the first field of b into f. It returns false at the end, and after an error.
+func (d *decoder) next(b *[]byte, f *field) bool {
+	if d.err != nil || len(*b) == 0 {
+		return false
+	}
+	number, kind, head := protowire.ConsumeTag(*b)
+	var size int
+	switch {
+	case head < 0:
+		size = head
+	case kind == protowire.BytesType:
+		f.value, size = protowire.ConsumeBytes((*b)[head:])
+	case kind == protowire.VarintType:
+		f.integer, size = protowire.ConsumeVarint((*b)[head:])
+	default:
+		size = protowire.ConsumeFieldValue(number, kind, (*b)[head:])
+	}
+	if size < 0 {
+		d.err = protowire.ParseError(size)
+		return false
+	}
+	f.tag, f.raw, *b = protowire.EncodeTag(number, kind), (*b)[:head+size], (*b)[head+size:]
+	return true
+}
+
+func (d *decoder) sinkBatch(b []byte, m *pluginv1.SinkBatch) (used []*slab) {
+	var f field
+	var free []slot
+	for d.next(&b, &f) {
+		if f.tag != 2<<3|delimited {
+			d.err = library.Unmarshal(f.raw, m)
+			continue
+		}
+		if len(free) == 0 {
+			s := slabs.Get().(*slab)
+			used, free = append(used, s), s[:]
+		}
+		m.Deliveries, free = append(m.Deliveries, d.delivery(f.value, &free[0])), free[1:]
+	}
+	return used
+}
+
+func (d *decoder) delivery(b []byte, s *slot) *pluginv1.Delivery {
+	m, f := &s.delivery, field{}
+	for d.next(&b, &f) {
+		switch {
+		case f.tag == 1<<3|varint:
+			m.Seq = f.integer
+		case f.tag == 2<<3|delimited && m.Event == nil:
+			m.Event = d.event(f.value, &s.event)
+		default:
+			d.err = library.Unmarshal(f.raw, m)
+		}
+	}
+	return m
+}
+
+func (d *decoder) sourceBatch(b []byte, m *pluginv1.SourceBatch) {
+	var f field
+	for d.next(&b, &f) {
+		if f.tag == 1<<3|delimited {
+			m.Records = append(m.Records, d.record(f.value))
+		} else {
+			d.err = library.Unmarshal(f.raw, m)
+		}
+	}
+}
+
+func (d *decoder) record(b []byte) *pluginv1.Record {
+	m, f := new(pluginv1.Record), field{}
+	for d.next(&b, &f) {
+		if f.tag == 1<<3|delimited && m.Event == nil {
+			m.Event = d.event(f.value, new(pluginv1.Event))
+		} else {
+			d.err = library.Unmarshal(f.raw, m)
+		}
+	}
+	return m
+}
+
+func (d *decoder) event(b []byte, m *pluginv1.Event) *pluginv1.Event {
+	var f field
+	attributes := [...]*string{1: &m.Id, &m.Source, &m.Type, &m.Subject, &m.Time, &m.DataContentType, &m.DataSchema}
+	for d.next(&b, &f) {
+		switch number := f.tag >> 3; {
+		case f.tag == 9<<3|delimited:
+			m.Data = f.value[:len(f.value):len(f.value)] // an append must not reach the next event
+		case f.tag == 10<<3|varint:
+			m.DataKind = pluginv1.DataKind(f.integer)
+		case f.tag&7 == delimited && number < uint64(len(attributes)) && utf8.Valid(f.value):
+			if d.recent[number] != string(f.value) {
+				d.recent[number] = string(f.value)
+			}
+			*attributes[number] = d.recent[number]
+		default:
+			d.err = library.Unmarshal(f.raw, m)
+		}
+	}
+	return m
+}
