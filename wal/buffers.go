@@ -12,6 +12,9 @@ import (
 // readBuffers holds the raw blocks for reads. They never leave the package, because payloads are copied out.
 var readBuffers bufferPool
 
+// maxPooled leaves room for the entry of a request or a source batch of 1 MiB, with its overhead.
+const maxPooled = 2 << 20
+
 type bufferPool struct{ pool sync.Pool }
 
 type buffer struct{ b []byte }
@@ -22,11 +25,11 @@ func (p *bufferPool) get(blocks int) *buffer {
 		v.b = v.b[:n]
 		return v
 	}
-	return &buffer{b: make([]byte, n, max(n, 16*blockSize))}
+	return &buffer{b: make([]byte, n, max(n+n/8, 16*blockSize))} // the next entry may be a little larger
 }
 
 func (p *bufferPool) put(b *buffer) {
-	if cap(b.b) <= 1<<20 {
+	if cap(b.b) <= maxPooled {
 		p.pool.Put(b)
 	}
 }
