@@ -32,6 +32,8 @@ type batch struct {
 	// before the checkpoint, so a crash can repeat them but cannot lose them.
 	overflow []event.Event
 	ack      *pluginv1.AckRequest // nil if there is nothing to commit
+	// proposals has the commands for overflow and events. The session sets it.
+	proposals []proposal
 }
 
 func readRequest(limits event.Limits) *pluginv1.ReadRequest {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -88,11 +89,11 @@ func (r *rig) step(name string) error {
 
 // at calls f before the given step, the first n times.
 func (r *rig) at(step string, n int, f func() error) {
+	var calls atomic.Int64
 	r.fault = func(name string) error {
-		if name != step || n == 0 {
+		if name != step || n >= 0 && calls.Add(1) > int64(n) {
 			return nil
 		}
-		n--
 		return f()
 	}
 }
@@ -178,6 +179,20 @@ func TestFailureOfAnyStepNeitherLosesNorRepeatsARecord(t *testing.T) {
 			require.Zero(r.t, got.Duplicates, step)
 		})
 	}
+}
+
+func TestBatchThatWasEncodedAheadIsEncodedAgainForANewSpec(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.at("answer", 1, func() error {
+			time.Sleep(time.Second) // the second batch is encoded meanwhile
+			r.put("in", "other")
+			return nil
+		})
+		got := r.run(time.Minute)[0]
+		require.Equal(r.t, Health{State: stateRunning}, got.Health)
+		require.EqualValues(r.t, 3, got.Accepted)
+		require.Equal(r.t, 3+1, r.calls["encode"])
+	})
 }
 
 func TestFullChannelStopsTheReading(t *testing.T) {

@@ -25,11 +25,19 @@ const (
 
 var errRemoved = errors.New("the source was removed")
 
-// session is the work with one process. It holds at most two batches: one is read while the other commits.
+// session is the work with one process. It holds at most two batches: one is read and encoded while the other commits.
 type session struct {
 	*runner
 	plugin Plugin
-	last   uint64 // the id of the last committed batch
+	last   uint64 // the id of the last proposal; only the reader uses it
+}
+
+// proposal is one command. The state machine takes it only directly after the one before.
+type proposal struct {
+	cmd    command.SourceBatch
+	events []event.Event
+	// encoded, if set, serves the first try. The state machine refuses it if the spec has changed since.
+	encoded []byte
 }
 
 // read commits the plugin's batches until something fails or ctx ends. It never returns nil.
@@ -75,6 +83,7 @@ func (s *session) readAhead(ctx context.Context, batches chan<- *batch) error {
 		if err != nil {
 			return fmt.Errorf("the plugin broke the protocol: %w", err)
 		}
+		b.proposals = s.prepare(ctx, b)
 		select {
 		case batches <- b:
 		case <-ctx.Done():
@@ -86,19 +95,34 @@ func (s *session) readAhead(ctx context.Context, batches chan<- *batch) error {
 	return ctx.Err()
 }
 
+// prepare returns the commands of a batch, in order.
+func (s *session) prepare(ctx context.Context, b *batch) (all []proposal) {
+	if b.ack == nil {
+		return nil
+	}
+	for _, part := range b.overflow {
+		all = append(all, s.next(command.SourceBatch{}, []event.Event{part}))
+	}
+	p := s.next(command.SourceBatch{Checkpoint: b.ack.Checkpoint, Offsets: commandOffsets(b.ack.Offsets)}, b.events)
+	p.encoded, _ = s.encode(ctx, p) // after an error, try encodes again and reports it
+	return append(all, p)
+}
+
+func (s *session) next(cmd command.SourceBatch, events []event.Event) proposal {
+	cmd.Source, cmd.Epoch, cmd.After, cmd.ID = s.info.Index, s.info.Epoch, s.last, rand.Uint64()
+	s.last = cmd.ID
+	return proposal{cmd: cmd, events: events}
+}
+
 // take commits and acknowledges a batch. Waiting ends with ctx, but a running call only with finish.
 func (s *session) take(ctx, finish context.Context, b *batch) error {
 	if b.ack == nil {
 		return nil
 	}
-	for _, part := range b.overflow {
-		if err := s.commit(ctx, finish, command.SourceBatch{}, []event.Event{part}); err != nil {
+	for _, p := range b.proposals {
+		if err := s.commit(ctx, finish, p); err != nil {
 			return err
 		}
-	}
-	progress := command.SourceBatch{Checkpoint: b.ack.Checkpoint, Offsets: commandOffsets(b.ack.Offsets)}
-	if err := s.commit(ctx, finish, progress, b.events); err != nil {
-		return err
 	}
 	// The point of no return: the other system may now delete the records.
 	if err := s.plugin.Ack(finish, b.ack); err != nil {
@@ -109,15 +133,16 @@ func (s *session) take(ctx, finish context.Context, b *batch) error {
 
 // commit proposes the batch until it is committed or refused for good. Every try has the same id, so a try with an
 // unknown outcome can be repeated without relying on the dedup window.
-func (s *session) commit(ctx, finish context.Context, cmd command.SourceBatch, events []event.Event) error {
-	cmd.Source, cmd.Epoch, cmd.After, cmd.ID = s.info.Index, s.info.Epoch, s.last, rand.Uint64()
+func (s *session) commit(ctx, finish context.Context, p proposal) error {
 	for ctx.Err() == nil {
-		status, err := s.try(finish, cmd, events)
+		status, err := s.try(finish, p)
+		p.encoded = nil
 		pause := retryPause
 		switch {
+		case errors.Is(err, errRemoved):
+			return fmt.Errorf("commit: %w", err)
 		case err != nil:
 		case status == command.OK, status == command.AlreadyClosed:
-			s.last = cmd.ID
 			return nil
 		case status == command.StaleSpec:
 			err = s.catchUp(ctx)
@@ -136,17 +161,23 @@ func (s *session) commit(ctx, finish context.Context, cmd command.SourceBatch, e
 	return ctx.Err()
 }
 
-// try validates the events against the current spec and proposes them once.
-func (s *session) try(ctx context.Context, cmd command.SourceBatch, events []event.Event) (command.Status, error) {
+// encode validates the events against the current spec.
+func (s *session) encode(ctx context.Context, p proposal) ([]byte, error) {
 	ch, ok := s.Machine.ChannelByIndex(s.info.ChannelIndex)
 	if !ok {
-		return command.NoSuchChannel, nil
+		return nil, errRemoved
 	}
-	encoded, err := s.Ingest.EncodeRecords(ctx, command.Encode(cmd), ch, events)
-	if err != nil {
-		return 0, err
+	return s.Ingest.EncodeRecords(ctx, command.Encode(p.cmd), ch, p.events)
+}
+
+// try proposes the events once.
+func (s *session) try(ctx context.Context, p proposal) (_ command.Status, err error) {
+	if p.encoded == nil {
+		if p.encoded, err = s.encode(ctx, p); err != nil {
+			return 0, err
+		}
 	}
-	answer, err := s.propose(ctx, encoded)
+	answer, err := s.propose(ctx, p.encoded)
 	if err != nil {
 		return 0, fmt.Errorf("commit: %w", err)
 	}
