@@ -11,6 +11,7 @@ import (
 
 	"penstock/connect/internal/columns"
 	"penstock/plugin"
+	"penstock/plugin/wire"
 )
 
 const (
@@ -28,7 +29,8 @@ type eventTable struct {
 // write uses COPY in text format, so that the server converts each value to the type of its column.
 func (t *eventTable) write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.Delivery) error {
 	layout := t.versions.Layout(deliveries)
-	rows, err := encodeRows(layout, deliveries)
+	room := wire.Buffers.Get(columns.TypicalBytes(deliveries))
+	rows, err := encodeRows((*room)[:0], layout, deliveries)
 	if err != nil {
 		return refusal{err, plugin.ClassPoison}
 	}
@@ -43,16 +45,11 @@ func (t *eventTable) write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.
 	if err != nil {
 		return fmt.Errorf("copy into %s: %w", t.name, err)
 	}
+	wire.Buffers.Put(room) // after an error, pgx may still be reading the rows
 	return nil
 }
 
-func encodeRows(layout *columns.Layout, deliveries []*plugin.Delivery) ([]byte, error) {
-	const typicalAttributes = 256 // bytes
-	size := 0
-	for _, d := range deliveries {
-		size += len(d.Event.Data) + typicalAttributes
-	}
-	rows := make([]byte, 0, size)
+func encodeRows(rows []byte, layout *columns.Layout, deliveries []*plugin.Delivery) ([]byte, error) {
 	var event []byte
 	for _, d := range deliveries {
 		values, err := layout.Values(d.Event)
@@ -83,6 +80,11 @@ var copyEscapes = [256]byte{'\\': '\\', '\t': 't', '\n': 'n', '\r': 'r'}
 
 func appendField(dst, field []byte) []byte {
 	dst = append(dst, '\t')
+	// Most fields need no escape, and four vectorized searches find that out sooner than the loop.
+	has := func(c byte) bool { return bytes.IndexByte(field, c) >= 0 }
+	if !has('\\') && !has('\t') && !has('\n') && !has('\r') {
+		return append(dst, field...)
+	}
 	from := 0
 	for i, c := range field {
 		if letter := copyEscapes[c]; letter != 0 {

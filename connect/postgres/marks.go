@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
@@ -54,8 +55,9 @@ func (m *marks) claim(ctx context.Context, tx pgx.Tx, job string, deliveries []*
 	for i, d := range deliveries {
 		seqs[i] = int64(d.Seq)
 	}
-	inserted, err := list[int64](ctx, tx, `WITH new AS (INSERT INTO penstock_marks SELECT $1, $2, unnest($3::bigint[])
-		ON CONFLICT DO NOTHING RETURNING seq) SELECT seq FROM new ORDER BY seq`, m.emitter, []byte(job), seqs)
+	var inserted []int64
+	err := tx.QueryRow(ctx, `WITH new AS (INSERT INTO penstock_marks SELECT $1, $2, unnest($3::bigint[])
+		ON CONFLICT DO NOTHING RETURNING seq) SELECT array_agg(seq) FROM new`, m.emitter, []byte(job), seqs).Scan(&inserted)
 	if err != nil {
 		return nil, fmt.Errorf("insert marks: %w", err)
 	}
@@ -67,6 +69,7 @@ func (m *marks) claim(ctx context.Context, tx pgx.Tx, job string, deliveries []*
 	if len(later) > 0 {
 		return nil, fmt.Errorf("fenced: this owner has epoch %d, and %s has %d", m.epoch, ownersTable, later[0])
 	}
+	slices.Sort(inserted)
 	fresh := make([]*plugin.Delivery, 0, len(inserted))
 	for _, d := range deliveries {
 		if len(fresh) < len(inserted) && int64(d.Seq) == inserted[len(fresh)] {

@@ -19,13 +19,7 @@ type ndjson struct{}
 
 func (ndjson) contentType() string { return "application/x-ndjson" }
 
-func (ndjson) encode(deliveries []*plugin.Delivery, _ *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error) {
-	const typicalAttributes = 256 // bytes
-	size := 0
-	for _, d := range deliveries {
-		size += len(d.Event.Data) + typicalAttributes
-	}
-	object := make([]byte, 0, size)
+func (ndjson) encode(object []byte, deliveries []*plugin.Delivery, _ *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error) {
 	for _, d := range deliveries {
 		var err error
 		if object, err = withoutSeq(d.Event).AppendJSON(object); err != nil {

@@ -40,10 +40,10 @@ func parquetSchema(layout *columns.Layout) *parquet.Schema {
 	return parquet.NewSchema("event", group)
 }
 
-func (parquetFormat) encode(deliveries []*plugin.Delivery, layout *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error) {
-	var object bytes.Buffer
+func (parquetFormat) encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error) {
+	object := bytes.NewBuffer(dst)
 	schema := parquetSchema(layout)
-	w := parquet.NewWriter(&object, schema, parquet.Compression(&parquet.Snappy), parquet.SkipPageBounds("ce_event"))
+	w := parquet.NewWriter(object, schema, parquet.Compression(&parquet.Snappy), parquet.SkipPageBounds("ce_event"))
 	fields, values := schema.Fields(), map[string]any{}
 	row := make(parquet.Row, len(fields))
 	for _, d := range deliveries {

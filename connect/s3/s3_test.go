@@ -121,7 +121,7 @@ func TestOpenClassifiesAnswersAndRefusesAServerThatOverwrites(t *testing.T) {
 func TestNDJSONAndDigestKeepTheirFormat(t *testing.T) {
 	batch := suite.Batch(0, "{\n}")
 	batch.Deliveries[0].Event.Extensions = []*plugin.Extension{{Name: seqAttribute, Value: "of another channel"}}
-	object, err := ndjson{}.encode(batch.Deliveries, nil, nil)
+	object, err := ndjson{}.encode(nil, batch.Deliveries, nil, nil)
 	require.NoError(t, err)
 	require.Equal(t, `{"specversion":"1.0","id":"0","source":"/test","type":"test","data":{},"penstockseq":0}`+"\n", string(object))
 	require.Equal(t, "cd2662154e6d76b2b2b92e70c0cac3ccf534f9b74eb5b89819ec509083d00a50", digestOf([]uint64{1}))

@@ -12,13 +12,15 @@ import (
 
 	"penstock/connect/internal/columns"
 	"penstock/plugin"
+	"penstock/plugin/wire"
 )
 
 // format is the content of objects.
 type format interface {
 	contentType() string
-	// encode leaves out each delivery that does not fit, and tells refuse. The same input gives the same bytes.
-	encode(deliveries []*plugin.Delivery, layout *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error)
+	// encode appends an object to dst. It leaves out each delivery that does not fit, and tells refuse.
+	// The same input gives the same bytes.
+	encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error)
 	// seqs returns the sequence numbers of an object's events.
 	seqs(object []byte) ([]uint64, error)
 }
@@ -67,6 +69,9 @@ func (o outcomes) set(seqs []uint64, r *plugin.Result) {
 
 // open returns the deliveries without a result.
 func (o outcomes) open(deliveries []*plugin.Delivery) []*plugin.Delivery {
+	if len(o) == 0 {
+		return deliveries
+	}
 	return slices.DeleteFunc(slices.Clone(deliveries), func(d *plugin.Delivery) bool { return o[d.Seq] != nil })
 }
 
@@ -99,7 +104,7 @@ func (s *sink) write(ctx context.Context, name string, deliveries []*plugin.Deli
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", name, err)
 	}
-	var seqs []uint64
+	seqs := make([]uint64, 0, len(deliveries))
 	for _, d := range known.open(deliveries) {
 		seqs = append(seqs, d.Seq)
 	}
@@ -108,6 +113,9 @@ func (s *sink) write(ctx context.Context, name string, deliveries []*plugin.Deli
 	}
 	result := plugin.Delivered()
 	err = s.bucket.create(ctx, name, s.format.contentType(), digestOf(seqs), body)
+	if err == nil { // after an error, net/http may still be reading the body
+		wire.Buffers.Put(&body)
+	}
 	if errors.Is(err, errExists) {
 		result = plugin.AlreadyThere()
 		seqs, err = s.content(ctx, name, seqs)
@@ -125,7 +133,8 @@ func (s *sink) encode(ctx context.Context, deliveries []*plugin.Delivery, known 
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	return s.format.encode(deliveries, s.versions.Layout(deliveries), func(d *plugin.Delivery, err error) {
+	room := wire.Buffers.Get(columns.TypicalBytes(deliveries))
+	return s.format.encode((*room)[:0], deliveries, s.versions.Layout(deliveries), func(d *plugin.Delivery, err error) {
 		known[d.Seq] = plugin.Failed(plugin.ClassPoison, err)
 	})
 }

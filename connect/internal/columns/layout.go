@@ -80,3 +80,12 @@ func integer(text string) (int64, bool) {
 	n, accuracy := f.Int64()
 	return n, f.IsInt() && accuracy == big.Exact
 }
+
+// TypicalBytes estimates the size of the encoded events.
+func TypicalBytes(deliveries []*plugin.Delivery) (size int) {
+	const attributes = 256
+	for _, d := range deliveries {
+		size += len(d.Event.Data) + attributes
+	}
+	return size
+}
