@@ -3,12 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -16,7 +14,16 @@ import (
 // connectorTarget is the least share of a plain client's rate.
 const connectorTarget = 0.7
 
-var connectorResult = regexp.MustCompile(`(?m)^Benchmark(\w+).*\s([\d.]+) events/s.*\s([\d.]+) plain-events/s`)
+// connectorRows pairs each benchmark with its plain clients, which report their rates under a unit of their own.
+var connectorRows = []struct {
+	benchmark, unit, name, client string
+	target                        float64
+}{
+	{"PostgreSQLOut", "plain-events/s", "PostgreSQL out", "writes from memory", connectorTarget},
+	{"S3Out", "plain-events/s", "S3 out", "writes from memory", connectorTarget},
+	{"KafkaIn", "plain-events/s", "Kafka in", "reads and stores nothing", connectorTarget},
+	{"KafkaIn", "bridge-events/s", "Kafka in", "reads and posts to Penstock", 0},
+}
 
 // compareConnectors runs the Go benchmarks of the module connect, which has the servers and their clients. It must
 // run in the root of the repository.
@@ -32,23 +39,31 @@ func compareConnectors(ctx context.Context, o options) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("run the benchmarks: %w: %s", err, out)
 	}
-	runs := map[string]series{}
-	for _, m := range connectorResult.FindAllStringSubmatch(string(out), -1) {
-		ours, _ := strconv.ParseFloat(m[2], 64)
-		plain, _ := strconv.ParseFloat(m[3], 64)
-		runs[m[1]] = append(runs[m[1]], []figure{{value: ours}, {value: plain}})
-	}
-	if len(runs) == 0 {
-		return "", fmt.Errorf("the benchmarks reported no rates: %s", out)
-	}
+	return connectorTables(string(out), o)
+}
+
+func connectorTables(out string, o options) (string, error) {
 	var b strings.Builder
 	var ratios []claim
 	fmt.Fprintf(&b, "Events per second: median and range of %d runs of %d events.\n\n", o.rounds, o.events)
-	b.WriteString("| benchmark | Penstock | plain client |\n|---|---:|---:|\n")
-	for _, name := range slices.Sorted(maps.Keys(runs)) {
-		s := runs[name]
-		fmt.Fprintf(&b, "| %s | %s | %s |\n", name, s.cell(0), s.cell(1))
-		ratios = append(ratios, claim{name + " ÷ plain client", s.median(0) / s.median(1), false, connectorTarget})
+	b.WriteString("| connector | the plain client | Penstock | plain client |\n|---|---|---:|---:|\n")
+	for _, r := range connectorRows {
+		ours, plain := reportedRates(out, r.benchmark, "events/s"), reportedRates(out, r.benchmark, r.unit)
+		if len(ours) == 0 || len(plain) == 0 {
+			return "", fmt.Errorf("the benchmark %s reported no rates: %s", r.benchmark, out)
+		}
+		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", r.name, r.client, ours.cell(0), plain.cell(0))
+		ratios = append(ratios, claim{r.name + " ÷ a client that " + r.client, ours.median(0) / plain.median(0), false, r.target})
 	}
 	return b.String() + "\n" + claimTable(ratios), nil
+}
+
+// reportedRates returns one figure for each run of a benchmark in the output of go test.
+func reportedRates(out, benchmark, unit string) (s series) {
+	line := regexp.MustCompile(`(?m)^Benchmark` + benchmark + `\b.*\s([\d.]+) ` + unit)
+	for _, m := range line.FindAllStringSubmatch(out, -1) {
+		rate, _ := strconv.ParseFloat(m[1], 64)
+		s = append(s, []figure{{value: rate}})
+	}
+	return s
 }

@@ -1,7 +1,7 @@
 package kafka
 
 import (
-	"encoding/json"
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -36,17 +36,25 @@ func BenchmarkKafkaIn(b *testing.B) {
 	k.fill(b.N)
 
 	suite.ReportRate(b, "plain-events/s", k.consumer(func([]*kgo.Record) {}))
+	k.bridge(c, "/warm-up")(b.N) // or else the first side alone would pay for the growth of the nodes' memory
 	run("resume", "test/in")
-	suite.ReportRate(b, "events/s", func(n int) int { return c.WaitAccepted(n).Accepted })
-	suite.ReportRate(b, "bridge-events/s", k.consumer(func(records []*kgo.Record) {
-		events := make([]suite.Map, len(records))
-		for i, r := range records {
-			events[i] = suite.Event(3*int(r.Offset) + int(r.Partition))
-			events[i]["data"] = json.RawMessage(r.Value)
-		}
-		require.NoError(b, c.Send(events))
-	}))
+	suite.ReportRate(b, "events/s", func(n int) int { return c.WaitAccepted(b.N+n).Accepted - b.N })
+	suite.ReportRate(b, "bridge-events/s", k.bridge(c, "/bridge"))
 	b.ReportMetric(0, "ns/op") // hides a time that includes the setup
+}
+
+// bridge is a consumer that posts the records as events of the given source.
+func (b *brokers) bridge(c *suite.Cluster, source string) func(n int) int {
+	var body []byte
+	return b.consumer(func(records []*kgo.Record) {
+		body = append(body[:0], '[')
+		for _, r := range records {
+			body = fmt.Appendf(body, `{"specversion":"1.0","id":"%d/%d","source":"%s","type":"test","data":%s},`,
+				r.Partition, r.Offset, source, r.Value)
+		}
+		body = append(bytes.TrimSuffix(body, []byte(",")), ']')
+		require.NoError(b.t, c.Post(body))
+	})
 }
 
 func (b *brokers) fill(n int) {

@@ -91,6 +91,11 @@ func (c *Cluster) Send(events []Map) error {
 	if err != nil {
 		return err
 	}
+	return c.Post(body)
+}
+
+// Post is Send for a JSON array of events.
+func (c *Cluster) Post(body []byte) error {
 	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
 		_, err := c.request(http.MethodPost, "/v1/channels/"+channelName+"/events", body)
 		if err == nil || time.Now().After(deadline) {
