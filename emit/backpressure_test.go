@@ -148,8 +148,9 @@ func TestATrueLimitIsUsedWithFewRefusals(t *testing.T) {
 		}{
 			{2 * time.Millisecond, time.Second, 0}, {100 * time.Millisecond, 5 * time.Second, 0},
 			{2 * time.Millisecond, time.Second, 20}, {20 * time.Millisecond, 0, 200},
+			{2 * time.Millisecond, 5 * time.Second, 20}, {100 * time.Millisecond, 5 * time.Second, 20},
 		} {
-			t.Run(fmt.Sprint(name, " ", c.delay, " ", c.keys), func(t *testing.T) {
+			t.Run(fmt.Sprint(name, " ", c.delay, " ", c.retryAfter, " ", c.keys), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					w, allow := newHarness(t), limiter()
 					for i := range uint64(events) {
@@ -216,6 +217,27 @@ func TestThePaceEndsWithTheLimit(t *testing.T) {
 		require.Less(t, g.refused, 60)
 		require.Less(t, g.lastAt(), 2*time.Minute)
 	})
+}
+
+// Near a known limit a few refusals lower the rate. Those of one tenant must not keep it low.
+func TestThePaceEndsWithTheLimitThoughATenantStaysLimited(t *testing.T) {
+	systems.Only(t)
+	for _, share := range []float64{0.01, 0.03, 0.05, 0.1} {
+		synctest.Test(t, func(t *testing.T) {
+			w, limiter, others := newHarness(t), rate.NewLimiter(50, 50), 0
+			for seq := uint64(1); seq <= 15_000; seq++ { // five minutes at the limit
+				if w.add(1); fraction(seq, 1) >= share {
+					others++
+				}
+			}
+			g := w.gateway(10*time.Millisecond, tooMany(5*time.Second), func(d Delivery) bool {
+				return fraction(d.Seq, 1) >= share && (time.Since(w.began) > 20*time.Second || limiter.Allow())
+			})
+			w.runUntil(defaultWebhook(spec.OrderNone), g, others)
+			t.Logf("a share of %.2f: %s", share, g.lastAt())
+			require.Less(t, g.lastAt(), 4*time.Minute)
+		})
+	}
 }
 
 func TestRateSpacesTheRequests(t *testing.T) {

@@ -11,12 +11,18 @@ import (
 // the accepted rate. Under a limit on the whole destination that ends the refusals, and the rate stays for
 // paceRest. Refusals that continue concern some events only, so the rate rises again.
 //
+// Near a known limit the rate rises in small steps, and a few refusals suffice to lower it. A large step would
+// stop an emitter with few keys, because each refusal holds one of them.
+//
 // The zero value imposes no limit. The Throttle's mutex guards it.
 type pacer struct {
-	rate    float64       // requests per second; 0 = no limit
-	rest    time.Duration // set if the last change lowered the rate
-	raiseAt time.Time     // not before
-	settled time.Time     // earlier refusals answer requests that were sent at the old rate
+	rate     float64       // requests per second; 0 = no limit
+	rest     time.Duration // set if the last change lowered the rate
+	nearTo   float64       // lower rates are near a known limit
+	raiseAt  time.Time     // not before; zero until the rest begins
+	settled  time.Time     // earlier refusals answer requests that were sent at the old rate
+	pauseTo  time.Time     // no requests before
+	measured bool          // the last lower rate was not a guess
 
 	sample sample
 	recent secondCounter        // accepted requests
@@ -27,22 +33,43 @@ type pacer struct {
 // sample counts the answers since a refusal. Any burst allowance was used up at that moment, so the accepted
 // requests show the sustained limit.
 type sample struct {
-	since, last       time.Time
-	accepted, refused int
+	since, previous, last time.Time
+	accepted, refused     int
+	before                float64 // requests accepted in the second before
 	// interrupted means that the emitter ran out of requests, for example because all its keys were held. The
 	// accepted requests then understate the limit.
 	interrupted bool
 }
 
+// acceptedRate leaves out the wait for a closing refusal, which would understate the limit of a one-second window.
+func (s sample) acceptedRate(endsRefused bool) float64 {
+	end := s.last
+	if endsRefused {
+		end = s.previous
+	}
+	return float64(s.accepted) / max(sampleMin, end.Sub(s.since)).Seconds()
+}
+
+func (s sample) share() float64 { return float64(s.refused) / float64(s.accepted+s.refused) }
+
 const (
-	paceRefusals = 8    // fewer refusals never lower the rate
+	paceRefusals = 8    // fewer refusals do not lower the rate
 	paceShare    = 0.15 // nor does a smaller share of the answers
 	paceMost     = 0.75 // this share lowers the rate even twice in a row
 	paceMargin   = 0.98 // of the accepted rate
 	paceStep     = 1.3  // large enough to exceed paceShare at once, because a slow approach costs more refusals
+	paceUsed     = 0.7  // of the rate; an emitter that sends less has run out of requests
 	paceFloor    = 1.0  // requests per second
 
+	// These apply near a known limit.
+	nearRefusals = 3
+	nearShare    = 0.04
+	nearStep     = 1.04
+	nearMinStep  = 2.0 // requests per second
+	nearRange    = 1.4 // of the accepted rate
+
 	paceRest      = time.Minute     // after a measurement
+	paceFirstRest = 5 * time.Second // after the first one, which held keys often make too low
 	paceShortRest = 2 * time.Second // after a guess
 
 	sampleAnswers = 32
@@ -63,29 +90,49 @@ func (p *pacer) interval() time.Duration {
 func (p *pacer) accepted(now time.Time) {
 	p.inRow = 0
 	p.recent.add(now)
+	if p.raiseAt.IsZero() && !now.Before(p.settled) { // the rest must not pass while all keys are held
+		p.raiseAt = now.Add(p.rest)
+	}
 	switch {
 	case p.sample.refused > 0:
 		p.sample.accepted++
 		p.judge(now)
-	case p.rate > 0 && !now.Before(p.raiseAt):
-		p.raise(now, paceStep)
+	case p.rate > 0 && p.mayRaise(now):
+		p.raise(now, p.step())
 	}
 }
 
-// overload is the pacer's conclusion from a refusal.
-type overload int
+// mayRaise waits longer if the emitter does not use its rate, because most keys are probably still held.
+func (p *pacer) mayRaise(now time.Time) bool {
+	if p.raiseAt.IsZero() || now.Before(p.raiseAt) {
+		return false
+	}
+	return p.recent.perSecond(now) >= paceUsed*p.rate || now.Sub(p.settled) >= sampleMax
+}
 
-const (
-	overloadNone   overload = iota
-	overloadSudden          // the rate was far too high, so the destination needs a moment without requests
-	overloadTotal           // the destination accepts nothing
-)
+func (p *pacer) near() bool { return p.rate > 0 && p.rate < p.nearTo }
+
+// step returns the factor of the next raise.
+func (p *pacer) step() float64 {
+	if !p.near() {
+		return paceStep
+	}
+	return min(max(nearStep, 1+nearMinStep/p.rate), paceStep)
+}
+
+// tooMany reports whether the refusals of s indicate a limit on the whole destination.
+func (p *pacer) tooMany(s sample) bool {
+	if p.near() {
+		return s.refused >= nearRefusals && s.share() >= nearShare
+	}
+	return s.refused >= paceRefusals && s.share() >= paceShare
+}
 
 // refused notes the first refusal of a compaction. A key that was refused recently does not count, because it
-// probably has a limit of its own.
-func (p *pacer) refused(now time.Time, key uint64) overload {
+// probably has a limit of its own. It reports whether the destination accepts nothing.
+func (p *pacer) refused(now time.Time, key uint64) (total bool) {
 	if now.Before(p.settled) || key != 0 && slices.Contains(p.keys[:], key) {
-		return overloadNone
+		return false
 	}
 	copy(p.keys[1:], p.keys[:])
 	p.keys[0] = key
@@ -93,19 +140,19 @@ func (p *pacer) refused(now time.Time, key uint64) overload {
 		switch recent := p.recent.perSecond(now); {
 		case recent == 0:
 			*p = pacer{}
-			return overloadTotal
+			return true
 		case p.rate == 0 || p.rate > 2*recent:
 			p.lower(now, recent, paceShortRest)
-			p.recent = secondCounter{}
-			return overloadSudden
+			p.recent, p.pauseTo = secondCounter{}, p.settled
+			return false
 		}
 	}
 	if p.sample.refused == 0 {
-		p.sample.since, p.sample.last = now, now
+		p.sample = sample{since: now, last: now, before: p.recent.perSecond(now)}
 	}
 	p.sample.refused++
 	p.judge(now)
-	return overloadNone
+	return false
 }
 
 // judge changes the rate if the sample is complete.
@@ -113,43 +160,67 @@ func (p *pacer) judge(now time.Time) {
 	if now.Sub(p.sample.last) > max(sampleGap, 8*p.interval()) {
 		p.sample.interrupted = true
 	}
-	p.sample.last = now
+	p.sample.previous, p.sample.last = p.sample.last, now
 	s := p.sample
 	took, answers := now.Sub(s.since), s.accepted+s.refused
 	if took < sampleMin || took < sampleMax && s.refused < paceRefusals && answers < sampleAnswers {
 		return
 	}
 	p.sample = sample{}
-	switch share := float64(s.refused) / float64(answers); {
-	case s.refused < paceRefusals || share < paceShare || took > sampleMax:
-		p.raise(now, paceStep)
-	case s.interrupted && p.rate > 0: // measure again, closer to the limit
-		p.rate, p.rest = max(paceFloor, p.rate/(paceStep*paceStep)), 0
-		p.raiseAt, p.inRow = now.Add(sampleMax/2), 0
-	case s.interrupted, share >= paceMost: // only a guess: the latter may be a burst of one tenant
-		p.lower(now, float64(s.accepted)/took.Seconds(), paceShortRest)
-	case p.rest > 0: // the lower rate did not help, so undo it
-		p.raise(now, paceStep/(1-share))
+	s.interrupted = s.interrupted || float64(answers) < paceUsed*p.rate*took.Seconds()
+	p.adjust(now, s)
+}
+
+// adjust draws the conclusion from a complete sample.
+func (p *pacer) adjust(now time.Time, s sample) {
+	switch accepted := s.acceptedRate(p.inRow > 0); {
+	case !p.tooMany(s) || now.Sub(s.since) > sampleMax:
+		if p.mayRaise(now) {
+			p.raise(now, p.step())
+		}
+	case s.interrupted && p.rate > 0: // measure again, from below
+		refusedAt := p.rate
+		p.lower(now, refusedAt/(paceStep*paceStep), 0)
+		p.nearTo = refusedAt
+	case s.interrupted:
+		p.lower(now, max(accepted, s.before), paceShortRest)
+	case s.share() >= paceMost: // only a guess, because this may be a burst of one tenant
+		p.lower(now, accepted, paceShortRest)
+	case p.rest >= paceFirstRest: // the lower rate did not help, so undo it
+		p.nearTo = 0
+		p.raise(now, paceStep/(1-s.share()))
 	default:
-		p.lower(now, float64(s.accepted)/took.Seconds(), paceRest)
+		p.adopt(now, accepted, s.share())
+	}
+}
+
+// adopt lowers the rate to a measured limit. It pauses for the refused share of a second if the destination's
+// allowance is used up, because further requests would only get more keys held.
+func (p *pacer) adopt(now time.Time, limit, share float64) {
+	rest, usedUp := paceFirstRest, p.near() || p.inRow > 1
+	if p.measured {
+		rest = paceRest
+	}
+	p.lower(now, limit, rest)
+	p.measured = true
+	if usedUp {
+		p.pauseTo = now.Add(float64ToDuration(share * float64(time.Second)))
 	}
 }
 
 func (p *pacer) lower(now time.Time, accepted float64, rest time.Duration) {
-	p.rate, p.rest = max(paceFloor, paceMargin*accepted), rest
-	p.raiseAt, p.settled = now.Add(rest), now.Add(sampleMin)
-	p.sample, p.inRow = sample{}, 0
+	*p = pacer{
+		rate: max(paceFloor, paceMargin*accepted), nearTo: nearRange * accepted,
+		rest: rest, settled: now.Add(sampleMin), recent: p.recent,
+	}
 }
 
 // raise lifts the limit altogether once the emitter uses only a small part of it.
 func (p *pacer) raise(now time.Time, factor float64) {
 	p.raiseAt = now.Add(sampleMin)
-	if p.rest == paceRest { // a burst allowance hides the first step for some seconds
-		p.raiseAt = now.Add(sampleMax / 2)
-	}
 	p.rate, p.rest = p.rate*factor, 0
 	if p.rate > 4*max(1, p.recent.perSecond(now)) {
-		p.rate = 0
+		p.rate, p.measured = 0, false
 	}
 }
 

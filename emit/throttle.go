@@ -198,8 +198,9 @@ func (t *Throttle) record(now time.Time, res Result, q request) {
 	failed := limited || !res.OK && !rejected(res)
 	switch {
 	case limited && !t.wasOpen:
-		if !q.known {
-			t.slowDown(now, q.key)
+		if !q.known && t.pace.refused(now, q.key) {
+			t.refusing = true
+			t.breaker.Open()
 		}
 	case failed:
 		if t.limit < t.slots {
@@ -216,22 +217,13 @@ func (t *Throttle) record(now time.Time, res Result, q request) {
 			t.ramp()
 		}
 	}
+	t.nextAt = later(t.nextAt, t.pace.pauseTo)
 	t.planProbes(now, failed, &t.probes[probeIndex(q.retry)])
 }
 
 // rejected reports whether a failed attempt is the destination's verdict on these events.
 func rejected(res Result) bool {
 	return res.Class == delivery.ClassPermanent || res.Class == delivery.ClassPoison
-}
-
-func (t *Throttle) slowDown(now time.Time, key uint64) {
-	switch t.pace.refused(now, key) {
-	case overloadSudden:
-		t.nextAt = later(t.nextAt, t.pace.settled)
-	case overloadTotal:
-		t.refusing = true
-		t.breaker.Open()
-	}
 }
 
 // probeWait returns the pause after a failed probe. Its limit grows from probeMax, ten minutes into an
