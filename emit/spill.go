@@ -72,7 +72,7 @@ func (r *runner) refill(now time.Time) {
 		return
 	}
 	for key, firsts := range r.spill.byKey {
-		if r.backedUp(key) {
+		if r.backedUp(key) || r.dropResolvedSpill(key) {
 			continue
 		}
 		r.spill.reading = true
@@ -87,6 +87,18 @@ func (r *runner) refill(now time.Time) {
 	}
 }
 
+// dropResolvedSpill forgets the spill of key if no delivery is pending from its start on, and reports whether it
+// did. Source.Next would block in that case, and its timeout would look like a damaged log.
+func (r *runner) dropResolvedSpill(key uint64) bool {
+	firsts := r.spill.byKey[key]
+	if r.cfg.Resolved == nil || !r.cfg.Resolved(firsts.front(), r.after) {
+		return false
+	}
+	r.spill.count -= firsts.len()
+	delete(r.spill.byKey, key)
+	return true
+}
+
 func (r *runner) onRefill(d *readDone) {
 	r.spill.reading = false
 	if r.stop.stopping || r.readCtx.Err() != nil {
@@ -94,11 +106,17 @@ func (r *runner) onRefill(d *readDone) {
 	}
 	firsts := r.spill.byKey[d.spillKey]
 	if d.err != nil {
+		if r.dropResolvedSpill(d.spillKey) {
+			return
+		}
 		if r.spill.readAt.IsZero() {
 			r.log.Error("pending deliveries cannot be read", "after", firsts.front()-1, "error", d.err)
 		}
 		r.spill.readAt = time.Now().Add(time.Second)
 		return
+	}
+	if !r.spill.readAt.IsZero() {
+		r.log.Info("pending deliveries can be read again")
 	}
 	r.spill.readAt = time.Time{}
 	r.spill.count--

@@ -1,0 +1,72 @@
+package emit
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/delivery"
+	"penstock/internal/spec"
+)
+
+const spilledEvents = 150 // those after the first 100 spill
+
+// runSpilled holds a key for five seconds, calls meanwhile during that time, and returns the log of a minute.
+func runSpilled(t *testing.T, meanwhile func(*harness)) string {
+	w, cfg := newHarness(t), defaultWebhook(spec.OrderKey)
+	cfg.MaxWaiting = 200
+	cfg.Resolved = func(first, last uint64) bool {
+		for first <= last && w.kind(first) != 0 {
+			first++
+		}
+		return first > last
+	}
+	w.gateway(0, tooMany(5*time.Second), func(Delivery) bool { return time.Since(w.began) > 0 })
+	w.add(1, 1)
+	go func() {
+		time.Sleep(time.Second)
+		for range spilledEvents - 1 {
+			w.add(1, 1)
+		}
+		time.Sleep(time.Second)
+		w.set(func() { meanwhile(w) })
+	}()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var log strings.Builder
+	logger := slog.New(slog.NewTextHandler(&log, nil))
+	require.NoError(t, Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w, Logger: logger}))
+	require.Zero(t, w.pending())
+	return log.String()
+}
+
+func TestSpilledDeliveriesThatWereResolvedAreNoReadError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := runSpilled(t, func(w *harness) {
+			for _, seq := range []uint64{120, spilledEvents - 1, spilledEvents} {
+				w.resolved[seq] = delivery.Dead
+			}
+		})
+		require.NotContains(t, log, "cannot be read")
+	})
+}
+
+func TestAFailedRefillLogsItsStartAndItsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := runSpilled(t, func(w *harness) {
+			w.source = func() error {
+				if time.Since(w.began) < 20*time.Second {
+					return errRefused
+				}
+				return nil
+			}
+		})
+		require.Contains(t, log, "after=100")
+		require.Contains(t, log, "can be read again")
+	})
+}
