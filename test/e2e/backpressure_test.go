@@ -34,15 +34,21 @@ type gatewayRequest struct {
 const gatewayRetryAfter = 25 * time.Second
 
 func startGateway(t *testing.T, status func(path string, id int) int) *gateway {
+	return startSlowGateway(t, 0, gatewayRetryAfter, status)
+}
+
+// startSlowGateway decides when a request arrives, and answers after delay.
+func startSlowGateway(t *testing.T, delay, retryAfter time.Duration, status func(path string, id int) int) *gateway {
 	g := &gateway{requests: map[string][]gatewayRequest{}}
 	g.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer time.Sleep(delay)
 		id, _ := strconv.Atoi(r.Header.Get("ce-id"))
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		q := gatewayRequest{id: id, status: status(r.URL.Path, id), at: time.Now()}
 		g.requests[r.URL.Path] = append(g.requests[r.URL.Path], q)
 		if q.status == http.StatusTooManyRequests {
-			w.Header().Set("Retry-After", fmt.Sprint(gatewayRetryAfter.Seconds()))
+			w.Header().Set("Retry-After", fmt.Sprint(retryAfter.Seconds()))
 		}
 		if q.status != http.StatusOK {
 			http.Error(w, "amount must be a number", q.status)
