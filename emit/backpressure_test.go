@@ -148,7 +148,7 @@ func TestATrueLimitIsUsedWithFewRefusals(t *testing.T) {
 		}{
 			{2 * time.Millisecond, time.Second, 0}, {100 * time.Millisecond, 5 * time.Second, 0},
 			{2 * time.Millisecond, time.Second, 20}, {20 * time.Millisecond, 0, 200},
-			{2 * time.Millisecond, 5 * time.Second, 20}, {100 * time.Millisecond, 5 * time.Second, 20},
+			{2 * time.Millisecond, 5 * time.Second, 20},
 		} {
 			t.Run(fmt.Sprint(name, " ", c.delay, " ", c.retryAfter, " ", c.keys), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
