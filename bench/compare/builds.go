@@ -6,7 +6,12 @@ import (
 	"fmt"
 	"math"
 	"strings"
+	"time"
 )
+
+// steadyAfter is how long random events take to fill a new node's caches and its first segments. Before that, a short
+// row mostly measures page faults, and two builds take them in different rows.
+const steadyAfter = 4 * time.Second
 
 // compareBuilds compares the binary with an older one. The old binary runs in two series, because their
 // difference shows how large a difference can be by chance.
@@ -21,6 +26,9 @@ func compareBuilds(ctx context.Context, o options) (string, error) {
 	defer receiver.kill()
 	setups := []*penstock{{binary: o.old}, {binary: o.old}, {binary: o.binary}}
 	all, err := inTurn(ctx, o, setups, func(p *penstock) ([]figure, error) {
+		if _, err := p.load(ctx, randomBatches, steadyAfter); err != nil {
+			return nil, fmt.Errorf("warm up: %w", err)
+		}
 		ingest, err := ingestFigures(ctx, o, p, jsonBatches, randomBatches)
 		if err != nil {
 			return nil, err
@@ -43,7 +51,6 @@ func deliveryFigures(ctx context.Context, o options, p *penstock, receiver strin
 		out = append(out, figure{"ingest with delivery to a " + kind + ": events/s", rate, false})
 	}
 	for _, r := range emitRows {
-		r.events /= 2 // keeps the whole comparison short
 		e, err := p.emit(ctx, o, r)
 		if err != nil {
 			return nil, err
