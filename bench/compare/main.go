@@ -82,6 +82,9 @@ func run(ctx context.Context, o options) error {
 	if err := touchMemory(dir); err != nil {
 		return err
 	}
+	if err := awaitSteadyDisk(dir); err != nil {
+		return err
+	}
 	for _, part := range o.parts {
 		o.host = new(disturbance)
 		text, err := comparisons[part](ctx, o)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -49,4 +50,29 @@ func freeMemory() (int64, error) {
 		}
 	}
 	return 0, fmt.Errorf("/proc/meminfo has no MemFree")
+}
+
+// awaitSteadyDisk waits up to two minutes until no fsync has stalled for five seconds. On a virtual machine, the disk
+// can stall repeatedly after touchMemory has freed its pages. That would count against the first system measured.
+func awaitSteadyDisk(dir string) error {
+	f, err := os.CreateTemp(dir, "steady")
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	defer os.Remove(f.Name())
+	begin, stalls := time.Now(), 0
+	for last := begin; time.Since(last) < 5*time.Second && time.Since(begin) < 2*time.Minute; {
+		before := time.Now()
+		time.Sleep(5 * time.Millisecond)
+		_, err := f.WriteAt([]byte{1}, 0)
+		if err := errors.Join(err, f.Sync()); err != nil {
+			return fmt.Errorf("probe the disk: %w", err)
+		}
+		if time.Since(before) > 30*time.Millisecond {
+			last, stalls = time.Now(), stalls+1
+		}
+	}
+	fmt.Fprintf(os.Stderr, "the idle disk stalled %d times in %.0f s\n", stalls, time.Since(begin).Seconds())
+	return nil
 }
