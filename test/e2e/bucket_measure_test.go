@@ -102,6 +102,20 @@ func TestBucketMeasureRequestsAndLatency(t *testing.T) {
 	}
 }
 
+// The full form takes an hour, so "make bench-bucket" leaves it out: make soak SOAK=TestAnIdleBucket
+func TestAnIdleBucketGetsOnlyHeartbeats(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	server, distant := testbucket.InMemory(t), &distantBucket{}
+	server.Inject(distant.serve)
+	p := startGroup(t, onBucket(server)).nodes[0]
+	p.putOrders(fileEmitter("files", t.TempDir(), ""))
+	waitOwned(t, p.client(), "orders")
+	puts, gets, period := distant.puts.Load(), distant.gets.Load(), time.Duration(scale(t, 3600, 4))*time.Second
+	row, _ := distant.row(p, 0.5, load.Config{Duration: period})
+	t.Logf("%d PUTs and %d GETs in %s: %s", distant.puts.Load()-puts, distant.gets.Load()-gets, period, row)
+}
+
 // Each time runs from the signal to the standby's first acknowledgement, after 3 s of 1,000 events/s.
 func TestBucketMeasureTakeOver(t *testing.T) {
 	systems.Only(t)
