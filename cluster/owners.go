@@ -139,18 +139,20 @@ type OwnerNode struct {
 	Eligible bool
 }
 
-// Owners returns the leader's view of the members. ok is false on followers. It is also false for one lease period
+// Owners returns the leader's view of the members, and nothing on a follower. mayMove is false for one lease period
 // after an election, because leases from the previous leader may still hold.
 //
 // Calls must not overlap, and the moves from the previous call must be committed or abandoned. A returning node
 // gets its lease between two calls.
-func (c *Cluster) Owners() (nodes []OwnerNode, ok bool) {
+func (c *Cluster) Owners() (nodes []OwnerNode, mayMove bool) {
 	t := c.view.leaderTerm()
 	now := time.Now()
-	if t == nil || !t.isReady() || now.Sub(t.since) < c.cfg.LeaseTTL+leaseMargin {
+	if t == nil || !t.isReady() {
 		return nil, false
 	}
-	t.grants.look(now)
+	if mayMove = now.Sub(t.since) >= c.cfg.LeaseTTL+leaseMargin; mayMove {
+		t.grants.look(now)
+	}
 	seats := seatsOf(t.raft.GetConfiguration().Configuration().Servers)
 	voters := map[string]bool{}
 	for _, s := range seats {
@@ -178,7 +180,7 @@ func (c *Cluster) Owners() (nodes []OwnerNode, ok bool) {
 		nodes = append(nodes, n)
 	}
 	slices.SortFunc(nodes, func(a, b OwnerNode) int { return cmp.Compare(a.ID, b.ID) })
-	return nodes, true
+	return nodes, mayMove
 }
 
 // Lease returns this node's lease.

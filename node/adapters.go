@@ -88,8 +88,8 @@ func (l readableLog) GetLog(index uint64, out *raft.Log) error {
 // members adapts the cluster's membership for emitter placement.
 func members(c *cluster.Cluster) owner.Members {
 	return func() ([]emit.Node, bool) {
-		nodes, ok := c.Owners()
-		if !ok {
+		nodes, mayMove := c.Owners()
+		if len(nodes) == 0 {
 			return nil, false
 		}
 		unfit := map[string]bool{}
@@ -100,7 +100,7 @@ func members(c *cluster.Cluster) owner.Members {
 		for i, n := range nodes {
 			out[i] = emit.Node{ID: n.ID, Live: n.Live, Silent: n.Silent, Eligible: n.Eligible && !unfit[n.ID]}
 		}
-		return out, true
+		return out, mayMove
 	}
 }
 

@@ -51,13 +51,13 @@ func TestALeaderGivesEveryEmitterAnOwner(t *testing.T) {
 		b := testbed.New(t)
 		b.Put(orders(stdout("a"), stdout("b")))
 		all := proposed(b, nil)
-		nodes := []emit.Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}
+		var nodes []emit.Node
 		leads := false
 		p := &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]emit.Node, bool) { return nodes, leads }, Logger: quiet}
 		run(t, p.Run, time.Second)
-		require.Empty(t, *all, "who must not assign proposes nothing")
+		require.Empty(t, *all, "a follower proposes nothing")
 
-		leads = true
+		nodes, leads = []emit.Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}, true
 		run(t, p.Run, time.Second)
 		require.Len(t, *all, 1, "one command for all, and none once they have owners")
 		require.Equal(t, "n1", b.Emitter("orders", "a").Owner)
@@ -71,6 +71,20 @@ func TestALeaderGivesEveryEmitterAnOwner(t *testing.T) {
 			EmitterRef: b.Emitter("orders", "a").EmitterRef, Node: "n2", IfEpoch: 1,
 		}}, last.Items, "each names the epoch that it was planned on")
 	})
+}
+
+func TestANewLeaderPlacesOnlyEmittersThatNeverHadAnOwner(t *testing.T) {
+	b := testbed.New(t)
+	b.Put(orders(stdout("old"), stdout("new")))
+	b.Own(b.Emitter("orders", "old"), "removed") // it may still hold a lease from the previous leader
+	nodes := []emit.Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2"}}
+	p := &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]emit.Node, bool) { return nodes, false }, Logger: quiet}
+	require.Empty(t, p.plan(time.Now()), "n2 has not reported yet")
+
+	nodes[1].Live, nodes[1].Eligible = true, true
+	plan := p.plan(time.Now())
+	require.Len(t, plan, 1)
+	require.Equal(t, b.Emitter("orders", "new").EmitterRef, plan[0].EmitterRef)
 }
 
 func TestAnAssignmentPlannedOnAnOldEpochChangesNothing(t *testing.T) {

@@ -3,6 +3,7 @@ package owner
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	"penstock/emit"
@@ -13,9 +14,9 @@ import (
 // placementInterval is how often the leader checks whether an emitter needs a new owner.
 const placementInterval = 200 * time.Millisecond
 
-// Members returns the nodes to consider for placement. ok is false on a follower, and on a new leader until
+// Members returns the nodes to consider for placement, and none on a follower. mayMove is false on a new leader until
 // the leases granted by its predecessor have expired.
-type Members func() (nodes []emit.Node, ok bool)
+type Members func() (nodes []emit.Node, mayMove bool)
 
 // Placer gives every emitter an owner while this node leads.
 type Placer struct {
@@ -59,23 +60,19 @@ func (p *Placer) note(ctx context.Context, err error, emitters int) {
 }
 
 func (p *Placer) plan(now time.Time) []emit.Assignment {
-	nodes, ok := p.Members()
-	if !ok {
+	nodes, mayMove := p.Members()
+	if !mayMove {
 		p.unevenSince, p.asked = time.Time{}, nil
-		return nil
+		return p.firstOwners(nodes)
 	}
 	emitters := p.Machine.Ownerships()
 	if len(emitters) == 0 {
 		return nil
 	}
-	placed := make([]emit.Placement, len(emitters))
-	for i, e := range emitters {
-		placed[i] = emit.Placement{EmitterRef: e.Ref, Owner: e.Owner, NextOwner: e.NextOwner, Epoch: e.Epoch}
-	}
 	if late := p.late(emitters, nodes, now); len(late) > 0 {
 		return late
 	}
-	plan := emit.Place(placed, nodes)
+	plan := emit.Place(placements(emitters), nodes)
 	switch {
 	case len(plan) == 0 || !plan[0].Rebalance:
 		p.unevenSince = time.Time{}
@@ -86,6 +83,24 @@ func (p *Placer) plan(now time.Time) []emit.Assignment {
 		return nil
 	}
 	return plan
+}
+
+// firstOwners places the emitters that never had an owner, because no earlier lease can cover them. It waits until
+// all nodes are eligible. Otherwise the first node to report would get every emitter.
+func (p *Placer) firstOwners(nodes []emit.Node) []emit.Assignment {
+	if len(nodes) == 0 || slices.ContainsFunc(nodes, func(n emit.Node) bool { return !n.Eligible }) {
+		return nil
+	}
+	plan := emit.Place(placements(p.Machine.Ownerships()), nodes)
+	return slices.DeleteFunc(plan, func(a emit.Assignment) bool { return a.IfEpoch > 0 })
+}
+
+func placements(emitters []fsm.Ownership) []emit.Placement {
+	placed := make([]emit.Placement, len(emitters))
+	for i, e := range emitters {
+		placed[i] = emit.Placement{EmitterRef: e.Ref, Owner: e.Owner, NextOwner: e.NextOwner, Epoch: e.Epoch}
+	}
+	return placed
 }
 
 // late returns forced assignments for the handovers that live owners did not finish in time.
