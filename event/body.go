@@ -49,7 +49,7 @@ func growOf(body io.Reader) growFunc {
 
 // Worker can be implemented by a request body to limit CPU use. ParseHTTP calls Work before it decompresses
 // or parses n bytes, and before it allocates for that. Work may block. An error stops parsing.
-// During decompression it also calls Work(0), so that the Worker can let others run. That call must not fail.
+// During the work it also calls Work(0), so that the Worker can let others run. That call must not fail.
 type Worker interface{ Work(n int) error }
 
 func workOf(body io.Reader) func(n int) error {
@@ -143,8 +143,22 @@ func inflateTo(encoding string, wire []byte, limit, window int, over func() erro
 	return nil, refuse(BadEvent, "", "the body is not a valid %s stream: %v", encoding, err)
 }
 
-// inflatePart is the output between two calls of Work(0).
-const inflatePart = 128 << 10
+// workPart is the number of bytes between two calls of Work(0).
+const workPart = 128 << 10
+
+// pauses interrupts a parser, which would otherwise keep its core for several milliseconds.
+type pauses struct {
+	work  func(int) error
+	bytes int // since the last pause
+}
+
+// after counts n parsed bytes.
+func (p *pauses) after(n int) {
+	if p.bytes += n; p.bytes >= workPart {
+		p.bytes = 0
+		_ = p.work(0)
+	}
+}
 
 // inParts interrupts a decoder, which would otherwise fill megabytes in one call.
 type inParts struct {
@@ -154,8 +168,8 @@ type inParts struct {
 
 // Read implements io.Reader.
 func (r inParts) Read(p []byte) (int, error) {
-	if len(p) > inflatePart {
-		p = p[:inflatePart]
+	if len(p) > workPart {
+		p = p[:workPart]
 		_ = r.work(0)
 	}
 	return r.decoder.Read(p)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -47,7 +48,7 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 	case modeStructured:
 		events, refused = parseStructured(b, lim)
 	case modeBatch:
-		events, refused = parseBatch(b, lim)
+		events, refused = parseBatch(b, lim, &pauses{work: workOf(body)})
 	case modeJSON, modeNDJSON:
 		var w *wrapper
 		if w, refused = newWrapper(h, def, newID); refused != nil {
@@ -63,7 +64,7 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 				return nil, err
 			}
 		}
-		events, refused = w.lines(b, most, lim)
+		events, refused = w.lines(b, most, lim, &pauses{work: workOf(body)})
 	}
 	if refused != nil {
 		return nil, refused
@@ -128,7 +129,10 @@ func parseStructured(b []byte, lim Limits) ([]Event, *Error) {
 	return events, nil
 }
 
-func parseBatch(b []byte, lim Limits) ([]Event, *Error) {
+// expectedEvents bounds the room that parseBatch allocates on a guess.
+const expectedEvents = 128
+
+func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 	s := scanner{b: b, depth: lim.Depth}
 	i := s.space(0)
 	if i >= len(b) || b[i] != '[' {
@@ -150,6 +154,10 @@ func parseBatch(b []byte, lim Limits) ([]Event, *Error) {
 		if err != nil {
 			refused = err.of(len(events) - 1)
 			return s.fail(start, "refused")
+		}
+		pause.after(end - start)
+		if len(events) == 1 { // the others are probably as long as the first
+			events = slices.Grow(events, min((len(b)-end)/(end-start), expectedEvents))
 		}
 		return end
 	})
@@ -235,7 +243,7 @@ func (w *wrapper) whole(b []byte, contentType string, lim Limits) ([]Event, *Err
 //
 // Each event is stored with its own copy of the source, type and key. These copies have a limit too, because
 // long headers could otherwise turn a body of 20 KB into a batch of 80 MB.
-func (w *wrapper) lines(b []byte, most int, lim Limits) ([]Event, *Error) {
+func (w *wrapper) lines(b []byte, most int, lim Limits, pause *pauses) ([]Event, *Error) {
 	events := make([]Event, 0, most)
 	copied, maxCopied := len(w.base.Source)+len(w.base.Type)+len(w.base.OrderKey()), max(lim.BodyBytes, DefaultBodyBytes)
 	for start := 0; start < len(b); {
@@ -243,7 +251,7 @@ func (w *wrapper) lines(b []byte, most int, lim Limits) ([]Event, *Error) {
 		if n := bytes.IndexByte(b[start:], '\n'); n >= 0 {
 			end = start + n
 		}
-		from, to := trimSpace(b, start, end)
+		from, to := trimSpace(b, start, end, pause)
 		if from < to {
 			ordinal := len(events)
 			if ordinal >= lim.Events {
@@ -263,6 +271,7 @@ func (w *wrapper) lines(b []byte, most int, lim Limits) ([]Event, *Error) {
 			}
 			events = append(events, w.wrap(line, "application/json", ordinal))
 		}
+		pause.after(to - from + 1)
 		start = end + 1
 	}
 	if len(events) < most/2 { // free the room of blank lines
@@ -272,13 +281,15 @@ func (w *wrapper) lines(b []byte, most int, lim Limits) ([]Event, *Error) {
 }
 
 // trimSpace narrows [from, to) by the JSON white space at its ends.
-func trimSpace(b []byte, from, to int) (int, int) {
+func trimSpace(b []byte, from, to int, pause *pauses) (int, int) {
 	isSpace := func(c byte) bool { return c == ' ' || c == '\t' || c == '\r' || c == '\n' }
 	for from < to && isSpace(b[from]) {
 		from++
+		pause.after(1)
 	}
 	for from < to && isSpace(b[to-1]) {
 		to--
+		pause.after(1)
 	}
 	return from, to
 }

@@ -178,6 +178,8 @@ func attributeText(quoted []byte) (string, bool) {
 		return "application/json", true
 	case `"data"`:
 		return "data", true
+	case `"data_base64"`:
+		return "data_base64", true
 	case `"partitionkey"`:
 		return "partitionkey", true
 	}
