@@ -2,7 +2,6 @@ package owner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -127,23 +126,23 @@ func (s *source) materialize(ctx context.Context, next fsm.Compaction) (c emit.C
 // read fills c with the unresolved events, and returns the compaction's first and last position.
 // It skips the resolved events between the two, because the log may no longer hold those that were filtered.
 func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resolved []uint64, c *emit.Compaction) (ends [2]event.Position, err error) {
-	c.Deliveries = make([]emit.Delivery, 0, min(int(next.Last-next.First+1)-len(resolved), 16_384))
+	wanted := make([]logread.Numbered, 0, min(int(next.Last-next.First+1)-len(resolved), 16_384))
 	reached := uint64(0)
-	hint, failed := s.hint(), error(nil)
+	hint := s.hint()
 	visit := func(n logread.Numbered) bool {
 		if n.Seq == next.First {
 			ends[0] = n.Position()
 		}
 		if ends[1], reached = n.Position(), n.Seq; len(resolved) > 0 && resolved[0] == n.Seq {
 			resolved = resolved[1:]
-		} else if failed = appendDelivery(c, &n); failed != nil {
-			return false
+		} else {
+			wanted = append(wanted, n)
 		}
 		return n.Seq < next.Last && (len(resolved) == 0 || resolved[0] != n.Seq+1)
 	}
 	for from := next.First; from <= next.Last; {
-		if err := s.reader.Numbered(ctx, s.ref.ChannelIndex, from, to, &hint, visit); err != nil || failed != nil {
-			return ends, errors.Join(err, failed)
+		if err := s.reader.Numbered(ctx, s.ref.ChannelIndex, from, to, &hint, visit); err != nil {
+			return ends, err
 		}
 		if reached < from {
 			return ends, fmt.Errorf("the log ends at sequence number %d", reached) // the id would be wrong (I6)
@@ -153,7 +152,8 @@ func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resol
 		}
 	}
 	s.remember(hint)
-	return ends, nil
+	c.Deliveries, err = decodeAll(wanted)
+	return ends, err
 }
 
 // hint returns where the last compaction read ended.
@@ -169,19 +169,6 @@ func (s *source) remember(at logread.Cursor) {
 	if at.Seq > s.mu.at.Seq {
 		s.mu.at = at
 	}
-}
-
-func appendDelivery(c *emit.Compaction, n *logread.Numbered) error {
-	ev, err := n.Batch.Event(n.I)
-	if err != nil {
-		return err
-	}
-	env := n.Batch.Envelope(n.I)
-	c.Deliveries = append(c.Deliveries, emit.Delivery{
-		Seq: n.Seq, Position: n.Position(), Event: ev, OrderKey: env.OrderKey, Poison: env.Flags&event.FlagPoison != 0,
-		Accepted: n.Batch.StampOf(n.I),
-	})
-	return nil
 }
 
 func (s *source) prior(first uint64) emit.Prior {

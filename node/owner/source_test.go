@@ -303,3 +303,23 @@ func TestAShortLogGivesAnErrorAndNoCompaction(t *testing.T) {
 	_, err := sourceOf(b, 1<<20).Next(context.Background(), 0)
 	require.ErrorContains(t, err, "ends at sequence number 2")
 }
+
+func TestALargeCompactionIsDecodedCompletelyAndInOrder(t *testing.T) {
+	const events = splitFrom + 1
+	b := testbed.New(t)
+	b.Put(orders(cutting(events)))
+	owned(b)
+	sent := make([]string, events)
+	for i := range sent {
+		sent[i] = fmt.Sprint(i)
+	}
+	b.Send("orders", sent[:events-100]...) // both halves need this request
+	b.Send("orders", sent[events-100:]...)
+	c, err := sourceOf(b, 1<<20).Next(t.Context(), 0)
+	require.NoError(t, err)
+	require.Len(t, c.Deliveries, events)
+	for i, d := range c.Deliveries {
+		require.Equal(t, sent[i], d.Event.ID)
+		require.EqualValues(t, i+1, d.Seq)
+	}
+}
