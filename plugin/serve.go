@@ -17,6 +17,10 @@ import (
 	"penstock/plugin/wire"
 )
 
+// streamWorkers is the number of goroutines that are kept for calls, because a new one must grow its stack first.
+// Further calls get goroutines of their own.
+const streamWorkers = 16
+
 // Serve serves the connectors, by name, until the node stops the process. Lines written with log/slog appear in the
 // node's log. Nothing may be written to standard output before Serve.
 func Serve(connectors map[string]Connector) {
@@ -35,7 +39,7 @@ func Serve(connectors map[string]Connector) {
 			return grpc.NewServer(append(opts, grpc.MaxRecvMsgSize(math.MaxInt32), grpc.UnaryInterceptor(s.track),
 				grpc.ForceServerCodecV2(wire.Codec{}), experimental.BufferPool(wire.Buffers),
 				grpc.StaticStreamWindowSize(wire.WindowBytes), grpc.StaticConnWindowSize(wire.WindowBytes),
-				grpc.ReadBufferSize(wire.BufferBytes), grpc.WriteBufferSize(wire.BufferBytes))...)
+				grpc.NumStreamWorkers(streamWorkers), grpc.ReadBufferSize(wire.BufferBytes), grpc.WriteBufferSize(wire.BufferBytes))...)
 		},
 	})
 	if err := s.close(); err != nil {

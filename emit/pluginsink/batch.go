@@ -1,6 +1,9 @@
 package pluginsink
 
 import (
+	"slices"
+	"sync"
+
 	"penstock/delivery"
 	"penstock/emit/sink"
 	"penstock/event"
@@ -16,19 +19,34 @@ var classes = map[plugin.Class]delivery.Class{
 	plugin.ClassPoison:    delivery.ClassPoison,
 }
 
+// messages is the memory for the events of one call. It is pooled, because new memory costs page faults.
+type messages struct {
+	deliveries []plugin.Delivery
+	events     []plugin.Event
+}
+
+var messagePool = sync.Pool{New: func() any { return new(messages) }}
+
+// release ends the use of the batch.
+func (m *messages) release() {
+	clear(m.events) // or the pool would keep their data alive
+	messagePool.Put(m)
+}
+
 // newBatch returns the events of c that have not failed already.
-func newBatch(channel *spec.Channel, c *sink.Compaction, failures map[uint64]sink.Failure) *plugin.SinkBatch {
+func (m *messages) newBatch(channel *spec.Channel, c *sink.Compaction, failures map[uint64]sink.Failure) *plugin.SinkBatch {
 	batch := &plugin.SinkBatch{
 		CompactionId: c.ID, Replay: c.Replay, Job: c.Job, Ordered: channel.Order != spec.OrderNone, Parks: parks(channel),
 		Deliveries: make([]*plugin.Delivery, 0, len(c.Deliveries)),
 	}
-	deliveries, events := make([]plugin.Delivery, len(c.Deliveries)), make([]plugin.Event, len(c.Deliveries))
+	n := len(c.Deliveries)
+	m.deliveries, m.events = slices.Grow(m.deliveries[:0], n)[:n], slices.Grow(m.events[:0], n)[:n]
 	for i := range c.Deliveries {
 		d := &c.Deliveries[i]
 		if _, failed := failures[d.Seq]; !failed {
-			setEvent(&events[i], &d.Event)
-			deliveries[i].Seq, deliveries[i].Event = d.Seq, &events[i]
-			batch.Deliveries = append(batch.Deliveries, &deliveries[i])
+			setEvent(&m.events[i], &d.Event)
+			m.deliveries[i] = plugin.Delivery{Seq: d.Seq, Event: &m.events[i]}
+			batch.Deliveries = append(batch.Deliveries, &m.deliveries[i])
 		}
 	}
 	batch.Partial = c.Part || uint64(len(batch.Deliveries)) != c.Last-c.First+1

@@ -74,7 +74,9 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, c *sink.Compa
 	if err := s.getReady(ctx, p, &channel, c, failures); err != nil {
 		return failed(err)
 	}
-	batch := newBatch(&channel, c, failures)
+	memory := messagePool.Get().(*messages)
+	defer memory.release()
+	batch := memory.newBatch(&channel, c, failures)
 	if len(batch.Deliveries) == 0 {
 		return summarize(c, failures)
 	}

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -18,7 +19,8 @@ const (
 // library decodes every field that this file does not name, so a new field of the protocol needs no change here.
 var library = proto.UnmarshalOptions{Merge: true, DiscardUnknown: true}
 
-// Decode is proto.Unmarshal without unknown fields. The data of events shares memory with b.
+// Decode is proto.Unmarshal without unknown fields. The data of events shares memory with b, and equal results may be
+// the same object.
 func Decode(b []byte, m proto.Message) error {
 	proto.Reset(m)
 	var d decoder
@@ -27,6 +29,8 @@ func Decode(b []byte, m proto.Message) error {
 		d.sinkBatch(b, m)
 	case *pluginv1.SourceBatch:
 		d.sourceBatch(b, m)
+	case *pluginv1.DeliverResponse:
+		d.results(b, m)
 	default:
 		return library.Unmarshal(b, m)
 	}
@@ -102,6 +106,17 @@ func (d *decoder) delivery(b []byte, s *slot) *pluginv1.Delivery {
 		}
 	}
 	return m
+}
+
+func (d *decoder) results(b []byte, m *pluginv1.DeliverResponse) {
+	var f field
+	for previous := []byte(nil); d.next(&b, &f); previous = f.raw {
+		if f.tag == 1<<3|delimited && bytes.Equal(f.raw, previous) {
+			m.Results = append(m.Results, m.Results[len(m.Results)-1])
+		} else {
+			d.err = library.Unmarshal(f.raw, m)
+		}
+	}
 }
 
 func (d *decoder) sourceBatch(b []byte, m *pluginv1.SourceBatch) {

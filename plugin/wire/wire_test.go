@@ -34,8 +34,11 @@ func encodedBatches(t testing.TB) (sink, source []byte) {
 	})
 }
 
+// encodedResults is a DeliverResponse with the statuses 1, 1, 3, 1 and 1.
+const encodedResults = "\x0a\x02\x08\x01\x0a\x02\x08\x01\x0a\x02\x08\x03\x0a\x02\x08\x01\x0a\x02\x08\x01"
+
 func agreesWithTheLibrary(t *testing.T, b []byte) {
-	for _, got := range []proto.Message{new(pluginv1.SinkBatch), new(pluginv1.SourceBatch)} {
+	for _, got := range []proto.Message{new(pluginv1.SinkBatch), new(pluginv1.SourceBatch), new(pluginv1.DeliverResponse)} {
 		want := proto.Clone(got)
 		wantErr, err := proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, want), Decode(b, got)
 		if (err == nil) != (wantErr == nil) || err == nil && !proto.Equal(got, want) {
@@ -48,12 +51,13 @@ func FuzzDecode(f *testing.F) {
 	sink, source := encodedBatches(f)
 	f.Add(sink)
 	f.Add(source)
+	f.Add([]byte(encodedResults))
 	f.Fuzz(agreesWithTheLibrary)
 }
 
 func TestDecodeAgreesWithTheLibraryAfterAnyCutOrFlippedBit(t *testing.T) {
 	sink, source := encodedBatches(t)
-	for _, b := range [][]byte{sink, source} {
+	for _, b := range [][]byte{sink, source, []byte(encodedResults)} {
 		for i := range b {
 			agreesWithTheLibrary(t, b[:i])
 			for bit := range 8 {
