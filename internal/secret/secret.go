@@ -35,6 +35,9 @@ func References(text string) []string { return reference.FindAllString(text, -1)
 // Replace replaces each reference in text by the result of value. It does not search the results for further
 // references.
 func Replace(text string, value func(ref string) (string, error)) (string, error) {
+	if !strings.Contains(text, "${") { // every webhook attempt comes here several times
+		return text, nil
+	}
 	var failed error
 	size := 0
 	out := reference.ReplaceAllStringFunc(text, func(ref string) (v string) {
