@@ -261,7 +261,7 @@ bench: build bin/compare $(if $(findstring outbox,$(PARTS)),receiver-deps) $(if 
 
 # Compares this build with an older binary, and prints the table: make bench-builds OLD=path/to/penstock
 bench-builds: build bin/compare
-	bin/compare -binary bin/penstock -old '$(OLD)' -dir $(BENCH_DIR) -seconds 1 -parts builds $(ARGS)
+	bin/compare -binary bin/penstock -old '$(OLD)' -dir $(BENCH_DIR) -seconds $(SECONDS) -parts builds $(ARGS)
 
 # Prints the measurements of docs/bucket.md in about six minutes.
 .PHONY: bench-bucket

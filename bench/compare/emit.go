@@ -32,9 +32,9 @@ type emitRow struct {
 }
 
 var emitRows = []emitRow{
-	{"webhook, 1 event per request", "webhook", 1, 10_000},
-	{"webhook, 100 events per request", "webhook", 100, 100_000},
-	{"file, 10 000 events per file", "file", 10_000, 200_000},
+	{"webhook, 1 event per request", "webhook", 1, 20_000},
+	{"webhook, 100 events per request", "webhook", 100, 300_000},
+	{"file, 10 000 events per file", "file", 10_000, 400_000},
 }
 
 // compareEmit measures delivery on one cluster.

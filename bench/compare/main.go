@@ -52,7 +52,7 @@ func main() {
 	flag.IntVar(&o.rounds, "rounds", 3, "repetitions in the parts ingest, emit, filters, outbox and connectors")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
 	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: ingest, emit, filters, outbox, tls, connectors, builds")
-	flag.IntVar(&o.events, "events", 200_000, "events in one run of the part connectors")
+	flag.IntVar(&o.events, "events", 600_000, "events in one run of the part connectors")
 	flag.StringVar(&o.only, "only", "", "in the part ingest, measure only systems whose name contains this text")
 	flag.Parse()
 	o.parts = strings.Split(parts, ",")
@@ -65,6 +65,9 @@ func main() {
 }
 
 func run(ctx context.Context, o options) error {
+	if flag.NArg() > 0 {
+		return fmt.Errorf("unexpected argument %q", flag.Arg(0))
+	}
 	for _, part := range o.parts {
 		if comparisons[part] == nil {
 			return fmt.Errorf("-parts: unknown part %q", part)

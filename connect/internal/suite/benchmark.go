@@ -50,7 +50,6 @@ func BenchmarkSink(b *testing.B, connector string, config Map, plain func(first 
 	ReportRate(b, "plain-events/s", func(n int) int {
 		var writers errgroup.Group
 		writers.SetLimit(benchConcurrency)
-		n = min(b.N, max(n, benchConcurrency*benchBatch)) // the first call opens all connections
 		for written < n {
 			first, batch := written, encoded[:min(benchBatch, n-written)]
 			writers.Go(func() error { return plain(first, batch) })
@@ -62,10 +61,10 @@ func BenchmarkSink(b *testing.B, connector string, config Map, plain func(first 
 	b.ReportMetric(0, "ns/op") // hides a time that includes the setup
 }
 
-// ReportRate reports the events per second from the first progress to b.N, which leaves out the time to start a process
-// and to connect. reach returns the number of finished events once there are at least n. The rate is 0 if b.N is too small.
+// ReportRate reports the events per second for the last two thirds of b.N. In the first third, processes start, connect
+// and grow their heaps. reach returns the number of finished events once there are at least n. The rate is 0 if b.N is too small.
 func ReportRate(b *testing.B, unit string, reach func(n int) int) {
-	before := reach(1)
+	before := reach(b.N / 3)
 	began := time.Now()
 	after := reach(b.N)
 	b.ReportMetric(float64(after-before)/time.Since(began).Seconds(), unit)
