@@ -1,27 +1,61 @@
 package owner
 
 import (
-	"errors"
+	"cmp"
+	"slices"
 
 	"penstock/emit"
 	"penstock/event"
 	"penstock/node/logread"
 )
 
-// splitFrom is the number of events from which a second goroutine pays off.
-const splitFrom = 2048
+const (
+	// splitFrom is the number of events from which a second goroutine pays off.
+	splitFrom = 2048
+	// maxQueuedBatches bounds memory, because a queued event keeps its whole log entry alive.
+	maxQueuedBatches = 64
+)
 
-// decodeAll turns events of the log into deliveries. A large compaction gets two cores, because an emitter reads one
-// compaction at a time, and decompression would limit its rate.
-func decodeAll(events []logread.Numbered) ([]emit.Delivery, error) {
-	out := make([]emit.Delivery, len(events))
+// decoder turns events of the log into deliveries. It queues them, so that a large compaction can use two cores.
+// An emitter reads one compaction at a time, and decompression would otherwise limit its rate.
+type decoder struct {
+	deliveries []emit.Delivery // complete after flush, unless err is set
+	err        error
+
+	queue   []logread.Numbered
+	batches int // in queue
+}
+
+func newDecoder(expected int) decoder {
+	return decoder{deliveries: make([]emit.Delivery, 0, expected), queue: make([]logread.Numbered, 0, expected)}
+}
+
+func (d *decoder) add(n logread.Numbered) {
+	if len(d.queue) == 0 || d.queue[len(d.queue)-1].Batch != n.Batch {
+		if d.batches == maxQueuedBatches {
+			d.flush()
+		}
+		d.batches++
+	}
+	d.queue = append(d.queue, n)
+}
+
+func (d *decoder) flush() {
+	done := len(d.deliveries)
+	d.deliveries = slices.Grow(d.deliveries, len(d.queue))[:done+len(d.queue)]
+	d.err = cmp.Or(d.err, decodeInHalves(d.deliveries[done:], d.queue))
+	clear(d.queue)
+	d.queue, d.batches = d.queue[:0], 0
+}
+
+func decodeInHalves(out []emit.Delivery, events []logread.Numbered) error {
 	if len(events) < splitFrom {
-		return out, decode(out, events)
+		return decode(out, events)
 	}
 	half, second := len(events)/2, make(chan error, 1)
 	go func() { second <- decode(out[half:], events[half:]) }()
 	err := decode(out, events[:half])
-	return out, errors.Join(err, <-second)
+	return cmp.Or(err, <-second)
 }
 
 func decode(out []emit.Delivery, events []logread.Numbered) (err error) {

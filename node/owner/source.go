@@ -126,7 +126,7 @@ func (s *source) materialize(ctx context.Context, next fsm.Compaction) (c emit.C
 // read fills c with the unresolved events, and returns the compaction's first and last position.
 // It skips the resolved events between the two, because the log may no longer hold those that were filtered.
 func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resolved []uint64, c *emit.Compaction) (ends [2]event.Position, err error) {
-	wanted := make([]logread.Numbered, 0, min(int(next.Last-next.First+1)-len(resolved), 16_384))
+	wanted := newDecoder(min(int(next.Last-next.First+1)-len(resolved), 16_384))
 	reached := uint64(0)
 	hint := s.hint()
 	visit := func(n logread.Numbered) bool {
@@ -136,7 +136,7 @@ func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resol
 		if ends[1], reached = n.Position(), n.Seq; len(resolved) > 0 && resolved[0] == n.Seq {
 			resolved = resolved[1:]
 		} else {
-			wanted = append(wanted, n)
+			wanted.add(n)
 		}
 		return n.Seq < next.Last && (len(resolved) == 0 || resolved[0] != n.Seq+1)
 	}
@@ -152,8 +152,9 @@ func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resol
 		}
 	}
 	s.remember(hint)
-	c.Deliveries, err = decodeAll(wanted)
-	return ends, err
+	wanted.flush()
+	c.Deliveries = wanted.deliveries
+	return ends, wanted.err
 }
 
 // hint returns where the last compaction read ended.

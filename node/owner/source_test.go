@@ -305,7 +305,7 @@ func TestAShortLogGivesAnErrorAndNoCompaction(t *testing.T) {
 }
 
 func TestALargeCompactionIsDecodedCompletelyAndInOrder(t *testing.T) {
-	const events = splitFrom + 1
+	const events = splitFrom + 100
 	b := testbed.New(t)
 	b.Put(orders(cutting(events)))
 	owned(b)
@@ -314,7 +314,9 @@ func TestALargeCompactionIsDecodedCompletelyAndInOrder(t *testing.T) {
 		sent[i] = fmt.Sprint(i)
 	}
 	b.Send("orders", sent[:events-100]...) // both halves need this request
-	b.Send("orders", sent[events-100:]...)
+	for _, id := range sent[events-100:] {
+		b.Send("orders", id)
+	}
 	c, err := sourceOf(b, 1<<20).Next(t.Context(), 0)
 	require.NoError(t, err)
 	require.Len(t, c.Deliveries, events)
@@ -322,4 +324,20 @@ func TestALargeCompactionIsDecodedCompletelyAndInOrder(t *testing.T) {
 		require.Equal(t, sent[i], d.Event.ID)
 		require.EqualValues(t, i+1, d.Seq)
 	}
+}
+
+func TestADecoderKeepsFewLogEntriesAlive(t *testing.T) {
+	b := testbed.New(t)
+	b.Put(orders(cutting(1000)))
+	for i := range 3 * maxQueuedBatches {
+		b.Send("orders", fmt.Sprint(i))
+	}
+	s, d, most := sourceOf(b, 1), newDecoder(0), 0
+	applied, _ := b.Machine.Applied()
+	require.NoError(t, s.reader.Numbered(t.Context(), s.ref.ChannelIndex, 1, applied, new(logread.Cursor), func(n logread.Numbered) bool {
+		d.add(n)
+		most = max(most, len(d.queue))
+		return true
+	}))
+	require.Equal(t, maxQueuedBatches, most)
 }
