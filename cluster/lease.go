@@ -90,8 +90,8 @@ func (l *ownerLease) drop() {
 	l.lapseLocked()
 }
 
-// grants records the leases that the leader has granted in one term. A "look" is one call of Owners, which starts
-// a round of emitter placement.
+// grants records the leases that the leader has granted in one term. A "look" is one call of Owners that allows
+// moves. It starts a round of emitter placement.
 type grants struct {
 	mu    sync.Mutex
 	until map[string]time.Time

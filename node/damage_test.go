@@ -22,12 +22,23 @@ import (
 func stoppedWithEvents(t *testing.T) config.Config {
 	cfg := single(t)
 	r := start(t, cfg)
-	r.putChannel("orders")
+	r.putPausedChannel()
 	code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader("1\n2\n3\n"))
 	require.Equal(t, 200, code, body)
 	r.stop()
 	require.NoError(t, r.wait())
 	return cfg
+}
+
+// putPausedChannel creates the channel orders. Afterwards, neither placement nor delivery writes to the log.
+func (r *running) putPausedChannel() {
+	r.putChannel("orders")
+	code, body := r.request("POST", "/v1/emitters/orders/out/pause", "", nil)
+	require.Equal(r.t, 200, code, body)
+	require.Eventually(r.t, func() bool {
+		_, ledger := r.request("GET", "/v1/channels/orders/ledger", "", nil)
+		return strings.Contains(ledger, `"epoch":1`)
+	}, time.Minute, 10*time.Millisecond)
 }
 
 func quiet() Options { return Options{Logger: slog.New(slog.DiscardHandler)} }

@@ -18,7 +18,7 @@ import (
 func stoppedWithSegments(t *testing.T) config.Config {
 	cfg := single(t)
 	r := start(t, cfg)
-	r.putChannel("orders")
+	r.putPausedChannel()
 	random := rand.NewChaCha8([32]byte{1})
 	for range 4 {
 		var body strings.Builder

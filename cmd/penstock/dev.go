@@ -206,8 +206,7 @@ func (a *app) welcome(ctx context.Context, o devOptions, configs []config.Config
 	return nil
 }
 
-// awaitOwners waits until each emitter has an owner, or until the deadline. A new leader assigns emitters
-// only after its predecessor's leases have expired, 2 s after the election.
+// awaitOwners waits until each emitter has an owner, or until the deadline.
 func awaitOwners(ctx context.Context, c *client.Client, channel string, deadline time.Time) error {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()

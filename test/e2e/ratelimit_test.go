@@ -30,10 +30,17 @@ func deliverBacklog(t *testing.T, events int, delay time.Duration, admits map[st
 	}
 	c := startGroup(t, options{nodes: 3}).client()
 	putOrderedChannel(t, c, "", emitters...)
+	pause := func(paused bool) {
+		for path := range admits {
+			require.NoError(t, c.PauseEmitter(t.Context(), "orders", path[1:], paused, "backlog"))
+		}
+	}
+	pause(true)
 	const perSend = 500
 	for first := 0; first < events; first += perSend {
 		sendByID(t, c, "orders", eventsWithKeys(first, min(perSend, events-first), tenants))
 	}
+	pause(false)
 	return web
 }
 
