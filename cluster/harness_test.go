@@ -183,6 +183,7 @@ type toySM struct {
 	state   toyState
 	applies int
 	owners  uint64
+	stall   sync.RWMutex // a test locks it to keep entries from being applied
 }
 
 // OwnersIndex implements StateMachine: a command "owners" moves an emitter.
@@ -210,6 +211,8 @@ func toyAppendEntry(dst []byte, stamp int64, commands [][]byte) []byte {
 }
 
 func (s *toySM) Apply(index, term uint64, data []byte) ([][]byte, error) {
+	s.stall.RLock()
+	defer s.stall.RUnlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if index <= s.state.Index {

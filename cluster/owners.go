@@ -80,7 +80,7 @@ func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, er
 // arrived. It records the grant before it answers.
 //
 // A node without a valid lease must have applied every emitter move. Otherwise it could deliver for an emitter
-// that has a new owner.
+// that has a new owner. The leader itself knows every move only once it has applied the entries of earlier terms.
 func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) ([]byte, error) {
 	came := time.Now()
 	if len(question) < 9 {
@@ -117,7 +117,7 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 	if !votes && !t.grants.withoutVote(from, time.Now()) {
 		return []byte{0}, nil
 	}
-	knows := binary.LittleEndian.Uint64(question[1:]) >= c.replica.State.OwnersIndex()
+	knows := t.isReady() && binary.LittleEndian.Uint64(question[1:]) >= c.replica.State.OwnersIndex()
 	if question[0] != 1 && !(t.grants.comesBack(from, time.Now()) && knows) {
 		return []byte{0}, nil
 	}

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"encoding/binary"
+	"slices"
 	"testing"
 	"time"
 
@@ -31,6 +32,30 @@ func TestLapsedLeaseIsGrantedOnlyToANodeThatKnowsEveryMove(t *testing.T) {
 	require.Equal(t, []byte{1}, ask(1, moved-1), "a lease that is held goes on: nothing of it can have moved")
 	_, err := leader.c.serveLease(within(t, 5*time.Second), "n2", nil)
 	require.Error(t, err)
+}
+
+// A new leader may have stored a move without having applied it. The emitter's new owner may be sending already.
+func TestNewLeaderGrantsNoLapsedLeaseBeforeItHasAppliedEveryMove(t *testing.T) {
+	t.Parallel()
+	nodes, old := startCalm(t, 3)
+	others := otherNodes(nodes, old)
+	for _, n := range others {
+		n.sm.stall.Lock()
+		defer n.sm.stall.Unlock()
+	}
+	old.propose(t, "owners")
+	beforeTheMove := binary.LittleEndian.AppendUint64([]byte{0}, old.sm.OwnersIndex()-1)
+	old.stop()
+
+	var answer []byte
+	eventually(t, 30*time.Second, func() bool {
+		return slices.ContainsFunc(others, func(n *testNode) bool {
+			var err error
+			answer, err = n.c.serveLease(within(t, 5*time.Second), old.id, beforeTheMove)
+			return err == nil
+		})
+	}, "a new leader answers")
+	require.Equal(t, []byte{0}, answer)
 }
 
 // A lease ends for its holder before it ends for the leader, however long the answer takes. Otherwise the leader could give an emitter to another node
