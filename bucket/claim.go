@@ -7,6 +7,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/google/uuid"
+
 	"penstock/internal/ctxtime"
 )
 
@@ -24,6 +26,8 @@ type Config struct {
 	Flush time.Duration
 	// Waiting is called after each poll while another process holds the log.
 	Waiting func(Head)
+	// Now returns the time that a successor should continue from, or zero while that is unknown. It must not block.
+	Now func() time.Time
 }
 
 // TakeOver follows the log until its holder has released it or is silent, and then claims it. The replica then has
@@ -49,8 +53,13 @@ func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, 
 		if err != nil {
 			return h, err
 		}
-		silence, polled = silence+min(time.Since(polled), longestRound), time.Now()
+		round := time.Since(polled)
+		silence, polled = silence+min(round, longestRound), time.Now()
 		if h.Nonce != seen.Nonce {
+			// The age of a head is known only if it has appeared since a recent poll.
+			if seen.Nonce != uuid.Nil && round <= longestRound && !h.Time.IsZero() {
+				f.holderTime, f.holderTimeRead = h.Time, polled
+			}
 			seen, silence = h, 0
 			f.bucket.metrics.sawNewObject(h.Epoch)
 		}
@@ -61,10 +70,16 @@ func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, 
 	}
 }
 
+// HolderTime continues the last holder's Config.Now without a wall clock. It lags by the time that one head took to
+// get here. known is false unless the follower has watched a live holder.
+func (f *Follower) HolderTime() (now time.Time, known bool) {
+	return f.holderTime.Add(time.Since(f.holderTimeRead)), !f.holderTime.IsZero()
+}
+
 // claim takes the log over. The follower must have caught up with h.
 func (f *Follower) claim(ctx context.Context, h Head, cfg Config) (*Writer, error) {
 	began := time.Now()
-	h.Epoch, h.Holder, h.Released = h.Epoch+1, cfg.Holder, false
+	h.Epoch, h.Holder, h.Released, h.Time = h.Epoch+1, cfg.Holder, false, time.Time{}
 	h, err := f.bucket.writeHead(ctx, h)
 	if err != nil {
 		return nil, err
@@ -75,7 +90,7 @@ func (f *Follower) claim(ctx context.Context, h Head, cfg Config) (*Writer, erro
 		f.at, f.epoch = Mark{}, 0
 		return nil, err
 	}
-	return newWriter(f.bucket, h, began, f.at, cfg.Flush), nil
+	return newWriter(f.bucket, h, began, f.at, cfg), nil
 }
 
 // fence reads to the end of the log, and occupies every number that an earlier writer may still be sending.

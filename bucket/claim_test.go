@@ -45,6 +45,23 @@ func TestAReleasedLogIsTakenOverAtOnce(t *testing.T) {
 	})
 }
 
+func TestF01OnlyAFollowerThatWatchedTheHolderKnowsItsTime(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		holder, standby := newHolder(t, o), newProcess(t, o)
+		time.AfterFunc(time.Minute, holder.Close)
+		require.NoError(t, standby.takeOver(t.Context()))
+		now, known := standby.follower.HolderTime()
+		require.True(t, known)
+		require.WithinRange(t, now, holderNow().Add(-2*pollEvery), holderNow())
+
+		time.Sleep(time.Minute)
+		standby.Close()
+		time.Sleep(time.Hour)
+		_, known = newHolder(t, o).follower.HolderTime()
+		require.False(t, known, "the head does not tell its age")
+	})
+}
+
 func TestASlowDiskAddsLittleToATakeOver(t *testing.T) {
 	for _, written := range []int{41, 50, 59} { // the holder dies early, midway or late between two beats
 		simulate(t, func(t *testing.T, o *objects) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	"github.com/google/uuid"
 )
@@ -26,6 +27,8 @@ type Follower struct {
 	replica Replica
 	at      Mark   // read up to here; the replica may be further
 	epoch   uint64 // the highest of the objects read
+	// holderTime is Head.Time as read at holderTimeRead, or zero.
+	holderTime, holderTimeRead time.Time
 }
 
 // Follow returns a follower of the given cluster's log.

@@ -21,6 +21,9 @@ const testFlush = 100 * time.Millisecond
 
 var quiet = slog.New(slog.DiscardHandler)
 
+// holderNow is the time of every holder. It is far from the wall clock.
+func holderNow() time.Time { return time.Now().Add(-2 * time.Hour) }
+
 // simulate runs a test in simulated time, with an empty store.
 func simulate(t *testing.T, test func(*testing.T, *objects)) {
 	synctest.Test(t, func(t *testing.T) { test(t, &objects{data: map[string][]byte{}}) })
@@ -59,7 +62,7 @@ func newHolder(t *testing.T, o *objects) *process {
 }
 
 func (p *process) takeOver(ctx context.Context) (err error) {
-	if p.Writer, err = p.follower.TakeOver(ctx, Config{Flush: testFlush, Waiting: func(Head) {}}); err != nil {
+	if p.Writer, err = p.follower.TakeOver(ctx, Config{Flush: testFlush, Waiting: func(Head) {}, Now: holderNow}); err != nil {
 		return err
 	}
 	p.t.Cleanup(p.Close)

@@ -44,6 +44,8 @@ type Head struct {
 	Collected Mark   `json:"collected"`
 	// Durable is a place that the log has reached. A missing object up to there is damage, and not the end.
 	Durable Mark `json:"durable"`
+	// Time is the holder's Config.Now when it sent this version, or zero.
+	Time time.Time `json:"time,omitzero"`
 
 	version string
 }

@@ -47,7 +47,7 @@ func (w *Writer) changeHead(change func(*Head)) error {
 		return w.Err()
 	}
 	change(&h)
-	h.Durable = w.Durable()
+	h.Durable, h.Time = w.Durable(), w.cfg.Now().UTC()
 	began := time.Now()
 	h, err := w.bucket.writeHead(w.ctx, h)
 	if err != nil {

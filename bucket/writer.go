@@ -24,7 +24,7 @@ const (
 type Writer struct {
 	bucket  *Bucket
 	claimed Head // as of the claim
-	flush   time.Duration
+	cfg     Config
 
 	ctx      context.Context
 	stop     context.CancelCauseFunc
@@ -51,8 +51,8 @@ type upload struct {
 	stored bool
 }
 
-func newWriter(b *Bucket, h Head, beat time.Time, end Mark, flush time.Duration) *Writer {
-	w := &Writer{bucket: b, claimed: h, flush: flush, wake: make(chan struct{}, 1), head: make(chan Head, 1)}
+func newWriter(b *Bucket, h Head, beat time.Time, end Mark, cfg Config) *Writer {
+	w := &Writer{bucket: b, claimed: h, cfg: cfg, wake: make(chan struct{}, 1), head: make(chan Head, 1)}
 	w.ctx, w.stop = context.WithCancelCause(context.Background())
 	w.mu.last, w.mu.durable, w.mu.beat = end.Index, end, beat
 	w.head <- h
@@ -89,7 +89,7 @@ func (w *Writer) sendLoop() {
 	var pause <-chan time.Time
 	for {
 		if u := w.nextUpload(pause == nil); u != nil {
-			pause = time.After(w.flush)
+			pause = time.After(w.cfg.Flush)
 			w.wg.Go(func() { w.send(u) })
 			continue
 		}

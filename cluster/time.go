@@ -48,10 +48,26 @@ func (c *Cluster) Now() time.Time {
 	return time.Unix(0, max(now, c.replica.State.Stamp()))
 }
 
+// SaveTime makes the next Open of dir continue the cluster's time from now. It is for a node that has learnt the time
+// without a leader, as a standby does from the bucket. The cluster must not be open.
+func SaveTime(dir datadir.Dir, now time.Time) error {
+	c := clock.New(clock.System(), clock.Saved{})
+	c.Follow(now.UnixNano(), 0)
+	s, _ := c.ToSave()
+	if err := clockFile(dir).Save(s); err != nil {
+		return fmt.Errorf("save the cluster's time: %w", err)
+	}
+	return nil
+}
+
+func clockFile(dir datadir.Dir) datadir.Sealed {
+	return dir.Sealed(clockName, clockMagic, clockVersion)
+}
+
 // open loads the saved time. A damaged file is harmless as long as another voter knows the time.
 func (k *timekeeper) open() error {
 	var saved clock.Saved
-	switch err := k.replica.Dir.Sealed(clockName, clockMagic, clockVersion).Load(&saved); {
+	switch err := clockFile(k.replica.Dir).Load(&saved); {
 	case errors.Is(err, fs.ErrNotExist):
 	case errors.Is(err, datadir.ErrDamaged):
 		saved = clock.Saved{}
@@ -71,7 +87,7 @@ func (k *timekeeper) save() error {
 	if !due {
 		return nil
 	}
-	switch err := k.replica.Dir.Sealed(clockName, clockMagic, clockVersion).Save(s); {
+	switch err := clockFile(k.replica.Dir).Save(s); {
 	case vfs.IsNoSpace(err):
 		return nil
 	case err != nil:

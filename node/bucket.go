@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -38,6 +39,8 @@ type inBucket struct {
 	store  *s3.Store
 	bucket *bucket.Bucket
 	log    bucketlog.Log // its Writer is nil on a standby
+	// running is set once the cluster is open. The bucket's writer starts before that.
+	running atomic.Bool
 }
 
 // open keeps the node a standby until it holds the log.
@@ -85,10 +88,23 @@ func (b *inBucket) takeOver(ctx context.Context, standby *standby) (err error) {
 		return err
 	}
 	b.log = bucketlog.Log{Log: repairableLog{n.wal}, Flush: time.Duration(n.cfg.WAL.S3.Flush)}
-	b.log.Writer, err = b.bucket.Follow(marker.ClusterID, cache).TakeOver(ctx, bucket.Config{
-		Holder: bucket.Holder{Node: n.cfg.Node.ID, Address: n.cfg.HTTPAdvertise()}, Flush: b.log.Flush, Waiting: standby.waiting,
+	follower := b.bucket.Follow(marker.ClusterID, cache)
+	b.log.Writer, err = follower.TakeOver(ctx, bucket.Config{
+		Holder: bucket.Holder{Node: n.cfg.Node.ID, Address: n.cfg.HTTPAdvertise()},
+		Flush:  b.log.Flush, Waiting: standby.waiting, Now: b.clusterTime,
 	})
+	if now, known := follower.HolderTime(); known && err == nil {
+		return cluster.SaveTime(n.dir, now)
+	}
 	return err
+}
+
+// clusterTime implements bucket.Config.Now. A leader sets its clock before it grants the first lease.
+func (b *inBucket) clusterTime() time.Time {
+	if !b.running.Load() || !b.node.cluster.Lease().Valid() {
+		return time.Time{}
+	}
+	return b.node.cluster.Now()
 }
 
 func (b *inBucket) becomeVoter(ctx context.Context) error {
@@ -131,6 +147,7 @@ func (b *inBucket) configure(c cluster.Config) cluster.Config {
 
 func (b *inBucket) run(ctx context.Context) {
 	n := b.node
+	b.running.Store(true)
 	collection := &bucketlog.Collection{Log: b.log, Cluster: n.cluster, Logger: n.log}
 	var wg sync.WaitGroup
 	wg.Go(func() { b.exitOn(collection.Run(ctx)) })

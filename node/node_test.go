@@ -70,26 +70,33 @@ type running struct {
 	cfg    config.Config
 	stop   context.CancelFunc
 	hurry  chan struct{}
+	ready  chan Info
 	done   chan error
 	stdout bytes.Buffer
 	log    bytes.Buffer
 }
 
 // start runs a node and waits until it is ready.
-func start(t *testing.T, cfg config.Config) *running {
+func start(t *testing.T, cfg config.Config) *running { return launch(t, cfg).awaitReady() }
+
+func launch(t *testing.T, cfg config.Config) *running {
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &running{t: t, cfg: cfg, stop: cancel, hurry: make(chan struct{}), done: make(chan error, 1)}
-	ready := make(chan Info, 1)
+	r := &running{t: t, cfg: cfg, stop: cancel, hurry: make(chan struct{}), ready: make(chan Info, 1), done: make(chan error, 1)}
 	go func() {
 		r.done <- Run(ctx, cfg, Options{
-			Logger: slog.New(slog.NewTextHandler(&r.log, nil)), Stdout: &r.stdout, Hurry: r.hurry, Ready: func(i Info) { ready <- i },
+			Logger: slog.New(slog.NewTextHandler(&r.log, nil)), Stdout: &r.stdout, Hurry: r.hurry, Ready: func(i Info) { r.ready <- i },
 			Fatal: func(code int, err error) { t.Errorf("fatal %d: %v", code, err) },
 		})
 	}()
+	return r
+}
+
+func (r *running) awaitReady() *running {
+	t := r.t
 	select {
-	case info := <-ready:
+	case info := <-r.ready:
 		require.Equal(t, "n1", info.NodeID)
-		require.Equal(t, cfg.Node.HTTP, info.HTTP)
+		require.Equal(t, r.cfg.Node.HTTP, info.HTTP)
 		require.NotNil(t, info.Progress)
 	case err := <-r.done:
 		require.NoError(t, err, "the node ended before it was ready")

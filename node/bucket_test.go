@@ -1,0 +1,55 @@
+package node
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster"
+	"penstock/cluster/datadir"
+	"penstock/internal/systems"
+	"penstock/internal/testbucket"
+	"penstock/node/config"
+)
+
+func inBucketOf(t *testing.T, server *testbucket.Server) config.Config {
+	for _, setting := range testbucket.Env {
+		name, value, _ := strings.Cut(setting, "=")
+		t.Setenv(name, value)
+	}
+	c := single(t)
+	c.WAL.Storage, c.WAL.S3.Bucket, c.WAL.S3.Endpoint = config.StorageS3, testbucket.Name, server.URL
+	return c
+}
+
+// The holder's time is two days behind this machine's, so the standby's wall clock is that far ahead of the cluster.
+func TestF01AStandbyContinuesTheHoldersTime(t *testing.T) {
+	systems.Only(t)
+	const behind = 48 * time.Hour
+	server := testbucket.InMemory(t)
+	first := inBucketOf(t, server)
+	require.NoError(t, cluster.SaveTime(datadir.OnDisk(first.Node.DataDir), time.Now().Add(-behind)))
+	holder := start(t, first)
+	standby := launch(t, inBucketOf(t, server))
+	holder.putChannel("orders")
+	duplicates := func(r *running) int {
+		status, body := r.request("POST", "/v1/channels/orders/events", "application/cloudevents+json",
+			strings.NewReader(`{"specversion":"1.0","source":"s","type":"t","id":"1"}`))
+		require.Equal(t, 200, status, body)
+		var answer struct{ Duplicates int }
+		require.NoError(t, json.Unmarshal([]byte(body), &answer))
+		return answer.Duplicates
+	}
+	require.Zero(t, duplicates(holder))
+
+	time.Sleep(5 * time.Second) // two beats
+	holder.stop()
+	require.NoError(t, holder.wait())
+	standby.awaitReady()
+	require.Equal(t, 1, duplicates(standby), "the dedup window has not ended")
+	standby.stop()
+	require.NoError(t, standby.wait())
+}
