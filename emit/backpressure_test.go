@@ -274,6 +274,23 @@ func TestR10RetryAfterHoldsTheEventAndItsKeyInTheNextRun(t *testing.T) {
 	}
 }
 
+func TestR10AScheduledReplayWaitsForAHeldKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newGraveyard(8) // letters 4 and 8 have the key 1
+		w.control = NewControl()
+		w.gateway(0, tooMany(40*time.Second), func(Delivery) bool { return time.Since(w.began) > 0 })
+		w.add(1, 1)
+		defer noError(t, w.start(defaultWebhook(spec.OrderNone)))
+		time.Sleep(time.Second)
+		r := replayer(t, w, g)
+		r.scan(t.Context(), 0)
+		require.Equal(t, 2, g.open())
+		time.Sleep(time.Minute)
+		r.scan(t.Context(), 0)
+		require.Zero(t, g.open())
+	})
+}
+
 func TestTheBacklogOfAHeldKeyDoesNotStarveTheOthers(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
 		synctest.Test(t, func(t *testing.T) {

@@ -43,6 +43,8 @@ type harness struct {
 	deliver func(ctx context.Context, c *Compaction) Result
 	sends   []send
 	began   time.Time
+
+	control *Control // for one Run, or nil
 }
 
 type send struct {
@@ -235,7 +237,7 @@ func (w *harness) startDeps(cfg Config, s Sink, g *Throttle) (stop func() error)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: s, Throttle: g})
+		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: s, Throttle: g, Control: w.control})
 	}()
 	return func() error {
 		cancel()

@@ -52,13 +52,19 @@ type OpenLetter struct {
 	CompactionID string
 	// Shared means that the compaction has several events. They are replayed together, in the original form.
 	Shared bool
+	// Claimed means that a replay of the letter is running.
+	Claimed bool
+	// Stamp is the cluster's time at which it became a dead letter.
+	Stamp int64
 }
 
 // LetterStore gives a Replayer access to one emitter's dead letters in the replicated state and the log.
 type LetterStore interface {
 	// Replayable returns up to limit letters with Seq > after that qualify for a scheduled replay: not
-	// poison, not claimed, and below max_retries.
+	// poison, and below max_retries. It includes claimed letters, because they hold their lanes.
 	Replayable(ctx context.Context, after uint64, limit int) ([]OpenLetter, error)
+	// Stamp returns the cluster's time of the last applied entry.
+	Stamp() int64
 	// Find looks up an id. The state is LetterOpen, LetterInProgress, LetterResolved or LetterNotFound.
 	Find(ctx context.Context, id string) (OpenLetter, delivery.LetterState, error)
 	// Siblings returns the open letters that were sent together with the Shared letter l and have its state

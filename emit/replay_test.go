@@ -52,12 +52,24 @@ func (g *graveyard) Replayable(_ context.Context, after uint64, limit int) (out 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range g.letters {
-		free := l.state == delivery.LetterOpen && !l.Poison && l.holder == [16]byte{} && l.Redeliveries < g.maxRetries
-		if l.Seq > after && free && len(out) < limit {
+		fit := l.state == delivery.LetterOpen && !l.Poison && l.Redeliveries < g.maxRetries
+		if l.Seq > after && fit && len(out) < limit {
 			out = append(out, l.OpenLetter)
+			out[len(out)-1].Claimed = l.holder != [16]byte{}
 		}
 	}
 	return out, nil
+}
+
+func (g *graveyard) Stamp() int64 { return time.Now().UnixNano() }
+
+// change edits the letters while a Replayer runs.
+func (g *graveyard) change(edit func(*grave), seqs ...int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, seq := range seqs {
+		edit(g.letters[seq-1])
+	}
 }
 
 func (g *graveyard) Find(_ context.Context, id string) (OpenLetter, delivery.LetterState, error) {
@@ -194,7 +206,7 @@ func replayer(t *testing.T, w *harness, g *graveyard, change ...func(*ReplayConf
 	for _, c := range change {
 		c(&cfg)
 	}
-	r, err := NewReplayer(t.Context(), cfg, ReplayDeps{Deps: Deps{Proposer: g, Lease: w, Sink: w}, Letters: g})
+	r, err := NewReplayer(t.Context(), cfg, ReplayDeps{Deps: Deps{Proposer: g, Lease: w, Sink: w, Control: w.control}, Letters: g})
 	require.NoError(t, err)
 	t.Cleanup(r.Close)
 	return r

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/delivery"
 	"penstock/internal/spec"
 )
 
@@ -102,5 +103,36 @@ func TestR11ConcurrentReplaysDoNotOvertakeEachOther(t *testing.T) {
 		}
 		all.Wait()
 		o.requireInOrder(t, 20)
+	})
+}
+
+// scanByKey scans once, calls meanwhile after a second, and returns the letters that are still open.
+func scanByKey(t *testing.T, g *graveyard, meanwhile func(*grave), seqs ...int) (open []uint64) {
+	r := replayer(t, newHarness(t), g, func(c *ReplayConfig) { c.Order = spec.OrderKey })
+	time.AfterFunc(time.Second, func() { g.change(meanwhile, seqs...) })
+	r.scan(t.Context(), 0)
+	for _, l := range g.letters {
+		if l.state == delivery.LetterOpen {
+			open = append(open, l.Seq)
+		}
+	}
+	return open
+}
+
+func TestR11AScanDoesNotOvertakeALetterWhoseManualReplayFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGraveyard(12)
+		g.letters[0].holder = operator.ID
+		require.Equal(t, []uint64{1, 5, 9}, scanByKey(t, g, func(l *grave) { l.holder = [16]byte{} }, 1))
+	})
+}
+
+func TestR11AScanDoesNotOvertakeALetterThatDiesBehindIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const early, late = 2, scanPage + 6 // of one key
+		g := newGraveyard(late)
+		g.change(func(l *grave) { l.state = delivery.LetterNotFound }, early, late)
+		die := func(l *grave) { l.state, l.Stamp = delivery.LetterOpen, g.Stamp() }
+		require.Equal(t, []uint64{early, late}, scanByKey(t, g, die, early, late))
 	})
 }

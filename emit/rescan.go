@@ -62,7 +62,7 @@ func (r *Replayer) releaseStale(ctx context.Context) bool {
 // scan visits each letter once, starting above after and wrapping around. It returns where to resume.
 func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 	start, wrapped := after, after == 0
-	s := scanProgress{rate: min(1, r.cfg.Rate), held: heldLanes{}}
+	s := scanProgress{rate: min(1, r.cfg.Rate), held: heldLanes{}, began: r.deps.Letters.Stamp()}
 	switch r.cfg.Order {
 	case spec.OrderTotal: // only the oldest letter may be sent
 		start, after, wrapped = 0, 0, true
@@ -98,7 +98,7 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 				return after
 			}
 			g.lanes = r.lanesOf(ctx, g.letters)
-			if g.skip || s.held.containsAny(g.lanes) || !wrapped && last <= start {
+			if !wrapped && last <= start || r.mustWait(ctx, &s, &g) {
 				s.held.add(g.lanes)
 				after = last
 				continue
@@ -115,12 +115,24 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 	}
 }
 
+// mustWait reports whether g has to wait for a later scan, and the later letters of its lanes with it.
+func (r *Replayer) mustWait(ctx context.Context, s *scanProgress, g *replayGroup) bool {
+	// If a letter died during the scan, its predecessor may have died too, at a place that the scan had passed.
+	notYet := func(l OpenLetter) bool { return l.Claimed || l.Stamp > s.began }
+	if g.skip || s.held.containsAny(g.lanes) || slices.ContainsFunc(g.letters, notYet) {
+		return true
+	}
+	deliveries, _ := r.deps.Letters.Load(ctx, g.letters) // the replay reports an error
+	return len(deliveries) > 0 && r.deps.Control.Held(ctx, deliveries) > 0
+}
+
 // scanProgress holds the results of one scan so far.
 type scanProgress struct {
 	tried, failed int
 	row           int     // failures in a row
 	rate          float64 // replays per second
 	held          heldLanes
+	began         int64 // a stamp
 }
 
 func (s *scanProgress) report(log *slog.Logger) {

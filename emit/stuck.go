@@ -44,6 +44,8 @@ type Waiting struct {
 	// Pace is the number of requests per second to which refusals have slowed the emitter, or 0.
 	Pace        float64 `json:"pace,omitempty"`
 	BreakerOpen bool    `json:"breaker_open,omitempty"`
+	// ReplaysHeld is the remaining time for which a rate limit delays the emitter's replays.
+	ReplaysHeld time.Duration `json:"replays_held,omitempty"`
 }
 
 // Inspect describes the pending delivery seq. orderKey is its Delivery.OrderKey, because the Run may not have
@@ -62,7 +64,10 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 		unread := []Delivery{{OrderKey: orderKey}}
 		own = &compactionState{first: seq, key: commonKey(r.cfg.Order, unread), keys: LaneKeys(r.cfg.Order, unread)}
 	}
-	w := Waiting{KeyHeld: max(0, time.Until(r.holds[own.key])), Pace: r.throttle.Pace(), BreakerOpen: r.throttle.Open()}
+	w := Waiting{
+		KeyHeld: max(0, time.Until(r.holds[own.key])), ReplaysHeld: max(0, time.Until(r.throttle.nextReplay())),
+		Pace: r.throttle.Pace(), BreakerOpen: r.throttle.Open(),
+	}
 	head := own
 	for before := r.lanes.before(head); before != nil; before = r.lanes.before(head) {
 		head, w.Behind = before, before.first

@@ -284,6 +284,12 @@ func (t *Throttle) Healthy(now time.Time) bool {
 	return t.breaker.IsClosed() && !now.Before(t.replayAt) && t.pace.rate == 0 && t.limit >= t.slots
 }
 
+func (t *Throttle) nextReplay() time.Time {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.replayAt
+}
+
 // Limit returns the current concurrency limit and whether the breaker is open.
 func (t *Throttle) Limit() (limit int, open bool) {
 	t.mu.Lock()

@@ -176,7 +176,7 @@ type LetterQuery struct {
 	Channel, Emitter, State string
 	After                   LetterCursor
 	Limit                   int // 0 = 100
-	// Replayable selects only letters fit for a scheduled replay: dead, unclaimed and below max_retries. An
+	// Replayable selects only letters fit for a scheduled replay: dead, and below max_retries. An
 	// emitter has none while a job reads its dead letters.
 	Replayable bool
 }
@@ -234,7 +234,7 @@ func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(DeadLetter)
 				if d.letters[i].closed || seq <= after {
 					continue
 				}
-				if q.Replayable && (e.claims[seq] != nil || e.spec.DeadLetter.Exhausted(d.letters[i].replays)) {
+				if q.Replayable && e.spec.DeadLetter.Exhausted(d.letters[i].replays) {
 					continue
 				}
 				if !yield(e.deadLetter(d, i)) {

@@ -172,6 +172,24 @@ func TestDeadLettersBesidePoisonAreReplayed(t *testing.T) {
 	require.Equal(t, fsm.StatePoison, left[0].State)
 }
 
+// A scan must see these letters, because the later letters of their keys wait for them.
+func TestR11TheListForAScanMarksClaimedAndNewLetters(t *testing.T) {
+	x := newCut(t)
+	sink, err := file.Open(memfs.New(), "/out", "n1")
+	require.NoError(t, err)
+	_, l := x.replayer(t, sink)
+	x.bury(delivery.Dead, 1, 1)
+	_, err = l.Claim(t.Context(), emit.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{1})
+	require.NoError(t, err)
+	began := l.Stamp()
+	x.bury(delivery.Dead, 2, 2)
+	page, err := l.Replayable(t.Context(), 0, 10)
+	require.NoError(t, err)
+	require.Len(t, page, 2)
+	require.Equal(t, []bool{true, false}, []bool{page[0].Claimed, page[1].Claimed})
+	require.Equal(t, []bool{false, true}, []bool{page[0].Stamp > began, page[1].Stamp > began})
+}
+
 // A webhook sees the same id, form and body on a replay as on the first attempt, also once some of the compaction were given up.
 func TestAReplayToAWebhookIsTheFirstAttemptAgain(t *testing.T) {
 	type request struct{ id, compaction, form string }

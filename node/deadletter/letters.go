@@ -94,7 +94,7 @@ func (l *replaySource) each(fn func(fsm.DeadLetter) bool) {
 	}
 }
 
-// Replayable implements emit.Letters.
+// Replayable implements emit.LetterStore.
 func (l *replaySource) Replayable(_ context.Context, after uint64, limit int) ([]emit.OpenLetter, error) {
 	q := l.query(after, limit)
 	q.Replayable = true
@@ -113,12 +113,16 @@ func (l *replaySource) Replayable(_ context.Context, after uint64, limit int) ([
 	return out, nil
 }
 
+// Stamp implements emit.LetterStore.
+func (l *replaySource) Stamp() int64 { return l.machine.Stamp() }
+
 // letterOf chooses the compaction id for a replay. An event kept as poison was never sent with its compaction,
 // so it gets its own id. Otherwise the destination would treat it as a repeat, or overwrite the delivered
 // events.
 func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 	x := emit.OpenLetter{
 		ID: d.ID, Seq: d.Seq, Poison: d.State == fsm.StatePoison, Redeliveries: d.Redeliveries, CompactionID: d.CompactionID,
+		Claimed: d.Claimed, Stamp: d.Stamp,
 	}
 	if d.CompactionID == "" || d.CompactionID == l.machine.CompactionID(d.EmitterRef, d.Position, d.Position) {
 		return x, nil
@@ -137,7 +141,7 @@ func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 	return x, nil
 }
 
-// Find implements emit.Letters.
+// Find implements emit.LetterStore.
 func (l *replaySource) Find(_ context.Context, id string) (emit.OpenLetter, delivery.LetterState, error) {
 	switch f := l.machine.FindLetter(id); {
 	case f.Closed:
@@ -152,7 +156,7 @@ func (l *replaySource) Find(_ context.Context, id string) (emit.OpenLetter, deli
 	}
 }
 
-// Siblings implements emit.Letters.
+// Siblings implements emit.LetterStore.
 func (l *replaySource) Siblings(_ context.Context, of emit.OpenLetter) (out []emit.OpenLetter, err error) {
 	all := l.machine.CompactionLetters(l.info.EmitterRef, of.Seq)
 	for i := range all {
@@ -170,7 +174,7 @@ func (l *replaySource) Siblings(_ context.Context, of emit.OpenLetter) (out []em
 	return out, nil
 }
 
-// Load implements emit.Letters.
+// Load implements emit.LetterStore.
 func (l *replaySource) Load(_ context.Context, list []emit.OpenLetter) ([]emit.Delivery, error) {
 	out := make([]emit.Delivery, 0, len(list))
 	for _, x := range list {
@@ -197,7 +201,7 @@ func eventAt(r *logread.Reader, channelIndex uint64, p event.Position) (event.Ev
 	return e, it.Batch.Envelope(it.I).OrderKey, err
 }
 
-// Claim implements emit.Letters.
+// Claim implements emit.LetterStore.
 func (l *replaySource) Claim(ctx context.Context, c emit.Claim, seqs []uint64) ([]delivery.LetterState, error) {
 	l.begin(c.ID, seqs)
 	states, err := l.propose(ctx, command.ReplayClaim{
@@ -212,7 +216,7 @@ func (l *replaySource) Claim(ctx context.Context, c emit.Claim, seqs []uint64) (
 	return states, err
 }
 
-// Release implements emit.Letters.
+// Release implements emit.LetterStore.
 func (l *replaySource) Release(ctx context.Context, c emit.Claim, seqs []uint64) error {
 	defer l.end(c.ID, seqs...)
 	return l.release(ctx, c, seqs)
@@ -225,10 +229,10 @@ func (l *replaySource) release(ctx context.Context, c emit.Claim, seqs []uint64)
 	return err
 }
 
-// Over implements emit.Letters.
+// Over implements emit.LetterStore.
 func (l *replaySource) Over(c emit.Claim, seqs []uint64) { l.end(c.ID, seqs...) }
 
-// ReleaseStale implements emit.Letters.
+// ReleaseStale implements emit.LetterStore.
 func (l *replaySource) ReleaseStale(ctx context.Context) error {
 	// Catch up, to see the claims of the previous process.
 	if _, err := l.cluster.ReadIndex(ctx); err != nil {
@@ -272,7 +276,7 @@ func proposeLetters(ctx context.Context, through Cluster, c command.Command) ([]
 	return res.States, nil
 }
 
-// Resolved implements emit.Letters.
+// Resolved implements emit.LetterStore.
 func (l *replaySource) Resolved(ctx context.Context, results []emit.ReplayResult) {
 	changes := make([]dlq.Change, len(results))
 	for i, r := range results {
