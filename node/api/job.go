@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	"penstock/event"
 	"penstock/fsm"
@@ -88,7 +89,28 @@ func (a jobAPI) get(r *http.Request) (any, *problem) {
 	for _, f := range j.Failures {
 		out.Failures = append(out.Failures, jobFailure(f))
 	}
+	if j.State == command.JobRunning && out.Detail == "" {
+		out.Detail = a.obstacle(ctx, &j)
+	}
 	return out, nil
+}
+
+// obstacleWait is short, because the job's progress is useful without an answer from its owner.
+const obstacleWait = time.Second
+
+// obstacle asks the job's owner whether the destination holds the job up. It returns "" if not, or if unknown.
+func (a jobAPI) obstacle(ctx context.Context, j *fsm.Job) string {
+	ctx, cancel := context.WithTimeout(ctx, obstacleWait)
+	defer cancel()
+	e, _ := a.deps.Machine.Emitter(j.TargetRef())
+	switch w, err := a.deps.DeadLetters.Inspect(ctx, e.Owner, j.TargetRef(), 0, 0); {
+	case err != nil:
+	case w.ReplaysHeld > 0:
+		return fmt.Sprintf("waiting for another %s, because the destination has rate-limited a replay", w.ReplaysHeld.Round(100*time.Millisecond))
+	case w.BreakerOpen:
+		return "waiting, because the destination is failing; only probes are sent"
+	}
+	return ""
 }
 
 func (a jobAPI) find(name string) (fsm.Job, *problem) {

@@ -225,6 +225,24 @@ func TestJobRetriesOnlyTheEventsThatMayStillSucceed(t *testing.T) {
 	})
 }
 
+func TestNextOwnerDoesNotRepeatTheFailedRestOfABatch(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
+		h.finished(8, delivery.Dead, 503)
+		refused, down := sink.Failure{Class: delivery.ClassPermanent}, true
+		h.answer = func(c *emit.Compaction) emit.Result {
+			if c.First > 4 {
+				return emit.Result{OK: !down, Class: delivery.ClassTransient}
+			}
+			return emit.Result{Class: refused.Class, Failures: map[uint64]sink.Failure{2: refused, 3: refused, 4: refused}}
+		}
+		h.start(command.JobStart{}, "e")
+		h.runFor(time.Second)
+		require.EqualValues(t, 3, h.job().Failed)
+		down = false
+		h.finish(5, 3, 0, 0)
+	})
+}
+
 func TestEventsThatASinkHeldBackDoNotOvertakeTheRefusedOne(t *testing.T) {
 	inVirtualTime(t, spec.OrderTotal, 3, func(t *testing.T, h *harness) {
 		h.finished(3, delivery.Dead, 503)

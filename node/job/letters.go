@@ -100,8 +100,23 @@ func (r *letterReader) readBatch(ctx context.Context, d *fsm.DeadLetter) error {
 	for _, it := range items {
 		open.append(it)
 	}
-	r.cutter.cut(d.Seq + 1)
+	r.cutter.cut(r.cursorAfter(letters))
 	return nil
+}
+
+// cursorAfter returns the place after a batch, or that of the first other dead letter inside it. If the cursor stayed
+// inside a batch whose first letter was delivered, the next owner would take the rest for a new batch.
+func (r *letterReader) cursorAfter(batch []fsm.DeadLetter) uint64 {
+	last := min(batch[len(batch)-1].Seq, r.job.Last)
+	for seq := batch[0].Seq + 1; seq < last; seq++ {
+		if r.taken[seq] {
+			continue
+		}
+		if _, open := r.Machine.DeadLetterOf(r.job.EmitterRef, seq); open {
+			return seq
+		}
+	}
+	return last + 1
 }
 
 // take marks the batch's letters after seq as handled. It returns the open letters, and the number of those that

@@ -214,6 +214,28 @@ func TestJobLeavesARateLimitedKeyAlone(t *testing.T) {
 	require.Regexp(t, `"pending": *1`, out)
 }
 
+func TestJobShowsWhyItWaits(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g := startGroup(t, options{nodes: 1, single: true})
+	var limited atomic.Bool
+	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if limited.Load() {
+			w.Header().Set("Retry-After", "300")
+			w.WriteHeader(http.StatusTooManyRequests)
+		}
+	}))
+	t.Cleanup(web.Close)
+	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", webhookEmitter("w", web.URL, `"retry":{"ttl":"1h"}`)), client.PutOptions{})
+	require.NoError(t, err)
+	sendByID(t, g.client(), "orders", batch("e", 0, 1))
+	waitDelivered(t, g.client(), "orders", time.Minute)
+	limited.Store(true)
+	g.run(0, "", "replay", "--channel", "orders", "--emitter", "w", "--since", "1h")
+	id := g.awaitOutput(`"id": *"(\w+)"`, "job", "list", "-o", "json")[1]
+	g.awaitOutput("waiting for another .+, because the destination has rate-limited a replay", "job", "show", id)
+}
+
 func TestReplayByIDToAnotherEmitterSendsACopy(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
