@@ -60,6 +60,8 @@ func TestAgainstPostgreSQL(t *testing.T) {
 		"a slot that has lost changes is refused":     testLostSlot,
 		"offsets alone resume at the same slot":       testOffsetsAlone,
 		"the outbox takes a low id that commits late": testOutbox,
+		"a huge change is kept in parts":              testHugeChange,
+		"the outbox asks for few large rows":          testLargeOutboxRows,
 		"eight owners leave each event once":          testEightOwners,
 		"an old owner is fenced after pruning":        testFencing,
 		"a bad row harms no other":                    testBadRows,

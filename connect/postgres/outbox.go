@@ -13,8 +13,11 @@ import (
 	"penstock/plugin"
 )
 
-// maxOutboxRows bounds the unacknowledged rows. Each takes up to 32 of the checkpoint's 65,536 bytes.
-const maxOutboxRows = 2000
+const (
+	// maxOutboxRows bounds the unacknowledged rows. Each takes up to 32 of the checkpoint's 65,536 bytes.
+	maxOutboxRows = 2000
+	maxBatchRows  = maxOutboxRows / 2
+)
 
 // outbox moves the rows of a table into the channel.
 //
@@ -27,6 +30,7 @@ type outbox struct {
 	source   string
 	poll     time.Duration
 	nextPoll time.Time     // owned by Read
+	expected int           // the rows that the next batch should have room for; owned by Read
 	acked    chan struct{} // wakes a Read that waits for room
 
 	mu      sync.Mutex
@@ -41,7 +45,7 @@ func openOutbox(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, from ch
 	}
 	o := &outbox{
 		pool: pool, table: c.Outbox, source: eventSource(system, database, string(c.Outbox)),
-		poll: time.Duration(c.Poll), acked: make(chan struct{}, 1),
+		poll: time.Duration(c.Poll), expected: maxBatchRows, acked: make(chan struct{}, 1),
 	}
 	if from.Stream != o.source {
 		return o, nil
@@ -89,7 +93,7 @@ func (o *outbox) unackedRows() checkpoint {
 // fetch returns nil if there is no new row, or no room for one.
 func (o *outbox) fetch(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
 	skip := o.unackedRows().IDs
-	limit := min(int(req.MaxRecords), maxOutboxRows/2, maxOutboxRows-len(skip))
+	limit := min(int(req.MaxRecords), o.expected, maxOutboxRows-len(skip))
 	rows, err := o.pool.Query(ctx, selectOutbox(o.table), limit, skip)
 	if err != nil {
 		return nil, err
@@ -115,6 +119,8 @@ func (o *outbox) fetch(ctx context.Context, req *plugin.ReadRequest) (*plugin.So
 	if rows.Err() != nil || len(batch.records) == 0 {
 		return nil, rows.Err()
 	}
+	// The server sends all rows up to the limit, even those that do not fit. So the limit follows their size.
+	o.expected = min(max(len(batch.records)*int(req.MaxBytes)/batch.bytes, 1), maxBatchRows)
 	o.mu.Lock()
 	o.unacked = append(o.unacked, at)
 	o.mu.Unlock()

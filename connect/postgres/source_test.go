@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"testing"
@@ -185,4 +186,32 @@ func testOutbox(t *testing.T, db *pgtest.Server) {
 	db.SQL(`INSERT INTO outbox (data) SELECT generate_series(1, 2001)`)
 	require.Len(t, append(h.read().Records, h.read().Records...), maxOutboxRows)
 	require.Nil(t, h.read(), "the checkpoint has no room for another row")
+}
+
+func testHugeChange(t *testing.T, db *pgtest.Server) {
+	const size, parts = 65 << 20, 17
+	h := replicate(t, db, "huge", "n int PRIMARY KEY, text text")
+	db.SQL(fmt.Sprintf(`INSERT INTO huge VALUES (1, repeat('x', %d)), (2, 'small')`, size))
+	h.take(1)
+	require.LessOrEqual(t, len(h.events[0].Data), maxRecordBytes)
+	h.restart()
+	h.take(parts + 1)
+	var whole []byte
+	for _, e := range h.events[:parts] {
+		whole = append(whole, e.Data...)
+	}
+	var change struct{ After struct{ Text string } }
+	require.NoError(t, json.Unmarshal(whole, &change))
+	require.Equal(t, size, len(change.After.Text))
+	require.Contains(t, string(h.events[parts].Data), "small")
+}
+
+// Each read used to transfer the whole backlog, of which it kept one MiB.
+func testLargeOutboxRows(t *testing.T, db *pgtest.Server) {
+	const rows, size = 100, 200_000
+	db.SQL(fmt.Sprintf(`CREATE TABLE wide (id bigserial PRIMARY KEY, type text, subject text, data text);
+		INSERT INTO wide (data) SELECT '"' || repeat('x', %d) || '"' FROM generate_series(1, %d)`, size, rows))
+	proxy := suite.NewProxy(t, db.Addr)
+	newHost(t, db, pgtest.Config(proxy.Addr).With(suite.Map{"outbox": "wide"})).take(rows)
+	require.Less(t, proxy.Answered.Load(), int64(3*rows*size))
 }

@@ -4,12 +4,17 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pglogrepl"
 
 	"penstock/plugin"
 )
+
+// maxRecordBytes is the most data that the node keeps in one event. A larger change becomes several poison records,
+// because the node refuses an answer above 64 MiB. Each part counts as a change, so the stream can resume between them.
+const maxRecordBytes = 4 << 20
 
 // stream turns the messages of pgoutput into records, and keeps their position.
 //
@@ -76,21 +81,29 @@ func (s *stream) enqueue(op string, oid uint32, before, after *pglogrepl.TupleDa
 	if table == nil || s.transaction == nil {
 		return fmt.Errorf("a change to relation %d came before its description or its transaction", oid)
 	}
-	s.changes++
-	if uint64(s.transaction.FinalLSN) == s.at.Commit && s.changes <= s.at.Changes {
-		return nil
-	}
 	c := table.change(op, before, after)
 	data, err := json.Marshal(c)
 	if err != nil {
 		return fmt.Errorf("encode a change to %s: %w", c.Table, err)
 	}
-	s.queue = append(s.queue, &plugin.Record{Event: &plugin.Event{
-		Id:     fmt.Sprintf("%016X-%d", uint64(s.transaction.FinalLSN), s.changes),
-		Source: s.at.Stream, Type: "postgres." + op, Subject: c.Table,
-		Time:            s.transaction.CommitTime.UTC().Format(time.RFC3339Nano),
-		Extensions:      []*plugin.Extension{{Name: "partitionkey", Value: table.orderKey(c)}},
-		DataContentType: "application/json", DataKind: plugin.DataJSON, Data: data,
-	}})
+	parts := slices.Collect(slices.Chunk(data, maxRecordBytes))
+	for i, part := range parts {
+		s.changes++
+		if uint64(s.transaction.FinalLSN) == s.at.Commit && s.changes <= s.at.Changes {
+			continue
+		}
+		record := &plugin.Record{Event: &plugin.Event{
+			Id:     fmt.Sprintf("%016X-%d", uint64(s.transaction.FinalLSN), s.changes),
+			Source: s.at.Stream, Type: "postgres." + op, Subject: c.Table,
+			Time:            s.transaction.CommitTime.UTC().Format(time.RFC3339Nano),
+			Extensions:      []*plugin.Extension{{Name: "partitionkey", Value: table.orderKey(c)}},
+			DataContentType: "application/json", DataKind: plugin.DataJSON, Data: part,
+		}}
+		if len(parts) > 1 {
+			record.Poison = fmt.Sprintf("part %d of %d of a change of %d bytes, which is too large for an event", i+1, len(parts), len(data))
+			record.Event.DataKind = plugin.DataBinary
+		}
+		s.queue = append(s.queue, record)
+	}
 	return nil
 }

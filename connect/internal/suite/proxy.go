@@ -15,6 +15,8 @@ import (
 // Proxy forwards TCP connections to a server, and loses answers on demand.
 type Proxy struct {
 	Addr string
+	// Answered counts the bytes from the server.
+	Answered atomic.Int64
 
 	t    testing.TB
 	next atomic.Pointer[loss]
@@ -78,7 +80,8 @@ func (p *Proxy) serve(client net.Conn, target string) {
 			return true
 		})
 	})
-	forward(client, server, func([]byte) bool {
+	forward(client, server, func(answer []byte) bool {
+		p.Answered.Add(int64(len(answer)))
 		l := matched.Load()
 		if l == nil || !p.next.CompareAndSwap(l, nil) {
 			return true
