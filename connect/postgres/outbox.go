@@ -120,7 +120,7 @@ func (o *outbox) fetch(ctx context.Context, req *plugin.ReadRequest) (*plugin.So
 		return nil, rows.Err()
 	}
 	// The server sends all rows up to the limit, even those that do not fit. So the limit follows their size.
-	o.expected = min(max(len(batch.records)*int(req.MaxBytes)/batch.bytes, 1), maxBatchRows)
+	o.expected = min(max(len(batch.records)*int(req.MaxBytes)/batch.bytes, 1), 2*o.expected, maxBatchRows)
 	o.mu.Lock()
 	o.unacked = append(o.unacked, at)
 	o.mu.Unlock()

@@ -195,15 +195,16 @@ func testHugeChange(t *testing.T, db *pgtest.Server) {
 	h.take(1)
 	require.LessOrEqual(t, len(h.events[0].Data), maxRecordBytes)
 	h.restart()
-	h.take(parts + 1)
+	h.take(1 + parts + 1)
+	require.Equal(t, h.events[0].Id, h.events[1].Id, "the repeated part is a duplicate")
 	var whole []byte
-	for _, e := range h.events[:parts] {
+	for _, e := range h.events[1 : 1+parts] {
 		whole = append(whole, e.Data...)
 	}
 	var change struct{ After struct{ Text string } }
 	require.NoError(t, json.Unmarshal(whole, &change))
 	require.Equal(t, size, len(change.After.Text))
-	require.Contains(t, string(h.events[parts].Data), "small")
+	require.Regexp(t, "-2$", h.events[1+parts].Id, "the parts count as one change")
 }
 
 // Each read used to transfer the whole backlog, of which it kept one MiB.

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/jackc/pglogrepl"
+	"google.golang.org/protobuf/proto"
 
 	"penstock/plugin"
 )
 
-// maxRecordBytes is the most data that the node keeps in one event. A larger change becomes several poison records,
-// because the node refuses an answer above 64 MiB. Each part counts as a change, so the stream can resume between them.
+// maxRecordBytes is the most data that the node keeps in one event.
 const maxRecordBytes = 4 << 20
 
 // stream turns the messages of pgoutput into records, and keeps their position.
@@ -27,14 +27,19 @@ type stream struct {
 	at          checkpoint              // covers exactly the drained records
 	transaction *pglogrepl.BeginMessage // nil between transactions
 	changes     uint64                  // decoded in this transaction
-	queue       []*plugin.Record        // the rest of the last message
+	queue       []queued                // the rest of the last message
+}
+
+type queued struct {
+	record  *plugin.Record
+	changes uint64 // of the transaction that are complete with this record
 }
 
 // drain moves the queue into the batch, and reports whether all of it fitted. Only then may decode be called.
 func (s *stream) drain(batch *collector) bool {
-	for len(s.queue) > 0 && batch.add(s.queue[0]) {
+	for len(s.queue) > 0 && batch.add(s.queue[0].record) {
+		s.at.Commit, s.at.Changes = uint64(s.transaction.FinalLSN), s.queue[0].changes
 		s.queue = s.queue[1:]
-		s.at.Commit, s.at.Changes = uint64(s.transaction.FinalLSN), s.changes-uint64(len(s.queue))
 	}
 	return len(s.queue) == 0
 }
@@ -81,29 +86,40 @@ func (s *stream) enqueue(op string, oid uint32, before, after *pglogrepl.TupleDa
 	if table == nil || s.transaction == nil {
 		return fmt.Errorf("a change to relation %d came before its description or its transaction", oid)
 	}
+	s.changes++
+	if uint64(s.transaction.FinalLSN) == s.at.Commit && s.changes <= s.at.Changes {
+		return nil
+	}
 	c := table.change(op, before, after)
 	data, err := json.Marshal(c)
 	if err != nil {
 		return fmt.Errorf("encode a change to %s: %w", c.Table, err)
 	}
-	parts := slices.Collect(slices.Chunk(data, maxRecordBytes))
-	for i, part := range parts {
-		s.changes++
-		if uint64(s.transaction.FinalLSN) == s.at.Commit && s.changes <= s.at.Changes {
-			continue
-		}
-		record := &plugin.Record{Event: &plugin.Event{
-			Id:     fmt.Sprintf("%016X-%d", uint64(s.transaction.FinalLSN), s.changes),
-			Source: s.at.Stream, Type: "postgres." + op, Subject: c.Table,
-			Time:            s.transaction.CommitTime.UTC().Format(time.RFC3339Nano),
-			Extensions:      []*plugin.Extension{{Name: "partitionkey", Value: table.orderKey(c)}},
-			DataContentType: "application/json", DataKind: plugin.DataJSON, Data: part,
-		}}
-		if len(parts) > 1 {
-			record.Poison = fmt.Sprintf("part %d of %d of a change of %d bytes, which is too large for an event", i+1, len(parts), len(data))
-			record.Event.DataKind = plugin.DataBinary
-		}
-		s.queue = append(s.queue, record)
-	}
+	s.push(&plugin.Event{
+		Id:     fmt.Sprintf("%016X-%d", uint64(s.transaction.FinalLSN), s.changes),
+		Source: s.at.Stream, Type: "postgres." + op, Subject: c.Table,
+		Time:            s.transaction.CommitTime.UTC().Format(time.RFC3339Nano),
+		Extensions:      []*plugin.Extension{{Name: "partitionkey", Value: table.orderKey(c)}},
+		DataContentType: "application/json", DataKind: plugin.DataJSON, Data: data,
+	})
 	return nil
+}
+
+// push queues the event of the current change. The node would split a large one, but it refuses answers above 64 MiB.
+// So push splits it first, into the same parts with the same ids. A restart repeats all parts of an unfinished change.
+func (s *stream) push(e *plugin.Event) {
+	data := e.Data
+	if len(data) <= maxRecordBytes {
+		s.queue = append(s.queue, queued{&plugin.Record{Event: e}, s.changes})
+		return
+	}
+	e.Data, e.DataKind = nil, plugin.DataBinary
+	chunks := slices.Collect(slices.Chunk(data, maxRecordBytes))
+	for i, chunk := range chunks {
+		part := proto.CloneOf(e)
+		part.Id, part.Data = fmt.Sprintf("%s#%d", e.Id, i+1), chunk
+		reason := fmt.Sprintf("part %d of %d of a record of %d bytes, which is too large for an event", i+1, len(chunks), len(data))
+		s.queue = append(s.queue, queued{&plugin.Record{Event: part, Poison: reason}, s.changes - 1})
+	}
+	s.queue[len(s.queue)-1].changes = s.changes
 }
