@@ -7,8 +7,6 @@ import (
 	"math"
 	"time"
 
-	"github.com/google/uuid"
-
 	"penstock/internal/ctxtime"
 )
 
@@ -53,13 +51,8 @@ func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, 
 		if err != nil {
 			return h, err
 		}
-		round := time.Since(polled)
-		silence, polled = silence+min(round, longestRound), time.Now()
+		silence, polled = silence+min(time.Since(polled), longestRound), time.Now()
 		if h.Nonce != seen.Nonce {
-			// The age of a head is known only if it has appeared since a recent poll.
-			if seen.Nonce != uuid.Nil && round <= longestRound && !h.Time.IsZero() {
-				f.holderTime, f.holderTimeRead = h.Time, polled
-			}
 			seen, silence = h, 0
 			f.bucket.metrics.sawNewObject(h.Epoch)
 		}
@@ -68,12 +61,6 @@ func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, 
 		}
 		waiting(h)
 	}
-}
-
-// HolderTime continues the last holder's Config.Now without a wall clock. It lags by the time that one head took to
-// get here. known is false unless the follower has watched a live holder.
-func (f *Follower) HolderTime() (now time.Time, known bool) {
-	return f.holderTime.Add(time.Since(f.holderTimeRead)), !f.holderTime.IsZero()
 }
 
 // claim takes the log over. The follower must have caught up with h.

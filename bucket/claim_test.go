@@ -48,11 +48,15 @@ func TestAReleasedLogIsTakenOverAtOnce(t *testing.T) {
 func TestF01OnlyAFollowerThatWatchedTheHolderKnowsItsTime(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		holder, standby := newHolder(t, o), newProcess(t, o)
-		time.AfterFunc(time.Minute, holder.Close)
+		standby.fsync = time.Second
+		go func() {
+			holder.write(500)
+			holder.Close()
+		}()
 		require.NoError(t, standby.takeOver(t.Context()))
 		now, known := standby.follower.HolderTime()
 		require.True(t, known)
-		require.WithinRange(t, now, holderNow().Add(-2*pollEvery), holderNow())
+		require.WithinRange(t, now, holderNow().Add(-beatEvery), holderNow())
 
 		time.Sleep(time.Minute)
 		standby.Close()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"time"
 
 	"github.com/google/uuid"
 )
@@ -27,8 +26,7 @@ type Follower struct {
 	replica Replica
 	at      Mark   // read up to here; the replica may be further
 	epoch   uint64 // the highest of the objects read
-	// holderTime is Head.Time as read at holderTimeRead, or zero.
-	holderTime, holderTimeRead time.Time
+	clock   holderClock
 }
 
 // Follow returns a follower of the given cluster's log.
@@ -40,6 +38,7 @@ func (b *Bucket) Follow(cluster uuid.UUID, replica Replica) *Follower {
 func (f *Follower) CatchUp(ctx context.Context) (Head, error) {
 	h, err := f.bucket.existingHead(ctx)
 	for err == nil {
+		f.clock.observe(h)
 		failed := f.readThrough(ctx, h)
 		if !errors.Is(failed, ErrDamaged) {
 			return h, failed

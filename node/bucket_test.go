@@ -45,6 +45,7 @@ func TestF01AStandbyContinuesTheHoldersTime(t *testing.T) {
 	}
 	require.Zero(t, duplicates(holder))
 
+	<-standby.standby
 	time.Sleep(5 * time.Second) // two beats
 	holder.stop()
 	require.NoError(t, holder.wait())

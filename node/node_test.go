@@ -66,14 +66,15 @@ func single(t *testing.T) config.Config {
 
 // running is a node that runs in this process.
 type running struct {
-	t      *testing.T
-	cfg    config.Config
-	stop   context.CancelFunc
-	hurry  chan struct{}
-	ready  chan Info
-	done   chan error
-	stdout bytes.Buffer
-	log    bytes.Buffer
+	t       *testing.T
+	cfg     config.Config
+	stop    context.CancelFunc
+	hurry   chan struct{}
+	ready   chan Info
+	standby chan struct{} // closed when it has become one
+	done    chan error
+	stdout  bytes.Buffer
+	log     bytes.Buffer
 }
 
 // start runs a node and waits until it is ready.
@@ -81,11 +82,15 @@ func start(t *testing.T, cfg config.Config) *running { return launch(t, cfg).awa
 
 func launch(t *testing.T, cfg config.Config) *running {
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &running{t: t, cfg: cfg, stop: cancel, hurry: make(chan struct{}), ready: make(chan Info, 1), done: make(chan error, 1)}
+	r := &running{
+		t: t, cfg: cfg, stop: cancel, hurry: make(chan struct{}),
+		ready: make(chan Info, 1), standby: make(chan struct{}), done: make(chan error, 1),
+	}
 	go func() {
 		r.done <- Run(ctx, cfg, Options{
 			Logger: slog.New(slog.NewTextHandler(&r.log, nil)), Stdout: &r.stdout, Hurry: r.hurry, Ready: func(i Info) { r.ready <- i },
-			Fatal: func(code int, err error) { t.Errorf("fatal %d: %v", code, err) },
+			Standby: func() { close(r.standby) },
+			Fatal:   func(code int, err error) { t.Errorf("fatal %d: %v", code, err) },
 		})
 	}()
 	return r

@@ -1,0 +1,31 @@
+package bucket
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+)
+
+// holderClock is a follower's copy of the holder's time.
+type holderClock struct {
+	nonce  uuid.UUID // of the head that was read last
+	polled time.Time // when that was
+
+	time, read time.Time // the last Head.Time that was fresh, and when it was read
+}
+
+// observe takes the time from a head that was just read. A head is known to be fresh only if it has replaced one that
+// was read a moment ago.
+func (c *holderClock) observe(h Head) {
+	now := time.Now()
+	if h.Nonce != c.nonce && now.Sub(c.polled) <= takeOverAfter && !h.Time.IsZero() {
+		c.time, c.read = h.Time, now
+	}
+	c.nonce, c.polled = h.Nonce, now
+}
+
+// HolderTime continues the last holder's Config.Now without a wall clock. It lags by one PUT and the time between two
+// polls. known is false unless the follower has watched a live holder.
+func (f *Follower) HolderTime() (now time.Time, known bool) {
+	return f.clock.time.Add(time.Since(f.clock.read)), !f.clock.time.IsZero()
+}
