@@ -104,15 +104,15 @@ func (r *letterReader) readBatch(ctx context.Context, d *fsm.DeadLetter) error {
 	return nil
 }
 
-// cursorAfter returns the place after a batch, or that of the first other dead letter inside it. If the cursor stayed
+// cursorAfter returns the place after a batch, or that of poison inside it that the job still has to send. If the cursor stayed
 // inside a batch whose first letter was delivered, the next owner would take the rest for a new batch.
 func (r *letterReader) cursorAfter(batch []fsm.DeadLetter) uint64 {
 	last := min(batch[len(batch)-1].Seq, r.job.Last)
-	for seq := batch[0].Seq + 1; seq < last; seq++ {
+	for seq := batch[0].Seq + 1; seq <= last; seq++ {
 		if r.taken[seq] {
 			continue
 		}
-		if _, open := r.Machine.DeadLetterOf(r.job.EmitterRef, seq); open {
+		if d, open := r.Machine.DeadLetterOf(r.job.EmitterRef, seq); open && (d.State != fsm.StatePoison || r.job.Force) {
 			return seq
 		}
 	}
