@@ -218,7 +218,7 @@ groups:
           severity: critical
         annotations:
           summary: "The ledger of {{ $labels.channel }} does not balance"
-          description: "accepted is not the sum of delivered, dead, poison, discarded, lost and pending. This is a bug in Penstock. Please report it with `penstock ledger --output json` and the state hashes of `penstock cluster status` from every node."
+          description: "accepted is not the sum of delivered, filtered, dead, poison, discarded, lost and pending. This is a bug in Penstock. Please report it with `penstock ledger --output json` and the state hashes of `penstock cluster status` from every node."
           runbook: docs/operations.md#penstockledgerunbalanced
       - alert: PenstockDeliveriesLost
         # The second part covers a series that is less than ten minutes old, because increase() misses its

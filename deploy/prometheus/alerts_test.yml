@@ -673,7 +673,7 @@ tests:
               channel: c
             exp_annotations:
               summary: "The ledger of c does not balance"
-              description: "accepted is not the sum of delivered, dead, poison, discarded, lost and pending. This is a bug in Penstock. Please report it with `penstock ledger --output json` and the state hashes of `penstock cluster status` from every node."
+              description: "accepted is not the sum of delivered, filtered, dead, poison, discarded, lost and pending. This is a bug in Penstock. Please report it with `penstock ledger --output json` and the state hashes of `penstock cluster status` from every node."
               runbook: docs/operations.md#penstockledgerunbalanced
   - interval: 1m
     name: PenstockLedgerUnbalanced is quiet
