@@ -103,7 +103,7 @@ func TestBucketMeasureRequestsAndLatency(t *testing.T) {
 }
 
 // The full form takes an hour, so "make bench-bucket" leaves it out: make soak SOAK=TestAnIdleBucket
-func TestAnIdleBucketGetsOnlyHeartbeats(t *testing.T) {
+func TestAnIdleBucketGetsFewRequests(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	server, distant := testbucket.InMemory(t), &distantBucket{}
@@ -112,7 +112,8 @@ func TestAnIdleBucketGetsOnlyHeartbeats(t *testing.T) {
 	p.putOrders(fileEmitter("files", t.TempDir(), ""))
 	waitOwned(t, p.client(), "orders")
 	puts, gets, period := distant.puts.Load(), distant.gets.Load(), time.Duration(scale(t, 3600, 4))*time.Second
-	row, _ := distant.row(p, 0.5, load.Config{Duration: period})
+	const heartbeats, scans, collections = 1 / 2.0, 1 / 60.0, 4 / 600.0 // requests per second
+	row, _ := distant.row(p, heartbeats+scans+collections, load.Config{Duration: period})
 	t.Logf("%d PUTs and %d GETs in %s: %s", distant.puts.Load()-puts, distant.gets.Load()-gets, period, row)
 }
 
