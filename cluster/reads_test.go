@@ -119,6 +119,19 @@ func TestF04ANodeInALaterTermDoesNotCountItself(t *testing.T) {
 	require.False(t, deposed.heardQuorum(time.Now()))
 }
 
+// F04: a nonvoter may still answer a leader that the voters have replaced.
+func TestF04ANonvoterDoesNotConfirmALeader(t *testing.T) {
+	t.Parallel()
+	nodes, leader := startCalm(t, 3)
+	now, since := leader.c.view.leaderTerm(), time.Now()
+	require.NoError(t, now.raft.AddNonvoter("n4", "n4", 0, 0).Error())
+	cutOff := &leaderTerm{base: now.base, self: now.self, term: now.term, raft: now.raft, trans: &hraft.Transport{}}
+	cutOff.trans.Contacts.Note("n4", now.term, time.Now())
+	require.False(t, cutOff.heardQuorum(since))
+	cutOff.trans.Contacts.Note(followerOf(nodes, leader).id, now.term, time.Now())
+	require.True(t, cutOff.heardQuorum(since))
+}
+
 // F04: a leader whose disk hangs goes on believing that it leads, while the others have elected another and committed more. Reads that it is asked
 // for have no answer from its old state.
 func TestF04ALeaderOfThePastAnswersNoRead(t *testing.T) {

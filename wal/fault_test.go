@@ -57,6 +57,24 @@ func requireFailed(t *testing.T, l *Log, fsys *errfs.FS) {
 	require.NoError(t, l.Close())
 }
 
+// A process can die between its write and its fsync. The next one finds the entries in the page cache, and Raft may
+// then acknowledge them.
+func TestOpenMakesTheEntriesOfACrashedProcessDurable(t *testing.T) {
+	crashed, mem, fsys, _ := failing(t)
+	require.NoError(t, crashed.StoreLogs(entries(1, 3, 1, 500)))
+	fsys.Set(func(op errfs.Op) error {
+		if op.Kind == errfs.Sync && !isSpare(op) {
+			return syscall.EIO
+		}
+		return nil
+	})
+	require.ErrorIs(t, crashed.StoreLogs(entries(4, 4, 1, 500)), ErrFailed)
+	require.NoError(t, crashed.Close())
+
+	require.EqualValues(t, 4, mustOpen(t, mem).Durable())
+	requireEntry(t, mustOpen(t, mem.CrashClone(1, 0)), entry(4, 1, 500))
+}
+
 // TestFailedOperationIsFatalAndNeverAcked fails, one at a time, each operation
 // that changes the disk during an append, a roll, a truncation and a reset (I11).
 func TestFailedOperationIsFatalAndNeverAcked(t *testing.T) {
