@@ -182,11 +182,9 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 	require.EqualValues(t, n, waitDelivered(t, c, "orders", time.Minute).Emitters[0].Delivered)
 }
 
-func TestJobLeavesARateLimitedKeyAlone(t *testing.T) {
-	systems.Only(t)
-	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
-	var limited atomic.Bool
+// startWithRateLimit starts a node with the webhook emitter orders/w. After limited is set, its next request gets a 429.
+func startWithRateLimit(t *testing.T) (g *group, limited *atomic.Bool) {
+	g, limited = startGroup(t, options{nodes: 1, single: true}), new(atomic.Bool)
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if limited.Swap(false) {
 			w.Header().Set("Retry-After", "300")
@@ -197,6 +195,13 @@ func TestJobLeavesARateLimitedKeyAlone(t *testing.T) {
 	emitter := webhookEmitter("w", web.URL, `"retry":{"ttl":"1h"}`)
 	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", emitter), client.PutOptions{})
 	require.NoError(t, err)
+	return g, limited
+}
+
+func TestJobLeavesARateLimitedKeyAlone(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g, limited := startWithRateLimit(t)
 	send := func(id, key string) {
 		event := fmt.Sprintf(`[{"specversion":"1.0","source":"s","type":"t","id":%q,"subject":%q}]`, id, key)
 		sendByID(t, g.client(), "orders", []byte(event))
@@ -217,17 +222,7 @@ func TestJobLeavesARateLimitedKeyAlone(t *testing.T) {
 func TestJobShowsWhyItWaits(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	g := startGroup(t, options{nodes: 1, single: true})
-	var limited atomic.Bool
-	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if limited.Load() {
-			w.Header().Set("Retry-After", "300")
-			w.WriteHeader(http.StatusTooManyRequests)
-		}
-	}))
-	t.Cleanup(web.Close)
-	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", webhookEmitter("w", web.URL, `"retry":{"ttl":"1h"}`)), client.PutOptions{})
-	require.NoError(t, err)
+	g, limited := startWithRateLimit(t)
 	sendByID(t, g.client(), "orders", batch("e", 0, 1))
 	waitDelivered(t, g.client(), "orders", time.Minute)
 	limited.Store(true)
