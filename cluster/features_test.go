@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -37,11 +38,30 @@ func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
 	eventually(t, busyPatience, func() bool {
 		_ = join() // the members show the result
 		members := leader.c.Members()
-		return len(members) == 4 && members[3].FeatureLimit() == 3
-	}, "n4 joins")
+		return len(members) == 4 && members[3].Health == HealthAlive && members[3].FeatureLimit() == 3
+	}, "n4 joins and reports")
 
 	n4.stop()
 	eventually(t, busyPatience, func() bool { return leader.c.Members()[3].FeatureLimit() == 0 }, "a stopped member allows no level")
+}
+
+func TestAMemberThatStoppedBeforeTheLeaderStartedAllowsNoLevel(t *testing.T) {
+	t.Parallel()
+	nodes := newTestNodes(t, 3)
+	for _, n := range nodes {
+		n.cfg.FeatureMax = 4
+	}
+	startAll(nodes)
+	commit(t, "all three have met", nodes...)
+	for _, n := range nodes {
+		n.stop()
+	}
+
+	startAll(nodes[:2])
+	members := awaitLeader(t, nodes[:2]...).c.Members()
+	absent := members[slices.IndexFunc(members, func(m Member) bool { return m.ID == "n3" })]
+	require.EqualValues(t, 4, absent.FeatureMax, "the leader remembers the level")
+	require.Zero(t, absent.FeatureLimit(), "gossip has never seen n3, which may return with an older version")
 }
 
 func TestGossipCannotChangeTheFeatureLevelOfAMember(t *testing.T) {

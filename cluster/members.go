@@ -41,10 +41,11 @@ type NodeInfo struct {
 	FeatureMin, FeatureMax uint32
 }
 
-// FeatureLimit returns the highest feature level that the member allows. It is 0 for a member that is down, because
-// the operator may be installing an older version on it.
+// FeatureLimit returns the highest feature level that the member allows. It is 0 unless the member is known to run,
+// because the operator may be installing an older version on it. Gossip alone cannot tell: it has never seen a member
+// that stopped before this node started.
 func (m Member) FeatureLimit() uint32 {
-	if m.Down {
+	if m.Health != HealthAlive && m.Health != HealthStarting {
 		return 0
 	}
 	return m.FeatureMax

@@ -40,7 +40,7 @@ func (c *appliedAtOnce) set(leader bool, level uint32) {
 }
 
 func allowing(level uint32) cluster.Member {
-	return cluster.Member{NodeInfo: cluster.NodeInfo{FeatureMax: level}}
+	return cluster.Member{Health: cluster.HealthAlive, NodeInfo: cluster.NodeInfo{FeatureMax: level}}
 }
 
 func (c *appliedAtOnce) applied() uint64 {
@@ -116,7 +116,7 @@ func TestTheFirstBoundLeavesRoomBesideWhatIsHeld(t *testing.T) {
 
 func TestStoppedMemberHoldsTheFeatureLevel(t *testing.T) {
 	stopped := allowing(fsm.FeatureLevel)
-	stopped.Down = true
+	stopped.Health = cluster.HealthLeft
 	require.Zero(t, commonLevel([]cluster.Member{allowing(fsm.FeatureLevel), stopped}), "it may return with an older version")
 }
 

@@ -21,7 +21,7 @@ func (s *surface) putByKey(fields string, headers ...string) answer {
 type upgradedCluster struct{ Cluster }
 
 func (upgradedCluster) Members() []cluster.Member {
-	return []cluster.Member{{ID: "n1", NodeInfo: cluster.NodeInfo{FeatureMax: fsm.FeatureLevel}}}
+	return []cluster.Member{{ID: "n1", Health: cluster.HealthAlive, NodeInfo: cluster.NodeInfo{FeatureMax: fsm.FeatureLevel}}}
 }
 
 func TestANewChannelRefusesEventsWithoutAKey(t *testing.T) {
