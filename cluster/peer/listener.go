@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"penstock/cluster/gossip"
 	"penstock/internal/certs"
 )
@@ -63,10 +65,13 @@ func (e *ListenError) Unwrap() error { return e.Err }
 
 // Listen opens the port named "raft" or "gossip". Every error is a *ListenError.
 func (e *Endpoint) Listen(port, addr string, policy Policy) (*Listener, error) {
-	cfg := net.ListenConfig{KeepAliveConfig: keepAlive}
+	cfg := net.ListenConfig{KeepAlive: -1} // serve turns it on, so that a stranger costs four system calls less
 	ln, err := cfg.Listen(context.Background(), "tcp", addr)
 	if err != nil {
 		return nil, &ListenError{Port: port, Addr: addr, Err: err}
+	}
+	if err := limitBacklog(ln.(*net.TCPListener)); err != nil {
+		return nil, &ListenError{Port: port, Addr: addr, Err: errors.Join(err, ln.Close())}
 	}
 	l := &Listener{ln: ln, policy: policy, endpoint: e, port: e.tls.Raft, logger: e.logger}
 	if port == "gossip" {
@@ -89,8 +94,9 @@ func (l *Listener) Handle(kind Kind, fn func(net.Conn, Header)) {
 func (l *Listener) Addr() *net.TCPAddr { return l.ln.Addr().(*net.TCPAddr) }
 
 func (l *Listener) run() {
-	pause := 5 * time.Millisecond
+	pause, accepts := 5*time.Millisecond, rate.NewLimiter(acceptsPerSecond, acceptBurst)
 	for {
+		time.Sleep(accepts.Reserve().Delay())
 		conn, err := l.ln.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
@@ -123,10 +129,11 @@ func (l *Listener) serve(p *inbound) {
 	conn, h, err := l.endpoint.accept(p.conn, l.port, l.policy.Allowed)
 	if err != nil {
 		l.report(p.conn.RemoteAddr(), err)
-		l.logger.Debug("peer connection refused", "remote", p.conn.RemoteAddr().String(), "from", h.From, "error", err)
+		l.logger.Debug("peer connection refused", "remote", p.conn.RemoteAddr(), "from", h.From, "error", err)
 		return
 	}
 	defer conn.Close()
+	_ = p.conn.(*net.TCPConn).SetKeepAliveConfig(keepAlive) // fails only if the connection is already closed
 	l.mu.Lock()
 	admitted := l.mu.conns.promote(p, h.From)
 	fn := l.mu.handlers[h.Kind]
