@@ -184,6 +184,8 @@ type toySM struct {
 	applies int
 	owners  uint64
 	stall   sync.RWMutex // a test locks it to keep entries from being applied
+
+	checkpoint func() // stands for the disk; may be nil
 }
 
 // OwnersIndex implements StateMachine: a command "owners" moves an emitter.
@@ -257,7 +259,12 @@ func (s *toySM) Stamp() int64 {
 	return s.state.Stamp
 }
 
-func (s *toySM) Checkpoint() error { return nil }
+func (s *toySM) Checkpoint() error {
+	if s.checkpoint != nil {
+		s.checkpoint()
+	}
+	return nil
+}
 
 func (s *toySM) Floor() uint64 {
 	s.mu.Lock()

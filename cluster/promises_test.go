@@ -96,6 +96,22 @@ func TestANodeWhoseNewestSnapshotIsDamagedHasTheLogSinceTheOneBefore(t *testing.
 	require.FileExists(t, newest+".damaged", filepath.Base(newest))
 }
 
+func TestEntriesAreAppliedWhileASnapshotSavesTheChangedState(t *testing.T) {
+	t.Parallel()
+	n := newTestNode(t, "n1")
+	n.cfg.Single = true
+	saved := false
+	n.sm.checkpoint = func() {
+		n.propose(t, "during the write")
+		saved = true
+	}
+	n.start()
+	awaitLeader(t, n)
+	require.NoError(t, n.c.TakeSnapshot())
+	require.True(t, saved, "the snapshot left all changes to the checkpoint that stops Raft")
+	n.sm.checkpoint = nil
+}
+
 // What waits in the queue of a leader that steps down gives its bytes back, also when its caller has left.
 func TestAProposalWhoseCallerLeftGivesItsBytesBackWhenTheLeaderStepsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -62,6 +62,10 @@ func (s *snapshotter) take() error {
 			return fmt.Errorf("take snapshot: %w: the last one has %d bytes, and only %d are available", errNoRoom, m.Size, max(0, room))
 		}
 	}
+	// Raft applies nothing while the state machine writes the snapshot's checkpoint. This one leaves it little to write.
+	if err := s.replica.State.Checkpoint(); err != nil {
+		return fmt.Errorf("take snapshot: %w", err)
+	}
 	ctx, cancel := context.WithTimeout(s.life.ctx, snapshotTimeout)
 	defer cancel()
 	grown := s.replica.Log.Grown.Load()
