@@ -118,6 +118,13 @@ func TestRestartsBackOffAndMetricsEndWithTheSupervisor(t *testing.T) {
 	require.Zero(t, testutil.CollectAndCount(h.Metrics()))
 }
 
+func TestAPluginThatFloodsIsNotRestartedAtOnce(t *testing.T) {
+	s := hostOf(t, "exec yes >&2").Supervise(testSpec, testID)
+	defer s.Close()
+	require.Eventually(t, func() bool { return s.failures.Load() > 0 }, time.Minute, 5*time.Millisecond)
+	require.Never(t, func() bool { return s.failures.Load() > 1 }, 10*minBackoff, 20*time.Millisecond)
+}
+
 func TestAFrozenIdlePluginIsFoundByTheHealthCheckAndCannotDelayAStop(t *testing.T) {
 	systems.Only(t)
 	h := hostOf(t, "exec $SELF")

@@ -25,7 +25,10 @@ const (
 	maxLine = 16 << 10
 )
 
-var errFlood = errors.New("it floods its output with more than 256 KiB a second")
+var (
+	errFlood  = errors.New("it floods its output with more than 256 KiB a second")
+	errMemory = errors.New("more than its max_memory")
+)
 
 // output copies the lines of a process into the node's log.
 type output struct {

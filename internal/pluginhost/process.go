@@ -127,6 +127,9 @@ func (p *Process) connect(c *child, dir string) error {
 		}
 		p.end(err)
 		p.cleanUp()
+		if isGreedy(err) { // the text is the node's own
+			return err
+		}
 		return errors.New(p.Clean(err.Error()))
 	}
 	p.conn = protocol.(*goplugin.GRPCClient).Conn

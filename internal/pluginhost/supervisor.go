@@ -70,6 +70,8 @@ func (s *Supervisor) run(ctx context.Context) {
 		s.failures.Add(1)
 		if time.Since(began) >= stableAfter {
 			backoff, logged = minBackoff, ""
+		} else if isGreedy(err) {
+			backoff = maxBackoff // each such run takes CPU from the node
 		}
 		if err.Error() != logged {
 			logged = err.Error()
@@ -80,6 +82,9 @@ func (s *Supervisor) run(ctx context.Context) {
 		}
 	}
 }
+
+// isGreedy reports whether the node ended a plugin for its output or its memory.
+func isGreedy(err error) bool { return errors.Is(err, errFlood) || errors.Is(err, errMemory) }
 
 // runOnce returns the reason why the process ended or did not start.
 func (s *Supervisor) runOnce(ctx context.Context, l *launch) error {

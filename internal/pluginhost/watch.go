@@ -62,7 +62,7 @@ func (p *Process) watchMemory() {
 		resident := residentBytes(p.pid)
 		p.resident.Store(resident)
 		if resident > int64(p.spec.MaxMemory) {
-			p.end(fmt.Errorf("it has %d MiB resident, more than its max_memory of %v", resident>>20, p.spec.MaxMemory))
+			p.end(fmt.Errorf("it has %d MiB resident, %w of %v", resident>>20, errMemory, p.spec.MaxMemory))
 		}
 	}
 }
