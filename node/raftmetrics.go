@@ -1,7 +1,6 @@
 package node
 
 import (
-	"strings"
 	"sync"
 
 	metrics "github.com/hashicorp/go-metrics/compat"
@@ -72,26 +71,39 @@ var processBridge = sync.OnceValues(func() (*bridge, error) {
 	return b, err
 })
 
+// lookup finds a metric by the parts of its key. It does not allocate, because Raft reports some thirty samples for
+// each entry.
+func lookup[M any](byKey map[string]M, key []string) (M, bool) {
+	joined := make([]byte, 0, 64)
+	for i, part := range key {
+		if i > 0 {
+			joined = append(joined, '.')
+		}
+		joined = append(joined, part...)
+	}
+	m, ok := byKey[string(joined)]
+	return m, ok
+}
+
 // SetGauge implements metrics.MetricSink.
 func (b *bridge) SetGauge(key []string, v float32) {
-	if g, ok := b.values[strings.Join(key, ".")]; ok {
+	if g, ok := lookup(b.values, key); ok {
 		g.Set(float64(v))
 	}
 }
 
 // IncrCounter implements metrics.MetricSink.
 func (b *bridge) IncrCounter(key []string, v float32) {
-	if c, ok := b.counts[strings.Join(key, ".")]; ok && v >= 0 {
+	if c, ok := lookup(b.counts, key); ok && v >= 0 {
 		c.Add(float64(v))
 	}
 }
 
 // AddSample implements metrics.MetricSink. Some library versions report gauges as samples.
 func (b *bridge) AddSample(key []string, v float32) {
-	k := strings.Join(key, ".")
-	if h, ok := b.seconds[k]; ok {
+	if h, ok := lookup(b.seconds, key); ok {
 		h.Observe(float64(v) / 1000)
-	} else if g, ok := b.values[k]; ok {
+	} else if g, ok := lookup(b.values, key); ok {
 		g.Set(float64(v))
 	}
 }
