@@ -66,7 +66,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		epoch:  with.NewGauge(gauge("epoch", "The holder's epoch. It rises with each take-over.")),
 		newest: now, previous: spending{since: now}, current: spending{since: now},
 	}
-	with.NewGaugeFunc(gauge("stored_bytes", "Size of all objects after this node's last collection."), func() float64 { return float64(m.stored.Load()) })
+	with.NewGaugeFunc(gauge("stored_bytes", "Size of all objects, as of the last time this node deleted old ones."), func() float64 { return float64(m.stored.Load()) })
 	with.NewGaugeFunc(gauge("newest_object_age_seconds", "Time since this node wrote the head or a log object, or saw a new head."), m.newestAge)
 	with.NewGaugeFunc(gauge("estimated_monthly_dollars", "Cost of 30 days like the last hour, at the prices of S3 Standard."), m.monthlyDollars)
 	return m

@@ -9,7 +9,7 @@ var (
 	upDesc = prometheus.NewDesc("penstock_source_up",
 		"1 while the source is running, 0 while it starts, waits or fails. Only its owner reports it.", []string{"channel", "source"}, nil)
 	abandonedDesc = prometheus.NewDesc("penstock_source_cleanups_abandoned_total",
-		"Removed sources whose cleanup upstream this node gave up.", nil, nil)
+		"Removed sources for which this node could not delete upstream resources, such as a replication slot.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
