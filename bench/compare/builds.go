@@ -64,7 +64,8 @@ func deliveryFigures(ctx context.Context, o options, p *penstock, receiver strin
 // buildsTable compares the new median with the mean of the two old medians.
 func buildsTable(first, second, current series) string {
 	var b strings.Builder
-	b.WriteString("| | old | old again | new | new ÷ old | old series differ by | |\n|---|---:|---:|---:|---:|---:|---|\n")
+	b.WriteString("| | old | old again | new | new ÷ old | two old runs differ by | old series differ by | |\n" +
+		"|---|---:|---:|---:|---:|---:|---:|---|\n")
 	for i, f := range current[0] {
 		old := (first.median(i) + second.median(i)) / 2
 		ratio, noise := current.median(i)/old, math.Abs(first.median(i)-second.median(i))/old
@@ -76,8 +77,18 @@ func buildsTable(first, second, current series) string {
 		if loss > noise {
 			verdict = "**worse**"
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %.3f | %.1f %% | %s |\n",
-			f.name, first.cell(i), second.cell(i), current.cell(i), ratio, 100*noise, verdict)
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %.3f | %.1f %% | %.1f %% | %s |\n",
+			f.name, first.cell(i), second.cell(i), current.cell(i), ratio, 100*runGap(first, second, i)/old, 100*noise, verdict)
 	}
 	return b.String()
+}
+
+// runGap returns the median difference in figure i between the two series' runs of the same round. The verdict does
+// not use it: the medians of two series usually differ less, which makes them the stricter measure.
+func runGap(first, second series, i int) float64 {
+	gaps := first.values(i)
+	for run, other := range second.values(i) {
+		gaps[run] = math.Abs(gaps[run] - other)
+	}
+	return median(gaps)
 }
