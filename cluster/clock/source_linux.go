@@ -4,6 +4,7 @@ import (
 	"os"
 	"strings"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -17,10 +18,12 @@ func System() Source {
 	return Source{Wall: time.Now, SinceBoot: sinceBoot, Boot: strings.TrimSpace(string(boot))}
 }
 
+// sinceBoot runs for every entry and every delivery. The call never blocks, so it bypasses Go's scheduler, which would
+// wake its monitor thread.
 func sinceBoot() time.Duration {
 	var t unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &t); err != nil {
-		panic("the kernel has no CLOCK_BOOTTIME: " + err.Error()) // every kernel since 2.6.39 has it
+	if _, _, errno := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&t)), 0); errno != 0 {
+		panic("the kernel has no CLOCK_BOOTTIME: " + errno.Error()) // every kernel since 2.6.39 has it
 	}
 	return time.Duration(t.Nano())
 }
