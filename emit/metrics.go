@@ -98,7 +98,9 @@ func (m *Metrics) forgetGauges(channel, emitter string) {
 type meter struct {
 	m                *Metrics
 	channel, emitter string
-	latency          prometheus.Observer // looked up once, because every event uses it
+	// These are looked up once, because every successful attempt uses them.
+	latency, seconds prometheus.Observer
+	successes        prometheus.Counter
 }
 
 func newMeter(m *Metrics, channel, emitter string) *meter {
@@ -112,7 +114,11 @@ func newMeter(m *Metrics, channel, emitter string) *meter {
 	for _, outcome := range []string{"delivered", "transient", "permanent", "auth", "poison", "cut_off"} {
 		m.attempts.WithLabelValues(channel, emitter, outcome)
 	}
-	return &meter{m: m, channel: channel, emitter: emitter, latency: m.latency.WithLabelValues(channel, emitter)}
+	return &meter{
+		m: m, channel: channel, emitter: emitter,
+		latency: m.latency.WithLabelValues(channel, emitter), seconds: m.seconds.WithLabelValues(channel, emitter),
+		successes: m.attempts.WithLabelValues(channel, emitter, "delivered"),
+	}
 }
 
 func (m *meter) delivered(deliveries []Delivery, at time.Time) {
@@ -122,8 +128,12 @@ func (m *meter) delivered(deliveries []Delivery, at time.Time) {
 }
 
 func (m *meter) attempt(outcome string, took time.Duration) {
-	m.m.attempts.WithLabelValues(m.channel, m.emitter, outcome).Inc()
-	m.m.seconds.WithLabelValues(m.channel, m.emitter).Observe(took.Seconds())
+	attempts := m.successes
+	if outcome != "delivered" {
+		attempts = m.m.attempts.WithLabelValues(m.channel, m.emitter, outcome)
+	}
+	attempts.Inc()
+	m.seconds.Observe(took.Seconds())
 }
 
 func (m *meter) resolved(kind delivery.Kind, deliveries int) {

@@ -99,6 +99,17 @@ func TestPlainRunStopsAtEachByteInEachPlace(t *testing.T) {
 	}
 }
 
+func TestQuoteEscapesEveryCharacterAtEveryPosition(t *testing.T) {
+	for c := range rune(0x100) {
+		for at := range 17 {
+			text := strings.Repeat("a", at) + string(c) + "é and a tail"
+			var back string
+			require.NoError(t, json.Unmarshal(appendQuoted(nil, text), &back), "%q", text)
+			require.Equal(t, text, back)
+		}
+	}
+}
+
 func TestUnquoteAndQuoteAgreeWithTheStandardLibrary(t *testing.T) {
 	for _, text := range []string{"", "plain", "a\"b\\c/d", "\b\f\n\r\t\x00\x1f", "é 😀 \u2028 \ufffd", "\u007f"} {
 		quoted := appendQuoted(nil, text)

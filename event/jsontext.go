@@ -70,7 +70,7 @@ func appendQuoted[T string | []byte](dst []byte, text T) []byte {
 	const hex = "0123456789abcdef"
 	dst = append(dst, '"')
 	from := 0
-	for i := 0; i < len(text); i++ {
+	for i := unescapedWords(text); i < len(text); i++ {
 		c := text[i]
 		if c >= 0x20 && c != '"' && c != '\\' {
 			continue
@@ -92,6 +92,21 @@ func appendQuoted[T string | []byte](dst []byte, text T) []byte {
 	}
 	dst = append(dst, text[from:]...)
 	return append(dst, '"')
+}
+
+// unescapedWords returns the length of a prefix of text that needs no escapes. It tests eight bytes at a time, as
+// plainRun does, because most attributes need none.
+func unescapedWords[T string | []byte](text T) (n int) {
+	const ones, highs = 0x0101010101010101, 0x8080808080808080
+	for ; n+8 <= len(text); n += 8 {
+		b := text[n : n+8]
+		w := uint64(b[0]) | uint64(b[1])<<8 | uint64(b[2])<<16 | uint64(b[3])<<24 |
+			uint64(b[4])<<32 | uint64(b[5])<<40 | uint64(b[6])<<48 | uint64(b[7])<<56
+		if quote, slash := w^(ones*'"'), w^(ones*'\\'); ((w-ones*0x20)|(quote-ones)|(slash-ones))&^w&highs != 0 {
+			break
+		}
+	}
+	return n
 }
 
 // appendOneLine appends the valid JSON text b. If b has line breaks, it drops the white space between tokens.
