@@ -12,9 +12,9 @@ import (
 const (
 	acceptsPerSecond = 4000
 	acceptBurst      = 8 // covers the millisecond by which a sleep may be late
-	// backlog is the number of connections that may wait in the kernel. At the rate above they wait a quarter of
-	// a second, well within the deadline of a handshake. The system's default may be 64 times as large.
-	backlog = 1024
+	// backlog is the number of connections that may wait in the kernel. Members need only a few. The system's
+	// default is thousands, and a member behind so many strangers could miss the deadline of its handshake.
+	backlog = 128
 )
 
 // limitBacklog replaces the backlog of a listening socket. Package net has no option for it.
