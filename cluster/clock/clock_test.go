@@ -52,6 +52,7 @@ func TestF01AStepOfAllWallClocksMovesNoWindow(t *testing.T) {
 		c.Steer([]int64{wall, wall, wall}, 3)
 		real += time.Second
 	}
+	c.Lead(Decide([]Reading{c.Reading()}, 0)) // the next leader
 	passed := at(t, c) + 2*time.Hour
 	require.InDelta(t, time.Hour.Seconds(), passed.Seconds(), 0.005*3600, "an hour takes an hour")
 	require.Greater(t, passed, time.Hour, "and people's clocks are caught up with")

@@ -29,6 +29,7 @@ import (
 type stranger struct {
 	cluster []byte
 	name    string
+	from    string // the node id that it claims
 }
 
 var versions = []byte{1, 2}
@@ -41,10 +42,9 @@ const (
 )
 
 func (s stranger) header(version, kind byte, to string) []byte {
-	const from = "n9"
 	b := append([]byte("PSTK"), version, kind, 0, 0)
-	b = append(append(b, s.cluster...), byte(len(from)), byte(len(to)))
-	names := []byte(from + to)
+	b = append(append(b, s.cluster...), byte(len(s.from)), byte(len(to)))
+	names := []byte(s.from + to)
 	sum := crc32.Checksum(append(bytes.Clone(b), names...), crc32.MakeTable(crc32.Castagnoli))
 	b = append(endian.LittleEndian.AppendUint32(b, sum), names...)
 	if version > 1 {
@@ -95,7 +95,7 @@ func knownToAll(t *testing.T) (*group, stranger) {
 	c := clusterOf(t, g.nodes[0])
 	id, err := hex.DecodeString(c.ClusterID)
 	require.NoError(t, err)
-	return g, stranger{cluster: id, name: c.Cluster}
+	return g, stranger{cluster: id, name: c.Cluster, from: "n9"}
 }
 
 // unharmed requires that every process runs, that the leader is the one of then, and that events are taken through each node.
@@ -180,6 +180,7 @@ func (s stranger) impersonate(p, victim *proc, version byte) {
 		Raft        string `json:"raft"`
 	}
 	hello := func(self info) (told []info) {
+		s.from = self.ID // a node drops a hello whose header names another sender
 		body, _ := json.Marshal(map[string]any{"self": self, "cluster_name": s.name, "cluster_id": hex.EncodeToString(s.cluster), "boot": strings.Repeat("11", 16)})
 		answer := s.say(p.gossip, version, saysHello, "", sized(body))
 		var h struct{ Peers []info }
