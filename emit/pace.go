@@ -56,7 +56,7 @@ const (
 	paceRefusals = 8    // fewer refusals do not lower the rate
 	paceShare    = 0.15 // nor does a smaller share of the answers
 	paceMost     = 0.75 // this share lowers the rate even twice in a row
-	paceMargin   = 0.98 // of the accepted rate
+	paceMargin   = 0.99 // of the accepted rate
 	paceStep     = 1.3  // large enough to exceed paceShare at once, because a slow approach costs more refusals
 	paceUsed     = 0.7  // of the rate; an emitter that sends less has run out of requests
 	paceFloor    = 1.0  // requests per second
