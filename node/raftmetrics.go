@@ -71,7 +71,7 @@ var processBridge = sync.OnceValues(func() (*bridge, error) {
 	return b, err
 })
 
-// lookup finds a metric by the parts of its key. It does not allocate, because Raft reports some thirty samples for
+// lookup finds a metric by the parts of its key. It does not allocate, because Raft reports many samples for
 // each entry.
 func lookup[M any](byKey map[string]M, key []string) (M, bool) {
 	joined := make([]byte, 0, 64)

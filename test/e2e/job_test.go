@@ -182,7 +182,7 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 	require.EqualValues(t, n, waitDelivered(t, c, "orders", time.Minute).Emitters[0].Delivered)
 }
 
-// startWithRateLimit starts a node with the webhook emitter orders/w. After limited is set, its next request gets a 429.
+// startWithRateLimit starts a node with the webhook emitter orders/w. While limited is set, every request gets a 429.
 func startWithRateLimit(t *testing.T) (g *group, limited *atomic.Bool) {
 	g, limited = startGroup(t, options{nodes: 1, single: true}), new(atomic.Bool)
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
