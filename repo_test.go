@@ -294,9 +294,9 @@ func defined(t *testing.T, document, pattern string) map[string]bool {
 var (
 	section    = regexp.MustCompile(`\bDESIGN (\d+(?:\.\d+)?(?:, \d+\.\d+)*|\w+)`)
 	ruleNumber = regexp.MustCompile(`\b(?:I\d{1,2}|P\d)\b`)
-	caseNumber = regexp.MustCompile(`\b(?:[BFRS]\d\d|[KL]\d{1,2})\b`)
+	caseNumber = regexp.MustCompile(`\b(?:[BFHRS]\d\d|[KL]\d{1,2})\b`)
 	// caseTest is a test named after its case, or after several.
-	caseTest = regexp.MustCompile(`^Test((?:[BFRS]\d\d|[KL]\d{1,2})+)[A-Z]`)
+	caseTest = regexp.MustCompile(`^Test((?:[BFHRS]\d\d|[KL]\d{1,2})+)[A-Z]`)
 )
 
 func TestCitedSectionsAndNumbersCanBeLookedUp(t *testing.T) {

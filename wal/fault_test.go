@@ -98,23 +98,25 @@ func TestFailedOperationIsFatalAndNeverAcked(t *testing.T) {
 	for name, call := range calls {
 		for _, cause := range []error{syscall.EIO, syscall.ENOSPC, syscall.EDQUOT, &errfs.Short{Bytes: 700, Err: syscall.ENOSPC}} {
 			fired := 0
-			for n := 1; ; n++ {
-				if !failNth(t, name, call, n, cause) {
-					break
+			for more := true; more; {
+				synctest.Test(t, func(t *testing.T) { more = failNth(t, name, call, fired+1, cause) })
+				if more {
+					fired++
 				}
-				fired++
 			}
 			require.NotZero(t, fired, name)
 		}
 	}
 }
 
-// failNth fails the n-th operation of a call; false when there are not so many.
+// failNth fails the n-th operation of a call, or of the background work that the call starts. It returns false if
+// there are fewer operations. It must run in a synctest bubble.
 func failNth(t *testing.T, name string, call func(*Log) error, n int, cause error) bool {
 	t.Helper()
 	what := fmt.Sprintf("%s, operation %d, %v", name, n, cause)
 	l, mem, fsys, fatals := failing(t)
 	require.NoError(t, l.StoreLogs(entries(1, 3, 1, 500)))
+	synctest.Wait() // H01: the operations that prepare the first spare must not be counted for the call
 	var seen atomic.Int32
 	var fired, removal atomic.Bool
 	fsys.Set(func(op errfs.Op) error {
@@ -130,6 +132,7 @@ func failNth(t *testing.T, name string, call func(*Log) error, n int, cause erro
 		return cause
 	})
 	err := call(l)
+	synctest.Wait()
 	if !fired.Load() {
 		require.NoError(t, err, what)
 		fsys.Set(nil)
@@ -146,8 +149,8 @@ func failNth(t *testing.T, name string, call func(*Log) error, n int, cause erro
 	if err != nil {
 		require.ErrorIs(t, err, ErrFailed, what)
 	}
-	// It may be the keeper's or the preparer's, behind the ack or beside the call.
-	require.Eventually(t, func() bool { return fatals.Load() == 1 }, time.Second, time.Millisecond, what)
+	// Without an error, the failed operation was the keeper's or the preparer's.
+	require.EqualValues(t, 1, fatals.Load(), what)
 	requireFailed(t, l, fsys)
 	// What was acked before is there when the process comes back.
 	l2, err := Open(testDir, testConfig(t, mem.CrashClone(uint64(n), 0.5)))
