@@ -65,7 +65,7 @@ func BenchmarkParseHTTPBatchMode(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/1000, "ns/event")
 }
 
-func BenchmarkBatch(b *testing.B) {
+func BenchmarkRequest(b *testing.B) {
 	for _, n := range []int{1, 100, 1000} {
 		events, err := parse(b, header("Content-Type", "application/x-ndjson", "Idempotency-Key", "k"), webhookLines(n))
 		require.NoError(b, err)
@@ -73,7 +73,7 @@ func BenchmarkBatch(b *testing.B) {
 		b.Run(fmt.Sprintf("encode/events=%d", n), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				if encoded, err = EncodeBatch(encoded[:0], BatchHeader{ChannelIndex: 7}, testKey, events, nil); err != nil {
+				if encoded, err = EncodeRequest(encoded[:0], RequestHeader{ChannelIndex: 7}, testKey, events, nil); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -84,7 +84,7 @@ func BenchmarkBatch(b *testing.B) {
 		b.Run(fmt.Sprintf("structure/events=%d", n), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				if _, err := DecodeBatch(encoded); err != nil {
+				if _, err := DecodeRequest(encoded); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -92,11 +92,11 @@ func BenchmarkBatch(b *testing.B) {
 		b.Run(fmt.Sprintf("events/events=%d", n), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				batch, err := DecodeBatch(encoded)
+				request, err := DecodeRequest(encoded)
 				if err != nil {
 					b.Fatal(err)
 				}
-				if _, err := batch.Events(); err != nil {
+				if _, err := request.Events(); err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -235,8 +235,8 @@ func TestEventLimitHoldsInEachMode(t *testing.T) {
 	}
 	_, err := ParseHTTP(header("Content-Type", "application/x-ndjson"), strings.NewReader("1\n2\n3"), limits, testDefaults, counter())
 	require.Equal(t, int64(2), requireRefused(t, err, TooLarge).Limit)
-	batch := "[" + attributes + "}," + attributes + "}," + attributes + "}]"
-	_, err = ParseHTTP(header("Content-Type", "application/cloudevents-batch+json"), strings.NewReader(batch), limits, testDefaults, counter())
+	request := "[" + attributes + "}," + attributes + "}," + attributes + "}]"
+	_, err = ParseHTTP(header("Content-Type", "application/cloudevents-batch+json"), strings.NewReader(request), limits, testDefaults, counter())
 	require.Equal(t, int64(2), requireRefused(t, err, TooLarge).Limit)
 }
 

@@ -28,11 +28,11 @@ func TestOwnCorpus(t *testing.T) {
 func requireKept(t *testing.T, data []byte, e *Event, about string) {
 	t.Helper()
 	require.Equal(t, string(data), string(e.Data), about)
-	encoded, err := EncodeBatch(nil, BatchHeader{}, HashKey{}, []Event{*e}, nil)
+	encoded, err := EncodeRequest(nil, RequestHeader{}, HashKey{}, []Event{*e}, nil)
 	require.NoError(t, err, about)
-	batch, err := DecodeBatch(encoded)
+	request, err := DecodeRequest(encoded)
 	require.NoError(t, err, about)
-	stored, err := batch.Events()
+	stored, err := request.Events()
 	require.NoError(t, err, about)
 	require.Equal(t, *e, stored[0], about)
 	binary, err := ParseHTTP(e.BinaryHeaders(), bytes.NewReader(e.Data), Limits{}, Defaults{}, nil)
@@ -108,16 +108,16 @@ func TestB05InvalidUTF8IsRefusedWithItsPlace(t *testing.T) {
 	require.Equal(t, "caf\xe1 and more", string(back.Data))
 }
 
-// Case B11, the part that is decided here: the same producer id twice in one batch has the same dedup key, and its content
+// Case B11, the part that is decided here: the same producer id twice in one request has the same dedup key, and its content
 // hash tells a repeat from a conflict.
-func TestB11RepeatsInOneBatchShareTheirKey(t *testing.T) {
+func TestB11RepeatsInOneRequestShareTheirKey(t *testing.T) {
 	make := func(id, data string) Event {
 		return Event{ID: id, Source: "s", Type: "t", Data: []byte(data), DataKind: DataJSON}
 	}
 	events := []Event{make("K1", "1"), make("K2", "2"), make("K1", "1"), make("K3", "3"), make("K2", "other")}
-	encoded, err := EncodeBatch(nil, BatchHeader{ChannelIndex: 9}, HashKey{1}, events, nil)
+	encoded, err := EncodeRequest(nil, RequestHeader{ChannelIndex: 9}, HashKey{1}, events, nil)
 	require.NoError(t, err)
-	b, err := DecodeBatch(encoded)
+	b, err := DecodeRequest(encoded)
 	require.NoError(t, err)
 	key := func(i int) [16]byte { return b.Envelope(i).DedupKey }
 	content := func(i int) uint64 { return b.Envelope(i).ContentHash }

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Clone returns a copy that shares no memory with e. A decoded event keeps its whole batch alive, but its copy does not.
+// Clone returns a copy that shares no memory with e. A decoded event keeps its whole request alive, but its copy does not.
 func (e *Event) Clone() Event {
 	c := *e
 	for _, text := range [...]*string{&c.ID, &c.Source, &c.Type, &c.Subject, &c.Time, &c.DataContentType, &c.DataSchema} {

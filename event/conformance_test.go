@@ -129,10 +129,10 @@ func TestGitHubPayloadsSurviveEachMode(t *testing.T) {
 		require.Equal(t, compact(t, b), compact(t, back.Data), name)
 		all = append(all, events...)
 	}
-	encoded, err := EncodeBatch(nil, BatchHeader{ChannelIndex: 3}, HashKey{}, all, nil)
+	encoded, err := EncodeRequest(nil, RequestHeader{ChannelIndex: 3}, HashKey{}, all, nil)
 	require.NoError(t, err)
 	require.Less(t, len(encoded), 1<<20, "compressed")
-	b, err := DecodeBatch(encoded)
+	b, err := DecodeRequest(encoded)
 	require.NoError(t, err)
 	back, err := b.Events()
 	require.NoError(t, err)

@@ -105,5 +105,5 @@ func (e *Error) of(ordinal int) *Error {
 	return e
 }
 
-// ErrNotBatch is wrapped by every error from DecodeBatch and Batch.Events.
-var ErrNotBatch = errors.New("not a batch")
+// ErrNotRequest is wrapped by every error from DecodeRequest and Request.Events.
+var ErrNotRequest = errors.New("not a batch")

@@ -242,7 +242,7 @@ func (w *wrapper) whole(b []byte, contentType string, lim Limits) ([]Event, *Err
 // lines wraps each non-blank line as an event. The event size limit applies to each line.
 //
 // Each event is stored with its own copy of the source, type and key. These copies have a limit too, because
-// long headers could otherwise turn a body of 20 KB into a batch of 80 MB.
+// long headers could otherwise turn a body of 20 KB into a request of 80 MB.
 func (w *wrapper) lines(b []byte, most int, lim Limits, pause *pauses) ([]Event, *Error) {
 	events := make([]Event, 0, most)
 	copied, maxCopied := len(w.base.Source)+len(w.base.Type)+len(w.base.OrderKey()), max(lim.BodyBytes, DefaultBodyBytes)

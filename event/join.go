@@ -5,19 +5,19 @@ import (
 	"fmt"
 )
 
-// Joiner builds a batch from events of other batches, without decoding or hashing them again. The zero value
+// Joiner builds a request from events of other requests, without decoding or hashing them again. The zero value
 // is ready to use.
 type Joiner struct {
 	envelopes, payload []byte
 
-	// The most recent source batch, its decompressed payload, and the offsets of its events.
-	from   *Batch
+	// The most recent source request, its decompressed payload, and the offsets of its events.
+	from   *Request
 	plain  []byte
 	starts []int
 }
 
-// Add appends event i of a batch.
-func (j *Joiner) Add(b *Batch, i int) error {
+// Add appends event i of a request.
+func (j *Joiner) Add(b *Request, i int) error {
 	if j.from != b {
 		if err := j.open(b); err != nil {
 			return err
@@ -28,12 +28,12 @@ func (j *Joiner) Add(b *Batch, i int) error {
 	return nil
 }
 
-func (j *Joiner) open(b *Batch) error {
+func (j *Joiner) open(b *Request) error {
 	j.from, j.plain, j.starts = nil, b.payload, append(j.starts[:0], 0)
 	if b.compressed {
 		var err error
 		if j.plain, err = decompress(b.payload, b.raw); err != nil {
-			return fmt.Errorf("%w: %w", ErrNotBatch, err)
+			return fmt.Errorf("%w: %w", ErrNotRequest, err)
 		}
 	}
 	at := 0
@@ -42,7 +42,7 @@ func (j *Joiner) open(b *Batch) error {
 		j.starts = append(j.starts, at)
 	}
 	if at != len(j.plain) {
-		return fmt.Errorf("%w: the events have %d bytes, the payload %d", ErrNotBatch, at, len(j.plain))
+		return fmt.Errorf("%w: the events have %d bytes, the payload %d", ErrNotRequest, at, len(j.plain))
 	}
 	j.from = b
 	return nil
@@ -57,7 +57,7 @@ func (j *Joiner) Bytes() int { return len(j.payload) }
 // Reset makes it empty again.
 func (j *Joiner) Reset() { j.envelopes, j.payload = j.envelopes[:0], j.payload[:0] }
 
-// Encode returns the batch. It omits the spec version and source offset, which are already committed.
+// Encode returns the request. It omits the spec version and source offset, which are already committed.
 func (j *Joiner) Encode(channelIndex uint64) []byte {
 	scratch := getBuffer(0)
 	defer putBuffer(scratch)
@@ -66,8 +66,8 @@ func (j *Joiner) Encode(channelIndex uint64) []byte {
 	if compressed {
 		flags |= flagS2
 	}
-	dst := make([]byte, 0, batchHeader+len(j.envelopes)+len(stored))
-	dst = append(dst, batchVersion, flags, 0, 0)
+	dst := make([]byte, 0, requestHeader+len(j.envelopes)+len(stored))
+	dst = append(dst, requestVersion, flags, 0, 0)
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(j.Len()))
 	dst = binary.LittleEndian.AppendUint64(dst, channelIndex)
 	dst = binary.LittleEndian.AppendUint64(dst, 0)

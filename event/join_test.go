@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Joined events are what they were: same envelope, same event, whatever of which batch is taken.
+// Joined events are what they were: same envelope, same event, whatever of which request is taken.
 func TestJoinedEventsAreTheSame(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var j Joiner
@@ -18,9 +18,9 @@ func TestJoinedEventsAreTheSame(t *testing.T) {
 			if rapid.Bool().Draw(t, "large") {
 				all = append(all, Event{ID: "l", Source: "/s", Type: "t", DataKind: DataText, Data: make([]byte, 8192)})
 			}
-			raw, err := EncodeBatch(nil, BatchHeader{ChannelIndex: 7, SpecVersion: 2}, HashKey{1}, all, nil)
+			raw, err := EncodeRequest(nil, RequestHeader{ChannelIndex: 7, SpecVersion: 2}, HashKey{1}, all, nil)
 			require.NoError(t, err)
-			b, err := DecodeBatch(raw)
+			b, err := DecodeRequest(raw)
 			require.NoError(t, err)
 			decoded, err := b.Events()
 			require.NoError(t, err)
@@ -31,9 +31,9 @@ func TestJoinedEventsAreTheSame(t *testing.T) {
 				}
 			}
 		}
-		got, err := DecodeBatch(j.Encode(7))
+		got, err := DecodeRequest(j.Encode(7))
 		require.NoError(t, err)
-		require.Equal(t, BatchHeader{ChannelIndex: 7}, got.Header())
+		require.Equal(t, RequestHeader{ChannelIndex: 7}, got.Header())
 		require.Equal(t, len(events), got.Len())
 		require.Equal(t, j.Bytes(), got.PayloadBytes())
 		decoded, err := got.Events()

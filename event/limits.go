@@ -16,7 +16,7 @@ type Limits struct {
 }
 
 // The defaults and maximums of Limits. The attribute limits are fixed, so that names and values always fit in
-// headers, logs and the batch format.
+// headers, logs and the request format.
 const (
 	DefaultEventBytes = 1 << 20
 	DefaultBodyBytes  = 4 << 20

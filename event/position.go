@@ -10,7 +10,7 @@ import (
 // Position is where an event was first committed: a log index and an ordinal within that entry. It never
 // changes (I6).
 //
-// The ordinal counts the events of all batches in the entry, including rejected ones, so positions depend
+// The ordinal counts the events of all requests in the entry, including rejected ones, so positions depend
 // only on the log. The zero Position is unset, because indexes start at 1.
 type Position struct {
 	Index   uint64

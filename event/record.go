@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// An event in the payload of a batch, version 1:
+// An event in the payload of a request, version 1:
 //
 //	+------+------------------------------------------------------------+-------+----------------+- - - - - -+
 //	| kind | id source type subject time datacontenttype dataschema     | count | extensions     | data       |
@@ -17,7 +17,7 @@ import (
 //
 // kind is DataKind. The length of the whole is in the event's envelope, so data needs none.
 
-// appendEvent appends the event in the batch payload format.
+// appendEvent appends the event in the request payload format.
 func appendEvent(dst []byte, e *Event) []byte {
 	return append(appendAttributes(dst, e, true), e.Data...)
 }

@@ -11,8 +11,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// BenchmarkApply is one batch of 100 events, each with a new producer id, at a channel with one emitter of single events
-// and one of files; the reports of the first come every 10 batches.
+// BenchmarkApply is one request of 100 events, each with a new producer id, at a channel with one emitter of single events
+// and one of files; the reports of the first come every 10 requests.
 func BenchmarkApply(b *testing.B) {
 	r := newHarness(b)
 	c := channelOf("c", fileEmitter("single", 1, 0, 0), fileEmitter("file", 10_000, 8<<20, spec.Duration(second)))
@@ -24,7 +24,7 @@ func BenchmarkApply(b *testing.B) {
 	for i := range ids {
 		ids[i] = fmt.Sprint(i)
 	}
-	body := batchOf(b, info.Index, info.Version, nil, ids...).Body
+	body := requestOf(b, info.Index, info.Version, nil, ids...).Body
 	keys := envelopeOffsets(b, body)
 	n := uint64(0)
 	b.ReportAllocs()
@@ -36,7 +36,7 @@ func BenchmarkApply(b *testing.B) {
 		}
 		r.stamp += 1e6
 		r.index++
-		data := command.AppendEntry(nil, r.stamp, [][]byte{command.EncodeBatch(body)})
+		data := command.AppendEntry(nil, r.stamp, [][]byte{command.EncodeRequest(body)})
 		if _, err := r.m.Apply(r.index, 1, data); err != nil {
 			b.Fatal(err)
 		}
@@ -56,14 +56,14 @@ func mix(n uint64) uint64 {
 	return n ^ n>>31
 }
 
-// envelopeOffsets finds where in the encoded batch the dedup keys stand.
+// envelopeOffsets finds where in the encoded request the dedup keys stand.
 func envelopeOffsets(tb testing.TB, body []byte) (all []int) {
-	batch, err := event.DecodeBatch(body)
+	request, err := event.DecodeRequest(body)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	for i := range batch.Len() {
-		x := batch.Envelope(i)
+	for i := range request.Len() {
+		x := request.Envelope(i)
 		for at := 0; ; at++ {
 			if at+16 > len(body) {
 				tb.Fatal("key not found")

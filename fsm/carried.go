@@ -142,7 +142,7 @@ func (s *state) applyCarry(at *entryState, c command.Carry) command.PlainResult 
 	if ch == nil {
 		return command.PlainResult{Status: command.NoSuchChannel}
 	}
-	b, err := event.DecodeBatch(c.Body)
+	b, err := event.DecodeRequest(c.Body)
 	n := command.CountSpans(c.Spans)
 	last := c.First + n - 1
 	if err != nil || n == 0 || uint64(b.Len()) != n || b.Header().ChannelIndex != ch.index || c.First == 0 || last > ch.seq ||

@@ -20,7 +20,7 @@ func (r *harness) carryOf(channel string, first, last, old uint64, at []event.Po
 	for seq := first; seq <= last; seq++ {
 		x.Spans = append(x.Spans, command.Span{Position: at[seq-1], Count: 1, Stamp: r.stamp})
 	}
-	x.Body = batchOf(r.t, c.Index, c.Version, nil, make([]string, last-first+1)...).Body
+	x.Body = requestOf(r.t, c.Index, c.Version, nil, make([]string, last-first+1)...).Body
 	return x
 }
 

@@ -14,8 +14,8 @@ func Check(b []byte) error {
 	if err != nil {
 		return err
 	}
-	if batch, ok := command.EventBatch(kind, body); ok {
-		return checkBatchFormat(batch)
+	if request, ok := command.RequestBody(kind, body); ok {
+		return checkRequestFormat(request)
 	}
 	switch kind {
 	case command.KindCarry, command.KindFeature:
@@ -27,8 +27,8 @@ func Check(b []byte) error {
 		return nil
 	}
 	switch c := c.(type) {
-	case command.Carry: // a later version would accept a batch that this one rejects, and states would diverge
-		return checkBatchFormat(c.Body)
+	case command.Carry: // a later version would accept a request that this one rejects, and states would diverge
+		return checkRequestFormat(c.Body)
 	case command.Feature:
 		return checkFeature(c)
 	}
@@ -49,8 +49,8 @@ func CheckEntry(data []byte) error {
 	return nil
 }
 
-func checkBatchFormat(body []byte) error {
-	if len(body) > 0 && body[0] != batchFormat {
+func checkRequestFormat(body []byte) error {
+	if len(body) > 0 && body[0] != requestFormat {
 		return fmt.Errorf("event batch version %d: %w", body[0], command.ErrUnknown)
 	}
 	return nil

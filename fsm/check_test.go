@@ -24,7 +24,7 @@ func TestCheckRefusesWhatWouldEndTheMachineAndNothingElse(t *testing.T) {
 			require.Error(rt, CheckEntry(entry))
 			return
 		}
-		if command.Kind(raw[0]) == command.KindCarry { // may hold a batch of a later format, which Apply calls malformed
+		if command.Kind(raw[0]) == command.KindCarry { // may hold a request of a later format, which Apply calls malformed
 			return
 		}
 		require.NoError(rt, Check(raw), "%x is applied", raw)
@@ -33,11 +33,11 @@ func TestCheckRefusesWhatWouldEndTheMachineAndNothingElse(t *testing.T) {
 }
 
 func TestCheckTellsALaterFormatInEveryKindThatHoldsOne(t *testing.T) { // F02
-	carry := command.Carry{ChannelIndex: 1, First: 1, Spans: []command.Span{{Position: event.Position{Index: 1}, Count: 1}}, Body: []byte{batchFormat}}
+	carry := command.Carry{ChannelIndex: 1, First: 1, Spans: []command.Span{{Position: event.Position{Index: 1}, Count: 1}}, Body: []byte{requestFormat}}
 	require.NoError(t, Check(command.Encode(carry)))
-	carry.Body = []byte{batchFormat + 1}
+	carry.Body = []byte{requestFormat + 1}
 	for name, raw := range map[string][]byte{
-		"event batch":         command.EncodeBatch([]byte{batchFormat + 1}),
+		"event batch":         command.EncodeRequest([]byte{requestFormat + 1}),
 		"event batch carried": command.Encode(carry),
 		"feature level":       command.Encode(command.Feature{Level: FeatureLevel + 1}),
 		"version of a kind":   {byte(command.KindTick), 2},
@@ -50,6 +50,6 @@ func TestCheckTellsALaterFormatInEveryKindThatHoldsOne(t *testing.T) { // F02
 
 // The hot path pays for two comparisons.
 func TestCheckOfEventsAllocatesNothing(t *testing.T) {
-	batch := command.EncodeBatch(append([]byte{batchFormat}, make([]byte, 1<<20)...))
-	require.Zero(t, testing.AllocsPerRun(100, func() { _ = Check(batch) }))
+	request := command.EncodeRequest(append([]byte{requestFormat}, make([]byte, 1<<20)...))
+	require.Zero(t, testing.AllocsPerRun(100, func() { _ = Check(request) }))
 }

@@ -235,9 +235,9 @@ func (d *dedup) index() {
 	}
 }
 
-// touch prefetches the first slot of each key in a batch. These reads are independent, so the CPU overlaps
+// touch prefetches the first slot of each key in a request. These reads are independent, so the CPU overlaps
 // their cache misses. find and put would stall on each one in turn.
-func (d *dedup) touch(b *event.Batch) (all uint64) {
+func (d *dedup) touch(b *event.Request) (all uint64) {
 	if d.shards == nil {
 		return 0
 	}
@@ -364,9 +364,9 @@ func (s *state) maxKeys(d *spec.Dedup) uint64 {
 	return uint64(max(d.MaxKeys, 0))
 }
 
-// makeRoom makes room for a batch's keys, or returns false if the batch must be rejected. The rules here
+// makeRoom makes room for a request's keys, or returns false if the request must be rejected. The rules here
 // apply until the first dedup-bound command.
-func (s *state) makeRoom(c *channel, b *event.Batch) bool {
+func (s *state) makeRoom(c *channel, b *event.Request) bool {
 	if s.dedupBound > 0 {
 		return s.admitKeys(c, b)
 	}

@@ -21,7 +21,7 @@ import (
 //     most droppable ids loses its oldest generation. So a flood shortens only its own window.
 //
 // Ids are dropped after an entry is applied, so an id that arrives within the window is always recognised.
-// Decisions depend only on the replicated state. Totals change per batch or generation, and a heap finds the
+// Decisions depend only on the replicated state. Totals change per request or generation, and a heap finds the
 // largest channel, so the cost per event does not depend on the number of channels.
 
 // Range and default of the bound, in bytes. At the maximum, one channel uses a quarter of chunkNumbers.
@@ -149,8 +149,8 @@ func (s *state) refusingLimit(c *channel) uint64 {
 	return (all - min(others, all)) / 8 * 7
 }
 
-// admitKeys reports whether a batch's ids fit. It is false only for new ids with on_full: refuse.
-func (s *state) admitKeys(c *channel, b *event.Batch) bool {
+// admitKeys reports whether a request's ids fit. It is false only for new ids with on_full: refuse.
+func (s *state) admitKeys(c *channel, b *event.Request) bool {
 	s.expireDedup(c)
 	if !refusesFull(&c.spec) || s.keysFit(c, uint64(b.Len())) {
 		return true
@@ -171,8 +171,8 @@ func (s *state) keysFit(c *channel, n uint64) bool {
 	return c.held.bytes+more <= s.refusingLimit(c)
 }
 
-// fresh counts the batch's events with an unknown producer id.
-func (d *dedup) fresh(b *event.Batch) (n uint64) {
+// fresh counts the request's events with an unknown producer id.
+func (d *dedup) fresh(b *event.Request) (n uint64) {
 	for i := range b.Len() {
 		x := b.Envelope(i)
 		if x.Flags&event.FlagServerID != 0 {

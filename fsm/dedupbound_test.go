@@ -46,7 +46,7 @@ func (r *harness) bound(bytes uint64) command.PlainResult {
 	return res
 }
 
-// flood sends so many events with ids that were never sent, in batches.
+// flood sends so many events with ids that were never sent, in requests.
 func (r *harness) flood(channel string, from, n int) (refused int) {
 	for at := from; at < from+n; at += 500 {
 		ids := make([]string, min(500, from+n-at))
@@ -244,7 +244,7 @@ func TestWithoutMaxKeysAChannelKeepsItsIDs(t *testing.T) {
 	}
 	c.Dedup.MaxKeys = 0
 	full := r.m.mu.names["c"]
-	r.m.mu.crowded = append(r.m.mu.crowded, full) // a batch of the same entry went beyond it
+	r.m.mu.crowded = append(r.m.mu.crowded, full) // a request of the same entry went beyond it
 	r.put(c)
 	info, _ := r.m.Channel("c")
 	require.EqualValues(t, 10, info.DedupKeys)
@@ -277,7 +277,7 @@ func TestTheBoundHoldsAndNothingIsTakenTwiceWithinTheShownWindow(t *testing.T) {
 			r.put(anyChannel(chance, names[i]))
 		}
 		if chance.IntN(2) == 0 {
-			r.anyBatches(chance, names, model, 6) // before there is a bound
+			r.anyRequests(chance, names, model, 6) // before there is a bound
 		}
 		other := installSnapshot(t, r.m)
 		behind := int(r.index)
@@ -291,7 +291,7 @@ func TestTheBoundHoldsAndNothingIsTakenTwiceWithinTheShownWindow(t *testing.T) {
 			default:
 				r.bound(MinDedupBound + uint64(chance.IntN(2*MinDedupBound)))
 			}
-			r.anyBatches(chance, names, model, 6)
+			r.anyRequests(chance, names, model, 6)
 		}
 		for ; behind < len(r.log); behind++ {
 			_, err := other.Apply(uint64(behind+1), 1, r.log[behind])
@@ -315,8 +315,8 @@ func anyChannel(chance *rand.Rand, name string) spec.Channel {
 	return c
 }
 
-// anyBatches applies entries with batches of new and of repeated ids, and checks each answer and each state.
-func (r *harness) anyBatches(chance *rand.Rand, names []string, model boundModel, entries int) {
+// anyRequests applies entries with requests of new and of repeated ids, and checks each answer and each state.
+func (r *harness) anyRequests(chance *rand.Rand, names []string, model boundModel, entries int) {
 	for range entries {
 		r.stamp += chance.Int64N(3 * second)
 		for _, c := range r.m.Channels() {
@@ -337,7 +337,7 @@ func (r *harness) anyBatches(chance *rand.Rand, names []string, model boundModel
 				ids[i] = fmt.Sprint(chance.IntN(60_000))
 			}
 			sent, to = append(sent, ids), append(to, name)
-			commands = append(commands, batchOf(r.t, c.Index, c.Version, nil, ids...))
+			commands = append(commands, requestOf(r.t, c.Index, c.Version, nil, ids...))
 		}
 		for i, raw := range r.apply(commands...) {
 			r.checkTaken(model, to[i], sent[i], raw)
@@ -349,7 +349,7 @@ func (r *harness) anyBatches(chance *rand.Rand, names []string, model boundModel
 }
 
 func (r *harness) checkTaken(model boundModel, channel string, ids []string, raw []byte) {
-	res, err := command.DecodeBatchResult(raw)
+	res, err := command.DecodeRequestResult(raw)
 	require.NoError(r.t, err)
 	c, _ := r.m.Channel(channel)
 	if res.Status != command.OK {

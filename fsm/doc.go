@@ -6,7 +6,7 @@
 //
 //   - A stamp is the cluster time in a log entry, in Unix nanoseconds. It is the only clock here.
 //   - A sequence number counts the accepted events of a channel, starting at 1.
-//   - A batch is the events of one ingest request. A compaction is a range of events delivered together.
+//   - A request holds the events that a producer or a source sent together. A compaction is a range of events delivered together.
 //   - The floor is the lowest log index that deliveries need. The horizon is the lowest readable index.
 //
 // # Guarantees

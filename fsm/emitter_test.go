@@ -51,7 +51,7 @@ func TestRunsAreCutByEventsBytesAndLinger(t *testing.T) { // I6
 
 // batchEventBytes is the encoded length of an event with an id of one letter.
 func batchEventBytes(t *testing.T) uint32 {
-	b, err := event.DecodeBatch(batchOf(t, 1, 1, nil, "a").Body)
+	b, err := event.DecodeRequest(requestOf(t, 1, 1, nil, "a").Body)
 	require.NoError(t, err)
 	return b.Envelope(0).Length
 }

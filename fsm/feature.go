@@ -39,7 +39,7 @@ var features = []feature{
 	{level: 4, name: "a replay job", kind: command.KindJobControl},
 	{level: 4, name: "a replay job", kind: command.KindJobProgress},
 	{level: 4, name: "sources", key: "sources"},
-	{level: 4, name: "a batch of a source", kind: command.KindSourceBatch},
+	{level: 4, name: "a batch of a source", kind: command.KindSourceRequest},
 	{level: 4, name: "the cleanup of a source", kind: command.KindSourceForget},
 	{level: 4, name: "filtering", kind: command.KindVerdicts},
 	{level: 4, name: "types at an emitter", key: "emitters.types"},

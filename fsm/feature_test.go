@@ -56,8 +56,8 @@ func TestNewValueFromAnOlderLeaderIsAppliedAsOlderNodesDo(t *testing.T) {
 }
 
 func TestCheckEnabledOfEventsAllocatesNothing(t *testing.T) {
-	m, batch := newHarness(t).m, command.EncodeBatch([]byte{batchFormat})
-	require.Zero(t, testing.AllocsPerRun(100, func() { _ = m.CheckEnabled(batch) }))
+	m, request := newHarness(t).m, command.EncodeRequest([]byte{requestFormat})
+	require.Zero(t, testing.AllocsPerRun(100, func() { _ = m.CheckEnabled(request) }))
 }
 
 func TestEveryNewCommandIsAFeature(t *testing.T) {
@@ -102,7 +102,7 @@ func ungatedKeys(t *testing.T, typ reflect.Type, prefix string) (keys []string) 
 
 func TestStateFormatChangesOnlyWithAFeature(t *testing.T) {
 	const rule = "older members must be able to read this node's snapshots: write the new format only at its feature level"
-	require.Equal(t, []int{1, 1, 1}, []int{headVersion, snapshotVersion, batchFormat}, rule)
+	require.Equal(t, []int{1, 1, 1}, []int{headVersion, snapshotVersion, requestFormat}, rule)
 	require.EqualValues(t, tableRouting+1, tableEnd, rule)
 }
 

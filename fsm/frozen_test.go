@@ -40,7 +40,7 @@ func TestWithoutABoundTheRulesAreThoseOfTheReleaseBefore(t *testing.T) {
 	require.Equal(t, "2d3804adfb8e7df20e014cd969ab6303", hash)
 	var full, short uint64
 	for i := range r.index {
-		if e, ok := r.m.Rejects(i + 1); ok && e.Batch(0) {
+		if e, ok := r.m.Rejects(i + 1); ok && e.Request(0) {
 			full++
 		}
 	}

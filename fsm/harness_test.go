@@ -105,21 +105,21 @@ func (r *harness) putWith(p command.ChannelPut) command.ChannelResult {
 	return res
 }
 
-// send applies one batch of events with the given ids; id "" is made by the server.
-func (r *harness) send(channel string, ids ...string) command.BatchResult {
+// send applies one request of events with the given ids; id "" is made by the server.
+func (r *harness) send(channel string, ids ...string) command.RequestResult {
 	return r.sendWith(channel, nil, ids...)
 }
 
-func (r *harness) sendWith(channel string, offset *event.Offset, ids ...string) command.BatchResult {
+func (r *harness) sendWith(channel string, offset *event.Offset, ids ...string) command.RequestResult {
 	c, ok := r.m.Channel(channel)
 	require.True(r.t, ok)
-	res, err := command.DecodeBatchResult(r.apply(batchOf(r.t, c.Index, c.Version, offset, ids...))[0])
+	res, err := command.DecodeRequestResult(r.apply(requestOf(r.t, c.Index, c.Version, offset, ids...))[0])
 	require.NoError(r.t, err)
 	return res
 }
 
-// batchOf makes a batch. "id" is an event by that id; "id=content" one with that content.
-func batchOf(t require.TestingT, channel, version uint64, offset *event.Offset, ids ...string) command.Batch {
+// requestOf makes a request. "id" is an event by that id; "id=content" one with that content.
+func requestOf(t require.TestingT, channel, version uint64, offset *event.Offset, ids ...string) command.Request {
 	events := make([]event.Event, 0, len(ids))
 	for i, id := range ids {
 		id, content, _ := bytes.Cut([]byte(id), []byte("="))
@@ -129,10 +129,10 @@ func batchOf(t require.TestingT, channel, version uint64, offset *event.Offset, 
 		}
 		events = append(events, e)
 	}
-	body, err := event.EncodeBatch(nil, event.BatchHeader{ChannelIndex: channel, SpecVersion: version, Offset: offset},
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: channel, SpecVersion: version, Offset: offset},
 		event.HashKey{1}, events, make([]bool, len(events)))
 	require.NoError(t, err)
-	return command.Batch{Body: body}
+	return command.Request{Body: body}
 }
 
 // channelOf is a valid spec with the given emitters.

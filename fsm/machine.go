@@ -121,7 +121,7 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 	}
 	s.ring(index)
 	s.advance(entry.Stamp)
-	at := entryState{index: index, batches: 0}
+	at := entryState{index: index, requests: 0}
 	results, out := make([][]byte, len(entry.Commands)), []byte(nil)
 	for i, c := range entry.Commands {
 		from := len(out)
@@ -176,8 +176,8 @@ func (s *state) applyCommand(out []byte, at *entryState, b []byte) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	if kind == command.KindBatch { // the hot path: no command object
-		res, err := s.applyBatch(at, body, nil)
+	if kind == command.KindRequest { // the hot path: no command object
+		res, err := s.applyRequest(at, body, nil)
 		if err != nil {
 			return nil, err
 		}
@@ -194,7 +194,7 @@ func (s *state) applyCommand(out []byte, at *entryState, b []byte) ([]byte, erro
 		return s.putChannel(at.index, c).Append(out), nil
 	case command.ChannelDelete:
 		return s.deleteChannel(c).Append(out), nil
-	case command.SourceBatch:
+	case command.SourceRequest:
 		res, err := sourceRules{s}.commit(at, c)
 		return res.Append(out), err
 	case command.SourceForget:
@@ -253,8 +253,8 @@ func (s *state) appendMalformed(out []byte, kind command.Kind, err error) []byte
 	switch kind {
 	case command.KindChannelPut, command.KindChannelDelete:
 		return command.ChannelResult{Status: command.Malformed, Message: err.Error()}.Append(out)
-	case command.KindSourceBatch:
-		return command.BatchResult{Status: command.Malformed}.Append(out)
+	case command.KindSourceRequest:
+		return command.RequestResult{Status: command.Malformed}.Append(out)
 	case command.KindOutcomes:
 		return command.OutcomesResult{Status: command.Malformed}.Append(out)
 	case command.KindReplayClaim, command.KindReplayRelease, command.KindDiscard:

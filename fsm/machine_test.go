@@ -21,7 +21,7 @@ func TestUnknownCommandsEndTheMachine(t *testing.T) { // DESIGN 4.16
 	for name, raw := range map[string][]byte{
 		"kind":         {99, 1},
 		"version":      {byte(command.KindTick), 9},
-		"batch format": {byte(command.KindBatch), 1, 200, 0},
+		"batch format": {byte(command.KindRequest), 1, 200, 0},
 		"feature":      command.Encode(command.Feature{Level: FeatureLevel + 1}),
 	} {
 		r := newHarness(t)

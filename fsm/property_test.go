@@ -178,7 +178,7 @@ func (d *driver) command() command.Command {
 	}
 	switch {
 	case kind < 6:
-		return d.batch(channels[d.n(0, len(channels)-1, "channel")])
+		return d.request(channels[d.n(0, len(channels)-1, "channel")])
 	case kind < 12:
 		return d.outcomes()
 	case kind == 12:
@@ -265,7 +265,7 @@ func (d *driver) carry() command.Command {
 			c.Spans = append(c.Spans, command.Span{Position: p, Count: 1})
 		}
 	}
-	c.Body = batchOf(d.T, x.ChannelIndex, 0, nil, make([]string, last-first+1)...).Body
+	c.Body = requestOf(d.T, x.ChannelIndex, 0, nil, make([]string, last-first+1)...).Body
 	return c
 }
 
@@ -304,7 +304,7 @@ func (d *driver) spec() spec.Channel {
 	return c
 }
 
-func (d *driver) batch(c ChannelInfo) command.Command {
+func (d *driver) request(c ChannelInfo) command.Command {
 	var ids []string
 	for range d.n(0, 12, "events") {
 		if d.n(0, 4, "server id") == 0 {
@@ -319,13 +319,13 @@ func (d *driver) batch(c ChannelInfo) command.Command {
 			Position: uint64(d.n(0, 9, "position")), Record: uint64(d.n(0, 9, "record")), Closed: d.n(0, 5, "closed") == 0,
 		}}
 	}
-	b := batchOf(d.T, c.Index, c.Version+uint64(d.n(0, 9, "stale")/9), offset, ids...)
-	return testBatch{Batch: b, channel: c.Index, ids: ids, offset: offset}
+	b := requestOf(d.T, c.Index, c.Version+uint64(d.n(0, 9, "stale")/9), offset, ids...)
+	return testRequest{Request: b, channel: c.Index, ids: ids, offset: offset}
 }
 
-// testBatch remembers what is in a batch.
-type testBatch struct {
-	command.Batch
+// testRequest remembers what is in a request.
+type testRequest struct {
+	command.Request
 	channel uint64
 	ids     []string
 	offset  *event.Offset
@@ -363,8 +363,8 @@ func (d *driver) outcomes() command.Command {
 // learn tells the model about one command and its result.
 func (d *driver) learn(c command.Command, result []byte, ordinal *uint32) {
 	switch c := c.(type) {
-	case testBatch:
-		d.learnBatch(c, result, ordinal)
+	case testRequest:
+		d.learnRequest(c, result, ordinal)
 	case command.ChannelPut:
 		res, err := command.DecodeChannelResult(result)
 		require.NoError(d, err)
@@ -416,8 +416,8 @@ func (d *driver) learnChannel(index uint64, p command.ChannelPut) {
 	}
 }
 
-func (d *driver) learnBatch(b testBatch, result []byte, ordinal *uint32) {
-	res, err := command.DecodeBatchResult(result)
+func (d *driver) learnRequest(b testRequest, result []byte, ordinal *uint32) {
+	res, err := command.DecodeRequestResult(result)
 	require.NoError(d, err)
 	require.Equal(d, *ordinal, res.FirstOrdinal)
 	require.EqualValues(d, len(b.ids), res.Count)

@@ -250,16 +250,16 @@ func TestResolvedLettersAreRememberedWithinABound(t *testing.T) {
 	c.Dedup.Window = 0
 	r.put(c)
 	e := r.own(r.emitter("c", 0))
-	const batch = 8192
+	const request = 8192
 	first := uint64(0)
-	for n := range maxClosed/batch + 1 {
-		index := r.send("c", make([]string, batch)...).Index
+	for n := range maxClosed/request + 1 {
+		index := r.send("c", make([]string, request)...).Index
 		if n == 0 {
 			first = index
 		}
-		from := uint64(n*batch) + 1
-		r.report(e, command.Outcome{First: from, Last: from + batch - 1, Kind: delivery.Dead, Positions: positions(index, 0, batch)})
-		r.report(e, command.Outcome{First: from, Last: from + batch - 1, Kind: delivery.Replayed})
+		from := uint64(n*request) + 1
+		r.report(e, command.Outcome{First: from, Last: from + request - 1, Kind: delivery.Dead, Positions: positions(index, 0, request)})
+		r.report(e, command.Outcome{First: from, Last: from + request - 1, Kind: delivery.Replayed})
 	}
 	require.Equal(t, maxClosed, r.m.mu.closedLetters.size())
 	require.Len(t, r.m.mu.closedLetters.byID, maxClosed)

@@ -20,8 +20,8 @@ type routed struct {
 	info EmitterInfo
 }
 
-func newRouted(t require.TestingT, batch int, filter string) *routed {
-	r := &routed{harness: newHarness(t), spec: fileEmitter("e", batch, 0, spec.Duration(second))}
+func newRouted(t require.TestingT, request int, filter string) *routed {
+	r := &routed{harness: newHarness(t), spec: fileEmitter("e", request, 0, spec.Duration(second))}
 	r.apply(command.Feature{Level: 4})
 	require.Equal(t, command.OK, r.setFilter(filter).Status)
 	r.info = r.own(r.emitter("c", 0))
@@ -33,7 +33,7 @@ func (r *routed) setFilter(text string) command.ChannelResult {
 	return r.put(channelOf("c", r.spec))
 }
 
-func (r *routed) accept(n int) command.BatchResult { return r.send("c", make([]string, n)...) }
+func (r *routed) accept(n int) command.RequestResult { return r.send("c", make([]string, n)...) }
 
 func (r *routed) decide(first, last uint64, selected ...uint64) command.Status {
 	res, err := command.DecodePlainResult(r.apply(command.Verdicts{Node: "n1", Items: []command.VerdictRange{

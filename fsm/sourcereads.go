@@ -45,7 +45,7 @@ func (m *Machine) Source(index uint64) (SourceInfo, bool) {
 	return x.info(), true
 }
 
-// ResumePoint returns a source's progress and its offsets as of the same batch. It reports false for a removed source.
+// ResumePoint returns a source's progress and its offsets as of the same request. It reports false for a removed source.
 func (m *Machine) ResumePoint(index uint64) (SourceProgress, []command.PartitionOffset, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -80,7 +80,7 @@ func (all sources) appendRow(dst []byte, id rowID) ([]byte, bool) {
 		return dst, false
 	}
 	if p := &x.progress; id.table == tableCheckpoints {
-		dst = wire.AppendBytes(wire.AppendInt(wire.AppendUint(dst, p.LastBatch), p.LastStamp), p.Checkpoint)
+		dst = wire.AppendBytes(wire.AppendInt(wire.AppendUint(dst, p.LastRequest), p.LastStamp), p.Checkpoint)
 		return wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, p.Accepted), p.Duplicates), p.Poisoned), true
 	}
 	dst = wire.AppendUint(wire.AppendString(dst, x.channel), x.channelIndex)
@@ -105,7 +105,7 @@ func (all *sources) readRow(id rowID, r *wire.Reader) error {
 		return errors.New("the source is missing")
 	}
 	x.progress = SourceProgress{
-		LastBatch: r.Uint(), LastStamp: r.Int(), Checkpoint: bytes.Clone(r.Bytes()),
+		LastRequest: r.Uint(), LastStamp: r.Int(), Checkpoint: bytes.Clone(r.Bytes()),
 		Accepted: r.Uint(), Duplicates: r.Uint(), Poisoned: r.Uint(),
 	}
 	return nil

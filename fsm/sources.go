@@ -30,11 +30,11 @@ type source struct {
 	progress     SourceProgress
 }
 
-// SourceProgress is the result of all committed batches of a source.
+// SourceProgress is the result of all committed requests of a source.
 type SourceProgress struct {
-	LastBatch  uint64 // the value for command.SourceBatch.After
-	LastStamp  int64  // of that batch, or 0
-	Checkpoint []byte // shared; nobody may modify it
+	LastRequest uint64 // the value for command.SourceRequest.After
+	LastStamp   int64  // of that request, or 0
+	Checkpoint  []byte // shared; nobody may modify it
 
 	Accepted, Duplicates, Poisoned uint64
 }
@@ -119,7 +119,7 @@ func (s sourceRules) put(index uint64, c *channel) {
 // begin gives a new source its first progress.
 func (s sourceRules) begin(x *source, c *channel) {
 	x.channelIndex, x.active, x.removedAt = c.index, true, 0
-	x.progress = SourceProgress{LastBatch: x.revision} // no batch of a removed namesake follows this one
+	x.progress = SourceProgress{LastRequest: x.revision} // no request of a removed namesake follows this one
 	for partition, text := range x.spec.StartOffsets {
 		if o, err := event.ParseSourceOffset(text); err == nil { // the proposer has validated it
 			s.mergeOffset(c, &event.Offset{Source: x.spec.Name, Partition: partition, SourceOffset: o})
@@ -171,10 +171,10 @@ func (s sourceRules) markSource(x *source) {
 	s.mark(rowKey(tableCheckpoints, x.index))
 }
 
-// commit applies the events, the checkpoint and the offsets of a batch, or none of them.
-func (s sourceRules) commit(at *entryState, b command.SourceBatch) (command.BatchResult, error) {
+// commit applies the events, the checkpoint and the offsets of a request, or none of them.
+func (s sourceRules) commit(at *entryState, b command.SourceRequest) (command.RequestResult, error) {
 	x := s.sources.at(b.Source)
-	res, err := s.applyBatch(at, b.Body, func(c *channel) command.Status { return fence(x, c, &b) })
+	res, err := s.applyRequest(at, b.Body, func(c *channel) command.Status { return fence(x, c, &b) })
 	if err != nil || res.Status != command.OK {
 		return res, err
 	}
@@ -182,7 +182,7 @@ func (s sourceRules) commit(at *entryState, b command.SourceBatch) (command.Batc
 		s.mergeOffset(s.channels[x.channelIndex], &event.Offset{Source: x.spec.Name, Partition: o.Partition, SourceOffset: o.SourceOffset})
 	}
 	p := &x.progress
-	p.LastBatch, p.LastStamp = b.ID, s.stamp
+	p.LastRequest, p.LastStamp = b.ID, s.stamp
 	if len(b.Checkpoint) > 0 {
 		p.Checkpoint = bytes.Clone(b.Checkpoint)
 	}
@@ -194,15 +194,15 @@ func (s sourceRules) commit(at *entryState, b command.SourceBatch) (command.Batc
 }
 
 // fence returns OK if source x, which may be nil, may commit b to channel c.
-func fence(x *source, c *channel, b *command.SourceBatch) command.Status {
+func fence(x *source, c *channel, b *command.SourceRequest) command.Status {
 	switch {
 	case x == nil || !x.active || x.channelIndex != c.index:
 		return command.NoSuchEmitter
 	case x.epoch != b.Epoch:
 		return command.StaleEpoch
-	case x.progress.LastBatch == b.ID:
+	case x.progress.LastRequest == b.ID:
 		return command.AlreadyClosed
-	case x.progress.LastBatch != b.After:
+	case x.progress.LastRequest != b.After:
 		return command.VersionMismatch
 	}
 	partitions := len(c.offsets)

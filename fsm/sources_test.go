@@ -36,13 +36,13 @@ func (r *harness) moveSource(node string) {
 	r.apply(command.Assign{Items: []command.Assignment{{EmitterRef: r.source().Ref, Node: node, IfEpoch: r.source().Epoch}}})
 }
 
-// nextBatch has one event that dedup cannot catch. n is its id, checkpoint and offset.
-func (r *harness) nextBatch(n byte) command.SourceBatch {
+// nextRequest has one event that dedup cannot catch. n is its id, checkpoint and offset.
+func (r *harness) nextRequest(n byte) command.SourceRequest {
 	x := r.source()
 	c, _ := r.m.Channel("c")
-	return command.SourceBatch{
-		Source: x.Index, Epoch: x.Epoch, After: x.LastBatch, ID: uint64(n), Checkpoint: []byte{n},
-		Offsets: offsetAt(uint64(n)), Body: batchOf(r.t, c.Index, c.Version, nil, "").Body,
+	return command.SourceRequest{
+		Source: x.Index, Epoch: x.Epoch, After: x.LastRequest, ID: uint64(n), Checkpoint: []byte{n},
+		Offsets: offsetAt(uint64(n)), Body: requestOf(r.t, c.Index, c.Version, nil, "").Body,
 	}
 }
 
@@ -50,25 +50,25 @@ func offsetAt(position uint64) []command.PartitionOffset {
 	return []command.PartitionOffset{{Partition: "p", SourceOffset: event.SourceOffset{Position: position}}}
 }
 
-func (r *harness) commitSource(b command.SourceBatch) command.Status {
-	res, err := command.DecodeBatchResult(r.apply(b)[0])
+func (r *harness) commitSource(b command.SourceRequest) command.Status {
+	res, err := command.DecodeRequestResult(r.apply(b)[0])
 	require.NoError(r.t, err)
 	return res.Status
 }
 
-func TestRefusedSourceBatchMovesNeitherEventsNorCheckpointNorOffsets(t *testing.T) {
-	for want, spoil := range map[command.Status]func(*harness, *command.SourceBatch){
-		command.StaleEpoch:      func(r *harness, _ *command.SourceBatch) { r.moveSource("n2") },
-		command.AlreadyClosed:   func(_ *harness, b *command.SourceBatch) { b.ID = b.After },
-		command.VersionMismatch: func(_ *harness, b *command.SourceBatch) { b.After-- },
-		command.NoSuchEmitter:   func(_ *harness, b *command.SourceBatch) { b.Source++ },
-		command.StaleSpec:       func(r *harness, _ *command.SourceBatch) { r.put(withSource(map[string]string{"p": "99:0"})) },
-		command.Malformed:       func(_ *harness, b *command.SourceBatch) { b.Checkpoint = make([]byte, command.MaxCheckpointBytes+1) },
+func TestRefusedSourceRequestMovesNeitherEventsNorCheckpointNorOffsets(t *testing.T) {
+	for want, spoil := range map[command.Status]func(*harness, *command.SourceRequest){
+		command.StaleEpoch:      func(r *harness, _ *command.SourceRequest) { r.moveSource("n2") },
+		command.AlreadyClosed:   func(_ *harness, b *command.SourceRequest) { b.ID = b.After },
+		command.VersionMismatch: func(_ *harness, b *command.SourceRequest) { b.After-- },
+		command.NoSuchEmitter:   func(_ *harness, b *command.SourceRequest) { b.Source++ },
+		command.StaleSpec:       func(r *harness, _ *command.SourceRequest) { r.put(withSource(map[string]string{"p": "99:0"})) },
+		command.Malformed:       func(_ *harness, b *command.SourceRequest) { b.Checkpoint = make([]byte, command.MaxCheckpointBytes+1) },
 	} {
 		t.Run(want.String(), func(t *testing.T) {
 			r := newSourceHarness(t)
-			require.Equal(t, command.OK, r.commitSource(r.nextBatch(10)))
-			b := r.nextBatch(20)
+			require.Equal(t, command.OK, r.commitSource(r.nextRequest(10)))
+			b := r.nextRequest(20)
 			spoil(r, &b)
 			require.Equal(t, want, r.commitSource(b))
 			progress, offsets, _ := r.m.ResumePoint(r.source().Index)
@@ -105,8 +105,8 @@ func TestRemovedSourceOutlivesItsChannelUntilItIsForgotten(t *testing.T) {
 
 func TestNewSourceCancelsTheCleanupOfItsNamesakeAndInheritsNoProgress(t *testing.T) {
 	r := newSourceHarness(t)
-	r.commitSource(r.nextBatch(10))
-	late := r.nextBatch(20)
+	r.commitSource(r.nextRequest(10))
+	late := r.nextRequest(20)
 	r.put(channelOf("c"))
 	removed := r.source()
 	r.put(withSource(nil))

@@ -35,7 +35,7 @@ import (
 //	                                              epoch n, compaction [16], count n, { index difference n, ordinal n, replays n,
 //	                                              closed b }
 //	11  offsets      channel, source and partition, each s in the key    24 bytes, event.SourceOffset
-//	12  rejects      index                        count n, { batch n }, bitmap s
+//	12  rejects      index                        count n, { request n }, bitmap s
 //	13  dedup        channel, chunk               base index n, base seq n, count n, { key [16], id hash [8], content hash
 //	                                              [8], index n, ordinal n, seq n }
 //	14  generations  channel                      first chunk n, closed b, shortened z, count n, { from z, to z, chunks n, keys n }
@@ -59,7 +59,7 @@ import (
 //	                                              total, expired: n, count n, { type s }
 //	27  sources      source                       channel name s, channel n, active b, removed at z, revision n, spec s,
 //	                                              owner s, next owner s, epoch n, paused b
-//	28  checkpoints  source                       last batch n, stamp z, checkpoint s, accepted n, duplicates n, poisoned n
+//	28  checkpoints  source                       last request n, stamp z, checkpoint s, accepted n, duplicates n, poisoned n
 //	29  routing      channel, emitter             decided n, selected n, filtered n, drain to n, count n, { last n, draining b,
 //	                                              filter s, count n, { type s } }, count n, { too costly seq n }
 const (

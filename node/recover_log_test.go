@@ -70,7 +70,7 @@ func pendingOf(t *testing.T, b *testbed.Bed, log logread.Log, e fsm.EmitterInfo)
 	for _, run := range b.Machine.Compactions(e.EmitterRef, 0, 1000) {
 		s, first, last := sent{}, event.Position{}, event.Position{}
 		err := r.Numbered(t.Context(), e.ChannelIndex, run.First, applied, nil, func(n logread.Numbered) bool {
-			ev, err := n.Batch.Event(n.I)
+			ev, err := n.Request.Event(n.I)
 			require.NoError(t, err)
 			if last = n.Position(); n.Seq == run.First {
 				first = last

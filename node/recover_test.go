@@ -90,7 +90,7 @@ func damageEvents(t *testing.T, cfg config.Config) (lost uint64) {
 		if err != nil || record.Index > 0 {
 			return nil // of Raft's own
 		}
-		if kind, _, _ := command.Split(entry.Commands[0]); kind == command.KindBatch {
+		if kind, _, _ := command.Split(entry.Commands[0]); kind == command.KindRequest {
 			record = r
 		}
 		return nil

@@ -61,7 +61,7 @@ func runToTheEnd(t *testing.T, cfg config.Config) (code int, err error) {
 // F02: such a node ended with code 1 at each start, so that its supervisor started it for ever, and no recovery helped.
 func TestAnEntryThatNoVersionKnowsHasAWayOut(t *testing.T) {
 	for name, raw := range map[string][]byte{
-		"kind": {99, 1, 2, 3}, "version": {byte(command.KindTick), 2}, "event batch": command.EncodeBatch([]byte{2, 0}),
+		"kind": {99, 1, 2, 3}, "version": {byte(command.KindTick), 2}, "event batch": command.EncodeRequest([]byte{2, 0}),
 		"feature level": command.Encode(command.Feature{Level: 1000}), "malformed frame": {99},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -113,8 +113,8 @@ func (d *dumpedEntry) decode(data []byte) {
 			return
 		}
 		dc := dumpedCommand{Kind: kind.String(), Bytes: len(body)}
-		if body, ok := command.EventBatch(kind, body); ok {
-			if b, err := event.DecodeBatch(body); err != nil {
+		if body, ok := command.RequestBody(kind, body); ok {
+			if b, err := event.DecodeRequest(body); err != nil {
 				d.Error = err.Error()
 			} else {
 				dc.Events = b.Len()

@@ -19,7 +19,7 @@ import (
 	"penstock/internal/systems"
 )
 
-// grower applies batches of events with producer ids that were never seen, whose dedup keys are spread as the keyed hash spreads
+// grower applies requests of events with producer ids that were never seen, whose dedup keys are spread as the keyed hash spreads
 // them, to a channel whose emitter delivers nothing and that remembers so many ids, and then drops the oldest.
 type grower struct {
 	t       testing.TB
@@ -32,9 +32,9 @@ type grower struct {
 	entries []byte
 }
 
-// growthBatch is small enough for the hash of the state, which is taken after each 4096 entries, to cover every id also of the small state. Of
-// batches of 100 it covers a quarter there, the rest being dropped by then, and all of the large one: a fifth more time, by that alone.
-const growthBatch = 20
+// growthRequest is small enough for the hash of the state, which is taken after each 4096 entries, to cover every id also of the small state. Of
+// requests of 100 it covers a quarter there, the rest being dropped by then, and all of the large one: a fifth more time, by that alone.
+const growthRequest = 20
 
 func newGrower(t testing.TB, m *fsm.Machine, ids uint64) *grower {
 	g := &grower{t: t, m: m, stamp: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).UnixNano()}
@@ -48,13 +48,13 @@ func newGrower(t testing.TB, m *fsm.Machine, ids uint64) *grower {
 	g.apply(command.Encode(command.ChannelPut{Spec: c.Canonical()}))
 	info, ok := m.Channel("c")
 	require.True(t, ok)
-	events := make([]event.Event, growthBatch)
+	events := make([]event.Event, growthRequest)
 	for i := range events {
 		events[i] = event.Event{ID: fmt.Sprint(i), Source: "/s", Type: "t", DataKind: event.DataJSON, Data: []byte(`{"n":1}`)}
 	}
-	body, err := event.EncodeBatch(nil, event.BatchHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{1}, events, nil)
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{1}, events, nil)
 	require.NoError(t, err)
-	b, err := event.DecodeBatch(body)
+	b, err := event.DecodeRequest(body)
 	require.NoError(t, err)
 	for i := range b.Len() {
 		x := b.Envelope(i)
@@ -65,7 +65,7 @@ func newGrower(t testing.TB, m *fsm.Machine, ids uint64) *grower {
 			}
 		}
 	}
-	g.body = command.EncodeBatch(body)
+	g.body = command.EncodeRequest(body)
 	for i := range g.keys {
 		g.keys[i] += len(g.body) - len(body)
 	}

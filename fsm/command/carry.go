@@ -7,7 +7,7 @@ import (
 
 // Append appends
 //
-//	| channel n | first n | old n | count n | { index - index before n, ordinal n, count n, stamp - stamp before z } ... | batch s |
+//	| channel n | first n | old n | count n | { index - index before n, ordinal n, count n, stamp - stamp before z } ... | request s |
 func (c Carry) Append(dst []byte) []byte {
 	dst = wire.AppendUint(wire.AppendUint(head(dst, KindCarry), c.ChannelIndex), c.First)
 	return wire.AppendBytes(AppendSpans(wire.AppendUint(dst, c.Old), c.Spans), c.Body)

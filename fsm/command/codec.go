@@ -21,7 +21,7 @@ import (
 //	tick            | |
 //	assign          | count n | { channel n | emitter n | node s | if_epoch n } ... |
 //	outcomes        | channel n | emitter n | epoch n | node s | count n | outcome ... |        see outcome.go
-//	carry           | channel n | first n | old n | spans | event batch s |     see carry.go
+//	carry           | channel n | first n | old n | spans | request s |     see carry.go
 //	audit-intent    | id [16] | actor s | action s | reason s | request id s | count n | { target s } ... |
 //	audit-outcome   | id [16] | result s | detail s |
 //	feature         | level n |
@@ -40,22 +40,22 @@ func head(dst []byte, k Kind) []byte { return append(dst, byte(k), version) }
 
 var decoders = [...]func(r *wire.Reader) Command{
 	KindClusterInit: decodeClusterInit,
-	KindBatch:       func(r *wire.Reader) Command { return Batch{Body: r.Rest()} },
+	KindRequest:     func(r *wire.Reader) Command { return Request{Body: r.Rest()} },
 	KindChannelPut: func(r *wire.Reader) Command {
 		return ChannelPut{IfVersion: r.Uint(), Discard: r.Bool(), Spec: r.Bytes()}
 	},
 	KindChannelDelete: func(r *wire.Reader) Command {
 		return ChannelDelete{Name: r.String(maxName), Discard: r.Bool()}
 	},
-	KindTick:         func(*wire.Reader) Command { return Tick{} },
-	KindAssign:       func(r *wire.Reader) Command { return Assign{Items: readAssignments(r)} },
-	KindOutcomes:     decodeOutcomes,
-	KindSourceBatch:  decodeSourceBatch,
-	KindSourceForget: func(r *wire.Reader) Command { return SourceForget{Source: r.Uint(), Revision: r.Uint()} },
-	KindCarry:        decodeCarry,
-	KindAuditIntent:  decodeAuditIntent,
-	KindAuditOutcome: decodeAuditOutcome,
-	KindFeature:      func(r *wire.Reader) Command { return Feature{Level: r.Uint()} },
+	KindTick:          func(*wire.Reader) Command { return Tick{} },
+	KindAssign:        func(r *wire.Reader) Command { return Assign{Items: readAssignments(r)} },
+	KindOutcomes:      decodeOutcomes,
+	KindSourceRequest: decodeSourceRequest,
+	KindSourceForget:  func(r *wire.Reader) Command { return SourceForget{Source: r.Uint(), Revision: r.Uint()} },
+	KindCarry:         decodeCarry,
+	KindAuditIntent:   decodeAuditIntent,
+	KindAuditOutcome:  decodeAuditOutcome,
+	KindFeature:       func(r *wire.Reader) Command { return Feature{Level: r.Uint()} },
 	KindEmitterPause: func(r *wire.Reader) Command {
 		return EmitterPause{EmitterRef: readEmitterRef(r), Paused: r.Bool()}
 	},
@@ -87,7 +87,7 @@ func decodeClusterInit(r *wire.Reader) Command {
 }
 
 // Append implements Command.
-func (c Batch) Append(dst []byte) []byte { return append(head(dst, KindBatch), c.Body...) }
+func (c Request) Append(dst []byte) []byte { return append(head(dst, KindRequest), c.Body...) }
 
 // Append implements Command.
 func (c ChannelPut) Append(dst []byte) []byte {

@@ -22,8 +22,8 @@ type ClusterInit struct {
 	Name      string
 }
 
-// Batch is the events of one ingest request; Body is the event batch of docs/format/batch.md.
-type Batch struct{ Body []byte }
+// Request is the events of one ingest request. Body has the format of docs/format/batch.md.
+type Request struct{ Body []byte }
 
 // ChannelPut creates or changes a channel. Spec is the canonical JSON of a spec that the proposing node
 // validated.
@@ -72,7 +72,7 @@ type Carry struct {
 	First        uint64 // sequence number
 	Old          uint64 // entry of their previous carry, or 0; a mismatch voids the command
 	Spans        []Span // their original positions
-	Body         []byte // an event batch of just these events
+	Body         []byte // a request of just these events
 }
 
 // Span is the positions of Count events with consecutive ordinals in one entry.
@@ -123,7 +123,7 @@ type EmitterPause struct {
 
 // Kind implements Command.
 func (ClusterInit) Kind() Kind   { return KindClusterInit }
-func (Batch) Kind() Kind         { return KindBatch }
+func (Request) Kind() Kind       { return KindRequest }
 func (ChannelPut) Kind() Kind    { return KindChannelPut }
 func (ChannelDelete) Kind() Kind { return KindChannelDelete }
 func (Tick) Kind() Kind          { return KindTick }
@@ -144,8 +144,10 @@ const version = 1
 // Encode returns the bytes of one command.
 func Encode(c Command) []byte { return c.Append(nil) }
 
-// EncodeBatch wraps an encoded event batch in a command.
-func EncodeBatch(body []byte) []byte { return Batch{Body: body}.Append(make([]byte, 0, len(body)+2)) }
+// EncodeRequest wraps the output of event.EncodeRequest in a command.
+func EncodeRequest(body []byte) []byte {
+	return Request{Body: body}.Append(make([]byte, 0, len(body)+2))
+}
 
 // Split returns a command's kind and its body, which aliases b. It returns ErrUnknown for an unknown kind or
 // version.

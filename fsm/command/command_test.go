@@ -23,7 +23,7 @@ func samples() map[string]Command {
 	p := func(i uint64, o uint32) event.Position { return event.Position{Index: i, Ordinal: o} }
 	return map[string]Command{
 		"cluster-init":   ClusterInit{ClusterID: id, Key: key, Name: "prod"},
-		"batch":          Batch{Body: []byte("\x01the body is an event batch, opaque here")},
+		"batch":          Request{Body: []byte("\x01the body is an event batch, opaque here")},
 		"channel-put":    ChannelPut{Spec: []byte(`{"name":"orders"}`), IfVersion: 300, Discard: true},
 		"channel-delete": ChannelDelete{Name: "orders", Discard: true},
 		"tick":           Tick{},
@@ -47,7 +47,7 @@ func samples() map[string]Command {
 			{First: 5, Last: 5, Kind: delivery.ReplayFailed, Attempts: 1},
 			{First: 6, Last: 6, Kind: delivery.Discarded, Reason: "não é preciso"},
 		}},
-		"source-batch": SourceBatch{Source: 7, Epoch: 4, After: 1, ID: 1 << 63, Checkpoint: []byte("lsn"), Body: []byte("\x01an event batch"),
+		"source-batch": SourceRequest{Source: 7, Epoch: 4, After: 1, ID: 1 << 63, Checkpoint: []byte("lsn"), Body: []byte("\x01an event batch"),
 			Offsets: []PartitionOffset{{"orders/0", event.SourceOffset{Position: 300, Record: 2, Closed: true}}}},
 		"source-forget": SourceForget{Source: 7, Revision: 3},
 		"carry": Carry{ChannelIndex: 7, First: 40, Old: 9,
@@ -107,13 +107,13 @@ func TestGoldenEntryDecodesForEver(t *testing.T) {
 }
 
 func TestGoldenResultsDecodeForEver(t *testing.T) {
-	batch := BatchResult{
+	request := RequestResult{
 		Status: OK, Index: 1000, FirstOrdinal: 5, Count: 3, Accepted: 1, Duplicates: 2, Poisoned: 1,
 		Dups: []Dup{{Ordinal: 6, Of: event.Position{Index: 9, Ordinal: 1}}, {Ordinal: 7, Of: event.Position{Index: 1000, Ordinal: 5}, Conflict: true}},
 	}
-	gotBatch, err := DecodeBatchResult(golden(t, "result-batch", batch.Append(nil)))
+	gotRequest, err := DecodeRequestResult(golden(t, "result-batch", request.Append(nil)))
 	require.NoError(t, err)
-	require.Equal(t, batch, gotBatch)
+	require.Equal(t, request, gotRequest)
 	channel := ChannelResult{Status: HasDeliveries, Index: 7, Version: 3, Changed: true, Message: "emitter x"}
 	gotChannel, err := DecodeChannelResult(golden(t, "result-channel", channel.Append(nil)))
 	require.NoError(t, err)
@@ -133,7 +133,7 @@ func TestGoldenResultsDecodeForEver(t *testing.T) {
 }
 
 func TestUnknownKindsAndVersionsAreUnknownNotMalformed(t *testing.T) {
-	for _, b := range [][]byte{{0, 1}, {byte(lastKind) + 1, 1}, {255, 1}, {byte(KindTick), 0}, {byte(KindTick), 2}, {byte(KindBatch), 2, 1}} {
+	for _, b := range [][]byte{{0, 1}, {byte(lastKind) + 1, 1}, {255, 1}, {byte(KindTick), 0}, {byte(KindTick), 2}, {byte(KindRequest), 2, 1}} {
 		_, err := Decode(b)
 		require.ErrorIs(t, err, ErrUnknown)
 		require.NotErrorIs(t, err, ErrMalformed)
@@ -151,7 +151,7 @@ func TestUnknownKindsAndVersionsAreUnknownNotMalformed(t *testing.T) {
 func TestEveryCutAndEveryLongerFormIsMalformed(t *testing.T) {
 	for name, c := range samples() {
 		b := Encode(c)
-		if c.Kind() == KindBatch || c.Kind() == KindSourceBatch {
+		if c.Kind() == KindRequest || c.Kind() == KindSourceRequest {
 			continue // its body is opaque
 		}
 		for n := range b {
@@ -201,10 +201,10 @@ func FuzzDecodeEntry(f *testing.F) {
 }
 
 func FuzzDecodeResults(f *testing.F) {
-	f.Add(BatchResult{Status: OK, Dups: []Dup{{Ordinal: 1}}}.Append(nil))
+	f.Add(RequestResult{Status: OK, Dups: []Dup{{Ordinal: 1}}}.Append(nil))
 	f.Add(ChannelResult{Status: OK, Message: "m"}.Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if r, err := DecodeBatchResult(b); err == nil {
+		if r, err := DecodeRequestResult(b); err == nil {
 			require.Equal(t, b, r.Append(nil))
 		}
 		if r, err := DecodeChannelResult(b); err == nil {
@@ -219,13 +219,13 @@ func FuzzDecodeResults(f *testing.F) {
 	})
 }
 
-// Readers of the log must number the batches of an entry as the state machine does.
-func TestEventBatchFindsEventsExactlyWhereDecodeDoes(t *testing.T) {
-	c := samples()["source-batch"].(SourceBatch)
+// Readers of the log must number the requests of an entry as the state machine does.
+func TestRequestBodyFindsEventsExactlyWhereDecodeDoes(t *testing.T) {
+	c := samples()["source-batch"].(SourceRequest)
 	b := Encode(c)
 	for n := 2; n <= len(b); n++ {
 		_, err := Decode(b[:n])
-		_, ok := EventBatch(KindSourceBatch, b[2:n])
+		_, ok := RequestBody(KindSourceRequest, b[2:n])
 		require.Equal(t, n >= len(b)-len(c.Body), ok, "cut at %d", n)
 		require.Equal(t, err == nil, ok, "cut at %d", n)
 	}

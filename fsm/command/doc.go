@@ -34,7 +34,7 @@ type Kind uint8
 // The command kinds. The numbers never change. 0 is invalid, so zeroed bytes never decode as a command.
 const (
 	KindClusterInit   Kind = 1
-	KindBatch         Kind = 2
+	KindRequest       Kind = 2
 	KindChannelPut    Kind = 3
 	KindChannelDelete Kind = 4
 	KindTick          Kind = 5
@@ -54,7 +54,7 @@ const (
 	KindJobStart      Kind = 19
 	KindJobControl    Kind = 20
 	KindJobProgress   Kind = 21
-	KindSourceBatch   Kind = 22
+	KindSourceRequest Kind = 22
 	KindSourceForget  Kind = 23
 	KindVerdicts      Kind = 24
 
@@ -62,13 +62,13 @@ const (
 )
 
 var kindNames = [...]string{
-	KindClusterInit: "cluster-init", KindBatch: "batch", KindChannelPut: "channel-put", KindChannelDelete: "channel-delete",
+	KindClusterInit: "cluster-init", KindRequest: "batch", KindChannelPut: "channel-put", KindChannelDelete: "channel-delete",
 	KindTick: "tick", KindAssign: "assign", KindOutcomes: "outcomes", KindCarry: "carry", KindAuditIntent: "audit-intent",
 	KindAuditOutcome: "audit-outcome", KindFeature: "feature", KindEmitterPause: "emitter-pause",
 	KindReplayClaim: "replay-claim", KindReplayRelease: "replay-release", KindDiscard: "discard", KindYield: "yield",
 	KindHandover: "handover", KindDedupBound: "dedup-bound",
 	KindJobStart: "job-start", KindJobControl: "job-control", KindJobProgress: "job-progress",
-	KindSourceBatch: "source-batch", KindSourceForget: "source-forget", KindVerdicts: "verdicts",
+	KindSourceRequest: "source-batch", KindSourceForget: "source-forget", KindVerdicts: "verdicts",
 }
 
 // String returns the name used in docs/format/command.md.

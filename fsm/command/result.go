@@ -14,7 +14,7 @@ type Status uint8
 // The statuses.
 const (
 	OK                 Status = 1
-	StaleSpec          Status = 2  // the batch was validated against another spec version; validate again and retry
+	StaleSpec          Status = 2  // the request was validated against another spec version; validate again and retry
 	NoSuchChannel      Status = 3  // also if the channel was deleted and recreated
 	DedupFull          Status = 4  // no room for more ids, and on_full is refuse
 	Malformed          Status = 5  // the command is invalid
@@ -26,7 +26,7 @@ const (
 	AlreadyInitialized Status = 11 // the cluster has another id already
 	TooMany            Status = 12 // a limit on channels, emitters, partitions, open intents or carried spans
 	NoSuchIntent       Status = 13 // the required audit intent is missing or closed (I9)
-	AlreadyClosed      Status = 14 // the intent has another outcome, or the source's batch is already committed
+	AlreadyClosed      Status = 14 // the intent has another outcome, or the source's request is already committed
 	NotNeeded          Status = 15 // the events of a carry are no longer needed, or have moved
 )
 
@@ -47,18 +47,18 @@ func (s Status) String() string {
 
 // A result starts with its kind and a version. Results are sent between nodes but never stored.
 const (
-	resultBatch    = 0xB1
+	resultRequest  = 0xB1
 	resultChannel  = 0xB2
 	resultOutcomes = 0xB3
 	resultPlain    = 0xB4
 )
 
-// BatchResult answers Batch.
-type BatchResult struct {
+// RequestResult answers Request.
+type RequestResult struct {
 	Status       Status
 	Index        uint64 // of the entry
-	FirstOrdinal uint32 // of the batch's first event in the entry
-	Count        uint32 // events of the batch; Count = Accepted + Duplicates when OK
+	FirstOrdinal uint32 // of the request's first event in the entry
+	Count        uint32 // events of the request; Count = Accepted + Duplicates when OK
 	Accepted     uint32
 	Duplicates   uint32
 	Poisoned     uint32 // accepted events that are poison for every emitter
@@ -97,8 +97,8 @@ type PlainResult struct {
 //	+------+---+--------+-------+---------------+-------+----------+----------+-------+----------------------------+
 //	  1      1   1        n       n               n       n          n          n       { ordinal - first ordinal  n,
 //	                                                                                     of n n, conflict b } ...
-func (r BatchResult) Append(dst []byte) []byte {
-	dst = wire.AppendUint(append(dst, resultBatch, version, byte(r.Status)), r.Index)
+func (r RequestResult) Append(dst []byte) []byte {
+	dst = wire.AppendUint(append(dst, resultRequest, version, byte(r.Status)), r.Index)
 	dst = wire.AppendUint(dst, uint64(r.FirstOrdinal))
 	dst = wire.AppendUint(dst, uint64(r.Count))
 	dst = wire.AppendUint(dst, uint64(r.Accepted))
@@ -111,13 +111,13 @@ func (r BatchResult) Append(dst []byte) []byte {
 	return dst
 }
 
-// DecodeBatchResult reads the answer to a Batch.
-func DecodeBatchResult(b []byte) (BatchResult, error) {
-	r, status, err := openResult(b, resultBatch)
+// DecodeRequestResult reads the answer to a Request.
+func DecodeRequestResult(b []byte) (RequestResult, error) {
+	r, status, err := openResult(b, resultRequest)
 	if err != nil {
-		return BatchResult{}, err
+		return RequestResult{}, err
 	}
-	res := BatchResult{
+	res := RequestResult{
 		Status: status, Index: r.Uint(), FirstOrdinal: r.Uint32(), Count: r.Uint32(), Accepted: r.Uint32(), Poisoned: r.Uint32(),
 	}
 	n := r.Count(4)

@@ -8,19 +8,19 @@ import (
 // MaxCheckpointBytes bounds the checkpoint of a source.
 const MaxCheckpointBytes = 64 << 10
 
-// SourceBatch commits the events that a source has read, together with its checkpoint and offsets. It is valid
-// only in the source's current epoch. BatchResult answers it.
+// SourceRequest commits the events that a source has read, together with its checkpoint and offsets. It is valid
+// only in the source's current epoch. RequestResult answers it.
 //
-// The batches of a source form a chain: each names the ID of its predecessor. So a batch takes effect at most
-// once, and only on top of the checkpoint that its plugin continued from. A repeat of the last batch gets
+// The requests of a source form a chain: each names the ID of its predecessor. So a request takes effect at most
+// once, and only on top of the checkpoint that its plugin continued from. A repeat of the last request gets
 // AlreadyClosed, and any other break of the chain gets VersionMismatch.
-type SourceBatch struct {
+type SourceRequest struct {
 	Source     uint64 // creation index
 	Epoch      uint64
 	After, ID  uint64 // ID is random
 	Checkpoint []byte // empty keeps the committed one
 	Offsets    []PartitionOffset
-	Body       []byte // an event batch, which may be empty; it is the end of the encoded command
+	Body       []byte // a request, which may be empty; it is the end of the encoded command
 }
 
 // PartitionOffset is the offset of one partition of a source.
@@ -36,15 +36,15 @@ type SourceForget struct {
 }
 
 // Kind implements Command.
-func (SourceBatch) Kind() Kind  { return KindSourceBatch }
-func (SourceForget) Kind() Kind { return KindSourceForget }
+func (SourceRequest) Kind() Kind { return KindSourceRequest }
+func (SourceForget) Kind() Kind  { return KindSourceForget }
 
 // Append implements Command.
 //
-//	| source n | epoch n | after w | id w | checkpoint s | count n | offset ... | an event batch, up to the end |
+//	| source n | epoch n | after w | id w | checkpoint s | count n | offset ... | a request, up to the end |
 //	offset: | partition s | position n | record n | closed b |
-func (c SourceBatch) Append(dst []byte) []byte {
-	dst = wire.AppendUint(wire.AppendUint(head(dst, KindSourceBatch), c.Source), c.Epoch)
+func (c SourceRequest) Append(dst []byte) []byte {
+	dst = wire.AppendUint(wire.AppendUint(head(dst, KindSourceRequest), c.Source), c.Epoch)
 	dst = wire.AppendBytes(wire.AppendWord(wire.AppendWord(dst, c.After), c.ID), c.Checkpoint)
 	dst = wire.AppendUint(dst, uint64(len(c.Offsets)))
 	for _, o := range c.Offsets {
@@ -54,8 +54,8 @@ func (c SourceBatch) Append(dst []byte) []byte {
 	return append(dst, c.Body...)
 }
 
-func decodeSourceBatch(r *wire.Reader) Command {
-	c := SourceBatch{Source: r.Uint(), Epoch: r.Uint(), After: r.Word(), ID: r.Word(), Checkpoint: r.Bytes()}
+func decodeSourceRequest(r *wire.Reader) Command {
+	c := SourceRequest{Source: r.Uint(), Epoch: r.Uint(), After: r.Word(), ID: r.Word(), Checkpoint: r.Bytes()}
 	if len(c.Checkpoint) > MaxCheckpointBytes {
 		r.Fail("checkpoint of %d bytes", len(c.Checkpoint))
 	}
@@ -73,13 +73,13 @@ func (c SourceForget) Append(dst []byte) []byte {
 	return wire.AppendUint(wire.AppendUint(head(dst, KindSourceForget), c.Source), c.Revision)
 }
 
-// EventBatch takes the results of Split, and returns the batch of new events in the command. It reports true for
-// exactly the commands that the state machine numbers as batches.
-func EventBatch(kind Kind, body []byte) ([]byte, bool) {
-	if kind != KindSourceBatch {
-		return body, kind == KindBatch
+// RequestBody takes the results of Split, and returns the encoded events of a command that adds new ones. It reports true for
+// exactly the commands that the state machine numbers as requests.
+func RequestBody(kind Kind, body []byte) ([]byte, bool) {
+	if kind != KindSourceRequest {
+		return body, kind == KindRequest
 	}
 	r := wire.NewReader(body)
-	c := decodeSourceBatch(&r).(SourceBatch)
+	c := decodeSourceRequest(&r).(SourceRequest)
 	return c.Body, r.Done() == nil
 }

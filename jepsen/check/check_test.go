@@ -46,7 +46,7 @@ func good() Input {
 		if i == 4 {
 			in.Attempts[len(in.Attempts)-1].Status = 400
 		}
-		entries = append(entries, oracle.Entry{Index: uint64(i + 3), Commands: []oracle.Command{{Batch: &oracle.Batch{ChannelIndex: 2, SpecVersion: 1, Events: []oracle.Event{{Source: "/jepsen/w1", ID: id}}}}}})
+		entries = append(entries, oracle.Entry{Index: uint64(i + 3), Commands: []oracle.Command{{Request: &oracle.Request{ChannelIndex: 2, SpecVersion: 1, Events: []oracle.Event{{Source: "/jepsen/w1", ID: id}}}}}})
 	}
 	in.Final.DeadLetters["orders"] = []client.DeadLetter{{ID: "dl", Channel: "orders", Emitter: "strict", Position: "7.0"}}
 	in.Final.DeadRecords = []DeadRecord{{Node: "n1", ID: "dl", Event: "/jepsen/w1 w1-4", Emitter: "strict"}}
@@ -75,7 +75,7 @@ func (in *Input) addOffsets(entries *[]oracle.Entry) {
 		in.add("s1", history.Op{F: history.WriteOffset, Channel: "offsets", Source: "s1", Partition: "p0", IDs: []string{id}, Offset: &history.Offset{Position: i}}, history.OK, history.Op{Acks: []history.Ack{{ID: id, Position: position}}})
 		in.add("r1", history.Op{F: history.ReadOffset, Channel: "offsets", Source: "s1", Partition: "p0"}, history.OK, history.Op{Offset: &history.Offset{Position: i}})
 		seen = append(seen, history.Seen{Source: "/jepsen/s1", ID: id, Position: position})
-		*entries = append(*entries, oracle.Entry{Index: i + 13, Commands: []oracle.Command{{Batch: &oracle.Batch{ChannelIndex: 4, SpecVersion: 1, Events: []oracle.Event{{Source: "/jepsen/s1", ID: id}}, Offset: &oracle.Offset{Source: "s1", Partition: "p0", Position: i}}}}})
+		*entries = append(*entries, oracle.Entry{Index: i + 13, Commands: []oracle.Command{{Request: &oracle.Request{ChannelIndex: 4, SpecVersion: 1, Events: []oracle.Event{{Source: "/jepsen/s1", ID: id}}, Offset: &oracle.Offset{Source: "s1", Partition: "p0", Position: i}}}}})
 	}
 	for _, node := range []string{"n1", "n2"} {
 		in.add("g"+node, history.Op{F: history.FinalTail, Node: node, Channel: "offsets"}, history.OK, history.Op{Seen: seen})

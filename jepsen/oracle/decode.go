@@ -62,9 +62,9 @@ func decodeCommand(b []byte) ([]Command, error) {
 		return []Command{put}, err
 	case command.ChannelDelete:
 		return []Command{{Delete: c.Name}}, nil
-	case command.Batch:
-		batch, err := decodeBatch(c.Body)
-		return []Command{batch}, err
+	case command.Request:
+		request, err := decodeRequest(c.Body)
+		return []Command{request}, err
 	case command.Yield:
 		return []Command{{Yield: c.Index}}, nil
 	case command.Assign:
@@ -97,8 +97,8 @@ func decodePut(c command.ChannelPut) (Command, error) {
 	return Command{Put: p}, nil
 }
 
-func decodeBatch(body []byte) (Command, error) {
-	raw, err := event.DecodeBatch(body)
+func decodeRequest(body []byte) (Command, error) {
+	raw, err := event.DecodeRequest(body)
 	if err != nil {
 		return Command{}, err
 	}
@@ -107,7 +107,7 @@ func decodeBatch(body []byte) (Command, error) {
 		return Command{}, err
 	}
 	header := raw.Header()
-	b := &Batch{ChannelIndex: header.ChannelIndex, SpecVersion: header.SpecVersion}
+	b := &Request{ChannelIndex: header.ChannelIndex, SpecVersion: header.SpecVersion}
 	for i := range events {
 		server := raw.Envelope(i).Flags&event.FlagServerID != 0
 		b.Events = append(b.Events, Event{Source: events[i].Source, ID: events[i].ID, ServerID: server})
@@ -115,5 +115,5 @@ func decodeBatch(body []byte) (Command, error) {
 	if o := header.Offset; o != nil {
 		b.Offset = &Offset{Source: o.Source, Partition: o.Partition, Position: o.Position, Record: o.Record, Closed: o.Closed}
 	}
-	return Command{Batch: b}, nil
+	return Command{Request: b}, nil
 }

@@ -2,7 +2,7 @@
 // positions and the source offsets.
 //
 // It never writes, and only decode.go uses the product's codecs. Its rules are reimplemented from the design:
-// a batch counts if its channel and spec version are current, and the first event with a given (channel,
+// a request counts if its channel and spec version are current, and the first event with a given (channel,
 // source, id) in the dedup window wins.
 package oracle
 
@@ -18,16 +18,16 @@ type Entry struct {
 	Type  uint8  `json:"y"`
 	Sum   string `json:"s"` // hash over type and data
 	Stamp int64  `json:"at,omitempty"`
-	// Puts, Deletes and Batches are the commands that matter here, in their order in the entry.
+	// Puts, Deletes and Requests are the commands that matter here, in their order in the entry.
 	Commands []Command `json:"c,omitempty"`
 }
 
 // Command is one command of an entry, as far as events are concerned.
 type Command struct {
-	Put    *Put    `json:"put,omitempty"`
-	Assign *Assign `json:"assign,omitempty"`
-	Delete string  `json:"delete,omitempty"`
-	Batch  *Batch  `json:"batch,omitempty"`
+	Put     *Put     `json:"put,omitempty"`
+	Assign  *Assign  `json:"assign,omitempty"`
+	Delete  string   `json:"delete,omitempty"`
+	Request *Request `json:"batch,omitempty"`
 	// Yield is the index below which resolved events stop being readable, for lack of space.
 	Yield uint64 `json:"yield,omitempty"`
 }
@@ -57,22 +57,22 @@ type Owner struct {
 	Since int64 // stamp of the entry
 }
 
-// Batch is the events of one request.
-type Batch struct {
+// Request is the events of one request.
+type Request struct {
 	ChannelIndex uint64  `json:"ch"`
 	SpecVersion  uint64  `json:"v"`
 	Events       []Event `json:"e"`
 	Offset       *Offset `json:"o,omitempty"`
 }
 
-// Event is one event of a batch.
+// Event is one event of a request.
 type Event struct {
 	Source   string `json:"s"`
 	ID       string `json:"id"`
 	ServerID bool   `json:"server,omitempty"`
 }
 
-// Offset is a source offset committed with a batch.
+// Offset is a source offset committed with a request.
 type Offset struct {
 	Source, Partition string
 	Position, Record  uint64
@@ -98,7 +98,7 @@ type State struct {
 	Last       uint64
 	Accepted   map[string][]Accepted // by channel name
 	Duplicates map[string]uint64
-	Refused    int                // batches that were stale
+	Refused    int                // requests that were stale
 	Offsets    map[string]Offset  // channel + source + partition
 	Owners     map[string][]Owner // by emitter name, in order
 }
@@ -217,9 +217,9 @@ func Apply(entries []Entry) State {
 					delete(byName, c.Delete)
 					delete(byIndex, ch.creation)
 				}
-			case c.Batch != nil:
-				s.batch(e, c.Batch, byIndex[c.Batch.ChannelIndex], ordinal)
-				ordinal += len(c.Batch.Events)
+			case c.Request != nil:
+				s.request(e, c.Request, byIndex[c.Request.ChannelIndex], ordinal)
+				ordinal += len(c.Request.Events)
 			}
 		}
 	}
@@ -262,7 +262,7 @@ func (s *State) assign(e Entry, a *Assign, emitter string) {
 	}
 }
 
-func (s *State) batch(e Entry, b *Batch, ch *channel, ordinal int) {
+func (s *State) request(e Entry, b *Request, ch *channel, ordinal int) {
 	if ch == nil || b.SpecVersion != ch.version {
 		s.Refused++
 		return

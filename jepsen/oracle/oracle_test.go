@@ -11,11 +11,11 @@ func created(index uint64, name string, window int64) Entry {
 }
 
 func wrote(index uint64, stamp int64, channel, version uint64, ids ...string) Entry {
-	b := &Batch{ChannelIndex: channel, SpecVersion: version}
+	b := &Request{ChannelIndex: channel, SpecVersion: version}
 	for _, id := range ids {
 		b.Events = append(b.Events, Event{Source: "/s", ID: id})
 	}
-	return Entry{Index: index, Term: 1, Stamp: stamp, Commands: []Command{{Batch: b}}}
+	return Entry{Index: index, Term: 1, Stamp: stamp, Commands: []Command{{Request: b}}}
 }
 
 func TestTheFirstWinsWithinTheWindow(t *testing.T) {
@@ -24,7 +24,7 @@ func TestTheFirstWinsWithinTheWindow(t *testing.T) {
 	require.EqualValues(t, 2, s.Duplicates["c"])
 }
 
-func TestAStaleBatchCountsNothing(t *testing.T) {
+func TestAStaleRequestCountsNothing(t *testing.T) {
 	changed := Entry{Index: 3, Commands: []Command{{Put: &Put{Name: "c", Spec: "b", WindowNanos: 100}}}}
 	again := Entry{Index: 4, Commands: []Command{{Put: &Put{Name: "c", Spec: "b", WindowNanos: 100}}}}
 	s := Apply([]Entry{created(2, "c", 100), changed, again, wrote(5, 1, 2, 1, "old"), wrote(6, 1, 2, 2, "new"), wrote(7, 1, 9, 1, "none")})
@@ -32,7 +32,7 @@ func TestAStaleBatchCountsNothing(t *testing.T) {
 	require.Equal(t, 2, s.Refused)
 }
 
-func TestOrdinalsCountThroughAllBatchesOfAnEntry(t *testing.T) {
+func TestOrdinalsCountThroughAllRequestsOfAnEntry(t *testing.T) {
 	two := wrote(3, 1, 2, 9, "refused")
 	two.Commands = append(two.Commands, wrote(3, 1, 2, 1, "kept").Commands...)
 	s := Apply([]Entry{created(2, "c", 100), two})

@@ -48,7 +48,7 @@ func stored(t *testing.T, change func(dir string, o *Options)) string {
 			{Index: 1}, {Index: 2, Commands: []oracle.Command{
 				{Put: &oracle.Put{Name: workload.Offsets, WindowNanos: 1, Emitters: []string{"offsets-hook"}}}, {Assign: &oracle.Assign{ChannelIndex: 2, EmitterIndex: 3, Node: "n1"}},
 			}},
-			{Index: 3, Commands: []oracle.Command{{Batch: &oracle.Batch{ChannelIndex: 2, SpecVersion: 1, Events: []oracle.Event{{Source: "/jepsen/s1", ID: "s1/p0/1"}}}}}},
+			{Index: 3, Commands: []oracle.Command{{Request: &oracle.Request{ChannelIndex: 2, SpecVersion: 1, Events: []oracle.Event{{Source: "/jepsen/s1", ID: "s1/p0/1"}}}}}},
 		}}))
 	}
 	return dir

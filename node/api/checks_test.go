@@ -53,7 +53,7 @@ func TestABatchUnderAnOldSchemaIsCheckedAgain(t *testing.T) {
 	c.IDFrom = []string{"/id"}
 	s.Put(c)
 	s.BeforePropose = func(_ context.Context, cmd []byte) error {
-		if kind, _, _ := command.Split(cmd); kind == command.KindBatch && len(c.Schema) == 0 {
+		if kind, _, _ := command.Split(cmd); kind == command.KindRequest && len(c.Schema) == 0 {
 			c.Schema, c.IDFrom = spec.RawJSON(orderSchema), []string{"/n"}
 			s.Put(c)
 		}

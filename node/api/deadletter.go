@@ -114,7 +114,7 @@ func (a deadLetterAPI) listDeadLetters(r *http.Request) (any, *problem) {
 
 // nameEvents fills in event ids and sources until it has read left bytes of payload or ctx ends.
 func (a deadLetterAPI) nameEvents(ctx context.Context, page []fsm.DeadLetter, out []deadLetterAnswer, left int) {
-	opened := map[*logread.Batch]bool{}
+	opened := map[*logread.Request]bool{}
 	for i, d := range page {
 		if cores.Step(ctx) != nil {
 			return
@@ -123,14 +123,14 @@ func (a deadLetterAPI) nameEvents(ctx context.Context, page []fsm.DeadLetter, ou
 		if err != nil {
 			continue // the event is deleted or lost, but the rest of the list is still useful
 		}
-		if !opened[it.Batch] {
-			if it.Batch.PayloadBytes() > left {
+		if !opened[it.Request] {
+			if it.Request.PayloadBytes() > left {
 				continue
 			}
-			left -= it.Batch.PayloadBytes()
-			opened[it.Batch] = true
+			left -= it.Request.PayloadBytes()
+			opened[it.Request] = true
 		}
-		if e, err := it.Batch.Event(it.I); err == nil {
+		if e, err := it.Request.Event(it.I); err == nil {
 			out[i].EventID, out[i].EventSource = e.ID, e.Source
 		}
 	}

@@ -128,9 +128,9 @@ func (f *found) read(log *logread.Reader) error {
 	if err != nil {
 		return err
 	}
-	f.event, err = it.Batch.Event(it.I)
-	f.stamp, f.readable = it.Batch.StampOf(it.I), err == nil
-	f.poison = it.Batch.Envelope(it.I).Flags&event.FlagPoison != 0
+	f.event, err = it.Request.Event(it.I)
+	f.stamp, f.readable = it.Request.StampOf(it.I), err == nil
+	f.poison = it.Request.Envelope(it.I).Flags&event.FlagPoison != 0
 	return err
 }
 
@@ -177,7 +177,7 @@ func (a explainAPI) scanFor(ctx context.Context, w wanted) (out []found, complet
 			out, _, err = a.scanCarried(ctx, tips, out, first, w)
 			return out, false, err
 		}
-		for _, b := range slices.Backward(e.Batches) {
+		for _, b := range slices.Backward(e.Requests) {
 			t := tips[b.Header().ChannelIndex]
 			if t == nil || index > t.applied {
 				continue
@@ -220,9 +220,9 @@ func (a explainAPI) scanCarried(ctx context.Context, tips map[uint64]*tip, out [
 				return out, false, nil
 			}
 			err := a.deps.Reader.Numbered(ctx, t.channel.Index, run.First, run.Location, nil, func(n logread.Numbered) bool {
-				ev, err := n.Batch.Event(n.I)
+				ev, err := n.Request.Event(n.I)
 				if err == nil && w.matches(&ev) && n.Position().Index < first {
-					out = append(out, found{channel: t.channel, pos: n.Position(), seq: n.Seq, stamp: n.Batch.StampOf(n.I), event: ev, readable: true})
+					out = append(out, found{channel: t.channel, pos: n.Position(), seq: n.Seq, stamp: n.Request.StampOf(n.I), event: ev, readable: true})
 				}
 				return n.Seq < run.Last
 			})

@@ -46,7 +46,7 @@ func (a explainAPI) askOwners(ctx context.Context, f found, deliveries []deliver
 func (a explainAPI) explainWaiting(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
 	var orderKey uint64
 	if it, err := a.deps.Reader.At(f.channel.Index, f.pos); err == nil {
-		orderKey = it.Batch.Envelope(it.I).OrderKey
+		orderKey = it.Request.Envelope(it.I).OrderKey
 	}
 	cores.Leave(ctx)
 	w, err := a.deps.DeadLetters.Inspect(ctx, em.Owner, em.EmitterRef, f.seq, orderKey)
@@ -87,7 +87,7 @@ func (a explainAPI) blocker(ctx context.Context, em fsm.EmitterInfo, first uint6
 	}
 	applied, _ := a.deps.Machine.Applied()
 	err := a.deps.Reader.Numbered(ctx, em.ChannelIndex, first, applied, nil, func(n logread.Numbered) bool {
-		if e, err := n.Batch.Event(n.I); err == nil {
+		if e, err := n.Request.Event(n.I); err == nil {
 			b.EventID, b.Position = e.ID, n.Position()
 		}
 		return false

@@ -224,15 +224,15 @@ func (a ingestAPI) uploadProblem(w http.ResponseWriter, err error) *problem {
 
 func newID() string { return uuid.Must(uuid.NewV7()).String() }
 
-func (a ingestAPI) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, poison []bool) (command.BatchResult, *problem) {
-	var none command.BatchResult
+func (a ingestAPI) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, poison []bool) (command.RequestResult, *problem) {
+	var none command.RequestResult
 	key, ok := a.deps.Machine.HashKey()
 	if !ok {
 		return none, newProblem(http.StatusServiceUnavailable, kindNoLeader, "not ready",
 			"the cluster has not been initialized yet").notCommitted()
 	}
 	// Append the batch to the command's header, to avoid copying megabytes of payload.
-	propose, err := event.EncodeBatch(command.EncodeBatch(nil), event.BatchHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version, Offset: offset}, key, events, poison)
+	propose, err := event.EncodeRequest(command.EncodeRequest(nil), event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version, Offset: offset}, key, events, poison)
 	if err != nil {
 		return none, eventProblem(err)
 	}
@@ -240,14 +240,14 @@ func (a ingestAPI) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event
 	if err != nil {
 		return none, a.proposeProblem(err, len(events))
 	}
-	result, err := command.DecodeBatchResult(answer)
+	result, err := command.DecodeRequestResult(answer)
 	if err != nil {
 		return none, a.unknown(fmt.Errorf("answer of the state machine: %w", err), len(events))
 	}
 	return result, nil
 }
 
-func (a ingestAPI) answer(r *http.Request, result command.BatchResult, events []event.Event) (*ingestAnswer, *problem) {
+func (a ingestAPI) answer(r *http.Request, result command.RequestResult, events []event.Event) (*ingestAnswer, *problem) {
 	switch result.Status {
 	case command.OK:
 	case command.NoSuchChannel:
@@ -281,7 +281,7 @@ func (a ingestAPI) answer(r *http.Request, result command.BatchResult, events []
 	return out, nil
 }
 
-func detail(result command.BatchResult, events []event.Event) []eventAnswer {
+func detail(result command.RequestResult, events []event.Event) []eventAnswer {
 	out := make([]eventAnswer, len(events))
 	for i, e := range events {
 		out[i] = eventAnswer{

@@ -196,7 +196,7 @@ func TestABatchUnderAnOldSpecIsValidatedAgain(t *testing.T) {
 	s.Put(orders())
 	proposals, changes := 0, 1
 	s.BeforePropose = func(_ context.Context, cmd []byte) error {
-		if kind, _, _ := command.Split(cmd); kind == command.KindBatch {
+		if kind, _, _ := command.Split(cmd); kind == command.KindRequest {
 			proposals++
 			if proposals <= changes {
 				c := orders()

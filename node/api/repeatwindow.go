@@ -37,7 +37,7 @@ func (a deadLetterAPI) lateLetters(ids []string) (warnings []string) {
 			continue
 		}
 		if it, err := a.deps.Reader.At(found.Letter.ChannelIndex, found.Letter.Position); err == nil { // the replay reports errors
-			warnings = append(warnings, a.lateReplay(found.Letter.EmitterRef, it.Batch.StampOf(it.I))...)
+			warnings = append(warnings, a.lateReplay(found.Letter.EmitterRef, it.Request.StampOf(it.I))...)
 		}
 	}
 	slices.Sort(warnings)

@@ -50,5 +50,5 @@ func (a *API) EncodeRecords(ctx context.Context, dst []byte, ch fsm.ChannelInfo,
 		return nil, err
 	}
 	key, _ := a.deps.Machine.HashKey() // it is set before the first channel
-	return event.EncodeBatch(dst, event.BatchHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, key, checked, poison)
+	return event.EncodeRequest(dst, event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, key, checked, poison)
 }

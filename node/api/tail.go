@@ -217,10 +217,10 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 	var failed error
 	full := event.Position{}
 	next, err := scan(scanCtx, channelIndex, from, to, func(it logread.Item) bool {
-		if !q.since.IsZero() && it.Batch.StampOf(it.I) < q.since.UnixNano() {
+		if !q.since.IsZero() && it.Request.StampOf(it.I) < q.since.UnixNano() {
 			return true
 		}
-		e, err := it.Batch.Event(it.I)
+		e, err := it.Request.Event(it.I)
 		if err != nil {
 			failed = err
 			return false

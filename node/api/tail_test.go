@@ -93,7 +93,7 @@ func TestPagesOfAnySizeShowEveryEventOnce(t *testing.T) {
 	var want []string
 	for i := range 6 {
 		ids := []string{fmt.Sprint(i, "a"), fmt.Sprint(i, "b"), fmt.Sprint(i, "c")}
-		s.Commit(s.Batch("orders", ids[:2]...), s.Batch("other", "x"), s.Batch("orders", ids[1:]...)) // "b" twice
+		s.Commit(s.Request("orders", ids[:2]...), s.Request("other", "x"), s.Request("orders", ids[1:]...)) // "b" twice
 		want = append(want, ids...)
 		s.Send("other", fmt.Sprint("y", i))
 	}
@@ -122,7 +122,7 @@ func TestAPageEndsWithinItsBytes(t *testing.T) {
 	for i := range events {
 		e := testbed.Event(fmt.Sprint(i))
 		e.DataKind, e.Data = event.DataBinary, []byte(strings.Repeat("\x00", size))
-		s.Commit(s.BatchOf("orders", e))
+		s.Commit(s.RequestOf("orders", e))
 	}
 	var got []string
 	for next, pages := "1", 0; ; pages++ {
@@ -142,9 +142,9 @@ func TestAnEventLargerThanAPageIsAPageOfItsOwn(t *testing.T) {
 	s.Put(orders())
 	big := testbed.Event("big")
 	big.DataKind, big.Data = event.DataText, []byte(strings.Repeat("x", maxTailBytes))
-	s.Commit(s.BatchOf("orders", testbed.Event("a")))
-	s.Commit(s.BatchOf("orders", big))
-	s.Commit(s.BatchOf("orders", testbed.Event("b")))
+	s.Commit(s.RequestOf("orders", testbed.Event("a")))
+	s.Commit(s.RequestOf("orders", big))
+	s.Commit(s.RequestOf("orders", testbed.Event("b")))
 	p := s.tail("?from=1")
 	require.Equal(t, []string{"a"}, p.ids)
 	p = s.tail("?from=" + p.next)

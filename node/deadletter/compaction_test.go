@@ -63,10 +63,10 @@ func newCut(t *testing.T) *cut {
 	x := &cut{Bed: b, e: b.Own(b.Emitter("c", "e"), "n1")}
 	info, _ := b.Machine.Channel("c")
 	events := []event.Event{testbed.Event("k0"), testbed.Event("k1"), testbed.Event("k2"), testbed.Event("k3")}
-	body, err := event.EncodeBatch(nil, event.BatchHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{1}, events,
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{1}, events,
 		[]bool{false, true, false, false})
 	require.NoError(t, err)
-	index, _ := b.Commit(command.Batch{Body: body})
+	index, _ := b.Commit(command.Request{Body: body})
 	for i := range events {
 		p := event.Position{Index: index, Ordinal: uint32(i)}
 		x.all = append(x.all, emit.Delivery{Seq: uint64(i + 1), Position: p, Event: events[i], Poison: i == 1})

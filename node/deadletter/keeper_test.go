@@ -41,7 +41,7 @@ func TestAPartOfACompactionIsRebuiltAsItWas(t *testing.T) {
 		x.Data = fmt.Appendf(nil, `{"n": %d.10, "s":"\u00e9 "}`, i)
 		events = append(events, x)
 	}
-	batch := b.BatchOf("c", events...)
+	batch := b.RequestOf("c", events...)
 	index, _ := b.Commit(batch)
 	at := func(i uint32) event.Position { return event.Position{Index: index, Ordinal: i} }
 	id := b.Machine.CompactionID(e.EmitterRef, at(0), at(3))

@@ -135,7 +135,7 @@ func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 	if err != nil {
 		return x, fmt.Errorf("dead letter %s: %w", d.ID, err)
 	}
-	if it.Batch.Envelope(it.I).Flags&event.FlagPoison != 0 || d.Reason == delivery.ReasonNeverSent {
+	if it.Request.Envelope(it.I).Flags&event.FlagPoison != 0 || d.Reason == delivery.ReasonNeverSent {
 		x.Shared, x.CompactionID = false, fsm.KeptPoisonID(d.CompactionID, d.Position)
 	}
 	return x, nil
@@ -197,8 +197,8 @@ func eventAt(r *logread.Reader, channelIndex uint64, p event.Position) (event.Ev
 	if err != nil {
 		return event.Event{}, 0, err
 	}
-	e, err := it.Batch.Event(it.I)
-	return e, it.Batch.Envelope(it.I).OrderKey, err
+	e, err := it.Request.Event(it.I)
+	return e, it.Request.Envelope(it.I).OrderKey, err
 }
 
 // Claim implements emit.LetterStore.

@@ -46,7 +46,7 @@ type Checker struct{ schemas schemas }
 // Forget frees the compiled schemas of channels that no longer exist.
 func (c *Checker) Forget(exists func(channelIndex uint64) bool) { c.schemas.forget(exists) }
 
-// Check returns the arguments for event.EncodeBatch: the events with their derived ids and keys, and the poison
+// Check returns the arguments for event.EncodeRequest: the events with their derived ids and keys, and the poison
 // marks, which are nil if all events are valid. It does not change events, so the caller may check them again under
 // a newer spec.
 //

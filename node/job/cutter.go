@@ -26,11 +26,11 @@ type item struct {
 }
 
 func itemOf(it logread.Item, seq uint64) (item, error) {
-	e, err := it.Batch.Event(it.I)
-	envelope := it.Batch.Envelope(it.I)
+	e, err := it.Request.Event(it.I)
+	envelope := it.Request.Envelope(it.I)
 	return item{
 		Delivery: emit.Delivery{Seq: seq, Position: it.Position(), Event: e, OrderKey: envelope.OrderKey},
-		bytes:    uint64(envelope.Length), accepted: it.Batch.StampOf(it.I),
+		bytes:    uint64(envelope.Length), accepted: it.Request.StampOf(it.I),
 	}, err
 }
 

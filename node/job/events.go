@@ -51,7 +51,7 @@ func (s *Service) readEvents(ctx context.Context, j *fsm.Job, c *cutter) error {
 
 // selects must depend only on the job and the event, because every owner has to cut the same batches.
 func selects(j *fsm.Job, wanted *filter.Filter, n logread.Numbered, it *item) bool {
-	poison := n.Batch.Envelope(n.I).Flags&event.FlagPoison != 0
+	poison := n.Request.Envelope(n.I).Flags&event.FlagPoison != 0
 	if poison || it.accepted < j.Since || it.Position.Index < j.FromIndex || !j.SelectsType(it.Event.Type) {
 		return false
 	}

@@ -92,7 +92,7 @@ func (h *harness) finished(n int, kind delivery.Kind, status uint16) {
 		events[i] = testbed.Event(strconv.Itoa(first + i))
 		events[i].Subject, events[i].Type = strconv.Itoa((first+i)%3), "t."+strconv.Itoa((first+i)%2)
 	}
-	index, _ := h.Commit(h.BatchOf("c", events...))
+	index, _ := h.Commit(h.RequestOf("c", events...))
 	for i := range events {
 		h.positions = append(h.positions, event.Position{Index: index, Ordinal: uint32(i)})
 	}

@@ -14,7 +14,7 @@ import (
 // carry is one carry command of an entry.
 type carry struct {
 	channelIndex, first uint64 // sequence number of its first event
-	*Batch
+	*Request
 }
 
 func (e *Entry) addCarry(raw []byte, index uint64) error {
@@ -26,11 +26,11 @@ func (e *Entry) addCarry(raw []byte, index uint64) error {
 		return err
 	}
 	x := c.(command.Carry)
-	b, err := event.DecodeBatch(x.Body)
+	b, err := event.DecodeRequest(x.Body)
 	if err != nil || uint64(b.Len()) != command.CountSpans(x.Spans) {
 		return nil
 	}
-	e.carries = append(e.carries, &carry{x.ChannelIndex, x.First, &Batch{Index: index, Batch: b, spans: x.Spans}})
+	e.carries = append(e.carries, &carry{x.ChannelIndex, x.First, &Request{Index: index, Request: b, spans: x.Spans}})
 	e.size += 2*int64(b.PayloadBytes()) + int64(b.Len())*eventOverhead
 	return nil
 }
@@ -60,7 +60,7 @@ func (r *Reader) carriedItems(channelIndex uint64, run fsm.CarriedRun, lo, hi ui
 			continue
 		}
 		for seq := lo; seq <= hi; seq++ {
-			if !fn(Numbered{Item: Item{Batch: c.Batch, I: int(seq - c.first)}, Seq: seq}) {
+			if !fn(Numbered{Item: Item{Request: c.Request, I: int(seq - c.first)}, Seq: seq}) {
 				return false, nil
 			}
 		}
@@ -78,9 +78,9 @@ func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 			return Item{}, &LostError{Index: p.Index}
 		}
 		if err == nil {
-			for _, b := range e.Batches {
+			for _, b := range e.Requests {
 				if i := int(p.Ordinal) - int(b.FirstOrdinal); i >= 0 && i < b.Len() && b.Accepted(i) {
-					return Item{Batch: b, I: i}, nil
+					return Item{Request: b, I: i}, nil
 				}
 			}
 			return Item{}, fmt.Errorf("no event at %s", p)

@@ -23,9 +23,9 @@ type Entry struct {
 	Index uint64
 	// Stamp is the entry's time in Unix nanoseconds; 0 for an entry that carries no commands.
 	Stamp int64
-	// Commands holds all raw commands, and Batches the decoded event batches among them, in order.
+	// Commands holds all raw commands, and Requests the decoded requests among them, in order.
 	Commands [][]byte
-	Batches  []*Batch
+	Requests []*Request
 	// Lost marks the placeholder of a lost entry. See LostEntry.
 	Lost bool
 	// carries holds events copied from older entries. The state machine knows which copies are current.
@@ -34,14 +34,14 @@ type Entry struct {
 	size int64
 }
 
-// Batch is an event batch together with the state machine's rejections.
-type Batch struct {
+// Request holds the events of one ingest request, and the state machine's rejections.
+type Request struct {
 	Index        uint64
 	Stamp        int64
 	FirstOrdinal uint32
-	// Refused: the whole batch was refused at apply and none of its events exists.
+	// Refused: the whole request was refused at apply and none of its events exists.
 	Refused bool
-	*event.Batch
+	*event.Request
 
 	rejects *fsm.EntryRejects
 	spans   []command.Span // of carried events: where they were committed
@@ -50,8 +50,8 @@ type Batch struct {
 	err     error
 }
 
-// Accepted reports whether the i-th event of the batch exists, that is, was not rejected at apply.
-func (b *Batch) Accepted(i int) bool {
+// Accepted reports whether the i-th event of the request exists, that is, was not rejected at apply.
+func (b *Request) Accepted(i int) bool {
 	if b.Refused {
 		return false
 	}
@@ -59,7 +59,7 @@ func (b *Batch) Accepted(i int) bool {
 }
 
 // Position returns the position of the i-th event.
-func (b *Batch) Position(i int) event.Position {
+func (b *Request) Position(i int) event.Position {
 	for _, x := range b.spans {
 		if i < int(x.Count) {
 			return event.Position{Index: x.Index, Ordinal: x.Ordinal + uint32(i)}
@@ -70,7 +70,7 @@ func (b *Batch) Position(i int) event.Position {
 }
 
 // StampOf is when the i-th event was committed, in Unix nanoseconds.
-func (b *Batch) StampOf(i int) int64 {
+func (b *Request) StampOf(i int) int64 {
 	for _, x := range b.spans {
 		if i < int(x.Count) {
 			return x.Stamp
@@ -80,9 +80,9 @@ func (b *Batch) StampOf(i int) int64 {
 	return b.Stamp
 }
 
-// Event returns the i-th event. The first call decompresses the batch; the result is shared and must not be
+// Event returns the i-th event. The first call decompresses the request; the result is shared and must not be
 // changed.
-func (b *Batch) Event(i int) (event.Event, error) {
+func (b *Request) Event(i int) (event.Event, error) {
 	b.decode.Do(func() { b.events, b.err = b.Events() })
 	if b.err != nil {
 		return event.Event{}, fmt.Errorf("batch at %s: %w", b.Position(0), b.err)

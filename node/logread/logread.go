@@ -120,7 +120,7 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 	e.Stamp = frame.Stamp
 	e.Commands = frame.Commands
 	rejects, rejected := r.state.Rejects(raw.Index)
-	ordinal, batches := uint32(0), 0
+	ordinal, requests := uint32(0), 0
 	for i, c := range frame.Commands {
 		kind, body, err := command.Split(c)
 		if err != nil {
@@ -131,28 +131,28 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 				return nil, fmt.Errorf("command %d: %w", i, err)
 			}
 		}
-		body, ok := command.EventBatch(kind, body)
+		body, ok := command.RequestBody(kind, body)
 		if !ok {
 			continue
 		}
-		b, err := event.DecodeBatch(body)
-		if err != nil && rejected && rejects.Batch(batches) {
-			batches++ // the state machine gave this malformed batch a number, but no ordinals
+		b, err := event.DecodeRequest(body)
+		if err != nil && rejected && rejects.Request(requests) {
+			requests++ // the state machine gave this malformed request a number, but no ordinals
 			continue
 		}
 		if err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
-		s := &Batch{Index: raw.Index, Stamp: frame.Stamp, FirstOrdinal: ordinal, Batch: b}
+		s := &Request{Index: raw.Index, Stamp: frame.Stamp, FirstOrdinal: ordinal, Request: b}
 		if rejected {
-			s.Refused = rejects.Batch(batches)
+			s.Refused = rejects.Request(requests)
 			s.rejects = &rejects
 		}
-		e.Batches = append(e.Batches, s)
+		e.Requests = append(e.Requests, s)
 		// Once decoded the events hold the payload, a copy of their attributes, and themselves.
 		e.size += 2*int64(b.PayloadBytes()) + int64(b.Len())*eventOverhead
 		ordinal += uint32(b.Len())
-		batches++
+		requests++
 	}
 	return e, nil
 }

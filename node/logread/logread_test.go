@@ -27,7 +27,7 @@ func channel(name string) spec.Channel {
 func shown(t *testing.T, r *Reader, channelIndex uint64, from event.Position, to uint64) (all []string, next event.Position) {
 	t.Helper()
 	next, err := r.Scan(context.Background(), channelIndex, from, to, func(it Item) bool {
-		e, err := it.Batch.Event(it.I)
+		e, err := it.Request.Event(it.I)
 		require.NoError(t, err)
 		all = append(all, e.ID+"@"+it.Position().String())
 		return true
@@ -39,14 +39,14 @@ func shown(t *testing.T, r *Reader, channelIndex uint64, from event.Position, to
 func TestScanShowsWhatTheStateMachineAcceptedAndNothingElse(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	c, other := b.Put(channel("orders")), b.Put(channel("other"))
-	stale := b.Batch("orders", "stale-1", "stale-2")
+	stale := b.Request("orders", "stale-1", "stale-2")
 	changed := channel("orders")
 	changed.Retention.Keep = spec.Duration(2 * time.Minute)
 	b.Put(changed)
 
-	// One entry with four batches: two events, one of another channel, one refused whole, one with a repeated id.
-	index, results := b.Commit(b.Batch("orders", "a", "b"), b.Batch("other", "x"), stale, b.Batch("orders", "c", "a", "d"))
-	refused, err := command.DecodeBatchResult(results[2])
+	// One entry with four requests: two events, one of another channel, one refused whole, one with a repeated id.
+	index, results := b.Commit(b.Request("orders", "a", "b"), b.Request("other", "x"), stale, b.Request("orders", "c", "a", "d"))
+	refused, err := command.DecodeRequestResult(results[2])
 	require.NoError(t, err)
 	require.Equal(t, command.StaleSpec, refused.Status)
 	last := b.Send("orders", "b", "e").Index // b again
@@ -66,13 +66,13 @@ func TestScanShowsWhatTheStateMachineAcceptedAndNothingElse(t *testing.T) {
 	e, err := r.Entry(index)
 	require.NoError(t, err)
 	require.Len(t, e.Commands, 4)
-	require.Len(t, e.Batches, 4)
-	require.True(t, e.Batches[2].Refused)
+	require.Len(t, e.Requests, 4)
+	require.True(t, e.Requests[2].Refused)
 	var counts []int
-	for _, batch := range e.Batches {
+	for _, request := range e.Requests {
 		n := 0
-		for i := range batch.Len() {
-			if batch.Accepted(i) {
+		for i := range request.Len() {
+			if request.Accepted(i) {
 				n++
 			}
 		}
@@ -86,7 +86,7 @@ func TestWalkNumbersAcceptedEventsOnly(t *testing.T) {
 	b := testbed.New(t)
 	c := b.Put(channel("orders"))
 	b.Send("orders", "a", "b")
-	index, _ := b.Commit(b.Batch("orders", "a"), b.Batch("orders", "c", "b", "d"))
+	index, _ := b.Commit(b.Request("orders", "a"), b.Request("orders", "c", "b", "d"))
 	b.Noop()
 	last := b.Send("orders", "e").Index
 
@@ -95,7 +95,7 @@ func TestWalkNumbersAcceptedEventsOnly(t *testing.T) {
 	walk := func(upTo int) {
 		got = nil
 		err := r.walk(context.Background(), c.Index, Cursor{Seq: 3, At: event.Position{Index: index}}, last, func(n Numbered) bool {
-			e, err := n.Batch.Event(n.I)
+			e, err := n.Request.Event(n.I)
 			require.NoError(t, err)
 			got = append(got, fmt.Sprintf("%d %s", n.Seq, e.ID))
 			return len(got) < upTo
@@ -118,7 +118,7 @@ func TestScanGoesOnExactlyBehindWhereItStopped(t *testing.T) {
 	for i := range 5 {
 		ids := []string{fmt.Sprint(i, "-0"), fmt.Sprint(i, "-1"), fmt.Sprint(i, "-2")}
 		want = append(want, ids...)
-		last, _ = b.Commit(b.Batch("orders", ids[:1]...), b.Batch("orders", ids[1:]...))
+		last, _ = b.Commit(b.Request("orders", ids[:1]...), b.Request("orders", ids[1:]...))
 	}
 	r := New(b.Log, b.Machine, cacheBytes)
 	for step := 1; step <= len(want); step++ {
@@ -127,7 +127,7 @@ func TestScanGoesOnExactlyBehindWhereItStopped(t *testing.T) {
 		for next.Index <= last {
 			n := 0
 			at, err := r.Scan(context.Background(), c.Index, next, last, func(it Item) bool {
-				e, err := it.Batch.Event(it.I)
+				e, err := it.Request.Event(it.I)
 				require.NoError(t, err)
 				got = append(got, e.ID)
 				n++
@@ -233,7 +233,7 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 	for i := range 40 {
 		e := testbed.Event(fmt.Sprint(i))
 		e.Data = []byte(`"` + strings.Repeat("x", 1000) + `"`)
-		index, _ := b.Commit(b.BatchOf("orders", e))
+		index, _ := b.Commit(b.RequestOf("orders", e))
 		indexes = append(indexes, index)
 	}
 	r := New(b.Log, b.Machine, 20_000)
@@ -259,7 +259,7 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 	require.Zero(t, tiny.cache.mu.size, "what is larger than the cache is not kept")
 }
 
-// A batch of many small events takes far more memory than its bytes: the cache counts that.
+// A request of many small events takes far more memory than its bytes: the cache counts that.
 func TestCacheCountsTheEventsAndNotOnlyTheirBytes(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("orders"))
@@ -267,10 +267,10 @@ func TestCacheCountsTheEventsAndNotOnlyTheirBytes(t *testing.T) {
 	for i := range events {
 		events[i] = event.Event{ID: fmt.Sprint(i), Source: "s", Type: "t"}
 	}
-	index, _ := b.Commit(b.BatchOf("orders", events...))
+	index, _ := b.Commit(b.RequestOf("orders", events...))
 	e, err := New(b.Log, b.Machine, cacheBytes).Entry(index)
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, e.size, 1000*eventOverhead+2*int64(e.Batches[0].PayloadBytes()))
+	require.GreaterOrEqual(t, e.size, 1000*eventOverhead+2*int64(e.Requests[0].PayloadBytes()))
 }
 
 func TestReadersShareTheCache(t *testing.T) {
@@ -286,7 +286,7 @@ func TestReadersShareTheCache(t *testing.T) {
 		wg.Go(func() {
 			n := 0
 			_, err := r.Scan(context.Background(), c.Index, event.Position{Index: 1}, last, func(it Item) bool {
-				if _, err := it.Batch.Event(it.I); err == nil {
+				if _, err := it.Request.Event(it.I); err == nil {
 					n++
 				}
 				return true
@@ -306,13 +306,13 @@ func TestReadingOnFromAHintShowsTheSame(t *testing.T) {
 	b.Put(channel("other"))
 	for i := range 40 {
 		id := func(k int) string { return fmt.Sprint(i, "-", k) }
-		b.Commit(b.Batch("orders", id(0), id(1), id(0)), b.Batch("other", id(0)), b.Batch("orders", id(1)), b.Batch("orders", id(2), id(3), id(4)))
+		b.Commit(b.Request("orders", id(0), id(1), id(0)), b.Request("other", id(0)), b.Request("orders", id(1)), b.Request("orders", id(2), id(3), id(4)))
 	}
 	last, _ := b.Machine.Applied()
 	r := New(b.Log, b.Machine, cacheBytes)
 	read := func(from, to uint64, hint *Cursor) (got []string) {
 		err := r.Numbered(context.Background(), c.Index, from, last, hint, func(n Numbered) bool {
-			e, err := n.Batch.Event(n.I)
+			e, err := n.Request.Event(n.I)
 			require.NoError(t, err)
 			got = append(got, fmt.Sprintf("%d %s@%s", n.Seq, e.ID, n.Position()))
 			return n.Seq < to
@@ -335,13 +335,13 @@ func TestReadingOnFromAHintShowsTheSame(t *testing.T) {
 	}
 }
 
-func TestAMalformedBatchHidesNothingElseOfItsEntry(t *testing.T) {
+func TestAMalformedRequestHidesNothingElseOfItsEntry(t *testing.T) {
 	b := testbed.New(t)
 	c := b.Put(channel("orders"))
-	malformed := b.Batch("orders", "x", "y")
+	malformed := b.Request("orders", "x", "y")
 	malformed.Body = malformed.Body[:len(malformed.Body)-1]
-	index, results := b.Commit(b.Batch("orders", "a"), malformed, b.Batch("orders", "a", "b"))
-	res, err := command.DecodeBatchResult(results[1])
+	index, results := b.Commit(b.Request("orders", "a"), malformed, b.Request("orders", "a", "b"))
+	res, err := command.DecodeRequestResult(results[1])
 	require.NoError(t, err)
 	require.Equal(t, command.Malformed, res.Status)
 

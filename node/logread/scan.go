@@ -9,13 +9,13 @@ import (
 
 // Item is one accepted event of a scan.
 type Item struct {
-	Batch *Batch
-	// I is the event's index in Batch.
+	Request *Request
+	// I is the event's index in Request.
 	I int
 }
 
 // Position returns where the event was first committed.
-func (it Item) Position() event.Position { return it.Batch.Position(it.I) }
+func (it Item) Position() event.Position { return it.Request.Position(it.I) }
 
 // scanLog is Scan for events at their original location.
 func (r *Reader) scanLog(ctx context.Context, channelIndex uint64, from event.Position, to uint64, fn func(Item) bool) (event.Position, error) {
@@ -41,7 +41,7 @@ func (r *Reader) scanEntries(ctx context.Context, channelIndex uint64, from even
 				return here, err
 			}
 		}
-		for _, b := range e.Batches {
+		for _, b := range e.Requests {
 			if n := b.Len(); b.Header().ChannelIndex != channelIndex || n == 0 || b.Position(n-1).Compare(from) < 0 {
 				continue
 			}
@@ -50,7 +50,7 @@ func (r *Reader) scanEntries(ctx context.Context, channelIndex uint64, from even
 				if p.Compare(from) < 0 || !b.Accepted(i) {
 					continue
 				}
-				if !fn(Item{Batch: b, I: i}) {
+				if !fn(Item{Request: b, I: i}) {
 					return event.Position{Index: index, Ordinal: p.Ordinal + 1}, nil
 				}
 			}

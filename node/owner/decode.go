@@ -12,8 +12,8 @@ import (
 const (
 	// splitFrom is the number of events from which a second goroutine pays off.
 	splitFrom = 2048
-	// maxQueuedBatches bounds memory, because a queued event keeps its whole log entry alive.
-	maxQueuedBatches = 64
+	// maxQueuedRequests bounds memory, because a queued event keeps its whole log entry alive.
+	maxQueuedRequests = 64
 )
 
 // decoder turns events of the log into deliveries. It queues them, so that a large compaction can use two cores.
@@ -22,8 +22,8 @@ type decoder struct {
 	deliveries []emit.Delivery // complete after flush, unless err is set
 	err        error
 
-	queue   []logread.Numbered
-	batches int // in queue
+	queue    []logread.Numbered
+	requests int // in queue
 }
 
 func newDecoder(expected int) decoder {
@@ -31,11 +31,11 @@ func newDecoder(expected int) decoder {
 }
 
 func (d *decoder) add(n logread.Numbered) {
-	if len(d.queue) == 0 || d.queue[len(d.queue)-1].Batch != n.Batch {
-		if d.batches == maxQueuedBatches {
+	if len(d.queue) == 0 || d.queue[len(d.queue)-1].Request != n.Request {
+		if d.requests == maxQueuedRequests {
 			d.flush()
 		}
-		d.batches++
+		d.requests++
 	}
 	d.queue = append(d.queue, n)
 }
@@ -45,7 +45,7 @@ func (d *decoder) flush() {
 	d.deliveries = slices.Grow(d.deliveries, len(d.queue))[:done+len(d.queue)]
 	d.err = cmp.Or(d.err, decodeInHalves(d.deliveries[done:], d.queue))
 	clear(d.queue)
-	d.queue, d.batches = d.queue[:0], 0
+	d.queue, d.requests = d.queue[:0], 0
 }
 
 func decodeInHalves(out []emit.Delivery, events []logread.Numbered) error {
@@ -60,11 +60,11 @@ func decodeInHalves(out []emit.Delivery, events []logread.Numbered) error {
 
 func decode(out []emit.Delivery, events []logread.Numbered) (err error) {
 	for i, n := range events {
-		d, envelope := &out[i], n.Batch.Envelope(n.I)
-		if d.Event, err = n.Batch.Event(n.I); err != nil {
+		d, envelope := &out[i], n.Request.Envelope(n.I)
+		if d.Event, err = n.Request.Event(n.I); err != nil {
 			return err
 		}
-		d.Seq, d.Position, d.Accepted = n.Seq, n.Position(), n.Batch.StampOf(n.I)
+		d.Seq, d.Position, d.Accepted = n.Seq, n.Position(), n.Request.StampOf(n.I)
 		d.OrderKey, d.Poison = envelope.OrderKey, envelope.Flags&event.FlagPoison != 0
 	}
 	return nil

@@ -58,8 +58,8 @@ func TestCompactionsComeInLogOrderWithAcceptedEventsOnly(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	b.Put(orders(cutting(2)))
 	e := owned(b)
-	one, _ := b.Commit(b.Batch("orders", "a", "b", "a"), b.Batch("orders", "c"))
-	two, _ := b.Commit(b.Batch("orders", "c", "d", "e", "f"))
+	one, _ := b.Commit(b.Request("orders", "a", "b", "a"), b.Request("orders", "c"))
+	two, _ := b.Commit(b.Request("orders", "c", "d", "e", "f"))
 	all := walk(t, sourceOf(b, 1<<20), 0)
 	require.Equal(t, []string{
 		fmt.Sprintf("1-2: 1=a@%d.0 2=b@%d.1", one, one),
@@ -267,10 +267,10 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheCompaction(t *testing.T) {
 	ch, _ := b.Machine.Channel("orders")
 	good, bad := testbed.Event("a"), testbed.Event("b")
 	good.Subject = "key"
-	body, err := event.EncodeBatch(nil, event.BatchHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, event.HashKey{1},
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, event.HashKey{1},
 		[]event.Event{good, bad}, []bool{false, true})
 	require.NoError(t, err)
-	b.Commit(command.Batch{Body: body})
+	b.Commit(command.Request{Body: body})
 	at := time.Date(2026, 5, 1, 0, 0, 0, 7, time.UTC)
 	for i := range 2 {
 		require.Equal(t, command.OK, b.Report(e, command.Outcome{
@@ -329,7 +329,7 @@ func TestALargeCompactionIsDecodedCompletelyAndInOrder(t *testing.T) {
 func TestADecoderKeepsFewLogEntriesAlive(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(1000)))
-	for i := range 3 * maxQueuedBatches {
+	for i := range 3 * maxQueuedRequests {
 		b.Send("orders", fmt.Sprint(i))
 	}
 	s, d, most := sourceOf(b, 1), newDecoder(0), 0
@@ -339,5 +339,5 @@ func TestADecoderKeepsFewLogEntriesAlive(t *testing.T) {
 		most = max(most, len(d.queue))
 		return true
 	}))
-	require.Equal(t, maxQueuedBatches, most)
+	require.Equal(t, maxQueuedRequests, most)
 }

@@ -121,16 +121,16 @@ type piece struct {
 
 // add takes the next event of the run, and reports whether another may follow.
 func (p *piece) add(n logread.Numbered) bool {
-	size := int(n.Batch.Envelope(n.I).Length)
+	size := int(n.Request.Envelope(n.I).Length)
 	if p.joiner.Len() > 0 && (p.joiner.Len() >= carryEvents || p.joiner.Bytes()+size > carryBytes) {
 		if p.err = p.flush(); p.err != nil || p.keeper.budget <= 0 {
 			return false
 		}
 	}
-	if p.err = p.joiner.Add(n.Batch.Batch, n.I); p.err != nil {
+	if p.err = p.joiner.Add(n.Request.Request, n.I); p.err != nil {
 		return false
 	}
-	at, stamp := n.Position(), n.Batch.StampOf(n.I)
+	at, stamp := n.Position(), n.Request.StampOf(n.I)
 	if i := len(p.spans) - 1; i >= 0 && p.spans[i].Index == at.Index && p.spans[i].Ordinal+p.spans[i].Count == at.Ordinal {
 		p.spans[i].Count++
 	} else {

@@ -60,8 +60,8 @@ func TestOneOldDeliveryDoesNotLetKeptEventsFillTheLog(t *testing.T) {
 }
 
 // wantingOnePercent makes a channel whose emitter has selected the events 50, 150, ... 1950 of 2000.
-func wantingOnePercent(b *testbed.Bed, batch int) fsm.ChannelInfo {
-	c := channel("picky", 1, batch)
+func wantingOnePercent(b *testbed.Bed, request int) fsm.ChannelInfo {
+	c := channel("picky", 1, request)
 	c.Emitters[0].Types = []string{"rare"}
 	b.Commit(command.Feature{Level: 4})
 	b.Put(c)
@@ -78,9 +78,9 @@ func wantingOnePercent(b *testbed.Bed, batch int) fsm.ChannelInfo {
 }
 
 func TestADeadDestinationHoldsOnlyTheEventsThatItWants(t *testing.T) {
-	for batch, held := range map[int]uint64{1: 20, 500: 20 + 2*4} { // a batch also needs its two ends
+	for request, held := range map[int]uint64{1: 20, 500: 20 + 2*4} { // a request also needs its two ends
 		b := testbed.New(t)
-		wantingOnePercent(b, batch)
+		wantingOnePercent(b, request)
 		last := b.Applied()
 		k, _, _ := keeperOn(b)
 		require.NoError(t, k.Round(t.Context()))

@@ -74,7 +74,7 @@ func TestALogAtItsBoundMakesRoomOnceAllIsDeliveredThoughNothingNewComes(t *testi
 			large.Data[j] = byte(rand.Uint32())
 		}
 		large.ID = fmt.Sprint("large", i)
-		b.Commit(b.BatchOf("c", large))
+		b.Commit(b.RequestOf("c", large))
 	}
 	require.Equal(t, command.OK, b.Report(e, command.Outcome{First: 1, Last: 30, Kind: delivery.Delivered}))
 
@@ -109,7 +109,7 @@ func TestABacklogThatWasCarriedIsNotCarriedAgainAndAgain(t *testing.T) {
 	large.Data, large.DataKind = make([]byte, 100<<10), event.DataBinary
 	for i := range 40 {
 		large.ID = fmt.Sprint("large", i)
-		b.Commit(b.BatchOf("stuck", large))
+		b.Commit(b.RequestOf("stuck", large))
 	}
 	k, _, l := keeperOn(b)
 	l.stats.RetainedBytes, l.stats.MaxBytes = 5<<20, 5<<20

@@ -75,7 +75,7 @@ func shown(t *testing.T, b *testbed.Bed, channelIndex uint64) (all []string) {
 	applied, _ := b.Machine.Applied()
 	r := logread.New(b.Log, b.Machine, 1<<20)
 	_, err := r.Resume(context.Background(), channelIndex, event.Position{}, applied, func(it logread.Item) bool {
-		e, err := it.Batch.Event(it.I)
+		e, err := it.Request.Event(it.I)
 		require.NoError(t, err)
 		all = append(all, e.ID+"@"+it.Position().String())
 		return true
@@ -151,7 +151,7 @@ func TestStuckEventsAndDeadLettersAreCarriedAndShownOnce(t *testing.T) {
 		}
 		require.NoError(t, err)
 		require.Equal(t, p, it.Position())
-		require.NotZero(t, it.Batch.StampOf(it.I))
+		require.NotZero(t, it.Request.StampOf(it.I))
 	}
 	_, err := k.Reader.Scan(context.Background(), stuck.Index, at[7], 1<<40, func(logread.Item) bool { return true })
 	var gone *logread.GoneError
@@ -179,7 +179,7 @@ func compactions(t *testing.T, b *testbed.Bed, e fsm.EmitterInfo, at []event.Pos
 	for _, run := range b.Machine.Compactions(e.EmitterRef, 0, 100) {
 		text, last := "", event.Position{}
 		err := r.Numbered(context.Background(), e.ChannelIndex, run.First, applied, nil, func(n logread.Numbered) bool {
-			ev, err := n.Batch.Event(n.I)
+			ev, err := n.Request.Event(n.I)
 			require.NoError(t, err)
 			require.Equal(t, at[n.Seq-1], n.Position())
 			text, last = text+" "+ev.ID, n.Position()
@@ -204,7 +204,7 @@ func checkPages(t *testing.T, b *testbed.Bed, channelIndex uint64, want []string
 			left, before := size, next
 			var err error
 			next, err = scan(context.Background(), channelIndex, next, applied, func(it logread.Item) bool {
-				e, err := it.Batch.Event(it.I)
+				e, err := it.Request.Event(it.I)
 				require.NoError(t, err)
 				got = append(got, e.ID+"@"+it.Position().String())
 				left--
@@ -247,7 +247,7 @@ func TestCarryKeepsToItsShare(t *testing.T) {
 	large.Data, large.DataKind = make([]byte, 700<<10), event.DataBinary
 	for i := range 6 {
 		large.ID = fmt.Sprint("large", i)
-		b.Commit(b.BatchOf("stuck", large))
+		b.Commit(b.RequestOf("stuck", large))
 	}
 	for range 30 {
 		traffic(t, b, 30)

@@ -37,10 +37,10 @@ func readChunk(ctx context.Context, deps Deps, group []*emitterFilter) (events [
 	bytes, decodeErr := 0, error(nil)
 	err = deps.Reader.Numbered(ctx, group[0].ChannelIndex, group[0].First, applied, nil, func(n logread.Numbered) bool {
 		var e event.Event
-		if e, decodeErr = n.Batch.Event(n.I); decodeErr != nil {
+		if e, decodeErr = n.Request.Event(n.I); decodeErr != nil {
 			return false
 		}
-		envelope := n.Batch.Envelope(n.I)
+		envelope := n.Request.Envelope(n.I)
 		events = append(events, candidate{filter.NewInput(e), envelope.Flags&event.FlagPoison != 0})
 		bytes += int(envelope.Length)
 		return n.Seq < last && len(events) < chunkEvents && bytes < chunkBytes

@@ -82,7 +82,7 @@ func TestAnExpensiveFilterFallsBehindAloneAndDropsNothing(t *testing.T) {
 	r, b := routerWith(t, `data.contains("a text of over ten bytes")`, `false`, `does not compile`)
 	large := testbed.Event("")
 	large.Data = fmt.Appendf(nil, "%q", strings.Repeat("x", 500_000))
-	b.Commit(b.BatchOf("c", large, large, large))
+	b.Commit(b.RequestOf("c", large, large, large))
 	require.True(t, runRound(t, r))
 	require.EqualValues(t, 2, b.Emitter("c", "e0").DecidedSeq)
 	require.EqualValues(t, 3, b.Emitter("c", "e1").Filtered)
@@ -97,10 +97,10 @@ func TestAnExpensiveFilterFallsBehindAloneAndDropsNothing(t *testing.T) {
 func TestAnInvalidEventIsNotFiltered(t *testing.T) {
 	r, b := routerWith(t, `false`)
 	e := b.Emitter("c", "e0")
-	body, err := event.EncodeBatch(nil, event.BatchHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion},
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion},
 		event.HashKey{1}, []event.Event{testbed.Event("a"), testbed.Event("b")}, []bool{true, false})
 	require.NoError(t, err)
-	b.Commit(command.Batch{Body: body})
+	b.Commit(command.Request{Body: body})
 	runRound(t, r)
 	require.Equal(t, []uint64{2}, b.Machine.ResolvedOf(e.EmitterRef, 1, 2))
 }

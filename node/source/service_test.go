@@ -131,7 +131,7 @@ func (r *rig) EncodeRecords(_ context.Context, dst []byte, ch fsm.ChannelInfo, r
 	if err := r.step("encode"); err != nil {
 		return nil, err
 	}
-	return event.EncodeBatch(dst, event.BatchHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, event.HashKey{}, records, nil)
+	return event.EncodeRequest(dst, event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, event.HashKey{}, records, nil)
 }
 
 func (r *rig) Open(_ context.Context, checkpoint []byte, _ []*pluginv1.Offset) error {

@@ -34,7 +34,7 @@ type session struct {
 
 // proposal is one command. The state machine takes it only directly after the one before.
 type proposal struct {
-	cmd    command.SourceBatch
+	cmd    command.SourceRequest
 	events []event.Event
 	// encoded, if set, serves the first try. The state machine refuses it if the spec has changed since.
 	encoded []byte
@@ -49,7 +49,7 @@ func (r *runner) read(ctx context.Context, p Plugin) error {
 	if err := p.Open(ctx, progress.Checkpoint, pluginOffsets(offsets)); err != nil {
 		return fmt.Errorf("open: %w", err)
 	}
-	s := &session{runner: r, plugin: p, last: progress.LastBatch}
+	s := &session{runner: r, plugin: p, last: progress.LastRequest}
 	var reader sync.WaitGroup
 	defer reader.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -101,14 +101,14 @@ func (s *session) prepare(ctx context.Context, b *batch) (all []proposal) {
 		return nil
 	}
 	for _, part := range b.overflow {
-		all = append(all, s.next(command.SourceBatch{}, []event.Event{part}))
+		all = append(all, s.next(command.SourceRequest{}, []event.Event{part}))
 	}
-	p := s.next(command.SourceBatch{Checkpoint: b.ack.Checkpoint, Offsets: commandOffsets(b.ack.Offsets)}, b.events)
+	p := s.next(command.SourceRequest{Checkpoint: b.ack.Checkpoint, Offsets: commandOffsets(b.ack.Offsets)}, b.events)
 	p.encoded, _ = s.encode(ctx, p) // after an error, try encodes again and reports it
 	return append(all, p)
 }
 
-func (s *session) next(cmd command.SourceBatch, events []event.Event) proposal {
+func (s *session) next(cmd command.SourceRequest, events []event.Event) proposal {
 	cmd.Source, cmd.Epoch, cmd.After, cmd.ID = s.info.Index, s.info.Epoch, s.last, rand.Uint64()
 	s.last = cmd.ID
 	return proposal{cmd: cmd, events: events}
@@ -181,7 +181,7 @@ func (s *session) try(ctx context.Context, p proposal) (_ command.Status, err er
 	if err != nil {
 		return 0, fmt.Errorf("commit: %w", err)
 	}
-	result, err := command.DecodeBatchResult(answer)
+	result, err := command.DecodeRequestResult(answer)
 	return result.Status, err
 }
 

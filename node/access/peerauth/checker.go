@@ -51,14 +51,14 @@ func (c *Checker) Admit(q peer.Request) error {
 	if err != nil {
 		return nil // fsm.Check refuses it next, with an error that lets the client retry after an upgrade
 	}
-	if kind == command.KindBatch && len(q.Grant) == 0 && q.Member {
-		return c.checkOwnBatch(q.From, body)
+	if kind == command.KindRequest && len(q.Grant) == 0 && q.Member {
+		return c.checkOwnRequest(q.From, body)
 	}
 	actor, channel, err := c.check(q, kind.String(), commands[kind])
-	if err != nil || kind != command.KindBatch || !c.auth.Enabled() {
+	if err != nil || kind != command.KindRequest || !c.auth.Enabled() {
 		return err
 	}
-	return c.checkBatch(q.From, actor, channel, body)
+	return c.checkRequest(q.From, actor, channel, body)
 }
 
 func (c *Checker) checkMethod(q peer.Request) error {
@@ -91,35 +91,35 @@ func (c *Checker) check(q peer.Request, name string, p policy) (a access.Actor, 
 	return a, channel, c.auth.Allow(a, access.Need{Any: p.roles}, channel)
 }
 
-// checkBatch checks that a batch is for the channel of its grant, and uses only the producer's sources.
-func (c *Checker) checkBatch(from string, a access.Actor, channel string, body []byte) error {
-	batch, err := event.DecodeBatch(body)
+// checkRequest checks that a request is for the channel of its grant, and uses only the producer's sources.
+func (c *Checker) checkRequest(from string, a access.Actor, channel string, body []byte) error {
+	request, err := event.DecodeRequest(body)
 	if err != nil {
 		return nil // fsm.Check or the state machine refuses it
 	}
-	// An unknown channel is deleted, and the state machine refuses the batch. Or the sender has applied its
+	// An unknown channel is deleted, and the state machine refuses the request. Or the sender has applied its
 	// creation a moment before this node, and a refusal would hit an honest producer.
-	if name, ok := c.nameOf(batch.Header().ChannelIndex); ok && name != channel {
+	if name, ok := c.nameOf(request.Header().ChannelIndex); ok && name != channel {
 		return fmt.Errorf("%w: the batch is for channel %q, its grant for %.128q", access.ErrForbidden, name, channel)
 	}
 	sources := c.auth.Sources(a, channel)
 	if sources.All() || from == c.nodeID { // this node's API has just checked them against the same file
 		return nil
 	}
-	events, err := batch.Events()
+	events, err := request.Events()
 	if err != nil {
 		return fmt.Errorf("%w: read the sources: %w", access.ErrForbidden, err)
 	}
-	return sources.Check(batch.Header().Offset, events)
+	return sources.Check(request.Header().Offset, events)
 }
 
-// checkOwnBatch checks a batch that a member proposes without a caller. The channel must have a way in that needs
+// checkOwnRequest checks a request that a member proposes without a caller. The channel must have a way in that needs
 // no token.
-func (c *Checker) checkOwnBatch(from string, body []byte) error {
-	if batch, err := event.DecodeBatch(body); err == nil {
-		// If the versions differ, the state machine refuses the batch as stale, or the sender is a moment ahead.
-		ch, ok := c.channels.ChannelByIndex(batch.Header().ChannelIndex)
-		if !ok || ch.Version != batch.Header().SpecVersion || ch.Spec.Inbound != nil {
+func (c *Checker) checkOwnRequest(from string, body []byte) error {
+	if request, err := event.DecodeRequest(body); err == nil {
+		// If the versions differ, the state machine refuses the request as stale, or the sender is a moment ahead.
+		ch, ok := c.channels.ChannelByIndex(request.Header().ChannelIndex)
+		if !ok || ch.Version != request.Header().SpecVersion || ch.Spec.Inbound != nil {
 			return nil
 		}
 	}

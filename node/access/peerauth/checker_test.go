@@ -99,32 +99,32 @@ func TestHole1EveryCommandAndMethodNeedsItsRole(t *testing.T) {
 	require.NoError(t, l.send("outsider", "cluster.report", nil))
 }
 
-func batch(t testing.TB, channel uint64, offset *event.Offset, sources ...string) []byte {
+func request(t testing.TB, channel uint64, offset *event.Offset, sources ...string) []byte {
 	var events []event.Event
 	for _, source := range sources {
 		events = append(events, event.Event{ID: "1", Source: source, Type: "t"})
 	}
-	b, err := event.EncodeBatch(command.EncodeBatch(nil), event.BatchHeader{ChannelIndex: channel, Offset: offset}, event.HashKey{}, events, nil)
+	b, err := event.EncodeRequest(command.EncodeRequest(nil), event.RequestHeader{ChannelIndex: channel, Offset: offset}, event.HashKey{}, events, nil)
 	require.NoError(t, err)
 	return b
 }
 
-func TestHole6TheLeaderChecksChannelAndSourcesOfABatch(t *testing.T) {
+func TestHole6TheLeaderChecksChannelAndSourcesOfARequest(t *testing.T) {
 	l := newLeader(t)
 	propose := func(sender string, b []byte) error { return l.send(sender, cluster.MethodPropose, b) }
-	require.NoError(t, propose("producer", batch(t, orders, nil, "any")))
-	require.ErrorContains(t, propose("producer", batch(t, secret, nil, "any")), `for channel "secret"`)
-	require.NoError(t, propose("producer", batch(t, 99, nil, "any")), "a deleted channel is 404, not 403")
-	require.ErrorContains(t, propose("node", batch(t, orders, nil, "any")), "names no caller", "the channel has no inbound part")
-	require.NoError(t, propose("erp", batch(t, orders, &event.Offset{Source: "erp/a"}, "erp/a", "erp/b")))
-	require.ErrorContains(t, propose("erp", batch(t, orders, nil, "erp/a", "shop")), `event 1 has the source "shop"`)
-	require.ErrorContains(t, propose("erp", batch(t, orders, &event.Offset{Source: "shop"})), `the offset has the source "shop"`)
+	require.NoError(t, propose("producer", request(t, orders, nil, "any")))
+	require.ErrorContains(t, propose("producer", request(t, secret, nil, "any")), `for channel "secret"`)
+	require.NoError(t, propose("producer", request(t, 99, nil, "any")), "a deleted channel is 404, not 403")
+	require.ErrorContains(t, propose("node", request(t, orders, nil, "any")), "names no caller", "the channel has no inbound part")
+	require.NoError(t, propose("erp", request(t, orders, &event.Offset{Source: "erp/a"}, "erp/a", "erp/b")))
+	require.ErrorContains(t, propose("erp", request(t, orders, nil, "erp/a", "shop")), `event 1 has the source "shop"`)
+	require.ErrorContains(t, propose("erp", request(t, orders, &event.Offset{Source: "shop"})), `the offset has the source "shop"`)
 }
 
 // BenchmarkAuthorizeIngest is all the access work for a forwarded request of 100 events, on both nodes.
 func BenchmarkAuthorizeIngest(b *testing.B) {
 	l, need := newLeader(b), access.NeedAny(access.Producer)
-	body := batch(b, orders, nil, strings.Fields(strings.Repeat("erp/a ", 100))...)
+	body := request(b, orders, nil, strings.Fields(strings.Repeat("erp/a ", 100))...)
 	for _, name := range []string{"producer", "erp"} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
@@ -143,6 +143,6 @@ func BenchmarkAuthorizeIngest(b *testing.B) {
 func TestANodeThatWasRemovedLongAgoCommitsNothing(t *testing.T) {
 	q := peer.Request{From: "n2", Method: cluster.MethodPropose, Body: command.Encode(command.AuditOutcome{})}
 	require.ErrorContains(t, New("n1", nil, nil).Admit(q), "not a member")
-	q.Body = command.Encode(command.Batch{})
+	q.Body = command.Encode(command.Request{})
 	require.ErrorContains(t, New("n1", nil, nil).Admit(q), "not a member")
 }

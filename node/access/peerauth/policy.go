@@ -22,8 +22,8 @@ var (
 )
 
 var commands = map[command.Kind]policy{
-	// A node that was just removed still forwards the batches that it has accepted.
-	command.KindBatch: {roles: producer, leaving: true},
+	// A node that was just removed still forwards the requests that it has accepted.
+	command.KindRequest: {roles: producer, leaving: true},
 
 	command.KindChannelPut:    {roles: admin},
 	command.KindChannelDelete: {roles: admin},
@@ -46,8 +46,8 @@ var commands = map[command.Kind]policy{
 	// A node that was asked to remove itself records the result when it is no longer a member.
 	command.KindAuditOutcome: {roles: staff, nodes: true, leaving: true},
 
-	command.KindSourceBatch:  {nodes: true},
-	command.KindSourceForget: {nodes: true},
+	command.KindSourceRequest: {nodes: true},
+	command.KindSourceForget:  {nodes: true},
 
 	command.KindClusterInit: {nodes: true},
 	command.KindTick:        {nodes: true},

@@ -22,9 +22,9 @@ func (b *Bed) DeadLetters(owner string, n int) (ids []string) {
 	for i := range events {
 		events[i] = event.Event{ID: "s", Source: "/s", Type: "t", ServerID: true, DataKind: event.DataJSON, Data: []byte("1")}
 	}
-	body, err := event.EncodeBatch(nil, event.BatchHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{}, events, make([]bool, n))
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{}, events, make([]bool, n))
 	require.NoError(b.T, err)
-	b.Commit(command.Batch{Body: body})
+	b.Commit(command.Request{Body: body})
 	at := b.Applied()
 	e := b.Machine.Emitters()[0]
 	b.Commit(command.Assign{Items: []command.Assignment{{EmitterRef: e.EmitterRef, Node: owner}}})

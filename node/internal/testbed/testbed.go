@@ -138,23 +138,23 @@ func (b *Bed) Put(c spec.Channel) fsm.ChannelInfo {
 	return info
 }
 
-// Batch makes a batch command of events with these ids for the channel as it is now; "" is an id that the
+// Request makes a request command of events with these ids for the channel as it is now; "" is an id that the
 // server made.
-func (b *Bed) Batch(channel string, ids ...string) command.Batch {
+func (b *Bed) Request(channel string, ids ...string) command.Request {
 	events := make([]event.Event, len(ids))
 	for i, id := range ids {
 		events[i] = Event(id)
 	}
-	return b.BatchOf(channel, events...)
+	return b.RequestOf(channel, events...)
 }
 
-// BatchOf makes a batch command of the events for the channel as it is now.
-func (b *Bed) BatchOf(channel string, events ...event.Event) command.Batch {
+// RequestOf makes a request command of the events for the channel as it is now.
+func (b *Bed) RequestOf(channel string, events ...event.Event) command.Request {
 	info, ok := b.Machine.Channel(channel)
 	require.True(b.T, ok, "no channel %s", channel)
-	body, err := event.EncodeBatch(nil, event.BatchHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{1}, events, nil)
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{1}, events, nil)
 	require.NoError(b.T, err)
-	return command.Batch{Body: body}
+	return command.Request{Body: body}
 }
 
 // Event returns an event with that id.
@@ -166,10 +166,10 @@ func Event(id string) event.Event {
 	return e
 }
 
-// Send commits one batch as one entry.
-func (b *Bed) Send(channel string, ids ...string) command.BatchResult {
-	_, results := b.Commit(b.Batch(channel, ids...))
-	r, err := command.DecodeBatchResult(results[0])
+// Send commits one request as one entry.
+func (b *Bed) Send(channel string, ids ...string) command.RequestResult {
+	_, results := b.Commit(b.Request(channel, ids...))
+	r, err := command.DecodeRequestResult(results[0])
 	require.NoError(b.T, err)
 	require.Equal(b.T, command.OK, r.Status)
 	return r

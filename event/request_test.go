@@ -61,10 +61,10 @@ func genEvent(t *rapid.T) Event {
 	return e
 }
 
-func TestBatchRoundTrips(t *testing.T) {
+func TestRequestRoundTrips(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		events := rapid.SliceOfN(rapid.Custom(genEvent), 0, 8).Draw(t, "events")
-		hdr := BatchHeader{ChannelIndex: rapid.Uint64().Draw(t, "channel"), SpecVersion: rapid.Uint64().Draw(t, "version")}
+		hdr := RequestHeader{ChannelIndex: rapid.Uint64().Draw(t, "channel"), SpecVersion: rapid.Uint64().Draw(t, "version")}
 		if rapid.Bool().Draw(t, "with an offset") {
 			hdr.Offset = &Offset{rapid.String().Draw(t, "source"), rapid.String().Draw(t, "partition"),
 				SourceOffset{rapid.Uint64().Draw(t, "position"), rapid.Uint64().Draw(t, "record"), rapid.Bool().Draw(t, "closed")}}
@@ -74,10 +74,10 @@ func TestBatchRoundTrips(t *testing.T) {
 			poison[i] = rapid.Bool().Draw(t, "poison")
 		}
 		prefix := []byte("kept")
-		out, err := EncodeBatch(prefix, hdr, testKey, events, poison)
+		out, err := EncodeRequest(prefix, hdr, testKey, events, poison)
 		require.NoError(t, err)
 		require.Equal(t, "kept", string(out[:4]))
-		b, err := DecodeBatch(out[4:])
+		b, err := DecodeRequest(out[4:])
 		require.NoError(t, err)
 		require.Equal(t, hdr, b.Header())
 		require.Equal(t, len(events), b.Len())
@@ -128,8 +128,8 @@ func TestStructuredAndBinaryModeRoundTrip(t *testing.T) {
 }
 
 // goldenEvents are the events of the committed fixture. Nothing here may ever change.
-func goldenEvents() (BatchHeader, []Event, []bool) {
-	hdr := BatchHeader{ChannelIndex: 7, SpecVersion: 3, Offset: &Offset{Source: "file://a", Partition: "0", SourceOffset: SourceOffset{Position: 1 << 40, Record: 2, Closed: true}}}
+func goldenEvents() (RequestHeader, []Event, []bool) {
+	hdr := RequestHeader{ChannelIndex: 7, SpecVersion: 3, Offset: &Offset{Source: "file://a", Partition: "0", SourceOffset: SourceOffset{Position: 1 << 40, Record: 2, Closed: true}}}
 	return hdr, []Event{
 		{
 			ID: "1", Source: "/s", Type: "t", Subject: "sub", Time: "2018-04-05T17:31:00Z", DataContentType: "application/json", DataSchema: "http://x/y",
@@ -144,7 +144,7 @@ func goldenEvents() (BatchHeader, []Event, []bool) {
 
 // The committed fixtures of version 1 must decode for ever. What is encoded today must be the same bytes where the payload
 // is stored raw; compressed bytes may change with the compressor, and then only need to decode.
-func TestBatchFormatV1(t *testing.T) {
+func TestRequestFormatV1(t *testing.T) {
 	hdr, events, poison := goldenEvents()
 	large := events[0]
 	large.Data = []byte(`["` + strings.Repeat("compressible ", 400) + `"]`)
@@ -158,7 +158,7 @@ func TestBatchFormatV1(t *testing.T) {
 		case "batch-empty":
 			marks = nil
 		}
-		encoded, err := EncodeBatch(nil, hdr, testKey, list, marks)
+		encoded, err := EncodeRequest(nil, hdr, testKey, list, marks)
 		require.NoError(t, err)
 		require.Equal(t, name == "batch-s2", encoded[1]&flagS2 != 0, name)
 		path := filepath.Join("testdata", "format", "v1", name+".hex")
@@ -170,13 +170,13 @@ func TestBatchFormatV1(t *testing.T) {
 		if name != "batch-s2" {
 			require.Equal(t, golden, encoded, name)
 		}
-		b, err := DecodeBatch(golden)
+		b, err := DecodeRequest(golden)
 		require.NoError(t, err, name)
 		require.Equal(t, hdr, b.Header(), name)
 		back, err := b.Events()
 		require.NoError(t, err, name)
 		require.Equal(t, append([]Event{}, list...), back, name)
-		today, err := DecodeBatch(encoded)
+		today, err := DecodeRequest(encoded)
 		require.NoError(t, err, name)
 		for i := range list {
 			require.Equal(t, today.Envelope(i), b.Envelope(i), name)
@@ -252,10 +252,10 @@ func TestIncompressiblePayloadsAreStoredRaw(t *testing.T) {
 		{"noise before few zeros", slices.Concat(noise, zeros[:5000]), false},
 	} {
 		name, data := x.name, x.data
-		out, err := EncodeBatch(nil, BatchHeader{}, testKey, []Event{{ID: "1", Data: data, DataKind: DataBinary}}, nil)
+		out, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1", Data: data, DataKind: DataBinary}}, nil)
 		require.NoError(t, err)
 		require.Equal(t, x.compressed, out[1]&flagS2 != 0, name)
-		b, err := DecodeBatch(out)
+		b, err := DecodeRequest(out)
 		require.NoError(t, err)
 		back, err := b.Events()
 		require.NoError(t, err)
@@ -264,27 +264,27 @@ func TestIncompressiblePayloadsAreStoredRaw(t *testing.T) {
 }
 
 // Each change of one byte is refused or gives the same structure: no panic, no other number of events, no large allocation.
-func TestDamagedBatchesAreRefused(t *testing.T) {
+func TestDamagedRequestsAreRefused(t *testing.T) {
 	hdr, events, poison := goldenEvents()
-	good, err := EncodeBatch(nil, hdr, testKey, events, poison)
+	good, err := EncodeRequest(nil, hdr, testKey, events, poison)
 	require.NoError(t, err)
 	for n := range good {
-		_, err := DecodeBatch(good[:n])
-		require.ErrorIs(t, err, ErrNotBatch, "cut to %d", n)
+		_, err := DecodeRequest(good[:n])
+		require.ErrorIs(t, err, ErrNotRequest, "cut to %d", n)
 	}
-	_, err = DecodeBatch(append(bytes.Clone(good), 0))
-	require.ErrorIs(t, err, ErrNotBatch)
+	_, err = DecodeRequest(append(bytes.Clone(good), 0))
+	require.ErrorIs(t, err, ErrNotRequest)
 	for i := range good {
 		for _, flip := range []byte{1, 0x80, 0xFF} {
 			bad := bytes.Clone(good)
 			bad[i] ^= flip
-			b, err := DecodeBatch(bad)
+			b, err := DecodeRequest(bad)
 			if err != nil {
-				require.ErrorIs(t, err, ErrNotBatch)
+				require.ErrorIs(t, err, ErrNotRequest)
 				continue
 			}
 			if list, err := b.Events(); err != nil {
-				require.ErrorIs(t, err, ErrNotBatch)
+				require.ErrorIs(t, err, ErrNotRequest)
 			} else {
 				require.Len(t, list, len(events))
 			}
@@ -292,44 +292,44 @@ func TestDamagedBatchesAreRefused(t *testing.T) {
 	}
 	future := bytes.Clone(good)
 	future[0] = 2
-	_, err = DecodeBatch(future)
+	_, err = DecodeRequest(future)
 	require.ErrorContains(t, err, "format version 2, this build reads 1")
 }
 
 // A header that promises more than is there costs nothing.
 func TestHostileLengthsAllocateNothing(t *testing.T) {
-	good, err := EncodeBatch(nil, BatchHeader{}, testKey, []Event{{ID: "1", Data: make([]byte, 10_000), DataKind: DataBinary}}, nil)
+	good, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1", Data: make([]byte, 10_000), DataKind: DataBinary}}, nil)
 	require.NoError(t, err)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for _, at := range []int{4, 24, 28} {
 		bad := bytes.Clone(good)
 		binary.LittleEndian.PutUint32(bad[at:], 0xFFFF_FFF0)
-		_, err := DecodeBatch(bad)
-		require.ErrorIs(t, err, ErrNotBatch)
+		_, err := DecodeRequest(bad)
+		require.ErrorIs(t, err, ErrNotRequest)
 	}
 	bad := bytes.Clone(good) // a payload said to be large, in header and envelope alike: what S2 says of itself disagrees
 	binary.LittleEndian.PutUint32(bad[28:], MaxPayloadBytes)
-	binary.LittleEndian.PutUint32(bad[batchHeader+40:], MaxPayloadBytes)
-	b, err := DecodeBatch(bad)
+	binary.LittleEndian.PutUint32(bad[requestHeader+40:], MaxPayloadBytes)
+	b, err := DecodeRequest(bad)
 	require.NoError(t, err)
 	_, err = b.Events()
-	require.ErrorIs(t, err, ErrNotBatch)
+	require.ErrorIs(t, err, ErrNotRequest)
 	runtime.ReadMemStats(&after)
 	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(1<<20))
 }
 
 // A payload larger than the compressor's window still decodes with the bounded window, and one over the limit is refused
 // before anything is built.
-func TestLargeBatchesRoundTripAndTooLargeOnesAreRefused(t *testing.T) {
+func TestLargeRequestsRoundTripAndTooLargeOnesAreRefused(t *testing.T) {
 	data := []byte(`"` + strings.Repeat("x", 1<<20) + `"`)
 	var events []Event
 	for i := range maxWindow>>20 + 2 {
 		events = append(events, Event{ID: fmt.Sprint(i), Source: "s", Type: "t", Data: data, DataKind: DataJSON})
 	}
-	out, err := EncodeBatch(nil, BatchHeader{}, testKey, events, nil)
+	out, err := EncodeRequest(nil, RequestHeader{}, testKey, events, nil)
 	require.NoError(t, err)
-	b, err := DecodeBatch(out)
+	b, err := DecodeRequest(out)
 	require.NoError(t, err)
 	back, err := b.Events()
 	require.NoError(t, err)
@@ -337,33 +337,33 @@ func TestLargeBatchesRoundTripAndTooLargeOnesAreRefused(t *testing.T) {
 	for len(events) < MaxPayloadBytes>>20 {
 		events = append(events, events[0])
 	}
-	_, err = EncodeBatch(nil, BatchHeader{}, testKey, events, nil)
+	_, err = EncodeRequest(nil, RequestHeader{}, testKey, events, nil)
 	require.Equal(t, int64(MaxPayloadBytes), requireRefused(t, err, TooLarge).Limit)
 }
 
 func TestEncodeRefusesWhatTheFormatCannotHold(t *testing.T) {
-	_, err := EncodeBatch(nil, BatchHeader{}, testKey, []Event{{ID: "1"}}, []bool{})
+	_, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1"}}, []bool{})
 	require.ErrorContains(t, err, "1 events, 0 poison marks")
-	_, err = EncodeBatch(nil, BatchHeader{Offset: &Offset{Source: strings.Repeat("x", MaxOffsetNameBytes+1)}}, testKey, nil, nil)
+	_, err = EncodeRequest(nil, RequestHeader{Offset: &Offset{Source: strings.Repeat("x", MaxOffsetNameBytes+1)}}, testKey, nil, nil)
 	require.ErrorContains(t, err, "more than 1024")
 }
 
-func FuzzDecodeBatch(f *testing.F) {
+func FuzzDecodeRequest(f *testing.F) {
 	hdr, events, poison := goldenEvents()
 	for _, list := range [][]Event{events, events[:1], nil} {
-		b, err := EncodeBatch(nil, hdr, testKey, list, poison[:len(list)])
+		b, err := EncodeRequest(nil, hdr, testKey, list, poison[:len(list)])
 		require.NoError(f, err)
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
-		b, err := DecodeBatch(in)
+		b, err := DecodeRequest(in)
 		if err != nil {
-			require.ErrorIs(t, err, ErrNotBatch)
+			require.ErrorIs(t, err, ErrNotRequest)
 			return
 		}
 		list, err := b.Events()
 		if err != nil {
-			require.ErrorIs(t, err, ErrNotBatch)
+			require.ErrorIs(t, err, ErrNotRequest)
 			return
 		}
 		require.Len(t, list, b.Len())
@@ -414,9 +414,9 @@ func FuzzParseHTTP(f *testing.F) {
 			require.Equal(t, e.ID, back.ID)
 			require.Equal(t, e.DataKind, back.DataKind)
 		}
-		out, err := EncodeBatch(nil, BatchHeader{}, testKey, events, nil)
+		out, err := EncodeRequest(nil, RequestHeader{}, testKey, events, nil)
 		require.NoError(t, err)
-		b, err := DecodeBatch(out)
+		b, err := DecodeRequest(out)
 		require.NoError(t, err)
 		back, err := b.Events()
 		require.NoError(t, err)

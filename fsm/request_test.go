@@ -10,8 +10,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// Case B11: the same key twice in one batch, once with the same and once with another content; then the batch again.
-func TestB11SameKeyTwiceInOneBatchFirstWins(t *testing.T) {
+// Case B11: the same key twice in one request, once with the same and once with another content; then the request again.
+func TestB11SameKeyTwiceInOneRequestFirstWins(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	res := r.send("c", "K1=a", "K2=a", "K1=a", "K3=a", "K2=b")
@@ -23,7 +23,7 @@ func TestB11SameKeyTwiceInOneBatchFirstWins(t *testing.T) {
 	}, res.Dups)
 	rej, ok := r.m.Rejects(res.Index)
 	require.True(t, ok)
-	require.False(t, rej.Batch(0))
+	require.False(t, rej.Request(0))
 	for ordinal, want := range []bool{false, false, true, false, true} {
 		require.Equal(t, want, rej.Event(uint32(ordinal)), "ordinal %d", ordinal)
 	}
@@ -53,11 +53,11 @@ func TestStaleSpecIsRefusedWholeAndItsOrdinalsStay(t *testing.T) {
 	r := newHarness(t)
 	res := r.put(channelOf("c"))
 	out := r.apply(
-		batchOf(t, res.Index, res.Version+1, &event.Offset{Source: "s", Partition: "p"}, "a", "b"),
-		batchOf(t, res.Index, res.Version, nil, "a"),
-		batchOf(t, res.Index+99, res.Version, nil, "z"),
-		command.Batch{Body: []byte{1, 2, 3}},
-		batchOf(t, res.Index, res.Version, nil, "d"),
+		requestOf(t, res.Index, res.Version+1, &event.Offset{Source: "s", Partition: "p"}, "a", "b"),
+		requestOf(t, res.Index, res.Version, nil, "a"),
+		requestOf(t, res.Index+99, res.Version, nil, "z"),
+		command.Request{Body: []byte{1, 2, 3}},
+		requestOf(t, res.Index, res.Version, nil, "d"),
 	)
 	want := []struct {
 		status       command.Status
@@ -66,12 +66,12 @@ func TestStaleSpecIsRefusedWholeAndItsOrdinalsStay(t *testing.T) {
 	rej, ok := r.m.Rejects(r.index)
 	require.True(t, ok)
 	for i, w := range want {
-		got, err := command.DecodeBatchResult(out[i])
+		got, err := command.DecodeRequestResult(out[i])
 		require.NoError(t, err)
 		require.Equal(t, w.status, got.Status)
 		require.Equal(t, w.first, got.FirstOrdinal)
 		require.Equal(t, w.count, got.Count)
-		require.Equal(t, w.status != command.OK, rej.Batch(i))
+		require.Equal(t, w.status != command.OK, rej.Request(i))
 	}
 	for ordinal, rejected := range []bool{true, true, false, true, false} {
 		require.Equal(t, rejected, rej.Event(uint32(ordinal)))
@@ -181,22 +181,22 @@ func TestB10DuplicatesAreKnownAfterRestartAndSnapshotInstall(t *testing.T) {
 }
 
 // TestL17DedupPerProducer: the key is (source, id) within the channel, whoever sends it and through whatever node, session or
-// batch; another source's ids are its own.
+// request; another source's ids are its own.
 func TestL17DedupPerProducer(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c"))
 	require.EqualValues(t, 1, r.send("c", "k1").Accepted)
 	c, _ := r.m.Channel("c")
-	again := batchOf(t, c.Index, c.Version, &event.Offset{Source: "another producer", Partition: "p"}, "k1")
-	res, err := command.DecodeBatchResult(r.apply(again)[0])
+	again := requestOf(t, c.Index, c.Version, &event.Offset{Source: "another producer", Partition: "p"}, "k1")
+	res, err := command.DecodeRequestResult(r.apply(again)[0])
 	require.NoError(t, err)
 	require.EqualValues(t, 1, res.Duplicates)
 	r.term++ // another leader
 	require.EqualValues(t, 1, r.send("c", "k1").Duplicates)
 	events := []event.Event{{ID: "k1", Source: "/other", Type: "t", DataKind: event.DataJSON, Data: []byte("1")}}
-	body, err := event.EncodeBatch(nil, event.BatchHeader{ChannelIndex: c.Index, SpecVersion: c.Version}, event.HashKey{1}, events, make([]bool, 1))
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: c.Index, SpecVersion: c.Version}, event.HashKey{1}, events, make([]bool, 1))
 	require.NoError(t, err)
-	res, err = command.DecodeBatchResult(r.apply(command.Batch{Body: body})[0])
+	res, err = command.DecodeRequestResult(r.apply(command.Request{Body: body})[0])
 	require.NoError(t, err)
 	require.EqualValues(t, 1, res.Accepted, "source and id together name an event")
 }

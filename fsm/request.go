@@ -5,15 +5,15 @@ import (
 	"penstock/fsm/command"
 )
 
-// batchFormat is the version of the event batch that this binary reads (docs/format/batch.md).
-const batchFormat = 1
+// requestFormat is the version of the request format that this binary reads (docs/format/batch.md).
+const requestFormat = 1
 
 // entryState is the state shared by the commands of one entry.
 type entryState struct {
-	index   uint64
-	batches int    // batch commands so far
-	ordinal uint32 // of the next event
-	rejects *EntryRejects
+	index    uint64
+	requests int    // request commands so far
+	ordinal  uint32 // of the next event
+	rejects  *EntryRejects
 }
 
 // reject returns the entry's record of rejected events, creating it if necessary.
@@ -27,17 +27,17 @@ func (s *state) reject(at *entryState) *EntryRejects {
 	return at.rejects
 }
 
-// applyBatch accepts the events of one request, or rejects them all. Rejected events keep their ordinals, so
+// applyRequest accepts the events of one request, or rejects them all. Rejected events keep their ordinals, so
 // that positions depend only on the log. Readers skip them by the reject bitmap.
-// fence can reject the batch of a source. It is nil for a producer's batch.
-func (s *state) applyBatch(at *entryState, body []byte, fence func(*channel) command.Status) (command.BatchResult, error) {
-	if err := checkBatchFormat(body); err != nil {
-		return command.BatchResult{}, err
+// fence can reject the request of a source. It is nil for a producer's request.
+func (s *state) applyRequest(at *entryState, body []byte, fence func(*channel) command.Status) (command.RequestResult, error) {
+	if err := checkRequestFormat(body); err != nil {
+		return command.RequestResult{}, err
 	}
-	number := at.batches
-	at.batches++
-	res := command.BatchResult{Status: command.OK, Index: at.index, FirstOrdinal: at.ordinal}
-	b, err := event.DecodeBatch(body)
+	number := at.requests
+	at.requests++
+	res := command.RequestResult{Status: command.OK, Index: at.index, FirstOrdinal: at.ordinal}
+	b, err := event.DecodeRequest(body)
 	if err != nil {
 		s.reject(at).refuse(number, at.ordinal, 0)
 		res.Status = command.Malformed
@@ -51,12 +51,12 @@ func (s *state) applyBatch(at *entryState, body []byte, fence func(*channel) com
 		res.Status = status
 		return res, nil
 	}
-	s.takeBatch(c, b, at, &res)
+	s.takeRequest(c, b, at, &res)
 	return res, nil
 }
 
-// admit returns OK, or the reason to reject the whole batch.
-func (s *state) admit(c *channel, b *event.Batch, fence func(*channel) command.Status) command.Status {
+// admit returns OK, or the reason to reject the whole request.
+func (s *state) admit(c *channel, b *event.Request, fence func(*channel) command.Status) command.Status {
 	if c != nil && fence != nil {
 		if status := fence(c); status != command.OK {
 			return status
@@ -79,9 +79,9 @@ func (s *state) admit(c *channel, b *event.Batch, fence func(*channel) command.S
 	return command.OK
 }
 
-// takeBatch accepts or deduplicates each event in order. The first event with a producer id wins, even within
-// a batch. A duplicate with different content is marked as a conflict.
-func (s *state) takeBatch(c *channel, b *event.Batch, at *entryState, res *command.BatchResult) {
+// takeRequest accepts or deduplicates each event in order. The first event with a producer id wins, even within
+// a request. A duplicate with different content is marked as a conflict.
+func (s *state) takeRequest(c *channel, b *event.Request, at *entryState, res *command.RequestResult) {
 	if c.entry != at.index {
 		c.entry = at.index
 		c.entryPoint = point{seq: c.seq + 1, index: at.index, stamp: s.stamp, prev: c.lastStamp, bytes: c.bytes}
@@ -126,7 +126,7 @@ func (s *state) takeBatch(c *channel, b *event.Batch, at *entryState, res *comma
 	s.weight += int64(res.Accepted) * dedupWeight
 	if c.seq > before {
 		c.lastStamp = s.stamp
-		s.cutAfterBatch(c, c.seq-before)
+		s.cutAfterRequest(c, c.seq-before)
 		s.addPoint(c)
 	}
 	if remember {
@@ -163,8 +163,8 @@ func (s *state) prepareEmitters(c *channel) []*emitter {
 	return s.gathering
 }
 
-// cutAfterBatch closes the compactions that do not wait for further events.
-func (s *state) cutAfterBatch(c *channel, accepted uint64) {
+// cutAfterRequest closes the compactions that do not wait for further events.
+func (s *state) cutAfterRequest(c *channel, accepted uint64) {
 	for _, e := range c.emitters {
 		switch {
 		case e.single():
@@ -176,14 +176,14 @@ func (s *state) cutAfterBatch(c *channel, accepted uint64) {
 	}
 }
 
-// EntryRejects lists the duplicates and rejected batches of one entry. The zero value rejects nothing.
+// EntryRejects lists the duplicates and rejected requests of one entry. The zero value rejects nothing.
 type EntryRejects struct {
-	refused []uint32 // refused batch commands of the entry, counted from 0, ascending
+	refused []uint32 // refused request commands of the entry, counted from 0, ascending
 	bits    []byte   // by ordinal, without trailing zero bytes
 }
 
-// Batch reports whether the entry's i-th batch command, counted from 0, was rejected as a whole.
-func (r *EntryRejects) Batch(i int) bool {
+// Request reports whether the entry's i-th request command, counted from 0, was rejected as a whole.
+func (r *EntryRejects) Request(i int) bool {
 	for _, n := range r.refused {
 		if int(n) == i {
 			return true
@@ -192,7 +192,7 @@ func (r *EntryRejects) Batch(i int) bool {
 	return false
 }
 
-// Event reports whether the event with this ordinal is a duplicate or part of a rejected batch.
+// Event reports whether the event with this ordinal is a duplicate or part of a rejected request.
 func (r *EntryRejects) Event(ordinal uint32) bool {
 	i := int(ordinal / 8)
 	return i < len(r.bits) && r.bits[i]>>(ordinal%8)&1 == 1
@@ -205,8 +205,8 @@ func (r *EntryRejects) set(ordinal uint32) {
 	r.bits[ordinal/8] |= 1 << (ordinal % 8)
 }
 
-func (r *EntryRejects) refuse(batch int, first, count uint32) {
-	r.refused = append(r.refused, uint32(batch))
+func (r *EntryRejects) refuse(request int, first, count uint32) {
+	r.refused = append(r.refused, uint32(request))
 	for i := range count {
 		r.set(first + i)
 	}

@@ -5,9 +5,9 @@ import (
 	"fmt"
 )
 
-// Batch is a decoded batch. Its payload stays compressed until Events is called.
-type Batch struct {
-	hdr        BatchHeader
+// Request holds the events of one ingest request, as the log stores them. Its payload stays compressed until Events is called.
+type Request struct {
+	hdr        RequestHeader
 	envelopes  []byte // count times envelopeSize
 	payload    []byte // as stored
 	raw        int
@@ -15,16 +15,16 @@ type Batch struct {
 }
 
 // Header returns the header.
-func (b *Batch) Header() BatchHeader { return b.hdr }
+func (b *Request) Header() RequestHeader { return b.hdr }
 
 // Len returns the number of events.
-func (b *Batch) Len() int { return len(b.envelopes) / envelopeSize }
+func (b *Request) Len() int { return len(b.envelopes) / envelopeSize }
 
 // PayloadBytes returns the size of all events before compression.
-func (b *Batch) PayloadBytes() int { return b.raw }
+func (b *Request) PayloadBytes() int { return b.raw }
 
 // Envelope returns the envelope of event i.
-func (b *Batch) Envelope(i int) Envelope {
+func (b *Request) Envelope(i int) Envelope {
 	p := b.envelopes[i*envelopeSize:][:envelopeSize]
 	return Envelope{
 		DedupKey:    [16]byte(p[:16]),
@@ -36,56 +36,56 @@ func (b *Batch) Envelope(i int) Envelope {
 	}
 }
 
-// DedupKey returns a pointer to the dedup key of event i within the batch.
-func (b *Batch) DedupKey(i int) *[16]byte { return (*[16]byte)(b.envelopes[i*envelopeSize:]) }
+// DedupKey returns a pointer to the dedup key of event i within the request.
+func (b *Request) DedupKey(i int) *[16]byte { return (*[16]byte)(b.envelopes[i*envelopeSize:]) }
 
-// DecodeBatch validates the structure of a batch, including every length, without decompressing it. The
-// result aliases b, and its allocations do not grow with b. Errors wrap ErrNotBatch.
-func DecodeBatch(b []byte) (*Batch, error) {
-	if len(b) < batchHeader {
-		return nil, fmt.Errorf("%w: %d bytes, the header has %d", ErrNotBatch, len(b), batchHeader)
+// DecodeRequest validates the structure of a request, including every length, without decompressing it. The
+// result aliases b, and its allocations do not grow with b. Errors wrap ErrNotRequest.
+func DecodeRequest(b []byte) (*Request, error) {
+	if len(b) < requestHeader {
+		return nil, fmt.Errorf("%w: %d bytes, the header has %d", ErrNotRequest, len(b), requestHeader)
 	}
-	if b[0] != batchVersion {
-		return nil, fmt.Errorf("%w: format version %d, this build reads %d", ErrNotBatch, b[0], batchVersion)
+	if b[0] != requestVersion {
+		return nil, fmt.Errorf("%w: format version %d, this build reads %d", ErrNotRequest, b[0], requestVersion)
 	}
 	flags := b[1]
 	if flags&^knownFlags != 0 || b[2] != 0 || b[3] != 0 {
-		return nil, fmt.Errorf("%w: unknown flags %#x, reserved bytes %#x", ErrNotBatch, flags, b[2:4])
+		return nil, fmt.Errorf("%w: unknown flags %#x, reserved bytes %#x", ErrNotRequest, flags, b[2:4])
 	}
 	count := uint64(binary.LittleEndian.Uint32(b[4:]))
 	stored := uint64(binary.LittleEndian.Uint32(b[24:]))
 	raw := uint64(binary.LittleEndian.Uint32(b[28:]))
-	out := &Batch{
-		hdr: BatchHeader{ChannelIndex: binary.LittleEndian.Uint64(b[8:]), SpecVersion: binary.LittleEndian.Uint64(b[16:])},
+	out := &Request{
+		hdr: RequestHeader{ChannelIndex: binary.LittleEndian.Uint64(b[8:]), SpecVersion: binary.LittleEndian.Uint64(b[16:])},
 		raw: int(raw), compressed: flags&flagS2 != 0,
 	}
-	rest := b[batchHeader:]
+	rest := b[requestHeader:]
 	if flags&flagOffset != 0 {
 		var err error
 		if out.hdr.Offset, rest, err = decodeOffset(rest); err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrNotBatch, err)
+			return nil, fmt.Errorf("%w: %w", ErrNotRequest, err)
 		}
 	}
 	if count*envelopeSize+stored != uint64(len(rest)) {
-		return nil, fmt.Errorf("%w: %d events and %d bytes of payload do not fill %d bytes", ErrNotBatch, count, stored, len(rest))
+		return nil, fmt.Errorf("%w: %d events and %d bytes of payload do not fill %d bytes", ErrNotRequest, count, stored, len(rest))
 	}
 	if raw > MaxPayloadBytes || !out.compressed && raw != stored || out.compressed && stored >= raw {
-		return nil, fmt.Errorf("%w: payload of %d bytes stored in %d", ErrNotBatch, raw, stored)
+		return nil, fmt.Errorf("%w: payload of %d bytes stored in %d", ErrNotRequest, raw, stored)
 	}
 	out.envelopes, out.payload = rest[:count*envelopeSize], rest[count*envelopeSize:]
 	return out, out.checkEnvelopes()
 }
 
-func (b *Batch) checkEnvelopes() error {
+func (b *Request) checkEnvelopes() error {
 	sum := uint64(0)
 	for p := b.envelopes; len(p) > 0; p = p[envelopeSize:] {
 		sum += uint64(binary.LittleEndian.Uint32(p[40:]))
 		if Flags(p[44])&^knownEventFlag != 0 || p[45]|p[46]|p[47] != 0 {
-			return fmt.Errorf("%w: an envelope with unknown flags %#x", ErrNotBatch, p[44:48])
+			return fmt.Errorf("%w: an envelope with unknown flags %#x", ErrNotRequest, p[44:48])
 		}
 	}
 	if sum != uint64(b.raw) {
-		return fmt.Errorf("%w: the events have %d bytes, the payload %d", ErrNotBatch, sum, b.raw)
+		return fmt.Errorf("%w: the events have %d bytes, the payload %d", ErrNotRequest, sum, b.raw)
 	}
 	return nil
 }
@@ -110,20 +110,20 @@ func decodeOffset(b []byte) (*Offset, []byte, error) {
 }
 
 // Events decompresses and decodes all events. It allocates at most PayloadBytes plus the events themselves.
-// Errors wrap ErrNotBatch.
-func (b *Batch) Events() ([]Event, error) {
+// Errors wrap ErrNotRequest.
+func (b *Request) Events() ([]Event, error) {
 	payload := b.payload
 	if b.compressed {
 		var err error
 		if payload, err = decompress(b.payload, b.raw); err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrNotBatch, err)
+			return nil, fmt.Errorf("%w: %w", ErrNotRequest, err)
 		}
 	}
 	events := make([]Event, b.Len())
 	for i := range events {
 		x := b.Envelope(i)
 		if err := decodeEvent(payload[:x.Length:x.Length], &events[i]); err != nil {
-			return nil, fmt.Errorf("%w: event %d: %w", ErrNotBatch, i, err)
+			return nil, fmt.Errorf("%w: event %d: %w", ErrNotRequest, i, err)
 		}
 		events[i].ServerID = x.Flags&FlagServerID != 0
 		payload = payload[x.Length:]

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// A batch, version 1 (docs/format/batch.md). Integers are little-endian.
+// A request, version 1 (docs/format/batch.md). Integers are little-endian.
 //
 //	 0         1         2         4         8                  16                 24         28         32
 //	+---------+---------+---------+---------+------------------+------------------+----------+----------+
@@ -28,11 +28,11 @@ import (
 //	| 16 bytes       | u64     | u64          | u64       | u32    | u8    | 3  |
 //	+----------------+---------+--------------+-----------+--------+-------+----+
 //
-// The batch has no checksum of its own: it never leaves a log record, a Raft message or a peer message, and each of those
-// has one. What DecodeBatch checks is the structure: every length adds up, nothing is left over, nothing reserved is set.
+// The request has no checksum of its own: it never leaves a log record, a Raft message or a peer message, and each of those
+// has one. What DecodeRequest checks is the structure: every length adds up, nothing is left over, nothing reserved is set.
 const (
-	batchVersion   = 1
-	batchHeader    = 32
+	requestVersion = 1
+	requestHeader  = 32
 	envelopeSize   = 48
 	flagS2         = 1 << 0
 	flagOffset     = 1 << 1
@@ -40,8 +40,8 @@ const (
 	knownEventFlag = FlagServerID | FlagPoison
 )
 
-// MaxPayloadBytes limits the uncompressed events of a batch, and thus a reader's allocations. EncodeBatch
-// rejects a larger batch.
+// MaxPayloadBytes limits the uncompressed events of a request, and thus a reader's allocations. EncodeRequest
+// rejects a larger request.
 const MaxPayloadBytes = 128 << 20
 
 // MaxOffsetNameBytes bounds the source and the partition of a source offset.
@@ -53,8 +53,8 @@ type Offset struct {
 	SourceOffset
 }
 
-// BatchHeader holds the fields shared by all events of a batch.
-type BatchHeader struct {
+// RequestHeader holds the fields shared by all events of a request.
+type RequestHeader struct {
 	// ChannelIndex is the creation index of the channel, SpecVersion the version of its spec that validated
 	// the events.
 	ChannelIndex, SpecVersion uint64
@@ -83,9 +83,9 @@ type Envelope struct {
 	Flags  Flags
 }
 
-// EncodeBatch appends a batch of the events, growing dst once. poison is nil or has one flag per event. The
+// EncodeRequest appends a request of the events, growing dst once. poison is nil or has one flag per event. The
 // payload is compressed if that saves at least 1/16.
-func EncodeBatch(dst []byte, hdr BatchHeader, key HashKey, events []Event, poison []bool) ([]byte, error) {
+func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, poison []bool) ([]byte, error) {
 	if poison != nil && len(poison) != len(events) {
 		return nil, fmt.Errorf("encode batch: %d events, %d poison marks", len(events), len(poison))
 	}
@@ -113,8 +113,8 @@ func EncodeBatch(dst []byte, hdr BatchHeader, key HashKey, events []Event, poiso
 	if compressed {
 		flags |= flagS2
 	}
-	dst = slices.Grow(dst, batchHeader+len(offset)+len(envelopes.b)+len(stored))
-	dst = append(dst, batchVersion, flags, 0, 0)
+	dst = slices.Grow(dst, requestHeader+len(offset)+len(envelopes.b)+len(stored))
+	dst = append(dst, requestVersion, flags, 0, 0)
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(events)))
 	dst = binary.LittleEndian.AppendUint64(dst, hdr.ChannelIndex)
 	dst = binary.LittleEndian.AppendUint64(dst, hdr.SpecVersion)
