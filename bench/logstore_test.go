@@ -101,7 +101,7 @@ func settle(s store) {
 	}
 }
 
-// keep is how many bytes of log stay behind a compaction, which is done each
+// keep is how many bytes of log stay behind a batch, which is done each
 // half of that, as Raft does behind its snapshots.
 const keep = 128 << 20
 

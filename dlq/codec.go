@@ -42,7 +42,7 @@ type line struct {
 	EmitterIndex    uint64      `json:"emitterIndex"`
 	Seq             uint64      `json:"seq"`
 	Position        string      `json:"position"`
-	CompactionID    string      `json:"compactionId"`
+	BatchID         string      `json:"compactionId"`
 	Owner           string      `json:"owner"`
 	Epoch           uint64      `json:"epoch"`
 	Class           string      `json:"class"`

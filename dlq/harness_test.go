@@ -35,7 +35,7 @@ func record(n int) Record {
 	return Record{
 		ID: fmt.Sprintf("%032x", n), State: Dead, At: at.Add(time.Duration(n) * time.Second),
 		Channel: "orders", Emitter: "billing", EmitterRef: delivery.EmitterRef{ChannelIndex: 5, EmitterIndex: 2},
-		Seq: uint64(n), Position: event.Position{Index: 100 + uint64(n), Ordinal: 3}, CompactionID: "c0ffee",
+		Seq: uint64(n), Position: event.Position{Index: 100 + uint64(n), Ordinal: 3}, BatchID: "c0ffee",
 		Owner: "n1", Epoch: 7, Class: delivery.ClassTransient, Status: 503,
 		Cause: "retry.ttl 30m0s used up after 12 attempts", Reason: "503 Service Unavailable",
 		RedeliveryCount: 1, Limits: delivery.Limits{TTL: 30 * time.Minute, MaxAttempts: 0, MaxRetries: 5},

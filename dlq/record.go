@@ -30,9 +30,9 @@ type Record struct {
 
 	Channel, Emitter string
 	delivery.EmitterRef
-	Seq          uint64
-	Position     event.Position
-	CompactionID string
+	Seq      uint64
+	Position event.Position
+	BatchID  string
 	// Owner and Epoch identify the writer, which may no longer be the owner.
 	Owner string
 	Epoch uint64
@@ -60,7 +60,7 @@ func (r *Record) line() *line {
 	l := &line{
 		V: Version, ID: r.ID, State: r.State,
 		Channel: r.Channel, Emitter: r.Emitter, ChannelIndex: r.ChannelIndex, EmitterIndex: r.EmitterIndex,
-		Seq: r.Seq, Position: r.Position.String(), CompactionID: r.CompactionID, Owner: r.Owner, Epoch: r.Epoch,
+		Seq: r.Seq, Position: r.Position.String(), BatchID: r.BatchID, Owner: r.Owner, Epoch: r.Epoch,
 		Class: r.Class.String(), Status: r.Status, Cause: r.Cause, Reason: r.Reason, RedeliveryCount: r.RedeliveryCount,
 		Limits:       lineLimits{TTL: r.Limits.TTL.String(), MaxAttempts: r.Limits.MaxAttempts, MaxRetries: r.Limits.MaxRetries},
 		AttemptCount: r.AttemptCount, FirstFailedAt: optional(r.FirstFailedAt), LastFailedAt: optional(r.LastFailedAt),
@@ -102,7 +102,7 @@ func (l *line) record() (Record, error) {
 	r := Record{
 		ID: l.ID, State: l.State, Channel: l.Channel, Emitter: l.Emitter,
 		EmitterRef: delivery.EmitterRef{ChannelIndex: l.ChannelIndex, EmitterIndex: l.EmitterIndex}, Seq: l.Seq,
-		CompactionID: l.CompactionID, Owner: l.Owner, Epoch: l.Epoch,
+		BatchID: l.BatchID, Owner: l.Owner, Epoch: l.Epoch,
 		Status: l.Status, Cause: l.Cause, Reason: l.Reason, RedeliveryCount: l.RedeliveryCount,
 		AttemptCount: l.AttemptCount, FirstFailedAt: value(l.FirstFailedAt), LastFailedAt: value(l.LastFailedAt),
 	}

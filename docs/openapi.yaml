@@ -1841,6 +1841,16 @@ components:
         min:
           type: string
       type: object
+    SpecBatch:
+      properties:
+        bytes:
+          type: string
+        events:
+          format: int64
+          type: integer
+        linger:
+          type: string
+      type: object
     SpecChange:
       properties:
         from: {}
@@ -1897,16 +1907,6 @@ components:
             type: string
           type: array
       type: object
-    SpecCompaction:
-      properties:
-        bytes:
-          type: string
-        events:
-          format: int64
-          type: integer
-        linger:
-          type: string
-      type: object
     SpecDeadLetter:
       properties:
         max_retries:
@@ -1926,7 +1926,7 @@ components:
     SpecEmitter:
       properties:
         batch:
-          $ref: '#/components/schemas/SpecCompaction'
+          $ref: '#/components/schemas/SpecBatch'
         classes:
           additionalProperties:
             type: string

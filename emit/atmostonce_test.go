@@ -32,7 +32,7 @@ func TestAtMostOnceAnnouncesBeforeItSends(t *testing.T) {
 func TestAtMostOnceAnnouncesOnlyWhatIsSentAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(ctx context.Context, _ *Compaction) Result {
+		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			time.Sleep(time.Second)
 			return Result{OK: true}
 		}
@@ -81,7 +81,7 @@ func TestAtMostOnceIsNeverSentTwiceThroughCrashes(t *testing.T) {
 		rng := newDice(3, 4)
 		w := newHarness(t)
 		got := map[string]bool{}
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			w.mu.Lock()
 			fail, wait := rng.roll(5) == 0, time.Duration(rng.roll(30))*time.Millisecond
 			w.mu.Unlock()
@@ -115,7 +115,7 @@ func TestAtMostOnceIsNeverSentTwiceThroughCrashes(t *testing.T) {
 			seen[id] = true
 		}
 		lost := 0
-		for _, c := range w.compactions {
+		for _, c := range w.batches {
 			switch w.kind(c.First) {
 			case delivery.Lost:
 				lost++

@@ -11,12 +11,12 @@ import (
 )
 
 type attemptDone struct {
-	cs         *compactionState
+	cs         *batchState
 	deliveries []Delivery
 	res        Result
 	took       time.Duration
 	err        error // the payload could not be reloaded, or this node lacked a resource
-	gone       bool  // the compaction is no longer pending
+	gone       bool  // the batch is no longer pending
 	notMade    bool  // no lease, or cancelled before sending
 	made       bool
 	cutOff     bool
@@ -51,9 +51,9 @@ func (r *runner) startAttempts(now time.Time) {
 	}
 }
 
-// admitNext takes the next compaction that the throttle admits. If there is none, it returns nil and sets
+// admitNext takes the next batch that the throttle admits. If there is none, it returns nil and sets
 // throttleAt. While the breaker is open it tries both queues, because each has its own probe.
-func (r *runner) admitNext(now time.Time) *compactionState {
+func (r *runner) admitNext(now time.Time) *batchState {
 	r.deferHeld(now)
 	kinds := [...]bool{r.sched.next(), false}
 	if r.throttle.Open() {
@@ -81,7 +81,7 @@ func (r *runner) admitNext(now time.Time) *compactionState {
 }
 
 // launch makes one attempt in a new goroutine. cs must hold a slot.
-func (r *runner) launch(cs *compactionState) {
+func (r *runner) launch(cs *batchState) {
 	id, first, last, deliveries := cs.id, cs.first, cs.last, cs.deliveries
 	r.reserve(cs)
 	r.attempts.Go(func() {
@@ -95,7 +95,7 @@ func (r *runner) launch(cs *compactionState) {
 		case r.attemptCtx.Err() != nil || !r.deps.Lease.Valid():
 			d.notMade = true
 		default:
-			c := Compaction{ID: id, First: first, Last: last, Deliveries: d.deliveries}
+			c := Batch{ID: id, First: first, Last: last, Deliveries: d.deliveries}
 			began := time.Now()
 			chaos.Point("emit.before_send")
 			d.res, d.made = r.deps.Sink.Deliver(r.attemptCtx, &c), true
@@ -162,7 +162,7 @@ func (r *runner) onAttempt(d attemptDone) {
 	}
 }
 
-func (r *runner) onDelivered(cs *compactionState) {
+func (r *runner) onDelivered(cs *batchState) {
 	cs.attempts++
 	cs.unreported++
 	r.logState(false, "")
@@ -173,7 +173,7 @@ func (r *runner) onDelivered(cs *compactionState) {
 
 const causePoison = "the event cannot be encoded for this destination"
 
-func (r *runner) onFailed(cs *compactionState, d attemptDone) {
+func (r *runner) onFailed(cs *batchState, d attemptDone) {
 	res := d.res
 	if res.Class == delivery.ClassNone || res.Class > delivery.ClassPoison {
 		res.Class = delivery.ClassTransient
@@ -216,7 +216,7 @@ func (r *runner) onFailed(cs *compactionState, d attemptDone) {
 
 // spent returns the reason to give up on cs, or "" to keep retrying. It requires a failure in this Run:
 // failures under earlier owners are not enough.
-func (r *runner) spent(cs *compactionState, class delivery.Class) string {
+func (r *runner) spent(cs *batchState, class delivery.Class) string {
 	if !cs.failedHere {
 		return ""
 	}
@@ -225,12 +225,12 @@ func (r *runner) spent(cs *compactionState, class delivery.Class) string {
 
 // parks reports whether cs blocks its lanes instead of becoming a dead letter. Poison is never parked,
 // because waiting cannot help it.
-func (r *runner) parks(cs *compactionState) bool {
+func (r *runner) parks(cs *batchState) bool {
 	return cs.keys != nil && r.cfg.OnKeyFailure == "park"
 }
 
 // retryLater reports the failed attempt, and sets the time of the next one.
-func (r *runner) retryLater(cs *compactionState, out Outcome) {
+func (r *runner) retryLater(cs *batchState, out Outcome) {
 	next := r.plan(cs, out.Class, out.RetryAfter)
 	if r.stuck[cs] {
 		out.Head, out.Parked = cs.deliveries[0].Position, next.Parked
@@ -244,7 +244,7 @@ func (r *runner) retryLater(cs *compactionState, out Outcome) {
 
 // remember adds an attempt to the history kept for a dead letter. When memory is short, only the latest
 // attempt is kept, without the response body.
-func (r *runner) remember(cs *compactionState, out Outcome, body []byte) {
+func (r *runner) remember(cs *batchState, out Outcome, body []byte) {
 	a := delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: body}
 	if r.remembered > r.cfg.MemoryBytes/2 {
 		r.forget(cs)
@@ -258,7 +258,7 @@ func (r *runner) remember(cs *compactionState, out Outcome, body []byte) {
 	cs.history = append(cs.history, a)
 }
 
-func (r *runner) forget(cs *compactionState) {
+func (r *runner) forget(cs *batchState) {
 	for i := range cs.history {
 		r.remembered -= attemptBytes(cs.history[i])
 	}

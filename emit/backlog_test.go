@@ -20,7 +20,7 @@ func TestTooMuchUndeliveredBecomesDeadLettersOldestFirst(t *testing.T) {
 		w := newHarness(t)
 		var down atomic.Bool
 		down.Store(true)
-		w.deliver = func(_ context.Context, _ *Compaction) Result {
+		w.deliver = func(_ context.Context, _ *Batch) Result {
 			if down.Load() {
 				return transient()
 			}
@@ -73,7 +73,7 @@ func TestABacklogOfADestinationThatWorksIsLeftAlone(t *testing.T) {
 		for range 50 {
 			w.add(1)
 		}
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			time.Sleep(time.Second)
 			if c.First == 1 && len(w.sent(c.ID)) == 1 {
 				return transient()
@@ -95,7 +95,7 @@ func TestABacklogThatTheVolumeRefusesIsDeliveredAfterTheOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, back := newHarness(t), time.Now().Add(time.Minute)
 		w.write = func() error { return errors.New("full") }
-		w.deliver = func(context.Context, *Compaction) Result {
+		w.deliver = func(context.Context, *Batch) Result {
 			if time.Now().Before(back) {
 				return transient()
 			}

@@ -37,7 +37,7 @@ type gateway struct {
 
 func (w *harness) gateway(delay time.Duration, refusal Result, admits func(Delivery) bool) *gateway {
 	g := new(gateway)
-	w.deliver = func(_ context.Context, c *Compaction) Result {
+	w.deliver = func(_ context.Context, c *Batch) Result {
 		defer time.Sleep(delay)
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -325,7 +325,7 @@ func TestTheDefaultsCoverAnOutageOfThreeDays(t *testing.T) {
 			w, cfg := newHarness(t), defaultWebhook(order)
 			cfg.OnKeyFailure = "skip" // parked events would survive any ttl
 			cfg.Pending = func() (n uint64) {
-				w.set(func() { n = uint64(len(w.compactions) - len(w.resolved)) })
+				w.set(func() { n = uint64(len(w.batches) - len(w.resolved)) })
 				return n
 			}
 			g := w.gateway(20*time.Millisecond, transient(), func(Delivery) bool { return time.Since(w.began) > outage })

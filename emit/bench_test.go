@@ -16,13 +16,13 @@ type flood struct {
 	end  context.CancelFunc
 }
 
-func (f *flood) Next(ctx context.Context, after uint64) (Compaction, error) {
+func (f *flood) Next(ctx context.Context, after uint64) (Batch, error) {
 	if after >= f.n {
 		<-ctx.Done()
-		return Compaction{}, ctx.Err()
+		return Batch{}, ctx.Err()
 	}
 	seq := after + 1
-	return Compaction{ID: "c", First: seq, Last: seq, Deliveries: []Delivery{{Seq: seq, Event: event.Event{ID: "e"}}}}, nil
+	return Batch{ID: "c", First: seq, Last: seq, Deliveries: []Delivery{{Seq: seq, Event: event.Event{ID: "e"}}}}, nil
 }
 
 func (f *flood) Propose(_ context.Context, outcomes []Outcome) error {
@@ -33,11 +33,11 @@ func (f *flood) Propose(_ context.Context, outcomes []Outcome) error {
 	return nil
 }
 
-func (f *flood) Write(context.Context, []DeadLetter) error   { return nil }
-func (f *flood) Valid() bool                                 { return true }
-func (f *flood) Lost() <-chan struct{}                       { return nil }
-func (f *flood) Deliver(context.Context, *Compaction) Result { return Result{OK: true} }
-func (f *flood) Close() error                                { return nil }
+func (f *flood) Write(context.Context, []DeadLetter) error { return nil }
+func (f *flood) Valid() bool                               { return true }
+func (f *flood) Lost() <-chan struct{}                     { return nil }
+func (f *flood) Deliver(context.Context, *Batch) Result    { return Result{OK: true} }
+func (f *flood) Close() error                              { return nil }
 
 func BenchmarkRunOverhead(b *testing.B) {
 	b.ReportAllocs()

@@ -27,7 +27,7 @@ type Config struct {
 	// Window returns how many deliveries Run may read beyond the oldest unresolved one. The result never
 	// shrinks. Default: no limit.
 	Window func() uint64
-	// MaxWaiting limits the unresolved compactions that Run tracks. Default 65,536.
+	// MaxWaiting limits the unresolved batches that Run tracks. Default 65,536.
 	MaxWaiting int
 	// MemoryBytes limits the payload kept in memory. The rest is reloaded when needed. Default 32 MiB.
 	MemoryBytes int
@@ -51,7 +51,7 @@ type Config struct {
 	// Pending, if set, counts the unresolved deliveries. Run polls it for penstock_emit_lag_events.
 	Pending func() uint64
 	// Resolved, if set, reports whether all deliveries from first to last are resolved. Run polls it for
-	// stuck and spilled compactions, because operators may discard them.
+	// stuck and spilled batches, because operators may discard them.
 	Resolved func(first, last uint64) bool
 	// Overfull, if set, reports whether the backlog exceeds the channel's limit. While it does and the
 	// destination is failing, the oldest waiting deliveries become dead letters.

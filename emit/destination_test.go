@@ -170,7 +170,7 @@ func runBehaviour(t *testing.T, order spec.Order, row behaviour) {
 	}
 	for i, r := range got {
 		require.Equal(t, got[0].WebhookID, r.WebhookID)
-		require.Equal(t, got[0].CompactionID, r.CompactionID)
+		require.Equal(t, got[0].BatchID, r.BatchID)
 		if i == 0 {
 			continue
 		}

@@ -58,7 +58,7 @@ func TestL17NonIdempotentConsumerUnderAtLeastOnce(t *testing.T) {
 	for _, r := range got[1:] {
 		require.Equal(t, got[0].ID, r.ID)
 		require.Equal(t, got[0].WebhookID, r.WebhookID)
-		require.Equal(t, got[0].CompactionID, r.CompactionID)
+		require.Equal(t, got[0].BatchID, r.BatchID)
 	}
 }
 
@@ -91,7 +91,7 @@ func TestL17PoisonRetriedOrWithoutAQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(1)
 		w.add(2)
-		w.compactions[0].Deliveries[0].Poison = true
+		w.batches[0].Deliveries[0].Poison = true
 		stop := w.start(config())
 		time.Sleep(time.Hour)
 		noError(t, stop)
@@ -134,7 +134,7 @@ func TestL17OrderAssumedWhereTheChannelGivesNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for order, overtakes := range map[spec.Order]bool{spec.OrderNone: true, spec.OrderKey: false, spec.OrderTotal: false} {
 			w := newHarness(t)
-			w.deliver = func(ctx context.Context, c *Compaction) Result {
+			w.deliver = func(ctx context.Context, c *Batch) Result {
 				if c.First == 1 && time.Since(w.began) < 10*time.Second {
 					return transient()
 				}

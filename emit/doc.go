@@ -1,10 +1,10 @@
-// Package emit delivers the pending compactions of one emitter through a sink. A compaction is a batch of
+// Package emit delivers the pending batches of one emitter through a sink. A batch is a group of
 // events delivered together. The package handles ordering, retries, dead letters and replay, and computes the
 // placement of emitters on nodes. Package emit/sink defines the interface to a destination.
 //
 // # From a failed webhook to its replay
 //
-//  1. [Run] reads a compaction from its [Source] (read.go). The compaction waits for earlier events with the
+//  1. [Run] reads a batch from its [Source] (read.go). The batch waits for earlier events with the
 //     same key and for a free slot (schedule.go), and then for the [Throttle].
 //  2. The sink makes one attempt (attempt.go). After a transient failure, [Next] schedules a retry
 //     (retry.go).

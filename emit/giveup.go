@@ -8,16 +8,16 @@ import (
 	"penstock/delivery"
 )
 
-// unwrittenLetter is a compaction that was given up and whose records are not on disk yet.
+// unwrittenLetter is a batch that was given up and whose records are not on disk yet.
 type unwrittenLetter struct {
-	cs      *compactionState
+	cs      *batchState
 	kind    delivery.Kind
 	outcome Outcome
 	cause   string
 }
 
 // giveUp queues cs for the volume. Its outcome is proposed only after the records are on disk (I8).
-func (r *runner) giveUp(cs *compactionState, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
+func (r *runner) giveUp(cs *batchState, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
 	out.Class = class
 	if out.Reason == "" {
 		out.Reason = cause
@@ -82,7 +82,7 @@ func (r *runner) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadL
 			Channel: r.cfg.Channel, Emitter: r.cfg.Emitter.Name,
 			EmitterRef: r.cfg.EmitterRef,
 			Node:       r.cfg.Node, Epoch: r.cfg.Epoch,
-			CompactionID: l.cs.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
+			BatchID: l.cs.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
 			Poison: l.kind == delivery.Poison, Class: l.outcome.Class, Status: l.outcome.Status,
 			Cause: l.cause, Reason: l.outcome.Reason,
 			Attempts: l.cs.attempts, History: l.cs.history,
@@ -100,7 +100,7 @@ func (r *runner) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadL
 // causeBacklog is the cause recorded for deliveries given up because the backlog is over its limit.
 const causeBacklog = "the backlog exceeds retention.max_unresolved or fills the log, the destination fails, and on_unresolved is dead_letter"
 
-// backlogAhead limits the compactions given up but not yet committed, and thus the overshoot.
+// backlogAhead limits the batches given up but not yet committed, and thus the overshoot.
 const backlogAhead = 64
 
 // giveUpBacklog turns the oldest waiting deliveries into dead letters while the backlog is over its limit and
@@ -111,7 +111,7 @@ func (r *runner) giveUpBacklog(now time.Time) {
 		return
 	}
 	for r.mayGiveUp() && r.cfg.Overfull() {
-		cs := r.sched.takeOldest(func(cs *compactionState) bool { return !r.exceedsMemory(cs) })
+		cs := r.sched.takeOldest(func(cs *batchState) bool { return !r.exceedsMemory(cs) })
 		if cs == nil {
 			return
 		}
@@ -140,13 +140,13 @@ func (r *runner) takeBackBacklog(letters []unwrittenLetter) (others []unwrittenL
 	return others
 }
 
-// mayGiveUp reports whether another compaction may be given up without an attempt now.
+// mayGiveUp reports whether another batch may be given up without an attempt now.
 func (r *runner) mayGiveUp() bool {
 	return r.mayStart() && r.givingUp < backlogAhead && r.sched.inFlight < r.sched.slots
 }
 
 // startGivingUp loads the payload of cs in order to write its dead letters. cs must hold a slot.
-func (r *runner) startGivingUp(cs *compactionState, cause string) {
+func (r *runner) startGivingUp(cs *batchState, cause string) {
 	cs.backlog = true
 	r.givingUp++
 	first, deliveries := cs.first, cs.deliveries
@@ -162,7 +162,7 @@ func (r *runner) startGivingUp(cs *compactionState, cause string) {
 }
 
 // onBacklog gives up on cs once its payload is loaded.
-func (r *runner) onBacklog(cs *compactionState, cause string) {
+func (r *runner) onBacklog(cs *batchState, cause string) {
 	out := cs.newOutcome(r.cfg.Now())
 	if n := len(cs.history); n > 0 {
 		out.Status, out.Reason = cs.history[n-1].Status, cs.history[n-1].Reason
@@ -170,14 +170,14 @@ func (r *runner) onBacklog(cs *compactionState, cause string) {
 	r.giveUp(cs, delivery.Dead, delivery.ClassTransient, cause, out)
 }
 
-// takeOldest assigns a slot to roughly the oldest waiting compaction, if take accepts it. Retries come first,
+// takeOldest assigns a slot to roughly the oldest waiting batch, if take accepts it. Retries come first,
 // because they have waited longest.
-func (s *schedule) takeOldest(take func(*compactionState) bool) (cs *compactionState) {
+func (s *schedule) takeOldest(take func(*batchState) bool) (cs *batchState) {
 	switch again, waiting := s.again.len(), len(s.waiting); {
 	case again > 0 && take(s.again.front()):
 		cs = s.again.pop()
 	case again == 0 && waiting > 0 && take(s.waiting[0]):
-		cs = heap.Pop(&s.waiting).(*compactionState)
+		cs = heap.Pop(&s.waiting).(*batchState)
 	case again+waiting == 0 && s.first.len() > 0 && take(s.first.front()):
 		cs = s.first.pop()
 	default:
@@ -212,7 +212,7 @@ func (r *runner) giveUpSpent(now time.Time) {
 	}
 	r.markOutage(now, ttl)
 	for r.mayGiveUp() {
-		cs := r.sched.takeFront(func(cs *compactionState) bool { return r.outlived(cs, since, now, ttl) })
+		cs := r.sched.takeFront(func(cs *batchState) bool { return r.outlived(cs, since, now, ttl) })
 		if cs == nil {
 			return
 		}
@@ -220,7 +220,7 @@ func (r *runner) giveUpSpent(now time.Time) {
 	}
 }
 
-func (r *runner) outlived(cs *compactionState, since, now time.Time, ttl time.Duration) bool {
+func (r *runner) outlived(cs *batchState, since, now time.Time, ttl time.Duration) bool {
 	if r.parks(cs) || r.exceedsMemory(cs) {
 		return false
 	}
@@ -228,7 +228,7 @@ func (r *runner) outlived(cs *compactionState, since, now time.Time, ttl time.Du
 	return own || (now.Sub(since) >= ttl && cs.last <= r.outage.tipAt(now.Add(-ttl)))
 }
 
-// markOutage takes a sample. Everything before the oldest admitted compaction is resolved, so adding the
+// markOutage takes a sample. Everything before the oldest admitted batch is resolved, so adding the
 // pending count gives a lower bound for the end of the backlog.
 func (r *runner) markOutage(now time.Time, ttl time.Duration) {
 	o := &r.outage
@@ -258,8 +258,8 @@ func (o *outage) tipAt(at time.Time) (tip uint64) {
 }
 
 // takeFront assigns a slot to the head of either ready queue, if take accepts it.
-func (s *schedule) takeFront(take func(*compactionState) bool) *compactionState {
-	for _, q := range [...]*fifo[*compactionState]{&s.again, &s.first} {
+func (s *schedule) takeFront(take func(*batchState) bool) *batchState {
+	for _, q := range [...]*fifo[*batchState]{&s.again, &s.first} {
 		if q.len() > 0 && take(q.front()) {
 			cs := q.pop()
 			s.inFlight++

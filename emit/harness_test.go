@@ -18,17 +18,17 @@ import (
 	"penstock/internal/spec"
 )
 
-// harness is the rest of Penstock for one emitter: the log with its pending compactions, the replicated state that outcomes are
+// harness is the rest of Penstock for one emitter: the log with its pending batches, the replicated state that outcomes are
 // applied to, the volume, the lease and the destination. journal is what happened, in order.
 type harness struct {
 	t  *testing.T
 	mu sync.Mutex
 
-	compactions []Compaction
-	resolved    map[uint64]delivery.Kind // by sequence number
-	prior       map[uint64]Prior         // by first sequence number
-	changed     chan struct{}
-	source      func() error
+	batches  []Batch
+	resolved map[uint64]delivery.Kind // by sequence number
+	prior    map[uint64]Prior         // by first sequence number
+	changed  chan struct{}
+	source   func() error
 
 	journal  []string
 	outcomes []Outcome
@@ -40,7 +40,7 @@ type harness struct {
 	valid bool
 	lost  chan struct{}
 
-	deliver func(ctx context.Context, c *Compaction) Result
+	deliver func(ctx context.Context, c *Batch) Result
 	sends   []send
 	began   time.Time
 
@@ -57,19 +57,19 @@ func newHarness(t *testing.T) *harness {
 	return &harness{
 		t: t, resolved: map[uint64]delivery.Kind{}, prior: map[uint64]Prior{}, changed: make(chan struct{}),
 		valid: true, lost: make(chan struct{}), began: time.Now(),
-		deliver: func(context.Context, *Compaction) Result { return Result{OK: true, Status: 200} },
+		deliver: func(context.Context, *Batch) Result { return Result{OK: true, Status: 200} },
 	}
 }
 
-// add cuts a compaction of n events; keys are given to them in turn.
+// add cuts a batch of n events; keys are given to them in turn.
 func (w *harness) add(n int, keys ...uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	first := uint64(1)
-	if k := len(w.compactions); k > 0 {
-		first = w.compactions[k-1].Last + 1
+	if k := len(w.batches); k > 0 {
+		first = w.batches[k-1].Last + 1
 	}
-	c := Compaction{ID: fmt.Sprintf("c%d", first), First: first, Last: first + uint64(n) - 1}
+	c := Batch{ID: fmt.Sprintf("c%d", first), First: first, Last: first + uint64(n) - 1}
 	for i := range n {
 		seq := first + uint64(i)
 		d := Delivery{
@@ -81,7 +81,7 @@ func (w *harness) add(n int, keys ...uint64) {
 		}
 		c.Deliveries = append(c.Deliveries, d)
 	}
-	w.compactions = append(w.compactions, c)
+	w.batches = append(w.batches, c)
 	w.notify()
 }
 
@@ -90,17 +90,17 @@ func (w *harness) notify() {
 	w.changed = make(chan struct{})
 }
 
-func (w *harness) Next(ctx context.Context, after uint64) (Compaction, error) {
+func (w *harness) Next(ctx context.Context, after uint64) (Batch, error) {
 	for {
 		w.mu.Lock()
 		if w.source != nil {
 			if err := w.source(); err != nil {
 				w.mu.Unlock()
-				return Compaction{}, err
+				return Batch{}, err
 			}
 		}
-		from := sort.Search(len(w.compactions), func(i int) bool { return w.compactions[i].First > after })
-		for _, c := range w.compactions[from:] {
+		from := sort.Search(len(w.batches), func(i int) bool { return w.batches[i].First > after })
+		for _, c := range w.batches[from:] {
 			out := c
 			out.Deliveries = nil
 			for _, d := range c.Deliveries {
@@ -118,7 +118,7 @@ func (w *harness) Next(ctx context.Context, after uint64) (Compaction, error) {
 		w.mu.Unlock()
 		select {
 		case <-ctx.Done():
-			return Compaction{}, ctx.Err()
+			return Batch{}, ctx.Err()
 		case <-changed:
 		}
 	}
@@ -194,7 +194,7 @@ func (w *harness) setLease(valid bool) {
 	w.valid = valid
 }
 
-func (w *harness) Deliver(ctx context.Context, c *Compaction) Result {
+func (w *harness) Deliver(ctx context.Context, c *Batch) Result {
 	s := send{id: c.ID, at: time.Since(w.began)}
 	for _, d := range c.Deliveries {
 		s.seqs = append(s.seqs, d.Seq)
@@ -246,8 +246,8 @@ func (w *harness) startDeps(cfg Config, s Sink, g *Throttle) (stop func() error)
 }
 
 // result gives a deliver func that always answers the same.
-func result(r Result) func(context.Context, *Compaction) Result {
-	return func(context.Context, *Compaction) Result { return r }
+func result(r Result) func(context.Context, *Batch) Result {
+	return func(context.Context, *Batch) Result { return r }
 }
 
 func transient() Result { return Result{Class: delivery.ClassTransient, Status: 503, Reason: "503"} }

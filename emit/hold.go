@@ -14,7 +14,7 @@ func rateLimited(status int, retryAfter time.Duration) bool {
 }
 
 // keyHolds has the order keys that the destination has rate-limited, each with the end of its wait. Lanes do
-// not suffice, because order none has none, and a compaction that is given up leaves them.
+// not suffice, because order none has none, and a batch that is given up leaves them.
 type keyHolds map[uint64]time.Time
 
 // expire forgets holds a second after their end, so that a key stays listed while it is refused again and again.
@@ -36,7 +36,7 @@ func commonKey(order spec.Order, deliveries []Delivery) uint64 {
 }
 
 // noteAnswer holds the key of cs if its attempt at the given time was rate-limited.
-func (r *runner) noteAnswer(cs *compactionState, at time.Time, status int, retryAfter time.Duration) {
+func (r *runner) noteAnswer(cs *batchState, at time.Time, status int, retryAfter time.Duration) {
 	r.setLimited(cs, rateLimited(status, retryAfter))
 	if !cs.limited || cs.key == 0 || len(r.holds) >= r.cfg.MaxWaiting {
 		return
@@ -46,7 +46,7 @@ func (r *runner) noteAnswer(cs *compactionState, at time.Time, status int, retry
 	}
 }
 
-func (r *runner) setLimited(cs *compactionState, limited bool) {
+func (r *runner) setLimited(cs *batchState, limited bool) {
 	switch {
 	case limited && !cs.limited:
 		r.limited++
@@ -56,7 +56,7 @@ func (r *runner) setLimited(cs *compactionState, limited bool) {
 	cs.limited = limited
 }
 
-// deferHeld makes the next compactions of both queues wait while their keys are held.
+// deferHeld makes the next batches of both queues wait while their keys are held.
 func (r *runner) deferHeld(now time.Time) {
 	if len(r.holds) == 0 {
 		return

@@ -19,7 +19,7 @@ func TestB56FailingEmitterSlowsNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bad, hanging, good := newHarness(t), newHarness(t), newHarness(t)
 		bad.deliver = result(transient())
-		hanging.deliver = func(ctx context.Context, _ *Compaction) Result {
+		hanging.deliver = func(ctx context.Context, _ *Batch) Result {
 			ctxtime.Sleep(ctx, 14*time.Second)
 			return Result{OK: ctx.Err() == nil}
 		}
@@ -50,7 +50,7 @@ func TestB56FailingEmitterSlowsNoOther(t *testing.T) {
 func TestFirstAttemptsAreNotStuckBehindRetries(t *testing.T) { // B56
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(ctx context.Context, c *Compaction) Result {
+		w.deliver = func(ctx context.Context, c *Batch) Result {
 			if c.First <= 200 && c.First%2 == 1 { // these hang, then fail; the destination works for the others
 				ctxtime.Sleep(ctx, 10*time.Second)
 				return transient()
@@ -79,10 +79,10 @@ func TestRetriesHoldAtMostHalfOfTheSlotsWhileFirstAttemptsWait(t *testing.T) {
 	s := schedule{slots: 8}
 	now := time.Now()
 	for i := range 20 {
-		s.add(&compactionState{first: uint64(i), attempts: 1}, now)
-		s.add(&compactionState{first: uint64(100 + i)}, now)
+		s.add(&batchState{first: uint64(i), attempts: 1}, now)
+		s.add(&batchState{first: uint64(100 + i)}, now)
 	}
-	var picked []*compactionState
+	var picked []*batchState
 	for s.ready() {
 		picked = append(picked, s.pick(s.next()))
 	}
@@ -97,8 +97,8 @@ func TestRetriesHoldAtMostHalfOfTheSlotsWhileFirstAttemptsWait(t *testing.T) {
 	}
 	one := schedule{slots: 1}
 	for i := range 4 {
-		one.add(&compactionState{first: uint64(i), attempts: 1}, now)
-		one.add(&compactionState{first: uint64(100 + i)}, now)
+		one.add(&batchState{first: uint64(i), attempts: 1}, now)
+		one.add(&batchState{first: uint64(100 + i)}, now)
 	}
 	var kinds []bool
 	for range 6 {
@@ -112,7 +112,7 @@ func TestRetriesHoldAtMostHalfOfTheSlotsWhileFirstAttemptsWait(t *testing.T) {
 func TestWindowBoundsWhatIsReadAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			if c.First == 1 {
 				return transient()
 			}
@@ -158,12 +158,12 @@ func TestNothingIsReportedBeyondTheWindow(t *testing.T) {
 				w.resolved[seq] = delivery.Delivered
 			}
 		},
-		"a part of a compaction ends within it": func(w *harness) { w.compactions[5].Deliveries[7].Poison = true },
+		"a part of a compaction ends within it": func(w *harness) { w.batches[5].Deliveries[7].Poison = true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newHarness(t)
-				w.deliver = func(_ context.Context, c *Compaction) Result {
+				w.deliver = func(_ context.Context, c *Batch) Result {
 					if c.First == 1 && time.Since(w.began) < time.Minute {
 						return transient()
 					}
@@ -191,7 +191,7 @@ func TestConcurrencyIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		var now, most atomic.Int64
-		w.deliver = func(context.Context, *Compaction) Result {
+		w.deliver = func(context.Context, *Batch) Result {
 			if n := now.Add(1); n > most.Load() {
 				most.Store(n)
 			}
@@ -219,7 +219,7 @@ func TestPayloadOfWaitingDeliveriesIsShedAndReadAgain(t *testing.T) {
 			cfg.MemoryBytes = 10_000
 			for range 300 {
 				w.add(1, 9)
-				w.compactions[len(w.compactions)-1].Deliveries[0].Event.Data = make([]byte, 1000)
+				w.batches[len(w.batches)-1].Deliveries[0].Event.Data = make([]byte, 1000)
 			}
 			r := newRunner(t.Context(), cfg.withDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w, Throttle: newThrottle(cfg.Emitter, 0, 1<<20)})
 			ctx, cancel := context.WithCancel(t.Context())
@@ -261,7 +261,7 @@ func TestS07DeliveryResumesByItselfAfterALongOutage(t *testing.T) {
 	})
 }
 
-func TestCompactionResolvedByAnOperatorWhileItWaitedIsDropped(t *testing.T) {
+func TestBatchResolvedByAnOperatorWhileItWaitedIsDropped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = result(transient())

@@ -19,7 +19,7 @@ func TestWhatWasNeverSentIsNoAttempt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)
 			tries := 0
-			w.deliver = func(context.Context, *Compaction) Result {
+			w.deliver = func(context.Context, *Batch) Result {
 				if tries++; tries <= 5 {
 					return sink.NoDescriptor
 				}
@@ -42,7 +42,7 @@ func TestWhatWasNeverSentIsNoAttempt(t *testing.T) {
 func TestR06AReplayWithoutADescriptorUsesNoRedelivery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(1)
-		w.deliver = func(context.Context, *Compaction) Result { return sink.NoDescriptor }
+		w.deliver = func(context.Context, *Batch) Result { return sink.NoDescriptor }
 		all, err := replayer(t, w, g).Replay(t.Context(), operator, []string{"id1"}, false)
 		require.NoError(t, err)
 		synctest.Wait()

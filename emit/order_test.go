@@ -17,7 +17,7 @@ func TestFailingKeyBlocksOnlyItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		down := true
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			if down && c.Deliveries[0].OrderKey == 1 {
@@ -50,7 +50,7 @@ func TestFailingKeyBlocksOnlyItself(t *testing.T) {
 func TestEventsWithoutAKeyAreBoundToNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			if c.First == 1 {
 				return transient()
 			}
@@ -67,10 +67,10 @@ func TestEventsWithoutAKeyAreBoundToNothing(t *testing.T) {
 	})
 }
 
-func TestCompactionOfSeveralKeysWaitsForAllOfThem(t *testing.T) {
+func TestBatchOfSeveralKeysWaitsForAllOfThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			time.Sleep(time.Second)
 			return Result{OK: true}
 		}
@@ -99,7 +99,7 @@ func TestB13NoInversionUnderRetryInOrderedModes(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					w := newHarness(t)
 					failed := map[string]bool{}
-					w.deliver = func(_ context.Context, c *Compaction) Result {
+					w.deliver = func(_ context.Context, c *Batch) Result {
 						w.mu.Lock()
 						defer w.mu.Unlock()
 						if c.First%50 == 0 && !failed[c.ID] {
@@ -135,7 +135,7 @@ func TestB13NoInversionUnderRetryInOrderedModes(t *testing.T) {
 func TestKeyIsSkippedOnlyAfterItsDeadLetterIsCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			if c.First == 1 {
 				return Result{Class: delivery.ClassPermanent, Status: 400}
 			}
@@ -179,7 +179,7 @@ func TestOrderHoldsThroughCrashesOfTheOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := newDice(1, 2)
 		w := newHarness(t)
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			w.mu.Lock()
 			fail := rng.roll(4) == 0
 			pause := time.Duration(rng.roll(50)) * time.Millisecond

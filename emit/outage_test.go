@@ -17,7 +17,7 @@ func (w *harness) pending() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	n := 0
-	for _, c := range w.compactions {
+	for _, c := range w.batches {
 		n += len(c.Deliveries)
 	}
 	return uint64(n - len(w.resolved))
@@ -77,7 +77,7 @@ func TestNothingIsGivenUpWithinTheTTLOrWhereItParks(t *testing.T) {
 			w := newHarness(t)
 			var down atomic.Bool
 			down.Store(true)
-			w.deliver = func(context.Context, *Compaction) Result {
+			w.deliver = func(context.Context, *Batch) Result {
 				if down.Load() {
 					return transient()
 				}
@@ -104,12 +104,12 @@ func TestNothingIsGivenUpWithinTheTTLOrWhereItParks(t *testing.T) {
 	})
 }
 
-// Payload that was shed is counted before it is read again: a few large compactions are not held in every slot at once.
+// Payload that was shed is counted before it is read again: a few large batches are not held in every slot at once.
 func TestWhatIsReadAgainCountsAgainstMemoryBeforeItIs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		var now, most atomic.Int64
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			most.Store(max(most.Load(), now.Add(int64(weight(c.Deliveries)))))
 			time.Sleep(time.Second)
 			now.Add(-int64(weight(c.Deliveries)))
@@ -123,7 +123,7 @@ func TestWhatIsReadAgainCountsAgainstMemoryBeforeItIs(t *testing.T) {
 		}
 		cfg := config()
 		cfg.Order, cfg.Emitter.Concurrency = spec.OrderKey, 16
-		one := weight(w.compactions[0].Deliveries)
+		one := weight(w.batches[0].Deliveries)
 		cfg.MemoryBytes = 4 * one
 		stop := w.start(cfg)
 		time.Sleep(2 * time.Hour)
@@ -160,7 +160,7 @@ func TestWhatWaitsForTheVolumeCountsAgainstMemory(t *testing.T) {
 					w.add(10)
 				}
 				cfg := config()
-				cfg.Pending, cfg.MemoryBytes = w.pending, 4*weight(w.compactions[0].Deliveries)
+				cfg.Pending, cfg.MemoryBytes = w.pending, 4*weight(w.batches[0].Deliveries)
 				change(&cfg)
 				v := &slowVolume{harness: w}
 				ctx, cancel := context.WithCancel(t.Context())

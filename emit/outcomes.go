@@ -12,16 +12,16 @@ import (
 	"penstock/internal/ctxtime"
 )
 
-// report holds outcomes of one compaction that must be committed in the same proposal.
+// report holds outcomes of one batch that must be committed in the same proposal.
 type report struct {
-	cs       *compactionState
+	cs       *batchState
 	kind     delivery.Kind
 	outcomes []Outcome
 	n        int // deliveries that it resolves
 }
 
-// newOutcome returns an outcome for the whole compaction. See Outcome.At for why the time must increase.
-func (cs *compactionState) newOutcome(now time.Time) Outcome {
+// newOutcome returns an outcome for the whole batch. See Outcome.At for why the time must increase.
+func (cs *batchState) newOutcome(now time.Time) Outcome {
 	if !now.After(cs.lastFailed) {
 		now = cs.lastFailed.Add(1)
 	}
@@ -30,14 +30,14 @@ func (cs *compactionState) newOutcome(now time.Time) Outcome {
 }
 
 // resolve queues the final outcomes of cs, one per contiguous range. Its deliveries must be loaded.
-func (r *runner) resolve(cs *compactionState, kind delivery.Kind, like Outcome) {
+func (r *runner) resolve(cs *batchState, kind delivery.Kind, like Outcome) {
 	parts := stretches(cs.deliveries)
 	outcomes := make([]Outcome, len(parts))
 	for i, p := range parts {
 		out := like
 		out.First, out.Last = p.first, p.last
 		if kind == delivery.Dead || kind == delivery.Poison {
-			out.Positions, out.CompactionID = p.positions(), cs.id
+			out.Positions, out.BatchID = p.positions(), cs.id
 		}
 		outcomes[i] = out
 	}
@@ -50,8 +50,8 @@ func (r *runner) resolve(cs *compactionState, kind delivery.Kind, like Outcome) 
 	r.outbox[len(r.outbox)-1].n = n
 }
 
-// report queues outcomes for the next proposal. Reports for one compaction are committed in order.
-func (r *runner) report(cs *compactionState, kind delivery.Kind, outcomes []Outcome) {
+// report queues outcomes for the next proposal. Reports for one batch are committed in order.
+func (r *runner) report(cs *batchState, kind delivery.Kind, outcomes []Outcome) {
 	for i := range outcomes {
 		outcomes[i].Kind = kind
 	}
@@ -118,7 +118,7 @@ func (r *runner) flushOutcomes(now time.Time) {
 	r.helpers.Go(func() { r.proposed <- r.propose(outcomes) })
 }
 
-// positionsPerProposal limits a command's size. Only dead letters of large compactions reach it.
+// positionsPerProposal limits a command's size. Only dead letters of large batches reach it.
 const positionsPerProposal = 16_384
 
 // proposeTimeout bounds one proposal; after it the result is unknown and the same outcomes are proposed again.

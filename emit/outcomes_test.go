@@ -24,8 +24,8 @@ func (p *proposals) watch(w *harness) {
 	}
 }
 
-// slowly makes a sink that takes 2 ms, and with four slots 2000 compactions a second.
-func slowly(context.Context, *Compaction) Result {
+// slowly makes a sink that takes 2 ms, and with four slots 2000 batches a second.
+func slowly(context.Context, *Batch) Result {
 	time.Sleep(2 * time.Millisecond)
 	return Result{OK: true}
 }
@@ -96,7 +96,7 @@ func TestABusyEmitterProposesAtOnceWhatIsWaitedFor(t *testing.T) {
 	})
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			if c.First%40 == 1 {
 				return Result{Class: delivery.ClassPermanent, Status: 410}
 			}
@@ -138,7 +138,7 @@ func TestOutcomesOfAProposalAreInLogOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		dice := newDice(5, 6)
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			time.Sleep(time.Duration(dice.roll(5000)) * time.Microsecond)
 			return Result{OK: true}
 		}

@@ -128,7 +128,7 @@ func (p *pacer) tooMany(s sample) bool {
 	return s.refused >= paceRefusals && s.share() >= paceShare
 }
 
-// refused notes the first refusal of a compaction. A key that was refused recently does not count, because it
+// refused notes the first refusal of a batch. A key that was refused recently does not count, because it
 // probably has a limit of its own. It reports whether the destination accepts nothing.
 func (p *pacer) refused(now time.Time, key uint64) (total bool) {
 	if now.Before(p.settled) || key != 0 && slices.Contains(p.keys[:], key) {

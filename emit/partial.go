@@ -7,16 +7,16 @@ import (
 )
 
 // division is an attempt whose events had different results. The events with a final result form parts, which are
-// resolved like small compactions. The whole compaction waits in its lanes until every part is committed. So the order
+// resolved like small batches. The whole batch waits in its lanes until every part is committed. So the order
 // holds, and a reload finds only the events that are still to be tried.
 type division struct {
-	whole *compactionState
+	whole *batchState
 	parts int         // not yet committed
 	rest  attemptDone // the events to try again, with the first one's failure
 }
 
 // divide handles an attempt with a result for each event.
-func (r *runner) divide(cs *compactionState, d attemptDone) {
+func (r *runner) divide(cs *batchState, d attemptDone) {
 	div := &division{whole: cs, rest: attemptDone{cs: cs, took: d.took}}
 	var delivered []Delivery
 	for run, res := range d.res.Runs(cs.deliveries) {
@@ -43,17 +43,17 @@ func (r *runner) divide(cs *compactionState, d attemptDone) {
 }
 
 // newPart returns a part that includes the attempt. Its memory stays counted with the whole.
-func (div *division) newPart(deliveries []Delivery) *compactionState {
+func (div *division) newPart(deliveries []Delivery) *batchState {
 	div.parts++
 	cs := div.whole
-	return &compactionState{
+	return &batchState{
 		partOf: div, id: cs.id, first: cs.first, last: cs.last, deliveries: deliveries,
 		attempts: cs.attempts + 1, unreported: cs.unreported + 1,
 		firstFailed: cs.firstFailed, lastFailed: cs.lastFailed, history: slices.Clip(cs.history),
 	}
 }
 
-func (r *runner) failPart(part *compactionState, res Result) {
+func (r *runner) failPart(part *batchState, res Result) {
 	out := part.newOutcome(r.cfg.Now())
 	out.Class, out.Reason = res.Class, oneLine(res.Reason)
 	if part.lastFailed = out.At; part.firstFailed.IsZero() {
@@ -70,8 +70,8 @@ func (r *runner) failPart(part *compactionState, res Result) {
 	}
 }
 
-// finishReported finishes a compaction or a part after the commit of its final outcome.
-func (r *runner) finishReported(cs *compactionState) {
+// finishReported finishes a batch or a part after the commit of its final outcome.
+func (r *runner) finishReported(cs *batchState) {
 	if cs.partOf == nil {
 		r.finish(cs)
 		return
@@ -80,7 +80,7 @@ func (r *runner) finishReported(cs *compactionState) {
 	r.continueWhole(cs.partOf)
 }
 
-// continueWhole finishes the compaction or retries its rest, once all parts are committed.
+// continueWhole finishes the batch or retries its rest, once all parts are committed.
 func (r *runner) continueWhole(div *division) {
 	switch cs := div.whole; {
 	case div.parts > 0:

@@ -15,7 +15,7 @@ import (
 
 // mixedOnce fails the events 2, 3 and 5 of the first attempt, each with another class, and delivers all others.
 func mixedOnce(w *harness) {
-	w.deliver = func(context.Context, *Compaction) Result {
+	w.deliver = func(context.Context, *Batch) Result {
 		if len(w.order()) > 1 {
 			return Result{OK: true}
 		}
@@ -65,7 +65,7 @@ func TestEachEventOfABatchGetsItsOwnOutcome(t *testing.T) {
 				}
 				require.Len(t, w.letters, len(c.reasons))
 				for i, l := range w.letters {
-					require.Equal(t, []any{c.reasons[i], "c1", uint32(1)}, []any{l.Reason, l.CompactionID, l.Attempts})
+					require.Equal(t, []any{c.reasons[i], "c1", uint32(1)}, []any{l.Reason, l.BatchID, l.Attempts})
 				}
 			})
 		})

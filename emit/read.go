@@ -11,7 +11,7 @@ import (
 )
 
 type readDone struct {
-	c        Compaction
+	c        Batch
 	err      error
 	spillKey uint64 // set for a refill
 }
@@ -30,7 +30,7 @@ func (r *runner) wantsMore() bool {
 		(r.sched.first.len() < max(32, 2*r.sched.slots) || r.sched.newestFirst)
 }
 
-// readMore reads the next compaction if there is room for it.
+// readMore reads the next batch if there is room for it.
 func (r *runner) readMore(now time.Time) {
 	if r.reading || now.Before(r.readAt) || !r.wantsMore() || r.windowFull() {
 		return
@@ -47,7 +47,7 @@ func (r *runner) readMore(now time.Time) {
 	})
 }
 
-// totalAhead bounds the compactions read ahead under order total.
+// totalAhead bounds the batches read ahead under order total.
 const totalAhead = 1024
 
 // windowFull reports whether the next read would exceed the window.
@@ -63,7 +63,7 @@ func (r *runner) beyond(seq uint64) bool {
 	return distance >= r.window
 }
 
-// oldest returns the start of the oldest unresolved compaction that was read, or seq if that is lower.
+// oldest returns the start of the oldest unresolved batch that was read, or seq if that is lower.
 func (r *runner) oldest(seq uint64) uint64 {
 	if r.admitted.len() > 0 {
 		seq = min(seq, r.admitted.front().first)
@@ -112,16 +112,16 @@ func (r *runner) onRead(d *readDone) {
 		r.readAt = time.Now().Add(time.Second)
 		return
 	}
-	// The window counts deliveries, so continue after the compaction's last one.
+	// The window counts deliveries, so continue after the batch's last one.
 	r.after = max(d.c.First, d.c.Last)
 	if !r.trySpill(&d.c) {
 		r.admit(d.c)
 	}
 }
 
-// admit starts tracking a compaction. Poison is given up immediately. Under at-most-once, deliveries already
+// admit starts tracking a batch. Poison is given up immediately. Under at-most-once, deliveries already
 // announced are lost. The rest enter their lanes.
-func (r *runner) admit(c Compaction) {
+func (r *runner) admit(c Batch) {
 	good, poison := split(c.Deliveries)
 	if len(poison) > 0 {
 		cs := r.track(&c, poison)
@@ -153,15 +153,15 @@ func (r *runner) admit(c Compaction) {
 }
 
 // resume continues the schedule of an earlier Run, including the wait that the destination asked for (R10).
-func (r *runner) resume(cs *compactionState, p Prior, now time.Time) {
+func (r *runner) resume(cs *batchState, p Prior, now time.Time) {
 	cs.attempts, cs.firstFailed, cs.lastFailed, cs.paused = p.Attempts, p.FirstFailed, p.LastFailed, p.Paused
 	failed := now.Add(-max(0, r.cfg.Now().Sub(p.LastFailed))) // a clock change must not lengthen the wait
 	cs.due = failed.Add(r.plan(cs, p.Class, p.RetryAfter).At.Sub(p.LastFailed))
 	r.noteAnswer(cs, failed, p.Status, p.RetryAfter)
 }
 
-func (r *runner) track(c *Compaction, deliveries []Delivery) *compactionState {
-	cs := &compactionState{
+func (r *runner) track(c *Batch, deliveries []Delivery) *batchState {
+	cs := &batchState{
 		id: c.ID, first: c.First, last: c.Last, seed: Seed(r.cfg.EmitterRef, c.First),
 		deliveries: deliveries, bytes: weight(deliveries), key: commonKey(r.cfg.Order, deliveries),
 	}
@@ -176,14 +176,14 @@ func (r *runner) track(c *Compaction, deliveries []Delivery) *compactionState {
 	return cs
 }
 
-// shed drops a waiting compaction's payload if over half the memory is in use. It is reloaded later.
-func (r *runner) shed(cs *compactionState) {
+// shed drops a waiting batch's payload if over half the memory is in use. It is reloaded later.
+func (r *runner) shed(cs *batchState) {
 	if r.loaded > r.cfg.MemoryBytes/2 {
 		r.unload(cs)
 	}
 }
 
-func (r *runner) unload(cs *compactionState) {
+func (r *runner) unload(cs *batchState) {
 	if cs.deliveries != nil {
 		r.loaded -= cs.bytes
 		cs.deliveries = nil
@@ -191,7 +191,7 @@ func (r *runner) unload(cs *compactionState) {
 }
 
 // finish removes cs from the window after its final outcome is committed.
-func (r *runner) finish(cs *compactionState) {
+func (r *runner) finish(cs *batchState) {
 	cs.done = true
 	r.waiting--
 	cs.answer(ReplayDelivered, "")
@@ -207,11 +207,11 @@ func (r *runner) finish(cs *compactionState) {
 		r.admitted.pop()
 	}
 	if r.admitted.len() > 2*r.waiting+1024 { // finished ones pile up behind one that waits
-		r.admitted.deleteFunc(func(cs *compactionState) bool { return cs.done })
+		r.admitted.deleteFunc(func(cs *batchState) bool { return cs.done })
 	}
 }
 
-func (r *runner) leaveLanes(cs *compactionState) {
+func (r *runner) leaveLanes(cs *batchState) {
 	if cs.keys == nil {
 		return
 	}
@@ -224,20 +224,20 @@ func (r *runner) leaveLanes(cs *compactionState) {
 
 // exceedsMemory reports whether cs needs a reload that does not fit in memory now. Any size fits if nothing
 // else is in flight or waiting for the volume.
-func (r *runner) exceedsMemory(cs *compactionState) bool {
+func (r *runner) exceedsMemory(cs *batchState) bool {
 	others := r.sched.inFlight + len(r.letters) + len(r.writing)
 	return cs.deliveries == nil && others > 0 && r.loaded+r.reloading+cs.bytes > r.cfg.MemoryBytes
 }
 
 // reserve accounts for the payload about to be reloaded, until the attempt ends.
-func (r *runner) reserve(cs *compactionState) {
+func (r *runner) reserve(cs *batchState) {
 	if cs.deliveries == nil {
 		cs.reserved = cs.bytes
 		r.reloading += cs.reserved
 	}
 }
 
-// reload reads a dropped payload again. ok is false if the compaction is no longer pending.
+// reload reads a dropped payload again. ok is false if the batch is no longer pending.
 func (r *runner) reload(ctx context.Context, first uint64) (deliveries []Delivery, ok bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
@@ -249,5 +249,5 @@ func (r *runner) reload(ctx context.Context, first uint64) (deliveries []Deliver
 	return good, c.First == first && len(good) > 0, nil
 }
 
-// reloadTimeout is needed because Source.Next blocks if the last compaction was resolved elsewhere.
+// reloadTimeout is needed because Source.Next blocks if the last batch was resolved elsewhere.
 const reloadTimeout = 10 * time.Second

@@ -47,10 +47,10 @@ type OpenLetter struct {
 	Seq          uint64
 	Poison       bool
 	Redeliveries uint32
-	// CompactionID is the id used for the replay, normally that of the original compaction. An event accepted
-	// as poison was never sent with its compaction, so it has its own id.
-	CompactionID string
-	// Shared means that the compaction has several events. They are replayed together, in the original form.
+	// BatchID is the id used for the replay, normally that of the original batch. An event accepted
+	// as poison was never sent with its batch, so it has its own id.
+	BatchID string
+	// Shared means that the batch has several events. They are replayed together, in the original form.
 	Shared bool
 	// Claimed means that a replay of the letter is running.
 	Claimed bool
@@ -250,7 +250,7 @@ func (r *Replayer) forbids(l OpenLetter, claim Claim) string {
 
 const detailStopping = "not sent: the emitter is stopping on this node"
 
-// together returns the letters to replay with l. A destination that deduplicates by compaction id would
+// together returns the letters to replay with l. A destination that deduplicates by batch id would
 // mistake a part for the whole. One that uses webhook-id would treat single events as new.
 func (r *Replayer) together(ctx context.Context, l OpenLetter) ([]OpenLetter, error) {
 	if !l.Shared {

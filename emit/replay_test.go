@@ -42,7 +42,7 @@ func newGraveyard(n int) *graveyard {
 	g := &graveyard{maxRetries: 5}
 	for i := range n {
 		g.letters = append(g.letters, &grave{state: delivery.LetterOpen, OpenLetter: OpenLetter{
-			ID: fmt.Sprintf("id%d", i+1), Seq: uint64(i + 1), CompactionID: fmt.Sprintf("c%d", i/2),
+			ID: fmt.Sprintf("id%d", i+1), Seq: uint64(i + 1), BatchID: fmt.Sprintf("c%d", i/2),
 		}})
 	}
 	return g
@@ -93,7 +93,7 @@ func (g *graveyard) Siblings(_ context.Context, of OpenLetter) (out []OpenLetter
 		return nil, g.readErr
 	}
 	for _, l := range g.letters {
-		if l.CompactionID == of.CompactionID && l.Poison == of.Poison && l.state == delivery.LetterOpen {
+		if l.BatchID == of.BatchID && l.Poison == of.Poison && l.state == delivery.LetterOpen {
 			out = append(out, l.OpenLetter)
 		}
 	}
@@ -227,7 +227,7 @@ func TestB25EachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
 		g.letters[10].Poison = true
 		g.letters[11].state = delivery.LetterResolved
 		g.letters[12].holder = [16]byte{9}
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			if c.First == 5 {
 				return transient()
 			}
@@ -268,7 +268,7 @@ func TestB25EachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
 func TestTwoOperatorsAtOnceDeliverOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(20)
-		w.deliver = func(ctx context.Context, _ *Compaction) Result {
+		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			ctxtime.Sleep(ctx, time.Second)
 			return Result{OK: true}
 		}
@@ -295,7 +295,7 @@ func TestTwoOperatorsAtOnceDeliverOnce(t *testing.T) {
 func TestK21ATimeoutIsUnknownAndTheReplayGoesOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(2)
-		w.deliver = func(ctx context.Context, c *Compaction) Result {
+		w.deliver = func(ctx context.Context, c *Batch) Result {
 			if c.First == 2 {
 				ctxtime.Sleep(ctx, 10*time.Second)
 			}
@@ -427,15 +427,15 @@ func TestScheduledReplayOnlyProbesWhileTheBreakerIsOpen(t *testing.T) {
 	})
 }
 
-// share makes compactions of several events of what lies in one.
+// share makes batches of several events of what lies in one.
 func (g *graveyard) share() {
 	for _, l := range g.letters {
 		l.Shared = true
 	}
 }
 
-// What went out in one compaction is replayed in one, poison apart from the rest, which needs no force for it.
-func TestPoisonOfACompactionDoesNotHoldUpTheRest(t *testing.T) {
+// What went out in one batch is replayed in one, poison apart from the rest, which needs no force for it.
+func TestPoisonOfABatchDoesNotHoldUpTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(6)
 		g.share()
@@ -463,8 +463,8 @@ func TestPoisonOfACompactionDoesNotHoldUpTheRest(t *testing.T) {
 	})
 }
 
-// A part of a compaction would be taken for all of it: what belongs to it must be known.
-func TestNothingOfACompactionIsSentWhenTheRestIsNotKnown(t *testing.T) {
+// A part of a batch would be taken for all of it: what belongs to it must be known.
+func TestNothingOfABatchIsSentWhenTheRestIsNotKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(2)
 		g.share()
@@ -486,7 +486,7 @@ func TestNothingOfACompactionIsSentWhenTheRestIsNotKnown(t *testing.T) {
 }
 
 // Letters that were replayed one by one may differ in their counts. Together they have no more scheduled replays than each may have.
-func TestACompactionIsNotClaimedWhenOneOfItHasHadAllItsReplays(t *testing.T) {
+func TestABatchIsNotClaimedWhenOneOfItHasHadAllItsReplays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(4)
 		g.share()
@@ -511,7 +511,7 @@ func TestACompactionIsNotClaimedWhenOneOfItHasHadAllItsReplays(t *testing.T) {
 func TestWhatAClosedReplayerLeftBehindIsReleasedByTheNextScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(2)
-		w.deliver = func(ctx context.Context, c *Compaction) Result {
+		w.deliver = func(ctx context.Context, c *Batch) Result {
 			if c.First == 1 {
 				<-ctx.Done()
 				return transient()
@@ -541,11 +541,11 @@ func TestWhatAClosedReplayerLeftBehindIsReleasedByTheNextScan(t *testing.T) {
 	})
 }
 
-func TestACompactionIsReplayedWhole(t *testing.T) { // P6, S12
+func TestABatchIsReplayedWhole(t *testing.T) { // P6, S12
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(6)
 		g.share()
-		w.deliver = func(_ context.Context, c *Compaction) Result { return Result{OK: c.Several()} }
+		w.deliver = func(_ context.Context, c *Batch) Result { return Result{OK: c.Several()} }
 		r := replayer(t, w, g)
 		all, err := r.Replay(t.Context(), operator, []string{"id3"}, false)
 		require.NoError(t, err)
@@ -563,7 +563,7 @@ func TestACompactionIsReplayedWhole(t *testing.T) { // P6, S12
 func TestCloseCutsOffAndSaysUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(1)
-		w.deliver = func(ctx context.Context, _ *Compaction) Result {
+		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			<-ctx.Done()
 			return transient()
 		}
@@ -597,7 +597,7 @@ func TestAnAnswerThatDoesNotAddUpIsRefused(t *testing.T) { // K20
 func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(20)
-		w.deliver = func(ctx context.Context, _ *Compaction) Result {
+		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			ctxtime.Sleep(ctx, time.Second)
 			return Result{OK: true}
 		}

@@ -40,7 +40,7 @@ type Replayer struct {
 	groups sync.WaitGroup
 }
 
-// replayGroup is the content of one attempt: a single letter, or the open letters of one compaction.
+// replayGroup is the content of one attempt: a single letter, or the open letters of one batch.
 type replayGroup struct {
 	claim   Claim
 	letters []OpenLetter
@@ -190,8 +190,8 @@ func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
 		g.all(ReplayNotDelivered, "not sent: the event cannot be read")
 		return false, false
 	}
-	c := Compaction{
-		ID: g.letters[0].CompactionID, First: deliveries[0].Seq, Last: deliveries[len(deliveries)-1].Seq, Deliveries: deliveries,
+	c := Batch{
+		ID: g.letters[0].BatchID, First: deliveries[0].Seq, Last: deliveries[len(deliveries)-1].Seq, Deliveries: deliveries,
 		Part: g.letters[0].Shared, Replay: true,
 	}
 	began := time.Now()

@@ -31,7 +31,7 @@ func withOrders(t *testing.T, fails func(seq uint64, elapsed time.Duration) bool
 			for _, l := range slices.Backward(g.letters) {
 				o.ids = append(o.ids, l.ID)
 			}
-			w.deliver = func(_ context.Context, c *Compaction) Result {
+			w.deliver = func(_ context.Context, c *Batch) Result {
 				time.Sleep(time.Duration(21-c.First) * 100 * time.Millisecond)
 				if fails(c.First, time.Since(start)) {
 					return transient()

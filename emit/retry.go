@@ -12,7 +12,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// Tried summarises the attempts at a compaction, by all its owners.
+// Tried summarises the attempts at a batch, by all its owners.
 type Tried struct {
 	Attempts                uint32
 	FirstFailed, LastFailed time.Time
@@ -37,8 +37,8 @@ type NextAttempt struct {
 	Last bool
 }
 
-// Next computes the next attempt at a compaction. It is pure, so the emitter and explain agree. Set parks if
-// the compaction would be parked instead of given up. asked is the Retry-After delay, or 0.
+// Next computes the next attempt at a batch. It is pure, so the emitter and explain agree. Set parks if
+// the batch would be parked instead of given up. asked is the Retry-After delay, or 0.
 func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duration) NextAttempt {
 	if t.Attempts == 0 {
 		return NextAttempt{}
@@ -76,7 +76,7 @@ func Spent(retry spec.Retry, t Tried) string {
 	return ""
 }
 
-// Seed returns the jitter seed of the compaction that starts at first. It is the same on every node.
+// Seed returns the jitter seed of the batch that starts at first. It is the same on every node.
 func Seed(ref delivery.EmitterRef, first uint64) uint64 {
 	var b [24]byte
 	binary.LittleEndian.PutUint64(b[0:], ref.ChannelIndex)

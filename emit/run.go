@@ -61,8 +61,8 @@ type runner struct {
 	written  chan error
 
 	// reading
-	admitted   fifo[*compactionState] // in log order, starting with the oldest unresolved
-	waiting    int                    // admitted and not done
+	admitted   fifo[*batchState] // in log order, starting with the oldest unresolved
+	waiting    int               // admitted and not done
 	spill      spill
 	after      uint64
 	window     uint64 // the last result of Config.Window
@@ -81,9 +81,9 @@ type runner struct {
 	throttleAt  time.Time
 	newestUntil time.Time // see schedule.newestFirst
 	holds       keyHolds
-	limited     int                       // compactions with limited set
-	stuck       map[*compactionState]bool // have failed, and are in a lane
-	requested   fifo[*compactionState]    // by operators, waiting for a slot
+	limited     int                  // batches with limited set
+	stuck       map[*batchState]bool // have failed, and are in a lane
+	requested   fifo[*batchState]    // by operators, waiting for a slot
 
 	// outcomes
 	outbox      []report
@@ -99,13 +99,13 @@ type runner struct {
 	lettersAt  time.Time // not before
 	backlogAt  time.Time // no backlog is given up before
 	writeErrs  int
-	writeLimit int // compactions per write after a failed one; 0 for no limit
+	writeLimit int // batches per write after a failed one; 0 for no limit
 	held       bool
 
 	leaseLost bool
 	failing   bool
 	anyFailed bool // an attempt of this Run failed
-	givingUp  int  // compactions with backlog set
+	givingUp  int  // batches with backlog set
 	loggedAt  time.Time
 	lagAt     time.Time
 	outage    outage
@@ -131,7 +131,7 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		throttle: deps.Throttle,
 		spill:    spill{byKey: map[uint64]*fifo[uint64]{}},
 		holds:    keyHolds{},
-		stuck:    map[*compactionState]bool{},
+		stuck:    map[*batchState]bool{},
 	}
 	if deps.Control == nil {
 		r.deps.Control = NewControl()

@@ -209,12 +209,12 @@ func TestAuthIsRetriedAsTransient(t *testing.T) {
 	})
 }
 
-func TestPoisonGetsNoAttemptAndLeavesTheRestOfItsCompaction(t *testing.T) {
+func TestPoisonGetsNoAttemptAndLeavesTheRestOfItsBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.add(5)
-		w.compactions[0].Deliveries[1].Poison = true
-		w.compactions[0].Deliveries[2].Poison = true
+		w.batches[0].Deliveries[1].Poison = true
+		w.batches[0].Deliveries[2].Poison = true
 		stop := w.start(config())
 		time.Sleep(time.Second)
 		noError(t, stop)
@@ -326,7 +326,7 @@ func TestStaleEpochEndsTheRun(t *testing.T) {
 func TestWithoutTheLeaseNothingStartsAndNothingIsProposed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(ctx context.Context, _ *Compaction) Result {
+		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			time.Sleep(5 * time.Second)
 			return Result{OK: true}
 		}
@@ -352,7 +352,7 @@ func TestWithoutTheLeaseNothingStartsAndNothingIsProposed(t *testing.T) {
 func TestStopCutsOffAttemptsAtNoCost(t *testing.T) { // B20
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(ctx context.Context, _ *Compaction) Result {
+		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			<-ctx.Done()
 			return transient()
 		}
@@ -375,7 +375,7 @@ func TestAHandoverThatIsHurriedCutsOffSooner(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, g := newHarness(t), newGraveyard(1)
-				w.deliver = func(ctx context.Context, _ *Compaction) Result {
+				w.deliver = func(ctx context.Context, _ *Batch) Result {
 					<-ctx.Done()
 					return transient()
 				}
@@ -414,7 +414,7 @@ func TestAHandoverThatIsHurriedCutsOffSooner(t *testing.T) {
 func TestStopLetsAttemptsFinishWithinTheGraceAndCommitsThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(context.Context, *Compaction) Result {
+		w.deliver = func(context.Context, *Batch) Result {
 			time.Sleep(time.Second)
 			return Result{OK: true}
 		}
@@ -442,7 +442,7 @@ func TestStopWithoutAQuorumSaysThatItIsNotDrained(t *testing.T) {
 func TestSinkThatDoesNotNoticeItsEndIsLeftBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(context.Context, *Compaction) Result {
+		w.deliver = func(context.Context, *Batch) Result {
 			time.Sleep(time.Hour)
 			return Result{OK: true}
 		}

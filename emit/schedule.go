@@ -8,10 +8,10 @@ import (
 	"penstock/internal/spec"
 )
 
-// schedule holds the compactions not blocked by a lane. It has a queue of first attempts, a queue of due
+// schedule holds the batches not blocked by a lane. It has a queue of first attempts, a queue of due
 // retries, and a heap of retries that are not due yet.
 type schedule struct {
-	first, again fifo[*compactionState]
+	first, again fifo[*batchState]
 	waiting      retryHeap
 
 	slots            int
@@ -35,8 +35,8 @@ const (
 func (s *schedule) yield() { s.owed = min(s.owed+yieldTurns, yieldTurns*s.slots) }
 
 // remove takes the matching retries out of the schedule, and returns them.
-func (s *schedule) remove(match func(*compactionState) bool) (removed []*compactionState) {
-	take := func(cs *compactionState) bool {
+func (s *schedule) remove(match func(*batchState) bool) (removed []*batchState) {
+	take := func(cs *batchState) bool {
 		if !match(cs) {
 			return false
 		}
@@ -51,7 +51,7 @@ func (s *schedule) remove(match func(*compactionState) bool) (removed []*compact
 }
 
 // add puts cs into the appropriate queue.
-func (s *schedule) add(cs *compactionState, now time.Time) {
+func (s *schedule) add(cs *batchState, now time.Time) {
 	switch {
 	case cs.due.After(now):
 		heap.Push(&s.waiting, cs)
@@ -62,14 +62,14 @@ func (s *schedule) add(cs *compactionState, now time.Time) {
 	}
 }
 
-// promoteDue moves due compactions from the heap to their queue.
+// promoteDue moves due batches from the heap to their queue.
 func (s *schedule) promoteDue(now time.Time) {
 	for len(s.waiting) > 0 && !s.waiting[0].due.After(now) {
-		s.add(heap.Pop(&s.waiting).(*compactionState), now)
+		s.add(heap.Pop(&s.waiting).(*batchState), now)
 	}
 }
 
-// ready reports whether a slot is free and a compaction is waiting for it.
+// ready reports whether a slot is free and a batch is waiting for it.
 func (s *schedule) ready() bool { return s.inFlight < s.slots && s.first.len()+s.again.len() > 0 }
 
 // next reports whether a retry should start next. While both queues are non-empty they take turns, and
@@ -91,7 +91,7 @@ func (s *schedule) waits(retry bool) bool {
 }
 
 // front returns the head of the chosen queue, which must be non-empty.
-func (s *schedule) front(retry bool) *compactionState {
+func (s *schedule) front(retry bool) *batchState {
 	if retry {
 		return s.again.front()
 	}
@@ -102,7 +102,7 @@ func (s *schedule) front(retry bool) *compactionState {
 }
 
 // pop removes and returns the result of front.
-func (s *schedule) pop(retry bool) *compactionState {
+func (s *schedule) pop(retry bool) *batchState {
 	if retry {
 		return s.again.pop()
 	}
@@ -113,7 +113,7 @@ func (s *schedule) pop(retry bool) *compactionState {
 }
 
 // pick removes the head of the chosen queue and assigns it a slot.
-func (s *schedule) pick(retry bool) *compactionState {
+func (s *schedule) pick(retry bool) *batchState {
 	cs := s.pop(retry)
 	if retry {
 		s.retriesInFlight++
@@ -127,7 +127,7 @@ func (s *schedule) pick(retry bool) *compactionState {
 }
 
 // release frees the slot of cs.
-func (s *schedule) release(cs *compactionState) {
+func (s *schedule) release(cs *batchState) {
 	s.inFlight--
 	if cs.retry {
 		s.retriesInFlight--
@@ -135,8 +135,8 @@ func (s *schedule) release(cs *compactionState) {
 	}
 }
 
-// retryHeap orders compactions by due time, then by age.
-type retryHeap []*compactionState
+// retryHeap orders batches by due time, then by age.
+type retryHeap []*batchState
 
 func (h retryHeap) Len() int { return len(h) }
 func (h retryHeap) Less(i, j int) bool {
@@ -146,7 +146,7 @@ func (h retryHeap) Less(i, j int) bool {
 	return h[i].first < h[j].first
 }
 func (h retryHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
-func (h *retryHeap) Push(x any)   { *h = append(*h, x.(*compactionState)) }
+func (h *retryHeap) Push(x any)   { *h = append(*h, x.(*batchState)) }
 func (h *retryHeap) Pop() any {
 	old := *h
 	n := len(old) - 1
@@ -194,26 +194,26 @@ func (q *fifo[T]) pop() T {
 	return x
 }
 
-// lanes enforces the channel's order. A lane is a queue, and a compaction may be sent only when it is at the
-// head of all its lanes. Compactions enter in log order, so this cannot deadlock.
+// lanes enforces the channel's order. A lane is a queue, and a batch may be sent only when it is at the
+// head of all its lanes. Batches enter in log order, so this cannot deadlock.
 //
 //   - order none: there are no lanes.
-//   - order key: a compaction joins one lane for each key among its events. Events without a key add none.
-//   - order total: all compactions share one lane.
+//   - order key: a batch joins one lane for each key among its events. Events without a key add none.
+//   - order total: all batches share one lane.
 //
-// A compaction leaves its lanes as soon as it is delivered. For any other final outcome it waits for the
+// A batch leaves its lanes as soon as it is delivered. For any other final outcome it waits for the
 // commit. Otherwise a crash could make it arrive for the first time after a later event.
 type lanes struct {
 	order spec.Order
-	byKey map[uint64][]*compactionState
+	byKey map[uint64][]*batchState
 }
 
 func newLanes(order spec.Order) *lanes {
-	return &lanes{order: order, byKey: map[uint64][]*compactionState{}}
+	return &lanes{order: order, byKey: map[uint64][]*batchState{}}
 }
 
 // enter appends cs to its lanes and reports whether it may be sent immediately.
-func (l *lanes) enter(cs *compactionState) bool {
+func (l *lanes) enter(cs *batchState) bool {
 	cs.keys = LaneKeys(l.order, cs.deliveries)
 	for _, k := range cs.keys {
 		if len(l.byKey[k]) > 0 {
@@ -224,8 +224,8 @@ func (l *lanes) enter(cs *compactionState) bool {
 	return cs.blocked == 0
 }
 
-// leave removes cs from the head of its lanes and returns the compactions that this unblocks.
-func (l *lanes) leave(cs *compactionState) (free []*compactionState) {
+// leave removes cs from the head of its lanes and returns the batches that this unblocks.
+func (l *lanes) leave(cs *batchState) (free []*batchState) {
 	for _, k := range cs.keys {
 		rest := l.byKey[k][1:]
 		if len(rest) == 0 {
@@ -241,8 +241,8 @@ func (l *lanes) leave(cs *compactionState) (free []*compactionState) {
 	return free
 }
 
-// before returns the oldest compaction that blocks one of the lanes of cs, or nil.
-func (l *lanes) before(cs *compactionState) (oldest *compactionState) {
+// before returns the oldest batch that blocks one of the lanes of cs, or nil.
+func (l *lanes) before(cs *batchState) (oldest *batchState) {
 	first := cs.first
 	for _, k := range cs.keys {
 		if lane := l.byKey[k]; len(lane) > 0 && lane[0].first < first {

@@ -47,7 +47,7 @@ type target struct {
 	*httptest.Server
 	mu     sync.Mutex
 	counts map[string]int
-	hooks  map[string]map[string]bool // webhook-id and compaction id seen, by event id
+	hooks  map[string]map[string]bool // webhook-id and batch id seen, by event id
 	answer func(id string, w http.ResponseWriter, r *http.Request)
 }
 
@@ -151,7 +151,7 @@ func TestB15RefusedEventsEndAndTheOthersArrive(t *testing.T) {
 func TestB15NothingMoreIsSentForWhatWasRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = func(_ context.Context, c *Compaction) Result {
+		w.deliver = func(_ context.Context, c *Batch) Result {
 			switch c.Deliveries[0].Event.ID {
 			case "e7":
 				return Result{Class: delivery.ClassPermanent, Status: 413, Reason: "413"}

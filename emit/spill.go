@@ -9,10 +9,10 @@ import (
 )
 
 // spill keeps the backlog of a few held or stuck keys from using up Config.MaxWaiting, which would stop all
-// other keys. It stores only the first sequence number of each compaction. The runner reads the compaction
+// other keys. It stores only the first sequence number of each batch. The runner reads the batch
 // again when its key moves.
 //
-// Invariant: under order key, no compaction is admitted while an earlier one with the same key is in the spill.
+// Invariant: under order key, no batch is admitted while an earlier one with the same key is in the spill.
 type spill struct {
 	byKey   map[uint64]*fifo[uint64]
 	count   int
@@ -21,25 +21,25 @@ type spill struct {
 }
 
 const (
-	spillKeys        = 256
-	spillCompactions = 1 << 22 // 32 MiB
+	spillKeys    = 256
+	spillBatches = 1 << 22 // 32 MiB
 	// A shorter lane does not spill, and is refilled.
 	spillLane = 16
 )
 
-// mustAwaitSpill reports whether c belongs behind spilled compactions but cannot join them.
-func (r *runner) mustAwaitSpill(c *Compaction) bool {
+// mustAwaitSpill reports whether c belongs behind spilled batches but cannot join them.
+func (r *runner) mustAwaitSpill(c *Batch) bool {
 	if r.spill.count == 0 || r.cfg.Order != spec.OrderKey {
 		return false
 	}
 	behind := slices.ContainsFunc(c.Deliveries, func(d Delivery) bool { return r.spill.byKey[d.OrderKey] != nil })
-	return behind && (r.spill.count >= spillCompactions || commonKey(r.cfg.Order, c.Deliveries) == 0)
+	return behind && (r.spill.count >= spillBatches || commonKey(r.cfg.Order, c.Deliveries) == 0)
 }
 
 // trySpill reports whether it has put c into the spill.
-func (r *runner) trySpill(c *Compaction) bool {
+func (r *runner) trySpill(c *Batch) bool {
 	crowded := r.waiting >= r.cfg.MaxWaiting/2
-	if !crowded && r.spill.count == 0 || r.spill.count >= spillCompactions {
+	if !crowded && r.spill.count == 0 || r.spill.count >= spillBatches {
 		return false
 	}
 	key := commonKey(r.cfg.Order, c.Deliveries)
@@ -57,7 +57,7 @@ func (r *runner) trySpill(c *Compaction) bool {
 	return true
 }
 
-// backedUp reports whether a further compaction with this key would only wait.
+// backedUp reports whether a further batch with this key would only wait.
 func (r *runner) backedUp(key uint64) bool {
 	if r.cfg.Order == spec.OrderNone {
 		_, held := r.holds[key]
@@ -66,7 +66,7 @@ func (r *runner) backedUp(key uint64) bool {
 	return len(r.lanes.byKey[key]) >= spillLane
 }
 
-// refill reads the next spilled compaction of a key that can move.
+// refill reads the next spilled batch of a key that can move.
 func (r *runner) refill(now time.Time) {
 	if r.spill.count == 0 || r.spill.reading || now.Before(r.spill.readAt) || !r.wantsMore() {
 		return

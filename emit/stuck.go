@@ -9,7 +9,7 @@ import (
 	"penstock/delivery"
 )
 
-// Control lets operators look into a Run and retry a stuck compaction: one that has failed and blocks a lane.
+// Control lets operators look into a Run and retry a stuck batch: one that has failed and blocks a lane.
 // It serves one Run, and is safe for concurrent use.
 type Control struct {
 	calls chan func(*runner)
@@ -35,9 +35,9 @@ func (c *Control) call(ctx context.Context, f func(*runner)) error {
 
 // Waiting is the owner's knowledge of why a delivery is still pending.
 type Waiting struct {
-	// Behind is the first sequence number of the compaction that blocks its lane, or 0.
+	// Behind is the first sequence number of the batch that blocks its lane, or 0.
 	Behind uint64 `json:"behind,omitempty"`
-	// Response is the start of the last answer to that compaction, or else to its own. It may quote the event.
+	// Response is the start of the last answer to that batch, or else to its own. It may quote the event.
 	Response []byte `json:"response,omitempty"`
 	// KeyHeld is the remaining time for which the destination has rate-limited its key.
 	KeyHeld time.Duration `json:"key_held,omitempty"`
@@ -62,7 +62,7 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 	own := r.find(seq)
 	if own == nil {
 		unread := []Delivery{{OrderKey: orderKey}}
-		own = &compactionState{first: seq, key: commonKey(r.cfg.Order, unread), keys: LaneKeys(r.cfg.Order, unread)}
+		own = &batchState{first: seq, key: commonKey(r.cfg.Order, unread), keys: LaneKeys(r.cfg.Order, unread)}
 	}
 	w := Waiting{
 		KeyHeld: max(0, time.Until(r.holds[own.key])), ReplaysHeld: max(0, time.Until(r.throttle.nextReplay())),
@@ -88,8 +88,8 @@ func (c *Control) Held(ctx context.Context, deliveries []Delivery) time.Duration
 	return max(0, time.Until(<-until))
 }
 
-// find returns the unfinished compaction that contains seq, or nil.
-func (r *runner) find(seq uint64) *compactionState {
+// find returns the unfinished batch that contains seq, or nil.
+func (r *runner) find(seq uint64) *batchState {
 	for _, cs := range slices.Backward(r.admitted.all()) { // its poison part comes first
 		if cs.first <= seq && seq <= cs.last && !cs.done {
 			return cs
@@ -98,7 +98,7 @@ func (r *runner) find(seq uint64) *compactionState {
 	return nil
 }
 
-// Retry makes the next attempt at the stuck compaction that contains seq now, whatever the throttle says. It
+// Retry makes the next attempt at the stuck batch that contains seq now, whatever the throttle says. It
 // reports success only after the commit. The status has no ID.
 func (c *Control) Retry(ctx context.Context, seq uint64) ReplayStatus {
 	answer := make(chan ReplayStatus, 1)
@@ -119,7 +119,7 @@ func (r *runner) retryNow(seq uint64, answer chan<- ReplayStatus) {
 	switch {
 	case !r.stuck[cs] || cs.blocked > 0 || !r.mayStart():
 		answer <- ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: the emitter is not ready for it; try again"}
-	case len(r.sched.remove(func(queued *compactionState) bool { return queued == cs })) == 0:
+	case len(r.sched.remove(func(queued *batchState) bool { return queued == cs })) == 0:
 		answer <- ReplayStatus{State: ReplayInProgress}
 	default:
 		cs.operator = answer
@@ -154,7 +154,7 @@ func (r *runner) onRequested(now time.Time, d attemptDone) {
 }
 
 // answer tells the waiting operator, if there is one.
-func (cs *compactionState) answer(state ReplayState, detail string) {
+func (cs *batchState) answer(state ReplayState, detail string) {
 	if cs.operator != nil {
 		cs.operator <- ReplayStatus{State: state, Detail: detail}
 		cs.operator = nil
@@ -162,7 +162,7 @@ func (cs *compactionState) answer(state ReplayState, detail string) {
 }
 
 // plan returns the next attempt at cs, which has failed and is in its lanes, and notes whether cs is stuck.
-func (r *runner) plan(cs *compactionState, class delivery.Class, asked time.Duration) NextAttempt {
+func (r *runner) plan(cs *batchState, class delivery.Class, asked time.Duration) NextAttempt {
 	next := Next(r.cfg.Emitter.Retry, cs.seed, cs.tried(class), r.parks(cs), asked)
 	if cs.keys != nil {
 		r.stuck[cs] = true
@@ -171,13 +171,13 @@ func (r *runner) plan(cs *compactionState, class delivery.Class, asked time.Dura
 	return next
 }
 
-// dropDiscarded frees the lanes of the stuck compactions that an operator has discarded. One with a running
+// dropDiscarded frees the lanes of the stuck batches that an operator has discarded. One with a running
 // attempt waits for a later call, so that its successor cannot overtake it.
 func (r *runner) dropDiscarded() {
 	if r.cfg.Resolved == nil || len(r.stuck) == 0 {
 		return
 	}
-	discarded := func(cs *compactionState) bool {
+	discarded := func(cs *batchState) bool {
 		return cs.attempts > 0 && cs.keys != nil && r.cfg.Resolved(cs.first, cs.last)
 	}
 	for _, cs := range r.sched.remove(discarded) {
@@ -185,7 +185,7 @@ func (r *runner) dropDiscarded() {
 	}
 }
 
-// stuckTotals returns the number of parked compactions, and the longest time for which a lane has been stuck.
+// stuckTotals returns the number of parked batches, and the longest time for which a lane has been stuck.
 func (r *runner) stuckTotals() (parked int, longest time.Duration) {
 	now := r.cfg.Now()
 	for cs := range r.stuck {

@@ -52,7 +52,7 @@ type request struct {
 	known bool
 }
 
-func (cs *compactionState) request() request {
+func (cs *batchState) request() request {
 	return request{retry: cs.retry, key: cs.key, known: cs.limited}
 }
 
@@ -112,7 +112,7 @@ func (t *Throttle) Enter(now time.Time, retry bool) (ok bool, again time.Time) {
 	return ok, again
 }
 
-// enter is Enter for the Run, which holds rate-limited compactions itself.
+// enter is Enter for the Run, which holds rate-limited batches itself.
 func (t *Throttle) enter(now time.Time, retry bool) (ok bool, again time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -99,7 +99,7 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 		}
 		var second, n, peak, refused, late, lateRefused int
 		w := newHarness(t)
-		w.deliver = func(ctx context.Context, _ *Compaction) Result {
+		w.deliver = func(ctx context.Context, _ *Batch) Result {
 			ctxtime.Sleep(ctx, time.Millisecond)
 			since := time.Since(w.began)
 			if since < outage {
@@ -149,7 +149,7 @@ func TestS21StepsOfTheClockMoveNoRetry(t *testing.T) {
 	for _, step := range []time.Duration{-time.Hour, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)
-			w.deliver = func(_ context.Context, c *Compaction) Result {
+			w.deliver = func(_ context.Context, c *Batch) Result {
 				if c.First%5 == 0 { // some succeed, so that the breaker stays out of this
 					return Result{OK: true}
 				}
@@ -178,11 +178,11 @@ func TestS21StepsOfTheClockMoveNoRetry(t *testing.T) {
 			stepped := count(5 * time.Minute)
 			noError(t, stop)
 			require.InDelta(t, steady, stepped, float64(steady)/4)
-			byCompaction := map[string][]time.Duration{}
+			byBatch := map[string][]time.Duration{}
 			for _, s := range w.sends {
-				byCompaction[s.id] = append(byCompaction[s.id], s.at)
+				byBatch[s.id] = append(byBatch[s.id], s.at)
 			}
-			for id, at := range byCompaction {
+			for id, at := range byBatch {
 				for _, gap := range gaps(at) {
 					require.LessOrEqual(t, gap, time.Minute+10*time.Second, "%s waited beyond its backoff", id)
 				}

@@ -12,24 +12,24 @@ import (
 
 // Aliases for the types of package sink.
 type (
-	Sink       = sink.Sink
-	Delivery   = sink.Delivery
-	Compaction = sink.Compaction
-	Prior      = sink.Prior
-	Result     = sink.Result
+	Sink     = sink.Sink
+	Delivery = sink.Delivery
+	Batch    = sink.Batch
+	Prior    = sink.Prior
+	Result   = sink.Result
 )
 
 // Outcome is a result for the channel sequence numbers First..Last. Run commits it to the log.
 //
-// A final outcome covers only deliveries returned by the Source. A compaction with gaps, from poison or
+// A final outcome covers only deliveries returned by the Source. A batch with gaps, from poison or
 // deliveries resolved earlier, gets one outcome per contiguous range. Failed and Attempted always cover the
-// whole compaction.
+// whole batch.
 type Outcome struct {
 	First, Last uint64
 	Kind        delivery.Kind
-	// Attempts counts the attempts since the previous report for this compaction.
+	// Attempts counts the attempts since the previous report for this batch.
 	Attempts uint32
-	// At is when the last attempt ended, by Config.Now. It increases with every report for a compaction, so
+	// At is when the last attempt ended, by Config.Now. It increases with every report for a batch, so
 	// the state machine can recognise a repeated proposal.
 	At     time.Time
 	Class  delivery.Class
@@ -38,12 +38,12 @@ type Outcome struct {
 	Reason string
 	// Positions lists the positions of First..Last. It is set for Dead and Poison.
 	Positions []event.Position
-	// CompactionID is the id of the whole compaction. It is set for Dead and Poison.
-	CompactionID string
+	// BatchID is the id of the whole batch. It is set for Dead and Poison.
+	BatchID string
 	// RetryAfter is the delay that the destination requested. It is set for Failed.
 	RetryAfter time.Duration
 	// Head is the position of the first event, and Parked means that the retries are used up. They are set
-	// for Failed if the compaction blocks a lane.
+	// for Failed if the batch blocks a lane.
 	Head   event.Position
 	Parked bool
 }
@@ -52,12 +52,12 @@ type Outcome struct {
 type DeadLetter struct {
 	Channel, Emitter string
 	delivery.EmitterRef
-	Node         string
-	Epoch        uint64
-	CompactionID string
-	Seq          uint64
-	Position     event.Position
-	Event        event.Event
+	Node     string
+	Epoch    uint64
+	BatchID  string
+	Seq      uint64
+	Position event.Position
+	Event    event.Event
 	// Poison distinguishes poison from an ordinary dead letter.
 	Poison bool
 	Class  delivery.Class
@@ -72,12 +72,12 @@ type DeadLetter struct {
 	Limits                  delivery.Limits
 }
 
-// Source provides the pending compactions of one emitter, in log order.
+// Source provides the pending batches of one emitter, in log order.
 type Source interface {
-	// Next returns the pending compaction with the lowest First > after. It blocks until there is one or ctx
-	// ends. It must be safe for concurrent use: one goroutine reads ahead, while others reload compactions
+	// Next returns the pending batch with the lowest First > after. It blocks until there is one or ctx
+	// ends. It must be safe for concurrent use: one goroutine reads ahead, while others reload batches
 	// for retries with after = First - 1.
-	Next(ctx context.Context, after uint64) (Compaction, error)
+	Next(ctx context.Context, after uint64) (Batch, error)
 }
 
 // Proposer commits outcomes.

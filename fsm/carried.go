@@ -219,14 +219,14 @@ func (c *channel) needs(first, last uint64) bool {
 	return slices.ContainsFunc(c.emitters, func(e *emitter) bool { return e.needs(first, last) })
 }
 
-// needs reports whether e still needs an event in first..last. It needs a whole compaction until all of it is
+// needs reports whether e still needs an event in first..last. It needs a whole batch until all of it is
 // resolved (but see sparse), and a dead letter until it is closed.
 func (e *emitter) needs(first, last uint64) bool {
 	first = max(first, e.start+1)
 	if first > last {
 		return false
 	}
-	if last > e.cut || e.hasPendingCompaction(first, last) {
+	if last > e.cut || e.hasPendingBatch(first, last) {
 		return true
 	}
 	for _, d := range e.letters[max(e.lettersAt(first)-1, 0):] {
@@ -242,13 +242,13 @@ func (e *emitter) needs(first, last uint64) bool {
 	return false
 }
 
-// hasPendingCompaction reports whether a partly unresolved compaction needs an event in first..last.
-func (e *emitter) hasPendingCompaction(first, last uint64) (yes bool) {
+// hasPendingBatch reports whether a partly unresolved batch needs an event in first..last.
+func (e *emitter) hasPendingBatch(first, last uint64) (yes bool) {
 	if e.sparse() {
 		return e.nextNeeded(first, last) <= last
 	}
-	// Everything up to low is resolved, but the compaction containing low may extend beyond it.
-	e.compactions.each(min(max(first, e.low), last), func(r Compaction) bool {
+	// Everything up to low is resolved, but the batch containing low may extend beyond it.
+	e.batches.each(min(max(first, e.low), last), func(r Batch) bool {
 		if r.First > last {
 			return false
 		}
@@ -261,9 +261,9 @@ func (e *emitter) hasPendingCompaction(first, last uint64) (yes bool) {
 // frontier returns a sequence number up to which every delivery is resolved or carried.
 func (e *emitter) frontier() uint64 { return max(e.low, e.held) }
 
-// base returns the last sequence number before the compaction with the lowest unresolved delivery.
+// base returns the last sequence number before the batch with the lowest unresolved delivery.
 func (e *emitter) base() uint64 {
-	if r, ok := e.compactions.find(e.low + 1); ok && r.First <= e.low {
+	if r, ok := e.batches.find(e.low + 1); ok && r.First <= e.low {
 		return r.First - 1
 	}
 	return e.low
@@ -298,29 +298,29 @@ func (s *state) moveNeed(e *emitter) {
 	}
 }
 
-// unneededAfter returns the end of a run of events after seq that no pending compaction needs, or else seq.
+// unneededAfter returns the end of a run of events after seq that no pending batch needs, or else seq.
 func (e *emitter) unneededAfter(seq uint64) uint64 {
 	if e.sparse() {
 		return e.nextNeeded(seq+1, e.ch.seq) - 1
 	}
-	if next, ok := e.pendingCompaction(seq+1, e.cut); ok {
+	if next, ok := e.pendingBatch(seq+1, e.cut); ok {
 		return max(seq, next.First-1)
 	}
 	return max(seq, e.cut)
 }
 
-// pendingCompaction returns the first closed compaction that overlaps first..last and is not fully resolved. It jumps
+// pendingBatch returns the first closed batch that overlaps first..last and is not fully resolved. It jumps
 // over the others, because millions may follow a stuck one.
-func (e *emitter) pendingCompaction(first, last uint64) (Compaction, bool) {
-	end, ok := e.compactions.find(min(last, e.cut))
+func (e *emitter) pendingBatch(first, last uint64) (Batch, bool) {
+	end, ok := e.batches.find(min(last, e.cut))
 	if !ok || first > last {
-		return Compaction{}, false
+		return Batch{}, false
 	}
-	seq := e.nextUnresolved(e.compactionStart(first), end.Last)
+	seq := e.nextUnresolved(e.batchStart(first), end.Last)
 	if seq > end.Last {
-		return Compaction{}, false
+		return Batch{}, false
 	}
-	return e.compactions.find(seq)
+	return e.batches.find(seq)
 }
 
 func (c *channel) appendCarried(dst []byte, first uint64) ([]byte, bool) {
@@ -344,14 +344,14 @@ func (s *state) readCarried(c *channel, row string, first uint64, in *wire.Reade
 	s.locations.add(r)
 }
 
-// dropCarriedOf removes the runs that are no longer needed in the compactions touched by the outcomes.
+// dropCarriedOf removes the runs that are no longer needed in the batches touched by the outcomes.
 func (s *state) dropCarriedOf(e *emitter, all []command.Outcome) {
 	for i := 0; i < len(all) && len(e.ch.carried.runs) > 0; i++ {
 		first, last := all[i].First, all[i].Last
-		if r, ok := e.compactions.find(first); ok {
+		if r, ok := e.batches.find(first); ok {
 			first = r.First
 		}
-		if r, ok := e.compactions.find(last); ok {
+		if r, ok := e.batches.find(last); ok {
 			last = r.Last
 		}
 		s.dropCarried(e.ch, first, last)

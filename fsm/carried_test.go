@@ -111,8 +111,8 @@ func TestACarryOfWhatLiesElsewhereOrNobodyNeedsIsIgnored(t *testing.T) {
 	require.Equal(t, r.index+1, r.m.Floor())
 }
 
-// A compaction of which a part is delivered, and a part dead, keeps its id: that is made of its first and last event.
-func TestAPartlyResolvedCompactionIsNeededWhole(t *testing.T) {
+// A batch of which a part is delivered, and a part dead, keeps its id: that is made of its first and last event.
+func TestAPartlyResolvedBatchIsNeededWhole(t *testing.T) {
 	r, e, at := carryRig(t)
 	require.Equal(t, command.OK, r.report(e,
 		command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered}, command.Outcome{First: 3, Last: 4, Kind: delivery.Delivered}))

@@ -210,8 +210,8 @@ func (e *emitter) neededRanges(all []seqRange, first, last uint64, limit int) []
 			seq = e.nextNeeded(seq+1, end)
 		}
 	} else if begin := max(first, e.low); begin <= last {
-		for r, ok := e.pendingCompaction(begin, last); ok && g.add(r.First, r.Last); {
-			r, ok = e.pendingCompaction(r.Last+1, last)
+		for r, ok := e.pendingBatch(begin, last); ok && g.add(r.First, r.Last); {
+			r, ok = e.pendingBatch(r.Last+1, last)
 		}
 	}
 	if last > e.cut {

@@ -81,7 +81,7 @@ func (c *channel) emitterNamed(name string) *emitter {
 //
 // Emitters are matched by name. An existing one keeps its creation index, owner, epoch and progress, even if
 // its kind changes. A new one has its start resolved now. A removed one must have no pending or dead
-// deliveries, unless Discard is set. Changing or removing an emitter closes its open compaction (DESIGN
+// deliveries, unless Discard is set. Changing or removing an emitter closes its open batch (DESIGN
 // 4.11).
 func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelResult {
 	want, err := s.parseSpec(p.Spec)

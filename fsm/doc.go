@@ -1,12 +1,12 @@
 // Package fsm is the deterministic state machine that interprets the committed log. It tracks channels,
-// source offsets, dedup keys, compactions, emitter ownership, delivery outcomes, dead letters and the audit
+// source offsets, dedup keys, batches, emitter ownership, delivery outcomes, dead letters and the audit
 // trail. It stores no payloads, does not know which nodes are alive, and sends nothing.
 //
 // # Terms
 //
 //   - A stamp is the cluster time in a log entry, in Unix nanoseconds. It is the only clock here.
 //   - A sequence number counts the accepted events of a channel, starting at 1.
-//   - A request holds the events that a producer or a source sent together. A compaction is a range of events delivered together.
+//   - A request holds the events that a producer or a source sent together. A batch is a range of events delivered together.
 //   - The floor is the lowest log index that deliveries need. The horizon is the lowest readable index.
 //
 // # Guarantees
@@ -14,7 +14,7 @@
 //   - The same log produces the same state byte for byte, also from any checkpoint or snapshot (I4). The
 //     package therefore uses no system clock, randomness, network or goroutines.
 //   - The ledger balances at every applied index (I5).
-//   - A compaction's members and an event's position never change (I6).
+//   - A batch's members and an event's position never change (I6).
 //   - A source offset never decreases (I7).
 //   - The floor never passes a pending delivery or an open dead letter (I3).
 //

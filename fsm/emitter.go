@@ -10,7 +10,7 @@ import (
 )
 
 // emitter is the progress of one destination. Its deliveries are the channel's sequence numbers above start.
-// Those up to cut are in closed compactions, and cut+1..ch.seq is the open compaction.
+// Those up to cut are in closed batches, and cut+1..ch.seq is the open batch.
 //
 // Invariant: start <= low <= cut <= ch.seq.
 type emitter struct {
@@ -24,10 +24,10 @@ type emitter struct {
 	start    uint64
 
 	resolvedSet
-	cut         uint64
-	open        openCompaction
-	compactions compactions
-	routing     routing
+	cut     uint64
+	open    openBatch
+	batches batches
+	routing routing
 
 	// need holds back the floor, and only increases. It is a point at or below the first event still needed
 	// at its original position. It is meaningless while there is no such event.
@@ -37,15 +37,15 @@ type emitter struct {
 
 	delivered, dead, poison, discarded, lost uint64
 
-	retries map[uint64]*retry // by the compaction's first sequence number
+	retries map[uint64]*retry // by the batch's first sequence number
 	letters []*letterRange    // ascending
 	claims  map[uint64]*claim // replays under way, by sequence number
 
 	rowEmitter, rowProgress string
 }
 
-// openCompaction counts the events since the last cut. since is the stamp of the first one.
-type openCompaction struct {
+// openBatch counts the events since the last cut. since is the stamp of the first one.
+type openBatch struct {
 	events, bytes uint64
 	since         int64
 }
@@ -107,7 +107,7 @@ func (s *state) markEmitter(e *emitter) {
 	for _, b := range e.blocks {
 		s.mark(b.row)
 	}
-	for _, c := range e.compactions.chunks {
+	for _, c := range e.batches.chunks {
 		s.mark(c.row)
 	}
 	for _, r := range e.retries {
@@ -135,25 +135,25 @@ func (s *state) forget(e *emitter) {
 	s.markEmitter(e)
 }
 
-// cutOpen closes the open compaction.
+// cutOpen closes the open batch.
 func (s *state) cutOpen(e *emitter) {
 	if e.open.events == 0 {
 		return
 	}
-	s.mark(e.compactions.add(e, e.cut+1, e.open.events, 1))
+	s.mark(e.batches.add(e, e.cut+1, e.open.events, 1))
 	s.mark(e.rowProgress)
 	e.cut += e.open.events
-	e.open = openCompaction{}
+	e.open = openBatch{}
 }
 
-// due reports whether the open compaction is past its linger time.
+// due reports whether the open batch is past its linger time.
 func (e *emitter) due(stamp int64) bool {
-	return e.open.events > 0 && stamp-e.open.since >= int64(e.spec.Compaction.Linger)
+	return e.open.events > 0 && stamp-e.open.since >= int64(e.spec.Batch.Linger)
 }
 
-// gather adds an event of the given size to the open compaction, and cuts at the spec's limits.
+// gather adds an event of the given size to the open batch, and cuts at the spec's limits.
 func (s *state) gather(e *emitter, bytes uint64) {
-	limit := &e.spec.Compaction
+	limit := &e.spec.Batch
 	if limit.Bytes > 0 && e.open.events > 0 && e.open.bytes+bytes > uint64(limit.Bytes) {
 		s.cutOpen(e)
 	}
@@ -167,22 +167,22 @@ func (s *state) gather(e *emitter, bytes uint64) {
 	}
 }
 
-// gatherSingles adds count events as one compaction each.
+// gatherSingles adds count events as one batch each.
 func (s *state) gatherSingles(e *emitter, count uint64) {
 	s.cutOpen(e)
-	s.mark(e.compactions.add(e, e.cut+1, 1, count))
+	s.mark(e.batches.add(e, e.cut+1, 1, count))
 	e.cut += count
 }
 
-// single reports whether every event is its own compaction.
-func (e *emitter) single() bool { return e.spec.Compaction.Events <= 1 }
+// single reports whether every event is its own batch.
+func (e *emitter) single() bool { return e.spec.Batch.Events <= 1 }
 
-// cutBacklog divides existing events into compactions for an emitter that starts in the past. Only the sizes
+// cutBacklog divides existing events into batches for an emitter that starts in the past. Only the sizes
 // between points are known, so a range over the byte limit is split evenly.
 func (s *state) cutBacklog(e *emitter) {
 	c := e.ch
 	if e.single() {
-		s.mark(e.compactions.add(e, e.cut+1, 1, c.seq-e.cut))
+		s.mark(e.batches.add(e, e.cut+1, 1, c.seq-e.cut))
 		e.cut = c.seq
 		return
 	}
@@ -200,7 +200,7 @@ func (s *state) cutBacklog(e *emitter) {
 
 // gatherStretch adds a stretch of events of which only the total size is known.
 func (s *state) gatherStretch(e *emitter, events, bytes uint64) {
-	limit, most := &e.spec.Compaction, uint64(max(e.spec.Compaction.Events, 1))
+	limit, most := &e.spec.Batch, uint64(max(e.spec.Batch.Events, 1))
 	if e.open.events+events > most || (limit.Bytes > 0 && e.open.bytes+bytes > uint64(limit.Bytes)) {
 		s.cutOpen(e)
 	}
@@ -221,7 +221,7 @@ func (s *state) gatherStretch(e *emitter, events, bytes uint64) {
 	}
 }
 
-// tick closes the compactions that are past their linger time, and removes drained emitters.
+// tick closes the batches that are past their linger time, and removes drained emitters.
 func (s *state) tick() {
 	for _, c := range s.order {
 		c.retireDrained(s)

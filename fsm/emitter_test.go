@@ -14,8 +14,8 @@ import (
 	"penstock/internal/spec"
 )
 
-func (r *harness) compactions(e EmitterInfo) []Compaction {
-	return r.m.Compactions(e.EmitterRef, 0, 1000)
+func (r *harness) batches(e EmitterInfo) []Batch {
+	return r.m.Batches(e.EmitterRef, 0, 1000)
 }
 
 func TestRunsAreCutByEventsBytesAndLinger(t *testing.T) { // I6
@@ -29,24 +29,24 @@ func TestRunsAreCutByEventsBytesAndLinger(t *testing.T) { // I6
 	))
 	r.send("c", "a", "b")
 	r.send("c", "c", "d", "e")
-	require.Equal(t, []Compaction{{1, 3}}, r.compactions(r.emitter("c", 0)))
-	require.Equal(t, []Compaction{{1, 2}, {3, 4}}, r.compactions(r.emitter("c", 1)))
-	require.Equal(t, []Compaction{{1, 2}, {3, 5}}, r.compactions(r.emitter("c", 2)), "linger 0 waits for nothing beyond the batch")
-	require.Equal(t, []Compaction{{1, 1}, {2, 2}, {3, 3}, {4, 4}, {5, 5}}, r.compactions(r.emitter("c", 3)))
+	require.Equal(t, []Batch{{1, 3}}, r.batches(r.emitter("c", 0)))
+	require.Equal(t, []Batch{{1, 2}, {3, 4}}, r.batches(r.emitter("c", 1)))
+	require.Equal(t, []Batch{{1, 2}, {3, 5}}, r.batches(r.emitter("c", 2)), "linger 0 waits for nothing beyond the batch")
+	require.Equal(t, []Batch{{1, 1}, {2, 2}, {3, 3}, {4, 4}, {5, 5}}, r.batches(r.emitter("c", 3)))
 
 	require.False(t, r.m.TickDue(r.stamp+10*second-1))
 	require.True(t, r.m.TickDue(r.stamp+10*second))
 	r.apply(command.Tick{})
-	require.Equal(t, []Compaction{{1, 3}}, r.compactions(r.emitter("c", 0)), "a tick before the linger cuts nothing")
+	require.Equal(t, []Batch{{1, 3}}, r.batches(r.emitter("c", 0)), "a tick before the linger cuts nothing")
 	r.stamp += 10 * second
 	r.apply(command.Tick{})
-	require.Equal(t, []Compaction{{1, 3}, {4, 5}}, r.compactions(r.emitter("c", 0)))
+	require.Equal(t, []Batch{{1, 3}, {4, 5}}, r.batches(r.emitter("c", 0)))
 	require.False(t, r.m.TickDue(r.stamp+1000*second))
 
 	r.send("c", "f")
 	r.stamp += 11 * second
 	r.send("c", "g")
-	require.Equal(t, []Compaction{{1, 3}, {4, 5}, {6, 6}}, r.compactions(r.emitter("c", 0)), "an event does not join a run past its linger")
+	require.Equal(t, []Batch{{1, 3}, {4, 5}, {6, 6}}, r.batches(r.emitter("c", 0)), "an event does not join a run past its linger")
 }
 
 // batchEventBytes is the encoded length of an event with an id of one letter.
@@ -65,16 +65,16 @@ func TestPutIsIdempotentAndAChangeCutsTheOpenRun(t *testing.T) {
 	r.send("c", "a", "b")
 	again := r.put(c)
 	require.Equal(t, command.ChannelResult{Status: command.OK, Index: first.Index, Version: 1}, again)
-	require.Empty(t, r.compactions(e))
+	require.Empty(t, r.batches(e))
 
 	c.Retention.Keep = spec.Duration(5 * second)
 	res := r.put(c)
 	require.EqualValues(t, 2, res.Version)
-	require.Empty(t, r.compactions(e), "the emitter itself did not change")
-	c.Emitters[0].Compaction.Events = 20
+	require.Empty(t, r.batches(e), "the emitter itself did not change")
+	c.Emitters[0].Batch.Events = 20
 	c.Emitters[0].Kind = "webhook"
 	require.EqualValues(t, 3, r.put(c).Version)
-	require.Equal(t, []Compaction{{1, 2}}, r.compactions(e))
+	require.Equal(t, []Batch{{1, 2}}, r.batches(e))
 	now := r.emitter("c", 0)
 	require.Equal(t, e.EmitterIndex, now.EmitterIndex)
 	require.Equal(t, e.Epoch, now.Epoch)
@@ -195,8 +195,8 @@ func TestTheWindowBoundsWhatMayBeReported(t *testing.T) {
 	require.EqualValues(t, Window+1, e.LowWater)
 	s := r.m.mu.state.emitter(e.EmitterRef)
 	require.Empty(t, s.blocks, "blocks that are used up go")
-	require.Len(t, s.compactions.chunks, 1)
-	require.Equal(t, []compactionPair{{1, 70_000}}, s.compactions.chunks[0].pairs, "a backlog of single events is one pair")
+	require.Len(t, s.batches.chunks, 1)
+	require.Equal(t, []batchPair{{1, 70_000}}, s.batches.chunks[0].pairs, "a backlog of single events is one pair")
 }
 
 func TestAttemptsAreRememberedUntilTheRunIsResolved(t *testing.T) {
@@ -218,11 +218,11 @@ func TestAttemptsAreRememberedUntilTheRunIsResolved(t *testing.T) {
 	}, info)
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 
-	id := r.m.CompactionID(e.EmitterRef, event.Position{Index: 2}, event.Position{Index: 2, Ordinal: 2})
+	id := r.m.BatchID(e.EmitterRef, event.Position{Index: 2}, event.Position{Index: 2, Ordinal: 2})
 	dead := command.Outcome{
 		First: 2, Last: 3, Kind: delivery.Dead, Attempts: 1, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Positions: positions(2, 1, 2),
 	}
-	_, err := hex.Decode(dead.Compaction[:], []byte(id))
+	_, err := hex.Decode(dead.Batch[:], []byte(id))
 	require.NoError(t, err)
 	require.Equal(t, command.OK, r.report(e, dead))
 	_, ok = r.m.Retry(e.EmitterRef, 1)
@@ -230,7 +230,7 @@ func TestAttemptsAreRememberedUntilTheRunIsResolved(t *testing.T) {
 	letters := r.m.DeadLetters("c", "f", StateDead)
 	require.Len(t, letters, 2)
 	require.EqualValues(t, 5, letters[0].Attempts)
-	require.Equal(t, id, letters[0].CompactionID, "a part of a compaction knows the whole one's id")
+	require.Equal(t, id, letters[0].BatchID, "a part of a compaction knows the whole one's id")
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 	require.Equal(t, DeadLetterID(e.EmitterRef, event.Position{Index: 2, Ordinal: 1}), letters[0].ID)
 	got, ok := r.m.DeadLetterOf(e.EmitterRef, 2)
@@ -338,9 +338,9 @@ func TestStartsResolveAtApply(t *testing.T) {
 	start := r.emitter("c", 3).StartSeq
 	require.LessOrEqual(t, start, uint64(200), "never one too late")
 	require.Greater(t, start, uint64(200-pointEvents))
-	compactions := r.compactions(r.emitter("c", 1))
+	batches := r.batches(r.emitter("c", 1))
 	next := uint64(1)
-	for _, run := range compactions {
+	for _, run := range batches {
 		require.Equal(t, next, run.First)
 		require.LessOrEqual(t, run.Last-run.First, uint64(6))
 		next = run.Last + 1
@@ -361,7 +361,7 @@ func TestABacklogIsCutByBytesToo(t *testing.T) {
 	late := fileEmitter("late", 10_000, 10_000, 0)
 	late.Start = "earliest"
 	r.put(channelOf("c", fileEmitter("keeps", 1, 0, 0), late))
-	for _, run := range r.compactions(r.emitter("c", 1)) {
+	for _, run := range r.batches(r.emitter("c", 1)) {
 		require.LessOrEqual(t, run.Last-run.First+1, uint64(11))
 	}
 }
@@ -383,9 +383,9 @@ func TestReadsAgreeWithOneAnother(t *testing.T) {
 	first := r.send("c", "a", "b", "c").Index
 	e := r.own(r.emitter("c", 0))
 	require.NotZero(t, e.UnresolvedBytes)
-	run, ok := r.m.CompactionOf(e.EmitterRef, 2)
+	run, ok := r.m.BatchOf(e.EmitterRef, 2)
 	require.True(t, ok)
-	require.Equal(t, Compaction{1, 2}, run)
+	require.Equal(t, Batch{1, 2}, run)
 	p, ok := r.m.Point(info.Index, 3)
 	require.True(t, ok)
 	require.Equal(t, Point{Seq: 1, Index: first}, p)

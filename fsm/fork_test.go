@@ -10,10 +10,10 @@ import (
 	"penstock/fsm/command"
 )
 
-func TestForkChangesOnlyTheCompactionIDsOfLaterEvents(t *testing.T) {
+func TestForkChangesOnlyTheBatchIDsOfLaterEvents(t *testing.T) {
 	r := newHarness(t)
 	endingAt := func(m *Machine, index uint64) string {
-		return m.CompactionID(delivery.EmitterRef{}, event.Position{Index: 1}, event.Position{Index: index})
+		return m.BatchID(delivery.EmitterRef{}, event.Position{Index: 1}, event.Position{Index: index})
 	}
 	for _, id := range [][16]byte{{0xa}, {0xb}} { // the second is the restore of a restored cluster
 		index, _ := r.m.Applied()

@@ -147,7 +147,7 @@ func channelOf(name string, emitters ...spec.Emitter) spec.Channel {
 func fileEmitter(name string, events int, bytes spec.Size, linger spec.Duration) spec.Emitter {
 	return spec.Emitter{
 		Name: name, Kind: "file", File: &spec.File{Directory: "out"},
-		Compaction: spec.Compaction{Events: events, Bytes: bytes, Linger: linger},
+		Batch: spec.Batch{Events: events, Bytes: bytes, Linger: linger},
 	}
 }
 

@@ -40,7 +40,7 @@ func planJob(s *state, c command.JobStart) (Job, command.PlainResult) {
 		}
 	}
 	j.Channel, j.Emitter, j.To = e.ch.spec.Name, e.name, target.name
-	j.BatchEvents, j.BatchBytes = uint64(max(target.spec.Compaction.Events, 1)), uint64(target.spec.Compaction.Bytes)
+	j.BatchEvents, j.BatchBytes = uint64(max(target.spec.Batch.Events, 1)), uint64(target.spec.Batch.Bytes)
 	if j.FromLog {
 		j.Types, j.Filter = e.spec.Types, e.spec.Filter
 		j.coverLog(e, s.horizon)

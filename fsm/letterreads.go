@@ -32,8 +32,8 @@ type DeadLetter struct {
 	Node         string // the owner at that time
 	Epoch        uint64
 	Owner        string // the current owner, whose volume has the record; "" if none
-	CompactionID string // id of the original compaction, as reported by the owner
-	StuckEvents  int    // pending events of a stuck compaction (see stuck.go); 0 for a real dead letter
+	BatchID      string // id of the original batch, as reported by the owner
+	StuckEvents  int    // pending events of a stuck batch (see stuck.go); 0 for a real dead letter
 }
 
 // The states of a dead letter.
@@ -79,8 +79,8 @@ func (e *emitter) deadLetter(d *letterRange, i int) DeadLetter {
 	if k := e.claims[l.Seq]; k != nil {
 		l.Claimed, l.ClaimedAt, l.ClaimID = true, k.stamp, k.id
 	}
-	if d.compaction != [16]byte{} {
-		l.CompactionID = hex.EncodeToString(d.compaction[:])
+	if d.batch != [16]byte{} {
+		l.BatchID = hex.EncodeToString(d.batch[:])
 	}
 	return l
 }
@@ -97,18 +97,18 @@ func letterID(ref delivery.EmitterRef, p event.Position) [16]byte {
 	return hashID("penstock dead letter 1", nil, ref.ChannelIndex, ref.EmitterIndex, p.Index, uint64(p.Ordinal))
 }
 
-// CompactionID returns the id of a compaction, the same on every attempt, failover, restart and replay (P6, I6).
+// BatchID returns the id of a batch, the same on every attempt, failover, restart and replay (P6, I6).
 //
 //	SHA-256("penstock compaction 1" | cluster id [16] | channel u64le | emitter u64le | first: index, ordinal u64le |
 //	        last: index, ordinal u64le), first 16 bytes as hex
-func (m *Machine) CompactionID(ref delivery.EmitterRef, first, last event.Position) string {
+func (m *Machine) BatchID(ref delivery.EmitterRef, first, last event.Position) string {
 	m.mu.RLock()
 	id := m.mu.clusterAt(last.Index)
 	m.mu.RUnlock()
-	return compactionID(id, ref, first, last)
+	return batchID(id, ref, first, last)
 }
 
-func compactionID(cluster [16]byte, ref delivery.EmitterRef, first, last event.Position) string {
+func batchID(cluster [16]byte, ref delivery.EmitterRef, first, last event.Position) string {
 	id := hashID("penstock compaction 1", cluster[:], ref.ChannelIndex, ref.EmitterIndex,
 		first.Index, uint64(first.Ordinal), last.Index, uint64(last.Ordinal))
 	return hex.EncodeToString(id[:])
@@ -171,7 +171,7 @@ func parseLetterID(id string) (key [16]byte, ok bool) {
 type LetterCursor struct{ ChannelIndex, EmitterIndex, Seq uint64 }
 
 // LetterQuery selects open dead letters. Empty filters match all of them. StateParked and StateRetrying
-// select stuck compactions instead.
+// select stuck batches instead.
 type LetterQuery struct {
 	Channel, Emitter, State string
 	After                   LetterCursor

@@ -23,9 +23,9 @@ type letterRange struct {
 	stamp    int64  // of the entry with the outcome
 	node     string // the owner that holds the record
 	epoch    uint64
-	// compaction is the id of their compaction, which may contain other deliveries too.
-	compaction [16]byte
-	row        string
+	// batch is the id of their batch, which may contain other deliveries too.
+	batch [16]byte
+	row   string
 }
 
 // letterSlot is one dead letter in a letterRange. A successful replay or a discard closes it.
@@ -40,7 +40,7 @@ func (s *state) addLetters(e *emitter, o *command.Outcome) {
 	attempts := e.attemptsOf(o)
 	proto := letterRange{
 		poison: o.Kind == delivery.Poison, class: o.Class, status: o.Status, attempts: attempts, reason: o.Reason, at: o.At,
-		stamp: s.stamp, node: e.owner, epoch: e.epoch, compaction: o.Compaction,
+		stamp: s.stamp, node: e.owner, epoch: e.epoch, batch: o.Batch,
 	}
 	var d *letterRange
 	n := s.resolveRange(e, o, func(seq uint64) {

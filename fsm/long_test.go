@@ -68,7 +68,7 @@ func TestALongLogIsTheSameThroughRestarts(t *testing.T) {
 	require.NotZero(t, s.dedup.firstChunk, "dedup chunks were dropped")
 	first, _ := s.points.find(func(p *point) bool { return p.seq <= s.points.chunks[0].points[0].seq })
 	require.Greater(t, first.seq, uint64(1), "points were pruned")
-	require.Greater(t, s.emitters[0].compactions.chunks[0].first, uint64(1), "runs were pruned")
+	require.Greater(t, s.emitters[0].batches.chunks[0].first, uint64(1), "runs were pruned")
 	require.Greater(t, s.dedup.firstChunk+uint64(len(s.dedup.chunks)), uint64(4))
 	for i := range s.dedup.chunks {
 		for _, key := range s.dedup.chunks[i].keys {
@@ -81,7 +81,7 @@ func TestALongLogIsTheSameThroughRestarts(t *testing.T) {
 
 // someOutcomes resolves most of what is closed, and leaves some of it to be tried again.
 func (r *harness) someOutcomes(chance *rand.Rand, e EmitterInfo, at []event.Position) (all []command.Outcome) {
-	for _, run := range r.m.Compactions(e.EmitterRef, 0, 1<<20) {
+	for _, run := range r.m.Batches(e.EmitterRef, 0, 1<<20) {
 		o := command.Outcome{First: run.First, Last: run.Last, Kind: delivery.Delivered, Attempts: 1, At: r.stamp}
 		switch n := chance.IntN(1000); {
 		case n < 50:

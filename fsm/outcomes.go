@@ -15,7 +15,7 @@ type retry struct {
 	id  [16]byte // follows from Head; see stuck.go
 }
 
-// RetryInfo summarises the attempts at a compaction that is not fully resolved.
+// RetryInfo summarises the attempts at a batch that is not fully resolved.
 type RetryInfo struct {
 	Attempts                uint32
 	FirstFailed, LastFailed int64 // unix nanoseconds, of attempts; 0 = none failed
@@ -59,7 +59,7 @@ func (s *state) releaseResolved(e *emitter, low uint64, outcomes []command.Outco
 		s.dropCarriedOf(e, outcomes)
 	}
 	if e.low > low {
-		for _, row := range e.compactions.prune(e.low) {
+		for _, row := range e.batches.prune(e.low) {
 			s.mark(row)
 		}
 	}
@@ -75,7 +75,7 @@ func windowAt(level uint64) uint64 {
 // Window returns the window at the cluster's feature level. It never shrinks.
 func (m *Machine) Window() uint64 { return windowAt(m.Feature()) }
 
-// validOutcome reports whether o covers decided deliveries in closed compactions within the window, and
+// validOutcome reports whether o covers decided deliveries in closed batches within the window, and
 // lists a position for each dead letter.
 func (e *emitter) validOutcome(o *command.Outcome, level uint64) bool {
 	if o.Wait != (command.Wait{}) && (level < LevelWaits || o.Kind != delivery.Failed) {
@@ -117,7 +117,7 @@ func (s *state) applyOutcome(e *emitter, o *command.Outcome) {
 }
 
 // resolveRange resolves the outcome's unresolved deliveries, calls each for them, and returns their number.
-// It drops the retry state of compactions that are now fully resolved.
+// It drops the retry state of batches that are now fully resolved.
 func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint64)) (n uint64) {
 	if each == nil {
 		n = s.resolveAll(e, max(o.First, e.low+1), o.Last)
@@ -125,7 +125,7 @@ func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint6
 		n = s.resolveEach(e, max(o.First, e.low+1), o.Last, each)
 	}
 	if n > 0 && len(e.retries) > 0 {
-		e.compactions.each(o.First, func(r Compaction) bool {
+		e.batches.each(o.First, func(r Batch) bool {
 			if r.First > o.Last {
 				return false
 			}
@@ -139,9 +139,9 @@ func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint6
 	return n
 }
 
-// noteAttempt updates the retry state of the compaction containing o.First.
+// noteAttempt updates the retry state of the batch containing o.First.
 func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
-	found, ok := e.compactions.find(o.First)
+	found, ok := e.batches.find(o.First)
 	if !ok || e.hasAll(o.First, o.Last) {
 		return
 	}
@@ -167,11 +167,11 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	t.setWait(e.ref(), o.Wait)
 }
 
-// attemptsOf returns the total attempts at the outcome's compaction, including those in o.
+// attemptsOf returns the total attempts at the outcome's batch, including those in o.
 func (e *emitter) attemptsOf(o *command.Outcome) (attempts uint32) {
-	found, ok := e.compactions.find(o.First)
+	found, ok := e.batches.find(o.First)
 	if !ok {
-		found = Compaction{o.First, o.Last}
+		found = Batch{o.First, o.Last}
 	}
 	attempts = o.Attempts
 	if t := e.retries[found.First]; t != nil {

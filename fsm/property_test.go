@@ -341,7 +341,7 @@ func (d *driver) outcomes() command.Command {
 	o := command.Outcomes{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner}
 	for range d.n(1, 3, "outcomes") {
 		out := command.Outcome{Kind: delivery.Kind(d.n(1, 9, "kind")), Attempts: 1, At: d.stamp, Class: 1, Status: 500}
-		runs := d.m.Compactions(e.EmitterRef, e.StartSeq+uint64(d.n(0, 20, "from")), 3)
+		runs := d.m.Batches(e.EmitterRef, e.StartSeq+uint64(d.n(0, 20, "from")), 3)
 		switch {
 		case d.n(0, 4, "anything") == 0 && e.CutSeq > e.StartSeq:
 			out.First = e.StartSeq + uint64(d.n(1, int(e.CutSeq-e.StartSeq), "first"))
@@ -575,7 +575,7 @@ func (d *driver) checkEmitter(e EmitterInfo, floor uint64) {
 		require.True(d, p.Seq == 1 || c.accepted[p.Seq-2].Index < p.Index, "the point is not the first of its entry")
 	}
 	next := uint64(0)
-	for _, run := range d.m.Compactions(e.EmitterRef, 0, 1<<30) { // I6
+	for _, run := range d.m.Batches(e.EmitterRef, 0, 1<<30) { // I6
 		require.Greater(d, run.First, next)
 		next = run.Last
 		if last, ok := me.runs[run.First]; ok {

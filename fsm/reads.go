@@ -62,7 +62,7 @@ type EmitterInfo struct {
 	Paused                bool
 	StartSeq              uint64 // its deliveries are the sequence numbers above it
 	LowWater              uint64 // every delivery up to it is resolved
-	CutSeq                uint64 // every delivery up to it is in a closed compaction
+	CutSeq                uint64 // every delivery up to it is in a closed batch
 	DecidedSeq            uint64 // no delivery up to it waits for the filter
 	Filtered              uint64
 	NextSeq               uint64 // the next event's
@@ -279,9 +279,9 @@ func (e *emitter) info() EmitterInfo {
 	}
 }
 
-// Compactions returns, in order, up to limit closed, unresolved compactions that end at or after fromSeq.
+// Batches returns, in order, up to limit closed, unresolved batches that end at or after fromSeq.
 // It leaves out those that wait for the filter.
-func (m *Machine) Compactions(ref delivery.EmitterRef, fromSeq uint64, limit int) []Compaction {
+func (m *Machine) Batches(ref delivery.EmitterRef, fromSeq uint64, limit int) []Batch {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	e := m.mu.emitter(ref)
@@ -289,12 +289,12 @@ func (m *Machine) Compactions(ref delivery.EmitterRef, fromSeq uint64, limit int
 		return nil
 	}
 	if e.routes() {
-		return e.decidedCompactions(fromSeq, limit)
+		return e.decidedBatches(fromSeq, limit)
 	}
-	var all []Compaction
+	var all []Batch
 	for seq, gap := e.nextUnresolved(fromSeq, e.cut), true; gap && len(all) < limit; {
 		gap = false // jump over resolved deliveries, because millions may follow a stuck one
-		e.compactions.each(seq, func(r Compaction) bool {
+		e.batches.each(seq, func(r Batch) bool {
 			all = append(all, r)
 			seq = e.nextUnresolved(r.Last+1, e.cut)
 			gap = seq > r.Last+1
@@ -304,15 +304,15 @@ func (m *Machine) Compactions(ref delivery.EmitterRef, fromSeq uint64, limit int
 	return all
 }
 
-// CompactionOf returns the closed compaction containing seq. Resolved compactions are eventually forgotten.
-func (m *Machine) CompactionOf(ref delivery.EmitterRef, seq uint64) (Compaction, bool) {
+// BatchOf returns the closed batch containing seq. Resolved batches are eventually forgotten.
+func (m *Machine) BatchOf(ref delivery.EmitterRef, seq uint64) (Batch, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	e := m.mu.emitter(ref)
 	if e == nil {
-		return Compaction{}, false
+		return Batch{}, false
 	}
-	return e.compactions.find(seq)
+	return e.batches.find(seq)
 }
 
 // Point returns the greatest known point at or below seq. For a pending delivery it lies at or above the floor.
@@ -363,7 +363,7 @@ func resolvedOf(e *emitter, first, last uint64) (all []uint64) {
 	return all
 }
 
-// Retry returns the retry state of the compaction containing first.
+// Retry returns the retry state of the batch containing first.
 func (m *Machine) Retry(ref delivery.EmitterRef, first uint64) (RetryInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -371,7 +371,7 @@ func (m *Machine) Retry(ref delivery.EmitterRef, first uint64) (RetryInfo, bool)
 	if e == nil || len(e.retries) == 0 {
 		return RetryInfo{}, false
 	}
-	found, ok := e.compactions.find(first)
+	found, ok := e.batches.find(first)
 	if !ok {
 		return RetryInfo{}, false
 	}
@@ -382,7 +382,7 @@ func (m *Machine) Retry(ref delivery.EmitterRef, first uint64) (RetryInfo, bool)
 	return t.RetryInfo, true
 }
 
-// TickDue reports whether any open compaction is overdue at stamp, or an emitter has drained.
+// TickDue reports whether any open batch is overdue at stamp, or an emitter has drained.
 // The leader then proposes a Tick.
 func (m *Machine) TickDue(stamp int64) bool {
 	m.mu.RLock()

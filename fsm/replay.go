@@ -39,9 +39,9 @@ func (e *emitter) letterAt(seq uint64) (*letterRange, *letterSlot) {
 	return nil, nil
 }
 
-// CompactionLetters returns, in order, the open letters in the same compaction as the letter at seq. It
-// returns nil if that letter is not open, and only that letter if its compaction is unknown.
-func (m *Machine) CompactionLetters(ref delivery.EmitterRef, seq uint64) (all []DeadLetter) {
+// BatchLetters returns, in order, the open letters in the same batch as the letter at seq. It
+// returns nil if that letter is not open, and only that letter if its batch is unknown.
+func (m *Machine) BatchLetters(ref delivery.EmitterRef, seq uint64) (all []DeadLetter) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	e := m.mu.emitter(ref)
@@ -52,16 +52,16 @@ func (m *Machine) CompactionLetters(ref delivery.EmitterRef, seq uint64) (all []
 	if l == nil || l.closed {
 		return nil
 	}
-	if d.compaction == [16]byte{} {
+	if d.batch == [16]byte{} {
 		return []DeadLetter{e.deadLetter(d, int(seq-d.first))}
 	}
-	// A compaction has no gaps, so its letter ranges are adjacent.
+	// A batch has no gaps, so its letter ranges are adjacent.
 	from := e.lettersAt(seq) - 1
-	for from > 0 && e.letters[from-1].compaction == d.compaction {
+	for from > 0 && e.letters[from-1].batch == d.batch {
 		from--
 	}
 	for _, x := range e.letters[from:] {
-		if x.compaction != d.compaction {
+		if x.batch != d.batch {
 			break
 		}
 		for i := range x.letters {
@@ -73,12 +73,12 @@ func (m *Machine) CompactionLetters(ref delivery.EmitterRef, seq uint64) (all []
 	return all
 }
 
-// KeptPoisonID returns the permanent replay id of an event accepted as poison within a larger compaction. The
-// event needs its own id, because the compaction is delivered without it.
+// KeptPoisonID returns the permanent replay id of an event accepted as poison within a larger batch. The
+// event needs its own id, because the batch is delivered without it.
 //
 //	SHA-256("penstock kept poison 1" | compaction id, as hex | index, ordinal u64le), first 16 bytes as hex
-func KeptPoisonID(compaction string, p event.Position) string {
-	id := hashID("penstock kept poison 1", []byte(compaction), p.Index, uint64(p.Ordinal))
+func KeptPoisonID(batch string, p event.Position) string {
+	id := hashID("penstock kept poison 1", []byte(batch), p.Index, uint64(p.Ordinal))
 	return hex.EncodeToString(id[:])
 }
 
@@ -192,7 +192,7 @@ func (e *emitter) claimed() []uint64 {
 	return seqs
 }
 
-// discard closes dead letters and stuck compactions under an open intent (P9). It skips claimed letters.
+// discard closes dead letters and stuck batches under an open intent (P9). It skips claimed letters.
 func (s *state) discard(c command.Discard) command.LettersResult {
 	e := s.emitter(c.EmitterRef)
 	switch {

@@ -144,8 +144,8 @@ func (s *state) takeRequest(c *channel, b *event.Request, at *entryState, res *c
 // dedupWeight estimates the bytes that an accepted event adds to the next checkpoint.
 const dedupWeight = 64
 
-// prepareEmitters runs before new events are added. It closes overdue compactions and points idle emitters at
-// the current entry. It returns the emitters that group several events per compaction.
+// prepareEmitters runs before new events are added. It closes overdue batches and points idle emitters at
+// the current entry. It returns the emitters that group several events per batch.
 func (s *state) prepareEmitters(c *channel) []*emitter {
 	s.gathering = s.gathering[:0]
 	for _, e := range c.emitters {
@@ -163,13 +163,13 @@ func (s *state) prepareEmitters(c *channel) []*emitter {
 	return s.gathering
 }
 
-// cutAfterRequest closes the compactions that do not wait for further events.
+// cutAfterRequest closes the batches that do not wait for further events.
 func (s *state) cutAfterRequest(c *channel, accepted uint64) {
 	for _, e := range c.emitters {
 		switch {
 		case e.single():
 			s.gatherSingles(e, accepted)
-		case e.spec.Compaction.Linger == 0:
+		case e.spec.Batch.Linger == 0:
 			s.cutOpen(e)
 		}
 		s.mark(e.rowProgress)

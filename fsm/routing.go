@@ -150,8 +150,8 @@ func (e *emitter) decide(s *state, v command.VerdictRange) {
 	s.mark(e.rowRouting())
 	s.mark(e.rowProgress)
 	s.moveNeed(e)
-	s.dropCarried(e.ch, e.compactionStart(v.First), v.Last)
-	for _, row := range e.compactions.prune(e.low) {
+	s.dropCarried(e.ch, e.batchStart(v.First), v.Last)
+	for _, row := range e.batches.prune(e.low) {
 		s.mark(row)
 	}
 }
@@ -162,27 +162,27 @@ func (r *routing) tooCostlyIn(first, last uint64) []uint64 {
 	return r.tooCostly[from:to]
 }
 
-// sparse reports whether nextNeeded defines the events that the emitter needs. Otherwise it needs whole compactions.
+// sparse reports whether nextNeeded defines the events that the emitter needs. Otherwise it needs whole batches.
 func (e *emitter) sparse() bool { return e.routing.filtered > 0 }
 
-// nextNeeded returns the first event in first..last that a pending compaction needs, or last+1. A compaction needs its
+// nextNeeded returns the first event in first..last that a pending batch needs, or last+1. A batch needs its
 // unresolved events. It also needs its first and last one, because their positions make its id.
 func (e *emitter) nextNeeded(first, last uint64) uint64 {
 	first = max(first, e.base()+1)
-	c, closed := e.compactions.find(first)
+	c, closed := e.batches.find(first)
 	switch {
 	case !closed || first > last:
 	case e.nextUnresolved(c.First, c.Last) > c.Last:
-		first = e.compactionStart(e.nextUnresolved(c.Last+1, last+spec.MaxCompactionEvents))
+		first = e.batchStart(e.nextUnresolved(c.Last+1, last+spec.MaxBatchEvents))
 	case first > c.First:
 		first = min(e.nextUnresolved(first, c.Last), c.Last)
 	}
 	return min(first, last+1)
 }
 
-// compactionStart returns the first event of the closed compaction that contains seq, or else seq.
-func (e *emitter) compactionStart(seq uint64) uint64 {
-	if c, ok := e.compactions.find(seq); ok {
+// batchStart returns the first event of the closed batch that contains seq, or else seq.
+func (e *emitter) batchStart(seq uint64) uint64 {
+	if c, ok := e.batches.find(seq); ok {
 		return c.First
 	}
 	return seq

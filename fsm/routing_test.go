@@ -51,7 +51,7 @@ func TestABatchWaitsForAllItsVerdictsAndTheFirstVerdictStands(t *testing.T) {
 	r := newRouted(t, 4, "not CEL at all")
 	r.accept(9)
 	require.Equal(t, command.OK, r.decide(1, 3, 2))
-	require.Empty(t, r.m.Compactions(r.info.EmitterRef, 0, 10))
+	require.Empty(t, r.m.Batches(r.info.EmitterRef, 0, 10))
 	require.Equal(t, command.Malformed, r.deliver(2, 4))
 	require.Equal(t, command.NotNeeded, r.decide(1, 4))
 	require.Equal(t, command.Malformed, r.decide(5, 8), "a gap")
@@ -61,7 +61,7 @@ func TestABatchWaitsForAllItsVerdictsAndTheFirstVerdictStands(t *testing.T) {
 	require.Equal(t, command.StaleEpoch, r.decide(4, 8))
 	r.info = next
 	require.Equal(t, command.OK, r.decide(4, 8))
-	require.Equal(t, []Compaction{{1, 4}}, r.m.Compactions(r.info.EmitterRef, 0, 10))
+	require.Equal(t, []Batch{{1, 4}}, r.m.Batches(r.info.EmitterRef, 0, 10))
 	require.EqualValues(t, 7, r.ledger("c")[0].Filtered)
 }
 
@@ -113,7 +113,7 @@ func TestLedgerBalancesAtEveryIndexAcrossFilterChanges(t *testing.T) {
 				require.Equal(t, command.OK, r.decide(u.First, last, selected...))
 			},
 			"deliver": func(t *rapid.T) {
-				if all := r.m.Compactions(r.info.EmitterRef, 0, 50); len(all) > 0 {
+				if all := r.m.Batches(r.info.EmitterRef, 0, 50); len(all) > 0 {
 					c := rapid.SampledFrom(all).Draw(t, "compaction")
 					require.Equal(t, command.OK, r.deliver(c.First, c.Last))
 					delivered += countOf(wanted[c.First:c.Last+1], true)
@@ -141,9 +141,9 @@ func countOf(all []bool, value bool) uint64 {
 
 // checkShortcuts compares the functions that skip filtered events with a plain scan.
 func (r *routed) checkShortcuts(e *emitter) {
-	var ready []Compaction
+	var ready []Batch
 	var needed, found []uint64
-	e.compactions.each(1, func(c Compaction) bool {
+	e.batches.each(1, func(c Batch) bool {
 		if e.hasAll(c.First, c.Last) {
 			return true
 		}
@@ -161,7 +161,7 @@ func (r *routed) checkShortcuts(e *emitter) {
 		found = append(found, seq)
 	}
 	require.Equal(r.t, needed, found)
-	require.Equal(r.t, ready, r.m.Compactions(e.ref(), 0, 1<<20))
+	require.Equal(r.t, ready, r.m.Batches(e.ref(), 0, 1<<20))
 	if e.low < e.ch.seq {
 		require.Equal(r.t, e.pending(), e.countUnresolved(e.low+1, e.ch.seq))
 	}
@@ -173,7 +173,7 @@ func TestR23ADrainingEmitterLeavesAfterItsLastDeliveryAndDeadLetter(t *testing.T
 	r.spec.Draining = true
 	r.setFilter("")
 	r.accept(3)
-	require.Equal(t, []Compaction{{1, 1}, {2, 2}}, r.m.Compactions(r.info.EmitterRef, 0, 10))
+	require.Equal(t, []Batch{{1, 1}, {2, 2}}, r.m.Batches(r.info.EmitterRef, 0, 10))
 	r.deliver(1, 1)
 	require.False(t, r.reopen().TickDue(r.stamp), "one is pending")
 	r.report(r.info, command.Outcome{First: 2, Last: 2, Kind: delivery.Dead, Positions: positions(at, 1, 1)})

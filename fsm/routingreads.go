@@ -36,8 +36,8 @@ func (m *Machine) Undecided(node string) (all []Undecided) {
 
 func (e *emitter) undecided() Undecided {
 	selection, last := e.nextSelection()
-	// This bounds the list. It cannot deadlock, because so many events include a fully decided compaction.
-	if len(e.routing.tooCostlyIn(e.low+1, e.cut)) > spec.MaxCompactionEvents {
+	// This bounds the list. It cannot deadlock, because so many events include a fully decided batch.
+	if len(e.routing.tooCostlyIn(e.low+1, e.cut)) > spec.MaxBatchEvents {
 		last = e.lastDecided()
 	}
 	return Undecided{
@@ -46,13 +46,13 @@ func (e *emitter) undecided() Undecided {
 	}
 }
 
-// decidedCompactions is Machine.Compactions for an emitter with a filter. It skips filtered events a word at a time.
+// decidedBatches is Machine.Batches for an emitter with a filter. It skips filtered events a word at a time.
 // It stops at the last selected event, because the rest would otherwise be scanned after every entry.
-func (e *emitter) decidedCompactions(from uint64, limit int) (all []Compaction) {
+func (e *emitter) decidedBatches(from uint64, limit int) (all []Batch) {
 	decided, end := e.lastDecided(), e.routing.selected
 	for len(all) < limit {
 		from = e.nextUnresolved(from, end)
-		c, ok := e.compactions.find(from)
+		c, ok := e.batches.find(from)
 		if from > end || !ok || c.Last > decided {
 			break
 		}
@@ -61,9 +61,9 @@ func (e *emitter) decidedCompactions(from uint64, limit int) (all []Compaction) 
 	return all
 }
 
-// Excluded returns the events of a compaction that must not be sent, ascending: the resolved ones, and those that
+// Excluded returns the events of a batch that must not be sent, ascending: the resolved ones, and those that
 // exceeded the cost limit of the filter. See Resolved.
-func (m *Machine) Excluded(ref delivery.EmitterRef, c Compaction) (resolved, tooCostly []uint64) {
+func (m *Machine) Excluded(ref delivery.EmitterRef, c Batch) (resolved, tooCostly []uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	e := m.mu.emitter(ref)

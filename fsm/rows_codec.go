@@ -76,8 +76,8 @@ func (e *emitter) appendRow(dst []byte, id rowID) ([]byte, bool) {
 			dst = wire.AppendWord(dst, w)
 		}
 		return dst, true
-	case tableCompactions:
-		return e.compactions.appendRow(dst, id.nums[2])
+	case tableBatches:
+		return e.batches.appendRow(dst, id.nums[2])
 	case tableRetry:
 		return e.appendRetry(dst, id.nums[2])
 	case tableClaims:
@@ -108,8 +108,8 @@ func (e *emitter) readRow(row string, id rowID, r *wire.Reader) {
 		}
 		e.blocks[id.nums[2]] = b
 		e.count += b.ones()
-	case tableCompactions:
-		e.compactions.readRow(row, id.nums[2], r)
+	case tableBatches:
+		e.batches.readRow(row, id.nums[2], r)
 	case tableRetry:
 		e.retries[id.nums[2]] = e.readRetry(row, r)
 	case tableDead:
@@ -137,13 +137,13 @@ func (e *emitter) appendProgress(dst []byte) []byte {
 
 func (e *emitter) readProgress(r *wire.Reader) {
 	e.low, e.cut = r.Uint(), r.Uint()
-	e.open = openCompaction{events: r.Uint(), bytes: r.Uint(), since: r.Int()}
+	e.open = openBatch{events: r.Uint(), bytes: r.Uint(), since: r.Int()}
 	e.need = readPoint(r, point{})
 	e.delivered, e.dead, e.poison, e.discarded, e.lost = r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Uint()
 }
 
-func (rs *compactions) appendRow(dst []byte, first uint64) ([]byte, bool) {
-	i, ok := slices.BinarySearchFunc(rs.chunks, first, func(c *compactionChunk, f uint64) int { return cmp.Compare(c.first, f) })
+func (rs *batches) appendRow(dst []byte, first uint64) ([]byte, bool) {
+	i, ok := slices.BinarySearchFunc(rs.chunks, first, func(c *batchChunk, f uint64) int { return cmp.Compare(c.first, f) })
 	if !ok {
 		return dst, false
 	}
@@ -154,10 +154,10 @@ func (rs *compactions) appendRow(dst []byte, first uint64) ([]byte, bool) {
 	return dst, true
 }
 
-func (rs *compactions) readRow(row string, first uint64, r *wire.Reader) {
-	c := &compactionChunk{first: first, last: first - 1, row: row}
+func (rs *batches) readRow(row string, first uint64, r *wire.Reader) {
+	c := &batchChunk{first: first, last: first - 1, row: row}
 	for range r.Count(2) {
-		p := compactionPair{r.Uint(), r.Uint()}
+		p := batchPair{r.Uint(), r.Uint()}
 		if p.length == 0 {
 			r.Fail("run of length 0")
 			return
@@ -208,7 +208,7 @@ func (e *emitter) appendLetters(dst []byte, first uint64) ([]byte, bool) {
 	dst = wire.AppendUint(wire.AppendUint(dst, uint64(d.status)), uint64(d.attempts))
 	dst = wire.AppendInt(wire.AppendInt(wire.AppendString(dst, d.reason), d.at), d.stamp)
 	dst = wire.AppendUint(wire.AppendString(dst, d.node), d.epoch)
-	dst = append(dst, d.compaction[:]...)
+	dst = append(dst, d.batch[:]...)
 	dst = wire.AppendUint(dst, uint64(len(d.letters)))
 	last := uint64(0)
 	for _, l := range d.letters {
@@ -225,7 +225,7 @@ func readLetters(row string, first uint64, r *wire.Reader) *letterRange {
 		attempts: r.Uint32(), reason: r.String(delivery.MaxReason), at: r.Int(), stamp: r.Int(), node: r.String(1024),
 		epoch: r.Uint(),
 	}
-	copy(d.compaction[:], r.Raw(len(d.compaction)))
+	copy(d.batch[:], r.Raw(len(d.batch)))
 	last := uint64(0)
 	for range r.Count(4) {
 		last += r.Uint()

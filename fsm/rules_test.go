@@ -47,7 +47,7 @@ func TestTheStateMachineReadsNoClockNoChanceAndNoWorld(t *testing.T) {
 // Ids that destinations have seen must stay what they are for ever (P6, I6).
 func TestIDsNeverChange(t *testing.T) {
 	first, last := event.Position{Index: 10, Ordinal: 2}, event.Position{Index: 11}
-	require.Equal(t, "c7492bf958875d310f56f00b1f322111", compactionID([16]byte{1, 2}, delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 4}, first, last))
+	require.Equal(t, "c7492bf958875d310f56f00b1f322111", batchID([16]byte{1, 2}, delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 4}, first, last))
 	require.Equal(t, "b3f6aaf76904fbb4eb8d4a4ee81487a6", DeadLetterID(delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 4}, first))
 }
 

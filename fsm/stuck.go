@@ -9,7 +9,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// A compaction is stuck if an attempt at it has failed and it blocks an order key. It is still pending, but
+// A batch is stuck if an attempt at it has failed and it blocks an order key. It is still pending, but
 // operators address it like a dead letter, by the id that its first event would have as one.
 const (
 	StateRetrying = "retrying" // stuck, with retries left
@@ -36,9 +36,9 @@ func (e *emitter) stuckState(t *retry) string {
 	return StateRetrying
 }
 
-// stuckLetter describes the compaction that contains seq, if it is stuck.
+// stuckLetter describes the batch that contains seq, if it is stuck.
 func (e *emitter) stuckLetter(seq uint64) (DeadLetter, bool) {
-	c, ok := e.compactions.find(seq)
+	c, ok := e.batches.find(seq)
 	t := e.retries[c.First]
 	if !ok || e.stuckState(t) == "" {
 		return DeadLetter{}, false
@@ -56,7 +56,7 @@ func (e *emitter) stuckLetter(seq uint64) (DeadLetter, bool) {
 	return l, true
 }
 
-// stuckLetters iterates in log order over the stuck compactions in the given state that start above after.
+// stuckLetters iterates in log order over the stuck batches in the given state that start above after.
 func (e *emitter) stuckLetters(state string, after uint64) func(func(DeadLetter) bool) {
 	return func(yield func(DeadLetter) bool) {
 		var firsts []uint64
@@ -74,7 +74,7 @@ func (e *emitter) stuckLetters(state string, after uint64) func(func(DeadLetter)
 	}
 }
 
-// StuckAt returns the stuck compaction that contains seq.
+// StuckAt returns the stuck batch that contains seq.
 func (m *Machine) StuckAt(ref delivery.EmitterRef, seq uint64) (DeadLetter, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -85,7 +85,7 @@ func (m *Machine) StuckAt(ref delivery.EmitterRef, seq uint64) (DeadLetter, bool
 	return e.stuckLetter(seq)
 }
 
-// FindStuck looks up a stuck compaction by id. It visits every compaction with a failed attempt.
+// FindStuck looks up a stuck batch by id. It visits every batch with a failed attempt.
 func (m *Machine) FindStuck(id string) (DeadLetter, bool) {
 	key, ok := parseLetterID(id)
 	if !ok {
@@ -105,14 +105,14 @@ func (m *Machine) FindStuck(id string) (DeadLetter, bool) {
 	return DeadLetter{}, false
 }
 
-// discardStuck discards the whole compaction of the pending delivery seq, and reports whether it was stuck.
-// A compaction cannot lose a single member, because its id stands for its content (I6).
+// discardStuck discards the whole batch of the pending delivery seq, and reports whether it was stuck.
+// A batch cannot lose a single member, because its id stands for its content (I6).
 func (s *state) discardStuck(e *emitter, seq uint64) bool {
 	l, ok := e.stuckLetter(seq)
 	if !ok {
 		return false
 	}
-	c, _ := e.compactions.find(seq)
+	c, _ := e.batches.find(seq)
 	low, outcomes := e.low, []command.Outcome{{First: c.First, Last: c.Last}}
 	e.discarded += s.resolveRange(e, &outcomes[0], nil)
 	s.rememberClosed(closedLetter{ref: e.ref(), seq: l.Seq, position: l.Position, kind: delivery.Discarded, stamp: s.stamp})

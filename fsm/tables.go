@@ -32,7 +32,7 @@ import (
 //	 9  retries      channel, emitter, first seq  attempts n, first failed z, last failed z, class n, status n, reason s,
 //	                                              attempted b; if either is set: paused z, command.Wait
 //	10  dead         channel, emitter, first seq  poison b, class n, status n, attempts n, reason s, at z, stamp z, node s,
-//	                                              epoch n, compaction [16], count n, { index difference n, ordinal n, replays n,
+//	                                              epoch n, batch [16], count n, { index difference n, ordinal n, replays n,
 //	                                              closed b }
 //	11  offsets      channel, source and partition, each s in the key    24 bytes, event.SourceOffset
 //	12  rejects      index                        count n, { request n }, bitmap s
@@ -70,7 +70,7 @@ const (
 	tableEmitter     table = 5
 	tableProgress    table = 6
 	tableResolved    table = 7
-	tableCompactions table = 8
+	tableBatches     table = 8
 	tableRetry       table = 9
 	tableDead        table = 10
 	tableOffset      table = 11
@@ -97,7 +97,7 @@ const (
 
 var tableNames = [tableEnd]string{
 	tableMeta: "meta", tableChannel: "channels", tableTally: "tallies", tablePoints: "points", tableEmitter: "emitters",
-	tableProgress: "progress", tableResolved: "resolved", tableCompactions: "runs", tableRetry: "retries", tableDead: "dead",
+	tableProgress: "progress", tableResolved: "resolved", tableBatches: "runs", tableRetry: "retries", tableDead: "dead",
 	tableOffset: "offsets", tableRejects: "rejects", tableDedup: "dedup", tableGenerations: "generations",
 	tableSources: "sources", tableCheckpoints: "checkpoints",
 	tableTerms: "applied", tableHashes: "hashes", tableRetired: "retired", tableAudit: "audit",
@@ -169,7 +169,7 @@ func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 		return dst, false
 	}
 	switch id.table {
-	case tableEmitter, tableProgress, tableResolved, tableCompactions, tableRetry, tableDead, tableClaims, tableHeld, tableNextOwners,
+	case tableEmitter, tableProgress, tableResolved, tableBatches, tableRetry, tableDead, tableClaims, tableHeld, tableNextOwners,
 		tableRouting:
 		e := c.emitter(id.nums[1])
 		if e == nil {
@@ -308,7 +308,7 @@ func (s *state) readChannelTable(row string, id rowID, r *wire.Reader) error {
 	case tableCarried:
 		s.readCarried(c, row, id.nums[1], r)
 		return nil
-	case tableEmitter, tableProgress, tableResolved, tableCompactions, tableRetry, tableDead, tableClaims, tableHeld, tableNextOwners,
+	case tableEmitter, tableProgress, tableResolved, tableBatches, tableRetry, tableDead, tableClaims, tableHeld, tableNextOwners,
 		tableRouting:
 		e := c.emitter(id.nums[1])
 		if e == nil {

@@ -27,7 +27,7 @@ func behindStuck(t require.TestingT, n uint64) (*routed, *emitter, []event.Posit
 // Each of these steps holds the state's lock, so it delays every acknowledgement.
 func BenchmarkAFullWindowBehindAStuckEvent(b *testing.B) {
 	for name, step := range map[string]func(*routed, []event.Position){
-		"next":   func(r *routed, _ []event.Position) { r.m.Compactions(r.info.EmitterRef, 2, 1) },
+		"next":   func(r *routed, _ []event.Position) { r.m.Batches(r.info.EmitterRef, 2, 1) },
 		"needed": func(r *routed, _ []event.Position) { r.m.NeededBelow(r.index, 10) },
 		"carry":  func(r *routed, at []event.Position) { r.carry(r.carryOf("c", 1, 1, 0, at)) },
 		"free":   func(r *routed, _ []event.Position) { r.deliver(1, 1) },

@@ -150,7 +150,7 @@ func TestRestoredStateEqualsTheLogAtTheIndexOfTheBackup(t *testing.T) {
 	require.Equal(t, report.NewClusterID, fresh.node.cluster.Status().ClusterID)
 	require.NotEqual(t, old.node.cluster.Status().ClusterID, report.NewClusterID)
 	batchID := func(e exposed, index uint64) string {
-		return e.node.machine.CompactionID(delivery.EmitterRef{}, event.Position{Index: index}, event.Position{Index: index})
+		return e.node.machine.BatchID(delivery.EmitterRef{}, event.Position{Index: index}, event.Position{Index: index})
 	}
 	require.Equal(t, batchID(old, report.Index), batchID(fresh, report.Index))
 	require.NotEqual(t, batchID(old, report.Index+9), batchID(fresh, report.Index+9))

@@ -122,7 +122,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 	for _, again := range receiver.Received("it") {
 		found := false
 		for _, first := range before {
-			found = found || (first.WebhookID == again.WebhookID && first.CompactionID == again.CompactionID)
+			found = found || (first.WebhookID == again.WebhookID && first.BatchID == again.BatchID)
 		}
 		require.True(t, found, "a replay carries the ids of the first attempt")
 	}

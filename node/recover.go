@@ -127,7 +127,7 @@ func (s *storage) recoverFrom(report *RecoverReport, rewriteLog func(found rescu
 	var fresh *wal.Log
 	cfg := s.recoverConfig()
 	cfg.Unknown = report.Unknown
-	// New events reuse the positions of lost ones, but must not reuse their compaction ids. Stamp 0 keeps the time.
+	// New events reuse the positions of lost ones, but must not reuse their batch ids. Stamp 0 keeps the time.
 	cfg.FirstEntry = func(id uid.ID) []byte {
 		return command.AppendEntry(nil, 0, [][]byte{initCommand(id, s.cfg.Cluster.Name)})
 	}

@@ -51,23 +51,23 @@ func ordersInFives() spec.Channel {
 	return spec.Channel{
 		Name: "orders", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Retention: spec.Retention{Keep: spec.Duration(time.Hour)},
 		Emitters: []spec.Emitter{{
-			Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{}, Compaction: spec.Compaction{Events: 5, Linger: spec.Duration(time.Minute)},
+			Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{}, Batch: spec.Batch{Events: 5, Linger: spec.Duration(time.Minute)},
 		}},
 	}
 }
 
-// sent is a compaction as an emitter would send it: its id, and each event with its number and position.
+// sent is a batch as an emitter would send it: its id, and each event with its number and position.
 type sent struct {
 	id     string
 	events []string
 }
 
-// pendingOf reads every pending compaction of the emitter, as its owner does, by its first number; those that cannot be read give an error.
+// pendingOf reads every pending batch of the emitter, as its owner does, by its first number; those that cannot be read give an error.
 func pendingOf(t *testing.T, b *testbed.Bed, log logread.Log, e fsm.EmitterInfo) (read map[uint64]sent, failed map[uint64]error) {
 	r := logread.New(log, b.Machine, 1<<20)
 	read, failed = map[uint64]sent{}, map[uint64]error{}
 	applied, _ := b.Machine.Applied()
-	for _, run := range b.Machine.Compactions(e.EmitterRef, 0, 1000) {
+	for _, run := range b.Machine.Batches(e.EmitterRef, 0, 1000) {
 		s, first, last := sent{}, event.Position{}, event.Position{}
 		err := r.Numbered(t.Context(), e.ChannelIndex, run.First, applied, nil, func(n logread.Numbered) bool {
 			ev, err := n.Request.Event(n.I)
@@ -82,14 +82,14 @@ func pendingOf(t *testing.T, b *testbed.Bed, log logread.Log, e fsm.EmitterInfo)
 			failed[run.First] = err
 			continue
 		}
-		s.id = b.Machine.CompactionID(e.EmitterRef, first, last)
+		s.id = b.Machine.BatchID(e.EmitterRef, first, last)
 		read[run.First] = s
 	}
 	return read, failed
 }
 
 // Numbers are counted from points, which are sparse. An entry that is lost held events that nobody can count, so that nothing behind it may be
-// numbered from a point before it: it would be sent as another event, under another's compaction, or be taken for one that is delivered.
+// numbered from a point before it: it would be sent as another event, under another's batch, or be taken for one that is delivered.
 func TestNothingIsNumberedAcrossAnEntryThatIsLost(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	c := b.Put(ordersInFives())

@@ -237,7 +237,7 @@ func TestARecoveryThatCannotBeReportedIsNotBegun(t *testing.T) {
 	require.Equal(t, before, after)
 }
 
-func TestARecoveryGivesOnlyLaterEventsNewCompactionIDs(t *testing.T) {
+func TestARecoveryGivesOnlyLaterEventsNewBatchIDs(t *testing.T) {
 	t.Parallel()
 	cfg := single(t)
 	idsAfterStart := func() (kept, later string) {
@@ -245,7 +245,7 @@ func TestARecoveryGivesOnlyLaterEventsNewCompactionIDs(t *testing.T) {
 		m := r.node.machine
 		require.Eventually(t, func() bool { return m.Feature() == fsm.FeatureLevel }, time.Minute, 10*time.Millisecond)
 		at := func(index uint64) string {
-			return m.CompactionID(delivery.EmitterRef{}, event.Position{Index: index}, event.Position{Index: index})
+			return m.BatchID(delivery.EmitterRef{}, event.Position{Index: index}, event.Position{Index: index})
 		}
 		kept, later = at(3), at(1000)
 		r.stop()

@@ -94,7 +94,7 @@ func (w outboxWorker) send(ctx context.Context, claimed []sink.Delivery) error {
 	requests.SetLimit(webhooksInFlight) // the sink's connections bound both claimers together
 	for batch := range slices.Chunk(claimed, w.batch) {
 		requests.Go(func() error {
-			c := &sink.Compaction{ID: fmt.Sprintf("%032x", batch[0].Seq), First: 1, Last: uint64(len(batch)), Deliveries: batch}
+			c := &sink.Batch{ID: fmt.Sprintf("%032x", batch[0].Seq), First: 1, Last: uint64(len(batch)), Deliveries: batch}
 			if result := w.webhook.Deliver(ctx, c); !result.OK {
 				return fmt.Errorf("deliver: %s", result.Reason)
 			}

@@ -163,10 +163,10 @@ func (f *emitFlags) channel(ctx context.Context, c *client.Client, rec *receiver
 	ch := spec.Channel{Name: name, Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Dedup: spec.Dedup{OnFull: "shorten"}}
 	e := spec.Emitter{
 		Name: emitterName, Kind: f.kind, Start: "earliest", Concurrency: f.concurrency,
-		Compaction: spec.Compaction{Events: f.batch, Linger: spec.Duration(100 * time.Millisecond)},
+		Batch: spec.Batch{Events: f.batch, Linger: spec.Duration(100 * time.Millisecond)},
 	}
 	if f.batch == 1 {
-		e.Compaction.Linger = 0
+		e.Batch.Linger = 0
 	}
 	switch f.kind {
 	case spec.KindWebhook:

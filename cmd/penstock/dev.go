@@ -159,8 +159,8 @@ func demoChannel(data string) (spec.Channel, error) {
 		Name: "demo", Semantics: spec.AtLeastOnce, Order: spec.OrderNone,
 		Emitters: []spec.Emitter{{
 			Name: "out", Kind: "file", Start: "earliest",
-			Compaction: spec.Compaction{Events: 1000, Bytes: 1 << 20, Linger: spec.Duration(20e6)},
-			File:       &spec.File{Directory: filepath.Join(data, "out")},
+			Batch: spec.Batch{Events: 1000, Bytes: 1 << 20, Linger: spec.Duration(20e6)},
+			File:  &spec.File{Directory: filepath.Join(data, "out")},
 		}},
 	}
 	c.ApplyDefaults()

@@ -156,7 +156,7 @@ func explainEvent(w io.Writer, e client.ExplainedEvent) {
 			row(w, "  last failure:", lastFailure(d))
 		}
 		printWaiting(w, d)
-		row(w, "  batch:", d.CompactionID)
+		row(w, "  batch:", d.BatchID)
 		if d.DeadLetterID != "" && d.State != "pending" {
 			row(w, "  dead letter:", d.DeadLetterID)
 		}

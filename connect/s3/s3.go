@@ -1,6 +1,6 @@
 // Package s3 writes each batch as one object, NDJSON or Parquet. docs/connectors/s3.md is its manual.
 //
-// The name of an object comes from the compaction id, and an object is never replaced. So each event is in the bucket
+// The name of an object comes from the batch id, and an object is never replaced. So each event is in the bucket
 // once, however often it is delivered.
 package s3
 

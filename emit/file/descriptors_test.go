@@ -21,9 +21,9 @@ func TestTooManyOpenFilesAreNoFailedAttempt(t *testing.T) { // R06
 		}
 		return nil
 	})
-	res := s.Deliver(t.Context(), sinktest.Compaction(id, "1"))
+	res := s.Deliver(t.Context(), sinktest.Batch(id, "1"))
 	require.True(t, res.NotMade, "%+v", res)
 	require.False(t, res.OK)
 	fsys.Set(nil)
-	require.True(t, s.Deliver(t.Context(), sinktest.Compaction(id, "1")).OK)
+	require.True(t, s.Deliver(t.Context(), sinktest.Batch(id, "1")).OK)
 }

@@ -92,7 +92,7 @@ func (s *Sink) removeLeftovers() error {
 
 // Deliver writes the batch's file. File system errors are transient, because an operator can fix a full disk
 // or a missing permission while the retries last.
-func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
+func (s *Sink) Deliver(ctx context.Context, c *sink.Batch) sink.Result {
 	if c.ID == "" || strings.ContainsAny(c.ID, "/\\\x00") {
 		return sink.Result{Class: delivery.ClassPoison, Reason: "the compaction id is not a valid file name"}
 	}
@@ -119,7 +119,7 @@ var (
 
 // publish writes the file and makes its name durable. If a consumer has moved or removed the directory, publish
 // creates it again within the same attempt, because an at-most-once emitter gets no second one.
-func (s *Sink) publish(ctx context.Context, c *sink.Compaction) error {
+func (s *Sink) publish(ctx context.Context, c *sink.Batch) error {
 	err := s.write(ctx, c)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err := s.makeDir(s.dir); err != nil {
@@ -137,7 +137,7 @@ func (s *Sink) publish(ctx context.Context, c *sink.Compaction) error {
 	return nil
 }
 
-func (s *Sink) write(ctx context.Context, c *sink.Compaction) (err error) {
+func (s *Sink) write(ctx context.Context, c *sink.Batch) (err error) {
 	tmp := filepath.Join(s.dir, "."+c.ID+"~"+s.node+"~"+run+tmpSuffix)
 	f, err := s.fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {

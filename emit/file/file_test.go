@@ -86,7 +86,7 @@ func TestSinkContract(t *testing.T) {
 func TestFileHoldsOneStructuredEventPerLine(t *testing.T) {
 	fsys := memfs.New()
 	s := open(t, fsys)
-	c := sinktest.Compaction(id, sinktest.Awkward...)
+	c := sinktest.Batch(id, sinktest.Awkward...)
 	require.True(t, s.Deliver(t.Context(), c).OK)
 	require.Equal(t, []string{id + ".ndjson"}, names(t, fsys))
 	text := content(t, fsys, id+".ndjson")
@@ -104,7 +104,7 @@ func TestFileHoldsOneStructuredEventPerLine(t *testing.T) {
 
 func TestRetryOverwritesTheFileWithItself(t *testing.T) { // S12
 	fsys := memfs.New()
-	c := sinktest.Compaction(id, "1", "2")
+	c := sinktest.Batch(id, "1", "2")
 	require.True(t, open(t, fsys).Deliver(t.Context(), c).OK)
 	first := content(t, fsys, id+".ndjson")
 	other, err := Open(fsys, "/data/out", "n2") // the emitter moved to another node on shared storage
@@ -126,7 +126,7 @@ func TestS12CrashAtAnyStepLeavesTheWholeFileOrNone(t *testing.T) {
 		}
 		return nil
 	})
-	c := sinktest.Compaction(id, sinktest.Awkward...)
+	c := sinktest.Batch(id, sinktest.Awkward...)
 	s := open(t, fsys)
 	require.True(t, s.Deliver(t.Context(), c).OK)
 	whole := content(t, base, id+".ndjson")
@@ -184,7 +184,7 @@ func TestDiskFaultsAreTransientLeaveNothingBehindAndPass(t *testing.T) {
 		fsys := errfs.Wrap(base, nil)
 		s := open(t, fsys)
 		fsys.Set(errfs.OnNth(op.kind, op.pattern, 1, op.err, nil))
-		c := sinktest.Compaction(id, "1")
+		c := sinktest.Batch(id, "1")
 		res := s.Deliver(t.Context(), c)
 		require.False(t, res.OK, "%v", op)
 		require.Equal(t, delivery.ClassTransient, res.Class)
@@ -200,7 +200,7 @@ func TestDiskFaultsAreTransientLeaveNothingBehindAndPass(t *testing.T) {
 func TestIDThatIsNoFileNameIsPoison(t *testing.T) {
 	s := open(t, memfs.New())
 	for _, bad := range []string{"", "../x", "a/b", "a\x00"} {
-		require.Equal(t, delivery.ClassPoison, s.Deliver(t.Context(), sinktest.Compaction(bad, "1")).Class)
+		require.Equal(t, delivery.ClassPoison, s.Deliver(t.Context(), sinktest.Batch(bad, "1")).Class)
 	}
 }
 
@@ -208,18 +208,18 @@ func TestCutOffBeforeItBeganWritesNothing(t *testing.T) {
 	fsys := memfs.New()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	require.False(t, open(t, fsys).Deliver(ctx, sinktest.Compaction(id, "1")).OK)
+	require.False(t, open(t, fsys).Deliver(ctx, sinktest.Batch(id, "1")).OK)
 	require.Empty(t, names(t, fsys))
 }
 
-// A large compaction is written in pieces: the memory it takes does not grow with it, and it can be cut off in between.
-func TestALargeCompactionIsWrittenInPieces(t *testing.T) {
-	large := func() *sink.Compaction {
+// A large batch is written in pieces: the memory it takes does not grow with it, and it can be cut off in between.
+func TestALargeBatchIsWrittenInPieces(t *testing.T) {
+	large := func() *sink.Batch {
 		var data []string
 		for i := range 5000 {
 			data = append(data, fmt.Sprintf(`{"n":%d,"text":"%s"}`, i, strings.Repeat("x", 1000)))
 		}
-		return sinktest.Compaction(id, append(data, `"`+strings.Repeat("y", 1<<20)+`"`, "1")...)
+		return sinktest.Batch(id, append(data, `"`+strings.Repeat("y", 1<<20)+`"`, "1")...)
 	}
 	base, writes, most := memfs.New(), 0, 0
 	fsys := errfs.Wrap(base, nil)

@@ -29,7 +29,7 @@ func TestF06AMovedDirectoryIsCreatedAgainWithinTheAttempt(t *testing.T) {
 			}
 			return nil
 		})
-		res := s.Deliver(t.Context(), sinktest.Compaction(id, "1"))
+		res := s.Deliver(t.Context(), sinktest.Batch(id, "1"))
 		require.True(t, res.OK, "%s: %s", name, res.Reason)
 		require.FileExists(t, filepath.Join(dir, id+suffix))
 		require.NoFileExists(t, filepath.Join(dir+".done", id+suffix))

@@ -34,7 +34,7 @@ func (m *messages) release() {
 }
 
 // newBatch returns the events of c that have not failed already.
-func (m *messages) newBatch(channel *spec.Channel, c *sink.Compaction, failures map[uint64]sink.Failure) *plugin.SinkBatch {
+func (m *messages) newBatch(channel *spec.Channel, c *sink.Batch, failures map[uint64]sink.Failure) *plugin.SinkBatch {
 	batch := &plugin.SinkBatch{
 		CompactionId: c.ID, Replay: c.Replay, Job: c.Job, Ordered: channel.Order != spec.OrderNone, Parks: parks(channel),
 		Deliveries: make([]*plugin.Delivery, 0, len(c.Deliveries)),
@@ -72,7 +72,7 @@ func failed(err error) sink.Result {
 }
 
 // summarize describes the attempt by its first failure that asks for a retry, or else by its last failure.
-func summarize(c *sink.Compaction, failures map[uint64]sink.Failure) sink.Result {
+func summarize(c *sink.Batch, failures map[uint64]sink.Failure) sink.Result {
 	if len(failures) == 0 {
 		return sink.Result{OK: true}
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // prepareAll prepares every schema version in c. An unknown or refused version fails only its own events.
-func (s session) prepareAll(ctx context.Context, channel *spec.Channel, c *sink.Compaction, failures map[uint64]sink.Failure) error {
+func (s session) prepareAll(ctx context.Context, channel *spec.Channel, c *sink.Batch, failures map[uint64]sink.Failure) error {
 	if s.prepared == nil {
 		return nil
 	}

@@ -57,7 +57,7 @@ func (s *Sink) Close() error {
 }
 
 // Deliver implements sink.Sink.
-func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
+func (s *Sink) Deliver(ctx context.Context, c *sink.Batch) sink.Result {
 	p, err := s.supervisor.Process(ctx)
 	if err != nil {
 		return failed(err)
@@ -69,7 +69,7 @@ func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
 	return res
 }
 
-func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, c *sink.Compaction) sink.Result {
+func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, c *sink.Batch) sink.Result {
 	channel, failures := s.cfg.Channel(), map[uint64]sink.Failure{}
 	if err := s.getReady(ctx, p, &channel, c, failures); err != nil {
 		return failed(err)
@@ -98,7 +98,7 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, c *sink.Compa
 }
 
 // getReady opens a new process and prepares the schemas of c. It adds the events that cannot be sent to failures.
-func (s *Sink) getReady(ctx context.Context, p *pluginhost.Process, channel *spec.Channel, c *sink.Compaction, failures map[uint64]sink.Failure) error {
+func (s *Sink) getReady(ctx context.Context, p *pluginhost.Process, channel *spec.Channel, c *sink.Batch, failures map[uint64]sink.Failure) error {
 	var open session
 	select {
 	case open = <-s.session:

@@ -60,7 +60,7 @@ func start(t *testing.T, config testplugin.Config, g spec.Plugin) *bed {
 
 // send delivers one event for each "ID" or "ID DATASCHEMA", numbered from 1.
 func (b *bed) send(events ...string) sink.Result {
-	c := &sink.Compaction{ID: "c", First: 1, Last: uint64(len(events))}
+	c := &sink.Batch{ID: "c", First: 1, Last: uint64(len(events))}
 	for i, e := range events {
 		id, version, _ := strings.Cut(e, " ")
 		c.Deliveries = append(c.Deliveries, sink.Delivery{Seq: uint64(i + 1), Event: event.Event{ID: id, DataSchema: version}})

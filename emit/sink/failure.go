@@ -6,13 +6,13 @@ import (
 	"penstock/delivery"
 )
 
-// Failure is the failure of one event in a compaction. Its class is never ClassNone.
+// Failure is the failure of one event in a batch. Its class is never ClassNone.
 type Failure struct {
 	Class  delivery.Class
 	Reason string
 }
 
-// Of returns the result for one event of the compaction.
+// Of returns the result for one event of the batch.
 func (r Result) Of(seq uint64) Result {
 	if r.Failures == nil {
 		return r

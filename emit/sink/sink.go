@@ -1,5 +1,5 @@
 // Package sink defines the interface that each kind of destination implements: make one attempt to deliver a
-// compaction, and report the result. It also maps HTTP statuses to failure classes.
+// batch, and report the result. It also maps HTTP statuses to failure classes.
 //
 // It does no I/O. Retries, ordering and outcomes belong to package emit.
 package sink
@@ -13,13 +13,13 @@ import (
 	"penstock/event"
 )
 
-// Sink delivers compactions to one destination.
+// Sink delivers batches to one destination.
 type Sink interface {
-	// Deliver makes one attempt to deliver the whole compaction. It must be safe for concurrent use.
+	// Deliver makes one attempt to deliver the whole batch. It must be safe for concurrent use.
 	//
-	// It must return soon after ctx ends; a failure is then not counted. Two calls with the same compaction
+	// It must return soon after ctx ends; a failure is then not counted. Two calls with the same batch
 	// must send the same bytes with the same ids (P6). It must not retain c.
-	Deliver(ctx context.Context, c *Compaction) Result
+	Deliver(ctx context.Context, c *Batch) Result
 	// Close releases connections and files. It is called after the last Deliver.
 	Close() error
 }
@@ -38,9 +38,9 @@ type Delivery struct {
 	Poison bool
 }
 
-// Compaction is a batch of consecutive events that one emitter delivers together. Its id and members never
+// Batch is a group of consecutive events that one emitter delivers together. Its id and members never
 // change (I6).
-type Compaction struct {
+type Batch struct {
 	ID string
 	// First and Last are its channel sequence numbers, inclusive.
 	First, Last uint64
@@ -57,7 +57,7 @@ type Compaction struct {
 }
 
 // Events iterates over the events of the deliveries.
-func (c *Compaction) Events() iter.Seq[event.Event] {
+func (c *Batch) Events() iter.Seq[event.Event] {
 	return func(yield func(event.Event) bool) {
 		for i := range c.Deliveries {
 			if !yield(c.Deliveries[i].Event) {
@@ -67,11 +67,11 @@ func (c *Compaction) Events() iter.Seq[event.Event] {
 	}
 }
 
-// Several reports whether the compaction originally had several events. Sinks choose the format and id by it,
+// Several reports whether the batch originally had several events. Sinks choose the format and id by it,
 // because these must not change between the first attempt and the last replay (P6).
-func (c *Compaction) Several() bool { return c.Part || c.Last > c.First }
+func (c *Batch) Several() bool { return c.Part || c.Last > c.First }
 
-// Prior is the replicated record of a compaction's failed attempts, by all its owners.
+// Prior is the replicated record of a batch's failed attempts, by all its owners.
 type Prior struct {
 	Attempts                uint32
 	FirstFailed, LastFailed time.Time

@@ -1,6 +1,6 @@
 // Package stdout writes each event as one line of structured CloudEvents JSON.
 //
-// It writes a compaction in one piece, never interleaved with other emitters of this process. A pipe does not
+// It writes a batch in one piece, never interleaved with other emitters of this process. A pipe does not
 // deduplicate repeats, so this kind has idempotent_by none.
 package stdout
 
@@ -21,8 +21,8 @@ var turn = make(chan struct{}, 1)
 // New returns a Sink that writes to w.
 func New(w io.Writer) *Sink { return &Sink{w: w} }
 
-// Deliver writes the compaction's lines.
-func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
+// Deliver writes the batch's lines.
+func (s *Sink) Deliver(ctx context.Context, c *sink.Batch) sink.Result {
 	var lines []byte
 	for i := range c.Deliveries {
 		lines = append(c.Deliveries[i].Event.AppendStructured(lines), '\n')

@@ -64,7 +64,7 @@ type broken struct{}
 func (broken) Write([]byte) (int, error) { return 0, errors.New("broken pipe") }
 
 func TestBrokenPipeIsTransient(t *testing.T) {
-	res := New(broken{}).Deliver(t.Context(), sinktest.Compaction("c", "1"))
+	res := New(broken{}).Deliver(t.Context(), sinktest.Batch("c", "1"))
 	require.False(t, res.OK)
 	require.Equal(t, delivery.ClassTransient, res.Class)
 	require.Contains(t, res.Reason, "broken pipe")
@@ -78,11 +78,11 @@ func TestWaitingForAStuckWriterEndsWithTheAttempt(t *testing.T) {
 	w := stuck{make(chan struct{})}
 	s := New(w)
 	done := make(chan sink.Result)
-	go func() { done <- s.Deliver(context.Background(), sinktest.Compaction("c", "1")) }()
+	go func() { done <- s.Deliver(context.Background(), sinktest.Batch("c", "1")) }()
 	require.Eventually(t, func() bool { return len(turn) == 1 }, time.Second, time.Millisecond)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	require.False(t, s.Deliver(ctx, sinktest.Compaction("c", "1")).OK)
+	require.False(t, s.Deliver(ctx, sinktest.Batch("c", "1")).OK)
 	close(w.release)
 	require.True(t, (<-done).OK)
 }

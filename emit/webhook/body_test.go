@@ -40,7 +40,7 @@ func TestASmallBatchIsSentWithItsHeaders(t *testing.T) {
 	s := newSink(t, "http://"+l.Addr().String())
 	for range 20 {
 		done := make(chan sink.Result, 1)
-		go func() { done <- s.Deliver(t.Context(), sinktest.Compaction("c", "1", "2")) }()
+		go func() { done <- s.Deliver(t.Context(), sinktest.Batch("c", "1", "2")) }()
 		c, err := l.Accept()
 		require.NoError(t, err)
 		first := make([]byte, 64<<10)

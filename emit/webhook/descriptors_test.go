@@ -18,5 +18,5 @@ func TestR06ADialWithoutADescriptorIsNotAnAttempt(t *testing.T) {
 	s.pool.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Err: os.NewSyscallError("socket", syscall.EMFILE)}
 	}
-	require.Equal(t, sink.NoDescriptor, s.Deliver(t.Context(), sinktest.Compaction("c", "1")))
+	require.Equal(t, sink.NoDescriptor, s.Deliver(t.Context(), sinktest.Batch("c", "1")))
 }

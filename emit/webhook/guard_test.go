@@ -36,14 +36,14 @@ func TestS03DenyPrivateIsCheckedAtTheDialAndSendsNothing(t *testing.T) {
 			c.Webhook.DenyPrivate = true
 			c.Webhook.Headers = map[string]string{"Authorization": "Bearer hidden"}
 		})
-		res := s.Deliver(t.Context(), sinktest.Compaction("c1", `{"n":1}`))
+		res := s.Deliver(t.Context(), sinktest.Batch("c1", `{"n":1}`))
 		require.False(t, res.OK, host)
 		require.Equal(t, delivery.ClassTransient, res.Class, "a name may resolve to another address tomorrow")
 		require.NotContains(t, res.Reason, "hidden")
 	}
 	require.Empty(t, r.all())
 	open := newSink(t, r.URL)
-	require.True(t, open.Deliver(t.Context(), sinktest.Compaction("c1", `{"n":1}`)).OK, "without the option a private address is a destination like any other")
+	require.True(t, open.Deliver(t.Context(), sinktest.Batch("c1", `{"n":1}`)).OK, "without the option a private address is a destination like any other")
 }
 
 func TestS03RedirectsAreNotFollowedAndLeakNoHeader(t *testing.T) {
@@ -54,7 +54,7 @@ func TestS03RedirectsAreNotFollowedAndLeakNoHeader(t *testing.T) {
 		w.WriteHeader(http.StatusTemporaryRedirect)
 	}
 	s := newSink(t, from.URL, func(c *Config) { c.Webhook.Headers = map[string]string{"Authorization": "Bearer hidden"} })
-	res := s.Deliver(t.Context(), sinktest.Compaction("c1", `{"n":1}`))
+	res := s.Deliver(t.Context(), sinktest.Batch("c1", `{"n":1}`))
 	require.Equal(t, delivery.ClassPermanent, res.Class)
 	require.Empty(t, target.all())
 }

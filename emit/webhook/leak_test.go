@@ -20,7 +20,7 @@ func TestHole12ReasonsNeverQuoteTheResponse(t *testing.T) {
 		"HTTP/1.1 302 Found\r\nLocation: http://hush/%zz",
 	} {
 		address := serveRaw(t, func(c net.Conn) { _, _ = io.WriteString(c, response+"\r\n\r\n") })
-		res := newSink(t, address).Deliver(t.Context(), sinktest.Compaction("c", "1"))
+		res := newSink(t, address).Deliver(t.Context(), sinktest.Batch("c", "1"))
 		require.NotEmpty(t, res.Reason, response)
 		require.NotContains(t, res.Reason, "hush")
 	}
@@ -32,7 +32,7 @@ func TestHole17TheURLTakesSecretsByReference(t *testing.T) {
 	r := newReceiver(t)
 	r.answer = func(w http.ResponseWriter, req *http.Request) { fmt.Fprint(w, req.URL.Path, req.URL.Query()) }
 	s := newSink(t, r.URL+"/${env:PENSTOCK_TEST_TOKEN}?key=${env:PENSTOCK_TEST_TOKEN}")
-	require.Equal(t, "/"+value+"map[key:["+value+"]]", string(s.Deliver(t.Context(), sinktest.Compaction("c", "1")).Body))
+	require.Equal(t, "/"+value+"map[key:["+value+"]]", string(s.Deliver(t.Context(), sinktest.Batch("c", "1")).Body))
 }
 
 func TestHole17ReservedIPv6RangesAreNotPublic(t *testing.T) {

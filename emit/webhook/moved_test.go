@@ -51,7 +51,7 @@ func answerWith(c net.Conn, status int32) {
 }
 
 func (h *movingHost) deliver() int {
-	return h.sink.Deliver(context.Background(), sinktest.Compaction("c", "1")).Status
+	return h.sink.Deliver(context.Background(), sinktest.Batch("c", "1")).Status
 }
 
 func TestF05BusyConnectionsFollowAMovedNameWithinAMinute(t *testing.T) {

@@ -56,7 +56,7 @@ func TestOwnCAAndClientCertificateRotate(t *testing.T) {
 	s := newSink(t, server.URL, func(c *Config) {
 		c.Webhook.TLS = spec.WebhookTLS{CA: write("ca", ""), Cert: write("cert", oldCert), Key: write("key", oldKey)}
 	})
-	c := sinktest.Compaction("c", "1")
+	c := sinktest.Batch("c", "1")
 	seenAs := func() string { return string(s.Deliver(t.Context(), c).Body) }
 
 	require.Contains(t, s.Deliver(t.Context(), c).Reason, "webhook.tls.ca", "an empty file does not mean the system's roots")

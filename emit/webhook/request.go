@@ -23,7 +23,7 @@ const (
 	HeaderID           = "Webhook-Id"
 	HeaderTimestamp    = "Webhook-Timestamp"
 	HeaderSignature    = "Webhook-Signature"
-	HeaderCompactionID = "Penstock-Compaction-Id"
+	HeaderBatchID      = "Penstock-Compaction-Id"
 	HeaderPosition     = "Penstock-Position"
 	HeaderRepeatWindow = "Penstock-Repeat-Window"
 )
@@ -45,7 +45,7 @@ const (
 
 // request builds the request of one attempt, or returns the result that explains why it cannot. A batch of
 // several events is encoded into several, which the caller must hold until the attempt ends.
-func (t target) request(ctx context.Context, c *sink.Compaction, several *body) (*http.Request, *sink.Result) {
+func (t target) request(ctx context.Context, c *sink.Batch, several *body) (*http.Request, *sink.Result) {
 	header, text := encode(c, several)
 	for name, value := range t.headers {
 		header.Set(name, value)
@@ -57,7 +57,7 @@ func (t target) request(ctx context.Context, c *sink.Compaction, several *body) 
 	if len(t.keys) > 0 {
 		header.Set(HeaderSignature, sign(t.keys, id, now, text))
 	}
-	header.Set(HeaderCompactionID, c.ID)
+	header.Set(HeaderBatchID, c.ID)
 	header.Set(HeaderPosition, c.Deliveries[0].Position.String())
 	header[HeaderRepeatWindow] = t.window
 	if header.Get("User-Agent") == "" {
@@ -133,7 +133,7 @@ func fitsBinaryMode(header http.Header) bool {
 
 // encode uses batch mode for several events. For one event it uses binary mode if possible, and otherwise
 // structured mode. The bytes depend only on the events.
-func encode(c *sink.Compaction, several *body) (http.Header, []byte) {
+func encode(c *sink.Batch, several *body) (http.Header, []byte) {
 	if !c.Several() {
 		e := &c.Deliveries[0].Event
 		if header := e.BinaryHeaders(); fitsBinaryMode(header) {
@@ -148,9 +148,9 @@ func encode(c *sink.Compaction, several *body) (http.Header, []byte) {
 // messageID returns the webhook-id, by which receivers drop repeats.
 //
 // For a single event it is a hash of source and id. So two sources may use the same ids, and an event that is
-// accepted again after the dedup window keeps its webhook-id. For a batch of several it is the compaction id,
+// accepted again after the dedup window keeps its webhook-id. For a batch of several it is the batch id,
 // even if only one event is left. Neither contains a dot, which separates the parts of the signed text.
-func messageID(c *sink.Compaction) string {
+func messageID(c *sink.Batch) string {
 	if c.Several() {
 		return c.ID
 	}

@@ -17,7 +17,7 @@ func requireStructured(t *testing.T, change func(*event.Event)) {
 	t.Helper()
 	r := newReceiver(t)
 	s := newSink(t, r.URL)
-	c := sinktest.Compaction("c", "[]")
+	c := sinktest.Batch("c", "[]")
 	require.True(t, s.Deliver(t.Context(), c).OK)
 	binary := r.last(t)
 
@@ -61,8 +61,8 @@ func TestR05AnAttemptIsOneRequest(t *testing.T) {
 				}
 			}
 			s := newSink(t, r.URL, func(c *Config) { c.Webhook.Headers = map[string]string{name: "k"} })
-			require.True(t, s.Deliver(t.Context(), sinktest.Compaction("c", data...)).OK)
-			require.False(t, s.Deliver(t.Context(), sinktest.Compaction("c", data...)).OK)
+			require.True(t, s.Deliver(t.Context(), sinktest.Batch("c", data...)).OK)
+			require.False(t, s.Deliver(t.Context(), sinktest.Batch("c", data...)).OK)
 			require.Len(t, r.all(), 2)
 			require.Equal(t, "k", r.last(t).header.Get(name))
 		}
@@ -72,6 +72,6 @@ func TestR05AnAttemptIsOneRequest(t *testing.T) {
 func TestR17TheQueryOfAStoredURLIsEscaped(t *testing.T) {
 	r := newReceiver(t)
 	r.answer = func(w http.ResponseWriter, req *http.Request) { fmt.Fprint(w, req.RequestURI) }
-	res := newSink(t, r.URL+`/n?team=on call&q="ü"&sig=a%2Fb+c=&l[]=1`).Deliver(t.Context(), sinktest.Compaction("c", "1"))
+	res := newSink(t, r.URL+`/n?team=on call&q="ü"&sig=a%2Fb+c=&l[]=1`).Deliver(t.Context(), sinktest.Batch("c", "1"))
 	require.Equal(t, `/n?team=on%20call&q=%22%C3%BC%22&sig=a%2Fb+c=&l[]=1`, string(res.Body))
 }

@@ -94,7 +94,7 @@ func New(cfg Config) (*Sink, error) {
 }
 
 // Deliver makes one attempt.
-func (s *Sink) Deliver(ctx context.Context, c *sink.Compaction) sink.Result {
+func (s *Sink) Deliver(ctx context.Context, c *sink.Batch) sink.Result {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.timeout, errTimeout)
 	defer cancel()
 	t, err := s.resolve(ctx)

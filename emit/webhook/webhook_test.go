@@ -107,7 +107,7 @@ func TestOneEventIsBinaryModeWithItsDataByteForByte(t *testing.T) { // B03
 	r := newReceiver(t)
 	s := newSink(t, r.URL)
 	for _, data := range append([]string{"\x00\xff not text"}, sinktest.Awkward...) {
-		c := sinktest.Compaction("c1", data)
+		c := sinktest.Batch("c1", data)
 		require.True(t, s.Deliver(t.Context(), c).OK)
 		got := r.last(t)
 		require.Equal(t, data, string(got.body))
@@ -115,7 +115,7 @@ func TestOneEventIsBinaryModeWithItsDataByteForByte(t *testing.T) { // B03
 		require.Equal(t, "1.0", got.header.Get("ce-specversion"))
 		require.Equal(t, "k%201", got.header.Get("ce-partitionkey"))
 		require.Equal(t, "application/json", got.header.Get("Content-Type"))
-		require.Equal(t, "c1", got.header.Get(HeaderCompactionID))
+		require.Equal(t, "c1", got.header.Get(HeaderBatchID))
 		require.Equal(t, "12.0", got.header.Get(HeaderPosition))
 		require.Empty(t, got.header.Get(HeaderSignature))
 	}
@@ -124,7 +124,7 @@ func TestOneEventIsBinaryModeWithItsDataByteForByte(t *testing.T) { // B03
 func TestSeveralEventsAreBatchMode(t *testing.T) {
 	r := newReceiver(t)
 	s := newSink(t, r.URL)
-	c := sinktest.Compaction("c1", `1`, `{"a":2}`)
+	c := sinktest.Batch("c1", `1`, `{"a":2}`)
 	require.True(t, s.Deliver(t.Context(), c).OK)
 	got := r.last(t)
 	require.Contains(t, got.header.Get("Content-Type"), "application/cloudevents-batch+json")
@@ -136,7 +136,7 @@ func TestSeveralEventsAreBatchMode(t *testing.T) {
 func TestSignatureIsWhatStandardWebhooksVerifies(t *testing.T) {
 	r := newReceiver(t)
 	s := newSink(t, r.URL, secrets(secretOne, secretTwo))
-	for _, c := range []*sink.Compaction{sinktest.Compaction("c1", sinktest.Awkward[0]), sinktest.Compaction("c2", sinktest.Awkward...)} {
+	for _, c := range []*sink.Batch{sinktest.Batch("c1", sinktest.Awkward[0]), sinktest.Batch("c2", sinktest.Awkward...)} {
 		require.True(t, s.Deliver(t.Context(), c).OK)
 		got := r.last(t)
 		for _, secret := range []string{secretOne, secretTwo} {
@@ -152,7 +152,7 @@ func TestSignatureIsWhatStandardWebhooksVerifies(t *testing.T) {
 }
 
 func TestMessageIDIsStableUniqueAndWithoutADot(t *testing.T) {
-	c := sinktest.Compaction("c1", "1")
+	c := sinktest.Batch("c1", "1")
 	e := &c.Deliveries[0].Event
 	e.ID = "order.1 \r\n ä"
 	id := messageID(c)
@@ -162,7 +162,7 @@ func TestMessageIDIsStableUniqueAndWithoutADot(t *testing.T) {
 	require.Equal(t, id, messageID(c))
 	e.Source = "/other"
 	require.NotEqual(t, id, messageID(c), "two sources may use the same ids")
-	a, b := sinktest.Compaction("c1", "1"), sinktest.Compaction("c1", "1")
+	a, b := sinktest.Batch("c1", "1"), sinktest.Batch("c1", "1")
 	a.Deliveries[0].Event.Source, a.Deliveries[0].Event.ID = "/s", "xid"
 	b.Deliveries[0].Event.Source, b.Deliveries[0].Event.ID = "/sx", "id"
 	require.NotEqual(t, messageID(a), messageID(b))
@@ -171,7 +171,7 @@ func TestMessageIDIsStableUniqueAndWithoutADot(t *testing.T) {
 func TestEveryAttemptHasItsOwnTimestampAndTheSameID(t *testing.T) {
 	r := newReceiver(t)
 	s := newSink(t, r.URL, secrets(secretOne))
-	c := sinktest.Compaction("c1", "1")
+	c := sinktest.Batch("c1", "1")
 	require.True(t, s.Deliver(t.Context(), c).OK)
 	time.Sleep(1100 * time.Millisecond)
 	require.True(t, s.Deliver(t.Context(), c).OK)
@@ -189,7 +189,7 @@ func TestStatusesBecomeClasses(t *testing.T) {
 		599: delivery.ClassTransient, 300: delivery.ClassPermanent, 304: delivery.ClassPermanent,
 	} {
 		r.answer = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
-		res := s.Deliver(t.Context(), sinktest.Compaction("c", "1"))
+		res := s.Deliver(t.Context(), sinktest.Batch("c", "1"))
 		require.False(t, res.OK, "%d", status)
 		require.Equal(t, want, res.Class, "%d", status)
 		require.Equal(t, status, res.Status)
@@ -197,7 +197,7 @@ func TestStatusesBecomeClasses(t *testing.T) {
 	}
 	for _, status := range []int{200, 201, 202, 204, 206} {
 		r.answer = func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
-		require.True(t, s.Deliver(t.Context(), sinktest.Compaction("c", "1")).OK, "%d", status)
+		require.True(t, s.Deliver(t.Context(), sinktest.Batch("c", "1")).OK, "%d", status)
 	}
 }
 
@@ -206,7 +206,7 @@ func TestS03RedirectsAreNotFollowed(t *testing.T) {
 	s := newSink(t, r.URL, secrets(secretOne), func(c *Config) { c.Webhook.Headers = map[string]string{"Authorization": "Bearer x"} })
 	for _, status := range []int{301, 302, 303, 307, 308} {
 		r.answer = func(w http.ResponseWriter, req *http.Request) { http.Redirect(w, req, other.URL, status) }
-		res := s.Deliver(t.Context(), sinktest.Compaction("c", "1"))
+		res := s.Deliver(t.Context(), sinktest.Batch("c", "1"))
 		require.False(t, res.OK)
 		require.Equal(t, delivery.ClassPermanent, res.Class)
 	}
@@ -251,7 +251,7 @@ func TestRetryAfterOfAnAnswerIsReported(t *testing.T) {
 		w.Header().Set("Retry-After", time.Now().Add(7*time.Second).UTC().Format(http.TimeFormat))
 		w.WriteHeader(429)
 	}
-	res := newSink(t, r.URL).Deliver(t.Context(), sinktest.Compaction("c", "1"))
+	res := newSink(t, r.URL).Deliver(t.Context(), sinktest.Batch("c", "1"))
 	require.InDelta(t, 7, res.RetryAfter.Seconds(), 1)
 }
 
@@ -278,7 +278,7 @@ func TestB20NetworkFaultsAreTransientAndNameTheFault(t *testing.T) {
 				cfg.Webhook.Timeout = spec.Duration(200 * time.Millisecond)
 			}
 		})
-		res := s.Deliver(t.Context(), sinktest.Compaction("c", "1"))
+		res := s.Deliver(t.Context(), sinktest.Batch("c", "1"))
 		require.False(t, res.OK, name)
 		require.Equal(t, delivery.ClassTransient, res.Class, name)
 		require.Contains(t, res.Reason, c.reason, name)
@@ -321,7 +321,7 @@ func TestStatusDecidesWhateverBecomesOfTheBody(t *testing.T) {
 				after(c)
 			})
 			began := time.Now()
-			res := newSink(t, url).Deliver(t.Context(), sinktest.Compaction("c", "1"))
+			res := newSink(t, url).Deliver(t.Context(), sinktest.Batch("c", "1"))
 			require.Equal(t, status == 200, res.OK, "%d %s", status, name)
 			require.Equal(t, status, res.Status)
 			require.Less(t, time.Since(began), 3*time.Second)
@@ -337,7 +337,7 @@ func TestAnswerIsReadWithABound(t *testing.T) {
 		n, _ := io.Copy(w, io.LimitReader(zeros{}, 64<<20))
 		wrote <- n
 	}
-	res := newSink(t, r.URL).Deliver(t.Context(), sinktest.Compaction("c", "1"))
+	res := newSink(t, r.URL).Deliver(t.Context(), sinktest.Batch("c", "1"))
 	require.Len(t, res.Body, sink.BodyKept)
 	require.Less(t, <-wrote, int64(32<<20))
 }
@@ -353,7 +353,7 @@ func TestCutOffEndsSoon(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(50*time.Millisecond, cancel)
 	began := time.Now()
-	require.False(t, newSink(t, url).Deliver(ctx, sinktest.Compaction("c", "1")).OK)
+	require.False(t, newSink(t, url).Deliver(ctx, sinktest.Batch("c", "1")).OK)
 	require.Less(t, time.Since(began), 2*time.Second)
 }
 
@@ -376,7 +376,7 @@ func TestConnectionsAreBoundedAndReused(t *testing.T) {
 	s := newSink(t, server.URL, func(c *Config) { c.Concurrency = 4 })
 	var wg sync.WaitGroup
 	for range 32 {
-		wg.Go(func() { s.Deliver(context.Background(), sinktest.Compaction("c", "1")) })
+		wg.Go(func() { s.Deliver(context.Background(), sinktest.Batch("c", "1")) })
 	}
 	wg.Wait()
 	mu.Lock()
@@ -391,7 +391,7 @@ func TestSecretsAreReferencesResolvedAtEachAttempt(t *testing.T) {
 		c.Webhook.Headers = map[string]string{"Authorization": "Bearer ${env:PENSTOCK_TEST_TOKEN}"}
 	})
 	t.Setenv("PENSTOCK_TEST_TOKEN", "tok")
-	c := sinktest.Compaction("c", "1")
+	c := sinktest.Batch("c", "1")
 	res := s.Deliver(t.Context(), c)
 	require.Equal(t, delivery.ClassAuth, res.Class, "a secret that is not there holds back like a refused one")
 	require.Contains(t, res.Reason, file)
@@ -418,20 +418,20 @@ func TestARotatedHeaderThatCannotBeSentIsAuth(t *testing.T) {
 	s := newSink(t, r.URL, func(c *Config) { c.Webhook.Headers = map[string]string{"Authorization": "Bearer ${file:" + file + "}"} })
 	for _, bad := range []string{"hush1\nhush2", "hush\x00", "\x7fhush", "-----BEGIN\r\nhush\r\n-----END"} {
 		require.NoError(t, os.WriteFile(file, []byte(bad), 0o600))
-		res := s.Deliver(t.Context(), sinktest.Compaction("c", "1"))
+		res := s.Deliver(t.Context(), sinktest.Batch("c", "1"))
 		require.Equal(t, delivery.ClassAuth, res.Class, "%q", bad)
 		require.Contains(t, res.Reason, "Authorization")
 		require.NotContains(t, res.Reason, "hush")
 	}
 	require.Empty(t, r.all())
 	require.NoError(t, os.WriteFile(file, []byte("a\n"), 0o600))
-	require.True(t, s.Deliver(t.Context(), sinktest.Compaction("c", "1")).OK)
+	require.True(t, s.Deliver(t.Context(), sinktest.Batch("c", "1")).OK)
 	require.Equal(t, "Bearer a", r.last(t).header.Get("Authorization"))
 }
 
 func TestHeaderThatCannotBeSentIsPoison(t *testing.T) {
 	r := newReceiver(t)
-	c := sinktest.Compaction("c", "1")
+	c := sinktest.Batch("c", "1")
 	c.Deliveries[0].Event.DataContentType = "text/plain\r\nX-Evil: 1"
 	res := newSink(t, r.URL).Deliver(t.Context(), c)
 	require.Equal(t, delivery.ClassPoison, res.Class)

@@ -85,7 +85,7 @@ func deliver(t *testing.T, address string, events ...event.Event) int {
 	}})
 	require.NoError(t, err)
 	defer s.Close()
-	c := sink.Compaction{ID: "c0ffee", First: 1, Last: uint64(len(events))}
+	c := sink.Batch{ID: "c0ffee", First: 1, Last: uint64(len(events))}
 	for _, e := range events {
 		c.Deliveries = append(c.Deliveries, sink.Delivery{Event: e})
 	}

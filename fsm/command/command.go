@@ -15,7 +15,7 @@ type Command interface {
 }
 
 // ClusterInit sets the cluster's identity and the key for its dedup hashes. The first one wins. A later one with
-// another id marks a recovery: the events after it get compaction ids of their own.
+// another id marks a recovery: the events after it get batch ids of their own.
 type ClusterInit struct {
 	ClusterID [16]byte
 	Key       event.HashKey
@@ -39,7 +39,7 @@ type ChannelDelete struct {
 	Discard bool
 }
 
-// Tick closes the compactions that are past their linger time at the entry's stamp, and removes drained emitters.
+// Tick closes the batches that are past their linger time at the entry's stamp, and removes drained emitters.
 type Tick struct{}
 
 // Assign sets the owners of emitters. Each item is applied independently and starts a new epoch.

@@ -39,7 +39,7 @@ func samples() map[string]Command {
 			{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 1, At: 1_700_000_000_000_000_000, Status: 200},
 			{First: 2, Last: 3, Kind: delivery.Failed, Attempts: 2, At: -1, Class: delivery.ClassTransient, Status: 503, Reason: "busy"},
 			{First: 4, Last: 5, Kind: delivery.Dead, Attempts: 9, At: 5, Class: delivery.ClassPermanent, Status: 410, Reason: "gone",
-				Positions: []event.Position{p(1000, 4), p(1002, 0)}, Compaction: [16]byte{1, 2, 3}},
+				Positions: []event.Position{p(1000, 4), p(1002, 0)}, Batch: [16]byte{1, 2, 3}},
 			{First: 6, Last: 6, Kind: delivery.Poison, Class: delivery.ClassPoison, Positions: []event.Position{p(1002, 1)}},
 			{First: 7, Last: 7, Kind: delivery.Lost, Class: delivery.ClassAuth, Status: 401},
 			{First: 8, Last: 8, Kind: delivery.Attempted},

@@ -20,17 +20,17 @@ type Outcome struct {
 	// Positions lists the position of each delivery, for Dead and Poison only. The state machine stores no
 	// payloads, so it needs these to locate the events.
 	Positions []event.Position
-	// Compaction is the id of their compaction, encoded only with Positions. A later owner needs it to
+	// Batch is the id of their batch, encoded only with Positions. A later owner needs it to
 	// rebuild and replay the dead letters with the same id (P6).
-	Compaction [16]byte
+	Batch [16]byte
 	// Wait is for Failed only, and needs feature level 4.
 	Wait Wait
 }
 
-// Wait describes how a compaction waits after a failed attempt.
+// Wait describes how a batch waits after a failed attempt.
 type Wait struct {
 	RetryAfter int64 // nanoseconds requested by the destination, or 0
-	// Head is the position of its first pending event. It is set only if the compaction blocks an order key.
+	// Head is the position of its first pending event. It is set only if the batch blocks an order key.
 	Head   event.Position
 	Parked bool // its retries are used up
 }
@@ -53,7 +53,7 @@ func ReadWait(r *wire.Reader) Wait {
 // appendOutcome appends one outcome, followed by its Wait if it has one.
 //
 //	+-------+------------+------+----------+------+-------+--------+--------+-------+---------------------------+------------+
-//	| first | last-first | kind | attempts | at   | class | status | reason | count | positions, as differences | compaction |
+//	| first | last-first | kind | attempts | at   | class | status | reason | count | positions, as differences | batch |
 //	+-------+------------+------+----------+------+-------+--------+--------+-------+---------------------------+------------+
 //	  n       n            1      n          w      1       n        s        n       { index - previous index  n, 16, if count
 //	                                                                                   ordinal  n } ...            is not 0
@@ -70,7 +70,7 @@ func appendOutcome(dst []byte, o *Outcome) []byte {
 	dst = wire.AppendString(dst, cutText(o.Reason, delivery.MaxReason))
 	dst = appendPositions(dst, o.Positions)
 	if len(o.Positions) > 0 {
-		dst = append(dst, o.Compaction[:]...)
+		dst = append(dst, o.Batch[:]...)
 	}
 	if kind&hasWait != 0 {
 		dst = o.Wait.Append(dst)
@@ -102,7 +102,7 @@ func readOutcome(r *wire.Reader) Outcome {
 	o.Status = uint16(status)
 	o.Reason = r.String(delivery.MaxReason)
 	if o.Positions = readPositions(r); len(o.Positions) > 0 {
-		copy(o.Compaction[:], r.Raw(len(o.Compaction)))
+		copy(o.Batch[:], r.Raw(len(o.Batch)))
 	}
 	if kind&hasWait != 0 {
 		if o.Wait = ReadWait(r); o.Wait == (Wait{}) {

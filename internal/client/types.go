@@ -154,7 +154,7 @@ type ExplainedEvent struct {
 type Delivery struct {
 	Emitter      string `json:"emitter"`
 	State        string `json:"state"`
-	CompactionID string `json:"compaction_id"`
+	BatchID      string `json:"compaction_id"`
 	Attempts     uint32 `json:"attempts"`
 	LastAttempt  string `json:"last_attempt,omitempty"`
 	LastClass    string `json:"last_class"`
@@ -195,7 +195,7 @@ type DeadLetter struct {
 	Reason         string         `json:"reason"`
 	DeadLetteredAt string         `json:"dead_lettered_at,omitempty"`
 	Owner          string         `json:"owner"`
-	CompactionID   string         `json:"compaction_id,omitempty"`
+	BatchID        string         `json:"compaction_id,omitempty"`
 	Redeliveries   uint32         `json:"redeliveries,omitempty"` // replays that failed
 	Events         int            `json:"events,omitempty"`       // of a parked or retrying batch
 	// Set if DeadLetterFilter.Events is true and the log still has the event.

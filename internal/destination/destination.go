@@ -61,13 +61,13 @@ func (d *Duration) UnmarshalText(b []byte) error {
 
 // Received is one request.
 type Received struct {
-	At           time.Time `json:"at"`
-	ID           string    `json:"id"` // ce-id
-	Source       string    `json:"source"`
-	WebhookID    string    `json:"webhook_id"`
-	CompactionID string    `json:"compaction_id"`
-	Position     string    `json:"position"`
-	Bytes        int       `json:"bytes"`
+	At        time.Time `json:"at"`
+	ID        string    `json:"id"` // ce-id
+	Source    string    `json:"source"`
+	WebhookID string    `json:"webhook_id"`
+	BatchID   string    `json:"compaction_id"`
+	Position  string    `json:"position"`
+	Bytes     int       `json:"bytes"`
 }
 
 // Server is the receiver. The zero value is ready.
@@ -173,7 +173,7 @@ func (s *Server) serveHook(w http.ResponseWriter, r *http.Request, name string) 
 	n, _ := io.Copy(io.Discard, r.Body)
 	step, stop := s.next(name, Received{
 		At: time.Now(), ID: r.Header.Get("ce-id"), Source: r.Header.Get("ce-source"), WebhookID: r.Header.Get("webhook-id"),
-		CompactionID: r.Header.Get("Penstock-Compaction-Id"), Position: r.Header.Get("Penstock-Position"), Bytes: int(n),
+		BatchID: r.Header.Get("Penstock-Compaction-Id"), Position: r.Header.Get("Penstock-Position"), Bytes: int(n),
 	})
 	wait(r.Context(), stop, time.Duration(step.Delay))
 	switch step.Fault {

@@ -16,9 +16,9 @@ const (
 
 // The values of idempotent_by: the id by which a destination recognises repeats.
 const (
-	ByEventID      = "event-id"
-	ByCompactionID = "compaction-id"
-	ByNone         = "none"
+	ByEventID = "event-id"
+	ByBatchID = "compaction-id"
+	ByNone    = "none"
 )
 
 // The defaults. docs/limits.md lists them.
@@ -31,7 +31,7 @@ const (
 	defaultTimeout     = Duration(15 * time.Second)
 	defaultMaxRetries  = 5
 
-	defaultCompactionBytes = Size(8 << 20)
+	defaultBatchBytes = Size(8 << 20)
 )
 
 // defaultWebhookTTL covers an outage of three days, and the time to notice its end and catch up.
@@ -48,14 +48,14 @@ func defaultBackoff() Backoff {
 	return Backoff{Min: Duration(time.Second), Max: Duration(5 * time.Minute), Jitter: 0.2}
 }
 
-func defaultCompaction(kind string) Compaction {
+func defaultBatch(kind string) Batch {
 	if kind == KindFile {
-		return Compaction{Events: 10_000, Bytes: defaultCompactionBytes, Linger: Duration(time.Second)}
+		return Batch{Events: 10_000, Bytes: defaultBatchBytes, Linger: Duration(time.Second)}
 	}
 	if kind == KindPlugin {
-		return Compaction{Events: 1000, Bytes: defaultCompactionBytes, Linger: Duration(100 * time.Millisecond)}
+		return Batch{Events: 1000, Bytes: defaultBatchBytes, Linger: Duration(100 * time.Millisecond)}
 	}
-	return Compaction{Events: 1}
+	return Batch{Events: 1}
 }
 
 // leftOut marks batch.bytes as not set while a document is decoded.
@@ -63,11 +63,11 @@ const leftOut = Size(-1)
 
 // bound sets the default for batch.bytes. A batch of several events gets a size limit, because the owner
 // holds all of it in memory. Stored specs always have the field, so they are not affected.
-func (c *Compaction) bound(kind string) {
+func (c *Batch) bound(kind string) {
 	switch {
 	case c.Bytes != leftOut:
 	case c.Events > 1 || kind == KindFile:
-		c.Bytes = defaultCompactionBytes
+		c.Bytes = defaultBatchBytes
 	default:
 		c.Bytes = 0
 	}
@@ -84,7 +84,7 @@ func defaultOnFull(s Semantics) string {
 func defaultIdempotentBy(kind string) string {
 	switch kind {
 	case KindFile:
-		return ByCompactionID
+		return ByBatchID
 	case KindStdout:
 		return ByNone
 	}
@@ -105,7 +105,7 @@ func presetChannel() Channel {
 // presetEmitter is the same for an emitter of that kind.
 func presetEmitter(kind string) Emitter {
 	e := Emitter{
-		Start: "latest", IdempotentBy: defaultIdempotentBy(kind), Compaction: defaultCompaction(kind), Retry: defaultRetry(kind),
+		Start: "latest", IdempotentBy: defaultIdempotentBy(kind), Batch: defaultBatch(kind), Retry: defaultRetry(kind),
 		DeadLetter: DeadLetter{MaxRetries: defaultMaxRetries}, complete: true,
 	}
 	e.presetKind(kind)
@@ -187,8 +187,8 @@ func (e *Emitter) fill() {
 	d := presetEmitter(e.Kind)
 	orElse(&e.Start, d.Start)
 	orElse(&e.IdempotentBy, d.IdempotentBy)
-	orElse(&e.Compaction, d.Compaction)
-	orElse(&e.Compaction.Events, d.Compaction.Events)
+	orElse(&e.Batch, d.Batch)
+	orElse(&e.Batch.Events, d.Batch.Events)
 	if e.Retry.TTL == 0 && e.Retry.MaxAttempts == 0 {
 		e.Retry.TTL = d.Retry.TTL
 	}

@@ -136,8 +136,8 @@ func (e *Emitter) decode(name, kind string, hasBatch, hasCompaction bool, unmars
 		return fmt.Errorf("emitter %.64q has both batch and compaction, its former name; keep only batch", name)
 	}
 	*e = presetEmitter(kind)
-	e.Compaction.Bytes = leftOut
-	defer e.Compaction.bound(kind)
+	e.Batch.Bytes = leftOut
+	defer e.Batch.bound(kind)
 	if hasCompaction {
 		return unmarshal((*storedEmitter)(e))
 	}

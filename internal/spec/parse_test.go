@@ -51,8 +51,8 @@ func TestMinimalChannelGetsTheDocumentedDefaults(t *testing.T) {
 	w, f, s := c.Emitters[0], c.Emitters[1], c.Emitters[2]
 	require.JSONEq(t, `{"ttl":"75h","max_attempts":0,"backoff":{"min":"1s","max":"5m","jitter":0.2}}`, marshal(t, w.Retry))
 	require.Equal(t, Retry{TTL: Duration(30 * time.Minute), Backoff: w.Retry.Backoff}, f.Retry)
-	require.JSONEq(t, `{"events":1,"bytes":"0B","linger":"0s"}`, marshal(t, w.Compaction))
-	require.JSONEq(t, `{"events":10000,"bytes":"8MiB","linger":"1s"}`, marshal(t, f.Compaction))
+	require.JSONEq(t, `{"events":1,"bytes":"0B","linger":"0s"}`, marshal(t, w.Batch))
+	require.JSONEq(t, `{"events":10000,"bytes":"8MiB","linger":"1s"}`, marshal(t, f.Batch))
 	require.Equal(t, []string{"event-id", "compaction-id", "none"}, []string{w.IdempotentBy, f.IdempotentBy, s.IdempotentBy})
 	require.Equal(t, "out", f.File.Directory)
 	require.Equal(t, "15s", w.Webhook.Timeout.String())
@@ -83,8 +83,8 @@ func TestExplicitZerosAreKept(t *testing.T) {
 	require.Zero(t, c.Retention.Keep)
 	e := c.Emitters[0]
 	require.Zero(t, e.Retry.TTL)
-	require.Zero(t, e.Compaction.Linger)
-	require.Equal(t, 10_000, e.Compaction.Events)
+	require.Zero(t, e.Batch.Linger)
+	require.Equal(t, 10_000, e.Batch.Events)
 	require.Zero(t, e.DeadLetter.MaxRetries)
 	require.Equal(t, "1s", e.Retry.Backoff.Min.String())
 
@@ -270,10 +270,10 @@ func marshal(t *testing.T, v any) string {
 	return string(b)
 }
 
-// An owner holds the whole of a compaction. One of several events has a bound by bytes unless the document says 0, and a spec that is in
+// An owner holds the whole of a batch. One of several events has a bound by bytes unless the document says 0, and a spec that is in
 // the log, which always says it, is the same as ever.
-func TestACompactionOfSeveralEventsHasABoundByBytes(t *testing.T) {
-	for text, want := range map[string]Compaction{
+func TestABatchOfSeveralEventsHasABoundByBytes(t *testing.T) {
+	for text, want := range map[string]Batch{
 		`{}`:                          {Events: 1},
 		`{"events":1}`:                {Events: 1},
 		`{"events":4}`:                {Events: 4, Bytes: 8 << 20},
@@ -284,17 +284,17 @@ func TestACompactionOfSeveralEventsHasABoundByBytes(t *testing.T) {
 		emitter := `{"name":"e","kind":"webhook","webhook":{"url":"http://x.example/"},"compaction":` + text + `}`
 		c, err := ParseJSON([]byte(`{"name":"c","semantics":"at-least-once","order":"none","emitters":[` + emitter + `]}`))
 		require.NoError(t, err)
-		require.Equal(t, want, c.Emitters[0].Compaction, text)
+		require.Equal(t, want, c.Emitters[0].Batch, text)
 		again, err := ParseJSON(c.Canonical())
 		require.NoError(t, err)
 		require.Equal(t, c, again)
 		all, err := ParseYAML([]byte("channels: [{name: c, semantics: at-least-once, order: none, emitters: [" + emitter + "]}]"))
 		require.NoError(t, err)
-		require.Equal(t, want, all[0].Emitters[0].Compaction, text)
+		require.Equal(t, want, all[0].Emitters[0].Batch, text)
 	}
 	c, err := ParseJSON([]byte(`{"name":"c","semantics":"at-least-once","order":"none","emitters":[{"name":"e","kind":"file","compaction":{"events":7}}]}`))
 	require.NoError(t, err)
-	require.Equal(t, Size(8<<20), c.Emitters[0].Compaction.Bytes)
+	require.Equal(t, Size(8<<20), c.Emitters[0].Batch.Bytes)
 }
 
 // A channel that comes as JSON, as the API takes it, is answered as exactly as a YAML file is.

@@ -83,7 +83,7 @@ type Emitter struct {
 	Filter       string            `json:"filter,omitempty" yaml:"filter"`     // a CEL expression
 	Draining     bool              `json:"draining,omitempty" yaml:"draining"` // takes no new events, and is removed when done
 	IdempotentBy string            `json:"idempotent_by" yaml:"idempotent_by"`
-	Compaction   Compaction        `json:"batch" yaml:"batch"`
+	Batch        Batch             `json:"batch" yaml:"batch"`
 	Retry        Retry             `json:"retry" yaml:"retry"`
 	DeadLetter   DeadLetter        `json:"dead_letter" yaml:"dead_letter"`
 	Classes      map[string]string `json:"classes,omitempty" yaml:"classes"` // status or range ("404", "5xx") -> transient|permanent|auth|poison
@@ -97,9 +97,9 @@ type Emitter struct {
 	complete bool // as in Channel
 }
 
-// Compaction holds the limits of a batch, a group of events delivered together. The first limit reached
+// Batch holds the limits of a batch, a group of events delivered together. The first limit reached
 // closes the batch. Bytes 0 means no size limit.
-type Compaction struct {
+type Batch struct {
 	Events int      `json:"events" yaml:"events"`
 	Bytes  Size     `json:"bytes" yaml:"bytes"`
 	Linger Duration `json:"linger" yaml:"linger"`

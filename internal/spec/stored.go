@@ -20,7 +20,7 @@ type storedEmitter struct {
 	Filter       string            `json:"filter,omitempty" yaml:"filter"`
 	Draining     bool              `json:"draining,omitempty" yaml:"draining"`
 	IdempotentBy string            `json:"idempotent_by" yaml:"idempotent_by"`
-	Compaction   Compaction        `json:"compaction" yaml:"compaction"`
+	Batch        Batch             `json:"compaction" yaml:"compaction"`
 	Retry        Retry             `json:"retry" yaml:"retry"`
 	DeadLetter   DeadLetter        `json:"dead_letter" yaml:"dead_letter"`
 	Classes      map[string]string `json:"classes,omitempty" yaml:"classes"`

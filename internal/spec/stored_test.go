@@ -26,7 +26,7 @@ func TestBatchIsShownToUsersAndStoredAsCompaction(t *testing.T) {
 		require.Contains(t, string(output), `"batch"`+limits)
 
 		next := c.clone()
-		next.Emitters[0].Compaction.Events = 8
+		next.Emitters[0].Batch.Events = 8
 		require.Equal(t, []Change{{"emitters[e].batch.events", []byte("7"), []byte("8")}}, Diff(&c, &next))
 
 		_, err = ParseStored(text)

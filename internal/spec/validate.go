@@ -17,22 +17,22 @@ const (
 	MaxTypes       = 1000
 	MaxConcurrency = 1024
 
-	// MaxCompactionEvents is the largest batch. A batch must fit into the window of deliveries that the state
+	// MaxBatchEvents is the largest batch. A batch must fit into the window of deliveries that the state
 	// machine tracks individually.
-	MaxCompactionEvents = 65_536
+	MaxBatchEvents = 65_536
 
-	maxText            = 4096 // bytes of a source, type, URL or directory, as of an event's attribute
-	maxCompactionBytes = Size(64 << 20)
-	maxLinger          = Duration(time.Hour)
-	minWindow          = Duration(time.Second)
-	maxWindow          = Duration(7 * 24 * time.Hour)
-	maxKeys            = 100_000_000
-	maxKeep            = Duration(10 * 365 * 24 * time.Hour)
-	minUnresolved      = Size(1 << 20)
-	maxRetryTime       = Duration(365 * 24 * time.Hour)
-	maxAttempts        = 1_000_000
-	maxRetries         = 1000
-	maxTimeout         = Duration(10 * time.Minute)
+	maxText       = 4096 // bytes of a source, type, URL or directory, as of an event's attribute
+	maxBatchBytes = Size(64 << 20)
+	maxLinger     = Duration(time.Hour)
+	minWindow     = Duration(time.Second)
+	maxWindow     = Duration(7 * 24 * time.Hour)
+	maxKeys       = 100_000_000
+	maxKeep       = Duration(10 * 365 * 24 * time.Hour)
+	minUnresolved = Size(1 << 20)
+	maxRetryTime  = Duration(365 * 24 * time.Hour)
+	maxAttempts   = 1_000_000
+	maxRetries    = 1000
+	maxTimeout    = Duration(10 * time.Minute)
 )
 
 // connectors are easily mistaken for emitter kinds, so they get a more specific error.

@@ -24,9 +24,9 @@ func (e *Emitter) validate(p *problems, path string) {
 			p.add(path+".start", "%q is not latest, earliest or an index from 1", e.Start)
 		}
 	}
-	inRange(p, path+".batch.events", e.Compaction.Events, 1, MaxCompactionEvents)
-	inRange(p, path+".batch.bytes", e.Compaction.Bytes, 0, maxCompactionBytes)
-	inRange(p, path+".batch.linger", e.Compaction.Linger, 0, maxLinger)
+	inRange(p, path+".batch.events", e.Batch.Events, 1, MaxBatchEvents)
+	inRange(p, path+".batch.bytes", e.Batch.Bytes, 0, maxBatchBytes)
+	inRange(p, path+".batch.linger", e.Batch.Linger, 0, maxLinger)
 	inRange(p, path+".concurrency", e.Concurrency, 1, MaxConcurrency)
 	inRange(p, path+".dead_letter.max_retries", e.DeadLetter.MaxRetries, 0, maxRetries)
 	e.Retry.validate(p, path+".retry")
@@ -58,7 +58,7 @@ func (e *Emitter) validateKind(p *problems, path string) {
 			p.add(path+"."+s.kind, "is set, but the kind is %q", e.Kind)
 		}
 	}
-	p.oneOf(path+".idempotent_by", e.IdempotentBy, ByEventID, ByCompactionID, ByNone)
+	p.oneOf(path+".idempotent_by", e.IdempotentBy, ByEventID, ByBatchID, ByNone)
 	switch e.Kind {
 	case KindWebhook:
 		if e.Webhook == nil {
@@ -67,7 +67,7 @@ func (e *Emitter) validateKind(p *problems, path string) {
 		}
 		e.Webhook.validate(p, path+".webhook")
 	case KindFile:
-		if e.IdempotentBy != ByCompactionID {
+		if e.IdempotentBy != ByBatchID {
 			p.add(path+".idempotent_by", "%q, but files are named by compaction id: leave it out or use compaction-id", e.IdempotentBy)
 		}
 		if e.File != nil {

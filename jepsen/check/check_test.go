@@ -41,8 +41,8 @@ func good() Input {
 		in.add("w1", history.Op{F: history.Write, Channel: "orders", IDs: []string{id}, Sums: []string{"s"}}, history.OK, history.Op{Acks: []history.Ack{{ID: id, Position: position}}})
 		seen = append(seen, history.Seen{Source: "/jepsen/w1", ID: id, Position: position, Sum: "s"})
 		event := "/jepsen/w1 " + id
-		in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "hook", From: "n1", At: 1, Compaction: "c" + id, WebhookID: "h" + id, Events: []string{event}, Kept: true, Status: 200})
-		in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "strict", Compaction: "d" + id, WebhookID: "g" + id, Events: []string{event}, Sums: []string{"s"}, Kept: i != 4, Status: 200})
+		in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "hook", From: "n1", At: 1, Batch: "c" + id, WebhookID: "h" + id, Events: []string{event}, Kept: true, Status: 200})
+		in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "strict", Batch: "d" + id, WebhookID: "g" + id, Events: []string{event}, Sums: []string{"s"}, Kept: i != 4, Status: 200})
 		if i == 4 {
 			in.Attempts[len(in.Attempts)-1].Status = 400
 		}
@@ -181,12 +181,12 @@ func TestEachCheckerFindsItsPlantedViolation(t *testing.T) {
 		}},
 		{"not delivered", "deliveries", "neither at the destination", func(in *Input) { in.Attempts = in.Attempts[2:] }},
 		{"delivered what is not stored", "deliveries", "which is not stored", func(in *Input) {
-			in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "hook", Compaction: "q", WebhookID: "q", Events: []string{"/x y"}, Kept: true})
+			in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "hook", Batch: "q", WebhookID: "q", Events: []string{"/x y"}, Kept: true})
 		}},
 		{"order of a key turned", "order per key", "first after number", func(in *Input) { in.Attempts[0], in.Attempts[4] = in.Attempts[4], in.Attempts[0] }},
 		{"compaction id changed", "ids", "and then in", func(in *Input) {
 			again := in.Attempts[0]
-			again.Compaction = "other"
+			again.Batch = "other"
 			in.Attempts = append(in.Attempts, again)
 		}},
 		{"compaction members changed", "ids", "had members", func(in *Input) {
@@ -293,7 +293,7 @@ func TestEachCheckerFindsItsPlantedViolation(t *testing.T) {
 		}},
 		{"old owner goes on", "fencing", "went on for", func(in *Input) {
 			for i := range 20 {
-				in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "hook", From: "n2", At: 50e9 + int64(i)*1e9, Compaction: "cw1-1", WebhookID: "hw1-1", Events: []string{"/jepsen/w1 w1-1"}, Kept: true, Status: 200})
+				in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "hook", From: "n2", At: 50e9 + int64(i)*1e9, Batch: "cw1-1", WebhookID: "hw1-1", Events: []string{"/jepsen/w1 w1-1"}, Kept: true, Status: 200})
 			}
 			in.Observations[0].Commit = 18
 			own := func(node string, stamp int64, epoch uint64) oracle.Entry {
@@ -303,7 +303,7 @@ func TestEachCheckerFindsItsPlantedViolation(t *testing.T) {
 			in.Logs["n1"], in.Logs["n2"] = &oracle.Log{Node: "n1", Entries: entries}, &oracle.Log{Node: "n2", Entries: entries}
 		}},
 		{"restarted old owner sends", "fencing", "began to send", func(in *Input) {
-			in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "hook", From: "n2", At: 50e9, Compaction: "cw1-1", WebhookID: "hw1-1", Events: []string{"/jepsen/w1 w1-1"}, Kept: true, Status: 200})
+			in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "hook", From: "n2", At: 50e9, Batch: "cw1-1", WebhookID: "hw1-1", Events: []string{"/jepsen/w1 w1-1"}, Kept: true, Status: 200})
 			in.Faults = append(in.Faults, history.Fault{Phase: history.Started, Targets: []string{"n2"}, Wall: 40e9})
 			entries := append([]oracle.Entry(nil), in.Logs["n1"].Entries...)
 			in.Observations[0].Commit = 18
@@ -646,7 +646,7 @@ func TestADeadLetterNeedsNoRecordIfItWasReplayedAfterTheListing(t *testing.T) {
 		in := good()
 		in.Final.ListedAt, in.Final.DeadRecords = listed, nil
 		in.Attempts = append(in.Attempts, destination.Attempt{
-			At: replay.at, Emitter: "strict", Compaction: "dw1-4", WebhookID: "gw1-4", Events: []string{"/jepsen/w1 w1-4"}, Status: replay.status,
+			At: replay.at, Emitter: "strict", Batch: "dw1-4", WebhookID: "gw1-4", Events: []string{"/jepsen/w1 w1-4"}, Status: replay.status,
 		})
 		require.Equal(t, replay.want, Judge(in).Verdict, "%+v", replay)
 	}

@@ -158,29 +158,29 @@ func checkKeyOrder(in Input, _ *facts) *Result {
 	return r.compared(keys, !ordered, "no channel of the workload is ordered")
 }
 
-// checkIDs: on every repeat a delivery carries the same compaction id and webhook id, and a compaction has
+// checkIDs: on every repeat a delivery carries the same batch id and webhook id, and a batch has
 // the same members in the same order (I6). A repeat may leave out members that were resolved meanwhile, never
 // add or reorder one.
 func checkIDs(in Input, _ *facts) *Result {
 	r := newResult("ids")
-	compactionOf := map[string]string{} // emitter + event -> compaction
-	members := map[string][]string{}    // emitter + compaction -> events
-	webhookIDs := map[string]string{}   // emitter + compaction -> webhook id
+	batchOf := map[string]string{}    // emitter + event -> batch
+	members := map[string][]string{}  // emitter + batch -> events
+	webhookIDs := map[string]string{} // emitter + batch -> webhook id
 	for _, a := range in.Attempts {
-		if a.Compaction == "" || a.WebhookID == "" {
+		if a.Batch == "" || a.WebhookID == "" {
 			r.fail("an attempt of %s for %v carries no compaction id or no webhook id", a.Emitter, a.Events)
 			continue
 		}
-		name := a.Emitter + " " + a.Compaction
+		name := a.Emitter + " " + a.Batch
 		if was, ok := webhookIDs[name]; ok && was != a.WebhookID && len(members[name]) == len(a.Events) {
-			r.fail("compaction %s of %s came with webhook id %s and then %s", a.Compaction, a.Emitter, was, a.WebhookID)
+			r.fail("compaction %s of %s came with webhook id %s and then %s", a.Batch, a.Emitter, was, a.WebhookID)
 		}
 		webhookIDs[name] = a.WebhookID
 		for _, event := range a.Events {
-			if was, ok := compactionOf[a.Emitter+" "+event]; ok && was != a.Compaction {
-				r.fail("%s came to %s in compaction %s and then in %s", event, a.Emitter, was, a.Compaction)
+			if was, ok := batchOf[a.Emitter+" "+event]; ok && was != a.Batch {
+				r.fail("%s came to %s in compaction %s and then in %s", event, a.Emitter, was, a.Batch)
 			}
-			compactionOf[a.Emitter+" "+event] = a.Compaction
+			batchOf[a.Emitter+" "+event] = a.Batch
 		}
 		was, ok := members[name]
 		if !ok {
@@ -188,7 +188,7 @@ func checkIDs(in Input, _ *facts) *Result {
 			continue
 		}
 		if !subsequence(a.Events, was) && !subsequence(was, a.Events) {
-			r.fail("compaction %s of %s had members %v and then %v", a.Compaction, a.Emitter, was, a.Events)
+			r.fail("compaction %s of %s had members %v and then %v", a.Batch, a.Emitter, was, a.Events)
 		}
 		if len(a.Events) > len(was) {
 			members[name] = a.Events

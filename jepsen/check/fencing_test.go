@@ -40,7 +40,7 @@ func moved(all bool) Input {
 // sends adds attempts for "hook", one each half millisecond.
 func (in *Input) sends(from string, at int64, n int) {
 	for i := range n {
-		in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "hook", From: from, At: at + int64(i)*5e5, Compaction: "cw1-1", WebhookID: "hw1-1", Events: []string{"/jepsen/w1 w1-1"}, Kept: true, Status: 200})
+		in.Attempts = append(in.Attempts, destination.Attempt{Emitter: "hook", From: from, At: at + int64(i)*5e5, Batch: "cw1-1", WebhookID: "hw1-1", Events: []string{"/jepsen/w1 w1-1"}, Kept: true, Status: 200})
 	}
 }
 

@@ -46,16 +46,16 @@ const SenderHeader = "Jepsen-Sender"
 
 // Attempt is one line of the destination's log.
 type Attempt struct {
-	At         int64    `json:"at"` // unix ns, for reading only
-	Emitter    string   `json:"emitter"`
-	From       string   `json:"from,omitempty"` // host that sent it: the name, or the address when it has none
-	Compaction string   `json:"compaction,omitempty"`
-	WebhookID  string   `json:"webhook_id,omitempty"`
-	Events     []string `json:"events"` // source + " " + id, in the order received
-	Sums       []string `json:"sums,omitempty"`
-	Kept       bool     `json:"kept"` // the destination took it; the answer may still have been lost
-	Status     int      `json:"status"`
-	Body       string   `json:"body,omitempty"` // hash of the body
+	At        int64    `json:"at"` // unix ns, for reading only
+	Emitter   string   `json:"emitter"`
+	From      string   `json:"from,omitempty"` // host that sent it: the name, or the address when it has none
+	Batch     string   `json:"compaction,omitempty"`
+	WebhookID string   `json:"webhook_id,omitempty"`
+	Events    []string `json:"events"` // source + " " + id, in the order received
+	Sums      []string `json:"sums,omitempty"`
+	Kept      bool     `json:"kept"` // the destination took it; the answer may still have been lost
+	Status    int      `json:"status"`
+	Body      string   `json:"body,omitempty"` // hash of the body
 }
 
 // Server receives at /d/EMITTER and is steered at /control?mode=M.
@@ -116,7 +116,7 @@ func (s *Server) receive(w http.ResponseWriter, r *http.Request, emitter string)
 		return // the sender went away; nothing was kept
 	}
 	a := Attempt{
-		At: time.Now().UnixNano(), Emitter: emitter, Compaction: r.Header.Get("Penstock-Compaction-Id"),
+		At: time.Now().UnixNano(), Emitter: emitter, Batch: r.Header.Get("Penstock-Compaction-Id"),
 		WebhookID: r.Header.Get("Webhook-Id"), Body: client.Sum(body),
 	}
 	a.From, _, _ = net.SplitHostPort(r.RemoteAddr)

@@ -32,7 +32,7 @@ func stored(t *testing.T, change func(dir string, o *Options)) string {
 	lines(t, filepath.Join(dir, "faults.jsonl"), history.Fault{Kind: "kill", Phase: history.Confirmed}, history.Fault{Kind: "kill", Phase: history.End, T: 9})
 	state := map[string]string{stateAt(3): "aa"}
 	lines(t, filepath.Join(dir, "observations.jsonl"), history.Observation{Node: "n1", Up: true, State: "leader", Term: 2, Commit: 3, Hashes: state}, history.Observation{Node: "n2", Up: true, Hashes: state})
-	lines(t, filepath.Join(dir, "destinations", "d1.jsonl"), destination.Attempt{Emitter: "offsets-hook", From: "n1", At: 1, Compaction: "c", WebhookID: "w", Events: []string{"/jepsen/s1 s1/p0/1"}, Kept: true, Status: 200})
+	lines(t, filepath.Join(dir, "destinations", "d1.jsonl"), destination.Attempt{Emitter: "offsets-hook", From: "n1", At: 1, Batch: "c", WebhookID: "w", Events: []string{"/jepsen/s1 s1/p0/1"}, Kept: true, Status: 200})
 	seen := []history.Seen{{Source: "/jepsen/s1", ID: "s1/p0/1", Position: "3.0"}}
 	lines(t, filepath.Join(dir, "history", "s1.jsonl"),
 		history.Op{Type: history.Invoke, Client: "s1", Seq: 1, F: history.WriteOffset, Channel: workload.Offsets, Source: "s1", Partition: "p0", IDs: []string{"s1/p0/1"}, Offset: &history.Offset{Position: 1}},

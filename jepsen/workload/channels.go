@@ -34,7 +34,7 @@ func Emitters() []Emitter {
 	return []Emitter{
 		{Orders, "hook", "webhook", true, false},
 		{Orders, "batch", "webhook", true, false},
-		{Orders, "files", "file", false, false}, // one file per compaction: order is in the compaction ids, not in arrival
+		{Orders, "files", "file", false, false}, // one file per batch: order is in the batch ids, not in arrival
 		{Letters, "strict", "webhook", false, true},
 		{Offsets, "offsets-hook", "webhook", false, false},
 	}
@@ -64,9 +64,9 @@ func LoadSpec() map[string]string {
 	return map[string]string{Load: channel(Load, "none", "1m", "0s", files)}
 }
 
-func hook(base func(emitter string) string, name, compaction, retry string) string {
+func hook(base func(emitter string) string, name, batch, retry string) string {
 	return fmt.Sprintf(`{"name":%q,"kind":"webhook","start":"earliest","idempotent_by":"event-id","compaction":%s,"retry":%s,
-		"webhook":{"url":"%s/d/%s","timeout":"3s"}}`, name, compaction, retry, base(name), name)
+		"webhook":{"url":"%s/d/%s","timeout":"3s"}}`, name, batch, retry, base(name), name)
 }
 
 func channel(name, order, window, keep, emitters string) string {

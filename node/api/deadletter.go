@@ -36,7 +36,7 @@ type deadLetterAnswer struct {
 	DeadLetteredAt string         `json:"dead_lettered_at,omitempty"`
 	Owner          string         `json:"owner"`
 	Epoch          uint64         `json:"epoch"`
-	CompactionID   string         `json:"compaction_id,omitempty"`
+	BatchID        string         `json:"compaction_id,omitempty"`
 	Redeliveries   uint32         `json:"redeliveries"`
 	MaxRetries     int            `json:"max_retries"`
 	InReplay       bool           `json:"in_replay"`
@@ -75,7 +75,7 @@ func deadLetterOf(d fsm.DeadLetter) deadLetterAnswer {
 	return deadLetterAnswer{
 		ID: d.ID, Channel: d.Channel, Emitter: d.Emitter, Position: d.Position, State: d.State, Class: d.Class.String(),
 		Status: int(d.Status), Attempts: d.Attempts, Reason: d.Reason, DeadLetteredAt: stampText(d.Stamp), Owner: d.Owner, Epoch: d.Epoch,
-		CompactionID: d.CompactionID, Redeliveries: d.Redeliveries, MaxRetries: d.MaxRetries, InReplay: d.Claimed, Events: d.StuckEvents,
+		BatchID: d.BatchID, Redeliveries: d.Redeliveries, MaxRetries: d.MaxRetries, InReplay: d.Claimed, Events: d.StuckEvents,
 	}
 }
 

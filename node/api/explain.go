@@ -31,7 +31,7 @@ type explained struct {
 	Channel    string         `json:"channel"`
 	Position   event.Position `json:"position"`
 	AcceptedAt string         `json:"accepted_at,omitempty"`
-	// WebhookID is the header of that name if the event is sent alone. A batch has its compaction id there.
+	// WebhookID is the header of that name if the event is sent alone. A batch has its batch id there.
 	WebhookID string `json:"webhook_id,omitempty"`
 	// Readable is false once the log no longer holds the event: its deliveries are resolved.
 	Readable   bool                `json:"readable"`

@@ -21,7 +21,7 @@ import (
 type deliveryExplained struct {
 	Emitter      string `json:"emitter"`
 	State        string `json:"state"`
-	CompactionID string `json:"compaction_id,omitempty"`
+	BatchID      string `json:"compaction_id,omitempty"`
 	Attempts     uint32 `json:"attempts"`
 	LastAttempt  string `json:"last_attempt,omitempty"`
 	LastClass    string `json:"last_class,omitempty"`
@@ -91,7 +91,7 @@ func (a explainAPI) explainDead(f found, em fsm.EmitterInfo, d *deliveryExplaine
 	if !ok {
 		return false
 	}
-	d.State, d.DeadLetterID, d.Attempts, d.CompactionID = l.State, l.ID, l.Attempts, l.CompactionID
+	d.State, d.DeadLetterID, d.Attempts, d.BatchID = l.State, l.ID, l.Attempts, l.BatchID
 	d.LastClass, d.LastStatus, d.LastReason, d.LastAttempt = l.Class.String(), int(l.Status), l.Reason, stampText(l.At)
 	keeper := cmp.Or(em.Owner, "the next owner")
 	switch {
@@ -107,15 +107,15 @@ func (a explainAPI) explainDead(f found, em fsm.EmitterInfo, d *deliveryExplaine
 
 func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
 	d.State = "pending"
-	run, closed := a.deps.Machine.CompactionOf(em.EmitterRef, f.seq)
+	run, closed := a.deps.Machine.BatchOf(em.EmitterRef, f.seq)
 	if !closed {
 		d.Next = fmt.Sprintf("its batch is still open: it closes at %d events, at its size limit, or %s after its first event",
-			em.Spec.Compaction.Events, time.Duration(em.Spec.Compaction.Linger))
+			em.Spec.Batch.Events, time.Duration(em.Spec.Batch.Linger))
 		return
 	}
 	var err error
 	var lost *logread.LostError
-	if d.CompactionID, err = a.compactionID(ctx, em, run.First, run.Last); errors.As(err, &lost) {
+	if d.BatchID, err = a.batchID(ctx, em, run.First, run.Last); errors.As(err, &lost) {
 		d.Next = "nothing: " + lost.Error() + "; the emitter is stuck until you remove it and add it again"
 		return
 	}
@@ -148,12 +148,12 @@ func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterI
 
 // explainRetry computes the next attempt in the same way as the owner. It cannot see delays caused by
 // an open breaker or busy slots.
-func (a explainAPI) explainRetry(f found, em fsm.EmitterInfo, run fsm.Compaction, r fsm.RetryInfo, d *deliveryExplained) {
+func (a explainAPI) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm.RetryInfo, d *deliveryExplained) {
 	tried := emit.Tried{
 		Attempts: r.Attempts, FirstFailed: time.Unix(0, r.FirstFailed), LastFailed: time.Unix(0, r.LastFailed), Class: r.Class,
 		Paused: time.Duration(r.Paused),
 	}
-	// Any event of a compaction may have a key, so assume that one with several events is bound to a lane.
+	// Any event of a batch may have a key, so assume that one with several events is bound to a lane.
 	bound := em.Order == spec.OrderTotal || em.Order == spec.OrderKey && (f.event.OrderKey() != "" || run.First != run.Last)
 	next := emit.Next(em.Spec.Retry, emit.Seed(em.EmitterRef, run.First), tried, bound && em.OnKeyFailure == "park", time.Duration(r.RetryAfter))
 	d.NextAttempt = next.At.UTC().Format(time.RFC3339Nano)
@@ -284,20 +284,20 @@ func (a explainAPI) explainOutcome(ctx context.Context, o command.Outcome, seq u
 		d.LastClass = o.Class.String()
 		return false
 	}
-	// An outcome may cover only part of a compaction. Use its range only if the compaction is forgotten.
-	run, ok := a.deps.Machine.CompactionOf(em.EmitterRef, seq)
-	if !ok && em.Filtered > 0 && em.Spec.Compaction.Events > 1 {
-		return final // the ends of the compaction may have been filtered
+	// An outcome may cover only part of a batch. Use its range only if the batch is forgotten.
+	run, ok := a.deps.Machine.BatchOf(em.EmitterRef, seq)
+	if !ok && em.Filtered > 0 && em.Spec.Batch.Events > 1 {
+		return final // the ends of the batch may have been filtered
 	}
 	if !ok {
-		run = fsm.Compaction{First: o.First, Last: o.Last}
+		run = fsm.Batch{First: o.First, Last: o.Last}
 	}
-	d.CompactionID, _ = a.compactionID(ctx, em, run.First, run.Last)
+	d.BatchID, _ = a.batchID(ctx, em, run.First, run.Last)
 	return final
 }
 
-// compactionID reads the positions of a compaction's ends from the log.
-func (a explainAPI) compactionID(ctx context.Context, em fsm.EmitterInfo, first, last uint64) (string, error) {
+// batchID reads the positions of a batch's ends from the log.
+func (a explainAPI) batchID(ctx context.Context, em fsm.EmitterInfo, first, last uint64) (string, error) {
 	applied, _ := a.deps.Machine.Applied()
 	var ends []event.Position
 	for _, seq := range [...]uint64{first, last} {
@@ -312,5 +312,5 @@ func (a explainAPI) compactionID(ctx context.Context, em fsm.EmitterInfo, first,
 	if len(ends) < 2 {
 		return "", fmt.Errorf("sequence numbers %d to %d are not all in the log", first, last)
 	}
-	return a.deps.Machine.CompactionID(em.EmitterRef, ends[0], ends[1]), nil
+	return a.deps.Machine.BatchID(em.EmitterRef, ends[0], ends[1]), nil
 }

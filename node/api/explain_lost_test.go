@@ -29,6 +29,6 @@ func TestAScanNumbersNothingAcrossAnEntryThatIsLost(t *testing.T) {
 	for _, e := range out.Events {
 		require.Equal(t, "pending", e.Deliveries[0].State)
 		require.Contains(t, e.Deliveries[0].Next, fmt.Sprintf("entry %d is lost", index), "its owner cannot send it either")
-		require.Empty(t, e.Deliveries[0].CompactionID)
+		require.Empty(t, e.Deliveries[0].BatchID)
 	}
 }

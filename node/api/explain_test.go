@@ -66,8 +66,8 @@ func TestExplainFollowsADeliveryToItsEnd(t *testing.T) {
 	require.Equal(t, "pending", d.State)
 	require.Equal(t, "n1 sends it in turn", d.Next)
 	p := event.Position{Index: r.Index, Ordinal: r.FirstOrdinal}
-	require.Equal(t, s.Machine.CompactionID(em.EmitterRef, p, p), d.CompactionID)
-	id := d.CompactionID
+	require.Equal(t, s.Machine.BatchID(em.EmitterRef, p, p), d.BatchID)
+	id := d.BatchID
 
 	require.Equal(t, command.OK, s.Report(em, failed(1, at, delivery.ClassTransient)))
 	d = s.delivery("a")
@@ -86,7 +86,7 @@ func TestExplainFollowsADeliveryToItsEnd(t *testing.T) {
 	d = s.delivery("a")
 	require.Equal(t, "delivered", d.State)
 	require.EqualValues(t, 2, d.Attempts, "the failed ones count too")
-	require.Equal(t, id, d.CompactionID, "the id never changes (I6)")
+	require.Equal(t, id, d.BatchID, "the id never changes (I6)")
 	require.Empty(t, d.LastClass)
 	require.Equal(t, "pending", s.delivery("b").State)
 }
@@ -176,14 +176,14 @@ func TestExplainSaysWhyNothingHappens(t *testing.T) {
 	require.EqualValues(t, 1, d.Attempts)
 }
 
-func TestExplainNamesAnOpenCompaction(t *testing.T) {
+func TestExplainNamesAnOpenBatch(t *testing.T) {
 	s, _ := hooked(t, func(c *spec.Channel) {
-		c.Emitters[0].Compaction = spec.Compaction{Events: 100, Linger: spec.Duration(time.Minute)}
+		c.Emitters[0].Batch = spec.Batch{Events: 100, Linger: spec.Duration(time.Minute)}
 	})
 	s.Send("orders", "a")
 	d := s.delivery("a")
 	require.Contains(t, d.Next, "its batch is still open: it closes at 100 events")
-	require.Empty(t, d.CompactionID)
+	require.Empty(t, d.BatchID)
 }
 
 func TestExplainOfAnEventBeforeTheEmittersStart(t *testing.T) {

@@ -82,7 +82,7 @@ func (a explainAPI) blocker(ctx context.Context, em fsm.EmitterInfo, first uint6
 	if l, stuck := a.deps.Machine.StuckAt(em.EmitterRef, first); stuck {
 		first, b.State, b.DeadLetterID = l.Seq, l.State, l.ID
 	}
-	for run, _ := a.deps.Machine.CompactionOf(em.EmitterRef, first); first < run.Last && a.deps.Machine.Resolved(em.EmitterRef, first); {
+	for run, _ := a.deps.Machine.BatchOf(em.EmitterRef, first); first < run.Last && a.deps.Machine.Resolved(em.EmitterRef, first); {
 		first++ // a filtered event blocks nothing
 	}
 	applied, _ := a.deps.Machine.Applied()

@@ -55,7 +55,7 @@ func (a explainAPI) locateBatch(ctx context.Context, id string) (out []found, co
 }
 
 // batchIn looks for a batch of several events among the outcomes of one command.
-func (a explainAPI) batchIn(ctx context.Context, c []byte, id string) (em fsm.EmitterInfo, run fsm.Compaction, ok bool) {
+func (a explainAPI) batchIn(ctx context.Context, c []byte, id string) (em fsm.EmitterInfo, run fsm.Batch, ok bool) {
 	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes {
 		return em, run, false
 	}
@@ -63,13 +63,13 @@ func (a explainAPI) batchIn(ctx context.Context, c []byte, id string) (em fsm.Em
 	cmd, _ := decoded.(command.Outcomes)
 	em.EmitterRef = cmd.EmitterRef
 	for _, o := range cmd.Outcomes {
-		if run, ok = a.deps.Machine.CompactionOf(em.EmitterRef, o.First); !ok {
-			run = fsm.Compaction{First: o.First, Last: o.Last}
+		if run, ok = a.deps.Machine.BatchOf(em.EmitterRef, o.First); !ok {
+			run = fsm.Batch{First: o.First, Last: o.Last}
 		}
 		if run.First == run.Last {
 			continue
 		}
-		if got, _ := a.compactionID(ctx, em, run.First, run.Last); got == id { // an unreadable batch cannot match
+		if got, _ := a.batchID(ctx, em, run.First, run.Last); got == id { // an unreadable batch cannot match
 			return em, run, true
 		}
 	}
@@ -77,7 +77,7 @@ func (a explainAPI) batchIn(ctx context.Context, c []byte, id string) (em fsm.Em
 }
 
 // eventsOf reads up to maxExplained events of a batch.
-func (a explainAPI) eventsOf(ctx context.Context, em fsm.EmitterInfo, run fsm.Compaction) (out []found, complete bool, err error) {
+func (a explainAPI) eventsOf(ctx context.Context, em fsm.EmitterInfo, run fsm.Batch) (out []found, complete bool, err error) {
 	ch, _ := a.deps.Machine.ChannelByIndex(em.ChannelIndex)
 	applied, _ := a.deps.Machine.Applied()
 	err = a.deps.Reader.Numbered(ctx, em.ChannelIndex, run.First, applied, nil, func(n logread.Numbered) bool {

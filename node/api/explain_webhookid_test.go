@@ -24,9 +24,9 @@ func TestExplainTakesAndPrintsTheWebhookID(t *testing.T) {
 }
 
 func TestExplainTakesTheWebhookIDOfABatch(t *testing.T) {
-	s, em := hooked(t, func(c *spec.Channel) { c.Emitters[0].Compaction.Events = 2 })
+	s, em := hooked(t, func(c *spec.Channel) { c.Emitters[0].Batch.Events = 2 })
 	s.Send("orders", "a", "b", "c", "d")
-	id := s.delivery("c").CompactionID
+	id := s.delivery("c").BatchID
 	s.Report(em, command.Outcome{First: 1, Last: 2, Kind: delivery.Delivered}, command.Outcome{First: 3, Last: 4, Kind: delivery.Delivered})
 	require.Equal(t, append(s.explain("c"), s.explain("d")...), s.explain(id))
 	s.get("/v1/events/"+strings.Repeat("0", 32)).problem(404, "not-found")

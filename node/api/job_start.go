@@ -136,7 +136,7 @@ func (a jobAPI) warnings(j *fsm.Job, p job.Preview) (all []string) {
 	}
 	if !j.Resolves() {
 		all = append(all, "a destination that deduplicates by event id ignores the events that it has seen; new_ids (--new-ids) avoids this")
-		if target.Spec.IdempotentBy == spec.ByCompactionID {
+		if target.Spec.IdempotentBy == spec.ByBatchID {
 			all = append(all, "this destination deduplicates by batch id, and the job has its own batches, so it takes the events again")
 		}
 	}

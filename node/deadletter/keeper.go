@@ -191,7 +191,7 @@ func recordOf(d *fsm.DeadLetter, e fsm.EmitterInfo) dlq.Record {
 	}
 	at := time.Unix(0, d.At).UTC()
 	return dlq.Record{
-		ID: d.ID, State: state, At: at, Channel: d.Channel, Emitter: d.Emitter, EmitterRef: d.EmitterRef, Seq: d.Seq, Position: d.Position, CompactionID: d.CompactionID, Owner: e.Owner, Epoch: e.Epoch, Class: d.Class,
+		ID: d.ID, State: state, At: at, Channel: d.Channel, Emitter: d.Emitter, EmitterRef: d.EmitterRef, Seq: d.Seq, Position: d.Position, BatchID: d.BatchID, Owner: e.Owner, Epoch: e.Epoch, Class: d.Class,
 		Status: int(d.Status), Cause: "rebuilt from the log after a change of owner", Reason: d.Reason,
 		RedeliveryCount: int(d.Redeliveries), AttemptCount: d.Attempts, LastFailedAt: at,
 		Limits: limitsOf(e.Spec),

@@ -25,12 +25,12 @@ import (
 	"penstock/node/logread"
 )
 
-// A compaction of several events of which some became dead letters: a new owner, which has neither the volume nor the memory of the
-// one before, rebuilds each under the same id and compaction id, with the event byte for byte (P6, DESIGN 4.18).
-func TestAPartOfACompactionIsRebuiltAsItWas(t *testing.T) {
+// A batch of several events of which some became dead letters: a new owner, which has neither the volume nor the memory of the
+// one before, rebuilds each under the same id and batch id, with the event byte for byte (P6, DESIGN 4.18).
+func TestAPartOfABatchIsRebuiltAsItWas(t *testing.T) {
 	b := testbed.New(t)
 	c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{
-		Name: "e", Kind: "webhook", Start: "earliest", Webhook: &spec.Webhook{URL: "http://x.example/"}, Compaction: spec.Compaction{Events: 4},
+		Name: "e", Kind: "webhook", Start: "earliest", Webhook: &spec.Webhook{URL: "http://x.example/"}, Batch: spec.Batch{Events: 4},
 	}}}
 	c.ApplyDefaults()
 	b.Put(c)
@@ -44,14 +44,14 @@ func TestAPartOfACompactionIsRebuiltAsItWas(t *testing.T) {
 	batch := b.RequestOf("c", events...)
 	index, _ := b.Commit(batch)
 	at := func(i uint32) event.Position { return event.Position{Index: index, Ordinal: i} }
-	id := b.Machine.CompactionID(e.EmitterRef, at(0), at(3))
+	id := b.Machine.BatchID(e.EmitterRef, at(0), at(3))
 	var raw [16]byte
 	_, err := hex.Decode(raw[:], []byte(id))
 	require.NoError(t, err)
 	require.Equal(t, command.OK, b.Report(e,
 		command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered},
-		command.Outcome{First: 2, Last: 2, Kind: delivery.Poison, Positions: []event.Position{at(1)}, Compaction: raw},
-		command.Outcome{First: 3, Last: 4, Kind: delivery.Dead, Positions: []event.Position{at(2), at(3)}, Compaction: raw},
+		command.Outcome{First: 2, Last: 2, Kind: delivery.Poison, Positions: []event.Position{at(1)}, Batch: raw},
+		command.Outcome{First: 3, Last: 4, Kind: delivery.Dead, Positions: []event.Position{at(2), at(3)}, Batch: raw},
 	))
 	open := b.Machine.DeadLetters("", "", "")
 	require.Len(t, open, 3)
@@ -66,14 +66,14 @@ func TestAPartOfACompactionIsRebuiltAsItWas(t *testing.T) {
 			r, ok, err := volume.Get(l.ID)
 			require.NoError(t, err)
 			require.True(t, ok)
-			require.Equal(t, id, r.CompactionID)
+			require.Equal(t, id, r.BatchID)
 			require.Equal(t, owner, r.Owner)
 			require.Equal(t, at(uint32(i+1)), r.Position)
 			require.Equal(t, events[i+1].Data, r.Event.Data)
 			require.True(t, json.Valid(r.Event.Data))
 			require.Equal(t, l.State == fsm.StatePoison, r.State == dlq.Poison)
 		}
-		found := b.Machine.CompactionLetters(e.EmitterRef, 4)
+		found := b.Machine.BatchLetters(e.EmitterRef, 4)
 		require.Len(t, found, 3)
 		for i := range found {
 			require.Equal(t, open[i].ID, found[i].ID)

@@ -116,15 +116,15 @@ func (l *replaySource) Replayable(_ context.Context, after uint64, limit int) ([
 // Stamp implements emit.LetterStore.
 func (l *replaySource) Stamp() int64 { return l.machine.Stamp() }
 
-// letterOf chooses the compaction id for a replay. An event kept as poison was never sent with its compaction,
+// letterOf chooses the batch id for a replay. An event kept as poison was never sent with its batch,
 // so it gets its own id. Otherwise the destination would treat it as a repeat, or overwrite the delivered
 // events.
 func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 	x := emit.OpenLetter{
-		ID: d.ID, Seq: d.Seq, Poison: d.State == fsm.StatePoison, Redeliveries: d.Redeliveries, CompactionID: d.CompactionID,
+		ID: d.ID, Seq: d.Seq, Poison: d.State == fsm.StatePoison, Redeliveries: d.Redeliveries, BatchID: d.BatchID,
 		Claimed: d.Claimed, Stamp: d.Stamp,
 	}
-	if d.CompactionID == "" || d.CompactionID == l.machine.CompactionID(d.EmitterRef, d.Position, d.Position) {
+	if d.BatchID == "" || d.BatchID == l.machine.BatchID(d.EmitterRef, d.Position, d.Position) {
 		return x, nil
 	}
 	x.Shared = true
@@ -136,7 +136,7 @@ func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 		return x, fmt.Errorf("dead letter %s: %w", d.ID, err)
 	}
 	if it.Request.Envelope(it.I).Flags&event.FlagPoison != 0 || d.Reason == delivery.ReasonNeverSent {
-		x.Shared, x.CompactionID = false, fsm.KeptPoisonID(d.CompactionID, d.Position)
+		x.Shared, x.BatchID = false, fsm.KeptPoisonID(d.BatchID, d.Position)
 	}
 	return x, nil
 }
@@ -158,7 +158,7 @@ func (l *replaySource) Find(_ context.Context, id string) (emit.OpenLetter, deli
 
 // Siblings implements emit.LetterStore.
 func (l *replaySource) Siblings(_ context.Context, of emit.OpenLetter) (out []emit.OpenLetter, err error) {
-	all := l.machine.CompactionLetters(l.info.EmitterRef, of.Seq)
+	all := l.machine.BatchLetters(l.info.EmitterRef, of.Seq)
 	for i := range all {
 		if (all[i].State == fsm.StatePoison) != of.Poison {
 			continue

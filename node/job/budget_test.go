@@ -25,7 +25,7 @@ func TestJobWaitsThroughAnOutageOrARateLimit(t *testing.T) {
 				h.Put(h.channel)
 				h.finished(30, delivery.Dead, 503)
 				back := time.Now().Add(length)
-				h.answer = func(*emit.Compaction) emit.Result {
+				h.answer = func(*emit.Batch) emit.Result {
 					if h.attempts > 10 && time.Now().Before(back) {
 						return transient(status)
 					}

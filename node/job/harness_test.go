@@ -32,7 +32,7 @@ type harness struct {
 	channel   spec.Channel
 	log       logread.Log
 	positions []event.Position // by sequence number - 1
-	answer    func(*emit.Compaction) emit.Result
+	answer    func(*emit.Batch) emit.Result
 
 	mu       sync.Mutex
 	attempts int
@@ -47,9 +47,9 @@ type taken struct {
 func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing.T, *harness)) {
 	bed := testbed.New(t)
 	synctest.Test(t, func(t *testing.T) {
-		h := &harness{Bed: bed, t: t, log: bed.Log, answer: func(*emit.Compaction) emit.Result { return emit.Result{OK: true} }}
+		h := &harness{Bed: bed, t: t, log: bed.Log, answer: func(*emit.Batch) emit.Result { return emit.Result{OK: true} }}
 		h.channel = spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: order, Emitters: []spec.Emitter{
-			{Name: "e", Kind: spec.KindStdout, Compaction: spec.Compaction{Events: batch, Linger: spec.Duration(time.Second)}},
+			{Name: "e", Kind: spec.KindStdout, Batch: spec.Batch{Events: batch, Linger: spec.Duration(time.Second)}},
 		}}
 		h.Commit(command.Feature{Level: fsm.FeatureLevel})
 		h.Put(h.channel)
@@ -59,7 +59,7 @@ func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing
 }
 
 // Deliver takes between 10 and 70 ms, so concurrent batches overtake each other.
-func (h *harness) Deliver(_ context.Context, c *emit.Compaction) emit.Result {
+func (h *harness) Deliver(_ context.Context, c *emit.Batch) emit.Result {
 	time.Sleep(time.Duration(7-c.First%7) * 10 * time.Millisecond)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -97,11 +97,11 @@ func (h *harness) finished(n int, kind delivery.Kind, status uint16) {
 		h.positions = append(h.positions, event.Position{Index: index, Ordinal: uint32(i)})
 	}
 	e := h.Emitter("c", "e")
-	for _, c := range h.Machine.Compactions(e.EmitterRef, uint64(first), n) {
+	for _, c := range h.Machine.Batches(e.EmitterRef, uint64(first), n) {
 		o := command.Outcome{First: c.First, Last: c.Last, Kind: kind, Status: status}
 		if kind == delivery.Dead || kind == delivery.Poison {
 			o.Positions = h.positions[c.First-1 : c.Last]
-			o.Compaction = uuid.MustParse(h.Machine.CompactionID(e.EmitterRef, h.positions[c.First-1], h.positions[c.Last-1]))
+			o.Batch = uuid.MustParse(h.Machine.BatchID(e.EmitterRef, h.positions[c.First-1], h.positions[c.Last-1]))
 		}
 		require.Equal(h.t, command.OK, h.Report(e, o))
 	}
@@ -167,7 +167,7 @@ func (h *harness) openLetters() int { return len(h.Machine.DeadLetters("", "", "
 
 // refuse answers every batch that starts at seq with a failure.
 func (h *harness) refuse(seq uint64, failure emit.Result) {
-	h.answer = func(c *emit.Compaction) emit.Result {
+	h.answer = func(c *emit.Batch) emit.Result {
 		if c.First == seq {
 			return failure
 		}

@@ -73,7 +73,7 @@ func TestDeadBatchIsSentWholeUnderItsOriginalID(t *testing.T) {
 		h.finish(8, 0, 0, 0)
 		require.Equal(t, 2, h.attempts)
 		for _, x := range h.taken {
-			require.Equal(t, letters[x.seq-1].CompactionID, x.batch)
+			require.Equal(t, letters[x.seq-1].BatchID, x.batch)
 		}
 	})
 }
@@ -99,7 +99,7 @@ func TestRepeatsAfterFailoverHaveTheSameIDs(t *testing.T) {
 			h.BeforePropose = func(context.Context, []byte) error { return errors.New("no leader") }
 			h.runFor(600 * time.Millisecond)
 			h.BeforePropose = nil
-			h.channel.Emitters[0].Compaction.Events = 7
+			h.channel.Emitters[0].Batch.Events = 7
 			h.Put(h.channel)
 			h.finish(200, 0, 200, 0)
 			require.Greater(t, len(h.taken), 200)
@@ -210,7 +210,7 @@ func TestJobKeepsTheFilterOfItsStart(t *testing.T) {
 func TestJobRetriesOnlyTheEventsThatMayStillSucceed(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
 		h.finished(4, delivery.Dead, 503)
-		h.answer = func(*emit.Compaction) emit.Result {
+		h.answer = func(*emit.Batch) emit.Result {
 			if h.attempts > 1 {
 				return emit.Result{OK: true}
 			}
@@ -229,7 +229,7 @@ func TestNextOwnerDoesNotRepeatTheFailedRestOfABatch(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
 		h.finished(8, delivery.Dead, 503)
 		refused, down := sink.Failure{Class: delivery.ClassPermanent}, true
-		h.answer = func(c *emit.Compaction) emit.Result {
+		h.answer = func(c *emit.Batch) emit.Result {
 			if c.First > 4 {
 				return emit.Result{OK: !down, Class: delivery.ClassTransient}
 			}
@@ -246,7 +246,7 @@ func TestNextOwnerDoesNotRepeatTheFailedRestOfABatch(t *testing.T) {
 func TestEventsThatASinkHeldBackDoNotOvertakeTheRefusedOne(t *testing.T) {
 	inVirtualTime(t, spec.OrderTotal, 3, func(t *testing.T, h *harness) {
 		h.finished(3, delivery.Dead, 503)
-		h.answer = func(*emit.Compaction) emit.Result {
+		h.answer = func(*emit.Batch) emit.Result {
 			if h.attempts > 1 {
 				return emit.Result{OK: true}
 			}
@@ -264,7 +264,7 @@ func TestRetryAtTheCursorGoesBeforeLaterBatches(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(500, delivery.Dead, 503)
 		failed := false
-		h.answer = func(c *emit.Compaction) emit.Result {
+		h.answer = func(c *emit.Batch) emit.Result {
 			ok := failed || c.First != 1
 			failed = failed || !ok
 			return emit.Result{OK: ok, Class: delivery.ClassTransient}

@@ -96,7 +96,7 @@ func (r *letterReader) readBatch(ctx context.Context, d *fsm.DeadLetter) error {
 		return nil
 	}
 	open := r.cutter.open
-	open.batch = emit.Compaction{ID: batch[0].CompactionID, Part: batch[0].Shared, Replay: true}
+	open.batch = emit.Batch{ID: batch[0].BatchID, Part: batch[0].Shared, Replay: true}
 	for _, it := range items {
 		open.append(it)
 	}

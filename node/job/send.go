@@ -81,7 +81,7 @@ func (s *sender) worksSince(then time.Time) bool {
 	return s.lastOK.After(then)
 }
 
-func (s *sender) deliver(batch *emit.Compaction) emit.Result {
+func (s *sender) deliver(batch *emit.Batch) emit.Result {
 	began := time.Now()
 	res := s.deps.Sink.Deliver(s.attempts, batch)
 	s.mu.Lock()

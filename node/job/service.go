@@ -91,7 +91,7 @@ func (s *Service) resume(ctx context.Context, id [16]byte, cfg emit.Config, deps
 
 // step moves a job's cursor to next. It has one batch, or only events that are not sent.
 type step struct {
-	batch    emit.Compaction
+	batch    emit.Batch
 	bytes    uint64
 	accepted int64 // stamp of the batch's first event
 	next     uint64

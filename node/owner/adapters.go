@@ -65,8 +65,8 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 			cmd.Outcomes[i].Wait = command.Wait{RetryAfter: int64(o.RetryAfter), Head: o.Head, Parked: o.Parked}
 		}
 		if len(o.Positions) > 0 {
-			if n, err := hex.Decode(cmd.Outcomes[i].Compaction[:], []byte(o.CompactionID)); err != nil || n != 16 {
-				return fmt.Errorf("outcomes: invalid compaction id %q", o.CompactionID)
+			if n, err := hex.Decode(cmd.Outcomes[i].Batch[:], []byte(o.BatchID)); err != nil || n != 16 {
+				return fmt.Errorf("outcomes: invalid compaction id %q", o.BatchID)
 			}
 		}
 	}
@@ -105,7 +105,7 @@ func record(l *emit.DeadLetter) dlq.Record {
 	r := dlq.Record{
 		ID: fsm.DeadLetterID(l.EmitterRef, l.Position), State: dlq.Dead, At: l.At,
 		Channel: l.Channel, Emitter: l.Emitter, EmitterRef: l.EmitterRef,
-		Seq: l.Seq, Position: l.Position, CompactionID: l.CompactionID, Owner: l.Node, Epoch: l.Epoch,
+		Seq: l.Seq, Position: l.Position, BatchID: l.BatchID, Owner: l.Node, Epoch: l.Epoch,
 		Class: l.Class, Status: l.Status, Cause: l.Cause, Reason: l.Reason,
 		Limits: l.Limits, Attempts: l.History,
 		AttemptCount: l.Attempts, FirstFailedAt: l.FirstFailed, LastFailedAt: l.LastFailed, Event: l.Event,

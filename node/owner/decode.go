@@ -16,8 +16,8 @@ const (
 	maxQueuedRequests = 64
 )
 
-// decoder turns events of the log into deliveries. It queues them, so that a large compaction can use two cores.
-// An emitter reads one compaction at a time, and decompression would otherwise limit its rate.
+// decoder turns events of the log into deliveries. It queues them, so that a large batch can use two cores.
+// An emitter reads one batch at a time, and decompression would otherwise limit its rate.
 type decoder struct {
 	deliveries []emit.Delivery // complete after flush, unless err is set
 	err        error

@@ -36,7 +36,7 @@ type sender struct {
 	node string
 }
 
-func (s sender) Deliver(ctx context.Context, c *emit.Compaction) emit.Result {
+func (s sender) Deliver(ctx context.Context, c *emit.Batch) emit.Result {
 	takes := s.r.begin(s.node, c)
 	defer s.r.end(s.node)
 	select {
@@ -49,7 +49,7 @@ func (s sender) Deliver(ctx context.Context, c *emit.Compaction) emit.Result {
 
 func (s sender) Close() error { return nil }
 
-func (r *receiver) begin(node string, c *emit.Compaction) (takes time.Duration) {
+func (r *receiver) begin(node string, c *emit.Batch) (takes time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, d := range c.Deliveries {

@@ -29,10 +29,10 @@ func stdout(name string) spec.Emitter {
 	return spec.Emitter{Name: name, Kind: spec.KindStdout, Stdout: &spec.Stdout{}}
 }
 
-// cutting is an emitter whose compactions hold so many events.
+// cutting is an emitter whose batches hold so many events.
 func cutting(events int) spec.Emitter {
 	e := stdout("out")
-	e.Compaction = spec.Compaction{Events: events, Linger: spec.Duration(time.Minute)}
+	e.Batch = spec.Batch{Events: events, Linger: spec.Duration(time.Minute)}
 	return e
 }
 

@@ -123,7 +123,7 @@ func TestATickIsProposedByTheLeaderOnlyAndOnlyWhenDue(t *testing.T) {
 		run(t, k.Run, time.Second)
 		require.Equal(t, []command.Command{command.Tick{}}, *all, "once: then the run is closed")
 		e := b.Emitter("orders", "out")
-		require.Len(t, b.Machine.Compactions(e.EmitterRef, 1, 10), 1)
+		require.Len(t, b.Machine.Batches(e.EmitterRef, 1, 10), 1)
 	})
 }
 
@@ -177,16 +177,16 @@ func TestOutcomesAreCommittedUnderTheOwnersEpoch(t *testing.T) {
 	require.ErrorIs(t, p.Propose(context.Background(), []emit.Outcome{{First: 2, Last: 2, Kind: delivery.Delivered, At: at}}), lost)
 }
 
-// A command has a bound, and outcomes that name each position of a large compaction reach it: refused whole they would be
+// A command has a bound, and outcomes that name each position of a large batch reach it: refused whole they would be
 // proposed again for ever.
 func TestManyOutcomesAreSplitIntoCommandsThatTheClusterTakes(t *testing.T) {
 	c := &taker{t: t}
-	const events, compactions = 10_000, 200
+	const events, batches = 10_000, 200
 	var outcomes []emit.Outcome
 	var want []uint64
-	for i := range compactions {
+	for i := range batches {
 		o := emit.Outcome{First: uint64(i*events + 1), Last: uint64((i + 1) * events), Kind: delivery.Dead, Attempts: 1, At: time.Unix(1, 0), Reason: "gone",
-			CompactionID: strings.Repeat("0f", 16)}
+			BatchID: strings.Repeat("0f", 16)}
 		for k := range events {
 			o.Positions = append(o.Positions, event.Position{Index: uint64(i + 1), Ordinal: uint32(k)})
 		}
@@ -201,7 +201,7 @@ func TestManyOutcomesAreSplitIntoCommandsThatTheClusterTakes(t *testing.T) {
 
 	c.fail, c.seen = 2, nil
 	require.Error(t, (&proposer{deps: Deps{NodeID: "n1", Cluster: c}}).Propose(context.Background(), outcomes))
-	require.Less(t, len(c.seen), compactions, "it stops at the first error")
+	require.Less(t, len(c.seen), batches, "it stops at the first error")
 }
 
 // taker takes outcomes without a state machine behind it.
@@ -231,7 +231,7 @@ func TestALetterIsWrittenUnderTheIDTheStateMachineGivesIt(t *testing.T) {
 	p := event.Position{Index: 7, Ordinal: 3}
 	at := time.Date(2026, 5, 1, 0, 0, 0, 7, time.UTC)
 	l := emit.DeadLetter{
-		Channel: "orders", Emitter: "out", EmitterRef: delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, Node: "n1", Epoch: 5, CompactionID: "c", Seq: 9, Position: p,
+		Channel: "orders", Emitter: "out", EmitterRef: delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, Node: "n1", Epoch: 5, BatchID: "c", Seq: 9, Position: p,
 		Event: testbed.Event("a"), Class: delivery.ClassPermanent, Status: 410, Cause: "refused", Reason: "gone", Attempts: 3,
 		History: []delivery.Attempt{{At: at, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Body: []byte("x")}}, At: at,
 	}

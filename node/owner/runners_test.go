@@ -287,7 +287,7 @@ func TestWhatIsOwnedIsDeliveredAndMarked(t *testing.T) {
 // refusingFirst takes everything but the channel's first event, which it refuses for a minute.
 type refusingFirst struct{ until time.Time }
 
-func (s refusingFirst) Deliver(_ context.Context, c *emit.Compaction) emit.Result {
+func (s refusingFirst) Deliver(_ context.Context, c *emit.Batch) emit.Result {
 	if c.First == 1 && time.Now().Before(s.until) {
 		return emit.Result{Class: delivery.ClassTransient, Status: 503}
 	}

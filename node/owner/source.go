@@ -14,8 +14,8 @@ import (
 	"penstock/node/logread"
 )
 
-// compactionsAhead is how many compactions are fetched from the state machine at a time.
-const compactionsAhead = 256
+// batchesAhead is how many batches are fetched from the state machine at a time.
+const batchesAhead = 256
 
 // source implements emit.Source. It takes the ranges from the state machine and the events from the log.
 type source struct {
@@ -25,24 +25,24 @@ type source struct {
 
 	mu struct {
 		sync.Mutex
-		// compactions caches the closed compactions after the sequence number from.
-		compactions []fsm.Compaction
-		from        uint64
+		// batches caches the closed batches after the sequence number from.
+		batches []fsm.Batch
+		from    uint64
 		// at is where the last read ended, so that reading ahead visits each event only once.
 		at logread.Cursor
 	}
 }
 
-// Next waits for and returns the next pending compaction that starts above after.
-func (s *source) Next(ctx context.Context, after uint64) (emit.Compaction, error) {
+// Next waits for and returns the next pending batch that starts above after.
+func (s *source) Next(ctx context.Context, after uint64) (emit.Batch, error) {
 	for {
-		next, err := s.awaitCompaction(ctx, after)
+		next, err := s.awaitBatch(ctx, after)
 		if err != nil {
-			return emit.Compaction{}, err
+			return emit.Batch{}, err
 		}
 		c, overtaken, err := s.materialize(ctx, next)
 		if err != nil {
-			return emit.Compaction{}, fmt.Errorf("compaction %d to %d: %w", next.First, next.Last, err)
+			return emit.Batch{}, fmt.Errorf("compaction %d to %d: %w", next.First, next.Last, err)
 		}
 		if overtaken {
 			continue
@@ -54,55 +54,55 @@ func (s *source) Next(ctx context.Context, after uint64) (emit.Compaction, error
 	}
 }
 
-// awaitCompaction waits for the next compaction. It subscribes to changes only if there is none yet.
-func (s *source) awaitCompaction(ctx context.Context, after uint64) (fsm.Compaction, error) {
-	if next, ok := s.nextCompaction(after); ok {
+// awaitBatch waits for the next batch. It subscribes to changes only if there is none yet.
+func (s *source) awaitBatch(ctx context.Context, after uint64) (fsm.Batch, error) {
+	if next, ok := s.nextBatch(after); ok {
 		return next, nil
 	}
 	for {
 		changed := s.machine.Changed()
-		if next, ok := s.nextCompaction(after); ok {
+		if next, ok := s.nextBatch(after); ok {
 			return next, nil
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fsm.Compaction{}, ctx.Err()
+			return fsm.Batch{}, ctx.Err()
 		}
 	}
 }
 
-func (s *source) nextCompaction(after uint64) (fsm.Compaction, bool) {
+func (s *source) nextBatch(after uint64) (fsm.Batch, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if after < s.mu.from {
 		// This is a reload for a retry. Leave the cache alone.
-		compactions := s.machine.Compactions(s.ref, after+1, 1)
-		if len(compactions) == 0 {
-			return fsm.Compaction{}, false
+		batches := s.machine.Batches(s.ref, after+1, 1)
+		if len(batches) == 0 {
+			return fsm.Batch{}, false
 		}
-		return compactions[0], true
+		return batches[0], true
 	}
-	for len(s.mu.compactions) > 0 && s.mu.compactions[0].First <= after {
-		s.mu.compactions = s.mu.compactions[1:]
+	for len(s.mu.batches) > 0 && s.mu.batches[0].First <= after {
+		s.mu.batches = s.mu.batches[1:]
 	}
-	if len(s.mu.compactions) == 0 {
-		s.mu.compactions = s.machine.Compactions(s.ref, after+1, compactionsAhead)
+	if len(s.mu.batches) == 0 {
+		s.mu.batches = s.machine.Batches(s.ref, after+1, batchesAhead)
 	}
 	s.mu.from = after
-	if len(s.mu.compactions) == 0 {
-		return fsm.Compaction{}, false
+	if len(s.mu.batches) == 0 {
+		return fsm.Batch{}, false
 	}
-	return s.mu.compactions[0], true
+	return s.mu.batches[0], true
 }
 
-// materialize reads a compaction's events. Its id derives from its first and last position, even if those
+// materialize reads a batch's events. Its id derives from its first and last position, even if those
 // deliveries are resolved (I6).
 //
 // overtaken means that an outcome was applied during the read, so the caller must try again. Otherwise a file
-// with part of the compaction could replace the complete file with the same id.
-func (s *source) materialize(ctx context.Context, next fsm.Compaction) (c emit.Compaction, overtaken bool, err error) {
-	c = emit.Compaction{First: next.First, Last: next.Last}
+// with part of the batch could replace the complete file with the same id.
+func (s *source) materialize(ctx context.Context, next fsm.Batch) (c emit.Batch, overtaken bool, err error) {
+	c = emit.Batch{First: next.First, Last: next.Last}
 	applied, _ := s.machine.Applied()
 	resolved, tooCostly := s.machine.Excluded(s.ref, next)
 	if uint64(len(resolved)) == next.Last-next.First+1 {
@@ -117,15 +117,15 @@ func (s *source) materialize(ctx context.Context, next fsm.Compaction) (c emit.C
 			c.Deliveries[i].Poison = true
 		}
 	}
-	c.ID = s.machine.CompactionID(s.ref, ends[0], ends[1])
+	c.ID = s.machine.BatchID(s.ref, ends[0], ends[1])
 	c.Prior = s.prior(next.First)
 	// The resolved set only grows, so comparing sizes is enough.
 	return c, len(s.machine.ResolvedOf(s.ref, next.First, next.Last)) != len(resolved), nil
 }
 
-// read fills c with the unresolved events, and returns the compaction's first and last position.
+// read fills c with the unresolved events, and returns the batch's first and last position.
 // It skips the resolved events between the two, because the log may no longer hold those that were filtered.
-func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resolved []uint64, c *emit.Compaction) (ends [2]event.Position, err error) {
+func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved []uint64, c *emit.Batch) (ends [2]event.Position, err error) {
 	wanted := newDecoder(min(int(next.Last-next.First+1)-len(resolved), 16_384))
 	reached := uint64(0)
 	hint := s.hint()
@@ -157,7 +157,7 @@ func (s *source) read(ctx context.Context, next fsm.Compaction, to uint64, resol
 	return ends, wanted.err
 }
 
-// hint returns where the last compaction read ended.
+// hint returns where the last batch read ended.
 func (s *source) hint() logread.Cursor {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -24,12 +24,12 @@ func delivered(first, last uint64) command.Outcome {
 	return command.Outcome{First: first, Last: last, Kind: delivery.Delivered, Attempts: 1, At: 1}
 }
 
-// walk takes every pending compaction from the source.
-func walk(t *testing.T, s *source, after uint64) (all []emit.Compaction) {
+// walk takes every pending batch from the source.
+func walk(t *testing.T, s *source, after uint64) (all []emit.Batch) {
 	t.Helper()
 	for {
 		ctx, cancel := context.WithCancel(context.Background())
-		if _, more := s.nextCompaction(after); !more {
+		if _, more := s.nextBatch(after); !more {
 			cancel() // it would wait
 		}
 		c, err := s.Next(ctx, after)
@@ -43,7 +43,7 @@ func walk(t *testing.T, s *source, after uint64) (all []emit.Compaction) {
 	}
 }
 
-func ids(all []emit.Compaction) (out []string) {
+func ids(all []emit.Batch) (out []string) {
 	for _, c := range all {
 		text := fmt.Sprintf("%d-%d:", c.First, c.Last)
 		for _, d := range c.Deliveries {
@@ -54,7 +54,7 @@ func ids(all []emit.Compaction) (out []string) {
 	return out
 }
 
-func TestCompactionsComeInLogOrderWithAcceptedEventsOnly(t *testing.T) {
+func TestBatchesComeInLogOrderWithAcceptedEventsOnly(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	b.Put(orders(cutting(2)))
 	e := owned(b)
@@ -68,12 +68,12 @@ func TestCompactionsComeInLogOrderWithAcceptedEventsOnly(t *testing.T) {
 	}, ids(all))
 	for _, c := range all {
 		first, last := c.Deliveries[0].Position, c.Deliveries[len(c.Deliveries)-1].Position
-		require.Equal(t, b.Machine.CompactionID(e.EmitterRef, first, last), c.ID)
+		require.Equal(t, b.Machine.BatchID(e.EmitterRef, first, last), c.ID)
 	}
 }
 
-// A compaction's id is of its members, whatever of them is resolved, whoever asks and however often (I6, P6).
-func TestACompactionKeepsItsIDAndLosesOnlyWhatIsResolved(t *testing.T) {
+// A batch's id is of its members, whatever of them is resolved, whoever asks and however often (I6, P6).
+func TestABatchKeepsItsIDAndLosesOnlyWhatIsResolved(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(4)))
 	e := owned(b)
@@ -92,7 +92,7 @@ func TestACompactionKeepsItsIDAndLosesOnlyWhatIsResolved(t *testing.T) {
 		require.Equal(t, before[i].First, after[i].First)
 		require.Equal(t, before[i].Last, after[i].Last)
 	}
-	seqs := func(c emit.Compaction) (out []uint64) {
+	seqs := func(c emit.Batch) (out []uint64) {
 		for _, d := range c.Deliveries {
 			out = append(out, d.Seq)
 		}
@@ -119,9 +119,9 @@ func (l hookLog) GetLog(index uint64, out *raft.Log) error {
 }
 
 // A node that restarts sends again what its log, not yet applied to its end, says was delivered. An outcome that is applied
-// while a compaction is read must not leave half of it: as a file it would replace the whole one (found by the fault harness,
+// while a batch is read must not leave half of it: as a file it would replace the whole one (found by the fault harness,
 // check files).
-func TestAnOutcomeAppliedWhileACompactionIsReadLeavesNoHalfOfIt(t *testing.T) {
+func TestAnOutcomeAppliedWhileABatchIsReadLeavesNoHalfOfIt(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(4)))
 	e := owned(b)
@@ -174,7 +174,7 @@ func TestResolvedDeliveriesOfARunAreThoseResolvedOneByOne(t *testing.T) {
 	check(e.EmitterIndex + 1) // there is none: all count as resolved
 }
 
-// A retry reads an older compaction again while the walk forward goes on where it was.
+// A retry reads an older batch again while the walk forward goes on where it was.
 func TestARetryLooksBackWithoutDisturbingTheWalkForward(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(stdout("out")))
@@ -226,13 +226,13 @@ func TestTheWalkForwardReadsEachEntryOnceOrTwice(t *testing.T) {
 	require.LessOrEqual(t, log.Reads()-before, 3*300)
 }
 
-func TestNextWaitsForACompactionToBeClosed(t *testing.T) {
+func TestNextWaitsForABatchToBeClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := testbed.New(t)
 		b.Put(orders(cutting(2)))
 		owned(b)
 		s := sourceOf(b, 1<<20)
-		got := make(chan emit.Compaction)
+		got := make(chan emit.Batch)
 		go func() {
 			c, err := s.Next(context.Background(), 0)
 			if err != nil {
@@ -258,7 +258,7 @@ func TestNextWaitsForACompactionToBeClosed(t *testing.T) {
 	})
 }
 
-func TestPoisonKeysAndPriorAttemptsComeWithTheCompaction(t *testing.T) {
+func TestPoisonKeysAndPriorAttemptsComeWithTheBatch(t *testing.T) {
 	b := testbed.New(t)
 	c := orders(stdout("out"))
 	c.Order = spec.OrderKey
@@ -291,7 +291,7 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheCompaction(t *testing.T) {
 }
 
 // If the log showed less than the state machine counted, an id made of what is there would be another one (I6).
-func TestAShortLogGivesAnErrorAndNoCompaction(t *testing.T) {
+func TestAShortLogGivesAnErrorAndNoBatch(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(3)))
 	owned(b)
@@ -304,7 +304,7 @@ func TestAShortLogGivesAnErrorAndNoCompaction(t *testing.T) {
 	require.ErrorContains(t, err, "ends at sequence number 2")
 }
 
-func TestALargeCompactionIsDecodedCompletelyAndInOrder(t *testing.T) {
+func TestALargeBatchIsDecodedCompletelyAndInOrder(t *testing.T) {
 	const events = splitFrom + 100
 	b := testbed.New(t)
 	b.Put(orders(cutting(events)))

@@ -9,10 +9,10 @@ import (
 	"penstock/fsm/command"
 )
 
-// tickInterval bounds how late a compaction may be closed past its linger.
+// tickInterval bounds how late a batch may be closed past its linger.
 const tickInterval = 50 * time.Millisecond
 
-// Ticker proposes a tick when an open compaction is past its linger time. It acts only on the leader.
+// Ticker proposes a tick when an open batch is past its linger time. It acts only on the leader.
 type Ticker struct {
 	Machine  *fsm.Machine
 	Cluster  Cluster

@@ -64,7 +64,7 @@ func channel(name string, keep time.Duration, events int) spec.Channel {
 		Name: name, Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Retention: spec.Retention{Keep: spec.Duration(keep)},
 		Emitters: []spec.Emitter{{
 			Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{},
-			Compaction: spec.Compaction{Events: events, Linger: spec.Duration(time.Minute)},
+			Batch: spec.Batch{Events: events, Linger: spec.Duration(time.Minute)},
 		}},
 	}
 }
@@ -105,7 +105,7 @@ func traffic(t *testing.T, b *testbed.Bed, n int) {
 }
 
 // TestStuckEventsAndDeadLettersAreCarriedAndShownOnce: the log behind them goes, and everything that reads them does not notice:
-// tail, the compactions, their ids, dead letters, explain's look-up by position, numbering; also when they are carried again.
+// tail, the batches, their ids, dead letters, explain's look-up by position, numbering; also when they are carried again.
 func TestStuckEventsAndDeadLettersAreCarriedAndShownOnce(t *testing.T) {
 	b, log := testbed.NewOnWAL(t)
 	b.Put(channel("busy", 1, 1))
@@ -120,7 +120,7 @@ func TestStuckEventsAndDeadLettersAreCarriedAndShownOnce(t *testing.T) {
 		command.Outcome{First: 4, Last: 6, Kind: delivery.Dead, Positions: at[3:6]}, command.Outcome{First: 7, Last: 9, Kind: delivery.Delivered}))
 	before := shown(t, b, stuck.Index)
 	require.Len(t, before, 40)
-	ids := compactions(t, b, e, at)
+	ids := batches(t, b, e, at)
 
 	k, c, _ := keeperOn(b)
 	for round := range 3 {
@@ -139,7 +139,7 @@ func TestStuckEventsAndDeadLettersAreCarriedAndShownOnce(t *testing.T) {
 
 		want := append(append([]string{}, before[:6]...), before[9:]...)
 		require.Equal(t, want, shown(t, b, stuck.Index))
-		require.Equal(t, ids, compactions(t, b, e, at))
+		require.Equal(t, ids, batches(t, b, e, at))
 		checkPages(t, b, stuck.Index, want)
 	}
 	for i, p := range at {
@@ -171,12 +171,12 @@ func TestStuckEventsAndDeadLettersAreCarriedAndShownOnce(t *testing.T) {
 	require.Equal(t, append(append([]string{}, before[3:6]...), before[39]), shown(t, b, stuck.Index))
 }
 
-// compactions are id and members of every pending compaction, read as the emitter does.
-func compactions(t *testing.T, b *testbed.Bed, e fsm.EmitterInfo, at []event.Position) (all []string) {
+// batches are id and members of every pending batch, read as the emitter does.
+func batches(t *testing.T, b *testbed.Bed, e fsm.EmitterInfo, at []event.Position) (all []string) {
 	t.Helper()
 	r := logread.New(b.Log, b.Machine, 1<<20)
 	applied, _ := b.Machine.Applied()
-	for _, run := range b.Machine.Compactions(e.EmitterRef, 0, 100) {
+	for _, run := range b.Machine.Batches(e.EmitterRef, 0, 100) {
 		text, last := "", event.Position{}
 		err := r.Numbered(context.Background(), e.ChannelIndex, run.First, applied, nil, func(n logread.Numbered) bool {
 			ev, err := n.Request.Event(n.I)
@@ -187,7 +187,7 @@ func compactions(t *testing.T, b *testbed.Bed, e fsm.EmitterInfo, at []event.Pos
 		})
 		require.NoError(t, err)
 		require.Equal(t, at[run.Last-1], last)
-		all = append(all, b.Machine.CompactionID(e.EmitterRef, at[run.First-1], last)+text)
+		all = append(all, b.Machine.BatchID(e.EmitterRef, at[run.First-1], last)+text)
 	}
 	return all
 }

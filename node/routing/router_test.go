@@ -62,7 +62,7 @@ func TestSixtyEmittersShareOneCommit(t *testing.T) {
 	require.Equal(t, sent.Index+1, b.Applied())
 	for i, e := range b.Machine.Emitters() {
 		seq := uint64(i + 1)
-		require.Equal(t, []fsm.Compaction{{First: seq, Last: seq}}, b.Machine.Compactions(e.EmitterRef, 0, 100))
+		require.Equal(t, []fsm.Batch{{First: seq, Last: seq}}, b.Machine.Batches(e.EmitterRef, 0, 100))
 	}
 }
 
@@ -88,7 +88,7 @@ func TestAnExpensiveFilterFallsBehindAloneAndDropsNothing(t *testing.T) {
 	require.EqualValues(t, 3, b.Emitter("c", "e1").Filtered)
 	require.False(t, runRound(t, r))
 	for _, name := range []string{"e0", "e2"} {
-		resolved, tooCostly := b.Machine.Excluded(b.Emitter("c", name).EmitterRef, fsm.Compaction{First: 1, Last: 3})
+		resolved, tooCostly := b.Machine.Excluded(b.Emitter("c", name).EmitterRef, fsm.Batch{First: 1, Last: 3})
 		require.Empty(t, resolved)
 		require.Equal(t, []uint64{1, 2, 3}, tooCostly)
 	}

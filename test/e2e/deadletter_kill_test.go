@@ -26,7 +26,7 @@ type moody struct {
 	mu     sync.Mutex
 	tries  map[string]int
 	taken  map[string]int
-	ids    map[string]map[string]bool // webhook and compaction id, by event id
+	ids    map[string]map[string]bool // webhook and batch id, by event id
 }
 
 func (m *moody) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -112,7 +112,7 @@ func (b *buried) other(not ...*proc) *proc {
 func (b *buried) sameIDs() {
 	for _, r := range b.receiver.Received("it") {
 		require.Equal(b.t, b.first[r.ID].WebhookID, r.WebhookID)
-		require.Equal(b.t, b.first[r.ID].CompactionID, r.CompactionID)
+		require.Equal(b.t, b.first[r.ID].BatchID, r.BatchID)
 	}
 }
 

@@ -163,7 +163,7 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	require.Empty(t, b.receiver.Received("it"))
 	got := b.receiver.Received("second")
 	require.Len(t, got, 1)
-	require.Equal(t, b.first[got[0].ID].CompactionID, got[0].CompactionID)
+	require.Equal(t, b.first[got[0].ID].BatchID, got[0].BatchID)
 	res = b.replay(client.ActRequest{IDs: b.ids[14:15], To: "nobody"})
 	require.Equal(t, "failed", res.Results[0].Status)
 	require.Contains(t, res.Results[0].Detail, `no such emitter "nobody"`)

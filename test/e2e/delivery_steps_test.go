@@ -91,7 +91,7 @@ func (s *stepped) killAt(point string, busy func()) {
 	dead.waitReady(60 * time.Second)
 }
 
-// look checks that no dead letter has another id or compaction id than before.
+// look checks that no dead letter has another id or batch id than before.
 func (s *stepped) look() []client.DeadLetter {
 	var list []client.DeadLetter
 	eventually(s.t, 30*time.Second, "dead letters are listed", func() (err error) {
@@ -105,7 +105,7 @@ func (s *stepped) look() []client.DeadLetter {
 		seen[at] = true
 		if old, ok := s.letters[at]; ok {
 			require.Equal(s.t, old.ID, l.ID)
-			require.Equal(s.t, old.CompactionID, l.CompactionID)
+			require.Equal(s.t, old.BatchID, l.BatchID)
 		}
 		s.letters[at] = l
 	}

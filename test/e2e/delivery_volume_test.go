@@ -48,21 +48,21 @@ func recordsOf(t *testing.T, p *proc) map[string]string {
 			continue
 		}
 		var r struct {
-			ID           string          `json:"id"`
-			CompactionID string          `json:"compactionId"`
-			Event        json.RawMessage `json:"event"`
-			Data         json.RawMessage `json:"data"`
+			ID      string          `json:"id"`
+			BatchID string          `json:"compactionId"`
+			Event   json.RawMessage `json:"event"`
+			Data    json.RawMessage `json:"data"`
 		}
 		require.NoError(t, json.Unmarshal([]byte(line), &r), line)
-		require.NotEmpty(t, r.CompactionID, line)
+		require.NotEmpty(t, r.BatchID, line)
 		require.NotEmpty(t, r.Event, line)
-		all[r.ID] = r.CompactionID + " " + string(r.Event) + " " + string(r.Data)
+		all[r.ID] = r.BatchID + " " + string(r.Event) + " " + string(r.Data)
 	}
 	return all
 }
 
 // TestAVolumeThatIsGoneIsRebuiltByteForByte: the owner's volume is deleted, then its whole disk. Within a minute all open
-// dead letters, of which some are a part of their compaction only, are listed and in a volume again, the event byte for byte, and
+// dead letters, of which some are a part of their batch only, are listed and in a volume again, the event byte for byte, and
 // replay delivers them under their ids.
 func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 	systems.Only(t)
@@ -78,7 +78,7 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 	for i := range 16 {
 		kind := "t"
 		if i%4 == 1 {
-			kind = "other" // poison: the rest of its compaction dies apart from it
+			kind = "other" // poison: the rest of its batch dies apart from it
 		}
 		events = append(events, fmt.Sprintf(`{"specversion":"1.0","id":"k%d","source":"/s","type":%q,"data":{"n": %d.10, "s":"\u00e9\ud83d\ude00 ","big":228930314431312345}}`, i, kind, i))
 	}
@@ -91,7 +91,7 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 	})
 	first := map[string]destination.Received{}
 	for _, r := range b.receiver.Received("it") {
-		first[r.CompactionID] = r
+		first[r.BatchID] = r
 	}
 	owner := b.owner(nil)
 	want := recordsOf(t, owner)
@@ -118,23 +118,23 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 	letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{})
 	require.NoError(t, err)
 	require.Len(t, letters, 16)
-	compactions := map[string]bool{}
+	batches := map[string]bool{}
 	b.receiver.Script("it")
 	for _, l := range letters {
-		require.Contains(t, want[l.ID], l.CompactionID+" ")
-		compactions[l.CompactionID] = true
+		require.Contains(t, want[l.ID], l.BatchID+" ")
+		batches[l.BatchID] = true
 		if l.State == "dead" {
 			b.ids = append(b.ids, l.ID)
 		}
 	}
-	require.Len(t, compactions, 4)
+	require.Len(t, batches, 4)
 	require.Equal(t, map[string]int{"delivered": 12}, b.replay(client.ActRequest{IDs: b.ids}).Counts)
 	replayed := b.receiver.Received("it")
 	require.Len(t, replayed, 4, "what went out together goes out together")
 	for _, r := range replayed {
-		require.True(t, compactions[r.CompactionID], "replayed under the id of the first attempt")
-		require.Equal(t, first[r.CompactionID].WebhookID, r.WebhookID)
-		require.Equal(t, first[r.CompactionID].Bytes, r.Bytes, "in the same form")
+		require.True(t, batches[r.BatchID], "replayed under the id of the first attempt")
+		require.Equal(t, first[r.BatchID].WebhookID, r.WebhookID)
+		require.Equal(t, first[r.BatchID].Bytes, r.Bytes, "in the same form")
 	}
 }
 

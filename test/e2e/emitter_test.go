@@ -87,7 +87,7 @@ func medianOf(v []float64) float64 {
 	return s[len(s)/2]
 }
 
-// TestLastEventBeforeSilenceIsDeliveredWithinItsLinger: an open compaction is closed by the clock when nothing follows.
+// TestLastEventBeforeSilenceIsDeliveredWithinItsLinger: an open batch is closed by the clock when nothing follows.
 func TestLastEventBeforeSilenceIsDeliveredWithinItsLinger(t *testing.T) {
 	g := startGroup(t, options{})
 	c := g.client()

@@ -51,9 +51,9 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	first := send("good", "one")
 	d := until("good", "delivered")
 	require.EqualValues(t, 1, d.Attempts)
-	require.NotEmpty(t, d.CompactionID)
+	require.NotEmpty(t, d.BatchID)
 	require.NotEmpty(t, d.Next)
-	require.Equal(t, d.CompactionID, hook.all()[0].header.Get("Penstock-Compaction-Id"))
+	require.Equal(t, d.BatchID, hook.all()[0].header.Get("Penstock-Compaction-Id"))
 
 	hook.answer(503)
 	send("waits", "two")

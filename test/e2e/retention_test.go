@@ -83,7 +83,7 @@ func dirSize(t *testing.T, dir string) (total int64) {
 // TestOldNeededEventsAreCarriedAndTheLogGoes is shows 7 of the log: with keep 0s, 1000 events of a stuck emitter and 10 dead
 // letters, and then 2 GiB through another channel, the log directory ends under 512 MiB (both scaled, as the segments are),
 // those events are there on every node, with the ids and positions they had, shown once; and when the destination is well
-// again each is delivered under the compaction id it always had.
+// again each is delivered under the batch id it always had.
 func TestOldNeededEventsAreCarriedAndTheLogGoes(t *testing.T) {
 	systems.Only(t)
 	total, most := scale(t, 2048, 256)*mib, int64(512*mib)
@@ -160,7 +160,7 @@ func TestOldNeededEventsAreCarriedAndTheLogGoes(t *testing.T) {
 		require.Equal(t, explained.Events[0].Position, now.Events[0].Position)
 		require.Equal(t, explained.Events[0].AcceptedAt, now.Events[0].AcceptedAt)
 		require.Equal(t, "pending", now.Events[0].Deliveries[0].State)
-		require.Equal(t, explained.Events[0].Deliveries[0].CompactionID, now.Events[0].Deliveries[0].CompactionID)
+		require.Equal(t, explained.Events[0].Deliveries[0].BatchID, now.Events[0].Deliveries[0].BatchID)
 	}
 	check()
 
@@ -185,15 +185,15 @@ func TestOldNeededEventsAreCarriedAndTheLogGoes(t *testing.T) {
 	require.NoError(t, err, "%+v", res)
 	require.Empty(t, dead())
 	delivered := map[string]int{}
-	compaction := map[string]string{}
+	batch := map[string]string{}
 	for _, hook := range []*receiver{stuck, gone} {
 		for _, r := range hook.all() {
 			event, id := r.header.Get("Ce-Id"), r.header.Get("Penstock-Compaction-Id")
 			require.NotEmpty(t, event)
-			if was, ok := compaction[event]; ok {
+			if was, ok := batch[event]; ok {
 				require.Equal(t, was, id, "%s under one compaction id on every attempt", event)
 			}
-			compaction[event] = id
+			batch[event] = id
 			if r.status == 200 {
 				delivered[event]++
 			}

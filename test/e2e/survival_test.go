@@ -271,7 +271,7 @@ func TestCleanStopLeavesItsMarker(t *testing.T) {
 	checkStored(t, g, "clean", acked)
 }
 
-// TestKilledOwnerNeverShortensAFile: large compactions under full load, SIGKILL of the owner. After its restart the state
+// TestKilledOwnerNeverShortensAFile: large batches under full load, SIGKILL of the owner. After its restart the state
 // machine applies again what was committed; an owner that sent from the state in between would write files anew with a part
 // of what they held, under the same id. Every acknowledged event is in the files, and a file that stood keeps its bytes.
 func TestKilledOwnerNeverShortensAFile(t *testing.T) {
@@ -281,7 +281,7 @@ func TestKilledOwnerNeverShortensAFile(t *testing.T) {
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "files", channelSpec("files", "", fileEmitter("files", "out", `"start":"earliest","compaction":{"events":1000,"linger":"200ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
-	// Small requests: a compaction of a thousand events lies over hundreds of entries.
+	// Small requests: a batch of a thousand events lies over hundreds of entries.
 	w := startWriters(t, "files", g.addresses(), 8, 5)
 	before := map[string]int64{}
 	for range scale(t, 10, 4) {

@@ -1,4 +1,4 @@
-// Package sinktest provides test compactions and the conformance tests that every sink must pass.
+// Package sinktest provides test batches and the conformance tests that every sink must pass.
 package sinktest
 
 import (
@@ -22,9 +22,9 @@ var Awkward = []string{
 	` 7 `,
 }
 
-// Compaction returns a compaction with one event per element of data.
-func Compaction(id string, data ...string) *sink.Compaction {
-	c := &sink.Compaction{ID: id, First: 1, Last: uint64(len(data))}
+// Batch returns a batch with one event per element of data.
+func Batch(id string, data ...string) *sink.Batch {
+	c := &sink.Batch{ID: id, First: 1, Last: uint64(len(data))}
 	for i, d := range data {
 		c.Deliveries = append(c.Deliveries, sink.Delivery{
 			Seq: uint64(i + 1), Position: event.Position{Index: 12, Ordinal: uint32(i)},
@@ -43,7 +43,7 @@ func Compaction(id string, data ...string) *sink.Compaction {
 func Run(t *testing.T, s sink.Sink, received func() []string) {
 	t.Helper()
 	t.Run("RepeatsSendTheSameBytes", func(t *testing.T) {
-		c := Compaction("0123456789abcdef0123456789abcdef", Awkward...)
+		c := Batch("0123456789abcdef0123456789abcdef", Awkward...)
 		before := len(received())
 		require.True(t, s.Deliver(t.Context(), c).OK)
 		first := received()[before:]
@@ -55,7 +55,7 @@ func Run(t *testing.T, s sink.Sink, received func() []string) {
 	t.Run("ConcurrentDeliveriesDoNotMix", func(t *testing.T) {
 		results := make(chan sink.Result)
 		for i := range 8 {
-			go func() { results <- s.Deliver(t.Context(), Compaction(fmt.Sprintf("%032x", i), Awkward...)) }()
+			go func() { results <- s.Deliver(t.Context(), Batch(fmt.Sprintf("%032x", i), Awkward...)) }()
 		}
 		for range 8 {
 			r := <-results

@@ -9,11 +9,11 @@ import (
 	"penstock/event"
 )
 
-// compactionState tracks a compaction, or its poison part, from the read until its final outcome is
+// batchState tracks a batch, or its poison part, from the read until its final outcome is
 // committed. The loop goroutine owns it.
-type compactionState struct {
+type batchState struct {
 	id          string
-	first, last uint64 // of the whole compaction
+	first, last uint64 // of the whole batch
 	seed        uint64
 
 	// deliveries is nil while the payload is dropped. Otherwise its size, bytes, counts in runner.loaded.
@@ -39,13 +39,13 @@ type compactionState struct {
 	paused                  time.Duration // of the emitter, since firstFailed
 	history                 []delivery.Attempt
 
-	partOf   *division           // nil for a whole compaction
+	partOf   *division           // nil for a whole batch
 	operator chan<- ReplayStatus // set while an operator waits for its attempt
 
 	done bool
 }
 
-func (cs *compactionState) tried(class delivery.Class) Tried {
+func (cs *batchState) tried(class delivery.Class) Tried {
 	return Tried{Attempts: cs.attempts, FirstFailed: cs.firstFailed, LastFailed: cs.lastFailed, Class: class, Paused: cs.paused}
 }
 

@@ -45,7 +45,7 @@ func (o outcomes) Propose(_ context.Context, all []emit.Outcome) error {
 	return nil
 }
 
-// cut is a compaction of four events, the second of which is poison, at an emitter of n1 whose destination is a test's.
+// cut is a batch of four events, the second of which is poison, at an emitter of n1 whose destination is a test's.
 type cut struct {
 	*testbed.Bed
 	e   fsm.EmitterInfo
@@ -57,7 +57,7 @@ type cut struct {
 func newCut(t *testing.T) *cut {
 	b := testbed.New(t)
 	c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, OnInvalid: "poison", Emitters: []spec.Emitter{{
-		Name: "e", Kind: "webhook", Start: "earliest", Webhook: &spec.Webhook{URL: "http://x.example/"}, Compaction: spec.Compaction{Events: 4},
+		Name: "e", Kind: "webhook", Start: "earliest", Webhook: &spec.Webhook{URL: "http://x.example/"}, Batch: spec.Batch{Events: 4},
 	}}}
 	b.Put(c)
 	x := &cut{Bed: b, e: b.Own(b.Emitter("c", "e"), "n1")}
@@ -71,20 +71,20 @@ func newCut(t *testing.T) *cut {
 		p := event.Position{Index: index, Ordinal: uint32(i)}
 		x.all = append(x.all, emit.Delivery{Seq: uint64(i + 1), Position: p, Event: events[i], Poison: i == 1})
 	}
-	x.id = b.Machine.CompactionID(x.e.EmitterRef, x.all[0].Position, x.all[3].Position)
+	x.id = b.Machine.BatchID(x.e.EmitterRef, x.all[0].Position, x.all[3].Position)
 	raw, err := hex.DecodeString(x.id)
 	require.NoError(t, err)
 	copy(x.raw[:], raw)
 	return x
 }
 
-// good returns the valid events of the compaction.
-func (x *cut) good() *emit.Compaction {
-	return &emit.Compaction{ID: x.id, First: 1, Last: 4, Deliveries: []emit.Delivery{x.all[0], x.all[2], x.all[3]}}
+// good returns the valid events of the batch.
+func (x *cut) good() *emit.Batch {
+	return &emit.Batch{ID: x.id, First: 1, Last: 4, Deliveries: []emit.Delivery{x.all[0], x.all[2], x.all[3]}}
 }
 
 func (x *cut) bury(kind delivery.Kind, first, last uint64) {
-	o := command.Outcome{First: first, Last: last, Kind: kind, Compaction: x.raw}
+	o := command.Outcome{First: first, Last: last, Kind: kind, Batch: x.raw}
 	for _, d := range x.all[first-1 : last] {
 		o.Positions = append(o.Positions, d.Position)
 	}
@@ -123,7 +123,7 @@ func (x *cut) replay(r *emit.Replayer, seq uint64, force bool) emit.ReplayStatus
 	return all[0]
 }
 
-// The delivered file is named after the compaction, so a forced replay of poison must not overwrite it.
+// The delivered file is named after the batch, so a forced replay of poison must not overwrite it.
 func TestAForcedReplayOfPoisonLeavesTheDeliveredFileAlone(t *testing.T) {
 	x, fsys := newCut(t), memfs.New()
 	sink, err := file.Open(fsys, "/out", "n1")
@@ -148,7 +148,7 @@ func TestAForcedReplayOfPoisonLeavesTheDeliveredFileAlone(t *testing.T) {
 	require.Contains(t, read(own+".ndjson"), `"k1"`)
 }
 
-// The dead letters of a compaction that holds poison, too, are replayed by schedule and by hand, without it.
+// The dead letters of a batch that holds poison, too, are replayed by schedule and by hand, without it.
 func TestDeadLettersBesidePoisonAreReplayed(t *testing.T) {
 	x, fsys := newCut(t), memfs.New()
 	sink, err := file.Open(fsys, "/out", "n1")
@@ -190,12 +190,12 @@ func TestR11TheListForAScanMarksClaimedAndNewLetters(t *testing.T) {
 	require.Equal(t, []bool{false, true}, []bool{page[0].Stamp > began, page[1].Stamp > began})
 }
 
-// A webhook sees the same id, form and body on a replay as on the first attempt, also once some of the compaction were given up.
+// A webhook sees the same id, form and body on a replay as on the first attempt, also once some of the batch were given up.
 func TestAReplayToAWebhookIsTheFirstAttemptAgain(t *testing.T) {
-	type request struct{ id, compaction, form string }
+	type request struct{ id, batch, form string }
 	var got []request
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		got = append(got, request{r.Header.Get(webhook.HeaderID), r.Header.Get(webhook.HeaderCompactionID), r.Header.Get("Content-Type")})
+		got = append(got, request{r.Header.Get(webhook.HeaderID), r.Header.Get(webhook.HeaderBatchID), r.Header.Get("Content-Type")})
 	}))
 	defer server.Close()
 	for name, discarded := range map[string][]uint64{"whole": nil, "one left": {1, 4}} {
@@ -217,7 +217,7 @@ func TestAReplayToAWebhookIsTheFirstAttemptAgain(t *testing.T) {
 		require.Equal(t, got[0], got[1], name)
 		require.Equal(t, x.id, got[1].id)
 		require.Equal(t, emit.ReplayDelivered, x.replay(r, 2, true).State, name)
-		require.Equal(t, fsm.KeptPoisonID(x.id, x.all[1].Position), got[2].compaction)
+		require.Equal(t, fsm.KeptPoisonID(x.id, x.all[1].Position), got[2].batch)
 		require.NotEqual(t, x.id, got[2].id)
 		require.NoError(t, sink.Close())
 	}
@@ -232,7 +232,7 @@ func TestPoisonThatWasSentIsReplayedAsItWasSent(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, delivery.LetterOpen, state)
 	require.True(t, sent.Shared)
-	require.Equal(t, x.id, sent.CompactionID)
+	require.Equal(t, x.id, sent.BatchID)
 	together, err := l.Siblings(t.Context(), sent)
 	require.NoError(t, err)
 	var seqs []uint64
@@ -248,13 +248,13 @@ func TestPoisonThatWasSentIsReplayedAsItWasSent(t *testing.T) {
 // nowhere is a destination that nothing is sent to.
 type nowhere struct{}
 
-func (nowhere) Deliver(context.Context, *emit.Compaction) emit.Result { panic("sent") }
-func (nowhere) Close() error                                          { return nil }
+func (nowhere) Deliver(context.Context, *emit.Batch) emit.Result { panic("sent") }
+func (nowhere) Close() error                                     { return nil }
 
 // slow is a destination that answers when it is told to.
 type slow struct{ asked, answer chan struct{} }
 
-func (s slow) Deliver(context.Context, *emit.Compaction) emit.Result {
+func (s slow) Deliver(context.Context, *emit.Batch) emit.Result {
 	close(s.asked)
 	<-s.answer
 	return emit.Result{OK: true}
@@ -296,7 +296,7 @@ func TestAReplayToAnotherEmitterEndsBeforeTheNextOwnerBegins(t *testing.T) {
 // hanging is a destination that never answers.
 type hanging struct{ asked chan struct{} }
 
-func (h hanging) Deliver(ctx context.Context, _ *emit.Compaction) emit.Result {
+func (h hanging) Deliver(ctx context.Context, _ *emit.Batch) emit.Result {
 	close(h.asked)
 	<-ctx.Done()
 	return emit.Result{Class: delivery.ClassTransient, Reason: "no answer"}
