@@ -272,7 +272,7 @@ bench-bucket: build bin/versitygw
 # SOAK selects tests: make soak SOAK=TestB35
 SOAK ?= .
 soak: deps jepsen-deps build bin/promtool
-	PENSTOCK_FULL=1 $(GO) test -count=1 -p 1 -timeout 2h -run '$(SOAK)' -v ./fsm/... ./wal ./bucket ./dlq ./emit
+	PENSTOCK_FULL=1 $(GO) test -count=1 -p 1 -timeout 2h -run '$(SOAK)' -v ./fsm/... ./wal/... ./dlq ./emit
 	PENSTOCK_FULL=1 $(WITH_BINARY) PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 -p 1 -parallel 1 -timeout 6h -run '$(SOAK)' -v $(E2E)
 	PENSTOCK_FULL=1 $(WITH_BINARY) GO=$(GO) test/connect.sh -run '$(SOAK)' -v
 

@@ -11,8 +11,6 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"penstock/bucket"
-	"penstock/bucket/s3"
 	"penstock/cluster"
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
@@ -22,6 +20,8 @@ import (
 	"penstock/fsm/command"
 	"penstock/node/audit"
 	"penstock/node/bucketlog"
+	"penstock/wal/bucket"
+	"penstock/wal/bucket/s3"
 )
 
 const (

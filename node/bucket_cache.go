@@ -8,9 +8,9 @@ import (
 
 	"github.com/google/uuid"
 
-	"penstock/bucket"
 	"penstock/cluster/datadir"
 	"penstock/node/bucketlog"
+	"penstock/wal/bucket"
 )
 
 const cacheMarkerName = "bucket-cache"

@@ -8,8 +8,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"penstock/bucket"
 	"penstock/node/bucketlog"
+	"penstock/wal/bucket"
 )
 
 // exportToBucket makes the restored log and state the start of a log under an unused prefix.

@@ -17,7 +17,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
-	"penstock/bucket"
+	"penstock/wal/bucket"
 )
 
 // described is a metric as the document has it.

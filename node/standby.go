@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"penstock/bucket"
 	"penstock/node/api"
+	"penstock/wal/bucket"
 )
 
 // errStoppedEarly ends a node that was told to stop before it held the log. Run reports no error then.

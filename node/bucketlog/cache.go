@@ -10,9 +10,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"penstock/bucket"
 	"penstock/cluster/replica"
 	"penstock/fsm"
+	"penstock/wal/bucket"
 )
 
 const checkpointEvery = 30 * time.Second

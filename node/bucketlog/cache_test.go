@@ -7,10 +7,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"penstock/bucket"
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/wal"
+	"penstock/wal/bucket"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -8,10 +8,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"penstock/bucket"
 	"penstock/cluster"
 	"penstock/cluster/hraft"
 	"penstock/cluster/snapshot"
+	"penstock/wal/bucket"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"penstock/bucket"
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
+	"penstock/wal/bucket"
 )
 
 // stalledAfter is how long a write may take before the holder refuses new entries.

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"penstock/bucket"
 	"penstock/internal/testbucket"
+	"penstock/wal/bucket"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -19,8 +19,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go"
 
-	"penstock/bucket"
 	"penstock/internal/awsconfig"
+	"penstock/wal/bucket"
 )
 
 // Config names the place of a log.
