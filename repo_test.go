@@ -90,21 +90,20 @@ var arrows = []struct {
 }{
 	{"event", nil},
 	{"internal", []string{"event", "internal"}},
-	{"delivery", nil},
 	{"wal", []string{"event", "internal"}},
-	{"fsm", []string{"event", "delivery", "internal"}},
+	{"fsm", []string{"event", "internal"}},
 	{"cluster", []string{"event", "internal"}},
-	{"emit", []string{"event", "delivery", "internal"}},
-	{"dlq", []string{"event", "delivery", "internal"}},
-	{"node", []string{"event", "delivery", "internal", "wal", "fsm", "cluster", "emit", "dlq"}},
-	{"cmd", []string{"event", "delivery", "internal", "wal", "fsm", "cluster", "emit", "dlq", "node", "deploy/helm"}},
+	{"emit", []string{"event", "internal"}},
+	{"dlq", []string{"event", "internal"}},
+	{"node", []string{"event", "internal", "wal", "fsm", "cluster", "emit", "dlq"}},
+	{"cmd", []string{"event", "internal", "wal", "fsm", "cluster", "emit", "dlq", "node", "deploy/helm"}},
 	{"deploy/helm", nil},
 	{"connect", nil},
 	// The reference for the state hashes of a log in a bucket.
 	{"jepsen/replay", []string{"fsm", "jepsen/oracle"}},
 	// Black boxes: the public API, and the read-only decoder of the log.
-	{"jepsen", []string{"event", "delivery", "internal", "wal", "fsm/command"}},
-	{"test", []string{"event", "delivery", "internal", "wal", "fsm/command"}},
+	{"jepsen", []string{"event", "internal", "wal", "fsm/command"}},
+	{"test", []string{"event", "internal", "wal", "fsm/command"}},
 	// Only the test of the examples is part of this module. It sends with the real emitter.
 	{"examples", []string{"event", "internal", "emit"}},
 	// A module of its own, so that what we are measured against stays out of the product's go.mod.
@@ -119,7 +118,7 @@ var testsMay = map[string][]string{"cluster": {"wal"}}
 // package in internal, so none of them may lead to the library.
 func TestTheStateMachineCannotReachCEL(t *testing.T) {
 	for _, s := range sources(t) {
-		if !under(s.dir, "fsm", "event", "delivery", "internal") || s.dir == "internal/filter" {
+		if !under(s.dir, "fsm", "event", "internal") || s.dir == "internal/filter" {
 			continue
 		}
 		for _, imported := range s.imports(t) {

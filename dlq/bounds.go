@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 	"penstock/internal/vfs"
 )
 

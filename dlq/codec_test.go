@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 )
 
 const fixture = "testdata/format/v1/records.jsonl"

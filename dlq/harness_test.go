@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 	"penstock/internal/vfs"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 )
 
 // State distinguishes dead letters from poison.

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"penstock/delivery"
 	"penstock/internal/chaos"
+	"penstock/internal/delivery"
 	"penstock/internal/vfs"
 )
 

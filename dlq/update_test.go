@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"

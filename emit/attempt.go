@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"penstock/delivery"
 	"penstock/internal/chaos"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

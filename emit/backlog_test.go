@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 
 	"github.com/stretchr/testify/require"
 )

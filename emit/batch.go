@@ -5,8 +5,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 )
 
 // batchState tracks a batch, or its poison part, from the read until its final outcome is

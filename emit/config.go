@@ -7,7 +7,7 @@ import (
 	"math"
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

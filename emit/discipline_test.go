@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 	"penstock/internal/destination"
 	"penstock/internal/spec"
 )

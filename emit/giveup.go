@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 )
 
 // unwrittenLetter is a batch that was given up and whose records are not on disk yet.

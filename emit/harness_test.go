@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/internal/ctxtime"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

@@ -3,7 +3,7 @@ package emit
 import (
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 
 	"github.com/prometheus/client_golang/prometheus"
 )

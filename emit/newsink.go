@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"penstock/delivery"
 	"penstock/emit/file"
 	"penstock/emit/stdout"
 	"penstock/emit/webhook"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
 )

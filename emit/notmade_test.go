@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

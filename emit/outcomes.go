@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"penstock/delivery"
 	"penstock/internal/chaos"
 	"penstock/internal/ctxtime"
+	"penstock/internal/delivery"
 )
 
 // report holds outcomes of one batch that must be committed in the same proposal.

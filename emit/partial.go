@@ -3,7 +3,7 @@ package emit
 import (
 	"slices"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 )
 
 // division is an attempt whose events had different results. The events with a final result form parts, which are

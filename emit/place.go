@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 )
 
 // MoveAfter is how long an owner with an expired lease must be silent before its emitters move.

@@ -6,7 +6,7 @@ import (
 	"sort"
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

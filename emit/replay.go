@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

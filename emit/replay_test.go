@@ -12,9 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/internal/ctxtime"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"penstock/delivery"
 	"penstock/internal/chaos"
 	"penstock/internal/ctxtime"
+	"penstock/internal/delivery"
 )
 
 // Replayer runs the scheduled and manual replays of one emitter on its owner. It is safe for concurrent use.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 )
 
 // Run delivers for one emitter until ctx ends or the emitter has a new epoch. It pauses while the lease is

@@ -19,7 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/vfs/memfs"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 )
 
 // Control lets operators look into a Run and retry a stuck batch: one that has failed and blocks a lane.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/failsafe-go/failsafe-go/circuitbreaker"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
 	"penstock/event"
+	"penstock/internal/delivery"
 )
 
 // Aliases for the types of package sink.

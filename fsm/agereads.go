@@ -1,6 +1,6 @@
 package fsm
 
-import "penstock/delivery"
+import "penstock/internal/delivery"
 
 // OldestPending returns the stamp at which the emitter's oldest pending event was accepted, or false if there is
 // none. It reads no log, so the stamp may be that of the point before the event: up to pointSpan too early.

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"testing"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

@@ -4,8 +4,8 @@ import (
 	"math/bits"
 	"reflect"
 
-	"penstock/delivery"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

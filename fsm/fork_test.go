@@ -5,9 +5,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 )
 
 func TestForkChangesOnlyTheBatchIDsOfLaterEvents(t *testing.T) {

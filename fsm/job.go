@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strconv"
 
-	"penstock/delivery"
 	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 )
 
 // Job is a replay job: a cursor over a fixed range of a channel's sequence numbers. Callers must not modify its

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 )
 
 // withJob returns a state with three dead letters and a job over them.

@@ -6,8 +6,8 @@ import (
 	"encoding/hex"
 	"math"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 )
 
 // DeadLetter is the replicated record of an open dead letter or poison delivery.

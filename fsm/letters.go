@@ -4,10 +4,10 @@ import (
 	"slices"
 	"sort"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 )
 
 // letterRange is a contiguous range of deliveries that one outcome turned into dead letters or poison.

@@ -1,6 +1,6 @@
 package fsm
 
-import "penstock/delivery"
+import "penstock/internal/delivery"
 
 // HistoryID returns the cluster's id since its last restore or recovery. Sequence numbers and epochs are unique only
 // under one such id, because a restored cluster uses those of the lost entries again.

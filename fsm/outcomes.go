@@ -1,9 +1,9 @@
 package fsm
 
 import (
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 
 	"penstock/internal/mutant"
 )

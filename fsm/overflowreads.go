@@ -1,6 +1,6 @@
 package fsm
 
-import "penstock/delivery"
+import "penstock/internal/delivery"
 
 // PendingBelow reports whether the emitter's oldest pending delivery holds the log below index.
 func (m *Machine) PendingBelow(ref delivery.EmitterRef, index uint64) bool {

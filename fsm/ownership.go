@@ -1,6 +1,6 @@
 package fsm
 
-import "penstock/delivery"
+import "penstock/internal/delivery"
 
 // The values of Ownership.Kind.
 const (

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"slices"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

@@ -4,10 +4,10 @@ import (
 	"encoding/hex"
 	"slices"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

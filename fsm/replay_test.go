@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

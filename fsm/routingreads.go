@@ -3,7 +3,7 @@ package fsm
 import (
 	"slices"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

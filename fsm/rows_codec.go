@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 )
 
 // This file encodes the rows that belong to a channel. tables.go documents the layouts.

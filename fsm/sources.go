@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

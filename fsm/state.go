@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 )
 
 // These limits affect the replicated state and must never change.

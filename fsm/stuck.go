@@ -4,8 +4,8 @@ import (
 	"encoding/hex"
 	"slices"
 
-	"penstock/delivery"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

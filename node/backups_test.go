@@ -18,12 +18,12 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/checkpoint"
 	"penstock/fsm/command"
 	"penstock/internal/certs"
+	"penstock/internal/delivery"
 	"penstock/node/backup"
 	"penstock/node/backup/archive"
 	"penstock/node/config"

@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/rescue"
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 	"penstock/node/logread"

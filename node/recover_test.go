@@ -15,10 +15,10 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/rescue"
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/vfs"
 	"penstock/node/config"
 	"penstock/wal"

@@ -24,8 +24,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
+	"penstock/internal/delivery"
 	"penstock/internal/vfs"
 )
 

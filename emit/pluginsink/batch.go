@@ -4,9 +4,9 @@ import (
 	"slices"
 	"sync"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
 	"penstock/event"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"

@@ -5,8 +5,8 @@ import (
 	"context"
 	"fmt"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"

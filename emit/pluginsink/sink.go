@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"time"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
+	"penstock/internal/delivery"
 	"penstock/internal/pluginhost"
 	"penstock/internal/spec"
 	"penstock/plugin"

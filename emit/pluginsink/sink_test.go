@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
 	"penstock/event"
+	"penstock/internal/delivery"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/spec"

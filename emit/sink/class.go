@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 )
 
 // Classifier turns the HTTP status of a failed attempt into a class.

@@ -3,7 +3,7 @@ package sink
 import (
 	"testing"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 
 	"github.com/stretchr/testify/require"
 )

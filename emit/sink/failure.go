@@ -3,7 +3,7 @@ package sink
 import (
 	"iter"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 )
 
 // Failure is the failure of one event in a batch. Its class is never ClassNone.

@@ -9,8 +9,8 @@ import (
 	"iter"
 	"time"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 )
 
 // Sink delivers batches to one destination.

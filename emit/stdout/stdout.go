@@ -8,8 +8,8 @@ import (
 	"context"
 	"io"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
+	"penstock/internal/delivery"
 )
 
 // Sink writes to one writer.

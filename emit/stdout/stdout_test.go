@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
 	"penstock/emit/sink/sinktest"
 	"penstock/event"
+	"penstock/internal/delivery"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/emit/sink/sinktest"
+	"penstock/internal/delivery"
 )
 
 func TestS03NoSpellingOfAPrivateAddressIsPublic(t *testing.T) {

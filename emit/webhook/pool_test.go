@@ -18,8 +18,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/emit/sink/sinktest"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

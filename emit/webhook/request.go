@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
 	"penstock/event"
+	"penstock/internal/delivery"
 )
 
 // Header names of a request, in the canonical form, to which net/http would otherwise convert them each time.

@@ -37,8 +37,8 @@ import (
 	"strings"
 	"time"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
 )

@@ -21,10 +21,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"penstock/delivery"
 	"penstock/emit/sink"
 	"penstock/emit/sink/sinktest"
 	"penstock/event"
+	"penstock/internal/delivery"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 )

@@ -1,9 +1,9 @@
 package command
 
 import (
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 )
 
 // Every command begins with two bytes:

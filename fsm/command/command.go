@@ -3,9 +3,9 @@ package command
 import (
 	"fmt"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 )
 
 // Command is one command. Append appends [kind][version][body].

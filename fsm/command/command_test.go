@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/event"
+	"penstock/internal/delivery"
 )
 
 var update = flag.Bool("update", false, "write fixtures that do not exist yet; never changes one that does")

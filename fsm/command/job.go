@@ -1,9 +1,9 @@
 package command
 
 import (
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 )
 
 // JobState is the state of a replay job. The numbers are stored in the log and never change.

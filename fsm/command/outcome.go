@@ -3,9 +3,9 @@ package command
 import (
 	"unicode/utf8"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 )
 
 // Outcome is a result for the deliveries First..Last of one emitter.

@@ -3,8 +3,8 @@ package command
 import (
 	"fmt"
 
-	"penstock/delivery"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 )
 
 // ReplayClaim reserves dead letters or poison for a replay, which blocks other replays and discards. Only the

@@ -1,8 +1,8 @@
 package command
 
 import (
-	"penstock/delivery"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 )
 
 // Verdicts reports which events the filters of Node's emitters select. Each item is applied independently.

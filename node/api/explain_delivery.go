@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"penstock/delivery"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/logread"
 )

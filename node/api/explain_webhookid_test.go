@@ -7,9 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 

@@ -13,7 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/emit/file"
@@ -21,6 +20,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/memfs"

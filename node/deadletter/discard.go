@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/node/audit"
 )
 

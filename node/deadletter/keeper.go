@@ -7,9 +7,9 @@ import (
 	"log/slog"
 	"time"
 
-	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/fsm"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/logread"
 )

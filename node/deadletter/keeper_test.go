@@ -13,11 +13,11 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"

@@ -7,12 +7,12 @@ import (
 	"log/slog"
 	"sync"
 
-	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/node/logread"
 )
 

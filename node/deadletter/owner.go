@@ -12,9 +12,9 @@ import (
 	"sync"
 	"time"
 
-	"penstock/delivery"
 	"penstock/emit"
 	"penstock/fsm"
+	"penstock/internal/delivery"
 )
 
 // RunReplays runs an emitter's scheduled and manual replays until ctx ends, and waits for them to finish. They

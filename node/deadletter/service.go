@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"penstock/cluster/peer"
-	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
+	"penstock/internal/delivery"
 	"penstock/node/audit"
 	"penstock/node/logread"
 )

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"sync"
 
-	"penstock/delivery"
 	"penstock/emit"
 	"penstock/fsm"
+	"penstock/internal/delivery"
 )
 
 // Find looks up the id of a dead letter or of a stuck batch. A stuck batch counts as open.

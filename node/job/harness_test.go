@@ -13,11 +13,11 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"penstock/delivery"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 	"penstock/node/logread"

@@ -10,10 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/emit"
 	"penstock/emit/sink"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 	"penstock/node/logread"

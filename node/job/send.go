@@ -8,11 +8,11 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"penstock/delivery"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/ctxtime"
+	"penstock/internal/delivery"
 )
 
 const (

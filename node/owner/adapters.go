@@ -5,11 +5,11 @@ import (
 	"encoding/hex"
 	"fmt"
 
-	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 )
 
 // DeadLetterVolume stores this node's dead-letter records.

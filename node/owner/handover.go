@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"penstock/delivery"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 )
 
 // A handover moves an emitter without repeating deliveries. The leader first names the next owner. The

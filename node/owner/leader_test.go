@@ -13,12 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster"
-	"penstock/delivery"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/node/internal/testbed"
 )
 

@@ -14,9 +14,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"penstock/delivery"
 	"penstock/emit"
 	"penstock/fsm"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/logread"
 )

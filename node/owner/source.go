@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"penstock/delivery"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
+	"penstock/internal/delivery"
 	"penstock/node/logread"
 )
 

@@ -11,10 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 	"penstock/node/logread"

@@ -7,8 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"penstock/delivery"
 	"penstock/fsm"
+	"penstock/internal/delivery"
 	"penstock/wal"
 )
 

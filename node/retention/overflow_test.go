@@ -8,10 +8,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/node/internal/testbed"
 	"penstock/wal"
 )

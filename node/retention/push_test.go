@@ -9,9 +9,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/node/internal/testbed"
 	"penstock/wal"
 )

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"penstock/delivery"
+	"penstock/internal/delivery"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/delivery"
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 
