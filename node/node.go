@@ -33,14 +33,14 @@ import (
 	"penstock/node/config"
 	"penstock/node/connector"
 	"penstock/node/deadletter"
+	"penstock/node/ingest/offsets"
+	"penstock/node/ingest/offsets/dynamo"
+	"penstock/node/ingest/source"
 	"penstock/node/job"
 	"penstock/node/logread"
-	"penstock/node/offsets"
-	"penstock/node/offsets/dynamo"
 	"penstock/node/owner"
 	"penstock/node/retention"
 	"penstock/node/routing"
-	"penstock/node/source"
 	"penstock/wal"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"penstock/node/config"
-	"penstock/node/offsets"
-	"penstock/node/offsets/dynamo"
+	"penstock/node/ingest/offsets"
+	"penstock/node/ingest/offsets/dynamo"
 )
 
 // OpenOffsetsTable returns the table that cfg names. It needs no running node.

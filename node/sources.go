@@ -7,7 +7,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/node/source"
+	"penstock/node/ingest/source"
 	"penstock/plugin"
 )
 

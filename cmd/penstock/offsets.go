@@ -14,7 +14,7 @@ import (
 	"penstock/internal/client"
 	"penstock/node"
 	"penstock/node/config"
-	"penstock/node/offsets"
+	"penstock/node/ingest/offsets"
 )
 
 func offsetsCommand(a *app) *cobra.Command {

@@ -14,7 +14,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/cores"
 	"penstock/internal/strictjson"
-	"penstock/node/intake"
+	"penstock/node/ingest/intake"
 )
 
 // backend gives the handlers access to the node. Each group of routes is a type of its own that embeds it.

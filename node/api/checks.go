@@ -4,7 +4,7 @@ import (
 	"errors"
 	"net/http"
 
-	"penstock/node/intake"
+	"penstock/node/ingest/intake"
 )
 
 // checkProblem converts an error of intake.Checker.

@@ -25,11 +25,11 @@ import (
 	"penstock/node/access"
 	"penstock/node/audit"
 	"penstock/node/deadletter"
+	"penstock/node/ingest/source"
 	"penstock/node/internal/testbed"
 	"penstock/node/job"
 	"penstock/node/logread"
 	"penstock/node/retention"
-	"penstock/node/source"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

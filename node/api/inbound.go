@@ -16,8 +16,8 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
-	"penstock/node/inbound"
-	"penstock/node/intake"
+	"penstock/node/ingest/inbound"
+	"penstock/node/ingest/intake"
 )
 
 // inboundAPI accepts the webhooks of other services. Their signature replaces the token, so the node must read a

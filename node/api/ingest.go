@@ -15,7 +15,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
-	"penstock/node/intake"
+	"penstock/node/ingest/intake"
 	"penstock/node/retention"
 )
 

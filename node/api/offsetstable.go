@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"penstock/node/offsets"
+	"penstock/node/ingest/offsets"
 )
 
 // OffsetsPublisher writes to the offsets table. See offsets.Publisher.

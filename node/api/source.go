@@ -8,8 +8,8 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
-	"penstock/node/intake"
-	"penstock/node/source"
+	"penstock/node/ingest/intake"
+	"penstock/node/ingest/source"
 )
 
 // Sources reports on the sources of a channel. See source.Service.

@@ -14,7 +14,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"penstock/event"
-	"penstock/node/offsets"
+	"penstock/node/ingest/offsets"
 )
 
 const (

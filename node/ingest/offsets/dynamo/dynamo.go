@@ -12,7 +12,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 
 	"penstock/internal/awsconfig"
-	"penstock/node/offsets"
+	"penstock/node/ingest/offsets"
 )
 
 // requestTimeout includes the SDK's retries. They are safe, because the fence refuses a repeated write.

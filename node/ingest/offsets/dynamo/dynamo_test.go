@@ -15,7 +15,7 @@ import (
 	"penstock/event"
 	"penstock/internal/testbucket"
 	"penstock/internal/testtable"
-	"penstock/node/offsets"
+	"penstock/node/ingest/offsets"
 )
 
 func TestMain(m *testing.M) {
