@@ -31,6 +31,6 @@
 //   - Config.MaxWaiting, Config.MemoryBytes and Config.Emitter.Concurrency bound the memory.
 //   - Without the lease, a Run neither starts attempts nor proposes. It resumes when the lease returns.
 //
-// The package stores nothing and knows nothing of Raft; node/owner implements its interfaces. DESIGN.md in
+// The package stores nothing and knows nothing of Raft; node/dispatch/owner implements its interfaces. DESIGN.md in
 // this directory explains the decisions.
 package emit

@@ -13,7 +13,7 @@ import (
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/internal/mutant"
-	"penstock/node/owner"
+	"penstock/node/dispatch/owner"
 	"penstock/wal"
 )
 

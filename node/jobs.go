@@ -6,7 +6,7 @@ import (
 
 	"penstock/emit"
 	"penstock/fsm"
-	"penstock/node/job"
+	"penstock/node/dispatch/job"
 )
 
 func (n *Node) openJobs() {

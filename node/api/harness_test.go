@@ -24,10 +24,10 @@ import (
 	"penstock/internal/vfs/memfs"
 	"penstock/node/access"
 	"penstock/node/audit"
-	"penstock/node/deadletter"
+	"penstock/node/dispatch/deadletter"
+	"penstock/node/dispatch/job"
 	"penstock/node/ingest/source"
 	"penstock/node/internal/testbed"
-	"penstock/node/job"
 	"penstock/node/logread"
 	"penstock/node/retention"
 )

@@ -12,8 +12,8 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
-	"penstock/node/deadletter"
-	"penstock/node/job"
+	"penstock/node/dispatch/deadletter"
+	"penstock/node/dispatch/job"
 )
 
 // previewAnswer is the answer to a dry run.

@@ -7,7 +7,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/node/deadletter"
+	"penstock/node/dispatch/deadletter"
 )
 
 func (a channelAPI) pause(r *http.Request) (any, *problem) {

@@ -11,7 +11,7 @@ import (
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
-	"penstock/node/deadletter"
+	"penstock/node/dispatch/deadletter"
 )
 
 const (

@@ -4,7 +4,7 @@
 // state machine fences that command by epoch and by the preceding batch, so safety depends on no timer here. After
 // any failure the plugin's process is replaced, and the new one resumes from the committed checkpoint.
 //
-// node/owner decides which sources run here. The plugin host limits the processes.
+// node/dispatch/owner decides which sources run here. The plugin host limits the processes.
 package source
 
 import (

@@ -8,7 +8,7 @@ import (
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/internal/cores"
-	"penstock/node/deadletter"
+	"penstock/node/dispatch/deadletter"
 	"penstock/node/logread"
 )
 
