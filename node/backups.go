@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"penstock/node/backup"
+	"penstock/node/storage/backup"
 )
 
 func (n *Node) openBackups() {

@@ -24,9 +24,9 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/certs"
 	"penstock/internal/delivery"
-	"penstock/node/backup"
-	"penstock/node/backup/archive"
 	"penstock/node/config"
+	"penstock/node/storage/backup"
+	"penstock/node/storage/backup/archive"
 	"penstock/wal"
 )
 
@@ -116,7 +116,7 @@ func restoreFrom(cfg config.Config, data string, opts backup.RestoreOptions) (Re
 // backupFixture has the channel "orders" with the emitter "out". The emitter is running, and three events wait for
 // a fourth, or for the end of their batch's linger time.
 func backupFixture(t *testing.T) string {
-	b, err := os.ReadFile("backup/testdata/v1.backup")
+	b, err := os.ReadFile("storage/backup/testdata/v1.backup")
 	require.NoError(t, err)
 	return string(b)
 }

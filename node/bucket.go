@@ -19,7 +19,7 @@ import (
 	"penstock/cluster/uid"
 	"penstock/fsm/command"
 	"penstock/node/audit"
-	"penstock/node/bucketlog"
+	"penstock/node/storage/bucketlog"
 	"penstock/wal/bucket"
 	"penstock/wal/bucket/s3"
 )

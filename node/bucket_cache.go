@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"penstock/cluster/datadir"
-	"penstock/node/bucketlog"
+	"penstock/node/storage/bucketlog"
 	"penstock/wal/bucket"
 )
 

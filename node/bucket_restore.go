@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"penstock/node/bucketlog"
+	"penstock/node/storage/bucketlog"
 	"penstock/wal/bucket"
 )
 

@@ -4,6 +4,6 @@
 // the metrics registry. If Run returns nil, the node has answered every accepted request, committed every
 // known outcome, and synced its log and checkpoint. Otherwise the next start counts as unclean.
 //
-// The logic is in the subpackages, such as node/api (HTTP), node/dispatch/owner (running emitters), node/logread
+// The logic is in the subpackages, such as node/api (HTTP), node/dispatch/owner (running emitters), node/storage/logread
 // (reading events) and node/config (settings).
 package node

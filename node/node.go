@@ -29,7 +29,6 @@ import (
 	"penstock/node/access/peerauth"
 	"penstock/node/api"
 	"penstock/node/audit"
-	"penstock/node/backup"
 	"penstock/node/config"
 	"penstock/node/connector"
 	"penstock/node/dispatch/deadletter"
@@ -39,8 +38,9 @@ import (
 	"penstock/node/ingest/offsets"
 	"penstock/node/ingest/offsets/dynamo"
 	"penstock/node/ingest/source"
-	"penstock/node/logread"
-	"penstock/node/retention"
+	"penstock/node/storage/backup"
+	"penstock/node/storage/logread"
+	"penstock/node/storage/retention"
 	"penstock/wal"
 )
 

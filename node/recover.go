@@ -18,8 +18,8 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/node/audit"
-	"penstock/node/backup"
 	"penstock/node/config"
+	"penstock/node/storage/backup"
 	"penstock/wal"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/rescue"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 	"penstock/wal"
 )
 

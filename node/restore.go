@@ -12,9 +12,9 @@ import (
 	"penstock/cluster/rescue"
 	"penstock/cluster/uid"
 	"penstock/internal/certs"
-	"penstock/node/backup"
-	"penstock/node/backup/archive"
 	"penstock/node/config"
+	"penstock/node/storage/backup"
+	"penstock/node/storage/backup/archive"
 )
 
 // RestoreReport describes a finished restore.

@@ -14,7 +14,7 @@ import (
 
 	"penstock/internal/client"
 	"penstock/node"
-	"penstock/node/backup/archive"
+	"penstock/node/storage/backup/archive"
 	"penstock/wal"
 )
 

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/node/backup"
-	"penstock/node/backup/archive"
+	"penstock/node/storage/backup"
+	"penstock/node/storage/backup/archive"
 )
 
 func backupCommand(a *app) *cobra.Command {

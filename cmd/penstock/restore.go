@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"penstock/node"
-	"penstock/node/backup"
 	"penstock/node/config"
+	"penstock/node/storage/backup"
 )
 
 // maxRestoreReason is the length of a reason that the audit trail keeps, in bytes.

@@ -32,8 +32,8 @@ import (
 	"penstock/node/connector"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
-	"penstock/node/logread"
-	"penstock/node/retention"
+	"penstock/node/storage/logread"
+	"penstock/node/storage/retention"
 	"penstock/wal"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"penstock/internal/cores"
-	"penstock/node/backup"
-	"penstock/node/backup/archive"
+	"penstock/node/storage/backup"
+	"penstock/node/storage/backup/archive"
 )
 
 // Backups takes backups. See backup.Source.

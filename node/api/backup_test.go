@@ -11,8 +11,8 @@ import (
 
 	"penstock/node/access"
 	"penstock/node/audit"
-	"penstock/node/backup"
-	"penstock/node/backup/archive"
+	"penstock/node/storage/backup"
+	"penstock/node/storage/backup/archive"
 )
 
 type fixedBackup struct{}

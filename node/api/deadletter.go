@@ -10,7 +10,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // deadLetterAPI lists, exports, replays and discards dead letters.

@@ -10,7 +10,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // explainAPI finds an event by its id and describes its deliveries.

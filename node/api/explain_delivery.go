@@ -15,7 +15,7 @@ import (
 	"penstock/internal/cores"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 type deliveryExplained struct {

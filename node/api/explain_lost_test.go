@@ -10,7 +10,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // A lost entry has an unknown number of events. Counting across it would show the state of another delivery.

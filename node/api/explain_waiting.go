@@ -9,7 +9,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // blockerExplained is the earlier event that blocks the order key of a pending delivery.

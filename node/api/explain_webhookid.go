@@ -8,7 +8,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // The two forms of the header webhook-id. A producer's id may look the same.

@@ -28,8 +28,8 @@ import (
 	"penstock/node/dispatch/job"
 	"penstock/node/ingest/source"
 	"penstock/node/internal/testbed"
-	"penstock/node/logread"
-	"penstock/node/retention"
+	"penstock/node/storage/logread"
+	"penstock/node/storage/retention"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -16,7 +16,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/cores"
 	"penstock/node/ingest/intake"
-	"penstock/node/retention"
+	"penstock/node/storage/retention"
 )
 
 // ingestAPI accepts events.

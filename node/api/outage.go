@@ -5,7 +5,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/internal/spec"
-	"penstock/node/retention"
+	"penstock/node/storage/retention"
 )
 
 // outageAnswer tells how long an outage of a destination this node's limits cover.

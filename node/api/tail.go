@@ -12,7 +12,7 @@ import (
 	"penstock/event"
 	"penstock/internal/cores"
 	"penstock/node/access"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // tailAPI serves pages of events to consumers.

@@ -18,7 +18,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/cores"
 	"penstock/node/internal/testbed"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 type tailed struct {

@@ -5,7 +5,7 @@ import (
 
 	"penstock/emit"
 	"penstock/fsm"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // BatchOf returns the dead letters that a replay must send together with d, including d, in ascending order. The

@@ -25,7 +25,7 @@ import (
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/memfs"
 	"penstock/node/internal/testbed"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // outcomes proposes the results of a replay, like the owner.

@@ -11,7 +11,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // upkeepEvery is the interval between rounds of Upkeep.

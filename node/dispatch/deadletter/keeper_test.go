@@ -22,7 +22,7 @@ import (
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 	"penstock/node/internal/testbed"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // A batch of several events of which some became dead letters: a new owner, which has neither the volume nor the memory of the

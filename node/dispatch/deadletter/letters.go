@@ -13,7 +13,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // replaySource gives an emit.Replayer one emitter's dead letters, from the state machine and the log.

@@ -17,7 +17,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/node/audit"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // Cluster is the part of cluster.Cluster that this package uses.

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // entryMethod asks a member for one applied log entry. The peer frame has the CRC, and a new format needs a new

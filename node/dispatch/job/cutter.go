@@ -3,7 +3,7 @@ package job
 import (
 	"penstock/emit"
 	"penstock/fsm"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // maxSkipped is the number of skipped events that ends a step, so that a sparse job still moves its cursor.

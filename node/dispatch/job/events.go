@@ -10,7 +10,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/filter"
 	"penstock/internal/spec"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // readEvents passes every remaining event of the job's range to c, as selected, skipped or gone.

@@ -20,7 +20,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -16,7 +16,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 func TestR11JobKeepsTheOrderOfAKey(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/node/dispatch/deadletter"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 const letterPage = 1000

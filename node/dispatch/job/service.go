@@ -11,7 +11,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/ctxtime"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 
 	"penstock/emit"
 	"penstock/event"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 const (

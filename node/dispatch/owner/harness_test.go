@@ -11,7 +11,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

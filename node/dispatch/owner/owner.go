@@ -18,7 +18,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // restartPause is the wait before an emitter that could not run is tried again.

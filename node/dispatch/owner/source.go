@@ -11,7 +11,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/delivery"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // batchesAhead is how many batches are fetched from the state machine at a time.

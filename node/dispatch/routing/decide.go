@@ -10,7 +10,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/filter"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 const (

@@ -21,7 +21,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 const (

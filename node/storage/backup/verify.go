@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"penstock/fsm"
-	"penstock/node/backup/archive"
+	"penstock/node/storage/backup/archive"
 )
 
 // Summary describes a backup whose checksums are correct.

@@ -14,7 +14,7 @@ import (
 	"penstock/cluster"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/crashtest"
-	"penstock/node/backup/archive"
+	"penstock/node/storage/backup/archive"
 )
 
 func storeAt(to Destination, created time.Time, data []byte) error {

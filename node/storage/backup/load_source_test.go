@@ -7,8 +7,8 @@ import (
 
 	"penstock/fsm/command"
 	"penstock/internal/spec"
-	"penstock/node/backup/archive"
 	"penstock/node/internal/testbed"
+	"penstock/node/storage/backup/archive"
 )
 
 func TestRestorePausesSourcesAndCleansNothingUp(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/snapshot"
 	"penstock/fsm"
-	"penstock/node/backup/archive"
+	"penstock/node/storage/backup/archive"
 	"penstock/wal"
 )
 

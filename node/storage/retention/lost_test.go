@@ -13,7 +13,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 // What is carried keeps its number and position. Behind an entry that is lost nobody can count, so nothing there is carried, and the log stays.

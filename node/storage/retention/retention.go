@@ -27,7 +27,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 	"penstock/wal"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/node/backup/archive"
+	"penstock/node/storage/backup/archive"
 )
 
 func fixture(t *testing.T) []byte {

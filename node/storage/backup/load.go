@@ -9,7 +9,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/node/backup/archive"
+	"penstock/node/storage/backup/archive"
 )
 
 // Load writes this much log with one fsync.

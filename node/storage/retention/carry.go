@@ -11,7 +11,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/node/logread"
+	"penstock/node/storage/logread"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"penstock/internal/vfs"
-	"penstock/node/backup/archive"
+	"penstock/node/storage/backup/archive"
 )
 
 const (
