@@ -11,13 +11,13 @@ import (
 // If test/systems.sh missed a call of systems.Only, neither "make test" nor "make test-systems" would run that test.
 func TestSystemsTestsCanBeFound(t *testing.T) {
 	for _, s := range sources(t) {
-		if s.dir == "." || s.dir == "internal/systems" || under(s.dir, "connect") { // test/connect.sh runs all its tests
+		if s.dir == "." || s.dir == "internal/testkit/systems" || under(s.dir, "connect") { // test/connect.sh runs all its tests
 			continue
 		}
 		require.False(t, strings.Contains(string(s.text), `"PENSTOCK_SYSTEMS"`),
 			"%s: call systems.Only instead of reading the variable", s.path)
 		for _, i := range s.file.Imports {
-			if i.Path.Value == `"penstock/internal/systems"` {
+			if i.Path.Value == `"penstock/internal/testkit/systems"` {
 				require.True(t, s.test && i.Name == nil, "%s: import systems only in tests, under its own name", s.path)
 			}
 		}

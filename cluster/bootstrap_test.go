@@ -19,7 +19,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 func (n *testNode) requireFatal(within time.Duration, code int) {

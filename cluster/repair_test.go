@@ -17,7 +17,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 	"penstock/wal"
 )
 

@@ -19,7 +19,7 @@ import (
 	"penstock/cluster/peer"
 	"penstock/cluster/replica"
 	"penstock/internal/certs"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs"
 )
 

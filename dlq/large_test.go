@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestAVolumeOfFiveGigabytesOpensInBoundedTimeAndMemory: every record is read at the start, one at a time; what stays in memory is an

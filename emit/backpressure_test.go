@@ -13,7 +13,7 @@ import (
 
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 func tooMany(retryAfter time.Duration) Result {

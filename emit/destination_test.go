@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/delivery"
-	"penstock/internal/destination"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/destination"
 )
 
 // behaviour is one row of the table: what the destination does, and what must come of it.

@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/delivery"
-	"penstock/internal/destination"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/destination"
 )
 
 // What violates the discipline of messaging (contract L17), each by its name. The other three are where they can be held: dedup

@@ -14,7 +14,7 @@ import (
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // F12: with events all the time, an id is recognised until the very end of its window, under the rules of before the bound and under it.

@@ -10,8 +10,8 @@ import (
 
 	"penstock/cluster"
 	"penstock/cluster/datadir"
-	"penstock/internal/systems"
-	"penstock/internal/testbucket"
+	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testbucket"
 	"penstock/node/config"
 )
 

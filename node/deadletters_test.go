@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/destination"
+	"penstock/internal/testkit/destination"
 )
 
 func (r *running) do(method, path, body string) (int, map[string]any) {

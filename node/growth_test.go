@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // F03: events that come one at a time take a block of the log each. Counted by their payload they let it grow to 64 times what

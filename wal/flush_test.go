@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 )

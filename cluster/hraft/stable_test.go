@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"penstock/cluster/datadir"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 	"penstock/internal/watchdog/watchdogtest"
 )
 

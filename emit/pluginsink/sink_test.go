@@ -19,8 +19,8 @@ import (
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
-	"penstock/internal/systems"
-	"penstock/internal/testplugin"
+	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testplugin"
 	"penstock/plugin"
 )
 

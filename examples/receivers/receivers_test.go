@@ -26,7 +26,7 @@ import (
 	"penstock/emit/webhook"
 	"penstock/event"
 	"penstock/internal/spec"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestS10ABurstDoesNotSlowTheCheckpointsAfterIt is S10: a burst inflates the file, what it held goes, and then the file holds

@@ -16,7 +16,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // grower applies requests of events with producer ids that were never seen, whose dedup keys are spread as the keyed hash spreads

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	bolt "go.etcd.io/bbolt"
 
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // made is a file with what bbolt can do: branches, pages that overflow, inline and nested buckets, freed pages.

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"penstock/internal/testplugin"
+	"penstock/internal/testkit/testplugin"
 )
 
 func TestMain(m *testing.M) {

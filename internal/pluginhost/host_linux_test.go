@@ -18,8 +18,8 @@ import (
 	"go.uber.org/goleak"
 
 	"penstock/internal/spec"
-	"penstock/internal/systems"
-	"penstock/internal/testplugin"
+	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testplugin"
 	"penstock/plugin"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // volume makes a volume for real, or skips: that takes root, a loop device and the tools.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/testissuer"
+	"penstock/internal/testkit/testissuer"
 	"penstock/node/access/oidc"
 )
 

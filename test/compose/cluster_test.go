@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 const channel = `channels:

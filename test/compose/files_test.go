@@ -14,7 +14,7 @@ import (
 	"github.com/goccy/go-yaml"
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // composeFile is as much of docker-compose.yml as is looked at.

@@ -1,4 +1,4 @@
-// Command destination is the webhook receiver of package internal/destination as a process of its own: it listens, prints its
+// Command destination is the webhook receiver of package internal/testkit/destination as a process of its own: it listens, prints its
 // address, and follows the scripts that PUT /control/NAME gives it. It promises nothing but that, and keeps nothing on disk.
 package main
 
@@ -10,7 +10,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"penstock/internal/destination"
+	"penstock/internal/testkit/destination"
 )
 
 func main() {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // The emitter "archive" is paused from the start, so only the restored cluster can have written its files.

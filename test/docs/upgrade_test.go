@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // load sends events one by one, three at a time, until there is a file named stop. Those that were acknowledged are in the files acked.*.

@@ -23,7 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // abuse is a cluster with tokens, an honest producer, and one who is not.

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // gateway is a destination that answers by path and event id. The ids are numbers.

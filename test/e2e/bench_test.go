@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/load"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // bench runs a bench verb for about a second and reads its JSON.

@@ -20,8 +20,8 @@ import (
 
 	"penstock/internal/client"
 	"penstock/internal/load"
-	"penstock/internal/systems"
-	"penstock/internal/testbucket"
+	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testbucket"
 )
 
 // These tests produce the numbers in docs/bucket.md (make bench-bucket). Only their full forms judge times.

@@ -16,10 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/destination"
 	"penstock/internal/load"
-	"penstock/internal/systems"
-	"penstock/internal/testbucket"
+	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testbucket"
 )
 
 func startVersity(t *testing.T) *testbucket.Server {

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestB43AmbiguousOutcomesAreRepeatedOnce: forced leader changes by transfer, pause and kill; every non-2xx is repeated

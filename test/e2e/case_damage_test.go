@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestB30ATornOrCutEndOfTheLogIsPassed is B30: the last record of a node's log is half written (zeros from some byte on), cut off with the file, or has a

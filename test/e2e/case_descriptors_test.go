@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestR06IdleConnectionsLeaveDescriptorsForTheRest: connections without a request take every descriptor that a process may have, while events need new

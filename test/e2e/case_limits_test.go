@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestB08HugeBodiesAreRefusedEarly: over the limit is 413 at once, just under it is stored whole, memory stays bounded, no

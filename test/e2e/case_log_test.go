@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestB29S18KilledWhileLogGoesANodeAlwaysStarts is B29 and S18: a node is killed at random times while segments are removed and

@@ -16,7 +16,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestB01LongLinesAreTakenWholeOrRefusedWhole: no line limit of a scanner anywhere between the body, the log, the answer

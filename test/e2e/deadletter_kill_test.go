@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // moody is a destination that refuses a quarter of the events for good until it is mended, fails another quarter twice, and

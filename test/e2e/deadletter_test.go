@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/destination"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/systems"
 )
 
 // buried is a cluster with n dead letters of one webhook emitter, and what sent them there.

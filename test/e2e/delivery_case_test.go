@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/destination"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/systems"
 )
 
 // ordered is a destination that fails every 50th request once, and notes in which order the events first arrived.

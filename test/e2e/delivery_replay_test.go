@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/destination"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/systems"
 )
 
 // replay asks any node, until one takes the request.

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/destination"
+	"penstock/internal/testkit/destination"
 )
 
 // TestAChannelChangedUnderLoadLosesAndRepeatsNothing: every field that may change is changed, again and again, while writers write

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // stepped is a cluster whose processes end themselves with SIGKILL at a step that the test names: the process that crosses it

@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/destination"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/systems"
 )
 
 // metric is the sum of a metric's samples on a node.

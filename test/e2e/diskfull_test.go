@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // onSmallDisk gives a node a file system of its own, of so many MiB. The test is skipped where that cannot be.

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // scale is the full form of a claim divided by what the short form takes: 1 with PENSTOCK_FULL=1.

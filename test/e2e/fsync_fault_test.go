@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestFailedFsyncEndsTheNodeAndTheOthersGoOn (I11): one fsync of the leader's, then of a follower's, fails. The process ends with exit code 10, acks

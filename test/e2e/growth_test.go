@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // memoryOf reads what the kernel says of a process: resident now, the part of it that is no file, and the most it ever was.

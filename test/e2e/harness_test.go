@@ -24,7 +24,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/testplugin"
+	"penstock/internal/testkit/testplugin"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 )

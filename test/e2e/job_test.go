@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // batchRecorder is a destination that remembers the batch id of every event id.

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestANewNodeJoinsBehindAGibibyte is shows 6 of the log: a fourth node joins with an empty disk while 1 GiB is pending (scaled

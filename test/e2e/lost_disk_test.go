@@ -14,8 +14,8 @@ import (
 
 	"penstock/internal/certs"
 	"penstock/internal/client"
-	"penstock/internal/destination"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/systems"
 )
 
 // healingOptions describe a cluster that requires TLS between its nodes.

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestAllNodesRestartUnderNewAddresses: everything moves at once, two of the nodes into each other's places. They find each other by the

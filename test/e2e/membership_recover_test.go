@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // recovered is as much of the report of penstock cluster recover as is looked at.

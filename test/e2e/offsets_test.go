@@ -18,9 +18,9 @@ import (
 
 	"penstock/event"
 	"penstock/internal/client"
-	"penstock/internal/systems"
-	"penstock/internal/testbucket"
-	"penstock/internal/testtable"
+	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testbucket"
+	"penstock/internal/testkit/testtable"
 )
 
 // offsetsTable watches partition "p" of source "in" in one channel, without the node's code for the table.

@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
-	"penstock/internal/testissuer"
+	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testissuer"
 )
 
 const (

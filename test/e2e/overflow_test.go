@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // noisyBatch returns n events with ids from first on, and size bytes of data. Only an eighth of it compresses, which

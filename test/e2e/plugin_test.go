@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // startWithTestPlugin starts one node that has package testplugin as the plugin "test".

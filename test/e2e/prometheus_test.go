@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
-	"penstock/internal/testbucket"
+	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testbucket"
 )
 
 // prometheus is Debian's: on the path, in PROMETHEUS, or in bin (make bin/prometheus).

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/time/rate"
 
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 const tenants = 20 // each has one order key

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs"
 	"penstock/wal"
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 const quickRetries = `"retry":{"ttl":"24h","backoff":{"min":"100ms","max":"500ms"}}`

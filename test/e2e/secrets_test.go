@@ -13,7 +13,7 @@ import (
 
 	"penstock/internal/client"
 	"penstock/internal/spec"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // failsWith sends one event through a new webhook and waits until an attempt has failed for the given reason.

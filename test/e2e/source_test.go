@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // counting is a cluster whose channel "numbers" has the source counter.

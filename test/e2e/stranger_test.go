@@ -21,7 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // stranger reaches the ports between the nodes, knows the cluster's id and name and every format, and has no key. It speaks the version of before there

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // TestLeaderKilledFiveTimes: SIGKILL of the leader under load, five times. Acked is stored, nothing is shown twice, all

@@ -17,7 +17,7 @@ import (
 
 	"penstock/internal/certs"
 	"penstock/internal/client"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 // newPKI creates a CA with certificates for three nodes and one client, as a user would.

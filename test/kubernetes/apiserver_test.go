@@ -12,7 +12,7 @@ import (
 
 	"penstock/internal/drill"
 	driver "penstock/internal/drill/kubernetes"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	driver "penstock/internal/drill/kubernetes"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/drill"
-	"penstock/internal/systems"
+	"penstock/internal/testkit/systems"
 )
 
 func runDrill(t *testing.T, p drill.Platform) drill.Report {

@@ -19,7 +19,7 @@ import (
 	"github.com/oauth2-proxy/mockoidc"
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/testissuer"
+	"penstock/internal/testkit/testissuer"
 )
 
 // fetched returns a verifier that has the issuer's keys and does not refresh them.

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"penstock/internal/testbucket"
+	"penstock/internal/testkit/testbucket"
 	"penstock/wal/bucket"
 )
 

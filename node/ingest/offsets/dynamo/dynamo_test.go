@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"penstock/event"
-	"penstock/internal/testbucket"
-	"penstock/internal/testtable"
+	"penstock/internal/testkit/testbucket"
+	"penstock/internal/testkit/testtable"
 	"penstock/node/ingest/offsets"
 )
 
