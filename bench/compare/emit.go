@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"penstock/internal/client"
-	"penstock/internal/load"
+	"penstock/internal/tool/load"
 )
 
 // emitRounds is the number of alternating runs behind each delivery ratio.

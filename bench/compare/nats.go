@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"penstock/internal/load"
+	"penstock/internal/tool/load"
 )
 
 const (

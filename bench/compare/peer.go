@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"penstock/internal/load"
+	"penstock/internal/tool/load"
 )
 
 // systems returns the systems selected by -only.

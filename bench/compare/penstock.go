@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"penstock/internal/client"
-	"penstock/internal/load"
+	"penstock/internal/tool/load"
 )
 
 // penstock is the system under test, as a user runs it: defaults, dedup on.

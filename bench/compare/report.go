@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"penstock/internal/load"
+	"penstock/internal/tool/load"
 )
 
 // of returns the median of one number of a row, or 0 if the row was not measured.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"penstock/internal/load"
+	"penstock/internal/tool/load"
 )
 
 const (

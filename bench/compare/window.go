@@ -7,7 +7,7 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
-	"penstock/internal/load"
+	"penstock/internal/tool/load"
 )
 
 // window calls publish for the duration d, and keeps at most r.inFlight calls unacknowledged. Each call sends

@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"penstock/internal/client"
-	"penstock/internal/load"
 	"penstock/internal/spec"
+	"penstock/internal/tool/load"
 )
 
 func (a *app) benchCommand() *cobra.Command {

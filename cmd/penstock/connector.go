@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"penstock/internal/client"
-	"penstock/internal/conformance"
+	"penstock/internal/tool/conformance"
 )
 
 func connectorCommand(a *app) *cobra.Command {

@@ -12,8 +12,8 @@ import (
 
 	"penstock/deploy/helm"
 	"penstock/internal/client"
-	"penstock/internal/drill"
-	"penstock/internal/drill/kubernetes"
+	"penstock/internal/tool/drill"
+	"penstock/internal/tool/drill/kubernetes"
 )
 
 var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)

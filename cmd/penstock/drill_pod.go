@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/drill/volume"
+	"penstock/internal/tool/drill/volume"
 	"penstock/internal/vfs"
 )
 

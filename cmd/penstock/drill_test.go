@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/drill"
+	"penstock/internal/tool/drill"
 )
 
 func TestDrillEndsWithTheLedgerAndTheVerdict(t *testing.T) {

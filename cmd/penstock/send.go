@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client/feed"
 	"penstock/internal/spec"
+	"penstock/internal/tool/feed"
 )
 
 func (a *app) sendCommand() *cobra.Command {

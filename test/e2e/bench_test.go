@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/load"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/tool/load"
 )
 
 // bench runs a bench verb for about a second and reads its JSON.

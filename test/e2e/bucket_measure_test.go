@@ -19,9 +19,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/load"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
+	"penstock/internal/tool/load"
 )
 
 // These tests produce the numbers in docs/bucket.md (make bench-bucket). Only their full forms judge times.

@@ -16,10 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
-	"penstock/internal/load"
 	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
+	"penstock/internal/tool/load"
 )
 
 func startVersity(t *testing.T) *testbucket.Server {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/drill"
-	driver "penstock/internal/drill/kubernetes"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/tool/drill"
+	driver "penstock/internal/tool/drill/kubernetes"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	driver "penstock/internal/drill/kubernetes"
 	"penstock/internal/testkit/systems"
+	driver "penstock/internal/tool/drill/kubernetes"
 )
 
 const (

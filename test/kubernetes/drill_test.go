@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/drill"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/tool/drill"
 )
 
 func runDrill(t *testing.T, p drill.Platform) drill.Report {

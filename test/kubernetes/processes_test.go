@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"penstock/internal/drill"
+	"penstock/internal/tool/drill"
 )
 
 // processes is a drill.Platform that runs the rendered chart as plain processes. Arguments, variables, mounts and

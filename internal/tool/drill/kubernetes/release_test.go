@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/drill"
+	"penstock/internal/tool/drill"
 )
 
 // scripted opens a release whose helm and kubectl are a shell script. calls returns their command lines after Open.

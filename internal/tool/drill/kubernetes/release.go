@@ -18,7 +18,7 @@ import (
 	"strings"
 	"time"
 
-	"penstock/internal/drill"
+	"penstock/internal/tool/drill"
 )
 
 // Config describes the release to install.
