@@ -12,7 +12,7 @@ import (
 	"penstock/cluster/gossip"
 	"penstock/cluster/peer"
 	"penstock/cluster/uid"
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 )
 
 // gossiper runs gossip once the node has a cluster. Gossip only gives hints: addresses to say hello to, and
@@ -80,7 +80,7 @@ func (s *gossiper) start() (*gossip.Gossip, error) {
 			return s.net.endpoint.Dial(ctx, addr, peer.Header{Kind: peer.KindGossip, Cluster: cluster, From: s.cfg.NodeID})
 		},
 		Advertise: s.advertise, Allow: s.allow, Confirmed: s.confirmed, Logger: s.logger,
-		Changed: func() { broadcast.Poke(s.news) },
+		Changed: func() { loop.Poke(s.news) },
 	})
 	if err != nil {
 		return nil, err

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster/hraft"
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 )
 
 const (
@@ -72,7 +72,7 @@ func newGroupCommit(target int, build func([][]byte) []byte, apply func([]byte, 
 	return &groupCommit{apply: apply, build: build, target: target, notify: make(chan struct{}, 1)}
 }
 
-func (g *groupCommit) wake() { broadcast.Poke(g.notify) }
+func (g *groupCommit) wake() { loop.Poke(g.notify) }
 
 // propose waits for the result of command or the end of ctx. leave is called once, when the command is no longer held: that is later
 // than the return if ctx ends first.

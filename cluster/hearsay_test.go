@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/uid"
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 )
 
 // A directory id is all that a node shows for itself: nobody hears another's.
@@ -48,7 +48,7 @@ func TestARunningNodeIsNotEndedByWhatAnotherRemembers(t *testing.T) {
 	later := victim.c.net.self()
 	later.Incarnation += 5
 	require.NoError(t, leader.c.replica.Peers.UpdateFirstHand(later))
-	eventually(t, 20*time.Second, func() bool { broadcast.Poke(victim.c.gossip.news); return victim.refused("conflict") > 0 }, "it was told")
+	eventually(t, 20*time.Second, func() bool { loop.Poke(victim.c.gossip.news); return victim.refused("conflict") > 0 }, "it was told")
 	require.NoError(t, victim.c.life.failure())
 	victim.propose(t, "goes on")
 	awaitSame(t, nodes...)

@@ -12,7 +12,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 )
 
 const (
@@ -177,7 +177,7 @@ func (c *Cluster) stopRaft() error {
 // askRebuild silences the current instance and requests a new one.
 func (c *Cluster) askRebuild() {
 	c.life.enter(phaseRebuilding)
-	broadcast.Poke(c.rebuilds)
+	loop.Poke(c.rebuilds)
 }
 
 // rebuildLoop replaces the instance after a snapshot was installed over a longer log. Raft's cached last index

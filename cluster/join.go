@@ -12,7 +12,7 @@ import (
 	"penstock/cluster/repair"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 	"penstock/internal/vfs"
 )
 
@@ -252,7 +252,7 @@ func (j *joiner) claimIncarnation(answers []helloAnswer) error {
 		return err
 	}
 	j.claimed = true
-	broadcast.Poke(j.gossip.news) // announce it at once
+	loop.Poke(j.gossip.news) // announce it at once
 	return j.claimName(answers)
 }
 

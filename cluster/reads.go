@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster/peer"
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 )
 
 const methodReadIndex = "cluster.read-index"
@@ -35,7 +35,7 @@ func (g *readGroup) join() *readBatch {
 	if g.next == nil {
 		g.next = &readBatch{done: make(chan struct{})}
 	}
-	broadcast.Poke(g.wake)
+	loop.Poke(g.wake)
 	return g.next
 }
 

@@ -7,7 +7,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
 	"penstock/cluster/replica"
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 )
 
 // This file is a node's own part in the replacement of its voter id. replace.go has the leader's part.
@@ -81,7 +81,7 @@ func (j *joiner) claimName(answers []helloAnswer) error {
 		return err
 	}
 	j.gossip.leave() // the incarnation is part of the name in gossip, which the next round starts again
-	broadcast.Poke(j.gossip.news)
+	loop.Poke(j.gossip.news)
 	return nil
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster/replica"
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 )
 
 // view is this node's current knowledge of the cluster. All parts read it.
@@ -17,8 +17,8 @@ type view struct {
 	replica *replica.Replica
 	current atomic.Pointer[raftInstance] // nil while Raft is not running
 	reports reportTable
-	changed broadcast.Signal // fires when leadership, members or the lease change
-	applied broadcast.Signal // fires when the state machine advances
+	changed loop.Signal // fires when leadership, members or the lease change
+	applied loop.Signal // fires when the state machine advances
 	st      struct {
 		sync.Mutex
 		state        raft.RaftState

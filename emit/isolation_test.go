@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/ctxtime"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 )
 
@@ -20,7 +20,7 @@ func TestB56FailingEmitterSlowsNoOther(t *testing.T) {
 		bad, hanging, good := newHarness(t), newHarness(t), newHarness(t)
 		bad.deliver = result(transient())
 		hanging.deliver = func(ctx context.Context, _ *Batch) Result {
-			ctxtime.Sleep(ctx, 14*time.Second)
+			loop.Sleep(ctx, 14*time.Second)
 			return Result{OK: ctx.Err() == nil}
 		}
 		worlds := []*harness{bad, hanging, good}
@@ -52,7 +52,7 @@ func TestFirstAttemptsAreNotStuckBehindRetries(t *testing.T) { // B56
 		w := newHarness(t)
 		w.deliver = func(ctx context.Context, c *Batch) Result {
 			if c.First <= 200 && c.First%2 == 1 { // these hang, then fail; the destination works for the others
-				ctxtime.Sleep(ctx, 10*time.Second)
+				loop.Sleep(ctx, 10*time.Second)
 				return transient()
 			}
 			return Result{OK: true}

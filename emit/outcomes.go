@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"penstock/internal/chaos"
-	"penstock/internal/ctxtime"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 )
 
 // report holds outcomes of one batch that must be committed in the same proposal.
@@ -133,7 +133,7 @@ func (r *runner) propose(outcomes []Outcome) error {
 			return errors.Join(r.writeCtx.Err(), last)
 		}
 		if !r.deps.Lease.Valid() {
-			ctxtime.Sleep(r.writeCtx, leasePoll)
+			loop.Sleep(r.writeCtx, leasePoll)
 			continue
 		}
 		ctx, cancel := context.WithTimeout(r.writeCtx, proposeTimeout)
@@ -155,7 +155,7 @@ func (r *runner) propose(outcomes []Outcome) error {
 		if failures++; failures == 1 {
 			r.log.Warn("cannot commit outcomes; retrying", "error", err)
 		}
-		ctxtime.Sleep(r.writeCtx, pause(20*time.Millisecond, 2*time.Second, failures))
+		loop.Sleep(r.writeCtx, pause(20*time.Millisecond, 2*time.Second, failures))
 	}
 }
 

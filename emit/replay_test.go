@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
-	"penstock/internal/ctxtime"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 )
 
@@ -269,7 +269,7 @@ func TestTwoOperatorsAtOnceDeliverOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(20)
 		w.deliver = func(ctx context.Context, _ *Batch) Result {
-			ctxtime.Sleep(ctx, time.Second)
+			loop.Sleep(ctx, time.Second)
 			return Result{OK: true}
 		}
 		var ids []string
@@ -297,7 +297,7 @@ func TestK21ATimeoutIsUnknownAndTheReplayGoesOn(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(2)
 		w.deliver = func(ctx context.Context, c *Batch) Result {
 			if c.First == 2 {
-				ctxtime.Sleep(ctx, 10*time.Second)
+				loop.Sleep(ctx, 10*time.Second)
 			}
 			return Result{OK: true}
 		}
@@ -598,7 +598,7 @@ func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(20)
 		w.deliver = func(ctx context.Context, _ *Batch) Result {
-			ctxtime.Sleep(ctx, time.Second)
+			loop.Sleep(ctx, time.Second)
 			return Result{OK: true}
 		}
 		r := replayer(t, w, g, func(c *ReplayConfig) { c.Parallel, c.Grace = 2, 10*time.Second })

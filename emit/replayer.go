@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"penstock/internal/chaos"
-	"penstock/internal/ctxtime"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 )
 
 // Replayer runs the scheduled and manual replays of one emitter on its owner. It is safe for concurrent use.
@@ -378,6 +378,6 @@ func (r *Replayer) commit(outcomes []Outcome) error {
 		if err == nil || errors.Is(err, ErrStaleEpoch) || r.ctx.Err() != nil {
 			return err
 		}
-		ctxtime.Sleep(r.ctx, pause(20*time.Millisecond, 2*time.Second, failures))
+		loop.Sleep(r.ctx, pause(20*time.Millisecond, 2*time.Second, failures))
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 )
 
@@ -26,14 +26,14 @@ const (
 func (r *Replayer) Run(ctx context.Context) {
 	// Emitters that share an interval do not scan at the same moment.
 	spread := float64ToDuration(float64(r.cfg.Scan) * fraction(Seed(r.cfg.EmitterRef, 0), 1))
-	ctxtime.Sleep(ctx, spread)
+	loop.Sleep(ctx, spread)
 	var after uint64
 	for ctx.Err() == nil {
 		if r.deps.Lease.Valid() {
 			r.releaseStale(ctx) // a claim of an earlier process may have been committed after Prepare
 			after = r.scan(ctx, after)
 		}
-		ctxtime.Sleep(ctx, r.cfg.Scan)
+		loop.Sleep(ctx, r.cfg.Scan)
 	}
 }
 
@@ -44,7 +44,7 @@ func (r *Replayer) Prepare(ctx context.Context) bool {
 		if r.releaseStale(ctx) {
 			return true
 		}
-		ctxtime.Sleep(ctx, time.Second)
+		loop.Sleep(ctx, time.Second)
 	}
 	return false
 }
@@ -148,7 +148,7 @@ func (r *Replayer) scanGroup(ctx context.Context, s *scanProgress, g replayGroup
 		s.held.add(g.lanes)
 	}
 	if !made { // claimed by another replay, or currently unavailable
-		ctxtime.Sleep(ctx, 50*time.Millisecond)
+		loop.Sleep(ctx, 50*time.Millisecond)
 		return true
 	}
 	s.tried++
@@ -162,7 +162,7 @@ func (r *Replayer) scanGroup(ctx context.Context, s *scanProgress, g replayGroup
 		r.log.Warn("scheduled replay stopped: too many failures", "tried", s.tried, "failed", s.failed)
 		return false
 	}
-	ctxtime.Sleep(ctx, float64ToDuration(float64(time.Second)/s.rate))
+	loop.Sleep(ctx, float64ToDuration(float64(time.Second)/s.rate))
 	return true
 }
 
@@ -174,7 +174,7 @@ func (r *Replayer) awaitThrottle(ctx context.Context) bool {
 		if ok || again.IsZero() || again.After(end) || r.throttle.Open() {
 			return ok
 		}
-		ctxtime.Sleep(ctx, time.Until(again))
+		loop.Sleep(ctx, time.Until(again))
 	}
 	return false
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/ctxtime"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 )
 
@@ -100,7 +100,7 @@ func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 		var second, n, peak, refused, late, lateRefused int
 		w := newHarness(t)
 		w.deliver = func(ctx context.Context, _ *Batch) Result {
-			ctxtime.Sleep(ctx, time.Millisecond)
+			loop.Sleep(ctx, time.Millisecond)
 			since := time.Since(w.began)
 			if since < outage {
 				return Result{Class: delivery.ClassTransient, Reason: "connection refused"}

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 
 	"github.com/hashicorp/raft"
 )
@@ -324,7 +324,7 @@ type contacts struct {
 	mu   sync.Mutex
 	term uint64
 	sent map[string]time.Time
-	News broadcast.Signal // after each change
+	News loop.Signal // after each change
 }
 
 func (c *contacts) Note(peer string, term uint64, sent time.Time) {

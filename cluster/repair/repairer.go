@@ -16,7 +16,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
 	"penstock/cluster/replica"
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 	"penstock/internal/vfs"
 )
 
@@ -44,9 +44,9 @@ type Repairer struct {
 	logger   *slog.Logger
 	repaired prometheus.Counter // entries
 
-	turn    sync.Mutex       // one repair at a time
-	wanted  chan uint64      // an index that failed to read
-	done    broadcast.Signal // fires after each repair
+	turn    sync.Mutex  // one repair at a time
+	wanted  chan uint64 // an index that failed to read
+	done    loop.Signal // fires after each repair
 	fetches fetchTable
 }
 

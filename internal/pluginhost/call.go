@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/status"
 
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 	"penstock/plugin/wire"
@@ -70,7 +70,7 @@ func (p *Process) Invoke(ctx context.Context, method string, request, answer any
 	case s.Code() == codes.ResourceExhausted && strings.HasPrefix(s.Message(), "grpc: received message larger"):
 		p.end(fmt.Errorf("its answer to %s has more than %d bytes", name, limit))
 	case s.Code() == codes.Unavailable:
-		if ctxtime.Sleep(p.life, exitWait) && p.conn.GetState() != connectivity.Ready {
+		if loop.Sleep(p.life, exitWait) && p.conn.GetState() != connectivity.Ready {
 			p.end(fmt.Errorf("its connection broke: %s", p.Clean(s.Message())))
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/plugin"
 )
@@ -77,7 +77,7 @@ func (s *Supervisor) run(ctx context.Context) {
 			logged = err.Error()
 			s.log.Warn("plugin failed; restarting it", "error", err, "backoff", backoff.String())
 		}
-		if !ctxtime.Sleep(ctx, backoff) {
+		if !loop.Sleep(ctx, backoff) {
 			return
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	goplugin "github.com/hashicorp/go-plugin"
 	health "google.golang.org/grpc/health/grpc_health_v1"
 
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 	"penstock/plugin/pluginv1"
 )
 
@@ -23,7 +23,7 @@ var gaugeName = regexp.MustCompile(`^[a-z][a-z0-9_]{0,62}$`)
 // watch checks the health of the process until it ends, and then cleans up.
 func (p *Process) watch() {
 	defer close(p.done)
-	for ctxtime.Sleep(p.life, healthInterval) {
+	for loop.Sleep(p.life, healthInterval) {
 		if err := p.CheckHealth(p.life); err != nil {
 			p.end(err)
 		}
@@ -58,7 +58,7 @@ func (p *Process) CheckHealth(ctx context.Context) error {
 
 // watchMemory polls, because a node usually may not create a cgroup, and Linux ignores RLIMIT_RSS.
 func (p *Process) watchMemory() {
-	for ctxtime.Sleep(p.life, memoryInterval) {
+	for loop.Sleep(p.life, memoryInterval) {
 		resident := residentBytes(p.pid)
 		p.resident.Store(resident)
 		if resident > int64(p.spec.MaxMemory) {

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 )
 
 const (
@@ -87,7 +87,7 @@ func (b *Bucket) retry(ctx context.Context, method, key string, size int, try at
 			b.warnings.Do(func() {
 				b.logger.Warn("a request to the bucket failed; retrying", "method", method, "key", key, "error", err)
 			})
-			ctxtime.Sleep(ctx, pause/2+rand.N(pause/2))
+			loop.Sleep(ctx, pause/2+rand.N(pause/2))
 		}
 	}
 	return context.Cause(ctx)

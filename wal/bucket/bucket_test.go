@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 )
 
 func TestAHungReadDoesNotHoldUpATakeOver(t *testing.T) {
@@ -34,7 +34,7 @@ func TestAHungReadDoesNotHoldUpATakeOver(t *testing.T) {
 type slowLink struct{ Store }
 
 func (s slowLink) transfer(ctx context.Context, key string, progress func()) error {
-	for i := 0; i < 600 && strings.HasPrefix(key, packPrefix) && ctxtime.Sleep(ctx, 100*time.Millisecond); i++ {
+	for i := 0; i < 600 && strings.HasPrefix(key, packPrefix) && loop.Sleep(ctx, 100*time.Millisecond); i++ {
 		progress()
 	}
 	return ctx.Err()

@@ -7,7 +7,7 @@ import (
 	"math"
 	"time"
 
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 )
 
 const (
@@ -46,7 +46,7 @@ func (f *Follower) TakeOver(ctx context.Context, cfg Config) (*Writer, error) {
 func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, error) {
 	var seen Head
 	var silence time.Duration
-	for polled := time.Now(); ; ctxtime.Sleep(ctx, pollEvery) {
+	for polled := time.Now(); ; loop.Sleep(ctx, pollEvery) {
 		h, err := f.CatchUp(ctx)
 		if err != nil {
 			return h, err

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 )
 
 // Claimed returns the head with which this writer claimed the log.
@@ -33,7 +33,7 @@ func (w *Writer) Confirm(ctx context.Context) error {
 }
 
 func (w *Writer) beatLoop() {
-	for ctxtime.Sleep(w.ctx, beatEvery-w.sinceBeat()) {
+	for loop.Sleep(w.ctx, beatEvery-w.sinceBeat()) {
 		_ = w.changeHead(func(*Head) {}) // an error ends the writer
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"penstock/internal/broadcast"
+	"penstock/internal/loop"
 )
 
 const (
@@ -30,7 +30,7 @@ type Writer struct {
 	stop     context.CancelCauseFunc
 	wg       sync.WaitGroup
 	wake     chan struct{}
-	progress broadcast.Signal
+	progress loop.Signal
 	head     chan Head // holds the current head, except while a goroutine replaces it
 
 	mu struct {
@@ -80,7 +80,7 @@ func (w *Writer) Append(e Entry) error {
 	}
 	u := w.mu.queue[len(w.mu.queue)-1]
 	u.entries, u.bytes, w.mu.last = append(u.entries, e), u.bytes+e.size(), e.Index
-	broadcast.Poke(w.wake)
+	loop.Poke(w.wake)
 	return nil
 }
 
@@ -138,7 +138,7 @@ func (w *Writer) send(u *upload) {
 		w.mu.queue, w.mu.sent = slices.Delete(w.mu.queue, 0, 1), w.mu.sent-1
 	}
 	w.progress.Fire()
-	broadcast.Poke(w.wake)
+	loop.Poke(w.wake)
 }
 
 // Durable returns the end of the part of the log that every successor will read.

@@ -8,7 +8,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 )
 
 // A job commits its progress after commitEvery, or earlier if the command lists commitItems letters and keys.
@@ -73,7 +73,7 @@ func (p *progress) commit(ctx context.Context) error {
 	}
 	slices.Sort(p.cmd.Resolved) // the dead letters and the poison of one batch can interleave
 	res, err := p.propose(ctx)
-	for err != nil && ctxtime.Sleep(ctx, pollEvery) {
+	for err != nil && loop.Sleep(ctx, pollEvery) {
 		res, err = p.propose(ctx)
 	}
 	if err != nil {

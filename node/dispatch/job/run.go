@@ -9,7 +9,7 @@ import (
 
 	"penstock/emit"
 	"penstock/fsm"
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 )
 
 // The window holds the steps from the oldest unfinished one on. A larger batch has the window to itself.
@@ -28,9 +28,9 @@ func (s *step) weight() int64 {
 func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emit.Deps) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	attempts, cutOff := ctxtime.WithGrace(ctx, cfg.Grace)
+	attempts, cutOff := loop.WithGrace(ctx, cfg.Grace)
 	defer cutOff()
-	commits, giveUp := ctxtime.WithGrace(ctx, cfg.Grace+cfg.Drain)
+	commits, giveUp := loop.WithGrace(ctx, cfg.Grace+cfg.Drain)
 	defer giveUp()
 	var (
 		window  = make(chan *step, windowSteps)

@@ -11,8 +11,8 @@ import (
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/ctxtime"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 )
 
 const (
@@ -60,12 +60,12 @@ func (s *sender) send(ctx context.Context, st *step) bool {
 			s.succeed(st, st.batch.Deliveries)
 			return true
 		case res.NotMade:
-			ctxtime.Sleep(ctx, max(res.RetryAfter, pollEvery))
+			loop.Sleep(ctx, max(res.RetryAfter, pollEvery))
 			continue
 		}
 		next, spent := tries.charge(res, s.worksSince)
 		if s.settle(st, res, spent); len(st.batch.Deliveries) > 0 {
-			ctxtime.Sleep(ctx, time.Until(next))
+			loop.Sleep(ctx, time.Until(next))
 		}
 	}
 	return true
@@ -136,7 +136,7 @@ func (s *sender) attempt(ctx context.Context, st *step) (res emit.Result, made b
 	}
 	for ctx.Err() == nil {
 		if !s.mayRun() || s.dropResolved(st) {
-			ctxtime.Sleep(ctx, pollEvery)
+			loop.Sleep(ctx, pollEvery)
 			continue
 		}
 		if len(st.batch.Deliveries) == 0 {
@@ -146,7 +146,7 @@ func (s *sender) attempt(ctx context.Context, st *step) (res emit.Result, made b
 			return emit.Result{NotMade: true, RetryAfter: held}, true
 		}
 		if ok, again := s.deps.Throttle.Enter(time.Now(), true); !ok {
-			ctxtime.Sleep(ctx, min(max(time.Until(again), throttlePoll), pollEvery))
+			loop.Sleep(ctx, min(max(time.Until(again), throttlePoll), pollEvery))
 			continue
 		}
 		res = s.deliver(&st.batch)
@@ -165,7 +165,7 @@ func (s *sender) pace(ctx context.Context, events int) bool {
 		}
 	}
 	if limit, _ := s.deps.Throttle.Limit(); limit <= s.slots.size && s.cfg.Pending() > 0 {
-		return ctxtime.Sleep(ctx, giveWay)
+		return loop.Sleep(ctx, giveWay)
 	}
 	return true
 }

@@ -10,7 +10,7 @@ import (
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 	"penstock/node/storage/logread"
 )
 
@@ -60,7 +60,7 @@ func New(deps Deps) *Service {
 // Run works on the jobs that send to one emitter until ctx ends. Call it on the emitter's owner, with the arguments
 // of its emit.Run. Running attempts then get cfg.Grace to finish, and their results cfg.Drain to commit.
 func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
-	for ctxtime.Sleep(ctx, pollEvery) {
+	for loop.Sleep(ctx, pollEvery) {
 		j, ok := s.deps.Machine.JobOf(cfg.EmitterRef)
 		if !ok || j.TargetRef() != cfg.EmitterRef || j.State != command.JobRunning {
 			continue
@@ -69,7 +69,7 @@ func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
 		log.Info("replay job running on this node", "pending", j.Pending())
 		if err := s.resume(ctx, j.ID, cfg, deps); err != nil {
 			log.Warn("replay job interrupted", "error", err)
-			ctxtime.Sleep(ctx, restartPause)
+			loop.Sleep(ctx, restartPause)
 			continue
 		}
 		log.Info("replay job stopped on this node")

@@ -9,7 +9,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 )
 
 const (
@@ -48,7 +48,7 @@ func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
 	}
 	forget := command.Encode(command.SourceForget{Source: r.info.Index, Revision: r.info.Revision})
 	for {
-		if _, err := r.propose(ctx, forget); err == nil || !ctxtime.Sleep(ctx, retryPause) {
+		if _, err := r.propose(ctx, forget); err == nil || !loop.Sleep(ctx, retryPause) {
 			return abandoned
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"penstock/fsm"
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 )
 
 var errLeaseLost = errors.New("this node has lost contact with the leader")
@@ -43,7 +43,7 @@ func (r *runner) repeat(ctx context.Context, do work) bool {
 		} else if r.whileOwner(ctx, do) {
 			return true
 		}
-		ctxtime.Sleep(ctx, retryPause)
+		loop.Sleep(ctx, retryPause)
 	}
 	return false
 }

@@ -19,7 +19,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 	"penstock/plugin/pluginv1"
@@ -144,7 +144,7 @@ func (r *rig) Open(_ context.Context, checkpoint []byte, _ []*pluginv1.Offset) e
 
 func (r *rig) Read(ctx context.Context, _ *pluginv1.ReadRequest) (*pluginv1.SourceBatch, error) {
 	if r.next == 3 {
-		ctxtime.Sleep(ctx, readWait)
+		loop.Sleep(ctx, readWait)
 		return &pluginv1.SourceBatch{}, nil
 	}
 	r.next++

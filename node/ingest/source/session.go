@@ -10,7 +10,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm/command"
-	"penstock/internal/ctxtime"
+	"penstock/internal/loop"
 	"penstock/plugin/pluginv1"
 )
 
@@ -54,7 +54,7 @@ func (r *runner) read(ctx context.Context, p Plugin) error {
 	defer reader.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	finish, release := ctxtime.WithGrace(ctx, r.Grace)
+	finish, release := loop.WithGrace(ctx, r.Grace)
 	defer release()
 	batches := make(chan *batch)
 	var readErr error
@@ -89,7 +89,7 @@ func (s *session) readAhead(ctx context.Context, batches chan<- *batch) error {
 		case <-ctx.Done():
 		}
 		if len(answer.GetRecords()) == 0 {
-			ctxtime.Sleep(ctx, idlePause)
+			loop.Sleep(ctx, idlePause)
 		}
 	}
 	return ctx.Err()
@@ -155,7 +155,7 @@ func (s *session) commit(ctx, finish context.Context, p proposal) error {
 		}
 		if err != nil {
 			s.setState(stateWaiting, err)
-			ctxtime.Sleep(ctx, pause)
+			loop.Sleep(ctx, pause)
 		}
 	}
 	return ctx.Err()

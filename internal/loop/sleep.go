@@ -1,5 +1,4 @@
-// Package ctxtime has timers that depend on a context.
-package ctxtime
+package loop
 
 import (
 	"context"

@@ -1,5 +1,4 @@
-// Package broadcast notifies waiting goroutines of a change.
-package broadcast
+package loop
 
 import "sync"
 
