@@ -246,7 +246,7 @@ up: compose-installed image secrets
 down: compose-installed
 	$(COMPOSE) --profile metrics down
 
-# Compares Penstock with other systems on the disk of BENCH_DIR, and writes the tables into docs/benchmarks.md.
+# Compares Penstock with other systems on the disk of BENCH_DIR, and writes the tables into docs/reference/benchmarks.md.
 # bench/ is a separate module, so that those systems stay out of go.mod.
 SECONDS   ?= 3
 ROUNDS    ?= 3
@@ -257,13 +257,13 @@ bin/compare:
 	cd bench && $(COMPILE) build -o $(CURDIR)/$@ ./compare
 
 bench: build bin/compare $(if $(findstring outbox,$(PARTS)),receiver-deps) $(if $(findstring connectors,$(PARTS)),connect-deps)
-	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) $(ARGS)
+	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/reference/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) $(ARGS)
 
 # Compares this build with an older binary, and prints the table: make bench-builds OLD=path/to/penstock
 bench-builds: build bin/compare
 	bin/compare -binary bin/penstock -old '$(OLD)' -dir $(BENCH_DIR) -seconds $(SECONDS) -parts builds $(ARGS)
 
-# Prints the measurements of docs/bucket.md in about six minutes.
+# Prints the measurements of docs/operate/bucket.md in about six minutes.
 .PHONY: bench-bucket
 bench-bucket: build bin/versitygw
 	PENSTOCK_FULL=1 $(WITH_BINARY) $(GO) test -count=1 -timeout 30m -run TestBucketMeasure -v ./test/e2e

@@ -8,7 +8,7 @@
 #   docker compose --profile metrics up -d       # and Prometheus, on 127.0.0.1:9090
 #   docker compose down              # volumes stay; with -v everything acknowledged is gone
 #
-# Ports are published on loopback only. docs/operations.md says what to change for more than one machine.
+# Ports are published on loopback only. docs/operate/operations.md says what to change for more than one machine.
 
 x-node: &node
   image: ${PENSTOCK_IMAGE:-penstock:latest}
@@ -18,7 +18,7 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   networks: [penstock]
-  mem_limit: ${PENSTOCK_MEMORY:-4g}   # the producer ids alone may take 1 GiB (docs/limits.md)
+  mem_limit: ${PENSTOCK_MEMORY:-4g}   # the producer ids alone may take 1 GiB (docs/reference/limits.md)
   healthcheck:                       # ready, not only alive: what depends_on and `up --wait` want to know
     test: ["CMD", "/usr/local/bin/penstock", "health", "--ready", "--timeout", "4s"]
     interval: 3s
@@ -97,7 +97,7 @@ services:
 networks:
   penstock: {}
 
-# Data and dead letters apart. If a data volume is lost, see "A lost disk" in docs/operations.md.
+# Data and dead letters apart. If a data volume is lost, see "A lost disk" in docs/operate/operations.md.
 volumes:
   n1-data: {}
   n1-dlq: {}

@@ -1,4 +1,4 @@
-// Package penstock_test checks the repository itself: the import arrows of docs/ARCHITECTURE.md, package comments, the size
+// Package penstock_test checks the repository itself: the import arrows of docs/internals/ARCHITECTURE.md, package comments, the size
 // of files, links between documents, and that readers can look up every section and number that a comment cites.
 package penstock_test
 
@@ -216,16 +216,16 @@ func TestFilesFitAReader(t *testing.T) {
 			require.LessOrEqual(t, lines(s.text), 600, "%s: split it by subject", s.path)
 		}
 	}
-	b, err := os.ReadFile("docs/ARCHITECTURE.md")
+	b, err := os.ReadFile("docs/internals/ARCHITECTURE.md")
 	require.NoError(t, err)
-	require.LessOrEqual(t, lines(b), 300, "docs/ARCHITECTURE.md is to be read in one sitting")
+	require.LessOrEqual(t, lines(b), 300, "docs/internals/ARCHITECTURE.md is to be read in one sitting")
 }
 
 var link = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 
 func TestLinksBetweenDocumentsLeadSomewhere(t *testing.T) {
 	var documents []string
-	for _, pattern := range []string{"*.md", "*/DESIGN.md", "docs/*.md", "docs/*/*.md"} {
+	for _, pattern := range []string{"*.md", "*/DESIGN.md", "docs/*.md", "docs/*/*.md", "docs/*/*/*.md"} {
 		found, err := filepath.Glob(pattern)
 		require.NoError(t, err)
 		documents = append(documents, found...)
@@ -265,13 +265,13 @@ func anchors(t *testing.T, document string) (out []string) {
 }
 
 func TestEveryFormatIsInTheIndex(t *testing.T) {
-	index, err := os.ReadFile("docs/format/README.md")
+	index, err := os.ReadFile("docs/internals/format/README.md")
 	require.NoError(t, err)
-	pages, err := filepath.Glob("docs/format/*.md")
+	pages, err := filepath.Glob("docs/internals/format/*.md")
 	require.NoError(t, err)
 	for _, p := range pages {
 		if filepath.Base(p) != "README.md" {
-			require.Contains(t, string(index), filepath.Base(p), "docs/format/README.md lists every page")
+			require.Contains(t, string(index), filepath.Base(p), "docs/internals/format/README.md lists every page")
 		}
 	}
 }
@@ -298,20 +298,20 @@ var (
 )
 
 func TestCitedSectionsAndNumbersCanBeLookedUp(t *testing.T) {
-	sections := defined(t, "docs/design.md", `(?m)^#{2,3} (\d+(?:\.\d+)?)\.? `)
-	rules := defined(t, "docs/design.md", `(?m)^\| ([PI]\d+) \|`)
-	cases := defined(t, "docs/cases.md", `(?m)^\| ([A-Z]\d+) \|`)
+	sections := defined(t, "docs/internals/design.md", `(?m)^#{2,3} (\d+(?:\.\d+)?)\.? `)
+	rules := defined(t, "docs/internals/design.md", `(?m)^\| ([PI]\d+) \|`)
+	cases := defined(t, "docs/internals/cases.md", `(?m)^\| ([A-Z]\d+) \|`)
 	look := func(where, text string) {
 		for _, m := range section.FindAllStringSubmatch(text, -1) {
 			for _, n := range strings.Split(m[1], ", ") {
-				require.True(t, sections[n], "%s cites DESIGN %s: docs/design.md has no such section", where, n)
+				require.True(t, sections[n], "%s cites DESIGN %s: docs/internals/design.md has no such section", where, n)
 			}
 		}
 		for _, n := range ruleNumber.FindAllString(text, -1) {
-			require.True(t, rules[n], "%s cites %s: docs/design.md has no such promise or invariant", where, n)
+			require.True(t, rules[n], "%s cites %s: docs/internals/design.md has no such promise or invariant", where, n)
 		}
 		for _, n := range caseNumber.FindAllString(text, -1) {
-			require.True(t, cases[n], "%s cites %s: docs/cases.md has no such line", where, n)
+			require.True(t, cases[n], "%s cites %s: docs/internals/cases.md has no such line", where, n)
 		}
 	}
 	for _, s := range sources(t) {
@@ -344,7 +344,7 @@ func TestTestsThatDocumentsNameExist(t *testing.T) {
 			}
 		}
 	}
-	for _, pattern := range []string{"docs/*.md", "docs/*/*.md"} {
+	for _, pattern := range []string{"docs/*.md", "docs/*/*.md", "docs/*/*/*.md"} {
 		documents, err := filepath.Glob(pattern)
 		require.NoError(t, err)
 		for _, d := range documents {

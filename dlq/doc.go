@@ -1,5 +1,5 @@
 // Package dlq manages a node's dead-letter volume: JSONL files that an operator can read and back up.
-// docs/format/deadletter.md describes the records.
+// docs/internals/format/deadletter.md describes the records.
 //
 //	DIR/LOCK                            flocked by the process that owns the volume
 //	DIR/VOLUME                          format version and node id

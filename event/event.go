@@ -1,5 +1,5 @@
 // Package event defines CloudEvents 1.0 events, their log positions, and source offsets. It also has their
-// codecs: the HTTP content modes, NDJSON, and the stored request (docs/format/batch.md).
+// codecs: the HTTP content modes, NDJSON, and the stored request (docs/internals/format/request.md).
 //
 // An event's data is stored and delivered byte for byte as the producer sent it. The one exception is that
 // single-line output formats may drop white space between JSON tokens.
@@ -33,7 +33,7 @@ type Event struct {
 // DataKind describes the content of Event.Data.
 type DataKind uint8
 
-// The kinds of data. They are part of the request format (docs/format/batch.md) and never change.
+// The kinds of data. They are part of the request format (docs/internals/format/request.md) and never change.
 const (
 	// DataNone: the event has no data member at all (different from JSON null).
 	DataNone DataKind = 0

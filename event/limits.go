@@ -2,7 +2,7 @@ package event
 
 import "time"
 
-// Limits bound one ingest request. A zero field means its default. They are documented in docs/events.md.
+// Limits bound one ingest request. A zero field means its default. They are documented in docs/reference/events.md.
 type Limits struct {
 	// EventBytes bounds one event as the producer sent it: the line (NDJSON), the body (JSON, binary mode),
 	// the JSON object (structured and batch mode). Default 1 MiB.

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// A request, version 1 (docs/format/batch.md). Integers are little-endian.
+// A request, version 1 (docs/internals/format/request.md). Integers are little-endian.
 //
 //	 0         1         2         4         8                  16                 24         28         32
 //	+---------+---------+---------+---------+------------------+------------------+----------+----------+

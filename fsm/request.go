@@ -5,7 +5,7 @@ import (
 	"penstock/fsm/command"
 )
 
-// requestFormat is the version of the request format that this binary reads (docs/format/batch.md).
+// requestFormat is the version of the request format that this binary reads (docs/internals/format/request.md).
 const requestFormat = 1
 
 // entryState is the state shared by the commands of one entry.

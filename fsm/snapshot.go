@@ -13,7 +13,7 @@ import (
 	"penstock/internal/mutant"
 )
 
-// The snapshot stream, docs/format/state.md. Constants of the format: they never change.
+// The snapshot stream, docs/internals/format/state.md. Constants of the format: they never change.
 const (
 	snapshotMagic   = "PNSTSNAP"
 	snapshotVersion = 1

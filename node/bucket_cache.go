@@ -34,7 +34,7 @@ func (d cacheDir) bind(ctx context.Context, b *bucket.Bucket) (m cacheMarker, er
 	empty := errors.Is(err, fs.ErrNotExist)
 	switch {
 	case empty && !d.fresh:
-		return m, datadir.Foreign("%s holds a log of another wal.storage; move it with a backup (docs/bucket.md)", d.dir.Path)
+		return m, datadir.Foreign("%s holds a log of another wal.storage; move it with a backup (docs/operate/bucket.md)", d.dir.Path)
 	case !empty && err != nil:
 		return m, err
 	}

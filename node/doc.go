@@ -1,4 +1,4 @@
-// Package node wires all parts of a Penstock node together. See docs/ARCHITECTURE.md for an overview.
+// Package node wires all parts of a Penstock node together. See docs/internals/ARCHITECTURE.md for an overview.
 //
 // It manages the node's life cycle: the data directory, startup and shutdown order, listeners, draining, and
 // the metrics registry. If Run returns nil, the node has answered every accepted request, committed every

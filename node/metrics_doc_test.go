@@ -69,12 +69,12 @@ func metricsOf(t *testing.T) []described {
 	return out
 }
 
-var updateDocument = flag.Bool("update", false, "write docs/metrics.md anew from the registry")
+var updateDocument = flag.Bool("update", false, "write docs/reference/metrics.md anew from the registry")
 
 // The names are part of the public surface: the table of the document is made from the registry, each name whole, so that a search
 // finds it.
 func TestMetricsDocument(t *testing.T) {
-	const path, begin, end = "../docs/metrics.md", "<!-- table -->\n", "<!-- /table -->"
+	const path, begin, end = "../docs/reference/metrics.md", "<!-- table -->\n", "<!-- /table -->"
 	var b strings.Builder
 	b.WriteString("\n| metric | type | labels | meaning |\n|---|---|---|---|\n")
 	for _, m := range metricsOf(t) {
@@ -92,7 +92,7 @@ func TestMetricsDocument(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte(head+begin+b.String()+end+foot), 0o644))
 		return
 	}
-	require.Equal(t, b.String(), old, "docs/metrics.md: go test ./node -run MetricsDocument -update")
+	require.Equal(t, b.String(), old, "docs/reference/metrics.md: go test ./node -run MetricsDocument -update")
 }
 
 // What the libraries report arrives under our names, in seconds, and what we do not know is dropped.

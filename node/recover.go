@@ -55,7 +55,7 @@ const (
 // Recover works offline on the data directory of a node, which must not run (exit code 12 if it does).
 func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err error) {
 	if cfg.WAL.Storage == config.StorageS3 {
-		return nil, errors.New("with wal.storage: s3 the node reads the log from the bucket; if the bucket is damaged, keep the data directory and see docs/bucket.md")
+		return nil, errors.New("with wal.storage: s3 the node reads the log from the bucket; if the bucket is damaged, keep the data directory and see docs/operate/bucket.md")
 	}
 	s, err := openOffline(cfg, opts.Logger)
 	if err != nil {

@@ -193,7 +193,7 @@ var nilErrors = func() <-chan error {
 //
 // Every later change waits for that fsync, so at most one batch is unsynced.
 // Recovery depends on this: it treats an intact batch after a missing one as
-// damage (docs/format/wal.md).
+// damage (docs/internals/format/wal.md).
 func (l *Log) AppendLogs(logs []*raft.Log) error { return l.put(logs, l.appendBatch) }
 
 // flushJob is a batch that was written and is to be synced.

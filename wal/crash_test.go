@@ -15,7 +15,7 @@ import (
 )
 
 // script is a workload that goes through every step of the crash argument
-// (docs/format/wal.md): append, roll, prefix, suffix, whole truncation, reset,
+// (docs/internals/format/wal.md): append, roll, prefix, suffix, whole truncation, reset,
 // and restarts. Each step says what it does to the log and to the model.
 type script struct {
 	name string

@@ -1,5 +1,5 @@
 // Package wal is Penstock's write-ahead log and Raft's log store in one, so
-// each node writes a payload once. docs/format/wal.md describes the files.
+// each node writes a payload once. docs/internals/format/wal.md describes the files.
 //
 // The log is a chain of fixed-size segment files. A small file beside them, the
 // mark, records how far the log was durable about a second ago.

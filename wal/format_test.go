@@ -61,7 +61,7 @@ func TestTagFlipsAreNoticed(t *testing.T) {
 	}
 }
 
-// TestTagCheckIsACRC32C: as docs/format/wal.md says, folded to 16 bits.
+// TestTagCheckIsACRC32C: as docs/internals/format/wal.md says, folded to 16 bits.
 func TestTagCheckIsACRC32C(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		want := tag{gen: rapid.Uint32().Draw(rt, "gen"), start: rapid.Uint16().Draw(rt, "start")}

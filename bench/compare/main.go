@@ -1,6 +1,6 @@
 // Command compare measures Penstock on this machine: against NATS JetStream, hashicorp/raft and PostgreSQL, or against
 // another setup of itself. The servers run on loopback, one system at a time. Every number is
-// a median. "make bench" runs this command, and lets it write its tables into docs/benchmarks.md.
+// a median. "make bench" runs this command, and lets it write its tables into docs/reference/benchmarks.md.
 package main
 
 import (

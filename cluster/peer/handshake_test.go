@@ -202,7 +202,7 @@ func TestAnotherVersionIsRefusedWithTheReason(t *testing.T) {
 	near, far := tcpPair(t)
 	go func() { io.ReadFull(far, make([]byte, headerFixed)); far.Close() }() // as a version 1 does
 	_, err = introduce(near, testRing(t, testKey), testHeader)
-	require.ErrorContains(t, err, "docs/upgrade.md")
+	require.ErrorContains(t, err, "docs/operate/upgrade.md")
 }
 
 func TestADialEndsWithItsContextWhileTheOtherSideIsSilent(t *testing.T) {

@@ -149,12 +149,12 @@ func (l *Listener) report(remote net.Addr, err error) {
 	case refused == nil:
 	case errors.Is(err, ErrVersion):
 		refused("version", fmt.Sprintf("%s runs another version of Penstock that this node cannot talk to (%v): "+
-			"stop all nodes, then start them with one version (docs/upgrade.md)", remote, err))
+			"stop all nodes, then start them with one version (docs/operate/upgrade.md)", remote, err))
 	case errors.Is(err, gossip.ErrKey):
 		refused("key", fmt.Sprintf("a connection from %s proved no gossip key of this node: "+
 			"cluster.gossip_keys must be the same on all nodes", remote))
 	case errors.Is(err, certs.ErrPlaintext), errors.Is(err, certs.ErrCertificate):
-		refused("tls", fmt.Sprintf("connection from %s: %.500v (docs/tls.md)", remote, err))
+		refused("tls", fmt.Sprintf("connection from %s: %.500v (docs/operate/tls.md)", remote, err))
 	}
 }
 

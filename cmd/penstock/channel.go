@@ -35,7 +35,7 @@ func (a *app) channelApply() *cobra.Command {
 		Long: `Create or update the channels in a YAML file (- is standard input), and print the delivery guarantee of each.
 The whole file is validated first. Other channels are not affected, and applying a file twice changes nothing.
 
-Run "penstock channel example" for a commented file. docs/channels.md explains every field.`,
+Run "penstock channel example" for a commented file. docs/reference/channels.md explains every field.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file == "" {

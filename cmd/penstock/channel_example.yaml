@@ -1,5 +1,5 @@
 # Channels for `penstock channel apply -f FILE`. Keys that are commented out show their defaults.
-# Durations and sizes need a unit: 500ms, 10m, 1h30m; 512B, 8MiB, 10GiB. docs/channels.md explains every field.
+# Durations and sizes need a unit: 500ms, 10m, 1h30m; 512B, 8MiB, 10GiB. docs/reference/channels.md explains every field.
 channels:
   - name: orders                   # 1 to 63 of a-z 0-9 . _ -
     semantics: at-least-once       # at-most-once | at-least-once | exactly-once; required

@@ -20,11 +20,11 @@ func TestEveryExampleOfAChannelIsAccepted(t *testing.T) {
 	code, out, errs := cli(t, nil, "", "channel", "example")
 	require.Zero(t, code, errs)
 	texts := []string{out, uncomment(out)}
-	doc, err := os.ReadFile("../../docs/channels.md")
+	doc, err := os.ReadFile("../../docs/reference/channels.md")
 	require.NoError(t, err)
-	receiving, err := os.ReadFile("../../docs/receiving.md")
+	receiving, err := os.ReadFile("../../docs/guides/receiving.md")
 	require.NoError(t, err)
-	inbound, err := os.ReadFile("../../docs/inbound.md")
+	inbound, err := os.ReadFile("../../docs/guides/inbound.md")
 	require.NoError(t, err)
 	blocks := yamlBlock.FindAllStringSubmatch(string(doc)+string(receiving)+string(inbound), -1)
 	require.GreaterOrEqual(t, len(blocks), 2)
@@ -58,14 +58,14 @@ func TestTheExampleOfAChannelNamesTheDefaults(t *testing.T) {
 }
 
 func TestEveryFieldOfAChannelIsExplained(t *testing.T) {
-	b, err := os.ReadFile("../../docs/channels.md")
+	b, err := os.ReadFile("../../docs/reference/channels.md")
 	require.NoError(t, err)
 	src, err := os.ReadFile("../../internal/spec/spec.go")
 	require.NoError(t, err)
 	fields := regexp.MustCompile(`yaml:"([a-z_]+)"`).FindAllStringSubmatch(string(src), -1)
 	require.Greater(t, len(fields), 30)
 	for _, f := range fields {
-		require.True(t, regexp.MustCompile("`([a-z_]+\\.)*"+f[1]+"(\\.[a-z_]+)*`").Match(b), "docs/channels.md says nothing of %s", f[1])
+		require.True(t, regexp.MustCompile("`([a-z_]+\\.)*"+f[1]+"(\\.[a-z_]+)*`").Match(b), "docs/reference/channels.md says nothing of %s", f[1])
 	}
 }
 

@@ -1,7 +1,7 @@
 // Package kafka reads topics into a channel, and writes events to a topic in transactions.
 //
 // The source assigns all partitions to itself and resumes from the offsets in Penstock's log, so no consumer group
-// takes part. The sink writes events and their marks in one transaction. docs/connectors/kafka.md has the guarantees.
+// takes part. The sink writes events and their marks in one transaction. docs/guides/connectors/kafka.md has the guarantees.
 package kafka
 
 import (

@@ -1,4 +1,4 @@
-// Package postgres connects Penstock to PostgreSQL. docs/connectors/postgres.md is its manual.
+// Package postgres connects Penstock to PostgreSQL. docs/guides/connectors/postgres.md is its manual.
 //
 // The source reads a replication slot (replication.go) or an outbox table (outbox.go). It lets the server forget a
 // change only after the node has committed it.

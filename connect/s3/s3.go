@@ -1,4 +1,4 @@
-// Package s3 writes each batch as one object, NDJSON or Parquet. docs/connectors/s3.md is its manual.
+// Package s3 writes each batch as one object, NDJSON or Parquet. docs/guides/connectors/s3.md is its manual.
 //
 // The name of an object comes from the batch id, and an object is never replaced. So each event is in the bucket
 // once, however often it is delivered.

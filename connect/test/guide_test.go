@@ -24,7 +24,7 @@ import (
 // The test replaces only the first block, in which readers name their own servers, and the node's port.
 func TestGuideFromPostgreSQLToS3RunsAsPrinted(t *testing.T) {
 	systems.Only(t)
-	guide, err := os.ReadFile("../../docs/connectors/postgres-to-s3.md")
+	guide, err := os.ReadFile("../../docs/guides/connectors/postgres-to-s3.md")
 	require.NoError(t, err)
 	script := "set -euo pipefail\n"
 	for _, block := range regexp.MustCompile("(?ms)^```bash\n(.*?)^```$").FindAllSubmatch(guide, -1)[1:] {

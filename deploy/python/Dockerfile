@@ -1,4 +1,4 @@
-# Penstock with Python, for plugins in that language (docs/plugins.md). After "make image", run in the repository's root:
+# Penstock with Python, for plugins in that language (docs/guides/plugins.md). After "make image", run in the repository's root:
 #
 #   docker build -f deploy/python/Dockerfile -t penstock-python plugin/python
 #

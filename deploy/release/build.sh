@@ -2,7 +2,7 @@
 # Usage: build.sh DIRECTORY OS/ARCH...
 #
 # Builds the files of a release and replaces those of an earlier run. "make release" calls it. No file may depend
-# on the time, the user or the path of the clone (docs/install.md).
+# on the time, the user or the path of the clone (docs/start/install.md).
 set -euo pipefail
 umask 022
 mkdir -p "$1"

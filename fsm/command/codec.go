@@ -15,7 +15,7 @@ import (
 // The bodies, with  n = varint, s = varint length + bytes, w = 8 bytes little-endian, z = zigzag varint, b = 0 or 1:
 //
 //	cluster-init    | id [16] | key [32] | name s |
-//	batch           | an event batch, docs/format/batch.md, up to the end |
+//	batch           | an event batch, docs/internals/format/request.md, up to the end |
 //	channel-put     | if_version n | discard b | spec s |
 //	channel-delete  | name s | discard b |
 //	tick            | |

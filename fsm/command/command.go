@@ -22,7 +22,7 @@ type ClusterInit struct {
 	Name      string
 }
 
-// Request is the events of one ingest request. Body has the format of docs/format/batch.md.
+// Request is the events of one ingest request. Body has the format of docs/internals/format/request.md.
 type Request struct{ Body []byte }
 
 // ChannelPut creates or changes a channel. Spec is the canonical JSON of a spec that the proposing node

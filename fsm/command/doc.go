@@ -1,5 +1,5 @@
 // Package command encodes log entries, the commands in them, and the state machine's results. See
-// docs/format/command.md for the formats.
+// docs/internals/format/command.md for the formats.
 //
 // Every released format stays readable. Kinds have fixed numbers and their own version byte, and each version
 // has a fixture in testdata/format. Any change needs a new version, which nodes propose only once the
@@ -71,7 +71,7 @@ var kindNames = [...]string{
 	KindSourceRequest: "source-batch", KindSourceForget: "source-forget", KindVerdicts: "verdicts",
 }
 
-// String returns the name used in docs/format/command.md.
+// String returns the name used in docs/internals/format/command.md.
 func (k Kind) String() string {
 	if int(k) < len(kindNames) && kindNames[k] != "" {
 		return kindNames[k]

@@ -1,4 +1,4 @@
-// Package certs holds the TLS certificates of a node and runs its handshakes (docs/tls.md).
+// Package certs holds the TLS certificates of a node and runs its handshakes (docs/operate/tls.md).
 //
 // A certificate names its holder in a URI, the Identity. A Store loads a node's files and reloads them when they
 // change. It only takes a set of files that fit together, so a half-finished rotation changes nothing. A Port

@@ -14,7 +14,7 @@ const (
 	JobDelivered   = "delivered"
 )
 
-// JobRequest selects the events of a replay job. docs/replay.md explains the fields.
+// JobRequest selects the events of a replay job. docs/guides/replay.md explains the fields.
 type JobRequest struct {
 	Kind      string `json:"kind"`
 	Channel   string `json:"channel"`

@@ -21,7 +21,7 @@ const (
 	ByNone    = "none"
 )
 
-// The defaults. docs/limits.md lists them.
+// The defaults. docs/reference/limits.md lists them.
 const (
 	defaultType        = "penstock.event"
 	defaultKeep        = Duration(time.Hour)

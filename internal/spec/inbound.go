@@ -19,7 +19,7 @@ const (
 const maxTolerance = Duration(24 * time.Hour)
 
 // Inbound lets another service send its webhooks to the channel, with a signature instead of a token
-// (docs/inbound.md). A zero field means the default of the scheme.
+// (docs/guides/inbound.md). A zero field means the default of the scheme.
 type Inbound struct {
 	Scheme string `json:"scheme" yaml:"scheme"`
 	// Secrets holds one or two references. The node that receives a request resolves them.

@@ -20,7 +20,7 @@ import (
 	"penstock/internal/cores"
 )
 
-// Limits on a schema, checked when it is applied. docs/limits.md lists them. Do not lower them: every node
+// Limits on a schema, checked when it is applied. docs/reference/limits.md lists them. Do not lower them: every node
 // must still be able to compile the schemas of stored specs.
 const (
 	MaxSchemaBytes  = 64 << 10
@@ -67,7 +67,7 @@ type validator struct {
 }
 
 // CompileSchema compiles a JSON Schema, as draft 2020-12 unless $schema names another draft. It rejects
-// external references and schemas that exceed the limits in docs/limits.md.
+// external references and schemas that exceed the limits in docs/reference/limits.md.
 func CompileSchema(raw RawJSON) (*Schema, error) {
 	if len(raw) > MaxSchemaBytes {
 		return nil, fmt.Errorf("%d bytes, more than %d", len(raw), MaxSchemaBytes)

@@ -8,7 +8,7 @@ package spec
 // Semantics is the delivery guarantee of a channel. It is required and has no default (L4).
 type Semantics string
 
-// The three delivery guarantees (docs/delivery-contract.md).
+// The three delivery guarantees (docs/reference/delivery-contract.md).
 const (
 	AtMostOnce  Semantics = "at-most-once"
 	AtLeastOnce Semantics = "at-least-once"

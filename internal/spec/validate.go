@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-// The limits of a spec; docs/limits.md lists them.
+// The limits of a spec; docs/reference/limits.md lists them.
 const (
 	MaxNameBytes   = 63
 	MaxEmitters    = 64

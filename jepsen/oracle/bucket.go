@@ -12,7 +12,7 @@ type Object struct {
 	Data   []byte `json:"data"`
 }
 
-// Offsets and sizes from docs/format/bucket.md.
+// Offsets and sizes from docs/internals/format/bucket.md.
 const (
 	epochAt, numberAt, entriesAt      = 24, 32, 40
 	termAt, typeAt, lengthAt, entryAt = 8, 16, 17, 21

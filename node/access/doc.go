@@ -1,4 +1,4 @@
-// Package access decides who a caller is and what the caller may do (docs/access.md).
+// Package access decides who a caller is and what the caller may do (docs/operate/access.md).
 //
 // A caller presents a static token, an OIDC token or a client certificate. The token file maps all three to
 // roles and a quota. The node that receives a request verifies the credential. If another node carries the

@@ -14,7 +14,7 @@ const (
 	grantLeeway = 5 * time.Minute
 )
 
-// grant tells another node who is calling (docs/format/cluster.md). It contains neither the credential nor
+// grant tells another node who is calling (docs/internals/format/cluster.md). It contains neither the credential nor
 // roles: the receiver trusts its peer to have verified the credential, and looks up the roles itself.
 //
 // Older versions know only the first four fields, and refuse a grant without Token.

@@ -1,5 +1,5 @@
 // Package api serves all HTTP routes of a node. Routes, answers and problem types are public and only ever grow
-// (docs/api.md).
+// (docs/reference/api.md).
 //
 // A request enters at ServeHTTP (routes.go), passes the checks that its row of the route table declares
 // (guard.go), and reaches a handler. Handlers are grouped by subject into small types such as ingestAPI, which

@@ -63,7 +63,7 @@ var requestHeaders = map[string][]string{
 }
 
 func TestOpenAPIDocumentDescribesEveryRoute(t *testing.T) {
-	const file = "../../docs/openapi.yaml"
+	const file = "../../docs/reference/openapi.yaml"
 	paths, types := map[string]object{}, components{}
 	var patterns []string
 	for _, r := range newSurface(t).api.table() {
@@ -80,7 +80,7 @@ func TestOpenAPIDocumentDescribesEveryRoute(t *testing.T) {
 	encoder := yaml.NewEncoder(want)
 	encoder.SetIndent(2)
 	require.NoError(t, encoder.Encode(struct{ OpenAPI, Info, Paths, Components any }{
-		"3.0.3", object{"title": "Penstock", "version": "1", "description": "docs/api.md explains the routes."}, paths,
+		"3.0.3", object{"title": "Penstock", "version": "1", "description": "docs/reference/api.md explains the routes."}, paths,
 		object{
 			"schemas": types, "securitySchemes": object{"token": object{"type": "http", "scheme": "bearer"}},
 			"responses": object{"Problem": object{
@@ -94,7 +94,7 @@ func TestOpenAPIDocumentDescribesEveryRoute(t *testing.T) {
 	}
 	have, err := os.ReadFile(file)
 	require.NoError(t, err)
-	require.True(t, bytes.Equal(want.Bytes(), have), "docs/openapi.yaml is out of date: run this test with -update")
+	require.True(t, bytes.Equal(want.Bytes(), have), "docs/reference/openapi.yaml is out of date: run this test with -update")
 }
 
 // components collects the schemas of structs by name.

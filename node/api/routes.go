@@ -56,7 +56,7 @@ const (
 	maxWireExtra = 64 << 10 // overhead of a content encoding
 )
 
-// table lists all routes of the HTTP port (docs/api.md, docs/access.md).
+// table lists all routes of the HTTP port (docs/reference/api.md, docs/operate/access.md).
 func (a *API) table() []route {
 	ingest, tail, explain := ingestAPI{a.backend, a.admit}, tailAPI{a.backend, a.pages}, explainAPI{a.backend}
 	channels, letters, nodes := channelAPI{a.backend}, deadLetterAPI{a.backend}, clusterAPI{a.backend}
@@ -239,7 +239,7 @@ func noRoute(w http.ResponseWriter, r *http.Request, fallback http.Handler) {
 		newProblem(http.StatusMethodNotAllowed, kindBadRequest, "method not allowed", "allowed: "+probe.header.Get("Allow")).write(w)
 		return
 	}
-	newProblem(http.StatusNotFound, kindNotFound, "no such route", "see docs/api.md for the routes").write(w)
+	newProblem(http.StatusNotFound, kindNotFound, "no such route", "see docs/reference/api.md for the routes").write(w)
 }
 
 // statusProbe records an answer's status and headers, and discards its body.

@@ -7,7 +7,7 @@ import (
 	"penstock/node/access/oidc"
 )
 
-// Auth configures how clients authenticate (docs/access.md). Only Tokens can change without a restart.
+// Auth configures how clients authenticate (docs/operate/access.md). Only Tokens can change without a restart.
 type Auth struct {
 	Tokens      string   `yaml:"tokens" reload:"true" sample:"# ${file:/etc/penstock/tokens.yaml}" doc:"the token file: roles of static tokens, OIDC users and client certificates"`
 	OpenMetrics bool     `yaml:"open_metrics" doc:"serve /metrics without authentication"`

@@ -24,14 +24,14 @@ type Config struct {
 	WAL        WAL           `yaml:"wal" doc:"the log on this node's disk"`
 	DeadLetter DeadLetter    `yaml:"dead_letter" doc:"this node's dead-letter volume"`
 	Emitters   Emitters      `yaml:"emitters" doc:"the secrets and addresses that channels may use on this node"`
-	Plugins    Plugins       `yaml:"plugins" doc:"the programs that channels may run on this node (docs/plugins.md)"`
-	Backup     Backup        `yaml:"backup" doc:"backups from this node (docs/backup.md)"`
-	Offsets    Offsets       `yaml:"offsets" doc:"a copy of the source offsets in DynamoDB; the same on every node (docs/offsets.md)"`
+	Plugins    Plugins       `yaml:"plugins" doc:"the programs that channels may run on this node (docs/guides/plugins.md)"`
+	Backup     Backup        `yaml:"backup" doc:"backups from this node (docs/operate/backup.md)"`
+	Offsets    Offsets       `yaml:"offsets" doc:"a copy of the source offsets in DynamoDB; the same on every node (docs/operate/offsets.md)"`
 	Limits     Limits        `yaml:"limits" doc:"limits on HTTP requests and connections"`
 	Drain      spec.Duration `yaml:"drain" doc:"time allowed to finish accepted work after SIGTERM"`
 	Log        Log           `yaml:"log" doc:"logging to stderr"`
-	Auth       Auth          `yaml:"auth" doc:"authentication and roles (docs/access.md)"`
-	TLS        TLS           `yaml:"tls" doc:"encryption; changed files are reloaded (docs/tls.md)"`
+	Auth       Auth          `yaml:"auth" doc:"authentication and roles (docs/operate/access.md)"`
+	TLS        TLS           `yaml:"tls" doc:"encryption; changed files are reloaded (docs/operate/tls.md)"`
 
 	origins map[string]origin // the origin of each explicit value; nil in a Config built by hand
 	unknown []string          // PENSTOCK_ variables that match no setting
@@ -88,7 +88,7 @@ const (
 
 // WAL is the log on this node's disk.
 type WAL struct {
-	Storage      string        `yaml:"storage" doc:"clustered | disk (a cluster of one, no seeds) | s3 (docs/bucket.md)"`
+	Storage      string        `yaml:"storage" doc:"clustered | disk (a cluster of one, no seeds) | s3 (docs/operate/bucket.md)"`
 	MaxBytes     spec.Size     `yaml:"max_bytes" doc:"new events are rejected when the log reaches this size; 0 is 60% of the disk"`
 	SegmentBytes spec.Size     `yaml:"segment_bytes" doc:"size of one log file"`
 	Scrub        spec.Duration `yaml:"scrub" doc:"how often to check the log and snapshots for corruption; 0s disables the check"`

@@ -85,7 +85,7 @@ func (k *checker) tlsModes() {
 		case p.mode != certs.Off && k.TLS.Cert == "":
 			k.bad("tls."+p.name, string(p.mode), "needs tls.cert and tls.key; `penstock tls init` creates them")
 		case p.mode != certs.Require && beyondLoopback(p.addr) && !k.Node.InsecurePlaintext:
-			k.bad("node."+p.name, p.addr, fmt.Sprintf("is not loopback, and tls.%s is %s: require TLS (docs/tls.md), or set "+
+			k.bad("node."+p.name, p.addr, fmt.Sprintf("is not loopback, and tls.%s is %s: require TLS (docs/operate/tls.md), or set "+
 				"node.insecure_plaintext: true to allow traffic that anyone on the network can read and change", p.name, p.mode))
 		}
 	}
@@ -101,7 +101,7 @@ func (c *Config) tlsWarnings() (out []string) {
 		out = append(out, "node.insecure_plaintext: anyone on the network can read and change the traffic of a port without TLS")
 	}
 	if beyondLoopback(c.Node.HTTP) && !c.Auth.Required() {
-		out = append(out, "auth: not set, so anyone who reaches node.http can read and write events (docs/access.md)")
+		out = append(out, "auth: not set, so anyone who reaches node.http can read and write events (docs/operate/access.md)")
 	}
 	return out
 }

@@ -17,9 +17,9 @@ func TestBackupDrillRunsAsPrinted(t *testing.T) {
 	systems.Only(t)
 	dir := filepath.Join(t.TempDir(), "try")
 	page := func(text string) string { return strings.Join(blocks(text, "bash"), "\n") }
-	start, _, found := strings.Cut(read(t, "docs/getting-started.md"), "\n## Events\n")
+	start, _, found := strings.Cut(read(t, "docs/start/getting-started.md"), "\n## Events\n")
 	require.True(t, found)
-	backup, restore, found := strings.Cut(read(t, "docs/backup.md"), "\n## Restore\n")
+	backup, restore, found := strings.Cut(read(t, "docs/operate/backup.md"), "\n## Restore\n")
 	require.True(t, found)
 
 	script := strings.Join([]string{

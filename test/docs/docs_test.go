@@ -121,7 +121,7 @@ func bash(t *testing.T, script string, within time.Duration) string {
 // removed and one that is replaced, by the words of the document alone.
 func TestGettingStartedRunsAsPrinted(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "try")
-	script := strings.Join(blocks(read(t, "docs/getting-started.md"), "bash"), "\n")
+	script := strings.Join(blocks(read(t, "docs/start/getting-started.md"), "bash"), "\n")
 	require.Contains(t, script, "make build\n")
 	script = strings.Replace(script, "make build\nexport PATH=$PWD/bin:$PATH\n", "", 1)
 	script = movePorts(strings.ReplaceAll(script, "/tmp/penstock-try", dir), freeBase(t))
@@ -163,7 +163,7 @@ kill $dev; wait $dev`, strings.TrimSpace(dev), base, dir, dir, base, rest, filep
 func TestEachVerbOfTheDocumentsIsThere(t *testing.T) {
 	bin, err := binDir()
 	require.NoError(t, err)
-	files, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
+	files, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
 	require.NoError(t, err)
 	seen := map[string]string{}
 	help := func(verb string) string {

@@ -32,7 +32,7 @@ missing() { penstock tail orders -o json | grep -o '"n": *"[^"]*"' | grep -o '"[
 func TestUpgradeRunsAsPrinted(t *testing.T) {
 	systems.Only(t)
 	dir := filepath.Join(t.TempDir(), "try")
-	start, _, found := strings.Cut(read(t, "docs/getting-started.md"), "\n## Events\n")
+	start, _, found := strings.Cut(read(t, "docs/start/getting-started.md"), "\n## Events\n")
 	require.True(t, found)
 	start = strings.Replace(strings.Join(blocks(start, "bash"), "\n"), "make build\nexport PATH=$PWD/bin:$PATH\n", "", 1)
 
@@ -40,7 +40,7 @@ func TestUpgradeRunsAsPrinted(t *testing.T) {
 		start,
 		`mkdir bin new; for d in bin new; do cp -L "$(command -v penstock)" $d/; done; export PATH=$PWD/bin:$PATH; hash -r`,
 		missing, load,
-		strings.Join(blocks(read(t, "docs/upgrade.md"), "bash"), "\n"),
+		strings.Join(blocks(read(t, "docs/operate/upgrade.md"), "bash"), "\n"),
 		`touch stop; wait $(cat load.pid); cat acked.* > all; missing all "after the upgrade"; cat failed 2>/dev/null || true`,
 		`kill $(cat n1.pid n2.pid n3.pid); wait $(cat n1.pid n2.pid n3.pid); echo all ended`,
 	}, "\n")

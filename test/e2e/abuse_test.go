@@ -427,7 +427,7 @@ func (a *abuse) nobodyHolds(t *testing.T, stop <-chan struct{}) {
 	wg.Wait()
 }
 
-// peerHeader is the header of a connection between nodes, docs/format/cluster.md.
+// peerHeader is the header of a connection between nodes, docs/internals/format/cluster.md.
 func peerHeader(kind byte, cluster []byte, from, to string) []byte {
 	b := make([]byte, 30, 30+len(from)+len(to))
 	copy(b, "PSTK")

@@ -97,9 +97,9 @@ func (p *proc) ask(token, method, path, body string) (int, string) {
 	return roundTrip(p.g.t, req)
 }
 
-// matrix reads the table of docs/access.md: who may, by route.
+// matrix reads the table of docs/operate/access.md: who may, by route.
 func matrix(t *testing.T) map[string][]string {
-	b, err := os.ReadFile("../../docs/access.md")
+	b, err := os.ReadFile("../../docs/operate/access.md")
 	require.NoError(t, err)
 	out := map[string][]string{}
 	for _, m := range regexp.MustCompile("(?m)^\\| `([A-Z]+ [^`]+)` \\|(.*)\\|$").FindAllStringSubmatch(string(b), -1) {

@@ -372,7 +372,7 @@ func TestBucketPassesPluginsAndOffsetsToTheStandbyOverTLS(t *testing.T) {
 	table.await(100 + len(all))
 }
 
-// The test follows "If the head is lost" in docs/bucket.md.
+// The test follows "If the head is lost" in docs/operate/bucket.md.
 func TestBucketWithoutItsHeadIsReplacedFromTheHoldersDirectory(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()

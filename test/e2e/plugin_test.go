@@ -99,12 +99,12 @@ func (p *proc) awaitLogLine(pattern string) (match []string) {
 }
 
 func TestThePluginGuideShowsTheExamples(t *testing.T) {
-	guide, err := os.ReadFile("../../docs/plugins.md")
+	guide, err := os.ReadFile("../../docs/guides/plugins.md")
 	require.NoError(t, err)
 	for _, file := range []string{"example/main.go", "python/example.py"} {
 		code, err := os.ReadFile("../../plugin/" + file)
 		require.NoError(t, err)
-		require.True(t, strings.Contains(string(guide), string(code)), "copy plugin/%s into docs/plugins.md", file)
+		require.True(t, strings.Contains(string(guide), string(code)), "copy plugin/%s into docs/guides/plugins.md", file)
 	}
 }
 

@@ -37,7 +37,7 @@ func prometheus(t *testing.T) string {
 	return local
 }
 
-// TestAPrometheusScrapesEachDocumentedMetric: a real Prometheus, with a viewer's token, finds each metric of docs/metrics.md on a node that
+// TestAPrometheusScrapesEachDocumentedMetric: a real Prometheus, with a viewer's token, finds each metric of docs/reference/metrics.md on a node that
 // has delivered, buried and replayed, with the type that the document says.
 func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	systems.Only(t)
@@ -79,7 +79,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 
-	text, err := os.ReadFile("../../docs/metrics.md")
+	text, err := os.ReadFile("../../docs/reference/metrics.md")
 	require.NoError(t, err)
 	documented := regexp.MustCompile("(?m)^\\| `(penstock_\\w+)` \\| (\\w+) \\|").FindAllStringSubmatch(string(text), -1)
 	require.Greater(t, len(documented), 50)

@@ -34,7 +34,7 @@ type stranger struct {
 
 var versions = []byte{1, 2}
 
-// The kinds of a connection between nodes (docs/format/cluster.md).
+// The kinds of a connection between nodes (docs/internals/format/cluster.md).
 const (
 	peerRequests = 2
 	saysHello    = 3

@@ -72,7 +72,7 @@ func checkStrictApply(t *testing.T, _ *driver.Release) {
 }
 
 func checkDocument(t *testing.T, _ *driver.Release) {
-	page, err := os.ReadFile("../../docs/kubernetes.md")
+	page, err := os.ReadFile("../../docs/operate/kubernetes.md")
 	require.NoError(t, err)
 	_, commands, _ := strings.Cut(string(page), "```bash\n")
 	commands, _, _ = strings.Cut(commands, "```")

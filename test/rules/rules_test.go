@@ -60,15 +60,15 @@ func TestRulesPassPromtool(t *testing.T) {
 }
 
 func TestEachAlertHasATestARunbookEntryAndARealMetric(t *testing.T) {
-	tests, runbook, text := read(t, rules+"/alerts_test.yml"), read(t, root+"/docs/operations.md"), read(t, rules+"/alerts.yml")
+	tests, runbook, text := read(t, rules+"/alerts_test.yml"), read(t, root+"/docs/operate/operations.md"), read(t, rules+"/alerts.yml")
 	for _, name := range alerts(t) {
 		require.True(t, strings.Contains(tests, name+" fires"), name)
 		require.True(t, strings.Contains(tests, name+" is quiet"), name)
 		require.True(t, strings.Contains(runbook, "### "+name+"\n"), "no runbook entry of %s", name)
-		require.True(t, strings.Contains(text, "docs/operations.md#"+strings.ToLower(name)), name)
+		require.True(t, strings.Contains(text, "docs/operate/operations.md#"+strings.ToLower(name)), name)
 	}
 	// The document is made from the registry of a node (TestMetricsDocument).
-	documented := read(t, root+"/docs/metrics.md")
+	documented := read(t, root+"/docs/reference/metrics.md")
 	for _, metric := range regexp.MustCompile(`penstock_\w+`).FindAllString(text, -1) {
 		require.Contains(t, documented, "| `"+metric+"` |", "no part exports %s", metric)
 	}

@@ -1,5 +1,5 @@
 // Package bucket keeps a log in object storage, with one writer at a time. It knows numbers and bytes, and leaves
-// the meaning of entries to its caller. docs/format/bucket.md describes the objects.
+// the meaning of entries to its caller. docs/internals/format/bucket.md describes the objects.
 //
 // A process starts as a Follower, which copies the log. When the holder has left or is silent, the follower claims
 // the log and gets a Writer. These rules keep every acknowledged entry, whatever the clocks and the network do:

@@ -66,7 +66,7 @@ func (b *Bucket) Head(ctx context.Context) (Head, error) {
 func (b *Bucket) existingHead(ctx context.Context) (Head, error) {
 	h, err := b.readHead(ctx)
 	if errors.Is(err, ErrNotFound) {
-		return h, damaged("%v; keep all data directories, and see docs/bucket.md#if-the-head-is-lost", err)
+		return h, damaged("%v; keep all data directories, and see docs/operate/bucket.md#if-the-head-is-lost", err)
 	}
 	return h, err
 }

@@ -36,7 +36,7 @@ func (b *Bucket) probeConditions(ctx context.Context, key, first string) error {
 			return err
 		}
 		if !errors.Is(err, step.want) {
-			return fmt.Errorf("%w: %s (docs/bucket.md lists suitable stores)", ErrUnsuited, step.otherwise)
+			return fmt.Errorf("%w: %s (docs/operate/bucket.md lists suitable stores)", ErrUnsuited, step.otherwise)
 		}
 	}
 	// Without the permission to list, S3 answers 403 for a missing object. The end of the log could not be found.

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains the installation. The chart refers to Secrets by name and creates none.
+# docs/operate/kubernetes.md explains the installation. The chart refers to Secrets by name and creates none.
 
 image: ""                  # required: REPOSITORY:TAG or REPOSITORY@DIGEST
 imagePullPolicy: IfNotPresent

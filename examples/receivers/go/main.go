@@ -1,4 +1,4 @@
-// Command payments records one payment for each event. See docs/receiving.md.
+// Command payments records one payment for each event. See docs/guides/receiving.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Records one payment for each event. See docs/receiving.md.
+// Records one payment for each event. See docs/guides/receiving.md.
 "use strict";
 
 const http = require("node:http");

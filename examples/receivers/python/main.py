@@ -1,4 +1,4 @@
-"""Records one payment for each event. See docs/receiving.md."""
+"""Records one payment for each event. See docs/guides/receiving.md."""
 
 import os
 from contextlib import closing

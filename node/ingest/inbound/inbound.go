@@ -1,4 +1,4 @@
-// Package inbound verifies the webhooks of other services and turns them into events (docs/inbound.md).
+// Package inbound verifies the webhooks of other services and turns them into events (docs/guides/inbound.md).
 //
 // It verifies the raw body before it parses any of it, and compares signatures in constant time. It reads no
 // clock, socket or secret itself, and commits nothing.

@@ -28,7 +28,7 @@ type signature struct {
 // Strict decoding refuses a second spelling of the same bytes.
 var decodeBase64 = base64.StdEncoding.Strict().DecodeString
 
-// signatureOf follows each sender's documentation, which docs/inbound.md links. An unknown scheme has no candidates.
+// signatureOf follows each sender's documentation, which docs/guides/inbound.md links. An unknown scheme has no candidates.
 func signatureOf(in *spec.Inbound, h http.Header) signature {
 	switch in.Scheme {
 	case spec.SchemeGitHub:

@@ -14,7 +14,7 @@ const statusMethod = "source.status"
 // statusWithin limits the wait for one owner.
 const statusWithin = time.Second
 
-// The states of a source. docs/sources.md explains them.
+// The states of a source. docs/guides/sources.md explains them.
 const (
 	stateStarting = "starting"
 	stateRunning  = "running"

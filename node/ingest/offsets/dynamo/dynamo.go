@@ -1,4 +1,4 @@
-// Package dynamo implements offsets.Table for Amazon DynamoDB. docs/offsets.md has the layout of the items.
+// Package dynamo implements offsets.Table for Amazon DynamoDB. docs/operate/offsets.md has the layout of the items.
 package dynamo
 
 import (

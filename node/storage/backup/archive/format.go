@@ -1,5 +1,5 @@
 // Package archive reads and writes the format of a backup: a header, the state, and a range of log entries
-// (docs/format/backup.md).
+// (docs/internals/format/backup.md).
 //
 // Both directions stream, and hold one frame in memory. A Reader returns only data whose CRC is correct, and
 // reports the end only after the SHA-256 of the whole backup has matched. The state and the payloads of entries
