@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -114,7 +115,15 @@ type specimen struct {
 	mark  mark
 }
 
-func newSpecimen(t *testing.T) *specimen {
+func newSpecimen(t *testing.T) (sp *specimen) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { sp = writeSpecimen(t) })
+	return sp
+}
+
+// writeSpecimen waits for the keeper and the preparer before each append. Otherwise the keeper could write a late mark
+// that covers the last batch.
+func writeSpecimen(t *testing.T) *specimen {
 	t.Helper()
 	fsys := memfs.New()
 	cfg := testConfig(t, fsys)
@@ -136,6 +145,7 @@ func newSpecimen(t *testing.T) *specimen {
 			logs = append(logs, e)
 			sp.want[sp.last] = e
 		}
+		synctest.Wait()
 		require.NoError(t, l.StoreLogs(logs))
 	}
 	for range 40 { // several segments, to be used again
