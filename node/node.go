@@ -19,9 +19,9 @@ import (
 	"penstock/cluster/replica"
 	"penstock/dlq"
 	"penstock/emit"
-	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/cores"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/vfs"
@@ -35,6 +35,7 @@ import (
 	"penstock/node/dispatch/job"
 	"penstock/node/dispatch/owner"
 	"penstock/node/dispatch/routing"
+	"penstock/node/ingest"
 	"penstock/node/ingest/offsets"
 	"penstock/node/ingest/offsets/dynamo"
 	"penstock/node/ingest/source"
@@ -86,6 +87,8 @@ type Node struct {
 	retention   *retention.LogKeeper
 	forecast    *retention.Forecast
 	backups     *backup.Source
+	cores       *cores.Cores // for the heavy work of the API and of sources
+	ingest      *ingest.Service
 	api         *api.API
 	acts        chan audit.Act // this node's own actions, for the audit trail
 	removed     chan error     // what the cluster says when this node is no longer a member
@@ -273,6 +276,7 @@ func (n *Node) report() json.RawMessage {
 func (n *Node) openRunners() {
 	n.secrets = secret.NewStore(n.cfg.SecretPolicy())
 	n.openPlugins()
+	n.openIngest()
 	n.openSources()
 	sinks := n.sinkDeps()
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
@@ -327,6 +331,7 @@ func (n *Node) openAPI() {
 	n.api = api.New(apiConfig(n.cfg.Limits), api.Deps{
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
+		Ingest: n.ingest, Cores: n.cores,
 		Jobs: n.jobs, Offsets: n.offsets, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 		Connectors: connector.NewChecker(n.plugins, n.cfg.DeadLetter.Scan.Duration()),
@@ -336,11 +341,7 @@ func (n *Node) openAPI() {
 
 // apiConfig converts the configured limits for the API.
 func apiConfig(l config.Limits) api.Config {
-	return api.Config{
-		Limits:  event.Limits{EventBytes: int(l.EventBytes), BodyBytes: int(l.BodyBytes), Events: l.Events, Depth: l.Depth},
-		Timeout: time.Duration(l.Request), InFlightBytes: int64(l.InFlightBytes),
-		InFlight: min(l.InFlight, l.Connections), // otherwise one caller's share could hold every connection
-	}
+	return api.Config{Timeout: time.Duration(l.Request)}
 }
 
 // ready returns nil if this node can serve requests. It needs a lease from a leader with a quorum, must have

@@ -14,7 +14,6 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
-	"runtime"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,7 +21,6 @@ import (
 
 	"penstock/cluster"
 	"penstock/dlq"
-	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/internal/secret"
@@ -32,6 +30,7 @@ import (
 	"penstock/node/connector"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
+	"penstock/node/ingest"
 	"penstock/node/storage/logread"
 	"penstock/node/storage/retention"
 	"penstock/wal"
@@ -75,12 +74,8 @@ type LogStats interface {
 
 // Config holds the API's limits. After SetConfig, a running request may see the old or the new values.
 type Config struct {
-	Limits event.Limits
 	// Timeout is the deadline of a request. A client may shorten it with ?timeout=.
 	Timeout time.Duration
-	// InFlight and InFlightBytes limit running ingest requests and their bodies. Further requests get 429.
-	InFlight      int
-	InFlightBytes int64
 }
 
 // Deps are the parts of the node that the API uses. All are required.
@@ -89,6 +84,8 @@ type Deps struct {
 	Access   *access.Authorizer
 	Cluster  Cluster
 	Machine  *fsm.Machine
+	Ingest   *ingest.Service
+	Cores    *cores.Cores // for CPU-heavy work
 	Reader   *logread.Reader
 	Log      LogStats
 	Forecast *retention.Forecast
@@ -116,22 +113,14 @@ type Deps struct {
 // API answers requests. It is safe for concurrent use.
 type API struct {
 	*backend
-	admit   *admission
-	cores   *cores.Cores  // for CPU-heavy work
 	pages   *cores.Slots  // pages of events in memory
 	answers *rate.Limiter // limits log lines about failed requests
 	mux     *http.ServeMux
 	longest time.Duration // the value of Longest at startup
-
-	admitInbound *admission // see inboundAPI
 }
 
 // SetConfig changes the limits while the API is serving.
-func (a *API) SetConfig(cfg Config) {
-	a.cfg.Store(&cfg)
-	a.admitInbound.resize(inboundLimits(cfg))
-	a.admit.resize(cfg.InFlight, cfg.InFlightBytes)
-}
+func (a *API) SetConfig(cfg Config) { a.cfg.Store(&cfg) }
 
 // Longest returns the maximum duration of a request, which is that of a waiting tail. The HTTP server uses it as
 // its read and write timeout.
@@ -139,11 +128,9 @@ func (a *API) Longest() time.Duration { return a.config().Timeout + maxTailWait 
 
 // New returns an API and registers its metrics.
 func New(cfg Config, deps Deps) *API {
-	admit, places := newAdmission(cfg.InFlight, cfg.InFlightBytes), cores.New(runtime.GOMAXPROCS(0))
 	a := &API{
-		backend: &backend{deps: deps, metrics: newMetrics(deps.Metrics, admit, places)},
-		admit:   admit, answers: rate.NewLimiter(5, 20),
-		cores: places, pages: newPageSlots(), admitInbound: newAdmission(inboundLimits(cfg)),
+		backend: &backend{deps: deps, metrics: newMetrics(deps.Metrics, deps.Cores)},
+		answers: rate.NewLimiter(5, 20), pages: newPageSlots(),
 	}
 	a.cfg.Store(&cfg)
 	a.longest = a.Longest()

@@ -108,7 +108,7 @@ func TestHole8ASlowReaderStaysWhileItsSlotIsNotNeeded(t *testing.T) {
 
 func TestHole8SlowReadersLockNoProducerOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSurface(t, func(c *Config) { c.InFlight = 4 })
+		s := newSurface(t, func(c *limits) { c.InFlight = 4 })
 		s.Put(orders())
 		for i := range 4 {
 			s.stall(fmt.Sprint("127.0.0.", 2+i), "POST", ordersPath+"?detail=1", "1")

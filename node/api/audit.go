@@ -80,7 +80,7 @@ func (a *backend) reject(ctx context.Context, act audit.Act, prob *problem) *pro
 
 // actProblem is proposeProblem for an operator's act, which is not always safe to repeat.
 func (a *backend) actProblem(err error) *problem {
-	prob := a.proposeProblem(err, 0)
+	prob := a.proposeProblem(err)
 	if prob.Committed == "unknown" {
 		prob.Detail = "check the audit trail before you repeat the request: " + err.Error()
 	}

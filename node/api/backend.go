@@ -14,7 +14,6 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/cores"
 	"penstock/internal/strictjson"
-	"penstock/node/ingest/intake"
 )
 
 // backend gives the handlers access to the node. Each group of routes is a type of its own that embeds it.
@@ -23,7 +22,6 @@ type backend struct {
 	deps    Deps
 	drain   drainState
 	metrics *metrics
-	intake  intake.Checker
 }
 
 func (a *backend) config() *Config { return a.cfg.Load() }
@@ -122,13 +120,17 @@ func suggestStale(prob *problem) *problem {
 // after cluster.Config.LeaderWait, like a proposal.
 func (a *backend) readIndex(ctx context.Context) *problem {
 	cores.Leave(ctx)
-	switch _, err := a.deps.Cluster.ReadIndex(ctx); {
-	case errors.Is(err, cluster.ErrClosed):
-		return newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down", err.Error()).notCommitted()
-	case err != nil:
-		return newProblem(http.StatusServiceUnavailable, kindNoLeader, "no leader", err.Error()).notCommitted()
+	if _, err := a.deps.Cluster.ReadIndex(ctx); err != nil {
+		return readIndexProblem(err)
 	}
 	return nil
+}
+
+func readIndexProblem(err error) *problem {
+	if errors.Is(err, cluster.ErrClosed) {
+		return newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down", err.Error()).notCommitted()
+	}
+	return newProblem(http.StatusServiceUnavailable, kindNoLeader, "no leader", err.Error()).notCommitted()
 }
 
 // propose commits a command. It releases the request's core while it waits.

@@ -225,7 +225,7 @@ func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec
 		return result, prob
 	}
 	_ = a.readIndex(ctx) // the change is committed even if this fails
-	a.intake.Forget(a.channelExists)
+	a.deps.Ingest.ForgetDeleted()
 	return result, nil
 }
 

@@ -28,12 +28,12 @@ func gzipped(t *testing.T, text string) string {
 
 // busyCores takes all places of the surface until give is called.
 func (s *surface) busyCores() (give func()) {
-	s.api.cores = cores.New(1)
-	ctx := cores.Begin(context.Background(), s.api.cores, "others")
+	s.api.deps.Cores = cores.New(1)
+	ctx := cores.Begin(context.Background(), s.api.deps.Cores, "others")
 	require.NoError(s.t, cores.Step(ctx))
 	long := make(chan struct{})
 	go func() {
-		ctx := cores.Begin(context.Background(), s.api.cores, "others")
+		ctx := cores.Begin(context.Background(), s.api.deps.Cores, "others")
 		_ = cores.Long(ctx, func() { <-long })
 	}()
 	synctest.Wait()
@@ -108,7 +108,7 @@ func TestNoRequestHoldsACoreWhileItsClientReads(t *testing.T) {
 			r.RemoteAddr, r.Host = "127.0.0.1:5555", "localhost:7070"
 			go s.api.ServeHTTP(client, r)
 			synctest.Wait()
-			require.Zero(t, s.api.cores.Busy(), path)
+			require.Zero(t, s.api.deps.Cores.Busy(), path)
 			close(client.reads)
 			synctest.Wait()
 			require.NotEmpty(t, client.Body.String(), path)

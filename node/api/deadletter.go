@@ -183,7 +183,7 @@ func (a deadLetterAPI) withEvent(r *http.Request, d fsm.DeadLetter) deadLetterAn
 // causeOfPoison validates a poison event again, because the log does not store the reason. Only consumers see
 // details, because they may quote the data.
 func (a deadLetterAPI) causeOfPoison(r *http.Request, ch fsm.ChannelInfo, e event.Event) string {
-	v, err := a.intake.Cause(r.Context(), ch, e)
+	v, err := a.deps.Ingest.Cause(r.Context(), ch, e)
 	switch {
 	case err != nil:
 		return "not known: " + err.Error()

@@ -77,12 +77,3 @@ func (a clusterAPI) commitBound(ctx context.Context, bound spec.Size) *problem {
 	_ = a.readIndex(ctx) // the change is committed even if this fails
 	return nil
 }
-
-// fullDetail names the dedup limit that a request has hit.
-func fullDetail(c fsm.ChannelInfo) string {
-	const what = "the channel has dedup.on_full: refuse, and "
-	if most := c.Spec.Dedup.MaxKeys; most > 0 && c.DedupKeys >= uint64(most)/10*9 {
-		return what + "its dedup window has reached dedup.max_keys"
-	}
-	return what + "its dedup window has used up its share of the cluster's bound (penstock cluster dedup-bound)"
-}

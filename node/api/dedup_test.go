@@ -7,7 +7,6 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/spec"
 )
 
 func TestDedupBoundIsChangedAndShown(t *testing.T) {
@@ -26,12 +25,4 @@ func TestDedupBoundIsChangedAndShown(t *testing.T) {
 	var ch struct{ Dedup struct{ Window string } }
 	s.call("GET", "/v1/channels/orders", "").ok(&ch)
 	require.Equal(t, "10m", ch.Dedup.Window)
-}
-
-// The refusal of a full channel says which of its two bounds it met.
-func TestAFullDedupWindowSaysWhy(t *testing.T) {
-	c := fsm.ChannelInfo{Spec: spec.Channel{Dedup: spec.Dedup{MaxKeys: 100}}, DedupKeys: 98}
-	require.Contains(t, fullDetail(c), "dedup.max_keys")
-	c.Spec.Dedup.MaxKeys = 0
-	require.Contains(t, fullDetail(c), "penstock cluster dedup-bound")
 }

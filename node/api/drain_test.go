@@ -154,7 +154,7 @@ func TestABadBodyDuringADrainIsStillABadBody(t *testing.T) {
 
 // A client that trickles gets a definite answer within the request's time, and so does one whose body is refused unread.
 func TestATricklingBodyIsAnsweredWithinTheTimeout(t *testing.T) {
-	s := newSurface(t, func(c *Config) { c.Timeout = 100 * time.Millisecond })
+	s := newSurface(t, func(c *limits) { c.Timeout = 100 * time.Millisecond })
 	s.Put(orders())
 	server := s.serve()
 	for _, path := range []string{ordersPath, ordersPath + "?timeout=50ms"} {
@@ -162,15 +162,15 @@ func TestATricklingBodyIsAnsweredWithinTheTimeout(t *testing.T) {
 		require.Equal(t, "no", p.Committed)
 	}
 	within(t, "no such channel", 5*time.Second, post(t, server.URL+"/v1/channels/none/events", newSlowBody(t, "["))).problem(404, "no-such-channel")
-	all := s.occupy("other", s.api.config().InFlightBytes)
+	all := s.occupy("other", s.api.deps.Ingest.Config().InFlightBytes)
 	within(t, "overload", 5*time.Second, post(t, server.URL+ordersPath, newSlowBody(t, "["))).problem(429, "overloaded")
-	all.leave()
+	all.Leave()
 
 	req, err := http.NewRequest("PUT", server.URL+"/v1/channels/new", newSlowBody(t, "{"))
 	require.NoError(t, err)
 	resp, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req)
 	answerOf(t, resp, err).problem(408, "bad-request")
-	require.Zero(t, s.api.admit.mu.requests)
+	s.requireNothingReserved()
 }
 
 // A trickling upload gets half of the timeout. At 16 KiB a second it gets all of it.
@@ -196,7 +196,7 @@ func TestABodyThatBringsLittleIsGivenUpEarlier(t *testing.T) {
 
 // The deadline of a body does not stay on the connection for the requests that follow.
 func TestAConnectionGoesOnAfterTheBodyDeadline(t *testing.T) {
-	s := newSurface(t, func(c *Config) { c.Timeout = 100 * time.Millisecond })
+	s := newSurface(t, func(c *limits) { c.Timeout = 100 * time.Millisecond })
 	s.Put(orders())
 	server := s.serve()
 	client := &http.Client{Transport: &http.Transport{MaxConnsPerHost: 1}}

@@ -341,7 +341,7 @@ func TestAScanEndsWithItsDeadline(t *testing.T) {
 		begin := time.Now()
 		s.get("/v1/events/made").problem(503, "overloaded")
 		require.LessOrEqual(t, time.Since(begin), s.api.config().Timeout+time.Second)
-		require.Zero(t, s.api.cores.Busy())
+		require.Zero(t, s.api.deps.Cores.Busy())
 
 		s.Send("orders", "") // found at once, but there may be older ones
 		var out explainAnswer

@@ -39,7 +39,7 @@ func (a *API) guard(r route) http.Handler {
 			w = &streamWriter{ResponseWriter: w, rc: http.NewResponseController(w), still: caller.allowed}
 		}
 		// The handler computes on a reserved core, and releases it before it writes.
-		ctx = cores.Begin(ctx, a.cores, caller.Name)
+		ctx = cores.Begin(ctx, a.deps.Cores, caller.Name)
 		defer cores.Leave(ctx)
 		w = &offCore{ResponseWriter: w, ctx: ctx}
 		// Replace the body only in a copy: the server inspects the original to see if the client is still sending.
@@ -111,7 +111,7 @@ func (a *API) bound(w http.ResponseWriter, q *http.Request, r route) {
 	}
 	most := r.body
 	if most == eventsBody {
-		most = int64(a.config().Limits.BodyBytes) + maxWireExtra
+		most = int64(a.deps.Ingest.Limits().BodyBytes) + maxWireExtra
 	}
 	q.Body = http.MaxBytesReader(w, q.Body, most)
 	if !r.change && most > 0 && hasBody(q) {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -19,6 +20,7 @@ import (
 
 	"penstock/dlq"
 	"penstock/event"
+	"penstock/internal/cores"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/internal/vfs/memfs"
@@ -26,6 +28,7 @@ import (
 	"penstock/node/audit"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
+	"penstock/node/ingest"
 	"penstock/node/ingest/source"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
@@ -45,14 +48,18 @@ type surface struct {
 
 var errNotReady = errors.New("catching up")
 
-func newSurface(t testing.TB, change ...func(*Config)) *surface {
+// limits are the settings that a test can change.
+type limits struct {
+	ingest.Config
+	Timeout time.Duration
+}
+
+func newSurface(t testing.TB, change ...func(*limits)) *surface {
 	return surfaceOn(t, testbed.New(t), change...)
 }
 
-func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*Config)) *surface {
-	cfg := Config{
-		Limits: event.Limits{}.WithDefaults(), Timeout: 5 * time.Second, InFlight: 100, InFlightBytes: 64 << 20,
-	}
+func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
+	cfg := limits{ingest.Config{Limits: event.Limits{}.WithDefaults(), InFlight: 100, InFlightBytes: 64 << 20}, 5 * time.Second}
 	for _, c := range change {
 		c(&cfg)
 	}
@@ -65,15 +72,29 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*Config)) *surface {
 	log := slog.New(slog.DiscardHandler)
 	auditor := audit.New(b, b.Machine, 24*time.Hour, log)
 	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: auditor, Volume: volume, Logger: log})
-	return &surface{Bed: b, t: t, api: New(cfg, Deps{
+	places, secrets := cores.New(runtime.GOMAXPROCS(0)), secret.NewStore(secret.Policy{Env: []string{"TEST_*"}})
+	service := ingest.New(cfg.Config, ingest.Deps{
+		Machine: b.Machine, Cluster: b, Log: b.Log, Cores: places, Secrets: secrets, Metrics: registry, Logger: log,
+	})
+	return &surface{Bed: b, t: t, api: New(Config{Timeout: cfg.Timeout}, Deps{
 		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{}, Sources: noSources{},
-		Secrets: secret.NewStore(secret.Policy{Env: []string{"TEST_*"}}),
+		Secrets: secrets, Ingest: service, Cores: places,
 		Cluster: b, Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Log: b.Log,
 		Jobs:         job.New(job.Deps{NodeID: "n1", Machine: b.Machine, Log: b.Log, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Logger: log}),
 		Forecast:     retention.NewForecast(b.Machine, b.Log),
 		CheckStorage: func(*spec.Channel) error { return nil },
 		Ready:        func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),
 	})}
+}
+
+// reserved returns the running requests of producers, and their reserved bytes.
+func (s *surface) reserved() (requests int, bytes int64) { return s.api.deps.Ingest.Producers.Load() }
+
+func (s *surface) requireNothingReserved() {
+	s.t.Helper()
+	requests, bytes := s.reserved()
+	require.Zero(s.t, requests)
+	require.Zero(s.t, bytes)
 }
 
 // stub replaces the handler of a route.

@@ -156,7 +156,7 @@ func (s *surface) fromGitHub(secret, body string) answer {
 }
 
 func TestInboundRefusesNothingForItsContent(t *testing.T) {
-	s := newSurface(t, func(c *Config) { c.Limits.EventBytes, c.Limits.BodyBytes = 100, 200 })
+	s := newSurface(t, func(c *limits) { c.Limits.EventBytes, c.Limits.BodyBytes = 100, 200 })
 	c := orders()
 	c.Order, c.OnMissingKey, c.Schema = spec.OrderKey, spec.MissingKeyReject, spec.RawJSON(`{"required":["n"]}`)
 	s.putInbound(c, spec.Inbound{Scheme: spec.SchemeGitHub, Key: spec.Selector{Field: "/k"}, Source: spec.Selector{Field: "/s"}}, "x")
@@ -197,7 +197,7 @@ func TestInboundOpensNothingElse(t *testing.T) {
 	s.call("POST", ordersPath, "{}", jsonType, "X-Hub-Signature-256: sha256="+hexMAC("x", "{}")).problem(401, "unauthorized")
 
 	for i, room := 0, true; room; i++ {
-		_, room = s.api.admitInbound.enter(fmt.Sprint("stranger ", i))
+		_, room = s.api.deps.Ingest.Webhooks.Enter(fmt.Sprint("stranger ", i))
 	}
 	s.fromGitHub("x", "{}").problem(429, "overloaded")
 	s.call("POST", ordersPath, "{}", jsonType, "Authorization: Bearer "+tokens["producer"]).ok(nil)
@@ -223,18 +223,18 @@ func TestInboundVerifiesAgainAfterTheSpecChanged(t *testing.T) {
 
 // Behind a proxy, strangers and senders have the same address.
 func TestAStalledUploadGivesWayToASignedWebhook(t *testing.T) {
-	for name, limit := range map[string]func(*Config){
-		"requests": func(c *Config) { c.InFlight = 4 },
-		"bytes":    func(c *Config) { c.InFlightBytes = 4 },
+	for name, limit := range map[string]func(*limits){
+		"requests": func(c *limits) { c.InFlight = 4 },
+		"bytes":    func(c *limits) { c.InFlightBytes = 4 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSurface(t, limit, func(c *Config) { c.Timeout = time.Minute })
+			s := newSurface(t, limit, func(c *limits) { c.Timeout = time.Minute })
 			s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
 			stranger, err := net.Dial("tcp", s.serve().Listener.Addr().String())
 			require.NoError(t, err)
 			defer stranger.Close()
 			fmt.Fprintf(stranger, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{", inboundPath)
-			require.Eventually(t, func() bool { _, bytes := s.api.admitInbound.load(); return bytes > 0 }, time.Minute, time.Millisecond)
+			require.Eventually(t, func() bool { _, bytes := s.api.deps.Ingest.Webhooks.Load(); return bytes > 0 }, time.Minute, time.Millisecond)
 			time.Sleep(uploadGrace)
 
 			s.call("POST", inboundPath, "{}", jsonType, "X-Hub-Signature-256: sha256="+hexMAC("x", "{}"), "RemoteAddr: 127.0.0.1:1").ok(nil)

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"penstock/node/ingest"
 )
 
 // uploadGrace is the time for which an upload keeps its room in any case.
@@ -33,7 +35,7 @@ func (l *uploads) newUpload(w http.ResponseWriter, host string) *upload {
 	return &upload{of: l, host: host, begun: time.Now(), conn: http.NewResponseController(w), left: make(chan struct{})}
 }
 
-// read calls f, which reads the body. It returns errNoRoom if a newer request has evicted u meanwhile.
+// read calls f, which reads the body. It returns ingest.ErrNoRoom if a newer request has evicted u meanwhile.
 func (u *upload) read(f func() ([]byte, error)) ([]byte, error) {
 	l := u.of
 	l.mu.Lock()
@@ -44,7 +46,7 @@ func (u *upload) read(f func() ([]byte, error)) ([]byte, error) {
 	defer l.mu.Unlock()
 	l.all = slices.DeleteFunc(l.all, func(x *upload) bool { return x == u })
 	if u.evicted.Load() {
-		return nil, errNoRoom
+		return nil, ingest.ErrNoRoom
 	}
 	return body, err
 }
@@ -79,25 +81,26 @@ func (l *uploads) evictFor(u *upload) *upload {
 	return victim
 }
 
-// uploadBody is the countedBody of an upload.
+// uploadBody is the body of an upload. It evicts older uploads to get room.
 type uploadBody struct {
-	countedBody
+	ingest.Body
+	ctx    context.Context
 	upload *upload
 }
 
 // Read checks for an eviction, because pacedBody may have moved the deadline again.
 func (b uploadBody) Read(p []byte) (int, error) {
 	if b.upload.evicted.Load() {
-		return 0, errNoRoom
+		return 0, ingest.ErrNoRoom
 	}
-	return b.countedBody.Read(p)
+	return b.Body.Read(p)
 }
 
 // Grow implements event.Allocator.
 func (b uploadBody) Grow(buffer []byte, size int) ([]byte, error) {
-	grown, err := b.countedBody.Grow(buffer, size)
+	grown, err := b.Body.Grow(buffer, size)
 	for err != nil && b.upload.makeRoom(b.ctx) {
-		grown, err = b.countedBody.Grow(buffer, size)
+		grown, err = b.Body.Grow(buffer, size)
 	}
 	return grown, err
 }

@@ -22,6 +22,7 @@ import (
 	"penstock/cluster"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/node/ingest"
 	"penstock/node/internal/testbed"
 	"penstock/wal"
 )
@@ -119,7 +120,7 @@ func TestAnswerSaysWhereEachEventIs(t *testing.T) {
 }
 
 func TestBadEventsAreNamedExactly(t *testing.T) {
-	s := newSurface(t, func(c *Config) { c.Limits.EventBytes, c.Limits.BodyBytes = 2000, 4000 })
+	s := newSurface(t, func(c *limits) { c.Limits.EventBytes, c.Limits.BodyBytes = 2000, 4000 })
 	s.Put(orders())
 	for name, c := range map[string]struct{ body, contentType string }{
 		"ndjson":        {"{\"a\":1}\n{\"b\":2}\n  {\"c\":}\n", "application/x-ndjson"},
@@ -212,12 +213,12 @@ func TestABatchUnderAnOldSpecIsValidatedAgain(t *testing.T) {
 	proposals, changes = 0, 100
 	p := s.call("POST", ordersPath, batch("b"), batchType).problem(503, "not-committed")
 	require.Equal(t, "no", p.Committed)
-	require.Equal(t, staleSpecRetries, proposals, "it does not go on for ever")
+	require.Equal(t, 3, proposals, "it does not go on for ever")
 	require.Equal(t, uint64(1), accepted(t, s))
 }
 
 func TestAdmissionRefusesAtOnceAndGivesBackWhatItHeld(t *testing.T) {
-	s := newSurface(t, func(c *Config) {
+	s := newSurface(t, func(c *limits) {
 		c.InFlight, c.InFlightBytes = 2, 10_000
 		c.Limits.BodyBytes, c.Limits.EventBytes = 10_000, 10_000
 	})
@@ -228,22 +229,20 @@ func TestAdmissionRefusesAtOnceAndGivesBackWhatItHeld(t *testing.T) {
 	s.call("POST", ordersPath, batch("small"), batchType).ok(nil)
 	second := s.occupy("second", 0)
 	s.call("POST", ordersPath, batch("a"), batchType).problem(429, "overloaded")
-	second.leave()
-	first.leave()
+	second.Leave()
+	first.Leave()
 
 	for _, body := range []string{batch("b"), "[", batch("b"), ""} {
 		s.call("POST", ordersPath, body, batchType)
 		s.call("POST", ordersPath, zipped(t, body), batchType, "Content-Encoding: gzip")
 	}
-	require.Empty(t, s.api.admit.mu.shares)
-	require.Zero(t, s.api.admit.mu.requests)
-	require.Zero(t, s.api.admit.mu.bytes)
+	s.requireNothingReserved()
 }
 
 // occupy admits a request of another caller.
-func (s *surface) occupy(caller string, bytes int64) *reservation {
-	held, ok := s.api.admit.enter(caller)
-	require.True(s.t, ok && held.resize(bytes))
+func (s *surface) occupy(caller string, bytes int64) *ingest.Reservation {
+	held, ok := s.api.deps.Ingest.Producers.Enter(caller)
+	require.True(s.t, ok && held.Resize(bytes))
 	return &held
 }
 
@@ -259,7 +258,7 @@ func zipped(t *testing.T, body string) string {
 
 // If uploads reserved their declared size, sixteen trickling clients could lock all producers out.
 func TestUploadsReserveOnlyReceivedBytes(t *testing.T) {
-	s := newSurface(t, func(c *Config) { c.Limits.BodyBytes, c.InFlightBytes = 1<<20, 4<<20 })
+	s := newSurface(t, func(c *limits) { c.Limits.BodyBytes, c.InFlightBytes = 1<<20, 4<<20 })
 	s.Put(orders())
 	server := s.serve()
 	var slow []<-chan answer
@@ -271,36 +270,34 @@ func TestUploadsReserveOnlyReceivedBytes(t *testing.T) {
 	s.call("POST", ordersPath, batch("a"), batchType).ok(nil)
 	s.call("POST", ordersPath, batch("b="+strings.Repeat("x", 500_000)), batchType).ok(nil)
 	s.call("POST", ordersPath, zipped(t, batch("c="+strings.Repeat("x", 500_000))), batchType, "Content-Encoding: gzip").ok(nil)
-	_, held := s.api.admit.load()
+	_, held := s.reserved()
 	require.LessOrEqual(t, held, int64(64*16<<10))
 	s.api.CutBodies()
 	for _, one := range slow {
 		within(t, "a slow body", 10*time.Second, one)
 	}
-	require.Eventually(t, func() bool { _, held := s.api.admit.load(); return held == 0 }, 10*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { _, held := s.reserved(); return held == 0 }, 10*time.Second, time.Millisecond)
 }
 
 // A compressed body keeps its extra reservation only while it is read, and not during its commit.
 func TestACompressedBodyIsCountedAsWhatItTurnsOutToBe(t *testing.T) {
-	s := newSurface(t, func(c *Config) { c.InFlightBytes = int64(c.Limits.BodyBytes) })
+	s := newSurface(t, func(c *limits) { c.InFlightBytes = int64(c.Limits.BodyBytes) })
 	s.Put(orders())
 	var during int64
 	s.BeforePropose = func(context.Context, []byte) error {
-		s.api.admit.mu.Lock()
-		defer s.api.admit.mu.Unlock()
-		during = s.api.admit.mu.bytes
+		_, during = s.reserved()
 		return nil
 	}
 	s.call("POST", ordersPath, zipped(t, batch("a")), batchType, "Content-Encoding: gzip").ok(nil)
 	require.Positive(t, during)
 	require.Less(t, during, int64(1000))
-	require.Zero(t, s.api.admit.mu.bytes)
+	s.requireNothingReserved()
 }
 
 // A compressed body counts twice while it is read, so it can exceed in_flight_bytes. It must be admitted when it
 // is alone, because otherwise every retry would get 429.
 func TestOneBodyAloneHasRoom(t *testing.T) {
-	s := newSurface(t, func(c *Config) {
+	s := newSurface(t, func(c *limits) {
 		c.InFlightBytes = 100_000
 		c.Limits.BodyBytes, c.Limits.EventBytes = 100_000, 100_000
 	})
@@ -308,7 +305,7 @@ func TestOneBodyAloneHasRoom(t *testing.T) {
 	noise := make([]byte, 48_000)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
 	whole := batch("a=" + hex.EncodeToString(noise))
-	whole += strings.Repeat(" ", s.api.config().Limits.BodyBytes-len(whole))
+	whole += strings.Repeat(" ", s.api.deps.Ingest.Config().Limits.BodyBytes-len(whole))
 	s.call("POST", ordersPath, zipped(t, whole), batchType, "Content-Encoding: gzip").ok(nil)
 	r := httptest.NewRequest("POST", ordersPath, io.MultiReader(strings.NewReader(whole))) // of unknown length
 	r.RemoteAddr, r.Host = "127.0.0.1:5555", "localhost:7070"
@@ -319,8 +316,8 @@ func TestOneBodyAloneHasRoom(t *testing.T) {
 
 	other := s.occupy("other", 1)
 	s.call("POST", ordersPath, zipped(t, whole), batchType, "Content-Encoding: gzip").problem(429, "overloaded")
-	other.leave()
-	require.Zero(t, s.api.admit.mu.bytes)
+	other.Leave()
+	s.requireNothingReserved()
 }
 
 // Attributes count towards the reservation for as long as data does.
@@ -328,7 +325,7 @@ func TestAttributesAreCountedWhileTheirCommitTakes(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	var during int64
-	s.BeforePropose = func(context.Context, []byte) error { _, during = s.api.admit.load(); return nil }
+	s.BeforePropose = func(context.Context, []byte) error { _, during = s.reserved(); return nil }
 	var text strings.Builder
 	for i := range 60 {
 		fmt.Fprintf(&text, `,"x%d":"%s"`, i, strings.Repeat("x", 4000))
@@ -405,7 +402,7 @@ func TestNoNewEventsWhileTooMuchIsUndelivered(t *testing.T) {
 	require.Contains(t, p.Detail, "billing")
 	require.Equal(t, "no", p.Committed)
 	orders, _ := s.api.deps.Machine.Channel("orders")
-	_, refused := s.api.EncodeRecords(t.Context(), nil, orders, nil)
+	_, refused := s.api.deps.Ingest.EncodeRecords(t.Context(), nil, orders, nil)
 	require.ErrorContains(t, refused, "billing", "a source must wait too")
 }
 

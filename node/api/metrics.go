@@ -10,12 +10,11 @@ import (
 type metrics struct {
 	requests *prometheus.CounterVec
 	seconds  *prometheus.HistogramVec
-	events   *prometheus.CounterVec
 	refusals *prometheus.CounterVec
 	panics   prometheus.Counter
 }
 
-func newMetrics(reg prometheus.Registerer, admit *admission, places *cores.Cores) *metrics {
+func newMetrics(reg prometheus.Registerer, places *cores.Cores) *metrics {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_node_requests_total", Help: "HTTP requests by route and status code.",
@@ -24,9 +23,6 @@ func newMetrics(reg prometheus.Registerer, admit *admission, places *cores.Cores
 			Name: "penstock_node_request_seconds", Help: "Time to answer an HTTP request, by route.",
 			Buckets: prometheus.ExponentialBuckets(0.0005, 2.5, 12),
 		}, []string{"route"}),
-		events: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "penstock_node_ingest_events_total", Help: "Events of answered ingest requests, by result.",
-		}, []string{"result"}),
 	}
 	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "penstock_node_refused_requests_total", Help: "Refused requests: no valid credential (unauthorized), no permission (forbidden), over a quota (quota), or an OIDC token that could not be checked (unverified). " +
@@ -38,18 +34,9 @@ func newMetrics(reg prometheus.Registerer, admit *admission, places *cores.Cores
 	for _, r := range []string{"unauthorized", "forbidden", "quota", "unverified", "signature", "inbound"} {
 		m.refusals.WithLabelValues(r)
 	}
-	for _, r := range []string{"accepted", "duplicate", "poisoned", "rejected", "unknown"} {
-		m.events.WithLabelValues(r)
-	}
-	reg.MustRegister(m.requests, m.seconds, m.events, m.refusals, m.panics,
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "penstock_node_in_flight_requests", Help: "Running ingest requests.",
-		}, func() float64 { requests, _ := admit.load(); return float64(requests) }),
+	reg.MustRegister(m.requests, m.seconds, m.refusals, m.panics,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "penstock_node_computing_requests", Help: "Heavy requests that use a core now. Further ones wait for their turn.",
-		}, func() float64 { return float64(places.Busy()) }),
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "penstock_node_in_flight_bytes", Help: "Size of the bodies of running ingest requests, as counted for limits.in_flight_bytes.",
-		}, func() float64 { _, bytes := admit.load(); return float64(bytes) }))
+		}, func() float64 { return float64(places.Busy()) }))
 	return m
 }

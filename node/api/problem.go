@@ -155,10 +155,10 @@ func bodyProblem(err error) *problem {
 }
 
 // proposeProblem maps a proposal's error to its answer: certainly not committed, or unknown, never in between (P7).
-func (a *backend) proposeProblem(err error, events int) *problem {
+func (a *backend) proposeProblem(err error) *problem {
 	var pe *cluster.ProposeError
 	if !errors.As(err, &pe) || pe.Outcome == cluster.Unknown {
-		return a.unknown(err, events)
+		return unknownOutcome(err)
 	}
 	p := newProblem(http.StatusServiceUnavailable, kindNotCommitted, "not committed", err.Error())
 	switch pe.Reason {
@@ -177,8 +177,7 @@ func (a *backend) proposeProblem(err error, events int) *problem {
 	return p.notCommitted().retryAfter(time.Second)
 }
 
-func (a *backend) unknown(err error, events int) *problem {
-	a.metrics.events.WithLabelValues("unknown").Add(float64(events))
+func unknownOutcome(err error) *problem {
 	p := newProblem(http.StatusGatewayTimeout, kindUnknownOutcome, "unknown outcome",
 		fmt.Sprintf("the request may or may not be committed; send it again with the same ids: %v", err)).retryAfter(time.Second)
 	p.Committed = "unknown"

@@ -29,7 +29,7 @@ func TestStalledUploadsLockNoOtherProducerOut(t *testing.T) {
 	for limit, sent := range map[string]int{"in_flight": 0, "in_flight_bytes": 10_000} {
 		t.Run(limit, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newSurface(t, func(c *Config) { c.InFlight, c.InFlightBytes = 64, 1<<20 })
+				s := newSurface(t, func(c *limits) { c.InFlight, c.InFlightBytes = 64, 1<<20 })
 				s.Put(orders())
 				as := s.withEntries(map[string]string{"eve": `allow: ["producer:*"]`, "shop": `allow: ["producer:*"]`})
 				for range 64 {
@@ -61,7 +61,7 @@ func TestShortLinesCountWithTheirAttributes(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	var during int64
-	s.BeforePropose = func(context.Context, []byte) error { _, during = s.api.admit.load(); return nil }
+	s.BeforePropose = func(context.Context, []byte) error { _, during = s.reserved(); return nil }
 	for _, lines := range []int{100, 2000} {
 		s.call("POST", ordersPath, strings.Repeat("1\n", lines), linesType, "Penstock-Source: "+strings.Repeat("x", 1000)).ok(nil)
 		require.Greater(t, during, int64(lines*1000))
@@ -70,7 +70,7 @@ func TestShortLinesCountWithTheirAttributes(t *testing.T) {
 
 func TestPaddingIsFreedBeforeTheCommit(t *testing.T) {
 	const padding = 8 << 20
-	s := newSurface(t, func(c *Config) { c.Limits.BodyBytes = padding + 1 })
+	s := newSurface(t, func(c *limits) { c.Limits.BodyBytes = padding + 1 })
 	s.Put(orders())
 	live := func() int64 {
 		var m runtime.MemStats
@@ -113,19 +113,6 @@ func TestPaddingAndBrokenBodiesCountAgainstTheQuota(t *testing.T) {
 	for _, name := range []string{"padded", "broken"} {
 		s.call("POST", ordersPath, batch("b"), batchType, as[name]).problem(429, "quota-exceeded")
 	}
-}
-
-func TestTwentyCallersTogetherLockNoSmallRequestOut(t *testing.T) {
-	a := newAdmission(4096, 64<<20)
-	for _, caller := range strings.Split("abcdefghijklmnopqrst", "") {
-		for held, ok := a.enter(caller); ok; held, ok = a.enter(caller) {
-			for held.bytes < 4<<20 && held.resize(held.bytes+4<<10) {
-			}
-		}
-	}
-	held, ok := a.enter("honest")
-	require.True(t, ok)
-	require.True(t, held.resize(64<<10))
 }
 
 func TestTheRefusalOfUnknownParametersIsShort(t *testing.T) {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"golang.org/x/time/rate"
 
 	"penstock/fsm/command"
 	"penstock/node/access"
@@ -58,9 +57,9 @@ const (
 
 // table lists all routes of the HTTP port (docs/reference/api.md, docs/operate/access.md).
 func (a *API) table() []route {
-	ingest, tail, explain := ingestAPI{a.backend, a.admit}, tailAPI{a.backend, a.pages}, explainAPI{a.backend}
+	ingest, tail, explain := ingestAPI{a.backend}, tailAPI{a.backend, a.pages}, explainAPI{a.backend}
 	channels, letters, nodes := channelAPI{a.backend}, deadLetterAPI{a.backend}, clusterAPI{a.backend}
-	webhooks := inboundAPI{ingestAPI{a.backend, a.admitInbound}, &rate.Sometimes{Interval: time.Minute}, new(uploads)}
+	webhooks := inboundAPI{ingest, new(uploads)}
 	jobs := jobAPI{a.backend}
 	scrapes := views
 	if a.deps.OpenMetrics {

@@ -280,7 +280,7 @@ func TestTailWaitsForTheNextEvent(t *testing.T) {
 		begin := time.Now()
 		go func() { got <- s.tail(fmt.Sprintf("?from=%d&wait=10s", applied+1)) }()
 		synctest.Wait()
-		require.Zero(t, s.api.pages.Held()+s.api.cores.Busy(), "one who waits holds nothing")
+		require.Zero(t, s.api.pages.Held()+s.api.deps.Cores.Busy(), "one who waits holds nothing")
 		before := log.Reads()
 		time.Sleep(time.Second)
 		require.Equal(t, before, log.Reads(), "it does not look while nothing is applied")

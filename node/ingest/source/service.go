@@ -34,10 +34,10 @@ type Cluster interface {
 	Now() time.Time
 }
 
-// Ingest applies the rules of HTTP ingest.
+// Ingest is the part of ingest.Service that a source uses.
 type Ingest interface {
 	Limits() event.Limits
-	// EncodeRecords validates the records and appends them to dst as an event batch. After an error, try again later.
+	// EncodeRecords validates the records and appends them to dst. After an error, try again later.
 	EncodeRecords(ctx context.Context, dst []byte, ch fsm.ChannelInfo, records []event.Event) ([]byte, error)
 }
 

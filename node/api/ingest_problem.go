@@ -1,0 +1,56 @@
+package api
+
+import (
+	"errors"
+	"net/http"
+	"time"
+
+	"penstock/node/ingest"
+	"penstock/node/ingest/intake"
+)
+
+// ingestProblems has the answers that follow from the reason alone.
+var ingestProblems = map[ingest.Reason]struct {
+	status      int
+	kind, title string
+	retryAfter  time.Duration
+}{
+	ingest.Invalid:        {http.StatusBadRequest, kindBadEvent, "bad event", 0},
+	ingest.BadSignature:   {http.StatusUnauthorized, kindUnauthorized, "no valid signature", 0},
+	ingest.NoChannel:      {http.StatusNotFound, kindNoSuchChannel, "no such channel", 0},
+	ingest.OffsetOwned:    {http.StatusConflict, kindConflict, "offset belongs to a source", 0},
+	ingest.TooManyOffsets: {http.StatusConflict, kindConflict, "too many source offsets", 0},
+	ingest.BadSchema:      {http.StatusInternalServerError, kindInternal, intake.ErrSchema.Error(), 0},
+	ingest.Refused:        {http.StatusInternalServerError, kindInternal, "request refused", 0},
+	ingest.OutOfTime:      {http.StatusServiceUnavailable, kindNotCommitted, "out of time", 0},
+	ingest.StorageFull:    {http.StatusInsufficientStorage, kindStorageFull, "storage full", 5 * time.Second},
+	ingest.BacklogFull:    {http.StatusTooManyRequests, kindOverloaded, "too much undelivered", 5 * time.Second},
+	ingest.DedupFull:      {http.StatusTooManyRequests, kindOverloaded, "dedup window full", 5 * time.Second},
+	ingest.SpecChanged:    {http.StatusServiceUnavailable, kindNotCommitted, "channel changing", 0},
+	ingest.SecretUnusable: {http.StatusServiceUnavailable, kindNotReady, "signature not verified", 0},
+	ingest.NotInitialized: {http.StatusServiceUnavailable, kindNoLeader, "not ready", 0},
+}
+
+// ingestProblem converts an error of ingest.Service.
+func (a *backend) ingestProblem(err error) *problem {
+	reason := ingest.ReasonOf(err)
+	switch reason {
+	case ingest.Unencodable:
+		return eventProblem(err)
+	case ingest.Busy:
+		return busy(err)
+	case ingest.NotCaughtUp:
+		return readIndexProblem(err)
+	case ingest.NoResult:
+		return a.proposeProblem(err)
+	}
+	row := ingestProblems[reason]
+	p := newProblem(row.status, row.kind, row.title, err.Error()).notCommitted()
+	if row.retryAfter > 0 {
+		p.retryAfter(row.retryAfter)
+	}
+	if v := new(intake.Violation); errors.As(err, &v) {
+		p.Ordinal, p.Field = &v.Ordinal, v.Field
+	}
+	return p
+}

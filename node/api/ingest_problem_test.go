@@ -1,0 +1,19 @@
+package api
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/node/ingest"
+)
+
+func TestEveryReasonOfIngestHasAProblem(t *testing.T) {
+	s := newSurface(t)
+	for reason := ingest.Invalid; reason <= ingest.NoResult; reason++ {
+		p := s.api.ingestProblem(&ingest.Error{Reason: reason, Err: errors.New("cause")})
+		require.GreaterOrEqual(t, p.Status, 400, "reason %d", reason)
+		require.Equal(t, reason == ingest.NoResult, p.Committed == "unknown", "reason %d", reason)
+	}
+}

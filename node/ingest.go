@@ -1,0 +1,25 @@
+package node
+
+import (
+	"runtime"
+
+	"penstock/event"
+	"penstock/internal/cores"
+	"penstock/node/config"
+	"penstock/node/ingest"
+)
+
+func (n *Node) openIngest() {
+	n.cores = cores.New(runtime.GOMAXPROCS(0))
+	n.ingest = ingest.New(ingestConfig(n.cfg.Limits), ingest.Deps{
+		Machine: n.machine, Cluster: n.cluster, Log: n.wal, Cores: n.cores, Secrets: n.secrets, Metrics: n.registry, Logger: n.log,
+	})
+}
+
+func ingestConfig(l config.Limits) ingest.Config {
+	return ingest.Config{
+		Limits:        event.Limits{EventBytes: int(l.EventBytes), BodyBytes: int(l.BodyBytes), Events: l.Events, Depth: l.Depth},
+		InFlight:      min(l.InFlight, l.Connections), // otherwise one caller's share could hold every connection
+		InFlightBytes: int64(l.InFlightBytes),
+	}
+}

@@ -1,0 +1,144 @@
+package ingest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"penstock/cluster"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/cores"
+	"penstock/node/ingest/intake"
+)
+
+// maxTries limits how often a request is proposed, if the channel's spec keeps changing.
+const maxTries = 3
+
+// errStaleSpec means that the events were checked against another version of the spec than the committed one.
+var errStaleSpec = refuse(SpecChanged, "the channel's spec changed during the request")
+
+// Receipt describes a committed request. Its Status is always OK.
+type Receipt struct {
+	command.RequestResult
+	// Events are the request's events, with the ids and keys that the channel has derived.
+	Events []event.Event
+}
+
+// untilCurrent calls try, and calls it again with the latest spec for as long as the spec turns out to be stale.
+func untilCurrent[T any](ch fsm.ChannelInfo, latest func() (fsm.ChannelInfo, error), try func(fsm.ChannelInfo) (T, error)) (T, error) {
+	var none T
+	for range maxTries {
+		result, err := try(ch)
+		if !errors.Is(err, errStaleSpec) {
+			return result, err
+		}
+		if ch, err = latest(); err != nil {
+			return none, err
+		}
+	}
+	return none, errStaleSpec
+}
+
+// commit checks the events against one version of the spec, and proposes them once.
+func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, policy intake.Policy) (Receipt, error) {
+	checked, poison, err := s.check(ctx, ch, events, policy)
+	if err == nil {
+		err = s.checkCapacity(ch)
+	}
+	if err != nil {
+		s.CountRejected(len(events))
+		return Receipt{}, err
+	}
+	cmd, err := s.encode(command.EncodeRequest(nil), ch, offset, checked, poison)
+	if err != nil {
+		return Receipt{}, err
+	}
+	result, err := s.propose(ctx, cmd)
+	if err != nil {
+		if failed := new(cluster.ProposeError); !errors.As(err, &failed) || failed.Outcome == cluster.Unknown {
+			s.events.unknown.Add(float64(len(events)))
+		}
+		return Receipt{}, &Error{NoResult, err}
+	}
+	if result.Status != command.OK {
+		return Receipt{}, s.refusal(ch.Name, result.Status)
+	}
+	s.events.accepted.Add(float64(result.Accepted))
+	s.events.duplicate.Add(float64(result.Duplicates))
+	s.events.poisoned.Add(float64(result.Poisoned))
+	return Receipt{result, checked}, nil
+}
+
+// check is intake.Checker.Check with the errors of this package.
+func (s *Service) check(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, policy intake.Policy) ([]event.Event, []bool, error) {
+	checked, poison, err := s.checker.Check(ctx, ch, events, policy)
+	switch {
+	case err == nil:
+		return checked, poison, nil
+	case errors.As(err, new(*intake.Violation)):
+		return nil, nil, &Error{Invalid, err}
+	case errors.Is(err, intake.ErrSchema):
+		return nil, nil, &Error{BadSchema, err}
+	case errors.Is(err, cores.ErrNoSlot):
+		return nil, nil, &Error{Busy, err}
+	}
+	return nil, nil, refuse(OutOfTime, "the deadline passed while the events were checked")
+}
+
+// encode appends the events to the start of a command, to avoid copying megabytes of payload.
+func (s *Service) encode(cmd []byte, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, poison []bool) ([]byte, error) {
+	key, ok := s.deps.Machine.HashKey()
+	if !ok {
+		return nil, refuse(NotInitialized, "the cluster has not been initialized yet")
+	}
+	header := event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version, Offset: offset}
+	cmd, err := event.EncodeRequest(cmd, header, key, events, poison)
+	if err != nil {
+		return nil, &Error{Unencodable, err}
+	}
+	return cmd, nil
+}
+
+// propose releases the request's core while it waits.
+func (s *Service) propose(ctx context.Context, cmd []byte) (command.RequestResult, error) {
+	cores.Leave(ctx)
+	answer, err := s.deps.Cluster.Propose(ctx, cmd)
+	if err != nil {
+		return command.RequestResult{}, err
+	}
+	result, err := command.DecodeRequestResult(answer)
+	if err != nil {
+		return result, fmt.Errorf("answer of the state machine: %w", err)
+	}
+	return result, nil
+}
+
+// refusal explains why the state machine has refused a request.
+func (s *Service) refusal(channel string, status command.Status) error {
+	switch status {
+	case command.StaleSpec:
+		return errStaleSpec
+	case command.NoSuchChannel:
+		return refuse(NoChannel, "the channel was deleted during the request")
+	case command.StaleEpoch:
+		return refuse(OffsetOwned, "one of the channel's sources has this name, and only that source may move its offsets")
+	case command.TooMany:
+		return refuse(TooManyOffsets, "the channel cannot store an offset for another source and partition")
+	case command.DedupFull:
+		ch, _ := s.deps.Machine.Channel(channel)
+		return dedupFull(ch)
+	}
+	return refuse(Refused, "%v", status)
+}
+
+// catchUp waits until this node has applied everything that was committed before the call. It releases the request's
+// core while it waits.
+func (s *Service) catchUp(ctx context.Context) error {
+	cores.Leave(ctx)
+	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+		return &Error{NotCaughtUp, err}
+	}
+	return nil
+}

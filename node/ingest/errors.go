@@ -1,0 +1,56 @@
+package ingest
+
+import (
+	"errors"
+	"fmt"
+)
+
+// Error is the type of every error that a Service returns. Nothing was committed, unless the reason is NoResult.
+type Error struct {
+	Reason Reason
+	Err    error
+}
+
+// Error returns a sentence for the sender of the request.
+func (e *Error) Error() string { return e.Err.Error() }
+
+// Unwrap returns the cause.
+func (e *Error) Unwrap() error { return e.Err }
+
+// Reason says why a request failed.
+type Reason uint8
+
+// The reasons. A sender may repeat the same request for those from Busy on.
+const (
+	Invalid        Reason = iota + 1 // an event violates the spec; Err is an *intake.Violation
+	Unencodable                      // the events do not fit the log's format; Err is from event.EncodeRequest
+	BadSignature                     // no secret of the channel verifies an inbound webhook
+	NoChannel                        // the channel does not exist, or takes no inbound webhooks
+	OffsetOwned                      // the offset belongs to one of the channel's sources
+	TooManyOffsets                   // the channel cannot store another offset
+	BadSchema                        // this node cannot compile the channel's schema
+	Refused                          // the state machine gave an unexpected status
+
+	Busy           // no core became free before the deadline
+	OutOfTime      // the deadline passed during the checks
+	StorageFull    // the disk or the log has no room
+	BacklogFull    // an emitter has too much undelivered
+	DedupFull      // the channel's dedup window has no room
+	SpecChanged    // the channel's spec kept changing
+	SecretUnusable // this node cannot use a secret of the channel, and the other one did not match
+	NotInitialized // the cluster has no first entry yet
+	NotCaughtUp    // this node could not catch up with the leader; Err is from Cluster.ReadIndex
+	NoResult       // the proposal gave no result; a *cluster.ProposeError in Err says if it may have been committed
+)
+
+// ReasonOf returns the reason of an error of a Service. For any other error it returns NoResult, which promises nothing.
+func ReasonOf(err error) Reason {
+	if e := new(Error); errors.As(err, &e) {
+		return e.Reason
+	}
+	return NoResult
+}
+
+func refuse(reason Reason, format string, args ...any) error {
+	return &Error{reason, fmt.Errorf(format, args...)}
+}

@@ -1,0 +1,63 @@
+package ingest
+
+import (
+	"context"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/node/ingest/intake"
+)
+
+// Accept commits all events of a producer's request, or none. It returns nil only after an fsync on a majority (P1).
+// ch is the channel for which the caller has parsed the events, and offset may be nil. A request that would change
+// nothing is not proposed, and gets the applied index.
+func (s *Service) Accept(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event) (Receipt, error) {
+	if len(events) == 0 {
+		if same, err := s.sameOffset(ctx, ch.Name, offset); same || err != nil {
+			index, _ := s.deps.Machine.Applied()
+			return Receipt{RequestResult: command.RequestResult{Index: index}}, err
+		}
+	}
+	latest := func() (fsm.ChannelInfo, error) {
+		now, err := s.latestChannel(ctx, ch.Name)
+		if err == nil && derivesIDs(now) != derivesIDs(ch) {
+			return now, errStaleSpec // the parser has already decided whether the ids come from Idempotency-Key
+		}
+		return now, err
+	}
+	return untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (Receipt, error) {
+		return s.commit(ctx, ch, offset, events, intake.FollowSpec)
+	})
+}
+
+func derivesIDs(ch fsm.ChannelInfo) bool { return len(ch.Spec.IDFrom) > 0 }
+
+// sameOffset reports whether committing o, which may be nil, would change nothing. Offsets never decrease.
+func (s *Service) sameOffset(ctx context.Context, channel string, o *event.Offset) (bool, error) {
+	if o == nil {
+		return true, nil
+	}
+	reached := func() bool {
+		have, ok := s.deps.Machine.Offset(channel, o.Source, o.Partition)
+		return ok && have.Merge(o.SourceOffset) == have
+	}
+	if !reached() {
+		return false, nil
+	}
+	if _, err := s.latestChannel(ctx, channel); err != nil { // the channel may have been deleted
+		return false, err
+	}
+	return reached(), nil
+}
+
+func (s *Service) latestChannel(ctx context.Context, name string) (fsm.ChannelInfo, error) {
+	if err := s.catchUp(ctx); err != nil {
+		return fsm.ChannelInfo{}, err
+	}
+	ch, ok := s.deps.Machine.Channel(name)
+	if !ok {
+		return ch, refuse(NoChannel, "there is no channel %.128q", name)
+	}
+	return ch, nil
+}

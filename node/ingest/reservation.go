@@ -1,0 +1,119 @@
+package ingest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+
+	"penstock/event"
+	"penstock/internal/cores"
+)
+
+// ErrNoRoom means that running requests use all of limits.in_flight_bytes, or all of the caller's share.
+var ErrNoRoom = errors.New("no room for the body")
+
+// Reservation is the memory counted for one body. It grows as bytes arrive and ignores Content-Length, so a slow
+// sender cannot block memory that it does not use. It belongs to one goroutine.
+type Reservation struct {
+	of     *Admission
+	caller string
+	bytes  int64
+	read   int64 // bytes of the body as sent
+	body   pooledBody
+}
+
+// The parser's buffers are at most bufferRatio times as large as the uncompressed body, plus bufferExtra.
+const (
+	bufferRatio = 5
+	bufferExtra = 32 << 10
+)
+
+// BodyBytes is a lower bound for the uncompressed size of the body. Call it right after parsing.
+func (r *Reservation) BodyBytes() int64 { return max(r.read, (r.bytes-bufferExtra)/bufferRatio) }
+
+// Resize sets the reserved bytes, and reports whether they fit. A caller's only body may exceed the share, and
+// the node's only body may exceed the limit, because a retry would not help.
+func (r *Reservation) Resize(size int64) bool {
+	a, more := r.of, size-r.bytes
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	own, free := a.mu.shares[r.caller], a.mu.maxBytes-a.mu.bytes-more
+	inReserve := own.bytes+more > smallBody && free < a.mu.maxBytes/reserveRatio
+	overLimit := a.mu.bytes > r.bytes && (free < 0 || inReserve)
+	overShare := own.bytes > r.bytes && own.bytes+more > shareRatio*free
+	if more > 0 && (overLimit || overShare) {
+		return false
+	}
+	own.bytes += more
+	a.mu.bytes += more
+	a.mu.shares[r.caller], r.bytes = own, size
+	return true
+}
+
+// Keep changes the reservation from the parser's buffers to the parsed events. It returns the bytes to charge to the
+// caller's quota, and reports whether the events fit.
+func (r *Reservation) Keep(ctx context.Context, events []event.Event) (charged int64, ok bool) {
+	size := bytesOf(events)
+	charged = max(size, r.BodyBytes())
+	if r.bytes > bufferRatio*size+bufferExtra {
+		// The body is mostly white space. The events' data would keep all of it in memory, uncounted.
+		cores.Wasted(ctx)
+		for i := range events {
+			events[i].Data = bytes.Clone(events[i].Data)
+		}
+		r.body.release()
+	}
+	return charged, r.Resize(size)
+}
+
+// bytesOf estimates the memory of the events, attributes included.
+func bytesOf(events []event.Event) (n int64) {
+	for i := range events {
+		n += int64(events[i].StructuredSize())
+	}
+	return n
+}
+
+// Leave ends the reservation. The body, and so the data of its events, must not be used afterwards.
+func (r *Reservation) Leave() {
+	r.body.release()
+	a := r.of
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.requests--
+	a.mu.bytes -= r.bytes
+	if own := a.mu.shares[r.caller]; own.requests > 1 {
+		a.mu.shares[r.caller] = share{own.requests - 1, own.bytes - r.bytes}
+	} else {
+		delete(a.mu.shares, r.caller)
+	}
+}
+
+// Body lets the parser reserve memory (event.Allocator) and CPU time (event.Worker) before it uses them.
+type Body struct {
+	io.Reader
+	ctx  context.Context
+	room *Reservation
+}
+
+// Body wraps the body of the request. It charges its work to the core that ctx holds.
+func (r *Reservation) Body(ctx context.Context, body io.Reader) Body { return Body{body, ctx, r} }
+
+// Read implements io.Reader.
+func (b Body) Read(p []byte) (int, error) {
+	n, err := b.Reader.Read(p)
+	b.room.read += int64(n)
+	return n, err
+}
+
+// Work implements event.Worker.
+func (b Body) Work(n int) error { return cores.Spend(b.ctx, n) }
+
+// Grow implements event.Allocator.
+func (b Body) Grow(buffer []byte, size int) ([]byte, error) {
+	if !b.room.Resize(b.room.bytes + int64(size-cap(buffer))) {
+		return nil, ErrNoRoom
+	}
+	return b.room.body.grow(buffer, size), nil
+}

@@ -1,0 +1,106 @@
+package ingest
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/cores"
+	"penstock/internal/secret"
+	"penstock/node/ingest/intake"
+	"penstock/wal"
+)
+
+// Cluster is the part of cluster.Cluster that ingest uses.
+type Cluster interface {
+	Propose(ctx context.Context, command []byte) ([]byte, error)
+	ReadIndex(ctx context.Context) (uint64, error)
+}
+
+// Log reports the disk usage of the log.
+type Log interface{ Stats() wal.Stats }
+
+// Deps are the parts that a Service works with. All are required.
+type Deps struct {
+	Machine *fsm.Machine
+	Cluster Cluster
+	Log     Log
+	Cores   *cores.Cores  // shared with all other heavy work of the node
+	Secrets *secret.Store // of inbound webhooks
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
+}
+
+// Config holds the limits of ingest.
+type Config struct {
+	Limits event.Limits
+	// InFlight and InFlightBytes limit the running requests of producers, and their bodies.
+	InFlight      int
+	InFlightBytes int64
+}
+
+// Service takes events into the log. It is safe for concurrent use, and starts no goroutine.
+type Service struct {
+	// Producers admits the requests of callers with a credential.
+	Producers *Admission
+	// Webhooks admits inbound webhooks, with a quarter of the limits. The node must read a stranger's body before it
+	// can verify the signature, so these requests must not take the room of producers.
+	Webhooks *Admission
+
+	deps           Deps
+	cfg            atomic.Pointer[Config]
+	checker        intake.Checker
+	events         eventCounters
+	secretWarnings rate.Sometimes
+}
+
+// New returns a Service and registers its metrics.
+func New(cfg Config, deps Deps) *Service {
+	s := &Service{
+		Producers: newAdmission(), Webhooks: newAdmission(),
+		deps: deps, secretWarnings: rate.Sometimes{Interval: time.Minute},
+	}
+	s.events = registerMetrics(deps.Metrics, s.Producers)
+	s.SetConfig(cfg)
+	return s
+}
+
+// SetConfig changes the limits. A running request may see the old or the new values.
+func (s *Service) SetConfig(cfg Config) {
+	cfg.Limits = cfg.Limits.WithDefaults()
+	s.cfg.Store(&cfg)
+	s.Producers.resize(cfg.InFlight, cfg.InFlightBytes)
+	s.Webhooks.resize(max(1, cfg.InFlight/4), cfg.InFlightBytes/4)
+}
+
+// Config returns the current limits.
+func (s *Service) Config() Config { return *s.cfg.Load() }
+
+// Limits returns the current limits for parsing a request or a record.
+func (s *Service) Limits() event.Limits { return s.cfg.Load().Limits }
+
+// CountRejected counts events that the caller has refused before they reached the service.
+func (s *Service) CountRejected(events int) { s.events.rejected.Add(float64(events)) }
+
+// Cause returns the reason why a stored event is invalid under the channel's present spec, or nil if it is valid.
+func (s *Service) Cause(ctx context.Context, ch fsm.ChannelInfo, e event.Event) (*intake.Violation, error) {
+	return s.checker.Cause(ctx, ch, e)
+}
+
+// ForgetDeleted frees the compiled schemas of deleted channels.
+func (s *Service) ForgetDeleted() {
+	s.checker.Forget(func(channelIndex uint64) bool {
+		_, ok := s.deps.Machine.ChannelByIndex(channelIndex)
+		return ok
+	})
+}
+
+// NewID returns an id for an event whose producer gave none.
+func NewID() string { return uuid.Must(uuid.NewV7()).String() }

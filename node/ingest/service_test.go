@@ -1,0 +1,85 @@
+package ingest
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/testutil"
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/cores"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
+)
+
+var (
+	orders   = spec.Channel{Name: "orders", Semantics: spec.AtLeastOnce, Order: spec.OrderNone}
+	oneEvent = []event.Event{{ID: "a", Source: "/s", Type: "t"}}
+)
+
+func newService(t *testing.T) (*Service, *testbed.Bed, fsm.ChannelInfo) {
+	bed := testbed.New(t)
+	bed.Put(orders)
+	ch, _ := bed.Machine.Channel(orders.Name)
+	return New(Config{InFlight: 10, InFlightBytes: 1 << 20}, Deps{
+		Machine: bed.Machine, Cluster: bed, Log: bed.Log, Cores: cores.New(1),
+		Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
+	}), bed, ch
+}
+
+func TestAcceptChecksEventsAgainAfterTheSpecHasChanged(t *testing.T) {
+	s, bed, old := newService(t)
+	stricter := orders
+	stricter.Types = []string{"other"}
+	bed.Put(stricter)
+	_, err := s.Accept(t.Context(), old, nil, oneEvent)
+	require.Equal(t, Invalid, ReasonOf(err), err)
+}
+
+// The parser gave the events their ids under the old spec, so only the producer can start again.
+func TestAcceptRefusesIfTheSourceOfIDsHasChanged(t *testing.T) {
+	s, bed, old := newService(t)
+	derived := orders
+	derived.IDFrom = []string{"/id"}
+	bed.Put(derived)
+	_, err := s.Accept(t.Context(), old, nil, oneEvent)
+	require.Equal(t, SpecChanged, ReasonOf(err), err)
+}
+
+func TestOnlyProposalsWithAnUnknownOutcomeCountAsUnknown(t *testing.T) {
+	s, bed, ch := newService(t)
+	for _, cause := range []error{
+		&cluster.ProposeError{Outcome: cluster.NotCommitted}, &cluster.ProposeError{Outcome: cluster.Unknown}, errors.New("other"),
+	} {
+		bed.BeforePropose = func(context.Context, []byte) error { return cause }
+		_, err := s.Accept(t.Context(), ch, nil, oneEvent)
+		require.Equal(t, NoResult, ReasonOf(err))
+		require.ErrorIs(t, err, cause)
+	}
+	require.EqualValues(t, 2, testutil.ToFloat64(s.events.unknown))
+}
+
+func TestAcceptReportsDuplicates(t *testing.T) {
+	s, _, ch := newService(t)
+	first, err := s.Accept(t.Context(), ch, nil, oneEvent)
+	require.NoError(t, err)
+	again, err := s.Accept(t.Context(), ch, nil, oneEvent)
+	require.NoError(t, err)
+	require.Equal(t, command.OK, again.Status)
+	require.EqualValues(t, 1, first.Accepted)
+	require.Equal(t, event.Position{Index: first.Index}, again.Dups[0].Of)
+}
+
+func TestAFullDedupWindowNamesItsBound(t *testing.T) {
+	ch := fsm.ChannelInfo{Spec: spec.Channel{Dedup: spec.Dedup{MaxKeys: 100}}, DedupKeys: 98}
+	require.ErrorContains(t, dedupFull(ch), "dedup.max_keys")
+	ch.Spec.Dedup.MaxKeys = 0
+	require.ErrorContains(t, dedupFull(ch), "penstock cluster dedup-bound")
+}
