@@ -19,6 +19,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 )
 
@@ -303,7 +304,7 @@ func TestNodesThatSwapAddressesFindEachOther(t *testing.T) {
 	a, b := &nodes[1].cfg, &nodes[2].cfg
 	a.RaftAddr, b.RaftAddr = b.RaftAddr, a.RaftAddr
 	a.GossipAddr, b.GossipAddr = b.GossipAddr, a.GossipAddr
-	nodes[0].cfg.RaftAddr = freeAddr(t) // the gossip address is what the seeds name
+	nodes[0].cfg.RaftAddr = launch.FreeAddr(t) // the gossip address is what the seeds name
 	startAll(nodes)
 	leader := awaitLeader(t, nodes...)
 	leader.propose(t, "b")

@@ -16,6 +16,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/gossip"
 	"penstock/cluster/replica"
+	"penstock/internal/testkit/launch"
 )
 
 func (n *testNode) health(of string) Health {
@@ -74,7 +75,7 @@ func TestB41SameIDUnderANewAddressIsTakenAndAnIDTwiceIsNot(t *testing.T) {
 	eventually(t, 20*time.Second, func() bool { return leader.health(moved.id) == HealthAlive }, "alive")
 	for range 2 { // clean, then once more at once
 		moved.stop()
-		moved.cfg.RaftAddr, moved.cfg.GossipAddr = freeAddr(t), freeAddr(t)
+		moved.cfg.RaftAddr, moved.cfg.GossipAddr = launch.FreeAddr(t), launch.FreeAddr(t)
 		began := time.Now()
 		moved.start()
 		commit(t, "moved", nodes...)
@@ -175,7 +176,7 @@ func TestAStartWaitsForAnAnswerFromWhereTheOthersHaveIt(t *testing.T) {
 	ln, err := net.Listen("tcp", before)
 	require.NoError(t, err)
 	defer ln.Close()
-	moved.cfg.GossipAddr = freeAddr(t)
+	moved.cfg.GossipAddr = launch.FreeAddr(t)
 	moved.start()
 	eventually(t, busyPatience, func() bool { return strings.Contains(moved.c.Status().Waiting, "an answer from "+before) }, "it waits")
 	require.EqualValues(t, 1, moved.c.Status().Incarnation, "and has not appeared")

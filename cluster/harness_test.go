@@ -10,13 +10,10 @@ import (
 	"io"
 	"log/slog"
 	"math"
-	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,6 +22,7 @@ import (
 
 	"penstock/cluster/gossip"
 	"penstock/cluster/replica"
+	"penstock/internal/testkit/launch"
 )
 
 // memLog is a Log in memory that outlives a Cluster, as a disk does. It keeps the contract of package wal that matters here.
@@ -323,24 +321,6 @@ type testNode struct {
 	fatals chan int
 }
 
-var nextPort atomic.Int64
-
-func init() { nextPort.Store(int64(15000 + rand.IntN(15000))) }
-
-// freeAddr gives a loopback address that nothing listens on. It is below the ports that the kernel gives to outgoing connections, so
-// it stays free while a node is down.
-func freeAddr(t *testing.T) string {
-	for range 1000 {
-		addr := fmt.Sprintf("127.0.0.1:%d", 15000+nextPort.Add(1)%17000)
-		if ln, err := net.Listen("tcp", addr); err == nil {
-			ln.Close()
-			return addr
-		}
-	}
-	require.FailNow(t, "no free port")
-	return ""
-}
-
 // newTestNodes makes n nodes n1..n that name each other as seeds, and starts none.
 func newTestNodes(t *testing.T, n int) []*testNode {
 	var nodes []*testNode
@@ -362,7 +342,7 @@ var testKey = []byte("a key of thirty-two random bytes")
 func newTestNode(t *testing.T, id string) *testNode {
 	n := &testNode{t: t, id: id, dir: filepath.Join(t.TempDir(), id), log: &memLog{}, sm: &toySM{}, fatals: make(chan int, 16)}
 	n.cfg = Config{
-		NodeID: id, Name: "test", DataDir: n.dir, RaftAddr: freeAddr(t), GossipAddr: freeAddr(t), HTTPAdvertise: "http-" + id,
+		NodeID: id, Name: "test", DataDir: n.dir, RaftAddr: launch.FreeAddr(t), GossipAddr: launch.FreeAddr(t), HTTPAdvertise: "http-" + id,
 		AppendEntry:  toyAppendEntry,
 		InitCommand:  func(id [16]byte, name string) []byte { return []byte("init " + name) },
 		TrailingLogs: 1, Logger: testLogger(id), GossipKeys: [][]byte{testKey},

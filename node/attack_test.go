@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm/command"
+	"penstock/internal/testkit/launch"
 	"penstock/node/config"
 	"penstock/node/internal/testbed"
 )
@@ -105,7 +106,7 @@ func TestHole11AnUnknownCommandHasAnExitCodeThatSystemdDoesNotRestart(t *testing
 func TestHole13ProfilesAreOffByDefaultAndRefuseWebPages(t *testing.T) {
 	require.Empty(t, config.Default().Node.Debug)
 	cfg := single(t)
-	cfg.Node.Debug = freeAddr(t)
+	cfg.Node.Debug = launch.FreeAddr(t)
 	r := start(t, cfg)
 	for header, want := range map[string]int{
 		"Host: localhost": 200, "Host: evil.example": 403, "Host: localhost\r\nOrigin: http://evil.example": 403,

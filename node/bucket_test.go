@@ -33,7 +33,7 @@ func TestF01AStandbyContinuesTheHoldersTime(t *testing.T) {
 	first := inBucketOf(t, server)
 	require.NoError(t, cluster.SaveTime(datadir.OnDisk(first.Node.DataDir), time.Now().Add(-behind)))
 	holder := start(t, first)
-	standby := launch(t, inBucketOf(t, server))
+	standby := runNode(t, inBucketOf(t, server))
 	holder.putChannel("orders")
 	duplicates := func(r *running) int {
 		status, body := r.request("POST", "/v1/channels/orders/events", "application/cloudevents+json",

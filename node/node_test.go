@@ -13,7 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -27,6 +26,7 @@ import (
 	"penstock/dlq"
 	"penstock/fsm"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/launch"
 	"penstock/node/config"
 	"penstock/wal"
 )
@@ -38,27 +38,11 @@ func TestMain(m *testing.M) {
 		goleak.IgnoreTopFunction("github.com/hashicorp/raft.(*deferError).Error"))
 }
 
-var portsTried atomic.Int64
-
-// freeAddr returns an address that stays free while its node is stopped, because other packages' tests and outgoing
-// connections use 127.0.0.1. It counts upwards, because the kernel may answer two requests for port 0 with the same port.
-func freeAddr(t *testing.T) string {
-	for range 1000 {
-		port := 10_000 + (os.Getpid()*500+int(portsTried.Add(1)))%22_000
-		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.3:%d", port)); err == nil {
-			require.NoError(t, l.Close())
-			return l.Addr().String()
-		}
-	}
-	require.FailNow(t, "no free port")
-	return ""
-}
-
 // single is the configuration of a cluster of one.
 func single(t *testing.T) config.Config {
 	c := config.Default()
 	c.Node.ID, c.Node.DataDir, c.Node.Debug = "n1", t.TempDir(), ""
-	c.Node.HTTP, c.Node.Raft, c.Node.Gossip = freeAddr(t), freeAddr(t), freeAddr(t)
+	c.Node.HTTP, c.Node.Raft, c.Node.Gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
 	c.WAL.Storage, c.WAL.SegmentBytes = config.StorageDisk, 1<<20
 	c.Drain = spec.Duration(10 * time.Second)
 	return c
@@ -78,9 +62,9 @@ type running struct {
 }
 
 // start runs a node and waits until it is ready.
-func start(t *testing.T, cfg config.Config) *running { return launch(t, cfg).awaitReady() }
+func start(t *testing.T, cfg config.Config) *running { return runNode(t, cfg).awaitReady() }
 
-func launch(t *testing.T, cfg config.Config) *running {
+func runNode(t *testing.T, cfg config.Config) *running {
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &running{
 		t: t, cfg: cfg, stop: cancel, hurry: make(chan struct{}),
@@ -239,7 +223,7 @@ func TestADirectoryInUseIsRefused(t *testing.T) {
 	cfg := single(t)
 	r := start(t, cfg)
 	second := cfg
-	second.Node.HTTP, second.Node.Raft, second.Node.Gossip = freeAddr(t), freeAddr(t), freeAddr(t)
+	second.Node.HTTP, second.Node.Raft, second.Node.Gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
 	err := Run(context.Background(), second, Options{Logger: slog.New(slog.DiscardHandler)})
 	require.Equal(t, ExitInUse, ExitCode(err), "%v", err)
 	r.stop()
@@ -248,7 +232,7 @@ func TestADirectoryInUseIsRefused(t *testing.T) {
 
 func TestAPortInUseEndsTheStartAndGivesEverythingBack(t *testing.T) {
 	cfg := single(t)
-	cfg.Node.Debug = freeAddr(t)
+	cfg.Node.Debug = launch.FreeAddr(t)
 	for key, addr := range map[string]string{
 		"node.http": cfg.Node.HTTP, "node.raft": cfg.Node.Raft, "node.gossip": cfg.Node.Gossip, "node.debug": cfg.Node.Debug,
 	} {
@@ -316,7 +300,7 @@ func TestADrainThatCannotCommitOutcomesFailsWithoutAMarker(t *testing.T) {
 
 func TestADrainBeforeTheNodeIsReadyIsClean(t *testing.T) {
 	cfg := single(t)
-	cfg.WAL.Storage, cfg.Cluster.Seeds = config.StorageClustered, []string{cfg.Node.Gossip, freeAddr(t)} // a peer that never comes
+	cfg.WAL.Storage, cfg.Cluster.Seeds = config.StorageClustered, []string{cfg.Node.Gossip, launch.FreeAddr(t)} // a peer that never comes
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() {

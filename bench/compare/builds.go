@@ -23,7 +23,7 @@ func compareBuilds(ctx context.Context, o options) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer receiver.kill()
+	defer receiver.Kill()
 	setups := []*penstock{{binary: o.old}, {binary: o.old}, {binary: o.binary}}
 	all, err := inTurn(ctx, o, setups, func(p *penstock) ([]figure, error) {
 		if _, err := p.load(ctx, randomBatches, steadyAfter); err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"penstock/internal/client"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/tool/load"
 )
 
@@ -43,7 +44,7 @@ func compareEmit(ctx context.Context, o options) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer receiver.kill()
+	defer receiver.Kill()
 	var b strings.Builder
 	p := &penstock{binary: o.binary}
 	err = withCluster(o, p, func() error {
@@ -65,8 +66,8 @@ func compareEmit(ctx context.Context, o options) (string, error) {
 }
 
 // startReceiver starts a process that accepts webhooks.
-func startReceiver(dir string) (receiver *process, address string, err error) {
-	ports, err := freePorts(1)
+func startReceiver(dir string) (receiver *launch.Process, address string, err error) {
+	ports, err := launch.FreeAddrs(1)
 	if err != nil {
 		return nil, "", err
 	}
@@ -81,7 +82,7 @@ func startReceiver(dir string) (receiver *process, address string, err error) {
 		return err
 	})
 	if err != nil {
-		receiver.kill()
+		receiver.Kill()
 		return nil, "", err
 	}
 	return receiver, ports[0], nil

@@ -42,7 +42,7 @@ func compareFilters(ctx context.Context, o options) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer receiver.kill()
+	defer receiver.Kill()
 	rates, cpu := make([][]float64, len(filterRows)), make([][]float64, len(filterRows))
 	p := &penstock{binary: o.binary}
 	err = withCluster(o, p, func() error {

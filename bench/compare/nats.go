@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"penstock/internal/testkit/launch"
 	"penstock/internal/tool/load"
 )
 
@@ -25,7 +26,7 @@ const (
 type natsSystem struct {
 	always  bool
 	clients []string
-	nodes   []*process
+	nodes   []*launch.Process
 }
 
 func (n *natsSystem) name() string {
@@ -53,7 +54,7 @@ func messageRow(inFlight int, payload string) row {
 }
 
 func (n *natsSystem) start(dir string) error {
-	addresses, err := freePorts(6)
+	addresses, err := launch.FreeAddrs(6)
 	if err != nil {
 		return err
 	}
@@ -84,11 +85,11 @@ func (n *natsSystem) start(dir string) error {
 	})
 }
 
-func (n *natsSystem) processes() []*process { return n.nodes }
+func (n *natsSystem) processes() []*launch.Process { return n.nodes }
 
 func (n *natsSystem) stop() {
 	for _, p := range n.nodes {
-		p.kill()
+		p.Kill()
 	}
 	n.nodes = nil
 }

@@ -2,18 +2,16 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"time"
 
 	"penstock/internal/client"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/tool/load"
 )
 
@@ -22,7 +20,7 @@ type penstock struct {
 	binary string
 	tlsDir string // certificates from "penstock tls init"; empty for no TLS
 	http   []string
-	nodes  []*process
+	nodes  []*launch.Process
 }
 
 func (p *penstock) name() string { return "Penstock" }
@@ -43,31 +41,17 @@ func (p *penstock) rows() []row {
 }
 
 func (p *penstock) start(dir string) error {
-	addresses, err := freePorts(12)
+	nodes, err := launch.LayOut(dir, "bench", 3, p.tlsSection)
 	if err != nil {
 		return err
 	}
-	p.http = addresses[:3]
-	seeds := `"` + strings.Join(addresses[6:9], `", "`) + `"`
-	secret := make([]byte, 32)
-	rand.Read(secret)
-	key := filepath.Join(dir, "gossip.key")
-	if err := os.WriteFile(key, []byte(base64.StdEncoding.EncodeToString(secret)), 0o600); err != nil {
-		return err
-	}
-	for i := range 3 {
-		id := fmt.Sprintf("n%d", i+1)
-		file := filepath.Join(dir, id+".yaml")
-		text := fmt.Sprintf("node: {id: %s, data_dir: %q, http: %q, raft: %q, gossip: %q, debug: %q}\ncluster: {name: bench, seeds: [%s], gossip_keys: [\"${file:%s}\"]}\n",
-			id, filepath.Join(dir, id), addresses[i], addresses[3+i], addresses[6+i], addresses[9+i], seeds, key)
-		if err := os.WriteFile(file, []byte(text+p.tlsSection(id)), 0o600); err != nil {
-			return err
-		}
-		node, err := start(filepath.Join(dir, id+".log"), p.binary, "server", "--config", file)
+	p.http = nil
+	for _, n := range nodes {
+		started, err := n.Start(p.binary)
 		if err != nil {
 			return err
 		}
-		p.nodes = append(p.nodes, node)
+		p.nodes, p.http = append(p.nodes, started), append(p.http, n.HTTP)
 	}
 	if out, err := p.command(context.Background(), "health", "--ready", "--wait", "1m").CombinedOutput(); err != nil {
 		return fmt.Errorf("wait for the nodes: %w: %s", err, out)
@@ -84,11 +68,11 @@ func (p *penstock) command(ctx context.Context, args ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, p.binary, append(flags, args...)...)
 }
 
-func (p *penstock) processes() []*process { return p.nodes }
+func (p *penstock) processes() []*launch.Process { return p.nodes }
 
 func (p *penstock) stop() {
 	for _, n := range p.nodes {
-		n.kill()
+		n.Kill()
 	}
 	p.nodes = nil
 }

@@ -10,13 +10,15 @@ import (
 	"syscall"
 	"time"
 
+	"penstock/internal/testkit/launch"
+
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // postgres is one PostgreSQL server with default settings, so each commit has an fsync, and an outbox table.
 type postgres struct {
 	dir, url string
-	server   *process
+	server   *launch.Process
 	pool     *pgxpool.Pool
 }
 
@@ -34,7 +36,7 @@ func startPostgres(ctx context.Context, dir string) (*postgres, error) {
 	if out, err := exec.CommandContext(ctx, initdb[0], initdb[1:]...).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("initdb (the user postgres must be able to reach -dir): %w: %s", err, out)
 	}
-	address, err := freePorts(1)
+	address, err := launch.FreeAddrs(1)
 	if err != nil {
 		return nil, err
 	}
@@ -43,7 +45,7 @@ func startPostgres(ctx context.Context, dir string) (*postgres, error) {
 		return nil, err
 	}
 	server := unprivileged(bin+"/postgres", "-D", home+"/data", "-h", "127.0.0.1", "-p", fmt.Sprint(port(address[0])), "-k", "")
-	if db.server, err = start(home+".log", server[0], server[1:]...); err != nil {
+	if db.server, err = launch.Start(exec.Command(server[0], server[1:]...), home+".log"); err != nil {
 		db.pool.Close()
 		return nil, err
 	}
@@ -68,8 +70,8 @@ func unprivileged(command ...string) []string {
 
 func (db *postgres) stop() {
 	db.pool.Close()
-	_ = db.server.cmd.Process.Signal(syscall.SIGQUIT) // ends its children too
-	<-db.server.done
+	_ = db.server.Signal(syscall.SIGQUIT) // ends its children too
+	<-db.server.Done()
 }
 
 // withWorker runs a worker process during use. It empties the table first, so that no run pays for the dead rows
@@ -82,9 +84,9 @@ func (db *postgres) withWorker(ctx context.Context, webhookURL string, claim, ba
 	if err != nil {
 		return err
 	}
-	defer worker.kill()
-	if err := use(route{db.insert, []*process{db.server, worker}}); err != nil {
-		log, _ := os.ReadFile(worker.log)
+	defer worker.Kill()
+	if err := use(route{db.insert, []*launch.Process{db.server, worker}}); err != nil {
+		log, _ := os.ReadFile(filepath.Join(db.dir, "worker.log"))
 		return fmt.Errorf("%w; the worker's output: %q", err, log)
 	}
 	return nil

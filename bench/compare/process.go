@@ -9,65 +9,20 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
+
+	"penstock/internal/testkit/launch"
 
 	"golang.org/x/sys/unix"
 )
 
-// process is one server of a system.
-type process struct {
-	cmd  *exec.Cmd
-	done chan struct{}
-	log  string
-}
-
-// start runs a command whose output goes to a file; it dies with this process.
-func start(log string, name string, args ...string) (*process, error) {
-	f, err := os.Create(log)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	p := &process{cmd: exec.Command(name, args...), done: make(chan struct{}), log: log}
-	p.cmd.Stdout, p.cmd.Stderr = f, f
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := p.cmd.Start(); err != nil {
-		return nil, err
-	}
-	go func() {
-		_ = p.cmd.Wait()
-		close(p.done)
-	}()
-	return p, nil
-}
-
-func (p *process) kill() {
-	_ = p.cmd.Process.Kill()
-	<-p.done
-}
-
 // self runs this program again as a peer.
-func self(dir, name string, args ...string) (*process, error) {
+func self(dir, name string, args ...string) (*launch.Process, error) {
 	exe, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	return start(filepath.Join(dir, name+".log"), exe, append([]string{"peer"}, args...)...)
-}
-
-// freePorts returns n unused addresses. It holds them all at once, so that they differ.
-func freePorts(n int) ([]string, error) {
-	var out []string
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, err
-		}
-		defer l.Close()
-		out = append(out, l.Addr().String())
-	}
-	return out, nil
+	return launch.Start(exec.Command(exe, append([]string{"peer"}, args...)...), filepath.Join(dir, name+".log"))
 }
 
 func port(addr string) int {
@@ -84,10 +39,10 @@ type usage struct {
 
 const clockTicks = 100 // USER_HZ, on every Linux Go runs on
 
-func usageOf(processes []*process) (usage, error) {
+func usageOf(processes []*launch.Process) (usage, error) {
 	var u usage
 	for _, p := range processes {
-		proc := fmt.Sprintf("/proc/%d/", p.cmd.Process.Pid)
+		proc := fmt.Sprintf("/proc/%d/", p.Pid())
 		stat, err := os.ReadFile(proc + "stat")
 		if err != nil {
 			return u, err
@@ -109,10 +64,10 @@ func usageOf(processes []*process) (usage, error) {
 }
 
 // familyCPU returns the CPU seconds of the processes and their children, including children that have ended.
-func familyCPU(processes []*process) (seconds float64) {
+func familyCPU(processes []*launch.Process) (seconds float64) {
 	var pids []string
 	for _, p := range processes {
-		pids = append(pids, strconv.Itoa(p.cmd.Process.Pid))
+		pids = append(pids, strconv.Itoa(p.Pid()))
 	}
 	all, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, proc := range all {
@@ -130,9 +85,9 @@ func familyCPU(processes []*process) (seconds float64) {
 }
 
 // resetPeak resets the peak resident set. If that is not allowed, the peak covers the process's whole life.
-func resetPeak(processes []*process) {
+func resetPeak(processes []*launch.Process) {
 	for _, p := range processes {
-		_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.cmd.Process.Pid), []byte("5"), 0)
+		_ = os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", p.Pid()), []byte("5"), 0)
 	}
 }
 

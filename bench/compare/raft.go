@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"penstock/internal/testkit/launch"
+
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -24,7 +26,7 @@ import (
 type raftSystem struct {
 	store   string // raft-wal or raft-boltdb
 	clients []string
-	nodes   []*process
+	nodes   []*launch.Process
 }
 
 func (r *raftSystem) name() string { return "hashicorp/raft with " + r.store }
@@ -32,7 +34,7 @@ func (r *raftSystem) name() string { return "hashicorp/raft with " + r.store }
 func (r *raftSystem) rows() []row { return messageRows() }
 
 func (r *raftSystem) start(dir string) error {
-	addresses, err := freePorts(6)
+	addresses, err := launch.FreeAddrs(6)
 	if err != nil {
 		return err
 	}
@@ -54,11 +56,11 @@ func (r *raftSystem) start(dir string) error {
 	})
 }
 
-func (r *raftSystem) processes() []*process { return r.nodes }
+func (r *raftSystem) processes() []*launch.Process { return r.nodes }
 
 func (r *raftSystem) stop() {
 	for _, p := range r.nodes {
-		p.kill()
+		p.Kill()
 	}
 	r.nodes = nil
 }

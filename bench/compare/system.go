@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"penstock/internal/testkit/launch"
 	"penstock/internal/tool/load"
 )
 
@@ -21,7 +22,7 @@ const (
 type system interface {
 	name() string
 	start(dir string) error
-	processes() []*process
+	processes() []*launch.Process
 	rows() []row
 	// load sends the load of row r for the duration d.
 	load(ctx context.Context, r row, d time.Duration) (sent, error)

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"penstock/internal/testkit/launch"
+
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 )
@@ -18,7 +20,7 @@ import (
 // route is one system between the producers and the destination.
 type route struct {
 	send    func(ctx context.Context, events [][]byte) error // returns once the events are durable
-	servers []*process
+	servers []*launch.Process
 }
 
 // trip is the result of one measurement. Times are in milliseconds since the producer's request was due.

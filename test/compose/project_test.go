@@ -11,45 +11,20 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
+
+	"penstock/internal/testkit/launch"
 
 	"github.com/stretchr/testify/require"
 )
 
-// penstock is the binary under test: PENSTOCK_BINARY, or one that is built here.
+// penstock is the binary under test.
 func penstock(t *testing.T) string {
 	t.Helper()
-	path, err := buildOnce()
+	path, err := launch.Binary()
 	require.NoError(t, err)
 	return path
-}
-
-var buildOnce = sync.OnceValues(func() (string, error) {
-	if b := os.Getenv("PENSTOCK_BINARY"); b != "" {
-		return b, nil
-	}
-	path, err := filepath.Abs(filepath.Join(root, "bin", fmt.Sprintf("penstock-compose-test-%d", os.Getpid())))
-	if err != nil {
-		return "", err
-	}
-	cmd := exec.Command("go", "build", "-o", path, "penstock/cmd/penstock")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build: %w: %s", err, out)
-	}
-	return path, nil
-})
-
-func TestMain(m *testing.M) {
-	code := m.Run()
-	if os.Getenv("PENSTOCK_BINARY") == "" {
-		if path, err := buildOnce(); err == nil {
-			_ = os.Remove(path)
-		}
-	}
-	os.Exit(code)
 }
 
 // project is one Compose project of three nodes. Everything it makes carries its name.
@@ -75,7 +50,7 @@ func newProject(t *testing.T, e *engine) *project {
 	p := &project{t: t, engine: e, binary: penstock(t), addrs: map[string]string{}, begun: time.Now()}
 	p.name = fmt.Sprintf("penstock-test-%d-%04x", os.Getpid(), rand.Uint32()&0xffff)
 	for _, n := range nodes {
-		p.addrs[n] = freeAddr(t)
+		p.addrs[n] = launch.FreeAddr(t)
 	}
 	p.secrets = filepath.Join(t.TempDir(), "secrets")
 	require.NoError(t, quiet(nil, filepath.Join(root, "deploy/compose/make-tokens.sh"), p.secrets, p.binary))
@@ -195,21 +170,6 @@ func decode[T any](p *project, out string) T {
 	var v T
 	require.NoError(p.t, json.Unmarshal([]byte(out), &v), out)
 	return v
-}
-
-// freeAddr is a loopback address below the range that the kernel gives outgoing connections, and below those that other tests take: a
-// container that is killed or cut off lets its port go and wants it back.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for range 1000 {
-		addr := fmt.Sprintf("127.0.0.1:%d", 3_000+rand.IntN(4_000))
-		if l, err := net.Listen("tcp", addr); err == nil {
-			l.Close()
-			return addr
-		}
-	}
-	require.FailNow(t, "no free port")
-	return ""
 }
 
 // eventually asks until f is content.

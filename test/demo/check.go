@@ -82,17 +82,17 @@ func (d *demo) checkFiles() (int, error) {
 func (d *demo) checkTails(ctx context.Context) error {
 	first := ""
 	for _, n := range d.nodes {
-		sum, count, err := tailSum(ctx, n.http)
+		sum, count, err := tailSum(ctx, n.HTTP)
 		if err != nil {
-			return fmt.Errorf("tail of %s: %w", n.id, err)
+			return fmt.Errorf("tail of %s: %w", n.ID, err)
 		}
 		if count != d.events {
-			return fmt.Errorf("tail of %s shows %d events, want %d", n.id, count, d.events)
+			return fmt.Errorf("tail of %s shows %d events, want %d", n.ID, count, d.events)
 		}
 		if first == "" {
 			first = sum
 		} else if sum != first {
-			return fmt.Errorf("tail of %s differs from that of %s", n.id, d.nodes[0].id)
+			return fmt.Errorf("tail of %s differs from that of %s", n.ID, d.nodes[0].ID)
 		}
 	}
 	return nil
@@ -129,7 +129,7 @@ func (d *demo) checkStates(ctx context.Context) error {
 		hashes := map[string]string{}
 		indexes := map[uint64]bool{}
 		for _, n := range d.nodes {
-			c, err := client.New(client.Config{Addresses: []string{n.http}})
+			c, err := client.New(client.Config{Addresses: []string{n.HTTP}})
 			if err != nil {
 				return err
 			}
@@ -138,7 +138,7 @@ func (d *demo) checkStates(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			hashes[s.StateHash.Hash] = n.id
+			hashes[s.StateHash.Hash] = n.ID
 			indexes[s.StateHash.Index] = true
 		}
 		if len(indexes) == 1 {

@@ -106,7 +106,7 @@ func resetDir(dir string) error {
 func (d *demo) addresses() []string {
 	var out []string
 	for _, n := range d.nodes {
-		out = append(out, n.http)
+		out = append(out, n.HTTP)
 	}
 	return out
 }
@@ -114,7 +114,7 @@ func (d *demo) addresses() []string {
 func (d *demo) run(ctx context.Context) error {
 	defer func() {
 		for _, n := range d.nodes {
-			n.kill()
+			n.running.Kill()
 		}
 	}()
 	if err := d.startAll(ctx); err != nil {
@@ -167,8 +167,8 @@ func (d *demo) sendThroughFailover(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	d.say("%d events acknowledged; SIGKILL for the leader, %s", d.writer.acked(), leader.id)
-	leader.kill()
+	d.say("%d events acknowledged; SIGKILL for the leader, %s", d.writer.acked(), leader.ID)
+	leader.running.Kill()
 	killed := time.Now()
 	if err := d.writer.until(ctx, d.writer.acked()+1); err != nil {
 		return 0, err
@@ -190,7 +190,7 @@ func (d *demo) sendThroughFailover(ctx context.Context) (time.Duration, error) {
 	if err := leader.waitReady(ctx, 20*time.Second); err != nil {
 		return 0, err
 	}
-	d.say("all %d events acknowledged (%d requests repeated by id); %s is back", d.writer.acked(), d.writer.retries, leader.id)
+	d.say("all %d events acknowledged (%d requests repeated by id); %s is back", d.writer.acked(), d.writer.retries, leader.ID)
 	return failover, nil
 }
 
@@ -198,7 +198,7 @@ func (d *demo) leader(ctx context.Context) (*process, error) {
 	for {
 		if c, err := d.client.Cluster(ctx); err == nil {
 			for _, n := range d.nodes {
-				if n.id == c.Leader {
+				if n.ID == c.Leader {
 					return n, nil
 				}
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 )
 
@@ -34,7 +35,7 @@ func TestBackupDrillRunsAsPrinted(t *testing.T) {
 		`for n in $(cat before); do until grep -rqF --include='*.ndjson' "$n" n1 n2 n3; do sleep 0.2; done; done`,
 		`kill $(cat n1.pid n2.pid n3.pid); wait $(cat n1.pid n2.pid n3.pid); echo all ended`,
 	}, "\n")
-	script = movePorts(strings.ReplaceAll(script, "/tmp/penstock-try", dir), freeBase(t))
+	script = movePorts(strings.ReplaceAll(script, "/tmp/penstock-try", dir), launch.Ports(t, pagePorts))
 	out := bash(t, "set -E\ntrap 'tail -n 5 "+dir+"/*.log; kill -9 $(jobs -p)' ERR\n"+script, 4*time.Minute)
 	t.Log(out)
 	require.Contains(t, out, " 0 are missing, after the restore")

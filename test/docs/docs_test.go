@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,40 +11,25 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"penstock/internal/testkit/launch"
 
 	"github.com/stretchr/testify/require"
 )
 
 const root = "../.."
 
-// binDir is a directory with a program named penstock: PENSTOCK_BINARY, or one that is built here.
-var binDir = sync.OnceValues(func() (string, error) {
-	dir, err := os.MkdirTemp("", "penstock-docs-")
-	if err != nil {
-		return "", err
-	}
-	path := filepath.Join(dir, "penstock")
-	if given := os.Getenv("PENSTOCK_BINARY"); given != "" {
-		return dir, os.Symlink(given, path)
-	}
-	build := exec.Command("go", "build", "-o", path, "penstock/cmd/penstock")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return dir, fmt.Errorf("build: %w: %s", err, out)
-	}
-	return dir, nil
-})
-
-func TestMain(m *testing.M) {
-	code := m.Run()
-	if dir, err := binDir(); err == nil {
-		_ = os.RemoveAll(dir)
-	}
-	os.Exit(code)
+// binDir returns a directory in which the binary under test is called penstock.
+func binDir(t *testing.T) string {
+	t.Helper()
+	binary, err := launch.Binary()
+	require.NoError(t, err)
+	dir := t.TempDir()
+	require.NoError(t, os.Symlink(binary, filepath.Join(dir, "penstock")))
+	return dir
 }
 
 func read(t *testing.T, path string) string {
@@ -67,23 +51,8 @@ func blocks(text, mark string) (out []string) {
 	return out
 }
 
-// freeBase is a port from which 50 are free. They lie below those that other tests take.
-func freeBase(t *testing.T) int {
-	t.Helper()
-next:
-	for base := 7_500 + os.Getpid()%40*50; base < 9_900; base += 50 {
-		for i := range 50 {
-			l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(base+i))
-			if err != nil {
-				continue next
-			}
-			l.Close()
-		}
-		return base
-	}
-	require.FailNow(t, "no free ports")
-	return 0
-}
+// pagePorts is the number of ports, from 7070 on, that a page may use.
+const pagePorts = 50
 
 var port = regexp.MustCompile(`\b7(0[7-9]|1[01])\d\b`)
 
@@ -98,8 +67,7 @@ func movePorts(text string, base int) string {
 // bash runs a script with the binary under test in its path, and gives what it printed. Whatever it started ends with it.
 func bash(t *testing.T, script string, within time.Duration) string {
 	t.Helper()
-	bin, err := binDir()
-	require.NoError(t, err)
+	bin := binDir(t)
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-c", "set -euo pipefail\n"+script)
@@ -112,7 +80,7 @@ func bash(t *testing.T, script string, within time.Duration) string {
 	cmd.Stdout, cmd.Stderr = &out, &out
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) })
-	err = cmd.Wait()
+	err := cmd.Wait()
 	require.NoError(t, err, "%s", out.String())
 	return out.String()
 }
@@ -124,7 +92,7 @@ func TestGettingStartedRunsAsPrinted(t *testing.T) {
 	script := strings.Join(blocks(read(t, "docs/start/getting-started.md"), "bash"), "\n")
 	require.Contains(t, script, "make build\n")
 	script = strings.Replace(script, "make build\nexport PATH=$PWD/bin:$PATH\n", "", 1)
-	script = movePorts(strings.ReplaceAll(script, "/tmp/penstock-try", dir), freeBase(t))
+	script = movePorts(strings.ReplaceAll(script, "/tmp/penstock-try", dir), launch.Ports(t, pagePorts))
 	before, after, found := strings.Cut(script, "cd / && rm -r")
 	require.True(t, found)
 	trap := "trap 'tail -n 5 " + dir + "/*.log; kill -9 $(jobs -p)' ERR\n"
@@ -141,7 +109,7 @@ func TestGettingStartedRunsAsPrinted(t *testing.T) {
 
 // TestFirstCommandsOfREADMERun: penstock dev, and what to type in another terminal once it says READY.
 func TestFirstCommandsOfREADMERun(t *testing.T) {
-	dir, base := t.TempDir(), freeBase(t)
+	dir, base := t.TempDir(), launch.Ports(t, pagePorts)
 	all := blocks(read(t, "README.md"), "")
 	i := slices.IndexFunc(all, func(b string) bool { return strings.Contains(b, "bin/penstock dev ") })
 	require.GreaterOrEqual(t, i, 0)
@@ -161,8 +129,7 @@ kill $dev; wait $dev`, strings.TrimSpace(dev), base, dir, dir, base, rest, filep
 
 // TestEachVerbOfTheDocumentsIsThere: whatever a document calls penstock VERB, with the flags that it shows, is one.
 func TestEachVerbOfTheDocumentsIsThere(t *testing.T) {
-	bin, err := binDir()
-	require.NoError(t, err)
+	bin := binDir(t)
 	files, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
 	require.NoError(t, err)
 	seen := map[string]string{}

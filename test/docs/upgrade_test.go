@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 )
 
@@ -44,7 +45,7 @@ func TestUpgradeRunsAsPrinted(t *testing.T) {
 		`touch stop; wait $(cat load.pid); cat acked.* > all; missing all "after the upgrade"; cat failed 2>/dev/null || true`,
 		`kill $(cat n1.pid n2.pid n3.pid); wait $(cat n1.pid n2.pid n3.pid); echo all ended`,
 	}, "\n")
-	script = movePorts(strings.ReplaceAll(script, "/tmp/penstock-try", dir), freeBase(t))
+	script = movePorts(strings.ReplaceAll(script, "/tmp/penstock-try", dir), launch.Ports(t, pagePorts))
 	out := bash(t, "set -E\ntrap 'tail -n 5 "+dir+"/*.log; kill -9 $(jobs -p)' ERR\n"+script, 4*time.Minute)
 	t.Log(out)
 	for _, want := range []string{"0 are missing, after the upgrade", "all ended"} {

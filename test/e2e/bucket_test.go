@@ -17,13 +17,14 @@ import (
 
 	"penstock/internal/client"
 	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
 	"penstock/internal/tool/load"
 )
 
 func startVersity(t *testing.T) *testbucket.Server {
-	return testbucket.Versity(t, "../../bin/versitygw", freeAddr(t))
+	return testbucket.Versity(t, "../../bin/versitygw", launch.FreeAddr(t))
 }
 
 // onBucket returns the options for one node with its log in the server's bucket.

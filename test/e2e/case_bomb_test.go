@@ -70,9 +70,7 @@ func postEncoded(t *testing.T, p *proc, token, encoding string, body []byte, chu
 
 // cpu is the processor time the process has used.
 func (p *proc) cpu() time.Duration {
-	p.mu.Lock()
-	pid := p.cmd.Process.Pid
-	p.mu.Unlock()
+	pid := p.pid()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	require.NoError(p.g.t, err)
 	f := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:]))

@@ -171,7 +171,7 @@ func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Du
 		return nil
 	})
 	select {
-	case <-owner.done:
+	case <-owner.current.Load().Done():
 		require.Fail(t, "the process had ended when it was last seen unready")
 	default:
 	}

@@ -263,9 +263,7 @@ func overwriteWith(t *testing.T, path string, at int64, b []byte) {
 // straceWith attaches to a running node with options; detach lets it go on.
 func straceWith(t *testing.T, p *proc, options ...string) (trace string, detach func()) {
 	t.Helper()
-	p.mu.Lock()
-	pid := p.cmd.Process.Pid
-	p.mu.Unlock()
+	pid := p.pid()
 	trace = filepath.Join(p.g.dir, "strace-"+p.id+".txt")
 	cmd := exec.Command("strace", append([]string{"-f", "-o", trace, "-p", strconv.Itoa(pid)}, options...)...)
 	stderr, err := cmd.StderrPipe()

@@ -137,9 +137,7 @@ func postHuge(t *testing.T, p *proc, form string, size int64) (time.Duration, in
 
 // rss is the resident memory of the process in bytes.
 func (p *proc) rss() int64 {
-	p.mu.Lock()
-	pid := p.cmd.Process.Pid
-	p.mu.Unlock()
+	pid := p.pid()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	require.NoError(p.g.t, err)
 	m := regexp.MustCompile(`VmRSS:\s+(\d+) kB`).FindSubmatch(b)

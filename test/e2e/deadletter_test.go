@@ -300,10 +300,10 @@ func TestAFailingVolumeMovesItsEmittersAndLosesNothing(t *testing.T) {
 	owner := b.owner(nil)
 	kept := owner.dlq + ".kept"
 	// A node creates a missing directory again, so the owner must not run between the two steps.
-	require.NoError(t, owner.cmd.Process.Signal(syscall.SIGSTOP))
+	owner.signal(syscall.SIGSTOP)
 	require.NoError(t, os.Rename(owner.dlq, kept))
 	require.NoError(t, os.WriteFile(owner.dlq, nil, 0o600)) // from now on every operation on the volume fails
-	require.NoError(t, owner.cmd.Process.Signal(syscall.SIGCONT))
+	owner.signal(syscall.SIGCONT)
 	sendByID(t, b.c, "orders", batch("d", 5, 20))
 	next := b.owner(owner)
 	eventually(t, 30*time.Second, "buried by the new owner", func() error {
@@ -313,10 +313,10 @@ func TestAFailingVolumeMovesItsEmittersAndLosesNothing(t *testing.T) {
 		return nil
 	})
 	require.NotEqual(t, owner.id, next.id)
-	require.NoError(t, owner.cmd.Process.Signal(syscall.SIGSTOP))
+	owner.signal(syscall.SIGSTOP)
 	require.NoError(t, os.Remove(owner.dlq))
 	require.NoError(t, os.Rename(kept, owner.dlq))
-	require.NoError(t, owner.cmd.Process.Signal(syscall.SIGCONT))
+	owner.signal(syscall.SIGCONT)
 	b.receiver.Script("it")
 	sendByID(t, b.c, "orders", batch("d", 25, 5))
 	eventually(t, 30*time.Second, "delivery goes on", func() error {

@@ -70,18 +70,6 @@ func (s *stepped) dies(point string, busy func()) (dead *proc) {
 	return dead
 }
 
-// ended tells whether the process is gone.
-func (p *proc) ended() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	select {
-	case <-p.done:
-		return true
-	default:
-		return false
-	}
-}
-
 // killAt ends the owner at the point and starts it again.
 func (s *stepped) killAt(point string, busy func()) {
 	s.arm(point)

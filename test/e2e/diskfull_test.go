@@ -131,14 +131,7 @@ func TestB35AFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 		return nil
 	})
 	for _, p := range g.nodes {
-		p.mu.Lock()
-		done := p.done
-		p.mu.Unlock()
-		select {
-		case <-done:
-			require.FailNow(t, "a full disk ended the process", "%s\n%s", p.id, tailOf(p.logTo, 3000))
-		default:
-		}
+		require.False(t, p.ended(), "a full disk ended %s\n%s", p.id, tailOf(p.logTo, 3000))
 	}
 	// Killed, they start on a full disk.
 	for _, p := range g.nodes {

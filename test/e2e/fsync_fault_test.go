@@ -94,9 +94,7 @@ func requireStrace(t *testing.T) {
 // strace attaches to a running node and injects into its fsyncs; it ends with the node, with detach, or with the test. The file it writes to shows each call.
 func strace(t *testing.T, p *proc, inject string) (trace string, detach func()) {
 	t.Helper()
-	p.mu.Lock()
-	pid := p.cmd.Process.Pid
-	p.mu.Unlock()
+	pid := p.pid()
 	trace = filepath.Join(p.g.dir, "strace-"+p.id+".txt")
 	var stderr bytes.Buffer
 	cmd := exec.Command("strace", "-f", "-o", trace, "-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:"+inject, "-p", strconv.Itoa(pid))

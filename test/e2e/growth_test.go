@@ -24,9 +24,7 @@ import (
 // memoryOf reads what the kernel says of a process: resident now, the part of it that is no file, and the most it ever was.
 func (p *proc) memoryOf() (rss, anon, peak int64) {
 	p.g.t.Helper()
-	p.mu.Lock()
-	pid := p.cmd.Process.Pid
-	p.mu.Unlock()
+	pid := p.pid()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	require.NoError(p.g.t, err)
 	for line := range strings.SplitSeq(string(b), "\n") {

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
+	"penstock/internal/testkit/launch"
 )
 
 // receiver is a webhook destination: it keeps what it gets and answers what it is told.
@@ -37,7 +38,7 @@ type received struct {
 
 func startReceiver(t *testing.T) *receiver {
 	t.Helper()
-	r := &receiver{t: t, addr: freeAddr(t)}
+	r := &receiver{t: t, addr: launch.FreeAddr(t)}
 	r.mu.status = http.StatusOK
 	r.listen()
 	t.Cleanup(r.close)

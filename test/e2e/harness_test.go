@@ -4,12 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"crypto/tls"
-	"encoding/base64"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -24,12 +21,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/testplugin"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 )
 
-// binary is the penstock under test, built once for the run (or given by PENSTOCK_BINARY).
+// binary is the penstock under test.
 var binary string
 
 func TestMain(m *testing.M) {
@@ -44,26 +42,12 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	os.Exit(func() int {
-		if b := os.Getenv("PENSTOCK_BINARY"); b != "" {
-			binary = b
-			return m.Run()
-		}
-		dir, err := os.MkdirTemp("", "penstock-e2e-")
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			return 1
-		}
-		defer os.RemoveAll(dir)
-		binary = filepath.Join(dir, "penstock")
-		build := exec.Command("go", "build", "-o", binary, "penstock/cmd/penstock")
-		build.Env = append(os.Environ(), "CGO_ENABLED=0")
-		if out, err := build.CombinedOutput(); err != nil {
-			fmt.Fprintf(os.Stderr, "build: %v\n%s", err, out)
-			return 1
-		}
-		return m.Run()
-	}())
+	var err error
+	if binary, err = launch.Binary(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	m.Run()
 }
 
 // options say how a cluster differs from three default nodes.
@@ -101,10 +85,9 @@ type proc struct {
 	http, raft, gossip      string
 	dir, dlq, config, logTo string
 
+	current atomic.Pointer[launch.Process] // of the latest start
+
 	mu      sync.Mutex
-	cmd     *exec.Cmd
-	done    chan struct{} // closed when the process has ended
-	code    int
 	clients map[string]*client.Client // by address and token
 }
 
@@ -138,10 +121,9 @@ func newGroup(t *testing.T, opts options) *group {
 		g.nodes = append(g.nodes, g.layout(fmt.Sprintf("n%d", i+1)))
 		g.seeds = append(g.seeds, g.nodes[i].gossip)
 	}
-	g.gossipKey = filepath.Join(g.dir, "gossip.key")
-	key := make([]byte, 32)
-	rand.Read(key)
-	require.NoError(t, os.WriteFile(g.gossipKey, []byte(base64.StdEncoding.EncodeToString(key)), 0o600))
+	var err error
+	g.gossipKey, err = launch.WriteGossipKey(g.dir)
+	require.NoError(t, err)
 	for _, p := range g.nodes {
 		p.writeConfig(g.seeds)
 	}
@@ -159,7 +141,7 @@ func newGroup(t *testing.T, opts options) *group {
 }
 
 func (g *group) layout(id string) *proc {
-	p := &proc{g: g, id: id, binary: cmp.Or(g.opts.binary, binary), http: freeAddr(g.t), raft: freeAddr(g.t), gossip: freeAddr(g.t)}
+	p := &proc{g: g, id: id, binary: cmp.Or(g.opts.binary, binary), http: launch.FreeAddr(g.t), raft: launch.FreeAddr(g.t), gossip: launch.FreeAddr(g.t)}
 	p.dir = filepath.Join(g.dir, id)
 	p.dlq = filepath.Join(g.dir, id+"-dlq")
 	p.config = filepath.Join(g.dir, id+".yaml")
@@ -213,63 +195,32 @@ func quoted(list []string) string {
 // start runs the process; its output is appended to its log.
 func (p *proc) start() {
 	p.g.t.Helper()
-	logFile, err := os.OpenFile(p.logTo, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	require.NoError(p.g.t, err)
 	cmd := exec.Command(p.binary, "server", "--config", p.config)
 	if n := p.g.opts.openFiles; n > 0 {
 		cmd = exec.Command("sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$0" server --config "$1"`, n), p.binary, p.config)
 	}
-	cmd.Stdout, cmd.Stderr = logFile, logFile
 	cmd.Env = append(os.Environ(), p.g.opts.env...)
-	// The process must not outlive the test, however the test ends.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	require.NoError(p.g.t, cmd.Start())
-	done := make(chan struct{})
-	p.mu.Lock()
-	p.cmd, p.done = cmd, done
-	p.mu.Unlock()
-	go func() {
-		_ = cmd.Wait()
-		logFile.Close()
-		p.mu.Lock()
-		p.code = cmd.ProcessState.ExitCode()
-		p.mu.Unlock()
-		close(done)
-	}()
+	started, err := launch.Start(cmd, p.logTo)
+	require.NoError(p.g.t, err)
+	p.current.Store(started)
 }
 
-// kill is SIGKILL; it returns when the process is gone.
-func (p *proc) kill() {
-	p.mu.Lock()
-	cmd, done := p.cmd, p.done
-	p.mu.Unlock()
-	if cmd == nil {
-		return
-	}
-	_ = cmd.Process.Kill()
-	<-done
-}
+// kill sends SIGKILL, and returns when the process is gone.
+func (p *proc) kill() { p.current.Load().Kill() }
 
-func (p *proc) signal(s syscall.Signal) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	require.NoError(p.g.t, p.cmd.Process.Signal(s))
-}
+func (p *proc) pid() int    { return p.current.Load().Pid() }
+func (p *proc) ended() bool { return p.current.Load().Ended() }
 
-// exit waits for the process to end by itself and gives its exit code.
+func (p *proc) signal(s syscall.Signal) { require.NoError(p.g.t, p.current.Load().Signal(s)) }
+
+// exit waits for the process to end by itself, and returns its exit code.
 func (p *proc) exit(within time.Duration) int {
 	p.g.t.Helper()
-	p.mu.Lock()
-	done := p.done
-	p.mu.Unlock()
-	select {
-	case <-done:
-	case <-time.After(within):
-		require.FailNow(p.g.t, "process still runs", "%s after %s\n%s", p.id, within, tailOf(p.logTo, 3000))
+	code, err := p.current.Load().Wait(within)
+	if err != nil {
+		require.FailNow(p.g.t, err.Error(), "%s\n%s", p.id, tailOf(p.logTo, 3000))
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.code
+	return code
 }
 
 // term is SIGTERM and the wait for the end.
@@ -373,27 +324,6 @@ func (g *group) follower() *proc {
 	return nil
 }
 
-// nextPort hands out ports below the range that the kernel gives outgoing connections, so that none is taken between the
-// look and the start of the process that is to listen.
-var nextPort atomic.Int64
-
-func init() { nextPort.Store(int64(10_000 + os.Getpid()%997*20)) }
-
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for range 10_000 {
-		port := 10_000 + nextPort.Add(1)%22_000
-		addr := fmt.Sprintf("127.0.0.1:%d", port)
-		l, err := net.Listen("tcp", addr)
-		if err == nil {
-			l.Close()
-			return addr
-		}
-	}
-	require.FailNow(t, "no free port")
-	return ""
-}
-
 // eventually asks until f is content. It is for what another process does in its own time; the bound is the claim.
 func eventually(t *testing.T, within time.Duration, what string, f func() error) {
 	t.Helper()
@@ -443,26 +373,8 @@ func tailOfString(s string) string {
 	return s
 }
 
-// freePortBase gives a base from which the ports of three dev nodes (base, base+1, base+2, then 10 further each) are free.
-func freePortBase(t *testing.T) string {
-	t.Helper()
-next:
-	for range 500 {
-		base := 10_000 + int(nextPort.Add(30)-29)%22_000
-		for i := range 3 {
-			for j := range 4 {
-				l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", base+10*i+j))
-				if err != nil {
-					continue next
-				}
-				l.Close()
-			}
-		}
-		return fmt.Sprint(base)
-	}
-	require.FailNow(t, "no free ports")
-	return ""
-}
+// freePortBase returns a value for "dev --port-base". The three nodes take four ports each, ten apart.
+func freePortBase(t *testing.T) string { return fmt.Sprint(launch.Ports(t, 24)) }
 
 // post sends a raw request to the node and gives status and body; it fails the test when there is no answer at all.
 func (p *proc) post(path, contentType string, body []byte) (status int, answer string) {

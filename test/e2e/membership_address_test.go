@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 )
 
@@ -34,7 +35,7 @@ func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 		p.kill()
 	}
 	n1, n2, n3 := g.nodes[0], g.nodes[1], g.nodes[2]
-	n1.http, n1.raft, n1.gossip = freeAddr(t), freeAddr(t), freeAddr(t)
+	n1.http, n1.raft, n1.gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
 	n2.raft, n3.raft = n3.raft, n2.raft
 	n2.gossip, n3.gossip = n3.gossip, n2.gossip
 	n2.http, n3.http = n3.http, n2.http
@@ -151,7 +152,7 @@ func TestB41TwoNodesUnderOneID(t *testing.T) {
 	victim := g.follower()
 	for i, end := range []func(){func() { require.Equal(t, 0, victim.term(30*time.Second)) }, victim.kill} {
 		end()
-		victim.http, victim.raft, victim.gossip = freeAddr(t), freeAddr(t), freeAddr(t)
+		victim.http, victim.raft, victim.gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
 		victim.writeConfig(append([]string{victim.gossip}, g.seeds...))
 		began := time.Now()
 		victim.start()

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/client"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
 )
@@ -65,7 +66,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 
 	onS3 := startGroup(t, onBucket(testbucket.InMemory(t))).nodes[0]
 
-	dir, addr := t.TempDir(), freeAddr(t)
+	dir, addr := t.TempDir(), launch.FreeAddr(t)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "token"), []byte(k.tokens["viewer"]), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), fmt.Appendf(nil,
 		"global: {scrape_interval: 1s}\nscrape_configs:\n  - job_name: penstock\n    authorization: {credentials_file: %s/token}\n    static_configs: [{targets: [%q, %q]}]\n",

@@ -103,7 +103,7 @@ func unharmed(t *testing.T, g *group, before client.Cluster) {
 	t.Helper()
 	for _, p := range g.nodes {
 		select {
-		case <-p.done:
+		case <-p.current.Load().Done():
 			require.Fail(t, "a node ended", "%s: %s", p.id, tailOf(p.logTo, 1000))
 		default:
 		}
@@ -209,7 +209,7 @@ func inflating(size int) []byte {
 
 func residentKiB(t *testing.T, p *proc) int {
 	t.Helper()
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
+	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.pid()))
 	require.NoError(t, err)
 	_, rest, _ := strings.Cut(string(b), "VmRSS:")
 	n, err := strconv.Atoi(strings.Fields(rest)[0])

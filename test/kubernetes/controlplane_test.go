@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/certs"
+	"penstock/internal/testkit/launch"
 )
 
 const kubeconfig = `apiVersion: v1
@@ -32,7 +34,7 @@ func startControlPlane(t *testing.T) {
 			leaveOut(t, "the chart was not tried against an API server, because "+tool+" is not built; run make test-kubernetes")
 		}
 	}
-	dir, port := t.TempDir(), freePort(t)
+	dir, port := t.TempDir(), strconv.Itoa(launch.Ports(t, 1))
 	writeCredentials(t, dir, port)
 	t.Setenv("KUBECONFIG", filepath.Join(dir, "kubeconfig"))
 	t.Setenv("HOME", dir)
@@ -43,9 +45,9 @@ func startControlPlane(t *testing.T) {
 		_, err := background(t, tool, cmd)
 		require.NoError(t, err)
 	}
-	etcd := "http://127.0.0.1:" + freePort(t)
+	etcd := "http://" + launch.FreeAddr(t)
 	start("etcd", "--listen-client-urls="+etcd, "--advertise-client-urls="+etcd,
-		"--listen-peer-urls=http://127.0.0.1:"+freePort(t), "--unsafe-no-fsync", "--log-level=error")
+		"--listen-peer-urls=http://"+launch.FreeAddr(t), "--unsafe-no-fsync", "--log-level=error")
 	start("kube-apiserver", "--etcd-servers="+etcd, "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1",
 		"--secure-port="+port, "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/24",
 		"--tls-cert-file=api.pem", "--tls-private-key-file=api.key", "--token-auth-file=tokens.csv",

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"penstock/internal/testkit/launch"
 	"penstock/internal/tool/drill"
 )
 
@@ -34,7 +35,7 @@ func newProcesses(t *testing.T) *processes {
 	p := &processes{t: t, dir: t.TempDir(), addresses: map[string]string{}, kill: map[string]func(){}, tmpfs: true}
 	for _, pod := range drill.Nodes {
 		for _, port := range ports {
-			p.addresses[pod+port] = "127.0.0.1:" + freePort(t)
+			p.addresses[pod+port] = launch.FreeAddr(t)
 		}
 		dir := filepath.Join(p.dir, pod, "/var/lib/penstock-dlq")
 		if os.MkdirAll(dir, 0o700) != nil || syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=4m") != nil {

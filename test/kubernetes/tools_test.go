@@ -3,13 +3,11 @@ package kubernetes
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -68,19 +66,4 @@ func background(t *testing.T, name string, cmd *exec.Cmd) (kill func(), err erro
 		}
 	})
 	return kill, nil
-}
-
-var portsTaken atomic.Int32
-
-// freePort stays below the ephemeral ports, so that no connection takes the port while its node restarts.
-func freePort(t *testing.T) string {
-	for range 2000 {
-		port := fmt.Sprint(3000 + (os.Getpid()*64+int(portsTaken.Add(1)))%2000)
-		if l, err := net.Listen("tcp", "127.0.0.1:"+port); err == nil {
-			require.NoError(t, l.Close())
-			return port
-		}
-	}
-	require.FailNow(t, "no free port")
-	return ""
 }

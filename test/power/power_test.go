@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 )
 
@@ -62,12 +63,8 @@ func run(t *testing.T, args ...string) string {
 	}
 	require.NoError(t, err, "%s", out)
 
-	binary := os.Getenv("PENSTOCK_BINARY")
-	if binary == "" {
-		binary = filepath.Join(dir, "penstock")
-		out, err = exec.Command("go", "build", "-o", binary, "penstock/cmd/penstock").CombinedOutput()
-		require.NoError(t, err, "%s", out)
-	}
+	binary, err := launch.Binary()
+	require.NoError(t, err)
 	kept, err := os.MkdirTemp("", "penstock-power-")
 	require.NoError(t, err)
 	t.Cleanup(func() {
