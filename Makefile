@@ -33,8 +33,11 @@ COMPILE := GOGC=400 $(GO)
 UNIT = $(shell $(GO) list ./... penstock/plugin/... | grep -v -e '^penstock/test/' -e '^penstock$$')
 E2E  = ./test/... .
 WITH_BINARY := PENSTOCK_BINARY=$(CURDIR)/bin/penstock
+# With "go test -json" as its arguments, REPORT notes the tests that were left out. Without arguments it lists them.
+export REPORT := $(CURDIR)/bin/report $(CURDIR)/bin/left-out
+THEN_LIST     := status=$$?; $(REPORT); exit $$status
 
-.PHONY: build build-core test test-systems unit e2e check fmt vet deps rules demo bench bench-builds bin/compare soak clean
+.PHONY: build build-core test test-systems unit e2e check fmt vet deps rules demo bench bench-builds bin/compare bin/report soak clean
 .PHONY: jepsen jepsen-deps jepsen-short jepsen-mutants jepsen-chaos
 .PHONY: image image-of-binary compose-installed secrets up down release release-deps
 
@@ -56,16 +59,25 @@ deps:
 
 # The two kinds of tests do not overlap, because tests of clusters need free cores to keep their leaders.
 # The binary for the second kind is built meanwhile, in the time that the first leaves idle.
-test: deps fmt
-	nice -n 19 $(MAKE) build-core & $(MAKE) unit; status=$$?; wait; exit $$status
-	$(MAKE) e2e
+test: deps fmt bin/report
+	nice -n 19 $(MAKE) build-core & $(MAKE) unit THEN_LIST=; status=$$?; wait; \
+		[ $$status = 0 ] && $(MAKE) -o bin/report e2e THEN_LIST=; $(THEN_LIST)
 
-# A test belongs here if it calls systems.Only. The last line tries every damaged bit of a log: under the race
-# detector, the same tests take only a sample.
-test-systems: deps receiver-deps build bin/promtool bin/prometheus
-	@$(MAKE) -s jepsen-deps || echo "could not install the tools of the fault harness: their tests will be skipped"
-	$(WITH_BINARY) GO=$(GO) test/systems.sh $(ARGS)
-	$(GO) test -vet=off -timeout 30m -run 'TestEach.*OfALogIsClassified' ./wal
+# A test belongs here if it calls systems.Only.
+test-systems: deps receiver-deps build bin/promtool bin/prometheus bin/report
+	@$(MAKE) -s jepsen-deps || echo "could not install the tools of the fault harness: their tests will be left out"
+	@$(MAKE) -s docker-deps || echo "could not install Docker and Compose: their tests will be left out"
+	$(WITH_BINARY) GO=$(GO) test/systems.sh $(ARGS); $(THEN_LIST)
+
+bin/report:
+	@rm -f bin/left-out # of a run that was interrupted
+	$(COMPILE) build -o $@ ./test/report
+
+# The tests start an engine of their own if none runs.
+.PHONY: docker-deps
+docker-deps:
+	@command -v dockerd >/dev/null || docker version >/dev/null 2>&1 || { export DEBIAN_FRONTEND=noninteractive; $(APT_INSTALL) docker.io; }
+	@docker compose version >/dev/null 2>&1 || command -v docker-compose >/dev/null || { $(APT_INSTALL) docker-compose; }
 
 fmt:
 	@files=$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null || find . -name '*.go')); \
@@ -76,13 +88,13 @@ vet: deps
 	GOGC=400 GO=$(GO) test/race.sh vet ./... penstock/plugin/...
 	$(COMPILE) -C connect vet ./...
 
-unit: deps
+unit: deps bin/report
 	GOGC=400 GO=$(GO) test/race.sh build ./...
-	GO=$(GO) test/race.sh test -vet=off -p 3 -timeout 30m $(UNIT)
+	GO=$(GO) $(REPORT) test/race.sh test -json -vet=off -p 3 -timeout 30m $(UNIT); $(THEN_LIST)
 
 # -count=1 turns the test cache off, because the cache does not notice a changed binary.
-e2e: deps build-core
-	$(WITH_BINARY) $(GO) test -vet=off -count=1 -parallel 3 -timeout 30m $(E2E)
+e2e: deps build-core bin/report
+	$(WITH_BINARY) $(REPORT) $(GO) test -json -vet=off -count=1 -parallel 3 -timeout 30m $(E2E); $(THEN_LIST)
 
 # Unpacks Prometheus and promtool from Debian's package, without installing the service.
 bin/promtool bin/prometheus &:
@@ -128,8 +140,8 @@ test-systems soak: connect-deps
 connect-deps: postgresql-installed bin/versitygw bin/duckdb bin/nats-server bin/kumo
 	@command -v kcat >/dev/null || { $(APT_INSTALL) kcat; }
 
-test-connect: build connect-deps
-	$(WITH_BINARY) GO=$(GO) test/connect.sh $(ARGS)
+test-connect: build connect-deps bin/report
+	$(WITH_BINARY) GO=$(GO) test/connect.sh $(ARGS); $(THEN_LIST)
 
 bin/nats-server:
 	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/nats-io/nats-server/v2@v2.15.3
@@ -271,10 +283,10 @@ bench-bucket: build bin/versitygw
 # The long forms (PENSTOCK_FULL=1) take hours and about 40 GiB of disk. Tests that create a file system need root.
 # SOAK selects tests: make soak SOAK=TestB35
 SOAK ?= .
-soak: deps jepsen-deps build bin/promtool
-	PENSTOCK_FULL=1 $(GO) test -count=1 -p 1 -timeout 2h -run '$(SOAK)' -v ./fsm/... ./wal/... ./dlq ./emit
-	PENSTOCK_FULL=1 $(WITH_BINARY) PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 -p 1 -parallel 1 -timeout 6h -run '$(SOAK)' -v $(E2E)
-	PENSTOCK_FULL=1 $(WITH_BINARY) GO=$(GO) test/connect.sh -run '$(SOAK)' -v
+soak: deps jepsen-deps docker-deps build bin/promtool bin/report
+	PENSTOCK_FULL=1 $(REPORT) $(GO) test -json -count=1 -p 1 -timeout 2h -run '$(SOAK)' -v ./fsm/... ./wal/... ./dlq ./emit
+	PENSTOCK_FULL=1 $(WITH_BINARY) PROMTOOL=$(CURDIR)/bin/promtool $(REPORT) $(GO) test -json -count=1 -p 1 -parallel 1 -timeout 6h -run '$(SOAK)' -v $(E2E)
+	PENSTOCK_FULL=1 $(WITH_BINARY) GO=$(GO) test/connect.sh -run '$(SOAK)' -v; $(THEN_LIST)
 
 clean:
 	rm -rf bin dist demo-data coverage.out

@@ -18,7 +18,7 @@ func TestSystemsTestsCanBeFound(t *testing.T) {
 			"%s: call systems.Only instead of reading the variable", s.path)
 		for _, i := range s.file.Imports {
 			if i.Path.Value == `"penstock/internal/testkit/systems"` {
-				require.True(t, s.test && i.Name == nil, "%s: import systems only in tests, under its own name", s.path)
+				require.True(t, i.Name == nil, "%s: import systems under its own name", s.path)
 			}
 		}
 		lines := strings.Split(string(s.text), "\n")

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests that "make test" skips: those that call systems.Only, and the connectors.
-# "make test-systems" builds their prerequisites and calls this script. Arguments are passed to go test, for example -v.
+# "make test-systems" builds their prerequisites and calls this script with REPORT set.
+# Arguments are passed to go test, for example -v.
 #
 # Packages run one at a time, because several tests measure latency or memory.
 # TestSystemsTestsCanBeFound checks that every call is written in the form that this script looks for.
@@ -18,8 +19,9 @@ for dir in $directories; do
 	./test/*) run=(env CGO_ENABLED=0 "${GO:-go}" test -parallel 3) ;;
 	*) run=("$PWD/test/race.sh" test) ;;
 	esac
-	# Without a package argument, go test also shows the warnings of tests that pass or skip.
-	(cd "$dir" && PENSTOCK_SYSTEMS=1 "${run[@]}" -vet=off -count=1 -timeout 40m -run "^($names)\$" "$@") || status=1
+	(cd "$dir" && PENSTOCK_SYSTEMS=1 $REPORT "${run[@]}" -json -vet=off -count=1 -timeout 40m -run "^($names)\$" "$@") || status=1
 done
 test/connect.sh "$@" || status=1
+# This tries every damaged bit of a log. Under the race detector, the same tests take only a sample.
+$REPORT "${GO:-go}" test -json -vet=off -timeout 30m -run 'TestEach.*OfALogIsClassified' "$@" ./wal || status=1
 exit $status

@@ -18,16 +18,16 @@ import (
 func volume(t *testing.T, fs string) *Volume {
 	t.Helper()
 	if os.Getuid() != 0 {
-		t.Skip("LEFT OUT: loop devices need root")
+		t.Skip("loop devices need root")
 	}
 	for _, name := range []string{"losetup", "mkfs." + fs, "unshare"} {
 		if _, err := exec.LookPath(name); err != nil {
-			t.Skip("LEFT OUT: " + name + " is not installed (make jepsen-deps installs it)")
+			t.Skip("" + name + " is not installed (make jepsen-deps installs it)")
 		}
 	}
 	loop, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
 	if err != nil {
-		t.Skip("LEFT OUT: this machine lends no loop devices: ", err)
+		t.Skip("this machine lends no loop devices: ", err)
 	}
 	loop.Close()
 	dir := t.TempDir()

@@ -28,7 +28,7 @@ func TestComposeClusterKeepsWhatItAcknowledged(t *testing.T) {
 	systems.Only(t)
 	e, err := findEngine(t)
 	if err != nil {
-		t.Skipf("LEFT OUT: no containers were started, only the files were checked: %v", err)
+		t.Skipf("no containers were started, only the files were checked: %v", err)
 	}
 	p := newProject(t, e)
 	p.step("image built")

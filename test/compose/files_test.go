@@ -200,7 +200,7 @@ func TestComposeAcceptsTheFile(t *testing.T) {
 	systems.Only(t)
 	found, err := installedCompose()
 	if err != nil {
-		t.Skipf("LEFT OUT: the other tests have read the file: %v", err)
+		t.Skipf("the other tests have read the file: %v", err)
 	}
 	for _, words := range found {
 		require.NoError(t, quiet(nil, append(words, "-f", filepath.Join(root, "docker-compose.yml"), "--profile", "metrics", "config", "-q")...))

@@ -40,7 +40,7 @@ func TestPluginsConformInTheImagesAndUnderTheUnitsRules(t *testing.T) {
 	systems.Only(t)
 	e, err := findEngine(t)
 	if err != nil {
-		t.Skipf("LEFT OUT: no plugin ran in a container: %v", err)
+		t.Skipf("no plugin ran in a container: %v", err)
 	}
 	p, dir := newProject(t, e), t.TempDir()
 	require.NoError(t, os.Chmod(dir, 0o755))

@@ -84,10 +84,10 @@ func tracedGroup(t *testing.T) (*group, *writers) {
 func requireStrace(t *testing.T) {
 	t.Helper()
 	if _, err := exec.LookPath("strace"); err != nil {
-		t.Skip("LEFT OUT: there is no strace (Debian package strace)")
+		t.Skip("there is no strace (Debian package strace)")
 	}
 	if out, err := exec.Command("strace", "-qq", "-e", "trace=fsync", "-e", "inject=fsync:error=EIO:when=1", "true").CombinedOutput(); err != nil {
-		t.Skipf("LEFT OUT: strace may not trace here: %v: %s", err, out)
+		t.Skipf("strace may not trace here: %v: %s", err, out)
 	}
 }
 

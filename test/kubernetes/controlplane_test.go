@@ -31,7 +31,7 @@ users: [{name: test, user: {token: %s}}]
 func startControlPlane(t *testing.T) {
 	for _, tool := range []string{"kubectl", "etcd", "kube-apiserver", "kube-controller-manager"} {
 		if _, err := os.Stat(filepath.Join(toolDir, tool)); err != nil {
-			leaveOut(t, "the chart was not tried against an API server, because "+tool+" is not built; run make test-kubernetes")
+			t.Skip("the chart was not tried against an API server, because " + tool + " is not built; run make test-kubernetes")
 		}
 	}
 	dir, port := t.TempDir(), strconv.Itoa(launch.Ports(t, 1))

@@ -29,7 +29,7 @@ func TestDrillPassesOnTheRenderedChart(t *testing.T) {
 	t.Parallel()
 	p := newProcesses(t)
 	if !p.tmpfs {
-		leaveOut(t, "filling a volume needs the right to mount a small one")
+		t.Skip("filling a volume needs the right to mount a small one")
 	}
 	report := runDrill(t, p)
 	require.Equal(t, drill.Pass, report.Verdict)

@@ -22,13 +22,6 @@ var (
 	toolDir, _  = filepath.Abs(cmp.Or(os.Getenv("KUBE_BIN"), "../../bin/kubernetes"))
 )
 
-// leaveOut skips the test, with a warning that is visible without -v.
-func leaveOut(t *testing.T, reason string) {
-	bar := strings.Repeat("!", 100)
-	fmt.Printf("%s\n%s LEFT OUT: %s\n%s\n", bar, t.Name(), reason, bar)
-	t.Skip(reason)
-}
-
 // try runs a pinned tool and returns its standard output.
 func try(stdin, tool string, args ...string) (string, error) {
 	var stderr strings.Builder

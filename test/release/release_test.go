@@ -4,7 +4,6 @@ package release
 import (
 	"debug/buildinfo"
 	"debug/elf"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -90,9 +89,7 @@ func inThrowawayRoot(t *testing.T, command string, files ...string) *exec.Cmd {
 // need skips the test if the machine cannot run the command.
 func need(t *testing.T, cmd *exec.Cmd) {
 	if out, err := cmd.CombinedOutput(); err != nil {
-		// go test hides the reason for a skip without -v.
-		fmt.Fprintf(os.Stderr, "\n!!! %s NOT TESTED: %s: %v !!!\n%s\n", t.Name(), cmd, err, out)
-		t.SkipNow()
+		t.Skipf("this machine cannot run %s: %v\n%s", cmd, err, out)
 	}
 }
 

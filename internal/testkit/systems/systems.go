@@ -1,13 +1,16 @@
 // Package systems divides the tests between "make test" and "make test-systems".
 //
 // The first target runs the package tests and one path through each feature. The second runs attacks, upgrades,
-// tests against real servers, repeats and exhaustive forms. Only tests import this package.
+// tests against real servers, repeats and exhaustive forms.
 package systems
 
 import (
 	"os"
 	"testing"
 )
+
+// Reason is the message with which Only skips.
+const Reason = "systems test: run it with make test-systems, or set PENSTOCK_SYSTEMS=1"
 
 // Only skips the test unless PENSTOCK_SYSTEMS=1 or PENSTOCK_FULL=1 is set.
 //
@@ -16,6 +19,6 @@ import (
 func Only(t *testing.T) {
 	t.Helper()
 	if os.Getenv("PENSTOCK_SYSTEMS") != "1" && os.Getenv("PENSTOCK_FULL") != "1" {
-		t.Skip("systems test: run it with make test-systems, or set PENSTOCK_SYSTEMS=1")
+		t.Skip(Reason)
 	}
 }
