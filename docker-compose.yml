@@ -97,7 +97,7 @@ services:
 networks:
   penstock: {}
 
-# Data and dead letters apart. If a data volume is lost, see "A lost disk" in docs/operate/operations.md.
+# Data and dead letters apart. If a data volume is lost, see docs/operate/troubleshooting.md#a-lost-disk.
 volumes:
   n1-data: {}
   n1-dlq: {}

@@ -43,5 +43,5 @@ func codedTooNew(err error) error {
 	if err == nil || !isTooNew(err) {
 		return err
 	}
-	return &datadir.ExitError{Code: ExitTooNew, Err: fmt.Errorf("%w; install the version that wrote it (docs/operate/operations.md, exit code 13)", err)}
+	return &datadir.ExitError{Code: ExitTooNew, Err: fmt.Errorf("%w; install the version that wrote it (docs/operate/troubleshooting.md#exit-code-13-a-later-version)", err)}
 }

@@ -71,7 +71,7 @@ func OnlyCopy(what string) error {
 }
 
 // KeepName tells the operator how a node with a lost directory can avoid a new node id.
-const KeepName = "if all nodes require TLS, an empty directory can rejoin under the same name (docs/operate/operations.md)"
+const KeepName = "if all nodes require TLS, an empty directory can rejoin under the same name (docs/operate/troubleshooting.md#a-lost-disk)"
 
 // WithRemedy adds advice for the operator to an error about a damaged vote store or peer store.
 func WithRemedy(err error) error {

@@ -1,4 +1,4 @@
-# Alerts. Each has its entry in docs/operate/operations.md, and its test in alerts_test.yml.
+# Alerts. Each has its entry in docs/operate/alerts.md, and its test in alerts_test.yml.
 groups:
   - name: penstock-delivery
     rules:
@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: "More than 100 open dead letters at {{ $labels.channel }}/{{ $labels.emitter }}"
           description: "Deliveries ran out of retries or were rejected permanently. Replay or discard them."
-          runbook: docs/operate/operations.md#penstockdeadletterdepth
+          runbook: docs/operate/alerts.md#penstockdeadletterdepth
       - alert: PenstockDeadLetterAge
         expr: "max by (instance) (penstock_dlq_oldest_seconds) > 86400"
         for: 5m
@@ -19,7 +19,7 @@ groups:
         annotations:
           summary: "The oldest dead letter on {{ $labels.instance }} is over a day old"
           description: "The log must keep the event of a dead letter until you replay or discard it."
-          runbook: docs/operate/operations.md#penstockdeadletterage
+          runbook: docs/operate/alerts.md#penstockdeadletterage
       - alert: PenstockDeadLetterMaxAge
         expr: "max by (instance) (penstock_dlq_oldest_seconds > penstock_dlq_max_age_seconds and penstock_dlq_max_age_seconds > 0) > 0"
         for: 5m
@@ -28,7 +28,7 @@ groups:
         annotations:
           summary: "The oldest dead letter on {{ $labels.instance }} is past dead_letter.max_age"
           description: "With overflow: block, old dead letters are not dropped. Replay or discard them."
-          runbook: docs/operate/operations.md#penstockdeadlettermaxage
+          runbook: docs/operate/alerts.md#penstockdeadlettermaxage
       - alert: PenstockDeadLetterRate
         expr: "sum by (channel, emitter) (rate(penstock_emit_deliveries_total{outcome=\"dead\"}[5m])) > 0.1"
         for: 5m
@@ -37,7 +37,7 @@ groups:
         annotations:
           summary: "Deliveries become dead letters at {{ $labels.channel }}/{{ $labels.emitter }}"
           description: "More than one delivery every ten seconds becomes a dead letter."
-          runbook: docs/operate/operations.md#penstockdeadletterrate
+          runbook: docs/operate/alerts.md#penstockdeadletterrate
       - alert: PenstockPoisonDepth
         expr: "max by (channel, emitter) (penstock_fsm_poison_deliveries) > 0"
         for: 5m
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: "Poison events at {{ $labels.channel }}/{{ $labels.emitter }}"
           description: "These events cannot be encoded, violate the schema or have an unknown type. They are never retried automatically."
-          runbook: docs/operate/operations.md#penstockpoisondepth
+          runbook: docs/operate/alerts.md#penstockpoisondepth
       - alert: PenstockPoisonAge
         expr: "max by (instance) (penstock_poison_oldest_seconds) > 86400"
         for: 5m
@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: "The oldest poison event on {{ $labels.instance }} is over a day old"
           description: "The log must keep a poison event until you replay or discard it."
-          runbook: docs/operate/operations.md#penstockpoisonage
+          runbook: docs/operate/alerts.md#penstockpoisonage
       - alert: PenstockPoisonAccepted
         expr: 'sum by (instance) (increase(penstock_node_ingest_events_total{result="poisoned"}[15m])) > 0'
         labels:
@@ -63,7 +63,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} accepted invalid events as poison"
           description: "A signed webhook or another event could not be used. Its raw bytes are kept."
-          runbook: docs/operate/operations.md#penstockpoisonaccepted
+          runbook: docs/operate/alerts.md#penstockpoisonaccepted
       - alert: PenstockInboundRefused
         expr: 'sum by (instance) (increase(penstock_node_refused_requests_total{reason="inbound"}[15m])) > 0'
         labels:
@@ -71,7 +71,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refused inbound webhooks"
           description: "The cause was not a wrong signature. Some senders do not repeat a webhook."
-          runbook: docs/operate/operations.md#penstockinboundrefused
+          runbook: docs/operate/alerts.md#penstockinboundrefused
       - alert: PenstockPoisonRate
         expr: "sum by (channel, emitter) (rate(penstock_emit_deliveries_total{outcome=\"poison\"}[5m])) > 0.1"
         for: 5m
@@ -80,7 +80,7 @@ groups:
         annotations:
           summary: "Events become poison at {{ $labels.channel }}/{{ $labels.emitter }}"
           description: "A producer keeps sending events that the channel cannot deliver."
-          runbook: docs/operate/operations.md#penstockpoisonrate
+          runbook: docs/operate/alerts.md#penstockpoisonrate
       - alert: PenstockBacklogHalfFull
         expr: "max by (channel, emitter) (penstock_retention_backlog_ratio) > 0.5"
         for: 1m
@@ -89,7 +89,7 @@ groups:
         annotations:
           summary: "The backlog of {{ $labels.channel }}/{{ $labels.emitter }} is at half of its limit"
           description: "At the limit, its oldest deliveries become dead letters or the channel refuses events."
-          runbook: docs/operate/operations.md#penstockbackloghalffull
+          runbook: docs/operate/alerts.md#penstockbackloghalffull
       - alert: PenstockLogHalfHeld
         expr: "max by (instance) (penstock_retention_held_ratio) > 0.5"
         for: 1m
@@ -98,7 +98,7 @@ groups:
         annotations:
           summary: "Undelivered events and dead letters hold half of the log on {{ $labels.instance }}"
           description: "When the log is full, all channels refuse events or the oldest dead letters are dropped, depending on `overflow`."
-          runbook: docs/operate/operations.md#penstockloghalfheld
+          runbook: docs/operate/alerts.md#penstockloghalfheld
       - alert: PenstockDeadLetterVolumeBytes
         expr: "max by (instance) (penstock_dlq_size_bytes / penstock_dlq_max_bytes) > 0.5"
         for: 10m
@@ -107,7 +107,7 @@ groups:
         annotations:
           summary: "The dead-letter volume on {{ $labels.instance }} is half full"
           description: "At `dead_letter.max_bytes`, the node holds its emitters or drops the oldest records, depending on `overflow`."
-          runbook: docs/operate/operations.md#penstockdeadlettervolumebytes
+          runbook: docs/operate/alerts.md#penstockdeadlettervolumebytes
       - alert: PenstockDeadLetterVolumeFull
         expr: "max by (instance) (penstock_dlq_full) > 0"
         for: 1m
@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: "The dead-letter volume on {{ $labels.instance }} is full"
           description: "Emitters of this node are held: they deliver nothing until there is room. Nothing is lost."
-          runbook: docs/operate/operations.md#penstockdeadlettervolumefull
+          runbook: docs/operate/alerts.md#penstockdeadlettervolumefull
       - alert: PenstockDeadLetterWriteFailures
         expr: "sum by (instance) (increase(penstock_dlq_write_failures_total[5m])) > 0"
         labels:
@@ -124,7 +124,7 @@ groups:
         annotations:
           summary: "Dead letters cannot be written on {{ $labels.instance }}"
           description: "The volume has an I/O error, is read-only or is full. The deliveries stay pending."
-          runbook: docs/operate/operations.md#penstockdeadletterwritefailures
+          runbook: docs/operate/alerts.md#penstockdeadletterwritefailures
       - alert: PenstockDeadLetterQuarantine
         expr: "sum by (instance) (increase(penstock_dlq_quarantined_total[1h])) > 0"
         labels:
@@ -132,7 +132,7 @@ groups:
         annotations:
           summary: "Damaged lines in the dead-letter volume on {{ $labels.instance }}"
           description: "Invalid lines were moved unchanged to `quarantine.jsonl` (mode 0600). They are never replayed."
-          runbook: docs/operate/operations.md#penstockdeadletterquarantine
+          runbook: docs/operate/alerts.md#penstockdeadletterquarantine
       - alert: PenstockDeadLettersDropped
         expr: "sum by (instance) (increase(penstock_dlq_dropped_total[5m])) > 0"
         labels:
@@ -140,7 +140,7 @@ groups:
         annotations:
           summary: "Dead letters are dropped on {{ $labels.instance }}"
           description: "`overflow: drop_oldest` makes room by discarding. Each one is in the audit trail and in the ledger as discarded."
-          runbook: docs/operate/operations.md#penstockdeadlettersdropped
+          runbook: docs/operate/alerts.md#penstockdeadlettersdropped
       - alert: PenstockEmitterHeld
         expr: "max by (channel, emitter, instance) (penstock_emit_held) > 0"
         for: 1m
@@ -149,7 +149,7 @@ groups:
         annotations:
           summary: "{{ $labels.channel }}/{{ $labels.emitter }} is held on {{ $labels.instance }}"
           description: "The emitter has stopped delivering because it cannot write dead letters."
-          runbook: docs/operate/operations.md#penstockemitterheld
+          runbook: docs/operate/alerts.md#penstockemitterheld
       - alert: PenstockEmitterStuck
         expr: "(max by (channel, emitter) (penstock_fsm_pending_deliveries) > 0) unless on (channel, emitter) (sum by (channel, emitter) (increase(penstock_emit_attempts_total[10m])) > 0)"
         for: 10m
@@ -158,7 +158,7 @@ groups:
         annotations:
           summary: "{{ $labels.channel }}/{{ $labels.emitter }} has pending deliveries but makes no attempts"
           description: "It is paused, held, without an owner, or its owner cannot read the log."
-          runbook: docs/operate/operations.md#penstockemitterstuck
+          runbook: docs/operate/alerts.md#penstockemitterstuck
       - alert: PenstockKeyStuck
         expr: "max by (channel, emitter) (penstock_emit_parked > 0 or (penstock_emit_oldest_stuck_key_seconds > 1800 unless penstock_emit_breaker_open > 0))"
         for: 5m
@@ -167,7 +167,7 @@ groups:
         annotations:
           summary: "An order key of {{ $labels.channel }}/{{ $labels.emitter }} is stuck"
           description: "Later events of the key wait. Find the event with `penstock dlq list --state parked` or `--state retrying`."
-          runbook: docs/operate/operations.md#penstockkeystuck
+          runbook: docs/operate/alerts.md#penstockkeystuck
       - alert: PenstockBreakerOpen
         expr: "max by (channel, emitter) (penstock_emit_breaker_open) > 0"
         for: 5m
@@ -176,7 +176,7 @@ groups:
         annotations:
           summary: "The destination of {{ $labels.channel }}/{{ $labels.emitter }} is down"
           description: "After repeated failures, the emitter sends only probes. Deliveries wait until `retry.ttl` expires or the probes use up `retry.max_attempts`."
-          runbook: docs/operate/operations.md#penstockbreakeropen
+          runbook: docs/operate/alerts.md#penstockbreakeropen
       - alert: PenstockRetryRate
         expr: "sum by (channel, emitter) (rate(penstock_emit_attempts_total{outcome=~\"transient|auth\"}[5m])) / sum by (channel, emitter) (rate(penstock_emit_attempts_total[5m])) > 0.5"
         for: 10m
@@ -185,7 +185,7 @@ groups:
         annotations:
           summary: "More than half of the attempts at {{ $labels.channel }}/{{ $labels.emitter }} fail"
           description: "The destination is failing or is limiting the rate (429)."
-          runbook: docs/operate/operations.md#penstockretryrate
+          runbook: docs/operate/alerts.md#penstockretryrate
       - alert: PenstockDeliveryLag
         expr: "max by (channel, emitter) (penstock_fsm_pending_deliveries) > 50000"
         for: 15m
@@ -194,7 +194,7 @@ groups:
         annotations:
           summary: "{{ $labels.channel }}/{{ $labels.emitter }} is more than 50 000 deliveries behind"
           description: "The log keeps every event until it is delivered."
-          runbook: docs/operate/operations.md#penstockdeliverylag
+          runbook: docs/operate/alerts.md#penstockdeliverylag
       - alert: PenstockAuthFailing
         expr: "sum by (channel, emitter) (increase(penstock_emit_attempts_total{outcome=\"auth\"}[10m])) > 0"
         for: 5m
@@ -203,7 +203,7 @@ groups:
         annotations:
           summary: "The destination of {{ $labels.channel }}/{{ $labels.emitter }} refuses the credentials"
           description: "The destination answers 401 or 403, or the owner cannot read a secret. Fix this before `retry.ttl` or `retry.max_attempts` turns the deliveries into dead letters."
-          runbook: docs/operate/operations.md#penstockauthfailing
+          runbook: docs/operate/alerts.md#penstockauthfailing
       - alert: PenstockIntentWithoutOutcome
         expr: "max(penstock_audit_oldest_open_seconds) > 120"
         labels:
@@ -211,7 +211,7 @@ groups:
         annotations:
           summary: "An audited operation has had no outcome for over two minutes"
           description: "The node stopped or lost its quorum before it recorded the outcome. The record is closed as `unknown` after ten minutes, or when the emitter moves."
-          runbook: docs/operate/operations.md#penstockintentwithoutoutcome
+          runbook: docs/operate/alerts.md#penstockintentwithoutoutcome
       - alert: PenstockLedgerUnbalanced
         expr: "min by (channel) (penstock_fsm_ledger_balanced) < 1"
         labels:
@@ -219,7 +219,7 @@ groups:
         annotations:
           summary: "The ledger of {{ $labels.channel }} does not balance"
           description: "accepted is not the sum of delivered, filtered, dead, poison, discarded, lost and pending. This is a bug in Penstock. Please report it with `penstock ledger --output json` and the state hashes of `penstock cluster status` from every node."
-          runbook: docs/operate/operations.md#penstockledgerunbalanced
+          runbook: docs/operate/alerts.md#penstockledgerunbalanced
       - alert: PenstockDeliveriesLost
         # The second part covers a series that is less than ten minutes old, because increase() misses its
         # first value.
@@ -229,7 +229,7 @@ groups:
         annotations:
           summary: "At-most-once deliveries are lost at {{ $labels.channel }}/{{ $labels.emitter }}"
           description: "The only attempt failed, or its outcome is not known. The channel's semantics allow it."
-          runbook: docs/operate/operations.md#penstockdeliverieslost
+          runbook: docs/operate/alerts.md#penstockdeliverieslost
   - name: penstock-cluster
     rules:
       - alert: PenstockNoLeader
@@ -240,7 +240,7 @@ groups:
         annotations:
           summary: "The cluster has no leader"
           description: "The cluster accepts no events until a majority of the voters is up and connected. Acknowledged events are safe. This alert also fires if no node can be scraped, for example because the scraper's token is invalid."
-          runbook: docs/operate/operations.md#penstocknoleader
+          runbook: docs/operate/alerts.md#penstocknoleader
       - alert: PenstockNodeDown
         # This is the job name in docker-compose.yml and docs/reference/metrics.md. Change it if yours differs.
         expr: "up{job=\"penstock\"} == 0"
@@ -250,7 +250,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
           description: "The node is down, is unreachable or rejects the scraper's token. No other alert can fire for it."
-          runbook: docs/operate/operations.md#penstocknodedown
+          runbook: docs/operate/alerts.md#penstocknodedown
       - alert: PenstockQuorumAtRisk
         expr: "min by (instance) (penstock_cluster_spare_voters) < 1 and on (instance) (penstock_cluster_is_leader == 1) and on (instance) (penstock_cluster_voters > 1)"
         for: 2m
@@ -259,7 +259,7 @@ groups:
         annotations:
           summary: "One more failure stops the cluster"
           description: "The leader {{ $labels.instance }} has no spare voter. If another voter fails, the cluster loses its quorum."
-          runbook: docs/operate/operations.md#penstockquorumatrisk
+          runbook: docs/operate/alerts.md#penstockquorumatrisk
       - alert: PenstockMemberBeingReplaced
         expr: "max by (instance) (penstock_cluster_replacing_members) > 0 and on (instance) (penstock_cluster_is_leader == 1)"
         for: 1m
@@ -268,7 +268,7 @@ groups:
         annotations:
           summary: "A node lost its data and has no vote"
           description: "The leader {{ $labels.instance }} is replacing it. Meanwhile the cluster survives one failure less."
-          runbook: docs/operate/operations.md#penstockmemberbeingreplaced
+          runbook: docs/operate/alerts.md#penstockmemberbeingreplaced
       - alert: PenstockNodeInDoubt
         expr: "max by (instance) (penstock_cluster_in_doubt) > 0"
         for: 2m
@@ -277,7 +277,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} may lack entries that it acknowledged"
           description: "The node will not vote or lead until it has caught up. Until then, the cluster tolerates one failure fewer."
-          runbook: docs/operate/operations.md#penstocknodeindoubt
+          runbook: docs/operate/alerts.md#penstocknodeindoubt
       - alert: PenstockLogDamaged
         expr: "max by (instance) (penstock_cluster_damaged_entries) > 0"
         for: 5m
@@ -286,7 +286,7 @@ groups:
         annotations:
           summary: "Entries of the log of {{ $labels.instance }} cannot be read"
           description: "No other node has supplied a copy yet. This node runs no emitters until it is repaired. Entries without another copy are lost."
-          runbook: docs/operate/operations.md#penstocklogdamaged
+          runbook: docs/operate/alerts.md#penstocklogdamaged
       - alert: PenstockElectedInDoubt
         expr: "max by (instance) (penstock_cluster_doubt_elections_total > (penstock_cluster_doubt_elections_total offset 1d or penstock_cluster_doubt_elections_total * 0)) > 0"
         labels:
@@ -294,7 +294,7 @@ groups:
         annotations:
           summary: "Nodes in doubt elected the longest log"
           description: "Several disks were damaged at once, and {{ $labels.instance }} voted although its log may be incomplete. Entries that existed only on damaged disks are lost."
-          runbook: docs/operate/operations.md#penstockelectedindoubt
+          runbook: docs/operate/alerts.md#penstockelectedindoubt
       - alert: PenstockDiskSpaceLow
         expr: "max by (instance) (penstock_wal_low_water) > 0"
         for: 1m
@@ -303,7 +303,7 @@ groups:
         annotations:
           summary: "The log's disk is nearly full on {{ $labels.instance }}"
           description: "The node rejects new events (507) and is not ready. Deliveries continue and free up space."
-          runbook: docs/operate/operations.md#penstockdiskspacelow
+          runbook: docs/operate/alerts.md#penstockdiskspacelow
       - alert: PenstockDiskSpaceFalling
         expr: "predict_linear(penstock_wal_free_bytes[1h], 4 * 3600) < 0 and on (instance) (penstock_wal_free_bytes >= 0)"
         for: 15m
@@ -312,7 +312,7 @@ groups:
         annotations:
           summary: "The log's disk on {{ $labels.instance }} will be full within four hours"
           description: "This forecast is based on the last hour."
-          runbook: docs/operate/operations.md#penstockdiskspacefalling
+          runbook: docs/operate/alerts.md#penstockdiskspacefalling
       - alert: PenstockClockDeviation
         expr: "abs(penstock_cluster_clock_deviation_seconds) > 1"
         for: 5m
@@ -321,7 +321,7 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from the other nodes"
           description: "This node's log lines have wrong timestamps. Dedup windows and retry limits are not affected."
-          runbook: docs/operate/operations.md#penstockclockdeviation
+          runbook: docs/operate/alerts.md#penstockclockdeviation
       - alert: PenstockTimeOffset
         expr: "min(abs(penstock_cluster_time_offset_seconds)) > 60"
         for: 15m
@@ -330,7 +330,7 @@ groups:
         annotations:
           summary: "Penstock's timestamps are off by {{ $value | humanizeDuration }}"
           description: "The wall clocks of a majority were stepped, or were wrong when the cluster was formed. Dedup windows and retry limits are not affected."
-          runbook: docs/operate/operations.md#penstocktimeoffset
+          runbook: docs/operate/alerts.md#penstocktimeoffset
       - alert: PenstockDedupNearlyFull
         expr: "max by (channel) (penstock_fsm_dedup_full_ratio) > 0.8"
         for: 5m
@@ -339,7 +339,7 @@ groups:
         annotations:
           summary: "{{ $labels.channel }} is close to its limit of producer ids"
           description: "At the limit, a channel with on_full: refuse answers 429 to new ids, and one with shorten forgets the oldest early."
-          runbook: docs/operate/operations.md#penstockdedupnearlyfull
+          runbook: docs/operate/alerts.md#penstockdedupnearlyfull
       - alert: PenstockDedupMemoryNearBound
         expr: "max(penstock_fsm_dedup_bytes > 0.9 * penstock_fsm_dedup_bound_bytes and penstock_fsm_dedup_bound_bytes > 0) > 0"
         for: 5m
@@ -348,7 +348,7 @@ groups:
         annotations:
           summary: "Producer ids use over 90% of their memory limit"
           description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: refuse may answer 429."
-          runbook: docs/operate/operations.md#penstockdedupmemorynearbound
+          runbook: docs/operate/alerts.md#penstockdedupmemorynearbound
       - alert: PenstockDedupWindowShortened
         expr: "min by (channel) (penstock_fsm_dedup_window_seconds / penstock_fsm_dedup_declared_window_seconds) < 1"
         for: 5m
@@ -357,7 +357,7 @@ groups:
         annotations:
           summary: "{{ $labels.channel }} has a shorter dedup window than its spec declares"
           description: "The channel ran out of room for ids and forgot the oldest. A duplicate that arrives after the effective window is accepted again."
-          runbook: docs/operate/operations.md#penstockdedupwindowshortened
+          runbook: docs/operate/alerts.md#penstockdedupwindowshortened
       - alert: PenstockTLSNotRequired
         expr: "max by (instance, port) (penstock_tls_mode{mode=\"accept\"}) == 1"
         for: 1h
@@ -366,7 +366,7 @@ groups:
         annotations:
           summary: "The {{ $labels.port }} port of {{ $labels.instance }} still accepts plaintext"
           description: "The mode accept protects nothing yet. Switch the port to require."
-          runbook: docs/operate/operations.md#penstocktlsnotrequired
+          runbook: docs/operate/alerts.md#penstocktlsnotrequired
       - alert: PenstockCertificateExpiresSoon
         expr: "min by (instance, certificate) (penstock_tls_expiry_timestamp_seconds) - time() < 14 * 86400"
         for: 5m
@@ -375,7 +375,7 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
           description: "After that, clients and other nodes refuse this node."
-          runbook: docs/operate/operations.md#penstockcertificateexpiressoon
+          runbook: docs/operate/alerts.md#penstockcertificateexpiressoon
       - alert: PenstockTLSReloadFailing
         expr: "max by (instance) (penstock_tls_reload_failing) == 1"
         for: 5m
@@ -384,7 +384,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot load its TLS files"
           description: "The node uses the previous files, and would not start again."
-          runbook: docs/operate/operations.md#penstocktlsreloadfailing
+          runbook: docs/operate/alerts.md#penstocktlsreloadfailing
       - alert: PenstockIssuerUnreachable
         expr: "max by (instance) (penstock_node_oidc_issuer_failing) == 1"
         for: 15m
@@ -393,7 +393,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot fetch the keys of the OIDC issuer"
           description: "The node keeps the last keys for 24 hours. After that, or after a restart, it refuses OIDC tokens."
-          runbook: docs/operate/operations.md#penstockissuerunreachable
+          runbook: docs/operate/alerts.md#penstockissuerunreachable
       - alert: PenstockSourceDown
         expr: "max by (channel, source) (penstock_source_up) == 0"
         for: 5m
@@ -402,7 +402,7 @@ groups:
         annotations:
           summary: "Source {{ $labels.channel }}/{{ $labels.source }} is not reading"
           description: "Records pile up in the other system. penstock source list shows the reason."
-          runbook: docs/operate/operations.md#penstocksourcedown
+          runbook: docs/operate/alerts.md#penstocksourcedown
       - alert: PenstockSourceCleanupAbandoned
         expr: "sum by (instance) (increase(penstock_source_cleanups_abandoned_total[1h])) > 0"
         for: 0m
@@ -411,7 +411,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not clean up after a removed source"
           description: "A replication slot or a consumer may be left in the other system."
-          runbook: docs/operate/operations.md#penstocksourcecleanupabandoned
+          runbook: docs/operate/alerts.md#penstocksourcecleanupabandoned
       - alert: PenstockOffsetsBehind
         expr: "penstock_offsets_lag_seconds > 300 unless penstock_offsets_conflict == 1"
         for: 0m
@@ -420,7 +420,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot update the offsets table"
           description: "A source that resumed from the table would repeat more records."
-          runbook: docs/operate/operations.md#penstockoffsetsbehind
+          runbook: docs/operate/alerts.md#penstockoffsetsbehind
       - alert: PenstockOffsetsConflict
         expr: "penstock_offsets_conflict == 1"
         for: 0m
@@ -429,7 +429,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has stopped writing to the offsets table"
           description: "The table holds the offsets of another cluster or history."
-          runbook: docs/operate/operations.md#penstockoffsetsconflict
+          runbook: docs/operate/alerts.md#penstockoffsetsconflict
       - alert: PenstockBackupOverdue
         expr: "max by (instance) (time() - penstock_backup_newest_timestamp_seconds > 2 * (penstock_backup_interval_seconds > 0))"
         for: 1h
@@ -438,7 +438,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no recent backup"
           description: "Its newest scheduled backup is older than two intervals, or there is none."
-          runbook: docs/operate/operations.md#penstockbackupoverdue
+          runbook: docs/operate/alerts.md#penstockbackupoverdue
       - alert: PenstockPluginFailing
         expr: "sum by (channel, role, name) (increase(penstock_plugin_failures_total[15m])) > 3"
         for: 5m
@@ -447,7 +447,7 @@ groups:
         annotations:
           summary: "The plugin of {{ $labels.role }} {{ $labels.channel }}/{{ $labels.name }} keeps failing"
           description: "It does not start, exits, or crosses a bound. The node's log has the reason."
-          runbook: docs/operate/operations.md#penstockpluginfailing
+          runbook: docs/operate/alerts.md#penstockpluginfailing
       - alert: PenstockBackupFailed
         expr: "sum by (instance, trigger) (increase(penstock_backup_runs_total{result='failure'}[1h])) > 0 unless sum by (instance, trigger) (increase(penstock_backup_runs_total{result='success'}[1h])) > 0"
         for: 15m
@@ -456,7 +456,7 @@ groups:
         annotations:
           summary: "A backup of {{ $labels.instance }} failed"
           description: "The node's log has the reason."
-          runbook: docs/operate/operations.md#penstockbackupfailed
+          runbook: docs/operate/alerts.md#penstockbackupfailed
       - alert: PenstockBucketSilent
         expr: "max by (instance) (penstock_bucket_newest_object_age_seconds) > 10"
         for: 1m
@@ -465,7 +465,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} sees no new object in the bucket"
           description: "A holder cannot accept events, and a standby cannot take over."
-          runbook: docs/operate/operations.md#penstockbucketsilent
+          runbook: docs/operate/alerts.md#penstockbucketsilent
       - alert: PenstockBucketErrors
         expr: "sum by (instance) (rate(penstock_bucket_failed_requests_total[5m])) > 0.1"
         for: 15m
@@ -474,7 +474,7 @@ groups:
         annotations:
           summary: "Requests of {{ $labels.instance }} to the bucket keep failing"
           description: "The node repeats them, so acknowledgements or deletions are late."
-          runbook: docs/operate/operations.md#penstockbucketerrors
+          runbook: docs/operate/alerts.md#penstockbucketerrors
       - alert: PenstockBucketTakeOvers
         expr: "max by (instance) (changes(penstock_bucket_epoch[15m])) > 4"
         for: 0m
@@ -483,7 +483,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} sees frequent take-overs"
           description: "Each one interrupts ingest for several seconds."
-          runbook: docs/operate/operations.md#penstockbuckettakeovers
+          runbook: docs/operate/alerts.md#penstockbuckettakeovers
       - alert: PenstockPanics
         expr: "sum by (instance) (increase(penstock_node_panics_total[10m])) > 0"
         for: 0m
@@ -492,4 +492,4 @@ groups:
         annotations:
           summary: "A request made {{ $labels.instance }} panic"
           description: "This is a bug in Penstock. The client received a 500."
-          runbook: docs/operate/operations.md#penstockpanics
+          runbook: docs/operate/alerts.md#penstockpanics

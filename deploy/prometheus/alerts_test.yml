@@ -18,7 +18,7 @@ tests:
             exp_annotations:
               summary: "More than 100 open dead letters at c/e"
               description: "Deliveries ran out of retries or were rejected permanently. Replay or discard them."
-              runbook: docs/operate/operations.md#penstockdeadletterdepth
+              runbook: docs/operate/alerts.md#penstockdeadletterdepth
   - interval: 1m
     name: PenstockDeadLetterDepth is quiet
     input_series:
@@ -43,7 +43,7 @@ tests:
             exp_annotations:
               summary: "The oldest dead letter on a is over a day old"
               description: "The log must keep the event of a dead letter until you replay or discard it."
-              runbook: docs/operate/operations.md#penstockdeadletterage
+              runbook: docs/operate/alerts.md#penstockdeadletterage
   - interval: 1m
     name: PenstockDeadLetterAge is quiet
     input_series:
@@ -70,7 +70,7 @@ tests:
             exp_annotations:
               summary: "The oldest dead letter on a is past dead_letter.max_age"
               description: "With overflow: block, old dead letters are not dropped. Replay or discard them."
-              runbook: docs/operate/operations.md#penstockdeadlettermaxage
+              runbook: docs/operate/alerts.md#penstockdeadlettermaxage
   - interval: 1m
     name: PenstockDeadLetterMaxAge is quiet
     input_series:
@@ -102,7 +102,7 @@ tests:
             exp_annotations:
               summary: "Deliveries become dead letters at c/e"
               description: "More than one delivery every ten seconds becomes a dead letter."
-              runbook: docs/operate/operations.md#penstockdeadletterrate
+              runbook: docs/operate/alerts.md#penstockdeadletterrate
   - interval: 1m
     name: PenstockDeadLetterRate is quiet
     input_series:
@@ -128,7 +128,7 @@ tests:
             exp_annotations:
               summary: "Poison events at c/e"
               description: "These events cannot be encoded, violate the schema or have an unknown type. They are never retried automatically."
-              runbook: docs/operate/operations.md#penstockpoisondepth
+              runbook: docs/operate/alerts.md#penstockpoisondepth
   - interval: 1m
     name: PenstockPoisonDepth is quiet
     input_series:
@@ -153,7 +153,7 @@ tests:
             exp_annotations:
               summary: "The oldest poison event on a is over a day old"
               description: "The log must keep a poison event until you replay or discard it."
-              runbook: docs/operate/operations.md#penstockpoisonage
+              runbook: docs/operate/alerts.md#penstockpoisonage
   - interval: 1m
     name: PenstockPoisonAge is quiet
     input_series:
@@ -178,7 +178,7 @@ tests:
             exp_annotations:
               summary: "n1 accepted invalid events as poison"
               description: "A signed webhook or another event could not be used. Its raw bytes are kept."
-              runbook: docs/operate/operations.md#penstockpoisonaccepted
+              runbook: docs/operate/alerts.md#penstockpoisonaccepted
   - interval: 1m
     name: PenstockPoisonAccepted is quiet
     input_series:
@@ -203,7 +203,7 @@ tests:
             exp_annotations:
               summary: "n1 refused inbound webhooks"
               description: "The cause was not a wrong signature. Some senders do not repeat a webhook."
-              runbook: docs/operate/operations.md#penstockinboundrefused
+              runbook: docs/operate/alerts.md#penstockinboundrefused
   - interval: 1m
     name: PenstockInboundRefused is quiet
     input_series:
@@ -229,7 +229,7 @@ tests:
             exp_annotations:
               summary: "Events become poison at c/e"
               description: "A producer keeps sending events that the channel cannot deliver."
-              runbook: docs/operate/operations.md#penstockpoisonrate
+              runbook: docs/operate/alerts.md#penstockpoisonrate
   - interval: 1m
     name: PenstockPoisonRate is quiet
     input_series:
@@ -255,7 +255,7 @@ tests:
             exp_annotations:
               summary: "The backlog of c/e is at half of its limit"
               description: "At the limit, its oldest deliveries become dead letters or the channel refuses events."
-              runbook: docs/operate/operations.md#penstockbackloghalffull
+              runbook: docs/operate/alerts.md#penstockbackloghalffull
   - interval: 1m
     name: PenstockBacklogHalfFull is quiet
     input_series:
@@ -280,7 +280,7 @@ tests:
             exp_annotations:
               summary: "Undelivered events and dead letters hold half of the log on a"
               description: "When the log is full, all channels refuse events or the oldest dead letters are dropped, depending on `overflow`."
-              runbook: docs/operate/operations.md#penstockloghalfheld
+              runbook: docs/operate/alerts.md#penstockloghalfheld
   - interval: 1m
     name: PenstockLogHalfHeld is quiet
     input_series:
@@ -307,7 +307,7 @@ tests:
             exp_annotations:
               summary: "The dead-letter volume on a is half full"
               description: "At `dead_letter.max_bytes`, the node holds its emitters or drops the oldest records, depending on `overflow`."
-              runbook: docs/operate/operations.md#penstockdeadlettervolumebytes
+              runbook: docs/operate/alerts.md#penstockdeadlettervolumebytes
   - interval: 1m
     name: PenstockDeadLetterVolumeBytes is quiet
     input_series:
@@ -334,7 +334,7 @@ tests:
             exp_annotations:
               summary: "The dead-letter volume on a is full"
               description: "Emitters of this node are held: they deliver nothing until there is room. Nothing is lost."
-              runbook: docs/operate/operations.md#penstockdeadlettervolumefull
+              runbook: docs/operate/alerts.md#penstockdeadlettervolumefull
   - interval: 1m
     name: PenstockDeadLetterVolumeFull is quiet
     input_series:
@@ -359,7 +359,7 @@ tests:
             exp_annotations:
               summary: "Dead letters cannot be written on a"
               description: "The volume has an I/O error, is read-only or is full. The deliveries stay pending."
-              runbook: docs/operate/operations.md#penstockdeadletterwritefailures
+              runbook: docs/operate/alerts.md#penstockdeadletterwritefailures
   - interval: 1m
     name: PenstockDeadLetterWriteFailures is quiet
     input_series:
@@ -384,7 +384,7 @@ tests:
             exp_annotations:
               summary: "Damaged lines in the dead-letter volume on a"
               description: "Invalid lines were moved unchanged to `quarantine.jsonl` (mode 0600). They are never replayed."
-              runbook: docs/operate/operations.md#penstockdeadletterquarantine
+              runbook: docs/operate/alerts.md#penstockdeadletterquarantine
   - interval: 1m
     name: PenstockDeadLetterQuarantine is quiet
     input_series:
@@ -409,7 +409,7 @@ tests:
             exp_annotations:
               summary: "Dead letters are dropped on a"
               description: "`overflow: drop_oldest` makes room by discarding. Each one is in the audit trail and in the ledger as discarded."
-              runbook: docs/operate/operations.md#penstockdeadlettersdropped
+              runbook: docs/operate/alerts.md#penstockdeadlettersdropped
   - interval: 1m
     name: PenstockDeadLettersDropped is quiet
     input_series:
@@ -436,7 +436,7 @@ tests:
             exp_annotations:
               summary: "c/e is held on a"
               description: "The emitter has stopped delivering because it cannot write dead letters."
-              runbook: docs/operate/operations.md#penstockemitterheld
+              runbook: docs/operate/alerts.md#penstockemitterheld
   - interval: 1m
     name: PenstockEmitterHeld is quiet
     input_series:
@@ -462,7 +462,7 @@ tests:
             exp_annotations:
               summary: "c/e has pending deliveries but makes no attempts"
               description: "It is paused, held, without an owner, or its owner cannot read the log."
-              runbook: docs/operate/operations.md#penstockemitterstuck
+              runbook: docs/operate/alerts.md#penstockemitterstuck
   - interval: 1m
     name: PenstockEmitterStuck is quiet
     input_series:
@@ -492,7 +492,7 @@ tests:
             exp_annotations:
               summary: "An order key of c/e is stuck"
               description: "Later events of the key wait. Find the event with `penstock dlq list --state parked` or `--state retrying`."
-              runbook: docs/operate/operations.md#penstockkeystuck
+              runbook: docs/operate/alerts.md#penstockkeystuck
   - interval: 1m
     name: PenstockKeyStuck fires before the event is parked
     input_series:
@@ -513,7 +513,7 @@ tests:
             exp_annotations:
               summary: "An order key of c/e is stuck"
               description: "Later events of the key wait. Find the event with `penstock dlq list --state parked` or `--state retrying`."
-              runbook: docs/operate/operations.md#penstockkeystuck
+              runbook: docs/operate/alerts.md#penstockkeystuck
   - interval: 1m
     name: PenstockKeyStuck is quiet
     input_series:
@@ -543,7 +543,7 @@ tests:
             exp_annotations:
               summary: "The destination of c/e is down"
               description: "After repeated failures, the emitter sends only probes. Deliveries wait until `retry.ttl` expires or the probes use up `retry.max_attempts`."
-              runbook: docs/operate/operations.md#penstockbreakeropen
+              runbook: docs/operate/alerts.md#penstockbreakeropen
   - interval: 1m
     name: PenstockBreakerOpen is quiet
     input_series:
@@ -571,7 +571,7 @@ tests:
             exp_annotations:
               summary: "More than half of the attempts at c/e fail"
               description: "The destination is failing or is limiting the rate (429)."
-              runbook: docs/operate/operations.md#penstockretryrate
+              runbook: docs/operate/alerts.md#penstockretryrate
   - interval: 1m
     name: PenstockRetryRate is quiet
     input_series:
@@ -599,7 +599,7 @@ tests:
             exp_annotations:
               summary: "c/e is more than 50 000 deliveries behind"
               description: "The log keeps every event until it is delivered."
-              runbook: docs/operate/operations.md#penstockdeliverylag
+              runbook: docs/operate/alerts.md#penstockdeliverylag
   - interval: 1m
     name: PenstockDeliveryLag is quiet
     input_series:
@@ -625,7 +625,7 @@ tests:
             exp_annotations:
               summary: "The destination of c/e refuses the credentials"
               description: "The destination answers 401 or 403, or the owner cannot read a secret. Fix this before `retry.ttl` or `retry.max_attempts` turns the deliveries into dead letters."
-              runbook: docs/operate/operations.md#penstockauthfailing
+              runbook: docs/operate/alerts.md#penstockauthfailing
   - interval: 1m
     name: PenstockAuthFailing is quiet
     input_series:
@@ -649,7 +649,7 @@ tests:
             exp_annotations:
               summary: "An audited operation has had no outcome for over two minutes"
               description: "The node stopped or lost its quorum before it recorded the outcome. The record is closed as `unknown` after ten minutes, or when the emitter moves."
-              runbook: docs/operate/operations.md#penstockintentwithoutoutcome
+              runbook: docs/operate/alerts.md#penstockintentwithoutoutcome
   - interval: 1m
     name: PenstockIntentWithoutOutcome is quiet
     input_series:
@@ -674,7 +674,7 @@ tests:
             exp_annotations:
               summary: "The ledger of c does not balance"
               description: "accepted is not the sum of delivered, filtered, dead, poison, discarded, lost and pending. This is a bug in Penstock. Please report it with `penstock ledger --output json` and the state hashes of `penstock cluster status` from every node."
-              runbook: docs/operate/operations.md#penstockledgerunbalanced
+              runbook: docs/operate/alerts.md#penstockledgerunbalanced
   - interval: 1m
     name: PenstockLedgerUnbalanced is quiet
     input_series:
@@ -700,7 +700,7 @@ tests:
             exp_annotations:
               summary: "At-most-once deliveries are lost at c/e"
               description: "The only attempt failed, or its outcome is not known. The channel's semantics allow it."
-              runbook: docs/operate/operations.md#penstockdeliverieslost
+              runbook: docs/operate/alerts.md#penstockdeliverieslost
   - interval: 1m
     name: PenstockDeliveriesLost fires on a count that begins with what was lost at a failover
     input_series:
@@ -717,7 +717,7 @@ tests:
             exp_annotations:
               summary: "At-most-once deliveries are lost at c/e"
               description: "The only attempt failed, or its outcome is not known. The channel's semantics allow it."
-              runbook: docs/operate/operations.md#penstockdeliverieslost
+              runbook: docs/operate/alerts.md#penstockdeliverieslost
       - eval_time: 36m
         alertname: PenstockDeliveriesLost
         exp_alerts: []
@@ -755,7 +755,7 @@ tests:
             exp_annotations:
               summary: "The cluster has no leader"
               description: "The cluster accepts no events until a majority of the voters is up and connected. Acknowledged events are safe. This alert also fires if no node can be scraped, for example because the scraper's token is invalid."
-              runbook: docs/operate/operations.md#penstocknoleader
+              runbook: docs/operate/alerts.md#penstocknoleader
   - interval: 1m
     name: PenstockNoLeader fires when no node is seen
     input_series:
@@ -770,7 +770,7 @@ tests:
             exp_annotations:
               summary: "The cluster has no leader"
               description: "The cluster accepts no events until a majority of the voters is up and connected. Acknowledged events are safe. This alert also fires if no node can be scraped, for example because the scraper's token is invalid."
-              runbook: docs/operate/operations.md#penstocknoleader
+              runbook: docs/operate/alerts.md#penstocknoleader
   - interval: 1m
     name: PenstockNoLeader fires beside another cluster that has one
     input_series:
@@ -788,7 +788,7 @@ tests:
             exp_annotations:
               summary: "The cluster has no leader"
               description: "The cluster accepts no events until a majority of the voters is up and connected. Acknowledged events are safe. This alert also fires if no node can be scraped, for example because the scraper's token is invalid."
-              runbook: docs/operate/operations.md#penstocknoleader
+              runbook: docs/operate/alerts.md#penstocknoleader
   - interval: 1m
     name: PenstockNodeDown fires
     input_series:
@@ -807,7 +807,7 @@ tests:
             exp_annotations:
               summary: "a cannot be scraped"
               description: "The node is down, is unreachable or rejects the scraper's token. No other alert can fire for it."
-              runbook: docs/operate/operations.md#penstocknodedown
+              runbook: docs/operate/alerts.md#penstocknodedown
   - interval: 1m
     name: PenstockNodeDown is quiet
     input_series:
@@ -849,7 +849,7 @@ tests:
             exp_annotations:
               summary: "One more failure stops the cluster"
               description: "The leader a has no spare voter. If another voter fails, the cluster loses its quorum."
-              runbook: docs/operate/operations.md#penstockquorumatrisk
+              runbook: docs/operate/alerts.md#penstockquorumatrisk
   - interval: 1m
     name: PenstockQuorumAtRisk is quiet
     input_series:
@@ -886,7 +886,7 @@ tests:
             exp_annotations:
               summary: "A node lost its data and has no vote"
               description: "The leader a is replacing it. Meanwhile the cluster survives one failure less."
-              runbook: docs/operate/operations.md#penstockmemberbeingreplaced
+              runbook: docs/operate/alerts.md#penstockmemberbeingreplaced
   - interval: 1m
     name: PenstockMemberBeingReplaced is quiet
     input_series:
@@ -915,7 +915,7 @@ tests:
             exp_annotations:
               summary: "a may lack entries that it acknowledged"
               description: "The node will not vote or lead until it has caught up. Until then, the cluster tolerates one failure fewer."
-              runbook: docs/operate/operations.md#penstocknodeindoubt
+              runbook: docs/operate/alerts.md#penstocknodeindoubt
   - interval: 1m
     name: PenstockNodeInDoubt is quiet
     input_series:
@@ -942,7 +942,7 @@ tests:
             exp_annotations:
               summary: "Entries of the log of a cannot be read"
               description: "No other node has supplied a copy yet. This node runs no emitters until it is repaired. Entries without another copy are lost."
-              runbook: docs/operate/operations.md#penstocklogdamaged
+              runbook: docs/operate/alerts.md#penstocklogdamaged
   - interval: 1m
     name: PenstockLogDamaged is quiet
     input_series:
@@ -969,7 +969,7 @@ tests:
             exp_annotations:
               summary: "Nodes in doubt elected the longest log"
               description: "Several disks were damaged at once, and a voted although its log may be incomplete. Entries that existed only on damaged disks are lost."
-              runbook: docs/operate/operations.md#penstockelectedindoubt
+              runbook: docs/operate/alerts.md#penstockelectedindoubt
   - interval: 1m
     name: PenstockElectedInDoubt fires when it was so at the first scrape
     input_series:
@@ -985,7 +985,7 @@ tests:
             exp_annotations:
               summary: "Nodes in doubt elected the longest log"
               description: "Several disks were damaged at once, and a voted although its log may be incomplete. Entries that existed only on damaged disks are lost."
-              runbook: docs/operate/operations.md#penstockelectedindoubt
+              runbook: docs/operate/alerts.md#penstockelectedindoubt
   - interval: 1m
     name: PenstockElectedInDoubt is quiet
     input_series:
@@ -1019,7 +1019,7 @@ tests:
             exp_annotations:
               summary: "The log's disk is nearly full on a"
               description: "The node rejects new events (507) and is not ready. Deliveries continue and free up space."
-              runbook: docs/operate/operations.md#penstockdiskspacelow
+              runbook: docs/operate/alerts.md#penstockdiskspacelow
   - interval: 1m
     name: PenstockDiskSpaceLow is quiet
     input_series:
@@ -1044,7 +1044,7 @@ tests:
             exp_annotations:
               summary: "The log's disk on a will be full within four hours"
               description: "This forecast is based on the last hour."
-              runbook: docs/operate/operations.md#penstockdiskspacefalling
+              runbook: docs/operate/alerts.md#penstockdiskspacefalling
   - interval: 1m
     name: PenstockDiskSpaceFalling is quiet
     input_series:
@@ -1069,7 +1069,7 @@ tests:
             exp_annotations:
               summary: "The clock of a differs from the other nodes"
               description: "This node's log lines have wrong timestamps. Dedup windows and retry limits are not affected."
-              runbook: docs/operate/operations.md#penstockclockdeviation
+              runbook: docs/operate/alerts.md#penstockclockdeviation
   - interval: 1m
     name: PenstockClockDeviation is quiet
     input_series:
@@ -1095,7 +1095,7 @@ tests:
             exp_annotations:
               summary: "Penstock's timestamps are off by 2h 0m 0s"
               description: "The wall clocks of a majority were stepped, or were wrong when the cluster was formed. Dedup windows and retry limits are not affected."
-              runbook: docs/operate/operations.md#penstocktimeoffset
+              runbook: docs/operate/alerts.md#penstocktimeoffset
   - interval: 1m
     name: PenstockTimeOffset is quiet
     input_series:
@@ -1122,7 +1122,7 @@ tests:
             exp_annotations:
               summary: "c is close to its limit of producer ids"
               description: "At the limit, a channel with on_full: refuse answers 429 to new ids, and one with shorten forgets the oldest early."
-              runbook: docs/operate/operations.md#penstockdedupnearlyfull
+              runbook: docs/operate/alerts.md#penstockdedupnearlyfull
   - interval: 1m
     name: PenstockDedupNearlyFull is quiet
     input_series:
@@ -1148,7 +1148,7 @@ tests:
             exp_annotations:
               summary: "Producer ids use over 90% of their memory limit"
               description: "At the limit, the channels with the most ids forget their oldest ones early. Channels with on_full: refuse may answer 429."
-              runbook: docs/operate/operations.md#penstockdedupmemorynearbound
+              runbook: docs/operate/alerts.md#penstockdedupmemorynearbound
   - interval: 1m
     name: PenstockDedupMemoryNearBound is quiet
     input_series:
@@ -1181,7 +1181,7 @@ tests:
             exp_annotations:
               summary: "c has a shorter dedup window than its spec declares"
               description: "The channel ran out of room for ids and forgot the oldest. A duplicate that arrives after the effective window is accepted again."
-              runbook: docs/operate/operations.md#penstockdedupwindowshortened
+              runbook: docs/operate/alerts.md#penstockdedupwindowshortened
   - interval: 1m
     name: PenstockDedupWindowShortened is quiet
     input_series:
@@ -1209,7 +1209,7 @@ tests:
             exp_annotations:
               summary: "The raft port of a still accepts plaintext"
               description: "The mode accept protects nothing yet. Switch the port to require."
-              runbook: docs/operate/operations.md#penstocktlsnotrequired
+              runbook: docs/operate/alerts.md#penstocktlsnotrequired
   - interval: 1m
     name: PenstockTLSNotRequired is quiet
     input_series:
@@ -1235,7 +1235,7 @@ tests:
             exp_annotations:
               summary: "The node certificate of a expires within 14 days"
               description: "After that, clients and other nodes refuse this node."
-              runbook: docs/operate/operations.md#penstockcertificateexpiressoon
+              runbook: docs/operate/alerts.md#penstockcertificateexpiressoon
   - interval: 1m
     name: PenstockCertificateExpiresSoon is quiet
     input_series:
@@ -1260,7 +1260,7 @@ tests:
             exp_annotations:
               summary: "a cannot load its TLS files"
               description: "The node uses the previous files, and would not start again."
-              runbook: docs/operate/operations.md#penstocktlsreloadfailing
+              runbook: docs/operate/alerts.md#penstocktlsreloadfailing
   - interval: 1m
     name: PenstockTLSReloadFailing is quiet
     input_series:
@@ -1285,7 +1285,7 @@ tests:
             exp_annotations:
               summary: "a cannot fetch the keys of the OIDC issuer"
               description: "The node keeps the last keys for 24 hours. After that, or after a restart, it refuses OIDC tokens."
-              runbook: docs/operate/operations.md#penstockissuerunreachable
+              runbook: docs/operate/alerts.md#penstockissuerunreachable
   - interval: 1m
     name: PenstockIssuerUnreachable is quiet
     input_series:
@@ -1312,7 +1312,7 @@ tests:
             exp_annotations:
               summary: "a has no recent backup"
               description: "Its newest scheduled backup is older than two intervals, or there is none."
-              runbook: docs/operate/operations.md#penstockbackupoverdue
+              runbook: docs/operate/alerts.md#penstockbackupoverdue
   - interval: 1m
     name: PenstockBackupOverdue is quiet
     input_series:
@@ -1341,7 +1341,7 @@ tests:
             exp_annotations:
               summary: "The plugin of emitter c/e keeps failing"
               description: "It does not start, exits, or crosses a bound. The node's log has the reason."
-              runbook: docs/operate/operations.md#penstockpluginfailing
+              runbook: docs/operate/alerts.md#penstockpluginfailing
   - interval: 1m
     name: PenstockPluginFailing is quiet
     input_series:
@@ -1369,7 +1369,7 @@ tests:
             exp_annotations:
               summary: "A backup of a failed"
               description: "The node's log has the reason."
-              runbook: docs/operate/operations.md#penstockbackupfailed
+              runbook: docs/operate/alerts.md#penstockbackupfailed
   - interval: 1m
     name: PenstockBackupFailed is quiet
     input_series:
@@ -1397,7 +1397,7 @@ tests:
             exp_annotations:
               summary: "Source c/s is not reading"
               description: "Records pile up in the other system. penstock source list shows the reason."
-              runbook: docs/operate/operations.md#penstocksourcedown
+              runbook: docs/operate/alerts.md#penstocksourcedown
   - interval: 1m
     name: PenstockSourceDown is quiet
     input_series:
@@ -1422,7 +1422,7 @@ tests:
             exp_annotations:
               summary: "a could not clean up after a removed source"
               description: "A replication slot or a consumer may be left in the other system."
-              runbook: docs/operate/operations.md#penstocksourcecleanupabandoned
+              runbook: docs/operate/alerts.md#penstocksourcecleanupabandoned
   - interval: 1m
     name: PenstockSourceCleanupAbandoned is quiet
     input_series:
@@ -1447,7 +1447,7 @@ tests:
             exp_annotations:
               summary: "a cannot update the offsets table"
               description: "A source that resumed from the table would repeat more records."
-              runbook: docs/operate/operations.md#penstockoffsetsbehind
+              runbook: docs/operate/alerts.md#penstockoffsetsbehind
   - interval: 1m
     name: PenstockOffsetsBehind is quiet
     input_series:
@@ -1472,7 +1472,7 @@ tests:
             exp_annotations:
               summary: "a has stopped writing to the offsets table"
               description: "The table holds the offsets of another cluster or history."
-              runbook: docs/operate/operations.md#penstockoffsetsconflict
+              runbook: docs/operate/alerts.md#penstockoffsetsconflict
   - interval: 1m
     name: PenstockOffsetsConflict is quiet
     input_series:
@@ -1497,7 +1497,7 @@ tests:
             exp_annotations:
               summary: "a sees no new object in the bucket"
               description: "A holder cannot accept events, and a standby cannot take over."
-              runbook: docs/operate/operations.md#penstockbucketsilent
+              runbook: docs/operate/alerts.md#penstockbucketsilent
   - interval: 1m
     name: PenstockBucketSilent is quiet
     input_series:
@@ -1522,7 +1522,7 @@ tests:
             exp_annotations:
               summary: "Requests of a to the bucket keep failing"
               description: "The node repeats them, so acknowledgements or deletions are late."
-              runbook: docs/operate/operations.md#penstockbucketerrors
+              runbook: docs/operate/alerts.md#penstockbucketerrors
   - interval: 1m
     name: PenstockBucketErrors is quiet
     input_series:
@@ -1547,7 +1547,7 @@ tests:
             exp_annotations:
               summary: "a sees frequent take-overs"
               description: "Each one interrupts ingest for several seconds."
-              runbook: docs/operate/operations.md#penstockbuckettakeovers
+              runbook: docs/operate/alerts.md#penstockbuckettakeovers
   - interval: 1m
     name: PenstockBucketTakeOvers is quiet
     input_series:
@@ -1572,7 +1572,7 @@ tests:
             exp_annotations:
               summary: "A request made a panic"
               description: "This is a bug in Penstock. The client received a 500."
-              runbook: docs/operate/operations.md#penstockpanics
+              runbook: docs/operate/alerts.md#penstockpanics
   - interval: 1m
     name: PenstockPanics is quiet
     input_series:

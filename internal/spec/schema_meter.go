@@ -25,7 +25,7 @@ var (
 	errSlow  = errors.New("time limit reached")
 )
 
-// meter stops a running validation (docs/internals/decisions/0013).
+// meter stops a running validation (docs/internals/decisions/0013-schema-checks-are-stopped-not-predicted.md).
 //
 // The library takes no context, but it calls our code for formats and patterns. Every subschema therefore
 // gets a format that calls spend. To stop, spend panics and run recovers. The callbacks cannot tell one

@@ -13,7 +13,7 @@ import (
 )
 
 // The trail has a fixed size and drops its oldest records, so an operator could erase an act by burying it under
-// others. The quota prevents that by refusing acts instead (docs/internals/decisions/0012).
+// others. The quota prevents that by refusing acts instead (docs/internals/decisions/0012-the-audit-trail-refuses-floods.md).
 //
 // Records younger than the window are protected. Each one is charged to an account, and an account may add a
 // record only while it uses less than is still free. One account can therefore fill half of the trail, the next

@@ -268,7 +268,7 @@ func flipStable(t *testing.T, g *group, w *writers) {
 	}
 }
 
-// TestTheWayOutWhenEveryStateIsAheadOfEveryLog is what docs/operate/operations.md says to do when the same entry is lost on all nodes, and all of them have
+// TestTheWayOutWhenEveryStateIsAheadOfEveryLog is what docs/operate/troubleshooting.md says to do when the same entry is lost on all nodes, and all of them have
 // applied it: nobody leads, and with the checkpoints moved aside the longest log does.
 func TestTheWayOutWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 	systems.Only(t)

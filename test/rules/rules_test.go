@@ -60,12 +60,12 @@ func TestRulesPassPromtool(t *testing.T) {
 }
 
 func TestEachAlertHasATestARunbookEntryAndARealMetric(t *testing.T) {
-	tests, runbook, text := read(t, rules+"/alerts_test.yml"), read(t, root+"/docs/operate/operations.md"), read(t, rules+"/alerts.yml")
+	tests, runbook, text := read(t, rules+"/alerts_test.yml"), read(t, root+"/docs/operate/alerts.md"), read(t, rules+"/alerts.yml")
 	for _, name := range alerts(t) {
 		require.True(t, strings.Contains(tests, name+" fires"), name)
 		require.True(t, strings.Contains(tests, name+" is quiet"), name)
 		require.True(t, strings.Contains(runbook, "### "+name+"\n"), "no runbook entry of %s", name)
-		require.True(t, strings.Contains(text, "docs/operate/operations.md#"+strings.ToLower(name)), name)
+		require.True(t, strings.Contains(text, "docs/operate/alerts.md#"+strings.ToLower(name)), name)
 	}
 	// The document is made from the registry of a node (TestMetricsDocument).
 	documented := read(t, root+"/docs/reference/metrics.md")
