@@ -1,5 +1,5 @@
-// Package penstock_test checks the repository itself: the import arrows of docs/internals/ARCHITECTURE.md, package comments, the size
-// of files, links between documents, and that readers can look up every section and number that a comment cites.
+// Package penstock_test checks the repository itself: the import arrows of docs/internals/ARCHITECTURE.md, package
+// comments and the size of files. docs_test.go checks the links and numbers that documents and comments cite.
 package penstock_test
 
 import (
@@ -43,7 +43,7 @@ func sources(t *testing.T) []source {
 			if name := d.Name(); p != "." && (strings.HasPrefix(name, ".") || name == "testdata" || name == "bin" || name == "demo-data") {
 				return filepath.SkipDir
 			}
-			if _, err := os.Stat(filepath.Join(p, "go.mod")); err == nil && p != "." && p != "connect" {
+			if _, err := os.Stat(filepath.Join(p, "go.mod")); err == nil && p != "." && p != "connect" && p != "client" {
 				return filepath.SkipDir // a module of its own, such as bench
 			}
 			return nil
@@ -82,37 +82,67 @@ func under(dir string, folders ...string) bool {
 	return slices.ContainsFunc(folders, func(f string) bool { return dir == f || strings.HasPrefix(dir, f+"/") })
 }
 
-// arrows says for each folder what of this module it may import, beside itself and what is below it. A folder that is not
-// listed is a mistake: it has no place in the picture yet.
-var arrows = []struct {
+// arrow says what a folder may import of this repository, beside itself and the folders below it.
+type arrow struct {
 	folder string
 	may    []string
-}{
-	{"event", nil},
-	{"internal", []string{"event", "internal"}},
-	{"wal", []string{"event", "internal"}},
-	{"fsm", []string{"event", "internal"}},
-	{"cluster", []string{"event", "internal"}},
-	{"emit", []string{"event", "internal"}},
-	{"dlq", []string{"event", "internal"}},
-	{"node", []string{"event", "internal", "wal", "fsm", "cluster", "emit", "dlq"}},
-	{"cmd", []string{"event", "internal", "wal", "fsm", "cluster", "emit", "dlq", "node", "deploy/helm"}},
-	{"deploy/helm", nil},
-	{"connect", nil},
-	// The reference for the state hashes of a log in a bucket.
-	{"jepsen/replay", []string{"fsm", "jepsen/oracle"}},
-	// Black boxes: the public API, and the read-only decoder of the log.
-	{"jepsen", []string{"event", "internal", "wal", "fsm/command"}},
-	{"test", []string{"event", "internal", "wal", "fsm/command"}},
-	// Only the test of the examples is part of this module. It sends with the real emitter.
-	{"examples", []string{"event", "internal", "emit"}},
-	// A module of its own, so that what we are measured against stays out of the product's go.mod.
-	{"bench", []string{"event", "internal", "wal"}},
 }
 
-// testsMay is what tests of a folder may import beside that: what the folder is given by node, where a stand-in would prove nothing. Repair is only
-// worth something over real damage of the real log.
-var testsMay = map[string][]string{"cluster": {"wal"}}
+var (
+	base   = []string{"event", "internal", "client", "plugin"}
+	middle = slices.Concat(base, []string{"wal", "fsm", "cluster", "emit", "dlq"})
+	// nodeBase are the folders of node that all others may use.
+	nodeBase = slices.Concat(middle, []string{"node/access", "node/audit", "node/config"})
+)
+
+func with(folders []string, more ...string) []string { return slices.Concat(folders, more) }
+
+// arrows is the picture in docs/internals/ARCHITECTURE.md. The first matching line counts. A folder without a line is a
+// mistake, because it has no place in the picture yet.
+var arrows = []arrow{
+	{"client", nil},
+	{"event", nil},
+	{"internal", base},
+	{"wal", base},
+	{"fsm", base},
+	{"cluster", base},
+	{"emit/target", with(base, "emit/sink")},
+	{"emit", base},
+	{"dlq", base},
+
+	// Inside node: api -> {ingest, explain} -> dispatch -> storage.
+	{"node/access", middle},
+	{"node/audit", middle},
+	{"node/config", with(middle, "node/access")},
+	{"node/telemetry", middle},
+	{"node/internal", middle},
+	{"node/storage", nodeBase},
+	{"node/dispatch", with(nodeBase, "node/storage")},
+	{"node/ingest", with(nodeBase, "node/storage", "node/dispatch")},
+	{"node/explain", with(nodeBase, "node/storage", "node/dispatch")},
+	{"node/connector", nodeBase},
+	{"node/api", with(nodeBase, "node/connector", "node/storage", "node/dispatch", "node/ingest", "node/explain")},
+	{"node", middle},
+
+	{"cmd", with(middle, "node", "deploy/helm")},
+	{"deploy/helm", nil},
+	{"connect", []string{"plugin"}},
+	// The reference for the state hashes of a log in a bucket.
+	{"jepsen/replay", []string{"fsm", "jepsen/oracle"}},
+	// Black boxes: the public API, and the read-only decoder of the log. The fault harness has a client of its own.
+	{"jepsen", []string{"event", "internal", "wal", "fsm/command"}},
+	{"test", with(base, "wal", "fsm/command")},
+	// Only the test of the examples is part of this module. It sends with the real emitter.
+	{"examples", with(base, "emit")},
+}
+
+// testsMay lists further imports for the tests of a folder, where a stand-in would prove nothing.
+var testsMay = map[string][]string{
+	"cluster": {"wal"}, // repair needs real damage in the real log
+}
+
+// testKits may be imported by tests and test programs in any folder, and by nothing else.
+var testKits = []string{"internal/testkit", "node/internal/testbed"}
 
 // Nodes with different versions of the CEL library must compute the same state. The state machine may import any
 // package in internal, so none of them may lead to the library.
@@ -133,22 +163,37 @@ func TestImportsFollowTheArrows(t *testing.T) {
 			require.True(t, s.test, "%s: the root holds no package", s.path)
 			continue
 		}
-		at := slices.IndexFunc(arrows, func(a struct {
-			folder string
-			may    []string
-		}) bool {
-			return under(s.dir, a.folder)
-		})
+		at := slices.IndexFunc(arrows, func(a arrow) bool { return under(s.dir, a.folder) })
 		require.GreaterOrEqual(t, at, 0, "%s: its folder has no place in the arrows", s.path)
+		own := arrows[at]
+		require.False(t, own.folder == "node" && s.dir != "node", "%s: its folder has no place in the order of node", s.path)
+		may := with(own.may, own.folder)
+		if s.test {
+			may = slices.Concat(may, testKits, testsMay[s.dir])
+		}
 		for _, imported := range s.imports(t) {
-			folder, ours := strings.CutPrefix(imported, module+"/")
-			if !ours || under(folder, arrows[at].folder, "plugin") { // the protocol is a module that imports nothing of ours
-				continue
+			if folder, ours := strings.CutPrefix(imported, module+"/"); ours && !under(folder, may...) {
+				t.Errorf("%s imports %s, which is against the arrows", s.path, imported)
 			}
-			if s.test && under(folder, testsMay[s.dir]...) {
-				continue
-			}
-			require.True(t, under(folder, arrows[at].may...), "%s imports %s, which is against the arrows", s.path, imported)
+		}
+	}
+}
+
+func TestOnlyTestsAndTestProgramsImportTheTestKit(t *testing.T) {
+	for _, s := range sources(t) {
+		if s.test || under(s.dir, with(testKits, "test", "jepsen")...) {
+			continue
+		}
+		for _, imported := range s.imports(t) {
+			require.False(t, under(strings.TrimPrefix(imported, module+"/"), testKits...), "%s imports %s", s.path, imported)
+		}
+	}
+}
+
+func TestIngestAndExplainKnowNoHTTP(t *testing.T) {
+	for _, s := range sources(t) {
+		if !s.test && (s.dir == "node/ingest" || s.dir == "node/explain") {
+			require.NotContains(t, s.imports(t), "net/http", s.path)
 		}
 	}
 }
@@ -219,143 +264,6 @@ func TestFilesFitAReader(t *testing.T) {
 	b, err := os.ReadFile("docs/internals/ARCHITECTURE.md")
 	require.NoError(t, err)
 	require.LessOrEqual(t, lines(b), 300, "docs/internals/ARCHITECTURE.md is to be read in one sitting")
-}
-
-var link = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-
-func TestLinksBetweenDocumentsLeadSomewhere(t *testing.T) {
-	var documents []string
-	for _, pattern := range []string{"*.md", "*/DESIGN.md", "docs/*.md", "docs/*/*.md", "docs/*/*/*.md"} {
-		found, err := filepath.Glob(pattern)
-		require.NoError(t, err)
-		documents = append(documents, found...)
-	}
-	require.Contains(t, documents, "README.md")
-	for _, d := range documents {
-		text, err := os.ReadFile(d)
-		require.NoError(t, err)
-		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
-			target, anchor, _ := strings.Cut(m[1], "#")
-			if strings.Contains(target, "://") {
-				continue
-			}
-			page := d
-			if target != "" {
-				page = filepath.Join(filepath.Dir(d), target)
-			}
-			_, err := os.Stat(page)
-			require.NoError(t, err, "%s links to %s", d, m[1])
-			if anchor != "" {
-				require.Contains(t, anchors(t, page), anchor, "%s links to %s", d, m[1])
-			}
-		}
-	}
-}
-
-// anchors are the names that GitHub gives the headings of a document: lower case, with "-" for spaces and without punctuation.
-func anchors(t *testing.T, document string) (out []string) {
-	t.Helper()
-	text, err := os.ReadFile(document)
-	require.NoError(t, err)
-	for _, m := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(string(text), -1) {
-		name := regexp.MustCompile(`[^\w\- ]`).ReplaceAllString(strings.ToLower(m[1]), "")
-		out = append(out, strings.ReplaceAll(name, " ", "-"))
-	}
-	return out
-}
-
-func TestEveryFormatIsInTheIndex(t *testing.T) {
-	index, err := os.ReadFile("docs/internals/format/README.md")
-	require.NoError(t, err)
-	pages, err := filepath.Glob("docs/internals/format/*.md")
-	require.NoError(t, err)
-	for _, p := range pages {
-		if filepath.Base(p) != "README.md" {
-			require.Contains(t, string(index), filepath.Base(p), "docs/internals/format/README.md lists every page")
-		}
-	}
-}
-
-// defined gives what a pattern finds in a document, by its first group.
-func defined(t *testing.T, document, pattern string) map[string]bool {
-	t.Helper()
-	text, err := os.ReadFile(document)
-	require.NoError(t, err)
-	out := map[string]bool{}
-	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1) {
-		out[m[1]] = true
-	}
-	require.NotEmpty(t, out, "%s: nothing like %s", document, pattern)
-	return out
-}
-
-var (
-	section    = regexp.MustCompile(`\bDESIGN (\d+(?:\.\d+)?(?:, \d+\.\d+)*|\w+)`)
-	ruleNumber = regexp.MustCompile(`\b(?:I\d{1,2}|P\d)\b`)
-	caseNumber = regexp.MustCompile(`\b(?:[BFHRS]\d\d|[KL]\d{1,2})\b`)
-	// caseTest is a test named after its case, or after several.
-	caseTest = regexp.MustCompile(`^Test((?:[BFHRS]\d\d|[KL]\d{1,2})+)[A-Z]`)
-)
-
-func TestCitedSectionsAndNumbersCanBeLookedUp(t *testing.T) {
-	sections := defined(t, "docs/internals/design.md", `(?m)^#{2,3} (\d+(?:\.\d+)?)\.? `)
-	rules := defined(t, "docs/internals/design.md", `(?m)^\| ([PI]\d+) \|`)
-	cases := defined(t, "docs/internals/cases.md", `(?m)^\| ([A-Z]\d+) \|`)
-	look := func(where, text string) {
-		for _, m := range section.FindAllStringSubmatch(text, -1) {
-			for _, n := range strings.Split(m[1], ", ") {
-				require.True(t, sections[n], "%s cites DESIGN %s: docs/internals/design.md has no such section", where, n)
-			}
-		}
-		for _, n := range ruleNumber.FindAllString(text, -1) {
-			require.True(t, rules[n], "%s cites %s: docs/internals/design.md has no such promise or invariant", where, n)
-		}
-		for _, n := range caseNumber.FindAllString(text, -1) {
-			require.True(t, cases[n], "%s cites %s: docs/internals/cases.md has no such line", where, n)
-		}
-	}
-	for _, s := range sources(t) {
-		for _, c := range s.file.Comments {
-			look(s.set.Position(c.Pos()).String(), c.Text())
-		}
-		for _, d := range s.file.Decls {
-			if f, ok := d.(*ast.FuncDecl); ok && s.test {
-				if m := caseTest.FindStringSubmatch(f.Name.Name); m != nil {
-					look(s.path, regexp.MustCompile(`[A-Z]\d+`).ReplaceAllString(m[1], "$0 "))
-				}
-			}
-		}
-	}
-	designs, err := filepath.Glob("*/DESIGN.md")
-	require.NoError(t, err)
-	for _, d := range designs {
-		text, err := os.ReadFile(d)
-		require.NoError(t, err)
-		look(d, string(text))
-	}
-}
-
-func TestTestsThatDocumentsNameExist(t *testing.T) {
-	var tests []string
-	for _, s := range sources(t) {
-		for _, d := range s.file.Decls {
-			if f, ok := d.(*ast.FuncDecl); ok && s.test {
-				tests = append(tests, f.Name.Name)
-			}
-		}
-	}
-	for _, pattern := range []string{"docs/*.md", "docs/*/*.md", "docs/*/*/*.md"} {
-		documents, err := filepath.Glob(pattern)
-		require.NoError(t, err)
-		for _, d := range documents {
-			text, err := os.ReadFile(d)
-			require.NoError(t, err)
-			for _, name := range regexp.MustCompile("`(Test[A-Z]\\w+)`").FindAllStringSubmatch(string(text), -1) {
-				require.True(t, slices.ContainsFunc(tests, func(f string) bool { return strings.HasPrefix(f, name[1]) }),
-					"%s names %s, and no test begins so", d, name[1])
-			}
-		}
-	}
 }
 
 // A planted bug whose hook was lost in an edit would make the fault harness look blind.

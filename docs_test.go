@@ -1,0 +1,207 @@
+package penstock_test
+
+import (
+	"go/ast"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/stretchr/testify/require"
+)
+
+// textFiles returns every text file of the repository by its path, in all modules.
+func textFiles(t *testing.T) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	require.NoError(t, filepath.WalkDir(".", func(p string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if d.IsDir() && slices.Contains([]string{".git", "bin", "dist", "demo-data"}, p) {
+			return filepath.SkipDir
+		}
+		if !d.Type().IsRegular() {
+			return nil
+		}
+		text, err := os.ReadFile(p)
+		if utf8.Valid(text) {
+			files[filepath.ToSlash(p)] = string(text)
+		}
+		return err
+	}))
+	require.Contains(t, files, "README.md")
+	return files
+}
+
+var (
+	// markdownLink is relative to its page.
+	markdownLink = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	// pagePath is relative to the root. Comments, messages, help texts and alert rules name pages in this way.
+	pagePath = regexp.MustCompile(`\bdocs/[\w./-]*[\w/](?:#[\w-]+)?`)
+)
+
+func TestEveryLinkToADocumentLeadsSomewhere(t *testing.T) {
+	files := textFiles(t)
+	check := func(from, dir, link string) {
+		target, anchor, _ := strings.Cut(link, "#")
+		page := from
+		if target != "" {
+			page = path.Join(dir, target)
+		}
+		if _, err := os.Stat(page); err != nil {
+			t.Errorf("%s links to %s, which does not exist", from, link)
+		} else if anchor != "" && !slices.Contains(anchors(files[page]), anchor) {
+			t.Errorf("%s links to %s, but that page has no such heading", from, link)
+		}
+	}
+	for from, text := range files {
+		if strings.HasSuffix(from, ".md") {
+			for _, m := range markdownLink.FindAllStringSubmatch(text, -1) {
+				if !strings.Contains(m[1], "://") {
+					check(from, path.Dir(from), m[1])
+				}
+			}
+		}
+		for _, link := range pagePath.FindAllString(webAddress.ReplaceAllString(text, ""), -1) {
+			check(from, ".", link)
+		}
+	}
+}
+
+var (
+	webAddress  = regexp.MustCompile(`https?://\S+`)
+	heading     = regexp.MustCompile(`(?m)^#+ (.+)$`)
+	punctuation = regexp.MustCompile(`[^\w\- ]`)
+)
+
+// anchors returns the names that GitHub gives the headings of a page: lower case, "-" for a space, no punctuation.
+func anchors(page string) (out []string) {
+	for _, m := range heading.FindAllStringSubmatch(page, -1) {
+		out = append(out, strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))
+	}
+	return out
+}
+
+// Subfolders such as decisions and format have an index of their own.
+func TestTheIndexListsEveryPage(t *testing.T) {
+	files := textFiles(t)
+	for page := range files {
+		name, ok := strings.CutPrefix(page, "docs/")
+		if !ok || !strings.HasSuffix(page, ".md") || name == "README.md" {
+			continue
+		}
+		index := "docs/README.md"
+		if depth := strings.Count(name, "/"); depth > 1 && path.Base(name) != "README.md" {
+			index, name = path.Join(path.Dir(page), "README.md"), path.Base(name)
+		} else if depth == 0 {
+			t.Errorf("%s belongs in one of the folders of docs", page)
+		}
+		if !strings.Contains(files[index], "("+name+")") {
+			t.Errorf("%s does not list %s", index, page)
+		}
+	}
+}
+
+// sourcePath is a file or folder of this repository, as a page names it in backquotes.
+var sourcePath = regexp.MustCompile("`((?:bench|client|cluster|cmd|connect|deploy|dlq|emit|event|examples|fsm|internal|jepsen|node|plugin|test|tools|wal)/[a-z0-9_/-]+(?:\\.go|\\.md|\\.sh)?)`")
+
+func TestFilesThatInternalPagesNameExist(t *testing.T) {
+	for page, text := range textFiles(t) {
+		if page != "CONTRIBUTING.md" && !strings.HasSuffix(page, "DESIGN.md") && path.Dir(page) != "docs/internals" {
+			continue
+		}
+		for _, m := range sourcePath.FindAllStringSubmatch(text, -1) {
+			if _, err := os.Stat(m[1]); err != nil {
+				t.Errorf("%s names %s, which does not exist", page, m[1])
+			}
+		}
+	}
+}
+
+// defined gives what a pattern finds in a document, by its first group.
+func defined(t *testing.T, document, pattern string) map[string]bool {
+	t.Helper()
+	text, err := os.ReadFile(document)
+	require.NoError(t, err)
+	out := map[string]bool{}
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1) {
+		out[m[1]] = true
+	}
+	require.NotEmpty(t, out, "%s: nothing like %s", document, pattern)
+	return out
+}
+
+var (
+	section    = regexp.MustCompile(`\bDESIGN (\d+(?:\.\d+)?(?:, \d+\.\d+)*|\w+)`)
+	ruleNumber = regexp.MustCompile(`\b(?:I\d{1,2}|P\d)\b`)
+	caseNumber = regexp.MustCompile(`\b(?:[BFHRS]\d\d|[KL]\d{1,2})\b`)
+	// caseTest is a test named after its case, or after several.
+	caseTest = regexp.MustCompile(`^Test((?:[BFHRS]\d\d|[KL]\d{1,2})+)[A-Z]`)
+)
+
+func TestCitedSectionsAndNumbersCanBeLookedUp(t *testing.T) {
+	sections := defined(t, "docs/internals/design.md", `(?m)^#{2,3} (\d+(?:\.\d+)?)\.? `)
+	rules := defined(t, "docs/internals/design.md", `(?m)^\| ([PI]\d+) \|`)
+	cases := defined(t, "docs/internals/cases.md", `(?m)^\| ([A-Z]\d+) \|`)
+	maps.Copy(cases, defined(t, "docs/internals/earlier-contracts.md", `(?m)^\| ([A-Z]\d+) \|`))
+	look := func(where, text string) {
+		for _, m := range section.FindAllStringSubmatch(text, -1) {
+			for _, n := range strings.Split(m[1], ", ") {
+				require.True(t, sections[n], "%s cites DESIGN %s: docs/internals/design.md has no such section", where, n)
+			}
+		}
+		for _, n := range ruleNumber.FindAllString(text, -1) {
+			require.True(t, rules[n], "%s cites %s: docs/internals/design.md has no such promise or invariant", where, n)
+		}
+		for _, n := range caseNumber.FindAllString(text, -1) {
+			require.True(t, cases[n], "%s cites %s: neither docs/internals/cases.md nor earlier-contracts.md has it", where, n)
+		}
+	}
+	for _, s := range sources(t) {
+		for _, c := range s.file.Comments {
+			look(s.set.Position(c.Pos()).String(), c.Text())
+		}
+		for _, d := range s.file.Decls {
+			if f, ok := d.(*ast.FuncDecl); ok && s.test {
+				if m := caseTest.FindStringSubmatch(f.Name.Name); m != nil {
+					look(s.path, regexp.MustCompile(`[A-Z]\d+`).ReplaceAllString(m[1], "$0 "))
+				}
+			}
+		}
+	}
+	designs, err := filepath.Glob("*/DESIGN.md")
+	require.NoError(t, err)
+	for _, d := range designs {
+		text, err := os.ReadFile(d)
+		require.NoError(t, err)
+		look(d, string(text))
+	}
+}
+
+func TestTestsThatDocumentsNameExist(t *testing.T) {
+	var tests []string
+	for _, s := range sources(t) {
+		for _, d := range s.file.Decls {
+			if f, ok := d.(*ast.FuncDecl); ok && s.test {
+				tests = append(tests, f.Name.Name)
+			}
+		}
+	}
+	for path, text := range textFiles(t) {
+		if !strings.HasSuffix(path, ".md") || path == "CHANGELOG.md" || path == "CONTRIBUTING.md" { // history, and examples
+			continue
+		}
+		for _, name := range regexp.MustCompile("`(Test[A-Z]\\w+)`").FindAllStringSubmatch(text, -1) {
+			if !slices.ContainsFunc(tests, func(f string) bool { return strings.HasPrefix(f, name[1]) }) {
+				t.Errorf("%s names %s, but no test begins with that", path, name[1])
+			}
+		}
+	}
+}
