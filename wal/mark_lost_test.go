@@ -247,8 +247,9 @@ func TestAFlippedBitInTheNewerMarkNeverMissesWhatWasDropped(t *testing.T) {
 	require.NoError(t, l.DeleteRange(1, 68))
 	require.NoError(t, l.tidy())
 	fsys.Set(nil)
-	disks = append(disks, mem.CrashClone(0, 0))
-	require.NoError(t, l.Close())
+	last := mem.CrashClone(0, 0)
+	require.NoError(t, l.Close()) // waits for the keeper and the preparer, which may still be in the hook
+	disks = append(disks, last)
 	require.Greater(t, len(disks), 8)
 
 	for i, disk := range disks {
