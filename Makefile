@@ -30,7 +30,7 @@ export GORACE ?= atexit_sleep_ms=50
 COMPILE := GOGC=400 $(GO)
 
 # UNIT are the package tests. E2E are the tests that start real processes, and the checks of the source tree.
-UNIT = $(shell $(GO) list ./... penstock/plugin/... | grep -v -e '^penstock/test/' -e '^penstock$$')
+UNIT = $(shell $(GO) list ./... penstock/client/... penstock/plugin/... | grep -v -e '^penstock/test/' -e '^penstock$$')
 E2E  = ./test/... .
 WITH_BINARY := PENSTOCK_BINARY=$(CURDIR)/bin/penstock
 # With "go test -json" as its arguments, REPORT notes the tests that were left out. Without arguments it lists them.
@@ -85,7 +85,7 @@ fmt:
 
 # With -race, vet shares its compiled packages with the package tests.
 vet: deps
-	GOGC=400 GO=$(GO) test/race.sh vet ./... penstock/plugin/...
+	GOGC=400 GO=$(GO) test/race.sh vet ./... penstock/client/... penstock/plugin/...
 	$(COMPILE) -C connect vet ./...
 
 unit: deps bin/report
@@ -178,7 +178,7 @@ rules: bin/promtool
 
 check: fmt vet
 	@if $(GO) run $(STATICCHECK) -version >/dev/null 2>&1; then \
-		$(GO) run $(STATICCHECK) ./... penstock/plugin/... && $(GO) -C connect run $(STATICCHECK) ./...; \
+		$(GO) run $(STATICCHECK) ./... penstock/client/... penstock/plugin/... && $(GO) -C connect run $(STATICCHECK) ./...; \
 	else echo "could not download staticcheck; go vet passed"; fi
 
 demo: build-core

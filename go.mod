@@ -109,9 +109,12 @@ require (
 	golang.org/x/net v0.60.0 // indirect
 	golang.org/x/oauth2 v0.37.0 // indirect
 	google.golang.org/protobuf v1.36.12
+	penstock/client v0.0.0
 	penstock/plugin v0.0.0
 )
 
 replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
+
+replace penstock/client => ./client
 
 replace penstock/plugin => ./plugin

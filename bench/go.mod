@@ -16,6 +16,7 @@ require (
 	golang.org/x/sync v0.25.0
 	golang.org/x/sys v0.50.0
 	penstock v0.0.0
+	penstock/client v0.0.0
 )
 
 require (
@@ -65,5 +66,7 @@ require (
 replace penstock => ..
 
 replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
+
+replace penstock/client => ../client
 
 replace penstock/plugin => ../plugin

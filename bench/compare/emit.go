@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/tool/load"
 )

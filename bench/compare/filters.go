@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 const (

@@ -11,7 +11,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // traffic is one load of the part outbox.
@@ -123,7 +124,7 @@ func (r outboxRun) penstock(ctx context.Context, p *penstock) error {
 }
 
 func (p *penstock) leaderClient(ctx context.Context) (*client.Client, error) {
-	var status client.Cluster
+	var status apitype.Cluster
 	if err := p.verb(ctx, &status, "cluster", "status"); err != nil {
 		return nil, err
 	}

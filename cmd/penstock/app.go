@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
 	"penstock/node"
 	"penstock/node/storage/backup/archive"
 	"penstock/wal"

@@ -14,7 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/spec"
 	"penstock/internal/tool/load"
 )
@@ -159,7 +160,7 @@ func sortedKeys(m map[string]int64) []string {
 }
 
 // targets are the addresses to send to.
-func targets(to string, given []string, c client.Cluster) ([]string, error) {
+func targets(to string, given []string, c apitype.Cluster) ([]string, error) {
 	var out []string
 	switch to {
 	case "given":

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client/apitype"
 )
 
 // serverCPU sums the CPU seconds in the metrics of all members. It fails if any member does not answer.
-func (a *app) serverCPU(ctx context.Context, c client.Cluster, token string) (float64, error) {
+func (a *app) serverCPU(ctx context.Context, c apitype.Cluster, token string) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	sum := 0.0

@@ -14,7 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/spec"
 	"penstock/internal/tool/load"
 )
@@ -186,7 +187,7 @@ func (f *emitFlags) channel(ctx context.Context, c *client.Client, rec *receiver
 
 // fill sends the events and returns the number that were certainly accepted.
 func (a *app) fill(ctx context.Context, f emitFlags, r *emitResult, channel string) (int64, error) {
-	addresses, err := targets("given", client.SplitAddresses(a.addr), client.Cluster{})
+	addresses, err := targets("given", client.SplitAddresses(a.addr), apitype.Cluster{})
 	if err != nil {
 		return 0, err
 	}
@@ -218,7 +219,7 @@ func (a *app) fill(ctx context.Context, f emitFlags, r *emitResult, channel stri
 func delivered(ctx context.Context, c *client.Client, channel string, n uint64) (uint64, error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	var e client.LedgerRow
+	var e apitype.LedgerRow
 	for {
 		l, err := c.Ledger(ctx, channel)
 		if err == nil && len(l.Emitters) == 1 {

@@ -15,7 +15,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/filter"
 	"penstock/internal/spec"
 )
@@ -28,6 +29,7 @@ func (a *app) channelCommand() *cobra.Command {
 
 func (a *app) channelApply() *cobra.Command {
 	var file string
+	var dryRun bool
 	var o client.PutOptions
 	c := &cobra.Command{
 		Use:   "apply -f FILE",
@@ -45,7 +47,7 @@ Run "penstock channel example" for a commented file. docs/reference/channels.md 
 			if err != nil {
 				return err
 			}
-			if o.DryRun {
+			if dryRun {
 				return a.dryRunChannels(cmd.Context(), channels, o)
 			}
 			return a.applyChannels(cmd.Context(), channels, o)
@@ -54,7 +56,7 @@ Run "penstock channel example" for a commented file. docs/reference/channels.md 
 	c.Flags().StringVarP(&file, "file", "f", "", "YAML file that declares the channels")
 	c.Flags().BoolVar(&o.Discard, "discard", false, "drop the pending and dead deliveries of removed emitters")
 	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
-	c.Flags().BoolVar(&o.DryRun, "dry-run", false, "show the changes without applying them; fails if they would be refused")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without applying them; fails if they would be refused")
 	return c
 }
 
@@ -90,22 +92,22 @@ func (a *app) applyChannels(ctx context.Context, channels []spec.Channel, o clie
 		return err
 	}
 	defer c.Close()
-	applied := []client.Applied{}
+	applied := []apitype.Applied{}
 	var failed error
 	for _, ch := range channels {
-		var one client.Applied
+		var one apitype.Applied
 		failed = patiently(ctx, func() (err error) { one, err = c.PutChannel(ctx, ch.Name, ch.Canonical(), o); return err })
 		if failed != nil {
 			failed = fmt.Errorf("channel %q: %w", ch.Name, mentionDiscard(failed, o))
 			break
 		}
-		printWarnings(a, one)
+		printWarnings(a, one.Name, one.Warnings)
 		applied = append(applied, one)
 	}
 	if failed != nil && len(applied) == 0 {
 		return failed
 	}
-	err = a.print(map[string]any{"channels": applied}, func(w io.Writer) {
+	err = a.print(map[string]any{"channels": each(applied, appliedJSONOf)}, func(w io.Writer) {
 		row(w, "CHANNEL", "SEMANTICS", "VERSION", "RESULT")
 		for _, c := range applied {
 			row(w, c.Name, c.Semantics, c.Version, resultOf(c))
@@ -114,7 +116,7 @@ func (a *app) applyChannels(ctx context.Context, channels []spec.Channel, o clie
 	return errors.Join(failed, err)
 }
 
-func resultOf(c client.Applied) string {
+func resultOf(c apitype.Applied) string {
 	switch {
 	case !c.Changed:
 		return "unchanged"
@@ -124,9 +126,9 @@ func resultOf(c client.Applied) string {
 	return "changed"
 }
 
-func printWarnings(a *app, c client.Applied) {
-	for _, warning := range c.Warnings {
-		a.talk("penstock: warning: channel %s: %s", c.Name, warning)
+func printWarnings(a *app, channel string, warnings []string) {
+	for _, warning := range warnings {
+		a.talk("penstock: warning: channel %s: %s", channel, warning)
 	}
 }
 
@@ -137,20 +139,20 @@ func (a *app) dryRunChannels(ctx context.Context, channels []spec.Channel, o cli
 		return err
 	}
 	defer c.Close()
-	would := []client.Applied{}
+	would := []apitype.ChannelPreview{}
 	var refused error
 	for _, ch := range channels {
-		one, err := c.PutChannel(ctx, ch.Name, ch.Canonical(), o)
+		one, err := c.PreviewChannel(ctx, ch.Name, ch.Canonical(), o)
 		if err != nil {
 			return fmt.Errorf("channel %q: %w", ch.Name, err)
 		}
 		if one.Refused != "" {
 			refused = errors.Join(refused, fmt.Errorf("channel %q would be refused: %s (--discard drops them)", ch.Name, one.Refused))
 		}
-		printWarnings(a, one)
+		printWarnings(a, one.Name, one.Warnings)
 		would = append(would, one)
 	}
-	err = a.print(map[string]any{"channels": would}, func(w io.Writer) {
+	err = a.print(map[string]any{"channels": each(would, previewJSONOf)}, func(w io.Writer) {
 		for _, c := range would {
 			switch {
 			case !c.Changed:
@@ -161,7 +163,7 @@ func (a *app) dryRunChannels(ctx context.Context, channels []spec.Channel, o cli
 				fmt.Fprintf(w, "channel %s (%s): changes version %d\n", c.Name, c.Semantics, c.Version)
 			}
 			for _, change := range c.Changes {
-				fmt.Fprintf(w, "  %s\n", change)
+				fmt.Fprintf(w, "  %s\n", spec.Change(change))
 			}
 		}
 	})
@@ -203,7 +205,7 @@ func (a *app) channelList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"channels": channels}, func(w io.Writer) {
+			return a.print(map[string]any{"channels": each(channels, channelJSONOf)}, func(w io.Writer) {
 				row(w, "CHANNEL", "SEMANTICS", "ORDER", "VERSION", "ACCEPTED", "EMITTERS")
 				for _, ch := range channels {
 					s, err := spec.ParseJSON(ch.Spec)
@@ -237,10 +239,7 @@ Literal header and query values of webhooks are printed as REDACTED. Fill them i
 			if a.output == "yaml" {
 				return writeChannelFile(a.stdout, ch.Spec)
 			}
-			shown := struct {
-				client.Channel
-				Sources []client.Source `json:"sources,omitempty"`
-			}{Channel: ch}
+			shown := channelJSONOf(ch)
 			if spec.HasKey(ch.Spec, "sources") {
 				if shown.Sources, err = c.Sources(cmd.Context(), ch.Name); err != nil {
 					return err

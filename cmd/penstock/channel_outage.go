@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client/apitype"
 )
 
 // outageTable shows how long a destination may be down from now on, at the recent rate of events.
-func outageTable(w io.Writer, o *client.Outage) {
+func outageTable(w io.Writer, o *apitype.Outage) {
 	if o == nil || len(o.Backlogs) == 0 {
 		return
 	}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client/apitype"
 )
 
 func (a *app) clusterCommand() *cobra.Command {
@@ -30,7 +30,7 @@ func (a *app) clusterStatus() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(s, func(w io.Writer) {
+			return a.print(clusterJSONOf(s), func(w io.Writer) {
 				row(w, "cluster:", s.Cluster+" "+s.ClusterID)
 				row(w, "node:", s.NodeID+" ("+s.State+")")
 				if s.WaitingFor != "" {
@@ -79,13 +79,13 @@ func (a *app) clusterMembers() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"members": s.Members}, membersTable(a.output, s.Members))
+			return a.print(map[string]any{"members": each(s.Members, memberJSONOf)}, membersTable(a.output, s.Members))
 		},
 	}
 }
 
 // featureText shows the cluster's feature level, and the members whose limit differs from it.
-func featureText(s client.Cluster) string {
+func featureText(s apitype.Cluster) string {
 	text := fmt.Sprintf("level %d", s.FeatureLevel)
 	for _, m := range s.Members {
 		if m.FeatureMax != 0 && m.FeatureMax != s.FeatureLevel {
@@ -95,11 +95,11 @@ func featureText(s client.Cluster) string {
 	return text
 }
 
-func membersTable(format string, members []client.Member) func(io.Writer) {
+func membersTable(format string, members []apitype.Member) func(io.Writer) {
 	return fitted(format, func(w io.Writer) { printMembers(w, members) }, "INCARNATION", "RAFT", "LAST")
 }
 
-func printMembers(w io.Writer, members []client.Member) {
+func printMembers(w io.Writer, members []apitype.Member) {
 	row(w, "NODE", "SUFFRAGE", "LEADER", "HEALTH", "HTTP", "RAFT", "LAST", "APPLIED", "LAG", "INCARNATION", "VERSION", "ZONE")
 	for _, m := range members {
 		if m.Replacement != "" {

@@ -11,7 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // memberVerb builds a command that changes the membership through any node.
@@ -82,7 +83,7 @@ func (a *app) clusterDemote() *cobra.Command {
 		`Make a voter a nonvoter. A leader transfers its leadership first.
 The change is refused if it would leave no quorum. It needs --force if it would leave no spare voter.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
-			return changeOnce(ctx, c, func() error { return c.DemoteMember(ctx, ids[0], o) }, func(s client.Cluster) bool {
+			return changeOnce(ctx, c, func() error { return c.DemoteMember(ctx, ids[0], o) }, func(s apitype.Cluster) bool {
 				m := memberOf(s, ids[0])
 				return m == nil || m.Suffrage != "voter"
 			})
@@ -129,7 +130,7 @@ has caught up, instead of after cluster.replace_lost. This needs TLS between all
 	return c
 }
 
-func memberOf(s client.Cluster, id string) *client.Member {
+func memberOf(s apitype.Cluster, id string) *apitype.Member {
 	for _, m := range s.Members {
 		if m.ID == id {
 			return &m
@@ -139,12 +140,12 @@ func memberOf(s client.Cluster, id string) *client.Member {
 }
 
 func takeOut(ctx context.Context, c *client.Client, id string, o client.MemberOptions) error {
-	return changeOnce(ctx, c, func() error { return c.RemoveMember(ctx, id, o) }, func(s client.Cluster) bool { return memberOf(s, id) == nil })
+	return changeOnce(ctx, c, func() error { return c.RemoveMember(ctx, id, o) }, func(s apitype.Cluster) bool { return memberOf(s, id) == nil })
 }
 
 // changeOnce makes a membership change that is not idempotent. It retries only while the change was certainly
 // not made. After an unknown outcome it polls the member list instead. Both end after patience.
-func changeOnce(ctx context.Context, c *client.Client, change func() error, made func(client.Cluster) bool) error {
+func changeOnce(ctx context.Context, c *client.Client, change func() error, made func(apitype.Cluster) bool) error {
 	deadline := time.Now().Add(patience)
 	var unknown error
 	for {
@@ -191,7 +192,7 @@ func (a *app) makeVoter(ctx context.Context, c *client.Client, id string, wait t
 func (a *app) takeIn(ctx context.Context, c *client.Client, id string) error {
 	deadline, said := time.Now().Add(patience), false
 	for {
-		err := changeOnce(ctx, c, func() error { return c.SetMember(ctx, id, "nonvoter") }, func(s client.Cluster) bool { return memberOf(s, id) != nil })
+		err := changeOnce(ctx, c, func() error { return c.SetMember(ctx, id, "nonvoter") }, func(s apitype.Cluster) bool { return memberOf(s, id) != nil })
 		var p *client.Problem
 		if err == nil || client.Unknown(err) || !errors.As(err, &p) || !strings.Contains(p.Detail, "has not said hello yet") || time.Now().After(deadline) {
 			return err
@@ -216,7 +217,7 @@ func introduced(ctx context.Context, c *client.Client, id string) bool {
 			return false
 		}
 		s, err := c.Cluster(ctx)
-		if err == nil && slices.ContainsFunc(s.Known, func(o client.Outsider) bool { return o.ID == id }) {
+		if err == nil && slices.ContainsFunc(s.Known, func(o apitype.Outsider) bool { return o.ID == id }) {
 			return true
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 // members is a node that is asked to change its members once: it gives no outcome, and refuses when it is asked again. The change is made, if at

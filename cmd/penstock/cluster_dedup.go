@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client/apitype"
 	"penstock/internal/spec"
 )
 
@@ -30,7 +30,7 @@ Required role: operator or admin.`,
 				return err
 			}
 			defer c.Close()
-			d, err := c.BoundDedup(cmd.Context(), size, reason)
+			d, err := c.BoundDedup(cmd.Context(), apitype.Size(size), reason)
 			if err != nil {
 				return err
 			}
@@ -41,14 +41,14 @@ Required role: operator or admin.`,
 	return c
 }
 
-func dedupText(d client.Dedup) string {
+func dedupText(d apitype.Dedup) string {
 	if d.Bound == 0 {
 		return mib(d.Bytes) + " for ids, no bound yet"
 	}
 	return fmt.Sprintf("%s of %s for ids", mib(d.Bytes), mib(d.Bound))
 }
 
-func windowText(d client.ChannelDedup) string {
+func windowText(d apitype.ChannelDedup) string {
 	if d.Shortened {
 		return d.Window.String() + ", shorter than declared: older ids are forgotten"
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 // replaceDisk moves a node's vote to its new data directory, and waits until the old voter id is gone. It asks only

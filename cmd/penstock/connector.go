@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client/apitype"
 	"penstock/internal/tool/conformance"
 )
 
@@ -57,7 +57,7 @@ func checkConnectors(ctx context.Context, a *app, specs map[string][]byte) error
 		return err
 	}
 	defer c.Close()
-	var checks []client.ConnectorCheck
+	var checks []apitype.ConnectorCheck
 	var failed error
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
 		check, err := c.CheckConnectors(ctx, name, specs[name])
@@ -71,10 +71,10 @@ func checkConnectors(ctx context.Context, a *app, specs map[string][]byte) error
 			}
 		}
 	}
-	return errors.Join(failed, a.print(map[string]any{"checks": checks}, func(w io.Writer) { printChecks(w, checks) }))
+	return errors.Join(failed, a.print(map[string]any{"checks": each(checks, checkJSONOf)}, func(w io.Writer) { printChecks(w, checks) }))
 }
 
-func printChecks(w io.Writer, checks []client.ConnectorCheck) {
+func printChecks(w io.Writer, checks []apitype.ConnectorCheck) {
 	for _, check := range checks {
 		row(w, "channel "+check.Channel+", checked on node "+check.Node)
 		if len(check.Findings) == 0 {

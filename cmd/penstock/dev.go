@@ -17,8 +17,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/cluster/gossip"
-	"penstock/internal/client"
 	"penstock/internal/spec"
 	"penstock/node"
 	"penstock/node/config"
@@ -212,7 +213,7 @@ func awaitOwners(ctx context.Context, c *client.Client, channel string, deadline
 	defer cancel()
 	for {
 		l, err := c.Ledger(ctx, channel)
-		if err == nil && !slices.ContainsFunc(l.Emitters, func(e client.LedgerRow) bool { return e.Owner == "" }) {
+		if err == nil && !slices.ContainsFunc(l.Emitters, func(e apitype.LedgerRow) bool { return e.Owner == "" }) {
 			return nil
 		}
 		select {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 func (a *app) dlqCommand() *cobra.Command {
@@ -38,7 +38,7 @@ func (a *app) dlqList() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"dead_letters": letters}, fitted(a.output, func(w io.Writer) {
+			return a.print(map[string]any{"dead_letters": each(letters, letterJSONOf)}, fitted(a.output, func(w io.Writer) {
 				row(w, "ID", "CHANNEL", "EMITTER", "POSITION", "STATE", "CLASS", "STATUS", "ATTEMPTS", "AT", "OWNER", "EVENT", "REASON")
 				for _, d := range letters {
 					if d.Events > 1 {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"penstock/client/apitype"
 	"penstock/deploy/helm"
-	"penstock/internal/client"
 	"penstock/internal/tool/drill"
 	"penstock/internal/tool/drill/kubernetes"
 )
@@ -92,7 +92,7 @@ func printDrill(a *app, report drill.Report) error {
 		}
 		if report.Ledger != nil {
 			row(w)
-			ledgerTable(w, []client.Ledger{*report.Ledger})
+			ledgerTable(w, []apitype.Ledger{*report.Ledger})
 		}
 		row(w)
 		row(w, report.Verdict)

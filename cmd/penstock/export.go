@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 func (a *app) dlqExport() *cobra.Command {

@@ -9,7 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // jobPoll is the interval at which a waiting command reads the job.
@@ -99,7 +100,7 @@ func (a jobCommands) await(ctx context.Context, c *client.Client, id string) err
 	}
 }
 
-func (a jobCommands) printJob(j client.Job) error {
+func (a jobCommands) printJob(j apitype.Job) error {
 	return a.print(j, func(w io.Writer) {
 		for _, field := range [][2]string{
 			{"job:", j.ID}, {"kind:", j.Kind}, {"emitter:", j.Channel + "/" + j.Emitter}, {"sent to:", j.To}, {"selection:", j.Selection},

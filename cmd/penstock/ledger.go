@@ -8,7 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 func (a *app) ledgerCommand() *cobra.Command {
@@ -47,7 +48,7 @@ func showLedgers(ctx context.Context, a *app, c *client.Client, list []string) e
 			list = append(list, ch.Name)
 		}
 	}
-	ledgers := []client.Ledger{}
+	ledgers := []apitype.Ledger{}
 	for _, name := range list {
 		l, err := c.Ledger(ctx, name)
 		if err != nil {
@@ -58,7 +59,7 @@ func showLedgers(ctx context.Context, a *app, c *client.Client, list []string) e
 	return a.printLedgers(ledgers)
 }
 
-func (a *app) printLedgers(ledgers []client.Ledger) error {
+func (a *app) printLedgers(ledgers []apitype.Ledger) error {
 	balanced := true
 	err := a.print(map[string]any{"ledgers": ledgers}, fitted(a.output, func(w io.Writer) { ledgerTable(w, ledgers) }, "BALANCED"))
 	if err != nil {
@@ -77,7 +78,7 @@ func (a *app) printLedgers(ledgers []client.Ledger) error {
 	return nil
 }
 
-func ledgerTable(w io.Writer, ledgers []client.Ledger) {
+func ledgerTable(w io.Writer, ledgers []apitype.Ledger) {
 	row(w, "CHANNEL", "EMITTER", "OWNER", "ACCEPTED", "DELIVERED", "FILTERED", "DEAD", "POISON", "DISCARDED", "LOST", "PENDING", "BALANCED")
 	for _, l := range ledgers {
 		if len(l.Emitters) == 0 {
@@ -99,7 +100,7 @@ func ledgerTable(w io.Writer, ledgers []client.Ledger) {
 }
 
 // holds checks the sum again instead of relying on the node's answer.
-func holds(e client.LedgerRow) bool { return e.Balanced && e.Accepted == e.Sum() }
+func holds(e apitype.LedgerRow) bool { return e.Balanced && e.Accepted == e.Sum() }
 
 func (a *app) explainCommand() *cobra.Command {
 	var source string
@@ -117,7 +118,7 @@ func (a *app) explainCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(x, func(w io.Writer) {
+			return a.print(explainedJSONOf(x), func(w io.Writer) {
 				for _, e := range x.Events {
 					explainEvent(w, e)
 				}
@@ -131,7 +132,7 @@ func (a *app) explainCommand() *cobra.Command {
 	return a.mayBeStale(c)
 }
 
-func explainEvent(w io.Writer, e client.ExplainedEvent) {
+func explainEvent(w io.Writer, e apitype.ExplainedEvent) {
 	row(w, "event:", e.ID)
 	if e.WebhookID != "" {
 		row(w, "webhook-id:", e.WebhookID)
@@ -165,7 +166,7 @@ func explainEvent(w io.Writer, e client.ExplainedEvent) {
 }
 
 // printWaiting prints the obstacle of a pending delivery, and the command that removes it.
-func printWaiting(w io.Writer, d client.Delivery) {
+func printWaiting(w io.Writer, d apitype.Delivery) {
 	response, id := d.LastResponse, d.DeadLetterID
 	if b := d.WaitsFor; b != nil {
 		response, id = b.LastResponse, b.DeadLetterID
@@ -182,7 +183,7 @@ func printWaiting(w io.Writer, d client.Delivery) {
 	}
 }
 
-func lastFailure(d client.Delivery) string {
+func lastFailure(d apitype.Delivery) string {
 	s := d.LastClass
 	if d.LastStatus != 0 {
 		s += fmt.Sprintf(", status %d", d.LastStatus)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client/apitype"
 	"penstock/node"
 	"penstock/node/config"
 	"penstock/node/ingest/offsets"
@@ -24,7 +24,7 @@ func offsetsCommand(a *app) *cobra.Command {
 }
 
 func publishOffsetsCommand(a *app) *cobra.Command {
-	var opts client.PublishOptions
+	var opts apitype.PublishRequest
 	var reason string
 	c := &cobra.Command{
 		Use: "publish", Short: "Bring the table up to date, and wait for that", Args: args(cobra.NoArgs),

@@ -14,7 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/vfs"
 )
 
@@ -22,7 +23,7 @@ import (
 const replayTimeout = 25 * time.Second
 
 func (a *app) dlqDiscard() *cobra.Command {
-	var r client.ActRequest
+	var r apitype.ActRequest
 	c := &cobra.Command{
 		Use: "discard ID... --reason TEXT", Short: "Discard 1 to 50 dead letters by id", Args: args(cobra.RangeArgs(1, 50)),
 		RunE: func(cmd *cobra.Command, list []string) error {
@@ -37,8 +38,8 @@ func (a *app) dlqDiscard() *cobra.Command {
 }
 
 // act runs a replay or a discard. It fails if any id failed, with exitUnknown if any outcome is unknown.
-func (a *app) act(cmd *cobra.Command, ids []string, r client.ActRequest,
-	do func(*client.Client, context.Context, client.ActRequest) (client.ActResult, error), good ...string) error {
+func (a *app) act(cmd *cobra.Command, ids []string, r apitype.ActRequest,
+	do func(*client.Client, context.Context, apitype.ActRequest) (apitype.ActResult, error), good ...string) error {
 	c, err := a.connect()
 	if err != nil {
 		return err
@@ -116,7 +117,7 @@ func (a *app) auditCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.print(map[string]any{"records": records}, fitted(a.output, func(w io.Writer) {
+			return a.print(map[string]any{"records": each(records, recordJSONOf)}, fitted(a.output, func(w io.Writer) {
 				row(w, "SEQ", "AT", "ACTOR", "ACTION", "IDS", "RESULT", "DETAIL", "REASON", "REQUEST")
 				for _, r := range records {
 					result := r.Result

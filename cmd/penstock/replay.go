@@ -6,18 +6,19 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // jobStarter holds the flags that "replay" and "dlq replay" share, and starts their job.
 type jobStarter struct {
 	jobCommands
-	req          client.JobRequest
+	req          apitype.JobRequest
 	dryRun, wait bool
 }
 
 func newJobStarter(a *app, c *cobra.Command, kind string) *jobStarter {
-	s := &jobStarter{jobCommands: jobCommands{a}, req: client.JobRequest{Kind: kind}}
+	s := &jobStarter{jobCommands: jobCommands{a}, req: apitype.JobRequest{Kind: kind}}
 	f := c.Flags()
 	f.StringVar(&s.req.Channel, "channel", "", "the job's channel")
 	f.StringVar(&s.req.Emitter, "emitter", "", "the job's emitter")
@@ -38,7 +39,7 @@ func replayCommand(a *app) *cobra.Command {
 		Long: `Start a job that sends events from the log to one emitter again. The ledger does not change.
 Try --dry-run first: it counts the events, and those that are gone. For dead letters, use "dlq replay".`,
 	}
-	s := newJobStarter(a, c, client.JobDelivered)
+	s := newJobStarter(a, c, apitype.JobDelivered)
 	c.RunE = func(cmd *cobra.Command, _ []string) error { return s.start(cmd) }
 	return c
 }
@@ -54,7 +55,7 @@ forbidden or unknown. The status resolved is not a failure. If a status is unkno
 With --channel and --emitter, start a job that runs in the cluster. Follow it with "job show".`,
 		Args: args(cobra.MaximumNArgs(50)),
 	}
-	s := newJobStarter(a, c, client.JobDeadLetters)
+	s := newJobStarter(a, c, apitype.JobDeadLetters)
 	c.Flags().StringVar(&s.req.Error, "error", "", "only dead letters with this status (404), range (4xx) or class (transient)")
 	c.Flags().BoolVar(&s.req.Force, "force", false, "also replay poison events")
 	c.Flags().StringVar(&s.req.To, "to", "", "send copies to this emitter; the dead letters stay open")
@@ -66,8 +67,8 @@ With --channel and --emitter, start a job that runs in the cluster. Follow it wi
 		if len(ids) == 0 {
 			return s.start(cmd)
 		}
-		r := client.ActRequest{Reason: s.req.Reason, Force: s.req.Force, DryRun: s.dryRun, To: s.req.To, Copy: s.req.To != "" && !*closes}
-		if s.req != (client.JobRequest{Kind: s.req.Kind, Reason: r.Reason, Force: r.Force, To: r.To}) {
+		r := apitype.ActRequest{Reason: s.req.Reason, Force: s.req.Force, DryRun: s.dryRun, To: s.req.To, Copy: s.req.To != "" && !*closes}
+		if s.req != (apitype.JobRequest{Kind: s.req.Kind, Reason: r.Reason, Force: r.Force, To: r.To}) {
 			return usageError{errors.New("ids go only with --to, --close, --force, --dry-run and --reason; the other flags start a job")}
 		}
 		if !cmd.Flags().Changed("timeout") {
@@ -93,7 +94,7 @@ func (s *jobStarter) start(cmd *cobra.Command) error {
 			return err
 		}
 		s.warn(p.Warnings)
-		return s.print(p, func(w io.Writer) {
+		return s.print(jobPreviewJSONOf(p), func(w io.Writer) {
 			row(w, "WOULD SEND", "BATCHES", "SKIPPED", "GONE")
 			row(w, p.Selected, p.Batches, p.Skipped, p.Gone)
 		})

@@ -11,7 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 func sourceCommand(a *app) *cobra.Command {
@@ -35,7 +36,7 @@ func sourceCommand(a *app) *cobra.Command {
 	return c
 }
 
-func printSources(w io.Writer, all []client.Source) {
+func printSources(w io.Writer, all []apitype.Source) {
 	row(w, "SOURCE", "STATE", "OWNER", "EPOCH", "ACCEPTED", "DUPLICATES", "POISONED", "LAST COMMIT")
 	for _, s := range all {
 		last := "-"

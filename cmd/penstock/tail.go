@@ -13,8 +13,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/internal/client"
 )
 
 func (a *app) tailCommand() *cobra.Command {
@@ -40,7 +41,7 @@ With --output json, each line is a structured CloudEvent with the extensions pen
 				o.Since = time.Now().Add(-since)
 			}
 			if from != "" {
-				p, err := event.ParsePosition(from)
+				p, err := apitype.ParsePosition(from)
 				if err != nil {
 					return usageError{fmt.Errorf("--from: %w", err)}
 				}

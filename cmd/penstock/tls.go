@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"penstock/client"
 	"penstock/cluster/gossip"
 	"penstock/internal/certs"
-	"penstock/internal/client"
 	"penstock/node/config"
 )
 

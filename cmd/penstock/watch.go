@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 const watchInterval = 2 * time.Second

@@ -1119,7 +1119,7 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/PublishOptions'
+              $ref: '#/components/schemas/PublishRequest'
       responses:
         2XX:
           content:
@@ -1258,21 +1258,14 @@ components:
       properties:
         changed:
           type: boolean
-        changes:
-          items:
-            $ref: '#/components/schemas/SpecChange'
-          type: array
-        dry_run:
-          type: boolean
         index:
           format: int64
           type: integer
         name:
           type: string
-        refused:
-          type: string
         semantics:
           type: string
+        spec: {}
         version:
           format: int64
           type: integer
@@ -1443,6 +1436,8 @@ components:
         attempts:
           format: int64
           type: integer
+        cause:
+          type: string
         channel:
           type: string
         class:
@@ -1453,6 +1448,9 @@ components:
           type: string
         emitter:
           type: string
+        epoch:
+          format: int64
+          type: integer
         event_id:
           type: string
         event_source:
@@ -1460,8 +1458,17 @@ components:
         events:
           format: int64
           type: integer
+        failures:
+          items:
+            $ref: '#/components/schemas/Failure'
+          type: array
         id:
           type: string
+        in_replay:
+          type: boolean
+        max_retries:
+          format: int64
+          type: integer
         owner:
           type: string
         position:
@@ -1554,6 +1561,20 @@ components:
           type: string
         webhook_id:
           type: string
+      type: object
+    Failure:
+      properties:
+        at:
+          type: string
+        class:
+          type: string
+        error:
+          type: string
+        response:
+          type: string
+        status:
+          format: int64
+          type: integer
       type: object
     Job:
       properties:
@@ -1689,6 +1710,9 @@ components:
         feature_max:
           format: int64
           type: integer
+        feature_min:
+          format: int64
+          type: integer
         health:
           type: string
         http:
@@ -1753,6 +1777,12 @@ components:
       type: object
     Outsider:
       properties:
+        feature_max:
+          format: int64
+          type: integer
+        feature_min:
+          format: int64
+          type: integer
         health:
           type: string
         http:
@@ -1768,7 +1798,7 @@ components:
         zone:
           type: string
       type: object
-    PublishOptions:
+    PublishRequest:
       properties:
         all:
           type: boolean
@@ -1850,13 +1880,6 @@ components:
           type: integer
         linger:
           type: string
-      type: object
-    SpecChange:
-      properties:
-        from: {}
-        path:
-          type: string
-        to: {}
       type: object
     SpecChannel:
       properties:

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
-	"penstock/internal/client"
+	"penstock/client/apitype"
 	"penstock/internal/spec"
 )
 
@@ -27,32 +27,32 @@ type mediaTypes []string
 var bodies = map[string]struct{ in, out any }{
 	"POST /v1/channels/{channel}/events": {
 		mediaTypes{"application/json", "application/x-ndjson", "application/cloudevents+json", "application/cloudevents-batch+json"},
-		client.SendResult{},
+		apitype.SendResult{},
 	},
-	"GET /v1/channels/{channel}/offsets/{source}/{partition}": {out: client.Offset{}},
+	"GET /v1/channels/{channel}/offsets/{source}/{partition}": {out: apitype.Offset{}},
 
 	"POST /v1/channels/{channel}/inbound": {mediaTypes{"*/*"}, mediaTypes{"*/*"}},
 	"GET /v1/channels/{channel}/events":   {out: mediaTypes{"application/x-ndjson"}},
-	"GET /v1/channels/{channel}/ledger":   {out: client.Ledger{}},
-	"GET /v1/channels/{channel}/offsets":  {out: object{"offsets": []client.Offset{}}},
-	"GET /v1/channels":                    {out: object{"channels": []client.Channel{}}},
-	"GET /v1/channels/{channel}":          {out: client.Channel{}},
-	"PUT /v1/channels/{channel}":          {spec.Channel{}, client.Applied{}},
-	"GET /v1/events/{id...}":              {out: client.Explained{}},
-	"GET /v1/dlq":                         {out: object{"dead_letters": []client.DeadLetter{}, "next": ""}},
-	"GET /v1/dlq/{id}":                    {out: client.DeadLetter{}},
+	"GET /v1/channels/{channel}/ledger":   {out: apitype.Ledger{}},
+	"GET /v1/channels/{channel}/offsets":  {out: object{"offsets": []apitype.Offset{}}},
+	"GET /v1/channels":                    {out: object{"channels": []apitype.Channel{}}},
+	"GET /v1/channels/{channel}":          {out: apitype.Channel{}},
+	"PUT /v1/channels/{channel}":          {spec.Channel{}, apitype.Applied{}},
+	"GET /v1/events/{id...}":              {out: apitype.Explained{}},
+	"GET /v1/dlq":                         {out: object{"dead_letters": []apitype.DeadLetter{}, "next": ""}},
+	"GET /v1/dlq/{id}":                    {out: apitype.DeadLetter{}},
 	"GET /v1/dlq/export":                  {out: mediaTypes{"application/x-ndjson"}},
-	"POST /v1/dlq/replay":                 {client.ActRequest{}, client.ActResult{}},
-	"POST /v1/dlq/discard":                {object{"ids": []string{}, "reason": ""}, client.ActResult{}},
-	"GET /v1/jobs":                        {out: object{"jobs": []client.Job{}}},
-	"GET /v1/jobs/{id}":                   {out: client.Job{}},
-	"POST /v1/jobs":                       {jobRequest{}, client.Job{}},
-	"GET /v1/audit":                       {out: object{"records": []client.AuditRecord{}, "next": 0}},
-	"GET /v1/cluster":                     {out: client.Cluster{}},
+	"POST /v1/dlq/replay":                 {apitype.ActRequest{}, apitype.ActResult{}},
+	"POST /v1/dlq/discard":                {object{"ids": []string{}, "reason": ""}, apitype.ActResult{}},
+	"GET /v1/jobs":                        {out: object{"jobs": []apitype.Job{}}},
+	"GET /v1/jobs/{id}":                   {out: apitype.Job{}},
+	"POST /v1/jobs":                       {jobRequest{}, apitype.Job{}},
+	"GET /v1/audit":                       {out: object{"records": []apitype.AuditRecord{}, "next": 0}},
+	"GET /v1/cluster":                     {out: apitype.Cluster{}},
 	"POST /v1/cluster/members":            {in: memberRequest{}},
 	"POST /v1/cluster/backup":             {out: mediaTypes{"*/*"}},
-	"PUT /v1/cluster/dedup":               {object{"bound": ""}, client.Dedup{}},
-	"POST /v1/offsets/publish":            {client.PublishOptions{}, client.Published{}},
+	"PUT /v1/cluster/dedup":               {object{"bound": ""}, apitype.Dedup{}},
+	"POST /v1/offsets/publish":            {apitype.PublishRequest{}, apitype.Published{}},
 	"GET /metrics":                        {out: mediaTypes{"text/plain"}},
 }
 
@@ -182,7 +182,7 @@ func (c components) of(t reflect.Type) object {
 	if t.Name() == "" {
 		return schema
 	}
-	name := strings.NewReplacer("client.", "", "api.", "", "spec.", "Spec").Replace(t.String())
+	name := strings.NewReplacer("apitype.", "", "api.", "", "spec.", "Spec").Replace(t.String())
 	c[name] = schema
 	return object{"$ref": "#/components/schemas/" + name}
 }

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"time"
 
+	"penstock/client"
 	"penstock/event"
-	"penstock/internal/client"
 )
 
 // check verifies the demo's claims, and returns the number of delivered files.

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client"
 	"penstock/internal/testkit/launch"
 )
 

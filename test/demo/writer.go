@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 // payload is one file of testdata/payloads, on one line.

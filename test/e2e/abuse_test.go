@@ -22,7 +22,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -487,7 +488,7 @@ func (a *abuse) frames(t *testing.T, stop <-chan struct{}) {
 	require.LessOrEqual(t, accepted()-from, uint64(a.tried.Load()-tried+honestWriters), "nothing but the honest producer's events came in")
 }
 
-func mustCluster(t *testing.T, g *group) client.Cluster {
+func mustCluster(t *testing.T, g *group) apitype.Cluster {
 	s, err := g.client().Cluster(context.Background())
 	require.NoError(t, err)
 	return s

@@ -17,7 +17,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -198,12 +199,12 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	}
 	acts, err := g.client().Audit(ctx, 1000, false)
 	require.NoError(t, err)
-	put := slices.IndexFunc(acts, func(r client.AuditRecord) bool {
+	put := slices.IndexFunc(acts, func(r apitype.AuditRecord) bool {
 		return r.Action == "channel.put" && r.Actor == "admin" && r.Result == "success"
 	})
 	require.GreaterOrEqual(t, put, 0, "%+v", acts)
 	require.Equal(t, []string{"orders"}, acts[put].IDs)
-	require.True(t, slices.ContainsFunc(acts, func(r client.AuditRecord) bool { return r.Actor == "viewer" && r.Result == "rejected" }), "refused acts are recorded")
+	require.True(t, slices.ContainsFunc(acts, func(r apitype.AuditRecord) bool { return r.Actor == "viewer" && r.Result == "rejected" }), "refused acts are recorded")
 	for _, p := range g.nodes {
 		log, err := os.ReadFile(p.logTo)
 		require.NoError(t, err)

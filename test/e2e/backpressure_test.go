@@ -15,7 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -97,7 +98,7 @@ func putOrderedChannel(t *testing.T, c *client.Client, extra string, emitters ..
 }
 
 // awaitExplanation waits until the next step of an event's only delivery contains want.
-func awaitExplanation(t *testing.T, c *client.Client, id, want string) (d client.Delivery) {
+func awaitExplanation(t *testing.T, c *client.Client, id, want string) (d apitype.Delivery) {
 	t.Helper()
 	eventually(t, 20*time.Second, want, func() error {
 		e, err := c.Explain(t.Context(), id, "")
@@ -149,7 +150,7 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 	parked, err := c.DeadLetters(ctx, client.DeadLetterFilter{State: "parked"})
 	require.NoError(t, err)
 	require.Len(t, parked, 2)
-	require.Equal(t, &client.Blocker{
+	require.Equal(t, &apitype.Blocker{
 		EventID: "0", Position: parked[0].Position, Attempts: 1, LastStatus: 422, LastReason: "422 Unprocessable Entity",
 		LastResponse: "amount must be a number\n", State: "parked", DeadLetterID: parked[0].ID,
 	}, awaitExplanation(t, c, "6", `waits for event "0"`).WaitsFor)
@@ -160,12 +161,12 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 	}
 
 	for _, want := range []string{"failed", "delivered"} {
-		res, err := c.Replay(ctx, client.ActRequest{IDs: []string{parked[1].ID}})
+		res, err := c.Replay(ctx, apitype.ActRequest{IDs: []string{parked[1].ID}})
 		require.NoError(t, err)
 		require.Equal(t, map[string]int{want: 1}, res.Counts)
 		mended.Store(true)
 	}
-	res, err := c.Discard(ctx, client.ActRequest{IDs: []string{parked[0].ID, retrying.DeadLetterID}, Reason: "test orders"})
+	res, err := c.Discard(ctx, apitype.ActRequest{IDs: []string{parked[0].ID, retrying.DeadLetterID}, Reason: "test orders"})
 	require.NoError(t, err)
 	require.Equal(t, map[string]int{"discarded": 2}, res.Counts)
 	ledger := waitDelivered(t, c, "orders", 30*time.Second)

@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
 	"penstock/internal/tool/load"

@@ -15,7 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
@@ -361,7 +362,7 @@ func TestBucketPassesPluginsAndOffsetsToTheStandbyOverTLS(t *testing.T) {
 	require.Greater(t, c.flowing().Epoch, before.Epoch)
 
 	c.run(0, "", "source", "pause", "numbers/in", "--ca", pki.Cert("ca"))
-	require.Zero(t, c.await("the pause", func(s client.Source) bool { return s.State == "paused" }).Duplicates)
+	require.Zero(t, c.await("the pause", func(s apitype.Source) bool { return s.State == "paused" }).Duplicates)
 	all := tailAll(t, b, "numbers")
 	waitDelivered(t, b.client(), "numbers", time.Minute)
 	delivered := strings.Fields(tailOf(journal, 1<<30))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 // TestAFollowerIsToldOfAChannelMadeAnew: R12. penstock tail -f of a channel that is deleted and made anew shows the events of the new one, or ends and says why; it

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 // TestF08NoRouteTakesHalfOfABody: F08. Every documented route that changes something reads its whole body or refuses it with the place: a second object, as a

@@ -14,8 +14,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/internal/client"
 	"penstock/internal/testkit/systems"
 )
 
@@ -255,7 +256,7 @@ func TestS16RepeatedKeysAndByteOrderMark(t *testing.T) {
 	}
 
 	// Dedup goes by the pair (source, id), and takes the data as it was written.
-	keyed := func(data string) client.SendResult {
+	keyed := func(data string) apitype.SendResult {
 		r, err := c.Send(context.Background(), "twice", []byte(`[{"specversion":"1.0","id":"K","source":"/s","type":"t","data":`+data+`}]`), batchType,
 			client.SendOptions{Detail: true})
 		require.NoError(t, err)

@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client"
 	"penstock/event"
-	"penstock/internal/client"
 )
 
 // TestCloudEventsHTTPScenarios sends each request of the published HTTP scenarios to a node and reads the event back.

@@ -15,7 +15,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -87,7 +88,7 @@ func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
 				for _, l := range letters[:min(len(letters), 20)] {
 					ids = append(ids, l.ID)
 				}
-				_, _ = c.Replay(ctx, client.ActRequest{IDs: ids})
+				_, _ = c.Replay(ctx, apitype.ActRequest{IDs: ids})
 			}
 		})
 	}
@@ -164,7 +165,7 @@ func TestAtMostOnceThroughKillsAttemptsNothingTwice(t *testing.T) {
 		owner.start()
 		owner.waitReady(60 * time.Second)
 	}
-	var e client.LedgerRow
+	var e apitype.LedgerRow
 	eventually(t, time.Minute, "all resolved", func() error {
 		if e = b.ledger(b.c); e.Pending != 0 {
 			return fmt.Errorf("%+v", e)

@@ -14,7 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/spec"
 )
 
@@ -36,7 +37,7 @@ func TestAFloodOfNewIDsIsNeverRefused(t *testing.T) {
 		}
 		return err
 	})
-	d, err := c.BoundDedup(ctx, bound, "a test")
+	d, err := c.BoundDedup(ctx, apitype.Size(bound), "a test")
 	require.NoError(t, err)
 	require.EqualValues(t, bound, d.Bound)
 	for _, name := range []string{"flood", "quiet"} {

@@ -14,7 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/systems"
 )
@@ -154,7 +155,7 @@ func TestB20EveryFaultHasItsClassAndIsDeliveredWhenItIsMended(t *testing.T) {
 			`"retry":{"ttl":"1h","backoff":{"min":"100ms","max":"1s"}},"dead_letter":{"max_retries":0}`)), client.PutOptions{})
 		require.NoError(t, err, name)
 	}
-	delivery := func(name, id string) (d client.Delivery) {
+	delivery := func(name, id string) (d apitype.Delivery) {
 		x, err := b.c.Explain(ctx, id, "/"+name)
 		require.NoError(t, err)
 		require.Len(t, x.Events, 1)
@@ -208,7 +209,7 @@ func TestB20EveryFaultHasItsClassAndIsDeliveredWhenItIsMended(t *testing.T) {
 		eventually(t, 60*time.Second, name+" is delivered", func() error {
 			d := delivery(name, "one")
 			if d.State == "dead" {
-				_, _ = b.c.Replay(ctx, client.ActRequest{IDs: []string{d.DeadLetterID}})
+				_, _ = b.c.Replay(ctx, apitype.ActRequest{IDs: []string{d.DeadLetterID}})
 			}
 			if d.State != "delivered" {
 				return fmt.Errorf("%+v", d)
@@ -251,7 +252,7 @@ func TestB25OnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		res, err := asked.Replay(ctx, client.ActRequest{IDs: b.ids, Reason: "mended"})
+		res, err := asked.Replay(ctx, apitype.ActRequest{IDs: b.ids, Reason: "mended"})
 		t.Logf("the replay whose owner died: %v %v", res.Counts, err)
 	}()
 	eventually(t, 20*time.Second, "20 are sent", func() error {
@@ -267,7 +268,7 @@ func TestB25OnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T
 	b.owner(owner)
 	resolved := 0
 	eventually(t, time.Minute, "the rest is resumed", func() error {
-		res, err := b.c.Replay(ctx, client.ActRequest{IDs: b.ids})
+		res, err := b.c.Replay(ctx, apitype.ActRequest{IDs: b.ids})
 		if err != nil {
 			return err
 		}

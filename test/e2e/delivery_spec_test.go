@@ -11,7 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
 )
 
@@ -94,7 +95,7 @@ func TestTooMuchUndeliveredBecomesDeadLettersWhereTheChannelSaysSo(t *testing.T)
 			return err
 		}
 		if ids := ids(letters); len(ids) > 0 {
-			_, _ = b.c.Replay(ctx, client.ActRequest{IDs: ids[:min(50, len(ids))]})
+			_, _ = b.c.Replay(ctx, apitype.ActRequest{IDs: ids[:min(50, len(ids))]})
 		}
 		if e := b.ledger(b.c); e.Delivered != sent {
 			return fmt.Errorf("%+v", e)
@@ -122,7 +123,7 @@ func TestB21DropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 			sent++
 		}
 	}
-	settled := func() (e client.LedgerRow) {
+	settled := func() (e apitype.LedgerRow) {
 		eventually(t, time.Minute, "nothing pending", func() error {
 			if e = b.ledger(b.c); e.Pending != 0 || int(e.Accepted) != sent {
 				return fmt.Errorf("%+v", e)
@@ -158,7 +159,7 @@ func TestB21DropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	// What was dropped was the oldest: the letters that are left are the last ones.
 	letters := mustLetters(t, b)
 	require.Len(t, letters, int(e.Dead))
-	var last client.SendResult
+	var last apitype.SendResult
 	last, err = b.c.Send(ctx, "orders", fmt.Appendf(nil, `[{"specversion":"1.0","id":"%d","source":"/e2e","type":"t","data":%q}]`, sent-1, pad), batchType, client.SendOptions{Detail: true})
 	require.NoError(t, err)
 	require.Equal(t, last.Events[0].Position, letters[len(letters)-1].Position)

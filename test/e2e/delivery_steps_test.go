@@ -11,7 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -22,7 +23,7 @@ type stepped struct {
 	m       *moody
 	trigger string
 	sent    int
-	letters map[string]client.DeadLetter // as first seen, by position
+	letters map[string]apitype.DeadLetter // as first seen, by position
 }
 
 func startStepped(t *testing.T, spec func(url string) []byte) *stepped {
@@ -31,7 +32,7 @@ func startStepped(t *testing.T, spec func(url string) []byte) *stepped {
 	web := httptest.NewServer(m)
 	t.Cleanup(web.Close)
 	trigger := filepath.Join(t.TempDir(), "trigger")
-	s := &stepped{m: m, trigger: trigger, letters: map[string]client.DeadLetter{}, buried: &buried{group: startGroup(t, options{env: []string{
+	s := &stepped{m: m, trigger: trigger, letters: map[string]apitype.DeadLetter{}, buried: &buried{group: startGroup(t, options{env: []string{
 		"PENSTOCK_DEAD_LETTER_SCAN=1s", "PENSTOCK_CHAOS_MODE=yes", "PENSTOCK_CHAOS_MODE_TRIGGER=" + trigger,
 	}})}}
 	s.c = s.client()
@@ -80,8 +81,8 @@ func (s *stepped) killAt(point string, busy func()) {
 }
 
 // look checks that no dead letter has another id or batch id than before.
-func (s *stepped) look() []client.DeadLetter {
-	var list []client.DeadLetter
+func (s *stepped) look() []apitype.DeadLetter {
+	var list []apitype.DeadLetter
 	eventually(s.t, 30*time.Second, "dead letters are listed", func() (err error) {
 		list, err = s.c.DeadLetters(context.Background(), client.DeadLetterFilter{})
 		return err
@@ -101,8 +102,8 @@ func (s *stepped) look() []client.DeadLetter {
 }
 
 // settle waits until nothing is pending, and checks that each event is delivered or in exactly one dead letter.
-func (s *stepped) settle() client.LedgerRow {
-	var e client.LedgerRow
+func (s *stepped) settle() apitype.LedgerRow {
+	var e apitype.LedgerRow
 	eventually(s.t, time.Minute, "nothing is pending", func() error {
 		if e = s.ledger(s.c); e.Pending != 0 || int(e.Accepted) != s.sent {
 			return fmt.Errorf("%+v of %d", e, s.sent)
@@ -129,7 +130,7 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 		if list := s.look(); len(list) > 0 {
 			ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 			defer cancel()
-			_, _ = s.c.Replay(ctx, client.ActRequest{IDs: []string{list[pick(len(list))].ID}})
+			_, _ = s.c.Replay(ctx, apitype.ActRequest{IDs: []string{list[pick(len(list))].ID}})
 		}
 		pause()
 	}
@@ -175,7 +176,7 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 			ids = append(ids, l.ID)
 		}
 		if len(ids) > 0 {
-			_, _ = s.c.Replay(context.Background(), client.ActRequest{IDs: ids[:min(len(ids), 50)]})
+			_, _ = s.c.Replay(context.Background(), apitype.ActRequest{IDs: ids[:min(len(ids), 50)]})
 		}
 		if e = s.ledger(s.c); e.Delivered != uint64(s.sent) {
 			return fmt.Errorf("%+v of %d", e, s.sent)

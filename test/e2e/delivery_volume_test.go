@@ -15,7 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/systems"
 )
@@ -128,7 +129,7 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 		}
 	}
 	require.Len(t, batches, 4)
-	require.Equal(t, map[string]int{"delivered": 12}, b.replay(client.ActRequest{IDs: b.ids}).Counts)
+	require.Equal(t, map[string]int{"delivered": 12}, b.replay(apitype.ActRequest{IDs: b.ids}).Counts)
 	replayed := b.receiver.Received("it")
 	require.Len(t, replayed, 4, "what went out together goes out together")
 	for _, r := range replayed {
@@ -207,7 +208,7 @@ func TestADirtyVolumeIsPutInOrder(t *testing.T) {
 		b.ids = append(b.ids, id)
 	}
 	eventually(t, 30*time.Second, "replayable", func() error {
-		res := b.replay(client.ActRequest{IDs: b.ids})
+		res := b.replay(apitype.ActRequest{IDs: b.ids})
 		if res.Counts["delivered"]+res.Counts["resolved"] != 8 {
 			return fmt.Errorf("%v", res.Results)
 		}
@@ -310,7 +311,7 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 	owner := b.owner(nil)
 	// A file system that became read-only: whatever is opened from now on cannot be written.
 	eventually(t, time.Minute, "the active file is sealed, since a replay failed", func() error {
-		b.replay(client.ActRequest{IDs: ids(mustLetters(t, b))})
+		b.replay(apitype.ActRequest{IDs: ids(mustLetters(t, b))})
 		if owner = b.owner(nil); owner == nil {
 			return fmt.Errorf("no owner")
 		}
@@ -345,7 +346,7 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 	require.EqualValues(t, sent, e.Delivered+e.Dead)
 }
 
-func mustLetters(t *testing.T, b *buried) []client.DeadLetter {
+func mustLetters(t *testing.T, b *buried) []apitype.DeadLetter {
 	t.Helper()
 	list, err := b.c.DeadLetters(context.Background(), client.DeadLetterFilter{})
 	require.NoError(t, err)

@@ -8,7 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // TestExplainSaysWhereAnEventIs: delivered, pending and dead-lettered; and a duplicate says where the first is.
@@ -21,14 +22,14 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	_, err := c.PutChannel(ctx, "why", channelSpec("why", "", webhookEmitter("hook", hook.url(), `"retry":{"ttl":"30m","backoff":{"min":"1s","max":"2s"}}`)), client.PutOptions{})
 	require.NoError(t, err)
 
-	send := func(id, data string) client.SendResult {
+	send := func(id, data string) apitype.SendResult {
 		body, err := json.Marshal([]map[string]any{{"specversion": "1.0", "id": id, "source": "/why", "type": "t", "data": data}})
 		require.NoError(t, err)
 		r, err := c.Send(ctx, "why", body, batchType, client.SendOptions{Detail: true})
 		require.NoError(t, err)
 		return r
 	}
-	explain := func(id string) client.Delivery {
+	explain := func(id string) apitype.Delivery {
 		x, err := c.Explain(ctx, id, "")
 		require.NoError(t, err)
 		require.Len(t, x.Events, 1)
@@ -36,8 +37,8 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 		require.Len(t, x.Events[0].Deliveries, 1)
 		return x.Events[0].Deliveries[0]
 	}
-	until := func(id, state string) client.Delivery {
-		var d client.Delivery
+	until := func(id, state string) apitype.Delivery {
+		var d apitype.Delivery
 		eventually(t, 10*time.Second, id+" "+state, func() error {
 			d = explain(id)
 			if d.State == state && (state != "pending" || d.Attempts > 0) {
@@ -85,7 +86,7 @@ func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	require.Contains(t, stdout, d.DeadLetterID)
 }
 
-func ids(letters []client.DeadLetter) []string {
+func ids(letters []apitype.DeadLetter) []string {
 	var out []string
 	for _, l := range letters {
 		out = append(out, l.ID)

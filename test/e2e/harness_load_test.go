@@ -20,8 +20,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/event"
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 const batchType = "application/cloudevents-batch+json"
@@ -146,7 +146,7 @@ func (w *writers) count() int {
 // stored is one event as tail shows it.
 type stored struct {
 	id  string
-	pos event.Position
+	pos apitype.Position
 	raw string
 }
 
@@ -157,7 +157,7 @@ func tailAll(t *testing.T, p *proc, channel string) []stored {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	c := p.client()
-	from := event.Position{}
+	from := apitype.Position{}
 	for {
 		end, err := c.Tail(ctx, channel, client.TailOptions{From: from, Limit: 5000}, func(e client.TailEvent) error {
 			out = append(out, stored{id: e.ID, pos: e.Position, raw: string(e.Raw)})
@@ -177,7 +177,7 @@ func checkStored(t *testing.T, g *group, channel string, acked map[string]bool) 
 	t.Helper()
 	waitApplied(t, g)
 	first := tailAll(t, g.nodes[0], channel)
-	seen := map[string]event.Position{}
+	seen := map[string]apitype.Position{}
 	for i, s := range first {
 		if i > 0 {
 			require.Negative(t, first[i-1].pos.Compare(s.pos), "positions rise")
@@ -223,9 +223,9 @@ func waitApplied(t *testing.T, g *group) {
 }
 
 // waitDelivered waits until nothing of the channel is pending and gives the balanced ledger.
-func waitDelivered(t *testing.T, c *client.Client, channel string, within time.Duration) client.Ledger {
+func waitDelivered(t *testing.T, c *client.Client, channel string, within time.Duration) apitype.Ledger {
 	t.Helper()
-	var l client.Ledger
+	var l apitype.Ledger
 	eventually(t, within, "everything of "+channel+" resolved", func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
@@ -244,7 +244,7 @@ func waitDelivered(t *testing.T, c *client.Client, channel string, within time.D
 	return l
 }
 
-func checkBalanced(t *testing.T, l client.Ledger) {
+func checkBalanced(t *testing.T, l apitype.Ledger) {
 	t.Helper()
 	require.True(t, l.Balanced, "%+v", l)
 	for _, e := range l.Emitters {

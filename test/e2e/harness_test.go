@@ -20,7 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/testplugin"
 	"penstock/plugin"

@@ -18,7 +18,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -80,7 +81,7 @@ func finishedEvents(g *group, n, status int) *batchRecorder {
 		sendByID(t, c, "orders", batch("k", first, 1000))
 	}
 	eventually(t, 5*time.Minute, "the first attempts, and the feature level for jobs", func() error {
-		_, err := c.PreviewJob(t.Context(), client.JobRequest{Kind: client.JobDelivered, Channel: "orders", Emitter: "w", Since: "0s"})
+		_, err := c.PreviewJob(t.Context(), apitype.JobRequest{Kind: apitype.JobDelivered, Channel: "orders", Emitter: "w", Since: "0s"})
 		if err != nil {
 			return err
 		}
@@ -120,8 +121,8 @@ func TestReplayJobSurvivesTheDeathOfOwnerAndLeader(t *testing.T) {
 	if os.Getenv("PENSTOCK_FULL") == "1" {
 		n = 1_000_000
 	}
-	t.Run(client.JobDelivered, func(t *testing.T) { replayThroughKills(t, client.JobDelivered, n, http.StatusOK) })
-	t.Run(client.JobDeadLetters, func(t *testing.T) { replayThroughKills(t, client.JobDeadLetters, n, http.StatusNotFound) })
+	t.Run(apitype.JobDelivered, func(t *testing.T) { replayThroughKills(t, apitype.JobDelivered, n, http.StatusOK) })
+	t.Run(apitype.JobDeadLetters, func(t *testing.T) { replayThroughKills(t, apitype.JobDeadLetters, n, http.StatusNotFound) })
 }
 
 func replayThroughKills(t *testing.T, kind string, n, status int) {
@@ -129,7 +130,7 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 	c, dest := g.client(), finishedEvents(g, n, status)
 	dest.locked(func() { dest.stallAt = n / 3 })
 	began := time.Now()
-	job, err := c.StartJob(t.Context(), client.JobRequest{Kind: kind, Channel: "orders", Emitter: "w", FromIndex: 1})
+	job, err := c.StartJob(t.Context(), apitype.JobRequest{Kind: kind, Channel: "orders", Emitter: "w", FromIndex: 1})
 	require.NoError(t, err)
 	follow := func(arrived, delivered int) {
 		eventually(t, 3*time.Minute, "the job's progress", func() error {

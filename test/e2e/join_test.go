@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 // TestNewNodesGetEveryNeededEvent: a fourth node joins while events are pending and older log is gone, leads, snapshots; a

@@ -12,8 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/certs"
-	"penstock/internal/client"
 	"penstock/internal/testkit/destination"
 	"penstock/internal/testkit/systems"
 )
@@ -147,7 +148,7 @@ func TestLostDisksWaitForTheOperator(t *testing.T) {
 	n3.waitUnready("penstock cluster replace n3")
 	n1.cli("replace", "n3", "--reason", "new disk", "--wait", "1m")
 	n3.waitVoter(time.Minute)
-	require.True(t, slices.ContainsFunc(audited(t, g.client(), "cluster.replace"), func(r client.AuditRecord) bool { return r.Reason == "new disk" }))
+	require.True(t, slices.ContainsFunc(audited(t, g.client(), "cluster.replace"), func(r apitype.AuditRecord) bool { return r.Reason == "new disk" }))
 
 	loseDisks(n1, n2)
 	for _, p := range g.nodes {

@@ -16,7 +16,7 @@ import (
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
 	"penstock/internal/testkit/systems"
 )
 

@@ -9,7 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -92,7 +93,7 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 	}
 }
 
-func clusterOf(t *testing.T, p *proc) client.Cluster {
+func clusterOf(t *testing.T, p *proc) apitype.Cluster {
 	t.Helper()
 	s, err := p.client().Cluster(context.Background())
 	require.NoError(t, err)

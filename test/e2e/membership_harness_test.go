@@ -11,7 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // gapBound is how long nothing may be acknowledged around one change of the members. The claim is two seconds; the short form shares two
@@ -122,9 +123,9 @@ func oneLeader(t *testing.T, seen map[uint64]string, nodes []*proc) {
 }
 
 // audited gives the acts of the trail with one action, each of which must have come to an end.
-func audited(t *testing.T, c *client.Client, action string) []client.AuditRecord {
+func audited(t *testing.T, c *client.Client, action string) []apitype.AuditRecord {
 	t.Helper()
-	var out []client.AuditRecord
+	var out []apitype.AuditRecord
 	eventually(t, 20*time.Second, "the trail has "+action, func() error {
 		records, err := c.Audit(context.Background(), 500, false)
 		if err != nil {

@@ -16,8 +16,9 @@ import (
 	"github.com/goccy/go-yaml"
 	"github.com/stretchr/testify/require"
 
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/internal/client"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
 	"penstock/internal/testkit/testtable"
@@ -67,7 +68,7 @@ func (o offsetsTable) await(position int) {
 func (p *proc) sendAt(position int) {
 	eventually(p.g.t, time.Minute, "a commit", func() error {
 		_, err := p.client().Send(p.g.t.Context(), "orders", batch("w", 100*position, 100), batchType,
-			client.SendOptions{Source: "in", Partition: "p", Offset: &event.SourceOffset{Position: uint64(position)}})
+			client.SendOptions{Source: "in", Partition: "p", Offset: &apitype.SourceOffset{Position: uint64(position)}})
 		return err
 	})
 }
@@ -120,9 +121,9 @@ func TestOffsetsTableLetsASourceResumeWhenTheWholeClusterIsGone(t *testing.T) {
 	repeats := 100 + len(before) - resumed
 	require.Positive(t, repeats)
 	require.Less(t, repeats, len(before))
-	next.await("new records", func(s client.Source) bool { return int(s.Accepted) > repeats })
+	next.await("new records", func(s apitype.Source) bool { return int(s.Accepted) > repeats })
 	next.run(0, "", "source", "pause", "numbers/in")
-	next.await("the pause", func(s client.Source) bool { return s.State == "paused" })
+	next.await("the pause", func(s apitype.Source) bool { return s.State == "paused" })
 	after := tailAll(t, next.nodes[0], "numbers")
 	for i, e := range after {
 		require.Equal(t, strconv.Itoa(resumed+1+i), e.id)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -65,11 +65,11 @@ func (o *longOutage) sendUntil(what string, done func(status int) bool) {
 }
 
 // end brings the destination back, and waits until it has all its events and the node accepts new ones.
-func (o *longOutage) end() client.LedgerRow {
+func (o *longOutage) end() apitype.LedgerRow {
 	o.dead.answer(200)
 	o.sendUntil("events are accepted again", func(status int) bool { return status == 200 })
 	waitDelivered(o.t, o.client(), "orders", time.Minute)
-	row := waitRow(o.t, o.client(), "dead", func(r client.LedgerRow) bool { return r.Dead == 0 })
+	row := waitRow(o.t, o.client(), "dead", func(r apitype.LedgerRow) bool { return r.Dead == 0 })
 	require.Len(o.t, o.healthy.takenIDs(o.t), o.acked)
 	require.Len(o.t, o.dead.takenIDs(o.t), o.acked-int(row.Discarded))
 	return row
@@ -82,14 +82,14 @@ func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
 	for o.acked < 20*32 { // 20 MiB
 		require.Equal(t, 200, o.send())
 	}
-	waitRow(t, o.client(), "healthy", func(r client.LedgerRow) bool { return r.Pending == 0 })
+	waitRow(t, o.client(), "healthy", func(r apitype.LedgerRow) bool { return r.Pending == 0 })
 	require.InDelta(t, 20.0/24, o.nodes[0].metric("penstock_retention_backlog_ratio"), 0.05, "PenstockBacklogHalfFull")
 	require.Greater(t, o.nodes[0].metric("penstock_retention_held_ratio"), 0.5, "PenstockLogHalfHeld")
 	shown, _ := o.run(0, "", "channel", "show", "orders")
 	require.Regexp(t, `backlog of dead +20\S* ?MiB +24\S* ?MiB +\w+s +dead_letter`, shown)
 
 	o.sendUntil("the log is full", func(status int) bool { return status == 507 })
-	waitRow(t, o.client(), "dead", func(r client.LedgerRow) bool { return r.Dead > 0 && r.Pending <= 24*32 })
+	waitRow(t, o.client(), "dead", func(r apitype.LedgerRow) bool { return r.Dead > 0 && r.Pending <= 24*32 })
 	require.Zero(t, o.end().Discarded)
 }
 

@@ -16,7 +16,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
@@ -51,7 +52,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	require.NoError(t, err)
 	_, err = c.Send(ctx, "orders", batch("w", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err)
-	var letters []client.DeadLetter
+	var letters []apitype.DeadLetter
 	eventually(t, 20*time.Second, "a dead letter", func() error {
 		letters, err = c.DeadLetters(ctx, client.DeadLetterFilter{})
 		if err == nil && len(letters) == 0 {
@@ -59,7 +60,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 		}
 		return err
 	})
-	_, err = c.Replay(ctx, client.ActRequest{IDs: []string{letters[0].ID}})
+	_, err = c.Replay(ctx, apitype.ActRequest{IDs: []string{letters[0].ID}})
 	require.NoError(t, err)
 	_, err = c.PutChannel(ctx, "numbers", channelSpec("numbers", counterSource(upstream)), client.PutOptions{})
 	require.NoError(t, err)

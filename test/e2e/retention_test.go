@@ -16,7 +16,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -181,7 +182,7 @@ func TestOldNeededEventsAreCarriedAndTheLogGoes(t *testing.T) {
 	stuck.answer(200)
 	gone.answer(200)
 	waitDelivered(t, c, "stuck", 60*time.Second)
-	res, err := c.Replay(ctx, client.ActRequest{IDs: letters, Reason: "mended"})
+	res, err := c.Replay(ctx, apitype.ActRequest{IDs: letters, Reason: "mended"})
 	require.NoError(t, err, "%+v", res)
 	require.Empty(t, dead())
 	delivered := map[string]int{}

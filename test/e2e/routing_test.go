@@ -10,7 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -25,7 +26,7 @@ func putOrders(t *testing.T, c *client.Client, extra string, emitters ...string)
 }
 
 // waitRow waits for a condition on one row of the ledger of orders. Every ledger that it reads must balance.
-func waitRow(t *testing.T, c *client.Client, emitter string, ok func(client.LedgerRow) bool) (row client.LedgerRow) {
+func waitRow(t *testing.T, c *client.Client, emitter string, ok func(apitype.LedgerRow) bool) (row apitype.LedgerRow) {
 	t.Helper()
 	eventually(t, 90*time.Second, "the ledger of "+emitter, func() error {
 		l, err := c.Ledger(t.Context(), "orders")
@@ -76,14 +77,14 @@ func TestAFilterSelectsEventsAndKeepsTooCostlyOnesAsPoison(t *testing.T) {
 	}
 	sendByID(t, c, "orders", fmt.Appendf(nil, "[%s,%s,%s,%s]", one("type", "user.new", "1"), one("wanted", "order.new", "1"),
 		one("costly", "order.new", strings.Repeat("1,", 500)+"1"), one("data", "order.new", "2")))
-	waitRow(t, c, "a", func(r client.LedgerRow) bool { return r.Delivered == 1 && r.Filtered == 2 && r.Poison == 1 })
+	waitRow(t, c, "a", func(r apitype.LedgerRow) bool { return r.Delivered == 1 && r.Filtered == 2 && r.Poison == 1 })
 	x, err := c.Explain(t.Context(), "data", "")
 	require.NoError(t, err)
 	require.Equal(t, "filtered", x.Events[0].Deliveries[0].State)
 
 	letters, err := c.DeadLetters(t.Context(), client.DeadLetterFilter{})
 	require.NoError(t, err)
-	_, err = c.Replay(t.Context(), client.ActRequest{IDs: ids(letters), Force: true})
+	_, err = c.Replay(t.Context(), apitype.ActRequest{IDs: ids(letters), Force: true})
 	require.NoError(t, err)
 	require.Equal(t, map[string]bool{"wanted": true, "costly": true}, hook.takenIDs(t))
 }
@@ -101,9 +102,9 @@ func TestR23AnEmitterIsReplacedWhileEventsArrive(t *testing.T) {
 	require.ErrorContains(t, err, "draining: true")
 
 	putOrders(t, c, "", successor, webhookEmitter("old", oldHook.url(), `"draining":true`))
-	waitRow(t, c, "old", func(r client.LedgerRow) bool { return r.Draining && r.Filtered > 0 })
+	waitRow(t, c, "old", func(r apitype.LedgerRow) bool { return r.Draining && r.Filtered > 0 })
 	release()
-	require.Zero(t, waitRow(t, c, "old", func(r client.LedgerRow) bool { return r.Removed }).Discarded)
+	require.Zero(t, waitRow(t, c, "old", func(r apitype.LedgerRow) bool { return r.Removed }).Discarded)
 	putOrders(t, c, "", successor)
 	acked := w.halt()
 	waitDelivered(t, c, "orders", time.Minute)
@@ -136,7 +137,7 @@ func TestSixtyFiltersChangeWhileTheLeaderIsKilled(t *testing.T) {
 		for n := 600 * round; n < 600*(round+1); n++ {
 			want[(n+round)%60][fmt.Sprint("w-", n)] = true
 		}
-		waitRow(t, c, "e0", func(r client.LedgerRow) bool { return r.Owner != "" })
+		waitRow(t, c, "e0", func(r apitype.LedgerRow) bool { return r.Owner != "" })
 	}
 	waitDelivered(t, c, "orders", time.Minute)
 	for i, hook := range hooks {

@@ -9,7 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -35,7 +36,7 @@ func declareCounting(t *testing.T, g *group) counting {
 	return c
 }
 
-func (c counting) await(what string, done func(client.Source) bool) (s client.Source) {
+func (c counting) await(what string, done func(apitype.Source) bool) (s apitype.Source) {
 	api := c.client()
 	eventually(c.t, time.Minute, what, func() error {
 		all, err := api.Sources(c.t.Context(), "numbers")
@@ -48,15 +49,15 @@ func (c counting) await(what string, done func(client.Source) bool) (s client.So
 	return s
 }
 
-func (c counting) flowing() client.Source {
-	before := c.await("a running source", func(s client.Source) bool { return s.State == "running" })
-	return c.await("more events", func(s client.Source) bool { return s.Accepted > before.Accepted+20 })
+func (c counting) flowing() apitype.Source {
+	before := c.await("a running source", func(s apitype.Source) bool { return s.State == "running" })
+	return c.await("more events", func(s apitype.Source) bool { return s.Accepted > before.Accepted+20 })
 }
 
 // verify pauses the source, and requires each number once and in order.
 func (c counting) verify() []stored {
 	c.run(0, "", "source", "pause", "numbers/in")
-	s := c.await("the pause", func(s client.Source) bool { return s.State == "paused" })
+	s := c.await("the pause", func(s apitype.Source) bool { return s.State == "paused" })
 	require.Zero(c.t, s.Duplicates, "the checkpoint alone must prevent repeats")
 	require.Equal(c.t, s.Accepted/10, s.Poisoned)
 	all := tailAll(c.t, c.leader(), "numbers")
@@ -72,7 +73,7 @@ func TestSourceStartsAtGivenOffsetsKeepsPoisonAndCleansUp(t *testing.T) {
 	t.Parallel()
 	c := startCounting(t, options{nodes: 1, single: true})
 	c.flowing()
-	c.await("the gauge", func(s client.Source) bool { return len(s.Gauges) > 0 })
+	c.await("the gauge", func(s apitype.Source) bool { return len(s.Gauges) > 0 })
 	shown, _ := c.run(0, "", "channel", "show", "numbers")
 	require.Regexp(t, `in +running +n1 .*\nin: lag_records 7`, shown)
 	all := c.verify()
@@ -100,7 +101,7 @@ func TestSourceLosesAndRepeatsNothingWhenPluginOwnerAndLeaderAreKilled(t *testin
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
 	without := func(p *proc, stop func(*proc)) {
 		stop(p)
-		c.await("another owner", func(s client.Source) bool { return s.Owner != p.id })
+		c.await("another owner", func(s apitype.Source) bool { return s.Owner != p.id })
 		c.flowing()
 		p.start()
 		p.waitReady(time.Minute)
@@ -138,5 +139,5 @@ func TestSourceRunsAndReportsThroughEveryNodeWithTokens(t *testing.T) {
 		p.expect(403, k.tokens["producer"], "GET", "/v1/channels/numbers/sources", "")
 	}
 	g.follower().expect(200, k.tokens["operator"], "POST", "/v1/sources/numbers/in/pause", "")
-	c.await("the pause", func(s client.Source) bool { return s.State == "paused" })
+	c.await("the pause", func(s apitype.Source) bool { return s.State == "paused" })
 }

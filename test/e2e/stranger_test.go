@@ -20,7 +20,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -99,7 +100,7 @@ func knownToAll(t *testing.T) (*group, stranger) {
 }
 
 // unharmed requires that every process runs, that the leader is the one of then, and that events are taken through each node.
-func unharmed(t *testing.T, g *group, before client.Cluster) {
+func unharmed(t *testing.T, g *group, before apitype.Cluster) {
 	t.Helper()
 	for _, p := range g.nodes {
 		select {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client"
 	"penstock/internal/certs"
-	"penstock/internal/client"
 	"penstock/internal/testkit/systems"
 )
 

@@ -13,7 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 )
 
@@ -228,7 +229,7 @@ func (u *upgrade) checkNothingLost() {
 
 	u.receiver.Script("it")
 	eventually(t, time.Minute, "the old build's dead letters are replayed", func() error {
-		result, err := u.c.Replay(t.Context(), client.ActRequest{IDs: u.ids, Reason: "upgraded"})
+		result, err := u.c.Replay(t.Context(), apitype.ActRequest{IDs: u.ids, Reason: "upgraded"})
 		if err == nil && u.ledger(u.c).Dead > 0 {
 			return fmt.Errorf("results: %v", result.Counts)
 		}

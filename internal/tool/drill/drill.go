@@ -12,7 +12,8 @@ import (
 	"io"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // Name is the name of the drill's cluster, release and channel.
@@ -58,9 +59,9 @@ type Result struct {
 
 // Report is the outcome of a drill. Ledger is the last one that the drill could read, or nil.
 type Report struct {
-	Steps   []Result       `json:"steps"`
-	Ledger  *client.Ledger `json:"ledger"`
-	Verdict Verdict        `json:"verdict"`
+	Steps   []Result        `json:"steps"`
+	Ledger  *apitype.Ledger `json:"ledger"`
+	Verdict Verdict         `json:"verdict"`
 }
 
 // Config holds the settings of a drill. All are required.
@@ -79,7 +80,7 @@ type drill struct {
 	cluster  *client.Client // fails over between the nodes
 	nodes    map[string]*client.Client
 	producer producer
-	ledger   *client.Ledger
+	ledger   *apitype.Ledger
 }
 
 // Run carries out the drill, and leaves the installation in place.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"penstock/internal/client"
+	"penstock/client/apitype"
 )
 
 // deadLetterMount is the mount point of a node's dead-letter volume.
@@ -38,7 +38,7 @@ func (d *drill) deleteClaims(ctx context.Context) (string, error) {
 
 // hitLeader applies a fault to the leader under load, and waits until the cluster has recovered.
 func (d *drill) hitLeader(ctx context.Context, fault func(context.Context, ...string) error) (
-	before, after client.Member, load string, err error,
+	before, after apitype.Member, load string, err error,
 ) {
 	if err := d.send(ctx, valid); err != nil { // the fault needs acknowledged events to endanger
 		return before, after, "", err
@@ -105,7 +105,7 @@ func (d *drill) checkHeld(ctx context.Context) error {
 	if err != nil {
 		return unproven{err}
 	}
-	return d.awaitLedger(ctx, live, "the invalid events to be pending", func(row client.LedgerRow) bool {
+	return d.awaitLedger(ctx, live, "the invalid events to be pending", func(row apitype.LedgerRow) bool {
 		return row.Pending == requestEvents && row.Sum() == d.producer.acknowledged
 	})
 }

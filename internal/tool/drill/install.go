@@ -12,8 +12,8 @@ import (
 	"net/http"
 	"time"
 
+	"penstock/client"
 	"penstock/internal/certs"
-	"penstock/internal/client"
 )
 
 // Secrets holds the files of the chart's two Secrets, by file name.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"penstock/internal/client"
+	"penstock/client"
 )
 
 // The types of the drill's events.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 
-	"penstock/internal/client"
+	"penstock/client/apitype"
 )
 
 // restoreBackup destroys all volumes, and rebuilds the cluster from a backup with undelivered events.
@@ -51,7 +51,7 @@ func (d *drill) clusterID(ctx context.Context) (id string, err error) {
 
 func (d *drill) deliverBacklog(ctx context.Context) error {
 	for _, emitter := range []string{live, backlog} {
-		err := d.awaitLedger(ctx, emitter, "a paused emitter", func(row client.LedgerRow) bool { return row.Paused })
+		err := d.awaitLedger(ctx, emitter, "a paused emitter", func(row apitype.LedgerRow) bool { return row.Paused })
 		if err != nil {
 			return err
 		}

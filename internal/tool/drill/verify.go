@@ -7,7 +7,8 @@ import (
 	"slices"
 	"strconv"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // verify runs after each step. The ledger and the log of every node must match the producer's account.
@@ -44,27 +45,27 @@ func (d *drill) healthy(ctx context.Context) error {
 }
 
 // voter returns a node's own view of its membership. It fails unless the node has its vote.
-func (d *drill) voter(ctx context.Context, id string) (client.Member, error) {
+func (d *drill) voter(ctx context.Context, id string) (apitype.Member, error) {
 	status, err := d.nodes[id].Cluster(ctx)
 	if err != nil {
-		return client.Member{}, fmt.Errorf("%s: %w", id, err)
+		return apitype.Member{}, fmt.Errorf("%s: %w", id, err)
 	}
 	for _, m := range status.Members {
 		if m.ID == id && m.Suffrage == "voter" && m.Replacement == "" && !status.InDoubt {
 			return m, nil
 		}
 	}
-	return client.Member{}, fmt.Errorf("%s has no vote", id)
+	return apitype.Member{}, fmt.Errorf("%s has no vote", id)
 }
 
-func (d *drill) awaitLedger(ctx context.Context, emitter, goal string, ok func(client.LedgerRow) bool) error {
+func (d *drill) awaitLedger(ctx context.Context, emitter, goal string, ok func(apitype.LedgerRow) bool) error {
 	return d.await(ctx, goal, func(ctx context.Context) error {
 		ledger, err := d.cluster.Ledger(ctx, Name)
 		if err != nil {
 			return err
 		}
 		d.ledger = &ledger
-		if !slices.ContainsFunc(ledger.Emitters, func(r client.LedgerRow) bool { return r.Emitter == emitter && ok(r) }) {
+		if !slices.ContainsFunc(ledger.Emitters, func(r apitype.LedgerRow) bool { return r.Emitter == emitter && ok(r) }) {
 			return fmt.Errorf("%d events were acknowledged, %d of them invalid, but the ledger has %+v",
 				d.producer.acknowledged, d.producer.invalid, ledger.Emitters)
 		}
@@ -73,7 +74,7 @@ func (d *drill) awaitLedger(ctx context.Context, emitter, goal string, ok func(c
 }
 
 // settled reports whether the row counts each valid event as delivered, each invalid one as poison, and no others.
-func (p producer) settled(row client.LedgerRow) bool {
+func (p producer) settled(row apitype.LedgerRow) bool {
 	return row.Accepted == p.acknowledged && row.Sum() == p.acknowledged &&
 		row.Poison == p.invalid && row.Delivered == p.acknowledged-p.invalid
 }

@@ -10,13 +10,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 func TestABalancedLedgerMustAlsoMatchTheProducer(t *testing.T) {
 	p := producer{acknowledged: 30, invalid: 10}
-	require.True(t, p.settled(client.LedgerRow{Accepted: 30, Delivered: 20, Poison: 10}))
-	for name, row := range map[string]client.LedgerRow{
+	require.True(t, p.settled(apitype.LedgerRow{Accepted: 30, Delivered: 20, Poison: 10}))
+	for name, row := range map[string]apitype.LedgerRow{
 		"forgotten":      {Accepted: 29, Delivered: 19, Poison: 10},
 		"accepted twice": {Accepted: 31, Delivered: 21, Poison: 10},
 		"pending":        {Accepted: 30, Delivered: 19, Poison: 10, Pending: 1},

@@ -23,14 +23,14 @@ import (
 	"strings"
 	"time"
 
-	"penstock/event"
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // Sender is the part of the client that a Feed uses.
 type Sender interface {
-	Send(ctx context.Context, channel string, body []byte, contentType string, o client.SendOptions) (client.SendResult, error)
-	Offset(ctx context.Context, channel, source, partition string) (event.SourceOffset, bool, error)
+	Send(ctx context.Context, channel string, body []byte, contentType string, o client.SendOptions) (apitype.SendResult, error)
+	Offset(ctx context.Context, channel, source, partition string) (apitype.SourceOffset, bool, error)
 }
 
 // Config configures a Feed.
@@ -229,7 +229,7 @@ func (f *Feed) rest(ctx context.Context, b *batch) error {
 }
 
 // last sends the remaining records. The offset includes trailing empty lines.
-func (f *Feed) last(ctx context.Context, b *batch, end event.SourceOffset) error {
+func (f *Feed) last(ctx context.Context, b *batch, end apitype.SourceOffset) error {
 	moved := end.Position > b.end.Position
 	end.Closed = f.cfg.Close || b.closed
 	b.end = end
@@ -270,7 +270,7 @@ func (f *Feed) send(ctx context.Context, b *batch, records []record) error {
 	return f.storeFingerprint(ctx, records[len(records)-1].head)
 }
 
-func (f *Feed) count(res client.SendResult, records []record) {
+func (f *Feed) count(res apitype.SendResult, records []record) {
 	s := &f.summary
 	s.Accepted += uint64(res.Accepted)
 	s.Duplicates += uint64(res.Duplicates)
@@ -287,7 +287,7 @@ func (f *Feed) count(res client.SendResult, records []record) {
 }
 
 // request sends until there is a definite answer, for at most RetryFor.
-func (f *Feed) request(ctx context.Context, b *batch, records []record) (client.SendResult, error) {
+func (f *Feed) request(ctx context.Context, b *batch, records []record) (apitype.SendResult, error) {
 	body, contentType := encode(records)
 	o := client.SendOptions{IdempotencyKey: b.key(records, body), Header: http.Header{}}
 	if f.cfg.EventSource != "" {
@@ -304,7 +304,7 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (client.
 		o.Source, o.Partition, o.Offset = f.cfg.Source, f.cfg.Partition, &end
 	}
 	unknown := false
-	var res client.SendResult
+	var res apitype.SendResult
 	err := f.repeat(ctx, func() (err error) {
 		res, err = f.sender.Send(ctx, f.cfg.Channel, body, contentType, o)
 		unknown = unknown || client.Unknown(err)
@@ -320,7 +320,7 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (client.
 	return res, err
 }
 
-func (f *Feed) offset(ctx context.Context, partition string) (o event.SourceOffset, ok bool, err error) {
+func (f *Feed) offset(ctx context.Context, partition string) (o apitype.SourceOffset, ok bool, err error) {
 	err = f.repeat(ctx, func() (err error) {
 		o, ok, err = f.sender.Offset(ctx, f.cfg.Channel, f.cfg.Source, partition)
 		return err
@@ -371,8 +371,8 @@ type batch struct {
 	scope   string
 	records []record
 	size    int
-	end     event.SourceOffset // behind the last record
-	closed  bool               // the source was closed before this run
+	end     apitype.SourceOffset // behind the last record
+	closed  bool                 // the source was closed before this run
 }
 
 func (b *batch) fits(r record, maxBytes, maxEvents int) bool {

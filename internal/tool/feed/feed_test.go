@@ -16,8 +16,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/internal/client"
 )
 
 var ctx = context.Background()
@@ -28,43 +29,48 @@ type cluster struct {
 	seen     map[string]bool
 	accepted []string // data, in order
 	keys     []string
-	offset   *event.SourceOffset
-	head     event.SourceOffset // the fingerprint; its requests are not counted
+	offset   *apitype.SourceOffset
+	head     apitype.SourceOffset // the fingerprint; its requests are not counted
 	requests int
 	types    []string
 	// before and after the commit of request n
 	before, after func(n int) error
 }
 
-func (c *cluster) Offset(_ context.Context, _, _, partition string) (event.SourceOffset, bool, error) {
+// merge moves an offset as the server does.
+func merge(old, next apitype.SourceOffset) apitype.SourceOffset {
+	return apitype.SourceOffset(event.SourceOffset(old).Merge(event.SourceOffset(next)))
+}
+
+func (c *cluster) Offset(_ context.Context, _, _, partition string) (apitype.SourceOffset, bool, error) {
 	if strings.HasSuffix(partition, ".fingerprint") {
 		return c.head, c.head.Position != 0, nil
 	}
 	if c.offset == nil {
-		return event.SourceOffset{}, false, nil
+		return apitype.SourceOffset{}, false, nil
 	}
 	return *c.offset, true, nil
 }
 
-func (c *cluster) Send(ctx context.Context, _ string, body []byte, contentType string, o client.SendOptions) (client.SendResult, error) {
+func (c *cluster) Send(ctx context.Context, _ string, body []byte, contentType string, o client.SendOptions) (apitype.SendResult, error) {
 	if strings.HasSuffix(o.Partition, ".fingerprint") {
-		c.head = c.head.Merge(*o.Offset)
-		return client.SendResult{}, nil
+		c.head = merge(c.head, *o.Offset)
+		return apitype.SendResult{}, nil
 	}
 	c.requests++
 	c.types = append(c.types, contentType)
 	if ctx.Err() != nil {
-		return client.SendResult{}, &client.UnknownError{Err: ctx.Err()}
+		return apitype.SendResult{}, &client.UnknownError{Err: ctx.Err()}
 	}
 	if c.limit > 0 && len(body) > c.limit {
-		return client.SendResult{}, &client.Problem{Type: "urn:penstock:problem:too-large", Status: 413, Limit: int64(c.limit)}
+		return apitype.SendResult{}, &client.Problem{Problem: apitype.Problem{Type: "urn:penstock:problem:too-large", Status: 413, Limit: int64(c.limit)}}
 	}
 	if c.before != nil {
 		if err := c.before(c.requests); err != nil {
-			return client.SendResult{}, err
+			return apitype.SendResult{}, err
 		}
 	}
-	var res client.SendResult
+	var res apitype.SendResult
 	for i, data := range split(body, contentType) {
 		id := fmt.Sprintf("%s/%d", o.IdempotencyKey, i)
 		if strings.HasPrefix(contentType, "application/cloudevents") {
@@ -87,13 +93,13 @@ func (c *cluster) Send(ctx context.Context, _ string, body []byte, contentType s
 	if o.Offset != nil {
 		merged := *o.Offset
 		if c.offset != nil {
-			merged = c.offset.Merge(merged)
+			merged = merge(*c.offset, merged)
 		}
 		c.offset = &merged
 	}
 	if c.after != nil {
 		if err := c.after(c.requests); err != nil {
-			return client.SendResult{}, err
+			return apitype.SendResult{}, err
 		}
 	}
 	return res, nil
@@ -149,7 +155,7 @@ func TestTooLargeRequestIsHalvedUntilItFits(t *testing.T) {
 	c := &cluster{limit: 200}
 	require.NoError(t, New(Config{Source: "s"}, c).File(ctx, file(t, "a.ndjson", text)))
 	require.Equal(t, want, c.accepted)
-	require.Equal(t, event.SourceOffset{Position: uint64(len(text)), Record: 300}, *c.offset)
+	require.Equal(t, apitype.SourceOffset{Position: uint64(len(text)), Record: 300}, *c.offset)
 
 	c = &cluster{limit: 10}
 	err := New(Config{}, c).File(ctx, file(t, "a.ndjson", text))
@@ -173,7 +179,7 @@ func TestLinesKeepTheirBytes(t *testing.T) {
 	text := "\n {\"a\": 1.0, \"a\":  2} \r\n\n\t\n228930314431312345\n\"\u2028\"\nnull"
 	require.NoError(t, f.Stream(ctx, "stdin", strings.NewReader(text)))
 	require.Equal(t, []string{" {\"a\": 1.0, \"a\":  2} ", "228930314431312345", "\"\u2028\"", "null"}, c.accepted)
-	require.Equal(t, event.SourceOffset{Position: uint64(len(text)), Record: 7, Closed: true}, *c.offset)
+	require.Equal(t, apitype.SourceOffset{Position: uint64(len(text)), Record: 7, Closed: true}, *c.offset)
 }
 
 func TestWholeFilesAndCloudEventsPassThrough(t *testing.T) {
@@ -260,9 +266,9 @@ func TestLostAnswersAreRepeatedUnderTheSameIDs(t *testing.T) {
 			before: func(n int) error {
 				switch n % 5 {
 				case 1:
-					return &client.Problem{Type: "urn:penstock:problem:overloaded", Status: 429, RetryAfter: time.Second}
+					return &client.Problem{Problem: apitype.Problem{Type: "urn:penstock:problem:overloaded", Status: 429}, RetryAfter: time.Second}
 				case 2:
-					return &client.Problem{Type: "urn:penstock:problem:no-leader", Status: 503}
+					return &client.Problem{Problem: apitype.Problem{Type: "urn:penstock:problem:no-leader", Status: 503}}
 				}
 				return nil
 			},
@@ -287,7 +293,7 @@ func TestLostAnswersAreRepeatedUnderTheSameIDs(t *testing.T) {
 
 func TestGivenUpWithUnknownOutcomeSaysSo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		down := &client.Problem{Type: "urn:penstock:problem:no-leader", Status: 503}
+		down := &client.Problem{Problem: apitype.Problem{Type: "urn:penstock:problem:no-leader", Status: 503}}
 		c := &cluster{before: func(n int) error {
 			if n == 1 {
 				return &client.UnknownError{Err: errors.New("reset")}
@@ -311,7 +317,7 @@ func TestGivenUpWithUnknownOutcomeSaysSo(t *testing.T) {
 func TestRefusedEventIsNamedByFileAndLine(t *testing.T) {
 	ordinal := 2
 	c := &cluster{before: func(int) error {
-		return &client.Problem{Type: "urn:penstock:problem:bad-event", Status: 400, Ordinal: &ordinal, Detail: "unexpected end"}
+		return &client.Problem{Problem: apitype.Problem{Type: "urn:penstock:problem:bad-event", Status: 400, Ordinal: &ordinal, Detail: "unexpected end"}}
 	}}
 	path := file(t, "a.ndjson", "1\n\n2\n\n{\n4\n")
 	err := New(Config{}, c).File(ctx, path)
@@ -353,12 +359,12 @@ func TestSourceKilledAtAnyPointResumesWithoutGapOrRepeat(t *testing.T) {
 			}
 		}
 		require.Equal(t, want, c.accepted, "seed %d", seed)
-		require.Equal(t, event.SourceOffset{Position: uint64(len(text)), Record: 500, Closed: true}, *c.offset)
+		require.Equal(t, apitype.SourceOffset{Position: uint64(len(text)), Record: 500, Closed: true}, *c.offset)
 	}
 }
 
 func TestResumeRefusesAnotherInput(t *testing.T) {
-	c := &cluster{offset: &event.SourceOffset{Position: 7, Record: 2}}
+	c := &cluster{offset: &apitype.SourceOffset{Position: 7, Record: 2}}
 	require.ErrorContains(t, New(Config{Source: "s"}, c).File(ctx, file(t, "a.ndjson", "1\n2\n")), "only 4 bytes")
 	require.ErrorContains(t, New(Config{Source: "s"}, c).File(ctx, file(t, "a.ndjson", "123456789\n")), "no line ends there")
 	require.ErrorContains(t, New(Config{Source: "s"}, c).Stream(ctx, "stdin", bytes.NewBufferString("1\n2\n")), "only 4 bytes")
@@ -375,9 +381,9 @@ func TestGrownFileGoesOnWhereItWas(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, []byte("1\n2\n3\n"), 0o600))
 	send()
 	require.Equal(t, []string{"1", "2", "3"}, c.accepted)
-	require.Equal(t, event.SourceOffset{Position: 6, Record: 3, Closed: true}, *c.offset)
+	require.Equal(t, apitype.SourceOffset{Position: 6, Record: 3, Closed: true}, *c.offset)
 
-	c = &cluster{offset: &event.SourceOffset{Position: 4, Record: 2}}
+	c = &cluster{offset: &apitype.SourceOffset{Position: 4, Record: 2}}
 	require.NoError(t, New(Config{Source: "s"}, c).Stream(ctx, "stdin", bytes.NewBufferString("1\n2\n3\n")))
 	require.Equal(t, []string{"3"}, c.accepted, "a stream is read over to the offset")
 }

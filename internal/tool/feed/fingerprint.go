@@ -7,8 +7,8 @@ import (
 	"hash/crc32"
 	"net/http"
 
-	"penstock/event"
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // fingerprint identifies an input by its first bytes, so that a run can tell a rotated file from a grown one.
@@ -48,7 +48,7 @@ func (f *Feed) storeFingerprint(ctx context.Context, p fingerprint) error {
 	err := f.repeat(ctx, func() error {
 		_, err := f.sender.Send(ctx, f.cfg.Channel, body, contentType, client.SendOptions{
 			Source: f.cfg.Source, Partition: f.cfg.Partition + fingerprintSuffix,
-			Offset: &event.SourceOffset{Position: uint64(p)},
+			Offset: &apitype.SourceOffset{Position: uint64(p)},
 		})
 		return err
 	})

@@ -7,7 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/client"
+	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // asFileAndPipe runs a test twice. Each call of send is a new run of the command.
@@ -58,7 +59,7 @@ func TestR14ARotatedFileIsRefused(t *testing.T) {
 
 func TestR14ARefusedInputCanBeCorrected(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
-		c.before = func(int) error { return &client.Problem{Status: 400} }
+		c.before = func(int) error { return &client.Problem{Problem: apitype.Problem{Status: 400}} }
 		require.Error(t, send(Config{Source: "s"}, "{{{{{{\n"))
 		c.before = nil
 		require.NoError(t, send(Config{Source: "s"}, "1\n"))

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"io"
 
-	"penstock/event"
+	"penstock/client/apitype"
 )
 
 // kind determines how a record is encoded. All records of a request have the same kind.
@@ -25,10 +25,10 @@ const (
 type record struct {
 	data  []byte // without the newline
 	kind  kind
-	line  uint64             // from 1; 1 for a whole file
-	start uint64             // byte
-	end   event.SourceOffset // position = byte behind it, record = lines read
-	head  fingerprint        // of the input up to end
+	line  uint64               // from 1; 1 for a whole file
+	start uint64               // byte
+	end   apitype.SourceOffset // position = byte behind it, record = lines read
+	head  fingerprint          // of the input up to end
 }
 
 // manyLines reports whether a file that was sent as one event looks like NDJSON.
@@ -58,8 +58,8 @@ func newReader(r io.Reader, lines, growing bool) *reader {
 	return &reader{r: bufio.NewReaderSize(r, 256<<10), lines: lines, growing: growing}
 }
 
-func (r *reader) offset() event.SourceOffset {
-	return event.SourceOffset{Position: r.pos, Record: r.line}
+func (r *reader) offset() apitype.SourceOffset {
+	return apitype.SourceOffset{Position: r.pos, Record: r.line}
 }
 
 // next returns the next record, or io.EOF. It skips empty lines.
@@ -133,7 +133,7 @@ func (r *reader) whole() (record, error) {
 
 // skip advances to the offset of an earlier run. To detect a replaced input, it checks the fingerprint and the
 // length. A seekable input must also have a line end at the offset.
-func (r *reader) skip(src io.Reader, at event.SourceOffset, want fingerprint) error {
+func (r *reader) skip(src io.Reader, at apitype.SourceOffset, want fingerprint) error {
 	if at.Position == 0 {
 		return nil
 	}
@@ -159,7 +159,7 @@ func (r *reader) skip(src io.Reader, at event.SourceOffset, want fingerprint) er
 	return err
 }
 
-func (r *reader) seek(s io.ReadSeeker, size int64, at event.SourceOffset) error {
+func (r *reader) seek(s io.ReadSeeker, size int64, at apitype.SourceOffset) error {
 	pos := int64(at.Position)
 	if pos < 0 || pos > size {
 		return fmt.Errorf("the input has only %d bytes, so it is not the one that was sent before", size)

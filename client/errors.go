@@ -10,36 +10,22 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"penstock/client/apitype"
 )
 
 // Problem is a node's error response (RFC 9457). Errors from other servers are converted to one.
 type Problem struct {
-	Type    string `json:"type"`
-	Title   string `json:"title"`
-	Status  int    `json:"status"`
-	Detail  string `json:"detail"`
-	Ordinal *int   `json:"ordinal,omitempty"`
-	Line    int    `json:"line,omitempty"`
-	Column  int    `json:"column,omitempty"`
-	Byte    *int64 `json:"byte,omitempty"`
-	Field   string `json:"field,omitempty"`
-	Limit   int64  `json:"limit,omitempty"`
-	First   uint64 `json:"first,omitempty"`  // first readable index, with 410
-	Leader  string `json:"leader,omitempty"` // the node to try instead, where one is known
-	// Committed is the outcome of a write: "no" or "unknown". It is empty if the kind implies the outcome.
-	Committed string `json:"committed,omitempty"`
+	apitype.Problem
 
 	// RetryAfter is the header of that name; 0 when absent.
 	RetryAfter time.Duration `json:"-"`
 	typed      bool          // sent by a Penstock node, not by a proxy
 }
 
-// problemPrefix precedes the kind in Type.
-const problemPrefix = "urn:penstock:problem:"
-
-// Kind returns the problem's stable name, such as "bad-event". It is empty for errors from other servers.
+// Kind returns the problem's stable name, such as apitype.KindBadEvent. It is empty for errors from other servers.
 func (p *Problem) Kind() string {
-	if kind, ok := strings.CutPrefix(p.Type, problemPrefix); ok {
+	if kind, ok := strings.CutPrefix(p.Type, apitype.ProblemPrefix); ok {
 		return kind
 	}
 	return ""
@@ -74,7 +60,7 @@ func Unknown(err error) bool {
 		return true
 	}
 	var p *Problem
-	return errors.As(err, &p) && (p.Kind() == "unknown-outcome" || p.Committed == "unknown")
+	return errors.As(err, &p) && (p.Kind() == apitype.KindUnknownOutcome || p.Committed == "unknown")
 }
 
 // Retryable reports whether repeating the request with the same ids may succeed. That is the case after an
@@ -123,10 +109,10 @@ func readProblem(resp *http.Response, write bool) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
 	p := &Problem{}
 	media, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
-	if media == "application/problem+json" && json.Unmarshal(b, p) == nil && strings.HasPrefix(p.Type, problemPrefix) {
+	if media == "application/problem+json" && json.Unmarshal(b, p) == nil && strings.HasPrefix(p.Type, apitype.ProblemPrefix) {
 		p.typed = true
 	} else {
-		*p = Problem{Title: http.StatusText(resp.StatusCode), Detail: firstLine(b)}
+		p.Problem = apitype.Problem{Title: http.StatusText(resp.StatusCode), Detail: firstLine(b)}
 	}
 	p.Status = resp.StatusCode
 	p.RetryAfter = parseRetryAfter(resp.Header.Get("Retry-After"))
@@ -160,4 +146,12 @@ func AsProblem(err error) (*Problem, bool) {
 	var p *Problem
 	ok := errors.As(err, &p)
 	return p, ok
+}
+
+func kindOf(err error) string {
+	p, ok := AsProblem(err)
+	if !ok {
+		return ""
+	}
+	return p.Kind()
 }

@@ -1,12 +1,4 @@
-package client
-
-import (
-	"context"
-	"net/http"
-	"net/url"
-
-	"penstock/event"
-)
+package apitype
 
 // The kinds of jobs.
 const (
@@ -28,6 +20,7 @@ type JobRequest struct {
 	Force     bool   `json:"force,omitempty"`
 	NewIDs    bool   `json:"new_ids,omitempty"`
 	Reason    string `json:"reason,omitempty"`
+	DryRun    bool   `json:"dry_run,omitempty"` // the answer is then a JobPreview
 }
 
 // Job is a replay job. Total is the sum of the other counts.
@@ -51,20 +44,21 @@ type Job struct {
 	Gone      uint64 `json:"gone"`
 	Pending   uint64 `json:"pending"`
 
-	Failures []JobFailure `json:"failures,omitempty"` // only from Client.Job
-	Warnings []string     `json:"warnings,omitempty"` // only from Client.StartJob
+	Failures []JobFailure `json:"failures,omitempty"` // only in a lookup by id
+	Warnings []string     `json:"warnings,omitempty"` // only in the answer to its start
 }
 
 // JobFailure describes the undelivered events of one batch.
 type JobFailure struct {
-	Position event.Position `json:"position"` // of the first one
-	Events   uint32         `json:"events"`
-	Status   int            `json:"status,omitempty"`
-	Reason   string         `json:"reason"`
+	Position Position `json:"position"` // of the first one
+	Events   uint32   `json:"events"`
+	Status   int      `json:"status,omitempty"`
+	Reason   string   `json:"reason"`
 }
 
 // JobPreview is the result of a dry run. Unless Complete is set, the counts cover only the first part of Total.
 type JobPreview struct {
+	DryRun   bool     `json:"dry_run"` // always true
 	Complete bool     `json:"complete"`
 	Total    uint64   `json:"total"`
 	Selected uint64   `json:"selected"`
@@ -74,40 +68,13 @@ type JobPreview struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-// StartJob starts a replay job. After an Unknown error, list the jobs instead of repeating the call.
-func (c *Client) StartJob(ctx context.Context, r JobRequest) (out Job, err error) {
-	err = c.change(ctx, http.MethodPost, path("jobs"), url.Values{}, r, &out)
-	return out, err
+// JobList has the unfinished jobs and the latest finished ones, newest first.
+type JobList struct {
+	Jobs []Job `json:"jobs"`
 }
 
-// PreviewJob counts the events that StartJob would send.
-func (c *Client) PreviewJob(ctx context.Context, r JobRequest) (out JobPreview, err error) {
-	body := struct {
-		JobRequest
-		DryRun bool `json:"dry_run"`
-	}{r, true}
-	err = c.change(ctx, http.MethodPost, path("jobs"), url.Values{}, body, &out)
-	return out, err
-}
-
-// Jobs returns the unfinished jobs and the latest finished ones, newest first.
-func (c *Client) Jobs(ctx context.Context) ([]Job, error) {
-	var out struct {
-		Jobs []Job `json:"jobs"`
-	}
-	err := c.read(ctx, path("jobs"), url.Values{}, &out)
-	return out.Jobs, err
-}
-
-// Job returns one job with its failures.
-func (c *Client) Job(ctx context.Context, id string) (out Job, err error) {
-	err = c.read(ctx, path("jobs", id), url.Values{}, &out)
-	return out, err
-}
-
-// ControlJob applies the verb pause, resume or cancel to a job, and returns its new state. It is safe to repeat.
-func (c *Client) ControlJob(ctx context.Context, id, verb, reason string) (state string, err error) {
-	var out Job
-	err = c.change(ctx, http.MethodPost, path("jobs", id, verb), url.Values{}, map[string]string{"reason": reason}, &out)
-	return out.State, err
+// JobState is the answer to a pause, resume or cancel of a job.
+type JobState struct {
+	ID    string `json:"id"`
+	State string `json:"state"`
 }

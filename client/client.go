@@ -1,18 +1,9 @@
-// Package client is the HTTP client used by the command line, the demo and the tests. It fails over between
-// nodes and limits every wait. Its errors distinguish three outcomes (P7): permanently refused, certainly not
-// committed, and unknown.
-//
-// The client never resends events that a node may have received. The caller must do that, with the same ids.
-// It does repeat idempotent changes, such as a channel's spec, at the next node.
-//
-// Its only state is the address that answered last.
 package client
 
 import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -287,34 +278,4 @@ func transportError(err error, write, wrote bool) error {
 		return &UnknownError{Err: err}
 	}
 	return err
-}
-
-// call sends a request and decodes a JSON answer into out (nil: the answer is dropped).
-func (c *Client) call(ctx context.Context, r request, out any) error {
-	resp, err := c.do(ctx, r)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
-	if err == nil && out != nil {
-		err = json.Unmarshal(b, out)
-	}
-	if err != nil && r.write {
-		return &UnknownError{Err: fmt.Errorf("read answer: %w", err)}
-	}
-	if err != nil {
-		return fmt.Errorf("read answer: %w", err)
-	}
-	return nil
-}
-
-// path joins escaped segments after /v1.
-func path(segments ...string) string {
-	var b strings.Builder
-	b.WriteString("/v1")
-	for _, s := range segments {
-		b.WriteString("/" + url.PathEscape(s))
-	}
-	return b.String()
 }

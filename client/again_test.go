@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
-
-	"github.com/stretchr/testify/require"
 )
 
 // settled are the changes that say what shall be.
@@ -36,9 +34,9 @@ func TestAChangeThatMayBeMadeAgainIsMadeAtTheNextNode(t *testing.T) {
 		for how, h := range noOutcome {
 			t.Run(what+" "+how, func(t *testing.T) {
 				bad, before := serve(t, h), ok.hits.Load()
-				require.NoError(t, change(connect(t, bad.URL, ok.URL)))
-				require.EqualValues(t, 1, bad.hits.Load())
-				require.Equal(t, before+1, ok.hits.Load())
+				noError(t, change(connect(t, bad.URL, ok.URL)))
+				equal(t, 1, bad.hits.Load())
+				equal(t, before+1, ok.hits.Load())
 			})
 		}
 	}
@@ -53,17 +51,17 @@ func TestAnUnknownOutcomeStaysUnknownWhateverALaterNodeRefuses(t *testing.T) {
 			{lost.URL, refuses.URL}, {lost.URL, electing.URL}, {electing.URL, lost.URL}, {lost.URL, dead(t)}, {dead(t), lost.URL},
 		} {
 			err := change(connect(t, nodes...))
-			require.True(t, Unknown(err), "%s: %v", what, err)
-			require.True(t, Retryable(err), "%s: %v", what, err)
+			holds(t, Unknown(err), what, err)
+			holds(t, Retryable(err), what, err)
 		}
 		err := change(connect(t, refuses.URL, lost.URL))
-		require.False(t, Unknown(err), "a refusal is final: %s: %v", what, err)
+		holds(t, !Unknown(err), "a refusal is final", what, err)
 	}
 }
 
 func TestAChannelThatIsGoneAfterAnUnknownOutcomeIsDeleted(t *testing.T) {
 	none := serve(t, func(w http.ResponseWriter, _ *http.Request) { problem(w, 404, "no-such-channel", "none") })
 	lost := serve(t, cut)
-	require.NoError(t, connect(t, lost.URL, none.URL).DeleteChannel(ctx, "c", PutOptions{}))
-	require.True(t, NotFound(connect(t, none.URL).DeleteChannel(ctx, "c", PutOptions{})), "with nothing sent before it is an error")
+	noError(t, connect(t, lost.URL, none.URL).DeleteChannel(ctx, "c", PutOptions{}))
+	holds(t, NotFound(connect(t, none.URL).DeleteChannel(ctx, "c", PutOptions{})), "with nothing sent before it is an error")
 }

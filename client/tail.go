@@ -13,20 +13,20 @@ import (
 	"strconv"
 	"time"
 
-	"penstock/event"
+	"penstock/client/apitype"
 )
 
 // TailOptions select one page of committed events.
 type TailOptions struct {
-	From  event.Position // first position; zero means the oldest readable event
-	Since time.Time      // if set, events accepted earlier are skipped
-	Limit int            // 0 means the server's default
-	Wait  time.Duration  // how long a page may wait for its first event; 0 is not at all
+	From  apitype.Position // first position; zero means the oldest readable event
+	Since time.Time        // if set, events accepted earlier are skipped
+	Limit int              // 0 means the server's default
+	Wait  time.Duration    // how long a page may wait for its first event; 0 is not at all
 }
 
 // TailEvent is one line of a page. Raw is the structured CloudEvent and is valid until the callback returns.
 type TailEvent struct {
-	Position event.Position
+	Position apitype.Position
 	ID       string
 	Source   string
 	Raw      []byte
@@ -34,9 +34,9 @@ type TailEvent struct {
 
 // TailEnd says where a page ended.
 type TailEnd struct {
-	Next    event.Position // start of the next page
-	First   uint64         // first readable index
-	Applied uint64         // applied index of the node
+	Next    apitype.Position // start of the next page
+	First   uint64           // first readable index
+	Applied uint64           // applied index of the node
 	Events  int
 }
 
@@ -71,7 +71,7 @@ func (c *Client) Tail(ctx context.Context, channel string, o TailOptions, fn fun
 		return end, err
 	}
 	// After a complete page, the server's position may also skip entries of other channels.
-	if next, err := event.ParsePosition(resp.Header.Get("Penstock-Next")); err == nil && next.Compare(end.Next) > 0 {
+	if next, err := apitype.ParsePosition(resp.Header.Get("Penstock-Next")); err == nil && next.Compare(end.Next) > 0 {
 		end.Next = next
 	}
 	return end, nil
@@ -98,7 +98,7 @@ func readLines(body io.Reader, end *TailEnd, fn func(TailEvent) error) error {
 			return err
 		}
 		end.Events++
-		end.Next = event.Position{Index: e.Position.Index, Ordinal: e.Position.Ordinal + 1}
+		end.Next = apitype.Position{Index: e.Position.Index, Ordinal: e.Position.Ordinal + 1}
 	}
 }
 
@@ -138,8 +138,11 @@ func parseTailLine(line []byte) (TailEvent, error) {
 	if err := json.Unmarshal(line, &head); err != nil {
 		return TailEvent{}, fmt.Errorf("read event of page: %w", err)
 	}
-	return TailEvent{Position: event.Position{Index: head.Index, Ordinal: head.Ordinal}, ID: head.ID, Source: head.Source, Raw: line}, nil
+	return TailEvent{Position: apitype.Position{Index: head.Index, Ordinal: head.Ordinal}, ID: head.ID, Source: head.Source, Raw: line}, nil
 }
+
+// defaultWait is how long Follow asks a node to wait for new events.
+const defaultWait = 20 * time.Second
 
 // Follow calls fn for every event from o.From on, and waits for new ones. It returns when ctx ends, fn fails
 // or a permanent error occurs. It survives the loss of a node.

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -13,13 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
-	"go.uber.org/goleak"
-
-	"penstock/event"
+	"penstock/client/apitype"
 )
-
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // node is a fake of one node; hits counts requests.
 type node struct {
@@ -44,7 +40,7 @@ func problem(w http.ResponseWriter, status int, kind, detail string) {
 func connect(t *testing.T, addresses ...string) *Client {
 	t.Helper()
 	c, err := New(Config{Addresses: addresses, Timeout: 2 * time.Second})
-	require.NoError(t, err)
+	noError(t, err)
 	t.Cleanup(c.Close)
 	return c
 }
@@ -53,7 +49,7 @@ func connect(t *testing.T, addresses ...string) *Client {
 func dead(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
+	noError(t, err)
 	defer l.Close()
 	return l.Addr().String()
 }
@@ -69,31 +65,31 @@ var ctx = context.Background()
 func TestAddressesAreChecked(t *testing.T) {
 	for _, a := range []string{"", "nohost", "http://h:1/path", "ftp://h:1", "h:1?x=y", "http://"} {
 		_, err := New(Config{Addresses: []string{a}})
-		require.Error(t, err, a)
+		holds(t, err != nil, a)
 	}
 	_, err := New(Config{})
-	require.Error(t, err)
-	require.Equal(t, []string{"a:1", "b:2"}, SplitAddresses(" a:1, b:2,"))
+	holds(t, err != nil)
+	equal(t, []string{"a:1", "b:2"}, SplitAddresses(" a:1, b:2,"))
 }
 
 func TestWriteMovesOnOnlyWhenCertainlyNotCommitted(t *testing.T) {
 	ok := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		require.Equal(t, "k", r.Header.Get("Idempotency-Key"))
-		require.Equal(t, "7:3", r.URL.Query().Get("offset"))
-		require.Equal(t, "/v1/channels/a%2Fb/events", r.URL.EscapedPath())
+		equal(t, "k", r.Header.Get("Idempotency-Key"))
+		equal(t, "7:3", r.URL.Query().Get("offset"))
+		equal(t, "/v1/channels/a%2Fb/events", r.URL.EscapedPath())
 		fmt.Fprint(w, `{"index":9,"accepted":2,"duplicates":1,"poisoned":0}`)
 	})
-	send := func(addresses ...string) (SendResult, error) {
+	send := func(addresses ...string) (apitype.SendResult, error) {
 		return connect(t, addresses...).Send(ctx, "a/b", []byte(`{}`), "application/json",
-			SendOptions{IdempotencyKey: "k", Source: "s", Partition: "p", Offset: &event.SourceOffset{Position: 7, Record: 3}})
+			SendOptions{IdempotencyKey: "k", Source: "s", Partition: "p", Offset: &apitype.SourceOffset{Position: 7, Record: 3}})
 	}
 	res, err := send(dead(t), ok.URL)
-	require.NoError(t, err)
-	require.Equal(t, SendResult{Index: 9, Accepted: 2, Duplicates: 1}, res)
+	noError(t, err)
+	equal(t, apitype.SendResult{Index: 9, Accepted: 2, Duplicates: 1}, res)
 
 	noLeader := serve(t, func(w http.ResponseWriter, _ *http.Request) { problem(w, 503, "no-leader", "electing") })
 	_, err = send(noLeader.URL, ok.URL)
-	require.NoError(t, err)
+	noError(t, err)
 
 	for name, h := range map[string]http.HandlerFunc{
 		"connection lost after the request": cut,
@@ -115,11 +111,11 @@ func TestWriteMovesOnOnlyWhenCertainlyNotCommitted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bad, before := serve(t, h), ok.hits.Load()
 			_, err := send(bad.URL, ok.URL)
-			require.Error(t, err)
-			require.True(t, Unknown(err), "%v", err)
-			require.True(t, Retryable(err))
-			require.Equal(t, before, ok.hits.Load(), "never repeated by itself")
-			require.EqualValues(t, 1, bad.hits.Load())
+			holds(t, err != nil)
+			holds(t, Unknown(err), err)
+			holds(t, Retryable(err))
+			equal(t, before, ok.hits.Load(), "never repeated by itself")
+			equal(t, 1, bad.hits.Load())
 		})
 	}
 }
@@ -133,15 +129,15 @@ func TestRefusalsAreFinalAndTyped(t *testing.T) {
 	other := serve(t, func(http.ResponseWriter, *http.Request) {})
 	_, err := connect(t, n.URL, other.URL).Send(ctx, "c", nil, "application/json", SendOptions{})
 	p, ok := AsProblem(err)
-	require.True(t, ok)
-	require.Equal(t, "bad-event", p.Kind())
-	require.NotNil(t, p.Ordinal)
-	require.Equal(t, 3, p.Line)
-	require.EqualValues(t, 41, *p.Byte)
-	require.False(t, Retryable(err))
-	require.False(t, Unknown(err))
-	require.Zero(t, other.hits.Load())
-	require.Contains(t, err.Error(), "bad-event: no type")
+	holds(t, ok)
+	equal(t, "bad-event", p.Kind())
+	holds(t, p.Ordinal != nil)
+	equal(t, 3, p.Line)
+	equal(t, 41, *p.Byte)
+	holds(t, !Retryable(err))
+	holds(t, !Unknown(err))
+	equal(t, 0, other.hits.Load())
+	errorContains(t, err, "bad-event: no type")
 }
 
 func TestOverloadIsRetryableAndSaysWhen(t *testing.T) {
@@ -150,11 +146,11 @@ func TestOverloadIsRetryableAndSaysWhen(t *testing.T) {
 		problem(w, 429, "overloaded", "full")
 	})
 	_, err := connect(t, n.URL).Send(ctx, "c", nil, "application/json", SendOptions{})
-	require.True(t, Retryable(err))
-	require.False(t, Unknown(err))
-	require.Equal(t, 2*time.Second, RetryAfter(err))
-	require.Equal(t, time.Duration(0), RetryAfter(io.EOF))
-	require.Greater(t, parseRetryAfter(time.Now().Add(time.Minute).UTC().Format(http.TimeFormat)), 50*time.Second)
+	holds(t, Retryable(err))
+	holds(t, !Unknown(err))
+	equal(t, 2*time.Second, RetryAfter(err))
+	equal(t, time.Duration(0), RetryAfter(io.EOF))
+	holds(t, parseRetryAfter(time.Now().Add(time.Minute).UTC().Format(http.TimeFormat)) > 50*time.Second)
 }
 
 func TestReadsTryEveryNode(t *testing.T) {
@@ -165,14 +161,14 @@ func TestReadsTryEveryNode(t *testing.T) {
 	})
 	c := connect(t, dead(t), broken.URL, failing.URL, ok.URL)
 	l, err := c.Ledger(ctx, "c")
-	require.NoError(t, err)
-	require.Equal(t, uint64(3), l.Emitters[0].Sum())
+	noError(t, err)
+	equal(t, uint64(3), l.Emitters[0].Sum())
 	_, err = c.Ledger(ctx, "c")
-	require.NoError(t, err)
-	require.EqualValues(t, 1, failing.hits.Load(), "the node that answered is asked first from then on")
+	noError(t, err)
+	equal(t, 1, failing.hits.Load(), "the node that answered is asked first from then on")
 
 	_, err = connect(t, dead(t), failing.URL).Ledger(ctx, "c")
-	require.ErrorContains(t, err, "500 internal", "a node's word counts more than a dead address")
+	errorContains(t, err, "500 internal", "a node's word counts more than a dead address")
 }
 
 func TestEveryWaitIsBounded(t *testing.T) {
@@ -186,13 +182,13 @@ func TestEveryWaitIsBounded(t *testing.T) {
 	})
 	defer close(stuck)
 	c, err := New(Config{Addresses: []string{n.URL}, Timeout: 50 * time.Millisecond})
-	require.NoError(t, err)
+	noError(t, err)
 	defer c.Close()
 	_, err = c.Send(ctx, "c", nil, "application/json", SendOptions{})
-	require.True(t, Unknown(err))
+	holds(t, Unknown(err))
 	_, err = c.Cluster(ctx)
-	require.Error(t, err)
-	require.False(t, Unknown(err), "a read has no outcome")
+	holds(t, err != nil)
+	holds(t, !Unknown(err), "a read has no outcome")
 }
 
 func TestAbsentOffsetIsAbsent(t *testing.T) {
@@ -208,14 +204,14 @@ func TestAbsentOffsetIsAbsent(t *testing.T) {
 	})
 	c := connect(t, n.URL)
 	o, ok, err := c.Offset(ctx, "c", "dir/file", "0")
-	require.NoError(t, err)
-	require.True(t, ok, "0 is a position")
-	require.Equal(t, event.SourceOffset{}, o)
+	noError(t, err)
+	holds(t, ok, "0 is a position")
+	equal(t, apitype.SourceOffset{}, o)
 	_, ok, err = c.Offset(ctx, "c", "other", "0")
-	require.NoError(t, err)
-	require.False(t, ok)
+	noError(t, err)
+	holds(t, !ok)
 	_, _, err = c.Offset(ctx, "none", "s", "0")
-	require.True(t, NotFound(err))
+	holds(t, NotFound(err))
 }
 
 func TestChangesCarryTheirOptions(t *testing.T) {
@@ -231,13 +227,13 @@ func TestChangesCarryTheirOptions(t *testing.T) {
 	})
 	c := connect(t, n.URL)
 	a, err := c.PutChannel(ctx, "c", json.RawMessage(`{"name":"c"}`), PutOptions{Discard: true})
-	require.NoError(t, err)
-	require.Equal(t, Applied{Name: "c", Index: 4, Version: 2, Changed: true, Semantics: "at-least-once"}, a)
-	require.NoError(t, c.DeleteChannel(ctx, "c", PutOptions{}))
-	require.NoError(t, c.SetMember(ctx, "n4", "nonvoter"))
-	require.NoError(t, c.RemoveMember(ctx, "n4", MemberOptions{}))
-	require.NoError(t, c.Transfer(ctx, ""))
-	require.Equal(t, []string{
+	noError(t, err)
+	equal(t, apitype.Applied{Name: "c", Index: 4, Version: 2, Changed: true, Semantics: "at-least-once"}, a)
+	noError(t, c.DeleteChannel(ctx, "c", PutOptions{}))
+	noError(t, c.SetMember(ctx, "n4", "nonvoter"))
+	noError(t, c.RemoveMember(ctx, "n4", MemberOptions{}))
+	noError(t, c.Transfer(ctx, ""))
+	equal(t, []string{
 		`PUT /v1/channels/c?discard=1 {"name":"c"}`, `DELETE /v1/channels/c `,
 		`POST /v1/cluster/members {"id":"n4","suffrage":"nonvoter"}`, `DELETE /v1/cluster/members/n4 `, `POST /v1/cluster/transfer {}`,
 	}, got)
@@ -250,12 +246,12 @@ func TestAllPagesOfDeadLettersAreListed(t *testing.T) {
 		"1.2.3": `{"dead_letters":[{"id":"c"}],"truncated":false}`,
 	}
 	n := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		require.Equal(t, "dead", r.URL.Query().Get("state"))
+		equal(t, "dead", r.URL.Query().Get("state"))
 		fmt.Fprint(w, pages[r.URL.Query().Get("after")])
 	})
 	letters, err := connect(t, n.URL).DeadLetters(ctx, DeadLetterFilter{State: "dead"})
-	require.NoError(t, err)
-	require.Equal(t, []DeadLetter{{ID: "a"}, {ID: "b"}, {ID: "c"}}, letters)
+	noError(t, err)
+	equal(t, []apitype.DeadLetter{{ID: "a"}, {ID: "b"}, {ID: "c"}}, letters)
 }
 
 func line(index, ordinal int) string {
@@ -280,21 +276,21 @@ func TestTailGoesOnBehindTheLastEventOfABrokenPage(t *testing.T) {
 		}
 	})
 	c := connect(t, n.URL)
-	var got []event.Position
+	var got []apitype.Position
 	add := func(e TailEvent) error { got = append(got, e.Position); return nil }
 	end, err := c.Tail(ctx, "c", TailOptions{}, add)
-	require.Error(t, err)
-	require.Equal(t, event.Position{Index: 5, Ordinal: 2}, end.Next)
+	holds(t, err != nil)
+	equal(t, apitype.Position{Index: 5, Ordinal: 2}, end.Next)
 	end, err = c.Tail(ctx, "c", TailOptions{From: end.Next}, add)
-	require.NoError(t, err)
-	require.Equal(t, event.Position{Index: 90}, end.Next)
-	require.Equal(t, []event.Position{{Index: 5}, {Index: 5, Ordinal: 1}, {Index: 7}, {Index: 7, Ordinal: 2}}, got)
+	noError(t, err)
+	equal(t, apitype.Position{Index: 90}, end.Next)
+	equal(t, []apitype.Position{{Index: 5}, {Index: 5, Ordinal: 1}, {Index: 7}, {Index: 7, Ordinal: 2}}, got)
 
 	got = nil
 	err = c.Follow(ctx, "c", TailOptions{}, add)
 	_, gone := Gone(err)
-	require.True(t, gone, "%v", err)
-	require.Len(t, got, 4, "following shows each once over a broken page")
+	holds(t, gone, err)
+	equal(t, 4, len(got), "following shows each once over a broken page")
 }
 
 func TestFollowEndsWithItsContextAndItsReader(t *testing.T) {
@@ -308,8 +304,8 @@ func TestFollowEndsWithItsContextAndItsReader(t *testing.T) {
 	c := connect(t, n.URL)
 	short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
 	defer cancel()
-	require.ErrorIs(t, c.Follow(short, "c", TailOptions{}, func(TailEvent) error { return nil }), context.DeadlineExceeded)
-	require.ErrorIs(t, c.Follow(ctx, "c", TailOptions{}, func(TailEvent) error { return io.ErrClosedPipe }), io.ErrClosedPipe)
+	holds(t, errors.Is(c.Follow(short, "c", TailOptions{}, func(TailEvent) error { return nil }), context.DeadlineExceeded))
+	holds(t, errors.Is(c.Follow(ctx, "c", TailOptions{}, func(TailEvent) error { return io.ErrClosedPipe }), io.ErrClosedPipe))
 }
 
 // A stream may last as long as it likes while something comes; one that stands still is given up.
@@ -327,18 +323,18 @@ func TestAStreamIsGivenUpOnlyWhenNothingComes(t *testing.T) {
 	})
 	defer close(stall)
 	c, err := New(Config{Addresses: []string{n.URL}, Timeout: time.Second})
-	require.NoError(t, err)
+	noError(t, err)
 	defer c.Close()
 	for path, want := range map[string]string{"/whole": "", "/stall": "no data received for 1s"} {
 		resp, err := c.do(context.Background(), request{method: http.MethodGet, path: path, stream: true})
-		require.NoError(t, err)
+		noError(t, err)
 		b, err := io.ReadAll(resp.Body)
-		require.Equal(t, 15, strings.Count(string(b), "line\n"), path)
+		equal(t, 15, strings.Count(string(b), "line\n"), path)
 		if want == "" {
-			require.NoError(t, err)
+			noError(t, err)
 		} else {
-			require.ErrorContains(t, err, want)
+			errorContains(t, err, want)
 		}
-		require.NoError(t, resp.Body.Close())
+		noError(t, resp.Body.Close())
 	}
 }

@@ -1,0 +1,29 @@
+package apitype
+
+// ReasonRequest is the body of an operation that needs nothing but a reason for the audit trail.
+type ReasonRequest struct {
+	Reason string `json:"reason"`
+}
+
+// AuditRecord is one operation in the audit trail. The lines of a node's mirror file have the same form.
+type AuditRecord struct {
+	Seq       uint64   `json:"seq"`
+	ID        string   `json:"id"`
+	At        string   `json:"at"`
+	Actor     string   `json:"actor"`
+	Action    string   `json:"action"`
+	Reason    string   `json:"reason,omitempty"`
+	RequestID string   `json:"request_id,omitempty"`
+	IDs       []string `json:"ids,omitempty"` // the targets
+	Open      bool     `json:"open"`          // the operation has no outcome yet
+	Result    string   `json:"result,omitempty"`
+	Detail    string   `json:"detail,omitempty"`
+	ClosedAt  string   `json:"closed_at,omitempty"`
+}
+
+// AuditPage is a part of the audit trail. Next is the value of ?after= for the next page. It is set only in a full
+// page that lists the oldest record first.
+type AuditPage struct {
+	Next    uint64        `json:"next,omitempty"`
+	Records []AuditRecord `json:"records"`
+}

@@ -1,0 +1,101 @@
+package apitype
+
+import "encoding/json"
+
+// Channel is a channel's spec and state.
+type Channel struct {
+	Name     string       `json:"name"`
+	Index    uint64       `json:"index"` // where it was created
+	Version  uint64       `json:"version"`
+	Accepted uint64       `json:"accepted"`
+	Dedup    ChannelDedup `json:"dedup"`
+	// Spec has REDACTED in place of the literal header and query values of webhooks.
+	Spec json.RawMessage `json:"spec"`
+	// RepeatWindows says, by emitter, how long its destination must remember ids.
+	RepeatWindows map[string]Duration `json:"repeat_windows"`
+	Outage        *Outage             `json:"outage,omitempty"` // nil in lists, and from older nodes
+}
+
+// ChannelList has all channels, sorted by name.
+type ChannelList struct {
+	Channels []Channel `json:"channels"`
+}
+
+// ChannelDedup describes the producer ids that a channel remembers.
+type ChannelDedup struct {
+	Keys  uint64 `json:"keys"`
+	Bytes uint64 `json:"bytes"`
+	// Window is the effective dedup window. Shortened means that ids were dropped earlier than the spec declares.
+	Window    Duration `json:"window"`
+	Shortened bool     `json:"shortened"`
+	Full      float64  `json:"full"` // the used fraction of the channel's share, from 0 to 1
+}
+
+// Outage tells how long an outage of a destination the limits of the answering node cover.
+type Outage struct {
+	OnUnresolved string           `json:"on_unresolved"` // with the default resolved
+	Log          Usage            `json:"log"`
+	Backlogs     map[string]Usage `json:"backlogs"` // by emitter
+}
+
+// Usage describes one limit.
+type Usage struct {
+	Bytes         uint64   `json:"bytes"`
+	LimitBytes    uint64   `json:"limit_bytes"`
+	CoversSeconds *float64 `json:"covers_seconds,omitempty"` // nil while no events arrive
+}
+
+// Applied is the answer to a PUT or DELETE of a channel. A deleted channel has no Semantics and no Spec.
+type Applied struct {
+	Changed   bool            `json:"changed"`
+	Index     uint64          `json:"index"`
+	Name      string          `json:"name"`
+	Semantics string          `json:"semantics,omitempty"`
+	Spec      json.RawMessage `json:"spec,omitempty"`
+	Version   uint64          `json:"version"`
+	Warnings  []string        `json:"warnings,omitempty"`
+}
+
+// ChannelPreview is the answer to a dry run of a PUT. Index and Version describe the existing channel, and are 0
+// for a new one.
+type ChannelPreview struct {
+	Changed   bool     `json:"changed"`
+	Changes   []Change `json:"changes"`
+	DryRun    bool     `json:"dry_run"` // always true
+	Index     uint64   `json:"index,omitempty"`
+	Name      string   `json:"name"`
+	Refused   string   `json:"refused,omitempty"` // the reason, if the server would refuse the change
+	Semantics string   `json:"semantics"`
+	Version   uint64   `json:"version,omitempty"`
+	Warnings  []string `json:"warnings,omitempty"`
+}
+
+// Change is one field that differs between two specs. From is empty for an addition, and To for a removal.
+type Change struct {
+	Path string          `json:"path"`
+	From json.RawMessage `json:"from,omitempty"`
+	To   json.RawMessage `json:"to,omitempty"`
+}
+
+// ConnectorCheck is the result of trying a channel's plugins on one node.
+type ConnectorCheck struct {
+	Channel  string    `json:"channel"`
+	Findings []Finding `json:"findings"`
+	Node     string    `json:"node"`
+}
+
+// Finding is the result of one step of a ConnectorCheck.
+type Finding struct {
+	Path    string `json:"path"` // such as emitters[orders]
+	Subject string `json:"subject"`
+	OK      bool   `json:"ok"`
+	Detail  string `json:"detail,omitempty"`
+}
+
+// PauseState is the answer to a pause or resume. Either Emitter or Source is set.
+type PauseState struct {
+	Channel string `json:"channel"`
+	Emitter string `json:"emitter,omitempty"`
+	Paused  bool   `json:"paused"`
+	Source  string `json:"source,omitempty"`
+}

@@ -1,0 +1,82 @@
+package apitype
+
+// DeadLetter is a delivery that is dead or poison, or a batch that is parked or retrying.
+type DeadLetter struct {
+	ID             string   `json:"id"`
+	Channel        string   `json:"channel"`
+	Emitter        string   `json:"emitter"`
+	Position       Position `json:"position"`
+	State          string   `json:"state"`
+	Class          string   `json:"class"`
+	Status         int      `json:"status,omitempty"` // 0 if the last attempt got no answer
+	Attempts       uint32   `json:"attempts"`
+	Reason         string   `json:"reason"`
+	DeadLetteredAt string   `json:"dead_lettered_at,omitempty"`
+	Owner          string   `json:"owner"`
+	Epoch          uint64   `json:"epoch"`
+	BatchID        string   `json:"compaction_id,omitempty"`
+	Redeliveries   uint32   `json:"redeliveries"` // replays that failed
+	MaxRetries     int      `json:"max_retries"`
+	InReplay       bool     `json:"in_replay"`
+	Events         int      `json:"events,omitempty"` // the size of a parked or retrying batch
+
+	// Set in a lookup by id and with ?events=1, while the log still has the event.
+	EventID     string `json:"event_id,omitempty"`
+	EventSource string `json:"event_source,omitempty"`
+	// Cause explains why the event was kept as poison. Set only in a lookup by id.
+	Cause string `json:"cause,omitempty"`
+	// Failures lists the failed attempts and replays, oldest first. Set only in a lookup by id.
+	Failures []Failure `json:"failures,omitempty"`
+}
+
+// Failure is one failed attempt. Only consumers see Response, because it may quote the event.
+type Failure struct {
+	At       string `json:"at"`
+	Class    string `json:"class"`
+	Status   int    `json:"status,omitempty"`
+	Error    string `json:"error,omitempty"`
+	Response string `json:"response,omitempty"`
+}
+
+// ResolvedLetter is a recently resolved dead letter. It shows how a replay with an unknown status ended.
+type ResolvedLetter struct {
+	ID         string   `json:"id"`
+	Channel    string   `json:"channel,omitempty"`
+	Emitter    string   `json:"emitter,omitempty"`
+	Position   Position `json:"position"`
+	State      string   `json:"state"` // replayed | discarded
+	ResolvedAt string   `json:"resolved_at"`
+}
+
+// DeadLetterPage has up to 1000 dead letters. If it is truncated, Next is the value of ?after= for the next page.
+type DeadLetterPage struct {
+	DeadLetters []DeadLetter `json:"dead_letters"`
+	Next        string       `json:"next,omitempty"`
+	Truncated   bool         `json:"truncated"`
+}
+
+// ActRequest asks for a replay or a discard of 1 to 50 dead letters.
+type ActRequest struct {
+	IDs    []string `json:"ids"`
+	Reason string   `json:"reason,omitempty"`  // required for a discard
+	Force  bool     `json:"force,omitempty"`   // replay: poison too
+	DryRun bool     `json:"dry_run,omitempty"` // replay: only list the planned attempts
+	To     string   `json:"to,omitempty"`      // replay: another emitter of the channel
+	Copy   bool     `json:"copy,omitempty"`    // replay: with To, the dead letters stay open
+}
+
+// ActResult is the answer to a replay or a discard.
+type ActResult struct {
+	Intent    string         `json:"intent,omitempty"` // the id of the audit record
+	RequestID string         `json:"request_id"`
+	Counts    map[string]int `json:"counts"` // by status
+	Results   []ActStatus    `json:"results"`
+	Warnings  []string       `json:"warnings,omitempty"`
+}
+
+// ActStatus is the outcome for one id.
+type ActStatus struct {
+	ID     string `json:"id"`
+	Status string `json:"status"`
+	Detail string `json:"detail,omitempty"`
+}

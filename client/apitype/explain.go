@@ -1,0 +1,57 @@
+package apitype
+
+// Explained describes the events with one id.
+type Explained struct {
+	Events []ExplainedEvent `json:"events"`
+	// Incomplete means that the search stopped early, so there may be more events.
+	Incomplete bool `json:"incomplete,omitempty"`
+}
+
+// ExplainedEvent is one event and its deliveries.
+type ExplainedEvent struct {
+	ID         string   `json:"id"`
+	Source     string   `json:"source"`
+	Channel    string   `json:"channel"`
+	Position   Position `json:"position"`
+	AcceptedAt string   `json:"accepted_at,omitempty"`
+	// WebhookID is the header of that name if the event is sent alone. A batch has its batch id there.
+	WebhookID string `json:"webhook_id,omitempty"`
+	// Readable is false once the log no longer holds the event. Its deliveries are then resolved.
+	Readable   bool       `json:"readable"`
+	Deliveries []Delivery `json:"deliveries"`
+}
+
+// Delivery is one event at one emitter.
+type Delivery struct {
+	Emitter      string `json:"emitter"`
+	State        string `json:"state"`
+	BatchID      string `json:"compaction_id,omitempty"`
+	Attempts     uint32 `json:"attempts"`
+	LastAttempt  string `json:"last_attempt,omitempty"`
+	LastClass    string `json:"last_class,omitempty"`
+	LastStatus   int    `json:"last_status,omitempty"`
+	LastReason   string `json:"last_reason,omitempty"`
+	Next         string `json:"next"` // the next step, in words for people
+	NextAttempt  string `json:"next_attempt,omitempty"`
+	Owner        string `json:"owner"`
+	Epoch        uint64 `json:"epoch"`
+	DeadLetterID string `json:"dead_letter_id,omitempty"`
+
+	// LastResponse is shown to consumers only, because it may quote the event.
+	LastResponse string   `json:"last_response,omitempty"`
+	WaitsFor     *Blocker `json:"waits_for,omitempty"`
+}
+
+// Blocker is the earlier event that blocks the order key of a pending delivery.
+type Blocker struct {
+	EventID    string   `json:"event_id"`
+	Position   Position `json:"position"`
+	Attempts   uint32   `json:"attempts"`
+	LastStatus int      `json:"last_status,omitempty"`
+	LastReason string   `json:"last_reason,omitempty"`
+	// LastResponse is shown to consumers only, because it may quote the event.
+	LastResponse string `json:"last_response,omitempty"`
+	// State is parked or retrying once an attempt has failed. DeadLetterID then works for show, replay and discard.
+	State        string `json:"state,omitempty"`
+	DeadLetterID string `json:"dead_letter_id,omitempty"`
+}

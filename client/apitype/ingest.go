@@ -1,0 +1,90 @@
+package apitype
+
+import (
+	"strconv"
+	"time"
+)
+
+// SendResult is the answer to an ingest request, whose events are all committed.
+type SendResult struct {
+	Index      uint64      `json:"index"` // of the log entry
+	Accepted   int         `json:"accepted"`
+	Duplicates int         `json:"duplicates"`
+	Poisoned   int         `json:"poisoned"`            // invalid, but kept
+	Conflicts  int         `json:"conflicts,omitempty"` // duplicates whose content differs from the original
+	Events     []SentEvent `json:"events,omitempty"`    // only with ?detail=1
+}
+
+// SentEvent is the result for one event of a request.
+type SentEvent struct {
+	ID       string   `json:"id"`
+	Source   string   `json:"source"`
+	Position Position `json:"position"`
+	// DuplicateOf is the position of the original. Conflict means that the original has other content.
+	DuplicateOf *Position `json:"duplicate_of,omitempty"`
+	Conflict    bool      `json:"conflict,omitempty"`
+	// Deduplicated is false for an id that the server made. Sending that event again makes another event.
+	Deduplicated bool `json:"deduplicated"`
+}
+
+// SourceOffset is a producer's progress in one partition of its source. The server never lowers a field.
+type SourceOffset struct {
+	Position uint64 `json:"position"` // defined by the source, such as a byte offset or an LSN
+	Record   uint64 `json:"record"`   // counts records within Position's unit
+	Closed   bool   `json:"closed"`   // the source has ended
+}
+
+// String returns POSITION:RECORD[:closed], the form of the parameter ?offset=.
+func (o SourceOffset) String() string {
+	s := strconv.FormatUint(o.Position, 10) + ":" + strconv.FormatUint(o.Record, 10)
+	if o.Closed {
+		s += ":closed"
+	}
+	return s
+}
+
+// Offset is the committed offset of a source and partition.
+type Offset struct {
+	Source    string `json:"source"`
+	Partition string `json:"partition"`
+	SourceOffset
+	Hex string `json:"hex"` // the 24 bytes as they are stored
+}
+
+// OffsetList has the offsets of a channel that the caller may read.
+type OffsetList struct {
+	Offsets []Offset `json:"offsets"`
+}
+
+// PublishRequest asks the leader to bring the offsets table up to date now.
+type PublishRequest struct {
+	All      bool `json:"all,omitempty"`       // also write the offsets that seem up to date
+	TakeOver bool `json:"take_over,omitempty"` // take the table from another cluster of this name
+}
+
+// Published says that the offsets table is at least as new as the log index Through.
+type Published struct {
+	Generation uint64 `json:"generation"`
+	Through    uint64 `json:"through"`
+}
+
+// Source is the status of a channel's source.
+type Source struct {
+	Name       string             `json:"name"`
+	State      string             `json:"state"`
+	Error      string             `json:"error,omitempty"`
+	Failures   uint64             `json:"failures"` // since the source started on this owner
+	Gauges     map[string]float64 `json:"gauges,omitempty"`
+	Removed    bool               `json:"removed,omitempty"` // only its cleanup upstream remains
+	Owner      string             `json:"owner"`
+	Epoch      uint64             `json:"epoch"`
+	Accepted   uint64             `json:"accepted"`
+	Duplicates uint64             `json:"duplicates"`
+	Poisoned   uint64             `json:"poisoned"`
+	LastCommit time.Time          `json:"last_commit,omitzero"`
+}
+
+// SourceList has the sources of a channel.
+type SourceList struct {
+	Sources []Source `json:"sources"`
+}

@@ -1,0 +1,35 @@
+package apitype
+
+// Ledger counts a channel's events by delivery state. All counts belong to the same applied index.
+type Ledger struct {
+	Channel      string      `json:"channel"`
+	AppliedIndex uint64      `json:"applied_index"`
+	Accepted     uint64      `json:"accepted"`
+	Duplicates   uint64      `json:"duplicates"`
+	Balanced     bool        `json:"balanced"` // all rows are balanced
+	Emitters     []LedgerRow `json:"emitters"`
+}
+
+// LedgerRow counts one emitter's deliveries since its start. It is balanced if Accepted equals Sum (P3).
+type LedgerRow struct {
+	Emitter   string `json:"emitter"`
+	Owner     string `json:"owner"`
+	Epoch     uint64 `json:"epoch"`
+	Accepted  uint64 `json:"accepted"`
+	Delivered uint64 `json:"delivered"`
+	Filtered  uint64 `json:"filtered"`
+	Dead      uint64 `json:"dead"`
+	Poison    uint64 `json:"poison"`
+	Discarded uint64 `json:"discarded"`
+	Lost      uint64 `json:"lost"`
+	Pending   uint64 `json:"pending"`
+	Balanced  bool   `json:"balanced"`
+	Paused    bool   `json:"paused,omitempty"`   // by an operator
+	Draining  bool   `json:"draining,omitempty"` // takes no new events
+	Removed   bool   `json:"removed,omitempty"`  // no longer in the spec; these are its final counts
+}
+
+// Sum is the right side of the balance.
+func (r LedgerRow) Sum() uint64 {
+	return r.Delivered + r.Filtered + r.Dead + r.Poison + r.Discarded + r.Lost + r.Pending
+}

@@ -1,0 +1,41 @@
+package apitype
+
+// MemberRequest adds a known node as a nonvoter, or promotes a nonvoter.
+type MemberRequest struct {
+	ID       string `json:"id"`
+	Suffrage string `json:"suffrage"` // nonvoter (the default) | voter
+	Reason   string `json:"reason,omitempty"`
+	Force    bool   `json:"force,omitempty"` // only marks the audit record as forced
+}
+
+// DemoteRequest turns the voter that the path names into a nonvoter.
+type DemoteRequest struct {
+	Force  bool   `json:"force"` // allow a change that leaves no spare voter
+	Reason string `json:"reason"`
+	// The server accepts these fields of a MemberRequest, and ignores them.
+	ID       string `json:"id,omitempty"`
+	Suffrage string `json:"suffrage,omitempty"`
+}
+
+// MemberChanged is the answer to a change of the members.
+type MemberChanged struct {
+	ID     string `json:"id"`
+	Status string `json:"status"` // always ok
+}
+
+// TransferRequest hands leadership to a node, or to the best candidate if To is empty.
+type TransferRequest struct {
+	To     string `json:"to,omitempty"`
+	Reason string `json:"reason,omitempty"`
+}
+
+// Transferred is the answer to a TransferRequest.
+type Transferred struct {
+	Leader string `json:"leader"` // as the answering node knows it; empty during the election
+	Status string `json:"status"` // always ok
+}
+
+// SnapshotTaken is the answer to a request for a snapshot.
+type SnapshotTaken struct {
+	Status string `json:"status"` // always ok
+}

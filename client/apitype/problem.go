@@ -1,0 +1,53 @@
+package apitype
+
+// ProblemPrefix precedes the kind in Problem.Type.
+const ProblemPrefix = "urn:penstock:problem:"
+
+// The kinds of problems. They are stable, so clients may match on them. docs/reference/api.md explains each.
+const (
+	KindBadEvent        = "bad-event"
+	KindBadRequest      = "bad-request"
+	KindTooLarge        = "too-large"
+	KindUnsupportedType = "unsupported-media-type"
+	KindNoSuchChannel   = "no-such-channel"
+	KindNotFound        = "not-found"
+	KindGone            = "gone"
+	KindConflict        = "conflict"
+	KindPrecondition    = "precondition-failed"
+	KindUnauthorized    = "unauthorized"
+	KindForbidden       = "forbidden"
+	KindOverloaded      = "overloaded"
+	KindQuota           = "quota-exceeded"
+	KindNoLeader        = "no-leader"
+	KindNotCommitted    = "not-committed"
+	KindUnknownOutcome  = "unknown-outcome"
+	KindStorageFull     = "storage-full"
+	KindShuttingDown    = "shutting-down"
+	KindNotReady        = "not-ready"
+	KindInternal        = "internal"
+)
+
+// Problem is the body of every error (RFC 9457).
+type Problem struct {
+	Type   string `json:"type"` // ProblemPrefix and a kind
+	Title  string `json:"title"`
+	Status int    `json:"status"`
+	Detail string `json:"detail,omitempty"`
+
+	// The number of a bad event, from 0, and its location in the decompressed body.
+	Ordinal *int   `json:"ordinal,omitempty"`
+	Line    int    `json:"line,omitempty"`
+	Column  int    `json:"column,omitempty"`
+	Byte    *int64 `json:"byte,omitempty"`
+	Field   string `json:"field,omitempty"`
+	Limit   int64  `json:"limit,omitempty"` // the limit that the request exceeds
+
+	// First is the first readable index, for KindGone.
+	First uint64 `json:"first,omitempty"`
+	// Leader is the current leader, if the node knows it.
+	Leader string `json:"leader,omitempty"`
+	// RetryAfterSeconds repeats the header Retry-After.
+	RetryAfterSeconds int `json:"retry_after_seconds,omitempty"`
+	// Committed is the outcome of a write: "no" or "unknown". It is empty if the kind implies the outcome.
+	Committed string `json:"committed,omitempty"`
+}

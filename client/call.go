@@ -1,0 +1,78 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// read is get for routes that support ?stale=1.
+func (c *Client) read(ctx context.Context, p string, q url.Values, out any) error {
+	if c.stale {
+		if q == nil {
+			q = url.Values{}
+		}
+		q.Set("stale", "1")
+	}
+	return c.get(ctx, p, q, out)
+}
+
+func (c *Client) get(ctx context.Context, p string, q url.Values, out any) error {
+	return c.call(ctx, request{method: http.MethodGet, path: p, query: q}, out)
+}
+
+func (c *Client) change(ctx context.Context, method, p string, q url.Values, body, out any) error {
+	return c.send(ctx, request{method: method, path: p, query: q, write: true}, body, out)
+}
+
+// settle is change for idempotent requests, which may be repeated at another node.
+func (c *Client) settle(ctx context.Context, method, p string, q url.Values, body, out any) error {
+	return c.send(ctx, request{method: method, path: p, query: q, write: true, again: true}, body, out)
+}
+
+func (c *Client) send(ctx context.Context, r request, body, out any) error {
+	r.header = http.Header{}
+	if body != nil {
+		b, err := json.Marshal(body)
+		if err != nil {
+			return err
+		}
+		r.body = b
+		r.header.Set("Content-Type", "application/json")
+	}
+	return c.call(ctx, r, out)
+}
+
+// call sends a request and decodes a JSON answer into out (nil: the answer is dropped).
+func (c *Client) call(ctx context.Context, r request, out any) error {
+	resp, err := c.do(ctx, r)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	if err == nil && out != nil {
+		err = json.Unmarshal(b, out)
+	}
+	if err != nil && r.write {
+		return &UnknownError{Err: fmt.Errorf("read answer: %w", err)}
+	}
+	if err != nil {
+		return fmt.Errorf("read answer: %w", err)
+	}
+	return nil
+}
+
+// path joins escaped segments after /v1.
+func path(segments ...string) string {
+	var b strings.Builder
+	b.WriteString("/v1")
+	for _, s := range segments {
+		b.WriteString("/" + url.PathEscape(s))
+	}
+	return b.String()
+}

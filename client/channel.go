@@ -1,0 +1,121 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"net/url"
+
+	"penstock/client/apitype"
+)
+
+// Channels lists all channels, sorted by name.
+func (c *Client) Channels(ctx context.Context) ([]apitype.Channel, error) {
+	var out apitype.ChannelList
+	err := c.read(ctx, path("channels"), nil, &out)
+	return out.Channels, err
+}
+
+// Channel returns one channel.
+func (c *Client) Channel(ctx context.Context, name string) (apitype.Channel, error) {
+	var out apitype.Channel
+	err := c.read(ctx, path("channels", name), nil, &out)
+	return out, err
+}
+
+// PutOptions are the options of PutChannel, PreviewChannel and DeleteChannel.
+type PutOptions struct {
+	// Discard allows a change that drops pending and dead deliveries.
+	Discard bool
+	Reason  string // for the audit trail
+}
+
+func (o PutOptions) query() url.Values {
+	q := url.Values{}
+	if o.Discard {
+		q.Set("discard", "1")
+	}
+	if o.Reason != "" {
+		q.Set("reason", o.Reason)
+	}
+	return q
+}
+
+// PutChannel creates or updates a channel from a JSON spec. After an unknown outcome it tries the next node.
+func (c *Client) PutChannel(ctx context.Context, name string, specJSON json.RawMessage, o PutOptions) (apitype.Applied, error) {
+	var out apitype.Applied
+	err := c.settle(ctx, http.MethodPut, path("channels", name), o.query(), specJSON, &out)
+	return out, err
+}
+
+// PreviewChannel returns the changes that PutChannel would make, without making them.
+func (c *Client) PreviewChannel(ctx context.Context, name string, specJSON json.RawMessage, o PutOptions) (apitype.ChannelPreview, error) {
+	q := o.query()
+	q.Set("dry_run", "1")
+	var out apitype.ChannelPreview
+	err := c.settle(ctx, http.MethodPut, path("channels", name), q, specJSON, &out)
+	return out, err
+}
+
+// DeleteChannel deletes a channel. It needs Discard if deliveries are pending or dead. After an unknown
+// outcome it tries the next node, and then treats a missing channel as success.
+func (c *Client) DeleteChannel(ctx context.Context, name string, o PutOptions) error {
+	err := c.settle(ctx, http.MethodDelete, path("channels", name), o.query(), nil, nil)
+	if Unknown(err) && NotFound(err) {
+		return nil
+	}
+	return err
+}
+
+// Ledger returns the ledger of a channel.
+func (c *Client) Ledger(ctx context.Context, channel string) (apitype.Ledger, error) {
+	var out apitype.Ledger
+	err := c.read(ctx, path("channels", channel, "ledger"), nil, &out)
+	return out, err
+}
+
+// Explain returns the state of all events with an id. A non-empty source filters them.
+func (c *Client) Explain(ctx context.Context, id, source string) (apitype.Explained, error) {
+	q := url.Values{}
+	if source != "" {
+		q.Set("source", source)
+	}
+	var out apitype.Explained
+	err := c.read(ctx, path("events", id), q, &out)
+	return out, err
+}
+
+// CheckConnectors tries the plugins of a spec without applying it. With a nil spec it tries the stored channel.
+func (c *Client) CheckConnectors(ctx context.Context, channel string, specJSON json.RawMessage) (apitype.ConnectorCheck, error) {
+	var body any
+	if specJSON != nil {
+		body = specJSON
+	}
+	var out apitype.ConnectorCheck
+	err := c.settle(ctx, http.MethodPost, path("channels", channel, "check"), nil, body, &out)
+	return out, err
+}
+
+// Sources returns the status of a channel's sources.
+func (c *Client) Sources(ctx context.Context, channel string) ([]apitype.Source, error) {
+	var out apitype.SourceList
+	err := c.read(ctx, path("channels", channel, "sources"), nil, &out)
+	return out.Sources, err
+}
+
+// PauseEmitter stops or resumes the attempts of an emitter; its deliveries stay pending.
+func (c *Client) PauseEmitter(ctx context.Context, channel, emitter string, paused bool, reason string) error {
+	return c.change(ctx, http.MethodPost, path("emitters", channel, emitter, pauseVerb(paused)), nil, apitype.ReasonRequest{Reason: reason}, nil)
+}
+
+// PauseSource stops or resumes a source, which keeps its checkpoint.
+func (c *Client) PauseSource(ctx context.Context, channel, source string, paused bool, reason string) error {
+	return c.change(ctx, http.MethodPost, path("sources", channel, source, pauseVerb(paused)), nil, apitype.ReasonRequest{Reason: reason}, nil)
+}
+
+func pauseVerb(paused bool) string {
+	if paused {
+		return "pause"
+	}
+	return "resume"
+}

@@ -1,0 +1,103 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"penstock/client/apitype"
+)
+
+// Cluster returns the answering node's view.
+func (c *Client) Cluster(ctx context.Context) (apitype.Cluster, error) {
+	var out apitype.Cluster
+	err := c.get(ctx, path("cluster"), nil, &out)
+	return out, err
+}
+
+// SetMember adds a nonvoter, or promotes or demotes a member. After an unknown outcome it tries the next
+// node.
+func (c *Client) SetMember(ctx context.Context, id, suffrage string) error {
+	return c.settle(ctx, http.MethodPost, path("cluster", "members"), nil, apitype.MemberRequest{ID: id, Suffrage: suffrage}, nil)
+}
+
+// MemberOptions are the options of a membership change.
+type MemberOptions struct {
+	// Force allows a change that leaves no spare voter.
+	Force  bool
+	Reason string // for the audit trail
+}
+
+// vacateWait is the extra time for a node to hand over its emitters before it loses its vote.
+const vacateWait = 15 * time.Second
+
+// RemoveMember removes a node from the cluster.
+func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) error {
+	q := url.Values{}
+	if o.Force {
+		q.Set("force", "1")
+	}
+	if o.Reason != "" {
+		q.Set("reason", o.Reason)
+	}
+	return c.send(ctx, request{method: http.MethodDelete, path: path("cluster", "members", id), query: q, write: true, wait: vacateWait}, nil, nil)
+}
+
+// ReplaceMember moves a node's vote from its lost data directory to its new one.
+func (c *Client) ReplaceMember(ctx context.Context, id, reason string) error {
+	body := apitype.ReasonRequest{Reason: reason}
+	return c.send(ctx, request{method: http.MethodPost, path: path("cluster", "members", id, "replace"), write: true}, body, nil)
+}
+
+// DemoteMember makes a voter a nonvoter.
+func (c *Client) DemoteMember(ctx context.Context, id string, o MemberOptions) error {
+	body := apitype.DemoteRequest{Force: o.Force, Reason: o.Reason}
+	return c.send(ctx, request{method: http.MethodPost, path: path("cluster", "members", id, "demote"), write: true, wait: vacateWait}, body, nil)
+}
+
+// Transfer hands leadership to a node, or to the best one when to is empty.
+func (c *Client) Transfer(ctx context.Context, to string) error {
+	return c.change(ctx, http.MethodPost, path("cluster", "transfer"), nil, apitype.TransferRequest{To: to}, nil)
+}
+
+// BoundDedup changes how much memory the ids of all channels may take on each node.
+func (c *Client) BoundDedup(ctx context.Context, bound apitype.Size, reason string) (d apitype.Dedup, err error) {
+	query := url.Values{}
+	if reason != "" {
+		query.Set("reason", reason)
+	}
+	err = c.change(ctx, http.MethodPut, path("cluster", "dedup"), query, apitype.DedupRequest{Bound: bound}, &d)
+	return d, err
+}
+
+// Snapshot asks the answering node to take a snapshot now.
+func (c *Client) Snapshot(ctx context.Context) error {
+	return c.change(ctx, http.MethodPost, path("cluster", "snapshot"), nil, nil, nil)
+}
+
+// Ready returns nil if a node answers /readyz with 200. Otherwise the error has the reason.
+func (c *Client) Ready(ctx context.Context) error { return c.probe(ctx, "/readyz") }
+
+// Alive returns nil if a node answers /healthz.
+func (c *Client) Alive(ctx context.Context) error { return c.probe(ctx, "/healthz") }
+
+func (c *Client) probe(ctx context.Context, path string) error {
+	resp, err := c.do(ctx, request{method: http.MethodGet, path: path})
+	if err != nil {
+		return err
+	}
+	return resp.Body.Close()
+}
+
+// Audit returns up to limit records, newest first. openOnly selects those without an outcome.
+func (c *Client) Audit(ctx context.Context, limit int, openOnly bool) ([]apitype.AuditRecord, error) {
+	q := url.Values{"order": {"newest"}, "limit": {strconv.Itoa(limit)}}
+	if openOnly {
+		q.Set("open", "1")
+	}
+	var out apitype.AuditPage
+	err := c.read(ctx, path("audit"), q, &out)
+	return out.Records, err
+}

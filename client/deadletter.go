@@ -1,0 +1,95 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"time"
+
+	"penstock/client/apitype"
+)
+
+// DeadLetterFilter selects dead letters. Empty fields match all. Events adds each event's id and source,
+// which the node must read from its log.
+type DeadLetterFilter struct {
+	Channel, Emitter, State string
+	Events                  bool
+}
+
+func (f DeadLetterFilter) query() url.Values {
+	q := url.Values{}
+	for k, v := range map[string]string{"channel": f.Channel, "emitter": f.Emitter, "state": f.State} {
+		if v != "" {
+			q.Set(k, v)
+		}
+	}
+	return q
+}
+
+// DeadLetters returns all matching dead letters, fetching them page by page.
+func (c *Client) DeadLetters(ctx context.Context, f DeadLetterFilter) ([]apitype.DeadLetter, error) {
+	q := f.query()
+	if f.Events {
+		q.Set("events", "1")
+	}
+	all := []apitype.DeadLetter{}
+	for {
+		var page apitype.DeadLetterPage
+		if err := c.read(ctx, path("dlq"), q, &page); err != nil {
+			return nil, err
+		}
+		all = append(all, page.DeadLetters...)
+		if page.Next == "" {
+			return all, nil
+		}
+		q.Set("after", page.Next)
+	}
+}
+
+// DeadLetter returns one dead letter as the node sent it: an apitype.DeadLetter or an apitype.ResolvedLetter.
+func (c *Client) DeadLetter(ctx context.Context, id string) (json.RawMessage, error) {
+	var out json.RawMessage
+	err := c.read(ctx, path("dlq", id), nil, &out)
+	return out, err
+}
+
+// Replay replays 1 to 50 dead letters. After an Unknown error, look up the ids instead of repeating the call.
+func (c *Client) Replay(ctx context.Context, r apitype.ActRequest) (apitype.ActResult, error) {
+	return c.act(ctx, path("dlq", "replay"), r)
+}
+
+// Discard gives up 1 to 50 dead letters.
+func (c *Client) Discard(ctx context.Context, r apitype.ActRequest) (apitype.ActResult, error) {
+	return c.act(ctx, path("dlq", "discard"), r)
+}
+
+func (c *Client) act(ctx context.Context, p string, r apitype.ActRequest) (apitype.ActResult, error) {
+	// The node's deadline expires first, so that its answer can list the ids with an unknown outcome.
+	q := url.Values{"timeout": {(c.timeout * 8 / 10).Round(time.Millisecond).String()}}
+	var out apitype.ActResult
+	err := c.change(ctx, http.MethodPost, p, q, r, &out)
+	if err == nil && len(out.Results) != len(r.IDs) {
+		return out, fmt.Errorf("the answer has %d statuses for %d ids", len(out.Results), len(r.IDs))
+	}
+	return out, err
+}
+
+// exportWait gives the node time to skip records that do not match the filter.
+const exportWait = 45 * time.Second
+
+// Export copies the records in the answering node's dead-letter volume, byte for byte, for as long as there is progress.
+func (c *Client) Export(ctx context.Context, f DeadLetterFilter, w io.Writer) error {
+	q := f.query()
+	resp, err := c.do(ctx, request{method: http.MethodGet, path: path("dlq", "export"), query: q, stream: true, wait: exportWait})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	if _, err := io.Copy(w, resp.Body); err != nil {
+		return fmt.Errorf("export ended early: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,3 @@
+module penstock/client
+
+go 1.26.0

@@ -1,0 +1,42 @@
+package client
+
+import (
+	"context"
+	"net/http"
+
+	"penstock/client/apitype"
+)
+
+// StartJob starts a replay job. After an Unknown error, list the jobs instead of repeating the call.
+// For a dry run, call PreviewJob.
+func (c *Client) StartJob(ctx context.Context, r apitype.JobRequest) (out apitype.Job, err error) {
+	err = c.change(ctx, http.MethodPost, path("jobs"), nil, r, &out)
+	return out, err
+}
+
+// PreviewJob counts the events that StartJob would send.
+func (c *Client) PreviewJob(ctx context.Context, r apitype.JobRequest) (out apitype.JobPreview, err error) {
+	r.DryRun = true
+	err = c.change(ctx, http.MethodPost, path("jobs"), nil, r, &out)
+	return out, err
+}
+
+// Jobs returns the unfinished jobs and the latest finished ones, newest first.
+func (c *Client) Jobs(ctx context.Context) ([]apitype.Job, error) {
+	var out apitype.JobList
+	err := c.read(ctx, path("jobs"), nil, &out)
+	return out.Jobs, err
+}
+
+// Job returns one job with its failures.
+func (c *Client) Job(ctx context.Context, id string) (out apitype.Job, err error) {
+	err = c.read(ctx, path("jobs", id), nil, &out)
+	return out, err
+}
+
+// ControlJob applies the verb pause, resume or cancel to a job, and returns its new state. It is safe to repeat.
+func (c *Client) ControlJob(ctx context.Context, id, verb, reason string) (state string, err error) {
+	var out apitype.JobState
+	err = c.change(ctx, http.MethodPost, path("jobs", id, verb), nil, apitype.ReasonRequest{Reason: reason}, &out)
+	return out.State, err
+}

@@ -1,0 +1,81 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+
+	"penstock/client/apitype"
+)
+
+// SendOptions are the options of one ingest request.
+type SendOptions struct {
+	// IdempotencyKey gives events without an id the ids KEY/ordinal, so that the request may be repeated.
+	IdempotencyKey string
+	// ContentEncoding of the body: gzip, zstd, or empty.
+	ContentEncoding string
+	// Source and Partition with Offset commit a source offset in the same entry.
+	Source, Partition string
+	Offset            *apitype.SourceOffset
+	// Detail asks for the position of each event.
+	Detail bool
+	// Header is added to the request (ce-*, Penstock-Source, Penstock-Type).
+	Header http.Header
+}
+
+// Send makes one ingest request, which commits all of body or none. After a Retryable error, the caller may
+// repeat the call if every event has a producer's id or IdempotencyKey is set.
+func (c *Client) Send(ctx context.Context, channel string, body []byte, contentType string, o SendOptions) (apitype.SendResult, error) {
+	h := http.Header{}
+	for k, v := range o.Header {
+		h[http.CanonicalHeaderKey(k)] = v
+	}
+	h.Set("Content-Type", contentType)
+	if o.IdempotencyKey != "" {
+		h.Set("Idempotency-Key", o.IdempotencyKey)
+	}
+	if o.ContentEncoding != "" {
+		h.Set("Content-Encoding", o.ContentEncoding)
+	}
+	q := url.Values{}
+	if o.Offset != nil {
+		q.Set("source", o.Source)
+		q.Set("partition", o.Partition)
+		q.Set("offset", o.Offset.String())
+	}
+	if o.Detail {
+		q.Set("detail", "1")
+	}
+	if body == nil {
+		body = []byte{}
+	}
+	var out apitype.SendResult
+	err := c.call(ctx, request{method: http.MethodPost, path: path("channels", channel, "events"), query: q, header: h, body: body, write: true}, &out)
+	return out, err
+}
+
+// Offset reads a source offset linearizably. ok is false if there is none, which differs from position 0.
+func (c *Client) Offset(ctx context.Context, channel, source, partition string) (o apitype.SourceOffset, ok bool, err error) {
+	var out apitype.Offset
+	err = c.read(ctx, path("channels", channel, "offsets", source, partition), nil, &out)
+	if NotFound(err) && kindOf(err) != apitype.KindNoSuchChannel {
+		return apitype.SourceOffset{}, false, nil
+	}
+	if err != nil {
+		return apitype.SourceOffset{}, false, err
+	}
+	return out.SourceOffset, true, nil
+}
+
+// Offsets lists the source offsets of a channel.
+func (c *Client) Offsets(ctx context.Context, channel string) ([]apitype.Offset, error) {
+	var out apitype.OffsetList
+	err := c.read(ctx, path("channels", channel, "offsets"), nil, &out)
+	return out.Offsets, err
+}
+
+// PublishOffsets waits until the leader has brought the offsets table up to date.
+func (c *Client) PublishOffsets(ctx context.Context, o apitype.PublishRequest, reason string) (out apitype.Published, err error) {
+	err = c.change(ctx, http.MethodPost, path("offsets", "publish"), url.Values{"reason": {reason}}, o, &out)
+	return out, err
+}
