@@ -13,7 +13,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/Health'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -39,7 +39,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/Health'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -76,15 +76,7 @@ paths:
           content:
             application/json:
               schema:
-                properties:
-                  next:
-                    format: int64
-                    type: integer
-                  records:
-                    items:
-                      $ref: '#/components/schemas/AuditRecord'
-                    type: array
-                type: object
+                $ref: '#/components/schemas/AuditPage'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -103,12 +95,7 @@ paths:
           content:
             application/json:
               schema:
-                properties:
-                  channels:
-                    items:
-                      $ref: '#/components/schemas/Channel'
-                    type: array
-                type: object
+                $ref: '#/components/schemas/ChannelList'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -144,7 +131,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/Applied'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -211,7 +198,9 @@ paths:
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/Applied'
+                anyOf:
+                  - $ref: '#/components/schemas/Applied'
+                  - $ref: '#/components/schemas/ChannelPreview'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -234,13 +223,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/SpecChannel'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/ConnectorCheck'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -408,12 +397,7 @@ paths:
           content:
             application/json:
               schema:
-                properties:
-                  offsets:
-                    items:
-                      $ref: '#/components/schemas/Offset'
-                    type: array
-                type: object
+                $ref: '#/components/schemas/OffsetList'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -471,7 +455,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/SourceList'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -526,10 +510,7 @@ paths:
         content:
           application/json:
             schema:
-              properties:
-                bound:
-                  type: string
-              type: object
+              $ref: '#/components/schemas/DedupRequest'
       responses:
         2XX:
           content:
@@ -553,13 +534,13 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/memberRequest'
+              $ref: '#/components/schemas/MemberRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/MemberChanged'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -591,7 +572,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/MemberChanged'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -614,13 +595,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/DemoteRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/MemberChanged'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -643,13 +624,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/ReasonRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/MemberChanged'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -668,7 +649,7 @@ paths:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/SnapshotTaken'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -686,13 +667,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/TransferRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/Transferred'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -731,14 +712,7 @@ paths:
           content:
             application/json:
               schema:
-                properties:
-                  dead_letters:
-                    items:
-                      $ref: '#/components/schemas/DeadLetter'
-                    type: array
-                  next:
-                    type: string
-                type: object
+                $ref: '#/components/schemas/DeadLetterPage'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -762,7 +736,9 @@ paths:
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/DeadLetter'
+                anyOf:
+                  - $ref: '#/components/schemas/DeadLetter'
+                  - $ref: '#/components/schemas/ResolvedLetter'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -780,14 +756,7 @@ paths:
         content:
           application/json:
             schema:
-              properties:
-                ids:
-                  items:
-                    type: string
-                  type: array
-                reason:
-                  type: string
-              type: object
+              $ref: '#/components/schemas/ActRequest'
       responses:
         2XX:
           content:
@@ -871,13 +840,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/ReasonRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/PauseState'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -905,13 +874,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/ReasonRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/PauseState'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -958,12 +927,7 @@ paths:
           content:
             application/json:
               schema:
-                properties:
-                  jobs:
-                    items:
-                      $ref: '#/components/schemas/Job'
-                    type: array
-                type: object
+                $ref: '#/components/schemas/JobList'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -980,13 +944,15 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/jobRequest'
+              $ref: '#/components/schemas/JobRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                $ref: '#/components/schemas/Job'
+                anyOf:
+                  - $ref: '#/components/schemas/Job'
+                  - $ref: '#/components/schemas/JobPreview'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -1033,13 +999,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/ReasonRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/JobState'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -1062,13 +1028,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/ReasonRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/JobState'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -1091,13 +1057,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/ReasonRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/JobState'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -1153,13 +1119,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/ReasonRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/PauseState'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -1187,13 +1153,13 @@ paths:
         content:
           application/json:
             schema:
-              type: object
+              $ref: '#/components/schemas/ReasonRequest'
       responses:
         2XX:
           content:
             application/json:
               schema:
-                type: object
+                $ref: '#/components/schemas/PauseState'
           description: Success.
         default:
           $ref: '#/components/responses/Problem'
@@ -1205,7 +1171,7 @@ components:
       content:
         application/problem+json:
           schema:
-            $ref: '#/components/schemas/problem'
+            $ref: '#/components/schemas/Problem'
       description: An error.
   schemas:
     ActRequest:
@@ -1274,6 +1240,16 @@ components:
             type: string
           type: array
       type: object
+    AuditPage:
+      properties:
+        next:
+          format: int64
+          type: integer
+        records:
+          items:
+            $ref: '#/components/schemas/AuditRecord'
+          type: array
+      type: object
     AuditRecord:
       properties:
         action:
@@ -1325,6 +1301,13 @@ components:
         state:
           type: string
       type: object
+    Change:
+      properties:
+        from: {}
+        path:
+          type: string
+        to: {}
+      type: object
     Channel:
       properties:
         accepted:
@@ -1362,6 +1345,40 @@ components:
           type: boolean
         window:
           type: string
+      type: object
+    ChannelList:
+      properties:
+        channels:
+          items:
+            $ref: '#/components/schemas/Channel'
+          type: array
+      type: object
+    ChannelPreview:
+      properties:
+        changed:
+          type: boolean
+        changes:
+          items:
+            $ref: '#/components/schemas/Change'
+          type: array
+        dry_run:
+          type: boolean
+        index:
+          format: int64
+          type: integer
+        name:
+          type: string
+        refused:
+          type: string
+        semantics:
+          type: string
+        version:
+          format: int64
+          type: integer
+        warnings:
+          items:
+            type: string
+          type: array
       type: object
     Cluster:
       properties:
@@ -1431,6 +1448,17 @@ components:
         waiting_for:
           type: string
       type: object
+    ConnectorCheck:
+      properties:
+        channel:
+          type: string
+        findings:
+          items:
+            $ref: '#/components/schemas/Finding'
+          type: array
+        node:
+          type: string
+      type: object
     DeadLetter:
       properties:
         attempts:
@@ -1484,6 +1512,17 @@ components:
           format: int64
           type: integer
       type: object
+    DeadLetterPage:
+      properties:
+        dead_letters:
+          items:
+            $ref: '#/components/schemas/DeadLetter'
+          type: array
+        next:
+          type: string
+        truncated:
+          type: boolean
+      type: object
     Dedup:
       properties:
         bound_bytes:
@@ -1495,6 +1534,11 @@ components:
         refusing_bytes:
           format: int64
           type: integer
+      type: object
+    DedupRequest:
+      properties:
+        bound:
+          type: string
       type: object
     Delivery:
       properties:
@@ -1531,6 +1575,17 @@ components:
           type: string
         waits_for:
           $ref: '#/components/schemas/Blocker'
+      type: object
+    DemoteRequest:
+      properties:
+        force:
+          type: boolean
+        id:
+          type: string
+        reason:
+          type: string
+        suffrage:
+          type: string
       type: object
     Explained:
       properties:
@@ -1575,6 +1630,24 @@ components:
         status:
           format: int64
           type: integer
+      type: object
+    Finding:
+      properties:
+        detail:
+          type: string
+        ok:
+          type: boolean
+        path:
+          type: string
+        subject:
+          type: string
+      type: object
+    Health:
+      properties:
+        node_id:
+          type: string
+        status:
+          type: string
       type: object
     Job:
       properties:
@@ -1639,6 +1712,76 @@ components:
         status:
           format: int64
           type: integer
+      type: object
+    JobList:
+      properties:
+        jobs:
+          items:
+            $ref: '#/components/schemas/Job'
+          type: array
+      type: object
+    JobPreview:
+      properties:
+        batches:
+          format: int64
+          type: integer
+        complete:
+          type: boolean
+        dry_run:
+          type: boolean
+        gone:
+          format: int64
+          type: integer
+        selected:
+          format: int64
+          type: integer
+        skipped:
+          format: int64
+          type: integer
+        total:
+          format: int64
+          type: integer
+        warnings:
+          items:
+            type: string
+          type: array
+      type: object
+    JobRequest:
+      properties:
+        channel:
+          type: string
+        dry_run:
+          type: boolean
+        emitter:
+          type: string
+        error:
+          type: string
+        force:
+          type: boolean
+        from_index:
+          format: int64
+          type: integer
+        kind:
+          type: string
+        new_ids:
+          type: boolean
+        rate:
+          type: string
+        reason:
+          type: string
+        since:
+          type: string
+        to:
+          type: string
+        type:
+          type: string
+      type: object
+    JobState:
+      properties:
+        id:
+          type: string
+        state:
+          type: string
       type: object
     Ledger:
       properties:
@@ -1747,6 +1890,24 @@ components:
         zone:
           type: string
       type: object
+    MemberChanged:
+      properties:
+        id:
+          type: string
+        status:
+          type: string
+      type: object
+    MemberRequest:
+      properties:
+        force:
+          type: boolean
+        id:
+          type: string
+        reason:
+          type: string
+        suffrage:
+          type: string
+      type: object
     Offset:
       properties:
         closed:
@@ -1763,6 +1924,13 @@ components:
           type: integer
         source:
           type: string
+      type: object
+    OffsetList:
+      properties:
+        offsets:
+          items:
+            $ref: '#/components/schemas/Offset'
+          type: array
       type: object
     Outage:
       properties:
@@ -1798,6 +1966,56 @@ components:
         zone:
           type: string
       type: object
+    PauseState:
+      properties:
+        channel:
+          type: string
+        emitter:
+          type: string
+        paused:
+          type: boolean
+        source:
+          type: string
+      type: object
+    Problem:
+      properties:
+        byte:
+          format: int64
+          type: integer
+        column:
+          format: int64
+          type: integer
+        committed:
+          type: string
+        detail:
+          type: string
+        field:
+          type: string
+        first:
+          format: int64
+          type: integer
+        leader:
+          type: string
+        limit:
+          format: int64
+          type: integer
+        line:
+          format: int64
+          type: integer
+        ordinal:
+          format: int64
+          type: integer
+        retry_after_seconds:
+          format: int64
+          type: integer
+        status:
+          format: int64
+          type: integer
+        title:
+          type: string
+        type:
+          type: string
+      type: object
     PublishRequest:
       properties:
         all:
@@ -1813,6 +2031,26 @@ components:
         through:
           format: int64
           type: integer
+      type: object
+    ReasonRequest:
+      properties:
+        reason:
+          type: string
+      type: object
+    ResolvedLetter:
+      properties:
+        channel:
+          type: string
+        emitter:
+          type: string
+        id:
+          type: string
+        position:
+          type: string
+        resolved_at:
+          type: string
+        state:
+          type: string
       type: object
     RingHash:
       properties:
@@ -1861,6 +2099,52 @@ components:
           type: string
         source:
           type: string
+      type: object
+    SnapshotTaken:
+      properties:
+        status:
+          type: string
+      type: object
+    Source:
+      properties:
+        accepted:
+          format: int64
+          type: integer
+        duplicates:
+          format: int64
+          type: integer
+        epoch:
+          format: int64
+          type: integer
+        error:
+          type: string
+        failures:
+          format: int64
+          type: integer
+        gauges:
+          additionalProperties:
+            type: number
+          type: object
+        last_commit:
+          type: string
+        name:
+          type: string
+        owner:
+          type: string
+        poisoned:
+          format: int64
+          type: integer
+        removed:
+          type: boolean
+        state:
+          type: string
+      type: object
+    SourceList:
+      properties:
+        sources:
+          items:
+            $ref: '#/components/schemas/Source'
+          type: array
       type: object
     SpecBackoff:
       properties:
@@ -2121,6 +2405,20 @@ components:
             type: string
           type: object
       type: object
+    TransferRequest:
+      properties:
+        reason:
+          type: string
+        to:
+          type: string
+      type: object
+    Transferred:
+      properties:
+        leader:
+          type: string
+        status:
+          type: string
+      type: object
     Usage:
       properties:
         bytes:
@@ -2131,86 +2429,6 @@ components:
         limit_bytes:
           format: int64
           type: integer
-      type: object
-    jobRequest:
-      properties:
-        channel:
-          type: string
-        dry_run:
-          type: boolean
-        emitter:
-          type: string
-        error:
-          type: string
-        force:
-          type: boolean
-        from_index:
-          format: int64
-          type: integer
-        kind:
-          type: string
-        new_ids:
-          type: boolean
-        rate:
-          type: string
-        reason:
-          type: string
-        since:
-          type: string
-        to:
-          type: string
-        type:
-          type: string
-      type: object
-    memberRequest:
-      properties:
-        force:
-          type: boolean
-        id:
-          type: string
-        reason:
-          type: string
-        suffrage:
-          type: string
-      type: object
-    problem:
-      properties:
-        byte:
-          format: int64
-          type: integer
-        column:
-          format: int64
-          type: integer
-        committed:
-          type: string
-        detail:
-          type: string
-        field:
-          type: string
-        first:
-          format: int64
-          type: integer
-        leader:
-          type: string
-        limit:
-          format: int64
-          type: integer
-        line:
-          format: int64
-          type: integer
-        ordinal:
-          format: int64
-          type: integer
-        retry_after_seconds:
-          format: int64
-          type: integer
-        status:
-          format: int64
-          type: integer
-        title:
-          type: string
-        type:
-          type: string
       type: object
   securitySchemes:
     token:

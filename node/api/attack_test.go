@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 )
@@ -23,7 +24,7 @@ func TestHole5AnOperatorCannotFloodOutAnAct(t *testing.T) {
 	s := newSurface(t)
 	s.DeadLetters("n2", 1)
 	s.call("POST", "/v1/emitters/c/e/pause", `{"reason":"evil deed"}`).ok(nil)
-	req := replayRequest{Reason: strings.Repeat("x", 1000)}
+	req := apitype.ActRequest{Reason: strings.Repeat("x", 1000)}
 	for i := range 50 {
 		req.IDs = append(req.IDs, fmt.Sprintf("%064d", i))
 	}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/node/audit"
@@ -64,7 +65,7 @@ func outcomeOf(prob *problem, success string) (result, detail string) {
 	if prob == nil {
 		return fsm.AuditSuccess, success
 	}
-	why := strings.TrimPrefix(prob.Type, problemPrefix) + ": " + prob.Detail
+	why := strings.TrimPrefix(prob.Type, apitype.ProblemPrefix) + ": " + prob.Detail
 	if prob.Committed == "unknown" {
 		return fsm.AuditUnknown, why
 	}
@@ -87,28 +88,27 @@ func (a *backend) actProblem(err error) *problem {
 	return prob
 }
 
-func (a clusterAPI) listAudit(r *http.Request) (any, *problem) {
+func (a clusterAPI) listAudit(r *http.Request) (none apitype.AuditPage, _ *problem) {
 	q, prob := auditQueryOf(r)
 	if prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	if prob := waitForCore(ctx); prob != nil {
-		return nil, prob
+		return none, prob
 	}
-	records := []audit.Record{}
+	page := apitype.AuditPage{Records: []apitype.AuditRecord{}}
 	for _, rec := range a.deps.Machine.Audit(q) {
-		records = append(records, audit.RecordOf(rec))
+		page.Records = append(page.Records, audit.RecordOf(rec))
 	}
-	answer := map[string]any{"records": records}
-	if len(records) == q.Limit && !q.Newest {
-		answer["next"] = records[len(records)-1].Seq
+	if len(page.Records) == q.Limit && !q.Newest {
+		page.Next = page.Records[q.Limit-1].Seq
 	}
-	return answer, nil
+	return page, nil
 }
 
 func auditQueryOf(r *http.Request) (fsm.AuditQuery, *problem) {

@@ -4,16 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"sync/atomic"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/cluster"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
-	"penstock/internal/strictjson"
 )
 
 // backend gives the handlers access to the node. Each group of routes is a type of its own that embeds it.
@@ -70,7 +69,7 @@ func (a *backend) latestChannel(ctx context.Context, name string) (fsm.ChannelIn
 func (a *backend) localChannel(name string) (fsm.ChannelInfo, *problem) {
 	ch, ok := a.deps.Machine.Channel(name)
 	if !ok {
-		return fsm.ChannelInfo{}, newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel",
+		return fsm.ChannelInfo{}, newProblem(http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel",
 			fmt.Sprintf("there is no channel %.128q", name)).notCommitted()
 	}
 	return ch, nil
@@ -95,7 +94,7 @@ func (a *backend) channelExists(channelIndex uint64) bool {
 
 // deleted is the problem for a channel that was deleted during a read.
 func deleted() *problem {
-	return newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel", "the channel was deleted during the request")
+	return newProblem(http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel", "the channel was deleted during the request")
 }
 
 // fresh makes a read linearizable unless the client asked for ?stale=1.
@@ -128,9 +127,9 @@ func (a *backend) readIndex(ctx context.Context) *problem {
 
 func readIndexProblem(err error) *problem {
 	if errors.Is(err, cluster.ErrClosed) {
-		return newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down", err.Error()).notCommitted()
+		return newProblem(http.StatusServiceUnavailable, apitype.KindShuttingDown, "shutting down", err.Error()).notCommitted()
 	}
-	return newProblem(http.StatusServiceUnavailable, kindNoLeader, "no leader", err.Error()).notCommitted()
+	return newProblem(http.StatusServiceUnavailable, apitype.KindNoLeader, "no leader", err.Error()).notCommitted()
 }
 
 // propose commits a command. It releases the request's core while it waits.
@@ -149,24 +148,4 @@ func (a *backend) commitPlain(ctx context.Context, c command.Command) (result co
 		return result, a.actProblem(err)
 	}
 	return result, nil
-}
-
-// readJSON decodes a strict JSON body. The route table limits its size. An empty body leaves v unchanged.
-func readJSON(r *http.Request, v any) *problem {
-	b, err := io.ReadAll(r.Body)
-	if err != nil {
-		return bodyProblem(err).notCommitted()
-	}
-	if err := strictjson.Decode(b, v); err != nil {
-		return badJSON(err)
-	}
-	return nil
-}
-
-func badJSON(err error) *problem {
-	p := badRequest("invalid request body: " + err.Error()).notCommitted()
-	if e := new(strictjson.Error); errors.As(err, &e) {
-		p.Line, p.Column, p.Byte = e.Line, e.Column, &e.Byte
-	}
-	return p
 }

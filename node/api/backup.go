@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/internal/cores"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
@@ -54,7 +55,7 @@ func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
 	case prob != nil:
 		prob.write(w)
 	default: // 503 makes the client try the next node
-		newProblem(http.StatusServiceUnavailable, kindNotReady, "cannot take a backup", err.Error()).notCommitted().write(w)
+		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "cannot take a backup", err.Error()).notCommitted().write(w)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"penstock/client/apitype"
 	"penstock/cluster/peer"
 	"penstock/event"
 	"penstock/node/access"
@@ -79,7 +80,7 @@ func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor acce
 		a.notAllowed(err).write(w)
 	case errors.Is(err, access.ErrUnavailable):
 		a.metrics.refusals.WithLabelValues("unverified").Inc()
-		newProblem(http.StatusServiceUnavailable, kindNotReady, "token not verified", err.Error()).notCommitted().write(w)
+		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "token not verified", err.Error()).notCommitted().write(w)
 	default:
 		a.metrics.refusals.WithLabelValues("unauthorized").Inc()
 		w.Header().Set("WWW-Authenticate", `Bearer realm="penstock"`)
@@ -93,12 +94,12 @@ func (a *API) refuse(w http.ResponseWriter, q *http.Request, r route, actor acce
 }
 
 func unauthorized(detail string) *problem {
-	return newProblem(http.StatusUnauthorized, kindUnauthorized, "no valid token", detail).notCommitted()
+	return newProblem(http.StatusUnauthorized, apitype.KindUnauthorized, "no valid token", detail).notCommitted()
 }
 
 func (a *backend) notAllowed(err error) *problem {
 	a.metrics.refusals.WithLabelValues("forbidden").Inc()
-	return newProblem(http.StatusForbidden, kindForbidden, "not allowed", err.Error()).notCommitted()
+	return newProblem(http.StatusForbidden, apitype.KindForbidden, "not allowed", err.Error()).notCommitted()
 }
 
 // admitEvents checks a parsed request against the producer's sources, and charges its quota. A request that only
@@ -119,7 +120,7 @@ func (a ingestAPI) charge(ctx context.Context, events, bytes int64) *problem {
 		return nil
 	}
 	a.metrics.refusals.WithLabelValues("quota").Inc()
-	return newProblem(http.StatusTooManyRequests, kindQuota, "quota exceeded", over.Reason).notCommitted().retryAfter(over.RetryAfter)
+	return newProblem(http.StatusTooManyRequests, apitype.KindQuota, "quota exceeded", over.Reason).notCommitted().retryAfter(over.RetryAfter)
 }
 
 // visibleSources returns the sources whose offsets the caller may read.

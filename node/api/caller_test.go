@@ -89,7 +89,7 @@ func TestOverQuotaIs429WithReasonAndRetryAfter(t *testing.T) {
 			p := s.call("POST", ordersPath, body, batchType, as[name]).problem(429, "quota-exceeded")
 			require.Equal(t, "token "+name+" is over its quota of "+rate+" per second on this node", p.Detail)
 			require.Equal(t, "no", p.Committed)
-			require.Greater(t, p.RetryAfter, 300)
+			require.Greater(t, p.RetryAfterSeconds, 300)
 		}
 		var got struct{ Accepted int }
 		s.call("POST", ordersPath, batch(name), batchType, as["free"]).ok(&got)

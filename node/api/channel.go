@@ -2,12 +2,13 @@ package api
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"strings"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/filter"
@@ -21,122 +22,109 @@ type channelAPI struct{ *backend }
 // maxSpecBytes bounds the body of a channel's spec.
 const maxSpecBytes = 256 << 10
 
-type channelAnswer struct {
-	Name     string       `json:"name"`
-	Index    uint64       `json:"index"`
-	Version  uint64       `json:"version"`
-	Accepted uint64       `json:"accepted"`
-	Dedup    channelDedup `json:"dedup"`
-	Spec     spec.Channel `json:"spec"`
-
-	RepeatWindows map[string]spec.Duration `json:"repeat_windows"`
-	Outage        *outageAnswer            `json:"outage,omitempty"` // not in lists
-}
-
-func (a channelAPI) channelOf(c fsm.ChannelInfo) channelAnswer {
-	return channelAnswer{
-		Name: c.Name, Index: c.Index, Version: c.Version, Accepted: c.Accepted, Dedup: channelDedupOf(c), Spec: c.Spec.Redacted(),
+func (a channelAPI) channelOf(c fsm.ChannelInfo) apitype.Channel {
+	return apitype.Channel{
+		Name: c.Name, Index: c.Index, Version: c.Version, Accepted: c.Accepted, Dedup: channelDedupOf(c), Spec: specJSON(c.Spec.Redacted()),
 		RepeatWindows: a.repeatWindows(&c.Spec),
 	}
 }
 
-func (a channelAPI) listChannels(r *http.Request) (any, *problem) {
+func specJSON(c spec.Channel) json.RawMessage {
+	text, _ := json.Marshal(c) // cannot fail for a spec that was read from JSON
+	return text
+}
+
+func (a channelAPI) listChannels(r *http.Request) (apitype.ChannelList, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := waitForCore(ctx); prob != nil {
-		return nil, prob
+		return apitype.ChannelList{}, prob
 	}
-	out := []channelAnswer{}
+	out := []apitype.Channel{}
 	for _, c := range a.deps.Machine.Channels() {
 		out = append(out, a.channelOf(c))
 	}
-	return map[string]any{"channels": out}, nil
+	return apitype.ChannelList{Channels: out}, nil
 }
 
-func (a channelAPI) getChannel(r *http.Request) (any, *problem) {
+func (a channelAPI) getChannel(r *http.Request) (apitype.Channel, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	ch, prob := a.channelOfPath(ctx, r)
 	if prob != nil {
-		return nil, prob
+		return apitype.Channel{}, prob
 	}
 	out := a.channelOf(ch)
 	out.Outage = outageOf(a.deps.Forecast, ch)
-	return versioned{body: out, index: ch.Index, version: ch.Version}, nil
+	return out, nil
 }
 
-func (a channelAPI) putChannel(r *http.Request) (any, *problem) {
-	body, err := io.ReadAll(r.Body)
-	if err != nil {
-		return nil, bodyProblem(err).notCommitted()
+type putAnswer = either[apitype.Applied, apitype.ChannelPreview]
+
+func (a channelAPI) putChannel(r *http.Request, in body[spec.Channel]) (none putAnswer, _ *problem) {
+	text, prob := in.bytes()
+	if prob != nil {
+		return none, prob
 	}
 	act, prob := channelAct(r, "channel.put")
 	if prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	if prob := waitForCore(ctx); prob != nil { // validation compiles the schema
-		return nil, prob
+		return none, prob
 	}
 	dryRun := isOn(r, "dry_run")
-	want, err := channelSpec(r.PathValue("channel"), body)
+	want, err := channelSpec(r.PathValue("channel"), text)
 	if err == nil {
 		err = a.deps.CheckStorage(&want)
 	}
 	switch {
 	case err != nil && dryRun:
-		return nil, badSpec(err.Error())
+		return none, badSpec(err.Error())
 	case err != nil:
-		return nil, a.reject(ctx, act, badSpec(err.Error()))
+		return none, a.reject(ctx, act, badSpec(err.Error()))
 	}
 	return a.applySpec(ctx, r, act, &want)
 }
 
 // applySpec makes a valid spec the channel's, or only describes the change in a dry run.
-func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Act, want *spec.Channel) (any, *problem) {
+func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Act, want *spec.Channel) (none putAnswer, _ *problem) {
 	if prob := a.readIndex(ctx); prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	a.awaitFeatures(ctx)
 	have, _ := a.deps.Machine.Channel(want.Name)
 	version, prob := ifMatch(r, have)
 	if prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	a.defaultMissingKey(want, &have.Spec)
 	want.Retention.KeepFormerDefaults(have.Spec.Retention)
 	cmd := command.ChannelPut{Spec: want.Canonical(), Discard: discards(r), IfVersion: version}
 	if prob := a.requireEnabled(cmd, "channel not changed"); prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	if prob := a.verifyPlugins(ctx, want); prob != nil {
 		if isOn(r, "dry_run") {
-			return nil, prob
+			return none, prob
 		}
-		return nil, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, act, prob)
 	}
 	if isOn(r, "dry_run") {
-		return a.withWarnings(ctx, want, a.dryRun(want, discards(r))), nil
+		return putAnswer{other: a.dryRun(ctx, want, discards(r))}, nil
 	}
 	ch, same := a.deps.Machine.ChannelIs(want.Name, cmd.Spec)
 	result := command.ChannelResult{Index: ch.Index, Version: ch.Version}
 	if !same {
 		if result, prob = a.changeChannel(ctx, act, want, discards(r), cmd); prob != nil {
-			return nil, prob
+			return none, prob
 		}
 	}
-	return versioned{
-		body:  a.withWarnings(ctx, want, a.changeAnswer(want.Name, result)),
-		index: result.Index, version: result.Version, created: result.Changed && result.Version == 1,
-	}, nil
-}
-
-func (a channelAPI) withWarnings(ctx context.Context, want *spec.Channel, answer map[string]any) map[string]any {
-	if warnings := a.warnings(ctx, want); len(warnings) > 0 {
-		answer["warnings"] = warnings
-	}
-	return answer
+	out := a.changeAnswer(want.Name, result)
+	out.Warnings = a.warnings(ctx, want)
+	return putAnswer{usual: &out}, nil
 }
 
 func discards(r *http.Request) bool { return isOn(r, "discard") }
@@ -151,21 +139,23 @@ func channelAct(r *http.Request, action string) (audit.Act, *problem) {
 }
 
 func badSpec(detail string) *problem {
-	return newProblem(http.StatusBadRequest, kindBadRequest, "bad channel spec", detail).notCommitted()
+	return newProblem(http.StatusBadRequest, apitype.KindBadRequest, "bad channel spec", detail).notCommitted()
 }
 
 // dryRun returns the changes that the spec would make, and the reason if it would be refused.
-func (a channelAPI) dryRun(want *spec.Channel, discard bool) map[string]any {
-	out := map[string]any{"name": want.Name, "semantics": want.Semantics, "dry_run": true}
-	changes := spec.Diff(nil, want)
+func (a channelAPI) dryRun(ctx context.Context, want *spec.Channel, discard bool) *apitype.ChannelPreview {
+	out := &apitype.ChannelPreview{Name: want.Name, Semantics: string(want.Semantics), DryRun: true}
+	var have *spec.Channel
 	if ch, ok := a.deps.Machine.Channel(want.Name); ok {
-		changes = spec.Diff(&ch.Spec, want)
-		out["index"], out["version"] = ch.Index, ch.Version
-		if why := a.deliveriesAtRisk(ch, want); why != "" && !discard {
-			out["refused"] = why
+		have, out.Index, out.Version = &ch.Spec, ch.Index, ch.Version
+		if !discard {
+			out.Refused = a.deliveriesAtRisk(ch, want)
 		}
 	}
-	out["changed"], out["changes"] = len(changes) > 0, changes
+	for _, change := range spec.Diff(have, want) {
+		out.Changes = append(out.Changes, apitype.Change(change))
+	}
+	out.Changed, out.Warnings = len(out.Changes) > 0, a.warnings(ctx, want)
 	return out
 }
 
@@ -182,19 +172,19 @@ func (a channelAPI) deliveriesAtRisk(ch fsm.ChannelInfo, want *spec.Channel) str
 	return strings.Join(all, "; ")
 }
 
-func (a channelAPI) deleteChannel(r *http.Request) (any, *problem) {
+func (a channelAPI) deleteChannel(r *http.Request) (none apitype.Applied, _ *problem) {
 	act, prob := channelAct(r, "channel.delete")
 	if prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 	ch, prob := a.latestChannel(ctx, r.PathValue("channel"))
 	if prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	if _, prob := ifMatch(r, ch); prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	cmd := command.ChannelDelete{Name: ch.Name, Discard: discards(r)}
 	result, prob := a.changeChannel(ctx, act, &spec.Channel{Name: ch.Name}, discards(r), cmd)
@@ -230,10 +220,10 @@ func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec
 }
 
 // changeAnswer describes a channel after a change.
-func (a channelAPI) changeAnswer(name string, result command.ChannelResult) map[string]any {
-	out := map[string]any{"name": name, "index": result.Index, "version": result.Version, "changed": result.Changed}
+func (a channelAPI) changeAnswer(name string, result command.ChannelResult) apitype.Applied {
+	out := apitype.Applied{Name: name, Index: result.Index, Version: result.Version, Changed: result.Changed}
 	if ch, ok := a.deps.Machine.Channel(name); ok {
-		out["semantics"], out["spec"] = ch.Spec.Semantics, ch.Spec
+		out.Semantics, out.Spec = string(ch.Spec.Semantics), specJSON(ch.Spec)
 	}
 	return out
 }
@@ -243,22 +233,22 @@ func channelProblem(r command.ChannelResult) *problem {
 	case command.OK:
 		return nil
 	case command.NoSuchChannel:
-		return newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel", r.Message).notCommitted()
+		return newProblem(http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel", r.Message).notCommitted()
 	case command.VersionMismatch:
 		return preconditionFailed(r.Message)
 	case command.Malformed:
 		return badSpec(r.Message)
 	case command.HasDeliveries:
-		return newProblem(http.StatusConflict, kindConflict, "channel not changed",
+		return newProblem(http.StatusConflict, apitype.KindConflict, "channel not changed",
 			r.Message+"; set draining: true at an emitter to let it finish first").notCommitted()
 	default:
-		return newProblem(http.StatusConflict, kindConflict, "channel not changed", r.Message).notCommitted()
+		return newProblem(http.StatusConflict, apitype.KindConflict, "channel not changed", r.Message).notCommitted()
 	}
 }
 
 // channelSpec reads the spec of the channel that the path names.
-func channelSpec(name string, body []byte) (spec.Channel, error) {
-	c, err := spec.ParseNamedJSON(name, body)
+func channelSpec(name string, text []byte) (spec.Channel, error) {
+	c, err := spec.ParseNamedJSON(name, text)
 	if err == nil {
 		err = c.Validate()
 	}

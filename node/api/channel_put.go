@@ -9,26 +9,28 @@ import (
 	"strings"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 )
 
-// versioned is an answer about one version of a channel.
-type versioned struct {
-	body           any
-	index, version uint64
-	created        bool
+func tagChannel(w http.ResponseWriter, c apitype.Channel) {
+	w.Header().Set("ETag", etag(c.Index, c.Version))
 }
 
-func (v versioned) write(w http.ResponseWriter) {
-	w.Header().Set("ETag", etag(v.index, v.version))
-	if v.created {
+// tagApplied sets the ETag, and the status 201 for a new channel. A dry run has neither.
+func tagApplied(w http.ResponseWriter, answer putAnswer) {
+	c := answer.usual
+	if c == nil {
+		return
+	}
+	w.Header().Set("ETag", etag(c.Index, c.Version))
+	if c.Changed && c.Version == 1 {
 		setJSONHeaders(w)
 		w.WriteHeader(http.StatusCreated)
 	}
-	writeJSON(w, v.body)
 }
 
 // etag includes the creation index, because the versions of a recreated channel begin at 1 again.
@@ -54,7 +56,7 @@ func ifMatch(r *http.Request, ch fsm.ChannelInfo) (version uint64, prob *problem
 }
 
 func preconditionFailed(detail string) *problem {
-	return newProblem(http.StatusPreconditionFailed, kindPrecondition, "channel not changed", detail).notCommitted()
+	return newProblem(http.StatusPreconditionFailed, apitype.KindPrecondition, "channel not changed", detail).notCommitted()
 }
 
 // defaultMissingKey sets on_missing_key to reject if the spec leaves it open. It is no ordinary default, because it

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/cluster"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -94,12 +95,12 @@ func TestPlainJSONGetsATimeThatMakesNoConflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
-		var got ingestAnswer
+		var got apitype.SendResult
 		for range 2 {
 			time.Sleep(1500 * time.Millisecond)
 			s.call("POST", ordersPath, "{}", jsonType, "Idempotency-Key: k").ok(&got)
 		}
-		require.Equal(t, ingestAnswer{Index: got.Index, Duplicates: 1}, got)
+		require.Equal(t, apitype.SendResult{Index: got.Index, Duplicates: 1}, got)
 		require.Equal(t, "2000-01-01T00:00:01.5Z", s.storedEvents()[0].Time)
 	})
 }

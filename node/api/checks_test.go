@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -40,10 +41,10 @@ func TestDataIsCheckedAgainstTheSchema(t *testing.T) {
 
 	c.OnInvalid = "poison"
 	s.Put(c)
-	var got ingestAnswer
+	var got apitype.SendResult
 	s.call("POST", ordersPath, good+"\n"+bad+"\n"+good, ndjson).ok(&got)
-	require.Equal(t, uint32(3), got.Accepted)
-	require.Equal(t, uint32(1), got.Poisoned)
+	require.Equal(t, 3, got.Accepted)
+	require.Equal(t, 1, got.Poisoned)
 }
 
 // The batch was checked against a schema that changed before it was committed: it is checked again, under the new one.
@@ -63,7 +64,7 @@ func TestABatchUnderAnOldSchemaIsCheckedAgain(t *testing.T) {
 	require.Zero(t, accepted(t, s))
 	c.Schema, c.IDFrom = nil, []string{"/id"}
 	s.Put(c)
-	var got ingestAnswer
+	var got apitype.SendResult
 	s.call("POST", ordersPath+"?detail=1", `{"id":"x","n":1}`, "Content-Type: application/json").ok(&got)
 	doc, err := spec.DecodeJSON([]byte(`{"n":1}`))
 	require.NoError(t, err)
@@ -77,7 +78,7 @@ func TestIDsAreDerivedFromTheDataWhereTheProducerGivesNone(t *testing.T) { // L5
 	c := orders()
 	c.Semantics, c.Dedup.Window, c.IDFrom = spec.ExactlyOnce, spec.Duration(7200e9), []string{"/order", "/version"}
 	s.Put(c)
-	send := func(body string, headers ...string) (got ingestAnswer) {
+	send := func(body string, headers ...string) (got apitype.SendResult) {
 		s.call("POST", ordersPath+"?detail=1", body, append(headers, "Content-Type: application/json")...).ok(&got)
 		return got
 	}
@@ -153,11 +154,11 @@ func TestADeadLetterNamesItsEventAndTheCauseOfPoison(t *testing.T) {
 	s.Put(c)
 	em := s.Own(s.Emitter("orders", "billing"), "n1")
 	as := func(role string) string { return "Authorization: Bearer " + tokens[role] }
-	var got ingestAnswer
+	var got apitype.SendResult
 	body := strings.Replace(batch("a=SECRET", "b=fine", "c=fine"), `"id":"b","source":"/s","type":"t"`, `"id":"b","source":"/s","type":"x"`, 1)
 	s.call("POST", ordersPath, body, batchType, as("producer")).ok(&got)
-	require.Equal(t, uint32(2), got.Poisoned)
-	show := func(i int, role string) (d deadLetterAnswer) {
+	require.Equal(t, 2, got.Poisoned)
+	show := func(i int, role string) (d apitype.DeadLetter) {
 		at := event.Position{Index: got.Index, Ordinal: uint32(i)}
 		s.call("GET", "/v1/dlq/"+fsm.DeadLetterID(em.EmitterRef, at), "", as(role)).ok(&d)
 		return d

@@ -2,12 +2,11 @@ package api
 
 import (
 	"context"
-	"io"
 	"net/http"
 
+	"penstock/client/apitype"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
-	"penstock/node/connector"
 )
 
 // verifyPlugins refuses a spec that its new or changed plugins cannot serve.
@@ -19,34 +18,34 @@ func (a channelAPI) verifyPlugins(ctx context.Context, want *spec.Channel) *prob
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return newProblem(http.StatusServiceUnavailable, kindNotCommitted, "out of time", err.Error()).notCommitted()
+		return newProblem(http.StatusServiceUnavailable, apitype.KindNotCommitted, "out of time", err.Error()).notCommitted()
 	}
 	return badSpec(err.Error())
 }
 
 // checkConnectors tries the plugins of the spec in the body, or else of the stored channel. It is audited, because a
 // plugin sends secrets to the addresses in that spec.
-func (a channelAPI) checkConnectors(r *http.Request) (any, *problem) {
-	body, err := io.ReadAll(r.Body)
-	if err != nil {
-		return nil, bodyProblem(err).notCommitted()
+func (a channelAPI) checkConnectors(r *http.Request, in body[spec.Channel]) (apitype.ConnectorCheck, *problem) {
+	text, prob := in.bytes()
+	if prob != nil {
+		return apitype.ConnectorCheck{}, prob
 	}
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	channel, prob := a.specToCheck(ctx, r.PathValue("channel"), body)
+	channel, prob := a.specToCheck(ctx, r.PathValue("channel"), text)
 	if prob != nil {
-		return nil, prob
+		return apitype.ConnectorCheck{}, prob
 	}
-	var findings []connector.Finding
+	out := apitype.ConnectorCheck{Channel: channel.Name, Node: a.deps.NodeID}
 	prob = a.audited(ctx, actOf(r, "connector.check", "", pathTargets(r)...), "", func() *problem {
-		findings = a.deps.Connectors.Check(ctx, &channel)
+		out.Findings = a.deps.Connectors.Check(ctx, &channel)
 		return nil
 	})
-	return map[string]any{"channel": channel.Name, "node": a.deps.NodeID, "findings": findings}, prob
+	return out, prob
 }
 
-func (a channelAPI) specToCheck(ctx context.Context, name string, body []byte) (spec.Channel, *problem) {
-	if len(body) == 0 {
+func (a channelAPI) specToCheck(ctx context.Context, name string, text []byte) (spec.Channel, *problem) {
+	if len(text) == 0 {
 		ch, prob := a.latestChannel(ctx, name)
 		return ch.Spec, prob
 	}
@@ -54,7 +53,7 @@ func (a channelAPI) specToCheck(ctx context.Context, name string, body []byte) (
 		return spec.Channel{}, prob
 	}
 	defer cores.Leave(ctx)
-	channel, err := channelSpec(name, body)
+	channel, err := channelSpec(name, text)
 	if err != nil {
 		return channel, badSpec(err.Error())
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 
+	"penstock/client/apitype"
 	"penstock/internal/cores"
 )
 
@@ -55,7 +56,7 @@ func waitForCore(ctx context.Context) *problem {
 
 // busy is the problem for a request that got no core before its deadline.
 func busy(err error) *problem {
-	return newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded",
+	return newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded",
 		"all CPU cores of this node are busy: "+err.Error()).notCommitted()
 }
 

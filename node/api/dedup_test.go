@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 )
@@ -16,10 +17,10 @@ func TestDedupBoundIsChangedAndShown(t *testing.T) {
 	s.call("PUT", "/v1/cluster/dedup", `{"bound":"1B"}`).problem(400, "bad-request")
 	s.call("PUT", "/v1/cluster/dedup", `{"bound":4194304}`).problem(400, "bad-request")
 	s.Put(orders())
-	var d dedupAnswer
+	var d apitype.Dedup
 	s.call("PUT", "/v1/cluster/dedup?reason=busy", `{"bound":"4MiB"}`).ok(&d)
-	require.EqualValues(t, 4<<20, d.BoundBytes)
-	var status clusterAnswer
+	require.EqualValues(t, 4<<20, d.Bound)
+	var status apitype.Cluster
 	s.call("GET", "/v1/cluster", "").ok(&status)
 	require.Equal(t, d, status.Dedup)
 	var ch struct{ Dedup struct{ Window string } }

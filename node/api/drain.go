@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"penstock/client/apitype"
 )
 
 // drainState lets a shutdown answer every accepted request. New writes are refused, and running ones finish.
@@ -144,7 +146,7 @@ func (a *API) accepted(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if !a.drain.enter() {
 			w.Header().Set("Connection", "close") // the body is not read
-			newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down",
+			newProblem(http.StatusServiceUnavailable, apitype.KindShuttingDown, "shutting down",
 				"this node is shutting down; try another node").notCommitted().write(w)
 			return
 		}

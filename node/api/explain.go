@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 
+	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
@@ -18,25 +19,6 @@ type explainAPI struct{ *backend }
 
 // maxExplained limits the events in one answer. An id can occur in several channels and sources.
 const maxExplained = 20
-
-type explainAnswer struct {
-	Events []explained `json:"events"`
-	// Incomplete means that the search stopped early, so there may be older events.
-	Incomplete bool `json:"incomplete,omitempty"`
-}
-
-type explained struct {
-	ID         string         `json:"id"`
-	Source     string         `json:"source"`
-	Channel    string         `json:"channel"`
-	Position   event.Position `json:"position"`
-	AcceptedAt string         `json:"accepted_at,omitempty"`
-	// WebhookID is the header of that name if the event is sent alone. A batch has its batch id there.
-	WebhookID string `json:"webhook_id,omitempty"`
-	// Readable is false once the log no longer holds the event: its deliveries are resolved.
-	Readable   bool                `json:"readable"`
-	Deliveries []deliveryExplained `json:"deliveries"`
-}
 
 // found is an event located by the dedup table or by a scan.
 type found struct {
@@ -52,18 +34,18 @@ type found struct {
 
 // explain finds an event in the dedup table. For older events and server-generated ids it scans the log, newest
 // first, until the request's deadline.
-func (a explainAPI) explain(r *http.Request) (any, *problem) {
+func (a explainAPI) explain(r *http.Request) (none apitype.Explained, _ *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	id, source := r.PathValue("id"), r.URL.Query().Get("source")
 	if id == "" {
-		return nil, badRequest("the id of the event is missing")
+		return none, badRequest("the id of the event is missing")
 	}
 	if prob := a.fresh(ctx, r); prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	if prob := waitForCore(ctx); prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	events, complete, err := a.locate(ctx, wantedOf(id, source))
 	if len(events) == 0 && complete && batchWebhookID.MatchString(id) {
@@ -71,11 +53,11 @@ func (a explainAPI) explain(r *http.Request) (any, *problem) {
 	}
 	switch {
 	case err != nil:
-		return nil, readProblem(err)
+		return none, readProblem(err)
 	case len(events) > 0:
-		out := explainAnswer{Incomplete: !complete}
+		out := apitype.Explained{Incomplete: !complete}
 		for _, f := range events {
-			e := explained{ID: id, Source: f.event.Source, Channel: f.channel.Name, Position: f.pos, AcceptedAt: stampText(f.stamp), Readable: f.readable}
+			e := apitype.ExplainedEvent{ID: id, Source: f.event.Source, Channel: f.channel.Name, Position: apitype.Position(f.pos), AcceptedAt: apitype.Timestamp(f.stamp), Readable: f.readable}
 			if f.readable {
 				e.ID, e.WebhookID = f.event.ID, f.event.WebhookID()
 			}
@@ -84,10 +66,10 @@ func (a explainAPI) explain(r *http.Request) (any, *problem) {
 		}
 		return out, nil
 	case !complete:
-		return nil, newProblem(http.StatusServiceUnavailable, kindOverloaded, "scan not finished",
+		return none, newProblem(http.StatusServiceUnavailable, apitype.KindOverloaded, "scan not finished",
 			"the event was not found before the search reached the deadline or a lost log entry")
 	default:
-		return nil, newProblem(http.StatusNotFound, kindNotFound, "no such event",
+		return none, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such event",
 			fmt.Sprintf("no readable event has the id or webhook-id %.128q (events sent with Idempotency-Key K have the ids K/0, K/1, …)", id))
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
@@ -18,40 +19,20 @@ import (
 	"penstock/node/storage/logread"
 )
 
-type deliveryExplained struct {
-	Emitter      string `json:"emitter"`
-	State        string `json:"state"`
-	BatchID      string `json:"compaction_id,omitempty"`
-	Attempts     uint32 `json:"attempts"`
-	LastAttempt  string `json:"last_attempt,omitempty"`
-	LastClass    string `json:"last_class,omitempty"`
-	LastStatus   int    `json:"last_status,omitempty"`
-	LastReason   string `json:"last_reason,omitempty"`
-	Next         string `json:"next"`
-	NextAttempt  string `json:"next_attempt,omitempty"`
-	Owner        string `json:"owner"`
-	Epoch        uint64 `json:"epoch"`
-	DeadLetterID string `json:"dead_letter_id,omitempty"`
-
-	// LastResponse is shown to consumers only, because it may quote the event.
-	LastResponse string            `json:"last_response,omitempty"`
-	WaitsFor     *blockerExplained `json:"waits_for,omitempty"`
-}
-
 // resolved is a finished delivery whose outcome must be looked up in the log.
 type resolved struct {
 	emitter fsm.EmitterInfo
-	answer  *deliveryExplained
+	answer  *apitype.Delivery
 	// epoch is the highest epoch seen so far in the scan. The state machine refused outcomes with a lower one.
 	epoch uint64
 	done  bool
 }
 
-func (a explainAPI) explainDeliveries(ctx context.Context, f found) []deliveryExplained {
-	out := []deliveryExplained{}
+func (a explainAPI) explainDeliveries(ctx context.Context, f found) []apitype.Delivery {
+	out := []apitype.Delivery{}
 	for _, em := range a.deps.Machine.Emitters() {
 		if em.ChannelIndex == f.channel.Index {
-			out = append(out, deliveryExplained{Emitter: em.Emitter, Owner: em.Owner, Epoch: em.Epoch})
+			out = append(out, apitype.Delivery{Emitter: em.Emitter, Owner: em.Owner, Epoch: em.Epoch})
 			a.explainDelivery(ctx, f, em, &out[len(out)-1])
 		}
 	}
@@ -74,7 +55,7 @@ func (a explainAPI) explainDeliveries(ctx context.Context, f found) []deliveryEx
 // stateResolved is the state of a finished delivery whose outcome has not been found.
 const stateResolved = "resolved"
 
-func (a explainAPI) explainDelivery(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
+func (a explainAPI) explainDelivery(ctx context.Context, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
 	switch {
 	case f.seq <= em.StartSeq:
 		d.State, d.Next = "not-started", "nothing: the emitter started after this event"
@@ -86,13 +67,13 @@ func (a explainAPI) explainDelivery(ctx context.Context, f found, em fsm.Emitter
 	}
 }
 
-func (a explainAPI) explainDead(f found, em fsm.EmitterInfo, d *deliveryExplained) bool {
+func (a explainAPI) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) bool {
 	l, ok := a.deps.Machine.DeadLetterOf(em.EmitterRef, f.seq)
 	if !ok {
 		return false
 	}
 	d.State, d.DeadLetterID, d.Attempts, d.BatchID = l.State, l.ID, l.Attempts, l.BatchID
-	d.LastClass, d.LastStatus, d.LastReason, d.LastAttempt = l.Class.String(), int(l.Status), l.Reason, stampText(l.At)
+	d.LastClass, d.LastStatus, d.LastReason, d.LastAttempt = l.Class.String(), int(l.Status), l.Reason, apitype.Timestamp(l.At)
 	keeper := cmp.Or(em.Owner, "the next owner")
 	switch {
 	case em.Paused:
@@ -105,7 +86,7 @@ func (a explainAPI) explainDead(f found, em fsm.EmitterInfo, d *deliveryExplaine
 	return true
 }
 
-func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
+func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
 	d.State = "pending"
 	run, closed := a.deps.Machine.BatchOf(em.EmitterRef, f.seq)
 	if !closed {
@@ -122,7 +103,7 @@ func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterI
 	r, tried := a.deps.Machine.Retry(em.EmitterRef, run.First)
 	if tried {
 		d.Attempts, d.LastClass, d.LastStatus, d.LastReason = r.Attempts, r.Class.String(), int(r.Status), r.Reason
-		d.LastAttempt = stampText(r.LastFailed)
+		d.LastAttempt = apitype.Timestamp(r.LastFailed)
 	}
 	if l, stuck := a.deps.Machine.StuckAt(em.EmitterRef, f.seq); stuck {
 		d.DeadLetterID = l.ID
@@ -148,7 +129,7 @@ func (a explainAPI) explainPending(ctx context.Context, f found, em fsm.EmitterI
 
 // explainRetry computes the next attempt in the same way as the owner. It cannot see delays caused by
 // an open breaker or busy slots.
-func (a explainAPI) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm.RetryInfo, d *deliveryExplained) {
+func (a explainAPI) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm.RetryInfo, d *apitype.Delivery) {
 	tried := emit.Tried{
 		Attempts: r.Attempts, FirstFailed: time.Unix(0, r.FirstFailed), LastFailed: time.Unix(0, r.LastFailed), Class: r.Class,
 		Paused: time.Duration(r.Paused),
@@ -267,9 +248,9 @@ func (r *resolved) outcome(cmd command.Outcomes, seq uint64) (command.Outcome, b
 
 // explainOutcome applies one outcome. final is false after a failed attempt or a dead letter, because more
 // outcomes may follow.
-func (a explainAPI) explainOutcome(ctx context.Context, o command.Outcome, seq uint64, em fsm.EmitterInfo, d *deliveryExplained) (final bool) {
+func (a explainAPI) explainOutcome(ctx context.Context, o command.Outcome, seq uint64, em fsm.EmitterInfo, d *apitype.Delivery) (final bool) {
 	d.Attempts += o.Attempts
-	d.LastAttempt, d.LastStatus, d.LastReason = stampText(o.At), int(o.Status), o.Reason
+	d.LastAttempt, d.LastStatus, d.LastReason = apitype.Timestamp(o.At), int(o.Status), o.Reason
 	switch o.Kind {
 	case delivery.Delivered, delivery.Replayed:
 		d.State, d.Next, d.LastClass, final = "delivered", "nothing: it is delivered", "", true

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -22,7 +23,7 @@ func TestAScanNumbersNothingAcrossAnEntryThatIsLost(t *testing.T) {
 	require.NoError(t, s.Log.StoreLogs([]*raft.Log{logread.LostEntry(index, 1)}))
 	require.Equal(t, command.OK, s.Report(em, outcome(delivery.Delivered, 1, s.Now()), outcome(delivery.Delivered, 2, s.Now())))
 
-	var out explainAnswer
+	var out apitype.Explained
 	s.get("/v1/events/made").ok(&out)
 	require.True(t, out.Incomplete, "there are others, of which nobody knows the number")
 	require.Len(t, out.Events, 2)

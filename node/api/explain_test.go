@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
@@ -18,16 +19,16 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-func (s *surface) explain(id string) []explained {
+func (s *surface) explain(id string) []apitype.ExplainedEvent {
 	s.t.Helper()
-	var out explainAnswer
+	var out apitype.Explained
 	s.get("/v1/events/" + id).ok(&out)
 	require.False(s.t, out.Incomplete)
 	return out.Events
 }
 
 // delivery is the one delivery of the one event with that id.
-func (s *surface) delivery(id string) deliveryExplained {
+func (s *surface) delivery(id string) apitype.Delivery {
 	s.t.Helper()
 	events := s.explain(id)
 	require.Len(s.t, events, 1)
@@ -109,7 +110,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	require.Contains(t, s.delivery("b").Next, "nothing automatic")
 
 	var list struct {
-		DeadLetters []deadLetterAnswer `json:"dead_letters"`
+		DeadLetters []apitype.DeadLetter `json:"dead_letters"`
 	}
 	s.get("/v1/dlq").ok(&list)
 	require.Len(t, list.DeadLetters, 2)
@@ -118,7 +119,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	require.Equal(t, []string{"a", "b"}, []string{list.DeadLetters[0].EventID, list.DeadLetters[1].EventID})
 	require.NotEmpty(t, list.DeadLetters[0].EventSource)
 	page, _, _ := s.Machine.DeadLetterPage(fsm.LetterQuery{Limit: 2})
-	out := make([]deadLetterAnswer, len(page))
+	out := make([]apitype.DeadLetter, len(page))
 	deadLetterAPI{s.api.backend}.nameEvents(t.Context(), page, out, 1)
 	require.Empty(t, out[0].EventID, "no more is decompressed than the bound allows")
 	s.get("/v1/dlq?state=poison&channel=orders&emitter=billing").ok(&list)
@@ -126,7 +127,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	s.get("/v1/dlq?channel=none").ok(&list)
 	require.Empty(t, list.DeadLetters)
 	s.get("/v1/dlq?state=lost").problem(400, "bad-request")
-	var one deadLetterAnswer
+	var one apitype.DeadLetter
 	s.get("/v1/dlq/" + d.DeadLetterID).ok(&one)
 	require.Equal(t, "dead", one.State)
 	s.get("/v1/dlq/none").problem(404, "not-found")
@@ -134,7 +135,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	require.Equal(t, command.OK, s.Report(em, outcome(delivery.Discarded, 1, s.Now())))
 	d = s.delivery("a")
 	require.Equal(t, "discarded", d.State)
-	var gone resolvedAnswer
+	var gone apitype.ResolvedLetter
 	s.get("/v1/dlq/" + fsm.DeadLetterID(em.EmitterRef, event.Position{Index: r.Index})).ok(&gone)
 	require.Equal(t, "discarded", gone.State, "what became of it is remembered for a while")
 }
@@ -151,7 +152,7 @@ func TestTheLedgerSaysWhichEmitterIsPaused(t *testing.T) {
 	}
 	em := s.Emitter("orders", "billing")
 	s.Commit(command.EmitterPause{EmitterRef: em.EmitterRef, Paused: true})
-	var l ledgerAnswer
+	var l apitype.Ledger
 	s.get("/v1/channels/orders/ledger").ok(&l)
 	require.Len(t, l.Emitters, 2)
 	require.True(t, l.Emitters[0].Paused)
@@ -165,7 +166,7 @@ func TestExplainSaysWhyNothingHappens(t *testing.T) {
 	s.Commit(command.EmitterPause{EmitterRef: em.EmitterRef, Paused: true})
 	d := s.delivery("a")
 	require.Equal(t, "the emitter is paused", d.Next)
-	var l ledgerAnswer
+	var l apitype.Ledger
 	s.get("/v1/channels/orders/ledger").ok(&l)
 	require.True(t, l.Emitters[0].Paused)
 	require.Equal(t, "auth", d.LastClass, "what was tried is shown all the same")
@@ -262,7 +263,7 @@ func TestOutcomesOfAnOldEpochAreNotBelieved(t *testing.T) {
 
 func TestExplainFindsServerGeneratedIDs(t *testing.T) {
 	s, em := hooked(t, nil)
-	var sent ingestAnswer
+	var sent apitype.SendResult
 	s.call("POST", ordersPath+"?detail=1", `{"x":1}`, "Content-Type: application/json").ok(&sent)
 	require.Equal(t, command.OK, s.Report(em, outcome(delivery.Delivered, 1, s.Now())))
 	e := s.explain(sent.Events[0].ID)
@@ -344,7 +345,7 @@ func TestAScanEndsWithItsDeadline(t *testing.T) {
 		require.Zero(t, s.api.deps.Cores.Busy())
 
 		s.Send("orders", "") // found at once, but there may be older ones
-		var out explainAnswer
+		var out apitype.Explained
 		s.get("/v1/events/made").ok(&out)
 		require.Len(t, out.Events, 1)
 		require.True(t, out.Incomplete)
@@ -377,7 +378,7 @@ func TestSoManyEventsAreExplainedAndNoMore(t *testing.T) {
 	for range maxExplained + 5 {
 		s.Send("orders", "")
 	}
-	var out explainAnswer
+	var out apitype.Explained
 	s.get("/v1/events/made").ok(&out)
 	require.Len(t, out.Events, maxExplained)
 	require.True(t, out.Incomplete)
@@ -385,7 +386,7 @@ func TestSoManyEventsAreExplainedAndNoMore(t *testing.T) {
 	for i := range maxExplained + 1 { // which the dedup window knows
 		s.call("POST", ordersPath, fmt.Sprintf(`[{"specversion":"1.0","id":"same","source":"/%d","type":"t"}]`, i), batchType).ok(nil)
 	}
-	var known explainAnswer
+	var known apitype.Explained
 	s.get("/v1/events/same").ok(&known)
 	require.Len(t, known.Events, maxExplained)
 	require.True(t, known.Incomplete)

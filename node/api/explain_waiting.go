@@ -6,31 +6,17 @@ import (
 	"strings"
 	"time"
 
-	"penstock/event"
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/node/storage/logread"
 )
 
-// blockerExplained is the earlier event that blocks the order key of a pending delivery.
-type blockerExplained struct {
-	EventID    string         `json:"event_id"`
-	Position   event.Position `json:"position"`
-	Attempts   uint32         `json:"attempts"`
-	LastStatus int            `json:"last_status,omitempty"`
-	LastReason string         `json:"last_reason,omitempty"`
-	// LastResponse is shown to consumers only, because it may quote the event.
-	LastResponse string `json:"last_response,omitempty"`
-	// State and DeadLetterID are set if it is stuck. The id works for show, replay and discard.
-	State        string `json:"state,omitempty"`
-	DeadLetterID string `json:"dead_letter_id,omitempty"`
-}
-
 // askOwnersWithin limits the wait for all owners of one event's deliveries.
 const askOwnersWithin = 2 * time.Second
 
 // askOwners calls explainWaiting for each pending delivery whose emitter should be running.
-func (a explainAPI) askOwners(ctx context.Context, f found, deliveries []deliveryExplained) {
+func (a explainAPI) askOwners(ctx context.Context, f found, deliveries []apitype.Delivery) {
 	ctx, cancel := context.WithTimeout(ctx, askOwnersWithin)
 	defer cancel()
 	for i := range deliveries {
@@ -43,7 +29,7 @@ func (a explainAPI) askOwners(ctx context.Context, f found, deliveries []deliver
 
 // explainWaiting adds the owner's view of a pending delivery. Without an answer from the owner, d keeps the
 // explanation from the replicated state.
-func (a explainAPI) explainWaiting(ctx context.Context, f found, em fsm.EmitterInfo, d *deliveryExplained) {
+func (a explainAPI) explainWaiting(ctx context.Context, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
 	var orderKey uint64
 	if it, err := a.deps.Reader.At(f.channel.Index, f.pos); err == nil {
 		orderKey = it.Request.Envelope(it.I).OrderKey
@@ -76,9 +62,9 @@ func (a explainAPI) explainWaiting(ctx context.Context, f found, em fsm.EmitterI
 }
 
 // blocker describes the batch that starts at first. It returns nil if the log no longer has it.
-func (a explainAPI) blocker(ctx context.Context, em fsm.EmitterInfo, first uint64) *blockerExplained {
+func (a explainAPI) blocker(ctx context.Context, em fsm.EmitterInfo, first uint64) *apitype.Blocker {
 	r, _ := a.deps.Machine.Retry(em.EmitterRef, first)
-	b := &blockerExplained{Attempts: r.Attempts, LastStatus: int(r.Status), LastReason: r.Reason}
+	b := &apitype.Blocker{Attempts: r.Attempts, LastStatus: int(r.Status), LastReason: r.Reason}
 	if l, stuck := a.deps.Machine.StuckAt(em.EmitterRef, first); stuck {
 		first, b.State, b.DeadLetterID = l.Seq, l.State, l.ID
 	}
@@ -88,7 +74,7 @@ func (a explainAPI) blocker(ctx context.Context, em fsm.EmitterInfo, first uint6
 	applied, _ := a.deps.Machine.Applied()
 	err := a.deps.Reader.Numbered(ctx, em.ChannelIndex, first, applied, nil, func(n logread.Numbered) bool {
 		if e, err := n.Request.Event(n.I); err == nil {
-			b.EventID, b.Position = e.ID, n.Position()
+			b.EventID, b.Position = e.ID, apitype.Position(n.Position())
 		}
 		return false
 	})

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/cluster"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -30,7 +31,7 @@ func (b *backend) requireEnabled(c command.Command, title string) *problem {
 	if len(behind) > 0 {
 		detail += " (waiting for " + strings.Join(behind, ", ") + ")"
 	}
-	return newProblem(http.StatusConflict, kindConflict, title, detail).notCommitted()
+	return newProblem(http.StatusConflict, apitype.KindConflict, title, detail).notCommitted()
 }
 
 // featureWait limits awaitFeatures. The leader needs a fraction of it.

@@ -14,7 +14,7 @@ import (
 // guard wraps a handler with the checks of its route: caller, query and size, in this order. It reads no body
 // and takes no shared resource before the caller is authorized.
 func (a *API) guard(r route) http.Handler {
-	handle := r.handle
+	handle := r.handle.serve
 	if r.change {
 		handle = a.accepted(handle)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"penstock/client/apitype"
 	"penstock/dlq"
 	"penstock/event"
 	"penstock/internal/cores"
@@ -29,7 +30,6 @@ import (
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
 	"penstock/node/ingest"
-	"penstock/node/ingest/source"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
 	"penstock/node/storage/retention"
@@ -102,7 +102,7 @@ func (s *surface) stub(pattern string, h http.HandlerFunc) {
 	if s.routes == nil {
 		s.routes = s.api.table()
 	}
-	s.routes[slices.IndexFunc(s.routes, func(r route) bool { return r.pattern == pattern })].handle = h
+	s.routes[slices.IndexFunc(s.routes, func(r route) bool { return r.pattern == pattern })].handle.serve = h
 	s.api.mux = s.api.newMux(s.routes)
 }
 
@@ -175,12 +175,12 @@ func (a answer) problem(status int, kind string) problem {
 	d := json.NewDecoder(strings.NewReader(a.body))
 	d.DisallowUnknownFields()
 	require.NoError(a.t, d.Decode(&p), a.body)
-	require.Equal(a.t, problemPrefix+kind, p.Type, a.body)
+	require.Equal(a.t, apitype.ProblemPrefix+kind, p.Type, a.body)
 	require.Equal(a.t, status, p.Status)
 	require.NotEmpty(a.t, p.Title)
 	if status == 429 || status == 503 {
 		require.NotEmpty(a.t, a.header.Get("Retry-After"), "P8: %d says when to come back", status)
-		require.Positive(a.t, p.RetryAfter)
+		require.Positive(a.t, p.RetryAfterSeconds)
 	}
 	return p
 }
@@ -203,4 +203,4 @@ func answerOf(t testing.TB, resp *http.Response, err error) answer {
 
 type noSources struct{}
 
-func (noSources) Status(context.Context, string) []source.Status { return nil }
+func (noSources) Status(context.Context, string) []apitype.Source { return nil }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -165,7 +166,7 @@ func TestInboundRefusesNothingForItsContent(t *testing.T) {
 		`{"k":7,"s":"a"}`, `{"s":"a","n":1}`, `{"k":7,"n":1}`, `{"k":7,"s":"\n","n":1}`, "{\xff\x00", "",
 		`{"k":7,"s":"a","n":1}` + strings.Repeat(" ", 100),
 	} {
-		var got ingestAnswer
+		var got apitype.SendResult
 		s.fromGitHub("x", body).ok(&got)
 		require.EqualValues(t, min(i, 1), got.Poisoned, body)
 		require.Equal(t, body, string(s.storedEvents()[i].Data))

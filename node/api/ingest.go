@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/cores"
@@ -16,28 +17,6 @@ import (
 
 // ingestAPI reads the requests of producers, and hands their events to ingest.Service.
 type ingestAPI struct{ *backend }
-
-// ingestAnswer is the body of a successful ingest request.
-type ingestAnswer struct {
-	Index      uint64 `json:"index"`
-	Accepted   uint32 `json:"accepted"`
-	Duplicates uint32 `json:"duplicates"`
-	Poisoned   uint32 `json:"poisoned"`
-	// Conflicts counts the duplicates whose content differs from the original.
-	Conflicts uint32        `json:"conflicts,omitempty"`
-	Events    []eventAnswer `json:"events,omitempty"`
-}
-
-type eventAnswer struct {
-	ID       string         `json:"id"`
-	Source   string         `json:"source"`
-	Position event.Position `json:"position"`
-	// DuplicateOf is the position of the original, and Conflict means that the content differs. Deduplicated is
-	// false for a server-generated id.
-	DuplicateOf  *event.Position `json:"duplicate_of,omitempty"`
-	Conflict     bool            `json:"conflict,omitempty"`
-	Deduplicated bool            `json:"deduplicated"`
-}
 
 // ingest accepts all events of a request or none. It answers 200 only after an fsync on a majority (P1).
 func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
@@ -67,13 +46,13 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 
 func (a ingestAPI) overloaded() *problem {
 	limits := a.deps.Ingest.Config()
-	return newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded",
+	return newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded",
 		fmt.Sprintf("this node has reached limits.in_flight (%d requests) or limits.in_flight_bytes (%d), or this caller its share",
 			limits.InFlight, limits.InFlightBytes)).notCommitted()
 }
 
 // accept parses and commits the events.
-func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Request, held *ingest.Reservation) (*ingestAnswer, *problem) {
+func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Request, held *ingest.Reservation) (*apitype.SendResult, *problem) {
 	offset, err := offsetOf(r)
 	if err != nil {
 		return nil, badRequest(err.Error()).notCommitted()
@@ -123,7 +102,7 @@ func (a ingestAPI) uploadProblem(w http.ResponseWriter, err error) *problem {
 	w.Header().Set("Connection", "close")
 	switch {
 	case a.drain.draining() && errors.Is(err, os.ErrDeadlineExceeded):
-		return newProblem(http.StatusServiceUnavailable, kindShuttingDown, "shutting down",
+		return newProblem(http.StatusServiceUnavailable, apitype.KindShuttingDown, "shutting down",
 			"the shutdown interrupted the upload").notCommitted()
 	case errors.Is(err, ingest.ErrNoRoom):
 		return a.overloaded()
@@ -133,8 +112,8 @@ func (a ingestAPI) uploadProblem(w http.ResponseWriter, err error) *problem {
 	return eventProblem(err)
 }
 
-func answerOfReceipt(r *http.Request, result ingest.Receipt) *ingestAnswer {
-	out := &ingestAnswer{Index: result.Index, Accepted: result.Accepted, Duplicates: result.Duplicates, Poisoned: result.Poisoned}
+func answerOfReceipt(r *http.Request, result ingest.Receipt) *apitype.SendResult {
+	out := &apitype.SendResult{Index: result.Index, Accepted: int(result.Accepted), Duplicates: int(result.Duplicates), Poisoned: int(result.Poisoned)}
 	for _, d := range result.Dups {
 		if d.Conflict {
 			out.Conflicts++
@@ -146,12 +125,12 @@ func answerOfReceipt(r *http.Request, result ingest.Receipt) *ingestAnswer {
 	return out
 }
 
-func detail(result ingest.Receipt) []eventAnswer {
-	out := make([]eventAnswer, len(result.Events))
+func detail(result ingest.Receipt) []apitype.SentEvent {
+	out := make([]apitype.SentEvent, len(result.Events))
 	for i, e := range result.Events {
-		out[i] = eventAnswer{
+		out[i] = apitype.SentEvent{
 			ID: e.ID, Source: e.Source, Deduplicated: !e.ServerID,
-			Position: event.Position{Index: result.Index, Ordinal: result.FirstOrdinal + uint32(i)},
+			Position: apitype.Position{Index: result.Index, Ordinal: result.FirstOrdinal + uint32(i)},
 		}
 	}
 	for _, d := range result.Dups {
@@ -160,7 +139,8 @@ func detail(result ingest.Receipt) []eventAnswer {
 			continue
 		}
 		// A duplicate has no position of its own, so report the original's.
-		out[i].Position, out[i].DuplicateOf, out[i].Conflict = d.Of, &d.Of, d.Conflict
+		original := apitype.Position(d.Of)
+		out[i].Position, out[i].DuplicateOf, out[i].Conflict = original, &original, d.Conflict
 	}
 	return out
 }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/node/ingest"
 	"penstock/node/ingest/intake"
 )
@@ -15,20 +16,20 @@ var ingestProblems = map[ingest.Reason]struct {
 	kind, title string
 	retryAfter  time.Duration
 }{
-	ingest.Invalid:        {http.StatusBadRequest, kindBadEvent, "bad event", 0},
-	ingest.BadSignature:   {http.StatusUnauthorized, kindUnauthorized, "no valid signature", 0},
-	ingest.NoChannel:      {http.StatusNotFound, kindNoSuchChannel, "no such channel", 0},
-	ingest.OffsetOwned:    {http.StatusConflict, kindConflict, "offset belongs to a source", 0},
-	ingest.TooManyOffsets: {http.StatusConflict, kindConflict, "too many source offsets", 0},
-	ingest.BadSchema:      {http.StatusInternalServerError, kindInternal, intake.ErrSchema.Error(), 0},
-	ingest.Refused:        {http.StatusInternalServerError, kindInternal, "request refused", 0},
-	ingest.OutOfTime:      {http.StatusServiceUnavailable, kindNotCommitted, "out of time", 0},
-	ingest.StorageFull:    {http.StatusInsufficientStorage, kindStorageFull, "storage full", 5 * time.Second},
-	ingest.BacklogFull:    {http.StatusTooManyRequests, kindOverloaded, "too much undelivered", 5 * time.Second},
-	ingest.DedupFull:      {http.StatusTooManyRequests, kindOverloaded, "dedup window full", 5 * time.Second},
-	ingest.SpecChanged:    {http.StatusServiceUnavailable, kindNotCommitted, "channel changing", 0},
-	ingest.SecretUnusable: {http.StatusServiceUnavailable, kindNotReady, "signature not verified", 0},
-	ingest.NotInitialized: {http.StatusServiceUnavailable, kindNoLeader, "not ready", 0},
+	ingest.Invalid:        {http.StatusBadRequest, apitype.KindBadEvent, "bad event", 0},
+	ingest.BadSignature:   {http.StatusUnauthorized, apitype.KindUnauthorized, "no valid signature", 0},
+	ingest.NoChannel:      {http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel", 0},
+	ingest.OffsetOwned:    {http.StatusConflict, apitype.KindConflict, "offset belongs to a source", 0},
+	ingest.TooManyOffsets: {http.StatusConflict, apitype.KindConflict, "too many source offsets", 0},
+	ingest.BadSchema:      {http.StatusInternalServerError, apitype.KindInternal, intake.ErrSchema.Error(), 0},
+	ingest.Refused:        {http.StatusInternalServerError, apitype.KindInternal, "request refused", 0},
+	ingest.OutOfTime:      {http.StatusServiceUnavailable, apitype.KindNotCommitted, "out of time", 0},
+	ingest.StorageFull:    {http.StatusInsufficientStorage, apitype.KindStorageFull, "storage full", 5 * time.Second},
+	ingest.BacklogFull:    {http.StatusTooManyRequests, apitype.KindOverloaded, "too much undelivered", 5 * time.Second},
+	ingest.DedupFull:      {http.StatusTooManyRequests, apitype.KindOverloaded, "dedup window full", 5 * time.Second},
+	ingest.SpecChanged:    {http.StatusServiceUnavailable, apitype.KindNotCommitted, "channel changing", 0},
+	ingest.SecretUnusable: {http.StatusServiceUnavailable, apitype.KindNotReady, "signature not verified", 0},
+	ingest.NotInitialized: {http.StatusServiceUnavailable, apitype.KindNoLeader, "not ready", 0},
 }
 
 // ingestProblem converts an error of ingest.Service.

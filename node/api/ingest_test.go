@@ -19,6 +19,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/cluster"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
@@ -84,19 +85,19 @@ func TestARetryOfAnUnknownOutcomeIsStoredOnce(t *testing.T) {
 	s.AfterPropose = func([]byte) error { return lost }
 	s.call("POST", ordersPath, batch("a"), batchType).problem(504, "unknown-outcome")
 	s.AfterPropose = nil
-	var again ingestAnswer
+	var again apitype.SendResult
 	s.call("POST", ordersPath, batch("a"), batchType).ok(&again)
-	require.Equal(t, uint32(0), again.Accepted)
-	require.Equal(t, uint32(1), again.Duplicates)
+	require.Equal(t, 0, again.Accepted)
+	require.Equal(t, 1, again.Duplicates)
 }
 
 func TestAnswerSaysWhereEachEventIs(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
-	var first, second ingestAnswer
+	var first, second apitype.SendResult
 	s.call("POST", ordersPath+"?detail=1", batch("a=1", "b=1", "a=1"), batchType).ok(&first)
-	require.Equal(t, uint32(2), first.Accepted)
-	require.Equal(t, uint32(1), first.Duplicates)
+	require.Equal(t, 2, first.Accepted)
+	require.Equal(t, 1, first.Duplicates)
 	require.Zero(t, first.Conflicts)
 	require.Len(t, first.Events, 3)
 	require.Equal(t, first.Events[0].Position, *first.Events[2].DuplicateOf, "a duplicate within the request")
@@ -111,10 +112,10 @@ func TestAnswerSaysWhereEachEventIs(t *testing.T) {
 	require.EqualValues(t, 1, second.Conflicts, "which is said without being asked for")
 	require.True(t, second.Events[1].Deduplicated)
 
-	var made ingestAnswer
+	var made apitype.SendResult
 	s.call("POST", ordersPath+"?detail=1", `{"x":1}`, "Content-Type: application/json").ok(&made)
 	require.False(t, made.Events[0].Deduplicated, "an id that the server made")
-	var plain ingestAnswer
+	var plain apitype.SendResult
 	s.call("POST", ordersPath, batch("z"), batchType).ok(&plain)
 	require.Empty(t, plain.Events)
 }
@@ -175,10 +176,10 @@ func TestTypesAreCheckedAgainstTheSpec(t *testing.T) {
 
 	c.OnInvalid = "poison"
 	s.Put(c)
-	var got ingestAnswer
+	var got apitype.SendResult
 	s.call("POST", ordersPath, body, batchType).ok(&got)
-	require.Equal(t, uint32(2), got.Accepted)
-	require.Equal(t, uint32(1), got.Poisoned)
+	require.Equal(t, 2, got.Accepted)
+	require.Equal(t, 1, got.Poisoned)
 }
 
 func TestExactlyOnceTakesOnlyProducersIDs(t *testing.T) {
@@ -361,13 +362,13 @@ func TestSourceOffsetsAreCommittedWithTheEvents(t *testing.T) {
 	s.get("/v1/channels/orders/offsets/s/p").problem(404, "not-found")
 	s.call("POST", ordersPath+"?source=s&partition=p&offset=7:2", batch("a"), batchType).ok(nil)
 	s.call("POST", ordersPath+"?source=s&partition=p&offset=5:3:closed", "[]", batchType).ok(nil)
-	var o offsetAnswer
+	var o apitype.Offset
 	s.get("/v1/channels/orders/offsets/s/p").ok(&o)
-	require.Equal(t, offsetAnswer{Source: "s", Partition: "p", Position: 7, Record: 3, Closed: true,
+	require.Equal(t, apitype.Offset{Source: "s", Partition: "p", SourceOffset: apitype.SourceOffset{Position: 7, Record: 3, Closed: true},
 		Hex: "070000000000000003000000000000000100000000000000"}, o)
-	var list struct{ Offsets []offsetAnswer }
+	var list struct{ Offsets []apitype.Offset }
 	s.get("/v1/channels/orders/offsets").ok(&list)
-	require.Equal(t, []offsetAnswer{o}, list.Offsets)
+	require.Equal(t, []apitype.Offset{o}, list.Offsets)
 	s.get("/v1/channels/none/offsets/s/p").problem(404, "no-such-channel")
 	s.get("/v1/channels/none/offsets").problem(404, "no-such-channel")
 	require.Equal(t, uint64(1), accepted(t, s))
@@ -425,9 +426,9 @@ func TestARequestWithoutEventsChangesNothing(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	before, _ := s.Machine.Applied()
-	var got ingestAnswer
+	var got apitype.SendResult
 	s.call("POST", ordersPath, "[]", batchType).ok(&got)
-	require.Equal(t, ingestAnswer{Index: before}, got)
+	require.Equal(t, apitype.SendResult{Index: before}, got)
 	after, _ := s.Machine.Applied()
 	require.Equal(t, before, after)
 }

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"penstock/event"
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 )
@@ -17,77 +17,48 @@ import (
 // jobAPI starts, shows and controls replay jobs.
 type jobAPI struct{ *backend }
 
-type jobAnswer struct {
-	ID        string `json:"id"`
-	Kind      string `json:"kind"`
-	Channel   string `json:"channel"`
-	Emitter   string `json:"emitter"`
-	To        string `json:"to"`
-	Selection string `json:"selection,omitempty"`
-	Actor     string `json:"actor"`
-	State     string `json:"state"`
-	Detail    string `json:"detail,omitempty"`
-	StartedAt string `json:"started_at"`
-	EndedAt   string `json:"ended_at,omitempty"`
-
-	Total     uint64 `json:"total"`
-	Delivered uint64 `json:"delivered"`
-	Failed    uint64 `json:"failed"`
-	Skipped   uint64 `json:"skipped"`
-	Gone      uint64 `json:"gone"`
-	Pending   uint64 `json:"pending"`
-
-	Failures []jobFailure `json:"failures,omitempty"`
-	Warnings []string     `json:"warnings,omitempty"`
-}
-
-type jobFailure struct {
-	Position event.Position `json:"position"`
-	Events   uint32         `json:"events"`
-	Status   uint32         `json:"status,omitempty"`
-	Reason   string         `json:"reason"`
-}
-
-func (a jobAPI) answer(j *fsm.Job) jobAnswer {
-	out := jobAnswer{
+func (a jobAPI) answer(j *fsm.Job) apitype.Job {
+	out := apitype.Job{
 		ID: j.Name(), Kind: jobKind(j.FromLog), Channel: j.Channel, Emitter: j.Emitter, To: j.To, Selection: selectionText(j.JobStart),
-		Actor: j.Actor, State: j.State.String(), Detail: j.Detail, StartedAt: stampText(j.Started),
+		Actor: j.Actor, State: j.State.String(), Detail: j.Detail, StartedAt: apitype.Timestamp(j.Started),
 		Total: j.Total, Delivered: j.Delivered, Failed: j.Failed, Skipped: j.Skipped, Gone: j.Gone, Pending: j.Pending(),
 	}
 	if j.State.Final() {
-		out.EndedAt = stampText(j.Ended)
+		out.EndedAt = apitype.Timestamp(j.Ended)
 	} else if e, _ := a.deps.Machine.Emitter(j.TargetRef()); e.Paused {
 		out.Detail = "waiting, because emitter " + j.To + " is paused"
 	}
 	return out
 }
 
-func (a jobAPI) list(r *http.Request) (any, *problem) {
+func (a jobAPI) list(r *http.Request) (apitype.JobList, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		return nil, prob
+		return apitype.JobList{}, prob
 	}
-	out := []jobAnswer{}
+	out := []apitype.Job{}
 	for _, j := range slices.Backward(a.deps.Machine.Jobs()) {
 		out = append(out, a.answer(&j))
 	}
-	return map[string]any{"jobs": out}, nil
+	return apitype.JobList{Jobs: out}, nil
 }
 
-func (a jobAPI) get(r *http.Request) (any, *problem) {
+func (a jobAPI) get(r *http.Request) (apitype.Job, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		return nil, prob
+		return apitype.Job{}, prob
 	}
 	j, prob := a.find(r.PathValue("id"))
 	if prob != nil {
-		return nil, prob
+		return apitype.Job{}, prob
 	}
 	out := a.answer(&j)
 	for _, f := range j.Failures {
-		out.Failures = append(out.Failures, jobFailure(f))
+		out.Failures = append(out.Failures, apitype.JobFailure{
+			Position: apitype.Position(f.Position), Events: f.Events, Status: int(f.Status), Reason: f.Reason,
+		})
 	}
 	if j.State == command.JobRunning && out.Detail == "" {
 		out.Detail = a.obstacle(ctx, &j)
@@ -119,7 +90,7 @@ func (a jobAPI) find(name string) (fsm.Job, *problem) {
 			return j, nil
 		}
 	}
-	return fsm.Job{}, newProblem(http.StatusNotFound, kindNotFound, "no such job", fmt.Sprintf("there is no job %.64q", name)).notCommitted()
+	return fsm.Job{}, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such job", fmt.Sprintf("there is no job %.64q", name)).notCommitted()
 }
 
 // controlRoute returns the route that puts a job into a state.
@@ -127,33 +98,32 @@ func (a jobAPI) controlRoute(verb string, state command.JobState) route {
 	action := "job." + verb
 	return route{
 		pattern: "POST /v1/jobs/{id}/" + verb, need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: action,
-		handle: asJSON(func(r *http.Request) (any, *problem) { return a.control(r, action, state) }),
+		handle: typedBody(func(r *http.Request, in body[apitype.ReasonRequest]) (apitype.JobState, *problem) {
+			return a.control(r, in, action, state)
+		}),
 	}
 }
 
-func (a jobAPI) control(r *http.Request, action string, state command.JobState) (any, *problem) {
+func (a jobAPI) control(r *http.Request, in body[apitype.ReasonRequest], action string, state command.JobState) (none apitype.JobState, _ *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	var req struct {
-		Reason string `json:"reason"`
-	}
-	prob := readJSON(r, &req)
+	req, prob := in.decode()
 	act := actOf(r, action, req.Reason, pathTargets(r)...)
 	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
-		return nil, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, act, prob)
 	}
 	if prob := a.readIndex(ctx); prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	j, prob := a.find(r.PathValue("id"))
-	answer := map[string]string{"id": j.Name(), "state": state.String()}
+	answer := apitype.JobState{ID: j.Name(), State: state.String()}
 	switch {
 	case prob != nil:
-		return nil, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, act, prob)
 	case j.State == state:
 		return answer, nil
 	case j.State.Final():
-		return nil, a.reject(ctx, act, jobConflict("the job is "+j.State.String()))
+		return none, a.reject(ctx, act, jobConflict("the job is "+j.State.String()))
 	}
 	return answer, a.audited(ctx, act, "", func() *problem { return a.commit(ctx, command.JobControl{ID: j.ID, State: state}) })
 }
@@ -167,5 +137,5 @@ func (a jobAPI) commit(ctx context.Context, c command.Command) *problem {
 }
 
 func jobConflict(detail string) *problem {
-	return newProblem(http.StatusConflict, kindConflict, "job refused", detail).notCommitted()
+	return newProblem(http.StatusConflict, apitype.KindConflict, "job refused", detail).notCommitted()
 }

@@ -7,21 +7,16 @@ import (
 	"strings"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
 )
 
-// The kinds of jobs.
-const (
-	jobDeadLetters = "dead_letters"
-	jobDelivered   = "delivered"
-)
-
 func jobKind(fromLog bool) string {
 	if fromLog {
-		return jobDelivered
+		return apitype.JobDelivered
 	}
-	return jobDeadLetters
+	return apitype.JobDeadLetters
 }
 
 // maxJobType leaves room for the rest of the selection in an audit record.
@@ -29,28 +24,11 @@ const maxJobType = 512
 
 var jobError = regexp.MustCompile(`^([1-5](xx|[0-9]{2})|transient|permanent|auth|poison)?$`)
 
-// jobRequest is the body of POST /v1/jobs.
-type jobRequest struct {
-	Kind      string `json:"kind"`
-	Channel   string `json:"channel"`
-	Emitter   string `json:"emitter"`
-	To        string `json:"to"`
-	Type      string `json:"type"`
-	Error     string `json:"error"`
-	Since     string `json:"since"`
-	FromIndex uint64 `json:"from_index"`
-	Rate      string `json:"rate"`
-	Force     bool   `json:"force"`
-	NewIDs    bool   `json:"new_ids"`
-	DryRun    bool   `json:"dry_run"`
-	Reason    string `json:"reason"`
-}
-
-func (req *jobRequest) validate() error {
-	fromLog := req.Kind == jobDelivered
+func validateJob(req *apitype.JobRequest) error {
+	fromLog := req.Kind == apitype.JobDelivered
 	switch {
 	case req.Kind != jobKind(fromLog):
-		return fmt.Errorf("kind %.64q: want %s or %s", req.Kind, jobDeadLetters, jobDelivered)
+		return fmt.Errorf("kind %.64q: want %s or %s", req.Kind, apitype.JobDeadLetters, apitype.JobDelivered)
 	case req.Channel == "" || req.Emitter == "":
 		return errors.New("channel and emitter: both are required")
 	case len(req.Type) > maxJobType:
@@ -71,13 +49,13 @@ func (req *jobRequest) validate() error {
 	return nil
 }
 
-// command returns the job's command, without its id and emitters. A duration in since counts back from now.
-func (req *jobRequest) command(now time.Time) (c command.JobStart, err error) {
-	if err := req.validate(); err != nil {
+// jobCommand returns the job's command, without its id and emitters. A duration in since counts back from now.
+func jobCommand(req *apitype.JobRequest, now time.Time) (c command.JobStart, err error) {
+	if err := validateJob(req); err != nil {
 		return c, err
 	}
 	c = command.JobStart{
-		FromLog: req.Kind == jobDelivered, Force: req.Force, NewIDs: req.NewIDs, Type: req.Type, Error: req.Error, FromIndex: req.FromIndex,
+		FromLog: req.Kind == apitype.JobDelivered, Force: req.Force, NewIDs: req.NewIDs, Type: req.Type, Error: req.Error, FromIndex: req.FromIndex,
 	}
 	if req.Rate != "" {
 		rate, err := spec.ParseRate(req.Rate)
@@ -114,7 +92,7 @@ func selectionText(c command.JobStart) string {
 	}
 	add(c.Type != "", "type "+c.Type)
 	add(c.Error != "", "error "+c.Error)
-	add(c.Since > 0, "since "+stampText(c.Since))
+	add(c.Since > 0, "since "+apitype.Timestamp(c.Since))
 	add(c.FromIndex > 0, fmt.Sprint("from index ", c.FromIndex))
 	add(c.Interval > 0, fmt.Sprint("one event every ", time.Duration(c.Interval)))
 	add(c.Force, "poison too")

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
@@ -16,36 +17,25 @@ import (
 	"penstock/node/dispatch/job"
 )
 
-// previewAnswer is the answer to a dry run.
-type previewAnswer struct {
-	DryRun   bool     `json:"dry_run"`
-	Complete bool     `json:"complete"`
-	Total    uint64   `json:"total"`
-	Selected uint64   `json:"selected"`
-	Batches  uint64   `json:"batches"`
-	Skipped  uint64   `json:"skipped"`
-	Gone     uint64   `json:"gone"`
-	Warnings []string `json:"warnings,omitempty"`
-}
+type startAnswer = either[apitype.Job, apitype.JobPreview]
 
-func (a jobAPI) start(r *http.Request) (any, *problem) {
+func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startAnswer, _ *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	var req jobRequest
-	prob := readJSON(r, &req)
+	req, prob := in.decode()
 	var j fsm.Job
 	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob == nil {
 		if prob := a.readIndex(ctx); prob != nil {
-			return nil, prob
+			return none, prob
 		}
 		j, prob = a.plan(&req)
 	}
 	act := actOf(r, "job.start", req.Reason, req.Channel+"/"+req.Emitter)
 	switch {
 	case prob != nil && req.DryRun:
-		return nil, prob
+		return none, prob
 	case prob != nil:
-		return nil, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, act, prob)
 	case req.DryRun:
 		return a.dryRun(ctx, &j)
 	}
@@ -58,19 +48,19 @@ func (a jobAPI) start(r *http.Request) (any, *problem) {
 		return outcomeOf(prob, detail)
 	})
 	if err != nil {
-		return nil, a.actProblem(err)
+		return none, a.actProblem(err)
 	}
 	if started, ok := a.deps.Machine.Job(j.ID); ok { // a follower may have only the plan yet
 		j = started
 	}
 	out := a.answer(&j)
 	out.Warnings = warnings
-	return out, prob
+	return startAnswer{usual: &out}, prob
 }
 
 // plan checks a request against this node's state.
-func (a jobAPI) plan(req *jobRequest) (j fsm.Job, prob *problem) {
-	c, err := req.command(a.deps.Cluster.Now())
+func (a jobAPI) plan(req *apitype.JobRequest) (j fsm.Job, prob *problem) {
+	c, err := jobCommand(req, a.deps.Cluster.Now())
 	if err != nil {
 		return j, badRequest(err.Error()).notCommitted()
 	}
@@ -104,21 +94,21 @@ func (a jobAPI) preview(ctx context.Context, j *fsm.Job, limit uint64) (job.Prev
 	defer cores.Leave(ctx)
 	p, err := a.deps.Jobs.Preview(ctx, j, limit)
 	if err != nil {
-		return p, newProblem(http.StatusInternalServerError, kindInternal, "cannot read the events", err.Error()).notCommitted()
+		return p, newProblem(http.StatusInternalServerError, apitype.KindInternal, "cannot read the events", err.Error()).notCommitted()
 	}
 	return p, nil
 }
 
-func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job) (any, *problem) {
+func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job) (startAnswer, *problem) {
 	p, prob := a.preview(ctx, j, math.MaxUint64)
-	out := previewAnswer{
+	out := apitype.JobPreview{
 		DryRun: true, Complete: p.Complete, Total: j.Total, Selected: p.Selected, Batches: p.Batches, Skipped: p.Skipped,
 		Gone: j.Expired + p.Gone, Warnings: a.warnings(j, p),
 	}
 	if !p.Complete {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the dry run had time for only %d of %d events", p.Selected+p.Skipped+p.Gone, j.Total))
 	}
-	return out, prob
+	return startAnswer{other: &out}, prob
 }
 
 // warnings lists the ways in which a job may do less, or more, than the operator expects.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 )
@@ -25,14 +26,14 @@ func TestBadJobRequestNamesItsField(t *testing.T) {
 	s, _ := withLettersForJobs(t)
 	for field, body := range map[string]string{
 		"kind":       jobBody("all", `"reason":""`),
-		"type":       jobBody(jobDeadLetters, `"type":"*.paid"`),
-		"error":      jobBody(jobDeadLetters, `"error":"4x"`),
-		"since":      jobBody(jobDeadLetters, `"since":"9999-01-01T00:00:00Z"`),
-		"rate":       jobBody(jobDeadLetters, `"rate":"0/s"`),
-		"new_ids":    jobBody(jobDeadLetters, `"new_ids":true`),
-		"to:":        jobBody(jobDeadLetters, `"to":"e"`),
-		"force":      jobBody(jobDelivered, `"since":"1h","force":true`),
-		"from_index": jobBody(jobDelivered, `"reason":""`),
+		"type":       jobBody(apitype.JobDeadLetters, `"type":"*.paid"`),
+		"error":      jobBody(apitype.JobDeadLetters, `"error":"4x"`),
+		"since":      jobBody(apitype.JobDeadLetters, `"since":"9999-01-01T00:00:00Z"`),
+		"rate":       jobBody(apitype.JobDeadLetters, `"rate":"0/s"`),
+		"new_ids":    jobBody(apitype.JobDeadLetters, `"new_ids":true`),
+		"to:":        jobBody(apitype.JobDeadLetters, `"to":"e"`),
+		"force":      jobBody(apitype.JobDelivered, `"since":"1h","force":true`),
+		"from_index": jobBody(apitype.JobDelivered, `"reason":""`),
 	} {
 		code, out := s.post("/v1/jobs", body)
 		require.Equal(t, 400, code, body)
@@ -43,7 +44,7 @@ func TestBadJobRequestNamesItsField(t *testing.T) {
 
 func TestEveryActOnAJobIsAudited(t *testing.T) {
 	s, _ := withLettersForJobs(t)
-	body := jobBody(jobDeadLetters, `"rate":"100/s"`)
+	body := jobBody(apitype.JobDeadLetters, `"rate":"100/s"`)
 	code, out := s.post("/v1/jobs", body)
 	require.Equal(t, 200, code, out)
 	code, _ = s.post("/v1/jobs", body)
@@ -62,7 +63,7 @@ func TestEveryActOnAJobIsAudited(t *testing.T) {
 
 func TestDryRunOfAJobWritesNothingAndReportsEventsThatAreGone(t *testing.T) {
 	s, ids := withLettersForJobs(t)
-	body, before := jobBody(jobDelivered, `"from_index":1,"dry_run":true`), s.Applied()
+	body, before := jobBody(apitype.JobDelivered, `"from_index":1,"dry_run":true`), s.Applied()
 	_, out := s.post("/v1/jobs", body)
 	require.Equal(t, []any{3.0, 0.0, true}, []any{out["selected"], out["gone"], out["complete"]})
 	require.Contains(t, fmt.Sprint(out["warnings"]), "--new-ids")
@@ -79,7 +80,7 @@ func TestReplayBeyondTheRepeatWindowWarns(t *testing.T) {
 	s, ids := withLettersForJobs(t)
 	for _, late := range []bool{false, true} {
 		for path, body := range map[string]string{
-			"/v1/jobs": jobBody(jobDeadLetters, `"dry_run":true`), "/v1/dlq/replay": `{"ids":["` + ids[0] + `"]}`,
+			"/v1/jobs": jobBody(apitype.JobDeadLetters, `"dry_run":true`), "/v1/dlq/replay": `{"ids":["` + ids[0] + `"]}`,
 		} {
 			code, out := s.post(path, body)
 			require.Equal(t, 200, code, out)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"penstock/client/apitype"
 	"penstock/node/ingest/offsets"
 )
 
@@ -14,28 +15,28 @@ type OffsetsPublisher interface {
 	Publish(context.Context, offsets.Request) (offsets.Result, error)
 }
 
-func (a clusterAPI) publishOffsets(r *http.Request) (any, *problem) {
+func (a clusterAPI) publishOffsets(r *http.Request, in body[apitype.PublishRequest]) (apitype.Published, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	var req offsets.Request
+	req, prob := in.decode()
 	act := actOf(r, "offsets.publish", r.URL.Query().Get("reason"))
-	if prob := cmp.Or(readJSON(r, &req), checkReason(act.Reason, maxActReason)); prob != nil {
-		return nil, a.reject(ctx, act, prob)
+	if prob := cmp.Or(prob, checkReason(act.Reason, maxActReason)); prob != nil {
+		return apitype.Published{}, a.reject(ctx, act, prob)
 	}
 	if req.TakeOver {
 		act.Action = "offsets.take-over"
 	}
 	var res offsets.Result
-	prob := a.audited(ctx, act, fmt.Sprintf("all: %t", req.All || req.TakeOver), func() (prob *problem) {
+	prob = a.audited(ctx, act, fmt.Sprintf("all: %t", req.All || req.TakeOver), func() (prob *problem) {
 		var err error
-		switch res, err = a.deps.Offsets.Publish(ctx, req); {
+		switch res, err = a.deps.Offsets.Publish(ctx, offsets.Request(req)); {
 		case err != nil:
-			prob = newProblem(http.StatusGatewayTimeout, kindUnknownOutcome, "the offsets table is not up to date yet", err.Error())
+			prob = newProblem(http.StatusGatewayTimeout, apitype.KindUnknownOutcome, "the offsets table is not up to date yet", err.Error())
 			prob.Committed = "unknown"
 		case res.Refusal != "":
-			prob = newProblem(http.StatusConflict, kindConflict, "offsets not published", res.Refusal).notCommitted()
+			prob = newProblem(http.StatusConflict, apitype.KindConflict, "offsets not published", res.Refusal).notCommitted()
 		}
 		return prob
 	})
-	return res, prob
+	return apitype.Published{Generation: res.Generation, Through: res.Through}, prob
 }

@@ -3,26 +3,14 @@ package api
 import (
 	"math"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/spec"
 	"penstock/node/storage/retention"
 )
 
-// outageAnswer tells how long an outage of a destination this node's limits cover.
-type outageAnswer struct {
-	OnUnresolved string                 `json:"on_unresolved"` // with the default resolved
-	Log          usageAnswer            `json:"log"`
-	Backlogs     map[string]usageAnswer `json:"backlogs"` // by emitter
-}
-
-type usageAnswer struct {
-	Bytes         uint64   `json:"bytes"`
-	LimitBytes    uint64   `json:"limit_bytes"`
-	CoversSeconds *float64 `json:"covers_seconds,omitempty"` // absent while no events arrive
-}
-
-func outageOf(f *retention.Forecast, c fsm.ChannelInfo) *outageAnswer {
-	out := &outageAnswer{OnUnresolved: spec.OnUnresolvedRefuse, Log: usageOf(f.Log()), Backlogs: map[string]usageAnswer{}}
+func outageOf(f *retention.Forecast, c fsm.ChannelInfo) *apitype.Outage {
+	out := &apitype.Outage{OnUnresolved: spec.OnUnresolvedRefuse, Log: usageOf(f.Log()), Backlogs: map[string]apitype.Usage{}}
 	if c.Spec.GivesUpBacklog() {
 		out.OnUnresolved = spec.OnUnresolvedDeadLetter
 	}
@@ -32,8 +20,8 @@ func outageOf(f *retention.Forecast, c fsm.ChannelInfo) *outageAnswer {
 	return out
 }
 
-func usageOf(u retention.Usage) usageAnswer {
-	out := usageAnswer{Bytes: u.Bytes, LimitBytes: u.Limit}
+func usageOf(u retention.Usage) apitype.Usage {
+	out := apitype.Usage{Bytes: u.Bytes, LimitBytes: u.Limit}
 	if seconds, ok := u.SecondsLeft(); ok {
 		out.CoversSeconds = new(math.Floor(seconds))
 	}

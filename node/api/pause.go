@@ -5,44 +5,40 @@ import (
 	"fmt"
 	"net/http"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/node/dispatch/deadletter"
 )
 
-func (a channelAPI) pause(r *http.Request) (any, *problem) {
-	return a.setPaused(r, fsm.KindEmitter, "pause", true)
-}
-func (a channelAPI) resume(r *http.Request) (any, *problem) {
-	return a.setPaused(r, fsm.KindEmitter, "resume", false)
-}
-func (a channelAPI) pauseSource(r *http.Request) (any, *problem) {
-	return a.setPaused(r, fsm.KindSource, "pause", true)
-}
-func (a channelAPI) resumeSource(r *http.Request) (any, *problem) {
-	return a.setPaused(r, fsm.KindSource, "resume", false)
+// pauseRoute returns the route that pauses or resumes an emitter or a source.
+func (a channelAPI) pauseRoute(kind, verb string, paused bool) route {
+	return route{
+		pattern: "POST /v1/" + kind + "s/{channel}/{" + kind + "}/" + verb, need: operates, query: q("timeout"),
+		body: maxSmallBody, change: true, action: kind + "." + verb,
+		handle: typedBody(func(r *http.Request, in body[apitype.ReasonRequest]) (apitype.PauseState, *problem) {
+			return a.setPaused(r, in, kind, verb, paused)
+		}),
+	}
 }
 
-func (a channelAPI) setPaused(r *http.Request, kind, verb string, paused bool) (any, *problem) {
+func (a channelAPI) setPaused(r *http.Request, in body[apitype.ReasonRequest], kind, verb string, paused bool) (none apitype.PauseState, _ *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	var req struct {
-		Reason string `json:"reason"`
-	}
-	prob := readJSON(r, &req)
+	req, prob := in.decode()
 	channel, name := r.PathValue("channel"), r.PathValue(kind)
 	act := actOf(r, kind+"."+verb, req.Reason, pathTargets(r)...)
 	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
-		return nil, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, act, prob)
 	}
 	if prob := a.readIndex(ctx); prob != nil {
-		return nil, prob
+		return none, prob
 	}
 	e, prob := a.ownership(kind, channel, name)
 	if prob != nil {
-		return nil, a.reject(ctx, act, prob)
+		return none, a.reject(ctx, act, prob)
 	}
-	answer := map[string]any{"channel": channel, kind: name, "paused": paused}
+	answer := apitype.PauseState{Channel: channel, Emitter: r.PathValue("emitter"), Source: r.PathValue("source"), Paused: paused}
 	if e.Paused == paused {
 		return answer, nil
 	}
@@ -76,5 +72,5 @@ func (a channelAPI) ownership(kind, channel, name string) (fsm.Ownership, *probl
 func noSuchEmitter(detail string) *problem { return noSuch(fsm.KindEmitter, detail) }
 
 func noSuch(kind, detail string) *problem {
-	return newProblem(http.StatusNotFound, kindNotFound, "no such "+kind, detail).notCommitted()
+	return newProblem(http.StatusNotFound, apitype.KindNotFound, "no such "+kind, detail).notCommitted()
 }

@@ -5,15 +5,16 @@ import (
 	"slices"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 
 // repeatWindows returns, by emitter, how long the destinations of a channel must remember ids.
-func (a channelAPI) repeatWindows(c *spec.Channel) map[string]spec.Duration {
-	windows := map[string]spec.Duration{}
+func (a channelAPI) repeatWindows(c *spec.Channel) map[string]apitype.Duration {
+	windows := map[string]apitype.Duration{}
 	for i := range c.Emitters {
-		windows[c.Emitters[i].Name] = c.Emitters[i].RepeatWindow(a.deps.Scan)
+		windows[c.Emitters[i].Name] = apitype.Duration(c.Emitters[i].RepeatWindow(a.deps.Scan))
 	}
 	return windows
 }

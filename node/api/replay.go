@@ -2,12 +2,14 @@ package api
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
 	"net/http"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
@@ -23,34 +25,7 @@ const (
 	copyLevel = 4
 )
 
-// replayRequest is the body of a replay or a discard.
-type replayRequest struct {
-	IDs    []string `json:"ids"`
-	Reason string   `json:"reason"`
-	Force  bool     `json:"force"`
-	DryRun bool     `json:"dry_run"`
-	To     string   `json:"to"`
-	Copy   bool     `json:"copy"`
-}
-
-type replayAnswer struct {
-	Intent    string                   `json:"intent,omitempty"`
-	RequestID string                   `json:"request_id"`
-	Counts    map[emit.ReplayState]int `json:"counts"`
-	Results   []statusAnswer           `json:"results"`
-	Warnings  []string                 `json:"warnings,omitempty"`
-}
-
-type statusAnswer struct {
-	ID     string `json:"id"`
-	Status string `json:"status"`
-	Detail string `json:"detail,omitempty"`
-}
-
-func (req *replayRequest) read(r *http.Request) *problem {
-	if prob := readJSON(r, req); prob != nil {
-		return prob
-	}
+func checkAct(req apitype.ActRequest) *problem {
 	if n := len(req.IDs); n == 0 || n > emit.MaxReplayIDs {
 		return badRequest(fmt.Sprintf("ids: got %d, want 1 to %d", n, emit.MaxReplayIDs)).notCommitted()
 	}
@@ -65,16 +40,16 @@ func (req *replayRequest) read(r *http.Request) *problem {
 	return checkReason(req.Reason, maxReason)
 }
 
-func (a deadLetterAPI) replay(r *http.Request) (any, *problem) {
-	var req replayRequest
-	prob := req.read(r)
+func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActRequest]) (apitype.ActResult, *problem) {
+	req, prob := in.decode()
+	prob = cmp.Or(prob, checkAct(req))
 	if level := a.deps.Machine.Feature(); prob == nil && req.Copy && level < copyLevel {
 		detail := fmt.Sprintf("a copy needs feature level %d, but the cluster is at level %d", copyLevel, level)
-		prob = newProblem(http.StatusConflict, kindConflict, "replay refused", detail).notCommitted()
+		prob = newProblem(http.StatusConflict, apitype.KindConflict, "replay refused", detail).notCommitted()
 	}
 	act := actOf(r, "dlq.replay", req.Reason, req.IDs...)
 	if prob != nil {
-		return nil, a.reject(r.Context(), act, prob)
+		return apitype.ActResult{}, a.reject(r.Context(), act, prob)
 	}
 	var warnings []string
 	out, prob := a.resolve(r, func(ctx context.Context) (deadletter.Result, error) {
@@ -85,9 +60,9 @@ func (a deadLetterAPI) replay(r *http.Request) (any, *problem) {
 	return out, prob
 }
 
-func (a deadLetterAPI) discard(r *http.Request) (any, *problem) {
-	var req replayRequest
-	prob := req.read(r)
+func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActRequest]) (apitype.ActResult, *problem) {
+	req, prob := in.decode()
+	prob = cmp.Or(prob, checkAct(req))
 	switch {
 	case prob != nil:
 	case req.Reason == "":
@@ -99,29 +74,32 @@ func (a deadLetterAPI) discard(r *http.Request) (any, *problem) {
 	}
 	act := actOf(r, "dlq.discard", req.Reason, req.IDs...)
 	if prob != nil {
-		return nil, a.reject(r.Context(), act, prob)
+		return apitype.ActResult{}, a.reject(r.Context(), act, prob)
 	}
 	return a.resolve(r, func(ctx context.Context) (deadletter.Result, error) { return a.deps.DeadLetters.Discard(ctx, act) })
 }
 
 // resolve runs a replay or discard. It catches up first, because the operator may have the ids from another node.
-func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadletter.Result, error)) (replayAnswer, *problem) {
+func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadletter.Result, error)) (apitype.ActResult, *problem) {
 	timeout, _ := timeoutOf(r, maxReplayWait) // accepted has validated it
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
 	if prob := a.readIndex(ctx); prob != nil {
-		return replayAnswer{}, prob
+		return apitype.ActResult{}, prob
 	}
 	result, err := do(ctx)
 	if err != nil {
-		return replayAnswer{}, a.actProblem(err)
+		return apitype.ActResult{}, a.actProblem(err)
 	}
-	out := replayAnswer{RequestID: r.Header.Get(requestHeader), Counts: result.Counts}
+	out := apitype.ActResult{RequestID: r.Header.Get(requestHeader), Counts: map[string]int{}}
+	for state, n := range result.Counts {
+		out.Counts[string(state)] = n
+	}
 	if result.Intent != [16]byte{} {
 		out.Intent = hex.EncodeToString(result.Intent[:])
 	}
 	for _, st := range result.Statuses {
-		out.Results = append(out.Results, statusAnswer{ID: st.ID, Status: string(st.State), Detail: st.Detail})
+		out.Results = append(out.Results, apitype.ActStatus{ID: st.ID, Status: string(st.State), Detail: st.Detail})
 	}
 	return out, nil
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"penstock/client/apitype"
+	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/node/access"
 )
@@ -23,6 +25,8 @@ type route struct {
 	need access.Need
 	// query lists the allowed parameters. If it is nil, the query is not checked.
 	query []string
+	// headers lists the request's headers, for the OpenAPI document.
+	headers []string
 	// body limits the body's size on the wire. 0 means no body, and eventsBody means limits.body_bytes.
 	body int64
 	// change marks a write. A stopping node finishes running writes and refuses new ones.
@@ -31,7 +35,8 @@ type route struct {
 	action string
 	// stream lifts the time limit for as long as the client keeps reading.
 	stream bool
-	handle http.HandlerFunc
+	// handle comes from typed or typedBody, unless it writes its own answer.
+	handle handler
 }
 
 // The roles that routes require. Public routes must say so explicitly.
@@ -55,86 +60,87 @@ const (
 	maxWireExtra = 64 << 10 // overhead of a content encoding
 )
 
-// table lists all routes of the HTTP port (docs/reference/api.md, docs/operate/access.md).
+// table lists all routes of the HTTP port (docs/reference/api.md). Tests generate docs/reference/openapi.yaml and the
+// matrix in docs/operate/access.md from it.
 func (a *API) table() []route {
 	ingest, tail, explain := ingestAPI{a.backend}, tailAPI{a.backend, a.pages}, explainAPI{a.backend}
 	channels, letters, nodes := channelAPI{a.backend}, deadLetterAPI{a.backend}, clusterAPI{a.backend}
 	webhooks := inboundAPI{ingest, new(uploads)}
 	jobs := jobAPI{a.backend}
+	events := media("application/json", "application/x-ndjson", "application/cloudevents+json", "application/cloudevents-batch+json")
+	lines, anything := media("application/x-ndjson"), media("*/*")
 	scrapes := views
 	if a.deps.OpenMetrics {
 		scrapes = everybody
 	}
 	return []route{
 		{pattern: "POST /v1/channels/{channel}/events", need: produces, query: q("source", "partition", "offset", "detail", "timeout"),
-			body: eventsBody, change: true, handle: ingest.ingest},
+			headers: []string{"Idempotency-Key", "Penstock-Key", "Penstock-Source", "Penstock-Type"},
+			body:    eventsBody, change: true, handle: handler{serve: ingest.ingest, request: events, answer: jsonOf[apitype.SendResult]()}},
 		{pattern: "POST /v1/channels/{channel}/inbound", need: everybody, // the handler demands a signature
-			body: eventsBody, change: true, handle: webhooks.receive},
-		{pattern: "GET /v1/channels/{channel}/events", need: consumes, query: q("from", "since", "limit", "wait"), handle: tail.tail},
-		{pattern: "GET /v1/channels/{channel}/ledger", need: views, query: q("stale"), handle: asJSON(channels.ledger)},
+			body: eventsBody, change: true, handle: handler{serve: webhooks.receive, request: anything, answer: anything}},
+		{pattern: "GET /v1/channels/{channel}/events", need: consumes, query: q("from", "since", "limit", "wait"),
+			handle: handler{serve: tail.tail, answer: lines}},
+		{pattern: "GET /v1/channels/{channel}/ledger", need: views, query: q("stale"), handle: typed(channels.ledger)},
 		{pattern: "GET /v1/channels/{channel}/offsets", need: follows, query: q("stale"),
-			handle: a.paged(asJSON(channels.offsets))},
+			handle: a.paged(typed(channels.offsets))},
 		{pattern: "GET /v1/channels/{channel}/offsets/{source}/{partition}", need: follows, query: q("stale"),
-			handle: asJSON(channels.offset)},
-		{pattern: "GET /v1/channels/{channel}/sources", need: views, query: q("stale"), handle: asJSON(channels.sources)},
-		{pattern: "GET /v1/channels", need: views, query: q("stale"), handle: a.paged(asJSON(channels.listChannels))},
-		{pattern: "GET /v1/channels/{channel}", need: views, query: q("stale"), handle: a.paged(asJSON(channels.getChannel))},
-		{pattern: "PUT /v1/channels/{channel}", need: administs, query: q("discard", "dry_run", "reason", "timeout"),
-			body: maxSpecBytes, change: true, action: "channel.put", handle: asJSON(channels.putChannel)},
-		{pattern: "DELETE /v1/channels/{channel}", need: administs, query: q("discard", "reason", "timeout"),
-			change: true, action: "channel.delete", handle: asJSON(channels.deleteChannel)},
+			handle: typed(channels.offset)},
+		{pattern: "GET /v1/channels/{channel}/sources", need: views, query: q("stale"), handle: typed(channels.sources)},
+		{pattern: "GET /v1/channels", need: views, query: q("stale"), handle: a.paged(typed(channels.listChannels))},
+		{pattern: "GET /v1/channels/{channel}", need: views, query: q("stale"), handle: a.paged(typed(channels.getChannel, tagChannel))},
+		{pattern: "PUT /v1/channels/{channel}", need: administs, query: q("discard", "dry_run", "reason", "timeout"), headers: []string{"If-Match"},
+			body: maxSpecBytes, change: true, action: "channel.put", handle: typedBody(channels.putChannel, tagApplied)},
+		{pattern: "DELETE /v1/channels/{channel}", need: administs, query: q("discard", "reason", "timeout"), headers: []string{"If-Match"},
+			change: true, action: "channel.delete", handle: typed(channels.deleteChannel)},
 		{pattern: "POST /v1/channels/{channel}/check", need: administs, query: q("timeout"),
-			body: maxSpecBytes, change: true, action: "connector.check", handle: asJSON(channels.checkConnectors)},
-		{pattern: "GET /v1/events/{id...}", need: views, query: q("source", "stale"), handle: asJSON(explain.explain)},
+			body: maxSpecBytes, change: true, action: "connector.check", handle: typedBody(channels.checkConnectors)},
+		{pattern: "GET /v1/events/{id...}", need: views, query: q("source", "stale"), handle: typed(explain.explain)},
 		{pattern: "GET /v1/dlq", need: views, query: q("channel", "emitter", "state", "after", "events", "stale"),
-			handle: a.paged(asJSON(letters.listDeadLetters))},
-		{pattern: "GET /v1/dlq/{id}", need: views, query: q("stale"), handle: asJSON(letters.getDeadLetter)},
-		{pattern: "GET /v1/cluster", need: views, query: q(), handle: asJSON(nodes.clusterStatus)},
+			handle: a.paged(typed(letters.listDeadLetters))},
+		{pattern: "GET /v1/dlq/{id}", need: views, query: q("stale"), handle: typed(letters.getDeadLetter)},
+		{pattern: "GET /v1/cluster", need: views, query: q(), handle: typed(nodes.clusterStatus)},
 		{pattern: "POST /v1/cluster/members", need: administs, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "cluster.join", handle: asJSON(nodes.addMember)},
+			body: maxSmallBody, change: true, action: "cluster.join", handle: typedBody(nodes.addMember)},
 		{pattern: "DELETE /v1/cluster/members/{id}", need: administs, query: q("timeout", "force", "reason"),
-			change: true, action: "cluster.remove", handle: asJSON(nodes.removeMember)},
+			change: true, action: "cluster.remove", handle: typed(nodes.removeMember)},
 		{pattern: "POST /v1/cluster/members/{id}/demote", need: administs, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "cluster.demote", handle: asJSON(nodes.demoteMember)},
+			body: maxSmallBody, change: true, action: "cluster.demote", handle: typedBody(nodes.demoteMember)},
 		{pattern: "POST /v1/cluster/members/{id}/replace", need: administs, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "cluster.replace", handle: asJSON(nodes.replaceMember)},
+			body: maxSmallBody, change: true, action: "cluster.replace", handle: typedBody(nodes.replaceMember)},
 		{pattern: "POST /v1/cluster/transfer", need: administs, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "cluster.transfer", handle: asJSON(nodes.transfer)},
+			body: maxSmallBody, change: true, action: "cluster.transfer", handle: typedBody(nodes.transfer)},
 		{pattern: "POST /v1/cluster/snapshot", need: administs, query: q("timeout"),
-			change: true, action: "cluster.snapshot", handle: asJSON(nodes.snapshot)},
+			change: true, action: "cluster.snapshot", handle: typed(nodes.snapshot)},
 		{pattern: "POST /v1/cluster/backup", need: backsUp, query: q("reason"),
-			stream: true, action: "cluster.backup", handle: nodes.backup},
+			stream: true, action: "cluster.backup", handle: handler{serve: nodes.backup, answer: anything}},
 		{pattern: "PUT /v1/cluster/dedup", need: bounds, query: q("reason", "timeout"),
-			body: maxSmallBody, change: true, action: "cluster.dedup", handle: asJSON(nodes.boundDedup)},
+			body: maxSmallBody, change: true, action: "cluster.dedup", handle: typedBody(nodes.boundDedup)},
 		{pattern: "POST /v1/offsets/publish", need: administs, query: q("reason", "timeout"),
-			body: maxSmallBody, change: true, action: "offsets.publish", handle: asJSON(nodes.publishOffsets)},
-		{pattern: "GET /healthz", need: everybody, handle: asJSON(nodes.healthz)},
-		{pattern: "GET /readyz", need: everybody, handle: asJSON(nodes.readyz)},
+			body: maxSmallBody, change: true, action: "offsets.publish", handle: typedBody(nodes.publishOffsets)},
+		{pattern: "GET /healthz", need: everybody, handle: typed(nodes.healthz)},
+		{pattern: "GET /readyz", need: everybody, handle: typed(nodes.readyz)},
 		{pattern: "GET /metrics", need: scrapes,
-			handle: a.paged(a.buffered(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{})))},
+			handle: a.paged(handler{serve: a.buffered(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{})), answer: media("text/plain")})},
 		{pattern: "POST /v1/dlq/replay", need: operates, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "dlq.replay", handle: asJSON(letters.replay)},
+			body: maxSmallBody, change: true, action: "dlq.replay", handle: typedBody(letters.replay)},
 		{pattern: "POST /v1/dlq/discard", need: operates, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "dlq.discard", handle: asJSON(letters.discard)},
+			body: maxSmallBody, change: true, action: "dlq.discard", handle: typedBody(letters.discard)},
 		{pattern: "GET /v1/dlq/export", need: exports, query: q("channel", "emitter", "state"), stream: true,
-			handle: letters.export},
-		{pattern: "POST /v1/emitters/{channel}/{emitter}/pause", need: operates, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "emitter.pause", handle: asJSON(channels.pause)},
-		{pattern: "POST /v1/emitters/{channel}/{emitter}/resume", need: operates, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "emitter.resume", handle: asJSON(channels.resume)},
-		{pattern: "POST /v1/sources/{channel}/{source}/pause", need: operates, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "source.pause", handle: asJSON(channels.pauseSource)},
-		{pattern: "POST /v1/sources/{channel}/{source}/resume", need: operates, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "source.resume", handle: asJSON(channels.resumeSource)},
-		{pattern: "GET /v1/jobs", need: views, query: q("stale"), handle: asJSON(jobs.list)},
-		{pattern: "GET /v1/jobs/{id}", need: views, query: q("stale"), handle: a.paged(asJSON(jobs.get))},
+			handle: handler{serve: letters.export, answer: lines}},
+		channels.pauseRoute(fsm.KindEmitter, "pause", true),
+		channels.pauseRoute(fsm.KindEmitter, "resume", false),
+		channels.pauseRoute(fsm.KindSource, "pause", true),
+		channels.pauseRoute(fsm.KindSource, "resume", false),
+		{pattern: "GET /v1/jobs", need: views, query: q("stale"), handle: typed(jobs.list)},
+		{pattern: "GET /v1/jobs/{id}", need: views, query: q("stale"), handle: a.paged(typed(jobs.get))},
 		{pattern: "POST /v1/jobs", need: operates, query: q("timeout"),
-			body: maxSmallBody, change: true, action: "job.start", handle: asJSON(jobs.start)},
+			body: maxSmallBody, change: true, action: "job.start", handle: typedBody(jobs.start)},
 		jobs.controlRoute("pause", command.JobPaused),
 		jobs.controlRoute("resume", command.JobRunning),
 		jobs.controlRoute("cancel", command.JobCancelled),
 		{pattern: "GET /v1/audit", need: audits, query: q("after", "limit", "order", "open", "action", "stale"),
-			handle: a.paged(asJSON(nodes.listAudit))},
+			handle: a.paged(typed(nodes.listAudit))},
 	}
 }
 
@@ -176,22 +182,6 @@ func (a *API) dispatch(w http.ResponseWriter, r *http.Request) (route string) {
 	return route
 }
 
-// asJSON adapts a handler that returns its answer. If it returns a problem, the answer is ignored.
-func asJSON(handle func(*http.Request) (any, *problem)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		answer, prob := handle(r)
-		if prob != nil {
-			prob.write(w)
-			return
-		}
-		if v, ok := answer.(versioned); ok {
-			v.write(w)
-			return
-		}
-		writeJSON(w, answer)
-	}
-}
-
 // requestHeader carries the request's id, which also appears in the log and the audit trail.
 const requestHeader = "X-Request-Id"
 
@@ -210,7 +200,7 @@ func (a *API) recovered(w http.ResponseWriter, q *http.Request, route string) {
 	}
 	a.metrics.panics.Inc()
 	a.deps.Logger.Error("a handler panicked: this is a bug", "route", route, "request", q.Header.Get(requestHeader), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-	prob := newProblem(http.StatusInternalServerError, kindInternal, "internal error",
+	prob := newProblem(http.StatusInternalServerError, apitype.KindInternal, "internal error",
 		"this is a bug; search the node's log for the request id")
 	if q.Method != http.MethodGet && q.Method != http.MethodHead {
 		prob.Committed = "unknown"
@@ -235,10 +225,10 @@ func noRoute(w http.ResponseWriter, r *http.Request, fallback http.Handler) {
 	fallback.ServeHTTP(probe, r)
 	if probe.status == http.StatusMethodNotAllowed {
 		w.Header().Set("Allow", probe.header.Get("Allow"))
-		newProblem(http.StatusMethodNotAllowed, kindBadRequest, "method not allowed", "allowed: "+probe.header.Get("Allow")).write(w)
+		newProblem(http.StatusMethodNotAllowed, apitype.KindBadRequest, "method not allowed", "allowed: "+probe.header.Get("Allow")).write(w)
 		return
 	}
-	newProblem(http.StatusNotFound, kindNotFound, "no such route", "see docs/reference/api.md for the routes").write(w)
+	newProblem(http.StatusNotFound, apitype.KindNotFound, "no such route", "see docs/reference/api.md for the routes").write(w)
 }
 
 // statusProbe records an answer's status and headers, and discards its body.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/cluster"
 )
 
@@ -92,11 +93,11 @@ func TestChannelsAreMadeShownChangedAndRemoved(t *testing.T) {
 	s.call("PUT", "/v1/channels/orders", body).ok(&put)
 	require.False(t, put.Changed)
 	require.Equal(t, first.Version, put.Version)
-	var shown channelAnswer
+	var shown apitype.Channel
 	s.get("/v1/channels/orders").ok(&shown)
 	require.Equal(t, first.Index, shown.Index)
-	require.Equal(t, "/channels/orders", shown.Spec.Source, "also when the path alone names the channel")
-	var list struct{ Channels []channelAnswer }
+	require.Contains(t, string(shown.Spec), `"source":"/channels/orders"`, "also when the path alone names the channel")
+	var list struct{ Channels []apitype.Channel }
 	s.get("/v1/channels").ok(&list)
 	require.Len(t, list.Channels, 1)
 
@@ -125,7 +126,7 @@ func TestHealthAndReadiness(t *testing.T) {
 func TestClusterStatusShowsHashesAndMembers(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
-	var got clusterAnswer
+	var got apitype.Cluster
 	s.get("/v1/cluster").ok(&got)
 	index, hash, _ := s.Machine.StateHash()
 	require.Equal(t, index, got.StateHash.Index)
@@ -145,7 +146,7 @@ func (t troubled) Status() cluster.Status {
 
 func TestClusterStatusShowsDoubtAndDamage(t *testing.T) {
 	s := newSurface(t)
-	var got clusterAnswer
+	var got apitype.Cluster
 	s.get("/v1/cluster").ok(&got)
 	require.False(t, got.InDoubt)
 	require.Zero(t, got.DamagedEntries)
@@ -161,7 +162,7 @@ func TestLedgerBalances(t *testing.T) {
 	c.Emitters = append(c.Emitters, hook("billing"))
 	s.Put(c)
 	s.call("POST", ordersPath, batch("a", "b", "a"), batchType).ok(nil)
-	var got ledgerAnswer
+	var got apitype.Ledger
 	s.get("/v1/channels/orders/ledger").ok(&got)
 	require.True(t, got.Balanced)
 	require.Equal(t, uint64(2), got.Accepted)

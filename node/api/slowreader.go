@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/internal/cores"
 )
 
@@ -22,9 +23,9 @@ const (
 func newPageSlots() *cores.Slots { return cores.NewSlots(maxPages, maxPages/2) }
 
 // paged applies these rules to a handler whose answers can be large.
-func (a *backend) paged(handle http.HandlerFunc) http.HandlerFunc {
-	slots := newPageSlots()
-	return func(w http.ResponseWriter, r *http.Request) {
+func (a *backend) paged(h handler) handler {
+	slots, serve := newPageSlots(), h.serve
+	h.serve = func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.requestContext(r)
 		defer cancel()
 		slot := pageSlot{of: slots, owner: ActorOf(r)}
@@ -33,12 +34,13 @@ func (a *backend) paged(handle http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		defer slot.leave()
-		handle(slowReaderGuard{w, slot.needed}, r.WithContext(ctx))
+		serve(slowReaderGuard{w, slot.needed}, r.WithContext(ctx))
 	}
+	return h
 }
 
 func noPageSlot() *problem {
-	return newProblem(http.StatusTooManyRequests, kindOverloaded, "overloaded",
+	return newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded",
 		"too many answers are waiting for their clients to read them").notCommitted()
 }
 

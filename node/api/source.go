@@ -4,24 +4,24 @@ import (
 	"context"
 	"net/http"
 
-	"penstock/node/ingest/source"
+	"penstock/client/apitype"
 )
 
 // Sources reports on the sources of a channel. See source.Service.
 type Sources interface {
-	Status(ctx context.Context, channel string) []source.Status
+	Status(ctx context.Context, channel string) []apitype.Source
 }
 
 // sources also answers for a deleted channel, for as long as one of its sources awaits its cleanup.
-func (a channelAPI) sources(r *http.Request) (any, *problem) {
+func (a channelAPI) sources(r *http.Request) (apitype.SourceList, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		return nil, prob
+		return apitype.SourceList{}, prob
 	}
 	all := a.deps.Sources.Status(ctx, r.PathValue("channel"))
 	if _, prob := a.localChannel(r.PathValue("channel")); prob != nil && len(all) == 0 {
-		return nil, prob
+		return apitype.SourceList{}, prob
 	}
-	return map[string]any{"sources": all}, nil
+	return apitype.SourceList{Sources: all}, nil
 }

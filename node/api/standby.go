@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"penstock/client/apitype"
 	"penstock/node/access"
 )
 
@@ -41,16 +42,16 @@ func (s *Standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	closeUnread(w, r)
 	switch path := r.URL.Path; {
 	case path == "/healthz":
-		writeJSON(w, map[string]string{"status": "ok", "node_id": s.nodeID})
+		writeJSON(w, apitype.Health{NodeID: s.nodeID, Status: "ok"})
 	case path == "/readyz":
-		newProblem(http.StatusServiceUnavailable, kindNotReady, "not ready", s.reason(r)).write(w)
+		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "not ready", s.reason(r)).write(w)
 	case path != "/metrics":
-		newProblem(http.StatusServiceUnavailable, kindNoLeader, "standby", s.reason(r)).notCommitted().write(w)
+		newProblem(http.StatusServiceUnavailable, apitype.KindNoLeader, "standby", s.reason(r)).notCommitted().write(w)
 	case s.openMetrics || mayView(s.access, r):
 		s.metrics.ServeHTTP(w, r)
 	default:
 		w.Header().Set("WWW-Authenticate", "Bearer")
-		newProblem(http.StatusUnauthorized, kindUnauthorized, "unauthorized", "metrics need the role viewer").write(w)
+		newProblem(http.StatusUnauthorized, apitype.KindUnauthorized, "unauthorized", "metrics need the role viewer").write(w)
 	}
 }
 

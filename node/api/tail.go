@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/internal/cores"
 	"penstock/node/access"
@@ -53,7 +54,7 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 	}
 	first, err := a.deps.Reader.First()
 	if err != nil {
-		newProblem(http.StatusInternalServerError, kindInternal, "log not readable", err.Error()).write(w)
+		newProblem(http.StatusInternalServerError, apitype.KindInternal, "log not readable", err.Error()).write(w)
 		return
 	}
 	if !q.hasFrom && !q.since.IsZero() {
@@ -272,17 +273,17 @@ func readProblem(err error) *problem {
 	case errors.Is(err, access.ErrUnknown):
 		return unauthorized("the token expired or was removed while this request waited")
 	case errors.Is(err, access.ErrForbidden):
-		return newProblem(http.StatusForbidden, kindForbidden, "not allowed", err.Error()).notCommitted()
+		return newProblem(http.StatusForbidden, apitype.KindForbidden, "not allowed", err.Error()).notCommitted()
 	case isBusy(err):
 		return busy(err)
 	case errors.Is(err, errDeleted):
-		return newProblem(http.StatusNotFound, kindNoSuchChannel, "no such channel", err.Error())
+		return newProblem(http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel", err.Error())
 	}
 	var gone *logread.GoneError
 	if errors.As(err, &gone) {
-		p := newProblem(http.StatusGone, kindGone, "gone", err.Error())
+		p := newProblem(http.StatusGone, apitype.KindGone, "gone", err.Error())
 		p.First = gone.First
 		return p
 	}
-	return newProblem(http.StatusInternalServerError, kindInternal, "log not readable", err.Error())
+	return newProblem(http.StatusInternalServerError, apitype.KindInternal, "log not readable", err.Error())
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
@@ -185,7 +186,7 @@ func TestTheEndOfTheLogIsReachedBehindEntriesWithoutCommands(t *testing.T) {
 	require.Equal(t, []string{"a"}, p.ids)
 	require.Equal(t, fmt.Sprint(end), p.applied)
 	require.Equal(t, event.Position{Index: end + 1}.String(), s.tail("?from="+p.next).next)
-	var l ledgerAnswer
+	var l apitype.Ledger
 	s.get("/v1/channels/orders/ledger").ok(&l)
 	require.Equal(t, end, l.AppliedIndex)
 

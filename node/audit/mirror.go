@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 )
 
@@ -179,7 +180,7 @@ func (m *Mirror) resume() error {
 	lines.Buffer(nil, 4<<20)
 	whole := true
 	for lines.Scan() {
-		var a Record
+		var a apitype.AuditRecord
 		if whole = json.Unmarshal(lines.Bytes(), &a) == nil; !whole {
 			continue
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/node/internal/testbed"
@@ -42,7 +43,7 @@ func TestTheMirrorHasEachIntentAndEachOutcomeOnce(t *testing.T) {
 	require.NoError(t, err)
 	seen := map[string]int{}
 	for _, line := range strings.Split(strings.TrimSpace(string(b)), "\n") {
-		var a Record
+		var a apitype.AuditRecord
 		if json.Unmarshal([]byte(line), &a) == nil {
 			seen[a.ID[:2]+a.Result]++
 		}
@@ -78,7 +79,7 @@ func TestTheMirrorWritesAgainWhatAFailedWriteHeld(t *testing.T) {
 	require.NoError(t, err)
 	seen := map[string]int{}
 	for _, line := range strings.Split(strings.TrimSpace(string(b)), "\n") {
-		var a Record
+		var a apitype.AuditRecord
 		if json.Unmarshal([]byte(line), &a) == nil {
 			seen[a.ID[:2]+a.Result]++
 		}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/emit/pluginsink"
 	"penstock/internal/pluginhost"
 	"penstock/internal/spec"
@@ -32,14 +33,6 @@ type Checker struct {
 // NewChecker returns a checker. scan is the node's dead_letter.scan.
 func NewChecker(host *pluginhost.Host, scan time.Duration) *Checker {
 	return &Checker{host: host, scan: scan, slots: make(chan struct{}, maxProcesses)}
-}
-
-// Finding is the result of one step of a check.
-type Finding struct {
-	Path    string `json:"path"` // such as emitters[orders]
-	Subject string `json:"subject"`
-	OK      bool   `json:"ok"`
-	Detail  string `json:"detail,omitempty"`
 }
 
 // use is a source or emitter with a plugin.
@@ -93,18 +86,18 @@ func (c *Checker) exact(u use, d *plugin.Description) error {
 }
 
 // Check has each plugin of the channel try its connection, with this node's secrets.
-func (c *Checker) Check(ctx context.Context, channel *spec.Channel) []Finding {
+func (c *Checker) Check(ctx context.Context, channel *spec.Channel) []apitype.Finding {
 	uses := usesOf(channel)
-	found := make([][]Finding, len(uses))
+	found := make([][]apitype.Finding, len(uses))
 	c.each(ctx, uses, func(i int, u use) {
 		own, err := c.check(ctx, u)
 		first := plugin.Checked("plugin", err)
-		found[i] = append([]Finding{{Path: u.path, Subject: first.Subject, OK: first.Ok, Detail: first.Detail}}, own...)
+		found[i] = append([]apitype.Finding{{Path: u.path, Subject: first.Subject, OK: first.Ok, Detail: first.Detail}}, own...)
 	})
-	return append([]Finding{}, slices.Concat(found...)...)
+	return append([]apitype.Finding{}, slices.Concat(found...)...)
 }
 
-func (c *Checker) check(ctx context.Context, u use) (found []Finding, err error) {
+func (c *Checker) check(ctx context.Context, u use) (found []apitype.Finding, err error) {
 	p, err := c.host.Start(ctx, u.plugin, u.id)
 	if err != nil {
 		return nil, err
@@ -123,7 +116,7 @@ func (c *Checker) check(ctx context.Context, u use) (found []Finding, err error)
 		if len(found) == maxFindings {
 			return found, fmt.Errorf("%d findings, more than %d", len(answer.Findings), maxFindings)
 		}
-		found = append(found, Finding{Path: u.path, Subject: p.Clean(f.Subject), OK: f.Ok, Detail: p.Clean(f.Detail)})
+		found = append(found, apitype.Finding{Path: u.path, Subject: p.Clean(f.Subject), OK: f.Ok, Detail: p.Clean(f.Detail)})
 	}
 	return found, c.exact(u, d)
 }

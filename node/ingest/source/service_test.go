@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -69,8 +70,12 @@ func (r *rig) move(node string) {
 	r.Commit(command.Assign{Items: []command.Assignment{{EmitterRef: r.info().Ref, Node: node, IfEpoch: r.info().Epoch}}})
 }
 
+func healthOf(s apitype.Source) Health {
+	return Health{State: s.State, Error: s.Error, Failures: s.Failures, Gauges: s.Gauges}
+}
+
 // run runs the source for some time, and returns the channel's status from just before the stop.
-func (r *rig) run(d time.Duration) []Status {
+func (r *rig) run(d time.Duration) []apitype.Source {
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, cancel := context.WithCancel(r.t.Context())
@@ -174,7 +179,7 @@ func TestFailureOfAnyStepNeitherLosesNorRepeatsARecord(t *testing.T) {
 		withRig(t, func(r *rig) {
 			r.at(step, 2, broken)
 			got := r.run(time.Minute)[0]
-			require.Equal(r.t, Health{State: stateRunning, Failures: restarts}, got.Health, step)
+			require.Equal(r.t, Health{State: stateRunning, Failures: restarts}, healthOf(got), step)
 			require.EqualValues(r.t, 3, got.Accepted, step)
 			require.Zero(r.t, got.Duplicates, step)
 		})
@@ -189,7 +194,7 @@ func TestBatchThatWasEncodedAheadIsEncodedAgainForANewSpec(t *testing.T) {
 			return nil
 		})
 		got := r.run(time.Minute)[0]
-		require.Equal(r.t, Health{State: stateRunning}, got.Health)
+		require.Equal(r.t, Health{State: stateRunning}, healthOf(got))
 		require.EqualValues(r.t, 3, got.Accepted)
 		require.Equal(r.t, 3+1, r.calls["encode"])
 	})
@@ -198,7 +203,7 @@ func TestBatchThatWasEncodedAheadIsEncodedAgainForANewSpec(t *testing.T) {
 func TestFullChannelStopsTheReading(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.at("encode", -1, broken)
-		require.Equal(r.t, Health{State: stateWaiting, Error: "broken"}, r.run(time.Minute)[0].Health)
+		require.Equal(r.t, Health{State: stateWaiting, Error: "broken"}, healthOf(r.run(time.Minute)[0]))
 		require.Equal(r.t, 2, r.calls["read"])
 	})
 }
@@ -215,7 +220,7 @@ func TestFormerOwnerNeitherCommitsNorOpensThePluginAgain(t *testing.T) {
 func TestLostLeaseEndsThePlugin(t *testing.T) {
 	withRig(t, func(r *rig) {
 		time.AfterFunc(time.Second, func() { close(r.expired) })
-		require.Equal(r.t, Health{State: stateWaiting, Error: errLeaseLost.Error()}, r.run(time.Minute)[0].Health)
+		require.Equal(r.t, Health{State: stateWaiting, Error: errLeaseLost.Error()}, healthOf(r.run(time.Minute)[0]))
 		require.Equal(r.t, 1, r.calls["close"])
 	})
 }

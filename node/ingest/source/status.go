@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 )
 
@@ -32,22 +33,9 @@ type Health struct {
 	Gauges   map[string]float64 `json:"gauges,omitempty"`
 }
 
-// Status describes a source in the API.
-type Status struct {
-	Name string `json:"name"`
-	Health
-	Removed    bool      `json:"removed,omitempty"`
-	Owner      string    `json:"owner"`
-	Epoch      uint64    `json:"epoch"`
-	Accepted   uint64    `json:"accepted"`
-	Duplicates uint64    `json:"duplicates"`
-	Poisoned   uint64    `json:"poisoned"`
-	LastCommit time.Time `json:"last_commit,omitzero"`
-}
-
 // Status describes the sources of a channel, including removed ones that await their cleanup. It asks their owners.
-func (s *Service) Status(ctx context.Context, channel string) []Status {
-	all := []Status{}
+func (s *Service) Status(ctx context.Context, channel string) []apitype.Source {
+	all := []apitype.Source{}
 	byOwner := map[string]map[uint64]Health{"": {}, s.deps.NodeID: s.healthHere(channel)}
 	for _, info := range s.deps.Machine.Sources() {
 		if info.Channel != channel {
@@ -61,9 +49,11 @@ func (s *Service) Status(ctx context.Context, channel string) []Status {
 	return all
 }
 
-func statusOf(info fsm.SourceInfo, reported map[uint64]Health) Status {
-	st := Status{
-		Name: info.Name, Health: reported[info.Index], Removed: info.Removed, Owner: info.Owner, Epoch: info.Epoch,
+func statusOf(info fsm.SourceInfo, reported map[uint64]Health) apitype.Source {
+	health := reported[info.Index]
+	st := apitype.Source{
+		Name: info.Name, State: health.State, Error: health.Error, Failures: health.Failures, Gauges: health.Gauges,
+		Removed: info.Removed, Owner: info.Owner, Epoch: info.Epoch,
 		Accepted: info.Accepted, Duplicates: info.Duplicates, Poisoned: info.Poisoned,
 	}
 	if info.LastStamp != 0 {

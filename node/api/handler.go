@@ -1,0 +1,91 @@
+package api
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"reflect"
+
+	"penstock/internal/strictjson"
+)
+
+// handler serves a route, and describes the route's bodies for docs/reference/openapi.yaml.
+type handler struct {
+	serve           http.HandlerFunc
+	request, answer content
+}
+
+// content describes a body: by its Go type if it is JSON, and otherwise by its media types. The zero value is no body.
+type content struct {
+	json  reflect.Type
+	media []string
+}
+
+func jsonOf[T any]() content { return content{json: reflect.TypeFor[T]()} }
+
+func media(types ...string) content { return content{media: types} }
+
+// typed adapts a function that returns its answer. If it returns a problem, the answer is ignored. Otherwise each of
+// before may set headers and the status.
+func typed[Out any](handle func(*http.Request) (Out, *problem), before ...func(http.ResponseWriter, Out)) handler {
+	return handler{answer: jsonOf[Out](), serve: func(w http.ResponseWriter, r *http.Request) {
+		answer, prob := handle(r)
+		if prob != nil {
+			prob.write(w)
+			return
+		}
+		for _, f := range before {
+			f(w, answer)
+		}
+		writeJSON(w, answer)
+	}}
+}
+
+// typedBody is typed for a route whose request has a JSON body.
+func typedBody[In, Out any](handle func(*http.Request, body[In]) (Out, *problem), before ...func(http.ResponseWriter, Out)) handler {
+	h := typed(func(r *http.Request) (Out, *problem) { return handle(r, body[In]{r.Body}) }, before...)
+	h.request = jsonOf[In]()
+	return h
+}
+
+// body is a request's unread body of type T. The route table limits its size. The handler reads it, because the
+// handler's deadline includes the upload, and because some handlers audit a malformed request.
+type body[T any] struct{ from io.Reader }
+
+func (b body[T]) bytes() ([]byte, *problem) {
+	text, err := io.ReadAll(b.from)
+	if err != nil {
+		return nil, bodyProblem(err).notCommitted()
+	}
+	return text, nil
+}
+
+// decode is strict. An empty body gives the zero value. After a problem, v has the fields that could be read.
+func (b body[T]) decode() (v T, prob *problem) {
+	text, prob := b.bytes()
+	if prob != nil {
+		return v, prob
+	}
+	if err := strictjson.Decode(text, &v); err != nil {
+		prob = badRequest("invalid request body: " + err.Error()).notCommitted()
+		if e, ok := errors.AsType[*strictjson.Error](err); ok {
+			prob.Line, prob.Column, prob.Byte = e.Line, e.Column, &e.Byte
+		}
+	}
+	return v, prob
+}
+
+// either is an answer that has one of two types. Exactly one field is set.
+type either[A, B any] struct {
+	usual *A
+	other *B
+}
+
+// MarshalJSON encodes the field that is set.
+func (e either[A, B]) MarshalJSON() ([]byte, error) {
+	if e.usual != nil {
+		return json.Marshal(e.usual)
+	}
+	return json.Marshal(e.other)
+}
