@@ -35,6 +35,7 @@ import (
 	"penstock/node/dispatch/job"
 	"penstock/node/dispatch/owner"
 	"penstock/node/dispatch/routing"
+	"penstock/node/explain"
 	"penstock/node/ingest"
 	"penstock/node/ingest/offsets"
 	"penstock/node/ingest/offsets/dynamo"
@@ -331,7 +332,7 @@ func (n *Node) openAPI() {
 	n.api = api.New(apiConfig(n.cfg.Limits), api.Deps{
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
-		Ingest: n.ingest, Cores: n.cores,
+		Ingest: n.ingest, Explain: explain.New(n.machine, n.reader, n.deadLetters), Cores: n.cores,
 		Jobs: n.jobs, Offsets: n.offsets, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 		Connectors: connector.NewChecker(n.plugins, n.cfg.DeadLetter.Scan.Duration()),

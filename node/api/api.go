@@ -30,6 +30,7 @@ import (
 	"penstock/node/connector"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
+	"penstock/node/explain"
 	"penstock/node/ingest"
 	"penstock/node/storage/logread"
 	"penstock/node/storage/retention"
@@ -85,6 +86,7 @@ type Deps struct {
 	Cluster  Cluster
 	Machine  *fsm.Machine
 	Ingest   *ingest.Service
+	Explain  *explain.Service
 	Cores    *cores.Cores // for CPU-heavy work
 	Reader   *logread.Reader
 	Log      LogStats

@@ -130,3 +130,8 @@ func (c *caller) visibleSources() access.Sources {
 	}
 	return c.auth.Sources(c.Actor, c.channel)
 }
+
+// mayConsume reports whether the caller may read the events of a channel.
+func (a *backend) mayConsume(r *http.Request, channel string) bool {
+	return a.deps.Access.Allow(callerOf(r.Context()).Actor, consumes, channel) == nil
+}

@@ -123,13 +123,17 @@ func (a deadLetterAPI) withEvent(r *http.Request, d fsm.DeadLetter) apitype.Dead
 		out.Failures = append(out.Failures, f)
 	}
 	ch, ok := a.deps.Machine.ChannelByIndex(d.ChannelIndex)
-	f := found{channel: ch, pos: d.Position}
-	if !ok || f.read(a.deps.Reader) != nil || !f.readable {
+	it, err := a.deps.Reader.At(d.ChannelIndex, d.Position)
+	if !ok || err != nil {
 		return out
 	}
-	out.EventID, out.EventSource = f.event.ID, f.event.Source
-	if f.poison {
-		out.Cause = a.causeOfPoison(r, ch, f.event)
+	e, err := it.Request.Event(it.I)
+	if err != nil {
+		return out
+	}
+	out.EventID, out.EventSource = e.ID, e.Source
+	if it.Request.Envelope(it.I).Flags&event.FlagPoison != 0 {
+		out.Cause = a.causeOfPoison(r, ch, e)
 	}
 	return out
 }
@@ -149,8 +153,4 @@ func (a deadLetterAPI) causeOfPoison(r *http.Request, ch fsm.ChannelInfo, e even
 		return v.Field + ": does not satisfy the channel's spec; details require the role consumer"
 	}
 	return v.Field + ": " + v.Reason
-}
-
-func (a deadLetterAPI) mayConsume(r *http.Request, channel string) bool {
-	return a.deps.Access.Allow(callerOf(r.Context()).Actor, consumes, channel) == nil
 }

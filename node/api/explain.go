@@ -1,43 +1,19 @@
 package api
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 
 	"penstock/client/apitype"
-	"penstock/event"
-	"penstock/fsm"
-	"penstock/internal/cores"
-	"penstock/node/storage/logread"
+	"penstock/node/explain"
 )
 
-// explainAPI finds an event by its id and describes its deliveries.
-type explainAPI struct{ *backend }
-
-// maxExplained limits the events in one answer. An id can occur in several channels and sources.
-const maxExplained = 20
-
-// found is an event located by the dedup table or by a scan.
-type found struct {
-	channel fsm.ChannelInfo
-	pos     event.Position
-	seq     uint64
-	stamp   int64
-	event   event.Event
-	poison  bool // kept although it is invalid
-	// readable means that event, stamp and poison are set.
-	readable bool
-}
-
-// explain finds an event in the dedup table. For older events and server-generated ids it scans the log, newest
-// first, until the request's deadline.
-func (a explainAPI) explain(r *http.Request) (none apitype.Explained, _ *problem) {
+// explain searches for an event until the request's deadline.
+func (a channelAPI) explain(r *http.Request) (none apitype.Explained, _ *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
-	id, source := r.PathValue("id"), r.URL.Query().Get("source")
+	id := r.PathValue("id")
 	if id == "" {
 		return none, badRequest("the id of the event is missing")
 	}
@@ -47,174 +23,17 @@ func (a explainAPI) explain(r *http.Request) (none apitype.Explained, _ *problem
 	if prob := waitForCore(ctx); prob != nil {
 		return none, prob
 	}
-	events, complete, err := a.locate(ctx, wantedOf(id, source))
-	if len(events) == 0 && complete && batchWebhookID.MatchString(id) {
-		events, complete, err = a.locateBatch(ctx, id)
-	}
+	out, err := a.deps.Explain.Event(ctx, explain.Query{
+		ID: id, Source: r.URL.Query().Get("source"), MayConsume: func(channel string) bool { return a.mayConsume(r, channel) },
+	})
 	switch {
-	case err != nil:
-		return none, readProblem(err)
-	case len(events) > 0:
-		out := apitype.Explained{Incomplete: !complete}
-		for _, f := range events {
-			e := apitype.ExplainedEvent{ID: id, Source: f.event.Source, Channel: f.channel.Name, Position: apitype.Position(f.pos), AcceptedAt: apitype.Timestamp(f.stamp), Readable: f.readable}
-			if f.readable {
-				e.ID, e.WebhookID = f.event.ID, f.event.WebhookID()
-			}
-			e.Deliveries = a.explainDeliveries(ctx, f)
-			out.Events = append(out.Events, e)
-		}
-		return out, nil
-	case !complete:
-		return none, newProblem(http.StatusServiceUnavailable, apitype.KindOverloaded, "scan not finished",
-			"the event was not found before the search reached the deadline or a lost log entry")
-	default:
+	case errors.Is(err, explain.ErrUnfinished):
+		return none, newProblem(http.StatusServiceUnavailable, apitype.KindOverloaded, "scan not finished", err.Error())
+	case errors.Is(err, explain.ErrNotFound):
 		return none, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such event",
 			fmt.Sprintf("no readable event has the id or webhook-id %.128q (events sent with Idempotency-Key K have the ids K/0, K/1, …)", id))
+	case err != nil:
+		return none, readProblem(err)
 	}
-}
-
-// locate finds the events with the id. complete is false when the deadline came first.
-func (a explainAPI) locate(ctx context.Context, w wanted) (out []found, complete bool, err error) {
-	for _, l := range a.deps.Machine.Lookup(w.hash) {
-		if len(out) == maxExplained {
-			return out, false, nil
-		}
-		ch, ok := a.deps.Machine.ChannelByIndex(l.ChannelIndex)
-		if !ok {
-			continue
-		}
-		f := found{channel: ch, pos: l.Position, seq: l.Seq}
-		if err := f.read(a.deps.Reader); err != nil {
-			return nil, false, err
-		}
-		if f.readable && !w.matches(&f.event) {
-			continue
-		}
-		out = append(out, f)
-	}
-	if len(out) > 0 {
-		return out, true, nil
-	}
-	return a.scanFor(ctx, w)
-}
-
-// read loads the event at f's position. f stays unreadable if the log no longer has it.
-func (f *found) read(log *logread.Reader) error {
-	it, err := log.At(f.channel.Index, f.pos)
-	var gone *logread.GoneError
-	var lost *logread.LostError
-	if errors.As(err, &gone) || errors.As(err, &lost) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	f.event, err = it.Request.Event(it.I)
-	f.stamp, f.readable = it.Request.StampOf(it.I), err == nil
-	f.poison = it.Request.Envelope(it.I).Flags&event.FlagPoison != 0
-	return err
-}
-
-// tip is a channel's last sequence number at an applied index.
-type tip struct {
-	channel      fsm.ChannelInfo
-	applied, seq uint64
-}
-
-// tips returns the tip of every channel by creation index, and the highest applied index among them.
-func (a explainAPI) tips() (byIndex map[uint64]*tip, newest uint64) {
-	byIndex = make(map[uint64]*tip)
-	for _, ch := range a.deps.Machine.Channels() {
-		if b, ok := a.deps.Machine.LedgerOf(ch.Name); ok {
-			byIndex[ch.Index] = &tip{channel: ch, applied: b.AppliedIndex, seq: b.Accepted}
-			newest = max(newest, b.AppliedIndex)
-		}
-	}
-	return byIndex, newest
-}
-
-// scanFor scans the log backwards. Recent events are the most likely targets, and counting down from the tip
-// gives sequence numbers wherever the log starts. The scan stops when ctx ends or after maxExplained events. It
-// also stops at a lost entry, because the number of events in it is unknown.
-func (a explainAPI) scanFor(ctx context.Context, w wanted) (out []found, complete bool, err error) {
-	tips, index := a.tips()
-	first, err := a.deps.Reader.First()
-	if err != nil {
-		return nil, false, err
-	}
-	for ; index >= first; index-- {
-		if cores.Step(ctx) != nil {
-			return out, false, nil
-		}
-		e, err := a.deps.Reader.Entry(index)
-		var gone *logread.GoneError
-		if errors.As(err, &gone) {
-			break // the horizon rose meanwhile
-		}
-		if err != nil {
-			return nil, false, err
-		}
-		if e.Lost {
-			out, _, err = a.scanCarried(ctx, tips, out, first, w)
-			return out, false, err
-		}
-		for _, b := range slices.Backward(e.Requests) {
-			t := tips[b.Header().ChannelIndex]
-			if t == nil || index > t.applied {
-				continue
-			}
-			for i := b.Len() - 1; i >= 0; i-- {
-				if !b.Accepted(i) {
-					continue
-				}
-				seq := t.seq
-				t.seq--
-				if b.Envelope(i).IDHash != w.hash && !w.webhookID {
-					continue
-				}
-				ev, err := b.Event(i)
-				if err != nil {
-					return nil, false, err
-				}
-				if !w.matches(&ev) {
-					continue
-				}
-				out = append(out, found{channel: t.channel, pos: b.Position(i), seq: seq, stamp: b.Stamp, event: ev, readable: true})
-				if len(out) == maxExplained {
-					return out, false, nil
-				}
-			}
-		}
-	}
-	return a.scanCarried(ctx, tips, out, first, w)
-}
-
-// scanCarried searches the carried events, whose positions are before the start of the log.
-func (a explainAPI) scanCarried(ctx context.Context, tips map[uint64]*tip, out []found, first uint64, w wanted) ([]found, bool, error) {
-	for _, t := range tips {
-		for seq := uint64(0); ; {
-			run, ok := a.deps.Machine.Carried(t.channel.Index, seq)
-			if !ok || run.Position(run.First).Index >= first {
-				break
-			}
-			if cores.Step(ctx) != nil || len(out) == maxExplained {
-				return out, false, nil
-			}
-			err := a.deps.Reader.Numbered(ctx, t.channel.Index, run.First, run.Location, nil, func(n logread.Numbered) bool {
-				ev, err := n.Request.Event(n.I)
-				if err == nil && w.matches(&ev) && n.Position().Index < first {
-					out = append(out, found{channel: t.channel, pos: n.Position(), seq: n.Seq, stamp: n.Request.StampOf(n.I), event: ev, readable: true})
-				}
-				return n.Seq < run.Last
-			})
-			var gone *logread.GoneError
-			var lost *logread.LostError
-			if err != nil && !errors.As(err, &gone) && !errors.As(err, &lost) {
-				return out, false, err
-			}
-			seq = run.Last + 1
-		}
-	}
-	return out, true, nil
+	return out, nil
 }

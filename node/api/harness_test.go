@@ -29,6 +29,7 @@ import (
 	"penstock/node/audit"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
+	"penstock/node/explain"
 	"penstock/node/ingest"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
@@ -76,10 +77,11 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 	service := ingest.New(cfg.Config, ingest.Deps{
 		Machine: b.Machine, Cluster: b, Log: b.Log, Cores: places, Secrets: secrets, Metrics: registry, Logger: log,
 	})
+	reader := logread.New(b.Log, b.Machine, 1<<20)
 	return &surface{Bed: b, t: t, api: New(Config{Timeout: cfg.Timeout}, Deps{
 		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{}, Sources: noSources{},
 		Secrets: secrets, Ingest: service, Cores: places,
-		Cluster: b, Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Log: b.Log,
+		Cluster: b, Machine: b.Machine, Reader: reader, Log: b.Log, Explain: explain.New(b.Machine, reader, letters),
 		Jobs:         job.New(job.Deps{NodeID: "n1", Machine: b.Machine, Log: b.Log, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Logger: log}),
 		Forecast:     retention.NewForecast(b.Machine, b.Log),
 		CheckStorage: func(*spec.Channel) error { return nil },

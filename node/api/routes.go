@@ -63,7 +63,7 @@ const (
 // table lists all routes of the HTTP port (docs/reference/api.md). Tests generate docs/reference/openapi.yaml and the
 // matrix in docs/operate/access.md from it.
 func (a *API) table() []route {
-	ingest, tail, explain := ingestAPI{a.backend}, tailAPI{a.backend, a.pages}, explainAPI{a.backend}
+	ingest, tail := ingestAPI{a.backend}, tailAPI{a.backend, a.pages}
 	channels, letters, nodes := channelAPI{a.backend}, deadLetterAPI{a.backend}, clusterAPI{a.backend}
 	webhooks := inboundAPI{ingest, new(uploads)}
 	jobs := jobAPI{a.backend}
@@ -95,7 +95,7 @@ func (a *API) table() []route {
 			change: true, action: "channel.delete", handle: typed(channels.deleteChannel)},
 		{pattern: "POST /v1/channels/{channel}/check", need: administs, query: q("timeout"),
 			body: maxSpecBytes, change: true, action: "connector.check", handle: typedBody(channels.checkConnectors)},
-		{pattern: "GET /v1/events/{id...}", need: views, query: q("source", "stale"), handle: typed(explain.explain)},
+		{pattern: "GET /v1/events/{id...}", need: views, query: q("source", "stale"), handle: typed(channels.explain)},
 		{pattern: "GET /v1/dlq", need: views, query: q("channel", "emitter", "state", "after", "events", "stale"),
 			handle: a.paged(typed(letters.listDeadLetters))},
 		{pattern: "GET /v1/dlq/{id}", need: views, query: q("stale"), handle: typed(letters.getDeadLetter)},

@@ -1,13 +1,11 @@
-package api
+package explain
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -20,7 +18,7 @@ func TestExplainTakesAndPrintsTheWebhookID(t *testing.T) {
 	b := testbed.Event("b")
 	require.Equal(t, b.WebhookID(), s.explain("b")[0].WebhookID)
 	require.Equal(t, s.explain("b"), s.explain(b.WebhookID()))
-	s.get("/v1/events/evt_"+strings.Repeat("0", 32)).problem(404, "not-found")
+	s.requireNotFound("evt_" + strings.Repeat("0", 32))
 }
 
 func TestExplainTakesTheWebhookIDOfABatch(t *testing.T) {
@@ -29,11 +27,5 @@ func TestExplainTakesTheWebhookIDOfABatch(t *testing.T) {
 	id := s.delivery("c").BatchID
 	s.Report(em, command.Outcome{First: 1, Last: 2, Kind: delivery.Delivered}, command.Outcome{First: 3, Last: 4, Kind: delivery.Delivered})
 	require.Equal(t, append(s.explain("c"), s.explain("d")...), s.explain(id))
-	s.get("/v1/events/"+strings.Repeat("0", 32)).problem(404, "not-found")
-}
-
-func TestAStuckBatchHasNoEmptyInstant(t *testing.T) {
-	b, err := json.Marshal(deadLetterOf(fsm.DeadLetter{State: fsm.StateParked}))
-	require.NoError(t, err)
-	require.NotContains(t, string(b), "dead_lettered_at")
+	s.requireNotFound(strings.Repeat("0", 32))
 }

@@ -1,4 +1,4 @@
-package api
+package explain
 
 import (
 	"context"
@@ -35,19 +35,19 @@ func (w wanted) matches(e *event.Event) bool {
 
 // locateBatch finds the first events of the batch with an id. The id is a hash, so it tries the batch of each
 // outcome in the log, newest first.
-func (a explainAPI) locateBatch(ctx context.Context, id string) (out []found, complete bool, err error) {
-	first, err := a.deps.Reader.First()
+func (s *Service) locateBatch(ctx context.Context, id string) (out []found, complete bool, err error) {
+	first, err := s.reader.First()
 	if err != nil {
 		return nil, false, err
 	}
-	for index, _ := a.deps.Machine.Applied(); index >= first; index-- {
-		entry, err := a.deps.Reader.Entry(index)
+	for index, _ := s.machine.Applied(); index >= first; index-- {
+		entry, err := s.reader.Entry(index)
 		if err != nil || cores.Step(ctx) != nil { // the log was cut meanwhile, or the time is up
 			return nil, false, nil
 		}
 		for _, c := range entry.Commands {
-			if em, run, ok := a.batchIn(ctx, c, id); ok {
-				return a.eventsOf(ctx, em, run)
+			if em, run, ok := s.batchIn(ctx, c, id); ok {
+				return s.eventsOf(ctx, em, run)
 			}
 		}
 	}
@@ -55,7 +55,7 @@ func (a explainAPI) locateBatch(ctx context.Context, id string) (out []found, co
 }
 
 // batchIn looks for a batch of several events among the outcomes of one command.
-func (a explainAPI) batchIn(ctx context.Context, c []byte, id string) (em fsm.EmitterInfo, run fsm.Batch, ok bool) {
+func (s *Service) batchIn(ctx context.Context, c []byte, id string) (em fsm.EmitterInfo, run fsm.Batch, ok bool) {
 	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes {
 		return em, run, false
 	}
@@ -63,13 +63,13 @@ func (a explainAPI) batchIn(ctx context.Context, c []byte, id string) (em fsm.Em
 	cmd, _ := decoded.(command.Outcomes)
 	em.EmitterRef = cmd.EmitterRef
 	for _, o := range cmd.Outcomes {
-		if run, ok = a.deps.Machine.BatchOf(em.EmitterRef, o.First); !ok {
+		if run, ok = s.machine.BatchOf(em.EmitterRef, o.First); !ok {
 			run = fsm.Batch{First: o.First, Last: o.Last}
 		}
 		if run.First == run.Last {
 			continue
 		}
-		if got, _ := a.batchID(ctx, em, run.First, run.Last); got == id { // an unreadable batch cannot match
+		if got, _ := s.batchID(ctx, em, run.First, run.Last); got == id { // an unreadable batch cannot match
 			return em, run, true
 		}
 	}
@@ -77,16 +77,16 @@ func (a explainAPI) batchIn(ctx context.Context, c []byte, id string) (em fsm.Em
 }
 
 // eventsOf reads up to maxExplained events of a batch.
-func (a explainAPI) eventsOf(ctx context.Context, em fsm.EmitterInfo, run fsm.Batch) (out []found, complete bool, err error) {
-	ch, _ := a.deps.Machine.ChannelByIndex(em.ChannelIndex)
-	applied, _ := a.deps.Machine.Applied()
-	err = a.deps.Reader.Numbered(ctx, em.ChannelIndex, run.First, applied, nil, func(n logread.Numbered) bool {
+func (s *Service) eventsOf(ctx context.Context, em fsm.EmitterInfo, run fsm.Batch) (out []found, complete bool, err error) {
+	ch, _ := s.machine.ChannelByIndex(em.ChannelIndex)
+	applied, _ := s.machine.Applied()
+	err = s.reader.Numbered(ctx, em.ChannelIndex, run.First, applied, nil, func(n logread.Numbered) bool {
 		out = append(out, found{channel: ch, pos: n.Position(), seq: n.Seq})
 		complete = n.Seq == run.Last
 		return !complete && len(out) < maxExplained
 	})
 	for i := 0; i < len(out) && err == nil; i++ {
-		err = out[i].read(a.deps.Reader)
+		err = out[i].read(s.reader)
 	}
 	return out, complete, err
 }

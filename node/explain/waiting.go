@@ -1,4 +1,4 @@
-package api
+package explain
 
 import (
 	"context"
@@ -16,36 +16,36 @@ import (
 const askOwnersWithin = 2 * time.Second
 
 // askOwners calls explainWaiting for each pending delivery whose emitter should be running.
-func (a explainAPI) askOwners(ctx context.Context, f found, deliveries []apitype.Delivery) {
+func (s *Service) askOwners(ctx context.Context, q Query, f found, deliveries []apitype.Delivery) {
 	ctx, cancel := context.WithTimeout(ctx, askOwnersWithin)
 	defer cancel()
 	for i := range deliveries {
 		d := &deliveries[i]
-		if em, ok := a.deps.Machine.EmitterNamed(f.channel.Index, d.Emitter); ok && d.State == "pending" && em.Owner != "" && !em.Paused {
-			a.explainWaiting(ctx, f, em, d)
+		if em, ok := s.machine.EmitterNamed(f.channel.Index, d.Emitter); ok && d.State == "pending" && em.Owner != "" && !em.Paused {
+			s.explainWaiting(ctx, q, f, em, d)
 		}
 	}
 }
 
 // explainWaiting adds the owner's view of a pending delivery. Without an answer from the owner, d keeps the
 // explanation from the replicated state.
-func (a explainAPI) explainWaiting(ctx context.Context, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
+func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
 	var orderKey uint64
-	if it, err := a.deps.Reader.At(f.channel.Index, f.pos); err == nil {
+	if it, err := s.reader.At(f.channel.Index, f.pos); err == nil {
 		orderKey = it.Request.Envelope(it.I).OrderKey
 	}
 	cores.Leave(ctx)
-	w, err := a.deps.DeadLetters.Inspect(ctx, em.Owner, em.EmitterRef, f.seq, orderKey)
+	w, err := s.owners.Inspect(ctx, em.Owner, em.EmitterRef, f.seq, orderKey)
 	if err != nil || cores.Step(ctx) != nil {
 		return
 	}
 	var response string
-	if a.deps.Access.Allow(callerOf(ctx).Actor, consumes, em.Channel) == nil {
+	if q.MayConsume(em.Channel) {
 		response = strings.ToValidUTF8(string(w.Response), "\uFFFD")
 	}
 	if w.Behind == 0 {
 		d.LastResponse = response
-	} else if b := a.blocker(ctx, em, w.Behind); b != nil {
+	} else if b := s.blocker(ctx, em, w.Behind); b != nil {
 		b.LastResponse = response
 		d.WaitsFor = b
 		d.Next = fmt.Sprintf("it waits for event %q (%s), because of order %s", b.EventID, b.Position, em.Order)
@@ -62,17 +62,17 @@ func (a explainAPI) explainWaiting(ctx context.Context, f found, em fsm.EmitterI
 }
 
 // blocker describes the batch that starts at first. It returns nil if the log no longer has it.
-func (a explainAPI) blocker(ctx context.Context, em fsm.EmitterInfo, first uint64) *apitype.Blocker {
-	r, _ := a.deps.Machine.Retry(em.EmitterRef, first)
+func (s *Service) blocker(ctx context.Context, em fsm.EmitterInfo, first uint64) *apitype.Blocker {
+	r, _ := s.machine.Retry(em.EmitterRef, first)
 	b := &apitype.Blocker{Attempts: r.Attempts, LastStatus: int(r.Status), LastReason: r.Reason}
-	if l, stuck := a.deps.Machine.StuckAt(em.EmitterRef, first); stuck {
+	if l, stuck := s.machine.StuckAt(em.EmitterRef, first); stuck {
 		first, b.State, b.DeadLetterID = l.Seq, l.State, l.ID
 	}
-	for run, _ := a.deps.Machine.BatchOf(em.EmitterRef, first); first < run.Last && a.deps.Machine.Resolved(em.EmitterRef, first); {
+	for run, _ := s.machine.BatchOf(em.EmitterRef, first); first < run.Last && s.machine.Resolved(em.EmitterRef, first); {
 		first++ // a filtered event blocks nothing
 	}
-	applied, _ := a.deps.Machine.Applied()
-	err := a.deps.Reader.Numbered(ctx, em.ChannelIndex, first, applied, nil, func(n logread.Numbered) bool {
+	applied, _ := s.machine.Applied()
+	err := s.reader.Numbered(ctx, em.ChannelIndex, first, applied, nil, func(n logread.Numbered) bool {
 		if e, err := n.Request.Event(n.I); err == nil {
 			b.EventID, b.Position = e.ID, apitype.Position(n.Position())
 		}

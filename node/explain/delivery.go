@@ -1,0 +1,168 @@
+package explain
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/emit"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+	"penstock/node/storage/logread"
+)
+
+func (s *Service) explainDeliveries(ctx context.Context, f found) []apitype.Delivery {
+	out := []apitype.Delivery{}
+	for _, em := range s.machine.Emitters() {
+		if em.ChannelIndex == f.channel.Index {
+			out = append(out, apitype.Delivery{Emitter: em.Emitter, Owner: em.Owner, Epoch: em.Epoch})
+			s.explainDelivery(ctx, f, em, &out[len(out)-1])
+		}
+	}
+	var open []*resolved
+	for i := range out {
+		if em, ok := s.machine.EmitterNamed(f.channel.Index, out[i].Emitter); ok && out[i].State == stateResolved {
+			open = append(open, &resolved{emitter: em, answer: &out[i]})
+		}
+	}
+	s.explainResolved(ctx, f, open)
+	for _, r := range open { // the discard of a stuck batch is no outcome
+		if r.answer.State == stateResolved && s.machine.FindLetter(fsm.DeadLetterID(r.emitter.EmitterRef, f.pos)).Result == delivery.Discarded {
+			r.answer.State, r.answer.Next = "discarded", "nothing: it was discarded"
+		}
+	}
+	return out
+}
+
+// stateResolved is the state of a finished delivery whose outcome has not been found.
+const stateResolved = "resolved"
+
+func (s *Service) explainDelivery(ctx context.Context, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
+	switch {
+	case f.seq <= em.StartSeq:
+		d.State, d.Next = "not-started", "nothing: the emitter started after this event"
+	case s.explainDead(f, em, d):
+	case !s.machine.Resolved(em.EmitterRef, f.seq):
+		s.explainPending(ctx, f, em, d)
+	default:
+		d.State, d.Next = stateResolved, "nothing: it is resolved, and its outcome is no longer in the readable log"
+	}
+}
+
+func (s *Service) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) bool {
+	l, ok := s.machine.DeadLetterOf(em.EmitterRef, f.seq)
+	if !ok {
+		return false
+	}
+	d.State, d.DeadLetterID, d.Attempts, d.BatchID = l.State, l.ID, l.Attempts, l.BatchID
+	d.LastClass, d.LastStatus, d.LastReason, d.LastAttempt = l.Class.String(), int(l.Status), l.Reason, apitype.Timestamp(l.At)
+	keeper := cmp.Or(em.Owner, "the next owner")
+	switch {
+	case em.Paused:
+		d.Next = "the emitter is paused"
+	case l.State == fsm.StateDead && !em.Spec.DeadLetter.Exhausted(l.Redeliveries):
+		d.Next = fmt.Sprintf("%s replays it on schedule (%d of %d done); to replay it now, run penstock dlq replay %s", keeper, l.Redeliveries, l.MaxRetries, l.ID)
+	default:
+		d.Next = fmt.Sprintf("nothing automatic: it is kept in the dead-letter volume of %s", keeper)
+	}
+	return true
+}
+
+func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
+	d.State = "pending"
+	run, closed := s.machine.BatchOf(em.EmitterRef, f.seq)
+	if !closed {
+		d.Next = fmt.Sprintf("its batch is still open: it closes at %d events, at its size limit, or %s after its first event",
+			em.Spec.Batch.Events, time.Duration(em.Spec.Batch.Linger))
+		return
+	}
+	var err error
+	var lost *logread.LostError
+	if d.BatchID, err = s.batchID(ctx, em, run.First, run.Last); errors.As(err, &lost) {
+		d.Next = "nothing: " + lost.Error() + "; the emitter is stuck until you remove it and add it again"
+		return
+	}
+	r, tried := s.machine.Retry(em.EmitterRef, run.First)
+	if tried {
+		d.Attempts, d.LastClass, d.LastStatus, d.LastReason = r.Attempts, r.Class.String(), int(r.Status), r.Reason
+		d.LastAttempt = apitype.Timestamp(r.LastFailed)
+	}
+	if l, stuck := s.machine.StuckAt(em.EmitterRef, f.seq); stuck {
+		d.DeadLetterID = l.ID
+	}
+	switch {
+	case em.Owner == "":
+		d.Next = "it waits for the emitter to be given an owner"
+	case run.Last > em.DecidedSeq:
+		d.Next = em.Owner + " has yet to apply the filter to its batch"
+	case em.Paused:
+		d.Next = "the emitter is paused"
+	case r.Attempted && em.Semantics == spec.AtMostOnce:
+		d.Next = fmt.Sprintf("nothing more is sent: %s has begun its only attempt, and will report the result", em.Owner)
+	case !tried || r.Attempts == 0:
+		d.Next = em.Owner + " sends it in turn"
+		if em.Order != spec.OrderNone {
+			d.Next += ", after earlier events, because of order " + string(em.Order)
+		}
+	default:
+		s.explainRetry(f, em, run, r, d)
+	}
+}
+
+// explainRetry computes the next attempt in the same way as the owner. It cannot see delays caused by
+// an open breaker or busy slots.
+func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm.RetryInfo, d *apitype.Delivery) {
+	tried := emit.Tried{
+		Attempts: r.Attempts, FirstFailed: time.Unix(0, r.FirstFailed), LastFailed: time.Unix(0, r.LastFailed), Class: r.Class,
+		Paused: time.Duration(r.Paused),
+	}
+	// Any event of a batch may have a key, so assume that one with several events is bound to a lane.
+	bound := em.Order == spec.OrderTotal || em.Order == spec.OrderKey && (f.event.OrderKey() != "" || run.First != run.Last)
+	next := emit.Next(em.Spec.Retry, emit.Seed(em.EmitterRef, run.First), tried, bound && em.OnKeyFailure == "park", time.Duration(r.RetryAfter))
+	d.NextAttempt = next.At.UTC().Format(time.RFC3339Nano)
+	ttl := time.Duration(em.Spec.Retry.TTL)
+	switch {
+	case next.Parked:
+		d.Next = fmt.Sprintf("%s keeps retrying at the longest interval: its key is parked (%s), and later events wait", em.Owner, next.Spent)
+	case next.Spent != "":
+		d.Next = fmt.Sprintf("%s tries once more, then gives up: %s", em.Owner, next.Spent)
+	default:
+		d.Next = em.Owner + " tries again"
+		if next.Last {
+			d.Next += " for the last time"
+		}
+		if ttl > 0 {
+			d.Next += "; gives up after " + tried.FirstFailed.Add(ttl+tried.Paused).UTC().Format(time.RFC3339)
+		}
+		if retry := em.Spec.Retry; retry.MaxAttempts > 0 {
+			d.Next += fmt.Sprintf("; gives up after %d attempts", retry.MaxAttempts)
+		}
+	}
+	if r.RetryAfter > 0 {
+		d.Next += fmt.Sprintf("; the last answer had a Retry-After of %s", time.Duration(r.RetryAfter).Round(time.Second))
+	}
+}
+
+// batchID reads the positions of a batch's ends from the log.
+func (s *Service) batchID(ctx context.Context, em fsm.EmitterInfo, first, last uint64) (string, error) {
+	applied, _ := s.machine.Applied()
+	var ends []event.Position
+	for _, seq := range [...]uint64{first, last} {
+		err := s.reader.Numbered(ctx, em.ChannelIndex, seq, applied, nil, func(n logread.Numbered) bool {
+			ends = append(ends, n.Position())
+			return false
+		})
+		if err != nil {
+			return "", err
+		}
+	}
+	if len(ends) < 2 {
+		return "", fmt.Errorf("sequence numbers %d to %d are not all in the log", first, last)
+	}
+	return s.machine.BatchID(em.EmitterRef, ends[0], ends[1]), nil
+}

@@ -1,0 +1,86 @@
+package explain
+
+import (
+	"context"
+	"errors"
+
+	"penstock/client/apitype"
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/internal/delivery"
+	"penstock/node/storage/logread"
+)
+
+// maxExplained limits the events in one answer. An id can occur in several channels and sources.
+const maxExplained = 20
+
+var (
+	// ErrNotFound means that the search was complete, and that no readable event has the id.
+	ErrNotFound = errors.New("no readable event has the id")
+	// ErrUnfinished means that the search stopped early without a result. The event may exist.
+	ErrUnfinished = errors.New("the event was not found before the search reached the deadline or a lost log entry")
+)
+
+// Owners asks the owner of an emitter about a pending delivery. See deadletter.Service.
+type Owners interface {
+	Inspect(ctx context.Context, owner string, ref delivery.EmitterRef, seq, orderKey uint64) (emit.Waiting, error)
+}
+
+// Service explains events. It is safe for concurrent use.
+type Service struct {
+	machine *fsm.Machine
+	reader  *logread.Reader
+	owners  Owners
+}
+
+// New returns a service that reads this node's state and log.
+func New(machine *fsm.Machine, reader *logread.Reader, owners Owners) *Service {
+	return &Service{machine: machine, reader: reader, owners: owners}
+}
+
+// Query selects the events to explain.
+type Query struct {
+	// ID is an event's id, or the webhook-id of an event or a batch.
+	ID string
+	// Source, unless it is empty, restricts the search to the events with this source.
+	Source string
+	// MayConsume reports whether the caller may read a channel's events. Only such a caller sees a destination's
+	// response, because the response may quote the event. It is required.
+	MayConsume func(channel string) bool
+}
+
+// Event describes up to 20 events that match q. It looks in the dedup table first. For older events and for ids that
+// the server made, it scans the log, newest first, until ctx ends.
+//
+// The error is ErrNotFound, ErrUnfinished, or an error of package logread.
+func (s *Service) Event(ctx context.Context, q Query) (out apitype.Explained, err error) {
+	events, complete, err := s.locate(ctx, wantedOf(q.ID, q.Source))
+	if len(events) == 0 && complete && batchWebhookID.MatchString(q.ID) {
+		events, complete, err = s.locateBatch(ctx, q.ID)
+	}
+	switch {
+	case err != nil:
+		return out, err
+	case len(events) == 0 && complete:
+		return out, ErrNotFound
+	case len(events) == 0:
+		return out, ErrUnfinished
+	}
+	out.Incomplete = !complete
+	for _, f := range events {
+		out.Events = append(out.Events, s.describe(ctx, q, f))
+	}
+	return out, nil
+}
+
+func (s *Service) describe(ctx context.Context, q Query, f found) apitype.ExplainedEvent {
+	e := apitype.ExplainedEvent{
+		ID: q.ID, Source: f.event.Source, Channel: f.channel.Name, Position: apitype.Position(f.pos),
+		AcceptedAt: apitype.Timestamp(f.stamp), Readable: f.readable, Deliveries: s.explainDeliveries(ctx, f),
+	}
+	if f.readable {
+		e.ID, e.WebhookID = f.event.ID, f.event.WebhookID()
+	}
+	s.askOwners(ctx, q, f, e.Deliveries)
+	return e
+}

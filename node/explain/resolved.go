@@ -1,0 +1,137 @@
+package explain
+
+import (
+	"context"
+	"slices"
+
+	"penstock/client/apitype"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/cores"
+	"penstock/internal/delivery"
+)
+
+// resolved is a finished delivery whose outcome must be looked up in the log.
+type resolved struct {
+	emitter fsm.EmitterInfo
+	answer  *apitype.Delivery
+	// epoch is the highest epoch seen so far in the scan. The state machine refused outcomes with a lower one.
+	epoch uint64
+	done  bool
+}
+
+// explainResolved scans the log for outcomes, because the state machine only counts resolved deliveries.
+func (s *Service) explainResolved(ctx context.Context, f found, open []*resolved) {
+	applied, _ := s.machine.Applied()
+	first, err := s.reader.First()
+	if err != nil {
+		return
+	}
+	left := len(open)
+	for index := max(f.pos.Index, first); index <= applied && left > 0; index++ {
+		if cores.Step(ctx) != nil {
+			for _, r := range open {
+				if !r.done {
+					r.answer.Next = "nothing: it is resolved; its outcome was not found within the deadline"
+				}
+			}
+			return
+		}
+		e, err := s.reader.Entry(index)
+		if err != nil {
+			return
+		}
+		for _, c := range e.Commands {
+			left -= s.outcomesIn(ctx, c, f.seq, open)
+		}
+	}
+}
+
+// outcomesIn applies one command to the deliveries, and returns how many of them it finished.
+func (s *Service) outcomesIn(ctx context.Context, c []byte, seq uint64, open []*resolved) (finished int) {
+	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes && kind != command.KindAssign && kind != command.KindVerdicts {
+		return 0
+	}
+	decoded, err := command.Decode(c)
+	if err != nil {
+		return 0
+	}
+	for _, r := range open {
+		switch cmd := decoded.(type) {
+		case command.Assign:
+			r.assigned(cmd)
+		case command.Verdicts:
+			if !r.done && r.filteredBy(cmd, seq) {
+				r.done, r.answer.State, r.answer.Next = true, "filtered", "nothing: it did not match the emitter's types or filter, or the emitter was draining"
+				finished++
+			}
+		case command.Outcomes:
+			if o, ok := r.outcome(cmd, seq); ok {
+				if r.done = s.explainOutcome(ctx, o, seq, r.emitter, r.answer); r.done {
+					finished++
+				}
+			}
+		}
+	}
+	return finished
+}
+
+// assigned raises the epoch. It is above IfEpoch whether the command was applied or refused as stale.
+func (r *resolved) assigned(cmd command.Assign) {
+	for _, item := range cmd.Items {
+		if item.ChannelIndex == r.emitter.ChannelIndex && item.EmitterIndex == r.emitter.EmitterIndex {
+			r.epoch = max(r.epoch, item.IfEpoch+1)
+		}
+	}
+}
+
+func (r *resolved) filteredBy(cmd command.Verdicts, seq uint64) bool {
+	return slices.ContainsFunc(cmd.Items, func(v command.VerdictRange) bool {
+		return v.EmitterRef == r.emitter.EmitterRef && v.Epoch >= r.epoch && v.First <= seq && seq <= v.Last && !slices.Contains(v.Selected, seq)
+	})
+}
+
+func (r *resolved) outcome(cmd command.Outcomes, seq uint64) (command.Outcome, bool) {
+	em := r.emitter
+	if r.done || cmd.ChannelIndex != em.ChannelIndex || cmd.EmitterIndex != em.EmitterIndex || cmd.Epoch > em.Epoch || cmd.Epoch < r.epoch {
+		return command.Outcome{}, false
+	}
+	r.epoch = cmd.Epoch
+	for _, o := range cmd.Outcomes {
+		if o.First <= seq && seq <= o.Last {
+			return o, true
+		}
+	}
+	return command.Outcome{}, false
+}
+
+// explainOutcome applies one outcome. final is false after a failed attempt or a dead letter, because more
+// outcomes may follow.
+func (s *Service) explainOutcome(ctx context.Context, o command.Outcome, seq uint64, em fsm.EmitterInfo, d *apitype.Delivery) (final bool) {
+	d.Attempts += o.Attempts
+	d.LastAttempt, d.LastStatus, d.LastReason = apitype.Timestamp(o.At), int(o.Status), o.Reason
+	switch o.Kind {
+	case delivery.Delivered, delivery.Replayed:
+		d.State, d.Next, d.LastClass, final = "delivered", "nothing: it is delivered", "", true
+		if o.Reason != "" { // by a replay to another emitter
+			d.Next, d.LastReason = d.Next+" "+o.Reason, ""
+		}
+	case delivery.Lost:
+		d.State, d.Next, d.LastClass, final = "lost", "nothing: an at-most-once channel tries once", o.Class.String(), true
+	case delivery.Dead, delivery.Poison:
+		d.State, d.Next, d.LastClass = "discarded", "nothing: the dead letter was discarded", o.Class.String()
+	default:
+		d.LastClass = o.Class.String()
+		return false
+	}
+	// An outcome may cover only part of a batch. Use its range only if the batch is forgotten.
+	run, ok := s.machine.BatchOf(em.EmitterRef, seq)
+	if !ok && em.Filtered > 0 && em.Spec.Batch.Events > 1 {
+		return final // the ends of the batch may have been filtered
+	}
+	if !ok {
+		run = fsm.Batch{First: o.First, Last: o.Last}
+	}
+	d.BatchID, _ = s.batchID(ctx, em, run.First, run.Last)
+	return final
+}
