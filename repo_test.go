@@ -121,7 +121,7 @@ var arrows = []arrow{
 	{"node/ingest", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/explain", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/connector", nodeBase},
-	{"node/api", with(nodeBase, "node/connector", "node/storage", "node/dispatch", "node/ingest", "node/explain")},
+	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain")},
 	{"node", middle},
 
 	{"cmd", with(middle, "node", "deploy/helm")},

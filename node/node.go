@@ -30,7 +30,6 @@ import (
 	"penstock/node/api"
 	"penstock/node/audit"
 	"penstock/node/config"
-	"penstock/node/connector"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
 	"penstock/node/dispatch/owner"
@@ -335,8 +334,7 @@ func (n *Node) openAPI() {
 		Ingest: n.ingest, Explain: explain.New(n.machine, n.reader, n.deadLetters), Cores: n.cores,
 		Jobs: n.jobs, Offsets: n.offsets, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
-		Connectors: connector.NewChecker(n.plugins, n.cfg.DeadLetter.Scan.Duration()),
-		Audit:      n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
+		Plugins: n.plugins, Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
 	})
 }
 

@@ -23,11 +23,11 @@ import (
 	"penstock/dlq"
 	"penstock/fsm"
 	"penstock/internal/cores"
+	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/node/access"
 	"penstock/node/audit"
-	"penstock/node/connector"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
 	"penstock/node/explain"
@@ -104,7 +104,7 @@ type Deps struct {
 	Scan        time.Duration // the interval of scheduled replays
 	// CheckStorage refuses a valid spec that does not suit wal.storage.
 	CheckStorage func(*spec.Channel) error
-	Connectors   *connector.Checker
+	Plugins      *pluginhost.Host
 	// OpenMetrics serves /metrics without a token.
 	OpenMetrics bool
 	Gatherer    prometheus.Gatherer

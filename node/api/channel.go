@@ -17,7 +17,10 @@ import (
 )
 
 // channelAPI shows and changes channels and their emitters.
-type channelAPI struct{ *backend }
+type channelAPI struct {
+	*backend
+	plugins *pluginChecker
+}
 
 // maxSpecBytes bounds the body of a channel's spec.
 const maxSpecBytes = 256 << 10

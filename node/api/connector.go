@@ -13,7 +13,7 @@ import (
 func (a channelAPI) verifyPlugins(ctx context.Context, want *spec.Channel) *problem {
 	cores.Leave(ctx)
 	have, _ := a.deps.Machine.Channel(want.Name)
-	err := a.deps.Connectors.Verify(ctx, &have.Spec, want)
+	err := a.plugins.verify(ctx, &have.Spec, want)
 	switch {
 	case err == nil:
 		return nil
@@ -38,7 +38,7 @@ func (a channelAPI) checkConnectors(r *http.Request, in body[spec.Channel]) (api
 	}
 	out := apitype.ConnectorCheck{Channel: channel.Name, Node: a.deps.NodeID}
 	prob = a.audited(ctx, actOf(r, "connector.check", "", pathTargets(r)...), "", func() *problem {
-		out.Findings = a.deps.Connectors.Check(ctx, &channel)
+		out.Findings = a.plugins.check(ctx, &channel)
 		return nil
 	})
 	return out, prob

@@ -64,7 +64,8 @@ const (
 // matrix in docs/operate/access.md from it.
 func (a *API) table() []route {
 	ingest, tail := ingestAPI{a.backend}, tailAPI{a.backend, a.pages}
-	channels, letters, nodes := channelAPI{a.backend}, deadLetterAPI{a.backend}, clusterAPI{a.backend}
+	channels := channelAPI{a.backend, newPluginChecker(a.deps.Plugins, a.deps.Scan)}
+	letters, nodes := deadLetterAPI{a.backend}, clusterAPI{a.backend}
 	webhooks := inboundAPI{ingest, new(uploads)}
 	jobs := jobAPI{a.backend}
 	events := media("application/json", "application/x-ndjson", "application/cloudevents+json", "application/cloudevents-batch+json")

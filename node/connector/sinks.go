@@ -1,5 +1,5 @@
-// Package connector joins plugins to the replicated state and to the API. It gives each sink its identity, and checks
-// a channel's plugins for an administrator. Package pluginhost runs the processes.
+// Package connector joins plugins to the replicated state. It gives each sink its identity.
+// Package pluginhost runs the processes.
 package connector
 
 import (

@@ -1,4 +1,4 @@
-package connector
+package api
 
 import (
 	"context"
@@ -18,25 +18,25 @@ import (
 )
 
 const (
-	// maxProcesses bounds the processes of all checks on a node.
-	maxProcesses = 4
-	maxFindings  = 64
+	// maxCheckProcesses bounds the processes of all checks on a node.
+	maxCheckProcesses = 4
+	maxFindings       = 64
 )
 
-// Checker tries the plugins of a spec in short-lived processes. It is safe for concurrent use.
-type Checker struct {
+// pluginChecker tries the plugins of a spec in short-lived processes. It is safe for concurrent pluginUse.
+type pluginChecker struct {
 	host  *pluginhost.Host
 	scan  time.Duration
 	slots chan struct{}
 }
 
-// NewChecker returns a checker. scan is the node's dead_letter.scan.
-func NewChecker(host *pluginhost.Host, scan time.Duration) *Checker {
-	return &Checker{host: host, scan: scan, slots: make(chan struct{}, maxProcesses)}
+// newPluginChecker returns a checker. scan is the node's dead_letter.scan.
+func newPluginChecker(host *pluginhost.Host, scan time.Duration) *pluginChecker {
+	return &pluginChecker{host: host, scan: scan, slots: make(chan struct{}, maxCheckProcesses)}
 }
 
-// use is a source or emitter with a plugin.
-type use struct {
+// pluginUse is a source or emitter with a plugin.
+type pluginUse struct {
 	path      string
 	plugin    spec.Plugin
 	id        *plugin.Instance
@@ -44,29 +44,29 @@ type use struct {
 	semantics spec.Semantics
 }
 
-func usesOf(c *spec.Channel) (all []use) {
+func pluginUses(c *spec.Channel) (all []pluginUse) {
 	for _, s := range c.Sources {
 		id := &plugin.Instance{Role: plugin.RoleSource, Channel: c.Name, Name: s.Name}
-		all = append(all, use{path: "sources[" + s.Name + "]", plugin: s.Plugin, id: id})
+		all = append(all, pluginUse{path: "sources[" + s.Name + "]", plugin: s.Plugin, id: id})
 	}
 	for _, e := range c.Emitters {
 		if e.Plugin != nil {
 			id := &plugin.Instance{Role: plugin.RoleSink, Channel: c.Name, Name: e.Name}
-			all = append(all, use{path: "emitters[" + e.Name + "]", plugin: *e.Plugin, id: id, emitter: &e, semantics: c.Semantics})
+			all = append(all, pluginUse{path: "emitters[" + e.Name + "]", plugin: *e.Plugin, id: id, emitter: &e, semantics: c.Semantics})
 		}
 	}
 	return all
 }
 
-// Verify returns an error if a plugin of want is missing, refuses its configuration, or cannot keep the channel's
+// verify returns an error if a plugin of want is missing, refuses its configuration, or cannot keep the channel's
 // guarantee. It skips those that are the same in have, so that a broken plugin does not block other changes.
-func (c *Checker) Verify(ctx context.Context, have, want *spec.Channel) error {
-	old := usesOf(have)
-	uses := slices.DeleteFunc(usesOf(want), func(u use) bool {
-		return slices.ContainsFunc(old, func(o use) bool { return reflect.DeepEqual(o, u) })
+func (c *pluginChecker) verify(ctx context.Context, have, want *spec.Channel) error {
+	old := pluginUses(have)
+	uses := slices.DeleteFunc(pluginUses(want), func(u pluginUse) bool {
+		return slices.ContainsFunc(old, func(o pluginUse) bool { return reflect.DeepEqual(o, u) })
 	})
 	errs := make([]error, len(uses))
-	c.each(ctx, uses, func(i int, u use) {
+	c.each(ctx, uses, func(i int, u pluginUse) {
 		d, err := c.host.Describe(ctx, u.plugin, u.id)
 		if err == nil {
 			err = c.exact(u, d)
@@ -78,26 +78,26 @@ func (c *Checker) Verify(ctx context.Context, have, want *spec.Channel) error {
 	return errors.Join(errs...)
 }
 
-func (c *Checker) exact(u use, d *plugin.Description) error {
+func (c *pluginChecker) exact(u pluginUse, d *plugin.Description) error {
 	if u.emitter == nil {
 		return nil
 	}
 	return pluginsink.CheckExactness(d, u.semantics, u.emitter, c.scan)
 }
 
-// Check has each plugin of the channel try its connection, with this node's secrets.
-func (c *Checker) Check(ctx context.Context, channel *spec.Channel) []apitype.Finding {
-	uses := usesOf(channel)
+// check has each plugin of the channel try its connection, with this node's secrets.
+func (c *pluginChecker) check(ctx context.Context, channel *spec.Channel) []apitype.Finding {
+	uses := pluginUses(channel)
 	found := make([][]apitype.Finding, len(uses))
-	c.each(ctx, uses, func(i int, u use) {
-		own, err := c.check(ctx, u)
+	c.each(ctx, uses, func(i int, u pluginUse) {
+		own, err := c.checkOne(ctx, u)
 		first := plugin.Checked("plugin", err)
 		found[i] = append([]apitype.Finding{{Path: u.path, Subject: first.Subject, OK: first.Ok, Detail: first.Detail}}, own...)
 	})
 	return append([]apitype.Finding{}, slices.Concat(found...)...)
 }
 
-func (c *Checker) check(ctx context.Context, u use) (found []apitype.Finding, err error) {
+func (c *pluginChecker) checkOne(ctx context.Context, u pluginUse) (found []apitype.Finding, err error) {
 	p, err := c.host.Start(ctx, u.plugin, u.id)
 	if err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func (c *Checker) check(ctx context.Context, u use) (found []apitype.Finding, er
 }
 
 // each calls do for all uses concurrently. After ctx has ended it needs no slot, because no process starts then.
-func (c *Checker) each(ctx context.Context, uses []use, do func(i int, u use)) {
+func (c *pluginChecker) each(ctx context.Context, uses []pluginUse, do func(i int, u pluginUse)) {
 	var all sync.WaitGroup
 	for i, u := range uses {
 		all.Go(func() {
