@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
+
+	"penstock/client/apitype"
 
 	"github.com/stretchr/testify/require"
 )
@@ -55,4 +58,23 @@ func TestJSONOutputKeepsItsBytes(t *testing.T) {
 		}
 	}
 	golden(t, "output.json", got.String())
+}
+
+// The other output types embed or convert the API's type, so they get a new field or fail to compile.
+func TestJSONOutputHasEveryFieldOfTheAnswer(t *testing.T) {
+	for _, c := range []struct {
+		answer, output any
+		leftOut        string
+	}{
+		{answer: apitype.Channel{}, output: channelJSON{}},
+		{answer: apitype.Applied{}, output: appliedJSON{}, leftOut: "Spec"},
+		{answer: apitype.ChannelPreview{}, output: appliedJSON{}},
+		{answer: apitype.ConnectorCheck{}, output: checkJSONOf(apitype.ConnectorCheck{})},
+		{answer: apitype.Explained{}, output: explainedJSONOf(apitype.Explained{})},
+	} {
+		for _, field := range reflect.VisibleFields(reflect.TypeOf(c.answer)) {
+			_, ok := reflect.TypeOf(c.output).FieldByName(field.Name)
+			require.True(t, ok || field.Name == c.leftOut, "output_json.go lacks the field %s of %T", field.Name, c.answer)
+		}
+	}
 }
