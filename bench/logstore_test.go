@@ -44,8 +44,8 @@ func peers() []peer {
 	}
 }
 
-// openRaftWAL: its Close leaves the bbolt file of its metadata open and locked
-// (v0.4.0), so that the next Open in the process would wait for ever.
+// openRaftWAL works around v0.4.0, whose Close leaves the bbolt metadata file open and locked. The next Open in the
+// process would wait for ever.
 func openRaftWAL(dir string) (store, error) {
 	meta := &metadb.BoltMetaDB{}
 	s, err := raftwal.Open(dir, raftwal.WithMetaStore(meta))
@@ -101,8 +101,8 @@ func settle(s store) {
 	}
 }
 
-// keep is how many bytes of log stay behind a batch, which is done each
-// half of that, as Raft does behind its snapshots.
+// keep is the number of log bytes to retain. The benchmark compacts the log after every keep/2 bytes, as Raft does
+// after its snapshots.
 const keep = 128 << 20
 
 // BenchmarkLogStoreAppend stores n entries in one call, again and again, with
@@ -123,7 +123,7 @@ func BenchmarkLogStoreAppend(b *testing.B) {
 						b.Fatal(err)
 					}
 					last := logs[row.n-1].Index
-					next := make([]*raft.Log, row.n) // a store may keep what it was given
+					next := make([]*raft.Log, row.n) // a store may retain the slice
 					for i, e := range logs {
 						c := *e
 						c.Index = last + 1 + uint64(i)
@@ -166,9 +166,8 @@ func fill(b *testing.B, p peer, dir string) {
 	}
 }
 
-// BenchmarkLogStoreRead reads entries of 1 KiB in order from a store that was
-// just opened (no cache of what was stored). Penstock verifies two CRCs each
-// time; the others verify none.
+// BenchmarkLogStoreRead reads entries of 1 KiB in order from a freshly opened store, whose cache is empty. Penstock
+// verifies two CRCs for each read. The others verify none.
 func BenchmarkLogStoreRead(b *testing.B) {
 	for _, p := range peers() {
 		b.Run(p.name, func(b *testing.B) {

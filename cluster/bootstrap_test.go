@@ -42,7 +42,7 @@ func TestSeedsMayStartInAnyOrderAndAgain(t *testing.T) {
 	}, "the missing seed is named")
 	nodes[1].start()
 	time.Sleep(2 * joinPause)
-	require.Empty(t, nodes[1].c.Status().ClusterID, "nobody makes a cluster while a seed is silent")
+	require.Empty(t, nodes[1].c.Status().ClusterID, "no node forms a cluster while a seed is silent")
 	nodes[2].stop() // and again
 	nodes[2].start()
 	nodes[0].start()
@@ -54,7 +54,7 @@ func TestSeedsMayStartInAnyOrderAndAgain(t *testing.T) {
 	}
 }
 
-func TestOtherSeedsMakeNoCluster(t *testing.T) {
+func TestNodesWithDifferentSeedsFormNoCluster(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 2)
 	nodes[1].cfg.Seeds = append([]string{"127.0.0.1:1"}, nodes[1].cfg.Seeds...)
@@ -66,7 +66,7 @@ func TestOtherSeedsMakeNoCluster(t *testing.T) {
 	require.Empty(t, nodes[0].c.Status().ClusterID)
 }
 
-// F11: the nodes waited for each other for ever, each "given other seeds".
+// F11: the nodes used to wait for each other for ever, each reporting "given other seeds".
 func TestSeedsInAnotherSpellingAreTheSame(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -96,7 +96,7 @@ func TestSpellingsOfOneAddress(t *testing.T) { // F11
 	}
 }
 
-func TestBootstrapGoesOnAfterACrashBeforeTheFirstEntry(t *testing.T) {
+func TestBootstrapResumesAfterACrashBeforeTheFirstEntry(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	// n1 wrote the identity of the new cluster and died.
@@ -126,7 +126,7 @@ func TestWipedMajorityNeverFormsASecondCluster(t *testing.T) {
 	nodes[0].wipe()
 	nodes[1].wipe()
 
-	// Alone with each other they wait for the third, naming it.
+	// The two wiped nodes wait for the third, and name it.
 	nodes[0].start()
 	nodes[1].start()
 	eventually(t, 5*time.Second, func() bool {
@@ -134,7 +134,7 @@ func TestWipedMajorityNeverFormsASecondCluster(t *testing.T) {
 	}, "the third seed is named")
 	require.Empty(t, nodes[0].c.Status().ClusterID)
 
-	// With it they are refused, and it does not lead alone.
+	// Once the third runs, they are refused. The third does not lead alone.
 	nodes[2].start()
 	nodes[0].requireFatal(10*time.Second, datadir.ExitForeign)
 	nodes[1].requireFatal(10*time.Second, datadir.ExitForeign)
@@ -168,7 +168,7 @@ func TestB39WipedNodeIsRefusedWithTheRemedy(t *testing.T) {
 	awaitLeader(t, up...).propose(t, "b")
 }
 
-// An older copy of the directory: the incarnation is behind what the others know.
+// An older copy of the directory has a lower incarnation than the peers remember.
 func TestRestoredDirectoryIsRefused(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -192,8 +192,8 @@ func TestRestoredDirectoryIsRefused(t *testing.T) {
 	require.ErrorIs(t, victim.c.life.failure(), datadir.ErrWiped)
 }
 
-// A copy from before the last start is older than what the others know, too: a start must not count itself in before it compares.
-func TestADirectoryOfTheStartBeforeIsRefused(t *testing.T) {
+// A copy from before the last start is outdated too. So a node must compare its incarnation before it raises it.
+func TestDirectoryCopyFromBeforeTheLastStartIsRefused(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
@@ -247,7 +247,8 @@ func TestForeignDirectoryIsRefused(t *testing.T) {
 	check(func(*Config) {}, datadir.ErrDamaged, datadir.ExitDisk)
 }
 
-// S05: a second process on the directory is refused; a left-over lock file, with whatever in it, is not in the way.
+// S05: a second process on the directory is refused. A leftover lock file does not block a start, regardless of its
+// content.
 func TestS05SecondProcessIsRefusedAndALeftOverLockIsNot(t *testing.T) {
 	t.Parallel()
 	n := newTestNode(t, "n1")
@@ -266,7 +267,7 @@ func TestS05SecondProcessIsRefusedAndALeftOverLockIsNot(t *testing.T) {
 	}
 }
 
-// B45: after a power-off any two that come back lead on, and the third joins; the terms do not run away.
+// B45: after a power cut, any two nodes elect a leader and the third joins. The term stays low.
 func TestB45RestartInEveryOrder(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -304,7 +305,7 @@ func TestNodesThatSwapAddressesFindEachOther(t *testing.T) {
 	a, b := &nodes[1].cfg, &nodes[2].cfg
 	a.RaftAddr, b.RaftAddr = b.RaftAddr, a.RaftAddr
 	a.GossipAddr, b.GossipAddr = b.GossipAddr, a.GossipAddr
-	nodes[0].cfg.RaftAddr = launch.FreeAddr(t) // the gossip address is what the seeds name
+	nodes[0].cfg.RaftAddr = launch.FreeAddr(t) // the seeds name the gossip address
 	startAll(nodes)
 	leader := awaitLeader(t, nodes...)
 	leader.propose(t, "b")

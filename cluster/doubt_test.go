@@ -11,8 +11,8 @@ import (
 	"penstock/cluster/replica"
 )
 
-// TestADoubtEndsWithTheLeadersEntriesNotWithAsMany: an old tail of a node's own is as long as the leader's log at once, and says nothing.
-func TestADoubtEndsWithTheLeadersEntriesNotWithAsMany(t *testing.T) {
+// A node's own stale tail may already be as long as the leader's log, so the length proves nothing.
+func TestDoubtEndsOnlyWithTheLeadersOwnEntries(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
 	awaitSame(t, nodes...)
@@ -57,7 +57,7 @@ func TestADoubtEndsWithTheLeadersEntriesNotWithAsMany(t *testing.T) {
 	awaitSame(t, leader, victim)
 }
 
-// TestANodeInDoubtGetsNoVoteAndNoLeadership: it would count in the quorum and help nobody to one.
+// A node in doubt would count in the quorum, but could not help a candidate reach it.
 func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 4)

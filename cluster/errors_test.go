@@ -12,8 +12,9 @@ import (
 	"penstock/cluster/datadir"
 )
 
-// A disk that dies while a node starts is told by the exit code of a disk fault, whoever met it: supervisors act on that code.
-func TestWhatTheDiskRefusesIsADiskFault(t *testing.T) {
+// Supervisors act on the exit code. So a disk that fails during startup must cause the exit code of a disk fault, no
+// matter which component meets the error.
+func TestDiskErrorAtStartupIsADiskFault(t *testing.T) {
 	on := func(errno syscall.Errno) error {
 		return fmt.Errorf("read the end of the log: %w", &fs.PathError{Op: "read", Path: "wal", Err: errno})
 	}

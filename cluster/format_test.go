@@ -18,7 +18,7 @@ import (
 	"penstock/cluster/uid"
 )
 
-var update = flag.Bool("update", false, "write the fixtures of this version anew; only before it was ever released")
+var update = flag.Bool("update", false, "rewrite the fixtures of this version; only before its first release")
 
 func fixedID(b byte) (id uid.ID) {
 	for i := range id {
@@ -41,7 +41,7 @@ func fixtures(t *testing.T) map[string][]byte {
 	}
 }
 
-func TestEveryFormatIsThatOfItsFixture(t *testing.T) {
+func TestEveryFormatMatchesItsFixture(t *testing.T) {
 	for name, b := range fixtures(t) {
 		path := filepath.Join("testdata", "format", "v1", name)
 		if *update {

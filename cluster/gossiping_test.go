@@ -32,7 +32,7 @@ func (n *testNode) refused(reason string) int {
 	return int(testutil.ToFloat64(n.c.metrics.refused.WithLabelValues(reason)))
 }
 
-func TestGossipShowsWhoIsThereAndSuspectsTheDead(t *testing.T) {
+func TestGossipListsLiveNodesAndSuspectsDeadOnes(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	for i, n := range nodes {
@@ -45,9 +45,9 @@ func TestGossipShowsWhoIsThereAndSuspectsTheDead(t *testing.T) {
 			eventually(t, 20*time.Second, func() bool { return n.health(of.id) == HealthAlive }, "%s sees %s alive", n.id, of.id)
 		}
 	}
-	eventually(t, 20*time.Second, func() bool { return nodes[0].c.Members()[1].NodeInfo == nodes[1].cfg.NodeInfo }, "what it tells of itself")
+	eventually(t, 20*time.Second, func() bool { return nodes[0].c.Members()[1].NodeInfo == nodes[1].cfg.NodeInfo }, "gossip carries the node's own info")
 
-	// A node that was given one seed, and is no member, is shown to all of them through gossip.
+	// A non-member with a single seed becomes visible to all nodes through gossip.
 	n4 := newTestNode(t, "n4")
 	n4.cfg.Seeds = []string{nodes[0].cfg.GossipAddr}
 	n4.start()
@@ -64,9 +64,9 @@ func TestGossipShowsWhoIsThereAndSuspectsTheDead(t *testing.T) {
 	eventually(t, 20*time.Second, func() bool { return nodes[0].health("n3") == HealthAlive }, "back")
 }
 
-// B41: a node that comes back under its id and a new address is taken at once, however it went; a second live node with an id that is
-// taken is refused, and the first is not disturbed.
-func TestB41SameIDUnderANewAddressIsTakenAndAnIDTwiceIsNot(t *testing.T) {
+// B41: a node that returns with its id and a new address is accepted at once, no matter how it stopped. A second live
+// node with the same id is refused, and the first is not disturbed.
+func TestB41NodeMayChangeItsAddressButADuplicateIDIsRefused(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
@@ -119,13 +119,14 @@ func TestACopyOfADirectoryIsRefusedWhileItsOwnerRuns(t *testing.T) {
 	awaitSame(t, nodes...)
 }
 
-// A copy that was taken while its owner ran, as a cloned machine has it, goes on from the owner's own incarnation, and its supervisor starts it
-// again and again. Whoever heard of its starts told the owner that it was out of date, and the owner ended for good.
-func TestACopyOfARunningNodeEndsAndNotItsOwner(t *testing.T) {
+// A copy of a running node, such as a cloned machine, continues from the owner's incarnation. Its supervisor restarts
+// it again and again. Peers that saw those starts used to tell the owner that it was out of date, and the owner exited
+// for good.
+func TestCloneOfARunningNodeExitsAndTheOriginalSurvives(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
-	joined := newTestNode(t, "n4") // in nobody's seeds
+	joined := newTestNode(t, "n4") // not in any seed list
 	joinNode(t, joined, awaitLeader(t, nodes...))
 	nodes = append(nodes, joined)
 	for _, owner := range nodes[2:] {
@@ -163,8 +164,8 @@ func endsAndNotItsOwner(t *testing.T, nodes []*testNode, owner *testNode) {
 	awaitSame(t, nodes...)
 }
 
-// Whoever listens where the others have this node and does not answer may be the node itself, on a busy machine.
-func TestAStartWaitsForAnAnswerFromWhereTheOthersHaveIt(t *testing.T) {
+// A silent listener at this node's known address may be the original node, on a busy machine.
+func TestStartingNodeWaitsForAnAnswerFromItsKnownAddress(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
@@ -215,7 +216,7 @@ func TestGossipKeysSealThePortAndAreRotated(t *testing.T) {
 	eventually(t, 20*time.Second, func() bool { return leader.health("n4") == HealthAlive }, "gossip goes on under the new key")
 }
 
-func TestRemovalIsTheWordOfAMajorityOfTheNewestMembers(t *testing.T) {
+func TestRemovalNeedsAMajorityOfTheNewestMembers(t *testing.T) {
 	t.Parallel()
 	ours := &hello{Self: replica.Peer{ID: "n3"}, Members: []string{"n1", "n2", "n3"}, ConfigIndex: 5}
 	says := func(id string, index uint64, members ...string) helloAnswer {
@@ -226,7 +227,7 @@ func TestRemovalIsTheWordOfAMajorityOfTheNewestMembers(t *testing.T) {
 	require.False(t, removed(says("n1", 9, "n1", "n2")), "one of two")
 	require.False(t, removed(says("n1", 9, "n1", "n2"), says("n1", 9, "n1", "n2")), "the same one, asked at two addresses")
 	require.True(t, removed(says("n1", 9, "n1", "n2"), says("n2", 9, "n1", "n2")))
-	require.False(t, removed(says("n1", 4, "n1", "n2"), says("n2", 4, "n1", "n2")), "older than what this node knows")
+	require.False(t, removed(says("n1", 4, "n1", "n2"), says("n2", 4, "n1", "n2")), "the reports are older than this node's configuration")
 	require.False(t, removed(says("n1", 9, "n1", "n2"), says("n2", 12, "n1", "n2", "n3")), "it is a member again")
 	ours.Members = nil
 	require.False(t, removed(says("n1", 9, "n1", "n2"), says("n2", 9, "n1", "n2")), "it never was one")
@@ -287,7 +288,8 @@ func TestIPv6AddressesAndNamesWork(t *testing.T) {
 	startAll(nodes)
 	commit(t, "x", nodes...)
 	awaitSame(t, nodes...)
-	// The first listens on IPv4 only, so packets of the others, which listen on IPv6 only, do not reach it: streams and reports do.
+	// The first node listens on IPv4 only and the others on IPv6 only. So their packets do not reach it, but streams
+	// and reports do.
 	eventually(t, 20*time.Second, func() bool { return nodes[1].health("n3") == HealthAlive && nodes[2].health("n2") == HealthAlive }, "alive over IPv6")
 	for _, n := range nodes {
 		require.NotEqual(t, HealthUnknown, n.health("n1"))
@@ -300,9 +302,9 @@ func TestIPv6AddressesAndNamesWork(t *testing.T) {
 	}
 }
 
-// TestACloseBesideTheFirstRoundLeavesNothingOpen: the join loop starts gossip while Close ends it; the socket was left open then, and the next
-// start found its port taken.
-func TestACloseBesideTheFirstRoundLeavesNothingOpen(t *testing.T) {
+// The join loop starts gossip while Close stops it. The socket used to stay open, and the next start found its port
+// taken.
+func TestCloseDuringTheFirstJoinRoundLeavesNothingOpen(t *testing.T) {
 	t.Parallel()
 	n := newTestNode(t, "n1")
 	n.cfg.Single = true

@@ -12,7 +12,8 @@ import (
 	"penstock/cluster/peer"
 )
 
-// Whoever is refused where the request is carried out is refused wherever it came in, and nothing was done.
+// The node that executes a request checks the grant. Its refusal holds on every entry node, and the request has no
+// effect.
 func TestGrantIsCheckedWhereTheRequestIsCarriedOut(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -57,7 +58,7 @@ func TestGrantIsCheckedWhereTheRequestIsCarriedOut(t *testing.T) {
 		require.ErrorIs(t, err, peer.ErrForbidden)
 		require.False(t, ce.Started)
 		_, err = n.c.ReadIndex(as("shop"))
-		require.NoError(t, err, "what is read is carried out where it was asked")
+		require.NoError(t, err, "a read runs on the node that received it")
 		n.propose(t, "the node's own")
 		_, err = n.c.Propose(as("another"), []byte("of another"))
 		require.NoError(t, err)

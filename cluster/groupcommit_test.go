@@ -102,7 +102,7 @@ func TestIdleLeaderSendsAtOnceAndABusyOneGathers(t *testing.T) {
 			<-results
 		}
 		gathered := <-futures
-		require.Equal(t, 5, gathered.commands, "what waited goes as one entry")
+		require.Equal(t, 5, gathered.commands, "the queued commands form one entry")
 		gathered.commit()
 		synctest.Wait()
 		seen := map[string]bool{}
@@ -165,7 +165,7 @@ func TestDeadlineBeforeApplyIsCertainAndAfterItIsNot(t *testing.T) {
 		err := <-waiting
 		require.Equal(t, NotCommitted, err.Outcome)
 		require.Equal(t, ReasonDeadline, err.Reason)
-		require.Zero(t, left.Load(), "what Raft may still hold counts as in flight")
+		require.Zero(t, left.Load(), "bytes that Raft may still hold count as in flight")
 		for range entriesAtWork {
 			(<-futures).commit()
 		}
@@ -175,7 +175,7 @@ func TestDeadlineBeforeApplyIsCertainAndAfterItIsNot(t *testing.T) {
 	})
 }
 
-func TestEndOfTenureIsCertainForWhatWaits(t *testing.T) {
+func TestQueuedProposalsFailDefinitelyWhenTheTenureEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, futures := fakeGatherer(1000)
 		ctx, cancel := context.WithCancel(t.Context())

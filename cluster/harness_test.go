@@ -25,7 +25,8 @@ import (
 	"penstock/internal/testkit/launch"
 )
 
-// memLog is a Log in memory that outlives a Cluster, as a disk does. It keeps the contract of package wal that matters here.
+// memLog is an in-memory Log that outlives a Cluster, like a disk. It keeps the relevant parts of package wal's
+// contract.
 type memLog struct {
 	mu       sync.Mutex
 	base     uint64
@@ -175,7 +176,8 @@ func (l *memLog) SetFloor(index uint64) {
 	l.dropLocked()
 }
 
-// toySM keeps the list of applied commands as a running hash, and a floor that a test sets. A command "floor:N" raises the floor.
+// toySM keeps the list of applied commands as a running hash, and a floor that a test sets. A command "floor:N" raises
+// the floor.
 type toySM struct {
 	mu      sync.Mutex
 	state   toyState
@@ -336,7 +338,7 @@ func newTestNodes(t *testing.T, n int) []*testNode {
 	return nodes
 }
 
-// testKey is what the nodes of a test know one another by.
+// testKey is the key with which the nodes of a test authenticate each other.
 var testKey = []byte("a key of thirty-two random bytes")
 
 func newTestNode(t *testing.T, id string) *testNode {
@@ -430,7 +432,7 @@ func startAll(nodes []*testNode) {
 	}
 }
 
-// startCalm starts a cluster of n nodes for which a busy machine is no reason for an election.
+// startCalm starts n nodes with timers so long that a busy machine causes no election.
 func startCalm(t *testing.T, n int) (nodes []*testNode, leader *testNode) {
 	t.Helper()
 	nodes = newTestNodes(t, n)

@@ -11,8 +11,8 @@ import (
 	"penstock/internal/loop"
 )
 
-// A directory id is all that a node shows for itself: nobody hears another's.
-func TestNobodyIsToldAnothersDirectory(t *testing.T) {
+// The directory id is a node's only proof of identity, so other nodes must never learn it.
+func TestNodeNeverRevealsAnotherNodesDirectoryID(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
 	asking := followerOf(nodes, leader)
@@ -38,8 +38,9 @@ func TestNobodyIsToldAnothersDirectory(t *testing.T) {
 	}, "gossip shows a hash")
 }
 
-// A node that runs was compared when it started: whatever another one says that it remembers, it goes on, and says so.
-func TestARunningNodeIsNotEndedByWhatAnotherRemembers(t *testing.T) {
+// A running node passed the comparison at its start. If a peer later claims to remember more, the node reports that and
+// keeps running.
+func TestPeersMemoryCannotStopARunningNode(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
 	victim := followerOf(nodes, leader)

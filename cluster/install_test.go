@@ -86,7 +86,7 @@ func stateBytes(index, term uint64) []byte {
 	return append(snapshot.EncodeStateHeader(index, term), b...)
 }
 
-// receive gets an installation as far as Raft has closed its sink.
+// receive runs an installation up to the point where Raft closes its sink.
 func (b *storeBench) receive(t require.TestingT, label, labelTerm, state, stateTerm uint64) (raft.SnapshotSink, error) {
 	sink, err := b.store.Create(1, label, labelTerm, oneServer, 1, nil)
 	require.NoError(t, err)
@@ -116,12 +116,12 @@ func TestSentLabelIsBelowTheFloorAndListedIndexIsTheState(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, meta.Size, int64(len(all)))
 	require.NoError(t, r.Close())
-	require.Zero(t, b.store.Floor.Pinned(), "nobody was sent it")
+	require.Zero(t, b.store.Floor.Pinned(), "the snapshot was never sent")
 }
 
-// I3: whatever the floor, the snapshots and the order of events, a label that was given out stays in the log while its transfer runs, and so
-// does everything above it.
-func TestLabelAndWhatFollowsStayInTheLog(t *testing.T) {
+// I3: a label and all entries above it stay in the log while its transfer runs. This holds for any floor, any snapshots
+// and any order of events.
+func TestLabelAndLaterEntriesStayInTheLog(t *testing.T) {
 	root := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
 		dir, err := os.MkdirTemp(root, "")
@@ -173,9 +173,9 @@ func TestLabelAndWhatFollowsStayInTheLog(t *testing.T) {
 	})
 }
 
-// A receiver that hangs in the middle of a transfer holds the floor for as long as one that hangs behind it; one that is slow, or restores what it
-// has got, holds it on.
-func TestATransferThatStallsLetsTheFloorGo(t *testing.T) {
+// A receiver that hangs during a transfer holds the floor as long as one that hangs after it. A receiver that is slow,
+// or is restoring the snapshot, keeps holding the floor.
+func TestStalledTransferReleasesTheFloor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newStoreBench(t, t.TempDir())
 		b.fill(t, 1, 50, 1)
@@ -254,7 +254,7 @@ func TestLocalSnapshotNeverGoesBackwards(t *testing.T) {
 	b.sm.state = toyState{Index: 10, Term: 1}
 	require.NoError(t, b.local(t, 10))
 	require.ErrorIs(t, b.local(t, 10), snapshot.ErrBackwards)
-	// One that was begun before an installation came.
+	// This snapshot began before an installation arrived.
 	b.sm.state.Index = 20
 	f, err := (&replica.Replica{State: b.sm}).Freeze(b.store.Generation(), nil)
 	require.NoError(t, err)
@@ -265,7 +265,7 @@ func TestLocalSnapshotNeverGoesBackwards(t *testing.T) {
 	require.ErrorIs(t, f.Persist(sink), snapshot.ErrBackwards)
 }
 
-func TestTwoSnapshotsAreKeptAndTheLogGoesBehindTheOlder(t *testing.T) {
+func TestTwoSnapshotsAreKeptAndTheLogIsCompactedToTheOlder(t *testing.T) {
 	b := newStoreBench(t, t.TempDir())
 	b.fill(t, 1, 50, 1)
 	for _, i := range []uint64{10, 20, 30} {
@@ -282,8 +282,9 @@ func TestTwoSnapshotsAreKeptAndTheLogGoesBehindTheOlder(t *testing.T) {
 	require.Equal(t, []uint64{30, 20}, []uint64{list[0].Index, list[1].Index})
 }
 
-// A node that lost its log is sent the state that its own snapshot, taken before its restart, has too. Were the two one file in two places of the
-// list, no snapshot could be taken from the next but one on, and the log would grow.
+// A node that lost its log receives the same state as in its own snapshot from before the restart. With the same id,
+// one file would be listed twice. Then the second snapshot from now and all later ones would fail, and the log would
+// grow.
 func TestSnapshotIDsDoNotRepeatAfterARestart(t *testing.T) {
 	b := newStoreBench(t, t.TempDir())
 	b.fill(t, 1, 50, 1)
@@ -308,7 +309,7 @@ func TestSnapshotIDsDoNotRepeatAfterARestart(t *testing.T) {
 	require.Len(t, b.store.All(), snapshot.KeepSnapshots)
 }
 
-func TestAnOldSnapshotWhoseFileIsGoneCountsAsRemoved(t *testing.T) {
+func TestOldSnapshotWithoutItsFileCountsAsRemoved(t *testing.T) {
 	b := newStoreBench(t, t.TempDir())
 	b.fill(t, 1, 50, 1)
 	for _, i := range []uint64{10, 20, 30, 40} {
@@ -321,7 +322,7 @@ func TestAnOldSnapshotWhoseFileIsGoneCountsAsRemoved(t *testing.T) {
 	require.Len(t, b.store.All(), snapshot.KeepSnapshots)
 }
 
-// Whatever step of an installation a crash cuts short, the next start completes it or knows nothing of it.
+// After a crash at any step of an installation, the next start either completes it or finds no trace of it.
 func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 	const label, state = 24, 48
 	begin := func(t *testing.T) *storeBench {
@@ -410,9 +411,9 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 	})
 }
 
-// What was applied and is not in the log was acknowledged and is lost here: among others the node is in doubt and has it sent again from the
-// end of its log on; a cluster of one is refused.
-func TestLostEndOfTheLogIsADoubtAndDamageWithNobodyElse(t *testing.T) {
+// Applied entries that are missing from the log were acknowledged, and this node has lost them. A node with peers is in
+// doubt, and receives them again from the end of its log. A cluster of one refuses to start.
+func TestLostLogTailIsADoubtWithPeersAndDamageWithout(t *testing.T) {
 	for name, state := range map[string]toyState{"state ahead": {Index: 40, Term: 1}, "state from the snapshot": {}} {
 		t.Run(name, func(t *testing.T) {
 			b := newStoreBench(t, t.TempDir())

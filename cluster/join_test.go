@@ -29,7 +29,7 @@ func within(t *testing.T, d time.Duration) context.Context {
 func requireSameLog(t *testing.T, a, b *memLog, from uint64) {
 	t.Helper()
 	last, _ := a.LastIndex()
-	// The state machines being equal says nothing of a configuration or a no-op behind the last command.
+	// Equal state machines prove nothing about a configuration or a no-op after the last command.
 	eventually(t, 5*time.Second, func() bool { l, _ := b.LastIndex(); return l >= last }, "the log reaches %d", last)
 	for i := from; i <= last; i++ {
 		var ea, eb raft.Log
@@ -56,21 +56,22 @@ func joinNode(t *testing.T, node, via *testNode) {
 	require.False(t, node.c.Status().Outside)
 }
 
-// The members of a new cluster hear of it from its founder: none of them is told to be joined meanwhile.
-func TestOutsideIsWhoTheNewestMembersLeaveOut(t *testing.T) {
+// The members of a new cluster learn of it from its founder. Until then, none of them may be told that it must join.
+func TestNodeIsOutsideOnlyIfTheNewestMembersOmitIt(t *testing.T) {
 	answer := func(index uint64, members ...string) helloAnswer {
 		return helloAnswer{hello: &hello{ClusterID: uid.ID{1}, ConfigIndex: index, Members: members}}
 	}
 	fresh := &hello{Self: replica.Peer{ID: "n4"}}
 	require.False(t, notMember(fresh, nil))
-	require.False(t, notMember(fresh, []helloAnswer{{err: errPast}, {hello: &hello{}}}), "nobody has a cluster")
+	require.False(t, notMember(fresh, []helloAnswer{{err: errPast}, {hello: &hello{}}}), "no peer has a cluster")
 	require.False(t, notMember(fresh, []helloAnswer{answer(1, "n1", "n4")}))
 	require.True(t, notMember(fresh, []helloAnswer{answer(1, "n1", "n2"), {err: errPast}}))
 	require.False(t, notMember(fresh, []helloAnswer{answer(9, "n1", "n4"), answer(1, "n1")}), "the older list does not count")
 }
 
-// Show 5 of the first issue: a fourth node joins while entries are pending and older log is gone, leads, takes snapshots; a fifth joins
-// from it. Each gets exactly one installation and every entry from the floor on.
+// Show 5 of the first issue: a fourth node joins while entries are pending and the older log is gone. It leads and
+// takes snapshots, and a fifth node joins from it. Each gets exactly one installation and every entry from the floor
+// on.
 func TestJoinedNodeGetsEveryNeededEntryAndPassesItOn(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -152,7 +153,7 @@ func TestStateOfADeletedStoreIsRebuilt(t *testing.T) {
 }
 
 // raft#697: the log of a follower ends above the label of the snapshot it is sent, with other entries.
-func TestInstallBelowTheEndOfAnotherLogStartsRaftAnew(t *testing.T) {
+func TestInstallBelowTheEndOfADivergentLogRestartsRaft(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
@@ -173,7 +174,7 @@ func TestInstallBelowTheEndOfAnotherLogStartsRaftAnew(t *testing.T) {
 	}
 	takeSnapshots(t, up...)
 	eventually(t, 5*time.Second, func() bool { b, _ := leader.log.Base(); return b == 18 }, "the log is cut behind the floor")
-	// What the victim holds was never committed, and reaches far above the label.
+	// The victim's entries were never committed, and reach far above the label.
 	victim.log.entries = victim.log.entries[:2]
 	victim.sm.state = toyState{}
 	for i := uint64(3); i < 60; i++ {
@@ -214,9 +215,9 @@ func TestLostSnapshotsAndStateAreFetchedFromAPeer(t *testing.T) {
 	eventually(t, 5*time.Second, func() bool { return victim.c.Status().PayloadComplete }, "it caught up")
 }
 
-// TestRaftIsStartedAnewByOneAlone: while Raft is replaced after an installation there is no instance, and that takes as long as the old one
-// needs to stop. A round of the join loop in that time took it for "never started" and ran a second instance over the same log and votes.
-func TestRaftIsStartedAnewByOneAlone(t *testing.T) {
+// While Raft is replaced after an installation, there is no instance until the old one has stopped. The join loop used
+// to take that for "never started", and ran a second instance on the same log and votes.
+func TestRaftRestartNeverRunsTwoInstances(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
 	victim := nodes[0]
@@ -245,14 +246,15 @@ func TestRaftIsStartedAnewByOneAlone(t *testing.T) {
 	victim.log.stall = nil
 	victim.log.mu.Unlock()
 	let()
-	eventually(t, 20*time.Second, func() bool { return victim.c.view.instance() != nil }, "Raft starts anew")
+	eventually(t, 20*time.Second, func() bool { return victim.c.view.instance() != nil }, "Raft restarts")
 	leader.propose(t, "on it goes")
 	awaitSame(t, leader, victim)
 	require.False(t, victim.c.replica.InDoubt())
 	require.Equal(t, raft.Shutdown, old.raft.State())
 }
 
-// What peers know of a log that was put back counts by term too: an older end of one's own, never committed, may be the longer one.
+// A restored log is compared with the peers' memory by term too, because an older, uncommitted tail may be the longer
+// one.
 func TestALogThatEndsInAnEarlierTermThanPeersKnowIsInDoubt(t *testing.T) {
 	for name, known := range map[string]struct {
 		index, term uint64
@@ -277,9 +279,9 @@ func TestALogThatEndsInAnEarlierTermThanPeersKnowIsInDoubt(t *testing.T) {
 	}
 }
 
-// The peers that know a later end of an older log that is put back may be down, those that are up may be older still: with them the node would
-// lead, and what it had acknowledged with the others would be gone.
-func TestALogOfBeforeTheLastCleanStopIsInDoubtThoughNobodyElseKnowsIt(t *testing.T) {
+// An older log is restored. The peers that know of its later end may be down, and the running peers may be older still.
+// The node would lead with their votes, and lose the entries that it had acknowledged to the others.
+func TestLogFromBeforeTheLastCleanStopIsInDoubtWithoutWitnesses(t *testing.T) {
 	t.Parallel()
 	nodes, _ := startCalm(t, 3)
 	n1, n2, n3 := nodes[0], nodes[1], nodes[2]
@@ -301,14 +303,14 @@ func TestALogOfBeforeTheLastCleanStopIsInDoubtThoughNobodyElseKnowsIt(t *testing
 	n1.start()
 	n3.start()
 	eventually(t, 10*time.Second, func() bool { return n3.c.replica.InDoubt() }, "it does not notice")
-	never(t, 3*time.Second, func() bool { return leaderOf(n1, n3) != nil }, "a majority without what was acknowledged has a leader")
+	never(t, 3*time.Second, func() bool { return leaderOf(n1, n3) != nil }, "a majority that lacks acknowledged entries has a leader")
 	n2.start()
 	awaitSame(t, n2, n1, n3)
 	require.Equal(t, want, n3.sm.commands()[:len(want)])
 	eventually(t, 10*time.Second, func() bool { return !n3.c.replica.InDoubt() }, "it stays in doubt")
 }
 
-func TestWhatANodeNotedOfItsOwnLogCountsByTermThenIndex(t *testing.T) {
+func TestNodeComparesItsNotedLogEndByTermThenIndex(t *testing.T) {
 	for name, noted := range map[string]struct {
 		index, term uint64
 		lost        bool
@@ -321,7 +323,7 @@ func TestWhatANodeNotedOfItsOwnLogCountsByTermThenIndex(t *testing.T) {
 			b.fill(t, 1, 50, 3)
 			before := b.replica(t)
 			before.Peers.NoteOwnEnd(replica.Position{Index: noted.index, Term: noted.term})
-			before.Peers.NoteOwnEnd(replica.Position{Index: 1, Term: 1}) // what a log says that lost its end
+			before.Peers.NoteOwnEnd(replica.Position{Index: 1, Term: 1}) // reported by a log that lost its end
 			require.NoError(t, before.Peers.Close())
 
 			c := &joiner{base: &base{replica: b.replica(t), life: newLifecycle(testLogger("n1"), nil)}}
@@ -331,7 +333,7 @@ func TestWhatANodeNotedOfItsOwnLogCountsByTermThenIndex(t *testing.T) {
 			one := b.replica(t)
 			one.Single = true
 			if err := one.CompareEnd(replica.RememberedEnd{}); noted.lost {
-				require.Equal(t, datadir.ExitDamage, datadir.ExitCodeOf(err, 0), "nobody else has it")
+				require.Equal(t, datadir.ExitDamage, datadir.ExitCodeOf(err, 0), "no other node has the entries")
 			} else {
 				require.NoError(t, err)
 			}

@@ -21,8 +21,8 @@ import (
 	"penstock/cluster/peer"
 )
 
-// hashicorp/raft#695: with the stock transport a leader given one heartbeat of a higher term and then an
-// Apply writes an entry of a term it never won, in 20 of 20 runs.
+// hashicorp/raft#695: a leader gets one heartbeat of a higher term and then an Apply. With the stock transport it
+// writes an entry of a term that it never won, in 20 of 20 runs.
 func TestHeartbeatOfAHigherTermNeverStampsAnEntry(t *testing.T) {
 	t.Parallel()
 	n := newTestNode(t, "n1")
@@ -49,7 +49,7 @@ func TestHeartbeatOfAHigherTermNeverStampsAnEntry(t *testing.T) {
 		for i := uint64(1); i <= last; i++ {
 			var e raft.Log
 			require.NoError(t, n.log.GetLog(i, &e))
-			require.NotEqual(t, term+1, e.Term, "round %d: entry %d has a term that nobody here won", round, i)
+			require.NotEqual(t, term+1, e.Term, "round %d: entry %d has a term that no node won", round, i)
 		}
 	}
 }
@@ -89,8 +89,9 @@ func TestWithoutAQuorumEveryProposalEndsInTime(t *testing.T) {
 	require.Zero(t, alone.c.inFlight.used.Load())
 }
 
-// A leader cut off from the others: what it has appended is unknown, what it refuses is certain, and everything ends in time.
-func TestCutOffLeaderGivesUnknownOrCertainNot(t *testing.T) {
+// On an isolated leader, appended proposals have an unknown outcome and refused ones have certainly failed. All of them
+// end in time.
+func TestIsolatedLeaderReportsUnknownOrNotCommitted(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
@@ -146,9 +147,9 @@ func (n *testNode) isolate(cut bool, nodes ...*testNode) {
 	}
 }
 
-// S15: a node that was cut off comes back without unseating the leader: no other leader, no other term, and no write that takes half a
-// second longer than the slowest did while it was away (the machine may be busy then as now).
-func TestS15ReturningNodeUnseatsNobody(t *testing.T) {
+// S15: an isolated node returns without changing the leader or the term. No write takes half a second longer than the
+// slowest one during the isolation. The bound is relative because the machine may be busy.
+func TestS15ReturningNodeDoesNotUnseatTheLeader(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
@@ -165,7 +166,7 @@ func TestS15ReturningNodeUnseatsNobody(t *testing.T) {
 	require.Equal(t, term, leader.c.Status().Term)
 }
 
-// slowestOf writes n times, 50 ms apart, and gives the longest time that one took.
+// slowestOf writes n times, 50 ms apart, and returns the longest latency.
 func slowestOf(t *testing.T, n *testNode, name string, times int) (slowest time.Duration) {
 	t.Helper()
 	for i := range times {
@@ -177,8 +178,8 @@ func slowestOf(t *testing.T, n *testNode, name string, times int) (slowest time.
 	return slowest
 }
 
-// B43: writers on every node through forced leader changes. What was acknowledged is there; what was said to be certainly not committed
-// is not; every other outcome is said to be unknown.
+// B43: clients write to every node during forced leader changes. Acknowledged writes are present, and writes reported
+// as not committed are absent. Every other outcome is reported as unknown.
 func TestB43OutcomesHoldThroughLeaderChanges(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -250,7 +251,7 @@ func TestB43OutcomesHoldThroughLeaderChanges(t *testing.T) {
 	requireSameLog(t, nodes[0].log, nodes[1].log, 1)
 }
 
-// A leader that dies with a forwarded proposal in its hands.
+// The leader dies while it holds a forwarded proposal.
 func TestLeaderLostAfterTheSendIsUnknown(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -278,7 +279,7 @@ func TestLeaderLostAfterTheSendIsUnknown(t *testing.T) {
 	close(stall)
 }
 
-// A leader whose disk hangs falls silent, so that the others elect; its lease goes with it.
+// A leader whose disk hangs falls silent and loses its lease, so the others elect a new one.
 func TestLeaderWithAHangingWriteIsReplaced(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -364,7 +365,7 @@ func TestOwnersWaitAFullLeaseAfterAnElection(t *testing.T) {
 	startAll(nodes)
 	leader := awaitLeader(t, nodes...)
 	_, ok := leader.c.Owners()
-	require.False(t, ok, "a new leader does not know who holds a lease")
+	require.False(t, ok, "a new leader does not know the lease holders")
 	eventually(t, 5*time.Second, func() bool { _, ok := leader.c.Owners(); return ok }, "owners")
 	eventually(t, 5*time.Second, func() bool {
 		owners, _ := leader.c.Owners()
@@ -394,12 +395,12 @@ func TestOwnersWaitAFullLeaseAfterAnElection(t *testing.T) {
 	}, "the silent one is out")
 	victim.isolate(false, nodes...)
 	eventually(t, 5*time.Second, func() bool {
-		leader.c.Owners() // whoever decides looks again and again; the node comes back between two looks
+		leader.c.Owners() // the caller polls, and the node returns between two polls
 		return victim.c.Lease().Valid()
 	}, "and comes back")
 }
 
-// A leader of a moment ago has heard from nobody yet. That is no reason to call the others dead, and to refuse a change for it.
+// A new leader has not heard from any node yet. It must not take them for dead and refuse a change.
 func TestANewLeaderWaitsForTheVotersBeforeItJudgesAChange(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)

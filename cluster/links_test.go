@@ -75,6 +75,6 @@ func TestKeysChangeUnderLoad(t *testing.T) {
 	time.Sleep(time.Second) // the load goes on while the other nodes close theirs
 	stop()
 	wg.Wait()
-	require.Equal(t, term, leader.c.Status().Term, "nobody had to elect")
+	require.Equal(t, term, leader.c.Status().Term, "no election was needed")
 	awaitSame(t, nodes...)
 }

@@ -13,9 +13,9 @@ import (
 	"penstock/cluster/peer"
 )
 
-// A node that loses its vote or its membership may go on sending until its lease is out; until then nobody else gets its emitters, and
-// it gets no new lease before others have them.
-func TestWhoLosesItsVoteIsHeldUntilItsLeaseIsOut(t *testing.T) {
+// A node that loses its vote or its membership may keep sending until its lease expires. Until then no other node gets
+// its emitters. It gets no new lease before they have moved.
+func TestDemotedNodeKeepsItsEmittersUntilItsLeaseExpires(t *testing.T) {
 	t.Parallel()
 	g, now := newGrants(), time.Now()
 	const ttl = 2 * time.Second
@@ -37,7 +37,7 @@ func TestWhoLosesItsVoteIsHeldUntilItsLeaseIsOut(t *testing.T) {
 	require.True(t, g.withoutVote("n9", now), "one that never had a vote waits for nothing")
 }
 
-func TestARemovedNodeIsToldOnceAndDisturbsNobodyAlthoughItRunsOn(t *testing.T) {
+func TestRemovedNodeIsToldOnceAndCannotDisturbTheCluster(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 4)
 	calm(nodes)
@@ -68,10 +68,10 @@ func TestARemovedNodeIsToldOnceAndDisturbsNobodyAlthoughItRunsOn(t *testing.T) {
 		leader.propose(t, "on")
 		time.Sleep(250 * time.Millisecond) // longer than it takes to stand for election, in all
 	}
-	require.Equal(t, term, leader.c.Status().Term, "the removed node disturbs nobody")
+	require.Equal(t, term, leader.c.Status().Term, "the removed node causes no election")
 	require.Empty(t, told, "once")
 
-	// Started anew it learns it again; joined, it is a member as before.
+	// After a restart the node learns of its removal again. After a join it is a member as before.
 	victim.stop()
 	victim.start()
 	require.ErrorIs(t, <-told, ErrRemoved)
@@ -99,7 +99,7 @@ func TestChangesThatLoseTheQuorumAreRefused(t *testing.T) {
 	refused(leader.c.Demote(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
 	refused(leader.c.Demote(within(t, 5*time.Second), "n9", false), "not a member")
 
-	// One change at a time: the second is told, not queued.
+	// Only one change runs at a time. The second is refused, not queued.
 	leader.c.changing.Lock()
 	refused(others[0].c.Remove(within(t, 5*time.Second), others[1].id, true), "another change of the members is under way")
 	leader.c.changing.Unlock()
@@ -116,9 +116,9 @@ func TestChangesThatLoseTheQuorumAreRefused(t *testing.T) {
 	eventually(t, 5*time.Second, others[0].c.IsLeader, "handed over to the live one")
 }
 
-// A leader that is deposed while it waits for a change to be committed knows no end of it. Its successor, asked again, would refuse what is made, as if
-// nothing had been done (P7).
-func TestAChangeThatOutlivesItsLeaderIsNotSaidToBeRefused(t *testing.T) {
+// A leader that is deposed while it waits for a change to commit does not know the outcome. On a retry, its successor
+// would refuse the completed change, as if nothing had been done (P7).
+func TestChangeThatOutlivesItsLeaderIsNotReportedAsRefused(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 4)
 	others := otherNodes(nodes, leader)
@@ -142,8 +142,8 @@ func TestAChangeThatOutlivesItsLeaderIsNotSaidToBeRefused(t *testing.T) {
 	require.ErrorContains(t, err, raft.ErrLeadershipLost.Error())
 }
 
-// TestANewLeaderHandsOverAlthoughItsReportsAreOld: what a node heard of the others before the old leader stalled says nothing against them
-// now, and their first report to a new leader may take a second. It refused every handover until then (found by B43 in a busy run).
+// Reports from before the old leader stalled say nothing about the nodes now. Their first report to a new leader may
+// take a second, and the leader used to refuse every handover until then. B43 found this on a busy machine.
 func TestANewLeaderHandsOverAlthoughItsReportsAreOld(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
@@ -166,12 +166,12 @@ func TestANewLeaderHandsOverAlthoughItsReportsAreOld(t *testing.T) {
 	now := time.Now()
 	require.NotEmpty(t, successor(now, now.Add(-time.Minute)))
 	require.NotEmpty(t, successor(now.Add(-2*reportFresh), now))
-	require.Empty(t, successor(now.Add(-2*reportFresh), now.Add(-3*reportFresh)), "who went silent under this leader is not handed over to")
+	require.Empty(t, successor(now.Add(-2*reportFresh), now.Add(-3*reportFresh)), "a node that went silent under this leader is not a successor")
 }
 
-// TestNothingBeginsBesideAClose: whoever asks for a transfer is not waited for by Close, and its guard may be about to begin while Close
-// waits for the goroutines there are (found by the race detector).
-func TestNothingBeginsBesideAClose(t *testing.T) {
+// Close does not wait for the caller of a transfer. So the transfer's guard may be about to start while Close waits for
+// the running goroutines. The race detector found this.
+func TestNoGoroutineStartsDuringClose(t *testing.T) {
 	for range 200 {
 		life := newLifecycle(testLogger("n1"), nil)
 		var running atomic.Int32
@@ -190,7 +190,7 @@ func TestNothingBeginsBesideAClose(t *testing.T) {
 	}
 }
 
-// calm gives nodes timers with which a busy machine is no reason for an election.
+// calm gives nodes timers so long that a busy machine causes no election.
 func calm(nodes []*testNode) {
 	for _, n := range nodes {
 		n.cfg.Timers = Timers{Heartbeat: 2 * time.Second, Election: 2 * time.Second, Lease: 1500 * time.Millisecond}
@@ -202,7 +202,7 @@ func contact(leader *testNode, id string) bool {
 	return leaderTerm != nil && leaderTerm.inContact(id)
 }
 
-// commit commits a command through whoever leads, also when that changes meanwhile.
+// commit commits a command through the current leader, even if the leader changes meanwhile.
 func commit(t *testing.T, command string, nodes ...*testNode) {
 	t.Helper()
 	eventually(t, 20*time.Second, func() bool {

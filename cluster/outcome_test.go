@@ -13,7 +13,7 @@ import (
 	"penstock/cluster/peer"
 )
 
-// The table of notes on Raft as a log, section 4: what may be told to a client after each result of Apply.
+// This is the table in section 4 of the notes on Raft as a log: the answer to a client for each result of Apply.
 func TestEachResultOfApplyHasItsOutcome(t *testing.T) {
 	for _, c := range []struct {
 		err     error

@@ -19,7 +19,7 @@ import (
 	"penstock/wal"
 )
 
-// powerNode is a testNode whose log is the real one on a disk that forgets what was not synced, and whose fsyncs a test can hold.
+// powerNode is a testNode with the real log, on a disk that forgets unsynced writes. A test can block its fsyncs.
 type powerNode struct {
 	*testNode
 	disk *memfs.FS
@@ -70,14 +70,15 @@ func (n *powerNode) start() {
 	require.NoError(n.t, err)
 }
 
-// holdFsyncs makes the fsyncs of the log wait for the end of the power.
+// holdFsyncs blocks the log's fsyncs until the power cut.
 func (n *powerNode) holdFsyncs() *heldFsync {
 	h := &heldFsync{begun: make(chan struct{}), end: make(chan struct{})}
 	n.hold.Store(h)
 	return h
 }
 
-// cut ends the power: of what was not synced nothing is left. The state machine's checkpoint is what its log says it may be: it is kept.
+// cut cuts the power, which loses all unsynced writes. The state machine's checkpoint is kept, because the log allows
+// it.
 func (n *powerNode) cut(h *heldFsync) {
 	n.disk = n.disk.CrashClone(0, 0)
 	close(h.end)
@@ -110,8 +111,8 @@ func startPowerNodes(t *testing.T) (nodes []*powerNode, plain []*testNode, leads
 	return nodes, plain, awaitLeader(t, plain...)
 }
 
-// TestPowerCutOfALeaderBetweenItsWriteAndItsFsync: one follower has the entry on its disk, so Raft on the leader takes it for committed. It is
-// on no majority, though: nobody may have been told, no node may have applied it, and whoever leads afterwards must be free to have it or not.
+// One follower has the entry on disk, so Raft on the leader considers it committed. But no majority has it. So no
+// client may get an acknowledgement and no node may apply it. The next leader must be free to keep or drop it.
 func TestPowerCutOfALeaderBetweenItsWriteAndItsFsync(t *testing.T) {
 	t.Parallel()
 	for range 5 {
@@ -122,7 +123,8 @@ func TestPowerCutOfALeaderBetweenItsWriteAndItsFsync(t *testing.T) {
 	require.Fail(t, "the leader fell silent each time before the follower's answer came")
 }
 
-// cutBetweenWriteAndFsync is false when the leader, whose fsync is held, fell silent before Raft on it had counted the follower's copy.
+// cutBetweenWriteAndFsync returns false if the leader fell silent on its blocked fsync before Raft counted the
+// follower's copy.
 func cutBetweenWriteAndFsync(t *testing.T) bool {
 	nodes, plain, leads := startPowerNodes(t)
 	for i := range 5 {
@@ -167,7 +169,7 @@ func cutBetweenWriteAndFsync(t *testing.T) bool {
 	require.LessOrEqual(t, leader.c.view.committed(), durable)
 	own, err := leader.c.reports.own()
 	require.NoError(t, err)
-	require.Equal(t, durable, own.Self.LastIndex, "nobody may remember more of it than it will have after a power cut")
+	require.Equal(t, durable, own.Self.LastIndex, "peers must not remember entries that a power cut would lose")
 	for range 20 {
 		require.LessOrEqual(t, follower.c.view.instance().raft.CommitIndex(), durable)
 		time.Sleep(5 * time.Millisecond) // longer than Raft's own interval to tell the commit index
@@ -195,8 +197,8 @@ func cutBetweenWriteAndFsync(t *testing.T) bool {
 	return true
 }
 
-// TestCommitIndexOfFollowersNeverPassesTheLeadersDisk: its disk is the slowest of the three, so Raft there counts most entries as committed before
-// they are durable on it.
+// The leader has the slowest of the three disks. So Raft counts most entries as committed before they are durable on
+// the leader.
 func TestCommitIndexOfFollowersNeverPassesTheLeadersDisk(t *testing.T) {
 	t.Parallel()
 	nodes, plain, leads := startPowerNodes(t)

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A node that was away must not take its lease from an old state: its emitters may have moved, and it would send as their
-// old owner (found by the fault harness, check fencing).
+// A returning node must not get its lease while its state is old. Its emitters may have moved, and it would send as
+// their old owner. The fault harness found this with the check "fencing".
 func TestLapsedLeaseIsGrantedOnlyToANodeThatKnowsEveryMove(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -58,8 +58,8 @@ func TestNewLeaderGrantsNoLapsedLeaseBeforeItHasAppliedEveryMove(t *testing.T) {
 	require.Equal(t, []byte{0}, answer)
 }
 
-// A lease ends for its holder before it ends for the leader, however long the answer takes. Otherwise the leader could give an emitter to another node
-// while the first one still sends for it.
+// A lease ends for its holder before it ends for the leader, however long the answer takes. Otherwise the leader could
+// give an emitter to another node while the first one still sends for it.
 func TestALeaseEndsForItsHolderBeforeItEndsForTheLeader(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
@@ -80,9 +80,9 @@ func TestALeaseEndsForItsHolderBeforeItEndsForTheLeader(t *testing.T) {
 	}
 }
 
-// A node that came back holds its lease before it reports. Its emitters must not move meanwhile: it sends for them (found by
-// the fault harness, check fencing).
-func TestANodeWithALeaseAndNoFreshReportIsHeldNotEmptied(t *testing.T) {
+// A returning node holds its lease before it reports. Its emitters must not move meanwhile, because it sends for them.
+// The fault harness found this with the check "fencing".
+func TestNodeWithALeaseAndNoFreshReportKeepsItsEmitters(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
@@ -120,7 +120,7 @@ func (t *reportTable) age(id string, by time.Duration) {
 	t.byID[id] = r
 }
 
-// Entries that Raft makes for itself never reach the state machine: an idle node must not look as if it lagged for ever.
+// Raft's internal entries never reach the state machine. Even so, an idle node must not seem to lag for ever.
 func TestAppliedIndexReachesTheCommitIndexOnAnIdleCluster(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -135,18 +135,19 @@ func TestAppliedIndexReachesTheCommitIndexOnAnIdleCluster(t *testing.T) {
 	}, "applied is commit")
 }
 
-// The command that moves an emitter may be on its way when its silent owner comes back: it waits for the next look.
-func TestReturningNodeGetsItsLeaseBetweenTwoLooks(t *testing.T) {
+// The command that moves an emitter may be in flight when its silent owner returns. So the owner waits for the next
+// poll.
+func TestReturningNodeGetsItsLeaseBetweenTwoPolls(t *testing.T) {
 	g, now := newGrants(), time.Now()
-	require.True(t, g.comesBack("n2", now), "nobody moves anything yet")
+	require.True(t, g.comesBack("n2", now), "no emitter is moving yet")
 	g.look(now)
-	require.False(t, g.comesBack("n2", now), "that look may have decided to move what it owns")
+	require.False(t, g.comesBack("n2", now), "that poll may have decided to move the node's emitters")
 	require.False(t, g.comesBack("n2", now))
 	later := now.Add(6 * time.Second)
 	g.look(later)
 	live, silent := g.state("n2", later, now)
 	require.False(t, live)
-	require.Zero(t, silent, "this look counts it as heard of, and leaves it what it has")
+	require.Zero(t, silent, "this poll counts the node as heard, so it keeps its emitters")
 	require.True(t, g.comesBack("n2", later.Add(50*time.Millisecond)))
 	require.False(t, g.comesBack("n2", later.Add(time.Minute)), "the next time it waits again")
 	g.look(later.Add(time.Minute))

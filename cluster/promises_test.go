@@ -16,10 +16,10 @@ import (
 	"penstock/cluster/snapshot"
 )
 
-// F12: faults that were planted in this package and that no test of it noticed. Each test here fails with one of them.
+// F12: each test here catches a planted bug that the other tests of this package missed.
 
-// Entries may leave before their fsync only while Raft itself says that this node leads: a view that lags behind it would let a follower acknowledge
-// what a power cut takes.
+// Entries may be sent before their fsync only while Raft itself says that this node leads. With a stale view, a
+// follower could acknowledge entries that a power cut then loses.
 func TestOnlyRaftSaysWhetherEntriesMayLeaveBeforeTheirFsync(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -49,7 +49,8 @@ type halfDurable struct {
 
 func (h *halfDurable) Durable() uint64 { return h.end }
 
-// An installation is over when the log holds, durably, all that the state needs: after a crash nothing would ask for the rest again.
+// An installation is complete when all entries that the state needs are durable in the log. After a crash, the node
+// would not ask for the rest again.
 func TestAnInstallationIsOverWhenTheEndOfTheLogIsDurable(t *testing.T) {
 	b := newStoreBench(t, t.TempDir())
 	b.fill(t, 1, 9, 1)
@@ -65,8 +66,8 @@ func TestAnInstallationIsOverWhenTheEndOfTheLogIsDurable(t *testing.T) {
 	require.False(t, still)
 }
 
-// The log goes behind the older of two snapshots, so that a damaged one costs nothing.
-func TestANodeWhoseNewestSnapshotIsDamagedHasTheLogSinceTheOneBefore(t *testing.T) {
+// The log is compacted only up to the older of two snapshots, so a damaged snapshot loses nothing.
+func TestNodeWithADamagedSnapshotHasTheLogSinceThePreviousOne(t *testing.T) {
 	t.Parallel()
 	n := newTestNode(t, "n1")
 	n.cfg.Single = true
@@ -112,8 +113,8 @@ func TestEntriesAreAppliedWhileASnapshotSavesTheChangedState(t *testing.T) {
 	n.sm.checkpoint = nil
 }
 
-// What waits in the queue of a leader that steps down gives its bytes back, also when its caller has left.
-func TestAProposalWhoseCallerLeftGivesItsBytesBackWhenTheLeaderStepsDown(t *testing.T) {
+// When a leader steps down, queued proposals release their bytes, even if their callers have left.
+func TestAbandonedProposalReleasesItsBytesWhenTheLeaderStepsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := fakeGatherer(1000) // it does not run, so the queue stays
 		inFlight := admission{limit: 100}

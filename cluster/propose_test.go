@@ -12,8 +12,9 @@ import (
 	"penstock/cluster/peer"
 )
 
-// F02: a follower of a later version forwards what the leader cannot apply. It was committed unread, and ended every node for good.
-func TestACommandThatTheLeaderCannotApplyIsInNoLog(t *testing.T) {
+// F02: a follower of a later version forwards a command that the leader cannot apply. The leader used to commit it
+// unread, which stopped every node for good.
+func TestLeaderNeverAppendsACommandThatItCannotApply(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	calm(nodes)
@@ -43,7 +44,7 @@ func TestACommandThatTheLeaderCannotApplyIsInNoLog(t *testing.T) {
 	}
 }
 
-// The bound of a command is the leader's, whoever forwards it.
+// The leader's size limit also applies to forwarded commands.
 func TestAForwardedCommandThatIsTooLargeIsRefused(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 2)

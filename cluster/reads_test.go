@@ -14,7 +14,7 @@ import (
 	"penstock/cluster/hraft"
 )
 
-// F04: a linearizable read appends nothing to the log, on whichever node it is asked.
+// F04: a linearizable read appends nothing to the log, on any node.
 func TestF04ReadsAppendNothing(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{1, 3} {
@@ -43,7 +43,8 @@ func TestF04ReadsAppendNothing(t *testing.T) {
 	}
 }
 
-// F04: what a follower accepted before the read came proves nothing about now. A round counts only requests that were sent after it.
+// F04: a follower's answer from before the read proves nothing about the present. A round counts only requests that
+// were sent after it began.
 func TestF04ARoundCountsOnlyHeartbeatsSentAfterIt(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
@@ -58,8 +59,8 @@ func TestF04ARoundCountsOnlyHeartbeatsSentAfterIt(t *testing.T) {
 	require.GreaterOrEqual(t, time.Since(began), 300*time.Millisecond)
 }
 
-// F04: a read that comes while a round is under way waits for the next one. The round noted its commit index before that read, so a write that was
-// acknowledged in between may be missing in its answer.
+// F04: a read that arrives during a round waits for the next one. The running round noted its commit index before the
+// read, so it may miss a write that was acknowledged in between.
 func TestF04AReadDoesNotJoinARoundUnderWay(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
@@ -107,7 +108,7 @@ func TestF04AReadDoesNotJoinARoundUnderWay(t *testing.T) {
 	require.NoError(t, second.err)
 }
 
-// F04: a node that has moved to another term, by its own vote perhaps, is no part of a majority of the old one.
+// F04: a node that has moved to another term, perhaps by its own vote, does not count for a majority of the old term.
 func TestF04ANodeInALaterTermDoesNotCountItself(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
@@ -132,9 +133,9 @@ func TestF04ANonvoterDoesNotConfirmALeader(t *testing.T) {
 	require.True(t, cutOff.heardQuorum(since))
 }
 
-// F04: a leader whose disk hangs goes on believing that it leads, while the others have elected another and committed more. Reads that it is asked
-// for have no answer from its old state.
-func TestF04ALeaderOfThePastAnswersNoRead(t *testing.T) {
+// F04: a leader with a hanging disk still believes that it leads, while a new leader commits more. It must not answer
+// reads from its old state.
+func TestF04DeposedLeaderAnswersNoRead(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
@@ -162,7 +163,7 @@ func TestF04ALeaderOfThePastAnswersNoRead(t *testing.T) {
 	require.Contains(t, old.sm.commands(), "new")
 }
 
-// hangDisk has every write to the log wait until resume is called, which may be called twice.
+// hangDisk blocks every write to the log until resume is called. resume may be called twice.
 func (n *testNode) hangDisk() (resume func()) {
 	stall := make(chan struct{})
 	n.log.mu.Lock()
@@ -176,8 +177,9 @@ func (n *testNode) hangDisk() (resume func()) {
 	})
 }
 
-// F04: reads and writes on every node are linearizable while leaders are cut off, hang and hand over. The log gives all of them one order: a write
-// is at its place in it, a read behind the last command that it saw. So it is enough that none is behind one that ended before it began.
+// F04: reads and writes on every node are linearizable while leaders are cut off, hang and hand over. The log orders
+// all operations: a write is at its index, and a read follows the last command that it saw. So it is enough to check
+// that this order agrees with real time.
 func TestF04ReadsAreLinearizableUnderFaults(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -253,7 +255,7 @@ func Raise(to *atomic.Int64, v int64) {
 	}
 }
 
-// F10: without a majority a read is refused as soon as a proposal is, however long its caller would wait.
+// F10: without a majority, a read is refused as quickly as a proposal, even if its caller would wait longer.
 func TestF10AReadWithoutAMajorityIsRefusedAsSoonAsAWrite(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)

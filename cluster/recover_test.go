@@ -22,8 +22,8 @@ import (
 	"penstock/cluster/snapshot"
 )
 
-// With two of three disks gone the third leads alone, with all it had, and two new nodes join it. What is left of the old cluster is
-// refused.
+// Two of three disks are lost. The third node leads alone with all its data, and two new nodes join it. Nodes of the
+// old cluster are refused.
 func TestRecoveredNodeKeepsAllItHasAndIsJoined(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -64,7 +64,7 @@ func TestRecoveredNodeKeepsAllItHasAndIsJoined(t *testing.T) {
 	awaitLeader(t, survivor).propose(t, "alone")
 	require.Equal(t, before, survivor.sm.commands()[:len(before)])
 	now, _ := survivor.log.Base()
-	require.Equal(t, base, now, "the log keeps what it had")
+	require.Equal(t, base, now, "the log keeps its entries")
 	n4, n5 := newTestNode(t, "n4"), newTestNode(t, "n5")
 	joinNode(t, n4, survivor)
 	joinNode(t, n5, survivor)
@@ -72,14 +72,14 @@ func TestRecoveredNodeKeepsAllItHasAndIsJoined(t *testing.T) {
 	awaitSame(t, survivor, n4, n5)
 	requireSameLog(t, survivor.log, n4.log, 25)
 
-	// A node of before is not taken for one of this cluster.
+	// A node of the old cluster is not accepted as a member of the new one.
 	old.cfg.Seeds = []string{survivor.cfg.GossipAddr}
 	old.start()
 	old.requireFatal(10*time.Second, datadir.ExitForeign)
 	require.ErrorContains(t, old.c.life.failure(), "was recovered as")
 }
 
-func TestRecoverRefusesWhatItCannotKeep(t *testing.T) {
+func TestRecoverRefusesDataThatItCannotKeep(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
@@ -96,7 +96,7 @@ func TestRecoverRefusesWhatItCannotKeep(t *testing.T) {
 	require.ErrorIs(t, err, datadir.ErrDamaged)
 	require.ErrorContains(t, err, "nothing to recover")
 
-	// An end that nobody can read is cut, and said to be lost; the state covers what lies below it.
+	// An unreadable tail is cut off and reported as lost. The state covers the entries below it.
 	applied, _ := n.sm.Applied()
 	cfg.Lost = []rescue.LostEntries{{First: applied + 1}, {First: 2, Last: 2}}
 	plan, err := rescue.Plan(cfg, n.log, n.sm)
@@ -106,7 +106,8 @@ func TestRecoverRefusesWhatItCannotKeep(t *testing.T) {
 	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "Entries 2 to 2")
 }
 
-// Recovering gives up what a node in doubt may lack, so the plan says it; nothing ends the doubt but doing it.
+// A recovery gives up the entries that a node in doubt may lack, so the plan must mention them. Only the recovery
+// itself ends the doubt.
 func TestThePlanOfARecoveryNamesTheDoubt(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -160,8 +161,8 @@ func TestThePlanOfARecoveryNamesTheDoubt(t *testing.T) {
 	require.Zero(t, d.Note())
 }
 
-// Were a snapshot that ends before a lost entry kept, then damage to the newer one would give a new node, or this one, a state without what the
-// lost entry did.
+// If such a snapshot were kept and the newer one were damaged, a node would restore a state without the effect of the
+// lost entry.
 func TestNoSnapshotIsKeptThatEndsBeforeALostEntry(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -190,7 +191,7 @@ func TestNoSnapshotIsKeptThatEndsBeforeALostEntry(t *testing.T) {
 		return done
 	}
 	done := recoverWith(before[1])
-	require.Equal(t, before, states(), "both have what the lost entry did")
+	require.Equal(t, before, states(), "both have the effect of the lost entry")
 	for _, state := range before {
 		require.NotZero(t, done.StateTerms[state])
 	}
@@ -201,7 +202,8 @@ func TestNoSnapshotIsKeptThatEndsBeforeALostEntry(t *testing.T) {
 	require.Len(t, kept, 1)
 }
 
-// The end of a log may be lost and its state be whole. What is missing up to the state is told before, and a log that goes so far takes its place.
+// A log may lose its end while the state is intact. The recovery reports the missing entries first. Then it replaces
+// the log with one that reaches the state's index.
 func TestALogThatEndsBeforeItsStateIsRecoveredWithTheState(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 1)
@@ -217,7 +219,7 @@ func TestALogThatEndsBeforeItsStateIsRecoveredWithTheState(t *testing.T) {
 		plan, err := rescue.Plan(cfg, short, n.sm)
 		require.NoError(t, err)
 		require.Equal(t, []rescue.LostEntries{{First: last + 1, Last: applied}}, plan.Holes)
-		require.Contains(t, plan.Doubt.String(), fmt.Sprintf("its log ends at %d, before its state", last), "nobody knows what stood behind the state")
+		require.Contains(t, plan.Doubt.String(), fmt.Sprintf("its log ends at %d, before its state", last), "the entries after the state are unknown")
 
 		identity := readDirFiles(t, n.dir)
 		cfg.Rewrite = func(rescue.Recovery, uint64) (replica.Log, error) { return nil, errors.New("no space") }
@@ -236,7 +238,7 @@ func TestALogThatEndsBeforeItsStateIsRecoveredWithTheState(t *testing.T) {
 	}
 }
 
-// With the log and the state machine's checkpoint gone a snapshot is what there is.
+// The log and the state machine's checkpoint are gone, so only a snapshot is left.
 func TestANodeIsRecoveredFromASnapshotAlone(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 1)
@@ -252,7 +254,7 @@ func TestANodeIsRecoveredFromASnapshotAlone(t *testing.T) {
 	b, err := replica.OpenPeers(datadir.OnDisk(n.dir), n.id, false, nil, nil)
 	require.NoError(t, err)
 	members, _ := b.Configuration()
-	require.NoError(t, b.Configure(members, want+100), "a later change of the members is among what is lost")
+	require.NoError(t, b.Configure(members, want+100), "the lost entries include a later membership change")
 	fresh := &memLog{}
 	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
 		require.Equal(t, before, n.sm.commands(), "the state says from where on the log is needed")
@@ -267,8 +269,8 @@ func TestANodeIsRecoveredFromASnapshotAlone(t *testing.T) {
 	require.Equal(t, before, n.sm.commands()[:len(before)])
 }
 
-// A node that says it is recovered and cannot start is worse than one that says why it cannot be.
-func TestALogThatBeginsBehindTheStateIsNotRecovered(t *testing.T) {
+// A refusal with a reason is better than a recovered node that cannot start.
+func TestLogThatBeginsAfterTheStateIsNotRecovered(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 1)
 	startAll(nodes)
@@ -285,7 +287,7 @@ func TestALogThatBeginsBehindTheStateIsNotRecovered(t *testing.T) {
 	require.Equal(t, before, readDirFiles(t, n.dir))
 }
 
-// readDirFiles is what the files of a node say, but for the stable store, which is opened to be read.
+// readDirFiles returns the contents of a node's files. It skips the stable store, because reading requires opening it.
 func readDirFiles(t *testing.T, dir string) map[string]string {
 	files := map[string]string{}
 	require.NoError(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -299,9 +301,9 @@ func readDirFiles(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-// Neither file is needed by a node that goes on alone. The term must be above all that it holds, also when a recovery was cut short behind the making
-// of a new stable store.
-func TestRecoverMakesADamagedVoteAndBookAnew(t *testing.T) {
+// A node that continues alone needs neither file. Its term must exceed every term that it holds, even if an earlier
+// recovery crashed after creating a new stable store.
+func TestRecoverRecreatesADamagedVoteAndPeerBook(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func(path string) error{
 		"damaged": func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte{0xff}, 70000), 0o600) },
@@ -356,7 +358,7 @@ func TestRecoverMakesADamagedVoteAndBookAnew(t *testing.T) {
 	}
 }
 
-// The only node of a cluster that has neither log nor state any more waited for a leader for ever: nobody else could have sent it either.
+// A single node without log and state used to wait for a leader for ever, although no other node could send them.
 func TestAClusterOfOneThatLostLogAndStateIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, single := range []bool{false, true} {
@@ -377,7 +379,7 @@ func TestAClusterOfOneThatLostLogAndStateIsRefused(t *testing.T) {
 	}
 }
 
-// Whoever starts the server once more before recovering must not lose the way to recover.
+// An operator who starts the server once more before a recovery must still be able to recover.
 func TestANodeThatWaitedForTheEndOfItsLogIsRecovered(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -411,7 +413,7 @@ func TestANodeThatWaitedForTheEndOfItsLogIsRecovered(t *testing.T) {
 	require.Equal(t, before, n.sm.commands()[:len(before)])
 }
 
-// An installation is another thing: below its label this node never had what is needed.
+// An installation is different: this node never had the needed entries below the label.
 func TestANodeThatWaitsForTheRestOfAnInstallationIsNotRecovered(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 1)
@@ -427,7 +429,7 @@ func TestANodeThatWaitsForTheRestOfAnInstallationIsNotRecovered(t *testing.T) {
 	require.ErrorContains(t, err, "still catching up")
 }
 
-// With the vote gone and an older log put back, what this node noted of its own log is all that knows of the last terms.
+// The vote is lost and an older log is restored. Only the node's notes about its own log still record the last terms.
 func TestTheEntryOfARecoveryIsInALaterTermThanAnyNoted(t *testing.T) {
 	t.Parallel()
 	n := newTestNodes(t, 1)[0]

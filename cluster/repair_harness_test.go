@@ -27,7 +27,7 @@ const walSegment = 32 << 10
 type walNode struct {
 	*testNode
 	wal *wal.Log
-	// crash fails the n-th call that changes the log in a repair, after it was done or instead; 0 fails none.
+	// crash fails the n-th call that changes the log in a repair, either before or after its effect. 0 fails none.
 	crash  int
 	before bool
 	log    *crashingLog
@@ -117,9 +117,9 @@ type crashingLog struct {
 	node *walNode
 	step atomic.Int64
 	dead atomic.Bool // nothing is written any more
-	// lost is an entry that cannot be read, and that no look at the disk finds damaged: it stays so. 0: none.
+	// lost is the index of an entry that stays unreadable, although a recheck finds no damage on disk. 0 means none.
 	lost atomic.Uint64
-	met  atomic.Bool // somebody wanted it
+	met  atomic.Bool // a reader asked for the lost entry
 	full atomic.Bool // the disk has no room for a repaired file
 }
 
@@ -194,7 +194,7 @@ func stopAll(nodes []*walNode) {
 	}
 }
 
-// requireCommands: every node comes to have applied want, and a state machine made again from its log would have too.
+// requireCommands waits until every node has applied want. A state machine rebuilt from the node's log must agree.
 func requireCommands(t *testing.T, want []string, nodes ...*walNode) {
 	t.Helper()
 	for _, n := range nodes {
@@ -202,14 +202,14 @@ func requireCommands(t *testing.T, want []string, nodes ...*walNode) {
 		eventually(t, 15*time.Second, func() bool {
 			got, logged = n.sm.commands(), n.logged()
 			return slices.Equal(got, want) && slices.Equal(logged, want)
-		}, "%s does not come to have what was committed: %s", n.id, lazily(func() string {
+		}, "%s does not get the committed commands: %s", n.id, lazily(func() string {
 			return fmt.Sprintf("%d commands; applied %d, as wanted up to %d; in the log %d, up to %d; %v damaged",
 				len(want), len(got), sameUpTo(want, got), len(logged), sameUpTo(want, logged), n.wal.Damage())
 		}))
 	}
 }
 
-// lazily is a message that is made when it is printed.
+// lazily is a message that is built only when it is printed.
 type lazily func() string
 
 func (f lazily) String() string { return f() }
@@ -221,7 +221,7 @@ func sameUpTo(a, b []string) (n int) {
 	return n
 }
 
-// logged is what a state machine made again from the log has applied, as far as the log can be read.
+// logged returns the commands that a state machine would apply from the readable part of the log.
 func (n *walNode) logged() []string {
 	again := &toySM{}
 	last, err := n.wal.LastIndex()
@@ -239,8 +239,9 @@ func (n *walNode) logged() []string {
 	return again.commands()
 }
 
-// flip flips a bit of the payload of an entry where it lies on the disk of a stopped node; of the next one when it is too short for that, as
-// what a new leader appends is: the bit would be another entry's, on each node a different one. It returns which one it was.
+// flip flips a payload bit of an entry on the disk of a stopped node, and returns the entry's index. If the payload is
+// too short, as in a new leader's no-op, flip takes the next entry. Otherwise it would hit a different entry on each
+// node.
 func (n *walNode) flip(index uint64) (flipped uint64) {
 	n.t.Helper()
 	err := wal.Walk(vfs.OS, n.walDir(), func(r wal.Record) error {

@@ -21,8 +21,8 @@ import (
 	"penstock/wal"
 )
 
-// Two of three damaged, at different places, and the third away: each has what the other lost, before Raft runs on either.
-func TestTwoDamagedNodesHelpOneAnother(t *testing.T) {
+// Two of three nodes are damaged at different places, and the third is down. They repair each other before Raft starts.
+func TestTwoDamagedNodesRepairEachOther(t *testing.T) {
 	t.Parallel()
 	nodes, plain := filledNodes(t, 120)
 	want := nodes[0].sm.commands()
@@ -42,7 +42,8 @@ func TestTwoDamagedNodesHelpOneAnother(t *testing.T) {
 	requireCommands(t, want, nodes[:2]...)
 }
 
-// The same entry on both, and the third away: they wait, and nobody leads with less. With the third there, all is there.
+// Two nodes lost the same entry, and the third is down. They wait, and neither leads without the entry. When the third
+// returns, the logs are complete again.
 func TestTwoNodesDamagedAtTheSamePlaceWaitForTheThird(t *testing.T) {
 	t.Parallel()
 	nodes, plain := filledNodes(t, 120)
@@ -59,7 +60,7 @@ func TestTwoNodesDamagedAtTheSamePlaceWaitForTheThird(t *testing.T) {
 	for _, n := range nodes[:2] {
 		require.True(t, n.c.replica.InDoubt())
 		last, _ := n.wal.LastIndex()
-		require.Less(t, last, uint64(70), "what was cut is not guessed")
+		require.Less(t, last, uint64(70), "the cut entries are not guessed")
 	}
 	never(t, 2*time.Second, func() bool { return leaderOf(plain[:2]...) != nil }, "two nodes in doubt elected one of them")
 	nodes[2].start()
@@ -71,8 +72,9 @@ func TestTwoNodesDamagedAtTheSamePlaceWaitForTheThird(t *testing.T) {
 	fill(t, plain, "after", 1)
 }
 
-// The same entry lost on all three is lost for good: all being there the longest log leads, with an alarm.
-func TestWhatNoNodeHasIsGivenUpOnlyWithAllThereAndWithAnAlarm(t *testing.T) {
+// An entry that all three nodes lost is lost for good. Once all three are up, the longest log leads and raises an
+// alarm.
+func TestEntryLostEverywhereIsGivenUpOnlyWithAllNodesUpAndAnAlarm(t *testing.T) {
 	t.Parallel()
 	nodes, plain := filledNodes(t, 60)
 	told := make(chan string, 16)
@@ -96,9 +98,9 @@ func TestWhatNoNodeHasIsGivenUpOnlyWithAllThereAndWithAnAlarm(t *testing.T) {
 	awaitSame(t, plain...)
 }
 
-// The only voter of a cluster that was just recovered, say. It elected itself with what the damage left, made new entries under indexes that its state
-// had applied, and ended by them at each start; nor could it be recovered then.
-func TestTheOnlyVoterDoesNotGoOnWithoutWhatIsDamaged(t *testing.T) {
+// An example is the only voter of a freshly recovered cluster. It used to elect itself with the damaged log, and write
+// new entries at indexes that its state had applied. These crashed it at each start, and prevented a recovery.
+func TestOnlyVoterDoesNotContinueWithoutItsDamagedEntries(t *testing.T) {
 	t.Parallel()
 	for what, damage := range map[string]func(n *walNode){
 		"an entry": func(n *walNode) { n.flip(40) },
@@ -128,13 +130,13 @@ func TestTheOnlyVoterDoesNotGoOnWithoutWhatIsDamaged(t *testing.T) {
 	}
 }
 
-// Entries at the tail that were never committed, with damage among them: the node is in doubt, votes for nobody, and comes to what the others have.
+// The damage is in an uncommitted tail. The node is in doubt, does not vote, and catches up with the others.
 func TestDamagedTailOfUncommittedEntriesIsADoubt(t *testing.T) {
 	t.Parallel()
 	nodes, plain := filledNodes(t, 50)
 	want := nodes[0].sm.commands()
 	n := nodes[0]
-	n.start() // alone: what it appends is nobody else's
+	n.start() // alone, so no other node gets its entries
 	n.stop()
 	l, err := wal.Open(n.walDir(), wal.Config{SegmentBytes: walSegment, MarkInterval: time.Millisecond, Logger: testLogger("")})
 	require.NoError(t, err)
@@ -163,9 +165,9 @@ func TestDamagedTailOfUncommittedEntriesIsADoubt(t *testing.T) {
 	requireCommands(t, now, nodes...)
 }
 
-// A crash at each step of a repair that can repair nothing, and of one that can: the next start goes on, and a log that got shorter is always one
-// of a node in doubt.
-func TestRepairInterruptedAtEachStepGoesOn(t *testing.T) {
+// The node crashes at each step of a successful and of an unsuccessful repair. The next start continues the repair. A
+// node whose log got shorter is always in doubt.
+func TestRepairResumesAfterACrashAtEachStep(t *testing.T) {
 	t.Parallel()
 	for _, thirdAway := range []bool{false, true} {
 		for _, before := range []bool{false, true} {
@@ -217,7 +219,8 @@ func TestRepairInterruptedAtEachStepGoesOn(t *testing.T) {
 	}
 }
 
-// Whatever bits of the logs of two nodes are flipped, in whatever order the three start: all that was committed is there again.
+// The test flips arbitrary bits in the logs of two nodes, and starts the three in any order. All committed entries
+// return.
 func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -251,7 +254,7 @@ func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 		order := random.Perm(3)
 		refused := -1
 		for _, i := range order {
-			if err := nodes[i].open(); err != nil { // two neighbouring headers, or one and the mark: nobody can say what lives
+			if err := nodes[i].open(); err != nil { // two neighbouring headers, or one and the mark: the live segments are unknown
 				require.True(t, hraft.IsDamage(err), "%v", err)
 				require.NotEqual(t, whole, i)
 				refused = i
@@ -270,9 +273,9 @@ func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 	}
 }
 
-// An older copy of the log is put back (DESIGN 4.7), and the node started with one that was away: together they would be a majority that lacks what was
-// committed.
-func TestAnOlderLogPutBackNeverMakesAMajority(t *testing.T) {
+// An older copy of the log is restored (DESIGN 4.7), and the node starts with a peer that was down. Together they would
+// be a majority that lacks committed entries.
+func TestRestoredOlderLogNeverMakesAMajority(t *testing.T) {
 	t.Parallel()
 	for _, what := range []string{"state kept", "state lost too"} {
 		t.Run(what, func(t *testing.T) {
@@ -285,7 +288,7 @@ func TestAnOlderLogPutBackNeverMakesAMajority(t *testing.T) {
 			fill(t, plain[:2], "more", 40)
 			awaitSame(t, plain[:2]...)
 			want := nodes[0].sm.commands()
-			// The other remembers how far this one was: it is told each second.
+			// The peer remembers this node's last index, which is reported every second.
 			last, err := nodes[0].wal.LastIndex()
 			require.NoError(t, err)
 			eventually(t, 10*time.Second, func() bool {
@@ -304,7 +307,7 @@ func TestAnOlderLogPutBackNeverMakesAMajority(t *testing.T) {
 			if what == "state kept" {
 				require.True(t, nodes[0].c.replica.InDoubt(), "its own state knows better")
 				nodes[2].start()
-				never(t, 2*time.Second, func() bool { return leaderOf(plain...) != nil && len(leaderOf(plain...).sm.commands()) < len(want) }, "a majority without what was committed")
+				never(t, 2*time.Second, func() bool { return leaderOf(plain...) != nil && len(leaderOf(plain...).sm.commands()) < len(want) }, "a majority that lacks committed entries has a leader")
 			}
 			nodes[1].start()
 			if what == "state lost too" {
@@ -318,9 +321,9 @@ func TestAnOlderLogPutBackNeverMakesAMajority(t *testing.T) {
 	}
 }
 
-// An older copy of the log, and a bit of it flipped as well: that the damage is repaired says nothing of the end, so it is compared all the same.
-// The one that lends the entry remembers how far the log was, and has not got what is lost.
-func TestAnOlderLogPutBackWithDamageIsComparedToo(t *testing.T) {
+// An older copy of the log also has a flipped bit. A successful repair proves nothing about the end of the log, so the
+// end is still compared. The peer that supplies the entry remembers the old end, but lacks the lost entries.
+func TestRestoredOlderLogIsComparedEvenAfterARepair(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	nodes, plain := filledNodes(t, 40)
@@ -347,14 +350,14 @@ func TestAnOlderLogPutBackWithDamageIsComparedToo(t *testing.T) {
 	eventually(t, 20*time.Second, func() bool { return nodes[0].c.view.instance() != nil }, "it is repaired and starts")
 	require.Empty(t, nodes[0].wal.Damage())
 	require.True(t, nodes[0].c.replica.InDoubt())
-	never(t, 2*time.Second, func() bool { return leaderOf(plain...) != nil }, "a majority without what was committed")
+	never(t, 2*time.Second, func() bool { return leaderOf(plain...) != nil }, "a majority that lacks committed entries has a leader")
 	nodes[1].start()
 	awaitLeader(t, plain...)
 	requireCommands(t, want, nodes...)
 	eventually(t, 10*time.Second, func() bool { return !nodes[0].c.replica.InDoubt() }, "it stays in doubt")
 }
 
-// What is damaged under a running node comes back when Raft, or anybody, meets it; the log is never cut for it.
+// A running node repairs a damaged entry when Raft or another reader meets it. The node never cuts its log for that.
 func TestDamageUnderARunningNodeIsRepairedInPlace(t *testing.T) {
 	t.Parallel()
 	nodes, plain := filledNodes(t, 60)
@@ -384,7 +387,7 @@ func TestDamageUnderARunningNodeIsRepairedInPlace(t *testing.T) {
 	requireCommands(t, want, nodes...)
 }
 
-// A node that hangs comes first by its name, and has no say in whether another repairs the damage in time.
+// The hanging node sorts first by name. It must not delay the repair from another node.
 func TestDamageUnderARunningNodeDoesNotWaitForANodeThatHangs(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -393,7 +396,7 @@ func TestDamageUnderARunningNodeDoesNotWaitForANodeThatHangs(t *testing.T) {
 		n.start()
 	}
 	awaitLeader(t, plain...)
-	hangs, err := net.Listen("tcp", "127.0.0.1:0") // the kernel answers, and nobody else
+	hangs, err := net.Listen("tcp", "127.0.0.1:0") // only the kernel answers
 	require.NoError(t, err)
 	defer hangs.Close()
 	n := nodes[0]
@@ -433,8 +436,8 @@ func never(t *testing.T, during time.Duration, cond func() bool, msg string) {
 	}
 }
 
-// Raft waits for the repair of an entry that it must apply, or start from, and the node is stopped meanwhile. Raft panicked over the read that was
-// given up, and a clean stop was none.
+// The node is stopped while Raft waits for the repair of an entry that it must apply or start from. Raft used to panic
+// on the abandoned read, so the stop was not clean.
 func TestAStopWhileRaftWaitsForARepairIsClean(t *testing.T) {
 	t.Parallel()
 	t.Run("a follower applies", func(t *testing.T) {
@@ -462,16 +465,17 @@ func TestAStopWhileRaftWaitsForARepairIsClean(t *testing.T) {
 	})
 }
 
-// requireCleanStop closes the node while somebody waits for its lost entry.
+// requireCleanStop closes the node while a reader waits for its lost entry.
 func (n *walNode) requireCleanStop() {
 	n.t.Helper()
-	eventually(n.t, 10*time.Second, n.log.met.Load, "nobody reads the lost entry")
+	eventually(n.t, 10*time.Second, n.log.met.Load, "the lost entry is never read")
 	require.NoError(n.t, n.c.Close())
 	n.c = nil
 	require.Empty(n.t, n.fatals)
 }
 
-// The others have what is lost, and the disk has no room to write it down: the node waits for room, however long, and gives up nothing.
+// The peers have the lost entries, but the disk has no room for them. The node waits for room without limit, and drops
+// nothing.
 func TestARepairOnAFullDiskWaitsAndCutsNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -494,8 +498,9 @@ func TestARepairOnAFullDiskWaitsAndCutsNothing(t *testing.T) {
 	requireCommands(t, want, nodes...)
 }
 
-// The same entry lost on all three, as in the test above, but their states have applied it and more. A log that ends before them must not lead: its new
-// entries would come under indexes that stand for others in the states, which end the process. Without those states the log does lead.
+// All three nodes lost the same entry, but their states have applied it and later ones. A log that ends before the
+// states must not lead. Its new entries would reuse applied indexes, and the process would exit. Without those states
+// the log does lead.
 func TestNoLogLeadsThatEndsBeforeTheStatesOfNodesInDoubt(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -507,7 +512,7 @@ func TestNoLogLeadsThatEndsBeforeTheStatesOfNodesInDoubt(t *testing.T) {
 	for _, n := range nodes {
 		eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "%s does not start", n.id)
 	}
-	never(t, 3*time.Second, func() bool { return leaderOf(plain...) != nil }, "a log leads that lacks what was applied")
+	never(t, 3*time.Second, func() bool { return leaderOf(plain...) != nil }, "the leader's log lacks applied entries")
 	for _, n := range nodes {
 		require.Empty(t, n.fatals)
 		require.True(t, n.c.replica.InDoubt())

@@ -11,8 +11,8 @@ import (
 	"penstock/cluster/uid"
 )
 
-// TestALaterLeaderThatKnowsLessDoesNotLowerWhatIsRememberedOfANode: it tells all what it heard before it led, in its first answers.
-func TestALaterLeaderThatKnowsLessDoesNotLowerWhatIsRememberedOfANode(t *testing.T) {
+// A new leader's first answers pass on the reports that it heard before it led.
+func TestNewLeadersStaleReportDoesNotLowerANodesRememberedPosition(t *testing.T) {
 	now := time.Now()
 	heard := func(index, term uint64, age time.Duration) report {
 		return report{Self: replica.Peer{ID: "n4", LastIndex: index, LastTerm: term}, heard: now.Add(-age)}

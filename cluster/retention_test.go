@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A snapshot is taken early once after a burst, never while the log grows, and not for a little.
+// A node takes one early snapshot after a burst. It takes none while the log grows, or after a small burst.
 func TestAfterABurstASnapshotIsDueEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const interval = 128 << 20
@@ -31,7 +31,8 @@ func TestAfterABurstASnapshotIsDueEarly(t *testing.T) {
 	})
 }
 
-// Where snapshots are taken often, the attempts at a destination that is down must not pass for a log in use: they are as many there as elsewhere.
+// Attempts at a destination that is down must not make the log look busy. Their rate is the same when snapshots are
+// frequent.
 func TestAttemptsAtADeadDestinationDoNotKeepTheLogOfABurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const interval = 4 << 20
@@ -45,8 +46,9 @@ func TestAttemptsAtADeadDestinationDoNotKeepTheLogOfABurst(t *testing.T) {
 	})
 }
 
-// A snapshot that was taken as the burst ended holds what came before it, until there is another: the log goes behind the older of two.
-func TestTheLogOfABurstGoesAlsoWhenASnapshotEndedIt(t *testing.T) {
+// A snapshot from the end of the burst retains the log before it until the next snapshot. The reason is that the log is
+// compacted only up to the older of two.
+func TestLogOfABurstIsDroppedEvenIfASnapshotEndedTheBurst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const interval = 128 << 20
 		var q quietLog
@@ -61,7 +63,7 @@ func TestTheLogOfABurstGoesAlsoWhenASnapshotEndedIt(t *testing.T) {
 	})
 }
 
-// Where nothing new has come there is no snapshot to take, whatever log the two newest leave.
+// Without new entries no snapshot is due, no matter how much log the two newest retain.
 func TestAnIdleNodeTakesNoSnapshots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q quietLog

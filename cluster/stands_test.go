@@ -7,8 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// F04: whoever asks for what is so already is answered as by the change itself, from any node, and nothing is written.
-func TestF04AChangeOfTheMembersThatStandsIsKnownWithoutAnEntry(t *testing.T) {
+// F04: a request for a change that is already in effect gets the same answer as the change, from any node. Nothing is
+// written.
+func TestF04RepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 	t.Parallel()
 	nodes, leader := startCalm(t, 3)
 	leader.propose(t, "a")

@@ -12,7 +12,7 @@ import (
 	"penstock/cluster/replica"
 )
 
-// countedLog has entries of one type, a command or damage where a test puts it, and counts what is read.
+// countedLog counts reads. Its entries have one type, except where a test puts a command or damage.
 type countedLog struct {
 	hraft.Log
 	command, damaged uint64
@@ -31,8 +31,8 @@ func (l *countedLog) GetLog(index uint64, e *raft.Log) error {
 	return nil
 }
 
-// Each call looks at a bounded number of entries, and at none twice, however many lie behind the last command.
-func TestALookBehindTheLastCommandIsCheap(t *testing.T) {
+// Each call reads a bounded number of entries, and none twice, no matter how many follow the last command.
+func TestScanAfterTheLastCommandIsBounded(t *testing.T) {
 	log := &countedLog{}
 	c := &view{replica: &replica.Replica{Log: hraft.NewLogStore(log)}}
 	commit := uint64(10 + 2*lookAhead + lookAhead/2)
@@ -59,11 +59,12 @@ func TestALookBehindTheLastCommandIsCheap(t *testing.T) {
 	log.damaged = before + 1
 	look(log.command, before, false, 1)
 	look(commit, commit, false, 0)
-	commit = 0 // Raft was made anew
+	commit = 0 // Raft was restarted
 	look(before+5, before+5, false, 0)
 }
 
-// Barriers behind the last command, as each read of earlier versions left one, or a leader that finds no majority, leave no node behind.
+// Barriers after the last command do not make a node lag. Earlier versions left one for each read, and a leader without
+// a majority leaves them too.
 func TestAnIdleNodeIsNotBehindItsBarriers(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)

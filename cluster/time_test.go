@@ -13,7 +13,7 @@ import (
 	"penstock/cluster/replica"
 )
 
-// wallsOff gives each node a wall clock that is off by what the test says at the time.
+// wallsOff gives each node a wall clock with an offset that the test can change.
 func wallsOff(nodes []*testNode) []atomic.Int64 {
 	off := make([]atomic.Int64, len(nodes))
 	for i, n := range nodes {
@@ -23,8 +23,8 @@ func wallsOff(nodes []*testNode) []atomic.Int64 {
 	return off
 }
 
-// F01: whatever is done to the wall clocks, and whoever leads, the cluster's time moves by the time that passes. Each of these steps alone made the old
-// clock jump by as much as the wall clocks were apart.
+// F01: the cluster's time advances by the elapsed time, under any wall clocks and any leader. Each of these steps made
+// the old clock jump by the difference between the wall clocks.
 func TestTheClustersTimeFollowsNoWallClock(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
@@ -80,8 +80,9 @@ func TestTheClustersTimeFollowsNoWallClock(t *testing.T) {
 	holds("all nodes were down, and the clocks stepped meanwhile")
 }
 
-// The alarm is for every node: a follower whose clock is off is as wrong once it leads, and one that led must not keep what it saw then.
-func TestEachNodeTellsThatItsWallClockIsOff(t *testing.T) {
+// Every node raises the alarm, because a follower with a wrong clock may become the leader. A former leader must not
+// keep its old reading.
+func TestEachNodeReportsItsWrongWallClock(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	startAll(nodes)
@@ -105,9 +106,9 @@ func TestEachNodeTellsThatItsWallClockIsOff(t *testing.T) {
 	eventually(t, 20*time.Second, func() bool { return testutil.ToFloat64(nodes[0].c.metrics.clockDeviation) == 0 }, "of voters that are silent nothing is known")
 }
 
-// The first tenure of a process saves the clock while the report of that second may do so too. The second rename of the same temporary name ended the
-// node as if its disk had failed.
-func TestTheClockIsSavedByOneAtATime(t *testing.T) {
+// The first tenure of a process and the periodic report may save the clock at the same time. The second rename of the
+// same temporary file used to stop the node with a disk fault.
+func TestSavesOfTheClockDoNotOverlap(t *testing.T) {
 	c := &timekeeper{base: &base{replica: &replica.Replica{}}}
 	c.replica.Dir = datadir.OnDisk(t.TempDir())
 	for range 50 {

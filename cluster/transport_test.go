@@ -31,13 +31,13 @@ func TestBacklogOfLargeEntriesIsSentInPieces(t *testing.T) {
 	awaitSame(t, leader, away)
 }
 
-// A node that led, or followed somebody who did, may hold entries that nobody committed. A new leader's request that does not reach them must not
-// have them applied, whatever that leader has committed in their place.
-func TestARequestCommitsNothingBehindItsLastEntry(t *testing.T) {
+// A former leader or its follower may hold uncommitted entries. A new leader's request that ends before them must not
+// get them applied, even if that leader has committed other entries at their indexes.
+func TestRequestCommitsNothingAfterItsLastEntry(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)
 	for _, n := range nodes {
-		n.cfg.Timers = Timers{Heartbeat: 2 * time.Second, Election: 2 * time.Second, Lease: 2 * time.Second} // nobody else leads meanwhile
+		n.cfg.Timers = Timers{Heartbeat: 2 * time.Second, Election: 2 * time.Second, Lease: 2 * time.Second} // no other node leads meanwhile
 	}
 	startAll(nodes)
 	leader := awaitLeader(t, nodes...)
@@ -68,7 +68,7 @@ func TestARequestCommitsNothingBehindItsLastEntry(t *testing.T) {
 	send(term+1, last+1, "")
 	require.Equal(t, last, to.c.view.instance().raft.CommitIndex())
 	send(term+1, last+1, "committed in its place")
-	eventually(t, 5*time.Second, func() bool { return len(to.sm.commands()) > len(before) }, "what the request reaches is applied")
+	eventually(t, 5*time.Second, func() bool { return len(to.sm.commands()) > len(before) }, "the entries that the request covers are applied")
 	require.Equal(t, append(before, "committed in its place"), to.sm.commands())
 }
 
@@ -80,7 +80,7 @@ func TestSnapshotsAreTakenByTheBytesOfTheLog(t *testing.T) {
 	awaitLeader(t, n)
 	n.propose(t, "floor:1000000")
 	for range 4 {
-		// A snapshot is due after as much log as the state is large, and this state is all that was ever proposed.
+		// A snapshot is due when the new log is as large as the state. This state holds every command ever proposed.
 		before := n.c.Status().SnapshotIndex
 		eventually(t, 20*time.Second, func() bool {
 			for range 30 {
@@ -99,8 +99,8 @@ func TestSnapshotsAreTakenByTheBytesOfTheLog(t *testing.T) {
 	require.Equal(t, want, n.sm.commands())
 }
 
-// outage stops a follower while the leader goes on for 6 s, and gives both. Only an outage under one leader shows anything: when leadership
-// moved, on a busy machine, there is another, three times at the most.
+// outage stops a follower for 6 s while the leader keeps running, and returns both. The outage counts only under a
+// single leader. If leadership moves on a busy machine, outage tries again, at most three times.
 func outage(t *testing.T, nodes []*testNode) (leader, away *testNode) {
 	t.Helper()
 	for range 3 {
@@ -122,9 +122,9 @@ func outage(t *testing.T, nodes []*testNode) (leader, away *testNode) {
 	return nil, nil
 }
 
-// A node that was away for long is sent entries as soon as it answers: Raft alone would sit in a pause of up to 10 s (6 to 7 s after an outage of a
-// minute were seen).
-// A voter that was restarted gives its vote at the first election after that: what is kept of the connections to it from before is no failure to reach it.
+// A node gets entries as soon as it answers after a long outage. Raft alone would back off for up to 10 s (we saw 6 to
+// 7 s after an outage of a minute). A restarted voter votes in the next election, because a stale connection to it does
+// not count as a failure to reach it.
 func TestAVoteIsNotLostToAConnectionFromBeforeARestart(t *testing.T) {
 	t.Parallel()
 	nodes := newTestNodes(t, 3)

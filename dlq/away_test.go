@@ -11,7 +11,8 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// A file system that became read-only must not keep the node from starting: it has a vote. The volume is away, and comes back as it was.
+// A read-only file system must not keep the node from starting, because the node has a vote. The volume is unavailable,
+// and returns unchanged.
 func TestAVolumeThatCannotBeOpenedNowIsOpenedLater(t *testing.T) {
 	base := memfs.New()
 	v, err := Open(dir, Config{NodeID: "n1", FS: base})
@@ -50,7 +51,7 @@ func TestAVolumeThatCannotBeOpenedNowIsOpenedLater(t *testing.T) {
 	}
 }
 
-// What was never a volume here is a mistake of the configuration, and said at once.
+// A directory that never was a volume is a configuration error, which the node reports at once.
 func TestADirectoryThatCannotBecomeAVolumeEndsTheStart(t *testing.T) {
 	fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {
 		if op.Kind.Mutates() {

@@ -53,7 +53,7 @@ func TestFilesSealedByAgeAreMergedBeforeTheyUseUpMaxFiles(t *testing.T) {
 	require.Len(t, latest(t, v), 39)
 }
 
-func TestDropOldestTellsOfEachRecordBeforeItGoes(t *testing.T) {
+func TestDropOldestReportsEachRecordBeforeDroppingIt(t *testing.T) {
 	fsys := memfs.New()
 	var dropped []string
 	refuse := false
@@ -99,9 +99,9 @@ func TestDropOldestTellsOfEachRecordBeforeItGoes(t *testing.T) {
 	require.Error(t, err)
 }
 
-// B21: a full volume takes records again within one append after an operator removed a file or records were replayed, an idle
-// one gives up what is too old, a restart changes none of it, and the gauge of bytes is what du says.
-func TestB21VolumeNoticesAnOperatorAndItsAge(t *testing.T) {
+// B21: a full volume accepts records again within one append after an operator removes a file or replays records. An
+// idle volume drops records that are too old. A restart changes none of this, and the byte gauge agrees with du.
+func TestB21VolumeNoticesRemovedFilesAndExpiredRecords(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "dlq")
 	c := &clock{at}
 	var dropped int
@@ -160,15 +160,15 @@ func TestB21VolumeNoticesAnOperatorAndItsAge(t *testing.T) {
 	before := same()
 	require.NoError(t, v.Maintain(t.Context()))
 	require.Equal(t, before.Dead, dropped)
-	require.Zero(t, same().Bytes, "what is expired goes while nothing is appended")
+	require.Zero(t, same().Bytes, "an idle volume drops expired records")
 	require.NoError(t, v.Append(t.Context(), records(1, 1)))
 	require.NoError(t, os.Remove(filepath.Join(path, activeName)))
-	require.NoError(t, v.Append(t.Context(), records(2, 2)), "an active file that was removed is made anew")
+	require.NoError(t, v.Append(t.Context(), records(2, 2)), "a removed active file is recreated")
 	same()
 	require.NoError(t, v.Close())
 	v, err = Open(path, config(Block))
 	require.NoError(t, err)
-	require.Equal(t, []string{"2"}, ids(all(t, v)), "and what was acknowledged after that is durable")
+	require.Equal(t, []string{"2"}, ids(all(t, v)), "records acknowledged after that are durable")
 	require.NoError(t, v.Close())
 }
 
@@ -189,7 +189,7 @@ func TestARemovedFileMakesTheEarlierRecordOfAnIDCountAgain(t *testing.T) {
 	require.False(t, ok)
 }
 
-func TestACutActiveFileIsPutInOrderBeforeAnythingIsAppended(t *testing.T) {
+func TestTruncatedActiveFileIsRepairedBeforeTheNextAppend(t *testing.T) {
 	fsys := memfs.New()
 	v := open(t, fsys)
 	require.NoError(t, v.Append(t.Context(), records(1, 3)))
@@ -203,7 +203,7 @@ func TestACutActiveFileIsPutInOrderBeforeAnythingIsAppended(t *testing.T) {
 	require.Contains(t, fmt.Sprint(names(t, fsys)), quarantineName)
 }
 
-func TestAVolumeThatFailsIsToldFromOneAtItsBound(t *testing.T) {
+func TestFailingVolumeIsDistinguishedFromAFullOne(t *testing.T) {
 	fsys := errfs.Wrap(memfs.New(), nil)
 	v := open(t, fsys, func(c *Config) { c.MaxBytes = 5000 })
 	require.NoError(t, v.Append(t.Context(), records(1, 2)))

@@ -51,7 +51,7 @@ func TestFixtureOfVersion1DecodesForEver(t *testing.T) {
 	}
 }
 
-// TestL17DeadLetterWithoutReasonAndAuditData: the record has the fields of the contract (L14, K7).
+// The record has the fields of the contract (L14, K7).
 func TestL17DeadLetterWithoutReasonAndAuditData(t *testing.T) {
 	var m map[string]any
 	require.NoError(t, json.Unmarshal([]byte(lineOf(t, record(1))), &m))
@@ -115,7 +115,7 @@ func TestAnyChangedBitAndAnyCutIsNoticed(t *testing.T) {
 	require.Error(t, err, "two records merged into one line")
 }
 
-func TestNewerVersionIsToldFromDamage(t *testing.T) {
+func TestNewerVersionIsDistinguishedFromDamage(t *testing.T) {
 	_, err := ParseLine([]byte(newerLine(t)))
 	require.ErrorIs(t, err, ErrTooNew)
 }
@@ -128,7 +128,8 @@ func newerLine(t *testing.T) string {
 	return string(appendCRC([]byte(body), 0)) + "\n"
 }
 
-// reparse holds a line of any content with a right checksum to: refused, or written again as the same record.
+// reparse checks a line with any content and a valid checksum. The line must be refused, or round-trip to the same
+// record.
 func reparse(t require.TestingT, body []byte) {
 	r, err := ParseLine(appendCRC(bytes.Clone(body), 0))
 	if err != nil {
@@ -143,7 +144,7 @@ func reparse(t require.TestingT, body []byte) {
 	require.Empty(t, cmp.Diff(r, back, cmpopts.EquateEmpty()))
 }
 
-func TestWhatIsReadIsWrittenAgainAsTheSame(t *testing.T) {
+func TestParsedLineRoundTrips(t *testing.T) {
 	var bodies [][]byte
 	for _, r := range fixtureRecords() {
 		bodies = append(bodies, []byte(lineOf(t, r)))
@@ -163,7 +164,7 @@ func TestWhatIsReadIsWrittenAgainAsTheSame(t *testing.T) {
 	})
 }
 
-// FuzzParseLine feeds what is behind the checksum, which would keep a fuzzer out.
+// FuzzParseLine fuzzes the content and adds a valid checksum, which a fuzzer could not guess.
 func FuzzParseLine(f *testing.F) {
 	for _, r := range fixtureRecords() {
 		b, err := r.AppendLine(nil)

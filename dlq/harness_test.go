@@ -15,7 +15,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// TestMain keeps the random volumes few unless the command line says how many: go test ./dlq -run Random -rapid.checks=2000.
+// TestMain limits the number of random volumes. For more, run: go test ./dlq -run Random -rapid.checks=2000.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	given := false
@@ -30,7 +30,7 @@ const dir = "/dlq"
 
 var at = time.Date(2026, 1, 2, 3, 4, 5, 600700800, time.UTC)
 
-// record is a full record; n makes it one of its own.
+// record returns a complete record, which n makes unique.
 func record(n int) Record {
 	return Record{
 		ID: fmt.Sprintf("%032x", n), State: Dead, At: at.Add(time.Duration(n) * time.Second),

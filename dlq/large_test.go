@@ -14,8 +14,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestAVolumeOfFiveGigabytesOpensInBoundedTimeAndMemory: every record is read at the start, one at a time; what stays in memory is an
-// index of about 50 bytes a record. The short form is 64 MiB, PENSTOCK_FULL=1 runs 5 GB in 200 files.
+// The volume reads every record at the start, one at a time. It keeps only an index of about 50 bytes per record in
+// memory. The short form uses 64 MiB. PENSTOCK_FULL=1 uses 5 GB in 200 files.
 func TestAVolumeOfFiveGigabytesOpensInBoundedTimeAndMemory(t *testing.T) {
 	systems.Only(t)
 	files, perFile := 4, 1600 // of about 10 KB

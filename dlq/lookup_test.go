@@ -68,7 +68,7 @@ type failing struct{}
 
 func (failing) Write([]byte) (int, error) { return 0, errors.New("no") }
 
-func TestRebuildFillsWhatIsMissingAndMayBeRepeated(t *testing.T) {
+func TestRebuildAddsMissingRecordsAndMayBeRepeated(t *testing.T) {
 	v := open(t, memfs.New())
 	require.NoError(t, v.Append(t.Context(), records(1, 2)))
 	newer := record(2)
@@ -87,7 +87,7 @@ func TestRebuildFillsWhatIsMissingAndMayBeRepeated(t *testing.T) {
 	require.ErrorContains(t, err, "the log is not readable")
 }
 
-func TestPruneRemovesWhatIsNoLongerOurs(t *testing.T) {
+func TestPruneKeepsOnlyTheRecordsThatTheCallerClaims(t *testing.T) {
 	v := open(t, memfs.New(), func(c *Config) { c.SegmentBytes = 3000 })
 	require.NoError(t, v.Append(t.Context(), records(1, 8)))
 	require.NoError(t, v.Append(t.Context(), records(9, 12)))
@@ -100,7 +100,7 @@ func TestPruneRemovesWhatIsNoLongerOurs(t *testing.T) {
 	require.Len(t, latest(t, v), 4)
 }
 
-// TestRandomVolumes holds the volume to a map over random appends, updates, merges, losses of files and restarts.
+// TestRandomVolumes compares the volume with a map over random appends, updates, merges, lost files and restarts.
 func TestRandomVolumes(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		fsys := memfs.New()
@@ -146,8 +146,9 @@ func TestRandomVolumes(t *testing.T) {
 	})
 }
 
-// An export has every record that is there all the while, also when its file is sealed, written anew or joined to another between two looks at it.
-func TestAnExportBesideAReplayHasEveryOpenRecord(t *testing.T) {
+// An export has every record that exists throughout it, even if its file is sealed, rewritten or merged between two
+// reads.
+func TestExportDuringAReplayHasEveryOpenRecord(t *testing.T) {
 	for _, sealed := range []bool{false, true} {
 		for at := 1; at <= 6; at++ {
 			fsys := errfs.Wrap(memfs.New(), nil)

@@ -68,7 +68,7 @@ func TestAFailedReplayIsWrittenIntoTheRecordAndTheOthersStayByteForByte(t *testi
 	require.Len(t, got.Attempts, attemptsKept)
 }
 
-func TestResolvedRecordsGoWithEveryRepeatOfThem(t *testing.T) {
+func TestResolvedRecordsAreRemovedWithTheirDuplicates(t *testing.T) {
 	fsys := memfs.New()
 	v := open(t, fsys, func(c *Config) { c.SegmentBytes = 2000 })
 	require.NoError(t, v.Append(t.Context(), records(1, 2)))
@@ -88,8 +88,8 @@ func TestResolvedRecordsGoWithEveryRepeatOfThem(t *testing.T) {
 	require.Empty(t, latest(t, open(t, fsys)), "nothing comes back at a start")
 }
 
-// I8 over rewriting: whatever step a crash or an error hits, each record that was not resolved is there afterwards, once, with
-// its id, and what was resolved may only have stayed too long.
+// I8 for rewrites: after a crash or an error at any step, each unresolved record exists once, with its id. At worst, a
+// resolved record stays too long.
 func TestUpdateSurvivesACrashAndAnErrorAtEveryStep(t *testing.T) {
 	build := func() *memfs.FS {
 		base := memfs.New()

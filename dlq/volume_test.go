@@ -75,7 +75,7 @@ func TestVolumeOfAnotherNodeIsRefused(t *testing.T) {
 	open(t, fsys) // and the refusal left no lock behind
 }
 
-func TestStartPutsADamagedVolumeInOrder(t *testing.T) {
+func TestStartRepairsADamagedVolume(t *testing.T) {
 	fsys := memfs.New()
 	unknown := "what is this\n"
 	bad := []string{"not JSON\n", "{\"v\":1}\n", strings.Replace(lineOf(t, record(9)), "orders", "0rders", 1)}
@@ -154,7 +154,7 @@ func TestGarbageWithoutNewlinesIsQuarantinedWithBoundedMemory(t *testing.T) {
 	require.Equal(t, garbage+"\n"+garbage+"\n", read(t, fsys, quarantineName))
 }
 
-func TestB21FullVolumeRefusesAndTakesAgainWhenThereIsRoom(t *testing.T) {
+func TestB21FullVolumeRefusesRecordsUntilThereIsRoom(t *testing.T) {
 	for name, bound := range map[string]func(*Config){
 		"bytes": func(c *Config) { c.MaxBytes, c.SegmentBytes = 4000, 1 },
 		"files": func(c *Config) { c.MaxFiles, c.SegmentBytes = 3, 1 },
@@ -276,7 +276,7 @@ func TestI8EveryAckedRecordSurvivesACrashAtEveryStep(t *testing.T) {
 	snap()
 	require.Greater(t, len(crashes), 100)
 	for i, c := range crashes {
-		// What recovery itself leaves behind is cut as well.
+		// The test also crashes the recovery itself.
 		cut := errfs.Wrap(c.fs, nil)
 		var clones []*memfs.FS
 		cut.Set(func(op errfs.Op) error {

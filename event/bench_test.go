@@ -105,7 +105,7 @@ func BenchmarkRequest(b *testing.B) {
 	}
 }
 
-// BenchmarkAppendBatchJSON renders the body of a request with a hundred events, in memory that is there.
+// BenchmarkAppendBatchJSON renders the body of a request with a hundred events into a preallocated buffer.
 func BenchmarkAppendBatchJSON(b *testing.B) {
 	events := make([]Event, 100)
 	for i := range events {

@@ -41,7 +41,7 @@ func TestBodiesMayBeCompressed(t *testing.T) {
 	}
 }
 
-// counting counts what is read of an endless or long stream.
+// counting counts the bytes read from an endless or long stream.
 type counting struct {
 	r io.Reader
 	n int
@@ -156,8 +156,8 @@ func TestB53ZstdWindowIsBounded(t *testing.T) {
 	require.Equal(t, int64(maxWindow), requireRefused(t, err, TooLarge).Limit)
 }
 
-// Case B08: a body over the limit is refused early, by its Content-Length or as soon as the limit is passed; one just under
-// it is taken whole.
+// Case B08: a body over the limit is refused early, by its Content-Length or as soon as it passes the limit. A body
+// just under the limit is accepted whole.
 func TestB08BodiesOverTheLimitAreRefusedEarly(t *testing.T) {
 	limits := Limits{EventBytes: 1 << 20, BodyBytes: 2 << 20, Events: 1 << 20}
 	line := []byte(`{"n":1234567890}` + "\n")
@@ -187,8 +187,8 @@ func TestB08BodiesOverTheLimitAreRefusedEarly(t *testing.T) {
 	requireRefused(t, err, TooLarge)
 }
 
-// Case B01: a line has no limit but that of an event; the over-long one is refused with its place, and nothing behind any
-// line is ever lost.
+// Case B01: only the event size limits a line. A longer line is refused with its position, and the data after a line is
+// never lost.
 func TestB01LongLinesAreTakenWhole(t *testing.T) {
 	for _, encoding := range []string{"", "gzip", "zstd"} {
 		for _, size := range []int{65_535, 65_536, 65_537, 1 << 20, 1<<20 + 1} {

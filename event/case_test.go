@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Our own small corpus: y_ is accepted and kept in each mode, n_ is refused with its place.
+// In our own small corpus, y_ files are accepted and preserved in each mode. n_ files are refused with a position.
 func TestOwnCorpus(t *testing.T) {
 	for name, b := range files(t, filepath.Join("testdata", "corpus"), "*.json") {
 		events, err := parse(t, header("Content-Type", "application/json"), b)
@@ -23,8 +23,8 @@ func TestOwnCorpus(t *testing.T) {
 	}
 }
 
-// requireKept says that the data survives storage, binary mode and structured mode: to the byte, but for the white space
-// between tokens that a value of several lines loses in a structured event.
+// requireKept checks that the data survives storage, binary mode and structured mode byte for byte. The one exception
+// is a multi-line value in a structured event, which loses the white space between its tokens.
 func requireKept(t *testing.T, data []byte, e *Event, about string) {
 	t.Helper()
 	require.Equal(t, string(data), string(e.Data), about)
@@ -66,9 +66,9 @@ func TestB03NumbersAreKeptAsWritten(t *testing.T) {
 	}
 }
 
-// Case B05: a byte that is not UTF-8 is refused with its place, never dropped with what follows it; in data that is no
-// JSON it is kept. Its neighbours share its fate: a request is all or nothing.
-func TestB05InvalidUTF8IsRefusedWithItsPlace(t *testing.T) {
+// Case B05: invalid UTF-8 is refused with its position, and never silently dropped with the bytes after it. In non-JSON
+// data it is kept. The other events are refused too, because a request is all or nothing.
+func TestB05InvalidUTF8IsRefusedWithItsPosition(t *testing.T) {
 	for name, c := range map[string]struct {
 		value string
 		ok    bool
@@ -108,8 +108,8 @@ func TestB05InvalidUTF8IsRefusedWithItsPlace(t *testing.T) {
 	require.Equal(t, "caf\xe1 and more", string(back.Data))
 }
 
-// Case B11, the part that is decided here: the same producer id twice in one request has the same dedup key, and its content
-// hash tells a repeat from a conflict.
+// Case B11, as far as this package decides it: two events with the same producer id in one request have the same dedup
+// key. The content hash distinguishes a repeat from a conflict.
 func TestB11RepeatsInOneRequestShareTheirKey(t *testing.T) {
 	make := func(id, data string) Event {
 		return Event{ID: id, Source: "s", Type: "t", Data: []byte(data), DataKind: DataJSON}
@@ -129,8 +129,8 @@ func TestB11RepeatsInOneRequestShareTheirKey(t *testing.T) {
 	require.NotEqual(t, key(0), key(3))
 }
 
-// Case S16: one rule in each mode. A byte order mark before JSON is refused, a repeated key of the envelope or a repeated
-// header is refused, a repeated key of the data is kept.
+// Case S16: all modes follow the same rules. They refuse a byte order mark before JSON, a repeated envelope key and a
+// repeated header. They keep a repeated key in the data.
 func TestS16ByteOrderMarksAndRepeatedKeys(t *testing.T) {
 	const bom = "\xef\xbb\xbf"
 	const one = `{"specversion":"1.0","id":"1","source":"s","type":"t","data":1}`

@@ -83,7 +83,8 @@ func TestCloudEventsConformance(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			head, body, ok := strings.Cut(s.request, "\n\n")
 			require.True(t, ok)
-			// The length in the file counts other line ends than ours; the transport checks it before we see the body.
+			// The length in the file assumes other line endings than ours. The transport checks the length before we
+			// see the body.
 			var kept []string
 			for _, line := range strings.Split(head, "\n") {
 				if !strings.HasPrefix(line, "Content-Length") {
@@ -102,7 +103,7 @@ func TestCloudEventsConformance(t *testing.T) {
 			require.Equal(t, DataJSON, e.DataKind)
 			require.JSONEq(t, s.data, string(e.Data))
 
-			// What we write says the same again, in both modes.
+			// Our output describes the same event, in both modes.
 			again, err := ParseHTTP(e.BinaryHeaders(), bytes.NewReader(e.Data), Limits{}, Defaults{}, nil)
 			require.NoError(t, err)
 			require.Equal(t, events, again)

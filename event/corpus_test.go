@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// corpus returns the directory of a shared corpus: PENSTOCK_CORPUS, else ../shared/testdata beside the repository. A test
-// that needs it is skipped where it is absent; the small corpus in testdata is always there.
+// corpus returns the directory of a shared corpus: PENSTOCK_CORPUS, or else ../shared/testdata next to the repository.
+// It skips the test if the corpus is absent. The small corpus in testdata is always present.
 func corpus(t testing.TB, name string) string {
 	root := os.Getenv("PENSTOCK_CORPUS")
 	if root == "" {

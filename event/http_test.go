@@ -267,7 +267,7 @@ func TestPercentSignsDecodeOnce(t *testing.T) {
 	}
 }
 
-// The extensions that show a position are the server's: a request's are dropped, a reader's are kept.
+// The position extensions belong to the server. They are dropped from a request, and kept for a reader.
 func TestOwnExtensionsAreDroppedFromRequests(t *testing.T) {
 	shown := Event{ID: "1", Source: "s", Type: "t", Extensions: []Extension{{Name: "a", Value: "x"}}}
 	line := shown.AppendStructured(nil, Extension{ExtensionIndex, "7", ExtensionInteger}, Extension{ExtensionOrdinal, "0", ExtensionInteger})
@@ -304,7 +304,7 @@ func TestAttributesAreBounded(t *testing.T) {
 	own := `"penstockindex":5,"penstockordinal":0`
 	for _, shown := range []string{own + "," + strings.Join(many[1:], ","), strings.Join(many[1:], ",") + "," + own} {
 		e, err := ParseStructured(body(shown))
-		require.NoError(t, err, "what the server shows of an event can be read")
+		require.NoError(t, err, "the server's rendering of an event can be parsed")
 		require.Len(t, e.Extensions, MaxExtensions+2)
 		events, err := parse(t, h, body(shown))
 		require.NoError(t, err, "and sent again")

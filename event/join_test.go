@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Joined events are what they were: same envelope, same event, whatever of which request is taken.
+// Joining changes neither the envelope nor the event, for any selection from any request.
 func TestJoinedEventsAreTheSame(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var j Joiner

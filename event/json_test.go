@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The suite of JSON parser inputs: y_ must be accepted, n_ refused with a place, i_ either way (but without a panic, and
-// by the rule that json.go states).
+// This runs the suite of JSON parser inputs. y_ must be accepted, and n_ must be refused with a position. i_ follows
+// the rule in json.go, and must not panic.
 func TestJSONTestSuite(t *testing.T) {
 	suite := files(t, corpus(t, "json-test-suite"), "*.json")
 	for name, b := range suite {
@@ -80,7 +80,7 @@ func TestJSONDepthIsCountedExactly(t *testing.T) {
 	require.NotNil(t, checkJSON([]byte(strings.Repeat("[", 9)+strings.Repeat("]", 9)), 8))
 }
 
-// plainRun looks at eight bytes at a time; each byte must stop it, or not, at each place.
+// plainRun examines eight bytes at a time, so the test tries each byte at each position.
 func TestPlainRunStopsAtEachByteInEachPlace(t *testing.T) {
 	for length := range 20 {
 		for at := range length {
@@ -139,7 +139,7 @@ func TestOneLineKeepsStringsAndTokens(t *testing.T) {
 	require.Equal(t, `{ "a" : 1 }`, string(appendOneLine(nil, []byte(`{ "a" : 1 }`))), "one line already")
 }
 
-// FuzzJSON holds the scanner against encoding/json, which differs in two things: it accepts invalid UTF-8, and 10,000
+// FuzzJSON compares the scanner with encoding/json, which differs in two ways: it accepts invalid UTF-8, and 10,000
 // levels.
 func FuzzJSON(f *testing.F) {
 	for _, s := range []string{`{"a":[1,-0.5e+7,"\u00e9\n",true,false,null]}`, "\xef\xbb\xbf1", `"\ud800"`, "[[[]]]", " 1 ", "\"\xff\"", `{"a":1,"a":2}`} {
@@ -162,7 +162,7 @@ func FuzzJSON(f *testing.F) {
 	})
 }
 
-// What is reserved for a rendered event is enough as a rule, so that a file of many is not copied as it grows.
+// The space reserved for a rendered event is usually enough, so a file of many events is not copied as it grows.
 func TestStructuredSizeIsEnoughAndNotMuchMore(t *testing.T) {
 	for _, e := range []Event{
 		{ID: "1", Source: "/s", Type: "t", DataKind: DataJSON, Data: []byte(`{"a":1}`)},

@@ -14,8 +14,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The CloudEvents SDK is a second opinion: what it writes we read, and what we write it reads, in all three modes. Drawn
-// are values on which the two need to agree: the SDK does not percent-encode headers, and it decodes JSON numbers.
+// The CloudEvents SDK is a second opinion: each side reads the other's output, in all three modes. The tests draw only
+// values on which the two must agree, because the SDK decodes JSON numbers and does not percent-encode headers.
 
 func genPlainEvent(t *rapid.T) Event {
 	word := rapid.StringMatching(`[a-zA-Z0-9/:._-]{1,20}`)
@@ -60,7 +60,7 @@ func request(h http.Header, body []byte) *http.Request {
 	return &http.Request{Method: http.MethodPost, Header: h, Body: io.NopCloser(bytes.NewReader(body)), ContentLength: int64(len(body))}
 }
 
-func TestTheSDKReadsWhatWeWrite(t *testing.T) {
+func TestSDKReadsOurEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := genPlainEvent(t)
 		got, err := cehttp.NewEventFromHTTPRequest(request(e.BinaryHeaders(), e.Data))
@@ -78,7 +78,7 @@ func TestTheSDKReadsWhatWeWrite(t *testing.T) {
 	})
 }
 
-func TestWeReadWhatTheSDKWrites(t *testing.T) {
+func TestParserReadsTheSDKsEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := genPlainEvent(t)
 		s := cloudevents.NewEvent()

@@ -18,7 +18,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-var update = flag.Bool("update", false, "write the golden files anew")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 var testKey = HashKey{1, 2, 3, 31: 4}
 
@@ -142,8 +142,8 @@ func goldenEvents() (RequestHeader, []Event, []bool) {
 	}, []bool{false, false, true, false}
 }
 
-// The committed fixtures of version 1 must decode for ever. What is encoded today must be the same bytes where the payload
-// is stored raw; compressed bytes may change with the compressor, and then only need to decode.
+// The committed fixtures of version 1 must decode for ever. With a raw payload, today's encoder must produce the same
+// bytes. Compressed bytes may change with the compressor, and only need to decode.
 func TestRequestFormatV1(t *testing.T) {
 	hdr, events, poison := goldenEvents()
 	large := events[0]
@@ -212,8 +212,8 @@ func readDump(t *testing.T, path string) []byte {
 	return out
 }
 
-// Source and id are told apart: moving a character from one to the other gives another key.
-func TestDedupKeysTellTheirPartsApart(t *testing.T) {
+// Moving a character from the source to the id changes the key.
+func TestDedupKeysSeparateSourceAndID(t *testing.T) {
 	require.NotEqual(t, DedupKeyOf(testKey, 1, "ab", "c"), DedupKeyOf(testKey, 1, "a", "bc"))
 	require.NotEqual(t, DedupKeyOf(testKey, 1, "a", "b"), DedupKeyOf(testKey, 2, "a", "b"))
 	require.NotEqual(t, DedupKeyOf(testKey, 1, "a", "b"), DedupKeyOf(HashKey{}, 1, "a", "b"))
@@ -263,7 +263,8 @@ func TestIncompressiblePayloadsAreStoredRaw(t *testing.T) {
 	}
 }
 
-// Each change of one byte is refused or gives the same structure: no panic, no other number of events, no large allocation.
+// Each change of one byte is refused or keeps the structure. It causes no panic, no other event count and no large
+// allocation.
 func TestDamagedRequestsAreRefused(t *testing.T) {
 	hdr, events, poison := goldenEvents()
 	good, err := EncodeRequest(nil, hdr, testKey, events, poison)
@@ -296,7 +297,7 @@ func TestDamagedRequestsAreRefused(t *testing.T) {
 	require.ErrorContains(t, err, "format version 2, this build reads 1")
 }
 
-// A header that promises more than is there costs nothing.
+// A header that claims more bytes than exist causes no allocation.
 func TestHostileLengthsAllocateNothing(t *testing.T) {
 	good, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1", Data: make([]byte, 10_000), DataKind: DataBinary}}, nil)
 	require.NoError(t, err)
@@ -308,7 +309,7 @@ func TestHostileLengthsAllocateNothing(t *testing.T) {
 		_, err := DecodeRequest(bad)
 		require.ErrorIs(t, err, ErrNotRequest)
 	}
-	bad := bytes.Clone(good) // a payload said to be large, in header and envelope alike: what S2 says of itself disagrees
+	bad := bytes.Clone(good) // header and envelope both claim a large payload, but S2's own length disagrees
 	binary.LittleEndian.PutUint32(bad[28:], MaxPayloadBytes)
 	binary.LittleEndian.PutUint32(bad[requestHeader+40:], MaxPayloadBytes)
 	b, err := DecodeRequest(bad)
@@ -319,8 +320,8 @@ func TestHostileLengthsAllocateNothing(t *testing.T) {
 	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(1<<20))
 }
 
-// A payload larger than the compressor's window still decodes with the bounded window, and one over the limit is refused
-// before anything is built.
+// A payload larger than the compressor's window still decodes with the bounded window. A payload over the limit is
+// refused before anything is built.
 func TestLargeRequestsRoundTripAndTooLargeOnesAreRefused(t *testing.T) {
 	data := []byte(`"` + strings.Repeat("x", 1<<20) + `"`)
 	var events []Event
@@ -341,7 +342,7 @@ func TestLargeRequestsRoundTripAndTooLargeOnesAreRefused(t *testing.T) {
 	require.Equal(t, int64(MaxPayloadBytes), requireRefused(t, err, TooLarge).Limit)
 }
 
-func TestEncodeRefusesWhatTheFormatCannotHold(t *testing.T) {
+func TestEncodeRefusesValuesBeyondTheFormatsLimits(t *testing.T) {
 	_, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1"}}, []bool{})
 	require.ErrorContains(t, err, "1 events, 0 poison marks")
 	_, err = EncodeRequest(nil, RequestHeader{Offset: &Offset{Source: strings.Repeat("x", MaxOffsetNameBytes+1)}}, testKey, nil, nil)

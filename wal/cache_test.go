@@ -50,7 +50,7 @@ func TestCacheHoldsTheNewestWithinItsBytes(t *testing.T) {
 	})
 }
 
-// TestTailIsReadWithoutTouchingTheDisk: and shares the stored slice.
+// The read also shares the stored slice.
 func TestTailIsReadWithoutTouchingTheDisk(t *testing.T) {
 	fsys := errfs.Wrap(memfs.New(), nil)
 	cfg := testConfig(t, fsys)
@@ -72,8 +72,8 @@ func TestTailIsReadWithoutTouchingTheDisk(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// TestAHeadLeavesALargePayloadOnTheDisk: and tells its size; what is small or in the cache comes whole, and what GetLog refuses is refused.
-func TestAHeadLeavesALargePayloadOnTheDisk(t *testing.T) {
+// The head reports the payload's size. Small or cached entries come whole. The errors are the same as those of GetLog.
+func TestHeadReadLeavesALargePayloadOnTheDisk(t *testing.T) {
 	var read atomic.Int64
 	mem := memfs.New()
 	fsys := errfs.Wrap(mem, func(op errfs.Op) error {

@@ -15,8 +15,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// TestReadsCompactionFloorAndAppendsMayRace: under -race, with checks that an
-// entry at or above the floor is always there.
+// This is meant for -race. It also checks that an entry at or above the floor is always present.
 func TestReadsCompactionFloorAndAppendsMayRace(t *testing.T) {
 	fsys := memfs.New()
 	cfg := testConfig(t, fsys)
@@ -49,7 +48,7 @@ func TestReadsCompactionFloorAndAppendsMayRace(t *testing.T) {
 			i := f + r.Uint64N(n-f+1)
 			var e raft.Log
 			err := l.GetLog(i, &e)
-			// A suffix cut may take what is above the floor as it is read.
+			// A suffix cut may remove an entry above the floor during the read.
 			if err != nil && !(errors.Is(err, raft.ErrLogNotFound) && (i > last.Load() || i < floor.Load())) {
 				t.Errorf("entry %d (floor %d, last %d): %v", i, f, n, err)
 			}
@@ -102,8 +101,7 @@ func TestReadsCompactionFloorAndAppendsMayRace(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// TestWalkOfALiveLogSeesAPrefix: offline reading beside a writer reports no
-// damage and no gap.
+// An offline reader next to a writer reports no damage and no gap.
 func TestWalkOfALiveLogSeesAPrefix(t *testing.T) {
 	dir := t.TempDir()
 	cfg := testConfig(t, vfs.OS)

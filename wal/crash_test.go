@@ -81,8 +81,8 @@ type crashPoint struct {
 	limit         uint64
 }
 
-// recordCrashes runs the script on a file system that is cloned before each
-// operation that changes something, as power cuts of several kinds leave it.
+// recordCrashes runs the script, and clones the file system before each change. The clones simulate several kinds of
+// power cut.
 func recordCrashes(t *testing.T, seeds int) []crashPoint {
 	t.Helper()
 	mem := memfs.New()
@@ -128,10 +128,9 @@ func recordCrashes(t *testing.T, seeds int) []crashPoint {
 	return points
 }
 
-// TestCrashAtEveryOperationKeepsWhatWasAcked: the disk at each step of the
-// crash argument comes back as it was before the call in progress or as it is
-// after it, and the log then goes on.
-func TestCrashAtEveryOperationKeepsWhatWasAcked(t *testing.T) {
+// At each step of the crash argument, the log recovers to its state before or after the running call. It then keeps
+// working.
+func TestCrashAtEveryOperationKeepsAckedEntries(t *testing.T) {
 	points := recordCrashes(t, 5)
 	require.Greater(t, len(points), 200)
 	for _, p := range points {
@@ -147,7 +146,7 @@ func TestCrashAtEveryOperationKeepsWhatWasAcked(t *testing.T) {
 		logs := entries(m.last+1, m.last+2, 99, 6000)
 		require.NoError(t, l.StoreLogs(logs), p.what)
 		m.store(logs)
-		again := p.disk.CrashClone(0, 0) // what was acked now survives at once
+		again := p.disk.CrashClone(0, 0) // newly acked entries survive an immediate crash
 		require.NoError(t, l.Close())
 		l, err = Open(testDir, testConfig(t, again))
 		require.NoError(t, err, p.what)

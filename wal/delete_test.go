@@ -12,9 +12,8 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// TestDeleteRangeTakesWhatRaftAsksFor: one row per kind of range, on a log
-// [first, last] = [11, 20] above base 10, with the floor at 13.
-func TestDeleteRangeTakesWhatRaftAsksFor(t *testing.T) {
+// There is one row per kind of range. The log is [first, last] = [11, 20] above base 10, with the floor at 13.
+func TestDeleteRangeHandlesEachRangeThatRaftUses(t *testing.T) {
 	rows := map[string]struct {
 		min, max    uint64
 		first, last uint64
@@ -54,8 +53,7 @@ func TestDeleteRangeTakesWhatRaftAsksFor(t *testing.T) {
 	require.Error(t, l.DeleteRange(5, 10), "a hole in the middle")
 }
 
-// TestWholeLogDeleteKeepsTheBase: what Raft reads at its next start is still
-// an (index, term) it can compare.
+// At its next start, Raft still reads an (index, term) that it can compare.
 func TestWholeLogDeleteKeepsTheBase(t *testing.T) {
 	fsys := memfs.New()
 	l := mustOpen(t, fsys)
@@ -75,7 +73,7 @@ func TestWholeLogDeleteKeepsTheBase(t *testing.T) {
 		require.Equal(t, raft.Log{Index: 5000, Term: 7, Type: raft.LogNoop}, e)
 		require.ErrorIs(t, l.GetLog(5001, &e), raft.ErrLogNotFound)
 		require.ErrorIs(t, l.GetLog(4999, &e), raft.ErrLogNotFound)
-		require.NoError(t, l.DeleteRange(5001, 5000), "what removeOldLogs of an empty log would ask")
+		require.NoError(t, l.DeleteRange(5001, 5000), "removeOldLogs asks for this range on an empty log")
 		require.ErrorIs(t, l.StoreLogs(entries(5002, 5002, 9, 1)), ErrNotContiguous)
 	}
 }
@@ -99,8 +97,7 @@ func TestResetThenStoreAtAFarIndex(t *testing.T) {
 	requireRange(t, l, 501, 500)
 }
 
-// TestFloorHoldsSegments: nothing at or above floor-1 goes, whatever Raft
-// allows, and nothing goes that Raft did not allow (I3).
+// The log drops nothing at or above floor-1, even if Raft allows it. It drops nothing without Raft's permission (I3).
 func TestFloorHoldsSegments(t *testing.T) {
 	fsys := memfs.New()
 	l := mustOpen(t, fsys)
@@ -161,8 +158,8 @@ func TestBaseIsNeverOne(t *testing.T) {
 	requireRange(t, l, 3, 4)
 }
 
-// TestTruncatedEntriesNeverComeBack: cut and grow again with other terms,
-// lose each newest segment in turn, and see that no old record shows.
+// The test truncates the log, regrows it with other terms, and loses each newest segment in turn. No old record may
+// appear.
 func TestTruncatedEntriesNeverComeBack(t *testing.T) {
 	fsys := memfs.New()
 	l, err := Open(testDir, testConfig(t, fsys))

@@ -12,8 +12,8 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// R06: whatever the log opens, one free descriptor too few is no fault of the disk. It blew the fuse, and the node ended with the code that says
-// "not on this disk again".
+// R06: a lack of descriptors is not a disk fault, for any file that the log opens. It used to be fatal, and the node
+// exited with the code for "do not restart on this disk".
 func TestTooManyOpenFilesDoNotEndTheLog(t *testing.T) {
 	var refuse atomic.Int64
 	fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {

@@ -25,14 +25,13 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// raceEnabled: the race detector makes these ten times slower and finds
-// nothing in them, so under it they take samples. PENSTOCK_FULL=1 does all.
+// raceEnabled makes these tests take samples, because the race detector slows them tenfold and finds nothing in them.
+// PENSTOCK_FULL=1 runs all cases.
 var raceEnabled bool
 
 func full() bool { return os.Getenv("PENSTOCK_FULL") == "1" }
 
-// flatFS is a read-only directory over byte slices that the test changes between
-// two looks: no copy, no lock.
+// flatFS is a read-only directory over byte slices, without copies or locks. The test changes the slices between reads.
 type flatFS struct {
 	vfs.FS // anything else is a nil dereference, and a failed test
 	files  image
@@ -97,10 +96,9 @@ func (f *flatFile) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// specimen is a log of three segments and 96 KiB: payloads of nothing, of
-// zeros and of more than a block; the oldest segment and the newest were used
-// before, and a suffix was truncated. The last batch is one that no mark
-// covers, everything else is covered. want is the list of writes.
+// specimen is a log of three segments and 96 KiB. Its payloads are empty, all zeros, or larger than a block. The oldest
+// and the newest segment are recycled, and a suffix was truncated. The mark covers all but the last batch. want is the
+// list of writes.
 type specimen struct {
 	files  image
 	want   map[uint64]*raft.Log
@@ -109,7 +107,7 @@ type specimen struct {
 	marked uint64 // last index that the mark vouches for
 	newest string
 
-	// Of classifySegment, one for each goroutine.
+	// Used by classifySegment, one for each goroutine.
 	chain []link
 	good  []*segment
 	mark  mark
@@ -223,7 +221,7 @@ func (sp *specimen) private() *specimen {
 	return &c
 }
 
-// outcome of one look at a changed log.
+// outcome is the result of opening a changed log once.
 type outcome string
 
 const (
@@ -234,9 +232,8 @@ const (
 	refused   outcome = "refused"
 )
 
-// classify opens the changed log the strict way, and when that says damage the
-// tolerant way, and holds both against the list of writes. An error means that
-// the log came back shorter, longer or other without saying so.
+// classify opens the changed log strictly and, if that reports damage, tolerantly. It compares both with the list of
+// writes. An error means that the log silently came back shorter, longer or different.
 func (sp *specimen) classify() (outcome, error) {
 	fsys := flatFS{files: sp.files}
 	ld, err := load(fsys, testDir, os.O_RDONLY, false, false)
@@ -244,7 +241,7 @@ func (sp *specimen) classify() (outcome, error) {
 		if err := sp.compare(ld); err == nil {
 			return identical, nil
 		}
-		// Torn: only what no mark covers may be missing, whole.
+		// Torn: only the batch that no mark covers may be missing, and only as a whole.
 		last := ld.segs[len(ld.segs)-1].next() - 1
 		if last != sp.marked {
 			return "", fmt.Errorf("silently ends at %d", last)
@@ -300,9 +297,8 @@ func (sp *specimen) look() error {
 	return nil
 }
 
-// classifySegment is classify when only the record blocks of one segment
-// changed: headers and mark are what they were, so the chain is too, and the
-// verdicts on the other segments. at is the byte.
+// classifySegment is a faster classify for a change to the record blocks of one segment. The headers and the mark are
+// unchanged, so the chain and the verdicts on the other segments are too. at is the changed byte.
 func (sp *specimen) classifySegment(name string, at int) (outcome, error) {
 	i := slices.IndexFunc(sp.chain, func(k link) bool { return filepath.Base(k.path) == name })
 	k, good := sp.chain[i], sp.good[i]
@@ -344,8 +340,8 @@ func (sp *specimen) classifySegment(name string, at int) (outcome, error) {
 
 func (sp *specimen) compare(ld *loaded) error { return sp.compareUpTo(ld, sp.last) }
 
-// compareUpTo: each entry up to last reads as it was written, or is in a
-// damage, of which what it says is true; and nothing else is there.
+// compareUpTo checks that each entry up to last reads as written, or lies in correctly reported damage. No other entry
+// may exist.
 func (sp *specimen) compareUpTo(ld *loaded, last uint64) error {
 	if len(ld.segs) == 0 || ld.segs[0].start != sp.base+1 {
 		return errors.New("another base")
@@ -431,9 +427,8 @@ func (sp *specimen) each(t *testing.T, n, step int, fn func(sp *specimen, i int)
 	return total
 }
 
-// TestEachFlippedBitOfALogIsClassified: every single bit of every
-// file of the log, against the list of writes. In record blocks one in sixteen
-// is looked at with the whole directory, the others with their segment alone.
+// The test flips every bit of every file, and compares the log with the list of writes. In record blocks, it checks one
+// flip in sixteen with the whole directory, and the others with their segment alone.
 func TestEachFlippedBitOfALogIsClassified(t *testing.T) {
 	sp := newSpecimen(t)
 	out, err := sp.classify()
@@ -456,8 +451,7 @@ func TestEachFlippedBitOfALogIsClassified(t *testing.T) {
 	}
 }
 
-// TestEachTruncationOfALogIsClassified: every file, cut to every length, and
-// with zeros from every byte on.
+// The test cuts every file to every length, and zeroes it from every byte on.
 func TestEachTruncationOfALogIsClassified(t *testing.T) {
 	sp := newSpecimen(t)
 	for _, name := range sp.names() {
@@ -489,8 +483,7 @@ func TestEachTruncationOfALogIsClassified(t *testing.T) {
 	}
 }
 
-// TestEachLostFileOfALogIsClassified: P2 names it; a lost mark alone is
-// refused, since nobody knows then what else is lost.
+// P2 names this case. A lost mark alone is refused, because other losses cannot be detected without it.
 func TestEachLostFileOfALogIsClassified(t *testing.T) {
 	sp := newSpecimen(t)
 	for _, name := range sp.names() {

@@ -20,8 +20,7 @@ import (
 	"penstock/internal/watchdog/watchdogtest"
 )
 
-// failing opens a log on a file system that can be made to fail, and counts
-// what Fatal hears.
+// failing opens a log on a file system that can be made to fail, and counts the calls of Fatal.
 func failing(t *testing.T) (l *Log, mem *memfs.FS, fsys *errfs.FS, fatals *atomic.Int32) {
 	t.Helper()
 	mem = memfs.New()
@@ -34,7 +33,7 @@ func failing(t *testing.T) (l *Log, mem *memfs.FS, fsys *errfs.FS, fatals *atomi
 	return l, mem, fsys, fatals
 }
 
-// requireFailed: every call answers with the failure, and nothing is written.
+// requireFailed checks that every call returns the failure, and that nothing is written.
 func requireFailed(t *testing.T, l *Log, fsys *errfs.FS) {
 	t.Helper()
 	fsys.Set(func(op errfs.Op) error {
@@ -140,8 +139,7 @@ func failNth(t *testing.T, name string, call func(*Log) error, n int, cause erro
 		return false
 	}
 	if err == nil && (removal.Load() || vfs.IsNoSpace(cause) && fatals.Load() == 0 && name != "append" && name != "overlap") {
-		// A dead file stays, or it was the preparer's directory sync: no space
-		// there is waited out.
+		// Either a dead file stays, or the preparer's directory sync failed. The preparer waits out a lack of space.
 		fsys.Set(nil)
 		require.NoError(t, l.Close())
 		return true
@@ -152,7 +150,7 @@ func failNth(t *testing.T, name string, call func(*Log) error, n int, cause erro
 	// Without an error, the failed operation was the keeper's or the preparer's.
 	require.EqualValues(t, 1, fatals.Load(), what)
 	requireFailed(t, l, fsys)
-	// What was acked before is there when the process comes back.
+	// Entries acked before the failure are present after a restart.
 	l2, err := Open(testDir, testConfig(t, mem.CrashClone(uint64(n), 0.5)))
 	require.NoError(t, err, what)
 	if base, _ := l2.Base(); base == 0 {
@@ -162,8 +160,8 @@ func failNth(t *testing.T, name string, call func(*Log) error, n int, cause erro
 	return true
 }
 
-// isSpare leaves the background preparation alone: it has its own test. (The
-// header is written to the spare under its spare name, and that is not left alone.)
+// isSpare exempts the background preparation, which has its own test. It does not exempt the header write, although
+// that also uses the spare's name.
 func isSpare(op errfs.Op) bool {
 	base := filepath.Base(op.Path)
 	return strings.HasPrefix(base, sparePrefix) && (strings.HasSuffix(base, tmpSuffix) || op.Kind == errfs.Rename)
@@ -206,9 +204,8 @@ func TestStalledFsyncIsFatalAndCallersBehindItGetTheirError(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// A process that is stopped while an fsync is outstanding sees it return late:
-// that says nothing of the disk.
-func TestAPauseOfTheProcessDuringAnFsyncIsNoStall(t *testing.T) {
+// A process that is paused during an fsync sees it return late. That says nothing about the disk.
+func TestProcessPauseDuringAnFsyncIsNotAStall(t *testing.T) {
 	watchdogtest.Run(t, func(disk func()) {
 		fsys := errfs.Wrap(memfs.New(), nil)
 		cfg := testConfig(t, fsys)
@@ -229,7 +226,7 @@ func TestAPauseOfTheProcessDuringAnFsyncIsNoStall(t *testing.T) {
 }
 
 // A disk that stays full ends the process like one that hangs, and says so.
-func TestADiskThatStaysFullIsNamedAsThat(t *testing.T) {
+func TestDiskThatStaysFullIsReportedAsFull(t *testing.T) {
 	var full atomic.Bool
 	fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {
 		if full.Load() && op.Kind == errfs.Write && isSpare(op) {

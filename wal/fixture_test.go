@@ -12,9 +12,8 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// repairedFixture is the log in testdata/format/v1-repair: a repaired segment
-// with one hole in it, headers that repeat the one before, a mark that repeats
-// the newest, blocks that count their records.
+// repairedFixture is the log in testdata/format/v1-repair. It has a repaired segment with one hole, and blocks that
+// count their records. Each header repeats the previous one, and the mark repeats the newest.
 func repairedFixture(t *testing.T, fsys vfs.FS, dir string) (want []*raft.Log, hole uint64) {
 	t.Helper()
 	cfg := testConfig(t, fsys)
@@ -51,8 +50,7 @@ func repairedFixture(t *testing.T, fsys vfs.FS, dir string) (want []*raft.Log, h
 	return want, 2
 }
 
-// TestRepairedFormatV1DecodesForEver: as TestFormatV1DecodesForEver, for what
-// only damage brings about.
+// This is like TestFormatV1DecodesForEver, for the structures that only damage produces.
 func TestRepairedFormatV1DecodesForEver(t *testing.T) {
 	golden := filepath.Join("testdata", "format", "v1-repair")
 	if *update {

@@ -37,10 +37,9 @@ func heldSync(fsys *errfs.FS) (begun <-chan struct{}, release func()) {
 	return in, func() { free.Do(func() { close(out) }) }
 }
 
-// TestAppendedEntriesAreReadBeforeTheirFsyncAndNamedDurableAfterIt also looks at
-// the mark that the keeper writes meanwhile: it must not name them, or a power
-// cut would look like loss.
-func TestAppendedEntriesAreReadBeforeTheirFsyncAndNamedDurableAfterIt(t *testing.T) {
+// The test also checks the mark that the keeper writes meanwhile. It must not name the unsynced entries, or a power cut
+// would look like data loss.
+func TestAppendedEntriesAreReadableBeforeTheirFsyncAndDurableAfterIt(t *testing.T) {
 	mem := memfs.New()
 	fsys := errfs.Wrap(mem, nil)
 	l, err := Open(testDir, testConfig(t, fsys))
@@ -88,9 +87,8 @@ func TestAppendedEntriesAreReadBeforeTheirFsyncAndNamedDurableAfterIt(t *testing
 	require.NoError(t, l3.Close())
 }
 
-// TestWhateverChangesTheLogWaitsForTheFsyncBeforeIt: there is never a second
-// batch, a cut, a new segment or a mark of a close while one is unsynced.
-func TestWhateverChangesTheLogWaitsForTheFsyncBeforeIt(t *testing.T) {
+// While a batch is unsynced, the log writes no second batch, cut, new segment or closing mark.
+func TestEveryChangeWaitsForThePendingFsync(t *testing.T) {
 	for name, op := range map[string]func(*Log) error{
 		"append":   func(l *Log) error { return l.AppendLogs(entries(7, 7, 1, 10)) },
 		"store":    func(l *Log) error { return l.StoreLogs(entries(7, 7, 1, 10)) },
@@ -138,10 +136,8 @@ func TestWhateverChangesTheLogWaitsForTheFsyncBeforeIt(t *testing.T) {
 	}
 }
 
-// TestCrashWithAnUnsyncedBatchLosesNothingDurable cuts the power before every
-// operation of a log that a leader appends to, rolls included. What was durable
-// is there, what is there is what was appended, the mark never said more than
-// was durable, and nothing of it is taken for damage.
+// The test cuts the power before every operation of a leader's log, rolls included. Durable entries survive, and only
+// appended entries appear. The mark never covers unsynced entries, and nothing is reported as damage.
 func TestCrashWithAnUnsyncedBatchLosesNothingDurable(t *testing.T) {
 	systems.Only(t)
 	type point struct {
@@ -217,7 +213,7 @@ func TestCrashWithAnUnsyncedBatchLosesNothingDurable(t *testing.T) {
 	t.Logf("%d crash points", len(points))
 }
 
-// TestFailedBackgroundFsyncIsFatalAndNothingAboveIsPromised (I11).
+// This checks I11.
 func TestFailedBackgroundFsyncIsFatalAndNothingAboveIsPromised(t *testing.T) {
 	l, _, fsys, fatals := failing(t)
 	require.NoError(t, l.StoreLogs(entries(1, 3, 1, 500)))
@@ -252,8 +248,7 @@ func TestStalledBackgroundFsyncIsFatalAndEndsEveryWait(t *testing.T) {
 	require.Zero(t, l.Durable())
 }
 
-// TestBackgroundFsyncsReadersAndCutsMayRace: under -race; what WaitDurable let
-// pass is there after a power cut at once.
+// This is meant for -race. Entries that WaitDurable has confirmed survive an immediate power cut.
 func TestBackgroundFsyncsReadersAndCutsMayRace(t *testing.T) {
 	mem := memfs.New()
 	cfg := testConfig(t, mem)

@@ -18,15 +18,14 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// TestNotFoundIsRaftsOwn: raft compares with ==, so it must not be wrapped.
-func TestNotFoundIsRaftsOwn(t *testing.T) {
+// Raft compares the error with ==, so it must not be wrapped.
+func TestNotFoundIsRaftsUnwrappedError(t *testing.T) {
 	l := mustOpen(t, memfs.New())
 	require.True(t, l.GetLog(1, new(raft.Log)) == raft.ErrLogNotFound) //nolint:errorlint // the point
 }
 
-// TestTagFlipsAreNoticed: one or two flipped bits never make a right tag of
-// another. The check is linear, so flips are noticed whatever the tag was; a
-// few tags are tried anyway.
+// One or two flipped bits never turn a valid tag into another. The check is linear, so the result holds for any tag.
+// The test tries a few anyway.
 func TestTagFlipsAreNoticed(t *testing.T) {
 	sec := make([]byte, sectorSize)
 	for _, want := range []tag{{1, 1}, {2, 7}, {0xfffffffe, 0xfffe}, {1 << 20, 300}} {
@@ -61,7 +60,7 @@ func TestTagFlipsAreNoticed(t *testing.T) {
 	}
 }
 
-// TestTagCheckIsACRC32C: as docs/internals/format/wal.md says, folded to 16 bits.
+// The CRC is folded to 16 bits, as docs/internals/format/wal.md says.
 func TestTagCheckIsACRC32C(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		want := tag{gen: rapid.Uint32().Draw(rt, "gen"), start: rapid.Uint16().Draw(rt, "start")}
@@ -136,10 +135,9 @@ func TestOversizedEntriesAreRefusedBeforeAnythingIsWritten(t *testing.T) {
 	require.NoError(t, l.StoreLog(entry(1, 1, 10)))
 }
 
-// FuzzSegmentScan writes a patch over a segment and scans it: no panic, never
-// an allocation by an unchecked length, and never fewer entries without an
-// error. With seal the block's CRC is made right again, so that the record
-// decoder behind it meets the patch; then what it accepts must be consistent.
+// FuzzSegmentScan patches a segment and scans it. The scan must not panic, allocate by an unchecked length, or lose
+// entries without an error. With seal, the block gets a valid CRC, so that the patch reaches the record decoder. The
+// accepted records must then be consistent.
 func FuzzSegmentScan(f *testing.F) {
 	_, after, _, _ := threeSegments(f)
 	content := after[segmentName(1)]

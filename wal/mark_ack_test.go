@@ -12,8 +12,8 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// F12: the mark names a segment before anything in it is acknowledged. Were it named later, a segment file that is lost together with a power cut would
-// look as if it had never been, and its acknowledged entries with it.
+// F12: the mark names a segment before any entry in it is acknowledged. Otherwise the loss of that file in a power cut
+// would go unnoticed, and so would the loss of its acknowledged entries.
 func TestTheFirstAckOfASegmentWaitsForTheMarkThatNamesIt(t *testing.T) {
 	for name, store := range map[string]func(*Log, []*raft.Log) error{
 		"store": (*Log).StoreLogs,

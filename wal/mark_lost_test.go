@@ -15,7 +15,7 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// spoilMark makes the mark useless in one of the ways in which a file goes.
+// spoilMark destroys the mark in one of the ways in which a file can be lost.
 var spoilMark = map[string]func(t *testing.T, fsys *memfs.FS){
 	"missing": func(t *testing.T, fsys *memfs.FS) { require.NoError(t, fsys.Remove(filepath.Join(testDir, markName))) },
 	"empty": func(t *testing.T, fsys *memfs.FS) {
@@ -34,8 +34,8 @@ var spoilMark = map[string]func(t *testing.T, fsys *memfs.FS){
 	},
 }
 
-// A lost mark is damage unless the caller says that it knows: then what the files show is there, the mark is made anew, and
-// only after the caller was told.
+// A lost mark is damage, unless the caller accepts the doubt. Then the log has the entries in its files. It writes a
+// new mark, but only after it has told the caller.
 func TestLostMarkIsDamageUnlessTheCallerNotesTheDoubt(t *testing.T) {
 	for name, spoil := range spoilMark {
 		t.Run(name, func(t *testing.T) {
@@ -62,7 +62,7 @@ func TestLostMarkIsDamageUnlessTheCallerNotesTheDoubt(t *testing.T) {
 			cfg := testConfig(t, fsys)
 			cfg.AllowDamage = true
 			_, err = Open(testDir, cfg)
-			require.ErrorAs(t, err, &damage, "to allow damage is not to know what was lost")
+			require.ErrorAs(t, err, &damage, "allowing damage does not allow a lost mark")
 			no := errors.New("no")
 			cfg.MarkLost = func(error) error { return no }
 			_, err = Open(testDir, cfg)
@@ -73,7 +73,7 @@ func TestLostMarkIsDamageUnlessTheCallerNotesTheDoubt(t *testing.T) {
 			cfg.MarkLost = func(err error) error {
 				told = true
 				_, _, merr := readMark(fsys, testDir)
-				require.Error(t, merr, "told before it is made anew")
+				require.Error(t, merr, "the caller is told before the mark is recreated")
 				return nil
 			}
 			l, err = Open(testDir, cfg)
@@ -99,7 +99,7 @@ func TestLostMarkIsDamageUnlessTheCallerNotesTheDoubt(t *testing.T) {
 	}
 }
 
-// A log without its mark is damaged and no directory without a log; what was dropped from it on purpose is not missing.
+// A log without its mark is reported as damaged, not as absent. Entries dropped on purpose are not reported as missing.
 func TestWalkNamesALostMarkAndNothingElse(t *testing.T) {
 	for name, spoil := range spoilMark {
 		t.Run(name, func(t *testing.T) {
@@ -134,7 +134,7 @@ func TestWalkNamesALostMarkAndNothingElse(t *testing.T) {
 	}
 }
 
-// Without a mark nothing may be called torn: what it vouched for is not known.
+// Without a mark no tail may count as torn, because the durable end is unknown.
 func TestWithoutAMarkABadTailIsDamageAndNotTorn(t *testing.T) {
 	fsys := memfs.New()
 	l, err := Open(testDir, testConfig(t, fsys))
@@ -158,14 +158,14 @@ func TestWithoutAMarkABadTailIsDamageAndNotTorn(t *testing.T) {
 	require.Zero(t, l.Recovery().TornBytes)
 	require.Error(t, l.StoreLog(entry(4, 1, 1)), "nothing is appended behind it")
 	require.NoError(t, l.Close())
-	l, err = Open(testDir, cfg) // the mark was made anew; it vouches for nothing at the end
+	l, err = Open(testDir, cfg) // the new mark vouches for nothing at the end
 	require.NoError(t, err)
 	require.NotEmpty(t, l.Damage())
 	require.NoError(t, l.Close())
 }
 
-// An entry that turns out damaged when it is read is damage foreverybody, and repaired, also in the newest segment.
-func TestRecheckFindsWhatAReadMetAlsoInTheNewestSegment(t *testing.T) {
+// Damage that one read finds becomes known to all readers and is repaired, even in the newest segment.
+func TestRecheckFindsDamageThatAReadMetInTheNewestSegment(t *testing.T) {
 	for _, newest := range []bool{false, true} {
 		fsys := memfs.New()
 		cfg := testConfig(t, fsys)
@@ -220,13 +220,13 @@ func flipBit(t *testing.T, fsys vfs.FS, path string, at int64) {
 	require.NoError(t, f.Close())
 }
 
-// TestAFlippedBitInTheNewerMarkNeverMissesWhatWasDropped: the older slot counts then. It asked for segments that had gone behind the newer one, and
-// a cluster of one refused to start over a log that was whole. The stop is unclean, at any step of a drop.
-func TestAFlippedBitInTheNewerMarkNeverMissesWhatWasDropped(t *testing.T) {
+// After the flip, the older slot counts. It used to require segments that were dropped under the newer one, so a
+// cluster of one refused to start on an intact log. The test crashes at each step of a drop.
+func TestFallbackToTheOlderMarkDoesNotRequireDroppedSegments(t *testing.T) {
 	mem := memfs.New()
 	fsys := errfs.Wrap(mem, nil)
 	cfg := testConfig(t, fsys)
-	cfg.Spares = 1 // most of what is dropped is removed
+	cfg.Spares = 1 // most dropped segments are removed
 	l, err := Open(testDir, cfg)
 	require.NoError(t, err)
 	for i := uint64(1); i <= 80; i++ {
@@ -253,7 +253,7 @@ func TestAFlippedBitInTheNewerMarkNeverMissesWhatWasDropped(t *testing.T) {
 	require.Greater(t, len(disks), 8)
 
 	for i, disk := range disks {
-		for range 2 { // and again after a start that removed what the first left
+		for range 2 { // and again after a start that removed the leftovers of the first
 			m, _, err := readMark(disk, testDir)
 			require.NoError(t, err)
 			flipBit(t, disk, filepath.Join(testDir, markName), int64(m.seq%markSlots)*blockSize+40)

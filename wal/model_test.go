@@ -17,8 +17,8 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// model is what the log must be, in memory. Entries that Raft and the floor
-// let go stay in it: the log may keep them too.
+// model is the expected log, in memory. It keeps entries that Raft and the floor have released, because the log may
+// keep them too.
 type model struct {
 	base, baseTerm uint64
 	last           uint64
@@ -52,7 +52,7 @@ func (m *model) reset(index, term uint64) {
 	*m = model{base: index, baseTerm: term, last: index, floor: m.floor, allowed: min(m.allowed, index), entries: map[uint64]*raft.Log{}}
 }
 
-// restart forgets what lives in memory only.
+// restart forgets the state that exists only in memory.
 func (m *model) restart() { m.floor, m.allowed = 0, 0 }
 
 func (m *model) limit() uint64 {
@@ -62,7 +62,7 @@ func (m *model) limit() uint64 {
 	return min(m.allowed+1, m.floor-1)
 }
 
-// check compares; limit is the highest index that was ever free to go.
+// check compares the log with the model. limit is the highest index that was ever released.
 func (m *model) check(l *Log, limit uint64) error {
 	base, baseTerm := l.Base()
 	first, err := l.FirstIndex()
@@ -116,7 +116,7 @@ func (m *model) checkEntry(l *Log, i, base, baseTerm uint64) error {
 	return nil
 }
 
-// checkWalk compares what Walk sees with the log's own view.
+// checkWalk compares the result of Walk with the log's own view.
 func (m *model) checkWalk(fsys vfs.FS, l *Log) error {
 	base, _ := l.Base()
 	next := base + 1

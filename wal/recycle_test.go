@@ -14,8 +14,8 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// recycled is a log whose newest segment overwrites an older one: its first
-// batches are current, the rest of the file is of older generations.
+// recycled is a log whose newest segment overwrites an older one. Its first batches are current, and the rest of the
+// file is from older generations.
 func recycled(t *testing.T, fsys vfs.FS) (*Log, *model) {
 	t.Helper()
 	l, err := Open(testDir, testConfig(t, fsys))
@@ -40,7 +40,7 @@ func recycled(t *testing.T, fsys vfs.FS) (*Log, *model) {
 	return l, m
 }
 
-// tailIsRecycled: something in the newest segment is of an older generation.
+// tailIsRecycled reports whether the newest segment has data of an older generation.
 func (l *Log) tailIsRecycled(t *testing.T) bool {
 	t.Helper()
 	seg := l.tail()
@@ -67,8 +67,7 @@ func spares(t *testing.T, fsys vfs.FS) (n int) {
 	return n
 }
 
-// TestDroppedSegmentIsUsedAgainAndNothingOldShows: what an older use left
-// behind the end never comes back, also not in a log that was cut off there.
+// Old data after the end of the log never reappears, even if the log was truncated there.
 func TestDroppedSegmentIsUsedAgainAndNothingOldShows(t *testing.T) {
 	fsys := memfs.New()
 	l, m := recycled(t, fsys)
@@ -89,8 +88,7 @@ func TestDroppedSegmentIsUsedAgainAndNothingOldShows(t *testing.T) {
 	require.NoError(t, m.checkWalk(fsys, l2))
 }
 
-// TestTornBatchInARecycledSegmentIsTorn: any subset of the last batch's
-// sectors over old blocks instead of zeros.
+// Any subset of the last batch's sectors lands on old blocks instead of zeros.
 func TestTornBatchInARecycledSegmentIsTorn(t *testing.T) {
 	fsys := memfs.New()
 	l, m := recycled(t, fsys)
@@ -122,8 +120,7 @@ func TestTornBatchInARecycledSegmentIsTorn(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestSparesAreBounded: what is more is removed, and a log that does not want
-// any keeps only the one that is prepared ahead.
+// Surplus spares are removed. A log configured without spares keeps only the one that is prepared ahead.
 func TestSparesAreBounded(t *testing.T) {
 	for bound, most := range map[int]int{-1: 2, 2: 3} {
 		fsys := memfs.New()
@@ -141,7 +138,7 @@ func TestSparesAreBounded(t *testing.T) {
 	}
 }
 
-// TestHeldSegmentIsNotUsedAgain: a reader may still be at its blocks.
+// A reader may still be reading its blocks.
 func TestHeldSegmentIsNotUsedAgain(t *testing.T) {
 	fsys := memfs.New()
 	l := mustOpen(t, fsys)
@@ -160,8 +157,7 @@ func TestHeldSegmentIsNotUsedAgain(t *testing.T) {
 	require.NoError(t, seg.file.release())
 }
 
-// TestSegmentLostRightAfterItsFirstAckIsNoticed: the mark names a segment
-// before anything in it is acked.
+// The mark names a segment before any entry in it is acked.
 func TestSegmentLostRightAfterItsFirstAckIsNoticed(t *testing.T) {
 	fsys := memfs.New()
 	l := mustOpen(t, fsys)
@@ -180,9 +176,8 @@ func TestSegmentLostRightAfterItsFirstAckIsNoticed(t *testing.T) {
 	require.Equal(t, filepath.Base(lost), filepath.Base(damage.File))
 }
 
-// TestWalkOfALiveLogStepsOverWhatIsDroppedMeanwhile: a file that is renamed
-// and written again under the reader is not damage.
-func TestWalkOfALiveLogStepsOverWhatIsDroppedMeanwhile(t *testing.T) {
+// A file that is renamed and rewritten under the reader is not damage.
+func TestWalkOfALiveLogSkipsSegmentsDroppedMeanwhile(t *testing.T) {
 	fsys := memfs.New()
 	l := mustOpen(t, fsys)
 	require.NoError(t, l.StoreLogs(entries(1, 40, 1, 3000)))

@@ -10,9 +10,9 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// TestTheMarkOfAClosedLogIsTakenBackBeforeAnythingIsWritten: only between Close and the next Open does the mark say that nothing lies
-// behind its end; a process that then ends without Close leaves a log that is read as after any crash.
-func TestTheMarkOfAClosedLogIsTakenBackBeforeAnythingIsWritten(t *testing.T) {
+// The mark says that nothing follows its end only between Close and the next Open. If the process then exits without
+// Close, the log is read as after any crash.
+func TestClosedMarkIsClearedBeforeTheFirstWrite(t *testing.T) {
 	fsys := memfs.New()
 	closed := func() bool {
 		m, doubt, err := readMark(fsys, testDir)
@@ -45,8 +45,8 @@ func TestTheMarkOfAClosedLogIsTakenBackBeforeAnythingIsWritten(t *testing.T) {
 	}
 }
 
-// TestBehindTheEndOfAClosedLogNothingIsRead: what a disk does to blocks that hold nothing is no damage of the log; below the end it is.
-func TestBehindTheEndOfAClosedLogNothingIsRead(t *testing.T) {
+// Corruption of unused blocks is not damage. Corruption below the end is.
+func TestClosedLogIgnoresBlocksAfterItsEnd(t *testing.T) {
 	fsys := memfs.New()
 	l, err := Open(testDir, testConfig(t, fsys))
 	require.NoError(t, err)

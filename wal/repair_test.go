@@ -30,8 +30,7 @@ func openDamaged(t testing.TB, fsys vfs.FS) *Log {
 	return l
 }
 
-// lost is the entries that a log says it lost, from the list of writes; those
-// of an open end too.
+// lost returns the entries that a log reports as lost, from the list of writes. It includes those of an open end.
 func (sp *specimen) lost(l *Log) (out []*raft.Log) {
 	for _, d := range l.Damage() {
 		for i := d.First; i > 0 && d.covers(i) && sp.want[i] != nil; i++ {
@@ -80,7 +79,7 @@ func (sp *specimen) payload(t *testing.T, index uint64) (name string, at int) {
 	return name, at
 }
 
-// damages is one way each to damage the specimen.
+// damages lists the ways to damage the specimen.
 func (sp *specimen) damages() map[string]image {
 	out := map[string]image{}
 	flip := func(what, name string, at int) {
@@ -121,9 +120,8 @@ func (sp *specimen) damages() map[string]image {
 	return out
 }
 
-// TestRepairMakesTheLogWhole: with the lost entries from elsewhere the log
-// reads as it was written, takes entries, and opens the strict way; the
-// damaged files are kept apart.
+// After a repair with the lost entries, the log reads as written, accepts appends, and opens strictly. The damaged
+// files are set aside.
 func TestRepairMakesTheLogWhole(t *testing.T) {
 	sp := newSpecimen(t)
 	for what, img := range sp.damages() {
@@ -207,9 +205,8 @@ func repairCrashes(t *testing.T, img image, fn func(l *Log)) []*memfs.FS {
 	return append(disks, mem.CrashClone(0, 0))
 }
 
-// TestCrashInARepairLosesNothing: at each operation of it the power goes; the
-// log comes back with the damage or without it, never with less than there
-// was, and a second repair completes it.
+// The power fails at each operation of a repair. The log recovers with or without the damage, but never with fewer
+// entries. A second repair completes the work.
 func TestCrashInARepairLosesNothing(t *testing.T) {
 	systems.Only(t)
 	sp := newSpecimen(t)
@@ -249,10 +246,9 @@ func TestCrashInARepairLosesNothing(t *testing.T) {
 	t.Logf("%d crashes", n)
 }
 
-// TestCutAtKeepsWhatItTakesApart: the log ends before the cut, says at each
-// start how far it once reached until it does again, and the damaged file is
-// still there under another name.
-func TestCutAtKeepsWhatItTakesApart(t *testing.T) {
+// The log ends before the cut. It reports its former end at each start, until it reaches that index again. The damaged
+// file is kept under another name.
+func TestCutAtSetsTheDamagedFileAside(t *testing.T) {
 	sp := newSpecimen(t)
 	names := sp.names()
 	img := sp.files.with(names[2], func(b []byte) []byte {
@@ -294,7 +290,7 @@ func TestCutAtKeepsWhatItTakesApart(t *testing.T) {
 	}
 }
 
-// TestHolesStayUntilTheyAreRepaired: what a snapshot covers may be left lost.
+// Lost entries that a snapshot covers may stay lost.
 func TestHolesStayUntilTheyAreRepaired(t *testing.T) {
 	sp := newSpecimen(t)
 	name, at := sp.payload(t, sp.base+3)
@@ -335,9 +331,9 @@ func TestHolesStayUntilTheyAreRepaired(t *testing.T) {
 	require.NoError(t, mustOpen(t, fsys).StoreLog(entry(sp.last+2, 9, 10)))
 }
 
-// TestRepairRefusesWhatWasNotLost: another term, another payload, an entry
-// that is here and other, one that breaks the order of terms.
-func TestRepairRefusesWhatWasNotLost(t *testing.T) {
+// Repair refuses a wrong term, a wrong payload, an entry that differs from an intact one, and one that breaks the order
+// of terms.
+func TestRepairRefusesEntriesThatDifferFromTheLostOnes(t *testing.T) {
 	sp := newSpecimen(t)
 	name, at := sp.payload(t, sp.base+3)
 	img := sp.files.with(name, func(b []byte) []byte {
@@ -375,9 +371,8 @@ func TestRepairRefusesWhatWasNotLost(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// TestResetOverDamageKeepsTheFilesApart: a snapshot from another node replaces
-// a damaged log; nothing of it is removed.
-func TestResetOverDamageKeepsTheFilesApart(t *testing.T) {
+// A snapshot from another node replaces a damaged log. None of the log's files is removed.
+func TestResetSetsDamagedFilesAside(t *testing.T) {
 	sp := newSpecimen(t)
 	img := sp.files.with(sp.newest, func(b []byte) []byte {
 		b[blockSize+40] ^= 4
@@ -404,8 +399,7 @@ func TestResetOverDamageKeepsTheFilesApart(t *testing.T) {
 	}
 }
 
-// TestFailedOperationInARepairIsFatalAndTheNextStartRepairs: each operation of
-// it that changes the disk fails once (I11); what was there before still is.
+// Each operation of a repair that changes the disk fails once (I11). No intact entry is lost.
 func TestFailedOperationInARepairIsFatalAndTheNextStartRepairs(t *testing.T) {
 	sp := newSpecimen(t)
 	for _, name := range []string{sp.names()[1], sp.newest} {
@@ -452,10 +446,9 @@ func TestFailedOperationInARepairIsFatalAndTheNextStartRepairs(t *testing.T) {
 	}
 }
 
-// TestWhatTheDiskCannotReadIsDamage: a disk that notices a flipped bit by itself
-// answers with an I/O error. It costs the entries that lie there, as the bit
-// would, and is repaired; the rest of the log is read.
-func TestWhatTheDiskCannotReadIsDamage(t *testing.T) {
+// A disk that detects a flipped bit returns an I/O error. Like the flipped bit, this loses only the entries at that
+// place, and is repaired. The rest of the log stays readable.
+func TestUnreadableBlockIsDamage(t *testing.T) {
 	sp := newSpecimen(t)
 	for _, name := range sp.names() {
 		for _, block := range []int64{0, 1, 3} {
@@ -470,7 +463,7 @@ func TestWhatTheDiskCannotReadIsDamage(t *testing.T) {
 			l := openDamaged(t, fsys)
 			require.NoError(t, sp.check(l, l.Stats().Last), what)
 			require.NoError(t, l.Repair(sp.lost(l)), what)
-			fsys.Set(nil) // what was written anew lies elsewhere
+			fsys.Set(nil) // the rewritten data lies elsewhere on the disk
 			require.Empty(t, l.Damage(), what)
 			require.NoError(t, sp.check(l, sp.last), what)
 			require.NoError(t, l.Close())
@@ -482,9 +475,8 @@ func TestWhatTheDiskCannotReadIsDamage(t *testing.T) {
 	}
 }
 
-// TestASegmentThatRotsOnIsRepairedAllTheSame: what was lost since the damage was
-// found is found by the repair, and by a look at the entry.
-func TestASegmentThatRotsOnIsRepairedAllTheSame(t *testing.T) {
+// Both the repair and a recheck of the entry find damage that occurred after the first detection.
+func TestSegmentWithFurtherDamageIsStillRepaired(t *testing.T) {
 	sp := newSpecimen(t)
 	for _, byRepair := range []bool{false, true} {
 		fsys := sp.files.put(t)
@@ -518,7 +510,7 @@ func TestASegmentThatRotsOnIsRepairedAllTheSame(t *testing.T) {
 	}
 }
 
-// fourSegments is a closed log of at least four, the second and the third of which lost an entry each.
+// fourSegments returns a closed log of at least four segments. The second and the third have each lost an entry.
 func fourSegments(t *testing.T, fsys vfs.FS) (m *model, lost []*raft.Log) {
 	t.Helper()
 	l, err := Open(testDir, testConfig(t, fsys))
@@ -555,9 +547,9 @@ func storeNext(t *testing.T, l *Log, m *model) {
 	m.store(logs)
 }
 
-// TestASegmentThatTheFloorPassesWhileItIsRepairedBecomesNoSpare: its file is the repaired one by then, which is shorter than a segment is. As a
-// spare it became the newest segment, grew, and was damage at the next start.
-func TestASegmentThatTheFloorPassesWhileItIsRepairedBecomesNoSpare(t *testing.T) {
+// The repaired file is shorter than a segment. As a spare it used to become the newest segment and grow, and the next
+// start reported damage.
+func TestSegmentDroppedDuringItsRepairIsNotRecycled(t *testing.T) {
 	for _, at := range []struct {
 		kind errfs.Kind
 		name string // of the file, or directory, in the operation on which the floor passes
@@ -600,7 +592,7 @@ func TestASegmentThatTheFloorPassesWhileItIsRepairedBecomesNoSpare(t *testing.T)
 	}
 }
 
-// TestARunningNodeAppendsBetweenTwoSegmentsOfARepair: with one turn for all of them it was silent for as long as they took.
+// A repair used to take one turn for all segments, so the node was silent until it ended.
 func TestARunningNodeAppendsBetweenTwoSegmentsOfARepair(t *testing.T) {
 	fsys := memfs.New()
 	m, lost := fourSegments(t, fsys)
@@ -632,8 +624,8 @@ func TestARunningNodeAppendsBetweenTwoSegmentsOfARepair(t *testing.T) {
 	require.Empty(t, l.Damage())
 }
 
-// TestARepairThatFindsNoSpaceWaitsForIt: the file it writes is no part of the log yet, so a full disk is no failure of the log. The damage stays
-// as it was, and is repaired without asking anybody again once there is room.
+// The new file is not part of the log yet, so a full disk does not fail the log. Once there is room, the repair
+// completes without fetching the entries again.
 func TestARepairThatFindsNoSpaceWaitsForIt(t *testing.T) {
 	sp := newSpecimen(t)
 	for _, kind := range []errfs.Kind{errfs.Write, errfs.Sync} {
@@ -653,13 +645,13 @@ func TestARepairThatFindsNoSpaceWaitsForIt(t *testing.T) {
 			damaged := len(l.Damage()) > 0
 			err = l.Repair(lost)
 			if damaged && err == nil {
-				require.Empty(t, l.Damage(), "%s: nothing had to be written anew", what)
+				require.Empty(t, l.Damage(), "%s: nothing had to be rewritten", what)
 			} else if err != nil {
 				require.True(t, vfs.IsNoSpace(err), "%s: %v", what, err)
 				require.NotEmpty(t, l.Damage(), what)
 			}
 			fsys.Set(nil)
-			for range 3 { // the end first, then what is before it
+			for range 3 { // the end first, then the earlier damage
 				require.NoError(t, l.Repair(nil), what)
 			}
 			require.NoError(t, l.Repair(sp.lost(l)), what)

@@ -12,10 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestScrubFindsWhatRotsUnderALiveLog: a bit of a record, of a header, and a
-// file that is gone; reads in between say so, and a repair mends it while the
-// log goes on.
-func TestScrubFindsWhatRotsUnderALiveLog(t *testing.T) {
+// The test flips a bit of a record and of a header, and removes a file. Reads report the damage, and a repair fixes it
+// while the log stays in use.
+func TestScrubFindsCorruptionInALiveLog(t *testing.T) {
 	sp := newSpecimen(t)
 	for what, img := range sp.damages() {
 		fsys := sp.files.put(t)
@@ -56,8 +55,7 @@ func TestScrubFindsWhatRotsUnderALiveLog(t *testing.T) {
 	}
 }
 
-// TestScrubKeepsToItsRateAndEndsWithItsContext: at 8 KiB a second two
-// segments of 32 KiB take seconds.
+// At 8 KiB a second, two segments of 32 KiB take seconds.
 func TestScrubKeepsToItsRateAndEndsWithItsContext(t *testing.T) {
 	sp := newSpecimen(t)
 	l := mustOpen(t, sp.files.put(t))
@@ -69,9 +67,8 @@ func TestScrubKeepsToItsRateAndEndsWithItsContext(t *testing.T) {
 	require.Zero(t, testutil.ToFloat64(l.metrics.scrubPasses))
 }
 
-// TestAnEntryIsLookedAtAgainBesideAScrub: a scrub takes hours, and whoever read
-// a damaged entry waits for its repair.
-func TestAnEntryIsLookedAtAgainBesideAScrub(t *testing.T) {
+// A scrub takes hours, and the reader of a damaged entry is waiting for its repair.
+func TestRecheckDoesNotWaitForAScrub(t *testing.T) {
 	sp := newSpecimen(t)
 	fsys := sp.files.put(t)
 	l := mustOpen(t, fsys)

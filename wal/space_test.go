@@ -15,9 +15,8 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// TestFullDiskUsesSparesAndReserveBeforeItFails (B35): with the disk full the
-// log goes on for as long as spares and the reserve last, a restart works, and
-// once there is room again everything is as before without a hand on a file.
+// B35: on a full disk, the log keeps working as long as the spares and the reserve last. A restart works too. Once
+// there is room, the log returns to normal without an operator's help.
 func TestFullDiskUsesSparesAndReserveBeforeItFails(t *testing.T) {
 	mem := memfs.New()
 	cfg := testConfig(t, mem)
@@ -36,12 +35,11 @@ func TestFullDiskUsesSparesAndReserveBeforeItFails(t *testing.T) {
 	s := l.Stats()
 	require.Equal(t, s.RetainedBytes+s.ReserveBytes+cfg.SegmentBytes, s.DiskBytes)
 
-	// Somebody else fills the disk: the reserve goes back at once, and is not
-	// counted as room.
+	// Another program fills the disk. The log releases the reserve at once, and does not count it as room.
 	mem.SetCapacity(used(t, mem) + cfg.SegmentBytes/4)
 	stats(func(s Stats) bool { return s.LowWater && s.ReserveBytes == 0 && s.FreeBytes >= 0 }, "low")
 
-	// The log goes on: the tail, the spare, and two more out of the reserve.
+	// The log continues in the tail, the spare, and two more segments from the reserve.
 	store := func(n int) {
 		for range n {
 			require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, 7000)))
@@ -68,8 +66,7 @@ func used(t *testing.T, mem *memfs.FS) (sum int64) {
 	return sum
 }
 
-// TestWriterThatNeedsASegmentGetsTheReserve: also when nobody looked at the
-// free space before.
+// This works even if the free space was never checked before.
 func TestWriterThatNeedsASegmentGetsTheReserve(t *testing.T) {
 	for _, size := range []int{7000, 60000} { // a usual segment, and one of its own
 		mem := memfs.New()
@@ -100,8 +97,8 @@ func TestWriterThatNeedsASegmentGetsTheReserve(t *testing.T) {
 	}
 }
 
-// TestWhatIsNeededBesideTheLogRaisesTheMark: new events are refused while there is room for it, and the reserve stays the log's.
-func TestWhatIsNeededBesideTheLogRaisesTheMark(t *testing.T) {
+// New events are refused while there is still room for the other files. The reserve stays with the log.
+func TestSpaceNeededByOtherFilesRaisesTheLowWaterMark(t *testing.T) {
 	mem := memfs.New()
 	cfg := testConfig(t, mem)
 	cfg.SpaceCheck = time.Millisecond
@@ -125,8 +122,8 @@ func TestWhatIsNeededBesideTheLogRaisesTheMark(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// refusedSpares returns a log whose file system shows much room and refuses new segments while over is set: the spare that was ready is used up, and
-// the log is low on space.
+// refusedSpares returns a log that has used up its spare and is low on space. Its file system reports plenty of room,
+// but refuses new segments while over is set.
 func refusedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats func(what string, ok func(Stats) bool)) {
 	over = new(atomic.Bool)
 	mem := memfs.New()
@@ -155,17 +152,17 @@ func refusedSpares(t *testing.T, cause error) (l *Log, over *atomic.Bool, stats 
 	return l, over, stats
 }
 
-// TestAQuotaThatTheFreeSpaceDoesNotShowRefusesNewEventsInTime: the file system says that there is room, and refuses a segment. New events are
-// refused then while there is one ready, instead of the log running into its end.
-func TestAQuotaThatTheFreeSpaceDoesNotShowRefusesNewEventsInTime(t *testing.T) {
+// The file system reports free space, but refuses a segment. New events are then refused while one segment is still
+// ready, so the log does not run out.
+func TestHiddenQuotaStopsNewEventsInTime(t *testing.T) {
 	l, over, stats := refusedSpares(t, syscall.EDQUOT)
 	over.Store(false)
 	stats("room again", func(s Stats) bool { return !s.LowWater && s.Spares > 0 })
 	require.NoError(t, l.Close())
 }
 
-// TestSpaceIsThereAgainWithADroppedSegment: no new file could be made, and then the file of a dropped segment is the next spare.
-func TestSpaceIsThereAgainWithADroppedSegment(t *testing.T) {
+// No new file could be created. Then the file of a dropped segment becomes the next spare.
+func TestDroppedSegmentEndsTheLackOfSpace(t *testing.T) {
 	l, _, stats := refusedSpares(t, syscall.ENOSPC)
 	for range 5 { // so that the segment before is wholly behind the floor
 		require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, 10)))
@@ -177,8 +174,7 @@ func TestSpaceIsThereAgainWithADroppedSegment(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// TestAReserveThatAQuotaRefusesIsTriedOnceAMinute: each try fills the quota, and the free space does not show that. Until it fits there is too
-// little room.
+// Each attempt fills the quota, and the free space does not show that. The log is low on space until the reserve fits.
 func TestAReserveThatAQuotaRefusesIsTriedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := memfs.New()
@@ -208,7 +204,7 @@ func TestAReserveThatAQuotaRefusesIsTriedOnceAMinute(t *testing.T) {
 	})
 }
 
-// TestOnAFullDiskDroppedSegmentsAreNotKept: below the low-water mark one file is ready for the next segment, and the rest is room again.
+// Below the low-water mark, the log keeps one file for the next segment and frees the rest.
 func TestOnAFullDiskDroppedSegmentsAreNotKept(t *testing.T) {
 	cfg := testConfig(t, memfs.New())
 	cfg.SpaceCheck = time.Hour

@@ -60,8 +60,7 @@ func (img image) with(name string, change func(b []byte) []byte) image {
 	return out
 }
 
-// open opens the image and compares with the model; the error is Open's, or
-// says how the log differs.
+// open opens the image and compares it with the model. It returns Open's error, or the difference.
 func (img image) open(t testing.TB, m *model) (rec Recovery, err error) {
 	t.Helper()
 	l, err := Open(testDir, testConfig(t, img.put(t)))
@@ -75,9 +74,8 @@ func (img image) open(t testing.TB, m *model) (rec Recovery, err error) {
 	return l.Recovery(), nil
 }
 
-// threeSegments is a log of three segments with payloads of nothing, of zeros
-// and of more than a block, with a truncated suffix in it; a last batch follows
-// that no mark covers.
+// threeSegments is a log of three segments with a truncated suffix. Its payloads are empty, all zeros, or larger than a
+// block. No mark covers its last batch.
 func threeSegments(t testing.TB) (before, after image, m, mAfter *model) {
 	t.Helper()
 	fsys := memfs.New()
@@ -158,9 +156,8 @@ func (r *rawSegment) scan(t testing.TB) (found, error) {
 	return s.scan(0, nil)
 }
 
-// TestRecoverDropsTornTail tears the last batch at every byte. A sector is
-// judged by its tag; a cut inside the eight bytes of a tag, which no disk with
-// whole sectors makes, is refused rather than guessed.
+// TestRecoverDropsTornTail tears the last batch at every byte. A sector is judged by its tag. A cut inside the eight
+// bytes of a tag is refused, because a disk that writes whole sectors cannot cause it.
 func TestRecoverDropsTornTail(t *testing.T) {
 	before, after, _, _ := threeSegments(t)
 	name, from, to := lastBatch(before, after)
@@ -190,9 +187,8 @@ func TestRecoverDropsTornTail(t *testing.T) {
 	require.NotZero(t, torn)
 }
 
-// TestOpenGoesOnBehindATornTail: after the cut the log takes entries, and a
-// second start finds them; what was torn off stays away.
-func TestOpenGoesOnBehindATornTail(t *testing.T) {
+// After the cut the log accepts entries, and a second start finds them. The torn entries do not return.
+func TestLogAcceptsAppendsAfterATornTail(t *testing.T) {
 	before, after, m, _ := threeSegments(t)
 	name, from, to := lastBatch(before, after)
 	for cut := from + sectorSize; cut < to; cut += sectorSize {
@@ -214,8 +210,7 @@ func TestOpenGoesOnBehindATornTail(t *testing.T) {
 	}
 }
 
-// TestRecoverDropsAnySubsetOfSectors: whatever subset of the last batch's
-// sectors reached the disk, the log is the old one or the new one.
+// For any subset of the last batch's sectors on disk, the log is the old one or the new one.
 func TestRecoverDropsAnySubsetOfSectors(t *testing.T) {
 	before, after, m, mAfter := threeSegments(t)
 	name, from, to := lastBatch(before, after)
@@ -239,8 +234,7 @@ func TestRecoverDropsAnySubsetOfSectors(t *testing.T) {
 	}
 }
 
-// TestTornBatchBelowTheMarkIsDamage: the same tear, once the mark vouches for
-// the batch, is damage (I10).
+// Once the mark vouches for the batch, the same tear is damage (I10).
 func TestTornBatchBelowTheMarkIsDamage(t *testing.T) {
 	before, after, m, mAfter := threeSegments(t)
 	name, from, to := lastBatch(before, after)
@@ -262,8 +256,8 @@ func TestTornBatchBelowTheMarkIsDamage(t *testing.T) {
 	}
 }
 
-// TestFlippedBitIsNeverSilent flips sampled bits of every file: the log is
-// identical, or Open names the damage; it never comes back shorter or other.
+// TestFlippedBitIsNeverSilent flips sampled bits of every file. The log is identical, or Open names the damage. It
+// never comes back shorter or different.
 func TestFlippedBitIsNeverSilent(t *testing.T) {
 	before, after, _, m := threeSegments(t)
 	name, from, to := lastBatch(before, after)
@@ -315,7 +309,7 @@ func TestEveryBitOfALastBatchIsGuarded(t *testing.T) {
 	}
 }
 
-// TestLostFileIsDamage: each file of the log, missing or cut short.
+// Each file of the log is removed or cut short in turn.
 func TestLostFileIsDamage(t *testing.T) {
 	_, after, _, m := threeSegments(t)
 	for name := range after {
@@ -337,7 +331,7 @@ func TestLostFileIsDamage(t *testing.T) {
 	}
 }
 
-// TestNewerFormatIsTooNewNotDamaged: version 2, with a right preamble.
+// The file has version 2 and a valid preamble.
 func TestNewerFormatIsTooNewNotDamaged(t *testing.T) {
 	_, after, _, m := threeSegments(t)
 	for name := range after {

@@ -26,9 +26,8 @@ func walkAll(t *testing.T, img image) (indexes []uint64, err error) {
 	return indexes, err
 }
 
-// TestWalkGoesOnBehindDamageAndNamesIt: two damaged blocks in two segments,
-// both reported, the entries around them delivered, nothing written.
-func TestWalkGoesOnBehindDamageAndNamesIt(t *testing.T) {
+// Two segments have one damaged block each. Walk reports both, delivers the entries around them, and writes nothing.
+func TestWalkReportsDamageAndContinuesAfterIt(t *testing.T) {
 	_, after, _, m := threeSegments(t)
 	all, err := walkAll(t, after)
 	require.NoError(t, err)
@@ -76,7 +75,7 @@ func TestWalkOfAFolderWithoutALogSaysSo(t *testing.T) {
 	require.ErrorIs(t, Walk(fsys, testDir, nil), fs.ErrNotExist)
 }
 
-// TestReadDamageIsTypedAndNeverNotFound: rot behind the back of an open log.
+// The disk corrupts data while the log is open.
 func TestReadDamageIsTypedAndNeverNotFound(t *testing.T) {
 	fsys := memfs.New()
 	cfg := testConfig(t, fsys)

@@ -12,8 +12,8 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// A disk that takes longer than the first look to make the first file ended the process.
-func TestALookBeforeTheFirstFileIsMadeFindsNothingWrong(t *testing.T) {
+// The process used to exit if the disk had not created the first file before the first check.
+func TestCheckBeforeTheFirstFileExistsFindsNothingWrong(t *testing.T) {
 	fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {
 		if op.Kind == errfs.Open && strings.HasPrefix(filepath.Base(op.Path), sparePrefix) {
 			time.Sleep(lookEvery + 200*time.Millisecond)

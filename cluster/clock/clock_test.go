@@ -38,7 +38,8 @@ func at(t *testing.T, c *Clock) time.Duration {
 	return time.Unix(0, now).Sub(start)
 }
 
-// F01: three clocks that agree and are 2 h slow are stepped right together. The old clock jumped by 2 h with the next leader.
+// F01: three clocks that agree and are 2 h slow are stepped right together. The old clock jumped by 2 h with the next
+// leader.
 func TestF01AStepOfAllWallClocksMovesNoWindow(t *testing.T) {
 	var real time.Duration
 	m := newMachine(&real, "a")
@@ -92,9 +93,9 @@ func TestF01ANewClusterDoesNotBeginIn1970(t *testing.T) {
 		return out
 	}
 	require.Equal(t, start.UnixNano(), Decide(walls(time.Unix(7, 0), start, start.Add(time.Second)), 0))
-	require.Equal(t, start.UnixNano(), Decide(walls(start), 0), "one that hears nobody in time goes by its own")
+	require.Equal(t, start.UnixNano(), Decide(walls(start), 0), "a node without a timely answer uses its own clock")
 	require.Equal(t, earliest, Decide(walls(time.Unix(7, 0), time.Unix(8, 0)), 0))
-	require.Equal(t, start.UnixNano(), Decide(walls(time.Unix(7, 0)), start.UnixNano()), "never before what was applied")
+	require.Equal(t, start.UnixNano(), Decide(walls(time.Unix(7, 0)), start.UnixNano()), "never before the applied time")
 }
 
 func TestTheMostPreciseReadingDecides(t *testing.T) {
@@ -112,7 +113,7 @@ func TestASlowAnswerDoesNotSpoilAGoodCopy(t *testing.T) {
 	var real time.Duration
 	c := New(newMachine(&real, "a").source(), Saved{})
 	_, ok := c.Now()
-	require.False(t, ok, "nobody has told it yet")
+	require.False(t, ok, "the clock has no reading yet")
 	c.Follow(start.UnixNano(), 2*time.Millisecond)
 	require.Equal(t, time.Millisecond, at(t, c))
 	real += time.Second
@@ -132,7 +133,7 @@ func TestAnOutageIsMeasuredWithoutWallClocks(t *testing.T) {
 	c.DidSave(s)
 	real += 30 * time.Second
 	_, due = c.ToSave()
-	require.False(t, due, "what was saved still leads to the same time")
+	require.False(t, due, "the saved state still yields the same time")
 	m.step = time.Second
 	_, due = c.ToSave()
 	require.True(t, due, "a stepped wall clock is noted, for a restart of the machine")
@@ -158,9 +159,9 @@ func TestAnOutageIsMeasuredWithoutWallClocks(t *testing.T) {
 	require.Equal(t, ByWall, last.Reading().Basis, "it was set right meanwhile")
 }
 
-// The promise of the package comment, under leaders that come and go, outages of all nodes, and wall clocks that anybody steps: the time between two
-// instants is the time that passed, to within 0.5 % and 50 ms for each change of leader.
-func TestTimeIsTheTimeThatPasses(t *testing.T) {
+// This checks the promise of the package comment under leader changes, outages of all nodes and stepped wall clocks.
+// The difference of two instants equals the elapsed time, to within 0.5 % and 50 ms for each change of leader.
+func TestClockAdvancesByTheElapsedTime(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var real time.Duration
 		machines, clocks := make([]*machine, 3), make([]*Clock, 3)

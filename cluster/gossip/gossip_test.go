@@ -27,7 +27,7 @@ func TestMetadataSurvivesAndFits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got.HTTP == "" { // may be what did not fit
+		if got.HTTP == "" { // may have been dropped to fit
 			m.HTTP = ""
 		}
 		if got.Zone == "" && got.HTTP == "" {
@@ -62,7 +62,7 @@ func TestKeysRotate(t *testing.T) {
 			require.ErrorIs(t, err, ErrKey)
 		}
 	}
-	// One node after the other at each step: they understand one another throughout.
+	// The nodes take each step one after the other, and can communicate throughout.
 	for _, step := range [][][]byte{{key(1), key(2)}, {key(2), key(1)}, {key(2)}} {
 		require.NoError(t, old.Set(step))
 		exchange()

@@ -48,7 +48,8 @@ func (f *fakeOwnLog) sync(index uint64) {
 	f.cond.Broadcast()
 }
 
-// A heartbeat is one that names no commit index; a bound must neither make one of a request for entries nor change one.
+// A heartbeat is a request without a commit index. The bound must not change a heartbeat, nor turn another request into
+// one.
 func TestNoFollowerHearsOfACommitAboveTheOwnDurableIndex(t *testing.T) {
 	own := newFakeOwnLog(7, 9)
 	tr := &Transport{own: own}
@@ -61,8 +62,8 @@ func TestNoFollowerHearsOfACommitAboveTheOwnDurableIndex(t *testing.T) {
 	}
 }
 
-// A node that led holds entries unsynced; the new leader sends them again, and counts the answer.
-func TestAnAnswerToEntriesWaitsForTheFsyncOfThoseThatAreHere(t *testing.T) {
+// A former leader holds unsynced entries. The new leader sends them again, and counts the answer.
+func TestFollowerSyncsEntriesItAlreadyHasBeforeItAnswers(t *testing.T) {
 	own := newFakeOwnLog(7, 9)
 	tr := &Transport{own: own, done: make(chan struct{})}
 	ask := func(entries ...uint64) (raft.RPC, chan raft.RPCResponse) {
@@ -115,7 +116,8 @@ func (f *fakeOverlap) AppendLogs(e []*raft.Log) error {
 	return nil
 }
 
-// Without the no-op of its term durable here, a leader's durable entries of earlier terms are committed by nothing (Raft, figure 8).
+// A leader's durable entries of earlier terms are not committed until the no-op of its own term is durable (Raft,
+// figure 8).
 func TestOnlyALeadersCommandsAndBarriersOverlap(t *testing.T) {
 	types := []raft.LogType{raft.LogCommand, raft.LogNoop, raft.LogBarrier, raft.LogConfiguration}
 	leads := true
@@ -133,7 +135,7 @@ func TestOnlyALeadersCommandsAndBarriersOverlap(t *testing.T) {
 	require.Len(t, f.appended, 2)
 }
 
-// wired gives two transports with a connection between them: what a sends to "b" arrives at b.
+// wired returns two connected transports: messages from a to "b" arrive at b.
 func wired(t *testing.T, own OwnLog) (a, b *Transport) {
 	t.Helper()
 	open := func(s *StreamLayer, own OwnLog) *Transport {
@@ -153,11 +155,12 @@ func wired(t *testing.T, own OwnLog) (a, b *Transport) {
 	return a, b
 }
 
-// A node that led holds entries unsynced, and Raft stores them no second time when the next leader sends them. The transport is where the answer waits.
+// A former leader holds unsynced entries. Raft does not store them again when the next leader sends them, so the
+// transport must delay the answer.
 func TestTheTransportAnswersEntriesOnlyWhenTheyAreDurable(t *testing.T) {
 	own := newFakeOwnLog(7, 9)
 	a, b := wired(t, own)
-	go func() { // Raft, which counts what the log holds
+	go func() { // plays Raft, which counts the entries in the log
 		rpc := <-b.Consumer()
 		rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
 	}()

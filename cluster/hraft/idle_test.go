@@ -17,7 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// newTestTransport is that of a node which dials one other.
+// newTestTransport returns the transport of a node that dials one peer.
 func newTestTransport(t *testing.T, id, addr string) *Transport {
 	stream := NewStreamLayer(id, func(context.Context, string) (net.Conn, error) { return net.Dial("tcp", addr) })
 	tr := NewTransport(TransportConfig{
@@ -27,9 +27,8 @@ func newTestTransport(t *testing.T, id, addr string) *Transport {
 	return tr
 }
 
-// TestALeaderThatIsStoppedInMidInstallationDoesNotHoldItsFollower: the connection stays up, and nothing comes. Raft read on forever, on the
-// goroutine that votes.
-func TestALeaderThatIsStoppedInMidInstallationDoesNotHoldItsFollower(t *testing.T) {
+// The connection stays up, but no data arrives. Raft used to read for ever, on the goroutine that also votes.
+func TestLeaderPausedDuringAnInstallationDoesNotBlockItsFollower(t *testing.T) {
 	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -67,7 +66,7 @@ func TestALeaderThatIsStoppedInMidInstallationDoesNotHoldItsFollower(t *testing.
 		require.FailNow(t, "the follower waits for a leader that is stopped")
 	}
 	_, err = rpc.Reader.Read(make([]byte, 1))
-	require.Error(t, err, "for good: Raft reads what is left")
+	require.Error(t, err, "the error is permanent, because Raft drains the reader")
 	stopped.Close()
 	require.Error(t, <-sent)
 }
@@ -86,7 +85,7 @@ func (r *slowReader) Read(p []byte) (int, error) {
 	}
 }
 
-func TestASlowInstallationGoesOnAndASlowReceiverDoesNotEndIt(t *testing.T) {
+func TestInstallationSurvivesASlowSenderOrReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &slowReader{each: installPatience - time.Millisecond, ended: make(chan struct{})}
 		r := &idleTimeoutReader{Reader: slow, giveUp: func() { close(slow.ended) }}

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// slowLog takes as long for a write as it is told.
+// slowLog delays each write by a configured time.
 type slowLog struct {
 	durableLog
 	takes time.Duration
@@ -20,8 +20,8 @@ func (l slowLog) StoreLogs([]*raft.Log) error {
 	return nil
 }
 
-// Silence is asked for at each request and kept nowhere: a process that was paused during a write, to which that write looks
-// as long as the pause, is silent until the write returns, which it does at once when the disk is well.
+// Silence is computed for each request and never stored. If the process is paused during a write, the write seems as
+// long as the pause. The node is then silent only until the write returns, which is at once on a healthy disk.
 func TestSilenceBeginsWithAWriteThatHangsAndEndsWithIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewLogStore(slowLog{takes: 3 * time.Second})

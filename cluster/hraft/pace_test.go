@@ -11,7 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// ingest is a leader under steady load: an entry of so many bytes each 10 ms, which takes as long as takes says, until stopped.
+// ingest simulates a leader under steady load until it is stopped. It commits an entry of the given size every 10 ms,
+// and takes sets the commit latency.
 func ingest(p *Pacer, bytes int, takes func() time.Duration) (stop func()) {
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -31,7 +32,7 @@ func ingest(p *Pacer, bytes int, takes func() time.Duration) (stop func()) {
 
 func steady(d time.Duration) func() time.Duration { return func() time.Duration { return d } }
 
-// transfer sends so many bytes in chunks, and tells how long that took.
+// transfer sends the given number of bytes in chunks, and returns the duration.
 func transfer(p *Pacer, bytes int) time.Duration {
 	began := time.Now()
 	for ; bytes > 0; bytes -= paceChunk {
@@ -40,14 +41,13 @@ func transfer(p *Pacer, bytes int) time.Duration {
 	return time.Since(began)
 }
 
-func TestATransferIsFastWhenNobodyWrites(t *testing.T) {
+func TestTransferIsFastWithoutWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		require.Less(t, transfer(newPacer(), 4<<30), 8*time.Second)
 	})
 }
 
-// TestATransferYieldsToIngestAndEnds: commits that take three times as long as before push the rate down, but never so far that the join
-// would not end.
+// Commits that take three times as long as before lower the rate. The rate stays high enough for the join to finish.
 func TestATransferYieldsToIngestAndEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer()
@@ -63,8 +63,8 @@ func TestATransferYieldsToIngestAndEnds(t *testing.T) {
 	})
 }
 
-// TestATransferFindsTheRateThatDisturbsNobody: commits are slow above 40 MiB/s. The rate stays around that.
-func TestATransferFindsTheRateThatDisturbsNobody(t *testing.T) {
+// Commits are slow above 40 MiB/s, so the rate stays near that value.
+func TestTransferFindsTheRateThatKeepsCommitsFast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer()
 		const bearable = 40 << 20
@@ -85,7 +85,7 @@ func TestATransferFindsTheRateThatDisturbsNobody(t *testing.T) {
 	})
 }
 
-// TestATransferIsFasterThanTheLogGrows: else a joiner would never have everything.
+// Otherwise a joiner would never catch up.
 func TestATransferIsFasterThanTheLogGrows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer()
@@ -99,8 +99,8 @@ func TestATransferIsFasterThanTheLogGrows(t *testing.T) {
 	})
 }
 
-// TestATransferYieldsToASlowWriter: one that writes twice a second and waits 250 ms for each answer is seen in few looks, and in none of them does
-// the rate grow because "nobody writes".
+// The client writes twice a second and waits 250 ms for each answer, so few samples see it. The other samples must not
+// take the leader for idle and raise the rate.
 func TestATransferYieldsToASlowWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, done, ended := newPacer(), make(chan struct{}), make(chan struct{})
@@ -125,21 +125,21 @@ func TestATransferYieldsToASlowWriter(t *testing.T) {
 	})
 }
 
-// TestATransferIsFastAgainAfterTheWriter: an entry that never ends, as of a leader that was, holds the rate down no longer than its term.
+// An entry that never completes, as on a deposed leader, holds the rate down only until its term ends.
 func TestATransferIsFastAgainAfterTheWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer()
 		p.Began()
 		time.Sleep(time.Second)
 		const size = 64 << 20
-		require.Greater(t, transfer(p, size), 3*time.Second, "somebody waits")
+		require.Greater(t, transfer(p, size), 3*time.Second, "a writer is waiting")
 		p.Reset()
 		time.Sleep(2 * paceIdle)
 		require.Less(t, transfer(p, 1<<30), 8*time.Second)
 	})
 }
 
-// TestEachOfTwoJoinersIsFasterThanTheLogGrows: they share what one would get, so there is twice as much of it.
+// The joiners share one rate, so the rate must be twice as high.
 func TestEachOfTwoJoinersIsFasterThanTheLogGrows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPacer()
@@ -167,7 +167,7 @@ func TestAWaitEndsWithTheTransport(t *testing.T) {
 	})
 }
 
-// TestTheStateForAJoinerIsPacedAndWhole covers what is streamed before any entry.
+// This covers the state, which is streamed before any entry.
 func TestTheStateForAJoinerIsPacedAndWhole(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		want := bytes.Repeat([]byte("state"), 4<<20)
@@ -201,7 +201,7 @@ func (l *memoryLog) Base() (index, term uint64)     { return 0, 0 }
 func (l *memoryLog) Reset(index, term uint64) error { return nil }
 func (l *memoryLog) SetFloor(uint64)                {}
 
-// asRaftReads is a request of the next 64 entries, and the entry before them is read for its term.
+// asRaftReads reads like Raft: the next 64 entries for a request, and the entry before them for its term.
 func asRaftReads(t *testing.T, l raft.LogStore, next, last, commit uint64) *raft.AppendEntriesRequest {
 	t.Helper()
 	req := &raft.AppendEntriesRequest{LeaderCommitIndex: commit}
@@ -217,7 +217,7 @@ func asRaftReads(t *testing.T, l raft.LogStore, next, last, commit uint64) *raft
 	return req
 }
 
-// filled is a log of so many entries of size bytes, as the Raft of a leader, or of a follower, reads it.
+// filled returns a log with entries of size bytes, as Raft reads it on a leader or on a follower.
 func filled(t *testing.T, last uint64, size int, leads bool) (*memoryLog, *LazyLog) {
 	log := &memoryLog{InmemStore: raft.NewInmemStore()}
 	for i := range last {
@@ -226,8 +226,8 @@ func filled(t *testing.T, last uint64, size int, leads bool) (*memoryLog, *LazyL
 	return log, &LazyLog{LogStore: NewLogStore(log), Leads: func() bool { return leads }}
 }
 
-// TestAJoinerGetsSmallRequestsAndEachEntryIsReadOnce: nothing but a joiner's share of what is committed is held back or cut to a chunk, and of
-// the 64 entries that Raft asks for each time only those are read that are sent.
+// Only committed entries for a joiner are delayed or cut to a chunk. Raft asks for 64 entries each time, but only the
+// entries that are sent are read.
 func TestAJoinerGetsSmallRequestsAndEachEntryIsReadOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const last, commit, size = 300, 290, 200 << 10
@@ -253,16 +253,16 @@ func TestAJoinerGetsSmallRequestsAndEachEntryIsReadOnce(t *testing.T) {
 			next = sent[len(sent)-1].Index + 1
 		}
 		require.Less(t, log.reads, last+10)
-		require.Len(t, send("new", commit), last-commit+1, "what is being committed goes out at once")
+		require.Len(t, send("new", commit), last-commit+1, "uncommitted entries are sent at once")
 		log.reads = 0
 		require.Len(t, send("old", 1), 4<<20/(size+64), "a voter is not slowed")
 		require.Equal(t, 4<<20/(size+64), log.reads)
 	})
 }
 
-// TestWhatALeaderDidNotReadIsNeverTakenForAnEntry: a stub is of what Raft does not look into, it is not made on followers, nothing stores it, and
-// it stands for no other entry that took the place of its own.
-func TestWhatALeaderDidNotReadIsNeverTakenForAnEntry(t *testing.T) {
+// A stub replaces only a payload that Raft does not inspect. Followers make no stubs, and no stub is stored. A stub
+// never resolves to another entry that has replaced the original.
+func TestStubOfAnUnreadEntryIsNeverUsedAsAnEntry(t *testing.T) {
 	log, lazy := filled(t, 3, 100, true)
 	require.NoError(t, log.StoreLog(&raft.Log{Index: 4, Term: 1, Type: raft.LogConfiguration, Data: []byte("who is who")}))
 	var e, configuration raft.Log

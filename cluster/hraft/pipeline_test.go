@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// F11: Raft reads no answer behind one that is no success. Its sender, which may have sent more by then, hung in AppendEntries forever, and with it all
-// that this peer was to be sent; at a stop the goroutine was left behind.
+// F11: Raft stops reading answers after the first failure, but its sender may have sent more by then. The sender used
+// to hang in AppendEntries for ever. That blocked all traffic to the peer, and leaked the goroutine at a stop.
 func TestASenderNeverWaitsForAReaderThatHasGone(t *testing.T) {
 	for name, answer := range map[string]raft.AppendEntriesResponse{
 		"refused":      {Term: 1},

@@ -8,8 +8,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Nodes that are stopped together lose one another, and whoever stopped them need not be told. What Raft says of this node itself still is.
-func TestAPeerThatIsGoneIsNoNewsWhileThisNodeStops(t *testing.T) {
+// Nodes that are stopped together lose each other, and the operator needs no warning about that. Raft's messages about
+// this node itself are still logged.
+func TestStoppingNodeDoesNotWarnAboutLostPeers(t *testing.T) {
 	var out bytes.Buffer
 	l := NewLogger(slog.New(slog.NewTextHandler(&out, nil)))
 	l.Error("failed to heartbeat to", "peer", "n3")

@@ -145,7 +145,8 @@ func TestAHangingWriteToTheStableStoreIsFatalAndAPauseOfTheProcessIsNot(t *testi
 	})
 }
 
-// Any flipped bit leaves the newest term and vote, or none: bbolt alone would go on from the meta page before it.
+// After any flipped bit, the store has the newest term and vote, or none. bbolt alone would fall back to the previous
+// meta page.
 func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
 	systems.Only(t)
 	dir := t.TempDir()
@@ -184,7 +185,7 @@ func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
 	for bit := 0; bit < 2*4096*8; bit += step {
 		try(bit)
 	}
-	for meta := range 2 { // all of what names the root
+	for meta := range 2 { // both meta pages name the root
 		for bit := 0; bit < 64*8; bit += 3 {
 			try((meta*4096+16)*8 + bit)
 		}
@@ -197,8 +198,8 @@ func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
 	require.Greater(t, refused, 300)
 }
 
-// I10: no flipped bit of a vote goes unseen, nor a value under another key.
-func TestTheVoteIsThatOfItsFixture(t *testing.T) {
+// I10: the store detects any flipped bit of a vote, and a value under the wrong key.
+func TestVoteMatchesItsFixture(t *testing.T) {
 	vote := sealValue([]byte("LastVoteCand"), []byte("n2"))
 	want, err := os.ReadFile("testdata/format/v1/vote")
 	require.NoError(t, err)

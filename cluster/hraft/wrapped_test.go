@@ -53,7 +53,7 @@ func TestATransferThatHangsIsNoticed(t *testing.T) {
 		require.True(t, g.Hangs(raft.ErrLeadershipTransferInProgress, time.Now()))
 		for _, other := range []error{nil, raft.ErrNotLeader, context.Canceled} {
 			require.False(t, g.Hangs(other, time.Now()))
-			require.False(t, g.Hangs(raft.ErrLeadershipTransferInProgress, time.Now()), "it counts anew")
+			require.False(t, g.Hangs(raft.ErrLeadershipTransferInProgress, time.Now()), "the count restarts")
 		}
 	})
 }

@@ -103,7 +103,7 @@ func TestLostConnectionEndsEveryCallOnItAsStarted(t *testing.T) {
 	}
 	s.Handle("fine", LaneBulk, func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
 	_, err := c.Call(t.Context(), LaneBulk, "b", "fine", nil)
-	require.NoError(t, err, "dialled anew")
+	require.NoError(t, err, "the client dials again")
 }
 
 func TestTooManyRequestsAreRefusedBeforeTheyStart(t *testing.T) {
@@ -158,7 +158,7 @@ func TestListenerHoldsNothingForASilentConnection(t *testing.T) {
 	}, headerDeadline+2*time.Second, 5*time.Millisecond, "connections that prove nothing are closed")
 }
 
-// However many connections say nothing, a peer, which proves its key at once, gets through.
+// A peer proves its key at once, so it gets through any number of silent connections.
 func TestSilentConnectionsGiveWayToAPeer(t *testing.T) {
 	s, c, l := peerPair(t)
 	s.Handle("fast", LaneBulk, func(context.Context, string, []byte) ([]byte, error) { return []byte("fast"), nil })
@@ -175,7 +175,8 @@ func TestSilentConnectionsGiveWayToAPeer(t *testing.T) {
 	require.LessOrEqual(t, len(l.mu.conns.pending), maxHandshakes)
 }
 
-// After a change of leader hundreds of requests may wait for a connection to it. One dial serves them all, and its failure ends their wait.
+// After a change of leader hundreds of requests may wait for a connection to it. One dial serves them all, and its
+// failure ends their wait.
 func TestRequestsThatWaitForAConnectionShareOneDial(t *testing.T) {
 	s, c, _ := peerPair(t)
 	s.Handle("fast", LaneBulk, func(context.Context, string, []byte) ([]byte, error) { return nil, nil })

@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var updateWire = flag.Bool("update", false, "write the fixtures of this version anew; only before it was ever released")
+var updateWire = flag.Bool("update", false, "rewrite the fixtures of this version; only before its first release")
 
-func TestWhatGoesBetweenNodesIsThatOfItsFixture(t *testing.T) {
+func TestPeerMessagesMatchTheirFixtures(t *testing.T) {
 	var q, a bytes.Buffer
 	w := bufio.NewWriter(&q)
 	require.NoError(t, (&request{id: 7, millis: 1500, method: "cluster.propose", grant: []byte("grant"), body: []byte("command")}).writeTo(w))

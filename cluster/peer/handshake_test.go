@@ -87,7 +87,7 @@ func TestBothEndsProveAKey(t *testing.T) {
 	}
 }
 
-func TestWithoutTheKeyNeitherEndGoesOn(t *testing.T) {
+func TestBothEndsAbortAHandshakeWithoutTheKey(t *testing.T) {
 	for name, c := range map[string]struct{ dialler, acceptor *gossip.Keyring }{
 		"the dialler has another": {testRing(t, otherKey), testRing(t, testKey)},
 		"the dialler has none":    {testRing(t), testRing(t, testKey)},
@@ -97,7 +97,7 @@ func TestWithoutTheKeyNeitherEndGoesOn(t *testing.T) {
 		require.ErrorIs(t, g.accepted, gossip.ErrKey, name)
 	}
 	g := greet(t, testRing(t, testKey), testRing(t), testHeader, anyHeader)
-	require.ErrorIs(t, g.accepted, gossip.ErrKey, "a node without keys lets nobody in")
+	require.ErrorIs(t, g.accepted, gossip.ErrKey, "a node without keys accepts no peer")
 	require.ErrorIs(t, g.dialled, ErrUnproven)
 }
 
@@ -115,9 +115,9 @@ func TestARefusedHeaderGetsNoProof(t *testing.T) {
 }
 
 // A recorded proof cannot be replayed, reflected, or used with another header.
-func TestAProofIsGoodOnce(t *testing.T) {
+func TestProofCannotBeReused(t *testing.T) {
 	keys := testRing(t, testKey)
-	// A peer connects, and somebody on the way writes down what it says.
+	// A peer connects, and an eavesdropper records its bytes.
 	near, far := tcpPair(t)
 	heard := &recorder{Conn: near}
 	done := make(chan error, 1)
@@ -129,7 +129,7 @@ func TestAProofIsGoodOnce(t *testing.T) {
 	proof := said[len(said)-gossip.ProofSize:]
 	opening := said[:len(said)-gossip.ProofSize]
 
-	// attempt opens a connection with some bytes, and answers with what it makes of the acceptor's.
+	// attempt opens a connection with the given bytes, and derives its answer from the acceptor's bytes.
 	attempt := func(opening []byte, answer func(nonce, proof []byte) []byte) error {
 		near, far := tcpPair(t)
 		far.SetDeadline(time.Now().Add(5 * time.Second))
@@ -183,7 +183,7 @@ func (r *recorder) Write(b []byte) (int, error) {
 	return r.Conn.Write(b)
 }
 
-// A node that runs a version without proofs is refused by name of the reason, both ways.
+// A node of a version without proofs is refused in both directions, and the error names the reason.
 func TestAnotherVersionIsRefusedWithTheReason(t *testing.T) {
 	refused := make(chan string, 1)
 	l, err := plainEndpoint(t).Listen("raft", "127.0.0.1:0", Policy{
@@ -269,7 +269,7 @@ func (a addressed) RemoteAddr() net.Addr {
 }
 
 // A length field alone allocates little memory.
-func TestAFrameTakesMemoryAsItComes(t *testing.T) {
+func TestFrameAllocatesMemoryAsItsBytesArrive(t *testing.T) {
 	said := append([]byte{0, 0, 0, 1}, make([]byte, 1000)...) // 16 MiB
 	allocated := testing.Benchmark(func(b *testing.B) {
 		b.ReportAllocs()

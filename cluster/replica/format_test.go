@@ -21,7 +21,7 @@ func fixedID(b byte) (id uid.ID) {
 	return id
 }
 
-// fixtures are the bytes of each durable and each wire format, made of fixed values.
+// fixtures are the bytes of each durable format and each wire format, made of fixed values.
 func fixtures(t *testing.T) map[string][]byte {
 	t.Helper()
 	sealed := func(magic string, version uint32, v any) []byte {
@@ -50,7 +50,7 @@ func TestEveryFormatMatchesItsFixture(t *testing.T) {
 	}
 }
 
-// I10: no flipped bit and no lost tail of a snapshot, an identity, or a vote goes unseen.
+// I10: every flipped bit and every lost tail of a snapshot, an identity or a vote is detected.
 func TestEveryFlippedBitIsSeen(t *testing.T) {
 	all := fixtures(t)
 	for i := range all["identity"] {

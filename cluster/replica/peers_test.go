@@ -8,8 +8,9 @@ import (
 	"penstock/cluster/datadir"
 )
 
-// Security hole 2a: one hello in another's name, or one lie about a third node, had every node refuse it from then on.
-func TestHearsayShutsNobodyOut(t *testing.T) {
+// Security hole 2a: one hello under a false name, or one lie about a third node, made every node refuse the victim for
+// good.
+func TestForgedHelloOrHearsayCannotLockANodeOut(t *testing.T) {
 	open := func(t *testing.T) *PeerStore {
 		b, err := OpenPeers(datadir.OnDisk(t.TempDir()), "n1", true, nil, nil)
 		require.NoError(t, err)
@@ -24,7 +25,7 @@ func TestHearsayShutsNobodyOut(t *testing.T) {
 	b.UpdateSecondHand(Peer{ID: "n2", Directory: real.Directory, Incarnation: 1 << 40, Raft: "evil:1", Gossip: "evil:2"})
 	require.EqualValues(t, 5, get(b).Incarnation)
 	require.Equal(t, "real:1", get(b).Raft)
-	require.Equal(t, "evil:2", get(b).Elsewhere, "it is asked there who it is")
+	require.Equal(t, "evil:2", get(b).Elsewhere, "the claimed address is kept for an identity check")
 	real.Incarnation++
 	require.NoError(t, b.UpdateFirstHand(real), "its next start")
 	require.Empty(t, get(b).Elsewhere)
@@ -36,7 +37,8 @@ func TestHearsayShutsNobodyOut(t *testing.T) {
 	require.Equal(t, real.Incarnation, get(b).Incarnation)
 	require.Equal(t, "real:1", get(b).Raft)
 
-	// First hand, too, an incarnation rises by steps: what is far off is never saved as it is, and who did start that often is caught up with.
+	// Even a first-hand incarnation rises in steps. A far higher value is never saved as it is, but the record catches
+	// up with a node that really started that often.
 	far := real
 	far.Incarnation = 1 << 40
 	require.NoError(t, b.UpdateFirstHand(far))

@@ -10,7 +10,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// waits is a file that counts what was written and is not on its way to the disk yet.
+// waits is a file that counts the written bytes whose writeback has not started.
 type waits struct {
 	vfs.File
 	written, sent, most int64
@@ -30,7 +30,8 @@ func (f *waits) WriteOut(off, n int64) error {
 	return nil
 }
 
-// However large the state is, the fsync at the end of its snapshot has next to nothing to do, so that the log's do not wait behind it.
+// The final fsync of a snapshot has almost nothing to write, for a state of any size. So it does not delay the log's
+// fsyncs.
 func TestALargeSnapshotGoesToTheDiskPieceByPiece(t *testing.T) {
 	w, err := newSnapWriter(vfs.OS, filepath.Join(t.TempDir(), "snapshot"))
 	require.NoError(t, err)
@@ -57,7 +58,7 @@ type unsynced struct {
 func (f *unsynced) Sync() error  { return syscall.ENOSPC }
 func (f *unsynced) Close() error { f.closed++; return f.File.Close() }
 
-// What an unfinished snapshot took is free again when its file is removed: nothing holds it open.
+// No descriptor stays open, so removing an unfinished snapshot frees its space.
 func TestASnapshotThatCannotBeFinishedIsClosed(t *testing.T) {
 	w, err := newSnapWriter(vfs.OS, filepath.Join(t.TempDir(), "snapshot"))
 	require.NoError(t, err)

@@ -16,9 +16,9 @@ import (
 	"penstock/internal/vfs"
 )
 
-var updateSnapshot = flag.Bool("update", false, "write the fixtures of this version anew; only before it was ever released")
+var updateSnapshot = flag.Bool("update", false, "rewrite the fixtures of this version; only before its first release")
 
-func TestSnapshotAndMarkerAreThoseOfTheirFixtures(t *testing.T) {
+func TestSnapshotAndMarkerMatchTheirFixtures(t *testing.T) {
 	body, err := json.Marshal(Marker{Phase: PhaseCatchingUp, ID: "00000000000000000048-2-2", LabelIndex: 24, LabelTerm: 2, Until: 48})
 	require.NoError(t, err)
 	want, err := os.ReadFile(filepath.Join("testdata", "format", "v1", "install"))
@@ -53,7 +53,7 @@ func writeTestSnapshot(t *testing.T, path string) {
 		Configuration: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}})}))
 }
 
-// I10: no flipped bit and no lost tail of a snapshot goes unseen.
+// I10: every flipped bit and every lost tail of a snapshot is detected.
 func TestEveryFlippedBitOfASnapshotIsSeen(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "s")

@@ -83,7 +83,7 @@ func TestReplayJobWritesDeliveredEventsOnceMore(t *testing.T) {
 	require.Equal(t, "DDDA", b.deliver(s, batchOf(1))+b.deliver(s, again)+b.deliver(s, later)+b.deliver(b.sink(2), again))
 }
 
-func TestMarksKeepTheirFormatAndGoOnceSettled(t *testing.T) {
+func TestMarksKeepTheirFormatAndAreDeletedOnceSettled(t *testing.T) {
 	in := instance(t, nil, 3)
 	written, loaded, stored := newMarks("m", in), newMarks("m", in), map[string]string{}
 	for _, r := range append(written.add("", []uint64{4095, 4096}, 0), written.add("", []uint64{4105}, 4100)...) {

@@ -40,7 +40,7 @@ func (h *host) open(more suite.Map) (err error) {
 	return err
 }
 
-// read commits at least one batch, and goes on until it has n values.
+// read commits at least one batch, and continues until it has n values.
 func (h *host) read(n int) (values []string) {
 	for first := true; first || len(values) < n; first = false {
 		require.NoError(h.t, h.ctx.Err())

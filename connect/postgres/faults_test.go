@@ -33,7 +33,7 @@ const (
 	slotIsReady   = `SELECT confirmed_flush_lsn IS NOT NULL FROM pg_replication_slots`
 )
 
-// execute connects anew, because the server restarts.
+// execute opens a new connection each time, because the server restarts.
 func execute(db *pgtest.Server, sql string, args ...any) error {
 	ctx := context.Background()
 	conn, err := pgx.Connect(ctx, db.AdminURL("app"))

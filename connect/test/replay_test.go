@@ -53,7 +53,7 @@ func TestReplaysAndNewEmittersAreNotTakenForRepeats(t *testing.T) {
 	job("replay", "--emitter", "lake", "--since", "1h")
 	require.Equal(t, []string{"1122334455", "1122244455"}, []string{rows("picky"), objects()})
 
-	// A replay by id opens a sink of its own, on the node of the dead letter's emitter.
+	// A replay by id opens a separate sink, on the node of the dead letter's emitter.
 	db.SQL(`ALTER TABLE picky ADD CHECK (ce_id <> '6')`)
 	require.NoError(t, c.Send([]suite.Map{suite.Event(6)}))
 	settle()

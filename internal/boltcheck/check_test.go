@@ -14,7 +14,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// made is a file with what bbolt can do: branches, pages that overflow, inline and nested buckets, freed pages.
+// made returns a file that uses bbolt's features: branches, overflow pages, inline and nested buckets, and freed pages.
 func made(t *testing.T, opts bolt.Options) (path string, content []byte) {
 	path = filepath.Join(t.TempDir(), "db")
 	require.NoError(t, File(path), "a missing file is made by bbolt")
@@ -57,7 +57,7 @@ var kinds = map[string]bolt.Options{
 	"pages of 16 KiB":   {PageSize: 16384, NoSync: true},
 }
 
-func TestWhatBboltWroteIsGood(t *testing.T) {
+func TestFileWrittenByBboltPassesTheCheck(t *testing.T) {
 	for name, opts := range kinds {
 		path, _ := made(t, opts)
 		require.NoError(t, File(path), name)
@@ -87,7 +87,7 @@ func TestEitherOfTheFirstTwoPagesIsEnough(t *testing.T) {
 	}
 }
 
-// walk has bbolt open a file, find its free pages, and read it all: a panic fails the test.
+// walk makes bbolt open a file, find its free pages and read everything. A panic fails the test.
 func walk(t *testing.T, path string, opts bolt.Options) {
 	opts.PageSize = 0
 	db, err := bolt.Open(path, 0o600, &opts)
@@ -112,7 +112,7 @@ func walk(t *testing.T, path string, opts bolt.Options) {
 	require.NotZero(t, sum)
 }
 
-func TestWhatPassesBboltReads(t *testing.T) {
+func TestBboltReadsEveryFileThatPassesTheCheck(t *testing.T) {
 	systems.Only(t)
 	for name, opts := range kinds {
 		path, content := made(t, opts)

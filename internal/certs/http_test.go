@@ -95,7 +95,7 @@ func TestTheHTTPPortServesAccordingToItsMode(t *testing.T) {
 	}
 }
 
-func TestTheHTTPPortMayHaveACertificateOfItsOwn(t *testing.T) {
+func TestHTTPPortMayHaveASeparateCertificate(t *testing.T) {
 	ca, public, dir := newCA(), newCA(), Directory(t.TempDir())
 	files := install(t, dir, must(ca.Issue(Node, "n1", nil, tomorrow)), ca.Cert)
 	require.NoError(t, dir.Write("web", must(public.Issue(Node, "web", nil, tomorrow))))

@@ -20,7 +20,7 @@ func env(pairs ...string) func(string) string {
 	return func(name string) string { return m[name] }
 }
 
-func TestOffUnlessToldInSoManyWords(t *testing.T) {
+func TestChaosIsOffUnlessExplicitlyEnabled(t *testing.T) {
 	s, err := FromEnv(env())
 	require.NoError(t, err)
 	require.False(t, s.On)
@@ -41,7 +41,7 @@ func TestOffUnlessToldInSoManyWords(t *testing.T) {
 	require.Equal(t, Settings{On: true, Min: 5 * time.Second, Max: time.Minute}, s)
 }
 
-func TestEndsOnceWithinItsTimeAndSaysSo(t *testing.T) {
+func TestChaosKillsOnceWithinItsTimeAndReportsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var said bytes.Buffer
 		kills := make(chan struct{}, 10)
@@ -83,7 +83,7 @@ func TestPrefersADangerousPoint(t *testing.T) {
 	require.Greater(t, at, 15)
 }
 
-func TestATriggerEndsWhoCrossesItsPointFirst(t *testing.T) {
+func TestTriggerKillsTheFirstProcessThatReachesItsPoint(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "trigger")
 	settings, err := FromEnv(env("PENSTOCK_CHAOS_MODE", "yes", "PENSTOCK_CHAOS_MODE_TRIGGER", file))
 	require.NoError(t, err)

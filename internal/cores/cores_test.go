@@ -13,7 +13,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// One with a thousand requests does not keep another with one waiting for more than a turn.
+// An owner with a thousand requests delays an owner with one request by at most a turn.
 func TestOwnersAreServedInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := NewSlots(1, 1)
@@ -67,7 +67,7 @@ func TestAWaitEndsWithItsContextAndLeavesNothing(t *testing.T) {
 	})
 }
 
-// Whoever comes, leaves or gives up at the same moment: no place is lost, and none is given twice.
+// Callers arrive, leave and give up concurrently. No place is lost, and none is given twice.
 func TestPlacesAreNeitherLostNorDoubled(t *testing.T) {
 	const slots = 3
 	p := NewSlots(slots, 2)
@@ -115,7 +115,8 @@ func TestSmallWorkNeedsNoPlace(t *testing.T) {
 	require.Zero(t, c.Busy())
 }
 
-// Whoever has inflated a body does not wait with it for the next turn: of a thousand such all would be in memory.
+// A request must not wait for another turn with an inflated body, because a thousand such bodies would then be in
+// memory.
 func TestABodyIsParsedInTheTurnThatInflatedIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(1)
@@ -136,7 +137,7 @@ func TestABodyIsParsedInTheTurnThatInflatedIt(t *testing.T) {
 		require.Equal(t, begin, time.Now())
 		Leave(ctx)
 		require.NoError(t, GiveWay(ctx))
-		require.Zero(t, c.Busy(), "what has no place needs none")
+		require.Zero(t, c.Busy(), "work without a place does not take one")
 	})
 }
 
@@ -163,8 +164,9 @@ func TestAfterATurnOthersGoFirst(t *testing.T) {
 	})
 }
 
-// What waits for a client gives its place back after a turn, whatever the client does; what ends before goes on with it.
-func TestAPlaceIsHeldBrieflyByWhatMayWait(t *testing.T) {
+// Work that waits for a client releases its place after a turn, regardless of the client. Work that finishes earlier
+// keeps the place.
+func TestWorkThatMayBlockHoldsItsPlaceBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(1)
 		ctx := Begin(t.Context(), c, "a")
@@ -188,7 +190,7 @@ func TestAPlaceIsHeldBrieflyByWhatMayWait(t *testing.T) {
 	})
 }
 
-func TestNobodyWaitsForWhatCannotBeInterrupted(t *testing.T) {
+func TestUninterruptibleWorkDoesNotBlockOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(1)
 		end := make(chan struct{})

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The numbers stand in logs, snapshots and checkpoints of every cluster.
+// Every cluster stores these numbers in its logs, snapshots and checkpoints.
 func TestNumbersNeverChange(t *testing.T) {
 	for i, name := range []string{"unknown", "delivered", "failed", "dead", "poison", "lost", "attempted", "replayed", "replay-failed", "discarded", "unknown"} {
 		require.Equal(t, name, Kind(i).String())

@@ -24,7 +24,7 @@ func parseOne(t *testing.T, doc string) Channel {
 	return list[0]
 }
 
-// A channel forgets its oldest ids early rather than refuse events, but for one that promised to take none twice.
+// A channel forgets its oldest ids early rather than refuse events, unless it promises to accept no event twice.
 func TestOnFullFollowsFromTheSemantics(t *testing.T) {
 	for semantics, want := range map[Semantics]string{AtMostOnce: OnFullShorten, AtLeastOnce: OnFullShorten, ExactlyOnce: OnFullRefuse} {
 		c, err := ParseJSON([]byte(`{"name":"a","order":"none","semantics":"` + string(semantics) + `","dedup":{"window":"1h"}}`))
@@ -71,7 +71,7 @@ func TestDesignExampleIsRead(t *testing.T) {
 	require.Equal(t, strings.TrimSpace(string(golden)), string(c.Canonical()))
 }
 
-// A zero that the user wrote is a limit taken away, and no field to fill.
+// An explicit zero removes a limit, so no default may replace it.
 func TestExplicitZerosAreKept(t *testing.T) {
 	doc := minimal + `  retention: {keep: 0s}
   emitters:
@@ -134,8 +134,8 @@ func TestMistakesAreNamedByLineAndColumn(t *testing.T) {
 	}
 }
 
-// Whoever wrote a wrong key is told which ones there are, at that level.
-func TestAnUnknownKeyIsAnsweredWithThoseThereAre(t *testing.T) {
+// The error for a wrong key lists the valid keys at that level.
+func TestErrorForAnUnknownKeyListsTheValidKeys(t *testing.T) {
 	for _, c := range []struct{ doc, want string }{
 		{minimal + "  semantic: x\n", `5:3: unknown field "semantic", want one of: name, semantics, order, on_key_failure, source, type, dedup, types, schema, id_from`},
 		{minimal + "  dedup: {windows: 1s}\n", `unknown field "windows", want one of: window, max_keys, on_full`},
@@ -150,7 +150,7 @@ func TestAnUnknownKeyIsAnsweredWithThoseThereAre(t *testing.T) {
 	}
 }
 
-func TestJSONIsAsStrict(t *testing.T) {
+func TestJSONIsAsStrictAsYAML(t *testing.T) {
 	for _, c := range []struct{ doc, want string }{
 		{`{"name":"a","nam":"b"}`, `unknown field "nam"`},
 		{`{"name":"a","emitters":[{"name":"x","kin":"file"}]}`, `unknown field "kin"`},
@@ -191,7 +191,7 @@ func TestSchemaIsKeptAsJSON(t *testing.T) {
 	require.Equal(t, c, again)
 }
 
-// A bound that became a string would be refused as no schema at best, and silently be another enum or const at worst.
+// If a bound became a string, the schema would be refused at best. At worst, an enum or const would silently change.
 func TestNumbersOfAYAMLSchemaAreNumbers(t *testing.T) {
 	for yaml, want := range map[string]string{
 		"1e3": "1000", "+1e3": "1000", "-2.5E-7": "-2.5e-7", "18446744073709551616": "18446744073709552000", "0.12345678901234567890": "0.12345678901234568",
@@ -270,9 +270,9 @@ func marshal(t *testing.T, v any) string {
 	return string(b)
 }
 
-// An owner holds the whole of a batch. One of several events has a bound by bytes unless the document says 0, and a spec that is in
-// the log, which always says it, is the same as ever.
-func TestABatchOfSeveralEventsHasABoundByBytes(t *testing.T) {
+// An owner holds a whole batch in memory. So a batch of several events has a byte limit unless the document says 0. A
+// spec in the log always states the limit, and so does not change.
+func TestBatchOfSeveralEventsHasAByteLimit(t *testing.T) {
 	for text, want := range map[string]Batch{
 		`{}`:                          {Events: 1},
 		`{"events":1}`:                {Events: 1},
@@ -297,8 +297,8 @@ func TestABatchOfSeveralEventsHasABoundByBytes(t *testing.T) {
 	require.Equal(t, Size(8<<20), c.Emitters[0].Batch.Bytes)
 }
 
-// A channel that comes as JSON, as the API takes it, is answered as exactly as a YAML file is.
-func TestAWrongKeyOrValueInJSONIsPlaced(t *testing.T) {
+// The API takes channels as JSON. Their errors are as precise as those of a YAML file.
+func TestWrongKeyOrValueInJSONIsReportedWithItsPosition(t *testing.T) {
 	for _, c := range []struct{ doc, want string }{
 		{`{"name":"a","semantic":"x"}`, `1:13: unknown field "semantic", want one of: name, semantics, order`},
 		{"{\"name\":\"a\",\n\t\"emitters\":[{\"name\":\"e\",\"kind\":\"webhook\",\"webhook\":{\"url\":\"http://x\",\"timout\":\"1s\"}}]}", `unknown field "timout", want one of: url, secrets, timeout`},

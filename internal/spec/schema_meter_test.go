@@ -33,7 +33,7 @@ func decoded(t *testing.T, raw string) any {
 	return doc
 }
 
-// listOf is n times what of gives, with commas between.
+// listOf joins n results of the function of with commas.
 func listOf(n int, of func(i int) string) string {
 	var b strings.Builder
 	for i := range n {
@@ -47,7 +47,7 @@ func listOf(n int, of func(i int) string) string {
 
 func always(s string) func(int) string { return func(int) string { return s } }
 
-// nestedLists is 1 in so many lists.
+// nestedLists wraps 1 in the given number of lists.
 func nestedLists(depth int) string {
 	return strings.Repeat("[", depth) + "1" + strings.Repeat("]", depth)
 }
@@ -62,12 +62,13 @@ const tree = `{"$ref":"#/$defs/expr","$defs":{"expr":{"oneOf":[
 	{"type":"object","required":["op","left","right"],"additionalProperties":false,
 		"properties":{"op":{"enum":["and","or"]},"left":{"$ref":"#/$defs/expr"},"right":{"$ref":"#/$defs/expr"}}}]}}}`
 
-// expression is one that leans to the left: 1+(1+(1+...)).
+// expression returns a lopsided expression: 1+(1+(1+...)).
 func expression(depth int) string {
 	return strings.Repeat(`{"op":"+","left":`, depth) + "1" + strings.Repeat(`,"right":1}`, depth)
 }
 
-// Each level of the data multiplies the visits of the level above: the visits for one value times the values are no bound.
+// Each level of the data multiplies the visits of the level above. So visits per value times the number of values is
+// not an upper bound.
 func TestVisitsThatMultiplyByLevelAreBounded(t *testing.T) {
 	for name, c := range map[string]struct{ schema, fine, costly string }{
 		"two references": {`{"items":{"allOf":[{"$ref":"#"},{"$ref":"#"}]}}`, nestedLists(10), nestedLists(40)},
@@ -121,7 +122,7 @@ func TestExpensiveKeywordsAreStopped(t *testing.T) {
 	}
 }
 
-// The check calls itself for each level of the data and each subschema that leads to the next: it must not outgrow the stack.
+// The check recurses for each level of the data and each chained subschema. It must not overflow the stack.
 func TestADeepEventAgainstALongChainOfReferencesIsRefused(t *testing.T) {
 	chain := listOf(1500, func(i int) string { return fmt.Sprintf(`"d%d":{"$ref":"#/$defs/d%d"}`, i, i+1) })
 	s := compiled(t, `{"$ref":"#/$defs/d0","$defs":{`+chain+`,"d1500":{"items":{"$ref":"#/$defs/d0"}}}}`)
@@ -228,7 +229,7 @@ func alike(i int) string {
 	return `["` + strings.Join(append(parts, part), `","`) + `"]`
 }
 
-// Ordinary schemas take what fits into an event.
+// Ordinary schemas accept data up to the size limit of an event.
 func TestOrdinarySchemasTakeOrdinaryEvents(t *testing.T) {
 	require.NoError(t, compiled(t, `{"items":{"type":"number"}}`).Check(context.Background(), decoded(t, "["+listOf(520_000, always("1"))+"]")))
 	rows := compiled(t, `{"type":"array","items":{"type":"object","required":["id","kind","at","n"],"additionalProperties":false,"properties":{
@@ -261,7 +262,7 @@ func TestOrdinarySchemasTakeOrdinaryEvents(t *testing.T) {
 	}
 }
 
-// An event that takes many steps is judged without the reasons, which would take hundreds of megabytes; the verdict is the same.
+// An event that takes many steps gets the same verdict, but without the reasons. They would take hundreds of megabytes.
 func TestALargeEventIsCheckedWithoutLocatingTheViolation(t *testing.T) {
 	const judged = "too complex to locate"
 	for name, c := range map[string]struct{ schema, of, fits, not string }{

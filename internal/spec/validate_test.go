@@ -110,7 +110,7 @@ func TestEachRuleRefusesWithItsField(t *testing.T) {
 	}
 }
 
-func TestAllProblemsAreSaidAtOnce(t *testing.T) {
+func TestAllProblemsAreReportedAtOnce(t *testing.T) {
 	c := Channel{Name: "A", Emitters: []Emitter{{Name: "w", Kind: "fax"}}}
 	c.ApplyDefaults()
 	err := c.Validate()

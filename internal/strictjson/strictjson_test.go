@@ -14,7 +14,7 @@ type request struct {
 	Force  bool     `json:"force"`
 }
 
-func TestWhatEncodingJSONPassesOverIsRefusedWithItsPlace(t *testing.T) {
+func TestMistakesThatEncodingJSONIgnoresAreRefusedWithTheirPosition(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{`{"ids":["a"]}{"ids":["b"]}`, `1:14: unexpected data after the JSON value`},
 		{"{\"ids\":[\"a\"]}\n{\"ids\":[\"b\"]}\n", `2:1: unexpected data after the JSON value`},
@@ -37,7 +37,7 @@ func TestWhatEncodingJSONPassesOverIsRefusedWithItsPlace(t *testing.T) {
 	}
 }
 
-func TestOneObjectIsDecodedAndNothingLeavesAllAsItIs(t *testing.T) {
+func TestOneObjectIsDecodedAndEmptyInputChangesNothing(t *testing.T) {
 	got := request{Reason: "before"}
 	require.NoError(t, Decode([]byte(" \r\n"), &got))
 	require.NoError(t, Decode(nil, &got))
@@ -46,7 +46,7 @@ func TestOneObjectIsDecodedAndNothingLeavesAllAsItIs(t *testing.T) {
 	require.Equal(t, request{IDs: []string{"a", "b"}, Reason: "before", Force: true}, got)
 }
 
-// Whatever is taken, encoding/json takes too, and gives the same.
+// encoding/json also accepts every accepted input, with the same result.
 func FuzzDecode(f *testing.F) {
 	for _, s := range []string{`{"ids":["a"]}`, `{"ids":["a"]}{}`, `{"a\"b":1}`, `{"ids":[],"reason":"\ud800"}`, " ", `{"x":{"x":1}}`} {
 		f.Add([]byte(s))

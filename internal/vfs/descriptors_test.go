@@ -14,7 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// crowded has so many descriptors free: a KeepingFS that gives one of its own up makes room for one more file.
+// crowded has a limited number of free descriptors. A KeepingFS that releases one of its own makes room for one more
+// file.
 type crowded struct {
 	FS
 	keeper *KeepingFS
@@ -49,11 +50,11 @@ func TestFilesAreOpenedThoughAllDescriptorsAreTaken(t *testing.T) { // R06
 		}
 		err := open(descriptorsKept)
 		require.True(t, NoDescriptor(err), "%v", err)
-		require.True(t, IsNoSpace(err), "who makes a new file tries again")
+		require.True(t, IsNoSpace(err), "a caller that creates a file retries")
 	})
 }
 
-func TestAConnectionForWhichThereIsNoDescriptorIsTold(t *testing.T) {
+func TestDialErrorForLackOfDescriptorsIsRecognized(t *testing.T) {
 	err := &url.Error{Op: "Post", Err: &net.OpError{Op: "dial", Err: os.NewSyscallError("socket", syscall.EMFILE)}}
 	require.True(t, NoDescriptor(err))
 	require.False(t, NoDescriptor(syscall.ECONNREFUSED))

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAFileThatIsNotInItsPlaceIsTold(t *testing.T) { // F09
+func TestMovedOrReplacedFileIsReported(t *testing.T) { // F09
 	for name, take := range map[string]func(path string) error{
 		"removed": os.Remove,
 		"renamed": func(path string) error { return os.Rename(path, path+".x") },
@@ -36,8 +36,8 @@ func TestAFileThatIsNotInItsPlaceIsTold(t *testing.T) { // F09
 	}
 }
 
-// Where a path and its open file never were one, that they differ says nothing. Nor does a path that may not be looked at.
-func TestALookRaisesNoFalseAlarm(t *testing.T) {
+// A difference proves nothing if the path and the open file never matched. Nor does a path that may not be inspected.
+func TestPathCheckRaisesNoFalseAlarm(t *testing.T) {
 	a, err := os.Create(filepath.Join(t.TempDir(), "a"))
 	require.NoError(t, err)
 	defer a.Close()

@@ -17,10 +17,10 @@ import (
 
 const piece = 256 << 10
 
-// recorder is a file that notes how its pieces go to the disk, and fails as told.
+// recorder is a file that records how its pieces reach the disk, and fails on demand.
 type recorder struct {
 	vfs.File
-	can           error // what SetDirect says
+	can           error // the result of SetDirect
 	refuse        error // of a direct write
 	stuck         error // of WriteOut
 	direct        bool
@@ -57,7 +57,7 @@ func (r *recorder) WriteOut(off, n int64) error {
 	return r.stuck
 }
 
-// write sends lines of all sizes through a buffer, as its callers do, and gives what was sent.
+// write sends lines of all sizes through a buffer, like the real callers, and returns the sent bytes.
 func write(t *testing.T, f vfs.File, size, longest int) (sent []byte, err error) {
 	t.Helper()
 	w := bufio.NewWriterSize(vfs.NewPieceWriter(f), piece)
@@ -75,7 +75,7 @@ func write(t *testing.T, f vfs.File, size, longest int) (sent []byte, err error)
 	return sent, w.Flush()
 }
 
-func TestPiecesHoldWhatIsWritten(t *testing.T) {
+func TestPiecesHoldTheWrittenBytes(t *testing.T) {
 	for _, size := range []int{0, 1, 4095, 64 << 10, piece, piece + 1, 5*piece + 70_000, 8 * piece} {
 		for _, longest := range []int{3000, 2 * piece} {
 			name := filepath.Join(t.TempDir(), "f")
@@ -97,7 +97,7 @@ func TestPiecesHoldWhatIsWritten(t *testing.T) {
 	}
 }
 
-func TestPiecesGoThroughThePageCacheWhereTheFileSystemCannotDoWithout(t *testing.T) {
+func TestPiecesUseThePageCacheWithoutDirectIO(t *testing.T) {
 	for name, r := range map[string]*recorder{
 		"it says so":          {can: errors.ErrUnsupported},
 		"it says so too late": {refuse: syscall.EINVAL},

@@ -30,7 +30,7 @@ func memIn(t *testing.T, dir string) *memfs.FS {
 	return m
 }
 
-func TestFilesHoldWhatIsWritten(t *testing.T) {
+func TestFilesHoldTheWrittenBytes(t *testing.T) {
 	eachFS(t, func(t *testing.T, fsys vfs.FS, dir string) {
 		name := filepath.Join(dir, "f")
 		_, err := fsys.Open(name)
@@ -72,7 +72,7 @@ func TestFilesHoldWhatIsWritten(t *testing.T) {
 	})
 }
 
-func TestNamesMoveAndGo(t *testing.T) {
+func TestFilesCanBeRenamedAndRemoved(t *testing.T) {
 	eachFS(t, func(t *testing.T, fsys vfs.FS, dir string) {
 		sub := filepath.Join(dir, "a", "b")
 		require.NoError(t, fsys.MkdirAll(sub, 0o700))
@@ -110,8 +110,7 @@ func TestLockIsExclusive(t *testing.T) {
 	})
 }
 
-// TestWriteFileAtomicSurvivesACrashAnywhere: the old content or the new, and
-// the new one once it returned.
+// After a crash the file has the old or the new content. Once the call has returned, it has the new one.
 func TestWriteFileAtomicSurvivesACrashAnywhere(t *testing.T) {
 	mem := memIn(t, "/d")
 	require.NoError(t, vfs.WriteFileAtomic(mem, "/d/f", []byte("old"), 0o600))
@@ -169,7 +168,7 @@ func TestFullFileSystemSaysSo(t *testing.T) {
 	require.Equal(t, int64(10), free)
 }
 
-// TestAQuotaThatIsUsedUpIsAFullDisk: one place decides it for everything that waits for room.
+// One function decides this for all code that waits for disk space.
 func TestAQuotaThatIsUsedUpIsAFullDisk(t *testing.T) {
 	for cause, want := range map[error]bool{
 		syscall.ENOSPC: true, syscall.EDQUOT: true, syscall.EIO: false, syscall.EROFS: false, nil: false,

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestItExpiresOnceAfterTheLimitOfRunningTime(t *testing.T) {
+func TestWatchExpiresOnceAfterTheLimitOfRunningTime(t *testing.T) {
 	for _, limit := range []time.Duration{time.Nanosecond, time.Millisecond, 500 * time.Millisecond, 10 * time.Second, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
@@ -42,13 +42,14 @@ func TestAStoppedWatchNeverExpires(t *testing.T) {
 	}
 }
 
-// paused gives a clock in which a pause of the process is a leap: no timer fires during it, all that are due fire after it.
+// paused returns a clock that leaps over a pause of the process. No timer fires during the pause, and all due timers
+// fire after it.
 func paused() (now func() time.Time, pause func(time.Duration)) {
 	var leap atomic.Int64
 	return func() time.Time { return time.Now().Add(time.Duration(leap.Load())) }, func(d time.Duration) { leap.Add(int64(d)) }
 }
 
-func TestAPauseOfTheProcessDoesNotCountAndAHangGoesOnCounting(t *testing.T) {
+func TestWatchIgnoresAPauseButKeepsCountingAHang(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		now, pause := paused()
 		began := time.Now()
@@ -63,13 +64,13 @@ func TestAPauseOfTheProcessDoesNotCountAndAHangGoesOnCounting(t *testing.T) {
 		require.Zero(t, expired.Load(), "pauses count")
 		time.Sleep(20 * time.Second)
 		synctest.Wait()
-		require.NotZero(t, expired.Load(), "what hangs after a pause is found")
+		require.NotZero(t, expired.Load(), "a hang after a pause is detected")
 		require.LessOrEqual(t, time.Duration(expired.Load()), 16*time.Second, "each pause costs one tick")
 	})
 }
 
 // A busy process has late timers. It was running.
-func TestALittleLatenessCounts(t *testing.T) {
+func TestSlightlyLateTimerCountsAsRunningTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		now, late := paused()
 		var expired atomic.Bool

@@ -18,7 +18,7 @@ import (
 	"penstock/connect/internal/suite"
 )
 
-// Password belongs to the role app, which owns the database app and may replicate. It is no superuser.
+// Password belongs to the role app, which owns the database app and may replicate. The role is not a superuser.
 const Password = "correct horse"
 
 // Server is one PostgreSQL cluster. Stop is an immediate shutdown, after which the server recovers as from a crash.

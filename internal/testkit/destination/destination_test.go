@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestItDoesWhatTheStepSays(t *testing.T) {
+func TestDestinationFollowsItsScript(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var s Server
 	address, done, err := s.Listen(ctx, "127.0.0.1:0")

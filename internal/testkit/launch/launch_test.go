@@ -24,7 +24,7 @@ func TestNoPortIsGivenTwiceAndOtherProgramsCannotTakeItsBlock(t *testing.T) {
 	}
 }
 
-func TestAPortInUseIsPassedOver(t *testing.T) {
+func TestPortInUseIsSkipped(t *testing.T) {
 	Ports(t, blockPorts-1) // so that the next one begins a block
 	next := Ports(t, 1) + 1
 	l, err := net.Listen("tcp", Addr(next))

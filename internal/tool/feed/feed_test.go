@@ -23,7 +23,7 @@ import (
 
 var ctx = context.Background()
 
-// cluster is a fake: it accepts each id once, commits the offset with the events, and misbehaves as told.
+// cluster is a fake. It accepts each id once, commits the offset with the events, and misbehaves on demand.
 type cluster struct {
 	limit    int // bytes of one request
 	seen     map[string]bool
@@ -162,7 +162,7 @@ func TestTooLargeRequestIsHalvedUntilItFits(t *testing.T) {
 	require.ErrorContains(t, err, "413 too-large", "one event over the limit is an error, never cut")
 }
 
-// TestB01LongLinesArriveWhole: the line scanner's 64 KiB is no limit here.
+// The line scanner's limit of 64 KiB does not apply here.
 func TestB01LongLinesArriveWhole(t *testing.T) {
 	for _, n := range []int{65_535, 65_536, 1 << 20, 1<<20 + 1, 5 << 20} {
 		long := `"` + strings.Repeat("a", n-2) + `"`
@@ -255,7 +255,7 @@ func TestLiveInputIsSentAsItComesAndAtAnInterrupt(t *testing.T) {
 		synctest.Wait()
 		interrupt()
 		require.ErrorIs(t, <-result, ErrInterrupted)
-		require.Equal(t, []string{"1", "2", "3"}, c.accepted, "what was read before the interrupt is not dropped")
+		require.Equal(t, []string{"1", "2", "3"}, c.accepted, "lines read before the interrupt are not dropped")
 	})
 }
 
@@ -291,7 +291,7 @@ func TestLostAnswersAreRepeatedUnderTheSameIDs(t *testing.T) {
 	})
 }
 
-func TestGivenUpWithUnknownOutcomeSaysSo(t *testing.T) {
+func TestFeedReportsAnUnknownOutcomeWhenItGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		down := &client.Problem{Problem: apitype.Problem{Type: "urn:penstock:problem:no-leader", Status: 503}}
 		c := &cluster{before: func(n int) error {
@@ -328,7 +328,7 @@ func TestRefusedEventIsNamedByFileAndLine(t *testing.T) {
 	require.ErrorContains(t, err, "name it .ndjson")
 }
 
-// TestSourceKilledAtAnyPointResumesWithoutGapOrRepeat: before the commit, after it, and with the batch size changed.
+// The source is killed before the commit and after it, and resumes with another batch size.
 func TestSourceKilledAtAnyPointResumesWithoutGapOrRepeat(t *testing.T) {
 	text, want := numbered(500)
 	path := file(t, "a.ndjson", text)
@@ -371,7 +371,7 @@ func TestResumeRefusesAnotherInput(t *testing.T) {
 	require.Empty(t, c.accepted)
 }
 
-func TestGrownFileGoesOnWhereItWas(t *testing.T) {
+func TestGrownFileResumesAtItsOffset(t *testing.T) {
 	c := &cluster{}
 	path := file(t, "a.ndjson", "1\n2\n")
 	send := func() { require.NoError(t, New(Config{Source: "s", Close: true}, c).File(ctx, path)) }

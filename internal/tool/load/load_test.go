@@ -20,13 +20,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// node stands for a Penstock node: it parses as one does and answers what answer says.
+// node is a fake Penstock node. It parses requests like a real one, and answer decides the response.
 type node struct {
 	*httptest.Server
 	mu     sync.Mutex
 	ids    map[string]int
 	events []event.Event
-	tokens map[string]int // what was shown as authorization, and how often
+	tokens map[string]int // the number of requests for each authorization
 }
 
 func startNode(t *testing.T, answer func(w http.ResponseWriter, n int)) *node {
@@ -64,7 +64,7 @@ func config(s *node) Config {
 	}
 }
 
-func TestEveryEventHasAnIDOfItsOwnAndTheSizeThatWasAsked(t *testing.T) {
+func TestEveryEventHasAUniqueIDAndTheRequestedSize(t *testing.T) {
 	for _, payload := range []string{JSON, Random} {
 		for _, batch := range []int{1, 10} {
 			s := startNode(t, accept)
@@ -89,8 +89,8 @@ func TestEveryEventHasAnIDOfItsOwnAndTheSizeThatWasAsked(t *testing.T) {
 	}
 }
 
-// TestTheTokenIsShownWithEachRequest: of every shape, beside the ids that are written into the head, too.
-func TestTheTokenIsShownWithEachRequest(t *testing.T) {
+// This holds for every request shape, also when ids are written into the header.
+func TestTokenIsSentWithEachRequest(t *testing.T) {
 	for _, payload := range []string{JSON, Random} {
 		for _, batch := range []int{1, 10} {
 			s := startNode(t, accept)
@@ -114,8 +114,8 @@ func TestJSONPayloadsAreJSONOfEverySize(t *testing.T) {
 	}
 }
 
-// TestOutcomesAreCountedApart: committed, certainly not committed, unknown; a lost answer is unknown, and each event is in one place.
-func TestOutcomesAreCountedApart(t *testing.T) {
+// The outcomes are committed, certainly not committed, and unknown. A lost answer is unknown. Each event counts once.
+func TestOutcomesAreCountedSeparately(t *testing.T) {
 	var n int
 	var mu sync.Mutex
 	s := startNode(t, func(w http.ResponseWriter, events int) {
@@ -153,8 +153,8 @@ func TestOutcomesAreCountedApart(t *testing.T) {
 	require.True(t, r.Failed())
 }
 
-// TestAnOpenLoopSeesAStallInEveryRequestItHeldUp: one answer in a schedule takes long; with one connection those behind it are
-// late, and count as late from when they were due.
+// One answer in a schedule is slow. With one connection the following requests are late, and their latency counts from
+// their due time.
 func TestAnOpenLoopSeesAStallInEveryRequestItHeldUp(t *testing.T) {
 	const stall = 400 * time.Millisecond
 	var once sync.Once

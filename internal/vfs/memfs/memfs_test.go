@@ -35,7 +35,7 @@ func block(c byte) string {
 	return string(b)
 }
 
-func TestPowerCutKeepsOnlyWhatWasSynced(t *testing.T) {
+func TestPowerCutKeepsOnlySyncedData(t *testing.T) {
 	f := New()
 	write(t, f, "a", block('1')+block('2'), 0, true)
 	require.NoError(t, f.SyncDir("/"))
@@ -49,8 +49,7 @@ func TestPowerCutKeepsOnlyWhatWasSynced(t *testing.T) {
 	require.Equal(t, "new", content(t, f.CrashClone(1, 1), "b"))
 }
 
-// TestPowerCutKeepsAnySubsetOfSectors: with a probability in between every
-// combination comes up, and the seed decides which.
+// With a probability between 0 and 1 every combination occurs, and the seed selects one.
 func TestPowerCutKeepsAnySubsetOfSectors(t *testing.T) {
 	f := New()
 	write(t, f, "a", block('1')+block('2'), 0, true)
