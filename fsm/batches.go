@@ -1,6 +1,13 @@
 package fsm
 
-import "sort"
+import (
+	"cmp"
+	"slices"
+	"sort"
+
+	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
+)
 
 // Batch is a closed range of channel sequence numbers that one emitter delivers together.
 type Batch struct{ First, Last uint64 }
@@ -89,4 +96,70 @@ func (r *batches) prune(low uint64) (rows []string) {
 		r.chunks = r.chunks[1:]
 	}
 	return rows
+}
+
+func (rs *batches) appendRow(dst []byte, first uint64) ([]byte, bool) {
+	i, ok := slices.BinarySearchFunc(rs.chunks, first, func(c *batchChunk, f uint64) int { return cmp.Compare(c.first, f) })
+	if !ok {
+		return dst, false
+	}
+	dst = wire.AppendUint(dst, uint64(len(rs.chunks[i].pairs)))
+	for _, p := range rs.chunks[i].pairs {
+		dst = wire.AppendUint(wire.AppendUint(dst, p.length), p.count)
+	}
+	return dst, true
+}
+
+func (rs *batches) readRow(row string, first uint64, r *wire.Reader) {
+	c := &batchChunk{first: first, last: first - 1, row: row}
+	for range r.Count(2) {
+		p := batchPair{r.Uint(), r.Uint()}
+		if p.length == 0 {
+			r.Fail("run of length 0")
+			return
+		}
+		c.pairs = append(c.pairs, p)
+		c.last += p.length * p.count
+	}
+	if len(c.pairs) == 0 {
+		r.Fail("no runs")
+		return
+	}
+	rs.chunks = append(rs.chunks, c)
+}
+
+// Batches returns, in order, up to limit closed, unresolved batches that end at or after fromSeq.
+// It leaves out those that wait for the filter.
+func (m *Machine) Batches(ref delivery.EmitterRef, fromSeq uint64, limit int) []Batch {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	if e == nil || limit <= 0 || e.low >= e.cut {
+		return nil
+	}
+	if e.routes() {
+		return e.decidedBatches(fromSeq, limit)
+	}
+	var all []Batch
+	for seq, gap := e.nextUnresolved(fromSeq, e.cut), true; gap && len(all) < limit; {
+		gap = false // jump over resolved deliveries, because millions may follow a stuck one
+		e.batches.each(seq, func(r Batch) bool {
+			all = append(all, r)
+			seq = e.nextUnresolved(r.Last+1, e.cut)
+			gap = seq > r.Last+1
+			return !gap && len(all) < limit
+		})
+	}
+	return all
+}
+
+// BatchOf returns the closed batch containing seq. Resolved batches are eventually forgotten.
+func (m *Machine) BatchOf(ref delivery.EmitterRef, seq uint64) (Batch, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	if e == nil {
+		return Batch{}, false
+	}
+	return e.batches.find(seq)
 }

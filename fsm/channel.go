@@ -5,10 +5,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
-	"penstock/event"
-	"penstock/fsm/command"
+	"penstock/fsm/internal/wire"
 	"penstock/internal/spec"
 )
 
@@ -43,14 +41,6 @@ type channel struct {
 	rowSpec, rowTally, rowGenerations, rowRetired string
 }
 
-// offsetID names one source offset of a channel.
-type offsetID struct{ source, partition string }
-
-type offset struct {
-	value event.SourceOffset
-	row   string
-}
-
 func newChannel(index uint64) *channel {
 	return &channel{
 		index: index, offsets: map[offsetID]*offset{}, dedup: newDedup(),
@@ -77,211 +67,124 @@ func (c *channel) emitterNamed(name string) *emitter {
 	return nil
 }
 
-// putChannel creates or updates a channel. An identical canonical spec changes nothing, not even the version.
-//
-// Emitters are matched by name. An existing one keeps its creation index, owner, epoch and progress, even if
-// its kind changes. A new one has its start resolved now. A removed one must have no pending or dead
-// deliveries, unless Discard is set. Changing or removing an emitter closes its open batch (DESIGN
-// 4.11).
-func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelResult {
-	want, err := s.parseSpec(p.Spec)
-	if err != nil || want.Name == "" {
-		return command.ChannelResult{Status: command.Malformed, Message: fmt.Sprintf("spec: %v", err)}
-	}
-	c := s.names[want.Name]
-	if res, refused := s.refusePut(c, &want, p); refused {
-		return res
-	}
-	if c != nil && bytes.Equal(c.canonical, p.Spec) {
-		return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version}
-	}
-	if c == nil {
-		c = newChannel(s.create(index))
-		c.spec.Name = want.Name
-		s.insertChannel(c)
-		s.mark(c.rowGenerations)
-	}
-	s.lengthenDedup(c, &want)
-	old := c.emitters
-	c.spec, c.canonical, c.version = want, bytes.Clone(p.Spec), c.version+1
-	// Keep the old list until the new one is complete, because new emitters start from the floor it holds.
-	next := make([]*emitter, 0, len(want.Emitters))
-	for i := range want.Emitters {
-		if w := &want.Emitters[i]; w.Draining && c.emitterNamed(w.Name) == nil {
-			continue // it has drained already
-		}
-		next = append(next, s.putEmitter(index, c, &c.spec.Emitters[i]))
-	}
-	c.emitters = next
-	for _, e := range old {
-		if !slices.Contains(c.emitters, e) {
-			s.retireEmitter(c, e)
-		}
-	}
-	sourceRules{s}.put(index, c)
-	s.dropCarried(c, 1, c.seq)
-	if !dedups(&c.spec) {
-		// Events are no longer checked against the old keys, so those keys would give wrong answers later.
-		for len(c.dedup.generations) > 0 {
-			s.dropGeneration(c)
-		}
-	}
-	refused := c.held.refuse
-	s.countDedup(c)
-	if !refused {
-		s.fitRefusing(c)
-	}
-	s.mark(c.rowSpec)
-	s.mark(c.rowTally)
-	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
-}
-
-func (s *state) refusePut(c *channel, want *spec.Channel, p command.ChannelPut) (command.ChannelResult, bool) {
-	var res command.ChannelResult
-	var version uint64
-	if c != nil {
-		res.Index, res.Version, version = c.index, c.version, c.version
-	}
-	switch {
-	case p.IfVersion != 0 && p.IfVersion != version:
-		res.Status = command.VersionMismatch
-		res.Message = fmt.Sprintf("the channel's version is %d, not %d", version, p.IfVersion)
-	case len(want.Emitters) > maxEmitters:
-		res.Status, res.Message = command.TooMany, fmt.Sprintf("more than %d emitters", maxEmitters)
-	case c == nil && len(s.channels) >= maxChannels:
-		res.Status, res.Message = command.TooMany, fmt.Sprintf("more than %d channels", maxChannels)
-	case c != nil && c.selectionOverflow(want) != "":
-		res.Status, res.Message = command.TooMany, c.selectionOverflow(want)
-	case c != nil && !p.Discard:
-		res.Message = blockers(c, func(e *emitter) bool {
-			return !slices.ContainsFunc(want.Emitters, func(w spec.Emitter) bool { return w.Name == e.name })
-		})
-		if res.Message != "" {
-			res.Status = command.HasDeliveries
-		}
-	}
-	if res.Status == 0 {
-		res.Status, res.Message = sourceRules{s}.refuse(c, want)
-	}
-	return res, res.Status != 0
-}
-
-// blockers describes the emitters whose removal would lose deliveries, or returns "".
-func blockers(c *channel, goes func(*emitter) bool) string {
-	var all []string
-	for _, e := range c.emitters {
-		if l := e.ledger(); goes(e) && l.Pending+l.Dead+l.Poison > 0 {
-			all = append(all, fmt.Sprintf("emitter %s has %d pending, %d dead and %d poison deliveries",
-				e.name, l.Pending, l.Dead, l.Poison))
-		}
-	}
-	return strings.Join(all, "; ")
-}
-
-// putEmitter updates or creates the emitter with the given name.
-func (s *state) putEmitter(index uint64, c *channel, want *spec.Emitter) *emitter {
-	if e := c.emitterNamed(want.Name); e != nil {
-		if !sameEmitter(&e.spec, want) {
-			s.cutOpen(e)
-			e.changeSelection(s, want.Selection())
-			e.spec = *want
-		}
-		s.mark(e.rowProgress)
-		return e
-	}
-	e := newEmitter(c, s.create(index), want.Name)
-	e.spec = *want
-	e.need = s.startPoint(c, want.Start)
-	e.start = e.need.seq - 1
-	e.low, e.cut = e.start, e.start
-	s.mark(e.rowEmitter)
-	s.mark(e.rowProgress)
-	if c.seq > e.start {
-		s.cutBacklog(e)
-	}
-	return e
-}
-
-// retireEmitter removes an emitter and discards its open deliveries. The ledger keeps its final row.
-func (s *state) retireEmitter(c *channel, e *emitter) {
-	s.cutOpen(e)
-	row := e.ledger()
-	if e.drained(s) { // only events that it does not want are undecided
-		row.Filtered, row.Pending = row.Filtered+row.Pending, 0
-	}
-	row.Discarded += row.Pending + row.Dead + row.Poison
-	row.Pending, row.Dead, row.Poison, row.Removed = 0, 0, 0, true
-	c.retired = append(c.retired, row)
-	if extra := len(c.retired) - maxRetired; extra > 0 {
-		c.retired = slices.Delete(c.retired, 0, extra)
-	}
-	s.mark(c.rowRetired)
-	s.forget(e)
-}
-
-// deleteChannel removes a channel and all its state.
-func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
-	c := s.names[d.Name]
-	if c == nil {
-		return command.ChannelResult{Status: command.NoSuchChannel, Message: "no channel of that name"}
-	}
-	res := command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
-	if !d.Discard {
-		if why := blockers(c, func(*emitter) bool { return true }); why != "" {
-			res.Status, res.Changed, res.Message = command.HasDeliveries, false, why
-			return res
-		}
-	}
-	for _, e := range c.emitters {
-		s.forget(e)
-	}
-	sourceRules{s}.remove(c, func(string) bool { return false })
-	s.markChannel(c)
-	s.uncountDedup(c)
-	s.removeChannel(c)
-	return res
-}
-
-// markChannel marks every row of the channel but those of its emitters.
-func (s *state) markChannel(c *channel) {
-	for _, row := range []string{c.rowSpec, c.rowTally, c.rowGenerations, c.rowRetired} {
-		s.mark(row)
-	}
-	for _, chunk := range c.points.chunks {
-		s.mark(chunk.row)
-	}
-	for _, chunk := range c.dedup.chunks {
-		s.mark(chunk.row)
-	}
-	for _, o := range c.offsets {
-		s.mark(o.row)
-	}
-	for _, r := range c.carried.runs {
-		s.uncountCarried(c, r)
-	}
-	c.carried.runs = nil
-}
-
-// mergeOffset commits a source offset (I7: it never goes down). The caller has checked the bound on partitions.
-func (s *state) mergeOffset(c *channel, o *event.Offset) {
-	id := offsetID{o.Source, o.Partition}
-	have := c.offsets[id]
-	if have == nil {
-		have = &offset{value: o.SourceOffset, row: offsetRow(c.index, id)}
-		c.offsets[id] = have
-	}
-	have.value = have.value.Merge(o.SourceOffset)
-	c.offsetEdits++
-	s.mark(have.row)
-}
-
-func compareOffsets(a, b offsetID) int {
-	return cmp.Or(strings.Compare(a.source, b.source), strings.Compare(a.partition, b.partition))
-}
-
 // byIndex returns the emitters sorted by creation index.
 func (c *channel) byIndex() []*emitter {
 	all := slices.Clone(c.emitters)
 	slices.SortFunc(all, func(a, b *emitter) int { return cmp.Compare(a.index, b.index) })
 	return all
+}
+
+func (s *state) insertChannel(c *channel) {
+	s.channels[c.index], s.names[c.spec.Name] = c, c
+	at, _ := slices.BinarySearchFunc(s.order, c.index, func(c *channel, i uint64) int { return cmp.Compare(c.index, i) })
+	s.order = slices.Insert(s.order, at, c)
+}
+
+func (s *state) removeChannel(c *channel) {
+	delete(s.channels, c.index)
+	delete(s.names, c.spec.Name)
+	s.order = slices.DeleteFunc(s.order, func(o *channel) bool { return o == c })
+}
+
+// byName returns the channels sorted by name.
+func (s *state) byName() []*channel {
+	all := slices.Clone(s.order)
+	slices.SortFunc(all, func(a, b *channel) int {
+		return compareOffsets(offsetID{source: a.spec.Name}, offsetID{source: b.spec.Name})
+	})
+	return all
+}
+
+func (s *state) readChannel(index uint64, r *wire.Reader) error {
+	c := newChannel(index)
+	c.version, c.canonical = r.Uint(), bytes.Clone(r.Bytes())
+	var err error
+	if c.spec, err = spec.ParseJSON(c.canonical); err != nil {
+		return err
+	}
+	for range r.Count(2) {
+		e := newEmitter(c, r.Uint(), r.String(1024))
+		i := slices.IndexFunc(c.spec.Emitters, func(x spec.Emitter) bool { return x.Name == e.name })
+		if i < 0 {
+			return fmt.Errorf("emitter %q is not in the spec", e.name)
+		}
+		e.spec = c.spec.Emitters[i]
+		c.emitters = append(c.emitters, e)
+	}
+	s.insertChannel(c)
+	return nil
+}
+
+// ChannelInfo describes a channel.
+type ChannelInfo struct {
+	Name       string
+	Index      uint64 // creation index
+	Version    uint64 // of the spec
+	Spec       spec.Channel
+	Accepted   uint64
+	Duplicates uint64
+	Poisoned   uint64 // included in Accepted
+	Bytes      uint64 // uncompressed, of all accepted events
+	Seq        uint64 // sequence number of the last accepted event
+
+	DedupKeys   uint64
+	DedupWindow int64   // effective window in nanoseconds, at most the declared one
+	DedupBytes  uint64  // memory used by the ids on each node
+	DedupFull   float64 // used fraction of the channel's id limit; at 1, on_full applies
+}
+
+// Channel finds a channel by name.
+func (m *Machine) Channel(name string) (ChannelInfo, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.names[name]
+	if c == nil {
+		return ChannelInfo{}, false
+	}
+	return m.mu.info(c), true
+}
+
+// ChannelByIndex finds a channel by creation index.
+func (m *Machine) ChannelByIndex(index uint64) (ChannelInfo, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.channels[index]
+	if c == nil {
+		return ChannelInfo{}, false
+	}
+	return m.mu.info(c), true
+}
+
+// ChannelIs returns the named channel if it already has exactly this canonical spec.
+func (m *Machine) ChannelIs(name string, canonical []byte) (ChannelInfo, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.names[name]
+	if c == nil || !bytes.Equal(c.canonical, canonical) {
+		return ChannelInfo{}, false
+	}
+	return m.mu.info(c), true
+}
+
+// Channels returns all channels, sorted by name.
+func (m *Machine) Channels() []ChannelInfo {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	all := make([]ChannelInfo, 0, len(m.mu.order))
+	for _, c := range m.mu.byName() {
+		all = append(all, m.mu.info(c))
+	}
+	return all
+}
+
+func (s *state) info(c *channel) ChannelInfo {
+	info := ChannelInfo{
+		Name: c.spec.Name, Index: c.index, Version: c.version, Spec: c.spec, Accepted: c.seq, Duplicates: c.duplicates,
+		Poisoned: c.poisoned, Bytes: c.bytes, Seq: c.seq, DedupKeys: c.dedup.keys, DedupWindow: int64(c.spec.Dedup.Window),
+		DedupBytes: c.held.bytes, DedupFull: s.dedupFull(c),
+	}
+	if c.dedup.shortened > 0 { // older keys were dropped, by a limit or an earlier, shorter window
+		info.DedupWindow = min(info.DedupWindow, s.stamp-c.dedup.shortened)
+	}
+	return info
 }

@@ -94,12 +94,3 @@ func (s *state) allRows(yield func(Row) bool) {
 		}
 	}
 }
-
-// StateHash returns the applied index, the hash of the whole state, and the hash of each table by name.
-func (m *Machine) StateHash() (index uint64, hash string, tables map[string]string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.mu.state.flush()
-	hash, tables = m.mu.state.hash()
-	return m.mu.state.index, hash, tables
-}

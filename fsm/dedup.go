@@ -2,10 +2,11 @@ package fsm
 
 import (
 	"encoding/binary"
-	"math"
+	"fmt"
+	"slices"
 
 	"penstock/event"
-	"penstock/internal/spec"
+	"penstock/fsm/internal/wire"
 )
 
 // dedup holds the producer ids that a channel has seen.
@@ -56,11 +57,6 @@ type dedupChunk struct {
 	row                string
 }
 
-type dedupShard struct {
-	slots []uint64 // 0 = empty; high half: bits of the key, never 0; low half: reference
-	used  int      // slots not empty, dead ones included
-}
-
 func newDedup() dedup { return dedup{} }
 
 // seen describes the first event with a key.
@@ -84,312 +80,98 @@ func (c *dedupChunk) at(i int) seen {
 	}
 }
 
-func shardOf(key *[16]byte) int  { return int(key[0]) }
-func tagOf(key *[16]byte) uint64 { return uint64(binary.LittleEndian.Uint32(key[1:])|1) << 32 }
-
-// lineSlots is the number of slots in a CPU cache line.
-const lineSlots = 8
-
-// startOf maps a slot or tag proportionally to the start of a cache line in a shard of n slots. Most searches
-// end in that line, which matters because cache misses dominate with millions of keys.
-func startOf(slot uint64, n int) int { return int(slot>>33*uint64(n/lineSlots)>>31) * lineSlots }
-
-// entry follows a slot to its key; nil when the chunk is gone.
-func (d *dedup) entry(slot uint64) (*dedupChunk, int) {
-	i := (slot>>12&(chunkNumbers-1) - d.firstChunk) & (chunkNumbers - 1)
-	if i >= uint64(len(d.chunks)) {
-		return nil, 0
+func (d *dedup) appendChunk(dst []byte, number uint64) ([]byte, bool) {
+	if number < d.firstChunk || number-d.firstChunk >= uint64(len(d.chunks)) {
+		return dst, false
 	}
-	c, at := d.chunks[i], int(slot&(chunkKeys-1))
-	if at >= len(c.keys) {
-		return nil, 0 // the slot is from an older chunk of the same number
+	c := d.chunks[number-d.firstChunk]
+	dst = wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, c.baseIndex), c.baseSeq), uint64(len(c.keys)))
+	dst = slices.Grow(dst, 38*len(c.keys)) // 32 fixed bytes per key, and three varints that are usually short
+	for i := range c.keys {
+		dst = append(dst, c.keys[i][:]...)
+		dst = wire.AppendWord(wire.AppendWord(dst, c.ids[i]), c.contents[i])
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(c.index[i])), uint64(c.ordinal[i]))
+		dst = binary.AppendUvarint(dst, uint64(c.seq[i]))
 	}
-	return c, at
+	return dst, true
 }
 
-func (d *dedup) find(key *[16]byte) (seen, bool) {
-	if d.shards == nil {
-		return seen{}, false
-	}
-	slots := d.shards[shardOf(key)].slots
-	if len(slots) == 0 {
-		return seen{}, false
-	}
-	tag := tagOf(key)
-	for i := startOf(tag, len(slots)); slots[i] != 0; i = after(i, len(slots)) {
-		if slots[i]&^uint64(math.MaxUint32) != tag {
-			continue
-		}
-		if c, at := d.entry(slots[i]); c != nil && c.keys[at] == *key {
-			return c.at(at), true
-		}
-	}
-	return seen{}, false
-}
-
-// after returns the slot after i, wrapping around at n.
-func after(i, n int) int {
-	if i++; i < n {
-		return i
-	}
-	return 0
-}
-
-// insert puts a reference into the index. The key must not be in it.
-func (d *dedup) insert(key *[16]byte, number uint64, at int) {
-	if d.shards == nil {
-		d.shards = make([]dedupShard, dedupShards)
-	}
-	sh := &d.shards[shardOf(key)]
-	if (sh.used+1)*4 > len(sh.slots)*3 {
-		d.rebuild(sh)
-	}
-	sh.put(tagOf(key) | (number&(chunkNumbers-1))<<12 | uint64(at))
-}
-
-func (sh *dedupShard) put(slot uint64) {
-	i := startOf(slot, len(sh.slots))
-	for sh.slots[i] != 0 {
-		i = after(i, len(sh.slots))
-	}
-	sh.slots[i] = slot
-	sh.used++
-}
-
-// rebuild resizes a shard to twice its live keys and drops its dead slots.
-func (d *dedup) rebuild(sh *dedupShard) {
-	old, live := sh.slots, 0
-	for _, slot := range old {
-		if d.live(slot) {
-			live++
-		}
-	}
-	size := roomFor(live)
-	if cap(d.room) < size || cap(d.room) > 2*size { // do not keep reusing a burst's oversized buffer
-		d.room = make([]uint64, size+size/16)
-	}
-	sh.slots, sh.used = d.room[:size], 0
-	for _, slot := range old {
-		if d.live(slot) {
-			sh.put(slot)
-		}
-	}
-	clear(old)
-	d.room = old[:cap(old)]
-}
-
-// shrink frees index memory after keys were dropped. Each call checks 1/16 of the shards and rebuilds the
-// oversized ones. Otherwise a quiet channel would keep the index of an earlier flood.
-func (d *dedup) shrink() {
-	if d.keys == 0 {
-		d.shards, d.room, d.chunks = nil, nil, nil
+// readChunk reads the keys of a chunk; the index over them is built with the generations, when the first
+// number is known.
+func (d *dedup) readChunk(row string, number uint64, r *wire.Reader) {
+	c := &dedupChunk{number: number, row: row, baseIndex: r.Uint(), baseSeq: r.Uint()}
+	n := r.Count(35)
+	if n > chunkKeys {
+		r.Fail("%d keys", n)
 		return
 	}
-	most := 4*roomFor(int(d.keys/dedupShards)) + 8*lineSlots
-	for range dedupShards / windowParts {
-		sh := &d.shards[d.shrunk%dedupShards]
-		d.shrunk++
-		if len(sh.slots) > most {
-			d.rebuild(sh)
-		}
+	c.grow(n)
+	for range n {
+		var key [16]byte
+		copy(key[:], r.Raw(len(key)))
+		c.keys = append(c.keys, key)
+		c.ids, c.contents = append(c.ids, r.Word()), append(c.contents, r.Word())
+		c.index, c.ordinal = append(c.index, r.Uint32()), append(c.ordinal, r.Uint32())
+		c.seq = append(c.seq, r.Uint32())
 	}
+	d.chunks = append(d.chunks, c)
 }
 
-// live reports whether a slot's chunk exists. Reused chunk numbers cause false positives; see entry.
-func (d *dedup) live(slot uint64) bool {
-	return slot != 0 && (slot>>12&(chunkNumbers-1)-d.firstChunk)&(chunkNumbers-1) < uint64(len(d.chunks))
+func (d *dedup) appendGenerations(dst []byte) []byte {
+	dst = wire.AppendBool(wire.AppendUint(dst, d.firstChunk), d.closed)
+	dst = wire.AppendInt(dst, d.shortened)
+	dst = wire.AppendUint(dst, uint64(len(d.generations)))
+	for _, g := range d.generations {
+		dst = wire.AppendInt(wire.AppendInt(dst, g.from), g.to)
+		dst = wire.AppendUint(wire.AppendUint(dst, g.chunks), g.keys)
+	}
+	return dst
 }
 
-// The index is built in indexPasses passes, so that each pass fills a part that fits the CPU cache. For 10
-// million keys this takes 1 s instead of 5 s.
-const indexPasses = 16
+func (d *dedup) readGenerations(r *wire.Reader) error {
+	d.firstChunk, d.closed, d.shortened = r.Uint(), r.Bool(), r.Int()
+	chunks := uint64(0)
+	for range r.Count(4) {
+		g := generation{from: r.Int(), to: r.Int(), chunks: r.Uint(), keys: r.Uint()}
+		d.generations = append(d.generations, g)
+		chunks += g.chunks
+	}
+	if chunks != uint64(len(d.chunks)) {
+		return fmt.Errorf("the generations have %d chunks, the table %d", chunks, len(d.chunks))
+	}
+	for i, c := range d.chunks {
+		if c.number != d.firstChunk+uint64(i) {
+			return fmt.Errorf("chunk %d is missing", d.firstChunk+uint64(i))
+		}
+		d.keys += uint64(len(c.keys))
+	}
+	d.index()
+	return nil
+}
 
-// index rebuilds the index from the chunks, allocating each shard at its final size.
-func (d *dedup) index() {
-	if d.keys == 0 {
-		return
-	}
-	counts := make([]int, dedupShards)
-	for _, c := range d.chunks {
-		for at := range c.keys {
-			counts[shardOf(&c.keys[at])]++
-		}
-	}
-	d.shards = make([]dedupShard, dedupShards)
-	for i, n := range counts {
-		if n > 0 {
-			d.shards[i].slots = make([]uint64, roomFor(n))
-		}
-	}
-	for pass := range indexPasses {
-		lo, hi := pass*dedupShards/indexPasses, (pass+1)*dedupShards/indexPasses
-		for _, c := range d.chunks {
-			base := (c.number & (chunkNumbers - 1)) << 12
-			for at := range c.keys {
-				key := &c.keys[at]
-				if i := shardOf(key); i >= lo && i < hi {
-					d.shards[i].put(tagOf(key) | base | uint64(at))
+// Found is an event in the dedup window.
+type Found struct {
+	ChannelIndex uint64
+	Position     event.Position
+	Seq          uint64
+}
+
+// Lookup finds events in the dedup window by event.IDHashOf, oldest first. Hashes can collide, so the caller
+// must compare the ids.
+func (m *Machine) Lookup(idHash uint64) []Found {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	var all []Found
+	for _, c := range m.mu.order {
+		for _, chunk := range c.dedup.chunks {
+			for i, id := range chunk.ids {
+				if id == idHash {
+					at := chunk.at(i)
+					all = append(all, Found{ChannelIndex: c.index, Position: at.position, Seq: at.seq})
 				}
 			}
 		}
 	}
-}
-
-// touch prefetches the first slot of each key in a request. These reads are independent, so the CPU overlaps
-// their cache misses. find and put would stall on each one in turn.
-func (d *dedup) touch(b *event.Request) (all uint64) {
-	if d.shards == nil {
-		return 0
-	}
-	for i := range b.Len() {
-		key := b.DedupKey(i)
-		if slots := d.shards[shardOf(key)].slots; len(slots) > 0 {
-			all ^= slots[startOf(tagOf(key), len(slots))]
-		}
-	}
+	slices.SortStableFunc(all, func(a, b Found) int { return a.Position.Compare(b.Position) })
 	return all
 }
-
-// roomFor returns the slots for n keys and 50% growth, rounded up to whole cache lines.
-func roomFor(n int) int { return (2*n/lineSlots + 1) * lineSlots }
-
-// remember adds a key. The caller must have opened a generation.
-func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq uint64) {
-	d := &c.dedup
-	g := &d.generations[len(d.generations)-1]
-	chunk := d.openChunk(g, p.Index, seq)
-	if chunk == nil {
-		number := d.firstChunk + uint64(len(d.chunks))
-		chunk = &dedupChunk{number: number, baseIndex: p.Index, baseSeq: seq, row: rowKey(tableDedup, c.index, number)}
-		chunk.grow(d.expectedKeys())
-		d.chunks = append(d.chunks, chunk)
-		g.chunks++
-	}
-	d.insert(&x.DedupKey, chunk.number, len(chunk.keys))
-	chunk.keys = append(chunk.keys, x.DedupKey)
-	chunk.ids = append(chunk.ids, x.IDHash)
-	chunk.contents = append(chunk.contents, x.ContentHash)
-	chunk.index = append(chunk.index, uint32(p.Index-chunk.baseIndex))
-	chunk.ordinal = append(chunk.ordinal, p.Ordinal)
-	chunk.seq = append(chunk.seq, uint32(seq-chunk.baseSeq))
-	g.to, g.keys, d.keys = s.stamp, g.keys+1, d.keys+1
-	if len(chunk.keys) == 1 || s.last != chunk.row {
-		s.mark(chunk.row)
-		s.last = chunk.row
-	}
-}
-
-// expectedKeys guesses how many keys a new chunk will get, so that it is allocated only once. It never affects the state.
-func (d *dedup) expectedKeys() int {
-	n := len(d.generations)
-	if d.generations[n-1].chunks > 0 {
-		return chunkKeys
-	}
-	if n == 1 {
-		return 0
-	}
-	previous := d.generations[n-2].keys
-	return int(min(chunkKeys, previous+previous/8, d.keys/8)) // the last term bounds the waste after a burst
-}
-
-// openChunk returns the chunk that takes the next key, or nil when a new one must begin.
-func (d *dedup) openChunk(g *generation, index, seq uint64) *dedupChunk {
-	if g.chunks == 0 {
-		return nil
-	}
-	c := d.chunks[len(d.chunks)-1]
-	if len(c.keys) == chunkKeys || index-c.baseIndex > math.MaxUint32 || seq-c.baseSeq > math.MaxUint32 {
-		return nil
-	}
-	return c
-}
-
-// openGeneration ensures that the last generation accepts keys. A generation is closed when it spans 1/16 of
-// the window or holds 1/16 of the allowed keys, so that keys can be dropped in small steps. With a
-// cluster-wide bound, it is also closed when it holds 1/16 of the channel's current keys.
-func (s *state) openGeneration(c *channel) {
-	d, limit := &c.dedup, &c.spec.Dedup
-	if n := len(d.generations); n > 0 && !d.closed {
-		g := &d.generations[n-1]
-		most := s.maxKeys(limit)
-		full := most > 0 && g.keys >= max(most/windowParts, 1) ||
-			s.dedupBound > 0 && g.keys >= max(d.keys/windowParts, leastGeneration)
-		d.closed = full || s.stamp-g.from >= max(int64(limit.Window)/windowParts, 1)
-	}
-	if len(d.generations) == 0 || d.closed {
-		d.generations = append(d.generations, generation{from: s.stamp, to: s.stamp})
-		d.closed = false
-	}
-	s.mark(c.rowGenerations)
-}
-
-// expireDedup drops the generations that are wholly older than the window.
-func (s *state) expireDedup(c *channel) {
-	d := &c.dedup
-	for len(d.generations) > 0 && d.generations[0].to+int64(c.spec.Dedup.Window) < s.stamp {
-		s.dropGeneration(c)
-	}
-}
-
-// dropGeneration drops the oldest one.
-func (s *state) dropGeneration(c *channel) {
-	d := &c.dedup
-	g := d.generations[0]
-	for i := range g.chunks {
-		s.mark(d.chunks[i].row)
-		d.chunks[i] = nil
-	}
-	d.chunks, d.firstChunk = d.chunks[g.chunks:], d.firstChunk+g.chunks
-	d.keys -= g.keys
-	if d.generations = d.generations[1:]; len(d.generations) == 0 {
-		d.closed = false
-	}
-	if s.dedupBound > 0 {
-		d.shortened = g.to
-	}
-	d.shrink()
-	s.countDedup(c)
-	s.mark(c.rowGenerations)
-}
-
-// unboundedKeys limits a channel without max_keys until the cluster-wide bound is set, so that a partly
-// upgraded cluster cannot run out of memory. It was the default in the first release.
-const unboundedKeys = 10_000_000
-
-// maxKeys returns a channel's limit on ids, or 0 if only the cluster-wide bound applies.
-func (s *state) maxKeys(d *spec.Dedup) uint64 {
-	if d.MaxKeys <= 0 && s.dedupBound == 0 {
-		return unboundedKeys
-	}
-	return uint64(max(d.MaxKeys, 0))
-}
-
-// makeRoom makes room for a request's keys, or returns false if the request must be rejected. The rules here
-// apply until the first dedup-bound command.
-func (s *state) makeRoom(c *channel, b *event.Request) bool {
-	if s.dedupBound > 0 {
-		return s.admitKeys(c, b)
-	}
-	limit := &c.spec.Dedup
-	s.expireDedup(c)
-	d := &c.dedup
-	most := s.maxKeys(limit)
-	if most == 0 || d.keys+uint64(b.Len()) <= most {
-		return true
-	}
-	fresh := d.fresh(b)
-	if fresh == 0 || d.keys+fresh <= most {
-		return true
-	}
-	if limit.OnFull != spec.OnFullShorten {
-		return false
-	}
-	for len(d.generations) > 0 && d.keys+fresh > most {
-		d.shortened = d.generations[0].to
-		s.dropGeneration(c)
-	}
-	return true
-}
-
-// dedups reports whether the channel remembers producer ids at all.
-func dedups(c *spec.Channel) bool { return c.Dedup.Window > 0 }

@@ -232,3 +232,27 @@ func (s *state) boundDedup(b command.DedupBound) command.PlainResult {
 	s.mark(rowDedupBound)
 	return command.PlainResult{Status: command.OK}
 }
+
+// DedupInfo is the memory of the ids of all channels, in bytes.
+type DedupInfo struct {
+	Bytes    uint64
+	Refusing uint64 // the part used by channels with on_full: refuse
+	Bound    uint64 // 0 before the cluster has one
+}
+
+// Dedup returns the memory use and limit for the ids of all channels.
+func (m *Machine) Dedup() DedupInfo {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return DedupInfo{Bytes: m.mu.remembered.bytes, Refusing: m.mu.remembered.refusing, Bound: m.mu.dedupBound}
+}
+
+func (s *state) dedupFull(c *channel) (full float64) {
+	if most := c.spec.Dedup.MaxKeys; most > 0 {
+		full = float64(c.dedup.keys) / float64(most)
+	}
+	if s.dedupBound > 0 && c.held.refuse {
+		full = max(full, float64(c.held.bytes)/float64(max(s.refusingLimit(c), 1)))
+	}
+	return min(full, 1)
+}

@@ -1,10 +1,9 @@
 package fsm
 
 import (
-	"math/bits"
 	"reflect"
 
-	"penstock/fsm/command"
+	"penstock/fsm/internal/wire"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -44,12 +43,6 @@ type emitter struct {
 	rowEmitter, rowProgress string
 }
 
-// openBatch counts the events since the last cut. since is the stamp of the first one.
-type openBatch struct {
-	events, bytes uint64
-	since         int64
-}
-
 func newEmitter(c *channel, index uint64, name string) *emitter {
 	return &emitter{
 		ch: c, index: index, name: name,
@@ -58,6 +51,15 @@ func newEmitter(c *channel, index uint64, name string) *emitter {
 		rowEmitter:  rowKey(tableEmitter, c.index, index),
 		rowProgress: rowKey(tableProgress, c.index, index),
 	}
+}
+
+// emitter finds an emitter by the creation indexes.
+func (s *state) emitter(ref delivery.EmitterRef) *emitter {
+	c := s.channels[ref.ChannelIndex]
+	if c == nil {
+		return nil
+	}
+	return c.emitter(ref.EmitterIndex)
 }
 
 func (e *emitter) ref() delivery.EmitterRef {
@@ -69,166 +71,95 @@ func sameEmitter(a, b *spec.Emitter) bool { return reflect.DeepEqual(a, b) }
 // pending is computed from the resolved set, so that it can cross-check the ledger's counters (I5).
 func (e *emitter) pending() uint64 { return e.ch.seq - e.low - e.count }
 
-// unresolvedBytes estimates the size of the backlog. Individual event sizes are not stored, so it scales the
-// bytes since need, and the carried bytes, by the pending fraction. One stuck delivery thus does not count
-// for everything delivered after it.
-func (e *emitter) unresolvedBytes() uint64 {
-	var bytes, events uint64
-	if e.frontier() < e.ch.seq {
-		bytes, events = e.ch.bytes-e.need.bytes, e.ch.seq+1-e.need.seq
+func (e *emitter) appendProgress(dst []byte) []byte {
+	dst = wire.AppendUint(wire.AppendUint(dst, e.low), e.cut)
+	dst = wire.AppendInt(wire.AppendUint(wire.AppendUint(dst, e.open.events), e.open.bytes), e.open.since)
+	dst = appendPoint(dst, e.need, point{})
+	for _, n := range [...]uint64{e.delivered, e.dead, e.poison, e.discarded, e.lost} {
+		dst = wire.AppendUint(dst, n)
 	}
-	if e.held > 0 {
-		bytes, events = bytes+e.ch.carried.bytes, events+e.ch.carried.events
-	}
-	return share(bytes, e.pending(), events)
+	return dst
 }
 
-// share returns bytes * part / of, capped at bytes.
-func share(bytes, part, of uint64) uint64 {
-	if part >= of {
-		return bytes
-	}
-	hi, lo := bits.Mul64(bytes, part)
-	n, _ := bits.Div64(hi, lo, of)
-	return n
+func (e *emitter) readProgress(r *wire.Reader) {
+	e.low, e.cut = r.Uint(), r.Uint()
+	e.open = openBatch{events: r.Uint(), bytes: r.Uint(), since: r.Int()}
+	e.need = readPoint(r, point{})
+	e.delivered, e.dead, e.poison, e.discarded, e.lost = r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Uint()
 }
 
-func (e *emitter) ledger() LedgerRow {
-	return LedgerRow{
-		Emitter: e.name, EmitterIndex: e.index, Accepted: e.ch.seq - e.start, Delivered: e.delivered, Dead: e.dead,
-		Poison: e.poison, Discarded: e.discarded, Lost: e.lost, Filtered: e.routing.filtered, Pending: e.pending(),
-	}
+// EmitterInfo describes an emitter.
+type EmitterInfo struct {
+	Channel string
+	delivery.EmitterRef
+	ChannelVersion        uint64
+	Emitter               string
+	Spec                  spec.Emitter
+	Semantics             spec.Semantics
+	Order                 spec.Order
+	OnKeyFailure          string
+	Retention             spec.Retention
+	GivesUpBacklog        bool // see spec.Channel.GivesUpBacklog
+	Owner                 string
+	NextOwner             string // the target of a pending handover, or ""
+	Epoch                 uint64
+	Paused                bool
+	StartSeq              uint64 // its deliveries are the sequence numbers above it
+	LowWater              uint64 // every delivery up to it is resolved
+	CutSeq                uint64 // every delivery up to it is in a closed batch
+	DecidedSeq            uint64 // no delivery up to it waits for the filter
+	Filtered              uint64
+	NextSeq               uint64 // the next event's
+	Pending, Dead, Poison uint64
+	UnresolvedBytes       uint64 // estimated uncompressed size of the pending deliveries
 }
 
-// markEmitter marks every row of the emitter.
-func (s *state) markEmitter(e *emitter) {
-	s.mark(e.rowEmitter)
-	s.mark(e.rowProgress)
-	for _, b := range e.blocks {
-		s.mark(b.row)
-	}
-	for _, c := range e.batches.chunks {
-		s.mark(c.row)
-	}
-	for _, r := range e.retries {
-		s.mark(r.row)
-	}
-	for _, d := range e.letters {
-		s.mark(d.row)
-	}
-	s.mark(e.rowRouting())
-	s.mark(rowKey(tableHeld, e.ch.index, e.index))
-	s.mark(rowKey(tableNextOwners, e.ch.index, e.index))
-}
-
-// forget removes the claims, job and dead-letter ids of an emitter that is being deleted.
-func (s *state) forget(e *emitter) {
-	s.endClaims(e, "the emitter was removed")
-	if j := s.jobs.using(e.ref()); j != nil {
-		endJob(s, j, command.JobAborted, "emitter "+e.name+" was removed")
-	}
-	for _, d := range e.letters {
-		for i := range d.letters {
-			delete(s.open, letterID(e.ref(), d.letters[i].position))
-		}
-	}
-	s.markEmitter(e)
-}
-
-// cutOpen closes the open batch.
-func (s *state) cutOpen(e *emitter) {
-	if e.open.events == 0 {
-		return
-	}
-	s.mark(e.batches.add(e, e.cut+1, e.open.events, 1))
-	s.mark(e.rowProgress)
-	e.cut += e.open.events
-	e.open = openBatch{}
-}
-
-// due reports whether the open batch is past its linger time.
-func (e *emitter) due(stamp int64) bool {
-	return e.open.events > 0 && stamp-e.open.since >= int64(e.spec.Batch.Linger)
-}
-
-// gather adds an event of the given size to the open batch, and cuts at the spec's limits.
-func (s *state) gather(e *emitter, bytes uint64) {
-	limit := &e.spec.Batch
-	if limit.Bytes > 0 && e.open.events > 0 && e.open.bytes+bytes > uint64(limit.Bytes) {
-		s.cutOpen(e)
-	}
-	if e.open.events == 0 {
-		e.open.since = s.stamp
-	}
-	e.open.events++
-	e.open.bytes += bytes
-	if e.open.events >= uint64(max(limit.Events, 1)) || (limit.Bytes > 0 && e.open.bytes >= uint64(limit.Bytes)) {
-		s.cutOpen(e)
-	}
-}
-
-// gatherSingles adds count events as one batch each.
-func (s *state) gatherSingles(e *emitter, count uint64) {
-	s.cutOpen(e)
-	s.mark(e.batches.add(e, e.cut+1, 1, count))
-	e.cut += count
-}
-
-// single reports whether every event is its own batch.
-func (e *emitter) single() bool { return e.spec.Batch.Events <= 1 }
-
-// cutBacklog divides existing events into batches for an emitter that starts in the past. Only the sizes
-// between points are known, so a range over the byte limit is split evenly.
-func (s *state) cutBacklog(e *emitter) {
-	c := e.ch
-	if e.single() {
-		s.mark(e.batches.add(e, e.cut+1, 1, c.seq-e.cut))
-		e.cut = c.seq
-		return
-	}
-	from := e.need
-	for from.seq <= c.seq {
-		to, ok := c.points.after(func(p *point) bool { return p.seq <= from.seq })
-		if !ok {
-			to = c.tip()
-		}
-		s.gatherStretch(e, to.seq-from.seq, to.bytes-from.bytes)
-		from = to
-	}
-	s.cutOpen(e)
-}
-
-// gatherStretch adds a stretch of events of which only the total size is known.
-func (s *state) gatherStretch(e *emitter, events, bytes uint64) {
-	limit, most := &e.spec.Batch, uint64(max(e.spec.Batch.Events, 1))
-	if e.open.events+events > most || (limit.Bytes > 0 && e.open.bytes+bytes > uint64(limit.Bytes)) {
-		s.cutOpen(e)
-	}
-	part := min(events, most)
-	if limit.Bytes > 0 && bytes > uint64(limit.Bytes) {
-		parts := min((bytes+uint64(limit.Bytes)-1)/uint64(limit.Bytes), events)
-		part = min(part, max(events/parts, 1))
-	}
-	average := bytes / events
-	for events > 0 {
-		n := min(part, events)
-		e.open.events += n
-		e.open.bytes += average * n
-		e.open.since = s.stamp
-		if events -= n; events > 0 {
-			s.cutOpen(e)
-		}
-	}
-}
-
-// tick closes the batches that are past their linger time, and removes drained emitters.
-func (s *state) tick() {
-	for _, c := range s.order {
-		c.retireDrained(s)
+// Emitters returns all emitters, sorted by channel name and then in spec order.
+func (m *Machine) Emitters() []EmitterInfo {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	var all []EmitterInfo
+	for _, c := range m.mu.byName() {
 		for _, e := range c.emitters {
-			if e.due(s.stamp) {
-				s.cutOpen(e)
-			}
+			all = append(all, e.info())
 		}
+	}
+	return all
+}
+
+// Emitter looks up an emitter.
+func (m *Machine) Emitter(ref delivery.EmitterRef) (EmitterInfo, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	if e == nil {
+		return EmitterInfo{}, false
+	}
+	return e.info(), true
+}
+
+// EmitterNamed finds an emitter of a channel by its name.
+func (m *Machine) EmitterNamed(channelIndex uint64, name string) (EmitterInfo, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.channels[channelIndex]
+	if c == nil {
+		return EmitterInfo{}, false
+	}
+	e := c.emitterNamed(name)
+	if e == nil {
+		return EmitterInfo{}, false
+	}
+	return e.info(), true
+}
+
+func (e *emitter) info() EmitterInfo {
+	c := e.ch
+	return EmitterInfo{
+		Channel: c.spec.Name, EmitterRef: e.ref(), ChannelVersion: c.version, Emitter: e.name, Retention: c.spec.Retention,
+		Spec: e.spec, Semantics: c.spec.Semantics, Order: c.spec.Order, OnKeyFailure: c.spec.OnKeyFailure, Owner: e.owner, NextOwner: e.nextOwner,
+		Epoch: e.epoch, Paused: e.paused, StartSeq: e.start, LowWater: e.low, CutSeq: e.cut, NextSeq: c.seq + 1,
+		DecidedSeq: e.lastDecided(), Filtered: e.routing.filtered, GivesUpBacklog: c.spec.GivesUpBacklog(),
+		Pending: e.pending(), Dead: e.dead, Poison: e.poison, UnresolvedBytes: e.unresolvedBytes(),
 	}
 }

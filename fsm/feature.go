@@ -103,3 +103,22 @@ func (s *state) parseSpec(stored []byte) (spec.Channel, error) {
 	}
 	return spec.ParseStored(stored)
 }
+
+// raiseFeature raises the feature level. A level unknown to this binary is a fatal error.
+func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
+	if err := checkFeature(f); err != nil {
+		return command.PlainResult{}, err
+	}
+	if f.Level > s.feature {
+		s.feature = f.Level
+		s.mark(rowFeature)
+	}
+	return command.PlainResult{Status: command.OK}, nil
+}
+
+// Feature returns the feature level of the cluster.
+func (m *Machine) Feature() uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.feature
+}

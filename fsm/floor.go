@@ -80,3 +80,18 @@ func (c *channel) kept(stamp int64) uint64 {
 	}
 	return noIndex
 }
+
+// Floor returns the lowest index that is still needed; the applied index + 1 when none is. It never goes down.
+func (m *Machine) Floor() uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.floor()
+}
+
+// Horizon returns the lowest index that may be read, at or below Floor. It never goes down and is the same on
+// every node.
+func (m *Machine) Horizon() uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.horizon
+}

@@ -61,3 +61,14 @@ func (s *state) readFork(index uint64, r *wire.Reader) {
 	copy(f.id[:], r.Raw(len(f.id)))
 	s.forks = append(s.forks, f)
 }
+
+// HistoryID returns the cluster's id since its last restore or recovery. Sequence numbers and epochs are unique only
+// under one such id, because a restored cluster uses those of the lost entries again.
+func (m *Machine) HistoryID() [16]byte {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if n := len(m.mu.forks); n > 0 {
+		return m.mu.forks[n-1].id
+	}
+	return m.mu.cluster.id
+}

@@ -1,11 +1,10 @@
 package fsm
 
 import (
-	"slices"
-	"sort"
+	"encoding/hex"
+	"math"
 
 	"penstock/event"
-	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
 	"penstock/internal/delivery"
 )
@@ -35,216 +34,252 @@ type letterSlot struct {
 	closed   bool
 }
 
-// addLetters turns the outcome's unresolved deliveries into dead letters or poison.
-func (s *state) addLetters(e *emitter, o *command.Outcome) {
-	attempts := e.attemptsOf(o)
-	proto := letterRange{
-		poison: o.Kind == delivery.Poison, class: o.Class, status: o.Status, attempts: attempts, reason: o.Reason, at: o.At,
-		stamp: s.stamp, node: e.owner, epoch: e.epoch, batch: o.Batch,
-	}
-	var d *letterRange
-	n := s.resolveRange(e, o, func(seq uint64) {
-		if d == nil || d.first+uint64(len(d.letters)) != seq {
-			next := proto
-			d = &next
-			d.first, d.row = seq, rowKey(tableDead, e.ch.index, e.index, seq)
-			e.insertLetters(d)
-			s.mark(d.row)
-		}
-		d.letters = append(d.letters, letterSlot{position: positionOf(o, seq)})
-		s.open[letterID(e.ref(), positionOf(o, seq))] = letterRef{e, seq}
-	})
-	if proto.poison {
-		e.poison += n
-	} else {
-		e.dead += n
-	}
-}
-
-func (e *emitter) lettersAt(seq uint64) int {
-	return sort.Search(len(e.letters), func(i int) bool { return e.letters[i].first > seq })
-}
-
-func (e *emitter) insertLetters(d *letterRange) {
-	e.letters = slices.Insert(e.letters, e.lettersAt(d.first), d)
-}
-
-// updateLetters applies a replay outcome or a discard to the open dead letters in its range.
-func (s *state) updateLetters(e *emitter, o *command.Outcome) {
-	for i := max(e.lettersAt(o.First)-1, 0); i < len(e.letters) && e.letters[i].first <= o.Last; {
-		d, open := e.letters[i], false
-		for j := range d.letters {
-			l := &d.letters[j]
-			if seq := d.first + uint64(j); !l.closed && o.First <= seq && seq <= o.Last {
-				s.updateLetter(e, d, l, seq, o)
-			}
-			open = open || !l.closed
-		}
-		if open {
-			i++
-		} else {
-			s.mark(d.row)
-			e.removeLetters(i)
-		}
-	}
-}
-
-// updateLetter ends a letter's claim, and closes the letter unless the replay failed. A failure counts only
-// while the letter is claimed, so a repeated proposal counts once.
-func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint64, o *command.Outcome) {
-	claimed := e.claims[seq] != nil
-	s.unclaim(e, seq)
-	if o.Kind == delivery.ReplayFailed {
-		if claimed {
-			l.replays += o.Attempts
-			s.mark(d.row)
-		}
-		return
-	}
-	s.mark(d.row)
-	l.closed = true
-	delete(s.open, letterID(e.ref(), l.position))
-	s.rememberClosed(closedLetter{
-		ref: e.ref(), seq: seq, position: l.position, kind: o.Kind, stamp: s.stamp,
-	})
-	if d.poison {
-		e.poison--
-	} else {
-		e.dead--
-	}
-	if o.Kind == delivery.Replayed {
-		e.delivered++
-	} else {
-		e.discarded++
-	}
-}
-
-// indexLetters adds the open letters of d to the index by id.
-func (s *state) indexLetters(e *emitter, d *letterRange) {
-	for i := range d.letters {
-		if !d.letters[i].closed {
-			s.open[letterID(e.ref(), d.letters[i].position)] = letterRef{e, d.first + uint64(i)}
-		}
-	}
-}
-
-// removeLetters drops the i-th range. It avoids copying in the common case of the first range.
-func (e *emitter) removeLetters(i int) {
-	if i == 0 {
-		e.letters[0] = nil
-		e.letters = e.letters[1:]
-		return
-	}
-	e.letters = slices.Delete(e.letters, i, i+1)
-}
-
-// oldestLetter returns the index of the lowest open dead letter or poison whose event was not carried, or
-// noIndex. Positions rise with sequence numbers.
-func (e *emitter) oldestLetter() uint64 {
-	for _, d := range e.letters {
-		for i := range d.letters {
-			if l := &d.letters[i]; !l.closed && e.ch.carried.covers(d.first+uint64(i)) == nil {
-				return l.position.Index
-			}
-		}
-	}
-	return noIndex
-}
-
-// Limits of closedLetters. They affect the replicated state and must never change.
-const (
-	closedChunk = 256
-	maxClosed   = 128 * closedChunk
-)
-
-// closedLetters remembers recently closed dead letters, so that clients can look up a replay with an unknown
-// outcome. When it is full, its oldest chunk is dropped.
-type closedLetters struct {
-	first  uint64 // number of the first chunk
-	chunks [][]closedLetter
-	byID   map[[16]byte]*closedLetter
-}
-
-// closedLetter is an element of a chunk. Chunks are never reallocated, so byID can point into them.
-type closedLetter struct {
-	ref      delivery.EmitterRef
-	seq      uint64
-	position event.Position
-	kind     delivery.Kind // Replayed or Discarded
-	stamp    int64
-}
-
-func newClosedLetters() closedLetters { return closedLetters{byID: map[[16]byte]*closedLetter{}} }
-
-func (x *closedLetters) size() int {
-	if len(x.chunks) == 0 {
-		return 0
-	}
-	return (len(x.chunks)-1)*closedChunk + len(x.chunks[len(x.chunks)-1])
-}
-
-func (x *closedLetter) id() [16]byte { return letterID(x.ref, x.position) }
-
-// rememberClosed remembers a letter that was resolved.
-func (s *state) rememberClosed(l closedLetter) {
-	x := &s.closedLetters
-	n := len(x.chunks)
-	if n == 0 || len(x.chunks[n-1]) == closedChunk {
-		x.chunks = append(x.chunks, make([]closedLetter, 0, closedChunk))
-		n++
-	}
-	x.add(n-1, l)
-	s.mark(rowKey(tableClosed, x.first+uint64(n-1)))
-	if x.size() <= maxClosed {
-		return
-	}
-	for i := range x.chunks[0] {
-		if l := &x.chunks[0][i]; x.byID[l.id()] == l {
-			delete(x.byID, l.id())
-		}
-	}
-	s.mark(rowKey(tableClosed, x.first))
-	x.chunks[0] = nil
-	x.chunks = x.chunks[1:]
-	x.first++
-}
-
-func (x *closedLetters) add(chunk int, l closedLetter) {
-	x.chunks[chunk] = append(x.chunks[chunk], l)
-	x.byID[l.id()] = &x.chunks[chunk][len(x.chunks[chunk])-1]
-}
-
-func (x *closedLetters) appendRow(dst []byte, number uint64) ([]byte, bool) {
-	if number < x.first || number-x.first >= uint64(len(x.chunks)) {
+func (e *emitter) appendLetters(dst []byte, first uint64) ([]byte, bool) {
+	i := e.lettersAt(first) - 1
+	if i < 0 || e.letters[i].first != first {
 		return dst, false
 	}
-	chunk := x.chunks[number-x.first]
-	dst = wire.AppendUint(dst, uint64(len(chunk)))
-	for i := range chunk {
-		l := &chunk[i]
-		dst = wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, l.ref.ChannelIndex), l.ref.EmitterIndex), l.seq)
-		dst = wire.AppendUint(wire.AppendUint(dst, l.position.Index), uint64(l.position.Ordinal))
-		dst = wire.AppendInt(append(dst, byte(l.kind)), l.stamp)
+	d := e.letters[i]
+	dst = append(wire.AppendBool(dst, d.poison), byte(d.class))
+	dst = wire.AppendUint(wire.AppendUint(dst, uint64(d.status)), uint64(d.attempts))
+	dst = wire.AppendInt(wire.AppendInt(wire.AppendString(dst, d.reason), d.at), d.stamp)
+	dst = wire.AppendUint(wire.AppendString(dst, d.node), d.epoch)
+	dst = append(dst, d.batch[:]...)
+	dst = wire.AppendUint(dst, uint64(len(d.letters)))
+	last := uint64(0)
+	for _, l := range d.letters {
+		dst = wire.AppendUint(wire.AppendUint(dst, l.position.Index-last), uint64(l.position.Ordinal))
+		dst = wire.AppendBool(wire.AppendUint(dst, uint64(l.replays)), l.closed)
+		last = l.position.Index
 	}
 	return dst, true
 }
 
-func (x *closedLetters) readRow(number uint64, r *wire.Reader) {
-	if len(x.chunks) == 0 {
-		x.first = number
+func readLetters(row string, first uint64, r *wire.Reader) *letterRange {
+	d := &letterRange{
+		first: first, row: row, poison: r.Bool(), class: delivery.Class(r.Byte()), status: uint16(r.Uint32()),
+		attempts: r.Uint32(), reason: r.String(delivery.MaxReason), at: r.Int(), stamp: r.Int(), node: r.String(1024),
+		epoch: r.Uint(),
 	}
-	n := r.Count(7)
-	if number != x.first+uint64(len(x.chunks)) || n > closedChunk || n == 0 {
-		r.Fail("chunk %d of %d letters", number, n)
-		return
+	copy(d.batch[:], r.Raw(len(d.batch)))
+	last := uint64(0)
+	for range r.Count(4) {
+		last += r.Uint()
+		d.letters = append(d.letters, letterSlot{
+			position: event.Position{Index: last, Ordinal: r.Uint32()}, replays: r.Uint32(), closed: r.Bool(),
+		})
 	}
-	x.chunks = append(x.chunks, make([]closedLetter, 0, closedChunk))
-	for range n {
-		l := closedLetter{
-			ref: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()},
-			seq: r.Uint(), position: event.Position{Index: r.Uint(), Ordinal: r.Uint32()},
-			kind: delivery.Kind(r.Byte()), stamp: r.Int(),
+	return d
+}
+
+// DeadLetter is the replicated record of an open dead letter or poison delivery.
+type DeadLetter struct {
+	ID               string // stable: DeadLetterID
+	Channel, Emitter string
+	delivery.EmitterRef
+	Seq          uint64
+	Position     event.Position
+	State        string // "dead" or "poison"
+	Class        delivery.Class
+	Status       uint16
+	Attempts     uint32
+	Redeliveries uint32 // replays that failed
+	MaxRetries   int    // from the spec: scheduled replays stop when Redeliveries reaches it
+	Claimed      bool   // a replay is running
+	ClaimedAt    int64  // stamp
+	ClaimID      [16]byte
+	Reason       string
+	At           int64  // time of the last attempt as reported by the owner, in Unix nanoseconds
+	Stamp        int64  // of the entry that made it a dead letter
+	Node         string // the owner at that time
+	Epoch        uint64
+	Owner        string // the current owner, whose volume has the record; "" if none
+	BatchID      string // id of the original batch, as reported by the owner
+	StuckEvents  int    // pending events of a stuck batch (see stuck.go); 0 for a real dead letter
+}
+
+// The states of a dead letter.
+const (
+	StateDead   = "dead"
+	StatePoison = "poison"
+)
+
+// DeadLetterOf returns the open dead letter of one delivery.
+func (m *Machine) DeadLetterOf(ref delivery.EmitterRef, seq uint64) (DeadLetter, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.deadLetterOf(m.mu.emitter(ref), seq)
+}
+
+func (s *state) deadLetterOf(e *emitter, seq uint64) (DeadLetter, bool) {
+	if e == nil {
+		return DeadLetter{}, false
+	}
+	d, l := e.letterAt(seq)
+	if l == nil || l.closed {
+		return DeadLetter{}, false
+	}
+	return e.deadLetter(d, int(seq-d.first)), true
+}
+
+func (d *letterRange) state() string {
+	if d.poison {
+		return StatePoison
+	}
+	return StateDead
+}
+
+func (e *emitter) deadLetter(d *letterRange, i int) DeadLetter {
+	l := DeadLetter{
+		ID:      DeadLetterID(e.ref(), d.letters[i].position),
+		Channel: e.ch.spec.Name, Emitter: e.name, EmitterRef: e.ref(),
+		Seq: d.first + uint64(i), Position: d.letters[i].position, State: d.state(), Class: d.class, Status: d.status,
+		Attempts: d.attempts, Redeliveries: d.letters[i].replays, Reason: d.reason, At: d.at, Stamp: d.stamp, Node: d.node,
+		Epoch: d.epoch, Owner: e.owner,
+	}
+	l.MaxRetries = e.spec.DeadLetter.MaxRetries
+	if k := e.claims[l.Seq]; k != nil {
+		l.Claimed, l.ClaimedAt, l.ClaimID = true, k.stamp, k.id
+	}
+	if d.batch != [16]byte{} {
+		l.BatchID = hex.EncodeToString(d.batch[:])
+	}
+	return l
+}
+
+// LetterCursor is a pagination cursor. Dead letters are ordered by its fields.
+type LetterCursor struct{ ChannelIndex, EmitterIndex, Seq uint64 }
+
+// LetterQuery selects open dead letters. Empty filters match all of them. StateParked and StateRetrying
+// select stuck batches instead.
+type LetterQuery struct {
+	Channel, Emitter, State string
+	After                   LetterCursor
+	Limit                   int // 0 = 100
+	// Replayable selects only letters fit for a scheduled replay: dead, and below max_retries. An
+	// emitter has none while a job reads its dead letters.
+	Replayable bool
+}
+
+// DeadLetterPage returns up to q.Limit open dead letters after the cursor, the next cursor, and whether more
+// follow. It does not scan the letters of earlier pages.
+func (m *Machine) DeadLetterPage(q LetterQuery) (page []DeadLetter, next LetterCursor, more bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if q.Limit <= 0 {
+		q.Limit = 100
+	}
+	next = q.After
+	for _, c := range m.mu.order { // by creation index
+		if (q.Channel != "" && c.spec.Name != q.Channel) || c.index < q.After.ChannelIndex {
+			continue
 		}
-		x.add(len(x.chunks)-1, l)
+		for _, e := range c.byIndex() {
+			if q.Emitter != "" && e.name != q.Emitter || q.Replayable && m.mu.jobs.overLetters(e.ref()) != nil {
+				continue
+			}
+			var after uint64
+			if c.index == q.After.ChannelIndex {
+				if e.index < q.After.EmitterIndex {
+					continue
+				}
+				if e.index == q.After.EmitterIndex {
+					after = q.After.Seq
+				}
+			}
+			for l := range e.openLetters(q, after) {
+				if len(page) == q.Limit {
+					return page, next, true
+				}
+				page = append(page, l)
+				next = LetterCursor{c.index, e.index, l.Seq}
+			}
+		}
 	}
+	return page, next, false
+}
+
+// openLetters iterates over the emitter's matching open letters with Seq > after.
+func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(DeadLetter) bool) {
+	if q.State == StateParked || q.State == StateRetrying {
+		return e.stuckLetters(q.State, after)
+	}
+	return func(yield func(DeadLetter) bool) {
+		for _, d := range e.letters[max(e.lettersAt(after)-1, 0):] {
+			if (q.State != "" && q.State != d.state()) || (q.Replayable && d.poison) {
+				continue
+			}
+			for i := range d.letters {
+				seq := d.first + uint64(i)
+				if d.letters[i].closed || seq <= after {
+					continue
+				}
+				if q.Replayable && e.spec.DeadLetter.Exhausted(d.letters[i].replays) {
+					continue
+				}
+				if !yield(e.deadLetter(d, i)) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// LetterTotals summarises the open dead letters of one emitter.
+type LetterTotals struct {
+	Channel, Emitter string
+	delivery.EmitterRef
+	Dead, Poison             uint64
+	Claimed                  int   // replays under way
+	OldestDead, OldestPoison int64 // stamps; 0 without one
+}
+
+// LetterTotals returns the totals of every emitter that has open dead letters or poison.
+func (m *Machine) LetterTotals() []LetterTotals {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	var all []LetterTotals
+	for _, c := range m.mu.order {
+		for _, e := range c.emitters {
+			if e.dead+e.poison == 0 {
+				continue
+			}
+			t := LetterTotals{
+				Channel: c.spec.Name, Emitter: e.name, EmitterRef: e.ref(), Dead: e.dead, Poison: e.poison,
+				Claimed: len(e.claims),
+			}
+			for _, d := range e.letters {
+				oldest := &t.OldestDead
+				if d.poison {
+					oldest = &t.OldestPoison
+				}
+				if *oldest == 0 || d.stamp < *oldest {
+					*oldest = d.stamp
+				}
+			}
+			all = append(all, t)
+		}
+	}
+	return all
+}
+
+// DeadLetters is DeadLetterPage without a limit. An empty filter matches everything.
+func (m *Machine) DeadLetters(channel, emitter, state string) []DeadLetter {
+	all, _, _ := m.DeadLetterPage(LetterQuery{Channel: channel, Emitter: emitter, State: state, Limit: math.MaxInt})
+	return all
+}
+
+// SettledBelow returns the lowest sequence number that the emitter may still retry or replay as a dead letter or
+// poison. It never falls. It is 0 for an unknown emitter.
+func (m *Machine) SettledBelow(ref delivery.EmitterRef) uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	if e == nil {
+		return 0
+	}
+	for oldest := range e.openLetters(LetterQuery{}, 0) {
+		return min(oldest.Seq, e.low+1)
+	}
+	return e.low + 1
 }

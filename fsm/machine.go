@@ -17,6 +17,9 @@ type Config struct {
 const defaultDirtyBytes = 64 << 20
 
 // Machine is the state machine, backed by a Store.
+//
+// Each read sees the state at a single applied index, but two reads may see different ones. Results are
+// copies, except for specs, which callers must not modify.
 type Machine struct {
 	cfg   Config
 	store Store
@@ -144,29 +147,36 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 // entryWeight estimates the bytes that an entry without events adds to the next checkpoint.
 const entryWeight = 256
 
-// ring records a RingHash every ringEvery indexes, so that nodes can be compared under load.
-func (s *state) ring(index uint64) {
-	k, last := index/ringEvery, uint64(0)
-	if n := len(s.hashes); n > 0 {
-		last = s.hashes[n-1].K
+// Applied returns the index and term of the last applied entry.
+func (m *Machine) Applied() (index, term uint64) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.index, m.mu.term
+}
+
+// Stamp returns the stamp of the last applied entry; it never goes back.
+func (m *Machine) Stamp() int64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.stamp
+}
+
+// Err returns the fatal error that stopped the machine, if any.
+func (m *Machine) Err() error {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.err
+}
+
+// Changed returns a channel that is closed once the next entry is applied. To avoid missing a change, call it
+// before reading the state.
+func (m *Machine) Changed() <-chan struct{} {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.mu.changed == nil {
+		m.mu.changed = make(chan struct{})
 	}
-	if k <= last {
-		return
-	}
-	s.flush()
-	h, _ := s.hash()
-	first := last + 1
-	if k >= ringHashes {
-		first = max(first, k-ringHashes+1)
-	}
-	for n := first; n <= k; n++ {
-		s.hashes = append(s.hashes, RingHash{K: n, Index: s.index, Hash: h})
-		s.mark(rowKey(tableHashes, n))
-	}
-	for len(s.hashes) > ringHashes {
-		s.mark(rowKey(tableHashes, s.hashes[0].K))
-		s.hashes = s.hashes[1:]
-	}
+	return m.mu.changed
 }
 
 // applyCommand applies one command and appends its result. Only unknown kinds and versions are errors. Any
@@ -261,29 +271,4 @@ func (s *state) appendMalformed(out []byte, kind command.Kind, err error) []byte
 		return command.LettersResult{Status: command.Malformed}.Append(out)
 	}
 	return command.PlainResult{Status: command.Malformed, Message: err.Error()}.Append(out)
-}
-
-func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
-	switch {
-	case s.cluster.set && s.cluster.id != c.ClusterID && s.feature >= levelRecoveryForks:
-		s.fork(c.ClusterID)
-	case s.cluster.set && s.cluster.id != c.ClusterID:
-		return command.PlainResult{Status: command.AlreadyInitialized, Message: "the cluster has another id"}
-	case !s.cluster.set:
-		s.cluster = cluster{set: true, id: c.ClusterID, key: c.Key, name: c.Name}
-		s.mark(rowCluster)
-	}
-	return command.PlainResult{Status: command.OK}
-}
-
-// raiseFeature raises the feature level. A level unknown to this binary is a fatal error.
-func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
-	if err := checkFeature(f); err != nil {
-		return command.PlainResult{}, err
-	}
-	if f.Level > s.feature {
-		s.feature = f.Level
-		s.mark(rowFeature)
-	}
-	return command.PlainResult{Status: command.OK}, nil
 }

@@ -4,28 +4,8 @@ import (
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
-
 	"penstock/internal/mutant"
 )
-
-// retry is a RetryInfo with its row key.
-type retry struct {
-	RetryInfo
-	row string
-	id  [16]byte // follows from Head; see stuck.go
-}
-
-// RetryInfo summarises the attempts at a batch that is not fully resolved.
-type RetryInfo struct {
-	Attempts                uint32
-	FirstFailed, LastFailed int64 // unix nanoseconds, of attempts; 0 = none failed
-	Class                   delivery.Class
-	Status                  uint16
-	Reason                  string
-	Attempted               bool  // at-most-once: the only attempt was allowed, so it may have been made
-	Paused                  int64 // nanoseconds for which the emitter was paused since FirstFailed
-	command.Wait                  // after the last attempt
-}
 
 // applyOutcomes applies an owner's outcomes, or none of them if any is invalid. The first final outcome of a
 // delivery wins, so repeating the command is safe.
@@ -137,47 +117,6 @@ func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint6
 		})
 	}
 	return n
-}
-
-// noteAttempt updates the retry state of the batch containing o.First.
-func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
-	found, ok := e.batches.find(o.First)
-	if !ok || e.hasAll(o.First, o.Last) {
-		return
-	}
-	t := e.retries[found.First]
-	if t == nil {
-		t = &retry{row: rowKey(tableRetry, e.ch.index, e.index, found.First)}
-		e.retries[found.First] = t
-	}
-	s.mark(t.row)
-	if o.Kind == delivery.Attempted {
-		t.Attempted = true
-		return
-	}
-	if o.At <= t.LastFailed {
-		return // a repeated proposal: every new report has a later time
-	}
-	t.Attempts += o.Attempts
-	if t.FirstFailed == 0 || o.At < t.FirstFailed {
-		t.FirstFailed = o.At
-	}
-	t.LastFailed = max(t.LastFailed, o.At)
-	t.Class, t.Status, t.Reason = o.Class, o.Status, o.Reason
-	t.setWait(e.ref(), o.Wait)
-}
-
-// attemptsOf returns the total attempts at the outcome's batch, including those in o.
-func (e *emitter) attemptsOf(o *command.Outcome) (attempts uint32) {
-	found, ok := e.batches.find(o.First)
-	if !ok {
-		found = Batch{o.First, o.Last}
-	}
-	attempts = o.Attempts
-	if t := e.retries[found.First]; t != nil {
-		attempts += t.Attempts
-	}
-	return attempts
 }
 
 func positionOf(o *command.Outcome, seq uint64) event.Position { return o.Positions[seq-o.First] }

@@ -1,9 +1,13 @@
 package fsm
 
 import (
+	"cmp"
 	"math"
+	"slices"
 	"sort"
 	"strconv"
+
+	"penstock/fsm/internal/wire"
 )
 
 // The density of points. Each costs 40 bytes, but with fewer of them readers scan further.
@@ -139,4 +143,73 @@ func (s *state) startPoint(c *channel, start string) point {
 		first = at
 	}
 	return first
+}
+
+func appendPoint(dst []byte, p, base point) []byte {
+	dst = wire.AppendUint(wire.AppendUint(dst, p.seq-base.seq), p.index-base.index)
+	dst = wire.AppendInt(wire.AppendInt(dst, p.stamp-base.stamp), p.prev-base.prev)
+	return wire.AppendUint(dst, p.bytes-base.bytes)
+}
+
+func readPoint(r *wire.Reader, base point) point {
+	return point{
+		seq: base.seq + r.Uint(), index: base.index + r.Uint(), stamp: base.stamp + r.Int(), prev: base.prev + r.Int(),
+		bytes: base.bytes + r.Uint(),
+	}
+}
+
+func (p *points) appendRow(dst []byte, first uint64) ([]byte, bool) {
+	i, ok := slices.BinarySearchFunc(p.chunks, first, func(c *pointChunk, f uint64) int { return cmp.Compare(c.points[0].seq, f) })
+	if !ok {
+		return dst, false
+	}
+	var base point
+	dst = wire.AppendUint(dst, uint64(len(p.chunks[i].points)))
+	for _, pt := range p.chunks[i].points {
+		dst = appendPoint(dst, pt, base)
+		base = pt
+	}
+	return dst, true
+}
+
+func (p *points) readRow(row string, r *wire.Reader) {
+	c := &pointChunk{row: row}
+	var base point
+	for range r.Count(5) {
+		base = readPoint(r, base)
+		c.points = append(c.points, base)
+	}
+	if len(c.points) == 0 {
+		r.Fail("no points")
+		return
+	}
+	p.chunks = append(p.chunks, c)
+}
+
+// Point maps a sequence number to the log: Seq is the channel's first accepted event in entry Index.
+type Point struct{ Seq, Index uint64 }
+
+// Point returns the greatest known point at or below seq. For a pending delivery it lies at or above the floor.
+func (m *Machine) Point(channelIndex, seq uint64) (Point, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.channels[channelIndex]
+	if c == nil {
+		return Point{}, false
+	}
+	p, ok := c.pointAt(seq)
+	return Point{Seq: p.seq, Index: p.index}, ok
+}
+
+// IndexBefore returns a log index below which all events of the channel are older than stamp. It is 0 if the state
+// knows none.
+func (m *Machine) IndexBefore(channelIndex uint64, stamp int64) uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.channels[channelIndex]
+	if c == nil {
+		return 0
+	}
+	p, _ := c.points.find(func(p *point) bool { return p.stamp < stamp })
+	return p.index
 }

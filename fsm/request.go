@@ -16,17 +16,6 @@ type entryState struct {
 	rejects  *EntryRejects
 }
 
-// reject returns the entry's record of rejected events, creating it if necessary.
-func (s *state) reject(at *entryState) *EntryRejects {
-	if at.rejects == nil {
-		at.rejects = &EntryRejects{}
-		s.rejects[at.index] = at.rejects
-		s.rejectLine = append(s.rejectLine, at.index)
-		s.mark(rowKey(tableRejects, at.index))
-	}
-	return at.rejects
-}
-
 // applyRequest accepts the events of one request, or rejects them all. Rejected events keep their ordinals, so
 // that positions depend only on the log. Readers skip them by the reject bitmap.
 // fence can reject the request of a source. It is nil for a producer's request.
@@ -173,41 +162,5 @@ func (s *state) cutAfterRequest(c *channel, accepted uint64) {
 			s.cutOpen(e)
 		}
 		s.mark(e.rowProgress)
-	}
-}
-
-// EntryRejects lists the duplicates and rejected requests of one entry. The zero value rejects nothing.
-type EntryRejects struct {
-	refused []uint32 // refused request commands of the entry, counted from 0, ascending
-	bits    []byte   // by ordinal, without trailing zero bytes
-}
-
-// Request reports whether the entry's i-th request command, counted from 0, was rejected as a whole.
-func (r *EntryRejects) Request(i int) bool {
-	for _, n := range r.refused {
-		if int(n) == i {
-			return true
-		}
-	}
-	return false
-}
-
-// Event reports whether the event with this ordinal is a duplicate or part of a rejected request.
-func (r *EntryRejects) Event(ordinal uint32) bool {
-	i := int(ordinal / 8)
-	return i < len(r.bits) && r.bits[i]>>(ordinal%8)&1 == 1
-}
-
-func (r *EntryRejects) set(ordinal uint32) {
-	for int(ordinal/8) >= len(r.bits) {
-		r.bits = append(r.bits, 0)
-	}
-	r.bits[ordinal/8] |= 1 << (ordinal % 8)
-}
-
-func (r *EntryRejects) refuse(request int, first, count uint32) {
-	r.refused = append(r.refused, uint32(request))
-	for i := range count {
-		r.set(first + i)
 	}
 }

@@ -1,11 +1,10 @@
 package fsm
 
 import (
-	"fmt"
 	"slices"
 
-	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 
@@ -56,104 +55,6 @@ func (e *emitter) selectionInUse() bool {
 		return old[len(old)-1].last < e.ch.seq
 	}
 	return e.routes() && e.lastDecided() < e.ch.seq
-}
-
-// changeSelection makes want apply to all later events. Call it after cutOpen, while e has its old spec.
-func (e *emitter) changeSelection(s *state, want spec.Selection) {
-	r, have := &e.routing, e.spec.Selection()
-	if have.Equal(want) {
-		return
-	}
-	if !e.routes() {
-		r.selected = e.cut
-	}
-	r.decided, r.drainTo = e.lastDecided(), 0
-	if e.selectionInUse() {
-		r.old = append(r.old, oldSelection{have, e.ch.seq})
-	}
-	if want.Draining {
-		r.drainTo = e.ch.seq
-	}
-	s.mark(e.rowRouting())
-}
-
-// selectionOverflow describes the first emitter that has no room for another change of its selection, or returns "".
-func (c *channel) selectionOverflow(want *spec.Channel) string {
-	for _, w := range want.Emitters {
-		e := c.emitterNamed(w.Name)
-		if e != nil && len(e.routing.old) >= maxOldSelections && e.selectionInUse() && !e.spec.Selection().Equal(w.Selection()) {
-			return fmt.Sprintf("emitter %s still has undecided events under %d earlier filters; wait for its owner to catch up",
-				e.name, maxOldSelections)
-		}
-	}
-	return ""
-}
-
-// drained reports whether a draining emitter has finished. Open dead letters and a replay job still need it.
-func (e *emitter) drained(s *state) bool {
-	return e.spec.Draining && e.low >= e.routing.drainTo && e.dead+e.poison == 0 && s.jobs.using(e.ref()) == nil
-}
-
-// retireDrained removes the drained emitters. They stay in the spec, so that applying it again changes nothing.
-func (c *channel) retireDrained(s *state) {
-	for i := len(c.emitters) - 1; i >= 0; i-- {
-		if e := c.emitters[i]; e.drained(s) {
-			c.emitters = slices.Delete(c.emitters, i, i+1)
-			s.retireEmitter(c, e)
-			s.dropCarried(c, 1, c.seq)
-			s.mark(c.rowSpec)
-		}
-	}
-}
-
-// applyVerdicts returns the status of the last rejected item, or OK.
-func applyVerdicts(s *state, c command.Verdicts) command.PlainResult {
-	res := command.PlainResult{Status: command.OK}
-	for _, v := range c.Items {
-		switch e := s.emitter(v.EmitterRef); {
-		case e == nil:
-			res.Status = command.NoSuchEmitter
-		case e.epoch != v.Epoch || e.owner != c.Node || c.Node == "":
-			res.Status = command.StaleEpoch
-		case v.First <= e.lastDecided(): // a repeated proposal: the first verdict stands (I6)
-			res.Status = command.NotNeeded
-		case !e.validVerdicts(v):
-			res.Status = command.Malformed
-		default:
-			e.decide(s, v)
-		}
-	}
-	return res
-}
-
-func (e *emitter) validVerdicts(v command.VerdictRange) bool {
-	inRange := func(seqs []uint64) bool {
-		return len(seqs) == 0 || seqs[0] >= v.First && seqs[len(seqs)-1] <= v.Last
-	}
-	_, last := e.nextSelection()
-	return v.First == e.lastDecided()+1 && v.First <= v.Last && v.Last <= last && inRange(v.Selected) && inRange(v.TooCostly)
-}
-
-// decide resolves the events between the selected ones as filtered.
-func (e *emitter) decide(s *state, v command.VerdictRange) {
-	r, from := &e.routing, v.First
-	for _, seq := range v.Selected {
-		r.filtered += s.resolveAll(e, from, seq-1)
-		r.selected, from = seq, seq+1
-	}
-	r.filtered += s.resolveAll(e, from, v.Last)
-	r.decided = v.Last
-	r.tooCostly = append(r.tooCostlyIn(e.low+1, v.Last), v.TooCostly...)
-	if len(r.old) > 0 && r.old[0].last == v.Last {
-		r.old = slices.Delete(r.old, 0, 1)
-	}
-	s.mark(e.rowRouting())
-	s.mark(e.rowProgress)
-	s.moveNeed(e)
-	s.dropCarried(e.ch, e.batchStart(v.First), v.Last)
-	for _, row := range e.batches.prune(e.low) {
-		s.mark(row)
-	}
 }
 
 func (r *routing) tooCostlyIn(first, last uint64) []uint64 {
@@ -222,4 +123,70 @@ func (r *routing) readRow(in *wire.Reader) {
 	for range in.Count(1) {
 		r.tooCostly = append(r.tooCostly, in.Uint())
 	}
+}
+
+// decideAhead is how far beyond its low-water mark an emitter decides. Each such event takes a bit of the resolved
+// set, so this is 32 MiB.
+const decideAhead = 1 << 28
+
+// Undecided is the next range of events that an emitter's owner must decide. It is empty if First > Last.
+type Undecided struct {
+	delivery.EmitterRef
+	Channel, Emitter string
+	Epoch            uint64
+	First, Last      uint64
+	Selection        spec.Selection
+}
+
+// Undecided returns a range for each of the node's emitters that has a filter, including paused ones.
+func (m *Machine) Undecided(node string) (all []Undecided) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, c := range m.mu.order {
+		for _, e := range c.emitters {
+			if e.routes() && e.owner == node {
+				all = append(all, e.undecided())
+			}
+		}
+	}
+	return all
+}
+
+func (e *emitter) undecided() Undecided {
+	selection, last := e.nextSelection()
+	// This bounds the list. It cannot deadlock, because so many events include a fully decided batch.
+	if len(e.routing.tooCostlyIn(e.low+1, e.cut)) > spec.MaxBatchEvents {
+		last = e.lastDecided()
+	}
+	return Undecided{
+		EmitterRef: e.ref(), Channel: e.ch.spec.Name, Emitter: e.name, Epoch: e.epoch,
+		First: e.lastDecided() + 1, Last: min(last, e.low+decideAhead), Selection: selection,
+	}
+}
+
+// decidedBatches is Machine.Batches for an emitter with a filter. It skips filtered events a word at a time.
+// It stops at the last selected event, because the rest would otherwise be scanned after every entry.
+func (e *emitter) decidedBatches(from uint64, limit int) (all []Batch) {
+	decided, end := e.lastDecided(), e.routing.selected
+	for len(all) < limit {
+		from = e.nextUnresolved(from, end)
+		c, ok := e.batches.find(from)
+		if from > end || !ok || c.Last > decided {
+			break
+		}
+		all, from = append(all, c), c.Last+1
+	}
+	return all
+}
+
+// Excluded returns the events of a batch that must not be sent, ascending: the resolved ones, and those that
+// exceeded the cost limit of the filter. See Resolved.
+func (m *Machine) Excluded(ref delivery.EmitterRef, c Batch) (resolved, tooCostly []uint64) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	if e != nil {
+		tooCostly = slices.Clone(e.routing.tooCostlyIn(c.First, c.Last))
+	}
+	return resolvedOf(e, c.First, c.Last), tooCostly
 }

@@ -3,7 +3,6 @@ package fsm
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/hex"
 	"maps"
 	"slices"
 )
@@ -91,23 +90,22 @@ func (s *state) flush() {
 	clear(t.dirty)
 }
 
-// hash returns the hash of the whole flushed state, and of each table.
-func (s *state) hash() (string, map[string]string) {
-	all := sha256.New()
-	b := binary.LittleEndian.AppendUint64(nil, s.index)
-	all.Write(binary.LittleEndian.AppendUint64(b, s.term))
-	tables := make(map[string]string, tableEnd)
-	for _, t := range listed(&s.tracker.sums) {
-		b = append(b[:0], byte(t))
-		for _, lane := range s.tracker.sums[t] {
-			b = binary.LittleEndian.AppendUint64(b, lane)
-		}
-		all.Write(b)
-		h := sha256.Sum256(b)
-		tables[t.String()] = hex.EncodeToString(h[:8])
-	}
-	return hex.EncodeToString(all.Sum(nil)[:16]), tables
-}
-
 // sortedRows returns the keys of every row of the flushed state, in order.
 func (s *state) sortedRows() []string { return slices.Sorted(maps.Keys(s.tracker.rows)) }
+
+// rowID is a parsed row key.
+type rowID struct {
+	table table
+	key   string
+	nums  [3]uint64
+}
+
+func parseRow(row string) (id rowID) {
+	id.table, id.key = table(row[0]), row[1:]
+	for i := range id.nums {
+		if len(id.key) >= 8*(i+1) {
+			id.nums[i] = binary.BigEndian.Uint64([]byte(id.key[8*i : 8*i+8]))
+		}
+	}
+	return id
+}

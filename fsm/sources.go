@@ -3,11 +3,11 @@ package fsm
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
+	"errors"
 	"slices"
 
-	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/fsm/internal/wire"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -60,159 +60,90 @@ func (all sources) named(channel, name string) *source {
 	return all.find(func(x *source) bool { return x.channel == channel && x.spec.Name == name })
 }
 
-// sourceRules applies the commands that change sources.
-type sourceRules struct{ *state }
-
-// refuse returns the reason why channel c cannot get the sources of want, or a zero status. c is nil for a new channel.
-func (s sourceRules) refuse(c *channel, want *spec.Channel) (command.Status, string) {
-	count, partitions := len(s.sources), 0
-	if c != nil {
-		partitions = len(c.offsets)
+func (all sources) appendRow(dst []byte, id rowID) ([]byte, bool) {
+	x := all.at(id.nums[0])
+	if x == nil {
+		return dst, false
 	}
-	for _, w := range want.Sources {
-		switch x := s.sources.named(want.Name, w.Name); {
-		case x == nil:
-			count++
-		case x.active:
-			continue
-		}
-		partitions += len(w.StartOffsets)
-		if c != nil && len(c.offsetsOf(w.Name)) > 0 { // the source would skip to these offsets
-			return command.Malformed, fmt.Sprintf("sources[%s].name: a producer has committed offsets under this name", w.Name)
-		}
+	if p := &x.progress; id.table == tableCheckpoints {
+		dst = wire.AppendBytes(wire.AppendInt(wire.AppendUint(dst, p.LastRequest), p.LastStamp), p.Checkpoint)
+		return wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, p.Accepted), p.Duplicates), p.Poisoned), true
 	}
-	switch {
-	case count > maxSources:
-		return command.TooMany, fmt.Sprintf("more than %d sources in the cluster", maxSources)
-	case partitions > maxPartitions:
-		return command.TooMany, fmt.Sprintf("more than %d offsets in the channel", maxPartitions)
-	}
-	return 0, ""
+	dst = wire.AppendUint(wire.AppendString(dst, x.channel), x.channelIndex)
+	dst = wire.AppendInt(wire.AppendBool(dst, x.active), x.removedAt)
+	dst = wire.AppendBytes(wire.AppendUint(dst, x.revision), x.canonical)
+	dst = wire.AppendString(wire.AppendString(dst, x.owner), x.nextOwner)
+	return wire.AppendBool(wire.AppendUint(dst, x.epoch), x.paused), true
 }
 
-// put makes the sources of c match its spec. Sources are matched by name, and keep their progress.
-//
-// A new source takes the place of a removed namesake, with its owner, and so cancels the cleanup. Otherwise one
-// node could drop a replication slot that another has begun to read.
-func (s sourceRules) put(index uint64, c *channel) {
-	s.remove(c, c.spec.HasSource)
-	var stored struct{ Sources []json.RawMessage }
-	_ = json.Unmarshal(c.canonical, &stored) // parseSpec has accepted it
-	for i, want := range c.spec.Sources {
-		x := s.sources.named(c.spec.Name, want.Name)
-		if x == nil {
-			x = &source{index: s.create(index), channel: c.spec.Name}
-			s.sources = append(s.sources, x)
+func (all *sources) readRow(id rowID, r *wire.Reader) error {
+	if id.table == tableSources {
+		x := &source{
+			index: id.nums[0], channel: r.String(1024), channelIndex: r.Uint(), active: r.Bool(), removedAt: r.Int(),
+			revision: r.Uint(), canonical: bytes.Clone(r.Bytes()),
+			placement: placement{owner: r.String(1024), nextOwner: r.String(1024), epoch: r.Uint(), paused: r.Bool()},
 		}
-		if x.active && bytes.Equal(x.canonical, stored.Sources[i]) {
-			continue
-		}
-		x.spec, x.canonical = want, stored.Sources[i]
-		x.revision++
-		if !x.active {
-			s.begin(x, c)
-		}
-		s.markSource(x)
+		*all = append(*all, x)
+		return json.Unmarshal(x.canonical, &x.spec)
 	}
+	x := all.at(id.nums[0])
+	if x == nil {
+		return errors.New("the source is missing")
+	}
+	x.progress = SourceProgress{
+		LastRequest: r.Uint(), LastStamp: r.Int(), Checkpoint: bytes.Clone(r.Bytes()),
+		Accepted: r.Uint(), Duplicates: r.Uint(), Poisoned: r.Uint(),
+	}
+	return nil
 }
 
-// begin gives a new source its first progress.
-func (s sourceRules) begin(x *source, c *channel) {
-	x.channelIndex, x.active, x.removedAt = c.index, true, 0
-	x.progress = SourceProgress{LastRequest: x.revision} // no request of a removed namesake follows this one
-	for partition, text := range x.spec.StartOffsets {
-		if o, err := event.ParseSourceOffset(text); err == nil { // the proposer has validated it
-			s.mergeOffset(c, &event.Offset{Source: x.spec.Name, Partition: partition, SourceOffset: o})
-		}
-	}
+// SourceInfo describes a source.
+type SourceInfo struct {
+	Ownership
+	SourceProgress
+	Index        uint64 // creation index
+	ChannelIndex uint64
+	Revision     uint64 // rises with each change of Spec or Removed
+	Spec         spec.Source
+	Removed      bool  // only the cleanup upstream remains
+	RemovedAt    int64 // a stamp
 }
 
-// remove removes the sources of c that do not stay, with their offsets. A paused source gets no cleanup, because
-// another cluster may be reading in its place.
-func (s sourceRules) remove(c *channel, stays func(name string) bool) {
-	for _, x := range slices.Clone(s.sources) {
-		if !x.active || x.channelIndex != c.index || stays(x.spec.Name) {
-			continue
-		}
-		for _, o := range c.offsetsOf(x.spec.Name) {
-			id := offsetID{x.spec.Name, o.Partition}
-			s.mark(c.offsets[id].row)
-			delete(c.offsets, id)
-			c.offsetEdits++
-		}
-		x.active, x.removedAt = false, s.stamp
-		x.revision++
-		s.markSource(x)
-		if x.paused {
-			s.drop(x)
-		}
+// Sources returns all sources, removed ones included, oldest first.
+func (m *Machine) Sources() (all []SourceInfo) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, x := range m.mu.sources {
+		all = append(all, x.info())
 	}
+	return all
 }
 
-func (s sourceRules) applyForget(f command.SourceForget) command.PlainResult {
-	x := s.sources.at(f.Source)
-	switch {
-	case x == nil:
-		return command.PlainResult{Status: command.NoSuchEmitter}
-	case x.active || x.revision != f.Revision:
-		return command.PlainResult{Status: command.VersionMismatch}
+// Source finds a source by creation index.
+func (m *Machine) Source(index uint64) (SourceInfo, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	x := m.mu.sources.at(index)
+	if x == nil {
+		return SourceInfo{}, false
 	}
-	s.drop(x)
-	return command.PlainResult{Status: command.OK}
+	return x.info(), true
 }
 
-func (s sourceRules) drop(x *source) {
-	s.sources = slices.DeleteFunc(s.sources, func(o *source) bool { return o == x })
-	s.markSource(x)
+// ResumePoint returns a source's progress and its offsets as of the same request. It reports false for a removed source.
+func (m *Machine) ResumePoint(index uint64) (SourceProgress, []command.PartitionOffset, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	x := m.mu.sources.at(index)
+	if x == nil || !x.active {
+		return SourceProgress{}, nil, false
+	}
+	return x.progress, m.mu.channels[x.channelIndex].offsetsOf(x.spec.Name), true
 }
 
-func (s sourceRules) markSource(x *source) {
-	s.mark(rowKey(tableSources, x.index))
-	s.mark(rowKey(tableCheckpoints, x.index))
-}
-
-// commit applies the events, the checkpoint and the offsets of a request, or none of them.
-func (s sourceRules) commit(at *entryState, b command.SourceRequest) (command.RequestResult, error) {
-	x := s.sources.at(b.Source)
-	res, err := s.applyRequest(at, b.Body, func(c *channel) command.Status { return fence(x, c, &b) })
-	if err != nil || res.Status != command.OK {
-		return res, err
+func (x *source) info() SourceInfo {
+	return SourceInfo{
+		Ownership: x.ownership(), SourceProgress: x.progress, Index: x.index, ChannelIndex: x.channelIndex,
+		Revision: x.revision, Spec: x.spec, Removed: !x.active, RemovedAt: x.removedAt,
 	}
-	for _, o := range b.Offsets {
-		s.mergeOffset(s.channels[x.channelIndex], &event.Offset{Source: x.spec.Name, Partition: o.Partition, SourceOffset: o.SourceOffset})
-	}
-	p := &x.progress
-	p.LastRequest, p.LastStamp = b.ID, s.stamp
-	if len(b.Checkpoint) > 0 {
-		p.Checkpoint = bytes.Clone(b.Checkpoint)
-	}
-	p.Accepted += uint64(res.Accepted)
-	p.Duplicates += uint64(res.Duplicates)
-	p.Poisoned += uint64(res.Poisoned)
-	s.mark(rowKey(tableCheckpoints, x.index))
-	return res, nil
-}
-
-// fence returns OK if source x, which may be nil, may commit b to channel c.
-func fence(x *source, c *channel, b *command.SourceRequest) command.Status {
-	switch {
-	case x == nil || !x.active || x.channelIndex != c.index:
-		return command.NoSuchEmitter
-	case x.epoch != b.Epoch:
-		return command.StaleEpoch
-	case x.progress.LastRequest == b.ID:
-		return command.AlreadyClosed
-	case x.progress.LastRequest != b.After:
-		return command.VersionMismatch
-	}
-	partitions := len(c.offsets)
-	for _, o := range b.Offsets {
-		if c.offsets[offsetID{x.spec.Name, o.Partition}] == nil {
-			partitions++
-		}
-	}
-	if partitions > maxPartitions {
-		return command.TooMany
-	}
-	return command.OK
 }

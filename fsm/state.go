@@ -1,13 +1,5 @@
 package fsm
 
-import (
-	"cmp"
-	"slices"
-
-	"penstock/event"
-	"penstock/internal/delivery"
-)
-
 // These limits affect the replicated state and must never change.
 const (
 	maxChannels   = 10_000
@@ -67,14 +59,6 @@ type state struct {
 	moved  bool
 }
 
-// cluster holds the values from ClusterInit.
-type cluster struct {
-	set  bool
-	id   [16]byte
-	key  event.HashKey
-	name string
-}
-
 func newState() *state {
 	s := &state{
 		tracker: newTracker(), channels: map[uint64]*channel{}, names: map[string]*channel{},
@@ -92,27 +76,6 @@ func (s *state) create(index uint64) uint64 {
 	s.created = max(index, s.created+1)
 	s.mark(rowCreated)
 	return s.created
-}
-
-func (s *state) insertChannel(c *channel) {
-	s.channels[c.index], s.names[c.spec.Name] = c, c
-	at, _ := slices.BinarySearchFunc(s.order, c.index, func(c *channel, i uint64) int { return cmp.Compare(c.index, i) })
-	s.order = slices.Insert(s.order, at, c)
-}
-
-func (s *state) removeChannel(c *channel) {
-	delete(s.channels, c.index)
-	delete(s.names, c.spec.Name)
-	s.order = slices.DeleteFunc(s.order, func(o *channel) bool { return o == c })
-}
-
-// emitter finds an emitter by the creation indexes.
-func (s *state) emitter(ref delivery.EmitterRef) *emitter {
-	c := s.channels[ref.ChannelIndex]
-	if c == nil {
-		return nil
-	}
-	return c.emitter(ref.EmitterIndex)
 }
 
 // advance moves the clock to the next entry's stamp. Once per second of that clock, it expires dedup

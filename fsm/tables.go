@@ -1,15 +1,9 @@
 package fsm
 
 import (
-	"bytes"
-	"cmp"
-	"encoding/binary"
 	"fmt"
-	"slices"
 
-	"penstock/event"
 	"penstock/fsm/internal/wire"
-	"penstock/internal/spec"
 )
 
 // The tables. A row of an earlier table never needs one of a later table to be read. In keys every number is 8 bytes
@@ -107,34 +101,6 @@ var tableNames = [tableEnd]string{
 
 func (t table) String() string { return tableNames[t] }
 
-const (
-	rowClock   = string(rune(tableMeta)) + "clock"
-	rowCluster = string(rune(tableMeta)) + "cluster"
-	rowCreated = string(rune(tableMeta)) + "created"
-	rowFeature = string(rune(tableMeta)) + "feature"
-
-	rowDedupBound = string(rune(tableBounds)) + "dedup"
-)
-
-var metaRows = []string{rowClock, rowCluster, rowCreated, rowFeature}
-
-// rowID is a parsed row key.
-type rowID struct {
-	table table
-	key   string
-	nums  [3]uint64
-}
-
-func parseRow(row string) (id rowID) {
-	id.table, id.key = table(row[0]), row[1:]
-	for i := range id.nums {
-		if len(id.key) >= 8*(i+1) {
-			id.nums[i] = binary.BigEndian.Uint64([]byte(id.key[8*i : 8*i+8]))
-		}
-	}
-	return id
-}
-
 // appendRow appends the value of a row; false when the state has no such row.
 func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 	id := parseRow(row)
@@ -180,39 +146,6 @@ func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 	return c.appendRow(dst, id)
 }
 
-func (s *state) appendMeta(dst []byte, row string) []byte {
-	switch row {
-	case rowClock:
-		return wire.AppendUint(wire.AppendUint(wire.AppendInt(dst, s.stamp), s.horizon), s.terms.next)
-	case rowCreated:
-		return wire.AppendUint(dst, s.created)
-	case rowFeature:
-		return wire.AppendUint(dst, s.feature)
-	}
-	dst = append(wire.AppendBool(dst, s.cluster.set), s.cluster.id[:]...)
-	return wire.AppendString(append(dst, s.cluster.key[:]...), s.cluster.name)
-}
-
-func (s *state) appendTerms(dst []byte, n uint64) ([]byte, bool) {
-	entries := s.terms.row(n)
-	if len(entries) == 0 {
-		return dst, false
-	}
-	dst = wire.AppendUint(dst, uint64(len(entries)))
-	for _, e := range entries {
-		dst = wire.AppendUint(wire.AppendUint(dst, e.index), e.term)
-	}
-	return dst, true
-}
-
-func (s *state) appendHash(dst []byte, k uint64) ([]byte, bool) {
-	i, ok := slices.BinarySearchFunc(s.hashes, k, func(h RingHash, k uint64) int { return cmp.Compare(h.K, k) })
-	if !ok {
-		return dst, false
-	}
-	return wire.AppendString(wire.AppendUint(dst, s.hashes[i].Index), s.hashes[i].Hash), true
-}
-
 func (c *channel) appendRow(dst []byte, id rowID) ([]byte, bool) {
 	switch id.table {
 	case tableChannel:
@@ -240,6 +173,42 @@ func (c *channel) appendRow(dst []byte, id rowID) ([]byte, bool) {
 		return appendRetired(dst, c.retired), len(c.retired) > 0
 	}
 	return dst, false
+}
+
+func (e *emitter) appendRow(dst []byte, id rowID) ([]byte, bool) {
+	switch id.table {
+	case tableEmitter:
+		dst = wire.AppendUint(wire.AppendString(dst, e.owner), e.epoch)
+		dst = wire.AppendUint(wire.AppendBool(dst, e.paused), e.start)
+		if e.pausedAt != 0 {
+			dst = wire.AppendInt(dst, e.pausedAt)
+		}
+		return dst, true
+	case tableProgress:
+		return e.appendProgress(dst), true
+	case tableResolved:
+		b := e.blocks[id.nums[2]]
+		if b == nil {
+			return dst, false
+		}
+		for _, w := range b.words {
+			dst = wire.AppendWord(dst, w)
+		}
+		return dst, true
+	case tableBatches:
+		return e.batches.appendRow(dst, id.nums[2])
+	case tableRetry:
+		return e.appendRetry(dst, id.nums[2])
+	case tableClaims:
+		return e.appendClaim(dst, id.nums[2])
+	case tableRouting:
+		return e.routing.appendRow(dst)
+	case tableHeld:
+		return wire.AppendUint(dst, e.held), e.held > 0
+	case tableNextOwners:
+		return wire.AppendString(dst, e.nextOwner), e.nextOwner != ""
+	}
+	return e.appendLetters(dst, id.nums[2])
 }
 
 // readRow loads a row. Rows must arrive in key order.
@@ -323,53 +292,6 @@ func (s *state) readChannelTable(row string, id rowID, r *wire.Reader) error {
 	return c.readRow(row, id, r)
 }
 
-func (s *state) readMeta(row string, r *wire.Reader) error {
-	switch row {
-	case rowClock:
-		s.stamp, s.horizon, s.terms.next = r.Int(), r.Uint(), r.Uint()
-	case rowCreated:
-		s.created = r.Uint()
-	case rowFeature:
-		s.feature = r.Uint()
-	case rowCluster:
-		s.cluster.set = r.Bool()
-		copy(s.cluster.id[:], r.Raw(len(s.cluster.id)))
-		copy(s.cluster.key[:], r.Raw(len(s.cluster.key)))
-		s.cluster.name = r.String(1024)
-	default:
-		return fmt.Errorf("no such row")
-	}
-	return nil
-}
-
-func (s *state) readTerms(n uint64, r *wire.Reader) error {
-	entries := make([]appliedEntry, 0, r.Count(2))
-	for range cap(entries) {
-		entries = append(entries, appliedEntry{r.Uint(), r.Uint()})
-	}
-	return s.terms.setRow(n, entries)
-}
-
-func (s *state) readChannel(index uint64, r *wire.Reader) error {
-	c := newChannel(index)
-	c.version, c.canonical = r.Uint(), bytes.Clone(r.Bytes())
-	var err error
-	if c.spec, err = spec.ParseJSON(c.canonical); err != nil {
-		return err
-	}
-	for range r.Count(2) {
-		e := newEmitter(c, r.Uint(), r.String(1024))
-		i := slices.IndexFunc(c.spec.Emitters, func(x spec.Emitter) bool { return x.Name == e.name })
-		if i < 0 {
-			return fmt.Errorf("emitter %q is not in the spec", e.name)
-		}
-		e.spec = c.spec.Emitters[i]
-		c.emitters = append(c.emitters, e)
-	}
-	s.insertChannel(c)
-	return nil
-}
-
 func (c *channel) readRow(row string, id rowID, r *wire.Reader) error {
 	switch id.table {
 	case tableTally:
@@ -388,32 +310,35 @@ func (c *channel) readRow(row string, id rowID, r *wire.Reader) error {
 	return nil
 }
 
-func offsetRow(channelIndex uint64, id offsetID) string {
-	b := binary.BigEndian.AppendUint64([]byte{byte(tableOffset)}, channelIndex)
-	return string(wire.AppendString(wire.AppendString(b, id.source), id.partition))
-}
-
-func parseOffsetID(key string) (offsetID, error) {
-	r := wire.NewReader([]byte(key[8:]))
-	id := offsetID{r.String(1 << 20), r.String(1 << 20)}
-	return id, r.Done()
-}
-
-func (c *channel) appendOffset(dst []byte, id rowID) ([]byte, bool) {
-	key, err := parseOffsetID(id.key)
-	o := c.offsets[key]
-	if err != nil || o == nil {
-		return dst, false
+func (e *emitter) readRow(row string, id rowID, r *wire.Reader) {
+	switch id.table {
+	case tableEmitter:
+		e.owner, e.epoch, e.paused, e.start = r.String(1024), r.Uint(), r.Bool(), r.Uint()
+		if r.Len() > 0 {
+			e.pausedAt = r.Int()
+		}
+	case tableProgress:
+		e.readProgress(r)
+	case tableResolved:
+		b := &block{row: row}
+		for i := range b.words {
+			b.words[i] = r.Word()
+		}
+		e.blocks[id.nums[2]] = b
+		e.count += b.ones()
+	case tableBatches:
+		e.batches.readRow(row, id.nums[2], r)
+	case tableRetry:
+		e.retries[id.nums[2]] = e.readRetry(row, r)
+	case tableDead:
+		e.letters = append(e.letters, readLetters(row, id.nums[2], r))
+	case tableClaims:
+		e.claims[id.nums[2]] = readClaim(row, r)
+	case tableRouting:
+		e.routing.readRow(r)
+	case tableHeld:
+		e.held = r.Uint()
+	case tableNextOwners:
+		e.nextOwner = r.String(1024)
 	}
-	return o.value.Append(dst), true
-}
-
-func (c *channel) readOffset(row string, id rowID, r *wire.Reader) error {
-	key, err := parseOffsetID(id.key)
-	if err != nil {
-		return err
-	}
-	value, err := event.DecodeSourceOffset(r.Rest())
-	c.offsets[key] = &offset{value: value, row: row}
-	return err
 }

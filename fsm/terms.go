@@ -3,6 +3,8 @@ package fsm
 import (
 	"fmt"
 	"slices"
+
+	"penstock/fsm/internal/wire"
 )
 
 // After installing a snapshot, a node receives older entries again (DESIGN 4.4). The ring of applied entries
@@ -80,4 +82,24 @@ func (r *termRing) setRow(n uint64, entries []appliedEntry) error {
 	}
 	r.slots = append(slices.Grow(r.slots, len(entries)), entries...)
 	return nil
+}
+
+func (s *state) appendTerms(dst []byte, n uint64) ([]byte, bool) {
+	entries := s.terms.row(n)
+	if len(entries) == 0 {
+		return dst, false
+	}
+	dst = wire.AppendUint(dst, uint64(len(entries)))
+	for _, e := range entries {
+		dst = wire.AppendUint(wire.AppendUint(dst, e.index), e.term)
+	}
+	return dst, true
+}
+
+func (s *state) readTerms(n uint64, r *wire.Reader) error {
+	entries := make([]appliedEntry, 0, r.Count(2))
+	for range cap(entries) {
+		entries = append(entries, appliedEntry{r.Uint(), r.Uint()})
+	}
+	return s.terms.setRow(n, entries)
 }

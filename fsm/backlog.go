@@ -1,6 +1,58 @@
 package fsm
 
-import "penstock/internal/delivery"
+import (
+	"math/bits"
+
+	"penstock/internal/delivery"
+)
+
+// unresolvedBytes estimates the size of the backlog. Individual event sizes are not stored, so it scales the
+// bytes since need, and the carried bytes, by the pending fraction. One stuck delivery thus does not count
+// for everything delivered after it.
+func (e *emitter) unresolvedBytes() uint64 {
+	var bytes, events uint64
+	if e.frontier() < e.ch.seq {
+		bytes, events = e.ch.bytes-e.need.bytes, e.ch.seq+1-e.need.seq
+	}
+	if e.held > 0 {
+		bytes, events = bytes+e.ch.carried.bytes, events+e.ch.carried.events
+	}
+	return share(bytes, e.pending(), events)
+}
+
+// share returns bytes * part / of, capped at bytes.
+func share(bytes, part, of uint64) uint64 {
+	if part >= of {
+		return bytes
+	}
+	hi, lo := bits.Mul64(bytes, part)
+	n, _ := bits.Div64(hi, lo, of)
+	return n
+}
+
+// OldestPending returns the stamp at which the emitter's oldest pending event was accepted, or false if there is
+// none. It reads no log, so the stamp may be that of the point before the event: up to pointSpan too early.
+func (m *Machine) OldestPending(ref delivery.EmitterRef) (stamp int64, ok bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	if e == nil || e.pending() == 0 {
+		return 0, false
+	}
+	c, seq := e.ch, e.low+1
+	if i := c.carried.from(seq); i < len(c.carried.runs) {
+		run := c.carried.runs[i].info()
+		first := run.First
+		for _, span := range run.Spans {
+			if first <= seq && seq < first+uint64(span.Count) {
+				return span.Stamp, true
+			}
+			first += uint64(span.Count)
+		}
+	}
+	p, ok := c.pointAt(seq)
+	return p.stamp, ok
+}
 
 // PendingBelow reports whether the emitter's oldest pending delivery holds the log below index.
 func (m *Machine) PendingBelow(ref delivery.EmitterRef, index uint64) bool {

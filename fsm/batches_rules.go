@@ -1,0 +1,120 @@
+package fsm
+
+// openBatch counts the events since the last cut. since is the stamp of the first one.
+type openBatch struct {
+	events, bytes uint64
+	since         int64
+}
+
+// cutOpen closes the open batch.
+func (s *state) cutOpen(e *emitter) {
+	if e.open.events == 0 {
+		return
+	}
+	s.mark(e.batches.add(e, e.cut+1, e.open.events, 1))
+	s.mark(e.rowProgress)
+	e.cut += e.open.events
+	e.open = openBatch{}
+}
+
+// due reports whether the open batch is past its linger time.
+func (e *emitter) due(stamp int64) bool {
+	return e.open.events > 0 && stamp-e.open.since >= int64(e.spec.Batch.Linger)
+}
+
+// gather adds an event of the given size to the open batch, and cuts at the spec's limits.
+func (s *state) gather(e *emitter, bytes uint64) {
+	limit := &e.spec.Batch
+	if limit.Bytes > 0 && e.open.events > 0 && e.open.bytes+bytes > uint64(limit.Bytes) {
+		s.cutOpen(e)
+	}
+	if e.open.events == 0 {
+		e.open.since = s.stamp
+	}
+	e.open.events++
+	e.open.bytes += bytes
+	if e.open.events >= uint64(max(limit.Events, 1)) || (limit.Bytes > 0 && e.open.bytes >= uint64(limit.Bytes)) {
+		s.cutOpen(e)
+	}
+}
+
+// gatherSingles adds count events as one batch each.
+func (s *state) gatherSingles(e *emitter, count uint64) {
+	s.cutOpen(e)
+	s.mark(e.batches.add(e, e.cut+1, 1, count))
+	e.cut += count
+}
+
+// single reports whether every event is its own batch.
+func (e *emitter) single() bool { return e.spec.Batch.Events <= 1 }
+
+// cutBacklog divides existing events into batches for an emitter that starts in the past. Only the sizes
+// between points are known, so a range over the byte limit is split evenly.
+func (s *state) cutBacklog(e *emitter) {
+	c := e.ch
+	if e.single() {
+		s.mark(e.batches.add(e, e.cut+1, 1, c.seq-e.cut))
+		e.cut = c.seq
+		return
+	}
+	from := e.need
+	for from.seq <= c.seq {
+		to, ok := c.points.after(func(p *point) bool { return p.seq <= from.seq })
+		if !ok {
+			to = c.tip()
+		}
+		s.gatherStretch(e, to.seq-from.seq, to.bytes-from.bytes)
+		from = to
+	}
+	s.cutOpen(e)
+}
+
+// gatherStretch adds a stretch of events of which only the total size is known.
+func (s *state) gatherStretch(e *emitter, events, bytes uint64) {
+	limit, most := &e.spec.Batch, uint64(max(e.spec.Batch.Events, 1))
+	if e.open.events+events > most || (limit.Bytes > 0 && e.open.bytes+bytes > uint64(limit.Bytes)) {
+		s.cutOpen(e)
+	}
+	part := min(events, most)
+	if limit.Bytes > 0 && bytes > uint64(limit.Bytes) {
+		parts := min((bytes+uint64(limit.Bytes)-1)/uint64(limit.Bytes), events)
+		part = min(part, max(events/parts, 1))
+	}
+	average := bytes / events
+	for events > 0 {
+		n := min(part, events)
+		e.open.events += n
+		e.open.bytes += average * n
+		e.open.since = s.stamp
+		if events -= n; events > 0 {
+			s.cutOpen(e)
+		}
+	}
+}
+
+// tick closes the batches that are past their linger time, and removes drained emitters.
+func (s *state) tick() {
+	for _, c := range s.order {
+		c.retireDrained(s)
+		for _, e := range c.emitters {
+			if e.due(s.stamp) {
+				s.cutOpen(e)
+			}
+		}
+	}
+}
+
+// TickDue reports whether any open batch is overdue at stamp, or an emitter has drained.
+// The leader then proposes a Tick.
+func (m *Machine) TickDue(stamp int64) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, c := range m.mu.order {
+		for _, e := range c.emitters {
+			if e.due(stamp) || e.drained(m.mu.state) {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,231 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+)
+
+// putChannel creates or updates a channel. An identical canonical spec changes nothing, not even the version.
+//
+// Emitters are matched by name. An existing one keeps its creation index, owner, epoch and progress, even if
+// its kind changes. A new one has its start resolved now. A removed one must have no pending or dead
+// deliveries, unless Discard is set. Changing or removing an emitter closes its open batch (DESIGN
+// 4.11).
+func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelResult {
+	want, err := s.parseSpec(p.Spec)
+	if err != nil || want.Name == "" {
+		return command.ChannelResult{Status: command.Malformed, Message: fmt.Sprintf("spec: %v", err)}
+	}
+	c := s.names[want.Name]
+	if res, refused := s.refusePut(c, &want, p); refused {
+		return res
+	}
+	if c != nil && bytes.Equal(c.canonical, p.Spec) {
+		return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version}
+	}
+	if c == nil {
+		c = newChannel(s.create(index))
+		c.spec.Name = want.Name
+		s.insertChannel(c)
+		s.mark(c.rowGenerations)
+	}
+	s.lengthenDedup(c, &want)
+	old := c.emitters
+	c.spec, c.canonical, c.version = want, bytes.Clone(p.Spec), c.version+1
+	// Keep the old list until the new one is complete, because new emitters start from the floor it holds.
+	next := make([]*emitter, 0, len(want.Emitters))
+	for i := range want.Emitters {
+		if w := &want.Emitters[i]; w.Draining && c.emitterNamed(w.Name) == nil {
+			continue // it has drained already
+		}
+		next = append(next, s.putEmitter(index, c, &c.spec.Emitters[i]))
+	}
+	c.emitters = next
+	for _, e := range old {
+		if !slices.Contains(c.emitters, e) {
+			s.retireEmitter(c, e)
+		}
+	}
+	sourceRules{s}.put(index, c)
+	s.dropCarried(c, 1, c.seq)
+	if !dedups(&c.spec) {
+		// Events are no longer checked against the old keys, so those keys would give wrong answers later.
+		for len(c.dedup.generations) > 0 {
+			s.dropGeneration(c)
+		}
+	}
+	refused := c.held.refuse
+	s.countDedup(c)
+	if !refused {
+		s.fitRefusing(c)
+	}
+	s.mark(c.rowSpec)
+	s.mark(c.rowTally)
+	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
+}
+
+func (s *state) refusePut(c *channel, want *spec.Channel, p command.ChannelPut) (command.ChannelResult, bool) {
+	var res command.ChannelResult
+	var version uint64
+	if c != nil {
+		res.Index, res.Version, version = c.index, c.version, c.version
+	}
+	switch {
+	case p.IfVersion != 0 && p.IfVersion != version:
+		res.Status = command.VersionMismatch
+		res.Message = fmt.Sprintf("the channel's version is %d, not %d", version, p.IfVersion)
+	case len(want.Emitters) > maxEmitters:
+		res.Status, res.Message = command.TooMany, fmt.Sprintf("more than %d emitters", maxEmitters)
+	case c == nil && len(s.channels) >= maxChannels:
+		res.Status, res.Message = command.TooMany, fmt.Sprintf("more than %d channels", maxChannels)
+	case c != nil && c.selectionOverflow(want) != "":
+		res.Status, res.Message = command.TooMany, c.selectionOverflow(want)
+	case c != nil && !p.Discard:
+		res.Message = blockers(c, func(e *emitter) bool {
+			return !slices.ContainsFunc(want.Emitters, func(w spec.Emitter) bool { return w.Name == e.name })
+		})
+		if res.Message != "" {
+			res.Status = command.HasDeliveries
+		}
+	}
+	if res.Status == 0 {
+		res.Status, res.Message = sourceRules{s}.refuse(c, want)
+	}
+	return res, res.Status != 0
+}
+
+// blockers describes the emitters whose removal would lose deliveries, or returns "".
+func blockers(c *channel, goes func(*emitter) bool) string {
+	var all []string
+	for _, e := range c.emitters {
+		if l := e.ledger(); goes(e) && l.Pending+l.Dead+l.Poison > 0 {
+			all = append(all, fmt.Sprintf("emitter %s has %d pending, %d dead and %d poison deliveries",
+				e.name, l.Pending, l.Dead, l.Poison))
+		}
+	}
+	return strings.Join(all, "; ")
+}
+
+// putEmitter updates or creates the emitter with the given name.
+func (s *state) putEmitter(index uint64, c *channel, want *spec.Emitter) *emitter {
+	if e := c.emitterNamed(want.Name); e != nil {
+		if !sameEmitter(&e.spec, want) {
+			s.cutOpen(e)
+			e.changeSelection(s, want.Selection())
+			e.spec = *want
+		}
+		s.mark(e.rowProgress)
+		return e
+	}
+	e := newEmitter(c, s.create(index), want.Name)
+	e.spec = *want
+	e.need = s.startPoint(c, want.Start)
+	e.start = e.need.seq - 1
+	e.low, e.cut = e.start, e.start
+	s.mark(e.rowEmitter)
+	s.mark(e.rowProgress)
+	if c.seq > e.start {
+		s.cutBacklog(e)
+	}
+	return e
+}
+
+// retireEmitter removes an emitter and discards its open deliveries. The ledger keeps its final row.
+func (s *state) retireEmitter(c *channel, e *emitter) {
+	s.cutOpen(e)
+	row := e.ledger()
+	if e.drained(s) { // only events that it does not want are undecided
+		row.Filtered, row.Pending = row.Filtered+row.Pending, 0
+	}
+	row.Discarded += row.Pending + row.Dead + row.Poison
+	row.Pending, row.Dead, row.Poison, row.Removed = 0, 0, 0, true
+	c.retired = append(c.retired, row)
+	if extra := len(c.retired) - maxRetired; extra > 0 {
+		c.retired = slices.Delete(c.retired, 0, extra)
+	}
+	s.mark(c.rowRetired)
+	s.forget(e)
+}
+
+// deleteChannel removes a channel and all its state.
+func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
+	c := s.names[d.Name]
+	if c == nil {
+		return command.ChannelResult{Status: command.NoSuchChannel, Message: "no channel of that name"}
+	}
+	res := command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
+	if !d.Discard {
+		if why := blockers(c, func(*emitter) bool { return true }); why != "" {
+			res.Status, res.Changed, res.Message = command.HasDeliveries, false, why
+			return res
+		}
+	}
+	for _, e := range c.emitters {
+		s.forget(e)
+	}
+	sourceRules{s}.remove(c, func(string) bool { return false })
+	s.markChannel(c)
+	s.uncountDedup(c)
+	s.removeChannel(c)
+	return res
+}
+
+// markChannel marks every row of the channel but those of its emitters.
+func (s *state) markChannel(c *channel) {
+	for _, row := range []string{c.rowSpec, c.rowTally, c.rowGenerations, c.rowRetired} {
+		s.mark(row)
+	}
+	for _, chunk := range c.points.chunks {
+		s.mark(chunk.row)
+	}
+	for _, chunk := range c.dedup.chunks {
+		s.mark(chunk.row)
+	}
+	for _, o := range c.offsets {
+		s.mark(o.row)
+	}
+	for _, r := range c.carried.runs {
+		s.uncountCarried(c, r)
+	}
+	c.carried.runs = nil
+}
+
+// forget removes the claims, job and dead-letter ids of an emitter that is being deleted.
+func (s *state) forget(e *emitter) {
+	s.endClaims(e, "the emitter was removed")
+	if j := s.jobs.using(e.ref()); j != nil {
+		endJob(s, j, command.JobAborted, "emitter "+e.name+" was removed")
+	}
+	for _, d := range e.letters {
+		for i := range d.letters {
+			delete(s.open, letterID(e.ref(), d.letters[i].position))
+		}
+	}
+	s.markEmitter(e)
+}
+
+// markEmitter marks every row of the emitter.
+func (s *state) markEmitter(e *emitter) {
+	s.mark(e.rowEmitter)
+	s.mark(e.rowProgress)
+	for _, b := range e.blocks {
+		s.mark(b.row)
+	}
+	for _, c := range e.batches.chunks {
+		s.mark(c.row)
+	}
+	for _, r := range e.retries {
+		s.mark(r.row)
+	}
+	for _, d := range e.letters {
+		s.mark(d.row)
+	}
+	s.mark(e.rowRouting())
+	s.mark(rowKey(tableHeld, e.ch.index, e.index))
+	s.mark(rowKey(tableNextOwners, e.ch.index, e.index))
+}

@@ -1,0 +1,152 @@
+package fsm
+
+import (
+	"math"
+
+	"penstock/event"
+	"penstock/internal/spec"
+)
+
+// roomFor returns the slots for n keys and 50% growth, rounded up to whole cache lines.
+func roomFor(n int) int { return (2*n/lineSlots + 1) * lineSlots }
+
+// remember adds a key. The caller must have opened a generation.
+func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq uint64) {
+	d := &c.dedup
+	g := &d.generations[len(d.generations)-1]
+	chunk := d.openChunk(g, p.Index, seq)
+	if chunk == nil {
+		number := d.firstChunk + uint64(len(d.chunks))
+		chunk = &dedupChunk{number: number, baseIndex: p.Index, baseSeq: seq, row: rowKey(tableDedup, c.index, number)}
+		chunk.grow(d.expectedKeys())
+		d.chunks = append(d.chunks, chunk)
+		g.chunks++
+	}
+	d.insert(&x.DedupKey, chunk.number, len(chunk.keys))
+	chunk.keys = append(chunk.keys, x.DedupKey)
+	chunk.ids = append(chunk.ids, x.IDHash)
+	chunk.contents = append(chunk.contents, x.ContentHash)
+	chunk.index = append(chunk.index, uint32(p.Index-chunk.baseIndex))
+	chunk.ordinal = append(chunk.ordinal, p.Ordinal)
+	chunk.seq = append(chunk.seq, uint32(seq-chunk.baseSeq))
+	g.to, g.keys, d.keys = s.stamp, g.keys+1, d.keys+1
+	if len(chunk.keys) == 1 || s.last != chunk.row {
+		s.mark(chunk.row)
+		s.last = chunk.row
+	}
+}
+
+// expectedKeys guesses how many keys a new chunk will get, so that it is allocated only once. It never affects the state.
+func (d *dedup) expectedKeys() int {
+	n := len(d.generations)
+	if d.generations[n-1].chunks > 0 {
+		return chunkKeys
+	}
+	if n == 1 {
+		return 0
+	}
+	previous := d.generations[n-2].keys
+	return int(min(chunkKeys, previous+previous/8, d.keys/8)) // the last term bounds the waste after a burst
+}
+
+// openChunk returns the chunk that takes the next key, or nil when a new one must begin.
+func (d *dedup) openChunk(g *generation, index, seq uint64) *dedupChunk {
+	if g.chunks == 0 {
+		return nil
+	}
+	c := d.chunks[len(d.chunks)-1]
+	if len(c.keys) == chunkKeys || index-c.baseIndex > math.MaxUint32 || seq-c.baseSeq > math.MaxUint32 {
+		return nil
+	}
+	return c
+}
+
+// openGeneration ensures that the last generation accepts keys. A generation is closed when it spans 1/16 of
+// the window or holds 1/16 of the allowed keys, so that keys can be dropped in small steps. With a
+// cluster-wide bound, it is also closed when it holds 1/16 of the channel's current keys.
+func (s *state) openGeneration(c *channel) {
+	d, limit := &c.dedup, &c.spec.Dedup
+	if n := len(d.generations); n > 0 && !d.closed {
+		g := &d.generations[n-1]
+		most := s.maxKeys(limit)
+		full := most > 0 && g.keys >= max(most/windowParts, 1) ||
+			s.dedupBound > 0 && g.keys >= max(d.keys/windowParts, leastGeneration)
+		d.closed = full || s.stamp-g.from >= max(int64(limit.Window)/windowParts, 1)
+	}
+	if len(d.generations) == 0 || d.closed {
+		d.generations = append(d.generations, generation{from: s.stamp, to: s.stamp})
+		d.closed = false
+	}
+	s.mark(c.rowGenerations)
+}
+
+// expireDedup drops the generations that are wholly older than the window.
+func (s *state) expireDedup(c *channel) {
+	d := &c.dedup
+	for len(d.generations) > 0 && d.generations[0].to+int64(c.spec.Dedup.Window) < s.stamp {
+		s.dropGeneration(c)
+	}
+}
+
+// dropGeneration drops the oldest one.
+func (s *state) dropGeneration(c *channel) {
+	d := &c.dedup
+	g := d.generations[0]
+	for i := range g.chunks {
+		s.mark(d.chunks[i].row)
+		d.chunks[i] = nil
+	}
+	d.chunks, d.firstChunk = d.chunks[g.chunks:], d.firstChunk+g.chunks
+	d.keys -= g.keys
+	if d.generations = d.generations[1:]; len(d.generations) == 0 {
+		d.closed = false
+	}
+	if s.dedupBound > 0 {
+		d.shortened = g.to
+	}
+	d.shrink()
+	s.countDedup(c)
+	s.mark(c.rowGenerations)
+}
+
+// unboundedKeys limits a channel without max_keys until the cluster-wide bound is set, so that a partly
+// upgraded cluster cannot run out of memory. It was the default in the first release.
+const unboundedKeys = 10_000_000
+
+// maxKeys returns a channel's limit on ids, or 0 if only the cluster-wide bound applies.
+func (s *state) maxKeys(d *spec.Dedup) uint64 {
+	if d.MaxKeys <= 0 && s.dedupBound == 0 {
+		return unboundedKeys
+	}
+	return uint64(max(d.MaxKeys, 0))
+}
+
+// makeRoom makes room for a request's keys, or returns false if the request must be rejected. The rules here
+// apply until the first dedup-bound command.
+func (s *state) makeRoom(c *channel, b *event.Request) bool {
+	if s.dedupBound > 0 {
+		return s.admitKeys(c, b)
+	}
+	limit := &c.spec.Dedup
+	s.expireDedup(c)
+	d := &c.dedup
+	most := s.maxKeys(limit)
+	if most == 0 || d.keys+uint64(b.Len()) <= most {
+		return true
+	}
+	fresh := d.fresh(b)
+	if fresh == 0 || d.keys+fresh <= most {
+		return true
+	}
+	if limit.OnFull != spec.OnFullShorten {
+		return false
+	}
+	for len(d.generations) > 0 && d.keys+fresh > most {
+		d.shortened = d.generations[0].to
+		s.dropGeneration(c)
+	}
+	return true
+}
+
+// dedups reports whether the channel remembers producer ids at all.
+func dedups(c *spec.Channel) bool { return c.Dedup.Window > 0 }

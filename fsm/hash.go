@@ -1,0 +1,85 @@
+package fsm
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"slices"
+
+	"penstock/fsm/internal/wire"
+)
+
+// hash returns the hash of the whole flushed state, and of each table.
+func (s *state) hash() (string, map[string]string) {
+	all := sha256.New()
+	b := binary.LittleEndian.AppendUint64(nil, s.index)
+	all.Write(binary.LittleEndian.AppendUint64(b, s.term))
+	tables := make(map[string]string, tableEnd)
+	for _, t := range listed(&s.tracker.sums) {
+		b = append(b[:0], byte(t))
+		for _, lane := range s.tracker.sums[t] {
+			b = binary.LittleEndian.AppendUint64(b, lane)
+		}
+		all.Write(b)
+		h := sha256.Sum256(b)
+		tables[t.String()] = hex.EncodeToString(h[:8])
+	}
+	return hex.EncodeToString(all.Sum(nil)[:16]), tables
+}
+
+// StateHash returns the applied index, the hash of the whole state, and the hash of each table by name.
+func (m *Machine) StateHash() (index uint64, hash string, tables map[string]string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.state.flush()
+	hash, tables = m.mu.state.hash()
+	return m.mu.state.index, hash, tables
+}
+
+// RingHash is the hash of the state before the first command at or past K*4096; Index is the entry applied
+// last before it.
+type RingHash struct {
+	K, Index uint64
+	Hash     string
+}
+
+// ring records a RingHash every ringEvery indexes, so that nodes can be compared under load.
+func (s *state) ring(index uint64) {
+	k, last := index/ringEvery, uint64(0)
+	if n := len(s.hashes); n > 0 {
+		last = s.hashes[n-1].K
+	}
+	if k <= last {
+		return
+	}
+	s.flush()
+	h, _ := s.hash()
+	first := last + 1
+	if k >= ringHashes {
+		first = max(first, k-ringHashes+1)
+	}
+	for n := first; n <= k; n++ {
+		s.hashes = append(s.hashes, RingHash{K: n, Index: s.index, Hash: h})
+		s.mark(rowKey(tableHashes, n))
+	}
+	for len(s.hashes) > ringHashes {
+		s.mark(rowKey(tableHashes, s.hashes[0].K))
+		s.hashes = s.hashes[1:]
+	}
+}
+
+func (s *state) appendHash(dst []byte, k uint64) ([]byte, bool) {
+	i, ok := slices.BinarySearchFunc(s.hashes, k, func(h RingHash, k uint64) int { return cmp.Compare(h.K, k) })
+	if !ok {
+		return dst, false
+	}
+	return wire.AppendString(wire.AppendUint(dst, s.hashes[i].Index), s.hashes[i].Hash), true
+}
+
+// Hashes returns the ring of state hashes, ascending.
+func (m *Machine) Hashes() []RingHash {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return slices.Clone(m.mu.hashes)
+}

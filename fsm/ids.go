@@ -1,0 +1,57 @@
+package fsm
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+
+	"penstock/event"
+	"penstock/internal/delivery"
+)
+
+// DeadLetterID returns the permanent id of a dead letter, as 32 hex digits:
+//
+//	SHA-256("penstock dead letter 1" | channel u64le | emitter u64le | index u64le | ordinal u64le), first 16 bytes
+func DeadLetterID(ref delivery.EmitterRef, p event.Position) string {
+	id := letterID(ref, p)
+	return hex.EncodeToString(id[:])
+}
+
+func letterID(ref delivery.EmitterRef, p event.Position) [16]byte {
+	return hashID("penstock dead letter 1", nil, ref.ChannelIndex, ref.EmitterIndex, p.Index, uint64(p.Ordinal))
+}
+
+// BatchID returns the id of a batch, the same on every attempt, failover, restart and replay (P6, I6).
+//
+//	SHA-256("penstock compaction 1" | cluster id [16] | channel u64le | emitter u64le | first: index, ordinal u64le |
+//	        last: index, ordinal u64le), first 16 bytes as hex
+func (m *Machine) BatchID(ref delivery.EmitterRef, first, last event.Position) string {
+	m.mu.RLock()
+	id := m.mu.clusterAt(last.Index)
+	m.mu.RUnlock()
+	return batchID(id, ref, first, last)
+}
+
+func batchID(cluster [16]byte, ref delivery.EmitterRef, first, last event.Position) string {
+	id := hashID("penstock compaction 1", cluster[:], ref.ChannelIndex, ref.EmitterIndex,
+		first.Index, uint64(first.Ordinal), last.Index, uint64(last.Ordinal))
+	return hex.EncodeToString(id[:])
+}
+
+func hashID(tag string, more []byte, nums ...uint64) [16]byte {
+	b := append([]byte(tag), more...)
+	for _, n := range nums {
+		b = binary.LittleEndian.AppendUint64(b, n)
+	}
+	h := sha256.Sum256(b)
+	return [16]byte(h[:16])
+}
+
+// parseLetterID rejects upper-case digits, because a second spelling of an id could cause a second replay.
+func parseLetterID(id string) (key [16]byte, ok bool) {
+	if len(id) != 2*len(key) {
+		return key, false
+	}
+	_, err := hex.Decode(key[:], []byte(id))
+	return key, err == nil && hex.EncodeToString(key[:]) == id
+}

@@ -1,0 +1,93 @@
+package fsm
+
+import (
+	"slices"
+
+	"penstock/fsm/internal/wire"
+)
+
+// LedgerRow is the balance of one emitter (P3): Accepted = the sum of all the others.
+type LedgerRow struct {
+	Emitter                                                               string
+	EmitterIndex                                                          uint64
+	Accepted, Delivered, Filtered, Dead, Poison, Discarded, Lost, Pending uint64
+	Removed                                                               bool // no longer in the spec; its last balance
+}
+
+// Balanced reports whether the row balances.
+func (l LedgerRow) Balanced() bool {
+	return l.Accepted == l.Delivered+l.Filtered+l.Dead+l.Poison+l.Discarded+l.Lost+l.Pending
+}
+
+func (e *emitter) ledger() LedgerRow {
+	return LedgerRow{
+		Emitter: e.name, EmitterIndex: e.index, Accepted: e.ch.seq - e.start, Delivered: e.delivered, Dead: e.dead,
+		Poison: e.poison, Discarded: e.discarded, Lost: e.lost, Filtered: e.routing.filtered, Pending: e.pending(),
+	}
+}
+
+func appendRetired(dst []byte, rows []LedgerRow) []byte {
+	dst = wire.AppendUint(dst, uint64(len(rows)))
+	for _, l := range rows {
+		dst = wire.AppendUint(wire.AppendString(dst, l.Emitter), l.EmitterIndex)
+		for _, n := range [...]uint64{l.Accepted, l.Delivered, l.Dead, l.Poison, l.Discarded, l.Lost} {
+			dst = wire.AppendUint(dst, n)
+		}
+	}
+	// Older versions cannot read this column, and it is 0 below its feature level.
+	if slices.ContainsFunc(rows, func(l LedgerRow) bool { return l.Filtered > 0 }) {
+		for _, l := range rows {
+			dst = wire.AppendUint(dst, l.Filtered)
+		}
+	}
+	return dst
+}
+
+func readRetired(r *wire.Reader) (rows []LedgerRow) {
+	for range r.Count(8) {
+		rows = append(rows, LedgerRow{
+			Emitter: r.String(1024), EmitterIndex: r.Uint(), Accepted: r.Uint(), Delivered: r.Uint(), Dead: r.Uint(),
+			Poison: r.Uint(), Discarded: r.Uint(), Lost: r.Uint(), Removed: true,
+		})
+	}
+	if r.Len() > 0 {
+		for i := range rows {
+			rows[i].Filtered = r.Uint()
+		}
+	}
+	return rows
+}
+
+// Balance is the ledger of a channel at one applied index (P3, I5).
+type Balance struct {
+	AppliedIndex         uint64
+	Accepted, Duplicates uint64 // of the channel, since it was created
+	Rows                 []BalanceRow
+}
+
+// BalanceRow is an emitter's ledger row with its owner and pause state.
+type BalanceRow struct {
+	LedgerRow
+	Owner    string
+	Epoch    uint64
+	Paused   bool
+	Draining bool
+}
+
+// LedgerOf returns a consistent balance of a channel: emitters in spec order, then removed ones by age.
+func (m *Machine) LedgerOf(name string) (Balance, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.names[name]
+	if c == nil {
+		return Balance{}, false
+	}
+	b := Balance{AppliedIndex: m.mu.index, Accepted: c.seq, Duplicates: c.duplicates}
+	for _, e := range c.emitters {
+		b.Rows = append(b.Rows, BalanceRow{LedgerRow: e.ledger(), Owner: e.owner, Epoch: e.epoch, Paused: e.paused, Draining: e.spec.Draining})
+	}
+	for _, r := range c.retired {
+		b.Rows = append(b.Rows, BalanceRow{LedgerRow: r})
+	}
+	return b, true
+}

@@ -1,0 +1,125 @@
+package fsm
+
+import (
+	"slices"
+	"sort"
+
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+)
+
+// addLetters turns the outcome's unresolved deliveries into dead letters or poison.
+func (s *state) addLetters(e *emitter, o *command.Outcome) {
+	attempts := e.attemptsOf(o)
+	proto := letterRange{
+		poison: o.Kind == delivery.Poison, class: o.Class, status: o.Status, attempts: attempts, reason: o.Reason, at: o.At,
+		stamp: s.stamp, node: e.owner, epoch: e.epoch, batch: o.Batch,
+	}
+	var d *letterRange
+	n := s.resolveRange(e, o, func(seq uint64) {
+		if d == nil || d.first+uint64(len(d.letters)) != seq {
+			next := proto
+			d = &next
+			d.first, d.row = seq, rowKey(tableDead, e.ch.index, e.index, seq)
+			e.insertLetters(d)
+			s.mark(d.row)
+		}
+		d.letters = append(d.letters, letterSlot{position: positionOf(o, seq)})
+		s.open[letterID(e.ref(), positionOf(o, seq))] = letterRef{e, seq}
+	})
+	if proto.poison {
+		e.poison += n
+	} else {
+		e.dead += n
+	}
+}
+
+func (e *emitter) lettersAt(seq uint64) int {
+	return sort.Search(len(e.letters), func(i int) bool { return e.letters[i].first > seq })
+}
+
+func (e *emitter) insertLetters(d *letterRange) {
+	e.letters = slices.Insert(e.letters, e.lettersAt(d.first), d)
+}
+
+// updateLetters applies a replay outcome or a discard to the open dead letters in its range.
+func (s *state) updateLetters(e *emitter, o *command.Outcome) {
+	for i := max(e.lettersAt(o.First)-1, 0); i < len(e.letters) && e.letters[i].first <= o.Last; {
+		d, open := e.letters[i], false
+		for j := range d.letters {
+			l := &d.letters[j]
+			if seq := d.first + uint64(j); !l.closed && o.First <= seq && seq <= o.Last {
+				s.updateLetter(e, d, l, seq, o)
+			}
+			open = open || !l.closed
+		}
+		if open {
+			i++
+		} else {
+			s.mark(d.row)
+			e.removeLetters(i)
+		}
+	}
+}
+
+// updateLetter ends a letter's claim, and closes the letter unless the replay failed. A failure counts only
+// while the letter is claimed, so a repeated proposal counts once.
+func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint64, o *command.Outcome) {
+	claimed := e.claims[seq] != nil
+	s.unclaim(e, seq)
+	if o.Kind == delivery.ReplayFailed {
+		if claimed {
+			l.replays += o.Attempts
+			s.mark(d.row)
+		}
+		return
+	}
+	s.mark(d.row)
+	l.closed = true
+	delete(s.open, letterID(e.ref(), l.position))
+	s.rememberClosed(closedLetter{
+		ref: e.ref(), seq: seq, position: l.position, kind: o.Kind, stamp: s.stamp,
+	})
+	if d.poison {
+		e.poison--
+	} else {
+		e.dead--
+	}
+	if o.Kind == delivery.Replayed {
+		e.delivered++
+	} else {
+		e.discarded++
+	}
+}
+
+// indexLetters adds the open letters of d to the index by id.
+func (s *state) indexLetters(e *emitter, d *letterRange) {
+	for i := range d.letters {
+		if !d.letters[i].closed {
+			s.open[letterID(e.ref(), d.letters[i].position)] = letterRef{e, d.first + uint64(i)}
+		}
+	}
+}
+
+// removeLetters drops the i-th range. It avoids copying in the common case of the first range.
+func (e *emitter) removeLetters(i int) {
+	if i == 0 {
+		e.letters[0] = nil
+		e.letters = e.letters[1:]
+		return
+	}
+	e.letters = slices.Delete(e.letters, i, i+1)
+}
+
+// oldestLetter returns the index of the lowest open dead letter or poison whose event was not carried, or
+// noIndex. Positions rise with sequence numbers.
+func (e *emitter) oldestLetter() uint64 {
+	for _, d := range e.letters {
+		for i := range d.letters {
+			if l := &d.letters[i]; !l.closed && e.ch.carried.covers(d.first+uint64(i)) == nil {
+				return l.position.Index
+			}
+		}
+	}
+	return noIndex
+}

@@ -1,0 +1,83 @@
+package fsm
+
+import (
+	"bytes"
+	"slices"
+
+	"penstock/fsm/internal/wire"
+)
+
+// EntryRejects lists the duplicates and rejected requests of one entry. The zero value rejects nothing.
+type EntryRejects struct {
+	refused []uint32 // refused request commands of the entry, counted from 0, ascending
+	bits    []byte   // by ordinal, without trailing zero bytes
+}
+
+// Request reports whether the entry's i-th request command, counted from 0, was rejected as a whole.
+func (r *EntryRejects) Request(i int) bool {
+	for _, n := range r.refused {
+		if int(n) == i {
+			return true
+		}
+	}
+	return false
+}
+
+// Event reports whether the event with this ordinal is a duplicate or part of a rejected request.
+func (r *EntryRejects) Event(ordinal uint32) bool {
+	i := int(ordinal / 8)
+	return i < len(r.bits) && r.bits[i]>>(ordinal%8)&1 == 1
+}
+
+func (r *EntryRejects) set(ordinal uint32) {
+	for int(ordinal/8) >= len(r.bits) {
+		r.bits = append(r.bits, 0)
+	}
+	r.bits[ordinal/8] |= 1 << (ordinal % 8)
+}
+
+func (r *EntryRejects) refuse(request int, first, count uint32) {
+	r.refused = append(r.refused, uint32(request))
+	for i := range count {
+		r.set(first + i)
+	}
+}
+
+// reject returns the entry's record of rejected events, creating it if necessary.
+func (s *state) reject(at *entryState) *EntryRejects {
+	if at.rejects == nil {
+		at.rejects = &EntryRejects{}
+		s.rejects[at.index] = at.rejects
+		s.rejectLine = append(s.rejectLine, at.index)
+		s.mark(rowKey(tableRejects, at.index))
+	}
+	return at.rejects
+}
+
+func (er *EntryRejects) appendRow(dst []byte) []byte {
+	dst = wire.AppendUint(dst, uint64(len(er.refused)))
+	for _, n := range er.refused {
+		dst = wire.AppendUint(dst, uint64(n))
+	}
+	return wire.AppendBytes(dst, er.bits)
+}
+
+func readRejects(r *wire.Reader) *EntryRejects {
+	er := &EntryRejects{}
+	for range r.Count(1) {
+		er.refused = append(er.refused, r.Uint32())
+	}
+	er.bits = bytes.Clone(r.Bytes())
+	return er
+}
+
+// Rejects returns an entry's rejected events. It returns false if it has none or is below the horizon.
+func (m *Machine) Rejects(index uint64) (EntryRejects, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	r := m.mu.rejects[index]
+	if r == nil {
+		return EntryRejects{}, false
+	}
+	return EntryRejects{refused: slices.Clone(r.refused), bits: slices.Clone(r.bits)}, true
+}

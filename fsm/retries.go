@@ -1,0 +1,112 @@
+package fsm
+
+import (
+	"penstock/fsm/command"
+	"penstock/fsm/internal/wire"
+	"penstock/internal/delivery"
+)
+
+// retry is a RetryInfo with its row key.
+type retry struct {
+	RetryInfo
+	row string
+	id  [16]byte // follows from Head; see stuck.go
+}
+
+// RetryInfo summarises the attempts at a batch that is not fully resolved.
+type RetryInfo struct {
+	Attempts                uint32
+	FirstFailed, LastFailed int64 // unix nanoseconds, of attempts; 0 = none failed
+	Class                   delivery.Class
+	Status                  uint16
+	Reason                  string
+	Attempted               bool  // at-most-once: the only attempt was allowed, so it may have been made
+	Paused                  int64 // nanoseconds for which the emitter was paused since FirstFailed
+	command.Wait                  // after the last attempt
+}
+
+// noteAttempt updates the retry state of the batch containing o.First.
+func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
+	found, ok := e.batches.find(o.First)
+	if !ok || e.hasAll(o.First, o.Last) {
+		return
+	}
+	t := e.retries[found.First]
+	if t == nil {
+		t = &retry{row: rowKey(tableRetry, e.ch.index, e.index, found.First)}
+		e.retries[found.First] = t
+	}
+	s.mark(t.row)
+	if o.Kind == delivery.Attempted {
+		t.Attempted = true
+		return
+	}
+	if o.At <= t.LastFailed {
+		return // a repeated proposal: every new report has a later time
+	}
+	t.Attempts += o.Attempts
+	if t.FirstFailed == 0 || o.At < t.FirstFailed {
+		t.FirstFailed = o.At
+	}
+	t.LastFailed = max(t.LastFailed, o.At)
+	t.Class, t.Status, t.Reason = o.Class, o.Status, o.Reason
+	t.setWait(e.ref(), o.Wait)
+}
+
+// attemptsOf returns the total attempts at the outcome's batch, including those in o.
+func (e *emitter) attemptsOf(o *command.Outcome) (attempts uint32) {
+	found, ok := e.batches.find(o.First)
+	if !ok {
+		found = Batch{o.First, o.Last}
+	}
+	attempts = o.Attempts
+	if t := e.retries[found.First]; t != nil {
+		attempts += t.Attempts
+	}
+	return attempts
+}
+
+func (e *emitter) appendRetry(dst []byte, first uint64) ([]byte, bool) {
+	t := e.retries[first]
+	if t == nil {
+		return dst, false
+	}
+	dst = wire.AppendInt(wire.AppendInt(wire.AppendUint(dst, uint64(t.Attempts)), t.FirstFailed), t.LastFailed)
+	dst = wire.AppendUint(append(dst, byte(t.Class)), uint64(t.Status))
+	dst = wire.AppendBool(wire.AppendString(dst, t.Reason), t.Attempted)
+	if t.Paused != 0 || t.Wait != (command.Wait{}) {
+		dst = t.Wait.Append(wire.AppendInt(dst, t.Paused))
+	}
+	return dst, true
+}
+
+func (e *emitter) readRetry(row string, r *wire.Reader) *retry {
+	t := &retry{row: row, RetryInfo: RetryInfo{
+		Attempts: r.Uint32(), FirstFailed: r.Int(), LastFailed: r.Int(), Class: delivery.Class(r.Byte()),
+		Status: uint16(r.Uint32()), Reason: r.String(delivery.MaxReason), Attempted: r.Bool(),
+	}}
+	if r.Len() > 0 {
+		t.Paused = r.Int()
+		t.setWait(e.ref(), command.ReadWait(r))
+	}
+	return t
+}
+
+// Retry returns the retry state of the batch containing first.
+func (m *Machine) Retry(ref delivery.EmitterRef, first uint64) (RetryInfo, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	e := m.mu.emitter(ref)
+	if e == nil || len(e.retries) == 0 {
+		return RetryInfo{}, false
+	}
+	found, ok := e.batches.find(first)
+	if !ok {
+		return RetryInfo{}, false
+	}
+	t := e.retries[found.First]
+	if t == nil {
+		return RetryInfo{}, false
+	}
+	return t.RetryInfo, true
+}

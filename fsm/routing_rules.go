@@ -1,0 +1,107 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+)
+
+// changeSelection makes want apply to all later events. Call it after cutOpen, while e has its old spec.
+func (e *emitter) changeSelection(s *state, want spec.Selection) {
+	r, have := &e.routing, e.spec.Selection()
+	if have.Equal(want) {
+		return
+	}
+	if !e.routes() {
+		r.selected = e.cut
+	}
+	r.decided, r.drainTo = e.lastDecided(), 0
+	if e.selectionInUse() {
+		r.old = append(r.old, oldSelection{have, e.ch.seq})
+	}
+	if want.Draining {
+		r.drainTo = e.ch.seq
+	}
+	s.mark(e.rowRouting())
+}
+
+// selectionOverflow describes the first emitter that has no room for another change of its selection, or returns "".
+func (c *channel) selectionOverflow(want *spec.Channel) string {
+	for _, w := range want.Emitters {
+		e := c.emitterNamed(w.Name)
+		if e != nil && len(e.routing.old) >= maxOldSelections && e.selectionInUse() && !e.spec.Selection().Equal(w.Selection()) {
+			return fmt.Sprintf("emitter %s still has undecided events under %d earlier filters; wait for its owner to catch up",
+				e.name, maxOldSelections)
+		}
+	}
+	return ""
+}
+
+// drained reports whether a draining emitter has finished. Open dead letters and a replay job still need it.
+func (e *emitter) drained(s *state) bool {
+	return e.spec.Draining && e.low >= e.routing.drainTo && e.dead+e.poison == 0 && s.jobs.using(e.ref()) == nil
+}
+
+// retireDrained removes the drained emitters. They stay in the spec, so that applying it again changes nothing.
+func (c *channel) retireDrained(s *state) {
+	for i := len(c.emitters) - 1; i >= 0; i-- {
+		if e := c.emitters[i]; e.drained(s) {
+			c.emitters = slices.Delete(c.emitters, i, i+1)
+			s.retireEmitter(c, e)
+			s.dropCarried(c, 1, c.seq)
+			s.mark(c.rowSpec)
+		}
+	}
+}
+
+// applyVerdicts returns the status of the last rejected item, or OK.
+func applyVerdicts(s *state, c command.Verdicts) command.PlainResult {
+	res := command.PlainResult{Status: command.OK}
+	for _, v := range c.Items {
+		switch e := s.emitter(v.EmitterRef); {
+		case e == nil:
+			res.Status = command.NoSuchEmitter
+		case e.epoch != v.Epoch || e.owner != c.Node || c.Node == "":
+			res.Status = command.StaleEpoch
+		case v.First <= e.lastDecided(): // a repeated proposal: the first verdict stands (I6)
+			res.Status = command.NotNeeded
+		case !e.validVerdicts(v):
+			res.Status = command.Malformed
+		default:
+			e.decide(s, v)
+		}
+	}
+	return res
+}
+
+func (e *emitter) validVerdicts(v command.VerdictRange) bool {
+	inRange := func(seqs []uint64) bool {
+		return len(seqs) == 0 || seqs[0] >= v.First && seqs[len(seqs)-1] <= v.Last
+	}
+	_, last := e.nextSelection()
+	return v.First == e.lastDecided()+1 && v.First <= v.Last && v.Last <= last && inRange(v.Selected) && inRange(v.TooCostly)
+}
+
+// decide resolves the events between the selected ones as filtered.
+func (e *emitter) decide(s *state, v command.VerdictRange) {
+	r, from := &e.routing, v.First
+	for _, seq := range v.Selected {
+		r.filtered += s.resolveAll(e, from, seq-1)
+		r.selected, from = seq, seq+1
+	}
+	r.filtered += s.resolveAll(e, from, v.Last)
+	r.decided = v.Last
+	r.tooCostly = append(r.tooCostlyIn(e.low+1, v.Last), v.TooCostly...)
+	if len(r.old) > 0 && r.old[0].last == v.Last {
+		r.old = slices.Delete(r.old, 0, 1)
+	}
+	s.mark(e.rowRouting())
+	s.mark(e.rowProgress)
+	s.moveNeed(e)
+	s.dropCarried(e.ch, e.batchStart(v.First), v.Last)
+	for _, row := range e.batches.prune(e.low) {
+		s.mark(row)
+	}
+}

@@ -1,0 +1,169 @@
+package fsm
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+)
+
+// sourceRules applies the commands that change sources.
+type sourceRules struct{ *state }
+
+// refuse returns the reason why channel c cannot get the sources of want, or a zero status. c is nil for a new channel.
+func (s sourceRules) refuse(c *channel, want *spec.Channel) (command.Status, string) {
+	count, partitions := len(s.sources), 0
+	if c != nil {
+		partitions = len(c.offsets)
+	}
+	for _, w := range want.Sources {
+		switch x := s.sources.named(want.Name, w.Name); {
+		case x == nil:
+			count++
+		case x.active:
+			continue
+		}
+		partitions += len(w.StartOffsets)
+		if c != nil && len(c.offsetsOf(w.Name)) > 0 { // the source would skip to these offsets
+			return command.Malformed, fmt.Sprintf("sources[%s].name: a producer has committed offsets under this name", w.Name)
+		}
+	}
+	switch {
+	case count > maxSources:
+		return command.TooMany, fmt.Sprintf("more than %d sources in the cluster", maxSources)
+	case partitions > maxPartitions:
+		return command.TooMany, fmt.Sprintf("more than %d offsets in the channel", maxPartitions)
+	}
+	return 0, ""
+}
+
+// put makes the sources of c match its spec. Sources are matched by name, and keep their progress.
+//
+// A new source takes the place of a removed namesake, with its owner, and so cancels the cleanup. Otherwise one
+// node could drop a replication slot that another has begun to read.
+func (s sourceRules) put(index uint64, c *channel) {
+	s.remove(c, c.spec.HasSource)
+	var stored struct{ Sources []json.RawMessage }
+	_ = json.Unmarshal(c.canonical, &stored) // parseSpec has accepted it
+	for i, want := range c.spec.Sources {
+		x := s.sources.named(c.spec.Name, want.Name)
+		if x == nil {
+			x = &source{index: s.create(index), channel: c.spec.Name}
+			s.sources = append(s.sources, x)
+		}
+		if x.active && bytes.Equal(x.canonical, stored.Sources[i]) {
+			continue
+		}
+		x.spec, x.canonical = want, stored.Sources[i]
+		x.revision++
+		if !x.active {
+			s.begin(x, c)
+		}
+		s.markSource(x)
+	}
+}
+
+// begin gives a new source its first progress.
+func (s sourceRules) begin(x *source, c *channel) {
+	x.channelIndex, x.active, x.removedAt = c.index, true, 0
+	x.progress = SourceProgress{LastRequest: x.revision} // no request of a removed namesake follows this one
+	for partition, text := range x.spec.StartOffsets {
+		if o, err := event.ParseSourceOffset(text); err == nil { // the proposer has validated it
+			s.mergeOffset(c, &event.Offset{Source: x.spec.Name, Partition: partition, SourceOffset: o})
+		}
+	}
+}
+
+// remove removes the sources of c that do not stay, with their offsets. A paused source gets no cleanup, because
+// another cluster may be reading in its place.
+func (s sourceRules) remove(c *channel, stays func(name string) bool) {
+	for _, x := range slices.Clone(s.sources) {
+		if !x.active || x.channelIndex != c.index || stays(x.spec.Name) {
+			continue
+		}
+		for _, o := range c.offsetsOf(x.spec.Name) {
+			id := offsetID{x.spec.Name, o.Partition}
+			s.mark(c.offsets[id].row)
+			delete(c.offsets, id)
+			c.offsetEdits++
+		}
+		x.active, x.removedAt = false, s.stamp
+		x.revision++
+		s.markSource(x)
+		if x.paused {
+			s.drop(x)
+		}
+	}
+}
+
+func (s sourceRules) applyForget(f command.SourceForget) command.PlainResult {
+	x := s.sources.at(f.Source)
+	switch {
+	case x == nil:
+		return command.PlainResult{Status: command.NoSuchEmitter}
+	case x.active || x.revision != f.Revision:
+		return command.PlainResult{Status: command.VersionMismatch}
+	}
+	s.drop(x)
+	return command.PlainResult{Status: command.OK}
+}
+
+func (s sourceRules) drop(x *source) {
+	s.sources = slices.DeleteFunc(s.sources, func(o *source) bool { return o == x })
+	s.markSource(x)
+}
+
+func (s sourceRules) markSource(x *source) {
+	s.mark(rowKey(tableSources, x.index))
+	s.mark(rowKey(tableCheckpoints, x.index))
+}
+
+// commit applies the events, the checkpoint and the offsets of a request, or none of them.
+func (s sourceRules) commit(at *entryState, b command.SourceRequest) (command.RequestResult, error) {
+	x := s.sources.at(b.Source)
+	res, err := s.applyRequest(at, b.Body, func(c *channel) command.Status { return fence(x, c, &b) })
+	if err != nil || res.Status != command.OK {
+		return res, err
+	}
+	for _, o := range b.Offsets {
+		s.mergeOffset(s.channels[x.channelIndex], &event.Offset{Source: x.spec.Name, Partition: o.Partition, SourceOffset: o.SourceOffset})
+	}
+	p := &x.progress
+	p.LastRequest, p.LastStamp = b.ID, s.stamp
+	if len(b.Checkpoint) > 0 {
+		p.Checkpoint = bytes.Clone(b.Checkpoint)
+	}
+	p.Accepted += uint64(res.Accepted)
+	p.Duplicates += uint64(res.Duplicates)
+	p.Poisoned += uint64(res.Poisoned)
+	s.mark(rowKey(tableCheckpoints, x.index))
+	return res, nil
+}
+
+// fence returns OK if source x, which may be nil, may commit b to channel c.
+func fence(x *source, c *channel, b *command.SourceRequest) command.Status {
+	switch {
+	case x == nil || !x.active || x.channelIndex != c.index:
+		return command.NoSuchEmitter
+	case x.epoch != b.Epoch:
+		return command.StaleEpoch
+	case x.progress.LastRequest == b.ID:
+		return command.AlreadyClosed
+	case x.progress.LastRequest != b.After:
+		return command.VersionMismatch
+	}
+	partitions := len(c.offsets)
+	for _, o := range b.Offsets {
+		if c.offsets[offsetID{x.spec.Name, o.Partition}] == nil {
+			partitions++
+		}
+	}
+	if partitions > maxPartitions {
+		return command.TooMany
+	}
+	return command.OK
+}
