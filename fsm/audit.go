@@ -79,12 +79,17 @@ func (a *audit) find(seq uint64) (int, bool) {
 	return slices.BinarySearchFunc(a.records, seq, func(r *AuditRecord, seq uint64) int { return cmp.Compare(r.Seq, seq) })
 }
 
-func (a *audit) appendRow(dst []byte, seq uint64) ([]byte, bool) {
-	i, ok := a.find(seq)
+// appendAuditRecord encodes a record of the audit trail.
+//
+//	key    number
+//	value  id [16], at z, actor s, action s, reason s, request id s, count n, { target s }, open b, result s, detail s,
+//	       closed at z
+func appendAuditRecord(dst []byte, s *state, id rowID) ([]byte, bool) {
+	i, ok := s.audit.find(id.nums[0])
 	if !ok {
 		return dst, false
 	}
-	r := a.records[i]
+	r := s.audit.records[i]
 	dst = wire.AppendInt(append(dst, r.ID[:]...), r.At)
 	for _, t := range [...]string{r.Actor, r.Action, r.Reason, r.RequestID} {
 		dst = wire.AppendString(dst, t)
@@ -97,9 +102,9 @@ func (a *audit) appendRow(dst []byte, seq uint64) ([]byte, bool) {
 	return wire.AppendInt(dst, r.ClosedAt), true
 }
 
-func (a *audit) readRow(seq uint64, r *wire.Reader) {
+func readAuditRecord(s *state, id rowID, r *wire.Reader) {
 	const text = 1024
-	rec := &AuditRecord{Seq: seq}
+	rec := &AuditRecord{Seq: id.nums[0]}
 	copy(rec.ID[:], r.Raw(len(rec.ID)))
 	rec.At = r.Int()
 	rec.Actor, rec.Action, rec.Reason, rec.RequestID = r.String(text), r.String(text), r.String(text), r.String(text)
@@ -108,7 +113,7 @@ func (a *audit) readRow(seq uint64, r *wire.Reader) {
 	}
 	rec.Open, rec.Result, rec.Detail, rec.ClosedAt = r.Bool(), r.String(text), r.String(text), r.Int()
 	if r.Err() == nil {
-		a.add(rec)
+		s.audit.add(rec)
 	}
 }
 

@@ -98,7 +98,12 @@ func (r *batches) prune(low uint64) (rows []string) {
 	return rows
 }
 
-func (rs *batches) appendRow(dst []byte, first uint64) ([]byte, bool) {
+// appendBatches encodes a chunk of closed batches.
+//
+//	key    channel, emitter, first seq
+//	value  count n, { length n, count n }
+func appendBatches(dst []byte, e *emitter, id rowID) ([]byte, bool) {
+	rs, first := &e.batches, id.nums[2]
 	i, ok := slices.BinarySearchFunc(rs.chunks, first, func(c *batchChunk, f uint64) int { return cmp.Compare(c.first, f) })
 	if !ok {
 		return dst, false
@@ -110,8 +115,9 @@ func (rs *batches) appendRow(dst []byte, first uint64) ([]byte, bool) {
 	return dst, true
 }
 
-func (rs *batches) readRow(row string, first uint64, r *wire.Reader) {
-	c := &batchChunk{first: first, last: first - 1, row: row}
+func readBatches(_ *state, e *emitter, id rowID, r *wire.Reader) {
+	first := id.nums[2]
+	c := &batchChunk{first: first, last: first - 1, row: id.row}
 	for range r.Count(2) {
 		p := batchPair{r.Uint(), r.Uint()}
 		if p.length == 0 {
@@ -125,7 +131,13 @@ func (rs *batches) readRow(row string, first uint64, r *wire.Reader) {
 		r.Fail("no runs")
 		return
 	}
-	rs.chunks = append(rs.chunks, c)
+	e.batches.chunks = append(e.batches.chunks, c)
+}
+
+func markBatches(s *state, e *emitter, _ table) {
+	for _, c := range e.batches.chunks {
+		s.mark(c.row)
+	}
 }
 
 // Batches returns, in order, up to limit closed, unresolved batches that end at or after fromSeq.

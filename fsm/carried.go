@@ -135,8 +135,12 @@ func (s *state) uncountCarried(c *channel, r *carriedRun) {
 	s.mark(r.row)
 }
 
-func (c *channel) appendCarried(dst []byte, first uint64) ([]byte, bool) {
-	i, ok := slices.BinarySearchFunc(c.carried.runs, first, func(r *carriedRun, f uint64) int { return cmp.Compare(r.first, f) })
+// appendCarried encodes a run of carried events.
+//
+//	key    channel, first seq
+//	value  location n, bytes n, count n, { index difference n, ordinal n, count n, stamp difference z }
+func appendCarried(dst []byte, c *channel, id rowID) ([]byte, bool) {
+	i, ok := slices.BinarySearchFunc(c.carried.runs, id.nums[1], func(r *carriedRun, f uint64) int { return cmp.Compare(r.first, f) })
 	if !ok {
 		return dst, false
 	}
@@ -145,8 +149,8 @@ func (c *channel) appendCarried(dst []byte, first uint64) ([]byte, bool) {
 	return command.AppendSpans(dst, r.spans), true
 }
 
-func (s *state) readCarried(c *channel, row string, first uint64, in *wire.Reader) {
-	r := &carriedRun{first: first, row: row, location: in.Uint(), bytes: in.Uint(), spans: command.ReadSpans(in)}
+func readCarried(s *state, c *channel, id rowID, in *wire.Reader) {
+	r := &carriedRun{first: id.nums[1], row: id.row, location: in.Uint(), bytes: in.Uint(), spans: command.ReadSpans(in)}
 	if r.count = command.CountSpans(r.spans); in.Err() != nil || r.count == 0 {
 		in.Fail("no carried events")
 		return
@@ -155,6 +159,24 @@ func (s *state) readCarried(c *channel, row string, first uint64, in *wire.Reade
 	c.carried.count(r)
 	s.locations.add(r)
 }
+
+// markCarried also drops the runs, so that they stop holding the floor.
+func markCarried(s *state, c *channel, _ table) {
+	for _, r := range c.carried.runs {
+		s.uncountCarried(c, r)
+	}
+	c.carried.runs = nil
+}
+
+// appendHeld encodes how far an emitter's deliveries are resolved or carried.
+//
+//	key    channel, emitter
+//	value  seq n
+func appendHeld(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
+	return wire.AppendUint(dst, e.held), e.held > 0
+}
+
+func readHeld(_ *state, e *emitter, _ rowID, r *wire.Reader) { e.held = r.Uint() }
 
 // CarriedRun is a range of a channel's events that a carry command copied to a later entry.
 type CarriedRun struct {

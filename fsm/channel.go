@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"cmp"
-	"fmt"
 	"slices"
 
 	"penstock/fsm/internal/wire"
@@ -95,24 +94,56 @@ func (s *state) byName() []*channel {
 	return all
 }
 
-func (s *state) readChannel(index uint64, r *wire.Reader) error {
-	c := newChannel(index)
+// appendChannel encodes the spec of a channel, and the names of its emitters.
+//
+//	key    channel
+//	value  version n, canonical spec s, count n, { emitter n, name s } in spec order
+func appendChannel(dst []byte, s *state, id rowID) ([]byte, bool) {
+	c := s.channels[id.nums[0]]
+	if c == nil {
+		return dst, false
+	}
+	dst = wire.AppendBytes(wire.AppendUint(dst, c.version), c.canonical)
+	dst = wire.AppendUint(dst, uint64(len(c.emitters)))
+	for _, e := range c.emitters {
+		dst = wire.AppendString(wire.AppendUint(dst, e.index), e.name)
+	}
+	return dst, true
+}
+
+func readChannel(s *state, id rowID, r *wire.Reader) {
+	c := newChannel(id.nums[0])
 	c.version, c.canonical = r.Uint(), bytes.Clone(r.Bytes())
 	var err error
 	if c.spec, err = spec.ParseJSON(c.canonical); err != nil {
-		return err
+		r.Fail("spec: %v", err)
+		return
 	}
 	for range r.Count(2) {
 		e := newEmitter(c, r.Uint(), r.String(1024))
 		i := slices.IndexFunc(c.spec.Emitters, func(x spec.Emitter) bool { return x.Name == e.name })
 		if i < 0 {
-			return fmt.Errorf("emitter %q is not in the spec", e.name)
+			r.Fail("emitter %q is not in the spec", e.name)
+			return
 		}
 		e.spec = c.spec.Emitters[i]
 		c.emitters = append(c.emitters, e)
 	}
 	s.insertChannel(c)
-	return nil
+}
+
+// appendTally encodes a channel's counters.
+//
+//	key    channel
+//	value  seq n, duplicates n, poisoned n, bytes n, last stamp z
+func appendTally(dst []byte, c *channel, _ rowID) ([]byte, bool) {
+	dst = wire.AppendUint(wire.AppendUint(dst, c.seq), c.duplicates)
+	dst = wire.AppendUint(wire.AppendUint(dst, c.poisoned), c.bytes)
+	return wire.AppendInt(dst, c.lastStamp), true
+}
+
+func readTally(_ *state, c *channel, _ rowID, r *wire.Reader) {
+	c.seq, c.duplicates, c.poisoned, c.bytes, c.lastStamp = r.Uint(), r.Uint(), r.Uint(), r.Uint(), r.Int()
 }
 
 // ChannelInfo describes a channel.

@@ -175,26 +175,6 @@ func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 	return res
 }
 
-// markChannel marks every row of the channel but those of its emitters.
-func (s *state) markChannel(c *channel) {
-	for _, row := range []string{c.rowSpec, c.rowTally, c.rowGenerations, c.rowRetired} {
-		s.mark(row)
-	}
-	for _, chunk := range c.points.chunks {
-		s.mark(chunk.row)
-	}
-	for _, chunk := range c.dedup.chunks {
-		s.mark(chunk.row)
-	}
-	for _, o := range c.offsets {
-		s.mark(o.row)
-	}
-	for _, r := range c.carried.runs {
-		s.uncountCarried(c, r)
-	}
-	c.carried.runs = nil
-}
-
 // forget removes the claims, job and dead-letter ids of an emitter that is being deleted.
 func (s *state) forget(e *emitter) {
 	s.endClaims(e, "the emitter was removed")
@@ -207,25 +187,4 @@ func (s *state) forget(e *emitter) {
 		}
 	}
 	s.markEmitter(e)
-}
-
-// markEmitter marks every row of the emitter.
-func (s *state) markEmitter(e *emitter) {
-	s.mark(e.rowEmitter)
-	s.mark(e.rowProgress)
-	for _, b := range e.blocks {
-		s.mark(b.row)
-	}
-	for _, c := range e.batches.chunks {
-		s.mark(c.row)
-	}
-	for _, r := range e.retries {
-		s.mark(r.row)
-	}
-	for _, d := range e.letters {
-		s.mark(d.row)
-	}
-	s.mark(e.rowRouting())
-	s.mark(rowKey(tableHeld, e.ch.index, e.index))
-	s.mark(rowKey(tableNextOwners, e.ch.index, e.index))
 }

@@ -69,7 +69,12 @@ func (x *closedLetters) add(chunk int, l closedLetter) {
 	x.byID[l.id()] = &x.chunks[chunk][len(x.chunks[chunk])-1]
 }
 
-func (x *closedLetters) appendRow(dst []byte, number uint64) ([]byte, bool) {
+// appendClosed encodes a chunk of closed letters.
+//
+//	key    chunk
+//	value  count n, { channel n, emitter n, seq n, index n, ordinal n, outcome kind 1, stamp z }
+func appendClosed(dst []byte, s *state, id rowID) ([]byte, bool) {
+	x, number := &s.closedLetters, id.nums[0]
 	if number < x.first || number-x.first >= uint64(len(x.chunks)) {
 		return dst, false
 	}
@@ -84,7 +89,8 @@ func (x *closedLetters) appendRow(dst []byte, number uint64) ([]byte, bool) {
 	return dst, true
 }
 
-func (x *closedLetters) readRow(number uint64, r *wire.Reader) {
+func readClosed(s *state, id rowID, r *wire.Reader) {
+	x, number := &s.closedLetters, id.nums[0]
 	if len(x.chunks) == 0 {
 		x.first = number
 	}

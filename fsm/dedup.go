@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"encoding/binary"
-	"fmt"
 	"slices"
 
 	"penstock/event"
@@ -80,7 +79,12 @@ func (c *dedupChunk) at(i int) seen {
 	}
 }
 
-func (d *dedup) appendChunk(dst []byte, number uint64) ([]byte, bool) {
+// appendDedup encodes a chunk of dedup keys.
+//
+//	key    channel, chunk
+//	value  base index n, base seq n, count n, { key [16], id hash [8], content hash [8], index n, ordinal n, seq n }
+func appendDedup(dst []byte, ch *channel, id rowID) ([]byte, bool) {
+	d, number := &ch.dedup, id.nums[1]
 	if number < d.firstChunk || number-d.firstChunk >= uint64(len(d.chunks)) {
 		return dst, false
 	}
@@ -96,10 +100,10 @@ func (d *dedup) appendChunk(dst []byte, number uint64) ([]byte, bool) {
 	return dst, true
 }
 
-// readChunk reads the keys of a chunk; the index over them is built with the generations, when the first
+// readDedup reads the keys of a chunk; the index over them is built with the generations, when the first
 // number is known.
-func (d *dedup) readChunk(row string, number uint64, r *wire.Reader) {
-	c := &dedupChunk{number: number, row: row, baseIndex: r.Uint(), baseSeq: r.Uint()}
+func readDedup(_ *state, ch *channel, id rowID, r *wire.Reader) {
+	c := &dedupChunk{number: id.nums[1], row: id.row, baseIndex: r.Uint(), baseSeq: r.Uint()}
 	n := r.Count(35)
 	if n > chunkKeys {
 		r.Fail("%d keys", n)
@@ -114,10 +118,21 @@ func (d *dedup) readChunk(row string, number uint64, r *wire.Reader) {
 		c.index, c.ordinal = append(c.index, r.Uint32()), append(c.ordinal, r.Uint32())
 		c.seq = append(c.seq, r.Uint32())
 	}
-	d.chunks = append(d.chunks, c)
+	ch.dedup.chunks = append(ch.dedup.chunks, c)
 }
 
-func (d *dedup) appendGenerations(dst []byte) []byte {
+func markDedup(s *state, c *channel, _ table) {
+	for _, chunk := range c.dedup.chunks {
+		s.mark(chunk.row)
+	}
+}
+
+// appendGenerations encodes how a channel's chunks divide into generations.
+//
+//	key    channel
+//	value  first chunk n, closed b, shortened z, count n, { from z, to z, chunks n, keys n }
+func appendGenerations(dst []byte, c *channel, _ rowID) ([]byte, bool) {
+	d := &c.dedup
 	dst = wire.AppendBool(wire.AppendUint(dst, d.firstChunk), d.closed)
 	dst = wire.AppendInt(dst, d.shortened)
 	dst = wire.AppendUint(dst, uint64(len(d.generations)))
@@ -125,10 +140,11 @@ func (d *dedup) appendGenerations(dst []byte) []byte {
 		dst = wire.AppendInt(wire.AppendInt(dst, g.from), g.to)
 		dst = wire.AppendUint(wire.AppendUint(dst, g.chunks), g.keys)
 	}
-	return dst
+	return dst, true
 }
 
-func (d *dedup) readGenerations(r *wire.Reader) error {
+func readGenerations(_ *state, ch *channel, _ rowID, r *wire.Reader) {
+	d := &ch.dedup
 	d.firstChunk, d.closed, d.shortened = r.Uint(), r.Bool(), r.Int()
 	chunks := uint64(0)
 	for range r.Count(4) {
@@ -137,16 +153,17 @@ func (d *dedup) readGenerations(r *wire.Reader) error {
 		chunks += g.chunks
 	}
 	if chunks != uint64(len(d.chunks)) {
-		return fmt.Errorf("the generations have %d chunks, the table %d", chunks, len(d.chunks))
+		r.Fail("the generations have %d chunks, the table %d", chunks, len(d.chunks))
+		return
 	}
 	for i, c := range d.chunks {
 		if c.number != d.firstChunk+uint64(i) {
-			return fmt.Errorf("chunk %d is missing", d.firstChunk+uint64(i))
+			r.Fail("chunk %d is missing", d.firstChunk+uint64(i))
+			return
 		}
 		d.keys += uint64(len(c.keys))
 	}
 	d.index()
-	return nil
 }
 
 // Found is an event in the dedup window.

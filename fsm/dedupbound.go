@@ -6,6 +6,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/fsm/internal/wire"
 	"penstock/internal/spec"
 )
 
@@ -231,6 +232,24 @@ func (s *state) boundDedup(b command.DedupBound) command.PlainResult {
 	s.dedupBound = b.Bytes
 	s.mark(rowDedupBound)
 	return command.PlainResult{Status: command.OK}
+}
+
+const rowDedupBound = string(rune(tableBounds)) + "dedup"
+
+// appendBound encodes the bound.
+//
+//	key    "dedup"
+//	value  bytes n
+func appendBound(dst []byte, s *state, _ rowID) ([]byte, bool) {
+	return wire.AppendUint(dst, s.dedupBound), s.dedupBound > 0
+}
+
+func readBound(s *state, id rowID, r *wire.Reader) {
+	if id.row != rowDedupBound {
+		r.Fail("no such row")
+		return
+	}
+	s.dedupBound = r.Uint()
 }
 
 // DedupInfo is the memory of the ids of all channels, in bytes.

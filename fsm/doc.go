@@ -18,6 +18,12 @@
 //   - A source offset never decreases (I7).
 //   - The floor never passes a pending delivery or an open dead letter (I3).
 //
+// # Files
+//
+// commands.go has one line for each command, and tables.go one for each table of the state. Most other files hold
+// one subject: its state, the rules that change it, its rows and its reads. Long rules have a second file, with the
+// suffix _rules.
+//
 // # Storage and concurrency
 //
 // The state lives in memory. Each object also has one canonical encoding as a row (tables.go). Checkpoints,

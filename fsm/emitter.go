@@ -71,17 +71,42 @@ func sameEmitter(a, b *spec.Emitter) bool { return reflect.DeepEqual(a, b) }
 // pending is computed from the resolved set, so that it can cross-check the ledger's counters (I5).
 func (e *emitter) pending() uint64 { return e.ch.seq - e.low - e.count }
 
-func (e *emitter) appendProgress(dst []byte) []byte {
+// appendEmitter encodes the values of an emitter that seldom change.
+//
+//	key    channel, emitter
+//	value  owner s, epoch n, paused b, start n; if set: paused at z
+func appendEmitter(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
+	dst = wire.AppendUint(wire.AppendString(dst, e.owner), e.epoch)
+	dst = wire.AppendUint(wire.AppendBool(dst, e.paused), e.start)
+	if e.pausedAt != 0 {
+		dst = wire.AppendInt(dst, e.pausedAt)
+	}
+	return dst, true
+}
+
+func readEmitter(_ *state, e *emitter, _ rowID, r *wire.Reader) {
+	e.owner, e.epoch, e.paused, e.start = r.String(1024), r.Uint(), r.Bool(), r.Uint()
+	if r.Len() > 0 {
+		e.pausedAt = r.Int()
+	}
+}
+
+// appendProgress encodes the values of an emitter that change with its deliveries.
+//
+//	key    channel, emitter
+//	value  low n, cut n, open events n, bytes n, since z, need: seq n, index n, stamp z, prev z, bytes n; delivered n,
+//	       dead n, poison n, discarded n, lost n
+func appendProgress(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	dst = wire.AppendUint(wire.AppendUint(dst, e.low), e.cut)
 	dst = wire.AppendInt(wire.AppendUint(wire.AppendUint(dst, e.open.events), e.open.bytes), e.open.since)
 	dst = appendPoint(dst, e.need, point{})
 	for _, n := range [...]uint64{e.delivered, e.dead, e.poison, e.discarded, e.lost} {
 		dst = wire.AppendUint(dst, n)
 	}
-	return dst
+	return dst, true
 }
 
-func (e *emitter) readProgress(r *wire.Reader) {
+func readProgress(_ *state, e *emitter, _ rowID, r *wire.Reader) {
 	e.low, e.cut = r.Uint(), r.Uint()
 	e.open = openBatch{events: r.Uint(), bytes: r.Uint(), since: r.Int()}
 	e.need = readPoint(r, point{})

@@ -47,17 +47,21 @@ func (s *state) clusterAt(index uint64) [16]byte {
 	return id
 }
 
-func (s *state) appendFork(dst []byte, index uint64) ([]byte, bool) {
+// appendFork encodes a fork.
+//
+//	key    index
+//	value  cluster id [16]
+func appendFork(dst []byte, s *state, id rowID) ([]byte, bool) {
 	for _, f := range s.forks {
-		if f.index == index {
+		if f.index == id.nums[0] {
 			return append(dst, f.id[:]...), true
 		}
 	}
 	return dst, false
 }
 
-func (s *state) readFork(index uint64, r *wire.Reader) {
-	f := fork{index: index}
+func readFork(s *state, id rowID, r *wire.Reader) {
+	f := fork{index: id.nums[0]}
 	copy(f.id[:], r.Raw(len(f.id)))
 	s.forks = append(s.forks, f)
 }

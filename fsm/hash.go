@@ -15,7 +15,7 @@ func (s *state) hash() (string, map[string]string) {
 	all := sha256.New()
 	b := binary.LittleEndian.AppendUint64(nil, s.index)
 	all.Write(binary.LittleEndian.AppendUint64(b, s.term))
-	tables := make(map[string]string, tableEnd)
+	byTable := make(map[string]string, tableEnd)
 	for _, t := range listed(&s.tracker.sums) {
 		b = append(b[:0], byte(t))
 		for _, lane := range s.tracker.sums[t] {
@@ -23,9 +23,9 @@ func (s *state) hash() (string, map[string]string) {
 		}
 		all.Write(b)
 		h := sha256.Sum256(b)
-		tables[t.String()] = hex.EncodeToString(h[:8])
+		byTable[t.String()] = hex.EncodeToString(h[:8])
 	}
-	return hex.EncodeToString(all.Sum(nil)[:16]), tables
+	return hex.EncodeToString(all.Sum(nil)[:16]), byTable
 }
 
 // StateHash returns the applied index, the hash of the whole state, and the hash of each table by name.
@@ -69,12 +69,20 @@ func (s *state) ring(index uint64) {
 	}
 }
 
-func (s *state) appendHash(dst []byte, k uint64) ([]byte, bool) {
-	i, ok := slices.BinarySearchFunc(s.hashes, k, func(h RingHash, k uint64) int { return cmp.Compare(h.K, k) })
+// appendHash encodes a RingHash.
+//
+//	key    k
+//	value  index n, hash s
+func appendHash(dst []byte, s *state, id rowID) ([]byte, bool) {
+	i, ok := slices.BinarySearchFunc(s.hashes, id.nums[0], func(h RingHash, k uint64) int { return cmp.Compare(h.K, k) })
 	if !ok {
 		return dst, false
 	}
 	return wire.AppendString(wire.AppendUint(dst, s.hashes[i].Index), s.hashes[i].Hash), true
+}
+
+func readHash(s *state, id rowID, r *wire.Reader) {
+	s.hashes = append(s.hashes, RingHash{K: id.nums[0], Index: r.Uint(), Hash: r.String(64)})
 }
 
 // Hashes returns the ring of state hashes, ascending.

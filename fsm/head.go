@@ -7,7 +7,7 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// headVersion versions the head and the row layouts (tables.go) in checkpoints and snapshots.
+// headVersion versions the head and the row layouts in checkpoints and snapshots.
 const headVersion = 1
 
 // ErrTooNew reports a checkpoint or snapshot written by a later version of Penstock.
@@ -32,9 +32,9 @@ func (s *state) head() head { return head{index: s.index, term: s.term, sums: s.
 func (h *head) encode() []byte {
 	dst := wire.AppendUint(nil, headVersion)
 	dst = wire.AppendUint(wire.AppendUint(dst, h.index), h.term)
-	tables := listed(&h.sums)
-	dst = wire.AppendUint(dst, uint64(len(tables)))
-	for _, t := range tables {
+	all := listed(&h.sums)
+	dst = wire.AppendUint(dst, uint64(len(all)))
+	for _, t := range all {
 		dst = wire.AppendUint(dst, uint64(t))
 		for _, lane := range h.sums[t] {
 			dst = wire.AppendWord(dst, lane)

@@ -182,8 +182,13 @@ func (all jobs) kept(channels map[uint64]*channel) uint64 {
 
 func (j *Job) row() string { return rowKey(tableJobs, j.index) }
 
-func (all jobs) appendRow(dst []byte, index uint64) ([]byte, bool) {
-	j := all.find(func(j *Job) bool { return j.index == index })
+// appendJob encodes a replay job.
+//
+//	key    job
+//	value  job-start, job results, state 1, channel, emitter, to, actor, detail, filter: s, started z, ended z, batch
+//	       events, batch bytes, next, last, total, expired: n, count n, { type s }
+func appendJob(dst []byte, s *state, id rowID) ([]byte, bool) {
+	j := s.jobs.find(func(j *Job) bool { return j.index == id.nums[0] })
 	if j == nil {
 		return dst, false
 	}
@@ -201,15 +206,15 @@ func (all jobs) appendRow(dst []byte, index uint64) ([]byte, bool) {
 	return dst, true
 }
 
-func readJob(index uint64, r *wire.Reader) *Job {
+func readJob(s *state, id rowID, r *wire.Reader) {
 	text := func() string { return string(r.Bytes()) }
 	j := &Job{
-		index: index, JobStart: command.ReadJobStart(r), JobResults: command.ReadJobResults(r), State: command.JobState(r.Byte()),
+		index: id.nums[0], JobStart: command.ReadJobStart(r), JobResults: command.ReadJobResults(r), State: command.JobState(r.Byte()),
 		Channel: text(), Emitter: text(), To: text(), Actor: text(), Detail: text(), Filter: text(), Started: r.Int(), Ended: r.Int(),
 		BatchEvents: r.Uint(), BatchBytes: r.Uint(), Next: r.Uint(), Last: r.Uint(), Total: r.Uint(), Expired: r.Uint(),
 	}
 	for range r.Count(1) {
 		j.Types = append(j.Types, text())
 	}
-	return j
+	s.jobs = append(s.jobs, j)
 }

@@ -26,7 +26,13 @@ func (e *emitter) ledger() LedgerRow {
 	}
 }
 
-func appendRetired(dst []byte, rows []LedgerRow) []byte {
+// appendRetired encodes the last balances of removed emitters.
+//
+//	key    channel
+//	value  count n, { name s, emitter n, accepted, delivered, dead, poison, discarded, lost: n }; then, unless all are
+//	       0, { filtered n }
+func appendRetired(dst []byte, c *channel, _ rowID) ([]byte, bool) {
+	rows := c.retired
 	dst = wire.AppendUint(dst, uint64(len(rows)))
 	for _, l := range rows {
 		dst = wire.AppendUint(wire.AppendString(dst, l.Emitter), l.EmitterIndex)
@@ -40,10 +46,11 @@ func appendRetired(dst []byte, rows []LedgerRow) []byte {
 			dst = wire.AppendUint(dst, l.Filtered)
 		}
 	}
-	return dst
+	return dst, len(rows) > 0
 }
 
-func readRetired(r *wire.Reader) (rows []LedgerRow) {
+func readRetired(_ *state, c *channel, _ rowID, r *wire.Reader) {
+	var rows []LedgerRow
 	for range r.Count(8) {
 		rows = append(rows, LedgerRow{
 			Emitter: r.String(1024), EmitterIndex: r.Uint(), Accepted: r.Uint(), Delivered: r.Uint(), Dead: r.Uint(),
@@ -55,7 +62,7 @@ func readRetired(r *wire.Reader) (rows []LedgerRow) {
 			rows[i].Filtered = r.Uint()
 		}
 	}
-	return rows
+	c.retired = rows
 }
 
 // Balance is the ledger of a channel at one applied index (P3, I5).

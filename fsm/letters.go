@@ -34,7 +34,13 @@ type letterSlot struct {
 	closed   bool
 }
 
-func (e *emitter) appendLetters(dst []byte, first uint64) ([]byte, bool) {
+// appendLetters encodes a range of dead letters.
+//
+//	key    channel, emitter, first seq
+//	value  poison b, class n, status n, attempts n, reason s, at z, stamp z, node s, epoch n, batch [16], count n,
+//	       { index difference n, ordinal n, replays n, closed b }
+func appendLetters(dst []byte, e *emitter, id rowID) ([]byte, bool) {
+	first := id.nums[2]
 	i := e.lettersAt(first) - 1
 	if i < 0 || e.letters[i].first != first {
 		return dst, false
@@ -55,9 +61,9 @@ func (e *emitter) appendLetters(dst []byte, first uint64) ([]byte, bool) {
 	return dst, true
 }
 
-func readLetters(row string, first uint64, r *wire.Reader) *letterRange {
+func readLetters(s *state, e *emitter, id rowID, r *wire.Reader) {
 	d := &letterRange{
-		first: first, row: row, poison: r.Bool(), class: delivery.Class(r.Byte()), status: uint16(r.Uint32()),
+		first: id.nums[2], row: id.row, poison: r.Bool(), class: delivery.Class(r.Byte()), status: uint16(r.Uint32()),
 		attempts: r.Uint32(), reason: r.String(delivery.MaxReason), at: r.Int(), stamp: r.Int(), node: r.String(1024),
 		epoch: r.Uint(),
 	}
@@ -69,7 +75,16 @@ func readLetters(row string, first uint64, r *wire.Reader) *letterRange {
 			position: event.Position{Index: last, Ordinal: r.Uint32()}, replays: r.Uint32(), closed: r.Bool(),
 		})
 	}
-	return d
+	e.letters = append(e.letters, d)
+	if r.Err() == nil {
+		s.indexLetters(e, d)
+	}
+}
+
+func markLetters(s *state, e *emitter, _ table) {
+	for _, d := range e.letters {
+		s.mark(d.row)
+	}
 }
 
 // DeadLetter is the replicated record of an open dead letter or poison delivery.

@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"fmt"
-
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
@@ -13,8 +11,6 @@ const (
 	rowCluster = string(rune(tableMeta)) + "cluster"
 	rowCreated = string(rune(tableMeta)) + "created"
 	rowFeature = string(rune(tableMeta)) + "feature"
-
-	rowDedupBound = string(rune(tableBounds)) + "dedup"
 )
 
 var metaRows = []string{rowClock, rowCluster, rowCreated, rowFeature}
@@ -40,21 +36,27 @@ func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
 	return command.PlainResult{Status: command.OK}
 }
 
-func (s *state) appendMeta(dst []byte, row string) []byte {
-	switch row {
+// appendMeta encodes the values that exist once, each under its own key.
+//
+//	"clock"    stamp z, horizon n, number of applied entries n
+//	"cluster"  set b, id [16], key [32], name s
+//	"created"  last creation index n
+//	"feature"  level n
+func appendMeta(dst []byte, s *state, id rowID) ([]byte, bool) {
+	switch id.row {
 	case rowClock:
-		return wire.AppendUint(wire.AppendUint(wire.AppendInt(dst, s.stamp), s.horizon), s.terms.next)
+		return wire.AppendUint(wire.AppendUint(wire.AppendInt(dst, s.stamp), s.horizon), s.terms.next), true
 	case rowCreated:
-		return wire.AppendUint(dst, s.created)
+		return wire.AppendUint(dst, s.created), true
 	case rowFeature:
-		return wire.AppendUint(dst, s.feature)
+		return wire.AppendUint(dst, s.feature), true
 	}
 	dst = append(wire.AppendBool(dst, s.cluster.set), s.cluster.id[:]...)
-	return wire.AppendString(append(dst, s.cluster.key[:]...), s.cluster.name)
+	return wire.AppendString(append(dst, s.cluster.key[:]...), s.cluster.name), true
 }
 
-func (s *state) readMeta(row string, r *wire.Reader) error {
-	switch row {
+func readMeta(s *state, id rowID, r *wire.Reader) {
+	switch id.row {
 	case rowClock:
 		s.stamp, s.horizon, s.terms.next = r.Int(), r.Uint(), r.Uint()
 	case rowCreated:
@@ -67,9 +69,8 @@ func (s *state) readMeta(row string, r *wire.Reader) error {
 		copy(s.cluster.key[:], r.Raw(len(s.cluster.key)))
 		s.cluster.name = r.String(1024)
 	default:
-		return fmt.Errorf("no such row")
+		r.Fail("no such row")
 	}
-	return nil
 }
 
 // ClusterName returns the name given by ClusterInit.

@@ -58,7 +58,11 @@ func parseOffsetID(key string) (offsetID, error) {
 	return id, r.Done()
 }
 
-func (c *channel) appendOffset(dst []byte, id rowID) ([]byte, bool) {
+// appendOffset encodes a source offset.
+//
+//	key    channel, source and partition, each s in the key
+//	value  24 bytes, event.SourceOffset
+func appendOffset(dst []byte, c *channel, id rowID) ([]byte, bool) {
 	key, err := parseOffsetID(id.key)
 	o := c.offsets[key]
 	if err != nil || o == nil {
@@ -67,14 +71,24 @@ func (c *channel) appendOffset(dst []byte, id rowID) ([]byte, bool) {
 	return o.value.Append(dst), true
 }
 
-func (c *channel) readOffset(row string, id rowID, r *wire.Reader) error {
+func readOffset(_ *state, c *channel, id rowID, r *wire.Reader) {
 	key, err := parseOffsetID(id.key)
 	if err != nil {
-		return err
+		r.Fail("key: %v", err)
+		return
 	}
 	value, err := event.DecodeSourceOffset(r.Rest())
-	c.offsets[key] = &offset{value: value, row: row}
-	return err
+	if err != nil {
+		r.Fail("%v", err)
+		return
+	}
+	c.offsets[key] = &offset{value: value, row: id.row}
+}
+
+func markOffsets(s *state, c *channel, _ table) {
+	for _, o := range c.offsets {
+		s.mark(o.row)
+	}
 }
 
 // SourceOffset is one source offset of a channel.

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"penstock/fsm/command"
+	"penstock/fsm/internal/wire"
 	"penstock/internal/delivery"
 )
 
@@ -134,6 +135,16 @@ func (s *state) timePause(e *emitter) {
 		e.pausedAt = 0
 	}
 }
+
+// appendNextOwner encodes the target of an emitter's pending handover.
+//
+//	key    channel, emitter
+//	value  node s
+func appendNextOwner(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
+	return wire.AppendString(dst, e.nextOwner), e.nextOwner != ""
+}
+
+func readNextOwner(_ *state, e *emitter, _ rowID, r *wire.Reader) { e.nextOwner = r.String(1024) }
 
 // The values of Ownership.Kind.
 const (

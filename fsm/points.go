@@ -158,7 +158,13 @@ func readPoint(r *wire.Reader, base point) point {
 	}
 }
 
-func (p *points) appendRow(dst []byte, first uint64) ([]byte, bool) {
+// appendPoints encodes a chunk of points.
+//
+//	key    channel, first seq
+//	value  count n, { seq n, index n, stamp z, prev z, bytes n }, each but the first as the difference to the one
+//	       before
+func appendPoints(dst []byte, c *channel, id rowID) ([]byte, bool) {
+	p, first := &c.points, id.nums[1]
 	i, ok := slices.BinarySearchFunc(p.chunks, first, func(c *pointChunk, f uint64) int { return cmp.Compare(c.points[0].seq, f) })
 	if !ok {
 		return dst, false
@@ -172,18 +178,24 @@ func (p *points) appendRow(dst []byte, first uint64) ([]byte, bool) {
 	return dst, true
 }
 
-func (p *points) readRow(row string, r *wire.Reader) {
-	c := &pointChunk{row: row}
+func readPoints(_ *state, c *channel, id rowID, r *wire.Reader) {
+	chunk := &pointChunk{row: id.row}
 	var base point
 	for range r.Count(5) {
 		base = readPoint(r, base)
-		c.points = append(c.points, base)
+		chunk.points = append(chunk.points, base)
 	}
-	if len(c.points) == 0 {
+	if len(chunk.points) == 0 {
 		r.Fail("no points")
 		return
 	}
-	p.chunks = append(p.chunks, c)
+	c.points.chunks = append(c.points.chunks, chunk)
+}
+
+func markPoints(s *state, c *channel, _ table) {
+	for _, chunk := range c.points.chunks {
+		s.mark(chunk.row)
+	}
 }
 
 // Point maps a sequence number to the log: Seq is the channel's first accepted event in entry Index.

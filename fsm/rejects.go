@@ -54,21 +54,30 @@ func (s *state) reject(at *entryState) *EntryRejects {
 	return at.rejects
 }
 
-func (er *EntryRejects) appendRow(dst []byte) []byte {
+// appendRejects encodes the rejected events of an entry.
+//
+//	key    index
+//	value  count n, { request n }, bitmap s
+func appendRejects(dst []byte, s *state, id rowID) ([]byte, bool) {
+	er := s.rejects[id.nums[0]]
+	if er == nil {
+		return dst, false
+	}
 	dst = wire.AppendUint(dst, uint64(len(er.refused)))
 	for _, n := range er.refused {
 		dst = wire.AppendUint(dst, uint64(n))
 	}
-	return wire.AppendBytes(dst, er.bits)
+	return wire.AppendBytes(dst, er.bits), true
 }
 
-func readRejects(r *wire.Reader) *EntryRejects {
+func readRejects(s *state, id rowID, r *wire.Reader) {
 	er := &EntryRejects{}
 	for range r.Count(1) {
 		er.refused = append(er.refused, r.Uint32())
 	}
 	er.bits = bytes.Clone(r.Bytes())
-	return er
+	s.rejects[id.nums[0]] = er
+	s.rejectLine = append(s.rejectLine, id.nums[0])
 }
 
 // Rejects returns an entry's rejected events. It returns false if it has none or is below the horizon.

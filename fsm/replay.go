@@ -222,17 +222,27 @@ func (s *state) discard(c command.Discard) command.LettersResult {
 	return res
 }
 
-func (e *emitter) appendClaim(dst []byte, seq uint64) ([]byte, bool) {
-	k := e.claims[seq]
+// appendClaim encodes the claim on a dead letter.
+//
+//	key    channel, emitter, seq
+//	value  id [16], scheduled b, stamp z
+func appendClaim(dst []byte, e *emitter, id rowID) ([]byte, bool) {
+	k := e.claims[id.nums[2]]
 	if k == nil {
 		return dst, false
 	}
 	return wire.AppendInt(wire.AppendBool(append(dst, k.id[:]...), k.scheduled), k.stamp), true
 }
 
-func readClaim(row string, r *wire.Reader) *claim {
-	k := &claim{row: row}
+func readClaim(_ *state, e *emitter, id rowID, r *wire.Reader) {
+	k := &claim{row: id.row}
 	copy(k.id[:], r.Raw(len(k.id)))
 	k.scheduled, k.stamp = r.Bool(), r.Int()
-	return k
+	e.claims[id.nums[2]] = k
+}
+
+func markClaims(s *state, e *emitter, _ table) {
+	for _, k := range e.claims {
+		s.mark(k.row)
+	}
 }

@@ -3,6 +3,7 @@ package fsm
 import (
 	"math/bits"
 
+	"penstock/fsm/internal/wire"
 	"penstock/internal/delivery"
 )
 
@@ -113,6 +114,36 @@ func (r *resolvedSet) countUnresolved(first, last uint64) uint64 {
 		}
 	}
 	return n
+}
+
+// appendResolved encodes a block of the resolved set.
+//
+//	key    channel, emitter, block
+//	value  64 words of 8 bytes little-endian: bit i is seq block*4096+i
+func appendResolved(dst []byte, e *emitter, id rowID) ([]byte, bool) {
+	b := e.blocks[id.nums[2]]
+	if b == nil {
+		return dst, false
+	}
+	for _, w := range b.words {
+		dst = wire.AppendWord(dst, w)
+	}
+	return dst, true
+}
+
+func readResolved(_ *state, e *emitter, id rowID, r *wire.Reader) {
+	b := &block{row: id.row}
+	for i := range b.words {
+		b.words[i] = r.Word()
+	}
+	e.blocks[id.nums[2]] = b
+	e.count += b.ones()
+}
+
+func markResolved(s *state, e *emitter, _ table) {
+	for _, b := range e.blocks {
+		s.mark(b.row)
+	}
 }
 
 // Resolved reports whether a delivery is delivered, filtered, dead, poison, lost or discarded. It is also true for an

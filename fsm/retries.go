@@ -66,8 +66,13 @@ func (e *emitter) attemptsOf(o *command.Outcome) (attempts uint32) {
 	return attempts
 }
 
-func (e *emitter) appendRetry(dst []byte, first uint64) ([]byte, bool) {
-	t := e.retries[first]
+// appendRetry encodes the failed attempts of a batch.
+//
+//	key    channel, emitter, first seq
+//	value  attempts n, first failed z, last failed z, class n, status n, reason s, attempted b; if either is set:
+//	       paused z, command.Wait
+func appendRetry(dst []byte, e *emitter, id rowID) ([]byte, bool) {
+	t := e.retries[id.nums[2]]
 	if t == nil {
 		return dst, false
 	}
@@ -80,8 +85,8 @@ func (e *emitter) appendRetry(dst []byte, first uint64) ([]byte, bool) {
 	return dst, true
 }
 
-func (e *emitter) readRetry(row string, r *wire.Reader) *retry {
-	t := &retry{row: row, RetryInfo: RetryInfo{
+func readRetry(_ *state, e *emitter, id rowID, r *wire.Reader) {
+	t := &retry{row: id.row, RetryInfo: RetryInfo{
 		Attempts: r.Uint32(), FirstFailed: r.Int(), LastFailed: r.Int(), Class: delivery.Class(r.Byte()),
 		Status: uint16(r.Uint32()), Reason: r.String(delivery.MaxReason), Attempted: r.Bool(),
 	}}
@@ -89,7 +94,13 @@ func (e *emitter) readRetry(row string, r *wire.Reader) *retry {
 		t.Paused = r.Int()
 		t.setWait(e.ref(), command.ReadWait(r))
 	}
-	return t
+	e.retries[id.nums[2]] = t
+}
+
+func markRetries(s *state, e *emitter, _ table) {
+	for _, t := range e.retries {
+		s.mark(t.row)
+	}
 }
 
 // Retry returns the retry state of the batch containing first.

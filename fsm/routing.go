@@ -91,8 +91,14 @@ func (e *emitter) batchStart(seq uint64) uint64 {
 
 func (e *emitter) rowRouting() string { return rowKey(tableRouting, e.ch.index, e.index) }
 
-// appendRow reports false for an emitter that never had a selection, so that older versions can read its state.
-func (r *routing) appendRow(dst []byte) ([]byte, bool) {
+// appendRouting encodes the verdicts of an emitter's filter. An emitter that never had a selection has no row, so
+// that older versions can read its state.
+//
+//	key    channel, emitter
+//	value  decided n, selected n, filtered n, drain to n, count n, { last n, draining b, filter s, count n,
+//	       { type s } }, count n, { too costly seq n }
+func appendRouting(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
+	r := &e.routing
 	for _, n := range [...]uint64{r.decided, r.selected, r.filtered, r.drainTo, uint64(len(r.old))} {
 		dst = wire.AppendUint(dst, n)
 	}
@@ -110,7 +116,8 @@ func (r *routing) appendRow(dst []byte) ([]byte, bool) {
 	return dst, r.decided > 0 || len(r.old) > 0
 }
 
-func (r *routing) readRow(in *wire.Reader) {
+func readRouting(_ *state, e *emitter, _ rowID, in *wire.Reader) {
+	r := &e.routing
 	r.decided, r.selected, r.filtered, r.drainTo = in.Uint(), in.Uint(), in.Uint(), in.Uint()
 	for range in.Count(4) {
 		var o oldSelection

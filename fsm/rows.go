@@ -7,9 +7,6 @@ import (
 	"slices"
 )
 
-// table is the number of a table. The numbers are part of the checkpoint and snapshot formats and never change.
-type table uint8
-
 // A row's key within the machine is the table's number and then the key of the row, as one string. Numbers in
 // keys are big-endian, so that keys sort as the numbers do.
 func rowKey(t table, parts ...uint64) string {
@@ -95,13 +92,14 @@ func (s *state) sortedRows() []string { return slices.Sorted(maps.Keys(s.tracker
 
 // rowID is a parsed row key.
 type rowID struct {
+	row   string // the whole key, as mark takes it
 	table table
-	key   string
-	nums  [3]uint64
+	key   string    // row without the table's number
+	nums  [3]uint64 // the numbers at the start of key
 }
 
 func parseRow(row string) (id rowID) {
-	id.table, id.key = table(row[0]), row[1:]
+	id.row, id.table, id.key = row, table(row[0]), row[1:]
 	for i := range id.nums {
 		if len(id.key) >= 8*(i+1) {
 			id.nums[i] = binary.BigEndian.Uint64([]byte(id.key[8*i : 8*i+8]))

@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"slices"
 
 	"penstock/fsm/command"
@@ -60,14 +59,15 @@ func (all sources) named(channel, name string) *source {
 	return all.find(func(x *source) bool { return x.channel == channel && x.spec.Name == name })
 }
 
-func (all sources) appendRow(dst []byte, id rowID) ([]byte, bool) {
-	x := all.at(id.nums[0])
+// appendSource encodes a source without its progress.
+//
+//	key    source
+//	value  channel name s, channel n, active b, removed at z, revision n, spec s, owner s, next owner s, epoch n,
+//	       paused b
+func appendSource(dst []byte, s *state, id rowID) ([]byte, bool) {
+	x := s.sources.at(id.nums[0])
 	if x == nil {
 		return dst, false
-	}
-	if p := &x.progress; id.table == tableCheckpoints {
-		dst = wire.AppendBytes(wire.AppendInt(wire.AppendUint(dst, p.LastRequest), p.LastStamp), p.Checkpoint)
-		return wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, p.Accepted), p.Duplicates), p.Poisoned), true
 	}
 	dst = wire.AppendUint(wire.AppendString(dst, x.channel), x.channelIndex)
 	dst = wire.AppendInt(wire.AppendBool(dst, x.active), x.removedAt)
@@ -76,25 +76,42 @@ func (all sources) appendRow(dst []byte, id rowID) ([]byte, bool) {
 	return wire.AppendBool(wire.AppendUint(dst, x.epoch), x.paused), true
 }
 
-func (all *sources) readRow(id rowID, r *wire.Reader) error {
-	if id.table == tableSources {
-		x := &source{
-			index: id.nums[0], channel: r.String(1024), channelIndex: r.Uint(), active: r.Bool(), removedAt: r.Int(),
-			revision: r.Uint(), canonical: bytes.Clone(r.Bytes()),
-			placement: placement{owner: r.String(1024), nextOwner: r.String(1024), epoch: r.Uint(), paused: r.Bool()},
-		}
-		*all = append(*all, x)
-		return json.Unmarshal(x.canonical, &x.spec)
+func readSource(s *state, id rowID, r *wire.Reader) {
+	x := &source{
+		index: id.nums[0], channel: r.String(1024), channelIndex: r.Uint(), active: r.Bool(), removedAt: r.Int(),
+		revision: r.Uint(), canonical: bytes.Clone(r.Bytes()),
+		placement: placement{owner: r.String(1024), nextOwner: r.String(1024), epoch: r.Uint(), paused: r.Bool()},
 	}
-	x := all.at(id.nums[0])
+	s.sources = append(s.sources, x)
+	if err := json.Unmarshal(x.canonical, &x.spec); err != nil {
+		r.Fail("spec: %v", err)
+	}
+}
+
+// appendSourceProgress encodes a source's progress.
+//
+//	key    source
+//	value  last request n, stamp z, checkpoint s, accepted n, duplicates n, poisoned n
+func appendSourceProgress(dst []byte, s *state, id rowID) ([]byte, bool) {
+	x := s.sources.at(id.nums[0])
 	if x == nil {
-		return errors.New("the source is missing")
+		return dst, false
+	}
+	p := &x.progress
+	dst = wire.AppendBytes(wire.AppendInt(wire.AppendUint(dst, p.LastRequest), p.LastStamp), p.Checkpoint)
+	return wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, p.Accepted), p.Duplicates), p.Poisoned), true
+}
+
+func readSourceProgress(s *state, id rowID, r *wire.Reader) {
+	x := s.sources.at(id.nums[0])
+	if x == nil {
+		r.Fail("the source is missing")
+		return
 	}
 	x.progress = SourceProgress{
 		LastRequest: r.Uint(), LastStamp: r.Int(), Checkpoint: bytes.Clone(r.Bytes()),
 		Accepted: r.Uint(), Duplicates: r.Uint(), Poisoned: r.Uint(),
 	}
-	return nil
 }
 
 // SourceInfo describes a source.

@@ -84,8 +84,12 @@ func (r *termRing) setRow(n uint64, entries []appliedEntry) error {
 	return nil
 }
 
-func (s *state) appendTerms(dst []byte, n uint64) ([]byte, bool) {
-	entries := s.terms.row(n)
+// appendTerms encodes a part of the ring of applied entries.
+//
+//	key    row of the ring
+//	value  count n, { index n, term n }
+func appendTerms(dst []byte, s *state, id rowID) ([]byte, bool) {
+	entries := s.terms.row(id.nums[0])
 	if len(entries) == 0 {
 		return dst, false
 	}
@@ -96,10 +100,12 @@ func (s *state) appendTerms(dst []byte, n uint64) ([]byte, bool) {
 	return dst, true
 }
 
-func (s *state) readTerms(n uint64, r *wire.Reader) error {
+func readTerms(s *state, id rowID, r *wire.Reader) {
 	entries := make([]appliedEntry, 0, r.Count(2))
 	for range cap(entries) {
 		entries = append(entries, appliedEntry{r.Uint(), r.Uint()})
 	}
-	return s.terms.setRow(n, entries)
+	if err := s.terms.setRow(id.nums[0], entries); err != nil {
+		r.Fail("%v", err)
+	}
 }
