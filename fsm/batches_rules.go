@@ -1,5 +1,7 @@
 package fsm
 
+import "penstock/fsm/command"
+
 // openBatch counts the events since the last cut. since is the stamp of the first one.
 type openBatch struct {
 	events, bytes uint64
@@ -93,7 +95,7 @@ func (s *state) gatherStretch(e *emitter, events, bytes uint64) {
 }
 
 // tick closes the batches that are past their linger time, and removes drained emitters.
-func (s *state) tick() {
+func (s *state) tick(command.Tick) command.PlainResult {
 	for _, c := range s.order {
 		c.retireDrained(s)
 		for _, e := range c.emitters {
@@ -102,6 +104,7 @@ func (s *state) tick() {
 			}
 		}
 	}
+	return command.PlainResult{Status: command.OK}
 }
 
 // TickDue reports whether any open batch is overdue at stamp, or an emitter has drained.

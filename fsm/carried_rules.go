@@ -9,7 +9,7 @@ import (
 
 // applyCarry relocates events to the current entry, if they are still needed and have not moved since the
 // command was proposed.
-func (s *state) applyCarry(at *entryState, c command.Carry) command.PlainResult {
+func (s *state) applyCarry(c command.Carry) command.PlainResult {
 	ch := s.channels[c.ChannelIndex]
 	if ch == nil {
 		return command.PlainResult{Status: command.NoSuchChannel}
@@ -18,7 +18,7 @@ func (s *state) applyCarry(at *entryState, c command.Carry) command.PlainResult 
 	n := command.CountSpans(c.Spans)
 	last := c.First + n - 1
 	if err != nil || n == 0 || uint64(b.Len()) != n || b.Header().ChannelIndex != ch.index || c.First == 0 || last > ch.seq ||
-		last < c.First || lastOf(c.Spans).Index >= at.index {
+		last < c.First || lastOf(c.Spans).Index >= s.entry.index {
 		return command.PlainResult{Status: command.Malformed, Message: "carry"}
 	}
 	old, ok := ch.checkLocation(&c, last)
@@ -28,7 +28,7 @@ func (s *state) applyCarry(at *entryState, c command.Carry) command.PlainResult 
 	if s.locations.spans+len(c.Spans) > MaxCarriedSpans {
 		return command.PlainResult{Status: command.TooMany, Message: "carried events"}
 	}
-	runs := []*carriedRun{{first: c.First, count: n, spans: slices.Clone(c.Spans), location: at.index, bytes: uint64(b.PayloadBytes())}}
+	runs := []*carriedRun{{first: c.First, count: n, spans: slices.Clone(c.Spans), location: s.entry.index, bytes: uint64(b.PayloadBytes())}}
 	from := ch.carried.from(c.First)
 	to := from
 	if old != nil {

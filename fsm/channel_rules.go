@@ -16,7 +16,7 @@ import (
 // its kind changes. A new one has its start resolved now. A removed one must have no pending or dead
 // deliveries, unless Discard is set. Changing or removing an emitter closes its open batch (DESIGN
 // 4.11).
-func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelResult {
+func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	want, err := s.parseSpec(p.Spec)
 	if err != nil || want.Name == "" {
 		return command.ChannelResult{Status: command.Malformed, Message: fmt.Sprintf("spec: %v", err)}
@@ -29,7 +29,7 @@ func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelRe
 		return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version}
 	}
 	if c == nil {
-		c = newChannel(s.create(index))
+		c = newChannel(s.create())
 		c.spec.Name = want.Name
 		s.insertChannel(c)
 		s.mark(c.rowGenerations)
@@ -43,7 +43,7 @@ func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelRe
 		if w := &want.Emitters[i]; w.Draining && c.emitterNamed(w.Name) == nil {
 			continue // it has drained already
 		}
-		next = append(next, s.putEmitter(index, c, &c.spec.Emitters[i]))
+		next = append(next, s.putEmitter(c, &c.spec.Emitters[i]))
 	}
 	c.emitters = next
 	for _, e := range old {
@@ -51,7 +51,7 @@ func (s *state) putChannel(index uint64, p command.ChannelPut) command.ChannelRe
 			s.retireEmitter(c, e)
 		}
 	}
-	sourceRules{s}.put(index, c)
+	s.putSources(c)
 	s.dropCarried(c, 1, c.seq)
 	if !dedups(&c.spec) {
 		// Events are no longer checked against the old keys, so those keys would give wrong answers later.
@@ -94,7 +94,7 @@ func (s *state) refusePut(c *channel, want *spec.Channel, p command.ChannelPut) 
 		}
 	}
 	if res.Status == 0 {
-		res.Status, res.Message = sourceRules{s}.refuse(c, want)
+		res.Status, res.Message = s.refuseSources(c, want)
 	}
 	return res, res.Status != 0
 }
@@ -112,7 +112,7 @@ func blockers(c *channel, goes func(*emitter) bool) string {
 }
 
 // putEmitter updates or creates the emitter with the given name.
-func (s *state) putEmitter(index uint64, c *channel, want *spec.Emitter) *emitter {
+func (s *state) putEmitter(c *channel, want *spec.Emitter) *emitter {
 	if e := c.emitterNamed(want.Name); e != nil {
 		if !sameEmitter(&e.spec, want) {
 			s.cutOpen(e)
@@ -122,7 +122,7 @@ func (s *state) putEmitter(index uint64, c *channel, want *spec.Emitter) *emitte
 		s.mark(e.rowProgress)
 		return e
 	}
-	e := newEmitter(c, s.create(index), want.Name)
+	e := newEmitter(c, s.create(), want.Name)
 	e.spec = *want
 	e.need = s.startPoint(c, want.Start)
 	e.start = e.need.seq - 1
@@ -168,7 +168,7 @@ func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 	for _, e := range c.emitters {
 		s.forget(e)
 	}
-	sourceRules{s}.remove(c, func(string) bool { return false })
+	s.removeSources(c, func(string) bool { return false })
 	s.markChannel(c)
 	s.uncountDedup(c)
 	s.removeChannel(c)
@@ -179,7 +179,7 @@ func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 func (s *state) forget(e *emitter) {
 	s.endClaims(e, "the emitter was removed")
 	if j := s.jobs.using(e.ref()); j != nil {
-		endJob(s, j, command.JobAborted, "emitter "+e.name+" was removed")
+		s.endJob(j, command.JobAborted, "emitter "+e.name+" was removed")
 	}
 	for _, d := range e.letters {
 		for i := range d.letters {

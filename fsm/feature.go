@@ -19,14 +19,13 @@ const (
 // extends retry budgets. Nobody requests these, so they have no line in features: owners check the level.
 const LevelWaits = 4
 
-// features lists the additions to the log since level 1 (DESIGN 4.16). A released line never changes, because
-// every version must apply an old log in the same way.
+// features lists the additions to the spec since level 1 (DESIGN 4.16). A new command has its level in commands.go.
+// A released line never changes, because every version must apply an old log in the same way.
 //
-// The state has no lines of its own. Only a feature listed here may write a new table or row format, so the
+// The state has no lines of its own. Only a feature may write a new table or row format, so the
 // state stays readable for older versions until the level rises. Fork works outside the log, so it raises the
 // level itself.
 var features = []feature{
-	{level: levelDedupBound, name: "the dedup bound", kind: command.KindDedupBound},
 	{level: 3, name: "webhook.tls", key: "emitters.webhook.tls"},
 	{level: 3, name: "a reference in webhook.url", value: (*spec.Channel).HasReferenceInURL},
 	{level: 4, name: "a plugin emitter", key: "emitters.plugin"},
@@ -35,24 +34,17 @@ var features = []feature{
 	{level: 4, name: "key_from", key: "key_from"},
 	{level: 4, name: "on_missing_key", key: "on_missing_key"},
 	{level: 4, name: "inbound", key: "inbound"},
-	{level: 4, name: "a replay job", kind: command.KindJobStart},
-	{level: 4, name: "a replay job", kind: command.KindJobControl},
-	{level: 4, name: "a replay job", kind: command.KindJobProgress},
 	{level: 4, name: "sources", key: "sources"},
-	{level: 4, name: "a batch of a source", kind: command.KindSourceRequest},
-	{level: 4, name: "the cleanup of a source", kind: command.KindSourceForget},
-	{level: 4, name: "filtering", kind: command.KindVerdicts},
 	{level: 4, name: "types at an emitter", key: "emitters.types"},
 	{level: 4, name: "filter", key: "emitters.filter"},
 	{level: 4, name: "draining", key: "emitters.draining"},
 }
 
-// feature has exactly one of kind, key and value.
+// feature has exactly one of key and value, or neither in the line of a command.
 type feature struct {
 	level uint64
 	name  string // for the operator
 
-	kind  command.Kind             // a new command
 	key   string                   // a new key of the stored spec, which must be omitted when it is not set
 	value func(*spec.Channel) bool // a new value of an old key; older versions store it but cannot act on it
 }
@@ -68,11 +60,17 @@ func (m *Machine) CheckEnabled(b []byte) error {
 	if err != nil {
 		return err
 	}
-	for _, f := range features {
-		if kind != f.kind && kind != command.KindChannelPut {
-			continue
+	if f := commands[kind].needs; f.level > 0 {
+		if level := m.Feature(); level < f.level {
+			return f.refusal(level)
 		}
-		if level := m.Feature(); level < f.level && (kind == f.kind || f.usedByPut(b)) {
+	}
+	if kind != command.KindChannelPut {
+		return nil
+	}
+	level := m.Feature()
+	for _, f := range features {
+		if level < f.level && f.usedByPut(b) {
 			return f.refusal(level)
 		}
 	}

@@ -61,9 +61,10 @@ func TestCheckEnabledOfEventsAllocatesNothing(t *testing.T) {
 }
 
 func TestEveryNewCommandIsAFeature(t *testing.T) {
-	for kind := command.KindHandover + 1; kind.String() != "unknown"; kind++ {
-		require.True(t, slices.ContainsFunc(features, func(f feature) bool { return f.kind == kind }),
-			"add the command %s to the table in feature.go", kind)
+	for kind := command.KindHandover + 1; kind <= command.LastKind; kind++ {
+		f := commands[kind].needs
+		require.True(t, f.level > 1 && f.name != "", "give the command %s a feature level in commands.go", kind)
+		require.LessOrEqual(t, f.level, uint64(FeatureLevel), f.name)
 	}
 	for _, f := range features {
 		require.LessOrEqual(t, f.level, uint64(FeatureLevel), f.name)

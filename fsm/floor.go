@@ -1,5 +1,7 @@
 package fsm
 
+import "penstock/fsm/command"
+
 // floor returns the lowest index that deliveries still need (I3), or the next index if they need none. It is
 // at or below the current location of every pending delivery and open dead letter.
 //
@@ -40,8 +42,9 @@ func (s *state) moveHorizon() {
 }
 
 // yield raises the horizon regardless of retention.keep and replay jobs, but not above the floor.
-func (s *state) yield(index uint64) {
-	s.raiseHorizon(min(index, s.floor()))
+func (s *state) yield(y command.Yield) command.PlainResult {
+	s.raiseHorizon(min(y.Index, s.floor()))
+	return command.PlainResult{Status: command.OK}
 }
 
 // raiseHorizon forgets everything below h. The horizon never decreases, even if keep is extended later.

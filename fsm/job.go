@@ -115,7 +115,7 @@ func (m *Machine) JobOf(ref delivery.EmitterRef) (Job, bool) {
 func (m *Machine) PlanJob(c command.JobStart) (Job, command.PlainResult) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return planJob(m.mu.state, c)
+	return m.mu.planJob(c)
 }
 
 // KeptForJobs returns the lowest index that unfinished jobs have yet to read. Like Kept, it holds back the

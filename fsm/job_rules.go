@@ -21,7 +21,7 @@ func jobRefusal(status command.Status, format string, args ...any) command.Plain
 }
 
 // planJob checks c and fixes the job's range. It does not change s.
-func planJob(s *state, c command.JobStart) (Job, command.PlainResult) {
+func (s *state) planJob(c command.JobStart) (Job, command.PlainResult) {
 	j := Job{JobStart: c, State: command.JobRunning, Started: s.stamp}
 	e, target := s.emitter(j.EmitterRef), s.emitter(j.TargetRef())
 	switch {
@@ -76,14 +76,14 @@ func (j *Job) coverLetters(e *emitter) {
 	}
 }
 
-func startJob(s *state, index uint64, c command.JobStart) command.PlainResult {
+func (s *state) startJob(c command.JobStart) command.PlainResult {
 	if s.jobs.byID(c.ID) != nil {
 		return command.PlainResult{Status: command.OK}
 	}
 	if !s.audit.openIntent(c.ID) {
 		return jobRefusal(command.NoSuchIntent, "a job needs an open audit intent")
 	}
-	j, res := planJob(s, c)
+	j, res := s.planJob(c)
 	if res.Status != command.OK {
 		return res
 	}
@@ -92,16 +92,16 @@ func startJob(s *state, index uint64, c command.JobStart) command.PlainResult {
 		s.mark(s.jobs[oldest].row())
 		s.jobs = slices.Delete(s.jobs, oldest, oldest+1)
 	}
-	j.index, j.Actor = s.create(index), s.audit.byID[c.ID].Actor
+	j.index, j.Actor = s.create(), s.audit.byID[c.ID].Actor
 	s.jobs = append(s.jobs, &j)
 	s.mark(j.row())
 	if j.Total == 0 {
-		endJob(s, &j, command.JobDone, "")
+		s.endJob(&j, command.JobDone, "")
 	}
 	return res
 }
 
-func controlJob(s *state, c command.JobControl) command.PlainResult {
+func (s *state) controlJob(c command.JobControl) command.PlainResult {
 	j := s.jobs.byID(c.ID)
 	switch {
 	case j == nil || c.State < command.JobRunning || c.State > command.JobCancelled:
@@ -110,7 +110,7 @@ func controlJob(s *state, c command.JobControl) command.PlainResult {
 	case j.State.Final():
 		return jobRefusal(command.AlreadyClosed, "the job is %s", j.State)
 	case c.State == command.JobCancelled:
-		endJob(s, j, c.State, "")
+		s.endJob(j, c.State, "")
 	default:
 		j.State = c.State
 		s.mark(j.row())
@@ -119,7 +119,7 @@ func controlJob(s *state, c command.JobControl) command.PlainResult {
 }
 
 // advanceJob also accepts the progress of a job that has ended, because its last attempts may end after it.
-func advanceJob(s *state, c command.JobProgress) command.PlainResult {
+func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 	j := s.jobs.byID(c.ID)
 	if j == nil {
 		return jobRefusal(command.Malformed, "no such job")
@@ -138,23 +138,23 @@ func advanceJob(s *state, c command.JobProgress) command.PlainResult {
 	j.Total = max(j.Total, j.Events()) // a selected dead letter takes the others of its batch along
 	s.mark(j.row())
 	if j.Resolves() && len(c.Resolved) > 0 {
-		resolveLetters(s, e, c.Resolved)
+		s.resolveLetters(e, c.Resolved)
 	}
 	switch {
 	case j.State.Final():
 		j.Blocked = nil
 	case j.Next > j.Last:
 		j.Skipped += j.Pending() // dead letters that were discarded before their turn
-		endJob(s, j, command.JobDone, "")
+		s.endJob(j, command.JobDone, "")
 	case len(j.Blocked) > maxBlockedKeys:
-		endJob(s, j, command.JobAborted, fmt.Sprintf("events of more than %d keys have failed", maxBlockedKeys))
+		s.endJob(j, command.JobAborted, fmt.Sprintf("events of more than %d keys have failed", maxBlockedKeys))
 	}
 	return command.PlainResult{Status: command.OK}
 }
 
 // resolveLetters closes dead letters as replayed. Unlike updateLetters, it moves the emitter's list only once,
 // because a job closes thousands of letters in the middle of it.
-func resolveLetters(s *state, e *emitter, seqs []uint64) {
+func (s *state) resolveLetters(e *emitter, seqs []uint64) {
 	for _, seq := range seqs {
 		if d, l := e.letterAt(seq); l != nil && !l.closed {
 			s.updateLetter(e, d, l, seq, &command.Outcome{Kind: delivery.Replayed})
@@ -172,7 +172,7 @@ func resolveLetters(s *state, e *emitter, seqs []uint64) {
 
 // endJob records the job's outcome in the audit trail, in the same entry, so no crash can lose it (P9). The outcome
 // has a record of its own, because a job can run much longer than an intent stays open.
-func endJob(s *state, j *Job, state command.JobState, detail string) {
+func (s *state) endJob(j *Job, state command.JobState, detail string) {
 	j.State, j.Detail, j.Ended, j.Blocked = state, detail, s.stamp, nil
 	s.mark(j.row())
 	result := AuditFailure

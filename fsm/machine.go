@@ -124,11 +124,11 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 	}
 	s.ring(index)
 	s.advance(entry.Stamp)
-	at := entryState{index: index, requests: 0}
+	s.entry = entryState{index: index}
 	results, out := make([][]byte, len(entry.Commands)), []byte(nil)
 	for i, c := range entry.Commands {
 		from := len(out)
-		if out, err = s.applyCommand(out, &at, c); err != nil {
+		if out, err = s.applyCommand(out, c); err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
 		// If a later append moves out elsewhere, this result keeps the old array: it is never written again.
@@ -177,98 +177,4 @@ func (m *Machine) Changed() <-chan struct{} {
 		m.mu.changed = make(chan struct{})
 	}
 	return m.mu.changed
-}
-
-// applyCommand applies one command and appends its result. Only unknown kinds and versions are errors. Any
-// other problem becomes a result for the proposer, identical on every node.
-func (s *state) applyCommand(out []byte, at *entryState, b []byte) ([]byte, error) {
-	kind, body, err := command.Split(b)
-	if err != nil {
-		return nil, err
-	}
-	if kind == command.KindRequest { // the hot path: no command object
-		res, err := s.applyRequest(at, body, nil)
-		if err != nil {
-			return nil, err
-		}
-		return res.Append(out), nil
-	}
-	c, err := command.Decode(b)
-	if err != nil {
-		return s.appendMalformed(out, kind, err), nil
-	}
-	switch c := c.(type) {
-	case command.ClusterInit:
-		return s.initCluster(c).Append(out), nil
-	case command.ChannelPut:
-		return s.putChannel(at.index, c).Append(out), nil
-	case command.ChannelDelete:
-		return s.deleteChannel(c).Append(out), nil
-	case command.SourceRequest:
-		res, err := sourceRules{s}.commit(at, c)
-		return res.Append(out), err
-	case command.SourceForget:
-		return sourceRules{s}.applyForget(c).Append(out), nil
-	case command.Tick:
-		s.tick()
-		return command.PlainResult{Status: command.OK}.Append(out), nil
-	case command.Assign:
-		return s.assign(c).Append(out), nil
-	case command.Handover:
-		return s.handover(c).Append(out), nil
-	case command.Outcomes:
-		s.weight += int64(len(b))
-		return s.applyOutcomes(c).Append(out), nil
-	case command.Feature:
-		res, err := s.raiseFeature(c)
-		if err != nil {
-			return nil, err
-		}
-		return res.Append(out), nil
-	case command.EmitterPause:
-		return s.pause(c).Append(out), nil
-	case command.AuditIntent:
-		return s.applyIntent(c).Append(out), nil
-	case command.AuditOutcome:
-		return s.applyAuditOutcome(c).Append(out), nil
-	case command.ReplayClaim:
-		return s.claimLetters(c).Append(out), nil
-	case command.ReplayRelease:
-		return s.releaseLetters(c).Append(out), nil
-	case command.Discard:
-		return s.discard(c).Append(out), nil
-	case command.JobStart:
-		return startJob(s, at.index, c).Append(out), nil
-	case command.JobControl:
-		return controlJob(s, c).Append(out), nil
-	case command.JobProgress:
-		s.weight += int64(len(b))
-		return advanceJob(s, c).Append(out), nil
-	case command.Verdicts:
-		s.weight += int64(len(b))
-		return applyVerdicts(s, c).Append(out), nil
-	case command.Carry:
-		return s.applyCarry(at, c).Append(out), nil
-	case command.DedupBound:
-		return s.boundDedup(c).Append(out), nil
-	case command.Yield:
-		s.yield(c.Index)
-		return command.PlainResult{Status: command.OK}.Append(out), nil
-	}
-	return nil, fmt.Errorf("kind %s: %w", kind, command.ErrUnknown)
-}
-
-// appendMalformed appends the result for a known command whose body cannot be decoded.
-func (s *state) appendMalformed(out []byte, kind command.Kind, err error) []byte {
-	switch kind {
-	case command.KindChannelPut, command.KindChannelDelete:
-		return command.ChannelResult{Status: command.Malformed, Message: err.Error()}.Append(out)
-	case command.KindSourceRequest:
-		return command.RequestResult{Status: command.Malformed}.Append(out)
-	case command.KindOutcomes:
-		return command.OutcomesResult{Status: command.Malformed}.Append(out)
-	case command.KindReplayClaim, command.KindReplayRelease, command.KindDiscard:
-		return command.LettersResult{Status: command.Malformed}.Append(out)
-	}
-	return command.PlainResult{Status: command.Malformed, Message: err.Error()}.Append(out)
 }

@@ -117,7 +117,7 @@ func (s *state) pause(p command.EmitterPause) command.PlainResult {
 		s.timePause(e)
 	}
 	if x, ok := o.(*source); ok && x.paused && !x.active { // a paused source gets no cleanup
-		sourceRules{s}.drop(x)
+		s.dropSource(x)
 	}
 	return command.PlainResult{Status: command.OK}
 }

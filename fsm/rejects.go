@@ -44,7 +44,8 @@ func (r *EntryRejects) refuse(request int, first, count uint32) {
 }
 
 // reject returns the entry's record of rejected events, creating it if necessary.
-func (s *state) reject(at *entryState) *EntryRejects {
+func (s *state) reject() *EntryRejects {
+	at := &s.entry
 	if at.rejects == nil {
 		at.rejects = &EntryRejects{}
 		s.rejects[at.index] = at.rejects

@@ -8,27 +8,20 @@ import (
 // requestFormat is the version of the request format that this binary reads (docs/internals/format/request.md).
 const requestFormat = 1
 
-// entryState is the state shared by the commands of one entry.
-type entryState struct {
-	index    uint64
-	requests int    // request commands so far
-	ordinal  uint32 // of the next event
-	rejects  *EntryRejects
-}
-
 // applyRequest accepts the events of one request, or rejects them all. Rejected events keep their ordinals, so
 // that positions depend only on the log. Readers skip them by the reject bitmap.
 // fence can reject the request of a source. It is nil for a producer's request.
-func (s *state) applyRequest(at *entryState, body []byte, fence func(*channel) command.Status) (command.RequestResult, error) {
+func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (command.RequestResult, error) {
 	if err := checkRequestFormat(body); err != nil {
 		return command.RequestResult{}, err
 	}
+	at := &s.entry
 	number := at.requests
 	at.requests++
 	res := command.RequestResult{Status: command.OK, Index: at.index, FirstOrdinal: at.ordinal}
 	b, err := event.DecodeRequest(body)
 	if err != nil {
-		s.reject(at).refuse(number, at.ordinal, 0)
+		s.reject().refuse(number, at.ordinal, 0)
 		res.Status = command.Malformed
 		return res, nil
 	}
@@ -36,11 +29,11 @@ func (s *state) applyRequest(at *entryState, body []byte, fence func(*channel) c
 	at.ordinal += res.Count
 	c := s.channels[b.Header().ChannelIndex]
 	if status := s.admit(c, b, fence); status != command.OK {
-		s.reject(at).refuse(number, res.FirstOrdinal, res.Count)
+		s.reject().refuse(number, res.FirstOrdinal, res.Count)
 		res.Status = status
 		return res, nil
 	}
-	s.takeRequest(c, b, at, &res)
+	s.takeRequest(c, b, &res)
 	return res, nil
 }
 
@@ -70,7 +63,8 @@ func (s *state) admit(c *channel, b *event.Request, fence func(*channel) command
 
 // takeRequest accepts or deduplicates each event in order. The first event with a producer id wins, even within
 // a request. A duplicate with different content is marked as a conflict.
-func (s *state) takeRequest(c *channel, b *event.Request, at *entryState, res *command.RequestResult) {
+func (s *state) takeRequest(c *channel, b *event.Request, res *command.RequestResult) {
+	at := &s.entry
 	if c.entry != at.index {
 		c.entry = at.index
 		c.entryPoint = point{seq: c.seq + 1, index: at.index, stamp: s.stamp, prev: c.lastStamp, bytes: c.bytes}
@@ -92,7 +86,7 @@ func (s *state) takeRequest(c *channel, b *event.Request, at *entryState, res *c
 				res.Dups = append(res.Dups, command.Dup{
 					Ordinal: p.Ordinal, Of: first.position, Conflict: first.content != x.ContentHash,
 				})
-				s.reject(at).set(p.Ordinal)
+				s.reject().set(p.Ordinal)
 				continue
 			}
 		}

@@ -57,7 +57,7 @@ func (c *channel) retireDrained(s *state) {
 }
 
 // applyVerdicts returns the status of the last rejected item, or OK.
-func applyVerdicts(s *state, c command.Verdicts) command.PlainResult {
+func (s *state) applyVerdicts(c command.Verdicts) command.PlainResult {
 	res := command.PlainResult{Status: command.OK}
 	for _, v := range c.Items {
 		switch e := s.emitter(v.EmitterRef); {

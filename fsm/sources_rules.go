@@ -11,11 +11,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// sourceRules applies the commands that change sources.
-type sourceRules struct{ *state }
-
-// refuse returns the reason why channel c cannot get the sources of want, or a zero status. c is nil for a new channel.
-func (s sourceRules) refuse(c *channel, want *spec.Channel) (command.Status, string) {
+// refuseSources returns the reason why channel c cannot get the sources of want, or a zero status. c is nil for a new channel.
+func (s *state) refuseSources(c *channel, want *spec.Channel) (command.Status, string) {
 	count, partitions := len(s.sources), 0
 	if c != nil {
 		partitions = len(c.offsets)
@@ -41,18 +38,18 @@ func (s sourceRules) refuse(c *channel, want *spec.Channel) (command.Status, str
 	return 0, ""
 }
 
-// put makes the sources of c match its spec. Sources are matched by name, and keep their progress.
+// putSources makes the sources of c match its spec. Sources are matched by name, and keep their progress.
 //
 // A new source takes the place of a removed namesake, with its owner, and so cancels the cleanup. Otherwise one
 // node could drop a replication slot that another has begun to read.
-func (s sourceRules) put(index uint64, c *channel) {
-	s.remove(c, c.spec.HasSource)
+func (s *state) putSources(c *channel) {
+	s.removeSources(c, c.spec.HasSource)
 	var stored struct{ Sources []json.RawMessage }
 	_ = json.Unmarshal(c.canonical, &stored) // parseSpec has accepted it
 	for i, want := range c.spec.Sources {
 		x := s.sources.named(c.spec.Name, want.Name)
 		if x == nil {
-			x = &source{index: s.create(index), channel: c.spec.Name}
+			x = &source{index: s.create(), channel: c.spec.Name}
 			s.sources = append(s.sources, x)
 		}
 		if x.active && bytes.Equal(x.canonical, stored.Sources[i]) {
@@ -61,14 +58,14 @@ func (s sourceRules) put(index uint64, c *channel) {
 		x.spec, x.canonical = want, stored.Sources[i]
 		x.revision++
 		if !x.active {
-			s.begin(x, c)
+			s.beginSource(x, c)
 		}
 		s.markSource(x)
 	}
 }
 
-// begin gives a new source its first progress.
-func (s sourceRules) begin(x *source, c *channel) {
+// beginSource gives a new source its first progress.
+func (s *state) beginSource(x *source, c *channel) {
 	x.channelIndex, x.active, x.removedAt = c.index, true, 0
 	x.progress = SourceProgress{LastRequest: x.revision} // no request of a removed namesake follows this one
 	for partition, text := range x.spec.StartOffsets {
@@ -78,9 +75,9 @@ func (s sourceRules) begin(x *source, c *channel) {
 	}
 }
 
-// remove removes the sources of c that do not stay, with their offsets. A paused source gets no cleanup, because
+// removeSources removes the sources of c that do not stay, with their offsets. A paused source gets no cleanup, because
 // another cluster may be reading in its place.
-func (s sourceRules) remove(c *channel, stays func(name string) bool) {
+func (s *state) removeSources(c *channel, stays func(name string) bool) {
 	for _, x := range slices.Clone(s.sources) {
 		if !x.active || x.channelIndex != c.index || stays(x.spec.Name) {
 			continue
@@ -95,12 +92,12 @@ func (s sourceRules) remove(c *channel, stays func(name string) bool) {
 		x.revision++
 		s.markSource(x)
 		if x.paused {
-			s.drop(x)
+			s.dropSource(x)
 		}
 	}
 }
 
-func (s sourceRules) applyForget(f command.SourceForget) command.PlainResult {
+func (s *state) forgetSource(f command.SourceForget) command.PlainResult {
 	x := s.sources.at(f.Source)
 	switch {
 	case x == nil:
@@ -108,24 +105,24 @@ func (s sourceRules) applyForget(f command.SourceForget) command.PlainResult {
 	case x.active || x.revision != f.Revision:
 		return command.PlainResult{Status: command.VersionMismatch}
 	}
-	s.drop(x)
+	s.dropSource(x)
 	return command.PlainResult{Status: command.OK}
 }
 
-func (s sourceRules) drop(x *source) {
+func (s *state) dropSource(x *source) {
 	s.sources = slices.DeleteFunc(s.sources, func(o *source) bool { return o == x })
 	s.markSource(x)
 }
 
-func (s sourceRules) markSource(x *source) {
+func (s *state) markSource(x *source) {
 	s.mark(rowKey(tableSources, x.index))
 	s.mark(rowKey(tableCheckpoints, x.index))
 }
 
-// commit applies the events, the checkpoint and the offsets of a request, or none of them.
-func (s sourceRules) commit(at *entryState, b command.SourceRequest) (command.RequestResult, error) {
+// applySourceRequest applies the events, the checkpoint and the offsets of a request, or none of them.
+func (s *state) applySourceRequest(b command.SourceRequest) (command.RequestResult, error) {
 	x := s.sources.at(b.Source)
-	res, err := s.applyRequest(at, b.Body, func(c *channel) command.Status { return fence(x, c, &b) })
+	res, err := s.applyRequest(b.Body, func(c *channel) command.Status { return fence(x, c, &b) })
 	if err != nil || res.Status != command.OK {
 		return res, err
 	}

@@ -51,12 +51,21 @@ type state struct {
 	terms  termRing
 	hashes []RingHash
 
+	entry     entryState // scratch of applyEntry
 	gathering []*emitter // scratch of prepareEmitters
 	touched   uint64     // keeps the compiler from eliminating dedup.touch
 
 	// owners backs OwnersIndex. moved is set if the current entry changed an owner. Neither is replicated.
 	owners uint64
 	moved  bool
+}
+
+// entryState is the state shared by the commands of one entry.
+type entryState struct {
+	index    uint64
+	requests int    // request commands so far
+	ordinal  uint32 // of the next event
+	rejects  *EntryRejects
 }
 
 func newState() *state {
@@ -72,8 +81,8 @@ func newState() *state {
 }
 
 // create returns a new, unique creation index, which is at least the entry's index.
-func (s *state) create(index uint64) uint64 {
-	s.created = max(index, s.created+1)
+func (s *state) create() uint64 {
+	s.created = max(s.entry.index, s.created+1)
 	s.mark(rowCreated)
 	return s.created
 }

@@ -55,7 +55,8 @@ func BenchmarkRemovingAnEmitterWithManyCarriedRuns(b *testing.B) {
 		carry := r.carryOf("c", 1, 1, 0, at)
 		for i := range at {
 			carry.First, carry.Spans[0].Position = uint64(i+1), at[i]
-			r.m.mu.applyCarry(&entryState{index: r.index}, carry)
+			r.m.mu.entry = entryState{index: r.index}
+			r.m.mu.applyCarry(carry)
 		}
 		empty := channelOf("c")
 		b.StartTimer()

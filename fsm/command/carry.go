@@ -56,3 +56,5 @@ func ReadSpans(r *wire.Reader) []Span {
 
 // Append implements Command.
 func (c Yield) Append(dst []byte) []byte { return wire.AppendUint(head(dst, KindYield), c.Index) }
+
+func decodeYield(r *wire.Reader) Command { return Yield{Index: r.Uint()} }

@@ -38,39 +38,6 @@ import (
 
 func head(dst []byte, k Kind) []byte { return append(dst, byte(k), version) }
 
-var decoders = [...]func(r *wire.Reader) Command{
-	KindClusterInit: decodeClusterInit,
-	KindRequest:     func(r *wire.Reader) Command { return Request{Body: r.Rest()} },
-	KindChannelPut: func(r *wire.Reader) Command {
-		return ChannelPut{IfVersion: r.Uint(), Discard: r.Bool(), Spec: r.Bytes()}
-	},
-	KindChannelDelete: func(r *wire.Reader) Command {
-		return ChannelDelete{Name: r.String(maxName), Discard: r.Bool()}
-	},
-	KindTick:          func(*wire.Reader) Command { return Tick{} },
-	KindAssign:        func(r *wire.Reader) Command { return Assign{Items: readAssignments(r)} },
-	KindOutcomes:      decodeOutcomes,
-	KindSourceRequest: decodeSourceRequest,
-	KindSourceForget:  func(r *wire.Reader) Command { return SourceForget{Source: r.Uint(), Revision: r.Uint()} },
-	KindCarry:         decodeCarry,
-	KindAuditIntent:   decodeAuditIntent,
-	KindAuditOutcome:  decodeAuditOutcome,
-	KindFeature:       func(r *wire.Reader) Command { return Feature{Level: r.Uint()} },
-	KindEmitterPause: func(r *wire.Reader) Command {
-		return EmitterPause{EmitterRef: readEmitterRef(r), Paused: r.Bool()}
-	},
-	KindReplayClaim:   decodeReplayClaim,
-	KindReplayRelease: decodeReplayRelease,
-	KindDiscard:       decodeDiscard,
-	KindVerdicts:      decodeVerdicts,
-	KindYield:         func(r *wire.Reader) Command { return Yield{Index: r.Uint()} },
-	KindHandover:      func(r *wire.Reader) Command { return Handover{Items: readAssignments(r)} },
-	KindDedupBound:    func(r *wire.Reader) Command { return DedupBound{Bytes: r.Uint()} },
-	KindJobStart:      func(r *wire.Reader) Command { return ReadJobStart(r) },
-	KindJobControl:    decodeJobControl,
-	KindJobProgress:   decodeJobProgress,
-}
-
 // Append implements Command.
 func (c ClusterInit) Append(dst []byte) []byte {
 	dst = append(head(dst, KindClusterInit), c.ClusterID[:]...)
@@ -89,6 +56,8 @@ func decodeClusterInit(r *wire.Reader) Command {
 // Append implements Command.
 func (c Request) Append(dst []byte) []byte { return append(head(dst, KindRequest), c.Body...) }
 
+func decodeRequest(r *wire.Reader) Command { return Request{Body: r.Rest()} }
+
 // Append implements Command.
 func (c ChannelPut) Append(dst []byte) []byte {
 	dst = wire.AppendUint(head(dst, KindChannelPut), c.IfVersion)
@@ -96,21 +65,35 @@ func (c ChannelPut) Append(dst []byte) []byte {
 	return wire.AppendBytes(dst, c.Spec)
 }
 
+func decodeChannelPut(r *wire.Reader) Command {
+	return ChannelPut{IfVersion: r.Uint(), Discard: r.Bool(), Spec: r.Bytes()}
+}
+
 // Append implements Command.
 func (c ChannelDelete) Append(dst []byte) []byte {
 	return wire.AppendBool(wire.AppendString(head(dst, KindChannelDelete), c.Name), c.Discard)
 }
 
+func decodeChannelDelete(r *wire.Reader) Command {
+	return ChannelDelete{Name: r.String(maxName), Discard: r.Bool()}
+}
+
 // Append implements Command.
 func (Tick) Append(dst []byte) []byte { return head(dst, KindTick) }
 
+func decodeTick(*wire.Reader) Command { return Tick{} }
+
 // Append implements Command.
 func (c Assign) Append(dst []byte) []byte { return appendAssignments(head(dst, KindAssign), c.Items) }
+
+func decodeAssign(r *wire.Reader) Command { return Assign{Items: readAssignments(r)} }
 
 // Append implements Command.
 func (c Handover) Append(dst []byte) []byte {
 	return appendAssignments(head(dst, KindHandover), c.Items)
 }
+
+func decodeHandover(r *wire.Reader) Command { return Handover{Items: readAssignments(r)} }
 
 func appendAssignments(dst []byte, items []Assignment) []byte {
 	dst = wire.AppendUint(dst, uint64(len(items)))
@@ -171,16 +154,24 @@ func decodeAuditOutcome(r *wire.Reader) Command {
 // Append implements Command.
 func (c Feature) Append(dst []byte) []byte { return wire.AppendUint(head(dst, KindFeature), c.Level) }
 
+func decodeFeature(r *wire.Reader) Command { return Feature{Level: r.Uint()} }
+
 // Append implements Command.
 func (c EmitterPause) Append(dst []byte) []byte {
 	dst = wire.AppendUint(head(dst, KindEmitterPause), c.ChannelIndex)
 	return wire.AppendBool(wire.AppendUint(dst, c.EmitterIndex), c.Paused)
 }
 
+func decodeEmitterPause(r *wire.Reader) Command {
+	return EmitterPause{EmitterRef: readEmitterRef(r), Paused: r.Bool()}
+}
+
 // Append implements Command.
 func (c DedupBound) Append(dst []byte) []byte {
 	return wire.AppendUint(head(dst, KindDedupBound), c.Bytes)
 }
+
+func decodeDedupBound(r *wire.Reader) Command { return DedupBound{Bytes: r.Uint()} }
 
 func appendPosition(dst []byte, p event.Position) []byte {
 	return wire.AppendUint(wire.AppendUint(dst, p.Index), uint64(p.Ordinal))

@@ -156,7 +156,7 @@ func Split(b []byte) (Kind, []byte, error) {
 		return 0, nil, fmt.Errorf("decode command: %w: %d bytes", ErrMalformed, len(b))
 	}
 	k := Kind(b[0])
-	if k < KindClusterInit || k > lastKind || b[1] != version {
+	if k < KindClusterInit || k > LastKind || b[1] != version {
 		return 0, nil, fmt.Errorf("decode command: kind %d version %d: %w", b[0], b[1], ErrUnknown)
 	}
 	return k, b[2:], nil
@@ -169,7 +169,7 @@ func Decode(b []byte) (Command, error) {
 		return nil, err
 	}
 	r := wire.NewReader(body)
-	c := decoders[k](&r)
+	c := kinds[k].decode(&r)
 	if err := r.Done(); err != nil {
 		return nil, fmt.Errorf("decode %s: %w", k, err)
 	}

@@ -87,7 +87,7 @@ func golden(t *testing.T, name string, have []byte) []byte {
 
 func TestGoldenCommandsDecodeForEver(t *testing.T) {
 	all := samples()
-	require.Len(t, all, int(lastKind), "a kind without a fixture")
+	require.Len(t, all, int(LastKind), "a kind without a fixture")
 	for name, c := range all {
 		require.Equal(t, name, c.Kind().String())
 		b := golden(t, name, Encode(c))
@@ -133,7 +133,7 @@ func TestGoldenResultsDecodeForEver(t *testing.T) {
 }
 
 func TestUnknownKindsAndVersionsAreUnknownNotMalformed(t *testing.T) {
-	for _, b := range [][]byte{{0, 1}, {byte(lastKind) + 1, 1}, {255, 1}, {byte(KindTick), 0}, {byte(KindTick), 2}, {byte(KindRequest), 2, 1}} {
+	for _, b := range [][]byte{{0, 1}, {byte(LastKind) + 1, 1}, {255, 1}, {byte(KindTick), 0}, {byte(KindTick), 2}, {byte(KindRequest), 2, 1}} {
 		_, err := Decode(b)
 		require.ErrorIs(t, err, ErrUnknown)
 		require.NotErrorIs(t, err, ErrMalformed)

@@ -89,6 +89,8 @@ func (JobProgress) Kind() Kind { return KindJobProgress }
 // Append implements Command.
 func (c JobStart) Append(dst []byte) []byte { return AppendJobStart(head(dst, KindJobStart), c) }
 
+func decodeJobStart(r *wire.Reader) Command { return ReadJobStart(r) }
+
 // AppendJobStart appends the encoding used in the command and in rows:
 //
 //	| id [16] | channel n | emitter n | target n | from log b | force b | new ids b | type s | error s | since z |

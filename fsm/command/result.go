@@ -53,6 +53,27 @@ const (
 	resultPlain    = 0xB4
 )
 
+// Result is satisfied by the result types, each with itself as R.
+type Result[R any] interface {
+	Append(dst []byte) []byte
+	malformed(why string) R
+}
+
+// MalformedResult returns the answer to a command whose body cannot be decoded. Only some result types keep the reason.
+func MalformedResult[R Result[R]](reason error) (r R) { return r.malformed(reason.Error()) }
+
+func (RequestResult) malformed(string) RequestResult   { return RequestResult{Status: Malformed} }
+func (OutcomesResult) malformed(string) OutcomesResult { return OutcomesResult{Status: Malformed} }
+func (LettersResult) malformed(string) LettersResult   { return LettersResult{Status: Malformed} }
+
+func (ChannelResult) malformed(why string) ChannelResult {
+	return ChannelResult{Status: Malformed, Message: why}
+}
+
+func (PlainResult) malformed(why string) PlainResult {
+	return PlainResult{Status: Malformed, Message: why}
+}
+
 // RequestResult answers Request.
 type RequestResult struct {
 	Status       Status

@@ -73,6 +73,10 @@ func (c SourceForget) Append(dst []byte) []byte {
 	return wire.AppendUint(wire.AppendUint(head(dst, KindSourceForget), c.Source), c.Revision)
 }
 
+func decodeSourceForget(r *wire.Reader) Command {
+	return SourceForget{Source: r.Uint(), Revision: r.Uint()}
+}
+
 // RequestBody takes the results of Split, and returns the encoded events of a command that adds new ones. It reports true for
 // exactly the commands that the state machine numbers as requests.
 func RequestBody(kind Kind, body []byte) ([]byte, bool) {

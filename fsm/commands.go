@@ -1,0 +1,92 @@
+package fsm
+
+import "penstock/fsm/command"
+
+// commands has one line for each kind of command but KindRequest, which applyCommand handles itself. The rules lie in
+// the file of their subject. Package peerauth says which role may propose a command.
+var commands = [command.LastKind + 1]commandDef{
+	command.KindClusterInit:   {rule: apply((*state).initCluster)},
+	command.KindChannelPut:    {rule: apply((*state).putChannel)},
+	command.KindChannelDelete: {rule: apply((*state).deleteChannel)},
+	command.KindTick:          {rule: apply((*state).tick)},
+	command.KindAssign:        {rule: apply((*state).assign)},
+	command.KindOutcomes:      {rule: apply((*state).applyOutcomes), heavy: true},
+	command.KindCarry:         {rule: apply((*state).applyCarry)},
+	command.KindAuditIntent:   {rule: apply((*state).applyIntent)},
+	command.KindAuditOutcome:  {rule: apply((*state).applyAuditOutcome)},
+	command.KindFeature:       {rule: applyOrStop((*state).raiseFeature)},
+	command.KindEmitterPause:  {rule: apply((*state).pause)},
+	command.KindReplayClaim:   {rule: apply((*state).claimLetters)},
+	command.KindReplayRelease: {rule: apply((*state).releaseLetters)},
+	command.KindDiscard:       {rule: apply((*state).discard)},
+	command.KindYield:         {rule: apply((*state).yield)},
+	command.KindHandover:      {rule: apply((*state).handover)},
+	command.KindDedupBound:    {rule: apply((*state).boundDedup), needs: feature{level: levelDedupBound, name: "the dedup bound"}},
+	command.KindJobStart:      {rule: apply((*state).startJob), needs: feature{level: 4, name: "a replay job"}},
+	command.KindJobControl:    {rule: apply((*state).controlJob), needs: feature{level: 4, name: "a replay job"}},
+	command.KindJobProgress:   {rule: apply((*state).advanceJob), needs: feature{level: 4, name: "a replay job"}, heavy: true},
+	command.KindSourceRequest: {rule: applyOrStop((*state).applySourceRequest), needs: feature{level: 4, name: "a batch of a source"}},
+	command.KindSourceForget:  {rule: apply((*state).forgetSource), needs: feature{level: 4, name: "the cleanup of a source"}},
+	command.KindVerdicts:      {rule: apply((*state).applyVerdicts), needs: feature{level: 4, name: "filtering"}, heavy: true},
+}
+
+// commandDef says how the state machine treats one kind of command.
+type commandDef struct {
+	rule
+	needs feature // zero for the commands of level 1; never changes after a release
+	heavy bool    // the command's size counts towards the next checkpoint
+}
+
+// rule applies a decoded command. Build it with apply or applyOrStop.
+type rule struct {
+	kind      command.Kind // the kind that run takes
+	run       func(s *state, out []byte, c command.Command) ([]byte, error)
+	malformed func(out []byte, reason error) []byte // appends the result for a body that cannot be decoded
+}
+
+// apply makes a rule that always has a result for the proposer.
+func apply[C command.Command, R command.Result[R]](f func(*state, C) R) rule {
+	return applyOrStop(func(s *state, c C) (R, error) { return f(s, c), nil })
+}
+
+// applyOrStop makes a rule that can find the work of a later version in a command. Its error stops the node, so Check
+// must keep such a command out of the log.
+func applyOrStop[C command.Command, R command.Result[R]](f func(*state, C) (R, error)) rule {
+	var zero C
+	return rule{
+		kind: zero.Kind(),
+		run: func(s *state, out []byte, c command.Command) ([]byte, error) {
+			res, err := f(s, c.(C))
+			if err != nil {
+				return nil, err
+			}
+			return res.Append(out), nil
+		},
+		malformed: func(out []byte, reason error) []byte { return command.MalformedResult[R](reason).Append(out) },
+	}
+}
+
+// applyCommand applies one command and appends its result. Only unknown kinds and versions are errors. Any
+// other problem becomes a result for the proposer, identical on every node.
+func (s *state) applyCommand(out, b []byte) ([]byte, error) {
+	kind, body, err := command.Split(b)
+	if err != nil {
+		return nil, err
+	}
+	if kind == command.KindRequest { // the hot path: no command object
+		res, err := s.applyRequest(body, nil)
+		if err != nil {
+			return nil, err
+		}
+		return res.Append(out), nil
+	}
+	def := &commands[kind]
+	c, err := command.Decode(b)
+	if err != nil {
+		return def.malformed(out, err), nil
+	}
+	if def.heavy {
+		s.weight += int64(len(b))
+	}
+	return def.run(s, out, c)
+}

@@ -1,0 +1,18 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm/command"
+)
+
+func TestEveryCommandHasItsOwnRule(t *testing.T) {
+	for kind := command.KindClusterInit; kind <= command.LastKind; kind++ {
+		require.NotEqual(t, "unknown", kind.String(), "add kind %d to kinds in command/kind.go", kind)
+		if kind != command.KindRequest {
+			require.Equal(t, kind, commands[kind].kind, "add the rule of %s to commands in commands.go", kind)
+		}
+	}
+}
