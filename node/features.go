@@ -110,7 +110,7 @@ func firstDedupBound(held fsm.DedupInfo) uint64 {
 func (f *features) propose(ctx context.Context, c command.Command) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	answer, err := f.cluster.Propose(ctx, command.Encode(c))
+	res, err := command.Commit[command.PlainResult](ctx, f.cluster, c)
 	if err != nil {
 		if !f.failing && ctx.Err() == nil {
 			f.log.Warn("cannot enable feature", "command", c.Kind().String(), "error", err)
@@ -119,10 +119,9 @@ func (f *features) propose(ctx context.Context, c command.Command) {
 		return
 	}
 	f.failing = false
-	res, err := command.DecodePlainResult(answer)
 	switch {
-	case err != nil || res.Status != command.OK:
-		f.log.Warn("feature refused", "command", c.Kind().String(), "status", res.Status.String(), "message", res.Message, "error", err)
+	case res.Status != command.OK:
+		f.log.Warn("feature refused", "command", c.Kind().String(), "status", res.Status.String(), "message", res.Message)
 	default:
 		f.log.Info("feature enabled", "command", c.Kind().String(), "level", f.machine.Feature(), "dedup_bound", f.machine.Dedup().Bound)
 	}

@@ -1,5 +1,5 @@
 // Package command encodes log entries, the commands in them, and the state machine's results. See
-// docs/internals/format/command.md for the formats.
+// docs/internals/format/command.md for the formats. [Commit] is the one way to commit a command.
 //
 // Every released format stays readable. Kinds have fixed numbers and their own version byte, and each version
 // has a fixture in testdata/format. Any change needs a new version, which nodes propose only once the
@@ -7,7 +7,7 @@
 // exit, because skipping a command would make nodes diverge (DESIGN 4.16).
 //
 // Decoders never panic, and their allocations are bounded by the input size. Decoded byte slices alias the
-// input. The package does no I/O, reads no clock and keeps no state.
+// input. The package does no I/O itself, reads no clock and keeps no state.
 package command
 
 import (

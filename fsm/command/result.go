@@ -56,6 +56,7 @@ const (
 // Result is satisfied by the result types, each with itself as R.
 type Result[R any] interface {
 	Append(dst []byte) []byte
+	decode(answer []byte) (R, error)
 	malformed(why string) R
 }
 

@@ -119,7 +119,7 @@ func (t *Trail) commitIntent(ctx context.Context, act Act, result string) ([16]b
 	}); err != nil {
 		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonOverloaded, Err: err}
 	}
-	res, err := t.propose(ctx, command.AuditIntent{
+	res, err := command.Commit[command.PlainResult](ctx, t.cluster, command.AuditIntent{
 		ID: id, Actor: act.Actor, Action: act.Action, Reason: act.Reason, RequestID: act.RequestID, Targets: act.Targets,
 	})
 	if err != nil {
@@ -147,7 +147,7 @@ func (t *Trail) commitOutcome(ctx context.Context, id [16]byte, result, detail s
 	defer cancel()
 	log := t.log.With("intent", hex.EncodeToString(id[:]), "result", result)
 	for {
-		res, err := t.propose(ctx, command.AuditOutcome{ID: id, Result: result, Detail: detail})
+		res, err := command.Commit[command.PlainResult](ctx, t.cluster, command.AuditOutcome{ID: id, Result: result, Detail: detail})
 		if err == nil {
 			log.Info("act ended", "detail", detail, "status", res.Status)
 			return
@@ -159,12 +159,4 @@ func (t *Trail) commitOutcome(ctx context.Context, id [16]byte, result, detail s
 			return
 		}
 	}
-}
-
-func (t *Trail) propose(ctx context.Context, c command.Command) (command.PlainResult, error) {
-	answer, err := t.cluster.Propose(ctx, command.Encode(c))
-	if err != nil {
-		return command.PlainResult{}, err
-	}
-	return command.DecodePlainResult(answer)
 }

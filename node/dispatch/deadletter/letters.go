@@ -260,14 +260,10 @@ func (l *replaySource) propose(ctx context.Context, c command.Command) ([]delive
 }
 
 func proposeLetters(ctx context.Context, through Cluster, c command.Command) ([]delivery.LetterState, error) {
-	answer, err := through.Propose(ctx, command.Encode(c))
-	if err != nil {
-		return nil, err
-	}
-	res, err := command.DecodeLettersResult(answer)
+	res, err := command.Commit[command.LettersResult](ctx, through, c)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("%s: %w", c.Kind(), err)
+		return nil, err
 	case res.Status == command.StaleEpoch || res.Status == command.NoSuchEmitter:
 		return nil, emit.ErrStaleEpoch
 	case res.Status != command.OK:

@@ -89,9 +89,5 @@ func (p *progress) commit(ctx context.Context) error {
 func (p *progress) propose(ctx context.Context) (command.PlainResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	answer, err := p.deps.Cluster.Propose(ctx, command.Encode(p.cmd))
-	if err != nil {
-		return command.PlainResult{}, err
-	}
-	return command.DecodePlainResult(answer)
+	return command.Commit[command.PlainResult](ctx, p.deps.Cluster, p.cmd)
 }

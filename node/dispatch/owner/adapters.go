@@ -70,13 +70,9 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 			}
 		}
 	}
-	answer, err := p.deps.Cluster.Propose(ctx, command.Encode(cmd))
+	result, err := command.Commit[command.OutcomesResult](ctx, p.deps.Cluster, cmd)
 	if err != nil {
 		return err
-	}
-	result, err := command.DecodeOutcomesResult(answer)
-	if err != nil {
-		return fmt.Errorf("outcomes: %w", err)
 	}
 	switch result.Status {
 	case command.OK:

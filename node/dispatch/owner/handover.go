@@ -85,7 +85,7 @@ func assignment(info fsm.Ownership, node string) command.Assignment {
 func (r *Runners) assign(ctx context.Context, items []command.Assignment) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	_, err := r.deps.Cluster.Propose(ctx, command.Encode(command.Assign{Items: items}))
+	_, err := command.Commit[command.PlainResult](ctx, r.deps.Cluster, command.Assign{Items: items})
 	return err
 }
 

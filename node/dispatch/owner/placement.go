@@ -145,10 +145,10 @@ func (p *Placer) propose(ctx context.Context, assignments []emit.Assignment) err
 	defer cancel()
 	var err error
 	if len(now) > 0 {
-		_, err = p.Cluster.Propose(ctx, command.Encode(command.Assign{Items: now}))
+		_, err = command.Commit[command.PlainResult](ctx, p.Cluster, command.Assign{Items: now})
 	}
 	if len(later) > 0 && err == nil {
-		_, err = p.Cluster.Propose(ctx, command.Encode(command.Handover{Items: later}))
+		_, err = command.Commit[command.PlainResult](ctx, p.Cluster, command.Handover{Items: later})
 	}
 	return err
 }

@@ -42,7 +42,7 @@ func (t *Ticker) Run(ctx context.Context) {
 func (t *Ticker) propose(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	_, err := t.Cluster.Propose(ctx, command.Encode(command.Tick{}))
+	_, err := command.Commit[command.PlainResult](ctx, t.Cluster, command.Tick{})
 	if err != nil && !t.failing && ctx.Err() == nil {
 		t.Logger.Warn("cannot commit tick", "error", err)
 	}

@@ -169,11 +169,7 @@ func (w *worker) groups() map[start][]*emitterFilter {
 func (w *worker) commit(ctx context.Context, verdicts []command.VerdictRange) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	answer, err := w.deps.Cluster.Propose(ctx, command.Encode(command.Verdicts{Node: w.deps.NodeID, Items: verdicts}))
-	if err != nil {
-		return err
-	}
-	result, err := command.DecodePlainResult(answer)
+	result, err := command.Commit[command.PlainResult](ctx, w.deps.Cluster, command.Verdicts{Node: w.deps.NodeID, Items: verdicts})
 	if err != nil {
 		return err
 	}

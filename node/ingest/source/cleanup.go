@@ -46,12 +46,17 @@ func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
 		abandoned = true
 		r.Logger.Error("gave up the cleanup of a removed source; release its resources upstream by hand", "error", r.health().Error)
 	}
-	forget := command.Encode(command.SourceForget{Source: r.info.Index, Revision: r.info.Revision})
-	for {
-		if _, err := r.propose(ctx, forget); err == nil || !loop.Sleep(ctx, retryPause) {
-			return abandoned
-		}
+	for r.forget(ctx) != nil && loop.Sleep(ctx, retryPause) {
 	}
+	return abandoned
+}
+
+// forget removes the source from the state. A refusal is final: the source is gone, or was declared again.
+func (r *runner) forget(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
+	defer cancel()
+	_, err := command.Commit[command.PlainResult](ctx, r.Cluster, command.SourceForget{Source: r.info.Index, Revision: r.info.Revision})
+	return err
 }
 
 // sharesUpstream reports whether other may use the same resources, as it does after a source was renamed.

@@ -72,12 +72,6 @@ func (r *runner) catchUp(ctx context.Context) error {
 	return nil
 }
 
-func (r *runner) propose(ctx context.Context, cmd []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
-	defer cancel()
-	return r.Cluster.Propose(ctx, cmd)
-}
-
 // whileOwner is repeat for the time of one lease. The process ends with the lease, because it may hold something
 // upstream that the next owner needs.
 func (r *runner) whileOwner(ctx context.Context, do work) bool {

@@ -177,12 +177,13 @@ func (s *session) try(ctx context.Context, p proposal) (_ command.Status, err er
 			return 0, err
 		}
 	}
-	answer, err := s.propose(ctx, p.encoded)
+	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
+	defer cancel()
+	result, err := command.CommitEncoded[command.RequestResult](ctx, s.Cluster, p.encoded)
 	if err != nil {
 		return 0, fmt.Errorf("commit: %w", err)
 	}
-	result, err := command.DecodeRequestResult(answer)
-	return result.Status, err
+	return result.Status, nil
 }
 
 func pluginOffsets(offsets []command.PartitionOffset) (out []*pluginv1.Offset) {

@@ -279,10 +279,6 @@ func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 func (k *LogKeeper) propose(ctx context.Context, c command.Command) (command.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, proposeWithin)
 	defer cancel()
-	answer, err := k.Cluster.Propose(ctx, command.Encode(c))
-	if err != nil {
-		return 0, err
-	}
-	res, err := command.DecodePlainResult(answer)
+	res, err := command.Commit[command.PlainResult](ctx, k.Cluster, c)
 	return res.Status, err
 }
