@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"penstock/internal/loop"
 )
 
 const (
@@ -67,7 +69,7 @@ func (c *Cluster) awaitIdle(ctx context.Context, t *leaderTerm) error {
 		if c.inFlight.used.Load() == 0 && (t == nil || t.commits.idle()) {
 			return nil
 		}
-		if !sleep(ctx, 5*time.Millisecond) {
+		if !loop.Sleep(ctx, 5*time.Millisecond) {
 			return fmt.Errorf("wait for proposals in flight: %w", ctx.Err())
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"penstock/cluster/repair"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
+	"penstock/internal/loop"
 )
 
 // Errors returned by Cluster.
@@ -182,7 +183,7 @@ func (c *Cluster) catchUp(ctx context.Context) {
 			c.view.changed.Fire()
 			return
 		}
-		sleep(ctx, 20*time.Millisecond)
+		loop.Sleep(ctx, 20*time.Millisecond)
 	}
 }
 
@@ -191,14 +192,7 @@ const lookEvery = time.Second
 // watchFiles ends the node if its files are removed while it runs. A vote written to an unlinked file would be
 // forgotten at the next start. The log watches its own files.
 func (c *Cluster) watchFiles(ctx context.Context) {
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for range loop.Ticks(ctx, lookEvery) {
 		if err := c.replica.CheckFiles(); err != nil {
 			c.life.fatal(datadir.ExitDisk, fmt.Errorf("check the node's files: %w", err))
 			return

@@ -190,7 +190,7 @@ func (c *Cluster) rebuildLoop(ctx context.Context) {
 			return
 		}
 		// Let the answer to the installation go out. It can even arrive before startRaft has stored the instance.
-		for sleep(ctx, rebuildGrace) && c.view.instance() == nil {
+		for loop.Sleep(ctx, rebuildGrace) && c.view.instance() == nil {
 		}
 		if ctx.Err() != nil {
 			return

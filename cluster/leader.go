@@ -12,6 +12,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
 	"penstock/cluster/replica"
+	"penstock/internal/loop"
 )
 
 // leaderTerm is one term of this node as leader. It accepts proposals once ready is closed. By then all earlier
@@ -130,7 +131,7 @@ const abandonAfter = 500 * time.Millisecond
 
 // abandonProposals stops waiting for a hung former leader. Its proposals end as unknown, so clients can retry.
 func (c *Cluster) abandonProposals(node string) {
-	if !sleep(c.life.ctx, abandonAfter) {
+	if !loop.Sleep(c.life.ctx, abandonAfter) {
 		return
 	}
 	if c.Leader() != node {
@@ -202,7 +203,7 @@ func (c *Cluster) prepare(t *leaderTerm) bool {
 			c.life.fatal(datadir.ExitFailed, fmt.Errorf("lead in term %d: %w", t.term, hraft.ErrTransferHung))
 			return false
 		}
-		if !sleep(t.ctx, 20*time.Millisecond) { // deposed or busy; watch cancels the term if deposed
+		if !loop.Sleep(t.ctx, 20*time.Millisecond) { // deposed or busy; watch cancels the term if deposed
 			return false
 		}
 	}
@@ -232,7 +233,7 @@ func (c *Cluster) proposeInit(t *leaderTerm) bool {
 			continue
 		}
 		c.logger.Info("the first command was not committed", "term", t.term, "error", err)
-		if !sleep(t.ctx, 20*time.Millisecond) {
+		if !loop.Sleep(t.ctx, 20*time.Millisecond) {
 			return false
 		}
 	}
@@ -252,6 +253,6 @@ func (t *leaderTerm) guardTransfer() {
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			return
 		}
-		sleep(t.ctx, 100*time.Millisecond)
+		loop.Sleep(t.ctx, 100*time.Millisecond)
 	}
 }

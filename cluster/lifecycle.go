@@ -148,13 +148,3 @@ func (l *lifecycle) failure() error {
 
 // over reports whether the node is closed or has failed.
 func (l *lifecycle) over() bool { return l.ctx.Err() != nil || l.failure() != nil }
-
-// sleep waits for d, and reports false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

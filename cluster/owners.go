@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster/peer"
+	"penstock/internal/loop"
 )
 
 // leaseMargin is a new leader's extra wait beyond a full lease. It covers drift between monotonic clocks.
@@ -25,7 +26,7 @@ func (c *Cluster) renewals(ctx context.Context) {
 		if aboutToLead || leader != "" && !c.renew(ctx, leader) {
 			pause = catchUpPoll
 		}
-		if !sleep(ctx, pause) {
+		if !loop.Sleep(ctx, pause) {
 			return
 		}
 	}

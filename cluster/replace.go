@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster/peer"
+	"penstock/internal/loop"
 )
 
 const (
@@ -44,10 +45,10 @@ type Replacer struct {
 
 // Run works until ctx ends. Call it once.
 func (r *Replacer) Run(ctx context.Context) {
-	for sleep(ctx, replacePause) {
+	for loop.Sleep(ctx, replacePause) {
 		if err := r.step(ctx); err != nil && ctx.Err() == nil {
 			r.Cluster.logger.Warn("a step in the replacement of a voter failed; will retry", "error", err)
-			sleep(ctx, replaceBackoff)
+			loop.Sleep(ctx, replaceBackoff)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
 	"penstock/cluster/replica"
+	"penstock/internal/loop"
 )
 
 const (
@@ -137,7 +138,7 @@ func (p *reporter) run(ctx context.Context) {
 				p.life.fatal(datadir.ExitDisk, fmt.Errorf("save the peer store: %w", err))
 			}
 		}
-		if !sleep(ctx, reportPause) {
+		if !loop.Sleep(ctx, reportPause) {
 			return
 		}
 	}

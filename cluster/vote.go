@@ -12,6 +12,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
 	"penstock/cluster/replica"
+	"penstock/internal/loop"
 )
 
 const (
@@ -132,7 +133,7 @@ func (v *voteGuard) lastResort(candidate replica.Position) error {
 
 // run works towards the end of the doubt, as long as there is one.
 func (v *voteGuard) run(ctx context.Context) {
-	for sleep(ctx, doubtPause) {
+	for loop.Sleep(ctx, doubtPause) {
 		in := v.view.instance()
 		if !v.replica.InDoubt() || in == nil {
 			continue

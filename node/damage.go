@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"penstock/fsm"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/node/audit"
 )
@@ -32,9 +33,7 @@ func (n *Node) recordActs(ctx context.Context) {
 		case act := <-n.acts:
 			done := func([16]byte) (result, detail string) { return fsm.AuditSuccess, act.Reason }
 			for n.audit.Do(ctx, act, done) != nil {
-				select {
-				case <-time.After(time.Second):
-				case <-ctx.Done():
+				if !loop.Sleep(ctx, time.Second) {
 					return
 				}
 			}

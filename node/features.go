@@ -2,12 +2,14 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"time"
 
 	"penstock/cluster"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/loop"
 	"penstock/node/config"
 )
 
@@ -47,26 +49,20 @@ type features struct {
 	machine *fsm.Machine
 	cluster featureCluster
 	log     *slog.Logger
-
-	failing bool // owned by run: the last proposal failed, which is logged once
 }
 
 func (f *features) run(ctx context.Context) {
-	tick := time.NewTicker(featurePoll)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		if !f.cluster.IsLeader() {
-			continue
-		}
-		if cmd := f.lacking(); cmd != nil {
-			f.propose(ctx, cmd)
-		}
+	loop.Every(ctx, featurePoll, f.log, "enable feature", f.step)
+}
+
+func (f *features) step(ctx context.Context) error {
+	if !f.cluster.IsLeader() {
+		return nil
 	}
+	if cmd := f.lacking(); cmd != nil {
+		return f.propose(ctx, cmd)
+	}
+	return nil
 }
 
 // lacking returns the command that the cluster needs next, or nil.
@@ -107,22 +103,17 @@ func firstDedupBound(held fsm.DedupInfo) uint64 {
 	return bound
 }
 
-func (f *features) propose(ctx context.Context, c command.Command) {
+func (f *features) propose(ctx context.Context, c command.Command) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	res, err := command.Commit[command.PlainResult](ctx, f.cluster, c)
-	if err != nil {
-		if !f.failing && ctx.Err() == nil {
-			f.log.Warn("cannot enable feature", "command", c.Kind().String(), "error", err)
-		}
-		f.failing = true
-		return
-	}
-	f.failing = false
 	switch {
+	case err != nil:
+		return fmt.Errorf("commit %s: %w", c.Kind(), err)
 	case res.Status != command.OK:
 		f.log.Warn("feature refused", "command", c.Kind().String(), "status", res.Status.String(), "message", res.Message)
 	default:
 		f.log.Info("feature enabled", "command", c.Kind().String(), "level", f.machine.Feature(), "dedup_bound", f.machine.Dedup().Bound)
 	}
+	return nil
 }

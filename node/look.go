@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 	"time"
+
+	"penstock/internal/loop"
 )
 
 const lookEvery = time.Second
@@ -10,14 +12,7 @@ const lookEvery = time.Second
 // watchCheckpoint stops the node if the checkpoint file is deleted or replaced, because a restart would find
 // an old state or none. The log and the cluster watch their own files.
 func (n *Node) watchCheckpoint(ctx context.Context) {
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for range loop.Ticks(ctx, lookEvery) {
 		if err := n.store.Look(); err != nil {
 			n.fatalDisk(err)
 			return

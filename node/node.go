@@ -22,6 +22,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
+	"penstock/internal/loop"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/vfs"
@@ -431,16 +432,9 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 // checkpoints limits the log that a restart must replay. It writes a checkpoint every 30 s, or earlier if
 // Apply would soon have to write one itself.
 func (n *Node) checkpoints(ctx context.Context) {
-	tick := time.NewTicker(checkpointPoll)
-	defer tick.Stop()
 	last, late := time.Now(), postponed{}
 	n.keepStartReserve()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	for range loop.Ticks(ctx, checkpointPoll) {
 		n.reserveStateSpace()
 		if !n.machine.CheckpointDue() && time.Since(last) < checkpointInterval {
 			continue

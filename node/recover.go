@@ -17,6 +17,7 @@ import (
 	"penstock/cluster/uid"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/loop"
 	"penstock/node/audit"
 	"penstock/node/config"
 	"penstock/node/storage/backup"
@@ -197,9 +198,7 @@ func (n *Node) auditRecoveries(ctx context.Context) {
 	reports, _ := filepath.Glob(filepath.Join(n.cfg.Node.DataDir, reportPattern+auditDue))
 	for _, due := range reports {
 		for !n.auditRecovery(ctx, due) {
-			select {
-			case <-time.After(time.Second):
-			case <-ctx.Done():
+			if !loop.Sleep(ctx, time.Second) {
 				return
 			}
 		}

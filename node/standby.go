@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/internal/loop"
 	"penstock/node/api"
 	"penstock/wal/bucket"
 )
@@ -44,13 +45,8 @@ func startStandby(n *Node) (*standby, error) {
 }
 
 func (s *standby) refresh(ctx context.Context) {
-	for {
-		select {
-		case <-time.After(tokensPoll):
-			s.node.refreshCredentials()
-		case <-ctx.Done():
-			return
-		}
+	for loop.Sleep(ctx, tokensPoll) {
+		s.node.refreshCredentials()
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"penstock/internal/certs"
+	"penstock/internal/loop"
 )
 
 // Keys and certificates are checked when a connection opens, but a connection may last for months. Two rules make
@@ -75,15 +76,8 @@ func (e *Endpoint) track(l *link) {
 
 // Renew applies changed gossip keys and certificates to the open connections, until the context ends.
 func (e *Endpoint) Renew(ctx context.Context) {
-	tick := time.NewTicker(renewEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			e.renew(time.Now())
-		case <-ctx.Done():
-			return
-		}
+	for range loop.Ticks(ctx, renewEvery) {
+		e.renew(time.Now())
 	}
 }
 

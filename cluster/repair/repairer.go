@@ -175,9 +175,7 @@ const scrubShare = 10
 // Scrub rereads old segments and snapshots once per interval until ctx ends, and requests repairs.
 func (r *Repairer) Scrub(ctx context.Context, interval time.Duration) {
 	for {
-		select {
-		case <-time.After(interval):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, interval) {
 			return
 		}
 		if err := r.replica.WAL.Scrub(ctx, interval/scrubShare); err != nil && ctx.Err() == nil {

@@ -6,9 +6,13 @@ import (
 )
 
 // Sleep waits for d or until ctx ends. It reports whether ctx is still alive.
-func Sleep(ctx context.Context, d time.Duration) bool {
+func Sleep(ctx context.Context, d time.Duration) bool { return SleepOrWake(ctx, d, nil) }
+
+// SleepOrWake is like Sleep, but also returns when it can receive from wake.
+func SleepOrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	select {
 	case <-time.After(d):
+	case <-wake:
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil

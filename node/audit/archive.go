@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"penstock/fsm"
+	"penstock/internal/loop"
 )
 
 const (
@@ -35,9 +36,7 @@ func Archive(ctx context.Context, m *fsm.Machine, store ArchiveStore, now func()
 			err = store.PutAudit(ctx, last, lines)
 			continue
 		}
-		select {
-		case <-time.After(archiveEvery):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, archiveEvery) {
 			return
 		}
 	}

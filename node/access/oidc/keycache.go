@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"time"
+
+	"penstock/internal/loop"
 )
 
 const (
@@ -75,9 +77,7 @@ func (c *keyCache) run(ctx context.Context) {
 		done := *c.next.Swap(new(make(chan struct{})))
 		due := time.After(c.update(ctx))
 		close(done)
-		select {
-		case <-time.After(minFetchGap):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, minFetchGap) {
 			return
 		}
 		select {

@@ -10,6 +10,7 @@ import (
 	"penstock/dlq"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/node/storage/logread"
 )
@@ -58,21 +59,13 @@ const (
 // Run calls Upkeep periodically until ctx ends.
 func (k *VolumeKeeper) Run(ctx context.Context) {
 	for k.CaughtUp != nil && !k.CaughtUp() {
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, 100*time.Millisecond) {
 			return
 		}
 	}
-	tick := time.NewTicker(upkeepEvery)
-	defer tick.Stop()
-	for {
+	k.Upkeep(ctx)
+	for range loop.Ticks(ctx, upkeepEvery) {
 		k.Upkeep(ctx)
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
 	}
 }
 

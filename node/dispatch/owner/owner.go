@@ -17,6 +17,7 @@ import (
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/node/storage/logread"
 )
@@ -132,9 +133,7 @@ func (r *Runners) Run(ctx context.Context) {
 			return
 		}
 		// Few entries change an owner, so check at most every 20 ms.
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, 20*time.Millisecond) {
 			return
 		}
 	}
@@ -144,9 +143,7 @@ func (r *Runners) Run(ctx context.Context) {
 // deliveries, or deliver for emitters that have moved.
 func (r *Runners) awaitCaughtUp(ctx context.Context) bool {
 	for r.deps.CaughtUp != nil && !r.deps.CaughtUp() {
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, 20*time.Millisecond) {
 			return false
 		}
 	}

@@ -2,6 +2,7 @@ package owner
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"slices"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/loop"
 )
 
 // placementInterval is how often the leader checks whether an emitter needs a new owner.
@@ -25,9 +27,7 @@ type Placer struct {
 	Members Members
 	Logger  *slog.Logger
 
-	// Owned by Run: whether the last proposal failed, when the load became uneven, and when each pending
-	// handover was first seen.
-	failing     bool
+	// Owned by Run: when the load became uneven, and when each pending handover was first seen.
 	unevenSince time.Time
 	asked       map[ownership]time.Time
 }
@@ -37,26 +37,18 @@ const unevenFor = 1500 * time.Millisecond
 
 // Run checks the placement every placementInterval until ctx ends.
 func (p *Placer) Run(ctx context.Context) {
-	tick := time.NewTicker(placementInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		if assignments := p.plan(time.Now()); len(assignments) > 0 {
-			p.note(ctx, p.propose(ctx, assignments), len(assignments))
-		}
-	}
+	loop.Every(ctx, placementInterval, p.Logger, "assign emitter owners", p.step)
 }
 
-// note logs when proposals begin to fail.
-func (p *Placer) note(ctx context.Context, err error, emitters int) {
-	if err != nil && !p.failing && ctx.Err() == nil {
-		p.Logger.Warn("cannot assign emitter owners", "emitters", emitters, "error", err)
+func (p *Placer) step(ctx context.Context) error {
+	assignments := p.plan(time.Now())
+	if len(assignments) == 0 {
+		return nil
 	}
-	p.failing = err != nil
+	if err := p.propose(ctx, assignments); err != nil {
+		return fmt.Errorf("place %d emitters: %w", len(assignments), err)
+	}
+	return nil
 }
 
 func (p *Placer) plan(now time.Time) []emit.Assignment {

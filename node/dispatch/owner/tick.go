@@ -7,6 +7,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/loop"
 )
 
 // tickInterval bounds how late a batch may be closed past its linger.
@@ -18,33 +19,19 @@ type Ticker struct {
 	Cluster  Cluster
 	IsLeader func() bool
 	Logger   *slog.Logger
-
-	failing bool // owned by Run: the last proposal failed, which is logged once
 }
 
 // Run checks every tickInterval until ctx ends.
 func (t *Ticker) Run(ctx context.Context) {
-	tick := time.NewTicker(tickInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		if !t.IsLeader() || !t.Machine.TickDue(t.Cluster.Now().UnixNano()) {
-			continue
-		}
-		t.propose(ctx)
-	}
+	loop.Every(ctx, tickInterval, t.Logger, "commit tick", t.step)
 }
 
-func (t *Ticker) propose(ctx context.Context) {
+func (t *Ticker) step(ctx context.Context) error {
+	if !t.IsLeader() || !t.Machine.TickDue(t.Cluster.Now().UnixNano()) {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	_, err := command.Commit[command.PlainResult](ctx, t.Cluster, command.Tick{})
-	if err != nil && !t.failing && ctx.Err() == nil {
-		t.Logger.Warn("cannot commit tick", "error", err)
-	}
-	t.failing = err != nil
+	return err
 }

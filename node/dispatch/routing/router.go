@@ -21,6 +21,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 	"penstock/node/storage/logread"
 )
 
@@ -84,20 +85,17 @@ func (r *Router) Run(ctx context.Context) {
 }
 
 func (w *worker) run(ctx context.Context) {
-	failing := false
+	failures := loop.Failures{Log: w.deps.Logger, Action: "commit the verdicts of filters"}
 	for ctx.Err() == nil {
 		changed := w.deps.Machine.Changed()
 		more, err := w.round(ctx)
-		if err != nil && !failing && ctx.Err() == nil {
-			w.deps.Logger.Warn("cannot commit the verdicts of filters; retrying", "error", err)
-		}
-		failing = err != nil
+		failures.Note(ctx, err)
 		switch {
-		case failing || len(w.filters) == 0:
-			wait(ctx, idlePause, nil)
+		case err != nil || len(w.filters) == 0:
+			loop.Sleep(ctx, idlePause)
 		case !more:
-			wait(ctx, roundPause, nil)
-			wait(ctx, idlePause, changed)
+			loop.Sleep(ctx, roundPause)
+			loop.SleepOrWake(ctx, idlePause, changed)
 		}
 	}
 }
@@ -181,7 +179,7 @@ func (w *worker) commit(ctx context.Context, verdicts []command.VerdictRange) er
 		if !slices.ContainsFunc(verdicts, w.unapplied) {
 			return nil
 		}
-		wait(ctx, commitTimeout, changed)
+		loop.SleepOrWake(ctx, commitTimeout, changed)
 	}
 	return ctx.Err()
 }
@@ -189,13 +187,4 @@ func (w *worker) commit(ctx context.Context, verdicts []command.VerdictRange) er
 func (w *worker) unapplied(v command.VerdictRange) bool {
 	e, ok := w.deps.Machine.Emitter(v.EmitterRef)
 	return ok && e.Epoch == v.Epoch && e.DecidedSeq < v.First
-}
-
-// wait returns after d, or earlier if ctx ends or wake is closed.
-func wait(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	select {
-	case <-time.After(d):
-	case <-wake:
-	case <-ctx.Done():
-	}
 }

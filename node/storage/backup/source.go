@@ -19,6 +19,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/snapshot"
 	"penstock/fsm"
+	"penstock/internal/loop"
 	"penstock/node/storage/backup/archive"
 	"penstock/wal"
 )
@@ -134,9 +135,7 @@ func (s *Source) export(ctx context.Context) (x *snapshot.Export, h archive.Head
 // watchSpace waits until ctx ends, or until the export threatens the space for new events.
 func (s *Source) watchSpace(ctx context.Context, x *snapshot.Export) error {
 	for {
-		select {
-		case <-time.After(spacePoll):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, spacePoll) {
 			return nil
 		}
 		log := s.LogStats()

@@ -11,6 +11,7 @@ import (
 	"penstock/cluster"
 	"penstock/cluster/hraft"
 	"penstock/cluster/snapshot"
+	"penstock/internal/loop"
 	"penstock/wal/bucket"
 )
 
@@ -52,9 +53,7 @@ func (c *Collection) Run(ctx context.Context) (err error) {
 	c.mayFree = time.Now().Add(freeEvery)
 	for pause := collectLag; ; {
 		mark := c.Log.Writer.Durable()
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !loop.Sleep(ctx, pause) {
 			return nil
 		}
 		pause = collectLag

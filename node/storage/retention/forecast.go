@@ -9,6 +9,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 	"penstock/wal"
 )
 
@@ -75,15 +76,8 @@ func NewForecast(m *fsm.Machine, log SizedLog) *Forecast {
 
 // Run measures the rates until ctx ends.
 func (f *Forecast) Run(ctx context.Context) {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			f.measure()
-		case <-ctx.Done():
-			return
-		}
+	for range loop.Ticks(ctx, every) {
+		f.measure()
 	}
 }
 

@@ -27,6 +27,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/loop"
 	"penstock/node/storage/logread"
 	"penstock/wal"
 )
@@ -64,7 +65,6 @@ type LogKeeper struct {
 	budget     int64  // bytes that may be carried now
 	yieldedAt  time.Time
 	snapshotAt time.Time
-	failing    bool
 	metrics    *Metrics
 }
 
@@ -115,22 +115,15 @@ func (k *LogKeeper) Run(ctx context.Context) {
 	defer tick.Stop()
 	release := time.NewTicker(releaseEvery)
 	defer release.Stop()
+	failures := loop.Failures{Log: k.Logger, Action: "free log space"}
 	for {
 		select {
 		case <-tick.C:
+			failures.Note(ctx, k.Round(ctx))
 		case <-release.C:
 			k.release(ctx)
-			continue
 		case <-ctx.Done():
 			return
-		}
-		if err := k.Round(ctx); err != nil && ctx.Err() == nil {
-			if !k.failing {
-				k.Logger.Warn("cannot free log space; retrying", "error", err)
-			}
-			k.failing = true
-		} else {
-			k.failing = false
 		}
 	}
 }

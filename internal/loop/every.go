@@ -1,0 +1,54 @@
+package loop
+
+import (
+	"context"
+	"iter"
+	"log/slog"
+	"time"
+)
+
+// Every calls step after each interval until ctx ends. It reports step's errors as [Failures] does.
+func Every(ctx context.Context, interval time.Duration, log *slog.Logger, action string, step func(context.Context) error) {
+	failures := Failures{Log: log, Action: action}
+	for range Ticks(ctx, interval) {
+		failures.Note(ctx, step(ctx))
+	}
+}
+
+// Ticks yields the time after each interval until ctx ends. It drops the ticks that a slow loop misses.
+func Ticks(ctx context.Context, interval time.Duration) iter.Seq[time.Time] {
+	return func(yield func(time.Time) bool) {
+		tick := time.NewTicker(interval)
+		defer tick.Stop()
+		for {
+			select {
+			case now := <-tick.C:
+				if !yield(now) {
+					return
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// Failures logs when a repeated action begins to fail, and when the failures end. One goroutine owns it.
+type Failures struct {
+	Log    *slog.Logger
+	Action string // completes the message "cannot ...", such as "commit tick"
+
+	failing bool
+}
+
+// Note takes the result of one try. It ignores the result once ctx has ended, because a stop is no failure.
+func (f *Failures) Note(ctx context.Context, err error) {
+	if ctx.Err() != nil || f.failing == (err != nil) {
+		return
+	}
+	if f.failing = err != nil; f.failing {
+		f.Log.Warn("cannot "+f.Action, "error", err)
+	} else {
+		f.Log.Info("no longer failing to " + f.Action)
+	}
+}
