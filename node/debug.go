@@ -4,6 +4,8 @@ import (
 	"net"
 	"net/http"
 	"time"
+
+	"penstock/node/api/listen"
 )
 
 // startDebug serves pprof on the debug address, which the configuration keeps on loopback. "" is off.
@@ -16,10 +18,10 @@ func (n *Node) startDebug() (stop func(), err error) {
 		return nil, listenError("node.debug", n.cfg.Node.Debug, err)
 	}
 	server := &http.Server{
-		Handler: onConnection(n.api.Profiles(), n.clientName), ConnContext: connContext,
+		Handler: listen.Handler(n.api.Profiles(), n.clientName), ConnContext: listen.ConnContext,
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute,
 	}
-	limited := limitConnections(listener, connLimits{most: 8, extra: 1, each: 16})
+	limited := listen.Limit(listener, listen.Limits{Served: 8, Crowded: 1, PerAddress: 16})
 	go func() { _ = server.Serve(limited) }()
 	return func() { _ = server.Close() }, nil
 }

@@ -29,6 +29,7 @@ import (
 	"penstock/node/access"
 	"penstock/node/access/peerauth"
 	"penstock/node/api"
+	"penstock/node/api/listen"
 	"penstock/node/audit"
 	"penstock/node/config"
 	"penstock/node/dispatch/deadletter"
@@ -72,8 +73,8 @@ type Node struct {
 	registry    *prometheus.Registry
 	access      *access.Authorizer
 	tls         *tlsPorts
-	listener    *connLimit
-	descriptors *descriptors
+	listener    *listen.Listener
+	descriptors *listen.Descriptors
 	cluster     *cluster.Cluster
 	volume      *dlq.Volume
 	clock       atomic.Pointer[cluster.Cluster] // used by now, which the volume may call before cluster is set

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"penstock/node/api/listen"
 	"penstock/node/config"
 )
 
@@ -21,7 +22,7 @@ func (n *Node) reloads(ctx context.Context) {
 			n.reload(next)
 		case <-tick.C:
 			n.refreshCredentials()
-			n.fitConnections(n.running.Limits)
+			n.fitConnections()
 		case <-ctx.Done():
 			return
 		}
@@ -67,7 +68,7 @@ func (n *Node) reload(next config.Config) {
 	n.ingest.SetConfig(ingestConfig(n.running.Limits))
 	n.api.SetConfig(apiConfig(n.running.Limits))
 	n.audit.SetWindow(time.Duration(n.running.Limits.AuditWindow))
-	n.fitConnections(n.running.Limits)
+	n.fitConnections()
 	if n.opts.Level != nil {
 		var level slog.Level
 		if level.UnmarshalText([]byte(n.running.Log.Level)) == nil { // it was validated
@@ -83,4 +84,9 @@ func lines(changes []config.Change) []string {
 		out[i] = c.String()
 	}
 	return out
+}
+
+// fitConnections applies the running limits to the HTTP port. After the loops have started, only reloads may call it.
+func (n *Node) fitConnections() {
+	n.descriptors.Fit(n.listener, listen.LimitsOf(n.running.Limits), n.log)
 }

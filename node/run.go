@@ -11,6 +11,7 @@ import (
 	"os"
 	"time"
 
+	"penstock/node/api/listen"
 	"penstock/node/config"
 )
 
@@ -101,9 +102,9 @@ func (n *Node) run(ctx context.Context) error {
 func (n *Node) serve(ctx context.Context, listener net.Listener) error {
 	server := n.server(n.api, n.api.Longest())
 	served := make(chan error, 1)
-	n.descriptors = newDescriptors()
-	n.listener = limitConnections(listener, connectionLimits(n.cfg.Limits))
-	n.fitConnections(n.cfg.Limits)
+	n.descriptors = listen.NewDescriptors()
+	n.listener = listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
+	n.fitConnections()
 	go func() { served <- n.tls.http.Serve(server, n.listener) }()
 	background, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -135,8 +136,8 @@ func (n *Node) origin() []any {
 
 func (n *Node) server(handler http.Handler, longest time.Duration) *http.Server {
 	return &http.Server{
-		Handler:           onConnection(handler, n.clientName),
-		ConnContext:       connContext,
+		Handler:           listen.Handler(handler, n.clientName),
+		ConnContext:       listen.ConnContext,
 		ReadHeaderTimeout: time.Duration(n.cfg.Limits.Header),
 		// Request bodies have shorter deadlines. These two catch clients that do not read the response.
 		ReadTimeout:    longest,

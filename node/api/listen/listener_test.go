@@ -1,4 +1,4 @@
-package node
+package listen
 
 import (
 	"bufio"
@@ -37,9 +37,9 @@ func readStatus(t *testing.T, c net.Conn) int {
 func TestConnectionsAreBoundedAndTheLastOnesAreToldSo(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	server := &httptest.Server{Listener: limitConnections(l, connLimits{2, 2, 100, 0}), Config: &http.Server{
-		ConnContext: connContext,
-		Handler:     onConnection(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }), func(*http.Request) string { return "ada" }),
+	server := &httptest.Server{Listener: Limit(l, Limits{2, 2, 100, 0}), Config: &http.Server{
+		ConnContext: ConnContext,
+		Handler:     Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }), func(*http.Request) string { return "ada" }),
 	}}
 	server.Start()
 	defer server.Close()
@@ -72,7 +72,7 @@ func TestConnectionsAreBoundedAndTheLastOnesAreToldSo(t *testing.T) {
 func TestAFullListenerStillCloses(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	limited := limitConnections(l, connLimits{1, 0, 1, 0})
+	limited := Limit(l, Limits{1, 0, 1, 0})
 	c, err := net.Dial("tcp", l.Addr().String())
 	require.NoError(t, err)
 	defer c.Close()
@@ -97,7 +97,7 @@ func TestAFullListenerStillCloses(t *testing.T) {
 func TestOneAddressKeepsNobodyOut(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	server := &httptest.Server{Listener: limitConnections(l, connLimits{10, 2, 3, 0}), Config: &http.Server{
+	server := &httptest.Server{Listener: Limit(l, Limits{10, 2, 3, 0}), Config: &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }),
 	}}
 	server.Start()
@@ -144,10 +144,10 @@ func TestManyAddressesKeepNobodyOut(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	busy := make(chan struct{})
-	limited := limitConnections(l, connLimits{4, 2, 3, 2})
+	limited := Limit(l, Limits{4, 2, 3, 2})
 	server := &httptest.Server{Listener: limited, Config: &http.Server{
-		ConnContext: connContext,
-		Handler: onConnection(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ConnContext: ConnContext,
+		Handler: Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/busy" {
 				<-busy
 			}

@@ -1,4 +1,4 @@
-package node
+package listen
 
 import (
 	"container/list"
@@ -19,23 +19,28 @@ const (
 	localConnections   = 16
 )
 
-// connLimits limits open connections: fully served ones, crowded ones, those per address, and the loopback
-// reserve.
-type connLimits struct{ most, extra, each, local int }
-
-func connectionLimits(l config.Limits) connLimits {
-	return connLimits{l.Connections, crowdedConnections, l.ConnectionsPerAddress, localConnections}
+// Limits bounds the open connections of a Listener.
+type Limits struct {
+	Served     int // connections that get full service
+	Crowded    int // further ones, which get only health and metrics
+	PerAddress int // of one address, or one IPv6 /64
+	Local      int // further ones, for loopback only
 }
 
-// connLimit limits the connections of a listener, so that no client can lock others out. A connection from an
+// LimitsOf returns the limits of the HTTP port.
+func LimitsOf(l config.Limits) Limits {
+	return Limits{l.Connections, crowdedConnections, l.ConnectionsPerAddress, localConnections}
+}
+
+// Listener limits the connections of a listener, so that no client can lock others out. A connection from an
 // address at its limit is closed at once. At the overall limit a new connection replaces an old one, which
-// victimLocked chooses.
-type connLimit struct {
+// victimLocked chooses. It is safe for concurrent use.
+type Listener struct {
 	net.Listener
 
 	mu struct {
 		sync.Mutex
-		limits connLimits
+		limits Limits
 		open   int
 		from   map[netip.Prefix]int
 		// Both hold *limitedConn, oldest first. A connection that is serving a write is in neither.
@@ -46,8 +51,9 @@ type connLimit struct {
 	}
 }
 
-func limitConnections(l net.Listener, limits connLimits) *connLimit {
-	c := &connLimit{Listener: l}
+// Limit wraps l. The server needs ConnContext and Handler as well.
+func Limit(l net.Listener, limits Limits) *Listener {
+	c := &Listener{Listener: l}
 	c.mu.limits, c.mu.from, c.mu.idle = limits, map[netip.Prefix]int{}, list.New()
 	c.mu.spare = map[string]*list.List{}
 	c.mu.freed = sync.NewCond(&c.mu)
@@ -55,7 +61,7 @@ func limitConnections(l net.Listener, limits connLimits) *connLimit {
 }
 
 // resize changes the limits for new connections.
-func (l *connLimit) resize(limits connLimits) {
+func (l *Listener) resize(limits Limits) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.limits = limits
@@ -63,7 +69,7 @@ func (l *connLimit) resize(limits connLimits) {
 }
 
 // Accept implements net.Listener. It blocks while no connection fits.
-func (l *connLimit) Accept() (net.Conn, error) {
+func (l *Listener) Accept() (net.Conn, error) {
 	for {
 		if !l.room() {
 			return nil, net.ErrClosed
@@ -81,10 +87,10 @@ func (l *connLimit) Accept() (net.Conn, error) {
 
 // room waits until another connection fits, and returns false if the listener was closed. Only Accept adds
 // connections, so the room cannot be taken meanwhile.
-func (l *connLimit) room() bool {
+func (l *Listener) room() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for !l.mu.closed && l.mu.open >= l.mu.limits.most+l.mu.limits.extra+l.mu.limits.local && l.victimLocked() == nil {
+	for !l.mu.closed && l.mu.open >= l.mu.limits.Served+l.mu.limits.Crowded+l.mu.limits.Local && l.victimLocked() == nil {
 		l.mu.freed.Wait()
 	}
 	return !l.mu.closed
@@ -105,32 +111,32 @@ func shareOf(a net.Addr) (share netip.Prefix, local bool) {
 	return share, ip.IsLoopback()
 }
 
-func (l *connLimit) admit(c net.Conn) *limitedConn {
+func (l *Listener) admit(c net.Conn) *limitedConn {
 	share, local := shareOf(c.RemoteAddr())
 	for old := l.evictFor(share); old != nil; old = l.evictFor(share) {
 		_ = old.Close()
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	most := l.mu.limits.most + l.mu.limits.extra
+	most := l.mu.limits.Served + l.mu.limits.Crowded
 	if local {
-		most += l.mu.limits.local
+		most += l.mu.limits.Local
 	}
-	if l.mu.from[share] >= l.mu.limits.each || l.mu.limits.local > 0 && l.mu.open >= most {
+	if l.mu.from[share] >= l.mu.limits.PerAddress || l.mu.limits.Local > 0 && l.mu.open >= most {
 		return nil
 	}
 	l.mu.from[share]++
 	l.mu.open++
-	limited := &limitedConn{Conn: c, of: l, share: share, crowded: l.mu.open > l.mu.limits.most}
+	limited := &limitedConn{Conn: c, of: l, share: share, crowded: l.mu.open > l.mu.limits.Served}
 	l.listLocked(limited, false)
 	return limited
 }
 
 // evictFor returns a connection to close so that a new one from share fits, or nil.
-func (l *connLimit) evictFor(share netip.Prefix) *limitedConn {
+func (l *Listener) evictFor(share netip.Prefix) *limitedConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.open < l.mu.limits.most || l.mu.from[share] >= l.mu.limits.each {
+	if l.mu.open < l.mu.limits.Served || l.mu.from[share] >= l.mu.limits.PerAddress {
 		return nil
 	}
 	c := l.victimLocked()
@@ -146,9 +152,9 @@ const keptPerClient = 8
 // victimLocked chooses the connection to close at the limit. Anonymous idle connections go first. But every new
 // connection starts as one of them, so up to 1/16 of the limit may stay. Below that, the client with the most
 // spare connections loses its oldest one.
-func (l *connLimit) victimLocked() *limitedConn {
+func (l *Listener) victimLocked() *limitedConn {
 	from := l.mu.idle
-	if from.Len() <= l.mu.limits.most/16 {
+	if from.Len() <= l.mu.limits.Served/16 {
 		for _, spare := range l.mu.spare {
 			if spare.Len() > max(from.Len(), keptPerClient) {
 				from = spare
@@ -162,7 +168,7 @@ func (l *connLimit) victimLocked() *limitedConn {
 }
 
 // listLocked makes c a candidate for eviction.
-func (l *connLimit) listLocked(c *limitedConn, reading bool) {
+func (l *Listener) listLocked(c *limitedConn, reading bool) {
 	if c.gone {
 		return
 	}
@@ -177,7 +183,7 @@ func (l *connLimit) listLocked(c *limitedConn, reading bool) {
 	l.mu.freed.Broadcast()
 }
 
-func (l *connLimit) unlistLocked(c *limitedConn) {
+func (l *Listener) unlistLocked(c *limitedConn) {
 	if c.list == nil {
 		return
 	}
@@ -188,7 +194,7 @@ func (l *connLimit) unlistLocked(c *limitedConn) {
 	c.list, c.element = nil, nil
 }
 
-func (l *connLimit) leave(c *limitedConn) {
+func (l *Listener) leave(c *limitedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unlistLocked(c)
@@ -204,7 +210,7 @@ func (l *connLimit) leave(c *limitedConn) {
 }
 
 // Close implements net.Listener.
-func (l *connLimit) Close() error {
+func (l *Listener) Close() error {
 	l.mu.Lock()
 	l.mu.closed = true
 	l.mu.freed.Broadcast()
@@ -215,7 +221,7 @@ func (l *connLimit) Close() error {
 // limitedConn frees its slot when it is closed.
 type limitedConn struct {
 	net.Conn
-	of      *connLimit
+	of      *Listener
 	share   netip.Prefix
 	crowded bool
 	once    sync.Once
@@ -275,17 +281,17 @@ func (c *limitedConn) CloseWrite() error {
 
 type connKey struct{}
 
-// connContext lets the requests of a connection find it.
-func connContext(ctx context.Context, c net.Conn) context.Context {
+// ConnContext lets the requests of a connection find it.
+func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	if limited, ok := c.(*limitedConn); ok {
 		return context.WithValue(ctx, connKey{}, limited)
 	}
 	return ctx
 }
 
-// onConnection tracks the requests on each connection. On connections above the limit it answers only health and
-// metrics requests.
-func onConnection(next http.Handler, clientName func(*http.Request) string) http.Handler {
+// Handler tracks the requests on each connection. On connections above the limit it answers only health and
+// metrics requests. clientName returns "" for a request that is not authenticated.
+func Handler(next http.Handler, clientName func(*http.Request) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, ok := r.Context().Value(connKey{}).(*limitedConn)
 		if ok {

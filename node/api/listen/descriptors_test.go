@@ -1,4 +1,4 @@
-package node
+package listen
 
 import (
 	"bytes"
@@ -11,7 +11,7 @@ import (
 )
 
 func TestConnectionsAreLoweredToWhatMayBeOpened(t *testing.T) { // R06
-	want := connLimits{4096, 256, 1024, 16}
+	want := Limits{4096, 256, 1024, 16}
 	for name, c := range map[string]struct {
 		most, open, connections int
 		served                  int
@@ -27,18 +27,18 @@ func TestConnectionsAreLoweredToWhatMayBeOpened(t *testing.T) { // R06
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log bytes.Buffer
-			d := descriptors{most: c.most, count: func() int { return c.open }}
-			var got connLimits
+			d := Descriptors{most: c.most, count: func() int { return c.open }}
+			var got Limits
 			for range 2 {
 				got = d.fit(want, c.connections, slog.New(slog.NewTextHandler(&log, nil)))
 			}
-			require.Equal(t, c.served, got.most)
-			if c.served == want.most {
+			require.Equal(t, c.served, got.Served)
+			if c.served == want.Served {
 				require.Equal(t, want, got)
 				require.Empty(t, log.String())
 				return
 			}
-			require.Less(t, c.open-c.connections+got.most+got.extra+got.local, max(c.most, 70))
+			require.Less(t, c.open-c.connections+got.Served+got.Crowded+got.Local, max(c.most, 70))
 			require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("limits.connections is lowered")), "told once")
 			require.Contains(t, log.String(), "open_files_limit=")
 		})
@@ -48,7 +48,7 @@ func TestConnectionsAreLoweredToWhatMayBeOpened(t *testing.T) { // R06
 func TestIdleConnectionsGoWhenTheyBecameTooMany(t *testing.T) { // R06
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	limited := limitConnections(l, connLimits{10, 1, 10, 1})
+	limited := Limit(l, Limits{10, 1, 10, 1})
 	defer limited.Close()
 	var dialled []net.Conn
 	for range 5 {
@@ -60,7 +60,7 @@ func TestIdleConnectionsGoWhenTheyBecameTooMany(t *testing.T) { // R06
 		defer accepted.Close()
 		dialled = append(dialled, c)
 	}
-	limited.resize(connLimits{2, 1, 10, 1})
+	limited.resize(Limits{2, 1, 10, 1})
 	limited.trim()
 	require.Equal(t, 2, limited.opened())
 	require.NoError(t, dialled[0].SetReadDeadline(time.Now().Add(10*time.Second)))

@@ -1,16 +1,14 @@
-package node
+package listen
 
 import (
 	"log/slog"
 	"os"
-
-	"penstock/node/config"
 )
 
-// descriptors divides the process's file descriptors between HTTP connections and everything else.
-// Connections get only the remainder, so they cannot prevent the log from opening a file. serve uses it
-// before the loops start, and after that only reloads does.
-type descriptors struct {
+// Descriptors divides the process's file descriptors between HTTP connections and everything else.
+// Connections get only the remainder, so they cannot prevent the log from opening a file. It is not safe for
+// concurrent use.
+type Descriptors struct {
 	most    int // the open-file limit; 0 if unknown
 	count   func() int
 	own     int // open descriptors other than connections, when last counted
@@ -20,8 +18,9 @@ type descriptors struct {
 // ownDescriptors is the assumed number of open files if they cannot be counted.
 const ownDescriptors = 128
 
-func newDescriptors() *descriptors {
-	return &descriptors{most: raiseDescriptors(), count: openDescriptors, own: ownDescriptors}
+// NewDescriptors raises the process's open-file limit as far as it may.
+func NewDescriptors() *Descriptors {
+	return &Descriptors{most: raiseDescriptors(), count: openDescriptors, own: ownDescriptors}
 }
 
 // openDescriptors counts this process's open descriptors, or returns -1.
@@ -40,7 +39,7 @@ func openDescriptors() int {
 
 // fit lowers the connection limits to the available descriptors, given open connections. It reserves 1/8 of
 // all descriptors, at least 32, for other files.
-func (d *descriptors) fit(want connLimits, open int, log *slog.Logger) connLimits {
+func (d *Descriptors) fit(want Limits, open int, log *slog.Logger) Limits {
 	if d.most == 0 {
 		return want
 	}
@@ -48,43 +47,43 @@ func (d *descriptors) fit(want connLimits, open int, log *slog.Logger) connLimit
 		d.own = max(n-open, 0)
 	}
 	room := d.most - d.own - max(d.most/8, 32)
-	if room >= want.most+want.extra+want.local {
+	if room >= want.Served+want.Crowded+want.Local {
 		d.lowered = false
 		return want
 	}
 	room = max(room, 8)
-	fits := connLimits{extra: min(want.extra, room/8), local: min(want.local, room/8)}
-	fits.most = min(want.most, room-fits.extra-fits.local)
-	// Allow more than most, so that idle connections are evicted even if all come from one address.
-	fits.each = min(want.each, fits.most+fits.extra)
+	fits := Limits{Crowded: min(want.Crowded, room/8), Local: min(want.Local, room/8)}
+	fits.Served = min(want.Served, room-fits.Crowded-fits.Local)
+	// Allow more than Served, so that idle connections are evicted even if all come from one address.
+	fits.PerAddress = min(want.PerAddress, fits.Served+fits.Crowded)
 	if !d.lowered {
 		log.Warn("limits.connections is lowered to fit the open-file limit; raise that limit (ulimit -n, LimitNOFILE)",
-			"limits.connections", want.most, "lowered_to", fits.most, "open_files_limit", d.most, "needed_beside", d.own)
+			"limits.connections", want.Served, "lowered_to", fits.Served, "open_files_limit", d.most, "needed_beside", d.own)
 	}
 	d.lowered = true
 	return fits
 }
 
-// fitConnections adjusts the listener to the available descriptors and closes excess idle connections.
-func (n *Node) fitConnections(limits config.Limits) {
-	n.listener.resize(n.descriptors.fit(connectionLimits(limits), n.listener.opened(), n.log))
-	if n.descriptors.lowered {
-		n.listener.trim()
+// Fit gives l the wanted limits, or lower ones if descriptors are short. It then closes excess idle connections.
+func (d *Descriptors) Fit(l *Listener, want Limits, log *slog.Logger) {
+	l.resize(d.fit(want, l.opened(), log))
+	if d.lowered {
+		l.trim()
 	}
 }
 
-func (l *connLimit) opened() int {
+func (l *Listener) opened() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.mu.open
 }
 
 // trim closes idle unauthenticated connections, longest idle first, while too many are open.
-func (l *connLimit) trim() {
+func (l *Listener) trim() {
 	for {
 		l.mu.Lock()
 		front := l.mu.idle.Front()
-		if front == nil || l.mu.open <= l.mu.limits.most {
+		if front == nil || l.mu.open <= l.mu.limits.Served {
 			l.mu.Unlock()
 			return
 		}

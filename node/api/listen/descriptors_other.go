@@ -1,5 +1,5 @@
 //go:build !unix
 
-package node
+package listen
 
 func raiseDescriptors() int { return 0 }

@@ -1,0 +1,82 @@
+package listen
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// holdConnections opens 100 connections from five loopback addresses, each with one request.
+func holdConnections(t *testing.T, addr, request string, started func()) {
+	for i := range 100 {
+		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(10+i%5))}}
+		c, err := d.Dial("tcp", addr)
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = c.Close() })
+		_, err = io.WriteString(c, request)
+		require.NoError(t, err)
+		started()
+	}
+}
+
+// This is tails.py, with and without a token, and its variant with idle connections.
+func TestHole8WaitingTailsGiveWayToOtherClients(t *testing.T) {
+	const limit = 64
+	for _, attack := range []string{"/wait", "/wait?token=eve", "/?token=eve"} {
+		t.Run(attack, func(t *testing.T) {
+			l, err := net.Listen("tcp", "127.0.0.1:0")
+			require.NoError(t, err)
+			var waiting atomic.Int64
+			arrived, finish := make(chan struct{}, 1), make(chan struct{})
+			handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				arrived <- struct{}{}
+				if r.URL.Path == "/wait" {
+					waiting.Add(1)
+					defer waiting.Add(-1)
+					select {
+					case <-r.Context().Done():
+					case <-finish:
+					}
+				}
+			})
+			server := &httptest.Server{Listener: Limit(l, Limits{limit, 4, limit, 0}), Config: &http.Server{
+				ConnContext: ConnContext,
+				Handler:     Handler(handler, func(r *http.Request) string { return r.URL.Query().Get("token") }),
+			}}
+			server.Start()
+			defer server.Close()
+			release := sync.OnceFunc(func() { close(finish) })
+			defer release()
+			served := func() {
+				select {
+				case <-arrived:
+				case <-time.After(20 * time.Second):
+					require.Fail(t, "the request was refused")
+				}
+			}
+			send := func(line string) net.Conn {
+				c, err := net.Dial("tcp", l.Addr().String())
+				require.NoError(t, err)
+				t.Cleanup(func() { _ = c.Close() })
+				_, err = io.WriteString(c, line+" HTTP/1.1\r\nHost: x\r\n\r\n")
+				require.NoError(t, err)
+				served()
+				return c
+			}
+			honestTail, write := send("GET /wait?token=ada"), send("POST /wait?token=eve")
+			holdConnections(t, l.Addr().String(), "GET "+attack+" HTTP/1.1\r\nHost: x\r\n\r\n", served)
+			require.Equal(t, 200, readStatus(t, send("POST /?token=shop")))
+			require.Eventually(t, func() bool { return waiting.Load() <= limit }, 20*time.Second, time.Millisecond)
+			release()
+			require.Equal(t, 200, readStatus(t, honestTail), "a client with few connections keeps them")
+			require.Equal(t, 200, readStatus(t, write), "a write is never interrupted")
+		})
+	}
+}

@@ -1,0 +1,5 @@
+// Package listen limits the connections of an HTTP port, so that no client can lock others out, and so that
+// connections cannot use up the file descriptors that the log needs.
+//
+// At the limit, a new connection replaces one that is idle or only reads. A write is never interrupted.
+package listen
