@@ -12,9 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	metrics "github.com/hashicorp/go-metrics/compat"
 	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
 	"penstock/wal/bucket"
@@ -93,24 +91,4 @@ func TestMetricsDocument(t *testing.T) {
 		return
 	}
 	require.Equal(t, b.String(), old, "docs/reference/metrics.md: go test ./node -run MetricsDocument -update")
-}
-
-// What the libraries report arrives under our names, in seconds, and what we do not know is dropped.
-func TestLibrariesAreBridged(t *testing.T) {
-	b, err := processBridge()
-	require.NoError(t, err)
-	value := func(c prometheus.Metric) *dto.Metric {
-		var m dto.Metric
-		require.NoError(t, c.Write(&m))
-		return &m
-	}
-	commits, wins := b.seconds["raft.commitTime"], b.counts["raft.state.leader"]
-	before, won := value(commits).GetHistogram().GetSampleSum(), value(wins).GetCounter().GetValue()
-	metrics.AddSample([]string{"raft", "commitTime"}, 1500)
-	metrics.IncrCounter([]string{"raft", "state", "leader"}, 1)
-	metrics.IncrCounterWithLabels([]string{"raft", "unknown"}, 1, []metrics.Label{{Name: "peer_id", Value: "x"}})
-	metrics.SetGauge([]string{"memberlist", "health", "score"}, 3)
-	// The sum is a float that other tests have added to, so allow for rounding.
-	require.GreaterOrEqual(t, value(commits).GetHistogram().GetSampleSum(), before+1.5-1e-6)
-	require.GreaterOrEqual(t, value(wins).GetCounter().GetValue()-won, 1.0)
 }

@@ -44,6 +44,7 @@ import (
 	"penstock/node/storage/backup"
 	"penstock/node/storage/logread"
 	"penstock/node/storage/retention"
+	"penstock/node/telemetry"
 	"penstock/wal"
 )
 
@@ -98,7 +99,7 @@ type Node struct {
 
 // open opens all parts. If one fails, it closes the others. A standby stays in here until it takes over or ctx ends.
 func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err error) {
-	n = &Node{storage: newStorage(cfg, opts.Logger, opts.Fatal), running: cfg, opts: opts, registry: newRegistry(), removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{})}
+	n = &Node{storage: newStorage(cfg, opts.Logger, opts.Fatal), running: cfg, opts: opts, registry: telemetry.NewRegistry(), removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{})}
 	n.home = newLogHome(n)
 	defer func() {
 		if err != nil {
@@ -122,12 +123,12 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 	if err != nil {
 		return n, err
 	}
-	n.registry.MustRegister(newStateMetrics(n.machine))
 	for _, part := range []struct {
 		name string
 		open func() error
 	}{
-		{"dead letters", n.openDeadLetters}, {"cluster", func() error { return n.openCluster(log) }}, {"metrics", n.openBridges},
+		{"dead letters", n.openDeadLetters}, {"cluster", func() error { return n.openCluster(log) }},
+		{"metrics", func() error { return telemetry.Register(n.registry, opts.Version, n.machine, n.cluster) }},
 		{"offsets table", func() error { return n.openOffsets(ctx) }},
 	} {
 		if err = part.open(); err != nil {
@@ -314,19 +315,6 @@ func (n *Node) openRetention() {
 	}
 	n.forecast = retention.NewForecast(n.machine, n.wal)
 	n.registry.MustRegister(n.forecast)
-}
-
-// openBridges registers the metrics of the quorum and of the Raft and gossip libraries.
-func (n *Node) openBridges() error {
-	b, err := processBridge()
-	if err != nil {
-		return fmt.Errorf("metrics of the libraries: %w", err)
-	}
-	n.registry.MustRegister(b.all...)
-	n.registry.MustRegister(versionMetrics(n.opts.Version, n.machine)...)
-	n.registry.MustRegister(newQuorumMetrics(n.cluster.Members))
-	n.registry.MustRegister(pendingAge{n.machine, n.cluster.Now})
-	return nil
 }
 
 func (n *Node) openAPI() {

@@ -13,6 +13,7 @@ import (
 
 	"penstock/node/api/listen"
 	"penstock/node/config"
+	"penstock/node/telemetry"
 )
 
 // Options connects a node to its process.
@@ -155,7 +156,7 @@ func (n *Node) announce(ctx context.Context, addr string) {
 	for {
 		if n.ready() == nil {
 			n.log.Info("node ready", "http", addr)
-			n.opts.Ready(Info{NodeID: n.cfg.Node.ID, HTTP: addr, Progress: newLiveness(n.cluster.Status).check})
+			n.opts.Ready(Info{NodeID: n.cfg.Node.ID, HTTP: addr, Progress: telemetry.NewLiveness(n.cluster.Status).Check})
 			return
 		}
 		select {

@@ -1,4 +1,4 @@
-package node
+package telemetry
 
 import (
 	"context"
@@ -18,11 +18,11 @@ func TestProgressIsAnAnswerAndAStateThatFollows(t *testing.T) {
 		var s cluster.Status
 		hang := make(chan struct{})
 		close(hang)
-		p := newLiveness(func() cluster.Status { <-hang; return s })
+		p := NewLiveness(func() cluster.Status { <-hang; return s })
 		check := func() error {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			defer cancel()
-			return p.check(ctx)
+			return p.Check(ctx)
 		}
 		minutes := func(n int, each func()) (err error) {
 			for range n * 6 {

@@ -1,4 +1,4 @@
-package node
+package telemetry
 
 import (
 	"context"
@@ -13,10 +13,10 @@ import (
 // large checkpoint, which blocks Apply and has its own time limit.
 const stuckAfter = 5 * time.Minute
 
-// liveness lets a supervisor check whether the node is making progress. It ignores other nodes and
+// Liveness lets a supervisor check whether the node is making progress. It ignores other nodes and
 // destinations, because a restart does not fix a lost quorum or a slow disk. A hung disk already stops the
 // process (I11).
-type liveness struct {
+type Liveness struct {
 	status func() cluster.Status
 
 	mu      sync.Mutex
@@ -27,11 +27,12 @@ type liveness struct {
 	behind  bool      // committed entries have been waiting since then
 }
 
-func newLiveness(status func() cluster.Status) *liveness { return &liveness{status: status} }
+// NewLiveness returns a check that is safe for concurrent use.
+func NewLiveness(status func() cluster.Status) *Liveness { return &Liveness{status: status} }
 
-// check returns an error if the log, state or cluster stays locked until ctx ends, or if applying is stuck.
+// Check returns an error if the log, state or cluster stays locked until ctx ends, or if applying is stuck.
 // Concurrent checks share one status call, so a hang does not pile up goroutines.
-func (p *liveness) check(ctx context.Context) error {
+func (p *Liveness) Check(ctx context.Context) error {
 	p.mu.Lock()
 	asking := p.asking
 	if asking == nil {
@@ -53,7 +54,7 @@ func (p *liveness) check(ctx context.Context) error {
 	return nil
 }
 
-func (p *liveness) look(done chan struct{}) {
+func (p *Liveness) look(done chan struct{}) {
 	s := p.status()
 	p.mu.Lock()
 	defer p.mu.Unlock()
