@@ -115,7 +115,7 @@ func TestACheckpointOfALaterVersionIsNotCalledDamaged(t *testing.T) {
 	}))
 	require.NoError(t, db.Close())
 	err = Run(context.Background(), cfg, quiet())
-	require.Equal(t, ExitTooNew, ExitCode(err), "%v", err)
+	require.Equal(t, datadir.ExitTooNew, ExitCode(err), "%v", err)
 	kept, err := filepath.Glob(filepath.Join(cfg.Node.DataDir, "fsm.db.damaged-*"))
 	require.NoError(t, err)
 	require.Empty(t, kept)
@@ -126,7 +126,7 @@ func TestADamagedStableStoreIsADiskFault(t *testing.T) {
 	path := filepath.Join(cfg.Node.DataDir, "stable.db")
 	overwrite(t, path, 8192, bytes.Repeat([]byte{0xff}, 16384))
 	err := Run(context.Background(), cfg, quiet())
-	require.Equal(t, ExitDiskFault, ExitCode(err), "%v", err)
+	require.Equal(t, datadir.ExitDisk, ExitCode(err), "%v", err)
 	require.ErrorContains(t, err, path)
 }
 
@@ -136,7 +136,7 @@ func TestADirectoryOfAnotherNodeIsForeign(t *testing.T) {
 	other := cfg
 	other.Node.ID = "n2"
 	err := Run(context.Background(), other, quiet())
-	require.Equal(t, ExitForeign, ExitCode(err), "%v", err)
+	require.Equal(t, datadir.ExitForeign, ExitCode(err), "%v", err)
 	require.ErrorContains(t, err, "n1")
 	require.ErrorContains(t, err, "n2")
 }

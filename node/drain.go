@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 	"time"
+
+	"penstock/cluster/datadir"
 )
 
 const (
@@ -69,7 +71,7 @@ func (n *Node) leave(failures []error) error {
 		n.log.Warn("cannot unlock the data directory", "error", err)
 	}
 	if len(failures) > 0 {
-		return exitWith(ExitDrainFailed, "drain failed", errors.Join(failures...))
+		return datadir.ExitDuring(datadir.ExitDrainFailed, "drain failed", errors.Join(failures...))
 	}
 	n.log.Info("stopped clean")
 	return nil

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
 )
 
 // F09: a node whose files are gone went on acknowledging, and its fsyncs into files without a name counted for the majority.
@@ -71,7 +73,7 @@ func TestANodeWhoseFilesAreTakenAwayEnds(t *testing.T) {
 			require.NoError(t, c.take(filepath.Join(cfg.Node.DataDir, c.file)))
 			select {
 			case code := <-fatals:
-				require.Equal(t, ExitDiskFault, code)
+				require.Equal(t, datadir.ExitDisk, code)
 			case <-time.After(3 * lookEvery):
 				require.Fail(t, "the node goes on")
 			}

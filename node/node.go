@@ -153,11 +153,11 @@ func (n *Node) claimDataDir(cfg config.Config) (err error) {
 		return err
 	}
 	if err = freeAtStart(cfg.Node.DataDir); err != nil {
-		return exitWith(ExitDiskFault, "start on a full disk", err)
+		return datadir.ExitDuring(datadir.ExitDisk, "start on a full disk", err)
 	}
 	n.fresh = isFresh(n.dir)
 	if n.cleanStart, err = takeCleanStop(n.dir); err != nil {
-		return exitWith(ExitDiskFault, "start", err)
+		return datadir.ExitDuring(datadir.ExitDisk, "start", err)
 	}
 	return nil
 }
@@ -170,16 +170,15 @@ func startError(part string, err error) error {
 	}
 	err = fmt.Errorf("open %s: %w", part, err)
 	var coded *datadir.ExitError
-	if errors.As(err, &coded) {
-		return &ExitError{Code: coded.Code, Err: err}
-	}
 	switch {
+	case errors.As(err, &coded):
+		return err
 	case isTooNew(err):
-		return &ExitError{Code: ExitTooNew, Err: err}
+		return &datadir.ExitError{Code: datadir.ExitTooNew, Err: err}
 	case errors.Is(err, dlq.ErrForeign): // the volume is opened before the cluster checks its identity
-		return &ExitError{Code: ExitForeign, Err: err}
+		return &datadir.ExitError{Code: datadir.ExitForeign, Err: err}
 	case errors.Is(err, errState), vfs.DiskFault(err):
-		return &ExitError{Code: ExitDiskFault, Err: err}
+		return &datadir.ExitError{Code: datadir.ExitDisk, Err: err}
 	}
 	return err
 }

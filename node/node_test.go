@@ -225,7 +225,7 @@ func TestADirectoryInUseIsRefused(t *testing.T) {
 	second := cfg
 	second.Node.HTTP, second.Node.Raft, second.Node.Gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
 	err := Run(context.Background(), second, Options{Logger: slog.New(slog.DiscardHandler)})
-	require.Equal(t, ExitInUse, ExitCode(err), "%v", err)
+	require.Equal(t, datadir.ExitInUse, ExitCode(err), "%v", err)
 	r.stop()
 	require.NoError(t, r.wait())
 }
@@ -290,7 +290,7 @@ func TestADrainThatCannotCommitOutcomesFailsWithoutAMarker(t *testing.T) {
 	n := opened(t, cfg)
 	never := make(chan struct{})
 	err := n.drain(&http.Server{}, func() {}, never)
-	require.Equal(t, ExitDrainFailed, ExitCode(err))
+	require.Equal(t, datadir.ExitDrainFailed, ExitCode(err))
 	require.ErrorContains(t, err, "commit known outcomes")
 	require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
 	lock, err := datadir.LockDir(cfg.Node.DataDir)
@@ -366,8 +366,8 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 	}{
 		{nil, 0},
 		{errors.New("x"), 1},
-		{exitWith(ExitDrainFailed, "drain failed", errors.New("x")), 14},
-		{fmt.Errorf("wrapped: %w", &ExitError{Code: ExitDiskFault, Err: errors.New("x")}), 10},
+		{datadir.ExitDuring(datadir.ExitDrainFailed, "drain failed", errors.New("x")), 14},
+		{fmt.Errorf("wrapped: %w", &datadir.ExitError{Code: datadir.ExitDisk, Err: errors.New("x")}), 10},
 		{startError("data directory", &datadir.ExitError{Code: datadir.ExitInUse, Err: datadir.ErrInUse}), 12},
 		{startError("cluster", fmt.Errorf("x: %w", &datadir.ExitError{Code: datadir.ExitForeign, Err: datadir.ErrWiped})), 11},
 		{startError("log", fmt.Errorf("x: %w", wal.ErrTooNew)), 13},
@@ -377,7 +377,7 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 		{startError("state", &os.PathError{Op: "read", Path: "fsm.db", Err: syscall.EIO}), 10},
 		{startError("log", &os.PathError{Op: "open", Path: "wal", Err: syscall.EROFS}), 10},
 		{startError("dead letters", fmt.Errorf("x: %w", dlq.ErrForeign)), 11},
-		{errors.Join(errors.New("serve HTTP"), exitWith(ExitDrainFailed, "drain failed", errors.New("x"))), 14},
+		{errors.Join(errors.New("serve HTTP"), datadir.ExitDuring(datadir.ExitDrainFailed, "drain failed", errors.New("x"))), 14},
 	} {
 		require.Equal(t, c.code, ExitCode(c.err), "%v", c.err)
 	}
@@ -385,6 +385,6 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 
 func TestFilesOfALaterVersionAreTooNewWhicheverTheyAre(t *testing.T) {
 	for _, too := range tooNew {
-		require.Equal(t, ExitTooNew, ExitCode(startError("x", fmt.Errorf("y: %w", too))), "%v", too)
+		require.Equal(t, datadir.ExitTooNew, ExitCode(startError("x", fmt.Errorf("y: %w", too))), "%v", too)
 	}
 }

@@ -64,7 +64,7 @@ func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err
 	}
 	defer func() {
 		if closing := s.closeOffline(); closing != nil {
-			err = errors.Join(err, exitWith(ExitDiskFault, "recover", closing))
+			err = errors.Join(err, datadir.ExitDuring(datadir.ExitDisk, "recover", closing))
 		}
 	}()
 	plan, err := s.planRecover(opts)

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/datadir"
 	"penstock/fsm/command"
 	"penstock/node/config"
 	"penstock/wal"
@@ -69,7 +70,7 @@ func TestAnEntryThatNoVersionKnowsHasAWayOut(t *testing.T) {
 			cfg := stoppedWithEvents(t)
 			at := withUnknownEntry(t, cfg, raw)
 			code, err := runToTheEnd(t, cfg)
-			require.Equal(t, ExitTooNew, code, "%v", err)
+			require.Equal(t, datadir.ExitTooNew, code, "%v", err)
 			require.ErrorContains(t, err, "install the version that wrote it")
 
 			plan, err := Recover(cfg, RecoverOptions{})
@@ -77,7 +78,7 @@ func TestAnEntryThatNoVersionKnowsHasAWayOut(t *testing.T) {
 			require.Equal(t, at, plan.Unknown.Index)
 			require.Zero(t, plan.CutAt)
 			_, err = Recover(cfg, RecoverOptions{Do: true, Actor: "ops"})
-			require.Equal(t, ExitTooNew, ExitCode(err), "%v", err)
+			require.Equal(t, datadir.ExitTooNew, ExitCode(err), "%v", err)
 			require.ErrorContains(t, err, "nothing was changed")
 			_, err = Recover(cfg, RecoverOptions{Do: true, Actor: "ops", CutUnknown: at + 1})
 			require.ErrorContains(t, err, "the first entry that this version does not know is")

@@ -61,8 +61,10 @@ func (s *storage) restore(r *archive.Reader, opts backup.RestoreOptions) (report
 	}
 	cfg, tls := s.recoverConfig(), s.cfg.TLS
 	cfg.Certified = !s.cfg.Single() && tls.Mode(tls.Raft) == certs.Require && tls.Mode(tls.Gossip) == certs.Require
-	err = rescue.Adopt(cfg, repairableLog{s.wal}, stateMachine{s.machine}, load)
-	if err == nil && s.cfg.WAL.Storage == config.StorageS3 {
+	if err := rescue.Adopt(cfg, repairableLog{s.wal}, stateMachine{s.machine}, load); err != nil {
+		return report, &datadir.ExitError{Code: datadir.ExitFailed, Err: err} // the codes in err are those of a server
+	}
+	if s.cfg.WAL.Storage == config.StorageS3 {
 		err = s.exportToBucket(context.Background(), uuid.MustParse(report.NewClusterID))
 	}
 	return report, err

@@ -11,6 +11,7 @@ import (
 	"os"
 	"time"
 
+	"penstock/cluster/datadir"
 	"penstock/node/api/listen"
 	"penstock/node/config"
 	"penstock/node/telemetry"
@@ -122,7 +123,7 @@ func (n *Node) serve(ctx context.Context, listener net.Listener) error {
 		if err := n.drain(server, stop, done); err != nil {
 			n.log.Warn("cannot drain the removed node", "error", err)
 		}
-		return exitWith(ExitRemoved, "run", err)
+		return datadir.ExitDuring(datadir.ExitRemoved, "run", err)
 	}
 	return n.drain(server, stop, done)
 }

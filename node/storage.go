@@ -50,9 +50,9 @@ func newStorage(cfg config.Config, log *slog.Logger, fatal func(int, error)) *st
 // fatalDisk ends the process after a disk fault. A checkpoint may also be the first to report an entry
 // from a newer version.
 func (s *storage) fatalDisk(err error) {
-	code := ExitDiskFault
+	code := datadir.ExitDisk
 	if isTooNew(err) {
-		code = ExitTooNew
+		code = datadir.ExitTooNew
 	}
 	s.fatal(code, err)
 }

@@ -26,7 +26,7 @@ func isTooNew(err error) bool {
 	return errors.As(err, &state)
 }
 
-// Apply maps an unknown entry to ExitTooNew, because restarting would not help. It does the same for a
+// Apply maps an unknown entry to datadir.ExitTooNew, because restarting would not help. It does the same for a
 // malformed frame: the checksum was valid, so some version wrote it that way.
 func (s stateMachine) Apply(index, term uint64, data []byte) ([][]byte, error) {
 	results, err := s.Machine.Apply(index, term, data)
@@ -43,5 +43,5 @@ func codedTooNew(err error) error {
 	if err == nil || !isTooNew(err) {
 		return err
 	}
-	return &datadir.ExitError{Code: ExitTooNew, Err: fmt.Errorf("%w; install the version that wrote it (docs/operate/troubleshooting.md#exit-code-13-a-later-version)", err)}
+	return &datadir.ExitError{Code: datadir.ExitTooNew, Err: fmt.Errorf("%w; install the version that wrote it (docs/operate/troubleshooting.md#exit-code-13-a-later-version)", err)}
 }

@@ -7,17 +7,17 @@ import (
 	"penstock/internal/vfs"
 )
 
-// Exit codes of a server, DESIGN 6.
+// Exit codes of a server, DESIGN 6. They are part of the public interface.
 const (
 	ExitFailed      = 1
 	ExitDamage      = 3 // of the log, with no other copy to repair it from
 	ExitDisk        = 10
-	ExitForeign     = 11
+	ExitForeign     = 11 // a foreign, wiped or restored data directory
 	ExitInUse       = 12
 	ExitTooNew      = 13
 	ExitDrainFailed = 14
-	ExitRemoved     = 15
-	ExitFenced      = 16
+	ExitRemoved     = 15 // the node was removed from the cluster, and has drained
+	ExitFenced      = 16 // another process has taken over the log in the bucket
 )
 
 // ExitError is an error that ends the process with a code of its own.
@@ -96,4 +96,9 @@ func ExitCodeOf(err error, def int) int {
 		return ExitDisk
 	}
 	return def
+}
+
+// ExitDuring wraps the error of an operation, so that it ends the process with code.
+func ExitDuring(code int, operation string, err error) error {
+	return &ExitError{Code: code, Err: fmt.Errorf("%s: %w", operation, err)}
 }

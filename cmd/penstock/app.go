@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"penstock/client"
+	"penstock/cluster/datadir"
 	"penstock/node"
 	"penstock/node/storage/backup/archive"
 	"penstock/wal"
@@ -109,7 +110,7 @@ func exitCode(err error) int {
 	case errors.As(err, &damage), errors.Is(err, archive.ErrDamaged):
 		return exitDamage
 	case errors.Is(err, archive.ErrTooNew):
-		return node.ExitTooNew
+		return datadir.ExitTooNew
 	case client.Unknown(err):
 		return exitUnknown
 	}
