@@ -1,73 +1,17 @@
 package node
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster"
-	"penstock/cluster/replica"
 	"penstock/emit"
-	"penstock/fsm"
 	"penstock/internal/mutant"
 	"penstock/node/dispatch/owner"
 	"penstock/wal"
 )
-
-// stateMachine adapts fsm.Machine for the cluster.
-type stateMachine struct{ *fsm.Machine }
-
-// Snapshot implements replica.StateMachine.
-func (s stateMachine) Snapshot() (replica.Snapshot, error) {
-	snap, err := s.Machine.Snapshot()
-	if err != nil {
-		return nil, err
-	}
-	return snap, nil
-}
-
-// repairableLog adapts wal.Log for the cluster.
-type repairableLog struct{ *wal.Log }
-
-var _ replica.Log = repairableLog{}
-
-// Damage implements replica.Log.
-func (l repairableLog) Damage() []replica.LogDamage {
-	list := l.Log.Damage()
-	out := make([]replica.LogDamage, len(list))
-	for i, d := range list {
-		out[i] = replica.LogDamage{
-			First: d.First, Last: d.Last, OpenEnd: d.OpenEnd, Known: d.Known, Term: d.Term, PayloadCRC: d.PayloadCRC,
-			Hole: d.Kind == wal.DamageHole, Text: d.String(),
-		}
-	}
-	return out
-}
-
-// Recovered implements replica.Log.
-func (l repairableLog) Recovered() (mark uint64, short bool) {
-	r := l.Recovery()
-	return r.MarkIndex, r.Short
-}
-
-// Recheck implements replica.Log.
-func (l repairableLog) Recheck(ctx context.Context, index uint64) error {
-	_, err := l.Log.Recheck(ctx, index)
-	return err
-}
-
-// minScrubRate is the minimum scrub rate in bytes per second, so that a small log finishes quickly.
-const minScrubRate = 8 << 20
-
-// Scrub implements replica.Log.
-func (l repairableLog) Scrub(ctx context.Context, within time.Duration) error {
-	rate := int64(float64(l.Stats().RetainedBytes) / within.Seconds())
-	_, err := l.Log.Scrub(ctx, max(rate, minScrubRate))
-	return err
-}
 
 // readableLog adapts wal.Log for readers. Reading a damaged entry starts its repair in the background.
 type readableLog struct {

@@ -14,6 +14,7 @@ import (
 	"penstock/internal/testkit/launch"
 	"penstock/node/config"
 	"penstock/node/internal/testbed"
+	"penstock/node/storage"
 )
 
 func TestHole11AnUnknownCommandHasAnExitCodeThatSystemdDoesNotRestart(t *testing.T) {
@@ -24,7 +25,7 @@ func TestHole11AnUnknownCommandHasAnExitCodeThatSystemdDoesNotRestart(t *testing
 		{200},
 	} {
 		b := testbed.New(t)
-		_, err := stateMachine{b.Machine}.Apply(b.Applied()+1, 1, entry)
+		_, err := (&storage.Storage{Machine: b.Machine}).StateMachine().Apply(b.Applied()+1, 1, entry)
 		require.Equal(t, 13, ExitCode(startError("cluster", err)), "%v", err)
 	}
 	unit, err := os.ReadFile("../deploy/systemd/penstock.service")

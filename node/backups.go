@@ -23,7 +23,7 @@ func (n *Node) scheduleBackups(ctx context.Context) {
 	}
 	schedule := backup.Schedule{
 		Take: n.backups.Take, Status: n.cluster.Status, Metrics: n.backups.Metrics,
-		FS: n.dir.FS, Directory: c.Directory, Every: time.Duration(c.Every), Keep: c.Keep,
+		FS: n.storage.Dir.FS, Directory: c.Directory, Every: time.Duration(c.Every), Keep: c.Keep,
 		MinFree: func() int64 { return 2 * n.wal.Stats().LowWaterBytes },
 	}
 	schedule.Run(ctx)

@@ -25,6 +25,7 @@ import (
 	"penstock/internal/certs"
 	"penstock/internal/delivery"
 	"penstock/node/config"
+	"penstock/node/storage"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
 	"penstock/wal"
@@ -109,8 +110,8 @@ func (e exposed) hashAt(index uint64) string {
 	return m.Overview().Hash
 }
 
-func restoreFrom(cfg config.Config, data string, opts backup.RestoreOptions) (RestoreReport, error) {
-	return Restore(cfg, strings.NewReader(data), opts, slog.New(slog.DiscardHandler))
+func restoreFrom(cfg config.Config, data string, opts backup.RestoreOptions) (storage.RestoreReport, error) {
+	return storage.Restore(cfg, strings.NewReader(data), opts, slog.New(slog.DiscardHandler), ExitProcess(slog.Default()))
 }
 
 // backupFixture has the channel "orders" with the emitter "out". The emitter is running, and three events wait for
@@ -162,12 +163,12 @@ func TestRestorePausesEmittersBeforeTheNodeStarts(t *testing.T) {
 		cfg := single(t)
 		_, err := restoreFrom(cfg, backupFixture(t), backup.RestoreOptions{NoPause: noPause, Actor: "ada"})
 		require.NoError(t, err)
-		s, err := openOffline(cfg, nil)
+		s, err := storage.OpenOffline(cfg, nil)
 		require.NoError(t, err)
-		require.Equal(t, !noPause, s.machine.Emitters()[0].Paused)
-		require.EqualValues(t, 3, s.machine.Overview().Pending)
-		require.Equal(t, "ada", s.machine.Audit(fsm.AuditQuery{Action: "cluster.restore", Limit: 1})[0].Actor)
-		require.NoError(t, s.closeOffline())
+		require.Equal(t, !noPause, s.Machine.Emitters()[0].Paused)
+		require.EqualValues(t, 3, s.Machine.Overview().Pending)
+		require.Equal(t, "ada", s.Machine.Audit(fsm.AuditQuery{Action: "cluster.restore", Limit: 1})[0].Actor)
+		require.NoError(t, s.CloseOffline())
 
 		fresh := startExposed(t, cfg)
 		if !noPause {
@@ -193,13 +194,13 @@ func TestRestoredLogHoldsOnlyTheNewConfiguration(t *testing.T) {
 	_, err = restoreFrom(second, startExposed(t, first).post("/v1/cluster/backup", ""), backup.RestoreOptions{})
 	require.NoError(t, err)
 
-	s, err := openOffline(second, nil)
+	s, err := storage.OpenOffline(second, nil)
 	require.NoError(t, err)
-	defer s.closeOffline()
+	defer s.CloseOffline()
 	var members []raft.Server
-	for i := s.wal.Stats().First; i <= s.wal.Stats().Last; i++ {
+	for i := s.WAL.Stats().First; i <= s.WAL.Stats().Last; i++ {
 		var e raft.Log
-		require.NoError(t, s.wal.GetLog(i, &e))
+		require.NoError(t, s.WAL.GetLog(i, &e))
 		if e.Type == raft.LogConfiguration {
 			members = append(members, raft.DecodeConfiguration(e.Data).Servers...)
 		}
@@ -215,7 +216,7 @@ func TestFailedRestoreBlocksTheNodeUntilItIsRepeated(t *testing.T) {
 	require.ErrorIs(t, err, archive.ErrDamaged)
 	_, err = open(t.Context(), cfg, Options{}.withDefaults(cfg))
 	require.ErrorContains(t, err, "did not finish")
-	_, err = Recover(cfg, RecoverOptions{Do: true})
+	_, err = storage.Recover(cfg, storage.RecoverOptions{Do: true})
 	require.ErrorContains(t, err, "did not finish")
 
 	_, err = restoreFrom(cfg, data, backup.RestoreOptions{})

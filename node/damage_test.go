@@ -143,8 +143,7 @@ func TestADirectoryOfAnotherNodeIsForeign(t *testing.T) {
 
 func TestAStartAfterAKillIsUncleanAndNotFresh(t *testing.T) {
 	cfg := stoppedWithEvents(t)
-	_, err := takeCleanStop(datadir.OnDisk(cfg.Node.DataDir)) // as by a start that was killed
-	require.NoError(t, err)
+	require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, cleanStopName))) // as by a start that was killed
 	r := start(t, cfg)
 	r.stop()
 	require.NoError(t, r.wait())

@@ -63,11 +63,11 @@ func (n *Node) drain(server *http.Server, stopLoops func(), loopsDone <-chan str
 // opposite order, the marker could appear after the next process has started, and hide its crash.
 func (n *Node) leave(failures []error) error {
 	if len(failures) == 0 {
-		if err := leaveCleanStop(n.dir); err != nil {
+		if err := n.storage.MarkCleanStop(); err != nil {
 			failures = append(failures, err)
 		}
 	}
-	if err := n.lock.Unlock(); err != nil {
+	if err := n.storage.Unlock(); err != nil {
 		n.log.Warn("cannot unlock the data directory", "error", err)
 	}
 	if len(failures) > 0 {

@@ -3,9 +3,13 @@ package node
 import (
 	"errors"
 	"fmt"
+	"log/slog"
+	"os"
 	"syscall"
 
 	"penstock/cluster/datadir"
+	"penstock/cluster/peer"
+	"penstock/node/storage"
 )
 
 // ExitCode returns the process exit code for err.
@@ -34,4 +38,21 @@ func listenError(key, addr string, err error) error {
 		return &InUseError{Key: key, Addr: addr}
 	}
 	return fmt.Errorf("%s: %w", key, err)
+}
+
+// startError wraps a part's error and assigns the matching exit code.
+func startError(part string, err error) error {
+	var port *peer.ListenError
+	if errors.As(err, &port) {
+		return listenError("node."+port.Port, port.Addr, port.Err)
+	}
+	return storage.OpenError(part, err)
+}
+
+// ExitProcess returns the default of Options.Fatal, which logs the error and ends the process.
+func ExitProcess(log *slog.Logger) func(code int, err error) {
+	return func(code int, err error) {
+		log.Error("exiting after a fatal error", "error", err, "exit_code", code)
+		os.Exit(code)
+	}
 }

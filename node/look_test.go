@@ -13,6 +13,9 @@ import (
 	"penstock/cluster/datadir"
 )
 
+// lookEvery is how often a node checks that its files are still there.
+const lookEvery = time.Second
+
 // F09: a node whose files are gone went on acknowledging, and its fsyncs into files without a name counted for the majority.
 func TestANodeWhoseFilesAreTakenAwayEnds(t *testing.T) {
 	replace := func(path string) error {

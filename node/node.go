@@ -2,10 +2,10 @@ package node
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -14,7 +14,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/cluster"
-	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
 	"penstock/cluster/replica"
 	"penstock/dlq"
@@ -22,10 +21,8 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
-	"penstock/internal/loop"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
-	"penstock/internal/vfs"
 	"penstock/node/access"
 	"penstock/node/access/peerauth"
 	"penstock/node/api"
@@ -41,6 +38,7 @@ import (
 	"penstock/node/ingest/offsets"
 	"penstock/node/ingest/offsets/dynamo"
 	"penstock/node/ingest/source"
+	"penstock/node/storage"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/logread"
 	"penstock/node/storage/retention"
@@ -48,19 +46,20 @@ import (
 	"penstock/wal"
 )
 
-const (
-	checkpointInterval = 30 * time.Second
-	checkpointPoll     = 250 * time.Millisecond
-	// entryCacheBytes bounds the decoded entries that tail and the emitters share.
-	entryCacheBytes = 64 << 20
-)
+// entryCacheBytes bounds the decoded entries that tail and the emitters share.
+const entryCacheBytes = 64 << 20
 
 // Node is one running node.
 type Node struct {
-	*storage
+	cfg  config.Config // as it was at startup
 	opts Options
+	log  *slog.Logger
 
-	home    logHome
+	storage *storage.Storage
+	home    storage.Home
+	wal     *wal.Log     // of storage, once it is open
+	machine *fsm.Machine // of storage, once it is open
+
 	secrets *secret.Store
 	plugins *pluginhost.Host
 	sources *source.Service
@@ -69,8 +68,6 @@ type Node struct {
 	offsets      *offsets.Publisher
 	offsetsTable *dynamo.Table // nil without offsets.table
 
-	fresh       bool // the directory held no state when it was opened
-	cleanStart  bool
 	registry    *prometheus.Registry
 	access      *access.Authorizer
 	tls         *tlsPorts
@@ -99,8 +96,12 @@ type Node struct {
 
 // open opens all parts. If one fails, it closes the others. A standby stays in here until it takes over or ctx ends.
 func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err error) {
-	n = &Node{storage: newStorage(cfg, opts.Logger, opts.Fatal), running: cfg, opts: opts, registry: telemetry.NewRegistry(), removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{})}
-	n.home = newLogHome(n)
+	n = &Node{
+		cfg: cfg, running: cfg, opts: opts, log: opts.Logger,
+		storage: storage.New(cfg, opts.Logger, opts.Fatal), registry: telemetry.NewRegistry(),
+		removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{}),
+	}
+	n.home = storage.NewHome(n.storage, n.registry, n.startStandby)
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, n.close())
@@ -116,13 +117,14 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 		return n, err
 	}
 	n.registry.MustRegister(n.tls)
-	if err = n.claimDataDir(cfg); err != nil {
+	if err = n.storage.Claim(); err != nil {
 		return n, err
 	}
-	log, err := n.home.open(ctx)
+	log, err := n.home.Open(ctx)
 	if err != nil {
 		return n, err
 	}
+	n.wal, n.machine = n.storage.WAL, n.storage.Machine
 	for _, part := range []struct {
 		name string
 		open func() error
@@ -144,52 +146,9 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 	return n, nil
 }
 
-// claimDataDir locks the data directory, and finds out how the last process left it.
-func (n *Node) claimDataDir(cfg config.Config) (err error) {
-	if n.lock, err = datadir.LockDir(cfg.Node.DataDir); err != nil {
-		return startError("data directory", err)
-	}
-	if err = backup.CheckFinished(n.dir); err != nil {
-		return err
-	}
-	if err = freeAtStart(cfg.Node.DataDir); err != nil {
-		return datadir.ExitDuring(datadir.ExitDisk, "start on a full disk", err)
-	}
-	n.fresh = isFresh(n.dir)
-	if n.cleanStart, err = takeCleanStop(n.dir); err != nil {
-		return datadir.ExitDuring(datadir.ExitDisk, "start", err)
-	}
-	return nil
-}
-
-// startError wraps a part's error and assigns the matching exit code.
-func startError(part string, err error) error {
-	var port *peer.ListenError
-	if errors.As(err, &port) {
-		return listenError("node."+port.Port, port.Addr, port.Err)
-	}
-	err = fmt.Errorf("open %s: %w", part, err)
-	var coded *datadir.ExitError
-	switch {
-	case errors.As(err, &coded):
-		return err
-	case isTooNew(err):
-		return &datadir.ExitError{Code: datadir.ExitTooNew, Err: err}
-	case errors.Is(err, dlq.ErrForeign): // the volume is opened before the cluster checks its identity
-		return &datadir.ExitError{Code: datadir.ExitForeign, Err: err}
-	case errors.Is(err, errState), vfs.DiskFault(err):
-		return &datadir.ExitError{Code: datadir.ExitDisk, Err: err}
-	}
-	return err
-}
-
-func (n *Node) openLog() error {
-	return n.openWAL(int64(n.cfg.WAL.SegmentBytes), n.markLost, n.registry)
-}
-
 func (n *Node) openDeadLetters() (err error) {
 	n.volume, err = dlq.Open(n.cfg.DeadLetterDirectory(), dlq.Config{
-		NodeID: n.cfg.Node.ID, MaxFiles: n.cfg.DeadLetter.MaxFiles, MaxBytes: deadLetterLimit(n.cfg),
+		NodeID: n.cfg.Node.ID, MaxFiles: n.cfg.DeadLetter.MaxFiles, MaxBytes: storage.DeadLetterLimit(n.cfg),
 		MaxAge: time.Duration(n.cfg.DeadLetter.MaxAge), Overflow: n.cfg.DeadLetter.Overflow, Discard: n.dropDeadLetters,
 		Logger: n.log, Registerer: n.registry, Now: n.now,
 	})
@@ -215,7 +174,7 @@ func (n *Node) openCluster(log replica.Log) (err error) {
 	if err != nil {
 		return err
 	}
-	n.cluster, err = cluster.Open(n.home.configure(cluster.Config{
+	n.cluster, err = cluster.Open(n.home.Configure(cluster.Config{
 		NodeID: c.MemberID(), Name: c.Cluster.Name, DataDir: c.Node.DataDir,
 		RaftAddr: c.Node.Raft, RaftAdvertise: c.RaftAdvertise(),
 		GossipAddr: c.Node.Gossip, GossipAdvertise: c.GossipAdvertise(), HTTPAdvertise: c.HTTPAdvertise(),
@@ -227,23 +186,15 @@ func (n *Node) openCluster(log replica.Log) (err error) {
 		},
 		SnapshotBytes: int64(c.Cluster.SnapshotBytes), TrailingLogs: uint64(c.Cluster.TrailingEntries),
 		Admit:       peerauth.New(c.MemberID(), n.access, n.machine).Admit,
-		AppendEntry: command.AppendEntry, Check: n.checkCommand, InitCommand: initCommand, ReportExtra: n.report,
-		SnapshotRoom: n.spaceForState, Lock: n.lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
+		AppendEntry: command.AppendEntry, Check: n.checkCommand, InitCommand: storage.InitCommand, ReportExtra: n.report,
+		SnapshotRoom: n.storage.SpaceForState, Lock: n.storage.Lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
 		Removed:    func(err error) { n.removed <- err },
 		ScrubEvery: scrubEvery(c.WAL.Scrub), Audit: n.act,
-	}), log, stateMachine{n.machine})
+	}), log, n.storage.StateMachine())
 	if err == nil {
 		n.clock.Store(n.cluster)
 	}
 	return err
-}
-
-// initCommand returns the first command of a new cluster: its id, and a random key for the hashes of producer
-// ids.
-func initCommand(clusterID [16]byte, name string) []byte {
-	cmd := command.ClusterInit{ClusterID: clusterID, Name: name}
-	rand.Read(cmd.Key[:])
-	return command.Encode(cmd)
 }
 
 // reported is the extra status that a node sends to its peers: its latest comparable state hash, and whether
@@ -335,7 +286,7 @@ func apiConfig(l config.Limits) api.Config {
 // ready returns nil if this node can serve requests. It needs a lease from a leader with a quorum, must have
 // caught up with the committed log, and needs free space.
 func (n *Node) ready() error {
-	if err := n.home.ready(); err != nil {
+	if err := n.home.Ready(); err != nil {
 		return err
 	}
 	if err := lacking(n.cluster.Status(), n.cluster.Lease().Valid()); err != nil {
@@ -387,13 +338,12 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	enabling := &features{machine: n.machine, cluster: n.cluster, log: n.log}
 	wg.Go(func() { n.runners.Run(ctx) })
 	wg.Go(func() { n.router.Run(ctx) })
-	wg.Go(func() { n.home.run(ctx) })
+	wg.Go(func() { n.home.Run(ctx, n.cluster) })
 	wg.Go(func() { n.placer.Run(ctx) })
 	wg.Go(func() { enabling.run(ctx) })
 	wg.Go(func() { ticker.Run(ctx) })
-	wg.Go(func() { n.checkpoints(ctx) })
-	wg.Go(func() { n.watchCheckpoint(ctx) })
-	wg.Go(func() { n.auditRecoveries(ctx) })
+	wg.Go(func() { n.storage.Run(ctx) })
+	wg.Go(func() { n.storage.AuditRecoveries(ctx, n.audit, n.cluster.IsLeader) })
 	wg.Go(func() { n.recordActs(ctx) })
 	wg.Go(func() { n.replaceLostVoters(ctx) })
 	wg.Go(func() { n.retention.Run(ctx) })
@@ -417,33 +367,12 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	return done
 }
 
-// checkpoints limits the log that a restart must replay. It writes a checkpoint every 30 s, or earlier if
-// Apply would soon have to write one itself.
-func (n *Node) checkpoints(ctx context.Context) {
-	last, late := time.Now(), postponed{}
-	n.keepStartReserve()
-	for range loop.Ticks(ctx, checkpointPoll) {
-		n.reserveStateSpace()
-		if !n.machine.CheckpointDue() && time.Since(last) < checkpointInterval {
-			continue
-		}
-		last = time.Now()
-		err := n.machine.Checkpoint()
-		if err != nil && !errors.Is(err, fsm.ErrNoSpace) {
-			n.fatalDisk(fmt.Errorf("checkpoint: %w", err))
-		}
-		late.note(n, err)
-		tuneGC()
-		n.keepStartReserve()
-	}
-}
-
 // close closes every open part and releases the data directory.
-func (n *Node) close() error { return errors.Join(n.closeParts(), n.unlock()) }
+func (n *Node) close() error { return errors.Join(n.closeParts(), n.storage.Unlock()) }
 
 // closeParts closes every open part, but keeps the data directory locked.
 func (n *Node) closeParts() (err error) {
-	err = n.home.close(func() error {
+	err = n.home.Close(func() error {
 		if n.cluster == nil {
 			return nil
 		}
@@ -455,5 +384,5 @@ func (n *Node) closeParts() (err error) {
 	if n.volume != nil {
 		err = errors.Join(err, n.volume.Close())
 	}
-	return errors.Join(err, n.closeFiles())
+	return errors.Join(err, n.storage.CloseFiles())
 }

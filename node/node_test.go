@@ -28,7 +28,19 @@ import (
 	"penstock/internal/spec"
 	"penstock/internal/testkit/launch"
 	"penstock/node/config"
+	"penstock/node/storage"
 	"penstock/wal"
+)
+
+// Names in the data directory. Operators know them, so these tests do not take them from package storage.
+const (
+	logDir         = "wal"
+	newLogDir      = "wal-new"
+	damagedLogDir  = "wal-damaged-"
+	checkpointName = "fsm.db"
+	cleanStopName  = "clean-stop"
+	reportPattern  = "recovered-*.json"
+	auditDue       = ".audit-due"
 )
 
 // memberlist's Shutdown does not wait for a probe under way, which ends by itself at its time-out.
@@ -335,28 +347,10 @@ func TestTheMarkerIsWrittenBeforeTheDirectoryIsGivenUp(t *testing.T) {
 	require.Error(t, err, "closed, and still locked")
 	require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
 	require.NoError(t, n.leave(nil))
-	clean, err := takeCleanStop(datadir.OnDisk(cfg.Node.DataDir))
-	require.NoError(t, err)
-	require.True(t, clean)
-	lock, err := datadir.LockDir(cfg.Node.DataDir)
-	require.NoError(t, err)
-	require.NoError(t, lock.Unlock())
-}
-
-func TestTheMarkerIsTakenOnce(t *testing.T) {
-	dir := t.TempDir()
-	clean, err := takeCleanStop(datadir.OnDisk(dir))
-	require.NoError(t, err)
-	require.False(t, clean)
-	require.NoError(t, leaveCleanStop(datadir.OnDisk(dir)))
-	require.NoError(t, leaveCleanStop(datadir.OnDisk(dir)))
-	clean, err = takeCleanStop(datadir.OnDisk(dir))
-	require.NoError(t, err)
-	require.True(t, clean)
-	clean, err = takeCleanStop(datadir.OnDisk(dir))
-	require.NoError(t, err)
-	require.False(t, clean)
-	require.Error(t, leaveCleanStop(datadir.OnDisk(filepath.Join(dir, "none"))))
+	next := storage.New(cfg, n.log, nil)
+	require.NoError(t, next.Claim())
+	require.True(t, next.CleanStart)
+	require.NoError(t, next.Unlock())
 }
 
 func TestExitCodesSayWhatHappened(t *testing.T) {
@@ -372,7 +366,6 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 		{startError("cluster", fmt.Errorf("x: %w", &datadir.ExitError{Code: datadir.ExitForeign, Err: datadir.ErrWiped})), 11},
 		{startError("log", fmt.Errorf("x: %w", wal.ErrTooNew)), 13},
 		{startError("state", errors.New("x")), 1},
-		{startError("state", fmt.Errorf("%w: %w", errors.New("malformed"), errState)), 10},
 		{startError("state", fmt.Errorf("x: %w", &fsm.ErrTooNew{Version: 9})), 13},
 		{startError("state", &os.PathError{Op: "read", Path: "fsm.db", Err: syscall.EIO}), 10},
 		{startError("log", &os.PathError{Op: "open", Path: "wal", Err: syscall.EROFS}), 10},
@@ -380,11 +373,5 @@ func TestExitCodesSayWhatHappened(t *testing.T) {
 		{errors.Join(errors.New("serve HTTP"), datadir.ExitDuring(datadir.ExitDrainFailed, "drain failed", errors.New("x"))), 14},
 	} {
 		require.Equal(t, c.code, ExitCode(c.err), "%v", c.err)
-	}
-}
-
-func TestFilesOfALaterVersionAreTooNewWhicheverTheyAre(t *testing.T) {
-	for _, too := range tooNew {
-		require.Equal(t, datadir.ExitTooNew, ExitCode(startError("x", fmt.Errorf("y: %w", too))), "%v", too)
 	}
 }

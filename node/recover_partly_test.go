@@ -12,6 +12,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/node/config"
+	"penstock/node/storage"
 )
 
 // stoppedWithSegments is a node that stopped clean with a log of several segments, the newest of which has the newest events.
@@ -67,11 +68,11 @@ func TestRecoverTakesAStateAheadOfItsLog(t *testing.T) {
 			require.Equal(t, datadir.ExitDamage, ExitCode(err), "%v", err)
 			require.ErrorContains(t, err, "penstock cluster recover")
 
-			plan, err := Recover(cfg, RecoverOptions{})
+			plan, err := storage.Recover(cfg, storage.RecoverOptions{})
 			require.NoError(t, err)
 			require.Less(t, plan.LastIndex, plan.State)
 			require.Equal(t, plan.State, plan.Holes[len(plan.Holes)-1].Last)
-			done, err := Recover(cfg, RecoverOptions{Do: true, Actor: "ops"})
+			done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 			require.NoError(t, err)
 			require.Equal(t, plan.State+1, done.ConfigIndex)
 			for range 2 {
@@ -96,7 +97,7 @@ func TestRecoverMendsDamageThatCostNoEntry(t *testing.T) {
 	t.Parallel()
 	cfg := stoppedWithEvents(t)
 	overwrite(t, newestSegment(t, cfg), 20, []byte("damage"))
-	done, err := Recover(cfg, RecoverOptions{Do: true, Actor: "ops"})
+	done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 	require.NoError(t, err)
 	require.Empty(t, done.Holes)
 	r := start(t, cfg)
@@ -112,21 +113,21 @@ func TestARecoveryCutShortBeforeTheRenamesIsRepeated(t *testing.T) {
 	t.Parallel()
 	cfg := stoppedWithSegments(t)
 	require.NoError(t, os.Remove(newestSegment(t, cfg)))
-	plan, err := Recover(cfg, RecoverOptions{})
+	plan, err := storage.Recover(cfg, storage.RecoverOptions{})
 	require.NoError(t, err)
-	n, err := openOffline(cfg, nil)
+	n, err := storage.OpenOffline(cfg, nil)
 	require.NoError(t, err)
 	inTheWay := filepath.Join(cfg.Node.DataDir, damagedLogDir+plan.At.Format("20060102T150405.000Z"))
 	require.NoError(t, os.MkdirAll(filepath.Join(inTheWay, "x"), 0o700))
-	report := RecoverReport{Recovery: plan.Recovery}
-	require.ErrorContains(t, n.recoverFrom(&report, n.rewriteLog), "run recover again to finish")
+	report := storage.RecoverReport{Recovery: plan.Recovery}
+	require.ErrorContains(t, n.RecoverFrom(&report, n.RewriteLog), "run recover again to finish")
 	require.Empty(t, report.NewClusterID)
-	require.NoError(t, n.closeOffline())
+	require.NoError(t, n.CloseOffline())
 	require.NoError(t, os.RemoveAll(inTheWay))
 
 	err = Run(t.Context(), cfg, quiet())
 	require.Equal(t, datadir.ExitDamage, ExitCode(err), "%v", err)
-	done, err := Recover(cfg, RecoverOptions{Do: true, Actor: "ops"})
+	done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 	require.NoError(t, err)
 	require.Equal(t, plan.Holes, done.Holes)
 	r := start(t, cfg)

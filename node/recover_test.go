@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -21,6 +20,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/vfs"
 	"penstock/node/config"
+	"penstock/node/storage"
 	"penstock/wal"
 )
 
@@ -42,35 +42,12 @@ func TestARecoveryCutShortBetweenTheRenamesIsGoneOnWith(t *testing.T) {
 				r.stop()
 				require.NoError(t, r.wait())
 			} else {
-				report, err := Recover(cfg, RecoverOptions{})
+				report, err := storage.Recover(cfg, storage.RecoverOptions{})
 				require.NoError(t, err)
 				require.Greater(t, report.LastIndex, uint64(3))
 			}
 			require.NoDirExists(t, fresh)
 			require.DirExists(t, place)
-		})
-	}
-}
-
-func TestALogIsPutInPlaceOnlyWhereARecoveryLeftNone(t *testing.T) {
-	for name, there := range map[string][]string{
-		"the damaged log is in its place": {logDir, newLogDir},
-		"so is the new one":               {logDir, damagedLogDir + "x"},
-		"an earlier one was recovered":    {logDir, newLogDir, damagedLogDir + "x"},
-		"no log was put aside":            {newLogDir},
-	} {
-		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
-			for _, d := range there {
-				require.NoError(t, os.Mkdir(filepath.Join(dir, d), 0o700))
-			}
-			require.NoError(t, finishLogSwap(datadir.OnDisk(dir), slog.New(slog.DiscardHandler)))
-			entries, err := os.ReadDir(dir)
-			require.NoError(t, err)
-			require.Len(t, entries, len(there))
-			for _, d := range there {
-				require.DirExists(t, filepath.Join(dir, d))
-			}
 		})
 	}
 }
@@ -116,7 +93,7 @@ func TestAClusterOfOneStartsAfterItsLogWasCut(t *testing.T) {
 	require.NoError(t, r.wait())
 	lost := damageEvents(t, cfg)
 	require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, "fsm.db"))) // as if the last checkpoint were older than the damage
-	done, err := Recover(cfg, RecoverOptions{Do: true, Actor: "ops"})
+	done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 	require.NoError(t, err)
 	require.Equal(t, lost, done.CutAt)
 	require.Greater(t, done.LastIndex, lost+1)
@@ -137,7 +114,7 @@ func reportsOf(t *testing.T, cfg config.Config) (reports, due []string) {
 	return reports, due
 }
 
-func readReport(t *testing.T, path string) (r RecoverReport) {
+func readReport(t *testing.T, path string) (r storage.RecoverReport) {
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(b, &r))
@@ -148,21 +125,21 @@ func readReport(t *testing.T, path string) (r RecoverReport) {
 func TestARecoveryThatFailsIsReportedAndAudited(t *testing.T) {
 	t.Parallel()
 	cfg, lost := stoppedWithDamage(t)
-	plan, err := Recover(cfg, RecoverOptions{})
+	plan, err := storage.Recover(cfg, storage.RecoverOptions{})
 	require.NoError(t, err)
 	require.Equal(t, []rescue.LostEntries{{First: lost, Last: lost}}, plan.Holes)
 	reports, due := reportsOf(t, cfg)
 	require.Empty(t, append(reports, due...), "a look")
 
 	full := errors.New("no space left")
-	n, err := openOffline(cfg, nil)
+	n, err := storage.OpenOffline(cfg, nil)
 	require.NoError(t, err)
-	err = n.recoverFrom(&RecoverReport{Recovery: plan.Recovery, Actor: "ops", Reason: "two disks burnt"}, func(rescue.Recovery, uint64) (*wal.Log, error) {
+	err = n.RecoverFrom(&storage.RecoverReport{Recovery: plan.Recovery, Actor: "ops", Reason: "two disks burnt"}, func(rescue.Recovery, uint64) (*wal.Log, error) {
 		return nil, full
 	})
 	require.ErrorIs(t, err, full)
 	require.ErrorContains(t, err, "nothing was changed")
-	require.NoError(t, n.closeOffline())
+	require.NoError(t, n.CloseOffline())
 	reports, due = reportsOf(t, cfg)
 	require.Len(t, reports, 1)
 	require.Len(t, due, 1)
@@ -171,7 +148,7 @@ func TestARecoveryThatFailsIsReportedAndAudited(t *testing.T) {
 	require.Equal(t, "two disks burnt", failed.Reason)
 	require.Empty(t, failed.DamagedLog)
 
-	done, err := Recover(cfg, RecoverOptions{Do: true, Actor: "ops", Reason: "again"})
+	done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops", Reason: "again"})
 	require.NoError(t, err)
 	require.DirExists(t, done.DamagedLog)
 	require.Equal(t, done.DamagedLog, readReport(t, done.Path).DamagedLog)
@@ -200,13 +177,13 @@ func TestALookKeepsTheDoubtOfALogWithoutItsMark(t *testing.T) {
 	}
 	refused("before")
 	for range 2 {
-		plan, err := Recover(cfg, RecoverOptions{})
+		plan, err := storage.Recover(cfg, storage.RecoverOptions{})
 		require.NoError(t, err)
 		require.NotNil(t, plan.Doubt)
 		require.Contains(t, strings.Join(plan.MayLose, "\n"), "the log's mark is lost")
 		refused("after a look")
 	}
-	done, err := Recover(cfg, RecoverOptions{Do: true, Actor: "ops"})
+	done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 	require.NoError(t, err)
 	require.Contains(t, strings.Join(readReport(t, done.Path).MayLose, "\n"), "the log's mark is lost")
 	r := start(t, cfg)
@@ -224,14 +201,14 @@ func TestARecoveryThatCannotBeReportedIsNotBegun(t *testing.T) {
 	cfg := stoppedWithEvents(t)
 	before, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
 	require.NoError(t, err)
-	plan, err := Recover(cfg, RecoverOptions{})
+	plan, err := storage.Recover(cfg, storage.RecoverOptions{})
 	require.NoError(t, err)
-	n, err := openOffline(cfg, nil)
+	n, err := storage.OpenOffline(cfg, nil)
 	require.NoError(t, err)
-	report := RecoverReport{Recovery: plan.Recovery}
-	require.NoError(t, os.Mkdir(n.dir.Join(report.name())+auditDue, 0o700))
-	require.ErrorContains(t, n.recoverFrom(&report, n.rewriteLog), "nothing was changed")
-	require.NoError(t, n.closeOffline())
+	report := storage.RecoverReport{Recovery: plan.Recovery}
+	require.NoError(t, os.Mkdir(n.Dir.Join("recovered-"+report.At.Format("20060102T150405.000Z")+".json")+auditDue, 0o700))
+	require.ErrorContains(t, n.RecoverFrom(&report, n.RewriteLog), "nothing was changed")
+	require.NoError(t, n.CloseOffline())
 	after, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
 	require.NoError(t, err)
 	require.Equal(t, before, after)
@@ -253,7 +230,7 @@ func TestARecoveryGivesOnlyLaterEventsNewBatchIDs(t *testing.T) {
 		return kept, later
 	}
 	kept, later := idsAfterStart()
-	_, err := Recover(cfg, RecoverOptions{Do: true, Actor: "ops"})
+	_, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 	require.NoError(t, err)
 	keptNow, laterNow := idsAfterStart()
 	require.Equal(t, kept, keptNow)

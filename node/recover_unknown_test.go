@@ -13,6 +13,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/fsm/command"
 	"penstock/node/config"
+	"penstock/node/storage"
 	"penstock/wal"
 )
 
@@ -73,17 +74,17 @@ func TestAnEntryThatNoVersionKnowsHasAWayOut(t *testing.T) {
 			require.Equal(t, datadir.ExitTooNew, code, "%v", err)
 			require.ErrorContains(t, err, "install the version that wrote it")
 
-			plan, err := Recover(cfg, RecoverOptions{})
+			plan, err := storage.Recover(cfg, storage.RecoverOptions{})
 			require.NoError(t, err)
 			require.Equal(t, at, plan.Unknown.Index)
 			require.Zero(t, plan.CutAt)
-			_, err = Recover(cfg, RecoverOptions{Do: true, Actor: "ops"})
+			_, err = storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 			require.Equal(t, datadir.ExitTooNew, ExitCode(err), "%v", err)
 			require.ErrorContains(t, err, "nothing was changed")
-			_, err = Recover(cfg, RecoverOptions{Do: true, Actor: "ops", CutUnknown: at + 1})
+			_, err = storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops", CutUnknown: at + 1})
 			require.ErrorContains(t, err, "the first entry that this version does not know is")
 
-			done, err := Recover(cfg, RecoverOptions{Do: true, Actor: "ops", Reason: "no version knows it", CutUnknown: at})
+			done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops", Reason: "no version knows it", CutUnknown: at})
 			require.NoError(t, err)
 			require.Equal(t, at, done.CutAt)
 			require.Equal(t, at, done.ConfigIndex, "the place is taken")
@@ -99,7 +100,7 @@ func TestAnEntryThatNoVersionKnowsHasAWayOut(t *testing.T) {
 				r.stop()
 				require.NoError(t, r.wait())
 			}
-			_, err = Recover(cfg, RecoverOptions{CutUnknown: at})
+			_, err = storage.Recover(cfg, storage.RecoverOptions{CutUnknown: at})
 			require.ErrorContains(t, err, "nothing to cut")
 		})
 	}

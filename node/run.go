@@ -14,6 +14,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/node/api/listen"
 	"penstock/node/config"
+	"penstock/node/storage"
 	"penstock/node/telemetry"
 )
 
@@ -52,7 +53,7 @@ type Info struct {
 func Run(ctx context.Context, cfg config.Config, opts Options) error {
 	opts = opts.withDefaults(cfg)
 	n, err := open(ctx, cfg, opts)
-	if errors.Is(err, errStoppedEarly) {
+	if errors.Is(err, storage.ErrStoppedEarly) {
 		opts.Logger.Info("standby stopped", "detail", err)
 		return nil
 	}
@@ -77,11 +78,7 @@ func (o Options) withDefaults(cfg config.Config) Options {
 		o.Standby = func() {}
 	}
 	if o.Fatal == nil {
-		logger := o.Logger
-		o.Fatal = func(code int, err error) {
-			logger.Error("exiting after a fatal error", "error", err, "exit_code", code)
-			os.Exit(code)
-		}
+		o.Fatal = ExitProcess(o.Logger)
 	}
 	return o
 }
@@ -130,10 +127,10 @@ func (n *Node) serve(ctx context.Context, listener net.Listener) error {
 
 // origin returns log attributes that describe the previous stop.
 func (n *Node) origin() []any {
-	if n.fresh {
+	if n.storage.Fresh {
 		return []any{"fresh", true}
 	}
-	return []any{"unclean", !n.cleanStart}
+	return []any{"unclean", !n.storage.CleanStart}
 }
 
 func (n *Node) server(handler http.Handler, longest time.Duration) *http.Server {

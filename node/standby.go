@@ -11,11 +11,9 @@ import (
 	"penstock/internal/loop"
 	"penstock/node/api"
 	"penstock/node/api/listen"
+	"penstock/node/storage"
 	"penstock/wal/bucket"
 )
-
-// errStoppedEarly ends a node that was told to stop before it held the log. Run reports no error then.
-var errStoppedEarly = errors.New("stopped before the take-over")
 
 // standby serves the HTTP port until this node holds the log in the bucket.
 type standby struct {
@@ -27,7 +25,7 @@ type standby struct {
 	epoch  uint64 // of the holder that was logged last
 }
 
-func startStandby(n *Node) (*standby, error) {
+func (n *Node) startStandby() (storage.Standby, error) {
 	listener, err := net.Listen("tcp", n.cfg.Node.HTTP)
 	if err != nil {
 		return nil, listenError("node.http", n.cfg.Node.HTTP, err)
@@ -51,8 +49,8 @@ func (s *standby) refresh(ctx context.Context) {
 	}
 }
 
-// waiting implements bucket.Config.Waiting.
-func (s *standby) waiting(h bucket.Head) {
+// Waiting implements storage.Standby.
+func (s *standby) Waiting(h bucket.Head) {
 	if h.Epoch == s.epoch {
 		return
 	}
@@ -64,8 +62,8 @@ func (s *standby) waiting(h bucket.Head) {
 	s.epoch = h.Epoch
 }
 
-// stop does not wait for requests, because a slow client must not delay the take-over.
-func (s *standby) stop() {
+// Stop does not wait for requests, because a slow client must not delay the take-over.
+func (s *standby) Stop() {
 	s.cancel()
 	_ = s.server.Close()
 	s.wg.Wait()

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/node"
 	"penstock/node/config"
+	"penstock/node/storage"
 )
 
 func (a *app) clusterRecover() *cobra.Command {
@@ -34,7 +34,7 @@ The cluster gets a new id, so the other nodes must join again, with new ids and 
 				return err
 			}
 			logger := slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-			report, err := node.Recover(cfg, node.RecoverOptions{Do: yes, CutUnknown: cutUnknown, Actor: localActor(), Reason: reason, Logger: logger})
+			report, err := storage.Recover(cfg, storage.RecoverOptions{Do: yes, CutUnknown: cutUnknown, Actor: localActor(), Reason: reason, Logger: logger})
 			if err != nil {
 				return err
 			}
@@ -64,7 +64,7 @@ func localActor() string {
 	return name + "@" + host + " (offline)"
 }
 
-func printRecovery(w io.Writer, r *node.RecoverReport) {
+func printRecovery(w io.Writer, r *storage.RecoverReport) {
 	row(w, "node:", fmt.Sprintf("%s of cluster %s %s", r.Node, r.Cluster, r.OldClusterID))
 	row(w, "log LAST:", fmt.Sprintf("%d (from %d, term %d)", r.LastIndex, r.FirstIndex, r.Term))
 	row(w, "state:", fmt.Sprintf("%d, needed from %d on", r.State, r.Floor))

@@ -1,4 +1,4 @@
-package node
+package storage
 
 import (
 	"errors"
@@ -28,12 +28,12 @@ const (
 // copied bounds the bytes of entries that are written at once when a log is rewritten.
 const copied = 4 << 20
 
-// rewriteLog writes the log that takes the place of one that is recovered with holes, up to an index: a marked empty entry stands where one was lost
+// RewriteLog writes the log that takes the place of one that is recovered with holes, up to an index: a marked empty entry stands where one was lost
 // (logread.LostEntry). A hole would be waited for for ever, since no other node has it: this node would never hold every payload, so own no
 // emitter, and no new node would get past it. The state has what the lost entries did, and a snapshot of it is made (rescue.Recover): they are
 // never applied again, here or elsewhere.
-func (s *storage) rewriteLog(found rescue.Recovery, last uint64) (*wal.Log, error) {
-	fresh := s.dir.Join(newLogDir)
+func (s *Storage) RewriteLog(found rescue.Recovery, last uint64) (*wal.Log, error) {
+	fresh := s.Dir.Join(newLogDir)
 	if err := os.RemoveAll(fresh); err != nil {
 		return nil, fmt.Errorf("remove the log of an earlier attempt: %w", err)
 	}
@@ -42,7 +42,7 @@ func (s *storage) rewriteLog(found rescue.Recovery, last uint64) (*wal.Log, erro
 		return nil, fmt.Errorf("open the new log: %w", errors.Join(err, os.RemoveAll(fresh)))
 	}
 	rewrite := logRewrite{
-		to: l, from: s.wal, last: last, needed: s.machine.Horizon(), holes: found.Holes, terms: lostTerms(s.wal.Damage(), found.StateTerms),
+		to: l, from: s.WAL, last: last, needed: s.Machine.Horizon(), holes: found.Holes, terms: lostTerms(s.WAL.Damage(), found.StateTerms),
 	}
 	if err := rewrite.copy(); err != nil {
 		return nil, fmt.Errorf("rewrite the log: %w", errors.Join(err, l.Close(), os.RemoveAll(fresh)))
@@ -52,15 +52,15 @@ func (s *storage) rewriteLog(found rescue.Recovery, last uint64) (*wal.Log, erro
 
 // replaceLog closes the damaged log and replaces it with the rewritten one, which must be closed. It
 // returns the new path of the damaged log.
-func (s *storage) replaceLog(at time.Time) (kept string, err error) {
+func (s *Storage) replaceLog(at time.Time) (kept string, err error) {
 	name := damagedLogDir + at.Format("20060102T150405.000Z")
-	if err = s.wal.Close(); err == nil {
-		err = swapLogs(s.dir, name)
+	if err = s.WAL.Close(); err == nil {
+		err = swapLogs(s.Dir, name)
 	}
 	if err != nil {
 		return "", fmt.Errorf("put the damaged log aside: %w; run recover again to finish", err)
 	}
-	return s.dir.Join(name), nil
+	return s.Dir.Join(name), nil
 }
 
 // swapLogs renames the log to aside, and the rewritten log into its place. After a crash before the first

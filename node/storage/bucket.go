@@ -1,4 +1,4 @@
-package node
+package storage
 
 import (
 	"context"
@@ -33,37 +33,51 @@ const (
 	soleElection = 50 * time.Millisecond
 )
 
-// inBucket is the logHome for wal.storage: s3.
+// ErrStoppedEarly reports that the node was told to stop before it held the log. That is no failure.
+var ErrStoppedEarly = errors.New("stopped before the take-over")
+
+// Standby serves the node's clients while another process holds the log in the bucket.
+type Standby interface {
+	// Waiting implements bucket.Config.Waiting.
+	Waiting(bucket.Head)
+	// Stop frees the HTTP port.
+	Stop()
+}
+
+// inBucket is the Home for wal.storage: s3.
 type inBucket struct {
-	node   *Node
+	local        *Storage // the cache of the log
+	metrics      prometheus.Registerer
+	startStandby func() (Standby, error)
+
 	store  *s3.Store
 	bucket *bucket.Bucket
 	log    bucketlog.Log // its Writer is nil on a standby
-	// running is set once the cluster is open. The bucket's writer starts before that.
-	running atomic.Bool
+	// cluster is set by Run. The bucket's writer starts before that.
+	cluster atomic.Pointer[cluster.Cluster]
 }
 
-// open keeps the node a standby until it holds the log.
-func (b *inBucket) open(ctx context.Context) (replica.Log, error) {
-	standby, err := startStandby(b.node)
+// Open keeps the node a standby until it holds the log.
+func (b *inBucket) Open(ctx context.Context) (replica.Log, error) {
+	standby, err := b.startStandby()
 	if err != nil {
 		return nil, err
 	}
-	defer standby.stop()
+	defer standby.Stop()
 	if err = b.takeOver(ctx, standby); err == nil {
 		err = b.becomeVoter(ctx)
 	}
-	switch s := b.node.cfg.WAL.S3; {
+	switch s := b.local.cfg.WAL.S3; {
 	case ctx.Err() != nil:
-		return nil, errStoppedEarly
+		return nil, ErrStoppedEarly
 	case err != nil:
-		return nil, startError(fmt.Sprintf("s3://%s/%s", s.Bucket, s.Prefix), bucketlog.WithExitCode(err))
+		return nil, OpenError(fmt.Sprintf("s3://%s/%s", s.Bucket, s.Prefix), bucketlog.WithExitCode(err))
 	}
 	return b.log, nil
 }
 
 // openBucket connects to the bucket and probes it. The caller closes the store, unless it is nil.
-func (s *storage) openBucket(ctx context.Context, metrics prometheus.Registerer) (*s3.Store, *bucket.Bucket, error) {
+func (s *Storage) openBucket(ctx context.Context, metrics prometheus.Registerer) (*s3.Store, *bucket.Bucket, error) {
 	c := s.cfg.WAL.S3
 	store, err := s3.Open(ctx, s3.Config{Bucket: c.Bucket, Prefix: c.Prefix, Region: c.Region, Endpoint: c.Endpoint})
 	if err != nil {
@@ -73,12 +87,12 @@ func (s *storage) openBucket(ctx context.Context, metrics prometheus.Registerer)
 	return store, b, err
 }
 
-func (b *inBucket) takeOver(ctx context.Context, standby *standby) (err error) {
-	n := b.node
-	if b.store, b.bucket, err = n.openBucket(ctx, n.registry); err != nil {
+func (b *inBucket) takeOver(ctx context.Context, standby Standby) (err error) {
+	s := b.local
+	if b.store, b.bucket, err = s.openBucket(ctx, b.metrics); err != nil {
 		return err
 	}
-	dir := cacheDir{n}
+	dir := cacheDir{s, b.metrics}
 	marker, err := dir.bind(ctx, b.bucket)
 	if err != nil {
 		return err
@@ -87,44 +101,45 @@ func (b *inBucket) takeOver(ctx context.Context, standby *standby) (err error) {
 	if err != nil {
 		return err
 	}
-	b.log = bucketlog.Log{Log: repairableLog{n.wal}, Flush: time.Duration(n.cfg.WAL.S3.Flush)}
+	b.log = bucketlog.Log{Log: repairableLog{s.WAL}, Flush: time.Duration(s.cfg.WAL.S3.Flush)}
 	follower := b.bucket.Follow(marker.ClusterID, cache)
 	b.log.Writer, err = follower.TakeOver(ctx, bucket.Config{
-		Holder: bucket.Holder{Node: n.cfg.Node.ID, Address: n.cfg.HTTPAdvertise()},
-		Flush:  b.log.Flush, Waiting: standby.waiting, Now: b.clusterTime,
+		Holder: bucket.Holder{Node: s.cfg.Node.ID, Address: s.cfg.HTTPAdvertise()},
+		Flush:  b.log.Flush, Waiting: standby.Waiting, Now: b.clusterTime,
 	})
 	if now, known := follower.HolderTime(); known && err == nil {
-		return cluster.SaveTime(n.dir, now)
+		return cluster.SaveTime(s.Dir, now)
 	}
 	return err
 }
 
 // clusterTime implements bucket.Config.Now. A leader sets its clock before it grants the first lease.
 func (b *inBucket) clusterTime() time.Time {
-	if !b.running.Load() || !b.node.cluster.Lease().Valid() {
+	c := b.cluster.Load()
+	if c == nil || !c.Lease().Valid() {
 		return time.Time{}
 	}
-	return b.node.cluster.Now()
+	return c.Now()
 }
 
 func (b *inBucket) becomeVoter(ctx context.Context) error {
-	n, head := b.node, b.log.Writer.Claimed()
-	n.log.Info("this node holds the log in the bucket", "epoch", head.Epoch, "index", b.log.Durable())
+	s, head := b.local, b.log.Writer.Claimed()
+	s.log.Info("this node holds the log in the bucket", "epoch", head.Epoch, "index", b.log.Durable())
 	defer context.AfterFunc(ctx, b.log.Writer.Close)() // the first entries wait for the bucket
 	if err := b.reassign(head.Epoch << termBits); err != nil {
 		return fmt.Errorf("take over emitters and sources: %w", err)
 	}
-	cfg := rescue.Config{NodeID: n.cfg.MemberID(), Name: n.cfg.Cluster.Name, DataDir: n.dir.Path, Logger: n.log}
-	return rescue.Resume(cfg, b.log, stateMachine{n.machine}, uid.ID(head.ClusterID), head.Epoch<<termBits)
+	cfg := rescue.Config{NodeID: s.cfg.MemberID(), Name: s.cfg.Cluster.Name, DataDir: s.Dir.Path, Logger: s.log}
+	return rescue.Resume(cfg, b.log, stateMachine{s.Machine}, uid.ID(head.ClusterID), head.Epoch<<termBits)
 }
 
 // reassign raises the epoch of every emitter and source. The owner's name never changes here, so a destination
 // could not otherwise tell this process from a former holder that wakes up.
 func (b *inBucket) reassign(term uint64) error {
-	m := b.node.machine
+	m := b.local.Machine
 	var commands [][]byte
 	for _, o := range m.Ownerships() {
-		item := command.Assignment{EmitterRef: o.Ref, Node: b.node.cfg.MemberID(), IfEpoch: o.Epoch}
+		item := command.Assignment{EmitterRef: o.Ref, Node: b.local.cfg.MemberID(), IfEpoch: o.Epoch}
 		commands = append(commands, command.Encode(command.Assign{Items: []command.Assignment{item}}))
 	}
 	if len(commands) == 0 {
@@ -138,27 +153,27 @@ func (b *inBucket) reassign(term uint64) error {
 	return err
 }
 
-// configure gives the cluster no reachable port, because it never has a peer.
-func (b *inBucket) configure(c cluster.Config) cluster.Config {
+// Configure gives the cluster no reachable port, because it never has a peer.
+func (b *inBucket) Configure(c cluster.Config) cluster.Config {
 	c.Boundary, c.Timers = b.log, cluster.Timers{Heartbeat: soleElection, Election: soleElection}
 	c.RaftAddr, c.RaftAdvertise, c.GossipAddr, c.GossipAdvertise, c.TLS = "127.0.0.1:0", "", "", "", peer.TLS{}
 	return c
 }
 
-func (b *inBucket) run(ctx context.Context) {
-	n := b.node
-	b.running.Store(true)
-	collection := &bucketlog.Collection{Log: b.log, Cluster: n.cluster, Logger: n.log}
+func (b *inBucket) Run(ctx context.Context, c *cluster.Cluster) {
+	s := b.local
+	b.cluster.Store(c)
+	collection := &bucketlog.Collection{Log: b.log, Cluster: c, Logger: s.log}
 	var wg sync.WaitGroup
 	wg.Go(func() { b.exitOn(collection.Run(ctx)) })
 	wg.Go(func() { b.exitOn(b.watch(ctx)) })
-	wg.Go(func() { audit.Archive(ctx, n.machine, b.bucket, n.now) })
+	wg.Go(func() { audit.Archive(ctx, s.Machine, b.bucket, c.Now) })
 	wg.Wait()
 }
 
 func (b *inBucket) exitOn(err error) {
 	if err = bucketlog.WithExitCode(err); err != nil {
-		b.node.fatal(datadir.ExitCodeOf(err, datadir.ExitFailed), err)
+		b.local.fatal(datadir.ExitCodeOf(err, datadir.ExitFailed), err)
 	}
 }
 
@@ -175,13 +190,13 @@ func (b *inBucket) watch(ctx context.Context) error {
 	}
 	return errors.Join(
 		fmt.Errorf("the local log is damaged, and the next start reads it from the bucket again: %s", replica.Describe(b.log.Damage())),
-		cacheMarkerFile(b.node.dir).Save(cacheMarker{ClusterID: b.log.Writer.Claimed().ClusterID, Discard: true}))
+		cacheMarkerFile(b.local.Dir).Save(cacheMarker{ClusterID: b.log.Writer.Claimed().ClusterID, Discard: true}))
 }
 
-func (b *inBucket) ready() error { return b.log.CheckWrite() }
+func (b *inBucket) Ready() error { return b.log.CheckWrite() }
 
-// close releases the log only after the cluster has dropped its lease.
-func (b *inBucket) close(closeCluster func() error) error {
+// Close releases the log only after the cluster has dropped its lease.
+func (b *inBucket) Close(closeCluster func() error) error {
 	if b.store != nil {
 		defer b.store.Close()
 	}
@@ -196,7 +211,7 @@ func (b *inBucket) close(closeCluster func() error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseWithin)
 	defer cancel()
 	if err := w.Release(ctx); err != nil {
-		b.node.log.Warn("the log in the bucket was not released; a standby takes over after its usual wait", "error", err)
+		b.local.log.Warn("the log in the bucket was not released; a standby takes over after its usual wait", "error", err)
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package node
+package storage
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/cluster/datadir"
 	"penstock/node/storage/bucketlog"
@@ -24,17 +25,20 @@ type cacheMarker struct {
 }
 
 // cacheDir is the data directory of a node with wal.storage: s3.
-type cacheDir struct{ *Node }
+type cacheDir struct {
+	*Storage
+	metrics prometheus.Registerer
+}
 
 func cacheMarkerFile(dir datadir.Dir) datadir.Sealed { return dir.Sealed(cacheMarkerName, "PSbk", 1) }
 
 // bind checks that directory and bucket belong together. Only a node with an empty directory starts a new log.
 func (d cacheDir) bind(ctx context.Context, b *bucket.Bucket) (m cacheMarker, err error) {
-	err = cacheMarkerFile(d.dir).Load(&m)
+	err = cacheMarkerFile(d.Dir).Load(&m)
 	empty := errors.Is(err, fs.ErrNotExist)
 	switch {
-	case empty && !d.fresh:
-		return m, datadir.Foreign("%s holds a log of another wal.storage; move it with a backup (docs/operate/bucket.md)", d.dir.Path)
+	case empty && !d.Fresh:
+		return m, datadir.Foreign("%s holds a log of another wal.storage; move it with a backup (docs/operate/bucket.md)", d.Dir.Path)
 	case !empty && err != nil:
 		return m, err
 	}
@@ -47,12 +51,12 @@ func (d cacheDir) bind(ctx context.Context, b *bucket.Bucket) (m cacheMarker, er
 	case err != nil && !errors.Is(err, bucket.ErrNotFound):
 		return m, err
 	case !empty && head.ClusterID != m.ClusterID:
-		return m, datadir.Foreign("%s caches the log of cluster %x, which is not under this prefix; check wal.s3, or use an empty directory", d.dir.Path, m.ClusterID[:])
+		return m, datadir.Foreign("%s caches the log of cluster %x, which is not under this prefix; check wal.s3, or use an empty directory", d.Dir.Path, m.ClusterID[:])
 	case head.ClusterName != d.cfg.Cluster.Name:
 		return m, datadir.Foreign("the log under this prefix belongs to cluster %q, not to %q", head.ClusterName, d.cfg.Cluster.Name)
 	case empty:
 		m.ClusterID = head.ClusterID
-		return m, cacheMarkerFile(d.dir).Save(m)
+		return m, cacheMarkerFile(d.Dir).Save(m)
 	}
 	return m, nil
 }
@@ -73,24 +77,24 @@ func (d cacheDir) open(m cacheMarker) (*bucketlog.Cache, error) {
 }
 
 func (d cacheDir) openFiles() (*bucketlog.Cache, error) {
-	if err := d.openWAL(int64(d.cfg.WAL.SegmentBytes), func(why error) error { return why }, d.registry); err != nil {
+	if err := d.openWAL(int64(d.cfg.WAL.SegmentBytes), func(why error) error { return why }, d.metrics); err != nil {
 		return nil, err
 	}
 	if err := d.openCheckpoint(); err != nil {
 		return nil, err
 	}
-	return bucketlog.OpenCache(repairableLog{d.wal}, stateMachine{d.machine})
+	return bucketlog.OpenCache(repairableLog{d.WAL}, stateMachine{d.Machine})
 }
 
 func (d cacheDir) discard(cluster uuid.UUID) error {
-	_ = d.closeFiles() // their content no longer matters
-	d.wal, d.store, d.machine = nil, nil, nil
+	_ = d.CloseFiles() // their content no longer matters
+	d.WAL, d.store, d.Machine = nil, nil, nil
 	d.closing.Store(false)
-	if err := cacheMarkerFile(d.dir).Save(cacheMarker{ClusterID: cluster, Discard: true}); err != nil {
+	if err := cacheMarkerFile(d.Dir).Save(cacheMarker{ClusterID: cluster, Discard: true}); err != nil {
 		return err
 	}
-	if err := errors.Join(os.RemoveAll(d.dir.Join(logDir)), d.dir.Remove(checkpointName)); err != nil {
+	if err := errors.Join(os.RemoveAll(d.Dir.Join(logDir)), d.Dir.Remove(checkpointName)); err != nil {
 		return err
 	}
-	return cacheMarkerFile(d.dir).Save(cacheMarker{ClusterID: cluster})
+	return cacheMarkerFile(d.Dir).Save(cacheMarker{ClusterID: cluster})
 }

@@ -1,15 +1,15 @@
-package node
+package storage
 
 import (
 	"errors"
 	"fmt"
-	"io"
 
 	"penstock/cluster/datadir"
 	"penstock/dlq"
 	"penstock/fsm"
 	"penstock/fsm/checkpoint"
 	"penstock/fsm/command"
+	"penstock/internal/vfs"
 	"penstock/wal"
 )
 
@@ -26,22 +26,26 @@ func isTooNew(err error) bool {
 	return errors.As(err, &state)
 }
 
-// Apply maps an unknown entry to datadir.ExitTooNew, because restarting would not help. It does the same for a
-// malformed frame: the checksum was valid, so some version wrote it that way.
-func (s stateMachine) Apply(index, term uint64, data []byte) ([][]byte, error) {
-	results, err := s.Machine.Apply(index, term, data)
-	if errors.Is(err, command.ErrMalformed) {
-		err = fmt.Errorf("%w: %w", command.ErrUnknown, err)
-	}
-	return results, codedTooNew(err)
-}
-
-// Restore implements replica.StateMachine.
-func (s stateMachine) Restore(r io.Reader) error { return codedTooNew(s.Machine.Restore(r)) }
-
 func codedTooNew(err error) error {
 	if err == nil || !isTooNew(err) {
 		return err
 	}
 	return &datadir.ExitError{Code: datadir.ExitTooNew, Err: fmt.Errorf("%w; install the version that wrote it (docs/operate/troubleshooting.md#exit-code-13-a-later-version)", err)}
+}
+
+// OpenError wraps the error from opening a part of the node, and assigns the exit code that matches its cause.
+func OpenError(part string, err error) error {
+	err = fmt.Errorf("open %s: %w", part, err)
+	var coded *datadir.ExitError
+	switch {
+	case errors.As(err, &coded):
+		return err
+	case isTooNew(err):
+		return &datadir.ExitError{Code: datadir.ExitTooNew, Err: err}
+	case errors.Is(err, dlq.ErrForeign): // the volume is opened before the cluster checks its identity
+		return &datadir.ExitError{Code: datadir.ExitForeign, Err: err}
+	case errors.Is(err, errState), vfs.DiskFault(err):
+		return &datadir.ExitError{Code: datadir.ExitDisk, Err: err}
+	}
+	return err
 }

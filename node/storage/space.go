@@ -1,11 +1,10 @@
-package node
+package storage
 
 import (
 	"errors"
 	"math"
 	"os"
 	"path/filepath"
-	"time"
 
 	"penstock/internal/vfs"
 )
@@ -36,9 +35,9 @@ func remove(path string) error {
 }
 
 // keepStartReserve recreates the startup reserve if there is room.
-func (n *Node) keepStartReserve() {
-	path := filepath.Join(n.cfg.Node.DataDir, startReserveName)
-	if _, err := os.Lstat(path); err == nil || n.wal.Stats().LowWater {
+func (s *Storage) keepStartReserve() {
+	path := filepath.Join(s.cfg.Node.DataDir, startReserveName)
+	if _, err := os.Lstat(path); err == nil || s.WAL.Stats().LowWater {
 		return
 	}
 	tmp := path + ".tmp"
@@ -48,38 +47,24 @@ func (n *Node) keepStartReserve() {
 	}
 	if err != nil {
 		_ = os.Remove(tmp)
-		n.log.Warn("cannot create the startup disk reserve", "error", err)
+		s.log.Warn("cannot create the startup disk reserve", "error", err)
 	}
 }
 
-// spaceForState returns the bytes available to a checkpoint or snapshot. It leaves room for one log segment and
+// SpaceForState returns the bytes available to a checkpoint or snapshot. It leaves room for one log segment and
 // the log's reserve, because the log cannot wait for space. The final checkpoint may use everything.
-func (s *storage) spaceForState() int64 {
+func (s *Storage) SpaceForState() int64 {
 	free, err := vfs.FreeBytes(vfs.OS, s.cfg.Node.DataDir)
 	if err != nil || s.closing.Load() {
 		return math.MaxInt64 // no limit: the write itself reports a full disk
 	}
 	segment := int64(s.cfg.WAL.SegmentBytes)
-	return free - segment - max(0, segment-s.wal.Stats().ReserveBytes)
+	return free - segment - max(0, segment-s.WAL.Stats().ReserveBytes)
 }
 
 // reserveStateSpace makes the log reserve space for the next checkpoint and snapshot. New events are thus rejected
 // while both still fit.
-func (n *Node) reserveStateSpace() {
-	used, growth := n.store.Size(n.machine.Unsaved())
-	n.wal.NeedBeside(used + growth)
-}
-
-// postponed logs when checkpoints start failing for lack of space, and when they recover.
-type postponed struct{ since time.Time }
-
-func (p *postponed) note(n *Node, err error) {
-	switch {
-	case err != nil && p.since.IsZero():
-		p.since = time.Now()
-		n.log.Error("no space for a checkpoint; until one succeeds, a restart replays more of the log", "error", err)
-	case err == nil && !p.since.IsZero():
-		n.log.Info("checkpoints resumed", "after", time.Since(p.since).Round(time.Second).String())
-		p.since = time.Time{}
-	}
+func (s *Storage) reserveStateSpace() {
+	used, growth := s.store.Size(s.Machine.Unsaved())
+	s.WAL.NeedBeside(used + growth)
 }

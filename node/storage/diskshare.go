@@ -1,4 +1,4 @@
-package node
+package storage
 
 import (
 	"errors"
@@ -27,8 +27,8 @@ func logLimit(c config.Config) int64 {
 	return max(diskBytes(filepath.Join(c.Node.DataDir, logDir))/100*logPercent, 4*int64(c.WAL.SegmentBytes))
 }
 
-// deadLetterLimit returns dead_letter.max_bytes or its default.
-func deadLetterLimit(c config.Config) int64 {
+// DeadLetterLimit returns dead_letter.max_bytes or its default.
+func DeadLetterLimit(c config.Config) int64 {
 	if c.DeadLetter.MaxBytes > 0 {
 		return int64(c.DeadLetter.MaxBytes)
 	}

@@ -1,4 +1,4 @@
-package node
+package storage
 
 import (
 	"context"
@@ -26,42 +26,44 @@ type RestoreReport struct {
 }
 
 // Restore fills an empty data directory from a backup, offline. The node becomes the only voter of a new cluster.
-// It is safe to repeat after a failure or a crash.
-func Restore(cfg config.Config, from io.Reader, opts backup.RestoreOptions, log *slog.Logger) (report RestoreReport, err error) {
+// It is safe to repeat after a failure or a crash. fatal must end the process after a disk fault.
+func Restore(cfg config.Config, from io.Reader, opts backup.RestoreOptions, log *slog.Logger,
+	fatal func(exitCode int, err error),
+) (report RestoreReport, err error) {
 	r, err := archive.NewReader(from)
 	if err != nil {
 		return report, err
 	}
-	s := newStorage(cfg, log, Options{Logger: log}.withDefaults(cfg).Fatal)
-	if s.lock, err = datadir.LockDir(s.dir.Path); err != nil {
-		return report, startError("data directory", err)
+	s := New(cfg, log, fatal)
+	if s.Lock, err = datadir.LockDir(s.Dir.Path); err != nil {
+		return report, OpenError("data directory", err)
 	}
-	err = backup.Into(s.dir, cfg.DeadLetterDirectory(), func() error {
+	err = backup.Into(s.Dir, cfg.DeadLetterDirectory(), func() error {
 		report, err = s.restore(r, opts)
-		return errors.Join(err, s.closeFiles())
+		return errors.Join(err, s.CloseFiles())
 	})
-	return report, errors.Join(err, s.unlock())
+	return report, errors.Join(err, s.Unlock())
 }
 
-func (s *storage) restore(r *archive.Reader, opts backup.RestoreOptions) (report RestoreReport, err error) {
+func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions) (report RestoreReport, err error) {
 	if err := s.openWAL(0, s.markLost, nil); err != nil {
-		return report, startError("log", err)
+		return report, OpenError("log", err)
 	}
 	if err := s.openCheckpoint(); err != nil {
-		return report, startError("state", err)
+		return report, OpenError("state", err)
 	}
 	load := func(id uid.ID) (first []byte, err error) {
-		if report.Summary, err = backup.Load(r, s.machine, s.wal); err != nil {
+		if report.Summary, err = backup.Load(r, s.Machine, s.WAL); err != nil {
 			return nil, err
 		}
-		s.machine.Fork(id)
+		s.Machine.Fork(id)
 		report.NewClusterID = id.String()
-		first, report.Paused = backup.FirstEntry(s.machine, r.Header, opts)
+		first, report.Paused = backup.FirstEntry(s.Machine, r.Header, opts)
 		return first, nil
 	}
 	cfg, tls := s.recoverConfig(), s.cfg.TLS
 	cfg.Certified = !s.cfg.Single() && tls.Mode(tls.Raft) == certs.Require && tls.Mode(tls.Gossip) == certs.Require
-	if err := rescue.Adopt(cfg, repairableLog{s.wal}, stateMachine{s.machine}, load); err != nil {
+	if err := rescue.Adopt(cfg, repairableLog{s.WAL}, stateMachine{s.Machine}, load); err != nil {
 		return report, &datadir.ExitError{Code: datadir.ExitFailed, Err: err} // the codes in err are those of a server
 	}
 	if s.cfg.WAL.Storage == config.StorageS3 {

@@ -1,4 +1,4 @@
-package node
+package storage
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 )
 
 // exportToBucket makes the restored log and state the start of a log under an unused prefix.
-func (s *storage) exportToBucket(ctx context.Context, id uuid.UUID) error {
+func (s *Storage) exportToBucket(ctx context.Context, id uuid.UUID) error {
 	store, b, err := s.openBucket(ctx, nil)
 	if store != nil {
 		defer store.Close()
@@ -24,7 +24,7 @@ func (s *storage) exportToBucket(ctx context.Context, id uuid.UUID) error {
 	if _, err := b.Head(ctx); !errors.Is(err, bucket.ErrNotFound) {
 		return errors.Join(fmt.Errorf("wal.s3.prefix %q already has a log: restore into an unused prefix", s.cfg.WAL.S3.Prefix), err)
 	}
-	snap, err := s.machine.Snapshot()
+	snap, err := s.Machine.Snapshot()
 	if err != nil {
 		return err
 	}
@@ -35,15 +35,15 @@ func (s *storage) exportToBucket(ctx context.Context, id uuid.UUID) error {
 		_, err := snap.WriteTo(w)
 		w.CloseWithError(err)
 	}()
-	base, baseTerm := s.wal.Base()
+	base, baseTerm := s.WAL.Base()
 	err = b.Import(ctx, bucket.Head{ClusterID: id, ClusterName: s.cfg.Cluster.Name, Epoch: snap.Term() >> termBits}, bucket.Source{
 		State: state, Snapshot: bucket.Snapshot{Index: snap.Index(), Base: base, BaseTerm: baseTerm}, Base: base,
-		Entry: func(index uint64) (bucket.Entry, error) { return bucketlog.ReadEntry(s.wal, index) },
+		Entry: func(index uint64) (bucket.Entry, error) { return bucketlog.ReadEntry(s.WAL, index) },
 	})
 	state.Close()
 	<-written
 	if err := errors.Join(err, snap.Close()); err != nil {
 		return fmt.Errorf("write the backup to the bucket: %w", err)
 	}
-	return cacheMarkerFile(s.dir).Save(cacheMarker{ClusterID: id})
+	return cacheMarkerFile(s.Dir).Save(cacheMarker{ClusterID: id})
 }

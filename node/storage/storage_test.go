@@ -1,10 +1,12 @@
-package node
+package storage
 
 import (
 	"encoding/json"
 	"errors"
 	"io/fs"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -17,6 +19,8 @@ import (
 )
 
 func rootOf(fsys vfs.FS) datadir.Dir { return datadir.Dir{FS: fsys, Path: "/"} }
+
+func leaveCleanStop(dir datadir.Dir) error { return (&Storage{Dir: dir}).MarkCleanStop() }
 
 func TestTheCleanStopMarkerIsWrittenAndTakenDurably(t *testing.T) {
 	disk := memfs.New()
@@ -61,4 +65,43 @@ func TestAFaultAtAnyStepOfALogSwapLosesNeitherLog(t *testing.T) {
 		swapped := dir.Has(logDir+"/new") && dir.Has(aside+"/old")
 		require.True(t, swapped || untouched && !done)
 	})
+}
+
+func TestTheMarkerIsTakenOnce(t *testing.T) {
+	dir := t.TempDir()
+	clean, err := takeCleanStop(datadir.OnDisk(dir))
+	require.NoError(t, err)
+	require.False(t, clean)
+	require.NoError(t, leaveCleanStop(datadir.OnDisk(dir)))
+	require.NoError(t, leaveCleanStop(datadir.OnDisk(dir)))
+	clean, err = takeCleanStop(datadir.OnDisk(dir))
+	require.NoError(t, err)
+	require.True(t, clean)
+	clean, err = takeCleanStop(datadir.OnDisk(dir))
+	require.NoError(t, err)
+	require.False(t, clean)
+	require.Error(t, leaveCleanStop(datadir.OnDisk(filepath.Join(dir, "none"))))
+}
+
+func TestALogIsPutInPlaceOnlyWhereARecoveryLeftNone(t *testing.T) {
+	for name, there := range map[string][]string{
+		"the damaged log is in its place": {logDir, newLogDir},
+		"so is the new one":               {logDir, damagedLogDir + "x"},
+		"an earlier one was recovered":    {logDir, newLogDir, damagedLogDir + "x"},
+		"no log was put aside":            {newLogDir},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			for _, d := range there {
+				require.NoError(t, os.Mkdir(filepath.Join(dir, d), 0o700))
+			}
+			require.NoError(t, finishLogSwap(datadir.OnDisk(dir), slog.New(slog.DiscardHandler)))
+			entries, err := os.ReadDir(dir)
+			require.NoError(t, err)
+			require.Len(t, entries, len(there))
+			for _, d := range there {
+				require.DirExists(t, filepath.Join(dir, d))
+			}
+		})
+	}
 }

@@ -1,4 +1,4 @@
-package node
+package storage
 
 import (
 	"fmt"
@@ -13,9 +13,9 @@ import (
 // planRecover plans a recovery. An unapplied entry unknown to this version would stop the recovered node at its
 // first start. The log is cut there only if the operator names exactly this entry. Otherwise the plan reports the
 // entry, and this version cannot recover the node.
-func (s *storage) planRecover(opts RecoverOptions) (*rescue.Recovery, error) {
+func (s *Storage) planRecover(opts RecoverOptions) (*rescue.Recovery, error) {
 	cfg := s.recoverConfig()
-	plan, err := rescue.Plan(cfg, repairableLog{s.wal}, stateMachine{s.machine})
+	plan, err := rescue.Plan(cfg, repairableLog{s.WAL}, stateMachine{s.Machine})
 	if err != nil {
 		return nil, err
 	}
@@ -32,18 +32,18 @@ func (s *storage) planRecover(opts RecoverOptions) (*rescue.Recovery, error) {
 		return nil, fmt.Errorf("the first entry that this version does not know is %d, not %d", unknown.Index, opts.CutUnknown)
 	}
 	cfg.Unknown = unknown
-	return rescue.Plan(cfg, repairableLog{s.wal}, stateMachine{s.machine})
+	return rescue.Plan(cfg, repairableLog{s.WAL}, stateMachine{s.Machine})
 }
 
 // firstUnknown gives the first entry that a start would apply and this version cannot, nil when there is none.
-func (s *storage) firstUnknown(plan *rescue.Recovery) (*rescue.UnknownEntry, error) {
+func (s *Storage) firstUnknown(plan *rescue.Recovery) (*rescue.UnknownEntry, error) {
 	end := plan.LastIndex
 	if plan.CutAt > 0 {
 		end = min(end, plan.CutAt-1)
 	}
 	for i := plan.State + 1; i <= end; i++ {
 		var e raft.Log
-		if err := s.wal.GetLog(i, &e); err != nil {
+		if err := s.WAL.GetLog(i, &e); err != nil {
 			return nil, fmt.Errorf("read entry %d: %w", i, err)
 		}
 		if e.Type != raft.LogCommand {

@@ -1,4 +1,4 @@
-package node
+package storage
 
 import (
 	"fmt"
@@ -18,7 +18,16 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
+	"penstock/node/config"
 )
+
+// alone is the configuration of a cluster of one.
+func alone(t *testing.T) config.Config {
+	c := config.Default()
+	c.Node.ID, c.Node.DataDir = "n1", t.TempDir()
+	c.WAL.Storage, c.WAL.SegmentBytes = config.StorageDisk, 1<<20
+	return c
+}
 
 // onSmallDisk gives a directory a file system of its own, of so many MiB. The test is skipped where that cannot be.
 func onSmallDisk(t *testing.T, dir string, size int) {
@@ -72,46 +81,46 @@ func remember(t *testing.T, m *fsm.Machine, count int) {
 // that, and the log goes on with all that is left and with its reserve. When the log is closed the checkpoint may have it all.
 func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 	const segment = 4 << 20
-	cfg := single(t)
+	cfg := alone(t)
 	cfg.WAL.SegmentBytes = segment
 	dir := cfg.Node.DataDir
 	onSmallDisk(t, dir, 96)
 	fatal := func(code int, err error) { t.Errorf("fatal, exit code %d: %v", code, err) }
-	n := &Node{storage: newStorage(cfg, slog.New(slog.DiscardHandler), fatal), registry: prometheus.NewRegistry()}
-	require.NoError(t, n.openLog())
-	require.NoError(t, n.openCheckpoint())
-	remember(t, n.machine, 400_000)
-	unsaved := n.machine.Unsaved()
+	s := New(cfg, slog.New(slog.DiscardHandler), fatal)
+	_, err := NewHome(s, prometheus.NewRegistry(), nil).Open(t.Context())
+	require.NoError(t, err)
+	remember(t, s.Machine, 400_000)
+	unsaved := s.Machine.Unsaved()
 	require.Greater(t, unsaved, int64(5*segment))
-	stats := n.wal.Stats
+	stats := s.WAL.Stats
 	require.Eventually(t, func() bool { return stats().ReserveBytes == segment && stats().Spares == 1 }, 10*time.Second, 10*time.Millisecond)
 	require.False(t, stats().LowWater)
 	fillBut(t, dir, 7*segment/2) // more than the log's own low-water mark
-	n.reserveStateSpace()
+	s.reserveStateSpace()
 	require.Eventually(t, func() bool { return stats().LowWater }, 10*time.Second, 10*time.Millisecond)
 	require.GreaterOrEqual(t, stats().LowWaterBytes, 2*segment+unsaved)
 
-	require.ErrorIs(t, n.machine.Checkpoint(), fsm.ErrNoSpace)
+	require.ErrorIs(t, s.Machine.Checkpoint(), fsm.ErrNoSpace)
 	require.EqualValues(t, segment, stats().ReserveBytes, "the reserve is the log's")
 	for i := range uint64(70) { // of 15 in a segment: the newest, the one that is ready, the free space
-		require.NoError(t, n.wal.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: make([]byte, 255<<10)}))
+		require.NoError(t, s.WAL.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: make([]byte, 255<<10)}))
 	}
-	require.ErrorIs(t, n.machine.Checkpoint(), fsm.ErrNoSpace)
+	require.ErrorIs(t, s.Machine.Checkpoint(), fsm.ErrNoSpace)
 	require.NoError(t, os.Remove(filepath.Join(dir, "filler")))
-	require.NoError(t, n.machine.Checkpoint())
-	n.reserveStateSpace()
+	require.NoError(t, s.Machine.Checkpoint())
+	s.reserveStateSpace()
 	require.Eventually(t, func() bool { return !stats().LowWater }, 10*time.Second, 10*time.Millisecond)
 
 	free, err := vfs.FreeBytes(vfs.OS, dir)
 	require.NoError(t, err)
-	require.LessOrEqual(t, n.spaceForState(), free-segment)
-	require.NoError(t, n.closeFiles())
-	require.Greater(t, n.spaceForState(), free)
+	require.LessOrEqual(t, s.SpaceForState(), free-segment)
+	require.NoError(t, s.CloseFiles())
+	require.Greater(t, s.SpaceForState(), free)
 }
 
 func TestDefaultLimitsAreSharesOfTheDisk(t *testing.T) {
-	cfg := single(t)
+	cfg := alone(t)
 	onSmallDisk(t, cfg.Node.DataDir, 1000)
 	require.EqualValues(t, 600<<20, logLimit(cfg))
-	require.EqualValues(t, 200<<20, deadLetterLimit(cfg))
+	require.EqualValues(t, 200<<20, DeadLetterLimit(cfg))
 }

@@ -1,0 +1,154 @@
+package storage
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/replica"
+	"penstock/fsm"
+	"penstock/fsm/checkpoint"
+	"penstock/node/config"
+	"penstock/node/storage/backup"
+	"penstock/wal"
+)
+
+// Names in the data directory.
+const (
+	logDir         = "wal"
+	checkpointName = "fsm.db"
+	// A drained node leaves this file behind. If it is missing at startup, the last stop was unclean.
+	cleanStopName = "clean-stop"
+)
+
+// Storage is the log and the state in a locked data directory. A running node builds on it. Offline
+// recovery uses it alone. The exported fields are read-only, and do not change once log and state are open.
+type Storage struct {
+	Dir datadir.Dir
+
+	// Set by Claim.
+	Lock       *datadir.DirLock
+	Fresh      bool // the directory held no state
+	CleanStart bool // the last process drained
+
+	// Set by Home.Open.
+	WAL     *wal.Log
+	Machine *fsm.Machine
+
+	cfg     config.Config // as it was at startup
+	log     *slog.Logger
+	fatal   func(exitCode int, err error)
+	store   *checkpoint.Store
+	closing atomic.Bool // the log no longer grows
+}
+
+// New touches no file. fatal must end the process.
+func New(cfg config.Config, log *slog.Logger, fatal func(int, error)) *Storage {
+	return &Storage{cfg: cfg, log: log, Dir: datadir.OnDisk(cfg.Node.DataDir), fatal: fatal}
+}
+
+// Claim locks the data directory, and finds out how the last process left it. Call Unlock even after an error.
+func (s *Storage) Claim() (err error) {
+	if s.Lock, err = datadir.LockDir(s.Dir.Path); err != nil {
+		return OpenError("data directory", err)
+	}
+	if err = backup.CheckFinished(s.Dir); err != nil {
+		return err
+	}
+	if err = freeAtStart(s.Dir.Path); err != nil {
+		return datadir.ExitDuring(datadir.ExitDisk, "start on a full disk", err)
+	}
+	s.Fresh = isFresh(s.Dir)
+	if s.CleanStart, err = takeCleanStop(s.Dir); err != nil {
+		return datadir.ExitDuring(datadir.ExitDisk, "start", err)
+	}
+	return nil
+}
+
+// fatalDisk ends the process after a disk fault. A checkpoint may also be the first to report an entry
+// from a newer version.
+func (s *Storage) fatalDisk(err error) {
+	code := datadir.ExitDisk
+	if isTooNew(err) {
+		code = datadir.ExitTooNew
+	}
+	s.fatal(code, err)
+}
+
+func (s *Storage) walConfig() wal.Config {
+	return wal.Config{
+		SegmentBytes: int64(s.cfg.WAL.SegmentBytes), MaxBytes: logLimit(s.cfg),
+		Logger: s.log, Fatal: s.fatalDisk,
+	}
+}
+
+// openWAL opens the log even if it is damaged. The cluster repairs it before Raft starts, or refuses to start.
+func (s *Storage) openWAL(reserveBytes int64, markLost func(error) error, metrics prometheus.Registerer) (err error) {
+	if err := finishLogSwap(s.Dir, s.log); err != nil {
+		return err
+	}
+	cfg := s.walConfig()
+	cfg.AllowDamage, cfg.MarkLost, cfg.ReserveBytes, cfg.Registerer = true, markLost, reserveBytes, metrics
+	s.WAL, err = wal.Open(s.Dir.Join(logDir), cfg)
+	return err
+}
+
+// markLost handles a log of unknown length. The node must catch up from a leader before it votes again,
+// which a cluster of one cannot do.
+func (s *Storage) markLost(error) error {
+	if s.cfg.Single() {
+		return datadir.OnlyCopy("the log's mark is lost")
+	}
+	return s.noteLostMark(nil)
+}
+
+func (s *Storage) noteLostMark(error) error {
+	return replica.NoteDoubt(s.Dir.Path, "the log's mark is lost: the log's former length is unknown")
+}
+
+// CloseFiles writes a last checkpoint and closes the open files. Nothing may be applied concurrently.
+func (s *Storage) CloseFiles() (err error) {
+	s.closing.Store(true)
+	if s.Machine != nil {
+		err = s.Machine.Checkpoint()
+	}
+	if s.store != nil {
+		err = errors.Join(err, s.store.Close())
+	}
+	if s.WAL != nil {
+		err = errors.Join(err, s.WAL.Close())
+	}
+	return err
+}
+
+// Unlock releases the data directory, if it is locked.
+func (s *Storage) Unlock() error {
+	if s.Lock == nil {
+		return nil
+	}
+	return s.Lock.Unlock()
+}
+
+// MarkCleanStop writes the marker that the next start looks for. Call it after CloseFiles and before Unlock.
+func (s *Storage) MarkCleanStop() error { return s.Dir.Write(cleanStopName, nil) }
+
+// missing reports whether a file is known not to exist. An unreadable file is not missing.
+func missing(dir datadir.Dir, name string) bool {
+	_, err := dir.FS.Stat(dir.Join(name))
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// isFresh reports whether no node has run in the directory yet.
+func isFresh(dir datadir.Dir) bool {
+	return missing(dir, cleanStopName) && missing(dir, logDir) && missing(dir, checkpointName) && missing(dir, "identity")
+}
+
+// takeCleanStop reports whether the last stop was clean. It removes the marker durably, so that a later
+// crash counts as unclean.
+func takeCleanStop(dir datadir.Dir) (clean bool, err error) {
+	return !missing(dir, cleanStopName), dir.Remove(cleanStopName)
+}
