@@ -132,20 +132,17 @@ func readIndexProblem(err error) *problem {
 	return newProblem(http.StatusServiceUnavailable, apitype.KindNoLeader, "no leader", err.Error()).notCommitted()
 }
 
-// propose commits a command. It releases the request's core while it waits.
-func (a *backend) propose(ctx context.Context, cmd []byte) ([]byte, error) {
+// commit commits an operator's command. It releases the request's core while it waits.
+func commit[R command.Result[R]](ctx context.Context, a *backend, c command.Command) (R, *problem) {
 	cores.Leave(ctx)
-	return a.deps.Cluster.Propose(ctx, cmd)
-}
-
-// commitPlain commits an operator's command that has a command.PlainResult.
-func (a *backend) commitPlain(ctx context.Context, c command.Command) (result command.PlainResult, prob *problem) {
-	answer, err := a.propose(ctx, command.Encode(c))
-	if err == nil {
-		result, err = command.DecodePlainResult(answer)
-	}
+	result, err := command.Commit[R](ctx, a.deps.Cluster, c)
 	if err != nil {
 		return result, a.actProblem(err)
 	}
 	return result, nil
+}
+
+// commitPlain is commit for a command that has a command.PlainResult.
+func (a *backend) commitPlain(ctx context.Context, c command.Command) (command.PlainResult, *problem) {
+	return commit[command.PlainResult](ctx, a, c)
 }

@@ -204,13 +204,9 @@ func (a channelAPI) changeChannel(ctx context.Context, act audit.Act, want *spec
 		}
 	}
 	var result command.ChannelResult
-	prob := a.audited(ctx, act, detail, func() *problem {
-		answer, err := a.propose(ctx, command.Encode(cmd))
-		if err == nil {
-			result, err = command.DecodeChannelResult(answer)
-		}
-		if err != nil {
-			return a.actProblem(err)
+	prob := a.audited(ctx, act, detail, func() (prob *problem) {
+		if result, prob = commit[command.ChannelResult](ctx, a.backend, cmd); prob != nil {
+			return prob
 		}
 		return channelProblem(result)
 	})
