@@ -227,7 +227,8 @@ func TestF04ReadsAreLinearizableUnderFaults(t *testing.T) {
 			})
 		}
 	}
-	for i := range 6 {
+	// A busy machine needs more rounds for the same number of operations.
+	for i := 0; i < 6 || i < 60 && min(reads.Load(), writes.Load()) <= 100; i++ {
 		leader := awaitLeader(t, nodes...)
 		switch i % 3 {
 		case 0:
