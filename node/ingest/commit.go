@@ -3,7 +3,6 @@ package ingest
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"penstock/cluster"
 	"penstock/event"
@@ -55,7 +54,8 @@ func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 	if err != nil {
 		return Receipt{}, err
 	}
-	result, err := s.propose(ctx, cmd)
+	cores.Leave(ctx)
+	result, err := command.CommitEncoded[command.RequestResult](ctx, s.deps.Cluster, cmd)
 	if err != nil {
 		if failed := new(cluster.ProposeError); !errors.As(err, &failed) || failed.Outcome == cluster.Unknown {
 			s.events.unknown.Add(float64(len(events)))
@@ -99,20 +99,6 @@ func (s *Service) encode(cmd []byte, ch fsm.ChannelInfo, offset *event.Offset, e
 		return nil, &Error{Unencodable, err}
 	}
 	return cmd, nil
-}
-
-// propose releases the request's core while it waits.
-func (s *Service) propose(ctx context.Context, cmd []byte) (command.RequestResult, error) {
-	cores.Leave(ctx)
-	answer, err := s.deps.Cluster.Propose(ctx, cmd)
-	if err != nil {
-		return command.RequestResult{}, err
-	}
-	result, err := command.DecodeRequestResult(answer)
-	if err != nil {
-		return result, fmt.Errorf("answer of the state machine: %w", err)
-	}
-	return result, nil
 }
 
 // refusal explains why the state machine has refused a request.
