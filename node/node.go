@@ -268,7 +268,7 @@ func (n *Node) openRetention() {
 }
 
 func (n *Node) openAPI() {
-	n.api = api.New(apiConfig(n.cfg.Limits), api.Deps{
+	n.api = api.New(n.cfg.Limits.Request.Duration(), api.Deps{
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
 		Ingest: n.ingest, Explain: explain.New(n.machine, n.reader, n.deadLetters), Cores: n.cores,
@@ -276,11 +276,6 @@ func (n *Node) openAPI() {
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 		Plugins: n.plugins, Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,
 	})
-}
-
-// apiConfig converts the configured limits for the API.
-func apiConfig(l config.Limits) api.Config {
-	return api.Config{Timeout: time.Duration(l.Request)}
 }
 
 // ready returns nil if this node can serve requests. It needs a lease from a leader with a quorum, must have

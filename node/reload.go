@@ -66,7 +66,7 @@ func (n *Node) reload(next config.Config) {
 	n.running = n.running.Reloaded(&next)
 	n.secrets.SetPolicy(n.running.SecretPolicy())
 	n.ingest.SetConfig(ingestConfig(n.running.Limits))
-	n.api.SetConfig(apiConfig(n.running.Limits))
+	n.api.SetTimeout(n.running.Limits.Request.Duration())
 	n.audit.SetWindow(time.Duration(n.running.Limits.AuditWindow))
 	n.fitConnections()
 	if n.opts.Level != nil {

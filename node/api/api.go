@@ -73,12 +73,6 @@ type LogStats interface {
 	Stats() wal.Stats
 }
 
-// Config holds the API's limits. After SetConfig, a running request may see the old or the new values.
-type Config struct {
-	// Timeout is the deadline of a request. A client may shorten it with ?timeout=.
-	Timeout time.Duration
-}
-
 // Deps are the parts of the node that the API uses. All are required.
 type Deps struct {
 	NodeID   string
@@ -121,20 +115,21 @@ type API struct {
 	longest time.Duration // the value of Longest at startup
 }
 
-// SetConfig changes the limits while the API is serving.
-func (a *API) SetConfig(cfg Config) { a.cfg.Store(&cfg) }
+// SetTimeout changes the deadline of later requests while the API is serving.
+func (a *API) SetTimeout(d time.Duration) { a.limit.Store(int64(d)) }
 
 // Longest returns the maximum duration of a request, which is that of a waiting tail. The HTTP server uses it as
 // its read and write timeout.
-func (a *API) Longest() time.Duration { return a.config().Timeout + maxTailWait + maxTailWrite }
+func (a *API) Longest() time.Duration { return a.timeout() + maxTailWait + maxTailWrite }
 
-// New returns an API and registers its metrics.
-func New(cfg Config, deps Deps) *API {
+// New returns an API and registers its metrics. timeout is the deadline of a request, which a client may shorten with
+// ?timeout=.
+func New(timeout time.Duration, deps Deps) *API {
 	a := &API{
 		backend: &backend{deps: deps, metrics: newMetrics(deps.Metrics, deps.Cores)},
 		answers: rate.NewLimiter(5, 20), pages: newPageSlots(),
 	}
-	a.cfg.Store(&cfg)
+	a.SetTimeout(timeout)
 	a.longest = a.Longest()
 	a.drain.init()
 	a.mux = a.newMux(a.table())

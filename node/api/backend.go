@@ -17,13 +17,14 @@ import (
 
 // backend gives the handlers access to the node. Each group of routes is a type of its own that embeds it.
 type backend struct {
-	cfg     atomic.Pointer[Config]
+	limit   atomic.Int64 // see timeout
 	deps    Deps
 	drain   drainState
 	metrics *metrics
 }
 
-func (a *backend) config() *Config { return a.cfg.Load() }
+// timeout returns the longest time that a request may take.
+func (a *backend) timeout() time.Duration { return time.Duration(a.limit.Load()) }
 
 // timeoutOf returns the client's ?timeout=, capped at limit. It covers the upload of the body, too.
 func timeoutOf(r *http.Request, limit time.Duration) (time.Duration, error) {
@@ -39,13 +40,13 @@ func timeoutOf(r *http.Request, limit time.Duration) (time.Duration, error) {
 }
 
 func (a *backend) requestContext(r *http.Request) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(r.Context(), a.config().Timeout)
+	return context.WithTimeout(r.Context(), a.timeout())
 }
 
 // changeContext returns the context for a write. It has the client's deadline but outlives the connection, so
 // neither a disconnect nor a drain interrupts a commit.
 func (a *backend) changeContext(r *http.Request) (context.Context, context.CancelFunc) {
-	timeout, _ := timeoutOf(r, a.config().Timeout) // accepted has validated it
+	timeout, _ := timeoutOf(r, a.timeout()) // accepted has validated it
 	return context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
 }
 

@@ -133,5 +133,5 @@ func (c *caller) visibleSources() access.Sources {
 
 // mayConsume reports whether the caller may read the events of a channel.
 func (a *backend) mayConsume(r *http.Request, channel string) bool {
-	return a.deps.Access.Allow(callerOf(r.Context()).Actor, consumes, channel) == nil
+	return a.deps.Access.Allow(callerOf(r.Context()).Actor, needConsumer, channel) == nil
 }

@@ -80,7 +80,7 @@ func TestWorkWaitsForACoreWithinItsDeadline(t *testing.T) {
 			p := ask().problem(429, "overloaded")
 			require.Contains(t, p.Detail, "cores", name)
 			require.Equal(t, "no", p.Committed, name)
-			within := s.api.config().Timeout
+			within := s.api.timeout()
 			if strings.Contains("parsing inflating dear schema", name) {
 				within = 2 * time.Second
 			}

@@ -151,7 +151,7 @@ func (a *API) accepted(h http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		defer a.drain.leave()
-		timeout, err := timeoutOf(r, a.config().Timeout)
+		timeout, err := timeoutOf(r, a.timeout())
 		if err != nil {
 			badRequest(err.Error()).notCommitted().write(w)
 			return

@@ -115,7 +115,7 @@ func (a *API) bound(w http.ResponseWriter, q *http.Request, r route) {
 	}
 	q.Body = http.MaxBytesReader(w, q.Body, most)
 	if !r.change && most > 0 && hasBody(q) {
-		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(a.config().Timeout))
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(a.timeout()))
 	}
 }
 

@@ -78,7 +78,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Machine: b.Machine, Cluster: b, Log: b.Log, Cores: places, Secrets: secrets, Metrics: registry, Logger: log,
 	})
 	reader := logread.New(b.Log, b.Machine, 1<<20)
-	return &surface{Bed: b, t: t, api: New(Config{Timeout: cfg.Timeout}, Deps{
+	return &surface{Bed: b, t: t, api: New(cfg.Timeout, Deps{
 		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{}, Sources: noSources{},
 		Secrets: secrets, Ingest: service, Cores: places,
 		Cluster: b, Machine: b.Machine, Reader: reader, Log: b.Log, Explain: explain.New(b.Machine, reader, letters),

@@ -29,5 +29,5 @@ func (a clusterAPI) readyz(r *http.Request) (apitype.Health, *problem) {
 
 func mayView(auth *access.Authorizer, r *http.Request) bool {
 	actor, err := auth.Identify(r)
-	return err == nil && auth.Allow(actor, views, "") == nil
+	return err == nil && auth.Allow(actor, needViewer, "") == nil
 }

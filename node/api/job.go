@@ -97,7 +97,7 @@ func (a jobAPI) find(name string) (fsm.Job, *problem) {
 func (a jobAPI) controlRoute(verb string, state command.JobState) route {
 	action := "job." + verb
 	return route{
-		pattern: "POST /v1/jobs/{id}/" + verb, need: operates, query: q("timeout"), body: maxSmallBody, change: true, action: action,
+		pattern: "POST /v1/jobs/{id}/" + verb, need: needOperator, query: q("timeout"), body: maxSmallBody, change: true, action: action,
 		handle: typedBody(func(r *http.Request, in body[apitype.ReasonRequest]) (apitype.JobState, *problem) {
 			return a.control(r, in, action, state)
 		}),

@@ -14,7 +14,7 @@ import (
 // pauseRoute returns the route that pauses or resumes an emitter or a source.
 func (a channelAPI) pauseRoute(kind, verb string, paused bool) route {
 	return route{
-		pattern: "POST /v1/" + kind + "s/{channel}/{" + kind + "}/" + verb, need: operates, query: q("timeout"),
+		pattern: "POST /v1/" + kind + "s/{channel}/{" + kind + "}/" + verb, need: needOperator, query: q("timeout"),
 		body: maxSmallBody, change: true, action: kind + "." + verb,
 		handle: typedBody(func(r *http.Request, in body[apitype.ReasonRequest]) (apitype.PauseState, *problem) {
 			return a.setPaused(r, in, kind, verb, paused)

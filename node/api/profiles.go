@@ -9,9 +9,9 @@ import (
 // CPU time, so they need the role admin.
 func (a *API) Profiles() http.Handler {
 	return a.newMux([]route{
-		{pattern: "GET /debug/pprof/", need: administs, handle: handler{serve: pprof.Index}},
-		{pattern: "GET /debug/pprof/cmdline", need: administs, handle: handler{serve: pprof.Cmdline}},
-		{pattern: "GET /debug/pprof/profile", need: administs, handle: handler{serve: pprof.Profile}},
-		{pattern: "GET /debug/pprof/trace", need: administs, handle: handler{serve: pprof.Trace}},
+		{pattern: "GET /debug/pprof/", need: needAdmin, handle: handler{serve: pprof.Index}},
+		{pattern: "GET /debug/pprof/cmdline", need: needAdmin, handle: handler{serve: pprof.Cmdline}},
+		{pattern: "GET /debug/pprof/profile", need: needAdmin, handle: handler{serve: pprof.Profile}},
+		{pattern: "GET /debug/pprof/trace", need: needAdmin, handle: handler{serve: pprof.Trace}},
 	})
 }

@@ -41,17 +41,16 @@ type route struct {
 
 // The roles that routes require. Public routes must say so explicitly.
 var (
-	everybody = access.Need{}
-	produces  = access.NeedAny(access.Producer)
-	consumes  = access.NeedAny(access.Consumer)
-	follows   = access.NeedAny(access.Producer, access.Consumer, access.Viewer) // producers need offsets to resume
-	views     = access.NeedAny(access.Viewer)
-	operates  = access.NeedAny(access.Operator)
-	audits    = access.NeedAny(access.Operator, access.Admin)
-	administs = access.NeedAny(access.Admin)
-	bounds    = access.NeedAny(access.Operator, access.Admin)
-	exports   = access.Need{Any: []access.Role{access.Operator}, Also: []access.Role{access.Consumer}} // dead letters with payload
-	backsUp   = access.Need{Any: []access.Role{access.Admin}, Also: []access.Role{access.Consumer}}    // of every channel
+	needNothing         = access.Need{}
+	needProducer        = access.NeedAny(access.Producer)
+	needConsumer        = access.NeedAny(access.Consumer)
+	needOffsetReader    = access.NeedAny(access.Producer, access.Consumer, access.Viewer) // producers need offsets to resume
+	needViewer          = access.NeedAny(access.Viewer)
+	needOperator        = access.NeedAny(access.Operator)
+	needOperatorOrAdmin = access.NeedAny(access.Operator, access.Admin)
+	needAdmin           = access.NeedAny(access.Admin)
+	needExporter        = access.Need{Any: []access.Role{access.Operator}, Also: []access.Role{access.Consumer}} // dead letters with payload
+	needBackupTaker     = access.Need{Any: []access.Role{access.Admin}, Also: []access.Role{access.Consumer}}    // of every channel
 )
 
 const (
@@ -70,77 +69,77 @@ func (a *API) table() []route {
 	jobs := jobAPI{a.backend}
 	events := media("application/json", "application/x-ndjson", "application/cloudevents+json", "application/cloudevents-batch+json")
 	lines, anything := media("application/x-ndjson"), media("*/*")
-	scrapes := views
+	scrapes := needViewer
 	if a.deps.OpenMetrics {
-		scrapes = everybody
+		scrapes = needNothing
 	}
 	return []route{
-		{pattern: "POST /v1/channels/{channel}/events", need: produces, query: q("source", "partition", "offset", "detail", "timeout"),
+		{pattern: "POST /v1/channels/{channel}/events", need: needProducer, query: q("source", "partition", "offset", "detail", "timeout"),
 			headers: []string{"Idempotency-Key", "Penstock-Key", "Penstock-Source", "Penstock-Type"},
 			body:    eventsBody, change: true, handle: handler{serve: ingest.ingest, request: events, answer: jsonOf[apitype.SendResult]()}},
-		{pattern: "POST /v1/channels/{channel}/inbound", need: everybody, // the handler demands a signature
+		{pattern: "POST /v1/channels/{channel}/inbound", need: needNothing, // the handler demands a signature
 			body: eventsBody, change: true, handle: handler{serve: webhooks.receive, request: anything, answer: anything}},
-		{pattern: "GET /v1/channels/{channel}/events", need: consumes, query: q("from", "since", "limit", "wait"),
+		{pattern: "GET /v1/channels/{channel}/events", need: needConsumer, query: q("from", "since", "limit", "wait"),
 			handle: handler{serve: tail.tail, answer: lines}},
-		{pattern: "GET /v1/channels/{channel}/ledger", need: views, query: q("stale"), handle: typed(channels.ledger)},
-		{pattern: "GET /v1/channels/{channel}/offsets", need: follows, query: q("stale"),
+		{pattern: "GET /v1/channels/{channel}/ledger", need: needViewer, query: q("stale"), handle: typed(channels.ledger)},
+		{pattern: "GET /v1/channels/{channel}/offsets", need: needOffsetReader, query: q("stale"),
 			handle: a.paged(typed(channels.offsets))},
-		{pattern: "GET /v1/channels/{channel}/offsets/{source}/{partition}", need: follows, query: q("stale"),
+		{pattern: "GET /v1/channels/{channel}/offsets/{source}/{partition}", need: needOffsetReader, query: q("stale"),
 			handle: typed(channels.offset)},
-		{pattern: "GET /v1/channels/{channel}/sources", need: views, query: q("stale"), handle: typed(channels.sources)},
-		{pattern: "GET /v1/channels", need: views, query: q("stale"), handle: a.paged(typed(channels.listChannels))},
-		{pattern: "GET /v1/channels/{channel}", need: views, query: q("stale"), handle: a.paged(typed(channels.getChannel, tagChannel))},
-		{pattern: "PUT /v1/channels/{channel}", need: administs, query: q("discard", "dry_run", "reason", "timeout"), headers: []string{"If-Match"},
+		{pattern: "GET /v1/channels/{channel}/sources", need: needViewer, query: q("stale"), handle: typed(channels.sources)},
+		{pattern: "GET /v1/channels", need: needViewer, query: q("stale"), handle: a.paged(typed(channels.listChannels))},
+		{pattern: "GET /v1/channels/{channel}", need: needViewer, query: q("stale"), handle: a.paged(typed(channels.getChannel, tagChannel))},
+		{pattern: "PUT /v1/channels/{channel}", need: needAdmin, query: q("discard", "dry_run", "reason", "timeout"), headers: []string{"If-Match"},
 			body: maxSpecBytes, change: true, action: "channel.put", handle: typedBody(channels.putChannel, tagApplied)},
-		{pattern: "DELETE /v1/channels/{channel}", need: administs, query: q("discard", "reason", "timeout"), headers: []string{"If-Match"},
+		{pattern: "DELETE /v1/channels/{channel}", need: needAdmin, query: q("discard", "reason", "timeout"), headers: []string{"If-Match"},
 			change: true, action: "channel.delete", handle: typed(channels.deleteChannel)},
-		{pattern: "POST /v1/channels/{channel}/check", need: administs, query: q("timeout"),
+		{pattern: "POST /v1/channels/{channel}/check", need: needAdmin, query: q("timeout"),
 			body: maxSpecBytes, change: true, action: "connector.check", handle: typedBody(channels.checkConnectors)},
-		{pattern: "GET /v1/events/{id...}", need: views, query: q("source", "stale"), handle: typed(channels.explain)},
-		{pattern: "GET /v1/dlq", need: views, query: q("channel", "emitter", "state", "after", "events", "stale"),
+		{pattern: "GET /v1/events/{id...}", need: needViewer, query: q("source", "stale"), handle: typed(channels.explain)},
+		{pattern: "GET /v1/dlq", need: needViewer, query: q("channel", "emitter", "state", "after", "events", "stale"),
 			handle: a.paged(typed(letters.listDeadLetters))},
-		{pattern: "GET /v1/dlq/{id}", need: views, query: q("stale"), handle: typed(letters.getDeadLetter)},
-		{pattern: "GET /v1/cluster", need: views, query: q(), handle: typed(nodes.clusterStatus)},
-		{pattern: "POST /v1/cluster/members", need: administs, query: q("timeout"),
+		{pattern: "GET /v1/dlq/{id}", need: needViewer, query: q("stale"), handle: typed(letters.getDeadLetter)},
+		{pattern: "GET /v1/cluster", need: needViewer, query: q(), handle: typed(nodes.clusterStatus)},
+		{pattern: "POST /v1/cluster/members", need: needAdmin, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "cluster.join", handle: typedBody(nodes.addMember)},
-		{pattern: "DELETE /v1/cluster/members/{id}", need: administs, query: q("timeout", "force", "reason"),
+		{pattern: "DELETE /v1/cluster/members/{id}", need: needAdmin, query: q("timeout", "force", "reason"),
 			change: true, action: "cluster.remove", handle: typed(nodes.removeMember)},
-		{pattern: "POST /v1/cluster/members/{id}/demote", need: administs, query: q("timeout"),
+		{pattern: "POST /v1/cluster/members/{id}/demote", need: needAdmin, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "cluster.demote", handle: typedBody(nodes.demoteMember)},
-		{pattern: "POST /v1/cluster/members/{id}/replace", need: administs, query: q("timeout"),
+		{pattern: "POST /v1/cluster/members/{id}/replace", need: needAdmin, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "cluster.replace", handle: typedBody(nodes.replaceMember)},
-		{pattern: "POST /v1/cluster/transfer", need: administs, query: q("timeout"),
+		{pattern: "POST /v1/cluster/transfer", need: needAdmin, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "cluster.transfer", handle: typedBody(nodes.transfer)},
-		{pattern: "POST /v1/cluster/snapshot", need: administs, query: q("timeout"),
+		{pattern: "POST /v1/cluster/snapshot", need: needAdmin, query: q("timeout"),
 			change: true, action: "cluster.snapshot", handle: typed(nodes.snapshot)},
-		{pattern: "POST /v1/cluster/backup", need: backsUp, query: q("reason"),
+		{pattern: "POST /v1/cluster/backup", need: needBackupTaker, query: q("reason"),
 			stream: true, action: "cluster.backup", handle: handler{serve: nodes.backup, answer: anything}},
-		{pattern: "PUT /v1/cluster/dedup", need: bounds, query: q("reason", "timeout"),
+		{pattern: "PUT /v1/cluster/dedup", need: needOperatorOrAdmin, query: q("reason", "timeout"),
 			body: maxSmallBody, change: true, action: "cluster.dedup", handle: typedBody(nodes.boundDedup)},
-		{pattern: "POST /v1/offsets/publish", need: administs, query: q("reason", "timeout"),
+		{pattern: "POST /v1/offsets/publish", need: needAdmin, query: q("reason", "timeout"),
 			body: maxSmallBody, change: true, action: "offsets.publish", handle: typedBody(nodes.publishOffsets)},
-		{pattern: "GET /healthz", need: everybody, handle: typed(nodes.healthz)},
-		{pattern: "GET /readyz", need: everybody, handle: typed(nodes.readyz)},
+		{pattern: "GET /healthz", need: needNothing, handle: typed(nodes.healthz)},
+		{pattern: "GET /readyz", need: needNothing, handle: typed(nodes.readyz)},
 		{pattern: "GET /metrics", need: scrapes,
 			handle: a.paged(handler{serve: a.buffered(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{})), answer: media("text/plain")})},
-		{pattern: "POST /v1/dlq/replay", need: operates, query: q("timeout"),
+		{pattern: "POST /v1/dlq/replay", need: needOperator, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "dlq.replay", handle: typedBody(letters.replay)},
-		{pattern: "POST /v1/dlq/discard", need: operates, query: q("timeout"),
+		{pattern: "POST /v1/dlq/discard", need: needOperator, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "dlq.discard", handle: typedBody(letters.discard)},
-		{pattern: "GET /v1/dlq/export", need: exports, query: q("channel", "emitter", "state"), stream: true,
+		{pattern: "GET /v1/dlq/export", need: needExporter, query: q("channel", "emitter", "state"), stream: true,
 			handle: handler{serve: letters.export, answer: lines}},
 		channels.pauseRoute(fsm.KindEmitter, "pause", true),
 		channels.pauseRoute(fsm.KindEmitter, "resume", false),
 		channels.pauseRoute(fsm.KindSource, "pause", true),
 		channels.pauseRoute(fsm.KindSource, "resume", false),
-		{pattern: "GET /v1/jobs", need: views, query: q("stale"), handle: typed(jobs.list)},
-		{pattern: "GET /v1/jobs/{id}", need: views, query: q("stale"), handle: a.paged(typed(jobs.get))},
-		{pattern: "POST /v1/jobs", need: operates, query: q("timeout"),
+		{pattern: "GET /v1/jobs", need: needViewer, query: q("stale"), handle: typed(jobs.list)},
+		{pattern: "GET /v1/jobs/{id}", need: needViewer, query: q("stale"), handle: a.paged(typed(jobs.get))},
+		{pattern: "POST /v1/jobs", need: needOperator, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "job.start", handle: typedBody(jobs.start)},
 		jobs.controlRoute("pause", command.JobPaused),
 		jobs.controlRoute("resume", command.JobRunning),
 		jobs.controlRoute("cancel", command.JobCancelled),
-		{pattern: "GET /v1/audit", need: audits, query: q("after", "limit", "order", "open", "action", "stale"),
+		{pattern: "GET /v1/audit", need: needOperatorOrAdmin, query: q("after", "limit", "order", "open", "action", "stale"),
 			handle: a.paged(typed(nodes.listAudit))},
 	}
 }

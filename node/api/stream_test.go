@@ -64,9 +64,7 @@ func TestARaisedLimitHoldsForTheAnswer(t *testing.T) {
 	server.Config.WriteTimeout = 200 * time.Millisecond
 	server.Start()
 	defer server.Close()
-	cfg := *s.api.config()
-	cfg.Timeout += time.Second
-	s.api.SetConfig(cfg)
+	s.api.SetTimeout(s.api.timeout() + time.Second)
 	resp, err := http.Post(server.URL+ordersPath, "application/json", strings.NewReader("1"))
 	answerOf(t, resp, err).ok(nil)
 }

@@ -45,7 +45,7 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 		prob.write(w)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), a.config().Timeout+q.wait)
+	ctx, cancel := context.WithTimeout(r.Context(), a.timeout()+q.wait)
 	defer cancel()
 	ch, prob := a.channel(ctx, r.PathValue("channel"))
 	if prob != nil {
