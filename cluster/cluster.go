@@ -163,7 +163,7 @@ func (c *Cluster) listen() error {
 	server.Handle(methodReadIndex, peer.LaneControl, c.serveReadIndex)
 	server.Handle(methodLease, peer.LaneControl, c.serveLease)
 	server.Handle(methodMember, peer.LaneControl, c.serveMember)
-	server.Handle(methodStands, peer.LaneControl, c.serveStands)
+	server.Handle(methodIsNoop, peer.LaneControl, c.serveIsNoop)
 	server.Handle(methodReport, peer.LaneControl, c.reports.serve)
 	server.Handle(methodClock, peer.LaneControl, c.clock.serve)
 	server.Handle(methodLogState, peer.LaneControl, c.votes.serve)

@@ -219,7 +219,7 @@ func (v *Volume) reindex() error {
 
 // activeReplaced reports whether the open active file has lost its name, as after sed -i.
 func (v *Volume) activeReplaced() bool {
-	return v.file != nil && errors.Is(v.place.Look(v.fs.Stat, v.path(activeName), v.file), vfs.ErrMisplaced)
+	return v.file != nil && errors.Is(v.place.CheckFile(v.fs.Stat, v.path(activeName), v.file), vfs.ErrMisplaced)
 }
 
 // checkActive detects an externally deleted, replaced or resized active file, where appends would be lost.

@@ -59,14 +59,14 @@ func (f *features) step(ctx context.Context) error {
 	if !f.cluster.IsLeader() {
 		return nil
 	}
-	if cmd := f.lacking(); cmd != nil {
+	if cmd := f.nextCommand(); cmd != nil {
 		return f.propose(ctx, cmd)
 	}
 	return nil
 }
 
-// lacking returns the command that the cluster needs next, or nil.
-func (f *features) lacking() command.Command {
+// nextCommand returns the command that the cluster needs next, or nil.
+func (f *features) nextCommand() command.Command {
 	if _, initialized := f.machine.HashKey(); !initialized {
 		return nil
 	}

@@ -284,7 +284,7 @@ func (n *Node) ready() error {
 	if err := n.home.Ready(); err != nil {
 		return err
 	}
-	if err := lacking(n.cluster.Status(), n.cluster.Lease().Valid()); err != nil {
+	if err := notReadyReason(n.cluster.Status(), n.cluster.Lease().Valid()); err != nil {
 		return err
 	}
 	if _, ok := n.machine.HashKey(); !ok {
@@ -305,8 +305,8 @@ func lackingSpace(s wal.Stats) error {
 	}
 }
 
-// lacking explains why the node is not ready in the cluster, with a remedy if the operator must act.
-func lacking(s cluster.Status, lease bool) error {
+// notReadyReason explains why the node is not ready in the cluster, with a remedy if the operator must act.
+func notReadyReason(s cluster.Status, lease bool) error {
 	switch {
 	case s.MajorityLost != "":
 		return errors.New(s.MajorityLost)

@@ -224,11 +224,11 @@ func TestAnUploadThatNeverEndsDoesNotFailADrain(t *testing.T) {
 
 func TestANodeThatIsNoMemberYetSaysHowItBecomesOne(t *testing.T) {
 	s := cluster.Status{NodeID: "n9", Outside: true}
-	require.EqualError(t, lacking(s, false), "n9 is not a member yet: penstock cluster join n9")
+	require.EqualError(t, notReadyReason(s, false), "n9 is not a member yet: penstock cluster join n9")
 	s.Outside = false
-	require.EqualError(t, lacking(s, false), "no leader is known")
+	require.EqualError(t, notReadyReason(s, false), "no leader is known")
 	s.Leader, s.Ready = "n1", true
-	require.NoError(t, lacking(s, true))
+	require.NoError(t, notReadyReason(s, true))
 }
 
 func TestADirectoryInUseIsRefused(t *testing.T) {

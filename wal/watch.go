@@ -42,14 +42,14 @@ func (l *Log) checkFiles(turn int) error {
 		looked = append(looked, sealed[(turn+i)%len(sealed)])
 	}
 	return l.guard("check the log's files", func() error {
-		if err := l.marker.place.Look(l.fs.Stat, filepath.Join(l.dir, markName), l.marker.file); err != nil {
+		if err := l.marker.place.CheckFile(l.fs.Stat, filepath.Join(l.dir, markName), l.marker.file); err != nil {
 			return err
 		}
 		for _, seg := range looked {
 			if seg.file == nil {
 				continue // lost, and told as damage
 			}
-			if err := seg.place.Look(l.fs.Stat, seg.path, seg.file); err != nil {
+			if err := seg.place.CheckFile(l.fs.Stat, seg.path, seg.file); err != nil {
 				return err
 			}
 		}

@@ -161,7 +161,7 @@ func (r *Replica) checkFresh() error {
 
 // CheckFiles returns an error if the vote, the identity or the snapshot directory has been removed.
 func (r *Replica) CheckFiles() error {
-	if err := r.Stable.Place.Look(os.Stat, r.Stable.Path, r.Stable.Raw); err != nil {
+	if err := r.Stable.Place.CheckFile(os.Stat, r.Stable.Path, r.Stable.Raw); err != nil {
 		return err
 	}
 	for _, path := range []string{r.Identity.file.Path(), r.Snapshots.Dir.Path} {

@@ -237,14 +237,14 @@ func (s *Store) Close() error {
 	return f.release()
 }
 
-// Look returns vfs.ErrMisplaced if the file was moved or deleted, so that a restart would not find it.
-func (s *Store) Look() error {
+// CheckFile returns vfs.ErrMisplaced if the file was moved or deleted, so that a restart would not find it.
+func (s *Store) CheckFile() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.file == nil {
 		return nil
 	}
-	if err := s.mu.pathCheck.Look(os.Stat, s.path, s.mu.file.raw); err != nil {
+	if err := s.mu.pathCheck.CheckFile(os.Stat, s.path, s.mu.file.raw); err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
 	return nil

@@ -16,10 +16,10 @@ var ErrMisplaced = errors.New("removed, renamed or replaced while it is in use")
 // concurrent use.
 type PathCheck struct{ known bool }
 
-// Look returns ErrMisplaced if path no longer exists or now names a different file than open. A different
+// CheckFile returns ErrMisplaced if path no longer exists or now names a different file than open. A different
 // file counts only if an earlier call saw a match, because file identity is unreliable on some file systems.
-// Look returns disk faults unchanged, and ignores other errors such as missing permissions.
-func (p *PathCheck) Look(stat func(string) (fs.FileInfo, error), path string, open interface{ Stat() (fs.FileInfo, error) }) error {
+// CheckFile returns disk faults unchanged, and ignores other errors such as missing permissions.
+func (p *PathCheck) CheckFile(stat func(string) (fs.FileInfo, error), path string, open interface{ Stat() (fs.FileInfo, error) }) error {
 	at, err := stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR), errors.Is(err, syscall.ESTALE):

@@ -29,9 +29,9 @@ func TestMovedOrReplacedFileIsReported(t *testing.T) { // F09
 			require.NoError(t, err)
 			defer f.Close()
 			var p PathCheck
-			require.NoError(t, p.Look(os.Stat, path, f))
+			require.NoError(t, p.CheckFile(os.Stat, path, f))
 			require.NoError(t, take(path))
-			require.ErrorIs(t, p.Look(os.Stat, path, f), ErrMisplaced)
+			require.ErrorIs(t, p.CheckFile(os.Stat, path, f), ErrMisplaced)
 		})
 	}
 }
@@ -45,11 +45,11 @@ func TestPathCheckRaisesNoFalseAlarm(t *testing.T) {
 	require.NoError(t, os.WriteFile(b, nil, 0o600))
 	var p PathCheck
 	for range 3 {
-		require.NoError(t, p.Look(os.Stat, b, a))
+		require.NoError(t, p.CheckFile(os.Stat, b, a))
 	}
 	refused := func(err error) func(string) (fs.FileInfo, error) {
 		return func(string) (fs.FileInfo, error) { return nil, err }
 	}
-	require.NoError(t, p.Look(refused(syscall.EACCES), b, a))
-	require.ErrorIs(t, p.Look(refused(syscall.EIO), b, a), syscall.EIO)
+	require.NoError(t, p.CheckFile(refused(syscall.EACCES), b, a))
+	require.ErrorIs(t, p.CheckFile(refused(syscall.EIO), b, a), syscall.EIO)
 }

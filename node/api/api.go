@@ -55,8 +55,8 @@ type Cluster interface {
 	Transfer(ctx context.Context) error
 	TransferTo(ctx context.Context, id string) error
 	TakeSnapshot() error
-	// Stands reports whether a membership change would have no effect, and returns its result in that case.
-	Stands(ctx context.Context, change, id string) (bool, error)
+	// ChangeIsNoop reports whether a membership change would have no effect, and returns its result in that case.
+	ChangeIsNoop(ctx context.Context, change, id string) (bool, error)
 }
 
 // Auditor records operators' acts. See audit.Trail.

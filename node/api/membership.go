@@ -100,7 +100,7 @@ func transferTo(ctx context.Context, c Cluster, id string) error {
 func (a clusterAPI) clusterAct(r *http.Request, action string, req apitype.MemberRequest, do func(context.Context) error) error {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	if stands, err := a.deps.Cluster.Stands(ctx, strings.TrimPrefix(action, "cluster."), req.ID); stands {
+	if noop, err := a.deps.Cluster.ChangeIsNoop(ctx, strings.TrimPrefix(action, "cluster."), req.ID); noop {
 		return err
 	}
 	act := actOf(r, action, req.Reason)

@@ -113,7 +113,7 @@ func (p *postponed) note(log *slog.Logger, err error) {
 // an old state or none. The log and the cluster watch their own files.
 func (s *Storage) watchCheckpoint(ctx context.Context) {
 	for range loop.Ticks(ctx, lookEvery) {
-		if err := s.store.Look(); err != nil {
+		if err := s.store.CheckFile(); err != nil {
 			s.fatalDisk(err)
 			return
 		}

@@ -316,8 +316,8 @@ func (b *Bed) Transfer(context.Context) error { return b.act("transfer", "") }
 // TransferTo records the act.
 func (b *Bed) TransferTo(_ context.Context, id string) error { return b.act("transfer", id) }
 
-// Stands always returns false, so no change is skipped as redundant.
-func (b *Bed) Stands(context.Context, string, string) (bool, error) { return false, nil }
+// ChangeIsNoop always returns false, so no change is skipped as redundant.
+func (b *Bed) ChangeIsNoop(context.Context, string, string) (bool, error) { return false, nil }
 
 // TakeSnapshot records the act.
 func (b *Bed) TakeSnapshot() error { return b.act("snapshot", "") }

@@ -20,7 +20,7 @@ func TestF04RepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 	for _, n := range []*testNode{leader, follower} {
 		for _, x := range []struct {
 			change, id, answer string
-			stands             bool
+			noop               bool
 		}{
 			{"join", follower.id, "is a member already", true},
 			{"promote", follower.id, "is a voter already", true},
@@ -31,8 +31,8 @@ func TestF04RepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 			{"demote", follower.id, "", false},
 			{"remove", follower.id, "", false},
 		} {
-			stands, err := n.c.Stands(t.Context(), x.change, x.id)
-			require.Equal(t, x.stands, stands, "%s %s on %s", x.change, x.id, n.id)
+			noop, err := n.c.ChangeIsNoop(t.Context(), x.change, x.id)
+			require.Equal(t, x.noop, noop, "%s %s on %s", x.change, x.id, n.id)
 			if x.answer == "" {
 				require.NoError(t, err)
 				continue
@@ -45,9 +45,9 @@ func TestF04RepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 	require.Equal(t, before, after)
 
 	require.NoError(t, leader.c.Demote(within(t, 5*time.Second), follower.id, true))
-	stands, err := leader.c.Stands(t.Context(), "demote", follower.id)
-	require.True(t, stands)
+	noop, err := leader.c.ChangeIsNoop(t.Context(), "demote", follower.id)
+	require.True(t, noop)
 	require.ErrorContains(t, err, "has no vote")
-	stands, _ = leader.c.Stands(t.Context(), "promote", follower.id)
-	require.False(t, stands)
+	noop, _ = leader.c.ChangeIsNoop(t.Context(), "promote", follower.id)
+	require.False(t, noop)
 }
