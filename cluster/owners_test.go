@@ -107,7 +107,7 @@ func TestNodeWithALeaseAndNoFreshReportKeepsItsEmitters(t *testing.T) {
 		leader.c.view.reports.age(other, reportFresh)
 		o := state(other)
 		return !o.Live && !o.Eligible && o.Silent < leader.c.cfg.LeaseTTL
-	}, "neither live nor long silent: emit.Place leaves its emitters where they are")
+	}, "neither live nor long silent: the leader leaves its emitters where they are")
 	eventually(t, 5*time.Second, func() bool { return state(other).Eligible }, "its next report makes it eligible again")
 }
 

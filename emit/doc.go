@@ -1,6 +1,6 @@
 // Package emit delivers the pending batches of one emitter through a sink. A batch is a group of
-// events delivered together. The package handles ordering, retries, dead letters and replay, and computes the
-// placement of emitters on nodes. Package emit/sink defines the interface to a destination.
+// events delivered together. The package handles ordering, retries, dead letters and replay.
+// Package emit/sink defines the interface to a destination.
 //
 // # From a failed webhook to its replay
 //

@@ -31,7 +31,7 @@ func (l readableLog) GetLog(index uint64, out *raft.Log) error {
 
 // members adapts the cluster's membership for emitter placement.
 func members(c *cluster.Cluster) owner.Members {
-	return func() ([]emit.Node, bool) {
+	return func() ([]owner.Node, bool) {
 		nodes, mayMove := c.Owners()
 		if len(nodes) == 0 {
 			return nil, false
@@ -40,9 +40,9 @@ func members(c *cluster.Cluster) owner.Members {
 		for _, m := range c.Members() {
 			unfit[m.ID] = unfitOwner(&m)
 		}
-		out := make([]emit.Node, len(nodes))
+		out := make([]owner.Node, len(nodes))
 		for i, n := range nodes {
-			out[i] = emit.Node{ID: n.ID, Live: n.Live, Silent: n.Silent, Eligible: n.Eligible && !unfit[n.ID]}
+			out[i] = owner.Node{ID: n.ID, Live: n.Live, Silent: n.Silent, Eligible: n.Eligible && !unfit[n.ID]}
 		}
 		return out, mayMove
 	}

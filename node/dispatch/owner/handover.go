@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -177,7 +176,7 @@ func (p *Placer) Vacate(ctx context.Context, node string, candidates []string) {
 	asked := map[ownership]bool{}
 	for {
 		changed := p.Machine.Changed()
-		var due []emit.Assignment
+		var due []move
 		owns := false
 		all := p.Machine.Ownerships()
 		for _, a := range distribute(all, node, candidates, nil) {
@@ -185,7 +184,7 @@ func (p *Placer) Vacate(ctx context.Context, node string, candidates []string) {
 			k := ownership{ref: a.EmitterRef, epoch: a.IfEpoch}
 			if !asked[k] {
 				asked[k] = true
-				due = append(due, emit.Assignment{
+				due = append(due, move{
 					EmitterRef: a.EmitterRef, Node: a.Node, IfEpoch: a.IfEpoch, Handover: true,
 				})
 			}

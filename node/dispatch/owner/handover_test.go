@@ -292,8 +292,8 @@ func TestWhatAStoppingNodeOwnsIsSharedOut(t *testing.T) {
 		"evenly, to its heir if that takes it, and what could not say all it knows stays")
 }
 
-func placerOf(b *testbed.Bed, nodes *[]emit.Node) *Placer {
-	return &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]emit.Node, bool) { return *nodes, true }, Logger: quiet}
+func placerOf(b *testbed.Bed, nodes *[]Node) *Placer {
+	return &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]Node, bool) { return *nodes, true }, Logger: quiet}
 }
 
 // A leader evens the load out by handovers, not before the load was uneven for a while; and an owner that lives and does not hand
@@ -306,7 +306,7 @@ func TestALeaderAsksALivingOwnerToHandOver(t *testing.T) {
 			b.Own(b.Emitter("orders", name), "n1")
 		}
 		all := proposed(b, nil)
-		nodes := []emit.Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}
+		nodes := []Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}
 		p := placerOf(b, &nodes)
 		run(t, p.Run, unevenFor-200*time.Millisecond)
 		require.Empty(t, *all)
@@ -327,7 +327,7 @@ func TestANodeThatLeavesIsVacatedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, time.Second, nil)
 		p.sends(3 * time.Second)
-		nodes := []emit.Node{{ID: "n1", Live: true}, {ID: "n2", Live: true, Eligible: true}}
+		nodes := []Node{{ID: "n1", Live: true}, {ID: "n2", Live: true, Eligible: true}}
 		run(t, placerOf(p.Bed, &nodes).Run, 2*time.Second)
 		require.Equal(t, "n2", p.emitter().Owner)
 		p.end()
@@ -408,7 +408,7 @@ func TestAnOwnerWhoseHeirIsGoneGoesOnInItsEpoch(t *testing.T) {
 		p.handOver("n2")
 		p.sends(time.Second)
 		require.Equal(t, "n2", p.emitter().NextOwner, "it still ends what it has in flight")
-		nodes := []emit.Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2"}}
+		nodes := []Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2"}}
 		run(t, placerOf(p.Bed, &nodes).Run, time.Second)
 		now := p.emitter()
 		require.Equal(t, []any{"n1", "", before.Epoch}, []any{now.Owner, now.NextOwner, now.Epoch})
@@ -466,7 +466,7 @@ func TestANodeThatIsVacatedGetsNothingMeanwhile(t *testing.T) {
 		for name, node := range map[string]string{"a": "n1", "b": "n2", "c": "n2"} {
 			b.Own(b.Emitter("orders", name), node)
 		}
-		nodes := []emit.Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}
+		nodes := []Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}
 		p := placerOf(b, &nodes)
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()

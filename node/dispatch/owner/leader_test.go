@@ -51,19 +51,19 @@ func TestALeaderGivesEveryEmitterAnOwner(t *testing.T) {
 		b := testbed.New(t)
 		b.Put(orders(stdout("a"), stdout("b")))
 		all := proposed(b, nil)
-		var nodes []emit.Node
+		var nodes []Node
 		leads := false
-		p := &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]emit.Node, bool) { return nodes, leads }, Logger: quiet}
+		p := &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]Node, bool) { return nodes, leads }, Logger: quiet}
 		run(t, p.Run, time.Second)
 		require.Empty(t, *all, "a follower proposes nothing")
 
-		nodes, leads = []emit.Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}, true
+		nodes, leads = []Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}, true
 		run(t, p.Run, time.Second)
 		require.Len(t, *all, 1, "one command for all, and none once they have owners")
 		require.Equal(t, "n1", b.Emitter("orders", "a").Owner)
 		require.Equal(t, "n2", b.Emitter("orders", "b").Owner)
 
-		nodes = []emit.Node{{ID: "n1", Silent: emit.MoveAfter}, {ID: "n2", Live: true, Eligible: true}}
+		nodes = []Node{{ID: "n1", Silent: moveAfter}, {ID: "n2", Live: true, Eligible: true}}
 		run(t, p.Run, time.Second)
 		require.Equal(t, "n2", b.Emitter("orders", "a").Owner)
 		last := (*all)[len(*all)-1].(command.Assign)
@@ -77,8 +77,8 @@ func TestANewLeaderPlacesOnlyEmittersThatNeverHadAnOwner(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(stdout("old"), stdout("new")))
 	b.Own(b.Emitter("orders", "old"), "removed") // it may still hold a lease from the previous leader
-	nodes := []emit.Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2"}}
-	p := &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]emit.Node, bool) { return nodes, false }, Logger: quiet}
+	nodes := []Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2"}}
+	p := &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]Node, bool) { return nodes, false }, Logger: quiet}
 	require.Empty(t, p.plan(time.Now()), "n2 has not reported yet")
 
 	nodes[1].Live, nodes[1].Eligible = true, true
@@ -90,8 +90,8 @@ func TestANewLeaderPlacesOnlyEmittersThatNeverHadAnOwner(t *testing.T) {
 func TestAnAssignmentPlannedOnAnOldEpochChangesNothing(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(stdout("out")))
-	nodes := []emit.Node{{ID: "n2", Live: true, Eligible: true}}
-	p := &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]emit.Node, bool) { return nodes, true }, Logger: quiet}
+	nodes := []Node{{ID: "n2", Live: true, Eligible: true}}
+	p := &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]Node, bool) { return nodes, true }, Logger: quiet}
 	plan := p.plan(time.Now())
 	require.Len(t, plan, 1)
 	owned(b) // meanwhile
@@ -137,10 +137,10 @@ func TestAProposalThatKeepsFailingIsLoggedOnce(t *testing.T) {
 		b.Clock = func() time.Time { return later }
 		var log bytes.Buffer
 		logger := slog.New(slog.NewTextHandler(&log, nil))
-		nodes := []emit.Node{{ID: "n1", Live: true, Eligible: true}}
+		nodes := []Node{{ID: "n1", Live: true, Eligible: true}}
 		all := proposed(b, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonNoLeader})
 		run(t, (&Ticker{Machine: b.Machine, Cluster: b, IsLeader: func() bool { return true }, Logger: logger}).Run, 10*time.Second)
-		run(t, (&Placer{Machine: b.Machine, Cluster: b, Members: func() ([]emit.Node, bool) { return nodes, true }, Logger: logger}).Run, 10*time.Second)
+		run(t, (&Placer{Machine: b.Machine, Cluster: b, Members: func() ([]Node, bool) { return nodes, true }, Logger: logger}).Run, 10*time.Second)
 		require.Greater(t, len(*all), 100)
 		require.Equal(t, 2, strings.Count(log.String(), "\n"), log.String())
 	})

@@ -50,7 +50,7 @@ type Deps struct {
 	// Leave limits how long a stopping node tries to hand over its emitters. Default 2 s.
 	Leave time.Duration
 	// NextOwners returns the nodes that may take over when this node stops. Without any, its emitters move
-	// only after emit.MoveAfter.
+	// only after moveAfter.
 	NextOwners func() []string
 	// Overfull reports whether an emitter has more undelivered events than this node may keep.
 	Overfull func(fsm.EmitterInfo) bool

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/loop"
@@ -18,7 +17,7 @@ const placementInterval = 200 * time.Millisecond
 
 // Members returns the nodes to consider for placement, and none on a follower. mayMove is false on a new leader until
 // the leases granted by its predecessor have expired.
-type Members func() (nodes []emit.Node, mayMove bool)
+type Members func() (nodes []Node, mayMove bool)
 
 // Placer gives every emitter an owner while this node leads.
 type Placer struct {
@@ -51,7 +50,7 @@ func (p *Placer) step(ctx context.Context) error {
 	return nil
 }
 
-func (p *Placer) plan(now time.Time) []emit.Assignment {
+func (p *Placer) plan(now time.Time) []move {
 	nodes, mayMove := p.Members()
 	if !mayMove {
 		p.unevenSince, p.asked = time.Time{}, nil
@@ -64,7 +63,7 @@ func (p *Placer) plan(now time.Time) []emit.Assignment {
 	if late := p.late(emitters, nodes, now); len(late) > 0 {
 		return late
 	}
-	plan := emit.Place(placements(emitters), nodes)
+	plan := place(placements(emitters), nodes)
 	switch {
 	case len(plan) == 0 || !plan[0].Rebalance:
 		p.unevenSince = time.Time{}
@@ -79,24 +78,24 @@ func (p *Placer) plan(now time.Time) []emit.Assignment {
 
 // firstOwners places the emitters that never had an owner, because no earlier lease can cover them. It waits until
 // all nodes are eligible. Otherwise the first node to report would get every emitter.
-func (p *Placer) firstOwners(nodes []emit.Node) []emit.Assignment {
-	if len(nodes) == 0 || slices.ContainsFunc(nodes, func(n emit.Node) bool { return !n.Eligible }) {
+func (p *Placer) firstOwners(nodes []Node) []move {
+	if len(nodes) == 0 || slices.ContainsFunc(nodes, func(n Node) bool { return !n.Eligible }) {
 		return nil
 	}
-	plan := emit.Place(placements(p.Machine.Ownerships()), nodes)
-	return slices.DeleteFunc(plan, func(a emit.Assignment) bool { return a.IfEpoch > 0 })
+	plan := place(placements(p.Machine.Ownerships()), nodes)
+	return slices.DeleteFunc(plan, func(a move) bool { return a.IfEpoch > 0 })
 }
 
-func placements(emitters []fsm.Ownership) []emit.Placement {
-	placed := make([]emit.Placement, len(emitters))
+func placements(emitters []fsm.Ownership) []placement {
+	placed := make([]placement, len(emitters))
 	for i, e := range emitters {
-		placed[i] = emit.Placement{EmitterRef: e.Ref, Owner: e.Owner, NextOwner: e.NextOwner, Epoch: e.Epoch}
+		placed[i] = placement{EmitterRef: e.Ref, Owner: e.Owner, NextOwner: e.NextOwner, Epoch: e.Epoch}
 	}
 	return placed
 }
 
 // late returns forced assignments for the handovers that live owners did not finish in time.
-func (p *Placer) late(emitters []fsm.Ownership, nodes []emit.Node, now time.Time) (due []emit.Assignment) {
+func (p *Placer) late(emitters []fsm.Ownership, nodes []Node, now time.Time) (due []move) {
 	lives := map[string]bool{}
 	for _, n := range nodes {
 		lives[n.ID] = n.Live
@@ -114,7 +113,7 @@ func (p *Placer) late(emitters []fsm.Ownership, nodes []emit.Node, now time.Time
 		asked[k] = since
 		if now.Sub(since) >= handoverLimit {
 			p.Logger.Warn(e.Kind+" not handed over in time; forcing the move", "channel", e.Channel, e.Kind, e.Name, "owner", e.Owner, "to", e.NextOwner)
-			due = append(due, emit.Assignment{EmitterRef: e.Ref, Node: e.NextOwner, IfEpoch: e.Epoch})
+			due = append(due, move{EmitterRef: e.Ref, Node: e.NextOwner, IfEpoch: e.Epoch})
 		}
 	}
 	p.asked = asked
@@ -123,7 +122,7 @@ func (p *Placer) late(emitters []fsm.Ownership, nodes []emit.Node, now time.Time
 
 // propose commits the assignments. Races are harmless: the state machine rejects an assignment with a stale
 // epoch, and the next round plans again.
-func (p *Placer) propose(ctx context.Context, assignments []emit.Assignment) error {
+func (p *Placer) propose(ctx context.Context, assignments []move) error {
 	var now, later []command.Assignment
 	for _, a := range assignments {
 		item := command.Assignment{EmitterRef: a.EmitterRef, Node: a.Node, IfEpoch: a.IfEpoch}

@@ -1,4 +1,4 @@
-package emit
+package owner
 
 import (
 	"fmt"
@@ -19,9 +19,9 @@ func live(ids ...string) (nodes []Node) {
 }
 
 // placeUntilStable applies assignments until there are none.
-func placeUntilStable(t require.TestingT, emitters []Placement, nodes []Node) (moves int) {
+func placeUntilStable(t require.TestingT, emitters []placement, nodes []Node) (moves int) {
 	for range 1000 {
-		as := Place(emitters, nodes)
+		as := place(emitters, nodes)
 		if len(as) == 0 {
 			return moves
 		}
@@ -39,7 +39,7 @@ func placeUntilStable(t require.TestingT, emitters []Placement, nodes []Node) (m
 	return 0
 }
 
-func loads(emitters []Placement) map[string]int {
+func loads(emitters []placement) map[string]int {
 	m := map[string]int{}
 	for _, e := range emitters {
 		m[e.Owner]++
@@ -47,9 +47,9 @@ func loads(emitters []Placement) map[string]int {
 	return m
 }
 
-func emitters(n int) (out []Placement) {
+func emitters(n int) (out []placement) {
 	for i := range n {
-		out = append(out, Placement{EmitterRef: delivery.EmitterRef{ChannelIndex: uint64(i/3 + 1), EmitterIndex: uint64(i%3 + 1)}})
+		out = append(out, placement{EmitterRef: delivery.EmitterRef{ChannelIndex: uint64(i/3 + 1), EmitterIndex: uint64(i%3 + 1)}})
 	}
 	return out
 }
@@ -58,16 +58,16 @@ func TestEmittersAreSpreadEvenlyAndStay(t *testing.T) {
 	es := emitters(10)
 	placeUntilStable(t, es, live("a", "b", "c"))
 	require.Equal(t, map[string]int{"a": 4, "b": 3, "c": 3}, loads(es))
-	require.Empty(t, Place(es, live("a", "b", "c")))
+	require.Empty(t, place(es, live("a", "b", "c")))
 }
 
 func TestEmittersOfASilentOwnerMoveAndOnlyThose(t *testing.T) {
 	es := emitters(9)
 	placeUntilStable(t, es, live("a", "b", "c"))
-	before := append([]Placement(nil), es...)
+	before := append([]placement(nil), es...)
 	nodes := live("b", "c")
-	require.Empty(t, Place(es, append(nodes, Node{ID: "a", Silent: MoveAfter - 1})), "not before it was silent long enough")
-	placeUntilStable(t, es, append(nodes, Node{ID: "a", Silent: MoveAfter}))
+	require.Empty(t, place(es, append(nodes, Node{ID: "a", Silent: moveAfter - 1})), "not before it was silent long enough")
+	placeUntilStable(t, es, append(nodes, Node{ID: "a", Silent: moveAfter}))
 	for i := range es {
 		if before[i].Owner != "a" {
 			require.Equal(t, before[i], es[i])
@@ -79,7 +79,7 @@ func TestEmittersOfASilentOwnerMoveAndOnlyThose(t *testing.T) {
 func TestReturningNodeGetsItsShareOneMoveAtATime(t *testing.T) {
 	es := emitters(9)
 	placeUntilStable(t, es, live("a", "b"))
-	require.Len(t, Place(es, live("a", "b", "c")), 1)
+	require.Len(t, place(es, live("a", "b", "c")), 1)
 	moves := placeUntilStable(t, es, live("a", "b", "c"))
 	require.Equal(t, 3, moves)
 	require.Equal(t, map[string]int{"a": 3, "b": 3, "c": 3}, loads(es))
@@ -88,7 +88,7 @@ func TestReturningNodeGetsItsShareOneMoveAtATime(t *testing.T) {
 func TestNodeThatGaveUpKeepsItsEmittersWhenNobodyElseMay(t *testing.T) {
 	es := emitters(3)
 	placeUntilStable(t, es, live("a"))
-	require.Empty(t, Place(es, []Node{{ID: "a", Live: true}, {ID: "b", Live: true}}), "held")
+	require.Empty(t, place(es, []Node{{ID: "a", Live: true}, {ID: "b", Live: true}}), "held")
 	placeUntilStable(t, es, []Node{{ID: "a", Live: true}, {ID: "b", Live: true, Eligible: true}})
 	require.Equal(t, map[string]int{"b": 3}, loads(es))
 }
@@ -126,20 +126,20 @@ func TestPlacementSettlesAndIsEven(t *testing.T) {
 
 // An owner that lives is asked to hand over, whatever the reason of the move; one that is dead, or nobody, is not.
 func TestWhatALivingOwnerGivesUpItHandsOver(t *testing.T) {
-	es := []Placement{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 1}, Owner: "a"}, {EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Owner: "a"}}
-	plan := Place(es, live("a", "b"))
-	require.Equal(t, []Assignment{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "b", Handover: true, Rebalance: true}}, plan)
+	es := []placement{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 1}, Owner: "a"}, {EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Owner: "a"}}
+	plan := place(es, live("a", "b"))
+	require.Equal(t, []move{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "b", Handover: true, Rebalance: true}}, plan)
 	es[1].NextOwner = "b"
-	require.Empty(t, Place(es, live("a", "b")), "on its way it counts for its heir")
-	require.Equal(t, []Assignment{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "c", Handover: true}}, Place(es, live("a", "c")), "its heir is gone")
-	require.Equal(t, []Assignment{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "a", Handover: true}}, Place(es, live("a")), "nobody else is left: it stays in its epoch")
+	require.Empty(t, place(es, live("a", "b")), "on its way it counts for its heir")
+	require.Equal(t, []move{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "c", Handover: true}}, place(es, live("a", "c")), "its heir is gone")
+	require.Equal(t, []move{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "a", Handover: true}}, place(es, live("a")), "nobody else is left: it stays in its epoch")
 
 	leaving := []Node{{ID: "a", Live: true}, {ID: "b", Live: true, Eligible: true}}
-	for _, a := range Place(emittersOf("a", 3), leaving) {
+	for _, a := range place(emittersOf("a", 3), leaving) {
 		require.True(t, a.Handover && !a.Rebalance && a.Node == "b", a)
 	}
-	dead := []Node{{ID: "a", Silent: MoveAfter}, {ID: "b", Live: true, Eligible: true}}
-	for _, a := range append(Place(emittersOf("a", 3), dead), Place(emittersOf("", 3), dead)...) {
+	dead := []Node{{ID: "a", Silent: moveAfter}, {ID: "b", Live: true, Eligible: true}}
+	for _, a := range append(place(emittersOf("a", 3), dead), place(emittersOf("", 3), dead)...) {
 		require.False(t, a.Handover, a)
 	}
 }
@@ -151,27 +151,27 @@ func TestANodeThatIsVacatedIsGivenNothing(t *testing.T) {
 		es[i].Owner = owner
 	}
 	es[0].NextOwner = "b"
-	require.Empty(t, Place(es, live("a", "b", "c")))
+	require.Empty(t, place(es, live("a", "b", "c")))
 	for i := range 3 { // b has died
 		es[1+i].NextOwner = ""
 	}
 	nodes := live("a", "c", "d")
 	es[0].NextOwner = "c"
-	nodes = append(nodes, Node{ID: "b", Silent: MoveAfter})
-	plan := Place(es, nodes)
+	nodes = append(nodes, Node{ID: "b", Silent: moveAfter})
+	plan := place(es, nodes)
 	require.Len(t, plan, 3)
 	for _, a := range plan {
 		require.Contains(t, []string{"c", "d"}, a.Node)
 	}
-	third := Placement{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 3}} // nobody has it
+	third := placement{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 3}} // nobody has it
 	one, two := emittersOf("a", 2)[0], emittersOf("a", 2)[1]
 	one.NextOwner = "c"
-	require.Equal(t, "a", Place([]Placement{one, two, third}, live("a", "c"))[0].Node, "it keeps something, so it may have more")
+	require.Equal(t, "a", place([]placement{one, two, third}, live("a", "c"))[0].Node, "it keeps something, so it may have more")
 	two.Owner, two.NextOwner = "c", "a"
-	require.Equal(t, "a", Place([]Placement{one, two, third}, live("a", "c"))[0].Node, "there is no other")
+	require.Equal(t, "a", place([]placement{one, two, third}, live("a", "c"))[0].Node, "there is no other")
 }
 
-func emittersOf(owner string, n int) []Placement {
+func emittersOf(owner string, n int) []placement {
 	es := emitters(n)
 	for i := range es {
 		es[i].Owner = owner

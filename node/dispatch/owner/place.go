@@ -1,4 +1,4 @@
-package emit
+package owner
 
 import (
 	"cmp"
@@ -8,11 +8,11 @@ import (
 	"penstock/internal/delivery"
 )
 
-// MoveAfter is how long an owner with an expired lease must be silent before its emitters move.
-const MoveAfter = 5 * time.Second
+// moveAfter is how long an owner with an expired lease must be silent before its emitters move.
+const moveAfter = 5 * time.Second
 
-// Placement is the ownership of an emitter. Owner is "" if it has none. NextOwner is set during a handover.
-type Placement struct {
+// placement is the ownership of an emitter. Owner is "" if it has none. NextOwner is set during a handover.
+type placement struct {
 	delivery.EmitterRef
 	Owner, NextOwner string
 	Epoch            uint64
@@ -30,8 +30,8 @@ type Node struct {
 	Eligible bool
 }
 
-// Assignment gives an emitter to a node, if its epoch is still IfEpoch.
-type Assignment struct {
+// move gives an emitter to a node, if its epoch is still IfEpoch.
+type move struct {
 	delivery.EmitterRef
 	Node    string
 	IfEpoch uint64
@@ -42,12 +42,12 @@ type Assignment struct {
 	Rebalance bool
 }
 
-// Place returns the ownership changes to make. It is a pure function.
+// place returns the ownership changes to make. It is a pure function.
 //
 // A live, eligible owner keeps its emitters, with one exception: each call may move one emitter from the most
 // to the least loaded node if they differ by two or more. Emitters leave a live owner by handover. If no node
 // is eligible, nothing moves.
-func Place(emitters []Placement, nodes []Node) []Assignment {
+func place(emitters []placement, nodes []Node) []move {
 	byID := map[string]Node{}
 	load := map[string]int{}
 	for _, n := range nodes {
@@ -60,11 +60,11 @@ func Place(emitters []Placement, nodes []Node) []Assignment {
 		return nil
 	}
 	sorted := slices.Clone(emitters)
-	slices.SortFunc(sorted, func(a, b Placement) int {
+	slices.SortFunc(sorted, func(a, b placement) int {
 		return cmp.Or(cmp.Compare(a.ChannelIndex, b.ChannelIndex), cmp.Compare(a.EmitterIndex, b.EmitterIndex))
 	})
 	dropVacated(load, sorted)
-	var unplaced []Placement
+	var unplaced []placement
 	for _, p := range sorted {
 		owner, known := byID[p.Owner]
 		_, nextEligible := load[p.NextOwner]
@@ -75,15 +75,15 @@ func Place(emitters []Placement, nodes []Node) []Assignment {
 			load[p.NextOwner]++ // on its way
 		case owner.Live && owner.Eligible && p.NextOwner == "":
 			load[p.Owner]++
-		case owner.Live, owner.Silent >= MoveAfter:
+		case owner.Live, owner.Silent >= moveAfter:
 			unplaced = append(unplaced, p)
 		}
 	}
-	var moves []Assignment
+	var moves []move
 	for _, p := range unplaced {
 		to, _ := extremes(load)
 		load[to]++
-		moves = append(moves, Assignment{
+		moves = append(moves, move{
 			EmitterRef: p.EmitterRef, Node: to, IfEpoch: p.Epoch,
 			Handover: byID[p.Owner].Live,
 		})
@@ -96,7 +96,7 @@ func Place(emitters []Placement, nodes []Node) []Assignment {
 
 // dropVacated removes from load the nodes that are handing over all their emitters. They are about to stop or
 // lose their vote, so they must not get new ones. If that would remove every node, it removes none.
-func dropVacated(load map[string]int, emitters []Placement) {
+func dropVacated(load map[string]int, emitters []placement) {
 	keeps, gives := map[string]bool{}, map[string]bool{}
 	for _, p := range emitters {
 		_, nextEligible := load[p.NextOwner]
@@ -120,14 +120,14 @@ func dropVacated(load map[string]int, emitters []Placement) {
 }
 
 // rebalance moves one emitter from the most to the least loaded node, if that evens out the load.
-func rebalance(sorted []Placement, load map[string]int) []Assignment {
+func rebalance(sorted []placement, load map[string]int) []move {
 	emptiest, fullest := extremes(load)
 	if load[fullest]-load[emptiest] < 2 {
 		return nil
 	}
 	for _, p := range slices.Backward(sorted) {
 		if p.Owner == fullest && p.NextOwner == "" {
-			return []Assignment{{
+			return []move{{
 				EmitterRef: p.EmitterRef, Node: emptiest, IfEpoch: p.Epoch, Handover: true, Rebalance: true,
 			}}
 		}
