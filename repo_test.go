@@ -120,7 +120,6 @@ var arrows = []arrow{
 	{"node/dispatch", with(nodeBase, "node/storage")},
 	{"node/ingest", with(nodeBase, "node/storage", "node/dispatch")},
 	{"node/explain", with(nodeBase, "node/storage", "node/dispatch")},
-	{"node/connector", nodeBase},
 	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain")},
 	{"node", middle},
 

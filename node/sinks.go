@@ -6,7 +6,7 @@ import (
 	"penstock/emit"
 	"penstock/internal/spec"
 	"penstock/node/config"
-	"penstock/node/connector"
+	"penstock/node/dispatch/owner"
 )
 
 // sinkDeps returns the resources of this node that emitters may use.
@@ -16,7 +16,7 @@ func (n *Node) sinkDeps() emit.SinkDeps {
 		NodeID: n.cfg.Node.ID, Stdout: n.opts.Stdout, Secrets: n.secrets, DenyPrivate: n.cfg.Emitters.DenyPrivate,
 		DataDir: dir, DataDirIsCache: n.cfg.WAL.Storage == config.StorageS3, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		OwnDirs: []string{filepath.Join(dir, "wal"), filepath.Join(dir, "snapshots"), n.cfg.DeadLetterDirectory()},
-		Plugins: connector.Sinks{Host: n.plugins, Machine: n.machine, Scan: n.cfg.DeadLetter.Scan.Duration()},
+		Plugins: owner.PluginSinks{Host: n.plugins, Machine: n.machine, Scan: n.cfg.DeadLetter.Scan.Duration()},
 	}
 }
 

@@ -1,6 +1,4 @@
-// Package connector joins plugins to the replicated state. It gives each sink its identity.
-// Package pluginhost runs the processes.
-package connector
+package owner
 
 import (
 	"encoding/hex"
@@ -15,8 +13,8 @@ import (
 	"penstock/plugin"
 )
 
-// Sinks implements emit.PluginSinks.
-type Sinks struct {
+// PluginSinks implements emit.PluginSinks. It gives each sink its identity from the replicated state.
+type PluginSinks struct {
 	Host    *pluginhost.Host
 	Machine *fsm.Machine
 	// Scan is the node's dead_letter.scan.
@@ -25,7 +23,7 @@ type Sinks struct {
 
 // Open returns a sink for the destination of e. Marks and epochs are the sender's. So a replay through another
 // emitter neither fences that emitter nor is taken for one of its repeats.
-func (s Sinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error) {
+func (s PluginSinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error) {
 	info, ok := s.Machine.Emitter(sender.EmitterRef)
 	first, _ := s.Machine.ChannelByIndex(sender.ChannelIndex)
 	if !ok {
