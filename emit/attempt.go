@@ -1,27 +1,26 @@
 package emit
 
 import (
-	"errors"
 	"slices"
 	"time"
 
-	"penstock/internal/chaos"
+	"penstock/emit/target"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 
+// attemptDone is the report of a goroutine that has loaded a batch, and then sent it unless cause is set.
 type attemptDone struct {
 	cs         *batchState
 	deliveries []Delivery
-	res        Result
-	took       time.Duration
-	err        error // the payload could not be reloaded, or this node lacked a resource
-	gone       bool  // the batch is no longer pending
-	notMade    bool  // no lease, or cancelled before sending
-	made       bool
-	cutOff     bool
+	sent       target.Sent
+	err        error  // the payload could not be reloaded
+	gone       bool   // the batch is no longer pending
 	cause      string // if set, the reason to give up without an attempt
 }
+
+// throttlePoll is the polling interval when it is unknown when the throttle will admit an attempt.
+const throttlePoll = 50 * time.Millisecond
 
 func (r *runner) atMostOnce() bool { return r.cfg.Semantics == spec.AtMostOnce }
 
@@ -34,7 +33,7 @@ func (r *runner) mayStart() bool {
 func (r *runner) startAttempts(now time.Time) {
 	r.throttleAt = time.Time{}
 	r.sched.newestFirst = now.Before(r.newestUntil)
-	r.startRequested()
+	r.startRequested(now)
 	r.giveUpSpent(now)
 	for r.mayStart() && r.sched.ready() {
 		cs := r.admitNext(now)
@@ -55,17 +54,19 @@ func (r *runner) startAttempts(now time.Time) {
 // throttleAt. While the breaker is open it tries both queues, because each has its own probe.
 func (r *runner) admitNext(now time.Time) *batchState {
 	r.deferHeld(now)
-	kinds := [...]bool{r.sched.next(), false}
-	if r.throttle.Open() {
-		kinds = [...]bool{false, true}
+	queues := [...]bool{r.sched.next(), false}
+	if r.deps.Target.Status().Open {
+		queues = [...]bool{false, true}
 	}
-	for i, retry := range kinds {
-		if !r.sched.waits(retry) || (i == 1 && kinds[0] == retry) || r.exceedsMemory(r.sched.front(retry)) {
+	for i, retry := range queues {
+		if !r.sched.waits(retry) || (i == 1 && queues[0] == retry) || r.exceedsMemory(r.sched.front(retry)) {
 			continue
 		}
-		ok, again := r.throttle.enter(now, retry)
-		if ok {
-			return r.sched.pick(retry)
+		permit, again := r.deps.Target.Admit(now, r.request(r.sched.front(retry), retry))
+		if permit.Granted() {
+			cs := r.sched.pick(retry)
+			cs.permit = permit
+			return cs
 		}
 		if again.IsZero() && r.sched.inFlight == 0 {
 			again = now.Add(throttlePoll) // a replay has the slot, and its end will not wake the loop
@@ -73,92 +74,102 @@ func (r *runner) admitNext(now time.Time) *batchState {
 		if !again.IsZero() && (r.throttleAt.IsZero() || again.Before(r.throttleAt)) {
 			r.throttleAt = again
 		}
-		if !r.throttle.Open() {
+		if !r.deps.Target.Status().Open {
 			return nil
 		}
 	}
 	return nil
 }
 
-// launch makes one attempt in a new goroutine. cs must hold a slot.
+func (r *runner) request(cs *batchState, retry bool) target.Request {
+	q := target.Request{Kind: target.First, Key: cs.key, Limited: cs.limited}
+	if retry {
+		q.Kind = target.Retry
+	} else if r.atMostOnce() {
+		q.Kind = target.Only
+	}
+	return q
+}
+
+// launch makes one attempt in a new goroutine. cs must hold a slot and a permit. The goroutine reads only the
+// fields of cs that cannot change until it has reported.
 func (r *runner) launch(cs *batchState) {
-	id, first, last, deliveries := cs.id, cs.first, cs.last, cs.deliveries
+	deliveries := cs.deliveries
 	r.reserve(cs)
 	r.attempts.Go(func() {
 		d := attemptDone{cs: cs, deliveries: deliveries}
 		if d.deliveries == nil {
-			good, ok, err := r.reload(r.attemptCtx, first)
+			good, ok, err := r.reload(r.attemptCtx, cs.first)
 			d.deliveries, d.gone, d.err = good, !ok, err
 		}
-		switch {
-		case d.err != nil || d.gone:
-		case r.attemptCtx.Err() != nil || !r.deps.Lease.Valid():
-			d.notMade = true
-		default:
-			c := Batch{ID: id, First: first, Last: last, Deliveries: d.deliveries}
-			began := time.Now()
-			chaos.Point("emit.before_send")
-			d.res, d.made = r.deps.Sink.Deliver(r.attemptCtx, &c), true
-			if d.res.NotMade {
-				d.made, d.err = false, errors.New(d.res.Reason)
-			}
-			chaos.Point("emit.after_send")
-			d.took = time.Since(began)
-			d.cutOff = !d.res.OK && r.attemptCtx.Err() != nil
+		if d.err == nil && !d.gone {
+			d.sent = cs.permit.Send(r.attemptCtx, &Batch{ID: cs.id, First: cs.first, Last: cs.last, Deliveries: d.deliveries})
 		}
 		r.results <- d
 	})
 }
 
+// onAttempt frees the slot and acts on the result. The permit ends here and not in the goroutine, so that no
+// attempt can take the slot before a rate-limited key is held.
 func (r *runner) onAttempt(d attemptDone) {
-	cs := d.cs
-	now := time.Now()
+	cs, now := d.cs, time.Now()
 	r.reloading, cs.reserved = r.reloading-cs.reserved, 0
-	switch {
-	case cs.operator != nil:
-		r.onRequested(now, d)
-	case d.cause == "":
-		if refusing := r.throttle.leave(now, d.res, d.made && !d.cutOff, cs.request()); refusing {
+	if d.cause == "" {
+		if refusing := cs.permit.End(now, d.sent); cs.operator != nil {
+			r.onRequested(&d)
+		} else if refusing {
 			r.newestUntil = now.Add(newestFirstFor)
 		}
 	}
 	r.sched.release(cs)
-	if d.gone {
+	switch {
+	case d.gone:
 		r.finish(cs)
-		return
+	case d.err != nil || d.sent.Fate == target.NotMade:
+		cs.due = now.Add(time.Second)
+		r.putBack(cs, now)
+	case d.cause != "":
+		r.keep(cs, d.deliveries)
+		r.onBacklog(cs, d.cause)
+	case d.sent.Fate == target.Withheld:
+		r.putBack(cs, now)
+	default:
+		r.keep(cs, d.deliveries)
+		r.onSent(cs, &d.sent, now)
 	}
-	if d.err != nil || d.notMade {
-		if d.err != nil {
-			cs.due = now.Add(time.Second)
-		}
-		if cs.backlog {
-			cs.backlog = false
-			r.givingUp--
-		}
-		r.sched.add(cs, now)
-		return
+}
+
+// putBack returns cs to the schedule, because it was neither sent nor given up.
+func (r *runner) putBack(cs *batchState, now time.Time) {
+	if cs.backlog {
+		cs.backlog = false
+		r.givingUp--
 	}
+	r.sched.add(cs, now)
+}
+
+// keep stores a payload that was reloaded.
+func (r *runner) keep(cs *batchState, deliveries []Delivery) {
 	if cs.deliveries == nil {
-		cs.deliveries, cs.bytes = d.deliveries, weight(d.deliveries)
+		cs.deliveries, cs.bytes = deliveries, weight(deliveries)
 		r.loaded += cs.bytes
 	}
-	switch {
-	case d.cause != "":
-		r.onBacklog(cs, d.cause)
-	case d.res.OK:
-		r.meter.attempt("delivered", d.took)
+}
+
+// onSent acts on an attempt that may have reached the destination.
+func (r *runner) onSent(cs *batchState, sent *target.Sent, now time.Time) {
+	switch cutOff := sent.Fate == target.CutOff; {
+	case sent.OK:
 		r.onDelivered(cs)
-	case d.cutOff && !r.atMostOnce():
+	case cutOff && !r.atMostOnce():
 		// This does not count as an attempt. The delivery stays pending for the next Run.
-		r.meter.attempt("cut_off", d.took)
 		r.sched.add(cs, now)
-	case d.res.Failures != nil:
-		r.divide(cs, d)
+	case sent.Failures != nil:
+		r.divide(cs, sent.Result)
+	case cutOff:
+		r.onFailed(cs, Result{Class: delivery.ClassTransient, Reason: "cut off at shutdown; the destination may have it"})
 	default:
-		if d.cutOff {
-			d.res = Result{Class: delivery.ClassTransient, Reason: "cut off at shutdown; the destination may have it"}
-		}
-		r.onFailed(cs, d)
+		r.onFailed(cs, sent.Result)
 	}
 }
 
@@ -173,13 +184,8 @@ func (r *runner) onDelivered(cs *batchState) {
 
 const causePoison = "the event cannot be encoded for this destination"
 
-func (r *runner) onFailed(cs *batchState, d attemptDone) {
-	res := d.res
-	if res.Class == delivery.ClassNone || res.Class > delivery.ClassPoison {
-		res.Class = delivery.ClassTransient
-	}
+func (r *runner) onFailed(cs *batchState, res Result) {
 	res.Reason = oneLine(res.Reason)
-	r.meter.attempt(res.Class.String(), d.took)
 	r.logState(true, res.Reason)
 
 	cs.attempts++

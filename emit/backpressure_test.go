@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/time/rate"
 
+	"penstock/emit/target"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/systems"
@@ -362,3 +363,6 @@ func TestScheduledReplaysCountOnlyWhileTheDestinationWorks(t *testing.T) {
 		require.NotZero(t, letters.letters[7].Redeliveries, "it failed while the others were accepted")
 	})
 }
+
+// fraction returns a fixed point in [0, 1) for each seed and number.
+func fraction(seed uint64, n int) float64 { return float64(target.Spread(1<<53, seed, n)) / (1 << 53) }

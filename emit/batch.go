@@ -5,6 +5,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"penstock/emit/target"
 	"penstock/event"
 	"penstock/internal/delivery"
 )
@@ -31,18 +32,18 @@ type batchState struct {
 	announced  bool   // at-most-once: the only attempt is announced
 	retry      bool   // holds a slot as a retry
 	parked     bool
-	limited    bool      // its last attempt was rate-limited
-	backlog    bool      // being given up without an attempt, by giveUpBacklog or giveUpSpent
+	limited    bool // its last attempt was rate-limited
+	backlog    bool // being given up without an attempt, by giveUpBacklog or giveUpSpent
+	done       bool
 	due        time.Time // local clock; zero is now
 
 	firstFailed, lastFailed time.Time     // cluster clock
 	paused                  time.Duration // of the emitter, since firstFailed
 	history                 []delivery.Attempt
 
+	permit   target.Permit       // of its latest attempt
 	partOf   *division           // nil for a whole batch
 	operator chan<- ReplayStatus // set while an operator waits for its attempt
-
-	done bool
 }
 
 func (cs *batchState) tried(class delivery.Class) Tried {

@@ -45,7 +45,7 @@ func BenchmarkRunOverhead(b *testing.B) {
 	f := &flood{n: uint64(b.N), end: cancel}
 	cfg := config()
 	cfg.Emitter.Concurrency = 64
-	if err := Run(ctx, cfg, Deps{Source: f, Proposer: f, DeadLetters: f, Lease: f, Sink: f}); err != nil {
+	if err := Run(ctx, cfg, Deps{Source: f, Proposer: f, DeadLetters: f, Lease: f, Target: NewTarget(cfg, f, f, nil)}); err != nil {
 		b.Fatal(err)
 	}
 }

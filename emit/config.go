@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"penstock/emit/target"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -58,17 +59,26 @@ type Config struct {
 	Overfull func() bool
 }
 
-// Deps holds the dependencies of a Run. All are required unless marked. Run does not close the Sink.
+// Deps holds the dependencies of a Run. All are required unless marked.
 type Deps struct {
 	Source      Source
 	Proposer    Proposer
 	DeadLetters DeadLetterWriter
 	Lease       Lease
-	Sink        Sink
-	Throttle    *Throttle    // optional; share it with the emitter's Replayer
-	Control     *Control     // optional
-	Metrics     *Metrics     // optional
-	Logger      *slog.Logger // optional
+	Target      *target.Target // from NewTarget; share it with the emitter's replays and jobs
+	Control     *Control       // optional
+	Metrics     *Metrics       // optional
+	Logger      *slog.Logger   // optional
+}
+
+// NewTarget returns a Target that sends the attempts of cfg's emitter to s. m may be nil. The caller closes s
+// after all senders have ended.
+func NewTarget(cfg Config, s Sink, lease Lease, m *Metrics) *target.Target {
+	c := target.Config{Channel: cfg.Channel, Emitter: cfg.Emitter, Seed: Seed(cfg.EmitterRef, 0)}
+	if m != nil {
+		c.Metrics = m.attempts
+	}
+	return target.New(s, lease, c)
 }
 
 func (c Config) withDefaults() Config {
@@ -129,8 +139,8 @@ func (c Config) validate() error {
 }
 
 func (d Deps) validate() error {
-	if d.Source == nil || d.Proposer == nil || d.DeadLetters == nil || d.Lease == nil || d.Sink == nil {
-		return errors.New("source, proposer, dead letters, lease and sink are required")
+	if d.Source == nil || d.Proposer == nil || d.DeadLetters == nil || d.Lease == nil || d.Target == nil {
+		return errors.New("source, proposer, dead letters, lease and target are required")
 	}
 	return nil
 }

@@ -1,13 +1,13 @@
 // Package emit delivers the pending batches of one emitter through a sink. A batch is a group of
 // events delivered together. The package handles ordering, retries, dead letters and replay.
-// Package emit/sink defines the interface to a destination.
+// Package emit/sink defines the interface to a destination, and package emit/target makes every attempt.
 //
 // # From a failed webhook to its replay
 //
 //  1. [Run] reads a batch from its [Source] (read.go). The batch waits for earlier events with the
-//     same key and for a free slot (schedule.go), and then for the [Throttle].
-//  2. The sink makes one attempt (attempt.go). After a transient failure, [Next] schedules a retry
-//     (retry.go).
+//     same key and for a free slot (schedule.go), and then for a permit of the [target.Target].
+//  2. The target makes one attempt through the sink (attempt.go). After a transient failure, [Next]
+//     schedules a retry (retry.go).
 //  3. After a permanent failure, or when the retry budget is spent, Run gives up (giveup.go). It fsyncs one
 //     [DeadLetter] per event to this node's volume (package dlq).
 //  4. Only then does Run commit the outcome (outcomes.go). From here on the state machine is the authority

@@ -107,7 +107,7 @@ const backlogAhead = 64
 // this Run has seen the destination fail. They need no failed attempt of their own, because most get none
 // during an outage. Attempts in flight are not affected.
 func (r *runner) giveUpBacklog(now time.Time) {
-	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || now.Before(r.backlogAt) || r.throttle.Healthy(now) {
+	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || now.Before(r.backlogAt) || r.deps.Target.Status().Healthy(now) {
 		return
 	}
 	for r.mayGiveUp() && r.cfg.Overfull() {
@@ -132,10 +132,8 @@ func (r *runner) takeBackBacklog(letters []unwrittenLetter) (others []unwrittenL
 			others = append(others, l)
 			continue
 		}
-		l.cs.backlog = false
-		r.givingUp--
 		r.shed(l.cs)
-		r.sched.add(l.cs, now)
+		r.putBack(l.cs, now)
 	}
 	return others
 }
@@ -205,14 +203,14 @@ const outageMarks = 16
 // max_attempts counts only real attempts.
 func (r *runner) giveUpSpent(now time.Time) {
 	ttl := time.Duration(r.cfg.Emitter.Retry.TTL)
-	since, open := r.throttle.OpenSince()
-	if !open || ttl <= 0 || !r.anyFailed || r.atMostOnce() {
+	status := r.deps.Target.Status()
+	if !status.Open || ttl <= 0 || !r.anyFailed || r.atMostOnce() {
 		r.outage.marks = nil
 		return
 	}
 	r.markOutage(now, ttl)
 	for r.mayGiveUp() {
-		cs := r.sched.takeFront(func(cs *batchState) bool { return r.outlived(cs, since, now, ttl) })
+		cs := r.sched.takeFront(func(cs *batchState) bool { return r.outlived(cs, status.OpenSince, now, ttl) })
 		if cs == nil {
 			return
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/target"
 	"penstock/event"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -227,17 +228,29 @@ func config() Config {
 // start runs the emitter; the returned func ends it and gives its error.
 func (w *harness) start(cfg Config) (stop func() error) { return w.startWith(cfg, w) }
 
-func (w *harness) startGate(cfg Config, g *Throttle) (stop func() error) {
-	return w.startDeps(cfg, w, g)
+func (w *harness) startWith(cfg Config, s Sink) (stop func() error) {
+	return w.startTo(cfg, NewTarget(cfg, s, w, nil))
 }
 
-func (w *harness) startWith(cfg Config, s Sink) (stop func() error) { return w.startDeps(cfg, s, nil) }
+// target sends to the harness.
+func (w *harness) target(cfg Config) *target.Target { return NewTarget(cfg, w, w, nil) }
 
-func (w *harness) startDeps(cfg Config, s Sink, g *Throttle) (stop func() error) {
+// targetWithoutBreaker sends to the harness however often it fails.
+func (w *harness) targetWithoutBreaker(cfg Config) *target.Target {
+	return target.New(w, w, target.Config{Emitter: cfg.Emitter, BreakerFailures: 1 << 20})
+}
+
+// tell gives the throttle an answer, as if a manual replay had got it.
+func tell(to *target.Target, res Result) {
+	permit, _ := to.Admit(time.Now(), target.Request{Kind: target.Manual})
+	permit.End(time.Now(), target.Sent{Result: res, Fate: target.Answered})
+}
+
+func (w *harness) startTo(cfg Config, to *target.Target) (stop func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: s, Throttle: g, Control: w.control})
+		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: to, Control: w.control})
 	}()
 	return func() error {
 		cancel()

@@ -2,16 +2,11 @@ package emit
 
 import (
 	"maps"
-	"net/http"
 	"time"
 
+	"penstock/emit/target"
 	"penstock/internal/spec"
 )
-
-// rateLimited reports whether a failed attempt asks the sender to slow down.
-func rateLimited(status int, retryAfter time.Duration) bool {
-	return status == http.StatusTooManyRequests || retryAfter > 0
-}
 
 // keyHolds has the order keys that the destination has rate-limited, each with the end of its wait. Lanes do
 // not suffice, because order none has none, and a batch that is given up leaves them.
@@ -37,11 +32,11 @@ func commonKey(order spec.Order, deliveries []Delivery) uint64 {
 
 // noteAnswer holds the key of cs if its attempt at the given time was rate-limited.
 func (r *runner) noteAnswer(cs *batchState, at time.Time, status int, retryAfter time.Duration) {
-	r.setLimited(cs, rateLimited(status, retryAfter))
+	r.setLimited(cs, target.RateLimited(status, retryAfter))
 	if !cs.limited || cs.key == 0 || len(r.holds) >= r.cfg.MaxWaiting {
 		return
 	}
-	if until := at.Add(retryDelay(r.cfg.Emitter.Retry, cs.seed, 1, retryAfter)); until.After(r.holds[cs.key]) {
+	if until := at.Add(target.RetryDelay(r.cfg.Emitter.Retry, cs.seed, 1, retryAfter)); until.After(r.holds[cs.key]) {
 		r.holds[cs.key] = until
 	}
 }

@@ -221,7 +221,7 @@ func TestPayloadOfWaitingDeliveriesIsShedAndReadAgain(t *testing.T) {
 				w.add(1, 9)
 				w.batches[len(w.batches)-1].Deliveries[0].Event.Data = make([]byte, 1000)
 			}
-			r := newRunner(t.Context(), cfg.withDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w, Throttle: newThrottle(cfg.Emitter, 0, 1<<20)})
+			r := newRunner(t.Context(), cfg.withDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.targetWithoutBreaker(cfg)})
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan error, 1)
 			go func() { ended <- r.loop(ctx) }()

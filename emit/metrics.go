@@ -3,16 +3,16 @@ package emit
 import (
 	"time"
 
-	"penstock/internal/delivery"
-
 	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/emit/target"
+	"penstock/internal/delivery"
 )
 
 // Metrics holds the metrics of all emitters on a node. Label values never come from requests.
 type Metrics struct {
-	attempts  *prometheus.CounterVec
+	attempts  *target.Metrics
 	outcomes  *prometheus.CounterVec
-	seconds   *prometheus.HistogramVec
 	latency   *prometheus.HistogramVec
 	lag       *prometheus.GaugeVec
 	inFlight  *prometheus.GaugeVec
@@ -34,19 +34,11 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, labels)
 	}
 	m := &Metrics{
-		attempts: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "penstock_emit_attempts_total",
-			Help: "Attempts by result: delivered, transient, permanent, auth, poison, cut_off (interrupted, not counted as an attempt); for replays " +
-				"replay_delivered, replay_failed.",
-		}, []string{"channel", "emitter", "outcome"}),
+		attempts: target.NewMetrics(reg),
 		outcomes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_deliveries_total",
 			Help: "Finished deliveries with a committed result: delivered, dead, poison, lost.",
 		}, []string{"channel", "emitter", "outcome"}),
-		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "penstock_emit_attempt_seconds", Help: "Duration of delivery attempts, successful or not.",
-			Buckets: prometheus.ExponentialBuckets(0.001, 4, 8),
-		}, labels),
 		latency: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "penstock_emit_delivery_seconds", Help: "Time from accepting an event to delivering it, with retries but without replays.",
 			Buckets: []float64{0.005, 0.025, 0.1, 0.25, 1, 5, 30, 300, 3600, 86_400, 259_200},
@@ -70,7 +62,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	}
 	if reg != nil {
 		reg.MustRegister(m.limited, m.pace, m.stuck)
-		reg.MustRegister(m.attempts, m.outcomes, m.seconds, m.latency, m.lag, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.replays, m.proposals)
+		reg.MustRegister(m.outcomes, m.latency, m.lag, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.replays, m.proposals)
 	}
 	return m
 }
@@ -78,11 +70,10 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 // Forget deletes all series of an emitter. Call it when the emitter is removed from its channel.
 func (m *Metrics) Forget(channel, emitter string) {
 	labels := prometheus.Labels{"channel": channel, "emitter": emitter}
-	m.attempts.DeletePartialMatch(labels)
+	m.attempts.Forget(channel, emitter)
 	m.outcomes.DeletePartialMatch(labels)
 	m.proposals.DeletePartialMatch(labels)
 	m.replays.DeletePartialMatch(labels)
-	m.seconds.DeletePartialMatch(labels)
 	m.latency.DeletePartialMatch(labels)
 	m.forgetGauges(channel, emitter)
 }
@@ -98,9 +89,7 @@ func (m *Metrics) forgetGauges(channel, emitter string) {
 type meter struct {
 	m                *Metrics
 	channel, emitter string
-	// These are looked up once, because every successful attempt uses them.
-	latency, seconds prometheus.Observer
-	successes        prometheus.Counter
+	latency          prometheus.Observer // looked up once, because every delivery uses it
 }
 
 func newMeter(m *Metrics, channel, emitter string) *meter {
@@ -111,29 +100,13 @@ func newMeter(m *Metrics, channel, emitter string) *meter {
 	for _, outcome := range []delivery.Kind{delivery.Delivered, delivery.Dead, delivery.Poison, delivery.Lost} {
 		m.outcomes.WithLabelValues(channel, emitter, outcome.String())
 	}
-	for _, outcome := range []string{"delivered", "transient", "permanent", "auth", "poison", "cut_off"} {
-		m.attempts.WithLabelValues(channel, emitter, outcome)
-	}
-	return &meter{
-		m: m, channel: channel, emitter: emitter,
-		latency: m.latency.WithLabelValues(channel, emitter), seconds: m.seconds.WithLabelValues(channel, emitter),
-		successes: m.attempts.WithLabelValues(channel, emitter, "delivered"),
-	}
+	return &meter{m: m, channel: channel, emitter: emitter, latency: m.latency.WithLabelValues(channel, emitter)}
 }
 
 func (m *meter) delivered(deliveries []Delivery, at time.Time) {
 	for i := range deliveries {
 		m.latency.Observe(time.Duration(max(0, at.UnixNano()-deliveries[i].Accepted)).Seconds())
 	}
-}
-
-func (m *meter) attempt(outcome string, took time.Duration) {
-	attempts := m.successes
-	if outcome != "delivered" {
-		attempts = m.m.attempts.WithLabelValues(m.channel, m.emitter, outcome)
-	}
-	attempts.Inc()
-	m.seconds.Observe(took.Seconds())
 }
 
 func (m *meter) resolved(kind delivery.Kind, deliveries int) {

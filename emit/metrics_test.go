@@ -11,7 +11,9 @@ import (
 // A count that is not there before the first outcome of its kind begins with it, and an alert on its increase stays silent.
 func TestCountsOfAnEmitterBeginAtNone(t *testing.T) {
 	reg := prometheus.NewRegistry()
-	newMeter(NewMetrics(reg), "orders", "hook")
+	m, w := NewMetrics(reg), newHarness(t)
+	newMeter(m, "ch", "em")
+	NewTarget(config(), w, w, m)
 	for name, want := range map[string]int{"penstock_emit_deliveries_total": 4, "penstock_emit_attempts_total": 6} {
 		n, err := testutil.GatherAndCount(reg, name)
 		require.NoError(t, err)

@@ -165,7 +165,9 @@ func TestWhatWaitsForTheVolumeCountsAgainstMemory(t *testing.T) {
 				v := &slowVolume{harness: w}
 				ctx, cancel := context.WithCancel(t.Context())
 				ended := make(chan error, 1)
-				go func() { ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: v, Lease: w, Sink: w}) }()
+				go func() {
+					ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: v, Lease: w, Target: w.target(cfg)})
+				}()
 				time.Sleep(2 * time.Hour)
 				cancel()
 				require.NoError(t, <-ended)

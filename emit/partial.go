@@ -10,34 +10,32 @@ import (
 // resolved like small batches. The whole batch waits in its lanes until every part is committed. So the order
 // holds, and a reload finds only the events that are still to be tried.
 type division struct {
-	whole *batchState
-	parts int         // not yet committed
-	rest  attemptDone // the events to try again, with the first one's failure
+	whole   *batchState
+	parts   int        // not yet committed
+	rest    []Delivery // the events to try again
+	failure Result     // of the first of them
 }
 
 // divide handles an attempt with a result for each event.
-func (r *runner) divide(cs *batchState, d attemptDone) {
-	div := &division{whole: cs, rest: attemptDone{cs: cs, took: d.took}}
+func (r *runner) divide(cs *batchState, answer Result) {
+	div := &division{whole: cs}
 	var delivered []Delivery
-	for run, res := range d.res.Runs(cs.deliveries) {
+	for run, res := range answer.Runs(cs.deliveries) {
 		switch {
 		case res.OK:
 			delivered = append(delivered, run...)
 		case r.atMostOnce(), res.Class == delivery.ClassPoison, res.Class == delivery.ClassPermanent && !r.parks(cs):
 			r.failPart(div.newPart(run), res)
 		default:
-			if div.rest.deliveries == nil {
-				div.rest.res = res
+			if div.rest == nil {
+				div.failure = res
 			}
-			div.rest.deliveries = append(div.rest.deliveries, run...)
+			div.rest = append(div.rest, run...)
 		}
 	}
 	if len(delivered) > 0 { // one part, so that they are committed together
 		part := div.newPart(delivered)
 		r.resolve(part, delivery.Delivered, part.newOutcome(r.cfg.Now()))
-	}
-	if div.rest.deliveries == nil { // otherwise onFailed counts the attempt
-		r.meter.attempt(d.res.Class.String(), d.took)
 	}
 	r.continueWhole(div)
 }
@@ -84,12 +82,12 @@ func (r *runner) finishReported(cs *batchState) {
 func (r *runner) continueWhole(div *division) {
 	switch cs := div.whole; {
 	case div.parts > 0:
-	case div.rest.deliveries == nil:
+	case div.rest == nil:
 		r.finish(cs)
 	default:
 		r.unload(cs)
-		cs.deliveries, cs.bytes = div.rest.deliveries, weight(div.rest.deliveries)
+		cs.deliveries, cs.bytes = div.rest, weight(div.rest)
 		r.loaded += cs.bytes
-		r.onFailed(cs, div.rest)
+		r.onFailed(cs, div.failure)
 	}
 }

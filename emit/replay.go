@@ -118,7 +118,7 @@ type ReplayConfig struct {
 	Copy bool
 }
 
-// ReplayDeps holds the dependencies of a Replayer. Proposer, Lease, Sink and Letters are required.
+// ReplayDeps holds the dependencies of a Replayer. Proposer, Lease, Target and Letters are required.
 type ReplayDeps struct {
 	Deps
 	Letters LetterStore

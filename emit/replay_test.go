@@ -206,7 +206,7 @@ func replayer(t *testing.T, w *harness, g *graveyard, change ...func(*ReplayConf
 	for _, c := range change {
 		c(&cfg)
 	}
-	r, err := NewReplayer(t.Context(), cfg, ReplayDeps{Deps: Deps{Proposer: g, Lease: w, Sink: w, Control: w.control}, Letters: g})
+	r, err := NewReplayer(t.Context(), cfg, ReplayDeps{Deps: Deps{Proposer: g, Lease: w, Target: w.target(cfg.Config), Control: w.control}, Letters: g})
 	require.NoError(t, err)
 	t.Cleanup(r.Close)
 	return r
@@ -411,8 +411,8 @@ func TestScheduledReplayOnlyProbesWhileTheBreakerIsOpen(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(100)
 		w.deliver = result(transient())
 		r := replayer(t, w, g)
-		for range breakerFailures {
-			r.throttle.Note(time.Now(), transient())
+		for !r.deps.Target.Status().Open {
+			tell(r.deps.Target, transient())
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/emit/target"
 	"penstock/internal/chaos"
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
@@ -18,7 +19,7 @@ import (
 //
 // It sends a letter only under a committed claim, so no letter is in two replays at once on any node. It
 // updates the volume only after the outcome is committed. Replays carry the ids of the first attempt.
-// Scheduled replays run one at a time, pass the Throttle like retries, and stop when they keep failing.
+// Scheduled replays run one at a time, pass the throttle like retries, and stop when they keep failing.
 // The letters of one lane are replayed in log order, one at a time, and a failure stops the later ones.
 type Replayer struct {
 	cfg   ReplayConfig
@@ -26,12 +27,11 @@ type Replayer struct {
 	meter *meter
 	log   *slog.Logger
 
-	emits    context.Context // the emitter's context
-	ctx      context.Context // the context of all running replays
-	cancel   context.CancelFunc
-	slots    chan struct{}
-	throttle *Throttle
-	order    replayOrder
+	emits  context.Context // the emitter's context
+	ctx    context.Context // the context of all running replays
+	cancel context.CancelFunc
+	slots  chan struct{}
+	order  replayOrder
 
 	mu struct {
 		sync.Mutex
@@ -46,7 +46,7 @@ type replayGroup struct {
 	letters []OpenLetter
 	lanes   []uint64
 	answer  func(ReplayStatus)
-	entered bool // admitted by the throttle
+	permit  target.Permit
 	skip    bool // this scan must not replay it
 }
 
@@ -64,28 +64,25 @@ func (g *replayGroup) all(state ReplayState, detail string) {
 	}
 }
 
-// NewReplayer returns a Replayer, which shares the Sink and Throttle of the emitter's Run. Call Prepare
+// NewReplayer returns a Replayer, which shares the Target of the emitter's Run. Call Prepare
 // first, then Run for scheduled replays, and finally Close.
 func NewReplayer(ctx context.Context, cfg ReplayConfig, deps ReplayDeps) (*Replayer, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("replay for emitter %s/%s: %w", cfg.Channel, cfg.Emitter.Name, err)
 	}
-	if deps.Proposer == nil || deps.Lease == nil || deps.Sink == nil || deps.Letters == nil {
-		return nil, errors.New("replay: proposer, lease, sink and letters are required")
+	if deps.Proposer == nil || deps.Lease == nil || deps.Target == nil || deps.Letters == nil {
+		return nil, errors.New("replay: proposer, lease, target and letters are required")
 	}
 	logger := deps.Logger
 	if logger == nil {
 		logger = slog.New(slog.DiscardHandler)
 	}
 	r := &Replayer{
-		cfg: cfg, deps: deps, meter: newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name), throttle: deps.Throttle,
+		cfg: cfg, deps: deps, meter: newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
 		log:   logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
 		slots: make(chan struct{}, cfg.Parallel),
 		order: replayOrder{newest: map[uint64]*replayTurn{}},
-	}
-	if r.throttle == nil {
-		r.throttle = NewThrottle(cfg.Emitter, Seed(cfg.EmitterRef, 0))
 	}
 	r.emits = ctx
 	r.ctx, r.cancel = context.WithCancel(context.WithoutCancel(ctx))
@@ -147,6 +144,7 @@ func (r *Replayer) attemptInTurn(g replayGroup, turn *replayTurn) {
 			g.all(ReplayNotDelivered, detailStopping)
 			return
 		}
+		g.permit, _ = r.deps.Target.Admit(time.Now(), target.Request{Kind: target.Manual})
 		r.attempt(g)
 	case <-r.ctx.Done():
 		g.all(ReplayNotDelivered, detailStopping)
@@ -164,64 +162,64 @@ func (r *Replayer) isClosed() bool {
 	return r.mu.closed
 }
 
-// attempt claims the letters, sends them, commits the outcome and updates the volume, in that order. made
-// reports whether a request was sent, and ok whether the destination accepted it.
+// attempt claims the letters, sends them, commits the outcome and updates the volume, in that order. It ends g's
+// permit. made reports whether a request was sent, and ok whether the destination accepted it.
 func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
-	var res Result
-	counts := false
-	defer func() {
-		switch now := time.Now(); {
-		case g.entered:
-			r.throttle.Leave(now, res, counts, true)
-		case counts:
-			r.throttle.Note(now, res)
-		}
-	}()
+	var sent target.Sent
+	defer func() { g.permit.End(time.Now(), sent) }()
 	if !r.maySend(&g) || !r.claim(&g) {
 		return false, false
 	}
-	deliveries, err := r.deps.Letters.Load(r.ctx, g.letters)
-	if err == nil && len(deliveries) != len(g.letters) {
-		err = fmt.Errorf("%d of %d events are in the log", len(deliveries), len(g.letters))
+	batch, err := r.load(g.letters)
+	if err == nil {
+		sent = g.permit.Send(r.ctx, batch)
 	}
-	if err != nil || r.ctx.Err() != nil || !r.deps.Lease.Valid() {
+	switch sent.Fate {
+	case target.Withheld:
 		r.release(&g)
 		r.log.Warn("cannot replay dead letter", "id", g.letters[0].ID, "error", err)
 		g.all(ReplayNotDelivered, "not sent: the event cannot be read")
 		return false, false
-	}
-	c := Batch{
-		ID: g.letters[0].BatchID, First: deliveries[0].Seq, Last: deliveries[len(deliveries)-1].Seq, Deliveries: deliveries,
-		Part: g.letters[0].Shared, Replay: true,
-	}
-	began := time.Now()
-	chaos.Point("replay.before_send")
-	res = r.deps.Sink.Deliver(r.ctx, &c)
-	chaos.Point("replay.after_send")
-	if res.NotMade {
+	case target.NotMade:
 		r.release(&g)
-		g.all(ReplayNotDelivered, "not sent: "+oneLine(res.Reason))
+		g.all(ReplayNotDelivered, "not sent: "+oneLine(sent.Reason))
 		return false, false
-	}
-	if !res.OK && r.ctx.Err() != nil { // cancelled: it may have arrived, and does not count as an attempt
+	case target.CutOff: // it may have arrived, and does not count as an attempt
 		r.deps.Letters.Over(g.claim, g.seqs())
 		g.all(ReplayUnknown, "interrupted; look up the id for the result")
 		return false, true
 	}
-	counts = true
-	if r.cfg.Copy {
-		r.finishCopy(g, res)
-		return res.OK, true
+	r.settle(g, sent.Result)
+	return sent.OK, true
+}
+
+// load reads the events of the letters, and returns them under their original batch id.
+func (r *Replayer) load(letters []OpenLetter) (*Batch, error) {
+	deliveries, err := r.deps.Letters.Load(r.ctx, letters)
+	if err != nil {
+		return nil, err
 	}
-	someArrived := res.OK || res.Failures != nil && len(res.Failures) < len(deliveries)
-	if g.claim.Scheduled && !someArrived && !r.blamesLetter(res) {
-		r.meter.attempt("replay_failed", time.Since(began))
+	if len(deliveries) != len(letters) {
+		return nil, fmt.Errorf("%d of %d events are in the log", len(deliveries), len(letters))
+	}
+	return &Batch{
+		ID: letters[0].BatchID, First: deliveries[0].Seq, Last: deliveries[len(deliveries)-1].Seq, Deliveries: deliveries,
+		Part: letters[0].Shared, Replay: true,
+	}, nil
+}
+
+// settle acts on the destination's answer.
+func (r *Replayer) settle(g replayGroup, res Result) {
+	someArrived := res.OK || res.Failures != nil && len(res.Failures) < len(g.letters)
+	switch {
+	case r.cfg.Copy:
+		r.finishCopy(g, res)
+	case g.claim.Scheduled && !someArrived && !r.blamesLetter(res):
 		r.release(&g)
 		g.all(ReplayNotDelivered, oneLine(res.Reason))
-		return false, true
+	default:
+		r.finish(g, res)
 	}
-	r.finish(g, res, time.Since(began))
-	return res.OK, true
 }
 
 // maySend checks the lease and the pause. If either forbids the replay, it reports a status for each letter.
@@ -295,9 +293,6 @@ func (r *Replayer) outcomeOf(res Result, at time.Time) (Outcome, string, ReplayS
 	if res.OK {
 		return out, "delivered", ReplayDelivered
 	}
-	if res.Class == delivery.ClassNone || res.Class > delivery.ClassPoison {
-		res.Class = delivery.ClassTransient
-	}
 	out.Kind, out.Class, out.Reason = delivery.ReplayFailed, res.Class, oneLine(res.Reason)
 	return out, "failed", ReplayNotDelivered
 }
@@ -319,10 +314,8 @@ func (r *Replayer) finishCopy(g replayGroup, res Result) {
 const reasonsPerReplay = 4096
 
 // finish commits the outcomes and then updates the volume.
-func (r *Replayer) finish(g replayGroup, res Result, took time.Duration) {
+func (r *Replayer) finish(g replayGroup, res Result) {
 	at := r.cfg.Now()
-	_, label, _ := r.outcomeOf(res, at)
-	r.meter.attempt("replay_"+label, took)
 	var outcomes []Outcome
 	for run, res := range res.Runs(deliveriesOf(g.letters)) {
 		out, _, _ := r.outcomeOf(res, at)

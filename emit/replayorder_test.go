@@ -85,7 +85,7 @@ func TestR11ScheduledReplaysKeepTheOrderAfterAnOutage(t *testing.T) {
 func TestR11ALetterWithoutRetriesLeftFreesItsLane(t *testing.T) {
 	withOrders(t, func(seq uint64, _ time.Duration) bool { return seq == 1 }, func(t *testing.T, o *orderedReplay) {
 		for range 10 {
-			o.throttle.Note(time.Now(), Result{OK: true}) // the destination accepts new events
+			tell(o.deps.Target, Result{OK: true}) // the destination accepts new events
 			o.scan(t.Context(), 0)
 		}
 		o.requireInOrder(t, 19)

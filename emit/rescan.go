@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"penstock/emit/target"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
 )
@@ -25,8 +26,7 @@ const (
 // the others. Within a lane, a letter waits until the earlier ones are resolved or have reached max_retries.
 func (r *Replayer) Run(ctx context.Context) {
 	// Emitters that share an interval do not scan at the same moment.
-	spread := float64ToDuration(float64(r.cfg.Scan) * fraction(Seed(r.cfg.EmitterRef, 0), 1))
-	loop.Sleep(ctx, spread)
+	loop.Sleep(ctx, target.Spread(r.cfg.Scan, Seed(r.cfg.EmitterRef, 0), 1))
 	var after uint64
 	for ctx.Err() == nil {
 		if r.deps.Lease.Valid() {
@@ -103,8 +103,8 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 				after = last
 				continue
 			}
-			healthy := r.throttle.Healthy(time.Now())
-			if g.entered = r.awaitThrottle(ctx); !g.entered {
+			healthy := r.deps.Target.Status().Healthy(time.Now())
+			if g.permit = r.awaitThrottle(ctx); !g.permit.Granted() {
 				return after
 			}
 			after = last
@@ -162,27 +162,28 @@ func (r *Replayer) scanGroup(ctx context.Context, s *scanProgress, g replayGroup
 		r.log.Warn("scheduled replay stopped: too many failures", "tried", s.tried, "failed", s.failed)
 		return false
 	}
-	loop.Sleep(ctx, float64ToDuration(float64(time.Second)/s.rate))
+	loop.Sleep(ctx, time.Duration(float64(time.Second)/s.rate))
 	return true
 }
 
 // awaitThrottle waits up to one scan interval for the throttle to admit a replay. It does not wait for an open
 // breaker.
-func (r *Replayer) awaitThrottle(ctx context.Context) bool {
+func (r *Replayer) awaitThrottle(ctx context.Context) target.Permit {
 	for end := time.Now().Add(r.cfg.Scan); ctx.Err() == nil; {
-		ok, again := r.throttle.Enter(time.Now(), true)
-		if ok || again.IsZero() || again.After(end) || r.throttle.Open() {
-			return ok
+		permit, again := r.deps.Target.Admit(time.Now(), target.Request{Kind: target.Scheduled})
+		if permit.Granted() || again.IsZero() || again.After(end) || r.deps.Target.Status().Open {
+			return permit
 		}
 		loop.Sleep(ctx, time.Until(again))
 	}
-	return false
+	return target.Permit{}
 }
 
 // blamesLetter reports whether a failed scheduled replay counts towards max_retries. It does if the
 // destination rejected the letter, or is accepting other events. An outage or a rate limit costs nothing.
 func (r *Replayer) blamesLetter(res Result) bool {
-	return rejected(res) || !rateLimited(res.Status, res.RetryAfter) && r.throttle.WorkedSince(time.Now().Add(-r.cfg.Scan))
+	works := r.deps.Target.Status().WorkedSince(time.Now().Add(-r.cfg.Scan))
+	return target.Rejected(res.Class) || works && !target.RateLimited(res.Status, res.RetryAfter)
 }
 
 // attemptNow replays a group admitted by the throttle, unless the Replayer is closed or a manual replay is
@@ -195,7 +196,7 @@ func (r *Replayer) attemptNow(g replayGroup) (ok, made bool) {
 	}
 	if turn == nil {
 		r.mu.Unlock()
-		r.throttle.Leave(time.Now(), Result{}, false, true)
+		g.permit.End(time.Now(), target.Sent{})
 		return false, false
 	}
 	r.groups.Add(1)

@@ -35,7 +35,7 @@ func TestB14EveryFormOfRetryAfterOnTheWire(t *testing.T) {
 				t.Parallel()
 				var mu sync.Mutex
 				var at []time.Time
-				g := newTarget(t, func(_ string, w http.ResponseWriter, _ *http.Request) {
+				g := newReceiver(t, func(_ string, w http.ResponseWriter, _ *http.Request) {
 					mu.Lock()
 					defer mu.Unlock()
 					if at = append(at, time.Now()); len(at) == 1 {

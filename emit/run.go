@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/emit/target"
 	"penstock/internal/delivery"
 )
 
@@ -74,9 +75,8 @@ type runner struct {
 	loaded     int // bytes of payload in memory
 	remembered int // bytes of attempt histories
 
-	lanes    *lanes
-	sched    schedule
-	throttle *Throttle
+	lanes *lanes
+	sched schedule
 	// throttleAt is when to try the throttle again; zero if no timer is needed.
 	throttleAt  time.Time
 	newestUntil time.Time // see schedule.newestFirst
@@ -128,16 +128,12 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		written:  make(chan error, 1),
 		lanes:    newLanes(cfg.Order),
 		sched:    schedule{slots: cfg.Emitter.Concurrency},
-		throttle: deps.Throttle,
 		spill:    spill{byKey: map[uint64]*fifo[uint64]{}},
 		holds:    keyHolds{},
 		stuck:    map[*batchState]bool{},
 	}
 	if deps.Control == nil {
 		r.deps.Control = NewControl()
-	}
-	if r.throttle == nil {
-		r.throttle = NewThrottle(cfg.Emitter, Seed(cfg.EmitterRef, 0))
 	}
 	detached := context.WithoutCancel(ctx)
 	r.readCtx, r.stopReading = context.WithCancel(ctx)
@@ -265,15 +261,15 @@ func (r *runner) everySecond(now time.Time) {
 	r.holds.expire(now)
 	r.dropDiscarded()
 	parked, stuckFor := r.stuckTotals()
-	r.meter.waits(r.limited, r.throttle.Pace(), stuckFor)
-	_, open := r.throttle.Limit()
-	r.meter.gauges(r.sched.inFlight, len(r.sched.waiting), parked, r.held, open)
+	status := r.deps.Target.Status()
+	r.meter.waits(r.limited, status.Pace, stuckFor)
+	r.meter.gauges(r.sched.inFlight, len(r.sched.waiting), parked, r.held, status.Open)
 	if r.cfg.Pending != nil {
 		r.meter.lag(r.cfg.Pending())
 	}
 }
 
-// pause returns an exponential backoff from lo to hi for internal operations. Deliveries use Backoff.
+// pause returns an exponential backoff from lo to hi for internal operations. Deliveries use target.Backoff.
 func pause(lo, hi time.Duration, failures int) time.Duration {
 	for i := 1; i < failures && lo < hi; i++ {
 		lo *= 2
@@ -329,7 +325,7 @@ func (r *runner) beginStop(now time.Time, grace time.Duration) {
 	kept := r.outbox[:0]
 	for _, rep := range r.outbox {
 		if rep.kind == delivery.Attempted {
-			r.throttle.leave(now, Result{}, false, rep.cs.request())
+			rep.cs.permit.End(now, target.Sent{})
 			r.sched.release(rep.cs)
 			r.awaited--
 			continue

@@ -317,7 +317,7 @@ func TestStaleEpochEndsTheRun(t *testing.T) {
 		w.add(1)
 		ended := make(chan error)
 		go func() {
-			ended <- Run(t.Context(), config(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w})
+			ended <- Run(t.Context(), config(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(config())})
 		}()
 		require.ErrorIs(t, <-ended, ErrStaleEpoch)
 	})
@@ -386,9 +386,9 @@ func TestAHandoverThatIsHurriedCutsOffSooner(t *testing.T) {
 				ctx, stop := context.WithCancelCause(t.Context())
 				var parts sync.WaitGroup
 				parts.Go(func() {
-					require.NoError(t, Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w}))
+					require.NoError(t, Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg)}))
 				})
-				r, err := NewReplayer(ctx, ReplayConfig{Config: cfg}, ReplayDeps{Deps: Deps{Proposer: g, Lease: w, Sink: w}, Letters: g})
+				r, err := NewReplayer(ctx, ReplayConfig{Config: cfg}, ReplayDeps{Deps: Deps{Proposer: g, Lease: w, Target: w.target(cfg)}, Letters: g})
 				require.NoError(t, err)
 				parts.Go(func() { _, _ = r.Replay(t.Context(), operator, []string{"id1"}, false) })
 				time.Sleep(2 * time.Second)
@@ -484,7 +484,7 @@ func TestConfigThatWouldRetryForEverIsRefused(t *testing.T) { // L17: retry with
 	} {
 		cfg := config()
 		change(&cfg)
-		err := Run(t.Context(), cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w})
+		err := Run(t.Context(), cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg)})
 		require.Error(t, err, name)
 	}
 	require.Error(t, Run(t.Context(), config(), Deps{}))

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"penstock/emit/target"
 	"penstock/internal/spec"
 )
 
@@ -26,7 +27,7 @@ type schedule struct {
 
 const (
 	// newestFirstFor is longer than the pause between two probes.
-	newestFirstFor = 3 * probeMax
+	newestFirstFor = 3 * target.ProbeMax
 	// yieldTurns limits rate-limited retries to one attempt in 16 while first attempts wait.
 	yieldTurns = 15
 )

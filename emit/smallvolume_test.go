@@ -32,7 +32,7 @@ func TestB21ABurstLargerThanTheVolumeIsWrittenInParts(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		require.NoError(t, Run(ctx, config(), Deps{Source: w, Proposer: w, DeadLetters: smallVolume{w}, Lease: w, Sink: w}))
+		require.NoError(t, Run(ctx, config(), Deps{Source: w, Proposer: w, DeadLetters: smallVolume{w}, Lease: w, Target: w.target(config())}))
 		require.Equal(t, 100, w.dead())
 	})
 }

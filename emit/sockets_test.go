@@ -42,8 +42,8 @@ func webhookSink(t *testing.T, cfg Config) Sink {
 	return s
 }
 
-// target counts requests by event id and answers by it.
-type target struct {
+// receiver counts requests by event id and answers by it.
+type receiver struct {
 	*httptest.Server
 	mu     sync.Mutex
 	counts map[string]int
@@ -51,8 +51,8 @@ type target struct {
 	answer func(id string, w http.ResponseWriter, r *http.Request)
 }
 
-func newTarget(t *testing.T, answer func(id string, w http.ResponseWriter, r *http.Request)) *target {
-	g := &target{counts: map[string]int{}, hooks: map[string]map[string]bool{}, answer: answer}
+func newReceiver(t *testing.T, answer func(id string, w http.ResponseWriter, r *http.Request)) *receiver {
+	g := &receiver{counts: map[string]int{}, hooks: map[string]map[string]bool{}, answer: answer}
 	g.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		id := r.Header.Get("ce-id")
@@ -69,7 +69,7 @@ func newTarget(t *testing.T, answer func(id string, w http.ResponseWriter, r *ht
 	return g
 }
 
-func (g *target) count(id string) int {
+func (g *receiver) count(id string) int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.counts[id]
@@ -92,7 +92,7 @@ func quietAfterB15(t *testing.T) time.Duration {
 }
 
 func TestB15RefusedEventsEndAndTheOthersArrive(t *testing.T) {
-	g := newTarget(t, func(id string, w http.ResponseWriter, _ *http.Request) {
+	g := newReceiver(t, func(id string, w http.ResponseWriter, _ *http.Request) {
 		switch id {
 		case "e7":
 			w.WriteHeader(413)
@@ -185,7 +185,7 @@ func TestB15NothingMoreIsSentForWhatWasRefused(t *testing.T) {
 func TestEveryRepeatCarriesTheSameIDs(t *testing.T) { // P6
 	tries := map[string]int{}
 	var mu sync.Mutex
-	g := newTarget(t, func(id string, w http.ResponseWriter, _ *http.Request) {
+	g := newReceiver(t, func(id string, w http.ResponseWriter, _ *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		if tries[id]++; tries[id] < 3 {
@@ -232,7 +232,7 @@ func TestB20ClosedPortIsRetriedUntilItOpens(t *testing.T) {
 func TestB14RetryAfterDelaysTheNextAttempt(t *testing.T) {
 	var mu sync.Mutex
 	var at []time.Time
-	g := newTarget(t, func(_ string, w http.ResponseWriter, _ *http.Request) {
+	g := newReceiver(t, func(_ string, w http.ResponseWriter, _ *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		if at = append(at, time.Now()); len(at) == 1 {
@@ -252,13 +252,13 @@ func TestB14RetryAfterDelaysTheNextAttempt(t *testing.T) {
 
 func TestB56WorkingReceiverKeepsItsPaceBesideAHangingOne(t *testing.T) {
 	release := make(chan struct{})
-	hanging := newTarget(t, func(_ string, _ http.ResponseWriter, r *http.Request) {
+	hanging := newReceiver(t, func(_ string, _ http.ResponseWriter, r *http.Request) {
 		select {
 		case <-release:
 		case <-r.Context().Done():
 		}
 	})
-	good := newTarget(t, func(string, http.ResponseWriter, *http.Request) {})
+	good := newReceiver(t, func(string, http.ResponseWriter, *http.Request) {})
 	bad, ok := newHarness(t), newHarness(t)
 	for range 300 {
 		bad.add(1)
@@ -311,9 +311,20 @@ func TestB51SeriesComeFromConfigurationAndGoWithTheEmitter(t *testing.T) {
 	done := make(chan error, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
-		done <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w, Metrics: m})
+		done <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: NewTarget(cfg, w, w, m), Metrics: m})
 	}()
-	eventually(t, "delivered", func() bool { return testutil.ToFloat64(m.attempts.WithLabelValues("ch", "em", "delivered")) == 50 })
+	eventually(t, "delivered", func() bool { return testutil.ToFloat64(m.outcomes.WithLabelValues("ch", "em", "delivered")) == 50 })
+	families, err := reg.Gather()
+	require.NoError(t, err)
+	attempts := map[string]float64{}
+	for _, family := range families {
+		for _, series := range family.GetMetric() {
+			if labels := series.GetLabel(); family.GetName() == "penstock_emit_attempts_total" {
+				attempts[labels[0].GetValue()+"/"+labels[1].GetValue()+" "+labels[2].GetValue()] = series.GetCounter().GetValue()
+			}
+		}
+	}
+	require.Equal(t, 50.0, attempts["ch/em delivered"])
 	require.Equal(t, 42.0, testutil.ToFloat64(m.lag.WithLabelValues("ch", "em")))
 	cancel()
 	require.NoError(t, <-done)

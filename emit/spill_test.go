@@ -40,7 +40,7 @@ func runSpilled(t *testing.T, meanwhile func(*harness)) string {
 	defer cancel()
 	var log strings.Builder
 	logger := slog.New(slog.NewTextHandler(&log, nil))
-	require.NoError(t, Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Sink: w, Logger: logger}))
+	require.NoError(t, Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg), Logger: logger}))
 	require.Zero(t, w.pending())
 	return log.String()
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"penstock/emit/target"
 	"penstock/internal/delivery"
 )
 
@@ -64,9 +65,10 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 		unread := []Delivery{{OrderKey: orderKey}}
 		own = &batchState{first: seq, key: commonKey(r.cfg.Order, unread), keys: LaneKeys(r.cfg.Order, unread)}
 	}
+	status := r.deps.Target.Status()
 	w := Waiting{
-		KeyHeld: max(0, time.Until(r.holds[own.key])), ReplaysHeld: max(0, time.Until(r.throttle.nextReplay())),
-		Pace: r.throttle.Pace(), BreakerOpen: r.throttle.Open(),
+		KeyHeld: max(0, time.Until(r.holds[own.key])), ReplaysHeld: max(0, time.Until(status.ReplaysAt)),
+		Pace: status.Pace, BreakerOpen: status.Open,
 	}
 	head := own
 	for before := r.lanes.before(head); before != nil; before = r.lanes.before(head) {
@@ -128,28 +130,28 @@ func (r *runner) retryNow(seq uint64, answer chan<- ReplayStatus) {
 }
 
 // startRequested gives free slots to the attempts that operators have asked for.
-func (r *runner) startRequested() {
+func (r *runner) startRequested(now time.Time) {
 	for r.requested.len() > 0 && r.mayStart() && r.sched.inFlight < r.sched.slots && !r.exceedsMemory(r.requested.front()) {
 		r.sched.inFlight++
-		r.launch(r.requested.pop())
+		cs := r.requested.pop()
+		cs.permit, _ = r.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
+		r.launch(cs)
 	}
 }
 
 // onRequested ends an attempt that an operator asked for. After a success, finish answers.
-func (r *runner) onRequested(now time.Time, d attemptDone) {
+func (r *runner) onRequested(d *attemptDone) {
 	switch {
 	case d.gone:
 		d.cs.answer(ReplayResolved, "")
-	case d.cutOff:
+	case d.sent.Fate == target.CutOff:
 		d.cs.answer(ReplayUnknown, "interrupted; look up the event with penstock explain")
-	case !d.made:
+	case d.sent.Fate != target.Answered:
 		d.cs.answer(ReplayNotDelivered, "not sent: the emitter is not ready for it; try again")
-	case d.res.OK:
-		r.throttle.Note(now, d.res)
+	case d.sent.OK:
 		delete(r.holds, d.cs.key)
 	default:
-		r.throttle.Note(now, d.res)
-		d.cs.answer(ReplayNotDelivered, oneLine(d.res.Reason))
+		d.cs.answer(ReplayNotDelivered, oneLine(d.sent.Reason))
 	}
 }
 

@@ -14,82 +14,6 @@ import (
 	"penstock/internal/spec"
 )
 
-func (g *Throttle) try(t *testing.T, retry bool, res Result) bool {
-	t.Helper()
-	ok, _ := g.Enter(time.Now(), retry)
-	if ok {
-		g.Leave(time.Now(), res, true, retry)
-	}
-	return ok
-}
-
-func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		e := config().Emitter
-		e.Concurrency = 8
-		g := NewThrottle(e, 1)
-		down, up := Result{Class: delivery.ClassTransient}, Result{OK: true}
-		for range breakerFailures {
-			require.False(t, g.Open())
-			require.True(t, g.try(t, false, down))
-		}
-		require.True(t, g.Open())
-		require.False(t, g.Healthy(time.Now()))
-		require.False(t, g.try(t, false, down), "nothing goes before the probe")
-		var waits []time.Duration
-		last := time.Now()
-		for range 8 {
-			for !g.try(t, false, down) {
-				time.Sleep(100 * time.Millisecond)
-			}
-			waits = append(waits, time.Since(last))
-			last = time.Now()
-		}
-		for i := 1; i < len(waits); i++ {
-			require.GreaterOrEqual(t, waits[i]+200*time.Millisecond, waits[i-1], "probes are further and further apart: %v", waits)
-		}
-		require.InDelta(t, probeMax.Seconds(), waits[7].Seconds(), 0.5)
-
-		time.Sleep(probeMax)
-		ok, _ := g.Enter(time.Now(), true)
-		require.True(t, ok)
-		ok, _ = g.Enter(time.Now(), true)
-		require.False(t, ok, "one retry probes at a time")
-		ok, _ = g.Enter(time.Now(), false)
-		require.True(t, ok, "and one first attempt beside it")
-		g.Leave(time.Now(), up, true, false)
-		require.False(t, g.Open())
-		limit, _ := g.Limit()
-		require.Equal(t, 1, limit, "what has gathered does not come at once")
-		g.Leave(time.Now(), up, true, true)
-		for range 8 {
-			g.try(t, false, up)
-		}
-		require.True(t, g.Healthy(time.Now()))
-		for range 100 {
-			require.True(t, g.try(t, false, Result{Class: delivery.ClassPermanent, Status: 400}), "a refusal is an answer")
-		}
-	})
-}
-
-// On a quiet channel nothing else may come for long, and the alert would go on.
-func TestAReplayByHandThatIsDeliveredClosesTheBreaker(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g := NewThrottle(config().Emitter, 1)
-		down := Result{Class: delivery.ClassTransient, Reason: "connection refused"}
-		for range breakerFailures {
-			require.True(t, g.try(t, false, down))
-		}
-		require.True(t, g.Open())
-		g.Note(time.Now(), down)
-		require.True(t, g.Open())
-		g.Note(time.Now(), Result{OK: true, Status: 200})
-		require.False(t, g.Open())
-		limit, _ := g.Limit()
-		require.Equal(t, 1, limit, "what has gathered does not come at once")
-	})
-}
-
 func TestB19ADestinationThatComesBackIsNotKnockedOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const allowed, outage = 100, 5 * time.Minute
@@ -166,7 +90,7 @@ func TestS21StepsOfTheClockMoveNoRetry(t *testing.T) {
 				defer w.mu.Unlock()
 				return time.Now().Add(offset)
 			}
-			stop := w.startGate(cfg, newThrottle(cfg.Emitter, 0, 1<<20))
+			stop := w.startTo(cfg, w.targetWithoutBreaker(cfg))
 			count := func(d time.Duration) int {
 				before := len(w.order())
 				time.Sleep(d)
@@ -188,25 +112,5 @@ func TestS21StepsOfTheClockMoveNoRetry(t *testing.T) {
 				}
 			}
 		})
-	}
-}
-
-func TestReplaysLeaveEveryOtherTurnOfARateToTheRun(t *testing.T) {
-	for runAsks, want := range map[bool][2]int{true: {5, 5}, false: {10, 0}} {
-		throttle, start := NewThrottle(spec.Emitter{}, 1), time.Now()
-		throttle.interval = time.Second
-		var got [2]int
-		for now := start; now.Sub(start) < 9500*time.Millisecond; now = now.Add(time.Millisecond) {
-			if ok, _ := throttle.Enter(now, true); ok { // one of a job's many senders usually asks first
-				got[0]++
-			}
-			if !runAsks {
-				continue
-			}
-			if ok, _ := throttle.enter(now, false); ok {
-				got[1]++
-			}
-		}
-		require.Equal(t, want, got, "the turns of replays and of the Run")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/target"
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -34,7 +35,7 @@ func TestExplainFollowsADeliveryToItsEnd(t *testing.T) {
 	require.Equal(t, "busy", d.LastReason)
 	due, err := time.Parse(time.RFC3339Nano, d.NextAttempt)
 	require.NoError(t, err)
-	wait := emit.Backoff(em.Spec.Retry, emit.Seed(em.EmitterRef, 1), 1)
+	wait := target.Backoff(em.Spec.Retry, emit.Seed(em.EmitterRef, 1), 1)
 	require.Equal(t, at.Add(wait).UTC(), due, "what the owner reckons with")
 	require.Contains(t, d.Next, "n1 tries again; gives up after ")
 

@@ -104,7 +104,8 @@ func (x *cut) attached(t *testing.T, sink emit.Sink) (*replayers, *replaySource)
 		log: slog.New(slog.DiscardHandler),
 	}
 	cfg := emit.ReplayConfig{Config: emit.Config{Channel: "c", EmitterRef: x.e.EmitterRef, Emitter: x.e.Spec, Semantics: x.e.Semantics}}
-	deps := emit.ReplayDeps{Deps: emit.Deps{Proposer: outcomes{x.Bed, x.e}, Lease: testbed.Lease{}, Sink: sink}, Letters: l}
+	to := emit.NewTarget(cfg.Config, sink, testbed.Lease{}, nil)
+	deps := emit.ReplayDeps{Deps: emit.Deps{Proposer: outcomes{x.Bed, x.e}, Lease: testbed.Lease{}, Target: to}, Letters: l}
 	r, err := emit.NewReplayer(t.Context(), cfg, deps)
 	require.NoError(t, err)
 	t.Cleanup(func() {

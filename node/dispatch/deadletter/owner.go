@@ -18,7 +18,7 @@ import (
 )
 
 // RunReplays runs an emitter's scheduled and manual replays until ctx ends, and waits for them to finish. They
-// share the emitter's sink and throttle.
+// share the emitter's target.
 func (s *Service) RunReplays(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps) {
 	rc := emit.ReplayConfig{Config: cfg, Scan: s.deps.Scan}
 	rd := emit.ReplayDeps{Deps: deps, Letters: &replaySource{
@@ -125,7 +125,7 @@ func (s *Service) replayTo(ctx context.Context, a *replayers, claim emit.Claim, 
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), nil
 	}
 	deps := a.deps
-	deps.Sink, deps.Throttle = sink, nil
+	deps.Target = emit.NewTarget(a.cfg.Config, sink, deps.Lease, deps.Metrics)
 	deps.Paused = func() string { return cmp.Or(a.deps.Paused(), s.pausedOf(other)) }
 	cfg := a.cfg
 	cfg.Through, cfg.Copy = q.To, q.Copy

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"penstock/emit"
+	"penstock/emit/target"
 	"penstock/internal/spec"
 )
 
@@ -32,7 +33,7 @@ func (b *budget) charge(res emit.Result, works func(since time.Time) bool) (next
 	if b.firstFailed.IsZero() {
 		b.firstFailed = now
 	}
-	limited := res.Status == http.StatusTooManyRequests || res.RetryAfter > 0
+	limited := target.RateLimited(res.Status, res.RetryAfter)
 	retry, tried := b.retry, &b.counted
 	if now.Sub(b.firstFailed) < b.patience(res) && (limited || !works(b.firstFailed)) {
 		retry, tried = spec.Retry{Backoff: retry.Backoff}, &b.free

@@ -1,7 +1,7 @@
 // Package job runs replay jobs, which send an emitter's dead letters or its finished events again.
 //
 // The state machine holds each job's range, cursor and results. The owner of the receiving emitter does the work,
-// with that emitter's sink and throttle:
+// through that emitter's target (package emit/target):
 //
 //	read the next batch ─> wait for its keys ─> attempts ─> commit the cursor, in log order
 //	(events.go, letters.go)      (run.go)       (send.go)           (progress.go)

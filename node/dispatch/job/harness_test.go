@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -33,6 +34,8 @@ type harness struct {
 	log       logread.Log
 	positions []event.Position // by sequence number - 1
 	answer    func(*emit.Batch) emit.Result
+	registry  *prometheus.Registry
+	metrics   *emit.Metrics
 
 	mu       sync.Mutex
 	attempts int
@@ -48,6 +51,8 @@ func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing
 	bed := testbed.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		h := &harness{Bed: bed, t: t, log: bed.Log, answer: func(*emit.Batch) emit.Result { return emit.Result{OK: true} }}
+		h.registry = prometheus.NewRegistry()
+		h.metrics = emit.NewMetrics(h.registry)
 		h.channel = spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: order, Emitters: []spec.Emitter{
 			{Name: "e", Kind: spec.KindStdout, Batch: spec.Batch{Events: batch, Linger: spec.Duration(time.Second)}},
 		}}
@@ -133,13 +138,13 @@ func (h *harness) service(log logread.Log) *Service {
 func (h *harness) own() (stop func()) {
 	e := h.Own(h.Emitter("c", h.job().To), "n1")
 	cfg := emit.Config{
-		EmitterRef: e.EmitterRef, Emitter: e.Spec, Epoch: e.Epoch, Order: e.Order, OnKeyFailure: e.OnKeyFailure,
+		Channel: e.Channel, EmitterRef: e.EmitterRef, Emitter: e.Spec, Epoch: e.Epoch, Order: e.Order, OnKeyFailure: e.OnKeyFailure,
 		Grace: time.Second, Drain: time.Second, Pending: func() uint64 { return 0 },
 	}
 	ctx, cancel := context.WithCancel(h.t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
-		h.service(h.log).Run(ctx, cfg, emit.Deps{Sink: h, Lease: testbed.Lease{}, Throttle: emit.NewThrottle(e.Spec, 1)})
+		h.service(h.log).Run(ctx, cfg, emit.Deps{Lease: testbed.Lease{}, Target: emit.NewTarget(cfg, h, testbed.Lease{}, h.metrics)})
 	})
 	stop = func() {
 		cancel()

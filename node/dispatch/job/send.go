@@ -9,6 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"penstock/emit"
+	"penstock/emit/target"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -73,7 +74,7 @@ func (s *sender) send(ctx context.Context, st *step) bool {
 
 // worksSince reports whether the destination has accepted a request that began after then.
 func (s *sender) worksSince(then time.Time) bool {
-	if s.deps.Throttle.WorkedSince(then.Add(stragglers)) {
+	if s.deps.Target.Status().WorkedSince(then.Add(stragglers)) {
 		return true
 	}
 	s.mu.Lock()
@@ -81,15 +82,20 @@ func (s *sender) worksSince(then time.Time) bool {
 	return s.lastOK.After(then)
 }
 
-func (s *sender) deliver(batch *emit.Batch) emit.Result {
+// deliver sends the batch and ends the permit. made is false if the attempt was cut off.
+func (s *sender) deliver(permit target.Permit, batch *emit.Batch) (res emit.Result, made bool) {
 	began := time.Now()
-	res := s.deps.Sink.Deliver(s.attempts, batch)
+	sent := permit.Send(s.attempts, batch)
+	permit.End(time.Now(), sent)
+	if sent.Fate == target.Withheld { // the caller waits for the lease
+		return emit.Result{NotMade: true}, true
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if res.OK && began.After(s.lastOK) {
+	if sent.OK && began.After(s.lastOK) {
 		s.lastOK = began
 	}
-	return res
+	return sent.Result, sent.Fate != target.CutOff
 }
 
 // settle records the final results of a failed attempt, which may differ by event. It leaves the events to retry in
@@ -101,7 +107,7 @@ func (s *sender) settle(st *step, res emit.Result, last bool) {
 		switch {
 		case res.OK:
 			s.succeed(st, run)
-		case last, res.Class == delivery.ClassPermanent, res.Class == delivery.ClassPoison:
+		case last, target.Rejected(res.Class):
 			st.fail(run, res)
 			// The sink has held back the later events. A retry would let them overtake the refused one.
 			last = last || parks && res.Class == delivery.ClassPermanent
@@ -145,14 +151,11 @@ func (s *sender) attempt(ctx context.Context, st *step) (res emit.Result, made b
 		if held := s.deps.Control.Held(ctx, st.batch.Deliveries); held > 0 { // the caller waits, without a slot
 			return emit.Result{NotMade: true, RetryAfter: held}, true
 		}
-		if ok, again := s.deps.Throttle.Enter(time.Now(), true); !ok {
-			loop.Sleep(ctx, min(max(time.Until(again), throttlePoll), pollEvery))
-			continue
+		permit, again := s.deps.Target.Admit(time.Now(), target.Request{Kind: target.Job})
+		if permit.Granted() {
+			return s.deliver(permit, &st.batch)
 		}
-		res = s.deliver(&st.batch)
-		made = res.OK || s.attempts.Err() == nil
-		s.deps.Throttle.Leave(time.Now(), res, made && !res.NotMade, true)
-		return res, made
+		loop.Sleep(ctx, min(max(time.Until(again), throttlePoll), pollEvery))
 	}
 	return res, false
 }
@@ -164,7 +167,7 @@ func (s *sender) pace(ctx context.Context, events int) bool {
 			return false
 		}
 	}
-	if limit, _ := s.deps.Throttle.Limit(); limit <= s.slots.size && s.cfg.Pending() > 0 {
+	if s.deps.Target.Status().Limit <= s.slots.size && s.cfg.Pending() > 0 {
 		return loop.Sleep(ctx, giveWay)
 	}
 	return true

@@ -54,7 +54,7 @@ type Deps struct {
 	NextOwners func() []string
 	// Overfull reports whether an emitter has more undelivered events than this node may keep.
 	Overfull func(fsm.EmitterInfo) bool
-	// RunReplays runs alongside each emit.Run until ctx ends, with the same sink and throttle.
+	// RunReplays runs alongside each emit.Run until ctx ends, with the same target.
 	RunReplays func(ctx context.Context, info fsm.EmitterInfo, cfg emit.Config, deps emit.Deps)
 }
 
@@ -289,8 +289,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Proposer:    &proposer{deps: r.deps, info: info},
 		DeadLetters: &volumeWriter{deps: r.deps},
 		Lease:       r.deps.Lease,
-		Sink:        sink,
-		Throttle:    emit.NewThrottle(info.Spec, emit.Seed(info.EmitterRef, 0)),
+		Target:      emit.NewTarget(cfg, sink, r.deps.Lease, r.deps.Metrics),
 		Control:     emit.NewControl(),
 		Metrics:     r.deps.Metrics,
 		Logger:      r.deps.Logger,

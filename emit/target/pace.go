@@ -1,4 +1,4 @@
-package emit
+package target
 
 import (
 	"slices"
@@ -14,7 +14,7 @@ import (
 // Near a known limit the rate rises in small steps, and a few refusals suffice to lower it. A large step would
 // stop an emitter with few keys, because each refusal holds one of them.
 //
-// The zero value imposes no limit. The Throttle's mutex guards it.
+// The zero value imposes no limit. The Target's mutex guards it.
 type pacer struct {
 	rate     float64       // requests per second; 0 = no limit
 	rest     time.Duration // set if the last change lowered the rate

@@ -1,0 +1,160 @@
+package target
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"penstock/emit/sink"
+	"penstock/internal/chaos"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// Lease is this node's right to send.
+type Lease interface {
+	Valid() bool
+}
+
+// Config describes a destination.
+type Config struct {
+	// Channel and Emitter.Name label the metrics. The throttle uses Emitter's Concurrency, Rate and Retry.
+	Channel string
+	Emitter spec.Emitter
+	// Seed staggers the probes of destinations that fail at the same time.
+	Seed uint64
+	// BreakerFailures is the number of failures in a row that opens the breaker. Default 8.
+	BreakerFailures int
+	Metrics         *Metrics // optional
+}
+
+// Target is one destination. All senders of an emitter share it. It is safe for concurrent use.
+type Target struct {
+	sink  sink.Sink
+	lease Lease
+	meter meter
+
+	mu       sync.Mutex
+	throttle throttle
+}
+
+// New returns a Target with a closed breaker. The caller closes s after the last Send.
+func New(s sink.Sink, lease Lease, cfg Config) *Target {
+	return &Target{sink: s, lease: lease, meter: newMeter(cfg), throttle: newThrottle(cfg)}
+}
+
+// Permit is the right to make one attempt. The holder must call End once, whether it has called Send or not.
+type Permit struct {
+	target  *Target
+	request Request
+}
+
+// Granted reports whether Admit has allowed the attempt. Only then may Send and End be called.
+func (p Permit) Granted() bool { return p.target != nil }
+
+// Admit asks for a permit, and never blocks. If it is not granted, the caller should ask again at the returned
+// time or, if that is zero, when an attempt ends. Urgent and Manual attempts always get one.
+func (t *Target) Admit(now time.Time, q Request) (p Permit, again time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if ok, again := t.throttle.enter(now, kinds[q.Kind]); !ok {
+		return Permit{}, again
+	}
+	return Permit{t, q}, time.Time{}
+}
+
+// Fate says how far an attempt got.
+type Fate uint8
+
+// The fates of an attempt.
+const (
+	// Withheld: nothing was sent, because the lease was lost or the context had ended.
+	Withheld Fate = iota
+	// NotMade: nothing was sent, because this node lacked a resource. The result has the reason.
+	NotMade
+	// CutOff: the context ended during the attempt. The destination may have the batch.
+	CutOff
+	// Answered: the result is the destination's answer, or its failure to give one.
+	Answered
+)
+
+// Sent is the result of Send. A failed attempt always has a valid class. The zero value means that nothing was sent.
+type Sent struct {
+	sink.Result
+	Fate Fate
+}
+
+// Send makes the attempt, unless the lease is lost or ctx has ended. It returns soon after ctx ends.
+func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
+	t, kind := p.target, kinds[p.request.Kind]
+	if ctx.Err() != nil || !t.lease.Valid() {
+		return Sent{Fate: Withheld}
+	}
+	before, after := "emit.before_send", "emit.after_send"
+	if kind.replay {
+		before, after = "replay.before_send", "replay.after_send"
+	}
+	began := time.Now()
+	chaos.Point(before)
+	sent.Result = t.sink.Deliver(ctx, b)
+	chaos.Point(after)
+	switch {
+	case sent.NotMade:
+		sent.Fate = NotMade
+		return sent
+	case !sent.OK && ctx.Err() != nil:
+		sent.Fate = CutOff
+	default:
+		sent.Fate = Answered
+	}
+	if !sent.OK && (sent.Class == delivery.ClassNone || sent.Class > delivery.ClassPoison) {
+		sent.Class = delivery.ClassTransient
+	}
+	t.meter.attempt(outcomeOf(kind, &sent), time.Since(began))
+	return sent
+}
+
+// End frees the permit's slot. Pass the result of Send, or the zero value if Send was not called. It reports
+// whether the destination rate-limits every request.
+func (p Permit) End(now time.Time, sent Sent) (refusing bool) {
+	t := p.target
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.throttle.leave(now, p.request, &sent)
+	return t.throttle.refusing
+}
+
+// Status is the state of a Target's throttle at one moment.
+type Status struct {
+	// Open means that the breaker is open, since OpenSince. Only probes pass.
+	Open      bool
+	OpenSince time.Time
+	// Limit is the number of attempts that may run at once.
+	Limit int
+	// Pace is the number of requests per second to which rate limits have slowed the senders, or 0.
+	Pace float64
+	// ReplaysAt is the time until which a rate limit delays scheduled replays and jobs.
+	ReplaysAt time.Time
+
+	ramping bool
+	lastOK  time.Time
+}
+
+// Status returns the current state.
+func (t *Target) Status() Status {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := &t.throttle
+	return Status{
+		Open: !h.breaker.closed(), OpenSince: h.openSince, Limit: h.limit, Pace: h.pace.rate, ReplaysAt: h.replayAt,
+		ramping: h.limit < h.slots, lastOK: h.lastOK,
+	}
+}
+
+// Healthy reports whether the destination runs at full speed, and can thus take replays too.
+func (s Status) Healthy(now time.Time) bool {
+	return !s.Open && !now.Before(s.ReplaysAt) && s.Pace == 0 && !s.ramping
+}
+
+// WorkedSince reports whether the destination has accepted a request since then, and the breaker is closed.
+func (s Status) WorkedSince(then time.Time) bool { return !s.Open && s.lastOK.After(then) }

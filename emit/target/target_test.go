@@ -1,0 +1,107 @@
+package target
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil"
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/sink"
+	"penstock/internal/delivery"
+)
+
+// destination is a sink and a lease.
+type destination struct {
+	answer    func() sink.Result
+	calls     int
+	leaseLost bool
+}
+
+func (d *destination) Deliver(context.Context, *sink.Batch) sink.Result {
+	d.calls++
+	return d.answer()
+}
+func (d *destination) Close() error { return nil }
+func (d *destination) Valid() bool  { return !d.leaseLost }
+
+func TestNoKindIsSentWithoutTheLeaseOrAfterTheEnd(t *testing.T) {
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for kind := range Kind(len(kinds)) {
+		d := &destination{}
+		p := admit(New(d, d, Config{}), kind)
+		require.Equal(t, Withheld, p.Send(ended, &sink.Batch{}).Fate)
+		d.leaseLost = true
+		require.Equal(t, Withheld, p.Send(t.Context(), &sink.Batch{}).Fate)
+		require.Zero(t, d.calls)
+	}
+}
+
+func TestEveryAttemptIsCountedOnceUnderItsLabel(t *testing.T) {
+	ok, denied := sink.Result{OK: true}, sink.Result{Class: delivery.ClassAuth}
+	for _, c := range []struct {
+		kinds     []Kind
+		answer    sink.Result
+		cancelled bool // during the attempt
+		fate      Fate
+		label     string
+	}{
+		{[]Kind{First, Only, Retry, Urgent}, ok, false, Answered, "delivered"},
+		{[]Kind{First, Only, Retry, Urgent}, ok, true, Answered, "delivered"},
+		{[]Kind{First, Only, Retry, Urgent}, denied, false, Answered, "auth"},
+		{[]Kind{First, Only, Retry, Urgent}, sink.Result{}, false, Answered, "transient"},
+		{[]Kind{Scheduled, Manual, Job}, ok, false, Answered, "replay_delivered"},
+		{[]Kind{Scheduled, Manual, Job}, denied, false, Answered, "replay_failed"},
+		{[]Kind{First, Retry, Urgent, Scheduled, Manual, Job}, denied, true, CutOff, "cut_off"},
+		{[]Kind{Only}, denied, true, CutOff, "transient"},
+		{[]Kind{First, Only, Retry, Urgent, Scheduled, Manual, Job}, sink.NoDescriptor, true, NotMade, ""},
+	} {
+		for _, kind := range c.kinds {
+			ctx, cancel := context.WithCancel(t.Context())
+			d := &destination{answer: func() sink.Result {
+				if c.cancelled {
+					cancel()
+				}
+				return c.answer
+			}}
+			m := NewMetrics(nil)
+			sent := admit(New(d, d, Config{Channel: "ch", Emitter: emitter(), Metrics: m}), kind).Send(ctx, &sink.Batch{})
+			cancel()
+			require.Equal(t, c.fate, sent.Fate, "kind %d", kind)
+			for _, label := range []string{"delivered", "transient", "auth", "cut_off", "replay_delivered", "replay_failed"} {
+				want := map[string]float64{c.label: 1}[label]
+				require.Equal(t, want, testutil.ToFloat64(m.attempts.WithLabelValues("ch", "em", label)), "kind %d, %s", kind, label)
+			}
+		}
+	}
+}
+
+func TestOnlyAnOperatorsAttemptsPassAFullThrottle(t *testing.T) {
+	g := New(nil, nil, Config{Emitter: emitter()})
+	var held Permit
+	for range emitter().Concurrency {
+		held = admit(g, First)
+	}
+	for kind := range Kind(len(kinds)) {
+		require.Equal(t, kind == Urgent || kind == Manual, try(g, kind, sink.Result{OK: true}), "kind %d", kind)
+	}
+	held.End(time.Now(), Sent{})
+	require.True(t, admit(g, Job).Granted(), "an unused permit frees its slot")
+	require.False(t, admit(g, Job).Granted(), "the operator's attempts have freed none")
+}
+
+func TestRateLimitOnAReplayDelaysOnlyReplays(t *testing.T) {
+	for kind := range Kind(len(kinds)) {
+		synctest.Test(t, func(t *testing.T) {
+			g := New(nil, nil, Config{Emitter: emitter()})
+			require.True(t, try(g, kind, sink.Result{Class: delivery.ClassTransient, Status: 429, RetryAfter: 30 * time.Second}))
+			require.True(t, admit(g, First).Granted())
+			require.Equal(t, kind != Scheduled && kind != Job, admit(g, Job).Granted(), "kind %d", kind)
+			time.Sleep(30 * time.Second)
+			require.True(t, admit(g, Scheduled).Granted())
+		})
+	}
+}

@@ -1,0 +1,114 @@
+package target
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/sink"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// emitter has four slots, and a backoff from 1 s to 1 m without jitter.
+func emitter() spec.Emitter {
+	return spec.Emitter{Name: "em", Concurrency: 4, Retry: spec.Retry{Backoff: spec.Backoff{Min: spec.Duration(time.Second), Max: spec.Duration(time.Minute)}}}
+}
+
+func admit(g *Target, kind Kind) Permit {
+	p, _ := g.Admit(time.Now(), Request{Kind: kind})
+	return p
+}
+
+// try gives the throttle an answer, if it admits the attempt.
+func try(g *Target, kind Kind, res sink.Result) bool {
+	p := admit(g, kind)
+	if p.Granted() {
+		p.End(time.Now(), Sent{res, Answered})
+	}
+	return p.Granted()
+}
+
+func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := emitter()
+		e.Concurrency = 8
+		g := New(nil, nil, Config{Emitter: e, Seed: 1})
+		down, up := sink.Result{Class: delivery.ClassTransient}, sink.Result{OK: true}
+		for range breakerFailures {
+			require.False(t, g.Status().Open)
+			require.True(t, try(g, First, down))
+		}
+		require.True(t, g.Status().Open)
+		require.False(t, g.Status().Healthy(time.Now()))
+		require.False(t, try(g, First, down), "nothing goes before the probe")
+		var waits []time.Duration
+		last := time.Now()
+		for range 8 {
+			for !try(g, First, down) {
+				time.Sleep(100 * time.Millisecond)
+			}
+			waits = append(waits, time.Since(last))
+			last = time.Now()
+		}
+		for i := 1; i < len(waits); i++ {
+			require.GreaterOrEqual(t, waits[i]+200*time.Millisecond, waits[i-1], "probes are further and further apart: %v", waits)
+		}
+		require.InDelta(t, ProbeMax.Seconds(), waits[7].Seconds(), 0.5)
+
+		time.Sleep(ProbeMax)
+		retry := admit(g, Retry)
+		require.True(t, retry.Granted())
+		require.False(t, admit(g, Retry).Granted(), "one retry probes at a time")
+		require.True(t, try(g, First, up), "and one first attempt beside it")
+		require.False(t, g.Status().Open)
+		require.Equal(t, 1, g.Status().Limit, "what has gathered does not come at once")
+		retry.End(time.Now(), Sent{up, Answered})
+		for range 8 {
+			try(g, First, up)
+		}
+		require.True(t, g.Status().Healthy(time.Now()))
+		for range 100 {
+			require.True(t, try(g, First, sink.Result{Class: delivery.ClassPermanent, Status: 400}), "a refusal is an answer")
+		}
+	})
+}
+
+// On a quiet channel nothing else may come for long, and the alert would go on.
+func TestAReplayByHandThatIsDeliveredClosesTheBreaker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := New(nil, nil, Config{Emitter: emitter(), Seed: 1})
+		down := sink.Result{Class: delivery.ClassTransient, Reason: "connection refused"}
+		for range breakerFailures {
+			require.True(t, try(g, First, down))
+		}
+		require.True(t, g.Status().Open)
+		try(g, Manual, down)
+		require.True(t, g.Status().Open)
+		try(g, Manual, sink.Result{OK: true, Status: 200})
+		require.False(t, g.Status().Open)
+		require.Equal(t, 1, g.Status().Limit, "what has gathered does not come at once")
+	})
+}
+
+func TestReplaysLeaveEveryOtherTurnOfARateToTheRun(t *testing.T) {
+	for runAsks, want := range map[bool][2]int{true: {5, 5}, false: {10, 0}} {
+		g, start := New(nil, nil, Config{Seed: 1}), time.Now()
+		g.throttle.interval = time.Second
+		var got [2]int
+		for now := start; now.Sub(start) < 9500*time.Millisecond; now = now.Add(time.Millisecond) {
+			if p, _ := g.Admit(now, Request{Kind: Job}); p.Granted() { // one of a job's many senders usually asks first
+				got[0]++
+			}
+			if !runAsks {
+				continue
+			}
+			if p, _ := g.Admit(now, Request{Kind: First}); p.Granted() {
+				got[1]++
+			}
+		}
+		require.Equal(t, want, got, "the turns of replays and of the Run")
+	}
+}

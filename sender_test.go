@@ -1,0 +1,32 @@
+package penstock_test
+
+import (
+	"go/ast"
+	"go/types"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A second caller would bypass the lease check, the throttle, the chaos points and the metrics (F15).
+func TestOnlyTheTargetCallsASink(t *testing.T) {
+	var callers []string
+	for _, s := range sources(t) {
+		if s.test || !under(s.dir, "emit", "node") || under(s.dir, "emit/sink/sinktest") {
+			continue
+		}
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			if use, ok := n.(*ast.SelectorExpr); ok && use.Sel.Name == "Deliver" && !isPluginClient(use.X) {
+				callers = append(callers, s.path)
+			}
+			return true
+		})
+	}
+	require.Equal(t, []string{"emit/target/target.go"}, callers)
+}
+
+// isPluginClient recognises the gRPC client of a plugin, whose method is also named Deliver.
+func isPluginClient(x ast.Expr) bool {
+	return strings.HasPrefix(types.ExprString(x), "pluginv1.NewSinkClient(")
+}
