@@ -1,7 +1,6 @@
 package emit
 
 import (
-	"slices"
 	"time"
 
 	"penstock/emit/target"
@@ -26,7 +25,7 @@ func (r *runner) atMostOnce() bool { return r.cfg.Semantics == spec.AtMostOnce }
 
 // mayStart reports whether the runner may start new attempts.
 func (r *runner) mayStart() bool {
-	return !r.held && !r.leaseLost && !r.stop.stopping && !r.lettersFull()
+	return !r.leaseLost && !r.stop.stopping && !r.letters.blocks()
 }
 
 // startAttempts fills the free slots.
@@ -42,11 +41,10 @@ func (r *runner) startAttempts(now time.Time) {
 		}
 		if r.atMostOnce() && !cs.announced {
 			// Keep the slot during the commit, so that an announced attempt can be sent immediately.
-			out := cs.newOutcome(r.cfg.Now())
-			r.report(cs, delivery.Attempted, []Outcome{out})
+			r.outbox.note(cs, delivery.Attempted, cs.newOutcome(r.cfg.Now()))
 			continue
 		}
-		r.launch(cs)
+		r.launch(cs, "")
 	}
 }
 
@@ -91,18 +89,17 @@ func (r *runner) request(cs *batchState, retry bool) target.Request {
 	return q
 }
 
-// launch makes one attempt in a new goroutine. cs must hold a slot and a permit. The goroutine reads only the
-// fields of cs that cannot change until it has reported.
-func (r *runner) launch(cs *batchState) {
+// launch loads the payload of cs in a new goroutine, and sends it unless there is a cause to give up. cs must hold
+// a slot, and a permit to be sent. The goroutine reads only the fields of cs that cannot change until it reports.
+func (r *runner) launch(cs *batchState, cause string) {
 	deliveries := cs.deliveries
-	r.reserve(cs)
+	r.memory.reserve(cs)
 	r.attempts.Go(func() {
-		d := attemptDone{cs: cs, deliveries: deliveries}
+		d := attemptDone{cs: cs, deliveries: deliveries, cause: cause}
 		if d.deliveries == nil {
-			good, ok, err := r.reload(r.attemptCtx, cs.first)
-			d.deliveries, d.gone, d.err = good, !ok, err
+			d.deliveries, d.gone, d.err = r.reader.reload(r.attemptCtx, cs.first)
 		}
-		if d.err == nil && !d.gone {
+		if d.err == nil && !d.gone && cause == "" {
 			d.sent = cs.permit.Send(r.attemptCtx, &Batch{ID: cs.id, First: cs.first, Last: cs.last, Deliveries: d.deliveries})
 		}
 		r.results <- d
@@ -113,7 +110,7 @@ func (r *runner) launch(cs *batchState) {
 // attempt can take the slot before a rate-limited key is held.
 func (r *runner) onAttempt(d attemptDone) {
 	cs, now := d.cs, time.Now()
-	r.reloading, cs.reserved = r.reloading-cs.reserved, 0
+	r.memory.unreserve(cs)
 	if d.cause == "" {
 		if refusing := cs.permit.End(now, d.sent); cs.operator != nil {
 			r.onRequested(&d)
@@ -129,12 +126,12 @@ func (r *runner) onAttempt(d attemptDone) {
 		cs.due = now.Add(time.Second)
 		r.putBack(cs, now)
 	case d.cause != "":
-		r.keep(cs, d.deliveries)
+		r.memory.load(cs, d.deliveries)
 		r.onBacklog(cs, d.cause)
 	case d.sent.Fate == target.Withheld:
 		r.putBack(cs, now)
 	default:
-		r.keep(cs, d.deliveries)
+		r.memory.load(cs, d.deliveries)
 		r.onSent(cs, &d.sent, now)
 	}
 }
@@ -146,14 +143,6 @@ func (r *runner) putBack(cs *batchState, now time.Time) {
 		r.givingUp--
 	}
 	r.sched.add(cs, now)
-}
-
-// keep stores a payload that was reloaded.
-func (r *runner) keep(cs *batchState, deliveries []Delivery) {
-	if cs.deliveries == nil {
-		cs.deliveries, cs.bytes = deliveries, weight(deliveries)
-		r.loaded += cs.bytes
-	}
 }
 
 // onSent acts on an attempt that may have reached the destination.
@@ -197,7 +186,7 @@ func (r *runner) onFailed(cs *batchState, res Result) {
 	if cs.firstFailed.IsZero() {
 		cs.firstFailed = out.At
 	}
-	r.remember(cs, out, res.Body)
+	r.memory.remember(cs, out, res.Body)
 	r.noteAnswer(cs, time.Now(), res.Status, res.RetryAfter)
 	if cs.limited && cs.attempts > 1 {
 		r.sched.yield()
@@ -208,7 +197,7 @@ func (r *runner) onFailed(cs *batchState, res Result) {
 		return
 	}
 	if res.Class == delivery.ClassPoison {
-		r.giveUp(cs, delivery.Poison, res.Class, causePoison, out)
+		r.letters.add(cs, delivery.Poison, res.Class, causePoison, out)
 		return
 	}
 	cause := r.spent(cs, res.Class)
@@ -217,7 +206,7 @@ func (r *runner) onFailed(cs *batchState, res Result) {
 		r.retryLater(cs, out)
 		return
 	}
-	r.giveUp(cs, delivery.Dead, res.Class, cause, out)
+	r.letters.add(cs, delivery.Dead, res.Class, cause, out)
 }
 
 // spent returns the reason to give up on cs, or "" to keep retrying. It requires a failure in this Run:
@@ -241,37 +230,12 @@ func (r *runner) retryLater(cs *batchState, out Outcome) {
 	if r.stuck[cs] {
 		out.Head, out.Parked = cs.deliveries[0].Position, next.Parked
 	}
-	r.report(cs, delivery.Failed, []Outcome{out})
+	r.outbox.note(cs, delivery.Failed, out)
 	now := time.Now()
 	cs.due = now.Add(next.At.Sub(cs.lastFailed))
 	r.sched.add(cs, now)
-	r.shed(cs)
+	r.memory.shed(cs)
 }
-
-// remember adds an attempt to the history kept for a dead letter. When memory is short, only the latest
-// attempt is kept, without the response body.
-func (r *runner) remember(cs *batchState, out Outcome, body []byte) {
-	a := delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: body}
-	if r.remembered > r.cfg.MemoryBytes/2 {
-		r.forget(cs)
-		a.Body = nil
-	}
-	if len(cs.history) == historyKept {
-		r.remembered -= attemptBytes(cs.history[0])
-		cs.history = slices.Delete(cs.history, 0, 1)
-	}
-	r.remembered += attemptBytes(a)
-	cs.history = append(cs.history, a)
-}
-
-func (r *runner) forget(cs *batchState) {
-	for i := range cs.history {
-		r.remembered -= attemptBytes(cs.history[i])
-	}
-	cs.history = nil
-}
-
-func attemptBytes(a delivery.Attempt) int { return 96 + len(a.Reason) + len(a.Body) }
 
 // logState logs when the destination starts failing and when it recovers, each at most once a minute.
 func (r *runner) logState(failing bool, reason string) {

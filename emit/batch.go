@@ -17,10 +17,10 @@ type batchState struct {
 	first, last uint64 // of the whole batch
 	seed        uint64
 
-	// deliveries is nil while the payload is dropped. Otherwise its size, bytes, counts in runner.loaded.
+	// deliveries is nil while the payload is dropped. Otherwise its size, bytes, counts in memory.loaded.
 	deliveries []Delivery
 	bytes      int
-	reserved   int // bytes counted in runner.reloading during a reload
+	reserved   int // bytes counted in memory.reloading during a reload
 
 	key     uint64   // see commonKey
 	keys    []uint64 // its lanes; nil if it has none
@@ -49,9 +49,6 @@ type batchState struct {
 func (cs *batchState) tried(class delivery.Class) Tried {
 	return Tried{Attempts: cs.attempts, FirstFailed: cs.firstFailed, LastFailed: cs.lastFailed, Class: class, Paused: cs.paused}
 }
-
-// historyKept bounds the attempts that are remembered for a dead letter.
-const historyKept = 8
 
 // stretch is a contiguous range of sequence numbers, with its deliveries.
 type stretch struct {
@@ -106,19 +103,6 @@ func split(deliveries []Delivery) (good, poison []Delivery) {
 		}
 	}
 	return good, poison
-}
-
-// weight estimates the memory used by the deliveries, in bytes.
-func weight(deliveries []Delivery) int {
-	n := 0
-	for i := range deliveries {
-		e := &deliveries[i].Event
-		n += 384 + len(e.Data) + len(e.ID) + len(e.Source) + len(e.Type) + len(e.Subject)
-		for _, x := range e.Extensions {
-			n += 40 + len(x.Name) + len(x.Value)
-		}
-	}
-	return n
 }
 
 // oneLine sanitises a reason: valid UTF-8, no control characters, at most MaxReason bytes.

@@ -4,13 +4,13 @@
 //
 // # From a failed webhook to its replay
 //
-//  1. [Run] reads a batch from its [Source] (read.go). The batch waits for earlier events with the
+//  1. [Run] reads a batch from its [Source] (reader.go). The batch waits for earlier events with the
 //     same key and for a free slot (schedule.go), and then for a permit of the [target.Target].
 //  2. The target makes one attempt through the sink (attempt.go). After a transient failure, [Next]
 //     schedules a retry (retry.go).
-//  3. After a permanent failure, or when the retry budget is spent, Run gives up (giveup.go). It fsyncs one
+//  3. After a permanent failure, or when the retry budget is spent, Run gives up (letterwriter.go). It fsyncs one
 //     [DeadLetter] per event to this node's volume (package dlq).
-//  4. Only then does Run commit the outcome (outcomes.go). From here on the state machine is the authority
+//  4. Only then does Run commit the outcome (outbox.go). From here on the state machine is the authority
 //     on the dead letter (fsm/letters.go), and the log keeps its event. The volume is just a copy.
 //  5. An operator (replay.go) or the schedule (rescan.go) starts a replay. The [Replayer] looks up the
 //     [OpenLetter] and commits a claim on it, which excludes other replays and discards (fsm/replay.go).

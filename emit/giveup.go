@@ -8,93 +8,20 @@ import (
 	"penstock/internal/delivery"
 )
 
-// unwrittenLetter is a batch that was given up and whose records are not on disk yet.
-type unwrittenLetter struct {
-	cs      *batchState
-	kind    delivery.Kind
-	outcome Outcome
-	cause   string
-}
-
-// giveUp queues cs for the volume. Its outcome is proposed only after the records are on disk (I8).
-func (r *runner) giveUp(cs *batchState, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
-	out.Class = class
-	if out.Reason == "" {
-		out.Reason = cause
-	}
-	r.letters = append(r.letters, unwrittenLetter{cs: cs, kind: kind, outcome: out, cause: cause})
-}
-
-// lettersFull reports whether the queue for the volume is too long to start more attempts.
-func (r *runner) lettersFull() bool { return len(r.letters)+len(r.writing) >= max(64, 2*r.sched.slots) }
-
-// flushLetters writes the queued dead letters, unless a write is already running.
-func (r *runner) flushLetters(now time.Time) {
-	if r.writing != nil || len(r.letters) == 0 || now.Before(r.lettersAt) {
-		return
-	}
-	r.writing, r.letters = r.letters, nil
-	if n := r.writeLimit; n > 0 && n < len(r.writing) {
-		r.writing, r.letters = r.writing[:n:n], r.writing[n:]
-	} else {
-		r.writeLimit = 0
-	}
-	var records []DeadLetter
-	for i := range r.writing {
-		records = r.appendRecords(records, &r.writing[i])
-	}
-	r.helpers.Go(func() { r.written <- r.deps.DeadLetters.Write(r.writeCtx, records) })
-}
-
+// onWritten queues the outcomes of dead letters that are on disk (I8).
 func (r *runner) onWritten(err error) {
-	letters := r.writing
-	r.writing = nil
+	letters, wasHeld := r.letters.take(), r.letters.held
 	if err != nil {
-		if letters = r.takeBackBacklog(letters); len(letters) == 0 {
-			return
+		r.letters.failed(r.takeBackBacklog(letters), err)
+	} else {
+		r.letters.succeeded()
+		for _, l := range letters {
+			r.resolve(l.cs, l.kind, l.outcome)
 		}
-		// Neither delivered nor durably queued: the deliveries stay pending and the emitter is held (K8).
-		r.letters = append(letters, r.letters...)
-		r.writeLimit = max(1, len(letters)/2) // together they may be larger than the whole volume
-		r.writeErrs++
-		r.lettersAt = time.Now().Add(pause(250*time.Millisecond, 5*time.Second, r.writeErrs))
-		if !r.held {
-			r.held = true
-			r.lagAt = time.Time{}
-			r.log.Error("cannot write dead letters; emitter is held", "error", err)
-		}
-		return
 	}
-	if r.held {
-		r.held = false
-		r.lagAt = time.Time{}
-		r.log.Info("dead letters can be written again; emitter resumed")
+	if r.letters.held != wasHeld {
+		r.lagAt = time.Time{} // refresh the gauge now
 	}
-	r.writeErrs, r.lettersAt = 0, time.Time{}
-	for _, l := range letters {
-		r.resolve(l.cs, l.kind, l.outcome)
-	}
-}
-
-func (r *runner) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadLetter {
-	for _, d := range l.cs.deliveries {
-		records = append(records, DeadLetter{
-			Channel: r.cfg.Channel, Emitter: r.cfg.Emitter.Name,
-			EmitterRef: r.cfg.EmitterRef,
-			Node:       r.cfg.Node, Epoch: r.cfg.Epoch,
-			BatchID: l.cs.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
-			Poison: l.kind == delivery.Poison, Class: l.outcome.Class, Status: l.outcome.Status,
-			Cause: l.cause, Reason: l.outcome.Reason,
-			Attempts: l.cs.attempts, History: l.cs.history,
-			FirstFailed: l.cs.firstFailed, LastFailed: l.cs.lastFailed, At: l.outcome.At,
-			Limits: delivery.Limits{
-				TTL:         time.Duration(r.cfg.Emitter.Retry.TTL),
-				MaxAttempts: r.cfg.Emitter.Retry.MaxAttempts,
-				MaxRetries:  r.cfg.Emitter.DeadLetter.MaxRetries,
-			},
-		})
-	}
-	return records
 }
 
 // causeBacklog is the cause recorded for deliveries given up because the backlog is over its limit.
@@ -132,7 +59,7 @@ func (r *runner) takeBackBacklog(letters []unwrittenLetter) (others []unwrittenL
 			others = append(others, l)
 			continue
 		}
-		r.shed(l.cs)
+		r.memory.shed(l.cs)
 		r.putBack(l.cs, now)
 	}
 	return others
@@ -147,16 +74,7 @@ func (r *runner) mayGiveUp() bool {
 func (r *runner) startGivingUp(cs *batchState, cause string) {
 	cs.backlog = true
 	r.givingUp++
-	first, deliveries := cs.first, cs.deliveries
-	r.reserve(cs)
-	r.attempts.Go(func() {
-		d := attemptDone{cs: cs, deliveries: deliveries, cause: cause}
-		if d.deliveries == nil {
-			good, ok, err := r.reload(r.attemptCtx, first)
-			d.deliveries, d.gone, d.err = good, !ok, err
-		}
-		r.results <- d
-	})
+	r.launch(cs, cause)
 }
 
 // onBacklog gives up on cs once its payload is loaded.
@@ -165,7 +83,7 @@ func (r *runner) onBacklog(cs *batchState, cause string) {
 	if n := len(cs.history); n > 0 {
 		out.Status, out.Reason = cs.history[n-1].Status, cs.history[n-1].Reason
 	}
-	r.giveUp(cs, delivery.Dead, delivery.ClassTransient, cause, out)
+	r.letters.add(cs, delivery.Dead, delivery.ClassTransient, cause, out)
 }
 
 // takeOldest assigns a slot to roughly the oldest waiting batch, if take accepts it. Retries come first,
@@ -234,7 +152,7 @@ func (r *runner) markOutage(now time.Time, ttl time.Duration) {
 	if r.cfg.Pending == nil || r.admitted.len() == 0 || (n > 0 && now.Sub(o.marks[n-1].at) < ttl/outageMarks) {
 		return
 	}
-	tip := r.oldest(r.after) - 1 + r.cfg.Pending()
+	tip := r.oldest(r.reader.after) - 1 + r.cfg.Pending()
 	if n > 0 {
 		tip = max(tip, o.marks[n-1].tip)
 	}

@@ -61,7 +61,7 @@ func (r *runner) deferHeld(now time.Time) {
 			cs := r.sched.pop(retry)
 			cs.due = r.holds[cs.key]
 			r.sched.add(cs, now)
-			r.shed(cs)
+			r.memory.shed(cs)
 		}
 	}
 }

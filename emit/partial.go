@@ -62,9 +62,9 @@ func (r *runner) failPart(part *batchState, res Result) {
 	case r.atMostOnce():
 		r.resolve(part, delivery.Lost, out)
 	case res.Class == delivery.ClassPoison:
-		r.giveUp(part, delivery.Poison, res.Class, causePoison, out)
+		r.letters.add(part, delivery.Poison, res.Class, causePoison, out)
 	default:
-		r.giveUp(part, delivery.Dead, res.Class, Spent(r.cfg.Emitter.Retry, part.tried(res.Class)), out)
+		r.letters.add(part, delivery.Dead, res.Class, Spent(r.cfg.Emitter.Retry, part.tried(res.Class)), out)
 	}
 }
 
@@ -85,9 +85,8 @@ func (r *runner) continueWhole(div *division) {
 	case div.rest == nil:
 		r.finish(cs)
 	default:
-		r.unload(cs)
-		cs.deliveries, cs.bytes = div.rest, weight(div.rest)
-		r.loaded += cs.bytes
+		r.memory.unload(cs)
+		r.memory.load(cs, div.rest)
 		r.onFailed(cs, div.failure)
 	}
 }

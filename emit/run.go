@@ -7,9 +7,6 @@ import (
 	"log/slog"
 	"sync"
 	"time"
-
-	"penstock/emit/target"
-	"penstock/internal/delivery"
 )
 
 // Run delivers for one emitter until ctx ends or the emitter has a new epoch. It pauses while the lease is
@@ -27,9 +24,10 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 	err := r.loop(ctx)
 	close(r.deps.Control.ended)
 	r.cutOff()
-	r.stopReading()
 	r.stopWrites()
-	r.helpers.Wait()
+	r.reader.close()
+	r.outbox.running.Wait()
+	r.letters.running.Wait()
 	r.waitAttempts()
 	if err != nil {
 		return fmt.Errorf("run emitter %s/%s: %w", cfg.Channel, cfg.Emitter.Name, err)
@@ -47,69 +45,45 @@ type runner struct {
 	meter *meter
 	log   *slog.Logger
 
-	readCtx     context.Context
-	stopReading context.CancelFunc
-	attemptCtx  context.Context
-	cutOff      context.CancelFunc
-	writeCtx    context.Context
-	stopWrites  context.CancelFunc
-	helpers     sync.WaitGroup // reads, proposals, letters
-	attempts    sync.WaitGroup
+	reader  *reader
+	outbox  *outbox
+	letters *letterWriter
+	memory  memory
 
-	reads    chan *readDone
-	results  chan attemptDone
-	proposed chan error
-	written  chan error
+	attemptCtx context.Context
+	cutOff     context.CancelFunc
+	writeCtx   context.Context // of proposals and dead letters
+	stopWrites context.CancelFunc
+	attempts   sync.WaitGroup
+	results    chan attemptDone
 
-	// reading
-	admitted   fifo[*batchState] // in log order, starting with the oldest unresolved
-	waiting    int               // admitted and not done
-	spill      spill
-	after      uint64
-	window     uint64 // the last result of Config.Window
-	ahead      uint64 // the window must reach this sequence number before reading resumes
-	reading    bool
-	next       readDone  // the reader owns it while reading is set; copies would outgrow its initial stack
-	readAt     time.Time // not before
-	readErrs   int
-	loaded     int // bytes of payload in memory
-	remembered int // bytes of attempt histories
+	// the unresolved batches
+	admitted fifo[*batchState] // in log order, starting with the oldest unresolved
+	waiting  int               // admitted and not done
+	spill    spill
+	window   uint64 // the last result of Config.Window
+	ahead    uint64 // the window must reach this sequence number before reading resumes
 
-	lanes *lanes
-	sched schedule
-	// throttleAt is when to try the throttle again; zero if no timer is needed.
-	throttleAt  time.Time
+	// the choice of the next attempt
+	lanes       *lanes
+	sched       schedule
+	throttleAt  time.Time // when to try the throttle again; zero if no timer is needed
 	newestUntil time.Time // see schedule.newestFirst
 	holds       keyHolds
 	limited     int                  // batches with limited set
 	stuck       map[*batchState]bool // have failed, and are in a lane
 	requested   fifo[*batchState]    // by operators, waiting for a slot
 
-	// outcomes
-	outbox      []report
-	outboxSince time.Time
-	awaited     int // reports in the outbox that the emitter is waiting for
-	proposing   []report
-	proposedAt  time.Time // when the last proposal began
-	busy        bool      // the last proposal covered many deliveries
-
-	// dead letters
-	letters    []unwrittenLetter
-	writing    []unwrittenLetter
-	lettersAt  time.Time // not before
-	backlogAt  time.Time // no backlog is given up before
-	writeErrs  int
-	writeLimit int // batches per write after a failed one; 0 for no limit
-	held       bool
+	// giving up without an attempt
+	anyFailed bool      // an attempt of this Run failed
+	givingUp  int       // batches with backlog set
+	backlogAt time.Time // no backlog is given up before
+	outage    outage
 
 	leaseLost bool
 	failing   bool
-	anyFailed bool // an attempt of this Run failed
-	givingUp  int  // batches with backlog set
 	loggedAt  time.Time
 	lagAt     time.Time
-	outage    outage
-	reloading int // bytes that are being read again
 	stop      stopState
 }
 
@@ -120,23 +94,23 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	}
 	r := &runner{
 		cfg: cfg, deps: deps,
-		meter:    newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
-		log:      logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
-		reads:    make(chan *readDone, 2),
-		results:  make(chan attemptDone, cfg.Emitter.Concurrency),
-		proposed: make(chan error, 1),
-		written:  make(chan error, 1),
-		lanes:    newLanes(cfg.Order),
-		sched:    schedule{slots: cfg.Emitter.Concurrency},
-		spill:    spill{byKey: map[uint64]*fifo[uint64]{}},
-		holds:    keyHolds{},
-		stuck:    map[*batchState]bool{},
+		meter:   newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
+		log:     logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
+		memory:  memory{limit: cfg.MemoryBytes},
+		results: make(chan attemptDone, cfg.Emitter.Concurrency),
+		lanes:   newLanes(cfg.Order),
+		sched:   schedule{slots: cfg.Emitter.Concurrency},
+		spill:   spill{byKey: map[uint64]*fifo[uint64]{}},
+		holds:   keyHolds{},
+		stuck:   map[*batchState]bool{},
 	}
 	if deps.Control == nil {
 		r.deps.Control = NewControl()
 	}
+	r.reader = newReader(ctx, deps.Source, r.log)
+	r.outbox = newOutbox(&r.cfg, deps, r.meter, r.log)
+	r.letters = newLetterWriter(&r.cfg, deps.DeadLetters, r.log)
 	detached := context.WithoutCancel(ctx)
-	r.readCtx, r.stopReading = context.WithCancel(ctx)
 	r.attemptCtx, r.cutOff = context.WithCancel(detached)
 	r.writeCtx, r.stopWrites = context.WithCancel(detached)
 	return r
@@ -151,16 +125,7 @@ func (r *runner) loop(ctx context.Context) error {
 	for {
 		now := time.Now()
 		r.checkLease(&lost)
-		r.everySecond(now)
-		r.startReads(now)
-		r.sched.promoteDue(now)
-		r.giveUpBacklog(now)
-		r.startAttempts(now)
-		if len(r.holds) > 0 { // deferHeld may have emptied the queue, and no result would wake the loop
-			r.startReads(now)
-		}
-		r.flushLetters(now)
-		r.flushOutcomes(now)
+		r.startDue(now)
 		if r.stop.stopping {
 			if end, err := r.drained(now); end {
 				return err
@@ -177,26 +142,40 @@ func (r *runner) loop(ctx context.Context) error {
 				r.stop.within(time.Now(), r.cfg.Grace, r.cfg.Drain)
 			}
 		case <-lost:
-		case d := <-r.reads:
+		case d := <-r.reader.done:
 			if d.spillKey != 0 {
 				r.onRefill(d)
 			} else {
-				r.onRead(d)
+				r.onRead()
 			}
 		case call := <-r.deps.Control.calls:
 			call(r)
 		case d := <-r.results:
 			r.onAttempt(d)
-		case err := <-r.proposed:
+		case err := <-r.outbox.done:
 			if errors.Is(err, ErrStaleEpoch) {
 				return ErrStaleEpoch
 			}
-			r.onProposed(err)
-		case err := <-r.written:
+			r.onCommitted(r.outbox.take(err))
+		case err := <-r.letters.done:
 			r.onWritten(err)
 		case <-timer.C:
 		}
 	}
+}
+
+// startDue starts the reads, attempts and writes that can start now.
+func (r *runner) startDue(now time.Time) {
+	r.everySecond(now)
+	r.startReads(now)
+	r.sched.promoteDue(now)
+	r.giveUpBacklog(now)
+	r.startAttempts(now)
+	if len(r.holds) > 0 { // deferHeld may have emptied the queue, and no result would wake the loop
+		r.startReads(now)
+	}
+	r.letters.flush(r.writeCtx, now)
+	r.outbox.flush(r.writeCtx, now, r.stop.stopping)
 }
 
 // leasePoll is how often an expired lease is checked, because nothing signals its renewal.
@@ -234,14 +213,14 @@ func (r *runner) untilNext(now time.Time) time.Duration {
 	if len(r.sched.waiting) > 0 {
 		sooner(r.sched.waiting[0].due)
 	}
-	if len(r.outbox) > 0 && r.proposing == nil {
-		sooner(r.outboxDue())
+	if at, ok := r.outbox.due(); ok {
+		sooner(at)
 	}
-	if len(r.letters) > 0 && r.writing == nil {
-		sooner(r.lettersAt)
+	if at, ok := r.letters.due(); ok {
+		sooner(at)
 	}
-	if r.readAt.After(now) {
-		sooner(r.readAt)
+	if r.reader.notBefore.After(now) {
+		sooner(r.reader.notBefore)
 	}
 	if !r.throttleAt.IsZero() {
 		sooner(r.throttleAt)
@@ -263,7 +242,7 @@ func (r *runner) everySecond(now time.Time) {
 	parked, stuckFor := r.stuckTotals()
 	status := r.deps.Target.Status()
 	r.meter.waits(r.limited, status.Pace, stuckFor)
-	r.meter.gauges(r.sched.inFlight, len(r.sched.waiting), parked, r.held, status.Open)
+	r.meter.gauges(r.sched.inFlight, len(r.sched.waiting), parked, r.letters.held, status.Open)
 	if r.cfg.Pending != nil {
 		r.meter.lag(r.cfg.Pending())
 	}
@@ -275,121 +254,4 @@ func pause(lo, hi time.Duration, failures int) time.Duration {
 		lo *= 2
 	}
 	return min(lo, hi)
-}
-
-// stopState tracks the shutdown of a Run. Attempts may finish until cutAt, and are then cancelled. At leaveAt
-// the Run stops waiting for them. Outcomes may be committed until drainAt.
-type stopState struct {
-	stopping                bool
-	cutAt, leaveAt, drainAt time.Time
-	cut                     bool
-	lastErr                 error
-}
-
-// stuckWait is how long a sink may take to notice cancellation. After that its result is ignored.
-const stuckWait = 2 * time.Second
-
-func (s *stopState) next(now time.Time) time.Time {
-	for _, t := range []time.Time{s.cutAt, s.leaveAt} {
-		if now.Before(t) {
-			return t
-		}
-	}
-	return s.drainAt
-}
-
-// graceOf returns how long attempts in flight may continue after ctx is cancelled.
-func (c Config) graceOf(ctx context.Context) time.Duration {
-	select {
-	case <-c.Hurry:
-		return c.Grace
-	default:
-	}
-	if errors.Is(context.Cause(ctx), ErrHandover) {
-		return c.HandoverGrace
-	}
-	return c.Grace
-}
-
-// within sets the shutdown deadlines relative to now. It never extends them.
-func (s *stopState) within(now time.Time, grace, drain time.Duration) {
-	if cut := now.Add(grace); s.cutAt.IsZero() || cut.Before(s.cutAt) {
-		s.cutAt, s.leaveAt, s.drainAt = cut, cut.Add(stuckWait), cut.Add(stuckWait+drain)
-	}
-}
-
-// beginStop stops new reads and attempts, and drops at-most-once announcements not yet proposed.
-func (r *runner) beginStop(now time.Time, grace time.Duration) {
-	r.stop.stopping = true
-	r.stop.within(now, grace, r.cfg.Drain)
-	kept := r.outbox[:0]
-	for _, rep := range r.outbox {
-		if rep.kind == delivery.Attempted {
-			rep.cs.permit.End(now, target.Sent{})
-			r.sched.release(rep.cs)
-			r.awaited--
-			continue
-		}
-		kept = append(kept, rep)
-	}
-	r.outbox = kept
-}
-
-// drained reports whether the loop may exit, and with which error.
-func (r *runner) drained(now time.Time) (bool, error) {
-	if !r.stop.cut && !now.Before(r.stop.cutAt) {
-		r.stop.cut = true
-		r.cutOff()
-	}
-	if r.held {
-		r.reportUnwritten()
-	}
-	busy := r.sched.inFlight > 0 && now.Before(r.stop.leaveAt)
-	if !busy && len(r.letters) == 0 && r.writing == nil && len(r.outbox) == 0 && r.proposing == nil {
-		return true, nil
-	}
-	if now.Before(r.stop.drainAt) {
-		return false, nil
-	}
-	r.stopWrites()
-	return true, r.notDrained()
-}
-
-// reportUnwritten reports dead letters that could not be written as ordinary failed attempts. The deliveries
-// stay pending and keep their attempt counts.
-func (r *runner) reportUnwritten() {
-	for _, l := range r.letters {
-		if l.outcome.Attempts > 0 {
-			out := l.outcome
-			out.First, out.Last = l.cs.first, l.cs.last
-			r.report(l.cs, delivery.Failed, []Outcome{out})
-		}
-	}
-	r.letters = nil
-}
-
-func (r *runner) notDrained() error {
-	n := len(r.letters) + len(r.writing)
-	for _, reports := range [][]report{r.outbox, r.proposing} {
-		for _, rep := range reports {
-			n += len(rep.outcomes)
-		}
-	}
-	return errors.Join(fmt.Errorf("%w: %d left", ErrNotDrained, n), r.stop.lastErr)
-}
-
-// waitAttempts waits up to stuckWait for cancelled attempts, so that the sink can be closed.
-func (r *runner) waitAttempts() {
-	ended := make(chan struct{})
-	go func() {
-		r.attempts.Wait()
-		close(ended)
-	}()
-	timer := time.NewTimer(stuckWait)
-	defer timer.Stop()
-	select {
-	case <-ended:
-	case <-timer.C:
-		r.log.Error("abandoning an attempt that ignored cancellation")
-	}
 }

@@ -1,7 +1,6 @@
 package emit
 
 import (
-	"context"
 	"slices"
 	"time"
 
@@ -76,13 +75,7 @@ func (r *runner) refill(now time.Time) {
 			continue
 		}
 		r.spill.reading = true
-		after := firsts.front() - 1
-		r.helpers.Go(func() {
-			ctx, cancel := context.WithTimeout(r.readCtx, reloadTimeout)
-			defer cancel()
-			c, err := r.deps.Source.Next(ctx, after)
-			r.reads <- &readDone{c: c, err: err, spillKey: key}
-		})
+		r.reader.readSpilled(key, firsts.front())
 		return
 	}
 }
@@ -91,7 +84,7 @@ func (r *runner) refill(now time.Time) {
 // did. Source.Next would block in that case, and its timeout would look like a damaged log.
 func (r *runner) dropResolvedSpill(key uint64) bool {
 	firsts := r.spill.byKey[key]
-	if r.cfg.Resolved == nil || !r.cfg.Resolved(firsts.front(), r.after) {
+	if r.cfg.Resolved == nil || !r.cfg.Resolved(firsts.front(), r.reader.after) {
 		return false
 	}
 	r.spill.count -= firsts.len()
@@ -101,7 +94,7 @@ func (r *runner) dropResolvedSpill(key uint64) bool {
 
 func (r *runner) onRefill(d *readDone) {
 	r.spill.reading = false
-	if r.stop.stopping || r.readCtx.Err() != nil {
+	if r.stop.stopping || r.reader.stopped() {
 		return
 	}
 	firsts := r.spill.byKey[d.spillKey]

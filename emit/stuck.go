@@ -135,7 +135,7 @@ func (r *runner) startRequested(now time.Time) {
 		r.sched.inFlight++
 		cs := r.requested.pop()
 		cs.permit, _ = r.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
-		r.launch(cs)
+		r.launch(cs, "")
 	}
 }
 

@@ -1,20 +1,12 @@
 package emit
 
 import (
-	"context"
-	"errors"
 	"sort"
 	"time"
 
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
-
-type readDone struct {
-	c        Batch
-	err      error
-	spillKey uint64 // set for a refill
-}
 
 func (r *runner) startReads(now time.Time) {
 	if !r.stop.stopping {
@@ -26,32 +18,27 @@ func (r *runner) startReads(now time.Time) {
 // wantsMore reports whether the memory and the queue of first attempts have room. That queue only needs to
 // keep the slots busy, unless the runner is looking for newer events.
 func (r *runner) wantsMore() bool {
-	return !r.held && r.loaded+r.reloading < r.cfg.MemoryBytes && r.waiting < r.cfg.MaxWaiting && !r.lettersFull() &&
+	return !r.memory.full() && r.waiting < r.cfg.MaxWaiting && !r.letters.blocks() &&
 		(r.sched.first.len() < max(32, 2*r.sched.slots) || r.sched.newestFirst)
 }
 
 // readMore reads the next batch if there is room for it.
 func (r *runner) readMore(now time.Time) {
-	if r.reading || now.Before(r.readAt) || !r.wantsMore() || r.windowFull() {
+	if !r.reader.ready(now) || !r.wantsMore() || r.windowFull() {
 		return
 	}
 	// With a single lane, reading far ahead cannot find anything to send.
-	if r.cfg.Order == spec.OrderTotal && (r.admitted.len() >= totalAhead || r.loaded >= r.cfg.MemoryBytes/2) {
+	if r.cfg.Order == spec.OrderTotal && (r.admitted.len() >= totalAhead || r.memory.loaded >= r.cfg.MemoryBytes/2) {
 		return
 	}
-	r.reading = true
-	after := r.after
-	r.helpers.Go(func() {
-		r.next.c, r.next.err = r.deps.Source.Next(r.readCtx, after)
-		r.reads <- &r.next
-	})
+	r.reader.readNext()
 }
 
 // totalAhead bounds the batches read ahead under order total.
 const totalAhead = 1024
 
 // windowFull reports whether the next read would exceed the window.
-func (r *runner) windowFull() bool { return r.beyond(max(r.after+1, r.ahead)) }
+func (r *runner) windowFull() bool { return r.beyond(max(r.reader.after+1, r.ahead)) }
 
 // beyond reports whether an outcome starting at seq is outside the state machine's window. Proposing it would
 // deadlock, because the whole proposal is rejected, including any outcome that advances the window.
@@ -77,45 +64,28 @@ func (r *runner) oldest(seq uint64) uint64 {
 	return seq
 }
 
-func (r *runner) onRead(d *readDone) {
-	r.reading = false
-	defer func() { *d = readDone{} }() // releases the payload
-	if r.stop.stopping || r.readCtx.Err() != nil {
+// onRead admits or spills the batch that was read ahead, or leaves it to be read again later.
+func (r *runner) onRead() {
+	c, ok := r.reader.take()
+	if !ok || r.stop.stopping {
 		return
 	}
-	err := d.err
-	if err == nil && d.c.First <= r.after {
-		err = errors.New("the source went backwards")
-	}
-	if err != nil {
-		r.readErrs++
-		r.readAt = time.Now().Add(pause(100*time.Millisecond, 5*time.Second, r.readErrs))
-		if r.readErrs == 1 {
-			r.log.Error("pending deliveries cannot be read", "after", r.after, "error", err)
-		}
-		return
-	}
-	if r.readErrs > 0 {
-		r.log.Info("pending deliveries can be read again")
-	}
-	r.readErrs, r.readAt = 0, time.Time{}
-	last := lastStretch(d.c.Deliveries)
+	last := lastStretch(c.Deliveries)
 	if r.cfg.Emitter.Kind == spec.KindPlugin { // each event may get an outcome of its own
-		last = d.c.Last
+		last = c.Last
 	}
 	if r.beyond(last) {
 		// Deliveries resolved by earlier Runs left a gap. Read this again once the window has advanced.
 		r.ahead = last
 		return
 	}
-	if r.mustAwaitSpill(&d.c) {
-		r.readAt = time.Now().Add(time.Second)
+	if r.mustAwaitSpill(&c) {
+		r.reader.delay(time.Second)
 		return
 	}
-	// The window counts deliveries, so continue after the batch's last one.
-	r.after = max(d.c.First, d.c.Last)
-	if !r.trySpill(&d.c) {
-		r.admit(d.c)
+	r.reader.advance(&c)
+	if !r.trySpill(&c) {
+		r.admit(c)
 	}
 }
 
@@ -125,7 +95,7 @@ func (r *runner) admit(c Batch) {
 	good, poison := split(c.Deliveries)
 	if len(poison) > 0 {
 		cs := r.track(&c, poison)
-		r.giveUp(cs, delivery.Poison, delivery.ClassPoison, delivery.ReasonNeverSent, cs.newOutcome(r.cfg.Now()))
+		r.letters.add(cs, delivery.Poison, delivery.ClassPoison, delivery.ReasonNeverSent, cs.newOutcome(r.cfg.Now()))
 	}
 	if len(good) == 0 {
 		return
@@ -148,7 +118,7 @@ func (r *runner) admit(c Batch) {
 		r.sched.add(cs, now)
 	}
 	if !free || cs.due.After(now) || r.sched.newestFirst {
-		r.shed(cs)
+		r.memory.shed(cs)
 	}
 }
 
@@ -163,9 +133,9 @@ func (r *runner) resume(cs *batchState, p Prior, now time.Time) {
 func (r *runner) track(c *Batch, deliveries []Delivery) *batchState {
 	cs := &batchState{
 		id: c.ID, first: c.First, last: c.Last, seed: Seed(r.cfg.EmitterRef, c.First),
-		deliveries: deliveries, bytes: weight(deliveries), key: commonKey(r.cfg.Order, deliveries),
+		key: commonKey(r.cfg.Order, deliveries),
 	}
-	r.loaded += cs.bytes
+	r.memory.load(cs, deliveries)
 	r.waiting++
 	all := r.admitted.all()
 	if n := len(all); n > 0 && all[n-1].first > cs.first { // it comes from the spill
@@ -174,20 +144,6 @@ func (r *runner) track(c *Batch, deliveries []Delivery) *batchState {
 	}
 	r.admitted.push(cs)
 	return cs
-}
-
-// shed drops a waiting batch's payload if over half the memory is in use. It is reloaded later.
-func (r *runner) shed(cs *batchState) {
-	if r.loaded > r.cfg.MemoryBytes/2 {
-		r.unload(cs)
-	}
-}
-
-func (r *runner) unload(cs *batchState) {
-	if cs.deliveries != nil {
-		r.loaded -= cs.bytes
-		cs.deliveries = nil
-	}
 }
 
 // finish removes cs from the window after its final outcome is committed.
@@ -199,8 +155,8 @@ func (r *runner) finish(cs *batchState) {
 		cs.backlog = false
 		r.givingUp--
 	}
-	r.unload(cs)
-	r.forget(cs)
+	r.memory.unload(cs)
+	r.memory.forget(cs)
 	r.setLimited(cs, false)
 	r.leaveLanes(cs)
 	for r.admitted.len() > 0 && r.admitted.front().done {
@@ -225,29 +181,6 @@ func (r *runner) leaveLanes(cs *batchState) {
 // exceedsMemory reports whether cs needs a reload that does not fit in memory now. Any size fits if nothing
 // else is in flight or waiting for the volume.
 func (r *runner) exceedsMemory(cs *batchState) bool {
-	others := r.sched.inFlight + len(r.letters) + len(r.writing)
-	return cs.deliveries == nil && others > 0 && r.loaded+r.reloading+cs.bytes > r.cfg.MemoryBytes
+	others := r.sched.inFlight + r.letters.unwritten()
+	return cs.deliveries == nil && others > 0 && !r.memory.fits(cs.bytes)
 }
-
-// reserve accounts for the payload about to be reloaded, until the attempt ends.
-func (r *runner) reserve(cs *batchState) {
-	if cs.deliveries == nil {
-		cs.reserved = cs.bytes
-		r.reloading += cs.reserved
-	}
-}
-
-// reload reads a dropped payload again. ok is false if the batch is no longer pending.
-func (r *runner) reload(ctx context.Context, first uint64) (deliveries []Delivery, ok bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
-	defer cancel()
-	c, err := r.deps.Source.Next(ctx, first-1)
-	if err != nil {
-		return nil, true, err
-	}
-	good, _ := split(c.Deliveries)
-	return good, c.First == first && len(good) > 0, nil
-}
-
-// reloadTimeout is needed because Source.Next blocks if the last batch was resolved elsewhere.
-const reloadTimeout = 10 * time.Second

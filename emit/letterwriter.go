@@ -1,0 +1,137 @@
+package emit
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"penstock/internal/delivery"
+)
+
+// letterWriter writes dead letters to the volume, one write at a time. The loop goroutine calls its methods.
+type letterWriter struct {
+	cfg     *Config
+	volume  DeadLetterWriter
+	log     *slog.Logger
+	running sync.WaitGroup
+	done    chan error // the end of a write
+
+	queued    []unwrittenLetter
+	writing   []unwrittenLetter
+	notBefore time.Time
+	failures  int  // in a row
+	limit     int  // batches per write after a failed one; 0 for no limit
+	held      bool // the emitter starts nothing until a write succeeds (K8)
+}
+
+// unwrittenLetter is a batch that was given up and whose records are not on disk yet.
+type unwrittenLetter struct {
+	cs      *batchState
+	kind    delivery.Kind
+	outcome Outcome
+	cause   string
+}
+
+func newLetterWriter(cfg *Config, volume DeadLetterWriter, log *slog.Logger) *letterWriter {
+	return &letterWriter{cfg: cfg, volume: volume, log: log, done: make(chan error, 1)}
+}
+
+// add gives up on cs. Its outcome is proposed only after the records are on disk (I8).
+func (w *letterWriter) add(cs *batchState, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
+	out.Class = class
+	if out.Reason == "" {
+		out.Reason = cause
+	}
+	w.queued = append(w.queued, unwrittenLetter{cs: cs, kind: kind, outcome: out, cause: cause})
+}
+
+// unwritten returns the number of batches that are queued or being written.
+func (w *letterWriter) unwritten() int { return len(w.queued) + len(w.writing) }
+
+// blocks reports whether the emitter must start no reads and attempts, because the volume fails or lags.
+func (w *letterWriter) blocks() bool {
+	return w.held || w.unwritten() >= max(64, 2*w.cfg.Emitter.Concurrency)
+}
+
+// due returns the time of the next write. ok is false if nothing is queued or a write is running.
+func (w *letterWriter) due() (at time.Time, ok bool) {
+	return w.notBefore, len(w.queued) > 0 && w.writing == nil
+}
+
+// flush starts a write if one is due.
+func (w *letterWriter) flush(ctx context.Context, now time.Time) {
+	if at, ok := w.due(); !ok || now.Before(at) {
+		return
+	}
+	w.writing, w.queued = w.queued, nil
+	if n := w.limit; n > 0 && n < len(w.writing) {
+		w.writing, w.queued = w.writing[:n:n], w.writing[n:]
+	} else {
+		w.limit = 0
+	}
+	var records []DeadLetter
+	for i := range w.writing {
+		records = w.appendRecords(records, &w.writing[i])
+	}
+	w.running.Go(func() { w.done <- w.volume.Write(ctx, records) })
+}
+
+// take ends a write and returns its letters. The loop then calls succeeded or failed.
+func (w *letterWriter) take() []unwrittenLetter {
+	letters := w.writing
+	w.writing = nil
+	return letters
+}
+
+// succeeded ends a hold.
+func (w *letterWriter) succeeded() {
+	if w.held {
+		w.log.Info("dead letters can be written again; emitter resumed")
+	}
+	w.held, w.failures, w.notBefore = false, 0, time.Time{}
+}
+
+// failed queues the letters again and holds the emitter, if there are any. Their deliveries stay pending (K8).
+func (w *letterWriter) failed(letters []unwrittenLetter, err error) {
+	if len(letters) == 0 {
+		return
+	}
+	w.queued = append(letters, w.queued...)
+	w.limit = max(1, len(letters)/2) // together they may be larger than the whole volume
+	w.failures++
+	w.notBefore = time.Now().Add(pause(250*time.Millisecond, 5*time.Second, w.failures))
+	if !w.held {
+		w.log.Error("cannot write dead letters; emitter is held", "error", err)
+	}
+	w.held = true
+}
+
+// abandon removes and returns the queued letters if the volume fails.
+func (w *letterWriter) abandon() (letters []unwrittenLetter) {
+	if w.held {
+		letters, w.queued = w.queued, nil
+	}
+	return letters
+}
+
+func (w *letterWriter) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadLetter {
+	for _, d := range l.cs.deliveries {
+		records = append(records, DeadLetter{
+			Channel: w.cfg.Channel, Emitter: w.cfg.Emitter.Name,
+			EmitterRef: w.cfg.EmitterRef,
+			Node:       w.cfg.Node, Epoch: w.cfg.Epoch,
+			BatchID: l.cs.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
+			Poison: l.kind == delivery.Poison, Class: l.outcome.Class, Status: l.outcome.Status,
+			Cause: l.cause, Reason: l.outcome.Reason,
+			Attempts: l.cs.attempts, History: l.cs.history,
+			FirstFailed: l.cs.firstFailed, LastFailed: l.cs.lastFailed, At: l.outcome.At,
+			Limits: delivery.Limits{
+				TTL:         time.Duration(w.cfg.Emitter.Retry.TTL),
+				MaxAttempts: w.cfg.Emitter.Retry.MaxAttempts,
+				MaxRetries:  w.cfg.Emitter.DeadLetter.MaxRetries,
+			},
+		})
+	}
+	return records
+}

@@ -1,0 +1,206 @@
+package emit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"penstock/internal/chaos"
+	"penstock/internal/delivery"
+	"penstock/internal/loop"
+)
+
+// outbox collects outcomes and commits them to the log. Only one proposal runs at a time, so proposals grow with
+// the load. The loop goroutine calls its methods, except propose.
+type outbox struct {
+	cfg      *Config
+	proposer Proposer
+	lease    Lease
+	meter    *meter
+	log      *slog.Logger
+	running  sync.WaitGroup
+	done     chan error // the end of a proposal
+
+	queued     []report
+	since      time.Time // when the oldest of them began to wait
+	awaited    int       // queued reports that the emitter is waiting for
+	proposing  []report
+	proposedAt time.Time // when the last proposal began
+	busy       bool      // the last proposal covered many deliveries
+	lastErr    error     // of a proposal that was cancelled
+}
+
+// report holds outcomes of one batch that must be committed in the same proposal.
+type report struct {
+	cs       *batchState
+	kind     delivery.Kind
+	outcomes []Outcome
+	n        int // deliveries that it resolves
+}
+
+func newOutbox(cfg *Config, deps Deps, m *meter, log *slog.Logger) *outbox {
+	return &outbox{cfg: cfg, proposer: deps.Proposer, lease: deps.Lease, meter: m, log: log, done: make(chan error, 1)}
+}
+
+// add queues a report for the next proposal. Reports for one batch are committed in order.
+func (o *outbox) add(rep report) {
+	for i := range rep.outcomes {
+		rep.outcomes[i].Kind = rep.kind
+	}
+	rep.cs.unreported = 0
+	if len(o.queued) == 0 {
+		o.since = time.Now()
+	}
+	if awaited(rep.kind) {
+		o.awaited++
+	}
+	o.queued = append(o.queued, rep)
+}
+
+// note queues an outcome that leaves cs pending: Failed or Attempted.
+func (o *outbox) note(cs *batchState, kind delivery.Kind, out Outcome) {
+	o.add(report{cs: cs, kind: kind, outcomes: []Outcome{out}})
+}
+
+// awaited reports whether the emitter waits for outcomes of this kind to commit.
+func awaited(k delivery.Kind) bool { return k != delivery.Delivered && k != delivery.Failed }
+
+// dropAnnouncements removes the at-most-once announcements that are not proposed yet, and returns their batches.
+func (o *outbox) dropAnnouncements() (dropped []*batchState) {
+	o.queued = slices.DeleteFunc(o.queued, func(rep report) bool {
+		if rep.kind == delivery.Attempted {
+			dropped = append(dropped, rep.cs)
+		}
+		return rep.kind == delivery.Attempted
+	})
+	o.awaited -= len(dropped)
+	return dropped
+}
+
+// empty reports whether everything is committed.
+func (o *outbox) empty() bool { return len(o.queued) == 0 && o.proposing == nil }
+
+// uncommitted returns the number of outcomes that are queued or being proposed.
+func (o *outbox) uncommitted() (n int) {
+	for _, rep := range slices.Concat(o.queued, o.proposing) {
+		n += len(rep.outcomes)
+	}
+	return n
+}
+
+// An emitter counts as busy if its last proposal covered at least busyDeliveries deliveries.
+const busyDeliveries = 16
+
+// due returns when a partly filled outbox must be proposed. ok is false if it is empty or a proposal is running.
+//
+// Every command costs each node an fsync, so a busy emitter spaces out its proposals. It does not do so while it
+// is waiting for an outcome to commit, such as an announcement or an outcome that frees a lane.
+func (o *outbox) due() (at time.Time, ok bool) {
+	if o.proposing != nil || len(o.queued) == 0 {
+		return time.Time{}, false
+	}
+	at = o.since.Add(o.cfg.OutcomeLinger)
+	if o.busy && o.awaited == 0 {
+		if apart := o.proposedAt.Add(o.cfg.OutcomeInterval); apart.After(at) {
+			return apart, true
+		}
+	}
+	return at, true
+}
+
+// flush starts a proposal if the outbox is full or due, or with hurry. The proposal is repeated until ctx ends.
+func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
+	at, ok := o.due()
+	if !ok || len(o.queued) < o.cfg.OutcomeBatch && now.Before(at) && !hurry {
+		return
+	}
+	n := o.nextSize()
+	o.proposing, o.queued = o.queued[:n:n], o.queued[n:]
+	o.since, o.proposedAt = now, now
+	// Sort into log order. The state machine only advances a mark for deliveries resolved in order, but
+	// stores a bit for each of the others.
+	slices.SortStableFunc(o.proposing, func(a, b report) int { return cmp.Compare(a.cs.first, b.cs.first) })
+	deliveries := 0
+	var outcomes []Outcome
+	for i := range o.proposing {
+		rep := &o.proposing[i]
+		outcomes = append(outcomes, rep.outcomes...)
+		deliveries += max(1, rep.n)
+		if awaited(rep.kind) {
+			o.awaited--
+		}
+	}
+	o.busy = deliveries >= busyDeliveries
+	o.running.Go(func() { o.done <- o.propose(ctx, outcomes) })
+}
+
+// positionsPerProposal limits a command's size. Only dead letters of large batches reach it.
+const positionsPerProposal = 16_384
+
+// nextSize returns the number of queued reports that fit into one proposal.
+func (o *outbox) nextSize() (n int) {
+	for positions := 0; n < len(o.queued) && n < o.cfg.OutcomeBatch && positions <= positionsPerProposal; n++ {
+		for _, out := range o.queued[n].outcomes {
+			positions += 1 + len(out.Positions)
+		}
+	}
+	return n
+}
+
+// proposeTimeout bounds one proposal; after it the result is unknown and the same outcomes are proposed again.
+const proposeTimeout = 10 * time.Second
+
+// propose retries until the outcomes are committed, and pauses while the lease is lost. It returns nil,
+// ErrStaleEpoch, or the last error once ctx is cancelled.
+func (o *outbox) propose(ctx context.Context, outcomes []Outcome) error {
+	var last error
+	for failures := 0; ctx.Err() == nil; {
+		if !o.lease.Valid() {
+			loop.Sleep(ctx, leasePoll)
+			continue
+		}
+		once, cancel := context.WithTimeout(ctx, proposeTimeout)
+		err := o.proposer.Propose(once, outcomes)
+		cancel()
+		if err == nil {
+			chaos.Point("emit.after_outcome")
+			o.meter.proposed("committed")
+			if failures > 0 {
+				o.log.Info("outcomes can be committed again")
+			}
+			return nil
+		}
+		if errors.Is(err, ErrStaleEpoch) {
+			return err
+		}
+		o.meter.proposed("failed")
+		last = err
+		if failures++; failures == 1 {
+			o.log.Warn("cannot commit outcomes; retrying", "error", err)
+		}
+		loop.Sleep(ctx, pause(20*time.Millisecond, 2*time.Second, failures))
+	}
+	return errors.Join(ctx.Err(), last)
+}
+
+// take ends the proposal that sent err to done, and returns the committed reports. After an error it queues
+// them again.
+func (o *outbox) take(err error) (committed []report) {
+	reports := o.proposing
+	o.proposing = nil
+	if err == nil {
+		return reports
+	}
+	o.lastErr = err
+	o.queued = append(reports, o.queued...)
+	for i := range reports {
+		if awaited(reports[i].kind) {
+			o.awaited++
+		}
+	}
+	return nil
+}

@@ -1,0 +1,119 @@
+package emit
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+// reader reads batches from the Source: ahead in log order, one at a time, and again after they were dropped from
+// memory. The loop goroutine calls its methods, except reload.
+type reader struct {
+	source  Source
+	log     *slog.Logger
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+	done    chan *readDone // has room for one read ahead and one from the spill
+
+	after     uint64 // the last sequence number that the loop has taken
+	busy      bool
+	next      readDone // the goroutine owns it while busy is set; copies would outgrow its initial stack
+	notBefore time.Time
+	failures  int // in a row
+}
+
+type readDone struct {
+	c        Batch
+	err      error
+	spillKey uint64 // set for a refill
+}
+
+// newReader returns a reader that stops reading when ctx ends.
+func newReader(ctx context.Context, source Source, log *slog.Logger) *reader {
+	r := &reader{source: source, log: log, done: make(chan *readDone, 2)}
+	r.ctx, r.cancel = context.WithCancel(ctx)
+	return r
+}
+
+// close cancels the reads and waits for them.
+func (r *reader) close() {
+	r.cancel()
+	r.running.Wait()
+}
+
+func (r *reader) stopped() bool { return r.ctx.Err() != nil }
+
+// ready reports whether readNext may be called.
+func (r *reader) ready(now time.Time) bool { return !r.busy && !now.Before(r.notBefore) }
+
+// readNext starts to read the next batch. It is the same one again until the loop calls advance.
+func (r *reader) readNext() {
+	r.busy = true
+	after := r.after
+	r.running.Go(func() {
+		r.next.c, r.next.err = r.source.Next(r.ctx, after)
+		r.done <- &r.next
+	})
+}
+
+// take ends readNext, and returns its batch unless it failed or the reader has stopped.
+func (r *reader) take() (c Batch, ok bool) {
+	c, err := r.next.c, r.next.err
+	r.busy, r.next = false, readDone{} // releases the payload
+	if r.stopped() {
+		return Batch{}, false
+	}
+	if err == nil && c.First <= r.after {
+		err = errors.New("the source went backwards")
+	}
+	if err != nil {
+		r.failures++
+		r.delay(pause(100*time.Millisecond, 5*time.Second, r.failures))
+		if r.failures == 1 {
+			r.log.Error("pending deliveries cannot be read", "after", r.after, "error", err)
+		}
+		return Batch{}, false
+	}
+	if r.failures > 0 {
+		r.log.Info("pending deliveries can be read again")
+	}
+	r.failures, r.notBefore = 0, time.Time{}
+	return c, true
+}
+
+// advance continues after the last delivery of c, because the window counts deliveries.
+func (r *reader) advance(c *Batch) { r.after = max(c.First, c.Last) }
+
+// delay keeps the reader from being ready for d.
+func (r *reader) delay(d time.Duration) { r.notBefore = time.Now().Add(d) }
+
+// reloadTimeout is needed because Source.Next blocks if the last batch was resolved elsewhere.
+const reloadTimeout = 10 * time.Second
+
+// readSpilled starts to read the batch of a spilled key that begins at first.
+func (r *reader) readSpilled(key, first uint64) {
+	r.running.Go(func() {
+		c, err := r.readAgain(r.ctx, first)
+		r.done <- &readDone{c: c, err: err, spillKey: key}
+	})
+}
+
+// reload reads a dropped payload again. gone means that the batch is no longer pending. It blocks, and is safe
+// for concurrent use.
+func (r *reader) reload(ctx context.Context, first uint64) (deliveries []Delivery, gone bool, err error) {
+	c, err := r.readAgain(ctx, first)
+	if err != nil {
+		return nil, false, err
+	}
+	good, _ := split(c.Deliveries)
+	return good, c.First != first || len(good) == 0, nil
+}
+
+func (r *reader) readAgain(ctx context.Context, first uint64) (Batch, error) {
+	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
+	defer cancel()
+	return r.source.Next(ctx, first-1)
+}

@@ -1,0 +1,108 @@
+package emit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"penstock/emit/target"
+	"penstock/internal/delivery"
+)
+
+// stopState tracks the shutdown of a Run. Attempts may finish until cutAt, and are then cancelled. At leaveAt
+// the Run stops waiting for them. Outcomes may be committed until drainAt.
+type stopState struct {
+	stopping                bool
+	cutAt, leaveAt, drainAt time.Time
+	cut                     bool
+}
+
+// stuckWait is how long a sink may take to notice cancellation. After that its result is ignored.
+const stuckWait = 2 * time.Second
+
+func (s *stopState) next(now time.Time) time.Time {
+	for _, t := range []time.Time{s.cutAt, s.leaveAt} {
+		if now.Before(t) {
+			return t
+		}
+	}
+	return s.drainAt
+}
+
+// graceOf returns how long attempts in flight may continue after ctx is cancelled.
+func (c Config) graceOf(ctx context.Context) time.Duration {
+	select {
+	case <-c.Hurry:
+		return c.Grace
+	default:
+	}
+	if errors.Is(context.Cause(ctx), ErrHandover) {
+		return c.HandoverGrace
+	}
+	return c.Grace
+}
+
+// within sets the shutdown deadlines relative to now. It never extends them.
+func (s *stopState) within(now time.Time, grace, drain time.Duration) {
+	if cut := now.Add(grace); s.cutAt.IsZero() || cut.Before(s.cutAt) {
+		s.cutAt, s.leaveAt, s.drainAt = cut, cut.Add(stuckWait), cut.Add(stuckWait+drain)
+	}
+}
+
+// beginStop stops new reads and attempts, and drops at-most-once announcements not yet proposed.
+func (r *runner) beginStop(now time.Time, grace time.Duration) {
+	r.stop.stopping = true
+	r.stop.within(now, grace, r.cfg.Drain)
+	for _, cs := range r.outbox.dropAnnouncements() {
+		cs.permit.End(now, target.Sent{})
+		r.sched.release(cs)
+	}
+}
+
+// drained reports whether the loop may exit, and with which error.
+func (r *runner) drained(now time.Time) (bool, error) {
+	if !r.stop.cut && !now.Before(r.stop.cutAt) {
+		r.stop.cut = true
+		r.cutOff()
+	}
+	r.reportUnwritten()
+	busy := r.sched.inFlight > 0 && now.Before(r.stop.leaveAt)
+	if !busy && r.letters.unwritten() == 0 && r.outbox.empty() {
+		return true, nil
+	}
+	if now.Before(r.stop.drainAt) {
+		return false, nil
+	}
+	r.stopWrites()
+	left := r.letters.unwritten() + r.outbox.uncommitted()
+	return true, errors.Join(fmt.Errorf("%w: %d left", ErrNotDrained, left), r.outbox.lastErr)
+}
+
+// reportUnwritten reports dead letters that could not be written as ordinary failed attempts. The deliveries
+// stay pending and keep their attempt counts.
+func (r *runner) reportUnwritten() {
+	for _, l := range r.letters.abandon() {
+		if l.outcome.Attempts > 0 {
+			out := l.outcome
+			out.First, out.Last = l.cs.first, l.cs.last
+			r.outbox.note(l.cs, delivery.Failed, out)
+		}
+	}
+}
+
+// waitAttempts waits up to stuckWait for cancelled attempts, so that the sink can be closed.
+func (r *runner) waitAttempts() {
+	ended := make(chan struct{})
+	go func() {
+		r.attempts.Wait()
+		close(ended)
+	}()
+	timer := time.NewTimer(stuckWait)
+	defer timer.Stop()
+	select {
+	case <-ended:
+	case <-timer.C:
+		r.log.Error("abandoning an attempt that ignored cancellation")
+	}
+}
