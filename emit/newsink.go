@@ -59,13 +59,13 @@ func (d SinkDeps) For(ref delivery.EmitterRef, epoch uint64) SinkDeps {
 // NewSink creates the sink for an emitter. It does not connect to a webhook's destination.
 func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 	switch {
-	case e.Kind == "webhook" && e.Webhook != nil:
+	case e.Kind == spec.KindWebhook && e.Webhook != nil:
 		w := *e.Webhook
 		w.DenyPrivate = w.DenyPrivate || deps.DenyPrivate
 		return webhook.New(webhook.Config{
 			Webhook: w, Concurrency: e.Concurrency, Classes: e.Classes, Secrets: deps.Secrets, RepeatWindow: e.RepeatWindow(deps.Scan).Duration(),
 		})
-	case e.Kind == "file" && e.File != nil:
+	case e.Kind == spec.KindFile && e.File != nil:
 		dir := filepath.Clean(e.File.Directory)
 		if !filepath.IsAbs(dir) {
 			dir = filepath.Join(deps.DataDir, dir)
@@ -79,7 +79,7 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 		return file.Open(cmp.Or[vfs.FS](deps.FS, vfs.OS), dir, deps.NodeID)
 	case e.Kind == spec.KindPlugin && e.Plugin != nil && deps.Plugins != nil:
 		return deps.Plugins.Open(e, deps.Sender)
-	case e.Kind == "stdout" && deps.Stdout != nil:
+	case e.Kind == spec.KindStdout && deps.Stdout != nil:
 		return stdout.New(deps.Stdout), nil
 	}
 	return nil, fmt.Errorf("emitter %q: kind %q is unknown or not configured", e.Name, e.Kind)

@@ -1,17 +1,10 @@
 package spec
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
-)
-
-// The kinds of emitters.
-const (
-	KindWebhook = "webhook"
-	KindFile    = "file"
-	KindStdout  = "stdout"
-	KindPlugin  = "plugin"
 )
 
 // The values of idempotent_by: the id by which a destination recognises repeats.
@@ -30,6 +23,7 @@ const (
 	defaultDirectory   = "out"
 	defaultTimeout     = Duration(15 * time.Second)
 	defaultMaxRetries  = 5
+	defaultTTL         = Duration(30 * time.Minute)
 
 	defaultBatchBytes = Size(8 << 20)
 )
@@ -37,25 +31,8 @@ const (
 // defaultWebhookTTL covers an outage of three days, and the time to notice its end and catch up.
 const defaultWebhookTTL = Duration(75 * time.Hour)
 
-func defaultRetry(kind string) Retry {
-	if kind == KindWebhook {
-		return Retry{TTL: defaultWebhookTTL, Backoff: defaultBackoff()}
-	}
-	return Retry{TTL: Duration(30 * time.Minute), Backoff: defaultBackoff()}
-}
-
 func defaultBackoff() Backoff {
 	return Backoff{Min: Duration(time.Second), Max: Duration(5 * time.Minute), Jitter: 0.2}
-}
-
-func defaultBatch(kind string) Batch {
-	if kind == KindFile {
-		return Batch{Events: 10_000, Bytes: defaultBatchBytes, Linger: Duration(time.Second)}
-	}
-	if kind == KindPlugin {
-		return Batch{Events: 1000, Bytes: defaultBatchBytes, Linger: Duration(100 * time.Millisecond)}
-	}
-	return Batch{Events: 1}
 }
 
 // leftOut marks batch.bytes as not set while a document is decoded.
@@ -81,16 +58,6 @@ func defaultOnFull(s Semantics) string {
 	return OnFullShorten
 }
 
-func defaultIdempotentBy(kind string) string {
-	switch kind {
-	case KindFile:
-		return ByBatchID
-	case KindStdout:
-		return ByNone
-	}
-	return ByEventID
-}
-
 // presetChannel returns the defaults. A document is decoded over them, so an explicit zero stays zero.
 func presetChannel() Channel {
 	return Channel{
@@ -104,8 +71,10 @@ func presetChannel() Channel {
 
 // presetEmitter is the same for an emitter of that kind.
 func presetEmitter(kind string) Emitter {
+	k := kindNamed(kind)
 	e := Emitter{
-		Start: "latest", IdempotentBy: defaultIdempotentBy(kind), Batch: defaultBatch(kind), Retry: defaultRetry(kind),
+		Start: "latest", IdempotentBy: cmp.Or(k.idempotentBy, ByEventID), Batch: cmp.Or(k.batch, Batch{Events: 1}),
+		Retry:      Retry{TTL: cmp.Or(k.ttl, defaultTTL), Backoff: defaultBackoff()},
 		DeadLetter: DeadLetter{MaxRetries: defaultMaxRetries}, complete: true,
 	}
 	e.presetKind(kind)
@@ -113,13 +82,8 @@ func presetEmitter(kind string) Emitter {
 }
 
 func (e *Emitter) presetKind(kind string) {
-	switch {
-	case kind == KindWebhook && e.Webhook == nil:
-		e.Webhook = &Webhook{Timeout: defaultTimeout}
-	case kind == KindFile && e.File == nil:
-		e.File = &File{Directory: defaultDirectory}
-	case kind == KindStdout && e.Stdout == nil:
-		e.Stdout = &Stdout{}
+	if k := kindNamed(kind); k.preset != nil && !k.hasSection(e) {
+		k.preset(e)
 	}
 }
 

@@ -42,50 +42,45 @@ func (e *Emitter) validate(p *problems, path string) {
 var classKey = regexp.MustCompile(`^[345](xx|[0-9][0-9])$`)
 
 func (e *Emitter) validateKind(p *problems, path string) {
-	switch {
+	names := kindNames()
+	switch last := len(names) - 1; {
 	case e.Kind == "":
-		p.add(path+".kind", "is required; use webhook, file, stdout or plugin")
+		p.add(path+".kind", "is required; use %s or %s", strings.Join(names[:last], ", "), names[last])
 	case slices.Contains(connectors, e.Kind):
 		p.add(path+".kind", "%s is a connector; use kind: plugin with plugin: {name: %[1]s}", e.Kind)
 	default:
-		p.oneOf(path+".kind", e.Kind, KindWebhook, KindFile, KindStdout, KindPlugin)
+		p.oneOf(path+".kind", e.Kind, names...)
 	}
-	for _, s := range []struct {
-		kind string
-		set  bool
-	}{{KindWebhook, e.Webhook != nil}, {KindFile, e.File != nil}, {KindStdout, e.Stdout != nil}, {KindPlugin, e.Plugin != nil}} {
-		if s.set && s.kind != e.Kind {
-			p.add(path+"."+s.kind, "is set, but the kind is %q", e.Kind)
+	for _, k := range emitterKinds {
+		if k.name != e.Kind && k.hasSection(e) {
+			p.add(path+"."+k.name, "is set, but the kind is %q", e.Kind)
 		}
 	}
 	p.oneOf(path+".idempotent_by", e.IdempotentBy, ByEventID, ByBatchID, ByNone)
-	switch e.Kind {
-	case KindWebhook:
-		if e.Webhook == nil {
-			p.add(path+".webhook", "is required, with its url")
-			return
-		}
-		e.Webhook.validate(p, path+".webhook")
-	case KindFile:
-		if e.IdempotentBy != ByBatchID {
-			p.add(path+".idempotent_by", "%q, but files are named by compaction id: leave it out or use compaction-id", e.IdempotentBy)
-		}
-		if e.File != nil {
-			e.File.validate(p, path+".file")
-		}
-	case KindPlugin:
-		if e.Plugin == nil {
-			p.add(path+".plugin", "is required, with its name")
-			return
-		}
-		e.Plugin.validate(p, path+".plugin")
-	case KindStdout:
-		if e.IdempotentBy != ByNone {
-			p.add(path+".idempotent_by", "%q, but standard output cannot recognise repeats: leave it out or use none", e.IdempotentBy)
-		}
+	switch k := kindNamed(e.Kind); {
+	case k.needs != "" && !k.hasSection(e):
+		p.add(path+"."+k.name, "is required, with its %s", k.needs)
+		return
+	case k.validate != nil:
+		k.validate(e, p, path)
 	}
 	if e.Kind != KindWebhook && len(e.Classes) > 0 {
 		p.add(path+".classes", "is set, but only a webhook answers with a status")
+	}
+}
+
+func (e *Emitter) validateFile(p *problems, path string) {
+	if e.IdempotentBy != ByBatchID {
+		p.add(path+".idempotent_by", "%q, but files are named by compaction id: leave it out or use compaction-id", e.IdempotentBy)
+	}
+	if e.File != nil {
+		e.File.validate(p, path+".file")
+	}
+}
+
+func (e *Emitter) validateStdout(p *problems, path string) {
+	if e.IdempotentBy != ByNone {
+		p.add(path+".idempotent_by", "%q, but standard output cannot recognise repeats: leave it out or use none", e.IdempotentBy)
 	}
 }
 
