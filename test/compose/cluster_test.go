@@ -21,10 +21,10 @@ const channel = `channels:
       - {name: files, kind: file, start: earliest, file: {directory: out}, batch: {events: 50, linger: 200ms}}
 `
 
-// TestComposeClusterKeepsWhatItAcknowledged: three healthy containers; events go in through any of them; one is killed while
-// events go in, another is cut off the network and brought back. Then everything that was acknowledged is there, on every node
-// in the same order, delivered, and the ledger balances; and the node that was cut off acknowledged nothing meanwhile.
-func TestComposeClusterKeepsWhatItAcknowledged(t *testing.T) {
+// Three healthy containers accept events. One is killed under load, and another is disconnected and reconnected.
+// Afterwards every node has all acknowledged events in the same order. They are delivered, and the ledger balances. The
+// disconnected node must have acknowledged nothing.
+func TestComposeClusterKeepsAcknowledgedEvents(t *testing.T) {
 	systems.Only(t)
 	e, err := findEngine(t)
 	if err != nil {
@@ -56,11 +56,11 @@ func TestComposeClusterKeepsWhatItAcknowledged(t *testing.T) {
 	p.step("checked")
 }
 
-// patience bounds what the cluster does in its own time. None of it is a claim of speed, and each look at it starts a process: on a machine
-// that tests much else at once one takes seconds.
+// patience is the timeout for the cluster's background work, and makes no claim about speed. Each poll starts a
+// process, which takes seconds on a busy machine.
 const patience = 2 * time.Minute
 
-// sent counts what was acknowledged; event i carries i.
+// sent counts the acknowledged events. Event i carries i.
 type sent struct {
 	p    *project
 	next int
@@ -82,7 +82,7 @@ func (s *sent) through(n int, at ...string) {
 	s.p.must(s.p.run(s.lines(n), at, "send", "orders", "--token-file", s.p.token("producer")))
 }
 
-// waitHealthy waits for the engine's own view, which the health checks of the file give it.
+// waitHealthy waits until the engine reports that the file's health checks pass.
 func (p *project) waitHealthy() {
 	p.t.Helper()
 	eventually(p.t, patience, "three healthy containers", func() error {
@@ -95,7 +95,7 @@ func (p *project) waitHealthy() {
 	})
 }
 
-// applyChannel makes the channel, which takes the admin's token: the secret has reached the nodes, and they ask for it.
+// applyChannel creates the channel with the admin's token. That shows that the nodes have the secret and require it.
 func (p *project) applyChannel() {
 	p.t.Helper()
 	_, err := p.run(channel, nil, "channel", "apply", "-f", "-", "--token-file", p.token("producer"))
@@ -125,8 +125,8 @@ func others(node string) []string {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == node })
 }
 
-// killWhile kills the leader's container in the middle of a send through all nodes, which must end with every event
-// acknowledged; then starts it again.
+// killWhile kills the leader's container during a send through all nodes, and then restarts it. Every event must be
+// acknowledged.
 func (p *project) killWhile(s *sent) {
 	p.t.Helper()
 	leader := p.leader()
@@ -144,21 +144,21 @@ func (p *project) killWhile(s *sent) {
 		return nil
 	})
 	p.must(p.docker("kill", p.id(leader)))
-	require.NoError(p.t, <-done, "every event must be acknowledged by those that are left")
-	require.Equal(p.t, "exited 137", p.inspect(leader, "{{.State.Status}} {{.State.ExitCode}}"), "the kill must have acted")
+	require.NoError(p.t, <-done, "the remaining nodes must acknowledge every event")
+	require.Equal(p.t, "exited 137", p.inspect(leader, "{{.State.Status}} {{.State.ExitCode}}"), "the kill must have had an effect")
 	s.through(50, others(leader)...)
 	p.must(p.docker("start", p.id(leader)))
 	p.waitReady()
 }
 
-// cutOff takes the leader's container off the network while the others go on, and brings it back under its name. It gives the
-// event that was handed to the node meanwhile: it was not acknowledged, and may be there or not.
+// cutOff disconnects the leader's container while the others continue, and reconnects it under its name. It returns the
+// event sent to that node meanwhile. The event was not acknowledged, and may or may not be stored.
 func (p *project) cutOff(s *sent) (maybe int) {
 	p.t.Helper()
 	leader, network := p.leader(), p.name+"_penstock"
 	rest, id := others(leader), p.id(leader)
 	p.must(p.docker("network", "disconnect", network, id))
-	require.Equal(p.t, "0", p.inspect(leader, "{{len .NetworkSettings.Networks}}"), "the cut must have acted")
+	require.Equal(p.t, "0", p.inspect(leader, "{{len .NetworkSettings.Networks}}"), "the disconnection must have had an effect")
 	s.through(200, rest...)
 	eventually(p.t, patience, "the others have elected", func() error {
 		if p.leader(rest...) == leader {
@@ -197,7 +197,7 @@ func (p *project) ledger() (ledger, error) {
 	return decode[struct{ Ledgers []ledger }](p, out).Ledgers[0], nil
 }
 
-// accepted is what the ledger says now. It asks again: while the nodes elect, none of them answers for the cluster.
+// accepted returns the ledger's current count. It retries, because no node answers for the cluster during an election.
 func (p *project) accepted() int {
 	p.t.Helper()
 	var l ledger
@@ -208,7 +208,7 @@ func (p *project) accepted() int {
 	return l.Accepted
 }
 
-// check: nothing acknowledged is missing, nothing is there twice, all nodes show the same, and the books balance.
+// check requires every acknowledged event exactly once, the same events on all nodes, and a balanced ledger.
 func (p *project) check(s *sent, maybe int) {
 	p.t.Helper()
 	var first []int
@@ -241,7 +241,7 @@ func (p *project) check(s *sent, maybe int) {
 	})
 }
 
-// tail is what one node shows of the channel, in its order, once it has applied everything that is there.
+// tail returns one node's events of the channel in order, after the node has caught up.
 func (p *project) tail(node string) []int {
 	p.t.Helper()
 	var list []int

@@ -26,9 +26,9 @@ type engine struct {
 	compose []string // the words that start Compose: v2 is a plug-in, v1 a program
 }
 
-// findEngine gives the engine that runs already (DOCKER_HOST, or the default socket), or starts one of its own on a private
-// socket, which root can where dockerd is installed. Without either, and without Compose, it says what is missing.
-// PENSTOCK_TEST_ENGINE=private starts one though another runs.
+// findEngine returns the running engine (DOCKER_HOST, or the default socket). Otherwise it starts one on a private
+// socket, which needs root and dockerd. The error names the missing engine or Compose. PENSTOCK_TEST_ENGINE=private
+// always starts a private engine.
 func findEngine(t *testing.T) (*engine, error) {
 	t.Helper()
 	if _, err := exec.LookPath("docker"); err != nil {
@@ -51,15 +51,15 @@ func findEngine(t *testing.T) (*engine, error) {
 	return e, e.startPrivate(t)
 }
 
-// installedCompose gives the words that start each Compose there is, v2 (a plug-in of docker) before v1 (a program). PENSTOCK_TEST_COMPOSE=v1
-// or v2 asks for that one.
+// installedCompose returns the command of each installed Compose: v2 (a docker plug-in) before v1 (a program).
+// PENSTOCK_TEST_COMPOSE=v1 or v2 selects one.
 func installedCompose() (found [][]string, err error) {
 	asked := os.Getenv("PENSTOCK_TEST_COMPOSE")
 	if asked != "v1" && quiet(nil, "docker", "compose", "version") == nil {
 		found = append(found, []string{"docker", "compose"})
 	}
 	if _, err := exec.LookPath("docker-compose"); err == nil && asked != "v2" {
-		found = append(found, []string{"docker-compose"}) // whether it works is seen when it is used: one that is slow is not one that is missing
+		found = append(found, []string{"docker-compose"}) // do not probe it, because a slow one would look missing
 	}
 	if len(found) == 0 {
 		return nil, errors.New("no Compose, neither v2 (docker compose) nor v1 (Debian: docker-compose)")
@@ -72,7 +72,7 @@ func (e *engine) answers() error {
 	return quiet(e.env, "docker", "version", "--format", "{{.Server.Version}}")
 }
 
-// inside makes a command line run where the published ports are: the network namespace of a private engine.
+// inside wraps a command line to run in a private engine's network namespace, which has the published ports.
 func (e *engine) inside(words []string) []string {
 	if e.pid == 0 {
 		return words
@@ -80,9 +80,9 @@ func (e *engine) inside(words []string) []string {
 	return append([]string{"nsenter", fmt.Sprintf("--net=/proc/%d/ns/net", e.pid), "--"}, words...)
 }
 
-// startPrivate starts dockerd with socket, data and state below a directory of its own, in a network namespace of its own:
-// the bridges and firewall rules that it makes and removes are not the machine's. It copies layers instead of mounting them,
-// which works on any file system.
+// startPrivate starts dockerd with a private directory for its socket, data and state. A separate network namespace
+// keeps its bridges and firewall rules away from the machine's. It copies layers instead of mounting them, which works
+// on any file system.
 func (e *engine) startPrivate(t *testing.T) error {
 	dir, err := os.MkdirTemp("", "penstock-engine-")
 	if err != nil {
@@ -141,7 +141,7 @@ func (e *engine) startPrivate(t *testing.T) error {
 	}
 }
 
-// unmountBelow releases what an engine left mounted (network namespaces).
+// unmountBelow releases an engine's leftover mounts (network namespaces).
 func unmountBelow(dir string) {
 	mounts, _ := os.ReadFile("/proc/self/mounts")
 	for line := range strings.Lines(string(mounts)) {
@@ -159,7 +159,7 @@ func tailOf(path string) string {
 	return string(b[max(0, len(b)-3000):])
 }
 
-// quiet runs a program to its end. The bound is for one that hangs: on a machine that does much else a mere start can take half a minute.
+// quiet runs a program to its end. The timeout only catches a hang, because a start can take 30 s on a busy machine.
 func quiet(env []string, words ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()

@@ -17,7 +17,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// composeFile is as much of docker-compose.yml as is looked at.
+// composeFile holds the fields of docker-compose.yml that the tests read.
 type composeFile struct {
 	Services map[string]struct {
 		Image           string            `yaml:"image"`
@@ -50,9 +50,9 @@ func readYAML(t *testing.T, path string, v any) {
 
 var nodes = []string{"n1", "n2", "n3"}
 
-// TestComposeFileSaysWhatAnOperatorNeeds needs no engine: each node has its name, its two volumes, a port on loopback only, a
-// health check by the binary, and longer to stop than its drain may take.
-func TestComposeFileSaysWhatAnOperatorNeeds(t *testing.T) {
+// Each node has a name, two volumes, a loopback-only port and a health check by the binary. Its stop timeout exceeds
+// its drain time. The test needs no engine.
+func TestComposeFileConfiguresEachNodeSafely(t *testing.T) {
 	var f composeFile
 	readYAML(t, "docker-compose.yml", &f)
 	var config struct {
@@ -116,7 +116,7 @@ func volumeAt(mounts []string, dir string) string {
 	return ""
 }
 
-// TestTokensOfComposeAreMadeOnce: the table holds no token itself, a second run leaves the set as it is, and a failure leaves none.
+// The table holds no plain token. A second run changes nothing, and a failed run leaves no tokens.
 func TestTokensOfComposeAreMadeOnce(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "secrets")
 	script := []string{filepath.Join(root, "deploy/compose/make-tokens.sh"), dir, penstock(t)}
@@ -171,9 +171,9 @@ func TestNodeConfigurationOfComposeIsAccepted(t *testing.T) {
 	}
 }
 
-// TestTheUnitStartsAnewWhatARestartMends: a panic and the end that the watchdog makes (both 2), a lost transfer (1); not damage, disk faults or
-// a removed member. Both of a node's volumes are writable for it, and a drain has its time.
-func TestTheUnitStartsAnewWhatARestartMends(t *testing.T) {
+// systemd restarts the node after a panic or a watchdog exit (both 2), and after a lost transfer (1). It does not
+// restart after damage, disk faults or removal. Both volumes are writable, and a drain has enough time.
+func TestSystemdUnitRestartsOnlyAfterRecoverableExits(t *testing.T) {
 	b, err := os.ReadFile(filepath.Join(root, "deploy/systemd/penstock.service"))
 	require.NoError(t, err)
 	unit := map[string]string{}
@@ -185,7 +185,7 @@ func TestTheUnitStartsAnewWhatARestartMends(t *testing.T) {
 	require.Equal(t, "on-failure", unit["Restart"])
 	require.Equal(t, strings.Fields("3 10 11 13 15"), strings.Fields(unit["RestartPreventExitStatus"]))
 	require.Equal(t, "notify", unit["Type"])
-	require.Equal(t, "600", unit["StartLimitIntervalSec"], "a panic that every start runs into ends, in time")
+	require.Equal(t, "600", unit["StartLimitIntervalSec"], "a panic at every start must not restart forever")
 	require.Equal(t, "30", unit["StartLimitBurst"])
 	require.Equal(t, []string{"penstock", "penstock-dlq"}, strings.Fields(unit["StateDirectory"]))
 	for _, key := range []string{"WatchdogSec", "TimeoutStopSec"} {
@@ -207,7 +207,7 @@ func TestComposeAcceptsTheFile(t *testing.T) {
 	}
 }
 
-// TestPrometheusAcceptsItsConfiguration: the targets are the nodes, the rules are there, and promtool finds nothing wrong.
+// The targets are the nodes, the rules are there, and promtool finds nothing wrong.
 func TestPrometheusAcceptsItsConfiguration(t *testing.T) {
 	systems.Only(t)
 	var f struct {
@@ -232,6 +232,6 @@ func TestPrometheusAcceptsItsConfiguration(t *testing.T) {
 	if tool == "" {
 		t.Skip("no promtool; make test-systems downloads it")
 	}
-	// The rules have a test of their own, and the token is where containers have it.
+	// A separate test covers the rules. The token's path exists only in containers.
 	require.NoError(t, quiet(nil, tool, "check", "config", "--syntax-only", filepath.Join(root, "deploy/compose/prometheus.yml")))
 }

@@ -35,7 +35,7 @@ type project struct {
 	binary string
 	addrs  map[string]string // node -> published address
 	begun  time.Time
-	// secrets is the directory of the tokens; the verbs show the admin's.
+	// secrets is the directory of the tokens. Commands use the admin's token.
 	secrets string
 }
 
@@ -44,7 +44,8 @@ func (p *project) step(what string) {
 	p.t.Logf("%5.1fs %s", time.Since(p.begun).Seconds(), what)
 }
 
-// newProject makes the image as `make image` does, and starts nothing yet. At the end all of it is removed, and looked for.
+// newProject builds the image as `make image` does, and starts nothing. The cleanup removes everything and checks for
+// leftovers.
 func newProject(t *testing.T, e *engine) *project {
 	t.Helper()
 	p := &project{t: t, engine: e, binary: penstock(t), addrs: map[string]string{}, begun: time.Now()}
@@ -109,7 +110,7 @@ func (p *project) docker(words ...string) (string, error) {
 	return strings.TrimSpace(out), err
 }
 
-// run runs a verb of the binary at the published ports of some nodes (all: none named).
+// run runs a penstock command against the published ports of the named nodes. The default is all nodes.
 func (p *project) run(stdin string, at []string, words ...string) (string, error) {
 	return p.feed(stdin, append([]string{p.binary, "--addr", p.addr(at...)}, words...)...)
 }
@@ -143,7 +144,7 @@ func (p *project) waitReady(at ...string) {
 	p.must(p.run("", at, "health", "--ready", "--wait", patience.String(), "--timeout", "5s"))
 }
 
-// remove takes everything of the project away, whatever state it is in, and fails the test when something is left.
+// remove deletes the whole project in any state, and fails the test if something is left.
 func (p *project) remove(tree string) {
 	if p.t.Failed() {
 		for _, n := range nodes {
@@ -164,7 +165,7 @@ func (p *project) remove(tree string) {
 	}
 }
 
-// decode reads what a verb printed with --output json.
+// decode parses a command's --output json.
 func decode[T any](p *project, out string) T {
 	p.t.Helper()
 	var v T

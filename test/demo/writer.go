@@ -39,7 +39,8 @@ func loadPayloads(dir string) ([]payload, error) {
 	return out, nil
 }
 
-// writer sends numbered CloudEvents in batches of changing size, one request after another, each until it is acknowledged.
+// writer sends numbered CloudEvents in batches of changing size, one request after another, each until it is
+// acknowledged.
 type writer struct {
 	client   *client.Client
 	payloads []payload
@@ -95,7 +96,8 @@ func (w *writer) batch(first, size int) []byte {
 	return b.Bytes()
 }
 
-// request repeats one batch under the same ids until it is acknowledged. The pause is short, because the failover is measured.
+// request repeats one batch under the same ids until it is acknowledged. The pause is short, because the failover is
+// measured.
 func (w *writer) request(ctx context.Context, body []byte) error {
 	for deadline := time.Now().Add(30 * time.Second); ; w.retries++ {
 		_, err := w.client.Send(ctx, channel, body, "application/cloudevents-batch+json", client.SendOptions{})

@@ -41,7 +41,7 @@ func read(t *testing.T, path string) string {
 
 var block = regexp.MustCompile("(?ms)^```([a-z]*)\n(.*?)^```$")
 
-// blocks are the fenced blocks of a document that are marked so.
+// blocks returns the fenced blocks of a document that have the given mark.
 func blocks(text, mark string) (out []string) {
 	for _, m := range block.FindAllStringSubmatch(text, -1) {
 		if m[1] == mark {
@@ -56,7 +56,7 @@ const pagePorts = 50
 
 var port = regexp.MustCompile(`\b7(0[7-9]|1[01])\d\b`)
 
-// movePorts puts ports from base on in the place of those from 7070 on.
+// movePorts shifts the ports that start at 7070 to start at base.
 func movePorts(text string, base int) string {
 	return port.ReplaceAllStringFunc(text, func(s string) string {
 		n, _ := strconv.Atoi(s)
@@ -64,7 +64,7 @@ func movePorts(text string, base int) string {
 	})
 }
 
-// bash runs a script with the binary under test in its path, and gives what it printed. Whatever it started ends with it.
+// bash runs a script with the binary under test in its path, and returns the output. Its child processes end with it.
 func bash(t *testing.T, script string, within time.Duration) string {
 	t.Helper()
 	bin := binDir(t)
@@ -85,8 +85,8 @@ func bash(t *testing.T, script string, within time.Duration) string {
 	return out.String()
 }
 
-// TestGettingStartedRunsAsPrinted: three nodes with tokens, a channel, a dead letter and its replay, metrics, a node that joins, one that is
-// removed and one that is replaced, by the words of the document alone.
+// The test runs only the document's commands. They cover three nodes with tokens, a channel, a dead letter and its
+// replay, and metrics. Then nodes join, are removed and are replaced.
 func TestGettingStartedRunsAsPrinted(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "try")
 	script := strings.Join(blocks(read(t, "docs/start/getting-started.md"), "bash"), "\n")
@@ -107,7 +107,7 @@ func TestGettingStartedRunsAsPrinted(t *testing.T) {
 	require.NoDirExists(t, dir)
 }
 
-// TestFirstCommandsOfREADMERun: penstock dev, and what to type in another terminal once it says READY.
+// The test runs penstock dev, and then the commands for a second terminal once it prints READY.
 func TestFirstCommandsOfREADMERun(t *testing.T) {
 	dir, base := t.TempDir(), launch.Ports(t, pagePorts)
 	all := blocks(read(t, "README.md"), "")
@@ -115,7 +115,7 @@ func TestFirstCommandsOfREADMERun(t *testing.T) {
 	require.GreaterOrEqual(t, i, 0)
 	text := strings.NewReplacer("bin/penstock", "penstock", "/tmp/penstock", filepath.Join(dir, "data")).Replace(strings.Replace(all[i], "make build\n", "", 1))
 	dev, rest, found := strings.Cut(text, "\n\n")
-	require.True(t, found, "a blank line stands before what another terminal does")
+	require.True(t, found, "a blank line precedes the commands of the second terminal")
 	dev, _, _ = strings.Cut(dev, "#")
 	out := bash(t, fmt.Sprintf(`%s --port-base %d > %s/dev.out 2>&1 & dev=$!
 until grep -q ^READY %s/dev.out; do kill -0 $dev; sleep 0.1; done
@@ -127,8 +127,8 @@ kill $dev; wait $dev`, strings.TrimSpace(dev), base, dir, dir, base, rest, filep
 	require.Contains(t, out, ".ndjson")
 }
 
-// TestEachVerbOfTheDocumentsIsThere: whatever a document calls penstock VERB, with the flags that it shows, is one.
-func TestEachVerbOfTheDocumentsIsThere(t *testing.T) {
+// Every "penstock VERB" in a document must be a real command with the flags shown.
+func TestEveryDocumentedCommandExists(t *testing.T) {
 	bin := binDir(t)
 	files, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
 	require.NoError(t, err)
@@ -159,7 +159,7 @@ func TestEachVerbOfTheDocumentsIsThere(t *testing.T) {
 	require.Greater(t, len(seen), 40)
 }
 
-// called is what follows penstock: its one or two verbs (one that holds others is followed by one of them, or several with | between), and flags.
+// called matches the text after "penstock": one or two verbs, and flags. Alternative subcommands are separated by |.
 var (
 	called = regexp.MustCompile("^((?:channel|dlq|emitter|cluster|config|token|tls|wal|bench|completion) [a-z][a-z|-]*|(?:dev|server|send|tail|ledger|explain|audit|health|version)\\b)([^`\n;()]*)")
 	flags  = regexp.MustCompile(`--[a-z-]+`)

@@ -12,7 +12,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// load sends events one by one, three at a time, until there is a file named stop. Those that were acknowledged are in the files acked.*.
+// load sends single events, three at a time, until a file named stop exists. The files acked.* list the acknowledged
+// ones.
 const load = `
 for w in 1 2 3; do
   (i=0; until [ -e stop ]; do
@@ -24,7 +25,7 @@ done
 until [ -e acked.1 ] && [ -e acked.2 ] && [ -e acked.3 ]; do sleep 0.1; done
 `
 
-// missing prints those of the file $1 that no event of the channel holds.
+// missing prints the entries of the file $1 that are in no event of the channel.
 const missing = `
 missing() { penstock tail orders -o json | grep -o '"n": *"[^"]*"' | grep -o '"[0-9-]*"$' | sort > held; sort "$1" | comm -23 - held | tee lost; echo "of $(wc -l < "$1") events $(wc -l < lost) are missing, $2"; [ ! -s lost ]; }
 `

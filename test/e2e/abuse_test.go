@@ -27,17 +27,17 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// abuse is a cluster with tokens, an honest producer, and one who is not.
+// abuse is a cluster with tokens, an honest producer and an attacker.
 type abuse struct {
 	*group
 	k      *keys
 	t      *testing.T
 	tried  atomic.Int64 // events that the honest producer began to send
 	honest atomic.Int64 // events acknowledged to it
-	base   float64      // of them a second, while nobody does anything
+	base   float64      // per second, without an attack
 }
 
-// attackFrom is another address of the loopback network than that of the honest.
+// attackFrom is the attacker's loopback address. It differs from the honest producer's.
 var attackFrom = &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}
 
 func (a *abuse) dial(addr string) (net.Conn, error) {
@@ -72,15 +72,15 @@ func (a *abuse) produce() {
 	a.t.Cleanup(func() { cancel(); wg.Wait(); c.Close() })
 }
 
-// rate is that of the honest producer over a while.
+// rate measures the honest producer's events per second.
 func (a *abuse) rate(d time.Duration) float64 {
 	before, start := a.honest.Load(), time.Now()
 	time.Sleep(d) // a rate is over time
 	return float64(a.honest.Load()-before) / time.Since(start).Seconds()
 }
 
-// row runs one row of the table while the honest producer works: it must keep half of its rate; in the short form, on a machine that does
-// other things as well, a quarter of what it has alone right after.
+// row runs one attack while the honest producer works. The producer must keep half of its rate. The short form shares
+// its machine, so it requires a quarter of the rate measured right after the attack.
 func (a *abuse) row(name string, attack func(t *testing.T, stop <-chan struct{})) {
 	share := 0.5
 	if os.Getenv("PENSTOCK_FULL") == "" {
@@ -104,8 +104,8 @@ func (a *abuse) row(name string, attack func(t *testing.T, stop <-chan struct{})
 	})
 }
 
-// rateUnder is the best rate of up to three whiles under an attack that goes on: one that is enough will do, since a machine that does other
-// things as well takes from it too, and the attack takes from each. After the attack is over nothing is measured.
+// rateUnder returns the best of up to three measurements during an attack. One good measurement is enough, because a
+// busy machine slows only some of them and the attack slows all. It stops measuring when the attack ends.
 func (a *abuse) rateUnder(d time.Duration, enough float64, over <-chan struct{}) (best float64) {
 	for range 3 {
 		best = max(best, a.rate(d))
@@ -132,7 +132,7 @@ func until(stop <-chan struct{}, do func(i int)) {
 	}
 }
 
-// raw sends bytes on a connection of its own and gives the first line of the answer, "" when it is closed without one.
+// raw sends bytes on a new connection. It returns the first line of the answer, or "" if the node closes without one.
 func (a *abuse) raw(t *testing.T, addr string, send ...[]byte) string {
 	t.Helper()
 	c, err := a.dial(addr)
@@ -155,8 +155,8 @@ func (a *abuse) raw(t *testing.T, addr string, send ...[]byte) string {
 	return string(line)
 }
 
-// TestAbuse is rows 1, 3, 7, 8, 9, 10, 14, 16, 17 and 18 of the vulnerabilities of our peers (bombs also in TestB53): each is tried by
-// somebody from another address while an honest producer works.
+// TestAbuse covers rows 1, 3, 7, 8, 9, 10, 14, 16, 17 and 18 of the vulnerabilities of our peers. An attacker tries
+// each from another address while an honest producer works. TestB53 also covers compression bombs.
 func TestAbuse(t *testing.T) {
 	systems.Only(t)
 	g, k := startGuarded(t, options{}, oneOfEach)
@@ -259,7 +259,7 @@ func (a *abuse) hostileNames(t *testing.T, stop <-chan struct{}) {
 	<-stop
 }
 
-// Row 3, and what goes before it: whoever is nobody is answered before a byte of the body is decoded.
+// Row 3: the node refuses an unauthenticated caller before it decodes a byte of the body.
 func (a *abuse) bombsUnknown(t *testing.T, stop <-chan struct{}) {
 	bomb := gzipOf(t, 64<<20)
 	rss := a.nodes[0].rss()
@@ -272,7 +272,7 @@ func (a *abuse) bombsUnknown(t *testing.T, stop <-chan struct{}) {
 	require.Less(t, a.nodes[0].rss()-rss, int64(64<<20))
 }
 
-// Row 7: HTTP/2 where none is spoken, chunk extensions, endless headers, and tokens of a megabyte.
+// Row 7: unexpected HTTP/2, chunk extensions, endless headers, and tokens of a megabyte.
 func (a *abuse) protocolAbuse(t *testing.T, stop <-chan struct{}) {
 	p := a.nodes[0].http
 	rss := a.nodes[0].rss()
@@ -293,7 +293,7 @@ func (a *abuse) protocolAbuse(t *testing.T, stop <-chan struct{}) {
 	require.Less(t, a.nodes[0].rss()-rss, int64(96<<20))
 }
 
-// Row 8: thousands of connections to the clients' port and to Raft's that say nothing, or a byte now and then.
+// Row 8: thousands of idle or very slow connections to the client port and the Raft port.
 func (a *abuse) slowloris(t *testing.T, stop <-chan struct{}) {
 	p := a.nodes[0]
 	leader := a.leader()
@@ -316,7 +316,7 @@ func (a *abuse) slowloris(t *testing.T, stop <-chan struct{}) {
 		}
 	}
 	<-stop
-	// The honest still get new connections, and health answers.
+	// Honest clients still get new connections, and the health check answers.
 	status, answer := p.ask("", "GET", "/healthz", "")
 	require.Equal(t, 200, status, answer)
 	// A header that does not come is given up.
@@ -329,7 +329,7 @@ func (a *abuse) slowloris(t *testing.T, stop <-chan struct{}) {
 	require.False(t, os.IsTimeout(err), "closed within 20 s")
 }
 
-// Row 8, of one who has a producer's token: 64 bodies on each node, said to be large, or of unknown length, of which a byte comes now and then.
+// Row 8 with a producer's token: 64 very slow uploads on each node, with a large or unknown length.
 func (a *abuse) slowBodies(t *testing.T, stop <-chan struct{}) {
 	head := "POST /v1/channels/orders/events HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nAuthorization: Bearer " + a.k.tokens["producer"] + "\r\n"
 	var wg sync.WaitGroup
@@ -347,7 +347,7 @@ func (a *abuse) slowBodies(t *testing.T, stop <-chan struct{}) {
 	wg.Wait()
 }
 
-// trickle sends a byte each half second until the node ends it, or the test.
+// trickle sends a byte every half second until the node closes the connection or the test ends.
 func (a *abuse) trickle(addr, begin, more string, stop <-chan struct{}) {
 	c, err := a.dial(addr)
 	if err != nil {
@@ -396,7 +396,7 @@ func (a *abuse) deepJSON(t *testing.T, stop <-chan struct{}) {
 	})
 }
 
-// Row 10: however many unknown callers ask for what only a few may do at once, those who may do it are answered.
+// Row 10: unauthenticated callers flood the routes with a concurrency limit. Authorized callers still get answers.
 func (a *abuse) nobodyHolds(t *testing.T, stop <-chan struct{}) {
 	p := a.nodes[1]
 	paths := []string{
@@ -441,7 +441,7 @@ func peerHeader(kind byte, cluster []byte, from, to string) []byte {
 	return b
 }
 
-// Row 14: whatever comes to the ports between nodes before a header that names this cluster and node is not looked at.
+// Row 14: a node port ignores all input until a header names this cluster and node.
 func (a *abuse) frames(t *testing.T, stop <-chan struct{}) {
 	random := rand.New(rand.NewPCG(1, 2))
 	leader := a.leader()
@@ -555,7 +555,7 @@ func (a *abuse) labels(t *testing.T, stop <-chan struct{}) {
 	require.Less(t, count()-before, 200, "series follow routes and status codes only")
 }
 
-// Row 18: a body of 16 MiB to every route, of those who may and of nobody.
+// Row 18: a body of 16 MiB to every route, with and without a token.
 func (a *abuse) bigBodies(t *testing.T, stop <-chan struct{}) {
 	p := a.nodes[0]
 	rss := p.rss()

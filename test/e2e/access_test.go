@@ -48,7 +48,7 @@ func newKeys(t *testing.T, roles map[string][]string) *keys {
 	return k
 }
 
-// write makes the file of a node hold all tokens but some, as a new file renamed over the old one.
+// write replaces a node's token file by a rename, and leaves out the given tokens.
 func (k *keys) write(node string, without ...string) {
 	text := "tokens:\n"
 	for name, line := range k.lines {
@@ -61,7 +61,7 @@ func (k *keys) write(node string, without ...string) {
 	require.NoError(k.t, os.Rename(path+".new", path))
 }
 
-// configuration is what a group's nodes need to use them.
+// configuration returns the node settings that enable these tokens.
 func (k *keys) configuration() string {
 	return fmt.Sprintf("auth: {tokens: \"${file:%s/{id}.yaml}\"}\n", k.dir)
 }
@@ -71,7 +71,7 @@ var oneOfEach = map[string][]string{
 	"root": {"producer:*", "consumer:*", "viewer", "operator", "admin"},
 }
 
-// startGuarded starts a cluster whose nodes know the tokens, each from a file of its own.
+// startGuarded starts a cluster in which each node has a separate token file.
 func startGuarded(t *testing.T, opts options, roles map[string][]string) (*group, *keys) {
 	k := newKeys(t, roles)
 	opts.token, opts.more = k.tokens["root"], opts.more+k.configuration()
@@ -86,8 +86,8 @@ func startGuarded(t *testing.T, opts options, roles map[string][]string) (*group
 	return g, k
 }
 
-// ask sends a request with a token ("" shows none) and gives the status and the answer.
-func (p *proc) ask(token, method, path, body string) (int, string) {
+// ask sends a request with a token ("" for none), and returns the status and the answer.
+func (p *process) ask(token, method, path, body string) (int, string) {
 	p.g.t.Helper()
 	req, err := http.NewRequest(method, "http://"+p.http+path, strings.NewReader(body))
 	require.NoError(p.g.t, err)
@@ -98,7 +98,7 @@ func (p *proc) ask(token, method, path, body string) (int, string) {
 	return roundTrip(p.g.t, req)
 }
 
-// matrix reads the table of docs/operate/access.md: who may, by route.
+// matrix reads the allowed roles of each route from the table in docs/operate/access.md.
 func matrix(t *testing.T) map[string][]string {
 	b, err := os.ReadFile("../../docs/operate/access.md")
 	require.NoError(t, err)
@@ -115,9 +115,8 @@ func matrix(t *testing.T) map[string][]string {
 	return out
 }
 
-// TestAccessHoldsThroughAnyNode: each route and role of the documented matrix through the leader and a follower; wrong tokens are
-// refused everywhere; one that was removed where the request is carried out is refused wherever it comes in, and everywhere as soon as
-// it is gone from every file; acts carry the actor's name in the trail; no token stands in any log.
+// The test tries each route and role of the documented matrix through the leader and a follower. Every node refuses
+// wrong and removed tokens. The audit trail names the actor, and no log contains a token.
 func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	t.Parallel()
 	g, k := startGuarded(t, options{}, oneOfEach)
@@ -139,7 +138,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 			body = ""
 		}
 		public := path == "/healthz" || path == "/readyz" || strings.HasSuffix(path, "/inbound")
-		for _, p := range []*proc{leader, follower} {
+		for _, p := range []*process{leader, follower} {
 			for name := range oneOfEach {
 				if method == http.MethodDelete && (name == "admin" || name == "root") && strings.HasSuffix(path, "/orders") {
 					continue // it would
@@ -158,8 +157,8 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 		}
 	}
 
-	// Removed where it is carried out: refused wherever it comes in, certainly not committed.
-	send := func(p *proc) (int, string) {
+	// The executing node no longer knows the token. The request is refused through every node, and is not committed.
+	send := func(p *process) (int, string) {
 		return p.ask(k.tokens["producer"], "POST", "/v1/channels/orders/events", `{"n":1}`)
 	}
 	leader = g.leader()
@@ -185,7 +184,7 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, ledger.Accepted, after.Accepted)
 
-	// Gone from every file: refused everywhere, without a signal.
+	// The token is gone from every file. Every node refuses it, without a signal.
 	for _, p := range g.nodes {
 		k.write(p.id, "producer")
 	}
@@ -209,15 +208,15 @@ func TestAccessHoldsThroughAnyNode(t *testing.T) {
 		log, err := os.ReadFile(p.logTo)
 		require.NoError(t, err)
 		for name, token := range k.tokens {
-			require.NotContains(t, string(log), token, "the token of %s stands in the log of %s", name, p.id)
+			require.NotContains(t, string(log), token, "the token of %s is in the log of %s", name, p.id)
 		}
 		require.NotContains(t, string(log), "sha256:")
 	}
 }
 
-// TestSIGHUPTakesOverWhatItCan: limits and log level change in the running process, the log says what did and what needs a restart, and
-// a wrong configuration changes nothing.
-func TestSIGHUPTakesOverWhatItCan(t *testing.T) {
+// Limits and log level change in the running process. The log lists the applied settings and those that need a restart.
+// An invalid configuration changes nothing.
+func TestSIGHUPAppliesReloadableSettings(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	p, ctx := g.nodes[0], context.Background()
@@ -255,11 +254,11 @@ func TestSIGHUPTakesOverWhatItCan(t *testing.T) {
 	reload("auth: {tokens: \"${file:/nowhere}\"}\n")
 	logged("tokens from ${file:/nowhere}")
 	status, _ = p.post("/v1/channels/orders/events", "application/json", []byte(`1`))
-	require.Equal(t, 200, status, "it goes on as it was")
+	require.Equal(t, 200, status, "the node keeps its old configuration")
 	require.Zero(t, p.term(20*time.Second))
 }
 
-// TestSIGHUPDoesNotTurnTokensOff: a configuration that lost its auth section opens no node, and takes over the rest.
+// If the configuration loses its auth section, the node still requires tokens. It applies the other settings.
 func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -275,7 +274,7 @@ func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
 	}
 	require.NoError(t, os.WriteFile(p.config, []byte(strings.Join(without, "")+"limits: {depth: 50}\n"), 0o600))
 	p.signal(syscall.SIGHUP)
-	eventually(t, 10*time.Second, "what can be taken over is, and the tokens need a restart", func() error {
+	eventually(t, 10*time.Second, "reloadable settings are applied, and the tokens need a restart", func() error {
 		log, err := os.ReadFile(p.logTo)
 		require.NoError(t, err)
 		if !strings.Contains(string(log), "limits.depth: 512 -> 50") || !strings.Contains(string(log), `-> none"]`) {
@@ -289,9 +288,9 @@ func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
 	require.Equal(t, 200, status, answer)
 }
 
-// TestBenchShowsItsToken: both load generators work where there are tokens, at every node and with the CPU of the nodes, and who may not send
-// measures nothing.
-func TestBenchShowsItsToken(t *testing.T) {
+// Both load generators use their token at every node, also to read the nodes' CPU time. A caller without the right to
+// send measures nothing.
+func TestBenchSendsItsToken(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{}, map[string][]string{"root": {"producer:*", "viewer", "operator", "admin"}, "viewer": {"viewer"}})

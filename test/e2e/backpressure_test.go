@@ -113,7 +113,7 @@ func awaitExplanation(t *testing.T, c *client.Client, id, want string) (d apityp
 	return d
 }
 
-func (p *proc) awaitGauge(name string, want float64) {
+func (p *process) awaitGauge(name string, want float64) {
 	p.g.t.Helper()
 	eventually(p.g.t, 20*time.Second, name, func() error {
 		if got := p.metric(name); got != want {

@@ -18,9 +18,9 @@ func bench(g *group, out any, args ...string) {
 	require.NoError(g.t, json.Unmarshal([]byte(stdout), out), "%s", stdout)
 }
 
-// TestBenchIngestCountsWhatTheClusterCounts: in both loops, with each payload, what the load generator says was accepted is what the
-// ledger says. How fast it was is nobody's business here.
-func TestBenchIngestCountsWhatTheClusterCounts(t *testing.T) {
+// In both loops and with each payload, the load generator and the ledger count the same accepted events. The test does
+// not judge speed.
+func TestBenchIngestAgreesWithTheLedger(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
 	c, total := g.client(), int64(0)
@@ -42,7 +42,7 @@ func TestBenchIngestCountsWhatTheClusterCounts(t *testing.T) {
 		require.Positive(t, *r.ServerCPU)
 		require.Equal(t, r.Rate > 0, r.Corrected)
 		if r.Rate > 0 {
-			require.LessOrEqual(t, r.Events, int64(r.Rate*1.5)+int64(r.Batch), "a schedule is not overtaken")
+			require.LessOrEqual(t, r.Events, int64(r.Rate*1.5)+int64(r.Batch), "the generator does not exceed its scheduled rate")
 		}
 		total += r.Accepted
 		eventually(t, 20*time.Second, "the ledger of the node asked", func() error { return atLeastAccepted(c, "counted", uint64(total)) })
@@ -52,7 +52,7 @@ func TestBenchIngestCountsWhatTheClusterCounts(t *testing.T) {
 	}
 }
 
-// TestBenchEmitDeliversAllItCounts: each kind delivers as many as were ingested, and leaves no channel behind.
+// Each kind of emitter delivers all ingested events, and the benchmark leaves no channel behind.
 func TestBenchEmitDeliversAllItCounts(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()

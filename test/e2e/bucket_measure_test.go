@@ -45,15 +45,16 @@ func (d *distantBucket) serve(w http.ResponseWriter, r *http.Request, server htt
 	_, _ = answer.Body.WriteTo(w)
 }
 
-func loadOrders(t *testing.T, p *proc, cfg load.Config) *load.Result {
+func loadOrders(t *testing.T, p *process, cfg load.Config) *load.Result {
 	cfg.Addresses, cfg.Channel, cfg.Payload, cfg.Size, cfg.Timeout = []string{p.http}, "orders", load.Random, cmp.Or(cfg.Size, 256), time.Minute
 	result, err := load.Run(t.Context(), cfg)
 	require.NoError(t, err)
 	return result
 }
 
-// row puts a load on the node, and returns its line of the table. The requests to the bucket may not exceed mostPerSecond.
-func (d *distantBucket) row(p *proc, mostPerSecond float64, cfg load.Config) (string, *load.Result) {
+// row puts a load on the node, and returns its line of the table. The requests to the bucket may not exceed
+// mostPerSecond.
+func (d *distantBucket) row(p *process, mostPerSecond float64, cfg load.Config) (string, *load.Result) {
 	t, cpu := p.g.t, p.metric("process_cpu_seconds_total")
 	began, puts, gets, result := time.Now(), d.puts.Load(), d.gets.Load(), &load.Result{}
 	if cfg.Batch == 0 {

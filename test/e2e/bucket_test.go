@@ -35,7 +35,7 @@ func onBucket(s *testbucket.Server, env ...string) options {
 	}, env)}
 }
 
-func (p *proc) startAsStandby() *proc {
+func (p *process) startAsStandby() *process {
 	p.start()
 	eventually(p.g.t, time.Minute, p.id+" is a standby", func() error {
 		if err := p.client().Ready(p.g.t.Context()); err == nil || !strings.Contains(err.Error(), "the holder is") {
@@ -46,12 +46,12 @@ func (p *proc) startAsStandby() *proc {
 	return p
 }
 
-func (p *proc) loseDisks() {
+func (p *process) loseDisks() {
 	require.NoError(p.g.t, errors.Join(os.RemoveAll(p.dir), os.RemoveAll(p.dlq)))
 }
 
 // collectBucket takes a snapshot, and waits until the holder has replaced log objects with it.
-func (p *proc) collectBucket() {
+func (p *process) collectBucket() {
 	collections := func() int { return strings.Count(tailOf(p.logTo, 1<<30), "bucket collected") }
 	before := collections()
 	status, answer := p.post("/v1/cluster/snapshot", "", nil)
@@ -60,11 +60,11 @@ func (p *proc) collectBucket() {
 }
 
 // holdsAll checks the events of "orders" on this node alone.
-func (p *proc) holdsAll(acked map[string]bool) {
-	checkStored(p.g.t, &group{t: p.g.t, nodes: []*proc{p}}, "orders", acked)
+func (p *process) holdsAll(acked map[string]bool) {
+	checkStored(p.g.t, &group{t: p.g.t, nodes: []*process{p}}, "orders", acked)
 }
 
-func (p *proc) putOrders(emitters ...string) {
+func (p *process) putOrders(emitters ...string) {
 	_, err := p.client().PutChannel(p.g.t.Context(), "orders", channelSpec("orders", `"retention":{"keep":"1h"}`, emitters...), client.PutOptions{})
 	require.NoError(p.g.t, err)
 }
@@ -139,7 +139,7 @@ func TestBucketKeepsTheWholeJobWhenAllDisksAreLost(t *testing.T) {
 	require.Equal(t, 409, status, answer)
 }
 
-func TestBucketFencesASleeperWhichReturnsAsStandby(t *testing.T) {
+func TestBucketFencesAPausedHolderWhichReturnsAsStandby(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, onBucket(startVersity(t)))
@@ -175,7 +175,7 @@ func TestBucketFencesASleeperWhichReturnsAsStandby(t *testing.T) {
 
 func bucketAway(w http.ResponseWriter, _ *http.Request, _ http.Handler) { w.WriteHeader(503) }
 
-func TestBucketOutageIsNoFailedDisk(t *testing.T) {
+func TestBucketOutageIsNotTreatedAsADiskFailure(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	server, r := testbucket.InMemory(t), startReceiver(t)

@@ -10,15 +10,16 @@ import (
 	"penstock/client"
 )
 
-// TestF08NoRouteTakesHalfOfABody: F08. Every documented route that changes something reads its whole body or refuses it with the place: a second object, as a
-// pipe of jq sends them, rubbish behind the first, an unknown key and one that is given twice. A route without a body refuses one.
-func TestF08NoRouteTakesHalfOfABody(t *testing.T) {
+// F08: every documented route that changes state reads its whole body, or refuses it and names the position. The bad
+// bodies have a second object (as jq sends them), trailing garbage, an unknown key or a repeated key. A route that
+// takes no body refuses one.
+func TestF08NoRouteIgnoresPartOfABody(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	p, ctx := g.nodes[0], context.Background()
 	_, err := g.client().PutChannel(ctx, "orders", channelSpec("orders", "", `{"name":"f","kind":"file"}`), client.PutOptions{})
 	require.NoError(t, err)
-	whole := map[string]string{ // what each takes, where that is not {}
+	whole := map[string]string{ // each route's valid body, if not {}
 		"PUT /v1/channels/{channel}": string(channelSpec("orders", "", `{"name":"f","kind":"file"}`)),
 		"POST /v1/dlq/replay":        `{"ids":["none"],"reason":"r"}`,
 		"POST /v1/dlq/discard":       `{"ids":["none"],"reason":"r"}`,

@@ -48,12 +48,12 @@ func zstdOf(t *testing.T, n int) []byte {
 }
 
 // bomb posts an encoded body.
-func (a *abuse) bomb(t *testing.T, p *proc, token, encoding string, body []byte) (int, string) {
+func (a *abuse) bomb(t *testing.T, p *process, token, encoding string, body []byte) (int, string) {
 	t.Helper()
 	return postEncoded(t, p, token, encoding, body, false)
 }
 
-func postEncoded(t *testing.T, p *proc, token, encoding string, body []byte, chunked bool) (int, string) {
+func postEncoded(t *testing.T, p *process, token, encoding string, body []byte, chunked bool) (int, string) {
 	t.Helper()
 	req, err := http.NewRequest("POST", "http://"+p.http+"/v1/channels/orders/events", bytes.NewReader(body))
 	require.NoError(t, err)
@@ -69,7 +69,7 @@ func postEncoded(t *testing.T, p *proc, token, encoding string, body []byte, chu
 }
 
 // cpu is the processor time the process has used.
-func (p *proc) cpu() time.Duration {
+func (p *process) cpu() time.Duration {
 	pid := p.pid()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	require.NoError(p.g.t, err)
@@ -81,10 +81,10 @@ func (p *proc) cpu() time.Duration {
 	return time.Duration(user+system) * 10 * time.Millisecond
 }
 
-// TestB53SmallBodiesThatExpandAreRefusedAsTheyDo: the limit is on the decoded bytes while they are decoded: 413 as soon as it is
-// passed, with bounded memory and time, 10 at once, with and without credentials; 415 for an unknown encoding; 400 for a wrong
-// checksum, and nothing stored.
-func TestB53SmallBodiesThatExpandAreRefusedAsTheyDo(t *testing.T) {
+// The size limit applies while the node decodes. It answers 413 as soon as the decoded bytes pass the limit. Memory and
+// time stay bounded for 10 requests at once, with and without credentials. An unknown encoding gets 415, a wrong
+// checksum gets 400, and nothing is stored.
+func TestB53CompressionBombsAreRefusedWhileDecoding(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{nodes: 1, single: true}, oneOfEach)

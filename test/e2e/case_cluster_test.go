@@ -17,9 +17,9 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestB43AmbiguousOutcomesAreRepeatedOnce: forced leader changes by transfer, pause and kill; every non-2xx is repeated
-// with the same ids; each id is stored once, and nothing that was called certain turns out otherwise.
-func TestB43AmbiguousOutcomesAreRepeatedOnce(t *testing.T) {
+// The test forces leader changes by transfer, pause and kill. It retries every non-2xx with the same ids. Each id is
+// stored once, and every definite answer proves true.
+func TestB43RetriesOfAmbiguousOutcomesAreStoredOnce(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -54,8 +54,8 @@ func TestB43AmbiguousOutcomesAreRepeatedOnce(t *testing.T) {
 	t.Logf("%d acknowledged, %d stored, %d unknown outcomes", len(acked), len(stored), w.unknown.Load())
 }
 
-// TestB45AnyTwoElectTheNewestLog: a power-off staggered by 200 ms; any majority that returns elects a leader with the
-// newest log, in any order, again and again.
+// The nodes lose power 200 ms apart. Any majority that returns must elect a leader with the newest log. The test
+// repeats this in different orders.
 func TestB45AnyTwoElectTheNewestLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -95,8 +95,8 @@ func TestB45AnyTwoElectTheNewestLog(t *testing.T) {
 	checkStored(t, g, "power", w.halt())
 }
 
-// TestB48ShutdownEndsInTime: idle keep-alive clients, a slow upload and a hanging webhook do not keep the process; the
-// upload gets a definite answer, readiness goes false first, and a second signal speeds it up.
+// Idle keep-alive clients, a slow upload and a hanging webhook do not keep the process alive. Readiness turns false
+// first, and the upload gets a definite answer. A second signal speeds up the shutdown.
 func TestB48ShutdownEndsInTime(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -136,8 +136,8 @@ func TestB48ShutdownEndsInTime(t *testing.T) {
 	checkStored(t, g, "stop", w.halt())
 }
 
-// stopUnderLoad stops the owner of the hanging emitter with idle clients and a slow upload on it, once more when hurry is
-// set, and starts it again. It gives the time the stop took.
+// stopUnderLoad stops the owner of the hanging emitter while it has idle clients and a slow upload. With hurry it sends
+// a second signal. It restarts the node, and returns the duration of the stop.
 func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Duration {
 	t.Helper()
 	waitOwned(t, c, "stop")
@@ -189,8 +189,8 @@ func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) time.Du
 	return took
 }
 
-// TestB49BadSettingsEndTheStartWithOneLine: each names the setting and what is allowed, within 3 s, and leaves nothing
-// behind that would block the next good start.
+// The node exits within 3 s, and the error names the setting and its allowed values. The failed start leaves nothing
+// that blocks the next one.
 func TestB49BadSettingsEndTheStartWithOneLine(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, options{})
@@ -250,8 +250,8 @@ func TestB49BadSettingsEndTheStartWithOneLine(t *testing.T) {
 	}
 }
 
-// TestS05LeftOverLockDoesNotBlock: after SIGKILL the lock is free, whoever has the old pid now; a second live process on
-// the same directory is refused with exit 12.
+// After SIGKILL the lock is free, even if another process has the old pid. A second live process on the same directory
+// exits with code 12.
 func TestS05LeftOverLockDoesNotBlock(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
@@ -259,7 +259,7 @@ func TestS05LeftOverLockDoesNotBlock(t *testing.T) {
 	second := command("server", "--config", p.config)
 	out, _ := second.CombinedOutput()
 	require.Equal(t, 12, second.ProcessState.ExitCode(), "%s", out)
-	require.NoError(t, p.client().Ready(context.Background()), "the first is undisturbed")
+	require.NoError(t, p.client().Ready(context.Background()), "the first process is undisturbed")
 	p.kill()
 	// This very process takes over the pid that a lock file might name.
 	for _, f := range []string{"lock", "LOCK", "penstock.lock"} {

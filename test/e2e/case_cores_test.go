@@ -17,15 +17,15 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// crowd is many clients that each ask the same again and again, on connections of their own.
+// crowd is many clients that repeat one request, each on a separate connection.
 type crowd struct {
 	of         int
-	make       func(p *proc) *http.Request
+	make       func(p *process) *http.Request
 	role       string
 	leaderOnly bool
 }
 
-func (c crowd) run(ctx context.Context, targets []*proc, token string) (answers map[int]int) {
+func (c crowd) run(ctx context.Context, targets []*process, token string) (answers map[int]int) {
 	answers = map[int]int{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -54,7 +54,7 @@ func (c crowd) run(ctx context.Context, targets []*proc, token string) (answers 
 	return answers
 }
 
-// spaces is a body of 4 MiB of nothing, in some hundred bytes.
+// spaces is a body of 4 MiB of white space, compressed to a few hundred bytes.
 func spaces(t *testing.T) []byte {
 	var b bytes.Buffer
 	w, err := zstd.NewWriter(&b)
@@ -68,20 +68,20 @@ func spaces(t *testing.T) []byte {
 	return b.Bytes()
 }
 
-// TestRequestsDoNotCostTheLeadership: hundreds of requests at once, each of which keeps a core busy for a while, neither end a leader's term nor keep small
-// events waiting. The term stays, and every event of an honest producer is answered with 200 within 2 s. The test logs the producer's latency with and without
-// the crowd. Without a bound by cores the leader was lost within seconds, and events were refused after 5 s and more.
+// Hundreds of CPU-heavy requests at once neither end the leader's term nor delay small events. Every event of an honest
+// producer gets 200 within 2 s. The test logs the producer's latency with and without the crowd. Without a limit based
+// on cores, the leader was lost within seconds, and events were refused after 5 s or more.
 func TestRequestsDoNotCostTheLeadership(t *testing.T) {
 	systems.Only(t)
 	bomb := spaces(t)
-	post := func(p *proc) *http.Request {
+	post := func(p *process) *http.Request {
 		req, _ := http.NewRequest(http.MethodPost, "http://"+p.http+"/v1/channels/orders/events", bytes.NewReader(bomb))
 		req.Header.Set("Content-Type", "application/x-ndjson")
 		req.Header.Set("Content-Encoding", "zstd")
 		return req
 	}
-	get := func(path string) func(p *proc) *http.Request {
-		return func(p *proc) *http.Request {
+	get := func(path string) func(p *process) *http.Request {
+		return func(p *process) *http.Request {
 			req, _ := http.NewRequest(http.MethodGet, "http://"+p.http+path, nil)
 			return req
 		}
@@ -104,7 +104,7 @@ func (c crowd) attack(t *testing.T) {
 	}
 	targets := g.nodes
 	if c.leaderOnly {
-		targets = []*proc{g.leader()}
+		targets = []*process{g.leader()}
 	}
 	normal := g.honestly(t, k.tokens["producer"], time.Duration(scale(t, 15, 1))*time.Second)
 	term := clusterOf(t, g.nodes[0]).Term

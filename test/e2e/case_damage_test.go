@@ -20,10 +20,11 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestB30ATornOrCutEndOfTheLogIsPassed is B30: the last record of a node's log is half written (zeros from some byte on), cut off with the file, or has a
-// flipped bit. The node comes back within 30 s with all that was acknowledged, stops on SIGTERM within 10 s, also while it still waits for the others,
-// and never loops over the record. (Each byte of it: TestEachTruncationOfALogIsClassified of package wal.)
-func TestB30ATornOrCutEndOfTheLogIsPassed(t *testing.T) {
+// B30: the last record of a node's log is half written (zeros from some byte on), truncated, or has a flipped bit. The
+// node returns within 30 s with all acknowledged events, and never loops over the record. It stops within 10 s of
+// SIGTERM, even while it waits for its peers. TestEachTruncationOfALogIsClassified in package wal covers every byte
+// offset.
+func TestB30NodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -55,7 +56,7 @@ func TestB30ATornOrCutEndOfTheLogIsPassed(t *testing.T) {
 	}
 	acked := w.halt()
 	checkStored(t, g, "torn", acked)
-	// Alone, with damage that only the others can repair: it waits, says for what, and ends when it is told to.
+	// The node is alone, and only its peers can repair the damage. It waits, logs the reason, and stops on a signal.
 	for _, p := range g.nodes {
 		require.Equal(t, 0, p.term(15*time.Second))
 	}
@@ -63,7 +64,7 @@ func TestB30ATornOrCutEndOfTheLogIsPassed(t *testing.T) {
 	path, at := activeBit(t, p, 0)
 	flipBit(t, path, at)
 	p.start()
-	eventually(t, 10*time.Second, "it says what it waits for", func() error {
+	eventually(t, 10*time.Second, "the node logs why it waits", func() error {
 		err := p.client().Ready(context.Background())
 		if err == nil || !strings.Contains(err.Error(), "waiting for") {
 			return fmt.Errorf("ready: %w", err)
@@ -82,9 +83,9 @@ func TestB30ATornOrCutEndOfTheLogIsPassed(t *testing.T) {
 	checkStored(t, g, "torn", acked)
 }
 
-// TestB31ZeroedAndEmptyFilesAreRepairedOrRefusedByName is B31: zeros at the end of the log, empty side files, a page of zeros in a key-value store. What can
-// be made again is, within 10 s; what holds the node's identity or vote is refused (exit code 10) with the name of the file. Nothing panics, no events of
-// length zero appear, and with the file put right the state is that of the others.
+// B31: zeros at the end of the log, empty side files, and a zeroed page in a key-value store. The node rebuilds derived
+// files within 10 s. If the file holds its identity or vote, it names the file and exits with code 10. It never panics
+// or shows empty events. With the file restored, its state equals that of its peers.
 func TestB31ZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -94,8 +95,8 @@ func TestB31ZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "zeros", g.addresses(), 4, 5)
 	w.waitAcks(300, 20*time.Second)
-	zeroTail := func(size int64) func(*testing.T, *proc) {
-		return func(t *testing.T, p *proc) {
+	zeroTail := func(size int64) func(*testing.T, *process) {
+		return func(t *testing.T, p *process) {
 			paths := segments(t, p)
 			path := paths[len(paths)-1]
 			end := writtenTo(t, path)
@@ -103,11 +104,11 @@ func TestB31ZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
 			overwriteWith(t, path, at, make([]byte, end-at))
 		}
 	}
-	empty := func(name string) func(*testing.T, *proc) {
-		return func(t *testing.T, p *proc) { require.NoError(t, os.Truncate(filepath.Join(p.dir, name), 0)) }
+	empty := func(name string) func(*testing.T, *process) {
+		return func(t *testing.T, p *process) { require.NoError(t, os.Truncate(filepath.Join(p.dir, name), 0)) }
 	}
-	zeroPages := func(name string) func(*testing.T, *proc) {
-		return func(t *testing.T, p *proc) {
+	zeroPages := func(name string) func(*testing.T, *process) {
+		return func(t *testing.T, p *process) {
 			path := filepath.Join(p.dir, name)
 			info, err := os.Stat(path)
 			require.NoError(t, err)
@@ -116,7 +117,7 @@ func TestB31ZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
 	}
 	for _, k := range []struct {
 		name   string
-		damage func(*testing.T, *proc)
+		damage func(*testing.T, *process)
 		file   string // that is refused by its name; "" when the node comes back by itself
 	}{
 		{"4 KiB of zeros at the end of the log", zeroTail(4 << 10), ""},
@@ -152,13 +153,14 @@ func TestB31ZeroedAndEmptyFilesAreRepairedOrRefusedByName(t *testing.T) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range stored {
-		require.True(t, w.mu.sent[s.id], "an event nobody sent: %q", s.id)
+		require.True(t, w.mu.sent[s.id], "an event that was never sent: %q", s.id)
 	}
 }
 
-// TestB32EachAckIsBehindAnFsyncOnAMajority is the second half of B32: between the send of each request and its 200, the log of at least two of three nodes
-// completed an fdatasync, as strace saw it. (The first half, unsynced data dropped on all nodes at once: the nemeses power-all and power-some of jepsen.)
-func TestB32EachAckIsBehindAnFsyncOnAMajority(t *testing.T) {
+// This is the second half of B32. Between each request and its 200, strace must see at least two of three nodes
+// complete an fdatasync of the log. The jepsen nemeses power-all and power-some cover the first half: all nodes lose
+// their unsynced data at once.
+func TestB32EachAckFollowsAnFsyncOnAMajority(t *testing.T) {
 	t.Parallel()
 	requireStrace(t)
 	g := startGroup(t, options{})
@@ -203,8 +205,9 @@ func TestB32EachAckIsBehindAnFsyncOnAMajority(t *testing.T) {
 	t.Logf("%d acknowledgements, each behind an fdatasync of two logs", len(acks))
 }
 
-// TestB39AWipedNodeUnderItsOldIdIsRefusedWithTheRemedy is B39: a follower, then the leader, loses its disk and is started under the same id. It is refused
-// (exit code 11) with what to do instead, never votes and never panics, also when only two nodes are up; nothing is lost, and it comes back under a new id.
+// B39: a follower, then the leader, loses its disk and starts under the same id. It exits with code 11 and names the
+// remedy. It never votes or panics, even when only two nodes are up. No event is lost, and the node returns under a new
+// id.
 func TestB39AWipedNodeUnderItsOldIdIsRefusedWithTheRemedy(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -227,7 +230,7 @@ func TestB39AWipedNodeUnderItsOldIdIsRefusedWithTheRemedy(t *testing.T) {
 		require.Contains(t, tailOf(victim.logTo, 4000), "bring the node back under a new id")
 		require.NotContains(t, tailOf(victim.logTo, 1<<20), "panic:")
 		w.waitAcks(50, 20*time.Second)
-		// The disk turns up again: that is the node itself.
+		// With its original disk, the node is accepted again.
 		require.NoError(t, os.RemoveAll(victim.dir))
 		require.NoError(t, os.Rename(kept, victim.dir))
 		victim.start()
@@ -237,8 +240,8 @@ func TestB39AWipedNodeUnderItsOldIdIsRefusedWithTheRemedy(t *testing.T) {
 	checkStored(t, g, "wiped", acked)
 }
 
-// lastBatch is where the last block that was written into the active segment lies.
-func lastBatch(t *testing.T, p *proc) (path string, from, end int64) {
+// lastBatch locates the last written block of the active segment.
+func lastBatch(t *testing.T, p *process) (path string, from, end int64) {
 	t.Helper()
 	paths := segments(t, p)
 	path = paths[len(paths)-1]
@@ -260,8 +263,8 @@ func overwriteWith(t *testing.T, path string, at int64, b []byte) {
 	require.NoError(t, f.Sync())
 }
 
-// straceWith attaches to a running node with options; detach lets it go on.
-func straceWith(t *testing.T, p *proc, options ...string) (trace string, detach func()) {
+// straceWith attaches strace with options to a running node. detach releases the node.
+func straceWith(t *testing.T, p *process, options ...string) (trace string, detach func()) {
 	t.Helper()
 	pid := p.pid()
 	trace = filepath.Join(p.g.dir, "strace-"+p.id+".txt")
@@ -304,7 +307,7 @@ var (
 	resumedCall = regexp.MustCompile(`^(\d+) +(\d+\.\d+) <\.\.\. fdatasync resumed>\) += 0`)
 )
 
-// syncedAt is when the fdatasyncs of log segments were completed.
+// syncedAt returns the completion times of the fdatasyncs on log segments.
 func syncedAt(t *testing.T, trace string) (at []time.Time) {
 	t.Helper()
 	b, err := os.ReadFile(trace)

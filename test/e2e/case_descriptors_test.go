@@ -16,8 +16,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestR06IdleConnectionsLeaveDescriptorsForTheRest: connections without a request take every descriptor that a process may have, while events need new
-// files of the log and of an emitter.
+// R06: idle connections try to use up the process's descriptors, while the log and an emitter need new files.
 func TestR06IdleConnectionsLeaveDescriptorsForTheRest(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{nodes: 1, openFiles: 150, segmentBytes: "1MiB"})

@@ -22,8 +22,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestB08HugeBodiesAreRefusedEarly: over the limit is 413 at once, just under it is stored whole, memory stays bounded, no
-// election, and a light producer goes on.
+// A body over the limit gets 413 at once, and one just under it is stored whole. Memory stays bounded, no election
+// happens, and a light producer keeps working.
 func TestB08HugeBodiesAreRefusedEarly(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{})
@@ -38,12 +38,12 @@ func TestB08HugeBodiesAreRefusedEarly(t *testing.T) {
 	time.Sleep(2 * time.Second)
 	baseline, alone := light.p99(), light.acks()
 	rssBefore := map[string]int64{}
-	for _, p := range []*proc{leader, follower} {
+	for _, p := range []*process{leader, follower} {
 		rssBefore[p.id] = p.rss()
 	}
 	peak := map[string]int64{}
 	sizes := int64(scale(t, 300<<20, 60<<20))
-	for _, p := range []*proc{leader, follower} {
+	for _, p := range []*process{leader, follower} {
 		for _, form := range []string{"one event", "many events", "chunked"} {
 			crossed, status := postHuge(t, p, form, sizes)
 			require.Equal(t, 413, status, "%s to %s", form, p.id)
@@ -65,7 +65,7 @@ func TestB08HugeBodiesAreRefusedEarly(t *testing.T) {
 	status, answer := follower.post("/v1/channels/big/events", "application/x-ndjson", []byte(body.String()))
 	require.Equal(t, 200, status, answer)
 	light.stop()
-	require.Greater(t, light.acks()-alone, light.refused, "the light producer goes on beside them")
+	require.Greater(t, light.acks()-alone, light.refused, "the light producer keeps working during the huge uploads")
 	waitApplied(t, g)
 	require.GreaterOrEqual(t, len(tailAll(t, follower, "big")), seen+n)
 	after, err := leader.client().Cluster(context.Background())
@@ -76,7 +76,7 @@ func TestB08HugeBodiesAreRefusedEarly(t *testing.T) {
 }
 
 // postHuge sends a body over the limit and gives the time from crossing the limit to the answer.
-func postHuge(t *testing.T, p *proc, form string, size int64) (time.Duration, int) {
+func postHuge(t *testing.T, p *process, form string, size int64) (time.Duration, int) {
 	t.Helper()
 	const limit = 4 << 20
 	conn, err := net.Dial("tcp", p.http)
@@ -136,7 +136,7 @@ func postHuge(t *testing.T, p *proc, form string, size int64) (time.Duration, in
 }
 
 // rss is the resident memory of the process in bytes.
-func (p *proc) rss() int64 {
+func (p *process) rss() int64 {
 	pid := p.pid()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	require.NoError(p.g.t, err)
@@ -208,7 +208,7 @@ func (l *light) p99() time.Duration {
 	return s[len(s)*99/100]
 }
 
-// TestB51SeriesAreBoundedByConfiguration: 50k distinct sources, types, ids, paths, agents and methods make no series.
+// 50k distinct sources, types, ids, paths, agents and methods make no series.
 func TestB51SeriesAreBoundedByConfiguration(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -257,7 +257,7 @@ func TestB51SeriesAreBoundedByConfiguration(t *testing.T) {
 	})
 }
 
-func series(p *proc) int {
+func series(p *process) int {
 	_, text := p.do("GET", "/metrics", "", nil)
 	n := 0
 	for line := range strings.SplitSeq(text, "\n") {

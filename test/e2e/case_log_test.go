@@ -20,11 +20,11 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestB29S18KilledWhileLogGoesANodeAlwaysStarts is B29 and S18: a node is killed at random times while segments are removed and
-// snapshots taken under load, 200 times (scaled without PENSTOCK_FULL=1). Each start is ready in time, nothing acknowledged is
-// lost, no entry is applied twice on any node (equal state hashes), and no more is sent twice than was in flight at the kills.
-// At the end the oldest segment of a node is deleted by hand: it is had back from the others.
-func TestB29S18KilledWhileLogGoesANodeAlwaysStarts(t *testing.T) {
+// B29 and S18: a node is killed 200 times (scaled without PENSTOCK_FULL=1) while it removes segments and takes
+// snapshots under load. Each start is ready in time, and no acknowledged event is lost. Equal state hashes show that no
+// node applied an entry twice. Only deliveries in flight at a kill may repeat. Finally the test deletes a node's oldest
+// segment, and the node fetches it from its peers.
+func TestB29S18NodeKilledDuringLogTrimmingAlwaysStarts(t *testing.T) {
 	systems.Only(t)
 	rounds := scale(t, 200, 8)
 	g := startGroup(t, options{segmentBytes: "1MiB", snapshotBytes: "1MiB"})
@@ -37,7 +37,7 @@ func TestB29S18KilledWhileLogGoesANodeAlwaysStarts(t *testing.T) {
 	var starts []time.Duration
 	for i := range rounds {
 		p := g.nodes[rand.IntN(len(g.nodes))]
-		time.Sleep(time.Duration(rand.IntN(700)) * time.Millisecond) // the moment of the kill is what is drawn
+		time.Sleep(time.Duration(rand.IntN(700)) * time.Millisecond) // the kill comes at a random moment
 		p.kill()
 		began := time.Now()
 		p.start()
@@ -55,7 +55,7 @@ func TestB29S18KilledWhileLogGoesANodeAlwaysStarts(t *testing.T) {
 	for id := range acked {
 		require.Positive(t, ids[id], "%s was acknowledged and not delivered", id)
 	}
-	eventually(t, 30*time.Second, "the log of what is delivered goes, at the latest with the snapshot of a quiet log", func() error {
+	eventually(t, 30*time.Second, "delivered entries are trimmed, at the latest by the snapshot of a quiet log", func() error {
 		s, err := g.leader().client().Cluster(ctx)
 		if err == nil && s.FirstIndex <= 1 {
 			err = fmt.Errorf("the leader's log begins at %d", s.FirstIndex)
@@ -77,9 +77,9 @@ func TestB29S18KilledWhileLogGoesANodeAlwaysStarts(t *testing.T) {
 	waitApplied(t, g)
 }
 
-// TestB38AFollowerThatWasAwayCatchesUp is B38: a follower is away while far more is written than the log keeps, and comes back
-// under full load, with snapshots in quick succession and little trailing log. It catches up with at most two installations,
-// and those that write do not notice.
+// B38: a follower is down while far more is written than the log keeps. It returns under full load, with frequent
+// snapshots and little trailing log. It catches up with at most two snapshot installations, and producers do not
+// notice.
 func TestB38AFollowerThatWasAwayCatchesUp(t *testing.T) {
 	systems.Only(t)
 	away := scale(t, 60_000, 3000)
@@ -95,7 +95,7 @@ func TestB38AFollowerThatWasAwayCatchesUp(t *testing.T) {
 	require.NoError(t, err)
 	victim.kill()
 	w.waitAcks(away, 300*time.Second)
-	eventually(t, 60*time.Second, "the log no longer reaches back to it", func() error {
+	eventually(t, 60*time.Second, "the log no longer reaches back to the follower", func() error {
 		s, err := g.leader().client().Cluster(ctx)
 		if err == nil && s.FirstIndex <= last.AppliedIndex {
 			err = fmt.Errorf("it begins at %d, the follower ended at %d", s.FirstIndex, last.AppliedIndex)
@@ -118,8 +118,8 @@ func TestB38AFollowerThatWasAwayCatchesUp(t *testing.T) {
 	}
 }
 
-// TestB58ARestartWithALargeBacklogTakesLittleMemory is B58: with 2 GiB pending (scaled without PENSTOCK_FULL=1) a node is ready
-// within 60 s of a restart and under 512 MiB, and takes events while the backlog drains.
+// TestB58ARestartWithALargeBacklogTakesLittleMemory is B58: with 2 GiB pending (scaled without PENSTOCK_FULL=1) a node
+// is ready within 60 s of a restart and under 512 MiB, and takes events while the backlog drains.
 func TestB58ARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 	systems.Only(t)
 	total := scale(t, 2048, 64) * mib
@@ -166,9 +166,9 @@ func TestB58ARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 	require.Less(t, most, int64(512*mib))
 }
 
-// TestS10ABurstDoesNotSlowIngestAfterIt is S10 for whole nodes: a burst at ten times the normal rate inflates the file of the state with
-// keys that expire again (10 minutes of it; scaled without PENSTOCK_FULL=1). After it ingest is as fast as before, p99 within 1.5 times
-// in ten minutes, and a second burst finds its place in the file as it is. (What a checkpoint writes: fsm/checkpoint.)
+// S10 for whole nodes: a burst at ten times the normal rate fills the state file with keys that later expire. It lasts
+// 10 minutes (scaled without PENSTOCK_FULL=1). Within ten minutes, the p99 of ingest is back within 1.5 times its old
+// value. A second burst reuses the space in the file. fsm/checkpoint tests the writes of a checkpoint.
 func TestS10ABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	systems.Only(t)
 	burst := time.Duration(scale(t, 600, 5)) * time.Second
@@ -202,7 +202,7 @@ func TestS10ABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	first := bursts()
 	began := time.Now()
 	var again time.Duration
-	eventually(t, 10*time.Minute, "p99 is within 1.5 times what it was", func() error {
+	eventually(t, 10*time.Minute, "p99 is within 1.5 times its old value", func() error {
 		if again = p99Of(load.run(normal, burst/2)); again > calm*3/2 {
 			return fmt.Errorf("%v, and %v before the burst", again, calm)
 		}
@@ -218,16 +218,16 @@ func TestS10ABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	waitDelivered(t, g.client(), "burst", 120*time.Second)
 }
 
-// steadyLoad sends requests of 20 events at a rate, whether or not the ones before are answered.
+// steadyLoad sends requests of 20 events at a fixed rate, without waiting for earlier answers.
 type steadyLoad struct {
 	t       *testing.T
-	to      *proc
+	to      *process
 	channel string
 	sent    int
 }
 
-// run gives the time of each request, counted from when it was due until it was taken. One without a definite answer is repeated, as every
-// producer does: other tests share the disk, and may cost the leader its lease.
+// run returns each request's latency, from its due time to its acceptance. Like any producer, it retries a request
+// without a definite answer. That is needed because other tests share the disk, and may cost the leader its lease.
 func (l *steadyLoad) run(rate int, d time.Duration) (times []time.Duration) {
 	l.t.Helper()
 	hc := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}

@@ -20,8 +20,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestB01LongLinesAreTakenWholeOrRefusedWhole: no line limit of a scanner anywhere between the body, the log, the answer
-// and the dead-letter volume.
+// No scanner's line limit applies to the body, the log, the answer or the dead-letter volume.
 func TestB01LongLinesAreTakenWholeOrRefusedWhole(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -56,7 +55,7 @@ func TestB01LongLinesAreTakenWholeOrRefusedWhole(t *testing.T) {
 		require.Equal(t, 200, status, answer)
 		waitApplied(t, g)
 		got := tailAll(t, follower, "long")
-		require.Len(t, got, total+5, "the lines behind the long one are there")
+		require.Len(t, got, total+5, "the lines after the long one are stored")
 		for i, s := range got[total:] {
 			e, err := event.ParseStructured([]byte(s.raw))
 			require.NoError(t, err)
@@ -85,7 +84,7 @@ func TestB01LongLinesAreTakenWholeOrRefusedWhole(t *testing.T) {
 	require.Greater(t, longest, limit, "the long record is whole in the dead-letter volume")
 }
 
-// TestB03NumbersArriveAsTheyWereSent: no number goes through a float.
+// No number goes through a float.
 func TestB03NumbersArriveAsTheyWereSent(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
@@ -129,8 +128,8 @@ func deadLetterFiles(t *testing.T, g *group) string {
 	return all.String()
 }
 
-// TestB05BadUTF8IsRefusedWithItsPlace: never a tail that is dropped in silence, and no neighbour suffers.
-func TestB05BadUTF8IsRefusedWithItsPlace(t *testing.T) {
+// The node never drops the rest of a body silently, and neighbouring events are unaffected.
+func TestB05BadUTF8IsRefusedWithItsPosition(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	hook := startReceiver(t)
@@ -174,8 +173,7 @@ func TestB05BadUTF8IsRefusedWithItsPlace(t *testing.T) {
 	}
 }
 
-// TestB11RepeatedIDsInOneBatch: the first wins, the later ones are duplicates (a conflict where the content differs), and
-// nothing halts.
+// The first wins, the later ones are duplicates (a conflict where the content differs), and nothing halts.
 func TestB11RepeatedIDsInOneBatch(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -227,8 +225,8 @@ func TestB11RepeatedIDsInOneBatch(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// TestS16RepeatedKeysAndByteOrderMark: one rule on ingest, dedup and emission: repeated keys of the data are kept as they
-// are, a repeated attribute of the event itself is refused, and so is a byte order mark, with its place.
+// Ingest, dedup and delivery follow one rule. Repeated keys in the data are kept unchanged. A repeated event attribute
+// or a byte order mark is refused with its position.
 func TestS16RepeatedKeysAndByteOrderMark(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
@@ -272,7 +270,7 @@ func TestS16RepeatedKeysAndByteOrderMark(t *testing.T) {
 		require.Equal(t, conflict, r.Events[0].Conflict, other)
 	}
 	waitDelivered(t, c, "twice", 10*time.Second)
-	require.Len(t, hook.all(), 2, "nothing of what was refused, and no duplicate")
+	require.Len(t, hook.all(), 2, "no refused event and no duplicate is stored")
 	for _, r := range hook.all() {
 		require.Equal(t, data, string(r.body))
 	}

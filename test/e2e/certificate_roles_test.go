@@ -68,7 +68,7 @@ func TestCertificateRolesAndQuotasThroughAnyNode(t *testing.T) {
 	}
 
 	// expect retries only while the node starts or has no leader.
-	expect := func(want int, p *proc, as, method, path, body string, origin ...string) (answer []byte) {
+	expect := func(want int, p *process, as, method, path, body string, origin ...string) (answer []byte) {
 		t.Helper()
 		c := &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{TLSClientConfig: clients[as]}}
 		defer c.CloseIdleConnections()

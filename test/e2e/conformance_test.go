@@ -35,7 +35,7 @@ func TestCloudEventsHTTPScenarios(t *testing.T) {
 			raw := strings.ReplaceAll(fill(s.request), "\n", "\r\n")
 			req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(raw)))
 			require.NoError(t, err)
-			// The scenario's Content-Length counts another white space than its text has: the body is what follows the head.
+			// The scenario's Content-Length assumes different white space, so the body is everything after the headers.
 			_, body, _ := strings.Cut(fill(s.request), "\n\n")
 			out, err := http.NewRequest("POST", "http://"+g.nodes[0].http+"/v1/channels/"+name+"/events", strings.NewReader(body))
 			require.NoError(t, err)
@@ -83,7 +83,8 @@ type scenario struct {
 	examples            []string
 }
 
-// scenariosOf reads the part of Gherkin that the file uses: two blocks in triple quotes, a table of attributes, examples.
+// scenariosOf reads the part of Gherkin that the file uses: two blocks in triple quotes, a table of attributes,
+// examples.
 func scenariosOf(feature string) []scenario {
 	var out []scenario
 	for _, part := range strings.Split(feature, "Scenario Outline:")[1:] {

@@ -20,9 +20,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// moody is a destination that refuses a quarter of the events for good until it is mended, fails another quarter twice, and
-// takes its time.
-type moody struct {
+// flaky is a slow destination. It rejects a quarter of the events until it is mended, and fails another quarter twice.
+type flaky struct {
 	mended atomic.Bool
 	mu     sync.Mutex
 	tries  map[string]int
@@ -30,7 +29,7 @@ type moody struct {
 	ids    map[string]map[string]bool // webhook and batch id, by event id
 }
 
-func (m *moody) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (m *flaky) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
 	id := r.Header.Get("ce-id")
 	m.mu.Lock()
@@ -55,13 +54,13 @@ func (m *moody) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m.mu.Unlock()
 }
 
-// TestKillsOfTheOwnerDuringDeliveryAndReplay: the owner is killed at random moments, while events are delivered, retried, buried,
-// replayed by schedule and by two operators at once. Every event is delivered or in exactly one dead letter, the ledger balances,
-// a repeat carries ids that were seen before, and the id of a dead letter never changes.
+// The owner is killed at random moments during deliveries, retries, dead-lettering and replays. The replays come from
+// the schedule and from two operators at once. Every event is delivered or in exactly one dead letter, and the ledger
+// balances. A repeat carries known ids, and a dead letter's id never changes.
 func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	m := &moody{tries: map[string]int{}, taken: map[string]int{}, ids: map[string]map[string]bool{}}
+	m := &flaky{tries: map[string]int{}, taken: map[string]int{}, ids: map[string]map[string]bool{}}
 	web := httptest.NewServer(m)
 	t.Cleanup(web.Close)
 	b := &buried{group: startGroup(t, options{env: []string{"PENSTOCK_DEAD_LETTER_SCAN=1s"}})}
@@ -141,10 +140,10 @@ func TestKillsOfTheOwnerDuringDeliveryAndReplay(t *testing.T) {
 	t.Logf("%d events, %d dead letters, %d taken more than once", sent, len(letterOf), repeats)
 }
 
-// TestAtMostOnceThroughKillsAttemptsNothingTwice: L1. What the receiver misses is lost, and nothing is attempted twice.
+// L1: events that miss the receiver count as lost, and none is attempted twice.
 func TestAtMostOnceThroughKillsAttemptsNothingTwice(t *testing.T) {
 	t.Parallel()
-	m := &moody{tries: map[string]int{}, taken: map[string]int{}, ids: map[string]map[string]bool{}}
+	m := &flaky{tries: map[string]int{}, taken: map[string]int{}, ids: map[string]map[string]bool{}}
 	web := httptest.NewServer(m)
 	t.Cleanup(web.Close)
 	b := &buried{group: startGroup(t, options{})}
@@ -180,7 +179,7 @@ func TestAtMostOnceThroughKillsAttemptsNothingTwice(t *testing.T) {
 	require.EqualValues(t, sent, e.Accepted)
 	require.Zero(t, e.Dead)
 	require.EqualValues(t, sent, e.Delivered+e.Lost)
-	require.LessOrEqual(t, e.Delivered, uint64(len(m.taken)), "delivered is only what the receiver took")
-	require.LessOrEqual(t, sent-len(m.taken), int(e.Lost), "what the receiver misses is lost")
+	require.LessOrEqual(t, e.Delivered, uint64(len(m.taken)), "only events that the receiver accepted count as delivered")
+	require.LessOrEqual(t, sent-len(m.taken), int(e.Lost), "events that missed the receiver count as lost")
 	t.Logf("%d events, %d delivered, %d taken, %d lost", sent, e.Delivered, len(m.taken), e.Lost)
 }

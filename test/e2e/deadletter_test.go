@@ -19,7 +19,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// buried is a cluster with n dead letters of one webhook emitter, and what sent them there.
+// buried is a cluster with n dead letters of one webhook emitter, and the destination that rejected them.
 type buried struct {
 	*group
 	c        *client.Client
@@ -80,8 +80,8 @@ func buryIn(t *testing.T, o options, n int) *buried {
 	return b
 }
 
-// owner is the node that owns the emitter, other than not.
-func (b *buried) owner(not *proc) (p *proc) {
+// owner returns the node that owns the emitter, ignoring the node in the argument not.
+func (b *buried) owner(not *process) (p *process) {
 	eventually(b.t, 30*time.Second, "an owner", func() error {
 		l, err := b.c.Ledger(context.Background(), "orders")
 		if err != nil {
@@ -96,7 +96,7 @@ func (b *buried) owner(not *proc) (p *proc) {
 	return p
 }
 
-func (b *buried) other(not ...*proc) *proc {
+func (b *buried) other(not ...*process) *process {
 	for _, p := range b.nodes {
 		skip := false
 		for _, n := range not {
@@ -130,7 +130,7 @@ func (b *buried) ledger(c *client.Client) apitype.LedgerRow {
 	return out
 }
 
-func volumeText(p *proc) string {
+func volumeText(p *process) string {
 	var text strings.Builder
 	files, _ := filepath.Glob(filepath.Join(p.dlq, "*.jsonl"))
 	for _, f := range files {
@@ -140,8 +140,8 @@ func volumeText(p *proc) string {
 	return text.String()
 }
 
-// TestDeadLettersSurviveTheirOwner: the owner's whole disk is lost, volume included. Within a minute every open dead letter is
-// listed, and in the volume of another node; replay through any node delivers them under the ids of the first attempt.
+// The owner loses its whole disk, including the volume. Within a minute every open dead letter is listed, and is in
+// another node's volume. A replay through any node delivers them under the ids of the first attempt.
 func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 30)
@@ -192,8 +192,8 @@ func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 	})
 }
 
-// TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp: B25, K21. The owner dies while ten replays hang at the destination:
-// every id is answered, the intent closes as unknown, and a second replay delivers each of them once more under the same ids.
+// B25, K21: the owner dies while ten replays hang at the destination. Every id gets an answer, and the intent closes as
+// unknown. A second replay delivers each once more under the same ids.
 func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -263,7 +263,7 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 	require.EqualValues(t, 10, b.ledger(owner.client()).Delivered)
 }
 
-// TestWithoutAMajorityNothingIsReplayed: no intent, no act (P9).
+// P9: a replay must not start before its intent is committed.
 func TestWithoutAMajorityNothingIsReplayed(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -293,8 +293,8 @@ func TestWithoutAMajorityNothingIsReplayed(t *testing.T) {
 	require.Empty(t, b.receiver.Received("it"))
 }
 
-// TestAFailingVolumeMovesItsEmittersAndLosesNothing: DESIGN 4.18. The owner's volume fails in the middle of things; another node
-// takes the emitter and buries what has to be buried; all goes on when the volume is mended.
+// DESIGN 4.18: the owner's volume fails under load. Another node takes the emitter and writes the dead letters. Work
+// continues when the volume is repaired.
 func TestAFailingVolumeMovesItsEmittersAndLosesNothing(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 5)
@@ -307,7 +307,7 @@ func TestAFailingVolumeMovesItsEmittersAndLosesNothing(t *testing.T) {
 	owner.signal(syscall.SIGCONT)
 	sendByID(t, b.c, "orders", batch("d", 5, 20))
 	next := b.owner(owner)
-	eventually(t, 30*time.Second, "buried by the new owner", func() error {
+	eventually(t, 30*time.Second, "the new owner writes the dead letters", func() error {
 		if e := b.ledger(b.c); e.Dead != 25 || e.Pending != 0 {
 			return fmt.Errorf("%+v", e)
 		}

@@ -19,9 +19,9 @@ import (
 	"penstock/internal/spec"
 )
 
-// TestAFloodOfNewIDsIsNeverRefused is shows 4 of the log: at full load with a new id in each event and the default spec no request is
-// refused, and the memory of the ids stays within the bound on every node. The full form (PENSTOCK_FULL=1) takes ten minutes, under a
-// bound that is reached in a part of them; the short one sends several times as many ids as fit.
+// Under full load with unique ids and the default spec, no request is refused. The memory for ids
+// stays within its bound on every node. The full form (PENSTOCK_FULL=1) takes ten minutes, and reaches the bound well
+// before its end. The short form sends several times as many ids as fit.
 func TestAFloodOfNewIDsIsNeverRefused(t *testing.T) {
 	total, bound, within := int64(150_000), spec.Size(2<<20), 5*time.Minute
 	full := os.Getenv("PENSTOCK_FULL") == "1"
@@ -91,8 +91,8 @@ func TestAFloodOfNewIDsIsNeverRefused(t *testing.T) {
 	}
 }
 
-// watchMemory logs what the largest node takes while the load runs. In the full form the returned func checks that it does not grow once
-// the window is full, which it is after a third of the time.
+// watchMemory logs the highest memory use of any node during the load. In the full form, the returned func checks that
+// memory stops growing once the window is full. That happens after a third of the time.
 func watchMemory(t *testing.T, g *group, full bool, load *sync.WaitGroup) (flat func()) {
 	if !full {
 		return func() {}

@@ -42,9 +42,8 @@ func (o *ordered) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// TestB13NoInversionAcrossALeaderChange: numbered events, a destination that fails every 50th request once, retries slower than the
-// events come, and a leader and an owner that change in the middle. In the ordered modes no event arrives for the first time behind
-// a later one of its key.
+// The destination fails every 50th request once, and retries are slower than new events. The leader and the owner
+// change in the middle. In the ordered modes, no event first arrives after a later event with the same key.
 func TestB13NoInversionAcrossALeaderChange(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -125,10 +124,10 @@ func comparePositions(a, b string) int {
 	return slices.Compare(x[:], y[:])
 }
 
-// TestB20EveryFaultHasItsClassAndIsDeliveredWhenItIsMended: unknown host, closed port, reset after accept, a certificate that nobody
-// signed, a redirect loop, and an event that cannot be made fit; one event each. Network faults are transient, with a reason that
-// names them, and are delivered once mended; a SIGTERM in mid-request costs no attempt.
-func TestB20EveryFaultHasItsClassAndIsDeliveredWhenItIsMended(t *testing.T) {
+// One event meets each fault: an unknown host, a closed port, a reset after accept, an untrusted certificate, a
+// redirect loop, and an invalid event. Network faults are transient, and their reason names them. Their events are
+// delivered after the repair. A SIGTERM during a request costs no attempt.
+func TestB20FaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true})
@@ -186,7 +185,7 @@ func TestB20EveryFaultHasItsClassAndIsDeliveredWhenItIsMended(t *testing.T) {
 			return nil
 		})
 	}
-	// SIGTERM while the request to the hanging one is under way.
+	// SIGTERM arrives during the request to the hanging destination.
 	eventually(t, 20*time.Second, "a request hangs", func() error {
 		if len(b.receiver.Received("hang")) == 0 {
 			return fmt.Errorf("none yet")
@@ -197,7 +196,7 @@ func TestB20EveryFaultHasItsClassAndIsDeliveredWhenItIsMended(t *testing.T) {
 	require.Zero(t, n.term(30*time.Second))
 	n.start()
 	n.waitReady(30 * time.Second)
-	require.Zero(t, delivery("hang", "one").Attempts, "the attempt that was cut off is none")
+	require.Zero(t, delivery("hang", "one").Attempts, "the interrupted attempt does not count")
 
 	closed.listen()
 	b.receiver.Script("reset")
@@ -220,9 +219,8 @@ func TestB20EveryFaultHasItsClassAndIsDeliveredWhenItIsMended(t *testing.T) {
 	}
 }
 
-// TestB25OnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed: events that failed at one of three destinations; 50 replays, and
-// the owner dies after some of them. The rest can be replayed afterwards, the other two destinations see nothing, and the intent
-// closes as unknown.
+// Events failed at one of three destinations. The owner dies in the middle of 50 replays. The rest can be replayed
+// afterwards, the other two destinations see nothing, and the intent closes as unknown.
 func TestB25OnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -278,9 +276,9 @@ func TestB25OnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T
 		}
 		return nil
 	})
-	require.Greater(t, resolved, 10, "what was delivered before the crash is not sent again")
+	require.Greater(t, resolved, 10, "events delivered before the crash are not sent again")
 	b.sameIDs()
-	require.LessOrEqual(t, len(b.receiver.Received("it")), 50+4+sentBefore-20, "but for what was under way")
+	require.LessOrEqual(t, len(b.receiver.Received("it")), 50+4+sentBefore-20, "only replays in flight may repeat")
 	require.Len(t, b.receiver.Received("two"), 50, "the other destinations see nothing of it")
 	require.Len(t, b.receiver.Received("three"), 50)
 	unknown := false
@@ -291,9 +289,9 @@ func TestB25OnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T
 	require.True(t, unknown, "the crash shows in the trail")
 }
 
-// TestB56SlowAndFailingDestinationsDelayNoOther: ten destinations at 200 events a second, first all well, then one slow and one that
-// always fails, then three slow and one that always fails. The fast ones keep their latency, from send to arrival, and so does the answer to the producer; the
-// backlog is of the bad ones alone, and when the one that fails gets better it catches up.
+// Ten destinations get 200 events a second. First all are healthy. Then one always fails, beside one slow destination
+// and later three. The latency of the healthy destinations and of the producer's answers must not rise. Only the bad
+// destinations have a backlog, and the failing one catches up when it recovers.
 func TestB56SlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -303,15 +301,16 @@ func TestB56SlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 		b.tenDestinations(channel, slow, failing)
 		return b.latencies(channel, rounds, slow+failing)
 	}
-	// What is over goes, so that each phase has the same number of emitters at work.
+	// Remove the finished phase's channel, so that each phase has the same number of active emitters.
 	over := func(channel string) {
 		require.NoError(t, b.c.DeleteChannel(context.Background(), channel, client.PutOptions{Discard: true}))
 	}
 	arrival, ack := phase("well", 0, 0)
 	waitDelivered(t, b.c, "well", time.Minute)
 	over("well")
-	// Twice the latency of arrivals, and a fifth on top of that of answers, are the claim. The short form is of a hundred answers on a
-	// machine that does other things, where a p99 is mostly theirs: the floor keeps noise out, in the full form far less of it.
+	// The claim allows twice the arrival latency, and a fifth more answer latency. The short form has only a hundred
+	// answers on a busy machine, so its p99 is mostly noise. The floor hides that noise, and is far lower in the full
+	// form.
 	floor, answers := 500*time.Millisecond, 2.0
 	if os.Getenv("PENSTOCK_FULL") == "1" {
 		floor, answers = 50*time.Millisecond, 1.2
@@ -333,7 +332,7 @@ func TestB56SlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	}
 	check("ill", 1, 1)
 	b.receiver.Script("ill-1")
-	eventually(t, time.Duration(max(1, rounds/1000))*time.Minute, "the failing one catches up", func() error {
+	eventually(t, time.Duration(max(1, rounds/1000))*time.Minute, "the failing destination catches up", func() error {
 		l, err := b.c.Ledger(context.Background(), "ill")
 		if err != nil || l.Emitters[1].Pending > 100 {
 			return fmt.Errorf("%+v %w", l.Emitters, err)
@@ -363,7 +362,8 @@ func (b *buried) tenDestinations(channel string, slow, failing int) {
 	waitOwned(b.t, b.c, channel)
 }
 
-// latencies sends 200 events a second and gives the p99 of their way to the destinations behind the bad ones, and of the answers.
+// latencies sends 200 events a second. It returns the p99 of the arrivals at the healthy destinations, and of the
+// answers.
 func (b *buried) latencies(channel string, rounds, bad int) (arrival, ack time.Duration) {
 	b.t.Helper()
 	sentAt := map[string]time.Time{}

@@ -17,7 +17,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// counted is a slow destination that counts what each emitter sends.
+// counted is a slow destination that counts each emitter's events.
 type counted struct {
 	mu    sync.Mutex
 	taken map[string]int // by path and event id
@@ -42,7 +42,7 @@ func (c *counted) repeats() (n int, some []string) {
 	return n, some
 }
 
-// ownersOf are the owners of a channel's emitters, each emitter's.
+// ownersOf returns the owner of each emitter of a channel.
 func ownersOf(g *group, channel string) (owners []string, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -67,8 +67,8 @@ func waitOwners(g *group, what string, good func(owners []string) bool) {
 	})
 }
 
-// TestAPlannedMoveOfAnEmitterRepeatsNothing: emitters move under load since a node joins, leadership is handed over, a node loses
-// its vote, gets it back, stops and starts, is removed. No process dies, so no event reaches a destination twice, and none is missed.
+// Emitters move under load because a node joins, leadership is transferred, and a node is demoted, promoted, restarted
+// and removed. No process dies, so every event must reach each destination exactly once.
 func TestAPlannedMoveOfAnEmitterRepeatsNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -100,7 +100,7 @@ func TestAPlannedMoveOfAnEmitterRepeatsNothing(t *testing.T) {
 		t.Helper()
 		began := time.Now()
 		do()
-		time.Sleep(time.Second) // the load goes on behind it
+		time.Sleep(time.Second) // the load continues afterwards
 		n, some := dest.repeats()
 		t.Logf("%s: %s", what, time.Since(began).Round(time.Millisecond))
 		require.Zero(t, n, "%s: sent again: %v", what, some)

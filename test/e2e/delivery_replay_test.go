@@ -29,7 +29,7 @@ func (b *buried) replay(r apitype.ActRequest) (res apitype.ActResult) {
 	return res
 }
 
-// trail are the acts of one kind, the newest first.
+// trail returns the audit records of one kind, newest first.
 func (b *buried) trail(action string) (all []apitype.AuditRecord) {
 	b.t.Helper()
 	eventually(b.t, 20*time.Second, "the trail", func() error {
@@ -53,9 +53,9 @@ func statusOf(r apitype.ActResult) map[string]string {
 	return m
 }
 
-// TestManualReplayAnswersEachIDAndIsAudited: K18 to K21, through nodes that own none of it. 51 ids are refused and
-// leave a rejection; unknown, repeated, resolved and foreign ids are answered one by one; two operators at once deliver once; a
-// discard moves dead to discarded; --to sends to another emitter; while the emitter is paused nothing is sent.
+// K18 to K21, through nodes that do not own the emitter. A request with 51 ids is refused, and the rejection is
+// audited. Unknown, repeated, resolved and foreign ids each get an answer. Two concurrent operators deliver once. A
+// discard moves dead to discarded, --to sends to another emitter, and a paused emitter sends nothing.
 func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 24)
@@ -124,7 +124,7 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	var group sync.WaitGroup
 	var mu sync.Mutex
 	delivered := map[string]int{}
-	for _, p := range []*proc{through, b.other(owner, through)} {
+	for _, p := range []*process{through, b.other(owner, through)} {
 		c := p.client()
 		group.Go(func() {
 			for range 3 {
@@ -146,15 +146,15 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	for _, id := range b.ids[3:13] {
 		require.Equal(t, 1, delivered[id], "%s", id)
 	}
-	require.Len(t, b.receiver.Received("it"), 10, "each once, whoever asks")
+	require.Len(t, b.receiver.Received("it"), 10, "each event is delivered once, even with two operators")
 
-	// --to another emitter: it is delivered, and this one's destination sees nothing.
+	// With --to, the other emitter delivers the event, and the original destination sees nothing.
 	spec := channelSpec("orders", "", webhookEmitter("billing", b.web+"/hook/it", `"dead_letter":{"max_retries":0}`), webhookEmitter("second", b.web+"/hook/second", ""))
 	_, err = b.c.PutChannel(ctx, "orders", spec, client.PutOptions{})
 	require.NoError(t, err)
 	waitOwned(t, b.c, "orders")
 	b.receiver.Script("it", destination.Step{Status: 500})
-	eventually(t, 30*time.Second, "sent to the other", func() error {
+	eventually(t, 30*time.Second, "the other emitter delivers the replay", func() error {
 		res = b.replay(apitype.ActRequest{IDs: b.ids[13:14], To: "second"})
 		if s := res.Results[0].Status; s != "delivered" && s != "resolved" {
 			return fmt.Errorf("%v", res.Results)
@@ -186,8 +186,8 @@ func TestManualReplayAnswersEachIDAndIsAudited(t *testing.T) {
 	require.EqualValues(t, 24, e.Delivered+e.Dead+e.Discarded)
 }
 
-// TestDeletingAChannelIsAudited: P9. Refused while it has dead letters, and done with --discard, each leaves an intent with its
-// outcome, which every node shows when the channel is gone.
+// P9: deleting a channel with dead letters is refused, and succeeds with --discard. Both attempts leave an intent with
+// its outcome. Every node still shows them after the channel is gone.
 func TestDeletingAChannelIsAudited(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 3)
@@ -214,8 +214,8 @@ func TestDeletingAChannelIsAudited(t *testing.T) {
 	}
 }
 
-// TestLeaderKilledInMidReplay: the leader, which is not the owner, dies while replays are under way. Every id is answered,
-// with what came of it or unknown; unknown ones resolve by looking them up; the intent gets its outcome.
+// The leader, which is not the owner, dies during replays. Every id gets its result or "unknown", and a lookup resolves
+// the unknown ones. The intent gets its outcome.
 func TestLeaderKilledInMidReplay(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -262,7 +262,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	}
 	b.c = newClient(t, owner.http, asked.http)
 	b.receiver.Script("it")
-	eventually(t, time.Minute, "every id can be looked up, and what is open is delivered", func() error {
+	eventually(t, time.Minute, "every id can be looked up, and open dead letters are delivered", func() error {
 		letters, err := b.c.DeadLetters(ctx, client.DeadLetterFilter{})
 		if err != nil {
 			return err
@@ -295,9 +295,9 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	})
 }
 
-// TestWhatReachedMaxRetriesStaysAndIsNotSent: K16. A record at max_retries, and one above it, is still listed after ten
-// scans, and nothing further is sent, restart included; a replay by hand still works. Poison gets no attempt, failover included.
-func TestWhatReachedMaxRetriesStaysAndIsNotSent(t *testing.T) {
+// K16: records at and above max_retries are still listed after ten scans. They are not sent again, even after a
+// restart, but a manual replay works. Poison gets no attempt, even after a failover.
+func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{env: []string{"PENSTOCK_DEAD_LETTER_SCAN=1s"}})
@@ -326,7 +326,7 @@ func TestWhatReachedMaxRetriesStaysAndIsNotSent(t *testing.T) {
 		return nil
 	})
 	ids := []string{list()[0].ID, list()[1].ID}
-	res := b.replay(apitype.ActRequest{IDs: ids[1:]}) // by hand it fails once more: one above
+	res := b.replay(apitype.ActRequest{IDs: ids[1:]}) // a failed manual replay exceeds max_retries by one
 	require.Equal(t, "failed", res.Results[0].Status)
 	sends := len(b.receiver.Received("it"))
 	require.Equal(t, 2+2*2+1, sends)
@@ -353,7 +353,7 @@ func TestWhatReachedMaxRetriesStaysAndIsNotSent(t *testing.T) {
 		require.NotEqual(t, "p", r.ID, "poison was attempted")
 	}
 	b.receiver.Script("it")
-	eventually(t, 30*time.Second, "by hand it works", func() error {
+	eventually(t, 30*time.Second, "a manual replay works", func() error {
 		res := b.replay(apitype.ActRequest{IDs: ids})
 		if res.Counts["delivered"]+res.Counts["resolved"] != 2 {
 			return fmt.Errorf("%v", res.Results)

@@ -16,8 +16,8 @@ import (
 	"penstock/internal/testkit/destination"
 )
 
-// TestAChannelChangedUnderLoadLosesAndRepeatsNothing: every field that may change is changed, again and again, while writers write
-// and the destination takes what it gets; an emitter comes and goes beside it.
+// Every changeable field changes repeatedly while producers write and the destination accepts. A second emitter is
+// added and removed meanwhile.
 func TestAChannelChangedUnderLoadLosesAndRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	b := newBuried(t, options{})
@@ -62,9 +62,9 @@ func TestAChannelChangedUnderLoadLosesAndRepeatsNothing(t *testing.T) {
 	t.Logf("%d events in %d requests", l.Accepted, len(requests))
 }
 
-// TestTooMuchUndeliveredBecomesDeadLettersWhereTheChannelSaysSo: retention.on_unresolved: dead_letter. With the destination away,
-// producers are not refused for good: the oldest deliveries become dead letters. All of them are delivered in the end, by replay.
-func TestTooMuchUndeliveredBecomesDeadLettersWhereTheChannelSaysSo(t *testing.T) {
+// With retention.on_unresolved: dead_letter and the destination down, the oldest deliveries become dead letters. So
+// producers are not refused forever. A replay finally delivers all events.
+func TestBacklogOverflowBecomesDeadLettersIfConfigured(t *testing.T) {
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true})
 	ctx := context.Background()
@@ -104,8 +104,8 @@ func TestTooMuchUndeliveredBecomesDeadLettersWhereTheChannelSaysSo(t *testing.T)
 	})
 }
 
-// TestB21DropOldestDiscardsTheOldestAndSaysSo: B21 through a node. At max_bytes the oldest dead letters are given up, each an audited
-// discard of the node, the gauge says what du says, and an operator who takes a file away makes room.
+// B21 through a node. At max_bytes the node discards the oldest dead letters, and audits each discard. The gauge agrees
+// with du, and an operator can make room by removing a file.
 func TestB21DropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true, env: []string{"PENSTOCK_DEAD_LETTER_OVERFLOW=drop_oldest", "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB"}})
@@ -156,15 +156,15 @@ func TestB21DropOldestDiscardsTheOldestAndSaysSo(t *testing.T) {
 	}
 	require.LessOrEqual(t, du(), int64(1<<20))
 	require.InDelta(t, du(), n.metric("penstock_dlq_size_bytes"), 4096)
-	// What was dropped was the oldest: the letters that are left are the last ones.
+	// The oldest dead letters were dropped, so the newest remain.
 	letters := mustLetters(t, b)
 	require.Len(t, letters, int(e.Dead))
 	var last apitype.SendResult
 	last, err = b.c.Send(ctx, "orders", fmt.Appendf(nil, `[{"specversion":"1.0","id":"%d","source":"/e2e","type":"t","data":%q}]`, sent-1, pad), batchType, client.SendOptions{Detail: true})
 	require.NoError(t, err)
 	require.Equal(t, last.Events[0].Position, letters[len(letters)-1].Position)
-	// An operator takes the files away, sealed or not as they happen to be: there is room at once, without a restart, and the
-	// letters stay open.
+	// An operator removes the files, sealed or not. There is room at once, without a restart, and the dead letters stay
+	// open.
 	files, err := filepath.Glob(filepath.Join(n.dlq, "*.jsonl"))
 	require.NoError(t, err)
 	require.NotEmpty(t, files)

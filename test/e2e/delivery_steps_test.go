@@ -16,11 +16,10 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// stepped is a cluster whose processes end themselves with SIGKILL at a step that the test names: the process that crosses it
-// first. Its destination is moody.
+// stepped is a cluster with a flaky destination. The first process to reach the named step kills itself with SIGKILL.
 type stepped struct {
 	*buried
-	m       *moody
+	m       *flaky
 	trigger string
 	sent    int
 	letters map[string]apitype.DeadLetter // as first seen, by position
@@ -28,7 +27,7 @@ type stepped struct {
 
 func startStepped(t *testing.T, spec func(url string) []byte) *stepped {
 	t.Helper()
-	m := &moody{tries: map[string]int{}, taken: map[string]int{}, ids: map[string]map[string]bool{}}
+	m := &flaky{tries: map[string]int{}, taken: map[string]int{}, ids: map[string]map[string]bool{}}
 	web := httptest.NewServer(m)
 	t.Cleanup(web.Close)
 	trigger := filepath.Join(t.TempDir(), "trigger")
@@ -53,12 +52,12 @@ func (s *stepped) arm(point string) {
 	require.NoError(s.t, os.Rename(s.trigger+".new", s.trigger))
 }
 
-// dies waits for the process that crosses the point, busy meanwhile, and gives it when it is gone.
-func (s *stepped) dies(point string, busy func()) (dead *proc) {
+// dies keeps the cluster busy until a process has died at the point, and returns that process.
+func (s *stepped) dies(point string, busy func()) (dead *process) {
 	eventually(s.t, 90*time.Second, "a process ends at "+point, func() error {
 		busy()
 		if _, err := os.Stat(s.trigger); err == nil {
-			return fmt.Errorf("nobody has crossed it")
+			return fmt.Errorf("no process has reached the point")
 		}
 		for _, p := range s.nodes {
 			if p.ended() {
@@ -80,7 +79,7 @@ func (s *stepped) killAt(point string, busy func()) {
 	dead.waitReady(60 * time.Second)
 }
 
-// look checks that no dead letter has another id or batch id than before.
+// look checks that every dead letter has kept its id and batch id.
 func (s *stepped) look() []apitype.DeadLetter {
 	var list []apitype.DeadLetter
 	eventually(s.t, 30*time.Second, "dead letters are listed", func() (err error) {
@@ -113,10 +112,9 @@ func (s *stepped) settle() apitype.LedgerRow {
 	return e
 }
 
-// TestAKillAtEachStepOfDelivery: the owner ends before a send, after one, behind the fsync of a dead letter, behind the
-// commit of an outcome; in the middle of a rewrite, a rotation and a rebuild of its volume; and at three steps of a replay. Every
-// event is delivered or in exactly one dead letter, the ledger balances, repeats carry only ids seen before, and a dead letter
-// keeps its id.
+// The owner dies before a send, after a send, after a dead letter's fsync, and after an outcome's commit. It also dies
+// during a rewrite, a rotation and a rebuild of its volume, and at three steps of a replay. Every event is delivered or
+// in exactly one dead letter, and the ledger balances. Repeats carry only known ids, and a dead letter keeps its id.
 func TestAKillAtEachStepOfDelivery(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -135,7 +133,7 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 		pause()
 	}
 	replaying := func() { replay(func(int) int { return 0 }) }
-	// The file that is written to is sealed before a record in it is rewritten, and the newest ones are there.
+	// The newest records are in the active file, which is sealed before one of its records is rewritten.
 	sealing := func() { s.send(); replay(func(n int) int { return n - 1 }) }
 	s.send()
 	for range scale(t, 20, 2) {
@@ -166,7 +164,7 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 	require.Len(t, dead, int(e.Dead))
 	require.EqualValues(t, s.sent, e.Delivered+e.Dead)
 	s.m.mu.Lock()
-	require.EqualValues(t, e.Delivered, len(s.m.taken), "what is delivered is what was taken, and no dead letter was")
+	require.EqualValues(t, e.Delivered, len(s.m.taken), "the destination accepted exactly the delivered events, and no dead letter")
 	s.m.mu.Unlock()
 
 	s.m.mended.Store(true)
@@ -194,9 +192,9 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 	t.Logf("%d events, %d were dead letters, %d taken more than once", s.sent, len(s.letters), repeats)
 }
 
-// TestAtMostOnceAttemptsNothingTwiceWhateverTheStep: L1. The owner ends before the only attempt, after it, and behind the
-// commit of its outcome. No event is attempted twice, none becomes a dead letter, what the receiver misses is lost, and what is
-// lost is what has no success outcome.
+// L1: the owner dies before the only attempt, after it, and after the commit of its outcome. No event is attempted
+// twice or becomes a dead letter. An event counts as lost if it has no success outcome. That includes every event that
+// missed the receiver.
 func TestAtMostOnceAttemptsNothingTwiceWhateverTheStep(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -229,7 +227,7 @@ func TestAtMostOnceAttemptsNothingTwiceWhateverTheStep(t *testing.T) {
 		require.Len(t, x.Events, 1, id)
 		require.Equal(t, "lost", x.Events[0].Deliveries[0].State, "%s did not arrive", id)
 	}
-	require.LessOrEqual(t, missed, int(e.Lost), "what the receiver misses is lost")
-	require.LessOrEqual(t, int(e.Delivered), len(s.m.taken), "delivered is only what it took")
+	require.LessOrEqual(t, missed, int(e.Lost), "events that missed the receiver count as lost")
+	require.LessOrEqual(t, int(e.Delivered), len(s.m.taken), "only events that the destination accepted count as delivered")
 	t.Logf("%d events, %d delivered, %d taken, %d lost", s.sent, e.Delivered, len(s.m.taken), e.Lost)
 }

@@ -22,7 +22,7 @@ import (
 )
 
 // metric is the sum of a metric's samples on a node.
-func (p *proc) metric(name string) (sum float64) {
+func (p *process) metric(name string) (sum float64) {
 	p.g.t.Helper()
 	_, text := p.do("GET", "/metrics", "", nil)
 	for line := range strings.SplitSeq(text, "\n") {
@@ -35,8 +35,8 @@ func (p *proc) metric(name string) (sum float64) {
 	return sum
 }
 
-// recordsOf are the records in a node's volume by id, as an export gives them; of each the event and its data as they stand there.
-func recordsOf(t *testing.T, p *proc) map[string]string {
+// recordsOf exports the records of a node's volume by id, each with the stored bytes of its event and data.
+func recordsOf(t *testing.T, p *process) map[string]string {
 	t.Helper()
 	var out bytes.Buffer
 	eventually(t, 20*time.Second, "an export", func() error {
@@ -62,9 +62,8 @@ func recordsOf(t *testing.T, p *proc) map[string]string {
 	return all
 }
 
-// TestAVolumeThatIsGoneIsRebuiltByteForByte: the owner's volume is deleted, then its whole disk. Within a minute all open
-// dead letters, of which some are a part of their batch only, are listed and in a volume again, the event byte for byte, and
-// replay delivers them under their ids.
+// The owner's volume is deleted, then its whole disk. Some dead letters cover only part of their batch. Within a minute
+// all open ones are listed and in a volume again, byte for byte. A replay delivers them under their ids.
 func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -79,7 +78,7 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 	for i := range 16 {
 		kind := "t"
 		if i%4 == 1 {
-			kind = "other" // poison: the rest of its batch dies apart from it
+			kind = "other" // poison, so the rest of its batch fails separately
 		}
 		events = append(events, fmt.Sprintf(`{"specversion":"1.0","id":"k%d","source":"/s","type":%q,"data":{"n": %d.10, "s":"\u00e9\ud83d\ude00 ","big":228930314431312345}}`, i, kind, i))
 	}
@@ -97,7 +96,7 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 	owner := b.owner(nil)
 	want := recordsOf(t, owner)
 	require.Len(t, want, 16)
-	same := func(p *proc) error {
+	same := func(p *process) error {
 		if have := recordsOf(t, p); fmt.Sprint(have) != fmt.Sprint(want) {
 			return fmt.Errorf("%d records of %d, or not the same", len(have), len(want))
 		}
@@ -131,7 +130,7 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 	require.Len(t, batches, 4)
 	require.Equal(t, map[string]int{"delivered": 12}, b.replay(apitype.ActRequest{IDs: b.ids}).Counts)
 	replayed := b.receiver.Received("it")
-	require.Len(t, replayed, 4, "what went out together goes out together")
+	require.Len(t, replayed, 4, "a replay keeps the original batch together")
 	for _, r := range replayed {
 		require.True(t, batches[r.BatchID], "replayed under the id of the first attempt")
 		require.Equal(t, first[r.BatchID].WebhookID, r.WebhookID)
@@ -139,9 +138,9 @@ func TestAVolumeThatIsGoneIsRebuiltByteForByte(t *testing.T) {
 	}
 }
 
-// TestADirtyVolumeIsPutInOrder: a non-empty active file, a leftover rewrite file, three malformed lines, a torn last line, a
-// 1-byte file and an unknown file, as a killed process and an operator may leave them, on a real node.
-func TestADirtyVolumeIsPutInOrder(t *testing.T) {
+// A real node meets the leftovers of a kill and of an operator. These are a non-empty active file, a rewrite file,
+// three malformed lines, a torn last line, a 1-byte file and an unknown file.
+func TestNodeCleansUpADirtyVolume(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	b := newBuried(t, options{nodes: 1, single: true})
@@ -201,7 +200,7 @@ func TestADirtyVolumeIsPutInOrder(t *testing.T) {
 		}
 	}
 	require.NotZero(t, sealed, "%v", files)
-	require.Equal(t, 1, strings.Count(volumeText(n), "rebuilt from the log"), "only the torn one is made anew: the others know what the destination answered")
+	require.Equal(t, 1, strings.Count(volumeText(n), "rebuilt from the log"), "only the torn record is rebuilt, and the others keep the destination's answer")
 
 	b.receiver.Script("it")
 	for id := range want {
@@ -217,7 +216,7 @@ func TestADirtyVolumeIsPutInOrder(t *testing.T) {
 	require.EqualValues(t, 8, b.ledger(b.c).Delivered)
 }
 
-// mounted is a cluster whose dead-letter volumes are little file systems of their own.
+// mounted is a cluster whose dead-letter volumes are separate small file systems.
 func mounted(t *testing.T) *group {
 	t.Helper()
 	g := newGroup(t, options{})
@@ -237,8 +236,8 @@ func mounted(t *testing.T) *group {
 	return g
 }
 
-// TestAVolumeThatIsFullOrReadOnlyLosesNothing: the file system of the owner's volume is full: the emitter moves. Those of
-// all are: it is held. One becomes read-only: the same. Nothing is lost, nothing is deleted, and all goes on when it is mended.
+// If the owner's volume is full, the emitter moves. If all volumes are full, it is held. A read-only volume has the
+// same effect. Nothing is lost or deleted, and delivery resumes after the repair.
 func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -263,8 +262,8 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 			return nil
 		})
 	}
-	filler := func(p *proc) string { return filepath.Join(p.dlq, "filler") }
-	fill := func(p *proc) {
+	filler := func(p *process) string { return filepath.Join(p.dlq, "filler") }
+	fill := func(p *process) {
 		f, err := os.Create(filler(p))
 		require.NoError(t, err)
 		defer f.Close()
@@ -302,14 +301,14 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 		}
 		return nil
 	})
-	require.EqualValues(t, sent-5, b.ledger(b.c).Dead, "no outcome says what is not on disk")
+	require.EqualValues(t, sent-5, b.ledger(b.c).Dead, "no outcome is committed before its record is on disk")
 	for _, p := range b.nodes {
 		require.NoError(t, os.Remove(filler(p)))
 	}
 	allDead("it goes on when there is room")
 
 	owner := b.owner(nil)
-	// A file system that became read-only: whatever is opened from now on cannot be written.
+	// The file system becomes read-only, so newly opened files cannot be written.
 	eventually(t, time.Minute, "the active file is sealed, since a replay failed", func() error {
 		b.replay(apitype.ActRequest{IDs: ids(mustLetters(t, b))})
 		if owner = b.owner(nil); owner == nil {
@@ -338,7 +337,7 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 	})
 	eventually(t, time.Minute, "the mended volume works again", func() error {
 		if b, err := os.ReadFile(owner.logTo); err != nil || !bytes.Contains(b, []byte("dead-letter volume works again")) {
-			return fmt.Errorf("its node has not said so: %v", err)
+			return fmt.Errorf("the node has not reported it: %v", err)
 		}
 		return nil
 	})

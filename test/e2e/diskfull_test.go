@@ -18,8 +18,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// onSmallDisk gives a node a file system of its own, of so many MiB. The test is skipped where that cannot be.
-func (p *proc) onSmallDisk(size int) {
+// onSmallDisk mounts a separate file system of the given MiB for a node. It skips the test if it cannot mount.
+func (p *process) onSmallDisk(size int) {
 	p.g.t.Helper()
 	for _, dir := range []string{p.dir, p.dlq} {
 		require.NoError(p.g.t, os.MkdirAll(dir, 0o755))
@@ -35,8 +35,8 @@ func (p *proc) onSmallDisk(size int) {
 	})
 }
 
-// fill takes all that is left of the node's disk, as often as something is given back, until nothing more is to be had.
-func (p *proc) fill() {
+// fill uses up the node's disk, including any space that the node frees meanwhile.
+func (p *process) fill() {
 	p.g.t.Helper()
 	f, err := os.OpenFile(filepath.Join(p.dir, "filler"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	require.NoError(p.g.t, err)
@@ -51,14 +51,14 @@ func (p *proc) fill() {
 	}
 }
 
-func (p *proc) freeUp() {
+func (p *process) freeUp() {
 	p.g.t.Helper()
 	require.NoError(p.g.t, os.Remove(filepath.Join(p.dir, "filler")))
 }
 
-// TestB35AFullDiskRefusesEventsAndNothingElse is B35: with the disks of all nodes full to the last byte
-// events are refused with 507 before anything fails, outcomes go on being committed, nodes that are killed start again, and
-// once there is space everything goes on without a hand on a file. Nothing acknowledged is lost.
+// B35: the disks of all nodes are completely full. Events are refused with 507 before anything fails. Outcomes are
+// still committed, and killed nodes start again. With free space the cluster recovers without manual repair. No
+// acknowledged event is lost.
 func TestB35AFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	systems.Only(t)
 	g := newGroup(t, options{segmentBytes: "4MiB", snapshotBytes: "8MiB"})
@@ -93,7 +93,7 @@ func TestB35AFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	for _, p := range g.nodes {
 		p.fill()
 	}
-	// Refused everywhere, with the reason, and told in readiness and metrics.
+	// Every node refuses with the reason, and reports it in readiness and metrics.
 	for _, p := range g.nodes {
 		eventually(t, 20*time.Second, p.id+" refuses with 507", func() error {
 			status, answer := p.post("/v1/channels/full/events", batchType, batch("full", 1_000_000, 1))
@@ -107,7 +107,7 @@ func TestB35AFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 		require.Contains(t, answer, "low-water mark")
 		_, metrics := p.do(http.MethodGet, "/metrics", "", nil)
 		require.Contains(t, metrics, "\npenstock_wal_low_water 1\n")
-		p.fill() // what the node gave back of its reserve is taken too
+		p.fill() // also fill the reserve that the node released
 	}
 	l, err := c.Ledger(ctx, "full")
 	require.NoError(t, err)
@@ -116,7 +116,7 @@ func TestB35AFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 		pending++
 	}
 	require.EqualValues(t, pending, l.Accepted)
-	// Delivery goes on, and its outcomes are committed on full disks.
+	// Delivery continues, and its outcomes are committed on full disks.
 	hook.answer(200)
 	resolved := func() uint64 {
 		l, err := c.Ledger(ctx, "full")
@@ -144,7 +144,7 @@ func TestB35AFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	})
 	require.EqualValues(t, pending, resolved())
 
-	// Once there is space all is well within 30 s, without a hand on a file.
+	// With free space the cluster recovers within 30 s, without manual repair.
 	for _, p := range g.nodes {
 		p.freeUp()
 	}
@@ -162,6 +162,6 @@ func TestB35AFullDiskRefusesEventsAndNothingElse(t *testing.T) {
 	for id := range acked {
 		require.Positive(t, delivered[id], "%s was acknowledged", id)
 	}
-	require.Len(t, delivered, len(acked), "what was refused was not taken")
+	require.Len(t, delivered, len(acked), "refused events were not stored")
 	waitApplied(t, g)
 }

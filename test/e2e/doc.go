@@ -1,6 +1,4 @@
-// Package e2e proves the product from outside: real penstock processes on loopback, real disks, real sockets, killed with
-// real signals. It owns the harness for that (harness_*_test.go) and one test per claim; the tests that carry a case's
-// number (TestB01...) are of the reports the product answers.
-//
-// It uses the public surface and nothing else of the product but its client. It holds no product code.
+// Package e2e tests the product from outside, with real penstock processes, disks, loopback sockets and signals. It has
+// a harness (harness_*_test.go) and one test per claim. Tests with a case number (TestB01...) cover the reports that
+// the product answers. The package uses only the public surface and the client, and has no product code.
 package e2e

@@ -14,7 +14,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// scale is the full form of a claim divided by what the short form takes: 1 with PENSTOCK_FULL=1.
+// scale returns the full size with PENSTOCK_FULL=1, and a reduced size otherwise.
 func scale(t *testing.T, full, short int) int {
 	if os.Getenv("PENSTOCK_FULL") == "1" {
 		return full
@@ -23,8 +23,8 @@ func scale(t *testing.T, full, short int) int {
 	return short
 }
 
-// TestRefusingDestinationSlowsNoOther: one emitter's destination refuses connections beside one that works. The working
-// one keeps 90 % of its rate (ratio of medians of interleaved runs), and all is delivered when the other comes back.
+// One emitter's destination refuses connections. The other emitter keeps 90 % of its rate (ratio of medians of
+// interleaved runs). All events are delivered when the destination returns.
 func TestRefusingDestinationSlowsNoOther(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{})
@@ -38,7 +38,7 @@ func TestRefusingDestinationSlowsNoOther(t *testing.T) {
 
 	runs, seconds := scale(t, 5, 3), time.Duration(scale(t, 10, 3))*time.Second
 	sent := 0
-	// rate is what the working emitter delivers a second while batches of 20 come as fast as it takes them.
+	// rate returns the healthy emitter's deliveries per second, under batches of 20 at full speed.
 	rate := func() float64 {
 		before, start := good.count(), time.Now()
 		for n := 0; time.Since(start) < seconds; n++ {
@@ -53,7 +53,7 @@ func TestRefusingDestinationSlowsNoOther(t *testing.T) {
 	rate() // warm
 	var with, without []float64
 	for round := range runs {
-		// What waited for the other destination is delivered first, so that both kinds of run begin alike.
+		// Deliver the other destination's backlog first, so that both kinds of run start alike.
 		waitDelivered(t, c, "both", 60*time.Second)
 		without = append(without, rate())
 		waitDelivered(t, c, "both", 60*time.Second)
@@ -71,7 +71,7 @@ func TestRefusingDestinationSlowsNoOther(t *testing.T) {
 	}
 	ratio := medianOf(with) / medianOf(without)
 	t.Logf("events a second with the other destination up %.0f, refusing %.0f; ratio of medians %.2f", without, with, ratio)
-	// Three runs of 3 s beside other work say less than five of 10 s: the claim itself is for the full form.
+	// Three runs of 3 s on a busy machine are noisier than five of 10 s, so only the full form checks the exact claim.
 	require.GreaterOrEqual(t, ratio, float64(scale(t, 90, 60))/100)
 }
 
@@ -87,7 +87,7 @@ func medianOf(v []float64) float64 {
 	return s[len(s)/2]
 }
 
-// TestLastEventBeforeSilenceIsDeliveredWithinItsLinger: an open batch is closed by the clock when nothing follows.
+// An open batch is closed by the clock when nothing follows.
 func TestLastEventBeforeSilenceIsDeliveredWithinItsLinger(t *testing.T) {
 	g := startGroup(t, options{})
 	c := g.client()
@@ -127,7 +127,7 @@ func waitOwned(t *testing.T, c *client.Client, channel string) {
 	})
 }
 
-// TestOwnersSpreadAndMove: emitters are spread over the nodes, and those of a dead node move and deliver.
+// Emitters are spread over the nodes, and those of a dead node move and deliver.
 func TestOwnersSpreadAndMove(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})

@@ -12,7 +12,7 @@ import (
 	"penstock/client/apitype"
 )
 
-// TestExplainSaysWhereAnEventIs: delivered, pending and dead-lettered; and a duplicate says where the first is.
+// The test covers delivered, pending and dead-lettered events. For a duplicate, explain points to the original.
 func TestExplainSaysWhereAnEventIs(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})

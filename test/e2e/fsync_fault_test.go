@@ -19,9 +19,9 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestFailedFsyncEndsTheNodeAndTheOthersGoOn (I11): one fsync of the leader's, then of a follower's, fails. The process ends with exit code 10, acks
-// go on within 3 s, and nothing that was acknowledged is lost when it is back.
-func TestFailedFsyncEndsTheNodeAndTheOthersGoOn(t *testing.T) {
+// I11: one fsync fails on the leader, then on a follower. The process exits with code 10, and acks resume within 3 s.
+// After its restart no acknowledged event is missing.
+func TestFailedFsyncEndsOnlyThatNode(t *testing.T) {
 	t.Parallel()
 	g, w := tracedGroup(t)
 	for _, leads := range []bool{true, false} {
@@ -38,9 +38,9 @@ func TestFailedFsyncEndsTheNodeAndTheOthersGoOn(t *testing.T) {
 	checkStored(t, g, "load", w.halt())
 }
 
-// TestHungFsyncOfTheLeaderFreezesNobodyElse: an fsync of the leader's that takes 60 s. It falls silent after 500 ms, another one leads, and the next ack
-// comes within 3 s; the stalled process ends with exit code 10.
-func TestHungFsyncOfTheLeaderFreezesNobodyElse(t *testing.T) {
+// An fsync on the leader takes 60 s. The leader falls silent after 500 ms, another node leads, and the next ack comes
+// within 3 s. The stalled process exits with code 10.
+func TestHungFsyncOfTheLeaderBlocksNoOtherNode(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, w := tracedGroup(t)
@@ -53,7 +53,7 @@ func TestHungFsyncOfTheLeaderFreezesNobodyElse(t *testing.T) {
 		return nil
 	})
 	hung := time.Now()
-	took := ackAfter(t, w, hung.Add(50*time.Millisecond), 3*time.Second) // what was acknowledged before it hung may still be on its way
+	took := ackAfter(t, w, hung.Add(50*time.Millisecond), 3*time.Second) // acks from before the hang may still arrive
 	t.Logf("next ack %s after the fsync hung", took.Round(time.Millisecond))
 	require.NotEqual(t, victim, g.leader())
 	eventually(t, 30*time.Second, "the stalled node gives up", func() error {
@@ -80,7 +80,7 @@ func tracedGroup(t *testing.T) (*group, *writers) {
 	return g, w
 }
 
-// requireStrace skips where no process may be traced: a container without the right, or no strace.
+// requireStrace skips the test if strace is missing or may not trace, as in some containers.
 func requireStrace(t *testing.T) {
 	t.Helper()
 	if _, err := exec.LookPath("strace"); err != nil {
@@ -91,8 +91,9 @@ func requireStrace(t *testing.T) {
 	}
 }
 
-// strace attaches to a running node and injects into its fsyncs; it ends with the node, with detach, or with the test. The file it writes to shows each call.
-func strace(t *testing.T, p *proc, inject string) (trace string, detach func()) {
+// strace attaches to a running node and injects faults into its fsyncs. It ends with the node, with detach, or with the
+// test. Its output file shows each call.
+func strace(t *testing.T, p *process, inject string) (trace string, detach func()) {
 	t.Helper()
 	pid := p.pid()
 	trace = filepath.Join(p.g.dir, "strace-"+p.id+".txt")
@@ -116,7 +117,7 @@ func strace(t *testing.T, p *proc, inject string) (trace string, detach func()) 
 	return trace, detach
 }
 
-// ackAfter waits for an ack that arrived after a time, and gives how long after.
+// ackAfter waits for an ack later than the given time, and returns the delay.
 func ackAfter(t *testing.T, w *writers, since time.Time, within time.Duration) time.Duration {
 	t.Helper()
 	eventually(t, within, "an ack", func() error {

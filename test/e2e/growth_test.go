@@ -21,8 +21,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// memoryOf reads what the kernel says of a process: resident now, the part of it that is no file, and the most it ever was.
-func (p *proc) memoryOf() (rss, anon, peak int64) {
+// memoryOf returns a process's resident memory, the anonymous part of it, and its peak.
+func (p *process) memoryOf() (rss, anon, peak int64) {
 	p.g.t.Helper()
 	pid := p.pid()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
@@ -45,7 +45,7 @@ func (p *proc) memoryOf() (rss, anon, peak int64) {
 	return rss, anon, peak
 }
 
-// small is a batch of n tiny events, each with a producer id of its own.
+// small is a batch of n tiny events, each with a unique producer id.
 func small(buf *bytes.Buffer, writer, first, n int) []byte {
 	buf.Reset()
 	buf.WriteByte('[')
@@ -59,10 +59,10 @@ func small(buf *bytes.Buffer, writer, first, n int) []byte {
 	return buf.Bytes()
 }
 
-// TestAMillionPendingEventsAreNoWeight is shows 9 of the log for a whole node: with 10 million events pending (scaled without
-// PENSTOCK_FULL=1), each with a producer id that is remembered, every node is ready within 10 s of its start, after a kill as
-// after a stop, and under 1 GiB of memory; and it takes new events while it does.
-func TestAMillionPendingEventsAreNoWeight(t *testing.T) {
+// In a whole node, 10 million events are pending (scaled without PENSTOCK_FULL=1), each with a
+// remembered producer id. After a kill or a stop, every node is ready within 10 s and uses under 1 GiB. It also accepts
+// new events.
+func TestMillionsOfPendingEventsKeepStartFastAndMemoryLow(t *testing.T) {
 	systems.Only(t)
 	total := scale(t, 10_000_000, 200_000)
 	g := startGroup(t, options{segmentBytes: "64MiB", snapshotBytes: "128MiB"})
@@ -97,7 +97,7 @@ func TestAMillionPendingEventsAreNoWeight(t *testing.T) {
 		t.Logf("%s with %d pending: %d MiB resident, %d MiB of it not of files, at most %d MiB", p.id, total, rss>>20, anon>>20, peak>>20)
 		require.Less(t, anon, limit)
 	}
-	for _, stop := range []func(p *proc){func(p *proc) { p.kill() }, func(p *proc) { p.term(40 * time.Second) }} {
+	for _, stop := range []func(p *process){func(p *process) { p.kill() }, func(p *process) { p.term(40 * time.Second) }} {
 		victim := g.follower()
 		stop(victim)
 		began := time.Now()
@@ -114,10 +114,10 @@ func TestAMillionPendingEventsAreNoWeight(t *testing.T) {
 	waitApplied(t, g)
 }
 
-// TestALargeRetainedLogIsNoWeight is shows 9 of the log for what is kept: with 10 GiB of resolved events retained (scaled without
-// PENSTOCK_FULL=1) a node is ready within 10 s of its start, after a kill as after a stop, and under 1 GiB of memory; what it retained is
-// readable from its beginning. It is a cluster of one: nobody could help it.
-func TestALargeRetainedLogIsNoWeight(t *testing.T) {
+// The log keeps 10 GiB of resolved events (scaled without PENSTOCK_FULL=1).
+// After a kill or a stop, the node is ready within 10 s and uses under 1 GiB. All retained events are readable. The
+// cluster has one node, so no peer can help.
+func TestALargeRetainedLogKeepsStartFastAndMemoryLow(t *testing.T) {
 	systems.Only(t)
 	total := scale(t, 10<<10, 128)
 	g := startGroup(t, options{nodes: 1, single: true, segmentBytes: "64MiB", snapshotBytes: "128MiB"})
@@ -149,8 +149,8 @@ func TestALargeRetainedLogIsNoWeight(t *testing.T) {
 	}
 }
 
-// TestMemoryIsFlatUnderFullLoad: over 10 minutes of full load (scaled without PENSTOCK_FULL=1) no node's memory grows: the median
-// of the last third is at most a fifth above that of the second third. Keys expire, deliveries are made, log goes.
+// The load lasts 10 minutes (scaled without PENSTOCK_FULL=1), while keys expire, events are delivered and the log is
+// trimmed. On each node, the median memory of the last third is at most a fifth above that of the second third.
 func TestMemoryIsFlatUnderFullLoad(t *testing.T) {
 	systems.Only(t)
 	minutes := scale(t, 600, 12) // seconds

@@ -42,7 +42,7 @@ func batch(writer string, first, n int) []byte {
 	return b
 }
 
-// writers are a steady load: each writes batches of unique events to any node and repeats by id what is not certain.
+// writers are a steady load. Each sends batches of unique events to any node, and retries unknown outcomes by id.
 type writers struct {
 	t       *testing.T
 	channel string
@@ -51,7 +51,7 @@ type writers struct {
 	wg      sync.WaitGroup
 	unknown atomic.Int64
 	pause   sync.Mutex // no new batch starts while a test holds it
-	// lastAck is when the newest 200 arrived, in Unix nanoseconds: what a failover is measured by.
+	// lastAck is the arrival of the newest 200, in Unix nanoseconds. Tests measure failovers with it.
 	lastAck atomic.Int64
 	mu      struct {
 		sync.Mutex
@@ -151,7 +151,7 @@ type stored struct {
 }
 
 // tailAll reads a channel from the first index to the end on one node.
-func tailAll(t *testing.T, p *proc, channel string) []stored {
+func tailAll(t *testing.T, p *process, channel string) []stored {
 	t.Helper()
 	var out []stored
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -171,8 +171,8 @@ func tailAll(t *testing.T, p *proc, channel string) []stored {
 	}
 }
 
-// checkStored holds what the nodes show against what was acknowledged: acked is stored, nothing is shown twice, positions
-// rise, and every node shows the same bytes in the same order.
+// checkStored checks that every acknowledged event is stored once, and that positions rise. Every node must show the
+// same bytes in the same order.
 func checkStored(t *testing.T, g *group, channel string, acked map[string]bool) []stored {
 	t.Helper()
 	waitApplied(t, g)
@@ -253,7 +253,7 @@ func checkBalanced(t *testing.T, l apitype.Ledger) {
 }
 
 // byID is the process of a node.
-func (g *group) byID(id string) *proc {
+func (g *group) byID(id string) *process {
 	for _, p := range g.nodes {
 		if p.id == id {
 			return p
@@ -269,7 +269,7 @@ func command(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// ndjsonFile is a file of n JSON lines and what each line holds.
+// ndjsonFile writes a file of n JSON lines, and also returns each line's content.
 func ndjsonFile(t *testing.T, n int) (path string, line func(i int) string) {
 	t.Helper()
 	line = func(i int) string { return fmt.Sprintf(`"order":%d,"total":"%d.50"`, i, i*7) }
@@ -295,7 +295,7 @@ func atLeastAccepted(c *client.Client, channel string, n uint64) error {
 	return nil
 }
 
-// sendByID sends a batch until it is acknowledged, by the same ids: what a producer does when a leader changes under it.
+// sendByID repeats a batch with the same ids until it is acknowledged, as a producer does during a leader change.
 func sendByID(t *testing.T, c *client.Client, channel string, body []byte) {
 	t.Helper()
 	eventually(t, 20*time.Second, "an ack", func() error {

@@ -17,7 +17,7 @@ import (
 	"penstock/internal/testkit/launch"
 )
 
-// receiver is a webhook destination: it keeps what it gets and answers what it is told.
+// receiver is a webhook destination that records requests. The test chooses its answers.
 type receiver struct {
 	t      *testing.T
 	addr   string
@@ -129,7 +129,7 @@ func fileEmitter(name, dir, extra string) string {
 	return fmt.Sprintf(`{"name":%q,"kind":"file","file":{"directory":%q}%s}`, name, dir, extra)
 }
 
-// deliveredFiles reads the files of a file emitter, united by name over all nodes, and gives the events by id with how often each stands there.
+// deliveredFiles reads a file emitter's files from all nodes, merged by name. It returns the count of each event id.
 func deliveredFiles(t *testing.T, g *group, dir string) map[string]int {
 	t.Helper()
 	byName := map[string]string{}

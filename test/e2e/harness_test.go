@@ -50,19 +50,19 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// options say how a cluster differs from three default nodes.
+// options describe the differences from a cluster of three default nodes.
 type options struct {
 	nodes  int
 	single bool
 	drain  string
 	binary string // default: the binary under test
-	// segmentBytes and snapshotBytes make log go early, so that a short test sees it.
+	// segmentBytes and snapshotBytes make nodes trim their logs early, so that a short test sees it.
 	segmentBytes, snapshotBytes string
 	openFiles                   int    // the limit of open files of each process; 0: that of the test
 	maxBytes                    string // of the log
 	trailing                    int
 	env                         []string
-	// more is added to each node's configuration, {id} being its id; token is what the clients of the group show.
+	// more is added to each node's configuration, with {id} replaced by its id. The group's clients send token.
 	more, token string
 	tls         *tls.Config // of the clients; nil for plaintext
 }
@@ -72,14 +72,14 @@ type group struct {
 	t     *testing.T
 	opts  options
 	dir   string
-	nodes []*proc
+	nodes []*process
 	seeds []string
-	// gossipKey is the file with the key by which the nodes know one another.
+	// gossipKey is the file with the key that authenticates the nodes.
 	gossipKey string
 }
 
-// proc is one penstock server.
-type proc struct {
+// process is one penstock server.
+type process struct {
 	g                       *group
 	id, binary              string
 	http, raft, gossip      string
@@ -104,7 +104,8 @@ func startGroup(t *testing.T, opts options) *group {
 	return g
 }
 
-// newGroup lays out a cluster without starting it. At the end of the test everything is killed; a failed test shows the logs.
+// newGroup lays out a cluster without starting it. At the end of the test everything is killed; a failed test shows the
+// logs.
 func newGroup(t *testing.T, opts options) *group {
 	t.Helper()
 	if opts.nodes == 0 {
@@ -140,8 +141,8 @@ func newGroup(t *testing.T, opts options) *group {
 	return g
 }
 
-func (g *group) layout(id string) *proc {
-	p := &proc{g: g, id: id, binary: cmp.Or(g.opts.binary, binary), http: launch.FreeAddr(g.t), raft: launch.FreeAddr(g.t), gossip: launch.FreeAddr(g.t)}
+func (g *group) layout(id string) *process {
+	p := &process{g: g, id: id, binary: cmp.Or(g.opts.binary, binary), http: launch.FreeAddr(g.t), raft: launch.FreeAddr(g.t), gossip: launch.FreeAddr(g.t)}
 	p.dir = filepath.Join(g.dir, id)
 	p.dlq = filepath.Join(g.dir, id+"-dlq")
 	p.config = filepath.Join(g.dir, id+".yaml")
@@ -150,14 +151,14 @@ func (g *group) layout(id string) *proc {
 }
 
 // add lays out one more node that joins through the seeds of the others.
-func (g *group) add(id string) *proc {
+func (g *group) add(id string) *process {
 	p := g.layout(id)
 	p.writeConfig(append(append([]string{}, g.seeds...), p.gossip))
 	g.nodes = append(g.nodes, p)
 	return p
 }
 
-func (p *proc) writeConfig(seeds []string) {
+func (p *process) writeConfig(seeds []string) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "node: {id: %s, data_dir: %s, http: %q, raft: %q, gossip: %q, debug: \"\"}\n", p.id, p.dir, p.http, p.raft, p.gossip)
 	fmt.Fprintf(&b, "cluster:\n  name: e2e\n")
@@ -193,7 +194,7 @@ func quoted(list []string) string {
 }
 
 // start runs the process; its output is appended to its log.
-func (p *proc) start() {
+func (p *process) start() {
 	p.g.t.Helper()
 	cmd := exec.Command(p.binary, "server", "--config", p.config)
 	if n := p.g.opts.openFiles; n > 0 {
@@ -206,15 +207,15 @@ func (p *proc) start() {
 }
 
 // kill sends SIGKILL, and returns when the process is gone.
-func (p *proc) kill() { p.current.Load().Kill() }
+func (p *process) kill() { p.current.Load().Kill() }
 
-func (p *proc) pid() int    { return p.current.Load().Pid() }
-func (p *proc) ended() bool { return p.current.Load().Ended() }
+func (p *process) pid() int    { return p.current.Load().Pid() }
+func (p *process) ended() bool { return p.current.Load().Ended() }
 
-func (p *proc) signal(s syscall.Signal) { require.NoError(p.g.t, p.current.Load().Signal(s)) }
+func (p *process) signal(s syscall.Signal) { require.NoError(p.g.t, p.current.Load().Signal(s)) }
 
 // exit waits for the process to end by itself, and returns its exit code.
-func (p *proc) exit(within time.Duration) int {
+func (p *process) exit(within time.Duration) int {
 	p.g.t.Helper()
 	code, err := p.current.Load().Wait(within)
 	if err != nil {
@@ -224,13 +225,13 @@ func (p *proc) exit(within time.Duration) int {
 }
 
 // term is SIGTERM and the wait for the end.
-func (p *proc) term(within time.Duration) int {
+func (p *process) term(within time.Duration) int {
 	p.g.t.Helper()
 	p.signal(syscall.SIGTERM)
 	return p.exit(within)
 }
 
-func (p *proc) waitReady(within time.Duration) {
+func (p *process) waitReady(within time.Duration) {
 	p.g.t.Helper()
 	c := p.client()
 	eventually(p.g.t, within, "node "+p.id+" ready", func() error {
@@ -241,13 +242,13 @@ func (p *proc) waitReady(within time.Duration) {
 }
 
 // client asks this node alone.
-func (p *proc) client() *client.Client {
+func (p *process) client() *client.Client {
 	return p.clientAs(p.g.opts.token)
 }
 
-// clientAs asks this node alone, with that token. There is one for each address and token: who waits asks again and again, and a new client each
-// time would leave a connection open each time, until the node has enough of them.
-func (p *proc) clientAs(token string) *client.Client {
+// clientAs returns a client for only this node, with that token. Clients are cached by address and token. Otherwise a
+// polling test would leave a connection open for each call, until the node refuses more.
+func (p *process) clientAs(token string) *client.Client {
 	p.g.t.Helper()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -290,9 +291,9 @@ func (g *group) addresses() []string {
 }
 
 // leader is the process that leads, as a majority of the nodes that answer see it.
-func (g *group) leader() *proc {
+func (g *group) leader() *process {
 	g.t.Helper()
-	var found *proc
+	var found *process
 	eventually(g.t, 15*time.Second, "a leader", func() error {
 		votes := map[string]int{}
 		for _, p := range g.nodes {
@@ -314,7 +315,7 @@ func (g *group) leader() *proc {
 	return found
 }
 
-func (g *group) follower() *proc {
+func (g *group) follower() *process {
 	l := g.leader()
 	for _, p := range g.nodes {
 		if p != l {
@@ -324,7 +325,7 @@ func (g *group) follower() *proc {
 	return nil
 }
 
-// eventually asks until f is content. It is for what another process does in its own time; the bound is the claim.
+// eventually polls until f succeeds. Use it to wait for another process. The timeout is part of the test's claim.
 func eventually(t *testing.T, within time.Duration, what string, f func() error) {
 	t.Helper()
 	deadline := time.Now().Add(within)
@@ -348,7 +349,7 @@ func tailOf(path string, n int) string {
 	return string(bytes.ToValidUTF8(b, []byte("?")))
 }
 
-// run runs a penstock verb and gives its output; it fails the test on another exit code than want.
+// run runs a penstock command and returns its output. It fails the test unless the exit code is want.
 func (g *group) run(want int, stdin string, args ...string) (stdout, stderr string) {
 	g.t.Helper()
 	return runPenstock(g.t, want, stdin, append([]string{"--addr", strings.Join(g.addresses(), ",")}, args...)...)
@@ -376,13 +377,13 @@ func tailOfString(s string) string {
 // freePortBase returns a value for "dev --port-base". The three nodes take four ports each, ten apart.
 func freePortBase(t *testing.T) string { return fmt.Sprint(launch.Ports(t, 24)) }
 
-// post sends a raw request to the node and gives status and body; it fails the test when there is no answer at all.
-func (p *proc) post(path, contentType string, body []byte) (status int, answer string) {
+// post sends a raw request to the node, and returns status and body. It fails the test if no answer comes.
+func (p *process) post(path, contentType string, body []byte) (status int, answer string) {
 	p.g.t.Helper()
 	return p.do(http.MethodPost, path, contentType, body)
 }
 
-func (p *proc) do(method, path, contentType string, body []byte) (status int, answer string) {
+func (p *process) do(method, path, contentType string, body []byte) (status int, answer string) {
 	p.g.t.Helper()
 	req, err := http.NewRequest(method, "http://"+p.http+path, bytes.NewReader(body))
 	require.NoError(p.g.t, err)
@@ -395,7 +396,7 @@ func (p *proc) do(method, path, contentType string, body []byte) (status int, an
 	return roundTrip(p.g.t, req)
 }
 
-// roundTrip gives the answer to a request on a connection of its own.
+// roundTrip sends a request on a new connection and returns the answer.
 func roundTrip(t *testing.T, req *http.Request) (status int, answer string) {
 	t.Helper()
 	resp, err := (&http.Client{Timeout: 30 * time.Second}).Do(req)

@@ -149,7 +149,7 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 			return err
 		})
 	}
-	owner := func() *proc {
+	owner := func() *process {
 		owners, err := ownersOf(g, "orders")
 		require.NoError(t, err)
 		return g.byID(owners[0])
@@ -160,7 +160,7 @@ func replayThroughKills(t *testing.T, kind string, n, status int) {
 	first.kill() // it stays down, so another node must take over
 	dest.locked(func() { dest.stallAt = 2 * n / 3 })
 	follow(2*n/3, n/3)
-	both := slices.Compact([]*proc{g.leader(), owner()})
+	both := slices.Compact([]*process{g.leader(), owner()})
 	for _, p := range both {
 		p.kill()
 	}

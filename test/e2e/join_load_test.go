@@ -15,10 +15,10 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestANewNodeJoinsBehindAGibibyte is shows 6 of the log: a fourth node joins with an empty disk while 1 GiB is pending (scaled
-// without PENSTOCK_FULL=1). There is one installation and no change of leader, tail from the floor shows the same on it, the
-// hash is the same, and ingest goes on meanwhile: in the full form with a p99 within three times its normal.
-func TestANewNodeJoinsBehindAGibibyte(t *testing.T) {
+// A fourth node joins with an empty disk while 1 GiB is pending (scaled without PENSTOCK_FULL=1).
+// It needs one snapshot installation, and the leader does not change. Its tail from the floor and its hash equal those
+// of its peers. Ingest continues, in the full form with at most three times its normal p99.
+func TestANewNodeJoinsWithAGibibytePending(t *testing.T) {
 	systems.Only(t)
 	full := scale(t, 1024, 48)
 	g := startGroup(t, options{segmentBytes: "8MiB", snapshotBytes: "16MiB"})
@@ -77,7 +77,7 @@ func TestANewNodeJoinsBehindAGibibyte(t *testing.T) {
 		return all[len(all)*99/100]
 	}
 	calm := during(func() { time.Sleep(time.Duration(scale(t, 20, 3)) * time.Second) })
-	var fourth *proc
+	var fourth *process
 	began := time.Now()
 	joining := during(func() {
 		fourth = g.joinWithin("n4", 4*time.Minute) // at the least rate of a transfer, 8 MiB/s, and half as long again

@@ -13,8 +13,9 @@ import (
 	"penstock/client"
 )
 
-// TestNewNodesGetEveryNeededEvent: a fourth node joins while events are pending and older log is gone, leads, snapshots; a
-// fifth joins from it. Exactly one install each, every needed event from the floor on readable on both, the same hash.
+// A fourth node joins while events are pending and the older log is gone. It leads and takes a snapshot, and a fifth
+// node joins from it. Each needs exactly one installation. Both have the same hash, and can read every needed event
+// from the floor on.
 func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{segmentBytes: "1MiB", trailing: 16})
@@ -22,7 +23,7 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 	ctx := context.Background()
 	hook := startReceiver(t)
 	hook.answer(503)
-	// One channel whose events go as soon as they are delivered, and one whose events wait.
+	// One channel drops its events after delivery. The events of the other stay pending.
 	_, err := c.PutChannel(ctx, "flow", channelSpec("flow", `"retention":{"keep":"0s"}`, fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "flow", g.addresses(), 4, 50)
@@ -37,7 +38,7 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 		_, err := c.Send(ctx, "stuck", batch("stuck", i, 50), batchType, client.SendOptions{})
 		require.NoError(t, err)
 	}
-	for range 2 { // two snapshots: log goes behind the older one
+	for range 2 { // two snapshots, because the log is trimmed at the older one
 		for _, p := range g.nodes {
 			p.snapshot()
 		}
@@ -82,17 +83,17 @@ func TestNewNodesGetEveryNeededEvent(t *testing.T) {
 }
 
 // join starts a new node and makes it a voter.
-func (g *group) join(id string) *proc {
+func (g *group) join(id string) *process {
 	g.t.Helper()
 	return g.joinWithin(id, 40*time.Second)
 }
 
-// joinWithin is join of a node that has much to get.
-func (g *group) joinWithin(id string, within time.Duration) *proc {
+// joinWithin is join for a node with much data to fetch.
+func (g *group) joinWithin(id string, within time.Duration) *process {
 	g.t.Helper()
 	p := g.add(id)
 	p.start()
-	c := g.client() // one for all attempts: each has connections of its own, and a node takes so many of one address
+	c := g.client() // shared, because a node limits the connections per address
 	for _, suffrage := range []string{"nonvoter", "voter"} {
 		eventually(g.t, within, id+" becomes "+suffrage, func() error {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -108,27 +109,26 @@ func (g *group) joinWithin(id string, within time.Duration) *proc {
 	return p
 }
 
-func (p *proc) snapshot() {
+func (p *process) snapshot() {
 	p.g.t.Helper()
 	status, answer := p.post("/v1/cluster/snapshot", "application/json", nil)
 	require.Contains(p.g.t, []int{200, 409}, status, answer)
 }
 
-func requireHolds(t *testing.T, g *group, p *proc, want []stored) {
+func requireHolds(t *testing.T, g *group, p *process, want []stored) {
 	t.Helper()
 	waitApplied(t, g)
 	require.Equal(t, want, tailAll(t, p, "stuck"), "every needed event is readable on %s", p.id)
 }
 
-func installs(t *testing.T, p *proc) int {
+func installs(t *testing.T, p *process) int {
 	t.Helper()
 	s, err := p.client().Cluster(context.Background())
 	require.NoError(t, err)
 	return int(s.Installs)
 }
 
-// TestDeletedStateIsRebuilt: a node whose state store was deleted rebuilds the same hash and the same 24-byte offsets from
-// its log and its peers.
+// A node whose state store was deleted rebuilds the same hash and the same 24-byte offsets from its log and its peers.
 func TestDeletedStateIsRebuilt(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})

@@ -30,7 +30,7 @@ func healingOptions(t *testing.T, nodes int, replaceLost string) options {
 }
 
 // loseDisks kills the nodes, erases their data and dead letters, and runs the same commands again.
-func loseDisks(nodes ...*proc) {
+func loseDisks(nodes ...*process) {
 	for _, p := range nodes {
 		p.kill()
 	}
@@ -42,7 +42,7 @@ func loseDisks(nodes ...*proc) {
 }
 
 // waitUnready waits until /readyz gives a reason with the text.
-func (p *proc) waitUnready(text string) {
+func (p *process) waitUnready(text string) {
 	p.g.t.Helper()
 	eventually(p.g.t, time.Minute, p.id+" says "+text, func() error {
 		if _, err := p.client().Cluster(p.g.t.Context()); err != nil {
@@ -55,7 +55,7 @@ func (p *proc) waitUnready(text string) {
 	})
 }
 
-func (p *proc) waitVoter(within time.Duration) {
+func (p *process) waitVoter(within time.Duration) {
 	p.g.t.Helper()
 	p.waitReady(within)
 	eventually(p.g.t, 20*time.Second, p.id+" votes", func() error {
@@ -125,7 +125,7 @@ func TestLostDisksOfTwoInFiveHealUnderLoad(t *testing.T) {
 	w := startWriters(t, "orders", g.addresses(), 1, 5)
 	w.waitAcks(100, time.Minute)
 	leader := g.leader()
-	lost := []*proc{leader, g.nodes[(slices.Index(g.nodes, leader)+1)%5]}
+	lost := []*process{leader, g.nodes[(slices.Index(g.nodes, leader)+1)%5]}
 	loseDisks(lost...)
 	for _, p := range lost {
 		p.waitVoter(65 * time.Second)
@@ -163,7 +163,7 @@ func TestLostDisksWaitForTheOperator(t *testing.T) {
 	n3.start()
 	n3.waitReady(time.Minute)
 	loseDisks(n1, n2)
-	for _, p := range []*proc{n1, n2} {
+	for _, p := range []*process{n1, n2} {
 		n3.cli("join", p.id, "--voter")
 		p.waitReady(time.Minute)
 	}

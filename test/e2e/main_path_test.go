@@ -22,7 +22,7 @@ import (
 
 const webhookSecret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 
-// corpus is the folder of public payloads and conformance inputs; without it the tests that need it say so and skip.
+// corpus is the folder of public payloads and conformance inputs. Tests that need it skip if it is missing.
 func corpus(t *testing.T, name string) string {
 	t.Helper()
 	root := os.Getenv("PENSTOCK_CORPUS")
@@ -36,7 +36,7 @@ func corpus(t *testing.T, name string) string {
 	return dir
 }
 
-// payloads are the files of a corpus, or of our own small one where it is not there.
+// payloads returns the files of a corpus, or our own small set if the corpus is missing.
 func payloads(t *testing.T) []string {
 	t.Helper()
 	root := os.Getenv("PENSTOCK_CORPUS")
@@ -54,7 +54,7 @@ func payloads(t *testing.T) []string {
 	return files
 }
 
-// TestDevIsReadyWithin5s: one command gives three nodes and the sample channel.
+// One command gives three nodes and the sample channel.
 func TestDevIsReadyWithin5s(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.Command(binary, "dev", "--data", dir, "--port-base", freePortBase(t))
@@ -79,8 +79,8 @@ func TestDevIsReadyWithin5s(t *testing.T) {
 	require.Fail(t, "dev ended without READY")
 }
 
-// TestPayloadsSentToAFollowerAreDeliveredByteForByte is the whole path: a follower takes real payloads, a file emitter and
-// a webhook receiver get each of them once, signed and unchanged.
+// TestPayloadsSentToAFollowerAreDeliveredByteForByte is the whole path: a follower takes real payloads, a file emitter
+// and a webhook receiver get each of them once, signed and unchanged.
 func TestPayloadsSentToAFollowerAreDeliveredByteForByte(t *testing.T) {
 	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "secret")
@@ -123,7 +123,7 @@ func TestPayloadsSentToAFollowerAreDeliveredByteForByte(t *testing.T) {
 	require.Equal(t, want, got, "each payload byte for byte, once")
 }
 
-// TestJSONCorpus: what RFC 8259 allows is taken, what it forbids gets 400 with a position, and the node goes on.
+// The node accepts input that RFC 8259 allows. Other input gets 400 with a position, and the node keeps running.
 func TestJSONCorpus(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -163,8 +163,7 @@ func TestJSONCorpus(t *testing.T) {
 	require.NoError(t, err, "the node still takes events")
 }
 
-// TestFollowedTailShowsWhatComes: tail -f prints events as they are committed.
-func TestFollowedTailShowsWhatComes(t *testing.T) {
+func TestTailFollowPrintsNewEvents(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
 	_, err := g.client().PutChannel(context.Background(), "live", channelSpec("live", ""), client.PutOptions{})

@@ -20,8 +20,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestAllNodesRestartUnderNewAddresses: everything moves at once, two of the nodes into each other's places. They find each other by the
-// seeds, each names itself, a leader is there within 15 s and there are never two.
+// All nodes move at once, and two of them swap addresses. They find each other through the seeds, and each announces
+// itself. They elect a leader within 15 s, and never have two.
 func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -39,7 +39,7 @@ func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 	n2.raft, n3.raft = n3.raft, n2.raft
 	n2.gossip, n3.gossip = n3.gossip, n2.gossip
 	n2.http, n3.http = n3.http, n2.http
-	// One seed is enough: n1, which the others find there, tells them of each other.
+	// One seed is enough, because n1 tells the other nodes about each other.
 	for _, p := range g.nodes {
 		p.writeConfig([]string{n1.gossip})
 	}
@@ -62,7 +62,7 @@ func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 		p.waitReady(30 * time.Second)
 	}
 	waitDelivered(t, g.client(), "moved", 30*time.Second)
-	require.Len(t, checkStored(t, g, "moved", nil), 60, "what was acknowledged before and after")
+	require.Len(t, checkStored(t, g, "moved", nil), 60, "events acknowledged before and after are stored")
 	for _, m := range clusterOf(t, n2).Members {
 		require.Equal(t, g.byID(m.ID).raft, m.Raft, m.ID)
 	}
@@ -76,8 +76,8 @@ func scaled(d time.Duration) time.Duration {
 	return 2 * d
 }
 
-// TestRecoverBringsBackOneNodeWithAllItHad: two of three disks are lost. recover says what it would do, then does it; the node leads alone
-// with all it had, two new ones join, and the disk of an old one, found again, is refused.
+// Two of three disks are lost. recover first prints its plan, then applies it. The node leads alone with all its data,
+// and two new nodes join. An old node's disk turns up again, and is refused.
 func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -120,7 +120,7 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 	survivor.waitReady(30 * time.Second)
 	require.Equal(t, []string{"n1"}, survivor.voters())
 	require.NotEqual(t, id, clusterOf(t, survivor).ClusterID)
-	require.Equal(t, before, tailAll(t, survivor, "kept"), "all it had, at the same positions")
+	require.Equal(t, before, tailAll(t, survivor, "kept"), "the node keeps all its events at the same positions")
 	record := audited(t, survivor.client(), "cluster.recover")
 	require.Equal(t, "two disks burnt", record[0].Reason)
 
@@ -139,12 +139,12 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 
 	found.writeConfig([]string{survivor.gossip, found.gossip})
 	found.start()
-	require.Equal(t, 11, found.exit(30*time.Second), "a disk of the cluster before")
+	require.Equal(t, 11, found.exit(30*time.Second), "a disk from before the recovery")
 	require.Contains(t, tailOf(found.logTo, 3000), "was recovered as")
 }
 
-// TestB41TwoNodesUnderOneID: a second live node under an id that is taken is refused and ends with a clear error; the first goes on. One
-// that comes back under a new address, killed or stopped, is taken at once.
+// A second live node with a taken id is refused, and exits with a clear error. The first keeps running. A killed or
+// stopped node that returns at a new address is accepted at once.
 func TestB41TwoNodesUnderOneID(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -171,8 +171,8 @@ func TestB41TwoNodesUnderOneID(t *testing.T) {
 	}
 }
 
-// TestGossipKeysAreRotatedBySignal: a key is put in the place of another on running nodes, by file and SIGHUP; a node with the new one joins, a
-// node with the old one is told why it does not.
+// Running nodes switch keys through their key file and SIGHUP. A node with the new key joins. A node with the old key
+// is refused with the reason.
 func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -216,7 +216,7 @@ func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 	old := g.add("n5")
 	g.leave(old)
 	old.start()
-	eventually(t, 20*time.Second, "it is told why", func() error {
+	eventually(t, 20*time.Second, "the node logs why it is refused", func() error {
 		if log := tailOf(old.logTo, 1<<16); !strings.Contains(log, "gossip key") {
 			return errors.New(log)
 		}

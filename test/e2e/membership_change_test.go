@@ -16,8 +16,9 @@ import (
 
 const exitRemoved = 15
 
-// TestMembersChangeUnderLoad: 3 → 5 → 3 voters, the leader among the removed, a dead node replaced, leadership handed over again and
-// again. Nothing acknowledged is lost, writes go on, removed nodes that are kept running disturb nobody, each act is in the trail.
+// The cluster goes from 3 to 5 to 3 voters, and the leader is among the removed. A dead node is replaced, and
+// leadership moves repeatedly. Writes continue, and no acknowledged event is lost. Removed nodes that keep running do
+// no harm. Each change is audited.
 func TestMembersChangeUnderLoad(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -25,7 +26,8 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "moving", channelSpec("moving", "", fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
-	// The load goes through two nodes that stay until the end: a producer of a node that hangs waits for its own timeout.
+	// The load goes through two nodes that stay until the end, because a hanging node would stall a producer until its
+	// timeout.
 	w := startWriters(t, "moving", g.addresses()[:2], 3, 3)
 	gaps := watchGaps(w)
 
@@ -37,7 +39,7 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 	}
 	require.Equal(t, []string{"n1", "n2", "n3", "n4", "n5"}, g.nodes[0].voters())
 
-	// The leader goes, asked on another node; then one that is paused and does not see it.
+	// Remove the leader through another node. Then remove a paused node, which does not notice.
 	leader := g.byID("n3")
 	gaps.during("transfer to n3", func() { g.nodes[0].cli("transfer", "n3") })
 	gaps.during("remove the leader", func() { g.nodes[0].cli("remove", "n3", "--reason", "old machine") })
@@ -49,13 +51,13 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 	g.leave(paused)
 	gaps.during("remove a node that hangs", func() { g.nodes[0].cli("remove", paused.id) })
 	paused.signal(syscall.SIGCONT)
-	require.Equal(t, exitRemoved, paused.exit(30*time.Second), "it learns of it when it comes back")
+	require.Equal(t, exitRemoved, paused.exit(30*time.Second), "the node learns of its removal when it returns")
 	require.Len(t, g.nodes[0].voters(), 3)
 
-	// A supervisor that starts them again and again disturbs nobody.
+	// The cluster is undisturbed if a supervisor keeps restarting the removed nodes.
 	term := clusterOf(t, g.leader()).Term
 	gaps.during("removed nodes started again", func() {
-		for _, p := range []*proc{leader, paused} {
+		for _, p := range []*process{leader, paused} {
 			p.start()
 			require.Equal(t, exitRemoved, p.exit(30*time.Second))
 		}
@@ -93,15 +95,15 @@ func TestMembersChangeUnderLoad(t *testing.T) {
 	}
 }
 
-func clusterOf(t *testing.T, p *proc) apitype.Cluster {
+func clusterOf(t *testing.T, p *process) apitype.Cluster {
 	t.Helper()
 	s, err := p.client().Cluster(context.Background())
 	require.NoError(t, err)
 	return s
 }
 
-// TestB40RemovedLeaderHandsOverFirst: asked on the leader itself and on a follower; the removed one refuses and emits nothing any more, and
-// comes back as a member.
+// The removal is requested on the leader itself and on a follower. The removed node refuses requests and delivers
+// nothing more. Later it returns as a member.
 func TestB40RemovedLeaderHandsOverFirst(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -136,7 +138,7 @@ func TestB40RemovedLeaderHandsOverFirst(t *testing.T) {
 			}
 			return nil
 		})
-		// It is taken in again: joined first, since a node that is no member does not stay up.
+		// Join the node before its start, because a node that is not a member exits.
 		g.leader().cli("join", leader.id)
 		leader.start()
 		g.leader().cli("promote", leader.id, "--wait", "60s")

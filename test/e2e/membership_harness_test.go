@@ -15,8 +15,8 @@ import (
 	"penstock/client/apitype"
 )
 
-// gapBound is how long nothing may be acknowledged around one change of the members. The claim is two seconds; the short form shares two
-// cores with other clusters.
+// gapBound is the longest allowed time without an ack around a membership change. The claim is two seconds. The short
+// form allows more, because it shares two cores with other clusters.
 func gapBound() time.Duration {
 	if os.Getenv("PENSTOCK_FULL") == "1" {
 		return 2 * time.Second
@@ -55,7 +55,7 @@ func watchGaps(w *writers) *gapWatch {
 	return g
 }
 
-// during does a change of the members under load and holds its gap against the bound, acks behind it included.
+// during changes the members under load. It checks the longest gap between acks, including those after the change.
 func (g *gapWatch) during(what string, change func()) {
 	g.w.t.Helper()
 	g.w.waitAcks(20, 30*time.Second)
@@ -72,14 +72,14 @@ func (g *gapWatch) during(what string, change func()) {
 	require.Less(g.w.t, gap, gapBound(), "write gap of: %s", what)
 }
 
-// leave takes a node out of what the test looks at; its process is the test's to end.
-func (g *group) leave(p *proc) {
-	g.nodes = slices.DeleteFunc(slices.Clone(g.nodes), func(n *proc) bool { return n == p })
+// leave removes a node from the group's checks. The test must stop its process.
+func (g *group) leave(p *process) {
+	g.nodes = slices.DeleteFunc(slices.Clone(g.nodes), func(n *process) bool { return n == p })
 	g.t.Cleanup(p.kill)
 }
 
-// cli runs a verb of penstock cluster through one node until it is taken: a leader may just be changing.
-func (p *proc) cli(verb ...string) {
+// cli runs a penstock cluster command through one node. It retries, because the leader may be changing.
+func (p *process) cli(verb ...string) {
 	p.g.t.Helper()
 	eventually(p.g.t, 60*time.Second, fmt.Sprint(verb), func() error {
 		out, err := command(append([]string{"--addr", p.http, "cluster"}, verb...)...).CombinedOutput()
@@ -91,7 +91,7 @@ func (p *proc) cli(verb ...string) {
 }
 
 // voters are the voters as a node sees them.
-func (p *proc) voters() []string {
+func (p *process) voters() []string {
 	p.g.t.Helper()
 	s, err := p.client().Cluster(context.Background())
 	require.NoError(p.g.t, err)
@@ -106,7 +106,7 @@ func (p *proc) voters() []string {
 }
 
 // oneLeader fails the test when two nodes say that they lead in one term.
-func oneLeader(t *testing.T, seen map[uint64]string, nodes []*proc) {
+func oneLeader(t *testing.T, seen map[uint64]string, nodes []*process) {
 	t.Helper()
 	for _, p := range nodes {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -122,7 +122,7 @@ func oneLeader(t *testing.T, seen map[uint64]string, nodes []*proc) {
 	}
 }
 
-// audited gives the acts of the trail with one action, each of which must have come to an end.
+// audited returns the audit records of one action, and requires an outcome for each.
 func audited(t *testing.T, c *client.Client, action string) []apitype.AuditRecord {
 	t.Helper()
 	var out []apitype.AuditRecord

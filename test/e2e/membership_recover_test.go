@@ -18,7 +18,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// recovered is as much of the report of penstock cluster recover as is looked at.
+// recovered holds the fields that the tests read from the report of penstock cluster recover.
 type recovered struct {
 	LastIndex uint64 `json:"last_index"`
 	State     uint64 `json:"state_index"`
@@ -31,7 +31,7 @@ type recovered struct {
 	Reason    string
 }
 
-// keeps tells whether the payload at an index survives what the report says.
+// keeps reports whether the payload at an index survives the recovery.
 func (r recovered) keeps(index uint64) bool {
 	for _, h := range r.Holes {
 		if index >= h.First && index <= h.Last {
@@ -41,10 +41,10 @@ func (r recovered) keeps(index uint64) bool {
 	return index <= r.LastIndex && (r.CutAt == 0 || index < r.CutAt)
 }
 
-// TestRecoverOfADamagedLog: two of three disks are lost, and the third, whose node was killed under load, is damaged. Below its state the
-// payload of the damaged entries is lost and nothing else, and nobody waits for it; above it the log is cut; a torn end is passed; a log of which only its
-// beginning is left is refused (exit code 3). The report says which, before anything is changed, and the node that comes back shows exactly what the report leaves, delivers, and
-// takes two new ones in.
+// Two of three disks are lost. The third node was killed under load, and its log is damaged. Damage below its state
+// loses only the payloads of those entries, and no delivery waits for them. Damage above its state cuts the log. A torn
+// end is skipped. If only the start of the log remains, recover exits with code 3. The report names the case before any
+// change. The recovered node shows exactly the reported events, delivers, and accepts two new nodes.
 func TestRecoverOfADamagedLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -56,12 +56,12 @@ func TestRecoverOfADamagedLog(t *testing.T) {
 	w := startWriters(t, "kept", g.addresses(), 4, 5)
 	sealedUnderLoad(t, g, w)
 	eventually(t, 60*time.Second, "a sealed segment that is not the first", func() error {
-		if n := len(segments(t, survivor)); n < 5 { // one of them is written, one may be ready for what comes
+		if n := len(segments(t, survivor)); n < 5 { // one is active, and one may be a spare
 			return fmt.Errorf("%d segments", n)
 		}
 		return nil
 	})
-	require.Equal(t, 0, survivor.term(20*time.Second), "its state is that of its log now")
+	require.Equal(t, 0, survivor.term(20*time.Second), "the node's state now matches its log")
 	below := segments(t, survivor)[1]
 	survivor.start()
 	survivor.waitReady(30 * time.Second)
@@ -74,7 +74,7 @@ func TestRecoverOfADamagedLog(t *testing.T) {
 	})
 	survivor.kill()
 	w.halt()
-	rest := slices.DeleteFunc(slices.Clone(g.nodes), func(p *proc) bool { return p == survivor })
+	rest := slices.DeleteFunc(slices.Clone(g.nodes), func(p *process) bool { return p == survivor })
 	waitApplied(t, &group{t: t, nodes: rest})
 	before := tailAll(t, rest[0], "kept") // the survivor followed: its log begins as theirs do
 	for _, p := range rest {
@@ -105,7 +105,8 @@ func TestRecoverOfADamagedLog(t *testing.T) {
 			damage()
 			r := recoverNode(t, survivor)
 			require.Equal(t, strings.Contains(name, "below"), len(r.Holes) > 0, "%+v", r)
-			// A torn end is none any more when the log's mark, which follows within a second, vouches for it: then the last batch is cut.
+			// The log's mark follows a write within a second. If it covers the torn end, that counts as damage, and the
+			// last batch is cut.
 			cut := r.CutAt > 0 && r.LastIndex-r.CutAt > 64
 			require.Equal(t, strings.Contains(name, "above"), cut, "%+v", r)
 			comesBack(t, survivor, r, before)
@@ -131,15 +132,15 @@ func TestRecoverOfADamagedLog(t *testing.T) {
 	})
 }
 
-func reports(t *testing.T, p *proc) []string {
+func reports(t *testing.T, p *process) []string {
 	t.Helper()
 	list, err := filepath.Glob(filepath.Join(p.dir, "recovered-*.json"))
 	require.NoError(t, err)
 	return list
 }
 
-// recoverNode looks, does it, and gives the report, which says what the look said.
-func recoverNode(t *testing.T, p *proc) (r recovered) {
+// recoverNode does a dry run and then the recovery. It returns the report, which must match the dry run's.
+func recoverNode(t *testing.T, p *process) (r recovered) {
 	t.Helper()
 	stdout, stderr := runPenstock(t, 1, "", "--output", "json", "cluster", "recover", "--config", p.config)
 	require.Contains(t, stderr, "nothing was changed")
@@ -170,11 +171,11 @@ func recoverNode(t *testing.T, p *proc) (r recovered) {
 	return r
 }
 
-// comesBack starts the recovered node: it shows of what was there before all that the report leaves and nothing else, goes on delivering, and
-// takes new nodes in, which come to the same state.
-func comesBack(t *testing.T, p *proc, r recovered, before []stored) {
+// comesBack starts the recovered node. It must show exactly the old events that the report keeps, and resume delivery.
+// New nodes must join and reach the same state.
+func comesBack(t *testing.T, p *process, r recovered, before []stored) {
 	t.Helper()
-	g := &group{t: t, opts: p.g.opts, gossipKey: p.g.gossipKey, dir: p.g.t.TempDir(), nodes: []*proc{p}}
+	g := &group{t: t, opts: p.g.opts, gossipKey: p.g.gossipKey, dir: p.g.t.TempDir(), nodes: []*process{p}}
 	defer func() {
 		for _, n := range g.nodes {
 			n.kill()
@@ -213,7 +214,7 @@ func comesBack(t *testing.T, p *proc, r recovered, before []stored) {
 		n.waitReady(30 * time.Second)
 	}
 	sendByID(t, g.client(), "kept", batch("latest", 0, 20))
-	eventually(t, 60*time.Second, "what is left is delivered", func() error {
+	eventually(t, 60*time.Second, "the remaining events are delivered", func() error {
 		l, err := g.client().Ledger(context.Background(), "kept")
 		if err != nil {
 			return err
@@ -224,5 +225,5 @@ func comesBack(t *testing.T, p *proc, r recovered, before []stored) {
 		}
 		return nil
 	})
-	waitApplied(t, g) // the new nodes have what the lost entries did
+	waitApplied(t, g) // the new nodes have the effects of the lost entries
 }

@@ -65,7 +65,7 @@ func (o offsetsTable) await(position int) {
 }
 
 // sendAt commits 100 events with an offset, and repeats the request until it is acknowledged.
-func (p *proc) sendAt(position int) {
+func (p *process) sendAt(position int) {
 	eventually(p.g.t, time.Minute, "a commit", func() error {
 		_, err := p.client().Send(p.g.t.Context(), "orders", batch("w", 100*position, 100), batchType,
 			client.SendOptions{Source: "in", Partition: "p", Offset: &apitype.SourceOffset{Position: uint64(position)}})
@@ -223,7 +223,7 @@ func TestOffsetsTableIsNotSetBackByALeaderThatWakesUp(t *testing.T) {
 	old.signal(syscall.SIGCONT)
 	require.Eventually(t, func() bool { return old.metric("penstock_offsets_lag_seconds") == 0 }, time.Minute, 50*time.Millisecond)
 	require.Equal(t, 2, table.position())
-	require.False(t, slices.ContainsFunc(g.nodes, func(p *proc) bool { return strings.Contains(tailOf(p.logTo, 1<<20), "stopped publishing") }))
+	require.False(t, slices.ContainsFunc(g.nodes, func(p *process) bool { return strings.Contains(tailOf(p.logTo, 1<<20), "stopped publishing") }))
 }
 
 func TestOffsetsTableIsNeverAheadOfTheBucketAndPassesToTheNextHolder(t *testing.T) {

@@ -49,14 +49,14 @@ func startWithIssuer(t *testing.T) ssoCluster {
 	return c
 }
 
-func (c ssoCluster) setRoles(p *proc, roles string) {
+func (c ssoCluster) setRoles(p *process, roles string) {
 	path := filepath.Join(c.keys.dir, p.id+".yaml")
 	require.NoError(c.t, os.WriteFile(path+".new", []byte(roles+"tokens:\n"+c.keys.lines["root"]), 0o600))
 	require.NoError(c.t, os.Rename(path+".new", path))
 }
 
 // expect requires a status and returns the body. It retries only 503 and 504, which an election can cause.
-func (p *proc) expect(want int, token, method, path, body string) (answer string) {
+func (p *process) expect(want int, token, method, path, body string) (answer string) {
 	p.g.t.Helper()
 	var status int
 	eventually(p.g.t, time.Minute, "an answer of "+p.id, func() error {
@@ -70,7 +70,7 @@ func (p *proc) expect(want int, token, method, path, body string) (answer string
 }
 
 // statusLineFor reads while it writes, because the node answers an oversized header before the header ends.
-func (p *proc) statusLineFor(token string) string {
+func (p *process) statusLineFor(token string) string {
 	conn, err := net.Dial("tcp", p.http)
 	require.NoError(p.g.t, err)
 	defer conn.Close()
@@ -113,8 +113,8 @@ func TestOIDCRolesHoldThroughAnyNode(t *testing.T) {
 	require.NotContains(t, trail, "eve@", "a user without a role cannot write to the trail")
 
 	// Only the leader restricts the shop to a source. The loop follows a change of leader.
-	var restricted *proc
-	eventually(t, time.Minute, "the leader refuses what a follower allows", func() error {
+	var restricted *process
+	eventually(t, time.Minute, "the leader refuses a request that a follower allows", func() error {
 		if leader := c.leader(); leader != restricted {
 			if restricted != nil {
 				c.setRoles(restricted, oidcRoles)

@@ -90,7 +90,7 @@ func TestAPluginEmitterFromItsCheckToAReplay(t *testing.T) {
 	}, 10*time.Second, 10*time.Millisecond, "the plugin must die with its node")
 }
 
-func (p *proc) awaitLogLine(pattern string) (match []string) {
+func (p *process) awaitLogLine(pattern string) (match []string) {
 	require.Eventually(p.g.t, func() bool {
 		log, _ := os.ReadFile(p.logTo)
 		match = regexp.MustCompile(pattern).FindStringSubmatch(string(log))

@@ -39,8 +39,8 @@ func prometheus(t *testing.T) string {
 	return local
 }
 
-// TestAPrometheusScrapesEachDocumentedMetric: a real Prometheus, with a viewer's token, finds each metric of docs/reference/metrics.md on a node that
-// has delivered, buried and replayed, with the type that the document says.
+// A real Prometheus with a viewer's token scrapes a node that has delivered, dead-lettered and replayed events. It must
+// find each metric of docs/reference/metrics.md with the documented type.
 func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -103,7 +103,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	})
 }
 
-// scraped are the types of the metrics that a Prometheus has of its targets.
+// scraped returns the metric types that Prometheus has seen on its targets.
 func scraped(addr string) (map[string]string, error) {
 	resp, err := (&http.Client{Timeout: 10 * time.Second}).Get("http://" + addr + "/api/v1/targets/metadata?limit=10000")
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// logOf is what shows on each node that anything was written to its log.
+// logOf returns, for each node, values that change with any write to its log.
 func (g *group) logOf() map[string]float64 {
 	out := map[string]float64{}
 	for _, p := range g.nodes {
@@ -42,9 +42,9 @@ func (g *group) awaitQuiet() map[string]float64 {
 	return before
 }
 
-// F04: polling an idle cluster, asking it for what is not there, and asking for what is so already, writes nothing to any log. F10: without a
-// majority all of this is refused as soon as a write is, and a read says what helps.
-func TestReadsAndActsThatChangeNothingLeaveTheLogAlone(t *testing.T) {
+// F04: polls of an idle cluster, requests for missing things and changes without effect write nothing to any log. F10:
+// without a majority they are refused as quickly as a write, and the answer to a read names the remedy.
+func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 	systems.Only(t)
 	b := bury(t, 1)
 	spec := string(channelSpec("orders", "", webhookEmitter("billing", b.web+"/hook/it", `"dead_letter":{"max_retries":0}`)))

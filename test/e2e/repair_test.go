@@ -20,10 +20,10 @@ import (
 	"penstock/wal"
 )
 
-// TestFlippedBitsAreRepairedOrRefused: under load, one node after the other is killed, one bit of one of its files is flipped, and it is started
-// again: a follower's and the leader's sealed and active segment, a snapshot, the checkpoint, the stable store. It comes back by itself with the
-// damage repaired, but for the stable store, which is refused (exit code 10). Nothing that was acknowledged is lost, and all logs are whole at the
-// end.
+// Under load, the test kills a node, flips one bit in one of its files, and restarts it. It covers the sealed and
+// active segments of a follower and the leader, a snapshot, the checkpoint and the stable store. A damaged stable store
+// ends the node with exit code 10. The node repairs all other damage itself. No acknowledged event is lost, and all
+// logs are intact at the end.
 func TestFlippedBitsAreRepairedOrRefused(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -36,7 +36,7 @@ func TestFlippedBitsAreRepairedOrRefused(t *testing.T) {
 
 	for round := range scale(t, 10, 1) {
 		for _, leads := range []bool{false, true} {
-			for what, pick := range map[string]func(*testing.T, *proc, int) (string, int64){"sealed segment": sealedBit, "active segment": activeBit} {
+			for what, pick := range map[string]func(*testing.T, *process, int) (string, int64){"sealed segment": sealedBit, "active segment": activeBit} {
 				victim := g.follower()
 				if leads {
 					victim = g.leader()
@@ -69,8 +69,8 @@ func TestFlippedBitsAreRepairedOrRefused(t *testing.T) {
 	}
 }
 
-// TestRottenSegmentIsRepairedWhileItRuns: bits of a sealed segment of a running follower and leader are flipped, and what reads the log meets
-// them: the entries come back from the others without a restart. A scrub each second stands for the daily one.
+// Bits flip in a sealed segment of a running follower and leader. When a read of the log finds them, the node fetches
+// the entries from its peers without a restart. The scrub runs every second instead of daily.
 func TestRottenSegmentIsRepairedWhileItRuns(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{segmentBytes: "1MiB", trailing: 16, env: []string{"PENSTOCK_WAL_SCRUB=1s"}})
@@ -79,7 +79,7 @@ func TestRottenSegmentIsRepairedWhileItRuns(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 4, 5)
 	sealedUnderLoad(t, g, w)
-	for _, victim := range []*proc{g.follower(), g.leader()} {
+	for _, victim := range []*process{g.follower(), g.leader()} {
 		path, at := sealedBit(t, victim, 0)
 		flipBit(t, path, at)
 		eventually(t, 30*time.Second, victim.id+" repairs it", func() error {
@@ -97,7 +97,8 @@ func TestRottenSegmentIsRepairedWhileItRuns(t *testing.T) {
 	}
 }
 
-// TestDamagedClusterOfOneIsRefused: there is no other copy. It says so with exit code 3, shortens nothing, and starts once the bit is put right.
+// No other copy exists. The node reports that with exit code 3 and truncates nothing. It starts once the bit is
+// restored.
 func TestDamagedClusterOfOneIsRefused(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
@@ -136,7 +137,7 @@ func sealedUnderLoad(t *testing.T, g *group, w *writers) {
 }
 
 // segments are the files of the log, oldest first.
-func segments(t *testing.T, p *proc) []string {
+func segments(t *testing.T, p *process) []string {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join(p.dir, "wal", "wal-*.seg"))
 	require.NoError(t, err)
@@ -144,8 +145,8 @@ func segments(t *testing.T, p *proc) []string {
 	return paths
 }
 
-// sealedBit is a byte amid the newest sealed segment, activeBit one near the end of what was written into the active one.
-func sealedBit(t *testing.T, p *proc, round int) (path string, at int64) {
+// sealedBit is a byte in the middle of the newest sealed segment. activeBit is near the end of the active one's data.
+func sealedBit(t *testing.T, p *process, round int) (path string, at int64) {
 	t.Helper()
 	paths := segments(t, p)
 	require.Greater(t, len(paths), 1)
@@ -153,7 +154,7 @@ func sealedBit(t *testing.T, p *proc, round int) (path string, at int64) {
 	return path, writtenTo(t, path)/2 + int64(round*97)
 }
 
-func activeBit(t *testing.T, p *proc, round int) (path string, at int64) {
+func activeBit(t *testing.T, p *process, round int) (path string, at int64) {
 	t.Helper()
 	paths := segments(t, p)
 	path = paths[len(paths)-1]
@@ -161,7 +162,8 @@ func activeBit(t *testing.T, p *proc, round int) (path string, at int64) {
 	if end <= 2*4096 && len(paths) > 1 { // just begun: the batch that it was begun for may be torn
 		return sealedBit(t, p, round)
 	}
-	// Behind the header of the last block but one: an acknowledged batch, and below what a crash may have torn.
+	// This byte follows the header of the second-last block. That batch is acknowledged, and a crash cannot have torn
+	// it.
 	return path, max(4096+100, end-2*4096+100+int64(round%300))
 }
 
@@ -189,14 +191,14 @@ func flipBit(t *testing.T, path string, at int64) {
 	require.NoError(t, f.Sync())
 }
 
-func lastIndexOf(t *testing.T, p *proc) uint64 {
+func lastIndexOf(t *testing.T, p *process) uint64 {
 	t.Helper()
 	s, err := p.client().Cluster(context.Background())
 	require.NoError(t, err)
 	return s.LastIndex
 }
 
-func requireLogged(t *testing.T, p *proc, what, msg string) {
+func requireLogged(t *testing.T, p *process, what, msg string) {
 	t.Helper()
 	f, err := os.Open(p.logTo)
 	require.NoError(t, err)
@@ -222,7 +224,7 @@ func flipSnapshot(t *testing.T, g *group, w *writers) {
 	victim.waitReady(40 * time.Second)
 	require.FileExists(t, newest+".damaged", "kept, not deleted")
 	w.waitAcks(50, 20*time.Second)
-	// All of them: what the state was made from is gone, and another node gives it.
+	// Damage all of them, so that the node loses the source of its state and must fetch it from a peer.
 	victim.kill()
 	paths, err = filepath.Glob(filepath.Join(victim.dir, "snapshots", "*.snap"))
 	require.NoError(t, err)
@@ -248,7 +250,7 @@ func flipCheckpoint(t *testing.T, g *group, w *writers) {
 	victim.waitReady(40 * time.Second)
 	kept, err := filepath.Glob(path + ".damaged-*")
 	require.NoError(t, err)
-	require.NotEmpty(t, kept, "kept apart, and made again")
+	require.NotEmpty(t, kept, "the file is quarantined and rebuilt")
 	w.waitAcks(50, 20*time.Second)
 }
 
@@ -268,9 +270,9 @@ func flipStable(t *testing.T, g *group, w *writers) {
 	}
 }
 
-// TestTheWayOutWhenEveryStateIsAheadOfEveryLog is what docs/operate/troubleshooting.md says to do when the same entry is lost on all nodes, and all of them have
-// applied it: nobody leads, and with the checkpoints moved aside the longest log does.
-func TestTheWayOutWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
+// The test follows docs/operate/troubleshooting.md. All nodes have applied an entry and then lost it, so none may lead.
+// After the checkpoints are moved aside, the node with the longest log leads.
+func TestClusterRecoversWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -290,7 +292,7 @@ func TestTheWayOutWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 	for _, p := range g.nodes {
 		p.start()
 	}
-	eventually(t, 40*time.Second, "a node says that nobody may lead", func() error {
+	eventually(t, 40*time.Second, "a node reports that no node may lead", func() error {
 		for _, p := range g.nodes {
 			if strings.Contains(tailOf(p.logTo, 1<<20), "refuses candidates whose log ends before its own state") {
 				return nil
@@ -313,8 +315,9 @@ func TestTheWayOutWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 	checkStored(t, g, "load", w.halt())
 }
 
-// flipEntry flips a bit in the payload of an entry of a stopped node, one in the middle of its log when none is named, and says which.
-func flipEntry(t *testing.T, p *proc, index uint64) uint64 {
+// flipEntry flips a payload bit of an entry on a stopped node, and returns the index. The default is the middle of the
+// log.
+func flipEntry(t *testing.T, p *process, index uint64) uint64 {
 	t.Helper()
 	var large []wal.Record
 	require.NoError(t, wal.Walk(vfs.OS, filepath.Join(p.dir, "wal"), func(r wal.Record) error {

@@ -23,7 +23,7 @@ import (
 
 const mib = 1 << 20
 
-// bulk sends so many bytes of incompressible events through a channel, and tells how much was acknowledged.
+// bulk sends the given bytes of incompressible events through a channel, and returns the acknowledged amount.
 func bulk(t *testing.T, addresses []string, channel string, total int) {
 	t.Helper()
 	const events, size = 64, 12 << 10
@@ -62,7 +62,7 @@ func bulk(t *testing.T, addresses []string, channel string, total int) {
 	wg.Wait()
 }
 
-// size is what the files of a directory take.
+// size returns the total size of a directory's files.
 func dirSize(t *testing.T, dir string) (total int64) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
@@ -81,11 +81,10 @@ func dirSize(t *testing.T, dir string) (total int64) {
 	return total
 }
 
-// TestOldNeededEventsAreCarriedAndTheLogGoes is shows 7 of the log: with keep 0s, 1000 events of a stuck emitter and 10 dead
-// letters, and then 2 GiB through another channel, the log directory ends under 512 MiB (both scaled, as the segments are),
-// those events are there on every node, with the ids and positions they had, shown once; and when the destination is well
-// again each is delivered under the batch id it always had.
-func TestOldNeededEventsAreCarriedAndTheLogGoes(t *testing.T) {
+// With keep 0s, a stuck emitter has 1000 events and 10 dead letters. After 2 GiB through another
+// channel, the log directory is under 512 MiB (both scaled, like the segments). Every node still shows those events
+// once, with their ids and positions. When the destination recovers, each is delivered under its original batch id.
+func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 	systems.Only(t)
 	total, most := scale(t, 2048, 256)*mib, int64(512*mib)
 	opts := options{segmentBytes: "64MiB", snapshotBytes: "128MiB"}
@@ -165,7 +164,7 @@ func TestOldNeededEventsAreCarriedAndTheLogGoes(t *testing.T) {
 	}
 	check()
 
-	// All of it also after all nodes were killed, and on a node with an empty disk.
+	// The same holds after all nodes were killed, and on a node with an empty disk.
 	for _, p := range g.nodes {
 		p.kill()
 	}
@@ -204,7 +203,7 @@ func TestOldNeededEventsAreCarriedAndTheLogGoes(t *testing.T) {
 	for id, n := range delivered {
 		require.Equal(t, 1, n, "%s was delivered %d times without any failure in between", id, n)
 	}
-	// Nobody needs them any more: the log and the state let them go.
+	// The events are no longer needed, so the log and the state drop them.
 	eventually(t, 30*time.Second, "nothing is carried any more", func() error {
 		_, answer := g.leader().do("GET", "/metrics", "", nil)
 		if !strings.Contains(answer, "\npenstock_retention_carried_events 0\n") {
@@ -214,8 +213,9 @@ func TestOldNeededEventsAreCarriedAndTheLogGoes(t *testing.T) {
 	})
 }
 
-// TestTheLogKeepsToItsBound: at wal.max_bytes what retention.keep holds goes first, without a refusal; then new events are
-// refused with 507; and when what was pending is delivered the log goes, though no event comes that would make a snapshot due.
+// At wal.max_bytes the node first drops the events that only retention.keep holds, and refuses nothing. Then it refuses
+// new events with 507. After the pending events are delivered the log shrinks, even though no new event triggers a
+// snapshot.
 func TestTheLogKeepsToItsBound(t *testing.T) {
 	systems.Only(t)
 	const most = 32 * mib
@@ -236,7 +236,7 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 		}
 		return fmt.Appendf(nil, `{"specversion":"1.0","id":"big-%d","source":"/e2e","type":"t","data":%q}`, n, base64.StdEncoding.EncodeToString(raw))
 	}
-	// Kept events: more than the log may hold, at a pace that it can yield at.
+	// Send more retained events than the log may hold, slowly enough for the log to drop the old ones.
 	total, sent, refused := scale(t, 400, 96)*mib, 0, 0
 	for n := 0; sent < total; n++ {
 		body := event(n)
@@ -259,7 +259,7 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 		require.Less(t, dirSize(t, filepath.Join(p.dir, "wal")), int64(most+8*mib), "%s: the bound, and spares", p.id)
 	}
 	first := tailAll(t, g.leader(), "kept")[0].pos.Index
-	require.Greater(t, first, uint64(100), "the oldest went")
+	require.Greater(t, first, uint64(100), "the oldest events were dropped")
 
 	// Pending events: they stay, and so the bound is reached.
 	acked := map[string]bool{}

@@ -145,7 +145,7 @@ func TestSixtyFiltersChangeWhileTheLeaderIsKilled(t *testing.T) {
 	}
 }
 
-func TestADeadDestinationThatWantsOnePercentLetsTheRestOfTheLogGo(t *testing.T) {
+func TestADeadDestinationRetainsOnlyItsFilteredEvents(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{nodes: 1, single: true, segmentBytes: "1MiB", snapshotBytes: "1MiB", trailing: 16})
 	c, node, hooks := g.client(), g.nodes[0], []*receiver{startReceiver(t), startReceiver(t)}

@@ -99,16 +99,16 @@ func TestSourceLosesAndRepeatsNothingWhenPluginOwnerAndLeaderAreKilled(t *testin
 	pid := numberIn(c.upstream, "pid")
 	require.Positive(t, pid)
 	require.NoError(t, syscall.Kill(pid, syscall.SIGKILL))
-	without := func(p *proc, stop func(*proc)) {
+	without := func(p *process, stop func(*process)) {
 		stop(p)
 		c.await("another owner", func(s apitype.Source) bool { return s.Owner != p.id })
 		c.flowing()
 		p.start()
 		p.waitReady(time.Minute)
 	}
-	without(c.byID(c.flowing().Owner), (*proc).kill)
-	without(c.leader(), (*proc).kill)
-	without(c.byID(c.flowing().Owner), func(p *proc) {
+	without(c.byID(c.flowing().Owner), (*process).kill)
+	without(c.leader(), (*process).kill)
+	without(c.byID(c.flowing().Owner), func(p *process) {
 		require.Zero(t, p.term(time.Minute))
 		require.Contains(t, tailOf(p.logTo, 16<<10), "handed over")
 	})

@@ -25,8 +25,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// stranger reaches the ports between the nodes, knows the cluster's id and name and every format, and has no key. It speaks the version of before there
-// were keys, too (1), in which each of these attacks did its harm.
+// stranger is an attacker who reaches the node ports. It knows the cluster's id, its name and every format, but has no
+// key. It also speaks version 1, which had no keys and was open to each of these attacks.
 type stranger struct {
 	cluster []byte
 	name    string
@@ -54,7 +54,7 @@ func (s stranger) header(version, kind byte, to string) []byte {
 	return b
 }
 
-// say opens a connection, gives out as proof what it can, and then says the message. It gives the answer, as far as there is one within two seconds.
+// say opens a connection, sends a forged proof, and then sends the message. It returns any answer within two seconds.
 func (s stranger) say(addr string, version, kind byte, to string, message []byte) []byte {
 	conn, err := net.DialTimeout("tcp", addr, 3*time.Second)
 	if err != nil {
@@ -86,7 +86,7 @@ func request(method string, body []byte) []byte {
 	return sized(append(append(b, method...), body...))
 }
 
-// knownToAll starts three nodes with a payload that only a consumer may read, and a stranger who knows all that a viewer does.
+// knownToAll starts three nodes with a payload that only a consumer may read. Its stranger has a viewer's knowledge.
 func knownToAll(t *testing.T) (*group, stranger) {
 	g, k := startGuarded(t, options{}, oneOfEach)
 	_, err := g.leader().clientAs(k.tokens["admin"]).PutChannel(context.Background(), "orders", channelSpec("orders", ""), client.PutOptions{})
@@ -99,7 +99,7 @@ func knownToAll(t *testing.T) (*group, stranger) {
 	return g, stranger{cluster: id, name: c.Cluster, from: "n9"}
 }
 
-// unharmed requires that every process runs, that the leader is the one of then, and that events are taken through each node.
+// unharmed requires that every process runs, that the leader is unchanged, and that each node accepts events.
 func unharmed(t *testing.T, g *group, before apitype.Cluster) {
 	t.Helper()
 	for _, p := range g.nodes {
@@ -115,7 +115,8 @@ func unharmed(t *testing.T, g *group, before apitype.Cluster) {
 	}
 }
 
-// Security hole 1: whoever reached the Raft port and knew the cluster's id read payloads, deleted channels, and ended all nodes for good.
+// Security hole 1: with the Raft port and the cluster's id, an attacker could read payloads, delete channels, and stop
+// all nodes permanently.
 func TestAStrangerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -130,15 +131,15 @@ func TestAStrangerOnTheRaftPortReadsAndChangesNothing(t *testing.T) {
 		require.NotContains(t, string(answer), "4111", "version %d", version)
 		require.Empty(t, answer, "version %d", version)
 		s.say(leader.raft, version, peerRequests, leader.id, request("cluster.propose", append([]byte{4, 1, 6}, "orders\x01"...))) // deletes the channel
-		s.say(leader.raft, version, peerRequests, leader.id, request("cluster.propose", []byte{200, 1}))                           // a command that nobody knows
+		s.say(leader.raft, version, peerRequests, leader.id, request("cluster.propose", []byte{200, 1}))                           // an unknown command
 	}
 	unharmed(t, g, before)
-	require.Contains(t, tailOf(leader.logTo, 1<<20), `"reason":"key"`, "and it is told")
+	require.Contains(t, tailOf(leader.logTo, 1<<20), `"reason":"key"`, "the refusal is reported")
 }
 
-// Security hole 2: on a gossip port a hello in another's name had that node refused for good, one message ended a process, and one packet took a core and
-// the memory.
-func TestAStrangerOnTheGossipPortEndsNothing(t *testing.T) {
+// Security hole 2, on the gossip port: a forged hello got a node refused permanently. One message ended a process, and
+// one packet used up a core and the memory.
+func TestAStrangerOnTheGossipPortStopsNoNode(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, s := knownToAll(t)
@@ -164,7 +165,7 @@ func TestAStrangerOnTheGossipPortEndsNothing(t *testing.T) {
 	time.Sleep(6 * time.Second) // a round of hellos, in which a node would be told that it is another
 	unharmed(t, g, before)
 	for _, p := range g.nodes {
-		require.Less(t, residentKiB(t, p), 300<<10, "%s inflated what no key sealed", p.id)
+		require.Less(t, residentKiB(t, p), 300<<10, "%s decompressed an unauthenticated message", p.id)
 	}
 	again := g.nodes[0] // and each is known again when it starts
 	again.term(20 * time.Second)
@@ -172,8 +173,8 @@ func TestAStrangerOnTheGossipPortEndsNothing(t *testing.T) {
 	again.waitReady(30 * time.Second)
 }
 
-// impersonate says hello in the name of a victim that has started often since, with what an answer tells of it.
-func (s stranger) impersonate(p, victim *proc, version byte) {
+// impersonate sends a hello in a victim's name that claims many restarts. It takes the details from an answer.
+func (s stranger) impersonate(p, victim *process, version byte) {
 	type info struct {
 		ID          string `json:"id"`
 		Directory   string `json:"directory"`
@@ -197,7 +198,7 @@ func (s stranger) impersonate(p, victim *proc, version byte) {
 	}
 }
 
-// inflating is a compressed message of memberlist, some thousand times as large as it looks.
+// inflating is a compressed memberlist message that expands about a thousand times.
 func inflating(size int) []byte {
 	var b bytes.Buffer
 	w := lzw.NewWriter(&b, lzw.LSB, 8)
@@ -208,7 +209,7 @@ func inflating(size int) []byte {
 	return append(endian.BigEndian.AppendUint32([]byte("\x09\x82\xa4Algo\x00\xa3Buf\xdb"), uint32(b.Len())), b.Bytes()...)
 }
 
-func residentKiB(t *testing.T, p *proc) int {
+func residentKiB(t *testing.T, p *process) int {
 	t.Helper()
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.pid()))
 	require.NoError(t, err)
@@ -218,13 +219,13 @@ func residentKiB(t *testing.T, p *proc) int {
 	return n
 }
 
-// Security hole 4: whoever kept the places of the ports taken kept each restarted node out.
+// Security hole 4: an attacker who held all connection slots of the node ports kept restarted nodes out.
 func TestAStrangerKeepsNoRestartedNodeOut(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, s := knownToAll(t)
 	leader := g.leader()
-	var restarted *proc
+	var restarted *process
 	ctx, stop := context.WithTimeout(context.Background(), 45*time.Second)
 	defer stop()
 	var wg sync.WaitGroup
@@ -246,10 +247,10 @@ func TestAStrangerKeepsNoRestartedNodeOut(t *testing.T) {
 	restarted.term(20 * time.Second)
 	restarted.start()
 	restarted.waitReady(20 * time.Second)
-	require.NoError(t, ctx.Err(), "it was ready while the places were still asked for")
+	require.NoError(t, ctx.Err(), "the node was ready while the attack on its connection slots still ran")
 }
 
-// occupy takes some 2000 connections a second, writes a header that anybody can write, announces a message, and says no more.
+// occupy opens about 2000 connections a second. Each sends a public header, announces a message, and falls silent.
 func (s stranger) occupy(ctx context.Context, addr string, kind byte, to string) {
 	open := make(chan net.Conn, 1500)
 	defer func() {

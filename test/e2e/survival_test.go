@@ -17,8 +17,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestLeaderKilledFiveTimes: SIGKILL of the leader under load, five times. Acked is stored, nothing is shown twice, all
-// nodes show the same and have the same state, the ledger balances, and each failover takes under 3 s.
+// The leader gets SIGKILL under load. Every acknowledged event is stored once, and all nodes have the same events and
+// state. The ledger balances, and each failover takes under 3 s.
 func TestLeaderKilledFiveTimes(t *testing.T) {
 	g := startGroup(t, options{})
 	c := g.client()
@@ -61,7 +61,7 @@ func median(d []time.Duration) time.Duration {
 	return s[len(s)/2]
 }
 
-// TestAllKilledAtOnce: SIGKILL of all three under load, restart, the same.
+// All three nodes get SIGKILL under load and restart. They must keep every acknowledged event and agree on the state.
 func TestAllKilledAtOnce(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -91,7 +91,7 @@ func TestAllKilledAtOnce(t *testing.T) {
 	require.Len(t, deliveredFiles(t, g, "out"), len(stored))
 }
 
-// TestWithoutQuorumNothingIsAcknowledged: no request gets a 2xx, and each has its answer within its deadline.
+// No request gets a 2xx, and each has its answer within its deadline.
 func TestWithoutQuorumNothingIsAcknowledged(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -112,7 +112,7 @@ func TestWithoutQuorumNothingIsAcknowledged(t *testing.T) {
 	require.Error(t, survivor.client().Ready(context.Background()), "not ready without a quorum")
 }
 
-// TestWipedMajorityIsRefused: two of three disks wiped and all restarted must never form a fresh cluster.
+// Two of three disks wiped and all restarted must never form a fresh cluster.
 func TestWipedMajorityIsRefused(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -143,7 +143,7 @@ func TestWipedMajorityIsRefused(t *testing.T) {
 	require.Empty(t, after.Leader)
 }
 
-// TestKilledSourceResumes: a source killed in mid-file goes on where its committed offset says: no gap, no repeat.
+// A source killed in the middle of a file resumes at its committed offset, without a gap or a repeat.
 func TestKilledSourceResumes(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -180,7 +180,7 @@ func TestKilledSourceResumes(t *testing.T) {
 	require.EqualValues(t, lines, l.Accepted)
 }
 
-// TestClusterOfOneSurvivesSIGKILL: wal.storage disk takes events, survives, and delivers all.
+// wal.storage disk takes events, survives, and delivers all.
 func TestClusterOfOneSurvivesSIGKILL(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -201,7 +201,7 @@ func TestClusterOfOneSurvivesSIGKILL(t *testing.T) {
 	require.Len(t, deliveredFiles(t, g, "out"), len(stored))
 }
 
-// TestFailedDrainExits14AndTheNextStartReplays: a drain that cannot commit what it knows says so and loses nothing.
+// A drain that cannot commit its outcomes reports that, and loses nothing.
 func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -225,7 +225,7 @@ func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 		}
 		return nil
 	})
-	// The quorum goes while attempts are under way, then they succeed: the owner knows outcomes that it cannot commit.
+	// The quorum is lost during attempts that then succeed. So the owner has outcomes that it cannot commit.
 	for _, p := range g.nodes {
 		if p != owner {
 			p.signal(syscall.SIGSTOP)
@@ -249,7 +249,7 @@ func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 	checkStored(t, g, "drained", acked)
 }
 
-// TestCleanStopLeavesItsMarker: SIGTERM drains, hands over leadership, exits 0, and the next start counts as clean.
+// SIGTERM drains, hands over leadership, exits 0, and the next start counts as clean.
 func TestCleanStopLeavesItsMarker(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -271,9 +271,9 @@ func TestCleanStopLeavesItsMarker(t *testing.T) {
 	checkStored(t, g, "clean", acked)
 }
 
-// TestKilledOwnerNeverShortensAFile: large batches under full load, SIGKILL of the owner. After its restart the state
-// machine applies again what was committed; an owner that sent from the state in between would write files anew with a part
-// of what they held, under the same id. Every acknowledged event is in the files, and a file that stood keeps its bytes.
+// The owner gets SIGKILL under full load with large batches. After its restart the state machine applies the committed
+// entries again. If the owner sent from that partial state, it would overwrite files with fewer events under the same
+// id. Every acknowledged event must be in the files, and existing files must keep their bytes.
 func TestKilledOwnerNeverShortensAFile(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -281,7 +281,7 @@ func TestKilledOwnerNeverShortensAFile(t *testing.T) {
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "files", channelSpec("files", "", fileEmitter("files", "out", `"start":"earliest","compaction":{"events":1000,"linger":"200ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
-	// Small requests: a batch of a thousand events lies over hundreds of entries.
+	// With small requests, a batch of a thousand events spans hundreds of entries.
 	w := startWriters(t, "files", g.addresses(), 8, 5)
 	before := map[string]int64{}
 	for range scale(t, 10, 4) {
@@ -313,7 +313,7 @@ func TestKilledOwnerNeverShortensAFile(t *testing.T) {
 	t.Logf("%d acknowledged, %d files", len(acked), len(after))
 }
 
-func fileSizes(t *testing.T, p *proc, dir string) map[string]int64 {
+func fileSizes(t *testing.T, p *process, dir string) map[string]int64 {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join(p.dir, dir, "*.ndjson"))
 	require.NoError(t, err)

@@ -54,8 +54,8 @@ func concatFiles(t *testing.T, to string, from ...string) {
 // untilLogged makes a change and waits until each node has logged one more line with the text.
 func untilLogged(g *group, text string, change func()) {
 	g.t.Helper()
-	count := func(p *proc) int { return strings.Count(tailOf(p.logTo, 1<<30), text) }
-	before := map[*proc]int{}
+	count := func(p *process) int { return strings.Count(tailOf(p.logTo, 1<<30), text) }
+	before := map[*process]int{}
 	for _, p := range g.nodes {
 		before[p] = count(p)
 	}

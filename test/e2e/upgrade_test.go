@@ -78,7 +78,7 @@ func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
 	u.checkNothingLost()
 }
 
-func (u *upgrade) restart(p *proc, binary string, env ...string) {
+func (u *upgrade) restart(p *process, binary string, env ...string) {
 	require.Zero(u.t, p.term(time.Minute))
 	u.load.waitAcks(100, time.Minute)
 	p.binary, u.opts.env = binary, env
@@ -86,11 +86,11 @@ func (u *upgrade) restart(p *proc, binary string, env ...string) {
 	p.waitReady(time.Minute)
 }
 
-func (u *upgrade) snapshot(p *proc) {
+func (u *upgrade) snapshot(p *process) {
 	eventually(u.t, time.Minute, "a snapshot on "+p.id, func() error { return p.client().Snapshot(u.t.Context()) })
 }
 
-func (p *proc) putWebhook(fields string) (status int, answer string) {
+func (p *process) putWebhook(fields string) (status int, answer string) {
 	spec := channelSpec("new", "", `{"name":"e","kind":"webhook","webhook":{`+fields+`}}`)
 	return p.do(http.MethodPut, "/v1/channels/new", "application/json", spec)
 }
@@ -113,7 +113,7 @@ func (u *upgrade) leadInTurnAtOldLevel() {
 	u.checkSameHashes()
 }
 
-func (u *upgrade) checkRefused(p *proc, fields, reason string) {
+func (u *upgrade) checkRefused(p *process, fields, reason string) {
 	eventually(u.t, time.Minute, p.id+" refuses "+fields, func() error {
 		status, answer := p.putWebhook(fields)
 		if status >= 500 { // an election
@@ -126,7 +126,7 @@ func (u *upgrade) checkRefused(p *proc, fields, reason string) {
 }
 
 // checkLeaderRefusesForOldNode sends a value that the only old node does not recognize as new, and so forwards.
-func (u *upgrade) checkLeaderRefusesForOldNode(old *proc) {
+func (u *upgrade) checkLeaderRefusesForOldNode(old *process) {
 	eventually(u.t, time.Minute, "the leader refuses the new value", func() error {
 		u.makeLeader(u.nodes[0])
 		status, answer := old.putWebhook(newValue)
@@ -203,7 +203,7 @@ func startOldCluster(t *testing.T, commit string) *upgrade {
 	return u
 }
 
-func (u *upgrade) makeLeader(p *proc) {
+func (u *upgrade) makeLeader(p *process) {
 	u.t.Helper()
 	eventually(u.t, time.Minute, p.id+" leads", func() error {
 		if u.leader() == p {

@@ -1,5 +1,5 @@
-// Package power_test cuts the power of real nodes, each on file systems of its own, with the fault harness, and lets its checkers
-// judge what is left. It needs root on Linux and says so where it cannot run.
+// Package power_test uses the fault harness to cut the power of real nodes, each on separate file systems. The
+// harness's checkers judge the result. The tests need root on Linux, and otherwise skip with the reason.
 package power_test
 
 import (
@@ -20,8 +20,9 @@ const (
 	harnessLacks = 5 // `jepsen doctor`: the machine lacks something
 )
 
-// TestPowerCutsLoseNothing: one node, a majority, and all three lose power under load, with what the disk had not been told to keep. Nothing
-// acknowledged is lost, the logs are identical, and all come back by themselves. 5 cuts at least, 200 with PENSTOCK_FULL=1.
+// One node, a majority, and all three lose power under load, and with it their unsynced data. No acknowledged event is
+// lost, the logs are identical, and all nodes recover by themselves. The test makes at least 5 cuts, or 200 with
+// PENSTOCK_FULL=1.
 func TestPowerCutsLoseNothing(t *testing.T) {
 	systems.Only(t)
 	least, span := 5, "24s"
@@ -34,8 +35,9 @@ func TestPowerCutsLoseNothing(t *testing.T) {
 	require.GreaterOrEqual(t, cuts, least)
 }
 
-// TestPauseAndPowerCutOfTheNewestLoseNothing is the recipe that lost acknowledged data elsewhere (nats-io/nats-server#7564): A is paused while B and C
-// commit, B loses power, C is paused, and A and B must get along. 20 rounds, with PENSTOCK_FULL=1 only; the harness's long form has one.
+// This sequence lost acknowledged data elsewhere (nats-io/nats-server#7564). A is paused while B and C commit. Then B
+// loses power, C is paused, and A and B must continue. The test runs 20 rounds, only with PENSTOCK_FULL=1. The
+// harness's long form has one round.
 func TestPauseAndPowerCutOfTheNewestLoseNothing(t *testing.T) {
 	if !full() {
 		t.Skip("the short form is a scenario of the fault harness; PENSTOCK_FULL=1 plays 20 rounds, about 15 minutes")
@@ -74,7 +76,7 @@ func run(t *testing.T, args ...string) string {
 		}
 		require.NoError(t, os.RemoveAll(kept))
 	})
-	// Other tests share the machine: what must come back may take longer, what must never be seen has no such factor.
+	// Other tests share the machine, so recovery may take longer. The safety checks get no such allowance.
 	play := exec.Command(harness, append([]string{"run", "--binary", binary, "--out", kept, "--patience", "3", "--min-acks", "200"}, args...)...)
 	out, err = play.CombinedOutput()
 	t.Logf("%s", out)

@@ -1,5 +1,5 @@
-// Package rules_test holds the alert rules of deploy/prometheus to what the code exports, to their runbook and to their tests. It
-// runs promtool where there is one: on the path, in PROMTOOL, or in bin (make bin/promtool).
+// Package rules_test checks the alert rules of deploy/prometheus against the exported metrics, the runbook and the rule
+// tests. It runs promtool if it finds it on the path, in PROMTOOL, or in bin (make bin/promtool).
 package rules_test
 
 import (
@@ -74,7 +74,7 @@ func TestEachAlertHasATestARunbookEntryAndARealMetric(t *testing.T) {
 	}
 }
 
-// TestL17DeadLetterQueueWithoutDepthAlert: both queues have alerts of depth, age and rate, apart from each other (L15).
+// Both queues have alerts of depth, age and rate, apart from each other (L15).
 func TestL17DeadLetterQueueWithoutDepthAlert(t *testing.T) {
 	for _, name := range []string{
 		"PenstockDeadLetterDepth", "PenstockDeadLetterAge", "PenstockDeadLetterRate", "PenstockPoisonDepth", "PenstockPoisonAge", "PenstockPoisonRate",

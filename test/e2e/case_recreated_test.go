@@ -12,9 +12,9 @@ import (
 	"penstock/client"
 )
 
-// TestAFollowerIsToldOfAChannelMadeAnew: R12. penstock tail -f of a channel that is deleted and made anew shows the events of the new one, or ends and says why; it
-// does not go on in silence behind the first of them.
-func TestAFollowerIsToldOfAChannelMadeAnew(t *testing.T) {
+// R12: a channel is deleted and created again during penstock tail -f. The command must show the new channel's events,
+// or exit with the reason. It must not skip the first new events silently.
+func TestTailFollowNoticesARecreatedChannel(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{nodes: 1, single: true})
 	c, ctx := g.client(), context.Background()
@@ -37,7 +37,7 @@ func TestAFollowerIsToldOfAChannelMadeAnew(t *testing.T) {
 	_, err = c.Send(ctx, "again", batch("new", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err)
 	err = tail.Wait()
-	require.NoError(t, ended.Err(), "it goes on in silence: %s", shown.String())
+	require.NoError(t, ended.Err(), "tail silently skips the new events: %s", shown.String())
 	require.Error(t, err)
 	require.Contains(t, shown.String(), "old-0")
 	require.Contains(t, said.String(), "deleted")
