@@ -41,14 +41,14 @@ func TestABugIsCaughtOnlyByACheckWhoseClaimItBreaks(t *testing.T) {
 	require.False(t, hunts()[mutant.DedupNotInSnapshot].catches(fails("reactions")), "a node that could not be replaced on a busy machine")
 }
 
-func TestACatchCountsBesideAControlThatDidNotFail(t *testing.T) {
+func TestACaughtBugCountsOnlyIfItsControlRunPassed(t *testing.T) {
 	c := func(v check.Status, caughtIt bool) caught { return caught{Verdict: v, Caught: caughtIt} }
 	done := map[mutant.Name]caught{"x": c(check.Fail, true), "good": c(check.Pass, false), "bad": c(check.Fail, false)}
 	require.True(t, counts(done, "x", "good"))
 	require.False(t, counts(done, "x", "bad"), "it fails without the bug too")
 	require.False(t, counts(done, "x", "none"))
 	done["empty"] = c(check.Invalid, false)
-	require.False(t, counts(done, "x", "empty"), "a control in which too little happened, or the harness failed, is none")
+	require.False(t, counts(done, "x", "empty"), "an invalid control run does not count")
 	require.False(t, counts(done, "y", "good"))
 
 	o := runner.Defaults()
@@ -58,8 +58,8 @@ func TestACatchCountsBesideAControlThatDidNotFail(t *testing.T) {
 	require.Equal(t, 10*time.Second, h.setUp(o).Time)
 }
 
-// Each call draws a seed of its own unless told one.
-func TestAHuntOfAnEarlierCallCountsBesideItsOwnControl(t *testing.T) {
+// Each call draws a new seed unless it is given one.
+func TestAnEarlierResultIsJudgedWithItsOwnControlRun(t *testing.T) {
 	earlier := runner.Defaults()
 	earlier.Seed = 51
 	name := mutant.WipedNodeKeepsID
@@ -74,7 +74,7 @@ func TestAHuntOfAnEarlierCallCountsBesideItsOwnControl(t *testing.T) {
 	only := func(_ int, n mutant.Name) bool { return n == name }
 	require.NoError(t, tellMutants(cmd, now, done, only), said.String())
 	delete(done, hunts()[name].control(earlier))
-	require.Error(t, tellMutants(cmd, now, done, only), "its control is still to be had")
+	require.Error(t, tellMutants(cmd, now, done, only), "its control run is still missing")
 }
 
 func TestOnlyDecidedResultsAreKept(t *testing.T) {
@@ -98,8 +98,8 @@ func TestAResultBelongsToProductAndHarness(t *testing.T) {
 	require.NotEqual(t, before, after)
 }
 
-// The gate leaves the harness out for what the machine lacks, never because another one holds the lock.
-func TestWhatTheMachineLacksHasAnExitCodeOfItsOwn(t *testing.T) {
+// The gate skips the harness if the machine lacks a prerequisite, but never because another run holds the lock.
+func TestMissingPrerequisitesHaveADistinctExitCode(t *testing.T) {
 	require.Equal(t, exitLacks, report(lackError{errors.New("2 of what the harness needs does not work here")}))
 	require.Equal(t, exitHarness, report(errors.New("another jepsen run is active")))
 }

@@ -17,7 +17,7 @@ func TestASuiteThatPlayedNothingIsInvalid(t *testing.T) {
 	require.Equal(t, check.Invalid, worst)
 }
 
-func TestTheWorstScenarioIsTheSuites(t *testing.T) {
+func TestSuiteTakesTheVerdictOfItsWorstScenario(t *testing.T) {
 	verdicts := func(list ...check.Status) (done []outcome) {
 		for _, v := range list {
 			done = append(done, outcome{Verdict: v})
@@ -35,7 +35,7 @@ func TestTheWorstScenarioIsTheSuites(t *testing.T) {
 	require.Equal(t, check.Pass, worst)
 }
 
-func TestWhatIsOpenExcusesOnlyWhatIsKnown(t *testing.T) {
+func TestKnownFailuresExcuseOnlyTheListedChecks(t *testing.T) {
 	_, err := parseOpen([]string{"bitflip"})
 	require.Error(t, err, "a scenario without its checks would excuse the loss of everything")
 	open, err := parseOpen([]string{"bitflip=liveness+logs"})
@@ -44,7 +44,7 @@ func TestWhatIsOpenExcusesOnlyWhatIsKnown(t *testing.T) {
 	require.True(t, open.covers("bitflip", known))
 	require.False(t, open.covers("truncate", known))
 	require.False(t, open.covers("bitflip", outcome{Verdict: check.Fail, Failed: []string{"liveness", "set"}}))
-	require.False(t, open.covers("bitflip", outcome{Verdict: check.Invalid}), "an INVALID run has not shown what is known")
+	require.False(t, open.covers("bitflip", outcome{Verdict: check.Invalid}), "an INVALID run has not reproduced the known failure")
 
 	known.Open = true
 	worst, _, n := overall([]outcome{known, {Verdict: check.Pass}})
@@ -52,8 +52,8 @@ func TestWhatIsOpenExcusesOnlyWhatIsKnown(t *testing.T) {
 	require.Equal(t, 1, n)
 }
 
-// Other machines than x86-64 have everything but the clocks.
-func TestAScenarioThatTheMachineLacksTheMeansForIsListedAndNotCounted(t *testing.T) {
+// Machines other than x86-64 support everything except the clock faults.
+func TestAnUnsupportedScenarioIsListedAndNotCounted(t *testing.T) {
 	done := []outcome{{Verdict: check.Pass}, {Verdict: check.LeftOut}}
 	worst, passed, _ := overall(done)
 	require.Equal(t, check.Pass, worst)
@@ -83,7 +83,7 @@ func TestTheLongSuiteHasEveryKindAloneAndMixed(t *testing.T) {
 	require.Equal(t, len(runner.Cases()), cases)
 }
 
-func TestAViolationStandsBesideAnErrorOfTheHarness(t *testing.T) {
+func TestAHarnessErrorDoesNotHideAViolation(t *testing.T) {
 	lost := check.Verdict{Verdict: check.Fail, Why: []string{"set FAIL: lost"}, Checks: []check.Result{{Name: "set", Status: check.Fail}}}
 	out := outcomeOf(lost, errors.New("no space left to copy the data"))
 	require.Equal(t, check.Fail, out.Verdict)

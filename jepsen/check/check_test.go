@@ -13,8 +13,8 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// good is the evidence of a small run in which all went well: ten orders by one writer, one of them a dead letter at
-// "strict", and one partition of source offsets.
+// good is the evidence of a small, correct run. One writer sent ten orders, and one became a dead letter at "strict".
+// The run has one partition of source offsets.
 func good() Input {
 	in := Input{
 		Expect: Expect{MinAcks: 5, MinFaults: 1, Kinds: []string{"kill"}, Scenarios: 1, Channels: []string{"orders", "offsets"}, MinFinalRead: 2, Quiet: true},
@@ -94,7 +94,7 @@ func (in *Input) add(who string, invoke history.Op, kind history.Type, complete 
 	in.Ops = append(in.Ops, invoke, complete)
 }
 
-// final changes what node showed of a channel in the final read.
+// final changes the events that node returned for a channel in the final read.
 func (in *Input) final(node, channel string, change func([]history.Seen) []history.Seen) {
 	for i, op := range in.Ops {
 		if op.F == history.FinalTail && op.Type == history.OK && op.Channel == channel && (node == "" || op.Node == node) {
@@ -403,8 +403,8 @@ func TestATrimmedRunWithNothingLeftToReadIsNotEmpty(t *testing.T) {
 	require.Equal(t, Fail, r.Status)
 }
 
-// Logs that start late say what counts only when they also say that kept events yielded up to there.
-func TestLogsThatStartLateAreJudgedAsFarAsKeptEventsYielded(t *testing.T) {
+// A trimmed log is valid evidence only if it also records that retained events were dropped up to its start.
+func TestTrimmedLogsAreJudgedOnlyIfTheyRecordTheDroppedEvents(t *testing.T) {
 	in := good()
 	for _, l := range in.Logs {
 		l.Entries = l.Entries[3:]
@@ -421,7 +421,7 @@ func TestLogsThatStartLateAreJudgedAsFarAsKeptEventsYielded(t *testing.T) {
 	require.NotZero(t, r.Numbers["starts at"])
 }
 
-func TestLogsThatCannotBeReadAreUnknownAndNoFinding(t *testing.T) {
+func TestUnreadableLogsAreUnknownNotAViolation(t *testing.T) {
 	in := good()
 	for _, l := range in.Logs {
 		l.Problem, l.Entries = "decode: malformed", nil
@@ -431,7 +431,7 @@ func TestLogsThatCannotBeReadAreUnknownAndNoFinding(t *testing.T) {
 	require.Equal(t, Unknown, Judge(in).Verdict)
 }
 
-func TestWhatIsOutOfReachIsLeftOutAndSaysSo(t *testing.T) {
+func TestChecksWithoutAccessToEvidenceAreMarkedLeftOut(t *testing.T) {
 	in := good()
 	in.Expect.Reachable, in.Logs, in.Final.Files, in.Final.DeadRecords = true, nil, nil, nil
 	v := Judge(in)
@@ -445,7 +445,7 @@ func TestWhatIsOutOfReachIsLeftOutAndSaysSo(t *testing.T) {
 	}
 }
 
-func TestWhatIsGoneForLackOfSpaceMustHaveBeenDelivered(t *testing.T) {
+func TestEventsDroppedForSpaceMustHaveBeenDelivered(t *testing.T) {
 	yielded := func(horizon uint64) Input {
 		in := good()
 		for _, node := range []string{"n1", "n2"} {
@@ -482,16 +482,16 @@ func TestOffsetsThatWereNotReadAtTheEndAreUnknown(t *testing.T) {
 	require.Equal(t, Unknown, r.Status, r.Violations)
 }
 
-func TestAHistoryWithAHoleProvesNothingGood(t *testing.T) {
+func TestAnIncompleteHistoryCannotPass(t *testing.T) {
 	in := good()
 	in.Holes = []string{"history w1.jsonl has 3 records of 20"}
 	require.Equal(t, Unknown, Judge(in).Verdict)
 	in.final("", "orders", func(s []history.Seen) []history.Seen {
 		return append(s, history.Seen{Source: "/x", ID: "y", Position: "90.0"})
 	})
-	require.Equal(t, Pass, checkSetOf(in).Status, "that it was never sent is not known any more")
+	require.Equal(t, Pass, checkSetOf(in).Status, "the evidence no longer shows that the event was never sent")
 	in.final("n1", "orders", func(s []history.Seen) []history.Seen { return s[1:] })
-	require.Equal(t, Fail, checkSetOf(in).Status, "what was acknowledged and is gone is gone")
+	require.Equal(t, Fail, checkSetOf(in).Status, "a missing acknowledged event is still a loss")
 }
 
 func TestAViolationOutweighsALackOfEvidence(t *testing.T) {
@@ -524,14 +524,14 @@ func TestAnUnfinishedDeliveryIsUnknownWhenTheRunDidNotWait(t *testing.T) {
 func TestMoreMissingThanPendingIsLostAlsoWhenTheRunDidNotWait(t *testing.T) {
 	in := good()
 	in.Expect.Quiet = false
-	in.Attempts = in.Attempts[2:] // what they brought is missing, and the ledgers have nothing pending
+	in.Attempts = in.Attempts[2:] // their events are missing, and the ledgers have nothing pending
 	v := Judge(in)
 	require.Equal(t, Fail, v.Verdict)
 	require.Contains(t, fmt.Sprintf("%+v", v), "nor dead letters, and it has only 0 pending")
 }
 
-// A check that found nothing to look at says so: it has shown nothing.
-func TestAComparisonOfNothingIsNoPass(t *testing.T) {
+// A check without any input has proved nothing, and must report that.
+func TestACheckWithoutInputDoesNotPass(t *testing.T) {
 	cases := []struct {
 		check string
 		want  Status
@@ -580,15 +580,15 @@ func TestAComparisonOfNothingIsNoPass(t *testing.T) {
 	}
 }
 
-// noFinal lets every node show nothing of any channel at the end.
+// noFinal empties the final read of every channel on every node.
 func (in *Input) noFinal() {
 	for _, channel := range in.Expect.Channels {
 		in.final("", channel, func([]history.Seen) []history.Seen { return nil })
 	}
 }
 
-// One node's full disk lets go what lies below one index. What lies above it is judged as ever.
-func TestWhatYieldsIsJudgedByPosition(t *testing.T) {
+// A full disk on one node drops the events below one index. Later events are judged as usual.
+func TestDroppedEventsAreJudgedByPosition(t *testing.T) {
 	yielded := func(change func(*Input)) Verdict {
 		in := good()
 		for _, node := range []string{"n1", "n2"} {
@@ -632,7 +632,7 @@ func TestWhatYieldsIsJudgedByPosition(t *testing.T) {
 	})
 	require.Contains(t, says(v, "files"), "w1-1 at 4.0 is in no file")
 
-	v = yielded(func(in *Input) { in.Observations[0].Commit = 16 }) // it was proposed and never committed: it lets nothing go
+	v = yielded(func(in *Input) { in.Observations[0].Commit = 16 }) // an uncommitted proposal drops nothing
 	require.Contains(t, says(v, "set"), "lost (prefix)")
 }
 

@@ -10,7 +10,7 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// moved is a run in which n1 has three emitters and n2 none, until "hook", or all three, go to n2 at 60 s; n2 sends from
+// moved is a run in which n1 has three emitters and n2 none. At 60 s "hook", or all three, move to n2. n2 sends from
 // 60.06 s on.
 func moved(all bool) Input {
 	in := good()
@@ -44,9 +44,10 @@ func (in *Input) sends(from string, at int64, n int) {
 	}
 }
 
-// An owner that lives holds its lease when one of its emitters moves to even out the load, and sends a backlog on at the pace of
-// its destination until it has applied the move: that is no old owner's burst. Seen with seed 64843: 81 attempts in 39 ms.
-func TestALiveOwnerMaySendUntilItKnowsThatTheLoadIsEvenedOut(t *testing.T) {
+// A live owner keeps its lease when an emitter moves to balance the load. It sends its backlog at the destination's
+// pace until it has applied the move. The checker must not count that as a stale owner's burst. Seed 64843 showed 81
+// attempts in 39 ms.
+func TestALiveOwnerMaySendUntilItAppliesARebalance(t *testing.T) {
 	in := moved(false)
 	in.sends("n1", 60e9, 81)
 	r := checkFencing(in, nil)
@@ -54,7 +55,7 @@ func TestALiveOwnerMaySendUntilItKnowsThatTheLoadIsEvenedOut(t *testing.T) {
 	require.EqualValues(t, 81, r.Numbers["by an old owner"])
 }
 
-func TestAnOldOwnerIsGivenNoMoreThanItNeeds(t *testing.T) {
+func TestExcessSendsOfAFormerOwnerAreViolations(t *testing.T) {
 	cases := []struct {
 		name string
 		in   func() Input

@@ -31,7 +31,7 @@ func newTimed() *timed {
 
 const timedStart = int64(1_800_000_000) * int64(time.Second) // the cluster's time when the run began
 
-// sent records a request at a time of the run. Its entry has the cluster's time that a right clock gives it.
+// sent records a request at a time of the run. Its entry has the cluster time of a correct clock.
 func (in *timed) sent(at time.Duration, id string, kind history.Type, acks ...history.Ack) {
 	in.op(at, history.Op{F: history.Repeat, IDs: []string{id}}, kind, history.Op{Acks: acks})
 	if kind == history.OK && acks[0].Position != "" {
@@ -47,7 +47,7 @@ func (in *timed) op(at time.Duration, invoke history.Op, kind history.Type, comp
 	in.Ops = append(in.Ops, invoke, complete)
 }
 
-// letters records looks at the dead letters, each half a second, of which one at the given time shows a new one.
+// letters records a listing of the dead letters every half second. A new dead letter appears at the given time.
 func (in *timed) letters(until, shown time.Duration, position string) {
 	for at := time.Duration(0); at < until; at += 500 * time.Millisecond {
 		complete := history.Op{}
@@ -66,8 +66,8 @@ func (in *timed) judge(check func(Input, *facts) *Result) *Result {
 func at(index int) history.Ack     { return history.Ack{Position: fmt.Sprintf("%d.0", index)} }
 func repeat(index int) history.Ack { return history.Ack{DuplicateOf: fmt.Sprintf("%d.0", index)} }
 
-// F01, and F12: a window that lost one of its sixteen parts passed for whole.
-func TestAnIDIsTakenOnceInItsWindowAndAnewAfterIt(t *testing.T) {
+// F01 and F12: a window that had lost one of its sixteen parts was accepted as complete.
+func TestAnIDIsAcceptedOnceInItsWindowAndAgainAfterIt(t *testing.T) {
 	const last, later = timedWindow - 1200*time.Millisecond, 24 * time.Second
 	cases := map[string]struct {
 		plant func(*timed)
@@ -116,7 +116,7 @@ func TestAnIDIsTakenOnceInItsWindowAndAnewAfterIt(t *testing.T) {
 			shows(t, in.judge(checkWindows), c.says)
 		})
 	}
-	require.Equal(t, Unknown, newTimed().judge(checkWindows).Status, "a run in which nothing was sent again in time shows nothing")
+	require.Equal(t, Unknown, newTimed().judge(checkWindows).Status, "a run without a timely resend proves nothing")
 }
 
 // F01: deliveries were given up within seconds after a jump of the cluster's time.
@@ -154,8 +154,9 @@ func TestABudgetEndsWhenItsTimeIsOver(t *testing.T) {
 	}
 }
 
-// F01: the cluster's time began in 1970 when the first leader heard from no majority, and jumped at a later change of leader.
-func TestTheClustersTimeGoesOnWithTheHarnesss(t *testing.T) {
+// F01: the cluster's time began in 1970 when the first leader heard from no majority, and jumped at a later change of
+// leader.
+func TestClusterTimeFollowsTheHarnessClock(t *testing.T) {
 	cases := map[string]struct {
 		plant func([]oracle.Entry)
 		says  string
@@ -186,7 +187,7 @@ func TestTheClustersTimeGoesOnWithTheHarnesss(t *testing.T) {
 			c.plant(in.entries)
 			r := in.judge(checkClusterTime)
 			shows(t, r, c.says)
-			require.LessOrEqual(t, r.Total, 1, "a jump is told once: %v", r.Violations)
+			require.LessOrEqual(t, r.Total, 1, "a jump is reported once: %v", r.Violations)
 		})
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyAWholeGoodAnswerIsDone(t *testing.T) {
+func TestOnlyACompleteSuccessResponseCountsAsDone(t *testing.T) {
 	cases := map[string]struct {
 		handler func(http.ResponseWriter)
 		want    Outcome

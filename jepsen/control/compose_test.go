@@ -12,8 +12,8 @@ const inspectedNode = `{"Id": "27310fe1b33dffff", "State": {"Status": "running",
  "NetworkSettings": {"Ports": {"7070/tcp": [{"HostIp": "0.0.0.0", "HostPort": "7070"}], "7071/tcp": null},
   "Networks": {"p_penstock": {"Aliases": ["n1", "27310fe1b33d"], "Gateway": "172.18.0.1", "IPAddress": "172.18.0.4", "IPAMConfig": {"IPv4Address": "172.18.0.4"}}}}}`
 
-// TestComposeNodeKeepsWhatItNeedsToComeBack: its names and an address that the file fixed, but not what the engine adds by itself.
-func TestComposeNodeKeepsWhatItNeedsToComeBack(t *testing.T) {
+// The node keeps its names and any address that the file fixes, but not the values that the engine adds.
+func TestComposeNodeKeepsItsNamesAndFixedAddress(t *testing.T) {
 	var in inspected
 	require.NoError(t, json.Unmarshal([]byte(inspectedNode), &in))
 	var c Compose
@@ -25,8 +25,8 @@ func TestComposeNodeKeepsWhatItNeedsToComeBack(t *testing.T) {
 	require.Equal(t, "172.18.0.1", c.Gateway)
 
 	in.State.Paused, in.State.Status = true, "paused"
-	require.ErrorContains(t, c.add(in), "paused", "a project that is not whole is no start for a run")
+	require.ErrorContains(t, c.add(in), "paused", "a run must not start on an incomplete project")
 	in.NetworkSettings.Ports = nil
-	require.NoError(t, c.add(in), "a container that publishes no node's port is somebody else's")
+	require.NoError(t, c.add(in), "a container that publishes no node's port belongs to another service")
 	require.Len(t, c.Containers, 1)
 }

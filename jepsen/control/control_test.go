@@ -31,7 +31,7 @@ func TestHitsCountsOnlyTheMarkedRules(t *testing.T) {
 func TestPacketIDsReadsEveryMessageOfADatagram(t *testing.T) {
 	one := packet(7)
 	require.Equal(t, []uint32{7, 9}, packetIDs(append(one, packet(9)...)))
-	require.Empty(t, packetIDs(one[:10]), "a cut message is no message")
+	require.Empty(t, packetIDs(one[:10]), "a truncated message is ignored")
 }
 
 // packet is a queue message with one packet header, as the kernel sends it.
@@ -42,9 +42,9 @@ func packet(id byte) []byte {
 	return append(b, body...)
 }
 
-// The descriptor of a delay that has ended is soon that of another connection of the harness. A TCP connection stands for the queue: it
-// takes a verdict as readily, which is what made it harmful.
-func TestADelayLetsGoWhatItHoldsBeforeItsDescriptorGoes(t *testing.T) {
+// Another connection of the harness soon reuses the descriptor of a finished delay. A TCP connection replaces the queue
+// here. It also accepts a verdict, and that caused the harm.
+func TestADelayReleasesItsPacketsBeforeClosingItsDescriptor(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer listener.Close()
@@ -71,8 +71,8 @@ func TestADelayLetsGoWhatItHoldsBeforeItsDescriptorGoes(t *testing.T) {
 	require.True(t, bytes.HasSuffix(said, []byte{0, 0, 0, verdictAccept, 0, 0, 0, 7}), "the verdict on packet 7: %x", said)
 }
 
-// Nothing but its device knows where the image of a killed run lies that is not among the work files; in /dev/shm it holds memory.
-func TestAnImageThatLiesElsewhereGoesWithItsDevice(t *testing.T) {
+// If a killed run's image is outside the work files, only its device knows the path. In /dev/shm it also holds memory.
+func TestAnImageOutsideTheWorkFolderIsRemovedWithItsDevice(t *testing.T) {
 	path := filepath.Join(ImagesOf(t.TempDir(), "ab12"), "n1-data.img")
 	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 	require.NoError(t, os.WriteFile(path, nil, 0o600))
@@ -117,8 +117,8 @@ func TestAProcessReportsHowItEnded(t *testing.T) {
 	require.Contains(t, string(said), "said")
 }
 
-// A process that ends by itself a moment before the signal is no error of the harness: a volume whose power was cut makes it end,
-// and who took the failed kill for a failed cut left the volume dead for the rest of the run.
+// A process may exit just before the signal, for example after a power cut of its volume. That is not a harness error.
+// The harness once took the failed kill for a failed cut, and left the volume dead for the rest of the run.
 func TestAProcessThatEndsBeforeItsKillIsNotRunning(t *testing.T) {
 	for range 50 {
 		p := NewProcess("p", "", t.TempDir()+"/log", nil, []string{"true"})
@@ -134,7 +134,7 @@ func TestAProcessThatEndsBeforeItsKillIsNotRunning(t *testing.T) {
 	}
 }
 
-// What lies below the mount point of a volume that is not mounted is the machine's own file system.
+// The mount point of an unmounted volume belongs to the machine's own file system.
 func TestAVolumeThatIsNotMountedIsNeverTouched(t *testing.T) {
 	v := &Volume{Mount: "/nowhere/that/exists"}
 	require.ErrorContains(t, v.Shutdown(ShutdownDrop), "not mounted")

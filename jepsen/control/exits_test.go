@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Every end of a process is told, with the signals that the harness sent it, before anybody can see that it has ended.
-func TestEveryEndOfAProcessIsTold(t *testing.T) {
+// Each exit is reported, with the signals that the harness sent, before any caller can see that the process has ended.
+func TestEveryProcessExitIsReported(t *testing.T) {
 	var told []Exit
 	p := NewProcess("p", "", t.TempDir()+"/log", nil, []string{"sh", "-c", "exit 2"})
 	p.OnExit = func(e Exit) { told = append(told, e) }
@@ -29,7 +29,7 @@ func TestEveryEndOfAProcessIsTold(t *testing.T) {
 	require.True(t, told[1].Sent[syscall.SIGKILL])
 }
 
-func TestAnEndIsExpectedOnlyWhenTheHarnessBroughtItAbout(t *testing.T) {
+func TestAnExitIsExpectedOnlyIfTheHarnessCausedIt(t *testing.T) {
 	var n Node
 	now := time.Now()
 	sent := func(s ...syscall.Signal) map[syscall.Signal]bool {
@@ -40,7 +40,7 @@ func TestAnEndIsExpectedOnlyWhenTheHarnessBroughtItAbout(t *testing.T) {
 		return m
 	}
 	require.True(t, n.allowed.expect(Exit{Code: -1, Signal: syscall.SIGKILL, Sent: sent(syscall.SIGKILL), At: now}))
-	require.False(t, n.allowed.expect(Exit{Code: -1, Signal: syscall.SIGKILL, At: now}), "nobody sent it: the kernel ran out of memory")
+	require.False(t, n.allowed.expect(Exit{Code: -1, Signal: syscall.SIGKILL, At: now}), "the harness sent no signal, so the kernel ran out of memory")
 	require.False(t, n.allowed.expect(Exit{Code: -1, Signal: syscall.SIGSEGV, Sent: sent(syscall.SIGKILL), At: now}))
 	for code, want := range map[int]bool{0: true, 14: true, 2: false, 10: false} {
 		require.Equal(t, want, n.allowed.expect(Exit{Code: code, Sent: sent(syscall.SIGTERM), At: now}), code)
@@ -51,9 +51,9 @@ func TestAnEndIsExpectedOnlyWhenTheHarnessBroughtItAbout(t *testing.T) {
 	require.True(t, n.allowed.expect(Exit{Code: 10, At: now}))
 	require.False(t, n.allowed.expect(Exit{Code: 2, At: now}), "a panic is never expected")
 	one()
-	require.True(t, n.allowed.expect(Exit{Code: 10, At: now.Add(time.Hour)}), "the other act still allows it")
+	require.True(t, n.allowed.expect(Exit{Code: 10, At: now.Add(time.Hour)}), "the other fault still allows the exit")
 	two()
 	two()
-	require.True(t, n.allowed.expect(Exit{Code: 10, At: time.Now()}), "what the act did may end it a moment later")
+	require.True(t, n.allowed.expect(Exit{Code: 10, At: time.Now()}), "the fault may end the process a moment later")
 	require.False(t, n.allowed.expect(Exit{Code: 10, At: time.Now().Add(2 * lingering)}))
 }

@@ -14,7 +14,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// volume makes a volume for real, or skips: that takes root, a loop device and the tools.
+// volume creates a real volume. It skips the test without root, a loop device and the tools.
 func volume(t *testing.T, fs string) *Volume {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -47,8 +47,8 @@ func synced(t *testing.T, v *Volume, name, text string) {
 	require.NoError(t, f.Close())
 }
 
-// Containers that start on the machine copy its mounts. A volume held so must come back from a power cut all the same, with
-// what was synced, and a new disk must be empty.
+// Containers that start on the machine copy its mounts. A volume held by such a copy must still return from a power cut
+// with its synced data. A new disk must be empty.
 func TestAVolumeComesBackWhileACopyOfItsMountIsHeld(t *testing.T) {
 	systems.Only(t)
 	for _, fs := range []string{"ext4", "xfs"} {
@@ -81,7 +81,7 @@ func TestAVolumeComesBackWhileACopyOfItsMountIsHeld(t *testing.T) {
 	}
 }
 
-// A run that is interrupted while it is laid removes what there is of it: a loop device that stays makes the next run refuse to start.
+// A run that is interrupted during setup must clean up, because a leftover loop device blocks the next run.
 func TestAVolumeIsRemovedAfterAnInterruption(t *testing.T) {
 	systems.Only(t)
 	v := volume(t, "ext4")

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// clockProgram tells both of its clocks for every line that it reads, as a node reads them: with time.Now.
+// clockProgram prints both of its clocks for every input line. Like a node, it reads them with time.Now.
 const clockProgram = `package main
 
 import ("bufio"; "fmt"; "os"; "time")
@@ -25,14 +25,14 @@ func main() {
 	}
 }`
 
-// clocked is the program, running with a wall clock of its own.
+// clocked is the running program, with a separate wall clock.
 type clocked struct {
 	process *Process
 	in      io.Writer
 	out     *bufio.Reader
 }
 
-// told is how far the program's wall clock is ahead of this one's, and how much time has passed for it.
+// told returns the offset of the program's wall clock from ours, and the program's elapsed time.
 func (c *clocked) told(t *testing.T) (ahead, passed time.Duration) {
 	_, err := io.WriteString(c.in, "\n")
 	require.NoError(t, err)
@@ -73,7 +73,7 @@ func startClocked(t *testing.T, p *Process, pipes string) *clocked {
 	return &clocked{p, in, bufio.NewReader(out)}
 }
 
-func TestAProcessHasAWallClockOfItsOwn(t *testing.T) {
+func TestAProcessHasASeparateWallClock(t *testing.T) {
 	binary, pipes := buildClockProgram(t), t.TempDir()
 	for _, name := range []string{"in", "out"} {
 		require.NoError(t, exec.Command("mkfifo", filepath.Join(pipes, name)).Run())
@@ -107,7 +107,7 @@ func TestAProcessHasAWallClockOfItsOwn(t *testing.T) {
 	near(time.Hour, ahead, "a process that is started again has the clock of the last")
 }
 
-func TestAProcessThatNeverRunsTheProgramIsNoProcessWithAClock(t *testing.T) {
+func TestStartWithAClockFailsIfTheProgramNeverRuns(t *testing.T) {
 	binary := buildClockProgram(t)
 	p := NewProcess("other", "", t.TempDir()+"/log", nil, []string{"sh", "-c", "exit 3"})
 	p.Clock = NewWallClock(binary, time.Hour)

@@ -42,7 +42,7 @@ func TestEachAttemptIsLoggedBeforeItsAnswer(t *testing.T) {
 	}
 }
 
-func TestConcurrentAppendsAllStandInTheLog(t *testing.T) {
+func TestConcurrentAppendsAllReachTheLog(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "d.jsonl")
 	s, err := New(path, nil)
 	require.NoError(t, err)
@@ -77,7 +77,7 @@ func post(base, emitter, id string) int {
 	return resp.StatusCode
 }
 
-// An act is confirmed by what its own emitter's destination refused, not by what another's did.
+// Only the refusals of the targeted emitter's destination confirm a fault.
 func TestFailuresAreCountedByEmitter(t *testing.T) {
 	s, err := New(filepath.Join(t.TempDir(), "d.jsonl"), nil)
 	require.NoError(t, err)

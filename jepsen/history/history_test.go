@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReadGivesBackWhatWasWritten(t *testing.T) {
+func TestReadReturnsTheWrittenRecords(t *testing.T) {
 	dir := t.TempDir()
 	late := Op{T: 20, Type: OK, Client: "w1", Seq: 1, F: Write, Acks: []Ack{{ID: "a", Position: "3.0"}}}
 	early := Op{T: 10, Type: Invoke, Client: "w2", Seq: 1, F: WriteOffset, Offset: &Offset{}}
@@ -31,8 +31,9 @@ func TestReadNamesTheBrokenRecord(t *testing.T) {
 	require.ErrorContains(t, err, "record 2")
 }
 
-// A history whose end was cut off, at a record's boundary too, or that was never closed, is not whole; what there is of it is read.
-func TestAHistoryThatIsNotWholeIsSaidToBe(t *testing.T) {
+// A history is incomplete if it was never closed or was truncated, even at a record boundary. Read still returns its
+// records.
+func TestReadReportsAnIncompleteHistory(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "w1.jsonl")
 	w, err := Create[Op](path)

@@ -21,7 +21,7 @@ func TestContainerKindsAreNamedAndPlanned(t *testing.T) {
 	}
 }
 
-// TestContainersAreClaimedByOneFaultAtATime: two faults never work on one container, and a third finds none.
+// Two faults never work on one container, and a third finds none.
 func TestContainersAreClaimedByOneFaultAtATime(t *testing.T) {
 	env := &ContainerEnv{Compose: &control.Compose{Containers: []*control.Container{{Name: "n1"}, {Name: "n2"}}}, Leader: func() string { return "n2" }}
 	r := rand.New(rand.NewPCG(1, 1))

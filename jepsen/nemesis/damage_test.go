@@ -13,7 +13,7 @@ import (
 	"penstock/jepsen/control"
 )
 
-func TestFlipsAreInTheFileAndUndoNoneOfThemselves(t *testing.T) {
+func TestBitFlipsReachTheFileAndNeverCancelOut(t *testing.T) {
 	for seed := range uint64(200) {
 		path := filepath.Join(t.TempDir(), "a.seg")
 		before := bytes.Repeat([]byte{7}, 3) // so few bytes that offsets repeat
@@ -31,7 +31,7 @@ func TestFlipsAreInTheFileAndUndoNoneOfThemselves(t *testing.T) {
 	require.Error(t, readBack(path, map[int64]byte{5: 3}))
 }
 
-// With small segments none passes a megabyte: the newest that holds something is taken, whatever its size.
+// Small segments never reach a megabyte, so the newest non-empty segment is chosen regardless of its size.
 func TestTheNewestSegmentIsTheLastThatHoldsSomething(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "wal")
 	require.NoError(t, os.MkdirAll(dir, 0o755))
@@ -51,13 +51,13 @@ func TestTheNewestSegmentIsTheLastThatHoldsSomething(t *testing.T) {
 	require.Error(t, err)
 }
 
-// A rule that hands packets to user space ends their way through the chain: what drops them must stand before it.
-func TestAPartitionStandsBeforeWhatDelays(t *testing.T) {
+// A rule that hands packets to user space ends the chain for them, so the drop rules must come first.
+func TestPartitionRulesPrecedeDelayRules(t *testing.T) {
 	a := &Act{ID: 7}
 	require.True(t, a.dropping(&control.Node{Host: "n1"}, &control.Node{Host: "n2", Addr: "10.0.0.2"}).First)
 }
 
-func TestADestinationFailsByOneActAtATime(t *testing.T) {
+func TestADestinationHasOneFaultAtATime(t *testing.T) {
 	var e Env
 	require.True(t, e.seize("hook"))
 	require.True(t, e.failing("hook"))

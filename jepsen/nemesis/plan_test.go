@@ -80,7 +80,7 @@ func TestExpandRefusesAnUnknownKind(t *testing.T) {
 	require.Greater(t, len(kinds), 4)
 }
 
-func TestAKindThatWasNeverConfirmedIsKnown(t *testing.T) {
+func TestUnconfirmedFaultKindsAreDetected(t *testing.T) {
 	env := &Env{Log: func(history.Fault) {}}
 	confirmed := watchConfirmed(env)
 	env.Log(history.Fault{Kind: "loss", Phase: history.Begin})

@@ -14,10 +14,10 @@ func logOf(from, to uint64) *Log {
 	return l
 }
 
-func TestTooFewNamesWhatNoMajorityHolds(t *testing.T) {
+func TestTooFewNamesEntriesWithoutAMajority(t *testing.T) {
 	logs := map[string]*Log{"n1": logOf(1, 10), "n2": logOf(1, 8), "n3": logOf(5, 7)}
 	thin, from := TooFew(logs, 8, nil)
-	require.Empty(t, thin, "what n3 begins above is in its snapshot, and two hold the rest")
+	require.Empty(t, thin, "n3's snapshot covers its early entries, and two nodes hold the rest")
 	require.EqualValues(t, 1, from)
 	thin, _ = TooFew(logs, 10, nil)
 	require.Equal(t, []Thin{{From: 9, To: 10, Held: 1, Missing: []string{"n2", "n3"}}}, thin)
@@ -30,10 +30,10 @@ func TestTooFewNamesWhatNoMajorityHolds(t *testing.T) {
 	require.Equal(t, []Thin{{From: 9, To: 10, Held: 1, Missing: []string{"n3"}, Unknown: 1}}, thin)
 }
 
-func TestALogWithoutEntriesHoldsWhatItsNodeToldToBeBehindASnapshot(t *testing.T) {
+func TestAnEmptyLogCountsUpToItsReportedSnapshot(t *testing.T) {
 	logs := map[string]*Log{"n1": logOf(4, 9), "n2": {}, "n3": logOf(4, 6)}
 	thin, _ := TooFew(logs, 9, nil)
-	require.Len(t, thin, 1, "an empty log is no reason to believe anything of it")
+	require.Len(t, thin, 1, "an empty log alone proves no entry")
 	thin, _ = TooFew(logs, 9, map[string]uint64{"n2": 10})
 	require.Empty(t, thin)
 }

@@ -12,7 +12,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// A node that crashes by itself fails the run, in whatever time it is back.
+// A node that crashes by itself fails the run, however quickly it returns.
 func TestAProcessThatEndsByItselfIsAViolation(t *testing.T) {
 	dir := t.TempDir()
 	faults, err := history.Create[history.Fault](filepath.Join(dir, "faults.jsonl"))
@@ -37,7 +37,7 @@ func TestAProcessThatEndsByItselfIsAViolation(t *testing.T) {
 	require.Contains(t, kept[1].Detail, "exit code 2")
 }
 
-func TestWhatTheRuntimeSaysInALogIsAnAlarm(t *testing.T) {
+func TestPanicsAndDataRacesInALogAreAlarms(t *testing.T) {
 	dir := t.TempDir()
 	text := "{\"msg\":\"panic: in a field is none\"}\nWARNING: DATA RACE\npanic: runtime error: nil map\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "n1.log"), []byte(text), 0o600))

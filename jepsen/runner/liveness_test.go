@@ -41,7 +41,7 @@ func TestAWriterThatNeverHadAnAnswerFailsTheRun(t *testing.T) {
 	}
 }
 
-// What a node has shown stays shown, also when its next answer does not come.
+// A node's highest index is kept even if its next answer is missing.
 func TestTheHighestAppliedIndexIsARunningMaximum(t *testing.T) {
 	out, err := history.Create[history.Observation](filepath.Join(t.TempDir(), "o.jsonl"))
 	require.NoError(t, err)
@@ -52,8 +52,8 @@ func TestTheHighestAppliedIndexIsARunningMaximum(t *testing.T) {
 	require.NoError(t, out.Close())
 }
 
-// A dead letter that was replayed between two reads is no wrong ledger; what goes on to differ is.
-func TestBooksAgreeWhenEachNodeCountsWhatIsListed(t *testing.T) {
+// A replay between two reads does not make the ledger wrong. Only a lasting difference does.
+func TestLedgersMustMatchTheListedDeadLetters(t *testing.T) {
 	ledger := func(dead, poison uint64) map[string]client.Ledger {
 		return map[string]client.Ledger{"letters": {Emitters: []client.LedgerRow{{Emitter: "strict", Dead: dead, Poison: poison}}}}
 	}

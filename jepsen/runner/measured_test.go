@@ -62,7 +62,7 @@ func TestAMeasurementIsJudgedByItsTargetsAndByHowMuchWasMeasured(t *testing.T) {
 	}
 }
 
-func TestRecheckOfAMeasurementCountsElectionsAnew(t *testing.T) {
+func TestRecheckOfAMeasurementRecountsElections(t *testing.T) {
 	dir := t.TempDir()
 	_, ok, err := RecheckFailover(dir)
 	require.NoError(t, err)
@@ -75,7 +75,7 @@ func TestRecheckOfAMeasurementCountsElectionsAnew(t *testing.T) {
 	again, ok, err := RecheckFailover(dir)
 	require.NoError(t, err)
 	require.True(t, ok)
-	require.Equal(t, m, again, "what came after the load is no false election")
+	require.Equal(t, m, again, "an election after the load is not counted as false")
 
 	require.NoError(t, os.Remove(filepath.Join(dir, "observations.jsonl")))
 	lines(t, filepath.Join(dir, "observations.jsonl"), history.Observation{T: m.Steady.From + 1, Node: "n1", Up: true, Term: 3})
@@ -85,12 +85,12 @@ func TestRecheckOfAMeasurementCountsElectionsAnew(t *testing.T) {
 	require.Equal(t, check.Fail, verdict)
 }
 
-// A leader that is to stop goes on taking writes for a while: what counts is the longest gap until another one takes them.
+// A stopping leader accepts writes for a while. The measure is the longest gap until another leader accepts them.
 func TestTheGapOfAHandOverIsMeasuredUntilAnotherLeads(t *testing.T) {
 	const ms = time.Millisecond
 	var g gap
 	require.False(t, g.acked(8*ms, false), "the old leader took it")
-	require.EqualValues(t, -1, g.took(), "nobody else has taken anything yet")
+	require.EqualValues(t, -1, g.took(), "no other leader has accepted a write yet")
 	require.False(t, g.acked(30*ms, false))
 	require.False(t, g.acked(2030*ms, false))
 	require.False(t, g.acked(2025*ms, false), "answers may overtake each other")

@@ -63,7 +63,8 @@ func lines[T any](t *testing.T, path string, records ...T) {
 	require.NoError(t, w.Close())
 }
 
-// except gives what did not pass, but for one check: the synthetic run has no ledgers, which is UNKNOWN by itself.
+// except returns the checks that did not pass, without one. That one is always UNKNOWN, because the synthetic run has
+// no ledgers.
 func except(v check.Verdict, name string) (left []check.Result) {
 	for _, c := range v.Checks {
 		if c.Name != name && c.Status != check.Pass && c.Status != check.LeftOut {
@@ -109,7 +110,7 @@ func TestNoFaultsNoWritersNoScenarioAreInvalid(t *testing.T) {
 	}
 }
 
-// Source-offset writers went on without the others, and a run whose writers were stopped passed.
+// Source-offset writers once kept running after the others had stopped, and such a run passed.
 func TestStoppedWritersLeaveNoneBehind(t *testing.T) {
 	require.Equal(t, []int{0, 2, 2, 4}, []int{offsetWriters(0), offsetWriters(1), offsetWriters(4), offsetWriters(8)})
 }
@@ -123,7 +124,7 @@ func TestOptionsNameEverythingThatIsWrong(t *testing.T) {
 	}
 }
 
-func TestAMembershipChangeOfAnEarlierTryStands(t *testing.T) {
+func TestRetryRecognizesAnAppliedMembershipChange(t *testing.T) {
 	refused := func(detail string) client.Answer {
 		return client.Answer{Outcome: client.NotDone, Status: http.StatusConflict, Body: []byte(`{"detail":"refused: ` + detail + `"}`)}
 	}
@@ -159,8 +160,8 @@ func TestAClientThatCannotWriteItsHistoryIsAnError(t *testing.T) {
 	require.ErrorIs(t, c.wait(), os.ErrClosed)
 }
 
-// Where resolved events may be gone, a node need not show them: that must not be taken for granted of a run that is over before.
-func TestOnlyALongRunOutlivesWhatItsChannelsKeep(t *testing.T) {
+// A node need not show resolved events after their retention ends. A shorter run must not get that excuse.
+func TestOnlyALongRunOutlivesItsChannelsRetention(t *testing.T) {
 	for _, c := range []struct {
 		keep string
 		time time.Duration

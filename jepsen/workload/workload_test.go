@@ -57,7 +57,7 @@ func play(t *testing.T, tune func(*fakenode.Store)) map[string]check.Result {
 	for range 5 {
 		require.NoError(t, <-done)
 	}
-	// The writers' deadline belongs to what they retry; reading everything at the end has a bound of its own.
+	// The writers' deadline covers only their retries. The final read has a separate timeout.
 	reading, read := context.WithTimeout(t.Context(), time.Minute)
 	defer read()
 	for _, channel := range []string{Orders, Offsets} {
@@ -109,8 +109,9 @@ func TestPayloadsFollowFromTheSeed(t *testing.T) {
 	require.NotEqual(t, payload(a.random("w"), "w", 1), payload(a.random("x"), "w", 1))
 }
 
-// A cluster that takes nothing any more: the writers say what they had to give up, and a probe names node and channel.
-func TestWhatIsNeverAcknowledgedIsNamed(t *testing.T) {
+// The cluster stops accepting events. The writers report their abandoned events, and a probe names the node and
+// channel.
+func TestUnacknowledgedWritesAreReported(t *testing.T) {
 	store := fakenode.NewStore()
 	store.DropEvery = 1
 	server := httptest.NewServer(store.Handler())
@@ -133,7 +134,7 @@ func TestWhatIsNeverAcknowledgedIsNamed(t *testing.T) {
 	require.NoError(t, Probe(t.Context(), env, c, Orders))
 }
 
-// A follower that lags shows an empty page for a while: that is no end of the channel.
+// A lagging follower returns an empty page for a while. The reader must not take that for the end of the channel.
 func TestAWholeReadWaitsForANodeThatLags(t *testing.T) {
 	store := fakenode.NewStore()
 	server := httptest.NewServer(store.Handler())
