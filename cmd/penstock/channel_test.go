@@ -40,12 +40,12 @@ func TestEveryExampleOfAChannelIsAccepted(t *testing.T) {
 	}
 }
 
-// uncomment takes the sign off each key that is commented out, which leaves the default where it was.
+// uncomment enables each key that is commented out. The values must equal the defaults.
 func uncomment(example string) string {
 	return regexp.MustCompile(`(?m)^( +)# ( *[a-z_]+:)`).ReplaceAllString(example, "$1$2")
 }
 
-// What stands behind a key that is commented out is said to be its default.
+// The example presents the value of each commented-out key as its default.
 func TestTheExampleOfAChannelNamesTheDefaults(t *testing.T) {
 	plain, err := spec.ParseYAML([]byte(channelExample))
 	require.NoError(t, err)
@@ -83,7 +83,7 @@ func TestARefusalToDropDeliveriesNamesDiscard(t *testing.T) {
 	}
 }
 
-func TestChannelShowNamesTheIndexAnIndex(t *testing.T) {
+func TestChannelShowLabelsTheIndexColumn(t *testing.T) {
 	f := newFake(t, map[string]string{"GET /v1/channels/c": `{"name":"c","index":7,"version":2,"accepted":5,"spec":{"name":"c"}}`})
 	code, out, errs := cli(t, f, "", "channel", "show", "c")
 	require.Zero(t, code, errs)

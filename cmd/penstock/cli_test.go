@@ -19,7 +19,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// fake answers like a node; what it is asked is kept.
+// fake answers like a node, and records the requests.
 type fake struct {
 	*httptest.Server
 	requests []string
@@ -50,7 +50,7 @@ func newFake(t *testing.T, answers map[string]string) *fake {
 	return f
 }
 
-// cli runs one command line against f (nil: nobody).
+// cli runs one command line against f. With nil, no node answers.
 func cli(t *testing.T, f *fake, stdin string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -115,7 +115,7 @@ func TestTablesAndJSON(t *testing.T) {
 func TestLedgerThatDoesNotBalanceFails(t *testing.T) {
 	f := newFake(t, map[string]string{"GET /v1/channels/orders/ledger": ledgerBad})
 	code, out, errs := cli(t, f, "", "ledger", "orders")
-	require.Equal(t, exitFailed, code, "the sum is checked here, not believed")
+	require.Equal(t, exitFailed, code, "the command verifies the sum itself")
 	require.Contains(t, out, "no")
 	require.Contains(t, errs, "does not balance")
 }
@@ -167,8 +167,8 @@ func TestExitCodes(t *testing.T) {
 	require.Contains(t, out, "apply")
 }
 
-// What a new user does wrong first is answered with the way out.
-func TestErrorsSayWhatToDo(t *testing.T) {
+// The errors for a new user's first mistakes name the remedy.
+func TestErrorsNameTheRemedy(t *testing.T) {
 	f := newFake(t, map[string]string{"GET /v1/channels/c/ledger": "404 no-such-channel", "GET /v1/cluster": "404 not-found"})
 	for _, c := range []struct{ args, says string }{
 		{"ledger c", "(see `penstock channel list`)\n"},
@@ -183,7 +183,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	}
 }
 
-func TestChannelApplyStatesTheSemanticsBack(t *testing.T) {
+func TestChannelApplyPrintsTheSemantics(t *testing.T) {
 	f := newFake(t, map[string]string{"PUT /v1/channels/orders": `{"name":"orders","index":4,"version":4,"changed":true,"semantics":"at-least-once"}`})
 	const text = "channels:\n  - name: orders\n    semantics: at-least-once\n    order: none\n    emitters:\n      - {name: o, kind: stdout}\n"
 	code, out, errs := cli(t, f, text, "channel", "apply", "-f", "-", "--discard")
@@ -199,7 +199,7 @@ func TestChannelApplyStatesTheSemanticsBack(t *testing.T) {
 	require.Empty(t, f.requests, "nothing of a bad file is applied")
 }
 
-func TestSendSaysWhatHappened(t *testing.T) {
+func TestSendReportsItsOutcome(t *testing.T) {
 	f := newFake(t, map[string]string{"POST /v1/channels/c/events": `{"index":7,"accepted":2,"duplicates":0,"poisoned":0}`})
 	code, out, errs := cli(t, f, "1\n2\n", "send", "c", "-o", "json")
 	require.Zero(t, code, errs)
@@ -213,8 +213,8 @@ func TestSendSaysWhatHappened(t *testing.T) {
 	require.Contains(t, out, `"unknown": 2`)
 }
 
-// A table without a row, or with a row of zeros, looks like an answer.
-func TestWhatWasRefusedWholePrintsOnlyTheError(t *testing.T) {
+// An empty table or a row of zeros would look like a result.
+func TestFullyRefusedCommandPrintsOnlyTheError(t *testing.T) {
 	f := newFake(t, map[string]string{
 		"POST /v1/channels/a/events": "400 bad-event", "PUT /v1/channels/a": "409 conflict",
 		"PUT /v1/channels/b": `{"name":"b","index":4,"version":4,"changed":true,"semantics":"at-least-once"}`,
@@ -233,7 +233,7 @@ func TestWhatWasRefusedWholePrintsOnlyTheError(t *testing.T) {
 		require.Empty(t, out)
 	}
 	_, out, _ := cli(t, f, "channels:\n"+channel("b")+channel("a"), "channel", "apply", "-f", "-")
-	require.Contains(t, out, "changed", "what was applied before the refusal is said")
+	require.Contains(t, out, "changed", "the output lists the channels applied before the refusal")
 }
 
 func TestTailPrintsEventsInOrder(t *testing.T) {
@@ -258,7 +258,7 @@ func TestTailPrintsEventsInOrder(t *testing.T) {
 	require.Equal(t, 1, strings.Count(out, "\n"))
 }
 
-// What others wrote must not steer the terminal of who looks at it.
+// Text from other users must not control the reader's terminal.
 func TestTablesHoldNoControlCharacters(t *testing.T) {
 	const texts = `"id":"e","source":"/s","type":"t"`
 	f := newFake(t, map[string]string{"GET /v1/audit": `{"records":[{"seq":1,"reason":"\u001b[2Jgone\r\u009b1A"}]}`})
@@ -279,7 +279,7 @@ func TestTablesHoldNoControlCharacters(t *testing.T) {
 	require.Equal(t, "5.0         t  /s  e  a\uFFFD]0;b\uFFFD\n5.1         t  /s  e  \"\uFFFD2J\"\n", out)
 }
 
-func TestExplainSaysWhatItDidNotLookAt(t *testing.T) {
+func TestExplainReportsAnIncompleteSearch(t *testing.T) {
 	f := newFake(t, map[string]string{"GET /v1/events/e1": `{"events":[{"id":"e1","channel":"c","position":"7.2"}],"incomplete":true}`})
 	code, out, errs := cli(t, f, "", "explain", "e1")
 	require.Zero(t, code, errs)
@@ -289,7 +289,7 @@ func TestExplainSaysWhatItDidNotLookAt(t *testing.T) {
 	require.Contains(t, out, `"incomplete": true`)
 }
 
-// A terminal, or a pipe that stays open, may bring nothing for ever: the first signal ends the verb all the same.
+// A terminal or an open pipe may stay silent forever. The first signal must still end the command.
 func TestSendEndsWhileItWaitsForInput(t *testing.T) {
 	stdin, more := io.Pipe()
 	defer more.Close()
@@ -304,9 +304,9 @@ func TestSendEndsWhileItWaitsForInput(t *testing.T) {
 	cancel()
 	select {
 	case code := <-ended:
-		require.Equal(t, exitFailed, code, "what it had read is not sent")
+		require.Equal(t, exitFailed, code, "send drops the input that it had read")
 	case <-time.After(10 * time.Second):
-		require.Fail(t, "it waits on")
+		require.Fail(t, "send still waits for input")
 	}
 }
 
@@ -349,7 +349,7 @@ func TestDevClusterIsThreeValidNodesOnTheDocumentedPorts(t *testing.T) {
 	require.Equal(t, "/d/out", ch.Emitters[0].File.Directory)
 }
 
-func TestCompletionIsThere(t *testing.T) {
+func TestCompletionCommandExists(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {
 		code, out, errs := cli(t, nil, "", "completion", shell)
 		require.Zero(t, code, errs)

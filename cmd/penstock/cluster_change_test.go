@@ -15,8 +15,8 @@ import (
 	"penstock/client"
 )
 
-// members is a node that is asked to change its members once: it gives no outcome, and refuses when it is asked again. The change is made, if at
-// all, a while after.
+// members is a fake node. It answers the first membership change with an unknown outcome, and refuses a second. It
+// applies the change later, if at all.
 type members struct {
 	asked   atomic.Int64
 	present atomic.Bool
@@ -43,8 +43,9 @@ func (m *members) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintf(w, `{"type":"urn:penstock:problem:%s","title":"t","status":%d,"detail":"d","committed":%q}`, kind, status, committed)
 }
 
-// A change whose outcome is unknown is looked for, never made again: the second is refused, and tells nothing of the first.
-func TestAChangeOfMembersWithAnUnknownOutcomeIsLookedFor(t *testing.T) {
+// After an unknown outcome the command polls the members. A retry would be refused, and would not reveal the first
+// outcome.
+func TestMembershipChangeWithUnknownOutcomeIsPolledNotRetried(t *testing.T) {
 	before := patience
 	patience = 2 * time.Second
 	defer func() { patience = before }()
@@ -78,7 +79,7 @@ func TestAChangeOfMembersWithAnUnknownOutcomeIsLookedFor(t *testing.T) {
 	}
 }
 
-// A node that was started a moment ago is waited for without a refused request, and an entry of the audit trail, each time one looks.
+// The command waits for a node that has just started. Its polls must not each cause a refusal and an audit record.
 func TestJoinAsksAgainWhenTheClusterKnowsTheNode(t *testing.T) {
 	var asked, looked atomic.Int64
 	n := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -11,7 +11,7 @@ import (
 	"penstock/cluster/gossip"
 )
 
-// A key is new each time, in the form that cluster.gossip_keys refers to, for its owner alone, and never written over one that is there.
+// Each key is new, has the format for cluster.gossip_keys, and is readable only by its owner. No file is overwritten.
 func TestKeygenMakesAKeyForTheNodes(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "gossip.key")
 	code, out, errs := cli(t, nil, "", "cluster", "keygen", "--write", path)
@@ -40,7 +40,7 @@ func TestKeygenMakesAKeyForTheNodes(t *testing.T) {
 	require.Equal(t, written, same)
 }
 
-// A node that can have others does not start without a key, and says which setting and which command it takes.
+// The error names the missing setting and the command that creates a key.
 func TestAClusteredNodeWithoutAKeyDoesNotStart(t *testing.T) {
 	code, _, errs := cli(t, nil, "", "server", "--id", "n1", "--data-dir", t.TempDir(), "--seeds", "127.0.0.1:7072")
 	require.Equal(t, exitFailed, code)

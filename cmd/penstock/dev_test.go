@@ -39,7 +39,7 @@ func TestDevIsReadyOnceTheEmittersHaveOwners(t *testing.T) {
 	require.Less(t, time.Since(start), 5*time.Second)
 }
 
-// A second cluster on one machine is the first thing that goes wrong; the error names the flag that helps.
+// A second cluster on one machine is a common first mistake.
 func TestAPortInUseIsAnsweredWithTheFlagThatChangesIt(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -48,7 +48,7 @@ func TestAPortInUseIsAnsweredWithTheFlagThatChangesIt(t *testing.T) {
 
 	code, _, errs := cli(t, nil, "", "dev", "--nodes", "1", "--port-base", port, "--data", t.TempDir())
 	require.Equal(t, exitFailed, code)
-	// Another of its ports may be in use, too, and be met first.
+	// Another of its ports may also be in use, and may fail first.
 	require.Regexp(t, `^penstock: node n1: node\.[a-z]+: 127\.0\.0\.1:\d+ is in use by another process; choose others with --port-base PORT\n$`, errs)
 
 	for key, flag := range map[string]string{"node.raft": "--raft HOST:PORT", "node.debug": "--set node.debug=HOST:PORT"} {

@@ -25,7 +25,7 @@ func TestHealthAsksEveryAddress(t *testing.T) {
 	code, out, _ = cli(t, nil, "", "health", "--addr", both)
 	require.Equal(t, exitOK, code, out)
 	code, out, _ = cli(t, nil, "", "health", "--ready", "--output", "json", "--addr", both)
-	require.Equal(t, exitFailed, code, "one that is ready does not stand in for the other: %s", out)
+	require.Equal(t, exitFailed, code, "a ready node must not hide an unready one: %s", out)
 	require.Contains(t, out, `"ok": true`)
 	require.Contains(t, out, `"ok": false`)
 
@@ -47,10 +47,10 @@ func TestHealthWaitsUntilAllAreReady(t *testing.T) {
 	t.Cleanup(s.Close)
 	code, out, _ := cli(t, nil, "", "health", "--ready", "--wait", "1m", "--addr", s.URL)
 	require.Equal(t, exitOK, code, out)
-	require.EqualValues(t, 3, asked.Load(), "it asked again until it was told yes, and no longer")
+	require.EqualValues(t, 3, asked.Load(), "health polls until the node is ready, and then stops")
 
 	code, _, _ = cli(t, nil, "", "health", "--ready", "--wait", "300ms", "--timeout", "1s", "--addr", "127.0.0.1:1")
-	require.Equal(t, exitFailed, code, "the wait has an end")
+	require.Equal(t, exitFailed, code, "the wait times out")
 }
 
 func TestHealthSendsTheTokenButDoesNotNeedIt(t *testing.T) {

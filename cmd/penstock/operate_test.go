@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A file of an export is there when all of it is; what a failure, or a process that was killed, left is no obstacle to the next try.
-func TestAnExportIsThereWholeOrNotAtAll(t *testing.T) {
+// The export file appears only when it is complete. Leftovers of a failure or a kill do not block the next try.
+func TestExportWritesItsFileAtomically(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "backup.jsonl")
 	early := errors.New("it ended early")
@@ -33,8 +33,8 @@ func TestAnExportIsThereWholeOrNotAtAll(t *testing.T) {
 	require.ErrorContains(t, intoNewFile(file, func(io.Writer) error { panic("not asked") }), "already exists")
 }
 
-// A script that asks for JSON gets some, of every verb.
-func TestAPausedEmitterIsSaidBack(t *testing.T) {
+// Every command must print JSON when a script asks for it.
+func TestEmitterPauseAndResumePrintTheirResult(t *testing.T) {
 	f := newFake(t, map[string]string{"POST /v1/emitters/orders/billing/pause": `{}`, "POST /v1/emitters/orders/billing/resume": `{}`})
 	code, out, errs := cli(t, f, "", "emitter", "pause", "orders/billing", "-o", "json")
 	require.Zero(t, code, errs)
@@ -44,8 +44,9 @@ func TestAPausedEmitterIsSaidBack(t *testing.T) {
 	require.Equal(t, "resume  orders/billing  done\n", out)
 }
 
-// Each node keeps the records of the emitters that it owns: a backup has those of all, each once, or says which are missing.
-func TestAnExportIsOfAllNodes(t *testing.T) {
+// Each node keeps the records of its own emitters. An export has each record of all nodes once, or names the missing
+// ones.
+func TestExportCoversAllNodes(t *testing.T) {
 	list := `{"dead_letters":[{"id":"a","owner":"n1"},{"id":"b","owner":"n2"}]}`
 	one := newFake(t, map[string]string{"GET /v1/dlq": list, "GET /v1/dlq/export": "{\"id\":\"a\",\"data\": 1.0}\n"})
 	two := newFake(t, map[string]string{"GET /v1/dlq": list, "GET /v1/dlq/export": "{\"id\":\"b\"}\n{\"id\":\"a\",\"data\": 1.0}\n"})
@@ -59,10 +60,10 @@ func TestAnExportIsOfAllNodes(t *testing.T) {
 	brokenOff := newFake(t, map[string]string{"GET /v1/dlq": list, "GET /v1/dlq/export": "{\"id\":\"a\",\"da"})
 	code, out, errs = cli(t, one, "", "dlq", "export", "--addr", brokenOff.URL+","+two.URL)
 	require.Zero(t, code, errs)
-	require.Equal(t, "{\"id\":\"b\"}\n{\"id\":\"a\",\"data\": 1.0}\n", out, "a line that broke off spoils nothing of the next node")
+	require.Equal(t, "{\"id\":\"b\"}\n{\"id\":\"a\",\"data\": 1.0}\n", out, "a truncated line does not corrupt the next node's records")
 }
 
-func TestDeadLettersOfAChannelThatIsNotThere(t *testing.T) {
+func TestDeadLettersOfAnUnknownChannel(t *testing.T) {
 	f := newFake(t, map[string]string{"GET /v1/dlq": `{"dead_letters":[]}`, "GET /v1/channels/orders": `{"name":"orders"}`, "GET /v1/channels/typo": "404 no-such-channel x"})
 	code, _, errs := cli(t, f, "", "dlq", "list", "--channel", "orders")
 	require.Zero(t, code, errs)

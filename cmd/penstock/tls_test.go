@@ -69,7 +69,7 @@ func TestExpectClusterSendsNothingToAnotherClusterOfTheSameCA(t *testing.T) {
 	require.NotZero(t, requests.Load())
 }
 
-func TestACANeverGoesWithAPlainAddress(t *testing.T) {
+func TestCAFlagRefusesAPlainHTTPAddress(t *testing.T) {
 	_, _, errs := cli(t, nil, "", "channel", "list", "--addr", "http://127.0.0.1:1", "--ca", "ca.pem")
 	require.Contains(t, errs, "need TLS")
 }

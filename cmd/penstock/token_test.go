@@ -19,7 +19,7 @@ import (
 	"penstock/node/access"
 )
 
-func TestATokenIsMadeWithItsEntryAndKeptNowhere(t *testing.T) {
+func TestNewTokenComesWithItsEntryAndIsNotStored(t *testing.T) {
 	code, out, errs := cli(t, nil, "", "token", "new", "shop", "--allow", "producer:orders", "--allow", "viewer", "--deny", "producer:secret", "-o", "json")
 	require.Zero(t, code, errs)
 	var made struct{ Name, Token, Hash string }
@@ -32,7 +32,7 @@ func TestATokenIsMadeWithItsEntryAndKeptNowhere(t *testing.T) {
 	require.Zero(t, code)
 	require.Equal(t, want+"\n", out)
 
-	// What it prints is what a node takes.
+	// A node accepts the printed entry.
 	file := filepath.Join(t.TempDir(), "shop.token")
 	code, out, errs = cli(t, nil, "", "token", "new", "shop", "--allow", "producer:*", "--write", file)
 	require.Zero(t, code, errs)
@@ -57,8 +57,8 @@ func TestATokenIsMadeWithItsEntryAndKeptNowhere(t *testing.T) {
 	require.NotContains(t, errs, "short\n")
 }
 
-// TestAnEntryIsAddedToTheFileOfTokens: the file is made, and grows at its end, as its owner laid it out; a name that is taken, and a file that
-// could not be read back, change nothing and leave no token behind.
+// The command creates the file or appends to it, and keeps the owner's layout. With a taken name or an unreadable
+// result, it changes nothing and leaves no token behind.
 func TestAnEntryIsAddedToTheFileOfTokens(t *testing.T) {
 	dir := t.TempDir()
 	table := filepath.Join(dir, "tokens.yaml")
@@ -94,7 +94,7 @@ func TestAnEntryIsAddedToTheFileOfTokens(t *testing.T) {
 		code, errs := add("c")
 		require.Zero(t, code, errs)
 		require.Equal(t, 2, strings.Count(names(), "name:"), names())
-		require.True(t, strings.HasPrefix(names(), layout), "what was there stays as it was")
+		require.True(t, strings.HasPrefix(names(), layout), "the existing content is unchanged")
 	}
 	require.NoError(t, os.WriteFile(table, []byte("tokens: [{name: x, hash: \""+hash+"\", allow: [viewer]}]\n"), 0o640))
 	code, errs = add("d")
@@ -110,10 +110,10 @@ func TestAnEntryIsAddedToTheFileOfTokens(t *testing.T) {
 	require.NotContains(t, before, "quota", "older versions can read an entry without a quota")
 
 	code, _, _ = cli(t, nil, "", "token", "new", "e", "--allow", "viewer", "--add", table)
-	require.Equal(t, exitUsage, code, "where the token is to go must be said")
+	require.Equal(t, exitUsage, code, "the token's destination is required")
 }
 
-func TestTheTokenIsShownToTheNode(t *testing.T) {
+func TestCommandsSendTheTokenToTheNode(t *testing.T) {
 	f := newFake(t, map[string]string{"GET /v1/channels": `{"channels":[]}`})
 	var shown []string
 	handler := f.Config.Handler
@@ -139,19 +139,19 @@ func TestTheTokenIsShownToTheNode(t *testing.T) {
 	require.Equal(t, exitUsage, run(nil, "--token-file", file))
 }
 
-func TestTheServiceManagerIsTold(t *testing.T) {
+func TestNotifierReportsStatesToTheServiceManager(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "notify")
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	require.NoError(t, err)
 	defer l.Close()
 	n := notifier{socket: socket}
-	n.reloading() // a node that waits for its seeds and is sent SIGHUP is not ready for that
+	n.reloading() // SIGHUP must not make a node ready while it waits for its seeds
 	n.reloaded()
 	n.ready()
 	n.reloading()
 	n.reloaded()
 	n.stopping()
-	(&notifier{}).ready() // nobody is there to be told
+	(&notifier{}).ready() // no service manager is listening
 	var got []string
 	b := make([]byte, 256)
 	require.NoError(t, l.SetReadDeadline(time.Now().Add(10*time.Second)))
@@ -165,8 +165,7 @@ func TestTheServiceManagerIsTold(t *testing.T) {
 	require.Equal(t, []string{"READY=1", "STOPPING=1"}, got[2:])
 }
 
-// TestTheWatchdogIsFedWhileThereIsProgress: and not while there is none, nor when the service manager asks for nothing, or asks another
-// process.
+// The watchdog is not fed without progress, or if the service manager watches no process or another one.
 func TestTheWatchdogIsFedWhileThereIsProgress(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "notify")
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})

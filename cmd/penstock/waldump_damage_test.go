@@ -16,10 +16,8 @@ import (
 	"penstock/wal"
 )
 
-// TestWALVerifyNamesDamageAndTakesAFolderAfterARepair: the error says kind,
-// file, offset and index; spares and quarantined files are no part of the log,
-// and nothing in the folder is written to.
-func TestWALVerifyNamesDamageAndTakesAFolderAfterARepair(t *testing.T) {
+// The error names the kind, file, offset and index. verify ignores spare and quarantined files, and writes nothing.
+func TestWALVerifyNamesDamageAndAcceptsARepairedFolder(t *testing.T) {
 	dir := dataDir(t, 50)
 	logDir := filepath.Join(dir, "wal")
 	var records []wal.Record
@@ -46,7 +44,7 @@ func TestWALVerifyNamesDamageAndTakesAFolderAfterARepair(t *testing.T) {
 	require.Equal(t, uint64(20), l.Damage()[0].First)
 	require.NoError(t, l.Repair([]*raft.Log{{Index: 20, Term: at.Term, Type: at.Type, Data: at.Data}}))
 	for _, kind := range []string{"spare-*.seg", "quarantine-*"} {
-		// A spare is made beside the log's work, and a Close would give up an unfinished one.
+		// The log creates a spare in the background, and Close would abandon an unfinished one.
 		require.Eventually(t, func() bool {
 			files, err := filepath.Glob(filepath.Join(logDir, kind))
 			return err == nil && len(files) > 0
@@ -78,5 +76,5 @@ func TestWALVerifyOfALogWithoutItsMarkSaysDamage(t *testing.T) {
 	code, out, errs := cli(t, nil, "", "wal", "verify", dir)
 	require.Equal(t, exitDamage, code, errs)
 	require.Contains(t, errs, mark)
-	require.Contains(t, out, "1      5     5", "what is there is shown")
+	require.Contains(t, out, "1      5     5", "the existing entries are shown")
 }

@@ -67,5 +67,5 @@ func TestWALVerifyFindsDamage(t *testing.T) {
 	code, out, errs := cli(t, nil, "", "wal", "verify", dir)
 	require.Equal(t, exitDamage, code, "%s %s", out, errs)
 	require.Contains(t, errs, filepath.Base(segment))
-	require.Contains(t, out, "ENTRIES", "what was read is shown beside the damage")
+	require.Contains(t, out, "ENTRIES", "the readable entries are shown with the damage")
 }
