@@ -125,7 +125,7 @@ func TestFilesThatInternalPagesNameExist(t *testing.T) {
 	}
 }
 
-// defined gives what a pattern finds in a document, by its first group.
+// defined returns the first group of each match of a pattern in a document.
 func defined(t *testing.T, document, pattern string) map[string]bool {
 	t.Helper()
 	text, err := os.ReadFile(document)

@@ -77,12 +77,12 @@ func (s source) imports(t *testing.T) []string {
 	return out
 }
 
-// under tells whether dir is one of the folders, or below one.
+// under reports whether dir is one of the folders, or below one.
 func under(dir string, folders ...string) bool {
 	return slices.ContainsFunc(folders, func(f string) bool { return dir == f || strings.HasPrefix(dir, f+"/") })
 }
 
-// arrow says what a folder may import of this repository, beside itself and the folders below it.
+// arrow lists the packages of this repository that a folder may import, besides itself and its subfolders.
 type arrow struct {
 	folder string
 	may    []string
@@ -197,8 +197,8 @@ func TestIngestAndExplainKnowNoHTTP(t *testing.T) {
 	}
 }
 
-// deterministic is the code that must give the same on every node: no system, no clock, no chance, no goroutines. The
-// checkpoint below fsm does the reading and writing for it.
+// deterministic is the code that must compute the same result on every node. It uses no system calls, clock, randomness
+// or goroutines. The checkpoint package below fsm does its reading and writing.
 func deterministic(s source) bool {
 	return !s.test && under(s.dir, "fsm") && !under(s.dir, "fsm/checkpoint")
 }
@@ -254,7 +254,7 @@ func TestEveryPackageHasOneComment(t *testing.T) {
 
 func lines(b []byte) int { return bytes.Count(b, []byte{'\n'}) }
 
-func TestFilesFitAReader(t *testing.T) {
+func TestFilesStayWithinTheSizeLimit(t *testing.T) {
 	for _, s := range sources(t) {
 		if !s.test {
 			require.LessOrEqual(t, lines(s.text), 600, "%s: split it by subject", s.path)
