@@ -67,7 +67,7 @@ func TestAuditIsBoundedAndNeverDropsAnOpenIntent(t *testing.T) {
 	require.True(t, ok)
 	require.True(t, rec.Open)
 	_, ok = r.m.AuditOf(intentID(2))
-	require.False(t, ok, "the oldest closed ones go")
+	require.False(t, ok, "the oldest closed records are dropped")
 	last := r.m.Audit(AuditQuery{Newest: true, Limit: 1})
 	require.EqualValues(t, MaxAuditRecords+500, last[0].Seq)
 	n, oldest := r.m.OpenIntents()
@@ -83,7 +83,7 @@ func TestAuditIsBoundedAndNeverDropsAnOpenIntent(t *testing.T) {
 	require.Empty(t, r.m.Audit(AuditQuery{Action: "dlq"}))
 }
 
-func TestSoManyOpenIntentsAndNoMore(t *testing.T) {
+func TestOpenIntentsAreBoundedAndExpire(t *testing.T) {
 	r := newHarness(t)
 	for n := range maxOpenIntents {
 		r.applyIntent(n)

@@ -11,8 +11,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// BenchmarkApply is one request of 100 events, each with a new producer id, at a channel with one emitter of single events
-// and one of files; the reports of the first come every 10 requests.
+// BenchmarkApply applies one request of 100 events, each with a new producer id. The channel has one emitter of single
+// events and one of files. The first emitter reports every 10 requests.
 func BenchmarkApply(b *testing.B) {
 	r := newHarness(b)
 	c := channelOf("c", fileEmitter("single", 1, 0, 0), fileEmitter("file", 10_000, 8<<20, spec.Duration(second)))
@@ -47,8 +47,8 @@ func BenchmarkApply(b *testing.B) {
 	b.ReportMetric(float64(n)/b.Elapsed().Seconds(), "events/s")
 }
 
-// mix spreads the bits of n as a hash does (splitmix64): a multiple of a constant has the low bits of n in its low bits, which
-// are what a hash table looks at.
+// mix spreads the bits of n like a hash (splitmix64). Multiplying by a constant is not enough, because a hash table
+// uses the low bits, and those would depend only on the low bits of n.
 func mix(n uint64) uint64 {
 	n += 0x9E3779B97F4A7C15
 	n = (n ^ n>>30) * 0xBF58476D1CE4E5B9
@@ -56,7 +56,7 @@ func mix(n uint64) uint64 {
 	return n ^ n>>31
 }
 
-// envelopeOffsets finds where in the encoded request the dedup keys stand.
+// envelopeOffsets returns the offsets of the dedup keys in the encoded request.
 func envelopeOffsets(tb testing.TB, body []byte) (all []int) {
 	request, err := event.DecodeRequest(body)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// carryOf is a carry of the events first..last of a channel, all of which lie in one entry.
+// carryOf returns a carry of a channel's events first..last. They must all be in one entry.
 func (r *harness) carryOf(channel string, first, last, old uint64, at []event.Position) command.Carry {
 	c, _ := r.m.Channel(channel)
 	x := command.Carry{ChannelIndex: c.Index, First: first, Old: old}
@@ -30,7 +30,7 @@ func (r *harness) carry(x command.Carry) command.Status {
 	return res.Status
 }
 
-// carryRig is a channel with four events in two entries for an emitter that reports on nothing, and another channel.
+// carryRig has a channel with four events in two entries, whose emitter never reports. It also has a second channel.
 func carryRig(t *testing.T) (r *harness, e EmitterInfo, at []event.Position) {
 	r = newHarness(t)
 	c := channelOf("c", fileEmitter("a", 2, 0, 0))
@@ -47,7 +47,7 @@ func carryRig(t *testing.T) (r *harness, e EmitterInfo, at []event.Position) {
 	return r, e, at
 }
 
-func TestTheFloorGoesToWhereTheBytesWereCarried(t *testing.T) {
+func TestFloorMovesToTheCarriedCopy(t *testing.T) {
 	r, e, at := carryRig(t)
 	require.Equal(t, at[0].Index, r.m.Floor())
 	require.Equal(t, []Needed{{ChannelIndex: e.ChannelIndex, First: 1, Last: 4}}, r.m.NeededBelow(r.index+1, 10))
@@ -59,12 +59,13 @@ func TestTheFloorGoesToWhereTheBytesWereCarried(t *testing.T) {
 	require.Len(t, r.m.NeededBelow(first, 10), 0)
 	require.Len(t, r.m.NeededBelow(r.index, 10), 1)
 
-	// New events are needed where they are committed; what was carried is carried again when it is in the way.
+	// New events are needed at the index of their commit. Carried events are carried again when they hold the floor
+	// back.
 	r.send("c", "", "")
 	require.Equal(t, command.OK, r.carry(r.carryOf("c", 1, 2, first, at)))
 	require.Equal(t, first+1, r.m.Floor())
 
-	// Delivered, it goes; the ledger never noticed anything.
+	// Delivery frees the carried events. The carries never changed the ledger.
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 2, Kind: delivery.Delivered}))
 	require.EqualValues(t, 2, r.m.CarriedTotal().Events)
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 3, Last: 4, Kind: delivery.Delivered}))
@@ -73,7 +74,7 @@ func TestTheFloorGoesToWhereTheBytesWereCarried(t *testing.T) {
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 }
 
-// A backlog of which nothing is delivered is not worth a carry, whatever was carried or delivered before: what it frees must be something else.
+// Carrying a wholly undelivered backlog frees nothing. Earlier carries and deliveries must not make it look worthwhile.
 func TestCarriedAndDeliveredEventsDoNotMakeABacklogLookSmall(t *testing.T) {
 	r, e, at := carryRig(t)
 	needed, total := r.m.NeededEstimate(r.index + 1)
@@ -90,28 +91,28 @@ func TestCarriedAndDeliveredEventsDoNotMakeABacklogLookSmall(t *testing.T) {
 	r.stamp += 5e9
 	r.apply(command.Tick{})
 	needed, total = r.m.NeededEstimate(r.index + 1)
-	require.Equal(t, needed, total, "what is delivered is gone")
+	require.Equal(t, needed, total, "delivered events no longer count")
 }
 
-func TestACarryOfWhatLiesElsewhereOrNobodyNeedsIsIgnored(t *testing.T) {
+func TestCarryOfMovedOrUnneededEventsIsIgnored(t *testing.T) {
 	r, e, at := carryRig(t)
 	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 1, 2, at[0].Index, at)), "it was not carried before")
 	require.Equal(t, command.OK, r.carry(r.carryOf("c", 1, 2, 0, at)))
 	carried := r.index
 	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 1, 2, 0, at)), "the same again, of another leader")
-	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 1, 3, carried, at)), "one of them lies elsewhere")
-	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 2, 3, 0, at)), "one of them lies elsewhere")
+	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 1, 3, carried, at)), "one of the events is in another entry")
+	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 2, 3, 0, at)), "one of the events is in another entry")
 	wrong := r.carryOf("c", 1, 2, carried, at)
 	wrong.Spans[1].Ordinal = 7
 	require.Equal(t, command.NotNeeded, r.carry(wrong), "other positions")
-	require.Equal(t, command.Malformed, r.carry(r.carryOf("other", 1, 1, 0, at)), "of events that were never accepted")
+	require.Equal(t, command.Malformed, r.carry(r.carryOf("other", 1, 1, 0, at)), "a carry of events that were never accepted")
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 4, Kind: delivery.Delivered}))
 	require.Equal(t, command.NotNeeded, r.carry(r.carryOf("c", 3, 4, 0, at)))
 	require.Zero(t, r.m.CarriedTotal())
 	require.Equal(t, r.index+1, r.m.Floor())
 }
 
-// A batch of which a part is delivered, and a part dead, keeps its id: that is made of its first and last event.
+// A partly delivered and partly dead batch keeps its id, which is made from its first and last event.
 func TestAPartlyResolvedBatchIsNeededWhole(t *testing.T) {
 	r, e, at := carryRig(t)
 	require.Equal(t, command.OK, r.report(e,
@@ -124,7 +125,7 @@ func TestAPartlyResolvedBatchIsNeededWhole(t *testing.T) {
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.Dead, Positions: at[1:2]}))
 	require.Equal(t, []Needed{{ChannelIndex: e.ChannelIndex, First: 2, Last: 2, Location: r.index - 1}}, r.m.NeededBelow(r.index+1, 10))
 	require.Equal(t, command.OK, r.carry(r.carryOf("c", 2, 2, r.index-1, at)))
-	require.EqualValues(t, 1, r.m.CarriedTotal().Events, "the other half is let go")
+	require.EqualValues(t, 1, r.m.CarriedTotal().Events, "the other half is freed")
 	require.Equal(t, r.index, r.m.Floor())
 	r.apply(command.AuditIntent{ID: [16]byte{1}, Actor: "ops", Action: "dlq.discard"})
 	r.apply(command.Discard{EmitterRef: e.EmitterRef, Intent: [16]byte{1}, Seqs: []uint64{2}})
@@ -132,7 +133,7 @@ func TestAPartlyResolvedBatchIsNeededWhole(t *testing.T) {
 	require.Equal(t, r.index+1, r.m.Floor())
 }
 
-func TestWhatIsCarriedStaysUntilTheLastEmitterHasItAndGoesWithIt(t *testing.T) {
+func TestCarriedEventsStayUntilNoEmitterNeedsThem(t *testing.T) {
 	r := newHarness(t)
 	c := channelOf("c", fileEmitter("a", 1, 0, 0), fileEmitter("b", 3, 0, spec.Duration(100*second)))
 	r.put(c)
@@ -149,7 +150,7 @@ func TestWhatIsCarriedStaysUntilTheLastEmitterHasItAndGoesWithIt(t *testing.T) {
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 }
 
-// Yield takes what is kept and nothing that is needed, and keep does not bring it back.
+// Yield drops kept events but never needed ones. The keep setting does not bring them back.
 func TestYieldRaisesTheHorizonUpToTheFloor(t *testing.T) {
 	r := newHarness(t)
 	c := channelOf("c", fileEmitter("a", 1, 0, 0))
@@ -163,14 +164,14 @@ func TestYieldRaisesTheHorizonUpToTheFloor(t *testing.T) {
 	r.apply(command.Tick{})
 	require.LessOrEqual(t, r.m.Horizon(), first)
 	r.apply(command.Yield{Index: second + 100})
-	require.Equal(t, r.m.Floor(), r.m.Horizon(), "what is pending stays")
+	require.Equal(t, r.m.Floor(), r.m.Horizon(), "pending events stay")
 	horizon := r.m.Horizon()
 	r.stamp += 5e9
 	r.apply(command.Tick{})
 	require.Equal(t, horizon, r.m.Horizon())
 }
 
-// TestGoldenSnapshotWithCarriedEventsRestoresForEver is the committed snapshot of the tables that came with carry.
+// The committed snapshot covers the tables that were added for carry.
 func TestGoldenSnapshotWithCarriedEventsRestoresForEver(t *testing.T) {
 	path := filepath.Join("testdata", "format", "v1", "snapshot-carry.bin")
 	b, err := os.ReadFile(path)
@@ -193,5 +194,5 @@ func TestGoldenSnapshotWithCarriedEventsRestoresForEver(t *testing.T) {
 		{Position: event.Position{Index: 5}, Count: 1, Stamp: 1_000 * second},
 	}}, got)
 	require.EqualValues(t, 4, m.Floor())
-	require.Equal(t, b, snapshotOf(t, m), "written again it is the same, byte for byte")
+	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")
 }

@@ -10,8 +10,9 @@ import (
 	"penstock/fsm/command"
 )
 
-// F02: a leader asks Check before a command may be in the log, since a command that ends Apply ends every node for good.
-func TestCheckRefusesWhatWouldEndTheMachineAndNothingElse(t *testing.T) {
+// F02: the leader calls Check before it appends a command, because a command that is fatal to Apply stops every node
+// permanently.
+func TestCheckRefusesOnlyCommandsThatAreFatalToApply(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		raw := rapid.SliceOfN(rapid.Byte(), 0, 40).Draw(rt, "bytes")
 		if len(raw) > 1 && rapid.Bool().Draw(rt, "known") {
@@ -32,7 +33,7 @@ func TestCheckRefusesWhatWouldEndTheMachineAndNothingElse(t *testing.T) {
 	})
 }
 
-func TestCheckTellsALaterFormatInEveryKindThatHoldsOne(t *testing.T) { // F02
+func TestCheckDetectsANewerFormatInEveryKindOfCommand(t *testing.T) { // F02
 	carry := command.Carry{ChannelIndex: 1, First: 1, Spans: []command.Span{{Position: event.Position{Index: 1}, Count: 1}}, Body: []byte{requestFormat}}
 	require.NoError(t, Check(command.Encode(carry)))
 	carry.Body = []byte{requestFormat + 1}
@@ -45,7 +46,7 @@ func TestCheckTellsALaterFormatInEveryKindThatHoldsOne(t *testing.T) { // F02
 	} {
 		require.ErrorIs(t, Check(raw), command.ErrUnknown, name)
 	}
-	require.ErrorIs(t, Check([]byte{99}), command.ErrMalformed, "no entry with it can be read")
+	require.ErrorIs(t, Check([]byte{99}), command.ErrMalformed, "an entry with this command cannot be decoded")
 }
 
 // The hot path pays for two comparisons.

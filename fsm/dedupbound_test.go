@@ -17,8 +17,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// F12: with events all the time, an id is recognised until the very end of its window, under the rules of before the bound and under it.
-// A generation too few would forget it at fifteen sixteenths.
+// F12: under steady traffic, an id is recognised until the very end of its window, with and without a bound. With one
+// generation too few, the machine would forget it after fifteen sixteenths of the window.
 func TestF12AnIDIsKnownUntilTheEndOfItsWindow(t *testing.T) {
 	for _, bound := range []uint64{0, MinDedupBound} {
 		r := newHarness(t)
@@ -46,7 +46,7 @@ func (r *harness) bound(bytes uint64) command.PlainResult {
 	return res
 }
 
-// flood sends so many events with ids that were never sent, in requests.
+// flood sends the given number of events with new ids, split into requests.
 func (r *harness) flood(channel string, from, n int) (refused int) {
 	for at := from; at < from+n; at += 500 {
 		ids := make([]string, min(500, from+n-at))
@@ -69,8 +69,8 @@ func exactly(name string) spec.Channel {
 	return c
 }
 
-// With the default spec a flood of ids is never refused: its window is shortened, and the effective one is shown. Its quiet neighbours, of
-// either kind, keep the whole of theirs.
+// With the default spec, a flood of ids is never refused. The machine shortens that channel's window and shows the
+// effective one. Quiet channels of either kind keep their whole window.
 func TestAFloodShortensItsOwnWindowAndNoOther(t *testing.T) {
 	r := newHarness(t)
 	require.Equal(t, command.OK, r.bound(2*MinDedupBound).Status)
@@ -95,9 +95,9 @@ func TestAFloodShortensItsOwnWindowAndNoOther(t *testing.T) {
 	require.EqualValues(t, 1, r.send("flood", "flood-99999").Duplicates, "the newest stay")
 }
 
-// A channel that promised to take nothing twice refuses new ids when its part of the bound is full, answers repeats as before, and
-// leaves room for others of its kind and for those that give way.
-func TestAFloodOfAChannelThatRefusesLeavesRoomForItsNeighbours(t *testing.T) {
+// A channel that promises to accept nothing twice refuses new ids when its share of the bound is full. It still
+// recognises repeats. It leaves room for other refusing channels and for shortening ones.
+func TestFloodedRefusingChannelLeavesRoomForOthers(t *testing.T) {
 	r := newHarness(t)
 	r.bound(4 * MinDedupBound)
 	for _, c := range []spec.Channel{exactly("flood"), exactly("exact"), channelOf("quiet")} {
@@ -117,11 +117,11 @@ func TestAFloodOfAChannelThatRefusesLeavesRoomForItsNeighbours(t *testing.T) {
 	require.Zero(t, r.flood("flood", 200_000, 2000), "its old ids have left the window")
 }
 
-func TestTheIndexTellsAllChunksOfTheLargestBoundApart(t *testing.T) {
+func TestIndexDistinguishesAllChunksAtTheLargestBound(t *testing.T) {
 	require.Less(t, MaxDedupBound/dedupKeyBytes/chunkKeys, chunkNumbers/2)
 }
 
-func TestABoundIsRefusedForWhichAPromiseWouldBreak(t *testing.T) {
+func TestBoundThatWouldBreakADedupPromiseIsRefused(t *testing.T) {
 	r := newHarness(t)
 	res, err := command.DecodePlainResult(r.apply(command.DedupBound{Bytes: MinDedupBound})[0])
 	require.NoError(t, err)
@@ -142,7 +142,8 @@ func TestABoundIsRefusedForWhichAPromiseWouldBreak(t *testing.T) {
 	require.EqualValues(t, 60_000, exact.DedupKeys)
 }
 
-// max_keys of a channel that gives way holds at the end of each entry, and an id is recognised by the entry that makes its generation go.
+// A shortening channel is within max_keys at the end of each entry. The entry that drops a generation still recognises
+// its ids.
 func TestMaxKeysUnderTheBound(t *testing.T) {
 	r := newHarness(t)
 	r.bound(MinDedupBound)
@@ -161,7 +162,7 @@ func TestMaxKeysUnderTheBound(t *testing.T) {
 	require.EqualValues(t, 1, r.send("c", "0").Accepted)
 }
 
-// A window that was made longer is shown as long as ids are remembered, not as it was declared a moment ago.
+// After a window is extended, the machine shows the time for which it really remembers ids, not the declared time.
 func TestALongerWindowIsShownAsItFills(t *testing.T) {
 	r := newHarness(t)
 	r.bound(MinDedupBound)
@@ -179,7 +180,7 @@ func TestALongerWindowIsShownAsItFills(t *testing.T) {
 	require.GreaterOrEqual(t, info.DedupWindow, 16*second)
 }
 
-// So is one that was made longer under the bound, whose ids had expired before there was one.
+// The same holds for a window extended under the bound, if its ids expired before the bound was set.
 func TestAWindowThatWasShortBeforeTheBoundIsNotShownLonger(t *testing.T) {
 	r := newHarness(t)
 	c := channelOf("c")
@@ -195,9 +196,9 @@ func TestAWindowThatWasShortBeforeTheBoundIsNotShownLonger(t *testing.T) {
 	require.EqualValues(t, 1, r.send("c", "old").Accepted)
 }
 
-// A channel that gave way and refuses from now on may hold no more than others that refuse: it forgets its oldest ids once, visibly, and leaves
-// the others their room.
-func TestAChannelThatBeginsToRefuseKeepsToItsPart(t *testing.T) {
+// A channel that switches from shortening to refusing may hold no more than other refusing channels. It visibly forgets
+// its oldest ids once, and leaves the others their room.
+func TestChannelThatSwitchesToRefusingKeepsToItsShare(t *testing.T) {
 	r := newHarness(t)
 	r.bound(2 * MinDedupBound)
 	r.put(channelOf("c"))
@@ -213,7 +214,8 @@ func TestAChannelThatBeginsToRefuseKeepsToItsPart(t *testing.T) {
 	require.Zero(t, r.flood("exact", 0, 500))
 }
 
-// A channel that refuses keeps its whole window, whatever else of its spec changes, also while others of its kind have taken room.
+// A refusing channel keeps its whole window through any other change of its spec, even if other refusing channels have
+// taken room.
 func TestAChangedSpecTakesNoIDsFromAChannelThatRefuses(t *testing.T) {
 	r := newHarness(t)
 	r.bound(2 * MinDedupBound)
@@ -222,7 +224,7 @@ func TestAChangedSpecTakesNoIDsFromAChannelThatRefuses(t *testing.T) {
 	require.Zero(t, r.flood("c", 0, 20_000))
 	r.flood("other", 0, 8_000)
 	before, _ := r.m.Channel("c")
-	require.Equal(t, 1.0, before.DedupFull, "it holds more than a new one could")
+	require.Equal(t, 1.0, before.DedupFull, "the channel holds more ids than a new channel could")
 	c := exactly("c")
 	c.Types = []string{"another"}
 	r.put(c)
@@ -250,21 +252,21 @@ func TestWithoutMaxKeysAChannelKeepsItsIDs(t *testing.T) {
 	require.EqualValues(t, 10, info.DedupKeys)
 }
 
-// boundModel knows when each id was last accepted, and what window was shown before the entry being applied.
+// boundModel records when each id was last accepted, and the window shown before the current entry.
 type boundModel struct {
 	accepted map[string]map[string]int64 // by channel and id
 	shown    map[string]int64
 }
 
-// With any load over many channels of both kinds, under any bound that is changed on the way, and with restarts and installed
-// snapshots between: the bytes never exceed the bound once an entry is applied, no id is taken twice within the window that was
-// shown, only a channel that refuses refuses, and every node comes to the same state.
+// The test runs random load over many channels of both kinds, with changes of the bound, restarts and installed
+// snapshots. After each entry the bytes are within the bound. No id is accepted twice within the shown window. Only
+// refusing channels refuse. Every node reaches the same state.
 func TestTheBoundHoldsAndNothingIsTakenTwiceWithinTheShownWindow(t *testing.T) {
 	systems.Only(t)
 	for n := range uint64(10) {
 		seed := n
 		if n == 0 {
-			seed = rand.Uint64() // one that nobody has tried
+			seed = rand.Uint64() // a fresh seed
 		}
 		t.Logf("seed %d", seed)
 		chance := rand.New(rand.NewPCG(seed, 1))
@@ -299,7 +301,7 @@ func TestTheBoundHoldsAndNothingIsTakenTwiceWithinTheShownWindow(t *testing.T) {
 		}
 		require.Equal(t, dumpOf(t, r.m), dumpOf(t, other))
 		require.Equal(t, r.m.Dedup(), other.Dedup())
-		require.Equal(t, r.m.Dedup(), r.reopen().Dedup(), "what is counted follows from the rows")
+		require.Equal(t, r.m.Dedup(), r.reopen().Dedup(), "the counts can be rebuilt from the rows")
 	}
 }
 
@@ -321,7 +323,7 @@ func (r *harness) anyRequests(chance *rand.Rand, names []string, model boundMode
 		r.stamp += chance.Int64N(3 * second)
 		for _, c := range r.m.Channels() {
 			window := int64(c.Spec.Dedup.Window)
-			if c.DedupWindow < window { // what was dropped before stays dropped, while time goes on
+			if c.DedupWindow < window { // dropped ids stay dropped as time passes
 				window = min(window, c.DedupWindow+r.stamp-r.m.Stamp())
 			}
 			model.shown[c.Name] = window
@@ -354,7 +356,7 @@ func (r *harness) checkTaken(model boundModel, channel string, ids []string, raw
 	c, _ := r.m.Channel(channel)
 	if res.Status != command.OK {
 		require.Equal(r.t, command.DedupFull, res.Status)
-		require.Equal(r.t, spec.OnFullRefuse, c.Spec.Dedup.OnFull, "a channel that gives way refused")
+		require.Equal(r.t, spec.OnFullRefuse, c.Spec.Dedup.OnFull, "a shortening channel refused an event")
 		return
 	}
 	dup := map[uint32]bool{}
@@ -373,8 +375,8 @@ func (r *harness) checkTaken(model boundModel, channel string, ids []string, raw
 	}
 }
 
-// What is counted is what ids cost: with many ids in one channel, and with a few in each of many.
-func TestWhatIsCountedIsWhatIDsCost(t *testing.T) {
+// The counted bytes match the real memory, both for many ids in one channel and for a few ids in many channels.
+func TestCountedBytesMatchTheMemoryOfIDs(t *testing.T) {
 	for _, shape := range []struct{ channels, keys int }{{1, 500_000}, {300, 1000}, {2000, 10}} {
 		s := newState()
 		before := heapBytes()
@@ -409,7 +411,7 @@ func heapBytes() uint64 {
 }
 
 // The index of a flood goes with its ids, though the channel is quiet after it.
-func TestTheIndexOfAFloodGoesWhenItsChannelIsQuiet(t *testing.T) {
+func TestIndexShrinksAfterAFloodEnds(t *testing.T) {
 	r := newHarness(t)
 	r.bound(64 * MinDedupBound)
 	c := channelOf("c")
@@ -434,7 +436,7 @@ func TestTheIndexOfAFloodGoesWhenItsChannelIsQuiet(t *testing.T) {
 	require.Zero(t, r.m.Dedup().Bytes)
 }
 
-// TestGoldenSnapshotWithABoundRestoresForEver is the committed snapshot of the table that came with the bound on ids.
+// The committed snapshot covers the table that was added for the bound on ids.
 func TestGoldenSnapshotWithABoundRestoresForEver(t *testing.T) {
 	path := filepath.Join("testdata", "format", "v1", "snapshot-bound.bin")
 	b, err := os.ReadFile(path)
@@ -454,10 +456,10 @@ func TestGoldenSnapshotWithABoundRestoresForEver(t *testing.T) {
 	c, _ := m.Channel("c")
 	require.EqualValues(t, 2, c.DedupKeys)
 	require.Equal(t, m.Dedup().Bytes, c.DedupBytes)
-	require.Equal(t, b, snapshotOf(t, m), "written again it is the same, byte for byte")
+	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")
 }
 
-// Once the bound is reached the memory is flat, however many ids come after: what is dropped is given back, with its part of the index.
+// Memory stays flat once the bound is reached, because dropped ids are freed with their part of the index.
 func TestMemoryIsFlatAtTheBound(t *testing.T) {
 	systems.Only(t)
 	s := newState()
@@ -483,7 +485,7 @@ func TestMemoryIsFlatAtTheBound(t *testing.T) {
 		return heapBytes()
 	}
 	before := heapBytes()
-	full := flood(600_000) - before // twice what fits
+	full := flood(600_000) - before // twice the capacity
 	later := flood(4_000_000) - before
 	t.Logf("%.1f MB after 600 000 ids, %.1f MB after 4 million more, %.1f MB counted", float64(full)/1e6, float64(later)/1e6, float64(s.remembered.bytes)/1e6)
 	require.Less(t, later, full*11/10)

@@ -120,7 +120,7 @@ func TestRemovalNeedsDiscardWhileAnythingIsOpen(t *testing.T) {
 	require.False(t, ok)
 	require.Equal(t, dumpOf(t, r.reopen()), dumpOf(t, r.m))
 	again := r.put(c)
-	require.Greater(t, again.Index, res.Index, "a channel made anew has another creation index")
+	require.Greater(t, again.Index, res.Index, "a recreated channel has a new creation index")
 }
 
 func TestOnlyTheOwnerOfTheEpochReports(t *testing.T) {
@@ -143,7 +143,7 @@ func TestOnlyTheOwnerOfTheEpochReports(t *testing.T) {
 	require.Equal(t, command.OK, r.report(second, delivered))
 }
 
-func TestWhatWasSaidFirstStays(t *testing.T) {
+func TestFirstOutcomeOfAnEventWins(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 3, 0, 0)))
 	r.send("c", "a", "b", "c")
@@ -155,7 +155,7 @@ func TestWhatWasSaidFirstStays(t *testing.T) {
 	require.Equal(t, LedgerRow{Emitter: "f", EmitterIndex: e.EmitterIndex, Accepted: 3, Delivered: 2, Poison: 1}, r.ledger("c")[0])
 }
 
-func TestReportsOutOfFormChangeNothing(t *testing.T) {
+func TestMalformedReportsChangeNothing(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0), fileEmitter("g", 10, 0, spec.Duration(second))))
 	r.send("c", "a", "b")
@@ -176,7 +176,7 @@ func TestReportsOutOfFormChangeNothing(t *testing.T) {
 	require.EqualValues(t, 2, r.ledger("c")[0].Pending)
 }
 
-func TestTheWindowBoundsWhatMayBeReported(t *testing.T) {
+func TestReportsAreBoundedByTheWindow(t *testing.T) {
 	r := newHarness(t)
 	c := channelOf("c", fileEmitter("f", 1, 0, 0))
 	c.Dedup.Window = 0
@@ -194,7 +194,7 @@ func TestTheWindowBoundsWhatMayBeReported(t *testing.T) {
 	e = r.emitter("c", 0)
 	require.EqualValues(t, Window+1, e.LowWater)
 	s := r.m.mu.state.emitter(e.EmitterRef)
-	require.Empty(t, s.blocks, "blocks that are used up go")
+	require.Empty(t, s.blocks, "fully resolved blocks are dropped")
 	require.Len(t, s.batches.chunks, 1)
 	require.Equal(t, []batchPair{{1, 70_000}}, s.batches.chunks[0].pairs, "a backlog of single events is one pair")
 }
@@ -230,7 +230,7 @@ func TestAttemptsAreRememberedUntilTheRunIsResolved(t *testing.T) {
 	letters := r.m.DeadLetters("c", "f", StateDead)
 	require.Len(t, letters, 2)
 	require.EqualValues(t, 5, letters[0].Attempts)
-	require.Equal(t, id, letters[0].BatchID, "a part of a compaction knows the whole one's id")
+	require.Equal(t, id, letters[0].BatchID, "a part of a batch has the id of the whole batch")
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 	require.Equal(t, DeadLetterID(e.EmitterRef, event.Position{Index: 2, Ordinal: 1}), letters[0].ID)
 	got, ok := r.m.DeadLetterOf(e.EmitterRef, 2)
@@ -248,7 +248,7 @@ func TestReplayAndDiscardMoveDeadLetters(t *testing.T) {
 	r.report(e, command.Outcome{First: 1, Last: 4, Kind: delivery.Dead, Positions: positions(2, 0, 4)})
 	r.report(e,
 		command.Outcome{First: 2, Last: 2, Kind: delivery.Replayed},
-		command.Outcome{First: 3, Last: 3, Kind: delivery.ReplayFailed, Attempts: 1}, // nobody claimed it
+		command.Outcome{First: 3, Last: 3, Kind: delivery.ReplayFailed, Attempts: 1}, // never claimed
 		command.Outcome{First: 4, Last: 4, Kind: delivery.Discarded},
 		command.Outcome{First: 2, Last: 2, Kind: delivery.Discarded}, // is resolved already
 	)
@@ -278,7 +278,7 @@ func TestTheFloorWaitsForPendingAndDeadDeliveries(t *testing.T) { // I3
 	r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.Replayed})
 	require.Equal(t, r.index+1, r.m.Floor())
 	c := r.send("c", "c").Index
-	require.Equal(t, c, r.m.Floor(), "not the last point: what lies before it may be gone")
+	require.Equal(t, c, r.m.Floor(), "the floor is not the last point, because earlier entries may be gone")
 	p, ok := r.m.Point(e.ChannelIndex, 3)
 	require.True(t, ok)
 	require.Equal(t, Point{Seq: 3, Index: c}, p)
@@ -297,7 +297,7 @@ func TestTheHorizonFollowsKeepAndForgetsRejects(t *testing.T) {
 	require.LessOrEqual(t, r.m.Horizon(), first)
 	r.stamp += 40 * second
 	r.apply(command.Tick{})
-	require.Equal(t, later, r.m.Horizon(), "what is older than keep is behind it")
+	require.Equal(t, later, r.m.Horizon(), "the horizon passes events older than keep")
 	_, ok = r.m.Rejects(first)
 	require.False(t, ok)
 	r.stamp += 100 * second
@@ -305,15 +305,15 @@ func TestTheHorizonFollowsKeepAndForgetsRejects(t *testing.T) {
 	require.Equal(t, r.index, r.m.Horizon(), "a quiet channel holds nothing")
 }
 
-// The entry at the horizon can still be read, and often holds the next event to deliver. Without its rejects an owner would deliver
-// the duplicate in place of that event.
+// The entry at the horizon is still readable, and often holds the next event to deliver. Without its rejects, an owner
+// would deliver the duplicate instead of that event.
 func TestRejectsOfTheEntryAtTheHorizonAreKept(t *testing.T) { // P5, I3
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	index := r.send("c", "a", "a", "b").Index
 	r.stamp += 2 * second
 	r.apply(command.Tick{})
-	require.Equal(t, index, r.m.Horizon(), "nothing of it is delivered yet")
+	require.Equal(t, index, r.m.Horizon(), "no event of the entry is delivered yet")
 	for _, m := range []*Machine{r.m, r.reopen()} {
 		rejects, ok := m.Rejects(index)
 		require.True(t, ok)
@@ -323,7 +323,7 @@ func TestRejectsOfTheEntryAtTheHorizonAreKept(t *testing.T) { // P5, I3
 	}
 }
 
-func TestStartsResolveAtApply(t *testing.T) {
+func TestEmitterStartIsResolvedAtApply(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("keeps", 1, 0, 0)))
 	var indexes []uint64
@@ -336,7 +336,7 @@ func TestStartsResolveAtApply(t *testing.T) {
 	require.EqualValues(t, 0, r.emitter("c", 1).StartSeq)
 	require.EqualValues(t, 300, r.emitter("c", 2).StartSeq)
 	start := r.emitter("c", 3).StartSeq
-	require.LessOrEqual(t, start, uint64(200), "never one too late")
+	require.LessOrEqual(t, start, uint64(200), "the start never skips an event")
 	require.Greater(t, start, uint64(200-pointEvents))
 	batches := r.batches(r.emitter("c", 1))
 	next := uint64(1)
@@ -406,8 +406,8 @@ func TestReadsAgreeWithOneAnother(t *testing.T) {
 	require.False(t, r.m.CheckpointDue())
 }
 
-// max_unresolved bounds what is undelivered: an event that waits does not count for those that were delivered behind it.
-func TestUnresolvedBytesAreThoseOfWhatWaits(t *testing.T) {
+// max_unresolved bounds undelivered events only. Events delivered after a waiting event do not count.
+func TestUnresolvedBytesCountOnlyWaitingEvents(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
 	for i := range 1000 {
@@ -437,6 +437,6 @@ func TestOwnersIndexIsThatOfTheLastMove(t *testing.T) {
 	require.Equal(t, moved, r.m.OwnersIndex())
 	again := r.reopen()
 	applied, _ := again.Applied()
-	require.GreaterOrEqual(t, again.OwnersIndex(), moved, "a process that begins anew takes its own beginning")
+	require.GreaterOrEqual(t, again.OwnersIndex(), moved, "a restarted process uses its starting index")
 	require.LessOrEqual(t, again.OwnersIndex(), applied)
 }

@@ -11,7 +11,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// unboundedLog is a log without a dedup-bound command, in which channels of both kinds fill their max_keys, refuse, shorten and expire.
+// unboundedLog is a log without a dedup-bound command. Its channels of both kinds fill their max_keys, refuse, shorten
+// and expire.
 func unboundedLog(r *harness) {
 	chance := rand.New(rand.NewPCG(3, 4))
 	for _, onFull := range []string{"refuse", "shorten"} {
@@ -30,9 +31,9 @@ func unboundedLog(r *harness) {
 	r.apply(command.Tick{})
 }
 
-// A node that applies entries once more after an upgrade must come to the state of those that applied them with the release before: the
-// hash is what that release gives for this log.
-func TestWithoutABoundTheRulesAreThoseOfTheReleaseBefore(t *testing.T) {
+// A node that applies entries again after an upgrade must reach the same state as nodes of the previous release. The
+// expected hash comes from that release.
+func TestWithoutABoundTheStateMatchesThePreviousRelease(t *testing.T) {
 	r := newHarness(t)
 	unboundedLog(r)
 	index, hash, _ := r.m.StateHash()

@@ -80,7 +80,7 @@ func newHarness(t require.TestingT) *harness {
 	return &harness{t: t, m: m, store: store, term: 1, stamp: 1_000 * second}
 }
 
-// apply applies one entry with the commands and gives the results.
+// apply applies one entry with the commands and returns the results.
 func (r *harness) apply(commands ...command.Command) [][]byte {
 	raw := make([][]byte, 0, len(commands))
 	for _, c := range commands {
@@ -105,7 +105,7 @@ func (r *harness) putWith(p command.ChannelPut) command.ChannelResult {
 	return res
 }
 
-// send applies one request of events with the given ids; id "" is made by the server.
+// send applies one request of events with the given ids. An empty id stands for a server-generated one.
 func (r *harness) send(channel string, ids ...string) command.RequestResult {
 	return r.sendWith(channel, nil, ids...)
 }
@@ -118,7 +118,7 @@ func (r *harness) sendWith(channel string, offset *event.Offset, ids ...string) 
 	return res
 }
 
-// requestOf makes a request. "id" is an event by that id; "id=content" one with that content.
+// requestOf makes a request. "id" is an event with that id, and "id=content" also sets its content.
 func requestOf(t require.TestingT, channel, version uint64, offset *event.Offset, ids ...string) command.Request {
 	events := make([]event.Event, 0, len(ids))
 	for i, id := range ids {
@@ -198,7 +198,7 @@ func dumpOf(t require.TestingT, m *Machine) string {
 	return b.String()
 }
 
-// reopen makes a checkpoint and opens a machine on what it wrote.
+// reopen writes a checkpoint and opens a machine from it.
 func (r *harness) reopen() *Machine {
 	require.NoError(r.t, r.m.Checkpoint())
 	m, err := Open(&memStore{head: r.store.head, rows: maps.Clone(r.store.rows)}, Config{})

@@ -16,8 +16,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// TestALongLogIsTheSameThroughRestarts has what short random logs have not: rows that fill up and are closed, points and
-// runs and dedup chunks that are pruned, shards of the dedup index that are rebuilt, retry state far behind the tip.
+// A long log reaches cases that short random logs miss: full and closed rows, pruned points, runs and dedup chunks,
+// rebuilt shards of the dedup index, and retry state far behind the tip.
 func TestALongLogIsTheSameThroughRestarts(t *testing.T) {
 	chance := rand.New(rand.NewPCG(1, 2))
 	r := newHarness(t)
@@ -79,7 +79,7 @@ func TestALongLogIsTheSameThroughRestarts(t *testing.T) {
 	}
 }
 
-// someOutcomes resolves most of what is closed, and leaves some of it to be tried again.
+// someOutcomes resolves most closed runs, and leaves some for a retry.
 func (r *harness) someOutcomes(chance *rand.Rand, e EmitterInfo, at []event.Position) (all []command.Outcome) {
 	for _, run := range r.m.Batches(e.EmitterRef, 0, 1<<20) {
 		o := command.Outcome{First: run.First, Last: run.Last, Kind: delivery.Delivered, Attempts: 1, At: r.stamp}
@@ -101,8 +101,8 @@ func (r *harness) someOutcomes(chance *rand.Rand, e EmitterInfo, at []event.Posi
 	return all
 }
 
-// TestTheIndexOfABurstsKeysGoesWithThem: what a shard had at its largest is not passed on to the next one, and the next, for ever.
-func TestTheIndexOfABurstsKeysGoesWithThem(t *testing.T) {
+// A rebuilt shard must not inherit the peak size of its predecessor.
+func TestIndexShrinksWhenTheKeysOfABurstExpire(t *testing.T) {
 	d, n := newDedup(), uint64(0)
 	remember := func(keys, chunks int) {
 		for range keys {

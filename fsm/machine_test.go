@@ -17,7 +17,7 @@ import (
 
 var update = flag.Bool("update", false, "write fixtures that do not exist yet; never changes one that does")
 
-func TestUnknownCommandsEndTheMachine(t *testing.T) { // DESIGN 4.16
+func TestUnknownCommandsStopTheMachine(t *testing.T) { // DESIGN 4.16
 	for name, raw := range map[string][]byte{
 		"kind":         {99, 1},
 		"version":      {byte(command.KindTick), 9},
@@ -39,7 +39,7 @@ func TestUnknownCommandsEndTheMachine(t *testing.T) { // DESIGN 4.16
 	require.ErrorIs(t, err, command.ErrUnknown)
 }
 
-func TestMalformedBodiesAreAnsweredAndNotEnabledIsSaid(t *testing.T) {
+func TestApplyReportsMalformedAndNotEnabledCommands(t *testing.T) {
 	r := newHarness(t)
 	for raw, want := range map[string]command.Status{
 		string([]byte{byte(command.KindAssign), 1, 5}):                                   command.Malformed,
@@ -94,7 +94,7 @@ func TestTheAppliedRingForgetsTheOldest(t *testing.T) {
 	for i := range uint64(termSlots + 300) {
 		ring.push(appliedEntry{index: 10 + 2*i, term: 1 + i/5000})
 	}
-	require.NoError(t, ring.check(10, 99), "older than the ring: cannot be told")
+	require.NoError(t, ring.check(10, 99), "an entry older than the ring cannot be checked")
 	oldest := ring.at(0)
 	require.EqualValues(t, 10+2*300, oldest.index)
 	require.NoError(t, ring.check(oldest.index, 1))
@@ -167,7 +167,7 @@ func TestStampsNeverGoBack(t *testing.T) {
 	require.Equal(t, high, r.m.Stamp())
 }
 
-func TestLookupFindsWhatTheDedupWindowHolds(t *testing.T) {
+func TestLookupFindsIDsWithinTheDedupWindow(t *testing.T) {
 	r := newHarness(t)
 	a, b := r.put(channelOf("a")), r.put(channelOf("b"))
 	first := r.send("a", "x", "same").Index
@@ -179,7 +179,7 @@ func TestLookupFindsWhatTheDedupWindowHolds(t *testing.T) {
 	require.Empty(t, r.m.Lookup(event.IDHashOf("never")))
 }
 
-// The committed snapshot must restore for ever, to the state that this log gives.
+// The committed snapshot must always restore to the state that this log produces.
 func TestGoldenSnapshotRestoresForEver(t *testing.T) {
 	r := newHarness(t)
 	r.apply(command.ClusterInit{ClusterID: [16]byte{1}, Key: event.HashKey{2}, Name: "golden"})
@@ -207,10 +207,10 @@ func TestGoldenSnapshotRestoresForEver(t *testing.T) {
 	require.Len(t, m.Lookup(event.IDHashOf("k3")), 1)
 	_, ok = m.Rejects(4)
 	require.True(t, ok)
-	require.Equal(t, b, snapshotOf(t, m), "written again it is the same, byte for byte")
+	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")
 }
 
-// TestGoldenSnapshotOfAuditAndReplayRestoresForEver is the same for the tables that came with replay.
+// The committed snapshot covers the tables that were added for replay.
 func TestGoldenSnapshotOfAuditAndReplayRestoresForEver(t *testing.T) {
 	path := filepath.Join("testdata", "format", "v1", "snapshot-replay.bin")
 	b, err := os.ReadFile(path)
@@ -241,7 +241,7 @@ func TestGoldenSnapshotOfAuditAndReplayRestoresForEver(t *testing.T) {
 	gone := m.FindLetter(DeadLetterID(letters[0].EmitterRef, event.Position{Index: letters[0].Position.Index, Ordinal: 4}))
 	require.True(t, gone.Closed)
 	require.Equal(t, delivery.Discarded, gone.Result)
-	require.Equal(t, b, snapshotOf(t, m), "written again it is the same, byte for byte")
+	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")
 }
 
 func goldenLog(r *harness) {

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestMain keeps the random logs short unless the command line says how many: go test ./fsm -run Random -rapid.checks=5000.
+// TestMain keeps the random logs short unless the command line says how many: go test ./fsm -run Random
+// -rapid.checks=5000.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	given := false

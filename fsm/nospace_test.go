@@ -23,8 +23,8 @@ func (s *fullStore) Write(head []byte, rows []Row) error {
 	return s.memStore.Write(head, rows)
 }
 
-// A checkpoint that finds no space ends nothing: what it would have written is written by a later one, the rows that changed
-// meanwhile and those that went, and Apply does not try again at every entry.
+// A checkpoint that finds no space is not fatal. A later checkpoint writes its rows, and the rows changed or deleted
+// since. Apply does not retry at every entry.
 func TestACheckpointWithoutSpaceIsMadeLater(t *testing.T) {
 	store := &fullStore{memStore: newMemStore()}
 	m, err := Open(store, Config{DirtyBytes: 64 << 10})
@@ -45,7 +45,7 @@ func TestACheckpointWithoutSpaceIsMadeLater(t *testing.T) {
 	_, err = m.Snapshot()
 	require.ErrorIs(t, err, ErrNoSpace)
 	require.NoError(t, m.Err())
-	require.Greater(t, m.Unsaved(), int64(600*3*dedupWeight/2), "what waits for space counts")
+	require.Greater(t, m.Unsaved(), int64(600*3*dedupWeight/2), "changes that wait for space count as unsaved")
 	store.full = false
 	require.NoError(t, m.Checkpoint())
 	require.Zero(t, m.Unsaved())

@@ -23,17 +23,17 @@ func (r *harness) see(e EmitterInfo) EmitterInfo {
 	return e
 }
 
-// Until it assigns the emitter itself an owner that hands over keeps its epoch: what it has in flight still counts.
+// During a handover the owner keeps its epoch until it assigns the emitter, so its attempts in flight still count.
 func TestAHandoverLeavesTheEpochToTheOwnerUntilItAssigns(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("orders", fileEmitter("out", 1, 0, 0)))
 	e := r.emitter("orders", 0)
-	require.Equal(t, command.Malformed, r.handOver(e, "n2", 0), "nobody has it")
+	require.Equal(t, command.Malformed, r.handOver(e, "n2", 0), "the emitter has no owner")
 	e = r.own(e)
 	r.send("orders", "a")
 	r.send("orders", "b")
 	require.Equal(t, command.StaleEpoch, r.handOver(e, "n2", e.Epoch-1))
-	require.Equal(t, command.Malformed, r.handOver(e, "n1", e.Epoch), "it has it")
+	require.Equal(t, command.Malformed, r.handOver(e, "n1", e.Epoch), "n1 is already the owner")
 	before := r.m.OwnersIndex()
 
 	require.Equal(t, command.OK, r.handOver(e, "n2", e.Epoch))
@@ -43,7 +43,7 @@ func TestAHandoverLeavesTheEpochToTheOwnerUntilItAssigns(t *testing.T) {
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 1, At: 1}))
 	again, ok := r.reopen().Emitter(e.EmitterRef)
 	require.True(t, ok)
-	require.Equal(t, "n2", again.NextOwner, "a checkpoint keeps it")
+	require.Equal(t, "n2", again.NextOwner, "a checkpoint keeps the next owner")
 
 	r.apply(command.Assign{Items: []command.Assignment{{EmitterRef: e.EmitterRef, Node: "n2", IfEpoch: e.Epoch}}})
 	now = r.see(e)
@@ -54,8 +54,8 @@ func TestAHandoverLeavesTheEpochToTheOwnerUntilItAssigns(t *testing.T) {
 	require.Empty(t, again.NextOwner)
 }
 
-// An heir that is gone costs the owner nothing: the emitter stays its own in the same epoch, with what it has in flight.
-func TestAHandoverToTheOwnerItselfEndsOne(t *testing.T) {
+// If the heir is gone, the owner keeps the emitter, the epoch and its attempts in flight.
+func TestHandoverToTheOwnerCancelsThePendingHandover(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("orders", fileEmitter("out", 1, 0, 0)))
 	e := r.own(r.emitter("orders", 0))
@@ -71,7 +71,7 @@ func TestAHandoverToTheOwnerItselfEndsOne(t *testing.T) {
 	require.Equal(t, before, r.m.OwnersIndex(), "nothing has moved")
 	again, ok := r.reopen().Emitter(e.EmitterRef)
 	require.True(t, ok)
-	require.Empty(t, again.NextOwner, "a checkpoint forgets it, too")
+	require.Empty(t, again.NextOwner, "the checkpoint has no next owner either")
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 1, At: 1}))
-	require.Equal(t, command.Malformed, r.handOver(e, "n1", e.Epoch), "it has none")
+	require.Equal(t, command.Malformed, r.handOver(e, "n1", e.Epoch), "no handover is pending")
 }

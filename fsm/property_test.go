@@ -15,7 +15,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// model is a second, naive account of what the log says, kept from the results of Apply alone.
+// model is a second, naive record of the log, built only from the results of Apply.
 type model struct {
 	channels map[uint64]*modelChannel // by creation index
 	floor    uint64
@@ -51,10 +51,10 @@ type modelEmitter struct {
 	runs   map[uint64]uint64 // first -> last, as first seen
 }
 
-// TestRandomLogs is I3 to I7 over random logs: at every index the ledger balances and agrees with the model, the floor
-// passes nothing that is needed and never goes down, runs and positions stay what they were, offsets do not go down; and at
-// the end a machine that was stopped and opened at random moments, and one that began with a snapshot and was sent older
-// entries again, hold the same state byte for byte.
+// TestRandomLogs checks I3 to I7 over random logs. At every index, the ledger balances and agrees with the model. The
+// floor passes no needed entry. Runs and positions never change, and neither the floor nor an offset goes down. At the
+// end, two more machines must hold the same state byte for byte. One was restarted at random moments. The other began
+// with a snapshot and received older entries again.
 func TestRandomLogs(t *testing.T) { rapid.Check(t, randomLog) }
 
 func randomLog(t *rapid.T) {
@@ -82,7 +82,7 @@ func randomLog(t *rapid.T) {
 		_, err := stopped.m.Apply(e.index, e.term, e.data)
 		require.NoError(t, err)
 		if rapid.IntRange(0, 9).Draw(t, "stop") == 0 {
-			// What was not checkpointed is lost and comes again.
+			// Entries after the last checkpoint are lost and applied again.
 			if rapid.Bool().Draw(t, "checkpoint") {
 				require.NoError(t, stopped.m.Checkpoint())
 			}
@@ -116,7 +116,7 @@ func randomLog(t *rapid.T) {
 	require.Equal(t, want, dumpOf(t, reloaded))
 }
 
-// driver makes random entries and tells the model what came of them.
+// driver makes random entries and passes their results to the model.
 type driver struct {
 	*rapid.T
 	*harness
@@ -243,7 +243,7 @@ func (d *driver) operator() command.Command {
 	}
 }
 
-// carry carries a part of what is needed, mostly from where it lies.
+// carry carries some of the needed events, usually from their true location.
 func (d *driver) carry() command.Command {
 	all := d.m.NeededBelow(d.harness.index+1-uint64(d.n(0, int(min(d.harness.index, 30)), "below")), 1+d.n(0, 3, "limit"))
 	if len(all) == 0 {
@@ -278,7 +278,7 @@ func (d *driver) learnCarry(c command.Carry, result []byte) {
 		return
 	}
 	for i := range command.CountSpans(c.Spans) {
-		require.Equal(d, mc.location[c.First+i], c.Old, "carried from where it did not lie")
+		require.Equal(d, mc.location[c.First+i], c.Old, "the carry names the wrong old location")
 		mc.location[c.First+i] = d.harness.index
 	}
 }
@@ -323,7 +323,7 @@ func (d *driver) request(c ChannelInfo) command.Command {
 	return testRequest{Request: b, channel: c.Index, ids: ids, offset: offset}
 }
 
-// testRequest remembers what is in a request.
+// testRequest records the content of a request.
 type testRequest struct {
 	command.Request
 	channel uint64
@@ -360,7 +360,7 @@ func (d *driver) outcomes() command.Command {
 	return o
 }
 
-// learn tells the model about one command and its result.
+// learn updates the model with one command and its result.
 func (d *driver) learn(c command.Command, result []byte, ordinal *uint32) {
 	switch c := c.(type) {
 	case testRequest:
@@ -498,7 +498,7 @@ func (d *driver) learnOutcomes(o command.Outcomes) {
 	}
 }
 
-// check is what must hold at every index.
+// check asserts the invariants of every index.
 func (d *driver) check() {
 	floor, horizon := d.m.Floor(), d.m.Horizon()
 	open := 0
@@ -600,12 +600,12 @@ func (d *driver) checkEmitter(e EmitterInfo, floor uint64) {
 	require.Equal(d, letters, page)
 	for seq := range d.m.mu.state.emitter(e.EmitterRef).claims {
 		_, ok := d.m.DeadLetterOf(e.EmitterRef, seq)
-		require.True(d, ok, "a claim of what is no open dead letter")
+		require.True(d, ok, "the claimed event is not an open dead letter")
 	}
 }
 
-// checkBytes is I3 for an event that somebody needs: the floor has not passed the entry that holds its bytes, and who asks is
-// told which entry that is, and where the event was committed.
+// checkBytes checks I3 for a needed event. The floor has not passed the entry that holds its bytes. A lookup returns
+// that entry and the event's commit position.
 func (d *driver) checkBytes(e EmitterInfo, c *modelChannel, seq, floor uint64) {
 	require.LessOrEqual(d, floor, c.checkLocation(seq), "the floor passed seq %d", seq)
 	r, ok := d.m.Carried(e.ChannelIndex, seq)
@@ -624,11 +624,12 @@ func (d *driver) checkBytes(e EmitterInfo, c *modelChannel, seq, floor uint64) {
 	require.Equal(d, r, same)
 }
 
-// checkCarried: nothing stays carried that nobody needs, and the lowest location is what the floor goes by.
+// checkCarried checks that only needed events stay carried, and that the floor follows the lowest location.
 func (d *driver) checkCarried() {
 	s, lowest, spans := d.m.mu.state, uint64(noIndex), 0
 	for _, c := range s.order {
-		// What nobody needed any more was let go; who asks for it after, as a new emitter may, must find it where it was committed.
+		// The carried copy was dropped when no emitter needed it. A later reader, such as a new emitter, must find the
+		// event at its commit position.
 		maps.DeleteFunc(d.model.channels[c.index].location, func(seq, _ uint64) bool { return c.carried.covers(seq) == nil })
 		last := uint64(0)
 		for _, r := range c.carried.runs {

@@ -10,7 +10,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// buried gives an emitter with n dead letters, and poison as the last one.
+// buried returns an emitter with n dead letters. The last one is poison.
 func (r *harness) buried(n int) EmitterInfo {
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0), fileEmitter("g", 1, 0, 0)))
 	ids := make([]string, n+1)
@@ -105,7 +105,7 @@ func TestI9AnEpochChangeEndsClaimsAndClosesTheirIntentsAsUnknown(t *testing.T) {
 	rec, _ := r.m.AuditOf(id)
 	require.Equal(t, AuditUnknown, rec.Result)
 	rec, _ = r.m.AuditOf(idle)
-	require.True(t, rec.Open, "it held nothing of this emitter")
+	require.True(t, rec.Open, "the intent held no claim on this emitter")
 	require.Equal(t, command.AlreadyClosed, r.plain(command.AuditOutcome{ID: id, Result: AuditSuccess}))
 	require.Equal(t, command.StaleEpoch, r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Replayed}), "the old owner's replay does not count")
 	require.Equal(t, []delivery.LetterState{done, done}, r.letters(claimOf(next, idle, 1, 2)).States)
@@ -130,7 +130,7 @@ func TestMaxRetriesBindsTheScheduleOnly(t *testing.T) { // K16
 		fail()
 	}
 	page, _, _ := r.m.DeadLetterPage(LetterQuery{Replayable: true})
-	require.Len(t, page, 1, "at max_retries it is listed no more to the schedule")
+	require.Len(t, page, 1, "at max_retries the schedule no longer sees the letter")
 	for range 10 {
 		require.Equal(t, exhausted, scheduled())
 	}
@@ -141,8 +141,8 @@ func TestMaxRetriesBindsTheScheduleOnly(t *testing.T) { // K16
 	require.Equal(t, exhausted, scheduled(), "one above the bound")
 }
 
-// A checkpoint between a claim and its outcome must not make the count of replays stay behind: the schedule would replay the letter more often than
-// max_retries, and a node that restarted would have another state than the others.
+// A checkpoint between a claim and its outcome must not lose a count of replays. Otherwise the schedule would exceed
+// max_retries, and a restarted node would differ from the others.
 func TestAFailedReplayIsStillCountedAfterARestart(t *testing.T) { // I4, K16
 	r := newHarness(t)
 	e := r.buried(2)

@@ -10,7 +10,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// Case B11: the same key twice in one request, once with the same and once with another content; then the request again.
+// Case B11: one request repeats a key, once with the same content and once with different content. Then the request is
+// sent again.
 func TestB11SameKeyTwiceInOneRequestFirstWins(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
@@ -149,8 +150,8 @@ func TestDedupFullRefusesOrShortens(t *testing.T) {
 	}
 }
 
-// Case B10: the keys live on their own, not as records of the log, so that a restart or an installed snapshot answers as
-// before.
+// Case B10: the keys are stored apart from the log's records, so the answers stay the same after a restart or an
+// installed snapshot.
 func TestB10DuplicatesAreKnownAfterRestartAndSnapshotInstall(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
@@ -180,8 +181,8 @@ func TestB10DuplicatesAreKnownAfterRestartAndSnapshotInstall(t *testing.T) {
 	check(r.m)
 }
 
-// TestL17DedupPerProducer: the key is (source, id) within the channel, whoever sends it and through whatever node, session or
-// request; another source's ids are its own.
+// The dedup key is (source, id) within the channel, for any sender, node, session or request. Each source has separate
+// ids.
 func TestL17DedupPerProducer(t *testing.T) {
 	r := newHarness(t)
 	r.put(channelOf("c"))

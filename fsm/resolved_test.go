@@ -7,8 +7,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Resolving a stretch at once leaves what resolving one after the other leaves: the same mark, bits, blocks and rows to write.
-func TestAStretchResolvedAtOnceIsAsOneByOne(t *testing.T) {
+// Resolving a range at once or one by one must leave the same mark, bits, blocks and rows to write.
+func TestResolvingARangeEqualsResolvingOneByOne(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		one, all := newResolver(), newResolver()
 		for range rapid.IntRange(1, 30).Draw(t, "stretches") {

@@ -15,8 +15,8 @@ import (
 	"penstock/internal/delivery"
 )
 
-// Nothing that differs from node to node may be within reach of Apply.
-func TestTheStateMachineReadsNoClockNoChanceAndNoWorld(t *testing.T) {
+// Apply must not reach anything that differs between nodes.
+func TestStateMachineUsesNoClockRandomnessOrIO(t *testing.T) {
 	banned := map[string]bool{
 		"os": true, "net": true, "net/http": true, "time": true, "math/rand": true, "math/rand/v2": true, "crypto/rand": true,
 		"path/filepath": true, "runtime": true, "unsafe": true, "github.com/google/uuid": true,
@@ -44,7 +44,7 @@ func TestTheStateMachineReadsNoClockNoChanceAndNoWorld(t *testing.T) {
 	}
 }
 
-// Ids that destinations have seen must stay what they are for ever (P6, I6).
+// Ids must never change, because destinations have seen them (P6, I6).
 func TestIDsNeverChange(t *testing.T) {
 	first, last := event.Position{Index: 10, Ordinal: 2}, event.Position{Index: 11}
 	require.Equal(t, "c7492bf958875d310f56f00b1f322111", batchID([16]byte{1, 2}, delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 4}, first, last))
@@ -58,7 +58,7 @@ func FuzzReadSnapshot(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, b []byte) { _, _ = readSnapshot(bytesReader(b)) })
 }
 
-// Rows are verified by their hash, but only after they were read: reading must stand anything.
+// The hash verifies rows only after they are read, so reading must survive any input.
 func FuzzReadRow(f *testing.F) {
 	golden, err := os.ReadFile("testdata/format/v1/snapshot.bin")
 	require.NoError(f, err)

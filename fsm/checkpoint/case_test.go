@@ -18,9 +18,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// TestS10ABurstDoesNotSlowTheCheckpointsAfterIt is S10: a burst inflates the file, what it held goes, and then the file holds
-// mostly free pages. A list of them must not be written on each commit: a small checkpoint writes as little as before, and
-// the file does not grow any more.
+// S10: a burst inflates the file. After its rows are deleted, most pages are free. A commit must not write the list of
+// free pages: a small checkpoint writes as little as before, and the file stops growing.
 func TestS10ABurstDoesNotSlowTheCheckpointsAfterIt(t *testing.T) {
 	systems.Only(t)
 	path := filepath.Join(t.TempDir(), "fsm.db")
@@ -67,8 +66,8 @@ func TestS10ABurstDoesNotSlowTheCheckpointsAfterIt(t *testing.T) {
 	require.LessOrEqual(t, now.Size(), burst.Size(), "free pages are used again")
 }
 
-// TestAFullDiskIsNoFault: a write that finds no space says so; the file still holds what it held, and takes everything once there is space.
-func TestAFullDiskIsNoFault(t *testing.T) {
+// A write reports that the disk is full. The file keeps its content, and accepts the whole write once there is space.
+func TestStoreSurvivesAFullDisk(t *testing.T) {
 	dir := smallDisk(t)
 	s, err := Open(filepath.Join(dir, "fsm.db"), Config{})
 	require.NoError(t, err)
@@ -100,9 +99,9 @@ func oneRow(n byte, size int) []fsm.Row {
 	return []fsm.Row{{Table: 3, Key: []byte{n}, Value: make([]byte, size)}}
 }
 
-// TestAWriteTakesNoMoreThanItsRoom: what a write may need is told before it is begun and is not less than what it takes; where there is no room
-// for it nothing is touched. When much is free in the file no room is needed.
-func TestAWriteTakesNoMoreThanItsRoom(t *testing.T) {
+// The store estimates the space of a write before it begins, and never too low. Without that space it changes nothing.
+// A file with many free pages needs no more space.
+func TestWriteStaysWithinItsSpaceEstimate(t *testing.T) {
 	path, room, asked := filepath.Join(t.TempDir(), "fsm.db"), int64(0), 0
 	s, err := Open(path, Config{Room: func() int64 { asked++; return room }})
 	require.NoError(t, err)
@@ -167,8 +166,9 @@ func everything(t *testing.T, s *Store) (head string, rows map[string]int) {
 	return string(v.Head()), rows
 }
 
-// TestASizeBesideAWriteThatGrowsTheFile: the map of the file is replaced under whoever asks for its size; looking at it then ended the process.
-func TestASizeBesideAWriteThatGrowsTheFile(t *testing.T) {
+// A write that grows the file replaces its memory map. A concurrent request for the size once read the old map and
+// crashed the process.
+func TestSizeIsSafeWhileAWriteGrowsTheFile(t *testing.T) {
 	s, err := Open(filepath.Join(t.TempDir(), "fsm.db"), Config{})
 	require.NoError(t, err)
 	defer s.Close()

@@ -35,7 +35,7 @@ func filled(t *testing.T) (path string, content []byte) {
 	return path, content
 }
 
-// load reads all that a machine reads at its start.
+// load reads the same data as a starting machine.
 func load(path string) (err error) {
 	s, err := Open(path, Config{})
 	if err != nil {
@@ -62,8 +62,8 @@ func requireDamaged(t *testing.T, path string, err error, what string) {
 	require.ErrorContains(t, err, path, what)
 }
 
-// bbolt answers damage with a panic. Whatever page it is, the start must end with an error that names the file, or not be
-// touched by it; and the file must be free again.
+// bbolt panics on damage. For any damaged page, the start must be unaffected or fail with an error that names the file.
+// The file must be unlocked afterwards.
 func TestADamagedPageIsAnErrorThatNamesTheFile(t *testing.T) {
 	systems.Only(t)
 	path, content := filled(t)
@@ -101,7 +101,7 @@ func TestScatteredDamageIsAnError(t *testing.T) {
 	}
 }
 
-func TestAFileCutShortOrOfSomethingElseIsDamaged(t *testing.T) {
+func TestTruncatedOrForeignFileIsDamaged(t *testing.T) {
 	path, content := filled(t)
 	for name, b := range map[string][]byte{
 		"text": []byte("not a database"), "zeros": make([]byte, len(content)), "one page": content[:page],
@@ -120,7 +120,7 @@ func TestAPanicOfTheReaderIsNotDamage(t *testing.T) {
 	require.PanicsWithValue(t, "a bug", func() { _ = v.Rows(func(fsm.Row) error { panic("a bug") }) })
 }
 
-func TestAPauseOfTheProcessDuringAWriteIsNoStall(t *testing.T) {
+func TestProcessPauseDuringAWriteIsNotAStall(t *testing.T) {
 	watchdogtest.Run(t, func(disk func()) {
 		s, err := Open(filepath.Join(t.TempDir(), "state"), Config{
 			Stall: watchdogtest.Limit, Fatal: func(err error) { t.Errorf("fatal: %v", err) },

@@ -19,8 +19,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// grower applies requests of events with producer ids that were never seen, whose dedup keys are spread as the keyed hash spreads
-// them, to a channel whose emitter delivers nothing and that remembers so many ids, and then drops the oldest.
+// grower applies requests with new producer ids. Their dedup keys are spread like those of the keyed hash. The
+// channel's emitter delivers nothing. The channel remembers a fixed number of ids, and then drops the oldest.
 type grower struct {
 	t       testing.TB
 	m       *fsm.Machine
@@ -32,8 +32,9 @@ type grower struct {
 	entries []byte
 }
 
-// growthRequest is small enough for the hash of the state, which is taken after each 4096 entries, to cover every id also of the small state. Of
-// requests of 100 it covers a quarter there, the rest being dropped by then, and all of the large one: a fifth more time, by that alone.
+// growthRequest is small enough that the state hash, taken every 4096 entries, covers every id of the small state too.
+// With requests of 100, the hash covers all of the large state but only a quarter of the small one, because the rest is
+// dropped by then. That difference alone costs a fifth more time.
 const growthRequest = 20
 
 func newGrower(t testing.TB, m *fsm.Machine, ids uint64) *grower {
@@ -79,7 +80,7 @@ func (g *grower) apply(cmd []byte) {
 	require.NoError(g.t, err)
 }
 
-// grow adds events until there are n, and gives the time per event.
+// grow adds events until there are n, and returns the time per event.
 func (g *grower) grow(n uint64) time.Duration {
 	began, from := time.Now(), g.n
 	for g.n < n {
@@ -94,7 +95,7 @@ func (g *grower) grow(n uint64) time.Duration {
 	return time.Since(began) / time.Duration(g.n-from)
 }
 
-// smallTimes gives the times per event with 100 000 ids remembered, of several new states.
+// smallTimes returns the time per event for several new states, each with 100 000 remembered ids.
 func smallTimes(t *testing.T, states int) (times []time.Duration) {
 	for range states {
 		store, err := Open(filepath.Join(t.TempDir(), "small.db"), Config{})
@@ -109,8 +110,8 @@ func smallTimes(t *testing.T, states int) (times []time.Duration) {
 	return times
 }
 
-// mix spreads the bits of n as a hash does (splitmix64): a multiple of a constant has the low bits of n in its low bits, which
-// are what a hash table looks at.
+// mix spreads the bits of n like a hash (splitmix64). Multiplying by a constant is not enough, because a hash table
+// uses the low bits, and those would depend only on the low bits of n.
 func mix(n uint64) uint64 {
 	n += 0x9E3779B97F4A7C15
 	n = (n ^ n>>30) * 0xBF58476D1CE4E5B9
@@ -142,14 +143,13 @@ func heap() int64 {
 	return int64(s.HeapAlloc)
 }
 
-// TestGrowthOfProducerIDs is shows 9 of the log for the state machine: with 10 million producer ids remembered and as many
-// deliveries pending (scaled without PENSTOCK_FULL=1), the time per event is what it was at 100 000, a key costs what dedup.go
-// says, and the state is checkpointed, snapshotted and loaded again in bounded time. It prints the numbers.
-//
-// Both times are of a state that stays as large as it is, as it does once the window or max_keys is full: for each new id an old one is dropped. They
-// are over as many events as make the collections of garbage and the rebuilding of the index count for what they are. While the state
-// still grows, new memory is dearer than all the rest; and over a tenth of its size, as this once measured, a
-// collection was in all of the time or in none, and the result one of two, 2 apart.
+// TestGrowthOfProducerIDs is the state machine's version of the log's "shows 9". The state has 10 million producer ids
+// and as many pending deliveries (fewer without PENSTOCK_FULL=1). The time per event must match the time at 100 000
+// ids, and a key must cost as much as dedup.go says. Checkpoint, snapshot and load must take bounded time. The test
+// prints the numbers. Both times are measured at a steady size, as with a full window or max_keys: each new id drops an
+// old one. A growing state would mostly measure the cost of new memory. Each measurement is long enough to include a
+// fair share of garbage collections and index rebuilds. Over only a tenth of the state's size, a collection covered all
+// of the time or none, and results differed by a factor of 2.
 func TestGrowthOfProducerIDs(t *testing.T) {
 	systems.Only(t)
 	total, states := uint64(500_000), 1

@@ -74,7 +74,7 @@ func TestRowsComeBackInOrderAfterReopen(t *testing.T) {
 	require.Equal(t, want, contents(t, open(t, path)))
 }
 
-func TestAViewShowsWhatItShowedThroughWriteReplaceAndClose(t *testing.T) {
+func TestViewIsStableAcrossWriteReplaceAndClose(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state")
 	s := open(t, path)
 	require.NoError(t, s.Write([]byte("h1"), []fsm.Row{row(1, "a", "1")}))
@@ -158,7 +158,7 @@ func TestAClosedStoreRefuses(t *testing.T) {
 	require.Error(t, err)
 }
 
-// A machine over the real store: the state survives, its hash is verified, and a changed row is found.
+// The machine runs on the real store. The state survives a restart, and the hash check finds a changed row.
 func TestTheMachineVerifiesTheHashAtOpen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state")
 	s := open(t, path)

@@ -16,8 +16,8 @@ import (
 
 var update = flag.Bool("update", false, "write fixtures that do not exist yet; never changes one that does")
 
-// samples has one command of each kind with every field set. What is written here and the fixtures belong together for
-// ever: neither may change, a new version gets its own folder.
+// samples has one command of each kind, with every field set. Never change these samples or their fixtures. A new
+// version gets its own folder.
 func samples() map[string]Command {
 	id, key := [16]byte{1, 2, 3, 15: 16}, event.HashKey{9, 8, 7, 31: 1}
 	p := func(i uint64, o uint32) event.Position { return event.Position{Index: i, Ordinal: o} }
@@ -148,7 +148,7 @@ func TestUnknownKindsAndVersionsAreUnknownNotMalformed(t *testing.T) {
 	require.ErrorIs(t, err, ErrUnknown)
 }
 
-func TestEveryCutAndEveryLongerFormIsMalformed(t *testing.T) {
+func TestTruncatedOrExtendedEncodingsAreMalformed(t *testing.T) {
 	for name, c := range samples() {
 		b := Encode(c)
 		if c.Kind() == KindRequest || c.Kind() == KindSourceRequest {
@@ -184,7 +184,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			return
 		}
-		// What decodes has one encoding: the bytes it came from.
+		// Any input that decodes must encode to the same bytes.
 		require.Equal(t, b, Encode(c))
 	})
 }

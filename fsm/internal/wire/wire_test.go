@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReaderReadsWhatWasAppended(t *testing.T) {
+func TestReaderReadsAppendedValues(t *testing.T) {
 	b := AppendUint(nil, math.MaxUint64)
 	b = AppendInt(b, math.MinInt64)
 	b = AppendInt(b, math.MaxInt64)
