@@ -31,7 +31,7 @@ import (
 	"penstock/wal"
 )
 
-// exposed is a running node whose parts the test can reach.
+// exposed is a running node with its parts open to the test.
 type exposed struct {
 	*running
 	node *Node
@@ -114,8 +114,8 @@ func restoreFrom(cfg config.Config, data string, opts backup.RestoreOptions) (st
 	return storage.Restore(cfg, strings.NewReader(data), opts, slog.New(slog.DiscardHandler), ExitProcess(slog.Default()))
 }
 
-// backupFixture has the channel "orders" with the emitter "out". The emitter is running, and three events wait for
-// a fourth, or for the end of their batch's linger time.
+// backupFixture has the channel "orders" with the running emitter "out". Three events wait for a fourth, or for the end
+// of their batch's linger time.
 func backupFixture(t *testing.T) string {
 	b, err := os.ReadFile("storage/backup/testdata/v1.backup")
 	require.NoError(t, err)

@@ -18,7 +18,7 @@ import (
 	"penstock/node/config"
 )
 
-// stoppedWithEvents is the configuration of a node that accepted three events and stopped clean.
+// stoppedWithEvents returns the configuration of a node that accepted three events and stopped cleanly.
 func stoppedWithEvents(t *testing.T) config.Config {
 	cfg := single(t)
 	r := start(t, cfg)
@@ -64,8 +64,8 @@ func spoilRow(t *testing.T, path string, change func(value []byte) []byte) {
 	require.NoError(t, db.Close())
 }
 
-// The checkpoint holds nothing that snapshot and log do not: it is kept apart and made again.
-func TestADamagedCheckpointIsKeptApartAndMadeAgain(t *testing.T) {
+// The node sets the checkpoint aside and rebuilds it, because the snapshot and the log hold all of its data.
+func TestDamagedCheckpointIsSetAsideAndRebuilt(t *testing.T) {
 	for name, damage := range map[string]func(t *testing.T, path string){
 		"pages of zeros": func(t *testing.T, path string) {
 			info, err := os.Stat(path)
@@ -102,7 +102,7 @@ func TestADamagedCheckpointIsKeptApartAndMadeAgain(t *testing.T) {
 	}
 }
 
-// Moving it away would throw away what the newer binary wrote, and its log is too new as well.
+// Setting the checkpoint aside would discard the newer binary's data. The log is too new as well.
 func TestACheckpointOfALaterVersionIsNotCalledDamaged(t *testing.T) {
 	cfg := stoppedWithEvents(t)
 	db, err := bolt.Open(filepath.Join(cfg.Node.DataDir, "fsm.db"), 0o600, nil)
@@ -130,7 +130,7 @@ func TestADamagedStableStoreIsADiskFault(t *testing.T) {
 	require.ErrorContains(t, err, path)
 }
 
-// Whichever part notices first: the volume of dead letters is opened before the cluster's own identity is.
+// The error is the same from any part. The volume of dead letters is opened before the cluster's identity.
 func TestADirectoryOfAnotherNodeIsForeign(t *testing.T) {
 	cfg := stoppedWithEvents(t)
 	other := cfg
@@ -151,7 +151,7 @@ func TestAStartAfterAKillIsUncleanAndNotFresh(t *testing.T) {
 	require.NotContains(t, r.log.String(), "fresh=")
 }
 
-// Durations in log lines are text: as numbers nobody knows their unit.
+// Durations in log lines are text, because a bare number has no unit.
 func TestDurationsInTheLogAreText(t *testing.T) {
 	var log bytes.Buffer
 	cfg := single(t)

@@ -60,8 +60,8 @@ func soon(t *testing.T, what string, ok func() bool) {
 	require.Eventually(t, ok, 20*time.Second, 20*time.Millisecond, what)
 }
 
-// TestDeadLettersAreReplayedDiscardedAndAudited is the life of dead letters on one node, over its HTTP surface and a receiver on
-// a real socket: listed, refused requests, dry run, replay, discard, audit, ledger, export, a restart, and a volume that is lost.
+// The test follows dead letters on one node, through the HTTP API and with a receiver on a real socket. It covers
+// listing, refused requests, dry run, replay, discard, audit, ledger, export, a restart and a lost volume.
 func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 	var receiver destination.Server
 	web := httptest.NewServer(&receiver)
@@ -131,7 +131,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 	require.Equal(t, map[string]any{"resolved": 1.0}, out["counts"])
 	status, out = r.do(http.MethodGet, "/v1/dlq/"+ids[0], "")
 	require.Equal(t, 200, status)
-	require.Equal(t, "replayed", out["state"], "looking it up says what became of it")
+	require.Equal(t, "replayed", out["state"], "a lookup shows the letter's outcome")
 
 	status, out = r.do(http.MethodPost, "/v1/dlq/discard", `{"ids":`+list(ids[2])+`,"reason":"a test order"}`)
 	require.Equal(t, 200, status)
@@ -152,7 +152,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 	require.Equal(t, "r-1", success["request_id"])
 	require.Equal(t, false, success["open"])
 
-	// An emitter is paused: nothing is attempted; it goes on when it is resumed.
+	// A paused emitter attempts nothing until it is resumed.
 	status, out = r.do(http.MethodPost, "/v1/emitters/orders/billing/pause", `{"reason":"maintenance"}`)
 	require.Equal(t, 200, status, out)
 	status, _ = r.do(http.MethodPost, "/v1/emitters/orders/nobody/pause", "")
@@ -164,7 +164,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 	status, _ = r.do(http.MethodPost, "/v1/emitters/orders/billing/resume", "")
 	require.Equal(t, 200, status)
 
-	// The volume follows, the export is what stands in its files, and the trail is in a file.
+	// The volume catches up, the export matches its files, and the audit trail is in a file.
 	volume := cfg.DeadLetterDirectory()
 	lines := func() (all []string) {
 		files, _ := filepath.Glob(filepath.Join(volume, "*.jsonl"))
@@ -188,7 +188,7 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 	r.stop()
 	require.NoError(t, r.wait())
 
-	// The volume is lost, whole: it is rebuilt from the state and the log.
+	// The whole volume is lost. The node rebuilds it from the state and the log.
 	require.NoError(t, os.RemoveAll(volume))
 	r = start(t, cfg)
 	soon(t, "rebuilt", func() bool {

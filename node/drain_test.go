@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Giving away what a node owns is the last thing its loops do. A drain whose time ends during it has committed every outcome, and has
-// not failed; one whose emitters still run has.
-func TestADrainDoesNotFailForWhatNobodyTakes(t *testing.T) {
+// Handing over the emitters is the last step of a node's loops. A drain that times out in this step succeeds, because
+// every outcome is committed. A drain that times out while emitters still run fails.
+func TestDrainSucceedsIfOnlyTheHandoverTimesOut(t *testing.T) {
 	const drain, leave = time.Second, 125 * time.Millisecond
 	for name, test := range map[string]struct {
 		atRest, done, ends time.Duration

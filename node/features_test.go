@@ -20,7 +20,7 @@ import (
 	"penstock/fsm/command"
 )
 
-// appliedAtOnce is a cluster whose proposals are applied by one machine at once.
+// appliedAtOnce is a cluster that applies each proposal to one machine immediately.
 type appliedAtOnce struct {
 	t       *testing.T
 	machine *fsm.Machine
@@ -31,7 +31,7 @@ type appliedAtOnce struct {
 	index   uint64
 }
 
-// set changes who leads, and the level that n3 tells.
+// set changes the leader and the level that n3 reports.
 func (c *appliedAtOnce) set(leader bool, level uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -70,7 +70,7 @@ func (c *appliedAtOnce) Propose(_ context.Context, cmd []byte) ([]byte, error) {
 	return out[0], nil
 }
 
-// A new command is proposed only once every member tells that it knows it; then once, and by a leader alone.
+// Only the leader proposes a new command. It does so once, after every member reports support for it.
 func TestFeaturesWaitForTheOldestMember(t *testing.T) {
 	store, err := checkpoint.Open(t.TempDir()+"/fsm.db", checkpoint.Config{})
 	require.NoError(t, err)
@@ -109,7 +109,7 @@ func TestFeaturesWaitForTheOldestMember(t *testing.T) {
 	})
 }
 
-func TestTheFirstBoundLeavesRoomBesideWhatIsHeld(t *testing.T) {
+func TestFirstDedupBoundLeavesRoomAboveExistingIDs(t *testing.T) {
 	require.EqualValues(t, 1<<30, firstDedupBound(fsm.DedupInfo{Bytes: 8 << 30, Refusing: 1 << 29}))
 	require.EqualValues(t, 8<<30, firstDedupBound(fsm.DedupInfo{Refusing: 3 << 30}))
 }

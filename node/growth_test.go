@@ -13,8 +13,8 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// F03: events that come one at a time take a block of the log each. Counted by their payload they let it grow to 64 times what
-// cluster.snapshot_bytes says before the first of it went.
+// F03: events that arrive one at a time take one block of the log each. When only their payload was counted, the log
+// grew to 64 times cluster.snapshot_bytes before its first truncation.
 func TestF03SmallEventsKeepTheLogWithinItsBound(t *testing.T) {
 	systems.Only(t)
 	cfg := single(t)
@@ -40,7 +40,7 @@ func TestF03SmallEventsKeepTheLogWithinItsBound(t *testing.T) {
 			most = max(most, r.metric("penstock_wal_retained_bytes"))
 		}
 	}
-	require.Greater(t, r.metric("penstock_wal_appended_bytes_total"), 40e6, "without bound it would be as much")
+	require.Greater(t, r.metric("penstock_wal_appended_bytes_total"), 40e6, "without a bound the log would be this large")
 	t.Logf("the log held at most %.1f MiB", most/(1<<20))
 	require.Less(t, most, float64(8<<20))
 	r.stop()

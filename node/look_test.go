@@ -16,8 +16,9 @@ import (
 // lookEvery is how often a node checks that its files are still there.
 const lookEvery = time.Second
 
-// F09: a node whose files are gone went on acknowledging, and its fsyncs into files without a name counted for the majority.
-func TestANodeWhoseFilesAreTakenAwayEnds(t *testing.T) {
+// F09: a node once kept acknowledging after its files were deleted. Its fsyncs of unlinked files counted towards the
+// majority.
+func TestNodeStopsWhenItsFilesAreRemoved(t *testing.T) {
 	replace := func(path string) error {
 		b, err := os.ReadFile(path)
 		if err == nil {
@@ -78,7 +79,7 @@ func TestANodeWhoseFilesAreTakenAwayEnds(t *testing.T) {
 			case code := <-fatals:
 				require.Equal(t, datadir.ExitDisk, code)
 			case <-time.After(3 * lookEvery):
-				require.Fail(t, "the node goes on")
+				require.Fail(t, "the node did not stop")
 			}
 			code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader("1\n"))
 			if !strings.HasPrefix(c.file, logDir) {

@@ -23,7 +23,7 @@ type described struct{ name, kind, labels, help string }
 
 var descriptor = regexp.MustCompile(`fqName: "([^"]+)", help: "([^"]*)", .*variableLabels: \{([^}]*)\}`)
 
-// metricsOf are all that an open node's registry may show, with series or without.
+// metricsOf returns all metrics in an open node's registry, including those without series.
 func metricsOf(t *testing.T) []described {
 	t.Helper()
 	cfg := single(t)
@@ -69,8 +69,8 @@ func metricsOf(t *testing.T) []described {
 
 var updateDocument = flag.Bool("update", false, "write docs/reference/metrics.md anew from the registry")
 
-// The names are part of the public surface: the table of the document is made from the registry, each name whole, so that a search
-// finds it.
+// Metric names are public API. The document's table is generated from the registry, with full names so that a search
+// finds them.
 func TestMetricsDocument(t *testing.T) {
 	const path, begin, end = "../docs/reference/metrics.md", "<!-- table -->\n", "<!-- /table -->"
 	var b strings.Builder

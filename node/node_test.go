@@ -43,8 +43,8 @@ const (
 	auditDue       = ".audit-due"
 )
 
-// memberlist's Shutdown does not wait for a probe under way, which ends by itself at its time-out.
-// Raft never answers a future that is pending when it shuts down (hashicorp/raft#498).
+// memberlist's Shutdown does not wait for a running probe, which ends at its timeout. Raft never answers a future that
+// is pending at shutdown (hashicorp/raft#498).
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).triggerFunc"),
 		goleak.IgnoreTopFunction("github.com/hashicorp/raft.(*deferError).Error"))
@@ -107,7 +107,7 @@ func (r *running) awaitReady() *running {
 	return r
 }
 
-// wait is what Run returned.
+// wait returns the result of Run.
 func (r *running) wait() error {
 	r.t.Helper()
 	select {
@@ -145,7 +145,7 @@ func (r *running) marker() bool {
 	return err == nil
 }
 
-func TestANodeThatStopsCleanKeepsWhatItAcknowledged(t *testing.T) {
+func TestCleanStopKeepsAcknowledgedEvents(t *testing.T) {
 	cfg := single(t)
 	r := start(t, cfg)
 	require.False(t, r.marker(), "a running node has no marker")
@@ -179,7 +179,8 @@ func TestANodeThatStopsCleanKeepsWhatItAcknowledged(t *testing.T) {
 	require.NotContains(t, r.log.String(), "fresh=")
 }
 
-// A short drain has to cut sooner, not to fail: an upload that never ends costs its client a 503 and the node nothing.
+// A short drain must cut uploads off sooner instead of failing. The client of an endless upload gets a 503, and the
+// node stops cleanly.
 func TestAnUploadThatNeverEndsDoesNotFailADrain(t *testing.T) {
 	for name, end := range map[string]struct {
 		drain time.Duration
@@ -222,7 +223,7 @@ func TestAnUploadThatNeverEndsDoesNotFailADrain(t *testing.T) {
 	}
 }
 
-func TestANodeThatIsNoMemberYetSaysHowItBecomesOne(t *testing.T) {
+func TestNonMemberSaysHowToJoin(t *testing.T) {
 	s := cluster.Status{NodeID: "n9", Outside: true}
 	require.EqualError(t, notReadyReason(s, false), "n9 is not a member yet: penstock cluster join n9")
 	s.Outside = false
@@ -242,7 +243,7 @@ func TestADirectoryInUseIsRefused(t *testing.T) {
 	require.NoError(t, r.wait())
 }
 
-func TestAPortInUseEndsTheStartAndGivesEverythingBack(t *testing.T) {
+func TestPortInUseFailsTheStartAndReleasesEverything(t *testing.T) {
 	cfg := single(t)
 	cfg.Node.Debug = launch.FreeAddr(t)
 	for key, addr := range map[string]string{
@@ -269,14 +270,15 @@ func opened(t *testing.T, cfg config.Config) *Node {
 	return n
 }
 
-// A quota is used up while the file system shows free bytes: then it is not the mark that is to blame.
-func TestWhyTheLogTakesNoEventsNamesAQuota(t *testing.T) {
+// A quota can run out while the file system shows free bytes. The message must then blame the quota, not the free-space
+// mark.
+func TestFullLogMessageNamesAnExhaustedQuota(t *testing.T) {
 	require.NoError(t, lackingSpace(wal.Stats{FreeBytes: 1, LowWaterBytes: 2}))
 	require.ErrorContains(t, lackingSpace(wal.Stats{LowWater: true, FreeBytes: 100, LowWaterBytes: 128}), "100 bytes free, 128 required")
 	require.ErrorContains(t, lackingSpace(wal.Stats{LowWater: true, FreeBytes: 1 << 30, LowWaterBytes: 128}), "quota")
 }
 
-// A listener that fails ends the node, but not what it has accepted.
+// A failed listener stops the node, but accepted requests still finish.
 func TestAFailedListenerIsDrainedLikeASignal(t *testing.T) {
 	cfg := single(t)
 	n := opened(t, cfg)
@@ -306,7 +308,7 @@ func TestADrainThatCannotCommitOutcomesFailsWithoutAMarker(t *testing.T) {
 	require.ErrorContains(t, err, "commit known outcomes")
 	require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
 	lock, err := datadir.LockDir(cfg.Node.DataDir)
-	require.NoError(t, err, "the directory is given up all the same")
+	require.NoError(t, err, "the directory is still unlocked")
 	require.NoError(t, lock.Unlock())
 }
 
@@ -331,15 +333,15 @@ func TestADrainBeforeTheNodeIsReadyIsClean(t *testing.T) {
 	case err := <-done:
 		require.NoError(t, err)
 	case <-time.After(20 * time.Second):
-		require.Fail(t, "it does not stop")
+		require.Fail(t, "the node did not stop")
 	}
 	require.FileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
 	http.DefaultClient.CloseIdleConnections()
 }
 
-// The marker says that nothing was left undone, so it is written when everything is closed, and while the directory is still
-// this node's: the next one takes it away when it locks the directory.
-func TestTheMarkerIsWrittenBeforeTheDirectoryIsGivenUp(t *testing.T) {
+// The marker says that no work is left, so the node writes it after closing everything. The node must still hold the
+// directory then, because the next process removes the marker when it takes the lock.
+func TestMarkerIsWrittenBeforeTheDirectoryIsUnlocked(t *testing.T) {
 	cfg := single(t)
 	n := opened(t, cfg)
 	require.NoError(t, n.closeParts())
@@ -353,7 +355,7 @@ func TestTheMarkerIsWrittenBeforeTheDirectoryIsGivenUp(t *testing.T) {
 	require.NoError(t, next.Unlock())
 }
 
-func TestExitCodesSayWhatHappened(t *testing.T) {
+func TestExitCodesIdentifyTheCause(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		code int

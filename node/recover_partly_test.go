@@ -15,7 +15,7 @@ import (
 	"penstock/node/storage"
 )
 
-// stoppedWithSegments is a node that stopped clean with a log of several segments, the newest of which has the newest events.
+// stoppedWithSegments returns a cleanly stopped node with several log segments. The last segment has the newest events.
 func stoppedWithSegments(t *testing.T) config.Config {
 	cfg := single(t)
 	r := start(t, cfg)
@@ -48,8 +48,8 @@ func newestSegment(t *testing.T, cfg config.Config) string {
 	return list[len(list)-1]
 }
 
-// What the newest segment held is in the state, so the log is rewritten up to that, with marks for what is lost. It was cut behind its end, which
-// failed, when the directory had another cluster id already.
+// The state includes the entries of the newest segment, so recovery rewrites the log up to the state and marks the lost
+// entries. Recovery once tried to cut the log beyond its end, and failed after it had changed the cluster id.
 func TestRecoverTakesAStateAheadOfItsLog(t *testing.T) {
 	for name, damage := range map[string]func(cfg config.Config) error{
 		"newest segment lost":      func(cfg config.Config) error { return os.Remove(newestSegment(t, cfg)) },
@@ -91,8 +91,8 @@ func TestRecoverTakesAStateAheadOfItsLog(t *testing.T) {
 	}
 }
 
-// Nothing can be appended behind a segment whose header is damaged, though it cost no entry: the entry that makes this node the only voter could not be
-// either, when the directory had another cluster id already.
+// A damaged segment header blocks appends even if no entry is lost. Recovery once failed to append the entry that makes
+// this node the only voter, after it had changed the cluster id.
 func TestRecoverMendsDamageThatCostNoEntry(t *testing.T) {
 	t.Parallel()
 	cfg := stoppedWithEvents(t)

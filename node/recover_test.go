@@ -24,9 +24,9 @@ import (
 	"penstock/wal"
 )
 
-// A crash between the two renames of a log that is rewritten leaves no log in its place. Whoever comes next, a start or another recovery, goes
-// on with the new one, and makes no empty one.
-func TestARecoveryCutShortBetweenTheRenamesIsGoneOnWith(t *testing.T) {
+// A crash between the two renames of a log rewrite leaves no log in place. The next start or recovery must continue
+// with the new log, and must not create an empty one.
+func TestRecoveryInterruptedBetweenTheRenamesIsResumed(t *testing.T) {
 	for _, next := range []string{"a recovery", "a start"} {
 		t.Run(next, func(t *testing.T) {
 			t.Parallel()
@@ -52,7 +52,8 @@ func TestARecoveryCutShortBetweenTheRenamesIsGoneOnWith(t *testing.T) {
 	}
 }
 
-// stoppedWithDamage is a node that stopped clean, and the entry of its events, below its state, which can no longer be read.
+// stoppedWithDamage returns a cleanly stopped node and the entry of its events. That entry is below the state and
+// unreadable.
 func stoppedWithDamage(t *testing.T) (cfg config.Config, lost uint64) {
 	cfg = stoppedWithEvents(t)
 	return cfg, damageEvents(t, cfg)
@@ -79,8 +80,8 @@ func damageEvents(t *testing.T, cfg config.Config) (lost uint64) {
 	return record.Index
 }
 
-// What is damaged lies above the state, so the log is cut there. The recovery gives up what stood behind: the log's mark, which knows of it, had a cluster
-// of one refused as damaged at each start after.
+// The damage is above the state, so recovery cuts the log there and gives up the later entries. The log's mark once
+// still recorded them, so a cluster of one was refused as damaged at every later start.
 func TestAClusterOfOneStartsAfterItsLogWasCut(t *testing.T) {
 	t.Parallel()
 	cfg := stoppedWithEvents(t)
@@ -121,7 +122,8 @@ func readReport(t *testing.T, path string) (r storage.RecoverReport) {
 	return r
 }
 
-// From before the first change on there is a report, and its audit record is due, whatever fails (P9). What fails is done by the next run.
+// From before its first change, a recovery has a report and a pending audit record, whichever step fails (P9). The next
+// run completes the failed step.
 func TestARecoveryThatFailsIsReportedAndAudited(t *testing.T) {
 	t.Parallel()
 	cfg, lost := stoppedWithDamage(t)
@@ -160,13 +162,14 @@ func TestARecoveryThatFailsIsReportedAndAudited(t *testing.T) {
 	require.Equal(t, 1, strings.Count(body, `"unknown"`), body)
 	code, body = r.request("GET", "/v1/channels/orders/events", "", nil)
 	require.Equal(t, 200, code, body)
-	require.NotContains(t, body, "penstockindex", "tail passes what is lost")
+	require.NotContains(t, body, "penstockindex", "tail skips the lost entry")
 	r.stop()
 	require.NoError(t, r.wait())
 }
 
-// A look makes the lost mark of a log anew, so it notes the doubt: what was refused before it is refused after it, and only doing it ends that.
-func TestALookKeepsTheDoubtOfALogWithoutItsMark(t *testing.T) {
+// An inspection recreates the log's lost mark, so it must record the doubt. The node refuses to start both before and
+// after the inspection. Only a real recovery ends that.
+func TestInspectionKeepsALogWithoutItsMarkInDoubt(t *testing.T) {
 	t.Parallel()
 	cfg := stoppedWithEvents(t)
 	require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, logDir, "mark")))

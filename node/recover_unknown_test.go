@@ -17,7 +17,8 @@ import (
 	"penstock/wal"
 )
 
-// withUnknownEntry appends an entry that no version knows, and one with events behind it, to the log of a stopped node.
+// withUnknownEntry appends two entries to the log of a stopped node: one that no version knows, and then one with
+// events.
 func withUnknownEntry(t *testing.T, cfg config.Config, raw []byte) (index uint64) {
 	l, err := wal.Open(filepath.Join(cfg.Node.DataDir, logDir), wal.Config{SegmentBytes: int64(cfg.WAL.SegmentBytes), Registerer: prometheus.NewRegistry()})
 	require.NoError(t, err)
@@ -34,7 +35,7 @@ func withUnknownEntry(t *testing.T, cfg config.Config, raw []byte) (index uint64
 	return last + 1
 }
 
-// runToTheEnd starts a node that ends itself, and gives the exit code.
+// runToTheEnd starts a node that stops by itself, and returns the exit code.
 func runToTheEnd(t *testing.T, cfg config.Config) (code int, err error) {
 	type end struct {
 		code int
@@ -55,13 +56,13 @@ func runToTheEnd(t *testing.T, cfg config.Config) (code int, err error) {
 	case e := <-ends:
 		return e.code, e.err
 	case <-time.After(20 * time.Second):
-		t.Fatal("the node goes on")
+		t.Fatal("the node did not stop")
 		return 0, nil
 	}
 }
 
-// F02: such a node ended with code 1 at each start, so that its supervisor started it for ever, and no recovery helped.
-func TestAnEntryThatNoVersionKnowsHasAWayOut(t *testing.T) {
+// F02: such a node once exited with code 1 at each start. Its supervisor restarted it for ever, and no recovery helped.
+func TestNodeCanRecoverFromAnUnknownEntry(t *testing.T) {
 	for name, raw := range map[string][]byte{
 		"kind": {99, 1, 2, 3}, "version": {byte(command.KindTick), 2}, "event batch": command.EncodeRequest([]byte{2, 0}),
 		"feature level": command.Encode(command.Feature{Level: 1000}), "malformed frame": {99},
@@ -96,7 +97,7 @@ func TestAnEntryThatNoVersionKnowsHasAWayOut(t *testing.T) {
 				require.Eventually(t, func() bool {
 					_, body = r.request("GET", "/v1/audit", "", nil)
 					return strings.Contains(body, "did not know")
-				}, 10*time.Second, 50*time.Millisecond, "the trail says what was given up")
+				}, 10*time.Second, 50*time.Millisecond, "the audit trail names the dropped entries")
 				r.stop()
 				require.NoError(t, r.wait())
 			}

@@ -19,7 +19,8 @@ func voters(reachable ...bool) (members []cluster.Member) {
 	return members
 }
 
-// What a request waits for is what the end of an emitter may take, and the change itself has all the time of the request after that.
+// The request first waits as long as an emitter may take to stop. The change itself then gets the request's full
+// timeout.
 func TestANodeHasAllItsTimeToHandOverBeforeItLosesItsVote(t *testing.T) {
 	const request, limit = 10 * time.Second, 15 * time.Second
 	for name, test := range map[string]struct{ owner, leaves, waits time.Duration }{
@@ -57,7 +58,7 @@ func TestANodeHasAllItsTimeToHandOverBeforeItLosesItsVote(t *testing.T) {
 	}
 }
 
-// A change that the leader refuses must not have moved anything before.
+// No emitter may move before the leader refuses the change.
 func TestNothingIsHandedOverForAChangeThatIsRefused(t *testing.T) {
 	nonvoter := append(voters(true, true, true), cluster.Member{ID: "n", Suffrage: "nonvoter", Reachable: true, PayloadComplete: true})
 	leaver := voters(true, true)

@@ -70,7 +70,7 @@ func admit(g *Authorizer, grant []byte) error {
 	return err
 }
 
-func TestOnlyAKnownTokenIsSomebody(t *testing.T) {
+func TestOnlyAKnownTokenAuthenticates(t *testing.T) {
 	token, text := entry(t, "shop", "producer:orders")
 	g, _ := authorizerOf(t, text)
 	for _, scheme := range []string{"Bearer ", "bearer "} {
@@ -89,7 +89,7 @@ func TestOnlyAKnownTokenIsSomebody(t *testing.T) {
 	}
 }
 
-func TestRolesGiveWhatTheirRoutesNeed(t *testing.T) {
+func TestRolesGrantTheRightsOfTheirRoutes(t *testing.T) {
 	view, acts := NeedAny(Viewer), NeedAny(Operator)
 	export := Need{Any: []Role{Operator}, Also: []Role{Consumer}}
 	for _, c := range []struct {
@@ -130,11 +130,11 @@ func TestRolesGiveWhatTheirRoutesNeed(t *testing.T) {
 		require.NoError(t, err)
 		err = g.Allow(a, c.need, c.channel)
 		require.Equal(t, c.want, err == nil, "%v: %s on %q: %v", c.rules, c.need, c.channel, err)
-		require.Equal(t, c.want, admit(g, grantOf(t, g, a, c.need, c.channel)) == nil, "the same where it is carried out")
+		require.Equal(t, c.want, admit(g, grantOf(t, g, a, c.need, c.channel)) == nil, "the executing node decides the same")
 	}
 }
 
-// Adding a deny never widens what a token may do, whatever else it holds.
+// Adding a deny never widens the rights of any token.
 func TestDenyNeverWidens(t *testing.T) {
 	rules := rapid.Custom(func(t *rapid.T) rule {
 		role := rapid.SampledFrom(Roles).Draw(t, "role")
@@ -149,7 +149,7 @@ func TestDenyNeverWidens(t *testing.T) {
 		for _, role := range Roles {
 			for _, channel := range []string{"", "a", "ab", "abc", "b", "c"} {
 				if holds(allow, more, role, channel) && !holds(allow, deny, role, channel) {
-					t.Fatalf("%v: a deny gave %s on %q", more, role, channel)
+					t.Fatalf("%v: adding a deny granted %s on %q", more, role, channel)
 				}
 				for _, d := range deny {
 					if d.matches(role, channel) && channel != "" && holds(allow, deny, role, channel) {
@@ -161,7 +161,7 @@ func TestDenyNeverWidens(t *testing.T) {
 	})
 }
 
-func TestWithoutTokensOnlyThisMachineOperates(t *testing.T) {
+func TestWithoutTokensOnlyLoopbackMayOperate(t *testing.T) {
 	g, err := Open(Config{})
 	require.NoError(t, err)
 	require.False(t, g.Enabled())
@@ -183,7 +183,7 @@ func TestWithoutTokensOnlyThisMachineOperates(t *testing.T) {
 }
 
 // A browser lends this machine's address to every page it shows.
-func TestWithoutTokensNoPageOfAnotherSiteIsAnswered(t *testing.T) {
+func TestWithoutTokensCrossSiteRequestsAreRefused(t *testing.T) {
 	g, err := Open(Config{Addresses: []string{"127.0.0.1:7070", "n1.example:7071", ":7070"}})
 	require.NoError(t, err)
 	for _, c := range []struct {
@@ -221,7 +221,7 @@ func TestWithoutTokensNoPageOfAnotherSiteIsAnswered(t *testing.T) {
 	}
 }
 
-func TestAFileOfTokensIsTakenWholeOrNotAtAll(t *testing.T) {
+func TestTokenFileIsLoadedWholeOrNotAtAll(t *testing.T) {
 	shop, shopText := entry(t, "shop", "producer:orders")
 	ops, opsText := entry(t, "ops", "operator")
 	g, path := authorizerOf(t, shopText+opsText)
@@ -232,7 +232,7 @@ func TestAFileOfTokensIsTakenWholeOrNotAtAll(t *testing.T) {
 	}
 	changes, err := g.Refresh()
 	require.NoError(t, err)
-	require.Empty(t, changes, "the file is what it was")
+	require.Empty(t, changes, "the file is unchanged")
 
 	write("tokens:\n"+opsText, 1)
 	changes, err = g.Refresh()
@@ -248,16 +248,16 @@ func TestAFileOfTokensIsTakenWholeOrNotAtAll(t *testing.T) {
 		require.NotContains(t, err.Error(), shop, "no error shows a token")
 		require.NotContains(t, err.Error(), g.table.Load().tokens[0].id)
 		_, err = g.Refresh()
-		require.NoError(t, err, "said once")
+		require.NoError(t, err, "the error is reported once")
 		_, err = who(t, g, "Bearer "+ops)
-		require.NoError(t, err, "the last good table stands")
+		require.NoError(t, err, "the last valid table stays in use")
 	}
 	require.NoError(t, os.Remove(path))
 	_, err = g.Refresh()
-	require.Error(t, err, "a file that went away does not open the door")
+	require.Error(t, err, "a missing file must not turn authentication off")
 	require.True(t, g.Enabled())
 	_, err = g.Load("")
-	require.Error(t, err, "nor does a configuration without tokens")
+	require.Error(t, err, "a configuration without tokens must not turn authentication off")
 	require.True(t, g.Enabled())
 	write("tokens:\n"+strings.Replace(opsText, "operator", "viewer", 1)+shopText, 30)
 	changes, err = g.Refresh()
@@ -265,7 +265,7 @@ func TestAFileOfTokensIsTakenWholeOrNotAtAll(t *testing.T) {
 	require.Equal(t, []string{"~ops", "+shop"}, changes)
 }
 
-func TestAGrantIsGoodWhereItsTokenIs(t *testing.T) {
+func TestGrantIsValidOnlyOnNodesThatKnowItsToken(t *testing.T) {
 	shop, shopText := entry(t, "shop", "producer:orders")
 	_, other := entry(t, "other", "viewer")
 	here, _ := authorizerOf(t, shopText)
@@ -277,13 +277,13 @@ func TestAGrantIsGoodWhereItsTokenIs(t *testing.T) {
 	require.ErrorIs(t, admit(there, grant), ErrUnknown)
 	require.NotContains(t, string(grant), shop)
 	require.Error(t, admit(here, grantOf(t, here, a, NeedAny(Producer), "bills")))
-	require.Error(t, admit(here, grantOf(t, here, Actor{Name: "anonymous@10.0.0.1"}, NeedAny(Producer), "orders")), "came in at a node without tokens")
+	require.Error(t, admit(here, grantOf(t, here, Actor{Name: "anonymous@10.0.0.1"}, NeedAny(Producer), "orders")), "the request arrived at a node without tokens")
 	for _, b := range []string{"", "x", "{}", "null", "[]"} {
 		require.Error(t, admit(here, []byte(b)), b)
 	}
 }
 
-func TestWhatIsNoTableIsRefusedWithItsPlace(t *testing.T) {
+func TestInvalidTokenTableIsRefusedWithTheLocation(t *testing.T) {
 	_, good := entry(t, "ok", "viewer")
 	for _, c := range []struct{ text, want string }{
 		{"tokens:\n  - {name: a b, hash: x, allow: [viewer]}", "tokens[0]"},

@@ -61,7 +61,7 @@ func (tr *trail) Reject(_ context.Context, act audit.Act, why string) {
 	tr.add("%s %s %v %s", act.Actor, act.Action, act.Targets, why)
 }
 
-// bearers are one token for each role, and one that may nothing on the channel orders.
+// bearers has one token for each role, and one without rights on the channel orders.
 type bearers map[string]string
 
 // guarded is a surface with tokens and a trail.
@@ -89,7 +89,8 @@ func guarded(t *testing.T) (*surface, bearers, *trail) {
 	return s, tokens, tr
 }
 
-// mayDo is the matrix of docs/operate/access.md: the roles that pass each route. A route that is not here fails the test.
+// mayDo is the matrix of docs/operate/access.md: the roles that pass each route. A route that is not here fails the
+// test.
 var mayDo = map[string]string{
 	"POST /v1/channels/{channel}/events":                      "producer",
 	"GET /v1/channels/{channel}/events":                       "consumer",
@@ -152,7 +153,7 @@ func TestRoleMatrix(t *testing.T) {
 	for _, r := range s.api.table() {
 		seen = append(seen, r.pattern)
 		want, declared := mayDo[r.pattern]
-		require.True(t, declared, "%s: the matrix does not say who may", r.pattern)
+		require.True(t, declared, "%s: the matrix lists no roles for this route", r.pattern)
 		require.Equal(t, want == "everybody", r.need.Public(), "%s: a route without a role", r.pattern)
 		for name, token := range tokens {
 			a := s.ask(r.pattern, token)
@@ -256,12 +257,12 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	acted := tr.take()
 	require.Len(t, acted, 3)
 	require.Equal(t, "admin channel.put [orders] success ", acted[0])
-	require.Contains(t, acted[1], `admin channel.put [orders] semantics: "sometimes" is not one of`, "refused, and on record as that")
+	require.Contains(t, acted[1], `admin channel.put [orders] semantics: "sometimes" is not one of`, "the refusal is recorded")
 	require.Equal(t, "admin channel.delete [orders] success ", acted[2])
 	s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"none","emitters":[{"name":"f","kind":"file"}]}`, as("admin")).ok(nil)
 	s.call("POST", ordersPath, batch("a", "b"), batchType, as("producer")).ok(nil)
 	s.call("PUT", "/v1/channels/orders?discard=1&reason=gone", `{"semantics":"at-least-once","order":"none"}`, as("admin")).ok(nil)
-	require.Equal(t, "discarding: gone, discarded: emitter f has 2 pending, 0 dead and 0 poison deliveries", tr.take()[2], "what an act gave up is on record")
+	require.Equal(t, "discarding: gone, discarded: emitter f has 2 pending, 0 dead and 0 poison deliveries", tr.take()[2], "the record names the discarded deliveries")
 	s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"none"}`, as("admin")).ok(nil)
 	require.Empty(t, tr.take(), "F04: nothing changed")
 	s.call("DELETE", "/v1/channels/orders", "", as("admin")).ok(nil)
@@ -282,8 +283,8 @@ func TestChannelActsAndRefusalsAreAudited(t *testing.T) {
 	require.Equal(t, acts, s.Acts())
 }
 
-// The node that carries a request out may know better than the one it came in at.
-func TestARefusalWhereItIsCarriedOutIsAnswered403(t *testing.T) {
+// The executing node may refuse a request that the receiving node allowed.
+func TestRefusalByTheExecutingNodeIsAnswered403(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	s.Put(orders())
 	var grant []byte
@@ -294,7 +295,7 @@ func TestARefusalWhereItIsCarriedOutIsAnswered403(t *testing.T) {
 	p := s.call("POST", ordersPath, batch("a"), batchType, "Authorization: Bearer "+tokens["producer"]).problem(403, "forbidden")
 	require.Equal(t, "no", p.Committed)
 	_, _, err := s.api.deps.Access.Admit(grant)
-	require.NoError(t, err, "the proposal says for whom it is")
+	require.NoError(t, err, "the proposal names its caller")
 	require.Contains(t, string(grant), `"producer"`)
 	require.NotContains(t, string(grant), tokens["producer"])
 	s.MemberError = fmt.Errorf("call: %w", peer.ErrForbidden)
@@ -312,7 +313,7 @@ func TestAnAnonymousRefusalLeavesNoRecord(t *testing.T) {
 	require.Len(t, tr.take(), 1, "an act from loopback")
 }
 
-func TestWithoutTokensNoPageChangesAnything(t *testing.T) {
+func TestWithoutTokensWebPagesCannotWrite(t *testing.T) {
 	s := newSurface(t)
 	tr := &trail{}
 	s.api.deps.Audit = tr
@@ -337,7 +338,7 @@ func TestUnknownQueryParametersAreRefused(t *testing.T) {
 	}
 	p := s.call("POST", ordersPath+"?detial=1", batch("a"), batchType).problem(400, "bad-request")
 	require.Contains(t, p.Detail, `"detial"`)
-	require.Contains(t, p.Detail, "detail", "it says what is known")
+	require.Contains(t, p.Detail, "detail", "the problem includes the known details")
 	require.Equal(t, "no", p.Committed)
 	b, _ := s.Machine.LedgerOf("orders")
 	require.Zero(t, b.Accepted)
@@ -375,7 +376,7 @@ func TestEveryAnswerHasARequestID(t *testing.T) {
 	}
 }
 
-// A panic is a bug: it is answered, counted and logged, and does not pass for a lost connection.
+// A panic is a bug. The server answers, counts and logs it, so that it does not look like a lost connection.
 func TestAPanicIsAnsweredAndCounted(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	s.stub("GET /v1/audit", func(http.ResponseWriter, *http.Request) { panic("invariant") })
@@ -389,7 +390,7 @@ func TestAPanicIsAnsweredAndCounted(t *testing.T) {
 }
 
 // A waiting tail gets no more events after its token is removed.
-func TestATailThatWaitsEndsWithItsToken(t *testing.T) {
+func TestWaitingTailEndsWhenItsTokenIsNoLongerValid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, tokens, _ := guarded(t)
 		s.Put(orders())
@@ -413,7 +414,7 @@ func TestATailThatWaitsEndsWithItsToken(t *testing.T) {
 }
 
 // Every route except GET must be marked as a write, so that a drain waits for it.
-func TestEveryChangeOutlastsADrain(t *testing.T) {
+func TestDrainWaitsForEveryWriteRoute(t *testing.T) {
 	s, _, _ := guarded(t)
 	for _, r := range s.api.table() {
 		if r.stream { // a drain aborts a stream, which may take an hour

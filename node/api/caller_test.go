@@ -9,7 +9,7 @@ import (
 	"penstock/node/access"
 )
 
-// withEntries gives the API one token for each entry, and returns their Authorization headers by name.
+// withEntries configures one token for each entry, and returns their Authorization headers by name.
 func (s *surface) withEntries(entries map[string]string) map[string]string {
 	file, headers := "tokens:\n", map[string]string{}
 	for name, fields := range entries {

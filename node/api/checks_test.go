@@ -47,7 +47,7 @@ func TestDataIsCheckedAgainstTheSchema(t *testing.T) {
 	require.Equal(t, 1, got.Poisoned)
 }
 
-// The batch was checked against a schema that changed before it was committed: it is checked again, under the new one.
+// The schema changes between the check and the commit, so the batch is checked again under the new schema.
 func TestABatchUnderAnOldSchemaIsCheckedAgain(t *testing.T) {
 	s := newSurface(t)
 	c := orders()
@@ -70,10 +70,10 @@ func TestABatchUnderAnOldSchemaIsCheckedAgain(t *testing.T) {
 	require.NoError(t, err)
 	want, err := spec.DeriveID(doc, []string{"/n"})
 	require.NoError(t, err)
-	require.Equal(t, want, got.Events[0].ID, "the id is that of the spec under which it was committed")
+	require.Equal(t, want, got.Events[0].ID, "the id follows the spec at the time of the commit")
 }
 
-func TestIDsAreDerivedFromTheDataWhereTheProducerGivesNone(t *testing.T) { // L5
+func TestMissingIDsAreDerivedFromTheData(t *testing.T) { // L5
 	s := newSurface(t)
 	c := orders()
 	c.Semantics, c.Dedup.Window, c.IDFrom = spec.ExactlyOnce, spec.Duration(7200e9), []string{"/order", "/version"}
@@ -86,10 +86,10 @@ func TestIDsAreDerivedFromTheDataWhereTheProducerGivesNone(t *testing.T) { // L5
 	require.True(t, first.Events[0].Deduplicated)
 	again := send(`{"at":"09:00","version":1,"order":"o1"}`)
 	require.EqualValues(t, 1, again.Duplicates)
-	require.True(t, again.Events[0].Conflict, "the same id with other content: the first wins, and that is said")
+	require.True(t, again.Events[0].Conflict, "same id, different content: the first wins, and the answer reports the conflict")
 	require.Equal(t, first.Events[0].ID, again.Events[0].ID)
 	require.EqualValues(t, 1, send(`{"order":"o1","version":2}`).Accepted)
-	require.Equal(t, first.Events[0].ID, send(`{"order":"o1","version":1}`, "Idempotency-Key: mine").Events[0].ID, "the same id, whoever sends it")
+	require.Equal(t, first.Events[0].ID, send(`{"order":"o1","version":1}`, "Idempotency-Key: mine").Events[0].ID, "the id does not depend on the sender")
 	p := s.call("POST", ordersPath, `{"order":"o1"}`, "Content-Type: application/json").problem(400, "bad-event")
 	require.Equal(t, "id", p.Field)
 	require.Contains(t, p.Detail, "/version is missing")

@@ -26,7 +26,7 @@ func gzipped(t *testing.T, text string) string {
 	return b.String()
 }
 
-// busyCores takes all places of the surface until give is called.
+// busyCores occupies all core slots of the API until give is called.
 func (s *surface) busyCores() (give func()) {
 	s.api.deps.Cores = cores.New(1)
 	ctx := cores.Begin(context.Background(), s.api.deps.Cores, "others")
@@ -40,7 +40,7 @@ func (s *surface) busyCores() (give func()) {
 	return func() { cores.Leave(ctx); close(long) }
 }
 
-// A request that keeps a core busy for a while waits for one until its own deadline, and no longer. A small request does not wait.
+// A CPU-heavy request waits for a core until its deadline, and no longer. A small request does not wait.
 func TestWorkWaitsForACoreWithinItsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)

@@ -14,7 +14,7 @@ import (
 	"penstock/cluster"
 )
 
-// slowBody is a body that has begun and goes on for as long as the test likes.
+// slowBody is a body that has begun and stays open until the test ends it.
 type slowBody struct {
 	*io.PipeReader
 	w *io.PipeWriter
@@ -64,7 +64,7 @@ func (s *surface) bodies() int {
 	return len(s.api.drain.mu.bodies)
 }
 
-func TestDrainAnswersWhatWasAcceptedAndRefusesWhatIsNew(t *testing.T) {
+func TestDrainAnswersAcceptedRequestsAndRefusesNewOnes(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	begun, release := make(chan struct{}), make(chan struct{})
@@ -89,7 +89,7 @@ func TestDrainAnswersWhatWasAcceptedAndRefusesWhatIsNew(t *testing.T) {
 	expired, cancel := context.WithCancel(context.Background())
 	cancel()
 	require.ErrorIs(t, s.api.WaitDrained(expired), context.Canceled, "one accepted request has no answer yet")
-	// Its body is read to the end: cutting bodies off must not cut its commit off.
+	// Its body is fully read, so cutting off bodies must not abort its commit.
 	s.api.CutBodies()
 	close(release)
 	within(t, "the accepted request", 5*time.Second, accepted).ok(nil)
@@ -118,7 +118,7 @@ func TestBodiesCutOffByADrainAreAnswered(t *testing.T) {
 	require.Zero(t, accepted(t, s))
 }
 
-// A request that was accepted before the drain may come to its body only after the bodies were cut off.
+// A request accepted before the drain may start to read its body only after the cut-off.
 func TestABodyThatBeginsAfterTheCutIsCutOffToo(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
@@ -152,7 +152,8 @@ func TestABadBodyDuringADrainIsStillABadBody(t *testing.T) {
 	within(t, "the bad body", 5*time.Second, got).problem(400, "bad-event")
 }
 
-// A client that trickles gets a definite answer within the request's time, and so does one whose body is refused unread.
+// A trickling client gets a definite answer within the request's timeout. So does a client whose body is refused
+// unread.
 func TestATricklingBodyIsAnsweredWithinTheTimeout(t *testing.T) {
 	s := newSurface(t, func(c *limits) { c.Timeout = 100 * time.Millisecond })
 	s.Put(orders())
@@ -174,7 +175,7 @@ func TestATricklingBodyIsAnsweredWithinTheTimeout(t *testing.T) {
 }
 
 // A trickling upload gets half of the timeout. At 16 KiB a second it gets all of it.
-func TestABodyThatBringsLittleIsGivenUpEarlier(t *testing.T) {
+func TestSlowBodyGetsAnEarlierDeadline(t *testing.T) {
 	rc := &deadlines{}
 	var d drainState
 	d.init()
@@ -191,11 +192,11 @@ func TestABodyThatBringsLittleIsGivenUpEarlier(t *testing.T) {
 	require.Equal(t, 10*time.Second, rc.read.Sub(b.begun), "never more than there is")
 	d.cutBodies()
 	d.extend(b.rc, time.Now().Add(time.Hour))
-	require.False(t, rc.read.After(time.Now()), "what was cut off stays so")
+	require.False(t, rc.read.After(time.Now()), "a body that was cut off gets no new deadline")
 }
 
 // The deadline of a body does not stay on the connection for the requests that follow.
-func TestAConnectionGoesOnAfterTheBodyDeadline(t *testing.T) {
+func TestConnectionIsReusableAfterTheBodyDeadline(t *testing.T) {
 	s := newSurface(t, func(c *limits) { c.Timeout = 100 * time.Millisecond })
 	s.Put(orders())
 	server := s.serve()
@@ -210,8 +211,8 @@ func TestAConnectionGoesOnAfterTheBodyDeadline(t *testing.T) {
 	}
 }
 
-// Nor does a change without a body that takes long end the requests that follow.
-func TestAConnectionGoesOnAfterASlowChangeWithoutABody(t *testing.T) {
+// A slow write without a body must not break later requests on the connection either.
+func TestConnectionIsReusableAfterASlowWriteWithoutABody(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	s.BeforePropose = func(ctx context.Context, _ []byte) error { <-ctx.Done(); return nil }

@@ -27,7 +27,7 @@ func (s *surface) explain(id string) []apitype.ExplainedEvent {
 	return out.Events
 }
 
-// delivery is the one delivery of the one event with that id.
+// delivery returns the only delivery of the only event with that id.
 func (s *surface) delivery(id string) apitype.Delivery {
 	s.t.Helper()
 	events := s.explain(id)
@@ -80,7 +80,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	}
 	s.get("/v1/dlq").ok(&list)
 	require.Len(t, list.DeadLetters, 2)
-	require.Empty(t, list.DeadLetters[0].EventID, "only who asks for it has the log read")
+	require.Empty(t, list.DeadLetters[0].EventID, "the log is read only on request")
 	s.get("/v1/dlq?events=1").ok(&list)
 	require.Equal(t, []string{"a", "b"}, []string{list.DeadLetters[0].EventID, list.DeadLetters[1].EventID})
 	require.NotEmpty(t, list.DeadLetters[0].EventSource)
@@ -103,7 +103,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	require.Equal(t, "discarded", d.State)
 	var gone apitype.ResolvedLetter
 	s.get("/v1/dlq/" + fsm.DeadLetterID(em.EmitterRef, event.Position{Index: r.Index})).ok(&gone)
-	require.Equal(t, "discarded", gone.State, "what became of it is remembered for a while")
+	require.Equal(t, "discarded", gone.State, "the letter's outcome is remembered for a while")
 }
 
 // An emitter that is removed and added again is a new emitter. Only the new one is paused.
@@ -135,7 +135,7 @@ func TestExplainSaysWhyNothingHappens(t *testing.T) {
 	var l apitype.Ledger
 	s.get("/v1/channels/orders/ledger").ok(&l)
 	require.True(t, l.Emitters[0].Paused)
-	require.Equal(t, "auth", d.LastClass, "what was tried is shown all the same")
+	require.Equal(t, "auth", d.LastClass, "earlier attempts are still shown")
 	require.Empty(t, d.NextAttempt)
 	s.Own(s.Emitter("orders", "billing"), "")
 	d = s.delivery("a")

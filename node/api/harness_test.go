@@ -168,7 +168,7 @@ func (a answer) ok(into any) answer {
 	return a
 }
 
-// problem checks status and kind, and that the answer is in the form that every problem has.
+// problem checks the status, the kind, and the format common to all problems.
 func (a answer) problem(status int, kind string) problem {
 	a.t.Helper()
 	require.Equal(a.t, status, a.code, a.body)
@@ -181,7 +181,7 @@ func (a answer) problem(status int, kind string) problem {
 	require.Equal(a.t, status, p.Status)
 	require.NotEmpty(a.t, p.Title)
 	if status == 429 || status == 503 {
-		require.NotEmpty(a.t, a.header.Get("Retry-After"), "P8: %d says when to come back", status)
+		require.NotEmpty(a.t, a.header.Get("Retry-After"), "P8: status %d needs Retry-After", status)
 		require.Positive(a.t, p.RetryAfterSeconds)
 	}
 	return p

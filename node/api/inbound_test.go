@@ -53,13 +53,15 @@ var signedExamples = map[string]signedExample{
 		headers: []string{"webhook-signature: v1,AAAA v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=",
 			"webhook-id: msg_p5jXN8AQM9LWM0D4loKWxJek", "webhook-timestamp: 1614265330", jsonType},
 	},
-	// webhook.ComputeSignature of github.com/stripe/stripe-go v72.122.0 gives this signature, and its validation accepts the header.
+	// webhook.ComputeSignature of github.com/stripe/stripe-go v72.122.0 returns this signature, and its validation
+	// accepts the header.
 	"Stripe, signed by its Go library": {
 		in: spec.Inbound{Scheme: spec.SchemeStripe}, secret: "whsec_example", at: 1492774577,
 		body: `{"id":"evt_1","type":"invoice.paid"}`, id: "evt_1", typ: "invoice.paid",
 		headers: []string{"Stripe-Signature: t=1492774577,v0=00,v1=00,v1=73fe417faa7fe847614b8b9c2c64a470ec68057235f29edfd83cddea23946d8d", jsonType},
 	},
-	// From TestVerifyWebhookRequest of github.com/bold-commerce/go-shopify at 043b90b. Shopify does not maintain that library.
+	// From TestVerifyWebhookRequest of github.com/bold-commerce/go-shopify at 043b90b. Shopify does not maintain that
+	// library.
 	"Shopify, the vector of go-shopify": {
 		in: spec.Inbound{Scheme: spec.SchemeShopify}, secret: "hush", body: `"my secret message"`, id: "w1", typ: "orders/create",
 		headers: []string{"X-Shopify-Hmac-Sha256: hMTq0K2x7oyOjoBwGYeTj5oxfnaVYXzbanUG9aajpKI=", "X-Shopify-Webhook-Id: w1", "X-Shopify-Topic: orders/create", jsonType},
@@ -80,7 +82,7 @@ var signedExamples = map[string]signedExample{
 	},
 }
 
-// putInbound gives the channel two secrets, of which the second is the sender's.
+// putInbound sets two secrets on the channel. The sender uses the second.
 func (s *surface) putInbound(c spec.Channel, in spec.Inbound, secret string) {
 	s.t.Setenv("TEST_OLD", "b2xk")
 	s.t.Setenv("TEST_NEW", secret)

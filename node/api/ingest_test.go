@@ -30,7 +30,7 @@ import (
 
 const ordersPath = "/v1/channels/orders/events"
 
-// Each result of a proposal has its own answer, which says whether it was committed (P7, B43).
+// Each result of a proposal has a distinct answer, which says whether it was committed (P7, B43).
 func TestEveryOutcomeOfAProposalHasItsOwnAnswer(t *testing.T) {
 	no, unknown := cluster.NotCommitted, cluster.Unknown
 	for _, c := range []struct {
@@ -109,7 +109,7 @@ func TestAnswerSaysWhereEachEventIs(t *testing.T) {
 	require.Equal(t, first.Events[1].Position, *second.Events[1].DuplicateOf)
 	require.Equal(t, first.Events[1].Position, second.Events[1].Position)
 	require.True(t, second.Events[1].Conflict, "the same id with other content")
-	require.EqualValues(t, 1, second.Conflicts, "which is said without being asked for")
+	require.EqualValues(t, 1, second.Conflicts, "conflicts are reported by default")
 	require.True(t, second.Events[1].Deduplicated)
 
 	var made apitype.SendResult
@@ -214,11 +214,11 @@ func TestABatchUnderAnOldSpecIsValidatedAgain(t *testing.T) {
 	proposals, changes = 0, 100
 	p := s.call("POST", ordersPath, batch("b"), batchType).problem(503, "not-committed")
 	require.Equal(t, "no", p.Committed)
-	require.Equal(t, 3, proposals, "it does not go on for ever")
+	require.Equal(t, 3, proposals, "the number of proposals is bounded")
 	require.Equal(t, uint64(1), accepted(t, s))
 }
 
-func TestAdmissionRefusesAtOnceAndGivesBackWhatItHeld(t *testing.T) {
+func TestAdmissionRefusesAtOnceAndReleasesItsReservation(t *testing.T) {
 	s := newSurface(t, func(c *limits) {
 		c.InFlight, c.InFlightBytes = 2, 10_000
 		c.Limits.BodyBytes, c.Limits.EventBytes = 10_000, 10_000
@@ -281,7 +281,7 @@ func TestUploadsReserveOnlyReceivedBytes(t *testing.T) {
 }
 
 // A compressed body keeps its extra reservation only while it is read, and not during its commit.
-func TestACompressedBodyIsCountedAsWhatItTurnsOutToBe(t *testing.T) {
+func TestCompressedBodyIsCountedAtItsActualSize(t *testing.T) {
 	s := newSurface(t, func(c *limits) { c.InFlightBytes = int64(c.Limits.BodyBytes) })
 	s.Put(orders())
 	var during int64
@@ -297,7 +297,7 @@ func TestACompressedBodyIsCountedAsWhatItTurnsOutToBe(t *testing.T) {
 
 // A compressed body counts twice while it is read, so it can exceed in_flight_bytes. It must be admitted when it
 // is alone, because otherwise every retry would get 429.
-func TestOneBodyAloneHasRoom(t *testing.T) {
+func TestSingleBodyIsAdmittedAboveTheInFlightLimit(t *testing.T) {
 	s := newSurface(t, func(c *limits) {
 		c.InFlightBytes = 100_000
 		c.Limits.BodyBytes, c.Limits.EventBytes = 100_000, 100_000
@@ -322,7 +322,7 @@ func TestOneBodyAloneHasRoom(t *testing.T) {
 }
 
 // Attributes count towards the reservation for as long as data does.
-func TestAttributesAreCountedWhileTheirCommitTakes(t *testing.T) {
+func TestAttributesAreCountedDuringTheirCommit(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	var during int64
@@ -336,7 +336,7 @@ func TestAttributesAreCountedWhileTheirCommitTakes(t *testing.T) {
 	require.GreaterOrEqual(t, during, int64(60*4000))
 }
 
-func TestTimeoutIsTheClientsWithinTheNodes(t *testing.T) {
+func TestClientTimeoutIsCappedByTheNodeTimeout(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	for _, bad := range []string{"5", "-1s", "0s", "soon"} {
@@ -433,7 +433,7 @@ func TestARequestWithoutEventsChangesNothing(t *testing.T) {
 	require.Equal(t, before, after)
 }
 
-// boundedLog is a log that holds as much as it may.
+// boundedLog is a log at its size limit.
 type boundedLog struct{ testbed.Log }
 
 func (boundedLog) Stats() wal.Stats { return wal.Stats{RetainedBytes: 8 << 20, MaxBytes: 8 << 20} }

@@ -51,7 +51,7 @@ func TestOpenAPIDocumentDescribesEveryRoute(t *testing.T) {
 	require.True(t, bytes.Equal(want.Bytes(), have), "docs/reference/openapi.yaml is out of date: run this test with -update")
 }
 
-// A map or an interface would make a schema that says nothing, and a private type one that clients cannot import.
+// A map or an interface would produce an empty schema. Clients cannot import a private type.
 func TestEveryJSONBodyHasASchemaFromAPIType(t *testing.T) {
 	for _, r := range newSurface(t).api.table() {
 		require.NotZero(t, r.handle.answer, "%s declares no answer", r.pattern)

@@ -31,7 +31,7 @@ func TestR12AWaitingReaderSkipsNothingOfARecreatedChannel(t *testing.T) {
 		s.recreate("new")
 		(<-got).problem(404, "no-such-channel")
 		require.Less(t, time.Since(begin), time.Second, "not at the end of the wait")
-		require.Equal(t, []string{"new"}, s.tail("?wait=60s&from="+next).ids, "it goes on from where it was")
+		require.Equal(t, []string{"new"}, s.tail("?wait=60s&from="+next).ids, "the reader continues from its position")
 	})
 }
 

@@ -109,7 +109,7 @@ func TestWithoutACommittedIntentNothingIsDispatched(t *testing.T) { // P9
 	s := newSurface(t)
 	ids := s.DeadLetters("n2", 1)
 	s.OnCall = func(string, []byte) ([]byte, error) {
-		t.Error("dispatched")
+		t.Error("the act was dispatched without a committed intent")
 		return nil, errors.New("x")
 	}
 	s.BeforePropose = func(context.Context, []byte) error { return errors.New("no leader") }
@@ -131,7 +131,7 @@ func TestWithoutACommittedIntentNothingIsDispatched(t *testing.T) { // P9
 	require.Equal(t, before, s.Applied())
 }
 
-// F04: an act that finds everything as it wants it is answered as ever, and leaves neither a command nor an audit record.
+// F04: an act that changes nothing gets the usual answer, and writes neither a command nor an audit record.
 func TestF04AnActThatChangesNothingWritesNothing(t *testing.T) {
 	s := newSurface(t)
 	ids := s.DeadLetters("n2", 1)
@@ -155,12 +155,13 @@ func TestF04AnActThatChangesNothingWritesNothing(t *testing.T) {
 	require.Equal(t, map[string]any{"resolved": 1.0}, writes("/v1/dlq/discard", `{"ids":["`+ids[0]+`"],"reason":"r"}`, 0)["counts"])
 }
 
-// A letter has one name. Another spelling of it would be a second replay of the same event, and text of another length is none.
+// A letter has exactly one id. A second spelling would allow a second replay of the same event. Text of another length
+// is not an id.
 func TestOnlyTheIDOfALetterNamesIt(t *testing.T) {
 	s := newSurface(t)
 	ids := s.DeadLetters("n2", 1)
 	s.OnCall = func(string, []byte) ([]byte, error) {
-		t.Fatal("nothing is dispatched")
+		t.Fatal("the act must not be dispatched")
 		return nil, nil
 	}
 	for _, other := range []string{strings.ToUpper(ids[0]), ids[0] + "ab", ids[0] + ids[0], ids[0][:30], "x" + ids[0][1:]} {
@@ -175,7 +176,7 @@ func TestOnlyTheIDOfALetterNamesIt(t *testing.T) {
 }
 
 // The outcome is reported as unknown only if it really is unknown (P7).
-func TestAnActThatWasNotBegunIsAnsweredSo(t *testing.T) {
+func TestActThatCannotBeginIsAnswered429Or503(t *testing.T) {
 	s := newSurface(t)
 	ids := s.DeadLetters("n1", 1)
 	for i := range 1000 {

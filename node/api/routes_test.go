@@ -48,8 +48,8 @@ func TestMembershipChangesAreMappedToTheCluster(t *testing.T) {
 	require.Len(t, s.Acts(), 7)
 }
 
-// A change of members is a proposal like any other: refused, not begun, or begun with an end that is not known (P7).
-func TestAFailedMembershipChangeSaysWhatIsKnown(t *testing.T) {
+// A membership change fails like any proposal: it is refused, not begun, or has an unknown outcome (P7).
+func TestFailedMembershipChangeReportsItsOutcome(t *testing.T) {
 	s := newSurface(t)
 	for _, c := range []struct {
 		err       error
@@ -135,7 +135,7 @@ func TestClusterStatusShowsHashesAndMembers(t *testing.T) {
 	require.Equal(t, "n2", got.Leader)
 }
 
-// troubled is a node that may lack entries that it acknowledged, and has some it cannot read.
+// troubled is a node that may lack acknowledged entries, and has unreadable ones.
 type troubled struct{ Cluster }
 
 func (t troubled) Status() cluster.Status {

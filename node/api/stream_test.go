@@ -15,7 +15,7 @@ import (
 )
 
 // A stream outlives the server's write timeout, but ends when the client loses its permission.
-func TestAStreamOutlastsTheTimeOfAnAnswer(t *testing.T) {
+func TestStreamOutlastsTheWriteTimeout(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	parts := make(chan string)
 	s.stub("GET /v1/dlq/export", func(w http.ResponseWriter, r *http.Request) {
@@ -56,7 +56,7 @@ func TestAStreamOutlastsTheTimeOfAnAnswer(t *testing.T) {
 }
 
 // The server's timeouts are fixed at startup, but a limit raised by a reload must still apply.
-func TestARaisedLimitHoldsForTheAnswer(t *testing.T) {
+func TestRaisedTimeoutExtendsTheWriteDeadline(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	s.BeforePropose = func(context.Context, []byte) error { time.Sleep(400 * time.Millisecond); return nil } // it is the time that is tried

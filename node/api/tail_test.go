@@ -102,7 +102,7 @@ func TestPagesOfAnySizeShowEveryEventOnce(t *testing.T) {
 		var got []string
 		next := "1"
 		for pages := 0; ; pages++ {
-			require.Less(t, pages, 40, "limit %d comes to an end", limit)
+			require.Less(t, pages, 40, "paging with limit %d must end", limit)
 			p := s.tail(fmt.Sprintf("?from=%s&limit=%d", next, limit))
 			require.LessOrEqual(t, len(p.ids), limit)
 			got, next = append(got, p.ids...), p.next
@@ -138,7 +138,7 @@ func TestAPageEndsWithinItsBytes(t *testing.T) {
 	require.Len(t, got, events)
 }
 
-func TestAnEventLargerThanAPageIsAPageOfItsOwn(t *testing.T) {
+func TestOversizedEventGetsItsOwnPage(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	big := testbed.Event("big")
@@ -198,7 +198,7 @@ func TestTheEndOfTheLogIsReachedBehindEntriesWithoutCommands(t *testing.T) {
 	}
 }
 
-func TestAPositionThatIsNotThereYetIsKept(t *testing.T) {
+func TestTailKeepsAFuturePosition(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	s.Send("orders", "a")
@@ -209,7 +209,7 @@ func TestAPositionThatIsNotThereYetIsKept(t *testing.T) {
 	}
 }
 
-func TestTailRefusesWhatItCannotRead(t *testing.T) {
+func TestTailRefusesRequestsThatItCannotServe(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	for _, q := range []string{"from=x", "from=1.x", "from=-1", "limit=0", "limit=10001", "limit=x", "wait=5", "wait=-1s"} {
@@ -222,7 +222,7 @@ func TestTailRefusesWhatItCannotRead(t *testing.T) {
 }
 
 // A scan that runs out of time returns a short page and the next position, and no error.
-func TestALongScanGivesShortPages(t *testing.T) {
+func TestLongScanReturnsShortPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
@@ -242,7 +242,7 @@ func TestALongScanGivesShortPages(t *testing.T) {
 			before := time.Now()
 			p := s.tail("?from=" + next)
 			require.LessOrEqual(t, time.Since(before), maxTailScan+maxTailScan/8)
-			require.NotEqual(t, next, p.next, "it comes further")
+			require.NotEqual(t, next, p.next, "the position advances")
 			got, next = append(got, p.ids...), p.next
 		}
 		require.Greater(t, pages, 2)
@@ -252,7 +252,7 @@ func TestALongScanGivesShortPages(t *testing.T) {
 }
 
 // A waiting tail keeps scanning through a long stretch of other channels' events.
-func TestAWaitGoesOnThroughALongScan(t *testing.T) {
+func TestWaitContinuesThroughALongScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
@@ -281,10 +281,10 @@ func TestTailWaitsForTheNextEvent(t *testing.T) {
 		begin := time.Now()
 		go func() { got <- s.tail(fmt.Sprintf("?from=%d&wait=10s", applied+1)) }()
 		synctest.Wait()
-		require.Zero(t, s.api.pages.Held()+s.api.deps.Cores.Busy(), "one who waits holds nothing")
+		require.Zero(t, s.api.pages.Held()+s.api.deps.Cores.Busy(), "a waiting tail holds no slot and no core")
 		before := log.Reads()
 		time.Sleep(time.Second)
-		require.Equal(t, before, log.Reads(), "it does not look while nothing is applied")
+		require.Equal(t, before, log.Reads(), "the tail does not read the log while nothing is applied")
 		for range 100 {
 			s.Send("other", fmt.Sprint(time.Now()))
 			time.Sleep(time.Millisecond)
@@ -331,7 +331,7 @@ func TestAWaitEndsInTime(t *testing.T) {
 	}
 }
 
-// 34 connections of one consumer that did not read kept all other consumers out.
+// One consumer with 34 connections that did not read once locked all other consumers out.
 func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
@@ -343,7 +343,7 @@ func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		require.ErrorIs(t, s.api.pages.Enter(ctx, "slow"), cores.ErrNoSlot)
-		require.Equal(t, []string{"a"}, s.tail("?from=1").ids, "who reads is not kept out by who does not")
+		require.Equal(t, []string{"a"}, s.tail("?from=1").ids, "stalled clients do not lock a reading client out")
 		for i := range maxPages / 2 {
 			require.NoError(t, s.api.pages.Enter(t.Context(), fmt.Sprint(i)))
 		}
@@ -352,7 +352,7 @@ func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 		go func() { got <- s.tail("?from=1") }()
 		synctest.Wait()
 		s.api.pages.Leave("slow")
-		require.Equal(t, []string{"a"}, (<-got).ids, "it waits for its turn")
+		require.Equal(t, []string{"a"}, (<-got).ids, "the request waits for a slot")
 	})
 }
 

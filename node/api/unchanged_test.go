@@ -10,8 +10,9 @@ import (
 	"penstock/fsm/command"
 )
 
-// F04: a spec that the channel has already, and the end of a channel that is not there, are answered as ever and write nothing: no command, no record.
-func TestF04AChannelThatIsAsWantedIsNotWritten(t *testing.T) {
+// F04: putting an unchanged spec or deleting a missing channel gets the usual answer. Neither writes a command or a
+// record.
+func TestF04UnchangedChannelIsNotWritten(t *testing.T) {
 	s := newSurface(t)
 	tr := &trail{}
 	s.api.deps.Audit = tr
@@ -41,7 +42,7 @@ func TestF04AChannelThatIsAsWantedIsNotWritten(t *testing.T) {
 	require.Empty(t, tr.take())
 }
 
-// F04: a source offset that the channel has, or has passed, is no reason for an entry.
+// F04: a source offset at or below the channel's offset writes no entry.
 func TestF04ASourceOffsetThatIsKnownIsNotWrittenAgain(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
@@ -55,7 +56,7 @@ func TestF04ASourceOffsetThatIsKnownIsNotWrittenAgain(t *testing.T) {
 	}
 	before := s.Applied()
 	s.call("POST", ordersPath+"?source=f&offset=6:1", batch("a"), batchType).ok(nil)
-	require.Equal(t, before+1, s.Applied(), "events are written whatever comes with them")
+	require.Equal(t, before+1, s.Applied(), "events are written even with a known offset")
 }
 
 // F10: a refused read suggests ?stale=1 only on routes that accept it.

@@ -55,7 +55,7 @@ func TestTheMirrorHasEachIntentAndEachOutcomeOnce(t *testing.T) {
 }
 
 // The lines of a failed write reach the file with the next successful one.
-func TestTheMirrorWritesAgainWhatAFailedWriteHeld(t *testing.T) {
+func TestMirrorRetriesTheRecordsOfAFailedWrite(t *testing.T) {
 	w := testbed.New(t)
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
 	m := &Mirror{Path: path, Machine: w.Machine, Logger: slog.New(slog.DiscardHandler)}

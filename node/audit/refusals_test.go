@@ -28,9 +28,9 @@ func TestAFloodOfRefusalsDoesNotPushTheTrailOut(t *testing.T) {
 	require.Less(t, records, 10_000/3/2, "of a month, on each of three nodes")
 	require.Greater(t, counted, 11*(hours-48)*60*6, "the records say how many there were")
 	leaves, _ := r.record("operator", "1", now)
-	require.True(t, leaves, "another's are recorded all the same")
+	require.True(t, leaves, "another actor's refusals are still recorded")
 	leaves, without := r.record("viewer", "1", now.Add(25*time.Hour))
-	require.True(t, leaves, "after a quiet day it begins anew")
+	require.True(t, leaves, "the count resets after a quiet day")
 	require.Zero(t, without)
 	for i := range 2 * maxRefusalKinds {
 		r.record(fmt.Sprint(i), "1", now)
@@ -38,7 +38,7 @@ func TestAFloodOfRefusalsDoesNotPushTheTrailOut(t *testing.T) {
 	require.LessOrEqual(t, len(r.kinds), maxRefusalKinds)
 }
 
-func TestOfManyRefusalsOneRecordSaysHowMany(t *testing.T) {
+func TestOneRecordCountsManyRefusals(t *testing.T) {
 	w := testbed.New(t)
 	s := newTrail(w)
 	ctx := context.Background()

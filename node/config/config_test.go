@@ -28,7 +28,7 @@ func write(t *testing.T, text string) string {
 	return path
 }
 
-func TestLoadGivesDefaults(t *testing.T) {
+func TestLoadAppliesDefaults(t *testing.T) {
 	c, err := Load(write(t, good), nil, nil)
 	require.NoError(t, err)
 	require.Equal(t, "127.0.0.1:7070", c.Node.HTTP)
@@ -74,7 +74,7 @@ func TestVariablesOverFileAndFlagsOverVariables(t *testing.T) {
 	require.Equal(t, 5*time.Second, time.Duration(c.Drain))
 	require.Equal(t, []string{"a.example:1", "b.example:2", "c.example:3"}, c.Cluster.Seeds)
 	require.Equal(t, 7, c.DeadLetter.MaxFiles)
-	require.Equal(t, "127.0.0.1:7072", c.Node.Gossip, "an empty variable is no setting")
+	require.Equal(t, "127.0.0.1:7072", c.Node.Gossip, "an empty variable counts as unset")
 
 	require.Equal(t, "$PENSTOCK_NODESDIR: ignored, because there is no such setting", c.Warnings()[0])
 	require.Contains(t, c.Warnings()[1], "$PENSTOCK_NODE_GOSSIP: ignored, because it is empty")
@@ -88,8 +88,8 @@ func TestVariablesOverFileAndFlagsOverVariables(t *testing.T) {
 	require.ErrorContains(t, err, "node.idd")
 }
 
-// TestB49BadSettingsAreNamed: each bad setting fails at once with one line that says where, which key, the value and what is
-// allowed, and nothing was created.
+// Each bad setting fails at once, and nothing is created. The error is one line with the place, the key, the value and
+// the allowed values.
 func TestB49BadSettingsAreNamed(t *testing.T) {
 	at := func(line string) string { return strings.Replace(good, "  id: n1\n", "  id: n1\n"+line, 1) }
 	in := func(section, line string) string { return good + section + ":\n  " + line + "\n" }
@@ -178,7 +178,7 @@ func TestB49BadSettingsAreNamed(t *testing.T) {
 	}
 }
 
-func TestB49LegalButSeldomMeantIsAWarning(t *testing.T) {
+func TestB49LegalButUnusualSettingsWarn(t *testing.T) {
 	c, err := Load(write(t, strings.Replace(good, `, "127.0.0.1:7092"`, "", 1)), nil, nil)
 	require.NoError(t, err)
 	require.Len(t, c.Warnings(), 1)
@@ -188,7 +188,7 @@ func TestB49LegalButSeldomMeantIsAWarning(t *testing.T) {
 	c, err = Load(write(t, open), nil, nil)
 	require.NoError(t, err)
 	require.Contains(t, strings.Join(c.Warnings(), "\n"), "node.insecure_plaintext")
-	require.Equal(t, "127.0.0.1:7070", c.HTTPAdvertise(), "the advertised host stands in for all interfaces")
+	require.Equal(t, "127.0.0.1:7070", c.HTTPAdvertise(), "the advertised host replaces the wildcard address")
 }
 
 func TestClusterOfOneNeedsNoSeedsAndNoPeers(t *testing.T) {
@@ -197,7 +197,7 @@ func TestClusterOfOneNeedsNoSeedsAndNoPeers(t *testing.T) {
 	require.True(t, c.Single())
 	require.Empty(t, c.Warnings())
 	_, err = Load("", nil, map[string]string{"node.id": "n1", "node.data_dir": "/d", "wal.storage": "disk", "node.gossip": "0.0.0.0:7072"})
-	require.ErrorContains(t, err, "insecure_plaintext", "it listens too")
+	require.ErrorContains(t, err, "insecure_plaintext", "this port listens too")
 }
 
 type resolver func(host string) error
@@ -216,7 +216,7 @@ func TestOnlyAdvertisedNamesAreResolved(t *testing.T) {
 	require.Equal(t, "node.advertise", f.Key)
 }
 
-func TestReloadTakesOverWhatItCan(t *testing.T) {
+func TestReloadAppliesOnlyReloadableSettings(t *testing.T) {
 	old, err := Load(write(t, good), nil, nil)
 	require.NoError(t, err)
 	next, err := Load(write(t, good+"limits: {depth: 64}\nlog: {level: debug, format: text}\ndrain: 5s\nauth: {tokens: \"${file:/x}\"}\n"), nil, nil)
@@ -227,13 +227,13 @@ func TestReloadTakesOverWhatItCan(t *testing.T) {
 	got := old.Reloaded(&next)
 	require.Equal(t, 64, got.Limits.Depth)
 	require.Equal(t, 30*time.Second, time.Duration(got.Drain))
-	require.Equal(t, 512, old.Limits.Depth, "what a request began with stays what it was")
+	require.Equal(t, 512, old.Limits.Depth, "a running request keeps its old settings")
 	_, restart = got.Changes(&next)
 	require.Len(t, restart, 2)
 }
 
-// The log refuses other sizes when it is opened: a server that ended by that had passed the check before.
-func TestTheCheckTakesNoSegmentSizeThatTheLogRefuses(t *testing.T) {
+// The log refuses other sizes when it opens. A server once passed the check and then failed for this reason.
+func TestCheckRefusesSegmentSizesThatTheLogRefuses(t *testing.T) {
 	for size, good := range map[string]bool{
 		"1MiB": true, "255MiB": true, "262140KiB": true, "256MiB": false, "1GiB": false, "2MB": false, "1020KiB": false, "1026KiB": false,
 	} {

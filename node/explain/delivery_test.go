@@ -36,7 +36,7 @@ func TestExplainFollowsADeliveryToItsEnd(t *testing.T) {
 	due, err := time.Parse(time.RFC3339Nano, d.NextAttempt)
 	require.NoError(t, err)
 	wait := target.Backoff(em.Spec.Retry, emit.Seed(em.EmitterRef, 1), 1)
-	require.Equal(t, at.Add(wait).UTC(), due, "what the owner reckons with")
+	require.Equal(t, at.Add(wait).UTC(), due, "the due time matches the owner's")
 	require.Contains(t, d.Next, "n1 tries again; gives up after ")
 
 	require.Equal(t, command.OK, s.Report(em, outcome(delivery.Delivered, 1, at.Add(time.Second))))
@@ -118,8 +118,8 @@ func TestAParkedKeyIsTriedAtTheSlowestPace(t *testing.T) {
 	require.Contains(t, s.delivery("b").Next, "after earlier events, because of order total")
 }
 
-// An outcome of an old epoch stands in the log, but the state machine refused it: explain must not believe it.
-func TestOutcomesOfAnOldEpochAreNotBelieved(t *testing.T) {
+// The log holds an outcome of an old epoch. Explain must ignore it, because the state machine refused it.
+func TestExplainIgnoresOutcomesOfAnOldEpoch(t *testing.T) {
 	s, old := hooked(t, nil)
 	r := s.Send("orders", "a")
 	now := s.Own(old, "n2")

@@ -68,7 +68,7 @@ func (s *bed) explain(id string) []apitype.ExplainedEvent {
 	return out.Events
 }
 
-// delivery is the one delivery of the one event with that id.
+// delivery returns the only delivery of the only event with that id.
 func (s *bed) delivery(id string) apitype.Delivery {
 	s.t.Helper()
 	events := s.explain(id)

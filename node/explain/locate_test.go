@@ -26,7 +26,7 @@ func TestAScanNumbersNothingAcrossAnEntryThatIsLost(t *testing.T) {
 	require.Equal(t, command.OK, s.Report(em, outcome(delivery.Delivered, 1, s.Now()), outcome(delivery.Delivered, 2, s.Now())))
 
 	out := s.find("made")
-	require.True(t, out.Incomplete, "there are others, of which nobody knows the number")
+	require.True(t, out.Incomplete, "an unknown number of events is missing")
 	require.Len(t, out.Events, 2)
 	for _, e := range out.Events {
 		require.Equal(t, "pending", e.Deliveries[0].State)
@@ -35,8 +35,8 @@ func TestAScanNumbersNothingAcrossAnEntryThatIsLost(t *testing.T) {
 	}
 }
 
-// Past the dedup window the log is scanned. It may begin anywhere between two points of the channel: numbers come from the
-// tip, so a delivery is never taken for its neighbour.
+// Past the dedup window, explain scans the log. The log may begin anywhere between two points of the channel. Numbers
+// are counted from the tip, so a delivery is never mistaken for its neighbour.
 func TestAScanNumbersEventsWhereverTheLogBegins(t *testing.T) {
 	s := newBed(t)
 	c := orders()
@@ -92,7 +92,7 @@ func TestAScanReadsEachEntryOnce(t *testing.T) {
 	require.LessOrEqual(t, log.Reads()-before, int(last))
 }
 
-func TestSoManyEventsAreExplainedAndNoMore(t *testing.T) {
+func TestExplainLimitsTheNumberOfEvents(t *testing.T) {
 	s := newBed(t)
 	s.Put(orders())
 	for range maxExplained + 5 {

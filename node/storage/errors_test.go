@@ -10,7 +10,7 @@ import (
 	"penstock/cluster/datadir"
 )
 
-func TestFilesOfALaterVersionAreTooNewWhicheverTheyAre(t *testing.T) {
+func TestEveryFileOfALaterVersionIsReportedAsTooNew(t *testing.T) {
 	for _, too := range tooNew {
 		require.Equal(t, datadir.ExitTooNew, datadir.ExitCodeOf(OpenError("x", fmt.Errorf("y: %w", too)), 0), "%v", too)
 	}

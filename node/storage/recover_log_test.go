@@ -22,7 +22,7 @@ import (
 	"penstock/wal"
 )
 
-// holed is a log of which some entries cannot be read.
+// holed is a log with some unreadable entries.
 type holed struct {
 	testbed.Log
 	holes []rescue.LostEntries
@@ -62,7 +62,8 @@ type sent struct {
 	events []string
 }
 
-// pendingOf reads every pending batch of the emitter, as its owner does, by its first number; those that cannot be read give an error.
+// pendingOf reads every pending batch of the emitter by its first number, as the owner does. Unreadable batches yield
+// an error.
 func pendingOf(t *testing.T, b *testbed.Bed, log logread.Log, e fsm.EmitterInfo) (read map[uint64]sent, failed map[uint64]error) {
 	r := logread.New(log, b.Machine, 1<<20)
 	read, failed = map[uint64]sent{}, map[uint64]error{}
@@ -88,8 +89,9 @@ func pendingOf(t *testing.T, b *testbed.Bed, log logread.Log, e fsm.EmitterInfo)
 	return read, failed
 }
 
-// Numbers are counted from points, which are sparse. An entry that is lost held events that nobody can count, so that nothing behind it may be
-// numbered from a point before it: it would be sent as another event, under another's batch, or be taken for one that is delivered.
+// Numbers are counted from sparse points. The events of a lost entry cannot be counted, so no later event may be
+// numbered from an earlier point. A misnumbered event would be sent as another event or in the wrong batch, or be
+// treated as delivered.
 func TestNothingIsNumberedAcrossAnEntryThatIsLost(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	c := b.Put(ordersInFives())
@@ -127,10 +129,10 @@ func TestNothingIsNumberedAcrossAnEntryThatIsLost(t *testing.T) {
 			require.NoError(t, failed[first], "compaction from %d on", first)
 		}
 	}
-	require.Contains(t, read, uint64(1), "before what is lost")
+	require.Contains(t, read, uint64(1), "a batch before the lost entry is readable")
 	require.Contains(t, read, next.Seq, "from the next point on")
 
-	// Tail shows all but what is lost.
+	// Tail shows all events except the lost ones.
 	r, shown := logread.New(log, b.Machine, 1<<20), 0
 	applied, _ := b.Machine.Applied()
 	_, err := r.Resume(t.Context(), c.Index, event.Position{}, applied, func(it logread.Item) bool {
@@ -145,8 +147,9 @@ func TestNothingIsNumberedAcrossAnEntryThatIsLost(t *testing.T) {
 	require.ErrorAs(t, err, &lost)
 }
 
-// What an operator does about an emitter that stands before what is lost: take it away with all that it cannot have, and declare it again.
-func TestAnEmitterBeforeALostEntryIsTakenAwayAndDeclaredAgain(t *testing.T) {
+// If an emitter is stuck before a lost entry, the operator removes it with its undeliverable events, and declares it
+// again.
+func TestEmitterStuckAtALostEntryCanBeRemovedAndRedeclared(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	c := b.Put(ordersInFives())
 	b.Own(b.Emitter("orders", "out"), "n1")
@@ -187,9 +190,9 @@ func TestAnEmitterBeforeALostEntryIsTakenAwayAndDeclaredAgain(t *testing.T) {
 	require.Equal(t, c.Index, e.ChannelIndex)
 }
 
-// The term of a lost entry is told to other nodes, for a snapshot that ends there and by the entry before the first that is sent: the log says
-// what the states say, and what is left of the entry.
-func TestALostEntryHasTheTermThatIsKnownOfIt(t *testing.T) {
+// Other nodes receive the term of a lost entry if a snapshot ends there, or if it precedes the first entry sent. The
+// rewritten log takes that term from the states and from the remains of the entry.
+func TestLostEntryKeepsItsKnownTerm(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	b.Put(ordersInFives())
 	for i := range 8 {
@@ -206,7 +209,7 @@ func TestALostEntryHasTheTermThatIsKnownOfIt(t *testing.T) {
 	require.Equal(t, []uint64{1, 2, 2, 3, 4}, terms)
 }
 
-// raised is a bed whose entries from one on are of a later term.
+// raised is a test bed whose entries have a later term from a given index on.
 type raised struct {
 	*testbed.Bed
 	from, term uint64
@@ -230,7 +233,8 @@ func (l raisedLog) GetLog(index uint64, out *raft.Log) error {
 	return err
 }
 
-// A log with lost entries must not begin at 1: a new node is sent such a log whole and without a snapshot, and would be without what they did.
+// A log with lost entries must not begin at 1. A new node would receive the whole log without a snapshot, and would
+// miss the effects of those entries.
 func TestARewrittenLogIsNeverSentWithoutASnapshot(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	b.Put(ordersInFives())
@@ -251,7 +255,7 @@ func TestARewrittenLogIsNeverSentWithoutASnapshot(t *testing.T) {
 	}
 }
 
-// The log of a node that ran for a year may be gone whole: nothing is written for what nobody reads any more.
+// A node that ran for a year may lose its whole log. Recovery writes nothing for entries that no reader needs.
 func TestARewrittenLogBeginsWhereItIsNeeded(t *testing.T) {
 	begin := func(base, last, needed uint64, holes ...rescue.LostEntries) uint64 {
 		a := logRewrite{last: last, needed: needed, holes: holes}
@@ -259,12 +263,12 @@ func TestARewrittenLogBeginsWhereItIsNeeded(t *testing.T) {
 	}
 	require.EqualValues(t, 898, begin(0, 1000, 900, rescue.LostEntries{First: 1, Last: 1000}))
 	require.EqualValues(t, 898, begin(50, 1000, 900, rescue.LostEntries{First: 51, Last: 1000}))
-	require.EqualValues(t, 500, begin(0, 1000, 900, rescue.LostEntries{First: 1, Last: 500}), "what can be read stays")
+	require.EqualValues(t, 500, begin(0, 1000, 900, rescue.LostEntries{First: 1, Last: 500}), "readable entries stay")
 	require.EqualValues(t, 2, begin(0, 1000, 900, rescue.LostEntries{First: 4, Last: 1000}))
 	require.EqualValues(t, 2, begin(0, 1000, 0, rescue.LostEntries{First: 1, Last: 1000}))
 }
 
-func TestOnlyWhatTheReportNamesMayBeUnreadable(t *testing.T) {
+func TestRewriteFailsOnDamageMissingFromTheReport(t *testing.T) {
 	b, log := testbed.NewOnWAL(t)
 	b.Put(ordersInFives())
 	b.Send("orders", "a")

@@ -29,12 +29,12 @@ func alone(t *testing.T) config.Config {
 	return c
 }
 
-// onSmallDisk gives a directory a file system of its own, of so many MiB. The test is skipped where that cannot be.
+// onSmallDisk mounts a file system of the given MiB on a directory. It skips the test if it cannot mount.
 func onSmallDisk(t *testing.T, dir string, size int) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(dir, 0o755))
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", size)); err != nil {
-		t.Skipf("a small file system cannot be mounted here (as root on Linux it can): %v", err)
+		t.Skipf("cannot mount a small file system (needs root on Linux): %v", err)
 	}
 	t.Cleanup(func() { require.NoError(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
 }
@@ -48,7 +48,7 @@ func fillBut(t *testing.T, dir string, left int64) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "filler"), make([]byte, free-left), 0o600))
 }
 
-// remember applies events with so many new producer ids, which are what the state's file is full of. The log has no part in it.
+// remember fills the state's file by applying events with new producer ids. It bypasses the log.
 func remember(t *testing.T, m *fsm.Machine, count int) {
 	t.Helper()
 	index, stamp := uint64(0), time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).UnixNano()
@@ -77,8 +77,8 @@ func remember(t *testing.T, m *fsm.Machine, count int) {
 	}
 }
 
-// TestACheckpointLeavesTheLogItsRoom: a checkpoint that is larger than what the disk has beside the log's share waits, events are refused before
-// that, and the log goes on with all that is left and with its reserve. When the log is closed the checkpoint may have it all.
+// A checkpoint waits if it does not fit beside the log's share of the disk. The node refuses events before that point.
+// The log can still use all remaining space and its reserve. Once the log is closed, the checkpoint may use everything.
 func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 	const segment = 4 << 20
 	cfg := alone(t)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What the libraries report arrives under our names, in seconds, and what we do not know is dropped.
+// Metrics of libraries appear under our names and in seconds. Unknown ones are dropped.
 func TestLibrariesAreBridged(t *testing.T) {
 	b, err := processBridge()
 	require.NoError(t, err)

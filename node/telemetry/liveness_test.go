@@ -11,9 +11,9 @@ import (
 	"penstock/cluster"
 )
 
-// TestProgressIsAnAnswerAndAStateThatFollows: a look that hangs, and a state that stands still while commands wait, are no progress; an
-// idle node, and one that is behind and moves, make it.
-func TestProgressIsAnAnswerAndAStateThatFollows(t *testing.T) {
+// A hanging probe is not progress. Nor is a state that stalls while commands wait. An idle node makes progress, and so
+// does a lagging node that advances.
+func TestProgressNeedsAnAnswerAndAnAdvancingState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s cluster.Status
 		hang := make(chan struct{})
@@ -36,10 +36,10 @@ func TestProgressIsAnAnswerAndAStateThatFollows(t *testing.T) {
 		}
 		s = cluster.Status{CommitIndex: 7, AppliedIndex: 7}
 		require.NoError(t, minutes(10, func() {}), "idle")
-		require.NoError(t, minutes(10, func() { s.CommitIndex += 9 }), "what is committed is no command, or none that is known")
+		require.NoError(t, minutes(10, func() { s.CommitIndex += 9 }), "the committed entries are not known to be commands")
 		s.Behind = true
-		require.NoError(t, minutes(10, func() { s.CommitIndex += 9; s.AppliedIndex++ }), "behind, and it moves")
-		require.NoError(t, minutes(10, func() { s.HandedIndex++ }), "a start that passes over what the state holds")
+		require.NoError(t, minutes(10, func() { s.CommitIndex += 9; s.AppliedIndex++ }), "the node lags but advances")
+		require.NoError(t, minutes(10, func() { s.HandedIndex++ }), "a starting node skips entries that the state already has")
 		require.ErrorContains(t, minutes(6, func() { s.CommitIndex++ }), "stuck at index")
 		s.Behind = false
 		require.NoError(t, check(), "it has caught up")

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestConnectionsAreLoweredToWhatMayBeOpened(t *testing.T) { // R06
+func TestConnectionLimitIsLoweredToFitTheDescriptorLimit(t *testing.T) { // R06
 	want := Limits{4096, 256, 1024, 16}
 	for name, c := range map[string]struct {
 		most, open, connections int
@@ -39,13 +39,13 @@ func TestConnectionsAreLoweredToWhatMayBeOpened(t *testing.T) { // R06
 				return
 			}
 			require.Less(t, c.open-c.connections+got.Served+got.Crowded+got.Local, max(c.most, 70))
-			require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("limits.connections is lowered")), "told once")
+			require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("limits.connections is lowered")), "the warning is logged once")
 			require.Contains(t, log.String(), "open_files_limit=")
 		})
 	}
 }
 
-func TestIdleConnectionsGoWhenTheyBecameTooMany(t *testing.T) { // R06
+func TestIdleConnectionsAreClosedWhenTheLimitDrops(t *testing.T) { // R06
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	limited := Limit(l, Limits{10, 1, 10, 1})
@@ -65,5 +65,5 @@ func TestIdleConnectionsGoWhenTheyBecameTooMany(t *testing.T) { // R06
 	require.Equal(t, 2, limited.opened())
 	require.NoError(t, dialled[0].SetReadDeadline(time.Now().Add(10*time.Second)))
 	_, err = dialled[0].Read(make([]byte, 1))
-	require.ErrorContains(t, err, "EOF", "the one that has waited longest")
+	require.ErrorContains(t, err, "EOF", "the longest idle connection is closed")
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// get sends a request on a connection of its own that stays open, and returns the status.
+// get sends a request on a new connection, leaves it open, and returns the status.
 func get(t *testing.T, c net.Conn, path string) int {
 	t.Helper()
 	require.NoError(t, c.SetDeadline(time.Now().Add(10*time.Second)))
@@ -34,7 +34,7 @@ func readStatus(t *testing.T, c net.Conn) int {
 	return int(line[9]-'0')*100 + int(line[10]-'0')*10 + int(line[11]-'0')
 }
 
-func TestConnectionsAreBoundedAndTheLastOnesAreToldSo(t *testing.T) {
+func TestConnectionsNearTheLimitGetARefusal(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	server := &httptest.Server{Listener: Limit(l, Limits{2, 2, 100, 0}), Config: &http.Server{
@@ -55,11 +55,11 @@ func TestConnectionsAreBoundedAndTheLastOnesAreToldSo(t *testing.T) {
 	three := dial()
 	require.Equal(t, 429, get(t, three, "/v1/channels"))
 	health := dial()
-	require.Equal(t, 204, get(t, health, "/healthz"), "health is answered all the same")
+	require.Equal(t, 204, get(t, health, "/healthz"), "health checks are still answered")
 	fourth := dial()
 	require.Equal(t, 204, get(t, fourth, "/metrics"), "the refused connection was closed, its place is free again")
 
-	// All places are taken: the next one waits until one of them is free.
+	// All slots are taken, so the next connection waits for a free one.
 	waiting := dial()
 	req, err := http.NewRequest("GET", "http://node/healthz", nil)
 	require.NoError(t, err)
@@ -88,13 +88,13 @@ func TestAFullListenerStillCloses(t *testing.T) {
 	require.ErrorIs(t, <-got, net.ErrClosed)
 	require.Error(t, limited.Close())
 	require.NoError(t, accepted.Close())
-	require.Error(t, accepted.Close(), "its place is given back once")
+	require.Error(t, accepted.Close(), "the slot is released only once")
 	require.Zero(t, limited.mu.open)
 	require.Empty(t, limited.mu.from)
 }
 
-// One address holds no more than its share, however it tries; the others get in.
-func TestOneAddressKeepsNobodyOut(t *testing.T) {
+// One address cannot exceed its share, so other addresses can still connect.
+func TestOneAddressCannotLockOthersOut(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	server := &httptest.Server{Listener: Limit(l, Limits{10, 2, 3, 0}), Config: &http.Server{
@@ -140,7 +140,7 @@ func tryGet(c net.Conn) int {
 }
 
 // Anonymous connections cannot lock others out, because the oldest idle one gives way.
-func TestManyAddressesKeepNobodyOut(t *testing.T) {
+func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	busy := make(chan struct{})
@@ -184,7 +184,7 @@ func TestManyAddressesKeepNobodyOut(t *testing.T) {
 	require.NoError(t, idle[0].SetDeadline(time.Now().Add(10*time.Second)))
 	_, err = io.ReadAll(idle[0])
 	require.False(t, errors.Is(err, os.ErrDeadlineExceeded), "the one that waited longest was closed")
-	require.Equal(t, 204, ask("/v1/channels"), "whoever showed a token stays")
+	require.Equal(t, 204, ask("/v1/channels"), "an authenticated connection stays open")
 	limited.mu.Lock()
 	require.LessOrEqual(t, limited.mu.open, 5)
 	limited.mu.Unlock()
@@ -194,7 +194,7 @@ func tryPath(c net.Conn, path string) {
 	_, _ = io.WriteString(c, "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n")
 }
 
-func TestAShareIsOfAnAddressOrOfANetwork(t *testing.T) {
+func TestSharesArePerIPv4AddressOrIPv6Network(t *testing.T) {
 	share := func(a string) netip.Prefix {
 		s, _ := shareOf(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(a)))
 		return s

@@ -45,7 +45,7 @@ func (o outcomes) Propose(_ context.Context, all []emit.Outcome) error {
 	return nil
 }
 
-// cut is a batch of four events, the second of which is poison, at an emitter of n1 whose destination is a test's.
+// cut is a batch of four events, and the second is poison. Its emitter runs on n1 and sends to a test destination.
 type cut struct {
 	*testbed.Bed
 	e   fsm.EmitterInfo
@@ -149,7 +149,7 @@ func TestAForcedReplayOfPoisonLeavesTheDeliveredFileAlone(t *testing.T) {
 	require.Contains(t, read(own+".ndjson"), `"k1"`)
 }
 
-// The dead letters of a batch that holds poison, too, are replayed by schedule and by hand, without it.
+// If a batch also holds poison, scheduled and manual replays send its dead letters without the poison.
 func TestDeadLettersBesidePoisonAreReplayed(t *testing.T) {
 	x, fsys := newCut(t), memfs.New()
 	sink, err := file.Open(fsys, "/out", "n1")
@@ -191,8 +191,9 @@ func TestR11TheListForAScanMarksClaimedAndNewLetters(t *testing.T) {
 	require.Equal(t, []bool{false, true}, []bool{page[0].Stamp > began, page[1].Stamp > began})
 }
 
-// A webhook sees the same id, form and body on a replay as on the first attempt, also once some of the batch were given up.
-func TestAReplayToAWebhookIsTheFirstAttemptAgain(t *testing.T) {
+// A webhook sees the same id, form and body on a replay as on the first attempt, even after part of the batch was given
+// up.
+func TestReplayToAWebhookMatchesTheFirstAttempt(t *testing.T) {
 	type request struct{ id, batch, form string }
 	var got []request
 	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -205,7 +206,7 @@ func TestAReplayToAWebhookIsTheFirstAttemptAgain(t *testing.T) {
 		sink, err := webhook.New(webhook.Config{Webhook: spec.Webhook{URL: server.URL}})
 		require.NoError(t, err)
 		r, _ := x.replayer(t, sink)
-		require.True(t, sink.Deliver(t.Context(), x.good()).OK, "although nobody here knows")
+		require.True(t, sink.Deliver(t.Context(), x.good()).OK, "the first attempt arrives, but no outcome records it")
 		x.bury(delivery.Poison, 2, 2)
 		x.bury(delivery.Dead, 1, 1)
 		x.bury(delivery.Dead, 3, 4)
@@ -224,7 +225,7 @@ func TestAReplayToAWebhookIsTheFirstAttemptAgain(t *testing.T) {
 	}
 }
 
-// Events that the destination calls poison went out together, and are replayed together under their id.
+// Events that the destination called poison were sent together, so they are replayed together under the same id.
 func TestPoisonThatWasSentIsReplayedAsItWasSent(t *testing.T) {
 	x := newCut(t)
 	_, l := x.replayer(t, nowhere{})
@@ -252,7 +253,7 @@ type nowhere struct{}
 func (nowhere) Deliver(context.Context, *emit.Batch) emit.Result { panic("sent") }
 func (nowhere) Close() error                                     { return nil }
 
-// slow is a destination that answers when it is told to.
+// slow is a destination that answers on the test's signal.
 type slow struct{ asked, answer chan struct{} }
 
 func (s slow) Deliver(context.Context, *emit.Batch) emit.Result {
@@ -263,7 +264,8 @@ func (s slow) Deliver(context.Context, *emit.Batch) emit.Result {
 
 func (slow) Close() error { return nil }
 
-// The next one to run an emitter takes claims that it does not know for leftovers: those of a replay to another emitter, too, must be over by then.
+// The next owner treats unknown claims as leftovers. A replay to another emitter must therefore end before that owner
+// begins.
 func TestAReplayToAnotherEmitterEndsBeforeTheNextOwnerBegins(t *testing.T) {
 	x := newCut(t)
 	x.bury(delivery.Dead, 1, 1)
@@ -285,7 +287,7 @@ func TestAReplayToAnotherEmitterEndsBeforeTheNextOwnerBegins(t *testing.T) {
 	}, 5*time.Second, time.Millisecond, "nothing new begins")
 	select {
 	case <-ended:
-		t.Fatal("it does not wait for what is under way")
+		t.Fatal("the stop did not wait for the running replay")
 	case <-time.After(50 * time.Millisecond):
 	}
 	close(sink.answer)
@@ -325,6 +327,6 @@ func TestAScheduledReplayHasNoMoreThanItsGraceWhenTheEmitterStops(t *testing.T) 
 	select {
 	case <-ended:
 	case <-time.After(10 * time.Second):
-		t.Fatal("it waits for the destination")
+		t.Fatal("the stop waited for the destination")
 	}
 }

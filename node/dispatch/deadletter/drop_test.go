@@ -17,8 +17,8 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-// A process was killed between a record and its outcome. The record is the oldest there is, its delivery is pending, and fails again:
-// the volume, at its bound, must take the new record, or the emitter is held for ever.
+// A process was killed between a record and its outcome. That record is the oldest, and its pending delivery fails
+// again. The full volume must accept the new record, or the emitter is held for ever.
 func TestALeftoverRecordOfAPendingDeliveryMakesRoom(t *testing.T) {
 	x := newCut(t)
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -38,13 +38,13 @@ func TestALeftoverRecordOfAPendingDeliveryMakesRoom(t *testing.T) {
 	require.NoError(t, volume.Append(t.Context(), left))
 	x.bury(delivery.Dead, 3, 4)
 	require.NoError(t, volume.Append(t.Context(), large(3)))
-	require.ErrorContains(t, volume.Append(t.Context(), large(4)), "not committed yet", "it may be on its way this moment")
+	require.ErrorContains(t, volume.Append(t.Context(), large(4)), "not committed yet", "the record's outcome may be in flight")
 	require.True(t, volume.Holds(left[0].ID))
 
 	now = now.Add(draftAge)
 	require.NoError(t, volume.Append(t.Context(), large(4)))
 	require.False(t, volume.Holds(left[0].ID))
-	require.Len(t, x.Machine.DeadLetters("", "", ""), 2, "none was discarded for it")
+	require.Len(t, x.Machine.DeadLetters("", "", ""), 2, "no letter was discarded to make room")
 }
 
 // An earlier owner's leftover can never be committed, because its epoch is over.
@@ -59,7 +59,7 @@ func TestALeftoverRecordOfAnEarlierEpochMakesRoomAtOnce(t *testing.T) {
 }
 
 // A dead letter in a replay stays. The audit record still counts the others as discarded.
-func TestADropBesideAReplayTellsWhatWasDiscarded(t *testing.T) {
+func TestDropDuringAReplayReportsTheDiscardedLetters(t *testing.T) {
 	x := newCut(t)
 	s := newService(x.Bed)
 	x.bury(delivery.Dead, 3, 4)

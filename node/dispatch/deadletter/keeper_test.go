@@ -25,8 +25,8 @@ import (
 	"penstock/node/storage/logread"
 )
 
-// A batch of several events of which some became dead letters: a new owner, which has neither the volume nor the memory of the
-// one before, rebuilds each under the same id and batch id, with the event byte for byte (P6, DESIGN 4.18).
+// Some events of a batch became dead letters. A new owner has neither the volume nor the memory of the old one. It
+// rebuilds each letter with the same id, batch id and event bytes (P6, DESIGN 4.18).
 func TestAPartOfABatchIsRebuiltAsItWas(t *testing.T) {
 	b := testbed.New(t)
 	c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{
@@ -155,7 +155,8 @@ func (x *cut) keeper(volume *dlq.Volume) *VolumeKeeper {
 	return &VolumeKeeper{NodeID: "n1", Machine: x.Machine, Reader: logread.New(x.Log, x.Machine, 1<<20), Volume: volume, Logger: slog.New(slog.DiscardHandler)}
 }
 
-// A record is written before its outcome is committed. Whenever that is applied, before, between or after the looks at it, it stays.
+// A record is written before its outcome is committed. The record must stay, whether the outcome is applied before,
+// between or after the checks.
 func TestPruneKeepsARecordWhoseOutcomeComesInBetween(t *testing.T) {
 	x := newCut(t)
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
@@ -208,8 +209,8 @@ func TestARecordIsKeptWhileItsOutcomeIsApplied(t *testing.T) {
 	}
 }
 
-// The files are not read while there are as many records as open letters, however often the volume is looked after.
-func TestTheVolumeIsReadOnlyWhenSomethingMayBeTooMuch(t *testing.T) {
+// The keeper does not read the files while the number of records equals the number of open letters.
+func TestKeeperReadsTheVolumeOnlyIfItMayHaveSurplusRecords(t *testing.T) {
 	x := newCut(t)
 	reads := 0
 	fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {

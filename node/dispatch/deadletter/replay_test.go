@@ -66,7 +66,7 @@ func TestDropDiscardsUnderAnIntentOfTheNode(t *testing.T) {
 		drops = append(drops, dlq.Drop{ID: l.ID, EmitterRef: l.EmitterRef, Seq: l.Seq, Cause: "max_bytes"})
 	}
 	require.NoError(t, s.Drop(t.Context(), drops))
-	require.NoError(t, s.Drop(t.Context(), drops), "what is discarded already may go")
+	require.NoError(t, s.Drop(t.Context(), drops), "an already discarded letter may be dropped")
 	left := w.Machine.DeadLetters("", "", "")
 	require.Len(t, left, 1)
 	require.Equal(t, ids[2], left[0].ID)
@@ -78,7 +78,7 @@ func TestDropDiscardsUnderAnIntentOfTheNode(t *testing.T) {
 	require.Error(t, s.Drop(t.Context(), []dlq.Drop{{ID: ids[2], EmitterRef: left[0].EmitterRef, Seq: left[0].Seq}}),
 		"without a committed discard nothing goes")
 	w.BeforePropose = nil
-	require.NoError(t, s.Drop(t.Context(), []dlq.Drop{{ID: "x", EmitterRef: delivery.EmitterRef{ChannelIndex: 99}}}), "of an emitter that is gone")
+	require.NoError(t, s.Drop(t.Context(), []dlq.Drop{{ID: "x", EmitterRef: delivery.EmitterRef{ChannelIndex: 99}}}), "a letter of a removed emitter may be dropped")
 }
 
 func TestStaleClaimsAreReleasedAndThoseUnderWayAreNot(t *testing.T) {
@@ -96,7 +96,7 @@ func TestStaleClaimsAreReleasedAndThoseUnderWayAreNot(t *testing.T) {
 	states, err = l.Claim(t.Context(), other, []uint64{1, 2})
 	require.NoError(t, err)
 	require.Equal(t, []delivery.LetterState{delivery.LetterInProgress, delivery.LetterInProgress}, states)
-	require.NoError(t, l.Release(t.Context(), other, []uint64{1, 2}), "what it does not have it cannot give back")
+	require.NoError(t, l.Release(t.Context(), other, []uint64{1, 2}), "releasing an unheld claim does nothing")
 	require.NoError(t, l.ReleaseStale(t.Context()))
 	claimed := map[uint64]bool{}
 	for _, d := range w.Machine.DeadLetters("", "", "") {
@@ -109,13 +109,13 @@ func TestStaleClaimsAreReleasedAndThoseUnderWayAreNot(t *testing.T) {
 	require.Equal(t, []delivery.LetterState{delivery.LetterOpen, delivery.LetterOpen}, states)
 }
 
-// A pause stops every attempt, a replay by hand too; a discard is no attempt.
+// A pause stops every attempt, including a manual replay. A discard is not an attempt.
 func TestAReplayOfAPausedEmitterIsForbiddenAndSaysWhy(t *testing.T) {
 	w := testbed.New(t)
 	ids := w.DeadLetters("n2", 2)
 	s := newService(w)
 	w.OnCall = func(string, []byte) ([]byte, error) {
-		t.Fatal("nothing is dispatched")
+		t.Fatal("the replay must not be dispatched")
 		return nil, nil
 	}
 	e := w.Emitter("c", "e")

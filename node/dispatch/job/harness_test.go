@@ -89,8 +89,8 @@ func (h *harness) seqs() (all []uint64) {
 	return all
 }
 
-// finished adds n events in one entry, and gives them an outcome. Event number i has the id i, the key i%3 and the
-// type t.(i%2).
+// finished adds n events in one entry, and commits an outcome for them. Event number i has the id i, the key i%3 and
+// the type t.(i%2).
 func (h *harness) finished(n int, kind delivery.Kind, status uint16) {
 	events, first := make([]event.Event, n), len(h.positions)+1
 	for i := range events {

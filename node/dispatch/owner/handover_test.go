@@ -21,7 +21,7 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-// receiver is a destination that both nodes send to. It takes its time, and counts.
+// receiver is a slow destination that counts the requests of both nodes.
 type receiver struct {
 	takes time.Duration
 	mu    sync.Mutex
@@ -145,8 +145,8 @@ func (p *pair) handOver(to string) {
 	p.Commit(command.Handover{Items: []command.Assignment{moveOf(e, to)}})
 }
 
-// An owner that lives, and is to give an emitter up under load, ends what it has in flight and commits that first: no event is
-// sent twice, and the two never send at once. What ends slowly, but in time, does not matter.
+// A live owner under load finishes and commits its attempts before it hands an emitter over. No event is sent twice,
+// and the two nodes never send at once. Slow attempts are harmless if they end in time.
 func TestAPlannedMoveRepeatsNothing(t *testing.T) {
 	for _, takes := range []time.Duration{30 * time.Millisecond, 4 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -167,7 +167,7 @@ func TestAPlannedMoveRepeatsNothing(t *testing.T) {
 	}
 }
 
-// The control: the same move without a handover is what the receiver counts.
+// This is the control: without a handover, the receiver does notice the same move.
 func TestAMoveWithoutAHandoverIsSeenByTheReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, time.Second, nil)
@@ -179,7 +179,7 @@ func TestAMoveWithoutAHandoverIsSeenByTheReceiver(t *testing.T) {
 	})
 }
 
-// A destination that never answers holds up a move for a bounded time only; then the attempts are cut off, and are made again.
+// A destination that never answers delays a move for a bounded time. Then the attempts are cut off and repeated.
 func TestAPlannedMoveWaitsForABoundedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, time.Hour, nil)
@@ -212,8 +212,8 @@ func TestAPausedEmitterIsHandedOver(t *testing.T) {
 	})
 }
 
-// A node that stops gives what it owns to another one once its own attempts have ended, and repeats nothing either.
-func TestANodeThatStopsHandsOverWhatItOwns(t *testing.T) {
+// A stopping node hands its emitters over after its attempts have ended, and repeats nothing.
+func TestStoppingNodeHandsOverItsEmitters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, time.Second, func(d *Deps) {
 			d.NextOwners = func() []string { return map[string][]string{"n1": {"n2"}}[d.NodeID] }
@@ -229,8 +229,8 @@ func TestANodeThatStopsHandsOverWhatItOwns(t *testing.T) {
 	})
 }
 
-// What is being handed over ends, when the node stops meanwhile, as soon as everything else: it has no more time than that.
-func TestANodeThatStopsHasNoTimeForTheHandoversBefore(t *testing.T) {
+// If the node stops during a handover, that emitter gets no more time than the others.
+func TestStoppingNodeShortensRunningHandovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, time.Hour, nil)
 		p.sends(time.Second)
@@ -239,13 +239,14 @@ func TestANodeThatStopsHasNoTimeForTheHandoversBefore(t *testing.T) {
 		began := time.Now()
 		p.stop["n1"]()
 		require.Less(t, time.Since(began), 2500*time.Millisecond, "the grace of a stop")
-		require.NoError(t, p.nodes["n1"].Flushed(), "what is cut off is no failed drain")
+		require.NoError(t, p.nodes["n1"].Flushed(), "attempts that were cut off do not fail the drain")
 		p.stop["n2"]()
 	})
 }
 
-// All nodes stop at once: nobody takes what this one owns. That takes a bounded time, and everything it knew is committed before.
-func TestANodeThatNobodyTakesFromLeavesInTime(t *testing.T) {
+// All nodes stop at once, so no node takes the emitters. The node commits all known outcomes, and stops in bounded
+// time.
+func TestNodeWithoutAnHeirStopsInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var quorumLost atomic.Bool
 		p := pairOf(t, 10*time.Millisecond, func(d *Deps) {
@@ -276,7 +277,7 @@ func TestANodeThatNobodyTakesFromLeavesInTime(t *testing.T) {
 	})
 }
 
-func TestWhatAStoppingNodeOwnsIsSharedOut(t *testing.T) {
+func TestStoppingNodeSpreadsItsEmittersEvenly(t *testing.T) {
 	ref := func(i uint64) delivery.EmitterRef { return delivery.EmitterRef{EmitterIndex: i} }
 	all := []fsm.Ownership{
 		{Ref: ref(1), Owner: "n1", Epoch: 4}, {Ref: ref(2), Owner: "n1"}, {Ref: ref(3), Owner: "n2"}, {Ref: ref(4), Owner: "n1", NextOwner: "n3"},
@@ -296,8 +297,8 @@ func placerOf(b *testbed.Bed, nodes *[]Node) *Placer {
 	return &Placer{Machine: b.Machine, Cluster: b, Members: func() ([]Node, bool) { return *nodes, true }, Logger: quiet}
 }
 
-// A leader evens the load out by handovers, not before the load was uneven for a while; and an owner that lives and does not hand
-// over loses the emitter in the end.
+// The leader balances load by handovers, but only after it was uneven for a while. A live owner that does not hand over
+// eventually loses the emitter.
 func TestALeaderAsksALivingOwnerToHandOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := testbed.New(t)
@@ -356,7 +357,7 @@ func TestVacateWaitsUntilANodeHasNothingLeft(t *testing.T) {
 		require.Equal(t, 3*time.Second, time.Since(began))
 		b.BeforePropose = func(context.Context, []byte) error { return errors.New("no leader") }
 		placerOf(b, nil).Vacate(context.Background(), "n1", []string{"n2"})
-		require.Equal(t, 3*time.Second, time.Since(began), "what cannot be asked is not waited for")
+		require.Equal(t, 3*time.Second, time.Since(began), "Vacate does not wait if it cannot propose the handover")
 	})
 }
 
@@ -377,12 +378,12 @@ func (h onMessage) Handle(_ context.Context, rec slog.Record) error {
 	return nil
 }
 
-// A handover may be applied at any moment of a look at the state, also after it was decided that the emitter runs here.
+// A handover may be applied at any point while the node reads the state, even after it decided to run the emitter.
 func TestNoEmitterIsGivenAwayWhileItRuns(t *testing.T) {
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
 		e := owned(b)
 		r := &runs{stopping: 5 * time.Second}
-		var at []string // what had run when the emitter was given away
+		var at []string // the runs at the time of the handover
 		b.BeforePropose = func(context.Context, []byte) error {
 			at = append(at, r.text())
 			return nil
@@ -399,15 +400,15 @@ func TestNoEmitterIsGivenAwayWhileItRuns(t *testing.T) {
 	})
 }
 
-// The heir is gone while the owner, which lives, ends what it has in flight: the emitter stays where it is, and nothing is repeated.
-func TestAnOwnerWhoseHeirIsGoneGoesOnInItsEpoch(t *testing.T) {
+// The heir disappears while the live owner finishes its attempts. The emitter stays, and nothing is repeated.
+func TestOwnerKeepsItsEpochIfItsHeirIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, 4*time.Second, nil)
 		p.sends(6 * time.Second)
 		before := p.emitter()
 		p.handOver("n2")
 		p.sends(time.Second)
-		require.Equal(t, "n2", p.emitter().NextOwner, "it still ends what it has in flight")
+		require.Equal(t, "n2", p.emitter().NextOwner, "the owner is still finishing its attempts in flight")
 		nodes := []Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2"}}
 		run(t, placerOf(p.Bed, &nodes).Run, time.Second)
 		now := p.emitter()
@@ -420,8 +421,8 @@ func TestAnOwnerWhoseHeirIsGoneGoesOnInItsEpoch(t *testing.T) {
 	})
 }
 
-// An assignment to the heir may be on its way when the handover is taken back. Then the emitter must not start again in the epoch
-// that the assignment ends.
+// An assignment to the heir may be in flight when the handover is cancelled. The emitter must then not restart in the
+// epoch that the assignment ends.
 func TestAHandoverThatIsTakenBackTooLateStartsNothingInTheOldEpoch(t *testing.T) {
 	for name, lost := range map[string]error{"the assignment arrives": nil, "it does not": errors.New("no leader")} {
 		t.Run(name, func(t *testing.T) {
@@ -450,7 +451,7 @@ func TestAHandoverThatIsTakenBackTooLateStartsNothingInTheOldEpoch(t *testing.T)
 					require.Equal(t, "+out/1 -out/1", r.text())
 				} else {
 					require.Equal(t, "n1", b.Emitter("orders", "out").Owner)
-					require.Equal(t, "+out/1 -out/1 +out/2", r.text(), "it is its own again")
+					require.Equal(t, "+out/1 -out/1 +out/2", r.text(), "the owner runs the emitter again")
 				}
 				stop()
 			})
@@ -458,7 +459,7 @@ func TestAHandoverThatIsTakenBackTooLateStartsNothingInTheOldEpoch(t *testing.T)
 	}
 }
 
-// While an owner that is vacated ends what it has in flight, it has less and less to do, and must be given nothing for that.
+// A vacated owner's load falls while it finishes its attempts. The leader must not assign it emitters for that reason.
 func TestANodeThatIsVacatedGetsNothingMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := testbed.New(t)

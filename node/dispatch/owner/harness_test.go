@@ -29,7 +29,7 @@ func stdout(name string) spec.Emitter {
 	return spec.Emitter{Name: name, Kind: spec.KindStdout, Stdout: &spec.Stdout{}}
 }
 
-// cutting is an emitter whose batches hold so many events.
+// cutting is an emitter with the given number of events per batch.
 func cutting(events int) spec.Emitter {
 	e := stdout("out")
 	e.Batch = spec.Batch{Events: events, Linger: spec.Duration(time.Minute)}

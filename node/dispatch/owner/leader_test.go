@@ -22,7 +22,7 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-// proposed decodes every command that the bed is given.
+// proposed decodes every command proposed to the bed.
 func proposed(b *testbed.Bed, fail error) *[]command.Command {
 	var all []command.Command
 	b.BeforePropose = func(_ context.Context, cmd []byte) error {
@@ -69,7 +69,7 @@ func TestALeaderGivesEveryEmitterAnOwner(t *testing.T) {
 		last := (*all)[len(*all)-1].(command.Assign)
 		require.Equal(t, []command.Assignment{{
 			EmitterRef: b.Emitter("orders", "a").EmitterRef, Node: "n2", IfEpoch: 1,
-		}}, last.Items, "each names the epoch that it was planned on")
+		}}, last.Items, "each assignment names the epoch of its plan")
 	})
 }
 
@@ -177,8 +177,8 @@ func TestOutcomesAreCommittedUnderTheOwnersEpoch(t *testing.T) {
 	require.ErrorIs(t, p.Propose(context.Background(), []emit.Outcome{{First: 2, Last: 2, Kind: delivery.Delivered, At: at}}), lost)
 }
 
-// A command has a bound, and outcomes that name each position of a large batch reach it: refused whole they would be
-// proposed again for ever.
+// Outcomes that name each position of a large batch can exceed the size limit of a command. Unless they are split, they
+// are refused and proposed again for ever.
 func TestManyOutcomesAreSplitIntoCommandsThatTheClusterTakes(t *testing.T) {
 	c := &taker{t: t}
 	const events, batches = 10_000, 200

@@ -66,7 +66,7 @@ func TestEmittersOfASilentOwnerMoveAndOnlyThose(t *testing.T) {
 	placeUntilStable(t, es, live("a", "b", "c"))
 	before := append([]placement(nil), es...)
 	nodes := live("b", "c")
-	require.Empty(t, place(es, append(nodes, Node{ID: "a", Silent: moveAfter - 1})), "not before it was silent long enough")
+	require.Empty(t, place(es, append(nodes, Node{ID: "a", Silent: moveAfter - 1})), "no move before the owner was silent long enough")
 	placeUntilStable(t, es, append(nodes, Node{ID: "a", Silent: moveAfter}))
 	for i := range es {
 		if before[i].Owner != "a" {
@@ -85,7 +85,7 @@ func TestReturningNodeGetsItsShareOneMoveAtATime(t *testing.T) {
 	require.Equal(t, map[string]int{"a": 3, "b": 3, "c": 3}, loads(es))
 }
 
-func TestNodeThatGaveUpKeepsItsEmittersWhenNobodyElseMay(t *testing.T) {
+func TestNodeThatGaveUpKeepsItsEmittersIfNoOtherIsEligible(t *testing.T) {
 	es := emitters(3)
 	placeUntilStable(t, es, live("a"))
 	require.Empty(t, place(es, []Node{{ID: "a", Live: true}, {ID: "b", Live: true}}), "held")
@@ -124,15 +124,16 @@ func TestPlacementSettlesAndIsEven(t *testing.T) {
 	})
 }
 
-// An owner that lives is asked to hand over, whatever the reason of the move; one that is dead, or nobody, is not.
-func TestWhatALivingOwnerGivesUpItHandsOver(t *testing.T) {
+// A live owner is asked to hand over, for any kind of move. There is no handover if the owner is dead or the emitter
+// has none.
+func TestEveryMoveFromALiveOwnerIsAHandover(t *testing.T) {
 	es := []placement{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 1}, Owner: "a"}, {EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Owner: "a"}}
 	plan := place(es, live("a", "b"))
 	require.Equal(t, []move{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "b", Handover: true, Rebalance: true}}, plan)
 	es[1].NextOwner = "b"
-	require.Empty(t, place(es, live("a", "b")), "on its way it counts for its heir")
+	require.Empty(t, place(es, live("a", "b")), "a moving emitter counts for its heir")
 	require.Equal(t, []move{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "c", Handover: true}}, place(es, live("a", "c")), "its heir is gone")
-	require.Equal(t, []move{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "a", Handover: true}}, place(es, live("a")), "nobody else is left: it stays in its epoch")
+	require.Equal(t, []move{{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "a", Handover: true}}, place(es, live("a")), "with no other node left, the emitter stays in its epoch")
 
 	leaving := []Node{{ID: "a", Live: true}, {ID: "b", Live: true, Eligible: true}}
 	for _, a := range place(emittersOf("a", 3), leaving) {
@@ -144,7 +145,7 @@ func TestWhatALivingOwnerGivesUpItHandsOver(t *testing.T) {
 	}
 }
 
-// A node that is being vacated gets nothing while it still ends what it had: neither for an even load nor from a dead node.
+// A vacated node gets no emitter while it stops its own, neither for balance nor from a dead node.
 func TestANodeThatIsVacatedIsGivenNothing(t *testing.T) {
 	es := emittersOf("a", 7)
 	for i, owner := range []string{"a", "b", "b", "b", "c", "c", "c"} {
@@ -163,12 +164,12 @@ func TestANodeThatIsVacatedIsGivenNothing(t *testing.T) {
 	for _, a := range plan {
 		require.Contains(t, []string{"c", "d"}, a.Node)
 	}
-	third := placement{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 3}} // nobody has it
+	third := placement{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 3}} // no owner
 	one, two := emittersOf("a", 2)[0], emittersOf("a", 2)[1]
 	one.NextOwner = "c"
-	require.Equal(t, "a", place([]placement{one, two, third}, live("a", "c"))[0].Node, "it keeps something, so it may have more")
+	require.Equal(t, "a", place([]placement{one, two, third}, live("a", "c"))[0].Node, "the node keeps an emitter, so it may get more")
 	two.Owner, two.NextOwner = "c", "a"
-	require.Equal(t, "a", place([]placement{one, two, third}, live("a", "c"))[0].Node, "there is no other")
+	require.Equal(t, "a", place([]placement{one, two, third}, live("a", "c"))[0].Node, "no other node is available")
 }
 
 func emittersOf(owner string, n int) []placement {

@@ -22,13 +22,13 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-// runs records what Runners runs, in place of emit.Run.
+// runs replaces emit.Run and records the calls of Runners.
 type runs struct {
 	mu   sync.Mutex
 	now  map[delivery.EmitterRef]int
 	log  []string
 	most int
-	// stopping is how long a run takes to end once told to; end is what it ends with.
+	// stopping is how long a run takes to stop. end is its result.
 	stopping time.Duration
 	end      error
 	// fail ends a run at once.
@@ -58,7 +58,7 @@ func (r *runs) note(at delivery.EmitterRef, change int, text string) {
 	r.log = append(r.log, text)
 }
 
-// running is how many run now, and the most that ever ran at once, of one emitter.
+// running returns the current and the peak number of concurrent runs of one emitter.
 func (r *runs) running(e fsm.EmitterInfo) (now, most int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -97,7 +97,7 @@ func started(b *testbed.Bed, r *runs) (runners *Runners, stop func()) {
 	return runners, func() { cancel(); <-done }
 }
 
-// waitIdle lets Runners see what has been committed.
+// waitIdle lets Runners see the committed entries.
 func waitIdle() { time.Sleep(100 * time.Millisecond); synctest.Wait() }
 
 func bubble(t *testing.T, f func(t *testing.T, b *testbed.Bed)) {
@@ -118,7 +118,7 @@ func TestAnEmitterRunsHereOnlyWhileThisNodeOwnsIt(t *testing.T) {
 		require.Equal(t, "+out/1", r.text())
 		b.Send("orders", "a")
 		waitIdle()
-		require.Equal(t, "+out/1", r.text(), "what changes nothing of the ownership starts nothing anew")
+		require.Equal(t, "+out/1", r.text(), "a change that keeps the ownership restarts nothing")
 		e = b.Own(e, "n2")
 		waitIdle()
 		require.Equal(t, "+out/1 -out/1", r.text())
@@ -181,7 +181,7 @@ func TestRunnersStopSideBySide(t *testing.T) {
 	})
 }
 
-func TestARunThatEndsByItselfIsStartedAnew(t *testing.T) {
+func TestRunThatEndsByItselfIsRestarted(t *testing.T) {
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
 		r := &runs{fail: errors.New("no such directory")}
 		owned(b)
@@ -195,7 +195,7 @@ func TestARunThatEndsByItselfIsStartedAnew(t *testing.T) {
 }
 
 // The leader knows of the new epoch before this node does. An attempt made under the old one could only be repeated.
-func TestARunOfAStaleEpochIsNotStartedAnew(t *testing.T) {
+func TestRunOfAStaleEpochIsNotRestarted(t *testing.T) {
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
 		r := &runs{fail: fmt.Errorf("run: %w", emit.ErrStaleEpoch)}
 		e := owned(b)
@@ -232,8 +232,8 @@ func TestOnlyAnEmitterThatStopsWithTheNodeFailsTheDrain(t *testing.T) {
 	})
 }
 
-// While a node leaves, its leader asks it to hand over. An emitter that ends for that, at the same time as the node, has known outcomes
-// that are not committed all the same; so has one whose successor here had no time to begin.
+// The leader asks a leaving node to hand over. If the emitter stops for that while the node stops, its known outcomes
+// can still be uncommitted. The same holds for an emitter whose next run here had no time to begin.
 func TestAnEmitterThatIsHandedOverWhileTheNodeStopsFailsTheDrainToo(t *testing.T) {
 	handOver := func(b *testbed.Bed, e fsm.EmitterInfo, to string) {
 		b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, to)}})
@@ -256,7 +256,7 @@ func TestAnEmitterThatIsHandedOverWhileTheNodeStopsFailsTheDrainToo(t *testing.T
 }
 
 // The whole path: pending in the state machine, read from the log, delivered, outcome committed, ledger balanced.
-func TestWhatIsOwnedIsDeliveredAndMarked(t *testing.T) {
+func TestOwnerDeliversEventsAndCommitsTheirOutcomes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := testbed.New(t)
 		b.Put(orders(stdout("out")))
@@ -284,7 +284,7 @@ func TestWhatIsOwnedIsDeliveredAndMarked(t *testing.T) {
 	})
 }
 
-// refusingFirst takes everything but the channel's first event, which it refuses for a minute.
+// refusingFirst refuses the channel's first event for a minute, and accepts all others.
 type refusingFirst struct{ until time.Time }
 
 func (s refusingFirst) Deliver(_ context.Context, c *emit.Batch) emit.Result {
@@ -296,9 +296,9 @@ func (s refusingFirst) Deliver(_ context.Context, c *emit.Batch) emit.Result {
 
 func (refusingFirst) Close() error { return nil }
 
-// One event fails while as many behind it were delivered as the state machine keeps apart. The next run of the emitter finds the first
-// one and what lies beyond.
-func TestAnEmitterThatWaitsAtItsWindowGoesOnInItsNextRun(t *testing.T) {
+// One event fails, and the deliveries after it fill the state machine's window. The emitter's next run finds the failed
+// event and the events beyond the window.
+func TestEmitterAtAFullWindowResumesInItsNextRun(t *testing.T) {
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
 		const entries = 8
 		for range entries {
@@ -320,7 +320,7 @@ func TestAnEmitterThatWaitsAtItsWindowGoesOnInItsNextRun(t *testing.T) {
 	})
 }
 
-// What a node knows right after its start is its state of long ago: it would send again what it has delivered.
+// Right after its start a node has an old state, and would resend delivered events.
 func TestNoEmitterStartsBeforeTheNodeHasCaughtUp(t *testing.T) {
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
 		owned(b)

@@ -72,8 +72,9 @@ func TestBatchesComeInLogOrderWithAcceptedEventsOnly(t *testing.T) {
 	}
 }
 
-// A batch's id is of its members, whatever of them is resolved, whoever asks and however often (I6, P6).
-func TestABatchKeepsItsIDAndLosesOnlyWhatIsResolved(t *testing.T) {
+// A batch's id depends only on its members. It is the same for every reader and every read, even if some members are
+// resolved (I6, P6).
+func TestBatchKeepsItsIDAndOmitsOnlyResolvedEvents(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(4)))
 	e := owned(b)
@@ -104,7 +105,7 @@ func TestABatchKeepsItsIDAndLosesOnlyWhatIsResolved(t *testing.T) {
 	require.Equal(t, command.OK, b.Report(e, delivered(2, 2), delivered(4, 4)))
 	again, err := s.Next(context.Background(), 0)
 	require.NoError(t, err)
-	require.Equal(t, before[1].ID, again.ID, "a compaction that is resolved whole is passed over")
+	require.Equal(t, before[1].ID, again.ID, "a fully resolved batch is skipped")
 }
 
 // hookLog calls its hook before it reads an entry.
@@ -118,9 +119,9 @@ func (l hookLog) GetLog(index uint64, out *raft.Log) error {
 	return l.Log.GetLog(index, out)
 }
 
-// A node that restarts sends again what its log, not yet applied to its end, says was delivered. An outcome that is applied
-// while a batch is read must not leave half of it: as a file it would replace the whole one (found by the fault harness,
-// check files).
+// A restarted node resends events that the unapplied end of its log marks as delivered. An outcome applied during the
+// read of a batch must not leave half of the batch, because that file would replace the whole one. The fault harness
+// found this in its check "files".
 func TestAnOutcomeAppliedWhileABatchIsReadLeavesNoHalfOfIt(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(4)))
@@ -142,11 +143,11 @@ func TestAnOutcomeAppliedWhileABatchIsReadLeavesNoHalfOfIt(t *testing.T) {
 	c, err := s.Next(context.Background(), 0)
 	require.NoError(t, err)
 	require.True(t, applied)
-	require.Equal(t, uint64(5), c.First, "the first is resolved whole by now")
+	require.Equal(t, uint64(5), c.First, "the first batch is fully resolved by now")
 	require.Len(t, c.Deliveries, 4)
 }
 
-// What is resolved of a run as a whole is what is resolved of each delivery.
+// Asking about a whole run must agree with asking about each delivery.
 func TestResolvedDeliveriesOfARunAreThoseResolvedOneByOne(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(4)))
@@ -174,7 +175,7 @@ func TestResolvedDeliveriesOfARunAreThoseResolvedOneByOne(t *testing.T) {
 	check(e.EmitterIndex + 1) // there is none: all count as resolved
 }
 
-// A retry reads an older batch again while the walk forward goes on where it was.
+// A retry rereads an older batch while the forward walk keeps its position.
 func TestARetryLooksBackWithoutDisturbingTheWalkForward(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(stdout("out")))
@@ -200,7 +201,7 @@ func TestARetryLooksBackWithoutDisturbingTheWalkForward(t *testing.T) {
 	}
 }
 
-func TestARetryOfWhatIsResolvedGivesWhatFollows(t *testing.T) {
+func TestRetryOfAResolvedBatchReturnsTheNextOne(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(stdout("out")))
 	e := owned(b)
@@ -210,7 +211,7 @@ func TestARetryOfWhatIsResolvedGivesWhatFollows(t *testing.T) {
 	require.Equal(t, command.OK, b.Report(e, delivered(2, 2)))
 	c, err := s.Next(context.Background(), 1)
 	require.NoError(t, err)
-	require.Equal(t, uint64(3), c.First, "the caller sees by First that it is gone")
+	require.Equal(t, uint64(3), c.First, "First shows the caller that the batch is gone")
 }
 
 func TestTheWalkForwardReadsEachEntryOnceOrTwice(t *testing.T) {
@@ -245,7 +246,7 @@ func TestNextWaitsForABatchToBeClosed(t *testing.T) {
 		synctest.Wait()
 		select {
 		case <-got:
-			require.Fail(t, "an open compaction was given")
+			require.Fail(t, "Next returned an open batch")
 		default:
 		}
 		b.Send("orders", "b")
@@ -290,7 +291,7 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheBatch(t *testing.T) {
 	require.Zero(t, all[1].Prior)
 }
 
-// If the log showed less than the state machine counted, an id made of what is there would be another one (I6).
+// If the log has fewer events than the state machine counted, an id made from them would differ (I6).
 func TestAShortLogGivesAnErrorAndNoBatch(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(3)))

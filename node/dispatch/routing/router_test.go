@@ -105,7 +105,7 @@ func TestAnInvalidEventIsNotFiltered(t *testing.T) {
 	require.Equal(t, []uint64{2}, b.Machine.ResolvedOf(e.EmitterRef, 1, 2))
 }
 
-func TestASlowFilterLeavesTheRoundsOfTheOthers(t *testing.T) {
+func TestSlowFilterIsTakenOutOfTheSharedRounds(t *testing.T) {
 	r, b := routerWith(t, `data.id == "x"`, "")
 	b.Send("c", "a", "b")
 	r.fast.turn = 0

@@ -23,7 +23,7 @@ func channel(name string) spec.Channel {
 	return spec.Channel{Name: name, Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Retention: spec.Retention{Keep: spec.Duration(time.Minute)}}
 }
 
-// shown is what a scan of the channel shows: "id@position" each, and where to go on.
+// shown scans the channel. It returns "id@position" for each event, and the next position.
 func shown(t *testing.T, r *Reader, channelIndex uint64, from event.Position, to uint64) (all []string, next event.Position) {
 	t.Helper()
 	next, err := r.Scan(context.Background(), channelIndex, from, to, func(it Item) bool {
@@ -36,7 +36,7 @@ func shown(t *testing.T, r *Reader, channelIndex uint64, from event.Position, to
 	return all, next
 }
 
-func TestScanShowsWhatTheStateMachineAcceptedAndNothingElse(t *testing.T) {
+func TestScanShowsOnlyAcceptedEvents(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	c, other := b.Put(channel("orders")), b.Put(channel("other"))
 	stale := b.Request("orders", "stale-1", "stale-2")
@@ -110,7 +110,7 @@ func TestWalkNumbersAcceptedEventsOnly(t *testing.T) {
 	require.Equal(t, []string{"3 c", "4 d"}, got, "it stops when told to")
 }
 
-func TestScanGoesOnExactlyBehindWhereItStopped(t *testing.T) {
+func TestScanResumesExactlyWhereItStopped(t *testing.T) {
 	b := testbed.New(t)
 	c := b.Put(channel("orders"))
 	var want []string
@@ -134,7 +134,7 @@ func TestScanGoesOnExactlyBehindWhereItStopped(t *testing.T) {
 				return n < step
 			})
 			require.NoError(t, err)
-			require.Positive(t, at.Compare(next), "every call comes further")
+			require.Positive(t, at.Compare(next), "every call advances the position")
 			next = at
 		}
 		require.Equal(t, want, got, "in steps of %d", step)
@@ -149,7 +149,7 @@ func TestScanNeverGoesBackward(t *testing.T) {
 
 	ahead := event.Position{Index: last + 10, Ordinal: 3}
 	_, next := shown(t, r, c.Index, ahead, last)
-	require.Equal(t, ahead, next, "a position that is not there yet stays as it is")
+	require.Equal(t, ahead, next, "a future position is kept")
 
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -159,7 +159,7 @@ func TestScanNeverGoesBackward(t *testing.T) {
 	require.Equal(t, inside, next)
 }
 
-func TestBelowTheHorizonEverythingIsGoneWhateverTheLogHolds(t *testing.T) {
+func TestEntriesBelowTheHorizonAreGoneEvenIfStillInTheLog(t *testing.T) {
 	b, log := testbed.NewOnWAL(t)
 	c := b.Put(channel("orders"))
 	r := New(b.Log, b.Machine, cacheBytes)
@@ -256,10 +256,10 @@ func TestCacheStaysWithinItsBound(t *testing.T) {
 	tiny := New(b.Log, b.Machine, 10)
 	_, err = tiny.Entry(indexes[0])
 	require.NoError(t, err)
-	require.Zero(t, tiny.cache.mu.size, "what is larger than the cache is not kept")
+	require.Zero(t, tiny.cache.mu.size, "an entry larger than the cache is not cached")
 }
 
-// A request of many small events takes far more memory than its bytes: the cache counts that.
+// The cache counts memory, because a request of many small events takes far more memory than its encoded size.
 func TestCacheCountsTheEventsAndNotOnlyTheirBytes(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("orders"))
@@ -299,8 +299,9 @@ func TestReadersShareTheCache(t *testing.T) {
 	wg.Wait()
 }
 
-// Who reads on where the last read ended sees what who comes anew sees, wherever in an entry that was, and passes nothing again.
-func TestReadingOnFromAHintShowsTheSame(t *testing.T) {
+// A reader that continues from any place in an entry sees the same events as a new reader. It skips over no event a
+// second time.
+func TestReadFromAHintMatchesAFreshRead(t *testing.T) {
 	b := testbed.New(t)
 	c := b.Put(channel("orders"))
 	b.Put(channel("other"))

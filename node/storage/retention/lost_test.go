@@ -16,7 +16,8 @@ import (
 	"penstock/node/storage/logread"
 )
 
-// What is carried keeps its number and position. Behind an entry that is lost nobody can count, so nothing there is carried, and the log stays.
+// Carried events keep their number and position. Events after a lost entry cannot be numbered, so they are not carried,
+// and the log stays.
 func TestNothingIsCarriedFromBehindAnEntryThatIsLost(t *testing.T) {
 	b := testbed.New(t)
 	stuck := b.Put(channel("stuck", time.Second, 2))
@@ -48,12 +49,12 @@ func TestNothingIsCarriedFromBehindAnEntryThatIsLost(t *testing.T) {
 			n++
 		}
 	}
-	require.EqualValues(t, 2, n, "what is pending before it")
+	require.EqualValues(t, 2, n, "the pending events before the lost entry")
 	require.LessOrEqual(t, b.Machine.Floor(), at[6].Index)
 }
 
-// Events that were carried into an entry that is lost are passed by tail, and are no others for whoever asks by number.
-func TestWhatWasCarriedIntoALostEntryIsPassed(t *testing.T) {
+// Tail skips events that were carried into a lost entry. A read by number never returns other events in their place.
+func TestEventsCarriedIntoALostEntryAreSkipped(t *testing.T) {
 	b := testbed.New(t)
 	stuck := b.Put(channel("stuck", time.Second, 2))
 	first := b.Send("stuck", "a", "b").Index

@@ -54,7 +54,10 @@ func TestOneOldDeliveryDoesNotLetKeptEventsFillTheLog(t *testing.T) {
 	traffic(t, b, 30)
 	k, _, l := keeperOn(b)
 	l.stats.Segments, l.stats.MaxBytes = 8, l.stats.RetainedBytes
-	k.Drop = func(context.Context, []fsm.DeadLetter) error { t.Error("carrying is enough"); return nil }
+	k.Drop = func(context.Context, []fsm.DeadLetter) error {
+		t.Error("dead letters were dropped although carrying frees enough")
+		return nil
+	}
 	require.NoError(t, k.Round(t.Context()))
 	require.Greater(t, b.Machine.Floor(), old.Index)
 }

@@ -16,8 +16,8 @@ import (
 	"penstock/wal"
 )
 
-// raftLike takes snapshots as Raft and the cluster do: there is none without something new, log goes behind the older of two, and the last
-// entries stay whatever their size.
+// raftLike takes snapshots like Raft and the cluster. A snapshot needs a new entry. The log is truncated up to the
+// older of two snapshots. The last entries stay regardless of their size.
 type raftLike struct {
 	bedCluster
 	log       *wal.Log
@@ -61,9 +61,9 @@ func (l boundLog) Stats() wal.Stats {
 	return s
 }
 
-// Once all is delivered nothing new comes while events are refused, and the last entries are what Raft keeps: a few large ones held the log at
-// its bound, and events were refused for ever.
-func TestALogAtItsBoundMakesRoomOnceAllIsDeliveredThoughNothingNewComes(t *testing.T) {
+// While events are refused and all are delivered, no new entries arrive. Raft keeps the last entries. A few large ones
+// once held the log at its bound, so events were refused for ever.
+func TestIdleFullLogFreesSpaceAfterDelivery(t *testing.T) {
 	b, log := testbed.NewOnWAL(t)
 	b.Put(channel("c", 1, 1))
 	e := b.Own(b.Emitter("c", "out"), "n1")
@@ -101,7 +101,8 @@ func TestALogAtItsBoundMakesRoomOnceAllIsDeliveredThoughNothingNewComes(t *testi
 	require.Equal(t, before, b.Applied(), "nothing is appended once there is room")
 }
 
-// The leader wrote the whole backlog of a paused emitter anew each second: short of room, what was carried before seemed to be something that goes.
+// The leader once rewrote a paused emitter's whole backlog every second. When space was short, it counted previously
+// carried events as space that it could free.
 func TestABacklogThatWasCarriedIsNotCarriedAgainAndAgain(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("stuck", 1, 1))
@@ -114,7 +115,7 @@ func TestABacklogThatWasCarriedIsNotCarriedAgainAndAgain(t *testing.T) {
 	k, _, l := keeperOn(b)
 	l.stats.RetainedBytes, l.stats.MaxBytes = 5<<20, 5<<20
 	require.NoError(t, k.Round(context.Background()))
-	require.Zero(t, b.Machine.CarriedTotal(), "all of it is needed")
+	require.Zero(t, b.Machine.CarriedTotal(), "the whole backlog is needed")
 
 	k.pass = b.Applied() + 1
 	for range 5 {

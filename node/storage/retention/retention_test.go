@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// bedCluster leads, and says that the log may go up to the tip.
+// bedCluster is always the leader, and allows truncation up to the tip.
 type bedCluster struct {
 	*testbed.Bed
 	follows bool
@@ -69,7 +69,7 @@ func channel(name string, keep time.Duration, events int) spec.Channel {
 	}
 }
 
-// shown is what tail shows of a channel from its beginning: "id@position".
+// shown tails a channel from its beginning, and returns "id@position" for each event.
 func shown(t *testing.T, b *testbed.Bed, channelIndex uint64) (all []string) {
 	t.Helper()
 	applied, _ := b.Machine.Applied()
@@ -84,7 +84,7 @@ func shown(t *testing.T, b *testbed.Bed, channelIndex uint64) (all []string) {
 	return all
 }
 
-// traffic is other events, all delivered at once, so that what came before is little.
+// traffic sends and delivers other events, so that the earlier events are a small part of the log.
 func traffic(t *testing.T, b *testbed.Bed, n int) {
 	t.Helper()
 	e := b.Emitter("busy", "out")
@@ -104,8 +104,8 @@ func traffic(t *testing.T, b *testbed.Bed, n int) {
 	b.Commit(command.Tick{})
 }
 
-// TestStuckEventsAndDeadLettersAreCarriedAndShownOnce: the log behind them goes, and everything that reads them does not notice:
-// tail, the batches, their ids, dead letters, explain's look-up by position, numbering; also when they are carried again.
+// After a carry, the old log is deleted and no reader notices. The test checks tail, batches and their ids, dead
+// letters, explain's lookup by position, and numbering. It repeats this after a second carry.
 func TestStuckEventsAndDeadLettersAreCarriedAndShownOnce(t *testing.T) {
 	b, log := testbed.NewOnWAL(t)
 	b.Put(channel("busy", 1, 1))
@@ -129,7 +129,7 @@ func TestStuckEventsAndDeadLettersAreCarriedAndShownOnce(t *testing.T) {
 		require.NoError(t, k.Round(context.Background()))
 		b.Advance(2 * time.Second)
 		b.Commit(command.Tick{})
-		require.Greater(t, b.Machine.Floor(), at[39].Index, "round %d: nothing needed lies where it was committed", round)
+		require.Greater(t, b.Machine.Floor(), at[39].Index, "round %d: no needed event is still at its commit position", round)
 		require.EqualValues(t, 37, b.Machine.CarriedTotal().Events, "7 to 9 are delivered")
 		require.NoError(t, log.DeleteRange(1, b.Machine.Horizon()-1))
 		log.SetFloor(b.Machine.Horizon())
@@ -155,9 +155,9 @@ func TestStuckEventsAndDeadLettersAreCarriedAndShownOnce(t *testing.T) {
 	}
 	_, err := k.Reader.Scan(context.Background(), stuck.Index, at[7], 1<<40, func(logread.Item) bool { return true })
 	var gone *logread.GoneError
-	require.ErrorAs(t, err, &gone, "a reader that was at what is gone is told so, and not shown what is left")
+	require.ErrorAs(t, err, &gone, "a reader at a deleted position gets an error, not the remaining events")
 
-	// A follower carries nothing; delivered, all of it goes.
+	// A follower carries nothing. Delivery frees all carried events.
 	c.follows = true
 	traffic(t, b, 30)
 	floor := b.Machine.Floor()
@@ -192,7 +192,7 @@ func batches(t *testing.T, b *testbed.Bed, e fsm.EmitterInfo, at []event.Positio
 	return all
 }
 
-// checkPages reads page by page, from where the page before ended: each event once, whatever the size of a page.
+// checkPages reads page after page, and expects each event once for any page size.
 func checkPages(t *testing.T, b *testbed.Bed, channelIndex uint64, want []string) {
 	t.Helper()
 	r := logread.New(b.Log, b.Machine, 1<<20)
@@ -218,7 +218,7 @@ func checkPages(t *testing.T, b *testbed.Bed, channelIndex uint64, want []string
 	}
 }
 
-func TestNothingIsCarriedThatIsNotWorthIt(t *testing.T) {
+func TestCarryIsSkippedWhenItFreesTooLittle(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("busy", 1, 1))
 	b.Put(channel("stuck", 1, 1))
@@ -232,13 +232,13 @@ func TestNothingIsCarriedThatIsNotWorthIt(t *testing.T) {
 	traffic(t, b, 1)
 	l.stats.RetainedBytes = 3 << 10
 	require.NoError(t, k.Round(context.Background()))
-	require.Zero(t, b.Machine.CarriedTotal().Events, "less than a segment would go")
+	require.Zero(t, b.Machine.CarriedTotal().Events, "a carry would free less than a segment")
 	l.stats.RetainedBytes = 100 << 10
 	require.NoError(t, k.Round(context.Background()))
 	require.EqualValues(t, 30, b.Machine.CarriedTotal().Events)
 }
 
-// What may be carried in a second is bounded; what does not fit goes in the next.
+// Carrying is limited per second. The remainder waits for the next second.
 func TestCarryKeepsToItsShare(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("busy", 1, 1))
@@ -264,8 +264,8 @@ func TestCarryKeepsToItsShare(t *testing.T) {
 	require.EqualValues(t, 6, b.Machine.CarriedTotal().Events)
 }
 
-// Short of room, kept events go, oldest first and no more than half at a time; what is needed stays. Then a snapshot is taken,
-// behind which log may go.
+// When space is short, kept events are dropped, oldest first and at most half at a time. Needed events stay. A snapshot
+// then allows the log to be truncated.
 func TestKeptEventsYieldFirst(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("busy", time.Hour, 1))
@@ -283,7 +283,7 @@ func TestKeptEventsYieldFirst(t *testing.T) {
 	require.InDelta(t, applied/2, b.Machine.Horizon(), 2)
 	require.Equal(t, []string{"snapshot "}, b.Acts())
 	require.NoError(t, k.Round(context.Background()))
-	require.InDelta(t, applied/2, b.Machine.Horizon(), 2, "what yielded gets the time to go")
+	require.InDelta(t, applied/2, b.Machine.Horizon(), 2, "the next yield waits until the dropped events are deleted")
 	require.Len(t, b.Acts(), 1)
 	l.stats.RetainedBytes, l.stats.LowWater, k.yieldedAt = 1, true, time.Time{}
 	b.Put(channel("stuck", 1, 1))
