@@ -29,7 +29,7 @@ func TestAtMostOnceAnnouncesBeforeItSends(t *testing.T) {
 	})
 }
 
-func TestAtMostOnceAnnouncesOnlyWhatIsSentAtOnce(t *testing.T) {
+func TestAtMostOnceAnnouncesOnlyBatchesThatItSendsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = func(ctx context.Context, _ *Batch) Result {
@@ -122,18 +122,18 @@ func TestAtMostOnceIsNeverSentTwiceThroughCrashes(t *testing.T) {
 			case delivery.Delivered:
 				require.True(t, got[c.ID], "%s counts as delivered and is not", c.ID)
 			default:
-				t.Fatalf("%s has no end", c.ID)
+				t.Fatalf("%s has no final outcome", c.ID)
 			}
 			if !got[c.ID] {
-				require.Equal(t, delivery.Lost, w.kind(c.First), "what the receiver misses is lost")
+				require.Equal(t, delivery.Lost, w.kind(c.First), "an event that the receiver missed is lost")
 			}
 		}
 		require.Positive(t, lost)
 	})
 }
 
-// A channel may become at-most-once while attempts have failed: another one would be the second.
-func TestWhatWasTriedBeforeTheChannelBecameAtMostOnceIsLost(t *testing.T) {
+// A channel may become at-most-once after an attempt has failed. Another attempt would then be a repeat.
+func TestEventTriedBeforeASwitchToAtMostOnceIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.add(1)

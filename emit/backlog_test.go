@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// on_unresolved: dead_letter. With the destination down the oldest become dead letters until no more is undelivered than is allowed;
-// what is left waits as it did, and is delivered once the destination is back.
-func TestTooMuchUndeliveredBecomesDeadLettersOldestFirst(t *testing.T) {
+// The test uses on_unresolved: dead_letter. While the destination is down, the oldest events become dead letters until
+// the backlog is within its limit. The rest waits, and is delivered when the destination is back.
+func TestExcessBacklogBecomesDeadLettersOldestFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		var down atomic.Bool
@@ -63,7 +63,7 @@ func TestTooMuchUndeliveredBecomesDeadLettersOldestFirst(t *testing.T) {
 			}
 		}
 		require.Equal(t, 400, delivered+dead)
-		require.Len(t, w.letters, dead, "nothing is given up of a destination that works")
+		require.Len(t, w.letters, dead, "no event of a working destination is given up")
 	})
 }
 

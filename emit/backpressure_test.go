@@ -139,7 +139,7 @@ var limiters = map[string]func() func() bool{
 	},
 }
 
-func TestATrueLimitIsUsedWithFewRefusals(t *testing.T) {
+func TestEmitterUsesADestinationsRateLimitWithFewRefusals(t *testing.T) {
 	systems.Only(t)
 	const events = 18_000 // six minutes, including the search for the limit
 	for name, limiter := range limiters {
@@ -207,7 +207,7 @@ func TestADestinationThatLimitsEverythingIsOnlyProbed(t *testing.T) {
 	})
 }
 
-func TestThePaceEndsWithTheLimit(t *testing.T) {
+func TestPacingEndsWhenTheRateLimitEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, limiter := newHarness(t), rate.NewLimiter(10, 10)
 		for range 3000 {
@@ -221,7 +221,7 @@ func TestThePaceEndsWithTheLimit(t *testing.T) {
 }
 
 // Near a known limit a few refusals lower the rate. Those of one tenant must not keep it low.
-func TestThePaceEndsWithTheLimitThoughATenantStaysLimited(t *testing.T) {
+func TestPacingEndsEvenIfOneTenantStaysLimited(t *testing.T) {
 	systems.Only(t)
 	for _, share := range []float64{0.01, 0.03, 0.05, 0.1} {
 		synctest.Test(t, func(t *testing.T) {
@@ -360,7 +360,7 @@ func TestScheduledReplaysCountOnlyWhileTheDestinationWorks(t *testing.T) {
 		require.Len(t, g.accepted, 7)
 		g.requireKeyOrder(t, 4)
 		require.Zero(t, letters.letters[0].Redeliveries)
-		require.NotZero(t, letters.letters[7].Redeliveries, "it failed while the others were accepted")
+		require.NotZero(t, letters.letters[7].Redeliveries, "the letter failed while the others were accepted")
 	})
 }
 

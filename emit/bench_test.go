@@ -9,7 +9,7 @@ import (
 	"penstock/event"
 )
 
-// flood is a source, proposer and sink that cost nothing, to show what the machinery itself costs.
+// flood is a source, proposer and sink that cost nothing, so that the benchmark measures only the emitter.
 type flood struct {
 	n    uint64
 	done atomic.Uint64

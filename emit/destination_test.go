@@ -15,7 +15,7 @@ import (
 	"penstock/internal/testkit/destination"
 )
 
-// behaviour is one row of the table: what the destination does, and what must come of it.
+// behaviour is one row of the table: the destination's behaviour and the expected result.
 type behaviour struct {
 	steps    []destination.Step
 	url      func(t *testing.T, base string) string
@@ -84,8 +84,8 @@ func behaviours() map[string]behaviour {
 	return rows
 }
 
-// TestDestinations is the table over what a destination can do and the three orders: class, number and spacing of attempts, end
-// state, the ids of every repeat, and that a second emitter feels none of it.
+// TestDestinations runs each behaviour of a destination under the three orders. It checks the class, number and spacing
+// of attempts, the end state and the ids of every repeat. A second emitter must be unaffected.
 func TestDestinations(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal} {
 		t.Run(string(order), func(t *testing.T) {
@@ -164,9 +164,9 @@ func runBehaviour(t *testing.T, order spec.Order, row behaviour) {
 		return
 	}
 	if f := row.fault(); f == destination.Hang || f == destination.Drip { // on a busy machine a timeout may come before the request
-		require.LessOrEqual(t, len(got), row.attempts, "what the destination counted")
+		require.LessOrEqual(t, len(got), row.attempts, "attempts seen by the destination")
 	} else {
-		require.Len(t, got, row.attempts, "what the destination counted")
+		require.Len(t, got, row.attempts, "attempts seen by the destination")
 	}
 	for i, r := range got {
 		require.Equal(t, got[0].WebhookID, r.WebhookID)

@@ -16,8 +16,9 @@ import (
 	"penstock/internal/testkit/destination"
 )
 
-// What violates the discipline of messaging (contract L17), each by its name. The other three are where they can be held: dedup
-// per producer in fsm, a dead letter without reason and audit data in dlq, a queue without a depth alert in test/rules.
+// Each test here is named after a violation of the messaging discipline (contract L17). Three more are tested
+// elsewhere: dedup per producer in fsm, a dead letter without reason and audit data in dlq, and a queue without a depth
+// alert in test/rules.
 
 func channel(change func(*spec.Channel)) error {
 	c := spec.Channel{
@@ -39,7 +40,7 @@ func TestL17UnstatedSemantic(t *testing.T) {
 
 func TestL17NonIdempotentConsumerUnderAtLeastOnce(t *testing.T) {
 	none := func(c *spec.Channel) { c.Emitters[0].IdempotentBy = "none" }
-	require.NoError(t, channel(none), "at-least-once says that it repeats")
+	require.NoError(t, channel(none), "at-least-once declares that it may repeat")
 	require.Error(t, channel(func(c *spec.Channel) { none(c); c.Semantics = spec.ExactlyOnce }), "exactly-once does not pretend")
 	// Every repeat that such a consumer gets carries the ids of the first.
 	var server destination.Server
@@ -98,7 +99,7 @@ func TestL17PoisonRetriedOrWithoutAQueue(t *testing.T) {
 		require.Equal(t, delivery.Poison, w.kind(1))
 		require.Len(t, w.letters, 1)
 		require.True(t, w.letters[0].Poison)
-		require.Equal(t, []string{"c1"}, w.order(), "the other event of its compaction went, once")
+		require.Equal(t, []string{"c1"}, w.order(), "the other event of the batch was sent once")
 
 		g.letters[0].Poison = true
 		r := replayer(t, w, g)
@@ -111,14 +112,16 @@ func TestL17PoisonRetriedOrWithoutAQueue(t *testing.T) {
 
 func TestL17NonTransactionalMarkAroundANonIdempotentProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		// Process, mark, ack: what is marked done was taken by the destination, and a crash in between repeats under the same id.
+		// The order is process, mark, ack. An event is marked done only after the destination took it. A crash in
+		// between causes a repeat under the same id.
 		w := newHarness(t)
 		w.add(1)
 		stop := w.start(config())
 		time.Sleep(time.Second)
 		noError(t, stop)
 		require.Equal(t, []string{"send c1", "delivered 1-1"}, w.events())
-		// Where a repeat would do harm the channel says at-most-once: the mark is committed before, and there is no second attempt.
+		// If a repeat would do harm, the channel declares at-most-once. The mark is then committed first, and there is
+		// no second attempt.
 		w = newHarness(t)
 		w.add(1)
 		w.deliver = result(transient())

@@ -19,8 +19,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// harness is the rest of Penstock for one emitter: the log with its pending batches, the replicated state that outcomes are
-// applied to, the volume, the lease and the destination. journal is what happened, in order.
+// harness stands in for the rest of Penstock around one emitter: the log with its pending batches, the replicated
+// state, the volume, the lease and the destination. journal lists the steps in order.
 type harness struct {
 	t  *testing.T
 	mu sync.Mutex
@@ -62,7 +62,7 @@ func newHarness(t *testing.T) *harness {
 	}
 }
 
-// add cuts a batch of n events; keys are given to them in turn.
+// add cuts a batch of n events, and assigns the keys in turn.
 func (w *harness) add(n int, keys ...uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -225,7 +225,7 @@ func config() Config {
 	}
 }
 
-// start runs the emitter; the returned func ends it and gives its error.
+// start runs the emitter. The returned func stops it and returns its error.
 func (w *harness) start(cfg Config) (stop func() error) { return w.startWith(cfg, w) }
 
 func (w *harness) startWith(cfg Config, s Sink) (stop func() error) {
@@ -240,7 +240,7 @@ func (w *harness) targetWithoutBreaker(cfg Config) *target.Target {
 	return target.New(w, w, target.Config{Emitter: cfg.Emitter, BreakerFailures: 1 << 20})
 }
 
-// tell gives the throttle an answer, as if a manual replay had got it.
+// tell passes an answer to the throttle, as if a manual replay had received it.
 func tell(to *target.Target, res Result) {
 	permit, _ := to.Admit(time.Now(), target.Request{Kind: target.Manual})
 	permit.End(time.Now(), target.Sent{Result: res, Fate: target.Answered})
@@ -258,7 +258,7 @@ func (w *harness) startTo(cfg Config, to *target.Target) (stop func() error) {
 	}
 }
 
-// result gives a deliver func that always answers the same.
+// result returns a deliver func with a fixed answer.
 func result(r Result) func(context.Context, *Batch) Result {
 	return func(context.Context, *Batch) Result { return r }
 }
@@ -303,7 +303,7 @@ func (w *harness) set(do func()) {
 	do()
 }
 
-// gaps gives the waits between attempts, rounded.
+// gaps returns the rounded waits between attempts.
 func gaps(at []time.Duration) (out []time.Duration) {
 	for i := 1; i < len(at); i++ {
 		out = append(out, (at[i] - at[i-1]).Round(10*time.Millisecond))
@@ -311,7 +311,7 @@ func gaps(at []time.Duration) (out []time.Duration) {
 	return out
 }
 
-// firstArrivals gives the ids in the order in which they were first sent.
+// firstArrivals returns the ids in the order of their first attempts.
 func firstArrivals(ids []string) (out []string) {
 	for _, id := range ids {
 		if !slices.Contains(out, id) {

@@ -70,7 +70,7 @@ func TestFirstAttemptsAreNotStuckBehindRetries(t *testing.T) { // B56
 		require.LessOrEqual(t, time.Since(began), 11*time.Second)
 		n := len(w.order())
 		time.Sleep(time.Minute)
-		require.Greater(t, len(w.order()), n, "nor are retries starved")
+		require.Greater(t, len(w.order()), n, "retries are not starved either")
 		noError(t, stop)
 	})
 }
@@ -109,7 +109,7 @@ func TestRetriesHoldAtMostHalfOfTheSlotsWhileFirstAttemptsWait(t *testing.T) {
 	require.Equal(t, []bool{true, false, true, false, true, false}, kinds, "a single slot alternates")
 }
 
-func TestWindowBoundsWhatIsReadAhead(t *testing.T) {
+func TestWindowBoundsTheReadAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Batch) Result {
@@ -126,7 +126,7 @@ func TestWindowBoundsWhatIsReadAhead(t *testing.T) {
 		stop := w.start(cfg)
 		time.Sleep(10 * time.Second)
 		require.Equal(t, delivery.Delivered, w.kind(50))
-		require.Empty(t, w.sent("c51"), "beyond the window of the oldest unresolved one")
+		require.Empty(t, w.sent("c51"), "c51 is beyond the window of the oldest unresolved delivery")
 		w.set(func() { w.deliver = result(Result{OK: true}) })
 		time.Sleep(time.Minute)
 		noError(t, stop)
@@ -134,8 +134,8 @@ func TestWindowBoundsWhatIsReadAhead(t *testing.T) {
 	})
 }
 
-// The state machine refuses a whole report with one outcome in it that begins beyond the window, and would for ever: the deliveries that
-// hold the window could then never be resolved.
+// The state machine refuses a whole report if one outcome begins beyond the window. It would refuse every retry too, so
+// the deliveries that hold the window could never be resolved.
 func TestNothingIsReportedBeyondTheWindow(t *testing.T) {
 	const window = 55
 	refuse := func(w *harness) func([]Outcome) error {

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// TestMain lets the table over real sockets run side by side: its rows mostly wait.
+// TestMain lets the table tests over real sockets run in parallel, because their rows mostly wait.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	_ = flag.Set("test.parallel", "32")

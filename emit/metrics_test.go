@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A count that is not there before the first outcome of its kind begins with it, and an alert on its increase stays silent.
-func TestCountsOfAnEmitterBeginAtNone(t *testing.T) {
+// An alert on a counter's increase misses the first outcome unless the counter already exists at zero.
+func TestEmitterCountersStartAtZero(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m, w := NewMetrics(reg), newHarness(t)
 	newMeter(m, "ch", "em")

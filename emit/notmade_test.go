@@ -13,8 +13,9 @@ import (
 	"penstock/internal/spec"
 )
 
-// R06: what this node lacks is no failed attempt of the destination, and uses up no budget. With at-most-once nothing is lost by it, since nothing was sent.
-func TestWhatWasNeverSentIsNoAttempt(t *testing.T) {
+// R06: a lack of resources on this node is not a failed attempt, and uses no budget. At-most-once loses nothing,
+// because nothing was sent.
+func TestUnsentRequestDoesNotCountAsAnAttempt(t *testing.T) {
 	for _, semantics := range []spec.Semantics{spec.AtLeastOnce, spec.AtMostOnce} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)

@@ -47,7 +47,7 @@ func TestFailingKeyBlocksOnlyItself(t *testing.T) {
 	})
 }
 
-func TestEventsWithoutAKeyAreBoundToNothing(t *testing.T) {
+func TestEventsWithoutAKeyWaitForNoOtherEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Batch) Result {
@@ -152,7 +152,7 @@ func TestKeyIsSkippedOnlyAfterItsDeadLetterIsCommitted(t *testing.T) {
 	})
 }
 
-func TestParkedKeyWaitsAtTheSlowestPaceAndGoesOnWhenMended(t *testing.T) {
+func TestParkedKeyRetriesAtTheSlowestPaceAndResumesAfterARepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 404})
@@ -175,7 +175,7 @@ func TestParkedKeyWaitsAtTheSlowestPaceAndGoesOnWhenMended(t *testing.T) {
 }
 
 func TestOrderHoldsThroughCrashesOfTheOwner(t *testing.T) {
-	// A Run is cut off again and again; what was sent and not committed is sent again. First arrivals stay in order.
+	// The Run is cut off repeatedly, and resends the uncommitted deliveries. First arrivals stay in order.
 	synctest.Test(t, func(t *testing.T) {
 		rng := newDice(1, 2)
 		w := newHarness(t)

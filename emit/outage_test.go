@@ -35,8 +35,8 @@ func (w *harness) dead() int {
 	return n
 }
 
-// A destination is down for good. Nearly nothing gets an attempt, since the breaker is open, but the budget of each ends all the same,
-// and what comes later has the whole of it.
+// The destination stays down. The open breaker allows almost no attempts, but each event's budget still expires. Later
+// events get a full budget.
 func TestTheBudgetEndsBehindAnOpenBreaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
@@ -56,9 +56,9 @@ func TestTheBudgetEndsBehindAnOpenBreaker(t *testing.T) {
 		time.Sleep(4 * time.Minute)
 		synctest.Wait()
 		require.Equal(t, 1000, w.dead())
-		require.Less(t, len(w.order()), 1000, "most of them without an attempt of their own")
+		require.Less(t, len(w.order()), 1000, "most events are given up without an attempt")
 		time.Sleep(16 * time.Minute)
-		require.Equal(t, 1000, w.dead(), "what came later has its time")
+		require.Equal(t, 1000, w.dead(), "later events keep their full ttl")
 		time.Sleep(7 * time.Minute)
 		synctest.Wait()
 		require.Equal(t, 1100, w.dead())
@@ -70,8 +70,8 @@ func TestTheBudgetEndsBehindAnOpenBreaker(t *testing.T) {
 	})
 }
 
-// An outage that is shorter than the ttl costs nothing, and what parks never gives up.
-func TestNothingIsGivenUpWithinTheTTLOrWhereItParks(t *testing.T) {
+// An outage shorter than the ttl loses nothing. A parking emitter never gives up.
+func TestEmitterGivesNothingUpWithinTheTTLOrWhenParking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, park := range []bool{false, true} {
 			w := newHarness(t)
@@ -104,8 +104,8 @@ func TestNothingIsGivenUpWithinTheTTLOrWhereItParks(t *testing.T) {
 	})
 }
 
-// Payload that was shed is counted before it is read again: a few large batches are not held in every slot at once.
-func TestWhatIsReadAgainCountsAgainstMemoryBeforeItIs(t *testing.T) {
+// Shed payload is counted before it is read again, so that large batches cannot fill every slot at once.
+func TestShedPayloadCountsAgainstMemoryBeforeItIsReread(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		var now, most atomic.Int64
@@ -146,8 +146,9 @@ func (v *slowVolume) Write(ctx context.Context, letters []DeadLetter) error {
 	return v.harness.Write(ctx, letters)
 }
 
-// What is given up is held until the volume has it: while it writes, no more is read again than there is memory for.
-func TestWhatWaitsForTheVolumeCountsAgainstMemory(t *testing.T) {
+// A dead letter stays in memory until the volume has it. During the write, the emitter rereads only as much as fits in
+// memory.
+func TestLettersWaitingForTheVolumeCountAgainstMemory(t *testing.T) {
 	for name, change := range map[string]func(*Config){
 		"spent":    func(*Config) {},
 		"overfull": func(c *Config) { c.Overfull = func() bool { return true } },
@@ -172,7 +173,7 @@ func TestWhatWaitsForTheVolumeCountsAgainstMemory(t *testing.T) {
 				cancel()
 				require.NoError(t, <-ended)
 				require.Equal(t, 2000, w.dead())
-				require.LessOrEqual(t, v.most, 50, "four compactions, and the one that is always read")
+				require.LessOrEqual(t, v.most, 50, "four batches, plus the one that is always read")
 			})
 		})
 	}

@@ -24,15 +24,15 @@ func (p *proposals) watch(w *harness) {
 	}
 }
 
-// slowly makes a sink that takes 2 ms, and with four slots 2000 batches a second.
+// slowly makes a sink that takes 2 ms. With four slots, it accepts 2000 batches a second.
 func slowly(context.Context, *Batch) Result {
 	time.Sleep(2 * time.Millisecond)
 	return Result{OK: true}
 }
 
-// Each command of outcomes is an entry that every node syncs: an emitter that is busy gathers, so that the number of commands does
-// not grow with its rate.
-func TestABusyEmitterKeepsItsProposalsApart(t *testing.T) {
+// Every node syncs each command of outcomes. A busy emitter therefore groups outcomes, so that the number of commands
+// does not grow with its rate.
+func TestBusyEmitterSpacesItsProposals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, p := newHarness(t), &proposals{}
 		p.watch(w)
@@ -61,7 +61,8 @@ func TestAQuietEmitterCommitsEachOutcomeAtOnce(t *testing.T) {
 			w.add(1 + i%5)
 			time.Sleep(10 * time.Millisecond)
 		}
-		// A burst makes it busy; what comes a moment later is late by no more than the distance, what comes after that not at all.
+		// A burst makes the emitter busy. An outcome just after it waits at most the gap between proposals. Later
+		// outcomes do not wait.
 		for range 30 {
 			w.add(1)
 		}
@@ -81,8 +82,8 @@ func TestAQuietEmitterCommitsEachOutcomeAtOnce(t *testing.T) {
 	})
 }
 
-// What somebody waits for is not kept back: announcements, and ends that free a lane.
-func TestABusyEmitterProposesAtOnceWhatIsWaitedFor(t *testing.T) {
+// The emitter does not delay announcements or outcomes that free a lane, because deliveries wait for them.
+func TestBusyEmitterProposesBlockingOutcomesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = slowly
@@ -133,7 +134,7 @@ func TestTheOutcomesOfABusyEmitterAreCommittedAtOnceWhenItStops(t *testing.T) {
 	})
 }
 
-// The state machine moves a mark over what is resolved in order, and keeps a bit for each delivery that is not.
+// The state machine advances a mark over deliveries resolved in order. Each delivery resolved out of order costs a bit.
 func TestOutcomesOfAProposalAreInLogOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)

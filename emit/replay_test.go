@@ -244,7 +244,7 @@ func TestB25EachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
 		counts, err := CountReplay(ids, all)
 		require.NoError(t, err)
 		require.Equal(t, 4, counts[ReplayDelivered])
-		require.ElementsMatch(t, []string{"c0", "c0", "c2"}, w.order(), "two letters of one compaction, and one that fails")
+		require.ElementsMatch(t, []string{"c0", "c0", "c2"}, w.order(), "two letters of one batch, and one letter that fails")
 		require.EqualValues(t, 1, g.letters[4].Redeliveries)
 
 		_, err = r.Replay(t.Context(), operator, make([]string, 51), false)
@@ -292,7 +292,7 @@ func TestTwoOperatorsAtOnceDeliverOnce(t *testing.T) {
 	})
 }
 
-func TestK21ATimeoutIsUnknownAndTheReplayGoesOn(t *testing.T) {
+func TestK21ATimeoutIsUnknownAndTheReplayContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(2)
 		w.deliver = func(ctx context.Context, c *Batch) Result {
@@ -313,7 +313,7 @@ func TestK21ATimeoutIsUnknownAndTheReplayGoesOn(t *testing.T) {
 		require.Equal(t, []ReplayState{ReplayInProgress}, states(again))
 		time.Sleep(20 * time.Second)
 		_, state, _ := g.Find(t.Context(), "id2")
-		require.Equal(t, delivery.LetterResolved, state, "looking it up resolves it")
+		require.Equal(t, delivery.LetterResolved, state, "a lookup resolves the letter")
 		require.Len(t, w.order(), 2)
 	})
 }
@@ -365,7 +365,7 @@ func TestScheduledReplayStopsAtMaxRetriesAndSparesADestinationThatFails(t *testi
 		seen := map[uint64]bool{}
 		w.set(func() {
 			for _, s := range w.sends {
-				require.False(t, seen[s.seqs[0]], "the next scan goes on behind the ones that failed")
+				require.False(t, seen[s.seqs[0]], "the next scan continues after the failed letters")
 				seen[s.seqs[0]] = true
 			}
 		})
@@ -377,10 +377,10 @@ func TestScheduledReplayStopsAtMaxRetriesAndSparesADestinationThatFails(t *testi
 		require.Len(t, w.order(), 39*int(g.maxRetries))
 		time.Sleep(24 * time.Hour)
 		require.Len(t, w.order(), 39*int(g.maxRetries), "at max_retries no further send, and poison has none at all")
-		require.Equal(t, 40, g.open(), "they are still there")
+		require.Equal(t, 40, g.open(), "the letters are still open")
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, false)
 		require.NoError(t, err)
-		require.Equal(t, ReplayNotDelivered, all[0].State, "by hand it is still tried")
+		require.Equal(t, ReplayNotDelivered, all[0].State, "a manual replay is still attempted")
 		cancel()
 		run.Wait()
 	})
@@ -418,7 +418,7 @@ func TestScheduledReplayOnlyProbesWhileTheBreakerIsOpen(t *testing.T) {
 		var run sync.WaitGroup
 		run.Go(func() { r.Run(ctx) })
 		time.Sleep(20 * time.Minute)
-		require.InDelta(t, 19, len(w.order()), 2, "one a scan")
+		require.InDelta(t, 19, len(w.order()), 2, "one probe per scan")
 		w.set(func() { w.deliver = result(Result{OK: true}) })
 		time.Sleep(5 * time.Minute)
 		require.Zero(t, g.open(), "one success lets the others follow")
@@ -427,14 +427,14 @@ func TestScheduledReplayOnlyProbesWhileTheBreakerIsOpen(t *testing.T) {
 	})
 }
 
-// share makes batches of several events of what lies in one.
+// share marks every letter as part of a batch of several events.
 func (g *graveyard) share() {
 	for _, l := range g.letters {
 		l.Shared = true
 	}
 }
 
-// What went out in one batch is replayed in one, poison apart from the rest, which needs no force for it.
+// Events sent in one batch are replayed in one batch. Poison is replayed separately, so the rest needs no force.
 func TestPoisonOfABatchDoesNotHoldUpTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(6)
@@ -463,7 +463,7 @@ func TestPoisonOfABatchDoesNotHoldUpTheRest(t *testing.T) {
 	})
 }
 
-// A part of a batch would be taken for all of it: what belongs to it must be known.
+// A replay must know all members of a batch, because the destination would mistake a part for the whole.
 func TestNothingOfABatchIsSentWhenTheRestIsNotKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(2)
@@ -485,8 +485,9 @@ func TestNothingOfABatchIsSentWhenTheRestIsNotKnown(t *testing.T) {
 	})
 }
 
-// Letters that were replayed one by one may differ in their counts. Together they have no more scheduled replays than each may have.
-func TestABatchIsNotClaimedWhenOneOfItHasHadAllItsReplays(t *testing.T) {
+// Letters that were replayed one by one may have different counts. Their batch must not exceed any letter's limit of
+// scheduled replays.
+func TestBatchIsNotClaimedIfOneLetterHasNoReplaysLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(4)
 		g.share()
@@ -502,13 +503,14 @@ func TestABatchIsNotClaimedWhenOneOfItHasHadAllItsReplays(t *testing.T) {
 		require.Equal(t, 1, g.claims)
 		all, err := r.Replay(t.Context(), operator, []string{"id2"}, false)
 		require.NoError(t, err)
-		require.Equal(t, []ReplayState{ReplayDelivered}, states(all), "by hand it is still replayed")
+		require.Equal(t, []ReplayState{ReplayDelivered}, states(all), "a manual replay still works")
 		require.Zero(t, g.open())
 	})
 }
 
-// A replay to another emitter has a Replayer of its own, which is closed while the emitter, and its authority over the letters, go on.
-func TestWhatAClosedReplayerLeftBehindIsReleasedByTheNextScan(t *testing.T) {
+// A replay to another emitter has a separate Replayer. It is closed while the emitter keeps running and still owns the
+// letters.
+func TestNextScanReleasesTheClaimsOfAClosedReplayer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(2)
 		w.deliver = func(ctx context.Context, c *Batch) Result {
@@ -536,7 +538,7 @@ func TestWhatAClosedReplayerLeftBehindIsReleasedByTheNextScan(t *testing.T) {
 		require.True(t, beside.Prepare(t.Context()))
 		for _, id := range []string{"id1", "id2"} {
 			_, state, _ := g.Find(t.Context(), id)
-			require.Equal(t, delivery.LetterOpen, state, "it can be looked up, and replayed, again")
+			require.Equal(t, delivery.LetterOpen, state, "the letter can be looked up and replayed again")
 		}
 	})
 }
@@ -556,7 +558,7 @@ func TestABatchIsReplayedWhole(t *testing.T) { // P6, S12
 		all, err = r.Replay(t.Context(), Claim{ID: [16]byte{3}}, []string{"id2"}, false)
 		require.NoError(t, err)
 		require.Equal(t, ReplayInProgress, all[0].State, "its sibling is in another replay")
-		require.Equal(t, [16]byte{}, g.letters[1].holder, "and its own claim is given back")
+		require.Equal(t, [16]byte{}, g.letters[1].holder, "the replay releases its own claim")
 	})
 }
 
@@ -593,7 +595,7 @@ func TestAnAnswerThatDoesNotAddUpIsRefused(t *testing.T) { // K20
 	require.Error(t, err)
 }
 
-// What waits for its turn when the emitter stops, as it does for a pause, is not under way.
+// A replay that is still queued when the emitter stops, for example for a pause, is not in flight.
 func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(20)

@@ -10,7 +10,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func TestTheNextAttemptIsAPureFunctionOfWhatIsKnown(t *testing.T) {
+func TestNextAttemptIsAPureFunctionOfTheRetryState(t *testing.T) {
 	retry := spec.Retry{TTL: spec.Duration(10 * time.Minute), MaxAttempts: 8, Backoff: spec.Backoff{
 		Min: spec.Duration(time.Second), Max: spec.Duration(4 * time.Minute),
 	}}

@@ -13,8 +13,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// TestB14EveryFormOfRetryAfterOnTheWire: seconds and a date are honoured, what is past, negative, junk or repeated falls back to the
-// backoff and never to no wait, and what is huge is capped; each to a destination of its own, at once, beside one that is well.
+// Seconds and dates are honoured, and huge values are capped. A past, negative, junk or repeated value falls back to
+// the backoff, never to no wait. Each form has a separate destination. All run at once, beside a healthy one.
 func TestB14EveryFormOfRetryAfterOnTheWire(t *testing.T) {
 	const least, most = 200 * time.Millisecond, 8 * time.Second
 	for name, c := range map[string]struct {

@@ -136,7 +136,7 @@ func TestNothingIsGivenUpBeforeOneAttemptOfThisRunFailed(t *testing.T) {
 	}
 }
 
-func TestRetryScheduleGoesOnAfterAFailover(t *testing.T) {
+func TestRetryScheduleContinuesAfterAFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.add(1)
@@ -344,7 +344,7 @@ func TestWithoutTheLeaseNothingStartsAndNothingIsProposed(t *testing.T) {
 		w.setLease(true)
 		time.Sleep(time.Minute)
 		noError(t, stop)
-		require.Len(t, w.sends, 3, "it went on where it stood, nothing was repeated")
+		require.Len(t, w.sends, 3, "the run resumed without a repeat")
 		require.Equal(t, delivery.Delivered, w.kind(3))
 	})
 }
@@ -366,7 +366,7 @@ func TestStopCutsOffAttemptsAtNoCost(t *testing.T) { // B20
 	})
 }
 
-// Who was told to hand over has its longer grace only while nothing hurries it.
+// An owner that hands over keeps its longer grace only until it is told to hurry.
 func TestAHandoverThatIsHurriedCutsOffSooner(t *testing.T) {
 	for name, test := range map[string]struct{ hurryAfter, ends time.Duration }{
 		"never": {time.Hour, 10 * time.Second}, "before it ends": {-time.Second, 2 * time.Second}, "meanwhile": {3 * time.Second, 5 * time.Second},
@@ -439,7 +439,7 @@ func TestStopWithoutAQuorumSaysThatItIsNotDrained(t *testing.T) {
 	})
 }
 
-func TestSinkThatDoesNotNoticeItsEndIsLeftBehind(t *testing.T) {
+func TestSinkThatIgnoresCancellationIsAbandoned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = func(context.Context, *Batch) Result {

@@ -80,8 +80,8 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	require.Eventually(t, ok, 30*time.Second, 5*time.Millisecond, what)
 }
 
-// quietAfterB15 is how long nothing more may come for what was refused: a minute, scaled without PENSTOCK_FULL=1. The next test has
-// the whole minute, without sockets.
+// quietAfterB15 is how long a refused event must see no further request: a minute, or less without PENSTOCK_FULL=1. The
+// next test covers the whole minute, without sockets.
 func quietAfterB15(t *testing.T) time.Duration {
 	const full, short = time.Minute, 300 * time.Millisecond
 	if os.Getenv("PENSTOCK_FULL") == "1" {
@@ -147,8 +147,8 @@ func TestB15RefusedEventsEndAndTheOthersArrive(t *testing.T) {
 	}
 }
 
-// TestB15NothingMoreIsSentForWhatWasRefused: the minute of B15, and an hour behind it, on a clock of the test's own.
-func TestB15NothingMoreIsSentForWhatWasRefused(t *testing.T) {
+// The test covers the minute of B15 and one more hour, on a fake clock.
+func TestB15RefusedEventsAreNotSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.deliver = func(_ context.Context, c *Batch) Result {
@@ -177,7 +177,7 @@ func TestB15NothingMoreIsSentForWhatWasRefused(t *testing.T) {
 		last := w.sent("c13")[len(w.sent("c13"))-1]
 		require.Len(t, w.sent("c7"), 1)
 		require.Len(t, w.sent("c13"), 3)
-		require.Less(t, last, time.Hour-time.Minute, "and nothing in the minute behind the last one")
+		require.Less(t, last, time.Hour-time.Minute, "nothing is sent in the minute after the last attempt")
 		noError(t, stop)
 	})
 }
@@ -291,7 +291,7 @@ func TestEveryKindIsBuiltFromItsSpec(t *testing.T) {
 		require.NoError(t, s.Close())
 	}
 	_, err := deps.FS.Stat("/data/out")
-	require.NoError(t, err, "a relative directory stands under the data directory")
+	require.NoError(t, err, "a relative directory is under the data directory")
 	for _, e := range []spec.Emitter{{Kind: "webhook"}, {Kind: "file"}, {Kind: "kafka"}, {}} {
 		_, err := NewSink(e, deps)
 		require.Error(t, err, e.Kind)

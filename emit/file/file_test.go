@@ -130,7 +130,7 @@ func TestS12CrashAtAnyStepLeavesTheWholeFileOrNone(t *testing.T) {
 	s := open(t, fsys)
 	require.True(t, s.Deliver(t.Context(), c).OK)
 	whole := content(t, base, id+".ndjson")
-	require.True(t, s.Deliver(t.Context(), c).OK, "a repeat, crashes in it too")
+	require.True(t, s.Deliver(t.Context(), c).OK, "the repeat succeeds despite crashes")
 	acked := base.CrashClone(0, 0)
 	require.Equal(t, whole, content(t, acked, id+".ndjson"), "durable once delivered")
 	require.Greater(t, len(crashes), 40)
@@ -197,7 +197,7 @@ func TestDiskFaultsAreTransientLeaveNothingBehindAndPass(t *testing.T) {
 	}
 }
 
-func TestIDThatIsNoFileNameIsPoison(t *testing.T) {
+func TestIDThatIsNotAValidFileNameIsPoison(t *testing.T) {
 	s := open(t, memfs.New())
 	for _, bad := range []string{"", "../x", "a/b", "a\x00"} {
 		require.Equal(t, delivery.ClassPoison, s.Deliver(t.Context(), sinktest.Batch(bad, "1")).Class)
@@ -212,7 +212,7 @@ func TestCutOffBeforeItBeganWritesNothing(t *testing.T) {
 	require.Empty(t, names(t, fsys))
 }
 
-// A large batch is written in pieces: the memory it takes does not grow with it, and it can be cut off in between.
+// A large batch is written in pieces, so memory does not grow with its size. It can be cut off between pieces.
 func TestALargeBatchIsWrittenInPieces(t *testing.T) {
 	large := func() *sink.Batch {
 		var data []string
@@ -250,7 +250,7 @@ func TestALargeBatchIsWrittenInPieces(t *testing.T) {
 	})
 	require.NoError(t, base.Remove("/data/out/"+id+".ndjson"))
 	require.Equal(t, cutOff, s.Deliver(ctx, c))
-	require.Empty(t, names(t, base), "nothing is left of it")
+	require.Empty(t, names(t, base), "no file is left")
 }
 
 type writerFunc func(b []byte) (int, error)

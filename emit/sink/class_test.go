@@ -27,7 +27,7 @@ func TestStatusesFallIntoTheDocumentedClasses(t *testing.T) {
 	require.Equal(t, delivery.ClassTransient, c.Class(-1))
 }
 
-func TestOverridesWinTheStatusOverItsHundred(t *testing.T) {
+func TestOverrideOfAStatusBeatsOverrideOfItsRange(t *testing.T) {
 	c, err := NewClassifier(map[string]string{"5xx": "permanent", "503": "transient", "404": "transient", "422": "poison", "403": "permanent"})
 	require.NoError(t, err)
 	require.Equal(t, delivery.ClassPermanent, c.Class(500))

@@ -11,7 +11,7 @@ import (
 	"penstock/internal/spec"
 )
 
-func TestBackoffStaysWithinItsBoundsWhateverTheNumbers(t *testing.T) {
+func TestBackoffStaysWithinItsBoundsForAnyInput(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		lo := rapid.Int64Range(1, math.MaxInt64).Draw(t, "min")
 		hi := rapid.Int64Range(1, math.MaxInt64).Draw(t, "max")

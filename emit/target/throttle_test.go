@@ -22,7 +22,7 @@ func admit(g *Target, kind Kind) Permit {
 	return p
 }
 
-// try gives the throttle an answer, if it admits the attempt.
+// try passes an answer to the throttle, if the throttle admits the attempt.
 func try(g *Target, kind Kind, res sink.Result) bool {
 	p := admit(g, kind)
 	if p.Granted() {
@@ -43,7 +43,7 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 		}
 		require.True(t, g.Status().Open)
 		require.False(t, g.Status().Healthy(time.Now()))
-		require.False(t, try(g, First, down), "nothing goes before the probe")
+		require.False(t, try(g, First, down), "nothing is admitted before the probe")
 		var waits []time.Duration
 		last := time.Now()
 		for range 8 {
@@ -62,9 +62,9 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 		retry := admit(g, Retry)
 		require.True(t, retry.Granted())
 		require.False(t, admit(g, Retry).Granted(), "one retry probes at a time")
-		require.True(t, try(g, First, up), "and one first attempt beside it")
+		require.True(t, try(g, First, up), "one first attempt is admitted beside the probe")
 		require.False(t, g.Status().Open)
-		require.Equal(t, 1, g.Status().Limit, "what has gathered does not come at once")
+		require.Equal(t, 1, g.Status().Limit, "the backlog is not released at once")
 		retry.End(time.Now(), Sent{up, Answered})
 		for range 8 {
 			try(g, First, up)
@@ -76,8 +76,8 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 	})
 }
 
-// On a quiet channel nothing else may come for long, and the alert would go on.
-func TestAReplayByHandThatIsDeliveredClosesTheBreaker(t *testing.T) {
+// On a quiet channel the next event may be far off, and the alert would keep firing.
+func TestDeliveredManualReplayClosesTheBreaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(nil, nil, Config{Emitter: emitter(), Seed: 1})
 		down := sink.Result{Class: delivery.ClassTransient, Reason: "connection refused"}
@@ -89,11 +89,11 @@ func TestAReplayByHandThatIsDeliveredClosesTheBreaker(t *testing.T) {
 		require.True(t, g.Status().Open)
 		try(g, Manual, sink.Result{OK: true, Status: 200})
 		require.False(t, g.Status().Open)
-		require.Equal(t, 1, g.Status().Limit, "what has gathered does not come at once")
+		require.Equal(t, 1, g.Status().Limit, "the backlog is not released at once")
 	})
 }
 
-func TestReplaysLeaveEveryOtherTurnOfARateToTheRun(t *testing.T) {
+func TestReplaysAndTheRunTakeTurnsUnderARateLimit(t *testing.T) {
 	for runAsks, want := range map[bool][2]int{true: {5, 5}, false: {10, 0}} {
 		g, start := New(nil, nil, Config{Seed: 1}), time.Now()
 		g.throttle.interval = time.Second

@@ -12,7 +12,7 @@ import (
 	"penstock/emit/sink/sinktest"
 )
 
-func TestABodyIsUsedAgainOnlyWhenAllAreDoneWithIt(t *testing.T) {
+func TestBodyIsReusedOnlyAfterAllReadersAreDone(t *testing.T) {
 	b := newBody()
 	b.text = append(b.text, "text"...)
 	one, two := b.reader(), b.reader()
@@ -32,7 +32,7 @@ func TestABodyIsUsedAgainOnlyWhenAllAreDoneWithIt(t *testing.T) {
 	require.ErrorIs(t, err, errBodyClosed)
 }
 
-// A small batch arrives with its headers: net/http sends the two apart when it does not know the reader of the body.
+// net/http sends headers and body separately if it does not know the type of the body's reader.
 func TestASmallBatchIsSentWithItsHeaders(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)

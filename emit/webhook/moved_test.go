@@ -19,8 +19,8 @@ import (
 	"penstock/emit/sink/sinktest"
 )
 
-// movingHost is a host name whose servers are told apart by their status. A connection stays with the server
-// that the name had when it was dialled.
+// movingHost is a host name whose servers differ in their status. A connection stays with the server that the name
+// resolved to at the dial.
 type movingHost struct {
 	status, dials atomic.Int32
 	sink          *Sink

@@ -36,7 +36,7 @@ const (
 	secretTwo = "whsec_C2FVsBQIhrscChlQIMV+b5sSYspob7oD"
 )
 
-// receiver records requests and answers as it is told.
+// receiver records requests and answers as configured.
 type receiver struct {
 	*httptest.Server
 	mu     sync.Mutex
@@ -133,7 +133,7 @@ func TestSeveralEventsAreBatchMode(t *testing.T) {
 	require.Empty(t, got.header.Get("ce-id"))
 }
 
-func TestSignatureIsWhatStandardWebhooksVerifies(t *testing.T) {
+func TestStandardWebhooksVerifiesTheSignature(t *testing.T) {
 	r := newReceiver(t)
 	s := newSink(t, r.URL, secrets(secretOne, secretTwo))
 	for _, c := range []*sink.Batch{sinktest.Batch("c1", sinktest.Awkward[0]), sinktest.Batch("c2", sinktest.Awkward...)} {
@@ -309,7 +309,7 @@ func serveRaw(t *testing.T, do func(net.Conn)) (url string) {
 	return "http://" + l.Addr().String()
 }
 
-func TestStatusDecidesWhateverBecomesOfTheBody(t *testing.T) {
+func TestStatusDecidesRegardlessOfTheResponseBody(t *testing.T) {
 	const head = "HTTP/1.1 %d x\r\nContent-Length: 100000\r\n\r\nbegin"
 	for _, status := range []int{200, 503} {
 		for name, after := range map[string]func(net.Conn){
@@ -393,7 +393,7 @@ func TestSecretsAreReferencesResolvedAtEachAttempt(t *testing.T) {
 	t.Setenv("PENSTOCK_TEST_TOKEN", "tok")
 	c := sinktest.Batch("c", "1")
 	res := s.Deliver(t.Context(), c)
-	require.Equal(t, delivery.ClassAuth, res.Class, "a secret that is not there holds back like a refused one")
+	require.Equal(t, delivery.ClassAuth, res.Class, "a missing secret is treated like a refused one")
 	require.Contains(t, res.Reason, file)
 	require.Empty(t, r.all(), "nothing is sent unsigned")
 	for _, secret := range []string{secretOne, secretTwo} { // rotation
@@ -411,8 +411,9 @@ func TestSecretsAreReferencesResolvedAtEachAttempt(t *testing.T) {
 	require.NotContains(t, res.Reason, "hush")
 }
 
-// A rotation may write what no header can carry, such as a file of two lines. The events are good: they wait for the next one.
-func TestARotatedHeaderThatCannotBeSentIsAuth(t *testing.T) {
+// A rotation may write an invalid header value, such as a file of two lines. The events are valid, so they wait for the
+// next rotation.
+func TestInvalidRotatedHeaderIsAnAuthFailure(t *testing.T) {
 	r := newReceiver(t)
 	file := filepath.Join(t.TempDir(), "token")
 	s := newSink(t, r.URL, func(c *Config) { c.Webhook.Headers = map[string]string{"Authorization": "Bearer ${file:" + file + "}"} })
