@@ -151,7 +151,7 @@ groups:
           description: "The emitter has stopped delivering because it cannot write dead letters."
           runbook: docs/operate/alerts.md#penstockemitterheld
       - alert: PenstockEmitterStuck
-        expr: "(max by (channel, emitter) (penstock_fsm_pending_deliveries) > 0) unless on (channel, emitter) (sum by (channel, emitter) (increase(penstock_emit_attempts_total[10m])) > 0)"
+        expr: "(max by (channel, emitter) (penstock_fsm_pending_deliveries) > 0) unless on (channel, emitter) (sum by (channel, emitter) (increase(penstock_emit_attempts_total{outcome!~\"replay_.*\"}[10m])) > 0)"
         for: 10m
         labels:
           severity: critical
@@ -178,7 +178,7 @@ groups:
           description: "After repeated failures, the emitter sends only probes. Deliveries wait until `retry.ttl` expires or the probes use up `retry.max_attempts`."
           runbook: docs/operate/alerts.md#penstockbreakeropen
       - alert: PenstockRetryRate
-        expr: "sum by (channel, emitter) (rate(penstock_emit_attempts_total{outcome=~\"transient|auth\"}[5m])) / sum by (channel, emitter) (rate(penstock_emit_attempts_total[5m])) > 0.5"
+        expr: "sum by (channel, emitter) (rate(penstock_emit_attempts_total{outcome=~\"transient|auth\"}[5m])) / sum by (channel, emitter) (rate(penstock_emit_attempts_total{outcome!~\"replay_.*\"}[5m])) > 0.5"
         for: 10m
         labels:
           severity: warning

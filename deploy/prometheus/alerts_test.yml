@@ -449,6 +449,8 @@ tests:
   - interval: 1m
     name: PenstockEmitterStuck fires
     input_series:
+      - series: 'penstock_emit_attempts_total{channel="c",emitter="e",outcome="replay_delivered",instance="a"}'
+        values: '0+6000x40' # a replay job must not hide the fault
       - series: 'penstock_fsm_pending_deliveries{channel="c",emitter="e",instance="a"}'
         values: '5x40'
     alert_rule_test:
@@ -556,6 +558,8 @@ tests:
   - interval: 1m
     name: PenstockRetryRate fires
     input_series:
+      - series: 'penstock_emit_attempts_total{channel="c",emitter="e",outcome="replay_delivered",instance="a"}'
+        values: '0+6000x40' # a replay job must not hide the fault
       - series: 'penstock_emit_attempts_total{channel="c",emitter="e",outcome="transient",instance="a"}'
         values: '0+60x40'
       - series: 'penstock_emit_attempts_total{channel="c",emitter="e",outcome="delivered",instance="a"}'
