@@ -57,12 +57,12 @@ func (f *features) run(ctx context.Context) {
 
 func (f *features) step(ctx context.Context) error {
 	if !f.cluster.IsLeader() {
-		return nil
+		return loop.ErrIdle
 	}
 	if cmd := f.nextCommand(); cmd != nil {
 		return f.propose(ctx, cmd)
 	}
-	return nil
+	return loop.ErrIdle
 }
 
 // nextCommand returns the command that the cluster needs next, or nil.

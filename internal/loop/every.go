@@ -2,6 +2,7 @@ package loop
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"log/slog"
 	"time"
@@ -33,6 +34,9 @@ func Ticks(ctx context.Context, interval time.Duration) iter.Seq[time.Time] {
 	}
 }
 
+// ErrIdle is the result of a step that had nothing to do. It neither begins nor ends a series of failures.
+var ErrIdle = errors.New("nothing to do")
+
 // Failures logs when a repeated action begins to fail, and when the failures end. One goroutine owns it.
 type Failures struct {
 	Log    *slog.Logger
@@ -43,7 +47,7 @@ type Failures struct {
 
 // Note takes the result of one try. It ignores the result once ctx has ended, because a stop is no failure.
 func (f *Failures) Note(ctx context.Context, err error) {
-	if ctx.Err() != nil || f.failing == (err != nil) {
+	if ctx.Err() != nil || errors.Is(err, ErrIdle) || f.failing == (err != nil) {
 		return
 	}
 	if f.failing = err != nil; f.failing {

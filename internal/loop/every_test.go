@@ -62,3 +62,14 @@ func TestSleepOrWakeEndsAtTheSignal(t *testing.T) {
 		require.Equal(t, time.Second, time.Since(start))
 	})
 }
+
+// A leader that was deposed has nothing more to commit, but its cluster may still be down.
+func TestAnIdleStepIsNeitherFailureNorRecovery(t *testing.T) {
+	var out strings.Builder
+	failures := Failures{Log: slog.New(slog.NewTextHandler(&out, nil)), Action: "commit"}
+	for _, err := range []error{ErrIdle, errors.New("no majority"), ErrIdle, errors.New("no majority")} {
+		failures.Note(t.Context(), err)
+	}
+	require.Equal(t, 1, strings.Count(out.String(), "\n"), out.String())
+	require.Contains(t, out.String(), "no majority")
+}

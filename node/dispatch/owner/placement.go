@@ -42,7 +42,7 @@ func (p *Placer) Run(ctx context.Context) {
 func (p *Placer) step(ctx context.Context) error {
 	assignments := p.plan(time.Now())
 	if len(assignments) == 0 {
-		return nil
+		return loop.ErrIdle
 	}
 	if err := p.propose(ctx, assignments); err != nil {
 		return fmt.Errorf("place %d emitters: %w", len(assignments), err)

@@ -28,7 +28,7 @@ func (t *Ticker) Run(ctx context.Context) {
 
 func (t *Ticker) step(ctx context.Context) error {
 	if !t.IsLeader() || !t.Machine.TickDue(t.Cluster.Now().UnixNano()) {
-		return nil
+		return loop.ErrIdle
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
