@@ -23,7 +23,7 @@ const (
 )
 
 func actOf(r *http.Request, action, reason string, targets ...string) audit.Act {
-	return audit.Act{Actor: ActorOf(r), Action: action, Reason: reason, RequestID: r.Header.Get(requestHeader), Targets: targets}
+	return audit.Act{Actor: actorOf(r), Action: action, Reason: reason, RequestID: r.Header.Get(requestHeader), Targets: targets}
 }
 
 // pathTargets returns the channel, emitter or node that the path names.

@@ -27,8 +27,8 @@ type callerKey struct{}
 // callerOf returns the caller that guard stored in the request's context.
 func callerOf(ctx context.Context) *caller { return ctx.Value(callerKey{}).(*caller) }
 
-// ActorOf returns the caller's name for the audit trail.
-func ActorOf(r *http.Request) string { return callerOf(r.Context()).Name }
+// actorOf returns the caller's name for the audit trail.
+func actorOf(r *http.Request) string { return callerOf(r.Context()).Name }
 
 // allowed checks the route's requirement against the current token file and time.
 func (c *caller) allowed() error { return c.auth.Allow(c.Actor, c.need, c.channel) }

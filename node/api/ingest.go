@@ -24,7 +24,7 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 		prob.write(w)
 		return
 	}
-	held, ok := a.deps.Ingest.Producers.Enter(ActorOf(r))
+	held, ok := a.deps.Ingest.Producers.Enter(actorOf(r))
 	if !ok {
 		a.overloaded().write(w)
 		return

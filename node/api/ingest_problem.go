@@ -45,7 +45,10 @@ func (a *backend) ingestProblem(err error) *problem {
 	case ingest.NoResult:
 		return a.proposeProblem(err)
 	}
-	row := ingestProblems[reason]
+	row, ok := ingestProblems[reason]
+	if !ok {
+		row = ingestProblems[ingest.Refused]
+	}
 	p := newProblem(row.status, row.kind, row.title, err.Error()).notCommitted()
 	if row.retryAfter > 0 {
 		p.retryAfter(row.retryAfter)

@@ -28,7 +28,7 @@ func (a *backend) paged(h handler) handler {
 	h.serve = func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.requestContext(r)
 		defer cancel()
-		slot := pageSlot{of: slots, owner: ActorOf(r)}
+		slot := pageSlot{of: slots, owner: actorOf(r)}
 		if slot.enter(ctx) != nil {
 			noPageSlot().write(w)
 			return

@@ -60,7 +60,7 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 	if !q.hasFrom && !q.since.IsZero() {
 		q.from = event.Position{Index: a.deps.Machine.IndexBefore(ch.Index, q.since.UnixNano())}
 	}
-	slot := pageSlot{of: a.pages, owner: ActorOf(r)}
+	slot := pageSlot{of: a.pages, owner: actorOf(r)}
 	defer slot.leave()
 	if err := slot.enter(ctx); err != nil {
 		noPageSlot().write(w)

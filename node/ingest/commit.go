@@ -83,6 +83,8 @@ func (s *Service) check(ctx context.Context, ch fsm.ChannelInfo, events []event.
 		return nil, nil, &Error{BadSchema, err}
 	case errors.Is(err, cores.ErrNoSlot):
 		return nil, nil, &Error{Busy, err}
+	case errors.Is(err, context.Canceled): // only a source's context can be cancelled
+		return nil, nil, &Error{OutOfTime, err}
 	}
 	return nil, nil, refuse(OutOfTime, "the deadline passed while the events were checked")
 }

@@ -20,7 +20,7 @@ func (e *Error) Unwrap() error { return e.Err }
 // Reason says why a request failed.
 type Reason uint8
 
-// The reasons. A sender may repeat the same request for those from Busy on.
+// The reasons. Those of the second group pass with time.
 const (
 	Invalid        Reason = iota + 1 // an event violates the spec; Err is an *intake.Violation
 	Unencodable                      // the events do not fit the log's format; Err is from event.EncodeRequest
