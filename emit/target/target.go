@@ -23,7 +23,7 @@ type Config struct {
 	Emitter spec.Emitter
 	// Seed staggers the probes of destinations that fail at the same time.
 	Seed uint64
-	// BreakerFailures is the number of failures in a row that opens the breaker. Default 8.
+	// BreakerFailures is the number of failures in a row that opens the breaker. Default 8; only tests set it.
 	BreakerFailures int
 	Metrics         *Metrics // optional
 }

@@ -53,9 +53,9 @@ func newSender(attempts context.Context, m *fsm.Machine, j *fsm.Job, cfg emit.Co
 func (s *sender) send(ctx context.Context, st *step) bool {
 	tries := budget{retry: s.cfg.Emitter.Retry, seed: emit.Seed(s.cfg.EmitterRef, st.batch.First)}
 	for len(st.batch.Deliveries) > 0 {
-		res, made := s.attempt(ctx, st)
+		res, goOn := s.attempt(ctx, st)
 		switch {
-		case !made:
+		case !goOn:
 			return false
 		case res.OK:
 			s.succeed(st, st.batch.Deliveries)
@@ -82,12 +82,12 @@ func (s *sender) worksSince(then time.Time) bool {
 	return s.lastOK.After(then)
 }
 
-// deliver sends the batch and ends the permit. made is false if the attempt was cut off.
-func (s *sender) deliver(permit target.Permit, batch *emit.Batch) (res emit.Result, made bool) {
+// deliver sends the batch and ends the permit. goOn is false if the attempt was cut off.
+func (s *sender) deliver(permit target.Permit, batch *emit.Batch) (res emit.Result, goOn bool) {
 	began := time.Now()
 	sent := permit.Send(s.attempts, batch)
 	permit.End(time.Now(), sent)
-	if sent.Fate == target.Withheld { // the caller waits for the lease
+	if sent.Fate == target.Withheld { // the next try waits for the lease, or finds that the job has stopped
 		return emit.Result{NotMade: true}, true
 	}
 	s.mu.Lock()
@@ -133,8 +133,8 @@ func (s *step) fail(deliveries []emit.Delivery, res emit.Result) {
 	}})
 }
 
-// attempt waits for permission and makes one attempt. made is false if ctx ended first, or the attempt was cut off.
-func (s *sender) attempt(ctx context.Context, st *step) (res emit.Result, made bool) {
+// attempt waits for permission and makes one attempt. goOn is false if ctx ended first, or the attempt was cut off.
+func (s *sender) attempt(ctx context.Context, st *step) (res emit.Result, goOn bool) {
 	s.slots.acquire(st.batch.First)
 	defer s.slots.release()
 	if !s.pace(ctx, len(st.batch.Deliveries)) {

@@ -66,7 +66,7 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 		}
 		if len(o.Positions) > 0 {
 			if n, err := hex.Decode(cmd.Outcomes[i].Batch[:], []byte(o.BatchID)); err != nil || n != 16 {
-				return fmt.Errorf("outcomes: invalid compaction id %q", o.BatchID)
+				return fmt.Errorf("outcomes: invalid batch id %q", o.BatchID)
 			}
 		}
 	}

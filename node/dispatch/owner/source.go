@@ -42,7 +42,7 @@ func (s *source) Next(ctx context.Context, after uint64) (emit.Batch, error) {
 		}
 		c, overtaken, err := s.materialize(ctx, next)
 		if err != nil {
-			return emit.Batch{}, fmt.Errorf("compaction %d to %d: %w", next.First, next.Last, err)
+			return emit.Batch{}, fmt.Errorf("batch %d to %d: %w", next.First, next.Last, err)
 		}
 		if overtaken {
 			continue

@@ -85,7 +85,7 @@ func (b *Request) StampOf(i int) int64 {
 func (b *Request) Event(i int) (event.Event, error) {
 	b.decode.Do(func() { b.events, b.err = b.Events() })
 	if b.err != nil {
-		return event.Event{}, fmt.Errorf("batch at %s: %w", b.Position(0), b.err)
+		return event.Event{}, fmt.Errorf("request at %s: %w", b.Position(0), b.err)
 	}
 	return b.events[i], nil
 }
