@@ -91,96 +91,96 @@ func (r *runner) onRead() {
 
 // admit starts tracking a batch. Poison is given up immediately. Under at-most-once, deliveries already
 // announced are lost. The rest enter their lanes.
-func (r *runner) admit(c Batch) {
-	good, poison := split(c.Deliveries)
+func (r *runner) admit(b Batch) {
+	good, poison := split(b.Deliveries)
 	if len(poison) > 0 {
-		cs := r.track(&c, poison)
-		r.letters.add(cs, delivery.Poison, delivery.ClassPoison, delivery.ReasonNeverSent, cs.newOutcome(r.cfg.Now()))
+		bs := r.track(&b, poison)
+		r.letters.add(bs, delivery.Poison, delivery.ClassPoison, delivery.ReasonNeverSent, bs.newOutcome(r.cfg.Now()))
 	}
 	if len(good) == 0 {
 		return
 	}
-	cs := r.track(&c, good)
-	if r.atMostOnce() && (c.Prior.Attempted || c.Prior.Attempts > 0) {
-		out := cs.newOutcome(r.cfg.Now())
+	bs := r.track(&b, good)
+	if r.atMostOnce() && (b.Prior.Attempted || b.Prior.Attempts > 0) {
+		out := bs.newOutcome(r.cfg.Now())
 		out.Class, out.Reason = delivery.ClassTransient, "the only attempt was announced and has no outcome"
-		if !c.Prior.Attempted {
+		if !b.Prior.Attempted {
 			out.Reason = "it was attempted before the channel became at-most-once"
 		}
-		r.resolve(cs, delivery.Lost, out)
+		r.resolve(bs, delivery.Lost, out)
 		return
 	}
-	now, free := time.Now(), r.lanes.enter(cs)
-	if c.Prior.Attempts > 0 {
-		r.resume(cs, c.Prior, now)
+	now, free := time.Now(), r.lanes.enter(bs)
+	if b.Prior.Attempts > 0 {
+		r.resume(bs, b.Prior, now)
 	}
 	if free {
-		r.sched.add(cs, now)
+		r.sched.add(bs, now)
 	}
-	if !free || cs.due.After(now) || r.sched.newestFirst {
-		r.memory.shed(cs)
+	if !free || bs.due.After(now) || r.sched.newestFirst {
+		r.memory.shed(bs)
 	}
 }
 
 // resume continues the schedule of an earlier Run, including the wait that the destination asked for (R10).
-func (r *runner) resume(cs *batchState, p Prior, now time.Time) {
-	cs.attempts, cs.firstFailed, cs.lastFailed, cs.paused = p.Attempts, p.FirstFailed, p.LastFailed, p.Paused
+func (r *runner) resume(bs *batchState, p Prior, now time.Time) {
+	bs.attempts, bs.firstFailed, bs.lastFailed, bs.paused = p.Attempts, p.FirstFailed, p.LastFailed, p.Paused
 	failed := now.Add(-max(0, r.cfg.Now().Sub(p.LastFailed))) // a clock change must not lengthen the wait
-	cs.due = failed.Add(r.plan(cs, p.Class, p.RetryAfter).At.Sub(p.LastFailed))
-	r.noteAnswer(cs, failed, p.Status, p.RetryAfter)
+	bs.due = failed.Add(r.plan(bs, p.Class, p.RetryAfter).At.Sub(p.LastFailed))
+	r.noteAnswer(bs, failed, p.Status, p.RetryAfter)
 }
 
-func (r *runner) track(c *Batch, deliveries []Delivery) *batchState {
-	cs := &batchState{
-		id: c.ID, first: c.First, last: c.Last, seed: Seed(r.cfg.EmitterRef, c.First),
+func (r *runner) track(b *Batch, deliveries []Delivery) *batchState {
+	bs := &batchState{
+		id: b.ID, first: b.First, last: b.Last, seed: Seed(r.cfg.EmitterRef, b.First),
 		key: commonKey(r.cfg.Order, deliveries),
 	}
-	r.memory.load(cs, deliveries)
+	r.memory.load(bs, deliveries)
 	r.waiting++
 	all := r.admitted.all()
-	if n := len(all); n > 0 && all[n-1].first > cs.first { // it comes from the spill
-		r.admitted.insert(sort.Search(n, func(i int) bool { return all[i].first > cs.first }), cs)
-		return cs
+	if n := len(all); n > 0 && all[n-1].first > bs.first { // it comes from the spill
+		r.admitted.insert(sort.Search(n, func(i int) bool { return all[i].first > bs.first }), bs)
+		return bs
 	}
-	r.admitted.push(cs)
-	return cs
+	r.admitted.push(bs)
+	return bs
 }
 
-// finish removes cs from the window after its final outcome is committed.
-func (r *runner) finish(cs *batchState) {
-	cs.done = true
+// finish removes bs from the window after its final outcome is committed.
+func (r *runner) finish(bs *batchState) {
+	bs.done = true
 	r.waiting--
-	cs.answer(ReplayDelivered, "")
-	if cs.backlog {
-		cs.backlog = false
+	bs.answer(ReplayDelivered, "")
+	if bs.backlog {
+		bs.backlog = false
 		r.givingUp--
 	}
-	r.memory.unload(cs)
-	r.memory.forget(cs)
-	r.setLimited(cs, false)
-	r.leaveLanes(cs)
+	r.memory.unload(bs)
+	r.memory.forget(bs)
+	r.setLimited(bs, false)
+	r.leaveLanes(bs)
 	for r.admitted.len() > 0 && r.admitted.front().done {
 		r.admitted.pop()
 	}
 	if r.admitted.len() > 2*r.waiting+1024 { // finished ones pile up behind one that waits
-		r.admitted.deleteFunc(func(cs *batchState) bool { return cs.done })
+		r.admitted.deleteFunc(func(bs *batchState) bool { return bs.done })
 	}
 }
 
-func (r *runner) leaveLanes(cs *batchState) {
-	if cs.keys == nil {
+func (r *runner) leaveLanes(bs *batchState) {
+	if bs.keys == nil {
 		return
 	}
 	now := time.Now()
-	delete(r.stuck, cs)
-	for _, free := range r.lanes.leave(cs) {
+	delete(r.stuck, bs)
+	for _, free := range r.lanes.leave(bs) {
 		r.sched.add(free, now)
 	}
 }
 
-// exceedsMemory reports whether cs needs a reload that does not fit in memory now. Any size fits if nothing
+// exceedsMemory reports whether bs needs a reload that does not fit in memory now. Any size fits if nothing
 // else is in flight or waiting for the volume.
-func (r *runner) exceedsMemory(cs *batchState) bool {
+func (r *runner) exceedsMemory(bs *batchState) bool {
 	others := r.sched.inFlight + r.letters.unwritten()
-	return cs.deliveries == nil && others > 0 && !r.memory.fits(cs.bytes)
+	return bs.deliveries == nil && others > 0 && !r.memory.fits(bs.bytes)
 }

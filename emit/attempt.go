@@ -10,7 +10,7 @@ import (
 
 // attemptDone is the report of a goroutine that has loaded a batch, and then sent it unless cause is set.
 type attemptDone struct {
-	cs         *batchState
+	bs         *batchState
 	deliveries []Delivery
 	sent       target.Sent
 	err        error  // the payload could not be reloaded
@@ -35,16 +35,16 @@ func (r *runner) startAttempts(now time.Time) {
 	r.startRequested(now)
 	r.giveUpSpent(now)
 	for r.mayStart() && r.sched.ready() {
-		cs := r.admitNext(now)
-		if cs == nil {
+		bs := r.admitNext(now)
+		if bs == nil {
 			return
 		}
-		if r.atMostOnce() && !cs.announced {
+		if r.atMostOnce() && !bs.announced {
 			// Keep the slot during the commit, so that an announced attempt can be sent immediately.
-			r.outbox.note(cs, delivery.Attempted, cs.newOutcome(r.cfg.Now()))
+			r.outbox.note(bs, delivery.Attempted, bs.newOutcome(r.cfg.Now()))
 			continue
 		}
-		r.launch(cs, "")
+		r.launch(bs, "")
 	}
 }
 
@@ -62,9 +62,9 @@ func (r *runner) admitNext(now time.Time) *batchState {
 		}
 		permit, again := r.deps.Target.Admit(now, r.request(r.sched.front(retry), retry))
 		if permit.Granted() {
-			cs := r.sched.pick(retry)
-			cs.permit = permit
-			return cs
+			bs := r.sched.pick(retry)
+			bs.permit = permit
+			return bs
 		}
 		if again.IsZero() && r.sched.inFlight == 0 {
 			again = now.Add(throttlePoll) // a replay has the slot, and its end will not wake the loop
@@ -79,8 +79,8 @@ func (r *runner) admitNext(now time.Time) *batchState {
 	return nil
 }
 
-func (r *runner) request(cs *batchState, retry bool) target.Request {
-	q := target.Request{Kind: target.First, Key: cs.key, Limited: cs.limited}
+func (r *runner) request(bs *batchState, retry bool) target.Request {
+	q := target.Request{Kind: target.First, Key: bs.key, Limited: bs.limited}
 	if retry {
 		q.Kind = target.Retry
 	} else if r.atMostOnce() {
@@ -89,18 +89,18 @@ func (r *runner) request(cs *batchState, retry bool) target.Request {
 	return q
 }
 
-// launch loads the payload of cs in a new goroutine, and sends it unless there is a cause to give up. cs must hold
-// a slot, and a permit to be sent. The goroutine reads only the fields of cs that cannot change until it reports.
-func (r *runner) launch(cs *batchState, cause string) {
-	deliveries := cs.deliveries
-	r.memory.reserve(cs)
+// launch loads the payload of bs in a new goroutine, and sends it unless there is a cause to give up. bs must hold
+// a slot, and a permit to be sent. The goroutine reads only the fields of bs that cannot change until it reports.
+func (r *runner) launch(bs *batchState, cause string) {
+	deliveries := bs.deliveries
+	r.memory.reserve(bs)
 	r.attempts.Go(func() {
-		d := attemptDone{cs: cs, deliveries: deliveries, cause: cause}
+		d := attemptDone{bs: bs, deliveries: deliveries, cause: cause}
 		if d.deliveries == nil {
-			d.deliveries, d.gone, d.err = r.reader.reload(r.attemptCtx, cs.first)
+			d.deliveries, d.gone, d.err = r.reader.reload(r.attemptCtx, bs.first)
 		}
 		if d.err == nil && !d.gone && cause == "" {
-			d.sent = cs.permit.Send(r.attemptCtx, &Batch{ID: cs.id, First: cs.first, Last: cs.last, Deliveries: d.deliveries})
+			d.sent = bs.permit.Send(r.attemptCtx, &Batch{ID: bs.id, First: bs.first, Last: bs.last, Deliveries: d.deliveries})
 		}
 		r.results <- d
 	})
@@ -109,132 +109,132 @@ func (r *runner) launch(cs *batchState, cause string) {
 // onAttempt frees the slot and acts on the result. The permit ends here and not in the goroutine, so that no
 // attempt can take the slot before a rate-limited key is held.
 func (r *runner) onAttempt(d attemptDone) {
-	cs, now := d.cs, time.Now()
-	r.memory.unreserve(cs)
+	bs, now := d.bs, time.Now()
+	r.memory.unreserve(bs)
 	if d.cause == "" {
-		if refusing := cs.permit.End(now, d.sent); cs.operator != nil {
+		if refusing := bs.permit.End(now, d.sent); bs.operator != nil {
 			r.onRequested(&d)
 		} else if refusing {
 			r.newestUntil = now.Add(newestFirstFor)
 		}
 	}
-	r.sched.release(cs)
+	r.sched.release(bs)
 	switch {
 	case d.gone:
-		r.finish(cs)
+		r.finish(bs)
 	case d.err != nil || d.sent.Fate == target.NotMade:
-		cs.due = now.Add(time.Second)
-		r.putBack(cs, now)
+		bs.due = now.Add(time.Second)
+		r.putBack(bs, now)
 	case d.cause != "":
-		r.memory.load(cs, d.deliveries)
-		r.onBacklog(cs, d.cause)
+		r.memory.load(bs, d.deliveries)
+		r.onBacklog(bs, d.cause)
 	case d.sent.Fate == target.Withheld:
-		r.putBack(cs, now)
+		r.putBack(bs, now)
 	default:
-		r.memory.load(cs, d.deliveries)
-		r.onSent(cs, &d.sent, now)
+		r.memory.load(bs, d.deliveries)
+		r.onSent(bs, &d.sent, now)
 	}
 }
 
-// putBack returns cs to the schedule, because it was neither sent nor given up.
-func (r *runner) putBack(cs *batchState, now time.Time) {
-	if cs.backlog {
-		cs.backlog = false
+// putBack returns bs to the schedule, because it was neither sent nor given up.
+func (r *runner) putBack(bs *batchState, now time.Time) {
+	if bs.backlog {
+		bs.backlog = false
 		r.givingUp--
 	}
-	r.sched.add(cs, now)
+	r.sched.add(bs, now)
 }
 
 // onSent acts on an attempt that may have reached the destination.
-func (r *runner) onSent(cs *batchState, sent *target.Sent, now time.Time) {
+func (r *runner) onSent(bs *batchState, sent *target.Sent, now time.Time) {
 	switch cutOff := sent.Fate == target.CutOff; {
 	case sent.OK:
-		r.onDelivered(cs)
+		r.onDelivered(bs)
 	case cutOff && !r.atMostOnce():
 		// This does not count as an attempt. The delivery stays pending for the next Run.
-		r.sched.add(cs, now)
+		r.sched.add(bs, now)
 	case sent.Failures != nil:
-		r.divide(cs, sent.Result)
+		r.divide(bs, sent.Result)
 	case cutOff:
-		r.onFailed(cs, Result{Class: delivery.ClassTransient, Reason: "cut off at shutdown; the destination may have it"})
+		r.onFailed(bs, Result{Class: delivery.ClassTransient, Reason: "cut off at shutdown; the destination may have it"})
 	default:
-		r.onFailed(cs, sent.Result)
+		r.onFailed(bs, sent.Result)
 	}
 }
 
-func (r *runner) onDelivered(cs *batchState) {
-	cs.attempts++
-	cs.unreported++
+func (r *runner) onDelivered(bs *batchState) {
+	bs.attempts++
+	bs.unreported++
 	r.logState(false, "")
-	out := cs.newOutcome(r.cfg.Now())
-	r.resolve(cs, delivery.Delivered, out)
-	r.leaveLanes(cs)
+	out := bs.newOutcome(r.cfg.Now())
+	r.resolve(bs, delivery.Delivered, out)
+	r.leaveLanes(bs)
 }
 
 const causePoison = "the event cannot be encoded for this destination"
 
-func (r *runner) onFailed(cs *batchState, res Result) {
+func (r *runner) onFailed(bs *batchState, res Result) {
 	res.Reason = oneLine(res.Reason)
 	r.logState(true, res.Reason)
 
-	cs.attempts++
-	cs.unreported++
-	cs.failedHere, r.anyFailed = true, true
-	out := cs.newOutcome(r.cfg.Now())
+	bs.attempts++
+	bs.unreported++
+	bs.failedHere, r.anyFailed = true, true
+	out := bs.newOutcome(r.cfg.Now())
 	out.Class, out.Status, out.Reason = res.Class, res.Status, res.Reason
-	cs.lastFailed = out.At
-	if cs.firstFailed.IsZero() {
-		cs.firstFailed = out.At
+	bs.lastFailed = out.At
+	if bs.firstFailed.IsZero() {
+		bs.firstFailed = out.At
 	}
-	r.memory.remember(cs, out, res.Body)
-	r.noteAnswer(cs, time.Now(), res.Status, res.RetryAfter)
-	if cs.limited && cs.attempts > 1 {
+	r.memory.remember(bs, out, res.Body)
+	r.noteAnswer(bs, time.Now(), res.Status, res.RetryAfter)
+	if bs.limited && bs.attempts > 1 {
 		r.sched.yield()
 	}
 
 	if r.atMostOnce() {
-		r.resolve(cs, delivery.Lost, out)
+		r.resolve(bs, delivery.Lost, out)
 		return
 	}
 	if res.Class == delivery.ClassPoison {
-		r.letters.add(cs, delivery.Poison, res.Class, causePoison, out)
+		r.letters.add(bs, delivery.Poison, res.Class, causePoison, out)
 		return
 	}
-	cause := r.spent(cs, res.Class)
-	if cause == "" || r.parks(cs) {
+	cause := r.spent(bs, res.Class)
+	if cause == "" || r.parks(bs) {
 		out.RetryAfter = res.RetryAfter
-		r.retryLater(cs, out)
+		r.retryLater(bs, out)
 		return
 	}
-	r.letters.add(cs, delivery.Dead, res.Class, cause, out)
+	r.letters.add(bs, delivery.Dead, res.Class, cause, out)
 }
 
-// spent returns the reason to give up on cs, or "" to keep retrying. It requires a failure in this Run:
+// spent returns the reason to give up on bs, or "" to keep retrying. It requires a failure in this Run:
 // failures under earlier owners are not enough.
-func (r *runner) spent(cs *batchState, class delivery.Class) string {
-	if !cs.failedHere {
+func (r *runner) spent(bs *batchState, class delivery.Class) string {
+	if !bs.failedHere {
 		return ""
 	}
-	return Spent(r.cfg.Emitter.Retry, cs.tried(class))
+	return Spent(r.cfg.Emitter.Retry, bs.tried(class))
 }
 
-// parks reports whether cs blocks its lanes instead of becoming a dead letter. Poison is never parked,
+// parks reports whether bs blocks its lanes instead of becoming a dead letter. Poison is never parked,
 // because waiting cannot help it.
-func (r *runner) parks(cs *batchState) bool {
-	return cs.keys != nil && r.cfg.OnKeyFailure == "park"
+func (r *runner) parks(bs *batchState) bool {
+	return bs.keys != nil && r.cfg.OnKeyFailure == "park"
 }
 
 // retryLater reports the failed attempt, and sets the time of the next one.
-func (r *runner) retryLater(cs *batchState, out Outcome) {
-	next := r.plan(cs, out.Class, out.RetryAfter)
-	if r.stuck[cs] {
-		out.Head, out.Parked = cs.deliveries[0].Position, next.Parked
+func (r *runner) retryLater(bs *batchState, out Outcome) {
+	next := r.plan(bs, out.Class, out.RetryAfter)
+	if r.stuck[bs] {
+		out.Head, out.Parked = bs.deliveries[0].Position, next.Parked
 	}
-	r.outbox.note(cs, delivery.Failed, out)
+	r.outbox.note(bs, delivery.Failed, out)
 	now := time.Now()
-	cs.due = now.Add(next.At.Sub(cs.lastFailed))
-	r.sched.add(cs, now)
-	r.memory.shed(cs)
+	bs.due = now.Add(next.At.Sub(bs.lastFailed))
+	r.sched.add(bs, now)
+	r.memory.shed(bs)
 }
 
 // logState logs when the destination starts failing and when it recovers, each at most once a minute.

@@ -46,8 +46,8 @@ type batchState struct {
 	operator chan<- ReplayStatus // set while an operator waits for its attempt
 }
 
-func (cs *batchState) tried(class delivery.Class) Tried {
-	return Tried{Attempts: cs.attempts, FirstFailed: cs.firstFailed, LastFailed: cs.lastFailed, Class: class, Paused: cs.paused}
+func (bs *batchState) tried(class delivery.Class) Tried {
+	return Tried{Attempts: bs.attempts, FirstFailed: bs.firstFailed, LastFailed: bs.lastFailed, Class: class, Paused: bs.paused}
 }
 
 // stretch is a contiguous range of sequence numbers, with its deliveries.

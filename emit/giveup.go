@@ -16,7 +16,7 @@ func (r *runner) onWritten(err error) {
 	} else {
 		r.letters.succeeded()
 		for _, l := range letters {
-			r.resolve(l.cs, l.kind, l.outcome)
+			r.resolve(l.bs, l.kind, l.outcome)
 		}
 	}
 	if r.letters.held != wasHeld {
@@ -38,11 +38,11 @@ func (r *runner) giveUpBacklog(now time.Time) {
 		return
 	}
 	for r.mayGiveUp() && r.cfg.Overfull() {
-		cs := r.sched.takeOldest(func(cs *batchState) bool { return !r.exceedsMemory(cs) })
-		if cs == nil {
+		bs := r.sched.takeOldest(func(bs *batchState) bool { return !r.exceedsMemory(bs) })
+		if bs == nil {
 			return
 		}
-		r.startGivingUp(cs, causeBacklog)
+		r.startGivingUp(bs, causeBacklog)
 	}
 }
 
@@ -59,8 +59,8 @@ func (r *runner) takeBackBacklog(letters []unwrittenLetter) (others []unwrittenL
 			others = append(others, l)
 			continue
 		}
-		r.memory.shed(l.cs)
-		r.putBack(l.cs, now)
+		r.memory.shed(l.bs)
+		r.putBack(l.bs, now)
 	}
 	return others
 }
@@ -70,38 +70,38 @@ func (r *runner) mayGiveUp() bool {
 	return r.mayStart() && r.givingUp < backlogAhead && r.sched.inFlight < r.sched.slots
 }
 
-// startGivingUp loads the payload of cs in order to write its dead letters. cs must hold a slot.
-func (r *runner) startGivingUp(cs *batchState, cause string) {
-	cs.backlog = true
+// startGivingUp loads the payload of bs in order to write its dead letters. bs must hold a slot.
+func (r *runner) startGivingUp(bs *batchState, cause string) {
+	bs.backlog = true
 	r.givingUp++
-	r.launch(cs, cause)
+	r.launch(bs, cause)
 }
 
-// onBacklog gives up on cs once its payload is loaded.
-func (r *runner) onBacklog(cs *batchState, cause string) {
-	out := cs.newOutcome(r.cfg.Now())
-	if n := len(cs.history); n > 0 {
-		out.Status, out.Reason = cs.history[n-1].Status, cs.history[n-1].Reason
+// onBacklog gives up on bs once its payload is loaded.
+func (r *runner) onBacklog(bs *batchState, cause string) {
+	out := bs.newOutcome(r.cfg.Now())
+	if n := len(bs.history); n > 0 {
+		out.Status, out.Reason = bs.history[n-1].Status, bs.history[n-1].Reason
 	}
-	r.letters.add(cs, delivery.Dead, delivery.ClassTransient, cause, out)
+	r.letters.add(bs, delivery.Dead, delivery.ClassTransient, cause, out)
 }
 
 // takeOldest assigns a slot to roughly the oldest waiting batch, if take accepts it. Retries come first,
 // because they have waited longest.
-func (s *schedule) takeOldest(take func(*batchState) bool) (cs *batchState) {
+func (s *schedule) takeOldest(take func(*batchState) bool) (bs *batchState) {
 	switch again, waiting := s.again.len(), len(s.waiting); {
 	case again > 0 && take(s.again.front()):
-		cs = s.again.pop()
+		bs = s.again.pop()
 	case again == 0 && waiting > 0 && take(s.waiting[0]):
-		cs = heap.Pop(&s.waiting).(*batchState)
+		bs = heap.Pop(&s.waiting).(*batchState)
 	case again+waiting == 0 && s.first.len() > 0 && take(s.first.front()):
-		cs = s.first.pop()
+		bs = s.first.pop()
 	default:
 		return nil
 	}
 	s.inFlight++
-	cs.retry = false
-	return cs
+	bs.retry = false
+	return bs
 }
 
 // outage samples the end of the backlog while the breaker is open, oldest sample first.
@@ -128,20 +128,20 @@ func (r *runner) giveUpSpent(now time.Time) {
 	}
 	r.markOutage(now, ttl)
 	for r.mayGiveUp() {
-		cs := r.sched.takeFront(func(cs *batchState) bool { return r.outlived(cs, status.OpenSince, now, ttl) })
-		if cs == nil {
+		bs := r.sched.takeFront(func(bs *batchState) bool { return r.outlived(bs, status.OpenSince, now, ttl) })
+		if bs == nil {
 			return
 		}
-		r.startGivingUp(cs, fmt.Sprintf("retry.ttl %s used up after %d attempts, while the circuit breaker was open", ttl, cs.attempts))
+		r.startGivingUp(bs, fmt.Sprintf("retry.ttl %s used up after %d attempts, while the circuit breaker was open", ttl, bs.attempts))
 	}
 }
 
-func (r *runner) outlived(cs *batchState, since, now time.Time, ttl time.Duration) bool {
-	if r.parks(cs) || r.exceedsMemory(cs) {
+func (r *runner) outlived(bs *batchState, since, now time.Time, ttl time.Duration) bool {
+	if r.parks(bs) || r.exceedsMemory(bs) {
 		return false
 	}
-	own := cs.failedHere && r.cfg.Now().Sub(cs.firstFailed)-cs.paused >= ttl
-	return own || (now.Sub(since) >= ttl && cs.last <= r.outage.tipAt(now.Add(-ttl)))
+	own := bs.failedHere && r.cfg.Now().Sub(bs.firstFailed)-bs.paused >= ttl
+	return own || (now.Sub(since) >= ttl && bs.last <= r.outage.tipAt(now.Add(-ttl)))
 }
 
 // markOutage takes a sample. Everything before the oldest admitted batch is resolved, so adding the
@@ -177,10 +177,10 @@ func (o *outage) tipAt(at time.Time) (tip uint64) {
 func (s *schedule) takeFront(take func(*batchState) bool) *batchState {
 	for _, q := range [...]*fifo[*batchState]{&s.again, &s.first} {
 		if q.len() > 0 && take(q.front()) {
-			cs := q.pop()
+			bs := q.pop()
 			s.inFlight++
-			cs.retry = false
-			return cs
+			bs.retry = false
+			return bs
 		}
 	}
 	return nil

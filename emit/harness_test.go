@@ -195,17 +195,17 @@ func (w *harness) setLease(valid bool) {
 	w.valid = valid
 }
 
-func (w *harness) Deliver(ctx context.Context, c *Batch) Result {
-	s := send{id: c.ID, at: time.Since(w.began)}
-	for _, d := range c.Deliveries {
+func (w *harness) Deliver(ctx context.Context, b *Batch) Result {
+	s := send{id: b.ID, at: time.Since(w.began)}
+	for _, d := range b.Deliveries {
 		s.seqs = append(s.seqs, d.Seq)
 	}
 	w.mu.Lock()
 	w.sends = append(w.sends, s)
-	w.journal = append(w.journal, "send "+c.ID)
+	w.journal = append(w.journal, "send "+b.ID)
 	deliver := w.deliver
 	w.mu.Unlock()
-	return deliver(ctx, c)
+	return deliver(ctx, b)
 }
 
 func (w *harness) Close() error { return nil }

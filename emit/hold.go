@@ -30,25 +30,25 @@ func commonKey(order spec.Order, deliveries []Delivery) uint64 {
 	return deliveries[0].OrderKey
 }
 
-// noteAnswer holds the key of cs if its attempt at the given time was rate-limited.
-func (r *runner) noteAnswer(cs *batchState, at time.Time, status int, retryAfter time.Duration) {
-	r.setLimited(cs, target.RateLimited(status, retryAfter))
-	if !cs.limited || cs.key == 0 || len(r.holds) >= r.cfg.MaxWaiting {
+// noteAnswer holds the key of bs if its attempt at the given time was rate-limited.
+func (r *runner) noteAnswer(bs *batchState, at time.Time, status int, retryAfter time.Duration) {
+	r.setLimited(bs, target.RateLimited(status, retryAfter))
+	if !bs.limited || bs.key == 0 || len(r.holds) >= r.cfg.MaxWaiting {
 		return
 	}
-	if until := at.Add(target.RetryDelay(r.cfg.Emitter.Retry, cs.seed, 1, retryAfter)); until.After(r.holds[cs.key]) {
-		r.holds[cs.key] = until
+	if until := at.Add(target.RetryDelay(r.cfg.Emitter.Retry, bs.seed, 1, retryAfter)); until.After(r.holds[bs.key]) {
+		r.holds[bs.key] = until
 	}
 }
 
-func (r *runner) setLimited(cs *batchState, limited bool) {
+func (r *runner) setLimited(bs *batchState, limited bool) {
 	switch {
-	case limited && !cs.limited:
+	case limited && !bs.limited:
 		r.limited++
-	case !limited && cs.limited:
+	case !limited && bs.limited:
 		r.limited--
 	}
-	cs.limited = limited
+	bs.limited = limited
 }
 
 // deferHeld makes the next batches of both queues wait while their keys are held.
@@ -58,10 +58,10 @@ func (r *runner) deferHeld(now time.Time) {
 	}
 	for _, retry := range [...]bool{false, true} {
 		for r.sched.waits(retry) && r.holds[r.sched.front(retry).key].After(now) {
-			cs := r.sched.pop(retry)
-			cs.due = r.holds[cs.key]
-			r.sched.add(cs, now)
-			r.memory.shed(cs)
+			bs := r.sched.pop(retry)
+			bs.due = r.holds[bs.key]
+			r.sched.add(bs, now)
+			r.memory.shed(bs)
 		}
 	}
 }

@@ -27,7 +27,7 @@ type letterWriter struct {
 
 // unwrittenLetter is a batch that was given up and whose records are not on disk yet.
 type unwrittenLetter struct {
-	cs      *batchState
+	bs      *batchState
 	kind    delivery.Kind
 	outcome Outcome
 	cause   string
@@ -37,13 +37,13 @@ func newLetterWriter(cfg *Config, volume DeadLetterWriter, log *slog.Logger) *le
 	return &letterWriter{cfg: cfg, volume: volume, log: log, done: make(chan error, 1)}
 }
 
-// add gives up on cs. Its outcome is proposed only after the records are on disk (I8).
-func (w *letterWriter) add(cs *batchState, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
+// add gives up on bs. Its outcome is proposed only after the records are on disk (I8).
+func (w *letterWriter) add(bs *batchState, kind delivery.Kind, class delivery.Class, cause string, out Outcome) {
 	out.Class = class
 	if out.Reason == "" {
 		out.Reason = cause
 	}
-	w.queued = append(w.queued, unwrittenLetter{cs: cs, kind: kind, outcome: out, cause: cause})
+	w.queued = append(w.queued, unwrittenLetter{bs: bs, kind: kind, outcome: out, cause: cause})
 }
 
 // unwritten returns the number of batches that are queued or being written.
@@ -116,16 +116,16 @@ func (w *letterWriter) abandon() (letters []unwrittenLetter) {
 }
 
 func (w *letterWriter) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadLetter {
-	for _, d := range l.cs.deliveries {
+	for _, d := range l.bs.deliveries {
 		records = append(records, DeadLetter{
 			Channel: w.cfg.Channel, Emitter: w.cfg.Emitter.Name,
 			EmitterRef: w.cfg.EmitterRef,
 			Node:       w.cfg.Node, Epoch: w.cfg.Epoch,
-			BatchID: l.cs.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
+			BatchID: l.bs.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
 			Poison: l.kind == delivery.Poison, Class: l.outcome.Class, Status: l.outcome.Status,
 			Cause: l.cause, Reason: l.outcome.Reason,
-			Attempts: l.cs.attempts, History: l.cs.history,
-			FirstFailed: l.cs.firstFailed, LastFailed: l.cs.lastFailed, At: l.outcome.At,
+			Attempts: l.bs.attempts, History: l.bs.history,
+			FirstFailed: l.bs.firstFailed, LastFailed: l.bs.lastFailed, At: l.outcome.At,
 			Limits: delivery.Limits{
 				TTL:         time.Duration(w.cfg.Emitter.Retry.TTL),
 				MaxAttempts: w.cfg.Emitter.Retry.MaxAttempts,

@@ -19,62 +19,62 @@ func (m *memory) fits(n int) bool { return m.loaded+m.reloading+n <= m.limit }
 
 func (m *memory) full() bool { return !m.fits(1) }
 
-// load gives cs its payload, unless it has one.
-func (m *memory) load(cs *batchState, deliveries []Delivery) {
-	if cs.deliveries == nil {
-		cs.deliveries, cs.bytes = deliveries, weight(deliveries)
-		m.loaded += cs.bytes
+// load gives bs its payload, unless it has one.
+func (m *memory) load(bs *batchState, deliveries []Delivery) {
+	if bs.deliveries == nil {
+		bs.deliveries, bs.bytes = deliveries, weight(deliveries)
+		m.loaded += bs.bytes
 	}
 }
 
-func (m *memory) unload(cs *batchState) {
-	if cs.deliveries != nil {
-		m.loaded -= cs.bytes
-		cs.deliveries = nil
+func (m *memory) unload(bs *batchState) {
+	if bs.deliveries != nil {
+		m.loaded -= bs.bytes
+		bs.deliveries = nil
 	}
 }
 
 // shed drops a waiting batch's payload if over half the memory is in use. It is reloaded later.
-func (m *memory) shed(cs *batchState) {
+func (m *memory) shed(bs *batchState) {
 	if m.loaded > m.limit/2 {
-		m.unload(cs)
+		m.unload(bs)
 	}
 }
 
 // reserve accounts for a payload that is about to be reloaded, until unreserve.
-func (m *memory) reserve(cs *batchState) {
-	if cs.deliveries == nil {
-		cs.reserved = cs.bytes
-		m.reloading += cs.reserved
+func (m *memory) reserve(bs *batchState) {
+	if bs.deliveries == nil {
+		bs.reserved = bs.bytes
+		m.reloading += bs.reserved
 	}
 }
 
-func (m *memory) unreserve(cs *batchState) { m.reloading, cs.reserved = m.reloading-cs.reserved, 0 }
+func (m *memory) unreserve(bs *batchState) { m.reloading, bs.reserved = m.reloading-bs.reserved, 0 }
 
 // historyKept bounds the attempts that are remembered for a dead letter.
 const historyKept = 8
 
 // remember adds an attempt to the history kept for a dead letter. When memory is short, only the latest
 // attempt is kept, without the response body.
-func (m *memory) remember(cs *batchState, out Outcome, body []byte) {
+func (m *memory) remember(bs *batchState, out Outcome, body []byte) {
 	a := delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: body}
 	if m.remembered > m.limit/2 {
-		m.forget(cs)
+		m.forget(bs)
 		a.Body = nil
 	}
-	if len(cs.history) == historyKept {
-		m.remembered -= attemptBytes(cs.history[0])
-		cs.history = slices.Delete(cs.history, 0, 1)
+	if len(bs.history) == historyKept {
+		m.remembered -= attemptBytes(bs.history[0])
+		bs.history = slices.Delete(bs.history, 0, 1)
 	}
 	m.remembered += attemptBytes(a)
-	cs.history = append(cs.history, a)
+	bs.history = append(bs.history, a)
 }
 
-func (m *memory) forget(cs *batchState) {
-	for i := range cs.history {
-		m.remembered -= attemptBytes(cs.history[i])
+func (m *memory) forget(bs *batchState) {
+	for i := range bs.history {
+		m.remembered -= attemptBytes(bs.history[i])
 	}
-	cs.history = nil
+	bs.history = nil
 }
 
 func attemptBytes(a delivery.Attempt) int { return 96 + len(a.Reason) + len(a.Body) }

@@ -36,7 +36,7 @@ type outbox struct {
 
 // report holds outcomes of one batch that must be committed in the same proposal.
 type report struct {
-	cs       *batchState
+	bs       *batchState
 	kind     delivery.Kind
 	outcomes []Outcome
 	n        int // deliveries that it resolves
@@ -51,7 +51,7 @@ func (o *outbox) add(rep report) {
 	for i := range rep.outcomes {
 		rep.outcomes[i].Kind = rep.kind
 	}
-	rep.cs.unreported = 0
+	rep.bs.unreported = 0
 	if len(o.queued) == 0 {
 		o.since = time.Now()
 	}
@@ -61,9 +61,9 @@ func (o *outbox) add(rep report) {
 	o.queued = append(o.queued, rep)
 }
 
-// note queues an outcome that leaves cs pending: Failed or Attempted.
-func (o *outbox) note(cs *batchState, kind delivery.Kind, out Outcome) {
-	o.add(report{cs: cs, kind: kind, outcomes: []Outcome{out}})
+// note queues an outcome that leaves bs pending: Failed or Attempted.
+func (o *outbox) note(bs *batchState, kind delivery.Kind, out Outcome) {
+	o.add(report{bs: bs, kind: kind, outcomes: []Outcome{out}})
 }
 
 // awaited reports whether the emitter waits for outcomes of this kind to commit.
@@ -73,7 +73,7 @@ func awaited(k delivery.Kind) bool { return k != delivery.Delivered && k != deli
 func (o *outbox) dropAnnouncements() (dropped []*batchState) {
 	o.queued = slices.DeleteFunc(o.queued, func(rep report) bool {
 		if rep.kind == delivery.Attempted {
-			dropped = append(dropped, rep.cs)
+			dropped = append(dropped, rep.bs)
 		}
 		return rep.kind == delivery.Attempted
 	})
@@ -123,7 +123,7 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 	o.since, o.proposedAt = now, now
 	// Sort into log order. The state machine only advances a mark for deliveries resolved in order, but
 	// stores a bit for each of the others.
-	slices.SortStableFunc(o.proposing, func(a, b report) int { return cmp.Compare(a.cs.first, b.cs.first) })
+	slices.SortStableFunc(o.proposing, func(a, b report) int { return cmp.Compare(a.bs.first, b.bs.first) })
 	deliveries := 0
 	var outcomes []Outcome
 	for i := range o.proposing {

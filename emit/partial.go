@@ -17,14 +17,14 @@ type division struct {
 }
 
 // divide handles an attempt with a result for each event.
-func (r *runner) divide(cs *batchState, answer Result) {
-	div := &division{whole: cs}
+func (r *runner) divide(bs *batchState, answer Result) {
+	div := &division{whole: bs}
 	var delivered []Delivery
-	for run, res := range answer.Runs(cs.deliveries) {
+	for run, res := range answer.Runs(bs.deliveries) {
 		switch {
 		case res.OK:
 			delivered = append(delivered, run...)
-		case r.atMostOnce(), res.Class == delivery.ClassPoison, res.Class == delivery.ClassPermanent && !r.parks(cs):
+		case r.atMostOnce(), res.Class == delivery.ClassPoison, res.Class == delivery.ClassPermanent && !r.parks(bs):
 			r.failPart(div.newPart(run), res)
 		default:
 			if div.rest == nil {
@@ -43,11 +43,11 @@ func (r *runner) divide(cs *batchState, answer Result) {
 // newPart returns a part that includes the attempt. Its memory stays counted with the whole.
 func (div *division) newPart(deliveries []Delivery) *batchState {
 	div.parts++
-	cs := div.whole
+	bs := div.whole
 	return &batchState{
-		partOf: div, id: cs.id, first: cs.first, last: cs.last, deliveries: deliveries,
-		attempts: cs.attempts + 1, unreported: cs.unreported + 1,
-		firstFailed: cs.firstFailed, lastFailed: cs.lastFailed, history: slices.Clip(cs.history),
+		partOf: div, id: bs.id, first: bs.first, last: bs.last, deliveries: deliveries,
+		attempts: bs.attempts + 1, unreported: bs.unreported + 1,
+		firstFailed: bs.firstFailed, lastFailed: bs.lastFailed, history: slices.Clip(bs.history),
 	}
 }
 
@@ -69,24 +69,24 @@ func (r *runner) failPart(part *batchState, res Result) {
 }
 
 // finishReported finishes a batch or a part after the commit of its final outcome.
-func (r *runner) finishReported(cs *batchState) {
-	if cs.partOf == nil {
-		r.finish(cs)
+func (r *runner) finishReported(bs *batchState) {
+	if bs.partOf == nil {
+		r.finish(bs)
 		return
 	}
-	cs.partOf.parts--
-	r.continueWhole(cs.partOf)
+	bs.partOf.parts--
+	r.continueWhole(bs.partOf)
 }
 
 // continueWhole finishes the batch or retries its rest, once all parts are committed.
 func (r *runner) continueWhole(div *division) {
-	switch cs := div.whole; {
+	switch bs := div.whole; {
 	case div.parts > 0:
 	case div.rest == nil:
-		r.finish(cs)
+		r.finish(bs)
 	default:
-		r.memory.unload(cs)
-		r.memory.load(cs, div.rest)
-		r.onFailed(cs, div.failure)
+		r.memory.unload(bs)
+		r.memory.load(bs, div.rest)
+		r.onFailed(bs, div.failure)
 	}
 }

@@ -84,8 +84,8 @@ func (r *reader) take() (c Batch, ok bool) {
 	return c, true
 }
 
-// advance continues after the last delivery of c, because the window counts deliveries.
-func (r *reader) advance(c *Batch) { r.after = max(c.First, c.Last) }
+// advance continues after the last delivery of b, because the window counts deliveries.
+func (r *reader) advance(b *Batch) { r.after = max(b.First, b.Last) }
 
 // delay keeps the reader from being ready for d.
 func (r *reader) delay(d time.Duration) { r.notBefore = time.Now().Add(d) }

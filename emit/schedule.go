@@ -37,11 +37,11 @@ func (s *schedule) yield() { s.owed = min(s.owed+yieldTurns, yieldTurns*s.slots)
 
 // remove takes the matching retries out of the schedule, and returns them.
 func (s *schedule) remove(match func(*batchState) bool) (removed []*batchState) {
-	take := func(cs *batchState) bool {
-		if !match(cs) {
+	take := func(bs *batchState) bool {
+		if !match(bs) {
 			return false
 		}
-		removed = append(removed, cs)
+		removed = append(removed, bs)
 		return true
 	}
 	s.again.deleteFunc(take)
@@ -51,15 +51,15 @@ func (s *schedule) remove(match func(*batchState) bool) (removed []*batchState) 
 	return removed
 }
 
-// add puts cs into the appropriate queue.
-func (s *schedule) add(cs *batchState, now time.Time) {
+// add puts bs into the appropriate queue.
+func (s *schedule) add(bs *batchState, now time.Time) {
 	switch {
-	case cs.due.After(now):
-		heap.Push(&s.waiting, cs)
-	case cs.attempts > 0:
-		s.again.push(cs)
+	case bs.due.After(now):
+		heap.Push(&s.waiting, bs)
+	case bs.attempts > 0:
+		s.again.push(bs)
 	default:
-		s.first.push(cs)
+		s.first.push(bs)
 	}
 }
 
@@ -115,7 +115,7 @@ func (s *schedule) pop(retry bool) *batchState {
 
 // pick removes the head of the chosen queue and assigns it a slot.
 func (s *schedule) pick(retry bool) *batchState {
-	cs := s.pop(retry)
+	bs := s.pop(retry)
 	if retry {
 		s.retriesInFlight++
 	} else {
@@ -123,16 +123,16 @@ func (s *schedule) pick(retry bool) *batchState {
 	}
 	s.inFlight++
 	s.lastPickWasRetry = retry
-	cs.retry = retry
-	return cs
+	bs.retry = retry
+	return bs
 }
 
-// release frees the slot of cs.
-func (s *schedule) release(cs *batchState) {
+// release frees the slot of bs.
+func (s *schedule) release(bs *batchState) {
 	s.inFlight--
-	if cs.retry {
+	if bs.retry {
 		s.retriesInFlight--
-		cs.retry = false
+		bs.retry = false
 	}
 }
 
@@ -151,10 +151,10 @@ func (h *retryHeap) Push(x any)   { *h = append(*h, x.(*batchState)) }
 func (h *retryHeap) Pop() any {
 	old := *h
 	n := len(old) - 1
-	cs := old[n]
+	bs := old[n]
 	old[n] = nil
 	*h = old[:n]
-	return cs
+	return bs
 }
 
 // fifo is a queue that gives its memory back as it empties.
@@ -213,21 +213,21 @@ func newLanes(order spec.Order) *lanes {
 	return &lanes{order: order, byKey: map[uint64][]*batchState{}}
 }
 
-// enter appends cs to its lanes and reports whether it may be sent immediately.
-func (l *lanes) enter(cs *batchState) bool {
-	cs.keys = LaneKeys(l.order, cs.deliveries)
-	for _, k := range cs.keys {
+// enter appends bs to its lanes and reports whether it may be sent immediately.
+func (l *lanes) enter(bs *batchState) bool {
+	bs.keys = LaneKeys(l.order, bs.deliveries)
+	for _, k := range bs.keys {
 		if len(l.byKey[k]) > 0 {
-			cs.blocked++
+			bs.blocked++
 		}
-		l.byKey[k] = append(l.byKey[k], cs)
+		l.byKey[k] = append(l.byKey[k], bs)
 	}
-	return cs.blocked == 0
+	return bs.blocked == 0
 }
 
-// leave removes cs from the head of its lanes and returns the batches that this unblocks.
-func (l *lanes) leave(cs *batchState) (free []*batchState) {
-	for _, k := range cs.keys {
+// leave removes bs from the head of its lanes and returns the batches that this unblocks.
+func (l *lanes) leave(bs *batchState) (free []*batchState) {
+	for _, k := range bs.keys {
 		rest := l.byKey[k][1:]
 		if len(rest) == 0 {
 			delete(l.byKey, k)
@@ -238,14 +238,14 @@ func (l *lanes) leave(cs *batchState) (free []*batchState) {
 			free = append(free, rest[0])
 		}
 	}
-	cs.keys = nil
+	bs.keys = nil
 	return free
 }
 
-// before returns the oldest batch that blocks one of the lanes of cs, or nil.
-func (l *lanes) before(cs *batchState) (oldest *batchState) {
-	first := cs.first
-	for _, k := range cs.keys {
+// before returns the oldest batch that blocks one of the lanes of bs, or nil.
+func (l *lanes) before(bs *batchState) (oldest *batchState) {
+	first := bs.first
+	for _, k := range bs.keys {
 		if lane := l.byKey[k]; len(lane) > 0 && lane[0].first < first {
 			oldest, first = lane[0], lane[0].first
 		}

@@ -26,32 +26,32 @@ const (
 	spillLane = 16
 )
 
-// mustAwaitSpill reports whether c belongs behind spilled batches but cannot join them.
-func (r *runner) mustAwaitSpill(c *Batch) bool {
+// mustAwaitSpill reports whether b belongs behind spilled batches but cannot join them.
+func (r *runner) mustAwaitSpill(b *Batch) bool {
 	if r.spill.count == 0 || r.cfg.Order != spec.OrderKey {
 		return false
 	}
-	behind := slices.ContainsFunc(c.Deliveries, func(d Delivery) bool { return r.spill.byKey[d.OrderKey] != nil })
-	return behind && (r.spill.count >= spillBatches || commonKey(r.cfg.Order, c.Deliveries) == 0)
+	behind := slices.ContainsFunc(b.Deliveries, func(d Delivery) bool { return r.spill.byKey[d.OrderKey] != nil })
+	return behind && (r.spill.count >= spillBatches || commonKey(r.cfg.Order, b.Deliveries) == 0)
 }
 
-// trySpill reports whether it has put c into the spill.
-func (r *runner) trySpill(c *Batch) bool {
+// trySpill reports whether it has put b into the spill.
+func (r *runner) trySpill(b *Batch) bool {
 	crowded := r.waiting >= r.cfg.MaxWaiting/2
 	if !crowded && r.spill.count == 0 || r.spill.count >= spillBatches {
 		return false
 	}
-	key := commonKey(r.cfg.Order, c.Deliveries)
+	key := commonKey(r.cfg.Order, b.Deliveries)
 	if r.spill.byKey[key] == nil {
 		lane := r.lanes.byKey[key]
 		merelySlow := len(lane) > 0 && lane[0].attempts == 0
 		// Larger batches mix keys, and would stop at mustAwaitSpill.
-		if !crowded || !r.backedUp(key) || merelySlow || len(r.spill.byKey) == spillKeys || c.Several() {
+		if !crowded || !r.backedUp(key) || merelySlow || len(r.spill.byKey) == spillKeys || b.Several() {
 			return false
 		}
 		r.spill.byKey[key] = new(fifo[uint64])
 	}
-	r.spill.byKey[key].push(c.First)
+	r.spill.byKey[key].push(b.First)
 	r.spill.count++
 	return true
 }

@@ -54,9 +54,9 @@ func (s *stopState) within(now time.Time, grace, drain time.Duration) {
 func (r *runner) beginStop(now time.Time, grace time.Duration) {
 	r.stop.stopping = true
 	r.stop.within(now, grace, r.cfg.Drain)
-	for _, cs := range r.outbox.dropAnnouncements() {
-		cs.permit.End(now, target.Sent{})
-		r.sched.release(cs)
+	for _, bs := range r.outbox.dropAnnouncements() {
+		bs.permit.End(now, target.Sent{})
+		r.sched.release(bs)
 	}
 }
 
@@ -85,8 +85,8 @@ func (r *runner) reportUnwritten() {
 	for _, l := range r.letters.abandon() {
 		if l.outcome.Attempts > 0 {
 			out := l.outcome
-			out.First, out.Last = l.cs.first, l.cs.last
-			r.outbox.note(l.cs, delivery.Failed, out)
+			out.First, out.Last = l.bs.first, l.bs.last
+			r.outbox.note(l.bs, delivery.Failed, out)
 		}
 	}
 }

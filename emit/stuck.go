@@ -92,9 +92,9 @@ func (c *Control) Held(ctx context.Context, deliveries []Delivery) time.Duration
 
 // find returns the unfinished batch that contains seq, or nil.
 func (r *runner) find(seq uint64) *batchState {
-	for _, cs := range slices.Backward(r.admitted.all()) { // its poison part comes first
-		if cs.first <= seq && seq <= cs.last && !cs.done {
-			return cs
+	for _, bs := range slices.Backward(r.admitted.all()) { // its poison part comes first
+		if bs.first <= seq && seq <= bs.last && !bs.done {
+			return bs
 		}
 	}
 	return nil
@@ -117,15 +117,15 @@ func (c *Control) Retry(ctx context.Context, seq uint64) ReplayStatus {
 }
 
 func (r *runner) retryNow(seq uint64, answer chan<- ReplayStatus) {
-	cs := r.find(seq)
+	bs := r.find(seq)
 	switch {
-	case !r.stuck[cs] || cs.blocked > 0 || !r.mayStart():
+	case !r.stuck[bs] || bs.blocked > 0 || !r.mayStart():
 		answer <- ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: the emitter is not ready for it; try again"}
-	case len(r.sched.remove(func(queued *batchState) bool { return queued == cs })) == 0:
+	case len(r.sched.remove(func(queued *batchState) bool { return queued == bs })) == 0:
 		answer <- ReplayStatus{State: ReplayInProgress}
 	default:
-		cs.operator = answer
-		r.requested.push(cs)
+		bs.operator = answer
+		r.requested.push(bs)
 	}
 }
 
@@ -133,9 +133,9 @@ func (r *runner) retryNow(seq uint64, answer chan<- ReplayStatus) {
 func (r *runner) startRequested(now time.Time) {
 	for r.requested.len() > 0 && r.mayStart() && r.sched.inFlight < r.sched.slots && !r.exceedsMemory(r.requested.front()) {
 		r.sched.inFlight++
-		cs := r.requested.pop()
-		cs.permit, _ = r.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
-		r.launch(cs, "")
+		bs := r.requested.pop()
+		bs.permit, _ = r.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
+		r.launch(bs, "")
 	}
 }
 
@@ -143,33 +143,33 @@ func (r *runner) startRequested(now time.Time) {
 func (r *runner) onRequested(d *attemptDone) {
 	switch {
 	case d.gone:
-		d.cs.answer(ReplayResolved, "")
+		d.bs.answer(ReplayResolved, "")
 	case d.sent.Fate == target.CutOff:
-		d.cs.answer(ReplayUnknown, "interrupted; look up the event with penstock explain")
+		d.bs.answer(ReplayUnknown, "interrupted; look up the event with penstock explain")
 	case d.sent.Fate != target.Answered:
-		d.cs.answer(ReplayNotDelivered, "not sent: the emitter is not ready for it; try again")
+		d.bs.answer(ReplayNotDelivered, "not sent: the emitter is not ready for it; try again")
 	case d.sent.OK:
-		delete(r.holds, d.cs.key)
+		delete(r.holds, d.bs.key)
 	default:
-		d.cs.answer(ReplayNotDelivered, oneLine(d.sent.Reason))
+		d.bs.answer(ReplayNotDelivered, oneLine(d.sent.Reason))
 	}
 }
 
 // answer tells the waiting operator, if there is one.
-func (cs *batchState) answer(state ReplayState, detail string) {
-	if cs.operator != nil {
-		cs.operator <- ReplayStatus{State: state, Detail: detail}
-		cs.operator = nil
+func (bs *batchState) answer(state ReplayState, detail string) {
+	if bs.operator != nil {
+		bs.operator <- ReplayStatus{State: state, Detail: detail}
+		bs.operator = nil
 	}
 }
 
-// plan returns the next attempt at cs, which has failed and is in its lanes, and notes whether cs is stuck.
-func (r *runner) plan(cs *batchState, class delivery.Class, asked time.Duration) NextAttempt {
-	next := Next(r.cfg.Emitter.Retry, cs.seed, cs.tried(class), r.parks(cs), asked)
-	if cs.keys != nil {
-		r.stuck[cs] = true
+// plan returns the next attempt at bs, which has failed and is in its lanes, and notes whether bs is stuck.
+func (r *runner) plan(bs *batchState, class delivery.Class, asked time.Duration) NextAttempt {
+	next := Next(r.cfg.Emitter.Retry, bs.seed, bs.tried(class), r.parks(bs), asked)
+	if bs.keys != nil {
+		r.stuck[bs] = true
 	}
-	cs.parked = next.Parked
+	bs.parked = next.Parked
 	return next
 }
 
@@ -179,22 +179,22 @@ func (r *runner) dropDiscarded() {
 	if r.cfg.Resolved == nil || len(r.stuck) == 0 {
 		return
 	}
-	discarded := func(cs *batchState) bool {
-		return cs.attempts > 0 && cs.keys != nil && r.cfg.Resolved(cs.first, cs.last)
+	discarded := func(bs *batchState) bool {
+		return bs.attempts > 0 && bs.keys != nil && r.cfg.Resolved(bs.first, bs.last)
 	}
-	for _, cs := range r.sched.remove(discarded) {
-		r.finish(cs)
+	for _, bs := range r.sched.remove(discarded) {
+		r.finish(bs)
 	}
 }
 
 // stuckTotals returns the number of parked batches, and the longest time for which a lane has been stuck.
 func (r *runner) stuckTotals() (parked int, longest time.Duration) {
 	now := r.cfg.Now()
-	for cs := range r.stuck {
-		if cs.parked {
+	for bs := range r.stuck {
+		if bs.parked {
 			parked++
 		}
-		longest = max(longest, now.Sub(cs.firstFailed)-cs.paused)
+		longest = max(longest, now.Sub(bs.firstFailed)-bs.paused)
 	}
 	return parked, longest
 }

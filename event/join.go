@@ -17,34 +17,34 @@ type Joiner struct {
 }
 
 // Add appends event i of a request.
-func (j *Joiner) Add(b *Request, i int) error {
-	if j.from != b {
-		if err := j.open(b); err != nil {
+func (j *Joiner) Add(req *Request, i int) error {
+	if j.from != req {
+		if err := j.open(req); err != nil {
 			return err
 		}
 	}
-	j.envelopes = append(j.envelopes, b.envelopes[i*envelopeSize:][:envelopeSize]...)
+	j.envelopes = append(j.envelopes, req.envelopes[i*envelopeSize:][:envelopeSize]...)
 	j.payload = append(j.payload, j.plain[j.starts[i]:j.starts[i+1]]...)
 	return nil
 }
 
-func (j *Joiner) open(b *Request) error {
-	j.from, j.plain, j.starts = nil, b.payload, append(j.starts[:0], 0)
-	if b.compressed {
+func (j *Joiner) open(req *Request) error {
+	j.from, j.plain, j.starts = nil, req.payload, append(j.starts[:0], 0)
+	if req.compressed {
 		var err error
-		if j.plain, err = decompress(b.payload, b.raw); err != nil {
+		if j.plain, err = decompress(req.payload, req.raw); err != nil {
 			return fmt.Errorf("%w: %w", ErrNotRequest, err)
 		}
 	}
 	at := 0
-	for i := range b.Len() {
-		at += int(b.Envelope(i).Length)
+	for i := range req.Len() {
+		at += int(req.Envelope(i).Length)
 		j.starts = append(j.starts, at)
 	}
 	if at != len(j.plain) {
 		return fmt.Errorf("%w: the events have %d bytes, the payload %d", ErrNotRequest, at, len(j.plain))
 	}
-	j.from = b
+	j.from = req
 	return nil
 }
 

@@ -15,17 +15,17 @@ type Request struct {
 }
 
 // Header returns the header.
-func (b *Request) Header() RequestHeader { return b.hdr }
+func (req *Request) Header() RequestHeader { return req.hdr }
 
 // Len returns the number of events.
-func (b *Request) Len() int { return len(b.envelopes) / envelopeSize }
+func (req *Request) Len() int { return len(req.envelopes) / envelopeSize }
 
 // PayloadBytes returns the size of all events before compression.
-func (b *Request) PayloadBytes() int { return b.raw }
+func (req *Request) PayloadBytes() int { return req.raw }
 
 // Envelope returns the envelope of event i.
-func (b *Request) Envelope(i int) Envelope {
-	p := b.envelopes[i*envelopeSize:][:envelopeSize]
+func (req *Request) Envelope(i int) Envelope {
+	p := req.envelopes[i*envelopeSize:][:envelopeSize]
 	return Envelope{
 		DedupKey:    [16]byte(p[:16]),
 		IDHash:      binary.LittleEndian.Uint64(p[16:]),
@@ -37,7 +37,7 @@ func (b *Request) Envelope(i int) Envelope {
 }
 
 // DedupKey returns a pointer to the dedup key of event i within the request.
-func (b *Request) DedupKey(i int) *[16]byte { return (*[16]byte)(b.envelopes[i*envelopeSize:]) }
+func (req *Request) DedupKey(i int) *[16]byte { return (*[16]byte)(req.envelopes[i*envelopeSize:]) }
 
 // DecodeRequest validates the structure of a request, including every length, without decompressing it. The
 // result aliases b, and its allocations do not grow with b. Errors wrap ErrNotRequest.
@@ -76,16 +76,16 @@ func DecodeRequest(b []byte) (*Request, error) {
 	return out, out.checkEnvelopes()
 }
 
-func (b *Request) checkEnvelopes() error {
+func (req *Request) checkEnvelopes() error {
 	sum := uint64(0)
-	for p := b.envelopes; len(p) > 0; p = p[envelopeSize:] {
+	for p := req.envelopes; len(p) > 0; p = p[envelopeSize:] {
 		sum += uint64(binary.LittleEndian.Uint32(p[40:]))
 		if Flags(p[44])&^knownEventFlag != 0 || p[45]|p[46]|p[47] != 0 {
 			return fmt.Errorf("%w: an envelope with unknown flags %#x", ErrNotRequest, p[44:48])
 		}
 	}
-	if sum != uint64(b.raw) {
-		return fmt.Errorf("%w: the events have %d bytes, the payload %d", ErrNotRequest, sum, b.raw)
+	if sum != uint64(req.raw) {
+		return fmt.Errorf("%w: the events have %d bytes, the payload %d", ErrNotRequest, sum, req.raw)
 	}
 	return nil
 }
@@ -111,17 +111,17 @@ func decodeOffset(b []byte) (*Offset, []byte, error) {
 
 // Events decompresses and decodes all events. It allocates at most PayloadBytes plus the events themselves.
 // Errors wrap ErrNotRequest.
-func (b *Request) Events() ([]Event, error) {
-	payload := b.payload
-	if b.compressed {
+func (req *Request) Events() ([]Event, error) {
+	payload := req.payload
+	if req.compressed {
 		var err error
-		if payload, err = decompress(b.payload, b.raw); err != nil {
+		if payload, err = decompress(req.payload, req.raw); err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrNotRequest, err)
 		}
 	}
-	events := make([]Event, b.Len())
+	events := make([]Event, req.Len())
 	for i := range events {
-		x := b.Envelope(i)
+		x := req.Envelope(i)
 		if err := decodeEvent(payload[:x.Length:x.Length], &events[i]); err != nil {
 			return nil, fmt.Errorf("%w: event %d: %w", ErrNotRequest, i, err)
 		}

@@ -123,18 +123,18 @@ func (s *state) maxKeys(d *spec.Dedup) uint64 {
 
 // makeRoom makes room for a request's keys, or returns false if the request must be rejected. The rules here
 // apply until the first dedup-bound command.
-func (s *state) makeRoom(c *channel, b *event.Request) bool {
+func (s *state) makeRoom(c *channel, req *event.Request) bool {
 	if s.dedupBound > 0 {
-		return s.admitKeys(c, b)
+		return s.admitKeys(c, req)
 	}
 	limit := &c.spec.Dedup
 	s.expireDedup(c)
 	d := &c.dedup
 	most := s.maxKeys(limit)
-	if most == 0 || d.keys+uint64(b.Len()) <= most {
+	if most == 0 || d.keys+uint64(req.Len()) <= most {
 		return true
 	}
-	fresh := d.fresh(b)
+	fresh := d.fresh(req)
 	if fresh == 0 || d.keys+fresh <= most {
 		return true
 	}

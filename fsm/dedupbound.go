@@ -151,12 +151,12 @@ func (s *state) refusingLimit(c *channel) uint64 {
 }
 
 // admitKeys reports whether a request's ids fit. It is false only for new ids with on_full: refuse.
-func (s *state) admitKeys(c *channel, b *event.Request) bool {
+func (s *state) admitKeys(c *channel, req *event.Request) bool {
 	s.expireDedup(c)
-	if !refusesFull(&c.spec) || s.keysFit(c, uint64(b.Len())) {
+	if !refusesFull(&c.spec) || s.keysFit(c, uint64(req.Len())) {
 		return true
 	}
-	fresh := c.dedup.fresh(b)
+	fresh := c.dedup.fresh(req)
 	return fresh == 0 || s.keysFit(c, fresh)
 }
 
@@ -173,9 +173,9 @@ func (s *state) keysFit(c *channel, n uint64) bool {
 }
 
 // fresh counts the request's events with an unknown producer id.
-func (d *dedup) fresh(b *event.Request) (n uint64) {
-	for i := range b.Len() {
-		x := b.Envelope(i)
+func (d *dedup) fresh(req *event.Request) (n uint64) {
+	for i := range req.Len() {
+		x := req.Envelope(i)
 		if x.Flags&event.FlagServerID != 0 {
 			continue
 		}

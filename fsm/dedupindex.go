@@ -165,12 +165,12 @@ func (d *dedup) index() {
 
 // touch prefetches the first slot of each key in a request. These reads are independent, so the CPU overlaps
 // their cache misses. find and put would stall on each one in turn.
-func (d *dedup) touch(b *event.Request) (all uint64) {
+func (d *dedup) touch(req *event.Request) (all uint64) {
 	if d.shards == nil {
 		return 0
 	}
-	for i := range b.Len() {
-		key := b.DedupKey(i)
+	for i := range req.Len() {
+		key := req.DedupKey(i)
 		if slots := d.shards[shardOf(key)].slots; len(slots) > 0 {
 			all ^= slots[startOf(tagOf(key), len(slots))]
 		}

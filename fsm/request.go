@@ -38,13 +38,13 @@ func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (
 }
 
 // admit returns OK, or the reason to reject the whole request.
-func (s *state) admit(c *channel, b *event.Request, fence func(*channel) command.Status) command.Status {
+func (s *state) admit(c *channel, req *event.Request, fence func(*channel) command.Status) command.Status {
 	if c != nil && fence != nil {
 		if status := fence(c); status != command.OK {
 			return status
 		}
 	}
-	h := b.Header()
+	h := req.Header()
 	switch {
 	case c == nil:
 		return command.NoSuchChannel
@@ -55,7 +55,7 @@ func (s *state) admit(c *channel, b *event.Request, fence func(*channel) command
 	case h.Offset != nil && len(c.offsets) >= maxPartitions &&
 		c.offsets[offsetID{h.Offset.Source, h.Offset.Partition}] == nil:
 		return command.TooMany
-	case dedups(&c.spec) && !s.makeRoom(c, b):
+	case dedups(&c.spec) && !s.makeRoom(c, req):
 		return command.DedupFull
 	}
 	return command.OK
@@ -63,7 +63,7 @@ func (s *state) admit(c *channel, b *event.Request, fence func(*channel) command
 
 // takeRequest accepts or deduplicates each event in order. The first event with a producer id wins, even within
 // a request. A duplicate with different content is marked as a conflict.
-func (s *state) takeRequest(c *channel, b *event.Request, res *command.RequestResult) {
+func (s *state) takeRequest(c *channel, req *event.Request, res *command.RequestResult) {
 	at := &s.entry
 	if c.entry != at.index {
 		c.entry = at.index
@@ -72,13 +72,13 @@ func (s *state) takeRequest(c *channel, b *event.Request, res *command.RequestRe
 	remember := dedups(&c.spec)
 	if remember {
 		s.openGeneration(c)
-		s.touched ^= c.dedup.touch(b)
+		s.touched ^= c.dedup.touch(req)
 	}
 	before := c.seq
 	gathering := s.prepareEmitters(c)
 	s.last = ""
-	for i := range b.Len() {
-		x := b.Envelope(i)
+	for i := range req.Len() {
+		x := req.Envelope(i)
 		p := event.Position{Index: at.index, Ordinal: res.FirstOrdinal + uint32(i)}
 		keyed := remember && x.Flags&event.FlagServerID == 0
 		if keyed {
@@ -118,7 +118,7 @@ func (s *state) takeRequest(c *channel, b *event.Request, res *command.RequestRe
 			s.crowded = append(s.crowded, c)
 		}
 	}
-	if o := b.Header().Offset; o != nil {
+	if o := req.Header().Offset; o != nil {
 		s.mergeOffset(c, o)
 	}
 	s.mark(c.rowTally)

@@ -188,12 +188,12 @@ func (e *emitter) decidedBatches(from uint64, limit int) (all []Batch) {
 
 // Excluded returns the events of a batch that must not be sent, ascending: the resolved ones, and those that
 // exceeded the cost limit of the filter. See Resolved.
-func (m *Machine) Excluded(ref delivery.EmitterRef, c Batch) (resolved, tooCostly []uint64) {
+func (m *Machine) Excluded(ref delivery.EmitterRef, b Batch) (resolved, tooCostly []uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	e := m.mu.emitter(ref)
 	if e != nil {
-		tooCostly = slices.Clone(e.routing.tooCostlyIn(c.First, c.Last))
+		tooCostly = slices.Clone(e.routing.tooCostlyIn(b.First, b.Last))
 	}
-	return resolvedOf(e, c.First, c.Last), tooCostly
+	return resolvedOf(e, b.First, b.Last), tooCostly
 }

@@ -120,19 +120,19 @@ func (s *state) markSource(x *source) {
 }
 
 // applySourceRequest applies the events, the checkpoint and the offsets of a request, or none of them.
-func (s *state) applySourceRequest(b command.SourceRequest) (command.RequestResult, error) {
-	x := s.sources.at(b.Source)
-	res, err := s.applyRequest(b.Body, func(c *channel) command.Status { return fence(x, c, &b) })
+func (s *state) applySourceRequest(req command.SourceRequest) (command.RequestResult, error) {
+	x := s.sources.at(req.Source)
+	res, err := s.applyRequest(req.Body, func(c *channel) command.Status { return fence(x, c, &req) })
 	if err != nil || res.Status != command.OK {
 		return res, err
 	}
-	for _, o := range b.Offsets {
+	for _, o := range req.Offsets {
 		s.mergeOffset(s.channels[x.channelIndex], &event.Offset{Source: x.spec.Name, Partition: o.Partition, SourceOffset: o.SourceOffset})
 	}
 	p := &x.progress
-	p.LastRequest, p.LastStamp = b.ID, s.stamp
-	if len(b.Checkpoint) > 0 {
-		p.Checkpoint = bytes.Clone(b.Checkpoint)
+	p.LastRequest, p.LastStamp = req.ID, s.stamp
+	if len(req.Checkpoint) > 0 {
+		p.Checkpoint = bytes.Clone(req.Checkpoint)
 	}
 	p.Accepted += uint64(res.Accepted)
 	p.Duplicates += uint64(res.Duplicates)
@@ -141,20 +141,20 @@ func (s *state) applySourceRequest(b command.SourceRequest) (command.RequestResu
 	return res, nil
 }
 
-// fence returns OK if source x, which may be nil, may commit b to channel c.
-func fence(x *source, c *channel, b *command.SourceRequest) command.Status {
+// fence returns OK if source x, which may be nil, may commit req to channel c.
+func fence(x *source, c *channel, req *command.SourceRequest) command.Status {
 	switch {
 	case x == nil || !x.active || x.channelIndex != c.index:
 		return command.NoSuchEmitter
-	case x.epoch != b.Epoch:
+	case x.epoch != req.Epoch:
 		return command.StaleEpoch
-	case x.progress.LastRequest == b.ID:
+	case x.progress.LastRequest == req.ID:
 		return command.AlreadyClosed
-	case x.progress.LastRequest != b.After:
+	case x.progress.LastRequest != req.After:
 		return command.VersionMismatch
 	}
 	partitions := len(c.offsets)
-	for _, o := range b.Offsets {
+	for _, o := range req.Offsets {
 		if c.offsets[offsetID{x.spec.Name, o.Partition}] == nil {
 			partitions++
 		}

@@ -50,8 +50,8 @@ func offsetAt(position uint64) []command.PartitionOffset {
 	return []command.PartitionOffset{{Partition: "p", SourceOffset: event.SourceOffset{Position: position}}}
 }
 
-func (r *harness) commitSource(b command.SourceRequest) command.Status {
-	res, err := command.DecodeRequestResult(r.apply(b)[0])
+func (r *harness) commitSource(req command.SourceRequest) command.Status {
+	res, err := command.DecodeRequestResult(r.apply(req)[0])
 	require.NoError(r.t, err)
 	return res.Status
 }

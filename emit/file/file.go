@@ -92,14 +92,14 @@ func (s *Sink) removeLeftovers() error {
 
 // Deliver writes the batch's file. File system errors are transient, because an operator can fix a full disk
 // or a missing permission while the retries last.
-func (s *Sink) Deliver(ctx context.Context, c *sink.Batch) sink.Result {
-	if c.ID == "" || strings.ContainsAny(c.ID, "/\\\x00") {
+func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
+	if b.ID == "" || strings.ContainsAny(b.ID, "/\\\x00") {
 		return sink.Result{Class: delivery.ClassPoison, Reason: "the compaction id is not a valid file name"}
 	}
 	if ctx.Err() != nil {
 		return cutOff
 	}
-	err := s.publish(ctx, c)
+	err := s.publish(ctx, b)
 	if errors.Is(err, errCutOff) {
 		return cutOff
 	}
@@ -119,13 +119,13 @@ var (
 
 // publish writes the file and makes its name durable. If a consumer has moved or removed the directory, publish
 // creates it again within the same attempt, because an at-most-once emitter gets no second one.
-func (s *Sink) publish(ctx context.Context, c *sink.Batch) error {
-	err := s.write(ctx, c)
+func (s *Sink) publish(ctx context.Context, b *sink.Batch) error {
+	err := s.write(ctx, b)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err := s.makeDir(s.dir); err != nil {
 			return fmt.Errorf("create directory: %w", bare(err))
 		}
-		err = s.write(ctx, c)
+		err = s.write(ctx, b)
 	}
 	if err != nil {
 		return err
@@ -137,8 +137,8 @@ func (s *Sink) publish(ctx context.Context, c *sink.Batch) error {
 	return nil
 }
 
-func (s *Sink) write(ctx context.Context, c *sink.Batch) (err error) {
-	tmp := filepath.Join(s.dir, "."+c.ID+"~"+s.node+"~"+run+tmpSuffix)
+func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
+	tmp := filepath.Join(s.dir, "."+b.ID+"~"+s.node+"~"+run+tmpSuffix)
 	f, err := s.fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return fmt.Errorf("create: %w", bare(err))
@@ -148,7 +148,7 @@ func (s *Sink) write(ctx context.Context, c *sink.Batch) (err error) {
 			err = errors.Join(err, ignoreMissing(s.fs.Remove(tmp)))
 		}
 	}()
-	err = writeLines(ctx, vfs.NewPieceWriter(f), c.Deliveries)
+	err = writeLines(ctx, vfs.NewPieceWriter(f), b.Deliveries)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -158,7 +158,7 @@ func (s *Sink) write(ctx context.Context, c *sink.Batch) (err error) {
 	if err != nil {
 		return fmt.Errorf("write: %w", bare(err))
 	}
-	if err = s.fs.Rename(tmp, filepath.Join(s.dir, c.ID+suffix)); err != nil {
+	if err = s.fs.Rename(tmp, filepath.Join(s.dir, b.ID+suffix)); err != nil {
 		return fmt.Errorf("rename: %w", bare(err))
 	}
 	return nil

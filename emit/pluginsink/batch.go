@@ -33,23 +33,23 @@ func (m *messages) release() {
 	messagePool.Put(m)
 }
 
-// newBatch returns the events of c that have not failed already.
-func (m *messages) newBatch(channel *spec.Channel, c *sink.Batch, failures map[uint64]sink.Failure) *plugin.SinkBatch {
+// newBatch returns the events of b that have not failed already.
+func (m *messages) newBatch(channel *spec.Channel, b *sink.Batch, failures map[uint64]sink.Failure) *plugin.SinkBatch {
 	batch := &plugin.SinkBatch{
-		CompactionId: c.ID, Replay: c.Replay, Job: c.Job, Ordered: channel.Order != spec.OrderNone, Parks: parks(channel),
-		Deliveries: make([]*plugin.Delivery, 0, len(c.Deliveries)),
+		CompactionId: b.ID, Replay: b.Replay, Job: b.Job, Ordered: channel.Order != spec.OrderNone, Parks: parks(channel),
+		Deliveries: make([]*plugin.Delivery, 0, len(b.Deliveries)),
 	}
-	n := len(c.Deliveries)
+	n := len(b.Deliveries)
 	m.deliveries, m.events = slices.Grow(m.deliveries[:0], n)[:n], slices.Grow(m.events[:0], n)[:n]
-	for i := range c.Deliveries {
-		d := &c.Deliveries[i]
+	for i := range b.Deliveries {
+		d := &b.Deliveries[i]
 		if _, failed := failures[d.Seq]; !failed {
 			setEvent(&m.events[i], &d.Event)
 			m.deliveries[i] = plugin.Delivery{Seq: d.Seq, Event: &m.events[i]}
 			batch.Deliveries = append(batch.Deliveries, &m.deliveries[i])
 		}
 	}
-	batch.Partial = c.Part || uint64(len(batch.Deliveries)) != c.Last-c.First+1
+	batch.Partial = b.Part || uint64(len(batch.Deliveries)) != b.Last-b.First+1
 	return batch
 }
 
@@ -72,13 +72,13 @@ func failed(err error) sink.Result {
 }
 
 // summarize describes the attempt by its first failure that asks for a retry, or else by its last failure.
-func summarize(c *sink.Batch, failures map[uint64]sink.Failure) sink.Result {
+func summarize(b *sink.Batch, failures map[uint64]sink.Failure) sink.Result {
 	if len(failures) == 0 {
 		return sink.Result{OK: true}
 	}
 	res := sink.Result{Failures: failures}
-	for i := range c.Deliveries {
-		if f, ok := failures[c.Deliveries[i].Seq]; ok {
+	for i := range b.Deliveries {
+		if f, ok := failures[b.Deliveries[i].Seq]; ok {
 			res.Class, res.Reason = f.Class, f.Reason
 		}
 		if res.Class == delivery.ClassTransient || res.Class == delivery.ClassAuth {

@@ -12,14 +12,14 @@ import (
 	"penstock/plugin/pluginv1"
 )
 
-// prepareAll prepares every schema version in c. An unknown or refused version fails only its own events.
-func (s session) prepareAll(ctx context.Context, channel *spec.Channel, c *sink.Batch, failures map[uint64]sink.Failure) error {
+// prepareAll prepares every schema version in b. An unknown or refused version fails only its own events.
+func (s session) prepareAll(ctx context.Context, channel *spec.Channel, b *sink.Batch, failures map[uint64]sink.Failure) error {
 	if s.prepared == nil {
 		return nil
 	}
 	versions := map[string]sink.Failure{}
-	for i := range c.Deliveries {
-		d := &c.Deliveries[i]
+	for i := range b.Deliveries {
+		d := &b.Deliveries[i]
 		version := channel.SchemaVersion(d.Event.DataSchema)
 		failure, seen := versions[version]
 		if !seen {

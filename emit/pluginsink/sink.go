@@ -57,28 +57,28 @@ func (s *Sink) Close() error {
 }
 
 // Deliver implements sink.Sink.
-func (s *Sink) Deliver(ctx context.Context, c *sink.Batch) sink.Result {
+func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	p, err := s.supervisor.Process(ctx)
 	if err != nil {
 		return failed(err)
 	}
-	res := s.deliver(ctx, p, c)
+	res := s.deliver(ctx, p, b)
 	if res.Class == delivery.ClassAuth {
 		s.supervisor.RestartIfSecretsChanged(ctx, p)
 	}
 	return res
 }
 
-func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, c *sink.Batch) sink.Result {
+func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch) sink.Result {
 	channel, failures := s.cfg.Channel(), map[uint64]sink.Failure{}
-	if err := s.getReady(ctx, p, &channel, c, failures); err != nil {
+	if err := s.getReady(ctx, p, &channel, b, failures); err != nil {
 		return failed(err)
 	}
 	memory := messagePool.Get().(*messages)
 	defer memory.release()
-	batch := memory.newBatch(&channel, c, failures)
+	batch := memory.newBatch(&channel, b, failures)
 	if len(batch.Deliveries) == 0 {
-		return summarize(c, failures)
+		return summarize(b, failures)
 	}
 	batch.SettledBelow = s.cfg.SettledBelow()
 	answer, err := pluginv1.NewSinkClient(p).Deliver(ctx, batch)
@@ -94,11 +94,11 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, c *sink.Batch
 			failures[batch.Deliveries[i].Seq] = sink.Failure{Class: classes[r.Failure], Reason: p.Clean(r.Reason)}
 		}
 	}
-	return summarize(c, failures)
+	return summarize(b, failures)
 }
 
-// getReady opens a new process and prepares the schemas of c. It adds the events that cannot be sent to failures.
-func (s *Sink) getReady(ctx context.Context, p *pluginhost.Process, channel *spec.Channel, c *sink.Batch, failures map[uint64]sink.Failure) error {
+// getReady opens a new process and prepares the schemas of b. It adds the events that cannot be sent to failures.
+func (s *Sink) getReady(ctx context.Context, p *pluginhost.Process, channel *spec.Channel, b *sink.Batch, failures map[uint64]sink.Failure) error {
 	var open session
 	select {
 	case open = <-s.session:
@@ -116,7 +116,7 @@ func (s *Sink) getReady(ctx context.Context, p *pluginhost.Process, channel *spe
 		}
 		open = next
 	}
-	return open.prepareAll(ctx, channel, c, failures)
+	return open.prepareAll(ctx, channel, b, failures)
 }
 
 // open checks the exactness again, because this node's plugin may differ from the one that accepted the spec.

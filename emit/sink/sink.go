@@ -57,10 +57,10 @@ type Batch struct {
 }
 
 // Events iterates over the events of the deliveries.
-func (c *Batch) Events() iter.Seq[event.Event] {
+func (b *Batch) Events() iter.Seq[event.Event] {
 	return func(yield func(event.Event) bool) {
-		for i := range c.Deliveries {
-			if !yield(c.Deliveries[i].Event) {
+		for i := range b.Deliveries {
+			if !yield(b.Deliveries[i].Event) {
 				return
 			}
 		}
@@ -69,7 +69,7 @@ func (c *Batch) Events() iter.Seq[event.Event] {
 
 // Several reports whether the batch originally had several events. Sinks choose the format and id by it,
 // because these must not change between the first attempt and the last replay (P6).
-func (c *Batch) Several() bool { return c.Part || c.Last > c.First }
+func (b *Batch) Several() bool { return b.Part || b.Last > b.First }
 
 // Prior is the replicated record of a batch's failed attempts, by all its owners.
 type Prior struct {

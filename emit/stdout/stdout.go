@@ -22,10 +22,10 @@ var turn = make(chan struct{}, 1)
 func New(w io.Writer) *Sink { return &Sink{w: w} }
 
 // Deliver writes the batch's lines.
-func (s *Sink) Deliver(ctx context.Context, c *sink.Batch) sink.Result {
+func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	var lines []byte
-	for i := range c.Deliveries {
-		lines = append(c.Deliveries[i].Event.AppendStructured(lines), '\n')
+	for i := range b.Deliveries {
+		lines = append(b.Deliveries[i].Event.AppendStructured(lines), '\n')
 	}
 	select {
 	case turn <- struct{}{}:

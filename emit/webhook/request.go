@@ -45,20 +45,20 @@ const (
 
 // request builds the request of one attempt, or returns the result that explains why it cannot. A batch of
 // several events is encoded into several, which the caller must hold until the attempt ends.
-func (t target) request(ctx context.Context, c *sink.Batch, several *body) (*http.Request, *sink.Result) {
-	header, text := encode(c, several)
+func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*http.Request, *sink.Result) {
+	header, text := encode(b, several)
 	for name, value := range t.headers {
 		header.Set(name, value)
 	}
 	now := time.Now()
-	id := messageID(c)
+	id := messageID(b)
 	header.Set(HeaderID, id)
 	header.Set(HeaderTimestamp, strconv.FormatInt(now.Unix(), 10))
 	if len(t.keys) > 0 {
 		header.Set(HeaderSignature, sign(t.keys, id, now, text))
 	}
-	header.Set(HeaderBatchID, c.ID)
-	header.Set(HeaderPosition, c.Deliveries[0].Position.String())
+	header.Set(HeaderBatchID, b.ID)
+	header.Set(HeaderPosition, b.Deliveries[0].Position.String())
 	header[HeaderRepeatWindow] = t.window
 	if header.Get("User-Agent") == "" {
 		header.Set("User-Agent", "Penstock")
@@ -70,8 +70,8 @@ func (t target) request(ctx context.Context, c *sink.Batch, several *body) (*htt
 			}
 		}
 	}
-	pooled := c.Several() && len(text) > oneWrite
-	if c.Several() && !pooled {
+	pooled := b.Several() && len(text) > oneWrite
+	if b.Several() && !pooled {
 		text = bytes.Clone(text)
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, t.url, bytes.NewReader(text))
@@ -133,15 +133,15 @@ func fitsBinaryMode(header http.Header) bool {
 
 // encode uses batch mode for several events. For one event it uses binary mode if possible, and otherwise
 // structured mode. The bytes depend only on the events.
-func encode(c *sink.Batch, several *body) (http.Header, []byte) {
-	if !c.Several() {
-		e := &c.Deliveries[0].Event
+func encode(b *sink.Batch, several *body) (http.Header, []byte) {
+	if !b.Several() {
+		e := &b.Deliveries[0].Event
 		if header := e.BinaryHeaders(); fitsBinaryMode(header) {
 			return header, e.Data
 		}
 		return http.Header{"Content-Type": {structuredType}}, e.AppendStructured(make([]byte, 0, e.StructuredSize()))
 	}
-	several.text = event.AppendBatchJSON(several.text, c.Events())
+	several.text = event.AppendBatchJSON(several.text, b.Events())
 	return http.Header{"Content-Type": {batchType}}, several.text
 }
 
@@ -150,11 +150,11 @@ func encode(c *sink.Batch, several *body) (http.Header, []byte) {
 // For a single event it is a hash of source and id. So two sources may use the same ids, and an event that is
 // accepted again after the dedup window keeps its webhook-id. For a batch of several it is the batch id,
 // even if only one event is left. Neither contains a dot, which separates the parts of the signed text.
-func messageID(c *sink.Batch) string {
-	if c.Several() {
-		return c.ID
+func messageID(b *sink.Batch) string {
+	if b.Several() {
+		return b.ID
 	}
-	return c.Deliveries[0].Event.WebhookID()
+	return b.Deliveries[0].Event.WebhookID()
 }
 
 // sign returns the header for the keys: HMAC-SHA256 over ID.TIMESTAMP.BODY.

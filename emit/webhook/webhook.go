@@ -94,7 +94,7 @@ func New(cfg Config) (*Sink, error) {
 }
 
 // Deliver makes one attempt.
-func (s *Sink) Deliver(ctx context.Context, c *sink.Batch) sink.Result {
+func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	ctx, cancel := context.WithTimeoutCause(ctx, s.timeout, errTimeout)
 	defer cancel()
 	t, err := s.resolve(ctx)
@@ -106,7 +106,7 @@ func (s *Sink) Deliver(ctx context.Context, c *sink.Batch) sink.Result {
 	}
 	several := newBody()
 	defer several.release()
-	req, fail := t.request(ctx, c, several)
+	req, fail := t.request(ctx, b, several)
 	if fail != nil {
 		return *fail
 	}

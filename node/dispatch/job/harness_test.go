@@ -64,15 +64,15 @@ func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing
 }
 
 // Deliver takes between 10 and 70 ms, so concurrent batches overtake each other.
-func (h *harness) Deliver(_ context.Context, c *emit.Batch) emit.Result {
-	time.Sleep(time.Duration(7-c.First%7) * 10 * time.Millisecond)
+func (h *harness) Deliver(_ context.Context, b *emit.Batch) emit.Result {
+	time.Sleep(time.Duration(7-b.First%7) * 10 * time.Millisecond)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.attempts++
-	res := h.answer(c)
-	for _, d := range c.Deliveries {
+	res := h.answer(b)
+	for _, d := range b.Deliveries {
 		if res.Of(d.Seq).OK {
-			h.taken = append(h.taken, taken{d.Seq, d.Event.ID, c.ID})
+			h.taken = append(h.taken, taken{d.Seq, d.Event.ID, b.ID})
 		}
 	}
 	return res

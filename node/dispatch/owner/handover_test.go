@@ -36,8 +36,8 @@ type sender struct {
 	node string
 }
 
-func (s sender) Deliver(ctx context.Context, c *emit.Batch) emit.Result {
-	takes := s.r.begin(s.node, c)
+func (s sender) Deliver(ctx context.Context, b *emit.Batch) emit.Result {
+	takes := s.r.begin(s.node, b)
 	defer s.r.end(s.node)
 	select {
 	case <-time.After(takes):
@@ -49,10 +49,10 @@ func (s sender) Deliver(ctx context.Context, c *emit.Batch) emit.Result {
 
 func (s sender) Close() error { return nil }
 
-func (r *receiver) begin(node string, c *emit.Batch) (takes time.Duration) {
+func (r *receiver) begin(node string, b *emit.Batch) (takes time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, d := range c.Deliveries {
+	for _, d := range b.Deliveries {
 		r.seen[d.Seq]++
 	}
 	r.by[node]++

@@ -287,8 +287,8 @@ func TestOwnerDeliversEventsAndCommitsTheirOutcomes(t *testing.T) {
 // refusingFirst refuses the channel's first event for a minute, and accepts all others.
 type refusingFirst struct{ until time.Time }
 
-func (s refusingFirst) Deliver(_ context.Context, c *emit.Batch) emit.Result {
-	if c.First == 1 && time.Now().Before(s.until) {
+func (s refusingFirst) Deliver(_ context.Context, b *emit.Batch) emit.Result {
+	if b.First == 1 && time.Now().Before(s.until) {
 		return emit.Result{Class: delivery.ClassTransient, Status: 503}
 	}
 	return emit.Result{OK: true}

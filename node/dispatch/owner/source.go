@@ -123,9 +123,9 @@ func (s *source) materialize(ctx context.Context, next fsm.Batch) (c emit.Batch,
 	return c, len(s.machine.ResolvedOf(s.ref, next.First, next.Last)) != len(resolved), nil
 }
 
-// read fills c with the unresolved events, and returns the batch's first and last position.
+// read fills b with the unresolved events, and returns the batch's first and last position.
 // It skips the resolved events between the two, because the log may no longer hold those that were filtered.
-func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved []uint64, c *emit.Batch) (ends [2]event.Position, err error) {
+func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved []uint64, b *emit.Batch) (ends [2]event.Position, err error) {
 	wanted := newDecoder(min(int(next.Last-next.First+1)-len(resolved), 16_384))
 	reached := uint64(0)
 	hint := s.hint()
@@ -153,7 +153,7 @@ func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved [
 	}
 	s.remember(hint)
 	wanted.flush()
-	c.Deliveries = wanted.deliveries
+	b.Deliveries = wanted.deliveries
 	return ends, wanted.err
 }
 

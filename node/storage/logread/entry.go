@@ -51,43 +51,43 @@ type Request struct {
 }
 
 // Accepted reports whether the i-th event of the request exists, that is, was not rejected at apply.
-func (b *Request) Accepted(i int) bool {
-	if b.Refused {
+func (req *Request) Accepted(i int) bool {
+	if req.Refused {
 		return false
 	}
-	return b.rejects == nil || !b.rejects.Event(b.FirstOrdinal+uint32(i))
+	return req.rejects == nil || !req.rejects.Event(req.FirstOrdinal+uint32(i))
 }
 
 // Position returns the position of the i-th event.
-func (b *Request) Position(i int) event.Position {
-	for _, x := range b.spans {
+func (req *Request) Position(i int) event.Position {
+	for _, x := range req.spans {
 		if i < int(x.Count) {
 			return event.Position{Index: x.Index, Ordinal: x.Ordinal + uint32(i)}
 		}
 		i -= int(x.Count)
 	}
-	return event.Position{Index: b.Index, Ordinal: b.FirstOrdinal + uint32(i)}
+	return event.Position{Index: req.Index, Ordinal: req.FirstOrdinal + uint32(i)}
 }
 
 // StampOf is when the i-th event was committed, in Unix nanoseconds.
-func (b *Request) StampOf(i int) int64 {
-	for _, x := range b.spans {
+func (req *Request) StampOf(i int) int64 {
+	for _, x := range req.spans {
 		if i < int(x.Count) {
 			return x.Stamp
 		}
 		i -= int(x.Count)
 	}
-	return b.Stamp
+	return req.Stamp
 }
 
 // Event returns the i-th event. The first call decompresses the request; the result is shared and must not be
 // changed.
-func (b *Request) Event(i int) (event.Event, error) {
-	b.decode.Do(func() { b.events, b.err = b.Events() })
-	if b.err != nil {
-		return event.Event{}, fmt.Errorf("request at %s: %w", b.Position(0), b.err)
+func (req *Request) Event(i int) (event.Event, error) {
+	req.decode.Do(func() { req.events, req.err = req.Events() })
+	if req.err != nil {
+		return event.Event{}, fmt.Errorf("request at %s: %w", req.Position(0), req.err)
 	}
-	return b.events[i], nil
+	return req.events[i], nil
 }
 
 // lostMark distinguishes a placeholder from Raft's own no-ops, which have no data.
