@@ -114,7 +114,7 @@ var sourcePath = regexp.MustCompile("`((?:bench|client|cluster|cmd|connect|deplo
 
 func TestFilesThatInternalPagesNameExist(t *testing.T) {
 	for page, text := range textFiles(t) {
-		if page != "CONTRIBUTING.md" && !strings.HasSuffix(page, "DESIGN.md") && path.Dir(page) != "docs/internals" {
+		if page != "CONTRIBUTING.md" && !strings.HasSuffix(page, "DESIGN.md") && !strings.HasPrefix(page, "docs/internals/") {
 			continue
 		}
 		for _, m := range sourcePath.FindAllStringSubmatch(text, -1) {

@@ -89,7 +89,7 @@ type arrow struct {
 }
 
 var (
-	base   = []string{"event", "internal", "client", "plugin"}
+	base   = []string{"event", "internal", "client/apitype", "plugin"}
 	middle = slices.Concat(base, []string{"wal", "fsm", "cluster", "emit", "dlq"})
 	// nodeBase are the folders of node that all others may use.
 	nodeBase = slices.Concat(middle, []string{"node/access", "node/audit", "node/config"})
@@ -102,6 +102,7 @@ func with(folders []string, more ...string) []string { return slices.Concat(fold
 var arrows = []arrow{
 	{"client", nil},
 	{"event", nil},
+	{"internal/tool", with(base, "client")},
 	{"internal", base},
 	{"wal", base},
 	{"fsm", base},
@@ -123,14 +124,14 @@ var arrows = []arrow{
 	{"node/api", with(nodeBase, "node/storage", "node/dispatch", "node/ingest", "node/explain")},
 	{"node", middle},
 
-	{"cmd", with(middle, "node", "deploy/helm")},
+	{"cmd", with(middle, "node", "client", "deploy/helm")},
 	{"deploy/helm", nil},
 	{"connect", []string{"plugin"}},
 	// The reference for the state hashes of a log in a bucket.
 	{"jepsen/replay", []string{"fsm", "jepsen/oracle"}},
 	// Black boxes: the public API, and the read-only decoder of the log. The fault harness has a client of its own.
 	{"jepsen", []string{"event", "internal", "wal", "fsm/command"}},
-	{"test", with(base, "wal", "fsm/command")},
+	{"test", with(base, "client", "wal", "fsm/command")},
 	// Only the test of the examples is part of this module. It sends with the real emitter.
 	{"examples", with(base, "emit")},
 }
@@ -190,11 +191,16 @@ func TestOnlyTestsAndTestProgramsImportTheTestKit(t *testing.T) {
 }
 
 func TestIngestAndExplainKnowNoHTTP(t *testing.T) {
+	seen := map[string]bool{}
 	for _, s := range sources(t) {
-		if !s.test && (s.dir == "node/ingest" || s.dir == "node/explain") {
-			require.NotContains(t, s.imports(t), "net/http", s.path)
+		// A webhook's signature lies in its headers, and DynamoDB is called over HTTP.
+		if s.test || !under(s.dir, "node/ingest", "node/explain") || under(s.dir, "node/ingest/inbound", "node/ingest/offsets/dynamo") {
+			continue
 		}
+		seen[s.dir] = true
+		require.NotContains(t, s.imports(t), "net/http", s.path)
 	}
+	require.True(t, seen["node/ingest"] && seen["node/explain"], "the folders have moved")
 }
 
 // deterministic is the code that must compute the same result on every node. It uses no system calls, clock, randomness

@@ -13,7 +13,7 @@ import (
 func TestOnlyTheTargetCallsASink(t *testing.T) {
 	var callers []string
 	for _, s := range sources(t) {
-		if s.test || !under(s.dir, "emit", "node") || under(s.dir, "emit/sink/sinktest") {
+		if s.test || under(s.dir, "emit/sink/sinktest", "connect", "internal/tool/conformance") { // the last two call the sinks of plugins
 			continue
 		}
 		ast.Inspect(s.file, func(n ast.Node) bool {
