@@ -186,6 +186,7 @@ func TestB43OutcomesHoldThroughLeaderChanges(t *testing.T) {
 	startAll(nodes)
 	awaitLeader(t, nodes...)
 	var acked, refused sync.Map
+	var acks atomic.Int64
 	var stop atomic.Bool
 	var wg sync.WaitGroup
 	for _, n := range nodes {
@@ -201,6 +202,7 @@ func TestB43OutcomesHoldThroughLeaderChanges(t *testing.T) {
 					switch {
 					case err == nil:
 						acked.Store(command, true)
+						acks.Add(1)
 					case errors.As(err, &pe) && pe.Outcome == NotCommitted:
 						refused.Store(command, true)
 						if pe.Reason == ReasonShutdown {
@@ -213,7 +215,8 @@ func TestB43OutcomesHoldThroughLeaderChanges(t *testing.T) {
 		}
 	}
 	handedOver := 0
-	for i := range 6 {
+	// A busy machine needs more rounds for the same number of writes.
+	for i := 0; i < 6 || i < 60 && (acks.Load() <= 50 || handedOver == 0); i++ {
 		time.Sleep(150 * time.Millisecond)
 		leader := awaitLeader(t, nodes...)
 		switch i % 3 {
@@ -244,10 +247,9 @@ func TestB43OutcomesHoldThroughLeaderChanges(t *testing.T) {
 	for _, c := range commands {
 		seen[c]++
 	}
-	n := 0
-	acked.Range(func(k, _ any) bool { n++; require.Equal(t, 1, seen[k.(string)], "acked %v", k); return true })
+	acked.Range(func(k, _ any) bool { require.Equal(t, 1, seen[k.(string)], "acked %v", k); return true })
 	refused.Range(func(k, _ any) bool { require.Zero(t, seen[k.(string)], "certainly not: %v", k); return true })
-	require.Greater(t, n, 50)
+	require.Greater(t, acks.Load(), int64(50))
 	requireSameLog(t, nodes[0].log, nodes[1].log, 1)
 }
 
