@@ -39,10 +39,13 @@ func Batch(id string, data ...string) *sink.Batch {
 }
 
 // Run tests s against the contract of sink.Sink. received must return everything that the destination has
-// received so far, in order.
+// received so far, in order. It is nil for a sink that keeps nothing.
 func Run(t *testing.T, s sink.Sink, received func() []string) {
 	t.Helper()
 	t.Run("RepeatsSendTheSameBytes", func(t *testing.T) {
+		if received == nil {
+			return
+		}
 		c := Batch("0123456789abcdef0123456789abcdef", Awkward...)
 		before := len(received())
 		require.True(t, s.Deliver(t.Context(), c).OK)
