@@ -55,7 +55,7 @@ func deliveryFigures(ctx context.Context, o options, p *penstock, receiver strin
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, figure{r.name + ": events/s", e.Rate, false})
+		out = append(out, figure{r.name + ": events/s", e.Rate, false}, figure{r.name + ": server CPU s", e.Per100k, true})
 	}
 	seconds, err := undisturbed(o.host, func() (float64, error) { return p.twenty(ctx, "twenty", receiver, "slow") })
 	return append(out, figure{"19 emitters beside a slow one: s", seconds, true}), err
