@@ -22,7 +22,7 @@ func volume(t *testing.T, fs string) *Volume {
 	}
 	for _, name := range []string{"losetup", "mkfs." + fs, "unshare"} {
 		if _, err := exec.LookPath(name); err != nil {
-			t.Skip("" + name + " is not installed (make jepsen-deps installs it)")
+			t.Skip(name + " is not installed (make jepsen-deps installs it)")
 		}
 	}
 	loop, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
