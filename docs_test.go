@@ -141,15 +141,15 @@ func defined(t *testing.T, document, pattern string) map[string]bool {
 var (
 	section    = regexp.MustCompile(`\bDESIGN (\d+(?:\.\d+)?(?:, \d+\.\d+)*|\w+)`)
 	ruleNumber = regexp.MustCompile(`\b(?:I\d{1,2}|P\d)\b`)
-	caseNumber = regexp.MustCompile(`\b(?:[BFHRS]\d\d|[KL]\d{1,2})\b`)
+	caseNumber = regexp.MustCompile(`\b(?:(?:[BFHQRS]|Sec)\d\d|[KL]\d{1,2})\b`)
 	// caseTest is a test named after its case, or after several.
-	caseTest = regexp.MustCompile(`^Test((?:[BFHRS]\d\d|[KL]\d{1,2})+)[A-Z]`)
+	caseTest = regexp.MustCompile(`^Test((?:(?:[BFHQRS]|Sec)\d\d|[KL]\d{1,2})+)[A-Z]`)
 )
 
 func TestCitedSectionsAndNumbersCanBeLookedUp(t *testing.T) {
 	sections := defined(t, "docs/internals/design.md", `(?m)^#{2,3} (\d+(?:\.\d+)?)\.? `)
 	rules := defined(t, "docs/internals/design.md", `(?m)^\| ([PI]\d+) \|`)
-	cases := defined(t, "docs/internals/cases.md", `(?m)^\| ([A-Z]\d+) \|`)
+	cases := defined(t, "docs/internals/cases.md", `(?m)^\| ([A-Z][a-z]*\d+) \|`)
 	maps.Copy(cases, defined(t, "docs/internals/earlier-contracts.md", `(?m)^\| ([A-Z]\d+) \|`))
 	look := func(where, text string) {
 		for _, m := range section.FindAllStringSubmatch(text, -1) {
@@ -171,7 +171,7 @@ func TestCitedSectionsAndNumbersCanBeLookedUp(t *testing.T) {
 		for _, d := range s.file.Decls {
 			if f, ok := d.(*ast.FuncDecl); ok && s.test {
 				if m := caseTest.FindStringSubmatch(f.Name.Name); m != nil {
-					look(s.path, regexp.MustCompile(`[A-Z]\d+`).ReplaceAllString(m[1], "$0 "))
+					look(s.path, regexp.MustCompile(`[A-Z][a-z]*\d+`).ReplaceAllString(m[1], "$0 "))
 				}
 			}
 		}

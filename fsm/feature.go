@@ -8,7 +8,7 @@ import (
 )
 
 // FeatureLevel is the highest feature level this binary knows. All features of one release share a level.
-const FeatureLevel = 4
+const FeatureLevel = 5
 
 const (
 	levelDedupBound = 2
