@@ -58,6 +58,7 @@ Without --data, the cluster uses a temporary directory and deletes it on exit.`,
 			if err != nil {
 				return err
 			}
+			captureLibraryLog(logger)
 			return a.dev(cmd.Context(), o, logger)
 		},
 	}

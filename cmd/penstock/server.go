@@ -112,6 +112,7 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 	if err != nil {
 		return err
 	}
+	captureLibraryLog(logger)
 	warn(logger, cfg)
 	settings, err := chaos.FromEnv(a.getenv)
 	if err != nil {

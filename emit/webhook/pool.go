@@ -19,6 +19,8 @@ import (
 const rotationGrace = time.Minute
 
 const (
+	// connectTimeout bounds a dial with its TLS handshake, unless webhook.timeout is shorter.
+	connectTimeout = 10 * time.Second
 	// idleTimeout is below the 5 s of Node and Apache, because a request that crosses their close fails.
 	idleTimeout = 4 * time.Second
 	// maxAge is how long a connection gets new requests. A busy one would otherwise never follow a DNS change.
@@ -31,7 +33,8 @@ const (
 // pool holds the connections of one sink. It replaces them when they are old, when attempts keep failing, and
 // when the CA or the client certificate changes.
 type pool struct {
-	refs spec.WebhookTLS // as in the spec
+	refs   spec.WebhookTLS // as in the spec
+	dialer *net.Dialer
 
 	mu           sync.Mutex
 	transport    *http.Transport
@@ -43,15 +46,14 @@ type pool struct {
 	failures     int // consecutive
 }
 
-func newPool(cfg Config) *pool {
+func newPool(cfg Config, timeout time.Duration) *pool {
 	concurrency := cmp.Or(max(cfg.Concurrency, 0), 16)
-	dialer := &net.Dialer{Timeout: 10 * time.Second, KeepAlive: 15 * time.Second}
+	dialer := &net.Dialer{Timeout: min(connectTimeout, timeout), KeepAlive: 15 * time.Second}
 	if cfg.Webhook.DenyPrivate {
 		dialer.Control = denyPrivate
 	}
-	return &pool{refs: cfg.Webhook.TLS, transport: &http.Transport{
-		DialContext:            dialWith(dialer),
-		TLSHandshakeTimeout:    10 * time.Second,
+	return &pool{refs: cfg.Webhook.TLS, dialer: dialer, transport: &http.Transport{
+		DialContext:            dialWith(dialer, nil),
 		MaxConnsPerHost:        concurrency,
 		MaxIdleConns:           concurrency,
 		MaxIdleConnsPerHost:    concurrency,
@@ -79,7 +81,7 @@ func (p *pool) transportFor(pems spec.WebhookTLS) (*http.Transport, error) {
 			return nil, err
 		}
 		p.renew()
-		p.transport.TLSClientConfig = config
+		p.transport.DialTLSContext = dialWith(p.dialer, config)
 	}
 	p.loaded, p.pems, p.invalidSince = true, pems, time.Time{}
 	return p.transport, nil

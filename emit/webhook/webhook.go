@@ -18,6 +18,7 @@
 //   - A 2xx status is a success, even if reading the response body fails.
 //   - A failure reason never contains the URL, a secret or text from the response.
 //   - Each attempt uses at most one connection. It reads up to 64 KiB of the response and keeps 1 KiB.
+//   - Bytes behind an answer are dropped, and fail no later attempt.
 //   - Host names are resolved again at least once a minute, and after repeated failures.
 //
 // The package does not retry, and it ignores proxy settings in the environment.
@@ -85,11 +86,12 @@ func New(cfg Config) (*Sink, error) {
 	if len(cfg.Webhook.Secrets) > 2 {
 		return nil, errors.New("webhook: at most two secrets")
 	}
-	s := &Sink{spec: cfg.Webhook, secrets: cfg.Secrets, timeout: cfg.Webhook.Timeout.Duration(), classes: classes, pool: newPool(cfg)}
+	s := &Sink{spec: cfg.Webhook, secrets: cfg.Secrets, timeout: cfg.Webhook.Timeout.Duration(), classes: classes}
 	s.window = []string{strconv.FormatInt(int64(cfg.RepeatWindow/time.Second), 10)}
 	if s.timeout <= 0 {
 		s.timeout = defaultTimeout
 	}
+	s.pool = newPool(cfg, s.timeout)
 	return s, nil
 }
 
@@ -156,7 +158,7 @@ func readHead(resp *http.Response, cancel context.CancelFunc) []byte {
 	if head.Len() == 0 {
 		return nil
 	}
-	return head.Bytes()
+	return bytes.Clone(head.Bytes()) // without the spare room of the buffer
 }
 
 func statusReason(status int) string {

@@ -289,24 +289,10 @@ func TestB20NetworkFaultsAreTransientAndNameTheFault(t *testing.T) {
 
 // serveRaw answers each connection with do, after the request's first bytes, and closes it.
 func serveRaw(t *testing.T, do func(net.Conn)) (url string) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			wg.Go(func() {
-				defer c.Close()
-				_, _ = c.Read(make([]byte, 64<<10))
-				do(c)
-			})
-		}
+	return "http://" + serveConnections(t, func(c net.Conn) {
+		_, _ = c.Read(make([]byte, 64<<10))
+		do(c)
 	})
-	t.Cleanup(func() { l.Close(); wg.Wait() })
-	return "http://" + l.Addr().String()
 }
 
 func TestStatusDecidesRegardlessOfTheResponseBody(t *testing.T) {

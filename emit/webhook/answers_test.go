@@ -1,0 +1,116 @@
+package webhook
+
+import (
+	"bufio"
+	"bytes"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/sink/sinktest"
+	"penstock/internal/spec"
+)
+
+var wholeAnswers = []string{
+	"HTTP/1.1 204 No Content\r\n\r\n",
+	"HTTP/1.1 204 No Content\r\nContent-Length: 5\r\n\r\n",
+	"HTTP/1.1 204 No Content\r\nTransfer-Encoding: chunked\r\n\r\n",
+	"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n",
+	"HTTP/1.1 200 OK\nContent-Length: 10\n\nHTTP/1.1 x",
+	"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nX-Long: " + strings.Repeat("x", 4087) + "\r\nContent-Length: 2\r\n\r\nok",
+	"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nA;x=y\r\n\r\n0\r\n\r\nabc\r\n0\r\nTrailer: 1\r\n\r\n",
+}
+
+func TestAnswersPassUnchangedAndBytesBetweenThemDoNot(t *testing.T) {
+	for _, stray := range []string{"", "\r\n", `{"ok":true}`, "HTTP/2 HTTP/1.", strings.Repeat("x", 10_000)} {
+		sent, want := strings.Join(wholeAnswers, stray)+stray, strings.Join(wholeAnswers, "")
+		for _, in := range []io.Reader{strings.NewReader(sent), iotest.OneByteReader(strings.NewReader(sent))} {
+			got, err := io.ReadAll(newAnswerReader(in))
+			require.NoError(t, err)
+			require.Equal(t, want, string(got))
+		}
+	}
+	_, err := io.ReadAll(newAnswerReader(strings.NewReader(wholeAnswers[0] + strings.Repeat("x", 2*drainedBytes))))
+	require.ErrorIs(t, err, errStrayBytes)
+}
+
+// The reader never changes the status of a connection's first answer.
+func FuzzAnswerReader(f *testing.F) {
+	for _, answer := range wholeAnswers {
+		f.Add([]byte(answer))
+	}
+	f.Fuzz(func(t *testing.T, sent []byte) {
+		got, _ := io.ReadAll(newAnswerReader(bytes.NewReader(sent)))
+		want, err := http.ReadResponse(bufio.NewReader(bytes.NewReader(sent)), nil)
+		if err != nil {
+			return
+		}
+		passed, err := http.ReadResponse(bufio.NewReader(bytes.NewReader(got)), nil)
+		require.NoError(t, err)
+		require.Equal(t, want.StatusCode, passed.StatusCode)
+	})
+}
+
+// serveConnections calls serve for each connection, and returns the address.
+func serveConnections(t *testing.T, serve func(net.Conn)) string {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			running.Go(func() {
+				defer c.Close()
+				serve(c)
+			})
+		}
+	})
+	t.Cleanup(func() {
+		l.Close()
+		running.Wait()
+	})
+	return l.Addr().String()
+}
+
+func TestR04BytesBehindAnAnswerFailNoAttempt(t *testing.T) {
+	for _, answer := range wholeAnswers {
+		var requests atomic.Int64
+		address := serveConnections(t, func(c net.Conn) {
+			in, late := bufio.NewReader(c), ""
+			for req, err := http.ReadRequest(in); err == nil; req, err = http.ReadRequest(in) {
+				_, _ = io.Copy(io.Discard, req.Body)
+				requests.Add(1)
+				_, _ = io.WriteString(c, late+answer+"at once")
+				late = "after the next request"
+			}
+		})
+		s, err := New(Config{Webhook: spec.Webhook{URL: "http://" + address}})
+		require.NoError(t, err)
+		for range 50 {
+			res := s.Deliver(t.Context(), sinktest.Batch("c", "1"))
+			require.True(t, res.OK, "%q: %s", answer, res.Reason)
+		}
+		require.NoError(t, s.Close())
+		require.EqualValues(t, 50, requests.Load())
+	}
+}
+
+func TestB16AHangingHandshakeEndsWithTheTimeout(t *testing.T) {
+	closed := make(chan error, 1)
+	address := serveConnections(t, func(c net.Conn) {
+		_ = c.SetReadDeadline(time.Now().Add(connectTimeout / 2))
+		_, err := io.Copy(io.Discard, c)
+		closed <- err
+	})
+	s, err := New(Config{Webhook: spec.Webhook{URL: "https://" + address, Timeout: spec.Duration(300 * time.Millisecond)}})
+	require.NoError(t, err)
+	require.Contains(t, s.Deliver(t.Context(), sinktest.Batch("c", "1")).Reason, "within 300ms")
+	require.NoError(t, <-closed, "the connection stayed open")
+}
