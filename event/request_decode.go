@@ -23,6 +23,10 @@ func (req *Request) Len() int { return len(req.envelopes) / envelopeSize }
 // PayloadBytes returns the size of all events before compression.
 func (req *Request) PayloadBytes() int { return req.raw }
 
+// Compressed reports whether Events decompresses the payload. The events' data then shares one new buffer. Otherwise
+// it shares the bytes that the request was decoded from.
+func (req *Request) Compressed() bool { return req.compressed }
+
 // Envelope returns the envelope of event i.
 func (req *Request) Envelope(i int) Envelope {
 	p := req.envelopes[i*envelopeSize:][:envelopeSize]

@@ -44,8 +44,40 @@ func (d *decoder) flush() {
 	done := len(d.deliveries)
 	d.deliveries = slices.Grow(d.deliveries, len(d.queue))[:done+len(d.queue)]
 	d.err = cmp.Or(d.err, decodeInHalves(d.deliveries[done:], d.queue))
+	if d.err == nil && keepsMoreAlive(d.queue) {
+		copyData(d.deliveries[done:])
+	}
 	clear(d.queue)
 	d.queue, d.requests = d.queue[:0], 0
+}
+
+// keepsMoreAlive reports whether the buffers that the events share are over an eighth larger than the events. An
+// emitter counts only the events against its memory (F14).
+func keepsMoreAlive(events []logread.Numbered) bool {
+	counted, alive := 0, 0
+	for i, n := range events {
+		counted += int(n.Request.Envelope(n.I).Length)
+		if i == 0 || events[i-1].Request != n.Request {
+			alive += n.Request.KeptAlive()
+		}
+	}
+	return alive > counted+counted/8
+}
+
+// copyData moves the data of the deliveries to one buffer of their own.
+func copyData(deliveries []emit.Delivery) {
+	size := 0
+	for i := range deliveries {
+		size += len(deliveries[i].Event.Data)
+	}
+	buffer := make([]byte, 0, size)
+	for i := range deliveries {
+		if data := &deliveries[i].Event.Data; *data != nil {
+			from := len(buffer)
+			buffer = append(buffer, *data...)
+			*data = slices.Clip(buffer[from:])
+		}
+	}
 }
 
 func decodeInHalves(out []emit.Delivery, events []logread.Numbered) error {

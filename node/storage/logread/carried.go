@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/hashicorp/raft"
+
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -17,7 +19,7 @@ type carry struct {
 	*Request
 }
 
-func (e *Entry) addCarry(raw []byte, index uint64) error {
+func (e *Entry) addCarry(raw []byte, in *raft.Log) error {
 	c, err := command.Decode(raw)
 	if errors.Is(err, command.ErrMalformed) {
 		return nil // the state machine rejected it too
@@ -30,7 +32,7 @@ func (e *Entry) addCarry(raw []byte, index uint64) error {
 	if err != nil || uint64(b.Len()) != command.CountSpans(x.Spans) {
 		return nil
 	}
-	e.carries = append(e.carries, &carry{x.ChannelIndex, x.First, &Request{Index: index, Request: b, spans: x.Spans}})
+	e.carries = append(e.carries, &carry{x.ChannelIndex, x.First, &Request{Index: in.Index, Request: b, entry: len(in.Data), spans: x.Spans}})
 	e.size += 2*int64(b.PayloadBytes()) + int64(b.Len())*eventOverhead
 	return nil
 }

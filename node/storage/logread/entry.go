@@ -43,6 +43,7 @@ type Request struct {
 	Refused bool
 	*event.Request
 
+	entry   int // bytes of the log entry
 	rejects *fsm.EntryRejects
 	spans   []command.Span // of carried events: where they were committed
 	decode  sync.Once
@@ -88,6 +89,14 @@ func (req *Request) Event(i int) (event.Event, error) {
 		return event.Event{}, fmt.Errorf("request at %s: %w", req.Position(0), req.err)
 	}
 	return req.events[i], nil
+}
+
+// KeptAlive returns the bytes that the data of any one of the request's events keeps alive.
+func (req *Request) KeptAlive() int {
+	if req.Compressed() {
+		return req.PayloadBytes()
+	}
+	return req.entry
 }
 
 // lostMark distinguishes a placeholder from Raft's own no-ops, which have no data.

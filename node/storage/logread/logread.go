@@ -127,7 +127,7 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
 		if kind == command.KindCarry {
-			if err := e.addCarry(c, raw.Index); err != nil {
+			if err := e.addCarry(c, raw); err != nil {
 				return nil, fmt.Errorf("command %d: %w", i, err)
 			}
 		}
@@ -143,7 +143,7 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 		if err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
-		s := &Request{Index: raw.Index, Stamp: frame.Stamp, FirstOrdinal: ordinal, Request: b}
+		s := &Request{Index: raw.Index, Stamp: frame.Stamp, FirstOrdinal: ordinal, Request: b, entry: len(raw.Data)}
 		if rejected {
 			s.Refused = rejects.Request(requests)
 			s.rejects = &rejects
