@@ -18,9 +18,13 @@ func (r *runner) startReads(now time.Time) {
 // wantsMore reports whether the memory and the queue of first attempts have room. That queue only needs to
 // keep the slots busy, unless the runner is looking for newer events.
 func (r *runner) wantsMore() bool {
-	return !r.memory.full() && r.waiting < r.cfg.MaxWaiting && !r.letters.blocks() &&
-		(r.sched.first.len() < max(32, 2*r.sched.slots) || r.sched.newestFirst)
+	return !r.memory.full() && !r.letters.blocks() &&
+		(r.sched.first.len() < max(32, 2*r.sched.slots) || r.looksAhead()) && r.hasRoom()
 }
+
+// looksAhead reports whether the runner reads towards the end of the backlog, to find events that do not fail. With
+// large batches that would read too much of the log in every outage.
+func (r *runner) looksAhead() bool { return r.sched.newestFirst() && r.cfg.Emitter.Batch.Events <= 1 }
 
 // readMore reads the next batch if there is room for it.
 func (r *runner) readMore(now time.Time) {
@@ -117,7 +121,7 @@ func (r *runner) admit(b Batch) {
 	if free {
 		r.sched.add(bs, now)
 	}
-	if !free || bs.due.After(now) || r.sched.newestFirst {
+	if !free || bs.due.After(now) || r.looksAhead() {
 		r.memory.shed(bs)
 	}
 }
@@ -162,7 +166,7 @@ func (r *runner) finish(bs *batchState) {
 	for r.admitted.len() > 0 && r.admitted.front().done {
 		r.admitted.pop()
 	}
-	if r.admitted.len() > 2*r.waiting+1024 { // finished ones pile up behind one that waits
+	if r.admitted.len() > r.waiting+r.waiting/4+1024 { // finished ones pile up behind one that waits
 		r.admitted.deleteFunc(func(bs *batchState) bool { return bs.done })
 	}
 }
@@ -179,8 +183,11 @@ func (r *runner) leaveLanes(bs *batchState) {
 }
 
 // exceedsMemory reports whether bs needs a reload that does not fit in memory now. Any size fits if nothing
-// else is in flight or waiting for the volume.
+// else is in flight or waiting for the volume. Retries leave a quarter of the memory to new events.
 func (r *runner) exceedsMemory(bs *batchState) bool {
-	others := r.sched.inFlight + r.letters.unwritten()
-	return bs.deliveries == nil && others > 0 && !r.memory.fits(bs.bytes)
+	need, others := bs.bytes, r.sched.inFlight+r.letters.unwritten()
+	if bs.attempts > 0 && r.sched.retriesInFlight > 0 {
+		need += r.memory.limit / 4
+	}
+	return bs.deliveries == nil && others > 0 && !r.memory.fits(need)
 }

@@ -31,7 +31,6 @@ func (r *runner) mayStart() bool {
 // startAttempts fills the free slots.
 func (r *runner) startAttempts(now time.Time) {
 	r.throttleAt = time.Time{}
-	r.sched.newestFirst = now.Before(r.newestUntil)
 	r.startRequested(now)
 	r.giveUpSpent(now)
 	for r.mayStart() && r.sched.ready() {
@@ -49,15 +48,12 @@ func (r *runner) startAttempts(now time.Time) {
 }
 
 // admitNext takes the next batch that the throttle admits. If there is none, it returns nil and sets
-// throttleAt. While the breaker is open it tries both queues, because each has its own probe.
+// throttleAt. It tries both queues, because the throttle may stop only one of them.
 func (r *runner) admitNext(now time.Time) *batchState {
 	r.deferHeld(now)
-	queues := [...]bool{r.sched.next(), false}
-	if r.deps.Target.Status().Open {
-		queues = [...]bool{false, true}
-	}
-	for i, retry := range queues {
-		if !r.sched.waits(retry) || (i == 1 && queues[0] == retry) || r.exceedsMemory(r.sched.front(retry)) {
+	turn := r.sched.next()
+	for _, retry := range [...]bool{turn, !turn} {
+		if !r.sched.offers(retry) || r.exceedsMemory(r.sched.front(retry)) {
 			continue
 		}
 		permit, again := r.deps.Target.Admit(now, r.request(r.sched.front(retry), retry))
@@ -66,14 +62,11 @@ func (r *runner) admitNext(now time.Time) *batchState {
 			bs.permit = permit
 			return bs
 		}
-		if again.IsZero() && r.sched.inFlight == 0 {
-			again = now.Add(throttlePoll) // a replay has the slot, and its end will not wake the loop
+		if again.IsZero() {
+			again = now.Add(throttlePoll) // a replay may have the slot, and its end will not wake the loop
 		}
-		if !again.IsZero() && (r.throttleAt.IsZero() || again.Before(r.throttleAt)) {
+		if r.throttleAt.IsZero() || again.Before(r.throttleAt) {
 			r.throttleAt = again
-		}
-		if !r.deps.Target.Status().Open {
-			return nil
 		}
 	}
 	return nil
@@ -112,11 +105,12 @@ func (r *runner) onAttempt(d attemptDone) {
 	bs, now := d.bs, time.Now()
 	r.memory.unreserve(bs)
 	if d.cause == "" {
-		if refusing := bs.permit.End(now, d.sent); bs.operator != nil {
+		if bs.permit.End(now, d.sent); bs.operator != nil {
 			r.onRequested(&d)
-		} else if refusing {
-			r.newestUntil = now.Add(newestFirstFor)
 		}
+	}
+	if d.sent.Fate == target.Answered {
+		r.sched.learn(bs, !d.sent.OK && !target.Rejected(d.sent.Class))
 	}
 	r.sched.release(bs)
 	switch {
@@ -188,9 +182,6 @@ func (r *runner) onFailed(bs *batchState, res Result) {
 	}
 	r.memory.remember(bs, out, res.Body)
 	r.noteAnswer(bs, time.Now(), res.Status, res.RetryAfter)
-	if bs.limited && bs.attempts > 1 {
-		r.sched.yield()
-	}
 
 	if r.atMostOnce() {
 		r.resolve(bs, delivery.Lost, out)

@@ -46,7 +46,9 @@ func TestExcessBacklogBecomesDeadLettersOldestFirst(t *testing.T) {
 			require.Equal(t, causeBacklog, l.Cause)
 			require.Equal(t, delivery.ClassTransient, l.Class)
 			require.NotEmpty(t, l.Reason)
-			oldest = max(oldest, l.Seq)
+			if l.Attempts == 0 { // the others were probes, which are the newest events
+				oldest = max(oldest, l.Seq)
+			}
 		}
 		w.mu.Unlock()
 		require.GreaterOrEqual(t, dead, 300)

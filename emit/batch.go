@@ -1,6 +1,7 @@
 package emit
 
 import (
+	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -31,6 +32,7 @@ type batchState struct {
 	failedHere bool   // an attempt failed in this Run
 	announced  bool   // at-most-once: the only attempt is announced
 	retry      bool   // holds a slot as a retry
+	overtook   bool   // its latest attempt started from the end of its queue
 	parked     bool
 	limited    bool // its last attempt was rate-limited
 	backlog    bool // being given up without an attempt, by giveUpBacklog or giveUpSpent
@@ -87,6 +89,15 @@ func lastStretch(deliveries []Delivery) uint64 {
 	return deliveries[i].Seq
 }
 
+// detach returns a copy of the deliveries that does not keep the rest of their batch alive (F14).
+func detach(deliveries []Delivery) []Delivery {
+	deliveries = slices.Clone(deliveries)
+	for i := range deliveries {
+		deliveries[i].Event = deliveries[i].Event.Clone()
+	}
+	return deliveries
+}
+
 // split separates poison from the other deliveries, preserving order. Without poison it does not copy.
 func split(deliveries []Delivery) (good, poison []Delivery) {
 	for i := range deliveries {
@@ -102,7 +113,7 @@ func split(deliveries []Delivery) (good, poison []Delivery) {
 			good = append(good, deliveries[i])
 		}
 	}
-	return good, poison
+	return detach(good), detach(poison)
 }
 
 // oneLine sanitises a reason: valid UTF-8, no control characters, at most MaxReason bytes.

@@ -28,7 +28,8 @@ type Config struct {
 	// Window returns how many deliveries Run may read beyond the oldest unresolved one. The result never
 	// shrinks. Default: no limit.
 	Window func() uint64
-	// MaxWaiting limits the unresolved batches that Run tracks. Default 65,536.
+	// MaxWaiting limits the unresolved batches that Run tracks, unless most of them wait because of failures. Then
+	// only Deps.Room limits them. Default 65,536.
 	MaxWaiting int
 	// MemoryBytes limits the payload kept in memory. The rest is reloaded when needed. Default 32 MiB.
 	MemoryBytes int
@@ -54,8 +55,8 @@ type Config struct {
 	// Resolved, if set, reports whether all deliveries from first to last are resolved. Run polls it for
 	// stuck and spilled batches, because operators may discard them.
 	Resolved func(first, last uint64) bool
-	// Overfull, if set, reports whether the backlog exceeds the channel's limit. While it does and the
-	// destination is failing, the oldest waiting deliveries become dead letters.
+	// Overfull, if set, reports whether the backlog exceeds the channel's limit. While it does, the oldest
+	// waiting deliveries become dead letters, if they or the destination keep failing.
 	Overfull func() bool
 }
 
@@ -67,6 +68,7 @@ type Deps struct {
 	Lease       Lease
 	Target      *target.Target // from NewTarget; share it with the emitter's replays and jobs
 	Control     *Control       // optional
+	Room        *Room          // optional; share it between all Runs of a node
 	Metrics     *Metrics       // optional
 	Logger      *slog.Logger   // optional
 }

@@ -28,7 +28,7 @@
 //     or have a committed final outcome. Repeats may arrive late, but first arrivals are in order.
 //   - With at-most-once, the attempt is announced in the log first and is never repeated.
 //   - Runs share only their [Deps], so a failing emitter does not slow down the others.
-//   - Config.MaxWaiting, Config.MemoryBytes and Config.Emitter.Concurrency bound the memory.
+//   - Deps.Room, Config.MemoryBytes and Config.Emitter.Concurrency bound the memory.
 //   - Without the lease, a Run neither starts attempts nor proposes. It resumes when the lease returns.
 //
 // The package stores nothing and knows nothing of Raft; node/dispatch/owner implements its interfaces. DESIGN.md in

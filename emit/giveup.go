@@ -32,13 +32,18 @@ const backlogAhead = 64
 
 // giveUpBacklog turns the oldest waiting deliveries into dead letters while the backlog is over its limit and
 // this Run has seen the destination fail. They need no failed attempt of their own, because most get none
-// during an outage. Attempts in flight are not affected.
+// during an outage. While the destination works, it gives up only deliveries that keep failing, so that they do
+// not get the channel's producers refused. Attempts in flight are not affected.
 func (r *runner) giveUpBacklog(now time.Time) {
-	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || now.Before(r.backlogAt) || r.deps.Target.Status().Healthy(now) {
+	if r.cfg.Overfull == nil || !r.anyFailed || r.atMostOnce() || now.Before(r.backlogAt) {
+		return
+	}
+	healthy := r.deps.Target.Status().Healthy(now)
+	if healthy && len(r.sched.waiting) == 0 {
 		return
 	}
 	for r.mayGiveUp() && r.cfg.Overfull() {
-		bs := r.sched.takeOldest(func(bs *batchState) bool { return !r.exceedsMemory(bs) })
+		bs := r.sched.takeOldest(func(bs *batchState) bool { return !r.exceedsMemory(bs) && (!healthy || bs.attempts >= keepsFailing) })
 		if bs == nil {
 			return
 		}
@@ -105,7 +110,10 @@ func (s *schedule) takeOldest(take func(*batchState) bool) (bs *batchState) {
 }
 
 // outage samples the end of the backlog while the breaker is open, oldest sample first.
-type outage struct{ marks []mark }
+type outage struct {
+marks []mark
+sortAt time.Time // when to look for expired retries again
+}
 
 type mark struct {
 	at  time.Time
@@ -127,8 +135,13 @@ func (r *runner) giveUpSpent(now time.Time) {
 		return
 	}
 	r.markOutage(now, ttl)
+	outlived := func(bs *batchState) bool { return r.outlived(bs, status.OpenSince, now, ttl) }
+	if !now.Before(r.outage.sortAt) { // retries do not wait in the order of their age
+		r.outage.sortAt = now.Add(visitEvery(r.sched.again.len()))
+		r.sched.again.moveToFront(outlived)
+	}
 	for r.mayGiveUp() {
-		bs := r.sched.takeFront(func(bs *batchState) bool { return r.outlived(bs, status.OpenSince, now, ttl) })
+		bs := r.sched.takeFront(outlived)
 		if bs == nil {
 			return
 		}

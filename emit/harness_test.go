@@ -46,6 +46,9 @@ type harness struct {
 	began   time.Time
 
 	control *Control // for one Run, or nil
+	room    *Room    // or nil
+	// forgetful leaves journal, outcomes and sends empty, for long runs.
+	forgetful bool
 }
 
 type send struct {
@@ -134,8 +137,10 @@ func (w *harness) Propose(_ context.Context, outcomes []Outcome) error {
 		}
 	}
 	for _, o := range outcomes {
-		w.journal = append(w.journal, fmt.Sprintf("%s %d-%d", o.Kind, o.First, o.Last))
-		w.outcomes = append(w.outcomes, o)
+		if !w.forgetful {
+			w.journal = append(w.journal, fmt.Sprintf("%s %d-%d", o.Kind, o.First, o.Last))
+			w.outcomes = append(w.outcomes, o)
+		}
 		p := w.prior[o.First]
 		switch {
 		case o.Kind == delivery.Attempted:
@@ -201,8 +206,10 @@ func (w *harness) Deliver(ctx context.Context, b *Batch) Result {
 		s.seqs = append(s.seqs, d.Seq)
 	}
 	w.mu.Lock()
-	w.sends = append(w.sends, s)
-	w.journal = append(w.journal, "send "+b.ID)
+	if !w.forgetful {
+		w.sends = append(w.sends, s)
+		w.journal = append(w.journal, "send "+b.ID)
+	}
 	deliver := w.deliver
 	w.mu.Unlock()
 	return deliver(ctx, b)
@@ -250,7 +257,7 @@ func (w *harness) startTo(cfg Config, to *target.Target) (stop func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: to, Control: w.control})
+		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: to, Control: w.control, Room: w.room})
 	}()
 	return func() error {
 		cancel()

@@ -57,7 +57,7 @@ func (r *runner) deferHeld(now time.Time) {
 		return
 	}
 	for _, retry := range [...]bool{false, true} {
-		for r.sched.waits(retry) && r.holds[r.sched.front(retry).key].After(now) {
+		for r.sched.offers(retry) && r.holds[r.sched.front(retry).key].After(now) {
 			bs := r.sched.pop(retry)
 			bs.due = r.holds[bs.key]
 			r.sched.add(bs, now)

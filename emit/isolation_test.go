@@ -75,7 +75,7 @@ func TestFirstAttemptsAreNotStuckBehindRetries(t *testing.T) { // B56
 	})
 }
 
-func TestRetriesHoldAtMostHalfOfTheSlotsWhileFirstAttemptsWait(t *testing.T) {
+func TestRetriesHoldAtMostHalfOfTheSlots(t *testing.T) {
 	s := schedule{slots: 8}
 	now := time.Now()
 	for i := range 20 {
@@ -95,6 +95,14 @@ func TestRetriesHoldAtMostHalfOfTheSlotsWhileFirstAttemptsWait(t *testing.T) {
 			require.False(t, next.retry)
 		}
 	}
+	idle := schedule{slots: 8}
+	for i := range 20 {
+		idle.add(&batchState{first: uint64(i), attempts: 1}, now)
+	}
+	for idle.offers(true) {
+		idle.pick(true)
+	}
+	require.Equal(t, 4, idle.inFlight, "also while no first attempt waits")
 	one := schedule{slots: 1}
 	for i := range 4 {
 		one.add(&batchState{first: uint64(i), attempts: 1}, now)

@@ -85,6 +85,7 @@ func weight(deliveries []Delivery) int {
 	for i := range deliveries {
 		e := &deliveries[i].Event
 		n += 384 + len(e.Data) + len(e.ID) + len(e.Source) + len(e.Type) + len(e.Subject)
+		n += len(e.Time) + len(e.DataContentType) + len(e.DataSchema)
 		for _, x := range e.Extensions {
 			n += 40 + len(x.Name) + len(x.Value)
 		}

@@ -22,6 +22,7 @@ type Metrics struct {
 	limited   *prometheus.GaugeVec
 	pace      *prometheus.GaugeVec
 	stuck     *prometheus.GaugeVec
+	outOfRoom *prometheus.GaugeVec
 	breaker   *prometheus.GaugeVec
 	replays   *prometheus.CounterVec
 	proposals *prometheus.CounterVec
@@ -43,15 +44,16 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "penstock_emit_delivery_seconds", Help: "Time from accepting an event to delivering it, with retries but without replays.",
 			Buckets: []float64{0.005, 0.025, 0.1, 0.25, 1, 5, 30, 300, 3600, 86_400, 259_200},
 		}, labels),
-		lag:      gauge("penstock_emit_lag_events", "Unresolved deliveries, as counted by the emitter's owner."),
-		inFlight: gauge("penstock_emit_in_flight", "Running attempts."),
-		waiting:  gauge("penstock_emit_retries_waiting", "Batches waiting for their next attempt."),
-		held:     gauge("penstock_emit_held", "1 while the emitter is held, because the node cannot write dead letters."),
-		parked:   gauge("penstock_emit_parked", "Batches with used-up retries that block their order key (on_key_failure: park)."),
-		limited:  gauge("penstock_emit_rate_limited", "Batches that wait because their last attempt got a 429 or a Retry-After."),
-		pace:     gauge("penstock_emit_pace", "Requests per second to which 429 answers have slowed the whole emitter; 0 if they have not."),
-		stuck:    gauge("penstock_emit_oldest_stuck_key_seconds", "The longest time for which a failing batch has been blocking its order key."),
-		breaker:  gauge("penstock_emit_breaker_open", "1 while the circuit breaker is open: Penstock only probes the destination."),
+		lag:       gauge("penstock_emit_lag_events", "Unresolved deliveries, as counted by the emitter's owner."),
+		inFlight:  gauge("penstock_emit_in_flight", "Running attempts."),
+		waiting:   gauge("penstock_emit_retries_waiting", "Batches waiting for their next attempt."),
+		held:      gauge("penstock_emit_held", "1 while the emitter is held, because the node cannot write dead letters."),
+		parked:    gauge("penstock_emit_parked", "Batches with used-up retries that block their order key (on_key_failure: park)."),
+		limited:   gauge("penstock_emit_rate_limited", "Batches that wait because their last attempt got a 429 or a Retry-After."),
+		pace:      gauge("penstock_emit_pace", "Requests per second to which 429 answers have slowed the whole emitter; 0 if they have not."),
+		stuck:     gauge("penstock_emit_oldest_stuck_key_seconds", "The longest time for which a failing batch has been blocking its order key."),
+		breaker:   gauge("penstock_emit_breaker_open", "1 while the circuit breaker is open: Penstock only probes the destination."),
+		outOfRoom: gauge("penstock_emit_out_of_room", "1 while the emitter reads no further events, because too many failing ones wait."),
 		replays: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_replays_total",
 			Help: "Replays of dead letters with a committed result: delivered, failed.",
@@ -61,7 +63,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}, []string{"channel", "emitter", "outcome"}),
 	}
 	if reg != nil {
-		reg.MustRegister(m.limited, m.pace, m.stuck)
+		reg.MustRegister(m.limited, m.pace, m.stuck, m.outOfRoom)
 		reg.MustRegister(m.outcomes, m.latency, m.lag, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.replays, m.proposals)
 	}
 	return m
@@ -80,7 +82,7 @@ func (m *Metrics) Forget(channel, emitter string) {
 
 // forgetGauges deletes the gauges, because a former owner would export stale values.
 func (m *Metrics) forgetGauges(channel, emitter string) {
-	for _, g := range []*prometheus.GaugeVec{m.lag, m.limited, m.pace, m.stuck, m.inFlight, m.waiting, m.held, m.parked, m.breaker} {
+	for _, g := range []*prometheus.GaugeVec{m.lag, m.limited, m.pace, m.stuck, m.inFlight, m.waiting, m.held, m.parked, m.breaker, m.outOfRoom} {
 		g.DeleteLabelValues(channel, emitter)
 	}
 }
@@ -129,7 +131,8 @@ func (m *meter) gauges(inFlight, waiting, parked int, held, open bool) {
 	m.m.breaker.WithLabelValues(m.channel, m.emitter).Set(asFloat(open))
 }
 
-func (m *meter) waits(limited int, pace float64, stuck time.Duration) {
+func (m *meter) waits(limited int, pace float64, stuck time.Duration, outOfRoom bool) {
+	m.m.outOfRoom.WithLabelValues(m.channel, m.emitter).Set(asFloat(outOfRoom))
 	m.m.limited.WithLabelValues(m.channel, m.emitter).Set(float64(limited))
 	m.m.pace.WithLabelValues(m.channel, m.emitter).Set(pace)
 	m.m.stuck.WithLabelValues(m.channel, m.emitter).Set(stuck.Seconds())

@@ -86,7 +86,7 @@ func (r *runner) continueWhole(div *division) {
 		r.finish(bs)
 	default:
 		r.memory.unload(bs)
-		r.memory.load(bs, div.rest)
+		r.memory.load(bs, detach(div.rest))
 		r.onFailed(bs, div.failure)
 	}
 }

@@ -29,6 +29,7 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 	r.outbox.running.Wait()
 	r.letters.running.Wait()
 	r.waitAttempts()
+	r.deps.Room.takeBack(r.cfg.Channel, r.loan.size)
 	if err != nil {
 		return fmt.Errorf("run emitter %s/%s: %w", cfg.Channel, cfg.Emitter.Name, err)
 	}
@@ -60,6 +61,7 @@ type runner struct {
 	// the unresolved batches
 	admitted fifo[*batchState] // in log order, starting with the oldest unresolved
 	waiting  int               // admitted and not done
+	loan     loan
 	spill    spill
 	window   uint64 // the last result of Config.Window
 	ahead    uint64 // the window must reach this sequence number before reading resumes
@@ -68,10 +70,10 @@ type runner struct {
 	lanes       *lanes
 	sched       schedule
 	throttleAt  time.Time // when to try the throttle again; zero if no timer is needed
-	newestUntil time.Time // see schedule.newestFirst
 	holds       keyHolds
 	limited     int                  // batches with limited set
 	stuck       map[*batchState]bool // have failed, and are in a lane
+	behindStuck int                  // batches behind them, counted every second
 	requested   fifo[*batchState]    // by operators, waiting for a slot
 
 	// giving up without an attempt
@@ -106,6 +108,9 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	}
 	if deps.Control == nil {
 		r.deps.Control = NewControl()
+	}
+	if deps.Room == nil {
+		r.deps.Room = NewRoom(RoomSize)
 	}
 	r.reader = newReader(ctx, deps.Source, r.log)
 	r.outbox = newOutbox(&r.cfg, deps, r.meter, r.log)
@@ -231,17 +236,22 @@ func (r *runner) untilNext(now time.Time) time.Duration {
 	return max(0, next.Sub(now))
 }
 
+// visitEvery returns the pause between two visits to n batches. It grows with n, which bounds their cost.
+func visitEvery(n int) time.Duration { return time.Second * time.Duration(1+n/65_536) }
+
 // everySecond does the work that nothing signals, and refreshes the gauges.
 func (r *runner) everySecond(now time.Time) {
 	if now.Before(r.lagAt) {
 		return
 	}
-	r.lagAt = now.Add(time.Second)
+	r.lagAt = now.Add(visitEvery(len(r.stuck)))
 	r.holds.expire(now)
 	r.dropDiscarded()
-	parked, stuckFor := r.stuckTotals()
+	r.returnRoom()
+	parked, behind, stuckFor := r.stuckTotals()
+	r.behindStuck = behind
 	status := r.deps.Target.Status()
-	r.meter.waits(r.limited, status.Pace, stuckFor)
+	r.meter.waits(r.limited, status.Pace, stuckFor, r.loan.refused)
 	r.meter.gauges(r.sched.inFlight, len(r.sched.waiting), parked, r.letters.held, status.Open)
 	if r.cfg.Pending != nil {
 		r.meter.lag(r.cfg.Pending())

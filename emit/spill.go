@@ -37,7 +37,7 @@ func (r *runner) mustAwaitSpill(b *Batch) bool {
 
 // trySpill reports whether it has put b into the spill.
 func (r *runner) trySpill(b *Batch) bool {
-	crowded := r.waiting >= r.cfg.MaxWaiting/2
+	crowded := r.waiting >= r.cfg.MaxWaiting/2 || r.waiting >= ownRoom/2 && r.deps.Room.short()
 	if !crowded && r.spill.count == 0 || r.spill.count >= spillBatches {
 		return false
 	}

@@ -45,6 +45,8 @@ type Waiting struct {
 	// Pace is the number of requests per second to which refusals have slowed the emitter, or 0.
 	Pace        float64 `json:"pace,omitempty"`
 	BreakerOpen bool    `json:"breaker_open,omitempty"`
+	// OutOfRoom means that the emitter reads no further events, because too many failing ones wait.
+	OutOfRoom bool `json:"out_of_room,omitempty"`
 	// ReplaysHeld is the remaining time for which a rate limit delays the emitter's replays.
 	ReplaysHeld time.Duration `json:"replays_held,omitempty"`
 }
@@ -68,7 +70,7 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 	status := r.deps.Target.Status()
 	w := Waiting{
 		KeyHeld: max(0, time.Until(r.holds[own.key])), ReplaysHeld: max(0, time.Until(status.ReplaysAt)),
-		Pace: status.Pace, BreakerOpen: status.Open,
+		Pace: status.Pace, BreakerOpen: status.Open, OutOfRoom: r.loan.refused,
 	}
 	head := own
 	for before := r.lanes.before(head); before != nil; before = r.lanes.before(head) {
@@ -187,14 +189,18 @@ func (r *runner) dropDiscarded() {
 	}
 }
 
-// stuckTotals returns the number of parked batches, and the longest time for which a lane has been stuck.
-func (r *runner) stuckTotals() (parked int, longest time.Duration) {
+// stuckTotals returns the number of parked batches, the number of batches behind stuck ones, and the longest time
+// for which a lane has been stuck.
+func (r *runner) stuckTotals() (parked, behind int, longest time.Duration) {
 	now := r.cfg.Now()
 	for bs := range r.stuck {
 		if bs.parked {
 			parked++
 		}
+		for _, key := range bs.keys {
+			behind += len(r.lanes.byKey[key]) - 1
+		}
 		longest = max(longest, now.Sub(bs.firstFailed)-bs.paused)
 	}
-	return parked, longest
+	return parked, behind, longest
 }

@@ -2,68 +2,27 @@ package target
 
 import "time"
 
-// breaker decides whether the destination is down. The throttle times the probes.
+// breaker stops one sort of attempts while they keep failing, and lets single probes through. The throttle decides
+// when it opens, and how long it pauses. The zero value is closed.
 //
-//	closed ── threshold failures in a row ──> resting ── rest is over, and a probe starts ──> probing
-//	probing ── a success ──> closed           probing ── two failures ──> resting
-//
-// A resting breaker ignores answers, because they belong to attempts from before it opened.
+//	closed ── open ──> pausing ── the pause ends, and an attempt starts ──> probing
+//	                   pausing <──────────── the probe fails ────────────── probing
 type breaker struct {
-	threshold int
-	rest      time.Duration
+	failures int // in a row
 
-	state    breakerState
-	failures int // in a row, in this state
-	restEnds time.Time
+	since   time.Time // when it opened; zero while it is closed
+	pauses  int       // since then
+	probeAt time.Time
+	probing bool
 }
 
-type breakerState uint8
+func (b *breaker) isOpen() bool { return !b.since.IsZero() }
 
-const (
-	closed breakerState = iota
-	resting
-	probing
-)
-
-// probeFailures is one failure for each of the two probes.
-const probeFailures = 2
-
-func (b *breaker) closed() bool { return b.state == closed }
-
-// open begins a rest, unless one has begun.
-func (b *breaker) open(now time.Time) {
-	if b.state != resting {
-		b.state, b.failures, b.restEnds = resting, 0, now.Add(b.rest)
+// pause opens the breaker, unless it is open, and lets no probe start before the given time.
+func (b *breaker) pause(now, until time.Time) {
+	if !b.isOpen() {
+		b.since = now
 	}
-}
-
-// wake ends the rest, so that the next answers count.
-func (b *breaker) wake() {
-	if b.state == resting {
-		b.state = probing
-	}
-}
-
-// restLeft returns how long a probe has to wait.
-func (b *breaker) restLeft(now time.Time) time.Duration {
-	if b.state != resting {
-		return 0
-	}
-	return max(0, b.restEnds.Sub(now))
-}
-
-func (b *breaker) succeeded() {
-	if b.state != resting {
-		b.state, b.failures = closed, 0
-	}
-}
-
-func (b *breaker) failed(now time.Time) {
-	if b.state == resting {
-		return
-	}
-	b.failures++
-	if b.state == closed && b.failures >= b.threshold || b.state == probing && b.failures >= probeFailures {
-		b.open(now)
-	}
+	b.pauses++
+	b.probeAt = until
 }

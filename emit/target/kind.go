@@ -19,7 +19,7 @@ type rules struct {
 	// forced attempts pass at once and take no slot, because an operator waits for them. The throttle still learns
 	// from their answers.
 	forced bool
-	// repeat attempts share one probe while the breaker is open. The others share the second.
+	// repeat attempts send events again. Their failures never stop new events, and they cannot take all slots.
 	repeat bool
 	// replay attempts have their own chaos points and labels in metrics. Unless they are forced, they leave every
 	// other turn of a rate to pending deliveries, and a rate limit on one of them delays them all.
@@ -32,9 +32,9 @@ var kinds = [...]rules{
 	First:     {},
 	Only:      {final: true},
 	Retry:     {repeat: true},
-	Urgent:    {forced: true},
+	Urgent:    {repeat: true, forced: true},
 	Scheduled: {replay: true, repeat: true},
-	Manual:    {replay: true, forced: true},
+	Manual:    {replay: true, repeat: true, forced: true},
 	Job:       {replay: true, repeat: true},
 }
 

@@ -23,7 +23,7 @@ type Config struct {
 	Emitter spec.Emitter
 	// Seed staggers the probes of destinations that fail at the same time.
 	Seed uint64
-	// BreakerFailures is the number of failures in a row that opens the breaker. Default 8; only tests set it.
+	// BreakerFailures raises the number of failures in a row that opens the breaker. Only tests set it.
 	BreakerFailures int
 	Metrics         *Metrics // optional
 }
@@ -45,8 +45,8 @@ func New(s sink.Sink, lease Lease, cfg Config) *Target {
 
 // Permit is the right to make one attempt. The holder must call End once, whether it has called Send or not.
 type Permit struct {
-	target  *Target
-	request Request
+	target *Target
+	ticket ticket
 }
 
 // Granted reports whether Admit has allowed the attempt. Only then may Send and End be called.
@@ -57,10 +57,11 @@ func (p Permit) Granted() bool { return p.target != nil }
 func (t *Target) Admit(now time.Time, q Request) (p Permit, again time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if ok, again := t.throttle.enter(now, kinds[q.Kind]); !ok {
+	admitted, ok, again := t.throttle.enter(now, q)
+	if !ok {
 		return Permit{}, again
 	}
-	return Permit{t, q}, time.Time{}
+	return Permit{t, admitted}, time.Time{}
 }
 
 // Fate says how far an attempt got.
@@ -86,7 +87,7 @@ type Sent struct {
 
 // Send makes the attempt, unless the lease is lost or ctx has ended. It returns soon after ctx ends.
 func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
-	t, kind := p.target, kinds[p.request.Kind]
+	t, kind := p.target, kinds[p.ticket.Kind]
 	if ctx.Err() != nil || !t.lease.Valid() {
 		return Sent{Fate: Withheld}
 	}
@@ -114,19 +115,18 @@ func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
 	return sent
 }
 
-// End frees the permit's slot. Pass the result of Send, or the zero value if Send was not called. It reports
-// whether the destination rate-limits every request.
-func (p Permit) End(now time.Time, sent Sent) (refusing bool) {
+// End frees the permit's slot. Pass the result of Send, or the zero value if Send was not called.
+func (p Permit) End(now time.Time, sent Sent) {
 	t := p.target
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.throttle.leave(now, p.request, &sent)
-	return t.throttle.refusing
+	t.throttle.leave(now, p.ticket, &sent)
 }
 
 // Status is the state of a Target's throttle at one moment.
 type Status struct {
-	// Open means that the breaker is open, since OpenSince. Only probes pass.
+	// Open means that the breaker is open, since OpenSince. Of retries and replays, only probes pass. New events
+	// pass until enough of them have failed too.
 	Open      bool
 	OpenSince time.Time
 	// Limit is the number of attempts that may run at once.
@@ -146,7 +146,7 @@ func (t *Target) Status() Status {
 	defer t.mu.Unlock()
 	h := &t.throttle
 	return Status{
-		Open: !h.breaker.closed(), OpenSince: h.openSince, Limit: h.limit, Pace: h.pace.rate, ReplaysAt: h.replayAt,
+		Open: h.repeats.isOpen(), OpenSince: h.repeats.since, Limit: h.limit, Pace: h.pace.rate, ReplaysAt: h.replayAt,
 		ramping: h.limit < h.slots, lastOK: h.lastOK,
 	}
 }

@@ -13,28 +13,32 @@ import (
 // throttle limits the load on one destination. enter has the rule for admitting an attempt, and learn the rule for
 // its answer. The Target's mutex guards it.
 //
-//   - The circuit breaker opens after breakerFailures consecutive failures: network errors, timeouts, 5xx,
-//     408, 425 or rejected credentials. While it is open, only probes pass, at growing intervals (see
-//     probeWait). Retries and first attempts have one probe each, so a new event quickly reveals if only old
-//     events fail. One success closes the breaker. So does the rejection of a single event (other 4xx).
-//   - After the breaker closes, concurrency starts at one and doubles as attempts succeed, so that the
-//     backlog does not overload the destination again. A failure during this ramp halves it.
+// A repeat is a retry or a replay. Its event is known to fail, so its failure says nothing about new events (F13).
+//
+//   - A failure is a network error, a timeout, 5xx, 408, 425 or rejected credentials. It does not count if another
+//     attempt succeeded while it ran.
+//   - After repeatFailures failures in a row and a second without success, repeats are only probed.
+//   - After newFailures failures of new events in a row, new events are only probed too.
+//   - One success ends both. So does the rejection of a single event (other 4xx). If new events were stopped,
+//     concurrency starts at two and rises by one with each success, so that the backlog does not overload the
+//     destination again.
+//   - Repeats leave a quarter of the slots to new events.
 //   - Requests are spaced evenly, at the emitter's rate or at the lower one that the pacer has found. If the
-//     destination rate-limits every request, the breaker opens.
+//     destination rate-limits every request, everything is only probed.
 type throttle struct {
 	retry spec.Retry
 	seed  uint64
 
-	breaker   breaker
-	openSince time.Time
-	probes    [2]probe // see probeOf
-	refusing  bool     // the breaker is open because of rate limits
-	lastOK    time.Time
+	fresh, repeats breaker // for new events, and for repeats
+	leastFailures  int     // Config.BreakerFailures
+	refusing       bool    // the latest failure was a rate limit
+	lastAlive      time.Time
+	lastOK         time.Time
 
-	slots    int // from the spec's concurrency
-	limit    int // slots that may be used now
-	inFlight int
-	gained   int // successes since the limit rose
+	slots     int // from the spec's concurrency
+	limit     int // slots that may be used now
+	inFlight  int
+	repeating int // of inFlight
 
 	interval    time.Duration // from the spec's rate
 	pace        pacer
@@ -43,21 +47,17 @@ type throttle struct {
 	pendingTurn time.Time // the end of the headStart
 }
 
-// probe tracks the test attempts of one kind while the breaker is open.
-type probe struct {
-	busy     bool
-	failures int // in a row
-	at       time.Time
-}
-
-// ProbeMax is the longest pause between two probes, except in a long outage.
-const ProbeMax = 10 * time.Second
-
 const (
-	breakerFailures = 8
-	longProbeMax    = time.Minute
-	// leastRest is the shortest wait that enter asks for while the breaker rests.
-	leastRest = 50 * time.Millisecond
+	repeatFailures = 8
+	repeatPatience = time.Second
+	// newFailures is high enough that a destination which fails every second event never looks down.
+	newFailures = 32
+	// firstLimit lets a new event run beside a repeat that hangs.
+	firstLimit = 2
+
+	// probeMax is the longest pause between two probes, and longProbeMax that in a long outage.
+	probeMax     = 10 * time.Second
+	longProbeMax = time.Minute
 	// rateSlack is how much lateness the next requests may make up for.
 	rateSlack = 15 * time.Millisecond
 	// headStart reserves the turn after a replay for pending deliveries, which would otherwise race all senders of a
@@ -67,51 +67,54 @@ const (
 
 func newThrottle(cfg Config) throttle {
 	e := cfg.Emitter
-	slots := e.Concurrency
-	if slots < 1 {
-		slots = 16
-	}
-	lo, _ := BackoffBounds(e.Retry)
-	return throttle{
-		retry: e.Retry, seed: cfg.Seed, slots: slots, limit: slots, interval: e.Rate.Interval(),
-		breaker: breaker{threshold: cmp.Or(cfg.BreakerFailures, breakerFailures), rest: min(lo, ProbeMax)},
-	}
+	slots := cmp.Or(max(e.Concurrency, 0), 16)
+	return throttle{retry: e.Retry, seed: cfg.Seed, slots: slots, limit: slots, interval: e.Rate.Interval(), leastFailures: cfg.BreakerFailures}
 }
 
-func (t *throttle) probeOf(kind rules) *probe {
+// ticket is the throttle's note about an attempt that it has admitted.
+type ticket struct {
+	Request
+	began time.Time
+	probe bool
+}
+
+func (t *throttle) breakerOf(kind rules) *breaker {
 	if kind.repeat {
-		return &t.probes[1]
+		return &t.repeats
 	}
-	return &t.probes[0]
+	return &t.fresh
 }
 
 // enter takes a slot and a turn of the rate, or returns when to ask again. Zero means when an attempt ends.
-func (t *throttle) enter(now time.Time, kind rules) (ok bool, again time.Time) {
-	p, replayAt := t.probeOf(kind), later(t.replayAt, t.pendingTurn)
+func (t *throttle) enter(now time.Time, q Request) (admitted ticket, ok bool, again time.Time) {
+	kind := kinds[q.Kind]
+	b, replayAt := t.breakerOf(kind), later(t.replayAt, t.pendingTurn)
 	switch {
 	case kind.forced:
-		return true, time.Time{}
+		return ticket{Request: q, began: now}, true, time.Time{}
 	case kind.replay && now.Before(replayAt):
-		return false, replayAt
+		return ticket{}, false, replayAt
 	case now.Before(t.nextAt):
-		return false, t.nextAt
-	case t.breaker.closed():
-		if t.inFlight >= t.limit {
-			return false, time.Time{}
-		}
-	case p.busy:
-		return false, time.Time{}
-	case now.Before(p.at):
-		return false, p.at
-	case t.breaker.restLeft(now) > 0:
-		return false, now.Add(max(t.breaker.restLeft(now), leastRest))
-	default:
-		t.breaker.wake()
-		p.busy = true
+		return ticket{}, false, t.nextAt
+	case b.probing, !b.isOpen() && !t.hasSlot(kind):
+		return ticket{}, false, time.Time{}
+	case now.Before(b.probeAt):
+		return ticket{}, false, b.probeAt
 	}
-	t.inFlight++
+	b.probing = b.isOpen()
+	t.count(kind, 1)
 	t.takeTurn(now, kind)
-	return true, time.Time{}
+	return ticket{Request: q, began: now, probe: b.probing}, true, time.Time{}
+}
+
+func (t *throttle) hasSlot(kind rules) bool {
+	return t.inFlight < t.limit && (!kind.repeat || t.repeating < max(1, t.limit*3/4))
+}
+
+func (t *throttle) count(kind rules, n int) {
+	if t.inFlight += n; kind.repeat {
+		t.repeating += n
+	}
 }
 
 // takeTurn sets the time of the next request.
@@ -125,96 +128,98 @@ func (t *throttle) takeTurn(now time.Time, kind rules) {
 }
 
 // leave ends an attempt that enter has admitted.
-func (t *throttle) leave(now time.Time, q Request, sent *Sent) {
-	kind, wasProbe := kinds[q.Kind], false
-	p := t.probeOf(kind)
+func (t *throttle) leave(now time.Time, a ticket, sent *Sent) {
+	kind := kinds[a.Kind]
 	if !kind.forced {
-		t.inFlight--
-		wasProbe, p.busy = p.busy, false
+		t.count(kind, -1)
 	}
-	switch {
-	case sent.Fate == Answered:
-		t.learn(now, q, &sent.Result)
-	case wasProbe: // the probe was wasted
-		t.breaker.open(now)
-		p.at = now
+	if a.probe {
+		t.breakerOf(kind).probing = false
+	}
+	if sent.Fate == Answered {
+		t.learn(now, a, &sent.Result)
 	}
 }
 
 // learn draws the conclusions from an answer.
-func (t *throttle) learn(now time.Time, q Request, res *sink.Result) {
-	kind, wasOpen := kinds[q.Kind], !t.breaker.closed()
+func (t *throttle) learn(now time.Time, a ticket, res *sink.Result) {
+	kind := kinds[a.Kind]
 	limited := !res.OK && RateLimited(res.Status, res.RetryAfter)
-	failed := limited || !res.OK && !Rejected(res.Class)
 	if limited && kind.replay && !kind.forced {
 		t.replayAt = later(t.replayAt, now.Add(RetryDelay(t.retry, t.seed, 1, res.RetryAfter)))
 	}
-	if res.OK && kind.forced { // it serves as a probe
-		t.breaker.wake()
-	}
 	switch {
-	case limited && !wasOpen:
-		if q.setsPace() && t.pace.refused(now, q.Key) {
+	case limited && !t.breakerOf(kind).isOpen():
+		if a.setsPace() && t.pace.refused(now, a.Key) {
 			t.refusing = true
-			t.breaker.open(now)
+			t.open(now, &t.fresh, &t.repeats)
 		}
-	case failed:
+	case limited || !res.OK && !Rejected(res.Class):
 		t.refusing = limited
-		t.breaker.failed(now)
-		t.rampDown()
-	default:
-		t.refusing = false
-		t.breaker.succeeded()
-		t.pace.accepted(now)
-		if res.OK {
-			t.lastOK = now
-			t.rampUp()
+		t.failed(now, a)
+		if !limited && res.Status != 0 { // it has passed the destination's rate limit
+			t.pace.accepted(now)
 		}
+	default:
+		t.succeeded(now, res.OK)
+		t.pace.accepted(now)
 	}
 	t.nextAt = later(t.nextAt, t.pace.pauseTo)
-	t.planProbes(now, wasOpen, failed, t.probeOf(kind))
 }
 
-// planProbes follows the breaker's state after an attempt of p's kind.
-func (t *throttle) planProbes(now time.Time, wasOpen, failed bool, p *probe) {
-	switch open := !t.breaker.closed(); {
-	case open && !wasOpen:
-		t.openSince = now
-		wait := now.Add(t.probeWait(now, 1))
-		t.probes = [2]probe{{failures: 1, at: wait}, {failures: 1, at: wait}}
-	case open && failed && !now.Before(p.at): // an earlier answer is not from a probe
-		p.failures++
-		p.at = now.Add(t.probeWait(now, p.failures))
-	case !open && wasOpen:
-		t.probes, t.limit, t.gained = [2]probe{}, 1, 0
+// succeeded notes that the destination has judged a batch, and whether it took it.
+func (t *throttle) succeeded(now time.Time, took bool) {
+	t.limit = min(t.limit+1, t.slots)
+	if t.fresh.isOpen() {
+		t.limit = min(firstLimit, t.slots)
+	}
+	t.fresh, t.repeats, t.lastAlive = breaker{}, breaker{}, now
+	if took {
+		t.lastOK = now
 	}
 }
 
-// probeWait returns the pause after a failed probe. Its limit grows from ProbeMax, ten minutes into an
-// outage, to longProbeMax after an hour. A destination that rate-limits is not down, so ProbeMax stays.
-func (t *throttle) probeWait(now time.Time, failures int) time.Duration {
-	most := ProbeMax
-	if !t.refusing {
-		most = min(max(ProbeMax, now.Sub(t.openSince)/60), longProbeMax)
-	}
-	return min(Backoff(t.retry, t.seed, failures), most)
-}
-
-// rampUp doubles the limit after that many successes.
-func (t *throttle) rampUp() {
-	if t.limit >= t.slots {
+func (t *throttle) failed(now time.Time, a ticket) {
+	if t.lastAlive.After(a.began) { // so the destination is up
 		return
 	}
-	if t.gained++; t.gained >= t.limit {
-		t.limit, t.gained = min(2*t.limit, t.slots), 0
+	kind := kinds[a.Kind]
+	if b := t.breakerOf(kind); a.probe && b.isOpen() {
+		t.pause(now, b)
+	}
+	t.repeats.failures++
+	if t.repeats.failures >= max(repeatFailures, t.leastFailures) && now.Sub(t.lastAlive) >= repeatPatience {
+		t.open(now, &t.repeats)
+	}
+	if kind.repeat {
+		return
+	}
+	enough := newFailures
+	if kind.final { // each failure loses events
+		enough = repeatFailures
+	}
+	if t.fresh.failures++; t.fresh.failures >= max(enough, t.leastFailures) {
+		t.open(now, &t.fresh, &t.repeats)
 	}
 }
 
-// rampDown halves the limit, unless the ramp is over.
-func (t *throttle) rampDown() {
-	if t.limit < t.slots {
-		t.limit, t.gained = max(1, t.limit/2), 0
+// open opens those of the breakers that are closed.
+func (t *throttle) open(now time.Time, breakers ...*breaker) {
+	for _, b := range breakers {
+		if !b.isOpen() {
+			t.pause(now, b)
+		}
 	}
+}
+
+// pause sets the time of the next probe. The pauses grow like the backoff, up to probeMax. That limit grows from
+// ten minutes into an outage, to longProbeMax after an hour. A destination that rate-limits is not down, so it stays.
+func (t *throttle) pause(now time.Time, b *breaker) {
+	most := probeMax
+	if b.isOpen() && !t.refusing {
+		most = min(max(probeMax, now.Sub(b.since)/60), longProbeMax)
+	}
+	b.pause(now, now.Add(min(Backoff(t.retry, t.seed, b.pauses+1), most)))
 }
 
 // RateLimited reports whether a failed attempt asks the sender to slow down.

@@ -37,8 +37,8 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 		e.Concurrency = 8
 		g := New(nil, nil, Config{Emitter: e, Seed: 1})
 		down, up := sink.Result{Class: delivery.ClassTransient}, sink.Result{OK: true}
-		for range breakerFailures {
-			require.False(t, g.Status().Open)
+		for n := range newFailures {
+			require.Equal(t, n >= repeatFailures, g.Status().Open)
 			require.True(t, try(g, First, down))
 		}
 		require.True(t, g.Status().Open)
@@ -56,15 +56,15 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 		for i := 1; i < len(waits); i++ {
 			require.GreaterOrEqual(t, waits[i]+200*time.Millisecond, waits[i-1], "probes are further and further apart: %v", waits)
 		}
-		require.InDelta(t, ProbeMax.Seconds(), waits[7].Seconds(), 0.5)
+		require.InDelta(t, probeMax.Seconds(), waits[7].Seconds(), 0.5)
 
-		time.Sleep(ProbeMax)
+		time.Sleep(probeMax)
 		retry := admit(g, Retry)
 		require.True(t, retry.Granted())
 		require.False(t, admit(g, Retry).Granted(), "one retry probes at a time")
 		require.True(t, try(g, First, up), "one first attempt is admitted beside the probe")
 		require.False(t, g.Status().Open)
-		require.Equal(t, 1, g.Status().Limit, "the backlog is not released at once")
+		require.Equal(t, 2, g.Status().Limit, "the backlog is not released at once")
 		retry.End(time.Now(), Sent{up, Answered})
 		for range 8 {
 			try(g, First, up)
@@ -76,12 +76,64 @@ func TestTheBreakerOpensProbesAndRampsUp(t *testing.T) {
 	})
 }
 
+func TestF13FailedRepeatsNeverStopNewEvents(t *testing.T) {
+	for _, kind := range []Kind{Retry, Urgent, Scheduled, Manual, Job} {
+		synctest.Test(t, func(t *testing.T) {
+			g := New(nil, nil, Config{Emitter: emitter()})
+			for range 10 * newFailures {
+				try(g, kind, sink.Result{Class: delivery.ClassTransient})
+				time.Sleep(time.Second)
+			}
+			require.True(t, g.Status().Open)
+			for range emitter().Concurrency {
+				require.True(t, admit(g, First).Granted(), "kind %d", kind)
+			}
+		})
+	}
+}
+
+func TestF13RetriesAndReplaysTogetherLeaveSlotsForNewEvents(t *testing.T) {
+	g := New(nil, nil, Config{Emitter: emitter()})
+	for _, kind := range []Kind{Retry, Job, Scheduled} {
+		require.True(t, admit(g, kind).Granted())
+	}
+	require.False(t, admit(g, Retry).Granted())
+	require.True(t, admit(g, First).Granted())
+}
+
+func TestF13AttemptsThatHangBesideASuccessAreNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := emitter()
+		e.Concurrency = 100
+		g := New(nil, nil, Config{Emitter: e})
+		var hanging []Permit
+		for range 99 {
+			hanging = append(hanging, admit(g, First))
+		}
+		time.Sleep(time.Second)
+		require.True(t, try(g, First, sink.Result{OK: true}))
+		time.Sleep(14 * time.Second)
+		for _, p := range hanging {
+			p.End(time.Now(), Sent{sink.Result{Class: delivery.ClassTransient}, Answered})
+		}
+		require.True(t, g.Status().Healthy(time.Now()))
+	})
+}
+
+func TestAnOutageLosesFewEventsOfAnAtMostOnceChannel(t *testing.T) {
+	g, lost := New(nil, nil, Config{Emitter: emitter()}), 0
+	for try(g, Only, sink.Result{Class: delivery.ClassTransient}) {
+		lost++
+	}
+	require.Equal(t, 8, lost)
+}
+
 // On a quiet channel the next event may be far off, and the alert would keep firing.
 func TestDeliveredManualReplayClosesTheBreaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := New(nil, nil, Config{Emitter: emitter(), Seed: 1})
 		down := sink.Result{Class: delivery.ClassTransient, Reason: "connection refused"}
-		for range breakerFailures {
+		for range newFailures {
 			require.True(t, try(g, First, down))
 		}
 		require.True(t, g.Status().Open)
@@ -89,7 +141,7 @@ func TestDeliveredManualReplayClosesTheBreaker(t *testing.T) {
 		require.True(t, g.Status().Open)
 		try(g, Manual, sink.Result{OK: true, Status: 200})
 		require.False(t, g.Status().Open)
-		require.Equal(t, 1, g.Status().Limit, "the backlog is not released at once")
+		require.Equal(t, 2, g.Status().Limit, "the backlog is not released at once")
 	})
 }
 

@@ -54,6 +54,8 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 		d.Next += fmt.Sprintf("; the destination has rate-limited its key for another %s", w.KeyHeld.Round(100*time.Millisecond))
 	}
 	switch {
+	case w.OutOfRoom:
+		d.Next += "; too many failing events wait, so the emitter reads no later ones"
 	case w.BreakerOpen:
 		d.Next += "; the circuit breaker is open, so only probes are sent"
 	case w.Pace > 0:

@@ -61,6 +61,7 @@ type Deps struct {
 // Runners runs one emit.Run for each emitter this node owns.
 type Runners struct {
 	deps Deps
+	room *emit.Room
 	// The active runners, and each emitter's last cancelled runner. Owned by the goroutine of Run.
 	running  map[ownership]*runner
 	stopping map[delivery.EmitterRef]*runner
@@ -110,7 +111,7 @@ func New(deps Deps) *Runners {
 		deps: deps, running: make(map[ownership]*runner), stopping: make(map[delivery.EmitterRef]*runner), ended: make(chan struct{}, 1),
 		hurry: make(chan struct{}), atRest: make(chan struct{}), handovers: handovers{begun: map[ownership]bool{}}, newSink: emit.NewSink,
 	}
-	r.run = r.runOnce
+	r.room, r.run = emit.NewRoom(emit.RoomSize), r.runOnce
 	return r
 }
 
@@ -291,6 +292,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Lease:       r.deps.Lease,
 		Target:      emit.NewTarget(cfg, sink, r.deps.Lease, r.deps.Metrics),
 		Control:     emit.NewControl(),
+		Room:        r.room,
 		Metrics:     r.deps.Metrics,
 		Logger:      r.deps.Logger,
 	}

@@ -1,0 +1,87 @@
+package emit
+
+import "penstock/internal/spec"
+
+// lanes enforces the channel's order. A lane is a queue, and a batch may be sent only when it is at the
+// head of all its lanes. Batches enter in log order, so this cannot deadlock.
+//
+//   - order none: there are no lanes.
+//   - order key: a batch joins one lane for each key among its events. Events without a key add none.
+//   - order total: all batches share one lane.
+//
+// A batch leaves its lanes as soon as it is delivered. For any other final outcome it waits for the
+// commit. Otherwise a crash could make it arrive for the first time after a later event.
+type lanes struct {
+	order spec.Order
+	byKey map[uint64][]*batchState
+}
+
+func newLanes(order spec.Order) *lanes {
+	return &lanes{order: order, byKey: map[uint64][]*batchState{}}
+}
+
+// enter appends bs to its lanes and reports whether it may be sent immediately.
+func (l *lanes) enter(bs *batchState) bool {
+	bs.keys = LaneKeys(l.order, bs.deliveries)
+	for _, k := range bs.keys {
+		if len(l.byKey[k]) > 0 {
+			bs.blocked++
+		}
+		l.byKey[k] = append(l.byKey[k], bs)
+	}
+	return bs.blocked == 0
+}
+
+// leave removes bs from the head of its lanes and returns the batches that this unblocks.
+func (l *lanes) leave(bs *batchState) (free []*batchState) {
+	for _, k := range bs.keys {
+		rest := l.byKey[k][1:]
+		if len(rest) == 0 {
+			delete(l.byKey, k)
+			continue
+		}
+		l.byKey[k] = rest
+		if rest[0].blocked--; rest[0].blocked == 0 {
+			free = append(free, rest[0])
+		}
+	}
+	bs.keys = nil
+	return free
+}
+
+// before returns the oldest batch that blocks one of the lanes of bs, or nil.
+func (l *lanes) before(bs *batchState) (oldest *batchState) {
+	first := bs.first
+	for _, k := range bs.keys {
+		if lane := l.byKey[k]; len(lane) > 0 && lane[0].first < first {
+			oldest, first = lane[0], lane[0].first
+		}
+	}
+	return oldest
+}
+
+// LaneKeys returns the distinct keys by which deliveries are ordered. Total order has the single key 0.
+func LaneKeys(order spec.Order, deliveries []Delivery) []uint64 {
+	switch order {
+	case spec.OrderTotal:
+		return []uint64{0}
+	case spec.OrderKey:
+	default:
+		return nil
+	}
+	if len(deliveries) == 1 {
+		if k := deliveries[0].OrderKey; k != 0 {
+			return []uint64{k}
+		}
+		return nil
+	}
+	var keys []uint64
+	seen := map[uint64]bool{0: true}
+	for i := range deliveries {
+		if k := deliveries[i].OrderKey; !seen[k] {
+			seen[k] = true
+			keys = append(keys, k)
+		}
+	}
+	return keys
+}

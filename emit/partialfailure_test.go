@@ -1,0 +1,288 @@
+package emit
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/delivery"
+	"penstock/internal/loop"
+	"penstock/internal/spec"
+	"penstock/internal/testkit/systems"
+)
+
+// partialFailure is a stream of 100 events a second to a destination that answers in 20 ms, and fails some events
+// until it is repaired. With keys, the failing ones always fail.
+type partialFailure struct {
+	order      spec.Order
+	keys       uint64
+	slots      int // 0 for the default
+	rate       string
+	maxWaiting int // 0 for the default
+	share      float64
+	burst      uint64 // further failing events, which arrive at once after ten seconds
+	failure    Result
+	hangs      bool // until the timeout
+	lasts      time.Duration
+}
+
+const (
+	eventEvery = 10 * time.Millisecond
+	answerTime = 20 * time.Millisecond
+)
+
+var serverError = Result{Class: delivery.ClassTransient, Status: 500, Reason: "500"}
+
+func (c partialFailure) String() string {
+	return fmt.Sprintf("order %s keys %d slots %d rate %q share %g burst %d status %d hangs %t for %s",
+		c.order, c.keys, c.slots, c.rate, c.share, c.burst, c.failure.Status, c.hangs, c.lasts)
+}
+
+// draw returns the key of an event, and whether it fails.
+func (c partialFailure) draw(seq uint64) (key uint64, fails bool) {
+	if c.keys == 0 {
+		return 0, fraction(seq, 1) < c.share
+	}
+	key = 1 + uint64(float64(c.keys)*fraction(seq, 1))
+	return key, float64(key) <= c.share*float64(c.keys)
+}
+
+type trackedEvent struct {
+	added    time.Time
+	fails    bool
+	attempts int
+	took     time.Duration // 0 until it has arrived
+}
+
+// check runs the stream, repairs the destination, and waits for the rest.
+func (c partialFailure) check(t *testing.T) {
+	w, cfg := newHarness(t), defaultWebhook(c.order)
+	if c.slots > 0 {
+		cfg.Emitter.Concurrency = c.slots
+	}
+	cfg.Emitter.Rate, _ = spec.ParseRate(c.rate)
+	cfg.MaxWaiting, w.forgetful = c.maxWaiting, true
+	events := []trackedEvent{{}} // by sequence number; the harness's mutex guards it
+	add := func(key uint64, fails bool) {
+		w.set(func() { events = append(events, trackedEvent{added: time.Now(), fails: fails}) })
+		w.add(1, key)
+	}
+	w.deliver = func(ctx context.Context, b *Batch) Result {
+		var fails bool
+		w.set(func() { fails = events[b.First].fails && time.Since(w.began) < c.lasts })
+		if loop.Sleep(ctx, answerTime); fails && c.hangs {
+			loop.Sleep(ctx, cfg.Emitter.Webhook.Timeout.Duration()-answerTime)
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		e := &events[b.First]
+		if e.attempts++; fails {
+			return c.failure
+		}
+		e.took = time.Since(e.added)
+		return Result{OK: true, Status: 200}
+	}
+	stop := w.start(cfg)
+	for n := uint64(1); time.Since(w.began) < c.lasts; n++ {
+		for i := uint64(0); n == 1000 && i < c.burst; i++ {
+			add(0, true)
+		}
+		add(c.draw(n))
+		time.Sleep(eventEvery)
+	}
+	var p99 time.Duration
+	w.set(func() { p99 = c.checkWhileFailing(t, events[1:]) })
+	for w.pending() > 0 && time.Since(w.began) < c.lasts+15*time.Minute {
+		time.Sleep(10 * time.Second)
+	}
+	noError(t, stop)
+	t.Logf("p99 of the good events %s; the others arrived within %s of the repair", p99, (time.Since(w.began) - c.lasts).Round(time.Second))
+	require.LessOrEqual(t, p99, answerTime+100*time.Millisecond, "without failures it is %s", answerTime)
+	require.Zero(t, w.pending(), "15 minutes after the repair")
+	require.Empty(t, w.letters)
+}
+
+// checkWhileFailing checks that failing events are retried, and returns the p99 of the good ones.
+func (c partialFailure) checkWhileFailing(t *testing.T, events []trackedEvent) time.Duration {
+	var good []time.Duration
+	for seq, e := range events {
+		switch age := time.Since(e.added); {
+		case !e.fails && e.took == 0:
+			good = append(good, age)
+		case !e.fails:
+			good = append(good, e.took)
+		case age > 10*time.Minute && (c.keys == 0 || e.attempts > 0): // the others wait behind their key
+			require.Greater(t, e.attempts, 1, "event %d was not retried", seq+1)
+		}
+	}
+	slices.Sort(good)
+	return good[len(good)*99/100]
+}
+
+func checkAll(t *testing.T, cases ...partialFailure) {
+	for _, c := range cases {
+		t.Run(c.String(), func(t *testing.T) { synctest.Test(t, c.check) })
+	}
+}
+
+// long returns the full duration for "make soak", and otherwise the short one.
+func long(short, full time.Duration) time.Duration {
+	if os.Getenv("PENSTOCK_FULL") == "1" {
+		return full
+	}
+	return short
+}
+
+func TestF13GoodEventsArriveAtOnceWhileEveryFifthFails(t *testing.T) {
+	checkAll(t, partialFailure{order: spec.OrderNone, share: 0.2, failure: serverError, lasts: 20 * time.Second})
+}
+
+func TestF13FailingEventsDoNotSlowGoodOnes(t *testing.T) {
+	systems.Only(t)
+	for order, keys := range map[spec.Order]uint64{spec.OrderNone: 0, spec.OrderKey: 1000} {
+		c := partialFailure{order: order, keys: keys, failure: serverError, lasts: long(2*time.Minute, 30*time.Minute)}
+		for _, c.slots = range []int{0, 1024} {
+			for _, c.share = range []float64{0, 0.01, 0.05, 0.2} {
+				checkAll(t, c)
+			}
+		}
+		c.hangs, c.failure = true, Result{Class: delivery.ClassTransient, Reason: "no answer"}
+		c.slots, c.share = 1024, 0.01
+		checkAll(t, c)
+		c.slots, c.share, c.lasts = 0, 0.001, long(6*time.Minute, 30*time.Minute)
+		checkAll(t, c)
+	}
+}
+
+func TestF13OtherKindsOfFailingEventsDoNotSlowGoodOnes(t *testing.T) {
+	systems.Only(t)
+	lasts := long(time.Minute, 30*time.Minute)
+	checkAll(t,
+		partialFailure{order: spec.OrderNone, share: 0.6, failure: serverError, lasts: lasts},
+		partialFailure{order: spec.OrderNone, share: 0.2, failure: Result{Class: delivery.ClassAuth, Status: 403}, lasts: lasts},
+		partialFailure{order: spec.OrderNone, share: 0.05, failure: tooMany(5 * time.Second), lasts: lasts},
+		partialFailure{order: spec.OrderKey, keys: 1000, share: 0.05, failure: tooMany(5 * time.Second), lasts: lasts},
+		partialFailure{order: spec.OrderNone, share: 0.2, failure: serverError, rate: "125/s", lasts: lasts},
+		partialFailure{order: spec.OrderNone, burst: 200, failure: serverError, lasts: lasts},
+		partialFailure{order: spec.OrderNone, burst: 10_000, failure: serverError, lasts: lasts},
+		partialFailure{order: spec.OrderKey, keys: 1 << 40, share: 0.2, failure: serverError, lasts: lasts},
+	)
+}
+
+// After two hours, 144,000 events wait. With 2,000 keys, more of them fail than can spill.
+func TestF13GoodEventsGoOnBehindAnyNumberOfWaitingOnes(t *testing.T) {
+	systems.Only(t)
+	c := partialFailure{order: spec.OrderNone, share: 0.2, failure: serverError, lasts: long(time.Minute, 2*time.Hour)}
+	if c.lasts == time.Minute {
+		c.maxWaiting = 100
+	}
+	checkAll(t, c)
+	c.order, c.keys = spec.OrderKey, 2000
+	checkAll(t, c)
+}
+
+// Few new events arrive, so the retries look like an outage.
+func TestF13ANewEventPassesWhileRetriesAreOnlyProbed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := newHarness(t), defaultWebhook(spec.OrderNone)
+		g := w.gateway(answerTime, serverError, func(d Delivery) bool { return d.Seq > 20 })
+		for range 20 {
+			w.add(1)
+		}
+		to := w.target(cfg)
+		defer noError(t, w.startTo(cfg, to))
+		for range 5 {
+			time.Sleep(time.Minute)
+			require.True(t, to.Status().Open)
+			w.add(1)
+			time.Sleep(answerTime + time.Millisecond)
+			w.set(func() { require.WithinDuration(t, time.Now(), w.began.Add(g.lastAt()), 2*answerTime) })
+		}
+	})
+}
+
+func TestF13ABurstOfFailingEventsHidesNoLaterEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		for range 1100 {
+			w.add(1)
+		}
+		g := w.gateway(answerTime, serverError, func(d Delivery) bool { return d.Seq > 1000 })
+		w.runUntil(defaultWebhook(spec.OrderNone), g, 100)
+		require.Less(t, g.lastAt(), 2*time.Second)
+	})
+}
+
+func TestF13AnEventThatFailedOnceDoesNotWaitBehindThoseThatAlwaysFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		g := w.gateway(answerTime, serverError, func(d Delivery) bool {
+			return d.Seq%2 == 0 || d.Seq == 601 && time.Since(w.began) > 20*time.Minute
+		})
+		for range 600 {
+			w.add(1)
+		}
+		defer noError(t, w.start(defaultWebhook(spec.OrderNone)))
+		time.Sleep(20 * time.Minute)
+		w.add(1)
+		w.await(g, 301)
+		require.Less(t, time.Since(w.began), 23*time.Minute)
+	})
+}
+
+func TestEventsThatKeepFailingGiveWayAtTheBacklogLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := newHarness(t), defaultWebhook(spec.OrderNone)
+		cfg.Overfull = func() bool { return time.Since(w.began) > 10*time.Second }
+		w.gateway(answerTime, serverError, func(d Delivery) bool { return d.Seq > 3 })
+		defer noError(t, w.start(cfg))
+		for range 200 {
+			w.add(1)
+			time.Sleep(100 * time.Millisecond)
+		}
+		require.Equal(t, 3, w.dead())
+		require.Zero(t, w.pending())
+	})
+}
+
+func TestAChannelWithFailingEventsLeavesRoomForOthers(t *testing.T) {
+	room := NewRoom(RoomSize)
+	fill := func(channel string, pastFailures bool) (n int) {
+		for ; room.lend(channel, pastFailures); n += roomStep {
+		}
+		return n
+	}
+	require.Equal(t, RoomSize/2, fill("down", false), "reading ahead uses only the first half")
+	hostile := fill("hostile", true)
+	require.Equal(t, RoomSize/2/8*7, hostile)
+	require.Positive(t, fill("honest", true))
+	room.takeBack("hostile", hostile)
+	require.Greater(t, fill("honest", true), hostile/2)
+}
+
+func TestARunWithoutRoomSaysSoAndReturnsWhatItBorrowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := newHarness(t), defaultWebhook(spec.OrderKey)
+		w.control, w.room = NewControl(), NewRoom(2*roomStep)
+		w.gateway(0, serverError, func(Delivery) bool { return time.Since(w.began) > 20*time.Second })
+		for range ownRoom + 2*roomStep {
+			w.add(2, 1, 2) // such batches do not spill
+		}
+		defer noError(t, w.start(cfg))
+		time.Sleep(10 * time.Second)
+		waiting, err := w.control.Inspect(t.Context(), 1, 1)
+		require.NoError(t, err)
+		require.True(t, waiting.OutOfRoom)
+		require.Equal(t, roomStep, w.room.lent)
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		require.Zero(t, w.pending())
+		require.Zero(t, w.room.lent)
+	})
+}
