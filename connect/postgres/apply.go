@@ -28,7 +28,11 @@ func (a applier) write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.Deli
 	var batch pgx.Batch
 	keys := map[tableName][]string{}
 	for _, d := range deliveries {
-		c, err := decodeChange(d.Event.Data)
+		fields, err := d.Event.Fields()
+		if err != nil {
+			return refusal{fmt.Errorf("the data %w", err), plugin.ClassPoison}
+		}
+		c, err := decodeChange(fields)
 		if err != nil {
 			return refusal{err, plugin.ClassPoison}
 		}

@@ -5,6 +5,8 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+
+	"penstock/plugin/payload"
 )
 
 // Extension returns the value of an extension attribute, or "".
@@ -63,6 +65,15 @@ func (x *Event) AppendJSON(dst []byte) ([]byte, error) {
 		out = append(base64.StdEncoding.AppendEncode(out, x.Data), '"')
 	}
 	return append(out, '}'), nil
+}
+
+// Fields returns the fields of the data as one JSON text, as the node's filters and schemas see them. The errors
+// are those of payload.JSON.
+func (x *Event) Fields() ([]byte, error) {
+	if x.DataKind == DataKind_DATA_KIND_JSON {
+		return x.Data, nil
+	}
+	return payload.JSON(x.DataContentType, x.Data)
 }
 
 func appendKey(dst []byte, key string) []byte {

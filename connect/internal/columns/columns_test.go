@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/plugin"
 )
 
 func TestPropertiesGetTheNarrowestTypeThatHoldsThem(t *testing.T) {
@@ -26,5 +28,15 @@ func TestIntegersAreNeverRounded(t *testing.T) {
 	for _, text := range []string{"1.5", "9223372036854775808", "1e999999999", `"1"`, "true"} {
 		_, fits := convert(json.RawMessage(text), Integer)
 		require.False(t, fits, text)
+	}
+}
+
+func TestR20ColumnsSeeTheFieldsThatTheNodeSees(t *testing.T) {
+	set := Set{"a": String}
+	l := &Layout{Names: []string{"a"}, Types: set, versions: map[string]Set{"": set}}
+	for contentType, data := range map[string]string{"application/json": `{"a":"x y"}`, "application/x-www-form-urlencoded": "a=x+y"} {
+		values, err := l.Values(&plugin.Event{DataContentType: contentType, DataKind: plugin.DataBinary, Data: []byte(data)})
+		require.NoError(t, err, contentType)
+		require.Equal(t, []any{"x y"}, values)
 	}
 }

@@ -33,7 +33,7 @@ func (l *Layout) Values(e *plugin.Event) ([]any, error) {
 		return values, nil
 	}
 	var data map[string]json.RawMessage
-	if json.Unmarshal(e.Data, &data) != nil {
+	if text, err := e.Fields(); err != nil || json.Unmarshal(text, &data) != nil {
 		return nil, errors.New("the data is not a JSON object")
 	}
 	for i, name := range l.Names {

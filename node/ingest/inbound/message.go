@@ -1,14 +1,16 @@
 package inbound
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/json"
 	"fmt"
-	"mime"
-	"net/url"
 	"sync"
 
 	"penstock/event"
+	"penstock/internal/fields"
 	"penstock/internal/spec"
+	"penstock/plugin/payload"
 )
 
 // places lists where each sender puts the id and the type. The first place with a value counts.
@@ -37,39 +39,33 @@ var places = map[string]struct{ id, typ []spec.Selector }{
 
 // Message is the content of a verified request to one channel.
 type Message struct {
-	request Request
-	channel *spec.Channel
-	fields  func() any // decodes the body on the first call
+	request     Request
+	channel     *spec.Channel
+	contentType string
+	fields      func() any // decodes the body on the first call; nil if it has none
 }
 
 // Message must be called only after Verify has passed. The channel must have an inbound part.
 func (r Request) Message(channel *spec.Channel) Message {
-	return Message{request: r, channel: channel, fields: sync.OnceValue(func() any { return r.decode(channel.Inbound.Scheme) })}
+	body := event.Event{DataContentType: r.contentType(channel.Inbound.Scheme), Data: r.Body}
+	return Message{request: r, channel: channel, contentType: body.DataContentType, fields: sync.OnceValue(func() any {
+		doc, _ := fields.Of(&body) // event.FromRecord reports broken JSON, with its position
+		return doc
+	})}
 }
 
-// decode returns the fields of a JSON body or of a form, or nil. GitHub and Slack can wrap JSON in the form field
-// payload.
-//
-// No scheme signs Content-Type. So it must not hide the id of a sender's usual body, or an attacker could replay a
-// request as a new event.
-func (r Request) decode(scheme string) any {
-	if doc, _ := spec.DecodeJSON(r.Body); doc != nil {
-		return doc
+// contentType returns the content type for the event. No scheme signs the header. So it must not hide the fields of
+// a sender's usual body, or an attacker could replay a request as a new event, or lead it past a filter.
+func (r Request) contentType(scheme string) string {
+	declared, body := r.Header.Get("Content-Type"), bytes.TrimLeft(r.Body, " \t\r\n")
+	looksLikeJSON := bytes.HasPrefix(body, []byte("{")) || bytes.HasPrefix(body, []byte("["))
+	switch {
+	case looksLikeJSON && !payload.IsJSON(declared) && json.Valid(body):
+		return "application/json"
+	case !looksLikeJSON && payload.Media(declared) != payload.Form && (scheme == spec.SchemeSlack || bytes.HasPrefix(body, []byte("payload="))):
+		return payload.Form
 	}
-	media, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
-	if media != "application/x-www-form-urlencoded" && scheme != spec.SchemeSlack {
-		return nil // event.FromRecord reports broken JSON, with its position
-	}
-	form, _ := url.ParseQuery(string(r.Body)) // the readable fields still count
-	if form.Has("payload") {
-		doc, _ := spec.DecodeJSON([]byte(form.Get("payload")))
-		return doc
-	}
-	fields := map[string]any{}
-	for name := range form {
-		fields[name] = form.Get(name)
-	}
-	return fields
+	return declared
 }
 
 // Challenge returns the answer if the sender only tests the URL. Such a message is not an event.
@@ -95,7 +91,7 @@ func (m Message) Event(lim event.Limits, newID func() string) event.Event {
 	source, noSource := m.attribute("source", in.Source, nil)
 	e := event.Event{
 		ID: id, Type: cmp.Or(typ, m.channel.Type), Source: cmp.Or(source, m.channel.Source),
-		DataContentType: m.request.Header.Get("Content-Type"), Data: m.request.Body,
+		DataContentType: m.contentType, Data: m.request.Body,
 	}
 	if id == "" {
 		e.ID, e.ServerID = newID(), true

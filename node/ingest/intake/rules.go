@@ -9,6 +9,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/cores"
+	"penstock/internal/fields"
 	"penstock/internal/spec"
 )
 
@@ -28,7 +29,19 @@ type document struct {
 // just have been deployed before the channel's spec.
 const fieldDataSchema = "dataschema"
 
-var errNotJSON = errors.New("must be JSON because the channel has a schema, id_from or key_from")
+var errNoFields = errors.New("must be JSON or a form because the channel has a schema, id_from or key_from")
+
+func documentOf(e *event.Event) (doc document) {
+	switch text, err := fields.JSON(e); {
+	case fields.Absent(err):
+		doc.err = errNoFields
+	case err != nil:
+		doc.err = err
+	default:
+		doc.value, doc.err = spec.DecodeJSON(text)
+	}
+	return doc
+}
 
 // apply derives the event's id and key, and returns the first violation. An error means that ctx ended first.
 func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
@@ -37,12 +50,12 @@ func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
 	}
 	version := r.spec.SchemaVersion(e.DataSchema)
 	schema := r.schemas[version]
-	doc := document{err: errNotJSON}
-	if e.DataKind == event.DataJSON && (schema != nil || r.derivesID(e) || r.derivesKey(e)) {
+	var doc document
+	if schema != nil || r.derivesID(e) || r.derivesKey(e) {
 		if err := cores.Spend(ctx, len(e.Data)); err != nil {
 			return nil, err
 		}
-		doc.value, doc.err = spec.DecodeJSON(e.Data)
+		doc = documentOf(e)
 	}
 	if v := cmp.Or(r.identify(e, doc), r.order(e, doc)); v != nil {
 		return v, nil

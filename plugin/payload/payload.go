@@ -1,0 +1,122 @@
+// Package payload decides from an event's content type which fields its data has. The node and the connectors both
+// use it, so that filters, schemas, ids, keys and columns see the same fields.
+package payload
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"mime"
+	"mime/multipart"
+	"net/url"
+	"strings"
+	"unicode/utf8"
+)
+
+// The errors of JSON. None quotes the data.
+var (
+	// ErrNoFields means that the data is absent, or that its content type is neither JSON nor a form.
+	ErrNoFields = errors.New("is neither JSON nor a form")
+	// ErrMalformed means that the data is not what its content type says.
+	ErrMalformed = errors.New("does not fit its content type")
+)
+
+// The content types of forms.
+const (
+	Form          = "application/x-www-form-urlencoded"
+	MultipartForm = "multipart/form-data"
+)
+
+// maxParts limits the parts of a multipart form, as net/url limits the fields of the other kind.
+const maxParts = 10_000
+
+// IsJSON reports whether the subtype is json or ends in +json. Parameters and case do not matter.
+func IsJSON(contentType string) bool {
+	_, sub, _ := strings.Cut(Media(contentType), "/")
+	return sub == "json" || strings.HasSuffix(sub, "+json")
+}
+
+// Media returns a content type in lower case and without its parameters.
+func Media(contentType string) string {
+	name, _, _ := strings.Cut(contentType, ";")
+	return strings.ToLower(strings.TrimSpace(name))
+}
+
+// JSON returns the fields of data as one JSON text, which may share memory with data.
+//
+// A form becomes an object of strings, with the first value of each name and without files. If its field payload
+// holds a JSON object, as with Slack and GitHub, that object is the result.
+func JSON(contentType string, data []byte) ([]byte, error) {
+	switch media := Media(contentType); {
+	case len(data) == 0:
+		return nil, ErrNoFields
+	case media == Form:
+		form, err := url.ParseQuery(string(data))
+		if err != nil && len(form) == 0 { // otherwise the readable fields count
+			return nil, ErrMalformed
+		}
+		return formJSON(form)
+	case media == MultipartForm:
+		form, err := readParts(contentType, data)
+		if err != nil {
+			return nil, ErrMalformed
+		}
+		return formJSON(form)
+	case !IsJSON(media):
+		return nil, ErrNoFields
+	case !utf8.Valid(data) || !json.Valid(data):
+		return nil, ErrMalformed
+	}
+	return data, nil
+}
+
+func formJSON(form url.Values) ([]byte, error) {
+	fields := make(map[string]string, len(form))
+	for name := range form {
+		fields[toUTF8(name)] = toUTF8(form.Get(name))
+	}
+	if wrapped := []byte(strings.TrimSpace(fields["payload"])); bytes.HasPrefix(wrapped, []byte("{")) {
+		return JSON("application/json", wrapped)
+	}
+	return json.Marshal(fields)
+}
+
+// toUTF8 reads text that is not UTF-8 as ISO 8859-1, the older encoding of forms. Replacing the bad bytes would make
+// different ids equal.
+func toUTF8(text string) string {
+	if utf8.ValidString(text) {
+		return text
+	}
+	runes := make([]rune, len(text))
+	for i := range len(text) {
+		runes[i] = rune(text[i])
+	}
+	return string(runes)
+}
+
+func readParts(contentType string, data []byte) (url.Values, error) {
+	_, params, err := mime.ParseMediaType(contentType)
+	if err != nil {
+		return nil, err
+	}
+	form, parts := url.Values{}, multipart.NewReader(bytes.NewReader(data), params["boundary"])
+	for range maxParts {
+		part, err := parts.NextPart()
+		if err == io.EOF { //nolint:errorlint // a form that is cut off wraps io.EOF
+			return form, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		if part.FileName() != "" {
+			continue
+		}
+		value, err := io.ReadAll(part)
+		if err != nil {
+			return nil, err
+		}
+		form.Add(part.FormName(), string(value))
+	}
+	return nil, multipart.ErrMessageTooLarge
+}
