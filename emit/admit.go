@@ -1,6 +1,7 @@
 package emit
 
 import (
+	"cmp"
 	"sort"
 	"time"
 
@@ -97,9 +98,9 @@ func (r *runner) onRead() {
 // announced are lost. The rest enter their lanes.
 func (r *runner) admit(b Batch) {
 	good, poison := split(b.Deliveries)
-	if len(poison) > 0 {
-		bs := r.track(&b, poison)
-		r.letters.add(bs, delivery.Poison, delivery.ClassPoison, delivery.ReasonNeverSent, bs.newOutcome(r.cfg.Now()))
+	for _, alike := range byReason(poison) {
+		bs, reason := r.track(&b, alike), cmp.Or(oneLine(alike[0].Reason), delivery.ReasonNeverSent)
+		r.letters.add(bs, delivery.Poison, delivery.ClassPoison, reason, bs.newOutcome(r.cfg.Now()))
 	}
 	if len(good) == 0 {
 		return

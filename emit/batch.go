@@ -80,10 +80,11 @@ func stretches(deliveries []Delivery) []stretch {
 }
 
 // lastStretch returns the highest sequence number at which an outcome for these deliveries can start. That is
-// the start of the last contiguous range that is either all poison or free of it.
+// the start of the last contiguous range that is either free of poison, or all poison for one reason.
 func lastStretch(deliveries []Delivery) uint64 {
 	i := len(deliveries) - 1
-	for i > 0 && deliveries[i-1].Seq+1 == deliveries[i].Seq && deliveries[i-1].Poison == deliveries[i].Poison {
+	for i > 0 && deliveries[i-1].Seq+1 == deliveries[i].Seq && deliveries[i-1].Poison == deliveries[i].Poison &&
+		deliveries[i-1].Reason == deliveries[i].Reason {
 		i--
 	}
 	return deliveries[i].Seq
@@ -114,6 +115,18 @@ func split(deliveries []Delivery) (good, poison []Delivery) {
 		}
 	}
 	return detach(good), detach(poison)
+}
+
+// byReason groups poison by its reason, preserving order.
+func byReason(poison []Delivery) (groups [][]Delivery) {
+	for _, d := range poison {
+		i := slices.IndexFunc(groups, func(g []Delivery) bool { return g[0].Reason == d.Reason })
+		if i < 0 {
+			i, groups = len(groups), append(groups, nil)
+		}
+		groups[i] = append(groups[i], d)
+	}
+	return groups
 }
 
 // oneLine sanitises a reason: valid UTF-8, no control characters, at most MaxReason bytes.

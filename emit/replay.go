@@ -32,6 +32,10 @@ const (
 	ReplayUnknown ReplayState = "unknown"
 	// ReplayWould: a dry run found that a replay would attempt this id.
 	ReplayWould ReplayState = "would_replay"
+	// ReplayFiltered: the emitter does not select its poison, so it was closed without an attempt.
+	ReplayFiltered ReplayState = "filtered"
+	// ReplayWouldFilter is ReplayFiltered in a dry run.
+	ReplayWouldFilter ReplayState = "would_filter"
 )
 
 // ReplayStatus is the response for one id. It contains no payload.
@@ -89,16 +93,17 @@ type LetterStore interface {
 
 // Claim identifies a replay.
 type Claim struct {
-	ID        [16]byte // the audit intent's id, for a manual replay
-	Scheduled bool
-	Force     bool // also replay poison
+	ID           [16]byte // the audit intent's id, for a manual replay
+	Scheduled    bool
+	Force        bool // also replay poison
+	IgnoreFilter bool // send also what the receiving emitter does not select
 }
 
 // ReplayResult is the result of replaying one letter.
 type ReplayResult struct {
-	Letter    OpenLetter
-	Delivered bool
-	Attempt   delivery.Attempt // set if the replay failed
+	Letter  OpenLetter
+	Closed  bool             // delivered or filtered
+	Attempt delivery.Attempt // set if the replay failed
 }
 
 // ReplayConfig configures the replay of an emitter's dead letters.
@@ -124,6 +129,9 @@ type ReplayDeps struct {
 	Letters LetterStore
 	// Paused, if set, is called before each attempt. It names the paused emitter that blocks it, or is "".
 	Paused func() string
+	// Choose, if set, returns a Choice for each letter of a manual replay. Scheduled replays need none, because they
+	// send only what the emitter has selected before.
+	Choose func(ctx context.Context, letters []OpenLetter) ([]Choice, error)
 }
 
 func (c ReplayConfig) withDefaults() ReplayConfig {
@@ -193,7 +201,11 @@ func (r *Replayer) Replay(ctx context.Context, claim Claim, ids []string, dryRun
 	groups := r.findGroups(ctx, claim, ids, a)
 	if dryRun {
 		for _, g := range groups {
-			g.all(ReplayWould, "")
+			if g.filtered {
+				g.all(ReplayWouldFilter, detailFiltered)
+			} else {
+				g.all(ReplayWould, "")
+			}
 		}
 	} else {
 		r.start(groups)
@@ -230,7 +242,10 @@ func (r *Replayer) findGroups(ctx context.Context, claim Claim, ids []string, a 
 		for _, l := range letters {
 			taken[l.ID] = true
 		}
-		groups = append(groups, replayGroup{claim: claim, letters: letters, lanes: r.lanesOf(ctx, letters), answer: a.put})
+		for _, g := range r.choose(ctx, replayGroup{claim: claim, letters: letters, answer: a.put}) {
+			g.lanes = r.lanesOf(ctx, g.letters)
+			groups = append(groups, g)
+		}
 	}
 	slices.SortFunc(groups, func(a, b replayGroup) int { return cmp.Compare(a.letters[0].Seq, b.letters[0].Seq) })
 	return groups
@@ -299,7 +314,8 @@ func CountReplay(ids []string, all []ReplayStatus) (ReplayCounts, error) {
 	counts := ReplayCounts{}
 	for i, s := range all {
 		switch s.State {
-		case ReplayDelivered, ReplayNotDelivered, ReplayNotFound, ReplayResolved, ReplayInProgress, ReplayForbidden, ReplayUnknown, ReplayWould:
+		case ReplayDelivered, ReplayNotDelivered, ReplayNotFound, ReplayResolved, ReplayInProgress, ReplayForbidden, ReplayUnknown, ReplayWould,
+			ReplayFiltered, ReplayWouldFilter:
 		default:
 			return nil, fmt.Errorf("unknown state %q for %s", s.State, s.ID)
 		}

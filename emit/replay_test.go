@@ -261,7 +261,7 @@ func TestB25EachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
 		require.Len(t, w.order(), n, "a dry run sends nothing")
 		synctest.Wait()
 		require.Len(t, g.volume, 4, "the volume learns of each")
-		require.Equal(t, "503", g.volume[slices.IndexFunc(g.volume, func(x ReplayResult) bool { return !x.Delivered })].Attempt.Reason)
+		require.Equal(t, "503", g.volume[slices.IndexFunc(g.volume, func(x ReplayResult) bool { return !x.Closed })].Attempt.Reason)
 	})
 }
 

@@ -42,12 +42,13 @@ type Replayer struct {
 
 // replayGroup is the content of one attempt: a single letter, or the open letters of one batch.
 type replayGroup struct {
-	claim   Claim
-	letters []OpenLetter
-	lanes   []uint64
-	answer  func(ReplayStatus)
-	permit  target.Permit
-	skip    bool // this scan must not replay it
+	claim    Claim
+	letters  []OpenLetter
+	lanes    []uint64
+	answer   func(ReplayStatus)
+	permit   target.Permit
+	skip     bool // this scan must not replay it
+	filtered bool // it is closed instead of sent
 }
 
 func (g *replayGroup) seqs() []uint64 {
@@ -142,6 +143,10 @@ func (r *Replayer) attemptInTurn(g replayGroup, turn *replayTurn) {
 		defer func() { <-r.slots }()
 		if r.isClosed() { // the grace period is only for replays already running
 			g.all(ReplayNotDelivered, detailStopping)
+			return
+		}
+		if g.filtered {
+			r.closeFiltered(g)
 			return
 		}
 		g.permit, _ = r.deps.Target.Admit(time.Now(), target.Request{Kind: target.Manual})
@@ -327,10 +332,7 @@ func (r *Replayer) finish(g replayGroup, res Result) {
 			outcomes = append(outcomes, out)
 		}
 	}
-	if err := r.commit(outcomes); err != nil {
-		r.log.Warn("cannot commit the outcome of a replay", "id", g.letters[0].ID, "delivered", res.OK, "error", err)
-		r.deps.Letters.Over(g.claim, g.seqs())
-		g.all(ReplayUnknown, "the outcome is not committed; look up the id for the result")
+	if !r.commitFor(&g, outcomes) {
 		return
 	}
 	chaos.Point("replay.after_outcome")
@@ -338,7 +340,7 @@ func (r *Replayer) finish(g replayGroup, res Result) {
 	for i, l := range g.letters {
 		res := res.Of(l.Seq)
 		out, label, state := r.outcomeOf(res, at)
-		results[i] = ReplayResult{Letter: l, Delivered: res.OK}
+		results[i] = ReplayResult{Letter: l, Closed: res.OK}
 		if !res.OK {
 			results[i].Letter.Redeliveries++
 			results[i].Attempt = delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: res.Body}

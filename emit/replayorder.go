@@ -67,7 +67,7 @@ func (t *replayTurn) wait() bool {
 // watch wraps the answer function of a group, so that a letter that stays open blocks later turns.
 func (t *replayTurn) watch(answer func(ReplayStatus)) func(ReplayStatus) {
 	return func(s ReplayStatus) {
-		if t.blocker == "" && s.State != ReplayDelivered && s.State != ReplayResolved {
+		if t.blocker == "" && s.State != ReplayDelivered && s.State != ReplayResolved && s.State != ReplayFiltered {
 			t.blocker = s.ID
 		}
 		answer(s)

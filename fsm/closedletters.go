@@ -25,7 +25,7 @@ type closedLetter struct {
 	ref      delivery.EmitterRef
 	seq      uint64
 	position event.Position
-	kind     delivery.Kind // Replayed or Discarded
+	kind     delivery.Kind // Replayed, Discarded or Filtered
 	stamp    int64
 }
 
@@ -116,7 +116,7 @@ type LetterLookup struct {
 	Open   bool
 	Letter DeadLetter // if Open
 	Closed bool
-	Result delivery.Kind // if Closed: Replayed or Discarded
+	Result delivery.Kind // if Closed: Replayed, Discarded or Filtered
 	At     int64         // if Closed: the stamp
 	// If Closed, these fields identify the delivery.
 	delivery.EmitterRef

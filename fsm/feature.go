@@ -19,6 +19,10 @@ const (
 // extends retry budgets. Nobody requests these, so they have no line in features: owners check the level.
 const LevelWaits = 4
 
+// LevelSelection is the feature level from which any failure of a filter makes poison, a replay can close poison as
+// filtered, and a job can ignore the filter. Owners check the level.
+const LevelSelection = 5
+
 // features lists the additions to the spec since level 1 (DESIGN 4.16). A new command has its level in commands.go.
 // A released line never changes, because every version must apply an old log in the same way.
 //

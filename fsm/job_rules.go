@@ -29,6 +29,8 @@ func (s *state) planJob(c command.JobStart) (Job, command.PlainResult) {
 		return j, jobRefusal(command.NoSuchEmitter, "the emitter was removed")
 	case e.ch.spec.Semantics == spec.AtMostOnce:
 		return j, jobRefusal(command.Malformed, "an at-most-once channel does not allow replays")
+	case c.IgnoreFilter && s.feature < LevelSelection:
+		return j, jobRefusal(command.Malformed, "%v", feature{level: LevelSelection, name: "ignore_filter for a job"}.refusal(s.feature))
 	case target.spec.Draining && !j.Resolves():
 		return j, jobRefusal(command.Malformed, "emitter %s is draining, so it takes only its own dead letters", target.name)
 	case s.jobs.unfinished() >= maxUnfinishedJobs:
@@ -128,6 +130,8 @@ func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 	switch {
 	case e == nil || e.epoch != c.Epoch || e.owner != c.Node || c.Node == "":
 		return jobRefusal(command.StaleEpoch, "the emitter has another owner")
+	case len(c.Filtered) > 0 && s.feature < LevelSelection:
+		return jobRefusal(command.Malformed, "%v", feature{level: LevelSelection, name: "closing poison as filtered"}.refusal(s.feature))
 	case c.Next == j.Next: // a repeated proposal
 		return command.PlainResult{Status: command.OK}
 	case c.From != j.Next || c.Next < c.From || c.Next > j.Last+1:
@@ -138,7 +142,11 @@ func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 	j.Total = max(j.Total, j.Events()) // a selected dead letter takes the others of its batch along
 	s.mark(j.row())
 	if j.Resolves() && len(c.Resolved) > 0 {
-		s.resolveLetters(e, c.Resolved)
+		s.resolveLetters(e, c.Resolved, delivery.Replayed)
+	}
+	if j.Resolves() && len(c.Filtered) > 0 {
+		s.resolveLetters(e, c.Filtered, delivery.Filtered)
+		s.moveNeed(e) // the emitter may have become sparse
 	}
 	switch {
 	case j.State.Final():
@@ -152,12 +160,12 @@ func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 	return command.PlainResult{Status: command.OK}
 }
 
-// resolveLetters closes dead letters as replayed. Unlike updateLetters, it moves the emitter's list only once,
+// resolveLetters closes dead letters. Unlike updateLetters, it moves the emitter's list only once,
 // because a job closes thousands of letters in the middle of it.
-func (s *state) resolveLetters(e *emitter, seqs []uint64) {
+func (s *state) resolveLetters(e *emitter, seqs []uint64, as delivery.Kind) {
 	for _, seq := range seqs {
 		if d, l := e.letterAt(seq); l != nil && !l.closed {
-			s.updateLetter(e, d, l, seq, &command.Outcome{Kind: delivery.Replayed})
+			s.updateLetter(e, d, l, seq, &command.Outcome{Kind: as})
 		}
 	}
 	first, last := seqs[0], seqs[len(seqs)-1]

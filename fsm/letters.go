@@ -3,6 +3,7 @@ package fsm
 import (
 	"encoding/hex"
 	"math"
+	"strings"
 
 	"penstock/event"
 	"penstock/fsm/internal/wire"
@@ -111,6 +112,12 @@ type DeadLetter struct {
 	Owner        string // the current owner, whose volume has the record; "" if none
 	BatchID      string // id of the original batch, as reported by the owner
 	StuckEvents  int    // pending events of a stuck batch (see stuck.go); 0 for a real dead letter
+}
+
+// NeverSent reports whether d is poison that was left out of its batch, and so has no verdict of its emitter's
+// selection. invalid is the poison flag of its event.
+func (d *DeadLetter) NeverSent(invalid bool) bool {
+	return d.State == StatePoison && (invalid || d.Reason == delivery.ReasonNeverSent || strings.HasPrefix(d.Reason, delivery.FilterFailed))
 }
 
 // The states of a dead letter.

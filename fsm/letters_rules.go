@@ -85,9 +85,13 @@ func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint
 	} else {
 		e.dead--
 	}
-	if o.Kind == delivery.Replayed {
+	switch o.Kind {
+	case delivery.Replayed:
 		e.delivered++
-	} else {
+	case delivery.Filtered:
+		e.routing.filtered++
+		s.mark(e.rowRouting())
+	default:
 		e.discarded++
 	}
 }

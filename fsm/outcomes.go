@@ -61,6 +61,9 @@ func (e *emitter) validOutcome(o *command.Outcome, level uint64) bool {
 	if o.Wait != (command.Wait{}) && (level < LevelWaits || o.Kind != delivery.Failed) {
 		return false
 	}
+	if o.Kind == delivery.Filtered && level < LevelSelection {
+		return false
+	}
 	if o.First <= e.start || o.First > o.Last || o.Last > e.lastDecided() || o.First > e.low+windowAt(level) {
 		return false
 	}
@@ -91,7 +94,7 @@ func (s *state) applyOutcome(e *emitter, o *command.Outcome) {
 		s.addLetters(e, o)
 	case delivery.Failed, delivery.Attempted:
 		s.noteAttempt(e, o)
-	case delivery.Replayed, delivery.ReplayFailed, delivery.Discarded:
+	case delivery.Replayed, delivery.ReplayFailed, delivery.Discarded, delivery.Filtered:
 		s.updateLetters(e, o)
 	}
 }

@@ -63,6 +63,10 @@ func randomLog(t *rapid.T) {
 	steps := rapid.IntRange(1, 40).Draw(t, "steps")
 	var log []applied
 	d.logged = func() { log = append(log, applied{r.index, r.term, r.log[len(r.log)-1]}) }
+	if rapid.Bool().Draw(t, "newest level") {
+		r.apply(command.Feature{Level: FeatureLevel})
+		d.logged()
+	}
 	snapshotAt := rapid.IntRange(0, steps).Draw(t, "snapshotAt")
 	var snapshot []byte
 	var snapshotLen int
@@ -340,7 +344,7 @@ func (d *driver) outcomes() command.Command {
 	mc := d.model.channels[e.ChannelIndex]
 	o := command.Outcomes{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner}
 	for range d.n(1, 3, "outcomes") {
-		out := command.Outcome{Kind: delivery.Kind(d.n(1, 9, "kind")), Attempts: 1, At: d.stamp, Class: 1, Status: 500}
+		out := command.Outcome{Kind: delivery.Kind(d.n(1, 10, "kind")), Attempts: 1, At: d.stamp, Class: 1, Status: 500}
 		runs := d.m.Batches(e.EmitterRef, e.StartSeq+uint64(d.n(0, 20, "from")), 3)
 		switch {
 		case d.n(0, 4, "anything") == 0 && e.CutSeq > e.StartSeq:
@@ -493,6 +497,8 @@ func (d *driver) learnOutcomes(o command.Outcomes) {
 				e.states[seq] = "delivered"
 			case (state == "dead" || state == "poison") && out.Kind == delivery.Discarded:
 				e.states[seq] = "discarded"
+			case (state == "dead" || state == "poison") && out.Kind == delivery.Filtered:
+				e.states[seq] = "filtered"
 			}
 		}
 	}
@@ -563,6 +569,7 @@ func (d *driver) checkEmitter(e EmitterInfo, floor uint64) {
 			require.Equal(d, LedgerRow{
 				Emitter: e.Emitter, EmitterIndex: e.EmitterIndex, Accepted: e.NextSeq - 1 - e.StartSeq, Delivered: counts["delivered"],
 				Dead: counts["dead"], Poison: counts["poison"], Discarded: counts["discarded"], Lost: counts["lost"], Pending: counts[""],
+				Filtered: counts["filtered"],
 			}, row)
 		}
 	}

@@ -16,12 +16,12 @@ const maxOldSelections = 16
 //
 // Invariant, while the emitter routes: low <= decided <= cut, and decided < old[0].last < old[1].last ...
 type routing struct {
-	decided   uint64 // every event up to it has its verdict; see emitter.lastDecided
-	selected  uint64 // the decided events after it are all filtered
-	filtered  uint64 // the ledger's column
-	drainTo   uint64 // while draining: the last event accepted before
-	old       []oldSelection
-	tooCostly []uint64 // ascending; the owner turns these pending events into poison
+	decided  uint64 // every event up to it has its verdict; see emitter.lastDecided
+	selected uint64 // the decided events after it are all filtered
+	filtered uint64 // the ledger's column
+	drainTo  uint64 // while draining: the last event accepted before
+	old      []oldSelection
+	failed   []uint64 // ascending; the owner turns these pending events into poison
 }
 
 // oldSelection is a replaced selection, with the last event that it applies to.
@@ -57,10 +57,10 @@ func (e *emitter) selectionInUse() bool {
 	return e.routes() && e.lastDecided() < e.ch.seq
 }
 
-func (r *routing) tooCostlyIn(first, last uint64) []uint64 {
-	from, _ := slices.BinarySearch(r.tooCostly, first)
-	to, _ := slices.BinarySearch(r.tooCostly, last+1)
-	return r.tooCostly[from:to]
+func (r *routing) failedIn(first, last uint64) []uint64 {
+	from, _ := slices.BinarySearch(r.failed, first)
+	to, _ := slices.BinarySearch(r.failed, last+1)
+	return r.failed[from:to]
 }
 
 // sparse reports whether nextNeeded defines the events that the emitter needs. Otherwise it needs whole batches.
@@ -96,7 +96,7 @@ func (e *emitter) rowRouting() string { return rowKey(tableRouting, e.ch.index, 
 //
 //	key    channel, emitter
 //	value  decided n, selected n, filtered n, drain to n, count n, { last n, draining b, filter s, count n,
-//	       { type s } }, count n, { too costly seq n }
+//	       { type s } }, count n, { failed seq n }
 func appendRouting(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	r := &e.routing
 	for _, n := range [...]uint64{r.decided, r.selected, r.filtered, r.drainTo, uint64(len(r.old))} {
@@ -109,11 +109,11 @@ func appendRouting(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 			dst = wire.AppendString(dst, t)
 		}
 	}
-	dst = wire.AppendUint(dst, uint64(len(r.tooCostly)))
-	for _, seq := range r.tooCostly {
+	dst = wire.AppendUint(dst, uint64(len(r.failed)))
+	for _, seq := range r.failed {
 		dst = wire.AppendUint(dst, seq)
 	}
-	return dst, r.decided > 0 || len(r.old) > 0
+	return dst, r.decided > 0 || r.filtered > 0 || len(r.old) > 0
 }
 
 func readRouting(_ *state, e *emitter, _ rowID, in *wire.Reader) {
@@ -128,7 +128,7 @@ func readRouting(_ *state, e *emitter, _ rowID, in *wire.Reader) {
 		r.old = append(r.old, o)
 	}
 	for range in.Count(1) {
-		r.tooCostly = append(r.tooCostly, in.Uint())
+		r.failed = append(r.failed, in.Uint())
 	}
 }
 
@@ -162,7 +162,7 @@ func (m *Machine) Undecided(node string) (all []Undecided) {
 func (e *emitter) undecided() Undecided {
 	selection, last := e.nextSelection()
 	// This bounds the list. It cannot deadlock, because so many events include a fully decided batch.
-	if len(e.routing.tooCostlyIn(e.low+1, e.cut)) > spec.MaxBatchEvents {
+	if len(e.routing.failedIn(e.low+1, e.cut)) > spec.MaxBatchEvents {
 		last = e.lastDecided()
 	}
 	return Undecided{
@@ -186,14 +186,14 @@ func (e *emitter) decidedBatches(from uint64, limit int) (all []Batch) {
 	return all
 }
 
-// Excluded returns the events of a batch that must not be sent, ascending: the resolved ones, and those that
-// exceeded the cost limit of the filter. See Resolved.
-func (m *Machine) Excluded(ref delivery.EmitterRef, b Batch) (resolved, tooCostly []uint64) {
+// Excluded returns the events of a batch that must not be sent, ascending: the resolved ones, and those for
+// which the filter failed. See Resolved.
+func (m *Machine) Excluded(ref delivery.EmitterRef, b Batch) (resolved, failed []uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	e := m.mu.emitter(ref)
 	if e != nil {
-		tooCostly = slices.Clone(e.routing.tooCostlyIn(b.First, b.Last))
+		failed = slices.Clone(e.routing.failedIn(b.First, b.Last))
 	}
-	return resolvedOf(e, b.First, b.Last), tooCostly
+	return resolvedOf(e, b.First, b.Last), failed
 }

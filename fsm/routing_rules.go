@@ -81,7 +81,7 @@ func (e *emitter) validVerdicts(v command.VerdictRange) bool {
 		return len(seqs) == 0 || seqs[0] >= v.First && seqs[len(seqs)-1] <= v.Last
 	}
 	_, last := e.nextSelection()
-	return v.First == e.lastDecided()+1 && v.First <= v.Last && v.Last <= last && inRange(v.Selected) && inRange(v.TooCostly)
+	return v.First == e.lastDecided()+1 && v.First <= v.Last && v.Last <= last && inRange(v.Selected) && inRange(v.Failed)
 }
 
 // decide resolves the events between the selected ones as filtered.
@@ -93,7 +93,7 @@ func (e *emitter) decide(s *state, v command.VerdictRange) {
 	}
 	r.filtered += s.resolveAll(e, from, v.Last)
 	r.decided = v.Last
-	r.tooCostly = append(r.tooCostlyIn(e.low+1, v.Last), v.TooCostly...)
+	r.failed = append(r.failedIn(e.low+1, v.Last), v.Failed...)
 	if len(r.old) > 0 && r.old[0].last == v.Last {
 		r.old = slices.Delete(r.old, 0, 1)
 	}

@@ -187,3 +187,17 @@ func TestR23ADrainingEmitterLeavesAfterItsLastDeliveryAndDeadLetter(t *testing.T
 	require.True(t, r.setFilter("changed").Changed)
 	require.Equal(t, want, r.ledger("c"), "a later version of the spec does not bring it back")
 }
+
+func TestSec02PoisonIsClosedAsFilteredFromLevel5(t *testing.T) {
+	r := newRouted(t, 1, "")
+	poison := command.Outcome{First: 1, Last: 2, Kind: delivery.Poison, Positions: positions(r.accept(2).Index, 0, 2)}
+	require.Equal(t, command.OK, r.report(r.info, poison))
+	filtered := command.Outcome{First: 1, Last: 1, Kind: delivery.Filtered}
+	require.Equal(t, command.Malformed, r.report(r.info, filtered))
+	r.apply(command.Feature{Level: LevelSelection})
+	r.reopen()
+	require.Equal(t, command.OK, r.report(r.info, filtered, filtered))
+	row := r.ledger("c")[0]
+	require.Equal(t, []any{uint64(1), uint64(1), true}, []any{row.Filtered, row.Poison, row.Balanced()})
+	require.Equal(t, row, ledgerOf(t, r.reopen(), "c")[0])
+}

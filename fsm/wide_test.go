@@ -110,7 +110,7 @@ func deliveryRows(t *testing.T) *Machine {
 	ref, at := r.info.EmitterRef, positions(r.accept(5).Index, 0, 5)
 	r.setFilter("new")
 	r.apply(command.Verdicts{Node: "n1", Items: []command.VerdictRange{
-		{EmitterRef: ref, Epoch: r.info.Epoch, First: 2, Last: 5, Selected: []uint64{2, 3, 5}, TooCostly: []uint64{5}},
+		{EmitterRef: ref, Epoch: r.info.Epoch, First: 2, Last: 5, Selected: []uint64{2, 3, 5}, Failed: []uint64{5}},
 	}})
 	r.report(r.info,
 		command.Outcome{First: 2, Last: 2, Kind: delivery.Dead, Positions: at[:1]},
@@ -136,7 +136,7 @@ func TestGoldenSnapshotWithRoutingWaitsAndJobsRestoresForEver(t *testing.T) {
 	e, want := m.mu.names["c"].emitters[0], live.mu.names["c"].emitters[0]
 	require.Equal(t, want.routing, e.routing)
 	require.Equal(t, "old", m.Undecided("n1")[0].Selection.Filter)
-	require.Equal(t, []uint64{5}, e.routing.tooCostly)
+	require.Equal(t, []uint64{5}, e.routing.failed)
 	require.Equal(t, want.retries, e.retries)
 	require.EqualValues(t, second, e.retries[3].RetryAfter)
 	require.NotZero(t, e.pausedAt)

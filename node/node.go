@@ -82,6 +82,7 @@ type Node struct {
 	jobs        *job.Service
 	runners     *owner.Runners
 	router      *routing.Router
+	filters     *routing.Workers
 	placer      *owner.Placer
 	leaving     chan struct{} // closed when the drain starts
 	retention   *retention.LogKeeper
@@ -232,16 +233,17 @@ func (n *Node) openRunners() {
 	n.openIngest()
 	n.openSources()
 	sinks := n.sinkDeps()
+	n.filters = routing.NewWorkers()
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.deadLetters = deadletter.New(deadletter.Deps{
 		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Volume: n.volume, Sinks: sinks,
-		Audit: n.audit, Scan: time.Duration(n.cfg.DeadLetter.Scan), Logger: n.log,
+		Audit: n.audit, Filters: n.filters, Scan: time.Duration(n.cfg.DeadLetter.Scan), Logger: n.log,
 	})
 	n.registry.MustRegister(audit.NewMetrics(n.machine, n.cluster.Now))
 	n.runners = owner.New(owner.Deps{
 		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster,
 		CaughtUp: func() bool { return n.cluster.Status().Ready },
-		Lease:    leaseOf(n.cluster), Dead: n.volume, Sources: n.sources,
+		Lease:    leaseOf(n.cluster), Dead: n.volume, Sources: n.sources, Filters: n.filters,
 		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.runReplays,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
@@ -249,7 +251,8 @@ func (n *Node) openRunners() {
 		NextOwners: func() []string { return nextOwners(n.cluster, n.cfg.MemberID()) },
 	})
 	n.router = routing.New(routing.Deps{
-		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Metrics: n.registry, Logger: n.log,
+		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Workers: n.filters,
+		Metrics: n.registry, Logger: n.log,
 	})
 	n.placer = &owner.Placer{Machine: n.machine, Cluster: n.cluster, Members: members(n.cluster), Logger: n.log}
 }
@@ -269,6 +272,7 @@ func (n *Node) openRetention() {
 
 func (n *Node) openAPI() {
 	n.api = api.New(n.cfg.Limits.Request.Duration(), api.Deps{
+		Alive:  n.filters.Check,
 		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage,
 		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
 		Ingest: n.ingest, Explain: explain.New(n.machine, n.reader, n.deadLetters), Cores: n.cores,

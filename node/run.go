@@ -154,7 +154,7 @@ func (n *Node) announce(ctx context.Context, addr string) {
 	for {
 		if n.ready() == nil {
 			n.log.Info("node ready", "http", addr)
-			n.opts.Ready(Info{NodeID: n.cfg.Node.ID, HTTP: addr, Progress: telemetry.NewLiveness(n.cluster.Status).Check})
+			n.opts.Ready(Info{NodeID: n.cfg.Node.ID, HTTP: addr, Progress: n.liveness()})
 			return
 		}
 		select {
@@ -163,6 +163,12 @@ func (n *Node) announce(ctx context.Context, addr string) {
 			return
 		}
 	}
+}
+
+// liveness returns the check for Info.Progress.
+func (n *Node) liveness() func(context.Context) error {
+	state := telemetry.NewLiveness(n.cluster.Status)
+	return func(ctx context.Context) error { return errors.Join(state.Check(ctx), n.filters.Check()) }
 }
 
 // clientName returns the name of the request's actor, or "" if the request is not authenticated.

@@ -63,6 +63,8 @@ type ActRequest struct {
 	DryRun bool     `json:"dry_run,omitempty"` // replay: only list the planned attempts
 	To     string   `json:"to,omitempty"`      // replay: another emitter of the channel
 	Copy   bool     `json:"copy,omitempty"`    // replay: with To, the dead letters stay open
+	// IgnoreFilter makes a replay send also what the receiving emitter does not select. It needs the role consumer.
+	IgnoreFilter bool `json:"ignore_filter,omitempty"`
 }
 
 // ActResult is the answer to a replay or a discard.

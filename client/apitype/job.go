@@ -8,19 +8,20 @@ const (
 
 // JobRequest selects the events of a replay job. docs/guides/replay.md explains the fields.
 type JobRequest struct {
-	Kind      string `json:"kind"`
-	Channel   string `json:"channel"`
-	Emitter   string `json:"emitter"`
-	To        string `json:"to,omitempty"`
-	Type      string `json:"type,omitempty"`
-	Error     string `json:"error,omitempty"`
-	Since     string `json:"since,omitempty"`
-	FromIndex uint64 `json:"from_index,omitempty"`
-	Rate      string `json:"rate,omitempty"`
-	Force     bool   `json:"force,omitempty"`
-	NewIDs    bool   `json:"new_ids,omitempty"`
-	Reason    string `json:"reason,omitempty"`
-	DryRun    bool   `json:"dry_run,omitempty"` // the answer is then a JobPreview
+	Kind         string `json:"kind"`
+	Channel      string `json:"channel"`
+	Emitter      string `json:"emitter"`
+	To           string `json:"to,omitempty"`
+	Type         string `json:"type,omitempty"`
+	Error        string `json:"error,omitempty"`
+	Since        string `json:"since,omitempty"`
+	FromIndex    uint64 `json:"from_index,omitempty"`
+	Rate         string `json:"rate,omitempty"`
+	Force        bool   `json:"force,omitempty"`
+	IgnoreFilter bool   `json:"ignore_filter,omitempty"`
+	NewIDs       bool   `json:"new_ids,omitempty"`
+	Reason       string `json:"reason,omitempty"`
+	DryRun       bool   `json:"dry_run,omitempty"` // the answer is then a JobPreview
 }
 
 // Job is a replay job. Total is the sum of the other counts.

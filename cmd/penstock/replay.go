@@ -49,8 +49,11 @@ func dlqReplayCommand(a *app) *cobra.Command {
 		Use: "replay (ID... | --channel C --emitter E)", Short: "Replay 1 to 50 dead letters by id, or any number as a job",
 		Long: `Send dead letters again. Check first that the destination works.
 
-With ids, make one attempt for each and wait for its status: delivered, failed, not_found, resolved, in_progress,
-forbidden or unknown. The status resolved is not a failure. If a status is unknown, check it with "dlq show".
+With ids, make one attempt for each and wait for its status: delivered, filtered, failed, not_found, resolved,
+in_progress, forbidden or unknown. Filtered and resolved are no failures. If a status is unknown, check it with "dlq show".
+
+An emitter gets only the events that its types and filter select. Poison that its own emitter does not select is closed
+as filtered.
 
 With --channel and --emitter, start a job that runs in the cluster. Follow it with "job show".`,
 		Args: args(cobra.MaximumNArgs(50)),
@@ -59,6 +62,7 @@ With --channel and --emitter, start a job that runs in the cluster. Follow it wi
 	c.Flags().StringVar(&s.req.Error, "error", "", "only dead letters with this status (404), range (4xx) or class (transient)")
 	c.Flags().BoolVar(&s.req.Force, "force", false, "also replay poison events")
 	c.Flags().StringVar(&s.req.To, "to", "", "send copies to this emitter; the dead letters stay open")
+	c.Flags().BoolVar(&s.req.IgnoreFilter, "ignore-filter", false, "send also what the emitter does not select; needs the role consumer")
 	closes := c.Flags().Bool("close", false, "with ids and --to: count the dead letters as delivered")
 	c.RunE = func(cmd *cobra.Command, ids []string) error {
 		if *closes && (len(ids) == 0 || s.req.To == "") {
@@ -67,14 +71,16 @@ With --channel and --emitter, start a job that runs in the cluster. Follow it wi
 		if len(ids) == 0 {
 			return s.start(cmd)
 		}
-		r := apitype.ActRequest{Reason: s.req.Reason, Force: s.req.Force, DryRun: s.dryRun, To: s.req.To, Copy: s.req.To != "" && !*closes}
-		if s.req != (apitype.JobRequest{Kind: s.req.Kind, Reason: r.Reason, Force: r.Force, To: r.To}) {
-			return usageError{errors.New("ids go only with --to, --close, --force, --dry-run and --reason; the other flags start a job")}
+		r := apitype.ActRequest{
+			Reason: s.req.Reason, Force: s.req.Force, IgnoreFilter: s.req.IgnoreFilter, DryRun: s.dryRun, To: s.req.To, Copy: s.req.To != "" && !*closes,
+		}
+		if s.req != (apitype.JobRequest{Kind: s.req.Kind, Reason: r.Reason, Force: r.Force, IgnoreFilter: r.IgnoreFilter, To: r.To}) {
+			return usageError{errors.New("ids go only with --to, --close, --force, --ignore-filter, --dry-run and --reason; the other flags start a job")}
 		}
 		if !cmd.Flags().Changed("timeout") {
 			a.timeout = replayTimeout
 		}
-		return a.act(cmd, ids, r, (*client.Client).Replay, "delivered", "resolved", "would_replay")
+		return a.act(cmd, ids, r, (*client.Client).Replay, "delivered", "filtered", "resolved", "would_replay", "would_filter")
 	}
 	return c
 }

@@ -45,7 +45,7 @@ groups:
           severity: warning
         annotations:
           summary: "Poison events at {{ $labels.channel }}/{{ $labels.emitter }}"
-          description: "These events cannot be encoded, violate the schema or have an unknown type. They are never retried automatically."
+          description: "These events cannot be encoded, violate the schema, have an unknown type or make the filter fail. They are never retried automatically."
           runbook: docs/operate/alerts.md#penstockpoisondepth
       - alert: PenstockPoisonAge
         expr: "max by (instance) (penstock_poison_oldest_seconds) > 86400"
@@ -79,7 +79,7 @@ groups:
           severity: critical
         annotations:
           summary: "Events become poison at {{ $labels.channel }}/{{ $labels.emitter }}"
-          description: "A producer keeps sending events that the channel cannot deliver."
+          description: "A producer keeps sending events that the channel cannot deliver, or for which the filter fails."
           runbook: docs/operate/alerts.md#penstockpoisonrate
       - alert: PenstockBacklogHalfFull
         expr: "max by (channel, emitter) (penstock_retention_backlog_ratio) > 0.5"

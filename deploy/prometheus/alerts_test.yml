@@ -127,7 +127,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "Poison events at c/e"
-              description: "These events cannot be encoded, violate the schema or have an unknown type. They are never retried automatically."
+              description: "These events cannot be encoded, violate the schema, have an unknown type or make the filter fail. They are never retried automatically."
               runbook: docs/operate/alerts.md#penstockpoisondepth
   - interval: 1m
     name: PenstockPoisonDepth is quiet
@@ -228,7 +228,7 @@ tests:
               emitter: e
             exp_annotations:
               summary: "Events become poison at c/e"
-              description: "A producer keeps sending events that the channel cannot deliver."
+              description: "A producer keeps sending events that the channel cannot deliver, or for which the filter fails."
               runbook: docs/operate/alerts.md#penstockpoisonrate
   - interval: 1m
     name: PenstockPoisonRate is quiet

@@ -1186,6 +1186,8 @@ components:
           items:
             type: string
           type: array
+        ignore_filter:
+          type: boolean
         reason:
           type: string
         to:
@@ -1761,6 +1763,8 @@ components:
         from_index:
           format: int64
           type: integer
+        ignore_filter:
+          type: boolean
         kind:
           type: string
         new_ids:

@@ -36,6 +36,8 @@ type Delivery struct {
 	OrderKey uint64
 	// Poison means that the event can never be delivered, so it gets no attempt.
 	Poison bool
+	// Reason says why it is poison. It is empty for an event that was accepted as poison.
+	Reason string
 }
 
 // Batch is a group of consecutive events that one emitter delivers together. Its id and members never

@@ -32,7 +32,7 @@ func samples() map[string]Command {
 		}},
 		"verdicts": Verdicts{Node: "n2", Items: []VerdictRange{{
 			EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, First: 200, Last: 900,
-			Selected: []uint64{200, 201, 700}, TooCostly: []uint64{201},
+			Selected: []uint64{200, 201, 700}, Failed: []uint64{201},
 		}}},
 		"handover": Handover{Items: []Assignment{{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Node: "n3", IfEpoch: 300}}},
 		"outcomes": Outcomes{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, Node: "n2", Outcomes: []Outcome{

@@ -39,6 +39,8 @@ type JobStart struct {
 	FromLog bool
 	Force   bool // select poison too
 	NewIDs  bool
+	// IgnoreFilter sends dead letters that the target does not select. It needs feature level 5.
+	IgnoreFilter bool
 
 	Type      string // an event type, or a prefix followed by *; "" selects all
 	Error     string // a dead letter's status ("404"), status range ("4xx") or class; "" selects all
@@ -62,6 +64,7 @@ type JobProgress struct {
 	From, Next uint64 // sequence numbers
 	JobResults
 	Resolved []uint64 // the delivered dead letters, ascending
+	Filtered []uint64 // the poison that its emitter does not select, ascending; needs feature level 5
 }
 
 // JobResults are the results of a job, or of a part of it. The counts are in events.
@@ -91,24 +94,41 @@ func (c JobStart) Append(dst []byte) []byte { return AppendJobStart(head(dst, Ki
 
 func decodeJobStart(r *wire.Reader) Command { return ReadJobStart(r) }
 
+// The flags of a JobStart.
+const (
+	jobForce = 1 << iota
+	jobIgnoreFilter
+)
+
 // AppendJobStart appends the encoding used in the command and in rows:
 //
-//	| id [16] | channel n | emitter n | target n | from log b | force b | new ids b | type s | error s | since z |
+//	| id [16] | channel n | emitter n | target n | from log b | flags 1 | new ids b | type s | error s | since z |
 //	| from index n | interval z |
 func AppendJobStart(dst []byte, c JobStart) []byte {
 	dst = wire.AppendUint(append(dst, c.ID[:]...), c.ChannelIndex)
 	dst = wire.AppendUint(wire.AppendUint(dst, c.EmitterIndex), c.Target)
-	dst = wire.AppendBool(wire.AppendBool(wire.AppendBool(dst, c.FromLog), c.Force), c.NewIDs)
+	var flags byte
+	if c.Force {
+		flags |= jobForce
+	}
+	if c.IgnoreFilter {
+		flags |= jobIgnoreFilter
+	}
+	dst = wire.AppendBool(append(wire.AppendBool(dst, c.FromLog), flags), c.NewIDs)
 	dst = wire.AppendString(wire.AppendString(dst, c.Type), c.Error)
 	return wire.AppendInt(wire.AppendUint(wire.AppendInt(dst, c.Since), c.FromIndex), c.Interval)
 }
 
 // ReadJobStart is the inverse of AppendJobStart.
 func ReadJobStart(r *wire.Reader) JobStart {
-	return JobStart{
-		ID: readJobID(r), EmitterRef: readEmitterRef(r), Target: r.Uint(), FromLog: r.Bool(), Force: r.Bool(), NewIDs: r.Bool(),
-		Type: r.String(maxText), Error: r.String(maxName), Since: r.Int(), FromIndex: r.Uint(), Interval: r.Int(),
+	c := JobStart{ID: readJobID(r), EmitterRef: readEmitterRef(r), Target: r.Uint(), FromLog: r.Bool()}
+	flags := r.Byte()
+	if flags > jobForce|jobIgnoreFilter {
+		r.Fail("job flags %d", flags)
 	}
+	c.Force, c.IgnoreFilter, c.NewIDs = flags&jobForce != 0, flags&jobIgnoreFilter != 0, r.Bool()
+	c.Type, c.Error, c.Since, c.FromIndex, c.Interval = r.String(maxText), r.String(maxName), r.Int(), r.Uint(), r.Int()
+	return c
 }
 
 func readJobID(r *wire.Reader) (id [16]byte) {
@@ -125,18 +145,29 @@ func decodeJobControl(r *wire.Reader) Command {
 	return JobControl{ID: readJobID(r), State: JobState(r.Byte())}
 }
 
-// Append appends | id [16] | epoch n | node s | from n | next n | results | seqs |.
+// Append appends | id [16] | epoch n | node s | from n | next n | results | resolved seqs |, and | filtered seqs |
+// if there are any.
 func (c JobProgress) Append(dst []byte) []byte {
 	dst = wire.AppendUint(append(head(dst, KindJobProgress), c.ID[:]...), c.Epoch)
 	dst = wire.AppendUint(wire.AppendUint(wire.AppendString(dst, c.Node), c.From), c.Next)
-	return appendSeqs(AppendJobResults(dst, c.JobResults), c.Resolved)
+	dst = appendSeqs(AppendJobResults(dst, c.JobResults), c.Resolved)
+	if len(c.Filtered) > 0 {
+		dst = appendSeqs(dst, c.Filtered)
+	}
+	return dst
 }
 
 func decodeJobProgress(r *wire.Reader) Command {
-	return JobProgress{
+	c := JobProgress{
 		ID: readJobID(r), Epoch: r.Uint(), Node: r.String(maxName), From: r.Uint(), Next: r.Uint(),
 		JobResults: ReadJobResults(r), Resolved: readSeqs(r),
 	}
+	if r.Len() > 0 {
+		if c.Filtered = readSeqs(r); len(c.Filtered) == 0 {
+			r.Fail("empty list of filtered dead letters")
+		}
+	}
+	return c
 }
 
 // AppendJobResults appends the encoding used in the command and in rows:

@@ -87,7 +87,7 @@ func readOutcome(r *wire.Reader) Outcome {
 	}
 	kind := r.Byte()
 	o.Kind = delivery.Kind(kind &^ hasWait)
-	if r.Err() == nil && (o.Kind < delivery.Delivered || o.Kind > delivery.Discarded) {
+	if r.Err() == nil && (o.Kind < delivery.Delivered || o.Kind > delivery.Filtered) {
 		r.Fail("outcome kind %d", o.Kind)
 	}
 	o.Attempts = r.Uint32()

@@ -18,7 +18,7 @@ type VerdictRange struct {
 	Epoch       uint64
 	First, Last uint64   // channel sequence numbers, inclusive
 	Selected    []uint64 // the events that stay pending, ascending
-	TooCostly   []uint64 // those among Selected that exceeded the cost limit, and so become poison
+	Failed      []uint64 // those among Selected for which the filter failed, and which so become poison
 }
 
 // Kind implements Command.
@@ -26,14 +26,14 @@ func (Verdicts) Kind() Kind { return KindVerdicts }
 
 // Append implements Command.
 //
-//	| node s | count n | { channel n | emitter n | epoch n | first n | last n | selected seqs | too costly seqs } ... |
+//	| node s | count n | { channel n | emitter n | epoch n | first n | last n | selected seqs | failed seqs } ... |
 func (c Verdicts) Append(dst []byte) []byte {
 	dst = wire.AppendUint(wire.AppendString(head(dst, KindVerdicts), c.Node), uint64(len(c.Items)))
 	for _, v := range c.Items {
 		for _, n := range [...]uint64{v.ChannelIndex, v.EmitterIndex, v.Epoch, v.First, v.Last} {
 			dst = wire.AppendUint(dst, n)
 		}
-		dst = appendSeqs(appendSeqs(dst, v.Selected), v.TooCostly)
+		dst = appendSeqs(appendSeqs(dst, v.Selected), v.Failed)
 	}
 	return dst
 }
@@ -42,7 +42,7 @@ func decodeVerdicts(r *wire.Reader) Command {
 	c := Verdicts{Node: r.String(maxName)}
 	for range r.Count(7) {
 		c.Items = append(c.Items, VerdictRange{
-			EmitterRef: readEmitterRef(r), Epoch: r.Uint(), First: r.Uint(), Last: r.Uint(), Selected: readSeqs(r), TooCostly: readSeqs(r),
+			EmitterRef: readEmitterRef(r), Epoch: r.Uint(), First: r.Uint(), Last: r.Uint(), Selected: readSeqs(r), Failed: readSeqs(r),
 		})
 	}
 	return c

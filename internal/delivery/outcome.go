@@ -23,11 +23,13 @@ const (
 	ReplayFailed Kind = 8
 	// Discarded: an operator gave up dead letters or poison. Final.
 	Discarded Kind = 9
+	// Filtered: a replay found that the emitter does not select its poison. Final.
+	Filtered Kind = 10
 )
 
 var kinds = [...]string{
 	Delivered: "delivered", Failed: "failed", Dead: "dead", Poison: "poison", Lost: "lost", Attempted: "attempted",
-	Replayed: "replayed", ReplayFailed: "replay-failed", Discarded: "discarded",
+	Replayed: "replayed", ReplayFailed: "replay-failed", Discarded: "discarded", Filtered: "filtered",
 }
 
 // String returns the name used in metrics, logs and responses.
@@ -47,6 +49,9 @@ const MaxReason = 256
 // ReasonNeverSent is the reason of poison that was left out of its batch before the first attempt. A replay gives such
 // an event an id of its own and recognises it by this text, so the text never changes.
 const ReasonNeverSent = "the event is poison: it is invalid, or the emitter's filter could not decide it within the cost limit"
+
+// FilterFailed begins the reason of such poison if the filter failed, from feature level 5. It never changes either.
+const FilterFailed = "the emitter's filter failed: "
 
 // LetterState is the state in which a lookup, claim, release or discard found a dead letter. The numbers are
 // part of the format of command results and never change.

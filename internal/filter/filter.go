@@ -1,8 +1,12 @@
-// Package filter decides whether an emitter wants an event, by its types and its CEL expression.
+// Package filter decides whether an emitter wants an event, by its types and its expression in the Common Expression
+// Language (https://cel.dev).
 //
-// An expression sees the event only: no clock, no environment and no other event. Its cost is limited. This is the
-// only package that imports the CEL library. The state machine never uses it, because two versions of the library
-// might disagree. Instead, one node commits its verdicts to the log.
+// An expression sees the event only: no clock, no environment and no other event. The CEL library parses and checks
+// it, and this package evaluates it (decision 0032). Numbers are exact. Each operation pays its cost before it runs,
+// so every evaluation ends.
+//
+// This is the only package that imports the CEL library. The state machine never uses it, because two versions might
+// disagree. Instead, one node commits its verdicts to the log.
 package filter
 
 import (
@@ -20,19 +24,25 @@ type Verdict uint8
 const (
 	NoMatch Verdict = iota
 	Match
-	// Failed means that the expression has no value for the event, for example because a field is missing. The event
-	// does not match.
+	// Failed means that nobody knows whether the event matches. A missing or null field is NoMatch instead.
 	Failed
-	// TooCostly means that the evaluation was stopped at MaxCost. Nobody knows whether the event matches.
-	TooCostly
 )
+
+// Result is the outcome of one evaluation.
+type Result struct {
+	Verdict Verdict
+	// Reason is set for Failed. It names a position in the expression, and never quotes the event.
+	Reason string
+	// Cost is in the units of MaxCost. It equals MaxCost if the limit stopped the evaluation.
+	Cost uint64
+}
 
 // Filter is a compiled selection. It is safe for concurrent use.
 type Filter struct {
 	none       bool
 	types      map[string]bool
 	prefixes   []string
-	expression *expression // nil if there is none
+	expression node // nil if there is none
 }
 
 // Compile prepares a selection. An error names the line and column in the expression.
@@ -49,7 +59,7 @@ func Compile(s spec.Selection) (*Filter, error) {
 		return f, nil
 	}
 	var err error
-	if f.expression, err = compileExpression(s.Filter); err != nil {
+	if f.expression, err = compile(s.Filter); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -66,15 +76,33 @@ func Validate(c *spec.Channel) error {
 	return errors.Join(errs...)
 }
 
-// Match returns the verdict, and the cost of the expression in the units of MaxCost.
-func (f *Filter) Match(in *Input) (v Verdict, cost uint64) {
+// Match decides one event.
+func (f *Filter) Match(in *Input) Result {
 	switch {
 	case f.none || !f.wantsType(in.event.Type):
-		return NoMatch, 0
+		return Result{Verdict: NoMatch}
 	case f.expression == nil:
-		return Match, 0
+		return Result{Verdict: Match}
 	}
-	return f.expression.evaluate(in)
+	return f.evaluate(&run{in: in})
+}
+
+func (f *Filter) evaluate(r *run) (result Result) {
+	defer func() {
+		if recover() != nil { // or one event would end each owner of the emitter in turn
+			result = Result{Verdict: Failed, Reason: "the evaluation met a bug in Penstock", Cost: r.spent}
+		}
+	}()
+	matches, err := asBool(f.expression(r))
+	switch {
+	case r.spent > MaxCost:
+		return Result{Verdict: Failed, Reason: errTooCostly.Error(), Cost: MaxCost}
+	case err != nil && !errors.Is(err, errMissing):
+		return Result{Verdict: Failed, Reason: err.Error(), Cost: r.spent}
+	case matches:
+		return Result{Verdict: Match, Cost: r.spent}
+	}
+	return Result{Verdict: NoMatch, Cost: r.spent}
 }
 
 func (f *Filter) wantsType(t string) bool {

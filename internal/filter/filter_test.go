@@ -1,6 +1,8 @@
 package filter
 
 import (
+	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -21,8 +23,7 @@ func verdictOf(t *testing.T, s spec.Selection, e event.Event) Verdict {
 	t.Helper()
 	f, err := Compile(s)
 	require.NoError(t, err)
-	v, _ := f.Match(NewInput(e))
-	return v
+	return f.Match(NewInput(e)).Verdict
 }
 
 func TestTypesMatchExactlyOrByPrefix(t *testing.T) {
@@ -51,20 +52,20 @@ func TestExpressionsSeeAttributesAndData(t *testing.T) {
 		`data.items.exists(i, i.sku.matches("^a$"))`:  Match,
 		`data.gift`:                     Match,
 		`data.note == null`:             Match,
-		`data.absent != 1`:              Failed,
+		`data.absent != 1`:              NoMatch,
 		`data.absent == 1 || data.gift`: Match,
 		`data.items`:                    Failed,
 	} {
 		require.Equal(t, want, verdictOf(t, spec.Selection{Filter: text}, e), text)
 	}
 	e.DataKind = event.DataBinary
-	require.Equal(t, Failed, verdictOf(t, spec.Selection{Filter: `data.gift`}, e))
+	require.Equal(t, NoMatch, verdictOf(t, spec.Selection{Filter: `data.gift`}, e))
 }
 
 func TestEvaluationStopsAtTheCostLimit(t *testing.T) {
 	cubic := spec.Selection{Filter: `data.all(a, data.all(b, data.all(c, a + b + c > 0)))`}
 	require.Equal(t, Match, verdictOf(t, cubic, order(`[1,1]`)))
-	require.Equal(t, TooCostly, verdictOf(t, cubic, order(`[`+strings.Repeat("1,", 5000)+`1]`)))
+	require.Equal(t, Failed, verdictOf(t, cubic, order(`[`+strings.Repeat("1,", 5000)+`1]`)))
 }
 
 func TestBadExpressionsAreRefusedWithTheirPosition(t *testing.T) {
@@ -73,6 +74,7 @@ func TestBadExpressionsAreRefusedWithTheirPosition(t *testing.T) {
 		`event.typ == "a"`:              "1:6: undeclared reference",
 		`type == "a"`:                   "such as event.type",
 		`now() > timestamp(event.time)`: "undeclared reference to 'now'",
+		`data.a.0 == 1`:                 "Syntax error",
 		`event.type`:                    "want true or false",
 		`event.id.matches("(")`:         "invalid matches argument",
 		`event.id.matches("x{1000}")`:   "500",
@@ -86,19 +88,147 @@ func TestBadExpressionsAreRefusedWithTheirPosition(t *testing.T) {
 func TestCallsAreChargedForTheSizeOfTheData(t *testing.T) {
 	e := order(`{"text":"` + strings.Repeat("x", 100_000) + `","list":[` + strings.Repeat("1,", 500) + `1]}`)
 	for text, want := range map[string]Verdict{
-		`data.list.exists(i, i + 1 in data.list)`:     TooCostly,
-		`data.list.exists(i, size(data.text) == i)`:   TooCostly,
-		`data.list.all(i, [data] == [data])`:          TooCostly,
+		`data.list.exists(i, i + 1 in data.list)`:     Failed,
+		`data.list.exists(i, size(data.text) == i)`:   Failed,
+		`data.list.all(i, [data] == [data])`:          Failed,
 		`1 in data.list.map(i, i) && data.text != ""`: Match,
 	} {
 		require.Equal(t, want, verdictOf(t, spec.Selection{Filter: text}, e), text)
 	}
 }
 
-// The library would parse a number again at each use, and charge nothing for its length.
-func TestALongNumberIsParsedOnce(t *testing.T) {
-	long := "1." + strings.Repeat("0", 1000)
-	data, _ := NewInput(order(`{"a":[` + long + `]}`)).parsedData()
-	require.Equal(t, map[string]any{"a": []any{1.0}}, data)
-	require.Equal(t, Match, verdictOf(t, spec.Selection{Filter: `data > 1000`}, order(`1e999`)))
+func resultOf(t *testing.T, text string, e event.Event) Result {
+	t.Helper()
+	f, err := Compile(spec.Selection{Filter: text})
+	require.NoError(t, err, text)
+	return f.Match(NewInput(e))
+}
+
+func TestQ27ANumberMeansItsValue(t *testing.T) {
+	for _, price := range []string{"60", "60.0", "6e1", "600E-1", "60.5", "1e30", "18446744073709551617"} {
+		r := resultOf(t, `data.price * data.quantity > 100`, order(`{"quantity":2,"price":`+price+`}`))
+		require.Equal(t, Match, r.Verdict, "%s: %s", price, r.Reason)
+	}
+	e := order(`{"one":1.0,"ten":1e1,"tenth":0.1,"big":18446744073709551617,"odd":9007199254740993.0,"list":[1.0,2e0],"huge":1e999,"far":1e99999999}`)
+	for _, text := range []string{
+		`data.tenth + 0.2 == 0.3 && data.tenth * 3 == .3 && data.ten * 1.5 == 15`,
+		`7 / 2 == 3.5 && data.one / 3 * 3 == 1 && int(7 / 2) == 3 && int(-3.5) == -3`,
+		`data.ten % 3 == 1 && 7.5 % 2 == 1.5 && -7 % 2 == -1 && data.big % 10 == 7`,
+		`data.big == 18446744073709551617 && data.big != 18446744073709551616 && data.big - 1 < data.big`,
+		`data.odd == 9007199254740993 && data.odd != 9007199254740992.0 && double(data.odd) > 9007199254740992`,
+		`9223372036854775807 + data.one > 0 && -data.big < -9223372036854775808 && data.huge > 1e998`,
+		`data.ten in [10] && 2 in data.list && data.list == [1, 2u] && {"a": data.one} == {"a": 0x1}`,
+		`data.list[data.one] == 2 && data.list[0.0] == 1 && {1: "a"}[data.one] == "a" && data.one in {1: 2}`,
+		`size(data.list) * 1.5 == 3.0 && double("1.5") + int("2") + uint(1) == 4.5 && 3 - 1 == 2 && 3-1 == 2 && - 1 < 0`,
+		`string(data.ten) == "10" && string(data.tenth) == "0.1" && type(data.one) == int && type(data.ten) == double`,
+		`timestamp(data.ten) == timestamp("1970-01-01T00:00:10Z") && int(timestamp(10)) == 10.0`,
+		`"é1.5" + r'\' + """2"3""" == 'é1.5\\2"3' && 12 == 12.0 // 4`,
+	} {
+		r := resultOf(t, text, e)
+		require.Equal(t, Match, r.Verdict, "%s: %s", text, r.Reason)
+	}
+}
+
+func TestQ27OnlyAMissingOrNullFieldIsNoMatch(t *testing.T) {
+	e := order(`{"null":1,"none":null,"card":"4111","n":0,"list":[],"items":[{"a":null},{},{"a":2}]}`)
+	for _, text := range []string{
+		`data.absent > 1`, `data.none > 1`, `data.none != "a"`, `data.none`, `!data.none`, `data.none.a == 1`, `data.card.a == 1`,
+		`data.list[0] == 1`, `data.none.startsWith("a")`, `size(data.none) == 0`, `data.none.all(i, true)`, `has(data.none)`,
+		`!has(data.absent.a)`, `data.none * 2 > 1`, `data.card > 1 && data.absent`, `data.absent && data.card > 1`,
+		`data.items.all(i, i.a == 2)`, `event.extensions.absent == "a"`, `data.absent == null`,
+	} {
+		require.Equal(t, NoMatch, resultOf(t, text, e).Verdict, text)
+	}
+	for _, text := range []string{
+		`data.none == null && data.n != null && data.none in [null, 1] && type(data.none) == null_type`,
+		`!has(data.none) || data.none != "test"`, `data.card > 1 || data.n == 0`,
+		`data.items.exists(i, i.a == 2) && data.items.exists_one(i, i.a > 1) && data.items.filter(i, i.a == 2).size() == 1`,
+		`data.items.map(i, has(i.a), i.a + 1) == [3] && data.exists(data, data == "n") && [1].all(a, [2].all(b, a < b))`,
+		`timestamp(event.time) + duration("1h") > timestamp(event.time) && timestamp(event.time).getHours("+01:00") == 4`,
+		`bytes("a") == b"a" && "a" < "b" && (data.n == 0 ? data.card.contains("11") : false) && !("x" in data)`,
+	} {
+		r := resultOf(t, text, e)
+		require.Equal(t, Match, r.Verdict, "%s: %s", text, r.Reason)
+	}
+	for text, reason := range map[string]string{
+		`data.card > 1`:                       "1:11: > cannot take this string and number",
+		`data.absent || data.card > 1`:        "1:26: > cannot take this string and number",
+		`data.card > 1 || data.absent`:        "1:11: > cannot take this string and number",
+		`1 / data.n > 1`:                      "1:3: division by zero",
+		`timestamp(data.card) > timestamp(0)`: "1:10: timestamp cannot take this string",
+		`int(data.card + "x") > 0`:            "1:4: the text is not a number",
+		`data.n.matches("a")`:                 "1:15: matches cannot take this number",
+		`data.items[0.5] == 1`:                "1:11: the index is not a whole number",
+		`data.card`:                           "got string, want true or false",
+	} {
+		r := resultOf(t, text, e)
+		require.Equal(t, []any{Failed, reason}, []any{r.Verdict, r.Reason}, text)
+	}
+}
+
+func TestR20TheContentTypeDecidesWhatAFilterSees(t *testing.T) {
+	for _, c := range []struct {
+		contentType, data string
+		want              Verdict
+	}{
+		{"application/json", `{"n":1}`, Match},
+		{"Application/Vnd.Shop+JSON; charset=UTF-8", `{"n":1}`, Match},
+		{"application/x-www-form-urlencoded; charset=utf-8", `payload=%7B%22n%22%3A1%7D`, Match},
+		{"application/x-www-form-urlencoded", `n=1&n=2`, Match},
+		{"application/x-www-form-urlencoded; charset=iso-8859-1", `n=1&s=%E9`, Match},
+		{"multipart/form-data; boundary=b", "--b\r\nContent-Disposition: form-data; name=n\r\n\r\n1\r\n--b--", Match},
+		{"text/plain", `{"n":1}`, NoMatch},
+		{"application/json", ``, NoMatch},
+		{"application/json", `{"n":1`, Failed},
+		{"application/x-www-form-urlencoded", `payload=%7B%22n`, Failed},
+	} {
+		e := event.Event{DataContentType: c.contentType, Data: []byte(c.data), DataKind: event.DataBinary}
+		require.Equal(t, c.want, resultOf(t, `int(data.n) == 1 && (!has(data.s) || data.s == "é")`, e).Verdict, "%+v", c)
+	}
+}
+
+// allocated returns the bytes that do allocates. They stand for its work, and do not depend on the machine's load.
+func allocated(do func()) uint64 {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	do()
+	runtime.ReadMemStats(&after)
+	return after.TotalAlloc - before.TotalAlloc
+}
+
+func TestSec09AFilterPaysBeforeItWorks(t *testing.T) {
+	e := order(`{"a":[1],"n":1e300,"far":1e999999999,"s":"` + strings.Repeat("x", 100_000) + `"}`)
+	for _, text := range []string{
+		`[data.a]` + strings.Repeat(`.map(a,a+a+a+a+a+a+a+a)`, 14) + `.exists(a, 2 in a)`,
+		`[data.s]` + strings.Repeat(`.map(a,a+a+a+a+a+a+a+a)`, 14) + `.exists(a, a == "")`,
+		`[data.n]` + strings.Repeat(`.map(a,a*a*a*a*a*a*a*a)`, 14) + `.exists(a, a < 0)`,
+		`[data.a]` + strings.Repeat(`.map(a,[a,a,a,a,a,a,a,a])`, 14) + `.exists(a, a != a)`,
+		`[data.a]` + strings.Repeat(`.map(a,dyn({1:a,2:a,3:a,4:a}))`, 14) + `.exists(a, a != a)`,
+		`data.s.matches("(x?){99}y") || true`,
+		`data.s.contains(data.s)`,
+		`data.far > 1`,
+	} {
+		var r Result
+		require.Less(t, allocated(func() { r = resultOf(t, text, e) }), uint64(64<<20), text)
+		require.Equal(t, Result{Verdict: Failed, Reason: "the evaluation costs more than 100000 units", Cost: MaxCost}, r, text)
+	}
+}
+
+func TestSec09AFilterPaysBeforeItIsCompiled(t *testing.T) {
+	for text, want := range map[string]string{
+		`[1]` + strings.Repeat(`.map(a,{{a:a}:{a:a}})`, 20) + ` == []`:                   "more than 100 parts",
+		fmt.Sprintf(`event.id.matches(r"%s")`, strings.Repeat(`\pL`, 400)):               "bytes of memory",
+		fmt.Sprintf(`event.id.matches("(%s){999}")`, strings.Repeat(`x`, 3000)):          "bytes of memory",
+		fmt.Sprintf(`event.id.matches(r"(?i)%s")`, strings.Repeat(`[B-\x{1e942}]`, 270)): "more than 16 ranges",
+		`data.n > 1e999999999`: "1:10: the evaluation costs more",
+		strings.Repeat(`event.id.matches(r"^\pL{490}$") || `, 30) + `true`: "",
+	} {
+		var err error
+		require.Less(t, allocated(func() { _, err = Compile(spec.Selection{Filter: text}) }), uint64(64<<20), text)
+		if want == "" {
+			require.NoError(t, err)
+		} else {
+			require.ErrorContains(t, err, want)
+		}
+	}
 }

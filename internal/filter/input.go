@@ -1,19 +1,18 @@
 package filter
 
 import (
-	"bytes"
-	"encoding/json"
-
 	"penstock/event"
+	"penstock/internal/fields"
 )
 
 // Input is an event as expressions see it. It parses the data on first use, so share one Input among all filters. It
 // is not safe for concurrent use.
 type Input struct {
-	event   event.Event
-	parsed  bool
-	hasData bool
-	data    any
+	event      event.Event
+	parsed     bool
+	data       any
+	dataErr    error
+	extensions map[string]any
 }
 
 // NewInput wraps an event.
@@ -37,54 +36,29 @@ const (
 	varExtensions = "event.extensions"
 )
 
-func (in *Input) variable(name string) (any, bool) {
-	switch name {
-	case varData:
-		return in.parsedData()
-	case varExtensions:
-		// All values are strings, so that a verdict does not depend on the producer's content mode.
-		all := make(map[string]string, len(in.event.Extensions))
+// parsedData returns errMissing if the event has no fields.
+func (in *Input) parsedData() (any, error) {
+	if !in.parsed {
+		in.parsed = true
+		switch doc, err := fields.Of(&in.event); {
+		case fields.Absent(err):
+			in.dataErr = errMissing
+		case err != nil:
+			in.dataErr = problem("the data " + err.Error())
+		default:
+			in.data = doc
+		}
+	}
+	return in.data, in.dataErr
+}
+
+// extensionMap has only strings, so that a verdict does not depend on the producer's content mode.
+func (in *Input) extensionMap() map[string]any {
+	if in.extensions == nil {
+		in.extensions = make(map[string]any, len(in.event.Extensions))
 		for _, x := range in.event.Extensions {
-			all[x.Name] = x.Value
-		}
-		return all, true
-	}
-	get, ok := attributes[name]
-	if !ok {
-		return nil, false
-	}
-	return get(&in.event), true
-}
-
-// parsedData reports false if the event has no JSON data.
-func (in *Input) parsedData() (any, bool) {
-	if !in.parsed && in.event.DataKind == event.DataJSON {
-		d := json.NewDecoder(bytes.NewReader(in.event.Data))
-		d.UseNumber() // as floats, different ids above 2^53 would be equal
-		in.parsed, in.hasData = true, d.Decode(&in.data) == nil
-		in.data = parseNumbers(in.data)
-	}
-	return in.data, in.hasData
-}
-
-// parseNumbers replaces each json.Number in v. The library would parse it again at every use, at no cost. One long
-// number in a loop could then take minutes.
-func parseNumbers(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		if n, err := v.Int64(); err == nil {
-			return n
-		}
-		f, _ := v.Float64() // infinite if it is out of range
-		return f
-	case []any:
-		for i := range v {
-			v[i] = parseNumbers(v[i])
-		}
-	case map[string]any:
-		for key, item := range v {
-			v[key] = parseNumbers(item)
+			in.extensions[x.Name] = x.Value
 		}
 	}
-	return v
+	return in.extensions
 }

@@ -86,11 +86,13 @@ type Deps struct {
 	Log      LogStats
 	Forecast *retention.Forecast
 	Ready    func() error
-	Audit    Auditor
-	Backups  Backups
-	Sources  Sources
-	Offsets  OffsetsPublisher
-	Secrets  *secret.Store
+	// Alive returns an error if only a restart can help this node.
+	Alive   func() error
+	Audit   Auditor
+	Backups Backups
+	Sources Sources
+	Offsets OffsetsPublisher
+	Secrets *secret.Store
 
 	DeadLetters *deadletter.Service
 	Volume      *dlq.Volume

@@ -29,6 +29,7 @@ import (
 	"penstock/node/audit"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
+	"penstock/node/dispatch/routing"
 	"penstock/node/explain"
 	"penstock/node/ingest"
 	"penstock/node/internal/testbed"
@@ -72,7 +73,8 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 	t.Cleanup(func() { require.NoError(t, volume.Close()) })
 	log := slog.New(slog.DiscardHandler)
 	auditor := audit.New(b, b.Machine, 24*time.Hour, log)
-	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: auditor, Volume: volume, Logger: log})
+	filters := routing.NewWorkers()
+	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: auditor, Filters: filters, Volume: volume, Logger: log})
 	places, secrets := cores.New(runtime.GOMAXPROCS(0)), secret.NewStore(secret.Policy{Env: []string{"TEST_*"}})
 	service := ingest.New(cfg.Config, ingest.Deps{
 		Machine: b.Machine, Cluster: b, Log: b.Log, Cores: places, Secrets: secrets, Metrics: registry, Logger: log,
@@ -82,7 +84,8 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{}, Sources: noSources{},
 		Secrets: secrets, Ingest: service, Cores: places,
 		Cluster: b, Machine: b.Machine, Reader: reader, Log: b.Log, Explain: explain.New(b.Machine, reader, letters),
-		Jobs:         job.New(job.Deps{NodeID: "n1", Machine: b.Machine, Log: b.Log, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Logger: log}),
+		Jobs:         job.New(job.Deps{NodeID: "n1", Machine: b.Machine, Log: b.Log, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Filters: filters, Logger: log}),
+		Alive:        filters.Check,
 		Forecast:     retention.NewForecast(b.Machine, b.Log),
 		CheckStorage: func(*spec.Channel) error { return nil },
 		Ready:        func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),

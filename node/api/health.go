@@ -8,7 +8,14 @@ import (
 	"penstock/node/access"
 )
 
+// healthz answers 200 unless only a restart can help this node.
 func (a clusterAPI) healthz(r *http.Request) (apitype.Health, *problem) {
+	if err := a.deps.Alive(); err != nil {
+		if !mayView(a.deps.Access, r) { // the reason names a channel
+			err = errors.New("a worker is stuck; send a token with the role viewer for the reason")
+		}
+		return apitype.Health{}, newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "stuck", err.Error())
+	}
 	return apitype.Health{NodeID: a.deps.NodeID, Status: "ok"}, nil
 }
 

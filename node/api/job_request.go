@@ -37,8 +37,8 @@ func validateJob(req *apitype.JobRequest) error {
 		return fmt.Errorf("type %.64q: * is allowed only at the end and after a dot, as in order.*", req.Type)
 	case !jobError.MatchString(req.Error):
 		return fmt.Errorf("error %.64q: want a status (404), a range (4xx), transient, permanent, auth or poison", req.Error)
-	case fromLog && (req.To != "" || req.Error != "" || req.Force):
-		return errors.New("to, error and force: only for dead letters")
+	case fromLog && (req.To != "" || req.Error != "" || req.Force || req.IgnoreFilter):
+		return errors.New("to, error, force and ignore_filter: only for dead letters")
 	case fromLog && req.Since == "" && req.FromIndex == 0:
 		return errors.New("since or from_index: one is required for delivered events")
 	case req.To == req.Emitter:
@@ -56,6 +56,7 @@ func jobCommand(req *apitype.JobRequest, now time.Time) (c command.JobStart, err
 	}
 	c = command.JobStart{
 		FromLog: req.Kind == apitype.JobDelivered, Force: req.Force, NewIDs: req.NewIDs, Type: req.Type, Error: req.Error, FromIndex: req.FromIndex,
+		IgnoreFilter: req.IgnoreFilter,
 	}
 	if req.Rate != "" {
 		rate, err := spec.ParseRate(req.Rate)
@@ -96,6 +97,7 @@ func selectionText(c command.JobStart) string {
 	add(c.FromIndex > 0, fmt.Sprint("from index ", c.FromIndex))
 	add(c.Interval > 0, fmt.Sprint("one event every ", time.Duration(c.Interval)))
 	add(c.Force, "poison too")
+	add(c.IgnoreFilter, "ignore_filter")
 	add(c.NewIDs, "new ids")
 	return strings.Join(parts, ", ")
 }

@@ -30,7 +30,15 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startA
 		}
 		j, prob = a.plan(&req)
 	}
+	if prob == nil && req.IgnoreFilter {
+		if err := a.mayIgnoreFilter(r, req.Channel); err != nil {
+			prob = a.notAllowed(err)
+		}
+	}
 	act := actOf(r, "job.start", req.Reason, req.Channel+"/"+req.Emitter)
+	if req.IgnoreFilter { // in the intent, so that the record has it even if its outcome is lost
+		act.Reason = "ignore_filter: " + act.Reason
+	}
 	switch {
 	case prob != nil && req.DryRun:
 		return none, prob
@@ -116,6 +124,9 @@ func (a jobAPI) warnings(j *fsm.Job, p job.Preview) (all []string) {
 	target, _ := a.deps.Machine.Emitter(j.TargetRef())
 	if gone := j.Expired + p.Gone; gone > 0 {
 		all = append(all, fmt.Sprintf("up to %d of the requested events are gone from the log; see retention.keep", gone))
+	}
+	if p.Refused > 0 {
+		all = append(all, fmt.Sprintf("at least %d events will count as failed, the first one as %q", p.Refused, p.Refusal))
 	}
 	if j.FromLog && target.NextSeq > j.Last+1 {
 		all = append(all, fmt.Sprintf("the newest %d events are left out, because the job ends before the emitter's oldest pending event",

@@ -97,3 +97,26 @@ func TestCopyByIDNeedsATargetAndItsFeatureLevel(t *testing.T) {
 	code, _ = s.post("/v1/dlq/replay", `{"ids":["a"],"copy":true,"to":"other"}`)
 	require.Equal(t, 409, code)
 }
+
+func TestSec02TheOverrideNeedsAConsumerAndIsAudited(t *testing.T) {
+	s, tokens, _ := guarded(t)
+	s.Commit(command.Feature{Level: fsm.FeatureLevel})
+	id := s.DeadLetters("n2", 1)[0]
+	for path, body := range map[string]string{
+		"/v1/dlq/replay": `{"ids":["` + id + `"],"ignore_filter":true}`,
+		"/v1/jobs":       jobBody(apitype.JobDeadLetters, `"ignore_filter":true`),
+	} {
+		refusal := s.call("POST", path, body, "Authorization: Bearer "+tokens["operator"]).problem(403, "forbidden")
+		require.Contains(t, refusal.Detail, "ignore_filter needs the role consumer")
+	}
+	require.Empty(t, s.Machine.Jobs())
+
+	s, ids := withLettersForJobs(t)
+	s.post("/v1/dlq/replay", `{"ids":["`+ids[0]+`"],"ignore_filter":true}`)
+	s.post("/v1/jobs", jobBody(apitype.JobDeadLetters, `"ignore_filter":true`))
+	records := s.Machine.Audit(fsm.AuditQuery{})
+	require.Len(t, records, 2)
+	for _, r := range records {
+		require.Contains(t, r.Reason, "ignore_filter", r.Action)
+	}
+}

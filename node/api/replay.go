@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
+	"penstock/node/access"
 	"penstock/node/dispatch/deadletter"
 )
 
@@ -54,10 +56,21 @@ func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActRequest]) (api
 	var warnings []string
 	out, prob := a.resolve(r, func(ctx context.Context) (deadletter.Result, error) {
 		warnings = a.lateLetters(req.IDs)
-		return a.deps.DeadLetters.Replay(ctx, act, deadletter.ReplayOptions{Force: req.Force, DryRun: req.DryRun, To: req.To, Copy: req.Copy})
+		return a.deps.DeadLetters.Replay(ctx, act, deadletter.ReplayOptions{
+			Force: req.Force, DryRun: req.DryRun, To: req.To, Copy: req.Copy, IgnoreFilter: req.IgnoreFilter,
+			MayIgnoreFilter: func(channel string) error { return a.mayIgnoreFilter(r, channel) },
+		})
 	})
 	out.Warnings = warnings
 	return out, prob
+}
+
+// mayIgnoreFilter demands the role consumer, because the override chooses who reads an event.
+func (a *backend) mayIgnoreFilter(r *http.Request, channel string) error {
+	if !a.mayConsume(r, channel) {
+		return fmt.Errorf("%w: ignore_filter needs the role consumer for channel %.128q", access.ErrForbidden, channel)
+	}
+	return nil
 }
 
 func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActRequest]) (apitype.ActResult, *problem) {
@@ -69,6 +82,8 @@ func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActRequest]) (ap
 		prob = badRequest("reason: required for a discard").notCommitted()
 	case req.DryRun: // ignoring it would discard for real
 		prob = badRequest("dry_run: not supported for a discard").notCommitted()
+	case req.IgnoreFilter:
+		prob = badRequest("ignore_filter: not supported for a discard").notCommitted()
 	case req.Copy:
 		prob = badRequest("copy: not supported for a discard").notCommitted()
 	}
@@ -88,6 +103,9 @@ func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadle
 		return apitype.ActResult{}, prob
 	}
 	result, err := do(ctx)
+	if errors.Is(err, access.ErrForbidden) {
+		return apitype.ActResult{}, a.notAllowed(err)
+	}
 	if err != nil {
 		return apitype.ActResult{}, a.actProblem(err)
 	}

@@ -198,3 +198,9 @@ type headerOnly struct{ header http.Header }
 func (h *headerOnly) Header() http.Header         { return h.header }
 func (h *headerOnly) Write(b []byte) (int, error) { return len(b), nil }
 func (h *headerOnly) WriteHeader(int)             {}
+
+func TestSec09AStuckWorkerFailsTheHealthCheck(t *testing.T) {
+	s, _, _ := guarded(t)
+	s.api.deps.Alive = func() error { return errors.New("a filter of channel secret is stuck") }
+	require.NotContains(t, s.get("/healthz").problem(503, "not-ready").Detail, "secret")
+}

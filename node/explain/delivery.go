@@ -31,13 +31,20 @@ func (s *Service) explainDeliveries(ctx context.Context, f found) []apitype.Deli
 		}
 	}
 	s.explainResolved(ctx, f, open)
-	for _, r := range open { // the discard of a stuck batch is no outcome
-		if r.answer.State == stateResolved && s.machine.FindLetter(fsm.DeadLetterID(r.emitter.EmitterRef, f.pos)).Result == delivery.Discarded {
+	for _, r := range open { // the discard of a stuck batch is no outcome, and neither is the progress of a job
+		switch closed := s.machine.FindLetter(fsm.DeadLetterID(r.emitter.EmitterRef, f.pos)).Result; {
+		case closed == delivery.Discarded && r.answer.State == stateResolved:
 			r.answer.State, r.answer.Next = "discarded", "nothing: it was discarded"
+		case closed == delivery.Filtered:
+			r.answer.State, r.answer.Next = "filtered", nextFiltered
+		case closed == delivery.Replayed && r.answer.State == "discarded":
+			r.answer.State, r.answer.Next = "delivered", "nothing: a replay job delivered it"
 		}
 	}
 	return out
 }
+
+const nextFiltered = "nothing: it was poison, and a replay found that the emitter does not select it"
 
 // stateResolved is the state of a finished delivery whose outcome has not been found.
 const stateResolved = "resolved"

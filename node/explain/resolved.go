@@ -116,6 +116,9 @@ func (s *Service) explainOutcome(ctx context.Context, o command.Outcome, seq uin
 		if o.Reason != "" { // by a replay to another emitter
 			d.Next, d.LastReason = d.Next+" "+o.Reason, ""
 		}
+	case delivery.Filtered:
+		d.State, d.Next = "filtered", nextFiltered
+		return true
 	case delivery.Lost:
 		d.State, d.Next, d.LastClass, final = "lost", "nothing: an at-most-once channel tries once", o.Class.String(), true
 	case delivery.Dead, delivery.Poison:

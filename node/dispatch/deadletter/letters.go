@@ -135,7 +135,7 @@ func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 	if err != nil {
 		return x, fmt.Errorf("dead letter %s: %w", d.ID, err)
 	}
-	if it.Request.Envelope(it.I).Flags&event.FlagPoison != 0 || d.Reason == delivery.ReasonNeverSent {
+	if d.NeverSent(it.Request.Envelope(it.I).Flags&event.FlagPoison != 0) {
 		x.Shared, x.BatchID = false, fsm.KeptPoisonID(d.BatchID, d.Position)
 	}
 	return x, nil
@@ -182,23 +182,23 @@ func (l *replaySource) Load(_ context.Context, list []emit.OpenLetter) ([]emit.D
 		if !ok {
 			return nil, fmt.Errorf("dead letter %s was resolved meanwhile", x.ID)
 		}
-		e, key, err := eventAt(l.reader, d.ChannelIndex, d.Position)
+		e, envelope, err := eventAt(l.reader, d.ChannelIndex, d.Position)
 		if err != nil {
 			return nil, fmt.Errorf("dead letter %s: %w", x.ID, err)
 		}
-		out = append(out, emit.Delivery{Seq: x.Seq, Position: d.Position, Event: e, OrderKey: key})
+		out = append(out, emit.Delivery{Seq: x.Seq, Position: d.Position, Event: e, OrderKey: envelope.OrderKey})
 	}
 	return out, nil
 }
 
 // eventAt reads one event out of the log.
-func eventAt(r *logread.Reader, channelIndex uint64, p event.Position) (event.Event, uint64, error) {
+func eventAt(r *logread.Reader, channelIndex uint64, p event.Position) (event.Event, event.Envelope, error) {
 	it, err := r.At(channelIndex, p)
 	if err != nil {
-		return event.Event{}, 0, err
+		return event.Event{}, event.Envelope{}, err
 	}
 	e, err := it.Request.Event(it.I)
-	return e, it.Request.Envelope(it.I).OrderKey, err
+	return e, it.Request.Envelope(it.I), err
 }
 
 // Claim implements emit.LetterStore.
@@ -277,8 +277,8 @@ func (l *replaySource) Resolved(ctx context.Context, results []emit.ReplayResult
 	changes := make([]dlq.Change, len(results))
 	for i, r := range results {
 		l.resolved(r.Letter.Seq)
-		changes[i] = dlq.Change{ID: r.Letter.ID, Resolved: r.Delivered, RedeliveryCount: int(r.Letter.Redeliveries)}
-		if !r.Delivered {
+		changes[i] = dlq.Change{ID: r.Letter.ID, Resolved: r.Closed, RedeliveryCount: int(r.Letter.Redeliveries)}
+		if !r.Closed {
 			changes[i].Attempt = &r.Attempt
 		}
 	}

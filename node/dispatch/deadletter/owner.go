@@ -24,7 +24,7 @@ func (s *Service) RunReplays(ctx context.Context, info fsm.EmitterInfo, cfg emit
 	rd := emit.ReplayDeps{Deps: deps, Letters: &replaySource{
 		info: info, nodeID: s.deps.NodeID, machine: s.deps.Machine, reader: s.deps.Reader, cluster: s.deps.Cluster,
 		volume: s.deps.Volume, log: s.deps.Logger,
-	}, Paused: func() string { return s.pausedOf(info) }}
+	}, Paused: func() string { return s.pausedOf(info) }, Choose: s.chooser(info.EmitterRef, info.EmitterRef)}
 	r, err := emit.NewReplayer(ctx, rc, rd)
 	if err != nil {
 		s.deps.Logger.Error("cannot start replays", "channel", info.Channel, "emitter", info.Emitter, "error", err)
@@ -66,6 +66,7 @@ type request struct {
 	DryRun       bool          `json:"dry_run,omitempty"`
 	To           string        `json:"to,omitempty"` // an emitter of the same channel to send to instead
 	Copy         bool          `json:"copy,omitempty"`
+	IgnoreFilter bool          `json:"ignore_filter,omitempty"`
 	Within       time.Duration `json:"within"`
 }
 
@@ -94,7 +95,7 @@ func (s *Service) replayHere(ctx context.Context, q request) (all []emit.ReplayS
 	if a == nil {
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter does not run on "+s.deps.NodeID+" now"), nil
 	}
-	claim := emit.Claim{Force: q.Force}
+	claim := emit.Claim{Force: q.Force, IgnoreFilter: q.IgnoreFilter}
 	copy(claim.ID[:], q.Intent)
 	// This node may not have applied the intent or the dead letters yet.
 	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
@@ -127,6 +128,7 @@ func (s *Service) replayTo(ctx context.Context, a *replayers, claim emit.Claim, 
 	deps := a.deps
 	deps.Target = emit.NewTarget(a.cfg.Config, sink, deps.Lease, deps.Metrics)
 	deps.Paused = func() string { return cmp.Or(a.deps.Paused(), s.pausedOf(other)) }
+	deps.Choose = s.chooser(a.cfg.EmitterRef, other.EmitterRef)
 	cfg := a.cfg
 	cfg.Through, cfg.Copy = q.To, q.Copy
 	r, err := a.through(cfg, deps)

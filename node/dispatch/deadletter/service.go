@@ -17,6 +17,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/node/audit"
+	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
 
@@ -38,6 +39,7 @@ type Deps struct {
 	Audit   *audit.Trail
 	Volume  *dlq.Volume
 	Sinks   emit.SinkDeps
+	Filters *routing.Workers
 	Scan    time.Duration // interval of scheduled replays
 	Logger  *slog.Logger
 }
@@ -71,12 +73,19 @@ type ReplayOptions struct {
 	DryRun bool   // send nothing and leave no audit record
 	To     string // another emitter of the same channel
 	Copy   bool   // with To: the dead letters stay open
+	// IgnoreFilter sends also what the receiving emitter does not select. It needs MayIgnoreFilter, whose
+	// error for any channel refuses the whole replay.
+	IgnoreFilter    bool
+	MayIgnoreFilter func(channel string) error
 }
 
 // auditReason prefixes the operator's reason with the options.
 func (o ReplayOptions) auditReason(reason string) string {
 	if o.Force {
 		reason = "forced: " + reason
+	}
+	if o.IgnoreFilter {
+		reason = "ignore_filter: " + reason
 	}
 	if o.To != "" {
 		reason = "to emitter " + o.To + ": " + reason
@@ -99,6 +108,10 @@ type Result struct {
 // no record. After audit.ErrNoIntent nothing was done.
 func (s *Service) Replay(ctx context.Context, act audit.Act, o ReplayOptions) (a Result, err error) {
 	groups, statuses := s.group(act.Targets)
+	if err := s.checkOverride(groups, o); err != nil {
+		s.deps.Audit.Reject(ctx, act, "forbidden: ignore_filter")
+		return a, err
+	}
 	s.refusePaused(groups, statuses)
 	if o.DryRun || len(groups) == 0 {
 		return s.replay(ctx, act.Targets, groups, statuses, o, a)
@@ -112,13 +125,26 @@ func (s *Service) Replay(ctx context.Context, act audit.Act, o ReplayOptions) (a
 	return a, errors.Join(noIntent, err)
 }
 
+func (s *Service) checkOverride(groups map[ownedBy][]string, o ReplayOptions) error {
+	if !o.IgnoreFilter {
+		return nil
+	}
+	for at := range groups {
+		e, _ := s.deps.Machine.Emitter(at.place)
+		if err := o.MayIgnoreFilter(e.Channel); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus, o ReplayOptions, a Result) (Result, error) {
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	for owner, g := range groups {
 		q := request{
 			ChannelIndex: owner.place.ChannelIndex, EmitterIndex: owner.place.EmitterIndex, Intent: a.Intent[:], IDs: g, Force: o.Force,
-			DryRun: o.DryRun, To: o.To, Copy: o.Copy, Within: within(ctx),
+			DryRun: o.DryRun, To: o.To, Copy: o.Copy, IgnoreFilter: o.IgnoreFilter, Within: within(ctx),
 		}
 		all.Go(func() {
 			got := s.askOwner(ctx, owner.node, q)
@@ -209,7 +235,7 @@ func (a *Result) outcome(err error) (result, detail string) {
 		return fsm.AuditUnknown, err.Error()
 	case a.Counts[emit.ReplayUnknown] > 0:
 		return fsm.AuditUnknown, a.text()
-	case a.Counts[emit.ReplayDelivered]+a.Counts[discarded]+a.Counts[emit.ReplayResolved] == len(a.Statuses):
+	case a.Counts[emit.ReplayDelivered]+a.Counts[emit.ReplayFiltered]+a.Counts[discarded]+a.Counts[emit.ReplayResolved] == len(a.Statuses):
 		return fsm.AuditSuccess, a.text()
 	}
 	return fsm.AuditFailure, a.text()

@@ -2,15 +2,20 @@ package job
 
 import (
 	"penstock/emit"
+	"penstock/event"
 	"penstock/fsm"
+	"penstock/fsm/command"
 	"penstock/node/storage/logread"
 )
 
 // maxSkipped is the number of skipped events that ends a step, so that a sparse job still moves its cursor.
 const maxSkipped = 16_384
 
+// maxRefused is the number of refused events that ends a step. It is small, because each has a reason in memory.
+const maxRefused = 64
+
 // cutter divides a job's events into steps. A cut depends only on the events since the previous cut. So an owner
-// that starts at any cut finds the same batches as the owner before it (I6).
+// that starts at any cut finds the same batches as the owner before it (I6), unless the selection has changed.
 type cutter struct {
 	job     *fsm.Job
 	yield   func(*step) bool
@@ -23,6 +28,7 @@ type item struct {
 	emit.Delivery
 	bytes    uint64
 	accepted int64 // stamp
+	invalid  bool  // it was accepted as poison
 }
 
 func itemOf(it logread.Item, seq uint64) (item, error) {
@@ -30,7 +36,7 @@ func itemOf(it logread.Item, seq uint64) (item, error) {
 	envelope := it.Request.Envelope(it.I)
 	return item{
 		Delivery: emit.Delivery{Seq: seq, Position: it.Position(), Event: e, OrderKey: envelope.OrderKey},
-		bytes:    uint64(envelope.Length), accepted: it.Request.StampOf(it.I),
+		bytes:    uint64(envelope.Length), accepted: it.Request.StampOf(it.I), invalid: envelope.Flags&event.FlagPoison != 0,
 	}, err
 }
 
@@ -62,6 +68,14 @@ func (c *cutter) add(it item) {
 func (c *cutter) skip(seq, n uint64) {
 	if c.open.results.Skipped += n; c.open.results.Skipped >= maxSkipped {
 		c.cut(seq + 1)
+	}
+}
+
+// refuse counts an event as failed without an attempt. The cursor may then pass it.
+func (c *cutter) refuse(it item, reason string) {
+	c.open.refused.Add(command.JobResults{Failed: 1, Failures: []command.JobFailure{{Position: it.Position, Events: 1, Reason: "not sent: " + reason}}})
+	if c.open.refused.Failed >= maxRefused {
+		c.cut(it.Seq + 1)
 	}
 }
 

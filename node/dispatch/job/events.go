@@ -6,19 +6,16 @@ import (
 	"errors"
 	"fmt"
 
-	"penstock/event"
 	"penstock/fsm"
+	"penstock/internal/delivery"
 	"penstock/internal/filter"
-	"penstock/internal/spec"
+	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
 
 // readEvents passes every remaining event of the job's range to c, as selected, skipped or gone.
 func (s *Service) readEvents(ctx context.Context, j *fsm.Job, c *cutter) error {
-	wanted, err := filter.Compile(spec.Selection{Types: j.Types, Filter: j.Filter})
-	if err != nil {
-		return fmt.Errorf("compile the emitter's filter: %w", err)
-	}
+	gate := s.deps.Filters.Gate(s.deps.Machine, j.EmitterRef)
 	for next := j.Next; next <= j.Last && !c.stopped; {
 		var failed error
 		applied, _ := s.deps.Machine.Applied()
@@ -27,10 +24,8 @@ func (s *Service) readEvents(ctx context.Context, j *fsm.Job, c *cutter) error {
 			if it, failed = itemOf(n.Item, n.Seq); failed != nil {
 				return false
 			}
-			if selects(j, wanted, n, &it) {
-				c.add(it)
-			} else {
-				c.skip(n.Seq, 1)
+			if failed = c.offer(ctx, gate, it); failed != nil {
+				return false
 			}
 			next = n.Seq + 1
 			return next <= j.Last && !c.stopped
@@ -49,14 +44,24 @@ func (s *Service) readEvents(ctx context.Context, j *fsm.Job, c *cutter) error {
 	return nil
 }
 
-// selects must depend only on the job and the event, because every owner has to cut the same batches.
-func selects(j *fsm.Job, wanted *filter.Filter, n logread.Numbered, it *item) bool {
-	poison := n.Request.Envelope(n.I).Flags&event.FlagPoison != 0
-	if poison || it.accepted < j.Since || it.Position.Index < j.FromIndex || !j.SelectsType(it.Event.Type) {
-		return false
+// offer adds an event of the log if the job and the emitter's present selection want it.
+func (c *cutter) offer(ctx context.Context, gate *routing.Gate, it item) error {
+	j := c.job
+	if it.invalid || it.accepted < j.Since || it.Position.Index < j.FromIndex || !j.SelectsType(it.Event.Type) {
+		c.skip(it.Seq, 1)
+		return nil
 	}
-	verdict, _ := wanted.Match(filter.NewInput(it.Event))
-	return verdict == filter.Match
+	switch result, err := gate.Event(ctx, j, it.Event); {
+	case err != nil:
+		return err
+	case result.Verdict == filter.Match:
+		c.add(it)
+	case result.Verdict == filter.Failed:
+		c.refuse(it, delivery.FilterFailed+result.Reason)
+	default:
+		c.skip(it.Seq, 1)
+	}
+	return nil
 }
 
 // readableFrom returns the index below which it is pointless to repeat a failed read.

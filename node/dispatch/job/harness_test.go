@@ -20,6 +20,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/node/dispatch/routing"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
 )
@@ -33,6 +34,7 @@ type harness struct {
 	channel   spec.Channel
 	log       logread.Log
 	positions []event.Position // by sequence number - 1
+	reason    string           // of the outcomes of finished
 	answer    func(*emit.Batch) emit.Result
 	registry  *prometheus.Registry
 	metrics   *emit.Metrics
@@ -48,6 +50,10 @@ type taken struct {
 }
 
 func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing.T, *harness)) {
+	atLevel(t, fsm.FeatureLevel, order, batch, test)
+}
+
+func atLevel(t *testing.T, level uint64, order spec.Order, batch int, test func(*testing.T, *harness)) {
 	bed := testbed.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		h := &harness{Bed: bed, t: t, log: bed.Log, answer: func(*emit.Batch) emit.Result { return emit.Result{OK: true} }}
@@ -56,7 +62,7 @@ func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing
 		h.channel = spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: order, Emitters: []spec.Emitter{
 			{Name: "e", Kind: spec.KindStdout, Batch: spec.Batch{Events: batch, Linger: spec.Duration(time.Second)}},
 		}}
-		h.Commit(command.Feature{Level: fsm.FeatureLevel})
+		h.Commit(command.Feature{Level: level})
 		h.Put(h.channel)
 		h.Own(h.Emitter("c", "e"), "n1")
 		test(t, h)
@@ -103,7 +109,7 @@ func (h *harness) finished(n int, kind delivery.Kind, status uint16) {
 	}
 	e := h.Emitter("c", "e")
 	for _, c := range h.Machine.Batches(e.EmitterRef, uint64(first), n) {
-		o := command.Outcome{First: c.First, Last: c.Last, Kind: kind, Status: status}
+		o := command.Outcome{First: c.First, Last: c.Last, Kind: kind, Status: status, Reason: h.reason}
 		if kind == delivery.Dead || kind == delivery.Poison {
 			o.Positions = h.positions[c.First-1 : c.Last]
 			o.Batch = uuid.MustParse(h.Machine.BatchID(e.EmitterRef, h.positions[c.First-1], h.positions[c.Last-1]))
@@ -130,7 +136,8 @@ func (h *harness) control(state command.JobState) {
 
 func (h *harness) service(log logread.Log) *Service {
 	return New(Deps{
-		NodeID: "n1", Machine: h.Machine, Log: log, Reader: logread.New(log, h.Machine, 1<<20), Cluster: h.Bed, Logger: slog.New(slog.DiscardHandler),
+		NodeID: "n1", Machine: h.Machine, Log: log, Reader: logread.New(log, h.Machine, 1<<20), Cluster: h.Bed,
+		Filters: routing.NewWorkers(), Logger: slog.New(slog.DiscardHandler),
 	})
 }
 

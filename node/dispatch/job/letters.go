@@ -9,6 +9,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/node/dispatch/deadletter"
+	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
 
@@ -16,7 +17,7 @@ const letterPage = 1000
 
 // readLetters passes the open dead letters in the rest of the job's range to c.
 func (s *Service) readLetters(ctx context.Context, j *fsm.Job, c *cutter) error {
-	r := letterReader{Deps: s.deps, job: j, cutter: c, taken: map[uint64]bool{}}
+	r := letterReader{Deps: s.deps, job: j, cutter: c, gate: s.deps.Filters.Gate(s.deps.Machine, j.TargetRef()), taken: map[uint64]bool{}}
 	q := fsm.LetterQuery{
 		Channel: j.Channel, Emitter: j.Emitter, Limit: letterPage,
 		After: fsm.LetterCursor{ChannelIndex: j.ChannelIndex, EmitterIndex: j.EmitterIndex, Seq: j.Next - 1},
@@ -47,6 +48,7 @@ type letterReader struct {
 	Deps
 	job    *fsm.Job
 	cutter *cutter
+	gate   *routing.Gate
 	taken  map[uint64]bool // later letters that were handled with the first one of their batch
 }
 
@@ -62,14 +64,38 @@ func (r *letterReader) read(ctx context.Context, d *fsm.DeadLetter) error {
 		return nil
 	}
 	it, err := r.load(d)
-	switch {
-	case err != nil:
-	case r.job.SelectsType(it.Event.Type):
-		r.cutter.add(it)
-	default:
+	if err != nil {
+		return err
+	}
+	if !r.job.SelectsType(it.Event.Type) {
 		r.cutter.skip(d.Seq, 1)
+		return nil
+	}
+	passes, err := r.pass(ctx, d, it)
+	if passes {
+		r.cutter.add(it)
 	}
 	return err
+}
+
+// pass reports whether the target's selection lets a dead letter through. If not, it counts the letter.
+func (r *letterReader) pass(ctx context.Context, d *fsm.DeadLetter, it item) (bool, error) {
+	if r.job.IgnoreFilter {
+		return true, nil
+	}
+	switch choice, err := r.gate.Letter(ctx, d, it.Event, it.invalid); {
+	case err != nil:
+		return false, err
+	case choice.Refusal != "":
+		r.cutter.refuse(it, choice.Refusal)
+	case choice.Filtered:
+		r.cutter.open.filtered = append(r.cutter.open.filtered, d.Seq)
+		r.cutter.open.results.Skipped++
+		r.cutter.cut(d.Seq + 1)
+	default:
+		return true, nil
+	}
+	return false, nil
 }
 
 // readBatch handles the original batch of d. The batch keeps its id, so it is sent whole if the job selects any of
@@ -94,6 +120,10 @@ func (r *letterReader) readBatch(ctx context.Context, d *fsm.DeadLetter) error {
 	if !selected {
 		r.cutter.skip(d.Seq, candidates)
 		return nil
+	}
+	// Only poison that was never sent can be refused here, and that is a batch of its own.
+	if passes, err := r.pass(ctx, &letters[0], items[0]); !passes {
+		return err
 	}
 	open := r.cutter.open
 	open.batch = emit.Batch{ID: batch[0].BatchID, Part: batch[0].Shared, Replay: true}

@@ -10,8 +10,10 @@ import (
 // Preview is the result of a dry run.
 type Preview struct {
 	Selected, Batches, Skipped, Gone uint64
-	Oldest                           int64 // stamp of the first selected event; 0 without one
-	Complete                         bool  // the counts cover the whole range
+	Refused                          uint64 // those of Skipped that the job would count as failed
+	Refusal                          string // the reason of the first one
+	Oldest                           int64  // stamp of the first selected event; 0 without one
+	Complete                         bool   // the counts cover the whole range
 }
 
 // Preview reads a planned job's events as its owner would, and sends nothing. It stops early when ctx ends or it has
@@ -21,7 +23,10 @@ func (s *Service) Preview(ctx context.Context, j *fsm.Job, limit uint64) (p Prev
 		if n := len(st.batch.Deliveries); n > 0 {
 			p.Selected, p.Batches, p.Oldest = p.Selected+uint64(n), p.Batches+1, cmp.Or(p.Oldest, st.accepted)
 		}
-		p.Skipped, p.Gone, p.Complete = p.Skipped+st.results.Skipped, p.Gone+st.results.Gone, st.next > j.Last
+		if st.refused.Failed > 0 {
+			p.Refused, p.Refusal = p.Refused+st.refused.Failed, cmp.Or(p.Refusal, st.refused.Failures[0].Reason)
+		}
+		p.Skipped, p.Gone, p.Complete = p.Skipped+st.results.Skipped+st.refused.Failed, p.Gone+st.results.Gone, st.next > j.Last
 		return p.Batches < limit
 	})
 	if ctx.Err() != nil {

@@ -51,8 +51,10 @@ func (p *progress) follow(ctx context.Context, window <-chan *step) error {
 			}
 			next, done = window, nil
 			p.cmd.Add(head.results)
+			p.cmd.Add(head.refused)
+			p.cmd.Filtered = append(p.cmd.Filtered, head.filtered...)
 			p.cmd.Next, p.cmd.Resolved = head.next, append(p.cmd.Resolved, head.resolved...)
-			if len(p.cmd.Resolved)+len(p.cmd.Blocked) < commitItems {
+			if len(p.cmd.Resolved)+len(p.cmd.Filtered)+len(p.cmd.Blocked) < commitItems {
 				continue
 			}
 		case <-tick.C:
@@ -82,7 +84,7 @@ func (p *progress) commit(ctx context.Context) error {
 	if res.Status != command.OK {
 		return fmt.Errorf("commit progress: %s: %s", res.Status, res.Message)
 	}
-	p.cmd.From, p.cmd.JobResults, p.cmd.Resolved = p.cmd.Next, command.JobResults{}, nil
+	p.cmd.From, p.cmd.JobResults, p.cmd.Resolved, p.cmd.Filtered = p.cmd.Next, command.JobResults{}, nil, nil
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/loop"
+	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
 
@@ -40,6 +41,7 @@ type Deps struct {
 	Log     logread.Log
 	Reader  *logread.Reader
 	Cluster Cluster
+	Filters *routing.Workers
 	Logger  *slog.Logger
 }
 
@@ -96,9 +98,11 @@ type step struct {
 	accepted int64 // stamp of the batch's first event
 	next     uint64
 	results  command.JobResults
-	resolved []uint64      // the dead letters to close
-	made     bool          // the results are complete
-	done     chan struct{} // closed when the fields no longer change
+	refused  command.JobResults // the events that the target's selection has refused; they block no key
+	resolved []uint64           // the dead letters to close as delivered
+	filtered []uint64           // the poison to close as filtered
+	made     bool               // the results are complete
+	done     chan struct{}      // closed when the fields no longer change
 }
 
 // read yields the job's remaining steps in log order, until yield returns false or ctx ends.

@@ -19,6 +19,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
+	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
 
@@ -43,6 +44,7 @@ type Deps struct {
 	CaughtUp func() bool
 	Dead     DeadLetterVolume
 	Sinks    emit.SinkDeps
+	Filters  *routing.Workers
 	Metrics  *emit.Metrics
 	Logger   *slog.Logger
 	// Grace, HandoverGrace and Flush become Grace, HandoverGrace and Drain of emit.Config.
@@ -285,7 +287,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 	cfg.Hurry = r.hurry
 	deps := emit.Deps{
 		Source: &source{
-			machine: r.deps.Machine, reader: r.deps.Reader, ref: info.EmitterRef,
+			machine: r.deps.Machine, reader: r.deps.Reader, filters: r.deps.Filters, ref: info.EmitterRef,
 		},
 		Proposer:    &proposer{deps: r.deps, info: info},
 		DeadLetters: &volumeWriter{deps: r.deps},

@@ -11,6 +11,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
 
@@ -21,6 +22,7 @@ const batchesAhead = 256
 type source struct {
 	machine *fsm.Machine
 	reader  *logread.Reader
+	filters *routing.Workers
 	ref     delivery.EmitterRef
 
 	mu struct {
@@ -104,7 +106,7 @@ func (s *source) nextBatch(after uint64) (fsm.Batch, bool) {
 func (s *source) materialize(ctx context.Context, next fsm.Batch) (c emit.Batch, overtaken bool, err error) {
 	c = emit.Batch{First: next.First, Last: next.Last}
 	applied, _ := s.machine.Applied()
-	resolved, tooCostly := s.machine.Excluded(s.ref, next)
+	resolved, failed := s.machine.Excluded(s.ref, next)
 	if uint64(len(resolved)) == next.Last-next.First+1 {
 		return c, false, nil
 	}
@@ -112,15 +114,32 @@ func (s *source) materialize(ctx context.Context, next fsm.Batch) (c emit.Batch,
 	if err != nil {
 		return c, false, err
 	}
-	for i := range c.Deliveries {
-		if _, found := slices.BinarySearch(tooCostly, c.Deliveries[i].Seq); found {
-			c.Deliveries[i].Poison = true
-		}
+	if err := s.markFailed(ctx, c.Deliveries, failed); err != nil {
+		return c, false, err
 	}
 	c.ID = s.machine.BatchID(s.ref, ends[0], ends[1])
 	c.Prior = s.prior(next.First)
 	// The resolved set only grows, so comparing sizes is enough.
 	return c, len(s.machine.ResolvedOf(s.ref, next.First, next.Last)) != len(resolved), nil
+}
+
+// markFailed turns the deliveries for which the filter failed into poison, with the reason.
+func (s *source) markFailed(ctx context.Context, deliveries []emit.Delivery, failed []uint64) (err error) {
+	if len(failed) == 0 {
+		return nil
+	}
+	gate := s.filters.Gate(s.machine, s.ref)
+	for i := range deliveries {
+		d := &deliveries[i]
+		if _, found := slices.BinarySearch(failed, d.Seq); !found {
+			continue
+		}
+		d.Poison = true
+		if d.Reason, err = gate.Reason(ctx, d.Event); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // read fills b with the unresolved events, and returns the batch's first and last position.

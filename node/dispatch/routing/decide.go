@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/event"
 	"penstock/fsm"
@@ -13,56 +16,22 @@ import (
 	"penstock/node/storage/logread"
 )
 
+// An emitter leaves its channel's turn at either limit. So an expensive filter falls behind alone.
 const (
-	// A chunk ends at either limit. A worker holds one chunk at a time.
-	chunkEvents = 2048
-	chunkBytes  = 2 << 20
-	// roundCost ends an emitter's turn, so that an expensive filter falls behind alone.
-	roundCost = 2 * filter.MaxCost
+	turnEvents = 2048
+	turnCost   = 2 * filter.MaxCost
 )
 
-// candidate is an event that waits for verdicts.
-type candidate struct {
-	input  *filter.Input
-	poison bool
-}
-
-// readChunk reads the next undecided events of a group. After an error, it returns the events read before.
-func readChunk(ctx context.Context, deps Deps, group []*emitterFilter) (events []candidate, err error) {
-	var last uint64
-	for _, f := range group {
-		last = max(last, f.Last)
-	}
-	applied, _ := deps.Machine.Applied()
-	bytes, decodeErr := 0, error(nil)
-	err = deps.Reader.Numbered(ctx, group[0].ChannelIndex, group[0].First, applied, nil, func(n logread.Numbered) bool {
-		var e event.Event
-		if e, decodeErr = n.Request.Event(n.I); decodeErr != nil {
-			return false
-		}
-		envelope := n.Request.Envelope(n.I)
-		events = append(events, candidate{filter.NewInput(e), envelope.Flags&event.FlagPoison != 0})
-		bytes += int(envelope.Length)
-		return n.Seq < last && len(events) < chunkEvents && bytes < chunkBytes
-	})
-	return events, errors.Join(err, decodeErr)
-}
-
-// emitterFilter is one emitter's undecided range, with its compiled selection.
+// emitterFilter is one emitter's undecided range, with its selection.
 type emitterFilter struct {
 	fsm.Undecided
-	compiled   *filter.Filter // nil if this version of the library refuses the expression
-	log        *slog.Logger
-	unreadable bool
-}
+	selector selector
+	failures prometheus.Counter
+	log      *slog.Logger
 
-func newEmitterFilter(u fsm.Undecided, log *slog.Logger) *emitterFilter {
-	log = log.With("channel", u.Channel, "emitter", u.Emitter)
-	compiled, err := filter.Compile(u.Selection)
-	if err != nil {
-		log.Error("the filter does not compile; its events become poison until it is changed", "error", err)
-	}
-	return &emitterFilter{Undecided: u, compiled: compiled, log: log}
+	served     time.Time // the start of its latest turn
+	unreadable bool
+	hasFailed  bool // under this selection
 }
 
 // noteRead logs when reads begin to fail.
@@ -73,34 +42,115 @@ func (f *emitterFilter) noteRead(err error) {
 	f.unreadable = err != nil
 }
 
-// decide returns verdicts for at least the first event, and counts the failed evaluations. events begins at f.First.
-func (f *emitterFilter) decide(events []candidate, end time.Time) (v command.VerdictRange, failures int) {
-	v = command.VerdictRange{EmitterRef: f.EmitterRef, Epoch: f.Epoch, First: f.First}
-	var spent uint64
-	for i, c := range events {
-		v.Last = f.First + uint64(i)
-		verdict, cost := f.match(c)
-		switch verdict {
-		case filter.Match:
-			v.Selected = append(v.Selected, v.Last)
-		case filter.TooCostly:
-			v.Selected, v.TooCostly = append(v.Selected, v.Last), append(v.TooCostly, v.Last)
-		case filter.Failed:
-			failures++
+// noteFailure counts a failed evaluation, and logs the first one of a selection.
+func (f *emitterFilter) noteFailure(reason string) {
+	if !f.hasFailed {
+		f.log.Warn("the filter fails for some events", "reason", reason)
+	}
+	f.hasFailed = true
+	f.failures.Inc()
+}
+
+// tally holds an emitter's verdicts of one turn.
+type tally struct {
+	filter   *emitterFilter
+	verdicts command.VerdictRange
+	cost     uint64
+}
+
+func (t *tally) finished() bool {
+	v := &t.verdicts
+	return v.Last == t.filter.Last || v.Last+1-v.First == turnEvents || t.cost >= turnCost
+}
+
+// turn is one use of a worker by a channel.
+type turn struct {
+	*Router
+	began   time.Time
+	level   uint64
+	tallies []*tally
+}
+
+// decide takes one turn for the emitters of a channel. It serves those first that have waited longest.
+func (r *Router) decide(ctx context.Context, filters []*emitterFilter) (verdicts []command.VerdictRange, err error) {
+	channel := filters[0].Channel
+	if err := r.deps.Workers.slots.Enter(ctx, channel); err != nil {
+		return nil, err
+	}
+	defer r.deps.Workers.slots.Leave(channel)
+	t := turn{Router: r, began: time.Now(), level: r.deps.Machine.Feature()}
+	slices.SortStableFunc(filters, func(a, b *emitterFilter) int { return a.served.Compare(b.served) })
+	done := map[uint64]bool{}
+	for _, f := range filters {
+		if done[f.First] {
+			continue
 		}
-		if spent += cost; v.Last == f.Last || spent >= roundCost || cost > 0 && time.Until(end) <= 0 {
+		done[f.First] = true
+		t.decideGroup(ctx, slices.DeleteFunc(slices.Clone(filters), func(other *emitterFilter) bool { return other.First != f.First }))
+		if time.Since(t.began) >= turnTime {
 			break
 		}
 	}
-	return v, failures
+	for _, x := range t.tallies {
+		if x.verdicts.Last >= x.verdicts.First {
+			verdicts = append(verdicts, x.verdicts)
+		}
+	}
+	return verdicts, ctx.Err()
 }
 
-func (f *emitterFilter) match(c candidate) (v filter.Verdict, cost uint64) {
-	switch {
-	case c.poison && !f.Selection.Draining: // every filter might miss an invalid event, and nobody would see it
-		return filter.Match, 0
-	case f.compiled == nil: // waiting would never end, because these events keep their selection
-		return filter.TooCostly, 0
+// decideGroup serves emitters with the same first undecided event. They share the parsed events.
+func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
+	var active []*tally
+	for _, f := range group {
+		active = append(active, &tally{filter: f, verdicts: command.VerdictRange{EmitterRef: f.EmitterRef, Epoch: f.Epoch, First: f.First, Last: f.First - 1}})
 	}
-	return f.compiled.Match(c.input)
+	t.tallies = append(t.tallies, active...)
+	group[0].served = t.began // also if the read fails
+	applied, _ := t.deps.Machine.Applied()
+	var decodeErr error
+	err := t.deps.Reader.Numbered(ctx, group[0].ChannelIndex, group[0].First, applied, nil, func(n logread.Numbered) bool {
+		var e event.Event
+		if e, decodeErr = n.Request.Event(n.I); decodeErr != nil {
+			return false
+		}
+		in, invalid := filter.NewInput(e), n.Request.Envelope(n.I).Flags&event.FlagPoison != 0
+		for _, x := range active {
+			// Stopping inside an event divides the group, so it is the last resort.
+			if t.decideEvent(x, in, invalid); time.Since(t.began) >= 2*turnTime || ctx.Err() != nil {
+				return false
+			}
+		}
+		active = slices.DeleteFunc(active, (*tally).finished)
+		return len(active) > 0 && time.Since(t.began) < turnTime
+	})
+	if ctx.Err() != nil {
+		return
+	}
+	for _, f := range group {
+		f.noteRead(errors.Join(err, decodeErr))
+	}
+}
+
+// decideEvent adds the verdict for the emitter's next event.
+func (t *turn) decideEvent(x *tally, in *filter.Input, invalid bool) {
+	f, v := x.filter, &x.verdicts
+	v.Last, f.served = v.Last+1, t.began
+	if invalid && !f.Selection.Draining { // every filter might miss an invalid event, and nobody would see it
+		v.Selected = append(v.Selected, v.Last) // it is never sent without a replay, which asks the filter
+		return
+	}
+	result := t.deps.Workers.evaluate(f.Channel, &f.selector, in)
+	x.cost += result.Cost
+	if result.Verdict == filter.Failed {
+		f.noteFailure(result.Reason)
+	}
+	// Below this level, an older owner would replay the poison without asking the filter.
+	poisons := t.level >= fsm.LevelSelection || result.Cost == filter.MaxCost || f.selector.err != nil
+	switch {
+	case result.Verdict == filter.Match:
+		v.Selected = append(v.Selected, v.Last)
+	case result.Verdict == filter.Failed && poisons:
+		v.Selected, v.Failed = append(v.Selected, v.Last), append(v.Failed, v.Last)
+	}
 }

@@ -1,11 +1,12 @@
-// Package routing applies the filters of the emitters that this node owns, and commits the verdicts.
+// Package routing applies the filters of the emitters that this node owns. A Router commits the verdicts for new
+// events, and a Gate decides for replays.
 //
-// It runs apart from delivery, so it also decides for an emitter that is paused or whose destination is down. The
-// state machine offers a batch for delivery only after all its events have a verdict. So a batch has the same events
-// at every owner (I6).
+// The Router runs apart from delivery, so it also decides for an emitter that is paused or whose destination is down.
+// The state machine offers a batch for delivery only after all its events have a verdict. So a batch has the same
+// events at every owner (I6).
 //
-// One worker decides in rounds, and a second one takes over the slow filters. The emitters of a channel share the
-// parsed events, and all verdicts of a round share one commit. The package has no durable state.
+// Each channel advances in rounds of its own: a turn on one of the Workers, and one commit for all its emitters. The
+// package has no durable state.
 package routing
 
 import (
@@ -14,19 +15,19 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/delivery"
 	"penstock/internal/loop"
 	"penstock/node/storage/logread"
 )
 
 const (
-	// roundPause separates rounds that have caught up, because each commit costs every node an fsync.
+	// roundPause separates the looks for work, because each commit costs every node an fsync.
 	roundPause = 5 * time.Millisecond
 	// idlePause is the wait after a failure, and while no emitter of this node has a filter.
 	idlePause     = 100 * time.Millisecond
@@ -46,128 +47,154 @@ type Deps struct {
 	Machine *fsm.Machine
 	Reader  *logread.Reader
 	Cluster Cluster
+	Workers *Workers
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 }
 
-// Router decides the events of this node's emitters.
-type Router struct{ fast, slow worker }
+// Router decides the events of this node's emitters. The goroutine of Run owns its fields.
+type Router struct {
+	deps     Deps
+	failures *prometheus.CounterVec
+	channels map[uint64]*channelFilters // by creation index
+}
 
-// worker evaluates either the slow filters or all others. The goroutine of run owns filters.
-type worker struct {
-	deps      Deps
-	failures  prometheus.Counter
-	slow      *slowFilters
-	takesSlow bool
-	turn      time.Duration // slowTurn, except in tests
-	filters   map[delivery.EmitterRef]*emitterFilter
+// channelFilters are the filters of one channel. While a round runs, only its goroutine uses filters and failures.
+type channelFilters struct {
+	name     string
+	filters  map[string]*emitterFilter // by emitter
+	failures loop.Failures
+	running  atomic.Bool
+	stop     func() // ends the latest round
 }
 
 // New returns a Router that does nothing until Run is called.
 func New(deps Deps) *Router {
-	failures := prometheus.NewCounter(prometheus.CounterOpts{
+	failures := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "penstock_emit_filter_errors_total",
-		Help: "Evaluations of a filter without a result, for example because a field is missing. The event is filtered.",
-	})
+		Help: "Events for which the emitter's filter failed, so that they become poison. A missing or null field is no failure.",
+	}, []string{"channel", "emitter"})
 	deps.Metrics.MustRegister(failures)
-	w := worker{deps: deps, failures: failures, slow: &slowFilters{until: map[delivery.EmitterRef]time.Time{}}, turn: slowTurn}
-	r := &Router{fast: w, slow: w}
-	r.slow.takesSlow = true
-	return r
+	return &Router{deps: deps, failures: failures, channels: map[uint64]*channelFilters{}}
 }
 
 // Run decides events until ctx ends.
 func (r *Router) Run(ctx context.Context) {
-	var slow sync.WaitGroup
-	defer slow.Wait()
-	slow.Go(func() { r.slow.run(ctx) })
-	r.fast.run(ctx)
-}
-
-func (w *worker) run(ctx context.Context) {
-	failures := loop.Failures{Log: w.deps.Logger, Action: "commit the verdicts of filters"}
+	var rounds sync.WaitGroup
+	defer rounds.Wait()
+	ended := make(chan struct{}, 1)
 	for ctx.Err() == nil {
-		changed := w.deps.Machine.Changed()
-		more, err := w.round(ctx)
-		failures.Note(ctx, err)
-		switch {
-		case err != nil || len(w.filters) == 0:
+		changed := r.deps.Machine.Changed()
+		for c, filters := range r.due() {
+			c.start(ctx, &rounds, ended, func(ctx context.Context) (bool, error) { return r.round(ctx, filters) })
+		}
+		if len(r.channels) == 0 {
 			loop.Sleep(ctx, idlePause)
-		case !more:
-			loop.Sleep(ctx, roundPause)
-			loop.SleepOrWake(ctx, idlePause, changed)
+			continue
+		}
+		loop.Sleep(ctx, roundPause)
+		select {
+		case <-changed:
+		case <-ended:
+		case <-ctx.Done():
 		}
 	}
 }
 
-// round decides one chunk of events for each emitter. more reports that an emitter advanced but is still behind.
-func (w *worker) round(ctx context.Context) (more bool, err error) {
-	var verdicts []command.VerdictRange
-	for _, group := range w.groups() {
-		events, err := readChunk(ctx, w.deps, group)
-		for _, f := range group {
-			if ctx.Err() != nil {
-				return false, ctx.Err()
-			}
-			f.noteRead(err)
-			if len(events) == 0 {
-				continue
-			}
-			v := w.takeTurn(f, events)
-			verdicts, more = append(verdicts, v), more || v.Last < f.Last
+// start runs a round in a new goroutine, and signals its end. After a round without progress, the channel pauses.
+func (c *channelFilters) start(ctx context.Context, rounds *sync.WaitGroup, ended chan<- struct{}, round func(context.Context) (bool, error)) {
+	ctx, c.stop = context.WithCancel(ctx)
+	stop := c.stop
+	c.running.Store(true)
+	rounds.Go(func() {
+		defer stop()
+		advanced, err := round(ctx)
+		if c.failures.Note(ctx, err); !advanced {
+			loop.Sleep(ctx, idlePause)
 		}
+		c.running.Store(false)
+		select {
+		case ended <- struct{}{}:
+		default:
+		}
+	})
+}
+
+// due updates r.channels, and returns the filters with work of each channel that has no running round. It stops the
+// round of a channel that has no filter on this node any more.
+func (r *Router) due() map[*channelFilters][]*emitterFilter {
+	busy := map[uint64]bool{} // from before the ranges are read, so that they include the last round's verdicts
+	for index, c := range r.channels {
+		busy[index] = c.running.Load()
+	}
+	ranges := map[uint64][]fsm.Undecided{}
+	for _, u := range r.deps.Machine.Undecided(r.deps.NodeID) {
+		ranges[u.ChannelIndex] = append(ranges[u.ChannelIndex], u)
+	}
+	for index, c := range r.channels {
+		if ranges[index] == nil {
+			c.stop()
+			r.failures.DeletePartialMatch(prometheus.Labels{"channel": c.name})
+			delete(r.channels, index)
+		}
+	}
+	due := map[*channelFilters][]*emitterFilter{}
+	for index, all := range ranges {
+		if r.channels[index] == nil {
+			failures := loop.Failures{Log: r.deps.Logger.With("channel", all[0].Channel), Action: "commit the verdicts of filters"}
+			r.channels[index] = &channelFilters{name: all[0].Channel, failures: failures, stop: func() {}}
+		}
+		if c := r.channels[index]; !busy[index] {
+			if filters := r.update(c, all); len(filters) > 0 {
+				due[c] = filters
+			}
+		}
+	}
+	return due
+}
+
+// update gives the filters of c their present ranges, and returns those that have work.
+func (r *Router) update(c *channelFilters, ranges []fsm.Undecided) (due []*emitterFilter) {
+	known := c.filters
+	c.filters = make(map[string]*emitterFilter, len(ranges))
+	for _, u := range ranges {
+		f := known[u.Emitter]
+		if f == nil || !f.Selection.Equal(u.Selection) {
+			f = &emitterFilter{
+				selector: selector{Selection: u.Selection}, failures: r.failures.WithLabelValues(u.Channel, u.Emitter),
+				log: r.deps.Logger.With("channel", u.Channel, "emitter", u.Emitter),
+			}
+		}
+		delete(known, u.Emitter)
+		if f.Undecided, c.filters[u.Emitter] = u, f; u.First <= u.Last {
+			due = append(due, f)
+		}
+	}
+	for emitter := range known {
+		r.failures.DeleteLabelValues(c.name, emitter)
+	}
+	return due
+}
+
+// round takes one turn for a channel, and commits its verdicts.
+func (r *Router) round(ctx context.Context, filters []*emitterFilter) (advanced bool, err error) {
+	verdicts, err := r.decide(ctx, filters)
+	if err != nil {
+		return false, err
 	}
 	for part := range slices.Chunk(verdicts, rangesPerCommand) {
-		if err := w.commit(ctx, part); err != nil {
+		if err := r.commit(ctx, part); err != nil {
 			return false, err
 		}
 	}
-	return more, nil
-}
-
-// takeTurn lets one filter decide, and marks it if it is slow.
-func (w *worker) takeTurn(f *emitterFilter, events []candidate) command.VerdictRange {
-	end := time.Now().Add(w.turn)
-	v, failures := f.decide(events, end)
-	w.failures.Add(float64(failures))
-	if f.Selection.Filter != "" && time.Until(end) <= 0 {
-		w.slow.add(f.EmitterRef)
-		if !w.takesSlow {
-			f.log.Warn("the filter is slow; it now runs apart from the others")
-		}
-	}
-	return v
-}
-
-// start identifies an event.
-type start struct{ channelIndex, seq uint64 }
-
-// groups updates w.filters, and groups those with work by their first undecided event.
-func (w *worker) groups() map[start][]*emitterFilter {
-	known, groups := w.filters, map[start][]*emitterFilter{}
-	w.filters = make(map[delivery.EmitterRef]*emitterFilter, len(known))
-	slow := w.slow.current()
-	for _, u := range w.deps.Machine.Undecided(w.deps.NodeID) {
-		if _, isSlow := slow[u.EmitterRef]; isSlow != w.takesSlow {
-			continue
-		}
-		f := known[u.EmitterRef]
-		if f == nil || !f.Selection.Equal(u.Selection) {
-			f = newEmitterFilter(u, w.deps.Logger)
-		}
-		f.Undecided, w.filters[u.EmitterRef] = u, f
-		if at := (start{u.ChannelIndex, u.First}); u.First <= u.Last {
-			groups[at] = append(groups[at], f)
-		}
-	}
-	return groups
+	return len(verdicts) > 0, nil
 }
 
 // commit returns once this node has applied the verdicts, so that the next round does not repeat them.
-func (w *worker) commit(ctx context.Context, verdicts []command.VerdictRange) error {
+func (r *Router) commit(ctx context.Context, verdicts []command.VerdictRange) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	result, err := command.Commit[command.PlainResult](ctx, w.deps.Cluster, command.Verdicts{Node: w.deps.NodeID, Items: verdicts})
+	result, err := command.Commit[command.PlainResult](ctx, r.deps.Cluster, command.Verdicts{Node: r.deps.NodeID, Items: verdicts})
 	if err != nil {
 		return err
 	}
@@ -175,8 +202,8 @@ func (w *worker) commit(ctx context.Context, verdicts []command.VerdictRange) er
 		return fmt.Errorf("verdicts refused: %v", result.Status)
 	}
 	for ctx.Err() == nil {
-		changed := w.deps.Machine.Changed()
-		if !slices.ContainsFunc(verdicts, w.unapplied) {
+		changed := r.deps.Machine.Changed()
+		if !slices.ContainsFunc(verdicts, r.unapplied) {
 			return nil
 		}
 		loop.SleepOrWake(ctx, commitTimeout, changed)
@@ -184,7 +211,7 @@ func (w *worker) commit(ctx context.Context, verdicts []command.VerdictRange) er
 	return ctx.Err()
 }
 
-func (w *worker) unapplied(v command.VerdictRange) bool {
-	e, ok := w.deps.Machine.Emitter(v.EmitterRef)
+func (r *Router) unapplied(v command.VerdictRange) bool {
+	e, ok := r.deps.Machine.Emitter(v.EmitterRef)
 	return ok && e.Epoch == v.Epoch && e.DecidedSeq < v.First
 }

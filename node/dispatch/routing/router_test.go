@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
@@ -29,10 +29,14 @@ func routerWith(t *testing.T, filters ...string) (*Router, *testbed.Bed) {
 	for _, e := range b.Machine.Emitters() {
 		b.Own(e, "n1")
 	}
+	return routerOn(b), b
+}
+
+func routerOn(b *testbed.Bed) *Router {
 	return New(Deps{
-		NodeID: "n1", Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b,
+		NodeID: "n1", Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Workers: NewWorkers(),
 		Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
-	}), b
+	})
 }
 
 func setFilters(b *testbed.Bed, filters ...string) {
@@ -43,11 +47,17 @@ func setFilters(b *testbed.Bed, filters ...string) {
 	b.Put(c)
 }
 
+// runRound reports whether work is left. In its virtual time, a turn never ends early.
 func runRound(t *testing.T, r *Router) (more bool) {
-	r.fast.turn = time.Hour
-	more, err := r.fast.round(t.Context())
-	require.NoError(t, err)
-	return more
+	synctest.Test(t, func(t *testing.T) {
+		for _, filters := range r.due() {
+			verdicts, err := r.decide(t.Context(), filters)
+			require.NoError(t, err)
+			_, err = r.deps.Cluster.Propose(t.Context(), command.Verdicts{Node: "n1", Items: verdicts}.Append(nil))
+			require.NoError(t, err)
+		}
+	})
+	return len(r.due()) > 0
 }
 
 func TestSixtyEmittersShareOneCommit(t *testing.T) {
@@ -79,7 +89,7 @@ func TestAPausedEmitterDecidesEachEventByTheFilterOfItsTime(t *testing.T) {
 }
 
 func TestAnExpensiveFilterFallsBehindAloneAndDropsNothing(t *testing.T) {
-	r, b := routerWith(t, `data.contains("a text of over ten bytes")`, `false`, `does not compile`)
+	r, b := routerWith(t, costly, `false`, `does not compile`)
 	large := testbed.Event("")
 	large.Data = fmt.Appendf(nil, "%q", strings.Repeat("x", 500_000))
 	b.Commit(b.RequestOf("c", large, large, large))
@@ -88,9 +98,9 @@ func TestAnExpensiveFilterFallsBehindAloneAndDropsNothing(t *testing.T) {
 	require.EqualValues(t, 3, b.Emitter("c", "e1").Filtered)
 	require.False(t, runRound(t, r))
 	for _, name := range []string{"e0", "e2"} {
-		resolved, tooCostly := b.Machine.Excluded(b.Emitter("c", name).EmitterRef, fsm.Batch{First: 1, Last: 3})
+		resolved, failed := b.Machine.Excluded(b.Emitter("c", name).EmitterRef, fsm.Batch{First: 1, Last: 3})
 		require.Empty(t, resolved)
-		require.Equal(t, []uint64{1, 2, 3}, tooCostly)
+		require.Equal(t, []uint64{1, 2, 3}, failed)
 	}
 }
 
@@ -105,19 +115,14 @@ func TestAnInvalidEventIsNotFiltered(t *testing.T) {
 	require.Equal(t, []uint64{2}, b.Machine.ResolvedOf(e.EmitterRef, 1, 2))
 }
 
-func TestSlowFilterIsTakenOutOfTheSharedRounds(t *testing.T) {
-	r, b := routerWith(t, `data.id == "x"`, "")
-	b.Send("c", "a", "b")
-	r.fast.turn = 0
-	_, err := r.fast.round(t.Context())
-	require.NoError(t, err)
-
-	setFilters(b, `data.id == "x"`, "false")
-	b.Send("c", "c")
+func TestQ27AFailureMakesPoisonFromLevel5(t *testing.T) {
+	r, b := routerWith(t, `data.id > 1`, `data.absent > 1`)
+	b.Send("c", "at level 4")
 	runRound(t, r)
-	require.EqualValues(t, 1, b.Emitter("c", "e0").DecidedSeq)
-	require.EqualValues(t, 3, b.Emitter("c", "e1").DecidedSeq)
-	_, err = r.slow.round(t.Context())
-	require.NoError(t, err)
-	require.Greater(t, b.Emitter("c", "e0").DecidedSeq, uint64(1))
+	b.Commit(command.Feature{Level: fsm.LevelSelection})
+	b.Send("c", "at level 5")
+	runRound(t, r)
+	filtered, failed := b.Machine.Excluded(b.Emitter("c", "e0").EmitterRef, fsm.Batch{First: 1, Last: 2})
+	require.Equal(t, [][]uint64{{1}, {2}}, [][]uint64{filtered, failed})
+	require.EqualValues(t, 2, b.Emitter("c", "e1").Filtered)
 }

@@ -1,0 +1,24 @@
+package command
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/delivery"
+)
+
+func TestGoldenCommandsOfReplaysWithFiltersDecodeForEver(t *testing.T) {
+	ref := delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}
+	for name, c := range map[string]Command{
+		"outcomes-filtered":       Outcomes{EmitterRef: ref, Epoch: 4, Node: "n2", Outcomes: []Outcome{{First: 6, Last: 6, Kind: delivery.Filtered}}},
+		"job-start-ignore-filter": JobStart{ID: [16]byte{1}, EmitterRef: ref, Target: 9, IgnoreFilter: true},
+		"job-progress-filtered":   JobProgress{ID: [16]byte{1}, Epoch: 4, Node: "n2", From: 5, Next: 300, Filtered: []uint64{6, 298}},
+	} {
+		b := golden(t, name, Encode(c))
+		got, err := Decode(b)
+		require.NoError(t, err, name)
+		require.Equal(t, c, got, name)
+		require.Equal(t, b, Encode(c), "%s: the encoding changed", name)
+	}
+}

@@ -1,0 +1,258 @@
+package filter
+
+import (
+	"fmt"
+	"math/big"
+	"slices"
+	"strings"
+
+	"cel.dev/cel-go/common/functions"
+	"cel.dev/cel-go/common/operators"
+	"cel.dev/cel-go/common/overloads"
+	"cel.dev/cel-go/common/types"
+	"cel.dev/cel-go/common/types/ref"
+)
+
+// function computes a value from one or two operands. The caller has paid one unit.
+type function func(m *meter, args []any) (any, error)
+
+// functionNamed returns a function or operator of CEL's standard library. Numbers, lists and maps are handled here,
+// and all other operands by the library.
+func functionNamed(name string) (function, error) {
+	shown := name
+	if symbol, ok := operators.FindReverse(name); ok && symbol != "" {
+		shown = symbol
+	}
+	other, err := libraryFunction(name, shown)
+	if err != nil {
+		return nil, err
+	}
+	switch name {
+	case operators.Equals, operators.NotEquals:
+		return func(m *meter, args []any) (any, error) {
+			same, err := m.equal(args[0], args[1])
+			return same == (name == operators.Equals), err
+		}, nil
+	case operators.Less, operators.LessEquals, operators.Greater, operators.GreaterEquals:
+		return comparison(shown, other), nil
+	case operators.Add, operators.Subtract, operators.Multiply, operators.Divide, operators.Modulo:
+		return arithmetic(name, other), nil
+	case overloads.TypeConvertInt, overloads.TypeConvertUint, overloads.TypeConvertDouble:
+		return conversion(name, other), nil
+	case operators.Negate, overloads.TypeConvertString:
+		return ofNumber(name, other), nil
+	case operators.Index:
+		return func(m *meter, args []any) (any, error) { return m.item(args[0], args[1]) }, nil
+	case operators.In:
+		return contained, nil
+	case overloads.Size:
+		return size, nil
+	case overloads.Contains:
+		return search(other), nil
+	case overloads.TypeConvertDyn:
+		return func(_ *meter, args []any) (any, error) { return args[0], nil }, nil
+	case overloads.TypeConvertType:
+		return func(_ *meter, args []any) (any, error) { return typeOf(args[0]), nil }, nil
+	}
+	return other, nil
+}
+
+func both[T any](args []any) (a, b T, ok bool) {
+	a, first := args[0].(T)
+	b, second := args[1].(T)
+	return a, b, first && second
+}
+
+func comparison(symbol string, other function) function {
+	holds := [3]bool{symbol[0] == '<', strings.HasSuffix(symbol, "="), symbol[0] == '>'} // by order + 1
+	return func(m *meter, args []any) (any, error) {
+		a, b, ok := both[*big.Rat](args)
+		if !ok {
+			return other(m, args)
+		}
+		order, err := m.compareNumbers(a, b)
+		return holds[order+1], err
+	}
+}
+
+func arithmetic(operator string, other function) function {
+	return func(m *meter, args []any) (any, error) {
+		if a, b, ok := both[*big.Rat](args); ok {
+			return m.compute(operator, a, b)
+		}
+		a, b, ok := both[[]any](args)
+		if !ok || operator != operators.Add {
+			return other(m, args)
+		}
+		if err := m.charge(len(a) + len(b)); err != nil {
+			return nil, err
+		}
+		return slices.Concat(a, b), nil
+	}
+}
+
+// conversion is int, uint or double. The first two drop the fraction.
+func conversion(name string, other function) function {
+	return func(m *meter, args []any) (_ any, err error) {
+		n, ok := args[0].(*big.Rat)
+		if text, isText := args[0].(string); isText {
+			n, err = m.parseNumber(text)
+		} else if !ok {
+			return other(m, args)
+		}
+		switch {
+		case err != nil || name == overloads.TypeConvertDouble:
+			return n, err
+		case name == overloads.TypeConvertUint && n.Sign() < 0:
+			return nil, problem("uint cannot take a negative number")
+		}
+		if err := m.chargeWords(words(n)); err != nil {
+			return nil, err
+		}
+		return truncate(n), nil
+	}
+}
+
+// ofNumber is the minus sign or string.
+func ofNumber(name string, other function) function {
+	return func(m *meter, args []any) (any, error) {
+		n, ok := args[0].(*big.Rat)
+		if !ok {
+			return other(m, args)
+		}
+		if err := m.chargeWords(2 * words(n)); err != nil {
+			return nil, err
+		}
+		if name == operators.Negate {
+			return new(big.Rat).Neg(n), nil
+		}
+		return formatNumber(n), nil
+	}
+}
+
+func contained(m *meter, args []any) (any, error) {
+	switch container := args[1].(type) {
+	case []any:
+		i, err := m.indexOf(container, args[0])
+		return i >= 0, err
+	case map[string]any, table:
+		_, err := m.item(container, args[0])
+		return err == nil, unlessMissing(err)
+	}
+	return nil, mismatch("in", args...)
+}
+
+func size(m *meter, args []any) (any, error) {
+	if err := m.charge(textCost(args[0])); err != nil {
+		return nil, err
+	}
+	n := sizeOf(args[0])
+	if n < 0 {
+		return nil, mismatch(overloads.Size, args...)
+	}
+	return new(big.Rat).SetInt64(int64(n)), nil
+}
+
+// search charges for contains. At worst, it compares the part at every position.
+func search(other function) function {
+	return func(m *meter, args []any) (any, error) {
+		text, part, _ := both[string](args)
+		if err := m.charge(len(text) / searchedPerUnit * (1 + len(part)/bytesPerUnit)); err != nil {
+			return nil, err
+		}
+		return other(m, args)
+	}
+}
+
+// libraryFunction calls the library, for operands of a fixed or charged size. It drops the library's errors, because
+// they quote values.
+func libraryFunction(name, shown string) (function, error) {
+	env, err := environment()
+	if err != nil {
+		return nil, err
+	}
+	all, err := env.Functions()[name].Bindings()
+	i := slices.IndexFunc(all, func(o *functions.Overload) bool { return o.Operator == name })
+	if err != nil || i < 0 {
+		return nil, fmt.Errorf("the function %s is not supported", shown)
+	}
+	return func(m *meter, args []any) (any, error) {
+		operands := make([]ref.Val, len(args))
+		for i, v := range args {
+			if operands[i] = toLibrary(v); operands[i] == nil {
+				return nil, mismatch(shown, args...)
+			}
+		}
+		if err := m.charge(libraryCost(name, args)); err != nil {
+			return nil, err
+		}
+		if result := fromLibrary(invoke(all[i], operands)); result != nil {
+			return result, nil
+		}
+		return nil, mismatch(shown, args...)
+	}, nil
+}
+
+func libraryCost(name string, args []any) (cost int) {
+	for _, v := range args {
+		cost += textCost(v)
+	}
+	_, isTime := args[0].(types.Timestamp)
+	_, withZone := args[len(args)-1].(string)
+	switch {
+	case isTime && withZone:
+		return cost + timeZoneCost
+	case name == overloads.StartsWith || name == overloads.EndsWith:
+		return textCost(args[1])
+	case name == overloads.TypeConvertDuration || name == overloads.TypeConvertTimestamp: // they parse, and quote on failure
+		return cost * bytesPerUnit / searchedPerUnit
+	}
+	return cost
+}
+
+// invoke returns nil if the overload does not take these operands.
+func invoke(o *functions.Overload, operands []ref.Val) ref.Val {
+	switch {
+	case o.OperandTrait != 0 && !operands[0].Type().HasTrait(o.OperandTrait):
+		return nil
+	case len(operands) == 1 && o.Unary != nil:
+		return o.Unary(operands[0])
+	case len(operands) == 2 && o.Binary != nil:
+		return o.Binary(operands[0], operands[1])
+	case o.Function != nil:
+		return o.Function(operands...)
+	}
+	return nil
+}
+
+// toLibrary returns nil for a value that no function of the library needs.
+func toLibrary(v any) ref.Val {
+	switch v := v.(type) {
+	case bool:
+		return types.Bool(v)
+	case string:
+		return types.String(v)
+	case *big.Rat:
+		if v.IsInt() && v.Num().IsInt64() {
+			return types.Int(v.Num().Int64())
+		}
+	case ref.Val:
+		return v
+	}
+	return nil
+}
+
+// fromLibrary returns nil for null and for an error.
+func fromLibrary(v ref.Val) any {
+	switch v := v.(type) {
+	case types.Bool:
+		return bool(v)
+	case types.String:
+		return string(v)
+	case types.Int:
+		return new(big.Rat).SetInt64(int64(v))
+	case types.Bytes, types.Timestamp, types.Duration:
+		return v
+	}
+	return nil
+}

@@ -1,0 +1,94 @@
+package routing
+
+import (
+	"context"
+	"errors"
+
+	"penstock/emit"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/delivery"
+	"penstock/internal/filter"
+	"penstock/internal/spec"
+)
+
+// overrideHint names the only way past a Gate.
+const overrideHint = "; ignore_filter (--ignore-filter) sends it anyway"
+
+// Gate decides which replayed events may reach one emitter. It asks the emitter's present selection. It is not safe
+// for concurrent use.
+type Gate struct {
+	workers  *Workers
+	machine  *fsm.Machine
+	to       delivery.EmitterRef
+	selector selector
+	earlier  selector
+}
+
+// Gate returns the gate of an emitter.
+func (w *Workers) Gate(m *fsm.Machine, to delivery.EmitterRef) *Gate {
+	return &Gate{workers: w, machine: m, to: to}
+}
+
+// Letter decides the replay of a dead letter of this or another emitter. invalid is the event's poison flag. An error
+// means that ctx ended, or that the emitter is gone.
+func (g *Gate) Letter(ctx context.Context, d *fsm.DeadLetter, e event.Event, invalid bool) (emit.Choice, error) {
+	own := d.EmitterRef == g.to
+	if own && !d.NeverSent(invalid) { // its verdict stands
+		return emit.Choice{}, nil
+	}
+	result, err := g.decide(ctx, e, own)
+	switch {
+	case err != nil || result.Verdict == filter.Match:
+		return emit.Choice{}, err
+	case result.Verdict == filter.Failed:
+		return emit.Choice{Refusal: delivery.FilterFailed + result.Reason + overrideHint}, nil
+	case !own:
+		return emit.Choice{Refusal: "the receiving emitter does not select the event" + overrideHint}, nil
+	case g.machine.Feature() < fsm.LevelSelection:
+		return emit.Choice{Refusal: "the emitter does not select the event, and closing it as filtered needs feature level 5" + overrideHint}, nil
+	}
+	return emit.Choice{Filtered: true}, nil
+}
+
+// Event decides one of the emitter's own events for a job. The selection from the job's start must match too, so that
+// a change of the spec never adds events. Its errors are those of Letter.
+func (g *Gate) Event(ctx context.Context, j *fsm.Job, e event.Event) (filter.Result, error) {
+	result, err := g.decide(ctx, e, true)
+	earlier := spec.Selection{Types: j.Types, Filter: j.Filter}
+	if err != nil || result.Verdict == filter.NoMatch || earlier.Equal(g.selector.Selection) {
+		return result, err
+	}
+	g.earlier.use(earlier)
+	if before, err := g.workers.evaluateInTurn(ctx, j.Channel, &g.earlier, filter.NewInput(e)); err != nil || before.Verdict != filter.Match {
+		return before, err
+	}
+	return result, nil
+}
+
+// decide ignores draining for the emitter's own events, because they were accepted before it.
+func (g *Gate) decide(ctx context.Context, e event.Event, own bool) (filter.Result, error) {
+	to, ok := g.machine.Emitter(g.to)
+	if !ok {
+		return filter.Result{}, errors.New("the emitter was removed")
+	}
+	now := to.Spec.Selection()
+	if own {
+		now = spec.Selection{Types: to.Spec.Types, Filter: to.Spec.Filter}
+	}
+	g.selector.use(now)
+	return g.workers.evaluateInTurn(ctx, to.Channel, &g.selector, filter.NewInput(e))
+}
+
+// Reason returns the reason for the poison of an event whose verdict was a failure. The log has only the verdict, so
+// this evaluates the event again. Its errors are those of Letter.
+func (g *Gate) Reason(ctx context.Context, e event.Event) (string, error) {
+	if g.machine.Feature() < fsm.LevelSelection { // older owners know no other text
+		return delivery.ReasonNeverSent, nil
+	}
+	result, err := g.decide(ctx, e, true)
+	if result.Verdict != filter.Failed {
+		result.Reason = "it has been changed since; a replay decides again"
+	}
+	return delivery.FilterFailed + result.Reason, err
+}

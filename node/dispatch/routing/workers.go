@@ -1,0 +1,97 @@
+package routing
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"penstock/internal/cores"
+	"penstock/internal/filter"
+	"penstock/internal/spec"
+)
+
+const (
+	// workerCount is the number of channels whose filters run at one time.
+	workerCount = 2
+	// turnTime is how long a channel keeps its worker. Time never affects a verdict.
+	turnTime = 25 * time.Millisecond
+	// stuckAfter is far above the time of any evaluation, also on an overloaded machine.
+	stuckAfter = 5 * time.Minute
+)
+
+// Workers share the CPU for filters among the channels. A channel holds at most one worker, for one turn, and
+// waiting channels take turns. Every evaluation on a node needs a worker. It is safe for concurrent use.
+type Workers struct {
+	slots *cores.Slots
+	match func(*filter.Filter, *filter.Input) filter.Result // Filter.Match; tests make it take virtual time
+
+	mu    sync.Mutex
+	since map[string]time.Time // the start of each running evaluation, by channel
+}
+
+// NewWorkers returns the workers of one node.
+func NewWorkers() *Workers {
+	return &Workers{slots: cores.NewSlots(workerCount, 1), match: (*filter.Filter).Match, since: map[string]time.Time{}}
+}
+
+// Check returns an error if an evaluation does not end. Only a restart frees its worker.
+func (w *Workers) Check() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for channel, since := range w.since {
+		if took := time.Since(since); took > stuckAfter {
+			return fmt.Errorf("a filter of channel %s has been stuck for %s", channel, took.Round(time.Second))
+		}
+	}
+	return nil
+}
+
+// selector is a selection that is compiled on first use, so that compiling takes its channel's worker too.
+type selector struct {
+	spec.Selection
+	compiled *filter.Filter
+	err      error // this version refuses an expression that another one accepted
+}
+
+func (s *selector) use(selection spec.Selection) {
+	if !s.Equal(selection) {
+		*s = selector{Selection: selection}
+	}
+}
+
+// evaluate decides one event. If the selection has an expression, the caller must hold the channel's worker.
+func (w *Workers) evaluate(channel string, s *selector, in *filter.Input) filter.Result {
+	if s.Filter != "" {
+		defer w.watch(channel)()
+	}
+	if s.compiled == nil && s.err == nil {
+		s.compiled, s.err = filter.Compile(s.Selection)
+	}
+	if s.err != nil {
+		return filter.Result{Verdict: filter.Failed, Reason: "it does not compile: " + s.err.Error()}
+	}
+	return w.match(s.compiled, in)
+}
+
+func (w *Workers) watch(channel string) (end func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.since[channel] = time.Now()
+	return func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		delete(w.since, channel)
+	}
+}
+
+// evaluateInTurn is evaluate in a turn of its own. It fails only if ctx ends.
+func (w *Workers) evaluateInTurn(ctx context.Context, channel string, s *selector, in *filter.Input) (filter.Result, error) {
+	if s.Filter != "" {
+		if err := w.slots.Enter(ctx, channel); err != nil {
+			return filter.Result{}, fmt.Errorf("wait for a filter worker: %w", err)
+		}
+		defer w.slots.Leave(channel)
+	}
+	return w.evaluate(channel, s, in), nil
+}
