@@ -22,8 +22,8 @@ import (
 )
 
 func (a *app) channelCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "channel", Short: "Create, change, show and delete channels"})
-	c.AddCommand(a.channelApply(), a.channelExample(), a.channelList(), a.channelShow(), a.channelDelete())
+	c := group(&cobra.Command{Use: "channel", Short: "Create, change, test, show and delete channels"})
+	c.AddCommand(a.channelApply(), a.channelTest(), a.channelExample(), a.channelList(), a.channelShow(), a.channelDelete())
 	return c
 }
 
@@ -60,15 +60,17 @@ Run "penstock channel example" for a commented file. docs/reference/channels.md 
 	return c
 }
 
+// readFile reads a file, or standard input for -.
+func (a *app) readFile(file string) ([]byte, error) {
+	if file == "-" {
+		return io.ReadAll(a.stdin)
+	}
+	return os.ReadFile(file)
+}
+
 // readChannels parses and validates the whole file, so that a bad file changes nothing.
 func (a *app) readChannels(file string) ([]spec.Channel, error) {
-	var b []byte
-	var err error
-	if file == "-" {
-		b, err = io.ReadAll(a.stdin)
-	} else {
-		b, err = os.ReadFile(file)
-	}
+	b, err := a.readFile(file)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,163 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/spf13/cobra"
+
+	"penstock/client"
+	"penstock/event"
+	"penstock/internal/spec"
+	"penstock/node/ingest/inbound"
+	"penstock/node/ingest/intake"
+)
+
+// sample is one event for "channel test", or the reason why a node could not read it.
+type sample struct {
+	name    string
+	event   event.Event
+	policy  intake.Policy
+	refusal error
+}
+
+// samples holds the flags that say where the events come from.
+type samples struct {
+	file    string
+	headers []string
+	since   time.Duration
+	limit   int
+}
+
+func (s *samples) addFlags(c *cobra.Command) {
+	c.Flags().StringVar(&s.file, "events", "", "file with sample events (- is standard input)")
+	c.Flags().StringArrayVarP(&s.headers, "header", "H", nil, `treat the file as one request with this header, such as "Content-Type: text/plain"`)
+	c.Flags().DurationVar(&s.since, "since", time.Hour, "without --events: skip events that were accepted longer ago")
+	c.Flags().IntVarP(&s.limit, "limit", "n", 100, "without --events: use this many of the newest events")
+}
+
+func (s *samples) validate(specFile string) error {
+	switch {
+	case s.file == "-" && specFile == "-":
+		return errors.New("only one of -f and --events can be standard input")
+	case s.file == "" && len(s.headers) > 0:
+		return errors.New("--header needs --events")
+	case s.limit < 1 || s.since <= 0:
+		return errors.New("--limit and --since: want positive values")
+	}
+	return nil
+}
+
+func (s *samples) read(ctx context.Context, a *app, ch *spec.Channel) (all []sample, err error) {
+	if s.file == "" {
+		return s.recent(ctx, a, ch)
+	}
+	text, err := a.readFile(s.file)
+	if err != nil {
+		return nil, err
+	}
+	if len(s.headers) == 0 {
+		all, err = jsonSamples(ch, text)
+	} else {
+		all, err = requestSamples(ch, s.headers, text)
+	}
+	for i := range all {
+		all[i].name = strconv.Itoa(i + 1)
+	}
+	return all, err
+}
+
+// recent returns the channel's newest events, oldest first.
+func (s *samples) recent(ctx context.Context, a *app, ch *spec.Channel) (all []sample, err error) {
+	c, err := a.connect()
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	policy := intake.FollowSpec
+	if ch.Inbound != nil || len(ch.Sources) > 0 { // the log does not say which way an event came
+		policy = intake.KeepInvalid
+	}
+	err = readToEnd(ctx, c, ch.Name, client.TailOptions{Since: time.Now().Add(-s.since)}, func(line client.TailEvent) error {
+		e, err := event.ParseStructured(bytes.Clone(line.Raw))
+		if err != nil {
+			return fmt.Errorf("event at %s: %w", line.Position, err)
+		}
+		e.Extensions = slices.DeleteFunc(e.Extensions, func(x event.Extension) bool {
+			return x.Name == event.ExtensionIndex || x.Name == event.ExtensionOrdinal
+		})
+		all = append(all[max(len(all)+1-s.limit, 0):], sample{name: line.Position.String(), event: e, policy: policy})
+		return nil
+	})
+	if err == nil && len(all) == 0 {
+		a.talk("channel %s has no readable event of the last %s; try --since or --events", ch.Name, s.since)
+	}
+	return all, err
+}
+
+// jsonSamples treats each JSON value as one request.
+func jsonSamples(ch *spec.Channel, text []byte) (all []sample, err error) {
+	for d := json.NewDecoder(bytes.NewReader(text)); ; {
+		var value json.RawMessage
+		if err := d.Decode(&value); errors.Is(err, io.EOF) {
+			return all, nil
+		} else if err != nil {
+			return nil, fmt.Errorf("--events: after byte %d: %w; a body that is not JSON needs --header", d.InputOffset(), err)
+		}
+		var batch []json.RawMessage
+		if json.Unmarshal(value, &batch) != nil || len(batch) == 0 || !isCloudEvent(batch[0]) {
+			batch = []json.RawMessage{value}
+		}
+		for _, one := range batch {
+			h := http.Header{"Content-Type": {"application/json"}}
+			if isCloudEvent(one) {
+				h.Set("Content-Type", "application/cloudevents+json")
+			}
+			all = append(all, producerSamples(ch, h, one)...)
+		}
+	}
+}
+
+func isCloudEvent(value json.RawMessage) bool {
+	var members map[string]json.RawMessage
+	return json.Unmarshal(value, &members) == nil && members["specversion"] != nil
+}
+
+// requestSamples reads one request. For a channel with an inbound part, that is a webhook with a good signature.
+func requestSamples(ch *spec.Channel, headers []string, body []byte) ([]sample, error) {
+	h := http.Header{}
+	for _, line := range headers {
+		name, value, ok := strings.Cut(line, ":")
+		if !ok {
+			return nil, usageError{fmt.Errorf("--header %q: want NAME: VALUE", line)}
+		}
+		h.Add(name, strings.TrimSpace(value))
+	}
+	if ch.Inbound == nil {
+		return producerSamples(ch, h, body), nil
+	}
+	e := inbound.Request{Header: h, Body: body, Received: time.Now()}.Message(ch).Event(event.Limits{}, uuid.NewString)
+	return []sample{{event: e, policy: intake.KeepInvalid}}, nil
+}
+
+func producerSamples(ch *spec.Channel, h http.Header, body []byte) (all []sample) {
+	defaults := event.Defaults{Source: ch.Source, Type: ch.Type, Time: time.Now(), IDFromData: len(ch.IDFrom) > 0}
+	events, err := event.ParseHTTP(h, bytes.NewReader(body), event.Limits{}, defaults, uuid.NewString)
+	if err != nil {
+		return []sample{{refusal: err}}
+	}
+	for _, e := range events {
+		all = append(all, sample{event: e})
+	}
+	return all
+}

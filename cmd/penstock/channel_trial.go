@@ -1,0 +1,156 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/filter"
+	"penstock/internal/spec"
+	"penstock/node/ingest/intake"
+)
+
+func (a *app) channelTest() *cobra.Command {
+	var file string
+	var from samples
+	c := &cobra.Command{
+		Use:   "test -f FILE [CHANNEL] [--events FILE]",
+		Short: "Show what a spec would do with sample events or recent ones, and send nothing",
+		Long: `Check events against a channel of a YAML file, and print the verdict of each emitter. Nothing is sent or stored.
+
+With --events, no cluster is needed. The file holds JSON values, one after the other: CloudEvents, arrays of
+CloudEvents, or plain data. With --header, it is instead the body of one request, such as an inbound webhook.
+
+Without --events, the command reads the channel's recent events, which needs the role consumer.`,
+		Args: args(cobra.MaximumNArgs(1)),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			if file == "" {
+				return usageError{errors.New("channel test: want -f FILE")}
+			}
+			if err := from.validate(file); err != nil {
+				return usageError{err}
+			}
+			ch, err := a.readChannel(file, names)
+			if err != nil {
+				return err
+			}
+			all, err := from.read(cmd.Context(), a, ch)
+			if err != nil {
+				return err
+			}
+			results, err := tryChannel(cmd.Context(), ch, all)
+			if err != nil {
+				return err
+			}
+			return a.print(map[string]any{"channel": ch.Name, "events": results}, func(w io.Writer) { printTrial(w, results) })
+		},
+	}
+	c.Flags().StringVarP(&file, "file", "f", "", "YAML file that declares the channel")
+	from.addFlags(c)
+	return c
+}
+
+// readChannel returns the named channel of a file, or its only one.
+func (a *app) readChannel(file string, names []string) (*spec.Channel, error) {
+	channels, err := a.readChannels(file)
+	if err != nil {
+		return nil, err
+	}
+	if len(names) == 0 && len(channels) != 1 {
+		return nil, usageError{fmt.Errorf("%s has %d channels; name one", file, len(channels))}
+	}
+	i := slices.IndexFunc(channels, func(c spec.Channel) bool { return len(names) == 0 || c.Name == names[0] })
+	if i < 0 {
+		return nil, fmt.Errorf("%s has no channel %q", file, names[0])
+	}
+	return &channels[i], nil
+}
+
+// trialJSON is the fate of one event.
+type trialJSON struct {
+	Event    string        `json:"event"` // its number in the file, or its position in the log
+	ID       string        `json:"id,omitempty"`
+	Type     string        `json:"type,omitempty"`
+	Ingest   string        `json:"ingest"` // accepted, poison or refused
+	Reason   string        `json:"reason,omitempty"`
+	Emitters []verdictJSON `json:"emitters"` // empty unless it is accepted
+}
+
+type verdictJSON struct {
+	Emitter string `json:"emitter"`
+	Verdict string `json:"verdict"` // match, filtered or poison
+	Reason  string `json:"reason,omitempty"`
+}
+
+var verdictNames = map[filter.Verdict]string{filter.Match: "match", filter.NoMatch: "filtered", filter.Failed: "poison"}
+
+// tryChannel runs the checks and filters of a node.
+func tryChannel(ctx context.Context, ch *spec.Channel, all []sample) ([]trialJSON, error) {
+	filters := make([]*filter.Filter, len(ch.Emitters))
+	for i := range filters {
+		var err error
+		if filters[i], err = filter.Compile(ch.Emitters[i].Selection()); err != nil {
+			return nil, fmt.Errorf("emitter %s: %w", ch.Emitters[i].Name, err)
+		}
+	}
+	var checker intake.Checker
+	results := []trialJSON{}
+	for _, s := range all {
+		t := trialJSON{Event: s.name, Emitters: []verdictJSON{}}
+		var err error
+		if t.Ingest, t.Reason, err = s.ingest(ctx, &checker, fsm.ChannelInfo{Spec: *ch}); err != nil {
+			return nil, fmt.Errorf("event %s: %w", s.name, err)
+		}
+		if t.Type = s.event.Type; !s.event.ServerID {
+			t.ID = s.event.ID
+		}
+		in := filter.NewInput(s.event)
+		for i := 0; t.Ingest == "accepted" && i < len(filters); i++ {
+			r := filters[i].Match(in)
+			t.Emitters = append(t.Emitters, verdictJSON{ch.Emitters[i].Name, verdictNames[r.Verdict], r.Reason})
+		}
+		results = append(results, t)
+	}
+	return results, nil
+}
+
+// ingest gives the event its derived id and key, and returns what a node would do with it.
+func (s *sample) ingest(ctx context.Context, checker *intake.Checker, ch fsm.ChannelInfo) (fate, reason string, err error) {
+	if s.refusal != nil {
+		return "refused", s.refusal.Error(), nil
+	}
+	checked, poison, err := checker.Check(ctx, ch, []event.Event{s.event}, s.policy)
+	if v, ok := errors.AsType[*intake.Violation](err); ok {
+		return "refused", v.Field + ": " + v.Reason, nil
+	}
+	if err != nil {
+		return "", "", err
+	}
+	if poison == nil {
+		s.event = checked[0]
+		return "accepted", "", nil
+	}
+	v, err := checker.Cause(ctx, ch, s.event)
+	if v == nil {
+		return "poison", "", err
+	}
+	return "poison", v.Field + ": " + v.Reason, nil
+}
+
+func printTrial(w io.Writer, results []trialJSON) {
+	row(w, "EVENT", "ID", "TYPE", "EMITTER", "VERDICT", "REASON")
+	for _, t := range results {
+		if len(t.Emitters) == 0 {
+			row(w, t.Event, t.ID, t.Type, "(all)", t.Ingest, t.Reason)
+		}
+		for _, v := range t.Emitters {
+			row(w, t.Event, t.ID, t.Type, v.Emitter, v.Verdict, v.Reason)
+		}
+	}
+}

@@ -1,0 +1,66 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+const trialSpec = `channels:
+  - name: shop
+    semantics: at-least-once
+    order: none
+    schema: {required: [price]}
+    emitters:
+      - {name: big, kind: stdout, filter: data.price * 2 > 100}
+      - {name: pings, kind: stdout, types: [ping]}
+  - name: slack
+    semantics: at-least-once
+    order: none
+    inbound: {scheme: slack, secrets: ["${env:PENSTOCK_SECRET_UNSET}"]}
+    emitters:
+      - {name: clicks, kind: stdout, types: [block_actions], filter: data.n == 1}
+`
+
+// trialLines runs "channel test", and returns the rows of its table with single spaces.
+func trialLines(t *testing.T, f *fake, stdin string, args ...string) (lines []string) {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "channels.yaml")
+	require.NoError(t, os.WriteFile(file, []byte(trialSpec), 0o600))
+	code, stdout, stderr := cli(t, f, stdin, append([]string{"channel", "test", "-f", file}, args...)...)
+	require.Zero(t, code, stderr)
+	for line := range strings.Lines(stdout) {
+		lines = append(lines, strings.Join(strings.Fields(line), " "))
+	}
+	return lines[1:]
+}
+
+func TestQ27ChannelTestShowsEachVerdictWithoutACluster(t *testing.T) {
+	require.Equal(t, []string{
+		"1 - penstock.event big match -",
+		"1 - penstock.event pings filtered -",
+		"2 a ping big poison 1:12: * cannot take this string and number",
+		"2 a ping pings match -",
+		"3 - - (all) refused event 0: line 1, column 1 (byte 0): source: is required and must not be empty",
+		"4 - penstock.event (all) refused data: does not satisfy the channel's schema: at the top: missing property 'price'",
+	}, trialLines(t, nil, `{"price": 60.5}
+		[{"specversion":"1.0","id":"a","source":"/s","type":"ping","data":{"price":"60"}}, {"specversion":"1.0","id":"b","type":"t"}] {}`,
+		"shop", "--events", "-"))
+	require.Equal(t, []string{"1 t1 block_actions clicks match -"},
+		trialLines(t, nil, `payload={"type":"block_actions","trigger_id":"t1","n":1}`,
+			"slack", "--events", "-", "-H", "Content-Type: application/x-www-form-urlencoded"))
+}
+
+func TestChannelTestOnlyReadsTheNewestEvents(t *testing.T) {
+	line := func(index, price string) string {
+		return `{"specversion":"1.0","id":"e` + index + `","source":"/s","type":"t","penstockindex":` + index + `,"penstockordinal":0,"data":{"price":` + price + "}}\n"
+	}
+	f := newFake(t, map[string]string{"GET /v1/channels/shop/events": line("7", "70") + line("8", "1")})
+	require.Equal(t, []string{"8.0 e8 t big filtered -", "8.0 e8 t pings filtered -"}, trialLines(t, f, "", "shop", "-n", "1"))
+	for _, request := range f.requests {
+		require.True(t, strings.HasPrefix(request, "GET "), request)
+	}
+}
