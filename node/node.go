@@ -139,6 +139,7 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 		}
 	}
 	n.reader = logread.New(readableLog{n.wal, n.cluster.Repair}, n.machine, entryCacheBytes)
+	n.filters = routing.NewWorkers()
 	n.openJobs()
 	n.openRunners()
 	n.openRetention()
@@ -233,7 +234,6 @@ func (n *Node) openRunners() {
 	n.openIngest()
 	n.openSources()
 	sinks := n.sinkDeps()
-	n.filters = routing.NewWorkers()
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.deadLetters = deadletter.New(deadletter.Deps{
 		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Volume: n.volume, Sinks: sinks,

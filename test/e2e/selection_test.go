@@ -109,7 +109,8 @@ func TestQ27AFailedFilterMakesPoisonThatAReplayDecidesAgain(t *testing.T) {
 	request := apitype.ActRequest{IDs: ids(letters), Force: true}
 	require.Equal(t, map[string]int{"forbidden": 3}, replayed(t, c, request).Counts)
 	apply("double(data.price) * 2 > 100")
-	replayed(t, c, request)
+	_, err := c.StartJob(t.Context(), apitype.JobRequest{Kind: apitype.JobDeadLetters, Channel: "orders", Emitter: "big", Force: true})
+	require.NoError(t, err)
 	waitRow(t, c, "big", func(r apitype.LedgerRow) bool { return r.Delivered == 4 && r.Filtered == 2 && r.Poison == 1 })
 	require.True(t, hook.takenIDs(t)["high"])
 }
