@@ -10,7 +10,7 @@ import (
 
 // Limits of the audit trail. They affect the replicated state and must never change.
 const (
-	maxOpenIntents  = 1_000
+	MaxOpenIntents  = 1_000
 	maxTargets      = 1_000
 	MaxAuditRecords = 10_000           // records kept; open intents are never dropped
 	MaxAuditBytes   = 16 << 20         // of their text

@@ -14,7 +14,7 @@ func (s *state) applyIntent(c command.AuditIntent) command.PlainResult {
 		return command.PlainResult{Status: command.Malformed, Message: fmt.Sprintf("an intent needs an id and at most %d targets", maxTargets)}
 	case s.audit.byID[c.ID] != nil:
 		return command.PlainResult{Status: command.OK}
-	case s.audit.open >= maxOpenIntents:
+	case s.audit.open >= MaxOpenIntents:
 		return command.PlainResult{Status: command.TooMany, Message: fmt.Sprintf("%d intents have no outcome yet", s.audit.open)}
 	}
 	s.appendAudit(&AuditRecord{

@@ -85,15 +85,15 @@ func TestAuditIsBoundedAndNeverDropsAnOpenIntent(t *testing.T) {
 
 func TestOpenIntentsAreBoundedAndExpire(t *testing.T) {
 	r := newHarness(t)
-	for n := range maxOpenIntents {
+	for n := range MaxOpenIntents {
 		r.applyIntent(n)
 	}
-	require.Equal(t, command.TooMany, r.plain(command.AuditIntent{ID: intentID(maxOpenIntents)}))
+	require.Equal(t, command.TooMany, r.plain(command.AuditIntent{ID: intentID(MaxOpenIntents)}))
 	r.stamp += intentLife
 	r.apply(command.Tick{})
 	open, _ := r.m.OpenIntents()
 	require.Zero(t, open, "an intent whose outcome never came closes as unknown")
 	rec, _ := r.m.AuditOf(intentID(1))
 	require.Equal(t, AuditUnknown, rec.Result)
-	r.applyIntent(maxOpenIntents)
+	r.applyIntent(MaxOpenIntents)
 }

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,23 +11,31 @@ import (
 	"time"
 
 	"penstock/fsm"
+	"penstock/internal/share"
 )
 
 // The trail has a fixed size and drops its oldest records, so an operator could erase an act by burying it under
 // others. The quota prevents that by refusing acts instead (docs/internals/decisions/0012-the-audit-trail-refuses-floods.md).
 //
-// Records younger than the window are protected. Each one is charged to an account, and an account may add a
-// record only while it uses less than is still free. One account can therefore fill half of the trail, the next
-// a quarter, and so on. Usage is read from the replicated trail, so restarts and other nodes do not reset it.
+// Records younger than the window are protected. Each caller has one account, and the accounts share the trail by the
+// rule of package share. Usage is read from the replicated trail, so restarts and other nodes do not reset it.
+var (
+	// common is the room for all acts. With adminReserve it leaves a tenth of the trail spare, for outcomes and for other
+	// nodes' intents that this node has not applied yet.
+	common = usage{records: fsm.MaxAuditRecords * 8 / 10, bytes: fsm.MaxAuditBytes * 8 / 10, open: fsm.MaxOpenIntents * 8 / 10}
+	// adminReserve is the room that only an admin's acts may use.
+	adminReserve = usage{records: fsm.MaxAuditRecords / 10, bytes: fsm.MaxAuditBytes / 10, open: fsm.MaxOpenIntents / 10}
+)
+
 const (
-	// A tenth is spare, for outcomes and for other nodes' intents that this node has not applied yet.
-	quotaRecords = fsm.MaxAuditRecords * 9 / 10
-	quotaBytes   = fsm.MaxAuditBytes * 9 / 10
 	// maxUnfinished keeps one account from taking all the open intents that the state machine allows.
 	maxUnfinished = 200
 	// pendingLife is how long an intent stays charged if the result of its proposal is unknown.
 	pendingLife = 10 * time.Minute
 )
+
+// ActionDrop is the action with which a node discards dead letters by itself (overflow: drop_oldest).
+const ActionDrop = "dlq.drop"
 
 // ErrQuota means that the actor has used its share of the audit trail.
 var ErrQuota = errors.New("audit quota reached")
@@ -39,29 +48,63 @@ type quota struct {
 	pending map[[16]byte]*fsm.AuditRecord // proposed by this node and not applied here yet
 }
 
-type usage struct{ records, bytes, open int }
+type usage struct{ records, bytes, open int64 }
 
 func (u *usage) add(r *fsm.AuditRecord) {
 	u.records++
-	u.bytes += r.Size()
+	u.bytes += int64(r.Size())
 	if r.Open {
 		u.open++
 	}
 }
 
-// chargedWith reports whether r belongs to the account of the new record next. Each actor has one account per
-// subject (dlq, emitter, channel, cluster), so that a mass replay cannot block the removal of a dead member.
-// All refusals share one account.
-func chargedWith(next, r *fsm.AuditRecord) bool {
-	if next.Result == fsm.AuditRejected {
-		return r.Result == fsm.AuditRejected
+// holding is the use of one room, by all accounts and by the account of a new record.
+type holding struct{ all, own usage }
+
+func (h *holding) add(r *fsm.AuditRecord, own bool) {
+	h.all.add(r)
+	if own {
+		h.own.add(r)
 	}
-	return r.Actor == next.Actor && subject(r.Action) == subject(next.Action)
 }
 
-func subject(action string) string {
-	s, _, _ := strings.Cut(action, ".")
-	return s
+func (h holding) fits(room usage, next *fsm.AuditRecord) bool {
+	return share.Use{Limit: room.records, Used: h.all.records, Own: h.own.records}.Fits(1) &&
+		share.Use{Limit: room.bytes, Used: h.all.bytes, Own: h.own.bytes}.Fits(int64(next.Size())) &&
+		share.Use{Limit: room.open, Used: h.all.open, Own: h.own.open}.Fits(1)
+}
+
+// AdminAction reports whether only an admin, or a node that repairs the cluster, may perform the action.
+func AdminAction(action string) bool {
+	switch subject, _, _ := strings.Cut(action, "."); subject {
+	case "channel", "connector", "offsets":
+		return true
+	case "cluster":
+		return action != "cluster.dedup"
+	}
+	return false
+}
+
+func byAdmin(r *fsm.AuditRecord) bool { return r.Result != fsm.AuditRejected && AdminAction(r.Action) }
+
+// provoked names the account of a record that any producer can cause: a refusal or a drop. It is "" for other records.
+// Each of the two accounts serves the whole cluster, and may use only a quarter of the common room.
+func provoked(r *fsm.AuditRecord) string {
+	switch {
+	case r.Result == fsm.AuditRejected:
+		return "refusals"
+	case r.Action == ActionDrop:
+		return ActionDrop
+	}
+	return ""
+}
+
+// chargedWith reports whether r belongs to the account of the new record next.
+func chargedWith(next, r *fsm.AuditRecord) bool {
+	if account := provoked(next); account != "" {
+		return provoked(r) == account
+	}
+	return r.Actor == next.Actor
 }
 
 // reserve charges a new record, or returns an error that wraps ErrQuota.
@@ -69,14 +112,28 @@ func (q *quota) reserve(next *fsm.AuditRecord) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	window := time.Duration(q.window.Load())
-	var own, all usage
+	acts, admin := q.countLocked(next, window)
+	switch own := acts.own; {
+	case byAdmin(next) && admin.fits(adminReserve, next):
+	case own.open >= maxUnfinished:
+		return fmt.Errorf("%w: %s has %d unfinished acts", ErrQuota, next.Actor, own.open)
+	case !acts.fits(common, next), provoked(next) != "" && (own.records >= common.records/4 || own.bytes >= common.bytes/4):
+		return fmt.Errorf("%w: the account of %s has its share of the audit trail, %d records of %d bytes within limits.audit_window (%s); "+
+			"wait, ask another operator, or lower that window", ErrQuota, cmp.Or(provoked(next), next.Actor), own.records, own.bytes, window)
+	}
+	q.pending[next.ID] = next
+	return nil
+}
+
+// countLocked returns the use of the common room and of the admins' reserve. An admin's acts fill the reserve first.
+func (q *quota) countLocked(next *fsm.AuditRecord, window time.Duration) (acts, admin holding) {
 	count := func(r *fsm.AuditRecord) {
 		if !r.Open && next.At-r.At >= int64(window) {
 			return
 		}
-		all.add(r)
-		if chargedWith(next, r) {
-			own.add(r)
+		acts.add(r, chargedWith(next, r))
+		if byAdmin(r) {
+			admin.add(r, chargedWith(next, r))
 		}
 	}
 	q.machine.ScanAudit(func(r *fsm.AuditRecord) {
@@ -87,15 +144,10 @@ func (q *quota) reserve(next *fsm.AuditRecord) error {
 	for _, r := range q.pending {
 		count(r)
 	}
-	switch {
-	case own.open >= maxUnfinished:
-		return fmt.Errorf("%w: %s has %d unfinished acts", ErrQuota, next.Actor, own.open)
-	case own.records >= quotaRecords-all.records, own.bytes+next.Size() > quotaBytes-all.bytes:
-		return fmt.Errorf("%w: %s has %d %s records of %d bytes within limits.audit_window (%s); wait, or ask another operator",
-			ErrQuota, next.Actor, own.records, subject(next.Action), own.bytes, window)
-	}
-	q.pending[next.ID] = next
-	return nil
+	acts.all.records -= min(admin.all.records, adminReserve.records)
+	acts.all.bytes -= min(admin.all.bytes, adminReserve.bytes)
+	acts.all.open -= min(admin.all.open, adminReserve.open)
+	return acts, admin
 }
 
 // cancel releases the charge for an intent that was certainly not committed.

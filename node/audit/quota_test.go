@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster"
@@ -51,7 +52,7 @@ func TestHole5NoNumberOfActorsOrNodesPushesOutARecentRecord(t *testing.T) {
 	last := b.Machine.Audit(fsm.AuditQuery{Newest: true})[0]
 	require.Equal(t, fsm.AuditRejected, last.Result, "the refusal is on record")
 	require.Zero(t, flood(t, largeAct("eve"), newTrail(b)), "a restart does not reset the quota")
-	require.NoError(t, n1.Do(t.Context(), Act{Actor: "eve", Action: "cluster.remove"}, succeed), "another subject")
+	require.NoError(t, n1.Do(t.Context(), Act{Actor: "eve", Action: "cluster.remove"}, succeed), "the admins' reserve")
 	require.Positive(t, flood(t, largeAct("ada"), n1), "another actor")
 	for i := range 30 {
 		flood(t, largeAct(fmt.Sprint(i)), n1, n2)
@@ -64,9 +65,60 @@ func TestHole5NoNumberOfActorsOrNodesPushesOutARecentRecord(t *testing.T) {
 	require.NoError(t, n1.Do(t.Context(), largeAct("eve"), succeed))
 }
 
+// write commits n small records, as if each had passed the quota.
+func write(b *testbed.Bed, n int, actor, action, result string) {
+	var all []command.Command
+	for range n {
+		id := [16]byte(uuid.New())
+		all = append(all, command.AuditIntent{ID: id, Actor: actor, Action: action}, command.AuditOutcome{ID: id, Result: result})
+	}
+	b.Commit(all...)
+}
+
+func TestSec10NoNumberOfOperatorsLocksTheAdminsOut(t *testing.T) {
+	b := testbed.New(t)
+	trail := newTrail(b)
+	for _, actor := range []string{"eve", "mallory"} {
+		for _, action := range []string{"dlq.replay", "emitter.pause", "source.pause", "job.pause", "cluster.dedup"} {
+			act := largeAct(actor)
+			act.Action = action
+			require.Equal(t, action == "dlq.replay", flood(t, act, trail) > 0, "a caller has one account, %s", action)
+		}
+	}
+	require.NoError(t, trail.Do(t.Context(), Act{Actor: "ada", Action: "emitter.pause"}, succeed), "a third operator")
+
+	write(b, int(common.records), "a crowd", "emitter.pause", fsm.AuditSuccess)
+	require.ErrorIs(t, trail.Do(t.Context(), Act{Actor: "new", Action: "cluster.dedup"}, succeed), ErrQuota)
+	write(b, 800, "root", "channel.put", fsm.AuditSuccess)
+	require.NoError(t, trail.Do(t.Context(), Act{Actor: "root", Action: "channel.put"}, succeed))
+	write(b, 80, "root", "channel.put", fsm.AuditSuccess)
+	require.ErrorIs(t, trail.Do(t.Context(), Act{Actor: "root", Action: "channel.put"}, succeed), ErrQuota)
+	require.NoError(t, trail.Do(t.Context(), Act{Actor: "root2", Action: "cluster.remove"}, succeed), "admins share their reserve")
+}
+
+func TestSec10DropsAndRefusalsLeaveHalfOfTheRoomToOperators(t *testing.T) {
+	b := testbed.New(t)
+	trail := newTrail(b)
+	write(b, int(common.records/4), "producer", "channel.put", fsm.AuditRejected)
+	write(b, int(common.records/4), "node:n1", ActionDrop, fsm.AuditSuccess)
+	require.ErrorIs(t, trail.Do(t.Context(), Act{Actor: "node:n2", Action: ActionDrop}, succeed), ErrQuota, "all nodes have one account")
+	write(b, 2900, "ada", "emitter.pause", fsm.AuditSuccess)
+	require.NoError(t, trail.Do(t.Context(), Act{Actor: "ada", Action: "emitter.pause"}, succeed))
+}
+
+func TestSec10UnfinishedActsOfOperatorsLeaveRoomForAnAdmin(t *testing.T) {
+	b := testbed.New(t)
+	trail := newTrail(b)
+	for i := range 6 * maxUnfinished {
+		_, _ = trail.commitIntent(t.Context(), Act{Actor: fmt.Sprint(i / maxUnfinished), Action: "dlq.replay"}, "")
+	}
+	require.NoError(t, trail.Do(t.Context(), Act{Actor: "root", Action: "channel.put"}, succeed))
+	require.NoError(t, trail.Do(t.Context(), Act{Actor: "ada", Action: "dlq.replay"}, succeed))
+}
+
 func TestHole5RefusalsOfManyActorsShareOneAccount(t *testing.T) {
 	b := testbed.New(t)
-	for i := range quotaRecords / 2 {
+	for i := range common.records / 4 {
 		id := [16]byte{1, byte(i), byte(i >> 8)}
 		b.Commit(command.AuditIntent{ID: id, Actor: fmt.Sprint(i)}, command.AuditOutcome{ID: id, Result: fsm.AuditRejected})
 	}

@@ -126,7 +126,7 @@ func (s *Service) DropFromLog(ctx context.Context, letters []fsm.DeadLetter) err
 
 func (s *Service) auditedDrop(ctx context.Context, cause string, ids []string, open map[delivery.EmitterRef][]uint64) error {
 	act := audit.Act{
-		Actor: "node:" + s.deps.NodeID, Action: "dlq.drop", Reason: cause + ", overflow is drop_oldest",
+		Actor: "node:" + s.deps.NodeID, Action: audit.ActionDrop, Reason: cause + ", overflow is drop_oldest",
 		Targets: ids[:min(len(ids), audit.MaxTargets)],
 	}
 	var err error
