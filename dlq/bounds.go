@@ -15,9 +15,9 @@ import (
 
 // The overflow policies of a full volume.
 const (
-	// Block rejects new records, so the emitter is held and nothing is lost. MaxAge affects only metrics.
+	// Block rejects a channel's new records, so its emitter is held and nothing is lost. MaxAge affects only metrics.
 	Block = "block"
-	// DropOldest deletes the oldest records, after passing them to Config.Discard.
+	// DropOldest deletes the oldest records of the channel that holds most, after passing them to Config.Discard.
 	DropOldest = "drop_oldest"
 )
 
@@ -132,36 +132,6 @@ func (v *Volume) maintainLocked() error {
 		return v.compact()
 	}
 	return nil
-}
-
-// room returns ErrFull if n more bytes do not fit, even after checking for deleted files and compacting.
-func (v *Volume) room(n int64) error {
-	if v.over(n) == "" {
-		return nil
-	}
-	if err := v.refresh(); err != nil {
-		return err
-	}
-	if v.over(n) != "" {
-		if err := v.compact(); err != nil {
-			return err
-		}
-	}
-	if bound := v.over(n); bound != "" {
-		return fmt.Errorf("%w %s: %d bytes in %d sealed files", ErrFull, bound, v.bytes(), len(v.sealed))
-	}
-	return nil
-}
-
-// over returns the name of the limit that n more bytes would exceed, or "".
-func (v *Volume) over(n int64) string {
-	switch {
-	case v.bytes()+n > v.cfg.MaxBytes:
-		return "max_bytes"
-	case v.active.size == 0 && len(v.sealed) >= v.cfg.MaxFiles:
-		return "max_files"
-	}
-	return ""
 }
 
 // refresh forgets the files that were deleted externally.
@@ -300,6 +270,9 @@ func (v *Volume) merge(i int) error {
 	b.size += a.size
 	b.records += a.records
 	b.replaced += a.replaced
+	for channel, bytes := range a.channels {
+		b.charge(channel, bytes)
+	}
 	b.oldestDead, b.oldestPoisoned = oldest(a.oldestDead, b.oldestDead), oldest(a.oldestPoisoned, b.oldestPoisoned)
 	v.sealed[i].replaced = a.records
 	v.sealed[i+1] = b
@@ -337,31 +310,6 @@ func (v *Volume) bytes() int64 {
 		n += s.size
 	}
 	return n
-}
-
-// makeRoom gives up the oldest file. It holds no lock while Discard runs.
-func (v *Volume) makeRoom(ctx context.Context) error {
-	v.dropMu.Lock()
-	defer v.dropMu.Unlock()
-	v.mu.Lock()
-	bound := v.over(0)
-	if bound == "" {
-		bound = "max_bytes"
-	}
-	if len(v.sealed) == 0 && v.active.size > 0 {
-		if err := v.sealActive(); err != nil {
-			v.mu.Unlock()
-			return err
-		}
-	}
-	if len(v.sealed) == 0 {
-		v.mu.Unlock()
-		return fmt.Errorf("%w: nothing to drop", ErrFull)
-	}
-	number := v.sealed[0].number
-	v.mu.Unlock()
-	_, err := v.dropFrom(ctx, number, bound, func(*Record) bool { return true })
-	return err
 }
 
 // dropExpired gives up the records that are older than max_age.

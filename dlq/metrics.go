@@ -12,7 +12,7 @@ type Stats struct {
 	OldestDead, OldestPoisoned time.Time // zero when there is none
 	Bytes                      int64
 	SealedFiles                int
-	// Full is true when the volume refuses records of usual size.
+	// Full is true when the volume refuses records of usual size, at least those of its largest holder.
 	Full bool
 }
 
@@ -32,7 +32,7 @@ func (v *Volume) Stats() (Stats, error) {
 		st.OldestDead = oldest(st.OldestDead, s.oldestDead)
 		st.OldestPoisoned = oldest(st.OldestPoisoned, s.oldestPoisoned)
 	}
-	st.Full = v.cfg.Overflow == Block && v.room(4<<10) != nil
+	st.Full = v.cfg.Overflow == Block && v.room(v.largest("", 0), 4<<10) != nil
 	return st, nil
 }
 
@@ -50,7 +50,7 @@ var (
 	maxBytesDesc     = prometheus.NewDesc("penstock_dlq_max_bytes", "Size limit of the dead-letter volume.", nil, nil)
 	oldestDesc       = prometheus.NewDesc("penstock_dlq_oldest_seconds", "Age of the oldest dead letter in this node's volume; 0 if there is none.", nil, nil)
 	maxAgeDesc       = prometheus.NewDesc("penstock_dlq_max_age_seconds", "dead_letter.max_age of this node; 0: no limit.", nil, nil)
-	fullDesc         = prometheus.NewDesc("penstock_dlq_full", "1 while this node's dead-letter volume is full and emitters are held.", nil, nil)
+	fullDesc         = prometheus.NewDesc("penstock_dlq_full", "1 while a channel has its whole share of this node's dead-letter volume, so that its emitters are held.", nil, nil)
 	poisonDesc       = prometheus.NewDesc("penstock_poison_depth", "Poison records in this node's volume.", nil, nil)
 	poisonOldestDesc = prometheus.NewDesc("penstock_poison_oldest_seconds", "Age of the oldest poison record in this node's volume; 0 if there is none.", nil, nil)
 )

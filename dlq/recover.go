@@ -81,6 +81,7 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 			if err == nil {
 				v.count(&s, number, &r)
 				s.size += at.to - at.from
+				s.charge(channelOf(line), at.to-at.from)
 				return nil
 			}
 			if errors.Is(err, ErrTooNew) {

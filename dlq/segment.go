@@ -16,6 +16,14 @@ type segment struct {
 	records                    int // lines; repeats of an id count
 	replaced                   int // lines superseded by a later record
 	oldestDead, oldestPoisoned time.Time
+	channels                   map[string]int64 // bytes by channel
+}
+
+func (s *segment) charge(channel string, bytes int64) {
+	if s.channels == nil {
+		s.channels = map[string]int64{}
+	}
+	s.channels[channel] += bytes
 }
 
 func (s *segment) note(state State, at time.Time) {

@@ -174,6 +174,7 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 	}
 	next := segment{number: old.number}
 	var removed []uint64
+	var grown int64
 	tmp := v.path(name + tmpSuffix)
 	err = v.writeTo(tmp, func(to vfs.File) error {
 		w := &lineWriter{to: to}
@@ -194,15 +195,11 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 				removed = append(removed, h)
 				return nil
 			case e.change != nil:
-				r, err := ParseLine(line)
+				changed, err := v.changeLine(line, e.change, grown)
 				if err != nil {
 					return err
 				}
-				e.change(&r)
-				if line, err = r.AppendLine(nil); err != nil {
-					return err
-				}
-				return w.add(&next, line, state, r.At)
+				grown, line = grown+int64(len(changed)-len(line)), changed
 			}
 			return w.add(&next, line, state, timeOf(line))
 		})
@@ -212,6 +209,24 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 		return fmt.Errorf("rewrite %s: %w", name, err)
 	}
 	return v.replaceSealed(i, tmp, next, removed)
+}
+
+// changeLine applies a change to a record. If the result exceeds the channel's share, the record keeps its former list
+// of attempts, because a destination's answers would otherwise fill the room of other channels. grown is the growth of
+// the file so far.
+func (v *Volume) changeLine(line []byte, change func(*Record), grown int64) ([]byte, error) {
+	r, err := ParseLine(line)
+	if err != nil {
+		return nil, err
+	}
+	before := slices.Clone(r.Attempts)
+	change(&r)
+	changed, err := r.AppendLine(nil)
+	if err != nil || v.over(r.Channel, grown+int64(len(changed)-len(line))) == "" {
+		return changed, err
+	}
+	r.Attempts = before
+	return r.AppendLine(nil)
 }
 
 // replaceSealed puts the file tmp in the place of the i-th sealed file, or removes both if tmp is empty.
@@ -274,6 +289,7 @@ type lineWriter struct {
 func (w *lineWriter) add(s *segment, line []byte, state State, at time.Time) error {
 	s.size += int64(len(line))
 	s.note(state, at)
+	s.charge(channelOf(line), int64(len(line)))
 	w.buf = append(w.buf, line...)
 	if len(w.buf) < 1<<20 {
 		return nil
@@ -285,6 +301,13 @@ func (w *lineWriter) flush() error {
 	_, err := w.to.Write(w.buf)
 	w.buf = w.buf[:0]
 	return err
+}
+
+// channelOf extracts the channel's name from the start of a line.
+func channelOf(line []byte) string {
+	_, rest, _ := bytes.Cut(line[:min(len(line), 512)], []byte(`,"channel":"`))
+	name, _, _ := bytes.Cut(rest, []byte(`"`))
+	return string(name)
 }
 
 // timeOf extracts deadLetteredAt or poisonedAt from the start of a line, or returns zero.

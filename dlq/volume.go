@@ -23,8 +23,8 @@ import (
 
 // Errors of a volume.
 var (
-	// ErrFull means that the volume is at its limit and nothing was written. To make room, replay or discard
-	// records, or remove sealed files.
+	// ErrFull means that the volume is at its limit or the channel at its share, and nothing was written. To make room,
+	// replay or discard records, or remove sealed files.
 	ErrFull = errors.New("dead-letter volume is full")
 	// ErrForeign: the directory is the volume of another node.
 	ErrForeign = errors.New("dead-letter volume belongs to another node")
@@ -248,7 +248,7 @@ func (v *Volume) checkIdentity() error {
 }
 
 // Append returns nil once the records and their file's name are durable. After an error, any of them may have
-// been written. Retrying is safe, because the latest record of an id wins.
+// been written. Retrying is safe, because the latest record of an id wins. All records must be of one channel.
 func (v *Volume) Append(ctx context.Context, records []Record) error {
 	if len(records) == 0 {
 		return nil
@@ -265,7 +265,7 @@ func (v *Volume) Append(ctx context.Context, records []Record) error {
 		if v.cfg.Overflow != DropOldest || !errors.Is(err, ErrFull) || int64(len(lines)) > v.cfg.MaxBytes {
 			return err
 		}
-		if err := v.makeRoom(ctx); err != nil {
+		if err := v.makeRoom(ctx, records[0].Channel, int64(len(lines))); err != nil {
 			return fmt.Errorf("append to dead-letter volume: %w", err)
 		}
 	}
@@ -283,7 +283,7 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 	if v.unopened {
 		return fmt.Errorf("append to dead-letter volume: not open: %w", v.failing)
 	}
-	if err := v.append(lines); err != nil {
+	if err := v.append(records[0].Channel, lines); err != nil {
 		if v.cfg.Overflow != DropOldest || !errors.Is(err, ErrFull) {
 			v.metrics.writeFailures.Inc()
 		}
@@ -324,7 +324,7 @@ func (v *Volume) count(s *segment, number uint64, r *Record) {
 }
 
 // append writes lines at the durable end of the active file.
-func (v *Volume) append(lines []byte) error {
+func (v *Volume) append(channel string, lines []byte) error {
 	if err := v.checkDirectory(); err != nil {
 		return err
 	}
@@ -336,7 +336,7 @@ func (v *Volume) append(lines []byte) error {
 	if err := v.checkActive(); err != nil {
 		return err
 	}
-	if err := v.room(int64(len(lines))); err != nil {
+	if err := v.room(channel, int64(len(lines))); err != nil {
 		return err
 	}
 	fresh := v.file == nil
@@ -362,6 +362,7 @@ func (v *Volume) append(lines []byte) error {
 		return errors.Join(err, v.closeFile())
 	}
 	v.active.size += int64(len(lines)) // the point of no return
+	v.active.charge(channel, int64(len(lines)))
 	chaos.Point("dlq.after_fsync")
 	return nil
 }

@@ -156,7 +156,7 @@ func TestGarbageWithoutNewlinesIsQuarantinedWithBoundedMemory(t *testing.T) {
 
 func TestB21FullVolumeRefusesRecordsUntilThereIsRoom(t *testing.T) {
 	for name, bound := range map[string]func(*Config){
-		"bytes": func(c *Config) { c.MaxBytes, c.SegmentBytes = 4000, 1 },
+		"bytes": func(c *Config) { c.MaxBytes, c.SegmentBytes = 4500, 1 },
 		"files": func(c *Config) { c.MaxFiles, c.SegmentBytes = 3, 1 },
 	} {
 		fsys := memfs.New()

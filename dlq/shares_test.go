@@ -1,0 +1,96 @@
+package dlq
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/delivery"
+	"penstock/internal/vfs/memfs"
+)
+
+// writer appends records with new ids.
+type writer struct {
+	*Volume
+	t *testing.T
+	n int
+}
+
+func (w *writer) write(channel string) error {
+	w.n++
+	r := record(w.n)
+	r.Channel = channel
+	return w.Append(w.t.Context(), []Record{r})
+}
+
+func (w *writer) fill(channel string) (err error) {
+	for err == nil {
+		err = w.write(channel)
+	}
+	require.ErrorIs(w.t, err, ErrFull)
+	return err
+}
+
+func TestSec03ChannelsThatFillTheVolumeLeaveRoomForOthers(t *testing.T) {
+	for name, bound := range map[string]func(*Config){
+		"max_bytes": func(c *Config) { c.MaxBytes = 1 << 20 },
+		"max_files": func(c *Config) { c.MaxFiles, c.SegmentBytes = 4, 256<<10 },
+	} {
+		fsys := memfs.New()
+		w := &writer{Volume: open(t, fsys, bound), t: t}
+		require.Regexp(t, "channel evil.*discard.*dead_letter."+name, w.fill("evil"))
+		require.InDelta(t, 7<<17, w.bytes(), 8<<10, "a lone channel gets 7/8")
+		for i := range 4 {
+			_ = w.fill(fmt.Sprint("evil", i))
+		}
+		require.NoError(t, w.write("honest"), name)
+		if name == "max_files" {
+			continue // a restart seals the last file
+		}
+		require.NoError(t, w.Close())
+		w.Volume = open(t, fsys, bound)
+		require.ErrorIs(t, w.write("evil"), ErrFull, "a restart does not reset the shares")
+		require.NoError(t, w.write("honest"))
+	}
+}
+
+func TestSec03DropOldestTakesFromTheLargestHolder(t *testing.T) {
+	lost := map[string]int{}
+	w := &writer{t: t, Volume: open(t, memfs.New(), func(c *Config) {
+		c.MaxBytes, c.SegmentBytes, c.Overflow = 128<<10, 16<<10, DropOldest
+		c.Discard = func(_ context.Context, drops []Drop) error {
+			for _, d := range drops {
+				lost[d.Channel]++
+			}
+			return nil
+		}
+	})}
+	require.NoError(t, w.write("honest"))
+	for range 200 {
+		require.NoError(t, w.write("evil"))
+	}
+	for range 30 { // more than the reserve
+		require.NoError(t, w.write("honest"))
+	}
+	require.Zero(t, lost["honest"])
+	require.Equal(t, w.n, w.Len()+lost["evil"])
+}
+
+func TestSec03FailedReplaysDoNotGrowAChannelBeyondItsShare(t *testing.T) {
+	w := &writer{Volume: open(t, memfs.New(), func(c *Config) { c.MaxBytes = 128 << 10 }), t: t}
+	_ = w.fill("evil")
+	var changes []Change
+	for n := range w.n {
+		changes = append(changes, Change{ID: record(n).ID, RedeliveryCount: 2, Attempt: &delivery.Attempt{
+			At: at, Class: delivery.ClassTransient, Body: bytes.Repeat([]byte("x"), 1024),
+		}})
+	}
+	require.NoError(t, w.Update(t.Context(), changes))
+	require.NoError(t, w.write("honest"))
+	r, _, err := w.Get(record(w.n - 2).ID)
+	require.NoError(t, err)
+	require.Equal(t, 2, r.RedeliveryCount)
+}
