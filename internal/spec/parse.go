@@ -29,6 +29,9 @@ func ParseYAML(b []byte) ([]Channel, error) {
 	if len(b) > maxDocument {
 		return nil, fmt.Errorf("parse channels: %d bytes, at most %d", len(b), maxDocument)
 	}
+	if _, err := checkYAMLCost(b, fileCost); err != nil {
+		return nil, fmt.Errorf("parse channels: %w", err)
+	}
 	var doc document
 	var root ast.Node
 	d := yaml.NewDecoder(bytes.NewReader(b), yaml.Strict())
@@ -82,10 +85,18 @@ func placed(err error, b []byte, root reflect.Type) error {
 
 // ParseJSON parses one channel and applies the defaults. It rejects unknown and repeated keys. It does not
 // call Validate.
-func ParseJSON(b []byte) (Channel, error) { return ParseNamedJSON("", b) }
+func ParseJSON(b []byte) (Channel, error) { return parseJSON("", b) }
 
-// ParseNamedJSON is like ParseJSON, but uses name if the document has none.
+// ParseNamedJSON is like ParseJSON for a spec from a client. It uses name if the document has none, and refuses
+// overlong lists before it decodes them.
 func ParseNamedJSON(name string, b []byte) (Channel, error) {
+	if err := checkLists(b); err != nil {
+		return Channel{}, err
+	}
+	return parseJSON(name, b)
+}
+
+func parseJSON(name string, b []byte) (Channel, error) {
 	var c Channel
 	if len(b) > maxDocument {
 		return c, fmt.Errorf("parse channel: %d bytes, at most %d", len(b), maxDocument)
@@ -102,8 +113,11 @@ func ParseNamedJSON(name string, b []byte) (Channel, error) {
 }
 
 // placedInJSON adds the position and the allowed keys to an error of encoding/json, by parsing the document
-// again as YAML. It returns err unchanged if the YAML parser does not find the mistake.
+// again as YAML. It returns err unchanged if the YAML parser does not find the mistake, or would cost too much.
 func placedInJSON(err error, b []byte) error {
+	if sure, costly := checkYAMLCost(b, hintCost); !sure || costly != nil {
+		return errors.New(cut(err.Error(), maxMessage))
+	}
 	found := yaml.NewDecoder(bytes.NewReader(b), yaml.Strict()).Decode(new(Channel))
 	if found == nil || errors.As(found, new(*yaml.SyntaxError)) { // a tab is white space in JSON only
 		return err

@@ -215,11 +215,11 @@ func TestAliasesOfASchemaAreWrittenOut(t *testing.T) {
 	c = parseOne(t, minimal+"  schema: {$defs: {a: &a {type: string, minLength: 1}}, properties: {b: {<<: *a, minLength: 2}, c: {<<: [*a, {title: x}]}}}\n")
 	require.JSONEq(t, `{"$defs":{"a":{"type":"string","minLength":1}},"properties":{"b":{"type":"string","minLength":2},"c":{"type":"string","minLength":1,"title":"x"}}}`, string(c.Schema))
 	for doc, want := range map[string]string{
-		"{a: &a {b: *a}}":            "contains itself",
-		"{a: &a {b: 1, <<: *a}}":     "cannot find anchor",
+		"{a: &a {b: *a}}":            "contain themselves",
+		"{a: &a {b: 1, <<: *a}}":     "contain themselves",
 		"{maximum: .inf}":            "5:11: cannot be converted to JSON",
 		"{a: &a [1, 2], b: {c: *b}}": "could not find alias",
-		"{a: &a [" + strings.Repeat("1,", 2000) + "1], b: &b [" + strings.Repeat("*a,", 1000) + "*a]}": "excessive aliasing",
+		"{a: &a [" + strings.Repeat("1,", 2000) + "1], b: &b [" + strings.Repeat("*a,", 1000) + "*a]}": "aliases that multiply",
 	} {
 		_, err := ParseYAML([]byte(minimal + "  schema: " + doc + "\n"))
 		assert.ErrorContains(t, err, want, doc)

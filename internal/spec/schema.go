@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"runtime"
 	"strconv"
 	"strings"
@@ -54,21 +55,26 @@ var ErrUnchecked = errors.New("schema check did not finish")
 
 // Schema is a compiled JSON Schema. It is safe for concurrent use.
 type Schema struct {
-	doc  any
-	idle chan *validator // copies that no check is using; more are compiled on demand
+	doc      any
+	programs *programs
+	idle     chan *validator // copies that no check is using; more are compiled on demand
 }
 
 // validator is one compiled copy of a schema, for one check at a time.
 type validator struct {
 	meter
-	schema  *jsonschema.Schema
-	negated *jsonschema.Schema // {"not": schema}; inside "not", the library keeps no error details
-	chain   int                // the longest chain of subschemas that apply to one value
+	programs *programs
+	schema   *jsonschema.Schema
+	negated  *jsonschema.Schema // {"not": schema}; inside "not", the library keeps no error details
+	chain    int                // the longest chain of subschemas that apply to one value
 }
 
 // CompileSchema compiles a JSON Schema, as draft 2020-12 unless $schema names another draft. It rejects
-// external references and schemas that exceed the limits in docs/reference/limits.md.
-func CompileSchema(raw RawJSON) (*Schema, error) {
+// external references and schemas that exceed the limits in docs/reference/limits.md. Only Validate limits the memory,
+// because an earlier version may have stored a costlier schema.
+func CompileSchema(raw RawJSON) (*Schema, error) { return compileSchema(raw, &budget{math.MaxInt}) }
+
+func compileSchema(raw RawJSON, b *budget) (*Schema, error) {
 	if len(raw) > MaxSchemaBytes {
 		return nil, fmt.Errorf("%d bytes, more than %d", len(raw), MaxSchemaBytes)
 	}
@@ -79,11 +85,19 @@ func CompileSchema(raw RawJSON) (*Schema, error) {
 	if d := depthOf(doc); d > maxSchemaDepth {
 		return nil, fmt.Errorf("nested %d levels deep, more than %d", d, maxSchemaDepth)
 	}
-	v, err := newValidator(doc)
+	if !b.spendSchema(doc, 0) {
+		return nil, errSchemasCost
+	}
+	patterns := &programs{byText: map[string]*program{}, budget: b}
+	v, err := newValidator(doc, patterns)
+	if b.left < 0 { // the library's error would blame one pattern
+		return nil, errSchemasCost
+	}
 	if err != nil {
 		return nil, err
 	}
-	s := &Schema{doc: doc, idle: make(chan *validator, 2*runtime.GOMAXPROCS(0))}
+	patterns.budget = nil
+	s := &Schema{doc: doc, programs: patterns, idle: make(chan *validator, 2*runtime.GOMAXPROCS(0))}
 	s.idle <- v
 	return s, nil
 }
@@ -94,8 +108,8 @@ const (
 	negatedName = "urn:penstock:negated"
 )
 
-func newValidator(doc any) (*validator, error) {
-	v := &validator{}
+func newValidator(doc any, patterns *programs) (*validator, error) {
+	v := &validator{programs: patterns}
 	c := jsonschema.NewCompiler()
 	c.DefaultDraft(jsonschema.Draft2020)
 	c.UseLoader(noLoader{})
@@ -177,7 +191,7 @@ func (s *Schema) check(ctx context.Context, doc any, steps int, until time.Time)
 	select {
 	case v = <-s.idle:
 	default:
-		if v, err = newValidator(s.doc); err != nil {
+		if v, err = newValidator(s.doc, s.programs); err != nil {
 			return fmt.Errorf("%w: %w", ErrUnchecked, err)
 		}
 	}

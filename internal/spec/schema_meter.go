@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
-	"regexp/syntax"
 	"strings"
 	"time"
 
@@ -18,6 +16,7 @@ const (
 	namesPerStep   = 4   // names that a subschema requires
 	choicesPerStep = 32  // values of an enum
 	matchPerStep   = 128 // bytes of text times instructions of the pattern
+	memoryPerStep  = 16  // bytes that it takes to compile an event's text with the format regex
 )
 
 var (
@@ -82,10 +81,6 @@ func (m *meter) attach(s *jsonschema.Schema) {
 			m.spend(len(v))
 		case map[string]any:
 			m.spend(len(v))
-		case string:
-			if format.Name == "regex" { // the text is compiled, and seven bytes can be 1000 instructions
-				m.spend(8 * len(v))
-			}
 		}
 		return format.Validate(value)
 	}}
@@ -106,28 +101,23 @@ func requiredNames(s *jsonschema.Schema) int {
 
 // pattern is a regular expression whose matches are metered.
 type pattern struct {
-	*regexp.Regexp
-	meter        *meter
-	instructions int
+	*program
+	meter *meter
 }
 
-func (m *meter) compilePattern(text string) (jsonschema.Regexp, error) {
-	parsed, err := syntax.Parse(text, syntax.Perl)
+// compilePattern serves the patterns of the schema, and during a check the texts of an event with the format regex.
+func (v *validator) compilePattern(text string) (jsonschema.Regexp, error) {
+	compile := v.programs.get
+	if v.ctx != nil {
+		compile = func(text string) (*program, error) {
+			return compileProgram(text, func(cost int) bool { v.spend(cost / memoryPerStep); return true })
+		}
+	}
+	p, err := compile(text)
 	if err != nil {
 		return nil, err
 	}
-	program, err := syntax.Compile(parsed.Simplify())
-	if err != nil {
-		return nil, err
-	}
-	if len(program.Inst) > maxPattern {
-		return nil, fmt.Errorf("pattern of %d instructions, more than %d", len(program.Inst), maxPattern)
-	}
-	compiled, err := regexp.Compile(text)
-	if err != nil {
-		return nil, err
-	}
-	return &pattern{compiled, m, len(program.Inst)}, nil
+	return &pattern{p, &v.meter}, nil
 }
 
 func (p *pattern) MatchString(text string) bool {

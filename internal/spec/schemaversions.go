@@ -26,15 +26,25 @@ func (c *Channel) SchemaOf(version string) (schema RawJSON, known bool) {
 	return schema, known
 }
 
-func (c *Channel) validateSchemaVersions(p *problems) {
+// validateSchemas compiles the schema and all versions within one budget.
+func (c *Channel) validateSchemas(p *problems) {
+	b := &budget{schemasCost}
+	if len(c.Schema) > 0 {
+		if _, err := compileSchema(c.Schema, b); err != nil {
+			p.add("schema", "%v", err)
+		}
+	}
 	if len(c.Schemas) > maxSchemaVersions {
 		p.add("schemas", "%d, more than %d", len(c.Schemas), maxSchemaVersions)
 		return
 	}
 	for _, version := range slices.Sorted(maps.Keys(c.Schemas)) {
+		if b.left < 0 {
+			return
+		}
 		if u, err := url.Parse(version); err != nil || !u.IsAbs() || len(version) > maxText {
 			p.add("schemas", "%.128q is not a dataschema; want an absolute URI such as urn:orders:2", version)
-		} else if _, err := CompileSchema(c.Schemas[version]); err != nil {
+		} else if _, err := compileSchema(c.Schemas[version], b); err != nil {
 			p.add("schemas["+version+"]", "%v", err)
 		}
 	}

@@ -41,8 +41,19 @@ var connectors = []string{"s3", "kafka", "nats", "sqs", "postgres"}
 // problems collects validation errors. Each names the field's path, its value and the allowed values.
 type problems struct{ list []error }
 
+// maxListed and maxMessage limit an error, because each few bytes of a spec can be a mistake.
+const (
+	maxListed  = 100
+	maxMessage = 2048
+)
+
 func (p *problems) add(path, format string, args ...any) {
-	p.list = append(p.list, fmt.Errorf("%s: %s", path, fmt.Sprintf(format, args...)))
+	switch {
+	case len(p.list) < maxListed:
+		p.list = append(p.list, errors.New(cut(path, maxMessage)+": "+cut(fmt.Sprintf(format, args...), maxMessage)))
+	case len(p.list) == maxListed:
+		p.list = append(p.list, errors.New("and more"))
+	}
 }
 
 func (p *problems) oneOf(path, value string, allowed ...string) {
@@ -90,7 +101,7 @@ func (p *problems) name(path, value string) {
 	}
 }
 
-// Validate reports every invalid field, one per line. It does not change c, so call ApplyDefaults first.
+// Validate reports the invalid fields, one per line. It does not change c, so call ApplyDefaults first.
 func (c *Channel) Validate() error {
 	p := &problems{}
 	p.name("name", c.Name)
@@ -109,15 +120,10 @@ func (c *Channel) Validate() error {
 	p.text("source", c.Source)
 	p.text("type", c.Type)
 	p.types("types", c.Types)
-	if len(c.Schema) > 0 {
-		if _, err := CompileSchema(c.Schema); err != nil {
-			p.add("schema", "%v", err)
-		}
-	}
+	c.validateSchemas(p)
 	p.pointers("id_from", c.IDFrom)
 	c.validateKey(p)
 	c.validateInbound(p)
-	c.validateSchemaVersions(p)
 	inRange(p, "dedup.window", c.Dedup.Window, minWindow, maxWindow)
 	inRange(p, "dedup.max_keys", c.Dedup.MaxKeys, 0, maxKeys)
 	p.oneOf("dedup.on_full", c.Dedup.OnFull, OnFullRefuse, OnFullShorten)

@@ -17,8 +17,7 @@ type schemas struct {
 
 type compiledSchema struct {
 	version uint64
-	schemas versions
-	err     error
+	get     func() (versions, error) // compiles at its first call, so that other channels do not wait for it
 }
 
 // of returns the channel's compiled schemas, or nil if it has none.
@@ -27,17 +26,17 @@ func (s *schemas) of(ch fsm.ChannelInfo) (versions, error) {
 		return nil, nil
 	}
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	c, ok := s.mu.byChannel[ch.Index]
 	if !ok || c.version != ch.Version {
-		c.version = ch.Version
-		c.schemas, c.err = compile(ch.Spec.Schema, ch.Spec.Schemas)
+		unnamed, named := ch.Spec.Schema, ch.Spec.Schemas
+		c = compiledSchema{ch.Version, sync.OnceValues(func() (versions, error) { return compile(unnamed, named) })}
 		if s.mu.byChannel == nil {
 			s.mu.byChannel = map[uint64]compiledSchema{}
 		}
 		s.mu.byChannel[ch.Index] = c
 	}
-	return c.schemas, c.err
+	s.mu.Unlock()
+	return c.get()
 }
 
 // versions holds a channel's schemas by spec.Channel.SchemaVersion.
