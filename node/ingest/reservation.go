@@ -20,6 +20,7 @@ type Reservation struct {
 	caller string
 	bytes  int64
 	read   int64 // bytes of the body as sent
+	buffer int64 // size of the last buffer, which the events' data point into
 	body   pooledBody
 }
 
@@ -51,8 +52,8 @@ func (r *Reservation) Resize(size int64) bool {
 	return true
 }
 
-// Keep changes the reservation from the parser's buffers to the parsed events. It returns the bytes to charge to the
-// caller's quota, and reports whether the events fit.
+// Keep changes the reservation from the parser's buffers to the parsed events and the buffer that they keep alive. It
+// returns the bytes to charge to the caller's quota, and reports whether the events fit.
 func (r *Reservation) Keep(ctx context.Context, events []event.Event) (charged int64, ok bool) {
 	size := bytesOf(events)
 	charged = max(size, r.BodyBytes())
@@ -63,8 +64,9 @@ func (r *Reservation) Keep(ctx context.Context, events []event.Event) (charged i
 			events[i].Data = bytes.Clone(events[i].Data)
 		}
 		r.body.release()
+		r.buffer = 0
 	}
-	return charged, r.Resize(size)
+	return charged, r.Resize(max(size, r.buffer))
 }
 
 // bytesOf estimates the memory of the events, attributes included.
@@ -115,5 +117,6 @@ func (b Body) Grow(buffer []byte, size int) ([]byte, error) {
 	if !b.room.Resize(b.room.bytes + int64(size-cap(buffer))) {
 		return nil, ErrNoRoom
 	}
+	b.room.buffer = int64(size)
 	return b.room.body.grow(buffer, size), nil
 }

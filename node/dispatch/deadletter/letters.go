@@ -191,14 +191,14 @@ func (l *replaySource) Load(_ context.Context, list []emit.OpenLetter) ([]emit.D
 	return out, nil
 }
 
-// eventAt reads one event out of the log.
+// eventAt reads one event out of the log. It returns a copy, because the event would keep its whole request in memory.
 func eventAt(r *logread.Reader, channelIndex uint64, p event.Position) (event.Event, event.Envelope, error) {
 	it, err := r.At(channelIndex, p)
 	if err != nil {
 		return event.Event{}, event.Envelope{}, err
 	}
 	e, err := it.Request.Event(it.I)
-	return e, it.Request.Envelope(it.I), err
+	return e.Clone(), it.Request.Envelope(it.I), err
 }
 
 // Claim implements emit.LetterStore.

@@ -173,5 +173,7 @@ func (r *letterReader) load(d *fsm.DeadLetter) (item, error) {
 	if err != nil {
 		return item{}, err
 	}
-	return itemOf(it, d.Seq)
+	loaded, err := itemOf(it, d.Seq)
+	loaded.Event = loaded.Event.Clone() // each letter of a batch could keep another request in memory
+	return loaded, err
 }

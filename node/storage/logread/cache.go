@@ -46,6 +46,21 @@ func (c *cache) put(e *Entry) {
 	}
 	c.mu.byIdx[e.Index] = c.mu.order.PushFront(e)
 	c.mu.size += e.size
+	c.evictLocked()
+}
+
+// grow counts more memory for an entry, if it is still in the cache.
+func (c *cache) grow(e *Entry, bytes int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if el, ok := c.mu.byIdx[e.Index]; ok && el.Value == e {
+		e.size += bytes
+		c.mu.size += bytes
+		c.evictLocked()
+	}
+}
+
+func (c *cache) evictLocked() {
 	for c.mu.size > c.limit {
 		oldest := c.mu.order.Back()
 		gone := c.mu.order.Remove(oldest).(*Entry)

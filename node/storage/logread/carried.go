@@ -19,7 +19,7 @@ type carry struct {
 	*Request
 }
 
-func (e *Entry) addCarry(raw []byte, in *raft.Log) error {
+func (e *Entry) addCarry(raw []byte, in *raft.Log, cache *cache) error {
 	c, err := command.Decode(raw)
 	if errors.Is(err, command.ErrMalformed) {
 		return nil // the state machine rejected it too
@@ -32,8 +32,8 @@ func (e *Entry) addCarry(raw []byte, in *raft.Log) error {
 	if err != nil || uint64(b.Len()) != command.CountSpans(x.Spans) {
 		return nil
 	}
-	e.carries = append(e.carries, &carry{x.ChannelIndex, x.First, &Request{Index: in.Index, Request: b, entry: len(in.Data), spans: x.Spans}})
-	e.size += 2*int64(b.PayloadBytes()) + int64(b.Len())*eventOverhead
+	req := &Request{Index: in.Index, Request: b, entry: len(in.Data), spans: x.Spans}
+	e.carries = append(e.carries, &carry{x.ChannelIndex, x.First, e.charge(req, cache)})
 	return nil
 }
 

@@ -12,10 +12,12 @@ import (
 	"penstock/fsm/command"
 )
 
-// The cache overhead per entry and per event, in bytes.
+// The cache overhead per entry, request, event and extension attribute, in bytes.
 const (
-	entryOverhead = 256
-	eventOverhead = int64(unsafe.Sizeof(event.Event{}))
+	entryOverhead     = 256
+	requestOverhead   = 384
+	extensionOverhead = int64(unsafe.Sizeof(event.Extension{}))
+	eventOverhead     = int64(unsafe.Sizeof(event.Event{}))
 )
 
 // Entry is one decoded log entry. It is shared and must not be changed.
@@ -31,7 +33,7 @@ type Entry struct {
 	// carries holds events copied from older entries. The state machine knows which copies are current.
 	carries []*carry
 
-	size int64
+	size int64 // guarded by the cache's mutex once the entry is in it
 }
 
 // Request holds the events of one ingest request, and the state machine's rejections.
@@ -45,10 +47,18 @@ type Request struct {
 
 	entry   int // bytes of the log entry
 	rejects *fsm.EntryRejects
-	spans   []command.Span // of carried events: where they were committed
+	spans   []command.Span    // of carried events: where they were committed
+	grow    func(bytes int64) // charges the cache for memory that only decoding reveals
 	decode  sync.Once
 	events  []event.Event
 	err     error
+}
+
+// charge counts a request of the entry. Once decoded its events hold the payload, a copy of their attributes, and themselves.
+func (e *Entry) charge(req *Request, c *cache) *Request {
+	e.size += requestOverhead + 2*int64(req.PayloadBytes()) + int64(req.Len())*eventOverhead
+	req.grow = func(bytes int64) { c.grow(e, bytes) }
+	return req
 }
 
 // Accepted reports whether the i-th event of the request exists, that is, was not rejected at apply.
@@ -84,7 +94,16 @@ func (req *Request) StampOf(i int) int64 {
 // Event returns the i-th event. The first call decompresses the request; the result is shared and must not be
 // changed.
 func (req *Request) Event(i int) (event.Event, error) {
-	req.decode.Do(func() { req.events, req.err = req.Events() })
+	req.decode.Do(func() {
+		req.events, req.err = req.Events()
+		var extensions int64
+		for i := range req.events {
+			extensions += int64(len(req.events[i].Extensions))
+		}
+		if extensions > 0 {
+			req.grow(extensions * extensionOverhead)
+		}
+	})
 	if req.err != nil {
 		return event.Event{}, fmt.Errorf("request at %s: %w", req.Position(0), req.err)
 	}

@@ -109,7 +109,7 @@ func (r *Reader) readError(index uint64, err error) error {
 }
 
 func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
-	e := &Entry{Index: raw.Index, Lost: isLost(raw), size: entryOverhead + int64(len(raw.Data))}
+	e := &Entry{Index: raw.Index, Lost: isLost(raw), size: entryOverhead + int64(cap(raw.Data))}
 	if raw.Type != raft.LogCommand || len(raw.Data) == 0 {
 		return e, nil
 	}
@@ -127,7 +127,7 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
 		if kind == command.KindCarry {
-			if err := e.addCarry(c, raw); err != nil {
+			if err := e.addCarry(c, raw, r.cache); err != nil {
 				return nil, fmt.Errorf("command %d: %w", i, err)
 			}
 		}
@@ -148,9 +148,7 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 			s.Refused = rejects.Request(requests)
 			s.rejects = &rejects
 		}
-		e.Requests = append(e.Requests, s)
-		// Once decoded the events hold the payload, a copy of their attributes, and themselves.
-		e.size += 2*int64(b.PayloadBytes()) + int64(b.Len())*eventOverhead
+		e.Requests = append(e.Requests, e.charge(s, r.cache))
 		ordinal += uint32(b.Len())
 		requests++
 	}

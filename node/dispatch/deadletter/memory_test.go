@@ -1,0 +1,36 @@
+package deadletter
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/internal/spec"
+	"penstock/internal/testkit/heap"
+	"penstock/node/internal/testbed"
+	"penstock/node/storage/logread"
+)
+
+// Replays and rebuilds count the bytes of the events that they load.
+func TestF14ALoadedDeadLetterDoesNotKeepItsRequest(t *testing.T) {
+	b := testbed.New(t)
+	ch := b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone})
+	large := testbed.Event("")
+	large.Data, large.DataKind = make([]byte, 900<<10), event.DataBinary
+	var at []event.Position
+	for range 20 {
+		index, _ := b.Commit(b.RequestOf("c", testbed.Event(""), large))
+		at = append(at, event.Position{Index: index})
+	}
+	kept := heap.Kept(func() any {
+		var all []event.Event
+		for _, p := range at {
+			e, _, err := eventAt(logread.New(b.Log, b.Machine, 0), ch.Index, p)
+			require.NoError(t, err)
+			all = append(all, e)
+		}
+		return all
+	})
+	require.Less(t, kept, int64(1<<20))
+}

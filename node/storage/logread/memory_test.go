@@ -1,0 +1,39 @@
+package logread
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/internal/spec"
+	"penstock/internal/testkit/heap"
+	"penstock/node/internal/testbed"
+)
+
+func TestF14TheEntryCacheCountsWhatDecodedEventsKeep(t *testing.T) {
+	const limit = 2 << 20
+	b := testbed.New(t)
+	b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone})
+	e := testbed.Event("")
+	for i := range event.MaxExtensions {
+		e.Extensions = append(e.Extensions, event.Extension{Name: fmt.Sprintf("%c%d", 'a'+i/10, i%10)})
+	}
+	first := b.Applied() + 1
+	for range 100 {
+		b.Commit(b.RequestOf("c", slices.Repeat([]event.Event{e}, 50)...))
+	}
+	kept := heap.Kept(func() any {
+		r := New(b.Log, b.Machine, limit)
+		for index := first; index <= b.Applied(); index++ {
+			entry, err := r.Entry(index)
+			require.NoError(t, err)
+			_, err = entry.Requests[0].Event(0)
+			require.NoError(t, err)
+		}
+		return r
+	})
+	require.Less(t, kept, int64(limit*5/4))
+}
