@@ -101,6 +101,9 @@ func (c *Cluster) TakeSnapshot() error {
 // Export takes a snapshot and holds the log that belongs to it, for a backup. The caller must close the result.
 func (c *Cluster) Export() (*snapshot.Export, error) { return c.replica.Floor.Export(c.TakeSnapshot) }
 
+// ReleaseLog deletes the log that nothing needs any more. The node also does that by itself, but less often.
+func (c *Cluster) ReleaseLog() { c.replica.Floor.Advance() }
+
 // LogMayGo returns the index below which snapshots and Raft no longer need the log, or 0 without two snapshots.
 func (c *Cluster) LogMayGo() uint64 {
 	behind, ok := c.replica.Snapshots.Behind()

@@ -21,9 +21,12 @@ const MaxCarriedSpans = 1 << 20
 type carried struct {
 	runs          []*carriedRun
 	bytes, events uint64 // of all runs; bytes uncompressed
+	spans         int
 }
 
-func (c *carried) count(r *carriedRun) { c.bytes, c.events = c.bytes+r.bytes, c.events+r.count }
+func (c *carried) count(r *carriedRun) {
+	c.bytes, c.events, c.spans = c.bytes+r.bytes, c.events+r.count, c.spans+len(r.spans)
+}
 
 // carriedRun records the original positions of consecutive events and their current location.
 type carriedRun struct {
@@ -131,6 +134,7 @@ func (s *state) countCarried(c *channel, r *carriedRun) {
 // uncountCarried accounts for a run that leaves the channel's list.
 func (s *state) uncountCarried(c *channel, r *carriedRun) {
 	c.carried.bytes, c.carried.events = c.carried.bytes-r.bytes, c.carried.events-r.count
+	c.carried.spans -= len(r.spans)
 	s.locations.remove(r)
 	s.mark(r.row)
 }
@@ -255,10 +259,7 @@ func (m *Machine) CarriedTotal() (t CarriedTotal) {
 	defer m.mu.RUnlock()
 	t.Spans = uint64(m.mu.locations.spans)
 	for _, c := range m.mu.order {
-		t.Bytes += c.carried.bytes
-		for _, r := range c.carried.runs {
-			t.Events += r.count
-		}
+		t.Bytes, t.Events = t.Bytes+c.carried.bytes, t.Events+c.carried.events
 	}
 	return t
 }

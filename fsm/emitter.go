@@ -40,6 +40,10 @@ type emitter struct {
 	letters []*letterRange    // ascending
 	claims  map[uint64]*claim // replays under way, by sequence number
 
+	// These follow from the rows.
+	letterSlots uint64 // in letters, open and closed
+	carriedTo   uint64 // every open letter up to this sequence number is carried; it only saves searching
+
 	rowEmitter, rowProgress string
 }
 

@@ -77,6 +77,7 @@ func readLetters(s *state, e *emitter, id rowID, r *wire.Reader) {
 		})
 	}
 	e.letters = append(e.letters, d)
+	e.letterSlots += uint64(len(d.letters))
 	if r.Err() == nil {
 		s.indexLetters(e, d)
 	}

@@ -26,7 +26,11 @@ func (s *state) addLetters(e *emitter, o *command.Outcome) {
 		}
 		d.letters = append(d.letters, letterSlot{position: positionOf(o, seq)})
 		s.open[letterID(e.ref(), positionOf(o, seq))] = letterRef{e, seq}
+		if seq <= e.carriedTo && e.ch.carried.covers(seq) == nil {
+			e.carriedTo = seq - 1
+		}
 	})
+	e.letterSlots += n
 	if proto.poison {
 		e.poison += n
 	} else {
@@ -107,6 +111,7 @@ func (s *state) indexLetters(e *emitter, d *letterRange) {
 
 // removeLetters drops the i-th range. It avoids copying in the common case of the first range.
 func (e *emitter) removeLetters(i int) {
+	e.letterSlots -= uint64(len(e.letters[i].letters))
 	if i == 0 {
 		e.letters[0] = nil
 		e.letters = e.letters[1:]
@@ -118,12 +123,32 @@ func (e *emitter) removeLetters(i int) {
 // oldestLetter returns the index of the lowest open dead letter or poison whose event was not carried, or
 // noIndex. Positions rise with sequence numbers.
 func (e *emitter) oldestLetter() uint64 {
-	for _, d := range e.letters {
-		for i := range d.letters {
-			if l := &d.letters[i]; !l.closed && e.ch.carried.covers(d.first+uint64(i)) == nil {
-				return l.position.Index
+	if _, l := e.oldestUncarried(); l != nil {
+		return l.position.Index
+	}
+	return noIndex
+}
+
+// oldestUncarried returns the lowest open letter whose event was not carried. Without one it returns nil, and a
+// sequence number above all letters.
+func (e *emitter) oldestUncarried() (seq uint64, _ *letterSlot) {
+	seq = e.carriedTo + 1
+	for _, d := range e.letters[max(e.lettersAt(seq)-1, 0):] {
+		for seq = max(seq, d.first); seq-d.first < uint64(len(d.letters)); seq++ {
+			if l := &d.letters[seq-d.first]; !l.closed && e.ch.carried.covers(seq) == nil {
+				return seq, l
 			}
 		}
 	}
-	return noIndex
+	return seq, nil
+}
+
+// skipCarriedLetters keeps floor from visiting a million carried letters again and again.
+func (s *state) skipCarriedLetters() {
+	for _, c := range s.order {
+		for _, e := range c.emitters {
+			seq, _ := e.oldestUncarried()
+			e.carriedTo = seq - 1
+		}
+	}
 }

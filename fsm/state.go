@@ -100,5 +100,6 @@ func (s *state) advance(stamp int64) {
 		s.expireDedup(c)
 	}
 	s.expireIntents()
+	s.skipCarriedLetters()
 	s.moveHorizon()
 }

@@ -244,6 +244,7 @@ func (n *Node) openRunners() {
 		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Cluster: n.cluster,
 		CaughtUp: func() bool { return n.cluster.Status().Ready },
 		Lease:    leaseOf(n.cluster), Dead: n.volume, Sources: n.sources, Filters: n.filters,
+		Rows:  owner.NewRowGate(n.machine, int64(n.cfg.DeadLetter.MaxOpen)),
 		Sinks: sinks, Metrics: emit.NewMetrics(n.registry), Logger: n.log, RunReplays: n.runReplays,
 		Grace: emitterGrace(time.Duration(n.cfg.Drain)), HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush: emitterFlush(time.Duration(n.cfg.Drain)), Leave: leaveFor(time.Duration(n.cfg.Drain)),
@@ -260,13 +261,14 @@ func (n *Node) openRunners() {
 func (n *Node) openRetention() {
 	n.retention = &retention.LogKeeper{
 		Machine: n.machine, Reader: n.reader, Cluster: n.cluster, Log: n.wal, SegmentBytes: int64(n.cfg.WAL.SegmentBytes),
-		MaxBytes: n.wal.Stats().MaxBytes, Trailing: uint64(n.cfg.Cluster.TrailingEntries), Logger: n.log,
+		MaxBytes: n.wal.Stats().MaxBytes, MaxOpen: int64(n.cfg.DeadLetter.MaxOpen),
+		Trailing: uint64(n.cfg.Cluster.TrailingEntries), Logger: n.log,
 	}
 	n.retention.Use(retention.NewMetrics(n.registry, n.machine))
 	if n.cfg.DeadLetter.Overflow == dlq.DropOldest {
-		n.retention.Drop = n.deadLetters.DropFromLog
+		n.retention.Drop = n.deadLetters.DropLetters
 	}
-	n.forecast = retention.NewForecast(n.machine, n.wal)
+	n.forecast = retention.NewForecast(n.machine, n.wal, int64(n.cfg.DeadLetter.MaxOpen))
 	n.registry.MustRegister(n.forecast)
 }
 

@@ -97,8 +97,17 @@ groups:
           severity: warning
         annotations:
           summary: "Undelivered events and dead letters hold half of the log on {{ $labels.instance }}"
-          description: "When the log is full, all channels refuse events or the oldest dead letters are dropped, depending on `overflow`."
+          description: "At its share of the log, a channel refuses events or loses its oldest dead letters, depending on `overflow`."
           runbook: docs/operate/alerts.md#penstockloghalfheld
+      - alert: PenstockSharedResourceHalfUsed
+        expr: 'max by (resource) (sum by (instance, resource) (penstock_share_held_ratio{resource!="log"})) > 0.5'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Half of the cluster's room for {{ $labels.resource }} is in use"
+          description: "At its share, the channel that holds most is refused or held. Beyond the limit of carried ranges, one backlog pins the whole log."
+          runbook: docs/operate/alerts.md#penstocksharedresourcehalfused
       - alert: PenstockDeadLetterVolumeBytes
         expr: "max by (instance) (penstock_dlq_size_bytes / penstock_dlq_max_bytes) > 0.5"
         for: 10m
@@ -106,7 +115,7 @@ groups:
           severity: warning
         annotations:
           summary: "The dead-letter volume on {{ $labels.instance }} is half full"
-          description: "At `dead_letter.max_bytes`, the node holds its emitters or drops the oldest records, depending on `overflow`."
+          description: "At its share of the volume, a channel is held or loses its oldest records, depending on `overflow`."
           runbook: docs/operate/alerts.md#penstockdeadlettervolumebytes
       - alert: PenstockDeadLetterVolumeFull
         expr: "max by (instance) (penstock_dlq_full) > 0"
@@ -115,7 +124,7 @@ groups:
           severity: critical
         annotations:
           summary: "The dead-letter volume on {{ $labels.instance }} is full"
-          description: "Emitters of this node are held: they deliver nothing until there is room. Nothing is lost."
+          description: "A channel has its share of the volume. Its emitters deliver nothing until there is room. Nothing is lost."
           runbook: docs/operate/alerts.md#penstockdeadlettervolumefull
       - alert: PenstockDeadLetterWriteFailures
         expr: "sum by (instance) (increase(penstock_dlq_write_failures_total[5m])) > 0"

@@ -279,7 +279,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "Undelivered events and dead letters hold half of the log on a"
-              description: "When the log is full, all channels refuse events or the oldest dead letters are dropped, depending on `overflow`."
+              description: "At its share of the log, a channel refuses events or loses its oldest dead letters, depending on `overflow`."
               runbook: docs/operate/alerts.md#penstockloghalfheld
   - interval: 1m
     name: PenstockLogHalfHeld is quiet
@@ -306,7 +306,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "The dead-letter volume on a is half full"
-              description: "At `dead_letter.max_bytes`, the node holds its emitters or drops the oldest records, depending on `overflow`."
+              description: "At its share of the volume, a channel is held or loses its oldest records, depending on `overflow`."
               runbook: docs/operate/alerts.md#penstockdeadlettervolumebytes
   - interval: 1m
     name: PenstockDeadLetterVolumeBytes is quiet
@@ -318,6 +318,35 @@ tests:
     alert_rule_test:
       - eval_time: 28m
         alertname: PenstockDeadLetterVolumeBytes
+        exp_alerts: []
+  - interval: 1m
+    name: PenstockSharedResourceHalfUsed fires
+    input_series:
+      - series: 'penstock_share_held_ratio{instance="a",resource="carried_ranges",channel="x"}'
+        values: '0.3x30'
+      - series: 'penstock_share_held_ratio{instance="a",resource="carried_ranges",channel="y"}'
+        values: '0.3x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockSharedResourceHalfUsed
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              resource: carried_ranges
+            exp_annotations:
+              summary: "Half of the cluster's room for carried_ranges is in use"
+              description: "At its share, the channel that holds most is refused or held. Beyond the limit of carried ranges, one backlog pins the whole log."
+              runbook: docs/operate/alerts.md#penstocksharedresourcehalfused
+  - interval: 1m
+    name: PenstockSharedResourceHalfUsed is quiet
+    input_series:
+      - series: 'penstock_share_held_ratio{instance="a",resource="carried_ranges",channel="x"}'
+        values: '0.3x30'
+      - series: 'penstock_share_held_ratio{instance="b",resource="carried_ranges",channel="x"}'
+        values: '0.3x30'
+    alert_rule_test:
+      - eval_time: 28m
+        alertname: PenstockSharedResourceHalfUsed
         exp_alerts: []
   - interval: 1m
     name: PenstockDeadLetterVolumeFull fires
@@ -333,7 +362,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "The dead-letter volume on a is full"
-              description: "Emitters of this node are held: they deliver nothing until there is room. Nothing is lost."
+              description: "A channel has its share of the volume. Its emitters deliver nothing until there is room. Nothing is lost."
               runbook: docs/operate/alerts.md#penstockdeadlettervolumefull
   - interval: 1m
     name: PenstockDeadLetterVolumeFull is quiet

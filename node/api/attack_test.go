@@ -36,19 +36,23 @@ func TestHole5AnOperatorCannotFloodOutAnAct(t *testing.T) {
 	}
 	require.Equal(t, before, s.Applied())
 
-	for action, request := range map[string]func(int) answer{
-		"emitter.pause": func(i int) answer { return s.call("POST", "/v1/emitters/c/e/"+[]string{"resume", "pause"}[i%2], "") },
-		"cluster.join":  func(int) answer { return s.call("POST", "/v1/cluster/members", `{"id":"n3"}`) },
+	for _, c := range []struct {
+		action  string
+		share   int
+		request func(int) answer
+	}{
+		{"emitter.pause", 7000, func(i int) answer { return s.call("POST", "/v1/emitters/c/e/"+[]string{"resume", "pause"}[i%2], "") }},
+		{"cluster.join", 875, func(int) answer { return s.call("POST", "/v1/cluster/members", `{"id":"n3"}`) }},
 	} {
 		// To save time, most of the flood is committed directly.
-		for range (9000-len(s.Machine.Audit(fsm.AuditQuery{Limit: fsm.MaxAuditRecords})))/2 - 10 {
+		for range c.share - 10 {
 			id := [16]byte(uuid.New())
-			s.Commit(command.AuditIntent{ID: id, Actor: "anonymous@127.0.0.1", Action: action},
+			s.Commit(command.AuditIntent{ID: id, Actor: "anonymous@127.0.0.1", Action: c.action},
 				command.AuditOutcome{ID: id, Result: fsm.AuditSuccess})
 		}
-		last := request(0).ok(nil)
+		last := c.request(0).ok(nil)
 		for i := 1; i < 20 && last.code == 200; i++ {
-			last = request(i)
+			last = c.request(i)
 		}
 		p := last.problem(429, "overloaded")
 		require.Equal(t, "no", p.Committed)

@@ -77,6 +77,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: auditor, Filters: filters, Volume: volume, Logger: log})
 	places, secrets := cores.New(runtime.GOMAXPROCS(0)), secret.NewStore(secret.Policy{Env: []string{"TEST_*"}})
 	service := ingest.New(cfg.Config, ingest.Deps{
+		MaxOpen: 1_000_000,
 		Machine: b.Machine, Cluster: b, Log: b.Log, Cores: places, Secrets: secrets, Metrics: registry, Logger: log,
 	})
 	reader := logread.New(b.Log, b.Machine, 1<<20)
@@ -86,7 +87,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Cluster: b, Machine: b.Machine, Reader: reader, Log: b.Log, Explain: explain.New(b.Machine, reader, letters),
 		Jobs:         job.New(job.Deps{NodeID: "n1", Machine: b.Machine, Log: b.Log, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Filters: filters, Logger: log}),
 		Alive:        filters.Check,
-		Forecast:     retention.NewForecast(b.Machine, b.Log),
+		Forecast:     retention.NewForecast(b.Machine, b.Log, 1000),
 		CheckStorage: func(*spec.Channel) error { return nil },
 		Ready:        func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),
 	})}

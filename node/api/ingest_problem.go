@@ -26,6 +26,7 @@ var ingestProblems = map[ingest.Reason]struct {
 	ingest.OutOfTime:      {http.StatusServiceUnavailable, apitype.KindNotCommitted, "out of time", 0},
 	ingest.StorageFull:    {http.StatusInsufficientStorage, apitype.KindStorageFull, "storage full", 5 * time.Second},
 	ingest.BacklogFull:    {http.StatusTooManyRequests, apitype.KindOverloaded, "too much undelivered", 5 * time.Second},
+	ingest.ShareFull:      {http.StatusTooManyRequests, apitype.KindOverloaded, "channel has its share", 5 * time.Second},
 	ingest.DedupFull:      {http.StatusTooManyRequests, apitype.KindOverloaded, "dedup window full", 5 * time.Second},
 	ingest.SpecChanged:    {http.StatusServiceUnavailable, apitype.KindNotCommitted, "channel changing", 0},
 	ingest.SecretUnusable: {http.StatusServiceUnavailable, apitype.KindNotReady, "signature not verified", 0},

@@ -100,8 +100,9 @@ type DeadLetter struct {
 	Directory string        `yaml:"directory" sample:"# /var/lib/penstock-dlq" doc:"default: dlq under node.data_dir"`
 	MaxFiles  int           `yaml:"max_files" doc:"maximum number of files; see overflow"`
 	MaxBytes  spec.Size     `yaml:"max_bytes" doc:"maximum total size; 0 is 20% of the disk, at most 5GiB"`
+	MaxOpen   int           `yaml:"max_open" doc:"maximum number of open dead letters in the cluster; each takes up to 1KiB of memory on every node"`
 	MaxAge    spec.Duration `yaml:"max_age" doc:"maximum age of a file; 0s means no limit"`
-	Overflow  string        `yaml:"overflow" doc:"when the volume or the log is full: block (lose nothing) | drop_oldest"`
+	Overflow  string        `yaml:"overflow" doc:"when a channel has its share of the volume, the log or max_open: block (lose nothing) | drop_oldest"`
 	Scan      spec.Duration `yaml:"scan" doc:"interval between scheduled replays"`
 }
 
@@ -148,7 +149,7 @@ func Default() Config {
 			S3: S3{Prefix: "penstock", Flush: ms(100)},
 		},
 		DeadLetter: DeadLetter{
-			MaxFiles: 100, Overflow: "block", Scan: ms(60_000),
+			MaxFiles: 100, MaxOpen: 1_000_000, Overflow: "block", Scan: ms(60_000),
 		},
 		Emitters: defaultEmitters(),
 		Backup:   defaultBackup(),

@@ -201,6 +201,7 @@ func (k *checker) storage() {
 		k.bad("dead_letter.directory", d.Directory, "want a separate directory, not node.data_dir itself")
 	}
 	k.number("dead_letter.max_files", d.MaxFiles, 2, 1_000_000)
+	k.number("dead_letter.max_open", d.MaxOpen, 1000, 1_000_000_000)
 	if d.MaxBytes != 0 {
 		k.size("dead_letter.max_bytes", d.MaxBytes, mib, 1<<20*gib)
 	}

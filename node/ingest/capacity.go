@@ -1,14 +1,16 @@
 package ingest
 
 import (
+	"penstock/event"
 	"penstock/fsm"
 	"penstock/node/storage/retention"
+	"penstock/wal"
 )
 
 // checkCapacity refuses events when the disk or the log is nearly full, to leave room for outcomes and Raft's entries.
-// It also refuses them while an emitter's backlog exceeds retention.max_unresolved (P8). It uses the applied state, so
-// requests in flight can overshoot that limit.
-func (s *Service) checkCapacity(ch fsm.ChannelInfo) error {
+// It also refuses them while an emitter's backlog exceeds retention.max_unresolved (P8), or their channel has its
+// share of the log. It uses the applied state, so requests in flight can overshoot these limits.
+func (s *Service) checkCapacity(ch fsm.ChannelInfo, events []event.Event) error {
 	const hope = "deliveries continue and will free space"
 	stats := s.deps.Log.Stats()
 	switch {
@@ -16,7 +18,22 @@ func (s *Service) checkCapacity(ch fsm.ChannelInfo) error {
 		return refuse(StorageFull, "the log's file system is below its low-water mark; %s", hope)
 	case stats.MaxBytes > 0 && stats.RetainedBytes >= stats.MaxBytes:
 		return refuse(StorageFull, "the log has reached wal.max_bytes (%d bytes); %s", stats.MaxBytes, hope)
-	case retention.WaivesBacklogLimit(&ch.Spec, stats):
+	}
+	if err := s.checkBacklog(ch, stats); err != nil {
+		return err
+	}
+	var bytes int64
+	for i := range events {
+		bytes += int64(len(events[i].Data))
+	}
+	if err := retention.CheckShare(s.deps.Machine, stats, ch, bytes); err != nil {
+		return &Error{ShareFull, err}
+	}
+	return nil
+}
+
+func (s *Service) checkBacklog(ch fsm.ChannelInfo, stats wal.Stats) error {
+	if retention.WaivesBacklogLimit(&ch.Spec, stats) {
 		return nil
 	}
 	most := ch.Spec.Retention.BacklogLimit(stats.MaxBytes)
@@ -30,6 +47,29 @@ func (s *Service) checkCapacity(ch fsm.ChannelInfo) error {
 		}
 	}
 	return nil
+}
+
+// checkPoison refuses poison while the channel has its share of dead_letter.max_open. It counts whole batches, as the
+// emitters do, so it refuses no later than they are held.
+func (s *Service) checkPoison(ch fsm.ChannelInfo, poison []bool) error {
+	var events, letters int
+	for _, is := range poison {
+		if is {
+			events++
+		}
+	}
+	if events == 0 || len(ch.Spec.Emitters) == 0 {
+		return nil
+	}
+	for i := range ch.Spec.Emitters {
+		letters += max(events, ch.Spec.Emitters[i].Batch.Events)
+	}
+	own, all := s.deps.Machine.RowsOf(ch.Index)
+	if retention.LetterUse(own, all, s.deps.MaxOpen).Fits(min(int64(letters), s.deps.MaxOpen/16)) {
+		return nil
+	}
+	return refuse(ShareFull, "the request has %d invalid events, but channel %s has its share of the open dead letters, %d of %d; "+
+		"send valid events, replay or discard its dead letters, or raise dead_letter.max_open", events, ch.Name, own.Letters, s.deps.MaxOpen)
 }
 
 // dedupFull names the dedup limit that a request has hit.

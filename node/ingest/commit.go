@@ -44,7 +44,7 @@ func untilCurrent[T any](ch fsm.ChannelInfo, latest func() (fsm.ChannelInfo, err
 func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, policy intake.Policy) (Receipt, error) {
 	checked, poison, err := s.check(ctx, ch, events, policy)
 	if err == nil {
-		err = s.checkCapacity(ch)
+		err = s.checkCapacity(ch, events)
 	}
 	if err != nil {
 		s.CountRejected(len(events))
@@ -71,12 +71,12 @@ func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 	return Receipt{result, checked}, nil
 }
 
-// check is intake.Checker.Check with the errors of this package.
+// check is intake.Checker.Check with the errors of this package. It refuses poison for which there is no room.
 func (s *Service) check(ctx context.Context, ch fsm.ChannelInfo, events []event.Event, policy intake.Policy) ([]event.Event, []bool, error) {
 	checked, poison, err := s.checker.Check(ctx, ch, events, policy)
 	switch {
 	case err == nil:
-		return checked, poison, nil
+		return checked, poison, s.checkPoison(ch, poison)
 	case errors.As(err, new(*intake.Violation)):
 		return nil, nil, &Error{Invalid, err}
 	case errors.Is(err, intake.ErrSchema):

@@ -35,6 +35,7 @@ const (
 	OutOfTime      // the deadline passed during the checks
 	StorageFull    // the disk or the log has no room
 	BacklogFull    // an emitter has too much undelivered
+	ShareFull      // the channel has its share of the log or of the dead letters
 	DedupFull      // the channel's dedup window has no room
 	SpecChanged    // the channel's spec kept changing
 	SecretUnusable // this node cannot use a secret of the channel, and the other one did not match

@@ -12,7 +12,7 @@ import (
 // EncodeRecords checks the records of a source, and appends them to the start of its command. Invalid records become
 // poison. An error means that the channel or the node has no room at the moment.
 func (s *Service) EncodeRecords(ctx context.Context, cmd []byte, ch fsm.ChannelInfo, records []event.Event) ([]byte, error) {
-	if err := s.checkCapacity(ch); err != nil { // first, because a waiting source asks again and again
+	if err := s.checkCapacity(ch, records); err != nil { // first, because a waiting source asks again and again
 		return nil, err
 	}
 	ctx = cores.Begin(ctx, s.deps.Cores, "sources of "+ch.Name)

@@ -36,6 +36,7 @@ type Deps struct {
 	Secrets *secret.Store // of inbound webhooks
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
+	MaxOpen int64 // dead_letter.max_open
 }
 
 // Config holds the limits of ingest.

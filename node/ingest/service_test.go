@@ -29,7 +29,7 @@ func newService(t *testing.T) (*Service, *testbed.Bed, fsm.ChannelInfo) {
 	bed.Put(orders)
 	ch, _ := bed.Machine.Channel(orders.Name)
 	return New(Config{InFlight: 10, InFlightBytes: 1 << 20}, Deps{
-		Machine: bed.Machine, Cluster: bed, Log: bed.Log, Cores: cores.New(1),
+		Machine: bed.Machine, Cluster: bed, Log: bed.Log, Cores: cores.New(1), MaxOpen: 1000,
 		Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
 	}), bed, ch
 }

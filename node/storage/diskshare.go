@@ -13,7 +13,7 @@ import (
 const (
 	logPercent        = 60
 	deadLetterPercent = 20
-	// deadLetterMost caps the default, because each dead letter also takes memory on every node.
+	// deadLetterMost caps the default, because the node reads the whole volume at each start.
 	deadLetterMost = 5 << 30
 	// unknownDisk stands in for a file system that does not report its size.
 	unknownDisk = 80 << 30

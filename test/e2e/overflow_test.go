@@ -88,8 +88,8 @@ func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
 	shown, _ := o.run(0, "", "channel", "show", "orders")
 	require.Regexp(t, `backlog of dead +20\S* ?MiB +24\S* ?MiB +\w+s +dead_letter`, shown)
 
-	o.sendUntil("the log is full", func(status int) bool { return status == 507 })
-	waitRow(t, o.client(), "dead", func(r apitype.LedgerRow) bool { return r.Dead > 0 && r.Pending <= 24*32 })
+	o.sendUntil("the channel has its share of the log", func(status int) bool { return status == 429 })
+	require.InDelta(t, 24*32, o.acked, 32)
 	require.Zero(t, o.end().Discarded)
 }
 

@@ -214,7 +214,7 @@ func TestOldNeededEventsAreCarriedAndTheLogShrinks(t *testing.T) {
 }
 
 // At wal.max_bytes the node first drops the events that only retention.keep holds, and refuses nothing. Then it refuses
-// new events with 507. After the pending events are delivered the log shrinks, even though no new event triggers a
+// the channel with the backlog. After the pending events are delivered the log shrinks, even though no new event triggers a
 // snapshot.
 func TestTheLogKeepsToItsBound(t *testing.T) {
 	systems.Only(t)
@@ -244,7 +244,7 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 		switch status {
 		case 200:
 			sent += len(body)
-		case 507:
+		case 429, 507:
 			refused++
 			time.Sleep(100 * time.Millisecond)
 		case 503, 504: // no leader for a moment; the id is the same when it is sent again
@@ -269,7 +269,7 @@ func TestTheLogKeepsToItsBound(t *testing.T) {
 			switch status, answer := g.nodes[n%3].post("/v1/channels/stuck/events", "application/cloudevents+json", event(n)); status {
 			case 200:
 				acked[fmt.Sprintf("big-%d", n)] = true
-			case 507:
+			case 429:
 				require.Contains(t, answer, "wal.max_bytes")
 				return nil
 			default:

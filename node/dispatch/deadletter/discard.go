@@ -111,17 +111,14 @@ func (s *Service) Drop(ctx context.Context, drops []dlq.Drop) error {
 	return s.auditedDrop(ctx, "dead_letter."+drops[0].Cause+" reached", ids, open)
 }
 
-// DropFromLog discards dead letters whose events fill the log (overflow: drop_oldest), under one audit record.
-func (s *Service) DropFromLog(ctx context.Context, letters []fsm.DeadLetter) error {
-	if len(letters) == 0 {
-		return nil
-	}
+// DropLetters discards dead letters that fill the log or the memory (overflow: drop_oldest), under one audit record.
+func (s *Service) DropLetters(ctx context.Context, cause string, letters []fsm.DeadLetter) error {
 	var ids []string
 	open := map[delivery.EmitterRef][]uint64{}
 	for _, l := range letters {
 		ids, open[l.EmitterRef] = append(ids, l.ID), append(open[l.EmitterRef], l.Seq)
 	}
-	return s.auditedDrop(ctx, "the log is full", ids, open)
+	return s.auditedDrop(ctx, cause, ids, open)
 }
 
 func (s *Service) auditedDrop(ctx context.Context, cause string, ids []string, open map[delivery.EmitterRef][]uint64) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
+	"sync/atomic"
 
 	"penstock/dlq"
 	"penstock/emit"
@@ -30,11 +31,14 @@ func outcomeBytes(o *emit.Outcome) int { return 112 + len(o.Reason) + 15*len(o.P
 type proposer struct {
 	deps Deps
 	info fsm.EmitterInfo
+	// overShare is set while the channel has its share of the rows for failed attempts.
+	overShare atomic.Bool
 }
 
 // Propose returns nil once the outcomes are committed, and emit.ErrStaleEpoch when another owner has taken
 // over.
 func (p *proposer) Propose(ctx context.Context, outcomes []emit.Outcome) error {
+	outcomes = p.withinShare(outcomes)
 	for len(outcomes) > 0 {
 		n, size := 0, 0
 		for n < len(outcomes) {
@@ -87,13 +91,13 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 // volumeWriter writes an emitter's dead letters to this node's volume.
 type volumeWriter struct{ deps Deps }
 
-// Write returns once the records are fsynced.
+// Write returns once the records are fsynced. It fails while the channel has its share of the volume or of the memory.
 func (d *volumeWriter) Write(ctx context.Context, letters []emit.DeadLetter) error {
 	records := make([]dlq.Record, len(letters))
 	for i := range letters {
 		records[i] = record(&letters[i])
 	}
-	return d.deps.Dead.Append(ctx, records)
+	return d.deps.Rows.admit(letters, func() error { return d.deps.Dead.Append(ctx, records) })
 }
 
 // record converts a dead letter for the volume, using the same id as the state machine.

@@ -43,6 +43,7 @@ type Deps struct {
 	// CaughtUp reports whether this node has caught up with the committed log since it started.
 	CaughtUp func() bool
 	Dead     DeadLetterVolume
+	Rows     *RowGate // nil: no bound
 	Sinks    emit.SinkDeps
 	Filters  *routing.Workers
 	Metrics  *emit.Metrics

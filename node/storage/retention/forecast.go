@@ -10,17 +10,12 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
+	"penstock/internal/share"
 	"penstock/wal"
 )
 
 // rateWindow is the time between two samples. A rate covers one to two such windows.
 const rateWindow = time.Minute
-
-// SizedLog also reports the bytes of disk that the entries from an index on occupy.
-type SizedLog interface {
-	Log
-	SizeFrom(index uint64) int64
-}
 
 // Usage describes a limit that an outage uses up. All sizes are in bytes.
 type Usage struct {
@@ -43,7 +38,8 @@ func (u Usage) SecondsLeft() (float64, bool) {
 // Forecast estimates how long an outage this node's limits cover. It is safe for concurrent use.
 type Forecast struct {
 	machine *fsm.Machine
-	log     SizedLog
+	log     Log
+	maxOpen int64
 	mu      struct {
 		sync.Mutex
 		last         uint64 // the last entry counted in written
@@ -66,9 +62,9 @@ func verdictsOf(e fsm.EmitterInfo) verdictCount {
 	return verdictCount{e.DecidedSeq - e.StartSeq, e.Filtered}
 }
 
-// NewForecast takes the first sample.
-func NewForecast(m *fsm.Machine, log SizedLog) *Forecast {
-	f := &Forecast{machine: m, log: log}
+// NewForecast takes the first sample. maxOpen is dead_letter.max_open.
+func NewForecast(m *fsm.Machine, log Log, maxOpen int64) *Forecast {
+	f := &Forecast{machine: m, log: log, maxOpen: maxOpen}
 	f.mu.last, f.mu.newer = log.Stats().Last, f.sample(0)
 	f.mu.older = f.mu.newer
 	return f
@@ -151,12 +147,15 @@ var (
 		"Used share of retention.max_unresolved. At 1, on_unresolved applies.", []string{"channel", "emitter"}, nil)
 	heldDesc = prometheus.NewDesc("penstock_retention_held_ratio",
 		"Share of the log's space held by undelivered events and dead letters. At 1, new events are refused.", nil, nil)
+	shareDesc = prometheus.NewDesc("penstock_share_held_ratio",
+		"Part of a shared resource that the channel holds: log, carried_ranges, dead_letters or retries. Absent at 0.", []string{"resource", "channel"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (f *Forecast) Describe(ch chan<- *prometheus.Desc) {
 	ch <- backlogDesc
 	ch <- heldDesc
+	ch <- shareDesc
 }
 
 // Collect implements prometheus.Collector.
@@ -166,5 +165,21 @@ func (f *Forecast) Collect(ch chan<- prometheus.Metric) {
 	for _, e := range f.machine.Emitters() {
 		u := Usage{Bytes: e.UnresolvedBytes, Limit: e.Retention.BacklogLimit(logBytes)}
 		ch <- prometheus.MustNewConstMetric(backlogDesc, prometheus.GaugeValue, u.Ratio(), e.Channel, e.Emitter)
+	}
+	f.collectShares(ch)
+}
+
+func (f *Forecast) collectShares(ch chan<- prometheus.Metric) {
+	stats := f.log.Stats()
+	each, all := f.machine.Holdings()
+	for _, h := range each {
+		for resource, u := range map[string]share.Use{
+			"log": logUse(h, all, stats.RetainedBytes, stats), "carried_ranges": rangeUse(h, all),
+			"dead_letters": LetterUse(h.Rows, all.Rows, f.maxOpen), "retries": RetryUse(h.Rows, all.Rows, f.maxOpen),
+		} {
+			if u.Own > 0 {
+				ch <- prometheus.MustNewConstMetric(shareDesc, prometheus.GaugeValue, float64(u.Own)/float64(max(u.Limit, 1)), resource, h.Channel)
+			}
+		}
 	}
 }

@@ -1,10 +1,14 @@
 package retention
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	"penstock/fsm"
+	"penstock/internal/share"
 	"penstock/internal/spec"
 	"penstock/wal"
 )
@@ -13,10 +17,15 @@ import (
 const dropMost = 20_000
 
 // Overfull reports whether an emitter should turn its oldest deliveries into dead letters while its destination fails.
-// Either its backlog is over the limit, or they lie in the part of a full log that overflow: drop_oldest is to free.
+// Either its backlog is over the limit, or overflow: drop_oldest needs more dead letters of its channel to discard.
 // It is safe for concurrent use.
 func (k *LogKeeper) Overfull(e fsm.EmitterInfo) bool {
-	return e.UnresolvedBytes > e.Retention.BacklogLimit(k.MaxBytes) || k.Machine.PendingBelow(e.EmitterRef, k.dropBelow.Load())
+	if e.UnresolvedBytes > e.Retention.BacklogLimit(k.MaxBytes) {
+		return true
+	}
+	losers := k.losers.Load()
+	return losers != nil && e.Dead+e.Poison < e.Pending/7 &&
+		slices.ContainsFunc(*losers, func(h fsm.Holding) bool { return h.ChannelIndex == e.ChannelIndex })
 }
 
 // WaivesBacklogLimit reports whether a channel accepts events whatever its backlog. This applies to the default
@@ -27,30 +36,62 @@ func WaivesBacklogLimit(c *spec.Channel, s wal.Stats) bool {
 	return byDefault && !c.GivesUpBacklog() && uint64(s.RetainedBytes) < capacity(s)/4*3
 }
 
-// dropOldest discards the dead letters that hold the oldest part of a full log.
+// dropOldest discards the oldest dead letters of one channel that is about to reach a share, the largest holder first.
 func (k *LogKeeper) dropOldest(ctx context.Context, stats wal.Stats) error {
-	below := k.overflowIndex(stats)
-	k.dropBelow.Store(below)
-	if below == 0 {
+	if k.Drop == nil {
 		return nil
 	}
+	each, all := k.Machine.Holdings()
+	losers := k.overShare(each, all, stats)
+	k.losers.Store(&losers)
 	ctx, cancel := context.WithTimeout(ctx, proposeWithin)
 	defer cancel()
-	if err := k.Drop(ctx, k.Machine.LettersBelow(below, dropMost)); err != nil {
-		return fmt.Errorf("discard the oldest dead letters: %w", err)
+	return errors.Join(
+		k.dropFirst(ctx, "the log is full", losers),
+		k.dropFirst(ctx, "dead_letter.max_open reached", nearShare(each, func(h fsm.Holding) share.Use { return LetterUse(h.Rows, all.Rows, k.MaxOpen) })),
+	)
+}
+
+// dropFirst discards the oldest dead letters of the first channel that has any to give.
+func (k *LogKeeper) dropFirst(ctx context.Context, cause string, losers []fsm.Holding) error {
+	for _, h := range losers {
+		letters := k.Machine.OldestLetters(h.ChannelIndex, dropMost)
+		if len(letters) == 0 {
+			continue
+		}
+		if err := k.Drop(ctx, cause, letters); err != nil {
+			return fmt.Errorf("discard the oldest dead letters of %s: %w", h.Channel, err)
+		}
+		break
 	}
 	return nil
 }
 
-// overflowIndex returns the index below which the log must be given up, or 0. Dropping begins at 7/8 of the limit,
-// because the space is free only after two snapshots. The index stays nearly the same until then.
-func (k *LogKeeper) overflowIndex(s wal.Stats) uint64 {
-	segments := max(2, s.Segments/8)
-	if k.Drop == nil || s.Segments <= segments || !s.LowWater && s.RetainedBytes < s.MaxBytes/8*7 {
-		return 0
+// overShare returns the channels that must give up some of the log.
+func (k *LogKeeper) overShare(each []fsm.Holding, all fsm.Holding, s wal.Stats) []fsm.Holding {
+	pinned := k.Log.SizeFrom(k.Machine.Floor())
+	if pinned < int64(capacity(s))/2 || k.target(s, true) > 0 { // carrying frees the space and loses nothing
+		return nil
 	}
-	if k.target(s, true) > 0 { // carrying frees the space and loses nothing
-		return 0
+	if losers := nearShare(each, func(h fsm.Holding) share.Use { return rangeUse(h, all) }); len(losers) > 0 {
+		return losers
 	}
-	return s.First + (s.Last-s.First)*uint64(segments)/uint64(s.Segments)
+	return nearShare(each, func(h fsm.Holding) share.Use {
+		u := logUse(h, all, pinned, s)
+		if s.LowWater { // there is no room for a lap, so the backlog must shrink until carrying is worthwhile
+			u.Reserve = u.Limit / 2
+		}
+		return u
+	})
+}
+
+// nearShare returns the holders that could not grow by a twelfth, the largest first. Dropping begins that early so that
+// their events need not be refused.
+func nearShare(each []fsm.Holding, use func(fsm.Holding) share.Use) []fsm.Holding {
+	near := slices.DeleteFunc(slices.Clone(each), func(h fsm.Holding) bool {
+		u := use(h)
+		return u.Own == 0 || u.Fits(u.Own/12)
+	})
+	slices.SortStableFunc(near, func(a, b fsm.Holding) int { return cmp.Compare(use(b).Own, use(a).Own) })
+	return near
 }

@@ -8,43 +8,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/delivery"
 	"penstock/node/internal/testbed"
 	"penstock/wal"
 )
-
-func TestAFullLogDropsOnlyTheDeadLettersThatFreeItsOldestPart(t *testing.T) {
-	b := testbed.New(t)
-	b.Put(channel("stuck", 1, 1))
-	e := b.Own(b.Emitter("stuck", "out"), "n1")
-	var at []event.Position
-	for range 80 {
-		at = append(at, event.Position{Index: b.Send("stuck", "").Index})
-	}
-	b.Report(e, command.Outcome{First: 2, Last: 80, Kind: delivery.Dead, Positions: at[1:]})
-	k, _, l := keeperOn(b)
-	k.MaxBytes, l.stats = 1<<20, wal.Stats{Segments: 8, MaxBytes: 800}
-	var dropped []fsm.DeadLetter
-	round := func(retained int64) {
-		l.stats.RetainedBytes = retained
-		require.NoError(t, k.Round(t.Context()))
-	}
-	round(800)
-	require.False(t, k.Overfull(e), "overflow is block")
-	k.Drop = func(_ context.Context, letters []fsm.DeadLetter) error { dropped = letters; return nil }
-	round(800)
-	require.Empty(t, dropped, "a pending delivery holds the log anyway")
-	require.True(t, k.Overfull(e))
-	b.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Dead, Positions: at[:1]})
-	round(699)
-	require.Empty(t, dropped, "there is room")
-	round(700)
-	require.InDelta(t, 20, len(dropped), 3, "two of eight segments")
-	require.EqualValues(t, 1, dropped[0].Seq)
-}
 
 func TestOneOldDeliveryDoesNotLetKeptEventsFillTheLog(t *testing.T) {
 	b := testbed.New(t)
@@ -54,7 +22,7 @@ func TestOneOldDeliveryDoesNotLetKeptEventsFillTheLog(t *testing.T) {
 	traffic(t, b, 30)
 	k, _, l := keeperOn(b)
 	l.stats.Segments, l.stats.MaxBytes = 8, l.stats.RetainedBytes
-	k.Drop = func(context.Context, []fsm.DeadLetter) error {
+	k.Drop = func(context.Context, string, []fsm.DeadLetter) error {
 		t.Error("dead letters were dropped although carrying frees enough")
 		return nil
 	}
@@ -92,13 +60,19 @@ func TestADeadDestinationHoldsOnlyTheEventsThatItWants(t *testing.T) {
 	}
 }
 
-// SizeFrom gives each entry 1000 bytes.
-func (l *bedLog) SizeFrom(index uint64) int64 { return int64(l.Applied()+1-index) * 1000 }
+// SizeFrom spreads RetainedBytes evenly. Without them it gives each entry 1000 bytes.
+func (l *bedLog) SizeFrom(index uint64) int64 {
+	entries := int64(l.Applied() + 1 - min(max(index, 1), l.Applied()+1))
+	if l.stats.RetainedBytes == 0 {
+		return entries * 1000
+	}
+	return l.stats.RetainedBytes * entries / int64(l.Applied())
+}
 
 func TestForecastDividesTheFreeSpaceByTheRateOfSelectedEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := testbed.New(t)
-		f := NewForecast(b.Machine, &bedLog{Bed: b, stats: wal.Stats{MaxBytes: 400_000, FreeBytes: 261_000}})
+		f := NewForecast(b.Machine, &bedLog{Bed: b, stats: wal.Stats{MaxBytes: 400_000, FreeBytes: 261_000}}, 1000)
 		c := wantingOnePercent(b, 1)
 		time.Sleep(10 * time.Second)
 		f.measure()

@@ -46,8 +46,12 @@ func (c *raftLike) TakeSnapshot() error {
 			return err
 		}
 	}
-	c.log.SetFloor(min(max(c.LogMayGo(), 1), c.Machine.Floor(), c.Machine.Horizon()))
+	c.ReleaseLog()
 	return nil
+}
+
+func (c *raftLike) ReleaseLog() {
+	c.log.SetFloor(min(max(c.LogMayGo(), 1), c.Machine.Floor(), c.Machine.Horizon()))
 }
 
 type boundLog struct {
@@ -88,11 +92,11 @@ func TestIdleFullLogFreesSpaceAfterDelivery(t *testing.T) {
 		require.NoError(t, k.Round(context.Background()))
 	}
 	before := b.Applied()
-	require.True(t, full(k.Log.Stats()))
+	require.True(t, nearlyFull(k.Log.Stats()))
 	for range 4 {
 		round()
 	}
-	require.Eventually(t, func() bool { return !full(k.Log.Stats()) }, 5*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return !nearlyFull(k.Log.Stats()) }, 5*time.Second, 10*time.Millisecond)
 	require.Less(t, b.Applied()-before, uint64(4*trailing))
 	before = b.Applied()
 	for range 10 {

@@ -6,13 +6,15 @@
 //
 //  1. Events held only by retention.keep are deleted, oldest first.
 //  2. Events are carried even for a smaller gain.
-//  3. With overflow: drop_oldest, the oldest dead letters are discarded if carrying does not help.
-//  4. At the limit or below the mark, node/api rejects new events with 507. Outcomes and Raft continue.
+//  3. A channel whose backlog has its share of the log is refused (shares.go). With overflow: drop_oldest it loses its
+//     oldest dead letters instead.
+//  4. A backlog that pins most of the log is carried as a whole (lap.go).
+//  5. At the limit or below the mark, node/api rejects new events with 507. Outcomes and Raft continue.
 //
 // Raft retains its latest entries, and the log retains everything since the older of two snapshots. A few
 // large entries could thus keep an idle log full forever, so the package appends no-ops to push them out.
 //
-// Only the leader carries, at up to a tenth of the ingest rate plus a small allowance. The package has no
+// Only the leader carries, at up to a tenth of the ingest rate plus a small allowance, or faster in a lap. The package has no
 // durable state. The state machine validates its commands, and the floor protects all needed events.
 package retention
 
@@ -39,10 +41,16 @@ type Cluster interface {
 	// LogMayGo returns the index below which Raft and the snapshots no longer need the log.
 	LogMayGo() uint64
 	TakeSnapshot() error
+	// ReleaseLog deletes the log that nothing needs any more.
+	ReleaseLog()
 }
 
 // Log reports the size of the log.
-type Log interface{ Stats() wal.Stats }
+type Log interface {
+	Stats() wal.Stats
+	// SizeFrom returns the bytes of disk that the entries from an index on occupy.
+	SizeFrom(index uint64) int64
+}
 
 // LogKeeper frees space in the log. All exported fields but Drop are required.
 type LogKeeper struct {
@@ -52,36 +60,42 @@ type LogKeeper struct {
 	Log          Log
 	SegmentBytes int64
 	MaxBytes     int64  // of the log
+	MaxOpen      int64  // dead_letter.max_open
 	Trailing     uint64 // entries that Raft keeps at the end of the log, whatever their size
 	Logger       *slog.Logger
 	// Drop discards dead letters, with an audit record. It is nil unless overflow is drop_oldest.
-	Drop func(context.Context, []fsm.DeadLetter) error
+	Drop func(ctx context.Context, cause string, letters []fsm.DeadLetter) error
 
-	dropBelow atomic.Uint64 // the last result of overflowIndex
+	losers atomic.Pointer[[]fsm.Holding] // the last result of overShare
 
 	// Owned by Run.
-	pass       uint64 // the floor that the current pass aims for; 0 if idle
-	accepted   uint64 // total bytes accepted as of the last round
-	budget     int64  // bytes that may be carried now
-	yieldedAt  time.Time
-	snapshotAt time.Time
-	metrics    *Metrics
+	pass         uint64    // the floor that the current pass aims for; 0 if idle
+	lapEnd       uint64    // the last entry that the current lap carries; 0 if idle
+	steppedAt    time.Time // the end of the last step of a lap
+	lapDone      uint64    // the last entry at the end of the previous lap
+	accepted     uint64    // total bytes accepted as of the last round
+	budget       int64     // bytes that may be carried now
+	yieldedAt    time.Time
+	snapshotAt   time.Time
+	snapshotTook time.Duration
+	metrics      *Metrics
 }
 
 const (
 	every        = time.Second
+	tightEvery   = 250 * time.Millisecond
 	releaseEvery = 50 * time.Millisecond
 	// A pass must free worth times the bytes that it carries, or worthShort times when space is short.
 	worth, worthShort = 4, 2
-	// The carry budget grows by 1/share of the accepted bytes, plus spare bytes per second.
-	share             = 10
+	// The carry budget grows by 1/carryPart of the accepted bytes, plus spare bytes per second.
+	carryPart         = 10
 	spare, spareShort = 1 << 20, 16 << 20
 	budgetMost        = 16 << 20
 	// yieldEvery gives one yield time to free space before the next.
 	yieldEvery    = 5 * time.Second
 	snapshotEvery = 15 * time.Second
 	proposeWithin = 10 * time.Second
-	// pushMost limits the no-ops per snapshotEvery.
+	// pushMost limits the no-ops per snapshot.
 	pushMost = 256
 )
 
@@ -109,17 +123,23 @@ func NewMetrics(r prometheus.Registerer, m *fsm.Machine) *Metrics {
 // Use enables metrics. Call it before Run.
 func (k *LogKeeper) Use(m *Metrics) { k.metrics = m }
 
-// Run calls Round once a second until ctx ends.
+// Run calls Round once a second until ctx ends. While space is tight, it frees space in between too.
 func (k *LogKeeper) Run(ctx context.Context) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
 	release := time.NewTicker(releaseEvery)
 	defer release.Stop()
+	hurry := time.NewTicker(tightEvery)
+	defer hurry.Stop()
 	failures := loop.Failures{Log: k.Logger, Action: "free log space"}
 	for {
 		select {
 		case <-tick.C:
 			failures.Note(ctx, k.Round(ctx))
+		case <-hurry.C:
+			if stats := k.Log.Stats(); tight(stats) {
+				failures.Note(ctx, k.free(ctx, stats, true))
+			}
 		case <-release.C:
 			k.release(ctx)
 		case <-ctx.Done():
@@ -137,7 +157,7 @@ func (k *LogKeeper) release(ctx context.Context) {
 	floor := k.Machine.Floor() // first, so that Kept has seen every entry below it
 	free := min(floor, k.Machine.Kept(), k.Machine.KeptForJobs())
 	// Every entry leaves the floor just above the horizon, this one included. That alone is no reason.
-	if k.span(k.Log.Stats(), k.Machine.Horizon()+1, free) >= k.SegmentBytes {
+	if k.span(k.Machine.Horizon()+1, free) >= k.SegmentBytes {
 		_, _ = k.propose(ctx, command.Yield{Index: free}) // on failure, the next second releases it
 	}
 }
@@ -147,24 +167,39 @@ func (k *LogKeeper) Round(ctx context.Context) error {
 	stats := k.Log.Stats()
 	short := stats.LowWater || stats.MaxBytes > 0 && stats.RetainedBytes >= stats.MaxBytes/4*3
 	k.earn(short)
-	err := k.dropOldest(ctx, stats)
+	return errors.Join(k.dropOldest(ctx, stats), k.free(ctx, stats, short))
+}
+
+// free deletes and carries what it can.
+func (k *LogKeeper) free(ctx context.Context, stats wal.Stats, short bool) error {
 	if short {
-		err = errors.Join(err, k.makeRoom(ctx, stats))
-	}
-	if err != nil {
-		return err
+		if err := k.makeRoom(ctx, stats); err != nil {
+			return err
+		}
 	}
 	if !k.Cluster.IsLeader() {
-		k.pass = 0
+		k.pass, k.lapEnd = 0, 0
 		return nil
 	}
 	if k.pass == 0 {
-		if k.pass = k.target(stats, short); k.pass == 0 {
+		if k.pass = k.nextPass(k.Log.Stats(), short); k.pass == 0 {
 			return nil
 		}
-		k.Logger.Info("carrying old events forward to free log space", "floor", k.Machine.Floor(), "to", k.pass)
 	}
 	return k.carry(ctx)
+}
+
+// nextPass returns the floor that the next pass aims for, or 0.
+func (k *LogKeeper) nextPass(stats wal.Stats, short bool) uint64 {
+	if k.lapEnd > 0 {
+		return k.lapStep(stats)
+	}
+	to := k.target(stats, short)
+	if to == 0 {
+		return k.lapStep(stats)
+	}
+	k.Logger.Info("carrying old events forward to free log space", "floor", k.Machine.Floor(), "to", to)
+	return to
 }
 
 // earn adds one round's allowance to the carry budget.
@@ -178,7 +213,7 @@ func (k *LogKeeper) earn(short bool) {
 		extra = spareShort
 	}
 	if k.accepted > 0 && total > k.accepted { // deleting a channel lowers the total
-		extra += int64(total-k.accepted) / share
+		extra += int64(total-k.accepted) / carryPart
 	}
 	k.accepted = total
 	k.budget = min(k.budget+extra, budgetMost)
@@ -187,36 +222,53 @@ func (k *LogKeeper) earn(short bool) {
 // makeRoom overrides retention.keep and takes snapshots, which would not be due without new events.
 func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 	floor, horizon := k.Machine.Floor(), k.Machine.Horizon()
-	if to := min(middle(stats), floor); to > horizon && time.Since(k.yieldedAt) >= yieldEvery {
+	if to := min(middle(stats), floor); to > horizon && (tight(stats) || time.Since(k.yieldedAt) >= yieldEvery) {
 		if _, err := k.propose(ctx, command.Yield{Index: to}); err != nil {
 			return err
 		}
-		k.yieldedAt = time.Now()
 		if k.metrics != nil {
 			k.metrics.yields.Inc()
 		}
-		k.Logger.Warn("log space is low; deleting events before retention.keep expires", "from", horizon, "to", to, "retained", stats.RetainedBytes, "low", stats.LowWater)
+		if time.Since(k.yieldedAt) >= yieldEvery {
+			k.yieldedAt = time.Now()
+			k.Logger.Warn("log space is low; deleting events before retention.keep expires", "from", horizon, "to", to, "retained", stats.RetainedBytes, "low", stats.LowWater)
+		}
 	}
-	if !k.held(stats) || time.Since(k.snapshotAt) < snapshotEvery {
+	k.Cluster.ReleaseLog()
+	pause := snapshotEvery
+	if tight(stats) && !stats.LowWater {
+		pause = min(pause, 10*k.snapshotTook)
+	}
+	if !k.held(stats) || time.Since(k.snapshotAt) < pause {
 		return nil
 	}
 	k.snapshotAt = time.Now()
-	if err := k.Cluster.TakeSnapshot(); err != nil {
+	err := k.Cluster.TakeSnapshot()
+	if k.snapshotTook = time.Since(k.snapshotAt); err != nil {
 		return err
 	}
-	if stats = k.Log.Stats(); stats.Segments < 2 || !full(stats) || !k.held(stats) {
+	if stats = k.Log.Stats(); stats.Segments < 2 || !nearlyFull(stats) || !k.held(stats) {
 		return nil
 	}
 	return k.push(ctx, stats)
 }
 
-// full reports whether node/api rejects new events for lack of space.
-func full(s wal.Stats) bool { return s.LowWater || s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes }
+// tight reports whether space must be freed without pause. Snapshots may then take a tenth of the time.
+func tight(s wal.Stats) bool { return s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/16*13 }
+
+// nearlyFull reports whether ingest may be rejecting new events for lack of space, even those of a lone channel.
+func nearlyFull(s wal.Stats) bool {
+	return s.LowWater || s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/16*15
+}
 
 // held reports whether Raft and the snapshots alone retain at least one segment.
 func (k *LogKeeper) held(s wal.Stats) bool {
-	behind := max(min(k.Cluster.LogMayGo(), s.Allowed+1), s.First)
-	return k.span(s, behind, k.wanted()) >= k.SegmentBytes
+	return k.span(k.released(s), k.wanted()) >= k.SegmentBytes
+}
+
+// released returns the index below which Raft and the snapshots need nothing.
+func (k *LogKeeper) released(s wal.Stats) uint64 {
+	return max(min(k.Cluster.LogMayGo(), s.Allowed+1), s.First)
 }
 
 // wanted returns the index below which nothing is needed or kept.
@@ -236,12 +288,9 @@ func (k *LogKeeper) push(ctx context.Context, s wal.Stats) error {
 // middle returns the index with half of the log before it.
 func middle(s wal.Stats) uint64 { return s.First + (s.Last-s.First)/2 }
 
-// span estimates the bytes of log between two indexes.
-func (k *LogKeeper) span(s wal.Stats, from, to uint64) int64 {
-	if from >= to || s.Last <= s.First {
-		return 0
-	}
-	return int64(float64(s.RetainedBytes) * float64(to-from) / float64(s.Last-s.First+1))
+// span returns the bytes of log between two indexes.
+func (k *LogKeeper) span(from, to uint64) int64 {
+	return max(k.Log.SizeFrom(from)-k.Log.SizeFrom(to), 0)
 }
 
 // target returns the floor that carrying could reach, or 0 if it is not worthwhile.
@@ -251,14 +300,14 @@ func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 		limit = max(limit, middle(stats))
 	}
 	floor := k.Machine.Floor()
-	if floor >= limit || k.Machine.CarriedTotal().Spans+carryEvents > fsm.MaxCarriedSpans {
+	if floor >= limit || k.Machine.CarriedSpans()+carryEvents > fsm.MaxCarriedSpans {
 		return 0
 	}
 	times := uint64(worth)
 	if short {
 		times = worthShort
 	}
-	gain := k.span(stats, max(floor, stats.First), limit)
+	gain := k.span(max(floor, stats.First), limit)
 	if gain < k.SegmentBytes { // no segment would be freed
 		return 0
 	}

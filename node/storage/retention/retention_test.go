@@ -30,6 +30,8 @@ type bedCluster struct {
 	mayGo   uint64 // 0: the tip
 }
 
+func (c *bedCluster) ReleaseLog() {}
+
 func (c *bedCluster) IsLeader() bool { return !c.follows }
 
 func (c *bedCluster) LogMayGo() uint64 {

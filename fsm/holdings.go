@@ -1,0 +1,132 @@
+package fsm
+
+// Rows counts the state that failed deliveries leave on every node. Unlike the rest of the state, it grows with each
+// event. The state machine only counts it; owners and ingest keep it within its bounds.
+type Rows struct {
+	Letters int64 // open dead letters and poison, and the remains of closed ones
+	Retries int64 // batches with a failed attempt, also parked ones
+}
+
+// closedPerLetter closed letters take as much memory as an open one. They stay until their whole range is closed.
+const closedPerLetter = 16
+
+func (r *Rows) add(c *channel) {
+	for _, e := range c.emitters {
+		open := e.dead + e.poison
+		r.Letters += int64(open + (e.letterSlots-open)/closedPerLetter)
+		r.Retries += int64(len(e.retries))
+	}
+}
+
+// RowsOf returns the rows of one channel, and those of all channels.
+func (m *Machine) RowsOf(channelIndex uint64) (own, all Rows) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, c := range m.mu.order {
+		all.add(c)
+		if c.index == channelIndex {
+			own.add(c)
+		}
+	}
+	return own, all
+}
+
+// Holding is what one channel holds of the resources that all channels share. Sizes are estimates, in uncompressed bytes.
+type Holding struct {
+	Channel      string
+	ChannelIndex uint64
+	Rows
+	Needed  int64 // size of the events that pending deliveries and dead letters keep in the log
+	Written int64 // size of all events above the horizon
+	Ranges  int64 // carried spans; see MaxCarriedSpans
+}
+
+// Holdings returns the holding of each channel that has one, and their sum.
+func (m *Machine) Holdings() (each []Holding, all Holding) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, c := range m.mu.order {
+		h := Holding{Needed: int64(c.neededBytes()), Ranges: int64(c.carried.spans)}
+		h.add(c)
+		if p, ok := c.points.after(func(p *point) bool { return p.index < m.mu.horizon }); ok {
+			h.Written = int64(logBytes(c.bytes-p.bytes, c.seq+1-p.seq))
+		}
+		if h == (Holding{}) {
+			continue
+		}
+		h.Channel, h.ChannelIndex = c.spec.Name, c.index
+		each = append(each, h)
+		all.add(c)
+		all.Needed += h.Needed
+		all.Written += h.Written
+		all.Ranges += h.Ranges
+	}
+	return each, all
+}
+
+// logBytes adds the envelopes to the size of events.
+func logBytes(bytes, events uint64) uint64 { return bytes + 48*events }
+
+// neededBytes is exact for carried events. For the others it assumes the mean size since the oldest of them.
+func (c *channel) neededBytes() uint64 {
+	var same, selected uint64 // emitters without a filter mostly need the same events, and the others different ones
+	from := c.tip()
+	for _, e := range c.emitters {
+		if n := e.pending() + e.dead + e.poison; e.routes() {
+			selected += n
+		} else {
+			same = max(same, n)
+		}
+		if e.frontier() < c.seq && e.need.seq < from.seq {
+			from = e.need
+		}
+		if seq, l := e.oldestUncarried(); l != nil && seq < from.seq {
+			from, _ = c.points.find(func(p *point) bool { return p.seq <= seq })
+		}
+	}
+	since := c.seq + 1 - from.seq
+	uncarried := min(same+selected-min(same+selected, c.carried.events), since)
+	if uncarried == 0 {
+		return logBytes(c.carried.bytes, c.carried.events)
+	}
+	return logBytes(c.carried.bytes+share(c.bytes-from.bytes, uncarried, since), c.carried.events+uncarried)
+}
+
+// CarriedSpans is CarriedTotal().Spans in constant time.
+func (m *Machine) CarriedSpans() int64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return int64(m.mu.locations.spans)
+}
+
+// OldestLetters returns the dead letters and poison among the oldest eighth of what each emitter of a channel has not
+// delivered, up to limit. It leaves out claimed ones, and those whose event is still pending at another emitter.
+func (m *Machine) OldestLetters(channelIndex uint64, limit int) (all []DeadLetter) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	c := m.mu.channels[channelIndex]
+	if c == nil {
+		return nil
+	}
+	for _, e := range c.emitters {
+		left := min((e.pending()+e.dead+e.poison+7)/8, uint64(limit/len(c.emitters)))
+		for l := range e.openLetters(LetterQuery{}, 0) {
+			if left == 0 {
+				break
+			}
+			if left--; !l.Claimed && !c.isPending(l.Seq) {
+				all = append(all, l)
+			}
+		}
+	}
+	return all
+}
+
+func (c *channel) isPending(seq uint64) bool {
+	for _, e := range c.emitters {
+		if !e.has(seq) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,122 @@
+package owner
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/internal/delivery"
+	"penstock/node/storage/retention"
+)
+
+// RowGate keeps the state that this node's emitters commit for failed deliveries within dead_letter.max_open. It is safe
+// for concurrent use.
+type RowGate struct {
+	machine *fsm.Machine
+	maxOpen int64
+
+	mu      sync.Mutex
+	written []*write // on the volume or on their way there, and not yet in the applied state
+}
+
+// write is a group of dead letters. The outcome of the last one is committed last.
+type write struct {
+	delivery.EmitterRef
+	epoch, last uint64
+	letters     int64
+}
+
+// NewRowGate returns a gate for all emitters of a node.
+func NewRowGate(m *fsm.Machine, maxOpen int64) *RowGate {
+	return &RowGate{machine: m, maxOpen: maxOpen}
+}
+
+// admit calls store if the letters, which are all of one emitter, fit their channel's share. A nil gate admits all.
+func (g *RowGate) admit(letters []emit.DeadLetter, store func() error) error {
+	if g == nil || len(letters) == 0 {
+		return store()
+	}
+	last := &letters[len(letters)-1]
+	w := &write{EmitterRef: last.EmitterRef, epoch: last.Epoch, last: last.Seq, letters: int64(len(letters))}
+	if err := g.reserve(w); err != nil {
+		return err
+	}
+	err := store()
+	if err != nil {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.written = slices.DeleteFunc(g.written, func(x *write) bool { return x == w })
+	}
+	return err
+}
+
+func (g *RowGate) reserve(next *write) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	// Forget before counting. A write that is applied in between then counts twice, and not never.
+	g.written = slices.DeleteFunc(g.written, func(w *write) bool {
+		e, ok := g.machine.Emitter(w.EmitterRef)
+		repeated := w.EmitterRef == next.EmitterRef && w.last == next.last
+		return !ok || e.Epoch != w.epoch || repeated || g.machine.Resolved(w.EmitterRef, w.last)
+	})
+	ch, _ := g.machine.ChannelByIndex(next.ChannelIndex)
+	own, all := g.machine.RowsOf(next.ChannelIndex)
+	use, owners := retention.LetterUse(own, all, g.maxOpen), g.owners(ch)
+	for _, w := range g.written {
+		if w.ChannelIndex == next.ChannelIndex {
+			use.Own, use.Used = use.Own+w.letters*owners, use.Used+w.letters*owners
+		} else {
+			use.Used += w.letters
+		}
+	}
+	if !use.Fits(next.letters*owners) && (use.Used > 0 || next.letters > g.maxOpen) {
+		return fmt.Errorf("channel %s has its share of the open dead letters, %d of %d: replay or discard its dead letters, or raise dead_letter.max_open",
+			ch.Name, own.Letters, g.maxOpen)
+	}
+	g.written = append(g.written, next)
+	return nil
+}
+
+// owners counts the nodes that own emitters of the channel. Each may be writing as much as this one.
+func (g *RowGate) owners(ch fsm.ChannelInfo) int64 {
+	nodes := map[string]bool{}
+	for i := range ch.Spec.Emitters {
+		e, _ := g.machine.EmitterNamed(ch.Index, ch.Spec.Emitters[i].Name)
+		nodes[e.Owner] = true
+	}
+	return int64(max(len(nodes), 1))
+}
+
+// withinShare leaves out the first failures of batches while the channel has its share of the rows for them. The
+// batches stay pending and are retried. To hold the emitter instead would keep it from ever freeing a row.
+func (p *proposer) withinShare(outcomes []emit.Outcome) []emit.Outcome {
+	g, failed := p.deps.Rows, func(o emit.Outcome) bool { return o.Kind == delivery.Failed }
+	if g == nil || !slices.ContainsFunc(outcomes, failed) {
+		return outcomes
+	}
+	own, all := g.machine.RowsOf(p.info.ChannelIndex)
+	use := retention.RetryUse(own, all, g.maxOpen)
+	kept := slices.DeleteFunc(slices.Clone(outcomes), func(o emit.Outcome) bool {
+		if !failed(o) {
+			return false
+		}
+		if _, known := g.machine.Retry(p.info.EmitterRef, o.First); known {
+			return false
+		}
+		if !use.Fits(1) {
+			return true
+		}
+		use.Own, use.Used = use.Own+1, use.Used+1
+		return false
+	})
+	if len(kept) < len(outcomes) && !p.overShare.Swap(true) {
+		p.deps.Logger.Warn("channel has its share of the rows for failed attempts; further batches are retried without one",
+			"channel", p.info.Channel, "emitter", p.info.Emitter, "rows", use.Own, "limit", use.Limit)
+	}
+	if use.Fits(use.Limit / 8) {
+		p.overShare.Store(false)
+	}
+	return kept
+}

@@ -1,0 +1,63 @@
+package retention
+
+import (
+	"context"
+	"sort"
+	"time"
+
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/wal"
+)
+
+// The log is deleted only from its oldest end. Behind a large backlog, the delivered events of other channels would
+// therefore fill it. So the leader carries the whole backlog past them, although that is not worth its cost otherwise.
+// This is a lap. It goes in steps, because each step needs free space until its old segments are deleted.
+
+// stepPause lets the followers delete the old segments of one step before the next.
+const stepPause = tightEvery * 3 / 2
+
+// lapStep returns the floor that the next step of a lap aims for, or 0 if none is due.
+func (k *LogKeeper) lapStep(s wal.Stats) uint64 {
+	floor, limit := k.Machine.Floor(), int64(capacity(s))
+	pinned := k.Log.SizeFrom(floor)
+	if k.lapEnd > 0 && (floor > k.lapEnd || pinned < limit/4*3) {
+		k.Logger.Info("finished carrying the backlog", "pinned", pinned)
+		k.lapEnd, k.lapDone = 0, s.Last
+	}
+	if s.LowWater || time.Since(k.steppedAt) < stepPause || k.Machine.CarriedSpans()+carryEvents > fsm.MaxCarriedSpans {
+		return 0
+	}
+	if k.lapEnd == 0 {
+		// The last lap may have freed nothing. The next one waits until the log has grown.
+		if limit == 0 || pinned < limit/16*13 || k.Log.SizeFrom(k.lapDone+1) < limit/64 {
+			return 0
+		}
+		k.lapEnd = s.Last
+		k.Logger.Warn("a backlog pins most of the log; carrying all of it to free the space behind it", "pinned", pinned, "limit", limit)
+	}
+	// The steps under way leave half of the room to producers. They may always take two segments, or a full log would
+	// stay full.
+	room := max((limit/16*15-pinned)/2, 2*k.SegmentBytes) - k.underWay(s, floor)
+	if room <= 0 {
+		return 0
+	}
+	room, k.budget = min(room, budgetMost), 2*budgetMost // a step may end a little beyond its aim
+	entries := sort.Search(int(k.lapEnd-floor), func(n int) bool { return k.span(floor, floor+uint64(n)+1) >= room })
+	return floor + uint64(entries) + 1
+}
+
+// underWay returns the bytes below the floor that will be deleted without a further step.
+func (k *LogKeeper) underWay(s wal.Stats, floor uint64) int64 {
+	if !k.held(s) { // no snapshot is due, so the rest stays
+		floor = min(floor, k.released(s))
+	}
+	return s.RetainedBytes - k.Log.SizeFrom(max(floor, 1)-1) // the log keeps the entry before it
+}
+
+// endStep gives up the log behind a step at once, whatever retention.keep says.
+func (k *LogKeeper) endStep(ctx context.Context) error {
+	_, err := k.propose(ctx, command.Yield{Index: k.pass})
+	k.pass, k.steppedAt = 0, time.Now()
+	return err
+}

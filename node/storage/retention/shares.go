@@ -1,0 +1,69 @@
+package retention
+
+import (
+	"fmt"
+	"slices"
+
+	"penstock/fsm"
+	"penstock/internal/share"
+	"penstock/wal"
+)
+
+// logUse is a channel's use of the log by the events that it still needs. The reserve is a quarter, because carrying
+// needs room too.
+//
+// The state knows only uncompressed sizes, without the log's padding. The size on disk corrects them: the events cannot
+// take more, and whatever else is there takes room as well, except for a sixteenth that is about to be freed.
+func logUse(own, all fsm.Holding, onDisk int64, s wal.Stats) share.Use {
+	limit := int64(capacity(s))
+	used := max(min(all.Needed, onDisk), onDisk-limit/16)
+	return share.Use{Limit: limit, Reserve: limit / 4, Used: used, Own: min(own.Needed, onDisk)}
+}
+
+// lastRoomUse is a channel's use of the log by all its events. It matters while events arrive faster than the log is freed.
+func lastRoomUse(own fsm.Holding, s wal.Stats) share.Use {
+	limit := int64(capacity(s))
+	return share.Use{Limit: limit, Reserve: limit / 16, Used: s.RetainedBytes, Own: own.Written}
+}
+
+func rangeUse(own, all fsm.Holding) share.Use {
+	return share.Use{Limit: fsm.MaxCarriedSpans, Used: all.Ranges, Own: own.Ranges}
+}
+
+// LetterUse is a channel's use of dead_letter.max_open.
+func LetterUse(own, all fsm.Rows, maxOpen int64) share.Use {
+	return share.Use{Limit: maxOpen, Used: all.Letters, Own: own.Letters}
+}
+
+// RetryUse is a channel's use of the rows for failed attempts. They have room of their own, half of dead_letter.max_open,
+// because they could otherwise keep their own batches from becoming dead letters.
+func RetryUse(own, all fsm.Rows, maxOpen int64) share.Use {
+	return share.Use{Limit: maxOpen / 2, Used: all.Retries, Own: own.Retries}
+}
+
+// CheckShare returns an error for the producer if a channel may not add that many bytes to the log. It is cheap unless the
+// log or the carried ranges are short.
+func CheckShare(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, bytes int64) error {
+	const remedy = "repair or resume its emitters, and replay or discard its dead letters"
+	limit := int64(capacity(s))
+	bytes = min(bytes, limit/8) // a small log must still take a large request
+	logShort := s.RetainedBytes+bytes > limit/4*3
+	if !logShort && m.CarriedSpans() < fsm.MaxCarriedSpans/2 {
+		return nil
+	}
+	each, all := m.Holdings()
+	var own fsm.Holding
+	if i := slices.IndexFunc(each, func(h fsm.Holding) bool { return h.ChannelIndex == ch.Index }); i >= 0 {
+		own = each[i]
+	}
+	switch needed := logUse(own, all, s.RetainedBytes, s); {
+	case !rangeUse(own, all).Fits(0):
+		return fmt.Errorf("channel %s has its share of the carried ranges, %d of %d; %s", ch.Name, own.Ranges, fsm.MaxCarriedSpans, remedy)
+	case !logShort:
+	case !needed.Fits(0):
+		return fmt.Errorf("channel %s has its share of the log, about %d of %d bytes; %s, or raise wal.max_bytes", ch.Name, needed.Own, limit, remedy)
+	case !lastRoomUse(own, s).Fits(bytes):
+		return fmt.Errorf("channel %s has its share of the log, because it writes faster than the log is freed; repeat later, or raise wal.max_bytes", ch.Name)
+	}
+	return nil
+}

@@ -1,0 +1,224 @@
+package retention
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+	"penstock/internal/testkit/heap"
+	"penstock/internal/testkit/systems"
+	"penstock/node/internal/testbed"
+	"penstock/node/storage/logread"
+	"penstock/wal"
+)
+
+// smallLog is a keeper on a real log with a limit of 8 MiB.
+type smallLog struct {
+	*testbed.Bed
+	*LogKeeper
+	log boundLog
+}
+
+func newSmallLog(t *testing.T) *smallLog {
+	b, log := testbed.NewOnWAL(t)
+	l := &smallLog{Bed: b, log: boundLog{log, 8 << 20}}
+	l.LogKeeper = &LogKeeper{
+		Machine: b.Machine, Reader: logread.New(log, b.Machine, 1<<20), Cluster: &raftLike{bedCluster: bedCluster{Bed: b}, log: log}, Log: l.log,
+		SegmentBytes: wal.MinSegmentBytes, MaxBytes: l.log.most, MaxOpen: 1 << 20, Trailing: trailing, Logger: slog.New(slog.DiscardHandler),
+	}
+	return l
+}
+
+// offer sends 64 events that do not compress, about 32 KiB in all, unless ingest would refuse them.
+func (l *smallLog) offer(name string) error {
+	ch, _ := l.Bed.Machine.Channel(name)
+	if s := l.log.Stats(); s.RetainedBytes >= s.MaxBytes {
+		return fmt.Errorf("the log is full")
+	} else if err := CheckShare(l.Bed.Machine, s, ch, 32<<10); err != nil {
+		return err
+	}
+	events := make([]event.Event, 64)
+	for i := range events {
+		events[i] = testbed.Event("")
+		events[i].Data, events[i].DataKind = make([]byte, 400), event.DataBinary
+		_, _ = rand.Read(events[i].Data)
+	}
+	l.Commit(l.RequestOf(name, events...))
+	return nil
+}
+
+func (l *smallLog) fill(name string) (err error) {
+	for err == nil {
+		err = l.offer(name)
+	}
+	return err
+}
+
+func TestSec03BacklogsLeaveRoomInTheLogForAnotherChannel(t *testing.T) {
+	l := newSmallLog(t)
+	for _, name := range []string{"evil", "evil2", "evil3", "honest"} {
+		l.Put(channel(name, time.Hour, 1))
+	}
+	require.Regexp(t, "channel evil has its share of the log.*discard.*wal.max_bytes", l.fill("evil"))
+	require.InEpsilon(t, l.MaxBytes/4*3, l.log.SizeFrom(1), 0.1, "a lone channel")
+	require.ErrorContains(t, l.fill("evil2"), "share")
+	require.ErrorContains(t, l.fill("evil3"), "share")
+	require.NoError(t, l.offer("honest"))
+}
+
+func TestSec03DeliveredEventsBehindABacklogAreFreed(t *testing.T) {
+	systems.Only(t)
+	l := newSmallLog(t)
+	evil := l.Put(channel("evil", time.Hour, 1))
+	l.Put(channel("honest", time.Hour, 1))
+	e := l.Own(l.Emitter("honest", "out"), "n1")
+	_ = l.fill("evil")
+	before := shown(t, l.Bed, evil.Index)
+	for n := uint64(0); n < 60; n++ { // more than the quarter that is free
+		require.NoError(t, l.offer("honest"), "request %d", n)
+		l.Report(e, command.Outcome{First: 64*n + 1, Last: 64*n + 64, Kind: delivery.Delivered})
+		for range 16 {
+			l.snapshotAt, l.steppedAt = time.Time{}, time.Time{}
+			require.NoError(t, l.Round(t.Context()))
+			require.Eventually(t, func() bool { return l.log.Stats().RetainedBytes < l.log.SizeFrom(1)+2*wal.MinSegmentBytes }, 5*time.Second, time.Millisecond,
+				"the log deletes segments in the background")
+		}
+	}
+	require.Equal(t, before, shown(t, l.Bed, evil.Index))
+}
+
+func TestSec03TheLastRoomInTheLogIsForChannelsThatWriteLittle(t *testing.T) {
+	b := testbed.New(t)
+	evil, honest := channel("evil", time.Hour, 1), channel("honest", time.Hour, 1)
+	evil.Emitters = nil // nothing is pending, so only retention.keep holds the log
+	flooder, quiet := b.Put(evil), b.Put(honest)
+	b.Send("evil", make([]string, 1000)...)
+	s := wal.Stats{MaxBytes: 100_000, RetainedBytes: 90_000, FreeBytes: -1}
+	require.NoError(t, CheckShare(b.Machine, s, flooder, 100))
+	s.RetainedBytes = 95_000
+	require.ErrorContains(t, CheckShare(b.Machine, s, flooder, 100), "writes faster")
+	require.NoError(t, CheckShare(b.Machine, s, quiet, 100))
+}
+
+func TestSec03AChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
+	systems.Only(t)
+	const n = 1 << 16
+	b := testbed.New(t)
+	evil, honest := b.Put(channel("evil", 1, 1)), b.Put(channel("honest", 1, 1))
+	request, roomy := b.Request("evil", make([]string, n)...), wal.Stats{MaxBytes: 1 << 40, FreeBytes: -1}
+	for first := uint64(1); first <= fsm.MaxCarriedSpans/16*15; first += n {
+		require.NoError(t, CheckShare(b.Machine, roomy, evil, 0))
+		index, _ := b.Commit(request)
+		carry := command.Carry{ChannelIndex: evil.Index, First: first, Body: request.Body}
+		for i := range uint32(n) {
+			carry.Spans = append(carry.Spans, command.Span{Position: event.Position{Index: index, Ordinal: i}, Count: 1})
+		}
+		b.Commit(carry)
+	}
+	require.ErrorContains(t, CheckShare(b.Machine, roomy, evil, 0), "channel evil has its share of the carried ranges")
+	require.NoError(t, CheckShare(b.Machine, roomy, honest, 0))
+}
+
+func TestSec03DropOldestTakesTheLargestHoldersLettersFirst(t *testing.T) {
+	for cause, limit := range map[string]func(*LogKeeper, *bedLog){
+		"the log is full":              func(_ *LogKeeper, l *bedLog) { l.stats.MaxBytes = l.stats.RetainedBytes / 3 * 4 },
+		"dead_letter.max_open reached": func(k *LogKeeper, _ *bedLog) { k.MaxOpen = 1000 },
+	} {
+		b := testbed.New(t)
+		b.Put(channel("honest", 1, 1))
+		b.Put(channel("evil", 1, 1))
+		b.Fail("honest", 10)
+		for range 40 {
+			b.Fail("evil", 21)
+		}
+		k, c, l := keeperOn(b)
+		c.follows = true
+		_, all := b.Machine.Holdings()
+		k.MaxOpen, l.stats = 1<<20, wal.Stats{RetainedBytes: all.Needed / 2, MaxBytes: all.Needed, FreeBytes: -1}
+		var dropped []fsm.DeadLetter
+		k.Drop = func(_ context.Context, why string, letters []fsm.DeadLetter) error {
+			require.Equal(t, cause, why)
+			dropped = letters
+			return nil
+		}
+		require.NoError(t, k.Round(t.Context()))
+		require.Empty(t, dropped, "there is room")
+		limit(k, l)
+		require.NoError(t, k.Round(t.Context()))
+		require.Len(t, dropped, 840/8, cause)
+		require.Equal(t, "evil", dropped[0].Channel)
+		require.EqualValues(t, 1, dropped[0].Seq)
+	}
+}
+
+func TestDropOldestMakesOnlyTheLargestHolderGiveUpDeliveries(t *testing.T) {
+	b := testbed.New(t)
+	b.Put(channel("honest", 1, 1))
+	b.Put(channel("evil", 1, 1))
+	b.Send("honest", make([]string, 10)...)
+	for range 40 {
+		b.Send("evil", make([]string, 21)...)
+	}
+	k, _, l := keeperOn(b)
+	_, all := b.Machine.Holdings()
+	k.MaxBytes, l.stats = 1<<30, wal.Stats{RetainedBytes: all.Needed / 2, MaxBytes: all.Needed / 8 * 5, FreeBytes: -1}
+	require.NoError(t, k.Round(t.Context()))
+	require.False(t, k.Overfull(b.Emitter("evil", "out")), "overflow is block")
+	k.Drop = func(context.Context, string, []fsm.DeadLetter) error { return nil }
+	require.NoError(t, k.Round(t.Context()))
+	require.True(t, k.Overfull(b.Emitter("evil", "out")))
+	require.False(t, k.Overfull(b.Emitter("honest", "out")))
+}
+
+// The worst case is one outcome for each letter, with the longest reason. limits.md states the results.
+func TestSec03ARowOfTheStateTakesLessThanItsStatedMemory(t *testing.T) {
+	const n = 10_000
+	for kind, most := range map[delivery.Kind]int64{delivery.Dead: 900, delivery.Failed: 700} {
+		b := testbed.New(t)
+		b.Put(channel("c", 1, 1))
+		e := b.Own(b.Emitter("c", "out"), "n1")
+		index := b.Send("c", make([]string, n)...).Index
+		outcomes := command.Outcomes{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner}
+		for i := range uint64(n) {
+			o := command.Outcome{First: i + 1, Last: i + 1, Kind: kind, Attempts: 1, At: 1, Reason: strings.Repeat("x", delivery.MaxReason)}
+			if kind == delivery.Dead {
+				o.Positions = []event.Position{{Index: index, Ordinal: uint32(i)}}
+			}
+			outcomes.Outcomes = append(outcomes.Outcomes, o)
+		}
+		entry := command.AppendEntry(nil, b.Now().UnixNano(), [][]byte{command.Encode(outcomes)})
+		each := heap.Kept(func() any {
+			_, err := b.Machine.Apply(index+1, 1, entry)
+			require.NoError(t, err)
+			b.Machine.StateHash()
+			return []any{b, entry}
+		}) / n
+		own, _ := b.Machine.RowsOf(e.ChannelIndex)
+		require.EqualValues(t, n, own.Letters+own.Retries)
+		t.Logf("%v: %d bytes", kind, each)
+		require.Less(t, each, most)
+	}
+}
+
+func TestF14ClosedLettersCountWhileTheirRangeKeepsThem(t *testing.T) {
+	b := testbed.New(t)
+	ch := b.Put(channel("c", 1, 1))
+	b.Fail("c", 1601)
+	e := b.Emitter("c", "out")
+	b.Report(e, command.Outcome{First: 2, Last: 1601, Kind: delivery.Replayed})
+	own, _ := b.Machine.RowsOf(ch.Index)
+	require.EqualValues(t, 101, own.Letters)
+	b.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Replayed})
+	own, _ = b.Machine.RowsOf(ch.Index)
+	require.Zero(t, own.Letters)
+}
