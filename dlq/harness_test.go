@@ -12,6 +12,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 	"penstock/internal/vfs"
 )
 
@@ -41,8 +42,8 @@ func record(n int) Record {
 		RedeliveryCount: 1, Limits: delivery.Limits{TTL: 30 * time.Minute, MaxAttempts: 0, MaxRetries: 5},
 		AttemptCount: 12, FirstFailedAt: at.Add(-time.Hour), LastFailedAt: at,
 		Attempts: []delivery.Attempt{
-			{At: at.Add(-time.Hour), Class: delivery.ClassTransient, Status: 503, Reason: "503 Service Unavailable", Body: []byte("try <later> & again")},
-			{At: at, Class: delivery.ClassTransient, Reason: "connection refused", Body: []byte{0xff, 0}},
+			{At: at.Add(-time.Hour), Class: delivery.ClassTransient, Status: 503, Reason: "503 Service Unavailable", Body: foreign.Stored([]byte("try <later> & again"))},
+			{At: at, Class: delivery.ClassTransient, Reason: "connection refused", Body: foreign.Stored([]byte{0xff, 0})},
 		},
 		Event: event.Event{
 			ID: fmt.Sprintf("e%d", n), Source: "/shop", Type: "order.created", Subject: "käse\u2028", Time: "2026-01-02T03:04:05Z",

@@ -9,6 +9,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 )
 
 // State distinguishes dead letters from poison.
@@ -73,10 +74,10 @@ func (r *Record) line() *line {
 	}
 	for _, a := range r.Attempts {
 		t := lineTry{At: a.At.UTC(), Class: a.Class.String(), Status: a.Status, Error: a.Reason}
-		if utf8.Valid(a.Body) {
-			t.Response = string(a.Body)
+		if body := a.Body.Bytes(); utf8.Valid(body) {
+			t.Response = string(body)
 		} else {
-			t.ResponseBase64 = a.Body
+			t.ResponseBase64 = body
 		}
 		l.Attempts = append(l.Attempts, t)
 	}
@@ -134,9 +135,9 @@ func (l *line) record() (Record, error) {
 		if err != nil {
 			return Record{}, fmt.Errorf("dead letter: attempt: %w", err)
 		}
-		a := delivery.Attempt{At: t.At, Class: class, Status: t.Status, Reason: t.Error, Body: t.ResponseBase64}
+		a := delivery.Attempt{At: t.At, Class: class, Status: t.Status, Reason: t.Error, Body: foreign.Stored(t.ResponseBase64)}
 		if t.Response != "" {
-			a.Body = []byte(t.Response)
+			a.Body = foreign.Stored([]byte(t.Response))
 		}
 		r.Attempts = append(r.Attempts, a)
 	}

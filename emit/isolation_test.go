@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
 )
@@ -221,7 +222,7 @@ func TestPayloadOfWaitingDeliveriesIsShedAndReadAgain(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)
-			w.deliver = result(Result{Class: delivery.ClassTransient, Reason: "503", Body: make([]byte, 1024)})
+			w.deliver = result(Result{Class: delivery.ClassTransient, Reason: "503", Body: foreign.Stored(make([]byte, 1024))})
 			cfg := config()
 			cfg.Order = order
 			cfg.MemoryBytes = 10_000

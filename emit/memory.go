@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 )
 
 // memory counts the bytes that the batches of a Run keep, and drops those that can be read again or spared.
@@ -56,11 +57,11 @@ const historyKept = 8
 
 // remember adds an attempt to the history kept for a dead letter. When memory is short, only the latest
 // attempt is kept, without the response body.
-func (m *memory) remember(bs *batchState, out Outcome, body []byte) {
+func (m *memory) remember(bs *batchState, out Outcome, body foreign.Text) {
 	a := delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: body}
 	if m.remembered > m.limit/2 {
 		m.forget(bs)
-		a.Body = nil
+		a.Body = foreign.Text{}
 	}
 	if len(bs.history) == historyKept {
 		m.remembered -= attemptBytes(bs.history[0])
@@ -77,7 +78,7 @@ func (m *memory) forget(bs *batchState) {
 	bs.history = nil
 }
 
-func attemptBytes(a delivery.Attempt) int { return 96 + len(a.Reason) + len(a.Body) }
+func attemptBytes(a delivery.Attempt) int { return 96 + len(a.Reason) + a.Body.Len() }
 
 // weight estimates the memory used by the deliveries, in bytes.
 func weight(deliveries []Delivery) int {

@@ -57,7 +57,7 @@ func (r *runner) failPart(part *batchState, res Result) {
 	if part.lastFailed = out.At; part.firstFailed.IsZero() {
 		part.firstFailed = out.At
 	}
-	part.history = append(part.history, delivery.Attempt{At: out.At, Class: out.Class, Reason: out.Reason})
+	part.history = append(part.history, delivery.Attempt{At: out.At, Class: out.Class, Reason: out.Reason, Body: res.Body})
 	switch {
 	case r.atMostOnce():
 		r.resolve(part, delivery.Lost, out)

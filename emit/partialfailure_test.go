@@ -188,7 +188,7 @@ func TestF13GoodEventsGoOnBehindAnyNumberOfWaitingOnes(t *testing.T) {
 }
 
 // Few new events arrive, so the retries look like an outage.
-func TestF13ANewEventPassesWhileRetriesAreOnlyProbed(t *testing.T) {
+func TestF13NewEventsPassWhileRetriesAreOnlyProbed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, cfg := newHarness(t), defaultWebhook(spec.OrderNone)
 		g := w.gateway(answerTime, serverError, func(d Delivery) bool { return d.Seq > 20 })
@@ -197,12 +197,14 @@ func TestF13ANewEventPassesWhileRetriesAreOnlyProbed(t *testing.T) {
 		}
 		to := w.target(cfg)
 		defer noError(t, w.startTo(cfg, to))
-		for range 5 {
+		for round := range 5 {
 			time.Sleep(time.Minute)
 			require.True(t, to.Status().Open)
-			w.add(1)
-			time.Sleep(answerTime + time.Millisecond)
-			w.set(func() { require.WithinDuration(t, time.Now(), w.began.Add(g.lastAt()), 2*answerTime) })
+			for range 4 {
+				w.add(1)
+			}
+			time.Sleep(time.Millisecond)
+			w.set(func() { require.Len(t, g.accepted, 4*(round+1)) })
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 	"penstock/internal/spec"
 )
 
@@ -176,14 +177,14 @@ func TestClockStepsDoNotMoveRetries(t *testing.T) { // S21
 func TestPermanentIsADeadLetterAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 404, Reason: "404 Not Found", Body: []byte("gone")})
+		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 404, Reason: "404 Not Found", Body: foreign.Stored([]byte("gone"))})
 		w.add(3)
 		stop := w.start(config())
 		time.Sleep(time.Minute)
 		noError(t, stop)
 		require.Len(t, w.sends, 1)
 		require.Len(t, w.letters, 3)
-		require.Equal(t, []byte("gone"), w.letters[0].History[0].Body)
+		require.Equal(t, foreign.Stored([]byte("gone")), w.letters[0].History[0].Body)
 		require.Len(t, w.outcomes, 1)
 		o := w.outcomes[0]
 		require.Equal(t, delivery.Dead, o.Kind)

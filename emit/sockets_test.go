@@ -139,7 +139,7 @@ func TestB15RefusedEventsEndAndTheOthersArrive(t *testing.T) {
 			require.Equal(t, delivery.ClassAuth, l.Class)
 			require.Equal(t, "403 Forbidden", l.Reason)
 			require.Len(t, l.History, 3)
-			require.Equal(t, "who are you", string(l.History[2].Body))
+			require.Equal(t, "who are you", l.History[2].Body.For(true))
 			continue
 		}
 		require.Equal(t, delivery.ClassPermanent, l.Class)

@@ -8,6 +8,7 @@ import (
 
 	"penstock/emit/target"
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 )
 
 // Control lets operators look into a Run and retry a stuck batch: one that has failed and blocks a lane.
@@ -39,7 +40,7 @@ type Waiting struct {
 	// Behind is the first sequence number of the batch that blocks its lane, or 0.
 	Behind uint64 `json:"behind,omitempty"`
 	// Response is the start of the last answer to that batch, or else to its own. It may quote the event.
-	Response []byte `json:"response,omitempty"`
+	Response foreign.Text `json:"response,omitzero"`
 	// KeyHeld is the remaining time for which the destination has rate-limited its key.
 	KeyHeld time.Duration `json:"key_held,omitempty"`
 	// Pace is the number of requests per second to which refusals have slowed the emitter, or 0.

@@ -16,7 +16,7 @@ func AlreadyThere() *Result { return &Result{Status: StatusAlreadyThere} }
 
 // Failed says that the event was not delivered, and why.
 func Failed(class Class, err error) *Result {
-	return &Result{Status: StatusFailed, Failure: class, Reason: message(err)}
+	return &Result{Status: StatusFailed, Failure: class, Reason: codedMessage(err)}
 }
 
 // All gives every event of the batch the same result.
@@ -57,8 +57,8 @@ type classified struct {
 func (c classified) Unwrap() error              { return c.error }
 func (c classified) GRPCStatus() *status.Status { return status.New(c.code, c.Error()) }
 
-// maxMessage keeps a result within the 1 KiB that the node allows on average.
-const maxMessage = 1000
+// maxMessage keeps a result within the 1 KiB that the node allows on average, with its code.
+const maxMessage = 940
 
 // message returns valid UTF-8, because protobuf refuses any other string.
 func message(err error) string {

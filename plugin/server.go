@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 
 	"penstock/plugin/pluginv1"
 )
@@ -34,7 +35,11 @@ func (s *server) track(ctx context.Context, req any, _ *grpc.UnaryServerInfo, ha
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/10*9)
 		defer cancel()
 	}
-	return handle(ctx, req)
+	answer, err := handle(ctx, req)
+	if codeOf(err) != "" {
+		err = status.Error(status.Code(err), codedMessage(err))
+	}
+	return answer, err
 }
 
 func (s *server) close() error {

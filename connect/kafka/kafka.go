@@ -117,9 +117,17 @@ func beforeDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // classify marks refused credentials and missing ACLs. All other errors are transient, because an operator can fix them.
 func classify(err error) error {
+	err = withCode(err)
 	if isAny(err, kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.TopicAuthorizationFailed,
 		kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed) {
 		return plugin.Auth(err)
+	}
+	return err
+}
+
+func withCode(err error) error {
+	if e, ok := errors.AsType[*kerr.Error](err); ok {
+		return plugin.WithCode(e.Message, err)
 	}
 	return err
 }

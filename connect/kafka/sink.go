@@ -88,9 +88,9 @@ func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, part []*plug
 	case !errors.Is(err, errRefused):
 		return results, err
 	case len(part) == 1 && batch.Parks:
-		return []*plugin.Result{plugin.Failed(plugin.ClassPermanent, err)}, errors.New("an earlier event of the batch is refused")
+		return []*plugin.Result{plugin.Failed(plugin.ClassPermanent, withCode(err))}, errors.New("an earlier event of the batch is refused")
 	case len(part) == 1:
-		return []*plugin.Result{plugin.Failed(plugin.ClassPermanent, err)}, nil
+		return []*plugin.Result{plugin.Failed(plugin.ClassPermanent, withCode(err))}, nil
 	}
 	half := len(part) / 2
 	if results, err = s.bisect(ctx, batch, part[:half]); err != nil {

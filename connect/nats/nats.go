@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -131,6 +132,9 @@ func (s *session) describe(action string, err error) error {
 }
 
 func classify(err error) error {
+	if e, ok := errors.AsType[*jetstream.APIError](err); ok {
+		err = plugin.WithCode(strconv.Itoa(int(e.ErrorCode)), err)
+	}
 	for _, denied := range []error{nats.ErrAuthorization, nats.ErrAuthExpired, nats.ErrAuthRevoked, nats.ErrPermissionViolation} {
 		if errors.Is(err, denied) {
 			return plugin.Auth(err)

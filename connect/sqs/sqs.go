@@ -88,5 +88,5 @@ func (c client) describe(action string, err error) error {
 }
 
 func entryError(e types.BatchResultErrorEntry) error {
-	return fmt.Errorf("%s: %s", aws.ToString(e.Code), aws.ToString(e.Message))
+	return plugin.WithCode(aws.ToString(e.Code), fmt.Errorf("%s: %s", aws.ToString(e.Code), aws.ToString(e.Message)))
 }

@@ -7,6 +7,7 @@ import (
 	"penstock/emit/sink"
 	"penstock/event"
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 	"penstock/internal/spec"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
@@ -68,7 +69,11 @@ func setEvent(out *plugin.Event, e *event.Event) {
 
 // failed is the result when all events failed with err.
 func failed(err error) sink.Result {
-	return sink.Result{Class: classes[plugin.ClassOf(err)], Reason: err.Error()}
+	return sink.Result{Class: classes[plugin.ClassOf(err)], Reason: err.Error(), Body: foreign.In(err)}
+}
+
+func failure(class delivery.Class, err error) sink.Failure {
+	return sink.Failure{Class: class, Reason: err.Error(), Body: foreign.In(err)}
 }
 
 // summarize describes the attempt by its first failure that asks for a retry, or else by its last failure.
@@ -79,7 +84,7 @@ func summarize(b *sink.Batch, failures map[uint64]sink.Failure) sink.Result {
 	res := sink.Result{Failures: failures}
 	for i := range b.Deliveries {
 		if f, ok := failures[b.Deliveries[i].Seq]; ok {
-			res.Class, res.Reason = f.Class, f.Reason
+			res.Class, res.Reason, res.Body = f.Class, f.Reason, f.Body
 		}
 		if res.Class == delivery.ClassTransient || res.Class == delivery.ClassAuth {
 			break

@@ -40,7 +40,7 @@ func (s session) prepareAll(ctx context.Context, channel *spec.Channel, b *sink.
 func (s session) prepare(ctx context.Context, channel *spec.Channel, version string) (sink.Failure, error) {
 	schema, known := channel.SchemaOf(version)
 	if !known {
-		return sink.Failure{Class: delivery.ClassPoison, Reason: fmt.Sprintf("dataschema %.128q is not among the channel's schemas", version)}, nil
+		return sink.Failure{Class: delivery.ClassPoison, Reason: "the event's dataschema is not among the channel's schemas"}, nil
 	}
 	if len(schema) == 0 || s.prepared[version] == string(schema) {
 		return sink.Failure{}, nil
@@ -54,5 +54,5 @@ func (s session) prepare(ctx context.Context, channel *spec.Channel, version str
 	if plugin.ClassOf(err) != plugin.ClassPermanent || parks(channel) { // no event may overtake a parked one
 		return sink.Failure{}, err
 	}
-	return sink.Failure{Class: delivery.ClassPermanent, Reason: err.Error()}, nil
+	return failure(delivery.ClassPermanent, err), nil
 }

@@ -4,7 +4,6 @@ package pluginsink
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -91,7 +90,7 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 	}
 	for i, r := range answer.Results {
 		if r.Status == plugin.StatusFailed {
-			failures[batch.Deliveries[i].Seq] = sink.Failure{Class: classes[r.Failure], Reason: p.Clean(r.Reason)}
+			failures[batch.Deliveries[i].Seq] = failure(classes[r.Failure], p.Failure(r.Reason))
 		}
 	}
 	return summarize(b, failures)
@@ -109,7 +108,7 @@ func (s *Sink) getReady(ctx context.Context, p *pluginhost.Process, channel *spe
 	if open.process != p {
 		next, err := s.open(ctx, p, channel.Semantics)
 		if plugin.ClassOf(err) == plugin.ClassPermanent {
-			return errors.New(err.Error()) // transient for the events, because the fault is in the configuration
+			return pluginhost.Transient(err) // the fault is in the configuration, not in the events
 		}
 		if err != nil {
 			return err

@@ -16,6 +16,7 @@ import (
 	"penstock/emit/sink"
 	"penstock/event"
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
@@ -79,15 +80,25 @@ func (b *bed) process() *pluginhost.Process {
 	return p
 }
 
+func text(s string) foreign.Text { return foreign.Stored([]byte(s)) }
+
+func TestSec06AReasonHasTheCodeButNoWordOfThePlugin(t *testing.T) {
+	res := start(t, testplugin.Config{}, spec.Plugin{}).send("refused")
+	for _, res := range []sink.Result{res, res.Of(1)} {
+		require.Equal(t, "plugin test reports an error with the code E42", res.Reason)
+		require.Equal(t, text("it is refused"), res.Body)
+	}
+}
+
 func TestEachProcessIsToldEachVersionOnceBeforeItsFirstEvent(t *testing.T) {
 	b := start(t, testplugin.Config{}, spec.Plugin{})
 	b.channel.Schema = spec.RawJSON(`{}`)
 	b.channel.Schemas = map[string]spec.RawJSON{"v:1": []byte(`{}`), "v:2": []byte(`{"title":"narrow"}`)}
 	require.True(t, b.send("a").OK)
 	require.Equal(t, map[uint64]sink.Failure{
-		2: {Class: delivery.ClassPermanent, Reason: "prepare schema v:2: plugin test: the column would lose data"},
-		3: {Class: delivery.ClassPoison, Reason: `dataschema "v:3" is not among the channel's schemas`},
-		4: {Class: delivery.ClassTransient, Reason: "it is busy"},
+		2: {Class: delivery.ClassPermanent, Reason: "prepare schema v:2: plugin test reports an error", Body: text("the column would lose data")},
+		3: {Class: delivery.ClassPoison, Reason: "the event's dataschema is not among the channel's schemas"},
+		4: {Class: delivery.ClassTransient, Reason: "plugin test reports an error with the code E42", Body: text("it is busy")},
 	}, b.send("b v:1", "c v:2", "d v:3", "busy", "e v:1").Failures)
 	b.process().Kill(errors.New("crash"))
 	require.True(t, b.send("f v:1").OK)
@@ -99,7 +110,7 @@ func TestEachProcessIsToldEachVersionOnceBeforeItsFirstEvent(t *testing.T) {
 func TestARotatedSecretReachesThePluginAndNeverTheLog(t *testing.T) {
 	t.Setenv("PASSWORD", "wrong-horse")
 	b := start(t, testplugin.Config{Password: "${env:PASSWORD}"}, spec.Plugin{})
-	require.Equal(t, sink.Result{Class: delivery.ClassAuth, Reason: "plugin test: password ${env:PASSWORD} is refused"}, b.send("a"))
+	require.Equal(t, sink.Result{Class: delivery.ClassAuth, Reason: "plugin test reports an error", Body: text("password ${env:PASSWORD} is refused")}, b.send("a"))
 	t.Setenv("PASSWORD", "right-horse")
 	require.False(t, b.send("a").OK)
 	require.True(t, b.send("a").OK)
@@ -128,8 +139,8 @@ func requireEnded(t *testing.T, fault string, g spec.Plugin, reason string) {
 		b := start(t, testplugin.Config{Fault: fault}, g)
 		first := b.process()
 		res := b.send("a")
-		require.Equal(t, sink.Result{Class: delivery.ClassTransient, Reason: res.Reason}, res, "the event must be tried again")
-		require.Contains(t, res.Reason, reason)
+		require.Equal(t, sink.Result{Class: delivery.ClassTransient, Reason: res.Reason, Body: res.Body}, res, "the event must be tried again")
+		require.Contains(t, res.Reason+": "+res.Body.For(true), reason)
 		<-first.Done()
 		require.NotSame(t, first, b.process())
 		require.Contains(t, b.read("log"), reason)
@@ -141,7 +152,7 @@ func TestAPluginThatAnswersNonsenseOrDiesIsReplaced(t *testing.T) {
 	requireEnded(t, "no-results", spec.Plugin{}, "0 results for 1 events")
 	requireEnded(t, "no-status", spec.Plugin{}, "result 0 has the status STATUS_UNSPECIFIED")
 	requireEnded(t, "huge-answer", spec.Plugin{}, "its answer to Deliver has more than 1049600 bytes")
-	requireEnded(t, "panic", spec.Plugin{}, "exit status 2; its last output: panic: out of luck")
+	requireEnded(t, "panic", spec.Plugin{}, "exit status 2 after some output: panic: out of luck")
 }
 
 func TestAPluginThatFloodsHangsOrLeaksIsReplaced(t *testing.T) {

@@ -4,12 +4,14 @@ import (
 	"iter"
 
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 )
 
 // Failure is the failure of one event in a batch. Its class is never ClassNone.
 type Failure struct {
 	Class  delivery.Class
 	Reason string
+	Body   foreign.Text
 }
 
 // Of returns the result for one event of the batch.
@@ -18,7 +20,7 @@ func (r Result) Of(seq uint64) Result {
 		return r
 	}
 	f, failed := r.Failures[seq]
-	return Result{OK: !failed, Class: f.Class, Reason: f.Reason}
+	return Result{OK: !failed, Class: f.Class, Reason: f.Reason, Body: f.Body}
 }
 
 // Runs splits deliveries into runs of neighbours with the same result.

@@ -11,6 +11,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 )
 
 // Sink delivers batches to one destination.
@@ -101,10 +102,10 @@ type Result struct {
 	Class delivery.Class
 	// RetryAfter is the delay requested by the destination, or 0.
 	RetryAfter time.Duration
-	// Reason is one human-readable line. It must not contain secrets.
+	// Reason is one human-readable line. Viewers read it, so it has only the node's own words and a code.
 	Reason string
-	// Body is the start of the response, at most BodyKept bytes. It is not replicated.
-	Body []byte
+	// Body is the start of the other system's answer to a failed attempt, at most BodyKept bytes. It is not replicated.
+	Body foreign.Text
 	// Failures is set by a sink that answers for each event, if some failed. It holds them by sequence number, and the
 	// other events are delivered. OK is then false, and Class and Reason are those of one failure.
 	Failures map[uint64]Failure

@@ -3,9 +3,11 @@ package webhook
 import (
 	"bufio"
 	"bytes"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,8 +15,10 @@ import (
 	"testing/iotest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/sink"
 	"penstock/emit/sink/sinktest"
 	"penstock/internal/spec"
 )
@@ -87,8 +91,8 @@ func TestR04BytesBehindAnAnswerFailNoAttempt(t *testing.T) {
 			for req, err := http.ReadRequest(in); err == nil; req, err = http.ReadRequest(in) {
 				_, _ = io.Copy(io.Discard, req.Body)
 				requests.Add(1)
-				_, _ = io.WriteString(c, late+answer+"at once")
-				late = "after the next request"
+				_, _ = io.WriteString(c, late+answer)
+				late = "a body that crosses the next request"
 			}
 		})
 		s, err := New(Config{Webhook: spec.Webhook{URL: "http://" + address}})
@@ -102,15 +106,43 @@ func TestR04BytesBehindAnAnswerFailNoAttempt(t *testing.T) {
 	}
 }
 
+// The later attempts end after the pool has been renewed.
 func TestB16AHangingHandshakeEndsWithTheTimeout(t *testing.T) {
-	closed := make(chan error, 1)
+	const attempts = 4
+	closed := make(chan error, 2*attempts)
 	address := serveConnections(t, func(c net.Conn) {
 		_ = c.SetReadDeadline(time.Now().Add(connectTimeout / 2))
 		_, err := io.Copy(io.Discard, c)
 		closed <- err
 	})
-	s, err := New(Config{Webhook: spec.Webhook{URL: "https://" + address, Timeout: spec.Duration(300 * time.Millisecond)}})
-	require.NoError(t, err)
-	require.Contains(t, s.Deliver(t.Context(), sinktest.Batch("c", "1")).Reason, "within 300ms")
-	require.NoError(t, <-closed, "the connection stayed open")
+	s := newSink(t, "https://"+address, func(c *Config) { c.Webhook.Timeout = spec.Duration(400 * time.Millisecond) })
+	var running sync.WaitGroup
+	for range attempts {
+		running.Go(func() { assert.Contains(t, s.Deliver(t.Context(), sinktest.Batch("c", "1")).Reason, "within 400ms") })
+		time.Sleep(50 * time.Millisecond)
+	}
+	running.Wait()
+	for range attempts {
+		require.NoError(t, <-closed, "a connection stayed open")
+	}
+}
+
+func TestSec07AnErrorPageShowsNoSecretOfTheWebhook(t *testing.T) {
+	t.Setenv("PENSTOCK_TEST_PATH", "path/secret+1")
+	t.Setenv("PENSTOCK_TEST_KEY", "bearer-secret-2")
+	t.Setenv("PENSTOCK_TEST_SIGN", "whsec_c2lnbmluZy1zZWNyZXQ=")
+	for _, padding := range []int{0, sink.BodyKept - 22} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.WriteHeader(http.StatusNotFound)
+			fmt.Fprintf(w, "%sCannot POST %s; %s; %s; %s; want c2lnbmluZy1zZWNyZXQ=",
+				strings.Repeat(" ", padding), r.RequestURI, r.URL.Path, r.Header.Get("Authorization"), r.Header.Get("X-Key"))
+		}))
+		defer server.Close()
+		s := newSink(t, server.URL+"/hooks/${env:PENSTOCK_TEST_PATH}?token=query-secret-3", secrets("${env:PENSTOCK_TEST_SIGN}"), func(c *Config) {
+			c.Webhook.Headers = map[string]string{"Authorization": "Bearer ${env:PENSTOCK_TEST_KEY}", "X-Key": "literal-secret-4"}
+		})
+		page := s.Deliver(t.Context(), sinktest.Batch("c", "1")).Body.For(true)
+		require.Contains(t, page, "Cannot POST /hooks/${")
+		require.NotRegexp(t, "pat|secret|c2ln", page)
+	}
 }

@@ -30,9 +30,11 @@ func TestHole17TheURLTakesSecretsByReference(t *testing.T) {
 	const value = "a/b c+&?#=@%"
 	t.Setenv("PENSTOCK_TEST_TOKEN", value)
 	r := newReceiver(t)
-	r.answer = func(w http.ResponseWriter, req *http.Request) { fmt.Fprint(w, req.URL.Path, req.URL.Query()) }
+	got := make(chan string, 1)
+	r.answer = func(_ http.ResponseWriter, req *http.Request) { got <- fmt.Sprint(req.URL.Path, req.URL.Query()) }
 	s := newSink(t, r.URL+"/${env:PENSTOCK_TEST_TOKEN}?key=${env:PENSTOCK_TEST_TOKEN}")
-	require.Equal(t, "/"+value+"map[key:["+value+"]]", string(s.Deliver(t.Context(), sinktest.Batch("c", "1")).Body))
+	require.True(t, s.Deliver(t.Context(), sinktest.Batch("c", "1")).OK)
+	require.Equal(t, "/"+value+"map[key:["+value+"]]", <-got)
 }
 
 func TestHole17ReservedIPv6RangesAreNotPublic(t *testing.T) {

@@ -40,6 +40,7 @@ func selfSigned(t *testing.T, name string) (cert, key string) {
 
 func TestOwnCAAndClientCertificateRotate(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusTooManyRequests) // a failure that keeps the connection
 		fmt.Fprint(w, r.TLS.PeerCertificates[0].DNSNames[0])
 	}))
 	server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
@@ -57,7 +58,7 @@ func TestOwnCAAndClientCertificateRotate(t *testing.T) {
 		c.Webhook.TLS = spec.WebhookTLS{CA: write("ca", ""), Cert: write("cert", oldCert), Key: write("key", oldKey)}
 	})
 	c := sinktest.Batch("c", "1")
-	seenAs := func() string { return string(s.Deliver(t.Context(), c).Body) }
+	seenAs := func() string { return s.Deliver(t.Context(), c).Body.For(true) }
 
 	require.Contains(t, s.Deliver(t.Context(), c).Reason, "webhook.tls.ca", "an empty file does not mean the system's roots")
 	write("ca", pemOf("CERTIFICATE", server.Certificate().Raw))

@@ -71,7 +71,9 @@ func TestR05AnAttemptIsOneRequest(t *testing.T) {
 
 func TestR17TheQueryOfAStoredURLIsEscaped(t *testing.T) {
 	r := newReceiver(t)
-	r.answer = func(w http.ResponseWriter, req *http.Request) { fmt.Fprint(w, req.RequestURI) }
+	got := make(chan string, 1)
+	r.answer = func(_ http.ResponseWriter, req *http.Request) { got <- req.RequestURI }
 	res := newSink(t, r.URL+`/n?team=on call&q="ü"&sig=a%2Fb+c=&l[]=1`).Deliver(t.Context(), sinktest.Batch("c", "1"))
-	require.Equal(t, `/n?team=on%20call&q=%22%C3%BC%22&sig=a%2Fb+c=&l[]=1`, string(res.Body))
+	require.True(t, res.OK)
+	require.Equal(t, `/n?team=on%20call&q=%22%C3%BC%22&sig=a%2Fb+c=&l[]=1`, <-got)
 }

@@ -9,6 +9,8 @@ import (
 	"net/url"
 	"strings"
 
+	"penstock/emit/sink"
+	"penstock/internal/foreign"
 	"penstock/internal/secret"
 )
 
@@ -25,13 +27,43 @@ type target struct {
 	headers   map[string]string
 	window    []string
 	transport *http.Transport
+	secrets   map[string]string // by reference, except those of TLS, which the destination never gets
 }
+
+// scrub takes in the destination's words. It also hides literal values of the URL and the headers, because only
+// admins may read those.
+func (t *target) scrub(text string) foreign.Text {
+	if text == "" {
+		return foreign.Text{}
+	}
+	var s foreign.Scrubber
+	if u, err := url.Parse(t.url); err == nil {
+		u.Path, u.RawPath = "", "" // viewers can read it
+		s.Add(redacted, u.String())
+	}
+	for _, value := range t.headers {
+		s.Add(redacted, value)
+	}
+	for ref, value := range t.secrets {
+		s.Add(ref, value)
+	}
+	return s.Scrub(text, sink.BodyKept)
+}
+
+const redacted = "[redacted]"
 
 // resolve reads the secrets of one attempt. An error means that a secret is missing or unusable. The events
 // are not at fault, and the next rotation may fix it.
 func (s *Sink) resolve(ctx context.Context) (t target, err error) {
 	t.window = s.window
-	read := func(ref string) (string, error) { return s.secrets.Read(ctx, ref) }
+	read := func(ref string) (string, error) {
+		value, err := s.secrets.Read(ctx, ref)
+		if t.secrets == nil {
+			t.secrets = map[string]string{}
+		}
+		t.secrets[ref] = value
+		return value, err
+	}
 	t.url, err = secret.Replace(s.spec.URL, func(ref string) (string, error) {
 		value, err := read(ref)
 		return pathSafe.Replace(url.QueryEscape(value)), err
@@ -61,7 +93,7 @@ func (s *Sink) resolve(ctx context.Context) (t target, err error) {
 	}
 	pems := s.spec.TLS
 	for _, field := range []*string{&pems.CA, &pems.Cert, &pems.Key} {
-		if *field, err = secret.Replace(*field, read); err != nil {
+		if *field, err = secret.Replace(*field, func(ref string) (string, error) { return s.secrets.Read(ctx, ref) }); err != nil {
 			return t, err
 		}
 	}

@@ -16,7 +16,8 @@
 //     sent.
 //   - Redirects are never followed. With deny_private, only public addresses are dialled.
 //   - A 2xx status is a success, even if reading the response body fails.
-//   - A failure reason never contains the URL, a secret or text from the response.
+//   - A failure reason never contains the URL, a secret or text from the response. The kept part of the response
+//     has no secret of the emitter.
 //   - Each attempt uses at most one connection. It reads up to 64 KiB of the response and keeps 1 KiB.
 //   - Bytes behind an answer are dropped, and fail no later attempt.
 //   - Host names are resolved again at least once a minute, and after repeated failures.
@@ -25,8 +26,9 @@
 package webhook
 
 import (
-	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -40,6 +42,7 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
 )
@@ -119,14 +122,14 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 		if vfs.NoDescriptor(err) { // for a connection, so nothing was sent
 			return sink.NoDescriptor
 		}
-		return sink.Result{Class: delivery.ClassTransient, Reason: s.networkReason(ctx, err)}
+		return sink.Result{Class: delivery.ClassTransient, Reason: s.networkReason(ctx, err), Body: t.scrub(certificateFault(err))}
 	}
 	head := readHead(resp, cancel)
 	if resp.StatusCode >= 200 && resp.StatusCode < 300 {
-		return sink.Result{OK: true, Status: resp.StatusCode, Body: head}
+		return sink.Result{OK: true, Status: resp.StatusCode}
 	}
 	return sink.Result{
-		Status: resp.StatusCode, Class: s.classes.Class(resp.StatusCode), Body: head,
+		Status: resp.StatusCode, Class: s.classes.Class(resp.StatusCode), Body: t.scrub(head),
 		RetryAfter: parseRetryAfter(resp.Header, time.Now()),
 		Reason:     statusReason(resp.StatusCode),
 	}
@@ -142,23 +145,20 @@ var errTimeout = errors.New("timeout")
 
 // readHead returns the start of the response body. It drains the rest, within limits of size and time, so
 // that the connection can be reused. It ignores errors, because the status alone decides the outcome.
-func readHead(resp *http.Response, cancel context.CancelFunc) []byte {
+func readHead(resp *http.Response, cancel context.CancelFunc) string {
 	body := resp.Body
 	if resp.ContentLength == 0 {
 		_ = body.Close()
-		return nil
+		return ""
 	}
 	timer := time.AfterFunc(drainTime, cancel)
 	defer timer.Stop()
-	var head bytes.Buffer
+	var head strings.Builder
 	limited := io.LimitReader(body, drainedBytes)
-	_, _ = io.CopyN(&head, limited, sink.BodyKept)
+	_, _ = io.CopyN(&head, limited, sink.BodyKept+foreign.Lookahead)
 	_, _ = io.Copy(io.Discard, limited)
 	_ = body.Close()
-	if head.Len() == 0 {
-		return nil
-	}
-	return bytes.Clone(head.Bytes()) // without the spare room of the buffer
+	return head.String()
 }
 
 func statusReason(status int) string {
@@ -186,8 +186,22 @@ func (s *Sink) networkReason(ctx context.Context, err error) string {
 		return "connection closed before an answer"
 	case errors.As(err, &network):
 		return network.Error()
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return "tls: the destination's certificate is signed by an unknown authority"
+	case errors.As(err, new(x509.HostnameError)):
+		return "tls: the destination's certificate is not valid for its host name"
+	case certificateFault(err) != "":
+		return "tls: the destination's certificate has expired, or is invalid"
 	case os.IsTimeout(err), strings.HasPrefix(err.Error(), "tls: "):
 		return err.Error()
 	}
 	return "the destination did not send a valid HTTP response"
+}
+
+// certificateFault returns the reason why the destination's certificate was refused, or "". It quotes the certificate.
+func certificateFault(err error) string {
+	if refused, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return refused.Err.Error()
+	}
+	return ""
 }

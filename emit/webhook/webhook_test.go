@@ -324,7 +324,7 @@ func TestAnswerIsReadWithABound(t *testing.T) {
 		wrote <- n
 	}
 	res := newSink(t, r.URL).Deliver(t.Context(), sinktest.Batch("c", "1"))
-	require.Len(t, res.Body, sink.BodyKept)
+	require.Len(t, res.Body.Bytes(), sink.BodyKept)
 	require.Less(t, <-wrote, int64(32<<20))
 }
 

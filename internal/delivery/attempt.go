@@ -1,6 +1,10 @@
 package delivery
 
-import "time"
+import (
+	"time"
+
+	"penstock/internal/foreign"
+)
 
 // Attempt describes one failed attempt, as recorded by the emitter's owner.
 type Attempt struct {
@@ -9,7 +13,7 @@ type Attempt struct {
 	Status int    // HTTP status; 0 if there is none
 	Reason string // one line, at most MaxReason bytes
 	// Body is the start of the destination's response, at most 1 KiB.
-	Body []byte
+	Body foreign.Text
 }
 
 // Limits is the retry budget of a delivery. A zero field means no limit.

@@ -50,7 +50,7 @@ func onlyOutput(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, me
 }
 
 // Invoke makes one call. It ends the process if the answer is late, too large or malformed. plugin.ClassOf classifies
-// its errors, which contain no secrets.
+// its errors. They quote the plugin's words: see foreign.In.
 func (p *Process) Invoke(ctx context.Context, method string, request, answer any, opts ...grpc.CallOption) error {
 	if err := p.Err(); err != nil {
 		return err
@@ -71,13 +71,13 @@ func (p *Process) Invoke(ctx context.Context, method string, request, answer any
 		p.end(fmt.Errorf("its answer to %s has more than %d bytes", name, limit))
 	case s.Code() == codes.Unavailable:
 		if loop.Sleep(p.life, exitWait) && p.conn.GetState() != connectivity.Ready {
-			p.end(fmt.Errorf("its connection broke: %s", p.Clean(s.Message())))
+			p.end(p.Text(s.Message()).Quote(errors.New("its connection broke")))
 		}
 	}
 	if err := p.Err(); err != nil {
 		return err
 	}
-	return callError{status.Newf(s.Code(), "plugin %s: %s", p.spec.Name, p.Clean(s.Message()))}
+	return callError{p.Failure(s.Message()), s.Code()}
 }
 
 func answerLimit(request any) int {
@@ -95,8 +95,14 @@ func (p *Process) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.C
 	return nil, errors.ErrUnsupported
 }
 
-// callError is an error that the plugin returned. Its text lacks gRPC's prefix.
-type callError struct{ status *status.Status }
+// callError is an error that the plugin returned.
+type callError struct {
+	error
+	code codes.Code
+}
 
-func (e callError) Error() string              { return e.status.Message() }
-func (e callError) GRPCStatus() *status.Status { return e.status }
+func (e callError) Unwrap() error              { return e.error }
+func (e callError) GRPCStatus() *status.Status { return status.New(e.code, e.Error()) }
+
+// Transient returns err without the class that the plugin gave it.
+func Transient(err error) error { return callError{err, codes.Unknown} }

@@ -2,6 +2,7 @@ package pluginhost
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -63,7 +64,7 @@ func (c *child) onStdout(line string) {
 	case handshake.MatchString(line):
 		fmt.Fprintln(c.greet, line)
 	default:
-		c.process.end(fmt.Errorf("its first line is %.100q, want the handshake 1|1|unix|SOCKET|grpc", c.process.Clean(line)))
+		c.process.end(c.process.Text(line).Quote(errors.New("its first line is not the handshake 1|1|unix|SOCKET|grpc")))
 	}
 	c.greeted = true
 }
@@ -93,7 +94,7 @@ func (c *child) run(started chan<- error) {
 	started <- nil
 	_ = c.cmd.Wait()             // ProcessState has the result
 	_ = killGroup(c.cmd.Process) // usually nothing is left
-	c.process.end(fmt.Errorf("%v%s", c.cmd.ProcessState, c.output.lastWords()))
+	c.process.end(c.output.withLastWords(errors.New(c.cmd.ProcessState.String())))
 }
 
 func (c *child) Wait(context.Context) error {

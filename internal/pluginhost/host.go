@@ -11,18 +11,17 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"log/slog"
-	"maps"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	goplugin "github.com/hashicorp/go-plugin"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
+	"penstock/internal/foreign"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/plugin"
@@ -111,23 +110,15 @@ func (h *Host) environment() []string {
 	})
 }
 
-// minSecret is the length below which a secret is not hidden, because it would match ordinary words.
-const minSecret = 4
-
 // configure returns a copy of id with the connector and the resolved configuration. The replacer turns the secrets in
 // a text back into their references.
-func configure(ctx context.Context, g spec.Plugin, id *plugin.Instance, secrets Secrets) (*plugin.Instance, *strings.Replacer, error) {
-	refs := map[string]string{} // by a form of the secret
+func configure(ctx context.Context, g spec.Plugin, id *plugin.Instance, secrets Secrets) (*plugin.Instance, *foreign.Scrubber, error) {
+	scrubber := new(foreign.Scrubber)
 	var failed error
 	config, err := g.MapConfig(func(key, text string) string {
 		text, err := secret.Replace(text, func(ref string) (string, error) {
 			value, err := secrets.Read(ctx, ref)
-			for line := range strings.SplitSeq(value, "\n") { // output is logged line by line
-				if len(line) >= minSecret {
-					quoted := strconv.Quote(line)
-					refs[line], refs[quoted[1:len(quoted)-1]] = ref, ref
-				}
-			}
+			scrubber.Add(ref, value)
 			return value, err
 		})
 		if err != nil {
@@ -137,16 +128,7 @@ func configure(ctx context.Context, g spec.Plugin, id *plugin.Instance, secrets 
 	})
 	in := proto.CloneOf(id)
 	in.Connector, in.Config = cmp.Or(g.Connector, g.Name), config
-	return in, longestFirst(refs), cmp.Or(err, failed)
-}
-
-// longestFirst prefers the longest match, because a secret that begins with another one would otherwise show its end.
-func longestFirst(replacements map[string]string) *strings.Replacer {
-	var pairs []string
-	for _, old := range slices.Backward(slices.Sorted(maps.Keys(replacements))) {
-		pairs = append(pairs, old, replacements[old])
-	}
-	return strings.NewReplacer(pairs...)
+	return in, scrubber, cmp.Or(err, failed)
 }
 
 // roleName returns the word for an instance in logs and metrics.

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"penstock/internal/foreign"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testplugin"
@@ -78,16 +79,17 @@ func TestAPluginGetsAPrivatePlaceAndLeavesNothingBehind(t *testing.T) {
 
 func TestABadStartIsExplained(t *testing.T) {
 	for script, reason := range map[string]string{
-		"echo no module grpc >&2; exit 3":               "exit status 3; its last output: no module grpc",
-		"echo hello; sleep 600":                         `its first line is "hello"`,
+		"echo no module grpc >&2; exit 3":               "exit status 3 after some output: no module grpc",
+		"echo hello; sleep 600":                         "is not the handshake 1|1|unix|SOCKET|grpc: hello",
 		"echo '1|2|unix|s|grpc'; sleep 600":             "Plugin version: 2",
-		"echo '1|1|tcp|127.0.0.1:1|grpc'; sleep 600":    "want the handshake",
-		"echo '1|1|unix|s|grpc|CERTIFICATE'; sleep 600": "want the handshake",
+		"echo '1|1|tcp|127.0.0.1:1|grpc'; sleep 600":    "is not the handshake",
+		"echo '1|1|unix|s|grpc|CERTIFICATE'; sleep 600": "is not the handshake",
 		"cat /dev/zero":                                 "floods its output",
 	} {
 		h := hostOf(t, script)
 		_, err := h.Start(t.Context(), testSpec, testID)
-		require.ErrorContains(t, err, reason, script)
+		require.Error(t, err, script)
+		require.Contains(t, foreign.Reveal(err), reason, script)
 		requireNoDirectoryLeft(t, h)
 	}
 }

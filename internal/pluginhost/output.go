@@ -5,15 +5,17 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"penstock/internal/foreign"
 )
 
 const (
@@ -36,7 +38,7 @@ type output struct {
 	logger       *slog.Logger
 	lines, bytes *rate.Limiter
 	dropped      atomic.Int64
-	last         atomic.Value // string
+	last         atomic.Value // foreign.Text
 }
 
 func newOutput(p *Process, logger *slog.Logger) *output {
@@ -63,11 +65,11 @@ func (o *output) log(line string) {
 			}
 		}
 	}
-	line = o.process.Clean(line)
-	if last, _ := o.last.Load().(string); !strings.HasPrefix(last, "panic: ") { // a stack trace follows that line
-		o.last.Store(line)
+	text := o.process.Text(line)
+	if last, _ := o.last.Load().(foreign.Text); !bytes.HasPrefix(last.Bytes(), []byte("panic: ")) { // a stack trace follows that line
+		o.last.Store(text)
 	}
-	attrs := []any{"text", line}
+	attrs := []any{"text", text.For(true)}
 	if n := o.dropped.Swap(0); n > 0 {
 		attrs = append(attrs, "lines_dropped", n)
 	}
@@ -81,12 +83,12 @@ func unquote(value json.RawMessage) (text string) {
 	return text
 }
 
-// lastWords returns the end of an error message about the exit of the process.
-func (o *output) lastWords() string {
-	if last, ok := o.last.Load().(string); ok {
-		return "; its last output: " + last
+// withLastWords adds the last line to the error about the exit of the process.
+func (o *output) withLastWords(exit error) error {
+	if last, ok := o.last.Load().(foreign.Text); ok {
+		return last.Quote(fmt.Errorf("%w after some output", exit))
 	}
-	return ""
+	return exit
 }
 
 // stream returns a writer that passes each line to handle. One goroutine may use it.

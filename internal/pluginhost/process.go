@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/hashicorp/go-plugin/runner"
 	"google.golang.org/grpc"
 
+	"penstock/internal/foreign"
 	"penstock/internal/spec"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
@@ -40,7 +40,7 @@ type Process struct {
 	Instance *plugin.Instance
 
 	spec    spec.Plugin
-	secrets *strings.Replacer
+	secrets *foreign.Scrubber
 	client  *goplugin.Client
 	conn    *grpc.ClientConn
 	pid     int
@@ -122,15 +122,13 @@ func (p *Process) connect(c *child, dir string) error {
 	})
 	protocol, err := p.client.Client()
 	if err != nil {
+		err = p.Text(err.Error()).Quote(errors.New("the handshake failed"))
 		if cause := context.Cause(p.life); cause != nil && !errors.Is(cause, errStopped) {
 			err = cause
 		}
 		p.end(err)
 		p.cleanUp()
-		if isGreedy(err) { // the text is the node's own
-			return err
-		}
-		return errors.New(p.Clean(err.Error()))
+		return err
 	}
 	p.conn = protocol.(*goplugin.GRPCClient).Conn
 	return nil
@@ -168,14 +166,4 @@ func (p *Process) Err() error {
 		return fmt.Errorf("plugin %s ended: %w", p.spec.Name, cause)
 	}
 	return nil
-}
-
-// maxText is the length at which a plugin's text is cut.
-const maxText = 2 << 10
-
-// Clean makes a text from the plugin fit for logs and answers: one line of at most 2 KiB, without the secrets.
-func (p *Process) Clean(text string) string {
-	text = p.secrets.Replace(text)
-	text = strings.ToValidUTF8(text[:min(len(text), maxText)], "")
-	return strings.Map(func(r rune) rune { return max(r, ' ') }, text)
 }

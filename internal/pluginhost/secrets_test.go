@@ -21,6 +21,6 @@ func TestSecretsAreHiddenWhenQuotedOrWhenOneBeginsWithAnother(t *testing.T) {
 	_, hide, err := configure(t.Context(), g, &plugin.Instance{}, secrets)
 	require.NoError(t, err)
 	for ref, value := range secrets {
-		require.Equal(t, fmt.Sprintf("%s %[1]q", ref), hide.Replace(fmt.Sprintf("%s %[1]q", value)))
+		require.Equal(t, fmt.Sprintf("%s %[1]q", ref), hide.Scrub(fmt.Sprintf("%s %[1]q", value), maxText).For(true))
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"penstock/internal/foreign"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/plugin"
@@ -73,9 +74,9 @@ func (s *Supervisor) run(ctx context.Context) {
 		} else if isGreedy(err) {
 			backoff = maxBackoff // each such run takes CPU from the node
 		}
-		if err.Error() != logged {
-			logged = err.Error()
-			s.log.Warn("plugin failed; restarting it", "error", err, "backoff", backoff.String())
+		if text := foreign.Reveal(err); text != logged { // like the plugin's output
+			logged = text
+			s.log.Warn("plugin failed; restarting it", "error", text, "backoff", backoff.String())
 		}
 		if !loop.Sleep(ctx, backoff) {
 			return

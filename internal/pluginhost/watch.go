@@ -35,21 +35,21 @@ func (p *Process) watch() {
 func (p *Process) CheckHealth(ctx context.Context) error {
 	state, err := health.NewHealthClient(p).Check(ctx, &health.HealthCheckRequest{Service: goplugin.GRPCServiceName})
 	if err != nil {
-		return fmt.Errorf("health check: %v", err) // not wrapped, because its class says nothing about other calls
+		return Transient(fmt.Errorf("health check: %w", err)) // its class says nothing about other calls
 	}
 	if state.Status != health.HealthCheckResponse_SERVING {
 		return fmt.Errorf("health check: the plugin is %v", state.Status)
 	}
 	answer, err := pluginv1.NewConnectorClient(p).Gauges(ctx, &pluginv1.Empty{})
 	if err != nil {
-		return fmt.Errorf("read gauges: %v", err)
+		return Transient(fmt.Errorf("read gauges: %w", err))
 	}
 	if len(answer.Gauges) > pluginv1.MaxGauges {
 		return fmt.Errorf("it has %d gauges, more than %d", len(answer.Gauges), pluginv1.MaxGauges)
 	}
 	for name := range answer.Gauges {
 		if !gaugeName.MatchString(name) {
-			return fmt.Errorf("its gauge %.70q does not match %v", p.Clean(name), gaugeName)
+			return p.Text(name).Quote(fmt.Errorf("the name of a gauge does not match %v", gaugeName))
 		}
 	}
 	p.gauges.Store(&answer.Gauges)

@@ -11,6 +11,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/emit/pluginsink"
+	"penstock/internal/foreign"
 	"penstock/internal/pluginhost"
 	"penstock/internal/spec"
 	"penstock/plugin"
@@ -23,7 +24,8 @@ const (
 	maxFindings       = 64
 )
 
-// pluginChecker tries the plugins of a spec in short-lived processes. It is safe for concurrent pluginUse.
+// pluginChecker tries the plugins of a spec in short-lived processes. Its answers have the plugins' own words,
+// because only admins get them, and no event is involved. It is safe for concurrent use.
 type pluginChecker struct {
 	host  *pluginhost.Host
 	scan  time.Duration
@@ -72,7 +74,7 @@ func (c *pluginChecker) verify(ctx context.Context, have, want *spec.Channel) er
 			err = c.exact(u, d)
 		}
 		if err != nil {
-			errs[i] = fmt.Errorf("%s: %w", u.path, err)
+			errs[i] = fmt.Errorf("%s: %s", u.path, foreign.Reveal(err))
 		}
 	})
 	return errors.Join(errs...)
@@ -91,8 +93,11 @@ func (c *pluginChecker) check(ctx context.Context, channel *spec.Channel) []apit
 	found := make([][]apitype.Finding, len(uses))
 	c.each(ctx, uses, func(i int, u pluginUse) {
 		own, err := c.checkOne(ctx, u)
-		first := plugin.Checked("plugin", err)
-		found[i] = append([]apitype.Finding{{Path: u.path, Subject: first.Subject, OK: first.Ok, Detail: first.Detail}}, own...)
+		first := apitype.Finding{Path: u.path, Subject: "plugin", OK: err == nil}
+		if err != nil {
+			first.Detail = foreign.Reveal(err)
+		}
+		found[i] = append([]apitype.Finding{first}, own...)
 	})
 	return append([]apitype.Finding{}, slices.Concat(found...)...)
 }
@@ -116,7 +121,7 @@ func (c *pluginChecker) checkOne(ctx context.Context, u pluginUse) (found []apit
 		if len(found) == maxFindings {
 			return found, fmt.Errorf("%d findings, more than %d", len(answer.Findings), maxFindings)
 		}
-		found = append(found, apitype.Finding{Path: u.path, Subject: p.Clean(f.Subject), OK: f.Ok, Detail: p.Clean(f.Detail)})
+		found = append(found, apitype.Finding{Path: u.path, Subject: p.Text(f.Subject).For(true), OK: f.Ok, Detail: p.Text(f.Detail).For(true)})
 	}
 	return found, c.exact(u, d)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"strings"
 
 	"penstock/client/apitype"
 	"penstock/event"
@@ -116,11 +115,9 @@ func (a deadLetterAPI) withEvent(r *http.Request, d fsm.DeadLetter) apitype.Dead
 	out := deadLetterOf(d)
 	mayRead := a.mayConsume(r, d.Channel)
 	for _, t := range a.deps.DeadLetters.Attempts(r.Context(), d) {
-		f := apitype.Failure{At: apitype.Timestamp(t.At.UnixNano()), Class: t.Class, Status: t.Status, Error: t.Error}
-		if mayRead {
-			f.Response = strings.ToValidUTF8(string(t.Response), "\uFFFD")
-		}
-		out.Failures = append(out.Failures, f)
+		out.Failures = append(out.Failures, apitype.Failure{
+			At: apitype.Timestamp(t.At.UnixNano()), Class: t.Class, Status: t.Status, Error: t.Error, Response: t.Response.For(mayRead),
+		})
 	}
 	ch, ok := a.deps.Machine.ChannelByIndex(d.ChannelIndex)
 	it, err := a.deps.Reader.At(d.ChannelIndex, d.Position)

@@ -209,4 +209,4 @@ func answerOf(t testing.TB, resp *http.Response, err error) answer {
 
 type noSources struct{}
 
-func (noSources) Status(context.Context, string) []apitype.Source { return nil }
+func (noSources) Status(context.Context, string, bool) []apitype.Source { return nil }

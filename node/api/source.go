@@ -9,7 +9,7 @@ import (
 
 // Sources reports on the sources of a channel. See source.Service.
 type Sources interface {
-	Status(ctx context.Context, channel string) []apitype.Source
+	Status(ctx context.Context, channel string, consumer bool) []apitype.Source
 }
 
 // sources also answers for a deleted channel, for as long as one of its sources awaits its cleanup.
@@ -19,7 +19,7 @@ func (a channelAPI) sources(r *http.Request) (apitype.SourceList, *problem) {
 	if prob := a.fresh(ctx, r); prob != nil {
 		return apitype.SourceList{}, prob
 	}
-	all := a.deps.Sources.Status(ctx, r.PathValue("channel"))
+	all := a.deps.Sources.Status(ctx, r.PathValue("channel"), a.mayConsume(r, r.PathValue("channel")))
 	if _, prob := a.localChannel(r.PathValue("channel")); prob != nil && len(all) == 0 {
 		return apitype.SourceList{}, prob
 	}

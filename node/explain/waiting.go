@@ -3,7 +3,6 @@ package explain
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"penstock/client/apitype"
@@ -39,10 +38,7 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 	if err != nil || cores.Step(ctx) != nil {
 		return
 	}
-	var response string
-	if q.MayConsume(em.Channel) {
-		response = strings.ToValidUTF8(string(w.Response), "\uFFFD")
-	}
+	response := w.Response.For(q.MayConsume(em.Channel))
 	if w.Behind == 0 {
 		d.LastResponse = response
 	} else if b := s.blocker(ctx, em, w.Behind); b != nil {

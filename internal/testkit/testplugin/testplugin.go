@@ -104,7 +104,7 @@ func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) (results []*p
 	for _, d := range batch.Deliveries {
 		_, again := s.seen.Swap(d.Seq, true)
 		if class, fails := classes[d.Event.Id]; fails && (!again || class == plugin.ClassPoison) {
-			results = append(results, plugin.Failed(class, errors.New("it is "+d.Event.Id)))
+			results = append(results, plugin.Failed(class, plugin.WithCode("E42", errors.New("it is "+d.Event.Id))))
 			continue
 		}
 		results, err = append(results, plugin.Delivered()), errors.Join(err, s.note(d.Event.Id))

@@ -4,6 +4,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -16,6 +17,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"penstock/internal/foreign"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
@@ -109,7 +111,7 @@ func (s *suite) run(ctx context.Context, role string, own []rule) (results []Res
 	}
 	for _, r := range append(common, own...) {
 		if err := r.check(ctx); err != nil {
-			return append(results, Result{Role: role, Rule: r.name, Detail: err.Error()})
+			return append(results, Result{Role: role, Rule: r.name, Detail: foreign.Reveal(err)})
 		}
 		results = append(results, Result{Role: role, Rule: r.name, OK: true})
 	}
@@ -148,7 +150,7 @@ func (s *suite) refusesUnknownSetting(ctx context.Context) error {
 	in.Config = []byte(`{"no_such_setting":1` + members)
 	_, err := pluginv1.NewConnectorClient(s.process).Describe(ctx, in)
 	if plugin.ClassOf(err) != plugin.ClassPermanent {
-		return fmt.Errorf("want INVALID_ARGUMENT from Describe for the key no_such_setting, got %v", err)
+		return fmt.Errorf("want INVALID_ARGUMENT from Describe for the key no_such_setting, got %w", cmp.Or(err, errors.New("no error")))
 	}
 	return nil
 }
@@ -157,7 +159,7 @@ func (s *suite) passesCheck(ctx context.Context) error {
 	answer, err := pluginv1.NewConnectorClient(s.process).Check(ctx, s.process.Instance)
 	for _, f := range answer.GetFindings() {
 		if !f.Ok {
-			return errors.New(s.process.Clean(f.Subject + ": " + f.Detail))
+			return s.process.Text(f.Subject + ": " + f.Detail).Quote(errors.New("a finding fails"))
 		}
 	}
 	return err

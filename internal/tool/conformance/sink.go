@@ -64,7 +64,7 @@ func (s *sinkSuite) expect(ctx context.Context, batch *plugin.SinkBatch, want st
 	}
 	for i, r := range answer.Results {
 		if !good(r) {
-			return fmt.Errorf("event %d: want %s, got %s", i, want, s.process.Clean(r.String()))
+			return fmt.Errorf("event %d: want %s, got %s", i, want, s.process.Text(r.String()).For(true))
 		}
 	}
 	return nil

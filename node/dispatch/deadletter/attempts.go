@@ -7,6 +7,7 @@ import (
 
 	"penstock/dlq"
 	"penstock/fsm"
+	"penstock/internal/foreign"
 )
 
 // attemptsMethod asks an owner for a dead letter's attempts.
@@ -17,11 +18,11 @@ const attemptsWithin = 2 * time.Second
 
 // Attempt is a failed delivery attempt or replay.
 type Attempt struct {
-	At       time.Time `json:"at"`
-	Class    string    `json:"class"`
-	Status   int       `json:"status,omitempty"`
-	Error    string    `json:"error"`
-	Response []byte    `json:"response,omitempty"` // the beginning of the destination's answer
+	At       time.Time    `json:"at"`
+	Class    string       `json:"class"`
+	Status   int          `json:"status,omitempty"`
+	Error    string       `json:"error"`
+	Response foreign.Text `json:"response,omitzero"` // the beginning of the destination's answer
 }
 
 // Attempts returns the attempts stored in the owner's volume, oldest first. It returns nil if the owner does not

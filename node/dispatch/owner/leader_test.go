@@ -19,6 +19,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 	"penstock/node/internal/testbed"
 )
 
@@ -233,7 +234,7 @@ func TestALetterIsWrittenUnderTheIDTheStateMachineGivesIt(t *testing.T) {
 	l := emit.DeadLetter{
 		Channel: "orders", Emitter: "out", EmitterRef: delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, Node: "n1", Epoch: 5, BatchID: "c", Seq: 9, Position: p,
 		Event: testbed.Event("a"), Class: delivery.ClassPermanent, Status: 410, Cause: "refused", Reason: "gone", Attempts: 3,
-		History: []delivery.Attempt{{At: at, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Body: []byte("x")}}, At: at,
+		History: []delivery.Attempt{{At: at, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Body: foreign.Stored([]byte("x"))}}, At: at,
 	}
 	v := &volume{}
 	require.NoError(t, (&volumeWriter{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}))

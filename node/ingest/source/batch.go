@@ -112,9 +112,9 @@ func rawEvent(e *pluginv1.Event) (event.Event, error) {
 		ID: e.Id, Source: e.Source, Type: e.Type, Subject: e.Subject, Time: e.Time, DataSchema: e.DataSchema,
 		DataContentType: cmp.Or(e.DataContentType, contentTypes[e.DataKind]), Data: e.Data,
 	}
-	for _, x := range e.Extensions {
+	for i, x := range e.Extensions {
 		if !fitsKind(x) {
-			return raw, fmt.Errorf("extension %.64q: %.64q is not a value of the kind %v", x.Name, x.Value, x.Kind)
+			return raw, fmt.Errorf("the value of extension %d is not of the kind %v", i, x.Kind)
 		}
 		raw.Extensions = append(raw.Extensions, event.Extension{Name: x.Name, Value: x.Value, Kind: event.ExtensionKind(x.Kind)})
 	}

@@ -44,7 +44,7 @@ func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
 	}
 	if !cleaned {
 		abandoned = true
-		r.Logger.Error("gave up the cleanup of a removed source; release its resources upstream by hand", "error", r.health().Error)
+		r.Logger.Error("gave up the cleanup of a removed source; release its resources upstream by hand", "error", r.health().message(true))
 	}
 	for r.forget(ctx) != nil && loop.Sleep(ctx, retryPause) {
 	}

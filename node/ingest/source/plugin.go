@@ -54,7 +54,7 @@ func (p process) Read(ctx context.Context, req *pluginv1.ReadRequest) (*pluginv1
 	b, err := p.client.Read(ctx, req)
 	for _, r := range b.GetRecords() {
 		if r.Poison != "" {
-			r.Poison = cmp.Or(p.Clean(r.Poison), "no reason given") // the reason goes into the log, so it must have no secrets
+			r.Poison = cmp.Or(p.Text(r.Poison).For(true), "no reason given") // it becomes a part of the event, which only consumers read
 		}
 	}
 	return b, err

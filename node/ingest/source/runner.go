@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"penstock/fsm"
+	"penstock/internal/foreign"
 	"penstock/internal/loop"
 )
 
@@ -124,7 +125,7 @@ func (r *runner) setState(state string, reason error) {
 	r.mu.Lock()
 	h := &r.mu.health
 	before := *h
-	h.State, h.Error = state, ""
+	h.State, h.Error, h.Quoted = state, "", foreign.In(reason)
 	if reason != nil {
 		h.Error = fmt.Sprintf("%.1024s", reason)
 	}

@@ -20,6 +20,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/foreign"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
@@ -28,6 +29,7 @@ import (
 
 // rig is the cluster, the lease, the ingest and the plugin of one source. The plugin has three records, one per batch.
 type rig struct {
+	consumer bool // asks for the status
 	*testbed.Bed
 	t       *testing.T
 	service *Service
@@ -82,7 +84,7 @@ func (r *rig) run(d time.Duration) []apitype.Source {
 	defer cancel()
 	running.Go(func() { r.service.Run(ctx, r.info()) })
 	time.Sleep(d)
-	return r.service.Status(ctx, "c")
+	return r.service.Status(ctx, "c", r.consumer)
 }
 
 func (r *rig) step(name string) error {
@@ -318,5 +320,15 @@ func TestNonsenseFromAPluginIsRefused(t *testing.T) {
 	} {
 		_, err := newBatch(readRequest(limits), answer, limits)
 		require.ErrorContains(t, err, want)
+	}
+}
+
+func TestSec06OnlyAConsumerSeesTheWordsOfASourcePlugin(t *testing.T) {
+	for consumer, want := range map[bool]string{false: "open: broken", true: "open: broken: 4111"} {
+		withRig(t, func(r *rig) {
+			r.consumer = consumer
+			r.at("open", -1, func() error { return foreign.Stored([]byte("4111")).Quote(broken()) })
+			require.Equal(r.t, want, r.run(time.Minute)[0].Error)
+		})
 	}
 }

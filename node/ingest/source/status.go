@@ -7,6 +7,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
+	"penstock/internal/foreign"
 )
 
 // statusMethod asks a node for the health of the sources that it runs for one channel.
@@ -29,12 +30,21 @@ const (
 type Health struct {
 	State    string             `json:"state"`
 	Error    string             `json:"error,omitempty"`
-	Failures uint64             `json:"failures"` // since the source started on this owner
+	Quoted   foreign.Text       `json:"quoted,omitzero"` // by Error
+	Failures uint64             `json:"failures"`        // since the source started on this owner
 	Gauges   map[string]float64 `json:"gauges,omitempty"`
 }
 
+func (h Health) message(consumer bool) string {
+	if quoted := h.Quoted.For(consumer); quoted != "" {
+		return h.Error + ": " + quoted
+	}
+	return h.Error
+}
+
 // Status describes the sources of a channel, including removed ones that await their cleanup. It asks their owners.
-func (s *Service) Status(ctx context.Context, channel string) []apitype.Source {
+// Only a consumer gets the words of the plugins.
+func (s *Service) Status(ctx context.Context, channel string, consumer bool) []apitype.Source {
 	all := []apitype.Source{}
 	byOwner := map[string]map[uint64]Health{"": {}, s.deps.NodeID: s.healthHere(channel)}
 	for _, info := range s.deps.Machine.Sources() {
@@ -44,15 +54,15 @@ func (s *Service) Status(ctx context.Context, channel string) []apitype.Source {
 		if _, asked := byOwner[info.Owner]; !asked {
 			byOwner[info.Owner] = s.ask(ctx, info.Owner, channel)
 		}
-		all = append(all, statusOf(info, byOwner[info.Owner]))
+		all = append(all, statusOf(info, byOwner[info.Owner], consumer))
 	}
 	return all
 }
 
-func statusOf(info fsm.SourceInfo, reported map[uint64]Health) apitype.Source {
+func statusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) apitype.Source {
 	health := reported[info.Index]
 	st := apitype.Source{
-		Name: info.Name, State: health.State, Error: health.Error, Failures: health.Failures, Gauges: health.Gauges,
+		Name: info.Name, State: health.State, Error: health.message(consumer), Failures: health.Failures, Gauges: health.Gauges,
 		Removed: info.Removed, Owner: info.Owner, Epoch: info.Epoch,
 		Accepted: info.Accepted, Duplicates: info.Duplicates, Poisoned: info.Poisoned,
 	}

@@ -1,0 +1,67 @@
+package foreign
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"html"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestSec07NoFormOfASecretSurvives(t *testing.T) {
+	const secret = `sk_live/4eC39+Hq<Lyj"WDarjtT1zdp7dc`
+	var s Scrubber
+	s.Add("[key]", secret)
+	for _, quoted := range []string{
+		secret, strings.ToUpper(secret), secret[:20], secret[9:], url.QueryEscape(secret), html.EscapeString(secret),
+	} {
+		require.Equal(t, "unknown key [key].", s.Scrub("unknown key "+quoted+".", 100).For(true))
+	}
+	for _, user := range []string{"a:", "ab:", "abc:"} {
+		basic := base64.StdEncoding.EncodeToString([]byte(user + secret))
+		require.Less(t, s.Scrub(basic, 100).Len(), 20, "only the user and the edges are left")
+	}
+	for limit := range len(secret) {
+		require.True(t, strings.HasPrefix("key [key]", s.Scrub("key "+secret, limit).For(true)), "cut at %d", limit)
+	}
+}
+
+func TestOfAURLOnlyTheCredentialsAreHidden(t *testing.T) {
+	var s Scrubber
+	s.Add("[url]", "postgres://shop:hunter2@db.example.com:5432/orders?sslpassword=p%40ssphrase")
+	s.Add("[hook]", "https://hooks.example.com/T0123/B4567")
+	require.Equal(t, "shop at db.example.com:5432/orders: [url], [url]; hooks.example.com[hook]",
+		s.Scrub("shop at db.example.com:5432/orders: hunter2, p@ssphrase; hooks.example.com/T0123/B4567", 200).For(true))
+}
+
+func FuzzScrub(f *testing.F) {
+	f.Add("hunter22", "before ", " after", 12)
+	f.Fuzz(func(t *testing.T, secret, before, after string, limit int) {
+		var s Scrubber
+		s.Add("\x00", secret)
+		limit = max(0, limit%4096)
+		got := s.Scrub(before+secret+after, limit)
+		require.LessOrEqual(t, got.Len(), limit)
+		if len(strings.TrimSpace(secret)) >= shortest && !strings.ContainsAny(secret, "\x00:") {
+			require.NotContains(t, string(got.Bytes()), secret)
+		}
+	})
+}
+
+func TestTextShowsOnlyWhereItIsAskedFor(t *testing.T) {
+	text := Stored([]byte("4111\xff"))
+	err := fmt.Errorf("deliver: %w", text.Quote(errors.New("refused")))
+	require.NotContains(t, fmt.Sprintf("%v %+v %s %v", text, struct{ T Text }{text}, err, text.For(false)), "4111")
+	require.Equal(t, "deliver: refused: 4111\uFFFD", Reveal(err))
+
+	encoded, _ := json.Marshal(text)
+	require.Equal(t, `"NDExMf8="`, string(encoded), "as version 0.1.0 sends it")
+	var decoded Text
+	require.NoError(t, json.Unmarshal(encoded, &decoded))
+	require.Equal(t, In(err), decoded)
+}

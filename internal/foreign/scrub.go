@@ -1,0 +1,116 @@
+package foreign
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"html"
+	"net/url"
+	"strings"
+)
+
+const (
+	// piece is the length from which a part of a secret is hidden. Other systems cut, split and escape what they quote.
+	piece = 8
+	// shortest is the length below which a secret is not hidden, because it would match ordinary words.
+	shortest = 4
+)
+
+// Scrubber hides secrets, whatever their case, and also when they are escaped or in base64. The zero value hides
+// nothing. After the last Add it is safe for concurrent use.
+type Scrubber struct {
+	names map[string]string // by a piece of a secret, in lower case
+}
+
+// Add makes the scrubber replace secret by name. Of a URL it hides only the parts that can be credentials, because
+// error messages need its host.
+func (s *Scrubber) Add(name, secret string) {
+	if s.names == nil {
+		s.names = map[string]string{}
+	}
+	for _, part := range credentials(secret) {
+		if len(part) < shortest {
+			continue
+		}
+		for _, form := range forms(part) {
+			form, n := lower(form), min(len(form), piece)
+			for i := 0; n >= shortest && i+n <= len(form); i++ {
+				s.names[form[i:i+n]] = name
+			}
+		}
+	}
+}
+
+func credentials(secret string) []string {
+	secret = strings.TrimSpace(secret)
+	u, err := url.Parse(secret)
+	if err != nil || u.Scheme == "" || u.Host == "" {
+		return []string{secret}
+	}
+	password, hasPassword := u.User.Password()
+	parts := []string{password, u.Fragment}
+	if !hasPassword { // it may be a token
+		parts = append(parts, u.User.Username())
+	}
+	if strings.HasPrefix(u.Scheme, "http") {
+		parts = append(parts, u.Path)
+	}
+	for pair := range strings.SplitSeq(u.RawQuery, "&") {
+		value := pair[strings.Index(pair, "=")+1:]
+		decoded, _ := url.QueryUnescape(value)
+		parts = append(parts, value, decoded)
+	}
+	return parts
+}
+
+func forms(secret string) []string {
+	quoted, _ := json.Marshal(secret)
+	all := []string{secret, url.QueryEscape(secret), url.PathEscape(secret), html.EscapeString(secret), string(quoted[1 : len(quoted)-1])}
+	for skip := range 3 { // inside a longer text, base64 has one of three alignments
+		whole := secret[skip:]
+		if whole = whole[:len(whole)/3*3]; len(whole) >= piece*3/4 {
+			all = append(all, base64.StdEncoding.EncodeToString([]byte(whole)))
+		}
+	}
+	return all
+}
+
+// lower changes only ASCII letters, so that the length stays.
+func lower(text string) string {
+	b := []byte(text)
+	for i, c := range b {
+		if 'A' <= c && c <= 'Z' {
+			b[i] = c + 'a' - 'A'
+		}
+	}
+	return string(b)
+}
+
+// Lookahead is how many bytes behind the limit Scrub needs, to recognise a secret that the limit cuts.
+const Lookahead = piece
+
+// Scrub returns the start of raw without the secrets, in at most limit bytes.
+func (s *Scrubber) Scrub(raw string, limit int) Text {
+	var out []byte
+	folded := lower(raw[:min(len(raw), limit+Lookahead)])
+	for i, hiddenTo := 0, 0; i < min(len(raw), limit); i++ {
+		switch name, n := s.match(folded[i:]); {
+		case n > 0 && i >= hiddenTo:
+			out, hiddenTo = append(out, name...), i+n
+		case n > 0:
+			hiddenTo = max(hiddenTo, i+n)
+		case i >= hiddenTo:
+			out = append(out, raw[i])
+		}
+	}
+	return Stored(out[:min(len(out), limit)])
+}
+
+// match returns the name and the length of the longest piece with which text begins.
+func (s *Scrubber) match(text string) (name string, n int) {
+	for n := min(len(text), piece); n >= shortest; n-- {
+		if name, ok := s.names[text[:n]]; ok {
+			return name, n
+		}
+	}
+	return "", 0
+}
