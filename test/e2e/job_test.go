@@ -246,12 +246,13 @@ func TestReplayByIDToAnotherEmitterSendsACopy(t *testing.T) {
 	sendByID(t, g.client(), "orders", batch("k", 0, 1))
 	id := g.awaitOutput(`"id": *"([^"]+)"`, "dlq", "list", "-o", "json")[1]
 	g.run(1, "", "dlq", "replay", id, "--to", "w")
-	g.run(0, "", "dlq", "replay", id, "--to", "other")
+	g.run(1, "", "dlq", "replay", id, "--to", "other")
+	g.run(0, "", "dlq", "replay", id, "--to", "other", "--ignore-filter")
 	copies, _ := filepath.Glob(filepath.Join(dir, "*.ndjson"))
 	require.Len(t, copies, 1)
 	out, _ := g.run(0, "", "dlq", "list")
 	require.Contains(t, out, id)
-	g.run(0, "", "dlq", "replay", id, "--to", "other", "--close")
+	g.run(0, "", "dlq", "replay", id, "--to", "other", "--ignore-filter", "--close")
 	out, _ = g.run(0, "", "dlq", "list")
 	require.NotContains(t, out, id)
 }
