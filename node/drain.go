@@ -28,6 +28,21 @@ func handoverGrace(drain time.Duration) time.Duration { return min(10*time.Secon
 func emitterFlush(drain time.Duration) time.Duration  { return min(5*time.Second, drain/4) }
 func leaveFor(drain time.Duration) time.Duration      { return min(2*time.Second, drain/8) }
 
+// delayDrain gives load balancers the time to notice that the node is not ready. They send requests until then, and
+// some senders never repeat a refused webhook.
+func (n *Node) delayDrain() {
+	delay := n.cfg.DrainDelay.Duration()
+	if delay == 0 {
+		return
+	}
+	n.api.AnnounceStop()
+	n.log.Info("not ready; still accepting requests before the drain", "drain_delay", delay.String())
+	select {
+	case <-time.After(delay):
+	case <-n.opts.Hurry:
+	}
+}
+
 // drain stops the node in the order required by DESIGN 7. It rejects new work, answers accepted requests,
 // commits known outcomes, transfers leadership, and syncs the log and checkpoint. Only then does it write the
 // clean-stop marker. If it runs out of time, the node exits with code 14 and no marker.

@@ -103,6 +103,7 @@ func (n *Node) serve(ctx context.Context, listener net.Listener) error {
 	served := make(chan error, 1)
 	n.descriptors = listen.NewDescriptors()
 	n.listener = listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
+	n.registry.MustRegister(n.listener.Metric())
 	n.fitConnections()
 	go func() { served <- n.tls.http.Serve(server, n.listener) }()
 	background, stop := context.WithCancel(context.Background())
@@ -113,6 +114,7 @@ func (n *Node) serve(ctx context.Context, listener net.Listener) error {
 
 	select {
 	case <-ctx.Done():
+		n.delayDrain()
 	case err := <-served:
 		return errors.Join(fmt.Errorf("serve HTTP: %w", err), n.drain(server, stop, done))
 	case err := <-n.removed:
@@ -144,6 +146,8 @@ func (n *Node) server(handler http.Handler, longest time.Duration) *http.Server 
 		IdleTimeout:    time.Duration(n.cfg.Limits.Idle),
 		MaxHeaderBytes: int(n.cfg.Limits.HeaderBytes),
 		ErrorLog:       slog.NewLogLogger(n.log.Handler(), slog.LevelDebug),
+		// Otherwise net/http answers "OPTIONS *" itself, outside all limits.
+		DisableGeneralOptionsHandler: true,
 	}
 }
 

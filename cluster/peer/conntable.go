@@ -2,10 +2,9 @@ package peer
 
 import (
 	"net"
-	"net/netip"
 	"slices"
 
-	"penstock/internal/certs"
+	"penstock/internal/stranger"
 )
 
 const (
@@ -17,7 +16,7 @@ const (
 // connTable enforces the connection limits of one port. The listener's lock guards it.
 type connTable struct {
 	pending []*inbound // in their handshake, oldest first
-	sources map[netip.Prefix]int
+	sources map[string]int
 	peers   map[string][]*inbound // by name, oldest first
 	proven  int
 }
@@ -25,18 +24,18 @@ type connTable struct {
 // inbound is one accepted connection.
 type inbound struct {
 	conn   net.Conn
-	source netip.Prefix
+	source string
 	peer   string // empty during the handshake
 }
 
 func newConnTable() *connTable {
-	return &connTable{sources: map[netip.Prefix]int{}, peers: map[string][]*inbound{}}
+	return &connTable{sources: map[string]int{}, peers: map[string][]*inbound{}}
 }
 
 // add registers a new connection. If too many are in their handshake, it closes the oldest one from the
 // busiest address. Real peers finish quickly, and one address cannot crowd out the others.
 func (p *connTable) add(conn net.Conn) *inbound {
-	n := &inbound{conn: conn, source: certs.Source(conn)}
+	n := &inbound{conn: conn, source: stranger.Address(conn.RemoteAddr().String())}
 	p.pending = append(p.pending, n)
 	p.sources[n.source]++
 	if len(p.pending) > maxHandshakes {

@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"net"
-	"net/netip"
 
 	"penstock/internal/cores"
 )
@@ -93,16 +92,4 @@ func (b *budget) release() {
 		b.held = false
 		b.cpu.Leave(b.source)
 	}
-}
-
-// Source returns the origin of a connection for the purpose of limits: its IPv4 address, or its IPv6 /64 network,
-// because one machine can use any address in that network.
-func Source(conn net.Conn) netip.Prefix {
-	a, ok := conn.RemoteAddr().(*net.TCPAddr)
-	if !ok {
-		return netip.Prefix{}
-	}
-	ip := a.AddrPort().Addr().Unmap().WithZone("")
-	prefix, _ := ip.Prefix(min(ip.BitLen(), 64))
-	return prefix
 }

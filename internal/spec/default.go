@@ -3,6 +3,7 @@ package spec
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"time"
 )
@@ -50,6 +51,24 @@ func (c *Batch) bound(kind string) {
 	}
 }
 
+// windowLeftOut marks dedup.window as not set while a document is decoded.
+const windowLeftOut = Duration(math.MinInt64)
+
+// settleWindow sets the default for dedup.window. Stored specs always have the field, so they are not affected.
+func (c *Channel) settleWindow() {
+	if c.Dedup.Window == windowLeftOut {
+		c.Dedup.Window = c.defaultWindow()
+	}
+}
+
+// defaultWindow covers the last repeat of an inbound webhook, and a replay of that repeat.
+func (c *Channel) defaultWindow() Duration {
+	if c.Inbound == nil {
+		return defaultWindow
+	}
+	return max(defaultWindow, repeatsFor[c.Inbound.Scheme]+c.Inbound.replayableFor())
+}
+
 // defaultOnFull prefers forgetting old ids to refusing events, unless that would break exactly-once.
 func defaultOnFull(s Semantics) string {
 	if s == ExactlyOnce {
@@ -62,7 +81,7 @@ func defaultOnFull(s Semantics) string {
 func presetChannel() Channel {
 	return Channel{
 		OnKeyFailure: "park",
-		Dedup:        Dedup{Window: defaultWindow},
+		Dedup:        Dedup{Window: windowLeftOut},
 		OnInvalid:    "reject",
 		Retention:    Retention{Keep: defaultKeep},
 		complete:     true,
@@ -143,7 +162,7 @@ func (c *Channel) fill() {
 	d := presetChannel()
 	orElse(&c.OnKeyFailure, d.OnKeyFailure)
 	orElse(&c.OnInvalid, d.OnInvalid)
-	orElse(&c.Dedup.Window, d.Dedup.Window)
+	orElse(&c.Dedup.Window, c.defaultWindow())
 	orElse(&c.Retention.Keep, d.Retention.Keep)
 }
 

@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -16,7 +17,20 @@ const (
 	SchemeHMAC     = "hmac"
 )
 
-const maxTolerance = Duration(24 * time.Hour)
+const (
+	// defaultTolerance is the value of the libraries of Stripe, Slack and Standard Webhooks.
+	defaultTolerance = Duration(5 * time.Minute)
+	maxTolerance     = Duration(24 * time.Hour)
+)
+
+// repeatsFor is how long each sender may repeat a webhook, by itself or at the push of a button.
+var repeatsFor = map[string]Duration{
+	SchemeGitHub:   Duration(72 * time.Hour),
+	SchemeStripe:   Duration(72 * time.Hour),
+	SchemeSlack:    Duration(24 * time.Hour),
+	SchemeShopify:  Duration(48 * time.Hour),
+	SchemeStandard: Duration(76 * time.Hour),
+}
 
 // Inbound lets another service send its webhooks to the channel, with a signature instead of a token
 // (docs/guides/inbound.md). A zero field means the default of the scheme.
@@ -50,6 +64,38 @@ type HMAC struct {
 type Selector struct {
 	Header string `json:"header,omitempty" yaml:"header"`
 	Field  string `json:"field,omitempty" yaml:"field"`
+}
+
+func (in *Inbound) signsTimestamp() bool {
+	return in.Scheme != SchemeGitHub && in.Scheme != SchemeShopify && (in.Scheme != SchemeHMAC || in.HMAC.TimestampHeader != "")
+}
+
+// TimestampTolerance returns Tolerance or its default. It is 0 if the sender signs no timestamp.
+func (in *Inbound) TimestampTolerance() Duration {
+	if !in.signsTimestamp() {
+		return 0
+	}
+	return cmp.Or(in.Tolerance, defaultTolerance)
+}
+
+// replayableFor is how long one signed timestamp can stay valid. The sender's clock may be ahead by the tolerance.
+func (in *Inbound) replayableFor() Duration { return 2 * in.TimestampTolerance() }
+
+// InboundWarnings lists the ways in which a channel with a short dedup window would accept one webhook twice.
+func (c *Channel) InboundWarnings() (out []string) {
+	in := c.Inbound
+	if in == nil {
+		return nil
+	}
+	if repeats := repeatsFor[in.Scheme]; c.Dedup.Window < repeats {
+		out = append(out, fmt.Sprintf("dedup.window is %s, but a sender of the scheme %s may repeat a webhook for %s; "+
+			"a later repeat becomes a second event", c.Dedup.Window, in.Scheme, repeats))
+	}
+	if c.Dedup.Window < in.replayableFor() {
+		out = append(out, fmt.Sprintf("dedup.window is %s, less than twice inbound.tolerance (%s); "+
+			"anyone who captures a webhook can have it accepted again", c.Dedup.Window, in.TimestampTolerance()))
+	}
+	return out
 }
 
 func (c *Channel) validateInbound(p *problems) {
@@ -89,7 +135,7 @@ func (c *Channel) validateInbound(p *problems) {
 func (in *Inbound) validateTolerance(p *problems) {
 	switch {
 	case in.Tolerance == 0:
-	case in.Scheme == SchemeGitHub, in.Scheme == SchemeShopify, in.Scheme == SchemeHMAC && in.HMAC.TimestampHeader == "":
+	case !in.signsTimestamp():
 		p.add("inbound.tolerance", "has no effect, because this sender signs no timestamp")
 	default:
 		inRange(p, "inbound.tolerance", in.Tolerance, Duration(time.Second), maxTolerance)

@@ -129,6 +129,7 @@ func placedInJSON(err error, b []byte) error {
 func (c *Channel) UnmarshalJSON(b []byte) error {
 	type plain Channel
 	*c = presetChannel()
+	defer c.settleWindow()
 	return strictJSON(b, (*plain)(c))
 }
 
@@ -168,6 +169,7 @@ func (d *Dedup) UnmarshalJSON(b []byte) error {
 func (c *Channel) UnmarshalYAML(unmarshal func(any) error) error {
 	type plain Channel
 	*c = presetChannel()
+	defer c.settleWindow()
 	return unmarshal((*plain)(c))
 }
 

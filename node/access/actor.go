@@ -21,7 +21,7 @@ type claims = map[string][]string
 
 // Actor is the caller of one request.
 type Actor struct {
-	// Name appears in the audit trail: a static token's name, oidc:NAME, cert:NAME or anonymous@HOST.
+	// Name appears in the audit trail: a static token's name, oidc:NAME, cert:NAME or anonymous@ADDRESS.
 	// Static tokens cannot have a colon in their name, so they cannot be mistaken for the next two.
 	Name string
 

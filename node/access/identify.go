@@ -3,20 +3,26 @@ package access
 import (
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 
+	"penstock/internal/stranger"
 	"penstock/node/access/oidc"
 )
 
 // Identify authenticates the caller. An Authorization header takes precedence over a client certificate, even
-// if its token is invalid. A new OIDC token may make it wait for a core or for the issuer, for 5 s at most.
+// if its token is invalid. A new OIDC token may make it wait for its turn, a core or the issuer, for 10 s at most.
 //
 // The error wraps ErrUnknown, ErrForbidden or ErrUnavailable. The actor then has a name, but is not Known.
 func (g *Authorizer) Identify(r *http.Request) (Actor, error) {
-	return g.identify(r, func(token, host string) (*oidc.Identity, error) {
-		return g.verifier.Verify(r.Context(), token, host)
+	return g.identify(r, func(token, address string) (*oidc.Identity, error) {
+		if id, ok := g.verifier.Cached(token); ok {
+			return id, nil
+		}
+		if err := stranger.Spend(r.Context(), stranger.Handshake); err != nil {
+			return nil, fmt.Errorf("%w: %w", ErrUnavailable, err)
+		}
+		return g.verifier.Verify(r.Context(), token, address)
 	})
 }
 
@@ -32,7 +38,7 @@ func (g *Authorizer) Recognize(r *http.Request) Actor {
 	return actor
 }
 
-func (g *Authorizer) identify(r *http.Request, verify func(token, host string) (*oidc.Identity, error)) (Actor, error) {
+func (g *Authorizer) identify(r *http.Request, verify func(token, address string) (*oidc.Identity, error)) (Actor, error) {
 	if !g.Enabled() {
 		actor := anonymousActor(r)
 		return actor, g.fromThisSite(r, actor.local)
@@ -48,7 +54,7 @@ func (g *Authorizer) identify(r *http.Request, verify func(token, host string) (
 	if g.verifier == nil || strings.Count(presented, ".") != 2 {
 		return anonymousActor(r), ErrUnknown
 	}
-	id, err := verify(presented, remoteHost(r))
+	id, err := verify(presented, stranger.Address(r.RemoteAddr))
 	if errors.Is(err, ErrUnavailable) {
 		return anonymousActor(r), err
 	}
@@ -67,16 +73,8 @@ func (g *Authorizer) oidcActor(id *oidc.Identity) Actor {
 }
 
 func anonymousActor(r *http.Request) Actor {
-	host := remoteHost(r)
-	return Actor{Name: "anonymous@" + host, local: net.ParseIP(host).IsLoopback()}
-}
-
-func remoteHost(r *http.Request) string {
-	host, _, err := net.SplitHostPort(r.RemoteAddr)
-	if err != nil {
-		return "unknown"
-	}
-	return host
+	address := stranger.Address(r.RemoteAddr)
+	return Actor{Name: "anonymous@" + address, local: stranger.IsLoopback(address)}
 }
 
 // bearer returns the token in the Authorization header, or "" unless there is exactly one.

@@ -78,6 +78,7 @@ func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) (out []str
 		out = append(out, "order: key accepts events without a key and does not order them; "+
 			"set on_missing_key to reject or unordered (needs feature level 4)")
 	}
+	out = append(out, want.InboundWarnings()...)
 	ctx, cancel := context.WithTimeout(ctx, secretCheck)
 	defer cancel()
 	refs := secret.References(string(want.Canonical()))

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"penstock/client/apitype"
@@ -15,6 +16,7 @@ import (
 type drainState struct {
 	// begun is closed when the drain starts. idle is closed when the last accepted request has ended after that.
 	begun, idle chan struct{}
+	announced   atomic.Bool // the drain is about to start
 
 	mu struct {
 		sync.Mutex
@@ -192,6 +194,9 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 	}
 	return n, err
 }
+
+// AnnounceStop makes /readyz fail, and closes each connection after its next answer. All requests are still served.
+func (a *API) AnnounceStop() { a.drain.announced.Store(true) }
 
 // BeginDrain makes /readyz fail, refuses new writes with 503, and ends waiting tails.
 func (a *API) BeginDrain() { a.drain.begin() }

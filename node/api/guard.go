@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"penstock/internal/cores"
+	"penstock/internal/stranger"
 )
 
 // guard wraps a handler with the checks of its route: caller, query and size, in this order. It reads no body
@@ -21,6 +22,9 @@ func (a *API) guard(r route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		ctx, err := a.authorize(q, r)
 		caller := callerOf(ctx)
+		if caller.Known() || err == nil && !r.need.Public() { // a node without tokens trusts every caller
+			stranger.Vouch(ctx)
+		}
 		if err != nil {
 			a.refuse(w, q, r, caller.Actor, err)
 			return

@@ -25,7 +25,7 @@ func (a clusterAPI) readyz(r *http.Request) (apitype.Health, *problem) {
 	if err != nil && !mayView(a.deps.Access, r) { // the reason can contain names and addresses of other nodes
 		err = errors.New("see this node's log for the reason, or send a token with the role viewer")
 	}
-	if a.drain.draining() {
+	if a.drain.announced.Load() || a.drain.draining() {
 		err = errors.New("shutting down")
 	}
 	if err != nil {

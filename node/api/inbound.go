@@ -2,12 +2,12 @@ package api
 
 import (
 	"io"
-	"net"
 	"net/http"
 	"time"
 
 	"penstock/event"
 	"penstock/internal/spec"
+	"penstock/internal/stranger"
 	"penstock/node/ingest"
 	"penstock/node/ingest/inbound"
 )
@@ -37,23 +37,23 @@ func (a inboundAPI) receive(w http.ResponseWriter, r *http.Request) {
 
 // serve writes the answer unless it returns a problem.
 func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
-	host, _, _ := net.SplitHostPort(r.RemoteAddr)
+	address := stranger.Address(r.RemoteAddr)
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	upload := a.uploads.newUpload(w, host)
+	ch, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel"))
+	if err != nil {
+		return a.strangerProblem(err)
+	}
+	upload := a.uploads.newUpload(w, address)
 	defer close(upload.left)
-	held, ok := a.deps.Ingest.Webhooks.Enter(host)
+	held, ok := a.deps.Ingest.Webhooks.Enter(address)
 	for !ok && upload.makeRoom(ctx) {
-		held, ok = a.deps.Ingest.Webhooks.Enter(host)
+		held, ok = a.deps.Ingest.Webhooks.Enter(address)
 	}
 	if !ok {
 		return a.overloaded()
 	}
 	defer held.Leave()
-	ch, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel"))
-	if err != nil {
-		return a.strangerProblem(err)
-	}
 	body, err := upload.read(func() ([]byte, error) {
 		return event.ReadRaw(uploadBody{held.Body(ctx, r.Body), ctx, upload}, a.deps.Ingest.Limits())
 	})

@@ -24,15 +24,15 @@ type uploads struct {
 // upload is one inbound request.
 type upload struct {
 	of      *uploads
-	host    string
+	address string
 	begun   time.Time
 	conn    *http.ResponseController
 	evicted atomic.Bool
 	left    chan struct{} // the request closes it after it has left the admission
 }
 
-func (l *uploads) newUpload(w http.ResponseWriter, host string) *upload {
-	return &upload{of: l, host: host, begun: time.Now(), conn: http.NewResponseController(w), left: make(chan struct{})}
+func (l *uploads) newUpload(w http.ResponseWriter, address string) *upload {
+	return &upload{of: l, address: address, begun: time.Now(), conn: http.NewResponseController(w), left: make(chan struct{})}
 }
 
 // read calls f, which reads the body. It returns ingest.ErrNoRoom if a newer request has evicted u meanwhile.
@@ -70,7 +70,7 @@ func (u *upload) makeRoom(ctx context.Context) bool {
 func (l *uploads) evictFor(u *upload) *upload {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	i := max(0, slices.IndexFunc(l.all, func(x *upload) bool { return x != u && x.host == u.host }))
+	i := max(0, slices.IndexFunc(l.all, func(x *upload) bool { return x != u && x.address == u.address }))
 	if len(l.all) == 0 || u.evicted.Load() || u.begun.Sub(l.all[i].begun) < uploadGrace {
 		return nil
 	}

@@ -1,9 +1,13 @@
 package api
 
 import (
+	"net/http"
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/internal/cores"
+	"penstock/internal/stranger"
 )
 
 // metrics are the API's metrics. Labels come from the route table and status codes, never from a request (B51).
@@ -39,4 +43,18 @@ func newMetrics(reg prometheus.Registerer, places *cores.Cores) *metrics {
 			Name: "penstock_node_computing_requests", Help: "Heavy requests that use a core now. Further ones wait for their turn.",
 		}, func() float64 { return float64(places.Busy()) }))
 	return m
+}
+
+// scrapePrice is the CPU time that a stranger pays for reading the metrics.
+const scrapePrice = 10 * time.Millisecond
+
+// paidScrape charges strangers for the metrics, which auth.open_metrics lets them read.
+func paidScrape(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := stranger.Spend(r.Context(), scrapePrice); err != nil {
+			busy(err).write(w)
+			return
+		}
+		next(w, r)
+	}
 }

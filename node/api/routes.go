@@ -69,6 +69,7 @@ func (a *API) table() []route {
 	jobs := jobAPI{a.backend}
 	events := media("application/json", "application/x-ndjson", "application/cloudevents+json", "application/cloudevents-batch+json")
 	lines, anything := media("application/x-ndjson"), media("*/*")
+	metrics := a.paged(handler{serve: a.buffered(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{}))})
 	scrapes := needViewer
 	if a.deps.OpenMetrics {
 		scrapes = needNothing
@@ -121,7 +122,7 @@ func (a *API) table() []route {
 		{pattern: "GET /healthz", need: needNothing, handle: typed(nodes.healthz)},
 		{pattern: "GET /readyz", need: needNothing, handle: typed(nodes.readyz)},
 		{pattern: "GET /metrics", need: scrapes,
-			handle: a.paged(handler{serve: a.buffered(promhttp.HandlerFor(a.deps.Gatherer, promhttp.HandlerOpts{})), answer: media("text/plain")})},
+			handle: handler{serve: paidScrape(metrics.serve), answer: media("text/plain")}},
 		{pattern: "POST /v1/dlq/replay", need: needOperator, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "dlq.replay", handle: typedBody(letters.replay)},
 		{pattern: "POST /v1/dlq/discard", need: needOperator, query: q("timeout"),
@@ -162,6 +163,9 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.Header.Set(requestHeader, uuid.NewString())
 	}
 	w.Header().Set(requestHeader, r.Header.Get(requestHeader))
+	if a.drain.announced.Load() {
+		w.Header().Set("Connection", "close") // the client's next connection goes to another node
+	}
 	start, rec := time.Now(), &statusRecorder{ResponseWriter: w, status: http.StatusOK}
 	route := a.dispatch(rec, r)
 	took := time.Since(start)

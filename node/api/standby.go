@@ -48,7 +48,7 @@ func (s *Standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case path != "/metrics":
 		newProblem(http.StatusServiceUnavailable, apitype.KindNoLeader, "standby", s.reason(r)).notCommitted().write(w)
 	case s.openMetrics || mayView(s.access, r):
-		s.metrics.ServeHTTP(w, r)
+		paidScrape(s.metrics.ServeHTTP)(w, r)
 	default:
 		w.Header().Set("WWW-Authenticate", "Bearer")
 		newProblem(http.StatusUnauthorized, apitype.KindUnauthorized, "unauthorized", "metrics need the role viewer").write(w)

@@ -175,6 +175,21 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 // events.
 var errDeleted = errors.New("the channel was deleted during the request; repeat the request to read a new channel with the same name")
 
+type inputEndKey struct{}
+
+// WithInputEnd returns the context for a request whose client has stopped sending once input ends. Such a client may
+// have left, or may still read. So it gets its answer, but does not wait for new events.
+func WithInputEnd(ctx, input context.Context) context.Context {
+	return context.WithValue(ctx, inputEndKey{}, input)
+}
+
+func inputEnd(ctx context.Context) <-chan struct{} {
+	if input, ok := ctx.Value(inputEndKey{}).(context.Context); ok {
+		return input.Done()
+	}
+	return nil
+}
+
 // waitMore waits for the next applied entry. If it returns false, the client gets an empty page.
 func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan struct{}, deadline <-chan time.Time) bool {
 	cores.Leave(ctx)
@@ -184,6 +199,8 @@ func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan st
 	case <-deadline:
 		return false
 	case <-a.drain.begun:
+		return false
+	case <-inputEnd(ctx):
 		return false
 	case <-ctx.Done():
 		return false

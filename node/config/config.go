@@ -29,6 +29,7 @@ type Config struct {
 	Offsets    Offsets       `yaml:"offsets" doc:"a copy of the source offsets in DynamoDB; the same on every node (docs/operate/offsets.md)"`
 	Limits     Limits        `yaml:"limits" doc:"limits on HTTP requests and connections"`
 	Drain      spec.Duration `yaml:"drain" doc:"time allowed to finish accepted work after SIGTERM"`
+	DrainDelay spec.Duration `yaml:"drain_delay" doc:"time after SIGTERM in which the node is not ready but still accepts requests; the drain follows"`
 	Log        Log           `yaml:"log" doc:"logging to stderr"`
 	Auth       Auth          `yaml:"auth" doc:"authentication and roles (docs/operate/access.md)"`
 	TLS        TLS           `yaml:"tls" doc:"encryption; changed files are reloaded (docs/operate/tls.md)"`

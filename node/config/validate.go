@@ -230,6 +230,7 @@ func (k *checker) limits() {
 	k.number("limits.connections_per_address", l.ConnectionsPerAddress, 1, max(1, l.Connections))
 	k.span("limits.request", l.Request, 100*time.Millisecond, 10*time.Minute)
 	k.span("drain", k.Drain, time.Second, time.Hour)
+	k.span("drain_delay", k.DrainDelay, 0, time.Hour)
 }
 
 func (k *checker) span(key string, d spec.Duration, lo, hi time.Duration) bool {

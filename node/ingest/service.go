@@ -60,6 +60,7 @@ type Service struct {
 	checker        intake.Checker
 	events         eventCounters
 	secretWarnings rate.Sometimes
+	forStrangers   sharedCatchUp
 }
 
 // New returns a Service and registers its metrics.

@@ -9,6 +9,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
+	"penstock/internal/stranger"
 	"penstock/node/ingest/inbound"
 	"penstock/node/ingest/intake"
 )
@@ -22,19 +23,26 @@ type WebhookReceipt struct {
 	Challenge *string
 }
 
-// WebhookChannel looks up a channel that takes inbound webhooks. On a miss it catches up and looks again. Its error
-// does not tell a stranger whether the channel exists.
+// WebhookChannel looks up a channel that takes inbound webhooks. On a miss it catches up and looks again, but all
+// callers share one catch-up a second. Its error does not tell a stranger whether the channel exists.
 func (s *Service) WebhookChannel(ctx context.Context, name string) (fsm.ChannelInfo, error) {
-	if ch, _ := s.deps.Machine.Channel(name); ch.Spec.Inbound != nil {
+	if ch, err := s.localWebhookChannel(name); err == nil {
 		return ch, nil
 	}
-	return s.latestWebhookChannel(ctx, name)
+	if err := s.forStrangers.do(ctx, s.catchUp); err != nil {
+		return fsm.ChannelInfo{}, err
+	}
+	return s.localWebhookChannel(name)
 }
 
 func (s *Service) latestWebhookChannel(ctx context.Context, name string) (fsm.ChannelInfo, error) {
 	if err := s.catchUp(ctx); err != nil {
 		return fsm.ChannelInfo{}, err
 	}
+	return s.localWebhookChannel(name)
+}
+
+func (s *Service) localWebhookChannel(name string) (fsm.ChannelInfo, error) {
 	ch, _ := s.deps.Machine.Channel(name)
 	if ch.Spec.Inbound == nil {
 		return ch, refuse(NoChannel, "no channel of this name has an inbound part")
@@ -73,6 +81,7 @@ func (s *Service) verify(ctx context.Context, ch fsm.ChannelInfo, request inboun
 	}
 	switch err := request.Verify(ch.Spec.Inbound, keys); {
 	case err == nil:
+		stranger.Vouch(ctx)
 		return nil
 	case unusable != nil:
 		return refuse(SecretUnusable, "this node cannot use a secret of the channel; its log has the reason")

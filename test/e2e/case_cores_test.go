@@ -1,9 +1,11 @@
 package e2e
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"io"
+	"net"
 	"net/http"
 	"slices"
 	"sync"
@@ -23,17 +25,26 @@ type crowd struct {
 	make       func(p *process) *http.Request
 	role       string
 	leaderOnly bool
+	pipelined  int // requests that each client writes ahead; 0: it waits for each answer
 }
 
 func (c crowd) run(ctx context.Context, targets []*process, token string) (answers map[int]int) {
 	answers = map[int]int{}
 	var mu sync.Mutex
+	count := func(status int) {
+		mu.Lock()
+		defer mu.Unlock()
+		answers[status]++
+	}
 	var wg sync.WaitGroup
 	for _, p := range targets {
 		transport := &http.Transport{MaxIdleConnsPerHost: c.of}
 		defer transport.CloseIdleConnections()
-		for range c.of {
+		for i := range c.of {
 			wg.Go(func() {
+				for c.pipelined > 0 && ctx.Err() == nil {
+					c.pipeline(ctx, p, token, i, count)
+				}
 				for ctx.Err() == nil {
 					req := c.make(p).WithContext(ctx)
 					req.Header.Set("Authorization", "Bearer "+token)
@@ -43,15 +54,49 @@ func (c crowd) run(ctx context.Context, targets []*process, token string) (answe
 					}
 					_, _ = io.Copy(io.Discard, resp.Body)
 					resp.Body.Close()
-					mu.Lock()
-					answers[resp.StatusCode]++
-					mu.Unlock()
+					count(resp.StatusCode)
 				}
 			})
 		}
 	}
 	wg.Wait()
 	return answers
+}
+
+// pipeline writes requests ahead on one connection until that ends. The clients of a crowd use 100 addresses.
+func (c crowd) pipeline(ctx context.Context, p *process, token string, client int, count func(status int)) {
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(1+client%100))}}
+	conn, err := dialer.DialContext(ctx, "tcp", p.http)
+	if err != nil {
+		return
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	var request bytes.Buffer
+	req := c.make(p)
+	req.Header.Set("Authorization", "Bearer "+token)
+	_ = req.Write(&request)
+	requests, answers := bytes.Repeat(request.Bytes(), c.pipelined), bufio.NewReader(conn)
+	for {
+		if _, err := conn.Write(requests); err != nil {
+			return
+		}
+		for range c.pipelined {
+			resp, err := http.ReadResponse(answers, nil)
+			if err != nil {
+				return
+			}
+			_, _ = io.Copy(io.Discard, resp.Body)
+			count(resp.StatusCode)
+		}
+	}
+}
+
+func bare(method, path string) func(p *process) *http.Request {
+	return func(p *process) *http.Request {
+		req, _ := http.NewRequest(method, "http://"+p.http+path, nil)
+		return req
+	}
 }
 
 // spaces is a body of 4 MiB of white space, compressed to a few hundred bytes.
@@ -80,17 +125,25 @@ func TestRequestsDoNotCostTheLeadership(t *testing.T) {
 		req.Header.Set("Content-Encoding", "zstd")
 		return req
 	}
-	get := func(path string) func(p *process) *http.Request {
-		return func(p *process) *http.Request {
-			req, _ := http.NewRequest(http.MethodGet, "http://"+p.http+path, nil)
-			return req
-		}
-	}
-	pages := get("/v1/channels/orders/events?limit=10000")
+	pages := bare("GET", "/v1/channels/orders/events?limit=10000")
 	t.Run("bodies that inflate", crowd{of: 200, role: "producer", make: post}.attack)
 	t.Run("pages of events", crowd{of: 100, role: "consumer", make: pages}.attack)
 	t.Run("pages of the leader", crowd{of: 100, role: "consumer", make: pages, leaderOnly: true}.attack)
-	t.Run("metrics", crowd{of: 300, role: "viewer", make: get("/metrics"), leaderOnly: true}.attack)
+	t.Run("metrics", crowd{of: 300, role: "viewer", make: bare("GET", "/metrics"), leaderOnly: true}.attack)
+}
+
+// Small requests need no core of their own. Without a price for them, a few hundred pipelining clients cost the
+// leadership and the leases.
+func TestSec01PipelinedRequestsDoNotCostTheLeadership(t *testing.T) {
+	systems.Only(t)
+	t.Run("without a token", crowd{of: 300, pipelined: 100, make: bare("GET", "/healthz")}.attack)
+	t.Run("with a token", crowd{of: 300, pipelined: 100, role: "viewer", make: bare("GET", "/v1/jobs?stale=1")}.attack)
+}
+
+// Each of these requests made a follower ask the leader, in the slots of the lease renewals.
+func TestSec05WebhooksForAMissingChannelCostNoLease(t *testing.T) {
+	systems.Only(t)
+	crowd{of: 850, pipelined: 4, make: bare("POST", "/v1/channels/nope/inbound")}.attack(t)
 }
 
 // attack uses a new cluster, because nodes keep working on the uploads of a crowd that has left.
@@ -114,6 +167,10 @@ func (c crowd) attack(t *testing.T) {
 	answers := make(chan map[int]int, 1)
 	go func() { answers <- c.run(during, targets, k.tokens[c.role]) }()
 	attacked := g.honestly(t, k.tokens["producer"], time.Duration(scale(t, 15, 4))*time.Second)
+	for _, p := range g.nodes {
+		status, answer := p.ask("", "GET", "/readyz", "")
+		require.Equal(t, 200, status, "a probe is answered, and the node has its lease: %s", answer)
+	}
 	cancel()
 
 	t.Logf("the crowd was answered %v", <-answers)

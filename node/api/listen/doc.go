@@ -2,4 +2,5 @@
 // connections cannot use up the file descriptors that the log needs.
 //
 // At the limit, a new connection replaces one that is idle or only reads. A write is never interrupted.
+// Each connection pays for its work until it proves a credential (package stranger).
 package listen

@@ -2,13 +2,13 @@ package listen
 
 import (
 	"container/list"
-	"context"
 	"net"
-	"net/http"
-	"net/netip"
+	"runtime"
 	"sync"
 
-	"penstock/node/api"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"penstock/internal/stranger"
 	"penstock/node/config"
 )
 
@@ -37,12 +37,13 @@ func LimitsOf(l config.Limits) Limits {
 // victimLocked chooses. It is safe for concurrent use.
 type Listener struct {
 	net.Listener
+	strangers *stranger.Budget
 
 	mu struct {
 		sync.Mutex
 		limits Limits
 		open   int
-		from   map[netip.Prefix]int
+		from   map[string]int
 		// Both hold *limitedConn, oldest first. A connection that is serving a write is in neither.
 		idle   *list.List            // never authenticated, and without a request
 		spare  map[string]*list.List // by client name: the others that are idle or serving a read
@@ -53,11 +54,19 @@ type Listener struct {
 
 // Limit wraps l. The server needs ConnContext and Handler as well.
 func Limit(l net.Listener, limits Limits) *Listener {
-	c := &Listener{Listener: l}
-	c.mu.limits, c.mu.from, c.mu.idle = limits, map[netip.Prefix]int{}, list.New()
+	c := &Listener{Listener: l, strangers: stranger.NewBudget(runtime.GOMAXPROCS(0))}
+	c.mu.limits, c.mu.from, c.mu.idle = limits, map[string]int{}, list.New()
 	c.mu.spare = map[string]*list.List{}
 	c.mu.freed = sync.NewCond(&c.mu)
 	return c
+}
+
+// Metric returns the metric of the strangers' share of the CPU.
+func (l *Listener) Metric() prometheus.Collector {
+	return prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "penstock_node_stranger_wait_seconds_total",
+		Help: "Time that connections have waited for the CPU share of callers without a credential. It rises fast during a flood.",
+	}, func() float64 { return l.strangers.Waited().Seconds() })
 }
 
 // resize changes the limits for new connections.
@@ -96,47 +105,32 @@ func (l *Listener) room() bool {
 	return !l.mu.closed
 }
 
-// shareOf returns the unit of the per-address limit. For IPv6 it is the /64, because one host can use all of it.
-func shareOf(a net.Addr) (share netip.Prefix, local bool) {
-	ap, err := netip.ParseAddrPort(a.String())
-	if err != nil {
-		return netip.Prefix{}, false
-	}
-	ip := ap.Addr().Unmap()
-	bits := ip.BitLen()
-	if ip.Is6() && !ip.IsLoopback() {
-		bits = 64
-	}
-	share, _ = ip.WithZone("").Prefix(bits)
-	return share, ip.IsLoopback()
-}
-
 func (l *Listener) admit(c net.Conn) *limitedConn {
-	share, local := shareOf(c.RemoteAddr())
-	for old := l.evictFor(share); old != nil; old = l.evictFor(share) {
+	address := stranger.Address(c.RemoteAddr().String())
+	for old := l.evictFor(address); old != nil; old = l.evictFor(address) {
 		_ = old.Close()
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	most := l.mu.limits.Served + l.mu.limits.Crowded
-	if local {
+	if stranger.IsLoopback(address) {
 		most += l.mu.limits.Local
 	}
-	if l.mu.from[share] >= l.mu.limits.PerAddress || l.mu.limits.Local > 0 && l.mu.open >= most {
+	if l.mu.from[address] >= l.mu.limits.PerAddress || l.mu.limits.Local > 0 && l.mu.open >= most {
 		return nil
 	}
-	l.mu.from[share]++
+	l.mu.from[address]++
 	l.mu.open++
-	limited := &limitedConn{Conn: c, of: l, share: share, crowded: l.mu.open > l.mu.limits.Served}
+	limited := &limitedConn{Conn: c, of: l, address: address, account: l.strangers.Open(address), crowded: l.mu.open > l.mu.limits.Served}
 	l.listLocked(limited, false)
 	return limited
 }
 
-// evictFor returns a connection to close so that a new one from share fits, or nil.
-func (l *Listener) evictFor(share netip.Prefix) *limitedConn {
+// evictFor returns a connection to close so that a new one from address fits, or nil.
+func (l *Listener) evictFor(address string) *limitedConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.open < l.mu.limits.Served || l.mu.from[share] >= l.mu.limits.PerAddress {
+	if l.mu.open < l.mu.limits.Served || l.mu.from[address] >= l.mu.limits.PerAddress {
 		return nil
 	}
 	c := l.victimLocked()
@@ -203,8 +197,8 @@ func (l *Listener) leave(c *limitedConn) {
 		c.cancel()
 	}
 	l.mu.open--
-	if l.mu.from[c.share]--; l.mu.from[c.share] == 0 {
-		delete(l.mu.from, c.share)
+	if l.mu.from[c.address]--; l.mu.from[c.address] == 0 {
+		delete(l.mu.from, c.address)
 	}
 	l.mu.freed.Broadcast()
 }
@@ -216,92 +210,4 @@ func (l *Listener) Close() error {
 	l.mu.freed.Broadcast()
 	l.mu.Unlock()
 	return l.Listener.Close()
-}
-
-// limitedConn frees its slot when it is closed.
-type limitedConn struct {
-	net.Conn
-	of      *Listener
-	share   netip.Prefix
-	crowded bool
-	once    sync.Once
-
-	// Guarded by of.mu. Only the connection's own goroutine writes client, so it may read it without the lock.
-	client  string // the first actor that authenticated on this connection
-	list    *list.List
-	element *list.Element
-	cancel  context.CancelFunc // ends the running read
-	gone    bool
-}
-
-// beginRequest protects the connection from eviction, unless the request is a read, which is safe to repeat.
-func (c *limitedConn) beginRequest(r *http.Request, clientName func(*http.Request) string) *http.Request {
-	client := c.client
-	if client == "" {
-		client = clientName(r)
-	}
-	c.of.mu.Lock()
-	defer c.of.mu.Unlock()
-	c.of.unlistLocked(c)
-	c.client = client
-	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		return r
-	}
-	c.of.listLocked(c, true)
-	// net/http does not notice that the connection was closed if the client has pipelined another request.
-	ctx, cancel := context.WithCancel(r.Context())
-	if c.cancel = cancel; c.gone {
-		cancel()
-	}
-	return r.WithContext(ctx)
-}
-
-func (c *limitedConn) endRequest() {
-	c.of.mu.Lock()
-	defer c.of.mu.Unlock()
-	c.cancel = nil // net/http cancels the parent context
-	c.of.unlistLocked(c)
-	c.of.listLocked(c, false)
-}
-
-// Close implements net.Conn.
-func (c *limitedConn) Close() error {
-	err := c.Conn.Close()
-	c.once.Do(func() { c.of.leave(c) })
-	return err
-}
-
-// CloseWrite lets the server end an answer without a reset while the client still sends.
-func (c *limitedConn) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
-	}
-	return nil
-}
-
-type connKey struct{}
-
-// ConnContext lets the requests of a connection find it.
-func ConnContext(ctx context.Context, c net.Conn) context.Context {
-	if limited, ok := c.(*limitedConn); ok {
-		return context.WithValue(ctx, connKey{}, limited)
-	}
-	return ctx
-}
-
-// Handler tracks the requests on each connection. On connections above the limit it answers only health and
-// metrics requests. clientName returns "" for a request that is not authenticated.
-func Handler(next http.Handler, clientName func(*http.Request) string) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c, ok := r.Context().Value(connKey{}).(*limitedConn)
-		if ok {
-			r = c.beginRequest(r, clientName)
-			defer c.endRequest()
-		}
-		if !ok || !c.crowded || r.URL.Path == "/healthz" || r.URL.Path == "/readyz" || r.URL.Path == "/metrics" {
-			next.ServeHTTP(w, r)
-			return
-		}
-		api.RefuseConnection(w)
-	})
 }

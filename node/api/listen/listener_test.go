@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"os"
 	"strconv"
 	"testing"
@@ -192,19 +191,4 @@ func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 
 func tryPath(c net.Conn, path string) {
 	_, _ = io.WriteString(c, "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n")
-}
-
-func TestSharesArePerIPv4AddressOrIPv6Network(t *testing.T) {
-	share := func(a string) netip.Prefix {
-		s, _ := shareOf(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(a)))
-		return s
-	}
-	require.Equal(t, share("[2001:db8::1]:1"), share("[2001:db8::2:3:4:5]:2"))
-	require.NotEqual(t, share("[2001:db8::1]:1"), share("[2001:db8:0:1::1]:1"))
-	require.NotEqual(t, share("192.0.2.1:1"), share("192.0.2.2:1"))
-	require.Equal(t, share("192.0.2.1:1"), share("[::ffff:192.0.2.1]:9"))
-	for a, want := range map[string]bool{"127.0.0.9:1": true, "[::1]:1": true, "[::ffff:127.0.0.1]:1": true, "192.0.2.1:1": false} {
-		_, local := shareOf(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(a)))
-		require.Equal(t, want, local, a)
-	}
 }

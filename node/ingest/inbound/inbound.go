@@ -5,7 +5,6 @@
 package inbound
 
 import (
-	"cmp"
 	"crypto/hmac"
 	"errors"
 	"fmt"
@@ -15,9 +14,6 @@ import (
 
 	"penstock/internal/spec"
 )
-
-// defaultTolerance is the value of the libraries of Stripe, Slack and Standard Webhooks.
-const defaultTolerance = 5 * time.Minute
 
 // Request is a webhook as it arrived.
 type Request struct {
@@ -32,6 +28,9 @@ func (r Request) Verify(in *spec.Inbound, keys [][]byte) error {
 	s := signatureOf(in, r.Header)
 	if len(s.candidates) == 0 {
 		return errors.New("the request has no signature")
+	}
+	if s.ambiguous != nil {
+		return s.ambiguous
 	}
 	valid := false
 	for _, key := range keys {
@@ -51,12 +50,12 @@ func (r Request) Verify(in *spec.Inbound, keys [][]byte) error {
 	case !s.timed:
 		return nil
 	}
-	return r.checkTimestamp(s.timestamp, cmp.Or(in.Tolerance.Duration(), defaultTolerance))
+	return r.checkTimestamp(s.timestamp, in.TimestampTolerance().Duration())
 }
 
 func (r Request) checkTimestamp(text string, tolerance time.Duration) error {
 	seconds, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
+	if err != nil || strconv.FormatInt(seconds, 10) != text { // a leading zero could be the last byte of the signed body
 		return fmt.Errorf("the timestamp %.32q is not in Unix seconds", text)
 	}
 	if seconds < r.Received.Add(-tolerance).Unix() || seconds > r.Received.Add(tolerance).Unix() {

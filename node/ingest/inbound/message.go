@@ -3,8 +3,11 @@ package inbound
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"mime"
+	"regexp"
 	"sync"
 
 	"penstock/event"
@@ -47,7 +50,7 @@ type Message struct {
 
 // Message must be called only after Verify has passed. The channel must have an inbound part.
 func (r Request) Message(channel *spec.Channel) Message {
-	body := event.Event{DataContentType: r.contentType(channel.Inbound.Scheme), Data: r.Body}
+	body := event.Event{DataContentType: r.contentType(channel), Data: r.Body}
 	return Message{request: r, channel: channel, contentType: body.DataContentType, fields: sync.OnceValue(func() any {
 		doc, _ := fields.Of(&body) // event.FromRecord reports broken JSON, with its position
 		return doc
@@ -56,16 +59,29 @@ func (r Request) Message(channel *spec.Channel) Message {
 
 // contentType returns the content type for the event. No scheme signs the header. So it must not hide the fields of
 // a sender's usual body, or an attacker could replay a request as a new event, or lead it past a filter.
-func (r Request) contentType(scheme string) string {
+func (r Request) contentType(channel *spec.Channel) string {
 	declared, body := r.Header.Get("Content-Type"), bytes.TrimLeft(r.Body, " \t\r\n")
 	looksLikeJSON := bytes.HasPrefix(body, []byte("{")) || bytes.HasPrefix(body, []byte("["))
+	idInBody := len(channel.IDFrom) > 0 || channel.Inbound.ID.Field != ""
+	isForm := channel.Inbound.Scheme == spec.SchemeSlack || bytes.HasPrefix(body, []byte("payload=")) || idInBody && formStart.Match(body)
 	switch {
 	case looksLikeJSON && !payload.IsJSON(declared) && json.Valid(body):
 		return "application/json"
-	case !looksLikeJSON && payload.Media(declared) != payload.Form && (scheme == spec.SchemeSlack || bytes.HasPrefix(body, []byte("payload="))):
+	case !looksLikeJSON && payload.Media(declared) != payload.Form && isForm:
 		return payload.Form
+	case payload.Media(declared) == payload.MultipartForm && !beginsWithBoundary(body, declared):
+		return "application/octet-stream"
 	}
 	return declared
+}
+
+var formStart = regexp.MustCompile(`^[\w%+.~*\[\]-]+=`)
+
+// beginsWithBoundary keeps an attacker from declaring a boundary that it has written into a text of the signed body.
+func beginsWithBoundary(body []byte, contentType string) bool {
+	_, parameters, _ := mime.ParseMediaType(contentType)
+	first, _, _ := bytes.Cut(body, []byte("\n"))
+	return string(bytes.TrimSpace(first)) == "--"+parameters["boundary"]
 }
 
 // Challenge returns the answer if the sender only tests the URL. Such a message is not an event.
@@ -83,10 +99,7 @@ func (m Message) Challenge() (answer string, ok bool) {
 // event.Invalid.
 func (m Message) Event(lim event.Limits, newID func() string) event.Event {
 	in, usual := m.channel.Inbound, places[m.channel.Inbound.Scheme]
-	if len(m.channel.IDFrom) > 0 {
-		usual.id = nil
-	}
-	id, noID := m.attribute("id", in.ID, usual.id)
+	id, noID := m.id(usual.id)
 	typ, noType := m.attribute("type", in.Type, usual.typ)
 	source, noSource := m.attribute("source", in.Source, nil)
 	e := event.Event{
@@ -102,6 +115,21 @@ func (m Message) Event(lim event.Limits, newID func() string) event.Event {
 		return event.Invalid(e, err.Error())
 	}
 	return event.FromRecord(e, lim)
+}
+
+// id returns the webhook's id, or "" if it needs none. If the body lacks a required id, the error comes with a hash of
+// the body. Each replay would otherwise add poison.
+func (m Message) id(usual []spec.Selector) (id string, err error) {
+	selected := m.channel.Inbound.ID
+	if selected != (spec.Selector{}) || len(m.channel.IDFrom) == 0 {
+		id, err = m.attribute("id", selected, usual)
+	} else if id, err = spec.DeriveID(m.fields(), m.channel.IDFrom); err != nil {
+		err = fmt.Errorf("id_from: %w", err)
+	}
+	if err != nil && selected.Header == "" {
+		id = fmt.Sprintf("sha256:%x", sha256.Sum256(m.request.Body))
+	}
+	return id, err
 }
 
 // attribute returns the value that the spec selects, which must exist, or else the one in the sender's usual place.

@@ -23,6 +23,7 @@ type signature struct {
 	timestamp     string
 	hash          func() hash.Hash
 	decode        func(string) ([]byte, error)
+	ambiguous     error // set if the signed text does not determine the request
 }
 
 // Strict decoding refuses a second spelling of the same bytes.
@@ -81,10 +82,17 @@ func stripe(h http.Header) signature {
 // standard reads "v1,BASE64 v1,BASE64". Svix sends the same headers under its own name.
 func standard(h http.Header) signature {
 	get := func(name string) string { return cmp.Or(h.Get("Webhook-"+name), h.Get("Svix-"+name)) }
-	return signature{
+	s := signature{
 		candidates: withPrefix("v1,", strings.Fields(get("Signature"))), before: get("Id") + "." + get("Timestamp") + ".",
 		timed: true, timestamp: get("Timestamp"), hash: sha256.New, decode: decodeBase64,
 	}
+	switch other := h.Get("Svix-Id"); {
+	case strings.Contains(get("Id"), "."): // it could be the id, the timestamp and half the body of an old request
+		s.ambiguous = errors.New("the header webhook-id must not contain a dot")
+	case other != "" && other != get("Id"):
+		s.ambiguous = errors.New("the headers webhook-id and svix-id differ")
+	}
+	return s
 }
 
 // withPrefix returns the parts that have the prefix, without it.

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -51,6 +52,7 @@ type Bed struct {
 	OnCall func(node string, body []byte) ([]byte, error)
 	// ReadIndexError is returned by ReadIndex.
 	ReadIndexError error
+	ReadIndexCalls atomic.Int64
 	// MemberError is returned by membership changes and transfers.
 	MemberError error
 	// Clock, if set, replaces the stamp of the last entry in Now.
@@ -225,6 +227,7 @@ func (b *Bed) Propose(ctx context.Context, cmd []byte) ([]byte, error) {
 
 // ReadIndex returns the last index, or ReadIndexError.
 func (b *Bed) ReadIndex(ctx context.Context) (uint64, error) {
+	b.ReadIndexCalls.Add(1)
 	if b.ReadIndexError != nil {
 		return 0, b.ReadIndexError
 	}

@@ -1,0 +1,167 @@
+package stranger
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// The prices, in CPU time. They are estimates for the most expensive form of each thing.
+const (
+	// Handshake is the price of a TLS handshake, and of the check of a token's signature.
+	Handshake = time.Millisecond
+
+	connection = 100 * time.Microsecond
+	request    = 100 * time.Microsecond
+	read       = 10 * time.Microsecond
+	perByte    = 32 * time.Nanosecond // of a header with many fields
+
+	// advance is paid with the first turn of a connection, so that a usual request needs no second turn.
+	advance = request + 8*read + 16<<10*perByte
+	// maxTurn keeps turns alike in size. A larger price takes several.
+	maxTurn = 2 * time.Millisecond
+)
+
+// recordHandshake is the first byte of every TLS connection.
+const recordHandshake = 0x16
+
+// Account pays for the work of one connection. It is safe for concurrent use. After an error, the caller must close the
+// connection.
+type Account struct {
+	budget  *Budget
+	address string
+	closed  context.Context
+	close   context.CancelFunc
+
+	mu struct {
+		sync.Mutex
+		opened  bool          // the connection has had its first turn
+		vouched bool          // the latest request has proved a credential
+		paid    time.Duration // for the current request
+		balance time.Duration // paid, but not spent yet
+	}
+}
+
+// Open returns the account of a new connection. address comes from Address. The caller must call Close.
+func (b *Budget) Open(address string) *Account {
+	a := &Account{budget: b, address: address}
+	a.closed, a.close = context.WithCancel(context.Background())
+	return a
+}
+
+// Close ends all waits, and returns the unspent balance.
+func (a *Account) Close() {
+	a.close()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.budget.book(-max(0, a.mu.balance))
+	a.mu.paid, a.mu.balance = 0, 0
+}
+
+// Received pays for bytes that the connection has read and not processed yet. p must not be empty. The bytes are free
+// from a request's proof until the start of the next request.
+func (a *Account) Received(p []byte) error {
+	price := read + time.Duration(len(p))*perByte
+	a.mu.Lock()
+	opened, vouched := a.mu.opened, a.mu.vouched
+	a.mu.opened = true
+	a.mu.Unlock()
+	switch {
+	case vouched:
+		return nil
+	case opened:
+		return a.spend(price)
+	}
+	opening := connection
+	if p[0] == recordHandshake {
+		opening += Handshake
+	}
+	if err := a.budget.take(a.closed, a.address, true, opening+advance); err != nil {
+		return err
+	}
+	a.deposit(opening + advance)
+	return a.spend(opening + price)
+}
+
+// Begin pays for the start of a request. That is free after a request with a credential, unless the client has
+// pipelined this one. A connection with pipelined requests never waits for the network, and a few hundred of them would
+// delay Raft's heartbeats. So Vouch does not give that price back.
+func (a *Account) Begin(pipelined bool) error {
+	a.mu.Lock()
+	vouched := a.mu.vouched
+	a.mu.vouched = false
+	a.mu.Unlock()
+	switch {
+	case pipelined:
+		defer a.End()
+	case vouched:
+		return nil
+	}
+	return a.spend(request)
+}
+
+// End makes the payments so far final.
+func (a *Account) End() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.paid = max(0, a.mu.balance)
+}
+
+func (a *Account) spend(price time.Duration) error {
+	a.mu.Lock()
+	due := price - max(0, a.mu.balance)
+	a.mu.balance -= price
+	a.mu.Unlock()
+	for ; due > 0; due -= maxTurn {
+		turn := min(due, maxTurn)
+		if err := a.budget.take(a.closed, a.address, false, turn); err != nil {
+			return err
+		}
+		a.deposit(turn)
+	}
+	return nil
+}
+
+func (a *Account) deposit(amount time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.mu.paid += amount
+	a.mu.balance += amount
+}
+
+type accountKey struct{}
+
+// With returns the context for a request on the account's connection.
+func With(ctx context.Context, a *Account) context.Context {
+	return context.WithValue(ctx, accountKey{}, a)
+}
+
+// Spend pays in advance for expensive work of a request, unless the request has proved a credential.
+func Spend(ctx context.Context, price time.Duration) error {
+	a, ok := ctx.Value(accountKey{}).(*Account)
+	if !ok {
+		return nil
+	}
+	a.mu.Lock()
+	vouched := a.mu.vouched
+	a.mu.Unlock()
+	if vouched {
+		return nil
+	}
+	return a.spend(price)
+}
+
+// Vouch records that the request has proved a credential, and gives its payments back.
+func Vouch(ctx context.Context) {
+	a, ok := ctx.Value(accountKey{}).(*Account)
+	if !ok {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.paid > 0 {
+		a.budget.book(-a.mu.paid)
+		a.budget.proven.addresses.Add(a.address, struct{}{})
+	}
+	a.mu.vouched, a.mu.paid, a.mu.balance = true, 0, 0
+}

@@ -1,0 +1,107 @@
+// Package stranger limits the CPU that callers without a credential can use on the HTTP port.
+//
+// A node must do some work before it knows its caller: a handshake, a header, and for a webhook the body. So each
+// connection pays for such work from one Budget, at fixed prices. The connection gets the payment back when its request
+// proves a credential. Honest callers therefore never use the budget up. While strangers do, addresses take turns.
+//
+// The package refuses nothing by itself. It only delays, for at most maxWait at a time.
+package stranger
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"penstock/internal/cores"
+	"penstock/internal/loop"
+)
+
+const (
+	share    = 8                      // strangers get 1/share of the cores
+	burst    = 500 * time.Millisecond // the budget saves up its income for this long
+	maxWait  = 5 * time.Second        // for one turn
+	maxKnown = 4096                   // addresses that a queue remembers
+)
+
+// Budget is the CPU time for all strangers of one port. It is safe for concurrent use.
+type Budget struct {
+	cores time.Duration
+	// An address waits in the first queue that has it. The queues take turns, so a flood from thousands of new addresses
+	// leaves a third of the budget each to honest senders and to health probes.
+	proven  queue // they have proved a credential
+	regular queue // they have connected while there was no flood
+	others  *cores.Slots
+	waited  atomic.Int64
+
+	mu sync.Mutex
+	// paidUntil is when the income will have covered all payments. It is in the past while the budget has savings.
+	paidUntil time.Time
+}
+
+// queue is the turns of some addresses.
+type queue struct {
+	*cores.Slots
+	addresses *lru.Cache[string, struct{}]
+}
+
+func newQueue() queue {
+	addresses, _ := lru.New[string, struct{}](maxKnown) // fails only for a size below 1
+	return queue{cores.NewSlots(1, 1), addresses}
+}
+
+// NewBudget returns the budget of a node with n cores.
+func NewBudget(n int) *Budget {
+	return &Budget{cores: time.Duration(n), proven: newQueue(), regular: newQueue(), others: cores.NewSlots(1, 1)}
+}
+
+// Waited returns the sum of all waits for a turn.
+func (b *Budget) Waited() time.Duration { return time.Duration(b.waited.Load()) }
+
+// take waits for the turn of an address, and then until the budget has cost. New connections take turns apart from
+// the old ones of their address, because a proxy gives strangers and honest callers the same address.
+func (b *Budget) take(ctx context.Context, address string, isNew bool, cost time.Duration) error {
+	turns, owner := b.queueOf(address), address
+	if isNew {
+		owner += " new"
+	}
+	began := time.Now()
+	defer func() { b.waited.Add(int64(time.Since(began))) }()
+	ctx, cancel := context.WithTimeout(ctx, maxWait)
+	defer cancel()
+	if err := turns.Enter(ctx, owner); err != nil {
+		return fmt.Errorf("wait for the CPU share of callers without a credential: %w", err)
+	}
+	defer turns.Leave(owner)
+	switch wait := b.book(cost); {
+	case wait > 0:
+		loop.Sleep(ctx, wait)
+	case wait < -burst/2 && isNew:
+		b.regular.addresses.Add(address, struct{}{})
+	}
+	return nil
+}
+
+func (b *Budget) queueOf(address string) *cores.Slots {
+	for _, q := range []queue{b.proven, b.regular} {
+		if q.addresses.Contains(address) {
+			return q.Slots
+		}
+	}
+	return b.others
+}
+
+// book takes cost from the budget, or gives it back if it is negative. It returns the time until the cost is covered.
+func (b *Budget) book(cost time.Duration) time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := time.Now()
+	if full := now.Add(-burst); b.paidUntil.Before(full) {
+		b.paidUntil = full
+	}
+	b.paidUntil = b.paidUntil.Add(cost * share / b.cores)
+	return b.paidUntil.Sub(now)
+}

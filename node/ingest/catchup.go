@@ -1,0 +1,56 @@
+package ingest
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// strangerCatchUp is the least time between two catch-ups for requests that have proved nothing.
+const strangerCatchUp = time.Second
+
+// sharedCatchUp keeps strangers from causing more than one request a second to the leader.
+type sharedCatchUp struct {
+	mu     sync.Mutex
+	latest *catchUpRun
+}
+
+type catchUpRun struct {
+	began time.Time
+	done  chan struct{}
+	err   error // set before done is closed
+}
+
+// do calls catchUp, unless a call is running or began within the last second. It then returns the result of that call.
+// catchUp must limit its own time.
+func (s *sharedCatchUp) do(ctx context.Context, catchUp func(context.Context) error) error {
+	run, own := s.join()
+	if own {
+		run.err = catchUp(context.WithoutCancel(ctx)) // a short deadline of this request must not fail the others
+		close(run.done)
+	}
+	select {
+	case <-run.done:
+		return run.err
+	case <-ctx.Done():
+		return &Error{NotCaughtUp, ctx.Err()}
+	}
+}
+
+func (s *sharedCatchUp) join() (run *catchUpRun, own bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.latest == nil || s.latest.stale() {
+		s.latest, own = &catchUpRun{began: time.Now(), done: make(chan struct{})}, true
+	}
+	return s.latest, own
+}
+
+func (r *catchUpRun) stale() bool {
+	select {
+	case <-r.done:
+		return time.Since(r.began) >= strangerCatchUp
+	default:
+		return false
+	}
+}
