@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -40,7 +39,7 @@ func (c *Cluster) Call(ctx context.Context, nodeID, method string, body []byte) 
 
 // Handle serves the requests of other nodes for one method. Names that begin with "cluster." are this package's.
 func (c *Cluster) Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error)) {
-	c.net.server.Handle(method, peer.LaneBulk, fn)
+	c.net.server.Handle(method, peer.FewSlots, fn)
 }
 
 // admit asks Config.Admit about a request that this node makes and carries out itself.
@@ -49,16 +48,17 @@ func (n *network) admit(ctx context.Context, method string, body []byte) error {
 	return peer.Admit(n.cfg.Admit, q, n.cfg.NodeID)
 }
 
-// leavingFor is how long a removed node may finish its last requests.
-const leavingFor = time.Minute
-
-// admitPeer asks Config.Admit about another node's request.
+// admitPeer refuses a removed node, and asks Config.Admit about the requests of all others.
 func (n *network) admitPeer(q peer.Request) error {
+	if q.Member = n.hasMember(q.From); !q.Member {
+		q.Leaving = q.Method == methodPropose && n.leaving(q.From)
+		if !q.Leaving && n.isRemoved(q.From) {
+			return errRemovedPeer(q.From)
+		}
+	}
 	if n.cfg.Admit == nil {
 		return nil
 	}
-	q.Member = n.hasMember(q.From)
-	q.Leaving = !q.Member && n.replica.Peers.MemberWithin(q.From, leavingFor)
 	return n.cfg.Admit(q)
 }
 

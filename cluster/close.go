@@ -22,7 +22,7 @@ func (c *Cluster) Leave() { c.raftLogger.Leaves.Store(true) }
 // Drain refuses new proposals and waits for the results of the accepted ones. A leader then tries to hand over, to
 // spare the others an election. Drain fails only if ctx ends with proposals in flight. Call Close afterwards.
 func (c *Cluster) Drain(ctx context.Context) error {
-	c.inFlight.closed.Store(true)
+	c.stopping.Store(true)
 	t := c.view.leaderTerm()
 	if t == nil {
 		return c.awaitIdle(ctx, nil)
@@ -66,7 +66,7 @@ func (c *Cluster) awaitElection(ctx context.Context) {
 // awaitIdle waits until no proposal of this node is in flight.
 func (c *Cluster) awaitIdle(ctx context.Context, t *leaderTerm) error {
 	for {
-		if c.inFlight.used.Load() == 0 && (t == nil || t.commits.idle()) {
+		if c.inFlight.Used() == 0 && (t == nil || t.commits.idle()) {
 			return nil
 		}
 		if !loop.Sleep(ctx, 5*time.Millisecond) {
@@ -79,7 +79,7 @@ func (c *Cluster) awaitIdle(ctx context.Context, t *leaderTerm) error {
 // closes the files, in that order. The caller then closes the log and the state machine. A second call does
 // nothing.
 func (c *Cluster) Close() error {
-	c.inFlight.closed.Store(true)
+	c.stopping.Store(true)
 	if t := c.view.leaderTerm(); t != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), closeGrace)
 		c.awaitIdle(ctx, t)

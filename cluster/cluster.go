@@ -60,7 +60,9 @@ type Cluster struct {
 	opened     time.Time
 	raftLogger *hraft.Logger
 	lease      *ownerLease
-	inFlight   admission
+	inFlight   *peer.Slots   // the bytes of proposals
+	stopping   atomic.Bool   // the node accepts no new proposals
+	reads      readGroup     // of a follower
 	changing   sync.Mutex    // one membership change at a time
 	rebuilds   chan struct{} // asks for a new Raft instance
 	instances  atomic.Int32  // Raft instances that have not stopped, and so still use the stores
@@ -79,7 +81,7 @@ func Open(cfg Config, log replica.Log, sm replica.StateMachine) (*Cluster, error
 		opened:     time.Now(),
 		base:       &base{cfg: cfg, logger: cfg.Logger, life: newLifecycle(cfg.Logger, cfg.Fatal)},
 		raftLogger: hraft.NewLogger(cfg.Logger), lease: newOwnerLease(time.Now),
-		inFlight: admission{limit: cfg.InFlightBytes}, rebuilds: make(chan struct{}, 1),
+		inFlight: peer.NewSlots(cfg.InFlightBytes), reads: readGroup{wake: make(chan struct{}, 1)}, rebuilds: make(chan struct{}, 1),
 	}
 	if err := c.assemble(log, sm); err != nil {
 		c.life.close()
@@ -147,7 +149,7 @@ func (c *Cluster) start() error {
 	}
 	for _, loop := range []func(context.Context){
 		c.joiner.run, c.repair.Run, c.votes.run, c.reports.run, c.snapshots.run,
-		c.net.endpoint.Renew, c.rebuildLoop, c.renewals, c.watchFiles, c.catchUp,
+		c.net.endpoint.Renew, c.rebuildLoop, c.renewals, c.watchFiles, c.catchUp, c.forwardReads, c.net.dropRemoved,
 	} {
 		c.life.spawn(func() { loop(ctx) })
 	}
@@ -159,14 +161,14 @@ func (c *Cluster) start() error {
 
 func (c *Cluster) listen() error {
 	server := c.net.server
-	server.Handle(methodPropose, peer.LaneBulk, c.servePropose)
-	server.Handle(methodReadIndex, peer.LaneControl, c.serveReadIndex)
-	server.Handle(methodLease, peer.LaneControl, c.serveLease)
-	server.Handle(methodMember, peer.LaneControl, c.serveMember)
-	server.Handle(methodIsNoop, peer.LaneControl, c.serveIsNoop)
-	server.Handle(methodReport, peer.LaneControl, c.reports.serve)
-	server.Handle(methodClock, peer.LaneControl, c.clock.serve)
-	server.Handle(methodLogState, peer.LaneControl, c.votes.serve)
+	server.Handle(methodPropose, peer.ManySlots, c.servePropose)
+	server.Handle(methodReadIndex, peer.FewSlots, c.serveReadIndex)
+	server.Handle(methodLease, peer.FewSlots, c.serveLease)
+	server.Handle(methodMember, peer.FewSlots, c.serveMember)
+	server.Handle(methodIsNoop, peer.FewSlots, c.serveIsNoop)
+	server.Handle(methodReport, peer.FewSlots, c.reports.serve)
+	server.Handle(methodClock, peer.FewSlots, c.clock.serve)
+	server.Handle(methodLogState, peer.FewSlots, c.votes.serve)
 	if err := c.net.listen(); err != nil || c.net.gossipPort == nil {
 		return err
 	}

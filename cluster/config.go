@@ -44,7 +44,7 @@ type Config struct {
 	Timers        Timers
 	SnapshotBytes int64 // log bytes after which a snapshot is due; 128 MiB
 	EntryBytes    int   // commands are gathered into entries of about this size; 256 KiB
-	InFlightBytes int64 // proposals waiting at once on this node, in bytes; 64 MiB; more is refused
+	InFlightBytes int64 // proposals of clients waiting on this node, in bytes, and as many of nodes; 64 MiB
 	AppendBytes   int   // most bytes of entries in one AppendEntries; 4 MiB
 	TrailingLogs  uint64
 	LeaderWait    time.Duration // how long a proposal waits for a leader to appear; 3 s, never past its own deadline
@@ -73,6 +73,13 @@ type Config struct {
 
 	// Admit may refuse any request that this node is about to carry out; nil admits all. It must not block.
 	Admit func(peer.Request) error
+
+	// Holders names the caller and the channel against whose shares a request counts, and none for a node's own request.
+	// It runs before Admit, and must not block. nil names none.
+	Holders func(peer.Request) []string
+
+	// RemovedNodes returns the removed nodes that the replicated state lists (removed.go); nil for none.
+	RemovedNodes func() []string
 
 	// SnapshotRoom returns the bytes of disk available for a snapshot. nil means no limit.
 	SnapshotRoom func() int64
@@ -114,6 +121,12 @@ func (c Config) withDefaults() Config {
 	}
 	if c.TrailingLogs == 0 {
 		c.TrailingLogs = 8192
+	}
+	if c.Holders == nil {
+		c.Holders = func(peer.Request) []string { return nil }
+	}
+	if c.RemovedNodes == nil {
+		c.RemovedNodes = func() []string { return nil }
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

@@ -160,6 +160,8 @@ func (s *gossiper) allow(m gossip.Meta) error {
 	switch {
 	case m.Cluster != s.replica.ClusterID():
 		return s.net.refuse("foreign", m.ID, fmt.Sprintf("node %s gossips for cluster %s", m.ID, uid.ID(m.Cluster)))
+	case s.net.isRemoved(m.ID):
+		return errRemovedPeer(m.ID)
 	case s.replica.Certified: // a name may move to another directory, so only the incarnation counts
 		if m.ID == s.cfg.NodeID || ok && known.Incarnation > m.Incarnation {
 			return errPast

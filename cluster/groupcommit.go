@@ -247,20 +247,3 @@ func (g *groupCommit) idle() bool {
 	defer g.mu.Unlock()
 	return len(g.mu.queue) == 0 && g.mu.atWork == 0
 }
-
-// admission bounds the bytes of proposals in flight on this node.
-type admission struct {
-	limit  int64
-	used   atomic.Int64
-	closed atomic.Bool // the node is stopping and accepts no new proposals
-}
-
-func (a *admission) enter(n int64) bool {
-	if a.used.Add(n) > a.limit {
-		a.used.Add(-n)
-		return false
-	}
-	return true
-}
-
-func (a *admission) leave(n int64) { a.used.Add(-n) }

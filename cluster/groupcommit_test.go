@@ -204,12 +204,3 @@ func TestQueuedProposalsFailDefinitelyWhenTheTenureEnds(t *testing.T) {
 		require.True(t, g.idle())
 	})
 }
-
-func TestAdmissionIsBoundedInBytes(t *testing.T) {
-	a := admission{limit: 100}
-	require.True(t, a.enter(60))
-	require.False(t, a.enter(60))
-	require.True(t, a.enter(40))
-	a.leave(60)
-	require.True(t, a.enter(60))
-}

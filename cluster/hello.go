@@ -168,6 +168,9 @@ func (j *joiner) learnFrom(h *hello) error {
 	if err := j.replica.Peers.UpdateFirstHand(h.Self); err != nil {
 		return j.net.refuse("conflict", h.Self.ID, "a node's identity does not match its record: "+err.Error())
 	}
+	if j.net.isRemoved(h.Self.ID) {
+		return nil
+	}
 	for _, p := range h.Peers {
 		j.replica.Peers.UpdateSecondHand(p)
 	}

@@ -80,6 +80,14 @@ type transportNode struct {
 	in *raftInstance
 }
 
+// Term is 0 while the instance starts. The sender repeats a request that is refused for that reason.
+func (n transportNode) Term() uint64 {
+	if r := n.in.running.Load(); r != nil {
+		return r.CurrentTerm()
+	}
+	return 0
+}
+
 func (n transportNode) MayStand() bool { return n.c.votes.mayStand() }
 
 func (n transportNode) IsLearner(peer string) bool { return n.in.learner(peer) }

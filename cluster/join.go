@@ -77,6 +77,7 @@ func (j *joiner) round(ctx context.Context) error {
 		return nil
 	}
 	ours := j.ourHello()
+	j.distrustRemoved(ours, answers)
 	answers, err := j.filterAnswers(ours, answers)
 	if err != nil {
 		return err

@@ -86,7 +86,7 @@ func TestWithoutAQuorumEveryProposalEndsInTime(t *testing.T) {
 	}
 	_, err := alone.c.ReadIndex(within(t, 300*time.Millisecond))
 	require.Error(t, err)
-	require.Zero(t, alone.c.inFlight.used.Load())
+	require.Zero(t, alone.c.inFlight.Used())
 }
 
 // On an isolated leader, appended proposals have an unknown outcome and refused ones have certainly failed. All of them

@@ -125,7 +125,7 @@ func TestChangeThatOutlivesItsLeaderIsNotReportedAsRefused(t *testing.T) {
 	asked, gone := others[0], others[1]
 	eventually(t, 10*time.Second, func() bool { return asked.c.Leader() == leader.id }, "it knows the leader")
 	came, deposed := make(chan struct{}), make(chan struct{})
-	leader.c.net.server.Handle(methodMember, peer.LaneControl, func(context.Context, string, []byte) ([]byte, error) {
+	leader.c.net.server.Handle(methodMember, peer.FewSlots, func(context.Context, string, []byte) ([]byte, error) {
 		close(came)
 		<-deposed
 		return encodeChange(changeError(memberChange{Op: opRemove, ID: gone.id}, raft.ErrLeadershipLost)), nil

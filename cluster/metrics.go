@@ -42,7 +42,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		Namespace: "penstock", Subsystem: "cluster", Name: "installs_total", Help: "Snapshot installations by direction; more than a few an hour is a fault."}, []string{"direction"})
 	m.refused = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Namespace: "penstock", Subsystem: "cluster", Name: "refused_nodes_total",
-		Help: "Refused nodes, by reason: conflict (the same id twice), foreign (another cluster), key (wrong gossip key) or version (incompatible program)."}, []string{"reason"})
+		Help: "Refused nodes, by reason: conflict (the same id twice), foreign (another cluster), key (wrong gossip key), removed (a former member) or version (incompatible program)."}, []string{"reason"})
 	m.gossipNodes = prometheus.NewGaugeVec(prometheus.GaugeOpts{
 		Namespace: "penstock", Subsystem: "cluster", Name: "gossip_nodes", Help: "Nodes seen by gossip, this one included, by state: alive, dead or left."}, []string{"state"})
 	m.inDoubt = gauge("in_doubt", "1 while this node may lack acknowledged entries. It does not vote or lead until it has caught up.")
@@ -56,7 +56,7 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 	m.doubtElections = counter("doubt_elections_total", "Elections in which nodes in doubt took part, because the other voters were not a majority. The longest log won.")
 	m.damagedSnapshots = counter("damaged_snapshots_total", "Damaged snapshots, renamed and kept.")
 	m.all = append(m.all, m.leaderChanges, m.proposals, m.installs, m.refused, m.gossipNodes)
-	for _, r := range []string{"conflict", "foreign", "key", "tls", "version"} {
+	for _, r := range []string{"conflict", "foreign", "key", "removed", "tls", "version"} {
 		m.refused.WithLabelValues(r)
 	}
 	for _, s := range []gossip.State{gossip.Alive, gossip.Dead, gossip.Left} {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,7 @@ type network struct {
 	server   *peer.Server
 	client   *peer.Client
 	refusals refusalLog
+	heard    heardMembers
 
 	raftPort, gossipPort *peer.Listener // gossipPort is nil without a gossip address
 	raftAddr, gossipAddr string         // as advertised
@@ -38,7 +40,7 @@ func newNetwork(b *base) (*network, error) {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
 	n := &network{base: b, keys: keys, endpoint: peer.NewEndpoint(keys, b.cfg.TLS, b.logger)}
-	n.server, n.client = peer.NewServer(b.life.ctx, b.cfg.NodeID, n.admitPeer), peer.NewClient(n.dialPeer)
+	n.server, n.client = peer.NewServer(b.life.ctx, b.cfg.NodeID, n.admitPeer, b.cfg.Holders), peer.NewClient(n.dialPeer)
 	return n, nil
 }
 
@@ -129,7 +131,7 @@ func (n *network) advertised(what, configured string, l *peer.Listener) (string,
 	return net.JoinHostPort(host, port), nil
 }
 
-// acceptPeer refuses a connection with the wrong cluster, the wrong recipient or an invalid sender.
+// acceptPeer refuses a connection with the wrong cluster, the wrong recipient, or an invalid or removed sender.
 func (n *network) acceptPeer(h peer.Header) error {
 	id := n.replica.ClusterID()
 	switch {
@@ -145,7 +147,7 @@ func (n *network) acceptPeer(h peer.Header) error {
 	case peer.CheckNodeID(h.From) != nil:
 		return fmt.Errorf("from %q", h.From)
 	}
-	return n.linkUp(h.From)
+	return cmp.Or(n.linkUp(h.From), n.refuseRemoved(h))
 }
 
 func (n *network) acceptGossip(h peer.Header) error {
@@ -157,7 +159,7 @@ func (n *network) acceptGossip(h peer.Header) error {
 	case peer.CheckNodeID(h.From) != nil:
 		return fmt.Errorf("from %q", h.From)
 	}
-	return n.linkUp(h.From)
+	return cmp.Or(n.linkUp(h.From), n.refuseRemoved(h))
 }
 
 func (n *network) linkUp(peer string) error {
@@ -190,6 +192,9 @@ func (n *network) dialNode(ctx context.Context, node string, kind peer.Kind) (ne
 	}
 	if err := n.linkUp(peer.NameOf(node)); err != nil {
 		return nil, err
+	}
+	if n.isRemoved(peer.NameOf(node)) {
+		return nil, errRemovedPeer(peer.NameOf(node))
 	}
 	conn, err := n.endpoint.Dial(ctx, addr, peer.Header{Kind: kind, Cluster: n.replica.ClusterID(), From: n.cfg.NodeID, To: node})
 	if err != nil {

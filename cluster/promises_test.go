@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/hraft"
+	"penstock/cluster/peer"
 	"penstock/cluster/snapshot"
 )
 
@@ -117,21 +118,22 @@ func TestEntriesAreAppliedWhileASnapshotSavesTheChangedState(t *testing.T) {
 func TestAbandonedProposalReleasesItsBytesWhenTheLeaderStepsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := fakeGatherer(1000) // it does not run, so the queue stays
-		inFlight := admission{limit: 100}
+		inFlight := peer.NewSlots(1000)
 		for _, patient := range []bool{false, true} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			if patient {
 				ctx, cancel = context.WithTimeout(t.Context(), time.Hour)
 			}
 			defer cancel()
-			require.True(t, inFlight.enter(50))
-			go g.propose(ctx, []byte("x"), func() { inFlight.leave(50) })
+			leave, ok := inFlight.Enter(50, "n1", nil)
+			require.True(t, ok)
+			go g.propose(ctx, []byte("x"), leave)
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		require.EqualValues(t, 100, inFlight.used.Load(), "the queue holds both")
+		require.EqualValues(t, 100, inFlight.Used(), "the queue holds both")
 		g.close(notCommitted(ReasonNoLeader, nil))
 		synctest.Wait()
-		require.Zero(t, inFlight.used.Load())
+		require.Zero(t, inFlight.Used())
 	})
 }

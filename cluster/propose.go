@@ -39,7 +39,7 @@ func (c *Cluster) propose(ctx context.Context, command []byte) ([]byte, *Propose
 	}
 	giveUp := time.Now().Add(c.cfg.LeaderWait)
 	for {
-		if c.inFlight.closed.Load() || c.life.ctx.Err() != nil {
+		if c.stopping.Load() || c.life.ctx.Err() != nil {
 			return nil, notCommitted(ReasonShutdown, ErrClosed)
 		}
 		changed := c.view.changed.Wait()
@@ -76,16 +76,21 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 	if leader == "" || leader == c.cfg.NodeID {
 		return nil, notCommitted(ReasonNoLeader, ErrNoLeader)
 	}
-	cost := int64(len(command) + commandExtra)
-	if !c.inFlight.enter(cost) {
+	leave, ok := c.enterInFlight(ctx, command)
+	if !ok {
 		return nil, notCommitted(ReasonOverloaded, errOverloaded)
 	}
-	defer c.inFlight.leave(cost)
+	defer leave()
 	b, err := c.net.client.Call(ctx, peer.LaneBulk, leader, methodPropose, command)
 	if err != nil {
 		return nil, classifyCall(err)
 	}
 	return decodeOutcome(b)
+}
+
+func (c *Cluster) enterInFlight(ctx context.Context, command []byte) (leave func(), ok bool) {
+	holders := c.cfg.Holders(peer.Request{Method: methodPropose, Grant: peer.GrantOf(ctx), Body: command})
+	return c.inFlight.Enter(int64(len(command)+commandExtra), c.cfg.NodeID, holders)
 }
 
 var errOverloaded = errors.New("too many bytes in flight")
@@ -122,17 +127,17 @@ func (c *Cluster) proposeHere(ctx context.Context, t *leaderTerm, command []byte
 	if err := c.cfg.Boundary.CheckWrite(); err != nil {
 		return nil, notCommitted(ReasonStorage, err)
 	}
-	cost := int64(len(command) + commandExtra)
-	if !c.inFlight.enter(cost) {
+	leave, ok := c.enterInFlight(ctx, command)
+	if !ok {
 		return nil, notCommitted(ReasonOverloaded, errOverloaded)
 	}
-	return t.commits.propose(ctx, command, func() { c.inFlight.leave(cost) })
+	return t.commits.propose(ctx, command, leave)
 }
 
 func (c *Cluster) servePropose(ctx context.Context, _ string, command []byte) ([]byte, error) {
 	t := c.view.leaderTerm()
 	switch {
-	case c.inFlight.closed.Load():
+	case c.stopping.Load():
 		return encodeOutcome(nil, notCommitted(ReasonNoLeader, ErrClosed)), nil
 	case t == nil:
 		return encodeOutcome(nil, notCommitted(ReasonNoLeader, ErrNoLeader)), nil

@@ -16,7 +16,8 @@ import (
 
 const methodReadIndex = "cluster.read-index"
 
-// readGroup coalesces linearizable reads: all that arrive while one round of heartbeats is under way share the next one.
+// readGroup coalesces linearizable reads: all that arrive while one round is under way share the next one. A round
+// is one of heartbeats on the leader, and one request to the leader on a follower.
 type readGroup struct {
 	mu   sync.Mutex
 	next *readBatch
@@ -237,9 +238,50 @@ func (c *Cluster) tryReadIndex(ctx context.Context) (uint64, error) {
 	case c.cfg.NodeID:
 		return c.leaderReadIndex(ctx)
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // a leader that hangs may have a successor by then
+	b := c.reads.join()
+	select {
+	case <-b.done:
+		return b.index, b.err
+	case <-c.life.ctx.Done():
+		return 0, ErrClosed
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+}
+
+// forwardReads asks the leader for one read index at a time, on behalf of all reads that wait on this follower.
+func (c *Cluster) forwardReads(ctx context.Context) {
+	for {
+		select {
+		case <-c.reads.wake:
+		case <-ctx.Done():
+			return
+		}
+		if b := c.reads.takeBatch(); b != nil {
+			b.index, b.err = c.askReadIndex(ctx, c.Leader())
+			close(b.done)
+		}
+	}
+}
+
+// askReadIndex gives up on a leader that has a successor, because all later reads wait for it.
+func (c *Cluster) askReadIndex(ctx context.Context, leader string) (uint64, error) {
+	if leader == "" || leader == c.cfg.NodeID {
+		return 0, ErrNoLeader
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	b, err := c.net.client.Call(peer.WithGrant(ctx, nil), peer.LaneControl, leader, methodReadIndex, nil) // the read itself is carried out here
+	go func() {
+		defer cancel()
+		for changed := c.view.changed.Wait(); c.Leader() == leader || c.Leader() == ""; changed = c.view.changed.Wait() {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	b, err := c.net.client.Call(ctx, peer.LaneControl, leader, methodReadIndex, nil)
 	if err != nil {
 		return 0, err
 	}

@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/hraft"
+	"penstock/cluster/peer"
+	"penstock/internal/testkit/systems"
 )
 
 // F04: a linearizable read appends nothing to the log, on any node.
@@ -275,4 +277,30 @@ func TestF10AReadWithoutAMajorityIsRefusedAsSoonAsAWrite(t *testing.T) {
 		require.ErrorIs(t, err, ErrNoLeader)
 		require.Less(t, time.Since(began), 2*time.Second)
 	}
+}
+
+func TestSec05AFollowerAsksForOneReadIndexAtATime(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	nodes, leader := startCalm(t, 3)
+	follower := followerOf(nodes, leader)
+	var running, most atomic.Int32
+	leader.c.net.server.Handle(methodReadIndex, peer.FewSlots, func(ctx context.Context, from string, body []byte) ([]byte, error) {
+		if from == follower.id {
+			most.Store(max(most.Load(), running.Add(1)))
+			defer running.Add(-1)
+		}
+		return leader.c.serveReadIndex(ctx, from, body)
+	})
+	errs := make(chan error)
+	for range 500 {
+		go func() {
+			_, err := follower.c.ReadIndex(t.Context())
+			errs <- err
+		}()
+	}
+	for range 500 {
+		require.NoError(t, <-errs)
+	}
+	require.EqualValues(t, 1, most.Load())
 }

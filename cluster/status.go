@@ -52,7 +52,7 @@ type Status struct {
 func (c *Cluster) Status() Status {
 	s := Status{
 		NodeID: c.cfg.NodeID, ClusterName: c.cfg.Name, RaftAddr: c.net.raftAddr, GossipAddr: c.net.gossipAddr,
-		Floor: c.replica.State.Floor(), Horizon: c.replica.State.Horizon(), Lease: c.lease.Valid(), Ready: c.caughtUp.Load(), InFlightBytes: c.inFlight.used.Load(),
+		Floor: c.replica.State.Floor(), Horizon: c.replica.State.Horizon(), Lease: c.lease.Valid(), Ready: c.caughtUp.Load(), InFlightBytes: c.inFlight.Used(),
 		Installs: c.installs.Load(),
 	}
 	s.Incarnation = c.replica.Identity.Get().Incarnation

@@ -28,6 +28,7 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindSourceRequest: {rule: applyOrStop((*state).applySourceRequest), needs: feature{level: 4, name: "a batch of a source"}},
 	command.KindSourceForget:  {rule: apply((*state).forgetSource), needs: feature{level: 4, name: "the cleanup of a source"}},
 	command.KindVerdicts:      {rule: apply((*state).applyVerdicts), needs: feature{level: 4, name: "filtering"}, heavy: true},
+	command.KindRemovedNodes:  {rule: apply((*state).setRemovedNodes), needs: feature{level: 5, name: "the list of removed nodes"}},
 }
 
 // commandDef says how the state machine treats one kind of command.

@@ -221,6 +221,8 @@ func (d *driver) operator() command.Command {
 	what := d.n(0, 6, "act")
 	emitters := d.m.Emitters()
 	switch {
+	case what == 0 && d.n(0, 2, "removal") == 0:
+		return command.RemovedNodes{Names: []string{"n4", "n5"}[:d.n(0, 2, "removed")]}
 	case what == 0:
 		return command.Yield{Index: uint64(d.n(0, int(d.harness.index)+2, "yield"))}
 	case what == 1 || len(emitters) == 0:

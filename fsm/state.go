@@ -34,6 +34,8 @@ type state struct {
 	order    []*channel // by creation index
 	sources  sources
 
+	removedNodes []string
+
 	rejects    map[uint64]*EntryRejects
 	rejectLine []uint64 // the keys of rejects, ascending
 

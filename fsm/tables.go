@@ -12,35 +12,36 @@ type table uint8
 
 // Rows are loaded in the order of these numbers, so a row never needs one of a later table to be read.
 const (
-	tableMeta        table = 1
-	tableChannel     table = 2
-	tableTally       table = 3
-	tablePoints      table = 4
-	tableEmitter     table = 5
-	tableProgress    table = 6
-	tableResolved    table = 7
-	tableBatches     table = 8
-	tableRetry       table = 9
-	tableDead        table = 10
-	tableOffset      table = 11
-	tableRejects     table = 12
-	tableDedup       table = 13
-	tableGenerations table = 14
-	tableTerms       table = 15
-	tableHashes      table = 16
-	tableRetired     table = 17
-	tableAudit       table = 18
-	tableClaims      table = 19
-	tableClosed      table = 20
-	tableCarried     table = 21
-	tableHeld        table = 22
-	tableNextOwners  table = 23
-	tableBounds      table = 24
-	tableForks       table = 25
-	tableJobs        table = 26
-	tableSources     table = 27
-	tableCheckpoints table = 28
-	tableRouting     table = 29
+	tableMeta         table = 1
+	tableChannel      table = 2
+	tableTally        table = 3
+	tablePoints       table = 4
+	tableEmitter      table = 5
+	tableProgress     table = 6
+	tableResolved     table = 7
+	tableBatches      table = 8
+	tableRetry        table = 9
+	tableDead         table = 10
+	tableOffset       table = 11
+	tableRejects      table = 12
+	tableDedup        table = 13
+	tableGenerations  table = 14
+	tableTerms        table = 15
+	tableHashes       table = 16
+	tableRetired      table = 17
+	tableAudit        table = 18
+	tableClaims       table = 19
+	tableClosed       table = 20
+	tableCarried      table = 21
+	tableHeld         table = 22
+	tableNextOwners   table = 23
+	tableBounds       table = 24
+	tableForks        table = 25
+	tableJobs         table = 26
+	tableSources      table = 27
+	tableCheckpoints  table = 28
+	tableRouting      table = 29
+	tableRemovedNodes table = 30
 
 	tableEnd table = iota + 1 // one more than the lines above
 )
@@ -49,35 +50,36 @@ const (
 // stands above its encoder. In keys every number is 8 bytes big-endian. In values n is a varint, z a zigzag varint,
 // s a varint length and bytes, and b is 0 or 1. docs/internals/format/state.md lists all layouts.
 var tables = [tableEnd]tableDef{
-	tableMeta:        global("meta", appendMeta, readMeta),
-	tableChannel:     global("channels", appendChannel, readChannel),
-	tableTally:       perChannel("tallies", appendTally, readTally, markChannelRow),
-	tablePoints:      perChannel("points", appendPoints, readPoints, markPoints),
-	tableEmitter:     perEmitter("emitters", appendEmitter, readEmitter, markEmitterRow),
-	tableProgress:    perEmitter("progress", appendProgress, readProgress, markEmitterRow),
-	tableResolved:    perEmitter("resolved", appendResolved, readResolved, markResolved),
-	tableBatches:     perEmitter("runs", appendBatches, readBatches, markBatches),
-	tableRetry:       perEmitter("retries", appendRetry, readRetry, markRetries),
-	tableDead:        perEmitter("dead", appendLetters, readLetters, markLetters),
-	tableOffset:      perChannel("offsets", appendOffset, readOffset, markOffsets),
-	tableRejects:     global("rejects", appendRejects, readRejects),
-	tableDedup:       perChannel("dedup", appendDedup, readDedup, markDedup),
-	tableGenerations: perChannel("generations", appendGenerations, readGenerations, markChannelRow),
-	tableTerms:       global("applied", appendTerms, readTerms),
-	tableHashes:      global("hashes", appendHash, readHash),
-	tableRetired:     perChannel("retired", appendRetired, readRetired, markChannelRow),
-	tableAudit:       global("audit", appendAuditRecord, readAuditRecord),
-	tableClaims:      perEmitter("claims", appendClaim, readClaim, markClaims),
-	tableClosed:      global("settled", appendClosed, readClosed),
-	tableCarried:     perChannel("carried", appendCarried, readCarried, markCarried),
-	tableHeld:        perEmitter("held", appendHeld, readHeld, markEmitterRow),
-	tableNextOwners:  perEmitter("heirs", appendNextOwner, readNextOwner, markEmitterRow),
-	tableBounds:      global("bounds", appendBound, readBound),
-	tableForks:       global("forks", appendFork, readFork),
-	tableJobs:        global("jobs", appendJob, readJob),
-	tableSources:     global("sources", appendSource, readSource),
-	tableCheckpoints: global("checkpoints", appendSourceProgress, readSourceProgress),
-	tableRouting:     perEmitter("routing", appendRouting, readRouting, markEmitterRow),
+	tableMeta:         global("meta", appendMeta, readMeta),
+	tableChannel:      global("channels", appendChannel, readChannel),
+	tableTally:        perChannel("tallies", appendTally, readTally, markChannelRow),
+	tablePoints:       perChannel("points", appendPoints, readPoints, markPoints),
+	tableEmitter:      perEmitter("emitters", appendEmitter, readEmitter, markEmitterRow),
+	tableProgress:     perEmitter("progress", appendProgress, readProgress, markEmitterRow),
+	tableResolved:     perEmitter("resolved", appendResolved, readResolved, markResolved),
+	tableBatches:      perEmitter("runs", appendBatches, readBatches, markBatches),
+	tableRetry:        perEmitter("retries", appendRetry, readRetry, markRetries),
+	tableDead:         perEmitter("dead", appendLetters, readLetters, markLetters),
+	tableOffset:       perChannel("offsets", appendOffset, readOffset, markOffsets),
+	tableRejects:      global("rejects", appendRejects, readRejects),
+	tableDedup:        perChannel("dedup", appendDedup, readDedup, markDedup),
+	tableGenerations:  perChannel("generations", appendGenerations, readGenerations, markChannelRow),
+	tableTerms:        global("applied", appendTerms, readTerms),
+	tableHashes:       global("hashes", appendHash, readHash),
+	tableRetired:      perChannel("retired", appendRetired, readRetired, markChannelRow),
+	tableAudit:        global("audit", appendAuditRecord, readAuditRecord),
+	tableClaims:       perEmitter("claims", appendClaim, readClaim, markClaims),
+	tableClosed:       global("settled", appendClosed, readClosed),
+	tableCarried:      perChannel("carried", appendCarried, readCarried, markCarried),
+	tableHeld:         perEmitter("held", appendHeld, readHeld, markEmitterRow),
+	tableNextOwners:   perEmitter("heirs", appendNextOwner, readNextOwner, markEmitterRow),
+	tableBounds:       global("bounds", appendBound, readBound),
+	tableForks:        global("forks", appendFork, readFork),
+	tableJobs:         global("jobs", appendJob, readJob),
+	tableSources:      global("sources", appendSource, readSource),
+	tableCheckpoints:  global("checkpoints", appendSourceProgress, readSourceProgress),
+	tableRouting:      perEmitter("routing", appendRouting, readRouting, markEmitterRow),
+	tableRemovedNodes: global("removed", appendRemovedNodes, readRemovedNodes),
 }
 
 // tableDef connects a table to the state. Build it with global, perChannel or perEmitter.

@@ -176,6 +176,7 @@ func (n *Node) openCluster(log replica.Log) (err error) {
 	if err != nil {
 		return err
 	}
+	peers := peerauth.New(c.MemberID(), n.access, n.machine)
 	n.cluster, err = cluster.Open(n.home.Configure(cluster.Config{
 		NodeID: c.MemberID(), Name: c.Cluster.Name, DataDir: c.Node.DataDir,
 		RaftAddr: c.Node.Raft, RaftAdvertise: c.RaftAdvertise(),
@@ -187,7 +188,7 @@ func (n *Node) openCluster(log replica.Log) (err error) {
 			Heartbeat: time.Duration(c.Cluster.Heartbeat), Election: time.Duration(c.Cluster.Election), Lease: time.Duration(c.Cluster.Lease),
 		},
 		SnapshotBytes: int64(c.Cluster.SnapshotBytes), TrailingLogs: uint64(c.Cluster.TrailingEntries),
-		Admit:       peerauth.New(c.MemberID(), n.access, n.machine).Admit,
+		Admit: peers.Admit, Holders: peers.Holders, RemovedNodes: n.machine.RemovedNodes,
 		AppendEntry: command.AppendEntry, Check: n.checkCommand, InitCommand: storage.InitCommand, ReportExtra: n.report,
 		SnapshotRoom: n.storage.SpaceForState, Lock: n.storage.Lock, Logger: n.log, Registerer: n.registry, Fatal: n.opts.Fatal,
 		Removed:    func(err error) { n.removed <- err },
@@ -347,6 +348,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.storage.AuditRecoveries(ctx, n.audit, n.cluster.IsLeader) })
 	wg.Go(func() { n.recordActs(ctx) })
 	wg.Go(func() { n.replaceLostVoters(ctx) })
+	wg.Go(func() { n.recordRemovals(ctx) })
 	wg.Go(func() { n.retention.Run(ctx) })
 	wg.Go(func() { n.offsets.Run(ctx) })
 	wg.Go(func() { n.forecast.Run(ctx) })

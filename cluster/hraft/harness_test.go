@@ -25,6 +25,7 @@ var testLogger = slog.New(slog.DiscardHandler)
 // plainNode is a follower that filters nothing. The peer "new" is a learner.
 type plainNode struct{}
 
+func (plainNode) Term() uint64               { return 0 }
 func (plainNode) MayStand() bool             { return true }
 func (plainNode) Leads(string, uint64) bool  { return false }
 func (plainNode) IsLearner(peer string) bool { return peer == "new" }

@@ -31,6 +31,9 @@ func (p *pipeline) relay() {
 	for {
 		select {
 		case f := <-p.AppendPipeline.Consumer():
+			if checkLeap(f.Request().Term, f.Response().Term) != nil {
+				f = refusal{}
+			}
 			over := !f.Response().Success || f.Response().Term > f.Request().Term
 			select {
 			case p.answers <- f:

@@ -1,6 +1,7 @@
 package hraft
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 
@@ -24,7 +25,8 @@ func (t *Transport) acceptAll(logger *Logger) {
 	}
 }
 
-// receive passes on the RPCs of one connection, and closes it at the first RPC under another name.
+// receive passes on the RPCs of one connection, and closes it at the first RPC under another name, or with a term
+// that leaps.
 func (t *Transport) receive(conn *trackedConn, logger *Logger) {
 	defer conn.Close()
 	decoder := raft.NewNetworkTransportWithLogger(acceptOnly(t.stream, conn), 0, rpcTimeout, logger.Named("net"))
@@ -32,8 +34,8 @@ func (t *Transport) receive(conn *trackedConn, logger *Logger) {
 	for {
 		select {
 		case rpc := <-decoder.Consumer():
-			if err := checkSender(rpc.Command, conn.peer); err != nil {
-				logger.Error("refused a Raft request", "error", err)
+			if err := cmp.Or(checkSender(rpc.Command, conn.peer), checkLeap(t.node.Term(), highestTerm(rpc.Command))); err != nil {
+				logger.Error("refused a Raft request", "peer", conn.peer, "error", err)
 				return
 			}
 			select {

@@ -36,6 +36,7 @@ const KeptConnections = 3
 //   - The Node can answer an RPC itself and can forbid vote requests.
 //   - Traffic to a joining node is paced (pace.go), and payloads are read only when sent (lazy.go).
 //   - Entries for an unreachable peer wait until it answers a heartbeat (await).
+//   - A request or an answer whose term leaps is refused (leap.go).
 type Transport struct {
 	*raft.NetworkTransport
 	stream   *StreamLayer
@@ -53,6 +54,8 @@ type Transport struct {
 
 // Node is the transport's view of its node. The transport calls it from many goroutines.
 type Node interface {
+	// Term returns the node's current term.
+	Term() uint64
 	// MayStand reports whether the node may ask for votes.
 	MayStand() bool
 	// Leads reports whether the node is the leader of term and peer is a member.
@@ -187,7 +190,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	for !t.own.Silent() {
 		start := time.Now()
 		err := skipRetired(func() error { return t.NetworkTransport.AppendEntries(id, target, args, resp) })
-		if err == nil {
+		if err = checkAnswer(err, args.Term, resp.Term); err == nil {
 			t.heard(string(id), start, args, resp)
 			return nil
 		}
@@ -263,7 +266,8 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 		data = &pacedReader{Reader: data, pace: t.Pace, peer: string(id), done: t.done}
 	}
 	data = &pauseWhenStalledReader{Reader: data, silent: t.own.Silent}
-	return skipRetired(func() error { return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data) })
+	err := skipRetired(func() error { return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data) })
+	return checkAnswer(err, args.Term, resp.Term)
 }
 
 // RequestVote implements raft.Transport.
@@ -271,7 +275,8 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, arg
 	if err := t.mayAsk(); err != nil {
 		return err
 	}
-	return overLiveConnection(func() error { return t.NetworkTransport.RequestVote(id, target, args, resp) })
+	err := overLiveConnection(func() error { return t.NetworkTransport.RequestVote(id, target, args, resp) })
+	return checkAnswer(err, args.Term, resp.Term)
 }
 
 // RequestPreVote implements raft.WithPreVote.
@@ -279,7 +284,8 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	if err := t.mayAsk(); err != nil {
 		return err
 	}
-	return overLiveConnection(func() error { return t.NetworkTransport.RequestPreVote(id, target, args, resp) })
+	err := overLiveConnection(func() error { return t.NetworkTransport.RequestPreVote(id, target, args, resp) })
+	return checkAnswer(err, args.Term, resp.Term)
 }
 
 // overLiveConnection asks again while the connection turns out to be one that was kept from before the

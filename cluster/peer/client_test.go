@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -21,7 +22,7 @@ func peerPair(t *testing.T) (*Server, *Client, *Listener) {
 			return errors.New("token removed")
 		}
 		return nil
-	})
+	}, func(q Request) []string { return strings.Fields(string(q.Grant)) })
 	e := plainEndpoint(t)
 	l, err := e.Listen("raft", "127.0.0.1:0", Policy{Allowed: anyHeader})
 	require.NoError(t, err)
@@ -44,12 +45,12 @@ func peerPair(t *testing.T) (*Server, *Client, *Listener) {
 func TestCallsShareAConnectionAndAnswerInAnyOrder(t *testing.T) {
 	s, c, _ := peerPair(t)
 	release := make(chan struct{})
-	s.Handle("slow", LaneBulk, func(ctx context.Context, from string, body []byte) ([]byte, error) {
+	s.Handle("slow", FewSlots, func(ctx context.Context, from string, body []byte) ([]byte, error) {
 		<-release
 		return append([]byte(from+":"), body...), nil
 	})
-	s.Handle("fast", LaneBulk, func(context.Context, string, []byte) ([]byte, error) { return []byte("fast"), nil })
-	s.Handle("bad", LaneBulk, func(context.Context, string, []byte) ([]byte, error) { return nil, errors.New("no") })
+	s.Handle("fast", FewSlots, func(context.Context, string, []byte) ([]byte, error) { return []byte("fast"), nil })
+	s.Handle("bad", FewSlots, func(context.Context, string, []byte) ([]byte, error) { return nil, errors.New("no") })
 	var wg sync.WaitGroup
 	for i := range 20 {
 		wg.Go(func() {
@@ -79,7 +80,7 @@ func TestCallsShareAConnectionAndAnswerInAnyOrder(t *testing.T) {
 func TestLostConnectionEndsEveryCallOnItAsStarted(t *testing.T) {
 	s, c, l := peerPair(t)
 	began := make(chan struct{}, 10)
-	s.Handle("hang", LaneBulk, func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+	s.Handle("hang", FewSlots, func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
 		began <- struct{}{}
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -101,16 +102,15 @@ func TestLostConnectionEndsEveryCallOnItAsStarted(t *testing.T) {
 		require.True(t, ce.Started)
 		require.ErrorIs(t, ce, ErrConnClosed)
 	}
-	s.Handle("fine", LaneBulk, func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
+	s.Handle("fine", FewSlots, func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
 	_, err := c.Call(t.Context(), LaneBulk, "b", "fine", nil)
 	require.NoError(t, err, "the client dials again")
 }
 
 func TestTooManyRequestsAreRefusedBeforeTheyStart(t *testing.T) {
 	s, c, _ := peerPair(t)
-	s.slots[LaneControl] = make(chan struct{}, 2)
 	release := make(chan struct{})
-	s.Handle("wait", LaneControl, func(context.Context, string, []byte) ([]byte, error) { <-release; return nil, nil })
+	s.Handle("wait", 2, func(context.Context, string, []byte) ([]byte, error) { <-release; return nil, nil })
 	out := make(chan error, 5)
 	for range 5 {
 		go func() {
@@ -131,7 +131,7 @@ func TestTooManyRequestsAreRefusedBeforeTheyStart(t *testing.T) {
 
 func TestCallEndsWithItsContext(t *testing.T) {
 	s, c, _ := peerPair(t)
-	s.Handle("hang", LaneBulk, func(ctx context.Context, _ string, _ []byte) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() })
+	s.Handle("hang", FewSlots, func(ctx context.Context, _ string, _ []byte) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() })
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	began := time.Now()
@@ -161,7 +161,7 @@ func TestListenerHoldsNothingForASilentConnection(t *testing.T) {
 // A peer proves its key at once, so it gets through any number of silent connections.
 func TestSilentConnectionsGiveWayToAPeer(t *testing.T) {
 	s, c, l := peerPair(t)
-	s.Handle("fast", LaneBulk, func(context.Context, string, []byte) ([]byte, error) { return []byte("fast"), nil })
+	s.Handle("fast", FewSlots, func(context.Context, string, []byte) ([]byte, error) { return []byte("fast"), nil })
 	for range maxInbound + 100 {
 		conn, err := net.Dial("tcp", l.ln.Addr().String())
 		require.NoError(t, err)
@@ -179,7 +179,7 @@ func TestSilentConnectionsGiveWayToAPeer(t *testing.T) {
 // failure ends their wait.
 func TestRequestsThatWaitForAConnectionShareOneDial(t *testing.T) {
 	s, c, _ := peerPair(t)
-	s.Handle("fast", LaneBulk, func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
+	s.Handle("fast", FewSlots, func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
 	dial, release := c.dial, make(chan struct{})
 	var dials atomic.Int32
 	c.dial = func(ctx context.Context, node string) (net.Conn, error) {

@@ -9,23 +9,27 @@ import (
 )
 
 const (
-	maxControl = 256              // small requests in progress, from all peers
-	maxBulk    = 2048             // proposals and the methods of other packages
 	peerWrite  = 5 * time.Second  // to write one frame
 	MaxTimeout = 60 * time.Second // the longest that a request may take
+)
+
+// The usual numbers of requests in progress for one method, from all peers.
+const (
+	FewSlots  = 256
+	ManySlots = 2048 // for proposals
 )
 
 // Handler answers one request from the node from. It may keep body.
 type Handler func(ctx context.Context, from string, body []byte) ([]byte, error)
 
-// Server answers requests from other nodes. It refuses a request at once if its lane is full. It is safe for
-// concurrent use.
+// Server answers requests from other nodes. Each method has slots of its own, so that nothing can starve a lease
+// renewal. The server refuses a request at once if it gets no slot. It is safe for concurrent use.
 type Server struct {
-	ctx   context.Context
-	node  string
-	admit func(Request) error // nil admits every request
-	slots [2]chan struct{}    // by lane, so that waiting proposals cannot block a lease renewal
-	wg    sync.WaitGroup
+	ctx     context.Context
+	node    string
+	admit   func(Request) error    // nil admits every request
+	holders func(Request) []string // see Slots; may be nil
+	wg      sync.WaitGroup
 
 	mu struct {
 		sync.RWMutex
@@ -34,24 +38,23 @@ type Server struct {
 }
 
 type method struct {
-	fn   Handler
-	lane Lane
+	fn    Handler
+	slots *Slots
 }
 
-// NewServer returns a server whose requests end with ctx. admit may refuse a request; nil accepts all.
-func NewServer(ctx context.Context, node string, admit func(Request) error) *Server {
-	s := &Server{ctx: ctx, node: node, admit: admit}
-	s.slots[LaneControl] = make(chan struct{}, maxControl)
-	s.slots[LaneBulk] = make(chan struct{}, maxBulk)
+// NewServer returns a server whose requests end with ctx. admit may refuse a request; nil accepts all. holders names
+// the clients for which a request takes its slot; nil names none. Neither may block.
+func NewServer(ctx context.Context, node string, admit func(Request) error, holders func(Request) []string) *Server {
+	s := &Server{ctx: ctx, node: node, admit: admit, holders: holders}
 	s.mu.methods = map[string]method{}
 	return s
 }
 
-// Handle sets the handler of a method, and the lane whose limit applies to it.
-func (s *Server) Handle(name string, l Lane, fn Handler) {
+// Handle sets the handler of a method, and the number of its slots.
+func (s *Server) Handle(name string, slots int64, fn Handler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.methods[name] = method{fn, l}
+	s.mu.methods[name] = method{fn, NewSlots(slots)}
 }
 
 // Method returns the handler of a method, for a node that calls itself.
@@ -86,27 +89,34 @@ func (s *Server) Serve(conn net.Conn, h Header) {
 			out.send(answer{id: q.id, status: statusUnknown, body: []byte(q.method)})
 			continue
 		}
-		select {
-		case s.slots[m.lane] <- struct{}{}:
-		default:
+		asked := Request{From: h.From, Method: q.method, Grant: q.grant, Body: q.body}
+		leave, ok := m.slots.Enter(1, h.From, s.holdersOf(asked))
+		if !ok {
 			out.send(answer{id: q.id, status: statusBusy, body: []byte("too many requests")})
 			continue
 		}
 		s.wg.Go(func() {
-			defer func() { <-s.slots[m.lane] }()
-			out.send(s.run(m.fn, h.From, q))
+			defer leave()
+			out.send(s.run(m.fn, asked, q))
 		})
 	}
 }
 
-func (s *Server) run(fn Handler, from string, q request) answer {
+func (s *Server) holdersOf(q Request) []string {
+	if s.holders == nil {
+		return nil
+	}
+	return s.holders(q)
+}
+
+func (s *Server) run(fn Handler, asked Request, q request) answer {
 	timeout := time.Duration(q.millis) * time.Millisecond
 	ctx, cancel := context.WithTimeout(s.ctx, min(timeout, MaxTimeout))
 	defer cancel()
-	if err := Admit(s.admit, Request{From: from, Method: q.method, Grant: q.grant, Body: q.body}, s.node); err != nil {
+	if err := Admit(s.admit, asked, s.node); err != nil {
 		return answer{id: q.id, status: statusRefused, body: []byte(err.Error())}
 	}
-	body, err := fn(WithGrant(ctx, q.grant), from, q.body)
+	body, err := fn(WithGrant(ctx, q.grant), asked.From, q.body)
 	if err != nil {
 		return answer{id: q.id, status: statusError, body: []byte(err.Error())}
 	}

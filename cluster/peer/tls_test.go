@@ -254,7 +254,7 @@ func TestARequestInFlightSurvivesARotation(t *testing.T) {
 	a, b := newTLSNode(t, "a", "raft", certs.Require, ca), newTLSNode(t, "b", "raft", certs.Require, ca)
 	server, _, _ := peerPair(t)
 	started, finish := make(chan struct{}), make(chan struct{})
-	server.Handle("work", LaneBulk, func(_ context.Context, _ string, body []byte) ([]byte, error) {
+	server.Handle("work", ManySlots, func(_ context.Context, _ string, body []byte) ([]byte, error) {
 		if string(body) == "slow" {
 			close(started)
 			<-finish

@@ -53,9 +53,9 @@ type Repairer struct {
 // New returns a Repairer and registers its methods with server.
 func New(rep *replica.Replica, node Node, client *peer.Client, server *peer.Server, repaired prometheus.Counter) *Repairer {
 	r := &Repairer{replica: rep, node: node, client: client, logger: rep.Logger, repaired: repaired, wanted: make(chan uint64, 1)}
-	server.Handle(methodLogRead, peer.LaneBulk, r.serveLogRead)
-	server.Handle(methodSnapOpen, peer.LaneBulk, r.serveSnapOpen)
-	server.Handle(methodSnapRead, peer.LaneBulk, r.serveSnapRead)
+	server.Handle(methodLogRead, peer.FewSlots, r.serveLogRead)
+	server.Handle(methodSnapOpen, peer.FewSlots, r.serveSnapOpen)
+	server.Handle(methodSnapRead, peer.FewSlots, r.serveSnapRead)
 	return r
 }
 

@@ -50,12 +50,22 @@ func (b *PeerStore) currentLocked(name, except string) (current *Peer) {
 	return current
 }
 
-// pruneLocked forgets the earlier voter ids of a name that are not in the configuration.
+// pruneLocked forgets the earlier voter ids of a name that are not in the configuration. It keeps those that were
+// members until the current one is, because a removed node must not become unknown by taking a new id.
 func (b *PeerStore) pruneLocked(name string) {
 	current := b.currentLocked(name, "")
 	maps.DeleteFunc(b.mu.peers, func(voter string, p *Peer) bool {
-		return p.ID == name && p.Incarnation < current.Incarnation && !b.configuredLocked(voter)
+		return p.ID == name && p.Incarnation < current.Incarnation && !b.configuredLocked(voter) && (current.Member || !p.Member)
 	})
+}
+
+func (b *PeerStore) countLocked(name string) (n int) {
+	for _, p := range b.mu.peers {
+		if p.ID == name {
+			n++
+		}
+	}
+	return n
 }
 
 func copyOf(p *Peer) (Peer, bool) {

@@ -23,6 +23,7 @@ const (
 	peersMagic   = "PSpe"
 	peersVersion = 1
 	maxPeers     = 1024
+	maxPerName   = 16 // records that one node can cause by inventing voter ids
 )
 
 // Peer is this node's record of another node.
@@ -178,7 +179,7 @@ func (b *PeerStore) UpdateFirstHand(p Peer) error {
 	}
 	k, before := b.mu.peers[p.VoterID()], b.currentLocked(p.ID, "")
 	if k == nil {
-		if len(b.mu.peers) >= maxPeers {
+		if len(b.mu.peers) >= maxPeers || b.countLocked(p.ID) >= maxPerName {
 			b.mu.Unlock()
 			return errors.New("too many nodes known")
 		}
@@ -316,6 +317,20 @@ func (b *PeerStore) All() []Peer {
 		out = append(out, *b.mu.peers[id])
 	}
 	return out
+}
+
+// EverMembers returns the sorted names of all other nodes that this node has seen in a committed configuration.
+func (b *PeerStore) EverMembers() []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var names []string
+	for _, p := range b.mu.peers {
+		if p.Member {
+			names = append(names, p.ID)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // Configured reports whether a voter id is in the newest committed configuration.

@@ -94,10 +94,11 @@ func (a *app) clusterRemove() *cobra.Command {
 	var o client.MemberOptions
 	return memberFlags(a.memberVerb("remove NODE", "Remove a node from the cluster",
 		`Remove a node, whether it is running or not. A leader transfers its leadership first. The node drains and
-exits with code 15. It can join again later. Without TLS it needs a new id if it has lost its data directory.
+exits with code 15. The members refuse it until it joins again.
+Without TLS it needs a new id if it has lost its data directory.
 
 The change is refused if it would leave no quorum. It needs --force if it would leave no spare voter.`,
-		1, func(ctx context.Context, c *client.Client, ids []string) error { return takeOut(ctx, c, ids[0], o) }), &o)
+		1, func(ctx context.Context, c *client.Client, ids []string) error { return a.takeOut(ctx, c, ids[0], o) }), &o)
 }
 
 func (a *app) clusterReplace() *cobra.Command {
@@ -123,7 +124,7 @@ has caught up, instead of after cluster.replace_lost. This needs TLS between all
 			if memberOf(s, ids[0]) == nil {
 				return nil // an earlier run removed it
 			}
-			return takeOut(ctx, c, ids[0], o)
+			return a.takeOut(ctx, c, ids[0], o)
 		}), &o)
 	c.Args = args(cobra.RangeArgs(1, 2))
 	c.Flags().DurationVar(&wait, "wait", 10*time.Minute, "how long the node may take to catch up")
@@ -139,8 +140,13 @@ func memberOf(s apitype.Cluster, id string) *apitype.Member {
 	return nil
 }
 
-func takeOut(ctx context.Context, c *client.Client, id string, o client.MemberOptions) error {
-	return changeOnce(ctx, c, func() error { return c.RemoveMember(ctx, id, o) }, func(s apitype.Cluster) bool { return memberOf(s, id) == nil })
+func (a *app) takeOut(ctx context.Context, c *client.Client, id string, o client.MemberOptions) error {
+	err := changeOnce(ctx, c, func() error { return c.RemoveMember(ctx, id, o) }, func(s apitype.Cluster) bool { return memberOf(s, id) == nil })
+	if err == nil {
+		a.talk("The members now refuse the name %s, but its machine still has the gossip key, its certificate and the events.\n"+
+			"Erase its disk. If you cannot, rotate the gossip key and the CA (docs/operate/tls.md).", id)
+	}
+	return err
 }
 
 // changeOnce makes a membership change that is not idempotent. It retries only while the change was certainly

@@ -56,7 +56,7 @@ func TestMembershipChangeWithUnknownOutcomeIsPolledNotRetried(t *testing.T) {
 	}{
 		{"join", false, func(a *app, c *client.Client) error { return a.takeIn(context.Background(), c, "n4") }},
 		{"remove", true, func(_ *app, c *client.Client) error {
-			return takeOut(context.Background(), c, "n4", client.MemberOptions{})
+			return (&app{stderr: io.Discard}).takeOut(context.Background(), c, "n4", client.MemberOptions{})
 		}},
 	} {
 		for _, makes := range []bool{true, false} {

@@ -31,6 +31,7 @@ const (
 	KindSourceRequest Kind = 22
 	KindSourceForget  Kind = 23
 	KindVerdicts      Kind = 24
+	KindRemovedNodes  Kind = 25
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -64,6 +65,7 @@ var kinds = [LastKind + 1]struct {
 	KindSourceRequest: {"source-batch", decodeSourceRequest},
 	KindSourceForget:  {"source-forget", decodeSourceForget},
 	KindVerdicts:      {"verdicts", decodeVerdicts},
+	KindRemovedNodes:  {"removed-nodes", decodeRemovedNodes},
 }
 
 // String returns the name used in docs/internals/format/command.md.

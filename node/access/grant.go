@@ -55,13 +55,9 @@ func (g *Authorizer) Admit(encoded []byte) (a Actor, channel string, err error) 
 	if !g.Enabled() {
 		return Actor{local: true}, "", nil // only the sender saw the caller's address
 	}
-	q, ok := g.grants.Get(string(encoded))
+	q, ok := g.decodeGrant(encoded)
 	if !ok {
-		q = &grant{}
-		if len(encoded) > maxGrantBytes || json.Unmarshal(encoded, q) != nil {
-			return a, "", fmt.Errorf("%w: the grant is malformed", ErrForbidden)
-		}
-		g.grants.Add(string(encoded), q)
+		return a, "", fmt.Errorf("%w: the grant is malformed", ErrForbidden)
 	}
 	switch {
 	case q.Token != "":
@@ -77,4 +73,24 @@ func (g *Authorizer) Admit(encoded []byte) (a Actor, channel string, err error) 
 		return a, "", err
 	}
 	return a, q.Channel, g.Allow(a, q.Need, q.Channel)
+}
+
+// NameIn returns the name of a grant's actor without checking it, or "" if the grant is malformed.
+func (g *Authorizer) NameIn(encoded []byte) string {
+	if q, ok := g.decodeGrant(encoded); ok {
+		return q.Actor
+	}
+	return ""
+}
+
+func (g *Authorizer) decodeGrant(encoded []byte) (*grant, bool) {
+	if q, ok := g.grants.Get(string(encoded)); ok {
+		return q, true
+	}
+	q := &grant{}
+	if len(encoded) > maxGrantBytes || json.Unmarshal(encoded, q) != nil {
+		return nil, false
+	}
+	g.grants.Add(string(encoded), q)
+	return q, true
 }

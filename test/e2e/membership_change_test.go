@@ -2,7 +2,10 @@ package e2e
 
 import (
 	"context"
+	"encoding/hex"
 	"fmt"
+	"io"
+	"net"
 	"syscall"
 	"testing"
 	"time"
@@ -149,4 +152,45 @@ func TestB40RemovedLeaderHandsOverFirst(t *testing.T) {
 	l := waitDelivered(t, c, "b40", 60*time.Second)
 	checkStored(t, g, "b40", acked)
 	require.Zero(t, l.Emitters[0].Dead)
+}
+
+// The restored node has never seen n4 as a member, so only the replicated state tells it.
+func TestSec04ARestoredClusterRefusesARemovedNodeUntilItJoins(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	old := startGroup(t, options{nodes: 4})
+	eventually(t, 30*time.Second, "remove n4", func() error {
+		out, err := command("--addr", old.nodes[0].http, "cluster", "remove", "n4", "--reason", "sold").CombinedOutput()
+		if err == nil {
+			require.Contains(t, string(out), "rotate the gossip key")
+		}
+		return err
+	})
+	require.Equal(t, exitRemoved, old.byID("n4").exit(30*time.Second))
+	backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", old.nodes[0].http, "--reason", "drill")
+
+	fresh := newGroup(t, options{nodes: 1})
+	first := fresh.nodes[0]
+	id, err := hex.DecodeString(runOnBackup(t, backup, "restore", "--from", "-", "--config", first.config).NewClusterID)
+	require.NoError(t, err)
+	first.start()
+	first.waitReady(30 * time.Second)
+	greets := func(from string) bool {
+		const speaksRaft = 1
+		conn, err := net.Dial("tcp", first.raft)
+		require.NoError(t, err)
+		defer conn.Close()
+		_, err = conn.Write(stranger{cluster: id, from: from}.header(2, speaksRaft, first.id))
+		require.NoError(t, err)
+		_, err = io.ReadFull(conn, make([]byte, 48))
+		return err == nil
+	}
+	require.True(t, greets("n9"))
+	require.False(t, greets("n4"))
+
+	back := fresh.add("n4")
+	back.start()
+	first.cli("join", back.id)
+	back.waitReady(30 * time.Second)
+	require.True(t, greets("n4"))
 }

@@ -8,6 +8,7 @@ package peerauth
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -59,6 +60,23 @@ func (c *Checker) Admit(q peer.Request) error {
 		return err
 	}
 	return c.checkRequest(q.From, actor, channel, body)
+}
+
+// Holders implements cluster.Config.Holders. Events count for their channel too, so that neither a channel with many
+// producers nor a producer with many channels takes all slots. An inbound webhook has only the channel.
+func (c *Checker) Holders(q peer.Request) (holders []string) {
+	if len(q.Grant) > 0 {
+		holders = append(holders, "caller "+c.auth.NameIn(q.Grant))
+	}
+	if q.Method != cluster.MethodPropose {
+		return holders
+	}
+	if kind, body, err := command.Split(q.Body); err == nil && kind == command.KindRequest {
+		if request, err := event.DecodeRequest(body); err == nil {
+			holders = append(holders, "channel "+strconv.FormatUint(request.Header().ChannelIndex, 10))
+		}
+	}
+	return holders
 }
 
 func (c *Checker) checkMethod(q peer.Request) error {

@@ -89,7 +89,7 @@ func TestHole1EveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		"viewer operator admin": {"dlq.attempts", "emitter.inspect"},
 		"operator":              {"emitter-pause", "job-start", "job-control", "dlq.replay"},
 		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
-		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-batch", "source-forget", "verdicts", "cluster.log-read", "cluster.snapshot-read"},
+		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-batch", "source-forget", "verdicts", "removed-nodes", "cluster.log-read", "cluster.snapshot-read"},
 		"admin node":            {"assign", "handover"},
 		"operator node":         {"outcomes", "replay-claim", "replay-release", "discard"},
 		"operator admin node":   {"audit-intent", "dedup-bound"},
@@ -145,4 +145,15 @@ func TestANodeThatWasRemovedLongAgoCommitsNothing(t *testing.T) {
 	require.ErrorContains(t, New("n1", nil, nil).Admit(q), "not a member")
 	q.Body = command.Encode(command.Request{})
 	require.ErrorContains(t, New("n1", nil, nil).Admit(q), "not a member")
+}
+
+func TestSec05ARequestCountsForItsCallerAndItsChannel(t *testing.T) {
+	l := newLeader(t)
+	grant, err := l.auth.Grant(l.auth.Recognize(l.requests["producer"]), access.Need{}, "orders")
+	require.NoError(t, err)
+	events := request(t, orders, nil, "/s")
+	require.Equal(t, []string{"caller producer", "channel 1"}, l.Holders(peer.Request{Method: cluster.MethodPropose, Grant: grant, Body: events}))
+	require.Equal(t, []string{"channel 1"}, l.Holders(peer.Request{Method: cluster.MethodPropose, Body: events}), "an inbound webhook")
+	require.Equal(t, []string{"caller producer"}, l.Holders(peer.Request{Method: "dlq.replay", Grant: grant}))
+	require.Empty(t, l.Holders(peer.Request{Method: cluster.MethodPropose, Body: command.Encode(command.Tick{})}))
 }

@@ -56,6 +56,8 @@ var commands = map[command.Kind]policy{
 	command.KindCarry:       {nodes: true},
 	command.KindYield:       {nodes: true},
 	command.KindFeature:     {nodes: true},
+
+	command.KindRemovedNodes: {nodes: true},
 }
 
 // methods lists the requests that a node makes for a client, by their names on the wire.
@@ -69,7 +71,7 @@ var methods = map[string]policy{
 	"dlq.attempts":       {roles: viewer},
 }
 
-// statusMethods are open to every node, because it uses them while it joins and to learn that it was removed.
+// statusMethods are open to every node that was not removed, because it uses them while it joins.
 // They reveal no events and commit nothing.
 var statusMethods = []string{
 	"cluster.report", "cluster.lease", "cluster.clock", "cluster.read-index", "cluster.member-stands", "cluster.log-state",

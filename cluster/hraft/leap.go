@@ -1,0 +1,47 @@
+package hraft
+
+import (
+	"fmt"
+
+	"github.com/hashicorp/raft"
+)
+
+// maxLeap is how far a term in a message may be ahead of the receiver's. The library adopts and stores any higher term.
+// After the highest one it can never hold an election again. Honest nodes need decades of elections for such a leap.
+const maxLeap = 1 << 32
+
+func checkLeap(own, other uint64) error {
+	if other > own && other-own > maxLeap {
+		return fmt.Errorf("the term %d is more than 2^32 ahead of this node's term %d", other, own)
+	}
+	return nil
+}
+
+// highestTerm returns the highest of all terms in a request. Those of entries count too, because a node raises its term
+// to that of its log when it starts.
+func highestTerm(command any) (term uint64) {
+	switch req := command.(type) {
+	case *raft.AppendEntriesRequest:
+		term = max(req.Term, req.PrevLogTerm)
+		for _, e := range req.Entries {
+			if e != nil {
+				term = max(term, e.Term)
+			}
+		}
+	case *raft.RequestVoteRequest:
+		term = max(req.Term, req.LastLogTerm)
+	case *raft.RequestPreVoteRequest:
+		term = max(req.Term, req.LastLogTerm)
+	case *raft.InstallSnapshotRequest:
+		term = max(req.Term, req.LastLogTerm)
+	}
+	return term
+}
+
+// checkAnswer returns the error of an RPC, or else an error if the term of its answer leaps.
+func checkAnswer(err error, asked, answered uint64) error {
+	if err != nil {
+		return err
+	}
+	return checkLeap(asked, answered)
+}

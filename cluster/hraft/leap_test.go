@@ -1,0 +1,66 @@
+package hraft
+
+import (
+	"bytes"
+	"math"
+	"sync/atomic"
+	"testing"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+)
+
+func TestSec04ARequestWhoseTermLeapsNeverReachesRaft(t *testing.T) {
+	a, b := wired(t, NewLogStore(durableLog{}))
+	received, raw := answerAll(b), a.NetworkTransport
+	for _, term := range []uint64{maxLeap + 1, math.MaxUint64, maxLeap} {
+		appended := func(req raft.AppendEntriesRequest) error {
+			return raw.AppendEntries("b", "b", &req, &raft.AppendEntriesResponse{})
+		}
+		installed := func(req raft.InstallSnapshotRequest) error {
+			return raw.InstallSnapshot("b", "b", &req, &raft.InstallSnapshotResponse{}, new(bytes.Buffer))
+		}
+		for i, err := range []error{
+			appended(raft.AppendEntriesRequest{Term: term}),
+			appended(raft.AppendEntriesRequest{Entries: []*raft.Log{{Term: term}}}),
+			raw.RequestVote("b", "b", &raft.RequestVoteRequest{Term: term}, &raft.RequestVoteResponse{}),
+			raw.RequestPreVote("b", "b", &raft.RequestPreVoteRequest{Term: term}, &raft.RequestPreVoteResponse{}),
+			installed(raft.InstallSnapshotRequest{Term: term}),
+			installed(raft.InstallSnapshotRequest{LastLogTerm: term}),
+		} {
+			require.Equal(t, term > maxLeap, err != nil, "request %d with term %d: %v", i, term, err)
+		}
+		require.Equal(t, term > maxLeap, received.Load() == 0)
+	}
+}
+
+func TestSec04AnAnswerWhoseTermLeapsNeverReachesRaft(t *testing.T) {
+	a, b := wired(t, NewLogStore(durableLog{}))
+	var term atomic.Uint64
+	go func() {
+		for {
+			select {
+			case rpc := <-b.Consumer():
+				if rpc.Reader != nil {
+					_, _ = new(bytes.Buffer).ReadFrom(rpc.Reader)
+				}
+				rpc.Respond(struct{ Term uint64 }{term.Load()}, nil)
+			case <-b.done:
+				return
+			}
+		}
+	}()
+	for _, answered := range []uint64{maxLeap, maxLeap + 1} {
+		term.Store(answered)
+		for name, send := range everyRPC(a, raft.RPCHeader{}) {
+			err := send()
+			require.Equal(t, answered > maxLeap && name != "timeout", err != nil, "%s: %v", name, err) // that answer has no term
+		}
+		p, err := a.AppendEntriesPipeline("b", "b")
+		require.NoError(t, err)
+		_, err = p.AppendEntries(&raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
+		require.NoError(t, err)
+		require.LessOrEqual(t, (<-p.Consumer()).Response().Term, uint64(maxLeap))
+		require.NoError(t, p.Close())
+	}
+}

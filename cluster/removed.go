@@ -1,0 +1,168 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"penstock/cluster/peer"
+)
+
+// A node is removed if it was a member once, and is none now. It still has its keys, so this node refuses it by name
+// (DESIGN 4.7). A node that was never a member is not refused, because this node may have missed its join.
+//
+// The peer store knows the former members that this node has seen. The replicated state lists the others.
+//
+// This node's configuration may be old, and Raft alone cannot bring it up to date: the leader may be a node that has
+// joined again, and that this node still refuses. So the newer configurations in the hellos of others count first.
+
+// leavingFor is how long a removed node may still forward the requests that it has accepted.
+const leavingFor = 10 * time.Second
+
+// maxHeard bounds the nodes whose configurations are remembered.
+const maxHeard = 1024
+
+// heardMembers holds the configurations that other nodes have committed and this node has not.
+type heardMembers struct {
+	mu sync.Mutex
+	by map[string]heardConfig // by the name of the node that said so
+}
+
+type heardConfig struct {
+	index   uint64
+	members []string // voter ids
+}
+
+func (h *heardMembers) note(from *hello) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.by == nil {
+		h.by = map[string]heardConfig{}
+	}
+	if _, known := h.by[from.Self.ID]; known || len(h.by) < maxHeard {
+		h.by[from.Self.ID] = heardConfig{from.ConfigIndex, from.Members}
+	}
+}
+
+// after forgets the configurations up to index, and returns the others.
+func (h *heardMembers) after(index uint64) map[string]heardConfig {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	maps.DeleteFunc(h.by, func(_ string, c heardConfig) bool { return c.index <= index })
+	return maps.Clone(h.by)
+}
+
+// isRemoved reports whether this node refuses the named one.
+func (n *network) isRemoved(name string) bool {
+	return name != n.cfg.NodeID && !n.isMember(name) && n.wasMember(name)
+}
+
+// isMember follows the majority of the nodes that know a newer configuration. No node has a say about itself.
+func (n *network) isMember(name string) bool {
+	_, index := n.replica.Peers.Configuration()
+	yes, no := 0, 0
+	for from, heard := range n.heard.after(index) {
+		switch {
+		case from == name, !n.inOwnConfiguration(from) && n.wasMember(from):
+		case hasName(heard.members, name):
+			yes++
+		default:
+			no++
+		}
+	}
+	if yes+no == 0 {
+		return n.inOwnConfiguration(name)
+	}
+	return yes >= no
+}
+
+// inOwnConfiguration counts an uncommitted join, but no uncommitted removal, because that may still be undone.
+func (n *network) inOwnConfiguration(name string) bool {
+	return n.hasMember(name) || n.replica.Peers.MemberWithin(name, 0)
+}
+
+func (n *network) wasMember(name string) bool { return slices.Contains(n.everMembers(), name) }
+
+// everMembers returns the members that this node has seen, followed by the removed nodes of the replicated state. A name
+// may appear twice.
+func (n *network) everMembers() []string {
+	return append(n.replica.Peers.EverMembers(), n.cfg.RemovedNodes()...)
+}
+
+func (n *network) removedNodes() (names []string) {
+	for _, name := range n.everMembers() {
+		if name != n.cfg.NodeID && !slices.Contains(names, name) && !n.isMember(name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// RemovedNodes returns the names that the replicated state should list as removed. Those that this node has seen as
+// members come first.
+func (c *Cluster) RemovedNodes() []string { return c.net.removedNodes() }
+
+// leaving reports whether a node was removed so lately that it may still forward requests.
+func (n *network) leaving(name string) bool { return n.replica.Peers.MemberWithin(name, leavingFor) }
+
+// refuseRemoved returns an error for a connection from a removed node. Its hellos are answered, because it learns of
+// its removal from them, and because a join needs its address.
+func (n *network) refuseRemoved(h peer.Header) error {
+	if h.Kind == peer.KindHello || !n.isRemoved(h.From) {
+		return nil
+	}
+	switch {
+	case !n.leaving(h.From):
+		return n.refuse("removed", h.From, errRemovedPeer(h.From).Error())
+	case h.Kind == peer.KindPeer:
+		return nil
+	}
+	return errRemovedPeer(h.From) // it does not know yet, so this is no news for the operator
+}
+
+func errRemovedPeer(name string) error {
+	return fmt.Errorf("node %s was removed from the cluster; `penstock cluster join %[1]s` adds it again", name)
+}
+
+// dropRemoved closes the connections of removed nodes. It also looks every second, because a connection may have been
+// in its handshake.
+func (n *network) dropRemoved(ctx context.Context) {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		changed := n.view.changed.Wait()
+		for _, name := range n.removedNodes() {
+			if in := n.view.instance(); in != nil {
+				in.stream.Drop(name)
+			}
+			if !n.leaving(name) {
+				n.raftPort.Drop(name)
+				n.client.Drop(name)
+			}
+		}
+		select {
+		case <-changed:
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// distrustRemoved notes the configurations in a round of hellos, and then marks the answers of removed nodes as failed.
+// Such an answer could otherwise tell this node that it is removed itself, or that its cluster was replaced.
+func (j *joiner) distrustRemoved(ours *hello, answers []helloAnswer) {
+	for _, a := range answers {
+		if a.err == nil && a.Self.ID != ours.Self.ID && a.ClusterID == ours.ClusterID {
+			j.net.heard.note(a.hello)
+		}
+	}
+	for i, a := range answers {
+		if a.err == nil && j.net.isRemoved(a.Self.ID) {
+			answers[i].err = errRemovedPeer(a.Self.ID)
+		}
+	}
+}
