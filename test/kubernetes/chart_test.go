@@ -13,9 +13,11 @@ import (
 const (
 	minimal = "--values=testdata/minimal.yaml"
 	full    = "--values=testdata/full.yaml"
+
+	someClients = "--set=networkPolicy.clients[0].ipBlock.cidr=10.0.0.0/8"
 )
 
-var variants = [][]string{{minimal}, {full}, {minimal, "--set=maintenance=true"}}
+var variants = [][]string{{minimal}, {full}, {minimal, "--set=maintenance=true", someClients}}
 
 func misspell(manifests string) string {
 	return strings.Replace(manifests, "readinessProbe", "readynessProbe", 1)
@@ -42,6 +44,7 @@ func TestChartRefusesUnsafeValues(t *testing.T) {
 		"config.tls.raft=off":                            "config.tls.raft is refused",
 		"config.node.id=n1":                              "config.node.id is refused",
 		"config.drain=5m":                                "set drainSeconds",
+		"config.drain_delay=5s":                          "set drainDelaySeconds",
 		"storage.data.size=50G":                          "/storage/data/size",
 		"replicas=2":                                     "/replicas",
 		"replicaCount=3":                                 "replicaCount",
@@ -65,9 +68,30 @@ func TestChartDerivesTheSettingsFromTheValues(t *testing.T) {
 	require.Equal(t, 10000000, config.at("cluster.trailing_entries").value, "helm likes to write 1e+07")
 	require.Equal(t, "drill-4.drill-nodes.new.svc.k8s.example:7072", config.list("cluster.seeds")[4].value)
 	require.Equal(t, "60s", config.text("drain"))
-	require.Equal(t, 70, pod.at("spec.terminationGracePeriodSeconds").value)
 	changed := render(t, full, "--set=config.log.level=debug")["StatefulSet/drill"].at("spec.template")
 	require.NotEqual(t, pod, changed, "a changed setting must restart the pods")
+}
+
+func TestQ32TheChartDelaysTheDrainAndWaitsForBoth(t *testing.T) {
+	systems.Only(t)
+	objects := render(t, full)
+	require.Equal(t, "10s", settings(t, objects).text("drain_delay"))
+	require.Equal(t, 10+60+10, objects["StatefulSet/drill"].at("spec.template.spec.terminationGracePeriodSeconds").value)
+}
+
+func TestSec16OnlyNodesReachThePortsBetweenNodes(t *testing.T) {
+	systems.Only(t)
+	objects := render(t, minimal)
+	policy, nodes := objects["NetworkPolicy/drill"], objects["StatefulSet/drill"].at("spec.selector").value
+	require.Equal(t, nodes, policy.at("spec.podSelector").value)
+	rules := policy.list("spec.ingress")
+	require.Len(t, rules, 2)
+	require.Equal(t, []any{map[string]any{"podSelector": nodes}}, rules[0].at("from").value)
+	require.Equal(t, parse(t, "{ports: [{port: 7070, protocol: TCP}]}"), rules[1])
+
+	clients := render(t, minimal, someClients)["NetworkPolicy/drill"].list("spec.ingress")[1].list("from")
+	require.Subset(t, objects["Pod/drill-test-ready"].at("metadata.labels").value, clients[0].at("podSelector.matchLabels").value)
+	require.Equal(t, "10.0.0.0/8", clients[1].text("ipBlock.cidr"))
 }
 
 func TestChartSelectsOnlyNodes(t *testing.T) {

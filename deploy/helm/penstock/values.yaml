@@ -27,7 +27,8 @@ storage:
 # cluster.name defaults to the name of the release.
 config: {}
 
-drainSeconds: 30           # Kubernetes waits 10 seconds longer before it kills a node
+drainDelaySeconds: 10      # a stopping node still accepts requests, until Services and ingresses have dropped it
+drainSeconds: 30           # follows the delay; Kubernetes waits 10 seconds longer before it kills a node
 minReadySeconds: 30        # pause between two pods of an upgrade; DNS caches must learn the pod's new address
 startupSeconds: 1800       # limit for a start, which reads the whole log
 
@@ -55,6 +56,11 @@ podSecurityContext:
 service:
   type: ClusterIP
   annotations: {}
+
+# Only the nodes may reach each other's Raft and gossip ports. The cluster's network plugin must enforce policies.
+networkPolicy:
+  enabled: true
+  clients: []              # who may reach the HTTP port, as in "from" of a NetworkPolicy; empty: everyone
 
 serviceMonitor:
   enabled: false           # needs the Prometheus Operator

@@ -30,6 +30,7 @@ wal:
 dead_letter:
   max_bytes: {{ include "penstock.usable" .Values.storage.deadLetters.size }}
 drain: {{ .Values.drainSeconds }}s
+drain_delay: {{ int .Values.drainDelaySeconds }}s
 {{- end }}
 
 {{/* Returns 60% of a claim's size. The rest is for snapshots, spare segments and files that are being rewritten. */}}
@@ -50,6 +51,9 @@ drain: {{ .Values.drainSeconds }}s
 {{- end }}
 {{- if hasKey $own "drain" }}
   {{- fail "config.drain is refused: set drainSeconds, which also sets the pods' grace period" }}
+{{- end }}
+{{- if hasKey $own "drain_delay" }}
+  {{- fail "config.drain_delay is refused: set drainDelaySeconds, which also sets the pods' grace period" }}
 {{- end }}
 {{- mergeOverwrite (include "penstock.defaultConfig" . | fromYaml) $own $fixed | toYaml }}
 {{- end }}

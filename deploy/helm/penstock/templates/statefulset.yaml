@@ -30,7 +30,7 @@ spec:
         {{- end }}
     spec:
       {{- include "penstock.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ add .Values.drainSeconds 10 }}
+      terminationGracePeriodSeconds: {{ add .Values.drainDelaySeconds .Values.drainSeconds 10 }}
       {{- if eq .Values.spreadOverHosts "required" }}
       affinity:
         podAntiAffinity:

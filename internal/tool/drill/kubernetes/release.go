@@ -49,6 +49,7 @@ func (c Config) ValueFlags() []string {
 		"secrets.tls=tls", "secrets.tokens=tokens", "secrets.channels=",
 		"storage.data.size=2Gi", "storage.deadLetters.size=1Gi",
 		"service.type=ClusterIP", "serviceMonitor.enabled=false",
+		"drainDelaySeconds=0", // the drill's clients do not go through a Service
 	} {
 		flags = append(flags, "--set", value)
 	}
