@@ -126,7 +126,7 @@ func TestReplayJobSurvivesTheDeathOfOwnerAndLeader(t *testing.T) {
 }
 
 func replayThroughKills(t *testing.T, kind string, n, status int) {
-	g := startGroup(t, options{env: []string{"PENSTOCK_DEAD_LETTER_MAX_BYTES=4GiB", "PENSTOCK_DEAD_LETTER_MAX_FILES=10000"}})
+	g := startGroup(t, options{env: []string{"PENSTOCK_DEAD_LETTER_MAX_BYTES=4GiB", "PENSTOCK_DEAD_LETTER_MAX_FILES=10000", "PENSTOCK_DEAD_LETTER_MAX_OPEN=2000000"}})
 	c, dest := g.client(), finishedEvents(g, n, status)
 	dest.locked(func() { dest.stallAt = n / 3 })
 	began := time.Now()
