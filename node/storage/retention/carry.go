@@ -15,10 +15,13 @@ import (
 )
 
 const (
-	carryList   = 256     // runs asked for at a time
-	carryBytes  = 1 << 20 // of events in one command, before compression; one event may be larger
-	carryEvents = 4096    // in one command
+	carryList   = 256  // runs asked for at a time
+	carryEvents = 4096 // in one command
 )
+
+// carryBytes limits the events in one command, before compression; one event may be larger. An entry that does not fit
+// leaves the rest of its segment empty, so in small segments large commands would make the log grow.
+func (k *LogKeeper) carryBytes() int { return int(min(max(k.SegmentBytes/16, 64<<10), 1<<20)) }
 
 // carry continues the current pass as far as the budget allows.
 func (k *LogKeeper) carry(ctx context.Context) error {
@@ -77,7 +80,7 @@ func (g *proposals) add(ctx context.Context, c command.Carry, bytes int) error {
 		}
 		return nil
 	})
-	if g.bytes += bytes; g.bytes < carryBytes {
+	if g.bytes += bytes; g.bytes < g.keeper.carryBytes() {
 		return nil
 	}
 	return g.wait()
@@ -125,7 +128,7 @@ type piece struct {
 // add takes the next event of the run, and reports whether another may follow.
 func (p *piece) add(n logread.Numbered) bool {
 	size := int(n.Request.Envelope(n.I).Length)
-	if p.joiner.Len() > 0 && (p.joiner.Len() >= carryEvents || p.joiner.Bytes()+size > carryBytes) {
+	if p.joiner.Len() > 0 && (p.joiner.Len() >= carryEvents || p.joiner.Bytes()+size > p.keeper.carryBytes()) {
 		if p.err = p.flush(); p.err != nil || p.keeper.budget <= 0 {
 			return false
 		}
