@@ -22,6 +22,9 @@ type TailOptions struct {
 	Since time.Time        // if set, events accepted earlier are skipped
 	Limit int              // 0 means the server's default
 	Wait  time.Duration    // how long a page may wait for its first event; 0 is not at all
+	// OnMissing, if set, is called with the log indexes of kept events that no reachable node has. Only a read without
+	// From skips such events.
+	OnMissing func(first, last uint64)
 }
 
 // TailEvent is one line of a page. Raw is the structured CloudEvent and is valid until the callback returns.
@@ -67,6 +70,10 @@ func (c *Client) Tail(ctx context.Context, channel string, o TailOptions, fn fun
 	defer resp.Body.Close()
 	end.First, _ = strconv.ParseUint(resp.Header.Get("Penstock-First"), 10, 64)
 	end.Applied, _ = strconv.ParseUint(resp.Header.Get("Penstock-Applied"), 10, 64)
+	var first, last uint64
+	if _, err := fmt.Sscanf(resp.Header.Get("Penstock-Missing"), "%d-%d", &first, &last); err == nil && o.OnMissing != nil {
+		o.OnMissing(first, last)
+	}
 	if err := readLines(resp.Body, &end, fn); err != nil {
 		return end, err
 	}

@@ -111,8 +111,8 @@ func (s *schedule) takeOldest(take func(*batchState) bool) (bs *batchState) {
 
 // outage samples the end of the backlog while the breaker is open, oldest sample first.
 type outage struct {
-marks []mark
-sortAt time.Time // when to look for expired retries again
+	marks  []mark
+	sortAt time.Time // when to look for expired retries again
 }
 
 type mark struct {

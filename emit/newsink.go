@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"penstock/emit/file"
@@ -23,7 +24,9 @@ type SinkDeps struct {
 	DataDirIsCache bool
 	// OwnDirs are the node's own directories, wherever they are mounted. File emitters must stay out of them.
 	OwnDirs []string
-	NodeID  string
+	// FileDirs, unless empty, are the only places outside DataDir where file emitters may write.
+	FileDirs []string
+	NodeID   string
 	// Secrets is required for webhooks whose spec has references.
 	Secrets webhook.Secrets
 	// DenyPrivate turns deny_private on for every webhook.
@@ -73,7 +76,7 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 		if deps.reserved(dir) {
 			return nil, fmt.Errorf("emitter %q: file.directory %q is reserved for the node's own files", e.Name, e.File.Directory)
 		}
-		if err := deps.CheckDurable(e); err != nil {
+		if err := deps.CheckDirectory(e); err != nil {
 			return nil, err
 		}
 		return file.Open(cmp.Or[vfs.FS](deps.FS, vfs.OS), dir, deps.NodeID)
@@ -85,13 +88,21 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 	return nil, fmt.Errorf("emitter %q: kind %q is unknown or not configured", e.Name, e.Kind)
 }
 
-// CheckDurable refuses a file emitter whose files would be lost with the data directory.
-func (d SinkDeps) CheckDurable(e spec.Emitter) error {
-	if !d.DataDirIsCache || e.File == nil {
+// InDataDir reports whether e is a file emitter whose files would be lost with the data directory.
+func (d SinkDeps) InDataDir(e spec.Emitter) bool {
+	return e.File != nil && (!filepath.IsAbs(e.File.Directory) || within(d.DataDir, e.File.Directory))
+}
+
+// CheckDirectory refuses a file emitter whose directory does not suit this node's settings.
+func (d SinkDeps) CheckDirectory(e spec.Emitter) error {
+	if e.File == nil {
 		return nil
 	}
-	rel, err := filepath.Rel(realPath(d.DataDir), realPath(e.File.Directory))
-	if filepath.IsAbs(e.File.Directory) && err == nil && !filepath.IsLocal(rel) {
+	allows := func(dir string) bool { return within(dir, e.File.Directory) }
+	switch inData := d.InDataDir(e); {
+	case !inData && len(d.FileDirs) > 0 && !slices.ContainsFunc(d.FileDirs, allows):
+		return fmt.Errorf("emitter %q: file.directory %q: want a path below one of the node's emitters.file_dirs", e.Name, e.File.Directory)
+	case !inData || !d.DataDirIsCache:
 		return nil
 	}
 	return fmt.Errorf("emitter %q: file.directory %q: node.data_dir is only a cache with wal.storage: s3; want an absolute path on a volume that outlives the node",
@@ -101,14 +112,17 @@ func (d SinkDeps) CheckDurable(e spec.Emitter) error {
 // reserved reports whether dir belongs to the node. Validation of the spec cannot decide this for absolute
 // paths and symbolic links, because they differ from node to node.
 func (d SinkDeps) reserved(dir string) bool {
-	dir = realPath(dir)
-	for _, own := range d.OwnDirs {
-		if rel, err := filepath.Rel(realPath(own), dir); err == nil && filepath.IsLocal(rel) {
-			return true
-		}
+	if slices.ContainsFunc(d.OwnDirs, func(own string) bool { return within(own, dir) }) {
+		return true
 	}
-	rel, err := filepath.Rel(realPath(d.DataDir), dir)
+	rel, err := filepath.Rel(realPath(d.DataDir), realPath(dir))
 	return err == nil && spec.ReservedDirectory(rel)
+}
+
+// within reports whether path is dir or lies below it, with symbolic links resolved.
+func within(dir, path string) bool {
+	rel, err := filepath.Rel(realPath(dir), realPath(filepath.Clean(path)))
+	return err == nil && filepath.IsLocal(rel)
 }
 
 // realPath returns an absolute path in which the symbolic links of the existing part are resolved.

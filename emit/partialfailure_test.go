@@ -262,7 +262,7 @@ func TestAChannelWithFailingEventsLeavesRoomForOthers(t *testing.T) {
 	}
 	require.Equal(t, RoomSize/2, fill("down", false), "reading ahead uses only the first half")
 	hostile := fill("hostile", true)
-	require.Equal(t, RoomSize/2/8*7, hostile)
+	require.Equal(t, RoomSize/8*3, hostile)
 	require.Positive(t, fill("honest", true))
 	room.takeBack("hostile", hostile)
 	require.Greater(t, fill("honest", true), hostile/2)

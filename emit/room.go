@@ -1,12 +1,16 @@
 package emit
 
-import "sync"
+import (
+	"sync"
+
+	"penstock/internal/share"
+)
 
 // Room bounds the unresolved batches that all Runs of a node track. Each takes about 500 bytes, without its payload.
 // A Run has ownRoom batches of its own, and borrows the rest in steps. It is safe for concurrent use.
 //
-// A channel gets at most 7/8 of what the other channels leave, so the largest holder is refused first. The second
-// half is only for Runs that must get past failing events.
+// Channels divide it by the rule of package share. The second half is only
+// for Runs that must get past failing events.
 type Room struct {
 	size int
 
@@ -30,8 +34,8 @@ func NewRoom(size int) *Room { return &Room{size: size, to: map[string]int{}} }
 func (m *Room) lend(channel string, pastFailures bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	held := m.to[channel]
-	if held+roomStep > (m.size-m.lent+held)/8*7 || !pastFailures && m.lent+roomStep > m.size/2 {
+	use := share.Use{Limit: int64(m.size), Used: int64(m.lent), Own: int64(m.to[channel])}
+	if !use.Fits(roomStep) || !pastFailures && m.lent+roomStep > m.size/2 {
 		return false
 	}
 	m.lent += roomStep

@@ -11,7 +11,7 @@ import (
 
 func (n *Node) openJobs() {
 	n.jobs = job.New(job.Deps{
-		NodeID: n.cfg.MemberID(), Machine: n.machine, Log: readableLog{n.wal, n.cluster.Repair}, Reader: n.reader, Cluster: n.cluster,
+		NodeID: n.cfg.MemberID(), Machine: n.machine, Log: n.history, Reader: n.reader, Cluster: n.cluster,
 		Filters: n.filters, Logger: n.log,
 	})
 	n.registry.MustRegister(job.NewMetrics(n.machine))

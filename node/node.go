@@ -77,6 +77,7 @@ type Node struct {
 	volume      *dlq.Volume
 	clock       atomic.Pointer[cluster.Cluster] // used by now, which the volume may call before cluster is set
 	reader      *logread.Reader
+	history     *logread.ClusterLog
 	audit       *audit.Trail
 	deadLetters *deadletter.Service
 	jobs        *job.Service
@@ -139,6 +140,7 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 		}
 	}
 	n.reader = logread.New(readableLog{n.wal, n.cluster.Repair}, n.machine, entryCacheBytes)
+	n.history = logread.NewClusterLog(n.cfg.MemberID(), readableLog{n.wal, n.cluster.Repair}, n.machine, n.cluster)
 	n.filters = routing.NewWorkers()
 	n.openJobs()
 	n.openRunners()
@@ -274,11 +276,12 @@ func (n *Node) openRetention() {
 }
 
 func (n *Node) openAPI() {
+	reader := n.reader.Over(n.history)
 	n.api = api.New(n.cfg.Limits.Request.Duration(), api.Deps{
 		Alive:  n.filters.Check,
-		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage,
-		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: n.reader, Log: n.wal, Ready: n.ready,
-		Ingest: n.ingest, Explain: explain.New(n.machine, n.reader, n.deadLetters), Cores: n.cores,
+		NodeID: n.cfg.Node.ID, Access: n.access, OpenMetrics: n.cfg.Auth.OpenMetrics, CheckStorage: n.checkStorage, InDataDir: n.sinkDeps().InDataDir,
+		Cluster: vacating{n.cluster, n.vacancy()}, Machine: n.machine, Reader: reader, Log: n.wal, Ready: n.ready,
+		Ingest: n.ingest, Explain: explain.New(n.machine, reader, n.deadLetters), Cores: n.cores,
 		Jobs: n.jobs, Offsets: n.offsets, Forecast: n.forecast, Scan: n.cfg.DeadLetter.Scan.Duration(),
 		Sources: n.sources, Gatherer: n.registry, Metrics: n.registry, Logger: n.log,
 		Plugins: n.plugins, Audit: n.audit, DeadLetters: n.deadLetters, Volume: n.volume, Backups: n.backups, Secrets: n.secrets,

@@ -15,10 +15,12 @@ type AuditRecord struct {
 	Reason    string   `json:"reason,omitempty"`
 	RequestID string   `json:"request_id,omitempty"`
 	IDs       []string `json:"ids,omitempty"` // the targets
-	Open      bool     `json:"open"`          // the operation has no outcome yet
-	Result    string   `json:"result,omitempty"`
-	Detail    string   `json:"detail,omitempty"`
-	ClosedAt  string   `json:"closed_at,omitempty"`
+	// Changes say what a channel.put changed, or what a connector.check contacted. Literal credentials are redacted.
+	Changes  []string `json:"changes,omitempty"`
+	Open     bool     `json:"open"` // the operation has no outcome yet
+	Result   string   `json:"result,omitempty"`
+	Detail   string   `json:"detail,omitempty"`
+	ClosedAt string   `json:"closed_at,omitempty"`
 }
 
 // AuditPage is a part of the audit trail. Next is the value of ?after= for the next page. It is set only in a full

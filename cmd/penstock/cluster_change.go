@@ -141,6 +141,7 @@ func memberOf(s apitype.Cluster, id string) *apitype.Member {
 }
 
 func (a *app) takeOut(ctx context.Context, c *client.Client, id string, o client.MemberOptions) error {
+	a.warnOfFiles(ctx, c, id)
 	err := changeOnce(ctx, c, func() error { return c.RemoveMember(ctx, id, o) }, func(s apitype.Cluster) bool { return memberOf(s, id) == nil })
 	if err == nil {
 		a.talk("The members now refuse the name %s, but its machine still has the gossip key, its certificate and the events.\n"+
@@ -274,5 +275,16 @@ func (a *app) clusterTransfer() *cobra.Command {
 			}
 			return a.print(map[string]string{"done": "transfer", "to": to}, func(w io.Writer) { row(w, "transfer", "done") })
 		},
+	}
+}
+
+// warnOfFiles names the emitters that may have delivered files to a node. The cluster does not know who owned them.
+func (a *app) warnOfFiles(ctx context.Context, c *client.Client, node string) {
+	channels, _ := c.Channels(ctx) // the removal reports a cluster that does not answer
+	for _, ch := range channels {
+		for _, emitter := range ch.FilesInDataDir {
+			fmt.Fprintf(a.stderr, "warning: the data directory of %s may hold the only copy of files that %s/%s delivered; copy them before you erase it\n",
+				plain(node), plain(ch.Name), plain(emitter))
+		}
 	}
 }

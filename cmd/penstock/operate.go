@@ -106,7 +106,9 @@ func (a *app) auditCommand() *cobra.Command {
 	var limit int
 	var open bool
 	c := &cobra.Command{
-		Use: "audit", Short: "List the audit trail, newest first", Args: args(cobra.NoArgs),
+		Use: "audit", Short: "List the audit trail, newest first",
+		Long: "List the audit trail, newest first. With --output json, each record has all its ids, and all changes of a spec.",
+		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.connect()
 			if err != nil {
@@ -123,6 +125,9 @@ func (a *app) auditCommand() *cobra.Command {
 					result := r.Result
 					if r.Open {
 						result = "open"
+					}
+					if r.Detail == "" {
+						r.Detail = someOf(r.Changes)
 					}
 					row(w, r.Seq, r.At, r.Actor, r.Action, someOf(r.IDs), result, r.Detail, r.Reason, r.RequestID)
 				}

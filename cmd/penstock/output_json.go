@@ -136,6 +136,7 @@ type recordJSON struct {
 	Reason    string   `json:"reason"`
 	RequestID string   `json:"request_id"`
 	IDs       []string `json:"ids"`
+	Changes   []string `json:"changes,omitempty"`
 	Open      bool     `json:"open"`
 	Result    string   `json:"result"`
 	Detail    string   `json:"detail"`

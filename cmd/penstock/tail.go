@@ -69,6 +69,9 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, fo
 	ctx, cancel := interruptible(ctx)
 	defer cancel()
 	out := bufio.NewWriterSize(a.payloadOut(), 64<<10)
+	o.OnMissing = func(first, last uint64) {
+		fmt.Fprintf(a.stderr, "warning: events at the indexes %d to %d are missing, because no reachable node has that part of the log\n", first, last)
+	}
 	shown := 0
 	show := func(e client.TailEvent) error {
 		if err := a.printEvent(out, e); err != nil {

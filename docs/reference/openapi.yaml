@@ -1260,6 +1260,10 @@ components:
           type: string
         at:
           type: string
+        changes:
+          items:
+            type: string
+          type: array
         closed_at:
           type: string
         detail:
@@ -1317,6 +1321,10 @@ components:
           type: integer
         dedup:
           $ref: '#/components/schemas/ChannelDedup'
+        files_in_data_dir:
+          items:
+            type: string
+          type: array
         index:
           format: int64
           type: integer

@@ -100,17 +100,28 @@ func findCompanion() (string, error) {
 var inherited = []string{"PATH", "LANG", "SSL_CERT_FILE", "SSL_CERT_DIR"}
 
 func (h *Host) environment() []string {
-	allowed := slices.Concat(inherited, h.cfg.Env)
-	return slices.DeleteFunc(os.Environ(), func(entry string) bool {
+	env := slices.DeleteFunc(os.Environ(), func(entry string) bool {
 		name, _, _ := strings.Cut(entry, "=")
-		return !slices.ContainsFunc(allowed, func(pattern string) bool {
-			ok, _ := path.Match(pattern, name)
-			return ok
-		})
+		return !h.passes(name)
+	})
+	if !h.passes(noInstanceRole) {
+		env = append(env, noInstanceRole+"=true")
+	}
+	return env
+}
+
+// noInstanceRole keeps the AWS SDKs from using the machine's own identity. Every admin could use it through a channel,
+// and it may reach the node's log. So it needs the same consent as credentials in the environment (Sec14).
+const noInstanceRole = "AWS_EC2_METADATA_DISABLED"
+
+func (h *Host) passes(variable string) bool {
+	return slices.ContainsFunc(slices.Concat(inherited, h.cfg.Env), func(pattern string) bool {
+		ok, _ := path.Match(pattern, variable)
+		return ok
 	})
 }
 
-// configure returns a copy of id with the connector and the resolved configuration. The replacer turns the secrets in
+// configure returns a copy of id with the connector and the resolved configuration. The scrubber turns the secrets in
 // a text back into their references.
 func configure(ctx context.Context, g spec.Plugin, id *plugin.Instance, secrets Secrets) (*plugin.Instance, *foreign.Scrubber, error) {
 	scrubber := new(foreign.Scrubber)

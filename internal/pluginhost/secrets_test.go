@@ -24,3 +24,10 @@ func TestSecretsAreHiddenWhenQuotedOrWhenOneBeginsWithAnother(t *testing.T) {
 		require.Equal(t, fmt.Sprintf("%s %[1]q", ref), hide.Scrub(fmt.Sprintf("%s %[1]q", value), maxText).For(true))
 	}
 }
+
+func TestSec14APluginGetsTheInstanceRoleOnlyWithConsent(t *testing.T) {
+	require.Contains(t, New(Config{}).environment(), "AWS_EC2_METADATA_DISABLED=true")
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "false")
+	require.NotContains(t, New(Config{}).environment(), "AWS_EC2_METADATA_DISABLED=false")
+	require.NotContains(t, New(Config{Env: []string{"AWS_*"}}).environment(), "AWS_EC2_METADATA_DISABLED=true")
+}

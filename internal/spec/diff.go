@@ -19,14 +19,17 @@ const maxShown = 2000
 
 // String formats the change on one line.
 func (c Change) String() string {
-	from, to := cut(string(c.From), maxShown), cut(string(c.To), maxShown)
+	return changeLine(c.Path, cut(string(c.From), maxShown), cut(string(c.To), maxShown))
+}
+
+func changeLine(path, from, to string) string {
 	switch {
 	case from == "":
-		return fmt.Sprintf("+ %s: %s", c.Path, to)
+		return fmt.Sprintf("+ %s: %s", path, to)
 	case to == "":
-		return fmt.Sprintf("- %s: %s", c.Path, from)
+		return fmt.Sprintf("- %s: %s", path, from)
 	}
-	return fmt.Sprintf("~ %s: %s -> %s", c.Path, from, to)
+	return fmt.Sprintf("~ %s: %s -> %s", path, from, to)
 }
 
 // Diff lists the fields that differ between two specs, with their values as JSON. It matches emitters by

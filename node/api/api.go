@@ -81,8 +81,8 @@ type Deps struct {
 	Machine  *fsm.Machine
 	Ingest   *ingest.Service
 	Explain  *explain.Service
-	Cores    *cores.Cores // for CPU-heavy work
-	Reader   *logread.Reader
+	Cores    *cores.Cores    // for CPU-heavy work
+	Reader   *logread.Reader // with the older entries of other members
 	Log      LogStats
 	Forecast *retention.Forecast
 	Ready    func() error
@@ -100,7 +100,9 @@ type Deps struct {
 	Scan        time.Duration // the interval of scheduled replays
 	// CheckStorage refuses a valid spec that does not suit wal.storage.
 	CheckStorage func(*spec.Channel) error
-	Plugins      *pluginhost.Host
+	// InDataDir reports whether an emitter writes its files into the data directory.
+	InDataDir func(spec.Emitter) bool
+	Plugins   *pluginhost.Host
 	// OpenMetrics serves /metrics without a token.
 	OpenMetrics bool
 	Gatherer    prometheus.Gatherer

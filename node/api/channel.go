@@ -28,7 +28,7 @@ const maxSpecBytes = 256 << 10
 func (a channelAPI) channelOf(c fsm.ChannelInfo) apitype.Channel {
 	return apitype.Channel{
 		Name: c.Name, Index: c.Index, Version: c.Version, Accepted: c.Accepted, Dedup: channelDedupOf(c), Spec: specJSON(c.Spec.Redacted()),
-		RepeatWindows: a.repeatWindows(&c.Spec),
+		RepeatWindows: a.repeatWindows(&c.Spec), FilesInDataDir: a.filesInDataDir(&c.Spec),
 	}
 }
 
@@ -69,7 +69,7 @@ func (a channelAPI) putChannel(r *http.Request, in body[spec.Channel]) (none put
 	if prob != nil {
 		return none, prob
 	}
-	act, prob := channelAct(r, "channel.put")
+	act, prob := channelAct(r, audit.ChannelPut)
 	if prob != nil {
 		return none, prob
 	}
@@ -121,6 +121,7 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Ac
 	ch, same := a.deps.Machine.ChannelIs(want.Name, cmd.Spec)
 	result := command.ChannelResult{Index: ch.Index, Version: ch.Version}
 	if !same {
+		act.Changes = spec.AuditedChanges(specOf(have), want)
 		if result, prob = a.changeChannel(ctx, act, want, discards(r), cmd); prob != nil {
 			return none, prob
 		}
@@ -128,6 +129,14 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, act audit.Ac
 	out := a.changeAnswer(want.Name, result)
 	out.Warnings = a.warnings(ctx, want)
 	return putAnswer{usual: &out}, nil
+}
+
+// specOf returns nil for a channel that does not exist.
+func specOf(c fsm.ChannelInfo) *spec.Channel {
+	if c.Version == 0 {
+		return nil
+	}
+	return &c.Spec
 }
 
 func discards(r *http.Request) bool { return isOn(r, "discard") }

@@ -79,6 +79,10 @@ func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) (out []str
 			"set on_missing_key to reject or unordered (needs feature level 4)")
 	}
 	out = append(out, want.InboundWarnings()...)
+	for _, name := range a.filesInDataDir(want) {
+		out = append(out, fmt.Sprintf("emitter %s writes the only copy of its files into one node's data directory, so they are lost "+
+			"with that node; copy them elsewhere, or set file.directory to shared storage", name))
+	}
 	ctx, cancel := context.WithTimeout(ctx, secretCheck)
 	defer cancel()
 	refs := secret.References(string(want.Canonical()))
@@ -92,6 +96,15 @@ func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) (out []str
 		}
 	}
 	return out
+}
+
+func (a channelAPI) filesInDataDir(c *spec.Channel) (emitters []string) {
+	for _, e := range c.Emitters {
+		if a.deps.InDataDir(e) {
+			emitters = append(emitters, e.Name)
+		}
+	}
+	return emitters
 }
 
 // secretCheck limits the time for reading a spec's secrets, so that a hanging file system cannot block a change.

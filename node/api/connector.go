@@ -7,6 +7,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/cores"
 	"penstock/internal/spec"
+	"penstock/node/audit"
 )
 
 // verifyPlugins refuses a spec that its new or changed plugins cannot serve.
@@ -37,7 +38,9 @@ func (a channelAPI) checkConnectors(r *http.Request, in body[spec.Channel]) (api
 		return apitype.ConnectorCheck{}, prob
 	}
 	out := apitype.ConnectorCheck{Channel: channel.Name, Node: a.deps.NodeID}
-	prob = a.audited(ctx, actOf(r, "connector.check", "", pathTargets(r)...), "", func() *problem {
+	act := actOf(r, audit.ConnectorCheck, "", pathTargets(r)...)
+	act.Changes = channel.AuditedPlugins()
+	prob = a.audited(ctx, act, "", func() *problem {
 		out.Findings = a.plugins.check(ctx, &channel)
 		return nil
 	})

@@ -20,6 +20,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/dlq"
+	"penstock/emit"
 	"penstock/event"
 	"penstock/internal/cores"
 	"penstock/internal/secret"
@@ -89,6 +90,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Alive:        filters.Check,
 		Forecast:     retention.NewForecast(b.Machine, b.Log, 1000),
 		CheckStorage: func(*spec.Channel) error { return nil },
+		InDataDir:    emit.SinkDeps{DataDir: "/data"}.InDataDir,
 		Ready:        func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),
 	})}
 }

@@ -14,6 +14,7 @@ import (
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
+	"penstock/internal/cores"
 	"penstock/node/access"
 	"penstock/node/dispatch/deadletter"
 )
@@ -129,6 +130,10 @@ func (a deadLetterAPI) export(w http.ResponseWriter, r *http.Request) {
 		badRequest("state: " + state + " events are still pending, so they have no records to export").write(w)
 		return
 	}
+	if prob := a.auditExport(r); prob != nil {
+		prob.write(w)
+		return
+	}
 	var keep func(*dlq.Record) bool
 	if v.Get("channel")+v.Get("emitter")+v.Get("state") != "" {
 		want := func(filter, value string) bool { return filter == "" || filter == value }
@@ -148,4 +153,14 @@ func (a deadLetterAPI) export(w http.ResponseWriter, r *http.Request) {
 		a.deps.Logger.Warn("export of dead letters ended early", "records", n, "error", err)
 		panic(http.ErrAbortHandler) // the client must see that the export is incomplete
 	}
+}
+
+// auditExport completes the record before the first byte is sent, because even a part of an export shows payloads.
+func (a deadLetterAPI) auditExport(r *http.Request) *problem {
+	cores.Leave(r.Context())
+	ctx, cancel := a.requestContext(r)
+	defer cancel()
+	v := r.URL.Query()
+	act := actOf(r, "dlq.export", "", fmt.Sprintf("%.63s/%.63s", cmp.Or(v.Get("channel"), "*"), cmp.Or(v.Get("emitter"), "*")))
+	return a.audited(ctx, act, "download started from node "+a.deps.NodeID, func() *problem { return nil })
 }

@@ -128,7 +128,7 @@ func (a *API) table() []route {
 		{pattern: "POST /v1/dlq/discard", need: needOperator, query: q("timeout"),
 			body: maxSmallBody, change: true, action: "dlq.discard", handle: typedBody(letters.discard)},
 		{pattern: "GET /v1/dlq/export", need: needExporter, query: q("channel", "emitter", "state"), stream: true,
-			handle: handler{serve: letters.export, answer: lines}},
+			action: "dlq.export", handle: handler{serve: letters.export, answer: lines}},
 		channels.pauseRoute(fsm.KindEmitter, "pause", true),
 		channels.pauseRoute(fsm.KindEmitter, "resume", false),
 		channels.pauseRoute(fsm.KindSource, "pause", true),

@@ -38,7 +38,7 @@ const (
 	maxTailWrite = 30 * time.Second
 )
 
-// tail returns a channel's events in order, from this node's log up to its applied index.
+// tail returns a channel's events in order, up to this node's applied index.
 func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 	q, prob := tailQueryOf(r)
 	if prob != nil {
@@ -78,10 +78,21 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 	h.Set("Penstock-Next", next.String())
 	h.Set("Penstock-First", strconv.FormatUint(first, 10))
 	h.Set("Penstock-Applied", strconv.FormatUint(applied, 10))
+	if !q.hasFrom {
+		a.noteMissing(h, ch.Index, q.from.Index, first)
+	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(maxTailWrite))
 	_, err = slowReaderGuard{w, slot.needed}.Write(body)
 	if err == nil && body != nil {
 		pageBuffers.Put(&body)
+	}
+}
+
+// noteMissing tells the client if its page has skipped events of the channel that retention still keeps (F16).
+func (a tailAPI) noteMissing(h http.Header, channelIndex, from, first uint64) {
+	m := a.deps.Machine
+	if from = max(from, m.Horizon(), 1); from < first && m.SeqFrom(channelIndex, from) < m.SeqFrom(channelIndex, first) {
+		h.Set("Penstock-Missing", fmt.Sprintf("%d-%d", from, first-1))
 	}
 }
 
@@ -293,6 +304,8 @@ func readProblem(err error) *problem {
 		return newProblem(http.StatusForbidden, apitype.KindForbidden, "not allowed", err.Error()).notCommitted()
 	case isBusy(err):
 		return busy(err)
+	case errors.Is(err, logread.ErrUnanswered):
+		return newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "log not readable", err.Error())
 	case errors.Is(err, errDeleted):
 		return newProblem(http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel", err.Error())
 	}

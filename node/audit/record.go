@@ -9,8 +9,10 @@ import (
 
 // RecordOf converts a record of the state machine, for the API and for the mirror file.
 func RecordOf(r fsm.AuditRecord) apitype.AuditRecord {
+	targets, changes := splitStored(r.Action, r.Targets)
 	return apitype.AuditRecord{
 		Seq: r.Seq, ID: hex.EncodeToString(r.ID[:]), At: apitype.Timestamp(r.At), Actor: r.Actor, Action: r.Action, Reason: r.Reason,
-		RequestID: r.RequestID, IDs: r.Targets, Open: r.Open, Result: r.Result, Detail: r.Detail, ClosedAt: apitype.Timestamp(r.ClosedAt),
+		RequestID: r.RequestID, IDs: targets, Changes: changes,
+		Open: r.Open, Result: r.Result, Detail: r.Detail, ClosedAt: apitype.Timestamp(r.ClosedAt),
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -41,6 +42,8 @@ type Cluster interface {
 type Act struct {
 	Actor, Action, Reason, RequestID string
 	Targets                          []string
+	// Changes are lines that say what a ChannelPut changes, or what a ConnectorCheck contacts. The log keeps them whole.
+	Changes []string
 }
 
 // Trail commits intents and outcomes. It is safe for concurrent use.
@@ -89,7 +92,7 @@ func (t *Trail) Reject(ctx context.Context, act Act, why string) {
 		why = fmt.Sprintf("%s (and %d more of this actor and action on this node since the last record)", why, skipped)
 	}
 	// The request was not validated, so its strings may have any length.
-	act.Reason = fmt.Sprintf("%.1024s", act.Reason)
+	act.Reason, act.Changes = fmt.Sprintf("%.1024s", act.Reason), nil
 	act.Targets = slices.Clone(act.Targets[:min(len(act.Targets), MaxTargets)])
 	for i, target := range act.Targets {
 		act.Targets[i] = fmt.Sprintf("%.128s", target)
@@ -112,15 +115,15 @@ func detach(ctx context.Context) (context.Context, context.CancelFunc) {
 
 // commitIntent reserves quota and commits the intent. result is the outcome if it is known in advance.
 func (t *Trail) commitIntent(ctx context.Context, act Act, result string) ([16]byte, error) {
-	id := [16]byte(uuid.New())
+	id, targets := [16]byte(uuid.New()), act.stored()
 	if err := t.quota.reserve(&fsm.AuditRecord{
-		ID: id, Actor: act.Actor, Action: act.Action, Reason: act.Reason, RequestID: act.RequestID, Targets: act.Targets,
+		ID: id, Actor: act.Actor, Action: act.Action, Reason: act.Reason, RequestID: act.RequestID, Targets: targets,
 		At: t.cluster.Now().UnixNano(), Open: true, Result: result,
 	}); err != nil {
 		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonOverloaded, Err: err}
 	}
 	res, err := command.Commit[command.PlainResult](ctx, t.cluster, command.AuditIntent{
-		ID: id, Actor: act.Actor, Action: act.Action, Reason: act.Reason, RequestID: act.RequestID, Targets: act.Targets,
+		ID: id, Actor: act.Actor, Action: act.Action, Reason: act.Reason, RequestID: act.RequestID, Targets: targets,
 	})
 	if err != nil {
 		if pe, ok := errors.AsType[*cluster.ProposeError](err); ok && pe.Outcome != cluster.Unknown {
@@ -138,7 +141,7 @@ func (t *Trail) commitIntent(ctx context.Context, act Act, result string) ([16]b
 		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: reason, Err: err}
 	}
 	t.log.Info("act started", "action", act.Action, "actor", act.Actor, "intent", hex.EncodeToString(id[:]),
-		"request", act.RequestID, "ids", act.Targets)
+		"request", act.RequestID, "ids", act.Targets, "changes", fmt.Sprintf("%.2048s", strings.Join(act.Changes, "; ")))
 	return id, nil
 }
 

@@ -12,6 +12,7 @@ import (
 type Emitters struct {
 	SecretDirs  []string `yaml:"secret_dirs" reload:"true" sample:"/etc/penstock/secrets" doc:"directories whose files channels may use as secrets"`
 	SecretEnv   []string `yaml:"secret_env" reload:"true" sample:"PENSTOCK_SECRET_*" doc:"variables that channels may use as secrets; a final * matches any ending"`
+	FileDirs    []string `yaml:"file_dirs" sample:"/srv/archive" doc:"directories below which file emitters may write, besides the data directory; empty allows all"`
 	DenyPrivate bool     `yaml:"deny_private" doc:"webhooks may connect to public internet addresses only, regardless of their spec"`
 }
 
@@ -27,6 +28,11 @@ func (k *checker) emitters() {
 		data, _ := filepath.Abs(k.Node.DataDir)
 		if rel, err := filepath.Rel(dir, data); err != nil || filepath.IsLocal(rel) {
 			k.bad("emitters.secret_dirs", dir, "want absolute directories that do not contain node.data_dir")
+		}
+	}
+	for _, dir := range k.Emitters.FileDirs {
+		if !filepath.IsAbs(dir) {
+			k.bad("emitters.file_dirs", dir, "want absolute directories")
 		}
 	}
 	for _, name := range k.Emitters.SecretEnv {

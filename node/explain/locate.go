@@ -91,10 +91,10 @@ func (s *Service) scanFor(ctx context.Context, w wanted) (out []found, complete 
 		return nil, false, err
 	}
 	for ; index >= first; index-- {
-		if cores.Step(ctx) != nil {
+		e, err := s.reader.Step(ctx, index)
+		if err != nil && (cores.Step(ctx) != nil || errors.Is(err, logread.ErrUnanswered)) {
 			return out, false, nil
 		}
-		e, err := s.reader.Entry(index)
 		var gone *logread.GoneError
 		if errors.As(err, &gone) {
 			break // the horizon rose meanwhile

@@ -37,7 +37,7 @@ func (s *Service) explainResolved(ctx context.Context, f found, open []*resolved
 			}
 			return
 		}
-		e, err := s.reader.Entry(index)
+		e, err := s.reader.Step(ctx, index)
 		if err != nil {
 			return
 		}

@@ -7,7 +7,6 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
 	"penstock/node/storage/logread"
 )
 
@@ -41,8 +40,8 @@ func (s *Service) locateBatch(ctx context.Context, id string) (out []found, comp
 		return nil, false, err
 	}
 	for index, _ := s.machine.Applied(); index >= first; index-- {
-		entry, err := s.reader.Entry(index)
-		if err != nil || cores.Step(ctx) != nil { // the log was cut meanwhile, or the time is up
+		entry, err := s.reader.Step(ctx, index)
+		if err != nil { // the log was cut meanwhile, or the time is up
 			return nil, false, nil
 		}
 		for _, c := range entry.Commands {

@@ -67,7 +67,7 @@ var methods = map[string]policy{
 	"offsets.publish":    {roles: admin},
 	"dlq.replay":         {roles: operator},
 	"emitter.inspect":    {roles: viewer},
-	"job.entry":          {nodes: true}, // a job has no client once it has started
+	"job.entry":          {nodes: true}, // logread.ClusterLog; a job has no client once it has started
 	"dlq.attempts":       {roles: viewer},
 }
 

@@ -136,7 +136,7 @@ func (h *harness) control(state command.JobState) {
 
 func (h *harness) service(log logread.Log) *Service {
 	return New(Deps{
-		NodeID: "n1", Machine: h.Machine, Log: log, Reader: logread.New(log, h.Machine, 1<<20), Cluster: h.Bed,
+		NodeID: "n1", Machine: h.Machine, Log: logread.NewClusterLog("n1", log, h.Machine, h.Bed), Reader: logread.New(log, h.Machine, 1<<20), Cluster: h.Bed,
 		Filters: routing.NewWorkers(), Logger: slog.New(slog.DiscardHandler),
 	})
 }

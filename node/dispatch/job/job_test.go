@@ -187,8 +187,8 @@ func TestOwnerReadsEntriesThatItLacksFromAnotherMember(t *testing.T) {
 		h.start(command.JobStart{FromLog: true}, "e")
 		h.runFor(time.Minute)
 		require.Zero(t, h.job().Gone, "a member that does not answer may have the entries")
-		other := clusterLog{h.service(h.Log).deps}
-		h.OnCall = func(_ string, body []byte) ([]byte, error) { return other.serve(t.Context(), "n1", body) }
+		other := logread.NewClusterLog("n2", h.Log, h.Machine, h.Bed)
+		h.OnCall = func(_ string, body []byte) ([]byte, error) { return other.Serve(t.Context(), "n1", body) }
 		h.finish(200, 0, 0, 100)
 	})
 }

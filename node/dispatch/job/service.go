@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"time"
 
-	"penstock/cluster"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -20,7 +19,7 @@ const (
 	pollEvery = 250 * time.Millisecond
 	// restartPause is the wait after an error. The job then continues from its committed cursor.
 	restartPause = 5 * time.Second
-	// callTimeout limits one proposal or one request to another node.
+	// callTimeout limits one proposal.
 	callTimeout = 5 * time.Second
 	cacheBytes  = 16 << 20
 )
@@ -29,16 +28,13 @@ const (
 type Cluster interface {
 	Propose(ctx context.Context, command []byte) ([]byte, error)
 	ReadIndex(ctx context.Context) (uint64, error)
-	Members() []cluster.Member
-	Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error)
-	Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
 }
 
 // Deps are the parts a Service works with. All are required.
 type Deps struct {
 	NodeID  string
 	Machine *fsm.Machine
-	Log     logread.Log
+	Log     logread.Log // with the older entries of other members
 	Reader  *logread.Reader
 	Cluster Cluster
 	Filters *routing.Workers
@@ -52,11 +48,9 @@ type Service struct {
 	history *logread.Reader
 }
 
-// New returns a Service and registers its handler for other nodes' requests.
+// New returns a Service.
 func New(deps Deps) *Service {
-	log := clusterLog{deps}
-	deps.Cluster.Handle(entryMethod, log.serve)
-	return &Service{deps: deps, history: logread.New(log, deps.Machine, cacheBytes)}
+	return &Service{deps: deps, history: logread.New(deps.Log, deps.Machine, cacheBytes)}
 }
 
 // Run works on the jobs that send to one emitter until ctx ends. Call it on the emitter's owner, with the arguments

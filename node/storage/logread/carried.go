@@ -87,8 +87,7 @@ func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 			}
 			return Item{}, fmt.Errorf("no event at %s", p)
 		}
-		var gone *GoneError
-		if !errors.As(err, &gone) {
+		if !errors.As(err, new(*GoneError)) && !errors.Is(err, ErrUnanswered) {
 			return Item{}, err
 		}
 		run, ok := r.state.CarriedAt(channelIndex, p)
@@ -176,7 +175,7 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 // Resume is like Scan, but skips deleted events instead of failing. The zero position starts at the oldest
 // readable event.
 func (r *Reader) Resume(ctx context.Context, channelIndex uint64, from event.Position, to uint64, fn func(Item) bool) (event.Position, error) {
-	for {
+	for before := uint64(0); ; {
 		first, err := r.First()
 		if err != nil {
 			return from, err
@@ -187,10 +186,10 @@ func (r *Reader) Resume(ctx context.Context, channelIndex uint64, from event.Pos
 		}
 		next, err = r.scanLog(ctx, channelIndex, next, to, fn)
 		var gone *GoneError
-		if !errors.As(err, &gone) {
+		if !errors.As(err, &gone) || first == before { // with the same start, the same entry would be gone again
 			return next, err
 		}
-		from = next // the log was cut meanwhile
+		from, before = next, first // the log was cut meanwhile
 	}
 }
 

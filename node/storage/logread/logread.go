@@ -6,6 +6,8 @@
 package logread
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 
@@ -14,6 +16,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/cores"
 )
 
 // Log provides the raw log entries.
@@ -56,7 +59,24 @@ func New(log Log, state State, cacheBytes int64) *Reader {
 	return &Reader{log: log, state: state, cache: newCache(cacheBytes)}
 }
 
-// First returns the lowest index whose events can be read on this node.
+// Over returns a Reader of log that shares r's cache. log must agree with r's log on the entries that both have.
+func (r *Reader) Over(log Log) *Reader { return &Reader{log: log, state: r.state, cache: r.cache} }
+
+// Step is Entry for a scan, which holds a core (package cores). It gives the core up while another member sends the
+// entry.
+func (r *Reader) Step(ctx context.Context, index uint64) (*Entry, error) {
+	if err := cores.Step(ctx); err != nil {
+		return nil, err
+	}
+	if l, ok := r.log.(*ClusterLog); !ok || !l.fetches(index) {
+		return r.Entry(index)
+	}
+	cores.Leave(ctx)
+	e, err := r.Entry(index)
+	return e, cmp.Or(err, cores.Step(ctx))
+}
+
+// First returns the lowest index whose events can be read.
 func (r *Reader) First() (uint64, error) {
 	first, err := r.log.FirstIndex()
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"penstock/event"
-	"penstock/internal/cores"
 )
 
 // Item is one accepted event of a scan.
@@ -29,10 +28,7 @@ func (r *Reader) scanEntries(ctx context.Context, channelIndex uint64, from even
 		if index == from.Index {
 			here = from
 		}
-		if err := cores.Step(ctx); err != nil {
-			return here, err
-		}
-		e, err := r.Entry(index)
+		e, err := r.Step(ctx, index)
 		if err != nil {
 			return here, err
 		}

@@ -1,0 +1,38 @@
+package audit
+
+import (
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// The actions whose records have changes. Each has one target.
+const (
+	ChannelPut     = "channel.put"
+	ConnectorCheck = "connector.check"
+)
+
+// The intent has no field for changes, so they follow its target in pieces. They are never cut short, because an
+// admin could otherwise hide a change behind others. A spec has far fewer bytes than 999 pieces.
+const pieceBytes = 1024
+
+// stored returns the targets of the act's intent.
+func (a Act) stored() []string {
+	all := slices.Clone(a.Targets)
+	for text := strings.Join(a.Changes, "\n"); text != ""; {
+		n := min(len(text), pieceBytes)
+		for n < len(text) && !utf8.RuneStart(text[n]) {
+			n--
+		}
+		all, text = append(all, text[:n]), text[n:]
+	}
+	return all
+}
+
+// splitStored is the inverse of Act.stored.
+func splitStored(action string, stored []string) (targets, changes []string) {
+	if action != ChannelPut && action != ConnectorCheck || len(stored) < 2 {
+		return stored, nil
+	}
+	return stored[:1], strings.Split(strings.Join(stored[1:], ""), "\n")
+}

@@ -1,0 +1,152 @@
+package logread
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"penstock/cluster"
+)
+
+// entryMethod asks a member for one applied log entry. The peer frame has the CRC, and a new format needs a new
+// name. The answer ends after first if the member's log begins above the index.
+//
+//	request  | index u64le |
+//	answer   | first index of the member's log u64le | raft type 1 | data |
+const entryMethod = "job.entry"
+
+const (
+	// fetchTimeout limits one request to another member.
+	fetchTimeout = 5 * time.Second
+	// askEvery is how long the members' first indexes are remembered.
+	askEvery = time.Second
+)
+
+// Members is the part of cluster.Cluster that a ClusterLog uses.
+type Members interface {
+	Members() []cluster.Member
+	Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error)
+	Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
+}
+
+// ClusterLog is this node's log, extended by the older entries of other members. A node that got its state from a
+// snapshot has the log only from the floor on, but clients and jobs may read from the horizon on (F16). It is safe
+// for concurrent use.
+type ClusterLog struct {
+	self    string
+	own     Log
+	state   State
+	members Members
+
+	mu      sync.Mutex
+	askedAt time.Time
+	lowest  uint64 // first index of the members that answered then
+}
+
+// NewClusterLog returns the log of the member self, and lets other members read own.
+func NewClusterLog(self string, own Log, state State, members Members) *ClusterLog {
+	l := &ClusterLog{self: self, own: own, state: state, members: members}
+	members.Handle(entryMethod, l.Serve)
+	return l
+}
+
+// FirstIndex implements Log. It asks the other members only if this node lacks entries above the horizon.
+func (l *ClusterLog) FirstIndex() (uint64, error) {
+	first, err := l.own.FirstIndex()
+	if err != nil || first <= max(l.state.Horizon(), 1) {
+		return first, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.askedAt) >= askEvery {
+		l.lowest = first
+		for _, m := range l.others() {
+			if answer, err := l.ask(m, 0); err == nil && binary.LittleEndian.Uint64(answer) > 0 {
+				l.lowest = min(l.lowest, binary.LittleEndian.Uint64(answer))
+			}
+		}
+		l.askedAt = time.Now()
+	}
+	return min(first, l.lowest), nil
+}
+
+// fetches reports whether GetLog may ask other members for the entry.
+func (l *ClusterLog) fetches(index uint64) bool {
+	first, err := l.own.FirstIndex()
+	return err == nil && index < first && index >= l.state.Horizon()
+}
+
+func (l *ClusterLog) others() []cluster.Member {
+	return slices.DeleteFunc(slices.Clone(l.members.Members()), func(m cluster.Member) bool { return m.ID == l.self })
+}
+
+// ErrUnanswered means that only a member that does not answer may have an entry.
+var ErrUnanswered = errors.New("this node lacks the entry, and a member that may have it does not answer")
+
+// GetLog implements Log. It returns a GoneError only if no member has the entry.
+func (l *ClusterLog) GetLog(index uint64, out *raft.Log) error {
+	if !l.fetches(index) {
+		return l.own.GetLog(index, out)
+	}
+	first, err := l.own.FirstIndex()
+	if err != nil {
+		return err
+	}
+	var unanswered error
+	for _, m := range l.others() {
+		answer, err := l.ask(m, index)
+		switch {
+		case err != nil:
+			unanswered = fmt.Errorf("%w: %s: %w", ErrUnanswered, m.ID, err)
+		case len(answer) > 8:
+			*out = raft.Log{Index: index, Type: raft.LogType(answer[8]), Data: answer[9:]}
+			return nil
+		default:
+			first = min(first, binary.LittleEndian.Uint64(answer))
+		}
+	}
+	if unanswered != nil {
+		return unanswered
+	}
+	return &GoneError{Index: index, First: first}
+}
+
+func (l *ClusterLog) ask(m cluster.Member, index uint64) ([]byte, error) {
+	if !m.Reachable { // otherwise every entry would wait for the timeout
+		return nil, errors.New("it is unreachable")
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout)
+	defer cancel()
+	answer, err := l.members.Call(ctx, m.ID, entryMethod, binary.LittleEndian.AppendUint64(nil, index))
+	if err == nil && len(answer) < 8 {
+		err = fmt.Errorf("its answer has %d bytes, want at least 8", len(answer))
+	}
+	return answer, err
+}
+
+// Serve answers the request of another member.
+func (l *ClusterLog) Serve(_ context.Context, _ string, body []byte) ([]byte, error) {
+	if len(body) != 8 {
+		return nil, fmt.Errorf("the request has %d bytes, want 8", len(body))
+	}
+	index := binary.LittleEndian.Uint64(body)
+	if applied, _ := l.state.Applied(); index > applied { // a later entry may not be committed
+		return nil, fmt.Errorf("entry %d is not applied yet", index)
+	}
+	first, err := l.own.FirstIndex()
+	answer := binary.LittleEndian.AppendUint64(nil, first)
+	if err != nil || index < max(first, 1) {
+		return answer, err
+	}
+	var entry raft.Log
+	if err := l.own.GetLog(index, &entry); err != nil {
+		return nil, err
+	}
+	return append(append(answer, byte(entry.Type)), entry.Data...), nil
+}
