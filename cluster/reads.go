@@ -199,6 +199,18 @@ func (c *Cluster) ReadIndex(ctx context.Context) (uint64, error) {
 	return index, c.waitApplied(ctx, index)
 }
 
+// TryReadIndex is ReadIndex with at most one request to the leader. It does not wait for a leader.
+func (c *Cluster) TryReadIndex(ctx context.Context) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx))
+	defer cancel()
+	began := time.Now()
+	index, err := c.tryReadIndex(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("read index: %w", unanswered(time.Since(began), err))
+	}
+	return index, c.waitApplied(ctx, index)
+}
+
 // findReadIndex asks the current leader until one answers.
 func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaderWait)

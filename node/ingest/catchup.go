@@ -23,17 +23,17 @@ type catchUpRun struct {
 
 // do calls catchUp, unless a call is running or began within the last second. It then returns the result of that call.
 // catchUp must limit its own time.
-func (s *sharedCatchUp) do(ctx context.Context, catchUp func(context.Context) error) error {
+func (s *sharedCatchUp) do(ctx context.Context, catchUp func(context.Context) (uint64, error)) error {
 	run, own := s.join()
 	if own {
-		run.err = catchUp(context.WithoutCancel(ctx)) // a short deadline of this request must not fail the others
+		_, run.err = catchUp(context.WithoutCancel(ctx)) // a short deadline of this request must not fail the others
 		close(run.done)
 	}
 	select {
 	case <-run.done:
 		return run.err
 	case <-ctx.Done():
-		return &Error{NotCaughtUp, ctx.Err()}
+		return ctx.Err()
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 type Cluster interface {
 	Propose(ctx context.Context, command []byte) ([]byte, error)
 	ReadIndex(ctx context.Context) (uint64, error)
+	TryReadIndex(ctx context.Context) (uint64, error)
 }
 
 // Log reports the disk usage of the log.

@@ -29,8 +29,9 @@ func (s *Service) WebhookChannel(ctx context.Context, name string) (fsm.ChannelI
 	if ch, err := s.localWebhookChannel(name); err == nil {
 		return ch, nil
 	}
-	if err := s.forStrangers.do(ctx, s.catchUp); err != nil {
-		return fsm.ChannelInfo{}, err
+	cores.Leave(ctx)
+	if err := s.forStrangers.do(ctx, s.deps.Cluster.TryReadIndex); err != nil {
+		return fsm.ChannelInfo{}, &Error{NotCaughtUp, err}
 	}
 	return s.localWebhookChannel(name)
 }

@@ -235,6 +235,9 @@ func (b *Bed) ReadIndex(ctx context.Context) (uint64, error) {
 	return index, ctx.Err()
 }
 
+// TryReadIndex is ReadIndex.
+func (b *Bed) TryReadIndex(ctx context.Context) (uint64, error) { return b.ReadIndex(ctx) }
+
 // Now is Clock, or the stamp of the last entry.
 func (b *Bed) Now() time.Time {
 	if b.Clock != nil {
