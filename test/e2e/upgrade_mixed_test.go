@@ -15,16 +15,13 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// levelFourBuild is a commit with every feature of level 4. PENSTOCK_MIXED_WITH overrides it.
-const levelFourBuild = "6cb4739"
-
-// The last release knows few features, so the other upgrade test cannot show that two builds agree on the newer ones.
+// The old release knows few features, so the other upgrade test cannot show that two builds agree on the newer ones.
 // Here the cluster uses them while its nodes run different builds, and each node leads in turn.
 func TestRollingUpgradeKeepsStateHashesEqualWithAllFeaturesInUse(t *testing.T) {
 	systems.Only(t)
-	u := startOldCluster(t, cmp.Or(os.Getenv("PENSTOCK_MIXED_WITH"), levelFourBuild))
-	eventually(t, time.Minute, "feature level 4", func() error {
-		if level := u.nodes[0].metric("penstock_fsm_feature_level"); level < 4 {
+	u := startOldCluster(t, cmp.Or(os.Getenv("PENSTOCK_MIXED_WITH"), lastRelease))
+	eventually(t, time.Minute, "the feature level of the last release", func() error {
+		if level := u.nodes[0].metric("penstock_fsm_feature_level"); level < lastReleaseLevel {
 			return fmt.Errorf("level %v", level)
 		}
 		return nil

@@ -19,9 +19,13 @@ import (
 )
 
 const (
-	// lastRelease is the commit of the last release. PENSTOCK_ROLLING_FROM overrides it.
-	lastRelease      = "4c46765"
-	lastReleaseLevel = 2
+	// lastRelease is the commit of the last release. PENSTOCK_MIXED_WITH overrides it.
+	lastRelease      = "6cb4739"
+	lastReleaseLevel = 4
+
+	// oldRelease lacks some keys of a spec. PENSTOCK_ROLLING_FROM overrides it.
+	oldRelease      = "4c46765"
+	oldReleaseLevel = 2
 	// newKey and newValue are webhook settings above that feature level.
 	newKey   = `"url":"https://127.0.0.1:1/","tls":{"ca":"${env:PENSTOCK_SECRET_CA}"}`
 	newValue = `"url":"https://127.0.0.1:1/${env:PENSTOCK_SECRET_PATH}"`
@@ -34,7 +38,7 @@ const (
 // Every node leads a mixed cluster with each binary: on the way up, or on the way back while the level is held.
 func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
 	systems.Only(t)
-	u := startOldCluster(t, cmp.Or(os.Getenv("PENSTOCK_ROLLING_FROM"), lastRelease))
+	u := startOldCluster(t, cmp.Or(os.Getenv("PENSTOCK_ROLLING_FROM"), oldRelease))
 	old := u.opts.binary
 	n1, n2, n3 := u.nodes[0], u.nodes[1], u.nodes[2]
 
@@ -45,7 +49,7 @@ func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
 	u.checkLeaderRefusesForOldNode(n3)
 
 	t.Log("all nodes are upgraded, and one holds the level")
-	u.restart(n3, binary, fmt.Sprint("PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=", lastReleaseLevel))
+	u.restart(n3, binary, fmt.Sprint("PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=", oldReleaseLevel))
 	u.leadInTurnAtOldLevel()
 
 	t.Log("one node goes back, with files that this build wrote")
@@ -63,7 +67,7 @@ func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
 			}
 			return nil
 		})
-		require.Greater(t, p.metric("penstock_fsm_feature_level"), float64(lastReleaseLevel))
+		require.Greater(t, p.metric("penstock_fsm_feature_level"), float64(oldReleaseLevel))
 	}
 	u.checkOldNodeCannotJoin()
 
@@ -102,12 +106,12 @@ func (u *upgrade) leadInTurnAtOldLevel() {
 		u.load.waitAcks(100, time.Minute)
 		for _, p := range u.nodes {
 			if p.binary != binary {
-				u.checkRefused(p, newKey, "tls") // an unknown key for the last release
+				u.checkRefused(p, newKey, "tls") // an unknown key for the old release
 				continue
 			}
 			u.checkRefused(p, newKey, "webhook.tls needs feature level")
 			u.checkRefused(p, newValue, "webhook.url needs feature level")
-			require.EqualValues(u.t, lastReleaseLevel, p.metric("penstock_fsm_feature_level"))
+			require.EqualValues(u.t, oldReleaseLevel, p.metric("penstock_fsm_feature_level"))
 		}
 	}
 	u.checkSameHashes()
@@ -146,7 +150,7 @@ func (u *upgrade) checkSameHashes() {
 }
 
 func (u *upgrade) checkOldNodeCannotJoin() {
-	n4 := u.add("n4") // runs the last release
+	n4 := u.add("n4") // runs the old release
 	n4.start()
 	eventually(u.t, time.Minute, "the old node is refused for its level", func() error {
 		err := u.c.SetMember(u.t.Context(), "n4", "nonvoter")
