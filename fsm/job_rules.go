@@ -171,7 +171,11 @@ func (s *state) resolveLetters(e *emitter, seqs []uint64, as delivery.Kind) {
 	first, last := seqs[0], seqs[len(seqs)-1]
 	from, to := max(e.lettersAt(first)-1, 0), e.lettersAt(last)
 	open := slices.DeleteFunc(e.letters[from:to], func(d *letterRange) bool {
-		return !slices.ContainsFunc(d.letters, func(l letterSlot) bool { return !l.closed })
+		closed := !slices.ContainsFunc(d.letters, func(l letterSlot) bool { return !l.closed })
+		if closed {
+			e.letterSlots -= uint64(len(d.letters))
+		}
+		return closed
 	})
 	e.letters = slices.Delete(e.letters, from+len(open), to)
 	s.dropCarried(e.ch, first, last)

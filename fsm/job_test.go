@@ -84,3 +84,22 @@ func TestJobsAreBoundedAndEndWithTheirChannel(t *testing.T) {
 	require.Equal(t, command.JobAborted, all[maxJobs-1].State)
 	require.Equal(t, uint64(noIndex), r.m.KeptForJobs())
 }
+
+// slotsOf returns the number that each emitter keeps of its dead letters in memory. It is not stored.
+func slotsOf(m *Machine) (slots []uint64) {
+	for _, c := range m.mu.order {
+		for _, e := range c.emitters {
+			slots = append(slots, e.letterSlots)
+		}
+	}
+	return slots
+}
+
+func TestSec03LettersThatAJobClosesNoLongerCountAgainstTheBound(t *testing.T) {
+	r, e, start := withJob(t)
+	require.Equal(t, []uint64{3}, slotsOf(r.m))
+	require.Equal(t, command.OK, r.jobStatus(command.JobProgress{
+		ID: start.ID, Epoch: e.Epoch, Node: e.Owner, From: 1, Next: 4, Resolved: []uint64{1, 2, 3}, JobResults: command.JobResults{Delivered: 3},
+	}))
+	require.Equal(t, []uint64{0}, slotsOf(r.m))
+}

@@ -118,6 +118,7 @@ func randomLog(t *rapid.T) {
 	}
 	reloaded := r.reopen()
 	require.Equal(t, want, dumpOf(t, reloaded))
+	require.Equal(t, slotsOf(r.m), slotsOf(reloaded))
 }
 
 // driver makes random entries and passes their results to the model.
