@@ -14,7 +14,7 @@ const (
 	minimal = "--values=testdata/minimal.yaml"
 	full    = "--values=testdata/full.yaml"
 
-	someClients = "--set=networkPolicy.clients[0].ipBlock.cidr=10.0.0.0/8"
+	someClients = "--set=networkPolicy.enabled=true,networkPolicy.clients[0].ipBlock.cidr=10.0.0.0/8"
 )
 
 var variants = [][]string{{minimal}, {full}, {minimal, "--set=maintenance=true", someClients}}
@@ -75,13 +75,16 @@ func TestChartDerivesTheSettingsFromTheValues(t *testing.T) {
 func TestQ32TheChartDelaysTheDrainAndWaitsForBoth(t *testing.T) {
 	systems.Only(t)
 	objects := render(t, full)
-	require.Equal(t, "10s", settings(t, objects).text("drain_delay"))
+	env := objects["StatefulSet/drill"].list("spec.template.spec.containers")[0].list("env")
+	require.Contains(t, env, parse(t, "{name: PENSTOCK_DRAIN_DELAY, value: 10s}"))
+	require.NotContains(t, settings(t, objects).fields(), "drain_delay", "a pod of the last release would refuse it")
 	require.Equal(t, 10+60+10, objects["StatefulSet/drill"].at("spec.template.spec.terminationGracePeriodSeconds").value)
 }
 
 func TestSec16OnlyNodesReachThePortsBetweenNodes(t *testing.T) {
 	systems.Only(t)
-	objects := render(t, minimal)
+	require.NotContains(t, render(t, minimal), "NetworkPolicy/drill", "it would widen the user's own policies")
+	objects := render(t, minimal, "--set=networkPolicy.enabled=true")
 	policy, nodes := objects["NetworkPolicy/drill"], objects["StatefulSet/drill"].at("spec.selector").value
 	require.Equal(t, nodes, policy.at("spec.podSelector").value)
 	rules := policy.list("spec.ingress")

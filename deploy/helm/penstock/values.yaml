@@ -58,8 +58,9 @@ service:
   annotations: {}
 
 # Only the nodes may reach each other's Raft and gossip ports. The cluster's network plugin must enforce policies.
+# It is off by default, because policies add up: without clients, it opens the HTTP port that your own policy closes.
 networkPolicy:
-  enabled: true
+  enabled: false
   clients: []              # who may reach the HTTP port, as in "from" of a NetworkPolicy; empty: everyone
 
 serviceMonitor:

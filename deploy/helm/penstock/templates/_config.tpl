@@ -30,7 +30,6 @@ wal:
 dead_letter:
   max_bytes: {{ include "penstock.usable" .Values.storage.deadLetters.size }}
 drain: {{ .Values.drainSeconds }}s
-drain_delay: {{ int .Values.drainDelaySeconds }}s
 {{- end }}
 
 {{/* Returns 60% of a claim's size. The rest is for snapshots, spare segments and files that are being rewritten. */}}

@@ -68,6 +68,8 @@ spec:
             - {name: PENSTOCK_TLS_KEY, value: "/etc/penstock/tls/$(PENSTOCK_NODE_ID).key"}
             - {name: PENSTOCK_CONFIG, value: /etc/penstock/config/penstock.yaml}
             - {name: PENSTOCK_CA, value: /etc/penstock/tls/ca.pem}
+            # Not in the ConfigMap, which pods of version 0.1.0 read too. They would refuse the key.
+            - {name: PENSTOCK_DRAIN_DELAY, value: "{{ int .Values.drainDelaySeconds }}s"}
           ports:
             - {name: https, containerPort: 7070}
             - {name: raft, containerPort: 7071}
