@@ -118,11 +118,11 @@ func (c *compiler) operation(e ast.Expr) node {
 	case ast.ComprehensionKind:
 		return c.loop(e)
 	case ast.ListKind:
-		items := each(e.AsList().Elements(), c.value)
+		items := each(e.AsList().Elements(), c.nullable) // one null item must not hide the others
 		return func(r *run) (any, error) { return r.list(items) }
 	case ast.MapKind:
 		keys, values := entriesOf(e.AsMap())
-		entries := each(slices.Concat(keys, values), c.value)
+		entries := slices.Concat(each(keys, c.value), each(values, c.nullable))
 		return func(r *run) (any, error) {
 			all, err := r.list(entries)
 			if err != nil {
@@ -163,7 +163,7 @@ func (r *run) evaluate(nodes []node) (values []any, err error) {
 
 // typeNames are the names that type(x) can be compared with.
 var typeNames = map[string]*types.Type{
-	"int": types.DoubleType, "uint": types.DoubleType, "double": types.DoubleType, "bool": types.BoolType,
+	"int": types.IntType, "uint": types.IntType, "double": types.DoubleType, "bool": types.BoolType,
 	"string": types.StringType, "bytes": types.BytesType, "list": types.ListType, "map": types.MapType,
 	"null_type": types.NullType, "type": types.TypeType,
 	"google.protobuf.Timestamp": types.TimestampType, "google.protobuf.Duration": types.DurationType,

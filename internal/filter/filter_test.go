@@ -180,7 +180,7 @@ func TestR20TheContentTypeDecidesWhatAFilterSees(t *testing.T) {
 		{"text/plain", `{"n":1}`, NoMatch},
 		{"application/json", ``, NoMatch},
 		{"application/json", `{"n":1`, Failed},
-		{"application/x-www-form-urlencoded", `payload=%7B%22n`, Failed},
+		{"application/x-www-form-urlencoded", `payload=%7B%22n`, NoMatch},
 	} {
 		e := event.Event{DataContentType: c.contentType, Data: []byte(c.data), DataKind: event.DataBinary}
 		require.Equal(t, c.want, resultOf(t, `int(data.n) == 1 && (!has(data.s) || data.s == "é")`, e).Verdict, "%+v", c)
@@ -230,5 +230,19 @@ func TestSec09AFilterPaysBeforeItIsCompiled(t *testing.T) {
 		} else {
 			require.ErrorContains(t, err, want)
 		}
+	}
+}
+
+func TestQ27ANullItemHidesNoOtherAndOnlyAWholeNumberIsAnInt(t *testing.T) {
+	e := order(`{"x":"a","y":null,"items":[{"sku":null},{"sku":"a"}],"whole":6e1,"part":1.5}`)
+	for text, want := range map[string]Verdict{
+		`"a" in [data.y, data.x]`:                               Match,
+		`[data.y, data.x].exists(v, v == "a")`:                  Match,
+		`"a" in data.items.map(i, i.sku)`:                       Match,
+		`{"x": data.x, "y": data.y}.x == "a"`:                   Match,
+		`type(data.whole) == int && type(data.whole) == double`: Match,
+		`type(data.part) != int && type(data.part) == double`:   Match,
+	} {
+		require.Equal(t, want, verdictOf(t, spec.Selection{Filter: text}, e), text)
 	}
 }

@@ -52,7 +52,7 @@ func functionNamed(name string) (function, error) {
 	case overloads.TypeConvertDyn:
 		return func(_ *meter, args []any) (any, error) { return args[0], nil }, nil
 	case overloads.TypeConvertType:
-		return func(_ *meter, args []any) (any, error) { return typeOf(args[0]), nil }, nil
+		return func(_ *meter, args []any) (any, error) { return typeValue(args[0]), nil }, nil
 	}
 	return other, nil
 }

@@ -45,7 +45,22 @@ func kindOf(v any) string {
 	return typeOf(v).TypeName()
 }
 
-// typeOf says double for every number, as CEL does for JSON. The names int and uint mean the same type.
+// wholeType is the result of type(x) for a whole number. It equals both int and double.
+var wholeType = types.NewOpaqueType("whole number")
+
+// typeValue implements type(v).
+func typeValue(v any) ref.Type {
+	if n, ok := v.(*big.Rat); ok && n.IsInt() {
+		return wholeType
+	}
+	return typeOf(v)
+}
+
+func wholeEquals(a, b any) bool {
+	return a == wholeType && (b == types.IntType || b == types.DoubleType)
+}
+
+// typeOf says double for every number, as CEL does for JSON.
 func typeOf(v any) ref.Type {
 	switch v := v.(type) {
 	case bool:
@@ -186,7 +201,7 @@ func (m *meter) equal(a, b any) (same bool, err error) {
 	case types.Bytes:
 		return bytes.Equal(a, b.(types.Bytes)), nil
 	case ref.Val:
-		return a.Equal(b.(ref.Val)) == types.True, nil
+		return a.Equal(b.(ref.Val)) == types.True || wholeEquals(a, b) || wholeEquals(b, a), nil
 	}
 	return a == b, nil
 }

@@ -52,8 +52,8 @@ func JSON(contentType string, data []byte) ([]byte, error) {
 	case len(data) == 0:
 		return nil, ErrNoFields
 	case media == Form:
-		form, err := url.ParseQuery(string(data))
-		if err != nil && len(form) == 0 { // otherwise the readable fields count
+		form, err := url.ParseQuery(escapeStrays(string(data)))
+		if err != nil { // too many fields
 			return nil, ErrMalformed
 		}
 		return formJSON(form)
@@ -71,13 +71,32 @@ func JSON(contentType string, data []byte) ([]byte, error) {
 	return data, nil
 }
 
+// escapeStrays escapes each semicolon, and each percent sign that begins no escape. They are ordinary characters in
+// a form (URL Standard, section 5.1), but net/url would leave their field out.
+func escapeStrays(form string) string {
+	isHex := func(i int) bool { return i < len(form) && strings.IndexByte("0123456789abcdefABCDEF", form[i]) >= 0 }
+	var out strings.Builder
+	out.Grow(len(form))
+	for i := range len(form) {
+		switch c := form[i]; {
+		case c == ';':
+			out.WriteString("%3B")
+		case c == '%' && (!isHex(i+1) || !isHex(i+2)):
+			out.WriteString("%25")
+		default:
+			out.WriteByte(c)
+		}
+	}
+	return out.String()
+}
+
 func formJSON(form url.Values) ([]byte, error) {
 	fields := make(map[string]string, len(form))
 	for name := range form {
 		fields[toUTF8(name)] = toUTF8(form.Get(name))
 	}
-	if wrapped := []byte(strings.TrimSpace(fields["payload"])); bytes.HasPrefix(wrapped, []byte("{")) {
-		return JSON("application/json", wrapped)
+	if wrapped := []byte(strings.TrimSpace(fields["payload"])); bytes.HasPrefix(wrapped, []byte("{")) && json.Valid(wrapped) {
+		return wrapped, nil
 	}
 	return json.Marshal(fields)
 }

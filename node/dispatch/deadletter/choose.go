@@ -1,18 +1,23 @@
 package deadletter
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"penstock/emit"
 	"penstock/event"
 	"penstock/internal/delivery"
+	"penstock/node/dispatch/routing"
 )
 
 // chooser returns emit.ReplayDeps.Choose for the dead letters of one emitter, on their way to the same or another.
 func (s *Service) chooser(from, to delivery.EmitterRef) func(context.Context, []emit.OpenLetter) ([]emit.Choice, error) {
+	var idle atomic.Pointer[routing.Gate] // keeps its compiled filter between batches
 	return func(ctx context.Context, letters []emit.OpenLetter) ([]emit.Choice, error) {
-		gate, choices := s.deps.Filters.Gate(s.deps.Machine, to), make([]emit.Choice, len(letters))
+		gate, choices := cmp.Or(idle.Swap(nil), s.deps.Filters.Gate(s.deps.Machine, to)), make([]emit.Choice, len(letters))
+		defer idle.Store(gate)
 		for i, l := range letters {
 			d, ok := s.deps.Machine.DeadLetterOf(from, l.Seq)
 			if !ok {

@@ -1,10 +1,12 @@
 package owner
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"penstock/emit"
@@ -24,6 +26,9 @@ type source struct {
 	reader  *logread.Reader
 	filters *routing.Workers
 	ref     delivery.EmitterRef
+
+	// gate keeps its compiled filter between batches. A read takes it out while it uses it.
+	gate atomic.Pointer[routing.Gate]
 
 	mu struct {
 		sync.Mutex
@@ -128,7 +133,8 @@ func (s *source) markFailed(ctx context.Context, deliveries []emit.Delivery, fai
 	if len(failed) == 0 {
 		return nil
 	}
-	gate := s.filters.Gate(s.machine, s.ref)
+	gate := cmp.Or(s.gate.Swap(nil), s.filters.Gate(s.machine, s.ref))
+	defer s.gate.Store(gate)
 	for i := range deliveries {
 		d := &deliveries[i]
 		if _, found := slices.BinarySearch(failed, d.Seq); !found {

@@ -23,6 +23,7 @@ type Gate struct {
 	to       delivery.EmitterRef
 	selector selector
 	earlier  selector
+	turn     heldTurn
 }
 
 // Gate returns the gate of an emitter.
@@ -60,7 +61,7 @@ func (g *Gate) Event(ctx context.Context, j *fsm.Job, e event.Event) (filter.Res
 		return result, err
 	}
 	g.earlier.use(earlier)
-	if before, err := g.workers.evaluateInTurn(ctx, j.Channel, &g.earlier, filter.NewInput(e)); err != nil || before.Verdict != filter.Match {
+	if before, err := g.turn.evaluate(ctx, g.workers, j.Channel, &g.earlier, filter.NewInput(e)); err != nil || before.Verdict != filter.Match {
 		return before, err
 	}
 	return result, nil
@@ -77,7 +78,7 @@ func (g *Gate) decide(ctx context.Context, e event.Event, own bool) (filter.Resu
 		now = spec.Selection{Types: to.Spec.Types, Filter: to.Spec.Filter}
 	}
 	g.selector.use(now)
-	return g.workers.evaluateInTurn(ctx, to.Channel, &g.selector, filter.NewInput(e))
+	return g.turn.evaluate(ctx, g.workers, to.Channel, &g.selector, filter.NewInput(e))
 }
 
 // Reason returns the reason for the poison of an event whose verdict was a failure. The log has only the verdict, so

@@ -1,7 +1,6 @@
 package routing
 
 import (
-	"context"
 	"fmt"
 	"sync"
 	"time"
@@ -83,15 +82,4 @@ func (w *Workers) watch(channel string) (end func()) {
 		defer w.mu.Unlock()
 		delete(w.since, channel)
 	}
-}
-
-// evaluateInTurn is evaluate in a turn of its own. It fails only if ctx ends.
-func (w *Workers) evaluateInTurn(ctx context.Context, channel string, s *selector, in *filter.Input) (filter.Result, error) {
-	if s.Filter != "" {
-		if err := w.slots.Enter(ctx, channel); err != nil {
-			return filter.Result{}, fmt.Errorf("wait for a filter worker: %w", err)
-		}
-		defer w.slots.Leave(channel)
-	}
-	return w.evaluate(channel, s, in), nil
 }

@@ -132,3 +132,19 @@ func TestSec09AStuckWorkerFailsLiveness(t *testing.T) {
 		require.NoError(t, w.Check())
 	})
 }
+
+func TestSec09HostileChannelsDoNotMakeEachEventOfAReplayWait(t *testing.T) {
+	whileRunning(t, func(t *testing.T, x *running) {
+		for i := range 4 {
+			x.hostile(fmt.Sprint("hostile", i))
+		}
+		x.channel("honest", `data.id != ""`)
+		time.Sleep(time.Second)
+		gate, began := x.workers.Gate(x.Machine, x.Emitter("honest", "e0").EmitterRef), time.Now()
+		for range 1000 {
+			_, err := gate.Reason(t.Context(), testbed.Event("e"))
+			require.NoError(t, err)
+		}
+		require.Less(t, time.Since(began), time.Second)
+	})
+}
