@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 	"penstock/internal/vfs/memfs"
 )
 
@@ -85,7 +86,7 @@ func TestSec03FailedReplaysDoNotGrowAChannelBeyondItsShare(t *testing.T) {
 	var changes []Change
 	for n := range w.n {
 		changes = append(changes, Change{ID: record(n).ID, RedeliveryCount: 2, Attempt: &delivery.Attempt{
-			At: at, Class: delivery.ClassTransient, Body: bytes.Repeat([]byte("x"), 1024),
+			At: at, Class: delivery.ClassTransient, Body: foreign.Stored(bytes.Repeat([]byte("x"), 1024)),
 		}})
 	}
 	require.NoError(t, w.Update(t.Context(), changes))

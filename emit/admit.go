@@ -25,7 +25,7 @@ func (r *runner) wantsMore() bool {
 
 // looksAhead reports whether the runner reads towards the end of the backlog, to find events that do not fail. With
 // large batches that would read too much of the log in every outage.
-func (r *runner) looksAhead() bool { return r.sched.newestFirst() && r.cfg.Emitter.Batch.Events <= 1 }
+func (r *runner) looksAhead() bool { return r.sched.searching() && r.cfg.Emitter.Batch.Events <= 1 }
 
 // readMore reads the next batch if there is room for it.
 func (r *runner) readMore(now time.Time) {

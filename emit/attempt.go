@@ -159,7 +159,7 @@ func (r *runner) onSent(bs *batchState, sent *target.Sent, now time.Time) {
 func (r *runner) onDelivered(bs *batchState) {
 	bs.attempts++
 	bs.unreported++
-	r.logState(false, "")
+	r.failures.succeeded()
 	out := bs.newOutcome(r.cfg.Now())
 	r.resolve(bs, delivery.Delivered, out)
 	r.leaveLanes(bs)
@@ -169,7 +169,7 @@ const causePoison = "the event cannot be encoded for this destination"
 
 func (r *runner) onFailed(bs *batchState, res Result) {
 	res.Reason = oneLine(res.Reason)
-	r.logState(true, res.Reason)
+	r.failures.failed(res.Reason)
 
 	bs.attempts++
 	bs.unreported++
@@ -226,18 +226,4 @@ func (r *runner) retryLater(bs *batchState, out Outcome) {
 	bs.due = now.Add(next.At.Sub(bs.lastFailed))
 	r.sched.add(bs, now)
 	r.memory.shed(bs)
-}
-
-// logState logs when the destination starts failing and when it recovers, each at most once a minute.
-func (r *runner) logState(failing bool, reason string) {
-	if failing == r.failing || (failing && time.Since(r.loggedAt) < time.Minute) {
-		return
-	}
-	r.failing = failing
-	r.loggedAt = time.Now()
-	if failing {
-		r.log.Warn("destination is failing", "reason", reason)
-		return
-	}
-	r.log.Info("destination recovered")
 }

@@ -32,7 +32,7 @@ type batchState struct {
 	failedHere bool   // an attempt failed in this Run
 	announced  bool   // at-most-once: the only attempt is announced
 	retry      bool   // holds a slot as a retry
-	overtook   bool   // its latest attempt started from the end of its queue
+	origin     origin // of its first attempt
 	parked     bool
 	limited    bool // its last attempt was rate-limited
 	backlog    bool // being given up without an attempt, by giveUpBacklog or giveUpSpent

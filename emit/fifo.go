@@ -11,7 +11,6 @@ type fifo[T any] struct {
 func (q *fifo[T]) len() int { return len(q.items) - q.head }
 func (q *fifo[T]) push(x T) { q.items = append(q.items, x) }
 func (q *fifo[T]) front() T { return q.items[q.head] }
-func (q *fifo[T]) back() T  { return q.items[len(q.items)-1] }
 func (q *fifo[T]) all() []T { return q.items[q.head:] }
 
 func (q *fifo[T]) insert(i int, x T) { q.items = slices.Insert(q.items, q.head+i, x) }
@@ -40,9 +39,13 @@ func (q *fifo[T]) deleteFunc(del func(T) bool) {
 	q.items = q.items[:q.head+len(slices.DeleteFunc(q.all(), del))]
 }
 
-func (q *fifo[T]) popBack() T {
-	x := q.back()
-	q.items = slices.Delete(q.items, len(q.items)-1, len(q.items))
+// take removes and returns the i-th item.
+func (q *fifo[T]) take(i int) T {
+	if i == 0 {
+		return q.pop()
+	}
+	x := q.all()[i]
+	q.items = slices.Delete(q.items, q.head+i, q.head+i+1)
 	return x
 }
 

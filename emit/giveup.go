@@ -27,6 +27,9 @@ func (r *runner) onWritten(err error) {
 // causeBacklog is the cause recorded for deliveries given up because the backlog is over its limit.
 const causeBacklog = "the backlog exceeds retention.max_unresolved or fills the log, the destination fails, and on_unresolved is dead_letter"
 
+// keepsFailing is the number of failed attempts after which a batch is unlikely to succeed soon.
+const keepsFailing = 4
+
 // backlogAhead limits the batches given up but not yet committed, and thus the overshoot.
 const backlogAhead = 64
 

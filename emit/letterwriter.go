@@ -20,9 +20,10 @@ type letterWriter struct {
 	queued    []unwrittenLetter
 	writing   []unwrittenLetter
 	notBefore time.Time
-	failures  int  // in a row
-	limit     int  // batches per write after a failed one; 0 for no limit
-	held      bool // the emitter starts nothing until a write succeeds (K8)
+	failures  int    // in a row
+	limit     int    // batches per write after a failed one; 0 for no limit
+	cause     string // of the hold
+	held      bool   // the emitter starts nothing until a write succeeds (K8)
 }
 
 // unwrittenLetter is a batch that was given up and whose records are not on disk yet.
@@ -89,7 +90,7 @@ func (w *letterWriter) succeeded() {
 	if w.held {
 		w.log.Info("dead letters can be written again; emitter resumed")
 	}
-	w.held, w.failures, w.notBefore = false, 0, time.Time{}
+	w.held, w.cause, w.failures, w.notBefore = false, "", 0, time.Time{}
 }
 
 // failed queues the letters again and holds the emitter, if there are any. Their deliveries stay pending (K8).
@@ -104,7 +105,7 @@ func (w *letterWriter) failed(letters []unwrittenLetter, err error) {
 	if !w.held {
 		w.log.Error("cannot write dead letters; emitter is held", "error", err)
 	}
-	w.held = true
+	w.held, w.cause = true, err.Error()
 }
 
 // abandon removes and returns the queued letters if the volume fails.

@@ -56,7 +56,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		outOfRoom: gauge("penstock_emit_out_of_room", "1 while the emitter reads no further events, because too many failing ones wait."),
 		replays: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_replays_total",
-			Help: "Replays of dead letters with a committed result: delivered, failed.",
+			Help: "Replays of dead letters with a committed result: delivered, failed, filtered.",
 		}, []string{"channel", "emitter", "outcome"}),
 		proposals: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_proposals_total", Help: "Proposals with delivery results, by outcome: committed, failed.",

@@ -209,15 +209,40 @@ func TestF13NewEventsPassWhileRetriesAreOnlyProbed(t *testing.T) {
 	})
 }
 
-func TestF13ABurstOfFailingEventsHidesNoLaterEvent(t *testing.T) {
+func TestF13BurstsOfFailingEventsHideNoOtherEvent(t *testing.T) {
+	for _, c := range []struct{ before, good, after uint64 }{{1000, 100, 0}, {200, 600, 200}, {300, 2400, 300}, {700, 200, 100}} {
+		for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
+			synctest.Test(t, func(t *testing.T) {
+				w := newHarness(t)
+				for key := range c.before + c.good + c.after {
+					w.add(1, key+1)
+				}
+				g := w.gateway(answerTime, serverError, func(d Delivery) bool { return d.Seq > c.before && d.Seq <= c.before+c.good })
+				w.runUntil(defaultWebhook(order), g, int(c.good))
+				require.Less(t, g.lastAt(), time.Duration(c.good)*answerTime/16+time.Second, "%+v", c)
+			})
+		}
+	}
+}
+
+func TestF13EventsThatAlwaysFailDoNotDelayTheRecoveryFromAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const failing, outageFrom, outageTo = 500, 25 * time.Minute, 65 * time.Minute
 		w := newHarness(t)
-		for range 1100 {
+		g := w.gateway(answerTime, serverError, func(d Delivery) bool {
+			since := time.Since(w.began)
+			return (d.Seq%2 == 0 || d.Seq > 2*failing) && (since < outageFrom || since > outageTo)
+		})
+		for range 2 * failing {
 			w.add(1)
 		}
-		g := w.gateway(answerTime, serverError, func(d Delivery) bool { return d.Seq > 1000 })
-		w.runUntil(defaultWebhook(spec.OrderNone), g, 100)
-		require.Less(t, g.lastAt(), 2*time.Second)
+		defer noError(t, w.start(defaultWebhook(spec.OrderNone)))
+		for range 7 {
+			time.Sleep(10 * time.Minute)
+			w.add(1)
+		}
+		w.await(g, failing+7)
+		require.Less(t, g.lastAt()-outageTo, 7*time.Minute, "backoff.max is five minutes")
 	})
 }
 

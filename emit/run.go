@@ -83,8 +83,7 @@ type runner struct {
 	outage    outage
 
 	leaseLost bool
-	failing   bool
-	loggedAt  time.Time
+	failures  failureLog
 	lagAt     time.Time
 	stop      stopState
 }
@@ -112,6 +111,7 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	if deps.Room == nil {
 		r.deps.Room = NewRoom(RoomSize)
 	}
+	r.failures.log = r.log
 	r.reader = newReader(ctx, deps.Source, r.log)
 	r.outbox = newOutbox(&r.cfg, deps, r.meter, r.log)
 	r.letters = newLetterWriter(&r.cfg, deps.DeadLetters, r.log)
@@ -251,6 +251,7 @@ func (r *runner) everySecond(now time.Time) {
 	parked, behind, stuckFor := r.stuckTotals()
 	r.behindStuck = behind
 	status := r.deps.Target.Status()
+	r.failures.watch(now, status)
 	r.meter.waits(r.limited, status.Pace, stuckFor, r.loan.refused)
 	r.meter.gauges(r.sched.inFlight, len(r.sched.waiting), parked, r.letters.held, status.Open)
 	if r.cfg.Pending != nil {

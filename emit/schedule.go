@@ -18,33 +18,56 @@ type schedule struct {
 	lastPickWasRetry bool
 	owed             int // first attempts that go before the next retry
 	oldestFailed     int // first attempts from the head of their queue, in a row
-	sinceOldest      int // first attempts from the end of their queue, in a row
+	sinceOldest      int // first attempts from elsewhere, in a row
+	search           search
+	retriesFailed    int
 }
 
 const (
 	// burstFailures failures in a row suggest that the queue of first attempts begins with a burst of failing events.
 	burstFailures = 8
-	// keepsFailing is the number of failed attempts after which a batch is unlikely to succeed soon.
-	keepsFailing = 4
+	// latestRetries bounds the work of preferNewestRetry.
+	latestRetries = 1024
 	// yieldTurns limits attempts that will probably fail to one in 16, while others wait.
 	yieldTurns = 15
 )
 
-// newestFirst reports whether first attempts start from the end of their queue, to get past a burst of failing
-// events. One in 16 still starts from its head, and the first success there ends this.
-func (s *schedule) newestFirst() bool { return s.oldestFailed >= burstFailures }
+// searching reports whether first attempts start from other places than the head of their queue, to get past a burst
+// of failing events. One in 16 still starts from the head, and the first success there ends this.
+func (s *schedule) searching() bool { return s.oldestFailed >= burstFailures }
 
 // learn notes whether the attempt at bs has failed. Call it before the attempt is counted.
 func (s *schedule) learn(bs *batchState, failed bool) {
 	switch {
-	case bs.attempts > 0 && failed: // first attempts go ahead
-		s.owed = min(s.owed+yieldTurns, yieldTurns*s.slots)
-	case bs.attempts > 0 || bs.overtook:
+	case bs.attempts > 0 && failed:
+		s.owed = min(s.owed+yieldTurns, yieldTurns*s.slots) // first attempts go ahead
+		if s.retriesFailed++; s.retriesFailed%2 == 1 {
+			s.preferNewestRetry()
+		}
+	case bs.attempts > 0:
+	case bs.origin != oldest:
+		s.search.learn(bs, failed)
 	case failed:
 		s.oldestFailed++
 	default:
-		s.oldestFailed = 0
+		s.oldestFailed, s.search = 0, search{}
 	}
+}
+
+// preferNewestRetry lets the newest event among the latest due retries go next. It has probably met a passing fault,
+// and must not wait behind thousands of events that always fail.
+func (s *schedule) preferNewestRetry() {
+	all := s.again.all()
+	if len(all) < 2 {
+		return
+	}
+	newest := len(all) - 1
+	for i := max(0, len(all)-latestRetries); i < len(all); i++ {
+		if all[i].first > all[newest].first {
+			newest = i
+		}
+	}
+	s.again.pushFront(s.again.take(newest))
 }
 
 // remove takes the matching retries out of the schedule, and returns them.
@@ -68,10 +91,8 @@ func (s *schedule) add(bs *batchState, now time.Time) {
 	switch {
 	case bs.due.After(now):
 		heap.Push(&s.waiting, bs)
-	case bs.attempts >= keepsFailing:
+	case bs.attempts > 0:
 		s.again.push(bs)
-	case bs.attempts > 0: // it must not wait behind thousands that always fail
-		s.again.pushFront(bs)
 	default:
 		s.first.push(bs)
 	}
@@ -101,45 +122,44 @@ func (s *schedule) offers(retry bool) bool {
 	return s.first.len() > 0
 }
 
-// queue returns the chosen queue, and whether its next batch is the one at its end.
-func (s *schedule) queue(retry bool) (q *fifo[*batchState], fromEnd bool) {
+// choose returns the chosen queue, which must be non-empty, and the index of its next batch.
+func (s *schedule) choose(retry bool) (q *fifo[*batchState], i int, from origin) {
 	if retry {
-		return &s.again, false
+		return &s.again, 0, oldest
 	}
-	return &s.first, s.newestFirst() && s.sinceOldest < yieldTurns && s.first.len() > 1
+	if s.searching() && s.sinceOldest < yieldTurns && s.first.len() > 1 {
+		i, from = s.search.next(s.first.all())
+	}
+	return &s.first, i, from
 }
 
 // front returns the next batch of the chosen queue, which must be non-empty.
 func (s *schedule) front(retry bool) *batchState {
-	q, fromEnd := s.queue(retry)
-	if fromEnd {
-		return q.back()
-	}
-	return q.front()
+	q, i, _ := s.choose(retry)
+	return q.all()[i]
 }
 
 // pop removes and returns the result of front.
 func (s *schedule) pop(retry bool) *batchState {
-	q, fromEnd := s.queue(retry)
-	if fromEnd {
-		return q.popBack()
+	q, i, from := s.choose(retry)
+	bs := q.take(i)
+	if bs.origin = from; from == sample {
+		s.search.samples++
 	}
-	return q.pop()
+	return bs
 }
 
 // pick removes the result of front and assigns it a slot.
 func (s *schedule) pick(retry bool) *batchState {
-	_, fromEnd := s.queue(retry)
 	bs := s.pop(retry)
 	switch {
 	case retry:
 		s.retriesInFlight++
-	case fromEnd:
-		s.owed, s.sinceOldest = max(0, s.owed-1), s.sinceOldest+1
-	default:
+	case bs.origin == oldest:
 		s.owed, s.sinceOldest = max(0, s.owed-1), 0
+	default:
+		s.owed, s.sinceOldest = max(0, s.owed-1), s.sinceOldest+1
 	}
-	bs.overtook = fromEnd
 	s.inFlight++
 	s.lastPickWasRetry = retry
 	bs.retry = retry

@@ -48,6 +48,10 @@ type Waiting struct {
 	BreakerOpen bool    `json:"breaker_open,omitempty"`
 	// OutOfRoom means that the emitter reads no further events, because too many failing ones wait.
 	OutOfRoom bool `json:"out_of_room,omitempty"`
+	// LastFailure is the reason of the emitter's latest failed attempt, with any event.
+	LastFailure string `json:"last_failure,omitempty"`
+	// Held is the reason why the emitter cannot write dead letters, and so starts nothing.
+	Held string `json:"held,omitempty"`
 	// ReplaysHeld is the remaining time for which a rate limit delays the emitter's replays.
 	ReplaysHeld time.Duration `json:"replays_held,omitempty"`
 }
@@ -72,6 +76,7 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 	w := Waiting{
 		KeyHeld: max(0, time.Until(r.holds[own.key])), ReplaysHeld: max(0, time.Until(status.ReplaysAt)),
 		Pace: status.Pace, BreakerOpen: status.Open, OutOfRoom: r.loan.refused,
+		LastFailure: r.failures.reason, Held: r.letters.cause,
 	}
 	head := own
 	for before := r.lanes.before(head); before != nil; before = r.lanes.before(head) {

@@ -48,7 +48,8 @@ func (a *app) clusterJoin() *cobra.Command {
 	var wait time.Duration
 	c := a.memberVerb("join NODE", "Add a running node as a nonvoter",
 		`Add a node that is running with this cluster's seeds. It receives the state and the log, but does not vote.
-With --voter, the command waits until the node has caught up and then promotes it, even if it had joined before.`,
+With --voter, the command waits until the node has caught up and then promotes it, even if it had joined before.
+A node that was removed exits while it is no member, so run the command first, and then start the node.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
 			if !voter {
 				return a.takeIn(ctx, c, ids[0])

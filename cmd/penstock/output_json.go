@@ -26,19 +26,20 @@ func each[A, B any](list []A, convert func(A) B) []B {
 }
 
 type channelJSON struct {
-	Name          string                      `json:"name"`
-	Index         uint64                      `json:"index"`
-	Version       uint64                      `json:"version"`
-	Accepted      uint64                      `json:"accepted"`
-	Dedup         apitype.ChannelDedup        `json:"dedup"`
-	Outage        *apitype.Outage             `json:"outage,omitempty"`
-	Spec          json.RawMessage             `json:"spec"`
-	RepeatWindows map[string]apitype.Duration `json:"repeat_windows,omitempty"`
-	Sources       []apitype.Source            `json:"sources,omitempty"`
+	Name           string                      `json:"name"`
+	Index          uint64                      `json:"index"`
+	Version        uint64                      `json:"version"`
+	Accepted       uint64                      `json:"accepted"`
+	Dedup          apitype.ChannelDedup        `json:"dedup"`
+	Outage         *apitype.Outage             `json:"outage,omitempty"`
+	Spec           json.RawMessage             `json:"spec"`
+	RepeatWindows  map[string]apitype.Duration `json:"repeat_windows,omitempty"`
+	FilesInDataDir []string                    `json:"files_in_data_dir,omitempty"`
+	Sources        []apitype.Source            `json:"sources,omitempty"`
 }
 
 func channelJSONOf(c apitype.Channel) channelJSON {
-	return channelJSON{c.Name, c.Index, c.Version, c.Accepted, c.Dedup, c.Outage, c.Spec, c.RepeatWindows, nil}
+	return channelJSON{c.Name, c.Index, c.Version, c.Accepted, c.Dedup, c.Outage, c.Spec, c.RepeatWindows, c.FilesInDataDir, nil}
 }
 
 type appliedJSON struct {

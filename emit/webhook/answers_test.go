@@ -3,11 +3,16 @@ package webhook
 import (
 	"bufio"
 	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -145,4 +150,20 @@ func TestSec07AnErrorPageShowsNoSecretOfTheWebhook(t *testing.T) {
 		require.Contains(t, page, "Cannot POST /hooks/${")
 		require.NotRegexp(t, "pat|secret|c2ln", page)
 	}
+}
+
+func TestSec07AReasonNeverQuotesTheDestinationsCertificate(t *testing.T) {
+	t.Setenv("PENSTOCK_TEST_KEY", "bearer-secret")
+	public, private, err := ed25519.GenerateKey(nil)
+	require.NoError(t, err)
+	template := &x509.Certificate{URIs: []*url.URL{{Scheme: "http", Opaque: "//%zz/bearer-secret/payload"}}}
+	malformed, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	require.NoError(t, err)
+	address := serveConnections(t, func(c net.Conn) {
+		_ = tls.Server(c, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{malformed}, PrivateKey: private}}}).Handshake()
+	})
+	s := newSink(t, "https://"+address, func(c *Config) { c.Webhook.Headers = map[string]string{"X-Key": "${env:PENSTOCK_TEST_KEY}"} })
+	res := s.Deliver(t.Context(), sinktest.Batch("c", "1"))
+	require.Equal(t, "tls: the handshake failed", res.Reason)
+	require.Contains(t, res.Body.For(true), "${env:PENSTOCK_TEST_KEY}/payload")
 }

@@ -122,7 +122,7 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 		if vfs.NoDescriptor(err) { // for a connection, so nothing was sent
 			return sink.NoDescriptor
 		}
-		return sink.Result{Class: delivery.ClassTransient, Reason: s.networkReason(ctx, err), Body: t.scrub(certificateFault(err))}
+		return sink.Result{Class: delivery.ClassTransient, Reason: s.networkReason(ctx, err), Body: t.scrub(tlsFault(err))}
 	}
 	head := readHead(resp, cancel)
 	if resp.StatusCode >= 200 && resp.StatusCode < 300 {
@@ -190,18 +190,22 @@ func (s *Sink) networkReason(ctx context.Context, err error) string {
 		return "tls: the destination's certificate is signed by an unknown authority"
 	case errors.As(err, new(x509.HostnameError)):
 		return "tls: the destination's certificate is not valid for its host name"
-	case certificateFault(err) != "":
+	case errors.As(err, new(*tls.CertificateVerificationError)):
 		return "tls: the destination's certificate has expired, or is invalid"
-	case os.IsTimeout(err), strings.HasPrefix(err.Error(), "tls: "):
-		return err.Error()
+	case errors.As(err, new(tls.RecordHeaderError)):
+		return "tls: the destination does not speak TLS"
+	case tlsFault(err) != "":
+		return "tls: the handshake failed"
+	case os.IsTimeout(err):
+		return "the connection timed out"
 	}
 	return "the destination did not send a valid HTTP response"
 }
 
-// certificateFault returns the reason why the destination's certificate was refused, or "". It quotes the certificate.
-func certificateFault(err error) string {
-	if refused, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return refused.Err.Error()
+// tlsFault returns the text of an error of TLS, or "". It may quote the destination's certificate.
+func tlsFault(err error) string {
+	if !strings.HasPrefix(err.Error(), "tls: ") {
+		return ""
 	}
-	return ""
+	return err.Error()
 }

@@ -8,7 +8,7 @@ import (
 
 // Every cluster stores these numbers in its logs, snapshots and checkpoints.
 func TestNumbersNeverChange(t *testing.T) {
-	for i, name := range []string{"unknown", "delivered", "failed", "dead", "poison", "lost", "attempted", "replayed", "replay-failed", "discarded", "unknown"} {
+	for i, name := range []string{"unknown", "delivered", "failed", "dead", "poison", "lost", "attempted", "replayed", "replay-failed", "discarded", "filtered", "unknown"} {
 		require.Equal(t, name, Kind(i).String())
 	}
 	for i, name := range []string{"", "transient", "permanent", "auth", "poison", "unknown"} {

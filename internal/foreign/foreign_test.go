@@ -65,3 +65,18 @@ func TestTextShowsOnlyWhereItIsAskedFor(t *testing.T) {
 	require.NoError(t, json.Unmarshal(encoded, &decoded))
 	require.Equal(t, In(err), decoded)
 }
+
+func TestSec07ASecretIsFoundUnderTheEscapesOfCommonServers(t *testing.T) {
+	for secret, quoted := range map[string][]string{
+		"ab/cd+ef/gh+ij/kl":                  {`ab\/cd+ef\/gh+ij\/kl`, "ab&#x2F;cd&#x2B;ef&#x2F;gh&#x2B;ij&#x2F;kl", "ab&#47;cd&#43;ef&#47;gh&#43;ij&#47;kl"},
+		"pässwörter":                         {`p\u00e4ssw\u00f6rter`},
+		"admin:Hunt3r!":                      {"Hunt3r!"},
+		"Basic c3ZjOlN1cDNyU2VjcmV0UGFzcw==": {"Sup3rSecretPass"},
+	} {
+		var s Scrubber
+		s.Add("[key]", secret)
+		for _, text := range quoted {
+			require.Equal(t, "[key]", s.Scrub(text, 100).For(true), text)
+		}
+	}
+}

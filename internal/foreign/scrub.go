@@ -3,9 +3,12 @@ package foreign
 import (
 	"encoding/base64"
 	"encoding/json"
+	"fmt"
 	"html"
 	"net/url"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 )
 
 const (
@@ -44,7 +47,7 @@ func credentials(secret string) []string {
 	secret = strings.TrimSpace(secret)
 	u, err := url.Parse(secret)
 	if err != nil || u.Scheme == "" || u.Host == "" {
-		return []string{secret}
+		return append(inBasic(secret), secret)
 	}
 	password, hasPassword := u.User.Password()
 	parts := []string{password, u.Fragment}
@@ -62,9 +65,40 @@ func credentials(secret string) []string {
 	return parts
 }
 
+// inBasic returns the password of a secret of the form USER:PASSWORD, which may be in base64 as for HTTP's Basic.
+func inBasic(secret string) []string {
+	encoded := secret[strings.LastIndex(secret, " ")+1:]
+	if decoded, err := base64.StdEncoding.DecodeString(encoded); err == nil && utf8.Valid(decoded) {
+		secret = string(decoded)
+	}
+	_, password, _ := strings.Cut(secret, ":")
+	return []string{password}
+}
+
+// escapeEach formats each character of secret that needs it.
+func escapeEach(secret, format string, needs func(rune) bool) string {
+	var out strings.Builder
+	for _, r := range secret {
+		if needs(r) {
+			fmt.Fprintf(&out, format, r)
+		} else {
+			out.WriteRune(r)
+		}
+	}
+	return out.String()
+}
+
+func isSymbol(r rune) bool {
+	return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' && r != '-'
+}
+
 func forms(secret string) []string {
 	quoted, _ := json.Marshal(secret)
 	all := []string{secret, url.QueryEscape(secret), url.PathEscape(secret), html.EscapeString(secret), string(quoted[1 : len(quoted)-1])}
+	all = append(all, strings.ReplaceAll(secret, "/", `\/`), escapeEach(secret, `\u%04x`, func(r rune) bool { return r > unicode.MaxASCII }))
+	for _, format := range []string{"&#x%x;", "&#%d;", `\u%04x`} {
+		all = append(all, escapeEach(secret, format, isSymbol))
+	}
 	for skip := range 3 { // inside a longer text, base64 has one of three alignments
 		whole := secret[skip:]
 		if whole = whole[:len(whole)/3*3]; len(whole) >= piece*3/4 {

@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -100,6 +101,9 @@ func encoded(v any) json.RawMessage {
 	if v == nil {
 		return nil
 	}
-	b, _ := json.Marshal(v) // v was decoded from JSON
-	return b
+	var b bytes.Buffer
+	out := json.NewEncoder(&b)
+	out.SetEscapeHTML(false) // people read filters and URLs
+	_ = out.Encode(v)        // v was decoded from JSON
+	return bytes.TrimSpace(b.Bytes())
 }

@@ -50,10 +50,15 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 		d.Next += fmt.Sprintf("; the destination has rate-limited its key for another %s", w.KeyHeld.Round(100*time.Millisecond))
 	}
 	switch {
+	case w.Held != "":
+		d.Next += "; but the emitter is held, because it cannot write dead letters: " + w.Held
 	case w.OutOfRoom:
 		d.Next += "; too many failing events wait, so the emitter reads no later ones"
 	case w.BreakerOpen:
 		d.Next += "; the circuit breaker is open, so only probes are sent"
+		if w.LastFailure != "" {
+			d.Next += "; the emitter's last failure: " + w.LastFailure
+		}
 	case w.Pace > 0:
 		d.Next += fmt.Sprintf("; 429 answers have slowed the emitter to %.0f requests a second", w.Pace)
 	}

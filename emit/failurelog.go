@@ -1,0 +1,47 @@
+package emit
+
+import (
+	"log/slog"
+	"time"
+
+	"penstock/emit/target"
+)
+
+// failureLog remembers why a destination fails, and logs the changes of its state. The loop goroutine owns it.
+type failureLog struct {
+	log      *slog.Logger
+	reason   string // of the latest failed attempt
+	failing  bool
+	loggedAt time.Time
+	down     bool
+}
+
+// downAfter keeps a breaker that opens only between two events out of the log.
+const downAfter = 10 * time.Second
+
+// failed logs at most once a minute, because a destination may fail only some events.
+func (l *failureLog) failed(reason string) {
+	if l.reason = reason; !l.failing && time.Since(l.loggedAt) >= time.Minute {
+		l.warn()
+	}
+}
+
+func (l *failureLog) warn(attrs ...any) {
+	l.failing, l.loggedAt = true, time.Now()
+	l.log.Warn("destination is failing", append([]any{"reason", l.reason}, attrs...)...)
+}
+
+func (l *failureLog) succeeded() {
+	if l.failing {
+		l.failing, l.down, l.loggedAt = false, false, time.Now()
+		l.log.Info("destination recovered")
+	}
+}
+
+// watch logs every lasting outage, so that the last line is never "recovered" during one.
+func (l *failureLog) watch(now time.Time, s target.Status) {
+	if s.Open && !l.down && l.reason != "" && now.Sub(s.OpenSince) >= downAfter {
+		l.down = true
+		l.warn("breaker", "open")
+	}
+}

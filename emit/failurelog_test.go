@@ -1,0 +1,57 @@
+package emit
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+func TestAnOutageSoonAfterAPassingFailureIsLoggedWithItsOwnReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := newHarness(t), defaultWebhook(spec.OrderNone)
+		w.deliver = func(context.Context, *Batch) Result {
+			switch since := time.Since(w.began); {
+			case since == 0:
+				return serverError
+			case since < 5*time.Second:
+				return Result{OK: true}
+			}
+			return transient()
+		}
+		go func() {
+			for range 200 {
+				w.add(1)
+				time.Sleep(100 * time.Millisecond)
+			}
+		}()
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		var log strings.Builder
+		logger := slog.New(slog.NewTextHandler(&log, nil))
+		require.NoError(t, Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg), Logger: logger}))
+		require.Regexp(t, `^[^\n]*failing.*500\n.*recovered.*\n.*failing.*reason=503 breaker=open\n$`, log.String())
+	})
+}
+
+func TestTheOwnerTellsWhyItsEmitterIsHeld(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		w.control, w.deliver = NewControl(), result(Result{Class: delivery.ClassPermanent, Reason: "410 Gone"})
+		w.write = func() error { return errors.New("the channel has its share") }
+		w.add(1)
+		defer noError(t, w.start(config()))
+		time.Sleep(time.Second)
+		waiting, err := w.control.Inspect(t.Context(), 2, 0)
+		require.NoError(t, err)
+		require.Equal(t, Waiting{LastFailure: "410 Gone", Held: "the channel has its share"}, waiting)
+	})
+}

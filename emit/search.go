@@ -1,0 +1,51 @@
+package emit
+
+import (
+	"math"
+	"sort"
+)
+
+// origin says how a first attempt was chosen from its queue.
+type origin uint8
+
+const (
+	oldest origin = iota
+	sample
+	neighbour // of a sample that succeeded
+)
+
+// search looks for events that succeed in a queue of first attempts whose head fails.
+//
+// Every other sample is the newest event. The others spread evenly over the queue, because failing events may lie at
+// both ends. From a sample that succeeds, the search goes on in both directions until it meets failures.
+type search struct {
+	samples  int
+	found    uint64 // the first sequence number of the latest sample that succeeded
+	up, down bool   // no neighbour on that side has failed
+}
+
+// next returns the index of the batch to try. The queue is roughly in log order, and must not be empty.
+func (s *search) next(queue []*batchState) (int, origin) {
+	switch above := sort.Search(len(queue), func(i int) bool { return queue[i].first > s.found }); {
+	case s.up && above < len(queue):
+		return above, neighbour
+	case s.down && above > 0:
+		return above - 1, neighbour
+	case s.samples%2 == 0:
+		return len(queue) - 1, sample
+	}
+	_, place := math.Modf(float64(s.samples/2+1) * math.Phi) // each falls into one of the largest gaps so far
+	return int(place * float64(len(queue))), sample
+}
+
+func (s *search) learn(bs *batchState, failed bool) {
+	switch {
+	case bs.origin == sample && !failed:
+		s.found, s.up, s.down = bs.first, true, true
+	case bs.origin == sample || !failed:
+	case bs.first > s.found:
+		s.up = false
+	default:
+		s.down = false
+	}
+}
