@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime/debug"
 	"strings"
 	"time"
 
@@ -125,9 +126,14 @@ func newSource(req *plugin.OpenSourceRequest) (s *source, err error) {
 		kgo.KeepControlRecords(),                    // so that offsets pass the markers of transactions
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // never skip records silently
 		kgo.FetchMaxBytes(fetchBytes), kgo.MaxConcurrentFetches(maxFetches), kgo.FetchMaxWait(fetchWait),
+		kgo.MaxDecompressBatchBytes(maxDecompressed()),
 	)
 	return s, err
 }
+
+// maxDecompressed is a quarter of max_memory, of which the node passes three quarters as GOMEMLIMIT. With the library's
+// limit, one batch would get the process killed again and again, and nothing would name that batch.
+func maxDecompressed() int { return int(min(debug.SetMemoryLimit(-1)/3, 1<<30)) }
 
 // assign begins to consume the partitions that are new in l. Their first offsets go into the next batch, because
 // "latest" would otherwise mean a later place after a restart. An unavailable partition waits for a later layout.
@@ -214,6 +220,10 @@ func (s *source) poll(ctx context.Context, wait time.Duration) error {
 	defer cancel()
 	fetches := s.client.PollFetches(ctx)
 	for _, e := range fetches.Errors() {
+		if large, ok := errors.AsType[*kgo.ErrDecompressTooLarge](e.Err); ok {
+			return fmt.Errorf("fetch %v: the batch at offset %d decompresses to more than %d MiB, a quarter of max_memory; raise max_memory",
+				partition{e.Topic, e.Partition}, large.Offset, maxDecompressed()>>20)
+		}
 		if !errors.Is(e.Err, context.DeadlineExceeded) {
 			return fmt.Errorf("fetch %v: %w", partition{e.Topic, e.Partition}, e.Err)
 		}

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"runtime/debug"
 	"strconv"
 	"testing"
 	"time"
@@ -164,4 +165,23 @@ func TestOffsetsWithoutACheckpointResumeUnderTheSameIDs(t *testing.T) {
 	h.committed.Offsets = []*plugin.Offset{{Partition: "orders/0", Position: 1}}
 	require.NoError(t, h.open(suite.Map{"start": "latest"}))
 	require.Equal(t, before[1:], ids(2))
+}
+
+// It is not parallel, because it sets the memory limit of the process.
+func TestSec23ABatchThatWouldFillTheMemoryIsNamed(t *testing.T) {
+	h := &host{brokers: startBrokers(t)}
+	defer h.close()
+	producer := h.client(kgo.ProducerBatchCompression(kgo.ZstdCompression()), kgo.ProducerBatchMaxBytes(16<<20), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	require.NoError(t, producer.ProduceSync(h.ctx, &kgo.Record{Value: make([]byte, 9<<20)}).FirstErr())
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(24 << 20))
+	require.NoError(t, h.open(nil))
+	for {
+		b, err := h.source.Read(h.ctx, &plugin.ReadRequest{MaxRecords: 1, MaxBytes: 1 << 20, MaxWaitMs: 100})
+		if err != nil {
+			require.ErrorContains(t, err, "orders/0: the batch at offset 0 decompresses to more than 8 MiB")
+			return
+		}
+		require.Zero(t, len(b.Records))
+		require.NoError(t, h.ctx.Err())
+	}
 }
