@@ -175,14 +175,16 @@ func (l *replaySource) Siblings(_ context.Context, of emit.OpenLetter) (out []em
 }
 
 // Load implements emit.LetterStore.
-func (l *replaySource) Load(_ context.Context, list []emit.OpenLetter) ([]emit.Delivery, error) {
+func (l *replaySource) Load(ctx context.Context, list []emit.OpenLetter) ([]emit.Delivery, error) {
+	reader := l.reader.InTurns(ctx, l.info.ChannelIndex)
+	defer reader.EndTurn()
 	out := make([]emit.Delivery, 0, len(list))
 	for _, x := range list {
 		d, ok := l.machine.DeadLetterOf(l.info.EmitterRef, x.Seq)
 		if !ok {
 			return nil, fmt.Errorf("dead letter %s was resolved meanwhile", x.ID)
 		}
-		e, envelope, err := eventAt(l.reader, d.ChannelIndex, d.Position)
+		e, envelope, err := eventAt(reader, d.ChannelIndex, d.Position)
 		if err != nil {
 			return nil, fmt.Errorf("dead letter %s: %w", x.ID, err)
 		}

@@ -152,6 +152,8 @@ func (s *source) markFailed(ctx context.Context, deliveries []emit.Delivery, fai
 // It skips the resolved events between the two, because the log may no longer hold those that were filtered.
 func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved []uint64, b *emit.Batch) (ends [2]event.Position, err error) {
 	wanted := newDecoder(min(int(next.Last-next.First+1)-len(resolved), 16_384))
+	reader := s.reader.InTurns(ctx, s.ref.ChannelIndex)
+	defer reader.EndTurn()
 	reached := uint64(0)
 	hint := s.hint()
 	visit := func(n logread.Numbered) bool {
@@ -166,7 +168,7 @@ func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved [
 		return n.Seq < next.Last && (len(resolved) == 0 || resolved[0] != n.Seq+1)
 	}
 	for from := next.First; from <= next.Last; {
-		if err := s.reader.Numbered(ctx, s.ref.ChannelIndex, from, to, &hint, visit); err != nil {
+		if err := reader.Numbered(ctx, s.ref.ChannelIndex, from, to, &hint, visit); err != nil {
 			return ends, err
 		}
 		if reached < from {

@@ -61,6 +61,9 @@ func (r *Reader) carriedItems(channelIndex uint64, run fsm.CarriedRun, lo, hi ui
 		if c.channelIndex != channelIndex || c.first > run.First || last < run.Last || c.Position(int(lo-c.first)) != run.Position(lo) {
 			continue
 		}
+		if err := r.awaitDecoding(e, c.Request); err != nil {
+			return false, err
+		}
 		for seq := lo; seq <= hi; seq++ {
 			if !fn(Numbered{Item: Item{Request: c.Request, I: int(seq - c.first)}, Seq: seq}) {
 				return false, nil
@@ -82,7 +85,7 @@ func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 		if err == nil {
 			for _, b := range e.Requests {
 				if i := int(p.Ordinal) - int(b.FirstOrdinal); i >= 0 && i < b.Len() && b.Accepted(i) {
-					return Item{Request: b, I: i}, nil
+					return Item{Request: b, I: i}, r.awaitDecoding(e, b)
 				}
 			}
 			return Item{}, fmt.Errorf("no event at %s", p)

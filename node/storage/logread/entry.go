@@ -3,6 +3,7 @@ package logread
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"unsafe"
 
 	"github.com/hashicorp/raft"
@@ -32,6 +33,8 @@ type Entry struct {
 	Lost bool
 	// carries holds events copied from older entries. The state machine knows which copies are current.
 	carries []*carry
+	// again is set unless the entry was the newest that had been read. See turn.go.
+	again bool
 
 	size int64 // guarded by the cache's mutex once the entry is in it
 }
@@ -50,6 +53,7 @@ type Request struct {
 	spans   []command.Span    // of carried events: where they were committed
 	grow    func(bytes int64) // charges the cache for memory that only decoding reveals
 	decode  sync.Once
+	decoded atomic.Bool
 	events  []event.Event
 	err     error
 }
@@ -96,6 +100,7 @@ func (req *Request) StampOf(i int) int64 {
 func (req *Request) Event(i int) (event.Event, error) {
 	req.decode.Do(func() {
 		req.events, req.err = req.Events()
+		req.decoded.Store(true)
 		var extensions int64
 		for i := range req.events {
 			extensions += int64(len(req.events[i].Extensions))

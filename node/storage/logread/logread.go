@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
@@ -52,15 +53,23 @@ type Reader struct {
 	log   Log
 	state State
 	cache *cache
+
+	newest *atomic.Uint64 // about the highest index that was read; a race may leave it lower
+	turns  *cores.Slots
+	turn   turn
 }
 
 // New makes a Reader whose cache holds about cacheBytes of decoded events.
 func New(log Log, state State, cacheBytes int64) *Reader {
-	return &Reader{log: log, state: state, cache: newCache(cacheBytes)}
+	return &Reader{log: log, state: state, cache: newCache(cacheBytes), newest: new(atomic.Uint64), turns: newTurns()}
 }
 
 // Over returns a Reader of log that shares r's cache. log must agree with r's log on the entries that both have.
-func (r *Reader) Over(log Log) *Reader { return &Reader{log: log, state: r.state, cache: r.cache} }
+func (r *Reader) Over(log Log) *Reader {
+	over := *r
+	over.log = log
+	return &over
+}
 
 // Step is Entry for a scan, which holds a core (package cores). It gives the core up while another member sends the
 // entry.
@@ -93,6 +102,15 @@ func (r *Reader) Entry(index uint64) (*Entry, error) {
 	if applied, _ := r.state.Applied(); index > applied {
 		return nil, fmt.Errorf("read log: index %d is above the applied index %d", index, applied)
 	}
+	again := index <= r.newest.Load()
+	if again {
+		if err := r.awaitTurn(); err != nil {
+			return nil, fmt.Errorf("read log: entry %d: %w", index, err)
+		}
+		if e, ok := r.cache.get(index); ok { // another reader has had its turn
+			return r.visible(e)
+		}
+	}
 	var raw raft.Log
 	if err := r.log.GetLog(index, &raw); err != nil {
 		return nil, r.readError(index, err)
@@ -104,7 +122,11 @@ func (r *Reader) Entry(index uint64) (*Entry, error) {
 		}
 		return nil, fmt.Errorf("read log: entry %d: %w", index, err)
 	}
+	e.again = again
 	r.cache.put(e)
+	if index > r.newest.Load() {
+		r.newest.Store(index)
+	}
 	return r.visible(e)
 }
 

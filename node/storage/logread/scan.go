@@ -41,6 +41,9 @@ func (r *Reader) scanEntries(ctx context.Context, channelIndex uint64, from even
 			if n := b.Len(); b.Header().ChannelIndex != channelIndex || n == 0 || b.Position(n-1).Compare(from) < 0 {
 				continue
 			}
+			if err := r.awaitDecoding(e, b); err != nil {
+				return here, err
+			}
 			for i := range b.Len() {
 				p := b.Position(i)
 				if p.Compare(from) < 0 || !b.Accepted(i) {
