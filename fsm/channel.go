@@ -35,7 +35,8 @@ type channel struct {
 	entry      uint64
 	entryPoint point
 
-	offsetEdits uint64 // for OffsetsVersion; also outside the replicated state
+	offsetEdits uint64  // for OffsetsVersion; also outside the replicated state
+	written     written // likewise
 
 	rowSpec, rowTally, rowGenerations, rowRetired string
 }

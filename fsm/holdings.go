@@ -31,14 +31,14 @@ func (m *Machine) RowsOf(channelIndex uint64) (own, all Rows) {
 	return own, all
 }
 
-// Holding is what one channel holds of the resources that all channels share. Sizes are estimates, in uncompressed bytes.
+// Holding is what one channel holds of the resources that all channels share. Sizes are estimates, in bytes.
 type Holding struct {
 	Channel      string
 	ChannelIndex uint64
 	Rows
-	Needed  int64 // size of the events that pending deliveries and dead letters keep in the log
-	Written int64 // size of all events above the horizon
-	Ranges  int64 // carried spans; see MaxCarriedSpans
+	Needed int64 // uncompressed size of the events that pending deliveries and dead letters keep in the log
+	Pinned int64 // the most that those can take: the carried ones, and all requests since the oldest other one
+	Ranges int64 // carried spans; see MaxCarriedSpans
 }
 
 // Holdings returns the holding of each channel that has one, and their sum.
@@ -46,11 +46,9 @@ func (m *Machine) Holdings() (each []Holding, all Holding) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	for _, c := range m.mu.order {
-		h := Holding{Needed: int64(c.neededBytes()), Ranges: int64(c.carried.spans)}
+		needed, pinned := c.neededBytes()
+		h := Holding{Needed: int64(needed), Pinned: int64(pinned), Ranges: int64(c.carried.spans)}
 		h.add(c)
-		if p, ok := c.points.after(func(p *point) bool { return p.index < m.mu.horizon }); ok {
-			h.Written = int64(logBytes(c.bytes-p.bytes, c.seq+1-p.seq))
-		}
 		if h == (Holding{}) {
 			continue
 		}
@@ -58,7 +56,7 @@ func (m *Machine) Holdings() (each []Holding, all Holding) {
 		each = append(each, h)
 		all.add(c)
 		all.Needed += h.Needed
-		all.Written += h.Written
+		all.Pinned += h.Pinned
 		all.Ranges += h.Ranges
 	}
 	return each, all
@@ -68,7 +66,8 @@ func (m *Machine) Holdings() (each []Holding, all Holding) {
 func logBytes(bytes, events uint64) uint64 { return bytes + 48*events }
 
 // neededBytes is exact for carried events. For the others it assumes the mean size since the oldest of them.
-func (c *channel) neededBytes() uint64 {
+// pinned assumes that they are all of the bytes since then.
+func (c *channel) neededBytes() (needed, pinned uint64) {
 	var same, selected uint64 // emitters without a filter mostly need the same events, and the others different ones
 	from := c.tip()
 	for _, e := range c.emitters {
@@ -86,10 +85,11 @@ func (c *channel) neededBytes() uint64 {
 	}
 	since := c.seq + 1 - from.seq
 	uncarried := min(same+selected-min(same+selected, c.carried.events), since)
+	carried := logBytes(c.carried.bytes, c.carried.events)
 	if uncarried == 0 {
-		return logBytes(c.carried.bytes, c.carried.events)
+		return carried, carried + c.written.since(from.index)
 	}
-	return logBytes(c.carried.bytes+share(c.bytes-from.bytes, uncarried, since), c.carried.events+uncarried)
+	return carried + logBytes(share(c.bytes-from.bytes, uncarried, since), uncarried), carried + c.written.since(from.index)
 }
 
 // CarriedSpans is CarriedTotal().Spans in constant time.

@@ -28,6 +28,9 @@ func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (
 	res.Count = uint32(b.Len())
 	at.ordinal += res.Count
 	c := s.channels[b.Header().ChannelIndex]
+	if c != nil {
+		c.written.add(at.index, len(body))
+	}
 	if status := s.admit(c, b, fence); status != command.OK {
 		s.reject().refuse(number, res.FirstOrdinal, res.Count)
 		res.Status = status

@@ -1,7 +1,6 @@
 package ingest
 
 import (
-	"penstock/event"
 	"penstock/fsm"
 	"penstock/node/storage/retention"
 	"penstock/wal"
@@ -9,8 +8,8 @@ import (
 
 // checkCapacity refuses events when the disk or the log is nearly full, to leave room for outcomes and Raft's entries.
 // It also refuses them while an emitter's backlog exceeds retention.max_unresolved (P8), or their channel has its
-// share of the log. It uses the applied state, so requests in flight can overshoot these limits.
-func (s *Service) checkCapacity(ch fsm.ChannelInfo, events []event.Event) error {
+// share of the log. Only the share counts requests in flight; they can overshoot the other limits.
+func (s *Service) checkCapacity(ch fsm.ChannelInfo, demand retention.Demand) error {
 	const hope = "deliveries continue and will free space"
 	stats := s.deps.Log.Stats()
 	switch {
@@ -22,11 +21,7 @@ func (s *Service) checkCapacity(ch fsm.ChannelInfo, events []event.Event) error 
 	if err := s.checkBacklog(ch, stats); err != nil {
 		return err
 	}
-	var bytes int64
-	for i := range events {
-		bytes += int64(len(events[i].Data))
-	}
-	if err := retention.CheckShare(s.deps.Machine, stats, ch, bytes); err != nil {
+	if err := retention.CheckShare(s.deps.Machine, stats, ch, demand); err != nil {
 		return &Error{ShareFull, err}
 	}
 	return nil

@@ -43,9 +43,6 @@ func untilCurrent[T any](ch fsm.ChannelInfo, latest func() (fsm.ChannelInfo, err
 // commit checks the events against one version of the spec, and proposes them once.
 func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, policy intake.Policy) (Receipt, error) {
 	checked, poison, err := s.check(ctx, ch, events, policy)
-	if err == nil {
-		err = s.checkCapacity(ch, events)
-	}
 	if err != nil {
 		s.CountRejected(len(events))
 		return Receipt{}, err
@@ -54,6 +51,12 @@ func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 	if err != nil {
 		return Receipt{}, err
 	}
+	bytes := int64(len(cmd))
+	if err := s.takeRoom(ch, bytes); err != nil {
+		s.CountRejected(len(events))
+		return Receipt{}, err
+	}
+	defer s.returnRoom(ch, bytes)
 	cores.Leave(ctx)
 	result, err := command.CommitEncoded[command.RequestResult](ctx, s.deps.Cluster, cmd)
 	if err != nil {

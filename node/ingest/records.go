@@ -7,17 +7,19 @@ import (
 	"penstock/fsm"
 	"penstock/internal/cores"
 	"penstock/node/ingest/intake"
+	"penstock/node/storage/retention"
 )
 
 // EncodeRecords checks the records of a source, and appends them to the start of its command. Invalid records become
 // poison. An error means that the channel or the node has no room at the moment.
 func (s *Service) EncodeRecords(ctx context.Context, cmd []byte, ch fsm.ChannelInfo, records []event.Event) ([]byte, error) {
-	if err := s.checkCapacity(ch, records); err != nil { // first, because a waiting source asks again and again
+	bytes := bytesOf(records)
+	if err := s.checkCapacity(ch, retention.Demand{Bytes: bytes}); err != nil { // first, because a waiting source asks again and again
 		return nil, err
 	}
 	ctx = cores.Begin(ctx, s.deps.Cores, "sources of "+ch.Name)
 	defer cores.Leave(ctx)
-	if err := cores.Spend(ctx, int(bytesOf(records))); err != nil {
+	if err := cores.Spend(ctx, int(bytes)); err != nil {
 		return nil, &Error{Busy, err}
 	}
 	checked, poison, err := s.check(ctx, ch, records, intake.KeepInvalid)

@@ -59,6 +59,7 @@ type Service struct {
 	deps           Deps
 	cfg            atomic.Pointer[Config]
 	checker        intake.Checker
+	inFlight       inFlight
 	events         eventCounters
 	secretWarnings rate.Sometimes
 	forStrangers   sharedCatchUp
@@ -69,6 +70,7 @@ func New(cfg Config, deps Deps) *Service {
 	s := &Service{
 		Producers: newAdmission(), Webhooks: newAdmission(),
 		deps: deps, secretWarnings: rate.Sometimes{Interval: time.Minute},
+		inFlight: inFlight{byChannel: map[uint64]int64{}},
 	}
 	s.events = registerMetrics(deps.Metrics, s.Producers)
 	s.SetConfig(cfg)

@@ -1,6 +1,9 @@
 package ingest
 
 import (
+	"context"
+	"crypto/rand"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -9,6 +12,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/wal"
 )
 
 func TestSec03OnlyThePoisonOfAChannelAtItsShareIsRefused(t *testing.T) {
@@ -33,6 +37,69 @@ func TestSec03OnlyThePoisonOfAChannelAtItsShareIsRefused(t *testing.T) {
 	require.NoError(t, err, "a valid event")
 	_, err = s.Accept(t.Context(), honest, nil, poison)
 	require.NoError(t, err, "another channel")
+}
+
+// usedLog is a log of 1 MiB with that many bytes in it.
+type usedLog int64
+
+func (l usedLog) Stats() wal.Stats {
+	return wal.Stats{MaxBytes: 1 << 20, RetainedBytes: int64(l), FreeBytes: -1}
+}
+
+// noData returns an event with about 4 KB of attributes that do not compress.
+func noData() []event.Event {
+	var subject strings.Builder
+	for range 150 {
+		subject.WriteString(rand.Text())
+	}
+	return []event.Event{{ID: "a", Source: "/s", Type: "t", Subject: subject.String()}}
+}
+
+func TestSec21RequestsCountForTheirChannelWhateverBecomesOfThem(t *testing.T) {
+	for name, change := range map[string]func(*event.RequestHeader, *[]event.Event){
+		"duplicates": func(*event.RequestHeader, *[]event.Event) {},
+		"refused":    func(h *event.RequestHeader, _ *[]event.Event) { h.SpecVersion++ },
+		"offsets": func(h *event.RequestHeader, events *[]event.Event) {
+			h.Offset, *events = &event.Offset{Source: "s", Partition: strings.Repeat("p", 1000)}, nil
+		},
+	} {
+		s, bed, honest := newService(t)
+		evil := bed.Put(spec.Channel{Name: "evil", Semantics: spec.AtLeastOnce, Order: spec.OrderNone})
+		header, events := event.RequestHeader{ChannelIndex: evil.Index, SpecVersion: evil.Version}, noData()
+		change(&header, &events)
+		body, err := event.EncodeRequest(nil, header, event.HashKey{1}, events, nil)
+		require.NoError(t, err)
+		for range 100 {
+			bed.Commit(command.Request{Body: body})
+		}
+		s.deps.Log = usedLog(970 << 10)
+		_, err = s.Accept(t.Context(), evil, nil, oneEvent)
+		require.ErrorContains(t, err, "channel evil has its share of the log", name)
+		_, err = s.Accept(t.Context(), honest, nil, oneEvent)
+		require.NoError(t, err, name)
+	}
+}
+
+func TestSec21RequestsInFlightCannotTakeTheReserve(t *testing.T) {
+	s, bed, honest := newService(t)
+	evil := bed.Put(spec.Channel{Name: "evil", Semantics: spec.AtLeastOnce, Order: spec.OrderNone})
+	s.deps.Log = usedLog(900 << 10)
+	inFlight := 0
+	bed.BeforePropose = func(ctx context.Context, cmd []byte) error { // sends the next request before this one is written
+		inFlight += len(cmd)
+		require.Less(t, inFlight, 30<<10, "three nodes with as many would fill half of the reserve")
+		if _, err := s.Accept(ctx, evil, nil, noData()); err != nil {
+			require.Equal(t, ShareFull, ReasonOf(err))
+			bed.BeforePropose = nil
+			_, err = s.Accept(ctx, honest, nil, oneEvent)
+			require.NoError(t, err)
+		}
+		return nil
+	}
+	_, err := s.Accept(t.Context(), evil, nil, noData())
+	require.NoError(t, err)
+	require.Zero(t, s.inFlight.all)
+	require.Empty(t, s.inFlight.byChannel)
 }
 
 func TestF14ARequestCountsTheBufferThatItsEventsKeep(t *testing.T) {

@@ -20,10 +20,17 @@ func logUse(own, all fsm.Holding, onDisk int64, s wal.Stats) share.Use {
 	return share.Use{Limit: limit, Reserve: limit / 4, Used: used, Own: min(own.Needed, onDisk)}
 }
 
-// lastRoomUse is a channel's use of the log by all its events. It matters while events arrive faster than the log is freed.
-func lastRoomUse(own fsm.Holding, s wal.Stats) share.Use {
+// pinnedUse stops a channel whose needed events are far larger than its mean, so that logUse misses them. It applies only
+// from where a lap begins, because a lap reveals their true size. Pinned lacks the log's padding, which may double it.
+func pinnedUse(own, all fsm.Holding, s wal.Stats) share.Use {
 	limit := int64(capacity(s))
-	return share.Use{Limit: limit, Reserve: limit / 16, Used: s.RetainedBytes, Own: own.Written}
+	return share.Use{Limit: limit, Reserve: limit / 16 * 3, Used: min(2*all.Pinned, s.RetainedBytes), Own: min(own.Pinned, s.RetainedBytes)}
+}
+
+// lastRoomUse is a channel's use of the log by all its requests. It matters while they arrive faster than the log is freed.
+func lastRoomUse(written, othersInFlight int64, s wal.Stats) share.Use {
+	limit := int64(capacity(s))
+	return share.Use{Limit: limit, Reserve: limit / 16, Used: s.RetainedBytes + othersInFlight, Own: written}
 }
 
 func rangeUse(own, all fsm.Holding) share.Use {
@@ -41,13 +48,20 @@ func RetryUse(own, all fsm.Rows, maxOpen int64) share.Use {
 	return share.Use{Limit: maxOpen / 2, Used: all.Retries, Own: own.Retries}
 }
 
-// CheckShare returns an error for the producer if a channel may not add that many bytes to the log. It is cheap unless the
+// Demand is a request, and what this node has proposed without a result so far. All are bytes as the log stores them.
+type Demand struct{ Bytes, OwnInFlight, OthersInFlight int64 }
+
+// inFlightWeight multiplies a channel's own bytes in flight. Two other nodes may have admitted as many, and other channels
+// see them twice between the write and the result.
+const inFlightWeight = 4
+
+// CheckShare returns an error for the producer if a channel may not add a request to the log. It is cheap unless the
 // log or the carried ranges are short.
-func CheckShare(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, bytes int64) error {
+func CheckShare(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error {
 	const remedy = "repair or resume its emitters, and replay or discard its dead letters"
 	limit := int64(capacity(s))
-	bytes = min(bytes, limit/8) // a small log must still take a large request
-	logShort := s.RetainedBytes+bytes > limit/4*3
+	bytes := min(d.Bytes, limit/8) + inFlightWeight*d.OwnInFlight // a small log must still take a large request
+	logShort := s.RetainedBytes+d.OthersInFlight+bytes > limit/4*3
 	if !logShort && m.CarriedSpans() < fsm.MaxCarriedSpans/2 {
 		return nil
 	}
@@ -62,7 +76,9 @@ func CheckShare(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, bytes int64) er
 	case !logShort:
 	case !needed.Fits(0):
 		return fmt.Errorf("channel %s has its share of the log, about %d of %d bytes; %s, or raise wal.max_bytes", ch.Name, needed.Own, limit, remedy)
-	case !lastRoomUse(own, s).Fits(bytes):
+	case !pinnedUse(own, all, s).Fits(0):
+		return fmt.Errorf("channel %s has its share of the log, because its oldest undelivered event keeps it from being freed; %s, or raise wal.max_bytes", ch.Name, remedy)
+	case !lastRoomUse(m.Written(ch.Index, s.First), d.OthersInFlight, s).Fits(bytes):
 		return fmt.Errorf("channel %s has its share of the log, because it writes faster than the log is freed; repeat later, or raise wal.max_bytes", ch.Name)
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -44,7 +45,7 @@ func (l *smallLog) offer(name string) error {
 	ch, _ := l.Bed.Machine.Channel(name)
 	if s := l.log.Stats(); s.RetainedBytes >= s.MaxBytes {
 		return fmt.Errorf("the log is full")
-	} else if err := CheckShare(l.Bed.Machine, s, ch, 32<<10); err != nil {
+	} else if err := CheckShare(l.Bed.Machine, s, ch, Demand{Bytes: 32 << 10}); err != nil {
 		return err
 	}
 	events := make([]event.Event, 64)
@@ -97,6 +98,23 @@ func TestSec03DeliveredEventsBehindABacklogAreFreed(t *testing.T) {
 	require.Equal(t, before, shown(t, l.Bed, evil.Index))
 }
 
+func TestSec21LargeFailingEventsAmongSmallOnesLeaveRoomInTheLog(t *testing.T) {
+	l := newSmallLog(t)
+	evil := l.Put(channel("evil", time.Hour, 1))
+	l.Put(channel("honest", time.Hour, 1))
+	e := l.Own(l.Emitter("evil", "out"), "n1")
+	events := slices.Repeat([]event.Event{testbed.Event("")}, 20)
+	events[0].Data, events[0].DataKind = make([]byte, 120<<10), event.DataBinary
+	_, _ = rand.Read(events[0].Data)
+	for n := uint64(0); CheckShare(l.Bed.Machine, l.log.Stats(), evil, Demand{Bytes: 120 << 10}) == nil; n += 20 {
+		l.Commit(l.RequestOf("evil", events...))
+		l.Report(e, command.Outcome{First: n + 2, Last: n + 20, Kind: delivery.Delivered})
+	}
+	for n := range 12 { // a twentieth of the log, which nothing frees meanwhile
+		require.NoError(t, l.offer("honest"), "request %d", n)
+	}
+}
+
 func TestSec03TheLastRoomInTheLogIsForChannelsThatWriteLittle(t *testing.T) {
 	b := testbed.New(t)
 	evil, honest := channel("evil", time.Hour, 1), channel("honest", time.Hour, 1)
@@ -104,10 +122,10 @@ func TestSec03TheLastRoomInTheLogIsForChannelsThatWriteLittle(t *testing.T) {
 	flooder, quiet := b.Put(evil), b.Put(honest)
 	b.Send("evil", make([]string, 1000)...)
 	s := wal.Stats{MaxBytes: 100_000, RetainedBytes: 90_000, FreeBytes: -1}
-	require.NoError(t, CheckShare(b.Machine, s, flooder, 100))
+	require.NoError(t, CheckShare(b.Machine, s, flooder, Demand{Bytes: 100}))
 	s.RetainedBytes = 95_000
-	require.ErrorContains(t, CheckShare(b.Machine, s, flooder, 100), "writes faster")
-	require.NoError(t, CheckShare(b.Machine, s, quiet, 100))
+	require.ErrorContains(t, CheckShare(b.Machine, s, flooder, Demand{Bytes: 100}), "writes faster")
+	require.NoError(t, CheckShare(b.Machine, s, quiet, Demand{Bytes: 100}))
 }
 
 func TestSec03AChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
@@ -117,7 +135,7 @@ func TestSec03AChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 	evil, honest := b.Put(channel("evil", 1, 1)), b.Put(channel("honest", 1, 1))
 	request, roomy := b.Request("evil", make([]string, n)...), wal.Stats{MaxBytes: 1 << 40, FreeBytes: -1}
 	for first := uint64(1); first <= fsm.MaxCarriedSpans/16*15; first += n {
-		require.NoError(t, CheckShare(b.Machine, roomy, evil, 0))
+		require.NoError(t, CheckShare(b.Machine, roomy, evil, Demand{}))
 		index, _ := b.Commit(request)
 		carry := command.Carry{ChannelIndex: evil.Index, First: first, Body: request.Body}
 		for i := range uint32(n) {
@@ -125,8 +143,8 @@ func TestSec03AChannelAtItsShareOfTheCarriedRangesIsRefused(t *testing.T) {
 		}
 		b.Commit(carry)
 	}
-	require.ErrorContains(t, CheckShare(b.Machine, roomy, evil, 0), "channel evil has its share of the carried ranges")
-	require.NoError(t, CheckShare(b.Machine, roomy, honest, 0))
+	require.ErrorContains(t, CheckShare(b.Machine, roomy, evil, Demand{}), "channel evil has its share of the carried ranges")
+	require.NoError(t, CheckShare(b.Machine, roomy, honest, Demand{}))
 }
 
 func TestSec03DropOldestTakesTheLargestHoldersLettersFirst(t *testing.T) {

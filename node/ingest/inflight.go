@@ -1,0 +1,40 @@
+package ingest
+
+import (
+	"sync"
+
+	"penstock/fsm"
+	"penstock/node/storage/retention"
+)
+
+// inFlight counts the bytes that this node has proposed for producers, until their results arrive.
+type inFlight struct {
+	// mu also covers the check for room, so that two requests cannot get the same room.
+	mu        sync.Mutex
+	all       int64
+	byChannel map[uint64]int64
+}
+
+// takeRoom counts a command as in flight if checkCapacity allows it. After success the caller must call returnRoom.
+func (s *Service) takeRoom(ch fsm.ChannelInfo, bytes int64) error {
+	f := &s.inFlight
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	own := f.byChannel[ch.Index]
+	if err := s.checkCapacity(ch, retention.Demand{Bytes: bytes, OwnInFlight: own, OthersInFlight: f.all - own}); err != nil {
+		return err
+	}
+	f.all += bytes
+	f.byChannel[ch.Index] += bytes
+	return nil
+}
+
+func (s *Service) returnRoom(ch fsm.ChannelInfo, bytes int64) {
+	f := &s.inFlight
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.all -= bytes
+	if f.byChannel[ch.Index] -= bytes; f.byChannel[ch.Index] == 0 {
+		delete(f.byChannel, ch.Index)
+	}
+}
