@@ -22,6 +22,6 @@ func (n *Node) startDebug() (stop func(), err error) {
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute,
 	}
 	limited := listen.Limit(listener, listen.Limits{Served: 8, Crowded: 1, PerAddress: 16})
-	go func() { _ = server.Serve(limited) }()
+	go func() { _ = listen.Serve(server, limited) }()
 	return func() { _ = server.Close() }, nil
 }

@@ -105,7 +105,7 @@ func (n *Node) serve(ctx context.Context, listener net.Listener) error {
 	n.listener = listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
 	n.registry.MustRegister(n.listener.Metric())
 	n.fitConnections()
-	go func() { served <- n.tls.http.Serve(server, n.listener) }()
+	go func() { served <- n.tls.http.Serve(server, n.listener, listen.Serve) }()
 	background, stop := context.WithCancel(context.Background())
 	defer stop()
 	done := n.startLoops(background)

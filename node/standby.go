@@ -34,7 +34,7 @@ func (n *Node) startStandby() (storage.Standby, error) {
 	s := &standby{node: n, cancel: cancel, api: api.NewStandby(n.cfg.Node.ID, n.access, n.cfg.Auth.OpenMetrics, n.registry)}
 	s.server = n.server(s.api, time.Duration(n.cfg.Limits.Request))
 	s.wg.Go(func() {
-		if err := n.tls.http.Serve(s.server, listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))); !errors.Is(err, http.ErrServerClosed) {
+		if err := n.tls.http.Serve(s.server, listen.Limit(listener, listen.LimitsOf(n.cfg.Limits)), listen.Serve); !errors.Is(err, http.ErrServerClosed) {
 			n.log.Error("the standby's HTTP port has failed", "error", err)
 		}
 	})

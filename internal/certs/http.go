@@ -12,16 +12,17 @@ import (
 	"time"
 )
 
-// Serve is server.Serve with the port's mode applied. It speaks HTTP/1.1 only. A handshake must finish within
-// server.ReadHeaderTimeout, which must be set. The listener must limit the number of open connections.
+// Serve calls serve, which is like http.Server.Serve, with the port's mode applied. It speaks HTTP/1.1 only. A
+// handshake must finish within server.ReadHeaderTimeout, which must be set. The listener must limit the number of open
+// connections.
 //
 // Serve wraps the server's Handler and ConnContext. ConnContext still gets the listener's own connections.
 // Request.TLS is nil for plaintext. Its VerifiedChains are empty unless the client's certificate is valid now.
-func (p *Port) Serve(server *http.Server, listener net.Listener) error {
+func (p *Port) Serve(server *http.Server, listener net.Listener, serve func(*http.Server, net.Listener) error) error {
 	server.Protocols = new(http.Protocols)
 	server.Protocols.SetHTTP1(true)
 	if p.Mode() == Off {
-		return server.Serve(listener)
+		return serve(server, listener)
 	}
 	connContext := server.ConnContext
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
@@ -40,7 +41,7 @@ func (p *Port) Serve(server *http.Server, listener net.Listener) error {
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.wg.Go(l.run)
 	defer l.wg.Wait()
-	return server.Serve(l) // closes l
+	return serve(server, l) // closes l
 }
 
 type incomingKey struct{}

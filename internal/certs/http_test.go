@@ -41,7 +41,7 @@ func serve(t *testing.T, port *Port) (addr string) {
 	}
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	var wg sync.WaitGroup
-	wg.Go(func() { port.Serve(server, l) })
+	wg.Go(func() { port.Serve(server, l, (*http.Server).Serve) })
 	t.Cleanup(func() { server.Close(); wg.Wait() })
 	return l.Addr().String()
 }

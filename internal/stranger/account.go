@@ -151,6 +151,13 @@ func Spend(ctx context.Context, price time.Duration) error {
 	return a.spend(price)
 }
 
+// Dismiss ends all waits of the request's connection, now and later. The connection is then of no further use.
+func Dismiss(ctx context.Context) {
+	if a, ok := ctx.Value(accountKey{}).(*Account); ok {
+		a.close()
+	}
+}
+
 // Vouch records that the request has proved a credential, and gives its payments back.
 func Vouch(ctx context.Context) {
 	a, ok := ctx.Value(accountKey{}).(*Account)

@@ -83,7 +83,8 @@ func (s *surface) stall(from, method, path, body string) {
 
 // This is slowread.py, from the honest client's own address and from two others.
 func TestHole8SlowReadersLockNoReaderOut(t *testing.T) {
-	for _, path := range []string{ordersPath, "/v1/dlq", "/v1/audit", "/v1/channels", "/v1/channels/orders/offsets", "/metrics"} {
+	for _, path := range []string{ordersPath, "/v1/dlq", "/v1/audit", "/v1/channels", "/v1/channels/orders/offsets", "/metrics",
+		"/v1/jobs", "/v1/events/a", "/v1/channels/orders/ledger", "/v1/channels/orders/sources"} {
 		for _, from := range [][]string{{"127.0.0.1"}, {"127.0.0.2", "127.0.0.3"}} {
 			synctest.Test(t, func(t *testing.T) {
 				s := newSurface(t)

@@ -88,7 +88,7 @@ func (a *backend) actProblem(err error) *problem {
 	return prob
 }
 
-func (a clusterAPI) listAudit(r *http.Request) (none apitype.AuditPage, _ *problem) {
+func (a clusterAPI) listAudit(r *http.Request) (none list[apitype.AuditPage], _ *problem) {
 	q, prob := auditQueryOf(r)
 	if prob != nil {
 		return none, prob
@@ -101,14 +101,11 @@ func (a clusterAPI) listAudit(r *http.Request) (none apitype.AuditPage, _ *probl
 	if prob := waitForCore(ctx); prob != nil {
 		return none, prob
 	}
-	page := apitype.AuditPage{Records: []apitype.AuditRecord{}}
-	for _, rec := range a.deps.Machine.Audit(q) {
-		page.Records = append(page.Records, audit.RecordOf(rec))
+	page, records := apitype.AuditPage{Records: []apitype.AuditRecord{}}, a.deps.Machine.Audit(q)
+	if len(records) == q.Limit && !q.Newest {
+		page.Next = records[q.Limit-1].Seq
 	}
-	if len(page.Records) == q.Limit && !q.Newest {
-		page.Next = page.Records[q.Limit-1].Seq
-	}
-	return page, nil
+	return listOf(page, records, audit.RecordOf), nil
 }
 
 func auditQueryOf(r *http.Request) (fsm.AuditQuery, *problem) {

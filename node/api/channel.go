@@ -37,17 +37,13 @@ func specJSON(c spec.Channel) json.RawMessage {
 	return text
 }
 
-func (a channelAPI) listChannels(r *http.Request) (apitype.ChannelList, *problem) {
+func (a channelAPI) listChannels(r *http.Request) (none list[apitype.ChannelList], _ *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := waitForCore(ctx); prob != nil {
-		return apitype.ChannelList{}, prob
+		return none, prob
 	}
-	out := []apitype.Channel{}
-	for _, c := range a.deps.Machine.Channels() {
-		out = append(out, a.channelOf(c))
-	}
-	return apitype.ChannelList{Channels: out}, nil
+	return listOf(apitype.ChannelList{Channels: []apitype.Channel{}}, a.deps.Machine.Channels(), a.channelOf), nil
 }
 
 func (a channelAPI) getChannel(r *http.Request) (apitype.Channel, *problem) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"penstock/client/apitype"
 	"penstock/event"
@@ -20,6 +21,8 @@ const (
 	maxDeadLetters = 1000
 	// namedBytes limits the payload that one listing decompresses to find event ids.
 	namedBytes = 64 << 20
+	// maxNameBytes limits the event ids and sources that one listing holds.
+	maxNameBytes = 2 << 20
 )
 
 func deadLetterOf(d fsm.DeadLetter) apitype.DeadLetter {
@@ -31,7 +34,7 @@ func deadLetterOf(d fsm.DeadLetter) apitype.DeadLetter {
 }
 
 // listDeadLetters lists dead letters from the replicated state, without payloads.
-func (a deadLetterAPI) listDeadLetters(r *http.Request) (none apitype.DeadLetterPage, _ *problem) {
+func (a deadLetterAPI) listDeadLetters(r *http.Request) (none list[apitype.DeadLetterPage], _ *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
@@ -56,18 +59,18 @@ func (a deadLetterAPI) listDeadLetters(r *http.Request) (none apitype.DeadLetter
 	if isOn(r, "events") {
 		a.nameEvents(ctx, page, out, namedBytes)
 	}
-	answer := apitype.DeadLetterPage{DeadLetters: out, Truncated: more}
+	answer := apitype.DeadLetterPage{DeadLetters: []apitype.DeadLetter{}, Truncated: more}
 	if more {
 		answer.Next = fmt.Sprintf("%d.%d.%d", next.ChannelIndex, next.EmitterIndex, next.Seq)
 	}
-	return answer, nil
+	return listOf(answer, out, itself), nil
 }
 
-// nameEvents fills in event ids and sources until it has read left bytes of payload or ctx ends.
+// nameEvents fills in event ids and sources until it has read left bytes of payload, has maxNameBytes, or ctx ends.
 func (a deadLetterAPI) nameEvents(ctx context.Context, page []fsm.DeadLetter, out []apitype.DeadLetter, left int) {
-	opened := map[*logread.Request]bool{}
+	opened, names := map[*logread.Request]bool{}, 0
 	for i, d := range page {
-		if cores.Step(ctx) != nil {
+		if names >= maxNameBytes || cores.Step(ctx) != nil {
 			return
 		}
 		it, err := a.deps.Reader.At(d.ChannelIndex, d.Position)
@@ -82,7 +85,8 @@ func (a deadLetterAPI) nameEvents(ctx context.Context, page []fsm.DeadLetter, ou
 			opened[it.Request] = true
 		}
 		if e, err := it.Request.Event(it.I); err == nil {
-			out[i].EventID, out[i].EventSource = e.ID, e.Source
+			out[i].EventID, out[i].EventSource = strings.Clone(e.ID), strings.Clone(e.Source) // lets go of the request
+			names += len(e.ID) + len(e.Source)
 		}
 	}
 }

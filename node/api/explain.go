@@ -10,7 +10,7 @@ import (
 )
 
 // explain searches for an event until the request's deadline.
-func (a channelAPI) explain(r *http.Request) (none apitype.Explained, _ *problem) {
+func (a channelAPI) explain(r *http.Request) (none list[apitype.Explained], _ *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	id := r.PathValue("id")
@@ -35,5 +35,5 @@ func (a channelAPI) explain(r *http.Request) (none apitype.Explained, _ *problem
 	case err != nil:
 		return none, readProblem(err)
 	}
-	return out, nil
+	return listOf(apitype.Explained{Events: []apitype.ExplainedEvent{}, Incomplete: out.Incomplete}, out.Events, itself), nil
 }

@@ -34,7 +34,7 @@ func (a *API) guard(r route) http.Handler {
 			badRequest(err.Error()).notCommitted().write(w)
 			return
 		}
-		if r.action != "" && r.body == 0 && hasBody(q) { // the body would be ignored silently
+		if r.body == 0 && hasBody(q) { // the body would be ignored silently
 			closeUnread(w, q)
 			badRequest("this route takes no body: its parameters are in the path and the query").notCommitted().write(w)
 			return
@@ -118,7 +118,7 @@ func (a *API) bound(w http.ResponseWriter, q *http.Request, r route) {
 		most = int64(a.deps.Ingest.Limits().BodyBytes) + maxWireExtra
 	}
 	q.Body = http.MaxBytesReader(w, q.Body, most)
-	if !r.change && most > 0 && hasBody(q) {
+	if !r.change && hasBody(q) {
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(a.timeout()))
 	}
 }

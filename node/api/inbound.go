@@ -44,7 +44,7 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 	if err != nil {
 		return a.strangerProblem(err)
 	}
-	upload := a.uploads.newUpload(w, address)
+	upload := a.uploads.newUpload(ctx, cancel, w, address)
 	defer close(upload.left)
 	held, ok := a.deps.Ingest.Webhooks.Enter(address)
 	for !ok && upload.makeRoom(ctx) {

@@ -5,6 +5,9 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"io"
+	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +19,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/internal/stranger"
 )
 
 func TestSec05StrangersShareOneCatchUpASecond(t *testing.T) {
@@ -142,5 +146,27 @@ func TestQ24TheDefaultWindowCoversTheSendersRepeats(t *testing.T) {
 			require.Equal(t, min(i, 1), got.Duplicates, wait)
 		}
 		require.Contains(t, fmt.Sprint(s.applyStripe("", `,"dedup":{"window":"10m"}`)), "may repeat a webhook for")
+	})
+}
+
+// paidInput is the input of a stranger who must wait for seconds to pay for it.
+type paidInput struct{ account *stranger.Account }
+
+func (p paidInput) Read([]byte) (int, error) { return 0, p.account.Received(make([]byte, 16<<20)) }
+
+func TestSec20AnEvictedUploadStopsWaitingForItsTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSurface(t, func(c *limits) { c.InFlight = 4 })
+		s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
+		account := stranger.NewBudget(1).Open("127.0.0.1")
+		defer account.Close()
+		r := httptest.NewRequestWithContext(stranger.With(t.Context(), account), "POST", inboundPath, io.MultiReader(strings.NewReader("{"), paidInput{account}))
+		r.RemoteAddr = "127.0.0.1:1"
+		go s.api.ServeHTTP(httptest.NewRecorder(), r)
+		time.Sleep(uploadGrace)
+
+		start := time.Now()
+		s.fromGitHub("x", "{}").ok(nil)
+		require.Zero(t, time.Since(start))
 	})
 }

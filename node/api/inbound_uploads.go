@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"penstock/internal/stranger"
 	"penstock/node/ingest"
 )
 
@@ -26,13 +27,20 @@ type upload struct {
 	of      *uploads
 	address string
 	begun   time.Time
-	conn    *http.ResponseController
+	wake    func() // ends the request's waits
 	evicted atomic.Bool
 	left    chan struct{} // the request closes it after it has left the admission
 }
 
-func (l *uploads) newUpload(w http.ResponseWriter, address string) *upload {
-	return &upload{of: l, address: address, begun: time.Now(), conn: http.NewResponseController(w), left: make(chan struct{})}
+// newUpload returns the upload of a request. cancel must end ctx.
+func (l *uploads) newUpload(ctx context.Context, cancel func(), w http.ResponseWriter, address string) *upload {
+	// An upload can wait for its client, for the strangers' share of the CPU, and for a core or room.
+	wake := func() {
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now()) // fails only without a connection
+		stranger.Dismiss(ctx)
+		cancel()
+	}
+	return &upload{of: l, address: address, begun: time.Now(), wake: wake, left: make(chan struct{})}
 }
 
 // read calls f, which reads the body. It returns ingest.ErrNoRoom if a newer request has evicted u meanwhile.
@@ -77,7 +85,7 @@ func (l *uploads) evictFor(u *upload) *upload {
 	victim := l.all[i]
 	l.all = slices.Delete(l.all, i, i+1)
 	victim.evicted.Store(true)
-	_ = victim.conn.SetReadDeadline(time.Now()) // fails only without a connection
+	victim.wake()
 	return victim
 }
 

@@ -39,7 +39,7 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if len(answer.Events) > 0 { // a large answer keeps its admission until the client has read it
-		w = slowReaderGuard{w, a.deps.Ingest.Producers.Crowded}
+		w = &slowReaderGuard{ResponseWriter: w, needed: a.deps.Ingest.Producers.Crowded}
 	}
 	writeJSON(w, answer)
 }

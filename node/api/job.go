@@ -31,17 +31,15 @@ func (a jobAPI) answer(j *fsm.Job) apitype.Job {
 	return out
 }
 
-func (a jobAPI) list(r *http.Request) (apitype.JobList, *problem) {
+func (a jobAPI) list(r *http.Request) (none list[apitype.JobList], _ *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
-		return apitype.JobList{}, prob
+		return none, prob
 	}
-	out := []apitype.Job{}
-	for _, j := range slices.Backward(a.deps.Machine.Jobs()) {
-		out = append(out, a.answer(&j))
-	}
-	return apitype.JobList{Jobs: out}, nil
+	jobs := a.deps.Machine.Jobs()
+	slices.Reverse(jobs)
+	return listOf(apitype.JobList{Jobs: []apitype.Job{}}, jobs, func(j fsm.Job) apitype.Job { return a.answer(&j) }), nil
 }
 
 func (a jobAPI) get(r *http.Request) (apitype.Job, *problem) {

@@ -4,9 +4,11 @@ import (
 	"encoding/hex"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"penstock/client/apitype"
 	"penstock/event"
+	"penstock/fsm"
 )
 
 func offsetAnswerOf(o event.Offset) apitype.Offset {
@@ -16,7 +18,7 @@ func offsetAnswerOf(o event.Offset) apitype.Offset {
 	}
 }
 
-func (a channelAPI) offsets(r *http.Request) (none apitype.OffsetList, _ *problem) {
+func (a channelAPI) offsets(r *http.Request) (none list[apitype.OffsetList], _ *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 	if prob := a.fresh(ctx, r); prob != nil {
@@ -29,17 +31,14 @@ func (a channelAPI) offsets(r *http.Request) (none apitype.OffsetList, _ *proble
 	if prob := waitForCore(ctx); prob != nil {
 		return none, prob
 	}
-	out, visible := []apitype.Offset{}, callerOf(ctx).visibleSources()
-	for _, o := range a.deps.Machine.Offsets(ch.Name) {
-		if !visible.Contains(o.Source) {
-			continue
-		}
-		out = append(out, offsetAnswerOf(event.Offset{Source: o.Source, Partition: o.Partition, SourceOffset: o.Offset}))
-	}
+	visible := callerOf(ctx).visibleSources()
+	rows := slices.DeleteFunc(a.deps.Machine.Offsets(ch.Name), func(o fsm.SourceOffset) bool { return !visible.Contains(o.Source) })
 	if !a.channelExists(ch.Index) {
 		return none, deleted()
 	}
-	return apitype.OffsetList{Offsets: out}, nil
+	return listOf(apitype.OffsetList{Offsets: []apitype.Offset{}}, rows, func(o fsm.SourceOffset) apitype.Offset {
+		return offsetAnswerOf(event.Offset{Source: o.Source, Partition: o.Partition, SourceOffset: o.Offset})
+	}), nil
 }
 
 // offset answers 404 if the source has no offset, so that a client cannot mistake that for offset 0.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"strconv"
@@ -52,6 +53,21 @@ func RefuseConnection(w http.ResponseWriter) {
 	newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded", "too many connections are open").notCommitted().write(w)
 }
 
+// RefuseHead answers a request that has more than limit of what, and closes the connection.
+func RefuseHead(w http.ResponseWriter, status int, what string, limit int64) {
+	w.Header().Set("Connection", "close")
+	p := newProblem(status, apitype.KindTooLarge, "too large", fmt.Sprintf("a request may have at most %d %s", limit, what))
+	p.Limit = limit
+	p.notCommitted().write(w)
+}
+
+// newEncoder does not escape HTML, which would make a client's text up to six times as large.
+func newEncoder(w io.Writer) *json.Encoder {
+	e := json.NewEncoder(w)
+	e.SetEscapeHTML(false)
+	return e
+}
+
 func setJSONHeaders(w http.ResponseWriter) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
@@ -59,7 +75,7 @@ func setJSONHeaders(w http.ResponseWriter) {
 
 func writeJSON(w http.ResponseWriter, v any) {
 	setJSONHeaders(w)
-	_ = json.NewEncoder(w).Encode(v)
+	_ = newEncoder(w).Encode(v)
 }
 
 func (p *problem) notCommitted() *problem {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"penstock/client/apitype"
@@ -14,27 +15,34 @@ import (
 // A large answer stays in memory until its client has read it. Two rules keep slow readers from using up the
 // memory or locking others out. Each route holds at most maxPages answers, and at most half of them for one
 // actor. And while another request needs the slot, a client must read slowPart bytes within slowTime.
+//
+// A route that has once built an answer of more than slowPart in one piece holds only maxLargePages from then on.
 const (
-	maxPages = 32
-	slowPart = 2 << 20
-	slowTime = 2 * time.Second
+	maxPages      = 32
+	maxLargePages = 4
+	slowPart      = 2 << 20
+	slowTime      = 2 * time.Second
 )
 
 func newPageSlots() *cores.Slots { return cores.NewSlots(maxPages, maxPages/2) }
 
 // paged applies these rules to a handler whose answers can be large.
 func (a *backend) paged(h handler) handler {
-	slots, serve := newPageSlots(), h.serve
+	usual, few, serve := newPageSlots(), cores.NewSlots(maxLargePages, maxLargePages/2), h.serve
+	var large atomic.Bool
 	h.serve = func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.requestContext(r)
 		defer cancel()
-		slot := pageSlot{of: slots, owner: actorOf(r)}
+		slot := pageSlot{of: usual, owner: actorOf(r)}
+		if large.Load() {
+			slot.of = few
+		}
 		if slot.enter(ctx) != nil {
 			noPageSlot().write(w)
 			return
 		}
 		defer slot.leave()
-		serve(slowReaderGuard{w, slot.needed}, r.WithContext(ctx))
+		serve(&slowReaderGuard{ResponseWriter: w, needed: slot.needed, large: &large}, r.WithContext(ctx))
 	}
 	return h
 }
@@ -47,15 +55,38 @@ func noPageSlot() *problem {
 // slowReaderGuard aborts an answer if the client reads slowly while needed reports true.
 type slowReaderGuard struct {
 	http.ResponseWriter
-	needed func() bool // called from another goroutine
+	needed func() bool  // called from another goroutine
+	large  *atomic.Bool // if not nil, a write of more than slowPart sets it
+
+	// The bytes of the current part, and the time that the client has taken for them.
+	sent int
+	took time.Duration
 }
 
 // Unwrap lets http.ResponseController reach the connection.
-func (g slowReaderGuard) Unwrap() http.ResponseWriter { return g.ResponseWriter }
+func (g *slowReaderGuard) Unwrap() http.ResponseWriter { return g.ResponseWriter }
 
 // Write implements io.Writer.
-func (g slowReaderGuard) Write(p []byte) (written int, err error) {
-	late, done := time.NewTicker(slowTime), make(chan struct{})
+func (g *slowReaderGuard) Write(p []byte) (written int, err error) {
+	if len(p) > slowPart && g.large != nil {
+		g.large.Store(true)
+	}
+	for part := range slices.Chunk(p, slowPart) {
+		began := time.Now()
+		n, err := g.writeWatched(part)
+		if written += n; err != nil {
+			return written, err
+		}
+		g.sent, g.took = g.sent+n, g.took+time.Since(began)
+		if g.sent >= slowPart {
+			g.sent, g.took = 0, 0
+		}
+	}
+	return written, nil
+}
+
+func (g *slowReaderGuard) writeWatched(p []byte) (int, error) {
+	late, done := time.NewTimer(slowTime-g.took), make(chan struct{})
 	defer late.Stop()
 	var watcher sync.WaitGroup
 	defer watcher.Wait() // it must not touch the connection's next request
@@ -69,17 +100,11 @@ func (g slowReaderGuard) Write(p []byte) (written int, err error) {
 				if g.needed() {
 					_ = http.NewResponseController(g.ResponseWriter).SetWriteDeadline(time.Now())
 				}
+				late.Reset(slowTime)
 			}
 		}
 	})
-	for part := range slices.Chunk(p, slowPart) {
-		n, err := g.ResponseWriter.Write(part)
-		if written += n; err != nil {
-			return written, err
-		}
-		late.Reset(slowTime)
-	}
-	return written, nil
+	return g.ResponseWriter.Write(p)
 }
 
 // pageSlot is one request's claim on a slot. enter and leave may be repeated, but not concurrently.

@@ -82,7 +82,7 @@ func (a tailAPI) tail(w http.ResponseWriter, r *http.Request) {
 		a.noteMissing(h, ch.Index, q.from.Index, first)
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(maxTailWrite))
-	_, err = slowReaderGuard{w, slot.needed}.Write(body)
+	_, err = (&slowReaderGuard{ResponseWriter: w, needed: slot.needed}).Write(body)
 	if err == nil && body != nil {
 		pageBuffers.Put(&body)
 	}

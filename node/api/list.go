@@ -1,0 +1,80 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"iter"
+	"net/http"
+
+	"penstock/internal/cores"
+)
+
+// list is an answer of type Out that is encoded while the client reads it. So its size does not matter for the memory.
+type list[Out any] struct {
+	frame Out // the answer without items; its JSON must contain [] exactly once
+	items iter.Seq[any]
+}
+
+// listOf returns frame with an item for each row. The rows should share their text with the state.
+func listOf[Out, Row, Item any](frame Out, rows []Row, itemOf func(Row) Item) list[Out] {
+	return list[Out]{frame, func(yield func(any) bool) {
+		for _, row := range rows {
+			if !yield(itemOf(row)) {
+				return
+			}
+		}
+	}}
+}
+
+func itself[T any](v T) T { return v }
+
+// listed is typed for a function that returns a list.
+func listed[Out any](handle func(*http.Request) (list[Out], *problem)) handler {
+	return handler{answer: jsonOf[Out](), serve: func(w http.ResponseWriter, r *http.Request) {
+		answer, prob := handle(r)
+		if prob != nil {
+			prob.write(w)
+			return
+		}
+		answer.write(r.Context(), w)
+	}}
+}
+
+// write holds answerPart bytes and one item at a time.
+func (l list[Out]) write(ctx context.Context, w http.ResponseWriter) {
+	setJSONHeaders(w)
+	frame, _ := json.Marshal(l.frame) // cannot fail for the types of apitype
+	before, after, _ := bytes.Cut(frame, []byte("[]"))
+	var part bytes.Buffer
+	part.Write(before)
+	part.WriteByte('[')
+	encoder, comma := newEncoder(&part), ""
+	for item := range l.items {
+		part.WriteString(comma)
+		if comma = ","; encoder.Encode(item) != nil {
+			panic(http.ErrAbortHandler)
+		}
+		part.Truncate(part.Len() - 1) // the newline
+		if part.Len() < answerPart {
+			continue
+		}
+		if _, err := w.Write(part.Bytes()); err != nil {
+			return // the client is gone, or was too slow
+		}
+		part.Reset()
+		regainCore(ctx)
+	}
+	part.WriteString("]" + string(after) + "\n")
+	_, _ = w.Write(part.Bytes())
+}
+
+// regainCore waits for a core after a write, or breaks the connection. The request's deadline does not apply, because it
+// does not limit the time that a client has to read.
+func regainCore(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxTailWrite)
+	defer cancel()
+	if cores.Step(ctx) != nil {
+		panic(http.ErrAbortHandler)
+	}
+}

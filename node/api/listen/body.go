@@ -1,0 +1,44 @@
+package listen
+
+import (
+	"io"
+	"net/http"
+	"time"
+)
+
+// linger is the time for which the node takes a body that nobody wants. Closing at once would send a reset, which can
+// destroy the answer.
+const linger = 500 * time.Millisecond
+
+// skipUnreadBody keeps net/http from waiting for the rest of a body, which it does before and after it answers. A
+// handler that reads the body must set its own read deadline.
+func skipUnreadBody(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.ContentLength == 0 {
+			next.ServeHTTP(w, r)
+			return
+		}
+		conn, body := http.NewResponseController(w), &watchedBody{ReadCloser: r.Body}
+		_ = conn.SetReadDeadline(time.Now().Add(linger)) // fails only if the connection is closed
+
+		// The server inspects the original to see if the client is still sending.
+		r = r.WithContext(r.Context())
+		r.Body = body
+		next.ServeHTTP(w, r)
+		if !body.ended { // otherwise the server is reading in the background, and that must not time out
+			_ = conn.SetReadDeadline(time.Now().Add(linger))
+		}
+	})
+}
+
+type watchedBody struct {
+	io.ReadCloser
+	ended bool
+}
+
+// Read implements io.Reader.
+func (b *watchedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	b.ended = b.ended || err == io.EOF
+	return n, err
+}
