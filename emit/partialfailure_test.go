@@ -111,13 +111,17 @@ func (c partialFailure) check(t *testing.T) {
 // checkWhileFailing checks that failing events are retried, and returns the p99 of the good ones.
 func (c partialFailure) checkWhileFailing(t *testing.T, events []trackedEvent) time.Duration {
 	var good []time.Duration
+	retriedWithin := 10 * time.Minute
+	if c.rate != "" { // new events leave little of it
+		retriedWithin = 25 * time.Minute
+	}
 	for seq, e := range events {
 		switch age := time.Since(e.added); {
 		case !e.fails && e.took == 0:
 			good = append(good, age)
 		case !e.fails:
 			good = append(good, e.took)
-		case age > 10*time.Minute && (c.keys == 0 || e.attempts > 0): // the others wait behind their key
+		case age > retriedWithin && (c.keys == 0 || e.attempts > 0): // the others wait behind their key
 			require.Greater(t, e.attempts, 1, "event %d was not retried", seq+1)
 		}
 	}
