@@ -140,7 +140,7 @@ func (r *runner) giveUpSpent(now time.Time) {
 	r.markOutage(now, ttl)
 	outlived := func(bs *batchState) bool { return r.outlived(bs, status.OpenSince, now, ttl) }
 	if !now.Before(r.outage.sortAt) { // retries do not wait in the order of their age
-		r.outage.sortAt = now.Add(visitEvery(r.sched.again.len()))
+		r.outage.sortAt = now.Add(max(visitEvery(r.sched.again.len()), ttl/(outageMarks*outageMarks)))
 		r.sched.again.moveToFront(outlived)
 	}
 	for r.mayGiveUp() {
