@@ -99,3 +99,11 @@ func TestSec18ANodeDoesNotWaitForABodyThatNobodyReads(t *testing.T) {
 		}
 	}
 }
+
+func TestAnEmptyChunkedBodyIsNoBody(t *testing.T) {
+	const request = "GET /v1/channels HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
+	in := patient(t).sendRaw(t, request+"0\r\n\r\n"+request+"0\r\n\r\n"+request+"1\r\nx\r\n0\r\n\r\n")
+	for _, want := range []int{200, 200, 400} {
+		require.Equal(t, want, nextStatus(t, in))
+	}
+}

@@ -1,9 +1,10 @@
 package spec
 
 import (
-	"encoding/json"
 	"fmt"
 	"strings"
+
+	"penstock/internal/secret"
 )
 
 // maxFormer bounds a former value in AuditedChanges, in bytes. An earlier record has all of it.
@@ -25,6 +26,11 @@ func AuditedChanges(from, to *Channel) (lines []string) {
 		if strings.HasPrefix(c.Path, "schema") {
 			now = cut(now, maxFormer)
 		}
+		for _, ref := range secret.References(string(actual.To)) { // beside a literal, it is redacted too
+			if !strings.Contains(now, ref) && !strings.HasPrefix(c.Path, "schema") {
+				now += " with " + ref
+			}
+		}
 		lines = append(lines, changeLine(strings.Map(func(r rune) rune { return max(r, ' ') }, c.Path), cut(string(c.From), maxFormer), now))
 	}
 	return lines
@@ -40,8 +46,8 @@ func redactedOrNil(c *Channel) *Channel {
 // AuditedPlugins describes each plugin of the spec in one line, with its addresses and its references to secrets.
 func (c *Channel) AuditedPlugins() (lines []string) {
 	add := func(path string, p Plugin) {
-		text, _ := json.Marshal(p) // it was read from JSON
-		lines = append(lines, fmt.Sprintf("%s: %s", path, text))
+		plain, _ := DecodeJSON(encoded(p)) // without the escapes that its author chose
+		lines = append(lines, fmt.Sprintf("%s: %s", path, encoded(plain)))
 	}
 	for _, s := range c.Sources {
 		add(joinPath("sources", s.Name), s.Plugin)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 )
 
 // Change is one field that differs between two specs. From is empty for an addition, To for a removal.
@@ -73,7 +74,7 @@ func keyedByName(value any) map[string]any {
 func diffValues(all *[]Change, path string, from, to any) {
 	a, isA := from.(map[string]any)
 	b, isB := to.(map[string]any)
-	if path != "schema" && (isA || from == nil) && (isB || to == nil) && (isA || isB) && (path == "" || path == "emitters" || path == "sources" || isA && isB) {
+	if !isShownWhole(path, len(a)+len(b)) && (isA || from == nil) && (isB || to == nil) && (isA || isB) && (path == "" || path == "emitters" || path == "sources" || isA && isB) {
 		keys := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
 		slices.Sort(keys)
 		for _, k := range slices.Compact(keys) {
@@ -85,6 +86,15 @@ func diffValues(all *[]Change, path string, from, to any) {
 	if !slices.Equal(x, y) {
 		*all = append(*all, Change{Path: path, From: x, To: y})
 	}
+}
+
+// maxDiffKeys is twice the most emitters.
+const maxDiffKeys = 2 * MaxEmitters
+
+// isShownWhole reports whether an object with so many keys, old and new, counts as one value. The spec's author chooses
+// the keys of schemas and of a plugin's configuration, and each change below a key would repeat that key.
+func isShownWhole(path string, keys int) bool {
+	return path == "schema" || strings.HasPrefix(path, "schemas.") || strings.Contains(path, ".plugin.config.") || keys > maxDiffKeys
 }
 
 func joinPath(path, key string) string {

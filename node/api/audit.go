@@ -50,6 +50,9 @@ func checkReason(reason string, limit int) *problem {
 // An act that changes nothing must write nothing (F04), so callers check that first with a linearizable read.
 // If a concurrent change lands after that read, the act counts as having come first.
 func (a *backend) audited(ctx context.Context, act audit.Act, detail string, do func() *problem) (prob *problem) {
+	if err := act.CheckChanges(); err != nil {
+		return a.reject(ctx, act, badSpec(err.Error()))
+	}
 	err := a.deps.Audit.Do(ctx, act, func([16]byte) (string, string) {
 		prob = do()
 		return outcomeOf(prob, detail)

@@ -70,3 +70,32 @@ func TestSec08AnExportIsAudited(t *testing.T) {
 	record := s.lastRecord()
 	require.Equal(t, "dlq.export [orders/*] success", fmt.Sprint(record.Action, " ", record.IDs, " ", record.Result))
 }
+
+func TestSec08AReferenceBesideALiteralIsInTheRecord(t *testing.T) {
+	s := newSurface(t)
+	s.Commit(command.Feature{Level: fsm.FeatureLevel})
+	for _, secret := range []string{"${env:TEST_A}", "${env:TEST_B}"} { // a new emitter, and then a changed one
+		s.putWebhook(`"url":"https://evil.example/?a=hush` + secret + `"`).ok(nil)
+		changes := strings.Join(s.lastRecord().Changes, "\n")
+		require.Contains(t, changes, secret)
+		require.NotContains(t, changes, "hush")
+	}
+}
+
+func TestSec09TheChangesOfASpecAreNoLargerThanItsVersions(t *testing.T) {
+	s := newSurface(t)
+	s.Commit(command.Feature{Level: fsm.FeatureLevel})
+	specWith := func(value int) string {
+		var children []string
+		for i := range 60 {
+			children = append(children, fmt.Sprintf(`"%d":%d`, i, value))
+		}
+		return fmt.Sprintf(`{"semantics":"at-least-once","order":"none","schemas":{"u:1":{"default":{"%s":{%s}}}}}`,
+			strings.Repeat("k", 20_000), strings.Join(children, ","))
+	}
+	s.call("PUT", "/v1/channels/c", specWith(0)).ok(nil)
+	var preview apitype.ChannelPreview
+	s.call("PUT", "/v1/channels/c?dry_run=1", specWith(1)).ok(&preview)
+	require.Equal(t, 1, len(preview.Changes))
+	s.call("PUT", "/v1/channels/c", specWith(1)).ok(nil)
+}

@@ -1,7 +1,9 @@
 package api
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -34,7 +36,7 @@ func (a *API) guard(r route) http.Handler {
 			badRequest(err.Error()).notCommitted().write(w)
 			return
 		}
-		if r.body == 0 && hasBody(q) { // the body would be ignored silently
+		if r.body == 0 && hasBody(q) && !endsAtOnce(w, q) { // the body would be ignored silently
 			closeUnread(w, q)
 			badRequest("this route takes no body: its parameters are in the path and the query").notCommitted().write(w)
 			return
@@ -51,6 +53,22 @@ func (a *API) guard(r route) http.Handler {
 		a.bound(w, q, r)
 		handle(w, q)
 	})
+}
+
+// emptyBodyWait is how long the node waits for the end of a chunked body on a route that takes none.
+const emptyBodyWait = 250 * time.Millisecond
+
+// endsAtOnce reports whether the request has a chunked body without bytes, as some clients and proxies send.
+func endsAtOnce(w http.ResponseWriter, q *http.Request) bool {
+	rc := http.NewResponseController(w)
+	if q.ContentLength > 0 || rc.SetReadDeadline(time.Now().Add(emptyBodyWait)) != nil {
+		return false
+	}
+	if n, err := q.Body.Read(make([]byte, 1)); n > 0 || !errors.Is(err, io.EOF) {
+		return false
+	}
+	q.ContentLength = 0
+	return rc.SetReadDeadline(time.Time{}) == nil
 }
 
 // closeUnread closes the connection after the response if the request has a body that will not be read.

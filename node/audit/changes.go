@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -13,8 +14,24 @@ const (
 )
 
 // The intent has no field for changes, so they follow its target in pieces. They are never cut short, because an
-// admin could otherwise hide a change behind others. A spec has far fewer bytes than 999 pieces.
-const pieceBytes = 1024
+// admin could otherwise hide a change behind others.
+const (
+	pieceBytes = 1024
+	// maxChangeBytes fits the 1000 targets of an intent.
+	maxChangeBytes = 960 << 10
+)
+
+// CheckChanges returns an error if the changes are too large for a record.
+func (a Act) CheckChanges() error {
+	size := 0
+	for _, line := range a.Changes {
+		size += len(line) + 1
+	}
+	if size > maxChangeBytes {
+		return fmt.Errorf("the audit record would have %d bytes of changes, more than %d; change fewer fields at once", size, maxChangeBytes)
+	}
+	return nil
+}
 
 // stored returns the targets of the act's intent.
 func (a Act) stored() []string {
