@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -94,4 +95,29 @@ func TestSec03FailedReplaysDoNotGrowAChannelBeyondItsShare(t *testing.T) {
 	r, _, err := w.Get(record(w.n - 2).ID)
 	require.NoError(t, err)
 	require.Equal(t, 2, r.RedeliveryCount)
+}
+
+func TestSec03TheVolumeIsFullWhileItRefusesALargeRecord(t *testing.T) {
+	now := at
+	w := &writer{t: t, Volume: open(t, memfs.New(), func(c *Config) { c.MaxBytes, c.Now = 1<<20, func() time.Time { return now } })}
+	full := func() bool {
+		st, err := w.Stats()
+		require.NoError(t, err)
+		return st.Full
+	}
+	large := func(n int) error {
+		r := record(n)
+		r.Event.Data = fmt.Appendf(nil, `"%0500000d"`, n)
+		return w.Append(t.Context(), []Record{r})
+	}
+	require.NoError(t, large(1))
+	require.False(t, full())
+	require.ErrorIs(t, large(2), ErrFull)
+	require.True(t, full())
+	now = now.Add(2 * time.Minute)
+	require.False(t, full(), "the writer is gone")
+	require.ErrorIs(t, large(2), ErrFull)
+	_, err := w.Prune(t.Context(), func(string) bool { return false }, func(*Record) bool { return false })
+	require.NoError(t, err)
+	require.False(t, full(), "there is room again")
 }

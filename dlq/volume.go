@@ -82,6 +82,7 @@ type Volume struct {
 	failing     error // the last write error, other than ErrFull
 	unopened    bool  // not opened yet; failing has the reason
 	closed      bool
+	refused     map[string]refusal // the last one of each channel, for refusalLasts
 
 	dropMu     sync.Mutex // one drop at a time; taken before mu
 	nextExpiry time.Time  // earliest time of the next drop by max_age; guarded by dropMu
@@ -102,7 +103,7 @@ const (
 // If an existing volume is temporarily unusable (read-only, disk full, I/O error), Open still succeeds, so
 // that the node can vote and replicate. The volume is then Failing and empty until Probe opens it.
 func Open(dir string, cfg Config) (*Volume, error) {
-	v := &Volume{cfg: cfg.withDefaults(), dir: dir, next: 1, index: newIndex()}
+	v := &Volume{cfg: cfg.withDefaults(), dir: dir, next: 1, index: newIndex(), refused: map[string]refusal{}}
 	v.fs, v.log = v.cfg.FS, v.cfg.Logger.With("volume", dir)
 	v.metrics = newMetrics(v)
 	if cfg.NodeID == "" {
@@ -262,10 +263,16 @@ func (v *Volume) Append(ctx context.Context, records []Record) error {
 	}
 	for {
 		err := v.appendLines(ctx, lines, records)
-		if v.cfg.Overflow != DropOldest || !errors.Is(err, ErrFull) || int64(len(lines)) > v.cfg.MaxBytes {
+		if !errors.Is(err, ErrFull) {
 			return err
 		}
-		if err := v.makeRoom(ctx, records[0].Channel, int64(len(lines))); err != nil {
+		channel, n := records[0].Channel, int64(len(lines))
+		if v.cfg.Overflow != DropOldest || n > v.cfg.MaxBytes {
+			v.noteRefusal(channel, n)
+			return err
+		}
+		if err := v.makeRoom(ctx, channel, n); err != nil {
+			v.noteRefusal(channel, n)
 			return fmt.Errorf("append to dead-letter volume: %w", err)
 		}
 	}

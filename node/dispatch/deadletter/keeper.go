@@ -34,6 +34,7 @@ type VolumeKeeper struct {
 	rebuilt map[delivery.EmitterRef]uint64 // epoch for which the volume was filled
 	foreign map[delivery.EmitterRef]tenure // the emitters of other nodes
 	pruneAt time.Time                      // earliest time of the next prune
+	hurryAt time.Time                      // the same while the volume refuses records
 	forceAt time.Time                      // time of the next unconditional prune
 }
 
@@ -49,7 +50,8 @@ const handOverRounds = 3
 
 // Pruning reads the whole volume. It runs at most every pruneEvery and for at most 1/pruneShare of the time, and
 // only if the number of records differs from the number of open dead letters. It also runs every
-// forcePruneEvery, because deleted files can hide obsolete records in that count.
+// forcePruneEvery, because deleted files can hide obsolete records in that count. While the volume refuses records,
+// pruneEvery does not apply, because obsolete ones may be what holds an emitter.
 const (
 	pruneEvery      = time.Minute
 	pruneShare      = 20
@@ -90,9 +92,12 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 	}
 	k.fill(ctx)
 	moved := k.countTenures() && k.Volume.Len() != k.open()
-	if now := time.Now(); moved || (now.After(k.pruneAt) && (k.Volume.Len() != k.open() || now.After(k.forceAt))) {
+	now := time.Now()
+	allowed := k.Volume.Refusing() && now.After(k.hurryAt) || now.After(k.pruneAt)
+	if moved || (allowed && (k.Volume.Len() != k.open() || now.After(k.forceAt))) {
 		k.prune(ctx)
-		k.pruneAt = time.Now().Add(max(pruneEvery, pruneShare*time.Since(now)))
+		pause := pruneShare * time.Since(now)
+		k.hurryAt, k.pruneAt = time.Now().Add(pause), time.Now().Add(max(pruneEvery, pause))
 		k.forceAt = now.Add(forcePruneEvery)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -271,4 +272,31 @@ func TestAFormerOwnerKeepsRecordsWhileTheNewOneRebuildsThem(t *testing.T) {
 		k.Upkeep(t.Context())
 		require.Zero(t, volume.Len())
 	}
+}
+
+func TestSec03ARefusedRecordHasObsoleteOnesPrunedInTheNextRound(t *testing.T) {
+	b := testbed.New(t)
+	synctest.Test(t, func(t *testing.T) {
+		volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New(), MaxBytes: 64 << 10})
+		require.NoError(t, err)
+		defer volume.Close()
+		k := &VolumeKeeper{NodeID: "n1", Machine: b.Machine, Volume: volume, Logger: slog.New(slog.DiscardHandler)}
+		round := func() {
+			time.Sleep(upkeepEvery)
+			k.Upkeep(t.Context())
+		}
+		write := func(n int) error { // for a channel that was deleted
+			return volume.Append(t.Context(), []dlq.Record{{ID: fmt.Sprint(n), State: dlq.Dead, Channel: "c", Seq: 1, Owner: "n1", Event: testbed.Event("a")}})
+		}
+		round()
+		require.NoError(t, write(0))
+		round()
+		require.Equal(t, 1, volume.Len(), "there is no hurry while there is room")
+		for n := 1; err == nil; n++ {
+			err = write(n)
+		}
+		require.ErrorIs(t, err, dlq.ErrFull)
+		round()
+		require.NoError(t, write(-1))
+	})
 }
