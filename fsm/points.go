@@ -14,10 +14,14 @@ import (
 const (
 	pointEvents  = 64          // add a point after this many events
 	pointSpan    = 60 * second // or after this time, so that a slow channel's events expire
+	pointBytes   = 1 << 20     // or after this size, because the leader carries from point to point and needs room for it
 	pointsPerRow = 128
 	noIndex      = math.MaxUint64
 	startLatest  = "latest"
 )
+
+// levelPointBytes is the feature level from which pointBytes applies.
+const levelPointBytes = 5
 
 // point maps a sequence number to the log: seq is the channel's first accepted event in entry index.
 type point struct {
@@ -95,6 +99,7 @@ func (s *state) addPoint(c *channel) {
 	switch {
 	case ok && last.index == c.entry:
 		return
+	case ok && s.feature >= levelPointBytes && c.entryPoint.bytes-last.bytes >= pointBytes:
 	case ok && c.seq-last.seq < pointEvents && s.stamp-last.stamp < pointSpan:
 		return
 	}

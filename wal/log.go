@@ -138,6 +138,7 @@ type Stats struct {
 	ReserveBytes        int64 // of the ballast that is there now
 	DiskBytes           int64 // retained, spares and ballast together
 	MaxBytes            int64 // Config.MaxBytes
+	SegmentBytes        int64 // Config.SegmentBytes
 	FreeBytes           int64 // of the file system at the last look, -1 when not known
 	LowWaterBytes       int64 // the low-water mark, with NeedBeside
 	LowWater            bool  // less is free: take no new events
@@ -312,7 +313,7 @@ func (l *Log) Stats() Stats {
 	s.Spares = len(l.prep.ready)
 	s.ReserveBytes = l.space.reserve.Load()
 	s.DiskBytes = s.RetainedBytes + int64(s.Spares)*l.cfg.SegmentBytes + s.ReserveBytes
-	s.MaxBytes = l.cfg.MaxBytes
+	s.MaxBytes, s.SegmentBytes = l.cfg.MaxBytes, l.cfg.SegmentBytes
 	s.FreeBytes, s.LowWater, s.LowWaterBytes = l.space.free.Load(), l.space.low.Load(), l.lowWater()
 	s.Quarantined = l.quarantined
 	return s

@@ -79,17 +79,17 @@ func TestAnOutageBeyondTheBoundsAlertsThenRefusesAndLosesNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	o := startLongOutage(t, "")
-	for o.acked < 20*32 { // 20 MiB
+	for o.acked < 15*32 { // 15 MiB
 		require.Equal(t, 200, o.send())
 	}
 	waitRow(t, o.client(), "healthy", func(r apitype.LedgerRow) bool { return r.Pending == 0 })
-	require.InDelta(t, 20.0/24, o.nodes[0].metric("penstock_retention_backlog_ratio"), 0.05, "PenstockBacklogHalfFull")
-	require.Greater(t, o.nodes[0].metric("penstock_retention_held_ratio"), 0.5, "PenstockLogHalfHeld")
+	require.InDelta(t, 15.0/24, o.nodes[0].metric("penstock_retention_backlog_ratio"), 0.05, "PenstockBacklogHalfFull")
 	shown, _ := o.run(0, "", "channel", "show", "orders")
-	require.Regexp(t, `backlog of dead +20\S* ?MiB +24\S* ?MiB +\w+s +dead_letter`, shown)
+	require.Regexp(t, `backlog of dead +15\S* ?MiB +24\S* ?MiB +\w+s +dead_letter`, shown)
 
 	o.sendUntil("the channel has its share of the log", func(status int) bool { return status == 429 })
-	require.InDelta(t, 24*32, o.acked, 32)
+	require.InDelta(t, 16*32, o.acked, 32, "half of a log of 32 segments")
+	require.Greater(t, o.nodes[0].metric("penstock_retention_held_ratio"), 0.5, "PenstockLogHalfHeld")
 	require.Zero(t, o.end().Discarded)
 }
 
@@ -119,5 +119,5 @@ func TestDropOldestFreesAFullLogAndAuditsEveryDiscard(t *testing.T) {
 	}
 	require.Equal(t, row.Discarded, recorded)
 	require.NotContains(t, o.dead.takenIDs(t), "0")
-	require.Less(t, int(row.Discarded), o.acked/2)
+	require.Greater(t, o.acked-int(row.Discarded), 11*32, "most of its share of 16 MiB")
 }

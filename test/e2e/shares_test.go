@@ -144,12 +144,12 @@ func TestSec03AHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
 	})
 	held := func() float64 { return n.nodes[0].metric("penstock_retention_held_ratio") }
 	for range scale(t, 20, 1) {
-		for held() < 0.82 {
+		for held() < 0.69 { // a lap begins at 11/16 in so small a log
 			n.valid(128 << 10)
 		}
 		eventually(t, time.Minute, "the delivered events behind the backlog are freed", func() error {
 			n.valid(16)
-			if ratio := held(); ratio > 0.81 {
+			if ratio := held(); ratio > 0.68 {
 				time.Sleep(100 * time.Millisecond) // a small log is freed slowly, and each request takes 8 KiB of it
 				return fmt.Errorf("%.2f of the log is held", ratio)
 			}

@@ -17,11 +17,31 @@ import (
 // stepPause lets the followers delete the old segments of one step before the next.
 const stepPause = tightEvery * 3 / 2
 
+// lapFrom returns the pinned bytes at which a lap begins: 13/16 of the log, or down to 11/16 if it has few segments.
+func lapFrom(s wal.Stats) int64 {
+	limit := int64(capacity(s))
+	return limit - max(limit/16*3, reserve(s)/8*5)
+}
+
+// lapMayFree reports whether another lap could free anything. The last one left only the backlog, and what was written
+// since it began. Growth alone is not enough to ask for, because the last room refuses a channel that has written an
+// eighth of what is free, and then the log no longer grows.
+func (k *LogKeeper) lapMayFree(s wal.Stats, floor uint64) bool {
+	limit, written := int64(capacity(s)), int64(0)
+	if k.Log.SizeFrom(k.lapDone+1) >= limit/64 {
+		return true
+	}
+	for _, c := range k.Machine.Channels() {
+		written += k.Machine.Written(c.Index, floor)
+	}
+	return written > max(limit-s.RetainedBytes, 0)/16
+}
+
 // lapStep returns the floor that the next step of a lap aims for, or 0 if none is due.
 func (k *LogKeeper) lapStep(s wal.Stats) uint64 {
 	floor, limit := k.Machine.Floor(), int64(capacity(s))
 	pinned := k.Log.SizeFrom(floor)
-	if k.lapEnd > 0 && (floor > k.lapEnd || pinned < limit/4*3) {
+	if k.lapEnd > 0 && (floor > k.lapEnd || pinned < limit-reserve(s)) {
 		k.Logger.Info("finished carrying the backlog", "pinned", pinned)
 		k.lapEnd, k.lapDone = 0, s.Last
 	}
@@ -29,8 +49,7 @@ func (k *LogKeeper) lapStep(s wal.Stats) uint64 {
 		return 0
 	}
 	if k.lapEnd == 0 {
-		// The last lap may have freed nothing. The next one waits until the log has grown.
-		if limit == 0 || pinned < limit/16*13 || k.Log.SizeFrom(k.lapDone+1) < limit/64 {
+		if limit == 0 || pinned < lapFrom(s) || !k.lapMayFree(s, floor) {
 			return 0
 		}
 		k.lapEnd = s.Last

@@ -75,7 +75,7 @@ func (k *LogKeeper) dropFirst(ctx context.Context, cause string, losers []fsm.Ho
 // overShare returns the channels that must give up some of the log.
 func (k *LogKeeper) overShare(each []fsm.Holding, all fsm.Holding, s wal.Stats) []fsm.Holding {
 	pinned := k.Log.SizeFrom(k.Machine.Floor())
-	if pinned < int64(capacity(s))/2 || k.target(s, true) > 0 { // carrying frees the space and loses nothing
+	if pinned < (int64(capacity(s))-reserve(s))/3*2 || k.target(s, true) > 0 { // carrying frees the space and loses nothing
 		return nil
 	}
 	if losers := nearShare(each, func(h fsm.Holding) share.Use { return rangeUse(h, all) }); len(losers) > 0 {

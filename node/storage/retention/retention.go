@@ -2,7 +2,8 @@
 // carries them to the end of the log (DESIGN 4.8). When space is short, it also takes the snapshots that
 // allow old segments to be deleted.
 //
-// Space is short when the log exceeds 3/4 of wal.max_bytes, or the disk is below the low-water mark. Then:
+// Space is short when the log exceeds 3/4 of wal.max_bytes, or the disk is below the low-water mark. In a log of few
+// segments, a backlog makes it short earlier. Then:
 //
 //  1. Events held only by retention.keep are deleted, oldest first.
 //  2. Events are carried even for a smaller gain.
@@ -137,7 +138,7 @@ func (k *LogKeeper) Run(ctx context.Context) {
 		case <-tick.C:
 			failures.Note(ctx, k.Round(ctx))
 		case <-hurry.C:
-			if stats := k.Log.Stats(); tight(stats) {
+			if stats := k.Log.Stats(); k.hurried(stats) {
 				failures.Note(ctx, k.free(ctx, stats, true))
 			}
 		case <-release.C:
@@ -165,9 +166,28 @@ func (k *LogKeeper) release(ctx context.Context) {
 // Round checks the log once. The carry budget assumes one call per second.
 func (k *LogKeeper) Round(ctx context.Context) error {
 	stats := k.Log.Stats()
-	short := stats.LowWater || stats.MaxBytes > 0 && stats.RetainedBytes >= stats.MaxBytes/4*3
+	short := k.short(stats)
 	k.earn(short)
 	return errors.Join(k.dropOldest(ctx, stats), k.free(ctx, stats, short))
+}
+
+// short reports whether space is short.
+func (k *LogKeeper) short(s wal.Stats) bool {
+	return s.LowWater || s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/4*3 || k.inReserve(s, 0)
+}
+
+// hurried reports whether space must be freed without pause.
+func (k *LogKeeper) hurried(s wal.Stats) bool { return tight(s) || k.inReserve(s, s.MaxBytes/16) }
+
+// inReserve reports whether a log with a large backlog reaches that deep into its reserve. With few segments, this
+// refuses the backlog and begins a lap well below 3/4 of the log, so the freeing must begin there too.
+func (k *LogKeeper) inReserve(s wal.Stats, depth int64) bool {
+	limit := s.MaxBytes
+	if limit == 0 || s.RetainedBytes < limit-reserve(s)+depth {
+		return false
+	}
+	_, all := k.Machine.Holdings()
+	return max(all.Needed, k.Log.SizeFrom(k.Machine.Floor())) >= limit/4
 }
 
 // free deletes and carries what it can.
@@ -222,7 +242,7 @@ func (k *LogKeeper) earn(short bool) {
 // makeRoom overrides retention.keep and takes snapshots, which would not be due without new events.
 func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 	floor, horizon := k.Machine.Floor(), k.Machine.Horizon()
-	if to := min(middle(stats), floor); to > horizon && (tight(stats) || time.Since(k.yieldedAt) >= yieldEvery) {
+	if to := min(middle(stats), floor); to > horizon && (k.hurried(stats) || time.Since(k.yieldedAt) >= yieldEvery) {
 		if _, err := k.propose(ctx, command.Yield{Index: to}); err != nil {
 			return err
 		}
@@ -236,7 +256,7 @@ func (k *LogKeeper) makeRoom(ctx context.Context, stats wal.Stats) error {
 	}
 	k.Cluster.ReleaseLog()
 	pause := snapshotEvery
-	if tight(stats) && !stats.LowWater {
+	if k.hurried(stats) && !stats.LowWater {
 		pause = min(pause, 10*k.snapshotTook)
 	}
 	if !k.held(stats) || time.Since(k.snapshotAt) < pause {

@@ -9,22 +9,31 @@ import (
 	"penstock/wal"
 )
 
-// logUse is a channel's use of the log by the events that it still needs. The reserve is a quarter, because carrying
-// needs room too.
+// reserveSegments is the room that a lap needs, however small the log is. Space is freed only in whole segments, two
+// snapshots later, and other channels write meanwhile.
+const reserveSegments = 32
+
+// reserve returns the part of the log that a lone backlog leaves free: a quarter, or up to half if it has few segments.
+func reserve(s wal.Stats) int64 {
+	limit := int64(capacity(s))
+	return max(limit/4, min(reserveSegments*s.SegmentBytes, limit/2))
+}
+
+// logUse is a channel's use of the log by the events that it still needs.
 //
 // The state knows only uncompressed sizes, without the log's padding. The size on disk corrects them: the events cannot
 // take more, and whatever else is there takes room as well, except for a sixteenth that is about to be freed.
 func logUse(own, all fsm.Holding, onDisk int64, s wal.Stats) share.Use {
 	limit := int64(capacity(s))
 	used := max(min(all.Needed, onDisk), onDisk-limit/16)
-	return share.Use{Limit: limit, Reserve: limit / 4, Used: used, Own: min(own.Needed, onDisk)}
+	return share.Use{Limit: limit, Reserve: reserve(s), Used: used, Own: min(own.Needed, onDisk)}
 }
 
 // pinnedUse stops a channel whose needed events are far larger than its mean, so that logUse misses them. It applies only
 // from where a lap begins, because a lap reveals their true size. Pinned lacks the log's padding, which may double it.
 func pinnedUse(own, all fsm.Holding, s wal.Stats) share.Use {
 	limit := int64(capacity(s))
-	return share.Use{Limit: limit, Reserve: limit / 16 * 3, Used: min(2*all.Pinned, s.RetainedBytes), Own: min(own.Pinned, s.RetainedBytes)}
+	return share.Use{Limit: limit, Reserve: limit - lapFrom(s), Used: min(2*all.Pinned, s.RetainedBytes), Own: min(own.Pinned, s.RetainedBytes)}
 }
 
 // lastRoomUse is a channel's use of the log by all its requests. It matters while they arrive faster than the log is freed.
@@ -61,7 +70,7 @@ func CheckShare(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error
 	const remedy = "repair or resume its emitters, and replay or discard its dead letters"
 	limit := int64(capacity(s))
 	bytes := min(d.Bytes, limit/8) + inFlightWeight*d.OwnInFlight // a small log must still take a large request
-	logShort := s.RetainedBytes+d.OthersInFlight+bytes > limit/4*3
+	logShort := s.RetainedBytes+d.OthersInFlight+bytes > limit-reserve(s)
 	if !logShort && m.CarriedSpans() < fsm.MaxCarriedSpans/2 {
 		return nil
 	}

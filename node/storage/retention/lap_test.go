@@ -1,0 +1,63 @@
+package retention
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+	"penstock/node/internal/testbed"
+	"penstock/wal"
+)
+
+func TestSec03ABacklogLeavesALapItsSegments(t *testing.T) {
+	b := testbed.New(t)
+	evil := b.Put(channel("evil", time.Hour, 1))
+	b.Send("evil", make([]string, 1000)...)
+	_, all := b.Machine.Holdings()
+	check := func(percent, segments int64) error {
+		limit := all.Needed * 100 / percent
+		return CheckShare(b.Machine, wal.Stats{MaxBytes: limit, SegmentBytes: limit / segments, RetainedBytes: all.Needed, FreeBytes: -1}, evil, Demand{})
+	}
+	for segments, percent := range map[int64]int64{4: 50, 32: 50, 64: 50, 96: 66, 128: 75, 1000: 75} {
+		require.NoError(t, check(percent-2, segments), "%d segments", segments)
+		require.ErrorContains(t, check(percent+2, segments), "its share of the log", "%d segments", segments)
+	}
+}
+
+// The copies of one step need room, so it must not take 64 large events at once.
+func TestSec03AStepThroughLargeEventsIsShort(t *testing.T) {
+	for level, want := range map[uint64]uint64{4: 20, 5: 4} {
+		b := testbed.New(t)
+		b.Commit(command.Feature{Level: level})
+		b.Put(channel("evil", time.Hour, 1))
+		large := testbed.Event("")
+		large.Data, large.DataKind = make([]byte, 256<<10), event.DataBinary
+		for range 20 {
+			b.Commit(b.RequestOf("evil", large))
+		}
+		step := b.Machine.NeededBelow(b.Machine.Floor()+2, carryList)
+		require.Len(t, step, 1)
+		require.Equal(t, want, step[0].Last, "level %d", level)
+	}
+}
+
+// A channel that wrote during a lap may be refused at its end. Then the log does not grow.
+func TestSec03ALapFollowsWhileDeliveredEventsFillTheLastRoom(t *testing.T) {
+	l := newSmallLog(t)
+	l.Put(channel("evil", time.Hour, 1))
+	l.Put(channel("honest", time.Hour, 1))
+	e := l.Own(l.Emitter("honest", "out"), "n1")
+	_ = l.fill("evil")
+	for n := uint64(0); l.offer("honest") == nil; n += 64 {
+		l.Report(e, command.Outcome{First: n + 1, Last: n + 64, Kind: delivery.Delivered})
+	}
+	require.ErrorContains(t, l.offer("honest"), "writes faster")
+	s := l.log.Stats()
+	l.lapDone = s.Last
+	require.NotZero(t, l.lapStep(s))
+	require.False(t, l.lapMayFree(s, s.Last+1), "after a lap without requests, another would free nothing")
+}
