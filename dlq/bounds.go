@@ -84,6 +84,7 @@ func (v *Volume) Probe() error {
 		if err := v.open(); err != nil {
 			return fmt.Errorf("open dead-letter volume: %w", err)
 		}
+		v.failing = errors.New("the volume has not been written since it was opened") // until the probe below
 	}
 	if err := v.checkDirectory(); err != nil {
 		return fmt.Errorf("open dead-letter volume: %w", err)
@@ -99,10 +100,20 @@ func (v *Volume) Probe() error {
 	if err == nil {
 		err = v.fs.SyncDir(v.dir)
 	}
-	if v.failing = err; err != nil {
+	if err != nil {
+		v.failing = err
 		return fmt.Errorf("probe dead-letter volume: %w", err)
 	}
+	v.works()
 	return nil
+}
+
+// works notes a successful write. An append may come before the next probe.
+func (v *Volume) works() {
+	if v.failing != nil {
+		v.log.Info("dead-letter volume works again")
+	}
+	v.failing = nil
 }
 
 func (v *Volume) maintainLocked() error {

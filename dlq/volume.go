@@ -299,7 +299,7 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 		}
 		return fmt.Errorf("append to dead-letter volume: %w", err)
 	}
-	v.failing = nil
+	v.works()
 	for i := range records {
 		v.count(&v.active, v.next, &records[i])
 	}

@@ -84,7 +84,6 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 			k.Logger.Error("dead-letter volume failed; this node is handing over its emitters", "error", err)
 			return
 		}
-		k.Logger.Info("dead-letter volume works again")
 	}
 	if err := k.Volume.Maintain(ctx); err != nil {
 		k.Logger.Warn("maintenance of the dead-letter volume failed", "error", err)
