@@ -47,7 +47,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	binary, upstream := prometheus(t), t.TempDir()
 	g, k := startGuarded(t, options{nodes: 1, single: true, env: counterEnv(t), more: tlsSection(newPKI(t), "accept")}, oneOfEach)
 	p, c, ctx := g.nodes[0], g.client(), context.Background()
-	refused := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1}`)
+	refused := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1},"filter":"event.id != ''"`)
 	_, err := c.PutChannel(ctx, "orders", channelSpec("orders", "", fileEmitter("files", "out", ""), refused), client.PutOptions{})
 	require.NoError(t, err)
 	_, err = c.Send(ctx, "orders", batch("w", 0, 1), batchType, client.SendOptions{})

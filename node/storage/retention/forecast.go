@@ -102,10 +102,11 @@ func (f *Forecast) sample(written int64) sample {
 // perSecond returns the rate of a counter that has grown by n since the sample.
 func (s sample) perSecond(n float64) float64 { return n / max(time.Since(s.at).Seconds(), 1) }
 
-// Log returns the part of the log that undelivered events and dead letters hold. The growth assumes that nothing can
-// be carried, which is the worst case.
+// Log returns the part of the log that undelivered events and dead letters hold, and the share that a lone channel
+// gets. The growth assumes that nothing can be carried, which is the worst case.
 func (f *Forecast) Log() Usage {
-	u := Usage{Bytes: uint64(f.log.SizeFrom(f.machine.Floor())), Limit: capacity(f.log.Stats())}
+	s := f.log.Stats()
+	u := Usage{Bytes: uint64(f.log.SizeFrom(f.machine.Floor())), Limit: capacity(s) - uint64(reserve(s))}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	u.PerSecond = f.mu.older.perSecond(float64(f.mu.written - f.mu.older.written))
@@ -146,7 +147,7 @@ var (
 	backlogDesc = prometheus.NewDesc("penstock_retention_backlog_ratio",
 		"Used share of retention.max_unresolved. At 1, on_unresolved applies.", []string{"channel", "emitter"}, nil)
 	heldDesc = prometheus.NewDesc("penstock_retention_held_ratio",
-		"Share of the log's space held by undelivered events and dead letters. At 1, new events are refused.", nil, nil)
+		"Log held by undelivered events and dead letters, as a part of what one channel may hold. At 1, its new events are refused.", nil, nil)
 	shareDesc = prometheus.NewDesc("penstock_share_held_ratio",
 		"Part of a shared resource that the channel holds: log, carried_ranges, dead_letters or retries. Absent at 0.", []string{"resource", "channel"}, nil)
 )

@@ -78,7 +78,7 @@ func TestForecastDividesTheFreeSpaceByTheRateOfSelectedEvents(t *testing.T) {
 		f.measure()
 		seconds, _ := f.Backlogs(c)["out"].SecondsLeft()
 		require.InEpsilon(t, 300_000/(float64(c.Bytes)/100/10)-10, seconds, 0.001)
-		require.Equal(t, Usage{Bytes: 21_000, Limit: 261_000, PerSecond: 2400}, f.Log())
+		require.Equal(t, Usage{Bytes: 21_000, Limit: 261_000 / 4 * 3, PerSecond: 2400}, f.Log())
 		for range 2 {
 			time.Sleep(rateWindow)
 			f.measure()
