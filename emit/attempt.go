@@ -169,7 +169,7 @@ const causePoison = "the event cannot be encoded for this destination"
 
 func (r *runner) onFailed(bs *batchState, res Result) {
 	res.Reason = oneLine(res.Reason)
-	r.failures.failed(res.Reason)
+	r.failures.failed(&res)
 
 	bs.attempts++
 	bs.unreported++

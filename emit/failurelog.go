@@ -5,12 +5,16 @@ import (
 	"time"
 
 	"penstock/emit/target"
+	"penstock/internal/delivery"
+	"penstock/internal/foreign"
 )
 
 // failureLog remembers why a destination fails, and logs the changes of its state. The loop goroutine owns it.
 type failureLog struct {
-	log      *slog.Logger
-	reason   string // of the latest failed attempt
+	log    *slog.Logger
+	reason string // of the latest failed attempt
+	// refusal is a plugin's message about its credentials. The log may have it, because it concerns no event.
+	refusal  foreign.Text
 	failing  bool
 	loggedAt time.Time
 	down     bool
@@ -20,14 +24,21 @@ type failureLog struct {
 const downAfter = 10 * time.Second
 
 // failed logs at most once a minute, because a destination may fail only some events.
-func (l *failureLog) failed(reason string) {
-	if l.reason = reason; !l.failing && time.Since(l.loggedAt) >= time.Minute {
+func (l *failureLog) failed(res *Result) {
+	l.reason, l.refusal = res.Reason, foreign.Text{}
+	if res.Class == delivery.ClassAuth && res.Status == 0 {
+		l.refusal = res.Body
+	}
+	if !l.failing && time.Since(l.loggedAt) >= time.Minute {
 		l.warn()
 	}
 }
 
 func (l *failureLog) warn(attrs ...any) {
 	l.failing, l.loggedAt = true, time.Now()
+	if l.refusal.Len() > 0 {
+		attrs = append(attrs, "refusal", l.refusal.For(true))
+	}
 	l.log.Warn("destination is failing", append([]any{"reason", l.reason}, attrs...)...)
 }
 
