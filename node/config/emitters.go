@@ -12,7 +12,7 @@ import (
 type Emitters struct {
 	SecretDirs  []string `yaml:"secret_dirs" reload:"true" sample:"/etc/penstock/secrets" doc:"directories whose files channels may use as secrets"`
 	SecretEnv   []string `yaml:"secret_env" reload:"true" sample:"PENSTOCK_SECRET_*" doc:"variables that channels may use as secrets; a final * matches any ending"`
-	FileDirs    []string `yaml:"file_dirs" doc:"directories below which file emitters may write, besides the data directory; empty allows all"`
+	FileDirs    []string `yaml:"file_dirs" sample:"# /srv/archive" doc:"directories below which file emitters may write, besides the data directory; empty allows all"`
 	DenyPrivate bool     `yaml:"deny_private" doc:"webhooks may connect to public internet addresses only, regardless of their spec"`
 }
 
