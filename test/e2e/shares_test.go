@@ -142,7 +142,7 @@ func TestSec03AHostileChannelFillsOnlyItsShareOfTheLog(t *testing.T) {
 		require.NotEqual(t, 507, status, answer)
 		return status == 429 && strings.Contains(answer, "share of the log")
 	})
-	held := func() float64 { return n.nodes[0].metric("penstock_retention_held_ratio") }
+	held := func() float64 { return n.nodes[0].metric("penstock_retention_held_ratio") / 2 } // a share is half of this log
 	for range scale(t, 20, 1) {
 		for held() < 0.69 { // a lap begins at 11/16 in so small a log
 			n.valid(128 << 10)
