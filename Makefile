@@ -11,7 +11,8 @@
 # make release         binaries, packages, images, SBOMs and checksums in dist/
 # make image, up, down the container image, and three nodes in Docker Compose
 #
-# You need Go, and a container engine for the last line. The targets install everything else from Debian's packages.
+# You need Go, and a container engine for the last line. test-systems, test-connect and test-kubernetes need Maven, npm and
+# micromamba, for real servers. The targets install everything else from Debian's packages.
 
 GO       ?= go
 REVISION := $(shell git describe --always --exclude '*' --dirty 2>/dev/null || echo unknown)
@@ -139,6 +140,7 @@ test-systems soak: connect-deps
 
 connect-deps: postgresql-installed bin/versitygw bin/duckdb bin/nats-server bin/kumo
 	@command -v kcat >/dev/null || { $(APT_INSTALL) kcat; }
+	tools/servers/install.sh kafka postgresql-15 postgresql-18 pgbouncer seaweedfs dynalite
 
 test-connect: build connect-deps bin/report
 	$(WITH_BINARY) GO=$(GO) test/connect.sh $(ARGS); $(THEN_LIST)

@@ -1,4 +1,4 @@
-// Package pgtest runs Debian's PostgreSQL for a test. Only tests import it.
+// Package pgtest runs PostgreSQL for a test. Only tests import it.
 package pgtest
 
 import (
@@ -24,7 +24,8 @@ const Password = "correct horse"
 // Server is one PostgreSQL cluster. Stop is an immediate shutdown, after which the server recovers as from a crash.
 type Server struct {
 	*suite.Process
-	Addr string
+	Addr    string
+	Version int
 	// Cert and Key are the server's certificate, and the client certificate of the role certified.
 	Cert, Key string
 
@@ -37,11 +38,25 @@ hostssl all certified all cert
 host all all all scram-sha-256
 `
 
-// New creates and starts a server.
-func New(t testing.TB) *Server {
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
-	require.NotEmpty(t, found, "make test-connect installs PostgreSQL")
-	s := &Server{t: t, bin: filepath.Dir(found[len(found)-1]), Addr: suite.FreeAddr(t)}
+// The oldest and the newest version of PostgreSQL that the tests use.
+const (
+	Oldest = 15
+	Newest = 18
+)
+
+// OnEachVersion runs test twice, with a new server of the oldest and of the newest version.
+func OnEachVersion(t *testing.T, test func(*testing.T, *Server)) {
+	for _, version := range []int{Oldest, Newest} {
+		t.Run(strconv.Itoa(version), func(t *testing.T) { test(t, NewOfVersion(t, version)) })
+	}
+}
+
+// New creates and starts a server of the oldest version.
+func New(t testing.TB) *Server { return NewOfVersion(t, Oldest) }
+
+// NewOfVersion creates and starts a server of the version Oldest or Newest.
+func NewOfVersion(t testing.TB, version int) *Server {
+	s := &Server{t: t, bin: suite.Installed(t, "postgresql-"+strconv.Itoa(version)) + "/bin", Addr: suite.FreeAddr(t), Version: version}
 	s.Cert, s.Key = suite.Certificate(t, "certified")
 
 	owner := owner(t)

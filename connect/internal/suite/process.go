@@ -55,6 +55,14 @@ func Binary(t testing.TB, name string) string {
 	return path
 }
 
+// Installed returns the directory into which tools/servers/install.sh has put a server.
+func Installed(t testing.TB, name string) string {
+	t.Helper()
+	dir, err := filepath.EvalSymlinks(filepath.Join(filepath.Dir(os.Getenv("PENSTOCK_BINARY")), "servers", name))
+	require.NoError(t, err, "make test-connect installs %s and sets PENSTOCK_BINARY", name)
+	return dir
+}
+
 // Process is a server that a test can crash and start again. It never outlives the test.
 type Process struct {
 	// Set these before Start.

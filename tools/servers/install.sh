@@ -1,0 +1,66 @@
+#!/usr/bin/env bash
+# Installs the real servers that tests start: tools/servers/install.sh NAME...
+# Each one appears as bin/servers/NAME. Nothing runs as a service. A server that is there already costs no time.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+declare -A versions=(
+	[kafka]=4.4.0
+	[postgresql-15]=15
+	[postgresql-18]=18.6
+	[pgbouncer]=debian
+	[seaweedfs]=4.18
+	[dynalite]=4.0.0
+)
+
+# PostgreSQL refuses to run as root, and its own user may be unable to enter root's clone.
+if [ "$(id -u)" = 0 ]; then store=/opt/penstock-test-servers; else store=$PWD/bin/store; fi
+
+need() {
+	command -v "$1" >/dev/null || { echo "installing $name needs $1: $2" >&2; exit 1; }
+}
+
+from_conda() {
+	need micromamba "https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html"
+	micromamba create --yes --quiet --prefix "$dir" --override-channels --channel conda-forge "$@"
+}
+
+# from_debian only unpacks, because the packages would start their services.
+from_debian() {
+	mkdir -p "$dir"
+	apt-get update -q >/dev/null || true # only root can, and the lists may be recent enough
+	(cd "$dir" && apt-get download -q "$@" >/dev/null 2>&1 && for package in *.deb; do dpkg -x "$package" .; done && rm ./*.deb)
+}
+
+fetch() {
+	case $name in
+	kafka)
+		need mvn "apt-get install maven"
+		mvn --quiet --batch-mode --file tools/servers/pom.xml -Dkafka="$version" -DoutputDirectory="$dir" \
+			org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
+		;;
+	postgresql-15)
+		if [ -x /usr/lib/postgresql/15/bin/initdb ]; then ln -s /usr/lib/postgresql/15 "$dir"; else from_conda postgresql=15; fi
+		;;
+	postgresql-18) from_conda "postgresql=$version" ;;
+	pgbouncer) from_debian pgbouncer $(apt-cache depends pgbouncer | grep -oE 'libevent-[0-9a-z.-]+|libc-?ares2') ;;
+	seaweedfs) from_conda "seaweedfs=$version" ;;
+	dynalite)
+		need npm "apt-get install npm"
+		npm install --silent --no-package-lock --prefix "$dir" "dynalite@$version"
+		;;
+	esac
+}
+
+mkdir -p "$store" bin/servers
+for name in "$@"; do
+	version=${versions[$name]:?no such server}
+	dir=$store/$name-$version
+	if [ ! -e "$dir.complete" ]; then
+		echo "installing $name in $dir"
+		rm -rf "$dir"
+		fetch
+		touch "$dir.complete"
+	fi
+	ln -sfn "$dir" "bin/servers/$name"
+done
