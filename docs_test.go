@@ -141,9 +141,9 @@ func defined(t *testing.T, document, pattern string) map[string]bool {
 var (
 	section    = regexp.MustCompile(`\bDESIGN (\d+(?:\.\d+)?(?:, \d+\.\d+)*|\w+)`)
 	ruleNumber = regexp.MustCompile(`\b(?:I\d{1,2}|P\d)\b`)
-	caseNumber = regexp.MustCompile(`\b(?:(?:[BFHQRS]|Sec)\d\d|[KL]\d{1,2})\b`)
+	caseNumber = regexp.MustCompile(`\b(?:(?:[BFHQRSX]|Sec)\d\d|[KL]\d{1,2})\b`)
 	// caseTest is a test named after its case, or after several.
-	caseTest = regexp.MustCompile(`^Test((?:(?:[BFHQRS]|Sec)\d\d|[KL]\d{1,2})+)[A-Z]`)
+	caseTest = regexp.MustCompile(`^Test((?:(?:[BFHQRSX]|Sec)\d\d|[KL]\d{1,2})+)[A-Z]`)
 )
 
 func TestCitedSectionsAndNumbersCanBeLookedUp(t *testing.T) {

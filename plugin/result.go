@@ -32,6 +32,18 @@ func Checked(subject string, err error) *Finding {
 	return &Finding{Subject: subject, Ok: true}
 }
 
+// Warning is the finding for a step that has not failed, but that could not be tested or has shown a risk.
+func Warning(subject string, err error) *Finding {
+	return &Finding{Subject: subject, Ok: true, Warning: true, Detail: message(err)}
+}
+
+// Gap marks the error of a source's Open or Read that says which records may be missing. The source then stays
+// failing until an operator decides. If the operator accepts the loss, the next Open has SkipGap.
+func Gap(err error) error { return classified{err, codes.DataLoss} }
+
+// IsGap reports whether err has the mark of Gap, on either side of the socket.
+func IsGap(err error) bool { return status.Code(err) == codes.DataLoss }
+
 // Permanent marks an error that another attempt would meet too. The mark survives wrapping. Unmarked errors are transient.
 func Permanent(err error) error { return classified{err, codes.FailedPrecondition} }
 

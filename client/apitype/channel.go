@@ -92,6 +92,8 @@ type Finding struct {
 	Subject string `json:"subject"`
 	OK      bool   `json:"ok"`
 	Detail  string `json:"detail,omitempty"`
+	// Warning means that the step has not failed, but could not be tested or has shown a risk. OK is set too.
+	Warning bool `json:"warning,omitempty"`
 }
 
 // PauseState is the answer to a pause or resume. Either Emitter or Source is set.

@@ -81,20 +81,23 @@ func printChecks(w io.Writer, checks []apitype.ConnectorCheck) {
 			row(w, "it has no plugins")
 		}
 		for _, f := range check.Findings {
-			printFinding(w, f.OK, f.Path, f.Subject, f.Detail)
+			printFinding(w, f)
 		}
 	}
 }
 
-func printFinding(w io.Writer, ok bool, of, subject, detail string) {
-	result := "FAILED"
-	if ok {
-		result = "ok"
+func printFinding(w io.Writer, f apitype.Finding) {
+	result := "ok"
+	switch {
+	case !f.OK:
+		result = "FAILED"
+	case f.Warning:
+		result = "warning"
 	}
-	if detail != "" {
-		subject += ": " + detail
+	if f.Detail != "" {
+		f.Subject += ": " + f.Detail
 	}
-	row(w, result, of, subject)
+	row(w, result, f.Path, f.Subject)
 }
 
 func conformanceCommand(a *app) *cobra.Command {
@@ -121,7 +124,7 @@ acknowledges some, and finally cleans up as for a deleted source.`,
 			}
 			return errors.Join(err, a.print(map[string]any{"results": results}, func(w io.Writer) {
 				for _, r := range results {
-					printFinding(w, r.OK, r.Role, r.Rule, r.Detail)
+					printFinding(w, apitype.Finding{OK: r.OK, Path: r.Role, Subject: r.Rule, Detail: r.Detail})
 				}
 			}))
 		},

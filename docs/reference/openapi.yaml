@@ -1651,6 +1651,8 @@ components:
           type: string
         subject:
           type: string
+        warning:
+          type: boolean
       type: object
     Health:
       properties:

@@ -121,7 +121,9 @@ func (c *pluginChecker) checkOne(ctx context.Context, u pluginUse) (found []apit
 		if len(found) == maxFindings {
 			return found, fmt.Errorf("%d findings, more than %d", len(answer.Findings), maxFindings)
 		}
-		found = append(found, apitype.Finding{Path: u.path, Subject: p.Text(f.Subject).For(true), OK: f.Ok, Detail: p.Text(f.Detail).For(true)})
+		found = append(found, apitype.Finding{
+			Path: u.path, Subject: p.Text(f.Subject).For(true), OK: f.Ok, Warning: f.Ok && f.Warning, Detail: p.Text(f.Detail).For(true),
+		})
 	}
 	return found, c.exact(u, d)
 }

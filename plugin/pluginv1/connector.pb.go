@@ -385,8 +385,11 @@ type Description struct {
 	DedupWindowMs uint64 `protobuf:"varint,3,opt,name=dedup_window_ms,json=dedupWindowMs,proto3" json:"dedup_window_ms,omitempty"`
 	// The sink serves Schema.
 	PreparesSchemas bool `protobuf:"varint,4,opt,name=prepares_schemas,json=preparesSchemas,proto3" json:"prepares_schemas,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The sink recognises repeats event by event, and asks for several waiting batches in one attempt. Then a backlog
+	// drains at the speed of full batches, however far away the destination is. EXACTNESS_OVERWRITE does not allow this.
+	JoinsBatches  bool `protobuf:"varint,5,opt,name=joins_batches,json=joinsBatches,proto3" json:"joins_batches,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Description) Reset() {
@@ -447,6 +450,13 @@ func (x *Description) GetPreparesSchemas() bool {
 	return false
 }
 
+func (x *Description) GetJoinsBatches() bool {
+	if x != nil {
+		return x.JoinsBatches
+	}
+	return false
+}
+
 // Finding is the result of one step of a check.
 type Finding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -454,7 +464,9 @@ type Finding struct {
 	Subject string `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
 	Ok      bool   `protobuf:"varint,2,opt,name=ok,proto3" json:"ok,omitempty"`
 	// The observation, in the other system's own terms, and the remedy.
-	Detail        string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	Detail string `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	// The step has not failed, so ok is set too. But it could not be tested, or detail names a risk.
+	Warning       bool `protobuf:"varint,4,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -508,6 +520,13 @@ func (x *Finding) GetDetail() string {
 		return x.Detail
 	}
 	return ""
+}
+
+func (x *Finding) GetWarning() bool {
+	if x != nil {
+		return x.Warning
+	}
+	return false
 }
 
 type CheckResponse struct {
@@ -796,16 +815,18 @@ const file_connector_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\a \x01(\x04R\n" +
 	"generation\x12\x14\n" +
-	"\x05epoch\x18\b \x01(\x04R\x05epoch\"\xb7\x01\n" +
+	"\x05epoch\x18\b \x01(\x04R\x05epoch\"\xdc\x01\n" +
 	"\vDescription\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12;\n" +
 	"\texactness\x18\x02 \x01(\x0e2\x1d.penstock.plugin.v1.ExactnessR\texactness\x12&\n" +
 	"\x0fdedup_window_ms\x18\x03 \x01(\x04R\rdedupWindowMs\x12)\n" +
-	"\x10prepares_schemas\x18\x04 \x01(\bR\x0fpreparesSchemas\"K\n" +
+	"\x10prepares_schemas\x18\x04 \x01(\bR\x0fpreparesSchemas\x12#\n" +
+	"\rjoins_batches\x18\x05 \x01(\bR\fjoinsBatches\"e\n" +
 	"\aFinding\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x0e\n" +
 	"\x02ok\x18\x02 \x01(\bR\x02ok\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"H\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x18\n" +
+	"\awarning\x18\x04 \x01(\bR\awarning\"H\n" +
 	"\rCheckResponse\x127\n" +
 	"\bfindings\x18\x01 \x03(\v2\x1b.penstock.plugin.v1.FindingR\bfindings\"\x93\x01\n" +
 	"\x0eGaugesResponse\x12F\n" +

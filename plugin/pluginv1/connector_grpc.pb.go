@@ -31,7 +31,8 @@ const (
 // Every plugin serves Connector. A process works for one source or one emitter.
 //
 // A call of any service fails with a gRPC status whose message an operator can act on. The codes UNAUTHENTICATED and
-// PERMISSION_DENIED mean the class auth. INVALID_ARGUMENT and FAILED_PRECONDITION mean permanent. All others are transient.
+// PERMISSION_DENIED mean the class auth. INVALID_ARGUMENT and FAILED_PRECONDITION mean permanent. DATA_LOSS from a source
+// reports a gap. All others are transient.
 type ConnectorClient interface {
 	// Describe validates the configuration and declares the connector's abilities. It must not use the network.
 	Describe(ctx context.Context, in *Instance, opts ...grpc.CallOption) (*Description, error)
@@ -86,7 +87,8 @@ func (c *connectorClient) Gauges(ctx context.Context, in *Empty, opts ...grpc.Ca
 // Every plugin serves Connector. A process works for one source or one emitter.
 //
 // A call of any service fails with a gRPC status whose message an operator can act on. The codes UNAUTHENTICATED and
-// PERMISSION_DENIED mean the class auth. INVALID_ARGUMENT and FAILED_PRECONDITION mean permanent. All others are transient.
+// PERMISSION_DENIED mean the class auth. INVALID_ARGUMENT and FAILED_PRECONDITION mean permanent. DATA_LOSS from a source
+// reports a gap. All others are transient.
 type ConnectorServer interface {
 	// Describe validates the configuration and declares the connector's abilities. It must not use the network.
 	Describe(context.Context, *Instance) (*Description, error)

@@ -187,7 +187,7 @@ func (x *Delivery) GetEvent() *Event {
 type SinkBatch struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The id is the same in every attempt and replay. An attempt may have fewer events than the one before, and after a
-	// crash more again.
+	// crash more again. With joins_batches, it is the id of the first of the joined batches.
 	CompactionId string `protobuf:"bytes,1,opt,name=compaction_id,json=compactionId,proto3" json:"compaction_id,omitempty"`
 	// In ascending order of seq, never empty.
 	Deliveries []*Delivery `protobuf:"bytes,2,rep,name=deliveries,proto3" json:"deliveries,omitempty"`

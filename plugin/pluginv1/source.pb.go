@@ -94,8 +94,11 @@ type OpenSourceRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Instance *Instance              `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`
 	// The last committed checkpoint. Empty at the first start.
-	Checkpoint    []byte    `protobuf:"bytes,2,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
-	Offsets       []*Offset `protobuf:"bytes,3,rep,name=offsets,proto3" json:"offsets,omitempty"`
+	Checkpoint []byte    `protobuf:"bytes,2,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	Offsets    []*Offset `protobuf:"bytes,3,rep,name=offsets,proto3" json:"offsets,omitempty"`
+	// An operator has accepted the loss. The source passes the gaps that exist now, but no later one, and goes on at the
+	// earliest place that it can. Its first batch has the new checkpoint, even without records. That commit ends this.
+	SkipGap       bool `protobuf:"varint,4,opt,name=skip_gap,json=skipGap,proto3" json:"skip_gap,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -149,6 +152,13 @@ func (x *OpenSourceRequest) GetOffsets() []*Offset {
 		return x.Offsets
 	}
 	return nil
+}
+
+func (x *OpenSourceRequest) GetSkipGap() bool {
+	if x != nil {
+		return x.SkipGap
+	}
+	return false
 }
 
 type ReadRequest struct {
@@ -410,13 +420,14 @@ const file_source_proto_rawDesc = "" +
 	"\tpartition\x18\x01 \x01(\tR\tpartition\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
 	"\x06record\x18\x03 \x01(\x04R\x06record\x12\x16\n" +
-	"\x06closed\x18\x04 \x01(\bR\x06closed\"\xa3\x01\n" +
+	"\x06closed\x18\x04 \x01(\bR\x06closed\"\xbe\x01\n" +
 	"\x11OpenSourceRequest\x128\n" +
 	"\binstance\x18\x01 \x01(\v2\x1c.penstock.plugin.v1.InstanceR\binstance\x12\x1e\n" +
 	"\n" +
 	"checkpoint\x18\x02 \x01(\fR\n" +
 	"checkpoint\x124\n" +
-	"\aoffsets\x18\x03 \x03(\v2\x1a.penstock.plugin.v1.OffsetR\aoffsets\"k\n" +
+	"\aoffsets\x18\x03 \x03(\v2\x1a.penstock.plugin.v1.OffsetR\aoffsets\x12\x19\n" +
+	"\bskip_gap\x18\x04 \x01(\bR\askipGap\"k\n" +
 	"\vReadRequest\x12\x1f\n" +
 	"\vmax_records\x18\x01 \x01(\rR\n" +
 	"maxRecords\x12\x1b\n" +

@@ -31,6 +31,10 @@ const (
 //
 // Source reads events from another system. It keeps no durable state. After any failed call the host ends the
 // process, starts a new one and opens it at the last committed checkpoint.
+//
+// A gap is a place where records may be missing: the other system has deleted unread records, or it has another history
+// than the one that the checkpoint belongs to. Open or Read then fails with DATA_LOSS, before any checkpoint passes the
+// gap, and the message says what may be missing. The host commits that, and starts no process until an operator decides.
 type SourceClient interface {
 	// Open is called once, before Read.
 	Open(ctx context.Context, in *OpenSourceRequest, opts ...grpc.CallOption) (*Empty, error)
@@ -98,6 +102,10 @@ func (c *sourceClient) Cleanup(ctx context.Context, in *Instance, opts ...grpc.C
 //
 // Source reads events from another system. It keeps no durable state. After any failed call the host ends the
 // process, starts a new one and opens it at the last committed checkpoint.
+//
+// A gap is a place where records may be missing: the other system has deleted unread records, or it has another history
+// than the one that the checkpoint belongs to. Open or Read then fails with DATA_LOSS, before any checkpoint passes the
+// gap, and the message says what may be missing. The host commits that, and starts no process until an operator decides.
 type SourceServer interface {
 	// Open is called once, before Read.
 	Open(context.Context, *OpenSourceRequest) (*Empty, error)

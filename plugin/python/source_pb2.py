@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 import connector_pb2 as connector__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x0csource.proto\x12\x12penstock.plugin.v1\x1a\x0f\x63onnector.proto\"M\n\x06Offset\x12\x11\n\tpartition\x18\x01 \x01(\t\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x0e\n\x06record\x18\x03 \x01(\x04\x12\x0e\n\x06\x63losed\x18\x04 \x01(\x08\"\x84\x01\n\x11OpenSourceRequest\x12.\n\x08instance\x18\x01 \x01(\x0b\x32\x1c.penstock.plugin.v1.Instance\x12\x12\n\ncheckpoint\x18\x02 \x01(\x0c\x12+\n\x07offsets\x18\x03 \x03(\x0b\x32\x1a.penstock.plugin.v1.Offset\"J\n\x0bReadRequest\x12\x13\n\x0bmax_records\x18\x01 \x01(\r\x12\x11\n\tmax_bytes\x18\x02 \x01(\r\x12\x13\n\x0bmax_wait_ms\x18\x03 \x01(\r\"B\n\x06Record\x12(\n\x05\x65vent\x18\x01 \x01(\x0b\x32\x19.penstock.plugin.v1.Event\x12\x0e\n\x06poison\x18\x02 \x01(\t\"\x8c\x01\n\x0bSourceBatch\x12+\n\x07records\x18\x01 \x03(\x0b\x32\x1a.penstock.plugin.v1.Record\x12\x12\n\ncheckpoint\x18\x02 \x01(\x0c\x12+\n\x07offsets\x18\x03 \x03(\x0b\x32\x1a.penstock.plugin.v1.Offset\x12\x0f\n\x07receipt\x18\x04 \x01(\x0c\"^\n\nAckRequest\x12\x12\n\ncheckpoint\x18\x01 \x01(\x0c\x12+\n\x07offsets\x18\x02 \x03(\x0b\x32\x1a.penstock.plugin.v1.Offset\x12\x0f\n\x07receipt\x18\x03 \x01(\x0c\x32\xa2\x02\n\x06Source\x12H\n\x04Open\x12%.penstock.plugin.v1.OpenSourceRequest\x1a\x19.penstock.plugin.v1.Empty\x12H\n\x04Read\x12\x1f.penstock.plugin.v1.ReadRequest\x1a\x1f.penstock.plugin.v1.SourceBatch\x12@\n\x03\x41\x63k\x12\x1e.penstock.plugin.v1.AckRequest\x1a\x19.penstock.plugin.v1.Empty\x12\x42\n\x07\x43leanup\x12\x1c.penstock.plugin.v1.Instance\x1a\x19.penstock.plugin.v1.EmptyB\x1aZ\x18penstock/plugin/pluginv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x0csource.proto\x12\x12penstock.plugin.v1\x1a\x0f\x63onnector.proto\"M\n\x06Offset\x12\x11\n\tpartition\x18\x01 \x01(\t\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x0e\n\x06record\x18\x03 \x01(\x04\x12\x0e\n\x06\x63losed\x18\x04 \x01(\x08\"\x96\x01\n\x11OpenSourceRequest\x12.\n\x08instance\x18\x01 \x01(\x0b\x32\x1c.penstock.plugin.v1.Instance\x12\x12\n\ncheckpoint\x18\x02 \x01(\x0c\x12+\n\x07offsets\x18\x03 \x03(\x0b\x32\x1a.penstock.plugin.v1.Offset\x12\x10\n\x08skip_gap\x18\x04 \x01(\x08\"J\n\x0bReadRequest\x12\x13\n\x0bmax_records\x18\x01 \x01(\r\x12\x11\n\tmax_bytes\x18\x02 \x01(\r\x12\x13\n\x0bmax_wait_ms\x18\x03 \x01(\r\"B\n\x06Record\x12(\n\x05\x65vent\x18\x01 \x01(\x0b\x32\x19.penstock.plugin.v1.Event\x12\x0e\n\x06poison\x18\x02 \x01(\t\"\x8c\x01\n\x0bSourceBatch\x12+\n\x07records\x18\x01 \x03(\x0b\x32\x1a.penstock.plugin.v1.Record\x12\x12\n\ncheckpoint\x18\x02 \x01(\x0c\x12+\n\x07offsets\x18\x03 \x03(\x0b\x32\x1a.penstock.plugin.v1.Offset\x12\x0f\n\x07receipt\x18\x04 \x01(\x0c\"^\n\nAckRequest\x12\x12\n\ncheckpoint\x18\x01 \x01(\x0c\x12+\n\x07offsets\x18\x02 \x03(\x0b\x32\x1a.penstock.plugin.v1.Offset\x12\x0f\n\x07receipt\x18\x03 \x01(\x0c\x32\xa2\x02\n\x06Source\x12H\n\x04Open\x12%.penstock.plugin.v1.OpenSourceRequest\x1a\x19.penstock.plugin.v1.Empty\x12H\n\x04Read\x12\x1f.penstock.plugin.v1.ReadRequest\x1a\x1f.penstock.plugin.v1.SourceBatch\x12@\n\x03\x41\x63k\x12\x1e.penstock.plugin.v1.AckRequest\x1a\x19.penstock.plugin.v1.Empty\x12\x42\n\x07\x43leanup\x12\x1c.penstock.plugin.v1.Instance\x1a\x19.penstock.plugin.v1.EmptyB\x1aZ\x18penstock/plugin/pluginv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'source_pb2', globals())
@@ -25,15 +25,15 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _OFFSET._serialized_start=53
   _OFFSET._serialized_end=130
   _OPENSOURCEREQUEST._serialized_start=133
-  _OPENSOURCEREQUEST._serialized_end=265
-  _READREQUEST._serialized_start=267
-  _READREQUEST._serialized_end=341
-  _RECORD._serialized_start=343
-  _RECORD._serialized_end=409
-  _SOURCEBATCH._serialized_start=412
-  _SOURCEBATCH._serialized_end=552
-  _ACKREQUEST._serialized_start=554
-  _ACKREQUEST._serialized_end=648
-  _SOURCE._serialized_start=651
-  _SOURCE._serialized_end=941
+  _OPENSOURCEREQUEST._serialized_end=283
+  _READREQUEST._serialized_start=285
+  _READREQUEST._serialized_end=359
+  _RECORD._serialized_start=361
+  _RECORD._serialized_end=427
+  _SOURCEBATCH._serialized_start=430
+  _SOURCEBATCH._serialized_end=570
+  _ACKREQUEST._serialized_start=572
+  _ACKREQUEST._serialized_end=666
+  _SOURCE._serialized_start=669
+  _SOURCE._serialized_end=959
 # @@protoc_insertion_point(module_scope)
