@@ -113,6 +113,15 @@ func (c *Client) PauseSource(ctx context.Context, channel, source string, paused
 	return c.change(ctx, http.MethodPost, path("sources", channel, source, pauseVerb(paused)), nil, apitype.ReasonRequest{Reason: reason}, nil)
 }
 
+// DecideGap starts a source that has stopped at a gap. With skip it accepts the loss. Otherwise the source checks again.
+func (c *Client) DecideGap(ctx context.Context, channel, source string, skip bool, reason string) error {
+	verb := "retry"
+	if skip {
+		verb = "skip"
+	}
+	return c.change(ctx, http.MethodPost, path("sources", channel, source, verb), nil, apitype.ReasonRequest{Reason: reason}, nil)
+}
+
 func pauseVerb(paused bool) string {
 	if paused {
 		return "pause"

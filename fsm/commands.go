@@ -29,6 +29,8 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindSourceForget:  {rule: apply((*state).forgetSource), needs: feature{level: 4, name: "the cleanup of a source"}},
 	command.KindVerdicts:      {rule: apply((*state).applyVerdicts), needs: feature{level: 4, name: "filtering"}, heavy: true},
 	command.KindRemovedNodes:  {rule: apply((*state).setRemovedNodes), needs: feature{level: 5, name: "the list of removed nodes"}},
+	command.KindSourceGap:     {rule: apply((*state).openGap), needs: feature{level: 5, name: "the gap of a source"}},
+	command.KindGapDecision:   {rule: apply((*state).decideGap), needs: feature{level: 5, name: "the gap of a source"}},
 }
 
 // commandDef says how the state machine treats one kind of command.

@@ -23,10 +23,11 @@ type source struct {
 	channelIndex uint64
 	active       bool // false once the source is removed
 	removedAt    int64
-	revision     uint64 // rises with each change of the spec, and with the removal
+	revision     uint64 // rises with each change of the spec, with the removal, and when a gap is found or decided
 	canonical    []byte // its part of the channel's canonical spec
 	spec         spec.Source
 	progress     SourceProgress
+	gap          Gap
 }
 
 // SourceProgress is the result of all committed requests of a source.
@@ -120,8 +121,9 @@ type SourceInfo struct {
 	SourceProgress
 	Index        uint64 // creation index
 	ChannelIndex uint64
-	Revision     uint64 // rises with each change of Spec or Removed
+	Revision     uint64 // rises with each change of Spec or Removed, and when a gap is found or decided
 	Spec         spec.Source
+	Gap          Gap
 	Removed      bool  // only the cleanup upstream remains
 	RemovedAt    int64 // a stamp
 }
@@ -147,20 +149,20 @@ func (m *Machine) Source(index uint64) (SourceInfo, bool) {
 	return x.info(), true
 }
 
-// ResumePoint returns a source's progress and its offsets as of the same request. It reports false for a removed source.
-func (m *Machine) ResumePoint(index uint64) (SourceProgress, []command.PartitionOffset, bool) {
+// ResumePoint returns a source and its offsets as of the same request. It reports false for a removed source.
+func (m *Machine) ResumePoint(index uint64) (SourceInfo, []command.PartitionOffset, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	x := m.mu.sources.at(index)
 	if x == nil || !x.active {
-		return SourceProgress{}, nil, false
+		return SourceInfo{}, nil, false
 	}
-	return x.progress, m.mu.channels[x.channelIndex].offsetsOf(x.spec.Name), true
+	return x.info(), m.mu.channels[x.channelIndex].offsetsOf(x.spec.Name), true
 }
 
 func (x *source) info() SourceInfo {
 	return SourceInfo{
 		Ownership: x.ownership(), SourceProgress: x.progress, Index: x.index, ChannelIndex: x.channelIndex,
-		Revision: x.revision, Spec: x.spec, Removed: !x.active, RemovedAt: x.removedAt,
+		Revision: x.revision, Spec: x.spec, Gap: x.gap, Removed: !x.active, RemovedAt: x.removedAt,
 	}
 }

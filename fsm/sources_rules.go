@@ -89,8 +89,7 @@ func (s *state) removeSources(c *channel, stays func(name string) bool) {
 			c.offsetEdits++
 		}
 		x.active, x.removedAt = false, s.stamp
-		x.revision++
-		s.markSource(x)
+		s.changeGap(x, Gap{})
 		if x.paused {
 			s.dropSource(x)
 		}
@@ -129,6 +128,7 @@ func (s *state) applySourceRequest(req command.SourceRequest) (command.RequestRe
 	for _, o := range req.Offsets {
 		s.mergeOffset(s.channels[x.channelIndex], &event.Offset{Source: x.spec.Name, Partition: o.Partition, SourceOffset: o.SourceOffset})
 	}
+	s.setGap(x, Gap{})
 	p := &x.progress
 	p.LastRequest, p.LastStamp = req.ID, s.stamp
 	if len(req.Checkpoint) > 0 {
@@ -150,7 +150,7 @@ func fence(x *source, c *channel, req *command.SourceRequest) command.Status {
 		return command.StaleEpoch
 	case x.progress.LastRequest == req.ID:
 		return command.AlreadyClosed
-	case x.progress.LastRequest != req.After:
+	case x.progress.LastRequest != req.After, x.gap.Open:
 		return command.VersionMismatch
 	}
 	partitions := len(c.offsets)

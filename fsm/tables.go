@@ -42,6 +42,7 @@ const (
 	tableCheckpoints  table = 28
 	tableRouting      table = 29
 	tableRemovedNodes table = 30
+	tableGaps         table = 31
 
 	tableEnd table = iota + 1 // one more than the lines above
 )
@@ -80,6 +81,7 @@ var tables = [tableEnd]tableDef{
 	tableCheckpoints:  global("checkpoints", appendSourceProgress, readSourceProgress),
 	tableRouting:      perEmitter("routing", appendRouting, readRouting, markEmitterRow),
 	tableRemovedNodes: global("removed", appendRemovedNodes, readRemovedNodes),
+	tableGaps:         global("gaps", appendGap, readGap),
 }
 
 // tableDef connects a table to the state. Build it with global, perChannel or perEmitter.

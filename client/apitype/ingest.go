@@ -82,6 +82,15 @@ type Source struct {
 	Duplicates uint64             `json:"duplicates"`
 	Poisoned   uint64             `json:"poisoned"`
 	LastCommit time.Time          `json:"last_commit,omitzero"`
+	// GapSince is set while the source has stopped at a gap, and waits for an operator.
+	GapSince time.Time `json:"gap_since,omitzero"`
+}
+
+// GapDecision is the answer to a skip or a retry of a source that has stopped at a gap.
+type GapDecision struct {
+	Channel string `json:"channel"`
+	Source  string `json:"source"`
+	Skip    bool   `json:"skip"`
 }
 
 // SourceList has the sources of a channel.

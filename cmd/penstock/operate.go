@@ -156,39 +156,41 @@ func (a *app) emitterCommand() *cobra.Command {
 	return c
 }
 
-type pauseFunc func(c *client.Client, ctx context.Context, channel, name string, paused bool, reason string) error
-
 // pauseCommands returns pause and resume for emitters or for sources.
-func pauseCommands(a *app, kind, pauseHelp string, set pauseFunc) (all []*cobra.Command) {
-	target := "CHANNEL/" + strings.ToUpper(kind)
-	for _, verb := range []struct {
-		use, short string
-		paused     bool
-	}{
-		{"pause", pauseHelp, true},
-		{"resume", "Resume a paused " + kind, false},
-	} {
-		var reason string
-		sub := &cobra.Command{
-			Use: verb.use + " " + target, Short: verb.short, Args: args(cobra.ExactArgs(1)),
-			RunE: func(cmd *cobra.Command, list []string) error {
-				channel, name, ok := strings.Cut(list[0], "/")
-				if !ok || channel == "" || name == "" {
-					return usageError{fmt.Errorf("%q: want %s", list[0], target)}
-				}
-				c, err := a.connect()
-				if err != nil {
-					return err
-				}
-				defer c.Close()
-				if err := set(c, cmd.Context(), channel, name, verb.paused, reason); err != nil {
-					return err
-				}
-				return a.print(map[string]any{"channel": channel, kind: name, "paused": verb.paused}, func(w io.Writer) { row(w, verb.use, list[0], "done") })
-			},
-		}
-		sub.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
-		all = append(all, sub)
+func pauseCommands(a *app, kind, pauseHelp string, set setFlag) []*cobra.Command {
+	paused := flagOf{kind: kind, name: "paused", set: set}
+	return []*cobra.Command{paused.command(a, "pause", pauseHelp, true), paused.command(a, "resume", "Resume a paused "+kind, false)}
+}
+
+type setFlag func(c *client.Client, ctx context.Context, channel, name string, value bool, reason string) error
+
+// flagOf is a yes or no that an operator sets for an emitter or a source, with one command for each value.
+type flagOf struct {
+	kind, name string
+	set        setFlag
+}
+
+func (f flagOf) command(a *app, verb, help string, value bool) *cobra.Command {
+	var reason string
+	target := "CHANNEL/" + strings.ToUpper(f.kind)
+	sub := &cobra.Command{
+		Use: verb + " " + target, Short: help, Args: args(cobra.ExactArgs(1)),
+		RunE: func(cmd *cobra.Command, list []string) error {
+			channel, name, ok := strings.Cut(list[0], "/")
+			if !ok || channel == "" || name == "" {
+				return usageError{fmt.Errorf("%q: want %s", list[0], target)}
+			}
+			c, err := a.connect()
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if err := f.set(c, cmd.Context(), channel, name, value, reason); err != nil {
+				return err
+			}
+			return a.print(map[string]any{"channel": channel, f.kind: name, f.name: value}, func(w io.Writer) { row(w, verb, list[0], "done") })
+		},
 	}
-	return all
+	sub.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
+	return sub
 }

@@ -16,8 +16,13 @@ import (
 )
 
 func sourceCommand(a *app) *cobra.Command {
-	c := group(&cobra.Command{Use: "source", Short: "List, pause and resume sources"})
+	c := group(&cobra.Command{Use: "source", Short: "List, pause and resume sources, and decide on their gaps"})
 	c.AddCommand(pauseCommands(a, "source", "Pause a source; it keeps its checkpoint", (*client.Client).PauseSource)...)
+	skip := flagOf{kind: "source", name: "skip", set: (*client.Client).DecideGap}
+	c.AddCommand(
+		skip.command(a, "skip", "Accept the loss at the gap where a source has stopped, and go on behind it", true),
+		skip.command(a, "retry", "Check the gap of a source again, after the other system was repaired", false),
+	)
 	c.AddCommand(&cobra.Command{
 		Use: "list CHANNEL", Short: "Show the state of a channel's sources", Args: args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {

@@ -1165,6 +1165,74 @@ paths:
           $ref: '#/components/responses/Problem'
       security:
         - token: []
+  /v1/sources/{channel}/{source}/retry:
+    post:
+      description: Needs operator.
+      parameters:
+        - in: path
+          name: channel
+          required: true
+          schema:
+            type: string
+        - in: path
+          name: source
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ReasonRequest'
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/GapDecision'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
+  /v1/sources/{channel}/{source}/skip:
+    post:
+      description: Needs operator.
+      parameters:
+        - in: path
+          name: channel
+          required: true
+          schema:
+            type: string
+        - in: path
+          name: source
+          required: true
+          schema:
+            type: string
+        - in: query
+          name: timeout
+          schema:
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ReasonRequest'
+      responses:
+        2XX:
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/GapDecision'
+          description: Success.
+        default:
+          $ref: '#/components/responses/Problem'
+      security:
+        - token: []
 components:
   responses:
     Problem:
@@ -1654,6 +1722,15 @@ components:
         warning:
           type: boolean
       type: object
+    GapDecision:
+      properties:
+        channel:
+          type: string
+        skip:
+          type: boolean
+        source:
+          type: string
+      type: object
     Health:
       properties:
         node_id:
@@ -2135,6 +2212,8 @@ components:
         failures:
           format: int64
           type: integer
+        gap_since:
+          type: string
         gauges:
           additionalProperties:
             type: number

@@ -53,6 +53,8 @@ func samples() map[string]Command {
 		"carry": Carry{ChannelIndex: 7, First: 40, Old: 9,
 			Spans: []Span{{p(5, 6), 2, 1_700_000_000_000_000_000}, {p(5, 9), 1, 1_700_000_000_000_000_000}, {p(1<<33, 0), 300, -1}}, Body: []byte("\x01an event batch")},
 		"removed-nodes": RemovedNodes{Names: []string{"n4", "prod-2"}},
+		"source-gap":    SourceGap{Source: 7, Epoch: 2, Revision: 3, Text: "offsets 5 to 9 are gone"},
+		"gap-decision":  GapDecision{Source: 7, Revision: 4, Skip: true},
 		"dedup-bound":   DedupBound{Bytes: 1 << 30},
 		"yield":         Yield{Index: 1 << 40},
 		"audit-intent": AuditIntent{ID: id, Actor: "ops", Action: "dlq.replay", Reason: "fixed", RequestID: "r-1",

@@ -32,6 +32,8 @@ const (
 	KindSourceForget  Kind = 23
 	KindVerdicts      Kind = 24
 	KindRemovedNodes  Kind = 25
+	KindSourceGap     Kind = 26
+	KindGapDecision   Kind = 27
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -66,6 +68,8 @@ var kinds = [LastKind + 1]struct {
 	KindSourceForget:  {"source-forget", decodeSourceForget},
 	KindVerdicts:      {"verdicts", decodeVerdicts},
 	KindRemovedNodes:  {"removed-nodes", decodeRemovedNodes},
+	KindSourceGap:     {"source-gap", decodeSourceGap},
+	KindGapDecision:   {"gap-decision", decodeGapDecision},
 }
 
 // String returns the name used in docs/internals/format/command.md.

@@ -1,8 +1,8 @@
 // Package foreign has the type for text from another system: a destination's answer, or a plugin's message.
 //
 // Such text may quote an event or a secret. So a [Scrubber] removes the secrets when the text arrives, and only
-// consumers of the channel get to see it. It never enters the replicated state. Reasons, which viewers can read,
-// have only the node's own words and a code.
+// consumers of the channel get to see it. It enters the replicated state only as the gap of a source. Reasons, which
+// viewers can read, have only the node's own words and a code.
 package foreign
 
 import (

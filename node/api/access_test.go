@@ -113,6 +113,8 @@ var mayDo = map[string]string{
 	"POST /v1/emitters/{channel}/{emitter}/resume":            "operator",
 	"POST /v1/sources/{channel}/{source}/pause":               "operator",
 	"POST /v1/sources/{channel}/{source}/resume":              "operator",
+	"POST /v1/sources/{channel}/{source}/skip":                "operator",
+	"POST /v1/sources/{channel}/{source}/retry":               "operator",
 	"GET /v1/jobs":                                            "viewer operator admin",
 	"GET /v1/jobs/{id}":                                       "viewer operator admin",
 	"POST /v1/jobs":                                           "operator",

@@ -133,6 +133,8 @@ func (a *API) table() []route {
 		channels.pauseRoute(fsm.KindEmitter, "resume", false),
 		channels.pauseRoute(fsm.KindSource, "pause", true),
 		channels.pauseRoute(fsm.KindSource, "resume", false),
+		channels.gapRoute("skip", true),
+		channels.gapRoute("retry", false),
 		{pattern: "GET /v1/jobs", need: needViewer, query: q("stale"), handle: a.paged(listed(jobs.list))},
 		{pattern: "GET /v1/jobs/{id}", need: needViewer, query: q("stale"), handle: a.paged(typed(jobs.get))},
 		{pattern: "POST /v1/jobs", need: needOperator, query: q("timeout"),

@@ -30,6 +30,7 @@ var commands = map[command.Kind]policy{
 	command.KindJobStart:      {roles: operator},
 	command.KindJobControl:    {roles: operator},
 	command.KindEmitterPause:  {roles: operator},
+	command.KindGapDecision:   {roles: operator},
 
 	// Removing a member moves its emitters first.
 	command.KindAssign:   {roles: admin, nodes: true},
@@ -48,6 +49,7 @@ var commands = map[command.Kind]policy{
 
 	command.KindSourceRequest: {nodes: true},
 	command.KindSourceForget:  {nodes: true},
+	command.KindSourceGap:     {nodes: true},
 
 	command.KindClusterInit: {nodes: true},
 	command.KindTick:        {nodes: true},

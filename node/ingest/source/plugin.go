@@ -18,7 +18,8 @@ type Supervisor interface {
 
 // Plugin is one process of a source plugin. It limits the duration of each call, and is safe for concurrent use.
 type Plugin interface {
-	Open(ctx context.Context, checkpoint []byte, offsets []*pluginv1.Offset) error
+	// Open adds the instance to req.
+	Open(ctx context.Context, req *pluginv1.OpenSourceRequest) error
 	Read(ctx context.Context, req *pluginv1.ReadRequest) (*pluginv1.SourceBatch, error)
 	Ack(ctx context.Context, req *pluginv1.AckRequest) error
 	Cleanup(ctx context.Context) error
@@ -45,8 +46,9 @@ type process struct {
 	client pluginv1.SourceClient
 }
 
-func (p process) Open(ctx context.Context, checkpoint []byte, offsets []*pluginv1.Offset) error {
-	_, err := p.client.Open(ctx, &pluginv1.OpenSourceRequest{Instance: p.Instance, Checkpoint: checkpoint, Offsets: offsets})
+func (p process) Open(ctx context.Context, req *pluginv1.OpenSourceRequest) error {
+	req.Instance = p.Instance
+	_, err := p.client.Open(ctx, req)
 	return err
 }
 

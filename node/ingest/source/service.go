@@ -2,7 +2,8 @@
 //
 // A batch's events, checkpoint and offsets commit in one command, and only then does the plugin get its Ack. The
 // state machine fences that command by epoch and by the preceding batch, so safety depends on no timer here. After
-// any failure the plugin's process is replaced, and the new one resumes from the committed checkpoint.
+// any failure the plugin's process is replaced, and the new one resumes from the committed checkpoint. Only
+// a gap is different: it is committed, and the source waits for an operator.
 //
 // node/dispatch/owner decides which sources run here. The plugin host limits the processes.
 package source
@@ -82,7 +83,7 @@ func (s *Service) Run(ctx context.Context, info fsm.SourceInfo) {
 	if info.Removed {
 		abandoned = r.cleanUp(ctx)
 	} else {
-		r.repeat(ctx, r.read)
+		r.readToGap(ctx)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -38,9 +38,10 @@ type rig struct {
 	fault func(step string) error
 	data  []byte // of each record
 
-	mu    sync.Mutex
-	next  byte
-	calls map[string]int
+	mu      sync.Mutex
+	next    byte
+	skipGap bool // of the last Open
+	calls   map[string]int
 }
 
 func withRig(t *testing.T, test func(*rig)) {
@@ -141,10 +142,10 @@ func (r *rig) EncodeRecords(_ context.Context, dst []byte, ch fsm.ChannelInfo, r
 	return event.EncodeRequest(dst, event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, event.HashKey{}, records, nil)
 }
 
-func (r *rig) Open(_ context.Context, checkpoint []byte, _ []*pluginv1.Offset) error {
-	r.next = 0
-	if len(checkpoint) > 0 {
-		r.next = checkpoint[0]
+func (r *rig) Open(_ context.Context, req *pluginv1.OpenSourceRequest) error {
+	r.next, r.skipGap = 0, req.SkipGap
+	if len(req.Checkpoint) > 0 {
+		r.next = req.Checkpoint[0]
 	}
 	return r.step("open")
 }

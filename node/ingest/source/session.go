@@ -42,14 +42,15 @@ type proposal struct {
 
 // read commits the plugin's batches until something fails or ctx ends. It never returns nil.
 func (r *runner) read(ctx context.Context, p Plugin) error {
-	progress, offsets, ok := r.Machine.ResumePoint(r.info.Index)
+	now, offsets, ok := r.Machine.ResumePoint(r.info.Index)
 	if !ok {
 		return errRemoved
 	}
-	if err := p.Open(ctx, progress.Checkpoint, pluginOffsets(offsets)); err != nil {
+	from := &pluginv1.OpenSourceRequest{Checkpoint: now.Checkpoint, Offsets: pluginOffsets(offsets), SkipGap: now.Gap.Skipping}
+	if err := p.Open(ctx, from); err != nil {
 		return fmt.Errorf("open: %w", err)
 	}
-	s := &session{runner: r, plugin: p, last: progress.LastRequest}
+	s := &session{runner: r, plugin: p, last: now.LastRequest}
 	var reader sync.WaitGroup
 	defer reader.Wait()
 	ctx, cancel := context.WithCancel(ctx)

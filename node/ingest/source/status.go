@@ -69,7 +69,12 @@ func statusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) ap
 	if info.LastStamp != 0 {
 		st.LastCommit = time.Unix(0, info.LastStamp).UTC()
 	}
+	if info.Gap.Open {
+		st.State, st.Error, st.GapSince = stateFailing, describeGap(info, consumer), time.Unix(0, info.Gap.FoundAt).UTC()
+	}
 	switch {
+	case info.Gap.Open && info.Paused:
+		st.State = statePaused
 	case st.State != "": // also for a paused source that has not stopped yet
 	case info.Paused:
 		st.State = statePaused

@@ -1,0 +1,85 @@
+package fsm
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm/command"
+	"penstock/internal/spec"
+)
+
+func (r *harness) plainStatus(c command.Command) command.Status {
+	res, err := command.DecodePlainResult(r.apply(c)[0])
+	require.NoError(r.t, err)
+	return res.Status
+}
+
+// withGap returns a source with an open gap, and the command that opened it.
+func withGap(t *testing.T) (*harness, command.SourceGap) {
+	r := newSourceHarness(t)
+	x := r.source()
+	found := command.SourceGap{Source: x.Index, Epoch: x.Epoch, Revision: x.Revision, Text: "offsets 5 to 9 are gone"}
+	require.ErrorContains(t, r.m.CheckEnabled(command.Encode(found)), "needs feature level 5")
+	r.apply(command.Feature{Level: 5})
+	require.Equal(t, command.OK, r.plainStatus(found))
+	require.True(t, r.reopen().Sources()[0].Gap.Open)
+	return r, found
+}
+
+func (r *harness) decide(skip bool) command.Status {
+	return r.plainStatus(command.GapDecision{Source: r.source().Index, Revision: r.source().Revision, Skip: skip})
+}
+
+func TestX12AGapOutlastsANewOwnerAndANewSpec(t *testing.T) {
+	r, _ := withGap(t)
+	r.moveSource("n2")
+	changed := withSource(nil)
+	changed.Sources[0].Plugin = spec.Plugin{Name: "other"}
+	require.Equal(t, command.OK, r.put(changed).Status)
+	require.Equal(t, "offsets 5 to 9 are gone", r.source().Gap.Text)
+	require.Equal(t, command.VersionMismatch, r.commitSource(r.nextRequest(10)))
+}
+
+func TestASkipEndsWithTheNextBatch(t *testing.T) {
+	r, found := withGap(t)
+	require.Equal(t, command.OK, r.decide(true))
+	require.Equal(t, command.VersionMismatch, r.plainStatus(found), "a late repeat does not undo the decision")
+	require.True(t, r.reopen().Sources()[0].Gap.Skipping)
+	require.Equal(t, command.OK, r.commitSource(r.nextRequest(10)))
+	require.Zero(t, r.source().Gap)
+	require.Equal(t, command.VersionMismatch, r.decide(true), "nobody can accept a loss in advance")
+}
+
+func TestAFormerOwnerOpensNoGap(t *testing.T) {
+	r, found := withGap(t)
+	require.Equal(t, command.OK, r.decide(false))
+	found.Revision = r.source().Revision
+	r.moveSource("n2")
+	require.Equal(t, command.StaleEpoch, r.plainStatus(found))
+	require.Zero(t, r.source().Gap)
+}
+
+func TestAGapEndsWithItsSource(t *testing.T) {
+	r, _ := withGap(t)
+	require.Equal(t, command.OK, r.put(channelOf("c")).Status)
+	require.Equal(t, command.OK, r.put(withSource(nil)).Status)
+	require.Zero(t, r.source().Gap)
+}
+
+func TestGoldenSnapshotWithAGapRestoresForEver(t *testing.T) {
+	r, _ := withGap(t)
+	path := filepath.Join("testdata", "format", "v1", "snapshot-gap.bin")
+	b, err := os.ReadFile(path)
+	if os.IsNotExist(err) && *update {
+		b = snapshotOf(t, r.m)
+		err = os.WriteFile(path, b, 0o644)
+	}
+	require.NoError(t, err)
+	m, err := readSnapshotMachine(b)
+	require.NoError(t, err)
+	require.Equal(t, r.source().Gap, m.Sources()[0].Gap)
+	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")
+}

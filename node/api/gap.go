@@ -1,0 +1,55 @@
+package api
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+
+	"penstock/client/apitype"
+	"penstock/fsm"
+	"penstock/fsm/command"
+)
+
+// gapRoute returns the route by which an operator skips the gap of a source, or has it checked again.
+func (a channelAPI) gapRoute(verb string, skip bool) route {
+	return route{
+		pattern: "POST /v1/sources/{channel}/{source}/" + verb, need: needOperator, query: q("timeout"),
+		body: maxSmallBody, change: true, action: "source." + verb,
+		handle: typedBody(func(r *http.Request, in body[apitype.ReasonRequest]) (apitype.GapDecision, *problem) {
+			return a.decideGap(r, in, verb, skip)
+		}),
+	}
+}
+
+func (a channelAPI) decideGap(r *http.Request, in body[apitype.ReasonRequest], verb string, skip bool) (none apitype.GapDecision, _ *problem) {
+	ctx, cancel := a.changeContext(r)
+	defer cancel()
+	req, prob := in.decode()
+	answer := apitype.GapDecision{Channel: r.PathValue("channel"), Source: r.PathValue("source"), Skip: skip}
+	act := actOf(r, "source."+verb, req.Reason, pathTargets(r)...)
+	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason), a.requireEnabled(command.GapDecision{}, "gaps are not recorded yet")); prob != nil {
+		return none, a.reject(ctx, act, prob)
+	}
+	if prob := a.readIndex(ctx); prob != nil {
+		return none, prob
+	}
+	owned, prob := a.ownership(fsm.KindSource, answer.Channel, answer.Source)
+	if prob != nil {
+		return none, a.reject(ctx, act, prob)
+	}
+	source, _ := a.deps.Machine.Source(owned.Ref.EmitterIndex)
+	if source.Gap == (fsm.Gap{}) {
+		return none, a.reject(ctx, act, noGap(fmt.Sprintf("source %s/%s has not stopped at a gap", answer.Channel, answer.Source)))
+	}
+	return answer, a.audited(ctx, act, "", func() *problem {
+		result, prob := a.commitPlain(ctx, command.GapDecision{Source: source.Index, Revision: source.Revision, Skip: skip})
+		if prob == nil && result.Status != command.OK {
+			return noGap("the source changed during the request; look at it again")
+		}
+		return prob
+	})
+}
+
+func noGap(detail string) *problem {
+	return newProblem(http.StatusConflict, apitype.KindConflict, "no gap", detail).notCommitted()
+}

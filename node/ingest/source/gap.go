@@ -1,0 +1,66 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/foreign"
+	"penstock/internal/loop"
+	"penstock/plugin"
+)
+
+// gapPause is the wait before a gap is proposed again. Below feature level 5 that can go on for long.
+const gapPause = time.Second
+
+// readToGap runs the source until ctx ends. At a gap it starts no more processes, because the next one might not
+// notice it. An operator's decision begins a new revision, and so a new runner.
+func (r *runner) readToGap(ctx context.Context) {
+	var gap error
+	found := !r.info.Gap.Open && r.repeat(ctx, func(ctx context.Context, p Plugin) error {
+		err := r.read(ctx, p)
+		if plugin.IsGap(err) {
+			gap, err = err, nil
+		}
+		return err
+	})
+	if found {
+		r.Logger.Error("source stopped at a gap: records may be missing", "error", foreign.Reveal(gap))
+		r.commitGap(ctx, foreign.In(gap))
+	}
+	<-ctx.Done()
+}
+
+// commitGap proposes the gap until it has an answer. A refusal is final, because the source has changed or moved.
+func (r *runner) commitGap(ctx context.Context, text foreign.Text) {
+	c := command.SourceGap{
+		Source: r.info.Index, Epoch: r.info.Epoch, Revision: r.info.Revision,
+		Text: string(text.Bytes()[:min(text.Len(), command.MaxGapBytes)]),
+	}
+	finish, release := loop.WithGrace(ctx, r.Grace)
+	defer release()
+	for {
+		once, cancel := context.WithTimeout(finish, clusterTimeout)
+		_, err := command.Commit[command.PlainResult](once, r.Cluster, c)
+		cancel()
+		if err == nil {
+			return
+		}
+		r.setState(stateFailing, text.Quote(fmt.Errorf("records may be missing, and the cluster has not recorded that yet (%w)", err)))
+		if !loop.Sleep(ctx, gapPause) {
+			return
+		}
+	}
+}
+
+// describeGap says what may be missing and how to go on. Only a consumer gets the words of the plugin.
+func describeGap(info fsm.SourceInfo, consumer bool) string {
+	what := "records may be missing"
+	if text := foreign.Stored([]byte(info.Gap.Text)).For(consumer); text != "" {
+		what += ": " + text
+	}
+	return fmt.Sprintf(`%s. If the other system is repaired, run "penstock source retry %[2]s". To accept the loss, run "penstock source skip %[2]s"`,
+		what, info.Channel+"/"+info.Name)
+}

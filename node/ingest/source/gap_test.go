@@ -1,0 +1,59 @@
+package source
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm/command"
+	"penstock/internal/foreign"
+	"penstock/plugin"
+)
+
+// gap is reported only once by these tests, as by a restored server that then grows past the checkpoint.
+func gap() error {
+	return foreign.Stored([]byte("the WAL ends early")).Quote(plugin.Gap(errors.New("refused")))
+}
+
+func TestX12ASourceStaysAtAGapUntilAnOperatorDecides(t *testing.T) {
+	for _, step := range []string{"open", "read"} {
+		for _, skip := range []bool{false, true} {
+			withRig(t, func(r *rig) {
+				r.Commit(command.Feature{Level: 5})
+				r.at(step, 1, gap)
+				require.NotContains(r.t, r.run(time.Minute)[0].Error, "WAL", "only consumers read a plugin's words")
+
+				r.consumer = true
+				got := r.run(time.Minute)[0] // as after a restart
+				require.Equal(r.t, stateFailing, got.State)
+				require.Contains(r.t, got.Error, "records may be missing: the WAL ends early")
+				require.Contains(r.t, got.Error, "penstock source skip c/in")
+				require.NotZero(r.t, got.GapSince)
+				require.Equal(r.t, 1, r.calls["open"])
+
+				r.Commit(command.GapDecision{Source: r.info().Index, Revision: r.info().Revision, Skip: skip})
+				got = r.run(time.Minute)[0]
+				require.Equal(r.t, Health{State: stateRunning}, healthOf(got))
+				require.EqualValues(r.t, 3, got.Accepted)
+				require.Equal(r.t, skip, r.skipGap)
+
+				r.run(time.Minute)
+				require.False(r.t, r.skipGap, "one decision passes one gap")
+			})
+		}
+	}
+}
+
+func TestX12ASourceStaysAtAGapThatTheClusterCannotRecord(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.fault = func(step string) error {
+			return map[string]error{"open": gap(), "propose": broken()}[step]
+		}
+		got := r.run(time.Minute)[0]
+		require.Equal(r.t, stateFailing, got.State)
+		require.Contains(r.t, got.Error, "records may be missing")
+		require.Equal(r.t, 1, r.calls["open"])
+	})
+}
