@@ -1,10 +1,8 @@
 package postgres
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -28,11 +26,7 @@ func (a applier) write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.Deli
 	var batch pgx.Batch
 	keys := map[tableName][]string{}
 	for _, d := range deliveries {
-		fields, err := d.Event.Fields()
-		if err != nil {
-			return refusal{fmt.Errorf("the data %w", err), plugin.ClassPoison}
-		}
-		c, err := decodeChange(fields)
+		c, err := decodeChange(d.Event)
 		if err != nil {
 			return refusal{err, plugin.ClassPoison}
 		}
@@ -54,15 +48,6 @@ func (a applier) write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.Deli
 		return fmt.Errorf("apply changes: %w", err)
 	}
 	return nil
-}
-
-func decodeChange(data []byte) (c change, err error) {
-	d := json.NewDecoder(bytes.NewReader(data))
-	d.UseNumber()
-	if d.Decode(&c) != nil || !slices.Contains([]string{opInsert, opUpdate, opDelete, opTruncate}, c.Op) {
-		return c, errors.New("the data is not a change from the source postgres")
-	}
-	return c, nil
 }
 
 // statement builds the SQL for one change.

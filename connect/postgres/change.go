@@ -1,13 +1,14 @@
 package postgres
 
 import (
-	"context"
+	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"hash/fnv"
+	"maps"
+	"slices"
 
-	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5/pgtype"
+	"penstock/plugin"
 )
 
 const (
@@ -17,92 +18,116 @@ const (
 	opTruncate = "truncate"
 )
 
+// keyExtension is the attribute with the names of the row's key columns, as a JSON array. The source and the target
+// may have different keys, and the server does not send the old key of most updates.
+const keyExtension = "keycolumns"
+
 // change is the data of a change event. The source writes it, and the sink applies it.
 type change struct {
 	Op    string `json:"op"`
 	Table string `json:"table"`
 	// Before is the old replica identity. The server leaves it out of most updates that keep it.
-	Before row `json:"before,omitempty"`
-	After  row `json:"after,omitempty"`
+	Before row `json:"before"`
+	After  row `json:"after"`
 	// Unchanged names the columns that After lacks, because the server does not log an unchanged TOAST value.
-	Unchanged []string `json:"unchanged,omitempty"`
+	Unchanged []string `json:"unchanged"`
+
+	// key comes from keyExtension. It is empty if the table has no key, and nil in the events of release 0.1.0.
+	key []string
 }
 
 // row has values by column: nil, a bool, a json.Number, or PostgreSQL's text form as a string.
 type row map[string]any
 
-// relation is a published table.
-type relation struct {
-	name    string
-	columns []*pglogrepl.RelationMessageColumn
-	key     []string
-}
+func (r row) names() []string { return slices.Sorted(maps.Keys(r)) }
 
-// From "Logical Replication Message Formats" in PostgreSQL's manual.
-const (
-	identityFull = 'f'
-	flagIdentity = 1
-)
-
-func newRelation(ctx context.Context, catalog querier, m *pglogrepl.RelationMessage) (r *relation, err error) {
-	r = &relation{name: m.Namespace + "." + m.RelationName, columns: m.Columns}
-	if m.ReplicaIdentity == identityFull {
-		// Every column is flagged, but the order key of a row must survive an update.
-		r.key, err = primaryKey(ctx, catalog, fmt.Sprint(m.RelationID))
-		return r, err
-	}
-	for _, column := range m.Columns {
-		if column.Flags&flagIdentity != 0 {
-			r.key = append(r.key, column.Name)
-		}
-	}
-	return r, nil
-}
-
-func (r *relation) change(op string, before, after *pglogrepl.TupleData) change {
-	c := change{Op: op, Table: r.name, Before: row{}, After: row{}}
-	for i, column := range r.columns {
-		if before != nil && column.Flags&flagIdentity != 0 {
-			c.Before[column.Name] = value(column.DataType, before.Columns[i])
-		}
-		switch old := c.Before[column.Name]; {
-		case after == nil:
-		case after.Columns[i].DataType != pglogrepl.TupleDataTypeToast:
-			c.After[column.Name] = value(column.DataType, after.Columns[i])
-		case old != nil:
-			c.After[column.Name] = old
-		default:
-			c.Unchanged = append(c.Unchanged, column.Name)
-		}
-	}
-	return c
-}
-
-// value keeps json and jsonb as strings, because JSON's null would otherwise look like SQL's.
-func value(oid uint32, column *pglogrepl.TupleDataColumn) any {
-	if column.DataType != pglogrepl.TupleDataTypeText {
+// text returns a column's value as PostgreSQL reads it, or nil for NULL.
+func (r row) text(name string) []byte {
+	switch v := r[name].(type) {
+	case nil:
 		return nil
+	case string:
+		return append([]byte{}, v...)
+	default:
+		text, _ := json.Marshal(v) // it was decoded from JSON
+		return text
 	}
-	switch oid {
-	case pgtype.BoolOID:
-		return string(column.Data) == "t"
-	case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.Float4OID, pgtype.Float8OID, pgtype.NumericOID:
-		if json.Valid(column.Data) { // NaN and Infinity are not
-			return json.Number(column.Data)
-		}
-	}
-	return string(column.Data)
 }
 
-// orderKey is a hash, because a row's key can be longer than an attribute, or contain control characters.
-func (r *relation) orderKey(c change) string {
-	values := c.After
-	if c.Op == opDelete {
-		values = c.Before
+func decodeChange(e *plugin.Event) (c change, err error) {
+	data, err := e.Fields()
+	if err != nil {
+		return c, fmt.Errorf("the data %w", err)
 	}
-	hash := fnv.New64a()
-	for _, name := range r.key {
-		fmt.Fprintln(hash, values[name])
+	d := json.NewDecoder(bytes.NewReader(data))
+	d.UseNumber()
+	if d.Decode(&c) != nil || !slices.Contains([]string{opInsert, opUpdate, opDelete, opTruncate}, c.Op) {
+		return c, errors.New("the data is not a change from the source postgres")
 	}
-	return fmt.Sprintf("%s/%016x", r.name, hash.Sum64())
+	if key := e.Extension(keyExtension); key != "" && json.Unmarshal([]byte(key), &c.key) != nil {
+		return c, fmt.Errorf("the attribute %s is not a JSON array of names", keyExtension)
+	}
+	return c, nil
+}
+
+// encode does not use encoding/json, which escapes more than JSON requires, and replaces bytes that are not UTF-8.
+func (c change) encode() []byte {
+	out := appendString([]byte(`{"op":"`+c.Op+`","table":`), c.Table)
+	out = appendRow(out, `,"before":`, c.Before)
+	out = appendRow(out, `,"after":`, c.After)
+	if len(c.Unchanged) > 0 {
+		out = appendNames(append(out, `,"unchanged":`...), c.Unchanged)
+	}
+	return append(out, '}')
+}
+
+func appendRow(out []byte, label string, r row) []byte {
+	if len(r) == 0 {
+		return out
+	}
+	out = append(append(out, label...), '{')
+	for i, name := range r.names() {
+		if i > 0 {
+			out = append(out, ',')
+		}
+		out = append(appendString(out, name), ':')
+		switch v := r[name].(type) {
+		case nil:
+			out = append(out, "null"...)
+		case string:
+			out = appendString(out, v)
+		default:
+			out = fmt.Append(out, v)
+		}
+	}
+	return append(out, '}')
+}
+
+func appendNames(out []byte, names []string) []byte {
+	out = append(out, '[')
+	for i, name := range names {
+		if i > 0 {
+			out = append(out, ',')
+		}
+		out = appendString(out, name)
+	}
+	return append(out, ']')
+}
+
+// jsonEscapes has the letter that follows the backslash, for each byte that has a short escape.
+var jsonEscapes = [256]byte{'"': '"', '\\': '\\', '\b': 'b', '\f': 'f', '\n': 'n', '\r': 'r', '\t': 't'}
+
+func appendString(out []byte, s string) []byte {
+	out = append(slices.Grow(out, len(s)+2), '"')
+	for i := range len(s) {
+		switch c := s[i]; {
+		case jsonEscapes[c] != 0:
+			out = append(out, '\\', jsonEscapes[c])
+		case c < ' ':
+			out = fmt.Appendf(out, `\u%04x`, c)
+		default:
+			out = append(out, c)
+		}
+	}
+	return append(out, '"')
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
+
 	"penstock/plugin"
 )
 
@@ -23,7 +25,11 @@ func (c connection) check(ctx context.Context, steps []step) []*plugin.Finding {
 	}
 	defer pool.Close()
 	for _, s := range steps {
-		problems, err := list[string](ctx, pool, s.query+" LIMIT 10", s.args...)
+		var problems []string
+		err := transact(ctx, pool, func(tx pgx.Tx) (err error) {
+			problems, err = list[string](ctx, tx, s.query+" LIMIT 10", s.args...)
+			return err
+		})
 		if len(problems) > 0 {
 			err = errors.New(strings.Join(problems, "; "))
 		}

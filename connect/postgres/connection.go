@@ -59,11 +59,16 @@ func (c connection) validate() error {
 }
 
 // connect returns a pool that has logged in once. The pool replaces broken connections.
+//
+// Nothing may stay on a connection, because a pooler gives each transaction another one. So every parameter goes as
+// text, and the server infers its type. A statement with a name that lacks its schema belongs into transact.
 func (c connection) connect(ctx context.Context) (*pgxpool.Pool, error) {
 	settings, err := pgxpool.ParseConfig(c.URL)
 	if err != nil {
 		return nil, plugin.Permanent(fmt.Errorf("url: %w", err))
 	}
+	// A prepared statement would keep its parameters' types after DDL, and a pooler would lose it.
+	settings.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
 	conn := &settings.ConnConfig.Config
 	conn.Password = c.Password
 	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
@@ -99,14 +104,19 @@ func (c connection) requireTLS(conn *pgconn.Config) error {
 }
 
 // begin overrides three defaults of the server. Marks need each statement to see the latest commits. A frozen owner
-// must not hold locks for ever. And a commit must be on disk before the node hears of it.
-const begin = `BEGIN ISOLATION LEVEL READ COMMITTED;
-	SET LOCAL idle_in_transaction_session_timeout = '30s';
-	SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'`
+// must not hold locks for ever. And a commit must be on disk before the node hears of it. It also undoes the role and
+// the search_path that another client of a pooler may have left on the connection.
+var begin = []string{
+	`BEGIN ISOLATION LEVEL READ COMMITTED`,
+	`SET LOCAL role TO DEFAULT`,
+	`SET LOCAL search_path TO DEFAULT`,
+	`SET LOCAL idle_in_transaction_session_timeout = '30s'`,
+	`SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'`,
+}
 
 // transact commits durably if f returns nil.
 func transact(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) error {
-	return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{BeginQuery: begin}, f)
+	return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{BeginQuery: strings.Join(begin, ";")}, f)
 }
 
 // SQLSTATE codes and classes, from appendix A of PostgreSQL's manual.

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -26,7 +27,7 @@ const (
 // An owner deletes a mark once it will never send the event again. An earlier owner still might, so each owner
 // stores its epoch before it deletes anything, and each transaction checks that epoch.
 type marks struct {
-	emitter [16]byte
+	emitter string // a uuid
 	epoch   uint64
 	pruned  atomic.Uint64 // the bound of the last DELETE
 }
@@ -39,7 +40,7 @@ func openMarks(ctx context.Context, tx pgx.Tx, in *plugin.Instance) (*marks, err
 		return nil, err
 	}
 	hash := sha256.Sum256([]byte(in.Key()))
-	m := &marks{emitter: [16]byte(hash[:16]), epoch: in.Epoch}
+	m := &marks{emitter: hex.EncodeToString(hash[:16]), epoch: in.Epoch}
 	_, err := tx.Exec(ctx, `INSERT INTO penstock_owners AS o VALUES ($1, $2, $3)
 		ON CONFLICT (emitter) DO UPDATE SET epoch = greatest(o.epoch, excluded.epoch)`, m.emitter, in.Key(), m.epoch)
 	if err != nil {

@@ -60,10 +60,10 @@ func openReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, fr
 	}
 	r := &replication{slot: slot{pool, c.Slot}, heartbeat: time.Duration(c.Heartbeat), conn: conn, returned: from.LSN}
 	r.acked.Store(from.LSN)
-	if from, err = r.start(ctx, c.Publication, from); err != nil {
+	r.stream = &stream{catalog: pool, relations: map[uint32]*relation{}}
+	if r.stream.at, err = r.start(ctx, c.Publication, from); err != nil {
 		return nil, errors.Join(err, conn.Close(ctx))
 	}
-	r.stream = &stream{catalog: pool, at: from, relations: map[uint32]*relation{}}
 	watch, stop := context.WithCancel(context.Background())
 	r.stopWatch = stop
 	r.watching.Go(func() { r.slot.watch(watch, r.heartbeat) })
@@ -99,6 +99,12 @@ func (r *replication) start(ctx context.Context, publication string, from checkp
 		err = cannotResume("the server's WAL ends at %s, before the checkpoint %s", system.XLogPos, lsn)
 	}
 	if err != nil {
+		return from, err
+	}
+	if r.stream.text, err = stopConverting(ctx, r.conn, r.slot.pool); err != nil {
+		return from, err
+	}
+	if publication, err = r.stream.text.encode(ctx, publication); err != nil {
 		return from, err
 	}
 	err = pglogrepl.StartReplication(ctx, r.conn, quote(r.slot.name), lsn, pglogrepl.StartReplicationOptions{

@@ -1,8 +1,8 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -23,6 +23,8 @@ const maxRecordBytes = 4 << 20
 // therefore does not grow with a transaction.
 type stream struct {
 	catalog     querier
+	text        *charset
+	baseTypes   map[uint32]uint32       // of the domains in the next relation, by OID
 	relations   map[uint32]*relation    // by OID
 	at          checkpoint              // covers exactly the drained records
 	transaction *pglogrepl.BeginMessage // nil between transactions
@@ -62,18 +64,24 @@ func (s *stream) decode(ctx context.Context, data []byte) error {
 	case *pglogrepl.CommitMessage:
 		s.transaction = nil
 		s.advance(m.TransactionEndLSN)
+	case *pglogrepl.TypeMessage:
+		s.noteType(m)
 	case *pglogrepl.RelationMessage:
-		s.relations[m.RelationID], err = newRelation(ctx, s.catalog, m)
+		for _, column := range m.Columns {
+			column.DataType = cmp.Or(s.baseTypes[column.DataType], column.DataType)
+		}
+		s.baseTypes = nil
+		s.relations[m.RelationID], err = newRelation(ctx, s.catalog, s.text, m)
 		return err
 	case *pglogrepl.InsertMessage:
-		return s.enqueue(opInsert, m.RelationID, nil, m.Tuple)
+		return s.enqueue(ctx, opInsert, m.RelationID, nil, m.Tuple)
 	case *pglogrepl.UpdateMessage:
-		return s.enqueue(opUpdate, m.RelationID, m.OldTuple, m.NewTuple)
+		return s.enqueue(ctx, opUpdate, m.RelationID, m.OldTuple, m.NewTuple)
 	case *pglogrepl.DeleteMessage:
-		return s.enqueue(opDelete, m.RelationID, m.OldTuple, nil)
+		return s.enqueue(ctx, opDelete, m.RelationID, m.OldTuple, nil)
 	case *pglogrepl.TruncateMessage:
 		for _, oid := range m.RelationIDs {
-			if err := s.enqueue(opTruncate, oid, nil, nil); err != nil {
+			if err := s.enqueue(ctx, opTruncate, oid, nil, nil); err != nil {
 				return err
 			}
 		}
@@ -81,7 +89,18 @@ func (s *stream) decode(ctx context.Context, data []byte) error {
 	return nil
 }
 
-func (s *stream) enqueue(op string, oid uint32, before, after *pglogrepl.TupleData) error {
+// noteType relies on the server, which describes a domain by the name of its last base type. It leaves the schema
+// pg_catalog out.
+func (s *stream) noteType(m *pglogrepl.TypeMessage) {
+	if s.baseTypes == nil {
+		s.baseTypes = map[uint32]uint32{}
+	}
+	if m.Namespace == "" {
+		s.baseTypes[m.DataType] = plainTypes[m.Name]
+	}
+}
+
+func (s *stream) enqueue(ctx context.Context, op string, oid uint32, before, after *pglogrepl.TupleData) error {
 	table := s.relations[oid]
 	if table == nil || s.transaction == nil {
 		return fmt.Errorf("a change to relation %d came before its description or its transaction", oid)
@@ -90,27 +109,23 @@ func (s *stream) enqueue(op string, oid uint32, before, after *pglogrepl.TupleDa
 	if uint64(s.transaction.FinalLSN) == s.at.Commit && s.changes <= s.at.Changes {
 		return nil
 	}
-	c := table.change(op, before, after)
-	data, err := json.Marshal(c)
+	record, err := table.record(ctx, op, before, after)
 	if err != nil {
-		return fmt.Errorf("encode a change to %s: %w", c.Table, err)
+		return err
 	}
-	s.push(&plugin.Event{
-		Id:     fmt.Sprintf("%016X-%d", uint64(s.transaction.FinalLSN), s.changes),
-		Source: s.at.Stream, Type: "postgres." + op, Subject: c.Table,
-		Time:            s.transaction.CommitTime.UTC().Format(time.RFC3339Nano),
-		Extensions:      []*plugin.Extension{{Name: "partitionkey", Value: table.orderKey(c)}},
-		DataContentType: "application/json", DataKind: plugin.DataJSON, Data: data,
-	})
+	e := record.Event
+	e.Id, e.Source = fmt.Sprintf("%016X-%d", uint64(s.transaction.FinalLSN), s.changes), s.at.Stream
+	e.Time = s.transaction.CommitTime.UTC().Format(time.RFC3339Nano)
+	s.push(record)
 	return nil
 }
 
 // push queues the event of the current change. The node would split a large one, but it refuses answers above 64 MiB.
 // So push splits it first, into the same parts with the same ids. A restart repeats all parts of an unfinished change.
-func (s *stream) push(e *plugin.Event) {
-	data := e.Data
+func (s *stream) push(record *plugin.Record) {
+	e, data := record.Event, record.Event.Data
 	if len(data) <= maxRecordBytes {
-		s.queue = append(s.queue, queued{&plugin.Record{Event: e}, s.changes})
+		s.queue = append(s.queue, queued{record, s.changes})
 		return
 	}
 	e.Data, e.DataKind = nil, plugin.DataBinary

@@ -98,7 +98,11 @@ func formJSON(form url.Values) ([]byte, error) {
 	if wrapped := []byte(strings.TrimSpace(fields["payload"])); bytes.HasPrefix(wrapped, []byte("{")) && json.Valid(wrapped) {
 		return wrapped, nil
 	}
-	return json.Marshal(fields)
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(fields)
+	return bytes.TrimSpace(text.Bytes()), err
 }
 
 // toUTF8 reads text that is not UTF-8 as ISO 8859-1, the older encoding of forms. Replacing the bad bytes would make
