@@ -17,10 +17,10 @@ func (r *runner) startReads(now time.Time) {
 }
 
 // wantsMore reports whether the memory and the queue of first attempts have room. That queue only needs to
-// keep the slots busy, unless the runner is looking for newer events.
+// keep the slots busy, unless the runner is looking for newer events or joins batches.
 func (r *runner) wantsMore() bool {
 	return !r.memory.full() && !r.letters.blocks() &&
-		(r.sched.first.len() < max(32, 2*r.sched.slots) || r.looksAhead()) && r.hasRoom()
+		(r.sched.first.len() < max(32, 2*r.sched.slots) || r.looksAhead() || r.fillsJoin()) && r.hasRoom()
 }
 
 // looksAhead reports whether the runner reads towards the end of the backlog, to find events that do not fail. With
@@ -179,7 +179,9 @@ func (r *runner) leaveLanes(bs *batchState) {
 	now := time.Now()
 	delete(r.stuck, bs)
 	for _, free := range r.lanes.leave(bs) {
-		r.sched.add(free, now)
+		if !r.takeEarly(free, now) {
+			r.sched.add(free, now)
+		}
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 type attemptDone struct {
 	bs         *batchState
 	deliveries []Delivery
+	payloads   [][]Delivery // instead of deliveries, of the members of a join
 	sent       target.Sent
 	err        error  // the payload could not be reloaded
 	gone       bool   // the batch is no longer pending
@@ -37,6 +38,10 @@ func (r *runner) startAttempts(now time.Time) {
 		bs := r.admitNext(now)
 		if bs == nil {
 			return
+		}
+		if j := r.joinTo(bs); j != nil {
+			r.startJoin(j)
+			continue
 		}
 		if r.atMostOnce() && !bs.announced {
 			// Keep the slot during the commit, so that an announced attempt can be sent immediately.
@@ -113,7 +118,12 @@ func (r *runner) onAttempt(d attemptDone) {
 		r.sched.learn(bs, !d.sent.OK && !target.Rejected(d.sent.Class))
 	}
 	r.sched.release(bs)
+	if d.sent.OK || d.sent.Failures != nil {
+		r.joinLimit = min(2*r.joinLimit, max(1, r.cfg.Emitter.Batch.Events))
+	}
 	switch {
+	case bs.join != nil:
+		r.onJoin(bs.join, &d, now)
 	case d.gone:
 		r.finish(bs)
 	case d.err != nil || d.sent.Fate == target.NotMade:

@@ -5,7 +5,8 @@
 // # From a failed webhook to its replay
 //
 //  1. [Run] reads a batch from its [Source] (reader.go). The batch waits for earlier events with the
-//     same key and for a free slot (schedule.go), and then for a permit of the [target.Target].
+//     same key and for a free slot (schedule.go), and then for a permit of the [target.Target]. If the sink asks for
+//     that, it takes other waiting batches along (join.go).
 //  2. The target makes one attempt through the sink (attempt.go). After a transient failure, [Next]
 //     schedules a retry (retry.go).
 //  3. After a permanent failure, or when the retry budget is spent, Run gives up (letterwriter.go). It fsyncs one

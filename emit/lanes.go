@@ -60,6 +60,37 @@ func (l *lanes) before(bs *batchState) (oldest *batchState) {
 	return oldest
 }
 
+// walk finds the batches that the lanes would free if some others left them. It changes no lane.
+type walk struct {
+	lanes   *lanes
+	passed  map[uint64]int      // batches that have left each lane
+	cleared map[*batchState]int // lanes in which a batch has reached the head
+	free    []*batchState
+}
+
+func (l *lanes) walk() *walk {
+	return &walk{lanes: l, passed: map[uint64]int{}, cleared: map[*batchState]int{}}
+}
+
+// after lets bs leave, which must be free, and returns a free batch that take accepts, or nil.
+func (w *walk) after(bs *batchState, take func(*batchState) bool) *batchState {
+	for _, k := range bs.keys {
+		w.passed[k]++
+		if rest := w.lanes.byKey[k][w.passed[k]:]; len(rest) > 0 {
+			if w.cleared[rest[0]]++; w.cleared[rest[0]] == rest[0].blocked {
+				w.free = append(w.free, rest[0])
+			}
+		}
+	}
+	for len(w.free) > 0 {
+		next := w.free[0]
+		if w.free = w.free[1:]; take(next) {
+			return next
+		}
+	}
+	return nil
+}
+
 // LaneKeys returns the distinct keys by which deliveries are ordered. Total order has the single key 0.
 func LaneKeys(order spec.Order, deliveries []Delivery) []uint64 {
 	switch order {

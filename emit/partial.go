@@ -24,7 +24,7 @@ func (r *runner) divide(bs *batchState, answer Result) {
 		switch {
 		case res.OK:
 			delivered = append(delivered, run...)
-		case r.atMostOnce(), res.Class == delivery.ClassPoison, res.Class == delivery.ClassPermanent && !r.parks(bs):
+		case r.isFinal(bs, res.Class):
 			r.failPart(div.newPart(run), res)
 		default:
 			if div.rest == nil {
@@ -38,6 +38,11 @@ func (r *runner) divide(bs *batchState, answer Result) {
 		r.resolve(part, delivery.Delivered, part.newOutcome(r.cfg.Now()))
 	}
 	r.continueWhole(div)
+}
+
+// isFinal reports whether an event of bs that has failed with this class is not tried again.
+func (r *runner) isFinal(bs *batchState, class delivery.Class) bool {
+	return r.atMostOnce() || class == delivery.ClassPoison || class == delivery.ClassPermanent && !r.parks(bs)
 }
 
 // newPart returns a part that includes the attempt. Its memory stays counted with the whole.

@@ -70,6 +70,7 @@ type runner struct {
 	lanes       *lanes
 	sched       schedule
 	throttleAt  time.Time // when to try the throttle again; zero if no timer is needed
+	joinLimit   int       // the most batches in one attempt, if the sink joins them
 	holds       keyHolds
 	limited     int                  // batches with limited set
 	stuck       map[*batchState]bool // have failed, and are in a lane
@@ -95,15 +96,16 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	}
 	r := &runner{
 		cfg: cfg, deps: deps,
-		meter:   newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
-		log:     logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
-		memory:  memory{limit: cfg.MemoryBytes},
-		results: make(chan attemptDone, cfg.Emitter.Concurrency),
-		lanes:   newLanes(cfg.Order),
-		sched:   schedule{slots: cfg.Emitter.Concurrency},
-		spill:   spill{byKey: map[uint64]*fifo[uint64]{}},
-		holds:   keyHolds{},
-		stuck:   map[*batchState]bool{},
+		meter:     newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
+		log:       logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
+		memory:    memory{limit: cfg.MemoryBytes},
+		results:   make(chan attemptDone, cfg.Emitter.Concurrency),
+		lanes:     newLanes(cfg.Order),
+		sched:     schedule{slots: cfg.Emitter.Concurrency},
+		spill:     spill{byKey: map[uint64]*fifo[uint64]{}},
+		holds:     keyHolds{},
+		joinLimit: 1,
+		stuck:     map[*batchState]bool{},
 	}
 	if deps.Control == nil {
 		r.deps.Control = NewControl()

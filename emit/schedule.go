@@ -122,6 +122,14 @@ func (s *schedule) offers(retry bool) bool {
 	return s.first.len() > 0
 }
 
+// queue returns the queue of due retries, or that of first attempts.
+func (s *schedule) queue(retry bool) *fifo[*batchState] {
+	if retry {
+		return &s.again
+	}
+	return &s.first
+}
+
 // choose returns the chosen queue, which must be non-empty, and the index of its next batch.
 func (s *schedule) choose(retry bool) (q *fifo[*batchState], i int, from origin) {
 	if retry {

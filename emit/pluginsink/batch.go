@@ -50,7 +50,7 @@ func (m *messages) newBatch(channel *spec.Channel, b *sink.Batch, failures map[u
 			batch.Deliveries = append(batch.Deliveries, &m.deliveries[i])
 		}
 	}
-	batch.Partial = b.Part || uint64(len(batch.Deliveries)) != b.Last-b.First+1
+	batch.Partial = b.Part || b.Joined || uint64(len(batch.Deliveries)) != b.Last-b.First+1
 	return batch
 }
 

@@ -5,6 +5,7 @@ package pluginsink
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"penstock/emit/sink"
@@ -33,6 +34,7 @@ type Sink struct {
 	supervisor *pluginhost.Supervisor
 	// session holds the one session. An attempt takes it out while it opens the plugin or prepares a schema.
 	session chan session
+	joins   atomic.Bool // as the last opened process has declared
 }
 
 // session is the sink's knowledge about an open process.
@@ -55,6 +57,9 @@ func (s *Sink) Close() error {
 	return nil
 }
 
+// JoinsBatches implements sink.Joiner.
+func (s *Sink) JoinsBatches() bool { return s.joins.Load() }
+
 // Deliver implements sink.Sink.
 func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	p, err := s.supervisor.Process(ctx)
@@ -72,6 +77,9 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 	channel, failures := s.cfg.Channel(), map[uint64]sink.Failure{}
 	if err := s.getReady(ctx, p, &channel, b, failures); err != nil {
 		return failed(err)
+	}
+	if b.Joined && !s.joins.Load() {
+		return sink.Result{NotMade: true, Class: delivery.ClassTransient, Reason: "the restarted plugin takes only one batch in an attempt"}
 	}
 	memory := messagePool.Get().(*messages)
 	defer memory.release()
@@ -127,6 +135,7 @@ func (s *Sink) open(ctx context.Context, p *pluginhost.Process, semantics spec.S
 	if err := CheckExactness(d, semantics, &s.cfg.Emitter, s.cfg.Scan); err != nil {
 		return session{}, err
 	}
+	s.joins.Store(d.JoinsBatches)
 	open := session{process: p}
 	if d.PreparesSchemas {
 		open.prepared = map[string]string{}

@@ -25,6 +25,12 @@ type Sink interface {
 	Close() error
 }
 
+// Joiner is a Sink that may take several batches in one attempt, because it recognises repeats event by event.
+type Joiner interface {
+	// JoinsBatches must not block. Its answer may change.
+	JoinsBatches() bool
+}
+
 // Delivery is one event for one emitter.
 type Delivery struct {
 	// Seq is the channel sequence number, Position where the event was first committed.
@@ -51,6 +57,8 @@ type Batch struct {
 	Deliveries []Delivery
 	// Part is set in a replay if the original had several events. First and Last then cover only Deliveries.
 	Part bool
+	// Joined is set, only for a Joiner, if Deliveries come from several batches. ID is then that of the first.
+	Joined bool
 	// Replay is set if the events are dead letters or poison.
 	Replay bool
 	// Job is the id of a replay job that sends resolved events again on purpose, or "".

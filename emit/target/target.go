@@ -43,6 +43,12 @@ func New(s sink.Sink, lease Lease, cfg Config) *Target {
 	return &Target{sink: s, lease: lease, meter: newMeter(cfg), throttle: newThrottle(cfg)}
 }
 
+// JoinsBatches reports whether an attempt may have several batches.
+func (t *Target) JoinsBatches() bool {
+	joiner, ok := t.sink.(sink.Joiner)
+	return ok && joiner.JoinsBatches()
+}
+
 // Permit is the right to make one attempt. The holder must call End once, whether it has called Send or not.
 type Permit struct {
 	target *Target

@@ -13,6 +13,9 @@ func (x *Description) Validate() error {
 	if x.Exactness == Exactness_EXACTNESS_DEDUP && x.DedupWindowMs == 0 {
 		return errors.New("EXACTNESS_DEDUP needs dedup_window_ms")
 	}
+	if x.JoinsBatches && x.Exactness == Exactness_EXACTNESS_OVERWRITE {
+		return errors.New("EXACTNESS_OVERWRITE does not allow joins_batches")
+	}
 	return nil
 }
 

@@ -1,0 +1,192 @@
+package emit
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/sink"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// joiner is the harness as a sink that asks for joins.
+type joiner struct{ *harness }
+
+func (joiner) JoinsBatches() bool { return true }
+
+// joinConfig has the defaults of a plugin.
+func joinConfig(order spec.Order) Config {
+	cfg := config()
+	cfg.Order, cfg.OnKeyFailure = order, "skip"
+	cfg.Emitter.Kind, cfg.Emitter.Concurrency, cfg.Emitter.Batch = spec.KindPlugin, 16, spec.Batch{Events: 1000, Bytes: 8 << 20}
+	return cfg
+}
+
+// distant makes one transaction at a time, in 200 ms, as Kafka does with a round trip of 80 ms.
+func distant(answer func(*Batch) Result) func(context.Context, *Batch) Result {
+	turn := make(chan struct{}, 1)
+	return func(_ context.Context, b *Batch) Result {
+		turn <- struct{}{}
+		defer func() { <-turn }()
+		time.Sleep(200 * time.Millisecond)
+		return answer(b)
+	}
+}
+
+func (w *harness) count(kind delivery.Kind) (n int) {
+	w.set(func() {
+		for _, k := range w.resolved {
+			if k == kind {
+				n++
+			}
+		}
+	})
+	return n
+}
+
+func TestX01ABacklogOfSmallBatchesDrainsAtTheSpeedOfFullOnes(t *testing.T) {
+	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal} {
+		for _, semantics := range []spec.Semantics{spec.ExactlyOnce, spec.AtMostOnce} {
+			t.Run(fmt.Sprint(order, " ", semantics), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					w, cfg := newHarness(t), joinConfig(order)
+					w.forgetful, cfg.Semantics = true, semantics
+					w.deliver = distant(func(b *Batch) Result {
+						assert.LessOrEqual(t, len(b.Deliveries), 1000)
+						return Result{OK: true}
+					})
+					for i := range uint64(3000) { // alone, they would take ten minutes
+						w.add(2, 1+i%50, 1+i%7)
+					}
+					stop := w.startWith(cfg, joiner{w})
+					time.Sleep(20 * time.Second)
+					require.Equal(t, 6000, w.count(delivery.Delivered))
+					noError(t, stop)
+				})
+			})
+		}
+	}
+}
+
+func TestOnlyASinkThatAsksGetsJoinedBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		w.deliver = distant(func(*Batch) Result { return Result{OK: true} })
+		for range 100 {
+			w.add(2)
+		}
+		stop := w.start(joinConfig(spec.OrderTotal))
+		time.Sleep(time.Minute)
+		noError(t, stop)
+		require.Len(t, w.sends, 100)
+	})
+}
+
+func TestAnEventThatFailsWholeAttemptsCostsOnlyItsOwnBatch(t *testing.T) {
+	for _, order := range []spec.Order{spec.OrderNone, spec.OrderTotal} {
+		synctest.Test(t, func(t *testing.T) {
+			w, cfg := newHarness(t), joinConfig(order)
+			cfg.Emitter.Retry.MaxAttempts = 1
+			w.deliver = distant(func(b *Batch) Result {
+				for _, d := range b.Deliveries {
+					if d.Seq == 701 {
+						return Result{Class: delivery.ClassPermanent, Reason: "crashed"}
+					}
+				}
+				return Result{OK: true}
+			})
+			for range 500 {
+				w.add(2)
+			}
+			stop := w.startWith(cfg, joiner{w})
+			time.Sleep(time.Minute)
+			noError(t, stop)
+			require.Equal(t, 998, w.count(delivery.Delivered))
+			require.Len(t, w.letters, 2)
+			require.Equal(t, "c701", w.letters[1].BatchID, "a batch keeps its id")
+		})
+	}
+}
+
+// moody is a destination that fails at random, and follows the protocol of plugins. Events whose number is a multiple
+// of 37 are always refused.
+type moody struct {
+	*harness
+	dice    *dice
+	order   spec.Order
+	written map[uint64]bool
+	lastOf  map[uint64]uint64 // by lane
+	sent    map[uint64]int
+}
+
+func (m *moody) JoinsBatches() bool { return true }
+
+func (m *moody) Deliver(_ context.Context, b *Batch) Result {
+	time.Sleep(time.Duration(m.dice.roll(300)) * time.Millisecond)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	failures, halted := map[uint64]sink.Failure{}, false
+	for i, d := range b.Deliveries {
+		assert.True(m.t, i == 0 || b.Deliveries[i-1].Seq < d.Seq, "sequence numbers ascend")
+		switch m.sent[d.Seq]++; {
+		case halted || m.dice.roll(40) == 0:
+			failures[d.Seq], halted = sink.Failure{Class: delivery.ClassTransient}, m.order != spec.OrderNone
+		case d.Seq%37 == 0:
+			failures[d.Seq] = sink.Failure{Class: delivery.ClassPermanent}
+		case !m.written[d.Seq]:
+			m.written[d.Seq] = true
+			for _, lane := range LaneKeys(m.order, b.Deliveries[i:i+1]) {
+				assert.Less(m.t, m.lastOf[lane], d.Seq, "first arrivals are in order")
+				m.lastOf[lane] = d.Seq
+			}
+		}
+	}
+	switch {
+	case m.dice.roll(15) == 0: // the answer is lost
+		return transient()
+	case len(failures) > 0:
+		return Result{Class: delivery.ClassTransient, Failures: failures}
+	}
+	return Result{OK: true}
+}
+
+func TestJoinedBatchesKeepOrderAndOutcomesUnderRandomFailures(t *testing.T) {
+	for seed := range uint64(36) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, cfg := newHarness(t), joinConfig([]spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal}[seed%3])
+				cfg.MemoryBytes = []int{0, 20_000}[seed/3%2]
+				once := seed/6%3 == 0
+				if once {
+					cfg.Semantics = spec.AtMostOnce
+				}
+				m := &moody{w, newDice(seed, 1), cfg.Order, map[uint64]bool{}, map[uint64]uint64{}, map[uint64]int{}}
+				for range 150 {
+					w.add(1+m.dice.roll(3), uint64(m.dice.roll(12)), uint64(m.dice.roll(12)))
+				}
+				for _, lasts := range []time.Duration{time.Second, 2 * time.Second, 20 * time.Minute} {
+					stop := w.startWith(cfg, m)
+					time.Sleep(lasts)
+					noError(t, stop)
+				}
+				for seq := uint64(1); seq <= w.batches[149].Last; seq++ {
+					switch kind := w.kind(seq); {
+					case once:
+						require.LessOrEqual(t, m.sent[seq], 1, seq)
+						require.True(t, kind == delivery.Lost || kind == delivery.Delivered && m.written[seq], seq)
+					case seq%37 == 0:
+						require.Equal(t, delivery.Dead, kind, seq)
+					default:
+						require.True(t, kind == delivery.Delivered && m.written[seq], seq)
+					}
+				}
+			})
+		})
+	}
+}
