@@ -78,6 +78,8 @@ type offsetsExport struct {
 	Time       time.Time `json:"time,omitzero"`
 	// StartOffsets is keyed by CHANNEL/SOURCE, and then by partition.
 	StartOffsets map[string]map[string]string `json:"start_offsets"`
+	// Writers has the same keys. It names the cluster that has written an offset, if that is not ClusterID.
+	Writers map[string]map[string]string `json:"former_writers,omitempty"`
 }
 
 func exportOffsets(ctx context.Context, cfg config.Config) (*offsetsExport, error) {
@@ -86,7 +88,11 @@ func exportOffsets(ctx context.Context, cfg config.Config) (*offsetsExport, erro
 		return nil, err
 	}
 	defer table.Close()
-	e := &offsetsExport{StartOffsets: map[string]map[string]string{}}
+	owner, err := table.Owner(ctx)
+	if err != nil {
+		return nil, err
+	}
+	e := &offsetsExport{ClusterID: owner.Writer.ClusterID, StartOffsets: map[string]map[string]string{}, Writers: map[string]map[string]string{}}
 	if err := table.Scan(ctx, e.add); err != nil {
 		return nil, err
 	}
@@ -104,11 +110,18 @@ func (e *offsetsExport) add(item offsets.Item) {
 			e.Time = time.Unix(0, item.Stamp).UTC()
 		}
 	case !item.Removed:
-		if e.StartOffsets[source] == nil {
-			e.StartOffsets[source] = map[string]string{}
+		setNested(e.StartOffsets, source, item.Key.Partition, item.Offset.String())
+		if item.Writer.ClusterID != e.ClusterID {
+			setNested(e.Writers, source, item.Key.Partition, item.Writer.ClusterID)
 		}
-		e.StartOffsets[source][item.Key.Partition] = item.Offset.String()
 	}
+}
+
+func setNested(m map[string]map[string]string, outer, inner, value string) {
+	if m[outer] == nil {
+		m[outer] = map[string]string{}
+	}
+	m[outer][inner] = value
 }
 
 // print writes YAML.
@@ -121,7 +134,11 @@ func (e *offsetsExport) print(w io.Writer) {
 	for _, source := range slices.Sorted(maps.Keys(e.StartOffsets)) {
 		fmt.Fprintf(w, "%q:\n  start_offsets:\n", source)
 		for _, partition := range slices.Sorted(maps.Keys(e.StartOffsets[source])) {
-			fmt.Fprintf(w, "    %q: %q\n", partition, e.StartOffsets[source][partition])
+			note := ""
+			if writer := e.Writers[source][partition]; writer != "" {
+				note = " # written by the former cluster " + writer
+			}
+			fmt.Fprintf(w, "    %q: %q%s\n", partition, e.StartOffsets[source][partition], note)
 		}
 	}
 }

@@ -18,7 +18,10 @@ const Reason = "systems test: run it with make test-systems, or set PENSTOCK_SYS
 // finds its tests by this call.
 func Only(t *testing.T) {
 	t.Helper()
-	if os.Getenv("PENSTOCK_SYSTEMS") != "1" && os.Getenv("PENSTOCK_FULL") != "1" {
+	if !On() {
 		t.Skip(Reason)
 	}
 }
+
+// On reports whether the systems tests run, and real servers are thus installed.
+func On() bool { return os.Getenv("PENSTOCK_SYSTEMS") == "1" || os.Getenv("PENSTOCK_FULL") == "1" }

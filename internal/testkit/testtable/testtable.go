@@ -1,16 +1,21 @@
-// Package testtable runs minidyn, an emulator of DynamoDB, for tests.
+// Package testtable runs an emulator of DynamoDB for tests: dynalite in systems tests, and otherwise minidyn, which
+// needs only Go.
 package testtable
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/truora/minidyn/server"
+
+	"penstock/internal/testkit/systems"
 )
 
 // Name is the name of the server's table.
@@ -35,11 +40,22 @@ type Server struct {
 }
 
 // Start runs a server on loopback until the test ends.
-func Start(t testing.TB) *Server {
+func Start(t testing.TB) *Server { return StartWithKeys(t, "pk S", "sk S") }
+
+// StartWithKeys is Start for a table with another partition key and sort key, each as "NAME TYPE".
+func StartWithKeys(t testing.TB, keys ...string) *Server {
 	s := &Server{t: t, db: server.NewServer()}
-	s.Do("CreateTable", `"BillingMode":"PAY_PER_REQUEST",
-		"KeySchema":[{"AttributeName":"pk","KeyType":"HASH"},{"AttributeName":"sk","KeyType":"RANGE"}],
-		"AttributeDefinitions":[{"AttributeName":"pk","AttributeType":"S"},{"AttributeName":"sk","AttributeType":"S"}]`)
+	if systems.On() {
+		s.db = startDynalite(t)
+	}
+	var schema, types []string
+	for i, key := range keys {
+		name, kind, _ := strings.Cut(key, " ")
+		schema = append(schema, fmt.Sprintf(`{"AttributeName":%q,"KeyType":%q}`, name, []string{"HASH", "RANGE"}[i]))
+		types = append(types, fmt.Sprintf(`{"AttributeName":%q,"AttributeType":%q}`, name, kind))
+	}
+	s.Do("CreateTable", `"BillingMode":"PAY_PER_REQUEST","KeySchema":[`+strings.Join(schema, ",")+`],"AttributeDefinitions":[`+strings.Join(types, ",")+`]`)
+	require.Eventually(t, func() bool { return !strings.Contains(string(s.Do("DescribeTable", `"":""`)), "CREATING") }, time.Minute, time.Millisecond)
 	listener := httptest.NewServer(http.HandlerFunc(s.serve))
 	t.Cleanup(listener.Close)
 	s.URL = listener.URL
@@ -53,6 +69,9 @@ func (s *Server) Inject(f Fault) { s.fault.Store(int32(f)) }
 func (s *Server) Do(operation, fields string) []byte {
 	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"TableName":"`+Name+`",`+fields+`}`))
 	r.Header.Set("X-Amz-Target", "DynamoDB_20120810."+operation)
+	r.Header.Set("Content-Type", "application/x-amz-json-1.0")
+	r.Header.Set("Authorization", "AWS4-HMAC-SHA256 Credential=test, SignedHeaders=host, Signature=unchecked")
+	r.Header.Set("X-Amz-Date", "20260101T000000Z")
 	s.db.ServeHTTP(w, r)
 	require.Equal(s.t, http.StatusOK, w.Code, w.Body.String())
 	return w.Body.Bytes()

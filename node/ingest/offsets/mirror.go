@@ -123,11 +123,24 @@ func (m *mirror) sync(ctx context.Context) error {
 	if m.behind = m.behind || len(pending) > 0; !m.behind {
 		return nil
 	}
+	if err := m.confirmOwner(ctx); err != nil {
+		return err
+	}
 	if err := m.putAll(ctx, pending); err != nil {
 		return err
 	}
 	err := m.put(ctx, m.through)
 	m.behind = err != nil
+	return err
+}
+
+// confirmOwner keeps a former cluster from adding keys, which no stored item fences (X19). A takeover between this read
+// and the writes can still let one round through. The owner's next scan removes those items.
+func (m *mirror) confirmOwner(ctx context.Context) error {
+	owner, err := m.deps.Table.Owner(ctx)
+	if err == nil && owner.Writer.Generation > m.through.Writer.Generation {
+		return conflict(owner, "belongs to another cluster")
+	}
 	return err
 }
 

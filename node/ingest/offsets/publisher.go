@@ -112,7 +112,7 @@ func (p *Publisher) round(ctx context.Context, req Request) {
 }
 
 func (p *Publisher) sync(ctx context.Context, req Request) (err error) {
-	if p.mirror == nil || req.All || req.TakeOver || time.Since(p.mirror.scanned) > rescanAfter {
+	if p.mirror == nil || time.Since(p.mirror.scanned) > rescanAfter {
 		if p.mirror, err = openMirror(ctx, p.deps, p.metrics.writes, req); err != nil {
 			return err
 		}

@@ -43,6 +43,8 @@ func (m *memoryTable) Put(_ context.Context, item Item) (Item, error) {
 	return m.items[item.Key], nil
 }
 
+func (m *memoryTable) Owner(context.Context) (Item, error) { return m.items[Through], nil }
+
 func (m *memoryTable) Scan(_ context.Context, visit func(Item)) error {
 	for _, item := range m.items {
 		visit(item)
@@ -210,6 +212,24 @@ func TestAnotherHistoryIsOverwrittenOnlyByATakeOver(t *testing.T) {
 			require.Equal(t, at{"p": 6}, table.positions())
 		})
 	}
+}
+
+func TestX19AFormerClusterAddsNoOffsets(t *testing.T) {
+	published(t, func(t *testing.T, table *memoryTable, old *leader) {
+		lead(table, "b").apply(1, at{"p": 1, "q": 1}).serve(t.Context(), Request{TakeOver: true})
+		require.ErrorIs(t, old.apply(11, at{"p": 1, "q": 1, "new": 9}).run(1).failure, errConflict)
+		require.Equal(t, at{"p": 1, "q": 1}, table.positions())
+	})
+}
+
+func TestX19PublishRemovesALateWriteOfAFormerCluster(t *testing.T) {
+	published(t, func(t *testing.T, table *memoryTable, _ *leader) {
+		l := lead(table, "b").apply(1, at{"p": 1})
+		l.serve(t.Context(), Request{TakeOver: true})
+		table.items[keyOf("late")] = Item{Key: keyOf("late"), Writer: Writer{1, "a"}, Index: 11}
+		require.NoError(t, l.serve(t.Context(), Request{}).err)
+		require.Equal(t, at{"p": 1}, table.positions())
+	})
 }
 
 func TestATakeOverKeepsOffsetsUntilTheirChannelExists(t *testing.T) {

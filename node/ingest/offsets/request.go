@@ -72,10 +72,11 @@ func (p *Publisher) serve(ctx context.Context, req Request) answer {
 		return answer{err: errors.New("the leader has changed")}
 	}
 	if req.TakeOver || !errors.Is(p.failure, errConflict) {
+		p.mirror = nil // an operator wants the table itself to be right, not the leader's memory of it
 		p.round(ctx, req)
 	}
 	switch {
-	case errors.Is(p.failure, errConflict):
+	case errors.Is(p.failure, errConflict), errors.Is(p.failure, ErrWrongKeys):
 		return answer{result: Result{Refusal: p.failure.Error()}}
 	case p.failure != nil:
 		return answer{err: p.failure}

@@ -49,9 +49,14 @@ type Table interface {
 	// Put writes the item if the stored one is missing, has a lower generation, or has the same writer and a lower
 	// index. It returns the item that the table then holds. After an error, the write may still take effect.
 	Put(ctx context.Context, item Item) (Item, error)
-	// Scan visits all items, in no order.
+	// Owner returns the progress item, or the zero Item if there is none.
+	Owner(ctx context.Context) (Item, error)
+	// Scan visits all items, in no order. It fails with ErrWrongKeys if the table cannot hold them apart.
 	Scan(ctx context.Context, visit func(Item)) error
 }
+
+// ErrWrongKeys means that the table was created with other keys than Penstock needs.
+var ErrWrongKeys = errors.New("its keys must be the partition key pk and the sort key sk, both strings; create it again")
 
 // errConflict means that the table holds another history than this cluster's. Only an operator can choose one.
 var errConflict = errors.New("the offsets table disagrees with this cluster")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
+	"github.com/aws/smithy-go"
 
 	"penstock/internal/awsconfig"
 	"penstock/node/ingest/offsets"
@@ -67,17 +68,40 @@ func (t *Table) Put(ctx context.Context, item offsets.Item) (offsets.Item, error
 		return offsets.Item{}, fmt.Errorf("write to table %s: %w", t.cfg.Table, err)
 	}
 	// Not every compatible server can return the stored item with its refusal.
+	return t.get(ctx, item.Key)
+}
+
+// Owner implements offsets.Table.
+func (t *Table) Owner(ctx context.Context) (offsets.Item, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	return t.get(ctx, offsets.Through)
+}
+
+// get returns the zero Item if there is none. A write to a table without the sort key succeeds, and replaces other items
+// (X17). But a read must name exactly the table's keys, so it tests them, and needs no right to describe the table.
+func (t *Table) get(ctx context.Context, key offsets.Key) (offsets.Item, error) {
+	a := encode(t.cfg.ClusterName, offsets.Item{Key: key}, time.Time{})
 	out, err := t.client.GetItem(ctx, &dynamodb.GetItemInput{
 		TableName: &t.cfg.Table, Key: attributes{"pk": a["pk"], "sk": a["sk"]}, ConsistentRead: new(true),
 	})
-	if err != nil {
+	if e, ok := errors.AsType[smithy.APIError](err); ok && e.ErrorCode() == "ValidationException" {
+		err = fmt.Errorf("%w (%s)", offsets.ErrWrongKeys, e.ErrorMessage())
+	}
+	switch {
+	case err != nil:
 		return offsets.Item{}, fmt.Errorf("read from table %s: %w", t.cfg.Table, err)
+	case len(out.Item) == 0:
+		return offsets.Item{}, nil
 	}
 	return decode(out.Item)
 }
 
 // Scan implements offsets.Table. A query could not find the items of deleted channels.
 func (t *Table) Scan(ctx context.Context, visit func(offsets.Item)) error {
+	if _, err := t.Owner(ctx); err != nil {
+		return err
+	}
 	pages := dynamodb.NewScanPaginator(t.client, &dynamodb.ScanInput{
 		TableName: &t.cfg.Table, ConsistentRead: new(true), FilterExpression: new("begins_with(pk, :p)"),
 		ExpressionAttributeValues: attributes{":p": text(join(t.cfg.ClusterName, ""))},

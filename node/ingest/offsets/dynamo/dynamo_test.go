@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"penstock/event"
+	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
 	"penstock/internal/testkit/testtable"
 	"penstock/node/ingest/offsets"
@@ -97,6 +98,21 @@ func TestRacingLeadersLeaveTheNewestValue(t *testing.T) {
 	}
 	require.NoError(t, g.Wait())
 	require.Equal(t, []offsets.Item{itemOf("c", 1, 49, 49)}, scan(t, table))
+}
+
+func TestTheLayoutAndTheFenceHoldOnDynalite(t *testing.T) {
+	systems.Only(t)
+	t.Run("layout", TestItemKeepsItsLayoutAndBelongsToOneClusterName)
+	t.Run("fence", TestFenceAdmitsOnlyALaterIndexOrGeneration)
+	t.Run("race", TestRacingLeadersLeaveTheNewestValue)
+}
+
+func TestX17ATableWithOtherKeysIsRefused(t *testing.T) {
+	systems.Only(t)
+	for _, keys := range [][]string{{"pk S"}, {"sk S"}, {"pk S", "sk N"}, {"pk S", "id S"}} {
+		table := open(t, testtable.StartWithKeys(t, keys...), "prod")
+		require.ErrorIs(t, table.Scan(t.Context(), nil), offsets.ErrWrongKeys, keys)
+	}
 }
 
 func FuzzAnyNameMakesAValidKey(f *testing.F) {
