@@ -3,11 +3,14 @@ package s3
 import (
 	"bytes"
 	"context"
+	"crypto/md5"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	sdk "github.com/aws/aws-sdk-go-v2/service/s3"
 
@@ -17,6 +20,8 @@ import (
 const (
 	// probeName begins with an underscore, because query engines skip such files.
 	probeName = "_penstock_probe"
+	// probeBody is not empty, because the SDK and the stores treat empty bodies differently.
+	probeBody = "Penstock tests conditional writes with this object. You may delete it.\n"
 	// digestKey is the metadata that identifies an object's events.
 	digestKey = "penstock-events"
 	// maxRead bounds the memory for an object that is read back.
@@ -38,15 +43,18 @@ func newBucket(ctx context.Context, s settings) (bucket, error) {
 	}
 	client := sdk.NewFromConfig(config, func(o *sdk.Options) {
 		o.UsePathStyle = s.PathStyle
-		o.DisableLogOutputChecksumValidationSkipped = true
+		// The newer checksums need the encoding aws-chunked, which many stores refuse or store as it is (Q20).
+		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
+		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 	})
 	return bucket{client, s.Bucket, s.Prefix}, nil
 }
 
 // create returns errExists if the name is taken.
 func (b bucket) create(ctx context.Context, name, contentType, digest string, body []byte) error {
+	sum := md5.Sum(body)
 	_, err := b.client.PutObject(ctx, &sdk.PutObjectInput{
-		Bucket: &b.name, Key: new(b.prefix + name), IfNoneMatch: new("*"),
+		Bucket: &b.name, Key: new(b.prefix + name), IfNoneMatch: new("*"), ContentMD5: new(base64.StdEncoding.EncodeToString(sum[:])),
 		ContentType: &contentType, Metadata: map[string]string{digestKey: digest}, Body: bytes.NewReader(body),
 	})
 	if statusOf(err) == http.StatusPreconditionFailed {
@@ -70,11 +78,16 @@ func (b bucket) read(ctx context.Context, name string) ([]byte, error) {
 		return nil, b.describe("read", name, err)
 	}
 	defer out.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(out.Body, maxRead+1))
+	body, err := readAll(out.Body)
+	return body, b.describe("read", name, err)
+}
+
+func readAll(r io.Reader) ([]byte, error) {
+	body, err := io.ReadAll(io.LimitReader(r, maxRead+1))
 	if len(body) > maxRead {
 		err = fmt.Errorf("it has more than %d bytes", maxRead)
 	}
-	return body, b.describe("read", name, err)
+	return body, err
 }
 
 func (b bucket) list(ctx context.Context) error {
@@ -85,16 +98,24 @@ func (b bucket) list(ctx context.Context) error {
 // probe tries the requests that a repeated delivery needs, so that a missing permission shows at the start.
 func (b bucket) probe(ctx context.Context) error {
 	for range 2 {
-		err := b.create(ctx, probeName, "text/plain", digestOf(nil), nil)
+		err := b.create(ctx, probeName, "text/plain", digestOf(nil), []byte(probeBody))
 		if errors.Is(err, errExists) {
-			_, err = b.digest(ctx, probeName)
-			return err
+			return b.readProbe(ctx)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return errors.New("the server ignores If-None-Match, so a repeated delivery could replace an object and lose events")
+}
+
+// readProbe accepts an empty object, which version 0.1.0 wrote.
+func (b bucket) readProbe(ctx context.Context) error {
+	body, err := b.read(ctx, probeName)
+	if err == nil && len(body) > 0 && string(body) != probeBody {
+		err = b.describe("read", probeName, errors.New("the server returns other bytes than it was given; delete this object after a repair"))
+	}
+	return err
 }
 
 // describe adds the object and the class. No answer of the server is permanent, because none is the events' fault.

@@ -18,6 +18,7 @@ const seqAttribute = "penstockseq"
 type ndjson struct{}
 
 func (ndjson) contentType() string { return "application/x-ndjson" }
+func (ndjson) extension() string   { return ".ndjson" }
 
 func (ndjson) encode(object []byte, deliveries []*plugin.Delivery, _ *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error) {
 	for _, d := range deliveries {

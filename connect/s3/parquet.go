@@ -24,6 +24,7 @@ var parquetTypes = map[columns.Type]parquet.Node{
 }
 
 func (parquetFormat) contentType() string { return "application/vnd.apache.parquet" }
+func (parquetFormat) extension() string   { return ".parquet" }
 
 func parquetSchema(layout *columns.Layout) *parquet.Schema {
 	group := parquet.Group{
@@ -43,7 +44,7 @@ func parquetSchema(layout *columns.Layout) *parquet.Schema {
 func (parquetFormat) encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error) {
 	object := bytes.NewBuffer(dst)
 	schema := parquetSchema(layout)
-	w := parquet.NewWriter(object, schema, parquet.Compression(&parquet.Snappy), parquet.SkipPageBounds("ce_event"))
+	w := parquet.NewWriter(object, schema, parquet.Compression(&parquet.Snappy), parquet.DataPageStatistics(false))
 	fields, values := schema.Fields(), map[string]any{}
 	row := make(parquet.Row, len(fields))
 	for _, d := range deliveries {
@@ -61,8 +62,10 @@ func (parquetFormat) encode(dst []byte, deliveries []*plugin.Delivery, layout *c
 			return nil, err
 		}
 	}
-	err := w.Close()
-	return object.Bytes(), err
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	return dropLongBounds(object.Bytes())
 }
 
 // fill sets the value of every column.

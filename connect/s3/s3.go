@@ -19,19 +19,26 @@ const maxPrefix = 900
 
 type settings struct {
 	awsconfig.Settings
-	Bucket    string `json:"bucket"`
-	Prefix    string `json:"prefix"`
-	Format    string `json:"format"`
-	PathStyle bool   `json:"path_style"`
+	Bucket      string `json:"bucket"`
+	Prefix      string `json:"prefix"`
+	Format      string `json:"format"`
+	Compression string `json:"compression"`
+	Folders     string `json:"folders"`
+	PathStyle   bool   `json:"path_style"`
 }
 
 var formats = map[string]format{"ndjson": ndjson{}, "parquet": parquetFormat{}}
 
+// folders has the layout of an event's time in the key of its object. Query engines read the names as Hive partitions.
+var folders = map[string]string{"none": "", "day": "date=2006-01-02/", "hour": "date=2006-01-02/hour=15/"}
+
 func readSettings(in *plugin.Instance) (settings, error) {
-	s := settings{Format: "ndjson"}
+	s := settings{Format: "ndjson", Compression: "none", Folders: "none"}
 	if err := in.DecodeConfig(&s); err != nil {
 		return s, err
 	}
+	_, knownFolders := folders[s.Folders]
+	_, compresses := compressions[s.Compression]
 	switch {
 	case s.Bucket == "" || strings.Contains(s.Bucket, "/"):
 		return s, errors.New("bucket must be the name of a bucket, without s3:// or a path")
@@ -39,8 +46,21 @@ func readSettings(in *plugin.Instance) (settings, error) {
 		return s, fmt.Errorf("prefix must have at most %d bytes, and must not begin with /", maxPrefix)
 	case formats[s.Format] == nil:
 		return s, fmt.Errorf("format is %q: want ndjson or parquet", s.Format)
+	case !compresses && s.Compression != "none":
+		return s, fmt.Errorf("compression is %q: want none, gzip or zstd", s.Compression)
+	case compresses && s.Format != "ndjson":
+		return s, errors.New("compression applies to the format ndjson; Parquet's pages are always compressed")
+	case !knownFolders:
+		return s, fmt.Errorf("folders is %q: want none, day or hour", s.Folders)
 	}
 	return s, s.Validate()
+}
+
+func (s settings) format() format {
+	if c, ok := compressions[s.Compression]; ok {
+		return c
+	}
+	return formats[s.Format]
 }
 
 // Sink implements plugin.SinkConnector.
@@ -58,10 +78,13 @@ func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("config", err)}
 	}
-	return []*plugin.Finding{plugin.Checked("list bucket "+s.bucket.name, s.bucket.list(ctx))}
+	return []*plugin.Finding{
+		plugin.Checked("list bucket "+s.bucket.name, s.bucket.list(ctx)),
+		plugin.Warning("write", errors.New("not tested, because a check writes nothing; the sink tests it before its first delivery")),
+	}
 }
 
-// Open refuses a server that ignores If-None-Match.
+// Open refuses a server that ignores If-None-Match, or that changes a body.
 func (Sink) Open(ctx context.Context, in *plugin.Instance) (plugin.Sink, error) {
 	s, err := newSink(ctx, in)
 	if err != nil {

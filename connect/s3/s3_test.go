@@ -33,7 +33,18 @@ func prepare(t *testing.T, sink plugin.Sink, version string, types suite.Map) {
 
 func TestSinkSurvivesFaults(t *testing.T) {
 	systems.Only(t)
-	server := s3test.New(t)
+	surviveFaults(t, s3test.New(t))
+}
+
+func TestSinkSurvivesFaultsOfSeaweedFS(t *testing.T) {
+	systems.Only(t)
+	if !systems.Full() {
+		t.Skip("only in make soak, because SeaweedFS needs 20 s after each restart")
+	}
+	surviveFaults(t, s3test.NewSeaweedFS(t))
+}
+
+func surviveFaults(t *testing.T, server *s3test.Server) {
 	proxy := suite.NewProxy(t, server.Addr)
 	suite.Sink{
 		System: suite.System{

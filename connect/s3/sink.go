@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"time"
 
 	"penstock/connect/internal/columns"
 	"penstock/plugin"
@@ -18,6 +19,7 @@ import (
 // format is the content of objects.
 type format interface {
 	contentType() string
+	extension() string // with its dot
 	// encode appends an object to dst. It leaves out each delivery that does not fit, and tells refuse.
 	// The same input gives the same bytes.
 	encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, refuse func(*plugin.Delivery, error)) ([]byte, error)
@@ -29,11 +31,11 @@ type format interface {
 const maxEncoders = 4
 
 type sink struct {
-	bucket    bucket
-	format    format
-	extension string
-	versions  columns.Versions
-	encoders  chan struct{} // a semaphore
+	bucket   bucket
+	format   format
+	folder   string // a layout of package time, or ""
+	versions columns.Versions
+	encoders chan struct{} // a semaphore
 }
 
 func newSink(ctx context.Context, in *plugin.Instance) (*sink, error) {
@@ -46,7 +48,7 @@ func newSink(ctx context.Context, in *plugin.Instance) (*sink, error) {
 		return nil, err
 	}
 	encoders := make(chan struct{}, min(runtime.GOMAXPROCS(0), maxEncoders))
-	return &sink{bucket: b, format: formats[s.Format], extension: s.Format, encoders: encoders}, nil
+	return &sink{bucket: b, format: s.format(), folder: folders[s.Folders], encoders: encoders}, nil
 }
 
 // Prepare accepts every change, because each object has a schema of its own.
@@ -75,27 +77,47 @@ func (o outcomes) open(deliveries []*plugin.Delivery) []*plugin.Delivery {
 	return slices.DeleteFunc(slices.Clone(deliveries), func(d *plugin.Delivery) bool { return o[d.Seq] != nil })
 }
 
-// Deliver writes the object ID.EXT. An existing object does not prove that the events are there, because an earlier
-// attempt may have had only some of them. The rest then goes to ID-1.EXT, and so on. Every writer takes these names
-// in order and leaves out the events of the earlier ones, so no event is in two objects.
+// Deliver writes one object, unless the batch spans several folders. An event's folder comes from the time of its own
+// commit, because a replay may have any part of the batch, and must find the same name.
 func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
 	known := make(outcomes, len(batch.Deliveries))
-	first := batch.CompactionId
+	id := batch.CompactionId
 	if batch.Job != "" { // a replay job sends delivered events again on purpose
-		first = "job-" + batch.Job + "-" + first
+		id = "job-" + batch.Job + "-" + id
 	}
-	name := first
-	for part, open := 1, batch.Deliveries; len(open) > 0; part, open = part+1, known.open(open) {
-		if err := s.write(ctx, name+"."+s.extension, open, known); err != nil {
+	for rest := batch.Deliveries; len(rest) > 0; {
+		n, folder := 1, s.folderOf(rest[0])
+		for n < len(rest) && s.folderOf(rest[n]) == folder {
+			n++
+		}
+		if err := s.complete(ctx, folder+id, rest[:n], known); err != nil {
 			return nil, err
 		}
-		name = fmt.Sprintf("%s-%d", first, part)
+		rest = rest[n:]
 	}
 	results := make([]*plugin.Result, len(batch.Deliveries))
 	for i, d := range batch.Deliveries {
 		results[i] = known[d.Seq]
 	}
 	return results, nil
+}
+
+func (s *sink) folderOf(d *plugin.Delivery) string {
+	return time.Unix(0, d.AcceptedUnixNano).UTC().Format(s.folder)
+}
+
+// complete writes the object FIRST.EXT. An existing object does not prove that the events are there, because an earlier
+// attempt may have had only some of them. The rest then goes to FIRST-1.EXT, and so on. Every writer takes these names
+// in order and leaves out the events of the earlier ones, so no event is in two objects.
+func (s *sink) complete(ctx context.Context, first string, open []*plugin.Delivery, known outcomes) error {
+	name := first
+	for part := 1; len(open) > 0; part, open = part+1, known.open(open) {
+		if err := s.write(ctx, name+s.format.extension(), open, known); err != nil {
+			return err
+		}
+		name = fmt.Sprintf("%s-%d", first, part)
+	}
+	return nil
 }
 
 // write creates one object, or learns which events it has.

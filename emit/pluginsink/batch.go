@@ -46,7 +46,7 @@ func (m *messages) newBatch(channel *spec.Channel, b *sink.Batch, failures map[u
 		d := &b.Deliveries[i]
 		if _, failed := failures[d.Seq]; !failed {
 			setEvent(&m.events[i], &d.Event)
-			m.deliveries[i] = plugin.Delivery{Seq: d.Seq, Event: &m.events[i]}
+			m.deliveries[i] = plugin.Delivery{Seq: d.Seq, Event: &m.events[i], AcceptedUnixNano: d.Accepted}
 			batch.Deliveries = append(batch.Deliveries, &m.deliveries[i])
 		}
 	}

@@ -37,7 +37,7 @@ type Delivery struct {
 	Seq      uint64
 	Position event.Position
 	Event    event.Event
-	// Accepted is the cluster's time of the event's commit, in Unix nanoseconds. It is 0 in a replay.
+	// Accepted is the cluster's time of the event's commit, in Unix nanoseconds.
 	Accepted int64
 	// OrderKey is the hash of the event's order key; 0 means that it has none.
 	OrderKey uint64

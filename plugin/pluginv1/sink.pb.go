@@ -134,10 +134,12 @@ func (Class) EnumDescriptor() ([]byte, []int) {
 type Delivery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The event's sequence number in the channel. It never changes, so it can serve as the mark.
-	Seq           uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	Event         *Event `protobuf:"bytes,2,opt,name=event,proto3" json:"event,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Seq   uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	Event *Event `protobuf:"bytes,2,opt,name=event,proto3" json:"event,omitempty"`
+	// The cluster's time of the event's commit. It is the same in every attempt and replay.
+	AcceptedUnixNano int64 `protobuf:"varint,3,opt,name=accepted_unix_nano,json=acceptedUnixNano,proto3" json:"accepted_unix_nano,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Delivery) Reset() {
@@ -182,6 +184,13 @@ func (x *Delivery) GetEvent() *Event {
 		return x.Event
 	}
 	return nil
+}
+
+func (x *Delivery) GetAcceptedUnixNano() int64 {
+	if x != nil {
+		return x.AcceptedUnixNano
+	}
+	return 0
 }
 
 type SinkBatch struct {
@@ -406,10 +415,11 @@ var File_sink_proto protoreflect.FileDescriptor
 const file_sink_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"sink.proto\x12\x12penstock.plugin.v1\x1a\x0fconnector.proto\"M\n" +
+	"sink.proto\x12\x12penstock.plugin.v1\x1a\x0fconnector.proto\"{\n" +
 	"\bDelivery\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12/\n" +
-	"\x05event\x18\x02 \x01(\v2\x19.penstock.plugin.v1.EventR\x05event\"\x87\x02\n" +
+	"\x05event\x18\x02 \x01(\v2\x19.penstock.plugin.v1.EventR\x05event\x12,\n" +
+	"\x12accepted_unix_nano\x18\x03 \x01(\x03R\x10acceptedUnixNano\"\x87\x02\n" +
 	"\tSinkBatch\x12#\n" +
 	"\rcompaction_id\x18\x01 \x01(\tR\fcompactionId\x12<\n" +
 	"\n" +

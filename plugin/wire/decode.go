@@ -99,6 +99,8 @@ func (d *decoder) delivery(b []byte, s *slot) *pluginv1.Delivery {
 		switch {
 		case f.tag == 1<<3|varint:
 			m.Seq = f.integer
+		case f.tag == 3<<3|varint:
+			m.AcceptedUnixNano = int64(f.integer)
 		case f.tag == 2<<3|delimited && m.Event == nil:
 			m.Event = d.event(f.value, &s.event)
 		default:

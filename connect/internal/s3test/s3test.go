@@ -1,4 +1,4 @@
-// Package s3test runs versitygw for a test, and reads its objects with DuckDB. Only tests import it.
+// Package s3test runs versitygw or SeaweedFS for a test, and reads its objects with DuckDB. Only tests import it.
 package s3test
 
 import (
@@ -25,12 +25,12 @@ const (
 type Server struct {
 	*suite.Process
 	Addr string
-	Dir  string // has each object as a plain file
+	Dir  string // has each object as a plain file, or is ""
 
 	t testing.TB
 }
 
-// New starts a server. flags are further global flags of versitygw.
+// New starts versitygw. flags are further global flags of versitygw.
 func New(t testing.TB, flags ...string) *Server {
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
 	root := t.TempDir()
@@ -45,7 +45,7 @@ func New(t testing.TB, flags ...string) *Server {
 // Start returns when the server takes connections.
 func (s *Server) Start() {
 	s.Process.Start()
-	suite.Eventually(s.t, "versitygw", func() error {
+	suite.Eventually(s.t, "the store", func() error {
 		conn, err := net.Dial("tcp", s.Addr)
 		if err != nil {
 			return err
@@ -66,7 +66,9 @@ func Config(addr, format string) suite.Map {
 func (s *Server) Query(sql string) string {
 	s.t.Helper()
 	cmd := exec.Command(suite.Binary(s.t, "duckdb"), sql)
-	cmd.Dir = s.Dir
+	if cmd.Dir = s.Dir; s.Dir == "" {
+		cmd.Dir = s.download()
+	}
 	out, err := cmd.CombinedOutput()
 	require.NoError(s.t, err, "%s", out)
 	return strings.TrimSpace(string(out))

@@ -23,9 +23,9 @@ func (s *Service) chooser(from, to delivery.EmitterRef) func(context.Context, []
 			if !ok {
 				return nil, fmt.Errorf("dead letter %s was resolved meanwhile", l.ID)
 			}
-			e, envelope, err := eventAt(s.deps.Reader, d.ChannelIndex, d.Position)
+			e, err := eventAt(s.deps.Reader, d.ChannelIndex, d.Position)
 			if err == nil {
-				choices[i], err = gate.Letter(ctx, &d, e, envelope.Flags&event.FlagPoison != 0)
+				choices[i], err = gate.Letter(ctx, &d, e.event, e.envelope.Flags&event.FlagPoison != 0)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("dead letter %s: %w", l.ID, err)

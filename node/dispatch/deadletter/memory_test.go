@@ -26,9 +26,9 @@ func TestF14ALoadedDeadLetterDoesNotKeepItsRequest(t *testing.T) {
 	kept := heap.Kept(func() any {
 		var all []event.Event
 		for _, p := range at {
-			e, _, err := eventAt(logread.New(b.Log, b.Machine, 0), ch.Index, p)
+			e, err := eventAt(logread.New(b.Log, b.Machine, 0), ch.Index, p)
 			require.NoError(t, err)
-			all = append(all, e)
+			all = append(all, e.event)
 		}
 		return all
 	})

@@ -26,17 +26,16 @@ type cutter struct {
 // item is an event read from the log.
 type item struct {
 	emit.Delivery
-	bytes    uint64
-	accepted int64 // stamp
-	invalid  bool  // it was accepted as poison
+	bytes   uint64
+	invalid bool // it was accepted as poison
 }
 
 func itemOf(it logread.Item, seq uint64) (item, error) {
 	e, err := it.Request.Event(it.I)
 	envelope := it.Request.Envelope(it.I)
 	return item{
-		Delivery: emit.Delivery{Seq: seq, Position: it.Position(), Event: e, OrderKey: envelope.OrderKey},
-		bytes:    uint64(envelope.Length), accepted: it.Request.StampOf(it.I), invalid: envelope.Flags&event.FlagPoison != 0,
+		Delivery: emit.Delivery{Seq: seq, Position: it.Position(), Event: e, OrderKey: envelope.OrderKey, Accepted: it.Request.StampOf(it.I)},
+		bytes:    uint64(envelope.Length), invalid: envelope.Flags&event.FlagPoison != 0,
 	}, err
 }
 
@@ -44,7 +43,7 @@ func itemOf(it logread.Item, seq uint64) (item, error) {
 func (s *step) append(it item) {
 	it.Event = it.Event.Clone()
 	if len(s.batch.Deliveries) == 0 {
-		s.batch.First, s.accepted = it.Seq, it.accepted
+		s.batch.First, s.accepted = it.Seq, it.Accepted
 	}
 	s.batch.Deliveries, s.batch.Last = append(s.batch.Deliveries, it.Delivery), it.Seq
 	s.bytes += it.bytes

@@ -47,7 +47,7 @@ func (s *Service) readEvents(ctx context.Context, j *fsm.Job, c *cutter) error {
 // offer adds an event of the log if the job and the emitter's present selection want it.
 func (c *cutter) offer(ctx context.Context, gate *routing.Gate, it item) error {
 	j := c.job
-	if it.invalid || it.accepted < j.Since || it.Position.Index < j.FromIndex || !j.SelectsType(it.Event.Type) {
+	if it.invalid || it.Accepted < j.Since || it.Position.Index < j.FromIndex || !j.SelectsType(it.Event.Type) {
 		c.skip(it.Seq, 1)
 		return nil
 	}
