@@ -76,6 +76,13 @@ func (s *statement) queue(batch *pgx.Batch) error {
 	case len(s.Unchanged) == 0 && !slices.ContainsFunc(s.key, s.changed):
 		sql := s.upsert()
 		batch.Queue(sql, s.args...)
+	case s.early:
+		sql := s.update()
+		batch.Queue(sql, s.args...)
+		if s.args = nil; len(s.Unchanged) == 0 {
+			sql = s.upsert()
+			batch.Queue(sql, s.args...)
+		}
 	default:
 		sql := s.update()
 		batch.Queue(sql, s.args...).Exec(s.requireRow)

@@ -22,6 +22,10 @@ const (
 // may have different keys, and the server does not send the old key of most updates.
 const keyExtension = "keycolumns"
 
+// earlyExtension marks an update of a table whose existing rows have not all been sent, so the receiver may lack the row.
+// If the update lacks a column, the snapshot then brings the row.
+const earlyExtension = "beforesnapshot"
+
 // change is the data of a change event. The source writes it, and the sink applies it.
 type change struct {
 	Op    string `json:"op"`
@@ -34,6 +38,8 @@ type change struct {
 
 	// key comes from keyExtension. It is empty if the table has no key, and nil in the events of release 0.1.0.
 	key []string
+	// early comes from earlyExtension.
+	early bool
 }
 
 // row has values by column: nil, a bool, a json.Number, or PostgreSQL's text form as a string.
@@ -67,6 +73,7 @@ func decodeChange(e *plugin.Event) (c change, err error) {
 	if key := e.Extension(keyExtension); key != "" && json.Unmarshal([]byte(key), &c.key) != nil {
 		return c, fmt.Errorf("the attribute %s is not a JSON array of names", keyExtension)
 	}
+	c.early = e.Extension(earlyExtension) != ""
 	return c, nil
 }
 

@@ -43,9 +43,11 @@ func (c sourceConfig) steps() []step {
 		return []step{
 			{"columns", `SELECT '' FROM (` + selectOutbox(c.Outbox) + `) AS outbox WHERE false`, []any{0, nil}},
 			privileges(c.Outbox, "SELECT", "DELETE"),
+			{"reads and deletes reach every row", unfitOutbox, []any{c.Outbox.sql()}},
 		}
 	}
 	return []step{
+		{"primary", standby, nil},
 		{"wal_level", `SELECT format('wal_level is %s: run ALTER SYSTEM SET wal_level = logical, and restart the server', setting)
 			FROM pg_settings WHERE name = 'wal_level' AND setting <> 'logical'`, nil},
 		{"role", `SELECT format('run ALTER ROLE %I REPLICATION', rolname) FROM pg_roles
@@ -57,7 +59,8 @@ func (c sourceConfig) steps() []step {
 			JOIN pg_namespace n ON nspname = schemaname JOIN pg_class c ON relnamespace = n.oid AND relname = tablename
 			WHERE pubname = $1 AND (pubupdate OR pubdelete) AND relreplident <> 'f' AND pg_get_replica_identity_index(c.oid) IS NULL
 			AND relkind = 'r'`, []any{c.Publication}},
-		{"slot", `SELECT format('the slot has plugin %L, database %L and wal_status %L: choose another name', plugin, database, wal_status)
+		{"slot", `SELECT format('the slot has plugin %L, database %L and wal_status %L: %s', plugin, database, wal_status,
+			CASE wal_status WHEN 'lost' THEN 'penstock source skip accepts the loss, and replaces the slot' ELSE 'choose another name' END)
 			FROM pg_replication_slots WHERE slot_name = $1
 			AND (plugin IS DISTINCT FROM 'pgoutput' OR database <> current_database() OR wal_status = 'lost')
 			UNION ALL SELECT 'no slot is free: raise max_replication_slots' FROM pg_replication_slots

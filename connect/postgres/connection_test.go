@@ -39,10 +39,15 @@ func TestCheckpointKeepsItsFormatAndItsBound(t *testing.T) {
 	const stored = `{"version":1,"stream":"s","lsn":1,"commit":2,"changes":3,"ids":[4],"xmins":[5]}`
 	c, err := decodeCheckpoint([]byte(stored))
 	require.NoError(t, err)
-	require.Equal(t, checkpoint{1, "s", 1, 2, 3, []int64{4}, []int64{5}}, c)
+	require.Equal(t, checkpoint{Version: 1, Stream: "s", LSN: 1, Commit: 2, Changes: 3, IDs: []int64{4}, XMins: []int64{5}}, c)
 	require.Equal(t, stored, string(c.encode()))
 
-	c.IDs, c.XMins = slices.Repeat([]int64{math.MinInt64}, maxOutboxRows), slices.Repeat([]int64{math.MaxUint32}, maxOutboxRows)
+	c.IDs, c.XMins, c.Members = nil, nil, members{}
+	for i := range uint32(maxMembers) {
+		c.Members[math.MaxUint32-i] = math.MaxUint32
+	}
+	c.Snapshot = &progress{Running: slices.Repeat([]uint32{math.MaxUint32}, 1000)}
+	c.Snapshot.After, c.Snapshot.Again = key{make([]byte, 1<<20)}, []key{{make([]byte, maxAgainBytes)}, {make([]byte, maxCursorBytes)}}
 	require.Less(t, len(c.encode()), 63<<10)
 	_, err = decodeCheckpoint([]byte(`{"version":2}`))
 	require.Error(t, err)
@@ -91,7 +96,7 @@ func testCheck(t *testing.T, db *pgtest.Server) {
 		"ALTER ROLE weak REPLICATION":       {"publication": "keyless", "slot": "s"},
 		"UPDATE and DELETE fail on keyless": {"publication": "keyless", "slot": "s"},
 		"CREATE PUBLICATION missing":        {"publication": "missing", "slot": "s"},
-		`column "type" does not exist`:      {"outbox": "keyless"},
+		`column o.type does not exist`:      {"outbox": "keyless"},
 		"GRANT DELETE ON keyless TO weak":   {"outbox": "keyless"},
 	} {
 		require.Contains(t, suite.Problems(t, Source{}, weak.With(config)), want)

@@ -1,9 +1,14 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -14,22 +19,32 @@ import (
 )
 
 const (
-	// maxOutboxRows bounds the unacknowledged rows. Each takes up to 32 of the checkpoint's 65,536 bytes.
-	maxOutboxRows = 2000
-	maxBatchRows  = maxOutboxRows / 2
+	// maxOutboxRows bounds the unacknowledged rows, and maxOutboxBytes their share of the checkpoint's 65,536 bytes.
+	maxOutboxRows  = 2000
+	maxOutboxBytes = 65_000
+	maxBatchRows   = maxOutboxRows / 2
+
+	// outboxHash is a hash of the event in the row o. Hash partitions depend on the function, so it never changes.
+	outboxHash = `hashtextextended(format('%L%L%L', o.type, o.subject, o.data) COLLATE "C", 0) & 4294967295`
 )
+
+var errFewerRows = errors.New("rows that are in the channel stay in the table: remove the trigger, rule or policy that keeps them")
 
 // outbox moves the rows of a table into the channel.
 //
 // It keeps no cursor, because a row with a low id can commit after one with a high id. It reads the rows that are
 // there, and deletes them once the node has committed them. The checkpoint names all rows not yet deleted, so the
-// next process can finish a lost delete. A row is known by id and xmin, because a sequence can be reset.
+// next process can finish a lost delete. A row is known by its id, its xmin and a hash of its event. A sequence can be
+// reset, and after a failover or a restore the server uses both numbers again.
 type outbox struct {
 	pool     *pgxpool.Pool
 	table    tableName
 	source   string
+	text     *charset // owned by Read
+	query    string   // in the database's encoding
 	poll     time.Duration
 	nextPoll time.Time     // owned by Read
+	nextLook time.Time     // when to look for policies that hide rows; owned by Read
 	expected int           // the rows that the next batch should have room for; owned by Read
 	acked    chan struct{} // wakes a Read that waits for room
 
@@ -38,14 +53,21 @@ type outbox struct {
 }
 
 func openOutbox(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, from checkpoint) (plugin.Source, error) {
-	var system, database string
-	err := pool.QueryRow(ctx, `SELECT system_identifier::text, current_database() FROM pg_control_system()`).Scan(&system, &database)
+	var system, database, encoding string
+	err := pool.QueryRow(ctx, `SELECT system_identifier::text, current_database(), current_setting('server_encoding')
+		FROM pg_catalog.pg_control_system()`).Scan(&system, &database, &encoding)
 	if err != nil {
 		return nil, fmt.Errorf("identify the server: %w", err)
 	}
 	o := &outbox{
-		pool: pool, table: c.Outbox, source: eventSource(system, database, string(c.Outbox)),
+		pool: pool, table: c.Outbox, source: eventSource(system, database, string(c.Outbox)), text: newCharset(pool, encoding),
 		poll: time.Duration(c.Poll), expected: maxBatchRows, acked: make(chan struct{}, 1),
+	}
+	if o.query, err = o.text.encode(ctx, selectOutbox(o.table)); err != nil {
+		return nil, err
+	}
+	if err := o.requireAllRows(ctx); err != nil {
+		return nil, err
 	}
 	if from.Stream != o.source {
 		return o, nil
@@ -53,8 +75,18 @@ func openOutbox(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, from ch
 	return o, o.delete(ctx, from)
 }
 
+// requireAllRows asks at most once a second. Hidden rows stay in the table meanwhile.
+func (o *outbox) requireAllRows(ctx context.Context) error {
+	if time.Now().Before(o.nextLook) {
+		return nil
+	}
+	o.nextLook = time.Now().Add(time.Second)
+	return transact(ctx, o.pool, func(tx pgx.Tx) error { return refuseIfAny(ctx, tx, unfitOutbox, o.table.sql()) })
+}
+
 func selectOutbox(table tableName) string {
-	return `SELECT id::bigint, xmin::text::bigint, coalesce(type::text, ''), coalesce(subject::text, ''), coalesce(data::text, 'null')
+	return `SELECT id::bigint, xmin::text::bigint, ` + outboxHash + `,
+		coalesce(type::text, ''), coalesce(subject::text, ''), coalesce(data::text, 'null')
 		FROM ` + table.sql() + ` AS o WHERE o.id NOT IN (SELECT unnest($2::bigint[])) ORDER BY o.id LIMIT $1`
 }
 
@@ -67,6 +99,9 @@ func (o *outbox) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 		case <-o.acked:
 		case <-wait.Done():
 			return nil, ctx.Err()
+		}
+		if err := o.requireAllRows(ctx); err != nil {
+			return nil, err
 		}
 		batch, err := o.fetch(ctx, req)
 		if err != nil {
@@ -86,38 +121,34 @@ func (o *outbox) unackedRows() checkpoint {
 	all := checkpoint{Stream: o.source, IDs: []int64{}} // nil would be SQL's NULL
 	for _, rows := range o.unacked {
 		all.IDs, all.XMins = append(all.IDs, rows.IDs...), append(all.XMins, rows.XMins...)
+		all.Hashes = append(all.Hashes, rows.Hashes...)
 	}
 	return all
 }
 
 // fetch returns nil if there is no new row, or no room for one.
 func (o *outbox) fetch(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
-	skip := o.unackedRows().IDs
+	unacked := o.unackedRows()
+	skip, room := unacked.IDs, maxOutboxBytes-len(unacked.encode())
 	limit := min(int(req.MaxRecords), o.expected, maxOutboxRows-len(skip))
-	rows, err := o.pool.Query(ctx, selectOutbox(o.table), limit, skip)
+	rows, err := o.readRows(ctx, limit, skip, int(req.MaxBytes))
 	if err != nil {
 		return nil, err
 	}
-	defer rows.Close()
 	batch, at := collector{limits: req}, checkpoint{}
-	for rows.Next() {
-		var id, xmin int64
-		e := &plugin.Event{Source: o.source, DataContentType: "application/json", DataKind: plugin.DataJSON}
-		if err := rows.Scan(&id, &xmin, &e.Type, &e.Subject, &e.Data); err != nil {
+	for _, row := range rows {
+		record, err := o.record(ctx, row)
+		if err != nil {
 			return nil, err
 		}
-		e.Id = fmt.Sprintf("%d-%d", id, xmin)
-		record := &plugin.Record{Event: e}
-		if !json.Valid(e.Data) {
-			record.Poison, e.DataKind = "the column data is not JSON", plugin.DataBinary
-		}
-		if !batch.add(record) {
+		if room -= len(record.Event.Id); room < 0 || !batch.add(record) { // a row takes less room than its event's id
 			break
 		}
-		at.IDs, at.XMins = append(at.IDs, id), append(at.XMins, xmin)
+		at.IDs, at.XMins = append(at.IDs, row.id), append(at.XMins, row.xmin)
+		at.Hashes = binary.BigEndian.AppendUint32(at.Hashes, row.hash)
 	}
-	if rows.Err() != nil || len(batch.records) == 0 {
-		return nil, rows.Err()
+	if len(batch.records) == 0 {
+		return nil, nil
 	}
 	// The server sends all rows up to the limit, even those that do not fit. So the limit follows their size.
 	o.expected = min(max(len(batch.records)*int(req.MaxBytes)/batch.bytes, 1), 2*o.expected, maxBatchRows)
@@ -126,6 +157,55 @@ func (o *outbox) fetch(ctx context.Context, req *plugin.ReadRequest) (*plugin.So
 	o.mu.Unlock()
 	// Batches commit in order, so the earlier ones are in the channel whenever this checkpoint is.
 	return &plugin.SourceBatch{Records: batch.records, Checkpoint: o.unackedRows().encode()}, nil
+}
+
+// outboxRow has its text in the database's encoding, because one byte that the server cannot convert would fail the query.
+type outboxRow struct {
+	id, xmin            int64
+	hash                uint32
+	kind, subject, data []byte
+}
+
+// readRows stops after the row that passes maxBytes.
+func (o *outbox) readRows(ctx context.Context, limit int, skip []int64, maxBytes int) (all []outboxRow, err error) {
+	sql := strings.Join(begin, ";") + `; SET LOCAL client_encoding = 'SQL_ASCII'`
+	err = pgx.BeginTxFunc(ctx, o.pool, pgx.TxOptions{BeginQuery: sql}, func(tx pgx.Tx) error {
+		rows, _ := tx.Query(ctx, o.query, limit, skip) // rows has the error too
+		for maxBytes >= 0 && rows.Next() {
+			var r outboxRow
+			if rows.Scan(&r.id, &r.xmin, &r.hash, &r.kind, &r.subject, &r.data) == nil {
+				all, maxBytes = append(all, r), maxBytes-len(r.kind)-len(r.subject)-len(r.data)
+			}
+		}
+		rows.Close()
+		return rows.Err()
+	})
+	return all, err
+}
+
+func (o *outbox) record(ctx context.Context, row outboxRow) (*plugin.Record, error) {
+	record := &plugin.Record{}
+	for _, column := range []*[]byte{&row.kind, &row.subject, &row.data} {
+		text, ok, err := o.text.decode(ctx, *column)
+		if err != nil {
+			return nil, err
+		}
+		if *column = text; !ok {
+			record.Poison = "the row has bytes that have no form in UTF-8"
+		}
+	}
+	if record.Poison == "" && !json.Valid(row.data) {
+		record.Poison = "the column data is not JSON"
+	}
+	record.Event = &plugin.Event{
+		Id: fmt.Sprintf("%d-%d-%08x", row.id, row.xmin, row.hash), Source: o.source,
+		Type: strings.ToValidUTF8(string(row.kind), "?"), Subject: strings.ToValidUTF8(string(row.subject), "?"),
+		DataContentType: "application/json", DataKind: plugin.DataJSON, Data: row.data,
+	}
+	if record.Poison != "" {
+		record.Event.DataKind = plugin.DataBinary
+	}
+	return record, nil
 }
 
 func (o *outbox) Ack(ctx context.Context, req *plugin.AckRequest) error {
@@ -146,12 +226,37 @@ func (o *outbox) Ack(ctx context.Context, req *plugin.AckRequest) error {
 	return nil
 }
 
+// delete fails if a row stays, because the source would send it again and again. A row that is gone already is fine.
 func (o *outbox) delete(ctx context.Context, at checkpoint) error {
+	var hashes []int64 // a checkpoint of 0.1.0 has none
+	for hash := range slices.Chunk(at.Hashes, 4) {
+		hashes = append(hashes, int64(binary.BigEndian.Uint32(hash)))
+	}
+	sent := `unnest($1::bigint[], $2::bigint[], $3::bigint[]) AS sent (id, writer, hash)
+		WHERE o.id = sent.id AND o.xmin::text::bigint = sent.writer AND (sent.hash IS NULL OR sent.hash = ` + outboxHash + `)`
+	remove := func(tx pgx.Tx) (int64, error) {
+		tag, err := tx.Exec(ctx, `DELETE FROM `+o.table.sql()+` AS o USING `+sent, at.IDs, at.XMins, hashes)
+		return tag.RowsAffected(), err
+	}
 	err := transact(ctx, o.pool, func(tx pgx.Tx) error {
-		_, err := tx.Exec(ctx, `DELETE FROM `+o.table.sql()+` AS o USING unnest($1::bigint[], $2::bigint[]) AS sent (id, writer)
-			WHERE o.id = sent.id AND o.xmin::text::bigint = sent.writer`, at.IDs, at.XMins)
-		return err
+		if deleted, err := remove(tx); err != nil || deleted < int64(len(at.IDs)) {
+			return cmp.Or(err, errFewerRows)
+		}
+		return nil
 	})
+	if errors.Is(err, errFewerRows) { // rare, so only this path pays for a count
+		err = transact(ctx, o.pool, func(tx pgx.Tx) error {
+			var there int64
+			err := tx.QueryRow(ctx, `SELECT count(*) FROM `+o.table.sql()+` AS o, `+sent, at.IDs, at.XMins, hashes).Scan(&there)
+			if err != nil {
+				return err
+			}
+			if deleted, err := remove(tx); err != nil || deleted < there {
+				return cmp.Or(err, errFewerRows)
+			}
+			return nil
+		})
+	}
 	if err != nil {
 		return classify(fmt.Errorf("delete from %s: %w", o.table, err))
 	}

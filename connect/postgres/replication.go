@@ -1,17 +1,16 @@
 package postgres
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pglogrepl"
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -24,6 +23,8 @@ const (
 	linger = 10 * time.Millisecond
 	// maxSilence is the time in which the server must answer a heartbeat.
 	maxSilence = 2 * time.Minute
+
+	stateShuttingDown = "57P03"
 )
 
 // replicationParameters fix the text form of values, whatever the server's defaults are.
@@ -32,108 +33,122 @@ var replicationParameters = map[string]string{
 	"extra_float_digits": "3", "bytea_output": "hex",
 }
 
+// connectReplication opens a replication connection with the settings of the pool.
+func connectReplication(ctx context.Context, pool *pgxpool.Pool) (*pgconn.PgConn, error) {
+	settings := &pool.Config().ConnConfig.Config
+	maps.Copy(settings.RuntimeParams, replicationParameters)
+	settings.RuntimeParams["client_min_messages"] = "warning" // PostgreSQL 18 reports a gap with a warning
+	conn, err := pgconn.ConnectConfig(ctx, settings)
+	if err != nil {
+		return nil, fmt.Errorf("open a replication connection, which needs the server's own address, not a pooler's: %w", err)
+	}
+	return conn, nil
+}
+
 // replication reads a slot. It confirms only positions that the node has committed, so the slot is never ahead of
 // the checkpoint unless somebody else has moved it.
 type replication struct {
-	slot      slot
-	heartbeat time.Duration
-	acked     atomic.Uint64 // the LSN of the last committed checkpoint
-	stopWatch context.CancelFunc
-	watching  sync.WaitGroup
+	slot        slot
+	publication publication
+	heartbeat   time.Duration
+	acked       atomic.Uint64 // the LSN of the last checkpoint that this process has seen committed
+	released    atomic.Bool   // watch has closed the connection
+	stopWatch   context.CancelFunc
+	watching    sync.WaitGroup
+
+	mu   sync.Mutex // guards the use of conn, which only Read replaces
+	conn *pgconn.PgConn
 
 	// Read owns the rest.
-	conn           *pgconn.PgConn
 	stream         *stream
-	returned       uint64    // the LSN of the last batch
-	confirmed      uint64    // the last LSN sent to the server
-	nextHeartbeat  time.Time // when to ask the server for its position
-	nextCheckpoint time.Time // when a position without records is worth a log entry
+	inherits       bool          // the source has offsets of another cluster, so its slot must exist
+	skip           bool          // an operator has accepted the gaps, and no batch has recorded that yet
+	from, stride   pglogrepl.LSN // the start of the stream, and the last step over an accepted gap
+	offset         uint64        // never decreases, even if the server's WAL does
+	returned       []byte        // the checkpoint of the last batch
+	confirmed      uint64        // the last LSN that Read has sent to the server
+	nextHeartbeat  time.Time     // when to ask the server for its position
+	nextCheckpoint time.Time     // when a position without records is worth a log entry
+	nextComparison time.Time     // when to look for changes of the publication
 	silence        time.Duration
 }
 
-func openReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, from checkpoint) (plugin.Source, error) {
-	settings := &pool.Config().ConnConfig.Config
-	maps.Copy(settings.RuntimeParams, replicationParameters)
-	conn, err := pgconn.ConnectConfig(ctx, settings)
-	if err != nil {
-		return nil, err
+func openReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, at checkpoint, req *plugin.OpenSourceRequest) (plugin.Source, error) {
+	r := &replication{
+		slot: slot{pool, c.Slot}, publication: publication{pool, c.Publication}, heartbeat: time.Duration(c.Heartbeat),
+		stream: &stream{catalog: pool, at: at}, inherits: len(req.Offsets) > 0, skip: req.SkipGap,
 	}
-	r := &replication{slot: slot{pool, c.Slot}, heartbeat: time.Duration(c.Heartbeat), conn: conn, returned: from.LSN}
-	r.acked.Store(from.LSN)
-	r.stream = &stream{catalog: pool, relations: map[uint32]*relation{}}
-	if r.stream.at, err = r.start(ctx, c.Publication, from); err != nil {
-		return nil, errors.Join(err, conn.Close(ctx))
+	for _, o := range req.Offsets {
+		if o.Partition == c.Slot {
+			r.offset = o.Position
+		}
+	}
+	if !c.Snapshot || r.skip {
+		r.stream.at.Snapshot = nil
+	}
+	if err := r.open(ctx, c.Snapshot); err != nil {
+		r.disconnect()
+		return nil, err
 	}
 	watch, stop := context.WithCancel(context.Background())
 	r.stopWatch = stop
-	r.watching.Go(func() { r.slot.watch(watch, r.heartbeat) })
+	r.watching.Go(func() { r.watch(watch) })
 	return r, nil
 }
 
-// inheritReplication continues the slot of another cluster's source. The slot is more exact than that source's
-// offsets, which may be old. A new slot would silently skip all changes before its creation.
-func inheritReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, from checkpoint) (plugin.Source, error) {
-	switch _, err := (slot{pool, c.Slot}).measure(ctx); {
-	case errors.Is(err, pgx.ErrNoRows):
-		return nil, plugin.Permanent(fmt.Errorf("slot %s does not exist: changes may be missing; "+
-			"to accept that, give the source a new name and no start_offsets", c.Slot))
-	case err != nil:
-		return nil, err
+func (r *replication) open(ctx context.Context, withSnapshot bool) (err error) {
+	if err := refuseIfAny(ctx, r.slot.pool, standby); err != nil {
+		return err
 	}
-	return openReplication(ctx, c, pool, from)
-}
-
-// start begins the stream and returns its position. It fails if the stream would not continue the checkpoint.
-func (r *replication) start(ctx context.Context, publication string, from checkpoint) (checkpoint, error) {
-	system, err := pglogrepl.IdentifySystem(ctx, r.conn)
-	if err != nil {
-		return from, fmt.Errorf("identify the server: %w", err)
+	if withSnapshot && r.stream.at.Stream == "" { // before there is a slot that keeps WAL
+		if err := refuseIfAny(ctx, r.slot.pool, unfitForSnapshot, r.publication.name, 0); err != nil {
+			return err
+		}
 	}
-	name, lsn := eventSource(system.SystemID, system.DBName, publication), pglogrepl.LSN(from.LSN)
-	switch {
-	case from.Stream == "":
-		err = r.slot.create(ctx, publication)
-	case from.Stream != name:
-		err = cannotResume("the checkpoint belongs to %s, not to %s", from.Stream, name)
-	case lsn > system.XLogPos:
-		err = cannotResume("the server's WAL ends at %s, before the checkpoint %s", system.XLogPos, lsn)
+	if err := r.resume(ctx); err != nil || !withSnapshot {
+		return err
 	}
-	if err != nil {
-		return from, err
-	}
-	if r.stream.text, err = stopConverting(ctx, r.conn, r.slot.pool); err != nil {
-		return from, err
-	}
-	if publication, err = r.stream.text.encode(ctx, publication); err != nil {
-		return from, err
-	}
-	err = pglogrepl.StartReplication(ctx, r.conn, quote(r.slot.name), lsn, pglogrepl.StartReplicationOptions{
-		PluginArgs: []string{"proto_version '1'", "publication_names '" + strings.ReplaceAll(quote(publication), "'", "''") + "'"},
-	})
-	if err != nil {
-		return from, fmt.Errorf("start replication: %w", err)
-	}
-	// The server silently skips ahead to the slot's position. Nobody else can move the slot now.
-	confirmed, err := r.slot.measure(ctx)
-	if from.Stream == "" {
-		return checkpoint{Stream: name, LSN: uint64(confirmed)}, err
-	}
-	if confirmed > lsn {
-		return from, cannotResume("slot %s is at %s, after the checkpoint %s", r.slot.name, confirmed, lsn)
-	}
-	return from, err
-}
-
-func cannotResume(format string, args ...any) error {
-	return plugin.Permanent(fmt.Errorf(format+": changes may be missing; to accept that, give the source a new name and slot", args...))
+	r.stream.snapshot, err = openSnapshot(ctx, r.publication, r.stream)
+	return err
 }
 
 // Read ends a batch between two transactions, unless a transaction exceeds the request's limits.
 func (r *replication) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
+	if time.Now().After(r.nextComparison) {
+		if err := r.comparePublication(ctx); err != nil {
+			return nil, err
+		}
+	}
 	batch := &collector{limits: req}
-	deadline := time.Now().Add(maxWait(req))
+	if err := r.collect(ctx, batch); err != nil {
+		return nil, classify(err)
+	}
+	if r.stream.replaying || len(batch.records) == 0 && time.Now().Before(r.nextCheckpoint) {
+		return nil, nil
+	}
+	if err := r.stream.snapshot.trim(ctx); err != nil {
+		return nil, err
+	}
+	at := r.stream.at.encode()
+	if len(batch.records) == 0 && bytes.Equal(at, r.returned) {
+		return nil, nil
+	}
+	r.returned, r.nextCheckpoint, r.offset, r.skip = at, time.Now().Add(r.heartbeat), max(r.offset, r.stream.at.LSN), false
+	return &plugin.SourceBatch{
+		Records: batch.records, Checkpoint: at, Offsets: []*plugin.Offset{{Partition: r.slot.name, Position: r.offset}},
+	}, nil
+}
+
+// collect fills the batch. The first batch after a skip stays empty, so that no event has a suffix that is not committed.
+func (r *replication) collect(ctx context.Context, batch *collector) error {
+	deadline := time.Now().Add(maxWait(batch.limits))
 	var lingerEnd time.Time
-	for r.stream.drain(batch) {
+	for (!r.skip || r.stream.replaying) && r.stream.drain(batch) {
+		if queued, err := r.stream.snapshot.next(ctx); err != nil {
+			return err
+		} else if queued {
+			continue
+		}
 		if len(batch.records) > 0 && lingerEnd.IsZero() {
 			lingerEnd = time.Now().Add(linger)
 		}
@@ -144,21 +159,29 @@ func (r *replication) Read(ctx context.Context, req *plugin.ReadRequest) (*plugi
 		if !time.Now().Before(until) {
 			break
 		}
-		if err := r.confirm(ctx); err != nil {
-			return nil, err
-		}
-		if err := r.receive(ctx, until); err != nil {
-			return nil, fmt.Errorf("read slot %s: %w", r.slot.name, err)
+		if err := r.step(ctx, until, len(batch.records) == 0); err != nil {
+			return err
 		}
 	}
-	at := r.stream.at
-	if len(batch.records) == 0 && (at.LSN == r.returned || time.Now().Before(r.nextCheckpoint)) {
-		return nil, nil
+	return nil
+}
+
+// step reads one message of the stream or, for an empty batch, one chunk of the snapshot.
+func (r *replication) step(ctx context.Context, until time.Time, empty bool) error {
+	if empty && r.stream.snapshot.due() {
+		return r.stream.snapshot.fetch(ctx)
 	}
-	r.returned, r.nextCheckpoint = at.LSN, time.Now().Add(r.heartbeat)
-	return &plugin.SourceBatch{
-		Records: batch.records, Checkpoint: at.encode(), Offsets: []*plugin.Offset{{Partition: r.slot.name, Position: at.LSN}},
-	}, nil
+	err := r.confirm(ctx)
+	if err == nil {
+		err = r.receive(ctx, until)
+	}
+	switch {
+	case err == nil:
+		return nil
+	case r.released.Load():
+		return errors.New("the server is shutting down")
+	}
+	return r.judge(ctx, err)
 }
 
 // confirm lets the server forget the acknowledged changes. A heartbeat also asks for the server's position, which
@@ -172,11 +195,41 @@ func (r *replication) confirm(ctx context.Context) error {
 		r.nextHeartbeat = time.Now().Add(r.heartbeat)
 	}
 	r.confirmed = acked
-	status := pglogrepl.StandbyStatusUpdate{WALWritePosition: pglogrepl.LSN(acked), ReplyRequested: heartbeat}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.sendStatus(ctx, heartbeat)
+}
+
+// sendStatus needs mu.
+func (r *replication) sendStatus(ctx context.Context, wantReply bool) error {
+	status := pglogrepl.StandbyStatusUpdate{WALWritePosition: pglogrepl.LSN(r.acked.Load()), ReplyRequested: wantReply}
 	if err := pglogrepl.SendStandbyStatusUpdate(ctx, r.conn, status); err != nil {
 		return fmt.Errorf("confirm %s: %w", status.WALWritePosition, err)
 	}
 	return nil
+}
+
+// watch attends to the server until ctx ends, because the node may not call Read for hours. It sets the gauges and keeps
+// the connection alive. It closes the connection when the server shuts down, which would wait for all changes to be read.
+func (r *replication) watch(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(min(r.heartbeat, time.Second)):
+		}
+		attempt, cancel := context.WithTimeout(ctx, connectTimeout)
+		_, err := r.slot.inspect(attempt) // Read reports all errors
+		cancel()
+		r.mu.Lock()
+		if hasState(err, stateShuttingDown) {
+			r.released.Store(true)
+			_ = r.conn.Conn().Close()
+		} else if !r.conn.IsClosed() {
+			_ = r.sendStatus(ctx, false)
+		}
+		r.mu.Unlock()
+	}
 }
 
 // receive handles the next message, if it arrives in time.
@@ -184,7 +237,9 @@ func (r *replication) receive(ctx context.Context, until time.Time) error {
 	began := time.Now()
 	wait, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
+	r.mu.Lock()
 	message, err := r.conn.ReceiveMessage(wait)
+	r.mu.Unlock()
 	if pgconn.Timeout(err) && ctx.Err() == nil {
 		if r.silence += time.Since(began); r.silence > r.heartbeat+maxSilence {
 			return fmt.Errorf("the server has not answered a heartbeat for %s", maxSilence)
@@ -197,6 +252,10 @@ func (r *replication) receive(ctx context.Context, until time.Time) error {
 		return r.handle(ctx, m.Data)
 	case *pgproto3.ErrorResponse:
 		return pgconn.ErrorResponseToPgError(m)
+	case *pgproto3.NoticeResponse:
+		if m.Routine == "LoadPublications" { // the text depends on the server's language
+			return pgconn.ErrorResponseToPgError((*pgproto3.ErrorResponse)(m))
+		}
 	case *pgproto3.CopyDone, *pgproto3.CommandComplete:
 		return errors.New("the server ended the stream")
 	}
@@ -216,6 +275,9 @@ func (r *replication) handle(ctx context.Context, data []byte) error {
 		if err != nil {
 			return err
 		}
+		if r.stream.replaying && uint64(keepalive.ServerWALEnd) > r.stream.at.Commit {
+			return errOtherHistory
+		}
 		r.stream.advance(keepalive.ServerWALEnd)
 		if keepalive.ReplyRequested {
 			// A server that shuts down waits until its last position is confirmed. It asks again at once after
@@ -227,7 +289,7 @@ func (r *replication) handle(ctx context.Context, data []byte) error {
 	return errors.New("unknown replication message")
 }
 
-// Ack leaves the confirmation to Read, which owns the connection.
+// Ack leaves the confirmation to Read and watch, because Read may be waiting on the connection.
 func (r *replication) Ack(_ context.Context, req *plugin.AckRequest) error {
 	at, err := decodeCheckpoint(req.Checkpoint)
 	if err == nil {
@@ -239,8 +301,16 @@ func (r *replication) Ack(_ context.Context, req *plugin.AckRequest) error {
 func (r *replication) Close() error {
 	r.stopWatch()
 	r.watching.Wait()
-	defer r.slot.pool.Close()
+	r.disconnect()
+	r.slot.pool.Close()
+	return nil
+}
+
+func (r *replication) disconnect() {
+	if r.conn == nil {
+		return
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	return r.conn.Close(ctx)
+	_ = r.conn.Close(ctx) // it closes the socket in any case
 }

@@ -2,10 +2,11 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"time"
 
 	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"penstock/plugin"
@@ -17,19 +18,18 @@ type slot struct {
 	name string
 }
 
-// create does nothing if the slot exists.
-func (s slot) create(ctx context.Context, publication string) error {
-	// A slot that is older than its publication fails for ever at the first change between the two.
-	problems, err := list[string](ctx, s.pool, missingPublication, publication)
+// create makes a failover slot where the server has them, so that a standby can keep a copy.
+func (s slot) create(ctx context.Context) error {
+	var failover bool
+	err := s.pool.QueryRow(ctx, `SELECT current_setting('server_version_num')::int >= 170000`).Scan(&failover)
 	if err != nil {
-		return fmt.Errorf("look for the publication: %w", err)
+		return fmt.Errorf("read the server's version: %w", err)
 	}
-	if len(problems) > 0 {
-		return plugin.Permanent(fmt.Errorf("create slot %s: %s", s.name, problems[0]))
+	sql := `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`
+	if failover {
+		sql = `SELECT pg_create_logical_replication_slot($1, 'pgoutput', failover => true)`
 	}
-	_, err = s.pool.Exec(ctx, `SELECT pg_create_logical_replication_slot($1, 'pgoutput')
-		WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1)`, s.name)
-	if err != nil {
+	if _, err = s.pool.Exec(ctx, sql, s.name); err != nil {
 		return fmt.Errorf("create slot %s, which waits for all running transactions: %w", s.name, err)
 	}
 	return nil
@@ -45,29 +45,26 @@ func (s slot) drop(ctx context.Context) error {
 	return nil
 }
 
-// measure sets the gauges, and returns the position before which the slot sends nothing.
-func (s slot) measure(ctx context.Context) (confirmed pglogrepl.LSN, err error) {
-	var lag, retained float64
-	err = s.pool.QueryRow(ctx, `SELECT confirmed_flush_lsn::text, pg_current_wal_lsn() - confirmed_flush_lsn,
-		pg_current_wal_lsn() - restart_lsn FROM pg_replication_slots WHERE slot_name = $1`, s.name).Scan(&confirmed, &lag, &retained)
-	if err != nil {
-		return 0, fmt.Errorf("read slot %s: %w", s.name, err)
-	}
-	plugin.SetGauge("slot_lag_bytes", lag)
-	plugin.SetGauge("slot_retained_bytes", retained)
-	return confirmed, nil
+type slotState struct {
+	exists    bool
+	lost      bool          // the server has given up the slot's WAL
+	confirmed pglogrepl.LSN // the slot sends nothing that commits before it
 }
 
-// watch measures until ctx ends. It is independent of Read, because the lag matters most when the node stops reading.
-func (s slot) watch(ctx context.Context, every time.Duration) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(every):
-		}
-		attempt, cancel := context.WithTimeout(ctx, connectTimeout)
-		_, _ = s.measure(attempt) // Read reports a lost server
-		cancel()
+// inspect also sets the gauges.
+func (s slot) inspect(ctx context.Context) (state slotState, err error) {
+	var lag, retained float64
+	err = s.pool.QueryRow(ctx, `SELECT coalesce(wal_status = 'lost', false), coalesce(confirmed_flush_lsn, '0/0')::text,
+		coalesce(pg_current_wal_lsn() - confirmed_flush_lsn, 0), coalesce(pg_current_wal_lsn() - restart_lsn, 0)
+		FROM pg_replication_slots WHERE slot_name = $1`, s.name).Scan(&state.lost, &state.confirmed, &lag, &retained)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return state, nil
 	}
+	if err != nil {
+		return state, fmt.Errorf("read slot %s: %w", s.name, err)
+	}
+	state.exists = true
+	plugin.SetGauge("slot_lag_bytes", lag)
+	plugin.SetGauge("slot_retained_bytes", retained)
+	return state, nil
 }

@@ -2,9 +2,7 @@ package postgres
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"net/url"
 	"regexp"
 	"strings"
@@ -21,6 +19,7 @@ type sourceConfig struct {
 	connection
 	Publication string          `json:"publication"`
 	Slot        string          `json:"slot"`
+	Snapshot    bool            `json:"snapshot"`
 	Heartbeat   config.Duration `json:"heartbeat"`
 	Outbox      tableName       `json:"outbox"`
 	Poll        config.Duration `json:"poll"`
@@ -38,6 +37,8 @@ func readSourceConfig(in *plugin.Instance) (sourceConfig, error) {
 		return c, err
 	}
 	switch {
+	case c.Outbox != "" && c.Snapshot:
+		return c, errors.New("snapshot needs a publication: an outbox always begins with the rows that exist")
 	case c.Outbox != "" && c.Publication == "" && c.Slot == "":
 		return c, c.Outbox.validate("outbox")
 	case c.Outbox != "" || c.Publication == "":
@@ -63,7 +64,15 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("config", err)}
 	}
-	return c.check(ctx, c.steps())
+	steps := c.steps()
+	if c.Snapshot {
+		steps = append(steps, step{"snapshot", unfitForSnapshot, []any{c.Publication, 0}})
+	}
+	findings := c.check(ctx, steps)
+	if c.Outbox == "" && findings[0].Ok {
+		findings = append(findings, plugin.Checked("replication connection", c.checkReplication(ctx)))
+	}
+	return findings
 }
 
 // Open resumes after the checkpoint. Without one it begins at the slot, or with all rows of the outbox.
@@ -80,13 +89,12 @@ func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.S
 	if err != nil {
 		return nil, err
 	}
-	open := openReplication
+	var source plugin.Source
 	if c.Outbox != "" {
-		open = openOutbox
-	} else if len(req.Checkpoint) == 0 && len(req.Offsets) > 0 {
-		open = inheritReplication
+		source, err = openOutbox(ctx, c, pool, from)
+	} else {
+		source, err = openReplication(ctx, c, pool, from, req)
 	}
-	source, err := open(ctx, c, pool, from)
 	if err != nil {
 		pool.Close()
 	}
@@ -105,38 +113,6 @@ func (Source) Cleanup(ctx context.Context, in *plugin.Instance) error {
 	}
 	defer pool.Close()
 	return slot{pool, c.Slot}.drop(ctx)
-}
-
-// checkpoint is stored as JSON in the node's log, which has the checksum.
-type checkpoint struct {
-	Version int `json:"version"`
-
-	// Stream identifies the server, the database, and the publication or outbox.
-	Stream string `json:"stream,omitempty"`
-	// Every transaction that committed before LSN is in the channel.
-	LSN uint64 `json:"lsn,omitempty"`
-	// So are the first Changes of the transaction that commits at Commit.
-	Commit  uint64 `json:"commit,omitempty"`
-	Changes uint64 `json:"changes,omitempty"`
-
-	// These rows of the outbox are in the channel, and may not be deleted yet.
-	IDs   []int64 `json:"ids,omitempty"`
-	XMins []int64 `json:"xmins,omitempty"`
-}
-
-const checkpointVersion = 1
-
-func (c checkpoint) encode() []byte {
-	c.Version = checkpointVersion
-	b, _ := json.Marshal(c) // numbers and strings always encode
-	return b
-}
-
-func decodeCheckpoint(b []byte) (c checkpoint, err error) {
-	if len(b) > 0 && (json.Unmarshal(b, &c) != nil || c.Version != checkpointVersion) {
-		err = plugin.Permanent(fmt.Errorf("the checkpoint is not version %d of the connector postgres", checkpointVersion))
-	}
-	return c, err
 }
 
 // eventSource returns a CloudEvents source, which must be a URI reference.

@@ -21,6 +21,7 @@ type host struct {
 	source     plugin.Source
 	checkpoint []byte
 	offsets    []*plugin.Offset
+	skip       bool
 	events     []*plugin.Event
 }
 
@@ -38,7 +39,9 @@ func replicate(t *testing.T, db *pgtest.Server, table, columns string) *host {
 }
 
 func (h *host) open() error {
-	source, err := Source{}.Open(h.t.Context(), &plugin.OpenSourceRequest{Instance: h.instance, Checkpoint: h.checkpoint, Offsets: h.offsets})
+	source, err := Source{}.Open(h.t.Context(), &plugin.OpenSourceRequest{
+		Instance: h.instance, Checkpoint: h.checkpoint, Offsets: h.offsets, SkipGap: h.skip,
+	})
 	if err == nil {
 		h.source = source
 	}
@@ -65,7 +68,10 @@ func (h *host) read() *plugin.SourceBatch {
 }
 
 func (h *host) commit(batch *plugin.SourceBatch) {
-	h.checkpoint, h.offsets = batch.Checkpoint, batch.Offsets
+	if len(h.offsets) > 0 {
+		require.GreaterOrEqual(h.t, batch.Offsets[0].Position, h.offsets[0].Position)
+	}
+	h.checkpoint, h.offsets, h.skip = batch.Checkpoint, batch.Offsets, false
 	for _, r := range batch.Records {
 		h.events = append(h.events, r.Event)
 	}
@@ -128,9 +134,9 @@ func testLostSlot(t *testing.T, db *pgtest.Server) {
 	h.runUntil(func() bool { return h.checkpoint != nil })
 	h.close()
 	suite.Eventually(t, "the cleanup", func() error { return Source{}.Cleanup(t.Context(), h.instance) })
-	require.ErrorContains(t, h.open(), `replication slot "lost" does not exist`)
+	h.requireGap("slot lost does not exist")
 	db.SQL(`INSERT INTO lost VALUES (1); SELECT pg_create_logical_replication_slot('lost', 'pgoutput')`)
-	require.ErrorContains(t, h.open(), "changes may be missing")
+	h.requireGap("the slot was created again")
 }
 
 func testOffsetsAlone(t *testing.T, db *pgtest.Server) {
@@ -153,7 +159,7 @@ func testOffsetsAlone(t *testing.T, db *pgtest.Server) {
 	h.close()
 	suite.Eventually(t, "the cleanup", func() error { return Source{}.Cleanup(t.Context(), h.instance) })
 	h.checkpoint = nil
-	require.ErrorContains(t, h.open(), "changes may be missing")
+	h.requireGap("slot moved does not exist")
 }
 
 const createOutbox = `CREATE TABLE outbox (id bigserial PRIMARY KEY, type text DEFAULT 'test', subject text, data text);`
@@ -186,6 +192,11 @@ func testOutbox(t *testing.T, db *pgtest.Server) {
 	db.SQL(`INSERT INTO outbox (data) SELECT generate_series(1, 2001)`)
 	require.Len(t, append(h.read().Records, h.read().Records...), maxOutboxRows)
 	require.Nil(t, h.read(), "the checkpoint has no room for another row")
+
+	db.SQL(`TRUNCATE outbox; INSERT INTO outbox (id, data) SELECT 9e18 + generate_series(1, 2000), '1'`)
+	h.restart()
+	h.read()
+	require.Less(t, len(h.read().Checkpoint), maxOutboxBytes, "long ids take more room")
 }
 
 func testHugeChange(t *testing.T, db *pgtest.Server) {

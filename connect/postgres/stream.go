@@ -18,9 +18,9 @@ const maxRecordBytes = 4 << 20
 
 // stream turns the messages of pgoutput into records, and keeps their position.
 //
-// The server sends whole transactions in commit order, and can resume only at the start of one. So a checkpoint
-// inside a transaction counts its changes, and the stream skips as many when the transaction comes again. Memory
-// therefore does not grow with a transaction.
+// The server sends whole transactions in commit order, from the slot's position. The checkpoint names the last
+// transaction in the channel and counts its changes, and the stream skips everything up to there. Memory therefore does
+// not grow with a transaction.
 type stream struct {
 	catalog     querier
 	text        *charset
@@ -30,17 +30,21 @@ type stream struct {
 	transaction *pglogrepl.BeginMessage // nil between transactions
 	changes     uint64                  // decoded in this transaction
 	queue       []queued                // the rest of the last message
+	replaying   bool                    // the checkpoint's transaction has yet to come again
+	snapshot    *snapshot               // nil unless the setting is on
 }
 
 type queued struct {
-	record  *plugin.Record
-	changes uint64 // of the transaction that are complete with this record
+	record *plugin.Record
+	passed func() // moves the checkpoint past the record; nil if more parts follow
 }
 
 // drain moves the queue into the batch, and reports whether all of it fitted. Only then may decode be called.
 func (s *stream) drain(batch *collector) bool {
 	for len(s.queue) > 0 && batch.add(s.queue[0].record) {
-		s.at.Commit, s.at.Changes = uint64(s.transaction.FinalLSN), s.queue[0].changes
+		if passed := s.queue[0].passed; passed != nil {
+			passed()
+		}
 		s.queue = s.queue[1:]
 	}
 	return len(s.queue) == 0
@@ -61,6 +65,7 @@ func (s *stream) decode(ctx context.Context, data []byte) error {
 	switch m := message.(type) {
 	case *pglogrepl.BeginMessage:
 		s.transaction, s.changes = m, 0
+		return s.recognise(m)
 	case *pglogrepl.CommitMessage:
 		s.transaction = nil
 		s.advance(m.TransactionEndLSN)
@@ -106,26 +111,28 @@ func (s *stream) enqueue(ctx context.Context, op string, oid uint32, before, aft
 		return fmt.Errorf("a change to relation %d came before its description or its transaction", oid)
 	}
 	s.changes++
-	if uint64(s.transaction.FinalLSN) == s.at.Commit && s.changes <= s.at.Changes {
+	begin, number := s.transaction, s.changes
+	if s.at.covers(begin, number) {
 		return nil
 	}
 	record, err := table.record(ctx, op, before, after)
 	if err != nil {
 		return err
 	}
-	e := record.Event
-	e.Id, e.Source = fmt.Sprintf("%016X-%d", uint64(s.transaction.FinalLSN), s.changes), s.at.Stream
-	e.Time = s.transaction.CommitTime.UTC().Format(time.RFC3339Nano)
-	s.push(record)
+	if s.snapshot.observe(begin.Xid, oid, op, tuple{table, before}, tuple{table, after}) {
+		record.Event.Extensions = append(record.Event.Extensions, &plugin.Extension{Name: earlyExtension, Value: "true"})
+	}
+	s.push(record, fmt.Sprintf("%016X-%d", uint64(begin.FinalLSN), number), begin.CommitTime, func() { s.at.pass(begin, number) })
 	return nil
 }
 
-// push queues the event of the current change. The node would split a large one, but it refuses answers above 64 MiB.
+// push completes and queues the event of one change. The node would split a large one, but it refuses answers above 64 MiB.
 // So push splits it first, into the same parts with the same ids. A restart repeats all parts of an unfinished change.
-func (s *stream) push(record *plugin.Record) {
+func (s *stream) push(record *plugin.Record, id string, at time.Time, passed func()) {
 	e, data := record.Event, record.Event.Data
+	e.Id, e.Source, e.Time = id+s.at.Suffix, s.at.Stream, at.UTC().Format(time.RFC3339Nano)
 	if len(data) <= maxRecordBytes {
-		s.queue = append(s.queue, queued{record, s.changes})
+		s.queue = append(s.queue, queued{record, passed})
 		return
 	}
 	e.Data, e.DataKind = nil, plugin.DataBinary
@@ -134,7 +141,7 @@ func (s *stream) push(record *plugin.Record) {
 		part := proto.CloneOf(e)
 		part.Id, part.Data = fmt.Sprintf("%s#%d", e.Id, i+1), chunk
 		reason := fmt.Sprintf("part %d of %d of a record of %d bytes, which is too large for an event", i+1, len(chunks), len(data))
-		s.queue = append(s.queue, queued{&plugin.Record{Event: part, Poison: reason}, s.changes - 1})
+		s.queue = append(s.queue, queued{&plugin.Record{Event: part, Poison: reason}, nil})
 	}
-	s.queue[len(s.queue)-1].changes = s.changes
+	s.queue[len(s.queue)-1].passed = passed
 }

@@ -31,9 +31,11 @@ type Server struct {
 
 	t   testing.TB
 	bin string
+	dir string
 }
 
 const hba = `host all postgres all trust
+host replication postgres all trust
 hostssl all certified all cert
 host all all all scram-sha-256
 `
@@ -73,14 +75,19 @@ func NewOfVersion(t testing.TB, version int) *Server {
 		require.NoError(t, os.Chown(filepath.Join(dir, name), int(owner.Uid), -1))
 	}
 
-	host, port, _ := net.SplitHostPort(s.Addr)
-	s.Process = suite.NewProcess(t, s.bin+"/postgres", "-D", dir, "-h", host, "-p", port, "-k", "",
-		"--wal_level=logical", "--max_replication_slots=20", "--ssl=on", "--ssl_ca_file=server.crt")
-	s.User, s.Crash = owner, syscall.SIGQUIT
-	s.Start()
+	s.run(dir)
 	_, err = s.psql("postgres", "CREATE USER certified; CREATE USER app REPLICATION PASSWORD '"+Password+"'; CREATE DATABASE app OWNER app")
 	require.NoError(t, err)
 	return s
+}
+
+// run starts the server on a data directory.
+func (s *Server) run(dir string) {
+	host, port, _ := net.SplitHostPort(s.Addr)
+	s.Process = suite.NewProcess(s.t, s.bin+"/postgres", "-D", dir, "-h", host, "-p", port, "-k", "",
+		"--wal_level=logical", "--max_replication_slots=20", "--ssl=on", "--ssl_ca_file=server.crt")
+	s.dir, s.User, s.Crash = dir, owner(s.t), syscall.SIGQUIT
+	s.Start()
 }
 
 // owner returns the user of the server, which refuses to run as root.

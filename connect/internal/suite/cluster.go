@@ -130,6 +130,20 @@ func (c *Cluster) KillConnectors() {
 	}
 }
 
+// PeakMemory returns the highest resident size in MiB that a running connector has had.
+func (c *Cluster) PeakMemory() (mebibytes int) {
+	for _, node := range c.nodes {
+		for _, pid := range node.children() {
+			status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+			_, line, _ := strings.Cut(string(status), "VmHWM:")
+			var kibibytes int
+			_, _ = fmt.Sscan(line, &kibibytes) // the process may have ended
+			mebibytes = max(mebibytes, kibibytes>>10)
+		}
+	}
+	return mebibytes
+}
+
 // KillOwner kills a node that runs a connector, calls meanwhile, and starts the node again.
 func (c *Cluster) KillOwner(meanwhile func()) {
 	node, _ := c.owner()

@@ -1,0 +1,105 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pglogrepl"
+	"github.com/jackc/pgx/v5"
+
+	"penstock/plugin"
+)
+
+const (
+	identityNothing = 'n'
+
+	// snapshotTables joins each table c of the publication $1 with its entry p and the index i of its key, if it has one.
+	// The entry is JSON, because old servers lack some of its columns.
+	snapshotTables = ` FROM (SELECT schemaname, tablename, to_jsonb(t) AS p FROM pg_publication_tables t WHERE pubname = $1) AS t
+		JOIN pg_namespace n ON nspname = schemaname JOIN pg_class c ON relnamespace = n.oid AND relname = tablename
+		LEFT JOIN pg_index i ON indrelid = c.oid AND indimmediate AND indisvalid
+			AND CASE relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END `
+	// isStreamed is true if the stream has the column a. Before version 18 it has no generated column.
+	isStreamed = `(coalesce(p->'attnames' ? attname, true) AND (attgenerated = '' OR current_setting('server_version_num')::int >= 180000))`
+	isKey      = `attnum = ANY (indkey[0:indnkeyatts - 1])`
+	// fromClause leaves out the children of a table, because the publication lists them itself. Partitions are different.
+	fromClause = `format(CASE relkind WHEN 'p' THEN '%I.%I' ELSE 'ONLY %I.%I' END, nspname, relname)`
+
+	// unfitForSnapshot has the problems of the table with the OID $2, or with 0 those of all tables.
+	unfitForSnapshot = `SELECT problem` + snapshotTables + `, (VALUES ('r')) AS command (cmd), LATERAL (VALUES
+		(indexrelid IS NULL, format('the snapshot needs a key to read %s in chunks: add a primary key that is not deferrable, '
+			'or leave the table to a source without snapshot', c.oid::regclass)),
+		(EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND ` + isKey + ` AND NOT ` + isStreamed + `),
+			format('the snapshot needs the key of %s: publish all its columns', c.oid::regclass)),
+		(NOT has_schema_privilege(n.oid, 'USAGE'), format('run GRANT USAGE ON SCHEMA %I TO %I', nspname, current_user)),
+		(NOT has_table_privilege(c.oid, 'SELECT'), format('run GRANT SELECT ON %s TO %I', c.oid::regclass, current_user)),
+		(` + hidesRows + `, ` + hiddenRows + `)) AS problems (found, problem)
+		WHERE found AND $2::bigint IN (0, c.oid::bigint)`
+)
+
+// publishedTable is a table as its publication shows it. nextTable sets the first two fields, and describe the others.
+type publishedTable struct {
+	oid  uint32
+	from string // its name in a FROM clause
+
+	relation *relation
+	filter   string
+	index    uint32
+	key      []string // in the order of the index
+	casts    []string // for a parameter of each column of the key
+}
+
+// nextTable returns the table with the lowest OID from first on, or pgx.ErrNoRows. It also sets the gauges.
+func (p publication) nextTable(ctx context.Context, first uint32) (*publishedTable, error) {
+	var t publishedTable
+	var left, estimate float64
+	err := p.pool.QueryRow(ctx, `SELECT * FROM (SELECT c.oid, `+fromClause+`, count(*) OVER (ORDER BY c.oid DESC),
+		sum(greatest(reltuples::float8, 0)) OVER () `+snapshotTables+`) AS tables
+		WHERE oid::bigint >= $2::bigint ORDER BY oid LIMIT 1`, p.name, int64(first)).Scan(&t.oid, &t.from, &left, &estimate)
+	if err != nil {
+		return nil, fmt.Errorf("list the tables: %w", err)
+	}
+	plugin.SetGauge("snapshot_tables_left", left)
+	plugin.SetGauge("snapshot_rows_estimated", estimate)
+	return &t, nil
+}
+
+// describe needs a lock on the table. It builds the message with which the stream would describe the table, so that both
+// encode a row in the same way. tx, publication and t.from use the database's encoding.
+func (t *publishedTable) describe(ctx context.Context, tx pgx.Tx, publication string, text *charset) error {
+	if err := refuseIfAny(ctx, tx, unfitForSnapshot, publication, int64(t.oid)); err != nil {
+		return err
+	}
+	// A domain gets no cast, because an old row can violate a constraint that was added later.
+	rows, _ := tx.Query(ctx, `SELECT nspname::text, relname::text, ascii(relreplident::text), coalesce(p->>'rowfilter', 'true'),
+		indexrelid, indnkeyatts, attname::text, coalesce(array_position(indkey[0:indnkeyatts - 1], attnum), 0),
+		(SELECT CASE typtype WHEN 'd' THEN '' ELSE '::' || format_type(atttypid, atttypmod) END FROM pg_type WHERE oid = atttypid)`+
+		snapshotTables+`JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND `+isStreamed+`
+		WHERE c.oid::bigint = $2::bigint AND `+fromClause+` = $3::text ORDER BY attnum`, publication, int64(t.oid), t.from)
+	m := &pglogrepl.RelationMessage{RelationID: t.oid}
+	var width, place int
+	var name, cast string
+	fields := []any{&m.Namespace, &m.RelationName, &m.ReplicaIdentity, &t.filter, &t.index, &width, &name, &place, &cast}
+	_, err := pgx.ForEachRow(rows, fields, func() error {
+		if t.key == nil {
+			t.key, t.casts = make([]string, width), make([]string, width)
+		}
+		if place > 0 {
+			t.key[place-1], t.casts[place-1] = name, cast
+		}
+		column := &pglogrepl.RelationMessageColumn{Name: name}
+		if m.ReplicaIdentity == identityFull || place > 0 && m.ReplicaIdentity != identityNothing {
+			column.Flags = flagIdentity
+		}
+		m.Columns = append(m.Columns, column)
+		return nil
+	})
+	switch {
+	case err != nil:
+		return fmt.Errorf("describe %q: %w", t.from, err)
+	case m.Columns == nil: // the table got another name, or left the publication, before the lock
+		return errBlocked
+	}
+	t.relation, err = newRelation(ctx, tx, text, m)
+	return err
+}

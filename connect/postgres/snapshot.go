@@ -1,0 +1,246 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"penstock/plugin"
+)
+
+const (
+	// These bound the shares of the cursor and of Again in a checkpoint, before base64.
+	maxCursorBytes = 4 << 10
+	maxAgainBytes  = 12 << 10
+	// maxRunning is the length of Running above which a checkpoint is worth a query that shortens it.
+	maxRunning = 100
+	// blockedPause is the time between two attempts while a lock or a transaction is in the way.
+	blockedPause = 100 * time.Millisecond
+)
+
+// progress is the snapshot's part of the checkpoint. It copies the tables in the order of their OIDs.
+type progress struct {
+	Began    int64  `json:"began"` // in milliseconds; with Rows, it makes the ids of the events
+	Rows     uint64 `json:"rows,omitempty"`
+	Finished bool   `json:"finished,omitempty"`
+	// Running has transactions that the stream may have passed, although no query sees them yet. For example, a commit
+	// waits for a synchronous standby.
+	Running []uint32 `json:"running,omitempty"`
+	cursor
+}
+
+// cursor is the place in one table. All tables with a lower OID are complete.
+type cursor struct {
+	Table uint32   `json:"table,omitempty"`
+	Index uint32   `json:"index,omitempty"`
+	Key   []string `json:"key,omitempty"` // the columns of Index
+	After key      `json:"after,omitempty"`
+	AtEnd bool     `json:"at_end,omitempty"`
+	// Again has the new keys of rows that may have moved behind the cursor, in an update that lacked a TOAST value.
+	Again []key `json:"again,omitempty"`
+}
+
+// storable leaves out a key that is too long for a checkpoint. A restart at that row then begins the table again.
+func (p *progress) storable() *progress {
+	if p == nil || p.After.size() <= maxCursorBytes {
+		return p
+	}
+	short := *p
+	short.cursor = cursor{Table: p.Table}
+	return &short
+}
+
+// snapshot puts the existing rows into the stream, one chunk at a time. Its methods do nothing on nil.
+//
+// The stream runs all the while, and sends every change. A chunk is read in a short transaction, and waits until the
+// stream has passed every transaction that the chunk has seen. The changes that it has not seen correct it meanwhile.
+// So each row is sent as it is at its place in the stream. A copy always has a subset of the rows that the source had
+// at one moment, and so never violates a unique index.
+type snapshot struct {
+	*progress   // shared with the stream's checkpoint
+	publication publication
+	stream      *stream
+	chunk       *chunk // nil unless one waits or is being sent
+	limit       int    // the rows that the next chunk should have room for
+	wasAgain    bool   // the last chunk had the rows of Again, so the cursor has the next turn
+	againBytes  int
+	nextAttempt time.Time
+}
+
+func openSnapshot(ctx context.Context, p publication, stream *stream) (*snapshot, error) {
+	s := &snapshot{progress: stream.at.Snapshot, publication: p, stream: stream, limit: firstChunkRows}
+	if s.progress == nil {
+		running, err := s.runningTransactions(ctx)
+		if err != nil {
+			return nil, err
+		}
+		s.progress = &progress{Began: time.Now().UnixMilli(), Running: running}
+		stream.at.Snapshot = s.progress
+	}
+	s.setAgain(s.Again)
+	plugin.SetGauge("snapshot_rows_sent", float64(s.Rows))
+	if s.Finished {
+		plugin.SetGauge("snapshot_tables_left", 0)
+	}
+	return s, nil
+}
+
+func (s *snapshot) active() bool { return s != nil && !s.Finished }
+
+func (s *snapshot) setAgain(keys []key) {
+	s.Again, s.againBytes = keys, 0
+	for _, k := range keys {
+		s.againBytes += k.size()
+	}
+}
+
+// begin starts a table from its first row. Rows that were sent before come again, which does no harm to a copy.
+func (s *snapshot) begin(table uint32) {
+	s.cursor, s.chunk, s.againBytes, s.limit = cursor{Table: table}, nil, 0, firstChunkRows
+}
+
+// observe takes each change before it is sent. It reports whether that is an update of a row that may not be sent yet.
+func (s *snapshot) observe(xid, table uint32, op string, before, after tuple) (early bool) {
+	if !s.active() || table < s.Table {
+		return false
+	}
+	if n := len(s.Running); n == 0 || s.Running[n-1] != xid {
+		s.Running = append(s.Running, xid)
+	}
+	if begun := s.After != nil || s.AtEnd || s.chunk != nil; table == s.Table && begun {
+		s.follow(xid, op, before, after)
+	}
+	return op == opUpdate
+}
+
+// follow applies a change of the current table to the chunk and to Again.
+func (s *snapshot) follow(xid uint32, op string, before, after tuple) {
+	unseen := s.chunk != nil && !s.chunk.view.sees(xid)
+	if op == opTruncate {
+		if unseen {
+			clear(s.chunk.rows)
+		}
+		return
+	}
+	from, to := before.key(s.Key, after), after.key(s.Key, before)
+	if from == nil || to == nil { // the table has another key now
+		s.begin(s.Table)
+		return
+	}
+	moved, partial := !from.equal(to), after.partial()
+	readAgain := partial && moved && (!s.AtEnd || slices.ContainsFunc(s.Again, from.equal))
+	if unseen {
+		// A complete change has brought the row, or removed it. Only a partial one leaves it to the chunk.
+		old, had := s.chunk.rows[from.String()]
+		delete(s.chunk.rows, from.String())
+		if had && partial && !moved {
+			if row := after.completedBy(old); row.partial() { // a column was renamed
+				readAgain = true
+			} else {
+				s.chunk.rows[to.String()] = row
+			}
+		}
+	}
+	if readAgain {
+		s.Again, s.againBytes = append(s.Again, to.clone()), s.againBytes+to.size()
+	}
+	if s.againBytes > maxAgainBytes {
+		s.begin(s.Table)
+	}
+}
+
+// next queues the next row of the chunk, if the stream has reached the chunk's place.
+func (s *snapshot) next(ctx context.Context) (queued bool, err error) {
+	if !s.active() || s.chunk == nil || s.stream.transaction != nil || s.stream.at.LSN < s.chunk.place {
+		return false, nil
+	}
+	c := s.chunk
+	for ; len(c.keys) > 0; c.keys = c.keys[1:] {
+		if row, ok := c.rows[c.keys[0].String()]; ok {
+			return true, s.queue(ctx, row)
+		}
+	}
+	if s.chunk = nil; c.again > 0 {
+		s.setAgain(s.Again[c.again:])
+	} else {
+		s.After, s.AtEnd = c.last, c.last == nil
+	}
+	plugin.SetGauge("snapshot_rows_sent", float64(s.Rows))
+	return false, nil
+}
+
+func (s *snapshot) queue(ctx context.Context, row tuple) error {
+	c := s.chunk
+	record, err := row.table.record(ctx, opInsert, nil, row.data)
+	if err != nil {
+		return err
+	}
+	record.Event.Type = "postgres.snapshot"
+	s.stream.push(record, fmt.Sprintf("snapshot-%d-%d", s.Began, s.Rows+1), c.time, func() {
+		if c.again == 0 {
+			s.After = c.keys[0]
+		}
+		s.Rows, c.keys = s.Rows+1, c.keys[1:]
+	})
+	return nil
+}
+
+// due reports whether it is time for fetch.
+func (s *snapshot) due() bool {
+	return s.active() && s.chunk == nil && !s.stream.replaying && time.Now().After(s.nextAttempt)
+}
+
+// fetch reads the next chunk, unless something is in the way.
+func (s *snapshot) fetch(ctx context.Context) error {
+	if s.AtEnd && len(s.Again) == 0 {
+		s.begin(s.Table + 1)
+	}
+	// The stream is often a little ahead of a standby's answer.
+	for i := 0; i < 4 && len(s.Running) > 0; i++ {
+		time.Sleep(time.Duration(i) * linger)
+		if err := s.dropEnded(ctx); err != nil {
+			return err
+		}
+	}
+	err := errBlocked
+	if len(s.Running) == 0 {
+		err = s.readChunk(ctx)
+	}
+	if err == errBlocked || hasState(err, stateLocked) {
+		s.nextAttempt = time.Now().Add(blockedPause)
+		plugin.SetGauge("snapshot_blocked", 1)
+		return nil
+	}
+	plugin.SetGauge("snapshot_blocked", 0)
+	if err != nil {
+		return fmt.Errorf("read the existing rows: %w", err)
+	}
+	return nil
+}
+
+// trim keeps Running short enough for a checkpoint.
+func (s *snapshot) trim(ctx context.Context) error {
+	if !s.active() || len(s.Running) <= maxRunning {
+		return nil
+	}
+	return s.dropEnded(ctx)
+}
+
+func (s *snapshot) dropEnded(ctx context.Context) error {
+	running, err := s.runningTransactions(ctx)
+	if err == nil {
+		s.Running = slices.DeleteFunc(s.Running, func(xid uint32) bool { return !slices.Contains(running, xid) })
+	}
+	return err
+}
+
+// runningTransactions relies on a transaction keeping the lock on its id until all others see its changes.
+func (s *snapshot) runningTransactions(ctx context.Context) ([]uint32, error) {
+	running, err := list[uint32](ctx, s.publication.pool, `SELECT transactionid::text::bigint FROM pg_locks
+		WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock' AND granted`)
+	if err != nil {
+		return nil, fmt.Errorf("list the running transactions: %w", err)
+	}
+	return running, nil
+}
