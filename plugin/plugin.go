@@ -29,6 +29,12 @@ type SourceConnector interface {
 	Cleanup(ctx context.Context, in *Instance) error
 }
 
+// Outliner is a SourceConnector that describes its records to the checks of the channel's sinks.
+type Outliner interface {
+	// Outline follows a Check. The sinks find its result in Instance.Upstream, so it must have no secret.
+	Outline(ctx context.Context, in *Instance) ([]byte, error)
+}
+
 // Source is an open source. After any error the node ends the process and opens a new one.
 type Source interface {
 	// Read returns the next batch, or nil after req.MaxWaitMs. Reads never overlap.

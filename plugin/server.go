@@ -99,7 +99,14 @@ func (s connectorService) Check(ctx context.Context, in *Instance) (*pluginv1.Ch
 	if err != nil {
 		return nil, err
 	}
-	return &pluginv1.CheckResponse{Findings: c.Check(ctx, in)}, nil
+	answer := &pluginv1.CheckResponse{Findings: c.Check(ctx, in)}
+	// After a failed first step, such as the login, another try would only double the wait.
+	if o, ok := c.(Outliner); ok && in.Role == RoleSource && (len(answer.Findings) == 0 || answer.Findings[0].Ok) {
+		if answer.Outline, err = o.Outline(ctx, in); err != nil {
+			answer.Findings = append(answer.Findings, Warning("outline", err))
+		}
+	}
+	return answer, nil
 }
 
 func (connectorService) Gauges(context.Context, *pluginv1.Empty) (*pluginv1.GaugesResponse, error) {

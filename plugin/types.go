@@ -5,6 +5,8 @@ import "penstock/plugin/pluginv1"
 // The messages of the protocol. Package pluginv1 documents their fields.
 type (
 	Instance          = pluginv1.Instance
+	Upstream          = pluginv1.Upstream
+	UpstreamSource    = pluginv1.UpstreamSource
 	Description       = pluginv1.Description
 	Finding           = pluginv1.Finding
 	Event             = pluginv1.Event

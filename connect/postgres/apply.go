@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -18,141 +17,98 @@ import (
 // and the target would differ from the source.
 type applier struct {
 	plugin.NoSchema
-	// targets also keeps a producer from naming any other table in an event.
-	targets map[string]tableName
+	// targets has the quoted name, with its schema, by source table. It also keeps a producer from naming any other table.
+	targets map[string]string
 }
 
-func (a applier) write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.Delivery) error {
+// newApplier finds the targets. It looks for a name without a schema in the schemas of path.
+func newApplier(ctx context.Context, tx pgx.Tx, targets map[string]tableName, path []string) (a applier, err error) {
+	sources := slices.Sorted(maps.Keys(targets))
+	names := make([]tableName, len(sources))
+	for i, source := range sources {
+		names[i] = targets[source]
+	}
+	located, err := locate(ctx, tx, path, names...)
+	a.targets = map[string]string{}
+	for i, name := range located {
+		a.targets[sources[i]] = name
+	}
+	return a, err
+}
+
+func (a applier) names() []string { return slices.Sorted(maps.Values(a.targets)) }
+
+// describe returns the targets that exist, by name.
+func (a applier) describe(ctx context.Context, tx pgx.Tx) (map[string]*target, error) {
 	var batch pgx.Batch
-	keys := map[tableName][]string{}
+	targets := queueDescription(&batch, a.names(), a.names())
+	return targets, tx.SendBatch(ctx, &batch).Close()
+}
+
+// obstacles returns the reasons why the targets cannot become exact copies of any source.
+func (a applier) obstacles(targets map[string]*target) error {
+	var problems []string
+	for _, name := range slices.Compact(a.names()) {
+		if t := targets[name]; t != nil {
+			problems = append(problems, t.Obstacles...)
+		} else {
+			problems = append(problems, name+" does not exist: create it with the source's columns and key")
+		}
+	}
+	return joined(problems)
+}
+
+// start locks the batch's targets against DDL, and then describes them.
+func (a applier) start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeFunc {
+	changes, undecoded, used := map[uint64]change{}, map[uint64]error{}, map[string]bool{}
 	for _, d := range deliveries {
-		c, err := decodeChange(d.Event)
-		if err != nil {
-			return refusal{err, plugin.ClassPoison}
+		changes[d.Seq], undecoded[d.Seq] = decodeChange(d.Event)
+		if name, ok := a.targets[changes[d.Seq].Table]; ok {
+			used[name] = true
 		}
-		target, ok := a.targets[c.Table]
-		if !ok {
-			return refusal{fmt.Errorf("apply has no target for %q", c.Table), plugin.ClassPermanent}
-		}
-		if keys[target] == nil {
-			if keys[target], err = primaryKey(ctx, tx, target.sql()); err != nil {
-				return err
+	}
+	var targets map[string]*target
+	if names := slices.Sorted(maps.Keys(used)); len(names) > 0 {
+		opening.Queue("LOCK " + strings.Join(names, ", ") + " IN ROW EXCLUSIVE MODE")
+		targets = queueDescription(opening, names, a.names())
+	}
+	return func(ctx context.Context, conn *pgconn.PgConn, fresh []*plugin.Delivery) (err error) {
+		statements := make([]*statement, len(fresh))
+		for i, d := range fresh {
+			if err := undecoded[d.Seq]; err != nil {
+				return refusal{err, plugin.ClassPoison}
+			}
+			c := changes[d.Seq]
+			to := targets[a.targets[c.Table]]
+			if to == nil {
+				return refusal{fmt.Errorf("apply has no target for %q: add one", c.Table), plugin.ClassPermanent}
+			}
+			if statements[i], err = newStatement(c, to); err != nil {
+				return refusal{err, plugin.ClassPermanent}
 			}
 		}
-		s := statement{change: c, target: target.sql(), key: keys[target]}
-		if err := s.queue(&batch); err != nil {
+		return runStatements(ctx, conn, statements)
+	}
+}
+
+// runStatements takes one round trip. The server parses a run of equal statements once.
+func runStatements(ctx context.Context, conn *pgconn.PgConn, statements []*statement) error {
+	var batch pgconn.Batch
+	for i, s := range statements {
+		if i > 0 && s.sql == statements[i-1].sql {
+			batch.ExecPrepared("", s.args, nil, nil)
+		} else {
+			batch.ExecParams(s.sql, s.args, nil, nil, nil)
+		}
+	}
+	results, err := conn.ExecBatch(ctx, &batch).ReadAll()
+	if err != nil {
+		return fmt.Errorf("apply changes: %w", err)
+	}
+	for i, s := range statements {
+		if err := s.verify(results[i].Rows); err != nil {
 			return refusal{err, plugin.ClassPermanent}
 		}
 	}
-	if err := tx.SendBatch(ctx, &batch).Close(); err != nil {
-		return fmt.Errorf("apply changes: %w", err)
-	}
 	return nil
-}
-
-// statement builds the SQL for one change.
-type statement struct {
-	change
-	target string   // quoted
-	key    []string // the target's primary key
-	args   []any
-}
-
-func (s *statement) queue(batch *pgx.Batch) error {
-	if s.Op == opTruncate {
-		batch.Queue("DELETE FROM " + s.target)
-		return nil
-	}
-	if len(s.Before) == 0 {
-		s.Before = s.After
-	}
-	if len(s.key) == 0 || slices.ContainsFunc(s.key, func(name string) bool { return s.Before[name] == nil }) {
-		return fmt.Errorf("%s needs a primary key within the replica identity of %s", s.target, s.Table)
-	}
-	switch {
-	case s.Op == opDelete:
-		sql := "DELETE FROM " + s.target + s.where()
-		batch.Queue(sql, s.args...)
-	case len(s.Unchanged) == 0 && !slices.ContainsFunc(s.key, s.changed):
-		sql := s.upsert()
-		batch.Queue(sql, s.args...)
-	case s.early:
-		sql := s.update()
-		batch.Queue(sql, s.args...)
-		if s.args = nil; len(s.Unchanged) == 0 {
-			sql = s.upsert()
-			batch.Queue(sql, s.args...)
-		}
-	default:
-		sql := s.update()
-		batch.Queue(sql, s.args...).Exec(s.requireRow)
-	}
-	return nil
-}
-
-func (s *statement) changed(name string) bool { return textOf(s.Before[name]) != textOf(s.After[name]) }
-
-// upsert also serves an update with all columns, because the target may lack rows from before the slot.
-func (s *statement) upsert() string {
-	var names, values, key, set []string
-	for _, name := range slices.Sorted(maps.Keys(s.After)) {
-		quoted := quote(name)
-		names, values = append(names, quoted), append(values, s.bind(s.After[name]))
-		if slices.Contains(s.key, name) {
-			key = append(key, quoted)
-		} else {
-			set = append(set, quoted+" = excluded."+quoted)
-		}
-	}
-	action := "NOTHING"
-	if len(set) > 0 {
-		action = "UPDATE SET " + strings.Join(set, ", ")
-	}
-	return fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES (%s) ON CONFLICT (%s) DO %s",
-		s.target, strings.Join(names, ", "), strings.Join(values, ", "), strings.Join(key, ", "), action)
-}
-
-// update leaves an unchanged key alone, because the server refuses to set an identity column.
-func (s *statement) update() string {
-	var set []string
-	for _, name := range slices.Sorted(maps.Keys(s.After)) {
-		if !slices.Contains(s.key, name) || s.changed(name) {
-			set = append(set, quote(name)+" = "+s.bind(s.After[name]))
-		}
-	}
-	if len(set) == 0 {
-		return "SELECT FROM " + s.target + s.where()
-	}
-	return "UPDATE " + s.target + " SET " + strings.Join(set, ", ") + s.where()
-}
-
-func (s *statement) requireRow(tag pgconn.CommandTag) error {
-	if tag.RowsAffected() == 0 {
-		return refusal{fmt.Errorf("%s lacks the row that the change updates: copy it from %s", s.target, s.Table), plugin.ClassPermanent}
-	}
-	return nil
-}
-
-func (s *statement) where() string {
-	var terms []string
-	for _, name := range s.key {
-		terms = append(terms, quote(name)+" = "+s.bind(s.Before[name]))
-	}
-	return " WHERE " + strings.Join(terms, " AND ")
-}
-
-// bind returns the placeholder of a new parameter.
-func (s *statement) bind(value any) string {
-	s.args = append(s.args, textOf(value))
-	return fmt.Sprint("$", len(s.args))
-}
-
-// textOf returns nil or a string. pgx sends a string as it is, and the server parses it by the column's type.
-func textOf(value any) any {
-	switch value.(type) {
-	case nil, string:
-		return value
-	}
-	text, _ := json.Marshal(value) // it was decoded from JSON
-	return string(text)
 }

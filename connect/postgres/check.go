@@ -3,6 +3,8 @@ package postgres
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -54,11 +56,8 @@ func (c sourceConfig) steps() []step {
 			WHERE rolname = current_user AND NOT (rolreplication OR rolsuper)
 			AND pg_has_role(to_regrole('rds_replication'), 'member') IS NOT TRUE`, nil},
 		{"publication", missingPublication, []any{c.Publication}},
-		{"replica identity", `SELECT format('UPDATE and DELETE fail on %s: add a primary key, or set REPLICA IDENTITY FULL', c.oid::regclass)
-			FROM pg_publication JOIN pg_publication_tables USING (pubname)
-			JOIN pg_namespace n ON nspname = schemaname JOIN pg_class c ON relnamespace = n.oid AND relname = tablename
-			WHERE pubname = $1 AND (pubupdate OR pubdelete) AND relreplident <> 'f' AND pg_get_replica_identity_index(c.oid) IS NULL
-			AND relkind = 'r'`, []any{c.Publication}},
+		{"published tables", emptyPublication, []any{c.Publication}},
+		{"replica identity", identityProblems, []any{c.Publication}},
 		{"slot", `SELECT format('the slot has plugin %L, database %L and wal_status %L: %s', plugin, database, wal_status,
 			CASE wal_status WHEN 'lost' THEN 'penstock source skip accepts the loss, and replaces the slot' ELSE 'choose another name' END)
 			FROM pg_replication_slots WHERE slot_name = $1
@@ -75,18 +74,30 @@ func (c sinkConfig) steps() []step {
 	steps := []step{
 		{"writable", `SELECT 'the server is a standby, or default_transaction_read_only is on'
 			WHERE current_setting('transaction_read_only')::bool`, nil},
-		creatable(marksTable), privileges(marksTable, "SELECT", "INSERT", "DELETE"),
-		creatable(ownersTable), privileges(ownersTable, "SELECT", "INSERT", "UPDATE"),
+		creatable(marksTable), writable(string(marksTable), []tableName{marksTable}, "SELECT", "INSERT", "DELETE"),
+		creatable(ownersTable), writable(string(ownersTable), []tableName{ownersTable}, "SELECT", "INSERT", "UPDATE"),
+		{"rules", `SELECT format('the rule %I would rewrite the marks: run DROP RULE %1$I ON %s', rulename, ev_class::regclass)
+			FROM pg_rewrite WHERE ev_class IN (to_regclass($1), to_regclass($2))`, []any{marksTable.sql(), ownersTable.sql()}},
 	}
-	if c.Table != "" {
-		return append(steps, creatable(c.Table), privileges(c.Table, "INSERT"))
+	if c.Table == "" {
+		return append(steps, writable("the targets", slices.Sorted(maps.Values(c.Apply)), "SELECT", "INSERT", "UPDATE", "DELETE"))
 	}
-	for _, target := range c.targets() {
-		steps = append(steps, step{"table " + string(target), `SELECT 'the table has no primary key'
-			WHERE NOT EXISTS (SELECT FROM pg_constraint WHERE contype = 'p' AND conrelid = $1::regclass)`, []any{target.sql()}},
-			privileges(target, "SELECT", "INSERT", "UPDATE", "DELETE"))
+	return append(steps, creatable(c.Table), writable(string(c.Table), []tableName{c.Table}, "INSERT"),
+		step{"columns", `SELECT format('%s lacks the column %s: add it, or let the sink create the table', to_regclass($1), name)
+			FROM unnest(string_to_array($2, ', ')) AS name WHERE to_regclass($1) IS NOT NULL
+			AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = name)`, []any{c.Table.sql(), eventColumnNames}})
+}
+
+// writable passes if no missing privilege and no policy keeps the sink from the tables that exist.
+func writable(subject string, tables []tableName, needed ...string) step {
+	names := make([]string, len(tables))
+	for i, table := range tables {
+		names[i] = table.sql()
 	}
-	return steps
+	return step{"privileges on " + subject, `WITH t AS (SELECT DISTINCT to_regclass(unnest($1::text[])) AS name)
+		SELECT format('run GRANT %s ON %s TO %I', p, name, current_user) FROM t, unnest($2::text[]) AS p WHERE NOT has_table_privilege(name, p)
+		UNION ALL SELECT format('row-level security applies to %s: disable it, or run ALTER ROLE %I BYPASSRLS', name, current_user)
+		FROM t WHERE row_security_active(name)`, []any{names, needed}}
 }
 
 // creatable passes if the table exists or the role may create it.

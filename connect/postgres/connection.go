@@ -171,14 +171,3 @@ func list[T any](ctx context.Context, db querier, sql string, args ...any) ([]T,
 	}
 	return pgx.CollectRows(rows, pgx.RowTo[T])
 }
-
-// primaryKey returns the key columns of a table, which is given by its quoted name or its OID.
-func primaryKey(ctx context.Context, db querier, table string) ([]string, error) {
-	key, err := list[string](ctx, db, `SELECT attname FROM pg_constraint
-		JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
-		WHERE contype = 'p' AND conrelid = $1::regclass ORDER BY attnum`, table)
-	if err != nil {
-		return nil, fmt.Errorf("read the primary key of %s: %w", table, err)
-	}
-	return key, nil
-}

@@ -102,7 +102,7 @@ func testCheck(t *testing.T, db *pgtest.Server) {
 		require.Contains(t, suite.Problems(t, Source{}, weak.With(config)), want)
 	}
 	require.Contains(t, suite.Problems(t, Sink{}, weak.With(suite.Map{"table": "new"})), "GRANT CREATE ON SCHEMA public TO weak")
-	require.Contains(t, suite.Problems(t, Sink{}, weak.With(suite.Map{"apply": suite.Map{"a.b": "keyless"}})), "no primary key")
+	require.Contains(t, suite.Problems(t, Sink{}, weak.With(suite.Map{"apply": suite.Map{"a.b": "keyless"}})), "GRANT INSERT ON keyless")
 }
 
 func TestKeywordsDisguisedAsAURLCannotNameTheNodesFiles(t *testing.T) {

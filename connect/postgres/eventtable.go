@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"penstock/connect/internal/columns"
@@ -23,11 +24,14 @@ const (
 type eventTable struct {
 	pool     *pgxpool.Pool
 	name     tableName
+	sql      string // the quoted name, with its schema
 	versions columns.Versions
 }
 
+func (t *eventTable) start(*pgx.Batch, []*plugin.Delivery) writeFunc { return t.write }
+
 // write uses COPY in text format, so that the server converts each value to the type of its column.
-func (t *eventTable) write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.Delivery) error {
+func (t *eventTable) write(ctx context.Context, conn *pgconn.PgConn, deliveries []*plugin.Delivery) error {
 	layout := t.versions.Layout(deliveries)
 	room := wire.Buffers.Get(columns.TypicalBytes(deliveries))
 	rows, err := encodeRows((*room)[:0], layout, deliveries)
@@ -38,7 +42,7 @@ func (t *eventTable) write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.
 	for _, name := range layout.Names {
 		names += ", " + quote(name)
 	}
-	_, err = tx.Conn().PgConn().CopyFrom(ctx, bytes.NewReader(rows), "COPY "+t.name.sql()+" ("+names+") FROM STDIN")
+	tag, err := conn.CopyFrom(ctx, bytes.NewReader(rows), "COPY "+t.sql+" ("+names+") FROM STDIN")
 	if hasState(err, stateBadData) {
 		return refusal{err, plugin.ClassPoison}
 	}
@@ -46,6 +50,9 @@ func (t *eventTable) write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.
 		return fmt.Errorf("copy into %s: %w", t.name, err)
 	}
 	wire.Buffers.Put(room) // after an error, pgx may still be reading the rows
+	if tag.RowsAffected() != int64(len(deliveries)) {
+		return refusal{fmt.Errorf("copy into %s: %w", t.name, errNoEffect), plugin.ClassPermanent}
+	}
 	return nil
 }
 

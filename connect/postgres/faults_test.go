@@ -100,7 +100,8 @@ END LOOP; END $$`
 // A trigger counts the changes at the target, because a repeated upsert would leave no other trace.
 const countChanges = `CREATE TABLE applied ();
 	CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO applied DEFAULT VALUES; RETURN NULL; END';
-	CREATE TRIGGER note AFTER INSERT OR UPDATE OR DELETE ON accounts FOR EACH ROW EXECUTE FUNCTION note();`
+	CREATE TRIGGER note AFTER INSERT OR UPDATE OR DELETE ON accounts FOR EACH ROW EXECUTE FUNCTION note();
+	ALTER TABLE accounts ENABLE ALWAYS TRIGGER note`
 
 func TestTargetEqualsSourceAfterKillsAtBothEndsAndOfTheLeader(t *testing.T) {
 	systems.Only(t)

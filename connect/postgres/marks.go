@@ -4,11 +4,13 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"penstock/plugin"
@@ -22,62 +24,117 @@ const (
 	pruneMost  = 200_000
 )
 
+// rejectPolicies turns row-level security into an error, where it would silently hide rows.
+const rejectPolicies = `SET LOCAL row_security = off`
+
 // marks remembers the events that one emitter has written, by their sequence numbers.
 //
 // An owner deletes a mark once it will never send the event again. An earlier owner still might, so each owner
 // stores its epoch before it deletes anything, and each transaction checks that epoch.
 type marks struct {
-	emitter string // a uuid
-	epoch   uint64
-	pruned  atomic.Uint64 // the bound of the last DELETE
+	table, owners string // quoted, with their schema
+	emitter       string // a uuid
+	epoch         int64
+	pruned        atomic.Uint64 // the bound of the last DELETE
 }
 
-func openMarks(ctx context.Context, tx pgx.Tx, in *plugin.Instance) (*marks, error) {
-	if err := createTable(ctx, tx, marksTable, "emitter uuid, job bytea, seq bigint, PRIMARY KEY (emitter, job, seq)"); err != nil {
-		return nil, err
-	}
-	if err := createTable(ctx, tx, ownersTable, "emitter uuid PRIMARY KEY, name text NOT NULL, epoch bigint NOT NULL"); err != nil {
-		return nil, err
-	}
+func emitterID(in *plugin.Instance) string {
 	hash := sha256.Sum256([]byte(in.Key()))
-	m := &marks{emitter: hex.EncodeToString(hash[:16]), epoch: in.Epoch}
-	_, err := tx.Exec(ctx, `INSERT INTO penstock_owners AS o VALUES ($1, $2, $3)
-		ON CONFLICT (emitter) DO UPDATE SET epoch = greatest(o.epoch, excluded.epoch)`, m.emitter, in.Key(), m.epoch)
+	return hex.EncodeToString(hash[:16])
+}
+
+// homeSchema returns the schema in which the emitter has stored an epoch before, or nothing. The search_path may
+// have changed since, and with new marks the sink would write events again.
+func homeSchema(ctx context.Context, tx pgx.Tx, in *plugin.Instance) ([]string, error) {
+	schemas, err := list[string](ctx, tx, `SELECT nspname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+		WHERE relname = $1 AND relpersistence <> 't' AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
+		ORDER BY pg_table_is_visible(c.oid) DESC, c.oid`, string(ownersTable))
 	if err != nil {
-		return nil, fmt.Errorf("store the epoch: %w", err)
+		return nil, fmt.Errorf("look for %s: %w", ownersTable, err)
+	}
+	for _, schema := range schemas {
+		owners := quote(schema, string(ownersTable))
+		found, err := list[int64](ctx, tx, `SELECT epoch FROM `+owners+` WHERE emitter = $1`, emitterID(in))
+		if err != nil {
+			return nil, fmt.Errorf("read %s: %w", owners, err)
+		}
+		if len(found) > 0 {
+			return []string{schema}, nil
+		}
+	}
+	return nil, nil
+}
+
+// openMarks finds or creates its tables in the schemas of path, and fences earlier owners.
+func openMarks(ctx context.Context, tx pgx.Tx, in *plugin.Instance, path []string) (m *marks, err error) {
+	m = &marks{emitter: emitterID(in), epoch: int64(in.Epoch)}
+	if m.table, err = createTable(ctx, tx, path, marksTable, "emitter uuid, job bytea, seq bigint, PRIMARY KEY (emitter, job, seq)"); err != nil {
+		return nil, err
+	}
+	if m.owners, err = createTable(ctx, tx, path, ownersTable, "emitter uuid PRIMARY KEY, name text NOT NULL, epoch bigint NOT NULL"); err != nil {
+		return nil, err
+	}
+	stored, err := list[int64](ctx, tx, `INSERT INTO `+m.owners+` AS o VALUES ($1, $2, $3)
+		ON CONFLICT (emitter) DO UPDATE SET epoch = greatest(o.epoch, excluded.epoch) RETURNING epoch`, m.emitter, in.Key(), m.epoch)
+	if err == nil && (len(stored) == 0 || stored[0] < m.epoch) {
+		err = errNoEffect
+	}
+	if err != nil {
+		return nil, fmt.Errorf("store the epoch in %s: %w", m.owners, err)
 	}
 	return m, nil
 }
 
-// claim marks the deliveries, and returns those that had no mark. It waits for other transactions with the same marks.
+var errNoEffect = errors.New("a trigger or rule kept the statement from its effect: disable it")
+
+// claim is the marks of one transaction.
+type claim struct {
+	*marks
+	job            []byte
+	deliveries     []*plugin.Delivery
+	seqs, inserted []int64
+}
+
+// claim queues the statements that mark the deliveries. They wait for other transactions with the same marks.
 // A replay job has marks of its own, because it sends delivered events again on purpose.
-func (m *marks) claim(ctx context.Context, tx pgx.Tx, job string, deliveries []*plugin.Delivery) ([]*plugin.Delivery, error) {
-	seqs := make([]int64, len(deliveries))
+func (m *marks) claim(opening *pgx.Batch, job string, deliveries []*plugin.Delivery) *claim {
+	c := &claim{marks: m, job: append([]byte{}, job...), deliveries: deliveries, seqs: make([]int64, len(deliveries))}
 	for i, d := range deliveries {
-		seqs[i] = int64(d.Seq)
+		c.seqs[i] = int64(d.Seq)
 	}
-	var inserted []int64
-	err := tx.QueryRow(ctx, `WITH new AS (INSERT INTO penstock_marks SELECT $1, $2, unnest($3::bigint[])
-		ON CONFLICT DO NOTHING RETURNING seq) SELECT array_agg(seq) FROM new`, m.emitter, []byte(job), seqs).Scan(&inserted)
-	if err != nil {
-		return nil, fmt.Errorf("insert marks: %w", err)
-	}
+	opening.Queue(`WITH new AS (INSERT INTO `+m.table+` SELECT $1::uuid, $2::bytea, unnest($3::bigint[])
+		ON CONFLICT DO NOTHING RETURNING seq) SELECT array_agg(seq) FROM new`, m.emitter, c.job, c.seqs).
+		QueryRow(func(row pgx.Row) error { return row.Scan(&c.inserted) })
 	// This must follow the insert. If a later owner's delete made room for a mark, its epoch is visible by now.
-	later, err := list[int64](ctx, tx, `SELECT epoch FROM penstock_owners WHERE emitter = $1 AND epoch > $2`, m.emitter, m.epoch)
-	if err != nil {
-		return nil, fmt.Errorf("read the epoch: %w", err)
-	}
-	if len(later) > 0 {
-		return nil, fmt.Errorf("fenced: this owner has epoch %d, and %s has %d", m.epoch, ownersTable, later[0])
-	}
-	slices.Sort(inserted)
-	fresh := make([]*plugin.Delivery, 0, len(inserted))
-	for _, d := range deliveries {
-		if len(fresh) < len(inserted) && int64(d.Seq) == inserted[len(fresh)] {
-			fresh = append(fresh, d)
+	opening.Queue(`SELECT coalesce(max(epoch), 0) FROM `+m.owners+` WHERE emitter = $1`, m.emitter).QueryRow(func(row pgx.Row) error {
+		var latest int64
+		if err := row.Scan(&latest); err != nil || latest <= m.epoch {
+			return err
 		}
+		return fmt.Errorf("fenced: this owner has epoch %d, and %s has %d", m.epoch, m.owners, latest)
+	})
+	return c
+}
+
+// fresh returns the deliveries that had no mark, once the queued statements have run.
+func (c *claim) fresh(ctx context.Context, db querier) ([]*plugin.Delivery, error) {
+	if len(c.inserted) == len(c.seqs) {
+		return c.deliveries, nil
 	}
-	return fresh, nil
+	// A mark that a trigger has skipped would look like that of a written event.
+	found, err := list[int](ctx, db, `SELECT count(*) FROM `+c.table+` WHERE emitter = $1 AND job = $2 AND seq = ANY ($3::bigint[])`,
+		c.emitter, c.job, c.seqs)
+	if err == nil && found[0] < len(c.seqs) {
+		err = errNoEffect
+	}
+	if err != nil {
+		return nil, fmt.Errorf("insert into %s: %w", c.table, err)
+	}
+	slices.Sort(c.inserted)
+	return slices.DeleteFunc(slices.Clone(c.deliveries), func(d *plugin.Delivery) bool {
+		_, inserted := slices.BinarySearch(c.inserted, int64(d.Seq))
+		return !inserted
+	}), nil
 }
 
 // prune deletes marks below settled, if there are enough of them. The next DELETE makes up for a failed one.
@@ -86,10 +143,21 @@ func (m *marks) prune(ctx context.Context, pool *pgxpool.Pool, settled uint64) e
 	if settled < pruned+pruneAfter || !m.pruned.CompareAndSwap(pruned, settled) {
 		return nil
 	}
-	_, err := pool.Exec(ctx, `DELETE FROM penstock_marks WHERE emitter = $1 AND job = ''
-		AND seq < least($2, $3 + (SELECT min(seq) FROM penstock_marks WHERE emitter = $1 AND job = ''))`, m.emitter, settled, pruneMost)
-	if err != nil {
-		return fmt.Errorf("delete old marks: %w", err)
+	own := m.table + ` WHERE emitter = $1 AND job = ''`
+	var batch pgx.Batch
+	queueBegin(&batch)
+	var oldest int64
+	batch.Queue(`SELECT coalesce(min(seq), -1) FROM `+own, m.emitter).QueryRow(func(row pgx.Row) error { return row.Scan(&oldest) })
+	batch.Queue(`DELETE FROM `+own+` AND seq < least($2::bigint, $3::bigint + (SELECT min(seq) FROM `+own+`))`, m.emitter, int64(settled), pruneMost).
+		Exec(func(tag pgconn.CommandTag) error {
+			if tag.RowsAffected() == 0 && oldest >= 0 && oldest < int64(settled) {
+				return errNoEffect
+			}
+			return nil
+		})
+	batch.Queue("COMMIT")
+	if err := pool.SendBatch(ctx, &batch).Close(); err != nil {
+		return fmt.Errorf("delete old marks from %s: %w", m.table, err)
 	}
 	return nil
 }

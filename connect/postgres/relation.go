@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"regexp"
 	"slices"
 
 	"github.com/jackc/pglogrepl"
@@ -37,6 +38,8 @@ var plainTypes = map[string]uint32{
 	"float4": pgtype.Float4OID, "float8": pgtype.Float8OID, "numeric": pgtype.NumericOID,
 }
 
+var controlCharacter = regexp.MustCompile(`\p{Cc}`)
+
 // newRelation needs the base type of each domain in m, as the description of a query's result has it.
 // text decodes the names in m and the values of the rows.
 func newRelation(ctx context.Context, catalog querier, text *charset, m *pglogrepl.RelationMessage) (*relation, error) {
@@ -59,6 +62,8 @@ func newRelation(ctx context.Context, catalog querier, text *charset, m *pglogre
 	var subjectErr, keyErr error
 	r.subject, subjectErr = text.name(ctx, r.name)
 	r.keyColumns, keyErr = text.name(ctx, string(appendNames(nil, r.key)))
+	// JSON allows some control characters that an attribute does not.
+	r.keyColumns = controlCharacter.ReplaceAllStringFunc(r.keyColumns, func(c string) string { return fmt.Sprintf(`\u%04x`, []rune(c)[0]) })
 	return r, errors.Join(subjectErr, keyErr)
 }
 

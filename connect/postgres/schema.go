@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -16,24 +17,58 @@ import (
 // waiting ALTER TABLE from blocking the table's readers for long.
 func migrate(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) error {
 	return classify(transact(ctx, pool, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock(hashtext('penstock')); SET LOCAL lock_timeout = '5s'`); err != nil {
+		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock(hashtext('penstock')); SET LOCAL lock_timeout = '5s';`+rejectPolicies); err != nil {
 			return fmt.Errorf("take the advisory lock: %w", err)
 		}
 		return f(tx)
 	}))
 }
 
-// createTable looks first, because even IF NOT EXISTS needs the privilege CREATE.
-func createTable(ctx context.Context, tx pgx.Tx, name tableName, definition string) error {
+func searchPath(ctx context.Context, tx pgx.Tx) ([]string, error) {
+	path, err := list[string](ctx, tx, `SELECT unnest(current_schemas(false))`)
+	if err != nil {
+		return nil, fmt.Errorf("read the search_path: %w", err)
+	}
+	return path, nil
+}
+
+// locate returns the quoted names of tables, each with a schema. That is the first schema of path that has the table,
+// or else the first of all. It never finds a temporary table, which another client of a pooler may have left.
+func locate(ctx context.Context, tx pgx.Tx, path []string, names ...tableName) ([]string, error) {
+	located := make([]string, len(names))
+	var batch pgx.Batch
+	for i, name := range names {
+		if located[i] = name.sql(); strings.Contains(string(name), ".") {
+			continue
+		}
+		if len(path) == 0 {
+			return nil, fmt.Errorf("the search_path has no schema for %s: set one for the role, and grant USAGE on it", name)
+		}
+		batch.Queue(`SELECT format('%I.%I', schema, $2::text) FROM unnest($1::text[]) WITH ORDINALITY AS path (schema, place)
+			ORDER BY to_regclass(format('%I.%I', schema, $2::text)) IS NULL, place LIMIT 1`, path, string(name)).
+			QueryRow(func(row pgx.Row) error { return row.Scan(&located[i]) })
+	}
+	if err := tx.SendBatch(ctx, &batch).Close(); err != nil {
+		return nil, fmt.Errorf("look for the tables: %w", err)
+	}
+	return located, nil
+}
+
+// createTable returns the name as locate does. It looks first, because even IF NOT EXISTS needs the privilege CREATE.
+func createTable(ctx context.Context, tx pgx.Tx, path []string, name tableName, definition string) (string, error) {
+	located, err := locate(ctx, tx, path, name)
+	if err != nil {
+		return "", err
+	}
 	var exists bool
-	err := tx.QueryRow(ctx, `SELECT to_regclass($1) IS NOT NULL`, name.sql()).Scan(&exists)
+	err = tx.QueryRow(ctx, `SELECT to_regclass($1) IS NOT NULL`, located[0]).Scan(&exists)
 	if err == nil && !exists {
-		_, err = tx.Exec(ctx, "CREATE TABLE IF NOT EXISTS "+name.sql()+" ("+definition+")")
+		_, err = tx.Exec(ctx, "CREATE TABLE IF NOT EXISTS "+located[0]+" ("+definition+")")
 	}
 	if err != nil {
-		return fmt.Errorf("create table %s: %w", name, err)
+		return "", fmt.Errorf("create table %s: %w", name, err)
 	}
-	return nil
+	return located[0], nil
 }
 
 // sqlTypes has the type of a new column, the other types that will do, and the types that widen without loss.
@@ -74,11 +109,11 @@ func (t *eventTable) prepareColumn(ctx context.Context, tx pgx.Tx, name string, 
 		return "", plugin.Permanent(fmt.Errorf("the name is longer than %d bytes", maxName))
 	}
 	found, err := list[string](ctx, tx, `SELECT format_type(atttypid, atttypmod) FROM pg_attribute
-		WHERE attrelid = $1::regclass AND attname = $2`, t.name.sql(), name)
+		WHERE attrelid = $1::regclass AND attname = $2`, t.sql, name)
 	if err != nil {
 		return "", err
 	}
-	alter, sql := "ALTER TABLE "+t.name.sql(), sqlTypes[want]
+	alter, sql := "ALTER TABLE "+t.sql, sqlTypes[want]
 	switch {
 	case len(found) == 0:
 		_, err = tx.Exec(ctx, alter+" ADD COLUMN "+quote(name)+" "+sql.name)

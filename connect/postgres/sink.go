@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"penstock/plugin"
@@ -21,8 +21,6 @@ type sinkConfig struct {
 	Table tableName            `json:"table"`
 	Apply map[string]tableName `json:"apply"` // target by source table
 }
-
-func (c sinkConfig) targets() []tableName { return slices.Sorted(maps.Values(c.Apply)) }
 
 func readSinkConfig(in *plugin.Instance) (c sinkConfig, err error) {
 	if err := in.DecodeConfig(&c); err != nil {
@@ -54,16 +52,20 @@ type Sink struct{}
 // Describe validates the configuration.
 func (Sink) Describe(in *plugin.Instance) (*plugin.Description, error) {
 	c, err := readSinkConfig(in)
-	return &plugin.Description{Exactness: plugin.ExactnessTransaction, PreparesSchemas: c.Table != ""}, err
+	return &plugin.Description{Exactness: plugin.ExactnessTransaction, PreparesSchemas: c.Table != "", JoinsBatches: true}, err
 }
 
-// Check names the missing tables and privileges.
+// Check names the missing tables and privileges, and each reason why apply could not keep an exact copy.
 func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 	c, err := readSinkConfig(in)
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("config", err)}
 	}
-	return c.check(ctx, c.steps())
+	findings := c.check(ctx, c.steps())
+	if c.Table != "" || !findings[0].Ok {
+		return findings
+	}
+	return append(findings, c.checkApply(ctx, in.Upstream)...)
 }
 
 // Open creates the missing tables, and fences earlier owners.
@@ -76,27 +78,55 @@ func (Sink) Open(ctx context.Context, in *plugin.Instance) (plugin.Sink, error) 
 	if err != nil {
 		return nil, err
 	}
-	s := &sink{pool: pool, writer: applier{targets: c.Apply}, needsOrder: c.Table == ""}
-	err = migrate(ctx, pool, func(tx pgx.Tx) (err error) {
-		if s.marks, err = openMarks(ctx, tx, in); err != nil || c.Table == "" {
-			return err
-		}
-		s.writer = &eventTable{pool: pool, name: c.Table}
-		return createTable(ctx, tx, c.Table, eventColumns)
-	})
-	if err != nil {
+	s := &sink{pool: pool, needsOrder: c.Table == ""}
+	if err := migrate(ctx, pool, func(tx pgx.Tx) error { return s.open(ctx, tx, c, in) }); err != nil {
 		pool.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
+// open settles the schema of each table once, so that no later search_path can lead the sink to another table.
+func (s *sink) open(ctx context.Context, tx pgx.Tx, c sinkConfig, in *plugin.Instance) error {
+	path, err := searchPath(ctx, tx)
+	if err != nil {
+		return err
+	}
+	home, err := homeSchema(ctx, tx, in)
+	if err != nil {
+		return err
+	}
+	if s.marks, err = openMarks(ctx, tx, in, slices.Concat(home, path)); err != nil {
+		return err
+	}
+	path = slices.Concat(path, home)
+	if c.Table != "" {
+		table := &eventTable{pool: s.pool, name: c.Table}
+		s.writer = table
+		table.sql, err = createTable(ctx, tx, path, c.Table, eventColumns)
+		return err
+	}
+	a, err := newApplier(ctx, tx, c.Apply, path)
+	if err != nil {
+		return err
+	}
+	s.writer = a
+	targets, err := a.describe(ctx, tx)
+	if err != nil {
+		return err
+	}
+	return a.obstacles(targets)
+}
+
 // writer gives events their effect.
 type writer interface {
 	plugin.Schema
-	// write may return a refusal.
-	write(ctx context.Context, tx pgx.Tx, deliveries []*plugin.Delivery) error
+	// start may add statements to the first round trip of a transaction. The function that it returns runs after them.
+	start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeFunc
 }
+
+// writeFunc writes the deliveries that had no mark, in one round trip. It may return a refusal.
+type writeFunc func(ctx context.Context, conn *pgconn.PgConn, fresh []*plugin.Delivery) error
 
 // refusal is an error that one of the events caused. Without that event, the others may succeed.
 type refusal struct {
@@ -104,11 +134,12 @@ type refusal struct {
 	class plugin.Class
 }
 
-func asRefusal(err error) (refusal, bool) {
-	if r, ok := errors.AsType[refusal](err); ok {
-		return r, true
+// blameEvents makes a refusal of an error that the server raises for a row.
+func blameEvents(err error) error {
+	if hasState(err, stateBadData, stateConstraint, stateOverLimit, stateRaised) {
+		return refusal{err, plugin.ClassPermanent}
 	}
-	return refusal{err, plugin.ClassPermanent}, hasState(err, stateBadData, stateConstraint, stateOverLimit, stateRaised)
+	return err
 }
 
 type sink struct {
@@ -118,11 +149,13 @@ type sink struct {
 	needsOrder bool
 }
 
+var errUnordered = errors.New("apply needs the changes in order: set the channel's order to total")
+
 // Deliver writes the batch in one transaction. If the server refuses a row, Deliver halves the batch until that row
 // stands alone.
 func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
 	if s.needsOrder && !batch.Ordered {
-		return nil, errors.New("apply needs the changes in order: set the channel's order to total")
+		return nil, errUnordered
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		// The results so far must reach the node in time, or a batch with many bad rows would never shrink.
@@ -145,7 +178,7 @@ func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.
 // bisect returns the results of the first deliveries, and the error that holds for the rest.
 func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, deliveries []*plugin.Delivery) ([]*plugin.Result, error) {
 	results, err := s.commit(ctx, batch.Job, deliveries)
-	r, refused := asRefusal(err)
+	r, refused := errors.AsType[refusal](err)
 	if !refused {
 		return results, err
 	}
@@ -168,13 +201,15 @@ func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, deliveries [
 
 // commit writes the events and their marks in one transaction.
 func (s *sink) commit(ctx context.Context, job string, deliveries []*plugin.Delivery) ([]*plugin.Result, error) {
-	var fresh []*plugin.Delivery
-	err := transact(ctx, s.pool, func(tx pgx.Tx) (err error) {
-		if fresh, err = s.marks.claim(ctx, tx, job, deliveries); err != nil || len(fresh) == 0 {
-			return err
-		}
-		return s.write(ctx, tx, fresh)
-	})
+	conn, err := s.pool.Acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Release()
+	fresh, err := s.transact(ctx, conn.Conn(), job, deliveries)
+	if conn.Conn().PgConn().TxStatus() != 'I' {
+		_, _ = conn.Exec(ctx, "rollback") // if it fails, the pool closes the connection
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -187,6 +222,35 @@ func (s *sink) commit(ctx context.Context, job string, deliveries []*plugin.Deli
 		}
 	}
 	return results, nil
+}
+
+// transact takes three round trips for any number of events, and one more if some are repeats. It returns the events
+// that it has written. After an error, the caller must roll back.
+func (s *sink) transact(ctx context.Context, conn *pgx.Conn, job string, deliveries []*plugin.Delivery) ([]*plugin.Delivery, error) {
+	var opening pgx.Batch
+	queueBegin(&opening)
+	claim := s.marks.claim(&opening, job, deliveries)
+	write := s.start(&opening, deliveries)
+	if err := conn.SendBatch(ctx, &opening).Close(); err != nil {
+		return nil, fmt.Errorf("begin the transaction: %w", err)
+	}
+	fresh, err := claim.fresh(ctx, conn)
+	if err != nil || len(fresh) == 0 {
+		return nil, err
+	}
+	if err := write(ctx, conn.PgConn(), fresh); err != nil {
+		return nil, blameEvents(err)
+	}
+	_, err = conn.Exec(ctx, "commit")
+	return fresh, blameEvents(err)
+}
+
+// queueBegin begins a transaction of the sink without a round trip of its own.
+func queueBegin(batch *pgx.Batch) {
+	for _, sql := range begin {
+		batch.Queue(sql)
+	}
+	batch.Queue(rejectPolicies)
 }
 
 func (s *sink) Close() error {

@@ -56,6 +56,11 @@ func (m *messages) newBatch(channel *spec.Channel, b *sink.Batch, failures map[u
 
 func parks(c *spec.Channel) bool { return c.Order != spec.OrderNone && c.OnKeyFailure == "park" }
 
+// Upstream tells the check of an emitter's sink how events will reach it.
+func Upstream(c *spec.Channel, e *spec.Emitter, sources []*plugin.UpstreamSource) *plugin.Upstream {
+	return &plugin.Upstream{Order: string(c.Order), Parks: parks(c), Filtered: len(e.Types) > 0 || e.Filter != "", Sources: sources}
+}
+
 // setEvent shares the data with e. The protocol numbers its kinds as package event does.
 func setEvent(out *plugin.Event, e *event.Event) {
 	*out = plugin.Event{

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"penstock/client/apitype"
 	"penstock/emit/pluginsink"
 	"penstock/internal/foreign"
@@ -22,6 +24,8 @@ const (
 	// maxCheckProcesses bounds the processes of all checks on a node.
 	maxCheckProcesses = 4
 	maxFindings       = 64
+	// maxOutlineBytes bounds the outlines of all sources of a channel together.
+	maxOutlineBytes = 8 << 20
 )
 
 // pluginChecker tries the plugins of a spec in short-lived processes. Its answers have the plugins' own words,
@@ -87,45 +91,75 @@ func (c *pluginChecker) exact(u pluginUse, d *plugin.Description) error {
 	return pluginsink.CheckExactness(d, u.semantics, u.emitter, c.scan)
 }
 
-// check has each plugin of the channel try its connection, with this node's secrets.
+// check has each plugin of the channel try its connection, with this node's secrets. The sources go first, because
+// the sinks get their outlines.
 func (c *pluginChecker) check(ctx context.Context, channel *spec.Channel) []apitype.Finding {
-	uses := pluginUses(channel)
-	found := make([][]apitype.Finding, len(uses))
-	c.each(ctx, uses, func(i int, u pluginUse) {
-		own, err := c.checkOne(ctx, u)
-		first := apitype.Finding{Path: u.path, Subject: "plugin", OK: err == nil}
-		if err != nil {
-			first.Detail = foreign.Reveal(err)
+	uses, n := pluginUses(channel), len(channel.Sources)
+	results := make([]checkResult, len(uses))
+	c.each(ctx, uses[:n], func(i int, u pluginUse) { results[i] = c.checkOne(ctx, u, nil) })
+	var sources []*plugin.UpstreamSource
+	room := maxOutlineBytes
+	for i, u := range uses[:n] {
+		source := &plugin.UpstreamSource{Name: u.id.Name, Connector: results[i].connector}
+		if outline := results[i].outline; len(outline) <= room {
+			source.Outline, room = outline, room-len(outline)
 		}
-		found[i] = append([]apitype.Finding{first}, own...)
+		sources = append(sources, source)
+	}
+	c.each(ctx, uses[n:], func(i int, u pluginUse) {
+		results[n+i] = c.checkOne(ctx, u, pluginsink.Upstream(channel, u.emitter, sources))
 	})
-	return append([]apitype.Finding{}, slices.Concat(found...)...)
+	found := []apitype.Finding{}
+	for _, r := range results {
+		found = append(found, r.findings...)
+	}
+	return found
 }
 
-func (c *pluginChecker) checkOne(ctx context.Context, u pluginUse) (found []apitype.Finding, err error) {
+type checkResult struct {
+	findings  []apitype.Finding
+	connector string
+	outline   []byte
+}
+
+// checkOne begins with a finding for the plugin itself. upstream is nil for a source.
+func (c *pluginChecker) checkOne(ctx context.Context, u pluginUse, upstream *plugin.Upstream) checkResult {
+	r, err := c.ask(ctx, u, upstream)
+	first := apitype.Finding{Path: u.path, Subject: "plugin", OK: err == nil}
+	if err != nil {
+		first.Detail = foreign.Reveal(err)
+	}
+	r.findings = slices.Insert(r.findings, 0, first)
+	return r
+}
+
+func (c *pluginChecker) ask(ctx context.Context, u pluginUse, upstream *plugin.Upstream) (r checkResult, err error) {
 	p, err := c.host.Start(ctx, u.plugin, u.id)
 	if err != nil {
-		return nil, err
+		return r, err
 	}
 	defer p.Close()
 	connector := pluginv1.NewConnectorClient(p)
 	d, err := connector.Describe(ctx, p.Instance)
 	if err != nil {
-		return nil, err
+		return r, err
 	}
-	answer, err := connector.Check(ctx, p.Instance)
+	in := proto.CloneOf(p.Instance)
+	in.Upstream = upstream
+	answer, err := connector.Check(ctx, in)
 	if err != nil {
-		return nil, err
+		return r, err
 	}
+	r.connector, r.outline = in.Connector, answer.Outline
 	for _, f := range answer.Findings {
-		if len(found) == maxFindings {
-			return found, fmt.Errorf("%d findings, more than %d", len(answer.Findings), maxFindings)
+		if len(r.findings) == maxFindings {
+			return r, fmt.Errorf("%d findings, more than %d", len(answer.Findings), maxFindings)
 		}
-		found = append(found, apitype.Finding{
+		r.findings = append(r.findings, apitype.Finding{
 			Path: u.path, Subject: p.Text(f.Subject).For(true), OK: f.Ok, Warning: f.Ok && f.Warning, Detail: p.Text(f.Detail).For(true),
 		})
 	}
-	return found, c.exact(u, d)
+	return r, c.exact(u, d)
 }
 
 // each calls do for all uses concurrently. After ctx has ended it needs no slot, because no process starts then.

@@ -283,7 +283,9 @@ type Instance struct {
 	// Generation differs when the source or emitter is deleted and created again, because epochs then start anew.
 	Generation uint64 `protobuf:"varint,7,opt,name=generation,proto3" json:"generation,omitempty"`
 	// Epoch grows with each new owner. A restarted plugin gets the same epoch again. Refuse lower epochs to fence.
-	Epoch         uint64 `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Epoch uint64 `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Upstream is set only in the Check of a sink.
+	Upstream      *Upstream `protobuf:"bytes,9,opt,name=upstream,proto3" json:"upstream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -374,6 +376,147 @@ func (x *Instance) GetEpoch() uint64 {
 	return 0
 }
 
+func (x *Instance) GetUpstream() *Upstream {
+	if x != nil {
+		return x.Upstream
+	}
+	return nil
+}
+
+// Upstream tells a sink's check how events will reach it.
+type Upstream struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The channel's order: none, key or total.
+	Order string `protobuf:"bytes,1,opt,name=order,proto3" json:"order,omitempty"`
+	// As in SinkBatch.
+	Parks bool `protobuf:"varint,2,opt,name=parks,proto3" json:"parks,omitempty"`
+	// The emitter has types or a filter, so the sink gets only some of the events.
+	Filtered      bool              `protobuf:"varint,3,opt,name=filtered,proto3" json:"filtered,omitempty"`
+	Sources       []*UpstreamSource `protobuf:"bytes,4,rep,name=sources,proto3" json:"sources,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Upstream) Reset() {
+	*x = Upstream{}
+	mi := &file_connector_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Upstream) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Upstream) ProtoMessage() {}
+
+func (x *Upstream) ProtoReflect() protoreflect.Message {
+	mi := &file_connector_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Upstream.ProtoReflect.Descriptor instead.
+func (*Upstream) Descriptor() ([]byte, []int) {
+	return file_connector_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Upstream) GetOrder() string {
+	if x != nil {
+		return x.Order
+	}
+	return ""
+}
+
+func (x *Upstream) GetParks() bool {
+	if x != nil {
+		return x.Parks
+	}
+	return false
+}
+
+func (x *Upstream) GetFiltered() bool {
+	if x != nil {
+		return x.Filtered
+	}
+	return false
+}
+
+func (x *Upstream) GetSources() []*UpstreamSource {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
+type UpstreamSource struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// As in the source's Instance.
+	Connector string `protobuf:"bytes,2,opt,name=connector,proto3" json:"connector,omitempty"`
+	// From the source's CheckResponse. Empty if it has none, or if its check did not run.
+	Outline       []byte `protobuf:"bytes,3,opt,name=outline,proto3" json:"outline,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpstreamSource) Reset() {
+	*x = UpstreamSource{}
+	mi := &file_connector_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpstreamSource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpstreamSource) ProtoMessage() {}
+
+func (x *UpstreamSource) ProtoReflect() protoreflect.Message {
+	mi := &file_connector_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpstreamSource.ProtoReflect.Descriptor instead.
+func (*UpstreamSource) Descriptor() ([]byte, []int) {
+	return file_connector_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *UpstreamSource) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpstreamSource) GetConnector() string {
+	if x != nil {
+		return x.Connector
+	}
+	return ""
+}
+
+func (x *UpstreamSource) GetOutline() []byte {
+	if x != nil {
+		return x.Outline
+	}
+	return nil
+}
+
 type Description struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The plugin's own version, for logs.
@@ -394,7 +537,7 @@ type Description struct {
 
 func (x *Description) Reset() {
 	*x = Description{}
-	mi := &file_connector_proto_msgTypes[2]
+	mi := &file_connector_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -406,7 +549,7 @@ func (x *Description) String() string {
 func (*Description) ProtoMessage() {}
 
 func (x *Description) ProtoReflect() protoreflect.Message {
-	mi := &file_connector_proto_msgTypes[2]
+	mi := &file_connector_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -419,7 +562,7 @@ func (x *Description) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Description.ProtoReflect.Descriptor instead.
 func (*Description) Descriptor() ([]byte, []int) {
-	return file_connector_proto_rawDescGZIP(), []int{2}
+	return file_connector_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Description) GetVersion() string {
@@ -473,7 +616,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_connector_proto_msgTypes[3]
+	mi := &file_connector_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -485,7 +628,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_connector_proto_msgTypes[3]
+	mi := &file_connector_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -498,7 +641,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_connector_proto_rawDescGZIP(), []int{3}
+	return file_connector_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Finding) GetSubject() string {
@@ -530,15 +673,18 @@ func (x *Finding) GetWarning() bool {
 }
 
 type CheckResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Findings      []*Finding             `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Findings []*Finding             `protobuf:"bytes,1,rep,name=findings,proto3" json:"findings,omitempty"`
+	// A source may describe its records here, in at most 8 MiB and in a format of its own. The host hands that to the
+	// checks of the channel's sinks, which may be other programs. So it must have no secret.
+	Outline       []byte `protobuf:"bytes,2,opt,name=outline,proto3" json:"outline,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_connector_proto_msgTypes[4]
+	mi := &file_connector_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -550,7 +696,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_connector_proto_msgTypes[4]
+	mi := &file_connector_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -563,12 +709,19 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_connector_proto_rawDescGZIP(), []int{4}
+	return file_connector_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CheckResponse) GetFindings() []*Finding {
 	if x != nil {
 		return x.Findings
+	}
+	return nil
+}
+
+func (x *CheckResponse) GetOutline() []byte {
+	if x != nil {
+		return x.Outline
 	}
 	return nil
 }
@@ -583,7 +736,7 @@ type GaugesResponse struct {
 
 func (x *GaugesResponse) Reset() {
 	*x = GaugesResponse{}
-	mi := &file_connector_proto_msgTypes[5]
+	mi := &file_connector_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -595,7 +748,7 @@ func (x *GaugesResponse) String() string {
 func (*GaugesResponse) ProtoMessage() {}
 
 func (x *GaugesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_connector_proto_msgTypes[5]
+	mi := &file_connector_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -608,7 +761,7 @@ func (x *GaugesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GaugesResponse.ProtoReflect.Descriptor instead.
 func (*GaugesResponse) Descriptor() ([]byte, []int) {
-	return file_connector_proto_rawDescGZIP(), []int{5}
+	return file_connector_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GaugesResponse) GetGauges() map[string]float64 {
@@ -631,7 +784,7 @@ type Extension struct {
 
 func (x *Extension) Reset() {
 	*x = Extension{}
-	mi := &file_connector_proto_msgTypes[6]
+	mi := &file_connector_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -643,7 +796,7 @@ func (x *Extension) String() string {
 func (*Extension) ProtoMessage() {}
 
 func (x *Extension) ProtoReflect() protoreflect.Message {
-	mi := &file_connector_proto_msgTypes[6]
+	mi := &file_connector_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +809,7 @@ func (x *Extension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extension.ProtoReflect.Descriptor instead.
 func (*Extension) Descriptor() ([]byte, []int) {
-	return file_connector_proto_rawDescGZIP(), []int{6}
+	return file_connector_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Extension) GetName() string {
@@ -700,7 +853,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_connector_proto_msgTypes[7]
+	mi := &file_connector_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +865,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_connector_proto_msgTypes[7]
+	mi := &file_connector_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +878,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_connector_proto_rawDescGZIP(), []int{7}
+	return file_connector_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Event) GetId() string {
@@ -803,7 +956,7 @@ var File_connector_proto protoreflect.FileDescriptor
 const file_connector_proto_rawDesc = "" +
 	"\n" +
 	"\x0fconnector.proto\x12\x12penstock.plugin.v1\"\a\n" +
-	"\x05Empty\"\xf1\x01\n" +
+	"\x05Empty\"\xab\x02\n" +
 	"\bInstance\x12\x1c\n" +
 	"\tconnector\x18\x01 \x01(\tR\tconnector\x12,\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x18.penstock.plugin.v1.RoleR\x04role\x12\x16\n" +
@@ -815,7 +968,17 @@ const file_connector_proto_rawDesc = "" +
 	"\n" +
 	"generation\x18\a \x01(\x04R\n" +
 	"generation\x12\x14\n" +
-	"\x05epoch\x18\b \x01(\x04R\x05epoch\"\xdc\x01\n" +
+	"\x05epoch\x18\b \x01(\x04R\x05epoch\x128\n" +
+	"\bupstream\x18\t \x01(\v2\x1c.penstock.plugin.v1.UpstreamR\bupstream\"\x90\x01\n" +
+	"\bUpstream\x12\x14\n" +
+	"\x05order\x18\x01 \x01(\tR\x05order\x12\x14\n" +
+	"\x05parks\x18\x02 \x01(\bR\x05parks\x12\x1a\n" +
+	"\bfiltered\x18\x03 \x01(\bR\bfiltered\x12<\n" +
+	"\asources\x18\x04 \x03(\v2\".penstock.plugin.v1.UpstreamSourceR\asources\"\\\n" +
+	"\x0eUpstreamSource\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
+	"\tconnector\x18\x02 \x01(\tR\tconnector\x12\x18\n" +
+	"\aoutline\x18\x03 \x01(\fR\aoutline\"\xdc\x01\n" +
 	"\vDescription\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12;\n" +
 	"\texactness\x18\x02 \x01(\x0e2\x1d.penstock.plugin.v1.ExactnessR\texactness\x12&\n" +
@@ -826,9 +989,10 @@ const file_connector_proto_rawDesc = "" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x0e\n" +
 	"\x02ok\x18\x02 \x01(\bR\x02ok\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x18\n" +
-	"\awarning\x18\x04 \x01(\bR\awarning\"H\n" +
+	"\awarning\x18\x04 \x01(\bR\awarning\"b\n" +
 	"\rCheckResponse\x127\n" +
-	"\bfindings\x18\x01 \x03(\v2\x1b.penstock.plugin.v1.FindingR\bfindings\"\x93\x01\n" +
+	"\bfindings\x18\x01 \x03(\v2\x1b.penstock.plugin.v1.FindingR\bfindings\x12\x18\n" +
+	"\aoutline\x18\x02 \x01(\fR\aoutline\"\x93\x01\n" +
 	"\x0eGaugesResponse\x12F\n" +
 	"\x06gauges\x18\x01 \x03(\v2..penstock.plugin.v1.GaugesResponse.GaugesEntryR\x06gauges\x1a9\n" +
 	"\vGaugesEntry\x12\x10\n" +
@@ -889,7 +1053,7 @@ func file_connector_proto_rawDescGZIP() []byte {
 }
 
 var file_connector_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_connector_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_connector_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_connector_proto_goTypes = []any{
 	(Role)(0),              // 0: penstock.plugin.v1.Role
 	(Exactness)(0),         // 1: penstock.plugin.v1.Exactness
@@ -897,33 +1061,37 @@ var file_connector_proto_goTypes = []any{
 	(ExtensionKind)(0),     // 3: penstock.plugin.v1.ExtensionKind
 	(*Empty)(nil),          // 4: penstock.plugin.v1.Empty
 	(*Instance)(nil),       // 5: penstock.plugin.v1.Instance
-	(*Description)(nil),    // 6: penstock.plugin.v1.Description
-	(*Finding)(nil),        // 7: penstock.plugin.v1.Finding
-	(*CheckResponse)(nil),  // 8: penstock.plugin.v1.CheckResponse
-	(*GaugesResponse)(nil), // 9: penstock.plugin.v1.GaugesResponse
-	(*Extension)(nil),      // 10: penstock.plugin.v1.Extension
-	(*Event)(nil),          // 11: penstock.plugin.v1.Event
-	nil,                    // 12: penstock.plugin.v1.GaugesResponse.GaugesEntry
+	(*Upstream)(nil),       // 6: penstock.plugin.v1.Upstream
+	(*UpstreamSource)(nil), // 7: penstock.plugin.v1.UpstreamSource
+	(*Description)(nil),    // 8: penstock.plugin.v1.Description
+	(*Finding)(nil),        // 9: penstock.plugin.v1.Finding
+	(*CheckResponse)(nil),  // 10: penstock.plugin.v1.CheckResponse
+	(*GaugesResponse)(nil), // 11: penstock.plugin.v1.GaugesResponse
+	(*Extension)(nil),      // 12: penstock.plugin.v1.Extension
+	(*Event)(nil),          // 13: penstock.plugin.v1.Event
+	nil,                    // 14: penstock.plugin.v1.GaugesResponse.GaugesEntry
 }
 var file_connector_proto_depIdxs = []int32{
 	0,  // 0: penstock.plugin.v1.Instance.role:type_name -> penstock.plugin.v1.Role
-	1,  // 1: penstock.plugin.v1.Description.exactness:type_name -> penstock.plugin.v1.Exactness
-	7,  // 2: penstock.plugin.v1.CheckResponse.findings:type_name -> penstock.plugin.v1.Finding
-	12, // 3: penstock.plugin.v1.GaugesResponse.gauges:type_name -> penstock.plugin.v1.GaugesResponse.GaugesEntry
-	3,  // 4: penstock.plugin.v1.Extension.kind:type_name -> penstock.plugin.v1.ExtensionKind
-	10, // 5: penstock.plugin.v1.Event.extensions:type_name -> penstock.plugin.v1.Extension
-	2,  // 6: penstock.plugin.v1.Event.data_kind:type_name -> penstock.plugin.v1.DataKind
-	5,  // 7: penstock.plugin.v1.Connector.Describe:input_type -> penstock.plugin.v1.Instance
-	5,  // 8: penstock.plugin.v1.Connector.Check:input_type -> penstock.plugin.v1.Instance
-	4,  // 9: penstock.plugin.v1.Connector.Gauges:input_type -> penstock.plugin.v1.Empty
-	6,  // 10: penstock.plugin.v1.Connector.Describe:output_type -> penstock.plugin.v1.Description
-	8,  // 11: penstock.plugin.v1.Connector.Check:output_type -> penstock.plugin.v1.CheckResponse
-	9,  // 12: penstock.plugin.v1.Connector.Gauges:output_type -> penstock.plugin.v1.GaugesResponse
-	10, // [10:13] is the sub-list for method output_type
-	7,  // [7:10] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	6,  // 1: penstock.plugin.v1.Instance.upstream:type_name -> penstock.plugin.v1.Upstream
+	7,  // 2: penstock.plugin.v1.Upstream.sources:type_name -> penstock.plugin.v1.UpstreamSource
+	1,  // 3: penstock.plugin.v1.Description.exactness:type_name -> penstock.plugin.v1.Exactness
+	9,  // 4: penstock.plugin.v1.CheckResponse.findings:type_name -> penstock.plugin.v1.Finding
+	14, // 5: penstock.plugin.v1.GaugesResponse.gauges:type_name -> penstock.plugin.v1.GaugesResponse.GaugesEntry
+	3,  // 6: penstock.plugin.v1.Extension.kind:type_name -> penstock.plugin.v1.ExtensionKind
+	12, // 7: penstock.plugin.v1.Event.extensions:type_name -> penstock.plugin.v1.Extension
+	2,  // 8: penstock.plugin.v1.Event.data_kind:type_name -> penstock.plugin.v1.DataKind
+	5,  // 9: penstock.plugin.v1.Connector.Describe:input_type -> penstock.plugin.v1.Instance
+	5,  // 10: penstock.plugin.v1.Connector.Check:input_type -> penstock.plugin.v1.Instance
+	4,  // 11: penstock.plugin.v1.Connector.Gauges:input_type -> penstock.plugin.v1.Empty
+	8,  // 12: penstock.plugin.v1.Connector.Describe:output_type -> penstock.plugin.v1.Description
+	10, // 13: penstock.plugin.v1.Connector.Check:output_type -> penstock.plugin.v1.CheckResponse
+	11, // 14: penstock.plugin.v1.Connector.Gauges:output_type -> penstock.plugin.v1.GaugesResponse
+	12, // [12:15] is the sub-list for method output_type
+	9,  // [9:12] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_connector_proto_init() }
@@ -937,7 +1105,7 @@ func file_connector_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_connector_proto_rawDesc), len(file_connector_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   9,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
