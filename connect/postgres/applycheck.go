@@ -31,6 +31,7 @@ func (c sinkConfig) checkApply(ctx context.Context, upstream *plugin.Upstream) [
 		if k.applier, err = newApplier(ctx, tx, c.Apply, path); err != nil {
 			return err
 		}
+		k.encoding = serverEncoding(tx)
 		k.described, err = k.describe(ctx, tx)
 		return err
 	})
@@ -82,6 +83,7 @@ func checkChannel(upstream *plugin.Upstream) *plugin.Finding {
 // comparison holds the published tables against their targets.
 type comparison struct {
 	applier
+	encoding  string // of the targets
 	described map[string]*target
 	published map[string]bool
 	unmapped  []string
@@ -123,6 +125,12 @@ func (k *comparison) compareSource(name string, o outline) {
 	}
 	if len(o.Omitted) > 0 {
 		k.tables.warn("the publication of the source %s does not send: %s", name, strings.Join(o.Omitted, ", "))
+	}
+	if o.Encoding == "SQL_ASCII" {
+		k.columns.warn("the source %s has the encoding SQL_ASCII: a change that is not UTF-8 becomes poison, and the copy misses it", name)
+	}
+	if !slices.Contains([]string{o.Encoding, "UTF8", "SQL_ASCII"}, k.encoding) {
+		k.columns.warn("a character that the encoding %s lacks stops the sink: create the target database with UTF8", k.encoding)
 	}
 	for _, from := range o.Tables {
 		if k.published[from.Source] && k.targets[from.Source] != "" {

@@ -116,6 +116,9 @@ func TestTargetEqualsSourceAfterKillsAtBothEndsAndOfTheLeader(t *testing.T) {
 		"emitters": []suite.Map{c.Emitter("postgres", pgtest.Config(target.Addr).With(suite.Map{"apply": suite.Map{"public.accounts": "accounts"}}))},
 	})
 	source.WaitFor(slotIsReady)
+	findings, err := c.Run("connector", "check", "test")
+	require.NoError(t, err, findings)
+	require.Contains(t, findings, "the source in does not send the rows that exist", "the sink's check gets the source's outline")
 
 	const perFault = 200 // transactions
 	for i, fault := range []func(){

@@ -52,6 +52,7 @@ const emptyPublication = `SELECT format('publication %1$I has no tables: run ALT
 // outline tells the check of an apply sink what a source sends. It has names and types, and nothing of the connection.
 type outline struct {
 	Snapshot bool
+	Encoding string
 	// Omitted are the operations that the publication does not send.
 	Omitted []string
 	Tables  []outlinedTable
@@ -76,6 +77,7 @@ func (Source) Outline(ctx context.Context, in *plugin.Instance) ([]byte, error) 
 	defer pool.Close()
 	o := outline{Snapshot: c.Snapshot}
 	err = transact(ctx, pool, func(tx pgx.Tx) (err error) {
+		o.Encoding = serverEncoding(tx)
 		if _, err := tx.Exec(ctx, `SET LOCAL jit = off`); err != nil {
 			return err
 		}
@@ -94,5 +96,7 @@ func (Source) Outline(ctx context.Context, in *plugin.Instance) ([]byte, error) 
 	}
 	return json.Marshal(o)
 }
+
+func serverEncoding(tx pgx.Tx) string { return tx.Conn().PgConn().ParameterStatus("server_encoding") }
 
 func (o outline) omits(op string) bool { return slices.Contains(o.Omitted, op) }

@@ -15,3 +15,9 @@ func TestQ22NoFieldOfAFormVanishes(t *testing.T) {
 		}
 	}
 }
+
+func TestQ08FieldsOfAFormHaveNoNeedlessEscapes(t *testing.T) {
+	if got, err := JSON(Form, []byte("a=%3Cb%3E%26")); err != nil || string(got) != `{"a":"<b>&"}` {
+		t.Fatalf("got %s, %v", got, err)
+	}
+}
