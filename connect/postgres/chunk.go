@@ -182,7 +182,12 @@ func (t *publishedTable) selectAfter(after key, limit int) (sql string, args [][
 	if after != nil {
 		sql += " WHERE (" + quoteAll(t.key) + ") > " + t.placeholders(0)
 	}
-	return fmt.Sprint(sql, " ORDER BY ", quoteAll(t.key), " LIMIT ", limit), after
+	// Without USING the order is the type's own. But > is that of text for a citext whose schema is not in the search_path.
+	var order []string
+	for _, name := range t.key {
+		order = append(order, quote(name)+" USING <")
+	}
+	return fmt.Sprint(sql, " ORDER BY ", strings.Join(order, ", "), " LIMIT ", limit), after
 }
 
 func (t *publishedTable) selectKeys(keys []key) (sql string, args [][]byte) {

@@ -120,9 +120,10 @@ func (r *replication) resume(ctx context.Context) error {
 func (r *replication) compareServer(server history) error {
 	switch at := &r.stream.at; {
 	case at.Stream != "" && at.Stream != server.stream:
-		at.forget()
-		return r.gap("the checkpoint belongs to %s, not to %s: the changes since the checkpoint may be missing; "+
+		err := r.gap("the checkpoint belongs to %s, not to %s: the changes since the checkpoint may be missing; "+
 			"correct url and publication if they are wrong", at.Stream, server.stream)
+		*at = checkpoint{}
+		return err
 	case at.Commit != 0 && at.Commit >= min(server.end, server.fork):
 		return r.otherHistory()
 	}

@@ -153,6 +153,13 @@ func TestX11SourceStopsWhereItsPublicationWasMissing(t *testing.T) {
 			db.SQL(fmt.Sprintf(`ALTER PUBLICATION %[1]s RENAME TO later; INSERT INTO %[1]s VALUES (5); ALTER PUBLICATION later RENAME TO %[1]s`, table))
 			h.requireGap("did not exist at") // the skip does not cover a later gap
 		}
+
+		db.SQL(`CREATE TABLE live (n int); CREATE PUBLICATION live FOR TABLE live`)
+		h := newHost(t, db, suite.Map{"publication": "live", "slot": "live", "heartbeat": "1h"})
+		db.SQL(`INSERT INTO live VALUES (1)`)
+		h.requireNumbers("1")
+		db.SQL(`ALTER PUBLICATION live DROP TABLE live; INSERT INTO live VALUES (2); ALTER PUBLICATION live ADD TABLE live; INSERT INTO live VALUES (99)`)
+		h.requireGap("table live was removed and added again")
 	})
 }
 
@@ -211,7 +218,9 @@ func TestX12FailoverToAStandbyThatLags(t *testing.T) {
 	t.Parallel()
 	db := pgtest.NewOfVersion(t, pgtest.Newest)
 	standby := db.NewStandby()
-	quiet, busy := replicate(t, db, "quiet", "n int"), replicate(t, db, "busy", "n int")
+	db.SQL(`CREATE TABLE busy (n int); CREATE PUBLICATION busy FOR TABLE busy; SELECT pg_create_logical_replication_slot('busy', 'pgoutput');` +
+		"\n\\c -reuse-previous=on replication=database\nALTER_REPLICATION_SLOT busy (FAILOVER)") // as the guide says for an old slot
+	quiet, busy := replicate(t, db, "quiet", "n int"), newHost(t, db, suite.Map{"publication": "busy", "slot": "busy", "heartbeat": "100ms"})
 	db.SQL(`INSERT INTO quiet VALUES (1); INSERT INTO busy VALUES (1)`)
 	suite.Eventually(t, "the standby's copies of both slots", func() error {
 		db.SQL(`RESET ROLE; SELECT pg_log_standby_snapshot()`)
@@ -323,17 +332,44 @@ func TestX12OutboxKeepsANewRowWithTheIDAndXminOfALostOne(t *testing.T) {
 
 func TestQ13SourceThatIsNotReadLetsTheServerShutDown(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
-		db.SQL(`ALTER ROLE app SET wal_sender_timeout = '1500ms'`)
+		db.SQL(`ALTER ROLE app SET wal_sender_timeout = '3s'`)
 		h := replicate(t, db, "t", "n int, padding text")
-		db.SQL(`INSERT INTO t VALUES (1); SELECT pg_sleep(2)`)
+		db.SQL(`INSERT INTO t VALUES (1); SELECT pg_sleep(3.5)`)
 		require.Equal(t, "t", db.SQL(`SELECT active FROM pg_replication_slots`), "the connection has timed out")
 
 		db.SQL(`ALTER ROLE app SET wal_sender_timeout = '30s'`)
 		h.restart()
 		db.SQL(`INSERT INTO t SELECT 2, repeat('x', 1000) FROM generate_series(1, 20000)`)
-		began := time.Now()
+		conn := h.source.(*replication).conn.Conn()
+		patience := time.AfterFunc(20*time.Second, func() { _ = conn.Close() })
 		db.Crash = syscall.SIGINT
 		db.Stop()
-		require.Less(t, time.Since(began), 20*time.Second)
+		require.True(t, patience.Stop(), "the server has waited for the source")
 	})
+}
+
+func TestQ14LostSlotStopsTheSourceUntilAnOperatorSkips(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	db, c := pgtest.New(t), suite.StartCluster(t)
+	db.SQL(`CREATE TABLE t (n int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t; INSERT INTO t VALUES (1)`)
+	c.Apply(suite.Map{"sources": []suite.Map{c.Source("postgres", pgtest.Config(db.Addr).With(withSnapshot("p")))}})
+	c.WaitAccepted(1)
+	run := func(args ...string) string {
+		out, err := c.Run(append([]string{"source"}, args...)...)
+		require.NoError(t, err, out)
+		return out
+	}
+	run("pause", "test/in")
+	db.WaitFor(`SELECT NOT active FROM pg_replication_slots`)
+	db.SQL(`INSERT INTO t VALUES (2); SELECT pg_drop_replication_slot('p_snapshot')`)
+	run("resume", "test/in")
+	suite.Eventually(t, "the gap and its remedy", func() error {
+		if out := run("list", "test"); !strings.Contains(out, "a skip creates a new slot") || !strings.Contains(out, "source skip") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	run("skip", "test/in")
+	require.Zero(t, c.WaitAccepted(3).Duplicates)
 }

@@ -208,12 +208,15 @@ func (o *outbox) record(ctx context.Context, row outboxRow) (*plugin.Record, err
 	return record, nil
 }
 
-func (o *outbox) Ack(ctx context.Context, req *plugin.AckRequest) error {
-	at, err := decodeCheckpoint(req.Checkpoint)
-	if err != nil {
-		return err
+// Ack deletes the rows of the oldest batch. Earlier calls have deleted the other rows of its checkpoint.
+func (o *outbox) Ack(ctx context.Context, _ *plugin.AckRequest) error {
+	o.mu.Lock()
+	unacked := o.unacked
+	o.mu.Unlock()
+	if len(unacked) == 0 {
+		return errors.New("no batch awaits its acknowledgement")
 	}
-	if err := o.delete(ctx, at); err != nil {
+	if err := o.delete(ctx, unacked[0]); err != nil {
 		return err
 	}
 	o.mu.Lock()

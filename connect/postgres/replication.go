@@ -114,17 +114,19 @@ func (r *replication) open(ctx context.Context, withSnapshot bool) (err error) {
 
 // Read ends a batch between two transactions, unless a transaction exceeds the request's limits.
 func (r *replication) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
-	if time.Now().After(r.nextComparison) {
-		if err := r.comparePublication(ctx); err != nil {
-			return nil, err
-		}
-	}
 	batch := &collector{limits: req}
 	if err := r.collect(ctx, batch); err != nil {
 		return nil, classify(err)
 	}
 	if r.stream.replaying || len(batch.records) == 0 && time.Now().Before(r.nextCheckpoint) {
 		return nil, nil
+	}
+	// The server describes a table again when it is back in the publication, so none of its changes passes that gap.
+	if r.stream.described || time.Now().After(r.nextComparison) {
+		if err := r.comparePublication(ctx); err != nil {
+			return nil, err
+		}
+		r.stream.described = false
 	}
 	if err := r.stream.snapshot.trim(ctx); err != nil {
 		return nil, err
@@ -179,7 +181,7 @@ func (r *replication) step(ctx context.Context, until time.Time, empty bool) err
 	case err == nil:
 		return nil
 	case r.released.Load():
-		return errors.New("the server is shutting down")
+		return errors.New("the source has closed its connection, because the server began to shut down")
 	}
 	return r.judge(ctx, err)
 }

@@ -59,6 +59,24 @@ func keepWriting(t *testing.T, db *pgtest.Server, rows int) (stop func() int64) 
 	return stop
 }
 
+var snapshotGauges = regexp.MustCompile(`snapshot_rows_sent (\S+)\s+in: snapshot_tables_left (\d+)`)
+
+// waitForSnapshot waits for as long as source list shows progress.
+func waitForSnapshot(t *testing.T, c *suite.Cluster) {
+	for sent, left := "", ""; left != "0"; {
+		suite.Eventually(t, "the snapshot", func() error {
+			out, _ := c.Run("source", "list", "test")
+			m := snapshotGauges.FindStringSubmatch(out)
+			if m == nil || m[1] == sent && m[2] != "0" {
+				return errors.New(out)
+			}
+			sent, left = m[1], m[2]
+			return nil
+		})
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
 func TestQ14TableIsCopiedUnderWritesAndKills(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -81,19 +99,18 @@ func TestQ14TableIsCopiedUnderWritesAndKills(t *testing.T) {
 
 	faults := []func(){c.KillConnectors, func() { source.Stop(); source.Start() }, func() { c.KillSourceOwner(func() {}) }}
 	for tenth := 1; tenth < 10; tenth++ {
-		ledger, memory := c.WaitAccepted(tenth*rows/10), c.PeakMemory()
+		ledger := c.WaitAccepted(0)
+		for ledger.Accepted < tenth*rows/10 { // in steps, because each wait has a limit
+			ledger = c.WaitAccepted(ledger.Accepted + 1000)
+		}
+		memory := c.PeakMemory()
 		t.Logf("%d events after %.0f s; the largest connector has had %d MiB", ledger.Accepted, time.Since(began).Seconds(), memory)
 		require.Less(t, memory, 150)
 		if tenth <= len(faults) {
 			faults[tenth-1]()
 		}
 	}
-	suite.Eventually(t, "the end of the snapshot", func() error {
-		if out, _ := c.Run("source", "list", "test"); !regexp.MustCompile(`snapshot_tables_left\W+0\b`).MatchString(out) {
-			return errors.New(out)
-		}
-		return nil
-	})
+	waitForSnapshot(t, c)
 	writes := stop()
 	source.SQL(`INSERT INTO items VALUES (0, 0, 0, 'the last')`)
 	for delivered := 0; target.SQL(`SELECT count(*) FROM items WHERE id = 0`) == "0"; time.Sleep(200 * time.Millisecond) {

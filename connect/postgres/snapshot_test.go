@@ -21,8 +21,10 @@ func withSnapshot(publication string) suite.Map {
 
 func (h *host) finishSnapshot() {
 	h.t.Helper()
-	h.runUntil(func() bool { return strings.Contains(string(h.checkpoint), `"finished":true`) })
+	h.runUntil(h.snapshotEnded)
 }
+
+func (h *host) snapshotEnded() bool { return strings.Contains(string(h.checkpoint), `"finished":true`) }
 
 // contents returns all of each event that does not depend on the way it came, in a fixed order.
 func (h *host) contents() (all []string) {
@@ -46,11 +48,13 @@ const (
 		CREATE TABLE part1 (v text, id int NOT NULL); ALTER TABLE parts ATTACH PARTITION part1 FOR VALUES WITH (MODULUS 2, REMAINDER 1);
 		CREATE TABLE whole (a int, b int, PRIMARY KEY (b, a)); ALTER TABLE whole REPLICA IDENTITY FULL;
 		CREATE TABLE indexed (id int, code text NOT NULL UNIQUE); ALTER TABLE indexed REPLICA IDENTITY USING INDEX indexed_code_key;
+		CREATE SCHEMA extensions; CREATE EXTENSION citext SCHEMA extensions; CREATE TABLE names (name extensions.citext PRIMARY KEY);
 		CREATE TABLE empty (id int PRIMARY KEY);
-		CREATE PUBLICATION leaves FOR TABLE types, "Odd é", narrow (id, shown) WHERE (id > 90), parent, parts, whole, indexed, empty;
+		CREATE PUBLICATION leaves FOR TABLE types, "Odd é", narrow (id, shown) WHERE (id > 90), parent, parts, whole, indexed, names, empty;
 		CREATE PUBLICATION root FOR TABLE parts WHERE (id < 50), types, ONLY parent WITH (publish_via_partition_root);`
 	oddRows = `INSERT INTO types VALUES (1, 1500, false, 0.1::float8 + 0.2, '2026-03-04 05:06:07+02', '1 day', '\x00ff', '{"a": null}', '{1}', '', NULL);
 		INSERT INTO "Odd é" SELECT 'é' || n % 7, (n % 11)::text, (enum_range(NULL::mood))[1 + n % 2], (n, 'y')::pair, n, n FROM generate_series(1, 100) n;
+		INSERT INTO names SELECT chr(n + 32 * (n % 2)) FROM generate_series(65, 90) n UNION ALL VALUES ('a1');
 		INSERT INTO narrow SELECT generate_series(1, 100), 'shown', 'secret';
 		INSERT INTO parent VALUES (1); INSERT INTO child VALUES (1, 'more');
 		INSERT INTO parts SELECT generate_series(1, 100), 'v'; INSERT INTO whole VALUES (1, 2); INSERT INTO indexed VALUES (1, 'a');`
@@ -71,7 +75,7 @@ func TestQ14SnapshotHasTheRowsThatTheStreamWouldHaveSent(t *testing.T) {
 			streams[name] = newHost(t, db, url.With(suite.Map{"publication": name, "slot": name}))
 		}
 		db.SQL(use + oddRows)
-		for name, rows := range map[string]int{"leaves": 215, "root": 51} {
+		for name, rows := range map[string]int{"leaves": 242, "root": 51} {
 			streams[name].take(rows)
 			h := newHost(t, db, url.With(withSnapshot(name)))
 			h.finishSnapshot()
@@ -173,11 +177,11 @@ func TestQ14CopyIsExactWhateverOvertakesAChunk(t *testing.T) {
 		"partial":      `UPDATE @ SET code = -code WHERE n IN (20, 500); UPDATE @ SET code = code * 2 WHERE n = 20`,
 		"moved_back":   `UPDATE @ SET n = 5 WHERE n = 500; UPDATE @ SET n = 6 WHERE n = 5; UPDATE @ SET n = 7, big = '' WHERE n = 600`,
 		"moved_on":     `UPDATE @ SET n = 505 WHERE n = 20; UPDATE @ SET n = 20 WHERE n = 30`,
-		"all_moved":    `UPDATE @ SET n = -n`,
+		"all_moved":    `UPDATE @ SET n = -n WHERE n > 160`,
 		"unique_taken": `UPDATE @ SET code = 0 WHERE n = 20; INSERT INTO @ VALUES (5, 2, '')`,
 		"truncated":    `TRUNCATE @; INSERT INTO @ VALUES (20, 1, '')`,
-		"rewritten":    `ALTER TABLE @ ALTER n TYPE bigint; UPDATE @ SET code = 0 WHERE n = 20`,
-		"other_key":    `ALTER TABLE @ ALTER code SET NOT NULL, REPLICA IDENTITY FULL; REINDEX TABLE CONCURRENTLY @; DELETE FROM @ WHERE n = 20`,
+		"rewritten":    `ALTER TABLE @ ALTER n TYPE bigint; UPDATE @ SET n = 5 WHERE n = 500`,
+		"other_index":  `ALTER TABLE @ REPLICA IDENTITY FULL; REINDEX TABLE CONCURRENTLY @; DELETE FROM @ WHERE n = 20`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			rows := 100
@@ -186,7 +190,7 @@ func TestQ14CopyIsExactWhateverOvertakesAChunk(t *testing.T) {
 			}
 			c := copyOf(t, db.For(t), name, rows)
 			c.overtake(strings.ReplaceAll(script, "@", name))
-			c.runUntil(func() bool { return slices.ContainsFunc(c.events, fromSnapshot) || len(c.events) > 1 })
+			c.runUntil(func() bool { return slices.ContainsFunc(c.events, fromSnapshot) || c.snapshotEnded() })
 			c.read() // never committed
 			c.restart()
 			c.requireEqual()

@@ -31,6 +31,7 @@ type stream struct {
 	changes     uint64                  // decoded in this transaction
 	queue       []queued                // the rest of the last message
 	replaying   bool                    // the checkpoint's transaction has yet to come again
+	described   bool                    // the server has described a table since the last look at the publication
 	snapshot    *snapshot               // nil unless the setting is on
 }
 
@@ -72,6 +73,7 @@ func (s *stream) decode(ctx context.Context, data []byte) error {
 	case *pglogrepl.TypeMessage:
 		s.noteType(m)
 	case *pglogrepl.RelationMessage:
+		s.described = true
 		for _, column := range m.Columns {
 			column.DataType = cmp.Or(s.baseTypes[column.DataType], column.DataType)
 		}
