@@ -3,7 +3,7 @@
 # make test            package tests with the race detector, and one path through each feature
 # make test-systems    all other tests: attacks, upgrades, real servers, repeats, exhaustive forms
 # make test-connect    the connectors against real servers; test-systems includes it
-# make test-kubernetes the Helm chart against a real API server, which takes long to build
+# make test-kubernetes the drill and the Kubernetes manual on real kubelets, in about 20 minutes
 # make jepsen          the fault harness; also jepsen-short, jepsen-mutants and jepsen-chaos
 # make check           gofmt, go vet and staticcheck
 # make bench           benchmarks; also bench-builds and bench-bucket
@@ -157,23 +157,24 @@ bin/duckdb:
 	@command -v g++ >/dev/null || { $(APT_INSTALL) g++; }
 	CGO_ENABLED=1 $(COMPILE) -C tools/duckdb build -ldflags=-s -o $(CURDIR)/$@ .
 
-# tools/kubernetes pins helm and Kubernetes. They are built without optimization, which is much faster.
-export KUBE_BIN ?= $(CURDIR)/bin/kubernetes
-KUBE_BUILD := $(COMPILE) -C tools/kubernetes build -buildvcs=false -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w'
-# Without this, the API server calls itself v0.0.0, and helm refuses to install the chart.
-KUBE_VERSION = $(shell $(GO) -C tools/kubernetes list -m -f '{{.Version}}' k8s.io/kubernetes)
-
 .PHONY: chart-tools test-kubernetes
 test-systems soak: chart-tools
 
-chart-tools:
-	$(KUBE_BUILD) -o $(KUBE_BIN)/ helm.sh/helm/v4/cmd/helm ./strict
+chart-tools: bin/strict
+	tools/servers/install.sh helm
 
-test-kubernetes: build chart-tools
-	$(KUBE_BUILD) -o $(KUBE_BIN)/etcd go.etcd.io/etcd/server/v3
-	$(KUBE_BUILD) -ldflags='-s -w -X k8s.io/component-base/version.gitVersion=$(KUBE_VERSION)' \
-		-o $(KUBE_BIN)/ $(addprefix k8s.io/kubernetes/cmd/,kubectl kube-apiserver kube-controller-manager)
-	PENSTOCK_SYSTEMS=1 $(WITH_BINARY) $(GO) test -vet=off -count=1 -timeout 30m -v ./test/kubernetes
+# Decodes manifests strictly. It is built without optimization, which is much faster.
+bin/strict:
+	$(COMPILE) -C tools/kubernetes build -buildvcs=false -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' -o $(CURDIR)/$@ ./strict
+
+# Needs root and cgroups v1. KUBERNETES is 1.34 or 1.30.
+KUBERNETES ?= 1.34
+test-kubernetes: build
+	@{ command -v containerd && command -v runc && command -v iptables && command -v jq && command -v gcc && command -v pkill && \
+		command -v mkfs.ext4 && command -v ip && [ -d /usr/lib/cni ]; } >/dev/null || \
+		{ $(APT_INSTALL) containerd runc containernetworking-plugins iptables iproute2 jq gcc libc6-dev e2fsprogs procps curl openssl; }
+	tools/servers/install.sh kubernetes-$(KUBERNETES)
+	$(WITH_BINARY) GO=$(GO) test/kubernetes/cluster/run.sh $(CURDIR)/bin/servers/kubernetes-$(KUBERNETES) $(ARGS)
 
 rules: bin/promtool
 	PENSTOCK_SYSTEMS=1 PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 ./test/rules

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -46,6 +47,8 @@ func TestChartRefusesUnsafeValues(t *testing.T) {
 		"config.drain=5m":                                "set drainSeconds",
 		"config.drain_delay=5s":                          "set drainDelaySeconds",
 		"storage.data.size=50G":                          "/storage/data/size",
+		"env[0].name=PENSTOCK_TLS_RAFT":                  "would override the chart's settings",
+		`podLabels.app\.kubernetes\.io/name=other`:       "selects its pods by it",
 		"replicas=2":                                     "/replicas",
 		"replicaCount=3":                                 "replicaCount",
 		"secrets.tls=":                                   "/secrets/tls",
@@ -56,7 +59,43 @@ func TestChartRefusesUnsafeValues(t *testing.T) {
 }
 
 func settings(t *testing.T, objects map[string]object) object {
-	return parse(t, objects["ConfigMap/drill"].at("data").fields()["penstock.yaml"].(string))
+	return parse(t, configOf(objects["StatefulSet/drill"].at("spec.template")))
+}
+
+func configOf(pod object) string { return pod.text("metadata.annotations.penstock/config") }
+
+func TestX22EachPodCarriesItsOwnConfigurationWhichAHookChecksFirst(t *testing.T) {
+	systems.Only(t)
+	objects := render(t, full)
+	node, check := objects["StatefulSet/drill"].at("spec.template"), objects["Pod/drill-check"]
+	require.NotEmpty(t, node.named("spec.volumes", "config").list("downwardAPI.items"))
+	require.Equal(t, "pre-upgrade", check.at("metadata.annotations").fields()["helm.sh/hook"])
+	require.Equal(t, configOf(node), configOf(check))
+	require.Equal(t, node.at("spec.volumes"), check.at("spec.volumes"))
+}
+
+func TestX24AnOlderKubernetesGetsThePauseAsADrainDelay(t *testing.T) {
+	systems.Only(t)
+	for version, seconds := range map[string]int{"1.30.3": 40, "1.33.9-eks-1": 40, "1.34.0-eks-1": 10} {
+		pod := render(t, minimal, "--kube-version="+version)["StatefulSet/drill"].at("spec.template.spec")
+		require.Equal(t, fmt.Sprint(seconds, "s"), pod.list("containers")[0].named("env", "PENSTOCK_DRAIN_DELAY").text("value"), version)
+		require.Equal(t, seconds+30+10, pod.at("terminationGracePeriodSeconds").value, version)
+	}
+}
+
+func TestQ33OnlyTheNodesGetTheServiceAccount(t *testing.T) {
+	systems.Only(t)
+	objects := render(t, full)
+	pod := objects["StatefulSet/drill"].at("spec.template")
+	require.Equal(t, "events", objects["ServiceAccount/drill"].text("metadata.annotations.role"))
+	require.Equal(t, "drill", pod.text("spec.serviceAccountName"))
+	require.Equal(t, "platform", pod.text("metadata.labels.team"))
+	require.Equal(t, "eu-west-1", pod.list("spec.containers")[0].named("env", "AWS_REGION").text("value"))
+	require.Empty(t, objects["Pod/drill-test-ready"].text("spec.serviceAccountName"))
+
+	objects = render(t, minimal, "--set=serviceAccount.name=own")
+	require.NotContains(t, objects, "ServiceAccount/own")
+	require.Equal(t, "own", objects["StatefulSet/drill"].text("spec.template.spec.serviceAccountName"))
 }
 
 func TestChartDerivesTheSettingsFromTheValues(t *testing.T) {
@@ -74,10 +113,9 @@ func TestChartDerivesTheSettingsFromTheValues(t *testing.T) {
 
 func TestQ32TheChartDelaysTheDrainAndWaitsForBoth(t *testing.T) {
 	systems.Only(t)
-	objects := render(t, full)
+	objects := render(t, full, "--kube-version=1.34.0")
 	env := objects["StatefulSet/drill"].list("spec.template.spec.containers")[0].list("env")
 	require.Contains(t, env, parse(t, "{name: PENSTOCK_DRAIN_DELAY, value: 10s}"))
-	require.NotContains(t, settings(t, objects).fields(), "drain_delay", "a pod of the last release would refuse it")
 	require.Equal(t, 10+60+10, objects["StatefulSet/drill"].at("spec.template.spec.terminationGracePeriodSeconds").value)
 }
 
@@ -128,5 +166,6 @@ func TestChartOfADrillKeepsTheStorageClassAndPublishesNothing(t *testing.T) {
 	require.Equal(t, "ClusterIP", objects["Service/drill"].text("spec.type"))
 	require.Empty(t, objects["Service/drill"].at("metadata.annotations").value)
 	require.NotContains(t, objects, "ServiceMonitor/drill")
+	require.NotContains(t, objects, "ServiceAccount/drill")
 	require.Equal(t, "drill", settings(t, objects).text("cluster.name"))
 }

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"sync"
 	"testing"
 	"time"
 
@@ -62,6 +64,54 @@ func TestDrillFailsIfAVolumeDisappearsWithItsPod(t *testing.T) {
 	require.Equal(t, drill.Fail, report.Verdict)
 	require.Contains(t, report.Steps[2].Detail, "the volume did not outlive the pod")
 	require.Equal(t, "not run", report.Steps[3].Detail)
+}
+
+// tunneled is a platform whose ways to the nodes break when the installation's test runs. Abandon mends one, if mends is set.
+type tunneled struct {
+	*processes
+	silent net.Listener // takes connections, and passes nothing
+	mends  bool
+	broken sync.Map // by pod
+}
+
+func (p *tunneled) Test(ctx context.Context) error {
+	p.broken.Store("drill-0", true)
+	return p.processes.Restart(ctx, "drill-0") // ends the open connections
+}
+
+func (p *tunneled) Address(ctx context.Context, pod string) (string, error) {
+	if _, broken := p.broken.Load(pod); broken {
+		return p.silent.Addr().String(), nil
+	}
+	return p.processes.Address(ctx, pod)
+}
+
+func (p *tunneled) Abandon(pod, _ string) {
+	if p.mends {
+		p.broken.Delete(pod)
+	}
+}
+
+func TestX21ABrokenTunnelIsReplacedOrProvesNothing(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer silent.Close()
+	cfg := drill.Config{Domain: drillConfig.Domain(), Wait: 25 * time.Second, Progress: func(string) {}}
+	report := drill.Run(t.Context(), &tunneled{processes: newProcesses(t), silent: silent}, cfg)
+	require.Equal(t, drill.NotProven, report.Verdict, report)
+	require.Contains(t, report.Steps[1].Detail, "cannot reach a pod")
+
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	cfg.Progress = func(step string) {
+		if step == "delete a pod" {
+			cancel()
+		}
+	}
+	report = drill.Run(ctx, &tunneled{processes: newProcesses(t), silent: silent, mends: true}, cfg)
+	require.Equal(t, drill.Pass, report.Steps[1].Verdict, report)
 }
 
 // inert is a platform that cannot fill a volume, and only pretends to cause the other faults.

@@ -60,6 +60,12 @@ func (p *processes) Address(_ context.Context, pod string) (string, error) {
 	return p.addresses[pod+":7070"], nil
 }
 
+func (p *processes) Abandon(string, string) {}
+
+func (p *processes) Ready(ctx context.Context, pod string) (bool, error) {
+	return p.Exec(ctx, pod, nil, "health", "--ready", "--addr", p.addresses[pod+":7070"]) == nil, nil
+}
+
 func (p *processes) Test(ctx context.Context) error {
 	for _, pod := range []string{"drill-test-ready", "drill-test-ledger", "drill-test-fsync"} {
 		if err := errors.Join(p.mount(pod), p.Exec(ctx, pod, nil)); err != nil {
@@ -161,7 +167,7 @@ func (p *processes) command(ctx context.Context, pod string, args []string) *exe
 	return cmd
 }
 
-// mount creates the pod's mount points, with the files of its ConfigMap and Secrets.
+// mount creates the pod's mount points, with the files of its configuration and Secrets.
 func (p *processes) mount(pod string) (err error) {
 	for _, mount := range p.container(pod).list("volumeMounts") {
 		dir := filepath.Join(p.dir, pod, mount.text("mountPath"))
@@ -182,8 +188,8 @@ func (p *processes) files(pod string, volume object) map[string][]byte {
 	for _, item := range volume.list("secret.items") {
 		files[item.text("path")] = secret[item.text("key")]
 	}
-	for name, text := range p.objects["ConfigMap/"+volume.text("configMap.name")].at("data").fields() {
-		files[name] = []byte(p.localize(pod, text.(string)))
+	for _, item := range volume.list("downwardAPI.items") {
+		files[item.text("path")] = []byte(p.localize(pod, configOf(p.objects["StatefulSet/drill"].at("spec.template"))))
 	}
 	return files
 }

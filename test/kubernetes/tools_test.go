@@ -19,13 +19,14 @@ const chart = "../../deploy/helm/penstock"
 // The Makefile builds the program and the pinned tools.
 var (
 	penstock, _ = filepath.Abs(cmp.Or(os.Getenv("PENSTOCK_BINARY"), "../../bin/penstock"))
-	toolDir, _  = filepath.Abs(cmp.Or(os.Getenv("KUBE_BIN"), "../../bin/kubernetes"))
+	toolDir, _  = filepath.Abs("../../bin")
+	tools       = map[string]string{"helm": "servers/helm/bin/helm", "strict": "strict"}
 )
 
 // try runs a pinned tool and returns its standard output.
 func try(stdin, tool string, args ...string) (string, error) {
 	var stderr strings.Builder
-	cmd := exec.Command(filepath.Join(toolDir, tool), args...)
+	cmd := exec.Command(filepath.Join(toolDir, tools[tool]), args...)
 	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
 	out, err := cmd.Output()
 	if err != nil {

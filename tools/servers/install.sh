@@ -11,6 +11,9 @@ declare -A versions=(
 	[pgbouncer]=debian
 	[seaweedfs]=4.18
 	[dynalite]=4.0.0
+	[helm]=4.2.0
+	[kubernetes-1.34]=1.34.3
+	[kubernetes-1.30]=1.30.3
 )
 
 # PostgreSQL refuses to run as root, and its own user may be unable to enter root's clone.
@@ -45,6 +48,9 @@ fetch() {
 	postgresql-18) from_conda "postgresql=$version" ;;
 	pgbouncer) from_debian pgbouncer $(apt-cache depends pgbouncer | grep -oE 'libevent-[0-9a-z.-]+|libc-?ares2') ;;
 	seaweedfs) from_conda "seaweedfs=$version" ;;
+	helm) from_conda "kubernetes-helm=$version" ;;
+	kubernetes-1.34) from_conda kubernetes-{server,client}="$version" kubernetes-helm=4.2.0 etcd=3.4.16 coredns=1.8.4 ;;
+	kubernetes-1.30) from_conda kubernetes-{server,client}="$version" kubernetes-helm=3.19.0 etcd=3.4.16 coredns=1.8.4 ;;
 	dynalite)
 		need npm "apt-get install npm"
 		npm install --silent --no-package-lock --prefix "$dir" "dynalite@$version"

@@ -40,6 +40,16 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+
+# Variables of the nodes, as in a container's "env". Plugins get only those that config.plugins.env names.
+env: []                    # [{name: AWS_REGION, value: eu-west-1}]
+
+# The account of the nodes. They never call the Kubernetes API; a cloud can tie a role to the account.
+serviceAccount:
+  create: false
+  name: ""                 # empty: the release's name with create, and otherwise the namespace's default
+  annotations: {}          # with create
 
 resources:
   requests: {cpu: 500m, memory: 2Gi}

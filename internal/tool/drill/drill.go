@@ -7,6 +7,7 @@ package drill
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -22,7 +23,7 @@ const Name = "drill"
 // Nodes lists the ids of the drill's nodes, which are also the names of their pods.
 var Nodes = []string{Name + "-0", Name + "-1", Name + "-2"}
 
-// Platform runs the nodes. No method waits for readiness. Address may be called concurrently with any method.
+// Platform runs the nodes. No method waits for readiness. Address and Abandon may be called concurrently with any method.
 type Platform interface {
 	// Install starts the nodes. It must fail rather than touch an existing installation.
 	Install(ctx context.Context, s Secrets) error
@@ -30,6 +31,10 @@ type Platform interface {
 	Test(ctx context.Context) error
 	// Address returns a loopback address that currently leads to the node's HTTP port.
 	Address(ctx context.Context, node string) (string, error)
+	// Abandon says that an address passes nothing on. The next call of Address tries another way.
+	Abandon(node, address string)
+	// Ready reports whether the platform itself finds the node ready.
+	Ready(ctx context.Context, node string) (bool, error)
 	// Restart replaces the nodes' processes and keeps their volumes. It returns after the old processes have ended.
 	Restart(ctx context.Context, nodes ...string) error
 	// Wipe is like Restart, but also replaces both volumes of each node with empty ones.
@@ -79,6 +84,7 @@ type drill struct {
 	platform Platform
 	cluster  *client.Client // fails over between the nodes
 	nodes    map[string]*client.Client
+	roots    *x509.CertPool
 	producer producer
 	ledger   *apitype.Ledger
 }
@@ -113,6 +119,8 @@ func Run(ctx context.Context, p Platform, cfg Config) Report {
 		case err == nil:
 		case ctx.Err() != nil:
 			result, stopped = Result{step.name, NotProven, "interrupted"}, true
+		case d.toolsFailed(ctx, err):
+			result, stopped = Result{step.name, NotProven, "the drill cannot reach a pod that has not failed: " + err.Error()}, true
 		case errors.As(err, new(unproven)):
 			// Only a healthy cluster goes on, or the next step would get the blame for this one.
 			installed := len(report.Steps) > 0

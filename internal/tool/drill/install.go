@@ -4,12 +4,8 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/base64"
 	"fmt"
-	"net"
-	"net/http"
 	"time"
 
 	"penstock/client"
@@ -66,44 +62,6 @@ func newSecrets(domain string) (Secrets, error) {
 		s.TLS[id+".pem"], s.TLS[id+".key"] = pair.Cert, pair.Key
 	}
 	return s, nil
-}
-
-// connect creates the clients. They use node ids as host names, so TLS verifies that the right node answers.
-func (d *drill) connect(s Secrets) (err error) {
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(s.TLS["ca.pem"])
-	transport := &http.Transport{
-		TLSClientConfig: &tls.Config{RootCAs: roots}, TLSHandshakeTimeout: 10 * time.Second, DialContext: d.dial,
-	}
-	open := func(addresses ...string) (*client.Client, error) {
-		return client.New(client.Config{Addresses: addresses, Token: string(s.Tokens["admin.token"]), Transport: transport})
-	}
-	var all []string
-	d.nodes = map[string]*client.Client{}
-	for _, id := range Nodes {
-		address := "https://" + id + ":7070"
-		if d.nodes[id], err = open(address); err != nil {
-			return err
-		}
-		all = append(all, address)
-	}
-	d.cluster, err = open(all...)
-	return err
-}
-
-func (d *drill) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	id, _, _ := net.SplitHostPort(address)
-	address, err := d.platform.Address(ctx, id)
-	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: network, Err: err} // makes the client try the next node
-	}
-	return new(net.Dialer).DialContext(ctx, network, address)
-}
-
-func (d *drill) disconnect() {
-	if d.cluster != nil {
-		d.cluster.Close() // all clients share its transport
-	}
 }
 
 func (d *drill) install(ctx context.Context) (string, error) {

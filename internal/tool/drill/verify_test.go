@@ -49,6 +49,8 @@ func (pending) Address(context.Context, string) (string, error) {
 	return "", errors.New("pod is pending")
 }
 
+func (pending) Ready(context.Context, string) (bool, error) { return false, nil }
+
 func TestPodsThatNeverStartProveNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		report := Run(t.Context(), pending{}, Config{Domain: "example", Wait: 10 * time.Second, Progress: func(string) {}})

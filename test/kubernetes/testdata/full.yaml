@@ -16,6 +16,9 @@ nodeSelector: {pool: storage}
 tolerations: [{key: storage, operator: Exists}]
 priorityClassName: system-cluster-critical
 podAnnotations: {team: platform}
+podLabels: {team: platform}
+env: [{name: AWS_REGION, value: eu-west-1}]
+serviceAccount: {create: true, annotations: {role: events}}
 service: {type: LoadBalancer, annotations: {dns: events.example}}
 serviceMonitor: {enabled: true, labels: {release: prometheus}}
 test: {fsyncLimit: 1m}

@@ -22,3 +22,20 @@ app.kubernetes.io/component: node
 {{- if $i }},{{ end }}{{ $root.Release.Name }}-{{ $i }}.{{ include "penstock.domain" $root }}:{{ last $ }}
 {{- end }}
 {{- end }}
+
+{{/* Takes (list ROOT COMPONENT). Returns all labels of a pod. */}}
+{{- define "penstock.podLabels" -}}
+{{- $own := set (include "penstock.labels" (first .) | fromYaml) "app.kubernetes.io/component" (last .) }}
+{{- range $key, $value := (first .).Values.podLabels }}
+{{- if hasKey $own $key }}
+{{- fail (printf "podLabels: %s is refused, because the chart selects its pods by it" $key) }}
+{{- end }}
+{{- $_ := set $own $key $value }}
+{{- end }}
+{{- toYaml $own }}
+{{- end }}
+
+{{/* Returns "" for the namespace's default account. */}}
+{{- define "penstock.serviceAccount" -}}
+{{ (.Values.serviceAccount).name | default ((.Values.serviceAccount).create | default false | ternary .Release.Name "") }}
+{{- end }}

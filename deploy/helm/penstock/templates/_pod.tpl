@@ -1,4 +1,4 @@
-{{/* The settings that nodes and test pods share. */}}
+{{/* The settings that all pods share. */}}
 {{- define "penstock.pod" -}}
 automountServiceAccountToken: false
 {{- /* A Service named penstock would add PENSTOCK_* variables, which a node reads as settings. */}}

@@ -22,15 +22,18 @@ spec:
     matchLabels: {{- include "penstock.nodeLabels" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "penstock.nodeLabels" . | nindent 8 }}
+      labels: {{- include "penstock.podLabels" (list . "node") | nindent 8 }}
       annotations:
-        checksum/config: {{ include "penstock.config" . | sha256sum | quote }}
-        {{- with .Values.podAnnotations }}
+        {{- include "penstock.configAnnotation" . | nindent 8 }}
+        {{- with omit (.Values.podAnnotations | default dict) "penstock/config" }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
       {{- include "penstock.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: {{ add .Values.drainDelaySeconds .Values.drainSeconds 10 }}
+      {{- with include "penstock.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      terminationGracePeriodSeconds: {{ add (include "penstock.drainDelay" .) .Values.drainSeconds 10 }}
       {{- if eq .Values.spreadOverHosts "required" }}
       affinity:
         podAntiAffinity:
@@ -64,12 +67,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             # The kubelet writes this full name into /etc/hosts, so the node can start before DNS knows it.
             - {name: PENSTOCK_NODE_ADVERTISE, value: "$(PENSTOCK_NODE_ID).{{ include "penstock.domain" . }}:7071"}
-            - {name: PENSTOCK_TLS_CERT, value: "/etc/penstock/tls/$(PENSTOCK_NODE_ID).pem"}
-            - {name: PENSTOCK_TLS_KEY, value: "/etc/penstock/tls/$(PENSTOCK_NODE_ID).key"}
-            - {name: PENSTOCK_CONFIG, value: /etc/penstock/config/penstock.yaml}
-            - {name: PENSTOCK_CA, value: /etc/penstock/tls/ca.pem}
-            # Not in the ConfigMap, which pods of version 0.1.0 read too. They would refuse the key.
-            - {name: PENSTOCK_DRAIN_DELAY, value: "{{ int .Values.drainDelaySeconds }}s"}
+            - {name: PENSTOCK_DRAIN_DELAY, value: "{{ include "penstock.drainDelay" . }}s"}
+            {{- include "penstock.env" . | nindent 12 }}
           ports:
             - {name: https, containerPort: 7070}
             - {name: raft, containerPort: 7071}
@@ -92,29 +91,11 @@ spec:
             failureThreshold: 6
           {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          # No mount has a subPath, because the kubelet would never update its files.
           volumeMounts:
             - {name: data, mountPath: /var/lib/penstock}
             - {name: dead-letters, mountPath: /var/lib/penstock-dlq}
-            - {name: config, mountPath: /etc/penstock/config, readOnly: true}
-            - {name: tls, mountPath: /etc/penstock/tls, readOnly: true}
-            - {name: tokens, mountPath: /etc/penstock/tokens, readOnly: true}
-            {{- if .Values.secrets.channels }}
-            - {name: channels, mountPath: /etc/penstock/secrets, readOnly: true}
-            {{- end }}
-      volumes:
-        - name: config
-          configMap: {name: {{ .Release.Name | quote }}}
-        - name: tls
-          secret: {secretName: {{ .Values.secrets.tls | quote }}}
-        - name: tokens
-          secret:
-            secretName: {{ .Values.secrets.tokens | quote }}
-            items: [{key: tokens.yaml, path: tokens.yaml}]
-        {{- with .Values.secrets.channels }}
-        - name: channels
-          secret: {secretName: {{ quote . }}}
-        {{- end }}
+            {{- include "penstock.mounts" . | nindent 12 }}
+      volumes: {{- include "penstock.volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {{- include "penstock.claim" .Values.storage.data | nindent 8 }}

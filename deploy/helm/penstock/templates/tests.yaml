@@ -14,9 +14,7 @@ kind: Pod
 metadata:
   name: {{ $.Release.Name }}-test-{{ $test.name }}
   namespace: {{ $.Release.Namespace | quote }}
-  labels:
-    {{- include "penstock.labels" $ | nindent 4 }}
-    app.kubernetes.io/component: test
+  labels: {{- include "penstock.podLabels" (list $ "test") | nindent 4 }}
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: {{ quote $order }}

@@ -48,13 +48,13 @@ func (c Config) ValueFlags() []string {
 		"replicas=3", "maintenance=false", "clusterDomain=" + c.ClusterDomain,
 		"secrets.tls=tls", "secrets.tokens=tokens", "secrets.channels=",
 		"storage.data.size=2Gi", "storage.deadLetters.size=1Gi",
-		"service.type=ClusterIP", "serviceMonitor.enabled=false",
+		"service.type=ClusterIP", "serviceMonitor.enabled=false", "serviceAccount.create=false", "serviceAccount.name=",
 		"drainDelaySeconds=0", // the drill's clients do not go through a Service
 	} {
 		flags = append(flags, "--set", value)
 	}
-	// The user's settings may refer to Secrets that are missing here, and annotations may claim public DNS names.
-	flags = append(flags, "--set-json", `config={"cluster":{"replace_lost":"5s"}}`, "--set-json", "service.annotations={}")
+	// The user's settings and variables may refer to Secrets that are missing here, and annotations may claim public DNS names.
+	flags = append(flags, "--set-json", `config={"cluster":{"replace_lost":"5s"}}`, "--set-json", "service.annotations={}", "--set-json", "env=[]")
 	if c.Image != "" {
 		flags = append(flags, "--set-string", "image="+c.Image)
 	}
@@ -145,6 +145,16 @@ func (r *Release) Test(ctx context.Context) error {
 // Address returns the local end of a kubectl port-forward, which it starts if necessary.
 func (r *Release) Address(ctx context.Context, pod string) (string, error) {
 	return r.tunnels.address(ctx, pod, r.scoped("port-forward", "--address", "127.0.0.1", "pod/"+pod, ":7070"))
+}
+
+// Abandon ends the port-forward at that address.
+func (r *Release) Abandon(pod, address string) { r.tunnels.abandon(pod, address) }
+
+// Ready returns the result of the pod's readiness probe.
+func (r *Release) Ready(ctx context.Context, pod string) (bool, error) {
+	const condition = `--output=jsonpath={.status.conditions[?(@.type=="Ready")].status}`
+	status, err := r.run(ctx, nil, "kubectl", r.scoped("get", "pod", pod, "--ignore-not-found", condition)...)
+	return status == "True", err
 }
 
 // Restart deletes the pods with almost no time to drain. It does not use --force, which would let a new pod start

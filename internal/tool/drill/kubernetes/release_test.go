@@ -69,5 +69,10 @@ func TestATunnelIsKeptUntilItOrItsPodEnds(t *testing.T) {
 	first := address()
 	require.Equal(t, first, address())
 	require.NoError(t, r.Restart(t.Context(), "drill-0"))
-	require.NotEqual(t, first, address())
+	second := address()
+	require.NotEqual(t, first, second)
+	r.Abandon("drill-0", first)
+	require.Equal(t, second, address(), "a late report about the old tunnel")
+	r.Abandon("drill-0", second)
+	require.NotEqual(t, second, address())
 }

@@ -18,7 +18,7 @@ const (
 var forwarding = regexp.MustCompile(`Forwarding from (127\.0\.0\.1:\d+) `)
 
 // tunnels keeps one kubectl port-forward for each pod. kubectl exits when the pod refuses a connection or ends, so a
-// tunnel is started again on demand.
+// tunnel is started again on demand. It can also hang without exiting, which only its user can notice (X21).
 type tunnels struct {
 	mu    sync.Mutex
 	byPod map[string]*tunnel
@@ -60,6 +60,21 @@ func (ts *tunnels) get(pod string, args []string) *tunnel {
 	}
 	ts.byPod[pod] = startTunnel(args)
 	return ts.byPod[pod]
+}
+
+// abandon ends the pod's tunnel, unless another has taken the place of the one at address.
+func (ts *tunnels) abandon(pod, address string) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	t := ts.byPod[pod]
+	select {
+	case <-t.listening:
+		if t.address == address {
+			t.stop()
+			<-t.ended
+		}
+	default:
+	}
 }
 
 func (ts *tunnels) close(pods ...string) {
