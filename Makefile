@@ -265,13 +265,13 @@ down: compose-installed
 # bench/ is a separate module, so that those systems stay out of go.mod.
 SECONDS   ?= 3
 ROUNDS    ?= 3
-PARTS     ?= ingest,emit,filters,outbox,tls,connectors
+PARTS     ?= ingest,emit,filters,outbox,tls,connectors,distant
 BENCH_DIR ?= $(CURDIR)/bin
 
 bin/compare:
 	cd bench && $(COMPILE) build -o $(CURDIR)/$@ ./compare
 
-bench: build bin/compare $(if $(findstring outbox,$(PARTS)),receiver-deps) $(if $(findstring connectors,$(PARTS)),connect-deps)
+bench: build bin/compare $(if $(findstring outbox,$(PARTS)),receiver-deps) $(if $(findstring connectors,$(PARTS))$(findstring distant,$(PARTS)),connect-deps)
 	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/reference/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) $(ARGS)
 
 # Compares this build with an older binary, and prints the table: make bench-builds OLD=path/to/penstock

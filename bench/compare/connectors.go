@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -21,25 +22,66 @@ var connectorRows = []struct {
 }{
 	{"PostgreSQLOut", "plain-events/s", "PostgreSQL out", "writes from memory", connectorTarget},
 	{"S3Out", "plain-events/s", "S3 out", "writes from memory", connectorTarget},
-	{"KafkaIn", "plain-events/s", "Kafka in", "reads and stores nothing", connectorTarget},
+	{"KafkaIn", "plain-events/s", "Kafka in", "reads and stores nothing", 0},
 	{"KafkaIn", "bridge-events/s", "Kafka in", "reads and posts to Penstock", 0},
 }
 
-// compareConnectors runs the Go benchmarks of the module connect, which has the servers and their clients. It must
-// run in the root of the repository.
+// compareConnectors measures the connectors against plain clients, or with -old against an older build. The builds take
+// turns, so that a slow minute of the machine hits both.
 func compareConnectors(ctx context.Context, o options) (string, error) {
-	binary, err := filepath.Abs(o.binary)
-	if err != nil {
-		return "", err
+	outputs := map[string]string{}
+	for range o.rounds {
+		for _, binary := range slices.DeleteFunc([]string{o.old, o.binary}, func(b string) bool { return b == "" }) {
+			out, err := goBenchmarks(ctx, o, binary, "(In|Out)$", o.events)
+			if err != nil {
+				return "", err
+			}
+			outputs[binary] += out
+		}
 	}
-	cmd := exec.CommandContext(ctx, "go", "-C", "connect", "test", "-vet=off", "-p", "1", "-run", "^$", "-bench", ".",
-		"-benchtime", fmt.Sprintf("%dx", o.events), "-count", strconv.Itoa(o.rounds), "./...")
-	cmd.Env = append(os.Environ(), "PENSTOCK_BINARY="+binary)
+	tables, err := connectorTables(outputs[o.binary], o)
+	if err == nil && o.old != "" {
+		tables += "\n" + connectorBuildsTable(outputs[o.old], outputs[o.binary])
+	}
+	return tables, err
+}
+
+// goBenchmarks runs benchmarks of the module connect, which has the servers and their clients, with nodes of the given
+// build. It must run in the root of the repository.
+func goBenchmarks(ctx context.Context, o options, nodes, pattern string, n int) (string, error) {
+	cmd := exec.CommandContext(ctx, "go", "-C", "connect", "test", "-vet=off", "-p", "1", "-timeout", "1h", "-run", "^$",
+		"-bench", pattern, "-benchtime", fmt.Sprintf("%dx", n), "./...")
+	cmd.Env = os.Environ()
+	for variable, path := range map[string]string{"PENSTOCK_BINARY": o.binary, "PENSTOCK_NODE_BINARY": nodes} {
+		path, err := filepath.Abs(path)
+		if err != nil {
+			return "", err
+		}
+		cmd.Env = append(cmd.Env, variable+"="+path)
+	}
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("run the benchmarks: %w: %s", err, out)
 	}
-	return connectorTables(string(out), o)
+	return string(out), nil
+}
+
+// connectorBuildsTable calls a row worse if the new median is below the slowest old run.
+func connectorBuildsTable(oldOut, newOut string) string {
+	var b strings.Builder
+	b.WriteString("| connector | older build | this build | ratio | |\n|---|---:|---:|---:|---|\n")
+	for _, r := range connectorRows {
+		if r.unit != "plain-events/s" {
+			continue
+		}
+		old, current := reportedRates(oldOut, r.benchmark, "events/s"), reportedRates(newOut, r.benchmark, "events/s")
+		verdict := "holds"
+		if current.median(0) < slices.Min(old.values(0)) {
+			verdict = "**worse**"
+		}
+		fmt.Fprintf(&b, "| %s | %s | %s | %.2f | %s |\n", r.name, old.cell(0), current.cell(0), current.median(0)/old.median(0), verdict)
+	}
+	return b.String()
 }
 
 func connectorTables(out string, o options) (string, error) {

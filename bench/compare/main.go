@@ -29,7 +29,7 @@ type options struct {
 var comparisons = map[string]func(context.Context, options) (string, error){
 	"ingest": compareIngest, "emit": compareEmit, "outbox": compareOutbox, "tls": compareTLS, "builds": compareBuilds,
 	"filters":    compareFilters,
-	"connectors": compareConnectors,
+	"connectors": compareConnectors, "distant": compareDistant,
 }
 
 func (o *options) duration() time.Duration { return time.Duration(o.seconds * float64(time.Second)) }
@@ -47,11 +47,11 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "bin/penstock", "the penstock under test")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "a directory on the disk to measure")
 	flag.StringVar(&o.doc, "doc", "", "document to write the tables into (default: standard output)")
-	flag.StringVar(&o.old, "old", "", "an older penstock, for the part builds")
+	flag.StringVar(&o.old, "old", "", "an older penstock, with its penstock-connect beside it, for the parts builds and connectors")
 	flag.Float64Var(&o.seconds, "seconds", 3, "duration of one measurement")
 	flag.IntVar(&o.rounds, "rounds", 3, "repetitions in the parts ingest, emit, filters, outbox and connectors")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
-	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: ingest, emit, filters, outbox, tls, connectors, builds")
+	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: ingest, emit, filters, outbox, tls, connectors, distant, builds")
 	flag.IntVar(&o.events, "events", 600_000, "events in one run of the part connectors")
 	flag.StringVar(&o.only, "only", "", "in the part ingest, measure only systems whose name contains this text")
 	flag.Parse()

@@ -103,7 +103,12 @@ func TestBucketPassesToTheStandbyAfterACleanStop(t *testing.T) {
 func TestBucketKeepsTheWholeJobWhenAllDisksAreLost(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	b := buryIn(t, onBucket(startVersity(t)), 5)
+	t.Run("versitygw", func(t *testing.T) { loseAllDisks(t, startVersity(t)) })
+	t.Run("SeaweedFS", func(t *testing.T) { loseAllDisks(t, testbucket.SeaweedFS(t, "../../bin/servers/seaweedfs/bin/weed")) })
+}
+
+func loseAllDisks(t *testing.T, store *testbucket.Server) {
+	b := buryIn(t, onBucket(store), 5)
 	p := b.nodes[0]
 	records := recordsOf(t, p)
 	b.receiver.Script("it", destination.Step{Status: 200})

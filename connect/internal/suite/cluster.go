@@ -2,6 +2,7 @@ package suite
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -25,7 +27,7 @@ type Cluster struct {
 	nodes map[string]*Process // by id
 }
 
-// StartCluster returns when all nodes are ready.
+// StartCluster returns when all nodes are ready. PENSTOCK_NODE_BINARY names another build for them, in a comparison.
 func StartCluster(t testing.TB) *Cluster {
 	c := &Cluster{t: t, dir: t.TempDir(), nodes: map[string]*Process{}}
 	key := c.file(base64.StdEncoding.EncodeToString([]byte("a gossip key for tests, 32 bytes")))
@@ -38,7 +40,7 @@ func StartCluster(t testing.TB) *Cluster {
 			"wal":      Map{"segment_bytes": "16MiB"},
 			"emitters": Map{"secret_dirs": []string{c.dir}},
 		})))
-		node := NewProcess(t, Binary(t, "penstock"), "server", "--config", config)
+		node := NewProcess(t, cmp.Or(os.Getenv("PENSTOCK_NODE_BINARY"), Binary(t, "penstock")), "server", "--config", config)
 		node.Env = []string{"AWS_EC2_METADATA_DISABLED=true"}
 		node.Start()
 		c.nodes[id], c.addrs = node, append(c.addrs, addr)
@@ -196,4 +198,16 @@ func (c *Cluster) Metrics() (all string) {
 		all += string(text)
 	}
 	return all
+}
+
+// Sum adds up a metric over all its labels and nodes.
+func (c *Cluster) Sum(metric string) (sum float64) {
+	for line := range strings.Lines(c.Metrics()) {
+		if fields := strings.Fields(line); strings.HasPrefix(line, metric+"{") {
+			value, err := strconv.ParseFloat(fields[len(fields)-1], 64)
+			require.NoError(c.t, err)
+			sum += value
+		}
+	}
+	return sum
 }

@@ -12,14 +12,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Proxy forwards TCP connections to a server, and loses answers on demand.
+// Proxy forwards TCP connections to a server, and loses or delays answers on demand.
 type Proxy struct {
 	Addr string
 	// Answered counts the bytes from the server.
 	Answered atomic.Int64
 
-	t    testing.TB
-	next atomic.Pointer[loss]
+	t     testing.TB
+	next  atomic.Pointer[loss]
+	delay atomic.Int64
 }
 
 // loss is an order to lose one answer.
@@ -50,6 +51,9 @@ func NewProxy(t testing.TB, target string) *Proxy {
 	return p
 }
 
+// Delay makes new connections as slow to answer as a distant server. It does not limit their bandwidth.
+func (p *Proxy) Delay(roundTrip time.Duration) { p.delay.Store(int64(roundTrip)) }
+
 // LoseAnswer forwards the next request that contains marker, and cuts the connection when the server answers.
 // It returns after the cut.
 func (p *Proxy) LoseAnswer(marker string) {
@@ -68,6 +72,10 @@ func (p *Proxy) serve(client net.Conn, target string) {
 	server, err := net.Dial("tcp", target)
 	if err != nil {
 		return
+	}
+	if delay := time.Duration(p.delay.Load()); delay > 0 {
+		time.Sleep(delay) // TCP's handshake
+		server = newLateConn(server, delay)
 	}
 	var matched atomic.Pointer[loss]
 	var requests sync.WaitGroup
@@ -105,4 +113,28 @@ func forward(to, from net.Conn, pass func([]byte) bool) {
 			return
 		}
 	}
+}
+
+// lateConn passes each write on after a delay, without making the writer wait. One goroutine may write to it.
+type lateConn struct {
+	net.Conn
+	delay time.Duration
+	last  chan struct{} // closed when the latest write is done
+}
+
+func newLateConn(c net.Conn, delay time.Duration) *lateConn {
+	done := make(chan struct{})
+	close(done)
+	return &lateConn{c, delay, done}
+}
+
+func (c *lateConn) Write(b []byte) (int, error) {
+	chunk, before, done := bytes.Clone(b), c.last, make(chan struct{})
+	c.last = done
+	time.AfterFunc(c.delay, func() {
+		defer close(done)
+		<-before
+		_, _ = c.Conn.Write(chunk) // the reader notices a broken connection
+	})
+	return len(b), nil
 }

@@ -89,12 +89,16 @@ func Versity(t testing.TB, program, addr string) *Server {
 	require.NoError(t, os.Mkdir(filepath.Join(dir, Name), 0o700))
 	cmd := exec.Command(program, "-p", addr, "-a", accessKey, "-s", secretKey, "-q", "--keep-alive", "posix", dir)
 	cmd.Stderr = os.Stderr
-	require.NoError(t, cmd.Start(), "make bin/versitygw builds it")
+	return behindProxy(t, cmd, addr)
+}
+
+func behindProxy(t testing.TB, cmd *exec.Cmd, addr string) *Server {
+	require.NoError(t, cmd.Start(), "make test-systems installs it")
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 	require.Eventually(t, func() bool {
 		conn, err := net.Dial("tcp", addr)
 		return err == nil && conn.Close() == nil
-	}, time.Minute, 20*time.Millisecond, "versitygw listens")
+	}, time.Minute, 20*time.Millisecond, "the store listens")
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr})
 	proxy.Transport, proxy.ErrorLog = &http.Transport{MaxIdleConnsPerHost: 64}, log.New(io.Discard, "", 0)
 	return serve(t, proxy)

@@ -1,6 +1,8 @@
 package testtable
 
 import (
+	"io"
+	"log"
 	"net"
 	"net/http"
 	"net/http/httputil"
@@ -29,6 +31,6 @@ func startDynalite(t testing.TB) http.Handler {
 		return err == nil && conn.Close() == nil
 	}, time.Minute, 20*time.Millisecond, "dynalite does not listen")
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr})
-	proxy.Transport = &http.Transport{DisableKeepAlives: true}
+	proxy.Transport, proxy.ErrorLog = &http.Transport{DisableKeepAlives: true}, log.New(io.Discard, "", 0)
 	return proxy
 }
