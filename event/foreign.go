@@ -12,7 +12,9 @@ import (
 // a record: the result for an unusable record is that of Invalid.
 //
 // The attributes of r may hold any bytes, and its extensions may have any order. FromRecord derives DataKind from
-// DataContentType. The result shares r.Data.
+// DataContentType. r.DataKind matters in two cases. With DataText or DataBinary, zero bytes are empty data instead of
+// no data. With DataBinary, data that does not fit its content type stays usable, as application/octet-stream.
+// The result shares r.Data.
 func FromRecord(r Event, lim Limits) Event {
 	e, err := checkRecord(r, lim.WithDefaults())
 	if err != nil {
@@ -45,9 +47,27 @@ func checkRecord(r Event, lim Limits) (Event, *Error) {
 	if err := e.checkAttributes(); err != nil {
 		return e, err
 	}
-	err := e.takeBody(r.Data, lim.Depth)
+	err := e.takeRecordData(&r, lim.Depth)
 	return e, err
 }
+
+func (e *Event) takeRecordData(r *Event, depth int) *Error {
+	if len(r.Data) == 0 && (r.DataKind == DataText || r.DataKind == DataBinary) {
+		e.Data, e.DataKind = []byte{}, DataBinary
+		if media, err := parseMediaType(e.DataContentType); err == nil && media.isText() {
+			e.DataKind = DataText
+		}
+		return nil
+	}
+	err := e.takeBody(r.Data, depth)
+	if err != nil && r.DataKind == DataBinary {
+		e.DataContentType, e.DataKind = octetStream, DataBinary
+		return nil
+	}
+	return err
+}
+
+const octetStream = "application/octet-stream"
 
 // maxReason bounds the reason of an invalid record, in characters. With every character escaped, the reason still
 // fits an attribute.
@@ -64,8 +84,11 @@ func Invalid(r Event, reason string) Event {
 	e := Event{
 		ID: attributeOrHash(r.ID), Source: attributeOrHash(r.Source), Type: attributeOrHash(r.Type),
 		ServerID:        r.ServerID || r.ID == "", // records without an id are not duplicates of each other
-		DataContentType: "application/octet-stream", Data: r.Data, DataKind: DataBinary,
+		DataContentType: octetStream, Data: r.Data, DataKind: DataBinary,
 		Extensions: []Extension{{Name: ExtensionInvalid, Value: reason}},
+	}
+	if len(r.Data) == 0 && r.DataKind == DataNone {
+		e.DataKind = DataNone // a replay of a tombstone must still delete
 	}
 	e.SetKey(r.OrderKey())
 	return e

@@ -12,6 +12,7 @@ type (
 	Event             = pluginv1.Event
 	Extension         = pluginv1.Extension
 	DataKind          = pluginv1.DataKind
+	ExtensionKind     = pluginv1.ExtensionKind
 	Exactness         = pluginv1.Exactness
 	Class             = pluginv1.Class
 	Offset            = pluginv1.Offset

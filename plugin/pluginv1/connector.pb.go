@@ -846,9 +846,11 @@ type Event struct {
 	DataSchema      string       `protobuf:"bytes,7,opt,name=data_schema,json=dataSchema,proto3" json:"data_schema,omitempty"`
 	Extensions      []*Extension `protobuf:"bytes,8,rep,name=extensions,proto3" json:"extensions,omitempty"`
 	Data            []byte       `protobuf:"bytes,9,opt,name=data,proto3" json:"data,omitempty"`
-	DataKind        DataKind     `protobuf:"varint,10,opt,name=data_kind,json=dataKind,proto3,enum=penstock.plugin.v1.DataKind" json:"data_kind,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Zero bytes are empty data with TEXT or BINARY, and otherwise no data. From a source, JSON data that is not valid
+	// makes the record poison, except with BINARY: then its content type becomes application/octet-stream.
+	DataKind      DataKind `protobuf:"varint,10,opt,name=data_kind,json=dataKind,proto3,enum=penstock.plugin.v1.DataKind" json:"data_kind,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Event) Reset() {

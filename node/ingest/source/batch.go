@@ -110,7 +110,7 @@ func rawEvent(e *pluginv1.Event) (event.Event, error) {
 	}
 	raw := event.Event{
 		ID: e.Id, Source: e.Source, Type: e.Type, Subject: e.Subject, Time: e.Time, DataSchema: e.DataSchema,
-		DataContentType: cmp.Or(e.DataContentType, contentTypes[e.DataKind]), Data: e.Data,
+		DataContentType: cmp.Or(e.DataContentType, contentTypes[e.DataKind]), Data: e.Data, DataKind: event.DataKind(e.DataKind),
 	}
 	for i, x := range e.Extensions {
 		if !fitsKind(x) {
