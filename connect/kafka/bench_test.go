@@ -11,13 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"penstock/connect/internal/kafkatest"
 	"penstock/connect/internal/suite"
 )
 
 // BenchmarkKafkaIn reads a backlog of b.N records of about 1 KiB in three ways. The source commits them on three
 // nodes. The plain client only consumes them. The bridge consumes them and posts them in order to the same nodes.
 func BenchmarkKafkaIn(b *testing.B) {
-	k, c := startBrokers(b), suite.StartCluster(b)
+	k, c := topicIn(b, kafkatest.Start(b, kafkatest.Options{}), 3), suite.StartCluster(b)
 	c.Apply(suite.Map{"sources": []suite.Map{c.Source("kafka", k.sourceConfig())}})
 	run := func(args ...string) string {
 		out, err := c.Run(append([]string{"source"}, args...)...)
@@ -58,7 +59,7 @@ func (b *brokers) bridge(c *suite.Cluster, source string) func(n int) int {
 }
 
 func (b *brokers) fill(n int) {
-	client, random, noise := b.client(), rand.NewChaCha8([32]byte{}), make([]byte, 500)
+	client, random, noise := b.Client(kgo.RecordPartitioner(kgo.StickyKeyPartitioner(nil))), rand.NewChaCha8([32]byte{}), make([]byte, 500)
 	first := kgo.AbortingFirstErrPromise(client)
 	for i := range n {
 		_, _ = random.Read(noise)
@@ -69,7 +70,7 @@ func (b *brokers) fill(n int) {
 
 // consumer returns a function that consumes until it has handled n records in all, and returns their number.
 func (b *brokers) consumer(handle func([]*kgo.Record)) func(n int) int {
-	client := b.client(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(fetchWait))
+	client := b.Client(kgo.ConsumeTopics(b.Name), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(fetchWait))
 	handled := 0
 	return func(n int) int {
 		for handled < n {

@@ -1,132 +1,102 @@
 package kafka
 
 import (
-	"bytes"
 	"context"
-	"net"
 	"strconv"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"go.uber.org/goleak"
 
+	"penstock/connect/internal/kafkatest"
 	"penstock/connect/internal/suite"
+	"penstock/connect/internal/systems"
 	"penstock/plugin"
 )
 
-const topic = "orders"
+// stopping ends the shared broker before the search for leaks.
+type stopping struct{ *testing.M }
+
+func (m stopping) Run() int {
+	defer kafkatest.StopShared()
+	return m.M.Run()
+}
 
 func TestMain(m *testing.M) {
-	monitorEvery = 50 * time.Millisecond
-	goleak.VerifyTestMain(m)
+	monitorEvery = 200 * time.Millisecond
+	goleak.VerifyTestMain(stopping{m})
 }
 
-// brokers is a kfake cluster with one topic.
+// brokers is a topic in Apache Kafka. Its sinks have marks and transactional ids of their own.
 type brokers struct {
-	*kfake.Cluster
-	t    testing.TB
-	ctx  context.Context // bounds every wait of the test
-	opts []kfake.Opt
+	*kafkatest.Topic
+	t   testing.TB
+	ctx context.Context // bounds every wait of the test
 }
 
-func startBrokers(t testing.TB, opts ...kfake.Opt) *brokers {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
-	b := &brokers{t: t, ctx: ctx, opts: opts}
-	b.start()
-	t.Cleanup(func() { cancel(); b.stop() })
-	require.NoError(t, b.CreateTopic(topic, 3, nil))
-	return b
+func parallel(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
 }
 
-func (b *brokers) stop() { b.Close() }
-
-func (b *brokers) start() {
-	var err error
-	b.Cluster, err = kfake.NewCluster(b.opts...)
-	require.NoError(b.t, err)
-	// kfake only closes the connection after a wrong password. Kafka answers first.
-	b.ControlKey(kmsg.SASLAuthenticate.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
-		b.KeepControl()
-		resp := req.ResponseKind().(*kmsg.SASLAuthenticateResponse)
-		resp.ErrorCode = kerr.SaslAuthenticationFailed.Code
-		return resp, nil, bytes.HasSuffix(req.(*kmsg.SASLAuthenticateRequest).SASLAuthBytes, []byte("mistyped"))
-	})
+// startBrokers makes a topic with three partitions on the shared broker.
+func startBrokers(t *testing.T, settings ...string) *brokers {
+	parallel(t)
+	return topicIn(t, kafkatest.Shared(t), 3, settings...)
 }
 
-// startBehindProxy starts one broker that advertises the address of a proxy.
-func startBehindProxy(t testing.TB, opts ...kfake.Opt) (*brokers, *suite.Proxy) {
-	addr := suite.FreeAddr(t)
-	proxy := suite.NewProxy(t, addr)
-	public, err := net.ResolveTCPAddr("tcp", proxy.Addr)
-	require.NoError(t, err)
-	return startBrokers(t, append(opts, kfake.NumBrokers(1), kfake.ListenFn(func(string, string) (net.Listener, error) {
-		l, err := net.Listen("tcp", addr)
-		return advertising{l, public}, err
-	}))...), proxy
-}
-
-type advertising struct {
-	net.Listener
-	addr net.Addr
-}
-
-func (l advertising) Addr() net.Addr { return l.addr }
-
-func (b *brokers) client(opts ...kgo.Opt) *kgo.Client {
-	c, err := kgo.NewClient(append(opts, kgo.SeedBrokers(b.ListenAddrs()...), kgo.DefaultProduceTopic(topic), kgo.MetadataMinAge(10*time.Millisecond))...)
-	require.NoError(b.t, err)
-	b.t.Cleanup(c.Close)
-	return c
-}
-
-func (b *brokers) admin() *kadm.Client { return kadm.NewClient(b.client()) }
-
-func (b *brokers) produce(partition int32, values ...string) {
-	c := b.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	for _, v := range values {
-		require.NoError(b.t, c.ProduceSync(b.ctx, &kgo.Record{Partition: partition, Value: []byte(v)}).FirstErr())
-	}
+func topicIn(t testing.TB, cluster *kafkatest.Cluster, partitions int32, settings ...string) *brokers {
+	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
+	t.Cleanup(cancel)
+	return &brokers{cluster.NewTopic(t, partitions, settings...), t, ctx}
 }
 
 // begin leaves a transaction open, with one record in partition 0.
 func (b *brokers) begin(topic, value string) *kgo.Client {
-	c := b.client(kgo.TransactionalID(value), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	c := b.Client(kgo.TransactionalID(b.Name + value))
 	require.NoError(b.t, c.BeginTransaction())
 	require.NoError(b.t, c.ProduceSync(b.ctx, &kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte(value)}).FirstErr())
 	return c
 }
 
-// committed returns the values in the topic, as a read_committed consumer sees them.
-func (b *brokers) committed() (values []string) {
-	for p := range int32(3) {
-		b.produce(p, "end")
+// records returns the records that a read_committed consumer sees. It writes to the topic, so a test calls it once.
+func (b *brokers) records() (records []*kgo.Record) {
+	for p := range b.Partitions {
+		b.Produce(p, "end")
 	}
-	c := b.client(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(20*time.Millisecond))
-	for ends := 0; ends < 3; {
+	c := b.Client(kgo.ConsumeTopics(b.Name), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(20*time.Millisecond))
+	for ends := int32(0); ends < b.Partitions; {
 		fetches := c.PollFetches(b.ctx)
 		require.NoError(b.t, fetches.Err())
 		for r := range fetches.RecordsAll() {
 			if string(r.Value) == "end" {
 				ends++
 			} else {
-				values = append(values, string(r.Value))
+				records = append(records, r)
 			}
 		}
+	}
+	return records
+}
+
+// committed returns the values of records.
+func (b *brokers) committed() (values []string) {
+	for _, r := range b.records() {
+		values = append(values, string(r.Value))
 	}
 	return values
 }
 
+func (b *brokers) marksTopic() string { return b.Name + "-marks" }
+
 func (b *brokers) sourceConfig() suite.Map {
-	return suite.Map{"brokers": b.ListenAddrs(), "topics": []string{topic}}
+	return suite.Map{"brokers": []string{b.Addr}, "topics": []string{b.Name}}
 }
+
 func (b *brokers) sinkConfig() suite.Map {
-	return suite.Map{"brokers": b.ListenAddrs(), "topic": topic}
+	return suite.Map{"brokers": []string{b.Addr}, "topic": b.Name, "marks_topic": b.marksTopic(), "transactional_id_prefix": b.Name + "/"}
 }
 
 func instance(t testing.TB, config suite.Map, epoch uint64) *plugin.Instance {

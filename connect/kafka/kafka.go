@@ -115,6 +115,21 @@ func beforeDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithCancel(ctx)
 }
 
+// awaitCoordinator repeats f while a coordinator is not ready. A new cluster makes its coordinators on first use.
+func awaitCoordinator(ctx context.Context, f func() error) error {
+	for {
+		err := f()
+		if !isAny(err, kerr.CoordinatorNotAvailable, kerr.CoordinatorLoadInProgress, kerr.NotCoordinator) || timeLeft(ctx) < time.Second {
+			return err
+		}
+		select {
+		case <-time.After(250 * time.Millisecond):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
 // classify marks refused credentials and missing ACLs. All other errors are transient, because an operator can fix them.
 func classify(err error) error {
 	err = withCode(err)

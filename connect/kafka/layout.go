@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -19,17 +20,21 @@ type partition struct {
 	number int32
 }
 
-// String returns the partition's name in Penstock's offsets.
 func (p partition) String() string { return p.topic + "/" + strconv.Itoa(int(p.number)) }
 
 // bounds are the first offset of a partition, and its last stable offset: the end for a read_committed consumer.
-type bounds struct{ start, end int64 }
+type bounds struct {
+	start, end int64
+	leader     int32
+}
 
 // layout describes the topics at one moment. Nobody modifies it.
 type layout struct {
 	// uris has the CloudEvents source of each topic. It names the cluster and the topic's id, because offsets mean
 	// something only together with both.
 	uris       map[string]string
+	ids        map[string][16]byte
+	taken      time.Time // before its first request
 	partitions map[partition]bounds
 	// unavailable has the other partitions, such as those without a leader.
 	unavailable map[partition]error
@@ -37,16 +42,20 @@ type layout struct {
 
 // fetchLayout fails if a topic is missing, or if no partition is available.
 func fetchLayout(ctx context.Context, client *kgo.Client, topics []string) (*layout, error) {
-	admin := kadm.NewClient(client)
+	admin, taken := kadm.NewClient(client), time.Now()
 	meta, err := admin.Metadata(ctx, topics...)
 	if err != nil {
 		return nil, fmt.Errorf("read metadata: %w", err)
 	}
-	l := &layout{uris: map[string]string{}, partitions: map[partition]bounds{}, unavailable: map[partition]error{}}
+	l := &layout{
+		uris: map[string]string{}, ids: map[string][16]byte{}, taken: taken,
+		partitions: map[partition]bounds{}, unavailable: map[partition]error{},
+	}
 	for name, t := range meta.Topics {
 		if t.Err != nil {
 			return nil, fmt.Errorf("topic %s: %w", name, t.Err)
 		}
+		l.ids[name] = t.ID
 		l.uris[name] = fmt.Sprintf("kafka://%s/%s/%x", url.PathEscape(meta.Cluster), name, t.ID[:])
 	}
 	starts, startsErr := admin.ListStartOffsets(ctx, topics...)
@@ -55,16 +64,23 @@ func fetchLayout(ctx context.Context, client *kgo.Client, topics []string) (*lay
 		p := partition{d.Topic, d.Partition}
 		start, startErr := offsetOf(p, starts, startsErr)
 		end, endErr := offsetOf(p, ends, endsErr)
-		if err := cmp.Or(startErr, endErr); err != nil {
+		if err := cmp.Or(startErr, endErr, leaderErr(d)); err != nil {
 			l.unavailable[p] = fmt.Errorf("list the offsets of partition %v: %w", p, cmp.Or(d.Err, err))
 			return
 		}
-		l.partitions[p] = bounds{start, end}
+		l.partitions[p] = bounds{start, end, d.Leader}
 	})
 	if err := l.incomplete(); err != nil && len(l.partitions) == 0 {
 		return nil, err
 	}
 	return l, nil
+}
+
+func leaderErr(d kadm.PartitionDetail) error {
+	if d.Leader < 0 {
+		return kerr.LeaderNotAvailable
+	}
+	return nil
 }
 
 // offsetOf looks p up in the result of a request that may have failed for some brokers.
@@ -80,6 +96,5 @@ func (l *layout) incomplete() error {
 	if len(l.unavailable) == 0 {
 		return nil
 	}
-	byName := func(a, b partition) int { return cmp.Compare(a.String(), b.String()) }
-	return l.unavailable[slices.MinFunc(slices.Collect(maps.Keys(l.unavailable)), byName)]
+	return l.unavailable[slices.MinFunc(slices.Collect(maps.Keys(l.unavailable)), comparePartitions)]
 }

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -89,6 +90,8 @@ func (m *marks) record(name string, value []byte) *kgo.Record {
 	return &kgo.Record{Topic: m.topic, Key: []byte(m.prefix + name), Value: value}
 }
 
+var errSuperseded = errors.New("the emitter has a newer owner")
+
 // load applies one record of the topic. It fails for a former owner, whose marks a later one may have deleted.
 func (m *marks) load(r *kgo.Record) error {
 	name, ours := strings.CutPrefix(string(r.Key), m.prefix)
@@ -98,7 +101,7 @@ func (m *marks) load(r *kgo.Record) error {
 	if name == epochKey {
 		epoch, err := strconv.ParseUint(string(r.Value), 10, 64)
 		if err == nil && epoch > m.epoch {
-			err = fmt.Errorf("the emitter has a newer owner: epoch %d has replaced %d", epoch, m.epoch)
+			err = fmt.Errorf("%w: epoch %d has replaced %d", errSuperseded, epoch, m.epoch)
 		}
 		return err
 	}

@@ -3,7 +3,6 @@ package kafka
 import (
 	"context"
 	"log/slog"
-	"maps"
 	"sync"
 	"time"
 
@@ -29,14 +28,15 @@ type monitor struct {
 	unavailable int
 
 	mu     sync.Mutex
-	acked  map[string]int64 // by partition name
-	layout *layout          // nil once Read has taken it
-	err    error            // of the last look
+	acked  map[partition]int64
+	layout *layout // nil once Read has taken it
+	err    error   // of the last look
 }
 
-func startMonitor(client *kgo.Client, cfg sourceConfig, l *layout, committed map[string]int64) *monitor {
+func startMonitor(client *kgo.Client, cfg sourceConfig, l *layout, committed []*plugin.Offset) *monitor {
 	ctx, cancel := context.WithCancel(context.Background())
-	m := &monitor{client: client, cfg: cfg, cancel: cancel, acked: maps.Clone(committed)}
+	m := &monitor{client: client, cfg: cfg, cancel: cancel, acked: map[partition]int64{}}
+	m.acknowledge(committed)
 	m.running.Go(func() { m.run(ctx, l) })
 	return m
 }
@@ -78,7 +78,7 @@ func (m *monitor) publish(ctx context.Context, l *layout) {
 	var offsets kadm.Offsets
 	m.mu.Lock()
 	for p, b := range l.partitions {
-		offset, ok := m.acked[p.String()]
+		offset, ok := m.acked[p]
 		lag += max(0, b.end-max(offset, b.start))
 		if ok {
 			offsets.AddOffset(p.topic, p.number, offset, -1)
@@ -97,20 +97,24 @@ func (m *monitor) publish(ctx context.Context, l *layout) {
 	m.groupFails = err != nil
 }
 
-// newLayout returns each layout once, and nil in between.
-func (m *monitor) newLayout() (*layout, error) {
+// newLayout returns each layout once, and nil in between. It drops a layout from before since, whose ends the
+// source may have passed.
+func (m *monitor) newLayout(since time.Time) (*layout, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	l := m.layout
 	m.layout = nil
+	if l != nil && l.taken.Before(since) {
+		return nil, nil
+	}
 	return l, m.err
 }
 
 func (m *monitor) acknowledge(offsets []*plugin.Offset) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, o := range offsets {
-		m.acked[o.Partition] = int64(o.Position)
+	for p, c := range cursorsOf(offsets) {
+		m.acked[p] = c.next
 	}
 }
 

@@ -4,27 +4,28 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"penstock/plugin"
 )
 
-// transactionTimeout is also the time for which the open transaction of a dead emitter can hold up consumers.
-const transactionTimeout = 20 * time.Second
-
 // producer holds an emitter's transactional id. Kafka fences it when another producer takes that id, so its marks
 // are current for as long as its commits succeed. It must not be used after an error.
 type producer struct {
-	cfg      sinkConfig
-	client   *kgo.Client
-	close    func()
-	marks    *marks
-	maxBytes int // of a record batch
+	cfg    sinkConfig
+	client *kgo.Client
+	close  func()
+	marks  *marks
+	// maxBytes is the topic's max.message.bytes as last seen. It only sizes requests, and Kafka decides what is too large.
+	maxBytes int
 }
 
 // openProducer fences all earlier producers, and then reads the marks that they have left.
@@ -39,8 +40,8 @@ func openProducer(ctx context.Context, cfg sinkConfig, in *plugin.Instance) (*pr
 		return nil, err
 	}
 	p.client, err = cfg.client(
-		kgo.TransactionalID(cfg.TransactionalIDPrefix+in.Key()), kgo.TransactionTimeout(transactionTimeout),
-		kgo.RecordPartitioner(partitioner{cfg.MarksTopic}), kgo.ProducerBatchMaxBytesFn(p.maxBytesOf),
+		kgo.TransactionalID(cfg.TransactionalIDPrefix+in.Key()), kgo.TransactionTimeout(time.Duration(cfg.TransactionTimeout)),
+		kgo.RecordPartitioner(partitioner{cfg.MarksTopic}), kgo.ProducerBatchMaxBytesFn(cfg.maxBytesOf),
 	)
 	if err != nil {
 		return nil, err
@@ -53,18 +54,23 @@ func openProducer(ctx context.Context, cfg sinkConfig, in *plugin.Instance) (*pr
 	return p, nil
 }
 
-func (p *producer) maxBytesOf(topic string) int32 {
-	if topic == p.cfg.MarksTopic {
+func (c sinkConfig) maxBytesOf(topic string) int32 {
+	if topic == c.MarksTopic {
 		return marksBatchBytes
 	}
-	return int32(p.maxBytes)
+	return maxBatchBytes
 }
 
 // loadMarks commits a barrier and reads up to it. Reading to the end of the topic would not do, because the open
 // transaction of another emitter hides all later records.
 func (p *producer) loadMarks(ctx context.Context, reader *kgo.Client) error {
+	if _, _, err := p.client.ProducerID(ctx); errors.Is(err, kerr.InvalidTransactionTimeout) {
+		return fmt.Errorf("%w; set transaction_timeout to the broker's transaction.max.timeout.ms or less", err)
+	} else if err != nil {
+		return fmt.Errorf("take the transactional id: %w", err)
+	}
 	barrier := p.marks.barrier()
-	if err := p.commit(ctx, []*kgo.Record{barrier}); err != nil {
+	if err := p.commit(ctx, nil, []*kgo.Record{barrier}); err != nil {
 		return err
 	}
 	reader.AddConsumePartitions(map[string]map[int32]kgo.Offset{barrier.Topic: {0: kgo.NewOffset().AtStart()}})
@@ -84,21 +90,47 @@ func (p *producer) loadMarks(ctx context.Context, reader *kgo.Client) error {
 	}
 }
 
-// commit writes the records in one transaction.
-func (p *producer) commit(ctx context.Context, records []*kgo.Record) error {
+// commit writes the events and their marks in one transaction. It takes two round trips if they fit one request.
+func (p *producer) commit(ctx context.Context, events, marks []*kgo.Record) error {
+	timeout := time.Duration(p.cfg.TransactionTimeout)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout,
+		fmt.Errorf("not done within the transaction_timeout of %s: %w", timeout, context.DeadlineExceeded))
+	defer cancel()
 	defer context.AfterFunc(ctx, p.close)() // the client never gives up a request that the broker may have seen
 	began := time.Now()
 	if err := p.client.BeginTransaction(); err != nil {
-		return fmt.Errorf("begin a transaction: %w", cmp.Or(ctx.Err(), err))
+		return fmt.Errorf("begin a transaction: %w", cmp.Or(context.Cause(ctx), err))
 	}
-	if err := p.produce(ctx, records); err != nil {
+	if err := p.produceAll(ctx, events, marks); err != nil {
 		_ = p.client.EndTransaction(ctx, kgo.TryAbort) // else the next producer or the timeout aborts it
 		return err
 	}
 	if err := p.client.EndTransaction(ctx, kgo.TryCommit); err != nil {
-		return fmt.Errorf("commit the transaction: %w", cmp.Or(ctx.Err(), err))
+		return fmt.Errorf("commit the transaction: %w", cmp.Or(context.Cause(ctx), err))
 	}
 	plugin.SetGauge("transaction_seconds", time.Since(began).Seconds())
+	return nil
+}
+
+// produceAll sends no more at once than one record batch may hold, because all of it may go to one partition.
+func (p *producer) produceAll(ctx context.Context, events, marks []*kgo.Record) error {
+	size := batchOverhead
+	for i, r := range events {
+		if size += sizeOf(r); size > p.maxBytes && i > 0 {
+			if err := p.produce(ctx, events[:i]); err != nil {
+				return err
+			}
+			return p.produceAll(ctx, events[i:], marks)
+		}
+	}
+	if err := p.produce(ctx, slices.Concat(events, marks)); err != nil {
+		return err
+	}
+	if size > p.maxBytes { // Kafka has taken it, so the limit may be higher now
+		if limit, err := maxBytesOf(ctx, kadm.NewClient(p.client), p.cfg.Topic); err == nil {
+			p.maxBytes = limit
+		}
+	}
 	return nil
 }
 
@@ -107,9 +139,9 @@ func (p *producer) produce(ctx context.Context, records []*kgo.Record) error {
 		switch {
 		case r.Err == nil:
 		case r.Record.Topic == p.cfg.Topic && isAny(r.Err, kerr.MessageTooLarge, kerr.RecordListTooLarge, kerr.InvalidRecord):
-			return fmt.Errorf("%w: %w", errRefused, r.Err)
+			return fmt.Errorf("%w: about %d bytes: %w", errRefused, sizeOf(r.Record), r.Err)
 		default:
-			return fmt.Errorf("produce to %s: %w", r.Record.Topic, cmp.Or(ctx.Err(), r.Err))
+			return fmt.Errorf("produce to %s: %w", r.Record.Topic, cmp.Or(context.Cause(ctx), r.Err))
 		}
 	}
 	return nil

@@ -1,107 +1,95 @@
 package kafka
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/base64"
-	"net/url"
 	"strconv"
+	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"penstock/connect/internal/binding"
 	"penstock/plugin"
 )
 
 // The names of the headers are those of the Kafka protocol binding for CloudEvents 1.0.
 
-// eventOf leaves validation to the node, which keeps an unusable record as poison.
-func (c *sourceConfig) eventOf(r *kgo.Record, uri string) *plugin.Event {
-	e := &plugin.Event{
-		Id:     partition{r.Topic, r.Partition}.String() + "/" + strconv.FormatInt(r.Offset, 10),
-		Source: uri, Type: c.Type, DataContentType: c.ContentType, Data: r.Value,
-	}
+// eventOf returns the event for a record. name is that of its partition in the offsets.
+func (c *sourceConfig) eventOf(r *kgo.Record, name, uri string) *plugin.Event {
+	e := &plugin.Event{Id: name + "/" + strconv.FormatInt(r.Offset, 10), Source: uri}
 	if t := r.Timestamp.UTC(); t.Unix() > 0 && t.Year() <= 9999 {
 		e.Time = t.Format(time.RFC3339Nano)
 	}
-	for _, h := range r.Headers {
-		if field := attributeOf(e, h.Key); field != nil && len(h.Value) > 0 {
-			*field = printable(h.Value)
-		}
+	m, data, structured := c.Unwrap(messageOf(r))
+	c.Fill(e, m)
+	if r.Key != nil {
+		binding.Set(e, "partitionkey", orderKeyOf(r.Key))
 	}
-	if c.Headers && len(r.Headers) > 0 {
-		all := url.Values{}
-		for _, h := range r.Headers {
-			all.Add(h.Key, string(h.Value))
-		}
-		e.Extensions = append(e.Extensions, &plugin.Extension{Name: "kafkaheaders", Value: all.Encode()})
+	var o original
+	if o.key = r.Key; c.Headers {
+		o.headers = r.Headers
 	}
-	if len(r.Key) > 0 {
-		e.Extensions = append(e.Extensions, &plugin.Extension{Name: "partitionkey", Value: printable(r.Key)})
+	if structured {
+		o.envelope = envelopeOf(r.Value, data, m.Data)
 	}
+	o.attach(e)
 	return e
 }
 
-// attributeOf returns nil for ce_id and ce_source, because the record's coordinates identify the event.
-func attributeOf(e *plugin.Event, header string) *string {
-	switch header {
-	case "ce_type":
-		return &e.Type
-	case "ce_subject":
-		return &e.Subject
-	case "ce_time":
-		return &e.Time
-	case "ce_dataschema":
-		return &e.DataSchema
-	case "content-type":
-		return &e.DataContentType
+// messageOf ignores the case of header names, as the SDKs do.
+func messageOf(r *kgo.Record) binding.Message {
+	m := binding.Message{Data: r.Value}
+	for _, h := range r.Headers {
+		name := strings.ToLower(h.Key)
+		if attribute, ok := strings.CutPrefix(name, "ce_"); ok && h.Value != nil {
+			m.Attributes = append(m.Attributes, &plugin.Extension{Name: attribute, Value: string(h.Value)})
+		} else if name == "content-type" {
+			m.ContentType = string(h.Value)
+		}
 	}
-	return nil
-}
-
-// printable encodes bytes that cannot be the value of an attribute.
-func printable(b []byte) string {
-	forbidden := func(r rune) bool {
-		return unicode.IsControl(r) || r > unicode.MaxASCII && unicode.Is(unicode.Noncharacter_Code_Point, r)
-	}
-	if utf8.Valid(b) && !bytes.ContainsFunc(b, forbidden) {
-		return string(b)
-	}
-	return "base64:" + base64.StdEncoding.EncodeToString(b)
+	return m
 }
 
 // recordOf gives an event without an order key the default key, which may be empty.
 func (c *sinkConfig) recordOf(e *plugin.Event, defaultKey string) (r *kgo.Record, err error) {
 	r = &kgo.Record{Topic: c.Topic, Value: e.Data}
-	if key := cmp.Or(e.OrderKey(), defaultKey); key != "" {
+	if r.Value == nil && e.DataKind != plugin.DataNone {
+		r.Value = []byte{} // null would delete the key
+	}
+	o, fromKafka := originalOf(e)
+	if fromKafka && c.Mode == "original" {
+		r.Key, r.Headers, r.Value = o.key, o.headers, o.envelope.around(r.Value)
+		return r, nil
+	}
+	if key := cmp.Or(e.OrderKey(), defaultKey); o.key != nil && key == orderKeyOf(o.key) {
+		r.Key = o.key
+	} else if key != "" {
 		r.Key = []byte(key)
 	}
-	header := func(name, value string) {
-		if value != "" {
-			r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
-		}
-	}
 	if c.Mode == "structured" {
-		header("content-type", "application/cloudevents+json")
+		r.Headers = []kgo.RecordHeader{{Key: "content-type", Value: []byte(binding.StructuredType)}}
 		r.Value, err = e.AppendJSON(nil)
 		return r, err
 	}
+	r.Headers = binaryHeaders(e)
+	return r, nil
+}
+
+func binaryHeaders(e *plugin.Event) (headers []kgo.RecordHeader) {
 	contentType := e.DataContentType
 	if contentType == "" && e.DataKind == plugin.DataJSON {
 		contentType = "application/json"
 	}
-	header("content-type", contentType)
-	header("ce_specversion", "1.0")
-	header("ce_id", e.Id)
-	header("ce_source", e.Source)
-	header("ce_type", e.Type)
-	header("ce_subject", e.Subject)
-	header("ce_time", e.Time)
-	header("ce_dataschema", e.DataSchema)
-	for _, x := range e.Extensions {
-		header("ce_"+x.Name, x.Value)
+	for _, a := range [...][2]string{
+		{"content-type", contentType}, {"ce_specversion", "1.0"}, {"ce_id", e.Id}, {"ce_source", e.Source}, {"ce_type", e.Type},
+		{"ce_subject", e.Subject}, {"ce_time", e.Time}, {"ce_dataschema", e.DataSchema},
+	} {
+		if a[1] != "" {
+			headers = append(headers, kgo.RecordHeader{Key: a[0], Value: []byte(a[1])})
+		}
 	}
-	return r, nil
+	for _, x := range e.Extensions {
+		headers = append(headers, kgo.RecordHeader{Key: "ce_" + x.Name, Value: append([]byte{}, x.Value...)})
+	}
+	return headers
 }

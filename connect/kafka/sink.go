@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"penstock/connect/internal/config"
 	"penstock/plugin"
 )
 
@@ -17,18 +19,25 @@ type sinkConfig struct {
 	Mode                  string `json:"mode"`
 	MarksTopic            string `json:"marks_topic"`
 	TransactionalIDPrefix string `json:"transactional_id_prefix"`
+	// TransactionTimeout is also the time for which the open transaction of a dead emitter can hold up consumers.
+	TransactionTimeout config.Duration `json:"transaction_timeout"`
 }
 
 func sinkConfigOf(in *plugin.Instance) (sinkConfig, error) {
-	c := sinkConfig{Mode: "binary", MarksTopic: "penstock-marks", TransactionalIDPrefix: "penstock/"}
+	c := sinkConfig{
+		Mode: "original", MarksTopic: "penstock-marks", TransactionalIDPrefix: "penstock/", TransactionTimeout: config.Duration(20 * time.Second),
+	}
 	if err := in.DecodeConfig(&c); err != nil {
 		return c, err
 	}
 	if c.Topic == c.MarksTopic {
 		return c, errors.New("marks_topic: must differ from topic")
 	}
+	if timeout := time.Duration(c.TransactionTimeout); timeout < time.Second || timeout > time.Hour {
+		return c, fmt.Errorf("transaction_timeout: got %s, want 1s to 1h", timeout)
+	}
 	return c, errors.Join(c.validate(), validateTopic("topic", c.Topic), validateTopic("marks_topic", c.MarksTopic),
-		oneOf("mode", c.Mode, "binary", "structured"))
+		oneOf("mode", c.Mode, "original", "binary", "structured"))
 }
 
 // Sink writes to a topic. It implements plugin.SinkConnector.
@@ -37,7 +46,7 @@ type Sink struct{}
 // Describe validates the configuration.
 func (Sink) Describe(in *plugin.Instance) (*plugin.Description, error) {
 	_, err := sinkConfigOf(in)
-	return &plugin.Description{Exactness: plugin.ExactnessTransaction}, err
+	return &plugin.Description{Exactness: plugin.ExactnessTransaction, JoinsBatches: true}, err
 }
 
 // Open leaves connecting to Deliver, which has to do that after each failure anyway.
@@ -46,101 +55,170 @@ func (Sink) Open(_ context.Context, in *plugin.Instance) (plugin.Sink, error) {
 	if err != nil {
 		return nil, plugin.Permanent(err)
 	}
-	return &sink{cfg: cfg, instance: in, turn: make(chan struct{}, 1)}, nil
+	return &sink{cfg: cfg, instance: in, turn: make(chan struct{}, 1), pace: pace{bytes: maxPartBytes}}, nil
 }
 
 type sink struct {
 	plugin.NoSchema
 	cfg      sinkConfig
 	instance *plugin.Instance
-	// turn is the lock for producer, because a transactional id has one transaction at a time.
-	turn     chan struct{}
-	producer *producer // nil after a failure
+	// turn is the lock for the fields below, because a transactional id has one transaction at a time.
+	turn       chan struct{}
+	producer   *producer // nil after a failure
+	pace       pace
+	superseded error // kept, because each new producer would fence the newer owner once more
 }
 
 // errRefused marks an error that the content of some event has caused.
 var errRefused = errors.New("the record is refused")
 
+// item is an event on its way to Kafka.
+type item struct {
+	seq    uint64
+	record *kgo.Record
+	err    error // instead of record
+}
+
+// attempt is one call of Deliver. It has results for the first events of its batch.
+type attempt struct {
+	*sink
+	batch   *plugin.SinkBatch
+	allowed time.Duration // for the whole call
+	results []*plugin.Result
+}
+
 func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
 	ctx, cancel := beforeDeadline(ctx)
 	defer cancel()
+	a, items := &attempt{sink: s, batch: batch, allowed: timeLeft(ctx)}, s.encode(batch)
 	select {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for earlier transactions: %w", ctx.Err())
 	}
-	results, err := s.bisect(ctx, batch, batch.Deliveries)
-	if err = classify(err); len(results) == 0 {
+	err := classify(a.writeInParts(ctx, items))
+	if len(a.results) == 0 {
 		return nil, err
 	}
-	for len(results) < len(batch.Deliveries) {
-		results = append(results, plugin.Failed(plugin.ClassOf(err), err))
+	for len(a.results) < len(items) {
+		a.results = append(a.results, plugin.Failed(plugin.ClassOf(err), err))
 	}
-	return results, nil
+	return a.results, nil
 }
 
+func timeLeft(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return time.Until(deadline)
+	}
+	return math.MaxInt64
+}
+
+func (s *sink) encode(batch *plugin.SinkBatch) []item {
+	defaultKey := ""
+	if batch.Ordered { // records without a key would spread over the partitions
+		defaultKey = s.instance.Channel
+	}
+	items := make([]item, len(batch.Deliveries))
+	for i, d := range batch.Deliveries {
+		items[i].seq = d.Seq
+		items[i].record, items[i].err = s.cfg.recordOf(d.Event, defaultKey)
+	}
+	return items
+}
+
+// writeInParts commits parts that fit the time, so that a slow link still makes progress.
+func (a *attempt) writeInParts(ctx context.Context, items []item) error {
+	budget := min(time.Duration(a.cfg.TransactionTimeout), a.allowed)
+	inherited := a.producer != nil
+	for len(a.results) < len(items) {
+		if timeLeft(ctx) < min(2*a.pace.took, a.allowed/2) {
+			return errors.New("the attempt has no time left for another transaction")
+		}
+		if err := a.connect(ctx); err != nil {
+			return err
+		}
+		rest := items[len(a.results):]
+		n, size := leading(rest, a.pace.bytes, a.producer.maxBytes)
+		began := time.Now()
+		err := a.bisect(ctx, rest[:n])
+		switch slow := errors.Is(err, context.DeadlineExceeded); {
+		case err == nil:
+			a.pace.committed(size, time.Since(began), budget)
+		case slow && n > 1 && a.pace.shrink(size) && ctx.Err() == nil:
+		case inherited && !slow && a.producer == nil && !errors.Is(err, errHeldBack) && ctx.Err() == nil:
+			inherited = false // Kafka may have expired or fenced the producer since the last attempt
+		default:
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *sink) connect(ctx context.Context) (err error) {
+	if s.producer != nil || s.superseded != nil {
+		return s.superseded
+	}
+	err = awaitCoordinator(ctx, func() (err error) {
+		s.producer, err = openProducer(ctx, s.cfg, s.instance)
+		return err
+	})
+	if errors.Is(err, errSuperseded) {
+		s.superseded = err
+	}
+	return err
+}
+
+var errHeldBack = errors.New("an earlier event of the batch is refused")
+
 // bisect halves a refused part until the bad event stands alone, because Kafka fails its neighbours with it. It stops
-// at any other error, and returns the results so far.
-func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, part []*plugin.Delivery) ([]*plugin.Result, error) {
-	results, err := s.write(ctx, batch, part)
-	switch {
-	case !errors.Is(err, errRefused):
-		return results, err
-	case len(part) == 1 && batch.Parks:
-		return []*plugin.Result{plugin.Failed(plugin.ClassPermanent, withCode(err))}, errors.New("an earlier event of the batch is refused")
-	case len(part) == 1:
-		return []*plugin.Result{plugin.Failed(plugin.ClassPermanent, withCode(err))}, nil
+// at any other error.
+func (a *attempt) bisect(ctx context.Context, part []item) error {
+	err := a.write(ctx, part)
+	if !errors.Is(err, errRefused) {
+		return err
 	}
-	half := len(part) / 2
-	if results, err = s.bisect(ctx, batch, part[:half]); err != nil {
-		return results, err
+	if len(part) == 1 {
+		if a.results = append(a.results, plugin.Failed(plugin.ClassPermanent, withCode(err))); a.batch.Parks {
+			return errHeldBack
+		}
+		return nil
 	}
-	rest, err := s.bisect(ctx, batch, part[half:])
-	return append(results, rest...), err
+	if err := a.bisect(ctx, part[:len(part)/2]); err != nil {
+		return err
+	}
+	return a.bisect(ctx, part[len(part)/2:])
 }
 
 // write commits the unmarked events of part in one transaction.
-func (s *sink) write(ctx context.Context, batch *plugin.SinkBatch, part []*plugin.Delivery) (results []*plugin.Result, err error) {
-	if s.producer == nil {
-		if s.producer, err = openProducer(ctx, s.cfg, s.instance); err != nil {
-			return nil, err
-		}
+func (a *attempt) write(ctx context.Context, part []item) error {
+	if err := a.connect(ctx); err != nil {
+		return err
 	}
+	var results []*plugin.Result
 	var records []*kgo.Record
 	var seqs []uint64
-	for _, d := range part {
-		switch r, err := s.encode(d.Event, batch.Ordered); {
-		case s.producer.marks.has(batch.Job, d.Seq):
+	for _, it := range part {
+		switch {
+		case a.producer.marks.has(a.batch.Job, it.seq):
 			results = append(results, plugin.AlreadyThere())
-		case err != nil:
-			return nil, fmt.Errorf("%w: %w", errRefused, err)
+		case it.err != nil:
+			return fmt.Errorf("%w: %w", errRefused, it.err)
 		default:
-			results, records, seqs = append(results, plugin.Delivered()), append(records, r), append(seqs, d.Seq)
+			r := &kgo.Record{Topic: it.record.Topic, Key: it.record.Key, Value: it.record.Value, Headers: it.record.Headers} // the client changes it
+			results, records, seqs = append(results, plugin.Delivered()), append(records, r), append(seqs, it.seq)
 		}
 	}
-	if len(records) == 0 {
-		return results, nil
+	if len(records) > 0 {
+		if err := a.producer.commit(ctx, records, a.producer.marks.add(a.batch.Job, seqs, a.batch.SettledBelow)); err != nil {
+			// The transaction may have committed. Only a new producer can find out, from the marks.
+			a.producer.close()
+			a.producer = nil
+			return err
+		}
 	}
-	if err := s.producer.commit(ctx, append(records, s.producer.marks.add(batch.Job, seqs, batch.SettledBelow)...)); err != nil {
-		// The transaction may have committed. Only a new producer can find out, from the marks.
-		s.producer.close()
-		s.producer = nil
-		return nil, err
-	}
-	return results, nil
-}
-
-func (s *sink) encode(e *plugin.Event, ordered bool) (*kgo.Record, error) {
-	defaultKey := ""
-	if ordered { // records without a key would spread over the partitions
-		defaultKey = s.instance.Channel
-	}
-	r, err := s.cfg.recordOf(e, defaultKey)
-	if err == nil && len(r.Value) > s.producer.maxBytes { // spares aborted transactions in the most common case
-		err = fmt.Errorf("%d bytes, but the topic's max.message.bytes is %d: %w", len(r.Value), s.producer.maxBytes, kerr.MessageTooLarge)
-	}
-	return r, err
+	a.results = append(a.results, results...)
+	return nil
 }
 
 func (s *sink) Close() error {

@@ -2,17 +2,17 @@ package kafka
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
-	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"google.golang.org/protobuf/proto"
 
+	"penstock/connect/internal/binding"
 	"penstock/plugin"
 )
 
@@ -28,21 +28,20 @@ const (
 
 type sourceConfig struct {
 	connection
-	Topics      []string `json:"topics"`
-	Start       string   `json:"start"`
-	OnGap       string   `json:"on_gap"`
-	Group       string   `json:"group"`
-	Type        string   `json:"type"`
-	ContentType string   `json:"content_type"`
-	Headers     bool     `json:"headers"`
+	binding.Settings
+	Topics  []string `json:"topics"`
+	Start   string   `json:"start"`
+	OnGap   string   `json:"on_gap"`
+	Group   string   `json:"group"`
+	Headers bool     `json:"headers"`
 }
 
 func sourceConfigOf(in *plugin.Instance) (sourceConfig, error) {
-	c := sourceConfig{Start: "earliest", OnGap: "stop", Type: "kafka.record", ContentType: "application/json"}
+	c := sourceConfig{Start: "earliest", OnGap: "stop", Headers: true, Settings: binding.Settings{Type: "kafka.record"}}
 	if err := in.DecodeConfig(&c); err != nil {
 		return c, err
 	}
-	errs := []error{c.validate(), oneOf("start", c.Start, "earliest", "latest"), oneOf("on_gap", c.OnGap, "stop", "skip")}
+	errs := []error{c.validate(), c.Validate(), oneOf("start", c.Start, "earliest", "latest"), oneOf("on_gap", c.OnGap, "stop", "skip")}
 	if len(c.Topics) == 0 || len(c.Topics) > maxTopics {
 		errs = append(errs, fmt.Errorf("topics: got %d, want 1 to %d", len(c.Topics), maxTopics))
 	}
@@ -50,11 +49,6 @@ func sourceConfigOf(in *plugin.Instance) (sourceConfig, error) {
 		errs = append(errs, validateTopic("topics", topic))
 	}
 	return c, errors.Join(errs...)
-}
-
-// checkpoint says which topics the committed offsets belong to.
-type checkpoint struct {
-	URIs map[string]string `json:"topics"` // as in layout
 }
 
 // Source reads topics. It implements plugin.SourceConnector.
@@ -69,7 +63,7 @@ func (Source) Describe(in *plugin.Instance) (*plugin.Description, error) {
 // Cleanup has nothing to do, because a consumer holds no data back. Kafka expires the offsets of a group by itself.
 func (Source) Cleanup(context.Context, *plugin.Instance) error { return nil }
 
-// Open fails if the committed offsets do not fit the topics.
+// Open reports a gap if the committed offsets do not fit the topics. With many partitions, Read continues that check.
 func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.Source, error) {
 	ctx, cancel := beforeDeadline(ctx)
 	defer cancel()
@@ -77,56 +71,49 @@ func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.S
 	if err != nil {
 		return nil, err
 	}
-	l, err := fetchLayout(ctx, s.client, s.cfg.Topics)
-	if err == nil {
-		err = s.assign(l)
+	if err = s.rewind(ctx); err == nil {
+		err = s.verify(ctx)
 	}
 	if err != nil {
 		s.client.Close()
 		return nil, classify(err)
 	}
-	s.monitor = startMonitor(s.client, s.cfg, l, s.resumed)
+	s.monitor = startMonitor(s.client, s.cfg, s.layout, req.Offsets)
 	return s, nil
 }
 
-// source is an open source. Only Read uses its fields, except for monitor. An offset is that of the next record.
+// source is an open source. Only Read uses its fields, except for monitor and breaks.
 type source struct {
 	cfg     sourceConfig
 	client  *kgo.Client
 	monitor *monitor
+	breaks  breaks
 
+	skipGap    bool // until the first batch
 	checkpoint checkpoint
-	resumed    map[string]int64 // the committed offsets at Open, by partition name
-	begun      map[string]bool  // topics with offsets, to which cfg.Start no longer applies
-	assigned   map[partition]bool
+	crowded    bool // the checkpoint has no room for all last records
+	layout     *layout
+	cursors    map[partition]*cursor
+	unverified []*cursor
 	fetched    []*kgo.Record
-	moved      map[partition]int64 // the offsets for the next batch
-	newTopic   bool                // the next batch must have the checkpoint
+	oversized  map[*kgo.Record]int64 // stand-ins in fetched, and the first offsets of their batches
+	moved      map[*cursor]bool      // their offsets go into the next batch
 }
 
 func newSource(req *plugin.OpenSourceRequest) (s *source, err error) {
-	s = &source{
-		checkpoint: checkpoint{URIs: map[string]string{}}, resumed: map[string]int64{}, begun: map[string]bool{},
-		assigned: map[partition]bool{}, moved: map[partition]int64{},
-	}
+	s = &source{skipGap: req.SkipGap, cursors: cursorsOf(req.Offsets), oversized: map[*kgo.Record]int64{}, moved: map[*cursor]bool{}}
 	if s.cfg, err = sourceConfigOf(req.Instance); err != nil {
 		return nil, plugin.Permanent(err)
 	}
-	if len(req.Checkpoint) > 0 {
-		if err := json.Unmarshal(req.Checkpoint, &s.checkpoint); err != nil {
-			return nil, plugin.Permanent(fmt.Errorf("read the checkpoint: %w", err))
-		}
-	}
-	for _, o := range req.Offsets {
-		topic, _, _ := strings.Cut(o.Partition, "/")
-		s.resumed[o.Partition], s.begun[topic] = int64(o.Position), true
+	if s.checkpoint, err = decodeCheckpoint(req.Checkpoint, s.cursors); err != nil {
+		return nil, plugin.Permanent(fmt.Errorf("read the checkpoint: %w", err))
 	}
 	s.client, err = s.cfg.client(
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.KeepControlRecords(),                    // so that offsets pass the markers of transactions
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // never skip records silently
 		kgo.FetchMaxBytes(fetchBytes), kgo.MaxConcurrentFetches(maxFetches), kgo.FetchMaxWait(fetchWait),
-		kgo.MaxDecompressBatchBytes(maxDecompressed()),
+		kgo.MaxDecompressBatchBytes(maxDecompressed()), kgo.WithHooks(&s.breaks),
 	)
 	return s, err
 }
@@ -135,117 +122,146 @@ func newSource(req *plugin.OpenSourceRequest) (s *source, err error) {
 // limit, one batch would get the process killed again and again, and nothing would name that batch.
 func maxDecompressed() int { return int(min(debug.SetMemoryLimit(-1)/3, 1<<30)) }
 
-// assign begins to consume the partitions that are new in l. Their first offsets go into the next batch, because
-// "latest" would otherwise mean a later place after a restart. An unavailable partition waits for a later layout.
-func (s *source) assign(l *layout) error {
-	for p, err := range l.unavailable {
-		if s.cfg.Start == "latest" && !s.begun[p.topic] { // it would later count as new, and be read from its start
-			return err
+// rewind drops the records that the client has fetched ahead, and queues all partitions for verify.
+func (s *source) rewind(ctx context.Context) error {
+	assigned := map[string][]int32{}
+	for p, c := range s.cursors {
+		if c.assigned {
+			assigned[p.topic], c.assigned = append(assigned[p.topic], p.number), false
 		}
 	}
-	for topic, uri := range l.uris {
-		switch before, ok := s.checkpoint.URIs[topic]; {
-		case !ok:
-			s.checkpoint.URIs[topic], s.newTopic = uri, true
-		case before != uri:
-			return fmt.Errorf("topic %s was created again or is in another cluster: the offsets belong to %s, not to %s; "+
-				"give the source a new name to start over", topic, before, uri)
-		}
+	s.client.RemoveConsumePartitions(assigned)
+	s.fetched = nil
+	clear(s.oversized)
+	l, err := fetchLayout(ctx, s.client, s.cfg.Topics)
+	if err != nil {
+		return err
 	}
-	added := map[string]map[int32]kgo.Offset{}
-	for p, b := range l.partitions {
-		if s.assigned[p] {
-			continue
-		}
-		offset, err := s.firstOffset(p, b)
-		if err != nil {
-			return err
-		}
-		s.assigned[p], s.moved[p] = true, offset
-		if added[p.topic] == nil {
-			added[p.topic] = map[int32]kgo.Offset{}
-		}
-		added[p.topic][p.number] = kgo.NewOffset().At(offset)
-	}
-	s.client.AddConsumePartitions(added)
-	for topic := range l.uris {
-		s.begun[topic] = true
-	}
-	return nil
-}
-
-func (s *source) firstOffset(p partition, b bounds) (int64, error) {
-	switch offset, ok := s.resumed[p.String()]; {
-	case !ok && !s.begun[p.topic] && s.cfg.Start == "latest":
-		return b.end, nil
-	case !ok:
-		return b.start, nil
-	case offset > b.end:
-		return 0, fmt.Errorf("partition %v ends at offset %d, but the source has read up to %d", p, b.end, offset)
-	case offset >= b.start:
-		return offset, nil
-	case s.cfg.OnGap == "skip":
-		slog.Warn("skipping records that Kafka has deleted", "partition", p.String(), "from", offset, "to", b.start-1)
-		return b.start, nil
-	default:
-		return 0, fmt.Errorf("partition %v: Kafka has deleted the unread offsets %d to %d; on_gap: skip continues without them", p, offset, b.start-1)
-	}
+	s.breaks.take() // verify comes after these
+	return s.adopt(l)
 }
 
 func (s *source) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
-	l, err := s.monitor.newLayout()
-	if l != nil {
-		err = s.assign(l)
-	}
-	if err == nil && len(s.fetched) == 0 && len(s.moved) == 0 {
-		err = s.poll(ctx, time.Duration(req.MaxWaitMs)*time.Millisecond)
-	}
-	if err != nil {
+	if err := s.advance(ctx, time.Duration(req.MaxWaitMs)*time.Millisecond); err != nil {
 		return nil, classify(err)
 	}
+	if len(s.unverified) > 0 { // the first batch ends SkipGap, so it waits until all gaps are passed
+		return &plugin.SourceBatch{}, nil
+	}
 	b := &plugin.SourceBatch{Records: s.take(int(req.MaxRecords), int(req.MaxBytes))}
-	for p, offset := range s.moved {
-		b.Offsets = append(b.Offsets, &plugin.Offset{Partition: p.String(), Position: uint64(offset)})
+	if len(s.moved) == 0 {
+		return b, nil
+	}
+	for c := range s.moved {
+		b.Offsets = append(b.Offsets, &plugin.Offset{Partition: c.name(), Position: uint64(c.next)})
 	}
 	clear(s.moved)
-	if s.newTopic {
-		s.newTopic = false
-		b.Checkpoint, err = json.Marshal(s.checkpoint)
+	s.skipGap = false
+	var complete bool
+	if b.Checkpoint, complete = s.checkpoint.encode(s.cursors); !complete && !s.crowded {
+		slog.Warn("the checkpoint is full, so a restore of some partitions can go unnoticed; spread the topics over several sources")
 	}
-	return b, err
+	s.crowded = !complete
+	return b, nil
 }
 
-func (s *source) poll(ctx context.Context, wait time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	fetches := s.client.PollFetches(ctx)
-	for _, e := range fetches.Errors() {
-		if large, ok := errors.AsType[*kgo.ErrDecompressTooLarge](e.Err); ok {
-			return fmt.Errorf("fetch %v: the batch at offset %d decompresses to more than %d MiB, a quarter of max_memory; raise max_memory",
-				partition{e.Topic, e.Partition}, large.Offset, maxDecompressed()>>20)
+// advance does the next step towards a batch.
+func (s *source) advance(ctx context.Context, wait time.Duration) error {
+	if len(s.unverified) == 0 {
+		l, err := s.monitor.newLayout(s.layout.taken)
+		if l != nil {
+			err = s.adopt(l)
 		}
-		if !errors.Is(e.Err, context.DeadlineExceeded) {
-			return fmt.Errorf("fetch %v: %w", partition{e.Topic, e.Partition}, e.Err)
+		if err != nil {
+			return err
 		}
 	}
-	s.fetched = fetches.Records()
+	switch {
+	case len(s.unverified) > 0:
+		return s.verify(ctx)
+	case len(s.fetched) == 0 && len(s.moved) == 0:
+		return s.poll(ctx, wait)
+	}
 	return nil
 }
 
-// take converts as many fetched records as fit, and notes their offsets.
+func (s *source) poll(ctx context.Context, wait time.Duration) error {
+	waiting, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	fetches := s.client.PollFetches(waiting)
+	if s.reconnected() {
+		return s.rewind(ctx)
+	}
+	s.fetched = fetches.Records()
+	for _, e := range fetches.Errors() {
+		large, isLarge := errors.AsType[*kgo.ErrDecompressTooLarge](e.Err)
+		_, truncated := errors.AsType[*kgo.ErrDataLoss](e.Err)
+		switch {
+		case errors.Is(e.Err, context.DeadlineExceeded):
+		case truncated || errors.Is(e.Err, kerr.OffsetOutOfRange):
+			return s.rewind(ctx) // verify finds out what is missing
+		case isLarge:
+			if err := s.passOversized(ctx, large); err != nil {
+				return err
+			}
+		default:
+			return fmt.Errorf("fetch %v: %w", partition{e.Topic, e.Partition}, e.Err)
+		}
+	}
+	return nil
+}
+
+// passOversized puts a stand-in with the compressed bytes of a batch in the place of its records.
+func (s *source) passOversized(ctx context.Context, large *kgo.ErrDecompressTooLarge) error {
+	p := partition{large.Topic, large.Partition}
+	batch, err := s.fetchBatch(ctx, p, large.Offset)
+	if err != nil {
+		return err
+	}
+	r := &kgo.Record{Topic: p.topic, Partition: p.number, Offset: large.NextOffset - 1, LeaderEpoch: large.Epoch, Value: batch.RecordBatches}
+	s.fetched, s.oversized[r] = append(s.fetched, r), large.Offset
+	s.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{p.topic: {p.number: {Epoch: large.Epoch, Offset: large.NextOffset}}})
+	return nil
+}
+
+// take converts as many fetched records as fit, and moves the cursors past them.
 func (s *source) take(maxRecords, room int) (records []*plugin.Record) {
+	last := map[*cursor]*kgo.Record{}
 	for ; len(s.fetched) > 0 && len(records) < maxRecords; s.fetched = s.fetched[1:] {
 		r := s.fetched[0]
+		c := s.cursors[partition{r.Topic, r.Partition}]
 		if !r.Attrs.IsControl() {
-			e := s.cfg.eventOf(r, s.checkpoint.URIs[r.Topic])
-			if room -= proto.Size(e); room < 0 && len(records) > 0 {
+			record := s.convert(r, c)
+			if room -= proto.Size(record); room < 0 && len(records) > 0 {
 				break
 			}
-			records = append(records, &plugin.Record{Event: e})
+			records = append(records, record)
 		}
-		s.moved[partition{r.Topic, r.Partition}] = r.Offset + 1
+		last[c] = r
+	}
+	for c, r := range last {
+		c.next, c.last, s.moved[c] = r.Offset+1, identityOf(r), true
+		if _, ok := s.oversized[r]; ok {
+			c.last.sum = 0
+		}
+	}
+	if len(s.fetched) == 0 {
+		clear(s.oversized)
 	}
 	return records
+}
+
+func (s *source) convert(r *kgo.Record, c *cursor) *plugin.Record {
+	uri := s.checkpoint.URIs[r.Topic]
+	first, ok := s.oversized[r]
+	if !ok {
+		return &plugin.Record{Event: s.cfg.eventOf(r, c.name(), uri)}
+	}
+	return &plugin.Record{
+		Event: &plugin.Event{Id: fmt.Sprintf("%s/%d", c.name(), first), Source: uri, Type: s.cfg.Type, Data: r.Value},
+		Poison: fmt.Sprintf("the record batch with the offsets %d to %d decompresses to more than %d MiB, a quarter of max_memory",
+			first, r.Offset, maxDecompressed()>>20),
+	}
 }
 
 func (s *source) Ack(_ context.Context, req *plugin.AckRequest) error {

@@ -8,14 +8,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kfake"
-	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
-	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"penstock/connect/internal/kafkatest"
 	"penstock/connect/internal/suite"
-	"penstock/connect/internal/systems"
 )
 
 // The first bytes of two requests: API key, version, and the high half of the correlation id.
@@ -24,41 +19,20 @@ const (
 	endTxnRequest = "\x00\x1a\x00\x05\x00\x00"
 )
 
-var asApp = kgo.SASL(plain.Auth{User: "app", Pass: "hunter2"}.AsMechanism())
-
 func startSystem(t *testing.T, config func(*brokers) suite.Map, lostRequest string) (*brokers, suite.System) {
-	systems.Only(t)
-	t.Parallel()
-	b, proxy := startBehindProxy(t, kfake.DataDir(t.TempDir()), kfake.EnableSASL(), kfake.Superuser("PLAIN", "app", "hunter2"))
-	admitKcat(b)
+	parallel(t)
+	b := topicIn(t, kafkatest.Start(t, kafkatest.Options{Proxy: true}), 3, "max.message.bytes=20000")
 	return b, suite.System{
-		Connector: "kafka", Config: config(b).With(loginAs("PLAIN", "hunter2")),
-		WrongCredentials: loginAs("PLAIN", "mistyped"), Denied: "SASL_AUTHENTICATION_FAILED",
-		Stop: b.stop, Start: func() { b.start(); admitKcat(b) }, LoseAnswer: func() { proxy.LoseAnswer(lostRequest) },
+		Connector: "kafka", Config: config(b).With(b.loginAs("PLAIN", kafkatest.User, kafkatest.Password)),
+		WrongCredentials: b.loginAs("PLAIN", kafkatest.User, "mistyped"), Denied: "SASL_AUTHENTICATION_FAILED",
+		Stop: b.Brokers[0].Stop, Start: func() { b.Brokers[0].Start(t); b.AwaitLeaders() },
+		LoseAnswer: func() { b.Proxy.LoseAnswer(lostRequest) },
 	}
-}
-
-// admitKcat advertises version 0 of SaslHandshake, as Kafka does. librdkafka requires that, but uses version 1.
-func admitKcat(b *brokers) {
-	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(b.ctx, b.client(asApp))
-	require.NoError(b.t, err)
-	for i, api := range versions.ApiKeys {
-		if api.ApiKey == kmsg.SASLHandshake.Int16() {
-			versions.ApiKeys[i].MinVersion = 0
-		}
-	}
-	b.ControlKey(kmsg.ApiVersions.Int16(), func(req kmsg.Request) (kmsg.Response, error, bool) {
-		b.KeepControl()
-		resp := req.ResponseKind().(*kmsg.ApiVersionsResponse)
-		resp.ApiKeys = versions.ApiKeys
-		return resp, nil, req.(*kmsg.ApiVersionsRequest).ClientSoftwareName == "librdkafka"
-	})
 }
 
 // kcat shares no code with the connector or the broker.
 func (b *brokers) kcat(stdin string, args ...string) (string, error) {
-	cmd := exec.CommandContext(b.ctx, "kcat", append(args, "-b", b.ListenAddrs()[0], "-t", topic, "-q",
-		"-X", "security.protocol=SASL_PLAINTEXT", "-X", "sasl.mechanism=PLAIN", "-X", "sasl.username=app", "-X", "sasl.password=hunter2")...)
+	cmd := exec.CommandContext(b.ctx, "kcat", append(args, "-b", b.Addr, "-t", b.Name, "-q")...)
 	cmd.Stdin = strings.NewReader(stdin)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -69,6 +43,7 @@ func (b *brokers) kcat(stdin string, args ...string) (string, error) {
 
 func TestSourcePassesTheFaultSuite(t *testing.T) {
 	b, system := startSystem(t, (*brokers).sourceConfig, fetchRequest)
+	system.Config["content_type"] = "application/json"
 	write := func(lines string) error {
 		_, err := b.kcat(lines, "-P", "-K", " ")
 		return err
@@ -88,10 +63,8 @@ func TestSourcePassesTheFaultSuite(t *testing.T) {
 
 func TestSinkPassesTheFaultSuite(t *testing.T) {
 	b, system := startSystem(t, (*brokers).sinkConfig, endTxnRequest)
-	_, err := kadm.NewClient(b.client(asApp)).AlterTopicConfigs(b.ctx, []kadm.AlterConfig{{Name: "max.message.bytes", Value: new("20000")}}, topic)
-	require.NoError(t, err)
 	suite.Sink{
-		System: system, Exact: true, Refused: suite.Map{"data": strings.Repeat("x", 20000)},
+		System: system, Exact: true, Refused: suite.Map{"data": noise(30000)},
 		IDs: func() (ids []string) {
 			headers, err := b.kcat("", "-C", "-e", "-f", `%h\n`, "-X", "isolation.level=read_committed")
 			require.NoError(t, err)
@@ -104,10 +77,9 @@ func TestSinkPassesTheFaultSuite(t *testing.T) {
 }
 
 func TestKafkaConformsToTheProtocol(t *testing.T) {
-	systems.Only(t)
 	b := startBrokers(t)
 	for p := range int32(3) {
-		b.produce(p, "1", "2", "3", "4")
+		b.Produce(p, "1", "2", "3", "4")
 	}
 	suite.Conform(t, "kafka", "source", b.sourceConfig())
 	suite.Conform(t, "kafka", "sink", b.sinkConfig())

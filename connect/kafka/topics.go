@@ -14,25 +14,33 @@ import (
 
 // Sizes of a record batch, in bytes.
 const (
-	minBatchBytes   = 512      // the client's minimum
-	maxBatchBytes   = 64 << 20 // the largest event
+	batchOverhead   = 128
+	maxBatchBytes   = 96 << 20 // above the largest event, and below the client's limit for a request
 	marksBatchBytes = 64 << 10
 )
 
 // prepareTopics creates the topic of the marks if necessary. It returns the size limit of the events' topic.
 func prepareTopics(ctx context.Context, client *kgo.Client, cfg sinkConfig) (maxBytes int, err error) {
 	admin := kadm.NewClient(client)
-	limit, err := topicSetting(ctx, admin, cfg.Topic, "max.message.bytes")
-	if err != nil {
+	if maxBytes, err = maxBytesOf(ctx, admin, cfg.Topic); err != nil {
 		return 0, err
-	}
-	if maxBytes, err = strconv.Atoi(limit); err != nil {
-		return 0, fmt.Errorf("read max.message.bytes of topic %s: %w", cfg.Topic, err)
 	}
 	if err = requireCompaction(ctx, admin, cfg.MarksTopic); errors.Is(err, kerr.UnknownTopicOrPartition) {
 		err = createMarksTopic(ctx, admin.CreateTopics, cfg.MarksTopic)
 	}
-	return min(max(maxBytes, minBatchBytes), maxBatchBytes), err
+	return maxBytes, err
+}
+
+func maxBytesOf(ctx context.Context, admin *kadm.Client, topic string) (int, error) {
+	limit, err := topicSetting(ctx, admin, topic, "max.message.bytes")
+	if err != nil {
+		return 0, err
+	}
+	n, err := strconv.Atoi(limit)
+	if err != nil {
+		return 0, fmt.Errorf("read max.message.bytes of topic %s: %w", topic, err)
+	}
+	return n, nil
 }
 
 // createFunc is CreateTopics or ValidateCreateTopics of kadm.Client.
@@ -44,7 +52,7 @@ func createMarksTopic(ctx context.Context, create createFunc, topic string) erro
 	const brokerDefault = -1
 	settings := map[string]*string{"cleanup.policy": new("compact"), "segment.ms": new("600000")}
 	resp, err := create(ctx, 1, brokerDefault, settings, topic)
-	if err = cmp.Or(err, resp.Error()); err != nil {
+	if err = cmp.Or(err, resp.Error()); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) { // another emitter was faster
 		return fmt.Errorf("create topic %s: %w", topic, err)
 	}
 	return nil
@@ -64,10 +72,17 @@ func topicSetting(ctx context.Context, admin *kadm.Client, topic, key string) (s
 	if err = cmp.Or(err, missing, described.Err); err != nil {
 		return "", fmt.Errorf("describe topic %s: %w", topic, err)
 	}
-	for _, setting := range described.Configs {
-		if setting.Key == key {
-			return setting.MaybeValue(), nil
-		}
+	if value := settingOf(described, key); value != "" {
+		return value, nil
 	}
 	return "", fmt.Errorf("describe topic %s: the broker does not report %s", topic, key)
+}
+
+func settingOf(described kadm.ResourceConfig, key string) string {
+	for _, setting := range described.Configs {
+		if setting.Key == key {
+			return setting.MaybeValue()
+		}
+	}
+	return ""
 }

@@ -5,6 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -12,70 +15,110 @@ import (
 	"penstock/plugin"
 )
 
-// cursor is the place of a source that keeps its offset in Penstock's log. It makes sure that no message is skipped.
+// cursor is the place of a source. It makes sure that no message is skipped. With a durable consumer, the server has
+// the place, and the cursor knows only the stream.
 type cursor struct {
-	stream   jetstream.Stream
-	config   sourceConfig
-	next     uint64 // the stream sequence to read, or 0 for the oldest
+	stream jetstream.Stream
+	config sourceConfig
+	at     checkpoint
+	// history counts the other histories into which an operator has let the source skip. Each has its own name in the
+	// offsets, because it uses the sequences again.
+	history  int
+	next     uint64 // the stream sequence to read
 	received uint64 // the last consumer sequence
 }
 
-// checkpoint identifies the message before the offset.
+// checkpoint says which history the offset belongs to.
 type checkpoint struct {
-	Stream string    `json:"stream"`
-	Time   time.Time `json:"time"`
+	Stream  string    `json:"stream"`
+	Created time.Time `json:"created,omitzero"` // of the stream
+	Time    time.Time `json:"time,omitzero"`    // of the message before the offset
 }
 
-var errReplaced = errors.New("the stream was created again or lost its newest messages; rename the source to read it from its start")
-
-// resume creates an ephemeral consumer at the committed offset.
-func (c *cursor) resume(ctx context.Context, req *plugin.OpenSourceRequest) (jetstream.Consumer, error) {
-	for _, offset := range req.Offsets {
-		if offset.Partition == c.config.Stream {
-			c.next = offset.Position
+// newCursor reports a gap unless the committed offset belongs to the stream's history, and nothing unread is removed.
+func newCursor(ctx context.Context, stream jetstream.Stream, config sourceConfig, req *plugin.OpenSourceRequest) (*cursor, error) {
+	c, info := &cursor{stream: stream, config: config}, stream.CachedInfo()
+	if len(req.Checkpoint) > 0 {
+		if err := json.Unmarshal(req.Checkpoint, &c.at); err != nil {
+			return nil, fmt.Errorf("decode the checkpoint: %w", err)
 		}
 	}
-	consumer := jetstream.ConsumerConfig{
-		Description: "penstock " + req.Instance.Key(), FilterSubjects: c.config.Subjects,
-		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: time.Minute,
+	if c.at.Stream != config.Stream {
+		c.at = checkpoint{Stream: config.Stream}
 	}
-	if c.next > 0 {
-		if err := c.checkSameStream(ctx, req.Checkpoint); err != nil {
-			return nil, err
-		}
-		consumer.DeliverPolicy, consumer.OptStartSeq = jetstream.DeliverByStartSequencePolicy, c.next
-	}
-	return c.stream.CreateConsumer(ctx, consumer)
-}
-
-func (c *cursor) checkSameStream(ctx context.Context, encoded []byte) error {
-	last := c.next - 1
-	if end := c.stream.CachedInfo().State.LastSeq; end < last {
-		return fmt.Errorf("sequence %d is committed, but the last is %d: %w", last, end, errReplaced)
-	}
-	var committed checkpoint
-	if len(encoded) > 0 {
-		if err := json.Unmarshal(encoded, &committed); err != nil {
-			return fmt.Errorf("decode the checkpoint: %w", err)
-		}
-	}
-	if committed.Stream != c.config.Stream {
-		return nil
-	}
-	m, err := c.stream.GetMsg(ctx, last)
-	switch {
-	case errors.Is(err, jetstream.ErrMsgNotFound):
-		return nil
+	c.findOffset(req.Offsets)
+	first := max(info.State.FirstSeq, 1)
+	switch sign, err := c.otherHistory(ctx, info); {
 	case err != nil:
-		return fmt.Errorf("get sequence %d: %w", last, err)
-	case !m.Time.Equal(committed.Time):
-		return fmt.Errorf("sequence %d is another message now: %w", last, errReplaced)
+		return nil, err
+	case sign != "" && !req.SkipGap:
+		return nil, plugin.Gap(fmt.Errorf("it was created again or restored: %s; messages that the source has not read may be "+
+			"missing; a skip reads the stream from its start", sign))
+	case sign != "":
+		slog.Warn("reading a stream with another history from its start", "sign", sign)
+		c.history, c.next, c.at.Time = c.history+1, first, time.Time{}
+	case c.next > 0 && c.next < first && !req.SkipGap && c.guardsStart():
+		return nil, removed(c.next, first)
+	case c.next < first:
+		c.next, c.at.Time = first, time.Time{}
 	}
-	return nil
+	c.at.Created = info.Created.UTC()
+	return c, nil
 }
 
-// advance moves past the arrivals, and gives their batch its offset and checkpoint.
-func (c *cursor) advance(ctx context.Context, arrivals []arrival, batch *plugin.SourceBatch) (err error) {
+// findOffset takes the offset of the latest history.
+func (c *cursor) findOffset(offsets []*plugin.Offset) {
+	for _, o := range offsets {
+		suffix, later := strings.CutPrefix(o.Partition, c.config.Stream+"@")
+		history, err := strconv.Atoi(suffix)
+		if !later {
+			history, err = 0, nil
+		}
+		if err == nil && (later || o.Partition == c.config.Stream) && history >= c.history && c.config.Consumer == "" {
+			c.history, c.next = history, o.Position
+		}
+	}
+}
+
+// otherHistory returns the sign that the offset belongs to another history, or "". It prefers the last message to the
+// stream's creation time, because a complete copy of the stream is as good. Without either, it adopts what it finds.
+func (c *cursor) otherHistory(ctx context.Context, info *jetstream.StreamInfo) (sign string, err error) {
+	if last := c.next - 1; c.next > 1 {
+		if info.State.LastSeq < last {
+			return fmt.Sprintf("sequence %d is committed, but the last is %d", last, info.State.LastSeq), nil
+		}
+		switch m, err := c.stream.GetMsg(ctx, last); {
+		case errors.Is(err, jetstream.ErrMsgNotFound):
+		case err != nil:
+			return "", fmt.Errorf("get sequence %d: %w", last, err)
+		case c.at.Time.IsZero():
+			c.at.Time = m.Time.UTC()
+		case m.Time.Equal(c.at.Time):
+			return "", nil
+		default:
+			return fmt.Sprintf("sequence %d is another message now", last), nil
+		}
+	}
+	if !c.at.Created.IsZero() && !c.at.Created.Equal(info.Created) {
+		return fmt.Sprintf("it dates from %s, not from %s", info.Created.UTC().Format(time.RFC3339), c.at.Created.Format(time.RFC3339)), nil
+	}
+	return "", nil
+}
+
+// consumer creates an ephemeral consumer at the offset, unless the source has a durable one.
+func (c *cursor) consumer(ctx context.Context, key string) (jetstream.Consumer, error) {
+	if c.config.Consumer != "" {
+		return c.stream.Consumer(ctx, c.config.Consumer)
+	}
+	return c.stream.CreateConsumer(ctx, jetstream.ConsumerConfig{
+		Description: "penstock " + key, FilterSubjects: c.config.Subjects,
+		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: time.Minute,
+		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: c.next,
+	})
+}
+
+// advance moves past the arrivals.
+func (c *cursor) advance(ctx context.Context, arrivals []arrival) error {
 	var firstGap uint64
 	for _, a := range arrivals {
 		seq := a.meta.Sequence
@@ -85,25 +128,36 @@ func (c *cursor) advance(ctx context.Context, arrivals []arrival, batch *plugin.
 		if firstGap == 0 && seq.Stream > c.next {
 			firstGap = c.next
 		}
-		c.received, c.next = seq.Consumer, seq.Stream+1
+		c.received, c.next, c.at.Time = seq.Consumer, seq.Stream+1, a.meta.Timestamp.UTC()
 	}
-	if err := c.checkGap(ctx, firstGap); err != nil {
-		return err
+	if firstGap == 0 || !c.guardsStart() {
+		return nil
 	}
-	batch.Offsets = []*plugin.Offset{{Partition: c.config.Stream, Position: c.next}}
-	batch.Checkpoint, err = json.Marshal(checkpoint{c.config.Stream, arrivals[len(arrivals)-1].meta.Timestamp.UTC()})
+	// A hole inside the stream is a deliberate deletion.
+	info, err := c.stream.Info(ctx)
+	if err == nil && info.State.FirstSeq > firstGap {
+		return removed(firstGap, info.State.FirstSeq)
+	}
 	return err
 }
 
-// checkGap fails if the stream's start has overtaken the source. A gap inside the stream is a deliberate deletion.
-// With a filter, nobody can tell whether the missing messages matched it.
-func (c *cursor) checkGap(ctx context.Context, missing uint64) error {
-	if missing == 0 || c.config.SkipMissing || len(c.config.Subjects) > 0 {
-		return nil
+// guardsStart reports whether it is a gap if the stream's start overtakes the source. With a filter, nobody can tell
+// whether the removed messages matched it.
+func (c *cursor) guardsStart() bool { return !c.config.SkipMissing && len(c.config.Subjects) == 0 }
+
+func removed(from, first uint64) error {
+	return plugin.Gap(fmt.Errorf("sequences %d to %d were removed before they were read", from, first-1))
+}
+
+// stamp gives a batch the cursor's checkpoint and offset.
+func (c *cursor) stamp(batch *plugin.SourceBatch) (err error) {
+	name := c.config.Stream
+	if c.history > 0 {
+		name += "@" + strconv.Itoa(c.history)
 	}
-	info, err := c.stream.Info(ctx)
-	if err == nil && info.State.FirstSeq > missing {
-		return fmt.Errorf("sequences %d to %d were removed before they were read; set skip_missing to go on", missing, info.State.FirstSeq-1)
+	if c.config.Consumer == "" {
+		batch.Offsets = []*plugin.Offset{{Partition: name, Position: c.next}}
 	}
+	batch.Checkpoint, err = json.Marshal(c.at)
 	return err
 }

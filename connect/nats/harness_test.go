@@ -3,11 +3,13 @@ package nats
 import (
 	"bufio"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -23,8 +25,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // server is a real nats-server with the stream S, which takes the subjects s.*.
 type server struct {
 	*suite.Process
-	t    *testing.T
-	addr string
+	t           *testing.T
+	addr        string
+	conf, store string // paths
 }
 
 func file(t *testing.T, content string) string {
@@ -35,9 +38,23 @@ func file(t *testing.T, content string) string {
 
 func newServer(t *testing.T, settings string) *server {
 	systems.Only(t)
-	addr := suite.FreeAddr(t)
-	conf := fmt.Sprintf("listen: %q\njetstream: {store_dir: %q, sync_interval: always}\n%s", addr, t.TempDir(), settings)
-	return &server{suite.NewProcess(t, suite.Binary(t, "nats-server"), "-c", file(t, conf)), t, addr}
+	addr, store := suite.FreeAddr(t), t.TempDir()
+	conf := file(t, fmt.Sprintf("listen: %q\njetstream: {store_dir: %q, sync_interval: always}\n%s", addr, store, settings))
+	return &server{suite.NewProcess(t, suite.Binary(t, "nats-server"), "-c", conf), t, addr, conf, store}
+}
+
+// reload replaces a text in the configuration of the running server.
+func (s *server) reload(old, replacement string) {
+	conf, err := os.ReadFile(s.conf)
+	require.NoError(s.t, err)
+	require.NoError(s.t, os.WriteFile(s.conf, []byte(strings.Replace(string(conf), old, replacement, 1)), 0o600))
+	s.Signal(syscall.SIGHUP)
+	suite.Eventually(s.t, "the reload", func() error {
+		if !strings.Contains(s.Log(), "Reloaded server configuration") {
+			return errors.New("it is not logged")
+		}
+		return nil
+	})
 }
 
 func startServer(t *testing.T, stream suite.Map) *server {

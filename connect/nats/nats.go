@@ -84,7 +84,7 @@ func (s settings) connect(ctx context.Context, check func(context.Context, *sess
 	}
 	options := []nats.Option{
 		nats.Name("penstock"), login, nats.Token(s.Token), nats.NoReconnect(),
-		nats.Timeout(requestTimeout / 2), nats.PingInterval(requestTimeout), nats.FlusherTimeout(requestTimeout),
+		nats.Timeout(requestTimeout / 2), nats.PingInterval(requestTimeout),
 		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // describe reports these errors
 	}
 	if tlsConfig != nil {
@@ -111,13 +111,15 @@ func (s settings) connect(ctx context.Context, check func(context.Context, *sess
 	return opened, nil
 }
 
-// try reports on connect, for a check.
-func (s settings) try(ctx context.Context, check func(context.Context, *session) error) []*plugin.Finding {
+// try reports on connect, for a check. It warns of the permission that it cannot test.
+func (s settings) try(ctx context.Context, check func(context.Context, *session) error, permission, why string) []*plugin.Finding {
 	opened, err := s.connect(ctx, check)
-	if err == nil {
-		opened.conn.Close()
+	findings := []*plugin.Finding{plugin.Checked("log in and inspect the stream", err)}
+	if err != nil {
+		return findings
 	}
-	return []*plugin.Finding{plugin.Checked("log in and inspect the stream", err)}
+	opened.conn.Close()
+	return append(findings, plugin.Warning(permission, errors.New("not tested, because "+why)))
 }
 
 // describe adds the connection's last error, because a missing permission otherwise looks like a timeout.
@@ -125,7 +127,7 @@ func (s *session) describe(action string, err error) error {
 	if err == nil {
 		return nil
 	}
-	if last := s.conn.LastError(); last != nil {
+	if last := s.conn.LastError(); last != nil && !plugin.IsGap(err) {
 		err = fmt.Errorf("%w, after %w", err, last)
 	}
 	return classify(fmt.Errorf("%s: %w", action, err))

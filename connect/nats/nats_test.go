@@ -12,45 +12,6 @@ import (
 	"penstock/plugin"
 )
 
-// readAfter opens a source after a committed batch, which may be nil, and reads one record.
-func (s *server) readAfter(committed *plugin.SourceBatch, config suite.Map) (*plugin.SourceBatch, error) {
-	source, err := Source{}.Open(s.t.Context(), &plugin.OpenSourceRequest{
-		Instance: suite.Instance(s.t, s.config(config)), Checkpoint: committed.GetCheckpoint(), Offsets: committed.GetOffsets(),
-	})
-	if err != nil {
-		return nil, err
-	}
-	defer source.Close()
-	return source.Read(s.t.Context(), &plugin.ReadRequest{MaxRecords: 1, MaxBytes: 1 << 20, MaxWaitMs: 60_000})
-}
-
-func TestSourceSkipsNothingSilently(t *testing.T) {
-	s := startServer(t, suite.Map{"max_msgs": 2})
-	read := func(committed *plugin.SourceBatch, config suite.Map, want string) *plugin.SourceBatch {
-		batch, err := s.readAfter(committed, config)
-		require.NoError(t, err)
-		require.Equal(t, want, string(batch.Records[0].Event.Data))
-		return batch
-	}
-	s.must("s.a", "1")
-	first := read(nil, nil, "1")
-	s.must("s.a", "2", "3", "4")
-	s.must("s.b", "5")
-	_, err := s.readAfter(first, nil)
-	require.ErrorContains(t, err, "sequences 2 to 3 were removed")
-	read(first, suite.Map{"skip_missing": true}, "4")
-	read(first, suite.Map{"subjects": []string{"s.b"}}, "5")
-
-	s.must("$JS.API.STREAM.DELETE.S", "")
-	s.createStream(nil)
-	_, err = s.readAfter(first, nil)
-	require.ErrorIs(t, err, errReplaced)
-	s.must("s.a", "6", "7")
-	_, err = s.readAfter(first, nil)
-	require.ErrorIs(t, err, errReplaced)
-	require.NotEqual(t, first.Records[0].Event.Id, read(nil, nil, "6").Records[0].Event.Id)
-}
-
 func TestSinkDropsARepeatButNotAReplayJob(t *testing.T) {
 	s := startServer(t, nil)
 	sink := suite.OpenSink(t, Sink{}, suite.Instance(t, s.config(suite.Map{"subject": "s.a"})))
@@ -61,6 +22,23 @@ func TestSinkDropsARepeatButNotAReplayJob(t *testing.T) {
 	batch.Job = "job"
 	require.Equal(t, "delivered poison delivered", suite.Deliver(t, sink, batch))
 	require.Equal(t, []string{"1", "3", "1", "3"}, s.ids())
+}
+
+func TestX03ARaisedMaxPayloadIsNoticed(t *testing.T) {
+	s := newServer(t, "authorization: {user: app, password: hunter2, timeout: 30}\nmax_payload: 10000")
+	s.start()
+	s.createStream(nil)
+	sink := suite.OpenSink(t, Sink{}, suite.Instance(t, s.config(suite.Map{"subject": "s.a"})))
+	batch := suite.Batch(1, `"`+strings.Repeat("x", 20000)+`"`, "2")
+	require.Equal(t, "poison delivered", suite.Deliver(t, sink, batch))
+	s.reload("max_payload: 10000", "max_payload: 30000")
+	require.Equal(t, "delivered already_there", suite.Deliver(t, sink, batch))
+}
+
+func TestX05CheckSaysThatItHasNotTriedToPublish(t *testing.T) {
+	s := startServer(t, nil)
+	findings := Sink{}.Check(t.Context(), suite.Instance(t, s.config(suite.Map{"subject": "s.a"})))
+	require.True(t, findings[len(findings)-1].Warning)
 }
 
 func TestCheckNamesTheSettingToChange(t *testing.T) {

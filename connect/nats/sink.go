@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"penstock/connect/internal/binding"
 	"penstock/connect/internal/config"
 	"penstock/connect/internal/queue"
 	"penstock/plugin"
@@ -57,7 +58,9 @@ func (c sinkConfig) check(ctx context.Context, s *session) error {
 // Describe implements plugin.Checker.
 func (Sink) Describe(in *plugin.Instance) (*plugin.Description, error) {
 	c, err := parseSink(in)
-	return &plugin.Description{Exactness: plugin.ExactnessDedup, DedupWindowMs: uint64(time.Duration(c.DuplicateWindow).Milliseconds())}, err
+	return &plugin.Description{
+		Exactness: plugin.ExactnessDedup, DedupWindowMs: uint64(time.Duration(c.DuplicateWindow).Milliseconds()), JoinsBatches: true,
+	}, err
 }
 
 // Check implements plugin.Checker.
@@ -66,7 +69,7 @@ func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
-	return c.try(ctx, c.check)
+	return c.try(ctx, c.check, "permission to publish", "subscribers would get the message")
 }
 
 // Open fails if the stream's duplicate window is shorter than the declared one.
@@ -89,6 +92,7 @@ type sink struct {
 
 	mu      sync.Mutex
 	session *session
+	retired *session // the one before, which running attempts may still use
 }
 
 func (s *sink) connected(ctx context.Context) (*session, error) {
@@ -107,24 +111,54 @@ func (s *sink) connected(ctx context.Context) (*session, error) {
 	return s.session, nil
 }
 
+// refresh returns a session with the server's present max_payload, which a client learns only when it connects.
+func (s *sink) refresh(ctx context.Context) (*session, error) {
+	opened, err := s.config.connect(ctx, s.config.check)
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if opened.conn.MaxPayload() == s.session.conn.MaxPayload() {
+		opened.conn.Close()
+		return s.session, nil
+	}
+	if s.retired != nil {
+		s.retired.conn.Close()
+	}
+	s.retired, s.session = s.session, opened
+	return opened, nil
+}
+
 func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
 	current, err := s.connected(ctx)
 	if err != nil {
 		return nil, err
 	}
+	refreshed := sync.OnceValues(func() (*session, error) { return s.refresh(ctx) })
 	send := func(ctx context.Context, messages []*queue.Message) error {
-		return s.publish(ctx, current, messages[0])
+		m := messages[0]
+		if err := s.publish(ctx, current, m); !errors.Is(err, nats.ErrMaxPayload) {
+			return err
+		}
+		fresh, err := refreshed()
+		if err == nil {
+			err = s.publish(ctx, fresh, m)
+		}
+		if errors.Is(err, nats.ErrMaxPayload) {
+			m.Result, err = plugin.Failed(plugin.ClassPoison, fmt.Errorf("%d bytes: %w", len(m.Body), err)), nil
+		}
+		return err
 	}
 	return queue.Sender{Key: s.key, MaxMessages: 1, Concurrency: maxRequests, Send: send}.Deliver(ctx, batch), nil
 }
 
+// publish has no time limit but that of the attempt, which an operator can raise for a slow link.
 func (s *sink) publish(ctx context.Context, to *session, m *queue.Message) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	msg := &nats.Msg{Subject: s.config.Subject, Data: m.Body, Header: nats.Header{"Content-Type": {"application/cloudevents+json"}}}
+	msg := &nats.Msg{Subject: s.config.Subject, Data: m.Body, Header: nats.Header{"Content-Type": {binding.StructuredType}}}
 	ack, err := to.js.PublishMsg(ctx, msg, jetstream.WithMsgID(m.DedupID), jetstream.WithExpectStream(s.config.Stream))
 	switch {
-	case errors.Is(err, nats.ErrMaxPayload), errors.Is(err, errTooLarge):
+	case errors.Is(err, errTooLarge):
 		m.Result = plugin.Failed(plugin.ClassPoison, fmt.Errorf("publish %d bytes: %w", len(m.Body), err))
 	case err != nil:
 		return to.describe("publish to "+s.config.Subject, err)
@@ -137,6 +171,9 @@ func (s *sink) publish(ctx context.Context, to *session, m *queue.Message) error
 }
 
 func (s *sink) Close() error {
+	if s.retired != nil {
+		s.retired.conn.Close()
+	}
 	s.session.conn.Close()
 	return nil
 }

@@ -1,18 +1,16 @@
 package nats
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
-	"strings"
-	"time"
+	"sync"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
 
+	"penstock/connect/internal/binding"
 	"penstock/connect/internal/queue"
 	"penstock/plugin"
 )
@@ -22,23 +20,22 @@ type Source struct{}
 
 type sourceConfig struct {
 	settings
+	binding.Settings
 	Subjects    []string `json:"subjects"`
 	SkipMissing bool     `json:"skip_missing"`
 	Consumer    string   `json:"consumer"`
-	Type        string   `json:"type"`
-	ContentType string   `json:"content_type"`
 	Headers     bool     `json:"headers"`
 }
 
 func parseSource(in *plugin.Instance) (sourceConfig, error) {
-	c := sourceConfig{Type: "nats.message", ContentType: "application/json"}
+	c := sourceConfig{Settings: binding.Settings{Type: "nats.message"}}
 	if err := in.DecodeConfig(&c); err != nil {
 		return c, err
 	}
 	if c.Consumer != "" && (len(c.Subjects) > 0 || c.SkipMissing) {
 		return c, errors.New("subjects and skip_missing do not apply with consumer, because the consumer selects the messages")
 	}
-	return c, c.validate()
+	return c, errors.Join(c.validate(), c.Validate())
 }
 
 // check refuses the settings under which the server could drop a message before it is committed.
@@ -60,23 +57,6 @@ func (c sourceConfig) check(ctx context.Context, s *session) error {
 	return nil
 }
 
-// eventOf leaves validation to the node, which keeps an unusable message as poison.
-func (c sourceConfig) eventOf(m jetstream.Msg, meta *jetstream.MsgMetadata) *plugin.Event {
-	valid := func(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
-	header := func(name string) string { return valid(m.Headers().Get(name)) }
-	e := &plugin.Event{
-		// A stream that is created again uses the same sequences, so the id includes the time.
-		Id:     fmt.Sprintf("%d-%d", meta.Sequence.Stream, meta.Timestamp.UnixNano()),
-		Source: "/nats/" + url.PathEscape(c.Stream), Subject: valid(m.Subject()), Time: meta.Timestamp.UTC().Format(time.RFC3339Nano),
-		Type: cmp.Or(header("ce-type"), c.Type), DataSchema: header("ce-dataschema"),
-		DataContentType: cmp.Or(header("Content-Type"), c.ContentType), Data: m.Data(),
-	}
-	if c.Headers && len(m.Headers()) > 0 {
-		e.Extensions = []*plugin.Extension{{Name: "natsheaders", Value: url.Values(m.Headers()).Encode()}}
-	}
-	return e
-}
-
 // Describe implements plugin.Checker.
 func (Source) Describe(in *plugin.Instance) (*plugin.Description, error) {
 	_, err := parseSource(in)
@@ -89,7 +69,7 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
-	return c.try(ctx, c.check)
+	return c.try(ctx, c.check, "permission to read", "pulling would take messages")
 }
 
 // Cleanup does nothing, because an ephemeral consumer expires, and a durable one belongs to the user.
@@ -107,7 +87,8 @@ func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.S
 	}
 	life, stop := context.WithCancelCause(context.Background())
 	s := &source{session: opened, config: c, inbox: queue.NewInbox[arrival](life), stop: stop}
-	if err := s.consume(ctx, req); err != nil {
+	if err := s.consume(ctx, life, req); err != nil {
+		stop(nil)
 		defer s.conn.Close()
 		return nil, s.describe("read stream "+c.Stream, err)
 	}
@@ -116,49 +97,49 @@ func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.S
 
 type source struct {
 	*session
-	config    sourceConfig
-	cursor    *cursor // nil with a durable consumer
-	inbox     queue.Inbox[arrival]
-	stop      context.CancelCauseFunc
-	consuming jetstream.ConsumeContext
+	config  sourceConfig
+	cursor  *cursor
+	stamped bool // a batch has had the cursor's checkpoint
+	inbox   queue.Inbox[arrival]
+	stop    context.CancelCauseFunc
+	pulling sync.WaitGroup
 }
 
 type arrival struct {
-	meta       *jetstream.MsgMetadata
+	meta       *nats.MsgMetadata
 	ackSubject string
 }
 
-func (s *source) consume(ctx context.Context, req *plugin.OpenSourceRequest) (err error) {
+// consume fills the inbox until life ends.
+func (s *source) consume(ctx, life context.Context, req *plugin.OpenSourceRequest) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	s.conn.SetClosedHandler(func(*nats.Conn) { s.stop(nats.ErrConnectionClosed) })
-	var consumer jetstream.Consumer
-	if s.config.Consumer != "" {
-		consumer, err = s.stream.Consumer(ctx, s.config.Consumer)
-	} else {
-		s.cursor = &cursor{stream: s.stream, config: s.config}
-		consumer, err = s.cursor.resume(ctx, req)
-	}
-	if err != nil {
+	if s.cursor, err = newCursor(ctx, s.stream, s.config, req); err != nil {
 		return err
 	}
-	// The client asks for half of this at a time, which must exceed the largest message.
-	prefetch := jetstream.PullMaxBytes(2*s.conn.MaxPayload() + 1<<20)
-	s.consuming, err = consumer.Consume(s.receive, prefetch,
-		jetstream.ConsumeErrHandler(func(_ jetstream.ConsumeContext, err error) { s.stop(err) }))
+	consumer, err := s.cursor.consumer(ctx, req.Instance.Key())
+	if err == nil {
+		s.pulling.Go(func() { s.stop(puller{s.conn, consumer, s.receive}.run(life)) })
+	}
 	return err
 }
 
-func (s *source) receive(m jetstream.Msg) {
+func (s *source) receive(m *nats.Msg) error {
 	meta, err := m.Metadata()
-	if err != nil {
-		s.stop(err)
-		return
+	if err == nil {
+		s.inbox.Put(s.config.eventOf(m, meta), arrival{meta, m.Reply})
 	}
-	s.inbox.Put(s.config.eventOf(m, meta), arrival{meta, m.Reply()})
+	return err
 }
 
+// Read first returns the place alone, so that even a source that has read nothing notices a later gap.
 func (s *source) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
+	if !s.stamped {
+		s.stamped = true
+		batch := &plugin.SourceBatch{}
+		return batch, s.cursor.stamp(batch)
+	}
 	action := "read stream " + s.config.Stream
 	records, arrivals, err := s.inbox.Take(ctx, req)
 	if len(records) == 0 {
@@ -166,8 +147,11 @@ func (s *source) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 	}
 	plugin.SetGauge("lag_messages", float64(arrivals[len(arrivals)-1].meta.NumPending))
 	batch := &plugin.SourceBatch{Records: records}
-	if s.cursor != nil {
-		return batch, s.describe(action, s.cursor.advance(ctx, arrivals, batch))
+	if s.config.Consumer == "" {
+		if err := s.cursor.advance(ctx, arrivals); err != nil {
+			return nil, s.describe(action, err)
+		}
+		return batch, s.cursor.stamp(batch)
 	}
 	var subjects []string
 	for _, a := range arrivals {
@@ -194,7 +178,7 @@ func (s *source) Ack(ctx context.Context, req *plugin.AckRequest) error {
 
 func (s *source) Close() error {
 	s.stop(nil)
-	s.consuming.Stop()
 	s.conn.Close()
+	s.pulling.Wait()
 	return nil
 }

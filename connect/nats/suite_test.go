@@ -24,7 +24,7 @@ func (s *server) sourceSuite(config suite.Map, lostRequest string) suite.Source 
 		return err
 	}
 	return suite.Source{
-		System: s.system(config, lostRequest),
+		System: s.system(suite.Map{"content_type": "application/json"}.With(config), lostRequest),
 		Write: func(numbers []int) error {
 			var bodies []string
 			for _, n := range numbers {

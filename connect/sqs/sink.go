@@ -47,7 +47,7 @@ func parseSink(in *plugin.Instance) (c sinkConfig, err error) {
 // Describe declares no exactness even for a FIFO queue, because an outage easily outlasts its five minutes of dedup.
 func (Sink) Describe(in *plugin.Instance) (*plugin.Description, error) {
 	_, err := parseSink(in)
-	return &plugin.Description{Exactness: plugin.ExactnessNone}, err
+	return &plugin.Description{Exactness: plugin.ExactnessNone, JoinsBatches: true}, err
 }
 
 // Check implements plugin.Checker.
@@ -56,7 +56,7 @@ func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
-	return c.check(ctx)
+	return c.check(ctx, "sqs:SendMessage")
 }
 
 // Open implements plugin.SinkConnector.
@@ -106,6 +106,11 @@ func (s *sink) send(ctx context.Context, messages []*queue.Message) error {
 	if _, tooLong := errors.AsType[*types.BatchRequestTooLong](err); tooLong && len(messages) == 1 {
 		messages[0].Result = plugin.Failed(plugin.ClassPoison, s.describe("send to", err))
 		return nil
+	} else if tooLong { // the server's limit is lower than Amazon's
+		if err := s.send(ctx, messages[:len(messages)/2]); err != nil {
+			return err
+		}
+		return s.send(ctx, messages[len(messages)/2:])
 	}
 	if err != nil {
 		return s.describe("send to", err)

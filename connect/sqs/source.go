@@ -4,10 +4,14 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +20,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"golang.org/x/sync/errgroup"
 
+	"penstock/connect/internal/binding"
 	"penstock/connect/internal/config"
 	"penstock/connect/internal/queue"
 	"penstock/plugin"
@@ -33,15 +38,14 @@ type Source struct{}
 
 type sourceConfig struct {
 	settings
-	Type        string          `json:"type"`
-	ContentType string          `json:"content_type"`
-	Attributes  bool            `json:"attributes"`
-	Receivers   int             `json:"receivers"`
-	WaitTime    config.Duration `json:"wait_time"`
+	binding.Settings
+	Attributes bool            `json:"attributes"`
+	Receivers  int             `json:"receivers"`
+	WaitTime   config.Duration `json:"wait_time"`
 }
 
 func parseSource(in *plugin.Instance) (sourceConfig, error) {
-	c := sourceConfig{Type: "sqs.message", ContentType: "application/json", Receivers: 4, WaitTime: config.Duration(maxWaitTime)}
+	c := sourceConfig{Settings: binding.Settings{Type: "sqs.message"}, Receivers: 4, WaitTime: config.Duration(maxWaitTime)}
 	if err := in.DecodeConfig(&c); err != nil {
 		return c, err
 	}
@@ -51,28 +55,33 @@ func parseSource(in *plugin.Instance) (sourceConfig, error) {
 	if wait := time.Duration(c.WaitTime); wait < time.Second || wait > maxWaitTime {
 		return c, fmt.Errorf("wait_time must be from 1s to %s", maxWaitTime)
 	}
-	return c, c.validate()
+	return c, errors.Join(c.validate(), c.Settings.Validate())
 }
 
 // eventOf leaves validation to the node, which keeps an unusable message as poison.
 func (c sourceConfig) eventOf(m types.Message) *plugin.Event {
-	attributes := url.Values{}
-	for name, a := range m.MessageAttributes {
-		attributes.Set(name, cmp.Or(aws.ToString(a.StringValue), base64.StdEncoding.EncodeToString(a.BinaryValue)))
+	attributes, message := url.Values{}, binding.Message{Data: append([]byte{}, aws.ToString(m.Body)...)}
+	for _, name := range slices.Sorted(maps.Keys(m.MessageAttributes)) {
+		a := m.MessageAttributes[name]
+		value := cmp.Or(aws.ToString(a.StringValue), base64.StdEncoding.EncodeToString(a.BinaryValue))
+		attributes.Set(name, value)
+		if attribute, ok := strings.CutPrefix(strings.ToLower(name), "ce-"); ok {
+			message.Attributes = append(message.Attributes, &plugin.Extension{Name: attribute, Value: value})
+		} else if strings.EqualFold(name, "Content-Type") {
+			message.ContentType = value
+		}
 	}
-	e := &plugin.Event{
-		Id: aws.ToString(m.MessageId), Source: c.QueueURL,
-		Type: cmp.Or(attributes.Get("ce-type"), c.Type), DataSchema: attributes.Get("ce-dataschema"),
-		DataContentType: cmp.Or(attributes.Get("Content-Type"), c.ContentType), Data: []byte(aws.ToString(m.Body)),
-	}
+	e := &plugin.Event{Id: aws.ToString(m.MessageId), Source: c.QueueURL}
 	if ms, err := strconv.ParseInt(m.Attributes["SentTimestamp"], 10, 64); err == nil {
 		e.Time = time.UnixMilli(ms).UTC().Format(time.RFC3339Nano)
 	}
+	message, _, _ = c.Unwrap(message)
+	c.Fill(e, message)
 	if group := m.Attributes["MessageGroupId"]; group != "" {
-		e.Extensions = append(e.Extensions, &plugin.Extension{Name: "partitionkey", Value: group})
+		binding.Set(e, "partitionkey", group)
 	}
 	if c.Attributes && len(attributes) > 0 {
-		e.Extensions = append(e.Extensions, &plugin.Extension{Name: "sqsattributes", Value: attributes.Encode()})
+		binding.Set(e, "sqsattributes", attributes.Encode())
 	}
 	return e
 }
@@ -89,13 +98,19 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
-	return c.check(ctx)
+	return c.check(ctx, "sqs:ReceiveMessage and sqs:DeleteMessage")
 }
 
 // Cleanup does nothing, because the source creates nothing upstream.
 func (Source) Cleanup(context.Context, *plugin.Instance) error { return nil }
 
-// Open needs no checkpoint, because the queue keeps every message that is not deleted.
+// checkpoint identifies the queue. It has no position, because the queue keeps every message that is not deleted.
+type checkpoint struct {
+	URL     string `json:"queue_url"`
+	Created string `json:"created"`
+}
+
+// Open reports a gap if the queue was created again.
 func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.Source, error) {
 	c, err := parseSource(req.Instance)
 	if err != nil {
@@ -106,12 +121,20 @@ func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.S
 		return nil, err
 	}
 	s := &source{client: opened, config: c}
-	if err := s.measureLag(ctx); err != nil {
+	if len(req.Checkpoint) > 0 && !req.SkipGap {
+		if err := json.Unmarshal(req.Checkpoint, &s.queue); err != nil {
+			return nil, fmt.Errorf("decode the checkpoint: %w", err)
+		}
+	}
+	if err := s.look(ctx); err != nil {
+		return nil, err
+	}
+	if s.firstBatch, err = json.Marshal(s.queue); err != nil {
 		return nil, err
 	}
 	life, stop := context.WithCancelCause(context.Background())
 	s.inbox, s.stop = queue.NewInbox[string](life), stop
-	s.running.Go(func() { s.watchLag(life) })
+	s.running.Go(func() { s.watch(life) })
 	for range c.Receivers {
 		s.running.Go(func() {
 			for life.Err() == nil {
@@ -130,25 +153,37 @@ type source struct {
 	inbox   queue.Inbox[string] // with receipt handles
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
+
+	queue      checkpoint // only look uses it
+	firstBatch []byte     // its checkpoint, until Read has returned it
 }
 
-func (s *source) measureLag(ctx context.Context) error {
+// look measures the lag, and makes sure that the queue is still the same.
+func (s *source) look(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lagInterval)
 	defer cancel()
-	n, err := s.length(ctx)
-	if err == nil {
-		plugin.SetGauge("lag_messages", n)
+	now, err := s.inspect(ctx)
+	if err != nil {
+		return err
 	}
-	return err
+	if s.queue.URL == s.url && s.queue.Created != now.created {
+		return plugin.Gap(fmt.Errorf("queue %s was created again, so the messages that the old one still had are missing: "+
+			"its CreatedTimestamp is %s, not %s", s.url, now.created, s.queue.Created))
+	}
+	s.queue = checkpoint{s.url, now.created}
+	plugin.SetGauge("lag_messages", now.length)
+	return nil
 }
 
-func (s *source) watchLag(ctx context.Context) {
+func (s *source) watch(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(lagInterval):
-			_ = s.measureLag(ctx) // the receivers report an outage
+			if err := s.look(ctx); plugin.IsGap(err) { // the receivers report an outage
+				s.stop(err)
+			}
 		}
 	}
 }
@@ -171,6 +206,10 @@ func (s *source) receive(ctx context.Context) error {
 }
 
 func (s *source) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
+	if first := s.firstBatch; first != nil {
+		s.firstBatch = nil
+		return &plugin.SourceBatch{Checkpoint: first}, nil
+	}
 	records, handles, err := s.inbox.Take(ctx, req)
 	if len(records) == 0 {
 		return nil, err

@@ -50,12 +50,17 @@ func (s settings) newClient(ctx context.Context) (client, error) {
 	return client{sdk.NewFromConfig(c), s.QueueURL}, nil
 }
 
-func (s settings) check(ctx context.Context) []*plugin.Finding {
+// check warns of the actions that it cannot test.
+func (s settings) check(ctx context.Context, actions string) []*plugin.Finding {
 	c, err := s.newClient(ctx)
 	if err == nil {
-		_, err = c.length(ctx)
+		_, err = c.inspect(ctx)
 	}
-	return []*plugin.Finding{plugin.Checked("log in and inspect the queue", err)}
+	findings := []*plugin.Finding{plugin.Checked("log in and inspect the queue", err)}
+	if err != nil {
+		return findings
+	}
+	return append(findings, plugin.Warning("permission for "+actions, errors.New("not tested, because that would change the queue")))
 }
 
 // client works with one queue.
@@ -64,14 +69,20 @@ type client struct {
 	url string
 }
 
-// length returns the approximate number of visible messages.
-func (c client) length(ctx context.Context) (float64, error) {
-	const name = types.QueueAttributeNameApproximateNumberOfMessages
-	out, err := c.api.GetQueueAttributes(ctx, &sdk.GetQueueAttributesInput{QueueUrl: &c.url, AttributeNames: []types.QueueAttributeName{name}})
+// state has attributes of a queue.
+type state struct {
+	length  float64 // the approximate number of visible messages
+	created string  // in seconds since 1970
+}
+
+func (c client) inspect(ctx context.Context) (state, error) {
+	const length, created = types.QueueAttributeNameApproximateNumberOfMessages, types.QueueAttributeNameCreatedTimestamp
+	out, err := c.api.GetQueueAttributes(ctx, &sdk.GetQueueAttributesInput{QueueUrl: &c.url, AttributeNames: []types.QueueAttributeName{length, created}})
 	if err != nil {
-		return 0, c.describe("get the attributes of", err)
+		return state{}, c.describe("get the attributes of", err)
 	}
-	return strconv.ParseFloat(out.Attributes[string(name)], 64)
+	n, err := strconv.ParseFloat(out.Attributes[string(length)], 64)
+	return state{n, out.Attributes[string(created)]}, err
 }
 
 // describe adds the queue and the class.

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/sqs/types"
 	"github.com/stretchr/testify/require"
 
 	"penstock/connect/internal/suite"
+	"penstock/plugin"
 )
 
 // shortPolls is needed because kumo notices an expired visibility timeout only at the start of a poll.
@@ -32,7 +34,7 @@ func (s *server) system(config suite.Map, lostRequests ...string) suite.System {
 func TestSourcePassesTheFaultSuite(t *testing.T) {
 	s := startServer(t, "q")
 	suite.Source{
-		System: s.system(shortPolls, "ReceiveMessage", "DeleteMessageBatch"), Redelivers: true,
+		System: s.system(shortPolls.With(suite.Map{"content_type": "application/json"}), "ReceiveMessage", "DeleteMessageBatch"), Redelivers: true,
 		Write: func(numbers []int) (err error) {
 			for _, n := range numbers {
 				err = errors.Join(err, s.send(fmt.Sprintf(`{"n":%d}`, n)))
@@ -96,4 +98,35 @@ func TestAMessageKeepsItsGroupTimeAndAttributes(t *testing.T) {
 	})
 	require.Equal(t, []string{"paid", "g", "1970-01-01T00:00:01.5Z", "b=YWJj&ce-type=paid"},
 		[]string{e.Type, e.OrderKey(), e.Time, e.Extension("sqsattributes")})
+}
+
+func TestQ17SourceReadsWhatTheSinkWrites(t *testing.T) {
+	sent := suite.Batch(7, `{"n":1}`).Deliveries[0].Event
+	sent.Extensions = []*plugin.Extension{{Name: "tenant", Value: "acme"}}
+	body, err := sent.AppendJSON(nil)
+	require.NoError(t, err)
+	e := sourceConfig{}.eventOf(types.Message{MessageId: new("m"), Body: new(string(body))})
+	require.Equal(t, []string{"m", "7", "test", "acme", `{"n":1}`}, []string{e.Id, e.Extension("producerid"), e.Type, e.Extension("tenant"), string(e.Data)})
+}
+
+func TestX12ARecreatedQueueIsAGap(t *testing.T) {
+	s := startServer(t, "q")
+	req := &plugin.OpenSourceRequest{Instance: suite.Instance(t, s.config(shortPolls))}
+	commitFirstBatch := func() error {
+		source, err := Source{}.Open(t.Context(), req)
+		if err != nil {
+			return err
+		}
+		defer source.Close()
+		batch, err := source.Read(t.Context(), &plugin.ReadRequest{MaxRecords: 1, MaxBytes: 1, MaxWaitMs: 1})
+		req.Checkpoint, req.SkipGap = batch.GetCheckpoint(), false
+		return err
+	}
+	require.NoError(t, errors.Join(commitFirstBatch(), commitFirstBatch()))
+	require.NoError(t, s.call(t.Context(), "DeleteQueue", nil, new(any)))
+	time.Sleep(time.Second) // the unit of CreatedTimestamp; Amazon makes a client wait for a minute
+	require.NoError(t, s.call(t.Context(), "CreateQueue", suite.Map{"QueueName": "q"}, new(any)))
+	require.True(t, plugin.IsGap(commitFirstBatch()))
+	req.SkipGap = true
+	require.NoError(t, errors.Join(commitFirstBatch(), commitFirstBatch()))
 }

@@ -5,20 +5,17 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"penstock/connect/internal/kafkatest"
 	"penstock/connect/internal/s3test"
 	"penstock/connect/internal/suite"
 	"penstock/connect/internal/systems"
 )
 
 const (
-	topic       = "orders"
-	schemaV2    = "urn:orders:2"
-	perProduce  = 2000
-	brokerCount = 3
+	schemaV2   = "urn:orders:2"
+	perProduce = 2000
 )
 
 // orders produces records, and keeps the count and the sums of the acknowledged ones.
@@ -36,7 +33,7 @@ func (o *orders) produce() {
 	for range perProduce {
 		o.count++
 		amount := float64(o.count)
-		r, data := &kgo.Record{Topic: topic, Partition: int32(o.count % o.partitions)}, suite.Map{}
+		r, data := &kgo.Record{Partition: int32(o.count % o.partitions)}, suite.Map{}
 		if o.v2 {
 			amount += 0.5
 			o.items += o.count % 7
@@ -53,28 +50,20 @@ func (o *orders) produce() {
 // The source joins no consumer group. So its rebalances are moved partitions, new partitions and a new owner.
 func TestParquetHasTheCountAndSumsOfTheTopic(t *testing.T) {
 	systems.Only(t)
-	brokers, err := kfake.NewCluster(kfake.NumBrokers(brokerCount), kfake.SeedTopics(3, topic))
-	require.NoError(t, err)
-	t.Cleanup(brokers.Close)
-	connect := func() *kgo.Client {
-		client, err := kgo.NewClient(kgo.SeedBrokers(brokers.ListenAddrs()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-		require.NoError(t, err)
-		t.Cleanup(client.Close)
-		return client
-	}
+	topic := kafkatest.Start(t, kafkatest.Options{Brokers: 2}).NewTopic(t, 3)
 	bucket, c := s3test.New(t), suite.StartCluster(t)
 	channel := suite.Map{
 		"schema":   suite.Schema(suite.Map{"amount": "integer"}),
-		"sources":  []suite.Map{c.Source("kafka", suite.Map{"brokers": brokers.ListenAddrs(), "topics": []string{topic}})},
+		"sources":  []suite.Map{c.Source("kafka", suite.Map{"brokers": []string{topic.Addr}, "topics": []string{topic.Name}})},
 		"emitters": []suite.Map{c.Emitter("s3", s3test.Config(bucket.Addr, "parquet"))},
 	}
 	c.Apply(channel)
 
-	o := &orders{t: t, client: connect(), partitions: 3}
+	o := &orders{t: t, client: topic.Client(), partitions: 3}
 	for _, change := range []func(){
 		func() {
 			for p := range int32(o.partitions) {
-				require.NoError(t, brokers.MoveTopicPartition(topic, p, (brokers.LeaderFor(topic, p)+1)%brokerCount))
+				topic.Move(p, 1)
 			}
 		},
 		func() {
@@ -82,8 +71,8 @@ func TestParquetHasTheCountAndSumsOfTheTopic(t *testing.T) {
 			o.v2 = true
 		},
 		func() {
-			_, err := kadm.NewClient(o.client).CreatePartitions(t.Context(), 2, topic)
-			require.NoError(t, err)
+			topic.AddPartition()
+			topic.AddPartition()
 			o.partitions += 2
 		},
 		func() { c.KillSourceOwner(func() { o.produce(); c.WaitAccepted(o.count) }) },
@@ -93,7 +82,7 @@ func TestParquetHasTheCountAndSumsOfTheTopic(t *testing.T) {
 		c.WaitAccepted(o.count)
 		o.produce()
 		change()
-		o.client = connect() // knows the new layout at once
+		o.client = topic.Client() // knows the new layout at once
 	}
 	o.produce()
 	c.WaitDelivered(o.count)

@@ -110,6 +110,9 @@ func (p *Process) Stop() {
 	p.cmd = nil
 }
 
+// Signal sends a signal to the running process.
+func (p *Process) Signal(signal syscall.Signal) { require.NoError(p.t, p.cmd.Process.Signal(signal)) }
+
 // Log returns the output of all runs.
 func (p *Process) Log() string {
 	b, _ := os.ReadFile(p.log)

@@ -1,0 +1,256 @@
+package kafka
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"penstock/plugin"
+)
+
+// verifyAtOnce limits the partitions that one call verifies, and so its time and memory.
+const verifyAtOnce = 16
+
+// adopt takes a layout, and queues the partitions that the client does not fetch yet for verify.
+func (s *source) adopt(l *layout) error {
+	for _, topic := range slices.Sorted(maps.Keys(l.uris)) {
+		if err := s.adoptTopic(topic, l); err != nil {
+			return err
+		}
+	}
+	s.layout, s.unverified = l, nil
+	for _, p := range slices.SortedFunc(maps.Keys(l.partitions), comparePartitions) {
+		if s.cursors[p] == nil { // a new partition begins at 0, so a later start is a gap
+			s.cursors[p] = &cursor{partition: p}
+			if p.number < s.checkpoint.Initial[p.topic] {
+				s.cursors[p].next = l.partitions[p].start
+			}
+		}
+		if c := s.cursors[p]; !c.assigned {
+			s.unverified = append(s.unverified, c)
+		}
+	}
+	return nil
+}
+
+func (s *source) adoptTopic(topic string, l *layout) error {
+	before, known := s.checkpoint.URIs[topic]
+	switch {
+	case before == l.uris[topic]:
+		return nil
+	case known && !s.skipGap:
+		return plugin.Gap(fmt.Errorf("topic %s was created again or is in another cluster, so the unread records of the old one "+
+			"may be missing: the offsets belong to %s, not to %s; a skip reads the new topic from its start", topic, before, l.uris[topic]))
+	case known:
+		slog.Warn("reading another topic of the same name from its start", "topic", topic)
+		for p, c := range s.cursors {
+			if p.topic == topic {
+				s.startOver(c, l.partitions[p].start)
+			}
+		}
+	}
+	latest := s.cfg.Start == "latest"
+	for p := range s.cursors {
+		latest = latest && p.topic != topic
+	}
+	for p, err := range l.unavailable {
+		if p.topic == topic && latest { // its end at this moment is unknown
+			return err
+		} else if p.topic == topic {
+			s.checkpoint.Initial[topic] = max(s.checkpoint.Initial[topic], p.number+1)
+		}
+	}
+	for p, b := range l.partitions {
+		if p.topic != topic || s.cursors[p] != nil {
+			continue
+		}
+		if s.cursors[p] = (&cursor{partition: p, next: b.start}); latest {
+			s.cursors[p].next = b.end
+		}
+	}
+	s.checkpoint.URIs[topic] = l.uris[topic]
+	return nil
+}
+
+func (s *source) startOver(c *cursor, start int64) {
+	c.history, c.next, c.last = c.history+1, start, nil
+	s.moved[c] = true
+}
+
+// verify assigns some of the queued partitions, if their offsets still belong to Kafka's history. Their offsets go into
+// the next batch, because "latest" would otherwise mean a later place after a restart.
+func (s *source) verify(ctx context.Context) error {
+	cursors := s.unverified[:min(len(s.unverified), verifyAtOnce)]
+	s.unverified = s.unverified[len(cursors):]
+	batches, errs := make([]*kmsg.FetchResponseTopicPartition, len(cursors)), make([]error, len(cursors))
+	var running sync.WaitGroup
+	for i, c := range cursors {
+		if b := s.layout.partitions[c.partition]; b.start < c.next && c.next <= b.end {
+			running.Go(func() { batches[i], errs[i] = s.fetchBatch(ctx, c.partition, c.next-1) })
+		}
+	}
+	running.Wait()
+	added := map[string]map[int32]kgo.Offset{}
+	for i, c := range cursors {
+		err := errs[i]
+		if err == nil {
+			err = s.passGap(ctx, c, batches[i])
+		}
+		if kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) {
+			continue // the partition has lost its leader, and waits for a later layout
+		} else if err != nil {
+			return err
+		}
+		if added[c.topic] == nil {
+			added[c.topic] = map[int32]kgo.Offset{}
+		}
+		added[c.topic][c.number] = kgo.NewOffset().At(c.next)
+		if c.last != nil { // so that the client notices a truncation before its first fetch too
+			added[c.topic][c.number] = kgo.NewOffset().At(c.next).WithEpoch(c.last.epoch)
+		}
+		c.assigned, s.moved[c] = true, true
+	}
+	s.client.AddConsumePartitions(added)
+	return nil
+}
+
+// passGap moves the cursor past a gap if it may, and otherwise fails. batch has the offset before the cursor, or is nil.
+func (s *source) passGap(ctx context.Context, c *cursor, batch *kmsg.FetchResponseTopicPartition) error {
+	b := s.layout.partitions[c.partition]
+	switch sign, err := s.otherHistory(ctx, c, batch); {
+	case err != nil:
+		return err
+	case sign != "" && !s.skipGap:
+		return plugin.Gap(fmt.Errorf("partition %v has another history, as after a restore or an unclean election: %s; records that "+
+			"Kafka has written below offset %d since then would be missing; a skip reads the partition again from its start", c.partition, sign, c.next))
+	case sign != "":
+		slog.Warn("reading a partition with another history from its start", "partition", c.String(), "sign", sign)
+		s.startOver(c, b.start)
+	case c.next >= b.start:
+	case s.skipGap || s.cfg.OnGap == "skip":
+		slog.Warn("skipping records that Kafka has deleted", "partition", c.String(), "from", c.next, "to", b.start-1)
+		c.next, c.last = b.start, nil
+	default:
+		return plugin.Gap(fmt.Errorf("partition %v: Kafka has deleted the unread offsets %d to %d", c.partition, c.next, b.start-1))
+	}
+	return nil
+}
+
+// otherHistory returns the sign that the cursor belongs to another history, or "". A cursor without a last record
+// adopts the one that it finds.
+func (s *source) otherHistory(ctx context.Context, c *cursor, batch *kmsg.FetchResponseTopicPartition) (sign string, err error) {
+	if end := s.layout.partitions[c.partition].end; c.next > end {
+		return fmt.Sprintf("it ends at offset %d, but the source has read up to %d", end, c.next), nil
+	}
+	switch found := s.identityAt(batch, c.next-1); {
+	case found != nil && c.last != nil && !c.last.matches(*found):
+		return fmt.Sprintf("offset %d is another record now", c.next-1), nil
+	case found != nil:
+		c.last = found
+		return "", nil
+	case c.last == nil || c.last.epoch < 0:
+		return "", nil
+	}
+	// Retention or compaction has removed the record, but Kafka still knows where each leader's records end.
+	var req kadm.OffsetForLeaderEpochRequest
+	req.Add(c.topic, c.number, c.last.epoch)
+	all, err := kadm.NewClient(s.client).OffsetForLeaderEpoch(ctx, req)
+	answer := all[c.topic][c.number]
+	if err = cmp.Or(err, answer.Err); err != nil {
+		return "", fmt.Errorf("look up the leader epochs of partition %v: %w", c.partition, err)
+	}
+	if answer.EndOffset < c.next {
+		return fmt.Sprintf("leader epoch %d no longer reaches offset %d", c.last.epoch, c.next-1), nil
+	}
+	return "", nil
+}
+
+// identityAt returns nil if the batch has no record at the offset, or cannot be read.
+func (s *source) identityAt(batch *kmsg.FetchResponseTopicPartition, offset int64) *identity {
+	if batch == nil {
+		return nil
+	}
+	bounded, _ := s.client.OptValue(kgo.WithDecompressor).(kgo.Decompressor)
+	read, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{KeepControlRecords: true, Offset: offset}, batch, bounded, nil)
+	if len(read.Records) == 0 || read.Records[0].Offset != offset {
+		return nil
+	}
+	return identityOf(read.Records[0])
+}
+
+// fetchBatch returns the first record batch from the offset on, as Kafka stores it.
+func (s *source) fetchBatch(ctx context.Context, p partition, offset int64) (*kmsg.FetchResponseTopicPartition, error) {
+	wanted := kmsg.NewFetchRequestTopicPartition()
+	wanted.Partition, wanted.FetchOffset, wanted.PartitionMaxBytes = p.number, offset, 1 // Kafka exceeds this for one batch
+	req := kmsg.NewPtrFetchRequest()
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: p.topic, TopicID: s.layout.ids[p.topic], Partitions: []kmsg.FetchRequestTopicPartition{wanted}}}
+	resp, err := req.RequestWith(ctx, s.client.Broker(int(s.layout.partitions[p].leader)))
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err == nil && (len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0) {
+		err = kerr.ThrottlingQuotaExceeded // such an answer is empty
+	}
+	if err == nil {
+		err = kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("fetch offset %d of partition %v: %w", offset, p, err)
+	}
+	return &resp.Topics[0].Partitions[0], nil
+}
+
+// reconnected reports whether a connection to the leader of an assigned partition has broken since the last call. That
+// broker may be back with another history, and the client would read on in it.
+func (s *source) reconnected() bool {
+	broken := s.breaks.take()
+	if len(broken) == 0 {
+		return false
+	}
+	for p, c := range s.cursors {
+		if b, available := s.layout.partitions[p]; c.assigned && (!available || broken[b.leader]) {
+			return true
+		}
+	}
+	return false
+}
+
+// breaks is a hook of the client that notes the brokers whose connections break.
+type breaks struct {
+	mu      sync.Mutex
+	brokers map[int32]bool
+}
+
+func (b *breaks) take() (brokers map[int32]bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	brokers, b.brokers = b.brokers, nil
+	return brokers
+}
+
+func (b *breaks) OnBrokerRead(broker kgo.BrokerMetadata, _ int16, _ int, _, _ time.Duration, err error) {
+	if err == nil || errors.Is(err, context.Canceled) {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.brokers == nil {
+		b.brokers = map[int32]bool{}
+	}
+	b.brokers[broker.NodeID] = true
+}
+
+func (b *breaks) OnBrokerWrite(broker kgo.BrokerMetadata, key int16, n int, wait, took time.Duration, err error) {
+	b.OnBrokerRead(broker, key, n, wait, took, err)
+}

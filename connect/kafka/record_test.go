@@ -1,0 +1,64 @@
+package kafka
+
+import (
+	"testing"
+	"time"
+
+	"github.com/IBM/sarama"
+	sdk "github.com/cloudevents/sdk-go/protocol/kafka_sarama/v2"
+	sdkbinding "github.com/cloudevents/sdk-go/v2/binding"
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"penstock/connect/internal/binding/bindingtest"
+	"penstock/plugin"
+)
+
+func TestQ17SourceReadsWhatTheSDKAndTheSinkWrite(t *testing.T) {
+	read := func(r *kgo.Record, id string) *plugin.Event {
+		c := sourceConfig{Headers: true}
+		c.ID = id
+		return c.eventOf(r, "t/0", "kafka://c")
+	}
+	bindingtest.EachEvent(t, func(t *testing.T, sent bindingtest.Sent) {
+		var m sarama.ProducerMessage
+		require.NoError(t, sdk.WriteProducerMessage(sent.Context, sdkbinding.ToMessage(&sent.Event), &m))
+		r := &kgo.Record{Offset: 7}
+		if r.Key, _ = m.Key.Encode(); m.Value != nil {
+			r.Value, _ = m.Value.Encode()
+		}
+		for _, h := range m.Headers {
+			r.Headers = append(r.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
+		}
+		require.Equal(t, "t/0/7", read(r, "").Id)
+		sent.RequireIn(t, read(r, ""))
+		e := read(r, "producer")
+		require.Equal(t, []string{"order-7", "/shop"}, []string{e.Id, e.Source})
+		for _, mode := range []string{"original", "binary", "structured"} {
+			written, err := (&sinkConfig{Mode: mode}).recordOf(e, "")
+			require.NoError(t, err)
+			sent.RequireIn(t, read(written, ""))
+		}
+	})
+}
+
+func TestEventHasTheCoordinatesKeyAndHeadersOfItsRecord(t *testing.T) {
+	e := (&sourceConfig{Headers: true}).eventOf(&kgo.Record{
+		Offset: 17, Key: []byte{0, 0xff}, Timestamp: time.Unix(1, 0), Headers: headers("ce_type", "paid", "b", "\xff"),
+	}, "orders/2", "kafka://c")
+	got, err := e.AppendJSON(nil)
+	require.NoError(t, err)
+	require.JSONEq(t, `{"specversion":"1.0","id":"orders/2/17","source":"kafka://c","type":"paid","time":"1970-01-01T00:00:01Z",
+		"partitionkey":"base64:AP8=","kafkakey":"=%00%FF","kafkaheaders":"ce_type=paid&b=%FF"}`, string(got))
+	r, err := (&sinkConfig{Mode: "binary"}).recordOf(e, "channel")
+	require.NoError(t, err)
+	require.Equal(t, []byte{0, 0xff}, r.Key)
+}
+
+func TestQ16OnlyAnEventWithoutDataBecomesATombstone(t *testing.T) {
+	for kind, want := range map[plugin.DataKind][]byte{plugin.DataNone: nil, plugin.DataText: {}, plugin.DataBinary: {}} {
+		r, err := (&sinkConfig{Mode: "original"}).recordOf(&plugin.Event{DataKind: kind}, "")
+		require.NoError(t, err)
+		require.Equal(t, want, r.Value, kind)
+	}
+}

@@ -1,0 +1,91 @@
+package nats
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+const (
+	// pullWait is the time for which the server keeps a request for messages.
+	pullWait = 5 * time.Second
+	// The bytes of a request. They grow only for a larger message.
+	pullBytes    = 2 << 20
+	maxPullBytes = 256 << 20
+)
+
+// puller asks a consumer for messages. The library's own loop takes a stored message without a payload and with the
+// header Status for a report of the server, and would stop at it for good. Only a stored message has a reply subject.
+type puller struct {
+	conn     *nats.Conn
+	consumer jetstream.Consumer
+	handle   func(*nats.Msg) error
+}
+
+// run returns the reason for its end.
+func (p puller) run(ctx context.Context) error {
+	answers, inbox := make(chan *nats.Msg), p.conn.NewInbox()
+	subscription, err := p.conn.Subscribe(inbox, func(m *nats.Msg) {
+		select {
+		case answers <- m:
+		case <-ctx.Done():
+		}
+	})
+	if err == nil {
+		err = subscription.SetPendingLimits(-1, -1) // the request is the limit
+	}
+	info := p.consumer.CachedInfo()
+	subject := fmt.Sprintf("%sCONSUMER.MSG.NEXT.%s.%s", jetstream.DefaultAPIPrefix, info.Stream, info.Name)
+	for bytes := pullBytes; err == nil; {
+		request := fmt.Appendf(nil, `{"batch":1000000,"max_bytes":%d,"expires":%d}`, bytes, pullWait)
+		if err = p.conn.PublishRequest(subject, inbox, request); err != nil {
+			break
+		}
+		if err = p.receive(ctx, answers, bytes); errors.Is(err, errDoesNotFit) && bytes < maxPullBytes {
+			bytes, err = 2*bytes, nil
+		}
+	}
+	return err
+}
+
+var errDoesNotFit = errors.New("the next message is larger than a request")
+
+// receive handles the answers to one request.
+func (p puller) receive(ctx context.Context, answers <-chan *nats.Msg, asked int) error {
+	silence := time.NewTimer(pullWait + requestTimeout)
+	defer silence.Stop()
+	for left := asked; left > 0; silence.Reset(pullWait + requestTimeout) { // the server does not report an exact fit
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-silence.C:
+			_, err := p.consumer.Info(ctx) // ctx has no deadline, so the library sets one
+			return err
+		case m := <-answers:
+			if m.Reply == "" {
+				return endOfRequest(m.Header, left == asked)
+			}
+			if err := p.handle(m); err != nil {
+				return err
+			}
+			left -= m.Size()
+		}
+	}
+	return nil
+}
+
+func endOfRequest(report nats.Header, empty bool) error {
+	status, description := report.Get("Status"), report.Get("Description")
+	switch full := strings.Contains(description, "Exceeds MaxBytes"); {
+	case full && empty:
+		return errDoesNotFit
+	case full || status == "408":
+		return nil
+	}
+	return fmt.Errorf("the consumer answers %s %s", status, description)
+}
