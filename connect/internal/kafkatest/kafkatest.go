@@ -7,11 +7,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -81,7 +83,7 @@ func Shared(t testing.TB) *Cluster {
 		var err error
 		shared.cluster.dir, err = os.MkdirTemp("", "kafkatest")
 		require.NoError(t, err)
-		shared.cluster.start(t, Options{})
+		shared.cluster.start(t, Options{Settings: []string{"broker.session.timeout.ms=60000"}}) // a busy machine must not fence it
 		shared.ready = true
 	})
 	require.True(t, shared.ready, "the shared broker did not start")
@@ -171,9 +173,15 @@ func (c *Cluster) stop() {
 	}
 }
 
+// javaFlags makes a start cheap.
+var javaFlags = []string{
+	"-Xmx512m", "-Xms128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-XX:-BytecodeVerificationRemote",
+	"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info",
+}
+
 // Java returns the command for a class or a source file that has Kafka's jars.
 func (c *Cluster) Java(args ...string) *exec.Cmd {
-	cmd := exec.Command("java", append([]string{"-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-cp", c.jars}, args...)...)
+	cmd := exec.Command("java", slices.Concat(javaFlags, []string{"-cp", c.jars}, args)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd
 }
@@ -205,13 +213,17 @@ func (b *Broker) launch(t testing.TB) {
 	b.starts++
 }
 
+// await is more patient than suite.Eventually, because a busy machine slows a JVM's start most.
 func (b *Broker) await(t testing.TB) {
-	suite.Eventually(t, "Kafka", func() error {
-		if log := b.log(); strings.Count(log, "Kafka Server started") < b.starts {
-			return fmt.Errorf("its log ends with:\n%s", log[max(0, len(log)-2500):])
+	for deadline := time.Now().Add(4 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		log := b.log()
+		if strings.Count(log, "Kafka Server started") >= b.starts {
+			return
 		}
-		return nil
-	})
+		if time.Now().After(deadline) {
+			t.Fatalf("Kafka does not start:\n%s", log[max(0, len(log)-2500):])
+		}
+	}
 }
 
 // Stop crashes the broker if it runs.
