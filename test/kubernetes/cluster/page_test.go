@@ -27,6 +27,7 @@ var user struct {
 	blocks map[string]string // by heading; each heading has at most one
 	unused map[string]bool
 	events int // acknowledged
+	broken bool
 }
 
 func TestMain(m *testing.M) {
@@ -43,6 +44,8 @@ func begin(t *testing.T) {
 	if os.Getenv("PENSTOCK_KUBERNETES") != "1" {
 		t.Skip("needs real kubelets: run it with make test-kubernetes")
 	}
+	require.False(t, user.broken, "an earlier test has left the release in an unknown state")
+	user.broken = true
 	if user.in == nil {
 		readPage(t)
 		startShell(t)
@@ -62,6 +65,7 @@ func checkRelease(t *testing.T) {
 	shell(t, `forward 0 1 2; penstock health --ready --wait 3m; echo '{}' | penstock send orders --token-file shop.token; penstock ledger`)
 	user.events++
 	require.Equal(t, fmt.Sprint(user.events), shell(t, "penstock ledger orders -o json | jq '[.. | .accepted? // empty] | max'"))
+	user.broken = false
 }
 
 var headingOrBlock = regexp.MustCompile("(?ms)^#+ ([^\n]+)$|^```\\w*\n(.*?)^```$")
