@@ -25,19 +25,21 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // server is a real nats-server with the stream S, which takes the subjects s.*.
 type server struct {
 	*suite.Process
-	t           *testing.T
+	t           testing.TB
 	addr        string
 	conf, store string // paths
 }
 
-func file(t *testing.T, content string) string {
+func file(t testing.TB, content string) string {
 	path := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
 	return path
 }
 
-func newServer(t *testing.T, settings string) *server {
-	systems.Only(t)
+func newServer(t testing.TB, settings string) *server {
+	if test, ok := t.(*testing.T); ok {
+		systems.Only(test)
+	}
 	addr, store := suite.FreeAddr(t), t.TempDir()
 	conf := file(t, fmt.Sprintf("listen: %q\njetstream: {store_dir: %q, sync_interval: always}\n%s", addr, store, settings))
 	return &server{suite.NewProcess(t, suite.Binary(t, "nats-server"), "-c", conf), t, addr, conf, store}
@@ -57,7 +59,7 @@ func (s *server) reload(old, replacement string) {
 	})
 }
 
-func startServer(t *testing.T, stream suite.Map) *server {
+func startServer(t testing.TB, stream suite.Map) *server {
 	s := newServer(t, "authorization: {user: app, password: hunter2, timeout: 30}")
 	s.start()
 	s.createStream(stream)
