@@ -301,6 +301,8 @@ func (g *generator) insert(t *table) string {
 func (g *generator) change(t *table) string {
 	where, c := fmt.Sprintf(" WHERE id %% %d = %d", 2+g.IntN(5), g.IntN(2)), pick(g, t.columns...)
 	switch n := g.IntN(100); {
+	case n < 6 && len(t.parts) > 0:
+		return "TRUNCATE " + pick(g, t.parts...)
 	case n < 40:
 		return g.insert(t)
 	case n < 65:
