@@ -25,7 +25,7 @@ func TestSinkDropsARepeatButNotAReplayJob(t *testing.T) {
 }
 
 func TestX03ARaisedMaxPayloadIsNoticed(t *testing.T) {
-	s := newServer(t, "authorization: {user: app, password: hunter2, timeout: 30}\nmax_payload: 10000")
+	s := newServer(t, "authorization: {users: [{user: app, password: hunter2}], timeout: 30}\nmax_payload: 10000") // a reload keeps their connections
 	s.start()
 	s.createStream(nil)
 	sink := suite.OpenSink(t, Sink{}, suite.Instance(t, s.config(suite.Map{"subject": "s.a"})))
