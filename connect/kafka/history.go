@@ -162,7 +162,7 @@ func (s *source) otherHistory(ctx context.Context, c *cursor, batch *kmsg.FetchR
 	case c.last == nil || c.last.epoch < 0:
 		return "", nil
 	}
-	// Retention or compaction has removed the record, but Kafka still knows where each leader's records end.
+	// The record is gone, but Kafka knows where each leader's records end, as far as that is behind the partition's start.
 	var req kadm.OffsetForLeaderEpochRequest
 	req.Add(c.topic, c.number, c.last.epoch)
 	all, err := kadm.NewClient(s.client).OffsetForLeaderEpoch(ctx, req)

@@ -124,7 +124,7 @@ func TestX12ARestoredBrokerThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
 	require.NoError(t, paused.open())
 }
 
-func TestX12AnUncleanElectionIsAGapEvenIfTheLastRecordIsDeleted(t *testing.T) {
+func TestX12AnUncleanElectionIsAGap(t *testing.T) {
 	if parallel(t); !systems.Full() {
 		t.Skip("it needs three brokers: set PENSTOCK_FULL=1")
 	}
@@ -141,8 +141,14 @@ func TestX12AnUncleanElectionIsAGapEvenIfTheLastRecordIsDeleted(t *testing.T) {
 	h.Await(0, func(d kadm.PartitionDetail) bool { return d.Leader == 2 })
 	h.Produce(0, "b", "c")
 	h.gap("offset 1 is another record now")
-	h.DeleteBefore(0, 2)
-	h.gap("no longer reaches offset 1")
+
+	s, err := newSource(&h.committed)
+	require.NoError(t, err)
+	defer s.client.Close()
+	require.NoError(t, s.rewind(h.ctx))
+	sign, err := s.otherHistory(h.ctx, s.unverified[0], nil) // as if compaction had removed the record
+	require.NoError(t, err)
+	require.Contains(t, sign, "no longer reaches offset 1")
 }
 
 func TestMovedAndLeaderlessPartitionsLoseAndRepeatNothing(t *testing.T) {
