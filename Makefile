@@ -164,7 +164,7 @@ chart-tools: bin/strict
 	tools/servers/install.sh helm
 
 # Decodes manifests strictly. It is built without optimization, which is much faster.
-bin/strict:
+bin/strict: tools/kubernetes/go.sum tools/kubernetes/strict/main.go
 	$(COMPILE) -C tools/kubernetes build -buildvcs=false -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' -o $(CURDIR)/$@ ./strict
 
 # Needs root and cgroups v1. KUBERNETES is 1.34 or 1.30.

@@ -12,6 +12,7 @@ import (
 type attemptDone struct {
 	bs         *batchState
 	deliveries []Delivery
+	join       *join        // nil for a single batch
 	payloads   [][]Delivery // instead of deliveries, of the members of a join
 	sent       target.Sent
 	err        error  // the payload could not be reloaded
@@ -40,7 +41,7 @@ func (r *runner) startAttempts(now time.Time) {
 			return
 		}
 		if j := r.joinTo(bs); j != nil {
-			r.startJoin(j)
+			r.launchJoin(j)
 			continue
 		}
 		if r.atMostOnce() && !bs.announced {
@@ -122,8 +123,8 @@ func (r *runner) onAttempt(d attemptDone) {
 		r.joinLimit = min(2*r.joinLimit, max(1, r.cfg.Emitter.Batch.Events))
 	}
 	switch {
-	case bs.join != nil:
-		r.onJoin(bs.join, &d, now)
+	case d.join != nil:
+		r.onJoin(d.join, &d, now)
 	case d.gone:
 		r.finish(bs)
 	case d.err != nil || d.sent.Fate == target.NotMade:

@@ -44,7 +44,6 @@ type batchState struct {
 	history                 []delivery.Attempt
 
 	permit   target.Permit       // of its latest attempt
-	join     *join               // while it is a member
 	early    *target.Sent        // its answer from a join, until the earlier batches have left its lanes
 	alone    bool                // it has led a join that failed
 	partOf   *division           // nil for a whole batch

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"penstock/emit/target"
-	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 
@@ -20,9 +19,8 @@ import (
 // A failure counts only against the batch that has caused it. If the whole attempt fails, nobody knows which that is.
 // Then all members wait again, the leader goes alone, and joins start small and double with each success.
 type join struct {
-	leader      *batchState
-	members     []*batchState // in log order, with the leader
-	unannounced int           // at-most-once: members whose announcement is not committed yet
+	leader  *batchState
+	members []*batchState // in log order, with the leader
 }
 
 // events returns the number of events in bs, or more if its payload is dropped.
@@ -33,14 +31,17 @@ func (bs *batchState) events() int {
 // fillsJoin reports whether more batches should be read, so that the next attempt is full.
 func (r *runner) fillsJoin() bool {
 	queued := r.sched.first.all()
-	return len(queued) > 0 && len(queued)*queued[len(queued)-1].events() < r.cfg.Emitter.Batch.Events && r.deps.Target.JoinsBatches()
+	return len(queued) > 0 && len(queued)*queued[len(queued)-1].events() < r.cfg.Emitter.Batch.Events && r.joins()
 }
+
+// joins is false under at-most-once, where a failed join would lose all its members, also those never tried.
+func (r *runner) joins() bool { return !r.atMostOnce() && r.deps.Target.JoinsBatches() }
 
 // joinTo returns the join that leader leads, or nil if it goes alone. The retry of a stuck batch goes alone, because its
 // failure would fail all later events.
 func (r *runner) joinTo(leader *batchState) *join {
 	ordered := leader.keys != nil
-	if r.joinLimit < 2 || leader.alone || ordered && leader.retry || !r.deps.Target.JoinsBatches() {
+	if r.joinLimit < 2 || leader.alone || ordered && leader.retry || !r.joins() {
 		return nil
 	}
 	queue := r.sched.queue(leader.retry)
@@ -65,19 +66,6 @@ func (r *runner) joinTo(leader *batchState) *join {
 	return j
 }
 
-// startJoin sends j, under at-most-once only when all its members are announced.
-func (r *runner) startJoin(j *join) {
-	for _, bs := range j.members {
-		if bs.join = j; r.atMostOnce() && !bs.announced {
-			j.unannounced++
-			r.outbox.note(bs, delivery.Attempted, bs.newOutcome(r.cfg.Now()))
-		}
-	}
-	if j.unannounced == 0 {
-		r.launchJoin(j)
-	}
-}
-
 // launchJoin is launch for several batches. If one of them cannot be loaded, it sends nothing.
 func (r *runner) launchJoin(j *join) {
 	payloads := make([][]Delivery, len(j.members))
@@ -85,7 +73,7 @@ func (r *runner) launchJoin(j *join) {
 		payloads[i] = bs.deliveries
 	}
 	r.attempts.Go(func() {
-		d := attemptDone{bs: j.leader, payloads: payloads}
+		d := attemptDone{bs: j.leader, join: j, payloads: payloads}
 		for i := 0; i < len(payloads) && d.err == nil && !d.gone; i++ {
 			if payloads[i] == nil {
 				payloads[i], d.gone, d.err = r.reader.reload(r.attemptCtx, j.members[i].first)
@@ -104,13 +92,17 @@ func (r *runner) onJoin(j *join, d *attemptDone, now time.Time) {
 	var free []*batchState
 	for _, bs := range j.members {
 		r.memory.unreserve(bs)
-		if bs.join = nil; bs.blocked == 0 {
+		if bs.blocked == 0 {
 			free = append(free, bs)
 		}
 	}
-	if r.answersMembers(d) {
+	if d.answersMembers() {
 		r.shareAnswer(j, d)
 	} else {
+		if res := d.sent.Result; d.sent.Fate == target.Answered {
+			res.Reason = oneLine(res.Reason)
+			r.failures.failed(&res)
+		}
 		j.leader.alone, r.joinLimit = true, 1
 	}
 	var again []*batchState
@@ -124,11 +116,8 @@ func (r *runner) onJoin(j *join, d *attemptDone, now time.Time) {
 	}
 }
 
-// answersMembers reports whether the result says something about each member. Under at-most-once it must.
-func (r *runner) answersMembers(d *attemptDone) bool {
-	if r.atMostOnce() {
-		return d.sent.Fate == target.Answered || d.sent.Fate == target.CutOff
-	}
+// answersMembers reports whether the result says something about each member.
+func (d *attemptDone) answersMembers() bool {
 	if d.sent.Fate != target.Answered || !d.sent.OK && d.sent.Failures == nil {
 		return false
 	}

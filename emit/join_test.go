@@ -52,25 +52,23 @@ func (w *harness) count(kind delivery.Kind) (n int) {
 
 func TestX01ABacklogOfSmallBatchesDrainsAtTheSpeedOfFullOnes(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal} {
-		for _, semantics := range []spec.Semantics{spec.ExactlyOnce, spec.AtMostOnce} {
-			t.Run(fmt.Sprint(order, " ", semantics), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					w, cfg := newHarness(t), joinConfig(order)
-					w.forgetful, cfg.Semantics = true, semantics
-					w.deliver = distant(func(b *Batch) Result {
-						assert.LessOrEqual(t, len(b.Deliveries), 1000)
-						return Result{OK: true}
-					})
-					for i := range uint64(3000) { // alone, they would take ten minutes
-						w.add(2, 1+i%50, 1+i%7)
-					}
-					stop := w.startWith(cfg, joiner{w})
-					time.Sleep(20 * time.Second)
-					require.Equal(t, 6000, w.count(delivery.Delivered))
-					noError(t, stop)
+		t.Run(string(order), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w, cfg := newHarness(t), joinConfig(order)
+				w.forgetful = true
+				w.deliver = distant(func(b *Batch) Result {
+					assert.LessOrEqual(t, len(b.Deliveries), 1000)
+					return Result{OK: true}
 				})
+				for i := range uint64(3000) { // alone, they would take ten minutes
+					w.add(2, 1+i%50, 1+i%7)
+				}
+				stop := w.startWith(cfg, joiner{w})
+				time.Sleep(20 * time.Second)
+				require.Equal(t, 6000, w.count(delivery.Delivered))
+				noError(t, stop)
 			})
-		}
+		})
 	}
 }
 
@@ -85,6 +83,26 @@ func TestOnlyASinkThatAsksGetsJoinedBatches(t *testing.T) {
 		time.Sleep(time.Minute)
 		noError(t, stop)
 		require.Len(t, w.sends, 100)
+	})
+}
+
+func TestAFailureInAnAtMostOnceChannelLosesOnlyOneBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := newHarness(t), joinConfig(spec.OrderTotal)
+		cfg.Semantics = spec.AtMostOnce
+		w.deliver = distant(func(b *Batch) Result {
+			if b.First <= 101 && 101 <= b.Last {
+				return transient()
+			}
+			return Result{OK: true}
+		})
+		for range 100 {
+			w.add(2)
+		}
+		stop := w.startWith(cfg, joiner{w})
+		time.Sleep(time.Minute)
+		noError(t, stop)
+		require.Equal(t, []int{2, 198}, []int{w.count(delivery.Lost), w.count(delivery.Delivered)})
 	})
 }
 
@@ -122,7 +140,6 @@ type moody struct {
 	order   spec.Order
 	written map[uint64]bool
 	lastOf  map[uint64]uint64 // by lane
-	sent    map[uint64]int
 }
 
 func (m *moody) JoinsBatches() bool { return true }
@@ -134,7 +151,7 @@ func (m *moody) Deliver(_ context.Context, b *Batch) Result {
 	failures, halted := map[uint64]sink.Failure{}, false
 	for i, d := range b.Deliveries {
 		assert.True(m.t, i == 0 || b.Deliveries[i-1].Seq < d.Seq, "sequence numbers ascend")
-		switch m.sent[d.Seq]++; {
+		switch {
 		case halted || m.dice.roll(40) == 0:
 			failures[d.Seq], halted = sink.Failure{Class: delivery.ClassTransient}, m.order != spec.OrderNone
 		case d.Seq%37 == 0:
@@ -162,11 +179,7 @@ func TestJoinedBatchesKeepOrderAndOutcomesUnderRandomFailures(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, cfg := newHarness(t), joinConfig([]spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal}[seed%3])
 				cfg.MemoryBytes = []int{0, 20_000}[seed/3%2]
-				once := seed/6%3 == 0
-				if once {
-					cfg.Semantics = spec.AtMostOnce
-				}
-				m := &moody{w, newDice(seed, 1), cfg.Order, map[uint64]bool{}, map[uint64]uint64{}, map[uint64]int{}}
+				m := &moody{w, newDice(seed, 1), cfg.Order, map[uint64]bool{}, map[uint64]uint64{}}
 				for range 150 {
 					w.add(1+m.dice.roll(3), uint64(m.dice.roll(12)), uint64(m.dice.roll(12)))
 				}
@@ -177,9 +190,6 @@ func TestJoinedBatchesKeepOrderAndOutcomesUnderRandomFailures(t *testing.T) {
 				}
 				for seq := uint64(1); seq <= w.batches[149].Last; seq++ {
 					switch kind := w.kind(seq); {
-					case once:
-						require.LessOrEqual(t, m.sent[seq], 1, seq)
-						require.True(t, kind == delivery.Lost || kind == delivery.Delivered && m.written[seq], seq)
 					case seq%37 == 0:
 						require.Equal(t, delivery.Dead, kind, seq)
 					default:

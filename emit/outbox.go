@@ -70,14 +70,12 @@ func (o *outbox) note(bs *batchState, kind delivery.Kind, out Outcome) {
 func awaited(k delivery.Kind) bool { return k != delivery.Delivered && k != delivery.Failed }
 
 // dropAnnouncements removes the at-most-once announcements that are not proposed yet, and returns their batches.
-// Those of a join stay, because its other members may be announced already.
 func (o *outbox) dropAnnouncements() (dropped []*batchState) {
 	o.queued = slices.DeleteFunc(o.queued, func(rep report) bool {
-		drop := rep.kind == delivery.Attempted && rep.bs.join == nil
-		if drop {
+		if rep.kind == delivery.Attempted {
 			dropped = append(dropped, rep.bs)
 		}
-		return drop
+		return rep.kind == delivery.Attempted
 	})
 	o.awaited -= len(dropped)
 	return dropped

@@ -35,22 +35,13 @@ func (r *runner) resolve(bs *batchState, kind delivery.Kind, like Outcome) {
 	r.outbox.add(report{bs: bs, kind: kind, outcomes: outcomes, n: n})
 }
 
-// onAnnounced sends bs, or its join once that is fully announced.
-func (r *runner) onAnnounced(bs *batchState) {
-	bs.announced = true
-	if bs.join == nil {
-		r.launch(bs, "")
-	} else if bs.join.unannounced--; bs.join.unannounced == 0 {
-		r.launchJoin(bs.join)
-	}
-}
-
 // onCommitted continues with the batches whose reports are in the log.
 func (r *runner) onCommitted(committed []report) {
 	for _, rep := range committed {
 		switch {
 		case rep.kind == delivery.Attempted:
-			r.onAnnounced(rep.bs)
+			rep.bs.announced = true
+			r.launch(rep.bs, "")
 		case rep.kind.Final():
 			r.meter.resolved(rep.kind, rep.n)
 			r.finishReported(rep.bs)

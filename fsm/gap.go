@@ -12,6 +12,8 @@ import (
 //
 //	none --SourceGap--> open --GapDecision with Skip--> skipping --the next batch--> none
 //	                      \----GapDecision without Skip, also while skipping-------> none
+//
+// A changed spec takes a skip back.
 type Gap struct {
 	Open     bool // the source commits nothing until an operator decides
 	Skipping bool // an operator has accepted the loss

@@ -57,6 +57,9 @@ func (s *state) putSources(c *channel) {
 		}
 		x.spec, x.canonical = want, stored.Sources[i]
 		x.revision++
+		if x.gap.Skipping { // the operator has accepted a loss in the system that the old spec names
+			s.setGap(x, Gap{Open: true, FoundAt: x.gap.FoundAt, Text: x.gap.Text})
+		}
 		if !x.active {
 			s.beginSource(x, c)
 		}

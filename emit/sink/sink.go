@@ -25,7 +25,7 @@ type Sink interface {
 	Close() error
 }
 
-// Joiner is a Sink that may take several batches in one attempt, because it recognises repeats event by event.
+// Joiner is a Sink that may take several batches in one attempt, because it does not rely on their ids.
 type Joiner interface {
 	// JoinsBatches must not block. Its answer may change.
 	JoinsBatches() bool

@@ -528,7 +528,7 @@ type Description struct {
 	DedupWindowMs uint64 `protobuf:"varint,3,opt,name=dedup_window_ms,json=dedupWindowMs,proto3" json:"dedup_window_ms,omitempty"`
 	// The sink serves Schema.
 	PreparesSchemas bool `protobuf:"varint,4,opt,name=prepares_schemas,json=preparesSchemas,proto3" json:"prepares_schemas,omitempty"`
-	// The sink recognises repeats event by event, and asks for several waiting batches in one attempt. Then a backlog
+	// The sink does not rely on the ids of batches, and asks for several waiting ones in one attempt. Then a backlog
 	// drains at the speed of full batches, however far away the destination is. EXACTNESS_OVERWRITE does not allow this.
 	JoinsBatches  bool `protobuf:"varint,5,opt,name=joins_batches,json=joinsBatches,proto3" json:"joins_batches,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -32,7 +32,7 @@ from_conda() {
 from_debian() {
 	mkdir -p "$dir"
 	apt-get update -q >/dev/null || true # only root can, and the lists may be recent enough
-	(cd "$dir" && apt-get download -q "$@" >/dev/null 2>&1 && for package in *.deb; do dpkg -x "$package" .; done && rm ./*.deb)
+	(cd "$dir" && apt-get download -q "$@" >/dev/null && for package in *.deb; do dpkg -x "$package" .; done && rm ./*.deb)
 }
 
 fetch() {

@@ -33,7 +33,8 @@ func (r *runner) readToGap(ctx context.Context) {
 	<-ctx.Done()
 }
 
-// commitGap proposes the gap until it has an answer. A refusal is final, because the source has changed or moved.
+// commitGap proposes the gap until it is in the log, or the source has moved. It follows a changed spec, which must not
+// hide the gap. The runner for that spec starts only after this one has returned.
 func (r *runner) commitGap(ctx context.Context, text foreign.Text) {
 	c := command.SourceGap{
 		Source: r.info.Index, Epoch: r.info.Epoch, Revision: r.info.Revision,
@@ -43,8 +44,16 @@ func (r *runner) commitGap(ctx context.Context, text foreign.Text) {
 	defer release()
 	for {
 		once, cancel := context.WithTimeout(finish, clusterTimeout)
-		_, err := command.Commit[command.PlainResult](once, r.Cluster, c)
+		result, err := command.Commit[command.PlainResult](once, r.Cluster, c)
 		cancel()
+		if err == nil && result.Status == command.VersionMismatch {
+			if err = r.catchUp(finish); err == nil {
+				now, _ := r.Machine.Source(c.Source)
+				if c.Revision = now.Revision; !now.Gap.Open {
+					continue
+				}
+			}
+		}
 		if err == nil {
 			return
 		}

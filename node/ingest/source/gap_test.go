@@ -2,6 +2,7 @@ package source
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 
 	"penstock/fsm/command"
 	"penstock/internal/foreign"
+	"penstock/internal/spec"
 	"penstock/plugin"
 )
 
@@ -55,5 +57,53 @@ func TestX12ASourceStaysAtAGapThatTheClusterCannotRecord(t *testing.T) {
 		require.Equal(r.t, stateFailing, got.State)
 		require.Contains(r.t, got.Error, "records may be missing")
 		require.Equal(r.t, 1, r.calls["open"])
+	})
+}
+
+func TestAGapSurvivesAFailedAck(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.Commit(command.Feature{Level: 5})
+		var reads, acks atomic.Int64
+		r.fault = func(step string) error {
+			if step == "read" && reads.Add(1) == 2 {
+				return gap()
+			}
+			if step == "ack" && acks.Add(1) == 1 {
+				time.Sleep(time.Second)
+				return broken()
+			}
+			return nil
+		}
+		got := r.run(time.Minute)[0]
+		require.True(r.t, r.info().Gap.Open, "%+v", got)
+	})
+}
+
+func (r *rig) repoint() {
+	sources := []spec.Source{{Name: "in", Plugin: spec.Plugin{Name: "other"}}}
+	r.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Sources: sources})
+}
+
+func TestASkipEndsWithItsSpec(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.Commit(command.Feature{Level: 5})
+		r.at("open", 1, gap)
+		r.run(time.Minute)
+		r.Commit(command.GapDecision{Source: r.info().Index, Revision: r.info().Revision, Skip: true})
+		r.at("open", -1, broken)
+		require.Equal(r.t, "the next start skips a gap; open: broken", r.run(time.Minute)[0].Error)
+		r.repoint()
+		r.at("open", 0, broken)
+		r.run(time.Minute)
+		require.True(r.t, r.info().Gap.Open)
+	})
+}
+
+func TestAGapSurvivesAChangedSpec(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.Commit(command.Feature{Level: 5})
+		r.at("open", 1, func() error { r.repoint(); return gap() })
+		r.run(time.Minute)
+		require.True(r.t, r.info().Gap.Open)
 	})
 }

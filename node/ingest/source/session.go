@@ -11,6 +11,7 @@ import (
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/loop"
+	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 )
 
@@ -65,6 +66,10 @@ func (r *runner) read(ctx context.Context, p Plugin) error {
 	})
 	for b := range batches {
 		if err := s.take(ctx, finish, b); err != nil {
+			cancel()
+			if reader.Wait(); plugin.IsGap(readErr) { // the next process might not find it
+				return readErr
+			}
 			return err
 		}
 		r.setState(stateRunning, nil)

@@ -3,6 +3,7 @@ package source
 import (
 	"context"
 	"encoding/json"
+	"strings"
 	"time"
 
 	"penstock/client/apitype"
@@ -71,6 +72,9 @@ func statusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) ap
 	}
 	if info.Gap.Open {
 		st.State, st.Error, st.GapSince = stateFailing, describeGap(info, consumer), time.Unix(0, info.Gap.FoundAt).UTC()
+	}
+	if info.Gap.Skipping && st.State != stateRunning {
+		st.Error = strings.TrimSuffix("the next start skips a gap; "+st.Error, "; ")
 	}
 	switch {
 	case info.Gap.Open && info.Paused:
