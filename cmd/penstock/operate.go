@@ -158,7 +158,7 @@ func (a *app) emitterCommand() *cobra.Command {
 
 // pauseCommands returns pause and resume for emitters or for sources.
 func pauseCommands(a *app, kind, pauseHelp string, set setFlag) []*cobra.Command {
-	paused := flagOf{kind: kind, name: "paused", set: set}
+	paused := flagOf{kind: kind, name: "paused", done: "done", set: set}
 	return []*cobra.Command{paused.command(a, "pause", pauseHelp, true), paused.command(a, "resume", "Resume a paused "+kind, false)}
 }
 
@@ -167,6 +167,7 @@ type setFlag func(c *client.Client, ctx context.Context, channel, name string, v
 // flagOf is a yes or no that an operator sets for an emitter or a source, with one command for each value.
 type flagOf struct {
 	kind, name string
+	done       string // ends the output
 	set        setFlag
 }
 
@@ -188,7 +189,7 @@ func (f flagOf) command(a *app, verb, help string, value bool) *cobra.Command {
 			if err := f.set(c, cmd.Context(), channel, name, value, reason); err != nil {
 				return err
 			}
-			return a.print(map[string]any{"channel": channel, f.kind: name, f.name: value}, func(w io.Writer) { row(w, verb, list[0], "done") })
+			return a.print(map[string]any{"channel": channel, f.kind: name, f.name: value}, func(w io.Writer) { row(w, verb, list[0], f.done) })
 		},
 	}
 	sub.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")

@@ -70,7 +70,11 @@ func (r *replication) gap(format string, args ...any) error {
 	if r.skip {
 		return nil
 	}
-	return plugin.Gap(fmt.Errorf(format, args...))
+	return gapError(format, args...)
+}
+
+func gapError(format string, args ...any) error {
+	return plugin.Gap(fmt.Errorf(format+"; no skip brings the missing deletes, so empty the targets of an apply sink before one", args...))
 }
 
 // otherHistory is the gap after which the stream takes all that the slot has.
@@ -225,7 +229,7 @@ func (r *replication) judge(ctx context.Context, err error) error {
 		limit = min(limit, pglogrepl.LSN(r.stream.at.Commit))
 	}
 	if max(lsn, r.from) >= limit {
-		return plugin.Gap(fmt.Errorf("publication %s did not exist at %s: the changes from there until its return are missing", r.publication.name, lsn))
+		return gapError("publication %s did not exist at %s: the changes from there until its return are missing", r.publication.name, lsn)
 	}
 	// Before version 18 the server fails at each such change, and does not say where the publication returns.
 	r.stride = max(2*r.stride, 32)

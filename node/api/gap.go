@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/http"
+	"time"
 
 	"penstock/client/apitype"
 	"penstock/fsm"
@@ -41,7 +42,10 @@ func (a channelAPI) decideGap(r *http.Request, in body[apitype.ReasonRequest], v
 	if source.Gap == (fsm.Gap{}) {
 		return none, a.reject(ctx, act, noGap(fmt.Sprintf("source %s/%s has not stopped at a gap", answer.Channel, answer.Source)))
 	}
-	return answer, a.audited(ctx, act, "", func() *problem {
+	// Viewers read the audit trail, so it has none of the plugin's words.
+	found := time.Unix(0, source.Gap.FoundAt).UTC().Format(time.RFC3339)
+	detail := fmt.Sprintf("the gap was found at %s, behind %d events of the source", found, source.Accepted)
+	return answer, a.audited(ctx, act, detail, func() *problem {
 		result, prob := a.commitPlain(ctx, command.GapDecision{Source: source.Index, Revision: source.Revision, Skip: skip})
 		if prob == nil && result.Status != command.OK {
 			return noGap("the source changed during the request; look at it again")
