@@ -18,7 +18,7 @@ import (
 // cursor is the place of a source. It makes sure that no message is skipped. With a durable consumer, the server has
 // the place, and the cursor knows only the stream.
 type cursor struct {
-	stream jetstream.Stream
+	*session
 	config sourceConfig
 	at     checkpoint
 	// history counts the other histories into which an operator has let the source skip. Each has its own name in the
@@ -26,6 +26,9 @@ type cursor struct {
 	history  int
 	next     uint64 // the stream sequence to read
 	received uint64 // the last consumer sequence
+	// floating lets the first message be a later one than next. The source wants the oldest message, and a full stream
+	// removes that one with each write.
+	floating bool
 }
 
 // checkpoint says which history the offset belongs to.
@@ -36,8 +39,8 @@ type checkpoint struct {
 }
 
 // newCursor reports a gap unless the committed offset belongs to the stream's history, and nothing unread is removed.
-func newCursor(ctx context.Context, stream jetstream.Stream, config sourceConfig, req *plugin.OpenSourceRequest) (*cursor, error) {
-	c, info := &cursor{stream: stream, config: config}, stream.CachedInfo()
+func newCursor(ctx context.Context, opened *session, config sourceConfig, req *plugin.OpenSourceRequest) (*cursor, error) {
+	c, info := &cursor{session: opened, config: config}, opened.stream.CachedInfo()
 	if len(req.Checkpoint) > 0 {
 		if err := json.Unmarshal(req.Checkpoint, &c.at); err != nil {
 			return nil, fmt.Errorf("decode the checkpoint: %w", err)
@@ -57,10 +60,12 @@ func newCursor(ctx context.Context, stream jetstream.Stream, config sourceConfig
 	case sign != "":
 		slog.Warn("reading a stream with another history from its start", "sign", sign)
 		c.history, c.next, c.at.Time = c.history+1, first, time.Time{}
+		c.floating = info.State.Msgs > 0
 	case c.next > 0 && c.next < first && !req.SkipGap && c.guardsStart():
 		return nil, removed(c.next, first)
 	case c.next < first:
 		c.next, c.at.Time = first, time.Time{}
+		c.floating = info.State.Msgs > 0
 	}
 	c.at.Created = info.Created.UTC()
 	return c, nil
@@ -87,13 +92,13 @@ func (c *cursor) otherHistory(ctx context.Context, info *jetstream.StreamInfo) (
 		if info.State.LastSeq < last {
 			return fmt.Sprintf("sequence %d is committed, but the last is %d", last, info.State.LastSeq), nil
 		}
-		switch m, err := c.stream.GetMsg(ctx, last); {
+		switch stored, err := c.timeOf(ctx, last); {
 		case errors.Is(err, jetstream.ErrMsgNotFound):
 		case err != nil:
 			return "", fmt.Errorf("get sequence %d: %w", last, err)
 		case c.at.Time.IsZero():
-			c.at.Time = m.Time.UTC()
-		case m.Time.Equal(c.at.Time):
+			c.at.Time = stored.UTC()
+		case stored.Equal(c.at.Time):
 			return "", nil
 		default:
 			return fmt.Sprintf("sequence %d is another message now", last), nil
@@ -105,14 +110,33 @@ func (c *cursor) otherHistory(ctx context.Context, info *jetstream.StreamInfo) (
 	return "", nil
 }
 
+// timeOf returns the time at which the stream stored a message. The library's GetMsg would not do: it fails at malformed
+// headers, and with allow_direct it takes the message's own headers for the server's answer.
+func (c *cursor) timeOf(ctx context.Context, seq uint64) (time.Time, error) {
+	subject := jetstream.DefaultAPIPrefix + "STREAM.MSG.GET." + c.config.Stream
+	m, err := c.conn.RequestWithContext(ctx, subject, fmt.Appendf(nil, `{"seq":%d}`, seq))
+	if err != nil {
+		return time.Time{}, err
+	}
+	var answer struct {
+		Error   *jetstream.APIError
+		Message struct{ Time time.Time }
+	}
+	if err = json.Unmarshal(m.Data, &answer); err == nil && answer.Error != nil {
+		err = answer.Error
+	}
+	return answer.Message.Time, err
+}
+
 // consumer creates an ephemeral consumer at the offset, unless the source has a durable one.
 func (c *cursor) consumer(ctx context.Context, key string) (jetstream.Consumer, error) {
 	if c.config.Consumer != "" {
 		return c.stream.Consumer(ctx, c.config.Consumer)
 	}
+	idle := within(c.stream.CachedInfo().Config.ConsumerLimits.InactiveThreshold, time.Minute)
 	return c.stream.CreateConsumer(ctx, jetstream.ConsumerConfig{
 		Description: "penstock " + key, FilterSubjects: c.config.Subjects,
-		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: time.Minute,
+		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: idle,
 		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: c.next,
 	})
 }
@@ -125,9 +149,10 @@ func (c *cursor) advance(ctx context.Context, arrivals []arrival) error {
 		if seq.Consumer != c.received+1 || seq.Stream < c.next {
 			return fmt.Errorf("delivery %d with sequence %d is out of order; the source resumes at its offset", seq.Consumer, seq.Stream)
 		}
-		if firstGap == 0 && seq.Stream > c.next {
+		if firstGap == 0 && seq.Stream > c.next && !c.floating {
 			firstGap = c.next
 		}
+		c.floating = false
 		c.received, c.next, c.at.Time = seq.Consumer, seq.Stream+1, a.meta.Timestamp.UTC()
 	}
 	if firstGap == 0 || !c.guardsStart() {

@@ -1,6 +1,7 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,8 @@ const (
 	// The bytes of a request. They grow only for a larger message.
 	pullBytes    = 2 << 20
 	maxPullBytes = 256 << 20
+	// pullMessages is so high that the bytes end a request.
+	pullMessages = 1_000_000
 )
 
 // puller asks a consumer for messages. The library's own loop takes a stored message without a payload and with the
@@ -41,19 +44,24 @@ func (p puller) run(ctx context.Context) error {
 	}
 	info := p.consumer.CachedInfo()
 	subject := fmt.Sprintf("%sCONSUMER.MSG.NEXT.%s.%s", jetstream.DefaultAPIPrefix, info.Stream, info.Name)
-	for bytes := pullBytes; err == nil; {
-		request := fmt.Appendf(nil, `{"batch":1000000,"max_bytes":%d,"expires":%d}`, bytes, pullWait)
+	messages, wait := within(info.Config.MaxRequestBatch, pullMessages), within(info.Config.MaxRequestExpires, pullWait)
+	maxBytes := within(info.Config.MaxRequestMaxBytes, maxPullBytes)
+	for bytes := min(pullBytes, maxBytes); err == nil; {
+		request := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d}`, messages, bytes, wait)
 		if err = p.conn.PublishRequest(subject, inbox, request); err != nil {
 			break
 		}
-		if err = p.receive(ctx, answers, bytes); errors.Is(err, errDoesNotFit) && bytes < maxPullBytes {
-			bytes, err = 2*bytes, nil
+		if err = p.receive(ctx, answers, bytes); errors.Is(err, errDoesNotFit) && bytes < maxBytes {
+			bytes, err = min(2*bytes, maxBytes), nil
 		}
 	}
 	return err
 }
 
-var errDoesNotFit = errors.New("the next message is larger than a request")
+// within returns wanted, or the server's limit if that is lower. A limit of 0 is none.
+func within[T int | time.Duration](limit, wanted T) T { return min(cmp.Or(limit, wanted), wanted) }
+
+var errDoesNotFit = errors.New("the next message is larger than the consumer's max_bytes, or than 256 MiB")
 
 // receive handles the answers to one request.
 func (p puller) receive(ctx context.Context, answers <-chan *nats.Msg, asked int) error {
@@ -84,7 +92,7 @@ func endOfRequest(report nats.Header, empty bool) error {
 	switch full := strings.Contains(description, "Exceeds MaxBytes"); {
 	case full && empty:
 		return errDoesNotFit
-	case full || status == "408":
+	case full || status == "408" || description == "Batch Completed":
 		return nil
 	}
 	return fmt.Errorf("the consumer answers %s %s", status, description)

@@ -45,6 +45,9 @@ func (c sinkConfig) check(ctx context.Context, s *session) error {
 	if want := time.Duration(c.DuplicateWindow); stream.Duplicates < want {
 		return fmt.Errorf("its duplicate_window is %s, but the sink relies on %s: run nats stream edit --dupe-window", stream.Duplicates, want)
 	}
+	if stream.Sealed {
+		return errors.New("it is sealed, so it takes no message")
+	}
 	if stream.NoAck {
 		return errors.New("it has no_ack, so it confirms no message")
 	}

@@ -50,7 +50,11 @@ func (c sourceConfig) check(ctx context.Context, s *session) error {
 	if err != nil {
 		return fmt.Errorf("look up consumer %s: %w", c.Consumer, err)
 	}
-	if has := consumer.CachedInfo().Config; has.AckPolicy != jetstream.AckExplicitPolicy || has.MaxDeliver > 0 || has.HeadersOnly {
+	has := consumer.CachedInfo().Config
+	if len(has.PriorityGroups) > 0 {
+		return fmt.Errorf("consumer %s has priority groups, and the source belongs to none", c.Consumer)
+	}
+	if has.AckPolicy != jetstream.AckExplicitPolicy || has.MaxDeliver > 0 || has.HeadersOnly {
 		return fmt.Errorf("consumer %s needs ack_policy explicit, max_deliver -1 and headers_only false, but has %s, %d and %t",
 			c.Consumer, has.AckPolicy, has.MaxDeliver, has.HeadersOnly)
 	}
@@ -115,7 +119,7 @@ func (s *source) consume(ctx, life context.Context, req *plugin.OpenSourceReques
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	s.conn.SetClosedHandler(func(*nats.Conn) { s.stop(nats.ErrConnectionClosed) })
-	if s.cursor, err = newCursor(ctx, s.stream, s.config, req); err != nil {
+	if s.cursor, err = newCursor(ctx, s.session, s.config, req); err != nil {
 		return err
 	}
 	consumer, err := s.cursor.consumer(ctx, req.Instance.Key())
