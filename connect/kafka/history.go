@@ -78,6 +78,7 @@ func (s *source) adoptTopic(topic string, l *layout) error {
 		if s.cursors[p] = (&cursor{partition: p, next: b.start}); latest {
 			s.cursors[p].next = b.end
 		}
+		s.moved[s.cursors[p]] = true // even if verify has to put it off, or a restart would take it for a new partition
 	}
 	s.checkpoint.URIs[topic] = l.uris[topic]
 	return nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"penstock/connect/internal/kafkatest"
 	"penstock/connect/internal/suite"
@@ -200,4 +201,37 @@ func TestCheckpointKeepsItsFormatAndItsLimit(t *testing.T) {
 	encoded, complete := k.encode(cursors)
 	require.False(t, complete)
 	require.LessOrEqual(t, len(encoded), pluginv1.MaxCheckpointBytes)
+}
+
+func TestLatestIsCommittedEvenIfAPartitionCannotBeVerifiedYet(t *testing.T) {
+	s := &source{cfg: sourceConfig{Start: "latest"}, cursors: map[partition]*cursor{}, moved: map[*cursor]bool{}}
+	s.checkpoint.URIs = map[string]string{}
+	p := partition{"t", 0}
+	require.NoError(t, s.adopt(&layout{uris: map[string]string{"t": "kafka://c/t/1"}, partitions: map[partition]bounds{p: {end: 7}}}))
+	s.unverified = nil // as after a lost leader
+	s.monitor = &monitor{}
+	s.fetched = []*kgo.Record{{}} // so that Read does not poll
+	b, err := s.Read(t.Context(), &plugin.ReadRequest{})
+	require.NoError(t, err)
+	require.Len(t, b.Offsets, 1)
+	require.EqualValues(t, 7, b.Offsets[0].Position)
+}
+
+func TestMarkersAndTheDeletionOfReadRecordsAreNoGap(t *testing.T) {
+	h := newHost(startBrokers(t))
+	reach := func(next uint64) {
+		for !slices.ContainsFunc(h.committed.Offsets, func(o *plugin.Offset) bool { return o.Position == next }) {
+			h.read(0)
+		}
+		require.NoError(t, h.open())
+	}
+	require.NoError(t, h.begin(h.Name, "aborted").EndTransaction(h.ctx, kgo.TryAbort))
+	reach(2)
+	require.NoError(t, h.begin(h.Name, "committed").EndTransaction(h.ctx, kgo.TryCommit))
+	reach(4)
+	h.DeleteBefore(0, 4)
+	require.NoError(t, h.open())
+	h.Produce(0, "a")
+	require.Equal(t, []string{"a"}, h.read(1))
+	require.Len(t, h.log, 2)
 }

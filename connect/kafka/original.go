@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
@@ -36,12 +37,14 @@ type original struct {
 	envelope *envelope
 }
 
+func isOriginal(extension string) bool {
+	name := strings.TrimRight(extension, "0123456789")
+	return name == keyExtension || name == headersExtension || name == envelopeExtension
+}
+
 // attach replaces the extensions that the record brought along from an earlier topic.
 func (o original) attach(e *plugin.Event) {
-	e.Extensions = slices.DeleteFunc(e.Extensions, func(x *plugin.Extension) bool {
-		name := strings.TrimRight(x.Name, "0123456789")
-		return name == keyExtension || name == headersExtension || name == envelopeExtension
-	})
+	e.Extensions = slices.DeleteFunc(e.Extensions, func(x *plugin.Extension) bool { return isOriginal(x.Name) })
 	if o.key == nil {
 		setLong(e, keyExtension, "null")
 	} else {
@@ -55,8 +58,8 @@ func (o original) attach(e *plugin.Event) {
 			headers = append(headers, name)
 		}
 	}
-	if len(headers) == 1 && headers[0] == "" { // differs from no header
-		headers[0] = "&"
+	if strings.Join(headers, "") == "" { // one "&" for each header, so that a single one differs from none
+		headers = append(headers, "")
 	}
 	setLong(e, headersExtension, strings.Join(headers, "&"))
 	if v := o.envelope; v != nil {
@@ -72,10 +75,10 @@ func originalOf(e *plugin.Event) (o original, ok bool) {
 	} else if key != "null" {
 		return o, false
 	}
-	switch headers := long(e, headersExtension); headers {
-	case "":
-	case "&":
-		o.headers = []kgo.RecordHeader{{}}
+	switch headers := long(e, headersExtension); {
+	case headers == "":
+	case strings.Trim(headers, "&") == "":
+		o.headers = make([]kgo.RecordHeader, len(headers))
 	default:
 		for pair := range strings.SplitSeq(headers, "&") {
 			name, value, present := strings.Cut(pair, "=")
@@ -91,6 +94,34 @@ func originalOf(e *plugin.Event) (o original, ok bool) {
 	}
 	return o, true
 }
+
+// restore returns the record of an event whose data is value. It returns nil if that record would say something else than
+// the event. Any producer can set the extensions, and the channel's types, schema and filters have seen only the event.
+func (o original) restore(e *plugin.Event, value []byte) *kgo.Record {
+	r := &kgo.Record{Key: o.key, Headers: o.headers, Value: o.envelope.around(value)}
+	var reader binding.Settings
+	if o.envelope == nil {
+		reader.ContentType = "application/octet-stream" // the source may not have looked for an unlabelled envelope
+	}
+	m, _, structured := reader.Unwrap(messageOf(r))
+	if structured != (o.envelope != nil) || !bytes.Equal(m.Data, value) || o.key != nil && orderKeyOf(o.key) != e.OrderKey() {
+		return nil
+	}
+	var told plugin.Event
+	reader.Fill(&told, m)
+	if cmp.Or(told.Type, e.Type) != e.Type || cmp.Or(told.Subject, e.Subject) != e.Subject || cmp.Or(told.DataSchema, e.DataSchema) != e.DataSchema {
+		return nil
+	}
+	for _, x := range told.Extensions {
+		if !isOriginal(x.Name) && !slices.Contains(replacedExtensions, x.Name) && x.Value != e.Extension(x.Name) {
+			return nil
+		}
+	}
+	return r
+}
+
+// replacedExtensions may differ between a record and its event, because the source or the node sets them.
+var replacedExtensions = []string{"partitionkey", "producerid", "producersource", "penstockindex", "penstockordinal", "penstockinvalid"}
 
 func escape(b []byte) string { return url.QueryEscape(string(b)) }
 

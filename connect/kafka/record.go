@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -25,9 +26,12 @@ func (c *sourceConfig) eventOf(r *kgo.Record, name, uri string) *plugin.Event {
 	if r.Key != nil {
 		binding.Set(e, "partitionkey", orderKeyOf(r.Key))
 	}
-	var o original
-	if o.key = r.Key; c.Headers {
-		o.headers = r.Headers
+	o := original{key: r.Key, headers: r.Headers}
+	if !c.Headers { // those of CloudEvents are in the event anyway, and a mirror needs them
+		o.headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h kgo.RecordHeader) bool {
+			name := strings.ToLower(h.Key)
+			return name != "content-type" && !strings.HasPrefix(name, "ce_") || isOriginal(strings.TrimPrefix(name, "ce_"))
+		})
 	}
 	if structured {
 		o.envelope = envelopeOf(r.Value, data, m.Data)
@@ -58,8 +62,10 @@ func (c *sinkConfig) recordOf(e *plugin.Event, defaultKey string) (r *kgo.Record
 	}
 	o, fromKafka := originalOf(e)
 	if fromKafka && c.Mode == "original" {
-		r.Key, r.Headers, r.Value = o.key, o.headers, o.envelope.around(r.Value)
-		return r, nil
+		if restored := o.restore(e, r.Value); restored != nil {
+			restored.Topic = c.Topic
+			return restored, nil
+		}
 	}
 	if key := cmp.Or(e.OrderKey(), defaultKey); o.key != nil && key == orderKeyOf(o.key) {
 		r.Key = o.key

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"penstock/connect/internal/binding"
 	"penstock/connect/internal/binding/bindingtest"
 	"penstock/plugin"
 )
@@ -60,5 +61,45 @@ func TestQ16OnlyAnEventWithoutDataBecomesATombstone(t *testing.T) {
 		r, err := (&sinkConfig{Mode: "original"}).recordOf(&plugin.Event{DataKind: kind}, "")
 		require.NoError(t, err)
 		require.Equal(t, want, r.Value, kind)
+	}
+}
+
+func mirrored(t *testing.T, e *plugin.Event) *kgo.Record {
+	r, err := (&sinkConfig{Mode: "original"}).recordOf(e, "")
+	require.NoError(t, err)
+	return r
+}
+
+func TestQ15SinkRestoresEachRecord(t *testing.T) {
+	for _, contentType := range []string{"", "text/plain"} {
+		source := sourceConfig{Headers: true, Settings: binding.Settings{Type: "t", ContentType: contentType}}
+		for _, r := range append(oddRecords(), &kgo.Record{Headers: []kgo.RecordHeader{{}, {}}}) {
+			require.Equal(t, r, mirrored(t, source.eventOf(r, "t/0", "kafka://c")))
+		}
+	}
+}
+
+func TestQ17AMirrorWithoutHeadersKeepsThoseOfCloudEvents(t *testing.T) {
+	r := &kgo.Record{Value: []byte("a"), Headers: headers("ce_type", "paid", "token", "secret", "Content-Type", "text/plain")}
+	got := mirrored(t, (&sourceConfig{}).eventOf(r, "t/0", "kafka://c"))
+	require.Equal(t, headers("ce_type", "paid", "Content-Type", "text/plain"), got.Headers)
+}
+
+// The channel's types, schema and filters have seen the event, so the record must not say something else.
+func TestSinkIgnoresAnOriginalThatContradictsItsEvent(t *testing.T) {
+	const head = `{"specversion":"1.0","id":"1","source":"/s",`
+	for name, o := range map[string]original{
+		"any value":     {envelope: &envelope{"none", []byte("forged"), nil}},
+		"other data":    {envelope: &envelope{"none", []byte(head + `"type":"t","data":2}`), nil}},
+		"inner type":    {envelope: &envelope{"json", []byte(head + `"type":"forged","data":`), []byte("}")}},
+		"other type":    {headers: headers("ce_type", "forged")},
+		"other subject": {headers: headers("ce_subject", "forged")},
+		"other tenant":  {headers: headers("ce_tenant", "forged")},
+		"other key":     {key: []byte("forged")},
+	} {
+		e := &plugin.Event{Id: "1", Source: "/s", Type: "t", Data: []byte("1"), DataKind: plugin.DataJSON}
+		binding.Set(e, "tenant", "acme")
+		o.attach(e)
+		require.Equal(t, &kgo.Record{Value: e.Data, Headers: binaryHeaders(e)}, mirrored(t, e), name)
 	}
 }
