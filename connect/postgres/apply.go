@@ -102,6 +102,10 @@ func runStatements(ctx context.Context, conn *pgconn.PgConn, statements []*state
 		}
 	}
 	results, err := conn.ExecBatch(ctx, &batch).ReadAll()
+	if hasState(err, stateDuplicate) {
+		return fmt.Errorf("apply changes: %w: remove the row that is in the way, or, if the source got this key only after the change, "+
+			"drop it in the target until the emitter has caught up", err)
+	}
 	if err != nil {
 		return fmt.Errorf("apply changes: %w", err)
 	}

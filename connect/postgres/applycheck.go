@@ -32,7 +32,11 @@ func (c sinkConfig) checkApply(ctx context.Context, upstream *plugin.Upstream) [
 			return err
 		}
 		k.encoding = serverEncoding(tx)
-		k.described, err = k.describe(ctx, tx)
+		if k.described, err = k.describe(ctx, tx); err != nil {
+			return err
+		}
+		rows, _ := tx.Query(ctx, missingGrants, k.names()) // rows has the error too
+		k.grants, err = pgx.CollectRows(rows, pgx.RowToStructByPos[columnGrants])
 		return err
 	})
 	if err != nil {
@@ -44,6 +48,14 @@ func (c sinkConfig) checkApply(ctx context.Context, upstream *plugin.Upstream) [
 	}
 	return append(findings, k.compare(upstream)...)
 }
+
+const missingGrants = `SELECT * FROM (SELECT name, attname::text, coalesce(` + typeGrant + `, '') AS sent,
+		coalesce(` + defaultGrant + `, '') AS computed
+	FROM unnest($1::text[]) AS name JOIN pg_attribute a ON attrelid = to_regclass(name) AND attnum > 0 AND NOT attisdropped) AS grants
+	WHERE sent || computed <> ''`
+
+// columnGrants has the grant that the role lacks if a column is sent, and the one if the target computes it.
+type columnGrants struct{ Target, Column, Sent, Computed string }
 
 // verdict collects the reasons for one finding.
 type verdict struct{ failures, risks []string }
@@ -85,6 +97,7 @@ type comparison struct {
 	applier
 	encoding  string // of the targets
 	described map[string]*target
+	grants    []columnGrants
 	published map[string]bool
 	unmapped  []string
 
@@ -146,12 +159,34 @@ func (k *comparison) compareSource(name string, o outline) {
 			continue
 		case to.Shared && !o.omits(opTruncate):
 			k.tables.fail("%s", to.sharedTruncate(from.Source))
+		case to.Shared && o.Snapshot:
+			k.tables.fail("%s", to.sharedSnapshot(from.Source))
 		case to.Shared:
 			k.tables.warn("%s shares %s with another table, so an insert with a key that exists there stops the sink", from.Source, to.Name)
 		case from.Partitioned:
 			k.tables.warn("PostgreSQL does not send a truncate, drop, attach or detach of a single partition of %s", from.Source)
 		}
 		k.compareColumns(from, *to)
+		k.compareGrants(from, to)
+		indexed := slices.ContainsFunc(to.Columns, func(c column) bool { return c.Indexed && slices.Contains(from.Sent, c.Name) })
+		if len(from.Key) == 0 && !indexed && !(o.omits(opUpdate) && o.omits(opDelete)) {
+			k.columns.warn("%s has no key, so each update and delete reads all of %s: create an index there", from.Source, to.Name)
+		}
+	}
+}
+
+func (k *comparison) compareGrants(from outlinedTable, to *target) {
+	for _, g := range k.grants {
+		if g.Target != k.targets[from.Source] {
+			continue
+		}
+		grant := g.Computed
+		if slices.Contains(from.Sent, g.Column) {
+			grant = g.Sent
+		}
+		if grant != "" {
+			k.columns.fail("the role cannot write the column %s of %s: %s", quote(g.Column), to.Name, grant)
+		}
 	}
 }
 

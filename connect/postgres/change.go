@@ -26,6 +26,9 @@ const keyExtension = "keycolumns"
 // If the update lacks a column, the snapshot then brings the row.
 const earlyExtension = "beforesnapshot"
 
+// snapshotType is the type of an event with an existing row.
+const snapshotType = "postgres.snapshot"
+
 // change is the data of a change event. The source writes it, and the sink applies it.
 type change struct {
 	Op    string `json:"op"`
@@ -36,10 +39,12 @@ type change struct {
 	// Unchanged names the columns that After lacks, because the server does not log an unchanged TOAST value.
 	Unchanged []string `json:"unchanged"`
 
-	// key comes from keyExtension. It is empty if the table has no key, and nil in the events of release 0.1.0.
+	// key comes from keyExtension. It is empty if no key is known, and nil in the events of release 0.1.0.
 	key []string
 	// early comes from earlyExtension.
 	early bool
+	// existing is set for a row of a snapshot.
+	existing bool
 }
 
 // row has values by column: nil, a bool, a json.Number, or PostgreSQL's text form as a string.
@@ -65,6 +70,7 @@ func decodeChange(e *plugin.Event) (c change, err error) {
 	if err != nil {
 		return c, fmt.Errorf("the data %w", err)
 	}
+	c.existing = e.Type == snapshotType
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
 	if d.Decode(&c) != nil || !slices.Contains([]string{opInsert, opUpdate, opDelete, opTruncate}, c.Op) {

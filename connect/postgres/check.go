@@ -19,14 +19,15 @@ type step struct {
 	args    []any
 }
 
-func (c connection) check(ctx context.Context, steps []step) []*plugin.Finding {
+// check reports the problems of steps as failures, and those of risks as warnings.
+func (c connection) check(ctx context.Context, steps []step, risks ...step) []*plugin.Finding {
 	pool, err := c.connect(ctx)
 	findings := []*plugin.Finding{plugin.Checked("log in", err)}
 	if err != nil {
 		return findings
 	}
 	defer pool.Close()
-	for _, s := range steps {
+	for i, s := range slices.Concat(steps, risks) {
 		var problems []string
 		err := transact(ctx, pool, func(tx pgx.Tx) (err error) {
 			problems, err = list[string](ctx, tx, s.query+" LIMIT 10", s.args...)
@@ -35,7 +36,11 @@ func (c connection) check(ctx context.Context, steps []step) []*plugin.Finding {
 		if len(problems) > 0 {
 			err = errors.New(strings.Join(problems, "; "))
 		}
-		findings = append(findings, plugin.Checked(s.subject, err))
+		finding := plugin.Checked(s.subject, err)
+		if err != nil && i >= len(steps) {
+			finding = plugin.Warning(s.subject, err)
+		}
+		findings = append(findings, finding)
 	}
 	return findings
 }
@@ -67,6 +72,12 @@ func (c sourceConfig) steps() []step {
 	}
 }
 
+// unawaitedStandby finds nothing before version 17, which lacks the setting.
+const unawaitedStandby = `SELECT format('the source can get changes before the standby with the slot %s has them, and a failover '
+	'would then be a gap: set synchronized_standby_slots', string_agg(slot_name, ' or '))
+	FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary AND current_setting('synchronized_standby_slots', true) = ''
+	HAVING count(*) > 0`
+
 const missingPublication = `SELECT format('publication %1$I does not exist: run CREATE PUBLICATION %1$I FOR TABLE ...', $1::text)
 	WHERE NOT EXISTS (SELECT FROM pg_publication WHERE pubname = $1)`
 
@@ -83,6 +94,8 @@ func (c sinkConfig) steps() []step {
 		return append(steps, writable("the targets", slices.Sorted(maps.Values(c.Apply)), "SELECT", "INSERT", "UPDATE", "DELETE"))
 	}
 	return append(steps, creatable(c.Table), writable(string(c.Table), []tableName{c.Table}, "INSERT"),
+		step{"defaults", `SELECT * FROM (SELECT ` + defaultGrant + ` AS missing FROM pg_attribute a
+			WHERE attrelid = to_regclass($1) AND attnum > 0) AS grants WHERE missing IS NOT NULL`, []any{c.Table.sql()}},
 		step{"columns", `SELECT format('%s lacks the column %s: add it, or let the sink create the table', to_regclass($1), name)
 			FROM unnest(string_to_array($2, ', ')) AS name WHERE to_regclass($1) IS NOT NULL
 			AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = name)`, []any{c.Table.sql(), eventColumnNames}})

@@ -50,7 +50,7 @@ func (v view) sees(xid uint32) bool { return int32(xid-v.next) < 0 && !slices.Co
 // beginChunk starts a transaction in which values have the same bytes as in the stream.
 func beginChunk() string {
 	sql := `BEGIN ISOLATION LEVEL REPEATABLE READ, READ WRITE; SET LOCAL synchronous_commit = local;
-		SET LOCAL idle_in_transaction_session_timeout = '30s'; SET LOCAL client_encoding = 'SQL_ASCII';`
+		SET LOCAL idle_in_transaction_session_timeout = '30s'; SET LOCAL client_encoding = 'SQL_ASCII'; SET LOCAL jit = off;`
 	for name, value := range replicationParameters {
 		if name != "replication" {
 			sql += fmt.Sprintf("SET LOCAL %s = '%s';", name, value)
@@ -177,42 +177,48 @@ func (c *chunk) locate(ctx context.Context, tx pgx.Tx) error {
 	return nil
 }
 
+// selectAfter has one range of the index for each column of the key. A comparison of rows would need all their operators
+// in one schema.
 func (t *publishedTable) selectAfter(after key, limit int) (sql string, args [][]byte) {
-	sql = t.selectAll()
-	if after != nil {
-		sql += " WHERE (" + quoteAll(t.key) + ") > " + t.placeholders(0)
+	var order, ranges []string
+	for i, o := range t.order {
+		order = append(order, fmt.Sprintf("%s::%s USING %s", quote(t.key[i]), o.base, o.less))
 	}
-	// Without USING the order is the type's own. But > is that of text for a citext whose schema is not in the search_path.
-	var order []string
-	for _, name := range t.key {
-		order = append(order, quote(name)+" USING <")
+	first := fmt.Sprint(" ORDER BY ", strings.Join(order, ", "), " LIMIT ", limit)
+	if after == nil {
+		return t.selectFrom(t.from) + first, nil
 	}
-	return fmt.Sprint(sql, " ORDER BY ", strings.Join(order, ", "), " LIMIT ", limit), after
+	for i, o := range t.order {
+		terms := append(t.equalTerms(0)[:i], t.term(i, o.greater, 0))
+		ranges = append(ranges, "(SELECT * FROM "+t.from+" WHERE "+strings.Join(terms, " AND ")+first+")")
+	}
+	return t.selectFrom("("+strings.Join(ranges, " UNION ALL ")+") AS ranges") + first, after
 }
 
 func (t *publishedTable) selectKeys(keys []key) (sql string, args [][]byte) {
 	var terms []string
 	for _, k := range keys {
-		terms, args = append(terms, "("+quoteAll(t.key)+") = "+t.placeholders(len(args))), append(args, k...)
+		terms, args = append(terms, strings.Join(t.equalTerms(len(args)), " AND ")), append(args, k...)
 	}
-	return t.selectAll() + " WHERE " + strings.Join(terms, " OR "), args
+	return t.selectFrom(t.from) + " WHERE " + strings.Join(terms, " OR "), args
 }
 
-// selectAll has the row filter as a column. As a condition, it could make one statement scan the whole table.
-func (t *publishedTable) selectAll() string {
-	var names []string
-	for _, column := range t.relation.columns {
-		names = append(names, column.Name)
-	}
-	return "SELECT " + quoteAll(names) + ", (" + t.filter + ") IS TRUE FROM " + t.from
+// selectFrom has the row filter as a column. As a condition, it could make one statement scan the whole table.
+func (t *publishedTable) selectFrom(from string) string {
+	names := t.relation.namesWhere(func(string) bool { return true })
+	return "SELECT " + quoteAll(names) + ", (" + t.filter + ") IS TRUE FROM " + from
 }
 
-func (t *publishedTable) placeholders(used int) string {
-	var all []string
-	for i, cast := range t.casts {
-		all = append(all, fmt.Sprint("$", used+i+1, cast))
+func (t *publishedTable) equalTerms(used int) (terms []string) {
+	for i, o := range t.order {
+		terms = append(terms, t.term(i, o.equal, used))
 	}
-	return "(" + strings.Join(all, ", ") + ")"
+	return terms
+}
+
+// term compares column i of the key with its parameter, which follows the used ones.
+func (t *publishedTable) term(i int, operator string, used int) string {
+	return fmt.Sprintf("%s::%s %s $%d::%[2]s", quote(t.key[i]), t.order[i].base, operator, used+i+1)
 }
 
 func quoteAll(names []string) string {

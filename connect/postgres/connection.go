@@ -123,6 +123,7 @@ func transact(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) err
 const (
 	stateBadData     = "22"
 	stateConstraint  = "23"
+	stateDuplicate   = "23505"
 	stateBadLogin    = "28"
 	stateNoPrivilege = "42501"
 	stateOverLimit   = "54"

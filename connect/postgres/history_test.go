@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -372,4 +373,47 @@ func TestQ14LostSlotStopsTheSourceUntilAnOperatorSkips(t *testing.T) {
 	})
 	run("skip", "test/in")
 	require.Zero(t, c.WaitAccepted(3).Duplicates)
+}
+
+func TestX12MaintenanceAndRestartsAreNoGap(t *testing.T) {
+	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
+		db.SQL(`CREATE TABLE t (n int PRIMARY KEY, v text); CREATE TABLE u (n int PRIMARY KEY); CREATE PUBLICATION t FOR TABLE t (n, v) WHERE (n > 0)`)
+		h := newHost(t, db, suite.Map{"publication": "t", "slot": "t", "heartbeat": "100ms"})
+		var want []string
+		requireNextRow := func() {
+			want = append(want, fmt.Sprint(len(want)+1))
+			db.SQL(fmt.Sprintf(`INSERT INTO t VALUES (%d)`, len(want)))
+			h.requireNumbers(strings.Join(want, " "))
+		}
+		for _, sql := range []string{
+			`SELECT`, `VACUUM FULL t, pg_publication_rel`, `ALTER PUBLICATION t SET TABLE t (n, v) WHERE (n > 0), u`, `ALTER TABLE t ADD w int DEFAULT random()`,
+			`REINDEX TABLE CONCURRENTLY t`, `ALTER PUBLICATION t SET (publish = 'insert')`, `ALTER PUBLICATION t DROP TABLE u`,
+			`ALTER TABLE t RENAME v TO v2`, `ALTER PUBLICATION t SET TABLE t (n, v2) WHERE (n > 0)`, `SELECT pg_logical_emit_message(true, 'x', 'y')`,
+		} {
+			db.SQL(sql)
+			requireNextRow()
+		}
+		for _, db.Crash = range []syscall.Signal{syscall.SIGQUIT, syscall.SIGINT} {
+			h.catchUp(db, "t")
+			h.close()
+			db.Stop()
+			db.Start()
+			requireNextRow()
+		}
+	})
+}
+
+func TestX12TheCheckWarnsOfAStandbyThatTheSourceDoesNotWaitFor(t *testing.T) {
+	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
+		in := suite.Instance(t, pgtest.Config(db.Addr).With(suite.Map{"publication": "p", "slot": "s"}))
+		warns := func() bool {
+			return slices.ContainsFunc(Source{}.Check(t.Context(), in), func(f *plugin.Finding) bool { return f.Warning })
+		}
+		require.False(t, warns())
+		db.SQL(`SELECT pg_create_physical_replication_slot('standby')`)
+		if require.Equal(t, db.Version >= 17, warns()); db.Version >= 17 {
+			db.SQL(`RESET ROLE; ALTER SYSTEM SET synchronized_standby_slots = 'standby'; SELECT pg_reload_conf()`)
+			require.Eventually(t, func() bool { return !warns() }, time.Minute, 10*time.Millisecond)
+		}
+	})
 }

@@ -11,8 +11,6 @@ import (
 )
 
 const (
-	identityNothing = 'n'
-
 	// snapshotTables joins each table c of the publication $1 with its entry p and the index i of its key, if it has one.
 	// The entry is JSON, because old servers lack some of its columns.
 	snapshotTables = ` FROM (SELECT schemaname, tablename, to_jsonb(t) AS p FROM pg_publication_tables t WHERE pubname = $1) AS t
@@ -31,10 +29,13 @@ const (
 			'or leave the table to a source without snapshot', c.oid::regclass)),
 		(EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND ` + isKey + ` AND NOT ` + isStreamed + `),
 			format('the snapshot needs the key of %s: publish all its columns', c.oid::regclass)),
+		(relreplident = 'n', format('the changes of %1$s have no key, so a row could be copied twice: '
+			'run ALTER TABLE %1$s REPLICA IDENTITY DEFAULT', c.oid::regclass)),
+		(true, (SELECT min(` + typeGrant + `) FROM pg_attribute a WHERE attrelid = c.oid AND ` + isKey + `)),
 		(NOT has_schema_privilege(n.oid, 'USAGE'), format('run GRANT USAGE ON SCHEMA %I TO %I', nspname, current_user)),
 		(NOT has_table_privilege(c.oid, 'SELECT'), format('run GRANT SELECT ON %s TO %I', c.oid::regclass, current_user)),
 		(` + hidesRows + `, ` + hiddenRows + `)) AS problems (found, problem)
-		WHERE found AND $2::bigint IN (0, c.oid::bigint)`
+		WHERE found AND problem IS NOT NULL AND $2::bigint IN (0, c.oid::bigint)`
 )
 
 // publishedTable is a table as its publication shows it. nextTable sets the first two fields, and describe the others.
@@ -45,9 +46,12 @@ type publishedTable struct {
 	relation *relation
 	filter   string
 	index    uint32
-	key      []string // in the order of the index
-	casts    []string // for a parameter of each column of the key
+	key      []string   // in the order of the index
+	order    []ordering // of each column of the key
 }
+
+// ordering has a column's type without domains, and the operators of that type.
+type ordering struct{ base, less, equal, greater string }
 
 // nextTable returns the table with the lowest OID from first on, or pgx.ErrNoRows. It also sets the gauges.
 func (p publication) nextTable(ctx context.Context, first uint32) (*publishedTable, error) {
@@ -70,25 +74,29 @@ func (t *publishedTable) describe(ctx context.Context, tx pgx.Tx, publication st
 	if err := refuseIfAny(ctx, tx, unfitForSnapshot, publication, int64(t.oid)); err != nil {
 		return err
 	}
-	// A domain gets no cast, because an old row can violate a constraint that was added later.
+	// A key is compared in its base type, because an old row can violate a constraint that was added later.
 	rows, _ := tx.Query(ctx, `SELECT nspname::text, relname::text, ascii(relreplident::text), coalesce(p->>'rowfilter', 'true'),
 		indexrelid, indnkeyatts, attname::text, coalesce(array_position(indkey[0:indnkeyatts - 1], attnum), 0),
-		(SELECT CASE typtype WHEN 'd' THEN '' ELSE '::' || format_type(atttypid, atttypmod) END FROM pg_type WHERE oid = atttypid)`+
-		snapshotTables+`JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND `+isStreamed+`
+		format_type(base, -1), `+operator("base", "<")+`, `+operator("base", "=")+`, `+operator("base", ">")+
+		snapshotTables+`JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND `+isStreamed+`,
+		LATERAL (SELECT `+baseType+` AS base OFFSET 0) AS b
 		WHERE c.oid::bigint = $2::bigint AND `+fromClause+` = $3::text ORDER BY attnum`, publication, int64(t.oid), t.from)
 	m := &pglogrepl.RelationMessage{RelationID: t.oid}
 	var width, place int
-	var name, cast string
-	fields := []any{&m.Namespace, &m.RelationName, &m.ReplicaIdentity, &t.filter, &t.index, &width, &name, &place, &cast}
+	var name string
+	var o ordering
+	var inTableOrder []string
+	fields := []any{&m.Namespace, &m.RelationName, &m.ReplicaIdentity, &t.filter, &t.index, &width, &name, &place, &o.base, &o.less, &o.equal, &o.greater}
 	_, err := pgx.ForEachRow(rows, fields, func() error {
 		if t.key == nil {
-			t.key, t.casts = make([]string, width), make([]string, width)
+			t.key, t.order = make([]string, width), make([]ordering, width)
 		}
 		if place > 0 {
-			t.key[place-1], t.casts[place-1] = name, cast
+			t.key[place-1], t.order[place-1] = name, o
+			inTableOrder = append(inTableOrder, name)
 		}
 		column := &pglogrepl.RelationMessageColumn{Name: name}
-		if m.ReplicaIdentity == identityFull || place > 0 && m.ReplicaIdentity != identityNothing {
+		if m.ReplicaIdentity == identityFull || place > 0 {
 			column.Flags = flagIdentity
 		}
 		m.Columns = append(m.Columns, column)
@@ -100,6 +108,8 @@ func (t *publishedTable) describe(ctx context.Context, tx pgx.Tx, publication st
 	case m.Columns == nil: // the table got another name, or left the publication, before the lock
 		return errBlocked
 	}
-	t.relation, err = newRelation(ctx, tx, text, m)
-	return err
+	if t.relation, err = newRelation(ctx, text, m); err != nil {
+		return err
+	}
+	return t.relation.setKey(ctx, inTableOrder)
 }

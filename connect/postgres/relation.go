@@ -3,11 +3,8 @@ package postgres
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"hash/fnv"
-	"regexp"
-	"slices"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5/pgtype"
@@ -23,7 +20,15 @@ type relation struct {
 	key     []string
 	text    *charset
 
-	subject, keyColumns string // attributes of each event
+	subject    string // an attribute of each event
+	keyColumns string // key as an attribute
+
+	// The rest concerns REPLICA IDENTITY FULL, with which the stream names no key.
+	full bool
+	// keyFrom is the LSN from which on key is known to have been unique. It always serves for the order of events.
+	keyFrom pglogrepl.LSN
+	// partitionKeys has the identity of each partition that sends less than its whole old row, by OID.
+	partitionKeys map[uint32][]string
 }
 
 // From "Logical Replication Message Formats" in PostgreSQL's manual.
@@ -38,48 +43,25 @@ var plainTypes = map[string]uint32{
 	"float4": pgtype.Float4OID, "float8": pgtype.Float8OID, "numeric": pgtype.NumericOID,
 }
 
-var controlCharacter = regexp.MustCompile(`\p{Cc}`)
-
 // newRelation needs the base type of each domain in m, as the description of a query's result has it.
 // text decodes the names in m and the values of the rows.
-func newRelation(ctx context.Context, catalog querier, text *charset, m *pglogrepl.RelationMessage) (*relation, error) {
-	r := &relation{name: m.Namespace + "." + m.RelationName, columns: m.Columns, text: text}
+func newRelation(ctx context.Context, text *charset, m *pglogrepl.RelationMessage) (r *relation, err error) {
+	r = &relation{name: m.Namespace + "." + m.RelationName, columns: m.Columns, text: text, full: m.ReplicaIdentity == identityFull}
+	if r.subject, err = text.name(ctx, r.name); err != nil {
+		return nil, err
+	}
+	var identity []string
 	for _, column := range m.Columns {
-		if column.Flags&flagIdentity != 0 {
-			r.key = append(r.key, column.Name)
+		// With FULL every column is flagged, but the key of a row must survive an update.
+		if column.Flags&flagIdentity != 0 && !r.full {
+			identity = append(identity, column.Name)
 		}
 	}
-	if m.ReplicaIdentity == identityFull {
-		// Every column is flagged, but the key of a row must survive an update.
-		primary, err := list[[]byte](ctx, catalog, `SELECT convert_to(attname, 'SQL_ASCII') FROM pg_constraint
-			JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
-			WHERE contype = 'p' AND NOT condeferrable AND conrelid = $1::bigint::oid ORDER BY attnum`, int64(m.RelationID))
-		if err != nil {
-			return nil, fmt.Errorf("read the primary key of %q: %w", r.name, err)
-		}
-		r.key = sentKey(primary, r.key)
-	}
-	var subjectErr, keyErr error
-	r.subject, subjectErr = text.name(ctx, r.name)
-	r.keyColumns, keyErr = text.name(ctx, string(appendNames(nil, r.key)))
-	// JSON allows some control characters that an attribute does not.
-	r.keyColumns = controlCharacter.ReplaceAllStringFunc(r.keyColumns, func(c string) string { return fmt.Sprintf(`\u%04x`, []rune(c)[0]) })
-	return r, errors.Join(subjectErr, keyErr)
+	return r, r.setKey(ctx, identity)
 }
 
-// sentKey returns nil unless the rows have all columns of the key.
-func sentKey(primary [][]byte, sent []string) (key []string) {
-	for _, name := range primary {
-		if !slices.Contains(sent, string(name)) {
-			return nil
-		}
-		key = append(key, string(name))
-	}
-	return key
-}
-
-// record returns one change, in an event without id, source and time.
-func (r *relation) record(ctx context.Context, op string, before, after *pglogrepl.TupleData) (*plugin.Record, error) {
+// record returns one change that commits at the LSN, in an event without id, source and time.
+func (r *relation) record(ctx context.Context, op string, commit pglogrepl.LSN, before, after *pglogrepl.TupleData) (*plugin.Record, error) {
 	c := r.change(op, before, after)
 	data, ok, err := r.text.decode(ctx, c.encode())
 	if err != nil {
@@ -89,9 +71,13 @@ func (r *relation) record(ctx context.Context, op string, before, after *pglogre
 	if err != nil {
 		return nil, err
 	}
+	keyColumns, err := r.keyColumnsOf(ctx, c, commit)
+	if err != nil {
+		return nil, err
+	}
 	record := &plugin.Record{Event: &plugin.Event{
 		Type: "postgres." + op, Subject: r.subject,
-		Extensions:      []*plugin.Extension{{Name: "partitionkey", Value: orderKey}, {Name: keyExtension, Value: r.keyColumns}},
+		Extensions:      []*plugin.Extension{{Name: "partitionkey", Value: orderKey}, {Name: keyExtension, Value: keyColumns}},
 		DataContentType: "application/json", DataKind: plugin.DataJSON, Data: data,
 	}}
 	if !ok {

@@ -76,7 +76,7 @@ type replication struct {
 func openReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, at checkpoint, req *plugin.OpenSourceRequest) (plugin.Source, error) {
 	r := &replication{
 		slot: slot{pool, c.Slot}, publication: publication{pool, c.Publication}, heartbeat: time.Duration(c.Heartbeat),
-		stream: &stream{catalog: pool, at: at}, inherits: len(req.Offsets) > 0, skip: req.SkipGap,
+		stream: &stream{catalog: pool, slot: c.Slot, at: at}, inherits: len(req.Offsets) > 0, skip: req.SkipGap,
 	}
 	for _, o := range req.Offsets {
 		if o.Partition == c.Slot {

@@ -166,13 +166,37 @@ func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.
 	if err := s.marks.prune(ctx, s.pool, batch.SettledBelow); err != nil {
 		return nil, classify(err)
 	}
-	results, err := s.bisect(ctx, batch, batch.Deliveries)
+	results, err := s.writeInTime(ctx, batch)
 	if err == nil {
 		return results, nil
 	}
 	failed := plugin.All(batch, plugin.Failed(plugin.ClassOf(classify(err)), err))
 	copy(failed, results)
 	return failed, nil
+}
+
+// writeInTime gives the whole batch half of the time. If that is too little, it commits ever longer parts, beginning with one
+// event, so that each attempt gets further. Its results are those of bisect.
+func (s *sink) writeInTime(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
+	all := batch.Deliveries
+	deadline, ok := ctx.Deadline()
+	if !ok || len(all) == 1 {
+		return s.bisect(ctx, batch, all)
+	}
+	half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+	defer cancel()
+	results, err := s.bisect(half, batch, all)
+	if _, parked := errors.AsType[refusal](err); err == nil || parked || half.Err() == nil {
+		return results, err
+	}
+	for size := 1; len(results) < len(all); size *= 2 {
+		rest := all[len(results):]
+		more, err := s.bisect(ctx, batch, rest[:min(size, len(rest))])
+		if results = append(results, more...); err != nil {
+			return results, err
+		}
+	}
+	return results, nil
 }
 
 // bisect returns the results of the first deliveries, and the error that holds for the rest.

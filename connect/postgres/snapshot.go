@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pglogrepl"
+
 	"penstock/plugin"
 )
 
@@ -124,7 +126,7 @@ func (s *snapshot) follow(xid uint32, op string, before, after tuple) {
 		return
 	}
 	from, to := before.key(s.Key, after), after.key(s.Key, before)
-	if from == nil || to == nil { // the table has another key now
+	if from == nil || to == nil || unseen && !after.table.hasKey(s.Key) { // the table has another key now
 		s.begin(s.Table)
 		return
 	}
@@ -172,11 +174,11 @@ func (s *snapshot) next(ctx context.Context) (queued bool, err error) {
 
 func (s *snapshot) queue(ctx context.Context, row tuple) error {
 	c := s.chunk
-	record, err := row.table.record(ctx, opInsert, nil, row.data)
+	record, err := row.table.record(ctx, opInsert, pglogrepl.LSN(c.place), nil, row.data)
 	if err != nil {
 		return err
 	}
-	record.Event.Type = "postgres.snapshot"
+	record.Event.Type = snapshotType
 	s.stream.push(record, fmt.Sprintf("snapshot-%d-%d", s.Began, s.Rows+1), c.time, func() {
 		if c.again == 0 {
 			s.After = c.keys[0]

@@ -245,3 +245,24 @@ func TestQ14SnapshotResumesAtItsRowAndBeginsAgainAfterASkip(t *testing.T) {
 	h.finishSnapshot()
 	h.requireNumbers("1 2 1 2")
 }
+
+func TestQ14TurningTheSnapshotOffAndOnSendsATableThatWasAddedLater(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	db := pgtest.New(t)
+	db.SQL(`CREATE TABLE t (n int PRIMARY KEY); CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO u VALUES (1); CREATE PUBLICATION p FOR TABLE t`)
+	h := newHost(t, db, withSnapshot("p"))
+	h.finishSnapshot()
+	db.SQL(`ALTER PUBLICATION p ADD TABLE u`)
+	turn := func(on bool) {
+		h.instance = suite.Instance(t, pgtest.Config(db.Addr).With(withSnapshot("p")).With(suite.Map{"snapshot": on}))
+		h.restart()
+	}
+	turn(false)
+	h.runUntil(func() bool { return !h.snapshotEnded() })
+	require.Empty(t, h.events)
+	turn(true)
+	h.finishSnapshot()
+	require.Len(t, h.events, 1)
+	require.Equal(t, "public.u", h.events[0].Subject)
+}

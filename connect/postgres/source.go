@@ -68,7 +68,11 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 	if c.Snapshot {
 		steps = append(steps, step{"snapshot", unfitForSnapshot, []any{c.Publication, 0}})
 	}
-	findings := c.check(ctx, steps)
+	var risks []step
+	if c.Outbox == "" {
+		risks = append(risks, step{"standbys", unawaitedStandby, nil})
+	}
+	findings := c.check(ctx, steps, risks...)
 	if c.Outbox == "" && findings[0].Ok {
 		findings = append(findings, plugin.Checked("replication connection", c.checkReplication(ctx)))
 	}

@@ -31,6 +31,9 @@ func newStatement(c change, to *target) (*statement, error) {
 		s.sql = fmt.Sprintf(`WITH gone AS (DELETE FROM %s RETURNING 1) SELECT FROM gone HAVING count(*) < (SELECT count(*) FROM %[1]s)`, to.rows())
 		return s, to.accepts(c.Table, nil, nil)
 	}
+	if c.existing && to.Shared {
+		return nil, errors.New(to.sharedSnapshot(c.Table))
+	}
 	if err := to.accepts(c.Table, slices.Concat(c.After.names(), c.Unchanged, c.Before.names()), c.key); err != nil {
 		return nil, err
 	}
@@ -104,7 +107,8 @@ func (s *statement) matchWholeRow() string {
 }
 
 func (s *statement) equal(name, value string) string {
-	return fmt.Sprintf("%s::%s = %s", quote(name), s.to.column(name).Base, value)
+	column := s.to.column(name)
+	return fmt.Sprintf("%s::%s %s %s", quote(name), column.Base, column.Equals, value)
 }
 
 func (s *statement) sameText(name, value string) string {
@@ -134,7 +138,7 @@ func (s *statement) write(match string) string {
 		result += " UNION ALL TABLE replaced"
 	}
 	missing := fmt.Sprintf("WHERE NOT EXISTS (SELECT FROM %s WHERE %s)", s.to.rows(), match)
-	if len(s.Unchanged) > 0 || len(s.key) == 0 {
+	if len(s.Unchanged) > 0 || len(s.key) == 0 && !s.early {
 		// The change lacks a part of the row, or the row may be there with other values.
 		return with + result + " UNION ALL SELECT " + strings.Repeat("NULL, ", len(s.verified)) + "false " + missing
 	}

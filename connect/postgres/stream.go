@@ -23,9 +23,11 @@ const maxRecordBytes = 4 << 20
 // not grow with a transaction.
 type stream struct {
 	catalog     querier
+	slot        string
 	text        *charset
 	baseTypes   map[uint32]uint32       // of the domains in the next relation, by OID
 	relations   map[uint32]*relation    // by OID
+	latest      uint32                  // the relation that was described last, if no change has come since
 	at          checkpoint              // covers exactly the drained records
 	transaction *pglogrepl.BeginMessage // nil between transactions
 	changes     uint64                  // decoded in this transaction
@@ -73,13 +75,7 @@ func (s *stream) decode(ctx context.Context, data []byte) error {
 	case *pglogrepl.TypeMessage:
 		s.noteType(m)
 	case *pglogrepl.RelationMessage:
-		s.described = true
-		for _, column := range m.Columns {
-			column.DataType = cmp.Or(s.baseTypes[column.DataType], column.DataType)
-		}
-		s.baseTypes = nil
-		s.relations[m.RelationID], err = newRelation(ctx, s.catalog, s.text, m)
-		return err
+		return s.describe(ctx, m)
 	case *pglogrepl.InsertMessage:
 		return s.enqueue(ctx, opInsert, m.RelationID, nil, m.Tuple)
 	case *pglogrepl.UpdateMessage:
@@ -87,6 +83,7 @@ func (s *stream) decode(ctx context.Context, data []byte) error {
 	case *pglogrepl.DeleteMessage:
 		return s.enqueue(ctx, opDelete, m.RelationID, m.OldTuple, nil)
 	case *pglogrepl.TruncateMessage:
+		s.latest = 0
 		for _, oid := range m.RelationIDs {
 			if err := s.enqueue(ctx, opTruncate, oid, nil, nil); err != nil {
 				return err
@@ -94,6 +91,25 @@ func (s *stream) decode(ctx context.Context, data []byte) error {
 		}
 	}
 	return nil
+}
+
+func (s *stream) describe(ctx context.Context, m *pglogrepl.RelationMessage) error {
+	for _, column := range m.Columns {
+		column.DataType = cmp.Or(s.baseTypes[column.DataType], column.DataType)
+	}
+	s.described, s.latest, s.baseTypes = true, m.RelationID, nil
+	r, err := newRelation(ctx, s.text, m)
+	if err != nil {
+		return err
+	}
+	r.partitionKeys = map[uint32][]string{}
+	if earlier := s.relations[m.RelationID]; earlier != nil && r.full {
+		r.partitionKeys = earlier.partitionKeys
+	}
+	if s.relations[m.RelationID] = r; !r.full {
+		return nil
+	}
+	return r.readPrimaryKey(ctx, s.catalog, m.RelationID, s.slot)
 }
 
 // noteType relies on the server, which describes a domain by the name of its last base type. It leaves the schema
@@ -112,12 +128,16 @@ func (s *stream) enqueue(ctx context.Context, op string, oid uint32, before, aft
 	if table == nil || s.transaction == nil {
 		return fmt.Errorf("a change to relation %d came before its description or its transaction", oid)
 	}
+	if s.latest != 0 && s.latest != oid { // the server describes a partition after the table under whose name it comes
+		table.notePartition(s.latest, s.relations[s.latest])
+	}
+	s.latest = 0
 	s.changes++
 	begin, number := s.transaction, s.changes
 	if s.at.covers(begin, number) {
 		return nil
 	}
-	record, err := table.record(ctx, op, before, after)
+	record, err := table.record(ctx, op, begin.FinalLSN, before, after)
 	if err != nil {
 		return err
 	}

@@ -21,6 +21,8 @@ type column struct {
 	Type string // as declared
 	// Base is Type without domains and modifiers.
 	Base string
+	// Equals is the operator = of Base, with its schema.
+	Equals string
 	// Element is the catalog's name of the type behind all domains and arrays. Modifier is its length or precision, or -1.
 	Element  string
 	Modifier int
@@ -40,7 +42,7 @@ const indexColumns = `ARRAY(SELECT attname FROM pg_attribute
 	WHERE attrelid = i.indrelid AND attnum = ANY (i.indkey[0:i.indnkeyatts - 1]) ORDER BY attnum)`
 
 // tableFields are arguments of json_build_object that describe the row c of pg_class as a table.
-const tableFields = `'Name', format('%s.%I', c.relnamespace::regnamespace, c.relname), 'Partitioned', c.relkind = 'p',
+var tableFields = `'Name', format('%s.%I', c.relnamespace::regnamespace, c.relname), 'Partitioned', c.relkind = 'p',
 	'Key', (SELECT ` + indexColumns + ` FROM pg_index i WHERE indrelid = c.oid AND indimmediate
 		AND CASE c.relreplident WHEN 'i' THEN indisreplident WHEN 'n' THEN false ELSE indisprimary END),
 	'Columns', ARRAY(SELECT (
@@ -54,6 +56,7 @@ const tableFields = `'Name', format('%s.%I', c.relnamespace::regnamespace, c.rel
 				WHEN l.typcategory = 'A' THEN l.typelem END OFFSET 0) t)
 		SELECT json_build_object('Name', a.attname, 'Type', format_type(a.atttypid, a.atttypmod),
 			'Base', (SELECT format_type(oid, -1) FROM layer WHERE typtype <> 'd' ORDER BY depth LIMIT 1),
+			'Equals', (SELECT ` + operator("base", "=") + ` FROM (SELECT oid AS base FROM layer WHERE typtype <> 'd' ORDER BY depth LIMIT 1) AS b),
 			'Element', typname, 'Modifier', modifier, 'Compound', typtype IN ('c', 'r', 'm'),
 			'Array', EXISTS (SELECT FROM layer WHERE typcategory = 'A'),
 			'Generated', a.attgenerated <> '', 'Identity', a.attidentity = 'a',

@@ -55,7 +55,7 @@ const targetObstacles = `
 	FROM pg_rewrite, session WHERE ev_class = c.oid AND ev_type <> '1' AND ev_enabled IN ('A', CASE WHEN replica THEN 'R' ELSE 'O' END::"char")`
 
 // describeTargets takes the names of the tables to describe, and the target of each source table.
-const describeTargets = `SELECT name, json_build_object(` + tableFields + `,
+var describeTargets = `SELECT name, json_build_object(` + tableFields + `,
 	'Unique', ARRAY(SELECT to_json(` + indexColumns + `) FROM pg_index i WHERE indrelid = c.oid AND indisunique AND indimmediate
 		AND indisvalid AND indpred IS NULL AND indexprs IS NULL ORDER BY indisprimary DESC, indexrelid),
 	'Shared', (SELECT count(*) > 1 FROM unnest($2::text[]) AS other WHERE to_regclass(other)::oid = ANY (c.oid || ARRAY(
@@ -131,6 +131,12 @@ func (t *target) stuckIdentity() string {
 // sharedTruncate explains why a truncate cannot be applied to a shared target.
 func (t *target) sharedTruncate(source string) string {
 	return fmt.Sprintf("a truncate of %s would also delete the rows of other tables from %s: give each table its own target", source, t.Name)
+}
+
+// sharedSnapshot explains why existing rows cannot be applied to a shared target.
+func (t *target) sharedSnapshot(source string) string {
+	return fmt.Sprintf("a snapshot can send a row of %s twice, which looks like a row of another table in %s: "+
+		"give each table its own target, or publish partitions with publish_via_partition_root", source, t.Name)
 }
 
 // joined returns nil if there are no problems.

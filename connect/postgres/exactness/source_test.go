@@ -30,15 +30,17 @@ func TestQ06AChangeWithoutAFormInUTF8IsPoisonAndLaterOnesArrive(t *testing.T) {
 	for encoding, c := range map[string]struct{ bad, good string }{
 		"sql_ascii": {"\xe9", "é"}, "win1252": {"\x81", "é€"}, "euc_jp": {"\xf5\xa1", "日ｱé"},
 	} {
-		connect(t, db, "app").admin(fmt.Sprintf(`CREATE DATABASE %s OWNER app ENCODING '%[1]s' TEMPLATE template0`, encoding))
-		got := records(t, db, encoding, `CREATE TABLE t ("é" text PRIMARY KEY); ALTER TABLE t REPLICA IDENTITY FULL`,
-			fmt.Sprintf(`INSERT INTO t VALUES (convert_from('\x%x', '%s')), ('%s')`, c.bad, encoding, c.good))
-		require.Len(t, got, 2)
-		require.Contains(t, got[0].Poison, "UTF-8")
-		require.Contains(t, string(got[0].Event.Data), `:"`+c.bad+`"}`)
-		require.Empty(t, got[1].Poison)
-		require.Equal(t, `{"op":"insert","table":"public.t","after":{"é":"`+c.good+`"}}`, string(got[1].Event.Data))
-		require.Equal(t, `["é"]`, got[1].Event.Extension("keycolumns"))
+		t.Run(encoding, func(t *testing.T) {
+			connect(t, db, "app").admin(fmt.Sprintf(`CREATE DATABASE %s OWNER app ENCODING '%[1]s' TEMPLATE template0`, encoding))
+			got := records(t, db, encoding, `CREATE TABLE t ("é" text PRIMARY KEY); ALTER TABLE t REPLICA IDENTITY FULL`,
+				fmt.Sprintf(`INSERT INTO t VALUES (convert_from('\x%x', '%s')), ('%s')`, c.bad, encoding, c.good))
+			require.Len(t, got, 2)
+			require.Contains(t, got[0].Poison, "UTF-8")
+			require.Contains(t, string(got[0].Event.Data), `:"`+c.bad+`"}`)
+			require.Empty(t, got[1].Poison)
+			require.Equal(t, `{"op":"insert","table":"public.t","after":{"é":"`+c.good+`"}}`, string(got[1].Event.Data))
+			require.Equal(t, `["é"]`, got[1].Event.Extension("keycolumns"))
+		})
 	}
 }
 
