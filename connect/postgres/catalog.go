@@ -24,10 +24,10 @@ const (
 		AND objid = coalesce((SELECT oid FROM pg_attrdef WHERE adrelid = a.attrelid AND adnum = a.attnum), a.atttypid))`
 )
 
-// operator returns SQL for the full name of the operator that an index on a type uses for <, = or >. The search_path may
+// operator returns SQL for the full name of the operator that an index on a type uses for = or >. The search_path may
 // lack the schema of an extension. The types without an operator class of their own, such as enums, use built-in ones.
 func operator(typeOID, name string) string {
-	strategy := map[string]int{"<": 1, "=": 3, ">": 5}[name]
+	strategy := map[string]int{"=": 3, ">": 5}[name]
 	return fmt.Sprintf(`coalesce((SELECT (SELECT format('OPERATOR(%%s.%%s)', oprnamespace::regnamespace, oprname) FROM pg_operator WHERE oid = amopopr)
 		FROM pg_amop WHERE amoplefttype = %[1]s AND amoprighttype = %[1]s AND amopstrategy = %[2]d AND amopfamily = (SELECT opcfamily
 			FROM pg_opclass WHERE opcdefault AND opcintype = %[1]s AND opcmethod = (SELECT oid FROM pg_am WHERE amname = 'btree'))),

@@ -180,14 +180,11 @@ func (c *chunk) locate(ctx context.Context, tx pgx.Tx) error {
 // selectAfter has one range of the index for each column of the key. A comparison of rows would need all their operators
 // in one schema.
 func (t *publishedTable) selectAfter(after key, limit int) (sql string, args [][]byte) {
-	var order, ranges []string
-	for i, o := range t.order {
-		order = append(order, fmt.Sprintf("%s::%s USING %s", quote(t.key[i]), o.base, o.less))
-	}
-	first := fmt.Sprint(" ORDER BY ", strings.Join(order, ", "), " LIMIT ", limit)
+	first := fmt.Sprint(" ORDER BY ", quoteAll(t.key), " LIMIT ", limit)
 	if after == nil {
 		return t.selectFrom(t.from) + first, nil
 	}
+	var ranges []string
 	for i, o := range t.order {
 		terms := append(t.equalTerms(0)[:i], t.term(i, o.greater, 0))
 		ranges = append(ranges, "(SELECT * FROM "+t.from+" WHERE "+strings.Join(terms, " AND ")+first+")")

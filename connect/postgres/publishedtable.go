@@ -51,7 +51,7 @@ type publishedTable struct {
 }
 
 // ordering has a column's type without domains, and the operators of that type.
-type ordering struct{ base, less, equal, greater string }
+type ordering struct{ base, equal, greater string }
 
 // nextTable returns the table with the lowest OID from first on, or pgx.ErrNoRows. It also sets the gauges.
 func (p publication) nextTable(ctx context.Context, first uint32) (*publishedTable, error) {
@@ -77,7 +77,7 @@ func (t *publishedTable) describe(ctx context.Context, tx pgx.Tx, publication st
 	// A key is compared in its base type, because an old row can violate a constraint that was added later.
 	rows, _ := tx.Query(ctx, `SELECT nspname::text, relname::text, ascii(relreplident::text), coalesce(p->>'rowfilter', 'true'),
 		indexrelid, indnkeyatts, attname::text, coalesce(array_position(indkey[0:indnkeyatts - 1], attnum), 0),
-		format_type(base, -1), `+operator("base", "<")+`, `+operator("base", "=")+`, `+operator("base", ">")+
+		format_type(base, -1), `+operator("base", "=")+`, `+operator("base", ">")+
 		snapshotTables+`JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND `+isStreamed+`,
 		LATERAL (SELECT `+baseType+` AS base OFFSET 0) AS b
 		WHERE c.oid::bigint = $2::bigint AND `+fromClause+` = $3::text ORDER BY attnum`, publication, int64(t.oid), t.from)
@@ -86,7 +86,7 @@ func (t *publishedTable) describe(ctx context.Context, tx pgx.Tx, publication st
 	var name string
 	var o ordering
 	var inTableOrder []string
-	fields := []any{&m.Namespace, &m.RelationName, &m.ReplicaIdentity, &t.filter, &t.index, &width, &name, &place, &o.base, &o.less, &o.equal, &o.greater}
+	fields := []any{&m.Namespace, &m.RelationName, &m.ReplicaIdentity, &t.filter, &t.index, &width, &name, &place, &o.base, &o.equal, &o.greater}
 	_, err := pgx.ForEachRow(rows, fields, func() error {
 		if t.key == nil {
 			t.key, t.order = make([]string, width), make([]ordering, width)

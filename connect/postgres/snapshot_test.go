@@ -266,3 +266,11 @@ func TestQ14TurningTheSnapshotOffAndOnSendsATableThatWasAddedLater(t *testing.T)
 	require.Len(t, h.events, 1)
 	require.Equal(t, "public.u", h.events[0].Subject)
 }
+
+func TestQ14ARowOfAChunkIsNotTakenForOneWithAKeyThatIsGone(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	c := copyOf(t, pgtest.New(t), "t", 3)
+	c.overtake(`ALTER TABLE t DROP CONSTRAINT t_pkey, REPLICA IDENTITY FULL; INSERT INTO t VALUES (20, 0, '')`)
+	c.requireFailure("needs a key")
+}
