@@ -52,7 +52,7 @@ func goBenchmarks(ctx context.Context, o options, nodes, pattern string, n int) 
 	cmd := exec.CommandContext(ctx, "go", "-C", "connect", "test", "-vet=off", "-p", "1", "-timeout", "1h", "-run", "^$",
 		"-bench", pattern, "-benchtime", fmt.Sprintf("%dx", n), "./...")
 	cmd.Env = os.Environ()
-	for variable, path := range map[string]string{"PENSTOCK_BINARY": o.binary, "PENSTOCK_NODE_BINARY": nodes} {
+	for variable, path := range map[string]string{"PENSTOCK_BINARY": o.binary, "BINARY_OF_NODES": nodes} {
 		path, err := filepath.Abs(path)
 		if err != nil {
 			return "", err
