@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -159,9 +160,33 @@ func (r *Release) Ready(ctx context.Context, pod string) (bool, error) {
 
 // Restart deletes the pods with almost no time to drain. It does not use --force, which would let a new pod start
 // while the old one still runs.
+//
+// It waits by the pods' uids. kubectl's own wait goes by the name if a rolling upgrade has deleted a pod first, and then
+// waits for the end of the new pod.
 func (r *Release) Restart(ctx context.Context, pods ...string) error {
 	defer r.tunnels.close(pods...)
-	return r.kubectl(ctx, nil, append([]string{"delete", "pod", "--grace-period=1", "--ignore-not-found"}, pods...)...)
+	ctx, cancel := context.WithTimeout(ctx, r.Wait)
+	defer cancel()
+	old, err := r.uids(ctx, pods)
+	if err != nil {
+		return err
+	}
+	err = r.kubectl(ctx, nil, append([]string{"delete", "pod", "--grace-period=1", "--ignore-not-found", "--wait=false"}, pods...)...)
+	for err == nil {
+		var now []string
+		if now, err = r.uids(ctx, pods); !slices.ContainsFunc(now, func(uid string) bool { return slices.Contains(old, uid) }) {
+			break
+		}
+		time.Sleep(time.Second)
+	}
+	return err
+}
+
+// uids leaves out the pods that do not exist.
+func (r *Release) uids(ctx context.Context, pods []string) ([]string, error) {
+	args := []string{"get", "pod", "--ignore-not-found", "--no-headers", "--output=custom-columns=UID:.metadata.uid"}
+	out, err := r.run(ctx, nil, "kubectl", r.scoped(append(args, pods...)...)...)
+	return strings.Fields(out), err
 }
 
 // Wipe deletes the claims and then the pods. In the other order, the new pods would mount the old claims.
