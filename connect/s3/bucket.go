@@ -11,6 +11,7 @@ import (
 	"net/http"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	sdk "github.com/aws/aws-sdk-go-v2/service/s3"
 
@@ -50,13 +51,17 @@ func newBucket(ctx context.Context, s settings) (bucket, error) {
 	return bucket{client, s.Bucket, s.Prefix}, nil
 }
 
+// hashOnce leaves the body's SHA-256 out of the signature, as the SDK does by itself over TLS. The signature covers
+// Content-MD5, so the store still refuses another body.
+var hashOnce = sdk.WithAPIOptions(v4.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
+
 // create returns errExists if the name is taken.
 func (b bucket) create(ctx context.Context, name, contentType, digest string, body []byte) error {
 	sum := md5.Sum(body)
 	_, err := b.client.PutObject(ctx, &sdk.PutObjectInput{
 		Bucket: &b.name, Key: new(b.prefix + name), IfNoneMatch: new("*"), ContentMD5: new(base64.StdEncoding.EncodeToString(sum[:])),
 		ContentType: &contentType, Metadata: map[string]string{digestKey: digest}, Body: bytes.NewReader(body),
-	})
+	}, hashOnce)
 	if statusOf(err) == http.StatusPreconditionFailed {
 		return errExists
 	}

@@ -106,6 +106,9 @@ func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.
 }
 
 func (s *sink) folderOf(d *plugin.Delivery) string {
+	if s.folder == "" {
+		return ""
+	}
 	return time.Unix(0, d.AcceptedUnixNano).UTC().Format(s.folder)
 }
 

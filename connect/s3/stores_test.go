@@ -36,6 +36,7 @@ func plainStore(t *testing.T, change func([]byte) []byte) (config suite.Map, obj
 		body, _ := io.ReadAll(r.Body)
 		sum := md5.Sum(body)
 		assert.Equal(t, base64.StdEncoding.EncodeToString(sum[:]), r.Header.Get("Content-MD5"))
+		assert.Regexp(t, `SignedHeaders=\S*content-md5`, r.Header.Get("Authorization"), "only this header ties the body to the signature")
 		assert.Empty(t, r.Header.Get("Content-Encoding"))
 		if _, exists := objects.LoadOrStore(r.URL.Path, change(body)); exists {
 			w.WriteHeader(http.StatusPreconditionFailed)
