@@ -41,6 +41,14 @@ func TestX05CheckSaysThatItHasNotTriedToPublish(t *testing.T) {
 	require.True(t, findings[len(findings)-1].Warning)
 }
 
+func TestX05CheckNamesAFilterThatMatchesNothing(t *testing.T) {
+	s := startServer(t, nil)
+	require.Empty(t, suite.Problems(t, Source{}, s.config(suite.Map{"subjects": []string{"s.a", "*.b", ">"}})))
+	for _, filter := range []string{"s", "t.a", "t.>"} {
+		require.Contains(t, suite.Problems(t, Source{}, s.config(suite.Map{"subjects": []string{"s.a", filter}})), "subjects[1] is "+filter)
+	}
+}
+
 func TestCheckNamesTheSettingToChange(t *testing.T) {
 	s := startServer(t, suite.Map{"retention": "workqueue"})
 	s.createConsumer(suite.Map{"max_deliver": 5})

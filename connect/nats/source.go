@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 
 	"github.com/nats-io/nats.go"
@@ -73,7 +75,37 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
-	return c.try(ctx, c.check, "permission to read", "pulling would take messages")
+	check := func(ctx context.Context, s *session) error { return errors.Join(c.check(ctx, s), c.checkSubjects(ctx, s)) }
+	return c.try(ctx, check, "permission to read", "pulling would take messages")
+}
+
+// checkSubjects finds a filter that can match nothing, which the server accepts in silence. A stream that copies or
+// renames messages can have any subject. Only Check asks, so that a change of the stream does not stop the other filters.
+func (c sourceConfig) checkSubjects(ctx context.Context, s *session) error {
+	stream := s.stream.CachedInfo().Config
+	if stream.Mirror != nil || len(stream.Sources) > 0 || stream.SubjectTransform != nil {
+		return nil
+	}
+	for i, filter := range c.Subjects {
+		if !slices.ContainsFunc(stream.Subjects, func(subject string) bool { return overlap(filter, subject) }) {
+			return fmt.Errorf("subjects[%d] is %s, which matches none of its subjects %v", i, filter, stream.Subjects)
+		}
+	}
+	return nil
+}
+
+// overlap reports whether some subject matches both patterns. "*" stands for one token, and ">" for all the rest.
+func overlap(a, b string) bool {
+	x, y := strings.Split(a, "."), strings.Split(b, ".")
+	for i := range min(len(x), len(y)) {
+		if x[i] == ">" || y[i] == ">" {
+			return true
+		}
+		if x[i] != y[i] && x[i] != "*" && y[i] != "*" {
+			return false
+		}
+	}
+	return len(x) == len(y)
 }
 
 // Cleanup does nothing, because an ephemeral consumer expires, and a durable one belongs to the user.
