@@ -4,8 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"runtime"
 	"testing"
 
@@ -438,25 +436,16 @@ func TestIndexShrinksAfterAFloodEnds(t *testing.T) {
 
 // The committed snapshot covers the table that was added for the bound on ids.
 func TestGoldenSnapshotWithABoundRestoresForEver(t *testing.T) {
-	path := filepath.Join("testdata", "format", "v1", "snapshot-bound.bin")
-	b, err := os.ReadFile(path)
-	if os.IsNotExist(err) && *update {
-		r := newHarness(t)
-		r.put(channelOf("c"))
-		r.send("c", "before")
-		r.bound(3 * MinDedupBound)
-		r.send("c", "after")
-		b = snapshotOf(t, r.m)
-		err = os.WriteFile(path, b, 0o644)
-	}
-	require.NoError(t, err)
-	m, err := readSnapshotMachine(b)
-	require.NoError(t, err)
+	r := newHarness(t)
+	r.put(channelOf("c"))
+	r.send("c", "before")
+	r.bound(3 * MinDedupBound)
+	r.send("c", "after")
+	m := goldenSnapshot(t, "snapshot-bound.bin", r.m)
 	require.EqualValues(t, 3*MinDedupBound, m.Dedup().Bound)
 	c, _ := m.Channel("c")
 	require.EqualValues(t, 2, c.DedupKeys)
 	require.Equal(t, m.Dedup().Bytes, c.DedupBytes)
-	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")
 }
 
 // Memory stays flat once the bound is reached, because dropped ids are freed with their part of the index.

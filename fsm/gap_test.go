@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -71,15 +69,6 @@ func TestAGapEndsWithItsSource(t *testing.T) {
 
 func TestGoldenSnapshotWithAGapRestoresForEver(t *testing.T) {
 	r, _ := withGap(t)
-	path := filepath.Join("testdata", "format", "v1", "snapshot-gap.bin")
-	b, err := os.ReadFile(path)
-	if os.IsNotExist(err) && *update {
-		b = snapshotOf(t, r.m)
-		err = os.WriteFile(path, b, 0o644)
-	}
-	require.NoError(t, err)
-	m, err := readSnapshotMachine(b)
-	require.NoError(t, err)
+	m := goldenSnapshot(t, "snapshot-gap.bin", r.m)
 	require.Equal(t, r.source().Gap, m.Sources()[0].Gap)
-	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")
 }

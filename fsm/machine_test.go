@@ -179,6 +179,22 @@ func TestLookupFindsIDsWithinTheDedupWindow(t *testing.T) {
 	require.Empty(t, r.m.Lookup(event.IDHashOf("never")))
 }
 
+// goldenSnapshot restores a committed snapshot, and checks that a new one has the same bytes. With -update it first
+// writes a missing file from live.
+func goldenSnapshot(t *testing.T, name string, live *Machine) *Machine {
+	path := filepath.Join("testdata", "format", "v1", name)
+	b, err := os.ReadFile(path)
+	if os.IsNotExist(err) && *update {
+		b = snapshotOf(t, live)
+		err = os.WriteFile(path, b, 0o644)
+	}
+	require.NoError(t, err)
+	m, err := readSnapshotMachine(b)
+	require.NoError(t, err)
+	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")
+	return m
+}
+
 // The committed snapshot must always restore to the state that this log produces.
 func TestGoldenSnapshotRestoresForEver(t *testing.T) {
 	r := newHarness(t)

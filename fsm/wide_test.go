@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"os"
 	"slices"
 	"testing"
 
@@ -121,17 +120,8 @@ func deliveryRows(t *testing.T) *Machine {
 }
 
 func TestGoldenSnapshotWithRoutingWaitsAndJobsRestoresForEver(t *testing.T) {
-	const path = "testdata/format/v1/snapshot-routing.bin"
 	live := deliveryRows(t)
-	b, err := os.ReadFile(path)
-	if os.IsNotExist(err) && *update {
-		b = snapshotOf(t, live)
-		err = os.WriteFile(path, b, 0o644)
-	}
-	require.NoError(t, err)
-	m, err := readSnapshotMachine(b)
-	require.NoError(t, err)
-	require.Equal(t, b, snapshotOf(t, m))
+	m := goldenSnapshot(t, "snapshot-routing.bin", live)
 
 	e, want := m.mu.names["c"].emitters[0], live.mu.names["c"].emitters[0]
 	require.Equal(t, want.routing, e.routing)
