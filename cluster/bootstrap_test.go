@@ -101,7 +101,7 @@ func TestBootstrapResumesAfterACrashBeforeTheFirstEntry(t *testing.T) {
 	nodes := newTestNodes(t, 3)
 	// n1 wrote the identity of the new cluster and died.
 	require.NoError(t, os.MkdirAll(nodes[0].dir, 0o700))
-	r, err := replica.Open(replica.Config{Dir: datadir.OnDisk(nodes[0].dir), NodeID: "n1", Name: "test", Logger: testLogger("n1")}, nodes[0].log, nodes[0].sm)
+	r, err := replica.Open(replica.Config{Dir: datadir.On(nil, nodes[0].dir), NodeID: "n1", Name: "test", Logger: testLogger("n1")}, nodes[0].log, nodes[0].sm)
 	require.NoError(t, err)
 	require.NoError(t, r.Identity.Update(func(id *replica.Identity) { id.ClusterID, id.Bootstrap = uid.New(), []string{"n1", "n2", "n3"} }))
 	require.NoError(t, r.Close())
@@ -366,7 +366,7 @@ func TestAnOldCopyThatStartsBeforeItsPeersIsRefused(t *testing.T) {
 func TestARepairDoesNotHideAnOldVote(t *testing.T) {
 	t.Parallel()
 	nodes, _ := filledNodes(t, 20)
-	stable, err := hraft.OpenStable(nodes[0].dir, false, func(int, error) {})
+	stable, err := hraft.OpenStable(datadir.On(nil, nodes[0].dir), false, func(int, error) {})
 	require.NoError(t, err)
 	require.NoError(t, stable.SetUint64([]byte("CurrentTerm"), 1))
 	require.NoError(t, stable.Close())

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
 	"penstock/internal/loop"
+	"penstock/internal/waitlock"
 )
 
 // Errors returned by Cluster.
@@ -60,14 +60,14 @@ type Cluster struct {
 	opened     time.Time
 	raftLogger *hraft.Logger
 	lease      *ownerLease
-	inFlight   *peer.Slots   // the bytes of proposals
-	stopping   atomic.Bool   // the node accepts no new proposals
-	reads      readGroup     // of a follower
-	changing   sync.Mutex    // one membership change at a time
-	rebuilds   chan struct{} // asks for a new Raft instance
-	instances  atomic.Int32  // Raft instances that have not stopped, and so still use the stores
-	caughtUp   atomic.Bool   // set once the node has applied everything committed before its start
-	installs   atomic.Uint64 // snapshots received and installed
+	inFlight   *peer.Slots    // the bytes of proposals
+	stopping   atomic.Bool    // the node accepts no new proposals
+	reads      readGroup      // of a follower
+	changing   waitlock.Mutex // one membership change at a time
+	rebuilds   chan struct{}  // asks for a new Raft instance
+	instances  atomic.Int32   // Raft instances that have not stopped, and so still use the stores
+	caughtUp   atomic.Bool    // set once the node has applied everything committed before its start
+	installs   atomic.Uint64  // snapshots received and installed
 }
 
 // Open checks the data directory, starts to answer peers, and returns. The node joins its cluster and starts
@@ -97,8 +97,9 @@ func Open(cfg Config, log replica.Log, sm replica.StateMachine) (*Cluster, error
 
 // assemble opens the data directory and creates all parts. It starts no goroutine and opens no port.
 func (c *Cluster) assemble(log replica.Log, sm replica.StateMachine) (err error) {
+	dir := datadir.On(c.cfg.FS, c.cfg.DataDir)
 	if c.cfg.Lock == nil {
-		if c.lock, err = datadir.LockDir(c.cfg.DataDir); err != nil {
+		if c.lock, err = dir.Lock(); err != nil {
 			return err
 		}
 	}
@@ -109,7 +110,7 @@ func (c *Cluster) assemble(log replica.Log, sm replica.StateMachine) (err error)
 		return err
 	}
 	if c.replica, err = replica.Open(replica.Config{
-		Dir: datadir.OnDisk(c.cfg.DataDir), NodeID: c.cfg.NodeID, Name: c.cfg.Name, Single: c.cfg.Single, Logger: c.logger,
+		Dir: dir, NodeID: c.cfg.NodeID, Name: c.cfg.Name, Single: c.cfg.Single, Logger: c.logger,
 		Certified: c.cfg.TLS.Required(),
 		Fatal:     c.life.fatal, PeerMoved: c.net.moved, SnapshotDamaged: c.metrics.damagedSnapshots.Inc,
 	}, log, sm); err != nil {

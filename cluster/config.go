@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"log/slog"
@@ -12,6 +13,8 @@ import (
 	"penstock/cluster/clock"
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
+	"penstock/internal/vfs"
+	"penstock/internal/vnet"
 )
 
 // Timers are Raft's timeouts. Zero values select the defaults of DESIGN 4.3.
@@ -57,8 +60,10 @@ type Config struct {
 	// Boundary is set if entries become durable elsewhere than on the voters' disks.
 	Boundary Boundary
 
-	// Clock is the machine's time; the zero value: clock.System.
-	Clock clock.Source
+	// The machine; clock.System, vfs.OS and vnet.OS.
+	Clock   clock.Source
+	FS      vfs.FS
+	Network vnet.Network
 
 	AppendEntry func(dst []byte, stamp int64, commands [][]byte) []byte
 	// Check refuses a command that this binary could not apply, because committing it would stop every node. The
@@ -99,6 +104,7 @@ func (c Config) withDefaults() Config {
 	if c.Clock.Wall == nil {
 		c.Clock = clock.System()
 	}
+	c.Network = cmp.Or(c.Network, vnet.OS)
 	setDuration(&c.Timers.Heartbeat, 400*time.Millisecond)
 	setDuration(&c.Timers.Election, max(400*time.Millisecond, c.Timers.Heartbeat))
 	setDuration(&c.Timers.Lease, min(400*time.Millisecond, c.Timers.Heartbeat))

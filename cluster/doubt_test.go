@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
 )
 
@@ -28,7 +29,7 @@ func TestDoubtEndsOnlyWithTheLeadersOwnEntries(t *testing.T) {
 	for i := last + 1; i < last+50; i++ {
 		require.NoError(t, victim.log.StoreLog(&raft.Log{Index: i, Term: e.Term, Type: raft.LogNoop}))
 	}
-	require.NoError(t, replica.NoteDoubt(victim.dir, "its mark is lost"))
+	require.NoError(t, replica.NoteDoubt(datadir.On(nil, victim.dir), "its mark is lost"))
 	if leader.c.Status().Term == e.Term { // the tail is to be of an earlier term
 		leader.stop()
 		leader.start()

@@ -59,8 +59,7 @@ func (s *gossiper) round(answers []helloAnswer) {
 
 func (s *gossiper) start() (*gossip.Gossip, error) {
 	if s.net.packets == nil { // an attempt that failed closed it
-		lc := net.ListenConfig{}
-		packets, err := lc.ListenPacket(s.life.ctx, "udp", s.net.gossipPort.Addr().String())
+		packets, err := s.cfg.Network.ListenPacket(s.net.gossipPort.Addr().String())
 		if err != nil {
 			return nil, err
 		}

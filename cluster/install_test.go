@@ -37,7 +37,7 @@ func newStoreBench(t require.TestingT, dir string) *storeBench {
 
 func (b *storeBench) reopen(t require.TestingT) {
 	ls := hraft.NewLogStore(b.log)
-	s, err := snapshot.Open(datadir.OnDisk(b.dir), ls, slog.New(slog.DiscardHandler), nil)
+	s, err := snapshot.Open(datadir.On(nil, b.dir), ls, slog.New(slog.DiscardHandler), nil)
 	require.NoError(t, err)
 	s.Floor = snapshot.NewFloor(ls, b.sm, s, slog.New(slog.DiscardHandler))
 	b.store = s
@@ -45,9 +45,9 @@ func (b *storeBench) reopen(t require.TestingT) {
 
 // replica returns the parts that the checks at startup use.
 func (b *storeBench) replica(t *testing.T) *replica.Replica {
-	bk, err := replica.OpenPeers(datadir.OnDisk(b.dir), "n1", true, nil, nil)
+	bk, err := replica.OpenPeers(datadir.On(nil, b.dir), "n1", true, nil, nil)
 	require.NoError(t, err)
-	d, err := replica.OpenDoubt(datadir.OnDisk(b.dir))
+	d, err := replica.OpenDoubt(datadir.On(nil, b.dir))
 	require.NoError(t, err)
 	return &replica.Replica{
 		Config: replica.Config{Logger: slog.New(slog.DiscardHandler)},
@@ -370,7 +370,7 @@ func TestCrashAtEachStepOfAnInstallation(t *testing.T) {
 	})
 	t.Run("between the marker and the snapshot", func(t *testing.T) {
 		b := begin(t)
-		require.NoError(t, snapshot.MarkerFile(datadir.OnDisk(b.dir)).Save(&snapshot.Marker{Phase: snapshot.PhaseInstalling, ID: "none", LabelIndex: label, LabelTerm: 2}))
+		require.NoError(t, snapshot.MarkerFile(datadir.On(nil, b.dir)).Save(&snapshot.Marker{Phase: snapshot.PhaseInstalling, ID: "none", LabelIndex: label, LabelTerm: 2}))
 		b.reopen(t)
 		require.NoError(t, check(b.replica(t)))
 		require.Nil(t, b.store.Pending())

@@ -13,6 +13,7 @@ import (
 
 	"penstock/cluster/gossip"
 	"penstock/cluster/peer"
+	"penstock/internal/vnet"
 )
 
 var otherKeyOfNodes = bytes.Repeat([]byte{7}, 32)
@@ -59,7 +60,7 @@ func TestKeysChangeUnderLoad(t *testing.T) {
 	term := leader.c.Status().Term
 	oldKey, err := gossip.NewKeyring([][]byte{testKey})
 	require.NoError(t, err)
-	old, err := peer.NewEndpoint(oldKey, peer.TLS{}, leader.c.logger).Dial(ctx, leader.c.net.raftAddr,
+	old, err := peer.NewEndpoint(vnet.OS, oldKey, peer.TLS{}, leader.c.logger).Dial(ctx, leader.c.net.raftAddr,
 		peer.Header{Kind: peer.KindPeer, Cluster: leader.c.replica.ClusterID(), From: "old", To: leader.id})
 	require.NoError(t, err)
 	defer old.Close()

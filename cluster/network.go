@@ -39,7 +39,7 @@ func newNetwork(b *base) (*network, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
-	n := &network{base: b, keys: keys, endpoint: peer.NewEndpoint(keys, b.cfg.TLS, b.logger)}
+	n := &network{base: b, keys: keys, endpoint: peer.NewEndpoint(b.cfg.Network, keys, b.cfg.TLS, b.logger)}
 	n.server, n.client = peer.NewServer(b.life.ctx, b.cfg.NodeID, n.admitPeer, b.cfg.Holders), peer.NewClient(n.dialPeer)
 	return n, nil
 }
@@ -79,8 +79,7 @@ func (n *network) listenGossip() error {
 		if err != nil {
 			return err
 		}
-		lc := net.ListenConfig{}
-		packets, err := lc.ListenPacket(n.life.ctx, "udp", l.Addr().String())
+		packets, err := n.cfg.Network.ListenPacket(l.Addr().String())
 		if err == nil {
 			n.gossipPort, n.packets = l, packets
 			return nil

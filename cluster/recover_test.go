@@ -137,26 +137,26 @@ func TestThePlanOfARecoveryNamesTheDoubt(t *testing.T) {
 	require.EqualValues(t, 7, plan.Doubt.Missing, "the mark alone tells")
 
 	cfg.Mark = 0
-	require.NoError(t, replica.NoteDoubt(n.dir, "the mark is lost"))
+	require.NoError(t, replica.NoteDoubt(datadir.On(nil, n.dir), "the mark is lost"))
 	plan, err = rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "(the mark is lost). Their number is unknown")
 
-	d, err := replica.OpenDoubt(datadir.OnDisk(n.dir))
+	d, err := replica.OpenDoubt(datadir.On(nil, n.dir))
 	require.NoError(t, err)
 	require.NoError(t, d.Raise(last+3000, "the log is shorter than its mark"))
 	plan, err = rescue.Plan(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Equal(t, last+3000, plan.Doubt.Reached)
 	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "at least 3000 entries are missing")
-	d, err = replica.OpenDoubt(datadir.OnDisk(n.dir))
+	d, err = replica.OpenDoubt(datadir.On(nil, n.dir))
 	require.NoError(t, err)
 	require.NotZero(t, d.Note(), "a look keeps the doubt")
 
 	done, err := rescue.Recover(cfg, n.log, n.sm)
 	require.NoError(t, err)
 	require.Equal(t, last+3000, done.Doubt.Reached, "the report has it, too")
-	d, err = replica.OpenDoubt(datadir.OnDisk(n.dir))
+	d, err = replica.OpenDoubt(datadir.On(nil, n.dir))
 	require.NoError(t, err)
 	require.Zero(t, d.Note())
 }
@@ -174,7 +174,7 @@ func TestNoSnapshotIsKeptThatEndsBeforeALostEntry(t *testing.T) {
 	}
 	n := nodes[0]
 	states := func() (all []uint64) {
-		s, err := snapshot.Open(datadir.OnDisk(n.dir), hraft.NewLogStore(n.log), n.cfg.Logger, nil)
+		s, err := snapshot.Open(datadir.On(nil, n.dir), hraft.NewLogStore(n.log), n.cfg.Logger, nil)
 		require.NoError(t, err)
 		for _, m := range s.All() {
 			all = append(all, m.StateIndex)
@@ -251,7 +251,7 @@ func TestANodeIsRecoveredFromASnapshotAlone(t *testing.T) {
 	want, _ := n.sm.Applied()
 	before := n.sm.commands()
 	n.log, n.sm = &memLog{}, &toySM{}
-	b, err := replica.OpenPeers(datadir.OnDisk(n.dir), n.id, false, nil, nil)
+	b, err := replica.OpenPeers(datadir.On(nil, n.dir), n.id, false, nil, nil)
 	require.NoError(t, err)
 	members, _ := b.Configuration()
 	require.NoError(t, b.Configure(members, want+100), "the lost entries include a later membership change")
@@ -312,7 +312,7 @@ func TestRecoverRecreatesADamagedVoteAndPeerBook(t *testing.T) {
 			if filepath.Base(path) == replica.PeersName {
 				return nil
 			}
-			return errors.Join(os.Remove(path), hraft.CreateStable(path))
+			return errors.Join(os.Remove(path), hraft.CreateStable(datadir.On(nil, filepath.Dir(path))))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -423,7 +423,7 @@ func TestANodeThatWaitsForTheRestOfAnInstallationIsNotRecovered(t *testing.T) {
 	takeSnapshots(t, nodes...)
 	id := n.c.replica.Snapshots.Newest().ID
 	n.stop()
-	require.NoError(t, snapshot.MarkerFile(datadir.OnDisk(n.dir)).Save(
+	require.NoError(t, snapshot.MarkerFile(datadir.On(nil, n.dir)).Save(
 		&snapshot.Marker{Phase: snapshot.PhaseCatchingUp, ID: id, LabelIndex: 2, LabelTerm: 1, Until: 1000}))
 	_, err := rescue.Plan(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
 	require.ErrorContains(t, err, "still catching up")
@@ -442,7 +442,7 @@ func TestTheEntryOfARecoveryIsInALaterTermThanAnyNoted(t *testing.T) {
 		awaitLeader(t, n).propose(t, "y")
 		n.stop()
 	}
-	b, err := replica.OpenPeers(datadir.OnDisk(n.dir), n.id, false, nil, nil)
+	b, err := replica.OpenPeers(datadir.On(nil, n.dir), n.id, false, nil, nil)
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, b.OwnEndAfter(replica.Position{}).Term, uint64(4))
 	n.log, n.sm = &memLog{entries: old}, &toySM{state: state}

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
 	"penstock/internal/vfs"
 	"penstock/wal"
@@ -52,7 +53,7 @@ func (n *walNode) open() error {
 	var err error
 	n.wal, err = wal.Open(n.walDir(), wal.Config{
 		SegmentBytes: walSegment, MarkInterval: 5 * time.Millisecond, CacheBytes: -1, AllowDamage: true, Logger: slog.New(slog.DiscardHandler),
-		MarkLost: func(error) error { return replica.NoteDoubt(n.dir, "the mark is lost") },
+		MarkLost: func(error) error { return replica.NoteDoubt(datadir.On(nil, n.dir), "the mark is lost") },
 		Fatal:    func(err error) { n.t.Errorf("%s: %v", n.id, err) },
 	})
 	if err != nil {

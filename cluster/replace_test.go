@@ -78,11 +78,11 @@ func emptyNodesNeverElectStale(t *testing.T) {
 		n.stop()
 	}
 	// The stale node has no memory of the old disks, so only the ids protect the cluster.
-	peers, err := replica.OpenPeers(datadir.OnDisk(stale.dir), stale.id, false, nil, nil)
+	peers, err := replica.OpenPeers(datadir.On(nil, stale.dir), stale.id, false, nil, nil)
 	require.NoError(t, err)
 	conf, index := peers.Configuration()
 	require.NoError(t, os.Remove(filepath.Join(stale.dir, replica.PeersName)))
-	peers, err = replica.OpenPeers(datadir.OnDisk(stale.dir), stale.id, true, nil, nil)
+	peers, err = replica.OpenPeers(datadir.On(nil, stale.dir), stale.id, true, nil, nil)
 	require.NoError(t, err)
 	require.NoError(t, peers.Configure(conf, index))
 
@@ -97,7 +97,7 @@ func lostVoteEndsID(t *testing.T) {
 	lost := h.follower()
 	h.after = 0
 	path := filepath.Join(lost.dir, hraft.StableName)
-	for _, lose := range []func(string) error{os.Remove, hraft.CreateStable} { // missing, then older than the log
+	for _, lose := range []func(string) error{os.Remove, func(string) error { return hraft.CreateStable(datadir.On(nil, lost.dir)) }} { // missing, then older than the log
 		old, term := lost.voter(), lost.sm.term()
 		lost.stop()
 		require.NoError(t, lose(path))

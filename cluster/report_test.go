@@ -18,7 +18,7 @@ func TestNewLeadersStaleReportDoesNotLowerANodesRememberedPosition(t *testing.T)
 		return report{Self: replica.Peer{ID: "n4", LastIndex: index, LastTerm: term}, heard: now.Add(-age)}
 	}
 	node := func(t *testing.T) *reporter {
-		bk, err := replica.OpenPeers(datadir.OnDisk(t.TempDir()), "n1", true, nil, nil)
+		bk, err := replica.OpenPeers(datadir.On(nil, t.TempDir()), "n1", true, nil, nil)
 		require.NoError(t, err)
 		require.NoError(t, bk.UpdateFirstHand(replica.Peer{ID: "n4", Directory: uid.ID{1}}))
 		return &reporter{base: &base{cfg: Config{NodeID: "n1"}, replica: &replica.Replica{Peers: bk}, view: &view{}}}

@@ -4,19 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster/snapshot"
+	"penstock/internal/waitlock"
 )
 
 // snapshotter takes a local snapshot whenever one is due.
 type snapshotter struct {
 	*base
-	mu sync.Mutex // one snapshot at a time, because Raft would queue them without a bound
+	mu waitlock.Mutex // one snapshot at a time, because Raft would queue them without a bound
 }
 
 const (

@@ -50,8 +50,8 @@ func (c *Cluster) Now() time.Time {
 
 // SaveTime makes the next Open of dir continue the cluster's time from now. It is for a node that has learnt the time
 // without a leader, as a standby does from the bucket. The cluster must not be open.
-func SaveTime(dir datadir.Dir, now time.Time) error {
-	c := clock.New(clock.System(), clock.Saved{})
+func SaveTime(dir datadir.Dir, machine clock.Source, now time.Time) error {
+	c := clock.New(machine, clock.Saved{})
 	c.Follow(now.UnixNano(), 0)
 	s, _ := c.ToSave()
 	if err := clockFile(dir).Save(s); err != nil {

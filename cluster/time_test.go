@@ -110,7 +110,7 @@ func TestEachNodeReportsItsWrongWallClock(t *testing.T) {
 // same temporary file used to stop the node with a disk fault.
 func TestSavesOfTheClockDoNotOverlap(t *testing.T) {
 	c := &timekeeper{base: &base{replica: &replica.Replica{}}}
-	c.replica.Dir = datadir.OnDisk(t.TempDir())
+	c.replica.Dir = datadir.On(nil, t.TempDir())
 	for range 50 {
 		c.Clock = clock.New(clock.System(), clock.Saved{}) // always due
 		c.Lead(time.Now().UnixNano())

@@ -10,15 +10,14 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"penstock/internal/vfs"
-
 	"penstock/internal/chaos"
 	"penstock/internal/mutant"
+	"penstock/internal/vfs"
+	"penstock/internal/waitlock"
 )
 
 // Errors of a volume.
@@ -69,7 +68,7 @@ type Volume struct {
 	metrics *metrics
 
 	// mu is held during I/O: appends are serial, and a slow disk is a slow volume.
-	mu          sync.Mutex
+	mu          waitlock.Mutex
 	sealed      []segment     // in order of number
 	next        uint64        // the number that the active file will get; never reused by this process
 	active      segment       // its size counts only durable bytes
@@ -84,8 +83,8 @@ type Volume struct {
 	closed      bool
 	refused     map[string]refusal // the last one of each channel, for refusalLasts
 
-	dropMu     sync.Mutex // one drop at a time; taken before mu
-	nextExpiry time.Time  // earliest time of the next drop by max_age; guarded by dropMu
+	dropMu     waitlock.Mutex // one drop at a time; taken before mu
+	nextExpiry time.Time      // earliest time of the next drop by max_age; guarded by dropMu
 }
 
 const (

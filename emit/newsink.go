@@ -14,6 +14,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
+	"penstock/internal/vnet"
 )
 
 // SinkDeps holds the node's resources and settings for sinks.
@@ -35,6 +36,8 @@ type SinkDeps struct {
 	Scan time.Duration
 	// FS is the file system of file emitters; nil means the real one.
 	FS vfs.FS
+	// Network is that of webhooks; nil means the real one.
+	Network vnet.Network
 	// Stdout is required for stdout emitters.
 	Stdout io.Writer
 	// Plugins and Sender are required for plugin emitters.
@@ -66,7 +69,8 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 		w := *e.Webhook
 		w.DenyPrivate = w.DenyPrivate || deps.DenyPrivate
 		return webhook.New(webhook.Config{
-			Webhook: w, Concurrency: e.Concurrency, Classes: e.Classes, Secrets: deps.Secrets, RepeatWindow: e.RepeatWindow(deps.Scan).Duration(),
+			Webhook: w, Network: deps.Network, Concurrency: e.Concurrency, Classes: e.Classes, Secrets: deps.Secrets,
+			RepeatWindow: e.RepeatWindow(deps.Scan).Duration(),
 		})
 	case e.Kind == spec.KindFile && e.File != nil:
 		dir := filepath.Clean(e.File.Directory)

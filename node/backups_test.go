@@ -111,7 +111,7 @@ func (e exposed) hashAt(index uint64) string {
 }
 
 func restoreFrom(cfg config.Config, data string, opts backup.RestoreOptions) (storage.RestoreReport, error) {
-	return storage.Restore(cfg, strings.NewReader(data), opts, slog.New(slog.DiscardHandler), ExitProcess(slog.Default()))
+	return storage.Restore(cfg, storage.Host{}, strings.NewReader(data), opts, slog.New(slog.DiscardHandler), ExitProcess(slog.Default()))
 }
 
 // backupFixture has the channel "orders" with the running emitter "out". Three events wait for a fourth, or for the end

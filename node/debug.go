@@ -13,7 +13,7 @@ func (n *Node) startDebug() (stop func(), err error) {
 	if n.cfg.Node.Debug == "" {
 		return func() {}, nil
 	}
-	listener, err := net.Listen("tcp", n.cfg.Node.Debug)
+	listener, err := n.opts.Network.Listen(net.ListenConfig{}, n.cfg.Node.Debug)
 	if err != nil {
 		return nil, listenError("node.debug", n.cfg.Node.Debug, err)
 	}

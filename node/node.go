@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -100,7 +99,7 @@ type Node struct {
 func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err error) {
 	n = &Node{
 		cfg: cfg, running: cfg, opts: opts, log: opts.Logger,
-		storage: storage.New(cfg, opts.Logger, opts.Fatal), registry: telemetry.NewRegistry(),
+		storage: storage.New(cfg, opts.Host, opts.Logger, opts.Fatal), registry: telemetry.NewRegistry(),
 		removed: make(chan error, 1), acts: make(chan audit.Act, 4), leaving: make(chan struct{}),
 	}
 	n.home = storage.NewHome(n.storage, n.registry, n.startStandby)
@@ -152,7 +151,7 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 
 func (n *Node) openDeadLetters() (err error) {
 	n.volume, err = dlq.Open(n.cfg.DeadLetterDirectory(), dlq.Config{
-		NodeID: n.cfg.Node.ID, MaxFiles: n.cfg.DeadLetter.MaxFiles, MaxBytes: storage.DeadLetterLimit(n.cfg),
+		FS: n.opts.Host.FS, NodeID: n.cfg.Node.ID, MaxFiles: n.cfg.DeadLetter.MaxFiles, MaxBytes: storage.DeadLetterLimit(n.cfg),
 		MaxAge: time.Duration(n.cfg.DeadLetter.MaxAge), Overflow: n.cfg.DeadLetter.Overflow, Discard: n.dropDeadLetters,
 		Logger: n.log, Registerer: n.registry, Now: n.now,
 	})
@@ -181,6 +180,7 @@ func (n *Node) openCluster(log replica.Log) (err error) {
 	peers := peerauth.New(c.MemberID(), n.access, n.machine)
 	n.cluster, err = cluster.Open(n.home.Configure(cluster.Config{
 		NodeID: c.MemberID(), Name: c.Cluster.Name, DataDir: c.Node.DataDir,
+		Clock: n.opts.Host.Clock, FS: n.opts.Host.FS, Network: n.opts.Network,
 		RaftAddr: c.Node.Raft, RaftAdvertise: c.RaftAdvertise(),
 		GossipAddr: c.Node.Gossip, GossipAdvertise: c.GossipAdvertise(), HTTPAdvertise: c.HTTPAdvertise(),
 		Seeds: c.Cluster.Seeds, Single: c.Single(), GossipKeys: keys, TLS: peer.TLS{Raft: n.tls.raft, Gossip: n.tls.gossip},
@@ -362,7 +362,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 		NodeID: n.cfg.MemberID(), Machine: n.machine, Reader: n.reader, Volume: n.volume, Logger: n.log,
 		CaughtUp: func() bool { return n.cluster.Status().Ready },
 	}
-	mirror := &audit.Mirror{Path: filepath.Join(n.cfg.Node.DataDir, "audit.jsonl"), Machine: n.machine, Logger: n.log}
+	mirror := &audit.Mirror{FS: n.storage.Dir.FS, Path: n.storage.Dir.Join("audit.jsonl"), Machine: n.machine, Logger: n.log}
 	wg.Go(func() { keeper.Run(ctx) })
 	wg.Go(func() { mirror.Run(ctx) })
 	done := make(chan struct{})

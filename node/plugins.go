@@ -18,6 +18,7 @@ func (n *Node) openPlugins() {
 	}
 	n.plugins = pluginhost.New(pluginhost.Config{
 		Dir: dir, Executables: n.cfg.Plugins.ByName(), Env: n.cfg.Plugins.Env, Secrets: n.secrets, Logger: n.log,
+		StandIn: n.opts.Plugins,
 	})
 	n.registry.MustRegister(n.plugins.Metrics())
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/pluginhost"
+	"penstock/internal/vnet"
 	"penstock/node/api/listen"
 	"penstock/node/config"
 	"penstock/node/storage"
@@ -39,6 +42,11 @@ type Options struct {
 	GossipKeys [][]byte
 	// Fatal must end the process after a fault that makes further responses unsafe (I11). Default os.Exit.
 	Fatal func(code int, err error)
+
+	// The simulator replaces the machine with these. Their zero values are the real machine.
+	Host    storage.Host
+	Network vnet.Network
+	Plugins pluginhost.StandIn
 }
 
 // Info describes a ready node.
@@ -68,6 +76,7 @@ func (o Options) withDefaults(cfg config.Config) Options {
 		o.Logger = slog.Default()
 	}
 	o.Logger = o.Logger.With("node", cfg.Node.ID)
+	o.Network = cmp.Or(o.Network, vnet.OS)
 	if o.Stdout == nil {
 		o.Stdout = os.Stdout
 	}
@@ -85,7 +94,7 @@ func (o Options) withDefaults(cfg config.Config) Options {
 
 // run listens and serves.
 func (n *Node) run(ctx context.Context) error {
-	listener, err := net.Listen("tcp", n.cfg.Node.HTTP)
+	listener, err := n.opts.Network.Listen(net.ListenConfig{}, n.cfg.Node.HTTP)
 	if err != nil {
 		return errors.Join(listenError("node.http", n.cfg.Node.HTTP, err), n.close())
 	}

@@ -15,9 +15,9 @@ func (n *Node) sinkDeps() emit.SinkDeps {
 	return emit.SinkDeps{
 		NodeID: n.cfg.Node.ID, Stdout: n.opts.Stdout, Secrets: n.secrets, DenyPrivate: n.cfg.Emitters.DenyPrivate,
 		DataDir: dir, DataDirIsCache: n.cfg.WAL.Storage == config.StorageS3, Scan: n.cfg.DeadLetter.Scan.Duration(),
-		FileDirs: n.cfg.Emitters.FileDirs,
-		OwnDirs:  []string{filepath.Join(dir, "wal"), filepath.Join(dir, "snapshots"), n.cfg.DeadLetterDirectory()},
-		Plugins:  owner.PluginSinks{Host: n.plugins, Machine: n.machine, Scan: n.cfg.DeadLetter.Scan.Duration()},
+		FileDirs: n.cfg.Emitters.FileDirs, FS: n.opts.Host.FS, Network: n.opts.Network,
+		OwnDirs: []string{filepath.Join(dir, "wal"), filepath.Join(dir, "snapshots"), n.cfg.DeadLetterDirectory()},
+		Plugins: owner.PluginSinks{Host: n.plugins, Machine: n.machine, Scan: n.cfg.DeadLetter.Scan.Duration()},
 	}
 }
 

@@ -26,7 +26,7 @@ type standby struct {
 }
 
 func (n *Node) startStandby() (storage.Standby, error) {
-	listener, err := net.Listen("tcp", n.cfg.Node.HTTP)
+	listener, err := n.opts.Network.Listen(net.ListenConfig{}, n.cfg.Node.HTTP)
 	if err != nil {
 		return nil, listenError("node.http", n.cfg.Node.HTTP, err)
 	}

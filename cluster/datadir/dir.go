@@ -1,13 +1,12 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
-
-	"github.com/gofrs/flock"
+	"sync"
 
 	"penstock/internal/vfs"
 )
@@ -18,9 +17,11 @@ type Dir struct {
 	Path string
 }
 
-// OnDisk returns the directory at path on the operating system's file system. When the process is out of
-// file descriptors, its operations wait up to 5 s for one.
-func OnDisk(path string) Dir { return Dir{FS: vfs.AwaitDescriptors(vfs.OS), Path: path} }
+// On returns the directory at path. A nil file system means vfs.OS. When the process is out of file descriptors, its
+// operations wait up to 5 s for one.
+func On(fsys vfs.FS, path string) Dir {
+	return Dir{FS: vfs.AwaitDescriptors(cmp.Or(fsys, vfs.OS)), Path: path}
+}
 
 // Join returns the path of a file in the directory.
 func (d Dir) Join(name string) string { return filepath.Join(d.Path, name) }
@@ -63,24 +64,22 @@ func (d Dir) Sync() error {
 
 // DirLock is an exclusive lock on a data directory. The kernel releases it when the process ends, so a
 // leftover lock file is harmless.
-type DirLock struct{ f *flock.Flock }
+type DirLock struct{ unlock func() error }
 
-// LockDir creates the data directory if necessary and locks it. It returns ErrInUse if another process has
-// it.
-func LockDir(dir string) (*DirLock, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+// Lock creates the directory if necessary and locks it. It returns ErrInUse if another process has it.
+func (d Dir) Lock() (*DirLock, error) {
+	if err := d.FS.MkdirAll(d.Path, 0o700); err != nil {
 		return nil, fmt.Errorf("make data directory: %w", err)
 	}
-	f := flock.New(filepath.Join(dir, "lock"))
-	got, err := f.TryLock()
+	held, err := d.FS.Lock(d.Join("lock"))
+	if errors.Is(err, vfs.ErrLocked) {
+		return nil, Exit(ExitInUse, ErrInUse, "%s", d.Path)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
+		return nil, fmt.Errorf("lock data directory %s: %w", d.Path, err)
 	}
-	if !got {
-		return nil, Exit(ExitInUse, ErrInUse, "%s", dir)
-	}
-	return &DirLock{f: f}, nil
+	return &DirLock{unlock: sync.OnceValue(held.Close)}, nil
 }
 
 // Unlock releases the directory. It is idempotent.
-func (l *DirLock) Unlock() error { return l.f.Unlock() }
+func (l *DirLock) Unlock() error { return l.unlock() }

@@ -15,6 +15,7 @@ import (
 
 	"penstock/cluster/gossip"
 	"penstock/cluster/peer"
+	"penstock/internal/vnet"
 )
 
 // answerAll stands in for Raft: it accepts every RPC, and counts them.
@@ -81,7 +82,7 @@ func TestARetiredConnectionIsReplacedWithoutAFailedRPC(t *testing.T) {
 	keys := [][]byte{gossip.NewKey(), gossip.NewKey()}
 	ring, err := gossip.NewKeyring(keys)
 	require.NoError(t, err)
-	endpoint := peer.NewEndpoint(ring, peer.TLS{}, testLogger)
+	endpoint := peer.NewEndpoint(vnet.OS, ring, peer.TLS{}, testLogger)
 	go endpoint.Renew(t.Context())
 	l, err := endpoint.Listen("raft", "127.0.0.1:0", peer.Policy{Allowed: func(peer.Header) error { return nil }})
 	require.NoError(t, err)

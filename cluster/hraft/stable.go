@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -58,17 +57,17 @@ const stableStall = 10 * time.Second
 
 // OpenStable opens stable.db in dir. It creates the file only if fresh is set; otherwise a missing file is
 // damage.
-func OpenStable(dir string, fresh bool, fatal func(int, error)) (*StableStore, error) {
-	path := filepath.Join(dir, StableName)
-	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+func OpenStable(dir datadir.Dir, fresh bool, fatal func(int, error)) (*StableStore, error) {
+	path := dir.Join(StableName)
+	if _, err := dir.FS.Stat(path); errors.Is(err, os.ErrNotExist) {
 		if !fresh {
 			return nil, datadir.Damaged("%s is missing: it held this node's vote", path)
 		}
-		if err := CreateStable(path); err != nil {
+		if err := CreateStable(dir); err != nil {
 			return nil, err
 		}
 	}
-	bolt, raw, err := openBolt(path)
+	bolt, raw, err := openBolt(dir.FS, path)
 	if err != nil {
 		return nil, &datadir.ExitError{Code: datadir.ExitDisk, Err: err}
 	}
@@ -87,10 +86,10 @@ func OpenStable(dir string, fresh bool, fatal func(int, error)) (*StableStore, e
 
 // openBolt opens a store of bbolt, which meets damage with panics, some of them in goroutines of its own:
 // the file is read before.
-func openBolt(path string) (_ *raftboltdb.BoltStore, raw *os.File, err error) {
-	err = boltcheck.File(path)
+func openBolt(fsys vfs.FS, path string) (_ *raftboltdb.BoltStore, raw *os.File, err error) {
+	err = boltcheck.File(fsys, path)
 	if err == nil {
-		err = boltcheck.Metas(path) // an older vote must not come back
+		err = boltcheck.Metas(fsys, path) // an older vote must not come back
 	}
 	if errors.Is(err, boltcheck.ErrDamaged) {
 		return nil, nil, datadir.Damaged("%v: it holds this node's vote and cannot be recreated", err)
@@ -108,7 +107,7 @@ func openBolt(path string) (_ *raftboltdb.BoltStore, raw *os.File, err error) {
 	bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
 		Timeout: time.Second, FreelistType: bbolt.FreelistMapType,
 		OpenFile: func(name string, flag int, perm os.FileMode) (f *os.File, err error) {
-			raw, err = os.OpenFile(name, flag, perm)
+			raw, err = fsys.OpenMapped(name, flag, perm)
 			return raw, err
 		},
 	}})
@@ -119,13 +118,12 @@ func openBolt(path string) (_ *raftboltdb.BoltStore, raw *os.File, err error) {
 }
 
 // CreateStable makes the store under another name first: a crash leaves either no store or a whole one.
-func CreateStable(path string) error {
-	dir, name := datadir.OnDisk(filepath.Dir(path)), filepath.Base(path) // bolt needs the real file system
-	tmp := path + ".tmp"
-	if err := dir.Remove(name + ".tmp"); err != nil {
+func CreateStable(dir datadir.Dir) error {
+	const tmp = StableName + ".tmp"
+	if err := dir.Remove(tmp); err != nil {
 		return err
 	}
-	bolt, _, err := openBolt(tmp)
+	bolt, _, err := openBolt(dir.FS, dir.Join(tmp))
 	if err != nil {
 		return err
 	}
@@ -133,13 +131,13 @@ func CreateStable(path string) error {
 	for _, key := range stableKeys {
 		if err := bolt.Set([]byte(key), sealValue([]byte(key), values[key])); err != nil {
 			bolt.Close()
-			return fmt.Errorf("create %s: %w", tmp, err)
+			return fmt.Errorf("create %s: %w", dir.Join(tmp), err)
 		}
 	}
 	if err := bolt.Close(); err != nil {
-		return fmt.Errorf("close %s: %w", tmp, err)
+		return fmt.Errorf("close %s: %w", dir.Join(tmp), err)
 	}
-	return dir.Rename(name+".tmp", name)
+	return dir.Rename(tmp, StableName)
 }
 
 func sealValue(key, value []byte) []byte {

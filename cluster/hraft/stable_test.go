@@ -18,7 +18,7 @@ import (
 
 func TestStableStoreKeepsTermAndVote(t *testing.T) {
 	dir := t.TempDir()
-	s, err := OpenStable(dir, true, func(code int, err error) { require.NoError(t, err) })
+	s, err := OpenStable(datadir.On(nil, dir), true, func(code int, err error) { require.NoError(t, err) })
 	require.NoError(t, err)
 	term, err := s.GetUint64([]byte("CurrentTerm"))
 	require.NoError(t, err)
@@ -29,7 +29,7 @@ func TestStableStoreKeepsTermAndVote(t *testing.T) {
 	require.NoError(t, s.Set([]byte("LastVoteCand"), []byte("n2")))
 	require.NoError(t, s.Close())
 
-	s, err = OpenStable(dir, false, nil)
+	s, err = OpenStable(datadir.On(nil, dir), false, nil)
 	require.NoError(t, err)
 	defer s.Close()
 	term, err = s.GetUint64([]byte("CurrentTerm"))
@@ -59,22 +59,22 @@ func TestLostOrFlippedVoteIsDamage(t *testing.T) {
 		"short value": func(b *bbolt.Bucket) error { return b.Put([]byte("LastVoteTerm"), []byte{1}) },
 	} {
 		dir := t.TempDir()
-		s, err := OpenStable(dir, true, nil)
+		s, err := OpenStable(datadir.On(nil, dir), true, nil)
 		require.NoError(t, err)
 		require.NoError(t, s.Close())
 		breakStable(t, dir, fn)
-		_, err = OpenStable(dir, false, nil)
+		_, err = OpenStable(datadir.On(nil, dir), false, nil)
 		require.ErrorIs(t, err, datadir.ErrDamaged, name)
 		require.Equal(t, datadir.ExitDisk, datadir.ExitCodeOf(err, 0), name)
 	}
 	dir := t.TempDir()
-	_, err := OpenStable(dir, false, nil)
+	_, err := OpenStable(datadir.On(nil, dir), false, nil)
 	require.ErrorIs(t, err, datadir.ErrDamaged, "a store that was there and is gone")
 }
 
 func TestFailedWriteToTheStableStoreEndsTheProcess(t *testing.T) {
 	code := 0
-	s, err := OpenStable(t.TempDir(), true, func(c int, err error) { code = c })
+	s, err := OpenStable(datadir.On(nil, t.TempDir()), true, func(c int, err error) { code = c })
 	require.NoError(t, err)
 	require.NoError(t, s.Close())
 	require.Error(t, s.Set([]byte("CurrentTerm"), []byte("x")))
@@ -88,7 +88,7 @@ func TestFailedWriteToTheStableStoreEndsTheProcess(t *testing.T) {
 func TestCrashWhileTheStableStoreIsMadeLeavesNone(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "stable.db.tmp"), []byte("half"), 0o600))
-	s, err := OpenStable(dir, true, nil)
+	s, err := OpenStable(datadir.On(nil, dir), true, nil)
 	require.NoError(t, err)
 	require.NoError(t, s.Close())
 }
@@ -96,7 +96,7 @@ func TestCrashWhileTheStableStoreIsMadeLeavesNone(t *testing.T) {
 func TestDamagedPagesOfTheStableStoreAreDamageAndNoPanic(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "stable.db")
-	s, err := OpenStable(dir, true, nil)
+	s, err := OpenStable(datadir.On(nil, dir), true, nil)
 	require.NoError(t, err)
 	for term := range uint64(20) {
 		require.NoError(t, s.SetUint64([]byte("CurrentTerm"), term))
@@ -110,7 +110,7 @@ func TestDamagedPagesOfTheStableStoreAreDamageAndNoPanic(t *testing.T) {
 			broken := bytes.Clone(content)
 			copy(broken[at:], with)
 			require.NoError(t, os.WriteFile(path, broken, 0o600))
-			s, err := OpenStable(dir, false, nil)
+			s, err := OpenStable(datadir.On(nil, dir), false, nil)
 			if err == nil { // a page that holds nothing
 				require.GreaterOrEqual(t, at, 8192, what)
 				require.Len(t, with, 4096, what)
@@ -123,7 +123,7 @@ func TestDamagedPagesOfTheStableStoreAreDamageAndNoPanic(t *testing.T) {
 		}
 	}
 	require.NoError(t, os.WriteFile(path, content, 0o600))
-	s, err = OpenStable(dir, false, nil)
+	s, err = OpenStable(datadir.On(nil, dir), false, nil)
 	require.NoError(t, err)
 	require.NoError(t, s.Close())
 }
@@ -151,7 +151,7 @@ func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
 	systems.Only(t)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "stable.db")
-	s, err := OpenStable(dir, true, nil)
+	s, err := OpenStable(datadir.On(nil, dir), true, nil)
 	require.NoError(t, err)
 	for term := range uint64(9) {
 		require.NoError(t, s.SetUint64([]byte("CurrentTerm"), term))
@@ -166,7 +166,7 @@ func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
 		broken := bytes.Clone(content)
 		broken[bit/8] ^= 1 << (bit % 8)
 		require.NoError(t, os.WriteFile(path, broken, 0o600))
-		s, err := OpenStable(dir, false, func(code int, err error) { t.Errorf("bit %d: fatal %v", bit, err) })
+		s, err := OpenStable(datadir.On(nil, dir), false, func(code int, err error) { t.Errorf("bit %d: fatal %v", bit, err) })
 		if err != nil {
 			require.ErrorIs(t, err, datadir.ErrDamaged, "bit %d", bit)
 			refused++

@@ -18,8 +18,12 @@ const (
 )
 
 // limitBacklog replaces the backlog of a listening socket. Package net has no option for it.
-func limitBacklog(ln *net.TCPListener) error {
-	raw, err := ln.SyscallConn()
+func limitBacklog(ln net.Listener) error {
+	socket, ok := ln.(*net.TCPListener)
+	if !ok {
+		return nil // a simulated one
+	}
+	raw, err := socket.SyscallConn()
 	if err != nil {
 		return err
 	}

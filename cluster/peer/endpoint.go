@@ -12,6 +12,7 @@ import (
 
 	"penstock/cluster/gossip"
 	"penstock/internal/certs"
+	"penstock/internal/vnet"
 )
 
 // TLS holds the TLS side of the two ports between nodes. The zero value turns TLS off.
@@ -25,17 +26,18 @@ func (t TLS) Required() bool {
 // Endpoint is this node's end of all connections to other nodes. It authenticates them, and renews them when keys
 // or certificates change (renew.go). It is safe for concurrent use.
 type Endpoint struct {
-	keys   *gossip.Keyring
-	tls    TLS
-	logger *slog.Logger
+	network vnet.Network
+	keys    *gossip.Keyring
+	tls     TLS
+	logger  *slog.Logger
 
 	mu    sync.Mutex
 	links map[*link]struct{}
 }
 
 // NewEndpoint returns an endpoint. The caller runs Renew for as long as the endpoint is in use.
-func NewEndpoint(keys *gossip.Keyring, tls TLS, logger *slog.Logger) *Endpoint {
-	return &Endpoint{keys: keys, tls: tls, logger: logger, links: map[*link]struct{}{}}
+func NewEndpoint(network vnet.Network, keys *gossip.Keyring, tls TLS, logger *slog.Logger) *Endpoint {
+	return &Endpoint{network: network, keys: keys, tls: tls, logger: logger, links: map[*link]struct{}{}}
 }
 
 // Dial opens a connection on which both sides have proved a gossip key. With TLS, the other side has also
@@ -56,8 +58,7 @@ func (e *Endpoint) Dial(ctx context.Context, addr string, h Header) (net.Conn, e
 }
 
 func (e *Endpoint) dial(ctx context.Context, addr string, h Header, port *certs.Port) (net.Conn, error) {
-	d := net.Dialer{Timeout: DialTimeout, KeepAliveConfig: keepAlive}
-	tcp, err := d.DialContext(ctx, "tcp", addr)
+	tcp, err := e.network.Dial(ctx, &net.Dialer{Timeout: DialTimeout, KeepAliveConfig: keepAlive}, addr)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/gossip"
+	"penstock/internal/vnet"
 )
 
 func testRing(t testing.TB, keys ...[]byte) *gossip.Keyring {
@@ -25,7 +26,7 @@ func testRing(t testing.TB, keys ...[]byte) *gossip.Keyring {
 }
 
 func plainEndpoint(t *testing.T) *Endpoint {
-	return NewEndpoint(testRing(t, testKey), TLS{}, slog.New(slog.DiscardHandler))
+	return NewEndpoint(vnet.OS, testRing(t, testKey), TLS{}, slog.New(slog.DiscardHandler))
 }
 
 // greeted is the result of one handshake on both sides.

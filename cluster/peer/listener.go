@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -66,11 +65,11 @@ func (e *ListenError) Unwrap() error { return e.Err }
 // Listen opens the port named "raft" or "gossip". Every error is a *ListenError.
 func (e *Endpoint) Listen(port, addr string, policy Policy) (*Listener, error) {
 	cfg := net.ListenConfig{KeepAlive: -1} // serve turns it on, so that a stranger costs four system calls less
-	ln, err := cfg.Listen(context.Background(), "tcp", addr)
+	ln, err := e.network.Listen(cfg, addr)
 	if err != nil {
 		return nil, &ListenError{Port: port, Addr: addr, Err: err}
 	}
-	if err := limitBacklog(ln.(*net.TCPListener)); err != nil {
+	if err := limitBacklog(ln); err != nil {
 		return nil, &ListenError{Port: port, Addr: addr, Err: errors.Join(err, ln.Close())}
 	}
 	l := &Listener{ln: ln, policy: policy, endpoint: e, port: e.tls.Raft, logger: e.logger}
@@ -133,7 +132,9 @@ func (l *Listener) serve(p *inbound) {
 		return
 	}
 	defer conn.Close()
-	_ = p.conn.(*net.TCPConn).SetKeepAliveConfig(keepAlive) // fails only if the connection is already closed
+	if tcp, ok := p.conn.(*net.TCPConn); ok {
+		_ = tcp.SetKeepAliveConfig(keepAlive) // fails only if the connection is already closed
+	}
 	l.mu.Lock()
 	admitted := l.mu.conns.promote(p, h.From)
 	fn := l.mu.handlers[h.Kind]

@@ -14,6 +14,7 @@ import (
 
 	"penstock/cluster/gossip"
 	"penstock/internal/certs"
+	"penstock/internal/vnet"
 )
 
 var tomorrow = time.Now().Add(24 * time.Hour)
@@ -48,7 +49,7 @@ func newTLSNode(t *testing.T, id, port string, mode certs.Mode, ca *certs.Author
 	if port == "gossip" {
 		ports = TLS{Gossip: ports.Raft}
 	}
-	n.Endpoint = NewEndpoint(testRing(t, testKey), ports, slog.New(slog.DiscardHandler))
+	n.Endpoint = NewEndpoint(vnet.OS, testRing(t, testKey), ports, slog.New(slog.DiscardHandler))
 	n.listener = must(n.Listen(port, "127.0.0.1:0", Policy{
 		Allowed: anyHeader, Refused: func(reason, why string) { n.refusals <- reason + ": " + why },
 	}))

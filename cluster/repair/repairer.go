@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -18,6 +17,7 @@ import (
 	"penstock/cluster/replica"
 	"penstock/internal/loop"
 	"penstock/internal/vfs"
+	"penstock/internal/waitlock"
 )
 
 const (
@@ -44,9 +44,9 @@ type Repairer struct {
 	logger   *slog.Logger
 	repaired prometheus.Counter // entries
 
-	turn    sync.Mutex  // one repair at a time
-	wanted  chan uint64 // an index that failed to read
-	done    loop.Signal // fires after each repair
+	turn    waitlock.Mutex // one repair at a time
+	wanted  chan uint64    // an index that failed to read
+	done    loop.Signal    // fires after each repair
 	fetches fetchTable
 }
 

@@ -37,8 +37,8 @@ type Doubt struct {
 }
 
 // NoteDoubt durably puts a data directory in doubt before it is opened, because its log's mark is lost.
-func NoteDoubt(dataDir, why string) error {
-	d, err := OpenDoubt(datadir.OnDisk(dataDir))
+func NoteDoubt(dir datadir.Dir, why string) error {
+	d, err := OpenDoubt(dir)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 // good.
 func TestForgedHelloOrHearsayCannotLockANodeOut(t *testing.T) {
 	open := func(t *testing.T) *PeerStore {
-		b, err := OpenPeers(datadir.OnDisk(t.TempDir()), "n1", true, nil, nil)
+		b, err := OpenPeers(datadir.On(nil, t.TempDir()), "n1", true, nil, nil)
 		require.NoError(t, err)
 		b.mu.peers["n2"] = &Peer{ID: "n2", Member: true}
 		return b

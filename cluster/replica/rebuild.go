@@ -3,10 +3,10 @@ package replica
 import (
 	"errors"
 	"fmt"
-	"os"
 
 	"penstock/cluster/hraft"
 	"penstock/cluster/uid"
+	"penstock/internal/vfs"
 )
 
 // Rebuild replaces identity, vote, peers and snapshots, so that the node starts as the only voter of the cluster
@@ -16,7 +16,7 @@ import (
 // and committed, and that no other process uses the same terms.
 func Rebuild(cfg Config, log Log, state StateMachine, id uid.ID, term uint64) (err error) {
 	for _, name := range []string{"snapshots", hraft.StableName, PeersName, "identity"} {
-		if err := os.RemoveAll(cfg.Dir.Join(name)); err != nil {
+		if err := vfs.RemoveAll(cfg.Dir.FS, cfg.Dir.Join(name)); err != nil {
 			return fmt.Errorf("remove the files of an earlier start: %w", err)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"os"
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
@@ -121,7 +120,7 @@ func OpenDamaged(cfg Config, log Log, state StateMachine) (r *Replica, damaged [
 	} else if err != nil {
 		return nil, nil, err
 	}
-	if r.Stable, err = hraft.OpenStable(r.Dir.Path, false, r.Fatal); errors.Is(err, datadir.ErrDamaged) {
+	if r.Stable, err = hraft.OpenStable(r.Dir, false, r.Fatal); errors.Is(err, datadir.ErrDamaged) {
 		damaged = append(damaged, hraft.StableName)
 	} else if err != nil {
 		return nil, nil, err
@@ -161,16 +160,16 @@ func (r *Replica) checkFresh() error {
 
 // CheckFiles returns an error if the vote, the identity or the snapshot directory has been removed.
 func (r *Replica) CheckFiles() error {
-	if err := r.Stable.Place.CheckFile(os.Stat, r.Stable.Path, r.Stable.Raw); err != nil {
+	if err := r.Stable.Place.CheckFile(r.Dir.FS.Stat, r.Stable.Path, r.Stable.Raw); err != nil {
 		return err
 	}
 	for _, path := range []string{r.Identity.file.Path(), r.Snapshots.Dir.Path} {
-		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		if _, err := r.Dir.FS.Stat(path); errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s: %w", path, vfs.ErrMisplaced)
 		}
 	}
 	for _, m := range r.Snapshots.All() {
-		if _, err := os.Stat(r.Snapshots.Path(m.ID)); errors.Is(err, fs.ErrNotExist) {
+		if _, err := r.Dir.FS.Stat(r.Snapshots.Path(m.ID)); errors.Is(err, fs.ErrNotExist) {
 			r.Snapshots.Drop(m, err) // unless it was replaced meanwhile; another is taken
 		}
 	}

@@ -34,7 +34,7 @@ func (r *Replica) Renew(why string) error {
 // openStable opens the vote store, or replaces a lost one. The new voter id is durable before the new store exists
 // (V1). After a crash in between, the store is still lost and the node takes another id.
 func (r *Replica) openStable(fresh bool) (err error) {
-	r.Stable, err = hraft.OpenStable(r.Dir.Path, fresh, r.Fatal)
+	r.Stable, err = hraft.OpenStable(r.Dir, fresh, r.Fatal)
 	if !errors.Is(err, datadir.ErrDamaged) || !r.MayRenew() {
 		return datadir.WithRemedy(err)
 	}
@@ -45,7 +45,7 @@ func (r *Replica) openStable(fresh bool) (err error) {
 	if err := r.Dir.Rename(hraft.StableName, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("set the damaged vote store aside: %w", err)
 	}
-	r.Stable, err = hraft.OpenStable(r.Dir.Path, true, r.Fatal)
+	r.Stable, err = hraft.OpenStable(r.Dir, true, r.Fatal)
 	return err
 }
 

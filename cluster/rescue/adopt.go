@@ -61,7 +61,7 @@ func Resume(cfg Config, log replica.Log, sm replica.StateMachine, id uid.ID, ter
 
 func (cfg Config) replica() replica.Config {
 	return replica.Config{
-		Dir: datadir.OnDisk(cfg.DataDir), NodeID: cfg.NodeID, Name: cfg.Name, Certified: cfg.Certified, Logger: cfg.Logger,
+		Dir: datadir.On(cfg.FS, cfg.DataDir), NodeID: cfg.NodeID, Name: cfg.Name, Certified: cfg.Certified, Logger: cfg.Logger,
 		Fatal:     func(_ int, err error) { cfg.Logger.Error("cannot save a file", "error", err) },
 		PeerMoved: func(string) {}, SnapshotDamaged: func() {},
 	}

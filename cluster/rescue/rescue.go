@@ -12,11 +12,13 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
+	"penstock/internal/vfs"
 )
 
 // Config describes the node to recover. The caller has locked its directory, and opened its log and state.
 type Config struct {
 	NodeID, Name, DataDir string
+	FS                    vfs.FS // nil means vfs.OS
 	// Certified makes Adopt create a random voter id. See replica.Config.
 	Certified bool
 	// Lost lists the unreadable entries. Last is 0 if the end of a range is unknown.
@@ -157,7 +159,7 @@ func (r *recovering) rebuild() (err error) {
 		}
 	}
 	if r.replica.Stable == nil {
-		r.replica.Stable, err = hraft.OpenStable(r.cfg.DataDir, true, r.replica.Fatal)
+		r.replica.Stable, err = hraft.OpenStable(r.replica.Dir, true, r.replica.Fatal)
 	}
 	return err
 }

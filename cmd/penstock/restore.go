@@ -56,7 +56,7 @@ func restore(a *app, cfg config.Config, from string, opts backup.RestoreOptions)
 	defer in.Close()
 	opts.Actor = localActor()
 	logger := slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	report, err := storage.Restore(cfg, in, opts, logger, node.ExitProcess(logger.With("node", cfg.Node.ID)))
+	report, err := storage.Restore(cfg, storage.Host{}, in, opts, logger, node.ExitProcess(logger.With("node", cfg.Node.ID)))
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"sync"
+
+	"penstock/internal/vnet"
 )
 
 // copyBytes is the most that one write sends of a body.
@@ -32,21 +34,40 @@ func (c conn) ReadFrom(r io.Reader) (int64, error) {
 	return io.CopyBuffer(struct{ io.Writer }{c.Conn}, r, buffer[:]) // hides the ReadFrom that would ignore the buffer
 }
 
-// dialWith returns a dial function for net/http, with TLS unless config is nil. net/http lets a dial outlive its
+// dialer opens the connections of one sink.
+type dialer struct {
+	network vnet.Network
+	*net.Dialer
+}
+
+// with returns a dial function for net/http, with TLS unless config is nil. net/http lets a dial outlive its
 // request, so the dialer's timeout bounds the connection and its handshake together (B16).
-func dialWith(dialer *net.Dialer, config *tls.Config) func(ctx context.Context, network, address string) (net.Conn, error) {
-	dial := dialer.DialContext
-	if config != nil {
-		dial = (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext
-	}
-	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		c, err := dial(ctx, network, address)
-		if err == context.DeadlineExceeded { // a dial wraps it
-			err = &net.OpError{Op: "dial", Net: network, Err: fmt.Errorf("no TLS handshake within %s", dialer.Timeout)}
+func (d dialer) with(config *tls.Config) func(ctx context.Context, network, address string) (net.Conn, error) {
+	return func(ctx context.Context, _, address string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, d.Timeout)
+		defer cancel()
+		c, err := d.network.Dial(ctx, d.Dialer, address)
+		if err == nil && config != nil {
+			c, err = d.handshake(ctx, c, config, address)
 		}
 		if err != nil {
 			return nil, err
 		}
 		return newConn(c), nil
 	}
+}
+
+// handshake closes tcp if it fails.
+func (d dialer) handshake(ctx context.Context, tcp net.Conn, config *tls.Config, address string) (net.Conn, error) {
+	config = config.Clone()
+	config.ServerName, _, _ = net.SplitHostPort(address) // the dial has accepted the address
+	c := tls.Client(tcp, config)
+	err := c.HandshakeContext(ctx)
+	if err == context.DeadlineExceeded {
+		err = &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("no TLS handshake within %s", d.Timeout)}
+	}
+	if err != nil {
+		_ = tcp.Close()
+	}
+	return c, err
 }

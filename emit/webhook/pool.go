@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"penstock/internal/spec"
+	"penstock/internal/vnet"
 )
 
 // rotationGrace is how long the previous TLS settings stay in use while the new ones are invalid. Certificate
@@ -34,7 +35,7 @@ const (
 // when the CA or the client certificate changes.
 type pool struct {
 	refs   spec.WebhookTLS // as in the spec
-	dialer *net.Dialer
+	dialer dialer
 
 	mu           sync.Mutex
 	transport    *http.Transport
@@ -48,12 +49,12 @@ type pool struct {
 
 func newPool(cfg Config, timeout time.Duration) *pool {
 	concurrency := cmp.Or(max(cfg.Concurrency, 0), 16)
-	dialer := &net.Dialer{Timeout: min(connectTimeout, timeout), KeepAlive: 15 * time.Second}
+	dialer := dialer{cmp.Or(cfg.Network, vnet.OS), &net.Dialer{Timeout: min(connectTimeout, timeout), KeepAlive: 15 * time.Second}}
 	if cfg.Webhook.DenyPrivate {
 		dialer.Control = denyPrivate
 	}
 	return &pool{refs: cfg.Webhook.TLS, dialer: dialer, transport: &http.Transport{
-		DialContext:            dialWith(dialer, nil),
+		DialContext:            dialer.with(nil),
 		MaxConnsPerHost:        concurrency,
 		MaxIdleConns:           concurrency,
 		MaxIdleConnsPerHost:    concurrency,
@@ -81,7 +82,7 @@ func (p *pool) transportFor(pems spec.WebhookTLS) (*http.Transport, error) {
 			return nil, err
 		}
 		p.renew()
-		p.transport.DialTLSContext = dialWith(p.dialer, config)
+		p.transport.DialTLSContext = p.dialer.with(config)
 	}
 	p.loaded, p.pems, p.invalidSince = true, pems, time.Time{}
 	return p.transport, nil

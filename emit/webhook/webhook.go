@@ -45,11 +45,14 @@ import (
 	"penstock/internal/foreign"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
+	"penstock/internal/vnet"
 )
 
 // Config configures a Sink.
 type Config struct {
 	Webhook spec.Webhook
+	// Network defaults to vnet.OS.
+	Network vnet.Network
 	// Concurrency bounds the connections. Default 16.
 	Concurrency int
 	// Classes are the emitter's overrides.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"penstock/internal/boltcheck"
+	"penstock/internal/vfs"
 )
 
 // ErrDamaged reports a corrupt checkpoint file. The state can be rebuilt without it.
@@ -14,8 +15,8 @@ var ErrDamaged = errors.New("checkpoint is damaged")
 var errPanic = errors.New("bbolt panicked")
 
 // verify checks the file first, because a damaged one can make bbolt panic in its own goroutine.
-func verify(path string) error {
-	err := boltcheck.File(path)
+func verify(fsys vfs.FS, path string) error {
+	err := boltcheck.File(fsys, path)
 	if errors.Is(err, boltcheck.ErrDamaged) {
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}

@@ -8,6 +8,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -27,6 +28,8 @@ import (
 
 // Config configures a Store. The zero value is valid.
 type Config struct {
+	// FS is the file system, default vfs.OS.
+	FS vfs.FS
 	// Stall is how long a write or fsync may take before Fatal is called (I11). Time during which the process
 	// is paused does not count. Default 10 s.
 	Stall time.Duration
@@ -71,6 +74,7 @@ var _ fsm.Store = (*Store)(nil)
 
 // Open opens or creates the file.
 func Open(path string, cfg Config) (*Store, error) {
+	cfg.FS = vfs.AwaitDescriptors(cmp.Or(cfg.FS, vfs.OS))
 	if cfg.Stall <= 0 {
 		cfg.Stall = defaultStall
 	}
@@ -78,14 +82,14 @@ func Open(path string, cfg Config) (*Store, error) {
 		cfg.Fatal = func(err error) { panic(err) }
 	}
 	// Remove the leftover of an interrupted Replace.
-	if err := os.Remove(path + ".new"); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := cfg.FS.Remove(path + ".new"); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("open checkpoint: %w", err)
 	}
-	f, err := openFile(path)
+	f, err := openFile(cfg.FS, path)
 	if err != nil {
 		return nil, fmt.Errorf("open checkpoint: %w", err)
 	}
-	if err := vfs.AwaitDescriptors(vfs.OS).SyncDir(filepath.Dir(path)); err != nil {
+	if err := cfg.FS.SyncDir(filepath.Dir(path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open checkpoint: %w", err), f.release())
 	}
 	s := &Store{path: path, cfg: cfg}
@@ -158,10 +162,10 @@ func putRow(tx *bolt.Tx, r fsm.Row) error {
 // Replace implements fsm.Store. It writes and fsyncs a new file, and renames it over the old one.
 func (s *Store) Replace(head []byte, rows func(yield func(fsm.Row) bool)) error {
 	next := s.path + ".new"
-	if err := os.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := s.cfg.FS.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("replace checkpoint: %w", err)
 	}
-	f, err := openFile(next)
+	f, err := openFile(s.cfg.FS, next)
 	if err != nil {
 		return fmt.Errorf("replace checkpoint: %w", err)
 	}
@@ -174,7 +178,7 @@ func (s *Store) Replace(head []byte, rows func(yield func(fsm.Row) bool)) error 
 		s.mu.Unlock()
 		return errors.Join(errors.New("replace checkpoint: closed"), f.release())
 	}
-	err = errors.Join(os.Rename(next, s.path), vfs.AwaitDescriptors(vfs.OS).SyncDir(filepath.Dir(s.path)))
+	err = errors.Join(s.cfg.FS.Rename(next, s.path), s.cfg.FS.SyncDir(filepath.Dir(s.path)))
 	if err == nil {
 		s.mu.file, s.mu.pathCheck = f, vfs.PathCheck{}
 	}
@@ -244,7 +248,7 @@ func (s *Store) CheckFile() error {
 	if s.mu.file == nil {
 		return nil
 	}
-	if err := s.mu.pathCheck.CheckFile(os.Stat, s.path, s.mu.file.raw); err != nil {
+	if err := s.mu.pathCheck.CheckFile(s.cfg.FS.Stat, s.path, s.mu.file.raw); err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
 	return nil
@@ -325,8 +329,8 @@ func (f *file) release() error {
 	return f.db.Close()
 }
 
-func openFile(path string) (_ *file, err error) {
-	if err := verify(path); err != nil {
+func openFile(fsys vfs.FS, path string) (_ *file, err error) {
+	if err := verify(fsys, path); err != nil {
 		return nil, err
 	}
 	var raw *os.File
@@ -340,7 +344,7 @@ func openFile(path string) (_ *file, err error) {
 	db, err := bolt.Open(path, 0o600, &bolt.Options{
 		Timeout: lockWait, NoFreelistSync: true, FreelistType: bolt.FreelistMapType,
 		OpenFile: func(name string, flag int, perm os.FileMode) (f *os.File, err error) {
-			err = vfs.AwaitDescriptor(func() error { raw, err = os.OpenFile(name, flag, perm); return err })
+			raw, err = fsys.OpenMapped(name, flag, perm)
 			return raw, err
 		},
 	})

@@ -15,7 +15,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
+
+	"penstock/internal/vfs"
 )
 
 const (
@@ -35,16 +36,16 @@ var ErrDamaged = errors.New("invalid bbolt file")
 var native = binary.NativeEndian // as bbolt writes
 
 // File checks the file at path. A missing or empty file passes, because bbolt initialises it.
-func File(path string) error { return with(path, check) }
+func File(fsys vfs.FS, path string) error { return with(fsys, path, check) }
 
 // Metas checks that both meta pages are valid. If the newer one is damaged, bbolt silently loses the last
 // commit, which for some callers is worse than losing the file. A crash damages neither page as long as
 // sector writes are atomic. A missing or empty file passes.
-func Metas(path string) error { return with(path, checkMetas) }
+func Metas(fsys vfs.FS, path string) error { return with(fsys, path, checkMetas) }
 
 // with opens the file and runs check, unless the file is missing or empty.
-func with(path string, check func(f io.ReaderAt, size int64) error) error {
-	f, err := os.Open(path)
+func with(fsys vfs.FS, path string, check func(f io.ReaderAt, size int64) error) error {
+	f, err := fsys.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

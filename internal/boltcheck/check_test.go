@@ -12,12 +12,13 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"penstock/internal/testkit/systems"
+	"penstock/internal/vfs"
 )
 
 // made returns a file that uses bbolt's features: branches, overflow pages, inline and nested buckets, and freed pages.
 func made(t *testing.T, opts bolt.Options) (path string, content []byte) {
 	path = filepath.Join(t.TempDir(), "db")
-	require.NoError(t, File(path), "a missing file is made by bbolt")
+	require.NoError(t, File(vfs.OS, path), "a missing file is made by bbolt")
 	db, err := bolt.Open(path, 0o600, &opts)
 	require.NoError(t, err)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -60,11 +61,11 @@ var kinds = map[string]bolt.Options{
 func TestFileWrittenByBboltPassesTheCheck(t *testing.T) {
 	for name, opts := range kinds {
 		path, _ := made(t, opts)
-		require.NoError(t, File(path), name)
+		require.NoError(t, File(vfs.OS, path), name)
 	}
 	empty := filepath.Join(t.TempDir(), "empty")
 	require.NoError(t, os.WriteFile(empty, nil, 0o600))
-	require.NoError(t, File(empty))
+	require.NoError(t, File(vfs.OS, empty))
 }
 
 func TestEitherOfTheFirstTwoPagesIsEnough(t *testing.T) {

@@ -51,6 +51,8 @@ type Config struct {
 	Env     []string
 	Secrets Secrets
 	Logger  *slog.Logger
+	// StandIn, if set, takes the place of every process.
+	StandIn StandIn
 }
 
 // Host starts plugins. It is safe for concurrent use.

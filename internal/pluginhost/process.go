@@ -14,6 +14,7 @@ import (
 	goplugin "github.com/hashicorp/go-plugin"
 	"github.com/hashicorp/go-plugin/runner"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
 
 	"penstock/internal/foreign"
 	"penstock/internal/spec"
@@ -33,6 +34,16 @@ var errStopped = errors.New("the node stopped it")
 // ErrStopIgnored is the cause when Close had to kill the process.
 var ErrStopIgnored = fmt.Errorf("it did not exit within %v of the request to stop", stopTimeout)
 
+// Conn is the connection to a plugin. *grpc.ClientConn implements it.
+type Conn interface {
+	Invoke(ctx context.Context, method string, request, answer any, opts ...grpc.CallOption) error
+	GetState() connectivity.State
+}
+
+// StandIn starts a plugin inside the node, for the simulator. Its calls must fail once life has ended. It calls exit
+// where a process would exit.
+type StandIn func(life context.Context, exit context.CancelCauseFunc) Conn
+
 // Process is one running plugin. It is the connection for the clients of package pluginv1, and is safe for
 // concurrent use.
 type Process struct {
@@ -41,8 +52,8 @@ type Process struct {
 
 	spec    spec.Plugin
 	secrets *foreign.Scrubber
-	client  *goplugin.Client
-	conn    *grpc.ClientConn
+	client  *goplugin.Client // nil for a stand-in
+	conn    Conn
 	pid     int
 	dir     *os.File
 
@@ -73,6 +84,12 @@ func (h *Host) start(ctx context.Context, g spec.Plugin, id *plugin.Instance, se
 	p := &Process{spec: g, done: make(chan struct{})}
 	if p.Instance, p.secrets, err = configure(ctx, g, id, secrets); err != nil {
 		return nil, err
+	}
+	if h.cfg.StandIn != nil {
+		p.life, p.end = context.WithCancelCause(context.Background())
+		p.conn = h.cfg.StandIn(p.life, p.end)
+		go p.watch()
+		return p, nil
 	}
 	path, err := h.find(g.Name)
 	if err != nil {
@@ -137,8 +154,10 @@ func (p *Process) connect(c *child, dir string) error {
 // cleanUp waits for the exit and removes the directory. It closes the connection before the directory, because the
 // socket's path may contain that descriptor's number, which another plugin could get next.
 func (p *Process) cleanUp() {
-	p.client.Kill()
-	p.dir.Close()
+	if p.client != nil {
+		p.client.Kill()
+		p.dir.Close()
+	}
 }
 
 // Kill ends the process at once, and waits until it is gone. Running and later calls fail with the first cause.

@@ -109,6 +109,12 @@ func (k *KeepingFS) OpenFile(name string, flag int, perm fs.FileMode) (File, err
 	return k.file(func() (File, error) { return k.FS.OpenFile(name, flag, perm) })
 }
 
+// OpenMapped implements FS.
+func (k *KeepingFS) OpenMapped(name string, flag int, perm fs.FileMode) (f *os.File, err error) {
+	err = k.do(func() (err error) { f, err = k.FS.OpenMapped(name, flag, perm); return err })
+	return f, err
+}
+
 // SyncDir implements FS.
 func (k *KeepingFS) SyncDir(name string) error {
 	return k.do(func() error { return k.FS.SyncDir(name) })

@@ -26,6 +26,10 @@ func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	return wrapFile(os.OpenFile(name, flag, perm))
 }
 
+func (osFS) OpenMapped(name string, flag int, perm fs.FileMode) (*os.File, error) {
+	return os.OpenFile(name, flag, perm)
+}
+
 func (osFS) Rename(oldname, newname string) error { return os.Rename(oldname, newname) }
 
 func (osFS) Remove(name string) error { return os.Remove(name) }

@@ -49,6 +49,8 @@ type FS interface {
 	Create(name string) (File, error)
 	// OpenFile takes the flags of package os.
 	OpenFile(name string, flag int, perm fs.FileMode) (File, error)
+	// OpenMapped is OpenFile for bbolt, which maps its file into memory.
+	OpenMapped(name string, flag int, perm fs.FileMode) (*os.File, error)
 	// Rename replaces newname when it exists. Durable after SyncDir.
 	Rename(oldname, newname string) error
 	// Remove deletes a file or an empty folder. Durable after SyncDir.
@@ -108,6 +110,24 @@ func ReadFile(fsys FS, name string) (b []byte, err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	return io.ReadAll(f)
+}
+
+// RemoveAll is os.RemoveAll for any file system. It follows no symbolic link, and a missing path is no error.
+func RemoveAll(fsys FS, path string) error {
+	err := fsys.Remove(path)
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if !errors.Is(err, fs.ErrExist) { // only a directory that is not empty has this error
+		return err
+	}
+	entries, _ := fsys.ReadDir(path) // Remove reports any problem again
+	for _, e := range entries {
+		if err := RemoveAll(fsys, filepath.Join(path, e.Name())); err != nil {
+			return err
+		}
+	}
+	return fsys.Remove(path)
 }
 
 // WriteFileAtomic replaces a whole file: a crash at any point leaves the old

@@ -17,6 +17,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
+	"penstock/internal/vfs"
 )
 
 // The file is rotated at mirrorBytes. Rotated files are deleted by age and not by count, so that a flood cannot
@@ -33,6 +34,7 @@ const mirrorPage = 1000
 // Mirror copies the audit trail to a local file, with one line per intent and one per outcome. The file can be
 // shipped elsewhere, and removed at any time. All exported fields are required.
 type Mirror struct {
+	FS      vfs.FS
 	Path    string
 	Machine *fsm.Machine
 	Logger  *slog.Logger
@@ -134,12 +136,12 @@ func appendLine(dst []byte, r fsm.AuditRecord) []byte {
 }
 
 func (m *Mirror) append(lines []byte) (err error) {
-	if info, err := os.Stat(m.Path); err == nil && info.Size() > mirrorBytes {
+	if info, err := m.FS.Stat(m.Path); err == nil && info.Size() > mirrorBytes {
 		if err := m.rotate(time.Now()); err != nil {
 			return err
 		}
 	}
-	f, err := os.OpenFile(m.Path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	f, err := m.FS.OpenFile(m.Path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
@@ -152,15 +154,15 @@ func (m *Mirror) append(lines []byte) (err error) {
 
 // rotate renames the file, and deletes the files that were rotated more than mirrorKeep ago.
 func (m *Mirror) rotate(now time.Time) error {
-	if err := os.Rename(m.Path, m.Path+"."+now.UTC().Format(rotatedLayout)); err != nil {
+	if err := m.FS.Rename(m.Path, m.Path+"."+now.UTC().Format(rotatedLayout)); err != nil {
 		return err
 	}
 	dir := filepath.Dir(m.Path)
-	files, err := os.ReadDir(dir)
+	files, err := m.FS.ReadDir(dir)
 	for _, f := range files {
 		suffix, ours := strings.CutPrefix(f.Name(), filepath.Base(m.Path)+".")
 		if at, bad := time.Parse(rotatedLayout, suffix); ours && bad == nil && now.Sub(at) > mirrorKeep {
-			err = errors.Join(err, os.Remove(filepath.Join(dir, f.Name())))
+			err = errors.Join(err, m.FS.Remove(filepath.Join(dir, f.Name())))
 		}
 	}
 	return err
@@ -169,7 +171,7 @@ func (m *Mirror) rotate(now time.Time) error {
 // resume finds the last record in the file. It terminates a torn last line, so that the next line stays intact.
 func (m *Mirror) resume() error {
 	m.open = map[uint64]struct{}{}
-	f, err := os.Open(m.Path)
+	f, err := m.FS.Open(m.Path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -13,13 +13,16 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/vfs"
 	"penstock/node/internal/testbed"
 )
 
 func TestTheMirrorHasEachIntentAndEachOutcomeOnce(t *testing.T) {
 	w := testbed.New(t)
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
-	mirror := func() *Mirror { return &Mirror{Path: path, Machine: w.Machine, Logger: slog.New(slog.DiscardHandler)} }
+	mirror := func() *Mirror {
+		return &Mirror{FS: vfs.OS, Path: path, Machine: w.Machine, Logger: slog.New(slog.DiscardHandler)}
+	}
 	intend := func(n byte) { w.Commit(command.AuditIntent{ID: [16]byte{n}, Actor: "a", Action: "b"}) }
 	close := func(n byte) { w.Commit(command.AuditOutcome{ID: [16]byte{n}, Result: fsm.AuditSuccess}) }
 	m := mirror()
@@ -58,7 +61,7 @@ func TestTheMirrorHasEachIntentAndEachOutcomeOnce(t *testing.T) {
 func TestMirrorRetriesTheRecordsOfAFailedWrite(t *testing.T) {
 	w := testbed.New(t)
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
-	m := &Mirror{Path: path, Machine: w.Machine, Logger: slog.New(slog.DiscardHandler)}
+	m := &Mirror{FS: vfs.OS, Path: path, Machine: w.Machine, Logger: slog.New(slog.DiscardHandler)}
 	w.Commit(command.AuditIntent{ID: [16]byte{1}, Actor: "a", Action: "b"})
 	require.NoError(t, m.copy())
 	w.Commit(command.AuditOutcome{ID: [16]byte{1}, Result: fsm.AuditSuccess})

@@ -18,6 +18,7 @@ import (
 	"penstock/cluster"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/vfs"
 	"penstock/node/internal/testbed"
 )
 
@@ -146,7 +147,7 @@ func TestHole5IntentsWithAnUnknownResultAreCharged(t *testing.T) {
 
 func TestHole5RotatedFilesAreDeletedByAgeOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &Mirror{Path: filepath.Join(t.TempDir(), "audit.jsonl")}
+		m := &Mirror{FS: vfs.OS, Path: filepath.Join(t.TempDir(), "audit.jsonl")}
 		require.NoError(t, m.append([]byte("evil deed\n")))
 		require.NoError(t, os.WriteFile(m.Path+".gz", nil, 0o600))
 		rotateAfter := func(d time.Duration) []string {

@@ -78,6 +78,10 @@ func (b *inBucket) Open(ctx context.Context) (replica.Log, error) {
 
 // openBucket connects to the bucket and probes it. The caller closes the store, unless it is nil.
 func (s *Storage) openBucket(ctx context.Context, metrics prometheus.Registerer) (*s3.Store, *bucket.Bucket, error) {
+	if s.host.Bucket != nil {
+		b, err := bucket.Open(ctx, s.host.Bucket, bucket.NewMetrics(metrics), s.log)
+		return nil, b, err
+	}
 	c := s.cfg.WAL.S3
 	store, err := s3.Open(ctx, s3.Config{Bucket: c.Bucket, Prefix: c.Prefix, Region: c.Region, Endpoint: c.Endpoint})
 	if err != nil {
@@ -108,7 +112,7 @@ func (b *inBucket) takeOver(ctx context.Context, standby Standby) (err error) {
 		Flush:  b.log.Flush, Waiting: standby.Waiting, Now: b.clusterTime,
 	})
 	if now, known := follower.HolderTime(); known && err == nil {
-		return cluster.SaveTime(s.Dir, now)
+		return cluster.SaveTime(s.Dir, s.host.Clock, now)
 	}
 	return err
 }
@@ -129,7 +133,7 @@ func (b *inBucket) becomeVoter(ctx context.Context) error {
 	if err := b.reassign(head.Epoch << termBits); err != nil {
 		return fmt.Errorf("take over emitters and sources: %w", err)
 	}
-	cfg := rescue.Config{NodeID: s.cfg.MemberID(), Name: s.cfg.Cluster.Name, DataDir: s.Dir.Path, Logger: s.log}
+	cfg := rescue.Config{NodeID: s.cfg.MemberID(), Name: s.cfg.Cluster.Name, DataDir: s.Dir.Path, FS: s.host.FS, Logger: s.log}
 	return rescue.Resume(cfg, b.log, stateMachine{s.Machine}, uid.ID(head.ClusterID), head.Epoch<<termBits)
 }
 

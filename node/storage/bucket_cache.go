@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/vfs"
 	"penstock/node/storage/bucketlog"
 	"penstock/wal/bucket"
 )
@@ -93,7 +93,7 @@ func (d cacheDir) discard(cluster uuid.UUID) error {
 	if err := cacheMarkerFile(d.Dir).Save(cacheMarker{ClusterID: cluster, Discard: true}); err != nil {
 		return err
 	}
-	if err := errors.Join(os.RemoveAll(d.Dir.Join(logDir)), d.Dir.Remove(checkpointName)); err != nil {
+	if err := errors.Join(vfs.RemoveAll(d.Dir.FS, d.Dir.Join(logDir)), d.Dir.Remove(checkpointName)); err != nil {
 		return err
 	}
 	return cacheMarkerFile(d.Dir).Save(cacheMarker{ClusterID: cluster})

@@ -82,8 +82,8 @@ func OpenOffline(cfg config.Config, log *slog.Logger) (_ *Storage, err error) {
 	if _, err := os.Stat(cfg.Node.DataDir); err != nil {
 		return nil, fmt.Errorf("node.data_dir: %w", err)
 	}
-	s := New(cfg, log, func(code int, err error) { log.Error("recover", "error", err, "exit_code", code) })
-	if s.Lock, err = datadir.LockDir(s.Dir.Path); err != nil {
+	s := New(cfg, Host{}, log, func(code int, err error) { log.Error("recover", "error", err, "exit_code", code) })
+	if s.Lock, err = s.Dir.Lock(); err != nil {
 		return nil, OpenError("data directory", err)
 	}
 	if err := backup.CheckFinished(s.Dir); err != nil {
@@ -105,7 +105,8 @@ func (s *Storage) CloseOffline() error { return errors.Join(s.CloseFiles(), s.Un
 
 func (s *Storage) recoverConfig() rescue.Config {
 	return rescue.Config{
-		NodeID: s.cfg.MemberID(), Name: s.cfg.Cluster.Name, DataDir: s.cfg.Node.DataDir, Lost: lostEntries(s.WAL), Mark: owedByMark(s.WAL), Logger: s.log,
+		NodeID: s.cfg.MemberID(), Name: s.cfg.Cluster.Name, DataDir: s.cfg.Node.DataDir, FS: s.host.FS,
+		Lost: lostEntries(s.WAL), Mark: owedByMark(s.WAL), Logger: s.log,
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -15,6 +14,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/rescue"
+	"penstock/internal/vfs"
 	"penstock/node/storage/logread"
 	"penstock/wal"
 )
@@ -34,18 +34,18 @@ const copied = 4 << 20
 // never applied again, here or elsewhere.
 func (s *Storage) RewriteLog(found rescue.Recovery, last uint64) (*wal.Log, error) {
 	fresh := s.Dir.Join(newLogDir)
-	if err := os.RemoveAll(fresh); err != nil {
+	if err := vfs.RemoveAll(s.Dir.FS, fresh); err != nil {
 		return nil, fmt.Errorf("remove the log of an earlier attempt: %w", err)
 	}
 	l, err := wal.Open(fresh, s.walConfig())
 	if err != nil {
-		return nil, fmt.Errorf("open the new log: %w", errors.Join(err, os.RemoveAll(fresh)))
+		return nil, fmt.Errorf("open the new log: %w", errors.Join(err, vfs.RemoveAll(s.Dir.FS, fresh)))
 	}
 	rewrite := logRewrite{
 		to: l, from: s.WAL, last: last, needed: s.Machine.Horizon(), holes: found.Holes, terms: lostTerms(s.WAL.Damage(), found.StateTerms),
 	}
 	if err := rewrite.copy(); err != nil {
-		return nil, fmt.Errorf("rewrite the log: %w", errors.Join(err, l.Close(), os.RemoveAll(fresh)))
+		return nil, fmt.Errorf("rewrite the log: %w", errors.Join(err, l.Close(), vfs.RemoveAll(s.Dir.FS, fresh)))
 	}
 	return l, nil
 }

@@ -27,15 +27,15 @@ type RestoreReport struct {
 
 // Restore fills an empty data directory from a backup, offline. The node becomes the only voter of a new cluster.
 // It is safe to repeat after a failure or a crash. fatal must end the process after a disk fault.
-func Restore(cfg config.Config, from io.Reader, opts backup.RestoreOptions, log *slog.Logger,
+func Restore(cfg config.Config, host Host, from io.Reader, opts backup.RestoreOptions, log *slog.Logger,
 	fatal func(exitCode int, err error),
 ) (report RestoreReport, err error) {
 	r, err := archive.NewReader(from)
 	if err != nil {
 		return report, err
 	}
-	s := New(cfg, log, fatal)
-	if s.Lock, err = datadir.LockDir(s.Dir.Path); err != nil {
+	s := New(cfg, host, log, fatal)
+	if s.Lock, err = s.Dir.Lock(); err != nil {
 		return report, OpenError("data directory", err)
 	}
 	err = backup.Into(s.Dir, cfg.DeadLetterDirectory(), func() error {

@@ -3,9 +3,9 @@ package storage
 import (
 	"errors"
 	"math"
-	"os"
 	"path/filepath"
 
+	"penstock/cluster/datadir"
 	"penstock/internal/vfs"
 )
 
@@ -19,34 +19,21 @@ const (
 )
 
 // freeAtStart deletes the reserves if the disk is full.
-func freeAtStart(dir string) error {
-	free, err := vfs.FreeBytes(vfs.OS, dir)
+func freeAtStart(dir datadir.Dir) error {
+	free, err := vfs.FreeBytes(dir.FS, dir.Path)
 	if err != nil || free >= tightBytes {
 		return nil // if free space is unknown, a later write reports any problem
 	}
-	return errors.Join(remove(filepath.Join(dir, startReserveName)), remove(filepath.Join(dir, "wal", "reserve")))
-}
-
-func remove(path string) error {
-	if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	return nil
+	return errors.Join(vfs.RemoveAll(dir.FS, dir.Join(startReserveName)), vfs.RemoveAll(dir.FS, filepath.Join(dir.Join(logDir), "reserve")))
 }
 
 // keepStartReserve recreates the startup reserve if there is room.
 func (s *Storage) keepStartReserve() {
-	path := filepath.Join(s.cfg.Node.DataDir, startReserveName)
-	if _, err := os.Lstat(path); err == nil || s.WAL.Stats().LowWater {
+	if s.Dir.Has(startReserveName) || s.WAL.Stats().LowWater {
 		return
 	}
-	tmp := path + ".tmp"
-	err := os.WriteFile(tmp, make([]byte, startReserveBytes), 0o600)
-	if err == nil {
-		err = os.Rename(tmp, path)
-	}
-	if err != nil {
-		_ = os.Remove(tmp)
+	if err := s.Dir.Write(startReserveName, make([]byte, startReserveBytes)); err != nil {
+		_ = s.Dir.Remove(startReserveName + ".tmp")
 		s.log.Warn("cannot create the startup disk reserve", "error", err)
 	}
 }
@@ -54,7 +41,7 @@ func (s *Storage) keepStartReserve() {
 // SpaceForState returns the bytes available to a checkpoint or snapshot. It leaves room for one log segment and
 // the log's reserve, because the log cannot wait for space. The final checkpoint may use everything.
 func (s *Storage) SpaceForState() int64 {
-	free, err := vfs.FreeBytes(vfs.OS, s.cfg.Node.DataDir)
+	free, err := vfs.FreeBytes(s.Dir.FS, s.Dir.Path)
 	if err != nil || s.closing.Load() {
 		return math.MaxInt64 // no limit: the write itself reports a full disk
 	}

@@ -86,7 +86,7 @@ func TestACheckpointLeavesTheLogItsRoom(t *testing.T) {
 	dir := cfg.Node.DataDir
 	onSmallDisk(t, dir, 96)
 	fatal := func(code int, err error) { t.Errorf("fatal, exit code %d: %v", code, err) }
-	s := New(cfg, slog.New(slog.DiscardHandler), fatal)
+	s := New(cfg, Host{}, slog.New(slog.DiscardHandler), fatal)
 	_, err := NewHome(s, prometheus.NewRegistry(), nil).Open(t.Context())
 	require.NoError(t, err)
 	remember(t, s.Machine, 400_000)

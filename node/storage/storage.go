@@ -8,13 +8,16 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"penstock/cluster/clock"
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
 	"penstock/fsm"
 	"penstock/fsm/checkpoint"
+	"penstock/internal/vfs"
 	"penstock/node/config"
 	"penstock/node/storage/backup"
 	"penstock/wal"
+	"penstock/wal/bucket"
 )
 
 // Names in the data directory.
@@ -24,6 +27,14 @@ const (
 	// A drained node leaves this file behind. If it is missing at startup, the last stop was unclean.
 	cleanStopName = "clean-stop"
 )
+
+// Host is the machine under a node's storage. The zero value is the real one.
+type Host struct {
+	FS    vfs.FS
+	Clock clock.Source
+	// Bucket takes the place of the store that wal.s3 names.
+	Bucket bucket.Store
+}
 
 // Storage is the log and the state in a locked data directory. A running node builds on it. Offline
 // recovery uses it alone. The exported fields are read-only, and do not change once log and state are open.
@@ -40,6 +51,7 @@ type Storage struct {
 	Machine *fsm.Machine
 
 	cfg     config.Config // as it was at startup
+	host    Host
 	log     *slog.Logger
 	fatal   func(exitCode int, err error)
 	store   *checkpoint.Store
@@ -47,19 +59,22 @@ type Storage struct {
 }
 
 // New touches no file. fatal must end the process.
-func New(cfg config.Config, log *slog.Logger, fatal func(int, error)) *Storage {
-	return &Storage{cfg: cfg, log: log, Dir: datadir.OnDisk(cfg.Node.DataDir), fatal: fatal}
+func New(cfg config.Config, host Host, log *slog.Logger, fatal func(int, error)) *Storage {
+	if host.Clock.Wall == nil {
+		host.Clock = clock.System()
+	}
+	return &Storage{cfg: cfg, host: host, log: log, Dir: datadir.On(host.FS, cfg.Node.DataDir), fatal: fatal}
 }
 
 // Claim locks the data directory, and finds out how the last process left it. Call Unlock even after an error.
 func (s *Storage) Claim() (err error) {
-	if s.Lock, err = datadir.LockDir(s.Dir.Path); err != nil {
+	if s.Lock, err = s.Dir.Lock(); err != nil {
 		return OpenError("data directory", err)
 	}
 	if err = backup.CheckFinished(s.Dir); err != nil {
 		return err
 	}
-	if err = freeAtStart(s.Dir.Path); err != nil {
+	if err = freeAtStart(s.Dir); err != nil {
 		return datadir.ExitDuring(datadir.ExitDisk, "start on a full disk", err)
 	}
 	s.Fresh = isFresh(s.Dir)
@@ -81,7 +96,7 @@ func (s *Storage) fatalDisk(err error) {
 
 func (s *Storage) walConfig() wal.Config {
 	return wal.Config{
-		SegmentBytes: int64(s.cfg.WAL.SegmentBytes), MaxBytes: logLimit(s.cfg),
+		FS: s.host.FS, SegmentBytes: int64(s.cfg.WAL.SegmentBytes), MaxBytes: logLimit(s.cfg),
 		Logger: s.log, Fatal: s.fatalDisk,
 	}
 }
@@ -107,7 +122,7 @@ func (s *Storage) markLost(error) error {
 }
 
 func (s *Storage) noteLostMark(error) error {
-	return replica.NoteDoubt(s.Dir.Path, "the log's mark is lost: the log's former length is unknown")
+	return replica.NoteDoubt(s.Dir, "the log's mark is lost: the log's former length is unknown")
 }
 
 // CloseFiles writes a last checkpoint and closes the open files. Nothing may be applied concurrently.

@@ -69,18 +69,18 @@ func TestAFaultAtAnyStepOfALogSwapLosesNeitherLog(t *testing.T) {
 
 func TestTheMarkerIsTakenOnce(t *testing.T) {
 	dir := t.TempDir()
-	clean, err := takeCleanStop(datadir.OnDisk(dir))
+	clean, err := takeCleanStop(datadir.On(nil, dir))
 	require.NoError(t, err)
 	require.False(t, clean)
-	require.NoError(t, leaveCleanStop(datadir.OnDisk(dir)))
-	require.NoError(t, leaveCleanStop(datadir.OnDisk(dir)))
-	clean, err = takeCleanStop(datadir.OnDisk(dir))
+	require.NoError(t, leaveCleanStop(datadir.On(nil, dir)))
+	require.NoError(t, leaveCleanStop(datadir.On(nil, dir)))
+	clean, err = takeCleanStop(datadir.On(nil, dir))
 	require.NoError(t, err)
 	require.True(t, clean)
-	clean, err = takeCleanStop(datadir.OnDisk(dir))
+	clean, err = takeCleanStop(datadir.On(nil, dir))
 	require.NoError(t, err)
 	require.False(t, clean)
-	require.Error(t, leaveCleanStop(datadir.OnDisk(filepath.Join(dir, "none"))))
+	require.Error(t, leaveCleanStop(datadir.On(nil, filepath.Join(dir, "none"))))
 }
 
 func TestALogIsPutInPlaceOnlyWhereARecoveryLeftNone(t *testing.T) {
@@ -95,7 +95,7 @@ func TestALogIsPutInPlaceOnlyWhereARecoveryLeftNone(t *testing.T) {
 			for _, d := range there {
 				require.NoError(t, os.Mkdir(filepath.Join(dir, d), 0o700))
 			}
-			require.NoError(t, finishLogSwap(datadir.OnDisk(dir), slog.New(slog.DiscardHandler)))
+			require.NoError(t, finishLogSwap(datadir.On(nil, dir), slog.New(slog.DiscardHandler)))
 			entries, err := os.ReadDir(dir)
 			require.NoError(t, err)
 			require.Len(t, entries, len(there))

@@ -60,7 +60,8 @@ func (f *file) enter(op string) (func(), error) {
 	return f.fs.mu.Unlock, nil
 }
 
-func (f *file) writable() bool { return f.flag&(os.O_WRONLY|os.O_RDWR) != 0 }
+// writable is false for a mapped file, because its content is elsewhere.
+func (f *file) writable() bool { return f.flag&(os.O_WRONLY|os.O_RDWR) != 0 && f.n.mapped == nil }
 
 func (f *file) ReadAt(p []byte, off int64) (int, error) {
 	leave, err := f.enter("read")
@@ -72,6 +73,9 @@ func (f *file) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (n *node) readAt(p []byte, off int64) (int, error) {
+	if n.mapped != nil {
+		return n.mapped.ReadAt(p, off)
+	}
 	if off >= int64(len(n.data)) {
 		return 0, io.EOF
 	}

@@ -20,6 +20,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/internal/mutant"
 	"penstock/internal/vfs"
 )
 
@@ -58,7 +59,7 @@ func (f *FS) free() int64 {
 
 // bytes returns the size of a file, or of all files below a folder.
 func (n *node) bytes() (sum int64) {
-	sum = int64(len(n.data))
+	sum = n.size()
 	for _, c := range n.entries {
 		sum += c.bytes()
 	}
@@ -80,6 +81,8 @@ type node struct {
 	data   []byte
 	before map[int64][]byte
 	synced int64
+	// mapped, if set, has the content instead (mapped.go).
+	mapped *os.File
 
 	// For a directory: durable has the entries as of the last SyncDir, and pending has the later changes, in order.
 	entries map[string]*node
@@ -162,6 +165,11 @@ func (c *cloner) cloneDir(n, out *node) {
 }
 
 func (c *cloner) cloneFile(n, out *node) {
+	if n.mapped != nil {
+		out.data = n.mappedContent()
+		out.synced = int64(len(out.data))
+		return
+	}
 	size := n.synced
 	if c.chance() {
 		size = int64(len(n.data))
@@ -346,6 +354,9 @@ func (f *FS) Stat(name string) (fs.FileInfo, error) {
 
 // SyncDir implements vfs.FS.
 func (f *FS) SyncDir(name string) error {
+	if mutant.On(mutant.SkipDirFsync) {
+		return nil
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	_, n, _ := f.lookup(name)
@@ -389,7 +400,7 @@ func (l *lock) Close() error {
 
 // info describes a node at this moment; times are not kept.
 func (n *node) info(name string) fs.FileInfo {
-	return info{name: name, size: int64(len(n.data)), dir: n.dir}
+	return info{name: name, size: n.size(), dir: n.dir}
 }
 
 type info struct {

@@ -105,3 +105,33 @@ func TestCloneIsIndependent(t *testing.T) {
 	_, err := c.Lock("l")
 	require.NoError(t, err)
 }
+
+func TestAPowerCutAfterAKillStillLosesUnsyncedData(t *testing.T) {
+	f := New()
+	write(t, f, "a", block('1'), 0, true)
+	require.NoError(t, f.SyncDir("/"))
+	write(t, f, "a", block('2'), 0, false)
+	write(t, f, "b", "new", 0, true)
+	next := f.Fork()
+	write(t, f, "a", block('3'), 0, true) // the killed process goes on
+	require.Equal(t, block('2'), content(t, next, "a"))
+	cut := next.CrashClone(1, 0)
+	require.Equal(t, block('1'), content(t, cut, "a"))
+	_, err := cut.Stat("b")
+	require.ErrorIs(t, err, fs.ErrNotExist)
+}
+
+func TestAMappedFileKeepsItsContentButNeedsASyncedName(t *testing.T) {
+	f := New()
+	write(t, f, "db", "old", 0, false)
+	mapped, err := f.OpenMapped("db", os.O_RDWR, 0)
+	require.NoError(t, err)
+	defer mapped.Close()
+	_, err = mapped.WriteAt([]byte("er"), 3)
+	require.NoError(t, err)
+	_, err = f.CrashClone(1, 0).Stat("db")
+	require.ErrorIs(t, err, fs.ErrNotExist)
+	require.NoError(t, f.SyncDir("/"))
+	require.Equal(t, "older", content(t, f.CrashClone(1, 0), "db"))
+	require.Equal(t, "older", content(t, f.Fork(), "db"))
+}

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -39,7 +38,7 @@ func Into(dir datadir.Dir, deadLetterDir string, fill func() error) error {
 		return err
 	}
 	for _, name := range leftovers {
-		if err := removeTree(dir.FS, dir.Join(name)); err != nil {
+		if err := vfs.RemoveAll(dir.FS, dir.Join(name)); err != nil {
 			return fmt.Errorf("remove the files of an earlier attempt: %w", err)
 		}
 	}
@@ -85,14 +84,4 @@ const lostAndFound = "lost+found"
 func isEmpty(fsys vfs.FS, path string) bool {
 	entries, err := fsys.ReadDir(path)
 	return err == nil && (len(entries) == 0 || len(entries) == 1 && entries[0].Name() == lostAndFound)
-}
-
-func removeTree(fsys vfs.FS, path string) error {
-	entries, _ := fsys.ReadDir(path) // a file has none, and Remove reports any other problem
-	for _, e := range entries {
-		if err := removeTree(fsys, filepath.Join(path, e.Name())); err != nil {
-			return err
-		}
-	}
-	return fsys.Remove(path)
 }

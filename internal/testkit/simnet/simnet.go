@@ -1,0 +1,128 @@
+// Package simnet is a network in memory, for nodes that run in one testing/synctest bubble.
+//
+// TCP keeps its promises: a connection delivers its bytes in order, or fails. So a cut link holds the bytes back until
+// it heals, as retransmission does. UDP packets on a cut link are lost, and delayed ones overtake each other.
+//
+// A write never blocks, because there is no flow control. There is no DNS either: every address is IP:PORT.
+package simnet
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	// A healthy link takes between one and two times this.
+	latency = 100 * time.Microsecond
+	// retransmit is the longest wait for the next try after a link has healed.
+	retransmit = time.Second
+	// keepAlive is how long an idle connection survives the silence of its peer.
+	keepAlive = 11 * time.Second
+)
+
+// link is one direction between two machines.
+type link struct{ from, to netip.Addr }
+
+// Net is one network. It is safe for concurrent use.
+type Net struct {
+	// mu guards the net and all its sockets. No holder waits.
+	mu        sync.Mutex
+	rand      *rand.Rand
+	listeners map[netip.AddrPort]*listener
+	packets   map[netip.AddrPort]*packetConn
+	conns     map[*conn]struct{} // the open ends
+	cuts      map[link]int
+	delays    map[link]time.Duration
+	off       map[netip.Addr]bool // machines without power
+	lastPort  uint16
+}
+
+// New returns a healthy network. The seed decides the delays.
+func New(seed uint64) *Net {
+	return &Net{
+		rand: rand.New(rand.NewPCG(seed, 0)), listeners: map[netip.AddrPort]*listener{}, packets: map[netip.AddrPort]*packetConn{},
+		conns: map[*conn]struct{}{}, cuts: map[link]int{}, delays: map[link]time.Duration{}, off: map[netip.Addr]bool{},
+	}
+}
+
+// Cut stops the traffic in one direction until heal is called. Cuts may overlap.
+func (n *Net) Cut(from, to netip.Addr) (heal func()) {
+	l := link{from, to}
+	n.locked(func() { n.cuts[l]++ })
+	silence := time.AfterFunc(keepAlive, func() { n.locked(func() { n.dropIdle(l) }) })
+	return func() {
+		silence.Stop()
+		n.locked(func() { n.heal(l) })
+	}
+}
+
+// dropIdle ends the connections that a silent link leaves without an answer to their keep-alive.
+func (n *Net) dropIdle(l link) {
+	for c := range n.conns {
+		if (c.link() == l || c.peer.link() == l) && !c.peer.in.holds() {
+			c.fail(syscall.ETIMEDOUT)
+		}
+	}
+}
+
+func (n *Net) heal(l link) {
+	if n.cuts[l]--; n.cuts[l] > 0 {
+		return
+	}
+	for c := range n.conns {
+		if c.peer.link() == l {
+			c.in.release(time.Now().Add(n.upTo(retransmit)))
+		}
+	}
+}
+
+// Delay adds up to most to everything that travels in one direction, until end is called.
+func (n *Net) Delay(from, to netip.Addr, most time.Duration) (end func()) {
+	l := link{from, to}
+	n.locked(func() { n.delays[l] += most })
+	return func() { n.locked(func() { n.delays[l] -= most }) }
+}
+
+// Reset breaks all connections between two machines, and drops the bytes on their way. It returns their number.
+func (n *Net) Reset(a, b netip.Addr) (broken int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		if c.link() == (link{a, b}) {
+			c.fail(syscall.ECONNRESET)
+			c.peer.fail(syscall.ECONNRESET)
+			broken++
+		}
+	}
+	return broken
+}
+
+func (n *Net) locked(f func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	f()
+}
+
+func (n *Net) upTo(most time.Duration) time.Duration {
+	return time.Duration(n.rand.Int64N(int64(most) + 1))
+}
+
+// travel returns the time that one message takes.
+func (n *Net) travel(l link) time.Duration { return latency + n.upTo(latency+n.delays[l]) }
+
+// arrival returns the time at which a message arrives if it is sent now. It is zero on a cut link.
+func (n *Net) arrival(l link) time.Time {
+	if n.cuts[l] > 0 {
+		return time.Time{}
+	}
+	return time.Now().Add(n.travel(l))
+}
+
+// freePort returns the next port above the well-known ones.
+func (n *Net) freePort() uint16 {
+	n.lastPort = max(n.lastPort+1, 20000)
+	return n.lastPort
+}
