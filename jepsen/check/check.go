@@ -66,10 +66,12 @@ func (r *Result) compared(n int, excused bool, reason string) *Result {
 	case excused:
 		r.leaveOut(reason)
 	default:
-		r.unknown("nothing was there to be compared")
+		r.unknown(nothingCompared)
 	}
 	return r
 }
+
+const nothingCompared = "nothing was there to be compared"
 
 // outOfReach: what lies on the nodes' disks cannot be looked at on a cluster of the user's.
 const outOfReach = "the nodes' disks are out of reach"
@@ -95,6 +97,8 @@ type Expect struct {
 	BackoffNanos int64    `json:"retry_backoff"` // of that channel, always the same
 	Trimmed      bool     `json:"trimmed"`       // resolved events may be deleted, so earlier reads count too
 	Quiet        bool     `json:"deliveries_in"` // all deliveries were resolved at the end
+	// Swarm means that the run has a random subset of features and faults, so a check may have nothing to compare.
+	Swarm bool `json:"swarm,omitempty"`
 }
 
 // FileOut is one file of a file emitter on one node.
@@ -126,6 +130,7 @@ type Final struct {
 	Truncated   map[string]bool                     `json:"truncated,omitempty"` // channels with more dead letters than are listed
 	Files       []FileOut                           `json:"files"`
 	DeadRecords []DeadRecord                        `json:"dead_records"`
+	Audited     []string                            `json:"audited,omitempty"` // the reasons in the audit trail; nil if it was not read
 	Liveness    []Liveness                          `json:"liveness"`
 	Alarms      []string                            `json:"alarms,omitempty"` // panics and data races in the nodes' logs
 }
@@ -142,7 +147,9 @@ type Liveness struct {
 // Input is the evidence of one run.
 type Input struct {
 	Expect       Expect
+	Began        int64 // the start of the run in Unix nanoseconds; needed only with Acts, Selections or Prompt
 	Emitters     []EmitterInfo
+	Acts         []history.Act
 	Ops          []history.Op
 	Faults       []history.Fault
 	Observations []history.Observation
@@ -150,12 +157,6 @@ type Input struct {
 	Final        Final
 	Logs         map[string]*oracle.Log // by node; nil when they could not be read
 	Holes        []string               // missing or truncated evidence
-}
-
-// EmitterInfo is one emitter of the workload.
-type EmitterInfo struct {
-	Channel, Name, Kind string
-	Ordered, GivesUp    bool
 }
 
 // Verdict is the judgement of one run.
@@ -175,6 +176,7 @@ func (v Verdict) Vacuous() bool {
 // Judge runs every check. A violation fails the run even if other evidence is missing.
 func Judge(in Input) Verdict {
 	known := gather(in.Ops)
+	known.tries = triesOf(in.Attempts)
 	known.holes = len(in.Holes) > 0
 	if known.horizon = oracle.Horizon(in.Logs, committedIndex(in.Observations)); in.Expect.Trimmed {
 		known.horizon = math.MaxUint64 // it moves with the log
@@ -187,11 +189,18 @@ func Judge(in Input) Verdict {
 	checks := []func(Input, *facts) *Result{
 		checkEvidence, checkSet, checkPositions, checkDivergence, checkWriterOrder, checkOffsets, checkLinearizable,
 		checkDeliveries, checkKeyOrder, checkIDs, fencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
-		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness, checkVacuity,
+		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
+		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds,
+	}
+	if !in.Expect.Swarm {
+		checks = append(checks, checkVacuity)
 	}
 	v := Verdict{Verdict: Pass}
 	for _, c := range checks {
 		r := c(in, known)
+		if in.Expect.Swarm && r.Why == nothingCompared {
+			r.leaveOut(nothingCompared)
+		}
 		v.Checks = append(v.Checks, *r)
 		if r.Status != Pass && r.Status != LeftOut {
 			why := r.Why

@@ -213,11 +213,11 @@ func TestEachCheckerFindsItsPlantedViolation(t *testing.T) {
 			row := &in.Final.Ledgers["n1"]["orders"].Emitters[0]
 			row.Delivered, row.Lost = 9, 1
 		}},
-		{"filtered without a filter", "ledger", "which has no filter", func(in *Input) {
+		{"filtered without a filter", "ledger", "filtered deliveries, want 0 to 0", func(in *Input) {
 			row := &in.Final.Ledgers["n1"]["orders"].Emitters[0]
 			row.Delivered, row.Filtered = 9, 1
 		}},
-		{"discarded by nobody", "ledger", "nobody discarded any", func(in *Input) {
+		{"discarded by nobody", "ledger", "operators discarded 0", func(in *Input) {
 			row := &in.Final.Ledgers["n1"]["orders"].Emitters[0]
 			row.Delivered, row.Discarded = 9, 1
 		}},

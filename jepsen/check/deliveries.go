@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"penstock/jepsen/client"
 	"penstock/jepsen/destination"
 	"penstock/jepsen/history"
 )
@@ -12,22 +13,26 @@ import (
 func keptBy(attempts []destination.Attempt) map[string][]string {
 	kept := map[string][]string{}
 	for _, a := range attempts {
-		if a.Kept {
-			kept[a.Emitter] = append(kept[a.Emitter], a.Events...)
-		}
+		kept[a.Emitter] = append(kept[a.Emitter], a.KeptEvents()...)
 	}
 	return kept
 }
 
-// keptOnce is, per webhook emitter, which events its destination kept.
+// keptOnce is, per emitter with a destination, which events may count as delivered there.
 func keptOnce(in Input) map[string]map[string]bool {
 	once, kept := map[string]map[string]bool{}, keptBy(in.Attempts)
 	for _, e := range in.Emitters {
-		if e.Kind != "webhook" {
+		if !e.posts() {
 			continue
 		}
+		events := kept[e.Name]
+		for _, a := range in.Acts {
+			if a.Closes && a.Emitter == e.Name {
+				events = slices.Concat(events, kept[a.Receiver])
+			}
+		}
 		once[e.Name] = map[string]bool{}
-		for _, event := range kept[e.Name] {
+		for _, event := range events {
 			once[e.Name][event] = true
 		}
 	}
@@ -48,11 +53,12 @@ func deadBy(in Input) map[string]map[string]bool {
 	return dead
 }
 
-// checkDeliveries: each stored event reached its destination or is a dead letter; a destination got nothing
+// checkDeliveries: each stored event that an emitter selects reached its destination or is a dead letter;
+// a destination got nothing
 // that is not stored. Repeats are allowed by at-least-once; they are counted.
 func checkDeliveries(in Input, f *facts) *Result {
 	r := newResult("deliveries")
-	kept, dead, written := keptBy(in.Attempts), deadBy(in), deadInFiles(in)
+	kept, delivered, dead, written := keptBy(in.Attempts), keptOnce(in), deadBy(in), deadInFiles(in)
 	for _, a := range in.Attempts {
 		for i, event := range a.Events {
 			if i < len(a.Sums) {
@@ -61,7 +67,7 @@ func checkDeliveries(in Input, f *facts) *Result {
 		}
 	}
 	for _, e := range in.Emitters {
-		if e.Kind != "webhook" || len(f.final[e.Channel]) == 0 {
+		if !e.posts() || len(f.final[e.Channel]) == 0 {
 			continue
 		}
 		got := map[string]int{}
@@ -73,24 +79,16 @@ func checkDeliveries(in Input, f *facts) *Result {
 		}
 		r.Numbers["kept "+e.Name] = int64(len(got))
 		r.Numbers["dead "+e.Name] = int64(len(dead[e.Name]))
-		missing := 0
+		var missing []history.Seen
 		for _, s := range f.due(e.Channel) {
 			name := s.Source + " " + s.ID
-			if got[name] == 0 && !dead[e.Name][s.Position] && !(in.Final.Truncated[e.Channel] && written[e.Name+" "+name]) {
-				missing++
-				if in.Expect.Quiet {
-					r.fail("%s at %s is neither at the destination of %s nor a dead letter", name, s.Position, e.Name)
-				}
+			unlisted := in.Final.Truncated[e.Channel] || s.Position == ""
+			if owes(f, e, name) && !delivered[e.Name][name] && !dead[e.Name][s.Position] && !(unlisted && written[e.Name+" "+name]) {
+				missing = append(missing, s)
 			}
 			delete(got, name)
 		}
-		switch pending, told := pendingOf(in, e); {
-		case missing == 0 || in.Expect.Quiet:
-		case told && uint64(missing) > pending:
-			r.fail("%d events are neither at the destination of %s nor dead letters, and it has only %d pending", missing, e.Name, pending)
-		default:
-			r.unknown("%d deliveries of %s were not yet resolved at the end", missing, e.Name)
-		}
+		checkMissing(r, in, e, missing)
 		for _, name := range sortedKeys(got) {
 			source, id, _ := strings.Cut(name, " ")
 			if f.mayBeGone(key{e.Channel, source, id}) {
@@ -102,13 +100,40 @@ func checkDeliveries(in Input, f *facts) *Result {
 	return r
 }
 
-// pendingOf returns the highest pending count in any node's ledger. Ledgers are read before the destinations'
-// logs, so it bounds the deliveries missing there.
-func pendingOf(in Input, e EmitterInfo) (most uint64, told bool) {
+// owes reports whether the emitter certainly had to send the event.
+func owes(f *facts, e EmitterInfo, event string) bool {
+	v := f.fateOf(e.Channel, event)
+	return v == nil && e.Selections == nil || e.first(v) == sends
+}
+
+// checkMissing allows as many missing events as the ledger admits to: the discarded and the lost ones, and the pending
+// ones if the run did not wait for them.
+func checkMissing(r *Result, in Input, e EmitterInfo, missing []history.Seen) {
+	row, told := rowOf(in, e)
+	excused := min(int(row.Discarded), in.discarded(e.Name))
+	if e.AtMostOnce {
+		excused += int(row.Lost)
+	}
+	switch n := len(missing) - excused; {
+	case n <= 0:
+	case in.Expect.Quiet:
+		for _, s := range missing {
+			r.fail("%s %s at %s is neither at the destination of %s nor a dead letter", s.Source, s.ID, s.Position, e.Name)
+		}
+	case told && uint64(n) > row.Pending:
+		r.fail("%d events are neither at the destination of %s nor dead letters, and it has only %d pending", n, e.Name, row.Pending)
+	default:
+		r.unknown("%d deliveries of %s were not yet resolved at the end", n, e.Name)
+	}
+}
+
+// rowOf returns the emitter's ledger row with the most pending events on any node. Ledgers are read before the
+// destinations' logs, so it bounds the deliveries missing there.
+func rowOf(in Input, e EmitterInfo) (most client.LedgerRow, told bool) {
 	for _, ledgers := range in.Final.Ledgers {
 		for _, row := range ledgers[e.Channel].Emitters {
-			if row.Emitter == e.Name {
-				most, told = max(most, row.Pending), true
+			if row.Emitter == e.Name && row.Pending >= most.Pending {
+				most, told = row, true
 			}
 		}
 	}
@@ -117,56 +142,26 @@ func pendingOf(in Input, e EmitterInfo) (most uint64, told bool) {
 
 // changed fails the check if a delivered or dead-lettered event differs from the one written.
 func changed(r *Result, f *facts, in Input, emitter, event, sum, where string) {
-	i := slices.IndexFunc(in.Emitters, func(e EmitterInfo) bool { return e.Name == emitter })
-	if i < 0 || sum == "" {
-		return
-	}
-	source, id, _ := strings.Cut(event, " ")
-	if e := f.fates[key{in.Emitters[i].Channel, source, id}]; e != nil && e.sum != "" && e.sum != sum {
+	e, _ := in.emitter(emitter)
+	if v := f.fateOf(e.Channel, event); v != nil && sum != "" && v.sum != "" && v.sum != sum {
 		r.Numbers["changed"]++
 		r.fail("changed: the data of %s at %s is not what was sent", event, where)
 	}
 }
 
-// checkKeyOrder: at an emitter of an ordered channel, the first arrivals of each key come in log order. (The
-// harness's writers use one key each and number their events.) A repeat of an earlier event is no violation.
-func checkKeyOrder(in Input, _ *facts) *Result {
-	r := newResult("order per key")
-	ordered, keys := false, 0
-	kept := keptBy(in.Attempts)
-	for _, e := range in.Emitters {
-		if e.Kind != "webhook" || !e.Ordered {
-			continue
-		}
-		ordered = true
-		seen, last := map[string]bool{}, map[string]uint64{}
-		for _, event := range kept[e.Name] {
-			source, id, _ := strings.Cut(event, " ")
-			n, ok := number(id)
-			if !ok || seen[event] {
-				continue
-			}
-			seen[event] = true
-			if n < last[source] {
-				r.fail("%s got %s of %s first after number %d", e.Name, id, source, last[source])
-			}
-			last[source] = max(last[source], n)
-		}
-		r.Numbers["keys "+e.Name] = int64(len(last))
-		keys += len(last)
-	}
-	return r.compared(keys, !ordered, "no channel of the workload is ordered")
-}
-
 // checkIDs: on every repeat a delivery carries the same batch id and webhook id, and a batch has
 // the same members in the same order (I6). A repeat may leave out members that were resolved meanwhile, never
 // add or reorder one.
-func checkIDs(in Input, _ *facts) *Result {
+func checkIDs(in Input, f *facts) *Result {
 	r := newResult("ids")
 	batchOf := map[string]string{}    // emitter + event -> batch
 	members := map[string][]string{}  // emitter + batch -> events
 	webhookIDs := map[string]string{} // emitter + batch -> webhook id
 	for _, a := range in.Attempts {
+		e, _ := in.emitter(a.Emitter)
+		if e.Joins {
+			continue // it sees only the id of the first batch
+		}
 		if a.Batch == "" || a.WebhookID == "" {
 			r.fail("an attempt of %s for %v carries no compaction id or no webhook id", a.Emitter, a.Events)
 			continue
@@ -177,7 +172,7 @@ func checkIDs(in Input, _ *facts) *Result {
 		}
 		webhookIDs[name] = a.WebhookID
 		for _, event := range a.Events {
-			if was, ok := batchOf[a.Emitter+" "+event]; ok && was != a.Batch {
+			if was, ok := batchOf[a.Emitter+" "+event]; ok && was != a.Batch && !in.getsCopies(a.Emitter) && !mayBePoison(f, e, event) {
 				r.fail("%s came to %s in compaction %s and then in %s", event, a.Emitter, was, a.Batch)
 			}
 			batchOf[a.Emitter+" "+event] = a.Batch
@@ -216,7 +211,7 @@ func subsequence(a, b []string) bool {
 func disksLost(in Input) map[string]bool {
 	lost := map[string]bool{}
 	for _, f := range in.Faults {
-		if (f.Kind == "lost-disk" || f.Kind == "replace-all") && f.Phase == history.Begin {
+		if (f.Kind == "lost-disk" || f.Kind == "replace-all" || f.Kind == "restore") && f.Phase == history.Begin {
 			for _, host := range f.Targets {
 				lost[host] = true
 			}
@@ -239,6 +234,9 @@ func checkFiles(in Input, f *facts) *Result {
 		}
 		byName := map[string]FileOut{}
 		for _, out := range in.Final.Files {
+			if out.Emitter != e.Name {
+				continue
+			}
 			if was, ok := byName[out.Name]; ok && was.Sum != out.Sum {
 				r.fail("file %s has other bytes on %s than on %s", out.Name, out.Node, was.Node)
 			}
@@ -260,7 +258,7 @@ func checkFiles(in Input, f *facts) *Result {
 		events += len(in1)
 		for _, s := range f.due(e.Channel) {
 			name := s.Source + " " + s.ID
-			if in1[name] == "" && in.Expect.Quiet && !lost {
+			if in1[name] == "" && in.Expect.Quiet && !lost && owes(f, e, name) && !e.AtMostOnce {
 				r.fail("%s at %s is in no file of %s", name, s.Position, e.Name)
 			}
 			delete(in1, name)

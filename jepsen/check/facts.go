@@ -14,11 +14,12 @@ type key struct{ channel, source, id string }
 
 // fate summarises the responses for one event.
 type fate struct {
-	ok, info, fail int    // completed attempts by outcome
-	open           int    // attempts without completion: unknown as well
-	position       string // of the first acknowledgement
-	sum            string // of the data that was written
-	ackedAt        int64
+	ok, info, fail  int    // completed attempts by outcome
+	open            int    // attempts without completion: unknown as well
+	position        string // of the first acknowledgement
+	sum             string // of the data that was written
+	trait           history.Trait
+	sentAt, ackedAt int64 // of the first attempt, and of the first acknowledgement
 }
 
 // facts is the histories sorted by event and node.
@@ -28,6 +29,10 @@ type facts struct {
 	live  map[string]map[string][]history.Seen // channel -> client -> pages of one reader, in order
 	ops   []history.Op
 	pairs map[opKey]pair
+	tries map[string]tried // see triesOf
+	// troubled has the keys that have an event with a trouble, by channel and key.
+	troubled map[string]bool
+	dues     map[string][]history.Seen // the results of due
 
 	// trimmed is set if resolved events below the horizon may be deleted.
 	trimmed bool
@@ -47,7 +52,7 @@ type pair struct{ invoke, complete *history.Op }
 func gather(ops []history.Op) *facts {
 	f := &facts{
 		fates: map[key]*fate{}, final: map[string]map[string][]history.Seen{}, live: map[string]map[string][]history.Seen{},
-		ops: ops, pairs: map[opKey]pair{},
+		ops: ops, pairs: map[opKey]pair{}, troubled: map[string]bool{}, dues: map[string][]history.Seen{},
 	}
 	for i := range ops {
 		op := &ops[i]
@@ -87,11 +92,16 @@ func (f *facts) addWrite(p pair) {
 		k := key{p.invoke.Channel, "/jepsen/" + p.invoke.Client, id}
 		e := f.fates[k]
 		if e == nil {
-			e = &fate{}
+			e = &fate{sentAt: p.invoke.T}
 			f.fates[k] = e
 		}
 		if i < len(p.invoke.Sums) {
 			e.sum = p.invoke.Sums[i]
+		}
+		if i < len(p.invoke.Traits) {
+			if e.trait = p.invoke.Traits[i]; e.trait.Trouble != "" {
+				f.troubled[k.channel+" "+e.trait.Key] = true
+			}
 		}
 		switch {
 		case p.complete == nil:
@@ -110,6 +120,12 @@ func (f *facts) addWrite(p pair) {
 			}
 		}
 	}
+}
+
+// fateOf takes an event as "SOURCE ID". It returns nil for an event that was never sent.
+func (f *facts) fateOf(channel, event string) *fate {
+	source, id, _ := strings.Cut(event, " ")
+	return f.fates[key{channel, source, id}]
 }
 
 // ackPosition returns the acknowledged position of an event. For a duplicate, it is the position of the original.
@@ -171,8 +187,15 @@ func (f *facts) mayBeGone(k key) bool {
 }
 
 // due returns the events that must be delivered: all stored ones and, in a trimmed run, all acknowledged
-// ones.
+// ones. The caller must not change them.
 func (f *facts) due(channel string) []history.Seen {
+	if f.dues[channel] == nil {
+		f.dues[channel] = f.findDue(channel)
+	}
+	return f.dues[channel]
+}
+
+func (f *facts) findDue(channel string) []history.Seen {
 	all := f.stored(channel)
 	if !f.trimmed {
 		return all

@@ -6,54 +6,64 @@ import (
 	"penstock/jepsen/destination"
 )
 
-// strictAttempts is after how many attempts an emitter that gives up does so, unless one of them is refused
-// for good.
+// strictAttempts is the budget FourAttempts.
 const strictAttempts = 4
 
 // tried is what the destination of an emitter saw of one event.
 type tried struct {
-	all, refused int // refused: it did not answer 200
-	forGood      bool
+	all, refused    int // refused: it did not answer 200
+	forGood, poison bool
 }
 
-// triesOf counts the attempts by emitter and event.
+// triesOf counts the attempts by emitter and event, and those of all its events by emitter alone.
 func triesOf(attempts []destination.Attempt) map[string]tried {
 	tries := map[string]tried{}
 	for _, a := range attempts {
 		for _, event := range a.Events {
-			t := tries[a.Emitter+" "+event]
-			t.all++
-			if a.Status != http.StatusOK {
-				t.refused++
+			status := a.StatusOf(event)
+			for _, name := range []string{a.Emitter + " " + event, a.Emitter} {
+				t := tries[name]
+				t.all++
+				if status != http.StatusOK {
+					t.refused++
+				}
+				t.forGood = t.forGood || status == http.StatusBadRequest
+				t.poison = t.poison || status == http.StatusUnprocessableEntity
+				tries[name] = t
 			}
-			t.forGood = t.forGood || a.Status == http.StatusBadRequest
-			tries[a.Emitter+" "+event] = t
 		}
 	}
 	return tries
 }
 
-// givesUp lists the emitters that do.
-func givesUp(in Input) map[string]bool {
-	names := map[string]bool{}
-	for _, e := range in.Emitters {
-		names[e.Name] = e.GivesUp
+// mayGiveUp reports whether the destination gave the emitter a reason to make a dead letter of an event.
+func mayGiveUp(f *facts, e EmitterInfo, event string) bool {
+	switch t := f.tries[e.Name+" "+event]; {
+	case !e.GivesUp:
+		return false
+	case t.forGood:
+		return true
+	case e.Budget == Seconds:
+		return f.tries[e.Name].refused > 0
+	default:
+		return e.Budget == FourAttempts && t.refused > 0 && t.all >= strictAttempts
 	}
-	return names
 }
 
-// checkGivenUp verifies that a dead letter is justified: its emitter gives up, and the destination rejected
-// it permanently or as often as the channel allows.
-func checkGivenUp(r *Result, in Input, emitter, event, where string, tries map[string]tried) {
-	allowed, known := givesUp(in)[emitter]
-	if !known {
-		return // of an emitter that is none of the run's
-	}
-	t := tries[emitter+" "+event]
-	switch {
-	case !allowed:
+// mayBePoison reports whether the event, the emitter's filter or the destination gave a reason for poison.
+func mayBePoison(f *facts, e EmitterInfo, event string) bool {
+	v := f.fateOf(e.Channel, event)
+	return v != nil && e.first(v)&poisons != 0 || f.tries[e.Name+" "+event].poison
+}
+
+// checkGivenUp verifies that a dead letter is justified.
+func checkGivenUp(r *Result, in Input, f *facts, emitter, event, where string) {
+	e, judged := in.emitter(emitter)
+	switch t := f.tries[emitter+" "+event]; {
+	case !judged, mayBePoison(f, e, event), mayGiveUp(f, e, event):
+	case !e.GivesUp:
 		r.fail("%s is a dead letter of %s (%s), which never gives up", event, emitter, where)
-	case !t.forGood && (t.refused == 0 || t.all < strictAttempts):
+	default:
 		r.fail("%s is a dead letter of %s (%s) after %d attempts, of which the destination refused %d", event, emitter, where, t.all, t.refused)
 	}
 }

@@ -28,7 +28,7 @@ func oneAcknowledges(r *Result, f *facts, holders []oracle.Holder) {
 	firstAck, lastSent := map[uint64]int64{}, map[uint64]int64{} // by epoch
 	for _, op := range f.ops {
 		sent := f.pairs[opKey{op.Client, op.Seq}].invoke
-		if op.Type != history.OK || op.F != history.Write && op.F != history.WriteOffset || sent == nil {
+		if op.Type != history.OK || op.F != history.Write && op.F != history.WriteOffset || sent == nil || op.Index == 0 {
 			continue
 		}
 		r.Numbers["acks"]++

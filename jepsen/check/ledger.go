@@ -8,10 +8,12 @@ import (
 	"strings"
 
 	"penstock/jepsen/client"
+	"penstock/jepsen/history"
 )
 
 // checkLedger requires a balanced row for each emitter on every node (P3). The counts must match the stored events
-// and the listed dead letters. Nothing may be lost or discarded, or still pending after the time for deliveries.
+// and the listed dead letters. Events are lost, filtered or discarded only for a reason, and none is pending after the
+// time for deliveries.
 func checkLedger(in Input, f *facts) *Result {
 	r := newResult("ledger")
 	if len(in.Final.Ledgers) == 0 {
@@ -33,11 +35,13 @@ func checkLedger(in Input, f *facts) *Result {
 			}
 			for _, row := range l.Emitters {
 				rows++
+				e, _ := in.emitter(row.Emitter)
 				checkRow(r, in, node, channel, row, uint64(len(dead[row.Emitter])))
+				checkReasons(r, in, f, node+": "+channel+"/"+row.Emitter, e, row)
 				if events, webhook := kept[row.Emitter]; webhook && row.Delivered > uint64(len(events)) {
 					r.fail("%s says %d delivered for %s/%s, whose destination kept %d", node, row.Delivered, channel, row.Emitter, len(events))
 				}
-				if whole && (row.Accepted < least || row.Accepted > most) {
+				if whole && (row.Accepted < least && !e.Passing || row.Accepted > most) {
 					r.fail("%s says %d accepted for %s/%s, which starts at the earliest; %d are stored%s", node, row.Accepted, channel, row.Emitter, least, andMaybe(most-least))
 				}
 			}
@@ -73,22 +77,30 @@ func andMaybe(n uint64) string {
 	return fmt.Sprintf(" and up to %d may be gone", n)
 }
 
+// checkReasons verifies that the emitter had a reason for each event that it has not delivered.
+func checkReasons(r *Result, in Input, f *facts, where string, e EmitterInfo, row client.LedgerRow) {
+	if row.Lost > 0 && !e.AtMostOnce {
+		r.fail("%s has %d lost deliveries on an at-least-once channel", where, row.Lost)
+	}
+	if least, most := filteredBetween(in, f, e); row.Filtered < least || row.Filtered > most {
+		r.fail("%s has %d filtered deliveries, want %d to %d", where, row.Filtered, least, most)
+	}
+	if most := in.discarded(e.Name); row.Discarded > uint64(most) {
+		r.fail("%s has %d discarded deliveries, and operators discarded %d", where, row.Discarded, most)
+	}
+	if e.Name != "" && !e.GivesUp && row.Dead > 0 {
+		r.fail("%s has %d dead deliveries, but never gives up", where, row.Dead)
+	}
+	hasReason := func(s history.Seen) bool { return mayBePoison(f, e, s.Source+" "+s.ID) }
+	if e.Name != "" && row.Poison > 0 && !f.trimmed && !slices.ContainsFunc(f.due(e.Channel), hasReason) {
+		r.fail("%s has %d poison deliveries, but no event gave a reason", where, row.Poison)
+	}
+}
+
 func checkRow(r *Result, in Input, node, channel string, row client.LedgerRow, dead uint64) {
 	sum := row.Delivered + row.Filtered + row.Dead + row.Poison + row.Discarded + row.Lost + row.Pending
 	if sum != row.Accepted {
 		r.fail("%s: the ledger of %s/%s does not balance: accepted %d, states sum up to %d", node, channel, row.Emitter, row.Accepted, sum)
-	}
-	if row.Lost > 0 {
-		r.fail("%s: %d lost deliveries of %s/%s on an at-least-once channel", node, row.Lost, channel, row.Emitter)
-	}
-	if row.Filtered > 0 {
-		r.fail("%s: %d filtered deliveries of %s/%s, which has no filter", node, row.Filtered, channel, row.Emitter)
-	}
-	if row.Discarded > 0 {
-		r.fail("%s: %d discarded deliveries of %s/%s, and nobody discarded any", node, row.Discarded, channel, row.Emitter)
-	}
-	if allowed, known := givesUp(in)[row.Emitter]; known && !allowed && row.Dead+row.Poison > 0 {
-		r.fail("%s: %d dead and poison of %s/%s, which never gives up", node, row.Dead+row.Poison, channel, row.Emitter)
 	}
 	if in.Expect.Quiet && row.Pending > 0 {
 		r.fail("%s: %d deliveries of %s/%s are still pending", node, row.Pending, channel, row.Emitter)
@@ -145,18 +157,18 @@ func checkDeadLetters(in Input, f *facts) *Result {
 	if in.Expect.Reachable {
 		return r.leaveOut(outOfReach)
 	}
-	inFiles, late, tries := deadInFiles(in), deliveredLate(in), triesOf(in.Attempts)
+	inFiles, late := deadInFiles(in), deliveredLate(in)
 	records := map[string]bool{}
 	for _, d := range in.Final.DeadRecords {
 		if !d.Torn {
 			records[d.ID+" "+d.Event] = true
-			checkGivenUp(r, in, d.Emitter, d.Event, "record "+d.ID+" on "+d.Node, tries)
+			checkGivenUp(r, in, f, d.Emitter, d.Event, "record "+d.ID+" on "+d.Node)
 			changed(r, f, in, d.Emitter, d.Event, d.Sum, "the dead-letter file "+d.File+" of "+d.Node)
 		}
 	}
 	for _, channel := range sortedKeys(in.Final.DeadLetters) {
 		eventAt := map[string]string{}
-		for _, s := range f.stored(channel) {
+		for _, s := range f.due(channel) {
 			eventAt[s.Position] = s.Source + " " + s.ID
 		}
 		ids := map[string]bool{}
@@ -168,7 +180,7 @@ func checkDeadLetters(in Input, f *facts) *Result {
 			ids[d.ID] = true
 			event, ok := eventAt[d.Position]
 			if !ok {
-				if len(eventAt) > 0 {
+				if _, unplaced := eventAt[""]; len(eventAt) > 0 && !unplaced {
 					r.fail("dead letter %s of %s is at %s, where nothing is stored", d.ID, d.Emitter, d.Position)
 				}
 				continue
@@ -177,7 +189,7 @@ func checkDeadLetters(in Input, f *facts) *Result {
 				r.Numbers["replayed after the listing"]++
 			} else if !inFiles[d.Emitter+" "+event] {
 				r.fail("dead letter %s of %s (%s) is in no dead-letter file of any node", d.ID, d.Emitter, event)
-				checkGivenUp(r, in, d.Emitter, event, "listed as "+d.ID, tries)
+				checkGivenUp(r, in, f, d.Emitter, event, "listed as "+d.ID)
 			} else if !records[d.ID+" "+event] {
 				r.fail("dead letter %s of %s (%s) stands in the files under another id", d.ID, d.Emitter, event)
 			}

@@ -88,7 +88,7 @@ func committedIndex(observations []history.Observation) uint64 {
 }
 
 func compareAccepted(r *Result, in Input, f *facts, channel string, state oracle.State, committed uint64) {
-	if len(f.final[channel]) == 0 {
+	if len(f.final[channel]) == 0 || state.Undecided[channel] {
 		return
 	}
 	shown := map[string]history.Seen{}

@@ -18,7 +18,7 @@ func checkSet(in Input, f *facts) *Result {
 		for _, node := range sortedKeys(nodes) {
 			checkSetOn(r, f, channel, node, nodes[node])
 		}
-		if f.trimmed {
+		if f.trimmed && !in.Expect.Swarm { // an emitter may filter or lose an event there, so the ledger is the evidence
 			checkKeptSomewhere(r, in, f, channel)
 		}
 	}
@@ -229,6 +229,9 @@ func checkDivergence(in Input, f *facts) *Result {
 	r := newResult("divergence")
 	if in.Expect.Bucket {
 		return r.leaveOut("only the holder serves reads")
+	}
+	if in.Expect.Swarm && in.Expect.MinFinalRead == 1 {
+		return r.leaveOut("the cluster has one node")
 	}
 	compared := 0
 	for _, channel := range in.Expect.Channels {

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -73,6 +74,15 @@ type Answer struct {
 
 // Do sends one request. Failures are reported in the Answer.
 func (c *Client) Do(ctx context.Context, method, path string, query url.Values, contentType string, body []byte) Answer {
+	header := http.Header{}
+	if contentType != "" {
+		header.Set("Content-Type", contentType)
+	}
+	return c.DoWith(ctx, method, path, query, header, body)
+}
+
+// DoWith is Do with any headers.
+func (c *Client) DoWith(ctx context.Context, method, path string, query url.Values, header http.Header, body []byte) Answer {
 	u := c.Base + path
 	if len(query) > 0 {
 		u += "?" + query.Encode()
@@ -81,9 +91,7 @@ func (c *Client) Do(ctx context.Context, method, path string, query url.Values, 
 	if err != nil {
 		return Answer{Outcome: NotDone, Err: err}
 	}
-	if contentType != "" {
-		req.Header.Set("Content-Type", contentType)
-	}
+	maps.Copy(req.Header, header)
 	if c.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.Token)
 	}

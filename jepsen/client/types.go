@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -79,6 +80,7 @@ type LedgerRow struct {
 	Discarded uint64 `json:"discarded"`
 	Lost      uint64 `json:"lost"`
 	Pending   uint64 `json:"pending"`
+	Removed   bool   `json:"removed,omitempty"`
 }
 
 // DeadLetter is one row of GET /v1/dlq.
@@ -88,6 +90,7 @@ type DeadLetter struct {
 	Emitter  string `json:"emitter"`
 	Position string `json:"position"`
 	State    string `json:"state"`
+	Events   int    `json:"events,omitempty"` // of a parked or retrying batch
 }
 
 // Page is one page of committed events.
@@ -117,6 +120,24 @@ func (c *Client) DeadLetters(ctx context.Context, channel string) (list []DeadLe
 	}
 	err = c.GetJSON(ctx, "/v1/dlq", url.Values{"channel": {channel}}, &v)
 	return v.DeadLetters, v.Truncated, err
+}
+
+// AllDeadLetters reads every page of the dead letters that the query selects.
+func (c *Client) AllDeadLetters(ctx context.Context, query url.Values) (all []DeadLetter, err error) {
+	for query = maps.Clone(query); ; {
+		var page struct {
+			DeadLetters []DeadLetter `json:"dead_letters"`
+			Next        string       `json:"next"`
+		}
+		if err := c.GetJSON(ctx, "/v1/dlq", query, &page); err != nil {
+			return nil, err
+		}
+		all = append(all, page.DeadLetters...)
+		if page.Next == "" {
+			return all, nil
+		}
+		query.Set("after", page.Next)
+	}
 }
 
 // Ready reports whether the node answers /readyz with 200.

@@ -56,7 +56,27 @@ type Attempt struct {
 	Kept      bool     `json:"kept"` // the destination took it; the answer may still have been lost
 	Status    int      `json:"status"`
 	Body      string   `json:"body,omitempty"` // hash of the body
+
+	// Only the simulator's destinations record the rest.
+	Until      int64         `json:"until,omitempty"` // unix ns of the answer
+	RetryAfter time.Duration `json:"retry_after,omitempty"`
+	// Failed has the status of each event that a sink has not kept, although it kept the attempt.
+	Failed map[string]int `json:"failed,omitempty"`
 }
+
+// KeptEvents returns the events that the destination has taken, in order.
+func (a Attempt) KeptEvents() []string {
+	switch {
+	case !a.Kept:
+		return nil
+	case len(a.Failed) == 0:
+		return a.Events
+	}
+	return slices.DeleteFunc(slices.Clone(a.Events), func(event string) bool { return a.Failed[event] != 0 })
+}
+
+// StatusOf returns the answer for one event of the attempt, and 0 if there was none.
+func (a Attempt) StatusOf(event string) int { return cmp.Or(a.Failed[event], a.Status) }
 
 // Server receives at /d/EMITTER and is steered at /control?mode=M.
 type Server struct {
@@ -124,9 +144,13 @@ func (s *Server) receive(w http.ResponseWriter, r *http.Request, emitter string)
 		a.From = name
 	}
 	a.From = cmp.Or(r.Header.Get(SenderHeader), a.From)
-	if a.Events, a.Sums, err = eventsOf(r.Header, body); err != nil {
+	events, err := EventsOf(r.Header, body)
+	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
+	}
+	for _, e := range events {
+		a.Events, a.Sums = append(a.Events, e.Source+" "+e.ID), append(a.Sums, client.Sum(e.Data))
 	}
 	mode, n := s.mode(emitter)
 	if mode == Picky {
@@ -186,28 +210,25 @@ func act(ctx context.Context, w http.ResponseWriter, mode Mode, n int) (kept boo
 	return true, http.StatusOK, false
 }
 
-// eventsOf reads what was delivered: one event in binary mode, or a batch.
-func eventsOf(h http.Header, body []byte) (ids, sums []string, err error) {
-	if !strings.HasPrefix(h.Get("Content-Type"), "application/cloudevents") {
-		return []string{h.Get("Ce-Source") + " " + h.Get("Ce-Id")}, []string{client.Sum(body)}, nil
-	}
-	type structured struct {
-		ID     string          `json:"id"`
-		Source string          `json:"source"`
-		Data   json.RawMessage `json:"data"`
-	}
-	var list []structured
-	if strings.HasPrefix(h.Get("Content-Type"), "application/cloudevents-batch") {
+// Event is one event of a request.
+type Event struct {
+	ID     string          `json:"id"`
+	Source string          `json:"source"`
+	Data   json.RawMessage `json:"data"`
+}
+
+// EventsOf reads a webhook: one event in binary or structured mode, or a batch.
+func EventsOf(h http.Header, body []byte) (list []Event, err error) {
+	switch contentType := h.Get("Content-Type"); {
+	case strings.HasPrefix(contentType, "application/cloudevents-batch"):
 		err = json.Unmarshal(body, &list)
-	} else {
-		list = make([]structured, 1)
+	case strings.HasPrefix(contentType, "application/cloudevents"):
+		list = make([]Event, 1)
 		err = json.Unmarshal(body, &list[0])
+	default:
+		list = []Event{{ID: h.Get("Ce-Id"), Source: h.Get("Ce-Source"), Data: body}}
 	}
-	for _, e := range list {
-		ids = append(ids, e.Source+" "+e.ID)
-		sums = append(sums, client.Sum(e.Data))
-	}
-	return ids, sums, err
+	return list, err
 }
 
 // Serve listens until ctx ends.

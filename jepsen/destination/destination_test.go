@@ -59,9 +59,9 @@ func TestConcurrentAppendsAllReachTheLog(t *testing.T) {
 
 func TestABatchNamesItsEventsInOrder(t *testing.T) {
 	h := http.Header{"Content-Type": {"application/cloudevents-batch+json; charset=UTF-8"}}
-	ids, _, err := eventsOf(h, []byte(`[{"id":"2","source":"/a","data":1},{"id":"1","source":"/a"}]`))
+	events, err := EventsOf(h, []byte(`[{"id":"2","source":"/a","data":1},{"id":"1","source":"/a"}]`))
 	require.NoError(t, err)
-	require.Equal(t, []string{"/a 2", "/a 1"}, ids)
+	require.Equal(t, []Event{{ID: "2", Source: "/a", Data: []byte("1")}, {ID: "1", Source: "/a"}}, events)
 }
 
 func post(base, emitter, id string) int {

@@ -82,6 +82,7 @@ type Op struct {
 	Partition string   `json:"partition,omitempty"`
 	IDs       []string `json:"ids,omitempty"`
 	Sums      []string `json:"sums,omitempty"`
+	Traits    []Trait  `json:"traits,omitempty"`
 	Offset    *Offset  `json:"offset,omitempty"`
 	From      string   `json:"from,omitempty"`
 

@@ -3,14 +3,15 @@ package oracle
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
 
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
 	"penstock/wal"
-
-	"github.com/cespare/xxhash/v2"
 )
 
 // record is one entry as the log decoder hands it out.
@@ -24,8 +25,8 @@ type record struct {
 const typeCommand = 0
 
 // walk reads the records of a log directory in order of index.
-func walk(dir string, fn func(record) error) error {
-	return wal.Walk(vfs.OS, dir, func(r wal.Record) error {
+func walk(fsys vfs.FS, dir string, fn func(record) error) error {
+	return wal.Walk(fsys, dir, func(r wal.Record) error {
 		return fn(record{index: r.Index, term: r.Term, typ: uint8(r.Type), data: r.Data})
 	})
 }
@@ -65,6 +66,12 @@ func decodeCommand(b []byte) ([]Command, error) {
 	case command.Request:
 		request, err := decodeRequest(c.Body)
 		return []Command{request}, err
+	case command.SourceRequest:
+		request, err := decodeRequest(c.Body)
+		if err == nil {
+			request.Request.OfSource = true
+		}
+		return []Command{request}, err
 	case command.Yield:
 		return []Command{{Yield: c.Index}}, nil
 	case command.Assign:
@@ -83,15 +90,13 @@ func decodePut(c command.ChannelPut) (Command, error) {
 		Dedup struct {
 			Window spec.Duration `json:"window"`
 		} `json:"dedup"`
-		Emitters []struct {
-			Name string `json:"name"`
-		} `json:"emitters"`
+		Emitters, Sources []struct{ Name string }
 	}
 	if err := json.Unmarshal(c.Spec, &s); err != nil {
 		return Command{}, fmt.Errorf("channel spec: %w", err)
 	}
 	p := &Put{Name: s.Name, Spec: fmt.Sprintf("%016x", xxhash.Sum64(c.Spec)), WindowNanos: int64(s.Dedup.Window), IfVersion: c.IfVersion}
-	for _, e := range s.Emitters {
+	for _, e := range slices.Concat(s.Emitters, s.Sources) {
 		p.Emitters = append(p.Emitters, e.Name)
 	}
 	return Command{Put: p}, nil

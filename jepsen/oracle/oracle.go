@@ -38,7 +38,7 @@ type Put struct {
 	Spec        string `json:"spec"` // hash: the same spec again changes nothing
 	WindowNanos int64  `json:"window"`
 	IfVersion   uint64 `json:"if,omitempty"`
-	// Emitters are the names of its emitters: each new one takes a creation index too.
+	// Emitters are the names of its emitters and sources: each new one takes a creation index too.
 	Emitters []string `json:"emitters,omitempty"`
 }
 
@@ -63,6 +63,7 @@ type Request struct {
 	SpecVersion  uint64  `json:"v"`
 	Events       []Event `json:"e"`
 	Offset       *Offset `json:"o,omitempty"`
+	OfSource     bool    `json:"source,omitempty"`
 }
 
 // Event is one event of a request.
@@ -98,9 +99,11 @@ type State struct {
 	Last       uint64
 	Accepted   map[string][]Accepted // by channel name
 	Duplicates map[string]uint64
-	Refused    int                // requests that were stale
-	Offsets    map[string]Offset  // channel + source + partition
-	Owners     map[string][]Owner // by emitter name, in order
+	// Undecided has the channels with a source plugin. This package does not know which of its requests count.
+	Undecided map[string]bool
+	Refused   int                // requests that were stale
+	Offsets   map[string]Offset  // channel + source + partition
+	Owners    map[string][]Owner // by emitter name, in order
 }
 
 type channel struct {
@@ -196,7 +199,10 @@ func nodes(logs map[string]*Log) []string {
 
 // Apply computes the state that results from the entries.
 func Apply(entries []Entry) State {
-	s := State{Accepted: map[string][]Accepted{}, Duplicates: map[string]uint64{}, Offsets: map[string]Offset{}, Owners: map[string][]Owner{}}
+	s := State{
+		Accepted: map[string][]Accepted{}, Duplicates: map[string]uint64{}, Offsets: map[string]Offset{},
+		Undecided: map[string]bool{}, Owners: map[string][]Owner{},
+	}
 	emitters := map[uint64]string{}
 	byName, byIndex := map[string]*channel{}, map[uint64]*channel{}
 	var created uint64
@@ -266,6 +272,9 @@ func (s *State) request(e Entry, b *Request, ch *channel, ordinal int) {
 	if ch == nil || b.SpecVersion != ch.version {
 		s.Refused++
 		return
+	}
+	if b.OfSource {
+		s.Undecided[ch.name] = true
 	}
 	for i, ev := range b.Events {
 		key := ev.Source + "\x00" + ev.ID

@@ -1,9 +1,11 @@
 package oracle
 
+import "penstock/internal/vfs"
+
 // Read decodes a node's log directory. After an error it sets Problem and keeps the earlier entries.
-func Read(node, dir string) *Log {
+func Read(fsys vfs.FS, node, dir string) *Log {
 	l := &Log{Node: node}
-	err := walk(dir, func(r record) error {
+	err := walk(fsys, dir, func(r record) error {
 		e, err := decode(r)
 		if err != nil {
 			return err

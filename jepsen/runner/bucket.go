@@ -10,7 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"penstock/internal/vfs"
 	"penstock/jepsen/client"
+	"penstock/jepsen/collect"
 	"penstock/jepsen/control"
 	"penstock/jepsen/destination"
 	"penstock/jepsen/history"
@@ -125,10 +127,10 @@ func (r *run) collectBucket() error {
 	}
 	replayed := history.Observation{T: r.clock.Now(), Node: "replay", Hashes: map[string]string{}}
 	for index, hash := range hashes {
-		replayed.Hashes[stateAt(index)] = hash
+		replayed.Hashes[workload.StateAt(index)] = hash
 	}
-	r.obs.note(replayed)
+	r.obs.Note(replayed)
 	last := r.pair.Nodes[0]
 	return errors.Join(writeJSON(r.path("logs", log.Node+".json"), log),
-		r.collectFiles("both", r.path("data", "out")), r.collectDead(last.Name, last.DeadLetters))
+		collect.Files(&r.final, vfs.OS, "both", "files", r.path("data", "out")), collect.DeadLetters(&r.final, vfs.OS, last.Name, last.DeadLetters))
 }

@@ -125,7 +125,7 @@ func (r *run) leadFromEmptyDisk(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	env := r.nemesisEnv()
-	leader := r.obs.leader()
+	leader := r.obs.Leader()
 	nodes := r.cluster.Nodes()
 	i := slices.IndexFunc(nodes, func(n *control.Node) bool { return n.Host != leader })
 	if err := r.cluster.LoseDisk(ctx, nodes[i]); err != nil {
@@ -151,7 +151,7 @@ func (r *run) leadFromEmptyDisk(ctx context.Context) error {
 		return err
 	}
 	return poll(ctx, func(context.Context) error {
-		if r.obs.leader() != nodes[i].Host {
+		if r.obs.Leader() != nodes[i].Host {
 			return fmt.Errorf("%s does not lead", nodes[i].ID)
 		}
 		return nil

@@ -21,7 +21,7 @@ func caseS15(ctx context.Context, o Options, _ int, hold time.Duration) error {
 		if err != nil {
 			return err
 		}
-		leader := r.obs.leader()
+		leader := r.obs.Leader()
 		nodes := r.cluster.Nodes()
 		i := slices.IndexFunc(nodes, func(n *control.Node) bool { return n.Host != leader })
 		if leader == "" {
@@ -63,10 +63,10 @@ func caseS15(ctx context.Context, o Options, _ int, hold time.Duration) error {
 			return fmt.Errorf("%w: only %d writes were acknowledged", errVacuous, acks)
 		case longest > 500*time.Millisecond:
 			return fmt.Errorf("the longest gap between acks around the heal was %v, want below 500ms", longest)
-		case r.obs.leader() != leader:
-			return fmt.Errorf("the leader was %s and is %s", leader, r.obs.leader())
-		case r.term() != term:
-			return fmt.Errorf("the term was %d and is %d", term, r.term())
+		case r.obs.Leader() != leader:
+			return fmt.Errorf("the leader was %s and is %s", leader, r.obs.Leader())
+		case r.obs.Term() != term:
+			return fmt.Errorf("the term was %d and is %d", term, r.obs.Term())
 		}
 		r.say("S15: leader %s kept term %d, longest gap %v", leader, term, longest.Round(time.Millisecond))
 		return nil

@@ -56,7 +56,7 @@ func freeAt(host string) (string, error) {
 
 func (r *run) composeFaults(ctx context.Context) {
 	start := time.Now()
-	env := &nemesis.ContainerEnv{Compose: r.compose, Clock: r.clock, Log: r.fault, Leader: r.obs.leader}
+	env := &nemesis.ContainerEnv{Compose: r.compose, Clock: r.clock, Log: r.fault, Leader: r.obs.Leader}
 	nemesis.RunContainers(ctx, env, r.windows)
 	pause(ctx, r.o.Time-time.Since(start))
 }

@@ -20,9 +20,9 @@ import (
 
 func (r *run) nemesisEnv() *nemesis.Env {
 	return &nemesis.Env{
-		Cluster: r.cluster, Clock: r.clock, Log: r.fault, Leader: r.obs.leader, Healthy: r.healthy, TmpDir: r.path("nodes"),
+		Cluster: r.cluster, Clock: r.clock, Log: r.fault, Leader: r.obs.Leader, Healthy: r.healthy, TmpDir: r.path("nodes"),
 		Emitters: webhooks(), Destination: r.setDestination, Failures: r.destinationFailures,
-		Applied: r.obs.highest, HoldWriters: func(held bool) { r.env.Held.Store(held) }, Write: r.writeOne,
+		Applied: r.obs.Highest, HoldWriters: func(held bool) { r.env.Held.Store(held) }, Write: r.writeOne,
 		Join: func(ctx context.Context, id string) error {
 			for _, suffrage := range []string{"nonvoter", "voter"} { // a vote comes only once it has caught up
 				err := poll(ctx, func(ctx context.Context) error {

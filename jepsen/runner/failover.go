@@ -76,7 +76,7 @@ func (r *run) lose(ctx context.Context, gently bool) (Sample, error) {
 	if err != nil {
 		return Sample{}, err
 	}
-	leader := r.obs.leader()
+	leader := r.obs.Leader()
 	nodes := r.cluster.Nodes()
 	i := slices.IndexFunc(nodes, func(n *control.Node) bool { return n.Host == leader })
 	if i < 0 {
@@ -116,11 +116,11 @@ func (r *run) lose(ctx context.Context, gently bool) (Sample, error) {
 func (r *run) lookAll(ctx context.Context) (term uint64, err error) {
 	err = poll(ctx, func(ctx context.Context) error {
 		for _, c := range r.clients {
-			obs := r.obs.look(ctx, c)
+			obs := r.obs.Look(ctx, c)
 			if !obs.Up {
 				return fmt.Errorf("%s does not answer", c.Node)
 			}
-			r.obs.note(obs)
+			r.obs.Note(obs)
 			term = max(term, obs.Term)
 		}
 		return nil
@@ -197,7 +197,7 @@ func (r *run) probe(ctx context.Context, start time.Time, dead string, gone func
 
 // steady writes as fast as the cluster takes it and counts changes of term.
 func (r *run) steady(ctx context.Context, m *Measured, d time.Duration) {
-	for r.obs.leader() == "" && ctx.Err() == nil { // the first election is none of the false ones
+	for r.obs.Leader() == "" && ctx.Err() == nil { // the first election is none of the false ones
 		pause(ctx, observeEvery)
 	}
 	var s Steady
@@ -250,14 +250,4 @@ func (g *gauge) acked(at int64, n int64) {
 	g.sum += n
 	g.longest = max(g.longest, at-g.last)
 	g.last = max(g.last, at)
-}
-
-func (r *run) term() uint64 {
-	r.obs.mu.Lock()
-	defer r.obs.mu.Unlock()
-	var top uint64
-	for _, o := range r.obs.newest {
-		top = max(top, o.Term)
-	}
-	return top
 }

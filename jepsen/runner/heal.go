@@ -57,7 +57,7 @@ func (r *run) healthy(ctx context.Context) error {
 	if err := poll(ctx, r.allReady); err != nil {
 		return err
 	}
-	target := r.obs.highest()
+	target := r.obs.Highest()
 	return poll(ctx, func(ctx context.Context) error { return r.applied(ctx, target) })
 }
 

@@ -21,7 +21,7 @@ func (r *run) liveness(ctx context.Context) {
 			if r.allEnded() {
 				return fmt.Errorf("no node runs: %w", errEnded)
 			}
-			if r.obs.leader() == "" {
+			if r.obs.Leader() == "" {
 				return errors.New("no node calls itself leader")
 			}
 			return nil
@@ -40,7 +40,7 @@ func (r *run) liveness(ctx context.Context) {
 		})
 	}
 	r.within(ctx, "all ready", r.patience(boundReady), func(ctx context.Context) error { return poll(ctx, r.allReady) })
-	target := r.obs.highest()
+	target := r.obs.Highest()
 	r.within(ctx, "all caught up", r.patience(boundEqual), func(ctx context.Context) error {
 		return poll(ctx, func(ctx context.Context) error { return r.applied(ctx, target) })
 	})
@@ -189,12 +189,12 @@ func (r *run) ledgerAt(ctx context.Context, c *client.Client, channel string, in
 
 // finalReads reads every channel whole on every node, the ledgers and the dead letters.
 func (r *run) finalReads(ctx context.Context) error {
-	target := r.obs.highest()
+	target := r.obs.Highest()
 	r.within(ctx, "all caught up at the end", r.patience(boundEqual), func(ctx context.Context) error {
 		return poll(ctx, func(ctx context.Context) error { return r.applied(ctx, target) })
 	})
 	bounded, cancel := context.WithTimeout(ctx, r.patience(boundEqual))
-	if err := r.obs.sameState(bounded, r.clients); err != nil {
+	if err := r.obs.SameState(bounded, r.clients); err != nil {
 		r.say("state hashes: %v", err) // the check of them says how many were compared
 	}
 	cancel()

@@ -9,6 +9,7 @@ import (
 	"penstock/jepsen/check"
 	"penstock/jepsen/client"
 	"penstock/jepsen/history"
+	"penstock/jepsen/workload"
 )
 
 func TestMembersAreTheNodesAndAllHaveAVote(t *testing.T) {
@@ -45,10 +46,10 @@ func TestAWriterThatNeverHadAnAnswerFailsTheRun(t *testing.T) {
 func TestTheHighestAppliedIndexIsARunningMaximum(t *testing.T) {
 	out, err := history.Create[history.Observation](filepath.Join(t.TempDir(), "o.jsonl"))
 	require.NoError(t, err)
-	o := &observer{clock: history.NewClock(), out: out, newest: map[string]history.Observation{}}
-	o.note(history.Observation{Node: "n1", Up: true, Applied: 40})
-	o.note(history.Observation{Node: "n1"})
-	require.EqualValues(t, 40, o.highest())
+	o := workload.NewObserver(history.NewClock(), out)
+	o.Note(history.Observation{Node: "n1", Up: true, Applied: 40})
+	o.Note(history.Observation{Node: "n1"})
+	require.EqualValues(t, 40, o.Highest())
 	require.NoError(t, out.Close())
 }
 

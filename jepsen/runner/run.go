@@ -25,6 +25,8 @@ import (
 
 const requestTimeout = 5 * time.Second
 
+const observeEvery = 250 * time.Millisecond
+
 // run is the state of one run while it is under way.
 type run struct {
 	o          Options
@@ -38,7 +40,7 @@ type run struct {
 	dest       []*control.Process
 	bases      map[string]string // emitter -> base URL of its destination
 	env        *workload.Env
-	obs        *observer
+	obs        *workload.Observer
 	sources    []*workload.OffsetWriter
 	faults     *history.Writer[history.Fault]
 	unexpected atomic.Int64     // ends of nodes' processes that nothing explains
@@ -86,7 +88,7 @@ func (r *run) play(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	r.obs = &observer{clock: r.clock, out: observations, newest: map[string]history.Observation{}}
+	r.obs = workload.NewObserver(r.clock, observations)
 	r.env = &workload.Env{Clients: r.clients, Clock: r.clock, Dir: filepath.Join(r.dir, "history"), Seed: r.o.Seed}
 	if r.pair == nil {
 		r.windows = nemesis.Plan(without(r.o.Kinds, "chaos", "external"), r.o.Time, r.o.Seed)
@@ -98,7 +100,7 @@ func (r *run) play(ctx context.Context) (err error) {
 	watchCtx, stopWatching := context.WithCancel(ctx)
 	var watchers sync.WaitGroup
 	for _, c := range r.clients {
-		watchers.Go(func() { r.obs.follow(watchCtx, c) })
+		watchers.Go(func() { r.obs.Follow(watchCtx, c, observeEvery) })
 	}
 	if r.cluster != nil {
 		err = errors.Join(r.slowDown(ctx), r.cluster.StartAll())

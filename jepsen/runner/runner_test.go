@@ -30,7 +30,7 @@ func stored(t *testing.T, change func(dir string, o *Options)) string {
 	require.NoError(t, writeJSON(filepath.Join(dir, "plan.json"), nemesis.Plan(o.Kinds, o.Time, o.Seed)))
 	require.NoError(t, writeJSON(filepath.Join(dir, "final.json"), check.Final{Liveness: []check.Liveness{{Name: "leader", OK: true}}}))
 	lines(t, filepath.Join(dir, "faults.jsonl"), history.Fault{Kind: "kill", Phase: history.Confirmed}, history.Fault{Kind: "kill", Phase: history.End, T: 9})
-	state := map[string]string{stateAt(3): "aa"}
+	state := map[string]string{workload.StateAt(3): "aa"}
 	lines(t, filepath.Join(dir, "observations.jsonl"), history.Observation{Node: "n1", Up: true, State: "leader", Term: 2, Commit: 3, Hashes: state}, history.Observation{Node: "n2", Up: true, Hashes: state})
 	lines(t, filepath.Join(dir, "destinations", "d1.jsonl"), destination.Attempt{Emitter: "offsets-hook", From: "n1", At: 1, Batch: "c", WebhookID: "w", Events: []string{"/jepsen/s1 s1/p0/1"}, Kept: true, Status: 200})
 	seen := []history.Seen{{Source: "/jepsen/s1", ID: "s1/p0/1", Position: "3.0"}}

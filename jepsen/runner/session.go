@@ -43,12 +43,12 @@ func onCluster(ctx context.Context, o Options, name string, f func(*run) error) 
 		return err
 	}
 	defer func() { err = errors.Join(err, out.Close(), r.faults.Close()) }()
-	r.obs = &observer{clock: r.clock, out: out, newest: map[string]history.Observation{}}
+	r.obs = workload.NewObserver(r.clock, out)
 	watch, stopWatching := context.WithCancel(ctx)
 	var watchers sync.WaitGroup
 	defer func() { stopWatching(); watchers.Wait() }()
 	for _, c := range r.clients {
-		watchers.Go(func() { r.obs.follow(watch, c) })
+		watchers.Go(func() { r.obs.Follow(watch, c, observeEvery) })
 	}
 	if err := r.cluster.StartAll(); err != nil {
 		return err

@@ -3,7 +3,6 @@ package workload
 import (
 	"context"
 	"encoding/binary"
-	"fmt"
 	"hash/fnv"
 	"math/rand/v2"
 	"path/filepath"
@@ -84,7 +83,7 @@ func (r *recorder) invoke(op history.Op) history.Op {
 // complete records how it ended. What the invocation said already is not repeated.
 func (r *recorder) complete(op history.Op, a client.Answer) history.Op {
 	op.T = r.env.Clock.Now()
-	op.IDs, op.Sums, op.From = nil, nil, ""
+	op.IDs, op.Sums, op.Traits, op.From = nil, nil, nil, ""
 	op.Status, op.Problem = a.Status, a.Problem
 	switch a.Outcome {
 	case client.Done:
@@ -126,18 +125,4 @@ func pause(ctx context.Context, d time.Duration) {
 	case <-ctx.Done():
 	case <-time.After(d):
 	}
-}
-
-// payload returns the data of one event: who wrote it, its number, and padding that differs in size.
-func payload(r *rand.Rand, process string, n uint64) []byte {
-	const letters = "abcdefghijklmnopqrstuvwxyz0123456789"
-	size := 16 + r.IntN(240)
-	if r.IntN(50) == 0 {
-		size = 4096 + r.IntN(8192)
-	}
-	pad := make([]byte, size)
-	for i := range pad {
-		pad[i] = letters[r.IntN(len(letters))]
-	}
-	return fmt.Appendf(nil, `{"process":%q,"n":%d,"pad":"%s"}`, process, n, pad)
 }

@@ -112,7 +112,7 @@ func (l *LetterWatch) Run(stop context.Context) error {
 	for ; stop.Err() == nil; pause(stop, lettersEvery) {
 		c := l.admin[at%len(l.admin)]
 		op := l.rec.invoke(history.Op{F: history.DeadLetters, Node: c.Node, Channel: Timed})
-		list, err := allLetters(stop, c)
+		list, err := c.AllDeadLetters(stop, url.Values{"channel": {Timed}})
 		for _, d := range list {
 			if err == nil && !known[d.Position] {
 				known[d.Position] = true
@@ -127,26 +127,4 @@ func (l *LetterWatch) Run(stop context.Context) error {
 		l.rec.complete(op, answer)
 	}
 	return l.rec.out.Close()
-}
-
-// allLetters reads every page of the list.
-func allLetters(ctx context.Context, c *client.Client) (all []client.DeadLetter, err error) {
-	for after := ""; ; {
-		var page struct {
-			DeadLetters []client.DeadLetter `json:"dead_letters"`
-			Next        string              `json:"next"`
-		}
-		query := url.Values{"channel": {Timed}}
-		if after != "" {
-			query.Set("after", after)
-		}
-		if err := c.GetJSON(ctx, "/v1/dlq", query, &page); err != nil {
-			return nil, err
-		}
-		all = append(all, page.DeadLetters...)
-		if page.Next == "" {
-			return all, nil
-		}
-		after = page.Next
-	}
 }

@@ -105,8 +105,8 @@ func TestHistoriesOfAClusterThatForgetsIDsFail(t *testing.T) {
 
 func TestPayloadsFollowFromTheSeed(t *testing.T) {
 	a, b := &Env{Seed: 3}, &Env{Seed: 3}
-	require.Equal(t, payload(a.random("w"), "w", 1), payload(b.random("w"), "w", 1))
-	require.NotEqual(t, payload(a.random("w"), "w", 1), payload(a.random("x"), "w", 1))
+	require.Equal(t, NewPayload(a.random("w"), "w", 1, history.Trait{}), NewPayload(b.random("w"), "w", 1, history.Trait{}))
+	require.NotEqual(t, NewPayload(a.random("w"), "w", 1, history.Trait{}), NewPayload(a.random("x"), "w", 1, history.Trait{}))
 }
 
 // The cluster stops accepting events. The writers report their abandoned events, and a probe names the node and

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"time"
@@ -14,8 +15,13 @@ import (
 	"penstock/jepsen/history"
 )
 
-// Writer writes events `NAME-1`, `NAME-2`, … of source /jepsen/NAME, all with one key, one request at a time.
+// Writer writes events `NAME-1`, `NAME-2`, … of source /jepsen/NAME, one request at a time.
 type Writer struct {
+	// Draw, if set, gives each event its trait. Otherwise all have one key. Set it before Run.
+	Draw func(*rand.Rand) history.Trait
+	// Sign, if set, makes the writer post each event as an inbound webhook with these headers. Its batch must be 1.
+	Sign func(p Payload, body []byte) http.Header
+
 	rec     *recorder
 	channel string
 	batch   int // most events in a request
@@ -27,7 +33,9 @@ type Writer struct {
 
 type sent struct {
 	ids, sums []string
+	traits    []history.Trait
 	body      []byte
+	signed    http.Header // of an inbound webhook
 }
 
 // Every resendEvery-th request is one of the last resendKept done ones over again, as from a producer that
@@ -52,15 +60,15 @@ func NewWriter(env *Env, name, channel string, batch int, think time.Duration) (
 func (w *Writer) Run(stop, last context.Context) error {
 	for stop.Err() == nil {
 		n := 1 + w.rec.random.IntN(w.batch)
-		ids, sums, body := w.request(n)
-		if !w.settle(last, ids, sums, body) {
-			w.rec.env.gaveUp(fmt.Sprintf("%s at %s of %s", w.rec.name, ids[0], w.channel))
+		next := w.request(n)
+		if !w.settle(last, next) {
+			w.rec.env.gaveUp(fmt.Sprintf("%s at %s of %s", w.rec.name, next.ids[0], w.channel))
 			break
 		}
-		w.keep(sent{ids, sums, body})
+		w.keep(next)
 		if w.rec.random.IntN(resendEvery) == 0 && len(w.sent) > 0 && stop.Err() == nil {
 			again := w.sent[w.rec.random.IntN(len(w.sent))]
-			if !w.settle(last, again.ids, again.sums, again.body) {
+			if !w.settle(last, again) {
 				w.rec.env.gaveUp(fmt.Sprintf("%s at the repeat of %s of %s", w.rec.name, again.ids[0], w.channel))
 			}
 		}
@@ -77,36 +85,51 @@ func (w *Writer) keep(s sent) {
 	w.sent[w.rec.random.IntN(resendKept)] = s
 }
 
-// request makes the next n events as a batch body.
-func (w *Writer) request(n int) (ids, sums []string, body []byte) {
-	var b bytes.Buffer
-	b.WriteByte('[')
-	for i := range n {
-		w.next++
-		id := fmt.Sprintf("%s-%d", w.rec.name, w.next)
-		data := payload(w.rec.random, w.rec.name, w.next)
-		if i > 0 {
-			b.WriteByte(',')
+// request makes the next n events.
+func (w *Writer) request(n int) (s sent) {
+	var events [][]byte
+	for range n {
+		var t history.Trait
+		if w.Draw != nil {
+			t = w.Draw(w.rec.random)
+			s.traits = append(s.traits, t)
 		}
-		fmt.Fprintf(&b, `{"specversion":"1.0","id":%q,"source":"/jepsen/%s","type":"jepsen.event","subject":%q,"datacontenttype":"application/json","data":%s}`,
-			id, w.rec.name, w.rec.name, data)
-		ids, sums = append(ids, id), append(sums, client.Sum(data))
+		w.next++
+		p := NewPayload(w.rec.random, w.rec.name, w.next, t)
+		data := p.JSON()
+		s.ids, s.sums = append(s.ids, p.ID()), append(s.sums, client.Sum(data))
+		if w.Sign != nil {
+			s.body, s.signed = data, w.Sign(p, data)
+			return s
+		}
+		events = append(events, fmt.Appendf(nil, `{"specversion":"1.0","id":%q,"source":%q,"type":%q,"subject":%q,"datacontenttype":"application/json","data":%s}`,
+			p.ID(), p.Source(), p.Type, p.Key, data))
 	}
-	b.WriteByte(']')
-	return ids, sums, b.Bytes()
+	s.body = fmt.Appendf(nil, "[%s]", bytes.Join(events, []byte(",")))
+	return s
 }
 
 // settle sends one request again and again until it is done or ctx ends.
-func (w *Writer) settle(ctx context.Context, ids, sums []string, body []byte) bool {
+func (w *Writer) settle(ctx context.Context, s sent) bool {
 	for failed := false; ctx.Err() == nil; failed = true {
 		w.node = w.rec.node(w.node, failed)
-		op := w.rec.invoke(history.Op{F: history.Write, Node: w.node.Node, Channel: w.channel, IDs: ids, Sums: sums})
-		if a := send(ctx, w.rec, w.node, op, nil, body, len(ids)); a.Outcome == client.Done {
+		if a := w.try(ctx, w.node, s); a.Outcome == client.Done {
 			return true
 		}
 		pause(ctx, time.Duration(20+w.rec.random.IntN(200))*time.Millisecond)
 	}
 	return false
+}
+
+// try sends a request once.
+func (w *Writer) try(ctx context.Context, c *client.Client, s sent) client.Answer {
+	op := w.rec.invoke(history.Op{F: history.Write, Node: c.Node, Channel: w.channel, IDs: s.ids, Sums: s.sums, Traits: s.traits})
+	if s.signed == nil {
+		return send(ctx, w.rec, c, op, nil, s.body, len(s.ids))
+	}
+	a := c.DoWith(ctx, http.MethodPost, "/v1/channels/"+w.channel+"/inbound", nil, s.signed, s.body)
+	w.rec.complete(op, a)
+	return a
 }
 
 // Probe writes one event to one node, and to no other, until it is acknowledged or ctx ends. It keeps a
@@ -116,10 +139,9 @@ func Probe(ctx context.Context, env *Env, c *client.Client, channel string) erro
 	if err != nil {
 		return err
 	}
-	ids, sums, body := w.request(1)
+	probe := w.request(1)
 	for {
-		op := w.rec.invoke(history.Op{F: history.Write, Node: c.Node, Channel: channel, IDs: ids, Sums: sums})
-		a := send(ctx, w.rec, c, op, nil, body, len(ids))
+		a := w.try(ctx, c, probe)
 		if a.Outcome == client.Done {
 			return w.rec.out.Close()
 		}

@@ -1,4 +1,4 @@
-package runner
+package workload
 
 import (
 	"context"
@@ -12,8 +12,8 @@ import (
 	"penstock/jepsen/history"
 )
 
-// observer asks every node about itself, several times a second, and remembers the newest answers.
-type observer struct {
+// Observer asks every node about itself again and again, and remembers the newest answers.
+type Observer struct {
 	clock history.Clock
 	out   *history.Writer[history.Observation]
 
@@ -22,19 +22,21 @@ type observer struct {
 	applied uint64 // the highest of all, of any node at any time
 }
 
-const observeEvery = 250 * time.Millisecond
+// NewObserver returns an observer that appends each answer to out. It is safe for concurrent use.
+func NewObserver(clock history.Clock, out *history.Writer[history.Observation]) *Observer {
+	return &Observer{clock: clock, out: out, newest: map[string]history.Observation{}}
+}
 
-func (o *observer) follow(ctx context.Context, c *client.Client) {
+// Follow asks one node until ctx ends.
+func (o *Observer) Follow(ctx context.Context, c *client.Client, every time.Duration) {
 	for ctx.Err() == nil {
-		o.note(o.look(ctx, c))
-		select {
-		case <-ctx.Done():
-		case <-time.After(observeEvery):
-		}
+		o.Note(o.Look(ctx, c))
+		pause(ctx, every)
 	}
 }
 
-func (o *observer) look(ctx context.Context, c *client.Client) history.Observation {
+// Look asks a node once, and records nothing.
+func (o *Observer) Look(ctx context.Context, c *client.Client) history.Observation {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	v, err := c.Cluster(ctx)
@@ -45,7 +47,7 @@ func (o *observer) look(ctx context.Context, c *client.Client) history.Observati
 	obs.State, obs.Leader, obs.Term = strings.ToLower(v.State), v.Leader, v.Term
 	obs.Commit, obs.Applied, obs.First, obs.Last = v.Commit, v.Applied, v.First, v.Last
 	if v.StateHash.Hash != "" {
-		obs.Hashes = map[string]string{stateAt(v.StateHash.Index): v.StateHash.Hash}
+		obs.Hashes = map[string]string{StateAt(v.StateHash.Index): v.StateHash.Hash}
 		for _, h := range v.Hashes {
 			obs.Hashes[strconv.FormatUint(h.K, 10)] = strconv.FormatUint(h.Index, 10) + ":" + h.Hash
 		}
@@ -55,22 +57,22 @@ func (o *observer) look(ctx context.Context, c *client.Client) history.Observati
 
 const statePrefix = "at "
 
-// stateAt names the hash of the whole state at an index: nodes that tell it of the same index must agree.
-func stateAt(index uint64) string { return statePrefix + strconv.FormatUint(index, 10) }
+// StateAt names the hash of the whole state at an index: nodes that tell it of the same index must agree.
+func StateAt(index uint64) string { return statePrefix + strconv.FormatUint(index, 10) }
 
-// sameState asks all nodes, again and again, until they have told the hashes of their states at one and the
+// SameState asks all nodes, again and again, until they have told the hashes of their states at one and the
 // same index, or ctx ends: a run that is too short for the hashes under load has something to compare all the
 // same.
-func (o *observer) sameState(ctx context.Context, clients []*client.Client) error {
+func (o *Observer) SameState(ctx context.Context, clients []*client.Client) error {
 	told := map[string]map[string]bool{} // index -> nodes
 	var mu sync.Mutex
-	return poll(ctx, func(ctx context.Context) error {
+	for ; ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
 		var wg sync.WaitGroup
 		done := false
 		for _, c := range clients {
 			wg.Go(func() {
-				obs := o.look(ctx, c)
-				o.note(obs)
+				obs := o.Look(ctx, c)
+				o.Note(obs)
 				mu.Lock()
 				defer mu.Unlock()
 				for k := range obs.Hashes {
@@ -86,14 +88,15 @@ func (o *observer) sameState(ctx context.Context, clients []*client.Client) erro
 			})
 		}
 		wg.Wait()
-		if !done {
-			return errors.New("the nodes told no hash of the same index")
+		if done {
+			return nil
 		}
-		return nil
-	})
+	}
+	return errors.New("the nodes told no hash of the same index")
 }
 
-func (o *observer) note(obs history.Observation) {
+// Note records an answer.
+func (o *Observer) Note(obs history.Observation) {
 	o.mu.Lock()
 	was := o.newest[obs.Node]
 	o.newest[obs.Node] = obs
@@ -111,9 +114,9 @@ func (o *observer) note(obs history.Observation) {
 	o.out.Append(obs)
 }
 
-// leader returns the host that last called itself leader of the highest term, "" when none did within two
+// Leader returns the host that last called itself leader of the highest term, "" when none did within two
 // seconds.
-func (o *observer) leader() string {
+func (o *Observer) Leader() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var best history.Observation
@@ -125,10 +128,20 @@ func (o *observer) leader() string {
 	return best.Node
 }
 
-// highest returns the highest applied index any node has shown so far: what every node gets to, and every
+// Highest returns the highest applied index any node has shown so far: what every node gets to, and every
 // reader.
-func (o *observer) highest() uint64 {
+func (o *Observer) Highest() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.applied
+}
+
+// Term returns the highest term in the newest answers.
+func (o *Observer) Term() (top uint64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, obs := range o.newest {
+		top = max(top, obs.Term)
+	}
+	return top
 }

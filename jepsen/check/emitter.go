@@ -1,0 +1,140 @@
+package check
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"penstock/jepsen/history"
+)
+
+// EmitterInfo is the contract of one emitter of the workload. Its name is unique in the run.
+type EmitterInfo struct {
+	Channel, Name string
+	Kind          string // webhook, plugin or file
+	Ordered       bool   // by key
+	Total         bool   // across keys too
+	AtMostOnce    bool
+	// GivesUp means that a delivery can become a dead letter: after a permanent refusal, or when Budget is spent.
+	GivesUp bool
+	Budget  Budget
+	// Selections are in the order of the specs. Without any, the emitter gets every event.
+	Selections []Selection
+	// Passing means that the emitter did not exist for the whole run, so its ledger row counts only some events.
+	Passing bool
+	Joins   bool // it takes several batches in one attempt
+
+	// A limit of zero is not checked.
+	BatchEvents, Concurrency int
+	BackoffMax               time.Duration
+	// Prompt is the time in which a healthy event must arrive while nothing disturbs the emitter.
+	Prompt time.Duration
+}
+
+// Budget is how long an emitter retries.
+type Budget int
+
+// The budgets.
+const (
+	FourAttempts Budget = iota
+	Days                // longer than any run
+	Seconds             // it may end without an attempt, once the destination fails
+)
+
+// Selection is the types and the filter of one version of an emitter's spec. The harness does not know when exactly a
+// change was committed, so the times of two selections overlap.
+type Selection struct {
+	From, Until int64    // since the start of the run
+	Types       []string // nil: all
+	Tenants     []string // nil: no filter
+	None        bool     // the emitter is draining, or does not exist yet
+}
+
+// ways is a set of things that an emitter may do with an event.
+type ways uint8
+
+const (
+	sends ways = 1 << iota
+	filters
+	poisons
+)
+
+func (s Selection) decide(t history.Trait) ways {
+	switch {
+	case s.None, s.Types != nil && !slices.Contains(s.Types, t.Type):
+		return filters
+	case s.Tenants == nil:
+		return sends
+	case t.Garbled:
+		return poisons
+	case slices.Contains(s.Tenants, t.Tenant):
+		return sends
+	}
+	return filters
+}
+
+// decide returns the decisions of all selections that may have been in force at some time from one moment to another.
+func (e EmitterInfo) decide(t history.Trait, from, to int64) (w ways) {
+	if e.Selections == nil {
+		return sends
+	}
+	for _, s := range e.Selections {
+		if s.From <= to && from <= s.Until {
+			w |= s.decide(t)
+		}
+	}
+	return w
+}
+
+// first returns what the emitter may do with an event by itself, before any replay.
+func (e EmitterInfo) first(v *fate) ways {
+	if v == nil { // the check of the set reports it
+		return sends | filters | poisons
+	}
+	committed := int64(math.MaxInt64)
+	if v.ok > 0 {
+		committed = v.ackedAt
+	}
+	if !v.trait.Invalid {
+		return e.decide(v.trait, v.sentAt, committed)
+	}
+	if slices.ContainsFunc(e.Selections, func(s Selection) bool { return s.None && s.From <= committed && v.sentAt <= s.Until }) {
+		return poisons | filters
+	}
+	return poisons
+}
+
+// posts reports whether a destination records the emitter's attempts.
+func (e EmitterInfo) posts() bool { return e.Kind != "file" }
+
+// emitter returns the zero value for an emitter that is not judged.
+func (in Input) emitter(name string) (EmitterInfo, bool) {
+	i := slices.IndexFunc(in.Emitters, func(e EmitterInfo) bool { return e.Name == name })
+	if i < 0 {
+		return EmitterInfo{}, false
+	}
+	return in.Emitters[i], true
+}
+
+// acted reports whether any act of an operator fits.
+func (in Input) acted(fits func(history.Act) bool) bool { return slices.ContainsFunc(in.Acts, fits) }
+
+// getsCopies reports whether an operator has sent events to the emitter outside their own batches and order.
+func (in Input) getsCopies(emitter string) bool {
+	return in.acted(func(a history.Act) bool {
+		return a.Receiver == emitter && (a.Emitter != emitter || a.Kind == history.DeliveredJob)
+	})
+}
+
+// discarded returns the most events that operators may have dropped at an emitter.
+func (in Input) discarded(emitter string) (most int) {
+	for _, a := range in.Acts {
+		if a.Kind == history.Discard && a.Emitter == emitter {
+			most += a.Events
+		}
+	}
+	return most
+}
+
+// since turns the time of a destination into a time of the run.
+func (in Input) since(unixNanos int64) int64 { return unixNanos - in.Began }

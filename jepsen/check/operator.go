@@ -1,0 +1,127 @@
+package check
+
+import (
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"penstock/jepsen/history"
+)
+
+const noActs = "no operator did this during the run"
+
+// checkJobs verifies that a replay job skips nothing: each event that it had to send has arrived, or the job counts it
+// as failed or gone.
+func checkJobs(in Input, f *facts) *Result {
+	r := newResult("jobs")
+	for _, a := range in.Acts {
+		j := a.Job
+		if j == nil {
+			continue
+		}
+		r.Numbers[j.State]++
+		if j.Delivered+j.Failed+j.Skipped+j.Gone+j.Pending != j.Total || j.State == "done" && j.Pending > 0 {
+			r.fail("the counts of a %s do not add up: %+v", a.Kind, *j)
+		}
+		arrived := arrivedSince(in, a.Receiver, a.From)
+		if j.Delivered > len(arrived) {
+			r.fail("a %s says %d delivered, but %s has kept %d since its start: %+v", a.Kind, j.Delivered, a.Receiver, len(arrived), *j)
+		}
+		missing := slices.DeleteFunc(owedBy(in, f, a), func(event string) bool { return arrived[event] })
+		if j.State == "done" && len(missing) > j.Failed+j.Gone+closedElsewhere(in, a) {
+			r.fail("a %s for %s is done, but %d events have not arrived, such as %s: %+v", a.Kind, a.Receiver, len(missing), missing[0], *j)
+		}
+	}
+	return r.compared(len(r.Numbers), true, noActs)
+}
+
+// arrivedSince counts an attempt from its answer, because only then can it close a dead letter.
+func arrivedSince(in Input, emitter string, from int64) map[string]bool {
+	arrived := map[string]bool{}
+	for _, a := range in.Attempts {
+		if a.Emitter == emitter && in.since(a.Until) >= from-int64(commitWithin) {
+			for _, event := range a.KeptEvents() {
+				arrived[event] = true
+			}
+		}
+	}
+	return arrived
+}
+
+// commitWithin is how long an owner may go on proposing an outcome.
+const commitWithin = 15 * time.Second
+
+// closedElsewhere returns the most dead letters that a job may have found closed without a delivery to its receiver.
+func closedElsewhere(in Input, job history.Act) int {
+	if job.Kind == history.DeliveredJob {
+		return 0
+	}
+	if job.Receiver != job.Emitter || in.acted(func(a history.Act) bool { return a.Closes && a.Emitter == job.Emitter }) {
+		return job.Job.Skipped
+	}
+	return in.discarded(job.Emitter)
+}
+
+// owedBy returns the events that a job certainly had to send. A job of delivered events begins at the channel's first
+// event, so its total says how far it reaches.
+func owedBy(in Input, f *facts, job history.Act) (owed []string) {
+	e, _ := in.emitter(job.Receiver)
+	due := f.due(e.Channel)
+	if len(due) > 0 && due[0].Position == "" && job.Kind == history.DeliveredJob {
+		return nil // some events were deleted before anybody saw their position
+	}
+	for i, s := range due {
+		v := f.fates[key{e.Channel, s.Source, s.ID}]
+		switch {
+		case v == nil || v.trait.Invalid:
+		case job.Kind == history.LettersJob && slices.Contains(job.Letters, s.Position),
+			job.Kind == history.DeliveredJob && i < job.Job.Total && e.decide(v.trait, job.From, math.MaxInt64) == sends:
+			owed = append(owed, s.Source+" "+s.ID)
+		}
+	}
+	return owed
+}
+
+// pauseWithin is how long an owner may need to notice a pause.
+const pauseWithin = int64(3 * time.Second)
+
+// checkPauses verifies that a paused emitter sends nothing, also after a restart or a move. A replay by id may.
+func checkPauses(in Input, _ *facts) *Result {
+	r := newResult("pauses")
+	busy := faultSpans(in, "")
+	for _, p := range in.Acts {
+		if p.Kind != history.Pause || p.To == math.MaxInt64 {
+			continue
+		}
+		r.Numbers["pauses"]++
+		from := calm(busy, calm(busy, p.To)+pauseWithin)
+		for _, a := range in.Attempts {
+			if at := in.since(a.At); a.Emitter == p.Emitter && from < at && at < p.Until && !in.replaysByID(a.Emitter, at) {
+				r.fail("%s was paused at %v, and sent %s at %v", a.Emitter, round(p.To), a.Events[0], round(at))
+			}
+		}
+	}
+	return r.compared(int(r.Numbers["pauses"]), true, noActs)
+}
+
+func (in Input) replaysByID(receiver string, at int64) bool {
+	return in.acted(func(a history.Act) bool {
+		return a.Kind == history.Replay && a.Receiver == receiver && a.From <= at && at <= a.To
+	})
+}
+
+// checkAudit verifies that each confirmed act of an operator has its record (P9).
+func checkAudit(in Input, _ *facts) *Result {
+	r := newResult("audit")
+	for _, a := range in.Acts {
+		if a.Reason == "" || in.Final.Audited == nil {
+			continue
+		}
+		r.Numbers["acts"]++
+		if !slices.ContainsFunc(in.Final.Audited, func(reason string) bool { return strings.HasSuffix(reason, a.Reason) }) {
+			r.fail("the audit trail lacks the %s at %v, whose reason was %q", a.Kind, round(a.From), a.Reason)
+		}
+	}
+	return r.compared(int(r.Numbers["acts"]), true, noActs)
+}

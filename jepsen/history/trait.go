@@ -1,0 +1,73 @@
+package history
+
+// Trait is what a writer has put into an event to steer its way through the cluster. The zero value is an event that
+// every emitter without a selection must deliver.
+type Trait struct {
+	Key    string `json:"key,omitempty"`    // each key belongs to one writer
+	Type   string `json:"type,omitempty"`   // for an emitter's types
+	Tenant string `json:"tenant,omitempty"` // for an emitter's filter
+	// Invalid means that the channel accepts the event as poison. Garbled means that every filter fails on it.
+	Invalid bool    `json:"invalid,omitempty"`
+	Garbled bool    `json:"garbled,omitempty"`
+	Trouble Trouble `json:"trouble,omitempty"`
+}
+
+// Trouble is how destinations treat one event until they are mended. It is empty for a healthy event.
+type Trouble string
+
+// The troubles.
+const (
+	Refused    Trouble = "refused"    // 400
+	Failing    Trouble = "failing"    // 500
+	Hanging    Trouble = "hanging"    // no answer
+	Limited    Trouble = "limited"    // 429 with Retry-After, twice
+	Unanswered Trouble = "unanswered" // kept, but the first answer is lost
+	Unwritable Trouble = "unwritable" // 422, which the emitter takes for poison
+)
+
+// Act is one request of an operator, with all its repeats. It may have had its effect at any time from From to To.
+type Act struct {
+	Kind    ActKind `json:"kind"`
+	From    int64   `json:"from"`
+	To      int64   `json:"to"` // math.MaxInt64 if the outcome is unknown
+	Channel string  `json:"channel"`
+	Emitter string  `json:"emitter,omitempty"`
+	// Receiver gets the events of a replay or a job. It may be Emitter.
+	Receiver string `json:"receiver,omitempty"`
+	// Reason is unique. It is set only if the answer said that the act has changed something, so the audit trail must have it.
+	Reason string `json:"reason,omitempty"`
+
+	Events int  `json:"events,omitempty"` // the most that a discard drops
+	Force  bool `json:"force,omitempty"`  // poison is replayed too
+	Closes bool `json:"closes,omitempty"` // a delivery to Receiver counts for Emitter
+	// Until is the earliest time at which a pause may have ended.
+	Until int64 `json:"until,omitempty"`
+	// Letters has the positions of the dead letters that were open just before a job.
+	Letters []string `json:"letters,omitempty"`
+	Job     *Job     `json:"job,omitempty"` // as it was at the end of the run; nil if its start was not confirmed
+}
+
+// ActKind is the kind of an Act.
+type ActKind string
+
+// The kinds of acts.
+const (
+	Spec         ActKind = "spec"
+	Pause        ActKind = "pause"
+	Discard      ActKind = "discard"
+	Replay       ActKind = "replay"
+	LettersJob   ActKind = "job of dead letters"
+	DeliveredJob ActKind = "job of delivered events"
+)
+
+// Job is a replay job as the API shows it.
+type Job struct {
+	ID        string `json:"id"`
+	State     string `json:"state"`
+	Total     int    `json:"total"`
+	Delivered int    `json:"delivered"`
+	Failed    int    `json:"failed"`
+	Skipped   int    `json:"skipped"`
+	Gone      int    `json:"gone"`
+	Pending   int    `json:"pending"`
+}

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"context"
+	"crypto/md5"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"penstock/jepsen/oracle"
+	"penstock/wal/bucket"
+)
+
+// store is the bucket of a run.
+type store struct {
+	mu      sync.Mutex
+	objects map[string][]byte
+	written []oracle.Object // the objects of the log, in the order of their arrival
+	// away and flaky count the faults between the store and each machine.
+	away, flaky map[*host]int
+}
+
+func newStore() *store {
+	return &store{objects: map[string][]byte{}, away: map[*host]int{}, flaky: map[*host]int{}}
+}
+
+func troubleBucket(a *act, faults *map[*host]int) {
+	add := func(n int) {
+		a.bucket.mu.Lock()
+		defer a.bucket.mu.Unlock()
+		for _, h := range a.hosts {
+			(*faults)[h] += n
+		}
+	}
+	add(1)
+	a.confirm("for %d nodes", len(a.hosts))
+	a.lasting(func() { add(-1) })
+	if a.Kind == "bucket-flaky" {
+		time.Sleep(latestRequest)
+	}
+}
+
+// latestRequest is the longest time for which a request can be on its way.
+const latestRequest = 15 * time.Second
+
+// bucketClient is one process's connection to the store. It implements bucket.Store.
+type bucketClient struct {
+	*store
+	process *process
+}
+
+// request calls effect with the store's lock held. Once sent, a request takes effect even if its sender is gone.
+func (c bucketClient) request(ctx context.Context, effect func() error) error {
+	c.mu.Lock()
+	away, flaky := c.away[c.process.host] > 0, c.flaky[c.process.host] > 0
+	c.mu.Unlock()
+	takes, chance := 5*time.Millisecond+rand.N(30*time.Millisecond), rand.N(10)
+	if flaky && chance == 0 {
+		takes = rand.N(latestRequest)
+	}
+	if away || flaky && chance == 1 || c.process.life.Err() != nil {
+		effect = func() error { return errors.New("503 SlowDown") }
+	}
+	done := make(chan error, 1)
+	time.AfterFunc(takes, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		done <- effect()
+	})
+	select {
+	case err := <-done:
+		if flaky && chance == 2 {
+			return errors.New("connection reset")
+		}
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func versionOf(data []byte) string {
+	if data == nil {
+		return bucket.Absent
+	}
+	return fmt.Sprintf("%x", md5.Sum(data))
+}
+
+func (c bucketClient) Put(ctx context.Context, key string, data []byte, ifVersion string) (string, error) {
+	data = append([]byte{}, data...)
+	return versionOf(data), c.request(ctx, func() error {
+		if versionOf(c.objects[key]) != ifVersion {
+			return bucket.ErrCondition
+		}
+		c.objects[key] = data
+		if strings.HasPrefix(key, "log/") {
+			c.written = append(c.written, oracle.Object{Node: c.process.host.name, Stored: time.Now().UnixNano(), Data: data})
+		}
+		return nil
+	})
+}
+
+func (c bucketClient) Get(ctx context.Context, key string, _ func()) ([]byte, string, error) {
+	found := make(chan []byte, 1)
+	err := c.request(ctx, func() error {
+		if found <- slices.Clone(c.objects[key]); c.objects[key] == nil {
+			return bucket.ErrNotFound
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, "", err
+	}
+	data := <-found
+	return data, versionOf(data), nil
+}
+
+func (c bucketClient) Delete(ctx context.Context, key string) error {
+	return c.request(ctx, func() error {
+		delete(c.objects, key)
+		return nil
+	})
+}
+
+// List has small pages, so that every reader needs several.
+func (c bucketClient) List(ctx context.Context, prefix, page string) ([]bucket.Listed, string, error) {
+	const pageSize = 50
+	found := make(chan []bucket.Listed, 1)
+	err := c.request(ctx, func() error {
+		var list []bucket.Listed
+		for _, key := range slices.Sorted(maps.Keys(c.objects)) {
+			if strings.HasPrefix(key, prefix) && key > page && len(list) < pageSize {
+				list = append(list, bucket.Listed{Key: key, Bytes: int64(len(c.objects[key]))})
+			}
+		}
+		found <- list
+		return nil
+	})
+	if err != nil {
+		return nil, "", err
+	}
+	list := <-found
+	if len(list) < pageSize {
+		return list, "", nil
+	}
+	return list, list[pageSize-1].Key, nil
+}

@@ -1,0 +1,235 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"penstock/jepsen/check"
+	"penstock/jepsen/history"
+)
+
+// channel is one channel of a plan, with the events that it gets.
+type channel struct {
+	Name             string
+	Semantics, Order string
+	Skip             bool // on_key_failure
+	Emitters         []emitter
+
+	Rate, Batch     int  // events a second, and the most in one request
+	Inbound, Source bool // how events arrive, instead of or besides plain requests
+	// One event in twenty has one of Troubles, and one in thirty is invalid or garbled.
+	Troubles         []history.Trouble
+	Invalid, Garbled bool
+}
+
+// emitter is one emitter of a channel. Its name begins with the channel's.
+type emitter struct {
+	Name, Kind         string
+	Batch, Concurrency int
+	Budget             check.Budget
+	Joins, Limited     bool // Limited gives it a rate
+	selection
+}
+
+type selection struct {
+	Types, Tenants []string
+	Draining       bool
+}
+
+const (
+	invalidType    = "unknown"
+	attemptTimeout = 2 * time.Second
+	inboundSecret  = "PENSTOCK_SECRET_SIM"
+)
+
+var (
+	types   = []string{"order.placed", "order.paid", "refund"}
+	tenants = []string{"acme", "globex", "initech"}
+)
+
+func drawChannel(d dice, name string) channel {
+	c := channel{
+		Name: name, Semantics: pick(d, "at-least-once", "at-least-once", "at-least-once", "exactly-once", "at-most-once"),
+		Order: pick(d, "none", "none", "key", "key", "total"), Skip: d.oneIn(2),
+		Rate: pick(d, 2, 4, 4, 10, 10, 40), Batch: pick(d, 1, 4, 10), Inbound: d.oneIn(8), Source: d.oneIn(4),
+		Invalid: d.oneIn(3), Garbled: d.oneIn(4),
+	}
+	if !d.oneIn(3) {
+		c.Troubles = some(d, 3, history.Refused, history.Failing, history.Failing, history.Hanging, history.Limited, history.Unanswered, history.Unwritable)
+	}
+	if c.Rate > 10 {
+		c.Batch, c.Inbound = 20, false // each request takes a block of the log
+	}
+	for i := range pick(d, 1, 1, 2, 2, 3) {
+		c.Emitters = append(c.Emitters, c.drawEmitter(d, fmt.Sprint(name, i+1)))
+	}
+	return c
+}
+
+func (c channel) drawEmitter(d dice, name string) emitter {
+	e := emitter{
+		Name: name, Kind: pick(d, "webhook", "webhook", "webhook", "webhook", "plugin", "plugin", "file"),
+		Batch: pick(d, 1, 1, 1, 5, 50), Concurrency: pick(d, 1, 4, 16, 16), Limited: d.oneIn(12),
+		Budget: pick(d, check.FourAttempts, check.FourAttempts, check.Days, check.Days, check.Seconds), selection: drawSelection(d),
+	}
+	e.Joins = e.Kind == "plugin" && d.oneIn(2)
+	if c.Order == "total" {
+		e.Concurrency = 1
+	}
+	if e.Kind == "file" {
+		e.Batch, e.Budget, e.Limited = 50, check.Days, false
+	}
+	return e
+}
+
+func drawSelection(d dice) (s selection) {
+	if d.oneIn(5) {
+		s.Types = types[d.IntN(2):][:2]
+	}
+	if d.oneIn(3) {
+		s.Tenants = tenants[d.IntN(2):][:1+d.IntN(2)]
+	}
+	return s
+}
+
+// drawTrait gives troubles only to some keys, so that the other keys must not suffer.
+func (c channel) drawTrait(writer string) func(*rand.Rand) history.Trait {
+	return func(r *rand.Rand) history.Trait {
+		d := dice{r}
+		t := history.Trait{
+			Key: fmt.Sprint(writer, ".", d.IntN(8)), Type: pick(d, types...), Tenant: pick(d, tenants...),
+			Invalid: c.Invalid && d.oneIn(30), Garbled: c.Garbled && d.oneIn(30),
+		}
+		if t.Invalid {
+			t.Type = invalidType
+		}
+		if len(c.Troubles) > 0 && d.oneIn(20) {
+			t.Key, t.Trouble = fmt.Sprint(writer, ".troubled", d.IntN(20)), pick(d, c.Troubles...)
+		} else if len(c.Troubles) > 0 && d.oneIn(20) {
+			t.Key = fmt.Sprint(writer, ".troubled", d.IntN(20))
+		}
+		return t
+	}
+}
+
+func (c channel) parks() bool { return c.Order != "none" && !c.Skip }
+
+func (c channel) String() string {
+	text := fmt.Sprintf("channel %s: %s, order %s%s, %d events/s in up to %d, troubles %v%s\n", c.Name, c.Semantics, c.Order, flags(" with skip", c.Skip),
+		c.Rate, c.Batch, c.Troubles, flags(", inbound", c.Inbound, ", source", c.Source, ", invalid", c.Invalid, ", garbled", c.Garbled))
+	for _, e := range c.Emitters {
+		text += fmt.Sprintf("  %s: %s, batch %d, concurrency %d, retries for %s, types %v, tenants %v%s\n", e.Name, e.Kind, e.Batch, e.Concurrency,
+			[]string{"four attempts", "days", "seconds"}[e.Budget], e.Types, e.Tenants, flags(", joins", e.Joins, ", rate", e.Limited))
+	}
+	return text
+}
+
+type object = map[string]any
+
+func (c channel) spec(p plan) []byte {
+	s := object{
+		"name": c.Name, "semantics": c.Semantics, "order": c.Order, "types": types, "on_invalid": "poison",
+		"dedup": object{"window": "168h"}, "retention": object{"keep": p.keep().String()},
+	}
+	if c.Order != "none" && c.Skip {
+		s["on_key_failure"] = "skip"
+	}
+	if c.Inbound {
+		s["source"], s["inbound"] = "/jepsen/"+c.Name+".inbound", object{
+			"scheme": "hmac", "secrets": []string{"${env:" + inboundSecret + "}"}, "hmac": object{"header": "X-Signature"},
+			"id": object{"header": "X-Id"}, "type": object{"field": "/type"}, "key": object{"field": "/key"},
+		}
+	}
+	if c.Source {
+		s["sources"] = []object{{"name": c.Name + "-source", "plugin": object{"name": "sim"}}}
+	}
+	var emitters []object
+	for _, e := range c.Emitters {
+		emitters = append(emitters, e.spec())
+	}
+	s["emitters"] = emitters
+	b, _ := json.Marshal(s) // its types cannot fail
+	return b
+}
+
+func (p plan) keep() time.Duration {
+	if p.Keep {
+		return time.Hour
+	}
+	return 0
+}
+
+func (e emitter) spec() object {
+	s := object{"name": e.Name, "kind": e.Kind, "concurrency": e.Concurrency, "draining": e.Draining, "batch": object{"events": e.Batch, "linger": e.linger().String()}}
+	switch e.Kind {
+	case "webhook":
+		s["webhook"], s["classes"] = object{"url": "http://" + destinationAddr + "/d/" + e.Name, "timeout": attemptTimeout.String()}, object{"422": "poison"}
+	case "plugin":
+		s["plugin"] = object{"name": "sim", "timeout": attemptTimeout.String(), "config": object{"joins": e.Joins}}
+		s["retry"] = object{"ttl": "75h"}
+	case "file":
+		s["file"] = object{"directory": filesDir + "/" + e.Name}
+	}
+	switch backoff := (object{"min": "200ms", "max": e.backoffMax().String()}); e.Budget {
+	case check.FourAttempts:
+		s["retry"] = object{"ttl": "1h", "max_attempts": 4, "backoff": backoff}
+	case check.Seconds:
+		s["retry"] = object{"ttl": "10s", "backoff": backoff}
+	}
+	if e.Limited {
+		s["rate"] = "50/s"
+	}
+	if e.Types != nil {
+		s["types"] = e.Types
+	}
+	if e.Tenants != nil { // the condition comes first, so that the filter fails for every garbled event
+		s["filter"] = fmt.Sprintf(`data.amount > 0 ? data.tenant in ["%s"] : false`, strings.Join(e.Tenants, `", "`))
+	}
+	return s
+}
+
+func (e emitter) linger() time.Duration {
+	if e.Batch == 1 {
+		return 0
+	}
+	return 300 * time.Millisecond
+}
+
+func (e emitter) backoffMax() time.Duration {
+	if e.Budget == check.Days {
+		return 5 * time.Minute // the default
+	}
+	return 4 * time.Second
+}
+
+// contract returns what the checkers may expect of an emitter, except for its selections.
+func (c channel) contract(p plan, e emitter) check.EmitterInfo {
+	info := check.EmitterInfo{
+		Channel: c.Name, Name: e.Name, Kind: e.Kind, Ordered: c.Order != "none", Total: c.Order == "total", AtMostOnce: c.Semantics == "at-most-once",
+		Budget: e.Budget, Joins: e.Joins, BatchEvents: e.Batch, Concurrency: e.Concurrency, BackoffMax: e.backoffMax(),
+	}
+	info.GivesUp = !c.parks() && !info.AtMostOnce
+	if p.Tight { // a full backlog makes dead letters
+		info.Budget = check.Seconds
+	}
+	if !p.Tight && e.Kind != "file" && c.isolates(e) {
+		info.Prompt = 5 * time.Second
+	}
+	return info
+}
+
+// isolates applies the table "Limits of the isolation" in docs/guides/retries.md.
+func (c channel) isolates(e emitter) bool {
+	hangs := slices.Contains(c.Troubles, history.Hanging)
+	switch {
+	case e.Limited, c.Rate > 10 && (e.Concurrency == 1 || c.Semantics == "at-most-once"):
+		return false // it may just be too slow
+	case len(c.Troubles) == 0:
+		return true
+	}
+	return e.Batch == 1 && c.Order != "total" && (!hangs || e.Concurrency == 16 && e.Kind == "webhook")
+}

@@ -1,0 +1,126 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"runtime/pprof"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"penstock/jepsen/check"
+	"penstock/jepsen/history"
+	"penstock/jepsen/report"
+)
+
+// childVariable names the directory of a run, and makes this program play the plan in it.
+//
+// Each run has a process of its own, so that a panic of the product fails only its seed. And a crashed node can leave
+// goroutines behind, with which a bubble cannot end.
+const childVariable = "SIM_RUN"
+
+// result is what a run tells the search.
+type result struct {
+	// Broken is the first check that failed, and Why has a line for each such check. Both are empty after a pass.
+	Broken  string
+	Why     []string
+	Virtual time.Duration
+	Events  int64          // acknowledged
+	Steps   map[string]int // confirmed, by kind
+	Passed  []string       // checks that had something to compare
+	Reached []string
+}
+
+// playChild does not return.
+func playChild(dir string) {
+	var p plan
+	must(json.Unmarshal(made(os.ReadFile(filepath.Join(dir, "plan.json"))), &p))
+	must(os.Setenv(inboundSecret, inboundKey))
+	if path := os.Getenv("SIM_PROFILE"); path != "" {
+		must(pprof.StartCPUProfile(made(os.Create(path))))
+	}
+	var beats atomic.Int64
+	played, never := make(chan func() result), make(chan struct{}) // made outside the bubble, so a wait for them stops its time
+	go func() {
+		res := awaitResult(played, &beats)
+		pprof.StopCPUProfile()
+		must(os.WriteFile(filepath.Join(dir, "result.json"), made(json.Marshal(res)), 0o644))
+		syscall.Exit(0)
+	}()
+	bubble := func(t *testing.T) {
+		synctest.Test(t, func(*testing.T) {
+			r := newRun(p, dir)
+			go func() {
+				for range time.Tick(time.Second) {
+					beats.Add(1)
+				}
+			}()
+			in, virtual := r.play(), time.Since(r.began)
+			played <- func() result { return r.judge(in, virtual) }
+			<-never
+		})
+	}
+	// synctest needs a *testing.T, and this is the way to get one outside go test.
+	testing.Main(func(_, _ string) (bool, error) { return true, nil }, []testing.InternalTest{{Name: "run", F: bubble}}, nil, nil)
+}
+
+// awaitResult also ends a run whose virtual time stands still: a goroutine spins, or waits for a mutex that is never
+// released. A slow machine is not mistaken for that, because it wakes this loop late as well.
+func awaitResult(played <-chan func() result, beats *atomic.Int64) result {
+	for last, still := int64(-1), 0; still < 300; still++ {
+		select {
+		case judge := <-played:
+			return judge()
+		case <-time.After(100 * time.Millisecond):
+		}
+		if now := beats.Load(); now != last {
+			last, still = now, 0
+		}
+	}
+	must(pprof.Lookup("goroutine").WriteTo(os.Stderr, 2))
+	return result{Broken: "progress", Why: []string{fmt.Sprintf("virtual time stands still at %d s; output.log has the goroutines", beats.Load())}}
+}
+
+// judge runs outside the bubble. After a failure it saves the whole evidence, and the harness's timeline page.
+func (r *run) judge(in check.Input, virtual time.Duration) result {
+	verdict := check.Judge(in)
+	res := result{Broken: firstBroken(verdict), Why: verdict.Why, Virtual: virtual, Steps: map[string]int{}}
+	for _, c := range verdict.Checks {
+		if c.Status == check.Pass {
+			res.Passed = append(res.Passed, c.Name)
+		}
+		if c.Name == "set" {
+			res.Events = c.Numbers["acked"]
+		}
+	}
+	for _, f := range in.Faults {
+		if f.Phase == history.Confirmed {
+			res.Steps[f.Kind]++
+		}
+	}
+	r.events.Lock()
+	res.Reached = slices.Collect(maps.Keys(r.events.reached))
+	r.events.Unlock()
+	res.Reached = append(res.Reached, statesIn(in)...)
+	if res.Broken != "" {
+		must(os.WriteFile(filepath.Join(r.dir, "evidence.json"), made(json.Marshal(in)), 0o644))
+		must(report.Write(filepath.Join(r.dir, "report.html"), report.Run{Title: fmt.Sprint("seed ", r.plan.Seed), Options: r.plan, Input: in, Verdict: verdict}))
+	}
+	return res
+}
+
+// firstBroken prefers a failed check to one that could not decide.
+func firstBroken(v check.Verdict) string {
+	for _, status := range []check.Status{check.Fail, check.Unknown} {
+		if i := slices.IndexFunc(v.Checks, func(c check.Result) bool { return c.Status == status }); i >= 0 {
+			return v.Checks[i].Name
+		}
+	}
+	return ""
+}

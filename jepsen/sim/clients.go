@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"penstock/internal/loop"
+	"penstock/jepsen/client"
+	"penstock/jepsen/workload"
+)
+
+const (
+	floodChannel = "flood"
+	timedWindow  = 20 * time.Second
+	inboundKey   = "the sender's secret"
+)
+
+// specs returns the channels that a run begins with.
+func (p plan) specs() map[string]string {
+	specs, base := map[string]string{}, "http://"+destinationAddr
+	for _, c := range p.Channels {
+		specs[c.Name] = string(c.spec(p))
+	}
+	if p.Offsets {
+		specs[workload.Offsets] = workload.Specs(func(string) string { return base }, p.keep().String())[workload.Offsets]
+	}
+	if p.Timed {
+		maps.Copy(specs, workload.TimedSpec(base, timedWindow, timedWindow/2))
+	}
+	if p.Flood {
+		flood := channel{Name: floodChannel, Semantics: "at-least-once", Order: "none"}
+		for i := range 8 {
+			flood.Emitters = append(flood.Emitters, emitter{Name: fmt.Sprint(floodChannel, i), Kind: "webhook", Batch: 100, Concurrency: 1})
+		}
+		specs[floodChannel] = string(flood.spec(p))
+	}
+	return specs
+}
+
+// startClients starts the writers and readers. They begin no request after stop, and repeat none after last.
+func (r *run) startClients(running *sync.WaitGroup, stop, last context.Context) {
+	for _, c := range r.plan.Channels {
+		r.startWriters(running, stop, last, c)
+		reader := made(workload.NewReader(r.env, "reader-"+c.Name, r.anyClient(), c.Name))
+		running.Go(func() { must(reader.Follow(stop)) })
+	}
+	if r.plan.Offsets {
+		w := made(workload.NewOffsetWriter(r.env, "positions"))
+		r.offsetWriters = []*workload.OffsetWriter{w}
+		reader := made(workload.NewOffsetReader(r.env, "positions-reader", r.anyClient(), r.offsetWriters))
+		running.Go(func() { must(w.Run(stop, last)) })
+		running.Go(func() { must(reader.Run(stop)) })
+	}
+	if r.plan.Timed {
+		repeats, watch := made(workload.NewRepeats(r.env, timedWindow)), made(workload.NewLetterWatch(r.env, r.clients))
+		running.Go(func() { must(repeats.Run(stop)) })
+		running.Go(func() { must(watch.Run(stop)) })
+	}
+	if r.plan.Flood {
+		running.Go(func() { r.flood(stop) })
+	}
+}
+
+func (r *run) startWriters(running *sync.WaitGroup, stop, last context.Context, c channel) {
+	names, batch := []string{c.Name + ".w1", c.Name + ".w2"}, c.Batch
+	if c.Inbound {
+		names, batch = []string{c.Name + ".inbound"}, 1
+		running.Go(func() { r.forge(stop, c) })
+	}
+	for _, name := range names {
+		think := time.Second * time.Duration(len(names)*(batch+1)) / time.Duration(2*c.Rate)
+		w := made(workload.NewWriter(r.env, name, c.Name, batch, think))
+		if w.Draw = c.drawTrait(name); c.Inbound {
+			w.Sign = sign
+		}
+		running.Go(func() { must(w.Run(stop, last)) })
+	}
+	if c.Source {
+		running.Go(func() { r.upstreams[c.Name].produce(stop) })
+	}
+}
+
+func sign(p workload.Payload, body []byte) http.Header {
+	mac := hmac.New(sha256.New, []byte(inboundKey))
+	mac.Write(body)
+	return http.Header{"Content-Type": {"application/json"}, "X-Id": {p.ID()}, "X-Signature": {hex.EncodeToString(mac.Sum(nil))}}
+}
+
+// forge posts webhooks with a wrong signature. If one were stored, the checkers would find an event that nobody sent.
+func (r *run) forge(ctx context.Context, c channel) {
+	for n := uint64(1); loop.Sleep(ctx, 5*time.Second); n++ {
+		p := workload.Payload{Process: "forger", N: n, Key: "k", Type: types[0]}
+		header := sign(p, p.JSON()[1:])
+		if right := sign(p, p.JSON()).Get("X-Signature"); n%2 == 0 {
+			header.Set("X-Signature", right[:2*int(n/2-1)%len(right)])
+		}
+		if r.anyClient().DoWith(ctx, http.MethodPost, "/v1/channels/"+c.Name+"/inbound", nil, header, p.JSON()).Outcome == client.Done {
+			r.violation(c.Name, "a webhook with the signature %q was accepted", header.Get("X-Signature"))
+		}
+	}
+}
+
+// flood sends poison to a channel with many emitters. It may fill only its share of the dead letters.
+func (r *run) flood(ctx context.Context) {
+	const events = 50
+	for n := 0; loop.Sleep(ctx, 500*time.Millisecond); n++ {
+		var batch []string
+		for i := range events {
+			batch = append(batch, fmt.Sprintf(`{"specversion":"1.0","id":"%d-%d","source":"/flood","type":%q}`, n, i, invalidType))
+		}
+		body := []byte("[" + strings.Join(batch, ",") + "]")
+		a := r.anyClient().Do(ctx, http.MethodPost, "/v1/channels/"+floodChannel+"/events", nil, "application/cloudevents-batch+json", body)
+		if a.Status == http.StatusTooManyRequests {
+			r.reach(floodRefused)
+			loop.Sleep(ctx, 5*time.Second)
+		}
+	}
+}
+
+// endFlood verifies the bound on open dead letters, and deletes the flooded channel.
+func (r *run) endFlood(ctx context.Context) error {
+	l, err := r.anyClient().Ledger(ctx, floodChannel)
+	open := uint64(0)
+	for _, row := range l.Emitters {
+		open += row.Poison
+	}
+	if err == nil && open > maxOpen {
+		r.violation(floodChannel, "it has %d open dead letters, and dead_letter.max_open is %d", open, maxOpen)
+	}
+	a := r.anyClient().Do(ctx, http.MethodDelete, "/v1/channels/"+floodChannel, url.Values{"discard": {"1"}}, "", nil)
+	if a.Status == http.StatusNotFound {
+		return nil
+	}
+	return errorOf(a)
+}
+
+// made is must for a function with a result.
+func made[T any](v T, err error) T {
+	must(err)
+	return v
+}

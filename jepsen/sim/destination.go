@@ -1,0 +1,170 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"penstock/internal/loop"
+	"penstock/jepsen/client"
+	"penstock/jepsen/destination"
+	"penstock/jepsen/history"
+	"penstock/jepsen/workload"
+)
+
+const destinationAddr = "127.0.0.99:80"
+
+var destinationFaults = []kind{
+	{name: "outage", targets: withDestination, do: outage(reaction{status: http.StatusServiceUnavailable}, reaction{})},
+	{name: "dest-refuse", targets: withDestination, do: outage(reaction{status: http.StatusBadRequest})},
+	{name: "dest-hang", targets: withDestination, do: outage(reaction{takes: time.Hour})},
+	{name: "dest-slow", targets: withDestination, do: outage(reaction{kept: true, status: http.StatusOK, takes: time.Second})},
+	{name: "dest-unanswered", targets: withDestination, do: outage(reaction{kept: true})},
+	{name: "dest-limit", targets: withDestination, do: outage(reaction{status: http.StatusTooManyRequests, retryAfter: time.Second})},
+	{name: "gap", targets: withSource, do: gap, harmless: true},
+}
+
+func withDestination(p plan) []string {
+	return p.emitters(func(_ channel, e emitter) bool { return e.Kind != "file" })
+}
+
+// reaction is a destination's answer to an event or an attempt.
+type reaction struct {
+	kept              bool
+	status            int // 0 cuts the connection
+	takes, retryAfter time.Duration
+}
+
+var accepted = reaction{kept: true, status: http.StatusOK}
+
+// destinations are the receivers of all webhooks and sink plugins. They record each attempt when it arrives. The
+// network between a node and them never fails, so they see every attempt.
+type destinations struct {
+	run *run
+
+	mu       sync.Mutex
+	attempts []destination.Attempt
+	outages  map[string][]*reaction // by emitter; the newest counts
+	mended   bool                   // troubles have ended
+	tries    map[string]int         // by emitter and event
+	marks    map[string]mark        // by sink
+}
+
+func newDestinations(r *run) *destinations {
+	return &destinations{run: r, outages: map[string][]*reaction{}, tries: map[string]int{}, marks: map[string]mark{}}
+}
+
+func (d *destinations) locked(f func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	f()
+}
+
+// outage makes one destination treat all events in one of these ways.
+func outage(ways ...reaction) func(*act) {
+	return func(a *act) {
+		d, way := a.destinations, pick(a.dice, ways...)
+		d.locked(func() { d.outages[a.Target] = append(d.outages[a.Target], &way) })
+		a.confirm("%+v", way)
+		a.lasting(func() {
+			d.locked(func() {
+				d.outages[a.Target] = slices.DeleteFunc(d.outages[a.Target], func(r *reaction) bool { return r == &way })
+			})
+		})
+		time.Sleep(attemptTimeout) // for the attempts that it has caught
+	}
+}
+
+// admit adds an event to an attempt, and decides about it. The payload names the event, because a job may give it a
+// new id. The caller holds mu.
+func (d *destinations) admit(a *destination.Attempt, e destination.Event) reaction {
+	var p workload.Payload
+	if json.Unmarshal(e.Data, &p) == nil && p.Process != "" && !strings.HasPrefix(e.ID, p.Process+"-") {
+		e.ID = p.ID()
+	}
+	if strings.HasPrefix(e.ID, "doomed") { // of the timed channel, whose check needs them to fail until the end
+		return reaction{status: http.StatusServiceUnavailable}
+	}
+	name := e.Source + " " + e.ID
+	a.Events, a.Sums = append(a.Events, name), append(a.Sums, client.Sum(e.Data))
+	d.tries[a.Emitter+" "+name]++
+	if outages := d.outages[a.Emitter]; len(outages) > 0 {
+		return *outages[len(outages)-1]
+	}
+	switch try := d.tries[a.Emitter+" "+name]; {
+	case d.mended:
+	case p.Trouble == history.Refused:
+		return reaction{status: http.StatusBadRequest}
+	case p.Trouble == history.Failing:
+		return reaction{status: http.StatusInternalServerError}
+	case p.Trouble == history.Unwritable:
+		return reaction{status: http.StatusUnprocessableEntity}
+	case p.Trouble == history.Hanging:
+		return reaction{takes: time.Hour}
+	case p.Trouble == history.Limited && try <= 2:
+		return reaction{status: http.StatusTooManyRequests, retryAfter: 3 * time.Second}
+	case p.Trouble == history.Unanswered && try == 1:
+		return reaction{kept: true}
+	}
+	return accepted
+}
+
+// record appends the attempt. The caller holds mu, and then calls answer without it. answer returns false if the
+// sender has left before.
+func (d *destinations) record(a destination.Attempt, r reaction) (answer func(context.Context) bool) {
+	a.At, a.Kept, a.RetryAfter = time.Now().UnixNano(), r.kept, r.retryAfter
+	a.Until = a.At + int64(attemptTimeout) // in case the run ends first
+	d.attempts = append(d.attempts, a)
+	i := len(d.attempts) - 1
+	return func(ctx context.Context) bool {
+		heard := loop.Sleep(ctx, r.takes+rand.N(10*time.Millisecond))
+		d.locked(func() {
+			if d.attempts[i].Until = time.Now().UnixNano(); heard {
+				d.attempts[i].Status = r.status
+			}
+		})
+		return heard
+	}
+}
+
+// ServeHTTP answers a webhook as its first event with a trouble demands.
+func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	body, err := io.ReadAll(req.Body)
+	if err != nil {
+		return
+	}
+	from, _, _ := net.SplitHostPort(req.RemoteAddr)
+	a := destination.Attempt{
+		Emitter: strings.TrimPrefix(req.URL.Path, "/d/"), From: d.run.hostAt(from).name,
+		Batch: req.Header.Get("Penstock-Compaction-Id"), WebhookID: req.Header.Get("Webhook-Id"),
+	}
+	events, err := destination.EventsOf(req.Header, body)
+	if err != nil || len(events) == 0 {
+		d.run.violation(a.From, "a webhook of %s has no readable event: %v", a.Emitter, err)
+		return
+	}
+	d.mu.Lock()
+	worst := accepted
+	for _, e := range events {
+		if r := d.admit(&a, e); worst == accepted {
+			worst = r
+		}
+	}
+	answer := d.record(a, worst)
+	d.mu.Unlock()
+	if !answer(req.Context()) || worst.status == 0 {
+		panic(http.ErrAbortHandler)
+	}
+	if worst.retryAfter > 0 {
+		w.Header().Set("Retry-After", strconv.Itoa(int(worst.retryAfter.Seconds())))
+	}
+	w.WriteHeader(worst.status)
+}

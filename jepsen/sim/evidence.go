@@ -1,0 +1,179 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/jepsen/check"
+	"penstock/jepsen/client"
+	"penstock/jepsen/collect"
+	"penstock/jepsen/destination"
+	"penstock/jepsen/history"
+	"penstock/jepsen/oracle"
+	"penstock/jepsen/workload"
+)
+
+// readAll reads every channel on every node, and then the audit trail, the ledgers and the dead letters.
+func (r *run) readAll() {
+	var nodes []*client.Client
+	var status apitype.Cluster
+	r.within("a leader at the end", healthyWithin, func(ctx context.Context) (err error) {
+		nodes = r.serving(ctx)
+		status, err = r.leaderStatus(ctx)
+		return err
+	})
+	r.within("one state", healthyWithin, func(ctx context.Context) error { return r.observer.SameState(ctx, nodes) })
+	for _, c := range nodes {
+		for _, name := range r.plan.judged() {
+			reader := made(workload.NewReader(r.env, "final-"+name+"-"+c.Node, c, name))
+			r.within("final read", healthyWithin, func(ctx context.Context) error { return reader.Whole(ctx, status.AppliedIndex) })
+		}
+		if r.plan.Offsets {
+			r.within("final offsets", healthyWithin, made(workload.NewOffsetReader(r.env, "final-positions-"+c.Node, c, r.offsetWriters)).Every)
+		}
+	}
+	r.within("audit trail read", healthyWithin, r.readAudit)
+	// Scheduled replays go on, so the books count only if they are the same before and after the list.
+	r.within("books at rest", resolvedWithin, func(ctx context.Context) error {
+		before, err := r.readLedgers(ctx, nodes)
+		err = errors.Join(err, r.readLetters(ctx))
+		r.final.Ledgers, _ = r.readLedgers(ctx, nodes)
+		if err == nil && !sameCounts(before, r.final.Ledgers) {
+			return errors.New("the ledgers still change")
+		}
+		return err
+	})
+}
+
+func (r *run) readAudit(ctx context.Context) error {
+	r.final.Audited = []string{}
+	for query := (url.Values{"order": {"oldest"}}); ; {
+		var page apitype.AuditPage
+		if err := r.anyClient().GetJSON(ctx, "/v1/audit", query, &page); err != nil {
+			return err
+		}
+		for _, record := range page.Records {
+			r.final.Audited = append(r.final.Audited, record.Reason)
+		}
+		if page.Next == 0 {
+			return nil
+		}
+		query.Set("after", fmt.Sprint(page.Next))
+	}
+}
+
+type ledgers = map[string]map[string]client.Ledger // by node and channel
+
+func (r *run) readLedgers(ctx context.Context, nodes []*client.Client) (_ ledgers, err error) {
+	all := ledgers{}
+	for _, c := range nodes {
+		all[c.Node] = map[string]client.Ledger{}
+		for _, name := range r.plan.judged() {
+			if all[c.Node][name], err = c.Ledger(ctx, name); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return all, nil
+}
+
+func sameCounts(a, b ledgers) bool {
+	return maps.EqualFunc(a, b, func(a, b map[string]client.Ledger) bool {
+		return maps.EqualFunc(a, b, func(a, b client.Ledger) bool { return reflect.DeepEqual(a.Emitters, b.Emitters) })
+	})
+}
+
+func (r *run) readLetters(ctx context.Context) (err error) {
+	r.final.ListedAt, r.final.DeadLetters = time.Now().UnixNano(), map[string][]client.DeadLetter{}
+	for _, name := range r.plan.judged() {
+		if r.final.DeadLetters[name], err = r.anyClient().AllDeadLetters(ctx, url.Values{"channel": {name}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// evidence cuts the power of all nodes, so that only durable data counts, and gathers the input of the checkers.
+func (r *run) evidence() check.Input {
+	in := check.Input{Began: r.began.UnixNano(), Expect: r.expect(), Logs: map[string]*oracle.Log{}}
+	for _, h := range r.hosts {
+		h.hold(func() { h.cutPower(0, 0) })
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.contracts)) {
+		in.Emitters = append(in.Emitters, *r.contracts[name])
+	}
+	if r.plan.Offsets {
+		in.Emitters = append(in.Emitters, check.EmitterInfo{Channel: workload.Offsets, Name: "offsets-hook", Kind: "webhook"})
+	}
+	for _, a := range r.acts {
+		in.Acts = append(in.Acts, *a)
+	}
+	time.Sleep(latestRequest) // for attempts and uploads on their way
+	r.readDisks(&in)
+	r.readHistories(&in)
+	return in
+}
+
+func (r *run) readDisks(in *check.Input) {
+	for _, h := range r.hosts {
+		if !r.plan.Bucket {
+			in.Logs[h.name] = oracle.Read(h.disk, h.name, dataDir+"/wal")
+		}
+		must(collect.DeadLetters(&r.final, h.disk, h.name, deadDir))
+		must(collect.DeadLetters(&r.final, h.disk, h.name, deadDir+"-before"))
+		for _, e := range in.Emitters {
+			must(collect.Files(&r.final, h.disk, h.name, e.Name, filesDir+"/"+e.Name))
+		}
+	}
+	if r.plan.Bucket {
+		r.bucket.mu.Lock()
+		defer r.bucket.mu.Unlock()
+		in.Logs["bucket"] = oracle.ReadObjects(r.bucket.written, func(_, _ uint64, _ []byte) error { return nil })
+	}
+	in.Final = r.final
+}
+
+func (r *run) readHistories(in *check.Input) {
+	must(r.observations.Close())
+	in.Observations = made(history.ReadWhole[history.Observation](filepath.Join(r.dir, "observations.jsonl")))
+	var err error
+	if in.Ops, err = history.ReadOps(r.env.Dir); err != nil {
+		in.Holes = []string{err.Error()}
+	}
+	for _, u := range r.upstreams {
+		u.mu.Lock()
+		in.Ops = append(in.Ops, u.ops...)
+		u.mu.Unlock()
+	}
+	slices.SortStableFunc(in.Ops, func(a, b history.Op) int { return cmp.Compare(a.T, b.T) })
+	r.destinations.locked(func() {
+		in.Attempts = slices.DeleteFunc(slices.Clone(r.destinations.attempts), func(a destination.Attempt) bool { return a.Emitter == workload.TimedHook })
+	})
+	r.events.Lock()
+	defer r.events.Unlock()
+	in.Faults = slices.Clone(r.events.faults)
+}
+
+func (r *run) expect() check.Expect {
+	p := r.plan
+	e := check.Expect{
+		Swarm: true, Channels: p.judged(), MinFinalRead: p.Nodes, Bucket: p.Bucket, Trimmed: !p.Keep || p.Tight || r.restored.Load(),
+		Quiet: slices.ContainsFunc(r.final.Liveness, func(l check.Liveness) bool { return l.Name == "deliveries resolved" && l.OK }),
+	}
+	if p.Bucket {
+		e.MinFinalRead = 1
+	}
+	if p.Timed {
+		e.WindowNanos, e.TTLNanos, e.BackoffNanos = int64(timedWindow), int64(timedWindow/2), int64(workload.TimedBackoff)
+	}
+	return e
+}

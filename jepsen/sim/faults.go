@@ -1,0 +1,225 @@
+package main
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"penstock/cluster/datadir"
+)
+
+// machineFaults may overlap each other and all other steps.
+var machineFaults = []kind{
+	{name: "kill", targets: anyNodes, do: func(a *act) { crash(a, func(h *host) { h.kill("killed") }) }},
+	{name: "power", targets: anyNodes, do: cutPower},
+	{name: "restart", targets: oneNode, do: restart},
+	{name: "partition", targets: peers, do: partition},
+	{name: "partition-oneway", targets: peers, do: partitionOneWay},
+	{name: "delay", targets: peers, do: delay},
+	{name: "reset", targets: oneNode, do: reset},
+	{name: "fsync-slow", targets: oneNode, do: slowDisk},
+	{name: "fsync-fail", targets: oneNode, do: failDisk},
+	{name: "disk-full", targets: oneNode, do: fillDisk},
+	{name: "bucket-away", targets: onBucket, do: func(a *act) { troubleBucket(a, &a.bucket.away) }},
+	{name: "bucket-flaky", targets: onBucket, do: func(a *act) { troubleBucket(a, &a.bucket.flaky) }},
+}
+
+// clockFault needs the channel whose windows end during the run.
+var clockFault = kind{name: "clocks", do: stepClocks, targets: func(p plan) []string { return only(!p.Bucket, anyNodes(p)) }}
+
+func oneNode(p plan) []string {
+	names := []string{"leader", "leader", "owner", "owner"}
+	for i := range p.Nodes {
+		names = append(names, fmt.Sprint("n", i+1))
+	}
+	return names
+}
+
+func anyNodes(p plan) []string { return append(oneNode(p), "all", "all") }
+func peers(p plan) []string    { return only(p.Nodes > 1 && !p.Bucket, oneNode(p)) }
+func onBucket(p plan) []string { return only(p.Bucket, anyNodes(p)) }
+
+func only(suits bool, targets []string) []string {
+	if !suits {
+		return nil
+	}
+	return targets
+}
+
+// crash ends the target nodes at one instant. In two of three cases it waits for a dangerous moment of the first.
+func crash(a *act, end func(*host)) {
+	var releases []func()
+	done := make(chan struct{})
+	now := func() {
+		for _, h := range a.hosts {
+			releases = append(releases, h.hold(func() { end(h) }))
+		}
+		close(done)
+	}
+	t, after := pick(a.dice, dangers...), pick(a.dice, 0, a.upTo(time.Millisecond), a.upTo(30*time.Millisecond))
+	t.spring = now
+	if after > 0 {
+		t.spring = func() { time.AfterFunc(after, now) }
+	}
+	h, moment := a.hosts[0], "at any moment"
+	if a.oneIn(3) || !h.trap.CompareAndSwap(nil, &t) {
+		now()
+	} else if sprung(h, &t, done) {
+		moment = fmt.Sprintf("%v after the start of a %s of %q", after, t.kind, t.part)
+	} else {
+		now()
+	}
+	a.confirm("%s", moment)
+	a.lasting(releases...)
+}
+
+// sprung takes the trap away again if nothing springs it soon.
+func sprung(h *host, t *trap, done <-chan struct{}) bool {
+	select {
+	case <-done:
+	case <-time.After(5 * time.Second):
+		if h.trap.CompareAndSwap(t, nil) {
+			return false
+		}
+		<-done
+	}
+	return true
+}
+
+func cutPower(a *act) {
+	seed, keep := a.Uint64(), pick(a.dice, 0, 0, 0.5, 0.9)
+	crash(a, func(h *host) { h.cutPower(seed, keep) })
+}
+
+// restart is SIGTERM. Other faults may keep the drain from finishing.
+func restart(a *act) {
+	h := a.hosts[0]
+	p := h.running()
+	if p == nil {
+		return
+	}
+	defer h.allow(0, datadir.ExitDrainFailed)()
+	release := h.hold(p.stop)
+	select {
+	case <-p.life.Done():
+		a.confirm("it has stopped")
+	case <-time.After(time.Minute):
+		a.violation(h.name, "it still runs a minute after SIGTERM")
+	}
+	a.lasting(release)
+}
+
+func (a *act) others(h *host) []*host {
+	return slices.DeleteFunc(slices.Clone(a.run.hosts), func(other *host) bool { return other == h })
+}
+
+// partition cuts the target off, alone or with a companion. Sometimes one node stays connected to both sides.
+// Clients and destinations reach all nodes.
+func partition(a *act) {
+	near, far := a.hosts, a.others(a.hosts[0])
+	a.Shuffle(len(far), func(i, j int) { far[i], far[j] = far[j], far[i] })
+	if len(far) > 2 && a.oneIn(2) {
+		near, far = []*host{near[0], far[0]}, far[1:]
+	}
+	if len(far) > 1 && a.oneIn(4) {
+		far = far[1:]
+	}
+	var heals []func()
+	for _, x := range near {
+		for _, y := range far {
+			heals = append(heals, a.net.Cut(x.ip, y.ip), a.net.Cut(y.ip, x.ip))
+		}
+	}
+	a.confirm("%d nodes from %d", len(near), len(far))
+	a.lasting(heals...)
+}
+
+func partitionOneWay(a *act) {
+	var heals []func()
+	deaf := a.oneIn(2)
+	for _, other := range a.others(a.hosts[0]) {
+		from, to := a.hosts[0].ip, other.ip
+		if deaf {
+			from, to = to, from
+		}
+		heals = append(heals, a.net.Cut(from, to))
+	}
+	a.confirm("it cannot %s", flags("receive", deaf, "send", !deaf))
+	a.lasting(heals...)
+}
+
+func delay(a *act) {
+	var ends []func()
+	h, most := a.hosts[0], pick[time.Duration](a.dice, 20, 100, 300, 1000)*time.Millisecond
+	for _, other := range a.others(h) {
+		ends = append(ends, a.net.Delay(h.ip, other.ip, most), a.net.Delay(other.ip, h.ip, most))
+	}
+	a.confirm("up to %v", most)
+	a.lasting(ends...)
+}
+
+// reset breaks the target's connections to peers and clients, again and again.
+func reset(a *act) {
+	h, others, broken := a.hosts[0], []netip.Addr{clientIP}, 0
+	for _, other := range a.others(h) {
+		others = append(others, other.ip)
+	}
+	for end := time.Now().Add(a.For); time.Now().Before(end); time.Sleep(a.upTo(time.Second)) {
+		broken += a.net.Reset(h.ip, pick(a.dice, others...))
+	}
+	if broken > 0 {
+		a.confirm("%d connections", broken)
+	}
+}
+
+func slowDisk(a *act) {
+	h, most := a.hosts[0], pick[time.Duration](a.dice, 50, 300, 2000)*time.Millisecond
+	h.slow.Add(int64(most))
+	a.confirm("up to %v", most)
+	a.lasting(func() { h.slow.Add(-int64(most)) })
+}
+
+func failDisk(a *act) {
+	h := a.hosts[0]
+	defer h.allow(datadir.ExitDisk)()
+	h.failing.Add(1)
+	a.confirm("every fsync fails")
+	a.lasting(func() { h.failing.Add(-1) })
+	time.Sleep(time.Second) // for the exit after the last failure
+}
+
+// fillDisk lets another program take the free space.
+func fillDisk(a *act) {
+	h, left := a.hosts[0], pick[int64](a.dice, 0, 100<<10, 1500<<10)
+	defer h.allow(datadir.ExitDisk)()
+	var taken int64
+	h.locked(func() {
+		h.disk.SetCapacity(h.capacity)
+		free, _ := h.disk.FreeBytes("/")
+		taken = max(min(free-left, h.capacity-1), 0)
+		h.capacity -= taken
+		h.disk.SetCapacity(h.capacity)
+	})
+	a.confirm("%d bytes are left", left)
+	a.lasting(func() {
+		h.locked(func() {
+			h.capacity += taken
+			h.disk.SetCapacity(h.capacity)
+		})
+	})
+	time.Sleep(time.Second)
+}
+
+// stepClocks sets wall clocks wrong, and right again.
+func stepClocks(a *act) {
+	by := pick(a.dice, 20*time.Second, 10*time.Minute, 5*time.Hour) * pick[time.Duration](a.dice, 1, -1)
+	add := func(d time.Duration) {
+		for _, h := range a.hosts {
+			h.wallOffset.Add(int64(d))
+		}
+	}
+	add(by)
+	a.confirm("by %v", by)
+	a.lasting(func() { add(-by) })
+}

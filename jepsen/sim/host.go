@@ -1,0 +1,206 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"penstock/cluster/clock"
+	"penstock/internal/spec"
+	"penstock/internal/testkit/simnet"
+	"penstock/internal/vfs/errfs"
+	"penstock/internal/vfs/memfs"
+	"penstock/jepsen/history"
+	"penstock/node"
+	"penstock/node/config"
+	"penstock/node/storage"
+)
+
+// The directories of a machine. They share one volume, but a lost disk takes only dataDir.
+const (
+	dataDir   = "/data"
+	deadDir   = "/dead-letters"
+	filesDir  = "/files"
+	diskBytes = 1 << 30
+	// maxOpen is dead_letter.max_open. Only the flood comes near it.
+	maxOpen = 12000
+)
+
+// host is one machine, with a supervisor that starts its node again a second after each exit.
+//
+// Goroutines cannot be killed. So a crash cuts the process off from the network, and hands a copy of its disk to the
+// next one. The old process is told to stop, and nothing that it does from then on has an effect.
+type host struct {
+	run  *run
+	name string
+	ip   netip.Addr
+
+	wallOffset atomic.Int64
+	diskFaults
+
+	mu       sync.Mutex // no holder waits
+	id       string     // of the node; it changes with a new disk
+	disk     *memfs.FS
+	capacity int64
+	process  *process // nil while the node is down
+	holds    int      // faults that keep it down
+	booted   time.Time
+	allowed  map[int]int // exit codes that faults explain
+}
+
+// process is one run of a node.
+type process struct {
+	host    *host
+	network *simnet.Process
+	stop    context.CancelFunc // SIGTERM
+	hurry   chan struct{}
+	life    context.Context // ends with the process
+	end     context.CancelFunc
+}
+
+func newHost(r *run, i int) *host {
+	name := fmt.Sprint("n", i+1)
+	return &host{run: r, name: name, id: name, ip: nodeIP(i), disk: memfs.New(), capacity: diskBytes, booted: time.Now(), allowed: map[int]int{}}
+}
+
+// nodeIP is on loopback, from where a node without tokens takes an operator's requests.
+func nodeIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, byte(11 + i)}) }
+
+func (h *host) config() config.Config {
+	p, c := h.run.plan, config.Default()
+	c.Node.ID, c.Node.DataDir = h.id, dataDir
+	c.Node.HTTP, c.Node.Raft, c.Node.Gossip = h.ip.String()+":7070", h.ip.String()+":7071", h.ip.String()+":7072"
+	c.WAL.SegmentBytes, c.WAL.MaxBytes, c.WAL.Scrub, c.Cluster.SnapshotBytes = 1<<20, 512<<20, spec.Duration(20*time.Second), 2<<20
+	c.DeadLetter.Directory, c.DeadLetter.MaxBytes, c.DeadLetter.MaxOpen, c.DeadLetter.Scan = deadDir+"/"+h.id, 256<<20, maxOpen, spec.Duration(p.Scan)
+	if p.Tight {
+		c.WAL.MaxBytes = 12 << 20
+	}
+	switch {
+	case p.Bucket:
+		c.WAL.Storage, c.WAL.S3.Bucket = config.StorageS3, "sim"
+	case p.Nodes == 1:
+		c.WAL.Storage = config.StorageDisk
+	default:
+		for i := range p.Nodes {
+			c.Cluster.Seeds = append(c.Cluster.Seeds, nodeIP(i).String()+":7072")
+		}
+	}
+	return c
+}
+
+func (h *host) clock() clock.Source {
+	booted := h.booted
+	return clock.Source{
+		Wall:      func() time.Time { return time.Now().Add(time.Duration(h.wallOffset.Load())) },
+		SinceBoot: func() time.Duration { return time.Since(booted) }, Boot: fmt.Sprint(h.name, booted.UnixNano()),
+	}
+}
+
+// start does nothing if the node runs, or a fault keeps it down.
+func (h *host) start() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.process != nil || h.holds > 0 {
+		return
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	p := &process{host: h, network: h.run.net.Start(h.ip), stop: stop, hurry: make(chan struct{})}
+	p.life, p.end = context.WithCancel(context.Background())
+	h.process = p
+	h.disk.SetCapacity(h.capacity)
+	cfg, opts := h.config(), node.Options{
+		Logger: h.run.logs.of(h.name, p.life), Stdout: io.Discard, Hurry: p.hurry, GossipKeys: [][]byte{make([]byte, 32)}, Fatal: p.exit,
+		Host:    storage.Host{FS: errfs.Wrap(h.disk, p.beforeDisk), Clock: h.clock(), Bucket: bucketClient{h.run.bucket, p}},
+		Network: p.network, Plugins: p.startPlugin,
+	}
+	h.run.note(history.Fault{Phase: history.Started, Targets: []string{h.name}, Wall: time.Now().UnixNano()})
+	go func() {
+		err := node.Run(ctx, cfg, opts)
+		p.exit(node.ExitCode(err), err)
+	}()
+}
+
+// exit is called when the node ends by itself.
+func (p *process) exit(code int, err error) {
+	h := p.host
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.process != p {
+		return
+	}
+	h.kill(fmt.Sprintf("exit code %d: %v", code, err))
+	h.run.reach(exitStates[code])
+	if h.allowed[code] == 0 {
+		h.run.violation(h.name, "it ended by itself with exit code %d: %v", code, err)
+	}
+	time.AfterFunc(time.Second, h.start)
+}
+
+// kill is SIGKILL. The caller holds mu.
+func (h *host) kill(why string) {
+	if p := h.process; p != nil {
+		p.network.Kill()
+		h.abandon(p, why)
+		h.disk = h.disk.Fork()
+	}
+}
+
+// cutPower keeps each unsynced sector with the given chance. The caller holds mu.
+func (h *host) cutPower(seed uint64, keep float64) {
+	if p := h.process; p != nil {
+		p.network.PowerOff()
+		h.abandon(p, "power cut")
+	}
+	h.disk, h.booted = h.disk.CrashClone(seed, keep), time.Now()
+}
+
+func (h *host) abandon(p *process, why string) {
+	h.process = nil
+	p.end()
+	time.AfterFunc(time.Nanosecond, func() { // by then its disk is copied, so its drain changes nothing
+		p.stop()
+		close(p.hurry)
+	})
+	h.run.note(history.Fault{Phase: history.Exited, Targets: []string{h.name}, Detail: why})
+}
+
+// hold keeps the node from starting until release, and calls do with mu held.
+func (h *host) hold(do func()) (release func()) {
+	h.locked(func() { h.holds++; do() })
+	return func() {
+		h.locked(func() { h.holds-- })
+		h.start()
+	}
+}
+
+// allow accepts these exit codes until end is called.
+func (h *host) allow(codes ...int) (end func()) {
+	add := func(n int) {
+		for _, code := range codes {
+			h.locked(func() { h.allowed[code] += n })
+		}
+	}
+	add(1)
+	return func() { add(-1) }
+}
+
+func (h *host) locked(f func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f()
+}
+
+// running returns nil while the node is down.
+func (h *host) running() (p *process) {
+	h.locked(func() { p = h.process })
+	return p
+}
+
+func (h *host) nodeID() (id string) {
+	h.locked(func() { id = h.id })
+	return id
+}

@@ -1,0 +1,155 @@
+// Command sim runs whole clusters of real nodes in virtual time, under random faults and workloads, and judges them with
+// the checkers of the fault harness. README.md is its manual.
+//
+// A seed becomes a plan (plan.go, channel.go). A child process plays the plan in one testing/synctest bubble (child.go,
+// run.go), on simulated machines (host.go, disk.go, bucket.go). Its steps are faults (faults.go, members.go,
+// destination.go, upstream.go) and acts of an operator (operator.go, replay.go). The parent collects the results
+// (search.go), and makes a failed plan smaller (shrink.go).
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"time"
+)
+
+// The exit codes are those of the fault harness.
+const (
+	exitBroken = 1
+	exitUsage  = 2
+	exitFail   = 3
+)
+
+func main() {
+	if dir := os.Getenv(childVariable); dir != "" {
+		playChild(dir)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	code := simulate(ctx, os.Args[1:], os.Stdout)
+	stop()
+	os.Exit(code)
+}
+
+type options struct {
+	time, shrink      time.Duration
+	seed, from        uint64
+	runs, workers     int
+	plan, dir         string
+	keepGoing, totals bool
+}
+
+func parse(args []string, out io.Writer) (o options, err error) {
+	f := flag.NewFlagSet("sim", flag.ContinueOnError)
+	f.SetOutput(out)
+	f.DurationVar(&o.time, "for", time.Minute, "start no run after this time")
+	f.Uint64Var(&o.from, "from", rand.Uint64N(1e9)+1, "the first seed of the search")
+	f.Uint64Var(&o.seed, "seed", 0, "play only this seed")
+	f.StringVar(&o.plan, "plan", "", "play only the plan in this `file`")
+	f.IntVar(&o.runs, "runs", 0, "stop after this many runs (default: no limit for a search, 1 for a seed or a plan)")
+	f.IntVar(&o.workers, "workers", runtime.NumCPU(), "runs at a time")
+	f.DurationVar(&o.shrink, "shrink", 3*time.Minute, "time for making a failed plan smaller")
+	f.BoolVar(&o.keepGoing, "keep-going", false, "go on after a failure, and shrink nothing")
+	f.BoolVar(&o.totals, "totals", true, "list steps, checks and rare states at the end")
+	f.StringVar(&o.dir, "dir", filepath.Join(os.TempDir(), "penstock-sim"), "keep failed runs in this `directory`")
+	if err = f.Parse(args); err == nil && (f.NArg() > 0 || o.workers < 1) {
+		err = fmt.Errorf("want only flags, and at least one worker")
+		fmt.Fprintln(out, "sim:", err)
+	}
+	return o, err
+}
+
+// plans returns the supplier of plans that the options ask for.
+func (o options) plans() (next func() (plan, bool), err error) {
+	draw := func(i int) plan { return drawPlan(o.from + uint64(i)) }
+	if o.seed != 0 || o.plan != "" {
+		p := drawPlan(o.seed)
+		if o.plan != "" {
+			if p, err = readPlan(o.plan); err != nil {
+				return nil, err
+			}
+		}
+		draw, o.runs = func(int) plan { return p }, max(o.runs, 1)
+	}
+	i := -1
+	return func() (plan, bool) {
+		i++
+		return draw(i), o.runs == 0 || i < o.runs
+	}, nil
+}
+
+func readPlan(path string) (p plan, err error) {
+	b, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(b, &p)
+	}
+	if err != nil {
+		return p, fmt.Errorf("read the plan %s: %w", path, err)
+	}
+	return p, nil
+}
+
+func simulate(ctx context.Context, args []string, out io.Writer) int {
+	o, err := parse(args, out)
+	if err != nil {
+		return exitUsage
+	}
+	s := &search{out: out, dir: o.dir, workers: o.workers, keepGoing: o.keepGoing}
+	if s.next, err = o.plans(); err == nil {
+		err = os.MkdirAll(o.dir, 0o755)
+	}
+	if o.seed == 0 && o.plan == "" {
+		fmt.Fprintf(out, "seeds from %d on, for %v\n", o.from, o.time)
+	}
+	if err == nil {
+		err = s.run(ctx, time.Now().Add(o.time), progressLine(out, o.time))
+	}
+	if o.totals && len(s.failed) == 0 || o.totals && o.keepGoing {
+		s.totals.print(out)
+	} else {
+		fmt.Fprintln(out, s.totals)
+	}
+	if len(s.failed) > 0 && !o.keepGoing {
+		explain(ctx, out, o, s.failed[0])
+	}
+	switch {
+	case len(s.failed) > 0:
+		return exitFail
+	case err != nil:
+		fmt.Fprintln(out, "sim:", err)
+		return exitBroken
+	}
+	return 0
+}
+
+// progressLine prints about twenty lines, and at most one in ten seconds.
+func progressLine(out io.Writer, total time.Duration) func(totals) {
+	began, last := time.Now(), time.Now()
+	return func(t totals) {
+		if time.Since(last) >= min(max(total/20, 10*time.Second), time.Minute) {
+			last = time.Now()
+			fmt.Fprintf(out, "%8v  %v\n", time.Since(began).Round(time.Second), t)
+		}
+	}
+}
+
+// explain shrinks a failure, and says how to see it again.
+func explain(ctx context.Context, out io.Writer, o options, first failure) {
+	fmt.Fprintf(out, "\nshrinking the %d steps of seed %d, for at most %v\n", len(first.plan.Steps), first.plan.Seed, o.shrink)
+	f := shrink(first, time.Now().Add(o.shrink), func(p plan) (failure, bool) {
+		f, err := playInChild(ctx, o.dir, p)
+		return f, err == nil
+	})
+	fmt.Fprintf(out, "\nFAIL: seed %d breaks %q\n\n%v\n", f.plan.Seed, f.Broken, f.plan)
+	for _, why := range f.Why {
+		fmt.Fprintln(out, why)
+	}
+	fmt.Fprintf(out, "\nits timeline and log: %s\nplay it again: bin/sim -plan %s -runs 10\n", f.dir, filepath.Join(f.dir, "plan.json"))
+}

@@ -1,0 +1,202 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/cluster/datadir"
+	"penstock/jepsen/client"
+	"penstock/node/storage"
+	"penstock/node/storage/backup"
+)
+
+// memberFaults take data or a vote from a node, or move the leadership.
+var memberFaults = []kind{
+	{name: "damage", targets: spareNodes, do: damageDisk, serial: true},
+	{name: "lost-disk", targets: spareNodes, do: loseDisk, serial: true},
+	{name: "remove", targets: spareVoters, do: removeMember, serial: true},
+	{name: "demote", targets: spareVoters, do: demoteMember, serial: true},
+	{name: "transfer", targets: peers, do: transfer},
+	{name: "snapshot", targets: oneNode, do: snapshot, harmless: true},
+	{name: "restore", targets: restorable, do: restore, alone: true},
+}
+
+func spareVoters(p plan) []string { return only(p.Nodes > 2, oneNode(p)) }
+func spareNodes(p plan) []string  { return only(p.Nodes > 2 || p.Bucket, oneNode(p)) }
+
+// restorable excludes the channels whose promises a restore cannot keep, and the clients that cannot be held.
+func restorable(p plan) []string {
+	atMostOnce := slices.ContainsFunc(p.Channels, func(c channel) bool { return c.Semantics == "at-most-once" })
+	return only(!p.Bucket && !p.Timed && !p.Tight && !p.Flood && !p.Offsets && !atMostOnce, []string{"all"})
+}
+
+// damageDisk allows an exit for lack of another copy until the end, because the node may find the damage much later.
+func damageDisk(a *act) {
+	h := a.hosts[0]
+	h.allow(datadir.ExitDamage)
+	if a.plan.Bucket {
+		h.allow(datadir.ExitFailed) // the next start reads the log from the bucket again
+	}
+	var what string
+	release := h.hold(func() {
+		h.kill("killed")
+		h.disk = h.disk.Fork()
+		var err error
+		what, err = damage(a.dice, h.disk)
+		must(err)
+	})
+	if what != "" {
+		a.confirm("%s", what)
+	}
+	a.lasting(release)
+	a.until("the cluster heals", a.healthy)
+	time.Sleep(h.config().WAL.Scrub.Duration())
+	a.until("the cluster heals", a.healthy)
+}
+
+// loseDisk first starts the node under its old id, which the others must refuse.
+func loseDisk(a *act) {
+	h := a.hosts[0]
+	if !a.until("the cluster is healthy before", a.healthy) {
+		return
+	}
+	defer h.allow(datadir.ExitForeign)()
+	a.lasting(h.hold(func() { h.kill("lost its disk"); h.wipe() }))
+	a.confirm("the data directory is empty")
+	if a.plan.Bucket {
+		return
+	}
+	old := h.nodeID()
+	for end := time.Now().Add(a.upTo(8 * time.Second)); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
+		if c := a.clientOf(h); c.Ready(a.ctx) {
+			a.violation(h.name, "it is ready under its old id, on an empty disk")
+		}
+	}
+	h.hold(func() { h.kill("renamed"); h.wipe(); h.id = fmt.Sprint(h.name, "r", a.id) })()
+	_ = a.join(h) && a.remove(old) && a.until("the cluster heals", a.healthy)
+}
+
+func removeMember(a *act) {
+	h := a.hosts[0]
+	defer h.allow(datadir.ExitRemoved)()
+	if a.until("the cluster is healthy before", a.healthy) && a.remove(h.nodeID()) {
+		a.confirm("%s is no member", h.nodeID())
+		a.lasting()
+		_ = a.join(h) && a.until("the cluster heals", a.healthy)
+		time.Sleep(time.Minute) // a drain that began before the join still ends with an exit
+	}
+}
+
+func demoteMember(a *act) {
+	h := a.hosts[0]
+	demoted := a.until("the cluster is healthy before", a.healthy) && a.changeMember(h.nodeID(), "nonvoter", func(ctx context.Context, _ string) error {
+		return a.post(ctx, "/v1/cluster/members/"+h.nodeID()+"/demote", apitype.DemoteRequest{Force: true, Reason: a.reason()}, nil)
+	})
+	if demoted {
+		a.confirm("%s has no vote", h.nodeID())
+		a.lasting()
+		_ = a.join(h) && a.until("the cluster heals", a.healthy)
+	}
+}
+
+func (a *act) join(h *host) bool {
+	return a.changeMember(h.nodeID(), "voter", func(ctx context.Context, now string) error {
+		next := map[string]string{"": "nonvoter", "nonvoter": "voter"}[now]
+		return a.post(ctx, "/v1/cluster/members", apitype.MemberRequest{ID: h.nodeID(), Suffrage: next}, nil)
+	})
+}
+
+func (a *act) remove(id string) bool {
+	return a.changeMember(id, "", func(ctx context.Context, _ string) error {
+		return errorOf(a.anyClient().Do(ctx, http.MethodDelete, "/v1/cluster/members/"+id, url.Values{"force": {"1"}, "reason": {a.reason()}}, "", nil))
+	})
+}
+
+// changeMember calls change until a leader that holds its lease gives the node the wanted suffrage. "" is no member.
+func (a *act) changeMember(id, want string, change func(ctx context.Context, now string) error) bool {
+	return a.until(fmt.Sprintf("%s becomes %q", id, want), func(ctx context.Context) error {
+		status, err := a.leaderStatus(ctx)
+		if err != nil {
+			return err
+		}
+		now := ""
+		if i := slices.IndexFunc(status.Members, func(m apitype.Member) bool { return m.ID == id }); i >= 0 {
+			now = status.Members[i].Suffrage
+		}
+		if now == want && status.CommitIndex == status.LastIndex {
+			return nil
+		}
+		if now == want {
+			return errors.New("the change may not be committed yet")
+		}
+		return errors.Join(fmt.Errorf("it is %q", now), change(ctx, now))
+	})
+}
+
+func transfer(a *act) {
+	if a.post(a.ctx, "/v1/cluster/transfer", apitype.TransferRequest{To: a.hosts[0].nodeID()}, nil) == nil {
+		a.confirm("it leads")
+	}
+}
+
+func snapshot(a *act) {
+	if a.clientOf(a.hosts[0]).Do(a.ctx, http.MethodPost, "/v1/cluster/snapshot", nil, "", nil).Outcome == client.Done {
+		a.confirm("taken")
+	}
+}
+
+// restore loses all disks right after a backup, and builds a new cluster from it. The writers wait meanwhile, because
+// a restore loses the events behind its backup by design. Deliveries go on.
+func restore(a *act) {
+	if a.restored.Swap(true) || !a.until("the cluster is healthy before", a.healthy) {
+		return
+	}
+	a.env.Held.Store(true)
+	defer a.env.Held.Store(false)
+	time.Sleep(15 * time.Second) // for the requests in flight
+	if !a.until("the sources are read", a.sourcesRead) {
+		return
+	}
+	a.stopObserving() // the new cluster uses the same indexes and terms for other entries
+	defer a.observe()
+	var file client.Answer
+	if !a.until("a backup is taken", func(ctx context.Context) error {
+		file = a.anyClient().Do(ctx, http.MethodPost, "/v1/cluster/backup", url.Values{"reason": {a.reason()}}, "", nil)
+		return errorOf(file)
+	}) {
+		return
+	}
+	var releases []func()
+	for _, h := range a.hosts {
+		releases = append(releases, h.hold(func() { h.kill("lost its disk"); h.wipe() }))
+	}
+	a.destinations.forgetMarks()
+	if err := a.hosts[0].restore(file.Body); err != nil {
+		a.violation(a.hosts[0].name, "restore: %v", err)
+	}
+	a.confirm("from a backup of %d bytes", len(file.Body))
+	releases[0]()
+	time.Sleep(2 * time.Second)
+	for i, h := range a.hosts[1:] {
+		releases[i+1]()
+		a.join(h)
+	}
+	a.until("the cluster heals", a.healthy)
+}
+
+// restore needs an empty dead-letter volume. The old one stays for the checkers. The node must be down.
+func (h *host) restore(file []byte) error {
+	must(h.disk.Rename(deadDir, deadDir+"-before"))
+	must(h.disk.SyncDir("/"))
+	fatal := func(_ int, err error) { must(err) }
+	_, err := storage.Restore(h.config(), storage.Host{FS: h.disk, Clock: h.clock()}, bytes.NewReader(file),
+		backup.RestoreOptions{NoPause: true, Actor: "sim", Reason: "all disks are lost"}, h.run.logs.of(h.name, context.Background()), fatal)
+	return err
+}

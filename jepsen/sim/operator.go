@@ -1,0 +1,233 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/jepsen/check"
+	"penstock/jepsen/client"
+	"penstock/jepsen/history"
+)
+
+// operatorActs change specs and send events again, whatever faults act meanwhile.
+var operatorActs = []kind{
+	{name: "select", targets: anyEmitter, do: reselect},
+	{name: "replace-emitter", targets: anyEmitter, do: replaceEmitter},
+	{name: "pause", targets: anyEmitter, do: pause},
+	{name: "replay", targets: replayable, do: replayByID, harmless: true},
+	{name: "discard", targets: replayable, do: discard, harmless: true},
+	{name: "job-letters", targets: replayable, do: replayLetters, harmless: true},
+	{name: "job-delivered", targets: replayable, do: replayDelivered, harmless: true},
+}
+
+func anyEmitter(p plan) []string { return p.emitters(func(channel, emitter) bool { return true }) }
+
+func replayable(p plan) []string {
+	return p.emitters(func(c channel, e emitter) bool { return e.Kind != "file" && c.Semantics != "at-most-once" })
+}
+
+// operator remembers what it has asked of the cluster.
+type operator struct {
+	mu        sync.Mutex
+	specs     map[string]channel            // as last applied
+	contracts map[string]*check.EmitterInfo // by emitter
+	acts      []*history.Act
+	busy      map[string]bool
+}
+
+func newOperator(p plan) *operator {
+	o := &operator{specs: map[string]channel{}, contracts: map[string]*check.EmitterInfo{}, busy: map[string]bool{}}
+	for _, c := range p.Channels {
+		o.specs[c.Name] = c
+		for _, e := range c.Emitters {
+			info := c.contract(p, e)
+			info.Selections = []check.Selection{e.from(0)}
+			o.contracts[e.Name] = &info
+		}
+	}
+	return o
+}
+
+func (s selection) from(t int64) check.Selection {
+	return check.Selection{From: t, Until: math.MaxInt64, Types: s.Types, Tenants: s.Tenants, None: s.Draining}
+}
+
+// begin returns false if an act with this name is running. An operator would not start a second one.
+func (o *operator) begin(name string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	was := o.busy[name]
+	o.busy[name] = true
+	return !was
+}
+
+func (o *operator) end(name string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	delete(o.busy, name)
+}
+
+// channel returns the present spec of the target's channel, and the target's place in it.
+func (a *act) channel() (channel, int) {
+	a.operator.mu.Lock()
+	defer a.operator.mu.Unlock()
+	c := a.specs[a.contracts[a.Target].Channel]
+	c.Emitters = slices.Clone(c.Emitters)
+	return c, slices.IndexFunc(c.Emitters, func(e emitter) bool { return e.Name == a.Target })
+}
+
+// record starts an act with an unknown outcome. Only this step changes it, and the checkers read it after all steps.
+func (a *act) record(kind history.ActKind) *history.Act {
+	c, _ := a.channel()
+	record := &history.Act{Kind: kind, From: a.clock.Now(), To: math.MaxInt64, Channel: c.Name, Emitter: a.Target}
+	a.operator.mu.Lock()
+	defer a.operator.mu.Unlock()
+	a.acts = append(a.acts, record)
+	return record
+}
+
+func (a *act) reason() string { return fmt.Sprint("step ", a.id) }
+
+// errUnknown marks a request that may still take effect.
+var errUnknown = errors.New("unknown outcome")
+
+func errorOf(a client.Answer) error {
+	switch a.Outcome {
+	case client.Done:
+		return nil
+	case client.Unknown:
+		return fmt.Errorf("%w: %s", errUnknown, a.Error())
+	}
+	return errors.New(a.Error())
+}
+
+// post sends one request to any node. answer may be nil.
+func (r *run) post(ctx context.Context, path string, request, answer any) error {
+	body, err := json.Marshal(request)
+	must(err)
+	a := r.anyClient().Do(ctx, http.MethodPost, path, nil, "application/json", body)
+	if a.Outcome != client.Done || answer == nil {
+		return errorOf(a)
+	}
+	return json.Unmarshal(a.Body, answer)
+}
+
+func reselect(a *act) {
+	a.changeSpec(func(c *channel, i int) { c.Emitters[i].selection = drawSelection(a.dice) })
+}
+
+// replaceEmitter drains an emitter, and adds its successor in the same change.
+func replaceEmitter(a *act) {
+	a.changeSpec(func(c *channel, i int) {
+		c.Emitters[i].Draining = true
+		c.Emitters = append(c.Emitters, c.drawEmitter(a.dice, fmt.Sprint(a.Target, "-then", a.id)))
+	})
+}
+
+// changeSpec uses If-Match, so that a request which timed out cannot undo a later change.
+func (a *act) changeSpec(change func(c *channel, target int)) {
+	c, _ := a.channel()
+	if !a.begin("spec " + c.Name) {
+		return
+	}
+	defer a.end("spec " + c.Name)
+	c, i := a.channel()
+	if c.Emitters[i].Draining {
+		return
+	}
+	change(&c, i)
+	record, applied := a.record(history.Spec), apitype.Applied{}
+	if !a.until("the spec is applied", func(ctx context.Context) error {
+		node, path := a.anyClient(), "/v1/channels/"+c.Name
+		answer := node.Do(ctx, http.MethodGet, path, nil, "", nil)
+		if answer.Outcome == client.Done {
+			header := http.Header{"If-Match": {answer.Header.Get("ETag")}, "Content-Type": {"application/json"}}
+			answer = node.DoWith(ctx, http.MethodPut, path, url.Values{"reason": {a.reason()}}, header, c.spec(a.plan))
+		}
+		if answer.Outcome != client.Done {
+			return errorOf(answer)
+		}
+		return json.Unmarshal(answer.Body, &applied)
+	}) {
+		return
+	}
+	if record.To = a.clock.Now(); applied.Changed {
+		record.Reason = a.reason()
+	}
+	a.noteSpec(c, *record)
+	a.confirm("%+v", c.Emitters[i].selection)
+}
+
+// noteSpec tells the checkers the new selection of the act's emitter, and the contract of an emitter that it has added.
+func (a *act) noteSpec(c channel, change history.Act) {
+	a.operator.mu.Lock()
+	defer a.operator.mu.Unlock()
+	a.specs[c.Name] = c
+	for _, e := range c.Emitters {
+		info := a.contracts[e.Name]
+		if info == nil {
+			info = new(c.contract(a.plan, e))
+			info.Selections, info.Passing = []check.Selection{{None: true}}, true
+			a.contracts[e.Name] = info
+		} else if e.Name != a.Target {
+			continue
+		}
+		info.Selections[len(info.Selections)-1].Until = change.To
+		info.Selections, info.Passing = append(info.Selections, e.from(change.From)), info.Passing || e.Draining
+	}
+}
+
+// pause does not touch an emitter again after an unknown outcome, because that request may still take effect.
+func pause(a *act) {
+	c, _ := a.channel()
+	if !a.begin("pause " + a.Target) {
+		return
+	}
+	sure := true
+	set := func(verb string) bool {
+		return a.until("the emitter can "+verb, func(ctx context.Context) error {
+			err := a.post(ctx, "/v1/emitters/"+c.Name+"/"+a.Target+"/"+verb, apitype.ReasonRequest{Reason: a.reason()}, nil)
+			sure = sure && !errors.Is(err, errUnknown)
+			if now, i := a.channel(); now.Emitters[i].Draining && err != nil && a.isRemoved(ctx, c.Name) {
+				sure = false
+				return nil
+			}
+			return err
+		})
+	}
+	record := a.record(history.Pause)
+	if set("pause") && sure {
+		record.To, record.Reason = a.clock.Now(), a.reason()
+		a.confirm("paused")
+	}
+	a.lasting()
+	record.Until = a.clock.Now()
+	if set("resume") && sure {
+		a.end("pause " + a.Target)
+	}
+}
+
+func (a *act) isRemoved(ctx context.Context, channel string) bool {
+	var l apitype.Ledger
+	err := a.anyClient().GetJSON(ctx, "/v1/channels/"+channel+"/ledger", nil, &l)
+	return err == nil && slices.ContainsFunc(l.Emitters, func(row apitype.LedgerRow) bool { return row.Emitter == a.Target && row.Removed })
+}
+
+// resumeAll undoes pauses that took effect late.
+func (r *run) resumeAll(ctx context.Context, l apitype.Ledger) {
+	for _, row := range l.Emitters {
+		if row.Paused && !row.Removed {
+			_ = r.post(ctx, "/v1/emitters/"+l.Channel+"/"+row.Emitter+"/resume", apitype.ReasonRequest{Reason: "the end"}, nil) // the caller polls
+			time.Sleep(time.Second)
+		}
+	}
+}

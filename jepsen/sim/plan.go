@@ -1,0 +1,149 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"penstock/jepsen/workload"
+)
+
+// plan is all that a seed decides before the run. It is stored as JSON, and shrinking removes parts of it.
+type plan struct {
+	Seed   uint64
+	Nodes  int
+	Bucket bool          // a holder and a standby, instead of a cluster
+	Time   time.Duration // for which the writers write
+
+	Fsync time.Duration // the longest fsync of a healthy disk
+	Scan  time.Duration // between scheduled replays
+	Keep  bool          // delivered events stay readable; otherwise the log is cut behind snapshots
+	Tight bool          // the log is small enough to fill up
+
+	// These add the fault harness's channels for source offsets and for windows, and a channel that is flooded with poison.
+	Offsets, Timed, Flood bool
+
+	Channels []channel
+	Steps    []step
+}
+
+// step is one fault, or one act of an operator.
+type step struct {
+	At, For time.Duration
+	Kind    string
+	Target  string // a node, "leader", "owner", "all", an emitter or a channel
+	// Seed decides the details, so that they stay the same when other steps are removed.
+	Seed uint64
+}
+
+func (s step) String() string {
+	return fmt.Sprintf("%6.1fs  %s %s for %.1fs", s.At.Seconds(), s.Kind, s.Target, s.For.Seconds())
+}
+
+// dice draws the choices of a plan or a step. It is not safe for concurrent use.
+type dice struct{ *rand.Rand }
+
+func newDice(seed uint64) dice { return dice{rand.New(rand.NewPCG(seed, 1))} }
+
+func (d dice) oneIn(n int) bool { return d.IntN(n) == 0 }
+
+func (d dice) upTo(most time.Duration) time.Duration { return time.Duration(d.Int64N(int64(most) + 1)) }
+
+func pick[T any](d dice, from ...T) T { return from[d.IntN(len(from))] }
+
+// some keeps each item with a chance of one in n.
+func some[T any](d dice, n int, from ...T) []T {
+	return slices.DeleteFunc(slices.Clone(from), func(T) bool { return !d.oneIn(n) })
+}
+
+// drawPlan switches a random subset of features and faults on. With all of them on, they hide each other.
+func drawPlan(seed uint64) plan {
+	d := newDice(seed)
+	p := plan{
+		Seed: seed, Nodes: pick(d, 1, 2, 3, 3, 3, 3, 3, 3, 4, 5), Time: pick[time.Duration](d, 40, 60, 90, 120, 180) * time.Second,
+		Fsync: pick[time.Duration](d, 0, 1, 1, 5, 20) * time.Millisecond, Scan: pick[time.Duration](d, 5, 20, 60) * time.Second,
+		Keep: d.oneIn(2), Tight: d.oneIn(8), Offsets: d.oneIn(12), Timed: d.oneIn(8), Flood: d.oneIn(8),
+	}
+	if p.Bucket = d.oneIn(8); p.Bucket {
+		p.Nodes = 2
+	}
+	if p.Tight {
+		p.Offsets, p.Timed, p.Flood = false, false, false // their checks expect room
+	}
+	for i := range pick(d, 1, 1, 2, 2, 3) {
+		p.Channels = append(p.Channels, drawChannel(d, string(rune('a'+i))))
+	}
+	p.drawSteps(d)
+	return p
+}
+
+func (p *plan) drawSteps(d dice) {
+	var chosen []kind
+	for _, family := range [][]kind{machineFaults, memberFaults, destinationFaults, operatorActs} {
+		if !d.oneIn(4) {
+			chosen = append(chosen, some(d, pick(d, 2, 3, 5), family...)...)
+		}
+	}
+	if p.Timed && d.oneIn(2) {
+		chosen = append(chosen, clockFault)
+	}
+	chosen = slices.DeleteFunc(chosen, func(k kind) bool { return len(k.targets(*p)) == 0 })
+	if slices.ContainsFunc(chosen, func(k kind) bool { return k.name == clockFault.name }) {
+		// After a power cut only wall clocks tell how long it lasted, so wrong ones may move the cluster's time.
+		chosen = slices.DeleteFunc(chosen, func(k kind) bool { return k.name == "power" })
+	}
+	gap := pick[time.Duration](d, 2, 5, 5, 15, 40) * time.Second
+	for at := d.upTo(2 * gap); at < p.Time && len(chosen) > 0; at += d.upTo(2 * gap) {
+		k := pick(d, chosen...)
+		lasts := d.upTo(pick(d, time.Second, 5*time.Second, 20*time.Second))
+		p.Steps = append(p.Steps, step{At: at, For: lasts, Kind: k.name, Target: pick(d, k.targets(*p)...), Seed: d.Uint64()})
+	}
+}
+
+// judged returns the channels whose events the checkers follow.
+func (p plan) judged() (names []string) {
+	for _, c := range p.Channels {
+		names = append(names, c.Name)
+	}
+	if p.Offsets {
+		names = append(names, workload.Offsets)
+	}
+	return names
+}
+
+// emitters returns the names of the emitters that fit.
+func (p plan) emitters(fits func(channel, emitter) bool) (names []string) {
+	for _, c := range p.Channels {
+		for _, e := range c.Emitters {
+			if fits(c, e) {
+				names = append(names, e.Name)
+			}
+		}
+	}
+	return names
+}
+
+func (p plan) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%d nodes for %v, fsync up to %v, scan %v%s\n", p.Nodes, p.Time, p.Fsync, p.Scan,
+		flags(", bucket", p.Bucket, ", keep", p.Keep, ", tight", p.Tight, ", offsets", p.Offsets, ", timed", p.Timed, ", flood", p.Flood))
+	for _, c := range p.Channels {
+		b.WriteString(c.String())
+	}
+	for _, s := range p.Steps {
+		fmt.Fprintln(&b, s)
+	}
+	return b.String() + flags("no steps\n", len(p.Steps) == 0)
+}
+
+// flags takes pairs of a text and a bool, and joins the texts whose bool is true.
+func flags(pairs ...any) (text string) {
+	for pair := range slices.Chunk(pairs, 2) {
+		if pair[1].(bool) {
+			text += pair[0].(string)
+		}
+	}
+	return text
+}

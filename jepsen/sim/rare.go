@@ -1,0 +1,117 @@
+package main
+
+import (
+	"maps"
+	"slices"
+
+	"penstock/cluster/datadir"
+	"penstock/jepsen/check"
+	"penstock/jepsen/client"
+	"penstock/jepsen/history"
+)
+
+// A rare state is one that tests seldom reach, and in which bugs therefore last. The totals say how many runs reached
+// each. A state that no seed reaches is a gap in the workload, or a log line that has changed.
+
+// The states that steps and clients notice themselves.
+const (
+	ownerChangedDuringJob = "an emitter changed its owner during a job"
+	floodRefused          = "a channel had its share of the dead letters"
+	installedWithCarried  = "a node installed a snapshot after events were carried"
+)
+
+const eventsCarried = "the leader carried old events forward"
+
+// loggedStates maps a part of a node's log line to its state.
+var loggedStates = map[string]string{
+	"torn write cut off":                          "a node cut off a torn write",
+	"damaged entries repaired":                    "a node repaired its log from the others",
+	"this node is no longer in doubt":             "a node was in doubt, and caught up",
+	"the checkpoint is damaged":                   "a node rebuilt a damaged checkpoint",
+	installLine:                                   "a node installed a snapshot",
+	"carrying old events forward":                 eventsCarried,
+	"deleting events before retention.keep":       "a full log gave up delivered events",
+	"disk nearly full: reserve released":          "a full disk released its reserve",
+	"the cluster's time was read from the voters": "a leader asked the voters for the time",
+	"dead letters rebuilt in the volume":          "a new owner rebuilt dead letters from the log",
+	"cannot write dead letters; emitter is held":  "an emitter was held for lack of room",
+	"lease lost; emitter paused":                  "an owner lost its lease",
+	"dead letter closed as filtered":              "a replay closed poison as filtered",
+	"source stopped at a gap":                     "a source stopped at a gap",
+	"this node was removed":                       "a removed node drained",
+}
+
+const installLine = "a snapshot was installed"
+
+var exitStates = map[int]string{
+	datadir.ExitFenced:  "a former holder of the bucket was fenced",
+	datadir.ExitDisk:    "a node exited after a disk fault",
+	datadir.ExitForeign: "a wiped node was refused",
+}
+
+// answerStates maps "ACT of STATE: STATUS" in an operator's answer to its state.
+var answerStates = map[string]string{
+	"replay of poison: delivered":  "an operator replayed poison",
+	"replay of parked: failed":     "an operator replayed a parked event in vain",
+	"discard of parked: discarded": "an operator discarded a parked event",
+}
+
+// evidentStates are found in the evidence of a run.
+var evidentStates = map[string]func(check.Input) bool{
+	"a write with an unknown outcome had been committed": committedUnknown,
+	"a standby took over the bucket":                     func(in check.Input) bool { return in.Expect.Bucket && len(in.Logs["bucket"].Holders) > 1 },
+	"an at-most-once emitter lost an event":              inLedger(func(row client.LedgerRow) bool { return row.Lost > 0 }),
+	"a drained emitter was removed":                      inLedger(func(row client.LedgerRow) bool { return row.Removed }),
+	"a job gave up on events": func(in check.Input) bool {
+		return slices.ContainsFunc(in.Acts, func(a history.Act) bool { return a.Job != nil && a.Job.Failed > 0 })
+	},
+	"a restored cluster delivered": func(in check.Input) bool {
+		return slices.ContainsFunc(in.Faults, func(f history.Fault) bool { return f.Kind == "restore" && f.Phase == history.Confirmed })
+	},
+}
+
+func rareStates() []string {
+	all := []string{ownerChangedDuringJob, floodRefused, installedWithCarried}
+	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(loggedStates)), maps.Values(exitStates))
+	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(answerStates)), maps.Keys(evidentStates))
+	slices.Sort(all)
+	return all
+}
+
+func statesIn(in check.Input) (reached []string) {
+	for state, shows := range evidentStates {
+		if shows(in) {
+			reached = append(reached, state)
+		}
+	}
+	return reached
+}
+
+// committedUnknown looks for a duplicate in the answer to a write whose previous try had no known outcome.
+func committedUnknown(in check.Input) bool {
+	unknown := map[string]bool{} // by client
+	for _, op := range in.Ops {
+		if op.F != history.Write || op.Type == history.Invoke || op.Type == history.Fail {
+			continue
+		}
+		if unknown[op.Client] && len(op.Acks) > 0 && op.Acks[0].DuplicateOf != "" {
+			return true
+		}
+		unknown[op.Client] = op.Type == history.Info
+	}
+	return false
+}
+
+// inLedger returns a test for any row of the final ledgers.
+func inLedger(fits func(client.LedgerRow) bool) func(check.Input) bool {
+	return func(in check.Input) bool {
+		for _, byChannel := range in.Final.Ledgers {
+			for _, l := range byChannel {
+				if slices.ContainsFunc(l.Emitters, fits) {
+					return true
+				}
+			}
+		}
+		return false
+	}
+}

@@ -1,0 +1,171 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/jepsen/client"
+	"penstock/jepsen/history"
+)
+
+// letters lists the target's dead letters in one state. It returns none if the cluster does not answer.
+func (a *act) letters(state string) []client.DeadLetter {
+	c, _ := a.channel()
+	list, _ := a.anyClient().AllDeadLetters(a.ctx, url.Values{"channel": {c.Name}, "emitter": {a.Target}, "state": {state}})
+	return list
+}
+
+// someLetters returns the ids of up to 50 dead letters, and the number of their events.
+func (a *act) someLetters() (ids []string, events int, state string) {
+	states := []string{"dead", "poison", "parked", "retrying"}
+	a.Shuffle(len(states), func(i, j int) { states[i], states[j] = states[j], states[i] })
+	for _, state = range states {
+		list := some(a.dice, pick(a.dice, 1, 3), a.letters(state)...)
+		for _, d := range list[:min(len(list), 50)] {
+			ids, events = append(ids, d.ID), events+max(d.Events, 1)
+		}
+		if ids != nil {
+			break
+		}
+	}
+	return ids, events, state
+}
+
+// receiver is the target itself in three of four cases.
+func (a *act) receiver() (name, to string) {
+	c, _ := a.channel()
+	if e := pick(a.dice, c.Emitters...); a.oneIn(2) && e.Kind != "file" && e.Name != a.Target {
+		return e.Name, e.Name
+	}
+	return a.Target, ""
+}
+
+// settle notes the end of a request about dead letters.
+func (a *act) settle(record *history.Act, result apitype.ActResult, err error, state string) {
+	if !errors.Is(err, errUnknown) && result.Counts["unknown"] == 0 {
+		record.To = a.clock.Now()
+	}
+	if err != nil {
+		return
+	}
+	if result.Intent != "" {
+		record.Reason = a.reason()
+	}
+	for status := range result.Counts {
+		a.reach(answerStates[fmt.Sprintf("%s of %s: %s", record.Kind, state, status)])
+	}
+	a.confirm("%s: %v", state, result.Counts)
+}
+
+func replayByID(a *act) {
+	ids, _, state := a.someLetters()
+	if ids == nil {
+		return
+	}
+	record, request := a.record(history.Replay), apitype.ActRequest{IDs: ids, Reason: a.reason(), Force: !a.oneIn(4)}
+	record.Receiver, request.To = a.receiver()
+	request.Copy = request.To != "" && a.oneIn(2)
+	record.Force, record.Closes = request.Force, request.To != "" && !request.Copy
+	var result apitype.ActResult
+	err := a.post(a.ctx, "/v1/dlq/replay", request, &result)
+	a.settle(record, result, err, state)
+}
+
+func discard(a *act) {
+	ids, events, state := a.someLetters()
+	if ids == nil {
+		return
+	}
+	record := a.record(history.Discard)
+	record.Events = events
+	var result apitype.ActResult
+	err := a.post(a.ctx, "/v1/dlq/discard", apitype.ActRequest{IDs: ids, Reason: a.reason()}, &result)
+	a.settle(record, result, err, state)
+}
+
+func replayLetters(a *act) {
+	record, request := a.record(history.LettersJob), apitype.JobRequest{Kind: apitype.JobDeadLetters, Force: a.oneIn(2)}
+	record.Receiver, request.To = a.receiver()
+	record.Force = request.Force
+	if request.To == "" {
+		for _, d := range a.letters("dead") {
+			record.Letters = append(record.Letters, d.Position)
+		}
+	}
+	a.runJob(record, request)
+}
+
+func replayDelivered(a *act) {
+	record := a.record(history.DeliveredJob)
+	record.Receiver = a.Target
+	a.runJob(record, apitype.JobRequest{Kind: apitype.JobDelivered, FromIndex: 1, NewIDs: a.oneIn(2)})
+}
+
+// runJob starts a job, and may pause or cancel it. A slow rate lets other steps meet it.
+func (a *act) runJob(record *history.Act, request apitype.JobRequest) {
+	request.Channel, request.Emitter, request.Reason, request.Rate = record.Channel, a.Target, a.reason(), pick(a.dice, "", "20/s", "100/s")
+	var job history.Job
+	if a.post(a.ctx, "/v1/jobs", request, &job) != nil {
+		return
+	}
+	record.Job, record.Reason = &job, a.reason()
+	a.confirm("%d events", job.Total)
+	before := a.epochOf(record.Channel)
+	switch a.IntN(8) {
+	case 0:
+		_ = a.controlJob(a.ctx, job.ID, "pause") // the end of the run resumes it in any case
+		a.lasting(func() { _ = a.controlJob(a.ctx, job.ID, "resume") })
+	case 1:
+		a.lasting(func() { _ = a.controlJob(a.ctx, job.ID, "cancel") })
+	}
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
+		epoch := a.epochOf(record.Channel)
+		if a.anyClient().GetJSON(a.ctx, "/v1/jobs/"+job.ID, nil, &job) == nil && job.State != "running" {
+			return
+		}
+		if before != 0 && epoch > before {
+			a.reach(ownerChangedDuringJob)
+			return
+		}
+	}
+}
+
+// epochOf returns 0 if the cluster does not answer.
+func (a *act) epochOf(channel string) uint64 {
+	l, _ := a.anyClient().Ledger(a.ctx, channel)
+	if i := slices.IndexFunc(l.Emitters, func(row client.LedgerRow) bool { return row.Emitter == a.Target }); i >= 0 {
+		return l.Emitters[i].Epoch
+	}
+	return 0
+}
+
+func (r *run) controlJob(ctx context.Context, id, verb string) error {
+	return r.post(ctx, "/v1/jobs/"+id+"/"+verb, apitype.ReasonRequest{Reason: verb}, nil)
+}
+
+// jobsEnded resumes the paused jobs, and gives each act the last state of its job.
+func (r *run) jobsEnded(ctx context.Context) error {
+	var list struct{ Jobs []history.Job }
+	if err := r.anyClient().GetJSON(ctx, "/v1/jobs", nil, &list); err != nil {
+		return err
+	}
+	for _, j := range list.Jobs {
+		if j.State == "paused" {
+			return errors.Join(fmt.Errorf("a job is paused: %+v", j), r.controlJob(ctx, j.ID, "resume"))
+		}
+		if j.State == "running" {
+			return fmt.Errorf("a job is running: %+v", j)
+		}
+		for _, a := range r.acts {
+			if a.Job != nil && a.Job.ID == j.ID {
+				a.Job = &j
+			}
+		}
+	}
+	return nil
+}

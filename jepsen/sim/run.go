@@ -1,0 +1,279 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/cluster/datadir"
+	"penstock/internal/testkit/simnet"
+	"penstock/jepsen/check"
+	"penstock/jepsen/client"
+	"penstock/jepsen/history"
+	"penstock/jepsen/workload"
+)
+
+// The times in which a cluster must be back after the last fault has ended.
+const (
+	healthyWithin = time.Minute
+	// resolvedWithin has room for the longest backoff, twice, because a parked event may hold back another.
+	resolvedWithin = 15 * time.Minute
+)
+
+var clientIP = netip.MustParseAddr("127.0.0.98")
+
+// run is one plan being played, inside one bubble.
+type run struct {
+	plan plan
+	dir  string // for the histories and the nodes' log
+
+	began   time.Time
+	clock   history.Clock
+	net     *simnet.Net
+	bucket  *store
+	logs    *logs
+	hosts   []*host
+	clients []*client.Client // one for each host
+
+	env           *workload.Env
+	destinations  *destinations
+	upstreams     map[string]*upstream // by channel
+	offsetWriters []*workload.OffsetWriter
+	*operator
+	restored atomic.Bool
+
+	observer      *workload.Observer
+	observations  *history.Writer[history.Observation]
+	stopObserving func()
+
+	final  check.Final // owned by play
+	events struct {
+		sync.Mutex
+		faults  []history.Fault
+		reached map[string]bool
+	}
+}
+
+func newRun(p plan, dir string) *run {
+	time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // a bubble begins in 2000
+	r := &run{
+		plan: p, dir: dir, began: time.Now(), clock: history.NewClock(), net: simnet.New(p.Seed), bucket: newStore(),
+		upstreams: map[string]*upstream{}, operator: newOperator(p),
+	}
+	r.events.reached = map[string]bool{}
+	r.logs, r.destinations = newLogs(r), newDestinations(r)
+	outside := r.net.Start(clientIP)
+	for i := range p.Nodes {
+		h := newHost(r, i)
+		r.hosts = append(r.hosts, h)
+		r.clients = append(r.clients, client.NewDial(h.name, "http://"+h.config().Node.HTTP, 12*time.Second, quickly(outside)))
+		if p.Bucket {
+			h.allow(datadir.ExitFenced)
+		}
+	}
+	for _, c := range p.Channels {
+		if c.Source {
+			r.upstreams[c.Name] = newUpstream(r, c)
+		}
+	}
+	r.env = &workload.Env{Clients: r.clients, Clock: r.clock, Dir: filepath.Join(dir, "history"), Seed: p.Seed}
+	r.observations = made(history.Create[history.Observation](filepath.Join(dir, "observations.jsonl")))
+	r.observer = workload.NewObserver(r.clock, r.observations)
+	receiver := r.net.Start(netip.MustParseAddrPort(destinationAddr).Addr())
+	go http.Serve(made(receiver.Listen(net.ListenConfig{}, destinationAddr)), r.destinations)
+	return r
+}
+
+// quickly gives up on a machine without power after a second.
+func quickly(p *simnet.Process) func(context.Context, string, string) (net.Conn, error) {
+	return func(ctx context.Context, _, addr string) (net.Conn, error) {
+		return p.Dial(ctx, &net.Dialer{Timeout: time.Second}, addr)
+	}
+}
+
+// play runs the plan, lets the cluster heal, and returns the evidence. It leaves goroutines behind.
+func (r *run) play() check.Input {
+	for _, h := range r.hosts {
+		h.start()
+	}
+	r.observe()
+	apply := func(ctx context.Context) error { return workload.Apply(ctx, r.clients, r.plan.specs()) }
+	if r.within("cluster forms", healthyWithin, r.healthy) && r.within("channels exist", healthyWithin, apply) {
+		r.underLoad()
+		r.resolve()
+		r.readAll()
+	}
+	r.stopObserving()
+	return r.evidence()
+}
+
+// underLoad takes the steps, and sees the cluster heal, while the clients work.
+func (r *run) underLoad() {
+	var clients sync.WaitGroup
+	stop, endWork := context.WithCancel(context.Background())
+	last, endRepeats := context.WithCancel(context.Background())
+	defer endRepeats()
+	r.startClients(&clients, stop, last)
+	r.takeSteps()
+	r.within("all healthy", healthyWithin, r.healthy)
+	endWork()
+	time.Sleep(6 * time.Second) // the last events must arrive in time too, although others still fail
+	r.destinations.locked(func() { r.destinations.mended = true })
+	if r.plan.Flood {
+		r.within("flood deleted", healthyWithin, r.endFlood)
+	}
+	defer time.AfterFunc(r.bound(resolvedWithin), endRepeats).Stop()
+	clients.Wait()
+	r.within("writers settled", 0, func(context.Context) error {
+		if left := r.env.Unsettled(); len(left) > 0 {
+			return fmt.Errorf("given up: %v", left)
+		}
+		return nil
+	})
+}
+
+// resolve waits until nothing is pending any more.
+func (r *run) resolve() {
+	r.within("sources read", resolvedWithin, r.sourcesRead)
+	r.within("deliveries resolved", resolvedWithin, func(ctx context.Context) error {
+		for _, name := range r.plan.judged() {
+			var l apitype.Ledger
+			if err := r.anyClient().GetJSON(ctx, "/v1/channels/"+name+"/ledger", nil, &l); err != nil {
+				return err
+			}
+			r.resumeAll(ctx, l)
+			if i := slices.IndexFunc(l.Emitters, func(row apitype.LedgerRow) bool { return row.Pending > 0 }); i >= 0 {
+				time.Sleep(time.Second)
+				return fmt.Errorf("deliveries are pending: %+v", l.Emitters[i])
+			}
+		}
+		return nil
+	})
+	r.within("jobs ended", resolvedWithin, r.jobsEnded)
+}
+
+// within polls a condition, and records whether it came true in time.
+func (r *run) within(name string, bound time.Duration, try func(context.Context) error) bool {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(context.Background(), r.bound(bound))
+	defer cancel()
+	err := poll(ctx, try)
+	l := check.Liveness{Name: name, Took: int64(time.Since(began)), Bound: int64(r.bound(bound)), OK: err == nil}
+	if err != nil {
+		l.Note = err.Error()
+	}
+	r.final.Liveness = append(r.final.Liveness, l)
+	return l.OK
+}
+
+// bound is short once the run has failed, because more waiting would teach nothing.
+func (r *run) bound(full time.Duration) time.Duration {
+	if r.failed() || slices.ContainsFunc(r.final.Liveness, func(l check.Liveness) bool { return !l.OK }) {
+		return min(full, 20*time.Second)
+	}
+	return full
+}
+
+// healthy fails unless every node is a ready voter without damage. On a bucket, the holder must be ready.
+func (r *run) healthy(ctx context.Context) error {
+	if r.plan.Bucket {
+		if len(r.serving(ctx)) == 0 {
+			return errors.New("no node is ready")
+		}
+		return nil
+	}
+	for _, c := range r.clients {
+		var s apitype.Cluster
+		if err := errors.Join(errorOf(c.Do(ctx, http.MethodGet, "/readyz", nil, "", nil)), c.GetJSON(ctx, "/v1/cluster", nil, &s)); err != nil {
+			return fmt.Errorf("%s: %w", c.Node, err)
+		}
+		lacks := func(m apitype.Member) bool { return m.Suffrage != "voter" || !m.PayloadComplete }
+		if s.InDoubt || s.DamagedEntries > 0 || len(s.Members) != len(r.hosts) || slices.ContainsFunc(s.Members, lacks) {
+			return fmt.Errorf("%s: in doubt %t, %d damaged entries, members %+v", c.Node, s.InDoubt, s.DamagedEntries, s.Members)
+		}
+	}
+	return nil
+}
+
+// serving returns the nodes that must answer reads: all of them, or on a bucket the holder.
+func (r *run) serving(ctx context.Context) []*client.Client {
+	return slices.DeleteFunc(slices.Clone(r.clients), func(c *client.Client) bool { return r.plan.Bucket && !c.Ready(ctx) })
+}
+
+func (r *run) leaderStatus(ctx context.Context) (s apitype.Cluster, err error) {
+	for _, c := range r.clients {
+		if c.Node == r.observer.Leader() || r.observer.Leader() == "" {
+			if s = (apitype.Cluster{}); c.GetJSON(ctx, "/v1/cluster", nil, &s) == nil && s.Lease && s.State == "leader" {
+				return s, nil
+			}
+		}
+	}
+	return s, errors.New("no node leads")
+}
+
+// observe asks each node for its state once a second, until stopObserving.
+func (r *run) observe() {
+	var following sync.WaitGroup
+	ctx, cancel := context.WithCancel(context.Background())
+	for _, c := range r.clients {
+		following.Go(func() { r.observer.Follow(ctx, c, time.Second) })
+	}
+	r.stopObserving = func() {
+		cancel()
+		following.Wait()
+	}
+}
+
+// anyClient prefers the holder of a bucket, because the standby refuses everything.
+func (r *run) anyClient() *client.Client {
+	if i := slices.IndexFunc(r.hosts, func(h *host) bool { return r.plan.Bucket && h.name == r.observer.Leader() }); i >= 0 {
+		return r.clients[i]
+	}
+	return r.clients[rand.N(len(r.clients))]
+}
+
+func (r *run) clientOf(h *host) *client.Client { return r.clients[slices.Index(r.hosts, h)] }
+
+func (r *run) hostAt(ip string) *host {
+	return r.hosts[slices.IndexFunc(r.hosts, func(h *host) bool { return h.ip.String() == ip })]
+}
+
+// note adds a line to the history of faults.
+func (r *run) note(f history.Fault) {
+	r.events.Lock()
+	defer r.events.Unlock()
+	f.T = r.clock.Now()
+	r.events.faults = append(r.events.faults, f)
+	r.logs.write("sim", fmt.Sprint(f.Kind, " ", f.Targets, " ", f.Phase, " ", f.Detail))
+}
+
+// violation records a forbidden reaction of the product.
+func (r *run) violation(who, format string, args ...any) {
+	r.note(history.Fault{Phase: history.Violation, Targets: []string{who}, Detail: fmt.Sprintf(format, args...)})
+}
+
+func (r *run) failed() bool {
+	r.events.Lock()
+	defer r.events.Unlock()
+	return slices.ContainsFunc(r.events.faults, func(f history.Fault) bool { return f.Phase == history.Violation })
+}
+
+// reach notes a state for the list of rare ones. "" is none.
+func (r *run) reach(state string) {
+	r.events.Lock()
+	defer r.events.Unlock()
+	r.events.reached[state] = true
+	if state == loggedStates[installLine] && r.events.reached[eventsCarried] {
+		r.events.reached[installedWithCarried] = true
+	}
+}

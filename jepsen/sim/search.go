@@ -1,0 +1,112 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"sync"
+	"time"
+)
+
+// search plays seeds until its time or its seeds are used up, or one fails.
+type search struct {
+	out     io.Writer
+	dir     string // keeps the failed runs
+	workers int
+	// next returns false when there is no further plan.
+	next      func() (plan, bool)
+	keepGoing bool
+
+	mu     sync.Mutex
+	totals totals
+	failed []failure
+}
+
+type failure struct {
+	plan plan
+	dir  string
+	result
+}
+
+// run lets the running seeds finish when until has passed. It calls progress after each seed.
+func (s *search) run(ctx context.Context, until time.Time, progress func(totals)) error {
+	errs := make([]error, s.workers)
+	var workers sync.WaitGroup
+	for i := range errs {
+		workers.Go(func() {
+			for p, ok := s.take(until); ok && errs[i] == nil; p, ok = s.take(until) {
+				errs[i] = s.try(ctx, p, progress)
+			}
+		})
+	}
+	workers.Wait()
+	return errors.Join(errs...)
+}
+
+func (s *search) take(until time.Time) (plan, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Now().After(until) || len(s.failed) > 0 && !s.keepGoing {
+		return plan{}, false
+	}
+	return s.next()
+}
+
+func (s *search) try(ctx context.Context, p plan, progress func(totals)) error {
+	f, err := playInChild(ctx, s.dir, p)
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.totals.add(f.result)
+	if f.Broken != "" {
+		s.failed = append(s.failed, f)
+		fmt.Fprintf(s.out, "seed %d broke %q, in %s\n", p.Seed, f.Broken, f.dir)
+		for _, why := range f.Why {
+			fmt.Fprintf(s.out, "    %.400s\n", why)
+		}
+	}
+	progress(s.totals)
+	return nil
+}
+
+var crashLine = regexp.MustCompile(`(?m)^(panic: |fatal error: |WARNING: DATA RACE).*`)
+
+// playInChild plays one plan. The run's directory stays only after a failure.
+func playInChild(ctx context.Context, parent string, p plan) (f failure, err error) {
+	self, err := os.Executable()
+	if err != nil {
+		return f, err
+	}
+	f.plan = p
+	if f.dir, err = os.MkdirTemp(parent, fmt.Sprintf("seed-%d-", p.Seed)); err != nil {
+		return f, err
+	}
+	if err := os.WriteFile(filepath.Join(f.dir, "plan.json"), made(json.MarshalIndent(p, "", " ")), 0o644); err != nil {
+		return f, err
+	}
+	// One thread is faster than several, because virtual time lets few goroutines run at once.
+	cmd := exec.CommandContext(ctx, self)
+	cmd.Env = append(os.Environ(), childVariable+"="+f.dir, "GOMAXPROCS=1", "GOGC=200")
+	output, ended := cmd.CombinedOutput()
+	if ctx.Err() != nil {
+		return f, errors.Join(ctx.Err(), os.RemoveAll(f.dir))
+	}
+	stored, _ := os.ReadFile(filepath.Join(f.dir, "result.json")) // a crash leaves none
+	if crash := crashLine.Find(output); crash != nil || json.Unmarshal(stored, &f.result) != nil {
+		f.Broken, f.Why = "no panic", []string{cmp.Or(string(crash), fmt.Sprint(ended)) + "; see output.log"}
+	}
+	if f.Broken == "" {
+		return f, os.RemoveAll(f.dir)
+	}
+	return f, os.WriteFile(filepath.Join(f.dir, "output.log"), bytes.TrimSpace(output), 0o644)
+}

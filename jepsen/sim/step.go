@@ -1,0 +1,173 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"penstock/jepsen/history"
+)
+
+// kind is one kind of step.
+type kind struct {
+	name string
+	// targets returns none if the kind does not suit the plan. A name may be there twice, to be drawn more often.
+	targets func(plan) []string
+	// do returns when the fault has ended.
+	do func(*act)
+	// serial steps take turns, because Penstock promises to survive only one of them at a time (P2).
+	serial bool
+	// An alone step waits until all others have ended, and no other begins before its end.
+	alone bool
+	// A harmless step is no excuse for a late delivery.
+	harmless bool
+}
+
+func allKinds() []kind {
+	return slices.Concat(machineFaults, []kind{clockFault}, memberFaults, destinationFaults, operatorActs)
+}
+
+func kindOf(name string) kind {
+	all := allKinds()
+	i := slices.IndexFunc(all, func(k kind) bool { return k.name == name })
+	if i < 0 {
+		panic("the plan has a step of the unknown kind " + name)
+	}
+	return all[i]
+}
+
+// act is a running step.
+type act struct {
+	*run
+	step
+	dice
+	// ctx ends if the step takes longer than all faults together could explain.
+	ctx   context.Context
+	id    int
+	hosts []*host // the targets, unless the target is an emitter or a channel
+}
+
+// patience is how long a step may take after the end of the plan.
+const patience = 4 * time.Minute
+
+// takeSteps returns when the last step has ended.
+func (r *run) takeSteps() {
+	var running sync.WaitGroup
+	began, turn := time.Now(), make(chan struct{}, 1)
+	for i, s := range r.plan.Steps {
+		time.Sleep(time.Until(began.Add(s.At)))
+		switch k := kindOf(s.Kind); {
+		case r.failed():
+		case k.alone:
+			running.Wait()
+			r.take(k, s, i+1)
+		case k.serial:
+			running.Go(func() {
+				select {
+				case turn <- struct{}{}:
+					r.take(k, s, i+1)
+					<-turn
+				default: // a queue of them would outlast the writers
+				}
+			})
+		default:
+			running.Go(func() { r.take(k, s, i+1) })
+		}
+	}
+	running.Wait()
+	time.Sleep(time.Until(began.Add(r.plan.Time)))
+}
+
+func (r *run) take(k kind, s step, id int) {
+	ctx, cancel := context.WithTimeout(context.Background(), r.plan.Time+patience)
+	defer cancel()
+	a := &act{run: r, step: s, dice: newDice(s.Seed), ctx: ctx, id: id}
+	a.hosts = a.resolve()
+	if !k.harmless {
+		a.log(history.Begin, "")
+		defer a.log(history.End, "")
+	}
+	k.do(a)
+}
+
+// resolve finds the nodes that the target means now. Without a leader or an owner, it takes any node.
+func (a *act) resolve() []*host {
+	name := a.Target
+	switch name {
+	case "all":
+		return a.run.hosts
+	case "leader":
+		name = a.observer.Leader()
+	case "owner":
+		name = a.someOwner()
+	}
+	for _, h := range a.run.hosts {
+		if h.name == name || h.nodeID() == name {
+			return []*host{h}
+		}
+	}
+	if name == a.Target {
+		return nil
+	}
+	return []*host{pick(a.dice, a.run.hosts...)}
+}
+
+func (a *act) someOwner() string {
+	ctx, cancel := context.WithTimeout(a.ctx, 100*time.Millisecond)
+	defer cancel()
+	l, err := pick(a.dice, a.clients...).Ledger(ctx, pick(a.dice, a.plan.Channels...).Name)
+	if err != nil || len(l.Emitters) == 0 {
+		return ""
+	}
+	return pick(a.dice, l.Emitters...).Owner
+}
+
+func (a *act) log(phase, detail string) {
+	targets := []string{a.Target}
+	if a.hosts != nil {
+		targets = nil
+		for _, h := range a.hosts {
+			targets = append(targets, h.name)
+		}
+	}
+	a.note(history.Fault{Phase: phase, ID: a.id, Kind: a.Kind, Targets: targets, Detail: detail})
+}
+
+// confirm records that the step has had its effect. Only confirmed steps count in the totals.
+func (a *act) confirm(format string, args ...any) {
+	a.log(history.Confirmed, fmt.Sprintf(format, args...))
+}
+
+// lasting lets the step's time pass, and then calls each of the functions.
+func (a *act) lasting(ends ...func()) {
+	time.Sleep(a.For)
+	for _, end := range ends {
+		end()
+	}
+}
+
+// until repeats try until it succeeds. It reports a violation if the step's patience ends first.
+func (a *act) until(what string, try func(context.Context) error) bool {
+	err := poll(a.ctx, try)
+	if err != nil {
+		a.violation(a.Target, "%s: %s: %v", a.Kind, what, err)
+	}
+	return err == nil
+}
+
+// poll returns the last error before ctx ended.
+func poll(ctx context.Context, try func(context.Context) error) (last error) {
+	for {
+		err := try(ctx)
+		if err == nil || ctx.Err() != nil && last == nil {
+			return err
+		}
+		if ctx.Err() != nil {
+			return last
+		}
+		last = err
+		time.Sleep(500 * time.Millisecond)
+	}
+}
