@@ -7,6 +7,7 @@ import (
 	"sort"
 	"strconv"
 
+	"penstock/event"
 	"penstock/fsm/internal/wire"
 )
 
@@ -216,6 +217,21 @@ func (m *Machine) Point(channelIndex, seq uint64) (Point, bool) {
 	}
 	p, ok := c.pointAt(seq)
 	return Point{Seq: p.seq, Index: p.index}, ok
+}
+
+// LetterPosition returns the position of an event that is an open dead letter or poison at some emitter. Such an event
+// holds the log only from its own entry on, so its point may lie below the horizon.
+func (m *Machine) LetterPosition(channelIndex, seq uint64) (event.Position, bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if c := m.mu.channels[channelIndex]; c != nil {
+		for _, e := range c.emitters {
+			if _, l := e.letterAt(seq); l != nil && !l.closed {
+				return l.position, true
+			}
+		}
+	}
+	return event.Position{}, false
 }
 
 // IndexBefore returns a log index below which all events of the channel are older than stamp. It is 0 if the state

@@ -142,16 +142,12 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 		if ok {
 			until = run.First
 		}
-		p, found := r.state.Point(channelIndex, seq)
-		if !found {
-			return fmt.Errorf("no known log position at or before sequence number %d", seq)
-		}
-		from := Cursor{Seq: p.Seq, At: event.Position{Index: p.Index}}
-		if hint.Seq != 0 && hint.Seq <= seq && hint.Seq >= p.Seq {
-			from = *hint
+		from, err := r.nearest(channelIndex, seq, *hint)
+		if err != nil {
+			return err
 		}
 		again := false
-		err := r.walk(ctx, channelIndex, from, to, func(n Numbered) bool {
+		err = r.walk(ctx, channelIndex, from, to, func(n Numbered) bool {
 			if n.Seq < seq {
 				return true
 			}
@@ -172,6 +168,21 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 		if err != nil || !again {
 			return err
 		}
+	}
+}
+
+// nearest returns the closest known place at or before an event that was not carried.
+func (r *Reader) nearest(channelIndex, seq uint64, hint Cursor) (Cursor, error) {
+	if at, ok := r.state.LetterPosition(channelIndex, seq); ok {
+		return Cursor{Seq: seq, At: at}, nil
+	}
+	switch p, found := r.state.Point(channelIndex, seq); {
+	case !found:
+		return Cursor{}, fmt.Errorf("no known log position at or before sequence number %d", seq)
+	case hint.Seq != 0 && hint.Seq <= seq && hint.Seq >= p.Seq:
+		return hint, nil
+	default:
+		return Cursor{Seq: p.Seq, At: event.Position{Index: p.Index}}, nil
 	}
 }
 

@@ -33,6 +33,8 @@ type State interface {
 	Rejects(index uint64) (fsm.EntryRejects, bool)
 	// Point returns the greatest known point of the log at or below a sequence number of the channel.
 	Point(channelIndex, seq uint64) (fsm.Point, bool)
+	// LetterPosition finds a dead letter, whose point may be gone.
+	LetterPosition(channelIndex, seq uint64) (event.Position, bool)
 	// Carried and CarriedAt return the first carried run that ends at or after a sequence number or position.
 	Carried(channelIndex, seq uint64) (fsm.CarriedRun, bool)
 	CarriedAt(channelIndex uint64, p event.Position) (fsm.CarriedRun, bool)

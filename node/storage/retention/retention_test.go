@@ -220,6 +220,28 @@ func checkPages(t *testing.T, b *testbed.Bed, channelIndex uint64, want []string
 	}
 }
 
+// A dead letter holds the log only from its own entry on. So the point from which readers count may be gone.
+func TestADeadLetterBehindDeliveredEventsIsCarried(t *testing.T) {
+	b, _ := testbed.NewOnWAL(t)
+	b.Put(channel("busy", 1, 1))
+	stuck := b.Put(channel("stuck", 1, 1))
+	e := b.Own(b.Emitter("stuck", "out"), "n1")
+	b.Send("stuck", "delivered")
+	at := event.Position{Index: b.Send("stuck", "delivered too", "dead").Index, Ordinal: 1}
+	require.Equal(t, command.OK, b.Report(e, command.Outcome{First: 1, Last: 2, Kind: delivery.Delivered},
+		command.Outcome{First: 3, Last: 3, Kind: delivery.Dead, Positions: []event.Position{at}}))
+	traffic(t, b, 30)
+	b.Commit(command.Yield{Index: at.Index})
+	require.Equal(t, at.Index, b.Machine.Horizon())
+
+	k, _, _ := keeperOn(b)
+	require.NoError(t, k.Round(t.Context()))
+	require.Greater(t, b.Machine.Floor(), at.Index)
+	it, err := k.Reader.At(stuck.Index, at)
+	require.NoError(t, err)
+	require.Equal(t, at, it.Position())
+}
+
 func TestCarryIsSkippedWhenItFreesTooLittle(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("busy", 1, 1))
