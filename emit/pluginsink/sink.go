@@ -81,13 +81,15 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 	if b.Joined && !s.joins.Load() {
 		return sink.Result{NotMade: true, Class: delivery.ClassTransient, Reason: "the restarted plugin takes only one batch in an attempt"}
 	}
+	settled := s.cfg.SettledBelow()
+	leaveOutSettled(b, settled, failures)
 	memory := messagePool.Get().(*messages)
 	defer memory.release()
 	batch := memory.newBatch(&channel, b, failures)
 	if len(batch.Deliveries) == 0 {
 		return summarize(b, failures)
 	}
-	batch.SettledBelow = s.cfg.SettledBelow()
+	batch.SettledBelow = settled
 	answer, err := pluginv1.NewSinkClient(p).Deliver(ctx, batch)
 	if err != nil {
 		return failed(err)
@@ -102,6 +104,14 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 		}
 	}
 	return summarize(b, failures)
+}
+
+// leaveOutSettled keeps the promise of settled_below, by which a sink deletes its marks. An emitter notices a discard
+// up to a second late, and may retry the event meanwhile.
+func leaveOutSettled(b *sink.Batch, below uint64, failures map[uint64]sink.Failure) {
+	for i := 0; b.Job == "" && i < len(b.Deliveries) && b.Deliveries[i].Seq < below; i++ {
+		failures[b.Deliveries[i].Seq] = sink.Failure{Class: delivery.ClassTransient, Reason: "the event was resolved meanwhile"}
+	}
 }
 
 // getReady opens a new process and prepares the schemas of b. It adds the events that cannot be sent to failures.

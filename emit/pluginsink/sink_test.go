@@ -90,6 +90,15 @@ func TestSec06AReasonHasTheCodeButNoWordOfThePlugin(t *testing.T) {
 	}
 }
 
+func TestAnEventThatWasDiscardedMeanwhileReachesNoSink(t *testing.T) {
+	b := start(t, testplugin.Config{}, spec.Plugin{})
+	b.cfg.SettledBelow = func() uint64 { return 2 }
+	res := b.send("discarded", "pending")
+	require.False(t, res.Of(1).OK)
+	require.True(t, res.Of(2).OK)
+	require.Equal(t, "open pending", b.read("journal"), "the sink may have deleted the mark of the first")
+}
+
 func TestEachProcessIsToldEachVersionOnceBeforeItsFirstEvent(t *testing.T) {
 	b := start(t, testplugin.Config{}, spec.Plugin{})
 	b.channel.Schema = spec.RawJSON(`{}`)
