@@ -135,11 +135,25 @@ func checkWaits(in Input, f *facts) *Result {
 }
 
 func sharesKey(f *facts, e EmitterInfo, a, b destination.Attempt) bool {
-	held := f.fateOf(e.Channel, a.Events[0]).trait.Key
-	return slices.ContainsFunc(b.Events, func(event string) bool {
+	held := commonKey(f, e, a)
+	return slices.Contains(b.Events, a.Events[0]) || held != "" && held == commonKey(f, e, b)
+}
+
+// commonKey is "" for a batch with several keys. It holds no other batch back, and none holds it back.
+func commonKey(f *facts, e EmitterInfo, a destination.Attempt) (key string) {
+	for _, event := range a.Events {
 		v := f.fateOf(e.Channel, event)
-		return event == a.Events[0] || held != "" && v != nil && v.trait.Key == held
-	})
+		if v == nil || key != "" && key != v.trait.Key {
+			return ""
+		}
+		key = v.trait.Key
+	}
+	return key
+}
+
+// outlives reports whether the process that sent an attempt ended before the answer.
+func outlives(in Input, a destination.Attempt, f history.Fault) bool {
+	return f.Phase == history.Exited && in.since(a.At)-inFlight <= f.T && f.T <= in.since(a.Until) && slices.Contains(f.Targets, a.From)
 }
 
 // checkBounds verifies the limits that a destination can count: the events in an attempt, and the attempts of one
@@ -155,7 +169,7 @@ func checkBounds(in Input, _ *facts) *Result {
 		if r.Numbers["attempts"]++; len(a.Events) > e.BatchEvents {
 			r.fail("%s sent %d events in one attempt, and batch.events is %d", e.Name, len(a.Events), e.BatchEvents)
 		}
-		if in.replaysByID(e.Name, in.since(a.At)) {
+		if in.replaysByID(e.Name, in.since(a.At)) || slices.ContainsFunc(in.Faults, func(f history.Fault) bool { return outlives(in, a, f) }) {
 			continue
 		}
 		sender := a.Emitter + " " + a.From

@@ -68,8 +68,8 @@ func closedElsewhere(in Input, job history.Act) int {
 func owedBy(in Input, f *facts, job history.Act) (owed []string) {
 	e, _ := in.emitter(job.Receiver)
 	due := f.due(e.Channel)
-	if len(due) > 0 && due[0].Position == "" && job.Kind == history.DeliveredJob {
-		return nil // some events were deleted before anybody saw their position
+	if f.trimmed && job.Kind == history.DeliveredJob {
+		return nil // it began at the oldest event that was left
 	}
 	for i, s := range due {
 		v := f.fates[key{e.Channel, s.Source, s.ID}]

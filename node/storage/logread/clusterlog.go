@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster"
+	"penstock/internal/waitlock"
 )
 
 // entryMethod asks a member for one applied log entry. The peer frame has the CRC, and a new format needs a new
@@ -44,7 +44,7 @@ type ClusterLog struct {
 	state   State
 	members Members
 
-	mu      sync.Mutex
+	mu      waitlock.Mutex // held while the members are asked
 	askedAt time.Time
 	lowest  uint64 // first index of the members that answered then
 }
