@@ -4,6 +4,7 @@
 # make test-systems    all other tests: attacks, upgrades, real servers, repeats, exhaustive forms
 # make test-connect    the connectors against real servers; test-systems includes it
 # make test-kubernetes the drill and the Kubernetes manual on real kubelets, in about 20 minutes
+# make sim             whole clusters in virtual time, with new seeds, for FOR=5m; also sim-mutants
 # make jepsen          the fault harness; also jepsen-short, jepsen-mutants and jepsen-chaos
 # make check           gofmt, go vet and staticcheck
 # make bench           benchmarks; also bench-builds and bench-bucket
@@ -187,6 +188,24 @@ check: fmt vet
 demo: build-core
 	$(GO) run ./test/demo -bin bin/penstock
 
+.PHONY: sim sim-mutants bin/sim
+FOR ?= 5m
+
+bin/sim:
+	$(COMPILE) build -o $@ ./jepsen/sim
+
+sim: bin/sim
+	bin/sim -for $(FOR) $(ARGS)
+
+# Searches for each planted bug for at most FOR, and prints the first check that it breaks.
+MUTANTS ?= $(shell sed -n 's/.* Name = "\([a-z-]*\)".*/\1/p' internal/mutant/mutant.go)
+sim-mutants:
+	$(COMPILE) build -tags mutants -o bin/sim-mutants ./jepsen/sim
+	@for bug in $(MUTANTS); do began=$$(date +%s); \
+		found=$$(PENSTOCK_MUTANT=$$bug bin/sim-mutants -for $(FOR) -shrink 0 -totals=false $(ARGS) 2>&1 | grep -A1 -m1 ' broke '); \
+		echo "$$bug, $$(($$(date +%s) - began)) s: $${found:-NOT FOUND}"; \
+	done
+
 # The fault harness needs root on Linux. jepsen takes about 33 minutes, jepsen-short about 7, jepsen-mutants more
 # than 20, and jepsen-chaos 11.
 JEPSEN_PACKAGES := iproute2 util-linux iptables e2fsprogs xfsprogs strace
@@ -287,7 +306,7 @@ bench-bucket: build bin/versitygw
 # SOAK selects tests: make soak SOAK=TestB35
 SOAK ?= .
 soak: deps jepsen-deps docker-deps build bin/promtool bin/report
-	PENSTOCK_FULL=1 $(REPORT) $(GO) test -json -count=1 -p 1 -timeout 2h -run '$(SOAK)' -v ./fsm/... ./wal/... ./dlq ./emit
+	PENSTOCK_FULL=1 $(REPORT) $(GO) test -json -count=1 -p 1 -timeout 2h -run '$(SOAK)' -v ./fsm/... ./wal/... ./dlq ./emit ./jepsen/sim
 	PENSTOCK_FULL=1 $(WITH_BINARY) PROMTOOL=$(CURDIR)/bin/promtool $(REPORT) $(GO) test -json -count=1 -p 1 -parallel 1 -timeout 6h -run '$(SOAK)' -v $(E2E)
 	PENSTOCK_FULL=1 $(WITH_BINARY) GO=$(GO) test/connect.sh -run '$(SOAK)' -v; $(THEN_LIST)
 

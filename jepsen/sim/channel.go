@@ -19,8 +19,9 @@ type channel struct {
 	Skip             bool // on_key_failure
 	Emitters         []emitter
 
-	Rate, Batch     int  // events a second, and the most in one request
-	Inbound, Source bool // how events arrive, instead of or besides plain requests
+	Rate            float64 // events a second
+	Batch           int     // the most events in one request
+	Inbound, Source bool    // how events arrive, instead of or besides plain requests
 	// One event in twenty has one of Troubles, and one in thirty is invalid or garbled.
 	Troubles         []history.Trouble
 	Invalid, Garbled bool
@@ -55,7 +56,7 @@ func drawChannel(d dice, name string) channel {
 	c := channel{
 		Name: name, Semantics: pick(d, "at-least-once", "at-least-once", "at-least-once", "exactly-once", "at-most-once"),
 		Order: pick(d, "none", "none", "key", "key", "total"), Skip: d.oneIn(2),
-		Rate: pick(d, 2, 4, 4, 10, 10, 40), Batch: pick(d, 1, 4, 10), Inbound: d.oneIn(8), Source: d.oneIn(4),
+		Rate: pick[float64](d, 2, 4, 4, 10, 10, 40), Batch: pick(d, 1, 4, 10), Inbound: d.oneIn(8), Source: d.oneIn(4),
 		Invalid: d.oneIn(3), Garbled: d.oneIn(4),
 	}
 	if !d.oneIn(3) {
@@ -116,10 +117,15 @@ func (c channel) drawTrait(writer string) func(*rand.Rand) history.Trait {
 	}
 }
 
+// every returns the time in which the channel gets n events.
+func (c channel) every(n float64) time.Duration {
+	return time.Duration(n / c.Rate * float64(time.Second))
+}
+
 func (c channel) parks() bool { return c.Order != "none" && !c.Skip }
 
 func (c channel) String() string {
-	text := fmt.Sprintf("channel %s: %s, order %s%s, %d events/s in up to %d, troubles %v%s\n", c.Name, c.Semantics, c.Order, flags(" with skip", c.Skip),
+	text := fmt.Sprintf("channel %s: %s, order %s%s, %g events/s in up to %d, troubles %v%s\n", c.Name, c.Semantics, c.Order, flags(" with skip", c.Skip),
 		c.Rate, c.Batch, c.Troubles, flags(", inbound", c.Inbound, ", source", c.Source, ", invalid", c.Invalid, ", garbled", c.Garbled))
 	for _, e := range c.Emitters {
 		text += fmt.Sprintf("  %s: %s, batch %d, concurrency %d, retries for %s, types %v, tenants %v%s\n", e.Name, e.Kind, e.Batch, e.Concurrency,

@@ -42,14 +42,10 @@ func playChild(dir string) {
 	var p plan
 	must(json.Unmarshal(made(os.ReadFile(filepath.Join(dir, "plan.json"))), &p))
 	must(os.Setenv(inboundSecret, inboundKey))
-	if path := os.Getenv("SIM_PROFILE"); path != "" {
-		must(pprof.StartCPUProfile(made(os.Create(path))))
-	}
 	var beats atomic.Int64
 	played, never := make(chan func() result), make(chan struct{}) // made outside the bubble, so a wait for them stops its time
 	go func() {
 		res := awaitResult(played, &beats)
-		pprof.StopCPUProfile()
 		must(os.WriteFile(filepath.Join(dir, "result.json"), made(json.Marshal(res)), 0o644))
 		syscall.Exit(0)
 	}()

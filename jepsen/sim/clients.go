@@ -50,8 +50,10 @@ func (p plan) specs() map[string]string {
 func (r *run) startClients(running *sync.WaitGroup, stop, last context.Context) {
 	for _, c := range r.plan.Channels {
 		r.startWriters(running, stop, last, c)
-		reader := made(workload.NewReader(r.env, "reader-"+c.Name, r.anyClient(), c.Name))
-		running.Go(func() { must(reader.Follow(stop)) })
+		if r.plan.Time < time.Hour { // a reader adds a line to its history each second
+			reader := made(workload.NewReader(r.env, "reader-"+c.Name, r.anyClient(), c.Name))
+			running.Go(func() { must(reader.Follow(stop)) })
+		}
 	}
 	if r.plan.Offsets {
 		w := made(workload.NewOffsetWriter(r.env, "positions"))
@@ -77,7 +79,7 @@ func (r *run) startWriters(running *sync.WaitGroup, stop, last context.Context, 
 		running.Go(func() { r.forge(stop, c) })
 	}
 	for _, name := range names {
-		think := time.Second * time.Duration(len(names)*(batch+1)) / time.Duration(2*c.Rate)
+		think := c.every(float64(len(names)*(batch+1)) / 2)
 		w := made(workload.NewWriter(r.env, name, c.Name, batch, think))
 		if w.Draw = c.drawTrait(name); c.Inbound {
 			w.Sign = sign

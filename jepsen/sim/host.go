@@ -74,7 +74,7 @@ func (h *host) config() config.Config {
 	p, c := h.run.plan, config.Default()
 	c.Node.ID, c.Node.DataDir = h.id, dataDir
 	c.Node.HTTP, c.Node.Raft, c.Node.Gossip = h.ip.String()+":7070", h.ip.String()+":7071", h.ip.String()+":7072"
-	c.WAL.SegmentBytes, c.WAL.MaxBytes, c.WAL.Scrub, c.Cluster.SnapshotBytes = 1<<20, 512<<20, spec.Duration(20*time.Second), 2<<20
+	c.WAL.SegmentBytes, c.WAL.MaxBytes, c.WAL.Scrub, c.Cluster.SnapshotBytes = 1<<20, 512<<20, spec.Duration(p.stretched(20*time.Second)), 2<<20
 	c.DeadLetter.Directory, c.DeadLetter.MaxBytes, c.DeadLetter.MaxOpen, c.DeadLetter.Scan = deadDir+"/"+h.id, 256<<20, maxOpen, spec.Duration(p.Scan)
 	if p.Tight {
 		c.WAL.MaxBytes = 12 << 20

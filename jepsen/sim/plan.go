@@ -55,7 +55,13 @@ func pick[T any](d dice, from ...T) T { return from[d.IntN(len(from))] }
 
 // some keeps each item with a chance of one in n.
 func some[T any](d dice, n int, from ...T) []T {
-	return slices.DeleteFunc(slices.Clone(from), func(T) bool { return !d.oneIn(n) })
+	var kept []T
+	for _, item := range from {
+		if d.oneIn(n) {
+			kept = append(kept, item)
+		}
+	}
+	return kept
 }
 
 // drawPlan switches a random subset of features and faults on. With all of them on, they hide each other.
@@ -100,6 +106,11 @@ func (p *plan) drawSteps(d dice) {
 		lasts := d.upTo(pick(d, time.Second, 5*time.Second, 20*time.Second))
 		p.Steps = append(p.Steps, step{At: at, For: lasts, Kind: k.name, Target: pick(d, k.targets(*p)...), Seed: d.Uint64()})
 	}
+}
+
+// stretched returns an interval as it is, except in a plan of several hours.
+func (p plan) stretched(interval time.Duration) time.Duration {
+	return interval * max(p.Time/time.Hour, 1)
 }
 
 // judged returns the channels whose events the checkers follow.

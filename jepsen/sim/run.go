@@ -212,7 +212,7 @@ func (r *run) serving(ctx context.Context) []*client.Client {
 
 func (r *run) leaderStatus(ctx context.Context) (s apitype.Cluster, err error) {
 	for _, c := range r.clients {
-		if c.Node == r.observer.Leader() || r.observer.Leader() == "" {
+		if leader := r.observer.Leader(); c.Node == leader || leader == "" {
 			if s = (apitype.Cluster{}); c.GetJSON(ctx, "/v1/cluster", nil, &s) == nil && s.Lease && s.State == "leader" {
 				return s, nil
 			}
@@ -226,7 +226,7 @@ func (r *run) observe() {
 	var following sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
 	for _, c := range r.clients {
-		following.Go(func() { r.observer.Follow(ctx, c, time.Second) })
+		following.Go(func() { r.observer.Follow(ctx, c, r.plan.stretched(time.Second)) })
 	}
 	r.stopObserving = func() {
 		cancel()

@@ -45,7 +45,7 @@ func newUpstream(r *run, c channel) *upstream {
 }
 
 func (u *upstream) produce(ctx context.Context) {
-	for loop.Sleep(ctx, rand.N(4*time.Second/time.Duration(u.channel.Rate))) {
+	for loop.Sleep(ctx, rand.N(u.channel.every(4))) {
 		if !u.run.env.Held.Load() {
 			u.mu.Lock()
 			u.add()

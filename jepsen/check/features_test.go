@@ -1,0 +1,113 @@
+package check
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/jepsen/destination"
+	"penstock/jepsen/history"
+)
+
+const second = int64(time.Second)
+
+// The emitter "hook" of the good run. Its attempt for w1-N is Attempts[2N-2].
+func (in *Input) hook() *EmitterInfo { return &in.Emitters[0] }
+
+func (in *Input) give(id string, t history.Trait) {
+	for i, op := range in.Ops {
+		if slices.Contains(op.IDs, id) {
+			in.Ops[i].Traits = []history.Trait{t}
+		}
+	}
+}
+
+// again repeats hook's attempt for an event at a time of the run.
+func (in *Input) again(n int, at int64) *destination.Attempt {
+	a := in.Attempts[2*n-2]
+	a.At, a.Until = at, at+1
+	in.Attempts = append(in.Attempts, a)
+	return &in.Attempts[len(in.Attempts)-1]
+}
+
+func (in *Input) fault(target string, from, to int64) {
+	in.Faults = append(in.Faults,
+		history.Fault{ID: 9, Phase: history.Begin, T: from, Targets: []string{target}}, history.Fault{ID: 9, Phase: history.End, T: to})
+}
+
+// Each case plants a violation, and then gives the reason that makes the same evidence right.
+func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
+	forever := Selection{Until: math.MaxInt64, Tenants: []string{""}}
+	late := func(in *Input) { in.hook().Prompt, in.Attempts[4].At = time.Second, 2*second }
+	for name, c := range map[string]struct {
+		check, says   string
+		plant, excuse func(*Input)
+	}{
+		"another tenant's event": {"selection", "does not select", func(in *Input) {
+			in.hook().Selections = []Selection{forever}
+			in.give("w1-3", history.Trait{Tenant: "acme"})
+		}, func(in *Input) {
+			in.hook().Selections = append(in.hook().Selections, Selection{Until: math.MaxInt64})
+		}},
+		"poison that nobody forced": {"selection", "does not select", func(in *Input) {
+			in.give("w1-3", history.Trait{Invalid: true})
+			in.Acts = []history.Act{{Kind: history.Replay, Emitter: "hook", Receiver: "hook", Force: true}, {Emitter: "strict", Receiver: "strict", Force: true}}
+		}, func(in *Input) {
+			in.Acts = append(in.Acts, history.Act{Emitter: "files", Receiver: "files", Force: true})
+		}},
+		"a repeat at most once": {"at most once", "again", func(in *Input) {
+			in.hook().AtMostOnce = true
+			in.again(3, second)
+		}, func(in *Input) { in.hook().AtMostOnce = false }},
+		"a job that skips": {"jobs", "have not arrived", func(in *Input) {
+			in.again(1, 60*second)
+			in.Acts = []history.Act{{Kind: history.DeliveredJob, From: 59 * second, Emitter: "hook", Receiver: "hook",
+				Job: &history.Job{State: "done", Total: 2, Delivered: 1, Skipped: 1}}}
+		}, func(in *Input) { in.Acts[0].Job.Skipped, in.Acts[0].Job.Failed = 0, 1 }},
+		"a paused emitter that sends": {"pauses", "was paused", func(in *Input) {
+			in.again(1, 10*second)
+			in.Acts = []history.Act{{Kind: history.Pause, Emitter: "hook", To: second, Until: 20 * second}}
+		}, func(in *Input) { in.fault("n1", 0, second) }},
+		"an act without a record": {"audit", "lacks", func(in *Input) {
+			in.Acts, in.Final.Audited = []history.Act{{Reason: "step 1"}}, []string{"step 11"}
+		}, func(in *Input) { in.Final.Audited = []string{"forced: step 1"} }},
+		"a late event beside another emitter's outage": {"isolation", "had not reached hook", func(in *Input) {
+			late(in)
+			in.fault("strict", 0, second)
+		}, func(in *Input) { in.Faults[1].Targets = []string{"hook"} }},
+		"a late event of a healthy key": {"isolation", "had not reached hook", func(in *Input) {
+			late(in)
+			in.give("w1-2", history.Trait{Key: "a", Trouble: history.Failing})
+			in.give("w1-3", history.Trait{Key: "b"})
+		}, func(in *Input) { in.give("w1-3", history.Trait{Key: "a"}) }},
+		"a retry before Retry-After": {"waits", "was told", func(in *Input) {
+			in.hook().BackoffMax, in.Attempts[0].RetryAfter = time.Minute, 3*time.Second
+			in.again(1, second)
+		}, func(in *Input) { in.hook().BackoffMax = time.Second }},
+		"too many attempts at once": {"bounds", "its concurrency is 1", func(in *Input) {
+			in.hook().BatchEvents, in.hook().Concurrency = 1, 1
+			in.again(1, second).Until = 3 * second
+			in.again(2, 2*second)
+		}, func(in *Input) { in.hook().Concurrency = 2 }},
+		"an event that overtakes": {"order per key", "first after", func(in *Input) {
+			in.Attempts[0].Kept, in.Attempts[0].Status = false, 400
+			*in.again(1, second) = good().Attempts[0]
+		}, func(in *Input) { in.hook().GivesUp = true }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			in := good()
+			result := func() Result {
+				checks := Judge(in).Checks
+				return checks[slices.IndexFunc(checks, func(r Result) bool { return r.Name == c.check })]
+			}
+			c.plant(&in)
+			require.Contains(t, fmt.Sprint(result().Violations), c.says)
+			c.excuse(&in)
+			require.Empty(t, result().Violations)
+		})
+	}
+}

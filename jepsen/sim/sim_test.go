@@ -1,0 +1,128 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/systems"
+	"penstock/jepsen/check"
+	"penstock/jepsen/history"
+)
+
+func TestMain(m *testing.M) {
+	if dir := os.Getenv(childVariable); dir != "" {
+		playChild(dir)
+	}
+	m.Run()
+}
+
+func TestAPlanFollowsFromItsSeedAndSurvivesItsFile(t *testing.T) {
+	drawn := map[string]bool{}
+	for seed := range uint64(500) {
+		var stored plan
+		require.NoError(t, json.Unmarshal(made(json.Marshal(drawPlan(seed))), &stored))
+		require.Equal(t, drawPlan(seed), stored)
+		for _, s := range stored.Steps {
+			drawn[s.Kind] = true
+		}
+	}
+	require.Len(t, drawn, len(allKinds()), "some seed draws each kind of step")
+}
+
+func TestShrinkingKeepsOnlyTheStepsThatAFlakyFailureNeeds(t *testing.T) {
+	p := plan{Flood: true, Channels: []channel{{Name: "a"}, {Name: "b"}}}
+	for i := range 40 {
+		p.Steps = append(p.Steps, step{Seed: uint64(i), Target: "b"})
+	}
+	needed, plays := []step{p.Steps[7], p.Steps[30]}, 0
+	f := shrink(failure{plan: p, result: result{Broken: "set"}}, time.Now().Add(time.Hour), func(p plan) (failure, bool) {
+		f := failure{plan: p, result: result{Broken: "another check"}}
+		if plays++; slices.Contains(p.Steps, needed[0]) && slices.Contains(p.Steps, needed[1]) && plays%2 == 0 {
+			f.Broken = "set"
+		}
+		return f, true
+	})
+	require.Equal(t, plan{Channels: []channel{{Name: "b"}}, Steps: needed}, f.plan)
+}
+
+func TestTheProductHasEachLogLineThatMarksARareState(t *testing.T) {
+	var product []byte
+	for _, dir := range []string{"cluster", "dlq", "emit", "node", "wal"} {
+		require.NoError(t, filepath.WalkDir(filepath.Join("..", "..", dir), func(path string, _ fs.DirEntry, err error) error {
+			if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {
+				product = append(product, made(os.ReadFile(path))...)
+			}
+			return err
+		}))
+	}
+	for part := range loggedStates {
+		require.True(t, bytes.Contains(product, []byte(part)), part)
+	}
+}
+
+func small(steps ...step) plan {
+	return plan{Seed: 1, Nodes: 3, Time: 10 * time.Second, Fsync: time.Millisecond, Scan: time.Minute, Keep: true, Steps: steps, Channels: []channel{{
+		Name: "a", Semantics: "at-least-once", Order: "key", Skip: true, Rate: 4, Batch: 2,
+		Emitters: []emitter{{Name: "a1", Kind: "webhook", Batch: 1, Concurrency: 16, Budget: check.Days}},
+	}}}
+}
+
+func passes(t *testing.T, p plan) result {
+	f, err := playInChild(t.Context(), t.TempDir(), p)
+	require.NoError(t, err)
+	output, _ := os.ReadFile(filepath.Join(f.dir, "output.log"))
+	require.Empty(t, f.Why, "%s", output)
+	return f.result
+}
+
+// With the race detector, this also checks the simulator's own goroutines.
+func TestAClusterLosesNothingInAPowerCut(t *testing.T) {
+	p := small(step{At: 2 * time.Second, Kind: "power", Target: "all"}, step{At: 8 * time.Second, Kind: "replay", Target: "a1"})
+	p.Channels[0].Source, p.Channels[0].Troubles = true, []history.Trouble{history.Refused}
+	p.Channels[0].Emitters = append(p.Channels[0].Emitters, emitter{Name: "a2", Kind: "plugin", Batch: 5, Concurrency: 4})
+	r := passes(t, p)
+	require.Positive(t, r.Events)
+	require.Equal(t, 1, r.Steps["power"])
+	require.Subset(t, r.Passed, []string{"set", "deliveries", "ledger", "logs", "state hashes"})
+}
+
+func TestAFailureNamesItsSeedItsCheckAndItsSteps(t *testing.T) {
+	dir, p := t.TempDir(), small(step{Kind: "snapshot", Target: "n1"})
+	p.Nodes, p.Channels[0].Order = 1, "sideways"
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "plan.json"), made(json.Marshal(p)), 0o600))
+	var out strings.Builder
+	require.Equal(t, exitFail, simulate(t.Context(), []string{"-plan", filepath.Join(dir, "plan.json"), "-dir", dir}, &out))
+	require.Contains(t, out.String(), `FAIL: seed 1 breaks "liveness"`)
+	require.Contains(t, out.String(), "no steps")
+	pages := made(filepath.Glob(filepath.Join(dir, "*", "report.html")))
+	require.Len(t, pages, 2, "of the first failure and of the smallest")
+}
+
+// The emitter has the default retry settings. It may not give up an event, so the checkers demand each at the destination.
+func TestADestinationGetsEverythingAfterALongOutage(t *testing.T) {
+	systems.Only(t)
+	outage := 4 * time.Minute
+	if os.Getenv("PENSTOCK_FULL") == "1" {
+		outage = 72 * time.Hour
+	}
+	p := small(step{For: outage, Kind: "outage", Target: "a1"})
+	for i, kind := range slices.Repeat([]string{"transfer", "restart", "kill", "power"}, 3) {
+		target := []string{"n1", "n2", "n3"}[i%3]
+		p.Steps = append(p.Steps, step{At: outage * time.Duration(i+1) / 13, For: time.Second, Kind: kind, Target: target, Seed: uint64(i)})
+	}
+	p.Time, p.Channels[0].Rate = outage, min(1, 2000/outage.Seconds())
+	r := passes(t, p)
+	t.Logf("%d events, %v of virtual time, steps %v", r.Events, r.Virtual, r.Steps)
+	require.Greater(t, r.Events, int64(100))
+	require.Greater(t, r.Virtual, outage)
+	require.Equal(t, 3, r.Steps["kill"])
+}
