@@ -240,6 +240,11 @@ func checkDivergence(in Input, f *facts) *Result {
 			r.unknown("channel %s was read whole on %d nodes", channel, len(nodes))
 			continue
 		}
+		if f.trimmed { // the last events may have gone between two reads
+			if nodes = slices.DeleteFunc(nodes, func(n string) bool { return len(f.final[channel][n]) == 0 }); len(nodes) < 2 {
+				continue
+			}
+		}
 		start := ""
 		for _, n := range nodes {
 			if seen := f.final[channel][n]; len(seen) > 0 && (start == "" || comparePositions(seen[0].Position, start) > 0) {
