@@ -13,7 +13,7 @@
 //     [DeadLetter] per event to this node's volume (package dlq).
 //  4. Only then does Run commit the outcome (outbox.go). From here on the state machine is the authority
 //     on the dead letter (fsm/letters.go), and the log keeps its event. The volume is just a copy.
-//  5. An operator (replay.go) or the schedule (rescan.go) starts a replay. The [Replayer] looks up the
+//  5. An operator (replayids.go) or the schedule (rescan.go) starts a replay. The [Replayer] looks up the
 //     [OpenLetter] and commits a claim on it, which excludes other replays and discards (fsm/replay.go).
 //  6. The Replayer reads the event from the log, sends it with its original ids, commits the outcome, and
 //     finally updates the volume (replayer.go).
