@@ -246,13 +246,16 @@ func (v *Volume) Fill() (left int64, err error) {
 	return v.Free()
 }
 
-// Unfill gives the space back.
+// Unfill gives the space back for good: a power cut does not bring the filler back (H02).
 func (v *Volume) Unfill() error {
 	err := os.Remove(filepath.Join(v.Mount, filler))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return v.Sync()
 }
 
 // Free returns the space an ordinary process could still take.

@@ -94,3 +94,24 @@ func TestAVolumeIsRemovedAfterAnInterruption(t *testing.T) {
 	require.NoError(t, err)
 	require.NotContains(t, out, v.image, device)
 }
+
+func TestH02APowerCutDoesNotFillTheDiskAgain(t *testing.T) {
+	systems.Only(t)
+	for _, fs := range []string{"ext4", "xfs"} {
+		t.Run(fs, func(t *testing.T) {
+			v := volume(t, fs)
+			_, err := v.Fill()
+			require.NoError(t, err)
+			require.NoError(t, v.Sync()) // as the kernel does during a long fault
+			require.NoError(t, v.Unfill())
+
+			require.NoError(t, v.Shutdown(ShutdownDrop))
+			require.NoError(t, v.Unmount(t.Context()))
+			require.NoError(t, v.Remount(t.Context()))
+			require.NoFileExists(t, filepath.Join(v.Mount, filler))
+			free, err := v.Free()
+			require.NoError(t, err)
+			require.Greater(t, free, int64(100<<20))
+		})
+	}
+}
