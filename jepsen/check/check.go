@@ -147,7 +147,7 @@ type Liveness struct {
 // Input is the evidence of one run.
 type Input struct {
 	Expect       Expect
-	Began        int64 // the start of the run in Unix nanoseconds; needed only with Acts, Selections or Prompt
+	Began        int64 // the start of the run in Unix nanoseconds; needed only with Acts, Selections, Prompt or TimedAttempts
 	Emitters     []EmitterInfo
 	Acts         []history.Act
 	Ops          []history.Op
@@ -157,6 +157,9 @@ type Input struct {
 	Final        Final
 	Logs         map[string]*oracle.Log // by node; nil when they could not be read
 	Holes        []string               // missing or truncated evidence
+
+	// TimedAttempts are those of the timed channel. Only the check of retry budgets reads them.
+	TimedAttempts []destination.Attempt
 }
 
 // Verdict is the judgement of one run.

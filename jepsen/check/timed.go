@@ -3,7 +3,6 @@ package check
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	"penstock/jepsen/history"
@@ -91,125 +90,6 @@ func checkWindow(r *Result, window time.Duration, id string, answers []pair) {
 			first = &p
 		}
 	}
-}
-
-// listing is one look at the dead letters that was answered.
-type listing struct {
-	from, to int64
-	fresh    []history.Seen
-}
-
-// checkBudgets: an event that its destination refuses becomes a dead letter when its ttl is over by the
-// harness's own clock: never before, and no later than one backoff after it. While no owner can give it up,
-// it waits until one can.
-func checkBudgets(in Input, f *facts) *Result {
-	r := newResult("retry budgets")
-	if in.Expect.TTLNanos == 0 {
-		return r.leaveOut(untimed)
-	}
-	ttl := time.Duration(in.Expect.TTLNanos)
-	written := map[string]pair{} // by position
-	for _, answers := range repeats(f) {
-		for _, p := range answers {
-			if p.complete != nil && p.complete.Type == history.OK && p.complete.Acks[0].DuplicateOf == "" {
-				written[p.complete.Acks[0].Position] = p
-			}
-		}
-	}
-	looks := listings(f)
-	dead, last := map[string]bool{}, int64(0)
-	busy := disturbances(in)
-	late := func(p pair, missing int64) {
-		due := p.complete.T + int64(ttl) + in.Expect.BackoffNanos
-		if missing > calm(busy, due+int64(Tolerance(ttl))) {
-			r.fail("%s, written at %v of the run, is no dead letter at %v, its ttl is %v", p.invoke.IDs[0], round(p.invoke.T), round(missing), ttl)
-		}
-	}
-	for _, l := range looks {
-		for _, s := range l.fresh {
-			dead[s.Position] = true
-			p, known := written[s.Position]
-			if !known {
-				continue // of a write whose answer did not arrive
-			}
-			if !strings.HasPrefix(p.invoke.IDs[0], "doomed") {
-				r.fail("%s at %s is a dead letter, and its destination refuses nothing of the kind", p.invoke.IDs[0], s.Position)
-				continue
-			}
-			r.Numbers["dead letters"]++
-			if lived := time.Duration(l.to - p.invoke.T); lived < ttl-Tolerance(ttl) {
-				r.fail("given up early: %s at %s was written at %v of the run and is a dead letter %v later, its ttl is %v",
-					p.invoke.IDs[0], s.Position, round(p.invoke.T), lived.Round(time.Millisecond), ttl)
-			}
-			late(p, last)
-		}
-		last = l.from
-	}
-	for position, p := range written {
-		if strings.HasPrefix(p.invoke.IDs[0], "doomed") && !dead[position] {
-			late(p, last)
-		}
-	}
-	return r.compared(int(r.Numbers["dead letters"]), false, "")
-}
-
-func listings(f *facts) (all []listing) {
-	for _, p := range f.pairs {
-		if p.invoke != nil && p.invoke.F == history.DeadLetters && p.complete != nil && p.complete.Type == history.OK {
-			all = append(all, listing{p.invoke.T, p.complete.T, p.complete.Seen})
-		}
-	}
-	slices.SortFunc(all, func(a, b listing) int { return cmp.Compare(a.from, b.from) })
-	return all
-}
-
-// span is a part of the run.
-type span struct{ from, to int64 }
-
-const (
-	// settling is how long after a node's start emitters may still move, to even out the load.
-	settling = int64(15 * time.Second)
-	// electing is how long after a change of leader the owners of emitters may have no lease.
-	electing = int64(5 * time.Second)
-)
-
-// disturbances returns the times in which an emitter may have no owner that acts: a node is down, or the
-// leader is new.
-func disturbances(in Input) (all []span) {
-	down := map[string]int64{}
-	for _, f := range in.Faults {
-		for _, host := range f.Targets {
-			switch since, is := down[host]; {
-			case f.Phase == history.Exited && !is:
-				down[host] = f.T
-			case f.Phase == history.Started && is:
-				all = append(all, span{since, f.T + settling})
-				delete(down, host)
-			}
-		}
-	}
-	for _, since := range down {
-		all = append(all, span{since, 1 << 62})
-	}
-	term := uint64(0)
-	for _, o := range in.Observations {
-		if o.Term > term {
-			all = append(all, span{o.T - int64(time.Second), o.T + electing})
-			term = o.Term
-		}
-	}
-	slices.SortFunc(all, func(a, b span) int { return cmp.Compare(a.from, b.from) })
-	return all
-}
-
-// calm returns the first moment from t on that lies in no disturbance.
-func calm(busy []span, t int64) int64 {
-	for _, s := range busy {
-		if s.from <= t && t < s.to {
-			t = s.to
-		}
-	}
-	return t
 }
 
 // stamped is an acknowledged write with the cluster's time of its entry.

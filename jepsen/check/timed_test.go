@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/jepsen/destination"
 	"penstock/jepsen/history"
 	"penstock/jepsen/oracle"
 )
@@ -145,10 +146,68 @@ func TestABudgetEndsWhenItsTimeIsOver(t *testing.T) {
 			in.sent(0, "doomed-0", history.OK, at(4))
 			in.op(10100*time.Millisecond, history.Op{F: history.DeadLetters}, history.OK, history.Op{Seen: []history.Seen{{Position: "4.0"}}})
 			in.sent(0, c.id, history.OK, at(5))
+			in.refused("n1", 0, min(c.dead, timedTTL))
 			in.letters(25*time.Second, c.dead, "5.0")
 			if c.plant != nil {
 				c.plant(in)
 			}
+			shows(t, in.judge(checkBudgets), c.says)
+		})
+	}
+}
+
+// refused records an attempt of a node at the event doomed-1 in each second from one time of the run to another.
+func (in *timed) refused(node string, from, to time.Duration) {
+	for at := from; at <= to; at += time.Second {
+		in.TimedAttempts = append(in.TimedAttempts, destination.Attempt{At: in.Began + int64(at), From: node, Events: []string{"/jepsen/c doomed-1"}})
+	}
+}
+
+func (in *timed) fault(kind string, from, to time.Duration) {
+	id := len(in.Faults) + 1
+	in.Faults = append(in.Faults, history.Fault{ID: id, Kind: kind, Phase: history.Begin, T: int64(from)}, history.Fault{ID: id, Kind: kind, Phase: history.End, T: int64(to)})
+}
+
+// The ttl is 30 s here. The event is written at 0 s.
+func TestH03TheTTLStartsWithTheFirstRecordedAttempt(t *testing.T) {
+	const s, late = time.Second, "is no dead letter"
+	cases := map[string]struct {
+		plant func(*timed)
+		dead  time.Duration
+		says  string
+	}{
+		"a fault delays the first attempt": {func(in *timed) { in.fault("partition", 0, 6*s); in.refused("n1", 6*s, 36*s) }, 37 * s, ""},
+		"but it excuses no more than that": {func(in *timed) { in.fault("partition", 0, 6*s); in.refused("n1", 6*s, 40*s) }, 40 * s, late},
+		"the first owner could not commit its attempts": {func(in *timed) {
+			in.fault("partition", 0, 6*s)
+			in.refused("n1", 0, 4*s)
+			in.refused("n2", 5*s, 35*s)
+		}, 36 * s, ""},
+		"the owner was started again before it could commit": {func(in *timed) {
+			in.fault("fsync-slow", 0, 6*s)
+			in.Faults = append(in.Faults, history.Fault{T: int64(4500 * time.Millisecond), Phase: history.Exited, Targets: []string{"n1"}},
+				history.Fault{T: int64(4600 * time.Millisecond), Phase: history.Started, Targets: []string{"n1"}})
+			in.refused("n1", 0, 35*s)
+		}, 36 * s, ""},
+		"an owner that stays does not begin again": {func(in *timed) { in.fault("partition", 0, 6*s); in.refused("n1", 0, 35*s) }, 36 * s, late},
+		"a new owner must go on with a committed attempt": {func(in *timed) {
+			in.fault("partition", 4*s, 6*s)
+			in.refused("n1", 0, 4*s)
+			in.refused("n2", 5*s, 35*s)
+		}, 36 * s, late},
+		"the first attempt is late without a fault":  {func(in *timed) { in.refused("n1", 6*s, 36*s) }, 37 * s, late},
+		"a slow disk delays the dead letter":         {func(in *timed) { in.refused("n1", 0, 30*s); in.fault("fsync-slow", 29*s, 35*s) }, 36 * s, ""},
+		"no fault lets an owner go on retrying":      {func(in *timed) { in.refused("n1", 0, 35*s); in.fault("loss", 0, 50*s) }, 36 * s, late},
+		"a stepped clock delays nothing":             {func(in *timed) { in.refused("n1", 0, 30*s); in.fault("clocks", 29*s, 35*s) }, 36 * s, late},
+		"neither does another emitter's destination": {func(in *timed) { in.refused("n1", 0, 30*s); in.fault("dest-fail", 29*s, 35*s) }, 36 * s, late},
+	}
+	for name, c := range cases {
+		t.Run(name, func(t *testing.T) {
+			in := newTimed()
+			in.Began, in.Expect.TTLNanos = timedStart, int64(30*s)
+			in.sent(0, "doomed-1", history.OK, at(5))
+			in.letters(time.Minute, c.dead, "5.0")
+			c.plant(in)
 			shows(t, in.judge(checkBudgets), c.says)
 		})
 	}

@@ -103,7 +103,7 @@ type Fault struct {
 	Kind    string   `json:"kind"`
 	Targets []string `json:"targets,omitempty"`
 	Detail  string   `json:"detail,omitempty"`
-	Wall    int64    `json:"wall,omitempty"` // of a start: unix ns, to compare with the destinations' times
+	Wall    int64    `json:"wall,omitempty"` // unix ns, to compare with the destinations' times
 	Window  int      `json:"window,omitempty"`
 }
 

@@ -49,9 +49,10 @@ func Load(dir string) (check.Input, error) {
 	hole(err)
 	in.Logs, err = readLogs(at("logs"))
 	hole(err)
-	if in.Expect.WindowNanos > 0 { // what the timed channel's destination saw is judged by the list of its dead letters
-		in.Attempts = slices.DeleteFunc(in.Attempts, func(a destination.Attempt) bool { return a.Emitter == workload.TimedHook })
-		in.Final.DeadRecords = slices.DeleteFunc(in.Final.DeadRecords, func(d check.DeadRecord) bool { return d.Emitter == workload.TimedHook })
+	in.TimedAttempts, in.Attempts = workload.SplitTimed(in.Attempts)
+	in.Final.DeadRecords = slices.DeleteFunc(in.Final.DeadRecords, func(d check.DeadRecord) bool { return d.Emitter == workload.TimedHook })
+	if i := slices.IndexFunc(in.Faults, func(f history.Fault) bool { return f.Wall != 0 }); i >= 0 {
+		in.Began = in.Faults[i].Wall - in.Faults[i].T
 	}
 	in.Expect.Quiet = resolved(in.Final)
 	return in, nil

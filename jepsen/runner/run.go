@@ -143,6 +143,9 @@ func (r *run) fault(f history.Fault) {
 	if f.T == 0 {
 		f.T = r.clock.Now()
 	}
+	if f.Wall == 0 {
+		f.Wall = time.Now().UnixNano()
+	}
 	r.faults.Append(f)
 	r.say("%-16s %-9s %v %s", f.Kind, f.Phase, f.Targets, f.Detail)
 }

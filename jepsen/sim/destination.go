@@ -90,11 +90,11 @@ func (d *destinations) admit(a *destination.Attempt, e destination.Event) reacti
 	if json.Unmarshal(e.Data, &p) == nil && p.Process != "" && !strings.HasPrefix(e.ID, p.Process+"-") {
 		e.ID = p.ID()
 	}
+	name := e.Source + " " + e.ID
+	a.Events, a.Sums = append(a.Events, name), append(a.Sums, client.Sum(e.Data))
 	if strings.HasPrefix(e.ID, "doomed") { // of the timed channel, whose check needs them to fail until the end
 		return reaction{status: http.StatusServiceUnavailable}
 	}
-	name := e.Source + " " + e.ID
-	a.Events, a.Sums = append(a.Events, name), append(a.Sums, client.Sum(e.Data))
 	d.tries[a.Emitter+" "+name]++
 	if outages := d.outages[a.Emitter]; len(outages) > 0 {
 		return *outages[len(outages)-1]

@@ -16,7 +16,6 @@ import (
 	"penstock/jepsen/check"
 	"penstock/jepsen/client"
 	"penstock/jepsen/collect"
-	"penstock/jepsen/destination"
 	"penstock/jepsen/history"
 	"penstock/jepsen/oracle"
 	"penstock/jepsen/workload"
@@ -156,7 +155,7 @@ func (r *run) readHistories(in *check.Input) {
 	}
 	slices.SortStableFunc(in.Ops, func(a, b history.Op) int { return cmp.Compare(a.T, b.T) })
 	r.destinations.locked(func() {
-		in.Attempts = slices.DeleteFunc(slices.Clone(r.destinations.attempts), func(a destination.Attempt) bool { return a.Emitter == workload.TimedHook })
+		in.TimedAttempts, in.Attempts = workload.SplitTimed(r.destinations.attempts)
 	})
 	r.events.Lock()
 	defer r.events.Unlock()

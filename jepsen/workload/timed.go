@@ -10,6 +10,7 @@ import (
 
 	"penstock/jepsen/check"
 	"penstock/jepsen/client"
+	"penstock/jepsen/destination"
 	"penstock/jepsen/history"
 )
 
@@ -33,6 +34,18 @@ const (
 func TimedSpec(base string, window, ttl time.Duration) map[string]string {
 	retry := fmt.Sprintf(`{"ttl":%q,"max_attempts":0,"backoff":{"min":%q,"max":%q,"jitter":0}}`, ttl, TimedBackoff, TimedBackoff)
 	return map[string]string{Timed: channel(Timed, "none", window.String(), "0s", hook(func(string) string { return base }, TimedHook, one, retry))}
+}
+
+// SplitTimed divides attempts into those of TimedHook and all others.
+func SplitTimed(all []destination.Attempt) (timed, others []destination.Attempt) {
+	for _, a := range all {
+		if a.Emitter == TimedHook {
+			timed = append(timed, a)
+		} else {
+			others = append(others, a)
+		}
+	}
+	return timed, others
 }
 
 // Repeats writes events to Timed and sends each id twice more: just before its window ends, when it must be a
