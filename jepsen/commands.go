@@ -26,7 +26,7 @@ func runFlags(cmd *cobra.Command, o *runner.Options) {
 	f.IntVar(&o.Nodes, "nodes", o.Nodes, "nodes of the cluster, 3 to 7")
 	f.StringVar(&o.Workload, "workload", o.Workload, "see `jepsen list`")
 	f.StringSliceVar(&o.Nemesis, "nemesis", o.Nemesis, "kinds or groups, comma-separated; see `jepsen list`")
-	f.DurationVar(&o.Time, "time", o.Time, "length of the phase with faults")
+	f.DurationVar(&o.Time, "time", o.Time, "length of the phase with faults; the default grows until every kind of fault has its turn")
 	f.Uint64Var(&o.Seed, "seed", uint64(time.Now().UnixNano()%1_000_000), "of plan and clients; printed with the verdict")
 	f.StringVar(&o.Binary, "binary", "", "penstock binary; default: built from ./cmd/penstock")
 	f.StringVar(&o.Bucket.Server, "s3-server", "bin/versitygw", "versitygw binary, for runs on a bucket")
@@ -54,12 +54,18 @@ func runCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "run", Short: "one run: faults, heal, verdict", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !cmd.Flags().Changed("time") {
+				o.Time = o.EnoughTime()
+			}
 			if err := ensureBinary(cmd, &o); err != nil {
 				return err
 			}
 			dir, v, err := runner.Run(cmd.Context(), o)
 			if err == nil {
 				return show(cmd.OutOrStdout(), dir, o.Seed, v)
+			}
+			if dir == "" { // it has not begun
+				return fmt.Errorf("%w (seed %d)", err, o.Seed)
 			}
 			err = fmt.Errorf("%w (seed %d, evidence in %s)", err, o.Seed, dir)
 			if v.Verdict != check.Fail {

@@ -72,6 +72,7 @@ func (s scenario) play(cmd *cobra.Command, o runner.Options) outcome {
 		verdict, why := playCase(cmd, s.report, o, caseRounds, caseHold)
 		return outcome{Scenario: s.name, Verdict: verdict, Why: why, Failed: []string{s.name}, Seed: o.Seed, Took: time.Since(start).Round(time.Second).String()}
 	}
+	o.Time = o.EnoughTime()
 	dir, v, err := runner.Run(cmd.Context(), o)
 	out := outcomeOf(v, err)
 	out.Scenario, out.Seed, out.Dir, out.Took = o.Name, o.Seed, dir, time.Since(start).Round(time.Second).String()

@@ -53,6 +53,15 @@ func Plan(kinds []string, total time.Duration, seed uint64) []Window {
 	return windows
 }
 
+// Enough returns the shortest time from total on whose plan has every kind. It tries steps of ten seconds.
+func Enough(kinds []string, total time.Duration, seed uint64) time.Duration {
+	// The search ends, because a long run has a window for each kind.
+	for len(planned(Plan(kinds, total, seed))) < len(slices.Compact(slices.Sorted(slices.Values(kinds)))) {
+		total += 10 * time.Second
+	}
+	return total
+}
+
 // windowLength: 20 seconds, or less when the run is too short for every kind to have its window.
 func windowLength(kinds []string, total time.Duration) time.Duration {
 	length := 20 * time.Second

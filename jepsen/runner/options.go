@@ -111,6 +111,9 @@ func (o *Options) complete() error {
 		o.Kinds = append(o.Kinds, "chaos")
 		o.Env = append(o.Env, "PENSTOCK_CHAOS_MODE=yes")
 	}
+	if enough := o.EnoughTime(); enough > o.Time {
+		errs = append(errs, fmt.Errorf("time %v is too short for %d kinds of faults: with this seed they need %v", o.Time, len(o.Kinds), enough))
+	}
 	errs = append(errs, o.completeClocks())
 	if o.Patience != 0 && (o.Patience < 1 || o.Patience > 10) {
 		errs = append(errs, fmt.Errorf("patience %v: want 1 to 10", o.Patience))
@@ -119,6 +122,15 @@ func (o *Options) complete() error {
 		o.MinAcks = int(o.Time.Seconds()) * 20
 	}
 	return errors.Join(errs...)
+}
+
+// EnoughTime returns Time, or more if its plan would leave out a kind of fault. Such a run could only be INVALID (H03).
+func (o Options) EnoughTime() time.Duration {
+	if o.Bucket.On || o.Compose != "" || len(o.Endpoints) > 0 { // they have few kinds, and other ones
+		return o.Time
+	}
+	kinds, _ := nemesis.Expand(o.Nemesis)
+	return nemesis.Enough(kinds, o.Time, o.Seed)
 }
 
 // completeOwn: of a cluster of the user's nothing can be broken but by the user's own command.

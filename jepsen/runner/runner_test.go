@@ -170,3 +170,22 @@ func TestOnlyALongRunOutlivesItsChannelsRetention(t *testing.T) {
 		require.Equal(t, c.want, expect(Options{Keep: c.keep, Time: c.time}, nil).Trimmed, "%s in %v", c.keep, c.time)
 	}
 }
+
+func TestH03ATimeTooShortForTheKindsIsRefusedBeforeTheRun(t *testing.T) {
+	for seed := range uint64(20) {
+		o := Defaults()
+		o.Nemesis, o.Seed, o.Binary = []string{"all"}, seed, os.Args[0]
+		refused := o
+		require.ErrorContains(t, refused.complete(), "time 1m0s is too short")
+
+		o.Time = o.EnoughTime()
+		require.NoError(t, o.complete())
+		left := o.Kinds
+		for _, w := range nemesis.Plan(o.Kinds, o.Time, o.Seed) {
+			for _, s := range w.Steps {
+				left = without(left, s.Kind)
+			}
+		}
+		require.Empty(t, left, "seed %d", seed)
+	}
+}
