@@ -1,6 +1,7 @@
 package penstock_test
 
 import (
+	"bytes"
 	"go/ast"
 	"go/types"
 	"strings"
@@ -29,4 +30,15 @@ func TestOnlyTheTargetCallsASink(t *testing.T) {
 // isPluginClient recognises the gRPC client of a plugin, whose method is also named Deliver.
 func isPluginClient(x ast.Expr) bool {
 	return strings.HasPrefix(types.ExprString(x), "pluginv1.NewSinkClient(")
+}
+
+// A third sender would need a third order of keys and a third budget.
+func TestOnlyARunAndAReplayAskForPermits(t *testing.T) {
+	var askers []string
+	for _, s := range sources(t) {
+		if !s.test && bytes.Contains(s.text, []byte("target.Request{")) {
+			askers = append(askers, s.path)
+		}
+	}
+	require.Equal(t, []string{"emit/attempt.go", "emit/replay.go", "emit/stuck.go"}, askers)
 }

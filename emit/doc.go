@@ -15,8 +15,8 @@
 //     on the dead letter (fsm/letters.go), and the log keeps its event. The volume is just a copy.
 //  5. An operator (replayids.go) or the schedule (rescan.go) starts a replay. The [Replayer] looks up the
 //     [OpenLetter] and commits a claim on it, which excludes other replays and discards (fsm/replay.go).
-//  6. The Replayer reads the event from the log, sends it with its original ids, commits the outcome, and
-//     finally updates the volume (replayer.go).
+//  6. A [Replay] sends the event with its original ids (replay.go), as it does for a job. The Replayer commits the
+//     outcome, and finally updates the volume (replayer.go).
 //
 // # Guarantees
 //

@@ -389,7 +389,7 @@ func TestScheduledReplayStopsAtMaxRetriesAndSparesADestinationThatFails(t *testi
 func TestScheduledReplayIsRampedAndRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(1000)
-		r := replayer(t, w, g, func(c *ReplayConfig) { c.Rate = 10 })
+		r := replayer(t, w, g)
 		ctx, cancel := context.WithCancel(t.Context())
 		var run sync.WaitGroup
 		run.Go(func() { r.Run(ctx) })
@@ -401,7 +401,7 @@ func TestScheduledReplayIsRampedAndRateLimited(t *testing.T) {
 		require.Len(t, w.sends, 1000)
 		require.GreaterOrEqual(t, w.sends[1].at-w.sends[0].at, time.Second/2)
 		for i := 10; i < 1000; i++ {
-			require.GreaterOrEqual(t, w.sends[i].at-w.sends[i-1].at, time.Second/10)
+			require.GreaterOrEqual(t, w.sends[i].at-w.sends[i-1].at, time.Second/20)
 		}
 	})
 }
@@ -508,9 +508,8 @@ func TestBatchIsNotClaimedIfOneLetterHasNoReplaysLeft(t *testing.T) {
 	})
 }
 
-// A replay to another emitter has a separate Replayer. It is closed while the emitter keeps running and still owns the
-// letters.
-func TestNextScanReleasesTheClaimsOfAClosedReplayer(t *testing.T) {
+// A replay to another emitter ends with its request, while the emitter keeps running and still owns the letters.
+func TestNextScanReleasesTheClaimsOfAnInterruptedReplayToAnotherEmitter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(2)
 		w.deliver = func(ctx context.Context, c *Batch) Result {
@@ -520,22 +519,16 @@ func TestNextScanReleasesTheClaimsOfAClosedReplayer(t *testing.T) {
 			}
 			return Result{OK: true}
 		}
-		beside := replayer(t, w, g)
-		to := replayer(t, w, g)
+		r, to := replayer(t, w, g), Receiver{Name: "other", Target: w.target(config())}
+		g.proposeErr = errors.New("no leader") // the outcome of the second is not committed either
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		all, err := to.Replay(ctx, operator, []string{"id1"}, false)
+		all, err := r.ReplayTo(ctx, to, operator, []string{"id1", "id2"}, false)
 		require.NoError(t, err)
-		require.Equal(t, []ReplayState{ReplayUnknown}, states(all))
-		to.Close()
-		g.proposeErr = errors.New("no leader") // the outcome of the second is not committed either
-		to = replayer(t, w, g)
-		all, err = to.Replay(ctx, operator, []string{"id2"}, false)
-		require.NoError(t, err)
-		require.Equal(t, []ReplayState{ReplayUnknown}, states(all))
-		to.Close()
-		g.proposeErr = nil
-		require.True(t, beside.Prepare(t.Context()))
+		require.Equal(t, []ReplayState{ReplayUnknown, ReplayUnknown}, states(all))
+		require.Len(t, w.order(), 2)
+		require.Less(t, time.Since(w.began), 4*time.Second, "the attempts get only the grace period")
+		require.True(t, r.Prepare(t.Context()))
 		for _, id := range []string{"id1", "id2"} {
 			_, state, _ := g.Find(t.Context(), id)
 			require.Equal(t, delivery.LetterOpen, state, "the letter can be looked up and replayed again")
@@ -603,7 +596,7 @@ func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 			loop.Sleep(ctx, time.Second)
 			return Result{OK: true}
 		}
-		r := replayer(t, w, g, func(c *ReplayConfig) { c.Parallel, c.Grace = 2, 10*time.Second })
+		r := replayer(t, w, g, func(c *ReplayConfig) { c.Grace = 10 * time.Second })
 		var ids []string
 		for _, l := range g.letters {
 			ids = append(ids, l.ID)
@@ -613,15 +606,15 @@ func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 		require.NoError(t, err)
 		counts, err := CountReplay(ids, all)
 		require.NoError(t, err)
-		require.Equal(t, ReplayCounts{ReplayDelivered: 4, ReplayNotDelivered: 16}, counts)
-		require.Len(t, w.order(), 4)
+		require.Equal(t, ReplayCounts{ReplayDelivered: 8, ReplayNotDelivered: 12}, counts)
+		require.Len(t, w.order(), 8)
 	})
 }
 
 func TestNothingIsReplayedWhileAnEmitterIsPaused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, g := newHarness(t), newGraveyard(3)
-		r := replayer(t, w, g, func(c *ReplayConfig) { c.Parallel = 1 })
+		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderTotal })
 		r.deps.Paused = func() string {
 			if len(w.order()) > 0 {
 				return "archive"
@@ -633,8 +626,7 @@ func TestNothingIsReplayedWhileAnEmitterIsPaused(t *testing.T) {
 		counts, err := CountReplay([]string{"id3", "id1", "id2"}, all)
 		require.NoError(t, err)
 		require.Len(t, w.order(), 1, "%v", all)
-		require.Equal(t, 3, counts[ReplayForbidden]+counts[ReplayDelivered])
-		require.NotZero(t, counts[ReplayForbidden])
+		require.Equal(t, ReplayCounts{ReplayDelivered: 1, ReplayForbidden: 1, ReplayNotDelivered: 1}, counts)
 	})
 }
 

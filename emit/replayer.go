@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -13,42 +12,56 @@ import (
 	"penstock/internal/chaos"
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
+	"penstock/internal/spec"
 )
 
-// Replayer runs the scheduled and manual replays of one emitter on its owner. It is safe for concurrent use.
+// Replayer supplies the dead letters of one emitter to replays by id and by schedule, on the emitter's owner. It is safe
+// for concurrent use.
 //
-// It sends a letter only under a committed claim, so no letter is in two replays at once on any node. It
+// It offers a letter only under a committed claim, so no letter is in two replays at once on any node. It
 // updates the volume only after the outcome is committed. Replays carry the ids of the first attempt.
-// Scheduled replays run one at a time, pass the throttle like retries, and stop when they keep failing.
-// The letters of one lane are replayed in log order, one at a time, and a failure stops the later ones.
 type Replayer struct {
 	cfg   ReplayConfig
 	deps  ReplayDeps
 	meter *meter
 	log   *slog.Logger
 
-	emits  context.Context // the emitter's context
-	ctx    context.Context // the context of all running replays
-	cancel context.CancelFunc
-	slots  chan struct{}
-	order  replayOrder
+	emits          context.Context // the emitter's context
+	open, attempts context.Context // attempts start until open ends, and run until attempts ends
+	stop, cutOff   context.CancelFunc
+	order          replayOrder // of all replays to the emitter's own destination
+	slots          slots       // of those among them that are by id
 
-	mu struct {
-		sync.Mutex
-		closed bool
-	}
-	groups sync.WaitGroup
+	mu      sync.Mutex // orders the end of open and additions to running
+	running sync.WaitGroup
 }
 
-// replayGroup is the content of one attempt: a single letter, or the open letters of one batch.
+// replayGroup is the Supplier of one attempt: a single letter, or the open letters of one batch.
 type replayGroup struct {
-	claim    Claim
-	letters  []OpenLetter
-	lanes    []uint64
-	answer   func(ReplayStatus)
-	permit   target.Permit
-	skip     bool // this scan must not replay it
-	filtered bool // it is closed instead of sent
+	*Replayer
+	replay *Replay
+	to     Receiver // without a name, it is the emitter itself
+	claim  Claim
+	report func(ReplayStatus)
+
+	letters     []OpenLetter
+	batch       Batch
+	filtered    bool   // it is closed instead of sent
+	claimed     bool   // the log has its claim
+	undelivered string // describes its first letter that stays open
+}
+
+// errAnswered is the obstacle of a group whose letters have their statuses already.
+var errAnswered = errors.New("not sent")
+
+// ownGroup returns a group without letters, in a new Replay to the emitter's own destination.
+func (r *Replayer) ownGroup(kind target.Kind, claim Claim) replayGroup {
+	p := newReplay(r.attempts, kind, r.cfg.Config, r.deps.Deps)
+	p.order, p.scan = &r.order, r.cfg.Scan
+	if kind == target.Manual {
+		p.slots = &r.slots
+	}
+	return replayGroup{Replayer: r, replay: p, to: Receiver{Gates: r.deps.Gates}, claim: claim, report: func(ReplayStatus) {}}
 }
 
 func (g *replayGroup) seqs() []uint64 {
@@ -57,6 +70,13 @@ func (g *replayGroup) seqs() []uint64 {
 		seqs[i] = g.letters[i].Seq
 	}
 	return seqs
+}
+
+func (g *replayGroup) answer(s ReplayStatus) {
+	if g.undelivered == "" && s.State != ReplayDelivered && s.State != ReplayResolved && s.State != ReplayFiltered {
+		g.undelivered = "dead letter " + s.ID + ", which was not delivered"
+	}
+	g.report(s)
 }
 
 func (g *replayGroup) all(state ReplayState, detail string) {
@@ -82,11 +102,10 @@ func NewReplayer(ctx context.Context, cfg ReplayConfig, deps ReplayDeps) (*Repla
 	r := &Replayer{
 		cfg: cfg, deps: deps, meter: newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
 		log:   logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
-		slots: make(chan struct{}, cfg.Parallel),
-		order: replayOrder{newest: map[uint64]*replayTurn{}},
+		emits: ctx, slots: slots{size: replayRules[target.Manual].parallel},
 	}
-	r.emits = ctx
-	r.ctx, r.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	r.attempts, r.cutOff = context.WithCancel(context.WithoutCancel(ctx))
+	r.open, r.stop = context.WithCancel(r.attempts)
 	return r, nil
 }
 
@@ -94,66 +113,32 @@ func NewReplayer(ctx context.Context, cfg ReplayConfig, deps ReplayDeps) (*Repla
 // end with the next scan, restart or epoch.
 func (r *Replayer) Close() {
 	r.mu.Lock()
-	r.mu.closed = true
+	r.stop()
 	r.mu.Unlock()
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		r.groups.Wait()
+		r.running.Wait()
 	}()
-	defer time.AfterFunc(r.cfg.graceOf(r.emits), r.cancel).Stop()
+	defer time.AfterFunc(r.cfg.graceOf(r.emits), r.cutOff).Stop()
 	select {
 	case <-ended:
 	case <-r.cfg.Hurry:
-		defer time.AfterFunc(r.cfg.Grace, r.cancel).Stop()
+		defer time.AfterFunc(r.cfg.Grace, r.cutOff).Stop()
 		<-ended
 	}
-	r.cancel()
+	r.cutOff()
 }
 
-// start replays each group in a new goroutine, unless the Replayer is closed.
-func (r *Replayer) start(groups []replayGroup) {
+// enter reports whether the Replayer is open. If so, Close waits until the caller calls running.Done.
+func (r *Replayer) enter() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// Take all turns first, because a turn that has ended no longer stops later ones.
-	turns := make([]*replayTurn, len(groups))
-	for i, g := range groups {
-		turns[i] = r.order.take(g.lanes, true)
+	if r.open.Err() != nil {
+		return false
 	}
-	for i, g := range groups {
-		if r.mu.closed {
-			g.all(ReplayNotDelivered, detailStopping)
-			r.order.end(turns[i])
-			continue
-		}
-		r.groups.Go(func() { r.attemptInTurn(g, turns[i]) })
-	}
-}
-
-// attemptInTurn waits for the earlier replays of g's lanes and for a slot, and then makes the attempt.
-func (r *Replayer) attemptInTurn(g replayGroup, turn *replayTurn) {
-	defer r.order.end(turn)
-	g.answer = turn.watch(g.answer)
-	if !turn.wait() {
-		g.all(ReplayNotDelivered, "not sent: it is ordered behind dead letter "+turn.blocker+", which was not delivered")
-		return
-	}
-	select {
-	case r.slots <- struct{}{}:
-		defer func() { <-r.slots }()
-		if r.isClosed() { // the grace period is only for replays already running
-			g.all(ReplayNotDelivered, detailStopping)
-			return
-		}
-		if g.filtered {
-			r.closeFiltered(g)
-			return
-		}
-		g.permit, _ = r.deps.Target.Admit(time.Now(), target.Request{Kind: target.Manual})
-		r.attempt(g)
-	case <-r.ctx.Done():
-		g.all(ReplayNotDelivered, detailStopping)
-	}
+	r.running.Add(1)
+	return true
 }
 
 // PausedDetail returns the status detail for a replay blocked by a paused emitter.
@@ -161,101 +146,103 @@ func PausedDetail(emitter string) string {
 	return "not sent: the emitter " + emitter + " is paused; resume it first"
 }
 
-func (r *Replayer) isClosed() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.mu.closed
+// outline makes the batch of the letters, under their original batch id. It keeps only the order keys of the events,
+// because the group may wait for long. An unreadable event has no key, and Reserve reports the error.
+func (g *replayGroup) outline(ctx context.Context) {
+	first, deliveries := g.letters[0], make([]Delivery, len(g.letters))
+	for i, l := range g.letters {
+		deliveries[i].Seq = l.Seq
+	}
+	g.batch = Batch{ID: first.BatchID, First: first.Seq, Last: deliveries[len(deliveries)-1].Seq, Deliveries: deliveries, Part: first.Shared, Replay: true}
+	if g.cfg.Order == spec.OrderTotal {
+		return
+	}
+	loaded, _ := g.deps.Letters.Load(ctx, g.letters)
+	for i := range loaded {
+		deliveries[i].OrderKey = loaded[i].OrderKey
+	}
 }
 
-// attempt claims the letters, sends them, commits the outcome and updates the volume, in that order. It ends g's
-// permit. made reports whether a request was sent, and ok whether the destination accepted it.
-func (r *Replayer) attempt(g replayGroup) (ok, made bool) {
-	var sent target.Sent
-	defer func() { g.permit.End(time.Now(), sent) }()
-	if !r.maySend(&g) || !r.claim(&g) {
-		return false, false
+// send claims the letters, sends them, commits the outcome and updates the volume, in that order. It ends the turn, and
+// returns the obstacle if there was one. Each letter gets a status, unless the throttle has refused the attempt.
+func (g *replayGroup) send(ctx context.Context, turn *Turn) error {
+	defer func() { turn.End(g.undelivered) }()
+	err := errStopping
+	if g.enter() {
+		defer g.running.Done()
+		err = turn.Send(ctx, g)
 	}
-	batch, err := r.load(g.letters)
-	if err == nil {
-		sent = g.permit.Send(r.ctx, batch)
-	}
-	switch sent.Fate {
-	case target.Withheld:
-		r.release(&g)
-		r.log.Warn("cannot replay dead letter", "id", g.letters[0].ID, "error", err)
-		g.all(ReplayNotDelivered, "not sent: the event cannot be read")
-		return false, false
-	case target.NotMade:
-		r.release(&g)
-		g.all(ReplayNotDelivered, "not sent: "+oneLine(sent.Reason))
-		return false, false
-	case target.CutOff: // it may have arrived, and does not count as an attempt
-		r.deps.Letters.Over(g.claim, g.seqs())
+	switch _, later := errors.AsType[throttled](err); {
+	case err == nil, later, errors.Is(err, errAnswered):
+	case errors.Is(err, errCutOff):
+		g.deps.Letters.Over(g.claim, g.seqs())
 		g.all(ReplayUnknown, "interrupted; look up the id for the result")
-		return false, true
-	}
-	r.settle(g, sent.Result)
-	return sent.OK, true
-}
-
-// load reads the events of the letters, and returns them under their original batch id.
-func (r *Replayer) load(letters []OpenLetter) (*Batch, error) {
-	deliveries, err := r.deps.Letters.Load(r.ctx, letters)
-	if err != nil {
-		return nil, err
-	}
-	if len(deliveries) != len(letters) {
-		return nil, fmt.Errorf("%d of %d events are in the log", len(deliveries), len(letters))
-	}
-	return &Batch{
-		ID: letters[0].BatchID, First: deliveries[0].Seq, Last: deliveries[len(deliveries)-1].Seq, Deliveries: deliveries,
-		Part: letters[0].Shared, Replay: true,
-	}, nil
-}
-
-// settle acts on the destination's answer.
-func (r *Replayer) settle(g replayGroup, res Result) {
-	someArrived := res.OK || res.Failures != nil && len(res.Failures) < len(g.letters)
-	switch {
-	case r.cfg.Copy:
-		r.finishCopy(g, res)
-	case g.claim.Scheduled && !someArrived && !r.blamesLetter(res):
-		r.release(&g)
-		g.all(ReplayNotDelivered, oneLine(res.Reason))
 	default:
-		r.finish(g, res)
+		if g.claimed {
+			g.release(g.seqs())
+		}
+		g.all(ReplayNotDelivered, "not sent: "+oneLine(err.Error()))
 	}
+	return err
 }
 
-// maySend checks the lease and the pause. If either forbids the replay, it reports a status for each letter.
-func (r *Replayer) maySend(g *replayGroup) bool {
-	if !r.deps.Lease.Valid() {
-		g.all(ReplayNotDelivered, "not sent: this node does not hold the lease")
-		return false
-	}
-	if r.deps.Paused != nil {
-		if name := r.deps.Paused(); name != "" {
+// Ready implements Supplier. It closes filtered letters, because they need their turn but no attempt.
+func (g *replayGroup) Ready() error {
+	if g.to.Paused != nil {
+		if name := g.to.Paused(); name != "" {
 			g.all(ReplayForbidden, PausedDetail(name))
-			return false
+			return errAnswered
 		}
 	}
-	return true
+	if !g.filtered {
+		return nil
+	}
+	if err := g.claimAll(); err != nil {
+		return err
+	}
+	g.finish(Result{OK: true})
+	return errAnswered
 }
 
-// claim reserves all letters of g or none. On failure it reports a status for each.
-func (r *Replayer) claim(g *replayGroup) bool {
-	ctx, cancel := context.WithTimeout(r.ctx, proposeTimeout)
+// Reserve implements Supplier.
+func (g *replayGroup) Reserve() error {
+	if err := g.claimAll(); err != nil {
+		return err
+	}
+	deliveries, err := g.deps.Letters.Load(g.replay.attempts, g.letters)
+	if err != nil || len(deliveries) != len(g.letters) {
+		g.log.Warn("cannot replay dead letter", "id", g.letters[0].ID, "error", err)
+		return errors.New("the event cannot be read")
+	}
+	g.batch.Deliveries = deliveries
+	return nil
+}
+
+// Settle implements Supplier. A failure that does not count leaves no trace in the log.
+func (g *replayGroup) Settle(v Verdict) {
+	someArrived := v.OK || v.Failures != nil && len(v.Failures) < len(g.letters)
+	switch {
+	case g.to.Copy:
+		g.finishCopy(v.Result)
+	case someArrived || v.Counts:
+		g.finish(v.Result)
+	default:
+		g.release(g.seqs())
+		g.all(ReplayNotDelivered, oneLine(v.Reason))
+	}
+}
+
+// claimAll reserves all letters of g or none.
+func (g *replayGroup) claimAll() error {
+	ctx, cancel := context.WithTimeout(g.replay.attempts, proposeTimeout)
 	defer cancel()
-	states, err := r.deps.Letters.Claim(ctx, g.claim, g.seqs())
+	states, err := g.deps.Letters.Claim(ctx, g.claim, g.seqs())
 	if err == nil && len(states) != len(g.letters) {
 		err = errors.New("incomplete response to the claim")
 	}
 	if err != nil {
-		if !errors.Is(err, ErrStaleEpoch) { // the claim may have been committed
-			r.release(g)
-		}
-		g.all(ReplayNotDelivered, "not sent: "+oneLine(err.Error()))
-		return false
+		g.claimed = !errors.Is(err, ErrStaleEpoch) // the claim may have been committed
+		return err
 	}
 	var got []uint64
 	for i, s := range states {
@@ -263,11 +250,11 @@ func (r *Replayer) claim(g *replayGroup) bool {
 			got = append(got, g.letters[i].Seq)
 		}
 	}
-	if len(got) == len(g.letters) {
-		return true
+	if g.claimed = len(got) == len(g.letters); g.claimed {
+		return nil
 	}
 	if len(got) > 0 {
-		r.releaseSeqs(g.claim, got)
+		g.release(got)
 	}
 	for i, l := range g.letters {
 		s := ReplayStatus{ID: l.ID, State: stateOf(states[i])}
@@ -276,41 +263,40 @@ func (r *Replayer) claim(g *replayGroup) bool {
 		}
 		g.answer(s)
 	}
-	return false
+	return errAnswered
 }
 
-func (r *Replayer) release(g *replayGroup) { r.releaseSeqs(g.claim, g.seqs()) }
-
-func (r *Replayer) releaseSeqs(claim Claim, seqs []uint64) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), proposeTimeout)
+func (g *replayGroup) release(seqs []uint64) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(g.attempts), proposeTimeout)
 	defer cancel()
-	if err := r.deps.Letters.Release(ctx, claim, seqs); err != nil {
-		r.log.Warn("cannot release replay claims; they expire with the epoch", "error", err)
+	if err := g.deps.Letters.Release(ctx, g.claim, seqs); err != nil {
+		g.log.Warn("cannot release replay claims; they expire with the epoch", "error", err)
 	}
 }
 
-// outcomeOf returns the outcome for a result, its label in metrics, and the state for the operator.
-func (r *Replayer) outcomeOf(res Result, at time.Time) (Outcome, string, ReplayState) {
-	out := Outcome{Kind: delivery.Replayed, Attempts: 1, At: at, Status: res.Status}
-	if r.cfg.Through != "" {
-		out.Reason = "through emitter " + r.cfg.Through
+// outcomeOf returns the outcome for a result, and the status for the operator, without its id.
+func (g *replayGroup) outcomeOf(res Result, at time.Time) (Outcome, ReplayStatus) {
+	out, state := Outcome{Kind: delivery.Replayed, Attempts: 1, At: at, Status: res.Status}, ReplayDelivered
+	switch {
+	case g.filtered:
+		return Outcome{Kind: delivery.Filtered, At: at}, ReplayStatus{State: ReplayFiltered, Detail: detailFiltered}
+	case !res.OK:
+		out.Kind, out.Class, out.Reason, state = delivery.ReplayFailed, res.Class, oneLine(res.Reason), ReplayNotDelivered
+	case g.to.Name != "":
+		out.Reason = "through emitter " + g.to.Name
 	}
-	if res.OK {
-		return out, "delivered", ReplayDelivered
-	}
-	out.Kind, out.Class, out.Reason = delivery.ReplayFailed, res.Class, oneLine(res.Reason)
-	return out, "failed", ReplayNotDelivered
+	return out, ReplayStatus{State: state, Detail: out.Reason}
 }
 
 // finishCopy reports the results without committing an outcome.
-func (r *Replayer) finishCopy(g replayGroup, res Result) {
-	r.release(&g)
+func (g *replayGroup) finishCopy(res Result) {
+	g.release(g.seqs())
 	for _, l := range g.letters {
-		status := ReplayStatus{ID: l.ID, State: ReplayDelivered, Detail: "copied to " + r.cfg.Through + "; the dead letter stays open"}
+		status := ReplayStatus{ID: l.ID, State: ReplayDelivered, Detail: "copied to " + g.to.Name + "; the dead letter stays open"}
 		if res := res.Of(l.Seq); !res.OK {
 			status.State, status.Detail = ReplayNotDelivered, oneLine(res.Reason)
 		}
-		r.log.Info("dead letter copied", "id", l.ID, "to", r.cfg.Through, "result", status.State)
+		g.log.Info("dead letter copied", "id", l.ID, "to", g.to.Name, "result", status.State)
 		g.answer(status)
 	}
 }
@@ -319,11 +305,11 @@ func (r *Replayer) finishCopy(g replayGroup, res Result) {
 const reasonsPerReplay = 4096
 
 // finish commits the outcomes and then updates the volume.
-func (r *Replayer) finish(g replayGroup, res Result) {
-	at := r.cfg.Now()
+func (g *replayGroup) finish(res Result) {
+	at := g.cfg.Now()
 	var outcomes []Outcome
-	for run, res := range res.Runs(deliveriesOf(g.letters)) {
-		out, _, _ := r.outcomeOf(res, at)
+	for run, res := range res.Runs(g.batch.Deliveries) {
+		out, _ := g.outcomeOf(res, at)
 		for _, p := range stretches(run) {
 			if len(outcomes) >= reasonsPerReplay {
 				out.Reason = ""
@@ -332,47 +318,49 @@ func (r *Replayer) finish(g replayGroup, res Result) {
 			outcomes = append(outcomes, out)
 		}
 	}
-	if !r.commitFor(&g, outcomes) {
+	if !g.commit(outcomes) {
 		return
 	}
 	chaos.Point("replay.after_outcome")
 	results := make([]ReplayResult, len(g.letters))
 	for i, l := range g.letters {
 		res := res.Of(l.Seq)
-		out, label, state := r.outcomeOf(res, at)
-		results[i] = ReplayResult{Letter: l, Closed: res.OK}
+		out, status := g.outcomeOf(res, at)
+		status.ID, results[i] = l.ID, ReplayResult{Letter: l, Closed: res.OK}
 		if !res.OK {
 			results[i].Letter.Redeliveries++
 			results[i].Attempt = delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: res.Body}
 		}
-		r.meter.replayed(label)
-		r.log.Info("dead letter replayed", "id", l.ID, "result", label, "status", res.Status, "reason", out.Reason)
-		g.answer(ReplayStatus{ID: l.ID, State: state, Detail: out.Reason})
+		g.meter.replayed(string(status.State))
+		if g.filtered {
+			g.log.Info("dead letter closed as filtered", "id", l.ID)
+		} else {
+			g.log.Info("dead letter replayed", "id", l.ID, "result", status.State, "status", res.Status, "reason", out.Reason)
+		}
+		g.answer(status)
 	}
-	r.deps.Letters.Resolved(context.WithoutCancel(r.ctx), results)
+	g.deps.Letters.Resolved(context.WithoutCancel(g.attempts), results)
 }
 
-func deliveriesOf(letters []OpenLetter) []Delivery {
-	all := make([]Delivery, len(letters))
-	for i := range letters {
-		all[i].Seq = letters[i].Seq
-	}
-	slices.SortFunc(all, func(a, b Delivery) int { return int(int64(a.Seq) - int64(b.Seq)) })
-	return all
-}
-
-// commit proposes until it is committed, the epoch is over, or the Replayer has ended.
-func (r *Replayer) commit(outcomes []Outcome) error {
+// commit proposes the outcomes until they are committed, the epoch is over, or the attempts are cut off. On failure it
+// reports a status for each letter.
+func (g *replayGroup) commit(outcomes []Outcome) bool {
 	for failures := 1; ; failures++ {
-		err := errors.New("the lease is lost")
-		if r.deps.Lease.Valid() {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), proposeTimeout)
-			err = r.deps.Proposer.Propose(ctx, outcomes)
+		err := errNoLease
+		if g.deps.Lease.Valid() {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(g.attempts), proposeTimeout)
+			err = g.deps.Proposer.Propose(ctx, outcomes)
 			cancel()
 		}
-		if err == nil || errors.Is(err, ErrStaleEpoch) || r.ctx.Err() != nil {
-			return err
+		if err == nil {
+			return true
 		}
-		loop.Sleep(r.ctx, pause(20*time.Millisecond, 2*time.Second, failures))
+		if errors.Is(err, ErrStaleEpoch) || g.replay.attempts.Err() != nil {
+			g.log.Warn("cannot commit the outcome of a replay", "id", g.letters[0].ID, "outcome", outcomes[0].Kind.String(), "error", err)
+			g.deps.Letters.Over(g.claim, g.seqs())
+			g.all(ReplayUnknown, "the outcome is not committed; look up the id for the result")
+			return false
+		}
+		loop.Sleep(g.replay.attempts, pause(20*time.Millisecond, 2*time.Second, failures))
 	}
 }

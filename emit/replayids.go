@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/emit/target"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -112,21 +113,17 @@ type ReplayConfig struct {
 
 	// Scan is the interval of scheduled replays. Default 1 minute.
 	Scan time.Duration
-	// Rate is the maximum number of scheduled replays per second. A scan starts at one per second and doubles
-	// its rate after each success. Default 20.
-	Rate float64
-	// Parallel limits the concurrent attempts of manual replays. Default 4.
-	Parallel int
-	// Through names another emitter whose destination is used instead. The outcome records this.
-	Through string
-	// Copy leaves the dead letters as they are, whatever the result.
-	Copy bool
 }
 
 // ReplayDeps holds the dependencies of a Replayer. Proposer, Lease, Target and Letters are required.
 type ReplayDeps struct {
 	Deps
 	Letters LetterStore
+	Gates
+}
+
+// Gates decide whether a replay may send to an emitter.
+type Gates struct {
 	// Paused, if set, is called before each attempt. It names the paused emitter that blocks it, or is "".
 	Paused func() string
 	// Choose, if set, returns a Choice for each letter of a manual replay. Scheduled replays need none, because they
@@ -134,16 +131,20 @@ type ReplayDeps struct {
 	Choose func(ctx context.Context, letters []OpenLetter) ([]Choice, error)
 }
 
+// Receiver is another emitter, whose destination gets a replay instead of the dead letters' own.
+type Receiver struct {
+	// Name is recorded in the outcomes.
+	Name string
+	// Copy leaves the dead letters as they are, whatever the result.
+	Copy   bool
+	Target *target.Target
+	Gates
+}
+
 func (c ReplayConfig) withDefaults() ReplayConfig {
 	c.Config = c.Config.withDefaults()
 	if c.Scan <= 0 {
 		c.Scan = time.Minute
-	}
-	if c.Rate <= 0 {
-		c.Rate = 20
-	}
-	if c.Parallel <= 0 {
-		c.Parallel = 4
 	}
 	return c
 }
@@ -194,21 +195,44 @@ func (a *replies) inOrder(ids []string) []ReplayStatus {
 // ends first, running attempts continue in the background and are reported as unknown. The caller must have
 // committed the audit intent named by the claim.
 func (r *Replayer) Replay(ctx context.Context, claim Claim, ids []string, dryRun bool) ([]ReplayStatus, error) {
+	return r.replayIDs(ctx, r.open, r.ownGroup(target.Manual, claim), ids, dryRun, new(sync.WaitGroup))
+}
+
+// ReplayTo is like Replay, but sends to another emitter. If ctx ends first, the running attempts get only the grace
+// period. None runs when it returns, so the caller may close the receiver's sink.
+func (r *Replayer) ReplayTo(ctx context.Context, to Receiver, claim Claim, ids []string, dryRun bool) ([]ReplayStatus, error) {
+	open, stop := context.WithCancel(r.open)
+	attempts, cutOff := context.WithCancel(r.attempts)
+	defer cutOff()
+	deps := r.deps.Deps
+	deps.Target = to.Target
+	request := replayGroup{Replayer: r, replay: newReplay(attempts, target.Manual, r.cfg.Config, deps), to: to, claim: claim}
+	var running sync.WaitGroup
+	all, err := r.replayIDs(ctx, open, request, ids, dryRun, &running)
+	stop()
+	defer time.AfterFunc(r.cfg.graceOf(r.emits), cutOff).Stop()
+	running.Wait()
+	return all, err
+}
+
+// replayIDs gives each batch a copy of request. It waits for their statuses until ctx ends. Attempts start until open
+// ends, in goroutines of running.
+func (r *Replayer) replayIDs(ctx, open context.Context, request replayGroup, ids []string, dryRun bool, running *sync.WaitGroup) ([]ReplayStatus, error) {
 	if len(ids) == 0 || len(ids) > MaxReplayIDs {
 		return nil, fmt.Errorf("replay: %d ids, want 1 to %d", len(ids), MaxReplayIDs)
 	}
 	a := newReplies(ids)
-	groups := r.findGroups(ctx, claim, ids, a)
-	if dryRun {
-		for _, g := range groups {
-			if g.filtered {
-				g.all(ReplayWouldFilter, detailFiltered)
-			} else {
-				g.all(ReplayWould, "")
-			}
+	request.report = a.put
+	for _, g := range r.findGroups(ctx, request, ids) {
+		switch {
+		case dryRun && g.filtered:
+			g.all(ReplayWouldFilter, detailFiltered)
+		case dryRun:
+			g.all(ReplayWould, "")
+		default:
+			turn := g.replay.Queue(&g.batch)
+			running.Go(func() { _ = g.send(open, turn) }) // its statuses have the error
 		}
-	} else {
-		r.start(groups)
 	}
 	select {
 	case <-a.all:
@@ -218,32 +242,24 @@ func (r *Replayer) Replay(ctx context.Context, claim Claim, ids []string, dryRun
 }
 
 // findGroups returns the groups to replay, in log order. It answers the ids that cannot be replayed.
-func (r *Replayer) findGroups(ctx context.Context, claim Claim, ids []string, a *replies) (groups []replayGroup) {
+func (r *Replayer) findGroups(ctx context.Context, request replayGroup, ids []string) (groups []replayGroup) {
 	taken := map[string]bool{} // ids already handled, possibly as siblings
 	for _, id := range ids {
 		if taken[id] {
 			continue
 		}
 		taken[id] = true
-		l, state, err := r.deps.Letters.Find(ctx, id)
-		if s, ok := notOpen(id, state, err); ok {
-			a.put(s)
-			continue
-		}
-		if why := r.forbids(l, claim); why != "" {
-			a.put(ReplayStatus{ID: id, State: ReplayForbidden, Detail: why})
-			continue
-		}
-		letters, err := r.together(ctx, l)
-		if err != nil {
-			a.put(ReplayStatus{ID: id, State: ReplayNotDelivered, Detail: "not sent: " + oneLine(err.Error())})
+		letters, refusal := r.lettersOf(ctx, id, request.claim)
+		if letters == nil {
+			refusal.ID = id
+			request.report(refusal)
 			continue
 		}
 		for _, l := range letters {
 			taken[l.ID] = true
 		}
-		for _, g := range r.choose(ctx, replayGroup{claim: claim, letters: letters, answer: a.put}) {
-			g.lanes = r.lanesOf(ctx, g.letters)
+		for _, g := range request.choose(ctx, letters) {
+			g.outline(ctx)
 			groups = append(groups, g)
 		}
 	}
@@ -251,19 +267,26 @@ func (r *Replayer) findGroups(ctx context.Context, claim Claim, ids []string, a 
 	return groups
 }
 
-// forbids returns why l may not be replayed, or "". The state machine checks the same for a claim, but a dry
-// run makes no claim.
-func (r *Replayer) forbids(l OpenLetter, claim Claim) string {
+// lettersOf returns the letters to replay for an id, or why there are none. The state machine checks the same for a
+// claim, but a dry run makes no claim.
+func (r *Replayer) lettersOf(ctx context.Context, id string, claim Claim) (letters []OpenLetter, refusal ReplayStatus) {
+	l, state, err := r.deps.Letters.Find(ctx, id)
 	switch {
+	case err != nil:
+	case state != delivery.LetterOpen:
+		return nil, ReplayStatus{State: stateOf(state)}
 	case r.cfg.Semantics == spec.AtMostOnce:
-		return "an at-most-once channel does not allow replays"
+		return nil, ReplayStatus{State: ReplayForbidden, Detail: "an at-most-once channel does not allow replays"}
 	case l.Poison && !claim.Force:
-		return "poison is replayed only with force"
+		return nil, ReplayStatus{State: ReplayForbidden, Detail: "poison is replayed only with force"}
+	default:
+		letters, err = r.together(ctx, l)
 	}
-	return ""
+	if err != nil {
+		return nil, ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: " + oneLine(err.Error())}
+	}
+	return letters, refusal
 }
-
-const detailStopping = "not sent: the emitter is stopping on this node"
 
 // together returns the letters to replay with l. A destination that deduplicates by batch id would
 // mistake a part for the whole. One that uses webhook-id would treat single events as new.
@@ -279,16 +302,6 @@ func (r *Replayer) together(ctx context.Context, l OpenLetter) ([]OpenLetter, er
 		return nil, errors.New("the dead letter is already resolved")
 	}
 	return all, nil
-}
-
-func notOpen(id string, state delivery.LetterState, err error) (ReplayStatus, bool) {
-	switch {
-	case err != nil:
-		return ReplayStatus{ID: id, State: ReplayNotDelivered, Detail: "not sent: " + oneLine(err.Error())}, true
-	case state == delivery.LetterOpen:
-		return ReplayStatus{}, false
-	}
-	return ReplayStatus{ID: id, State: stateOf(state)}, true
 }
 
 func stateOf(s delivery.LetterState) ReplayState {

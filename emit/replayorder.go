@@ -1,48 +1,81 @@
 package emit
 
 import (
+	"cmp"
 	"context"
-	"slices"
+	"errors"
+	"fmt"
 	"sync"
-
-	"penstock/internal/spec"
 )
 
-// replayOrder lets the replays of one lane run one at a time. Each replay takes a turn behind the newest turn
-// of each of its lanes. A turn waits only for older turns, so this cannot deadlock.
+// ErrBehind means that a batch was not sent, because an earlier one of its lanes was not delivered.
+var ErrBehind = errors.New("it is ordered behind")
+
+// replayOrder lets the batches of one lane be replayed one at a time. Each takes a turn behind the newest turn of each
+// of its lanes. A turn waits only for older turns, so this cannot deadlock.
 type replayOrder struct {
 	mu     sync.Mutex
-	newest map[uint64]*replayTurn // by lane; only turns that have not ended
+	newest map[uint64]*Turn // by lane; only turns that have not ended
 }
 
-type replayTurn struct {
+// Turn is the place of a batch in the order of a Replay. One goroutine calls Send and then End.
+type Turn struct {
+	replay *Replay
+	batch  *Batch
 	lanes  []uint64
-	behind []*replayTurn
+	behind []*Turn
 	done   chan struct{}
-	// blocker is the id of the undelivered letter that stops later turns, or "". It is final once done is closed.
+	// blocker describes the undelivered batch that stops later turns, or is "". It is final once done is closed.
 	blocker string
 }
 
-// take returns a turn, which the caller must end. Without queue, it returns nil if a lane is busy.
-func (o *replayOrder) take(lanes []uint64, queue bool) *replayTurn {
+// Queue gives b the next turn in its lanes. Call it in log order. b needs its order keys, but no payload yet.
+func (p *Replay) Queue(b *Batch) *Turn {
+	t, o := &Turn{replay: p, batch: b, done: make(chan struct{})}, p.order
+	if len(b.Deliveries) > 0 {
+		t.lanes = LaneKeys(p.cfg.Order, b.Deliveries)
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	t := &replayTurn{lanes: lanes, done: make(chan struct{})}
-	for _, lane := range lanes {
+	if o.newest == nil {
+		o.newest = map[uint64]*Turn{}
+	}
+	for _, lane := range t.lanes {
 		if before := o.newest[lane]; before != nil {
 			t.behind = append(t.behind, before)
 		}
-	}
-	if len(t.behind) > 0 && !queue {
-		return nil
-	}
-	for _, lane := range lanes {
 		o.newest[lane] = t
 	}
 	return t
 }
 
-func (o *replayOrder) end(t *replayTurn) {
+// wait waits for the earlier turns. They end soon after their contexts, so it need not watch ctx meanwhile.
+func (t *Turn) wait(ctx context.Context) error {
+	for _, before := range t.behind {
+		<-before.done
+		t.blocker = cmp.Or(t.blocker, before.blocker)
+	}
+	t.behind, t.blocker = nil, cmp.Or(t.blocker, t.replay.blockerOf(t.lanes))
+	switch {
+	case ctx.Err() != nil:
+		return errStopping
+	case t.blocker != "":
+		return fmt.Errorf("%w %s", ErrBehind, t.blocker)
+	}
+	return nil
+}
+
+// End lets the next turns go. If undelivered describes the batch, they are not sent, and neither is any later batch of
+// this Replay in its lanes. End then returns the lanes that were not blocked before.
+func (t *Turn) End(undelivered string) (blocked []uint64) {
+	defer close(t.done)
+	if undelivered == "" {
+		t.blocker = ""
+	} else {
+		t.blocker = cmp.Or(t.blocker, undelivered)
+		blocked = t.replay.Block(t.lanes, t.blocker)
+	}
+	o := t.replay.order
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, lane := range t.lanes {
@@ -50,49 +83,27 @@ func (o *replayOrder) end(t *replayTurn) {
 			delete(o.newest, lane)
 		}
 	}
-	close(t.done)
+	return blocked
 }
 
-// wait waits for the earlier turns, and reports whether all their letters are resolved.
-func (t *replayTurn) wait() bool {
-	for _, before := range t.behind {
-		if <-before.done; before.blocker != "" {
-			t.blocker = before.blocker
-		}
-	}
-	t.behind = nil
-	return t.blocker == ""
-}
-
-// watch wraps the answer function of a group, so that a letter that stays open blocks later turns.
-func (t *replayTurn) watch(answer func(ReplayStatus)) func(ReplayStatus) {
-	return func(s ReplayStatus) {
-		if t.blocker == "" && s.State != ReplayDelivered && s.State != ReplayResolved && s.State != ReplayFiltered {
-			t.blocker = s.ID
-		}
-		answer(s)
-	}
-}
-
-// lanesOf returns the lanes of the letters. With order key, an unreadable event has no lane. Its replay
-// reports the error.
-func (r *Replayer) lanesOf(ctx context.Context, letters []OpenLetter) []uint64 {
-	var deliveries []Delivery
-	if r.cfg.Order == spec.OrderKey {
-		deliveries, _ = r.deps.Letters.Load(ctx, letters)
-	}
-	return LaneKeys(r.cfg.Order, deliveries)
-}
-
-// heldLanes are the lanes in which a scan has passed an undelivered letter. The scan sends nothing more in them.
-type heldLanes map[uint64]bool
-
-func (h heldLanes) add(lanes []uint64) {
+// Block stops the Replay in these lanes because of the batch that undelivered describes. It returns the lanes that were
+// not blocked before.
+func (p *Replay) Block(lanes []uint64, undelivered string) (blocked []uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for _, lane := range lanes {
-		h[lane] = true
+		if p.blocked[lane] == "" {
+			p.blocked[lane], blocked = undelivered, append(blocked, lane)
+		}
 	}
+	return blocked
 }
 
-func (h heldLanes) containsAny(lanes []uint64) bool {
-	return slices.ContainsFunc(lanes, func(lane uint64) bool { return h[lane] })
+func (p *Replay) blockerOf(lanes []uint64) (blocker string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, lane := range lanes {
+		blocker = cmp.Or(blocker, p.blocked[lane])
+	}
+	return blocker
 }

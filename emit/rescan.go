@@ -3,6 +3,7 @@ package emit
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"log/slog"
 	"slices"
 	"time"
@@ -62,7 +63,8 @@ func (r *Replayer) releaseStale(ctx context.Context) bool {
 // scan visits each letter once, starting above after and wrapping around. It returns where to resume.
 func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 	start, wrapped := after, after == 0
-	s := scanProgress{rate: min(1, r.cfg.Rate), held: heldLanes{}, began: r.deps.Letters.Stamp()}
+	s := scanProgress{rate: 1, began: r.deps.Letters.Stamp()}
+	round := r.ownGroup(target.Scheduled, Claim{Scheduled: true})
 	switch r.cfg.Order {
 	case spec.OrderTotal: // only the oldest letter may be sent
 		start, after, wrapped = 0, 0, true
@@ -81,11 +83,11 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 				return 0
 			}
 			after, wrapped = 0, true
-			clear(s.held)
+			round = r.ownGroup(target.Scheduled, round.claim) // no lane is blocked yet
 			continue
 		}
 		for len(page) > 0 {
-			g := r.nextGroup(ctx, &page)
+			g, whole := round.next(ctx, &page)
 			last := g.letters[len(g.letters)-1].Seq
 			if r.exhausted(&g) {
 				after = last
@@ -97,33 +99,24 @@ func (r *Replayer) scan(ctx context.Context, after uint64) uint64 {
 			if ctx.Err() != nil || !r.deps.Lease.Valid() {
 				return after
 			}
-			g.lanes = r.lanesOf(ctx, g.letters)
-			if !wrapped && last <= start || r.mustWait(ctx, &s, &g) {
-				s.held.add(g.lanes)
+			g.outline(ctx)
+			lanes := LaneKeys(r.cfg.Order, g.batch.Deliveries)
+			if !wrapped && last <= start || !whole || s.tooEarly(&g) || g.replay.blockerOf(lanes) != "" {
+				g.replay.Block(lanes, "a dead letter that waits for a later scan")
 				after = last
 				continue
 			}
 			healthy := r.deps.Target.Status().Healthy(time.Now())
-			if g.permit = r.awaitThrottle(ctx); !g.permit.Granted() {
+			err := g.sendWhenAdmitted(ctx)
+			if _, later := errors.AsType[throttled](err); later {
 				return after
 			}
 			after = last
-			if !r.scanGroup(ctx, &s, g, healthy) {
+			if !s.goOn(ctx, &g, err, healthy) {
 				return after
 			}
 		}
 	}
-}
-
-// mustWait reports whether g has to wait for a later scan, and the later letters of its lanes with it.
-func (r *Replayer) mustWait(ctx context.Context, s *scanProgress, g *replayGroup) bool {
-	// If a letter died during the scan, its predecessor may have died too, at a place that the scan had passed.
-	notYet := func(l OpenLetter) bool { return l.Claimed || l.Stamp > s.began }
-	if g.skip || s.held.containsAny(g.lanes) || slices.ContainsFunc(g.letters, notYet) {
-		return true
-	}
-	deliveries, _ := r.deps.Letters.Load(ctx, g.letters) // the replay reports an error
-	return len(deliveries) > 0 && r.deps.Control.Held(ctx, deliveries) > 0
 }
 
 // scanProgress holds the results of one scan so far.
@@ -131,8 +124,7 @@ type scanProgress struct {
 	tried, failed int
 	row           int     // failures in a row
 	rate          float64 // replays per second
-	held          heldLanes
-	began         int64 // a stamp
+	began         int64   // a stamp
 }
 
 func (s *scanProgress) report(log *slog.Logger) {
@@ -141,87 +133,60 @@ func (s *scanProgress) report(log *slog.Logger) {
 	}
 }
 
-// scanGroup replays g and waits until the next replay is due. It reports whether the scan may continue.
-func (r *Replayer) scanGroup(ctx context.Context, s *scanProgress, g replayGroup, healthy bool) bool {
-	ok, made := r.attemptNow(g)
-	if !ok {
-		s.held.add(g.lanes)
-	}
-	if !made { // claimed by another replay, or currently unavailable
-		loop.Sleep(ctx, 50*time.Millisecond)
+// tooEarly reports whether g has to wait for a later scan. If a letter died during the scan, its predecessor may have
+// died too, at a place that the scan had passed.
+func (s *scanProgress) tooEarly(g *replayGroup) bool {
+	return slices.ContainsFunc(g.letters, func(l OpenLetter) bool { return l.Claimed || l.Stamp > s.began })
+}
+
+// goOn counts the replay of g, which has ended with err, and waits until the next is due. It reports whether the scan
+// may continue.
+func (s *scanProgress) goOn(ctx context.Context, g *replayGroup, err error, healthy bool) bool {
+	if _, held := errors.AsType[keyHeld](err); held {
 		return true
 	}
+	if err != nil { // claimed by another replay, or currently unavailable
+		return loop.Sleep(ctx, 50*time.Millisecond)
+	}
 	s.tried++
-	if ok {
-		s.row, s.rate = 0, min(2*s.rate, r.cfg.Rate)
+	if g.undelivered == "" {
+		s.row, s.rate = 0, min(2*s.rate, g.replay.rule.rate)
 	} else {
 		s.failed++
-		s.row, s.rate = s.row+1, min(1, r.cfg.Rate)
+		s.row, s.rate = s.row+1, 1
 	}
 	if s.row >= scanFailures || (s.row > 0 && !healthy) || (s.tried >= scanSample && 2*s.failed > s.tried) {
-		r.log.Warn("scheduled replay stopped: too many failures", "tried", s.tried, "failed", s.failed)
+		g.log.Warn("scheduled replay stopped: too many failures", "tried", s.tried, "failed", s.failed)
 		return false
 	}
-	loop.Sleep(ctx, time.Duration(float64(time.Second)/s.rate))
-	return true
+	return loop.Sleep(ctx, time.Duration(float64(time.Second)/s.rate))
 }
 
-// awaitThrottle waits up to one scan interval for the throttle to admit a replay. It does not wait for an open
-// breaker.
-func (r *Replayer) awaitThrottle(ctx context.Context) target.Permit {
-	for end := time.Now().Add(r.cfg.Scan); ctx.Err() == nil; {
-		permit, again := r.deps.Target.Admit(time.Now(), target.Request{Kind: target.Scheduled})
-		if permit.Granted() || again.IsZero() || again.After(end) || r.deps.Target.Status().Open {
-			return permit
+// sendWhenAdmitted waits up to one scan interval for the throttle, but not for an open breaker. It has no turn
+// meanwhile, because a replay by id would have to wait behind it.
+func (g *replayGroup) sendWhenAdmitted(ctx context.Context) error {
+	for end := time.Now().Add(g.cfg.Scan); ; {
+		err := g.send(ctx, g.replay.Queue(&g.batch))
+		t, _ := errors.AsType[throttled](err)
+		if t.again.IsZero() || t.again.After(end) || g.deps.Target.Status().Open || !loop.Sleep(ctx, time.Until(t.again)) {
+			return err
 		}
-		loop.Sleep(ctx, time.Until(again))
 	}
-	return target.Permit{}
 }
 
-// blamesLetter reports whether a failed scheduled replay counts towards max_retries. It does if the
-// destination rejected the letter, or is accepting other events. An outage or a rate limit costs nothing.
-func (r *Replayer) blamesLetter(res Result) bool {
-	works := r.deps.Target.Status().WorkedSince(time.Now().Add(-r.cfg.Scan))
-	return target.Rejected(res.Class) || works && !target.RateLimited(res.Status, res.RetryAfter)
-}
-
-// attemptNow replays a group admitted by the throttle, unless the Replayer is closed or a manual replay is
-// using one of its lanes. Close waits for it.
-func (r *Replayer) attemptNow(g replayGroup) (ok, made bool) {
-	r.mu.Lock()
-	var turn *replayTurn
-	if !r.mu.closed {
-		turn = r.order.take(g.lanes, false)
-	}
-	if turn == nil {
-		r.mu.Unlock()
-		g.permit.End(time.Now(), target.Sent{})
-		return false, false
-	}
-	r.groups.Add(1)
-	r.mu.Unlock()
-	defer r.groups.Done()
-	defer r.order.end(turn)
-	g.answer = turn.watch(g.answer)
-	return r.attempt(g)
-}
-
-// nextGroup removes the next group from the page.
-func (r *Replayer) nextGroup(ctx context.Context, page *[]OpenLetter) replayGroup {
-	first := (*page)[0]
-	g := replayGroup{claim: Claim{Scheduled: true}, letters: (*page)[:1:1], answer: func(ReplayStatus) {}}
+// next removes a group from the page. whole is false if the rest of its batch is not known.
+func (g replayGroup) next(ctx context.Context, page *[]OpenLetter) (_ replayGroup, whole bool) {
 	_, _ = rand.Read(g.claim.ID[:])
-	*page = (*page)[1:]
-	all, err := r.together(ctx, first)
-	if g.skip = err != nil; len(all) > 1 {
+	g.letters, *page = (*page)[:1:1], (*page)[1:]
+	all, err := g.together(ctx, g.letters[0])
+	if len(all) > 1 {
 		g.letters = all
 		last := all[len(all)-1].Seq
 		for len(*page) > 0 && (*page)[0].Seq <= last {
 			*page = (*page)[1:]
 		}
 	}
-	return g
+	return g, err == nil
 }
 
 // exhausted reports whether any letter of g has reached max_retries, which rules out the whole group.

@@ -2,7 +2,6 @@ package emit
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -29,7 +28,7 @@ func (c *Control) call(ctx context.Context, f func(*runner)) error {
 	case c.calls <- f:
 		return nil
 	case <-c.ended:
-		return errors.New("the emitter is stopping on this node")
+		return errStopping
 	case <-ctx.Done():
 		return ctx.Err()
 	}

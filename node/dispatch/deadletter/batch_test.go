@@ -3,7 +3,6 @@ package deadletter
 import (
 	"context"
 	"encoding/hex"
-	"errors"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -96,7 +95,7 @@ func (x *cut) replayer(t *testing.T, sink emit.Sink) (*emit.Replayer, *replaySou
 	return a.r, l
 }
 
-func (x *cut) attached(t *testing.T, sink emit.Sink) (*replayers, *replaySource) {
+func (x *cut) attached(t *testing.T, sink emit.Sink) (*owned, *replaySource) {
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
 	require.NoError(t, err)
 	l := &replaySource{
@@ -112,7 +111,7 @@ func (x *cut) attached(t *testing.T, sink emit.Sink) (*replayers, *replaySource)
 		r.Close()
 		require.NoError(t, volume.Close())
 	})
-	return &replayers{r: r, cfg: cfg, deps: deps, ctx: t.Context()}, l
+	return &owned{r: r, info: x.e, cfg: cfg.Config, deps: deps.Deps}, l
 }
 
 // replay replays the letter of a delivery by hand.
@@ -270,21 +269,21 @@ func TestAReplayToAnotherEmitterEndsBeforeTheNextOwnerBegins(t *testing.T) {
 	x := newCut(t)
 	x.bury(delivery.Dead, 1, 1)
 	sink := slow{make(chan struct{}), make(chan struct{})}
-	a, _ := x.attached(t, sink)
-	r, err := a.through(a.cfg, a.deps)
-	require.NoError(t, err)
-	replayed := make(chan emit.ReplayStatus, 1)
-	go func() { replayed <- x.replay(r, 1, false) }()
+	a, _ := x.attached(t, nowhere{})
+	to := emit.Receiver{Name: "other", Target: emit.NewTarget(a.cfg, sink, testbed.Lease{}, nil)}
+	claim, ids := emit.Claim{ID: [16]byte{1}}, []string{fsm.DeadLetterID(x.e.EmitterRef, x.all[0].Position)}
+	x.Commit(command.AuditIntent{ID: claim.ID, Actor: "a", Action: "dlq.replay"})
+	replayed := make(chan []emit.ReplayStatus, 1)
+	go func() {
+		all, _ := a.r.ReplayTo(t.Context(), to, claim, ids, false)
+		replayed <- all
+	}()
 	<-sink.asked
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		a.end()
+		a.r.Close()
 	}()
-	require.Eventually(t, func() bool {
-		_, err := a.through(a.cfg, a.deps)
-		return errors.Is(err, errStopping)
-	}, 5*time.Second, time.Millisecond, "nothing new begins")
 	select {
 	case <-ended:
 		t.Fatal("the stop did not wait for the running replay")
@@ -292,8 +291,7 @@ func TestAReplayToAnotherEmitterEndsBeforeTheNextOwnerBegins(t *testing.T) {
 	}
 	close(sink.answer)
 	<-ended
-	require.Equal(t, emit.ReplayDelivered, (<-replayed).State)
-	a.close(r)
+	require.Equal(t, emit.ReplayDelivered, (<-replayed)[0].State)
 }
 
 // hanging is a destination that never answers.
@@ -315,12 +313,12 @@ func TestAScheduledReplayHasNoMoreThanItsGraceWhenTheEmitterStops(t *testing.T) 
 	a, l := x.attached(t, sink)
 	s := New(Deps{NodeID: "n1", Machine: x.Machine, Reader: l.reader, Cluster: x.Bed, Volume: l.volume, Scan: time.Millisecond, Logger: l.log})
 	ctx, stop := context.WithCancel(t.Context())
-	cfg := a.cfg.Config
+	cfg := a.cfg
 	cfg.Grace = 20 * time.Millisecond
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		s.RunReplays(ctx, x.e, cfg, a.deps.Deps)
+		s.RunReplays(ctx, x.e, cfg, a.deps)
 	}()
 	<-sink.asked
 	stop()

@@ -50,7 +50,7 @@ type Service struct {
 
 	mu struct {
 		sync.Mutex
-		replayers map[delivery.EmitterRef]*replayers
+		owned map[delivery.EmitterRef]*owned
 	}
 }
 
@@ -60,7 +60,7 @@ const replayMethod = "dlq.replay"
 // New returns a Service and registers its handlers for other nodes' requests.
 func New(deps Deps) *Service {
 	s := &Service{deps: deps}
-	s.mu.replayers = map[delivery.EmitterRef]*replayers{}
+	s.mu.owned = map[delivery.EmitterRef]*owned{}
 	deps.Cluster.Handle(replayMethod, s.handle)
 	deps.Cluster.Handle(attemptsMethod, s.handleAttempts)
 	deps.Cluster.Handle(inspectMethod, s.handleInspect)

@@ -22,7 +22,7 @@ func (s *Service) Find(id string) fsm.LetterLookup {
 
 // retryStuck handles the ids that the Replayer did not find. If one names a stuck batch, the emitter's Run
 // makes the attempt, because it must keep the order of the key.
-func (s *Service) retryStuck(ctx context.Context, a *replayers, q request, statuses []emit.ReplayStatus) {
+func (s *Service) retryStuck(ctx context.Context, a *owned, q request, statuses []emit.ReplayStatus) {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
 	for i, st := range statuses {
@@ -86,7 +86,7 @@ func (s *Service) handleInspect(ctx context.Context, _ string, body []byte) ([]b
 
 func (s *Service) inspectHere(ctx context.Context, q inspectRequest) (emit.Waiting, error) {
 	s.mu.Lock()
-	a := s.mu.replayers[delivery.EmitterRef{ChannelIndex: q.ChannelIndex, EmitterIndex: q.EmitterIndex}]
+	a := s.mu.owned[delivery.EmitterRef{ChannelIndex: q.ChannelIndex, EmitterIndex: q.EmitterIndex}]
 	s.mu.Unlock()
 	if a == nil {
 		return emit.Waiting{}, fmt.Errorf("the emitter does not run on %s now", s.deps.NodeID)

@@ -47,12 +47,12 @@ func TestBatchThatFailsAmongSuccessesIsGivenUpSoon(t *testing.T) {
 		h.start(command.JobStart{}, "e")
 		h.runFor(30 * time.Second)
 		require.Equal(t, command.JobDone, h.job().State)
-		require.Equal(t, 99+1+maxAttempts, h.attempts)
+		require.Equal(t, 99+1+5, h.attempts, "the first failure is free, and five count")
 	})
 }
 
 func TestJobDoesNotWaitForEver(t *testing.T) {
-	for status, wait := range map[int]time.Duration{500: errorWait, 503: outageWait, 429: outageWait} {
+	for status, wait := range map[int]time.Duration{500: 5 * time.Minute, 503: time.Hour, 429: time.Hour} {
 		inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 			h.finished(1, delivery.Dead, 503)
 			h.refuse(1, transient(status))

@@ -1,10 +1,10 @@
 // Package job runs replay jobs, which send an emitter's dead letters or its finished events again.
 //
 // The state machine holds each job's range, cursor and results. The owner of the receiving emitter does the work,
-// through that emitter's target (package emit/target):
+// and supplies the batches to an emit.Replay:
 //
-//	read the next batch ─> wait for its keys ─> attempts ─> commit the cursor, in log order
-//	(events.go, letters.go)      (run.go)       (send.go)           (progress.go)
+//	read the next batch ─> order and attempts ─> record the result ─> commit the cursor, in log order
+//	(events.go, letters.go)   (emit/replay.go)       (send.go)             (progress.go)
 //
 // The cursor passes a batch only after its result is known. So the next owner skips nothing, and repeats only the
 // batches after the cursor, with the same ids (P6). HTTP and the audit intent are left to node/api.

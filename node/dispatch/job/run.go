@@ -35,11 +35,11 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 	var (
 		window  = make(chan *step, windowSteps)
 		memory  = semaphore.NewWeighted(windowBytes)
-		order   = newOrder(j.Blocked, !j.FromLog || cfg.OnKeyFailure == "park")
-		sender  = newSender(attempts, s.deps.Machine, j, cfg, deps)
+		replay  = emit.NewJobReplay(attempts, cfg, deps, rateOf(j))
 		workers sync.WaitGroup
 		readErr error
 	)
+	replay.Block(j.Blocked, failedEvent)
 	workers.Go(func() {
 		defer close(window)
 		err := s.read(ctx, j, func(st *step) bool {
@@ -53,10 +53,10 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 			case <-ctx.Done():
 				return false
 			}
-			turn := order.take(st, emit.LaneKeys(cfg.Order, st.batch.Deliveries))
+			turn := replay.Queue(&st.batch)
 			workers.Go(func() {
 				defer memory.Release(weight)
-				turn.run(func() bool { return sender.send(ctx, st) })
+				supplier{st, s.deps.Machine, j, &cfg}.send(ctx, turn)
 			})
 			return true
 		})

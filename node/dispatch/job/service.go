@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// pollEvery is the interval for noticing a new job, a resume, a renewed lease or the end of a claim.
+	// pollEvery is the interval for noticing a new job, and the pause between two proposals.
 	pollEvery = 250 * time.Millisecond
 	// restartPause is the wait after an error. The job then continues from its committed cursor.
 	restartPause = 5 * time.Second

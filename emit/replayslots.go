@@ -1,4 +1,4 @@
-package job
+package emit
 
 import (
 	"slices"
@@ -7,7 +7,7 @@ import (
 )
 
 // slots is a semaphore that serves the oldest batch first. In order of arrival, the batch at the cursor could wait
-// behind the whole window, and a failover would repeat all of that.
+// behind the whole window of a job, and a failover would repeat all of that.
 type slots struct {
 	size int
 
@@ -21,7 +21,7 @@ type waiter struct {
 	ready chan struct{}
 }
 
-// acquire needs no context, because every holder releases its slot soon after the run's context ends.
+// acquire needs no context, because every holder releases its slot soon after the Replay's context ends.
 func (s *slots) acquire(seq uint64) {
 	s.mu.Lock()
 	if s.used < s.size {

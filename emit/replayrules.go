@@ -1,0 +1,111 @@
+package emit
+
+import (
+	"net/http"
+	"time"
+
+	"penstock/emit/target"
+	"penstock/internal/spec"
+)
+
+// replayRule has the differences between the three kinds of replay. docs/guides/replay.md has the same table for users.
+type replayRule struct {
+	// parallel is the number of attempts at a time. 0 means half of the emitter's concurrency.
+	parallel int
+	// rate is the most batches per second, or 0.
+	rate float64
+	// attempts is the number of counted failures after which a batch is given up.
+	attempts uint32
+	// urgent replays ignore a rate-limited key, as they ignore the throttle.
+	urgent bool
+	// waits means that the replay waits out each obstacle. The others report it to their supplier.
+	waits bool
+	// counts says which failures are held against the batch.
+	counts blame
+}
+
+// replayRules is the table. The comments name the batches that each supplier offers.
+var replayRules = map[target.Kind]replayRule{
+	// Dead letters by id, also for another emitter. A parked event is still pending, so Control.Retry sends it.
+	target.Manual: {parallel: 4, attempts: 1, urgent: true, counts: always},
+	// Dead letters below max_retries, but no poison, and only for their own emitter. Each scan has a new budget.
+	target.Scheduled: {parallel: 1, rate: 20, attempts: 1, counts: ifOthersJustArrived},
+	// A range of dead letters, also for another emitter, or of delivered events. The job sets its own rate. It has far
+	// fewer attempts than an emitter, because the cursor cannot pass a batch that is retried.
+	target.Job: {attempts: 5, waits: true, counts: ifOthersArriveLater},
+}
+
+// blame is the evidence that shows that a batch is the cause of its failure, and not an outage. A rejection always
+// shows it.
+type blame uint8
+
+const (
+	always              blame = iota
+	ifOthersJustArrived       // within the last scan interval
+	ifOthersArriveLater       // after the batch's first failure
+)
+
+const (
+	// outageWait is how long the failures of a batch are free without evidence, unless retry.ttl is longer.
+	outageWait = time.Hour
+	// errorWait replaces outageWait after a 500, because the event itself often causes that answer.
+	errorWait = 5 * time.Minute
+	// stragglers is the time after which a success is unlikely to answer a request from before an outage.
+	stragglers = time.Minute
+)
+
+// Verdict is the answer to an attempt of a Replay, and its consequence.
+type Verdict struct {
+	Result
+	// Counts means that a failure is held against the batch. Last means that the batch gets no further attempt.
+	Counts, Last bool
+}
+
+// replayBudget judges the attempts at one batch.
+type replayBudget struct {
+	*Replay
+	seed          uint64
+	free, counted Tried
+	firstFailed   time.Time
+}
+
+// charge records an answer, and returns the time of the next attempt.
+func (b *replayBudget) charge(res Result) (v Verdict, next time.Time) {
+	if res.OK {
+		return Verdict{Result: res, Last: true}, next
+	}
+	now := time.Now()
+	if b.firstFailed.IsZero() {
+		b.firstFailed = now
+	}
+	v = Verdict{Result: res, Counts: b.blames(res, now)}
+	retry, tried := b.cfg.Emitter.Retry, &b.counted
+	if !v.Counts {
+		retry, tried = spec.Retry{Backoff: retry.Backoff}, &b.free
+	}
+	tried.Attempts, tried.Class, tried.LastFailed = tried.Attempts+1, res.Class, now
+	if tried.Attempts == 1 {
+		tried.FirstFailed = now
+	}
+	plan := Next(retry, b.seed, *tried, false, res.RetryAfter)
+	v.Last = !b.rule.waits || plan.Spent != "" || b.counted.Attempts >= b.rule.attempts
+	return v, plan.At
+}
+
+// blames reports whether a failure counts. One during an outage or a rate limit is free for a limited time.
+func (b *replayBudget) blames(res Result, now time.Time) bool {
+	patience := max(outageWait, time.Duration(b.cfg.Emitter.Retry.TTL))
+	if res.Status == http.StatusInternalServerError && res.RetryAfter == 0 {
+		patience = errorWait
+	}
+	switch status := b.deps.Target.Status(); {
+	case b.rule.counts == always, target.Rejected(res.Class), now.Sub(b.firstFailed) >= patience:
+		return true
+	case target.RateLimited(res.Status, res.RetryAfter):
+		return false
+	case b.rule.counts == ifOthersJustArrived:
+		return status.WorkedSince(now.Add(-b.scan))
+	default:
+		return status.WorkedSince(b.firstFailed.Add(stragglers)) || b.succeededSince(b.firstFailed)
+	}
+}
