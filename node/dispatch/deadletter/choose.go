@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"penstock/emit"
-	"penstock/event"
 	"penstock/internal/delivery"
 	"penstock/node/dispatch/routing"
 )
@@ -23,9 +22,9 @@ func (s *Service) chooser(from, to delivery.EmitterRef) func(context.Context, []
 			if !ok {
 				return nil, fmt.Errorf("dead letter %s was resolved meanwhile", l.ID)
 			}
-			e, err := eventAt(s.deps.Reader, d.ChannelIndex, d.Position)
+			e, err := Load(s.deps.Reader, &d)
 			if err == nil {
-				choices[i], err = gate.Letter(ctx, &d, e.event, e.envelope.Flags&event.FlagPoison != 0)
+				choices[i], err = gate.Letter(ctx, &d, e.Event, e.Invalid)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("dead letter %s: %w", l.ID, err)

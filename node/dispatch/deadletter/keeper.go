@@ -165,7 +165,7 @@ func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 			if k.Volume.Holds(d.ID) {
 				return true
 			}
-			ev, err := eventAt(k.Reader, d.ChannelIndex, d.Position)
+			ev, err := Load(k.Reader, &d)
 			if lost := (*logread.LostError)(nil); errors.As(err, &lost) {
 				k.Logger.Warn("skipping a dead letter in the rebuild because its event is lost", "id", d.ID, "error", err)
 				return true
@@ -174,7 +174,7 @@ func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 				return yield(dlq.Record{}, err)
 			}
 			r := recordOf(&d, e)
-			r.Event = ev.event
+			r.Event = ev.Event
 			return yield(r, nil)
 		})
 	}

@@ -184,30 +184,13 @@ func (l *replaySource) Load(ctx context.Context, list []emit.OpenLetter) ([]emit
 		if !ok {
 			return nil, fmt.Errorf("dead letter %s was resolved meanwhile", x.ID)
 		}
-		e, err := eventAt(reader, d.ChannelIndex, d.Position)
+		e, err := Load(reader, &d)
 		if err != nil {
 			return nil, fmt.Errorf("dead letter %s: %w", x.ID, err)
 		}
-		out = append(out, emit.Delivery{Seq: x.Seq, Position: d.Position, Event: e.event, OrderKey: e.envelope.OrderKey, Accepted: e.accepted})
+		out = append(out, e.Delivery)
 	}
 	return out, nil
-}
-
-// eventAt reads one event out of the log. It returns a copy, because the event would keep its whole request in memory.
-func eventAt(r *logread.Reader, channelIndex uint64, p event.Position) (logged, error) {
-	it, err := r.At(channelIndex, p)
-	if err != nil {
-		return logged{}, err
-	}
-	e, err := it.Request.Event(it.I)
-	return logged{e.Clone(), it.Request.Envelope(it.I), it.Request.StampOf(it.I)}, err
-}
-
-// logged is an event with what the log knows about it.
-type logged struct {
-	event    event.Event
-	envelope event.Envelope
-	accepted int64 // a stamp
 }
 
 // Claim implements emit.LetterStore.

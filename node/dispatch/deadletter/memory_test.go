@@ -6,6 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/heap"
 	"penstock/node/internal/testbed"
@@ -26,9 +28,9 @@ func TestF14ALoadedDeadLetterDoesNotKeepItsRequest(t *testing.T) {
 	kept := heap.Kept(func() any {
 		var all []event.Event
 		for _, p := range at {
-			e, err := eventAt(logread.New(b.Log, b.Machine, 0), ch.Index, p)
+			e, err := Load(logread.New(b.Log, b.Machine, 0), &fsm.DeadLetter{EmitterRef: delivery.EmitterRef{ChannelIndex: ch.Index}, Position: p})
 			require.NoError(t, err)
-			all = append(all, e.event)
+			all = append(all, e.Event)
 		}
 		return all
 	})

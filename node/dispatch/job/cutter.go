@@ -1,11 +1,9 @@
 package job
 
 import (
-	"penstock/emit"
-	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/node/storage/logread"
+	"penstock/node/dispatch/deadletter"
 )
 
 // maxSkipped is the number of skipped events that ends a step, so that a sparse job still moves its cursor.
@@ -24,20 +22,7 @@ type cutter struct {
 }
 
 // item is an event read from the log.
-type item struct {
-	emit.Delivery
-	bytes   uint64
-	invalid bool // it was accepted as poison
-}
-
-func itemOf(it logread.Item, seq uint64) (item, error) {
-	e, err := it.Request.Event(it.I)
-	envelope := it.Request.Envelope(it.I)
-	return item{
-		Delivery: emit.Delivery{Seq: seq, Position: it.Position(), Event: e, OrderKey: envelope.OrderKey, Accepted: it.Request.StampOf(it.I)},
-		bytes:    uint64(envelope.Length), invalid: envelope.Flags&event.FlagPoison != 0,
-	}, err
-}
+type item = deadletter.Logged
 
 // append copies the event, because a sparse selection would otherwise hold far more memory than the window counts.
 func (s *step) append(it item) {
@@ -46,12 +31,12 @@ func (s *step) append(it item) {
 		s.batch.First, s.accepted = it.Seq, it.Accepted
 	}
 	s.batch.Deliveries, s.batch.Last = append(s.batch.Deliveries, it.Delivery), it.Seq
-	s.bytes += it.bytes
+	s.bytes += it.Bytes
 }
 
 // add puts an event into a batch of the job's own.
 func (c *cutter) add(it item) {
-	if c.job.BatchBytes > 0 && c.open.bytes > 0 && c.open.bytes+it.bytes > c.job.BatchBytes {
+	if c.job.BatchBytes > 0 && c.open.bytes > 0 && c.open.bytes+it.Bytes > c.job.BatchBytes {
 		c.cut(it.Seq)
 	}
 	if c.job.NewIDs {

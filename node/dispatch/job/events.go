@@ -9,6 +9,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/filter"
+	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
@@ -21,7 +22,7 @@ func (s *Service) readEvents(ctx context.Context, j *fsm.Job, c *cutter) error {
 		applied, _ := s.deps.Machine.Applied()
 		err := s.history.Numbered(ctx, j.ChannelIndex, next, applied, nil, func(n logread.Numbered) bool {
 			var it item
-			if it, failed = itemOf(n.Item, n.Seq); failed != nil {
+			if it, failed = deadletter.LoggedOf(n.Item, n.Seq); failed != nil {
 				return false
 			}
 			if failed = c.offer(ctx, gate, it); failed != nil {
@@ -47,7 +48,7 @@ func (s *Service) readEvents(ctx context.Context, j *fsm.Job, c *cutter) error {
 // offer adds an event of the log if the job and the emitter's present selection want it.
 func (c *cutter) offer(ctx context.Context, gate *routing.Gate, it item) error {
 	j := c.job
-	if it.invalid || it.Accepted < j.Since || it.Position.Index < j.FromIndex || !j.SelectsType(it.Event.Type) {
+	if it.Invalid || it.Accepted < j.Since || it.Position.Index < j.FromIndex || !j.SelectsType(it.Event.Type) {
 		c.skip(it.Seq, 1)
 		return nil
 	}

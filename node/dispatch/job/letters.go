@@ -63,7 +63,7 @@ func (r *letterReader) read(ctx context.Context, d *fsm.DeadLetter) error {
 	if !r.job.SelectsLetter(d) {
 		return nil
 	}
-	it, err := r.load(d)
+	it, err := deadletter.Load(r.Reader, d)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (r *letterReader) pass(ctx context.Context, d *fsm.DeadLetter, it item) (bo
 	if r.job.IgnoreFilter {
 		return true, nil
 	}
-	switch choice, err := r.gate.Letter(ctx, d, it.Event, it.invalid); {
+	switch choice, err := r.gate.Letter(ctx, d, it.Event, it.Invalid); {
 	case err != nil:
 		return false, err
 	case choice.Refusal != "":
@@ -111,7 +111,7 @@ func (r *letterReader) readBatch(ctx context.Context, d *fsm.DeadLetter) error {
 	}
 	items, selected := make([]item, len(letters)), false
 	for i := range letters {
-		if items[i], err = r.load(&letters[i]); err != nil {
+		if items[i], err = deadletter.Load(r.Reader, &letters[i]); err != nil {
 			r.cutter.open.results.Gone += candidates - 1 // the caller counts one, or drops the step
 			return err
 		}
@@ -166,14 +166,4 @@ func (r *letterReader) take(seq uint64, batch []emit.OpenLetter) (letters []fsm.
 		}
 	}
 	return letters, candidates
-}
-
-func (r *letterReader) load(d *fsm.DeadLetter) (item, error) {
-	it, err := r.Reader.At(d.ChannelIndex, d.Position)
-	if err != nil {
-		return item{}, err
-	}
-	loaded, err := itemOf(it, d.Seq)
-	loaded.Event = loaded.Event.Clone() // each letter of a batch could keep another request in memory
-	return loaded, err
 }
