@@ -136,3 +136,45 @@ func TestR11AScanDoesNotOvertakeALetterThatDiesBehindIt(t *testing.T) {
 		require.Equal(t, []uint64{early, late}, scanByKey(t, g, die, early, late))
 	})
 }
+
+func TestAReplayByIDDoesNotWaitBehindAScanThatWaitsForTheRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newGraveyard(3)
+		r := replayer(t, w, g, func(c *ReplayConfig) {
+			c.Order = spec.OrderTotal
+			require.NoError(t, c.Emitter.Rate.UnmarshalJSON([]byte(`"2/m"`)))
+		})
+		var scan sync.WaitGroup
+		scan.Go(func() { r.scan(t.Context(), 0) })
+		time.Sleep(5 * time.Second)
+		require.Equal(t, 2, g.open(), "the scan waits with the second letter")
+		all, err := r.Replay(t.Context(), operator, []string{"id2"}, false)
+		require.NoError(t, err)
+		require.Equal(t, []ReplayState{ReplayDelivered}, states(all))
+		require.Equal(t, 5*time.Second, time.Since(w.began))
+		time.Sleep(2 * time.Minute)
+		scan.Wait()
+		require.Len(t, w.order(), 3, "the scan goes on behind the resolved letter, and repeats nothing")
+	})
+}
+
+func TestAReplayToAnotherEmitterDoesNotWaitForTheOwnDestination(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, other, g := newHarness(t), newHarness(t), newGraveyard(2)
+		w.deliver = func(ctx context.Context, _ *Batch) Result {
+			<-ctx.Done()
+			return transient()
+		}
+		r := replayer(t, w, g, func(c *ReplayConfig) { c.Order = spec.OrderTotal })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := r.Replay(ctx, operator, []string{"id1"}, false)
+		require.NoError(t, err)
+		to := Receiver{Name: "other", Copy: true, Target: other.target(config())}
+		all, err := r.ReplayTo(t.Context(), to, Claim{ID: [16]byte{2}}, []string{"id2"}, false)
+		require.NoError(t, err)
+		require.Equal(t, []ReplayState{ReplayDelivered}, states(all))
+		require.Len(t, other.order(), 1)
+		require.Equal(t, 2, g.open(), "a copy closes nothing")
+	})
+}
