@@ -16,7 +16,7 @@
 //  5. An operator (replayids.go) or the schedule (rescan.go) starts a replay. The [Replayer] looks up the
 //     [OpenLetter] and commits a claim on it, which excludes other replays and discards (fsm/replay.go).
 //  6. A [Replay] sends the event with its original ids (replay.go), as it does for a job. The Replayer commits the
-//     outcome, and finally updates the volume (replayer.go).
+//     outcome, and finally updates the volume (replaygroup.go).
 //
 // # Guarantees
 //
