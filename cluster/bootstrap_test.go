@@ -19,7 +19,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
-	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/systems"
 )
 
@@ -35,51 +35,57 @@ func (n *testNode) requireFatal(within time.Duration, code int) {
 
 func TestSeedsMayStartInAnyOrderAndAgain(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	nodes[2].start()
-	eventually(t, 5*time.Second, func() bool {
-		return strings.Contains(nodes[2].c.Status().Waiting, nodes[0].cfg.GossipAddr)
-	}, "the missing seed is named")
-	nodes[1].start()
-	time.Sleep(2 * joinPause)
-	require.Empty(t, nodes[1].c.Status().ClusterID, "no node forms a cluster while a seed is silent")
-	nodes[2].stop() // and again
-	nodes[2].start()
-	nodes[0].start()
-	awaitLeader(t, nodes...)
-	nodes[2].propose(t, "x")
-	awaitSame(t, nodes...)
-	for _, n := range nodes[1:] {
-		require.Equal(t, nodes[0].c.Status().ClusterID, n.c.Status().ClusterID)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		nodes[2].start()
+		eventually(t, 5*time.Second, func() bool {
+			return strings.Contains(nodes[2].c.Status().Waiting, nodes[0].cfg.GossipAddr)
+		}, "the missing seed is named")
+		nodes[1].start()
+		time.Sleep(2 * joinPause)
+		require.Empty(t, nodes[1].c.Status().ClusterID, "no node forms a cluster while a seed is silent")
+		nodes[2].stop() // and again
+		nodes[2].start()
+		nodes[0].start()
+		awaitLeader(t, nodes...)
+		nodes[2].propose(t, "x")
+		awaitSame(t, nodes...)
+		for _, n := range nodes[1:] {
+			require.Equal(t, nodes[0].c.Status().ClusterID, n.c.Status().ClusterID)
+		}
+	})
 }
 
 func TestNodesWithDifferentSeedsFormNoCluster(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 2)
-	nodes[1].cfg.Seeds = append([]string{"127.0.0.1:1"}, nodes[1].cfg.Seeds...)
-	startAll(nodes)
-	eventually(t, 5*time.Second, func() bool {
-		return strings.Contains(nodes[0].c.Status().Waiting, "was given other seeds: it alone has 127.0.0.1:1") &&
-			strings.Contains(nodes[1].c.Status().Waiting, "was given other seeds: it lacks 127.0.0.1:1")
-	}, "the difference is named")
-	require.Empty(t, nodes[0].c.Status().ClusterID)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 2)
+		nodes[1].cfg.Seeds = append([]string{"127.0.0.1:1"}, nodes[1].cfg.Seeds...)
+		startAll(nodes)
+		eventually(t, 5*time.Second, func() bool {
+			return strings.Contains(nodes[0].c.Status().Waiting, "was given other seeds: it alone has 127.0.0.1:1") &&
+				strings.Contains(nodes[1].c.Status().Waiting, "was given other seeds: it lacks 127.0.0.1:1")
+		}, "the difference is named")
+		require.Empty(t, nodes[0].c.Status().ClusterID)
+	})
 }
 
 // F11: the nodes used to wait for each other for ever, each reporting "given other seeds".
 func TestSeedsInAnotherSpellingAreTheSame(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	for i, n := range nodes {
-		n.cfg.Seeds = slices.Clone(n.cfg.Seeds)
-		_, port, err := net.SplitHostPort(n.cfg.Seeds[i])
-		require.NoError(t, err)
-		n.cfg.Seeds[i] = "[::FFFF:7f00:1]:" + port
-	}
-	startAll(nodes)
-	awaitLeader(t, nodes...)
-	nodes[1].propose(t, "x")
-	awaitSame(t, nodes...)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for i, n := range nodes {
+			n.cfg.Seeds = slices.Clone(n.cfg.Seeds)
+			_, port, err := net.SplitHostPort(n.cfg.Seeds[i])
+			require.NoError(t, err)
+			n.cfg.Seeds[i] = "[::FFFF:7f00:1]:" + port
+		}
+		startAll(nodes)
+		awaitLeader(t, nodes...)
+		nodes[1].propose(t, "x")
+		awaitSame(t, nodes...)
+	})
 }
 
 func TestSpellingsOfOneAddress(t *testing.T) { // F11
@@ -98,281 +104,305 @@ func TestSpellingsOfOneAddress(t *testing.T) { // F11
 
 func TestBootstrapResumesAfterACrashBeforeTheFirstEntry(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	// n1 wrote the identity of the new cluster and died.
-	require.NoError(t, os.MkdirAll(nodes[0].dir, 0o700))
-	r, err := replica.Open(replica.Config{Dir: datadir.On(nil, nodes[0].dir), NodeID: "n1", Name: "test", Logger: testLogger("n1")}, nodes[0].log, nodes[0].sm)
-	require.NoError(t, err)
-	require.NoError(t, r.Identity.Update(func(id *replica.Identity) { id.ClusterID, id.Bootstrap = uid.New(), []string{"n1", "n2", "n3"} }))
-	require.NoError(t, r.Close())
-	startAll(nodes)
-	awaitLeader(t, nodes...)
-	nodes[1].propose(t, "x")
-	require.Equal(t, r.ClusterID().String(), nodes[1].c.Status().ClusterID)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		// n1 wrote the identity of the new cluster and died.
+		require.NoError(t, os.MkdirAll(nodes[0].dir, 0o700))
+		r, err := replica.Open(replica.Config{Dir: datadir.On(nil, nodes[0].dir), NodeID: "n1", Name: "test", Logger: testLogger("n1")}, nodes[0].log, nodes[0].sm)
+		require.NoError(t, err)
+		require.NoError(t, r.Identity.Update(func(id *replica.Identity) { id.ClusterID, id.Bootstrap = uid.New(), []string{"n1", "n2", "n3"} }))
+		require.NoError(t, r.Close())
+		startAll(nodes)
+		awaitLeader(t, nodes...)
+		nodes[1].propose(t, "x")
+		require.Equal(t, r.ClusterID().String(), nodes[1].c.Status().ClusterID)
+	})
 }
 
 // Show 9 of the first issue.
 func TestWipedMajorityNeverFormsASecondCluster(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "precious")
-	awaitSame(t, nodes...)
-	id := nodes[2].c.Status().ClusterID
-	for _, n := range nodes {
-		n.stop()
-	}
-	nodes[0].wipe()
-	nodes[1].wipe()
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "precious")
+		awaitSame(t, nodes...)
+		id := nodes[2].c.Status().ClusterID
+		for _, n := range nodes {
+			n.stop()
+		}
+		nodes[0].wipe()
+		nodes[1].wipe()
 
-	// The two wiped nodes wait for the third, and name it.
-	nodes[0].start()
-	nodes[1].start()
-	eventually(t, 5*time.Second, func() bool {
-		return strings.Contains(nodes[0].c.Status().Waiting, nodes[2].cfg.GossipAddr)
-	}, "the third seed is named")
-	require.Empty(t, nodes[0].c.Status().ClusterID)
+		// The two wiped nodes wait for the third, and name it.
+		nodes[0].start()
+		nodes[1].start()
+		eventually(t, 5*time.Second, func() bool {
+			return strings.Contains(nodes[0].c.Status().Waiting, nodes[2].cfg.GossipAddr)
+		}, "the third seed is named")
+		require.Empty(t, nodes[0].c.Status().ClusterID)
 
-	// Once the third runs, they are refused. The third does not lead alone.
-	nodes[2].start()
-	nodes[0].requireFatal(10*time.Second, datadir.ExitForeign)
-	nodes[1].requireFatal(10*time.Second, datadir.ExitForeign)
-	require.ErrorIs(t, nodes[0].c.life.failure(), datadir.ErrWiped)
-	require.Nil(t, leaderOf(nodes...))
-	require.Equal(t, id, nodes[2].c.Status().ClusterID)
-	require.Contains(t, nodes[2].sm.commands(), "precious")
+		// Once the third runs, they are refused. The third does not lead alone.
+		nodes[2].start()
+		nodes[0].requireFatal(10*time.Second, datadir.ExitForeign)
+		nodes[1].requireFatal(10*time.Second, datadir.ExitForeign)
+		require.ErrorIs(t, nodes[0].c.life.failure(), datadir.ErrWiped)
+		require.Nil(t, leaderOf(nodes...))
+		require.Equal(t, id, nodes[2].c.Status().ClusterID)
+		require.Contains(t, nodes[2].sm.commands(), "precious")
+	})
 }
 
 // B39: a node that lost its disk and came back under its id.
 func TestB39WipedNodeIsRefusedWithTheRemedy(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "a")
-	awaitSame(t, nodes...)
-	for _, victim := range []*testNode{leader, nil} {
-		if victim == nil { // then a follower, with only two nodes up
-			break
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "a")
+		awaitSame(t, nodes...)
+		for _, victim := range []*testNode{leader, nil} {
+			if victim == nil { // then a follower, with only two nodes up
+				break
+			}
+			victim.stop()
+			victim.wipe()
+			victim.start()
+			victim.requireFatal(10*time.Second, datadir.ExitForeign)
+			require.ErrorContains(t, victim.c.life.failure(), "under a new id")
+			require.Nil(t, victim.c.view.instance(), "it never votes")
+			victim.stop()
 		}
-		victim.stop()
-		victim.wipe()
-		victim.start()
-		victim.requireFatal(10*time.Second, datadir.ExitForeign)
-		require.ErrorContains(t, victim.c.life.failure(), "under a new id")
-		require.Nil(t, victim.c.view.instance(), "it never votes")
-		victim.stop()
-	}
-	up := otherNodes(nodes, leader)
-	awaitLeader(t, up...).propose(t, "b")
+		up := otherNodes(nodes, leader)
+		awaitLeader(t, up...).propose(t, "b")
+	})
 }
 
 // An older copy of the directory has a lower incarnation than the peers remember.
 func TestRestoredDirectoryIsRefused(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	awaitLeader(t, nodes...).propose(t, "a")
-	awaitSame(t, nodes...)
-	victim := nodes[1]
-	victim.stop()
-	copied := filepath.Join(t.TempDir(), "copy")
-	require.NoError(t, os.CopyFS(copied, os.DirFS(victim.dir)))
-	for range 2 { // incarnations the others learn of
-		victim.start()
-		awaitLeader(t, nodes...)
-		eventually(t, 5*time.Second, func() bool { return victim.c.Leader() != "" }, "back")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		awaitLeader(t, nodes...).propose(t, "a")
+		awaitSame(t, nodes...)
+		victim := nodes[1]
 		victim.stop()
-	}
-	require.NoError(t, os.RemoveAll(victim.dir))
-	require.NoError(t, os.CopyFS(victim.dir, os.DirFS(copied)))
-	victim.start()
-	victim.requireFatal(10*time.Second, datadir.ExitForeign)
-	require.ErrorIs(t, victim.c.life.failure(), datadir.ErrWiped)
+		copied := filepath.Join(t.TempDir(), "copy")
+		require.NoError(t, os.CopyFS(copied, os.DirFS(victim.dir)))
+		for range 2 { // incarnations the others learn of
+			victim.start()
+			awaitLeader(t, nodes...)
+			eventually(t, 5*time.Second, func() bool { return victim.c.Leader() != "" }, "back")
+			victim.stop()
+		}
+		require.NoError(t, os.RemoveAll(victim.dir))
+		require.NoError(t, os.CopyFS(victim.dir, os.DirFS(copied)))
+		victim.start()
+		victim.requireFatal(10*time.Second, datadir.ExitForeign)
+		require.ErrorIs(t, victim.c.life.failure(), datadir.ErrWiped)
+	})
 }
 
 // A copy from before the last start is outdated too. So a node must compare its incarnation before it raises it.
 func TestDirectoryCopyFromBeforeTheLastStartIsRefused(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	commit(t, "a", nodes...)
-	awaitSame(t, nodes...)
-	victim := nodes[1]
-	known := func(incarnation uint64) {
-		t.Helper()
-		eventually(t, 10*time.Second, func() bool {
-			p, _ := nodes[0].c.replica.Peers.Get(victim.id)
-			return p.Incarnation == incarnation
-		}, "start %d is known", incarnation)
-	}
-	known(1)
-	victim.stop()
-	copied := filepath.Join(t.TempDir(), "copy")
-	copyDir(t, victim.dir, copied)
-	victim.start()
-	known(2)
-	victim.stop()
-	require.NoError(t, os.RemoveAll(victim.dir))
-	copyDir(t, copied, victim.dir)
-	victim.start()
-	victim.requireFatal(10*time.Second, datadir.ExitForeign)
-	require.ErrorIs(t, victim.c.life.failure(), datadir.ErrWiped)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		commit(t, "a", nodes...)
+		awaitSame(t, nodes...)
+		victim := nodes[1]
+		known := func(incarnation uint64) {
+			t.Helper()
+			eventually(t, 10*time.Second, func() bool {
+				p, _ := nodes[0].c.replica.Peers.Get(victim.id)
+				return p.Incarnation == incarnation
+			}, "start %d is known", incarnation)
+		}
+		known(1)
+		victim.stop()
+		copied := filepath.Join(t.TempDir(), "copy")
+		copyDir(t, victim.dir, copied)
+		victim.start()
+		known(2)
+		victim.stop()
+		require.NoError(t, os.RemoveAll(victim.dir))
+		copyDir(t, copied, victim.dir)
+		victim.start()
+		victim.requireFatal(10*time.Second, datadir.ExitForeign)
+		require.ErrorIs(t, victim.c.life.failure(), datadir.ErrWiped)
+	})
 }
 
 func TestForeignDirectoryIsRefused(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t, "n1")
-	n.cfg.Single = true
-	n.start()
-	awaitLeader(t, n)
-	n.stop()
-	check := func(change func(*Config), want error, code int) {
-		t.Helper()
-		cfg := n.cfg
-		change(&cfg)
-		_, err := Open(cfg, n.log, n.sm)
-		require.ErrorIs(t, err, want)
-		var coded *datadir.ExitError
-		require.ErrorAs(t, err, &coded)
-		require.Equal(t, code, coded.ExitCode())
-	}
-	check(func(c *Config) { c.NodeID = "n2" }, datadir.ErrForeign, datadir.ExitForeign)
-	check(func(c *Config) { c.Name = "other" }, datadir.ErrForeign, datadir.ExitForeign)
-	require.NoError(t, os.Rename(filepath.Join(n.dir, "stable.db"), filepath.Join(n.dir, "away")))
-	check(func(*Config) {}, datadir.ErrDamaged, datadir.ExitDisk)
-	require.NoError(t, os.Rename(filepath.Join(n.dir, "away"), filepath.Join(n.dir, "stable.db")))
-	require.NoError(t, os.Remove(filepath.Join(n.dir, "identity")))
-	check(func(*Config) {}, datadir.ErrDamaged, datadir.ExitDisk)
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "n1")
+		n.cfg.Single = true
+		n.start()
+		awaitLeader(t, n)
+		n.stop()
+		check := func(change func(*Config), want error, code int) {
+			t.Helper()
+			cfg := n.cfg
+			change(&cfg)
+			_, err := Open(cfg, n.log, n.sm)
+			require.ErrorIs(t, err, want)
+			var coded *datadir.ExitError
+			require.ErrorAs(t, err, &coded)
+			require.Equal(t, code, coded.ExitCode())
+		}
+		check(func(c *Config) { c.NodeID = "n2" }, datadir.ErrForeign, datadir.ExitForeign)
+		check(func(c *Config) { c.Name = "other" }, datadir.ErrForeign, datadir.ExitForeign)
+		require.NoError(t, os.Rename(filepath.Join(n.dir, "stable.db"), filepath.Join(n.dir, "away")))
+		check(func(*Config) {}, datadir.ErrDamaged, datadir.ExitDisk)
+		require.NoError(t, os.Rename(filepath.Join(n.dir, "away"), filepath.Join(n.dir, "stable.db")))
+		require.NoError(t, os.Remove(filepath.Join(n.dir, "identity")))
+		check(func(*Config) {}, datadir.ErrDamaged, datadir.ExitDisk)
+	})
 }
 
 // S05: a second process on the directory is refused. A leftover lock file does not block a start, regardless of its
 // content.
 func TestS05SecondProcessIsRefusedAndALeftOverLockIsNot(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t, "n1")
-	n.cfg.Single = true
-	require.NoError(t, os.MkdirAll(n.dir, 0o700))
-	require.NoError(t, os.WriteFile(filepath.Join(n.dir, "lock"), []byte(fmt.Sprint(os.Getpid())), 0o600))
-	n.start()
-	awaitLeader(t, n)
-	_, err := Open(n.cfg, &memLog{}, &toySM{})
-	require.ErrorIs(t, err, datadir.ErrInUse)
-	require.Equal(t, datadir.ExitInUse, datadir.ExitCodeOf(err, 0))
-	if flock, err := exec.LookPath("flock"); err == nil { // another process sees it as well
-		err := exec.Command(flock, "-n", filepath.Join(n.dir, "lock"), "true").Run()
-		var exit *exec.ExitError
-		require.True(t, errors.As(err, &exit), "flock of a held directory: %v", err)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "n1")
+		n.cfg.Single = true
+		require.NoError(t, os.MkdirAll(n.dir, 0o700))
+		require.NoError(t, os.WriteFile(filepath.Join(n.dir, "lock"), []byte(fmt.Sprint(os.Getpid())), 0o600))
+		n.start()
+		awaitLeader(t, n)
+		_, err := Open(n.cfg, &memLog{}, &toySM{})
+		require.ErrorIs(t, err, datadir.ErrInUse)
+		require.Equal(t, datadir.ExitInUse, datadir.ExitCodeOf(err, 0))
+		if flock, err := exec.LookPath("flock"); err == nil { // another process sees it as well
+			err := exec.Command(flock, "-n", filepath.Join(n.dir, "lock"), "true").Run()
+			var exit *exec.ExitError
+			require.True(t, errors.As(err, &exit), "flock of a held directory: %v", err)
+		}
+	})
 }
 
 // B45: after a power cut, any two nodes elect a leader and the third joins. The term stays low.
 func TestB45RestartInEveryOrder(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	awaitLeader(t, nodes...).propose(t, "first")
-	for round, order := range [][]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
-		leader := awaitLeader(t, nodes...)
-		before := leader.c.Status().Term
-		leader.propose(t, fmt.Sprint("round ", round))
-		nodes[order[2]].stop() // its log stays behind
-		awaitLeader(t, nodes[order[0]], nodes[order[1]]).propose(t, fmt.Sprint("without ", nodes[order[2]].id))
-		nodes[order[0]].stop()
-		nodes[order[1]].stop()
-		nodes[order[0]].start()
-		nodes[order[1]].start()
-		began := time.Now()
-		leader = awaitLeader(t, nodes[order[0]], nodes[order[1]])
-		require.Less(t, time.Since(began), 15*time.Second)
-		nodes[order[2]].start()
-		awaitSame(t, nodes...)
-		require.LessOrEqual(t, leader.c.Status().Term, before+5)
-	}
-	require.Len(t, nodes[0].sm.commands(), 2+6*2)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		awaitLeader(t, nodes...).propose(t, "first")
+		for round, order := range [][]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
+			leader := awaitLeader(t, nodes...)
+			before := leader.c.Status().Term
+			leader.propose(t, fmt.Sprint("round ", round))
+			nodes[order[2]].stop() // its log stays behind
+			awaitLeader(t, nodes[order[0]], nodes[order[1]]).propose(t, fmt.Sprint("without ", nodes[order[2]].id))
+			nodes[order[0]].stop()
+			nodes[order[1]].stop()
+			nodes[order[0]].start()
+			nodes[order[1]].start()
+			began := time.Now()
+			leader = awaitLeader(t, nodes[order[0]], nodes[order[1]])
+			require.Less(t, time.Since(began), 15*time.Second)
+			nodes[order[2]].start()
+			awaitSame(t, nodes...)
+			require.LessOrEqual(t, leader.c.Status().Term, before+5)
+		}
+		require.Len(t, nodes[0].sm.commands(), 2+6*2)
+	})
 }
 
 func TestNodesThatSwapAddressesFindEachOther(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	awaitLeader(t, nodes...).propose(t, "a")
-	for _, n := range nodes {
-		n.stop()
-	}
-	a, b := &nodes[1].cfg, &nodes[2].cfg
-	a.RaftAddr, b.RaftAddr = b.RaftAddr, a.RaftAddr
-	a.GossipAddr, b.GossipAddr = b.GossipAddr, a.GossipAddr
-	nodes[0].cfg.RaftAddr = launch.FreeAddr(t) // the seeds name the gossip address
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "b")
-	awaitSame(t, nodes...)
-	leaders := 0
-	for _, n := range nodes {
-		if n.c.IsLeader() {
-			leaders++
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		awaitLeader(t, nodes...).propose(t, "a")
+		for _, n := range nodes {
+			n.stop()
 		}
-	}
-	require.Equal(t, 1, leaders)
+		a, b := &nodes[1].cfg, &nodes[2].cfg
+		a.RaftAddr, b.RaftAddr = b.RaftAddr, a.RaftAddr
+		a.GossipAddr, b.GossipAddr = b.GossipAddr, a.GossipAddr
+		nodes[0].cfg.RaftAddr = bubble.FreeAddr(t) // the seeds name the gossip address
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "b")
+		awaitSame(t, nodes...)
+		leaders := 0
+		for _, n := range nodes {
+			if n.c.IsLeader() {
+				leaders++
+			}
+		}
+		require.Equal(t, 1, leaders)
+	})
 }
 
 func TestNoVoteBeforeAMajorityAnswered(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	awaitLeader(t, nodes...)
-	for _, n := range nodes {
-		n.stop()
-	}
-	nodes[0].start()
-	eventually(t, 3*time.Second, func() bool { return strings.Contains(nodes[0].c.Status().Waiting, "majority of the voters") }, "it waits")
-	require.Nil(t, nodes[0].c.view.instance())
-	ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
-	defer cancel()
-	_, err := nodes[0].c.Propose(ctx, []byte("x"))
-	var pe *ProposeError
-	require.ErrorAs(t, err, &pe)
-	require.Equal(t, NotCommitted, pe.Outcome)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		awaitLeader(t, nodes...)
+		for _, n := range nodes {
+			n.stop()
+		}
+		nodes[0].start()
+		eventually(t, 3*time.Second, func() bool { return strings.Contains(nodes[0].c.Status().Waiting, "majority of the voters") }, "it waits")
+		require.Nil(t, nodes[0].c.view.instance())
+		ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
+		defer cancel()
+		_, err := nodes[0].c.Propose(ctx, []byte("x"))
+		var pe *ProposeError
+		require.ErrorAs(t, err, &pe)
+		require.Equal(t, NotCommitted, pe.Outcome)
+	})
 }
 
 // A copy that raised its incarnation while no peer answered would pass for the later start that peers remember.
 func TestAnOldCopyThatStartsBeforeItsPeersIsRefused(t *testing.T) {
 	t.Parallel()
-	nodes, _ := startCalm(t, 3)
-	victim, witness := nodes[1], nodes[0]
-	victim.stop()
-	copied := filepath.Join(t.TempDir(), "copy")
-	copyDir(t, victim.dir, copied)
-	victim.start()
-	eventually(t, 20*time.Second, func() bool {
-		p, _ := witness.c.replica.Peers.Get(victim.id)
-		return p.Incarnation == 2
-	}, "the second start is not known")
-	for _, n := range nodes {
-		n.stop()
-	}
-	require.NoError(t, os.RemoveAll(victim.dir))
-	copyDir(t, copied, victim.dir)
-	victim.start()
-	eventually(t, 20*time.Second, func() bool { return victim.c.Status().Waiting != "" }, "it does not wait for peers")
-	witness.start()
-	victim.requireFatal(20*time.Second, datadir.ExitForeign)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, _ := startCalm(t, 3)
+		victim, witness := nodes[1], nodes[0]
+		victim.stop()
+		copied := filepath.Join(t.TempDir(), "copy")
+		copyDir(t, victim.dir, copied)
+		victim.start()
+		eventually(t, 20*time.Second, func() bool {
+			p, _ := witness.c.replica.Peers.Get(victim.id)
+			return p.Incarnation == 2
+		}, "the second start is not known")
+		for _, n := range nodes {
+			n.stop()
+		}
+		require.NoError(t, os.RemoveAll(victim.dir))
+		copyDir(t, copied, victim.dir)
+		victim.start()
+		eventually(t, 20*time.Second, func() bool { return victim.c.Status().Waiting != "" }, "it does not wait for peers")
+		witness.start()
+		victim.requireFatal(20*time.Second, datadir.ExitForeign)
+	})
 }
 
 // A repair raises the stored term, which would erase the only sign of an old vote store.
 func TestARepairDoesNotHideAnOldVote(t *testing.T) {
 	t.Parallel()
-	nodes, _ := filledNodes(t, 20)
-	stable, err := hraft.OpenStable(datadir.On(nil, nodes[0].dir), false, func(int, error) {})
-	require.NoError(t, err)
-	require.NoError(t, stable.SetUint64([]byte("CurrentTerm"), 1))
-	require.NoError(t, stable.Close())
-	nodes[0].flip(10)
-	for _, n := range nodes {
-		n.start()
-	}
-	nodes[0].requireFatal(20*time.Second, datadir.ExitDisk)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, _ := filledNodes(t, 20)
+		stable, err := hraft.OpenStable(datadir.On(nil, nodes[0].dir), false, func(int, error) {})
+		require.NoError(t, err)
+		require.NoError(t, stable.SetUint64([]byte("CurrentTerm"), 1))
+		require.NoError(t, stable.Close())
+		nodes[0].flip(10)
+		for _, n := range nodes {
+			n.start()
+		}
+		nodes[0].requireFatal(20*time.Second, datadir.ExitDisk)
+	})
 }

@@ -10,113 +10,120 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
+	"penstock/internal/testkit/bubble"
 )
 
 // A node's own stale tail may already be as long as the leader's log, so the length proves nothing.
 func TestDoubtEndsOnlyWithTheLeadersOwnEntries(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	awaitSame(t, nodes...)
-	victim := nodes[0]
-	if victim == leader {
-		victim = nodes[1]
-	}
-	victim.stop()
-	last, err := victim.log.LastIndex()
-	require.NoError(t, err)
-	var e raft.Log
-	require.NoError(t, victim.log.GetLog(last, &e))
-	for i := last + 1; i < last+50; i++ {
-		require.NoError(t, victim.log.StoreLog(&raft.Log{Index: i, Term: e.Term, Type: raft.LogNoop}))
-	}
-	require.NoError(t, replica.NoteDoubt(datadir.On(nil, victim.dir), "its mark is lost"))
-	if leader.c.Status().Term == e.Term { // the tail is to be of an earlier term
-		leader.stop()
-		leader.start()
-	}
-	rest := []*testNode{nodes[1], nodes[2]}
-	if victim == nodes[1] {
-		rest[0] = nodes[0]
-	}
-	leader = awaitLeader(t, rest...)
-	require.Greater(t, leader.c.Status().Term, e.Term)
-	leader.propose(t, "what the victim has not got")
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		awaitSame(t, nodes...)
+		victim := nodes[0]
+		if victim == leader {
+			victim = nodes[1]
+		}
+		victim.stop()
+		last, err := victim.log.LastIndex()
+		require.NoError(t, err)
+		var e raft.Log
+		require.NoError(t, victim.log.GetLog(last, &e))
+		for i := last + 1; i < last+50; i++ {
+			require.NoError(t, victim.log.StoreLog(&raft.Log{Index: i, Term: e.Term, Type: raft.LogNoop}))
+		}
+		require.NoError(t, replica.NoteDoubt(datadir.On(nil, victim.dir), "its mark is lost"))
+		if leader.c.Status().Term == e.Term { // the tail is to be of an earlier term
+			leader.stop()
+			leader.start()
+		}
+		rest := []*testNode{nodes[1], nodes[2]}
+		if victim == nodes[1] {
+			rest[0] = nodes[0]
+		}
+		leader = awaitLeader(t, rest...)
+		require.Greater(t, leader.c.Status().Term, e.Term)
+		leader.propose(t, "what the victim has not got")
 
-	cut := make(chan struct{})
-	let := sync.OnceFunc(func() { close(cut) })
-	t.Cleanup(let)
-	victim.log.cut = cut
-	victim.start()
-	eventually(t, 10*time.Second, func() bool { return victim.c.Leader() != "" }, "it hears the leader")
-	require.True(t, victim.c.replica.InDoubt())
-	never(t, 4*doubtPause, func() bool { return !victim.c.replica.InDoubt() }, "its own old tail ended the doubt")
-	victim.log.mu.Lock()
-	victim.log.cut = nil
-	victim.log.mu.Unlock()
-	let()
-	eventually(t, 10*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "it stays in doubt")
-	awaitSame(t, leader, victim)
+		cut := make(chan struct{})
+		let := sync.OnceFunc(func() { close(cut) })
+		t.Cleanup(let)
+		victim.log.cut = cut
+		victim.start()
+		eventually(t, 10*time.Second, func() bool { return victim.c.Leader() != "" }, "it hears the leader")
+		require.True(t, victim.c.replica.InDoubt())
+		never(t, 4*doubtPause, func() bool { return !victim.c.replica.InDoubt() }, "its own old tail ended the doubt")
+		victim.log.mu.Lock()
+		victim.log.cut = nil
+		victim.log.mu.Unlock()
+		let()
+		eventually(t, 10*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "it stays in doubt")
+		awaitSame(t, leader, victim)
+	})
 }
 
 // A node in doubt would count in the quorum, but could not help a candidate reach it.
 func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 4)
-	others := otherNodes(nodes, leader)
-	learner, voter := others[0], others[1]
-	eventually(t, 10*time.Second, func() bool {
-		return leader.c.Demote(within(t, 3*time.Second), learner.id, true) == nil
-	}, "it has no vote")
-	doubt := func(n *testNode) {
-		// A barrier that is far off keeps the node in doubt.
-		n.c.votes.mu.Lock()
-		n.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1 << 40}
-		n.c.votes.mu.Unlock()
-		require.NoError(t, n.c.replica.Doubt.Raise(0, "a test"))
-		eventually(t, 10*time.Second, func() bool { r, _ := leader.c.view.reports.get(n.id); return r.InDoubt }, "%s says so", n.id)
-	}
-	doubt(learner)
-	err := leader.c.Promote(within(t, 3*time.Second), learner.id)
-	require.ErrorIs(t, err, ErrRefused)
-	require.ErrorContains(t, err, "in doubt")
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 4)
+		others := otherNodes(nodes, leader)
+		learner, voter := others[0], others[1]
+		eventually(t, 10*time.Second, func() bool {
+			return leader.c.Demote(within(t, 3*time.Second), learner.id, true) == nil
+		}, "it has no vote")
+		doubt := func(n *testNode) {
+			// A barrier that is far off keeps the node in doubt.
+			n.c.votes.mu.Lock()
+			n.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1 << 40}
+			n.c.votes.mu.Unlock()
+			require.NoError(t, n.c.replica.Doubt.Raise(0, "a test"))
+			eventually(t, 10*time.Second, func() bool { r, _ := leader.c.view.reports.get(n.id); return r.InDoubt }, "%s says so", n.id)
+		}
+		doubt(learner)
+		err := leader.c.Promote(within(t, 3*time.Second), learner.id)
+		require.ErrorIs(t, err, ErrRefused)
+		require.ErrorContains(t, err, "in doubt")
 
-	doubt(voter)
-	err = leader.c.TransferTo(within(t, 3*time.Second), voter.id)
-	require.ErrorIs(t, err, ErrRefused)
-	require.ErrorContains(t, err, "in doubt")
-	eventually(t, 10*time.Second, func() bool { return leader.c.view.leaderTerm().successor() == others[2].id }, "the one that is in no doubt succeeds")
-	leader.c.view.reports.mu.Lock()
-	r := leader.c.view.reports.byID[voter.id]
-	r.Self.LastIndex = 1 << 40 // whatever it has
-	leader.c.view.reports.byID[voter.id] = r
-	leader.c.view.reports.mu.Unlock()
-	require.Equal(t, others[2].id, leader.c.view.leaderTerm().successor())
-	doubt(others[2])
-	require.Empty(t, leader.c.view.leaderTerm().successor())
+		doubt(voter)
+		err = leader.c.TransferTo(within(t, 3*time.Second), voter.id)
+		require.ErrorIs(t, err, ErrRefused)
+		require.ErrorContains(t, err, "in doubt")
+		eventually(t, 10*time.Second, func() bool { return leader.c.view.leaderTerm().successor() == others[2].id }, "the one that is in no doubt succeeds")
+		leader.c.view.reports.mu.Lock()
+		r := leader.c.view.reports.byID[voter.id]
+		r.Self.LastIndex = 1 << 40 // whatever it has
+		leader.c.view.reports.byID[voter.id] = r
+		leader.c.view.reports.mu.Unlock()
+		require.Equal(t, others[2].id, leader.c.view.leaderTerm().successor())
+		doubt(others[2])
+		require.Empty(t, leader.c.view.leaderTerm().successor())
 
-	require.NoError(t, learner.c.replica.Doubt.End())
-	eventually(t, 10*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), learner.id) == nil }, "it may vote again")
-	for _, n := range others[1:] {
-		require.NoError(t, n.c.replica.Doubt.End())
-	}
-	eventually(t, 10*time.Second, func() bool { return leader.c.Transfer(within(t, 3*time.Second)) == nil }, "and lead")
+		require.NoError(t, learner.c.replica.Doubt.End())
+		eventually(t, 10*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), learner.id) == nil }, "it may vote again")
+		for _, n := range others[1:] {
+			require.NoError(t, n.c.replica.Doubt.End())
+		}
+		eventually(t, 10*time.Second, func() bool { return leader.c.Transfer(within(t, 3*time.Second)) == nil }, "and lead")
+	})
 }
 
 // The lost entries need not have been committed, so no leader's log may ever reach the node's own mark.
 func TestADoubtEndsWithOneBarrierHoweverFarTheLogHadReached(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	leader.propose(t, "a")
-	awaitSame(t, nodes...)
-	victim, before := followerOf(nodes, leader), leader.c.Status().LastIndex
-	victim.c.votes.mu.Lock()
-	victim.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1} // of an earlier term, and lost since
-	victim.c.votes.mu.Unlock()
-	require.NoError(t, victim.c.replica.Doubt.Raise(1<<40, "a test"))
-	eventually(t, 20*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "the doubt does not end")
-	var e raft.Log
-	require.NoError(t, victim.log.GetLog(before+1, &e), "the doubt ended without a new entry")
-	require.Equal(t, raft.LogBarrier, e.Type)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		leader.propose(t, "a")
+		awaitSame(t, nodes...)
+		victim, before := followerOf(nodes, leader), leader.c.Status().LastIndex
+		victim.c.votes.mu.Lock()
+		victim.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1} // of an earlier term, and lost since
+		victim.c.votes.mu.Unlock()
+		require.NoError(t, victim.c.replica.Doubt.Raise(1<<40, "a test"))
+		eventually(t, 20*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "the doubt does not end")
+		var e raft.Log
+		require.NoError(t, victim.log.GetLog(before+1, &e), "the doubt ended without a new entry")
+		require.Equal(t, raft.LogBarrier, e.Type)
+	})
 }
 
 func TestMayVoteNamesItsReason(t *testing.T) {

@@ -10,58 +10,63 @@ import (
 
 	"penstock/cluster/gossip"
 	"penstock/cluster/replica"
+	"penstock/internal/testkit/bubble"
 )
 
 func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	calm(nodes)
-	for _, n := range nodes {
-		n.cfg.FeatureLevel = func() uint64 { return 3 }
-	}
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	join := func() error { return followerOf(nodes, leader).c.AddNonvoter(within(t, memberTimeout), "n4") }
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		calm(nodes)
+		for _, n := range nodes {
+			n.cfg.FeatureLevel = func() uint64 { return 3 }
+		}
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		join := func() error { return followerOf(nodes, leader).c.AddNonvoter(within(t, memberTimeout), "n4") }
 
-	n4 := newTestNode(t, "n4")
-	n4.cfg.Seeds, n4.cfg.FeatureMax = []string{leader.cfg.GossipAddr}, 2
-	n4.start()
-	eventually(t, busyPatience, func() bool {
-		err := join()
-		require.Error(t, err)
-		return strings.Contains(err.Error(), "allows at most 2")
-	}, "n4 is refused for its level")
+		n4 := newTestNode(t, "n4")
+		n4.cfg.Seeds, n4.cfg.FeatureMax = []string{leader.cfg.GossipAddr}, 2
+		n4.start()
+		eventually(t, busyPatience, func() bool {
+			err := join()
+			require.Error(t, err)
+			return strings.Contains(err.Error(), "allows at most 2")
+		}, "n4 is refused for its level")
 
-	n4.stop()
-	n4.cfg.FeatureMax = 3
-	n4.start()
-	eventually(t, busyPatience, func() bool {
-		_ = join() // the members show the result
-		members := leader.c.Members()
-		return len(members) == 4 && members[3].Health == HealthAlive && members[3].FeatureLimit() == 3
-	}, "n4 joins and reports")
+		n4.stop()
+		n4.cfg.FeatureMax = 3
+		n4.start()
+		eventually(t, busyPatience, func() bool {
+			_ = join() // the members show the result
+			members := leader.c.Members()
+			return len(members) == 4 && members[3].Health == HealthAlive && members[3].FeatureLimit() == 3
+		}, "n4 joins and reports")
 
-	n4.stop()
-	eventually(t, busyPatience, func() bool { return leader.c.Members()[3].FeatureLimit() == 0 }, "a stopped member allows no level")
+		n4.stop()
+		eventually(t, busyPatience, func() bool { return leader.c.Members()[3].FeatureLimit() == 0 }, "a stopped member allows no level")
+	})
 }
 
 func TestAMemberThatStoppedBeforeTheLeaderStartedAllowsNoLevel(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	for _, n := range nodes {
-		n.cfg.FeatureMax = 4
-	}
-	startAll(nodes)
-	commit(t, "all three have met", nodes...)
-	for _, n := range nodes {
-		n.stop()
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for _, n := range nodes {
+			n.cfg.FeatureMax = 4
+		}
+		startAll(nodes)
+		commit(t, "all three have met", nodes...)
+		for _, n := range nodes {
+			n.stop()
+		}
 
-	startAll(nodes[:2])
-	members := awaitLeader(t, nodes[:2]...).c.Members()
-	absent := members[slices.IndexFunc(members, func(m Member) bool { return m.ID == "n3" })]
-	require.EqualValues(t, 4, absent.FeatureMax, "the leader remembers the level")
-	require.Zero(t, absent.FeatureLimit(), "gossip has never seen n3, which may return with an older version")
+		startAll(nodes[:2])
+		members := awaitLeader(t, nodes[:2]...).c.Members()
+		absent := members[slices.IndexFunc(members, func(m Member) bool { return m.ID == "n3" })]
+		require.EqualValues(t, 4, absent.FeatureMax, "the leader remembers the level")
+		require.Zero(t, absent.FeatureLimit(), "gossip has never seen n3, which may return with an older version")
+	})
 }
 
 func TestGossipCannotChangeTheFeatureLevelOfAMember(t *testing.T) {

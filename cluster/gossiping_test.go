@@ -16,7 +16,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/gossip"
 	"penstock/cluster/replica"
-	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/bubble"
 )
 
 func (n *testNode) health(of string) Health {
@@ -34,89 +34,95 @@ func (n *testNode) refused(reason string) int {
 
 func TestGossipListsLiveNodesAndSuspectsDeadOnes(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	for i, n := range nodes {
-		n.cfg.NodeInfo = NodeInfo{Version: "v9", Zone: string(rune('a' + i)), FeatureMin: 1, FeatureMax: 3}
-	}
-	startAll(nodes)
-	awaitLeader(t, nodes...)
-	for _, n := range nodes {
-		for _, of := range nodes {
-			eventually(t, 20*time.Second, func() bool { return n.health(of.id) == HealthAlive }, "%s sees %s alive", n.id, of.id)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for i, n := range nodes {
+			n.cfg.NodeInfo = NodeInfo{Version: "v9", Zone: string(rune('a' + i)), FeatureMin: 1, FeatureMax: 3}
 		}
-	}
-	eventually(t, 20*time.Second, func() bool { return nodes[0].c.Members()[1].NodeInfo == nodes[1].cfg.NodeInfo }, "gossip carries the node's own info")
+		startAll(nodes)
+		awaitLeader(t, nodes...)
+		for _, n := range nodes {
+			for _, of := range nodes {
+				eventually(t, 20*time.Second, func() bool { return n.health(of.id) == HealthAlive }, "%s sees %s alive", n.id, of.id)
+			}
+		}
+		eventually(t, 20*time.Second, func() bool { return nodes[0].c.Members()[1].NodeInfo == nodes[1].cfg.NodeInfo }, "gossip carries the node's own info")
 
-	// A non-member with a single seed becomes visible to all nodes through gossip.
-	n4 := newTestNode(t, "n4")
-	n4.cfg.Seeds = []string{nodes[0].cfg.GossipAddr}
-	n4.start()
-	for _, n := range nodes {
-		eventually(t, 20*time.Second, func() bool {
-			out := n.c.Outsiders()
-			return len(out) == 1 && out[0].ID == "n4" && !out[0].Was && out[0].Health == HealthAlive
-		}, "%s knows n4", n.id)
-		eventually(t, 20*time.Second, func() bool { p, ok := n.c.replica.Peers.Get("n4"); return ok && p.Raft == n4.c.RaftAddr() }, "first hand")
-	}
-	nodes[2].stop() // it says goodbye
-	eventually(t, 20*time.Second, func() bool { return nodes[0].health("n3") == HealthLeft }, "left, %s", nodes[0].health("n3"))
-	nodes[2].start()
-	eventually(t, 20*time.Second, func() bool { return nodes[0].health("n3") == HealthAlive }, "back")
+		// A non-member with a single seed becomes visible to all nodes through gossip.
+		n4 := newTestNode(t, "n4")
+		n4.cfg.Seeds = []string{nodes[0].cfg.GossipAddr}
+		n4.start()
+		for _, n := range nodes {
+			eventually(t, 20*time.Second, func() bool {
+				out := n.c.Outsiders()
+				return len(out) == 1 && out[0].ID == "n4" && !out[0].Was && out[0].Health == HealthAlive
+			}, "%s knows n4", n.id)
+			eventually(t, 20*time.Second, func() bool { p, ok := n.c.replica.Peers.Get("n4"); return ok && p.Raft == n4.c.RaftAddr() }, "first hand")
+		}
+		nodes[2].stop() // it says goodbye
+		eventually(t, 20*time.Second, func() bool { return nodes[0].health("n3") == HealthLeft }, "left, %s", nodes[0].health("n3"))
+		nodes[2].start()
+		eventually(t, 20*time.Second, func() bool { return nodes[0].health("n3") == HealthAlive }, "back")
+	})
 }
 
 // B41: a node that returns with its id and a new address is accepted at once, no matter how it stopped. A second live
 // node with the same id is refused, and the first is not disturbed.
 func TestB41NodeMayChangeItsAddressButADuplicateIDIsRefused(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	moved := followerOf(nodes, leader)
-	eventually(t, 20*time.Second, func() bool { return leader.health(moved.id) == HealthAlive }, "alive")
-	for range 2 { // clean, then once more at once
-		moved.stop()
-		moved.cfg.RaftAddr, moved.cfg.GossipAddr = launch.FreeAddr(t), launch.FreeAddr(t)
-		began := time.Now()
-		moved.start()
-		commit(t, "moved", nodes...)
-		awaitSame(t, nodes...)
-		leader = awaitLeader(t, nodes...)
-		eventually(t, 15*time.Second, func() bool { return leader.health(moved.id) == HealthAlive }, "alive at its new address")
-		require.Less(t, time.Since(began), 15*time.Second)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		moved := followerOf(nodes, leader)
+		eventually(t, 20*time.Second, func() bool { return leader.health(moved.id) == HealthAlive }, "alive")
+		for range 2 { // clean, then once more at once
+			moved.stop()
+			moved.cfg.RaftAddr, moved.cfg.GossipAddr = bubble.FreeAddr(t), bubble.FreeAddr(t)
+			began := time.Now()
+			moved.start()
+			commit(t, "moved", nodes...)
+			awaitSame(t, nodes...)
+			leader = awaitLeader(t, nodes...)
+			eventually(t, 15*time.Second, func() bool { return leader.health(moved.id) == HealthAlive }, "alive at its new address")
+			require.Less(t, time.Since(began), 15*time.Second)
+		}
 
-	// An empty directory under a taken id, and a copy of the directory while its owner runs.
-	twin := newTestNode(t, moved.id)
-	twin.cfg.Seeds = []string{leader.cfg.GossipAddr}
-	twin.start()
-	twin.requireFatal(15*time.Second, datadir.ExitForeign)
-	require.ErrorContains(t, twin.c.life.failure(), "under a new id")
-	eventually(t, 10*time.Second, func() bool {
-		return slices.ContainsFunc(nodes, func(n *testNode) bool { return n.refused("conflict") > 0 })
-	}, "the conflict is counted")
-	commit(t, "undisturbed", nodes...)
-	awaitSame(t, nodes...)
+		// An empty directory under a taken id, and a copy of the directory while its owner runs.
+		twin := newTestNode(t, moved.id)
+		twin.cfg.Seeds = []string{leader.cfg.GossipAddr}
+		twin.start()
+		twin.requireFatal(15*time.Second, datadir.ExitForeign)
+		require.ErrorContains(t, twin.c.life.failure(), "under a new id")
+		eventually(t, 10*time.Second, func() bool {
+			return slices.ContainsFunc(nodes, func(n *testNode) bool { return n.refused("conflict") > 0 })
+		}, "the conflict is counted")
+		commit(t, "undisturbed", nodes...)
+		awaitSame(t, nodes...)
+	})
 }
 
 func TestACopyOfADirectoryIsRefusedWhileItsOwnerRuns(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	commit(t, "x", nodes...)
-	awaitSame(t, nodes...)
-	twin := newTestNode(t, "n2")
-	twin.cfg.Seeds = append([]string{}, nodes[0].cfg.Seeds...)
-	nodes[1].stop()
-	copyDir(t, nodes[1].dir, twin.dir)
-	twin.log, twin.sm = &memLog{entries: nodes[1].log.entries}, &toySM{}
-	nodes[1].start()
-	awaitLeader(t, nodes...)
-	eventually(t, 10*time.Second, func() bool { return nodes[1].c.Leader() != "" }, "the owner is back")
-	twin.start()
-	twin.requireFatal(15*time.Second, datadir.ExitInUse)
-	require.ErrorContains(t, twin.c.life.failure(), "copy of this directory")
-	commit(t, "y", nodes...)
-	awaitSame(t, nodes...)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		commit(t, "x", nodes...)
+		awaitSame(t, nodes...)
+		twin := newTestNode(t, "n2")
+		twin.cfg.Seeds = append([]string{}, nodes[0].cfg.Seeds...)
+		nodes[1].stop()
+		copyDir(t, nodes[1].dir, twin.dir)
+		twin.log, twin.sm = &memLog{entries: nodes[1].log.entries}, &toySM{}
+		nodes[1].start()
+		awaitLeader(t, nodes...)
+		eventually(t, 10*time.Second, func() bool { return nodes[1].c.Leader() != "" }, "the owner is back")
+		twin.start()
+		twin.requireFatal(15*time.Second, datadir.ExitInUse)
+		require.ErrorContains(t, twin.c.life.failure(), "copy of this directory")
+		commit(t, "y", nodes...)
+		awaitSame(t, nodes...)
+	})
 }
 
 // A copy of a running node, such as a cloned machine, continues from the owner's incarnation. Its supervisor restarts
@@ -124,14 +130,16 @@ func TestACopyOfADirectoryIsRefusedWhileItsOwnerRuns(t *testing.T) {
 // for good.
 func TestCloneOfARunningNodeExitsAndTheOriginalSurvives(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	joined := newTestNode(t, "n4") // not in any seed list
-	joinNode(t, joined, awaitLeader(t, nodes...))
-	nodes = append(nodes, joined)
-	for _, owner := range nodes[2:] {
-		t.Run(owner.id, func(t *testing.T) { endsAndNotItsOwner(t, nodes, owner) })
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		joined := newTestNode(t, "n4") // not in any seed list
+		joinNode(t, joined, awaitLeader(t, nodes...))
+		nodes = append(nodes, joined)
+		for _, owner := range nodes[2:] {
+			endsAndNotItsOwner(t, nodes, owner)
+		}
+	})
 }
 
 func endsAndNotItsOwner(t *testing.T, nodes []*testNode, owner *testNode) {
@@ -167,53 +175,55 @@ func endsAndNotItsOwner(t *testing.T, nodes []*testNode, owner *testNode) {
 // A silent listener at this node's known address may be the original node, on a busy machine.
 func TestStartingNodeWaitsForAnAnswerFromItsKnownAddress(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	commit(t, "x", nodes...)
-	moved := nodes[1]
-	eventually(t, 10*time.Second, func() bool { p, _ := nodes[0].c.replica.Peers.Get(moved.id); return p.Incarnation == 1 && p.Member }, "it is known")
-	moved.stop()
-	before := moved.cfg.GossipAddr
-	ln, err := net.Listen("tcp", before)
-	require.NoError(t, err)
-	defer ln.Close()
-	moved.cfg.GossipAddr = launch.FreeAddr(t)
-	moved.start()
-	eventually(t, busyPatience, func() bool { return strings.Contains(moved.c.Status().Waiting, "an answer from "+before) }, "it waits")
-	require.EqualValues(t, 1, moved.c.Status().Incarnation, "and has not appeared")
-	require.NoError(t, ln.Close())
-	commit(t, "y", nodes...)
-	awaitSame(t, nodes...)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		commit(t, "x", nodes...)
+		moved := nodes[1]
+		eventually(t, 10*time.Second, func() bool { p, _ := nodes[0].c.replica.Peers.Get(moved.id); return p.Incarnation == 1 && p.Member }, "it is known")
+		moved.stop()
+		before := moved.cfg.GossipAddr
+		ln := bubble.Listen(t, before)
+		moved.cfg.GossipAddr = bubble.FreeAddr(t)
+		moved.start()
+		eventually(t, busyPatience, func() bool { return strings.Contains(moved.c.Status().Waiting, "an answer from "+before) }, "it waits")
+		require.EqualValues(t, 1, moved.c.Status().Incarnation, "and has not appeared")
+		require.NoError(t, ln.Close())
+		commit(t, "y", nodes...)
+		awaitSame(t, nodes...)
+	})
 }
 
 func TestGossipKeysSealThePortAndAreRotated(t *testing.T) {
 	t.Parallel()
-	first, second := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 16)
-	nodes := newTestNodes(t, 3)
-	for _, n := range nodes {
-		n.cfg.GossipKeys = [][]byte{first}
-	}
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-
-	stranger := newTestNode(t, "n4") // with no key it learns nothing
-	stranger.cfg.Seeds = []string{leader.cfg.GossipAddr}
-	stranger.start()
-	eventually(t, 10*time.Second, func() bool { return strings.Contains(stranger.c.Status().Waiting, "gossip key") }, "it is told why: %s", stranger.c.Status().Waiting)
-	eventually(t, 10*time.Second, func() bool { return leader.refused("key") > 0 }, "counted")
-	require.Empty(t, stranger.c.Status().ClusterID)
-	stranger.stop()
-
-	for _, step := range [][][]byte{{first, second}, {second, first}, {second}} {
+	bubble.Test(t, func(t *testing.T) {
+		first, second := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 16)
+		nodes := newTestNodes(t, 3)
 		for _, n := range nodes {
-			require.NoError(t, n.c.SetGossipKeys(step))
+			n.cfg.GossipKeys = [][]byte{first}
 		}
-	}
-	require.Error(t, leader.c.SetGossipKeys(nil), "sealing does not end while the node runs")
-	require.Error(t, leader.c.SetGossipKeys([][]byte{{1}}))
-	stranger.cfg.GossipKeys = [][]byte{second}
-	joinNode(t, stranger, leader)
-	eventually(t, 20*time.Second, func() bool { return leader.health("n4") == HealthAlive }, "gossip goes on under the new key")
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+
+		stranger := newTestNode(t, "n4") // with no key it learns nothing
+		stranger.cfg.Seeds = []string{leader.cfg.GossipAddr}
+		stranger.start()
+		eventually(t, 10*time.Second, func() bool { return strings.Contains(stranger.c.Status().Waiting, "gossip key") }, "it is told why: %s", stranger.c.Status().Waiting)
+		eventually(t, 10*time.Second, func() bool { return leader.refused("key") > 0 }, "counted")
+		require.Empty(t, stranger.c.Status().ClusterID)
+		stranger.stop()
+
+		for _, step := range [][][]byte{{first, second}, {second, first}, {second}} {
+			for _, n := range nodes {
+				require.NoError(t, n.c.SetGossipKeys(step))
+			}
+		}
+		require.Error(t, leader.c.SetGossipKeys(nil), "sealing does not end while the node runs")
+		require.Error(t, leader.c.SetGossipKeys([][]byte{{1}}))
+		stranger.cfg.GossipKeys = [][]byte{second}
+		joinNode(t, stranger, leader)
+		eventually(t, 20*time.Second, func() bool { return leader.health("n4") == HealthAlive }, "gossip goes on under the new key")
+	})
 }
 
 func TestRemovalNeedsAMajorityOfTheNewestMembers(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"io"
 	"log/slog"
 	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,9 +21,11 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/clock"
 	"penstock/cluster/gossip"
 	"penstock/cluster/replica"
-	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/bubble"
+	"penstock/internal/waitlock"
 )
 
 // memLog is an in-memory Log that outlives a Cluster, like a disk. It keeps the relevant parts of package wal's
@@ -183,7 +186,7 @@ type toySM struct {
 	state   toyState
 	applies int
 	owners  uint64
-	stall   sync.RWMutex // a test locks it to keep entries from being applied
+	stall   waitlock.Mutex // a test locks it to keep entries from being applied
 
 	checkpoint func() // stands for the disk; may be nil
 }
@@ -213,8 +216,8 @@ func toyAppendEntry(dst []byte, stamp int64, commands [][]byte) []byte {
 }
 
 func (s *toySM) Apply(index, term uint64, data []byte) ([][]byte, error) {
-	s.stall.RLock()
-	defer s.stall.RUnlock()
+	s.stall.Lock()
+	defer s.stall.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if index <= s.state.Index {
@@ -344,7 +347,8 @@ var testKey = []byte("a key of thirty-two random bytes")
 func newTestNode(t *testing.T, id string) *testNode {
 	n := &testNode{t: t, id: id, dir: filepath.Join(t.TempDir(), id), log: &memLog{}, sm: &toySM{}, fatals: make(chan int, 16)}
 	n.cfg = Config{
-		NodeID: id, Name: "test", DataDir: n.dir, RaftAddr: launch.FreeAddr(t), GossipAddr: launch.FreeAddr(t), HTTPAdvertise: "http-" + id,
+		NodeID: id, Name: "test", DataDir: n.dir, RaftAddr: bubble.FreeAddr(t), GossipAddr: bubble.FreeAddr(t), HTTPAdvertise: "http-" + id,
+		Network: bubble.Network(t), Clock: testClock(),
 		AppendEntry:  toyAppendEntry,
 		InitCommand:  func(id [16]byte, name string) []byte { return []byte("init " + name) },
 		TrailingLogs: 1, Logger: testLogger(id), GossipKeys: [][]byte{testKey},
@@ -352,6 +356,11 @@ func newTestNode(t *testing.T, id string) *testNode {
 	}
 	t.Cleanup(n.stop)
 	return n
+}
+
+// testClock follows package time, so it is virtual in a bubble. clock.System asks the kernel.
+func testClock() clock.Source {
+	return clock.Source{Wall: time.Now, SinceBoot: func() time.Duration { return time.Since(time.Unix(0, 0)) }, Boot: "test"}
 }
 
 func testLogger(id string) *slog.Logger {
@@ -402,6 +411,9 @@ func eventually(t *testing.T, within time.Duration, cond func() bool, msg string
 	}
 }
 
+// pause belongs into each loop that makes load. Work takes no virtual time, so such a loop could stop the clock.
+func pause() { time.Sleep(rand.N(20 * time.Millisecond)) }
+
 func leaderOf(nodes ...*testNode) *testNode {
 	for _, n := range nodes {
 		if n.c != nil && n.c.IsLeader() {
@@ -432,7 +444,7 @@ func startAll(nodes []*testNode) {
 	}
 }
 
-// startCalm starts n nodes with timers so long that a busy machine causes no election.
+// startCalm starts n calm nodes, and waits until all follow one leader.
 func startCalm(t *testing.T, n int) (nodes []*testNode, leader *testNode) {
 	t.Helper()
 	nodes = newTestNodes(t, n)
@@ -468,7 +480,7 @@ func awaitSame(t *testing.T, nodes ...*testNode) {
 	eventually(t, 10*time.Second, func() bool {
 		want := nodes[0].sm.commands()
 		for _, n := range nodes[1:] {
-			if fmt.Sprint(n.sm.commands()) != fmt.Sprint(want) {
+			if !slices.Equal(n.sm.commands(), want) {
 				return false
 			}
 		}

@@ -9,48 +9,53 @@ import (
 
 	"penstock/cluster/uid"
 	"penstock/internal/loop"
+	"penstock/internal/testkit/bubble"
 )
 
 // The directory id is a node's only proof of identity, so other nodes must never learn it.
 func TestNodeNeverRevealsAnotherNodesDirectoryID(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	asking := followerOf(nodes, leader)
-	eventually(t, 10*time.Second, func() bool { r, ok := leader.c.view.reports.get(asking.id); return ok && r.Self.ID != "" }, "reported")
-	victim := otherNodes(otherNodes(nodes, leader), asking)[0]
-	eventually(t, 10*time.Second, func() bool { _, ok := leader.c.view.reports.get(victim.id); return ok }, "the third node reported")
-	a := asking.c.joiner.ask(within(t, 5*time.Second), leader.cfg.GossipAddr)
-	require.NoError(t, a.err)
-	require.NotNil(t, a.You)
-	require.Empty(t, a.Unlike)
-	reports, err := json.Marshal(reportAnswer{Reports: leader.c.view.reports.all(time.Now())})
-	require.NoError(t, err)
-	said, err := json.Marshal(a.hello)
-	require.NoError(t, err)
-	for _, text := range []string{string(said), string(reports)} {
-		require.Contains(t, text, victim.id)
-		require.NotContains(t, text, uid.ID(victim.c.replica.Identity.Get().Directory).String())
-		require.NotContains(t, text, uid.ID(asking.c.replica.Identity.Get().Directory).String())
-	}
-	eventually(t, 20*time.Second, func() bool {
-		n, ok := asking.c.gossip.node(victim.id)
-		return ok && n.Directory == victim.c.replica.Identity.Get().Directory.Shown()
-	}, "gossip shows a hash")
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		asking := followerOf(nodes, leader)
+		eventually(t, 10*time.Second, func() bool { r, ok := leader.c.view.reports.get(asking.id); return ok && r.Self.ID != "" }, "reported")
+		victim := otherNodes(otherNodes(nodes, leader), asking)[0]
+		eventually(t, 10*time.Second, func() bool { _, ok := leader.c.view.reports.get(victim.id); return ok }, "the third node reported")
+		a := asking.c.joiner.ask(within(t, 5*time.Second), leader.cfg.GossipAddr)
+		require.NoError(t, a.err)
+		require.NotNil(t, a.You)
+		require.Empty(t, a.Unlike)
+		reports, err := json.Marshal(reportAnswer{Reports: leader.c.view.reports.all(time.Now())})
+		require.NoError(t, err)
+		said, err := json.Marshal(a.hello)
+		require.NoError(t, err)
+		for _, text := range []string{string(said), string(reports)} {
+			require.Contains(t, text, victim.id)
+			require.NotContains(t, text, uid.ID(victim.c.replica.Identity.Get().Directory).String())
+			require.NotContains(t, text, uid.ID(asking.c.replica.Identity.Get().Directory).String())
+		}
+		eventually(t, 20*time.Second, func() bool {
+			n, ok := asking.c.gossip.node(victim.id)
+			return ok && n.Directory == victim.c.replica.Identity.Get().Directory.Shown()
+		}, "gossip shows a hash")
+	})
 }
 
 // A running node passed the comparison at its start. If a peer later claims to remember more, the node reports that and
 // keeps running.
 func TestPeersMemoryCannotStopARunningNode(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	victim := followerOf(nodes, leader)
-	known := func() bool { p, _ := leader.c.replica.Peers.Get(victim.id); return !p.Directory.IsZero() && p.Member }
-	eventually(t, 10*time.Second, known, "it is known")
-	later := victim.c.net.self()
-	later.Incarnation += 5
-	require.NoError(t, leader.c.replica.Peers.UpdateFirstHand(later))
-	eventually(t, 20*time.Second, func() bool { loop.Poke(victim.c.gossip.news); return victim.refused("conflict") > 0 }, "it was told")
-	require.NoError(t, victim.c.life.failure())
-	victim.propose(t, "goes on")
-	awaitSame(t, nodes...)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		victim := followerOf(nodes, leader)
+		known := func() bool { p, _ := leader.c.replica.Peers.Get(victim.id); return !p.Directory.IsZero() && p.Member }
+		eventually(t, 10*time.Second, known, "it is known")
+		later := victim.c.net.self()
+		later.Incarnation += 5
+		require.NoError(t, leader.c.replica.Peers.UpdateFirstHand(later))
+		eventually(t, 20*time.Second, func() bool { loop.Poke(victim.c.gossip.news); return victim.refused("conflict") > 0 }, "it was told")
+		require.NoError(t, victim.c.life.failure())
+		victim.propose(t, "goes on")
+		awaitSame(t, nodes...)
+	})
 }

@@ -17,6 +17,7 @@ import (
 	"penstock/cluster/replica"
 	"penstock/cluster/snapshot"
 	"penstock/cluster/uid"
+	"penstock/internal/testkit/bubble"
 )
 
 func within(t *testing.T, d time.Duration) context.Context {
@@ -74,51 +75,53 @@ func TestNodeIsOutsideOnlyIfTheNewestMembersOmitIt(t *testing.T) {
 // on.
 func TestJoinedNodeGetsEveryNeededEntryAndPassesItOn(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	for i := range 40 {
-		leader.propose(t, fmt.Sprintf("a%d", i))
-	}
-	const floor = 25
-	leader.propose(t, fmt.Sprintf("floor:%d", floor))
-	takeSnapshots(t, nodes...)
-	eventually(t, 5*time.Second, func() bool { b, _ := leader.log.Base(); return b == floor-2 }, "the log is cut behind the floor")
-	for i := range 20 {
-		leader.propose(t, fmt.Sprintf("b%d", i))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		for i := range 40 {
+			leader.propose(t, fmt.Sprintf("a%d", i))
+		}
+		const floor = 25
+		leader.propose(t, fmt.Sprintf("floor:%d", floor))
+		takeSnapshots(t, nodes...)
+		eventually(t, 5*time.Second, func() bool { b, _ := leader.log.Base(); return b == floor-2 }, "the log is cut behind the floor")
+		for i := range 20 {
+			leader.propose(t, fmt.Sprintf("b%d", i))
+		}
 
-	n4 := newTestNode(t, "n4")
-	joinNode(t, n4, leader)
-	awaitSame(t, leader, n4)
-	require.Equal(t, 1, n4.log.resets, "exactly one installation")
-	base, _ := n4.log.Base()
-	require.Equal(t, uint64(floor-1), base)
-	requireSameLog(t, leader.log, n4.log, floor)
+		n4 := newTestNode(t, "n4")
+		joinNode(t, n4, leader)
+		awaitSame(t, leader, n4)
+		require.Equal(t, 1, n4.log.resets, "exactly one installation")
+		base, _ := n4.log.Base()
+		require.Equal(t, uint64(floor-1), base)
+		requireSameLog(t, leader.log, n4.log, floor)
 
-	require.NoError(t, leader.c.TransferTo(within(t, 5*time.Second), "n4"))
-	eventually(t, 10*time.Second, n4.c.IsLeader, "n4 leads")
-	for i := range 20 {
-		n4.propose(t, fmt.Sprintf("c%d", i))
-	}
-	n4.propose(t, "floor:35")
-	takeSnapshots(t, n4)
-	n4.propose(t, "d")
-	eventually(t, 5*time.Second, func() bool { b, _ := n4.log.Base(); return b == 33 }, "the log of n4 is cut behind the floor")
+		require.NoError(t, leader.c.TransferTo(within(t, 5*time.Second), "n4"))
+		eventually(t, 10*time.Second, n4.c.IsLeader, "n4 leads")
+		for i := range 20 {
+			n4.propose(t, fmt.Sprintf("c%d", i))
+		}
+		n4.propose(t, "floor:35")
+		takeSnapshots(t, n4)
+		n4.propose(t, "d")
+		eventually(t, 5*time.Second, func() bool { b, _ := n4.log.Base(); return b == 33 }, "the log of n4 is cut behind the floor")
 
-	n5 := newTestNode(t, "n5")
-	joinNode(t, n5, n4)
-	awaitSame(t, n4, n5, leader)
-	require.Equal(t, 1, n5.log.resets, "exactly one installation")
-	requireSameLog(t, n4.log, n5.log, 35)
-	eventually(t, 5*time.Second, func() bool { return n4.c.replica.Floor.Pinned() == 0 }, "the transfer lets the floor go")
+		n5 := newTestNode(t, "n5")
+		joinNode(t, n5, n4)
+		awaitSame(t, n4, n5, leader)
+		require.Equal(t, 1, n5.log.resets, "exactly one installation")
+		requireSameLog(t, n4.log, n5.log, 35)
+		eventually(t, 5*time.Second, func() bool { return n4.c.replica.Floor.Pinned() == 0 }, "the transfer lets the floor go")
 
-	// A joined node starts again from its base, its snapshot and its log.
-	n5.stop()
-	n4.propose(t, "while n5 is away")
-	n5.start()
-	awaitSame(t, n4, n5)
-	require.Equal(t, 1, n5.log.resets)
+		// A joined node starts again from its base, its snapshot and its log.
+		n5.stop()
+		n4.propose(t, "while n5 is away")
+		n5.start()
+		awaitSame(t, n4, n5)
+		require.Equal(t, 1, n5.log.resets)
+	})
 }
 
 // takeSnapshots takes two snapshots on each node, with something between them.
@@ -136,121 +139,129 @@ func takeSnapshots(t *testing.T, nodes ...*testNode) {
 
 func TestStateOfADeletedStoreIsRebuilt(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	for i := range 30 {
-		leader.propose(t, fmt.Sprintf("a%d", i))
-	}
-	leader.propose(t, "floor:20")
-	takeSnapshots(t, nodes...)
-	leader.propose(t, "after")
-	victim := nodes[0]
-	victim.stop()
-	victim.sm = &toySM{}
-	victim.start()
-	awaitSame(t, nodes[1], victim)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		for i := range 30 {
+			leader.propose(t, fmt.Sprintf("a%d", i))
+		}
+		leader.propose(t, "floor:20")
+		takeSnapshots(t, nodes...)
+		leader.propose(t, "after")
+		victim := nodes[0]
+		victim.stop()
+		victim.sm = &toySM{}
+		victim.start()
+		awaitSame(t, nodes[1], victim)
+	})
 }
 
 // raft#697: the log of a follower ends above the label of the snapshot it is sent, with other entries.
 func TestInstallBelowTheEndOfADivergentLogRestartsRaft(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	victim := followerOf(nodes, leader)
-	leader.propose(t, "before")
-	awaitSame(t, nodes...) // its log holds something
-	victim.stop()
-	for i := range 30 {
-		leader.propose(t, fmt.Sprintf("a%d", i))
-	}
-	leader.propose(t, "floor:20")
-	var up []*testNode
-	for _, n := range nodes {
-		if n != victim {
-			up = append(up, n)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		victim := followerOf(nodes, leader)
+		leader.propose(t, "before")
+		awaitSame(t, nodes...) // its log holds something
+		victim.stop()
+		for i := range 30 {
+			leader.propose(t, fmt.Sprintf("a%d", i))
 		}
-	}
-	takeSnapshots(t, up...)
-	eventually(t, 5*time.Second, func() bool { b, _ := leader.log.Base(); return b == 18 }, "the log is cut behind the floor")
-	// The victim's entries were never committed, and reach far above the label.
-	victim.log.entries = victim.log.entries[:2]
-	victim.sm.state = toyState{}
-	for i := uint64(3); i < 60; i++ {
-		require.NoError(t, victim.log.StoreLog(&raft.Log{Index: i, Term: 1, Type: raft.LogNoop}))
-	}
-	victim.start()
-	awaitSame(t, leader, victim)
-	leader.propose(t, "on it goes")
-	awaitSame(t, leader, victim)
-	require.Equal(t, 1, victim.log.resets)
-	requireSameLog(t, leader.log, victim.log, 20)
+		leader.propose(t, "floor:20")
+		var up []*testNode
+		for _, n := range nodes {
+			if n != victim {
+				up = append(up, n)
+			}
+		}
+		takeSnapshots(t, up...)
+		eventually(t, 5*time.Second, func() bool { b, _ := leader.log.Base(); return b == 18 }, "the log is cut behind the floor")
+		// The victim's entries were never committed, and reach far above the label.
+		victim.log.entries = victim.log.entries[:2]
+		victim.sm.state = toyState{}
+		for i := uint64(3); i < 60; i++ {
+			require.NoError(t, victim.log.StoreLog(&raft.Log{Index: i, Term: 1, Type: raft.LogNoop}))
+		}
+		victim.start()
+		awaitSame(t, leader, victim)
+		leader.propose(t, "on it goes")
+		awaitSame(t, leader, victim)
+		require.Equal(t, 1, victim.log.resets)
+		requireSameLog(t, leader.log, victim.log, 20)
+	})
 }
 
 // DESIGN 4.4: with every snapshot and the state lost, and the log's front gone, one is fetched before Raft starts.
 func TestLostSnapshotsAndStateAreFetchedFromAPeer(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	for i := range 30 {
-		leader.propose(t, fmt.Sprintf("a%d", i))
-	}
-	leader.propose(t, "floor:20")
-	takeSnapshots(t, nodes...)
-	leader.propose(t, "after")
-	awaitSame(t, nodes...)
-	victim := nodes[1]
-	eventually(t, 5*time.Second, func() bool { b, _ := victim.log.Base(); return b == 18 }, "the log is cut behind the floor")
-	victim.stop()
-	require.NoError(t, os.RemoveAll(filepath.Join(victim.dir, "snapshots")))
-	victim.sm = &toySM{}
-	victim.start()
-	awaitSame(t, nodes[0], victim)
-	awaitLeader(t, nodes...).propose(t, "on it goes")
-	awaitSame(t, nodes...)
-	require.Zero(t, victim.log.resets, "its own log goes on")
-	requireSameLog(t, nodes[0].log, victim.log, 20)
-	eventually(t, 5*time.Second, func() bool { return victim.c.Status().PayloadComplete }, "it caught up")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		for i := range 30 {
+			leader.propose(t, fmt.Sprintf("a%d", i))
+		}
+		leader.propose(t, "floor:20")
+		takeSnapshots(t, nodes...)
+		leader.propose(t, "after")
+		awaitSame(t, nodes...)
+		victim := nodes[1]
+		eventually(t, 5*time.Second, func() bool { b, _ := victim.log.Base(); return b == 18 }, "the log is cut behind the floor")
+		victim.stop()
+		require.NoError(t, os.RemoveAll(filepath.Join(victim.dir, "snapshots")))
+		victim.sm = &toySM{}
+		victim.start()
+		awaitSame(t, nodes[0], victim)
+		awaitLeader(t, nodes...).propose(t, "on it goes")
+		awaitSame(t, nodes...)
+		require.Zero(t, victim.log.resets, "its own log goes on")
+		requireSameLog(t, nodes[0].log, victim.log, 20)
+		eventually(t, 5*time.Second, func() bool { return victim.c.Status().PayloadComplete }, "it caught up")
+	})
 }
 
 // While Raft is replaced after an installation, there is no instance until the old one has stopped. The join loop used
 // to take that for "never started", and ran a second instance on the same log and votes.
 func TestRaftRestartNeverRunsTwoInstances(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	victim := nodes[0]
-	if victim == leader {
-		victim = nodes[1]
-	}
-	old := victim.c.view.instance()
-	held := make(chan struct{})
-	let := sync.OnceFunc(func() { close(held) })
-	t.Cleanup(let)
-	victim.log.mu.Lock()
-	victim.log.stall = held
-	victim.log.mu.Unlock()
-	leader.propose(t, "held")
-	eventually(t, 5*time.Second, func() bool { return victim.c.replica.Log.Writing.Load() != 0 }, "its Raft is in StoreLogs, and cannot stop")
-	victim.c.askRebuild()
-	eventually(t, 5*time.Second, func() bool { return victim.c.view.instance() == nil }, "the old instance goes")
-	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		select {
-		case victim.c.gossip.news <- struct{}{}:
-		default:
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		victim := nodes[0]
+		if victim == leader {
+			victim = nodes[1]
 		}
-		require.Nil(t, victim.c.view.instance(), "another instance while the old one runs: %p", old)
-	}
-	victim.log.mu.Lock()
-	victim.log.stall = nil
-	victim.log.mu.Unlock()
-	let()
-	eventually(t, 20*time.Second, func() bool { return victim.c.view.instance() != nil }, "Raft restarts")
-	leader.propose(t, "on it goes")
-	awaitSame(t, leader, victim)
-	require.False(t, victim.c.replica.InDoubt())
-	require.Equal(t, raft.Shutdown, old.raft.State())
+		old := victim.c.view.instance()
+		held := make(chan struct{})
+		let := sync.OnceFunc(func() { close(held) })
+		t.Cleanup(let)
+		victim.log.mu.Lock()
+		victim.log.stall = held
+		victim.log.mu.Unlock()
+		leader.propose(t, "held")
+		eventually(t, 5*time.Second, func() bool { return victim.c.replica.Log.Writing.Load() != 0 }, "its Raft is in StoreLogs, and cannot stop")
+		victim.c.askRebuild()
+		eventually(t, 5*time.Second, func() bool { return victim.c.view.instance() == nil }, "the old instance goes")
+		for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+			select {
+			case victim.c.gossip.news <- struct{}{}:
+			default:
+			}
+			require.Nil(t, victim.c.view.instance(), "another instance while the old one runs: %p", old)
+		}
+		victim.log.mu.Lock()
+		victim.log.stall = nil
+		victim.log.mu.Unlock()
+		let()
+		eventually(t, 20*time.Second, func() bool { return victim.c.view.instance() != nil }, "Raft restarts")
+		leader.propose(t, "on it goes")
+		awaitSame(t, leader, victim)
+		require.False(t, victim.c.replica.InDoubt())
+		require.Equal(t, raft.Shutdown, old.raft.State())
+	})
 }
 
 // A restored log is compared with the peers' memory by term too, because an older, uncommitted tail may be the longer
@@ -283,31 +294,33 @@ func TestALogThatEndsInAnEarlierTermThanPeersKnowIsInDoubt(t *testing.T) {
 // The node would lead with their votes, and lose the entries that it had acknowledged to the others.
 func TestLogFromBeforeTheLastCleanStopIsInDoubtWithoutWitnesses(t *testing.T) {
 	t.Parallel()
-	nodes, _ := startCalm(t, 3)
-	n1, n2, n3 := nodes[0], nodes[1], nodes[2]
-	awaitLeader(t, nodes...).propose(t, "before")
-	awaitSame(t, nodes...)
-	n1.stop()
-	n3.stop()
-	older := slices.Clone(n3.log.entries)
-	n3.start()
-	for i := range 20 {
-		awaitLeader(t, n2, n3).propose(t, fmt.Sprintf("acknowledged%d", i))
-	}
-	awaitSame(t, n2, n3)
-	want := n2.sm.commands()
-	n2.stop()
-	n3.stop()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, _ := startCalm(t, 3)
+		n1, n2, n3 := nodes[0], nodes[1], nodes[2]
+		awaitLeader(t, nodes...).propose(t, "before")
+		awaitSame(t, nodes...)
+		n1.stop()
+		n3.stop()
+		older := slices.Clone(n3.log.entries)
+		n3.start()
+		for i := range 20 {
+			awaitLeader(t, n2, n3).propose(t, fmt.Sprintf("acknowledged%d", i))
+		}
+		awaitSame(t, n2, n3)
+		want := n2.sm.commands()
+		n2.stop()
+		n3.stop()
 
-	n3.log.entries, n3.sm = older, &toySM{}
-	n1.start()
-	n3.start()
-	eventually(t, 10*time.Second, func() bool { return n3.c.replica.InDoubt() }, "it does not notice")
-	never(t, 3*time.Second, func() bool { return leaderOf(n1, n3) != nil }, "a majority that lacks acknowledged entries has a leader")
-	n2.start()
-	awaitSame(t, n2, n1, n3)
-	require.Equal(t, want, n3.sm.commands()[:len(want)])
-	eventually(t, 10*time.Second, func() bool { return !n3.c.replica.InDoubt() }, "it stays in doubt")
+		n3.log.entries, n3.sm = older, &toySM{}
+		n1.start()
+		n3.start()
+		eventually(t, 10*time.Second, func() bool { return n3.c.replica.InDoubt() }, "it does not notice")
+		never(t, 3*time.Second, func() bool { return leaderOf(n1, n3) != nil }, "a majority that lacks acknowledged entries has a leader")
+		n2.start()
+		awaitSame(t, n2, n1, n3)
+		require.Equal(t, want, n3.sm.commands()[:len(want)])
+		eventually(t, 10*time.Second, func() bool { return !n3.c.replica.InDoubt() }, "it stays in doubt")
+	})
 }
 
 func TestNodeComparesItsNotedLogEndByTermThenIndex(t *testing.T) {

@@ -19,104 +19,111 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
+	"penstock/internal/testkit/bubble"
 )
 
 // hashicorp/raft#695: a leader gets one heartbeat of a higher term and then an Apply. With the stock transport it
 // writes an entry of a term that it never won, in 20 of 20 runs.
 func TestHeartbeatOfAHigherTermNeverStampsAnEntry(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t, "n1")
-	n.cfg.Single = true
-	n.start()
-	for round := range 10 {
-		awaitLeader(t, n)
-		in := n.c.view.instance()
-		term := in.raft.CurrentTerm()
-		stream := hraft.NewStreamLayer("n2", func(ctx context.Context, node string) (net.Conn, error) {
-			return n.c.net.endpoint.Dial(ctx, n.c.net.raftAddr, peer.Header{Kind: peer.KindRaft, Cluster: n.c.replica.ClusterID(), From: "n2", To: "n1"})
-		})
-		fake := raft.NewNetworkTransport(stream, 1, 10*time.Second, io.Discard)
-		var resp raft.AppendEntriesResponse
-		err := fake.AppendEntries("n1", "n1", &raft.AppendEntriesRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n2"), Addr: []byte("n2")}, Term: term + 1,
-		}, &resp)
-		require.NoError(t, err)
-		future := in.raft.Apply(toyAppendEntry(nil, n.c.Now().UnixNano(), [][]byte{fmt.Append(nil, "r", round)}), time.Second)
-		_ = await(within(t, 5*time.Second), future)
-		fake.CloseStreams()
-		require.NoError(t, fake.Close())
-		last, _ := n.log.LastIndex()
-		for i := uint64(1); i <= last; i++ {
-			var e raft.Log
-			require.NoError(t, n.log.GetLog(i, &e))
-			require.NotEqual(t, term+1, e.Term, "round %d: entry %d has a term that no node won", round, i)
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "n1")
+		n.cfg.Single = true
+		n.start()
+		for round := range 10 {
+			awaitLeader(t, n)
+			in := n.c.view.instance()
+			term := in.raft.CurrentTerm()
+			stream := hraft.NewStreamLayer("n2", func(ctx context.Context, node string) (net.Conn, error) {
+				return n.c.net.endpoint.Dial(ctx, n.c.net.raftAddr, peer.Header{Kind: peer.KindRaft, Cluster: n.c.replica.ClusterID(), From: "n2", To: "n1"})
+			})
+			fake := raft.NewNetworkTransport(stream, 1, 10*time.Second, io.Discard)
+			var resp raft.AppendEntriesResponse
+			err := fake.AppendEntries("n1", "n1", &raft.AppendEntriesRequest{
+				RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n2"), Addr: []byte("n2")}, Term: term + 1,
+			}, &resp)
+			require.NoError(t, err)
+			future := in.raft.Apply(toyAppendEntry(nil, n.c.Now().UnixNano(), [][]byte{fmt.Append(nil, "r", round)}), time.Second)
+			_ = await(within(t, 5*time.Second), future)
+			fake.CloseStreams()
+			require.NoError(t, fake.Close())
+			last, _ := n.log.LastIndex()
+			for i := uint64(1); i <= last; i++ {
+				var e raft.Log
+				require.NoError(t, n.log.GetLog(i, &e))
+				require.NotEqual(t, term+1, e.Term, "round %d: entry %d has a term that no node won", round, i)
+			}
 		}
-	}
+	})
 }
 
 // Show 9: without a quorum every request has its answer in time, and none is a success.
 func TestWithoutAQuorumEveryProposalEndsInTime(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	for _, n := range nodes {
-		n.cfg.LeaderWait = 500 * time.Millisecond
-	}
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "a")
-	awaitSame(t, nodes...)
-	var alone *testNode
-	for _, n := range nodes {
-		if n == leader {
-			continue
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for _, n := range nodes {
+			n.cfg.LeaderWait = 500 * time.Millisecond
 		}
-		if alone == nil {
-			alone = n
-			continue
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "a")
+		awaitSame(t, nodes...)
+		var alone *testNode
+		for _, n := range nodes {
+			if n == leader {
+				continue
+			}
+			if alone == nil {
+				alone = n
+				continue
+			}
+			n.stop()
 		}
-		n.stop()
-	}
-	leader.stop()
-	for range 5 {
-		began := time.Now()
-		_, err := alone.c.Propose(within(t, 2*time.Second), []byte("x"))
-		var pe *ProposeError
-		require.ErrorAs(t, err, &pe)
-		require.Less(t, time.Since(began), 2500*time.Millisecond)
-	}
-	_, err := alone.c.ReadIndex(within(t, 300*time.Millisecond))
-	require.Error(t, err)
-	require.Zero(t, alone.c.inFlight.Used())
+		leader.stop()
+		for range 5 {
+			began := time.Now()
+			_, err := alone.c.Propose(within(t, 2*time.Second), []byte("x"))
+			var pe *ProposeError
+			require.ErrorAs(t, err, &pe)
+			require.Less(t, time.Since(began), 2500*time.Millisecond)
+		}
+		_, err := alone.c.ReadIndex(within(t, 300*time.Millisecond))
+		require.Error(t, err)
+		require.Zero(t, alone.c.inFlight.Used())
+	})
 }
 
 // On an isolated leader, appended proposals have an unknown outcome and refused ones have certainly failed. All of them
 // end in time.
 func TestIsolatedLeaderReportsUnknownOrNotCommitted(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "a")
-	leader.isolate(true, nodes...)
-	var wg sync.WaitGroup
-	for i := range 20 {
-		wg.Go(func() {
-			time.Sleep(time.Duration(i) * 50 * time.Millisecond)
-			_, err := leader.c.Propose(within(t, time.Second), fmt.Append(nil, "cut", i))
-			var pe *ProposeError
-			if errors.As(err, &pe) && pe.Outcome == NotCommitted {
-				mustNotAppear.Store(fmt.Sprint("cut", i), true)
-			}
-		})
-	}
-	wg.Wait()
-	leader.isolate(false, nodes...)
-	awaitLeader(t, nodes...).propose(t, "b")
-	awaitSame(t, nodes...)
-	for _, command := range leader.sm.commands() {
-		_, bad := mustNotAppear.Load(command)
-		require.False(t, bad, "%s was said to be certainly not committed", command)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "a")
+		leader.isolate(true, nodes...)
+		var wg sync.WaitGroup
+		for i := range 20 {
+			wg.Go(func() {
+				time.Sleep(time.Duration(i) * 50 * time.Millisecond)
+				_, err := leader.c.Propose(within(t, time.Second), fmt.Append(nil, "cut", i))
+				var pe *ProposeError
+				if errors.As(err, &pe) && pe.Outcome == NotCommitted {
+					mustNotAppear.Store(fmt.Sprint("cut", i), true)
+				}
+			})
+		}
+		wg.Wait()
+		leader.isolate(false, nodes...)
+		awaitLeader(t, nodes...).propose(t, "b")
+		awaitSame(t, nodes...)
+		for _, command := range leader.sm.commands() {
+			_, bad := mustNotAppear.Load(command)
+			require.False(t, bad, "%s was said to be certainly not committed", command)
+		}
+	})
 }
 
 var mustNotAppear sync.Map
@@ -148,22 +155,24 @@ func (n *testNode) isolate(cut bool, nodes ...*testNode) {
 }
 
 // S15: an isolated node returns without changing the leader or the term. No write takes half a second longer than the
-// slowest one during the isolation. The bound is relative because the machine may be busy.
+// slowest one during the isolation.
 func TestS15ReturningNodeDoesNotUnseatTheLeader(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	cut := followerOf(nodes, leader)
-	cut.isolate(true, nodes...)
-	away := slowestOf(t, leader, "away", 40) // 2 s: several elections that it cannot win
-	term := leader.c.Status().Term
-	cut.isolate(false, nodes...)
-	back := slowestOf(t, leader, "back", 20)
-	require.Less(t, back, away+500*time.Millisecond, "write gap")
-	awaitSame(t, nodes...)
-	require.True(t, leader.c.IsLeader())
-	require.Equal(t, term, leader.c.Status().Term)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		cut := followerOf(nodes, leader)
+		cut.isolate(true, nodes...)
+		away := slowestOf(t, leader, "away", 40) // 2 s: several elections that it cannot win
+		term := leader.c.Status().Term
+		cut.isolate(false, nodes...)
+		back := slowestOf(t, leader, "back", 20)
+		require.Less(t, back, away+500*time.Millisecond, "write gap")
+		awaitSame(t, nodes...)
+		require.True(t, leader.c.IsLeader())
+		require.Equal(t, term, leader.c.Status().Term)
+	})
 }
 
 // slowestOf writes n times, 50 ms apart, and returns the longest latency.
@@ -182,262 +191,277 @@ func slowestOf(t *testing.T, n *testNode, name string, times int) (slowest time.
 // as not committed are absent. Every other outcome is reported as unknown.
 func TestB43OutcomesHoldThroughLeaderChanges(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	awaitLeader(t, nodes...)
-	var acked, refused sync.Map
-	var acks atomic.Int64
-	var stop atomic.Bool
-	var wg sync.WaitGroup
-	for _, n := range nodes {
-		c := n.c // the node that is killed gets a new one; the writer stays with the old
-		for w := range 3 {
-			wg.Go(func() {
-				for i := 0; !stop.Load(); i++ {
-					command := n.id + "." + strconv.Itoa(w) + "." + strconv.Itoa(i)
-					ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-					_, err := c.Propose(ctx, []byte(command))
-					cancel()
-					var pe *ProposeError
-					switch {
-					case err == nil:
-						acked.Store(command, true)
-						acks.Add(1)
-					case errors.As(err, &pe) && pe.Outcome == NotCommitted:
-						refused.Store(command, true)
-						if pe.Reason == ReasonShutdown {
-							return
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		awaitLeader(t, nodes...)
+		var acked, refused sync.Map
+		var acks atomic.Int64
+		var stop atomic.Bool
+		var wg sync.WaitGroup
+		for _, n := range nodes {
+			c := n.c // the node that is killed gets a new one; the writer stays with the old
+			for w := range 3 {
+				wg.Go(func() {
+					for i := 0; !stop.Load(); i++ {
+						command := n.id + "." + strconv.Itoa(w) + "." + strconv.Itoa(i)
+						ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+						_, err := c.Propose(ctx, []byte(command))
+						cancel()
+						var pe *ProposeError
+						switch {
+						case err == nil:
+							acked.Store(command, true)
+							acks.Add(1)
+						case errors.As(err, &pe) && pe.Outcome == NotCommitted:
+							refused.Store(command, true)
+							if pe.Reason == ReasonShutdown {
+								return
+							}
 						}
+						pause()
 					}
-					time.Sleep(time.Millisecond)
+				})
+			}
+		}
+		handedOver := 0
+		for i := range 6 {
+			time.Sleep(150 * time.Millisecond)
+			leader := awaitLeader(t, nodes...)
+			switch i % 3 {
+			case 0:
+				if leader.c.Transfer(within(t, 5*time.Second)) == nil {
+					handedOver++
 				}
-			})
-		}
-	}
-	handedOver := 0
-	// A busy machine needs more rounds for the same number of writes.
-	for i := 0; i < 6 || i < 60 && (acks.Load() <= 50 || handedOver == 0); i++ {
-		time.Sleep(150 * time.Millisecond)
-		leader := awaitLeader(t, nodes...)
-		switch i % 3 {
-		case 0: // a busy machine may be in the way of one
-			if err := leader.c.Transfer(within(t, 5*time.Second)); err == nil {
-				handedOver++
-			} else {
-				t.Logf("transfer: %v", err)
-			}
-		case 1:
-			leader.isolate(true, nodes...)
-			time.Sleep(700 * time.Millisecond)
-			leader.isolate(false, nodes...)
-		case 2:
-			if i == 2 { // once: its writers end with it
-				leader.stop()
-				leader.start()
+			case 1:
+				leader.isolate(true, nodes...)
+				time.Sleep(700 * time.Millisecond)
+				leader.isolate(false, nodes...)
+			case 2:
+				if i == 2 { // once: its writers end with it
+					leader.stop()
+					leader.start()
+				}
 			}
 		}
-	}
-	stop.Store(true)
-	wg.Wait()
-	require.Positive(t, handedOver)
-	awaitLeader(t, nodes...).propose(t, "end")
-	awaitSame(t, nodes...)
-	commands := nodes[0].sm.commands()
-	seen := map[string]int{}
-	for _, c := range commands {
-		seen[c]++
-	}
-	acked.Range(func(k, _ any) bool { require.Equal(t, 1, seen[k.(string)], "acked %v", k); return true })
-	refused.Range(func(k, _ any) bool { require.Zero(t, seen[k.(string)], "certainly not: %v", k); return true })
-	require.Greater(t, acks.Load(), int64(50))
-	requireSameLog(t, nodes[0].log, nodes[1].log, 1)
+		stop.Store(true)
+		wg.Wait()
+		require.Positive(t, handedOver)
+		awaitLeader(t, nodes...).propose(t, "end")
+		awaitSame(t, nodes...)
+		commands := nodes[0].sm.commands()
+		seen := map[string]int{}
+		for _, c := range commands {
+			seen[c]++
+		}
+		acked.Range(func(k, _ any) bool { require.Equal(t, 1, seen[k.(string)], "acked %v", k); return true })
+		refused.Range(func(k, _ any) bool { require.Zero(t, seen[k.(string)], "certainly not: %v", k); return true })
+		require.Greater(t, acks.Load(), int64(50))
+		requireSameLog(t, nodes[0].log, nodes[1].log, 1)
+	})
 }
 
 // The leader dies while it holds a forwarded proposal.
 func TestLeaderLostAfterTheSendIsUnknown(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	follower := followerOf(nodes, leader)
-	eventually(t, 3*time.Second, func() bool { return follower.c.Leader() == leader.id }, "the follower knows the leader")
-	follower.propose(t, "a")
-	stall := make(chan struct{})
-	leader.log.mu.Lock()
-	leader.log.stall = stall
-	leader.log.mu.Unlock()
-	out := make(chan error, 1)
-	go func() {
-		_, err := follower.c.Propose(within(t, 5*time.Second), []byte("in its hands"))
-		out <- err
-	}()
-	time.Sleep(100 * time.Millisecond)
-	leader.c.net.raftPort.Close() // its connections break, as with a kill
-	err := <-out
-	var pe *ProposeError
-	require.ErrorAs(t, err, &pe)
-	require.Equal(t, Unknown, pe.Outcome)
-	require.Equal(t, ReasonConnection, pe.Reason)
-	close(stall)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		follower := followerOf(nodes, leader)
+		eventually(t, 3*time.Second, func() bool { return follower.c.Leader() == leader.id }, "the follower knows the leader")
+		follower.propose(t, "a")
+		stall := make(chan struct{})
+		leader.log.mu.Lock()
+		leader.log.stall = stall
+		leader.log.mu.Unlock()
+		out := make(chan error, 1)
+		go func() {
+			_, err := follower.c.Propose(within(t, 5*time.Second), []byte("in its hands"))
+			out <- err
+		}()
+		time.Sleep(100 * time.Millisecond)
+		leader.c.net.raftPort.Close() // its connections break, as with a kill
+		err := <-out
+		var pe *ProposeError
+		require.ErrorAs(t, err, &pe)
+		require.Equal(t, Unknown, pe.Outcome)
+		require.Equal(t, ReasonConnection, pe.Reason)
+		close(stall)
+	})
 }
 
 // A leader whose disk hangs falls silent and loses its lease, so the others elect a new one.
 func TestLeaderWithAHangingWriteIsReplaced(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "a")
-	eventually(t, 3*time.Second, leader.c.Lease().Valid, "the leader has a lease")
-	stall := make(chan struct{})
-	leader.log.mu.Lock()
-	leader.log.stall = stall
-	leader.log.mu.Unlock()
-	go leader.c.Propose(within(t, 3*time.Second), []byte("stuck"))
-	others := otherNodes(nodes, leader)
-	began := time.Now()
-	next := awaitLeader(t, others...)
-	require.Less(t, time.Since(began), 4*time.Second)
-	next.propose(t, "b")
-	lost := leader.c.Lease().Lost()
-	select {
-	case <-lost:
-	case <-time.After(3 * time.Second):
-		require.Fail(t, "the lease of the silent leader goes on")
-	}
-	leader.log.mu.Lock()
-	leader.log.stall = nil
-	leader.log.mu.Unlock()
-	close(stall)
-	awaitSame(t, nodes...)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "a")
+		eventually(t, 3*time.Second, leader.c.Lease().Valid, "the leader has a lease")
+		stall := make(chan struct{})
+		leader.log.mu.Lock()
+		leader.log.stall = stall
+		leader.log.mu.Unlock()
+		go leader.c.Propose(within(t, 3*time.Second), []byte("stuck"))
+		others := otherNodes(nodes, leader)
+		began := time.Now()
+		next := awaitLeader(t, others...)
+		require.Less(t, time.Since(began), 4*time.Second)
+		next.propose(t, "b")
+		lost := leader.c.Lease().Lost()
+		select {
+		case <-lost:
+		case <-time.After(3 * time.Second):
+			require.Fail(t, "the lease of the silent leader goes on")
+		}
+		leader.log.mu.Lock()
+		leader.log.stall = nil
+		leader.log.mu.Unlock()
+		close(stall)
+		awaitSame(t, nodes...)
+	})
 }
 
 func TestReadIndexSeesEveryCommittedWrite(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	awaitLeader(t, nodes...)
-	for i := range 20 {
-		w, r := nodes[i%3], nodes[(i+1)%3]
-		command := fmt.Sprint("w", i)
-		w.propose(t, command)
-		index, err := r.c.ReadIndex(within(t, 5*time.Second))
-		require.NoError(t, err)
-		applied, _ := r.sm.Applied()
-		require.GreaterOrEqual(t, applied, index)
-		require.Contains(t, r.sm.commands(), command)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		awaitLeader(t, nodes...)
+		for i := range 20 {
+			w, r := nodes[i%3], nodes[(i+1)%3]
+			command := fmt.Sprint("w", i)
+			w.propose(t, command)
+			index, err := r.c.ReadIndex(within(t, 5*time.Second))
+			require.NoError(t, err)
+			applied, _ := r.sm.Applied()
+			require.GreaterOrEqual(t, applied, index)
+			require.Contains(t, r.sm.commands(), command)
+		}
+	})
 }
 
 func TestDrainHandsOverAndRefuses(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "a")
-	awaitSame(t, nodes...)
-	require.NoError(t, leader.c.Drain(within(t, 5*time.Second)))
-	others := otherNodes(nodes, leader)
-	began := time.Now()
-	awaitLeader(t, others...).propose(t, "b")
-	require.Less(t, time.Since(began), 2*time.Second)
-	_, err := leader.c.Propose(within(t, time.Second), []byte("c"))
-	var pe *ProposeError
-	require.ErrorAs(t, err, &pe)
-	require.Equal(t, NotCommitted, pe.Outcome)
-	require.Equal(t, ReasonShutdown, pe.Reason)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "a")
+		awaitSame(t, nodes...)
+		require.NoError(t, leader.c.Drain(within(t, 5*time.Second)))
+		others := otherNodes(nodes, leader)
+		began := time.Now()
+		awaitLeader(t, others...).propose(t, "b")
+		require.Less(t, time.Since(began), 2*time.Second)
+		_, err := leader.c.Propose(within(t, time.Second), []byte("c"))
+		var pe *ProposeError
+		require.ErrorAs(t, err, &pe)
+		require.Equal(t, NotCommitted, pe.Outcome)
+		require.Equal(t, ReasonShutdown, pe.Reason)
+	})
 }
 
 func TestFailedApplyEndsTheProcess(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t, "n1")
-	n.cfg.Single = true
-	n.start()
-	awaitLeader(t, n)
-	_, err := n.c.Propose(within(t, 2*time.Second), []byte("poison"))
-	var pe *ProposeError
-	require.ErrorAs(t, err, &pe)
-	require.Equal(t, Unknown, pe.Outcome)
-	n.requireFatal(time.Second, datadir.ExitFailed)
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "n1")
+		n.cfg.Single = true
+		n.start()
+		awaitLeader(t, n)
+		_, err := n.c.Propose(within(t, 2*time.Second), []byte("poison"))
+		var pe *ProposeError
+		require.ErrorAs(t, err, &pe)
+		require.Equal(t, Unknown, pe.Outcome)
+		n.requireFatal(time.Second, datadir.ExitFailed)
+	})
 }
 
 func TestOwnersWaitAFullLeaseAfterAnElection(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	_, ok := leader.c.Owners()
-	require.False(t, ok, "a new leader does not know the lease holders")
-	eventually(t, 5*time.Second, func() bool { _, ok := leader.c.Owners(); return ok }, "owners")
-	eventually(t, 5*time.Second, func() bool {
-		owners, _ := leader.c.Owners()
-		return len(owners) == 3 && !slices.ContainsFunc(owners, func(o OwnerNode) bool { return !o.Live || !o.Eligible || o.Silent > 2*time.Second })
-	}, "all three live and eligible")
-	var victim *testNode
-	for _, n := range nodes {
-		require.True(t, n.c.Lease().Valid())
-		if n != leader {
-			victim = n
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		_, ok := leader.c.Owners()
+		require.False(t, ok, "a new leader does not know the lease holders")
+		eventually(t, 5*time.Second, func() bool { _, ok := leader.c.Owners(); return ok }, "owners")
+		eventually(t, 5*time.Second, func() bool {
+			owners, _ := leader.c.Owners()
+			return len(owners) == 3 && !slices.ContainsFunc(owners, func(o OwnerNode) bool { return !o.Live || !o.Eligible || o.Silent > 2*time.Second })
+		}, "all three live and eligible")
+		var victim *testNode
+		for _, n := range nodes {
+			require.True(t, n.c.Lease().Valid())
+			if n != leader {
+				victim = n
+			}
 		}
-	}
-	require.False(t, func() bool { _, ok := victim.c.Owners(); return ok }(), "only the leader knows")
-	lost := victim.c.Lease().Lost()
-	victim.isolate(true, nodes...)
-	<-lost
-	owners, ok := leader.c.Owners()
-	require.True(t, ok)
-	for _, o := range owners {
-		if o.ID == victim.id && o.Live { // the leader counts from later than the owner: never the other way round
-			require.False(t, victim.c.Lease().Valid())
+		require.False(t, func() bool { _, ok := victim.c.Owners(); return ok }(), "only the leader knows")
+		lost := victim.c.Lease().Lost()
+		victim.isolate(true, nodes...)
+		<-lost
+		owners, ok := leader.c.Owners()
+		require.True(t, ok)
+		for _, o := range owners {
+			if o.ID == victim.id && o.Live { // the leader counts from later than the owner: never the other way round
+				require.False(t, victim.c.Lease().Valid())
+			}
 		}
-	}
-	eventually(t, 3*time.Second, func() bool {
-		owners, _ := leader.c.Owners()
-		return slices.ContainsFunc(owners, func(o OwnerNode) bool { return o.ID == victim.id && !o.Live && o.Silent >= 2*time.Second })
-	}, "the silent one is out")
-	victim.isolate(false, nodes...)
-	eventually(t, 5*time.Second, func() bool {
-		leader.c.Owners() // the caller polls, and the node returns between two polls
-		return victim.c.Lease().Valid()
-	}, "and comes back")
+		eventually(t, 3*time.Second, func() bool {
+			owners, _ := leader.c.Owners()
+			return slices.ContainsFunc(owners, func(o OwnerNode) bool { return o.ID == victim.id && !o.Live && o.Silent >= 2*time.Second })
+		}, "the silent one is out")
+		victim.isolate(false, nodes...)
+		eventually(t, 5*time.Second, func() bool {
+			leader.c.Owners() // the caller polls, and the node returns between two polls
+			return victim.c.Lease().Valid()
+		}, "and comes back")
+	})
 }
 
 // A new leader has not heard from any node yet. It must not take them for dead and refuse a change.
 func TestANewLeaderWaitsForTheVotersBeforeItJudgesAChange(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	now := leader.c.view.leaderTerm()
-	next := &leaderTerm{base: now.base, self: now.self, term: now.term + 1, since: time.Now(), raft: now.raft, trans: now.trans}
-	remove := memberChange{Op: opRemove, ID: followerOf(nodes, leader).id, Force: true}
-	servers := now.raft.GetConfiguration().Configuration().Servers
-	require.ErrorIs(t, next.allowed(servers, remove), ErrNoLeader, "it is asked again")
-	next.since = time.Now().Add(-reachableAfter)
-	require.ErrorIs(t, next.allowed(servers, remove), ErrRefused, "by now they are dead")
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		now := leader.c.view.leaderTerm()
+		next := &leaderTerm{base: now.base, self: now.self, term: now.term + 1, since: time.Now(), raft: now.raft, trans: now.trans}
+		remove := memberChange{Op: opRemove, ID: followerOf(nodes, leader).id, Force: true}
+		servers := now.raft.GetConfiguration().Configuration().Servers
+		require.ErrorIs(t, next.allowed(servers, remove), ErrNoLeader, "it is asked again")
+		next.since = time.Now().Add(-reachableAfter)
+		require.ErrorIs(t, next.allowed(servers, remove), ErrRefused, "by now they are dead")
+	})
 }
 
 func TestMembersChangeOneByOne(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	require.ErrorContains(t, leader.c.AddNonvoter(within(t, 2*time.Second), "n9"), "has not said hello")
-	require.ErrorContains(t, leader.c.Promote(within(t, 2*time.Second), "n9"), "not a member")
-	n4 := newTestNode(t, "n4")
-	calm([]*testNode{n4})
-	joinNode(t, n4, leader)
-	require.ErrorContains(t, n4.c.AddNonvoter(within(t, 2*time.Second), "n4"), "already", "from any node")
-	require.NoError(t, n4.c.Demote(within(t, 5*time.Second), "n4", false))
-	follower := followerOf(nodes, leader)
-	require.ErrorIs(t, follower.c.Remove(within(t, 8*time.Second), leader.id, false), ErrRefused, "the last voter to spare")
-	require.Equal(t, leader.id, follower.c.Leader(), "nothing was handed over for it")
-	require.NoError(t, follower.c.Remove(within(t, 8*time.Second), leader.id, true), "the leader, asked on another node")
-	others := otherNodes(nodes, leader)
-	next := awaitLeader(t, others...)
-	next.propose(t, "without the old leader")
-	term := next.c.Status().Term
-	time.Sleep(time.Second) // the removed one is kept running
-	require.Equal(t, term, next.c.Status().Term)
-	for _, m := range next.c.Members() {
-		require.NotEqual(t, leader.id, m.ID)
-		require.Equal(t, m.ID == next.id, m.Leader)
-		require.Equal(t, "http-"+m.ID, m.HTTPAddr)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		require.ErrorContains(t, leader.c.AddNonvoter(within(t, 2*time.Second), "n9"), "has not said hello")
+		require.ErrorContains(t, leader.c.Promote(within(t, 2*time.Second), "n9"), "not a member")
+		n4 := newTestNode(t, "n4")
+		calm([]*testNode{n4})
+		joinNode(t, n4, leader)
+		require.ErrorContains(t, n4.c.AddNonvoter(within(t, 2*time.Second), "n4"), "already", "from any node")
+		require.NoError(t, n4.c.Demote(within(t, 5*time.Second), "n4", false))
+		follower := followerOf(nodes, leader)
+		require.ErrorIs(t, follower.c.Remove(within(t, 8*time.Second), leader.id, false), ErrRefused, "the last voter to spare")
+		require.Equal(t, leader.id, follower.c.Leader(), "nothing was handed over for it")
+		require.NoError(t, follower.c.Remove(within(t, 8*time.Second), leader.id, true), "the leader, asked on another node")
+		others := otherNodes(nodes, leader)
+		next := awaitLeader(t, others...)
+		next.propose(t, "without the old leader")
+		term := next.c.Status().Term
+		time.Sleep(time.Second) // the removed one is kept running
+		require.Equal(t, term, next.c.Status().Term)
+		for _, m := range next.c.Members() {
+			require.NotEqual(t, leader.id, m.ID)
+			require.Equal(t, m.ID == next.id, m.Leader)
+			require.Equal(t, "http-"+m.ID, m.HTTPAddr)
+		}
+	})
 }

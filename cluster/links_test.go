@@ -13,69 +13,74 @@ import (
 
 	"penstock/cluster/gossip"
 	"penstock/cluster/peer"
-	"penstock/internal/vnet"
+	"penstock/internal/testkit/bubble"
 )
 
 var otherKeyOfNodes = bytes.Repeat([]byte{7}, 32)
 
 func TestConnectionForAnotherNodeOrClusterIsRefused(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t, "n1")
-	n.cfg.Single = true
-	n.start()
-	awaitLeader(t, n)
-	good := peer.Header{Kind: peer.KindPeer, Cluster: n.c.replica.ClusterID(), From: "n2", To: "n1"}
-	for name, change := range map[string]func(*peer.Header){
-		"": func(*peer.Header) {}, "another node": func(h *peer.Header) { h.To = "n3" },
-		"another cluster": func(h *peer.Header) { h.Cluster = fixedID(9) }, "no name": func(h *peer.Header) { h.From = "" },
-	} {
-		h := good
-		change(&h)
-		c := peer.NewClient(func(ctx context.Context, _ string) (net.Conn, error) {
-			return n.c.net.endpoint.Dial(ctx, n.c.net.raftAddr, h)
-		})
-		_, err := c.Call(within(t, 3*time.Second), peer.LaneControl, "n1", methodClock, nil)
-		if name == "" {
-			require.NoError(t, err)
-		} else {
-			require.Error(t, err, name)
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "n1")
+		n.cfg.Single = true
+		n.start()
+		awaitLeader(t, n)
+		good := peer.Header{Kind: peer.KindPeer, Cluster: n.c.replica.ClusterID(), From: "n2", To: "n1"}
+		for name, change := range map[string]func(*peer.Header){
+			"": func(*peer.Header) {}, "another node": func(h *peer.Header) { h.To = "n3" },
+			"another cluster": func(h *peer.Header) { h.Cluster = fixedID(9) }, "no name": func(h *peer.Header) { h.From = "" },
+		} {
+			h := good
+			change(&h)
+			c := peer.NewClient(func(ctx context.Context, _ string) (net.Conn, error) {
+				return n.c.net.endpoint.Dial(ctx, n.c.net.raftAddr, h)
+			})
+			_, err := c.Call(within(t, 3*time.Second), peer.LaneControl, "n1", methodClock, nil)
+			if name == "" {
+				require.NoError(t, err)
+			} else {
+				require.Error(t, err, name)
+			}
+			c.Close()
 		}
-		c.Close()
-	}
+	})
 }
 
 // The keys change on nodes that work: no request fails, and no connection of the old key is left.
 func TestKeysChangeUnderLoad(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	ctx, stop := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	for _, n := range nodes {
-		wg.Go(func() {
-			for ctx.Err() == nil {
-				n.propose(t, "x")
-			}
-		})
-	}
-	term := leader.c.Status().Term
-	oldKey, err := gossip.NewKeyring([][]byte{testKey})
-	require.NoError(t, err)
-	old, err := peer.NewEndpoint(vnet.OS, oldKey, peer.TLS{}, leader.c.logger).Dial(ctx, leader.c.net.raftAddr,
-		peer.Header{Kind: peer.KindPeer, Cluster: leader.c.replica.ClusterID(), From: "old", To: leader.id})
-	require.NoError(t, err)
-	defer old.Close()
-	for _, step := range [][][]byte{{testKey, otherKeyOfNodes}, {otherKeyOfNodes, testKey}, {otherKeyOfNodes}} {
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		ctx, stop := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
 		for _, n := range nodes {
-			require.NoError(t, n.c.SetGossipKeys(step))
-			time.Sleep(50 * time.Millisecond)
+			wg.Go(func() {
+				for ctx.Err() == nil {
+					n.propose(t, "x")
+					pause()
+				}
+			})
 		}
-	}
-	old.SetDeadline(time.Now().Add(time.Minute))
-	_, err = old.Read(make([]byte, 1))
-	require.ErrorIs(t, err, io.EOF, "the node closes a connection that was opened with the old key")
-	time.Sleep(time.Second) // the load goes on while the other nodes close theirs
-	stop()
-	wg.Wait()
-	require.Equal(t, term, leader.c.Status().Term, "no election was needed")
-	awaitSame(t, nodes...)
+		term := leader.c.Status().Term
+		oldKey, err := gossip.NewKeyring([][]byte{testKey})
+		require.NoError(t, err)
+		old, err := peer.NewEndpoint(bubble.Network(t), oldKey, peer.TLS{}, leader.c.logger).Dial(ctx, leader.c.net.raftAddr,
+			peer.Header{Kind: peer.KindPeer, Cluster: leader.c.replica.ClusterID(), From: "old", To: leader.id})
+		require.NoError(t, err)
+		defer old.Close()
+		for _, step := range [][][]byte{{testKey, otherKeyOfNodes}, {otherKeyOfNodes, testKey}, {otherKeyOfNodes}} {
+			for _, n := range nodes {
+				require.NoError(t, n.c.SetGossipKeys(step))
+				time.Sleep(50 * time.Millisecond)
+			}
+		}
+		old.SetDeadline(time.Now().Add(time.Minute))
+		_, err = old.Read(make([]byte, 1))
+		require.ErrorIs(t, err, io.EOF, "the node closes a connection that was opened with the old key")
+		time.Sleep(time.Second) // the load goes on while the other nodes close theirs
+		stop()
+		wg.Wait()
+		require.Equal(t, term, leader.c.Status().Term, "no election was needed")
+		awaitSame(t, nodes...)
+	})
 }

@@ -1,22 +1,17 @@
 package cluster
 
 import (
-	"flag"
 	"os"
 	"testing"
 
 	"go.uber.org/goleak"
 )
 
-// TestMain puts the nodes' directories on a memory file system, if there is one. Then a busy disk does not slow down
-// elections.
+// TestMain puts the nodes' directories on a memory file system, if there is one. Then the tests do not wait for
+// fsyncs.
 func TestMain(m *testing.M) {
 	if st, err := os.Stat("/dev/shm"); err == nil && st.IsDir() && os.Getenv("TMPDIR") == "" {
 		os.Setenv("TMPDIR", "/dev/shm")
-	}
-	flag.Parse()
-	if given := flag.Lookup("test.parallel"); given.Value.String() == given.DefValue {
-		flag.Set("test.parallel", "4") // the tests of several nodes wait for timers most of the time
 	}
 	// Raft leaves a future unanswered if it shuts down at the wrong moment (hashicorp/raft#498), and nothing can end
 	// that wait. memberlist's Shutdown does not wait for a running probe, which ends at its timeout.

@@ -11,6 +11,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
+	"penstock/internal/testkit/bubble"
 )
 
 // A node that loses its vote or its membership may keep sending until its lease expires. Until then no other node gets
@@ -39,134 +40,142 @@ func TestDemotedNodeKeepsItsEmittersUntilItsLeaseExpires(t *testing.T) {
 
 func TestRemovedNodeIsToldOnceAndCannotDisturbTheCluster(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 4)
-	calm(nodes)
-	told := make(chan error, 8)
-	victim := nodes[3]
-	victim.cfg.Removed = func(err error) { told <- err } // and it is kept running
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	if leader == victim {
-		require.NoError(t, victim.c.TransferTo(within(t, 5*time.Second), "n1"))
-	}
-	rest := nodes[:3]
-	leader = awaitLeader(t, rest...)
-	eventually(t, 10*time.Second, func() bool { return victim.c.Lease().Valid() }, "it has a lease")
-	require.NoError(t, leader.c.Remove(within(t, 8*time.Second), victim.id, false))
-	select {
-	case err := <-told:
-		require.ErrorIs(t, err, ErrRemoved)
-		require.Equal(t, datadir.ExitRemoved, datadir.ExitCodeOf(err, 0))
-		require.ErrorContains(t, err, "cluster join n4")
-	case <-time.After(20 * time.Second):
-		require.FailNow(t, "not told")
-	}
-	eventually(t, 5*time.Second, func() bool { return !victim.c.Lease().Valid() }, "it loses its lease")
-	leader = awaitLeader(t, rest...)
-	term := leader.c.Status().Term
-	for range 20 {
-		leader.propose(t, "on")
-		time.Sleep(250 * time.Millisecond) // longer than it takes to stand for election, in all
-	}
-	require.Equal(t, term, leader.c.Status().Term, "the removed node causes no election")
-	require.Empty(t, told, "once")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 4)
+		calm(nodes)
+		told := make(chan error, 8)
+		victim := nodes[3]
+		victim.cfg.Removed = func(err error) { told <- err } // and it is kept running
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		if leader == victim {
+			require.NoError(t, victim.c.TransferTo(within(t, 5*time.Second), "n1"))
+		}
+		rest := nodes[:3]
+		leader = awaitLeader(t, rest...)
+		eventually(t, 10*time.Second, func() bool { return victim.c.Lease().Valid() }, "it has a lease")
+		require.NoError(t, leader.c.Remove(within(t, 8*time.Second), victim.id, false))
+		select {
+		case err := <-told:
+			require.ErrorIs(t, err, ErrRemoved)
+			require.Equal(t, datadir.ExitRemoved, datadir.ExitCodeOf(err, 0))
+			require.ErrorContains(t, err, "cluster join n4")
+		case <-time.After(20 * time.Second):
+			require.FailNow(t, "not told")
+		}
+		eventually(t, 5*time.Second, func() bool { return !victim.c.Lease().Valid() }, "it loses its lease")
+		leader = awaitLeader(t, rest...)
+		term := leader.c.Status().Term
+		for range 20 {
+			leader.propose(t, "on")
+			time.Sleep(250 * time.Millisecond) // longer than it takes to stand for election, in all
+		}
+		require.Equal(t, term, leader.c.Status().Term, "the removed node causes no election")
+		require.Empty(t, told, "once")
 
-	// After a restart the node learns of its removal again. After a join it is a member as before.
-	victim.stop()
-	victim.start()
-	require.ErrorIs(t, <-told, ErrRemoved)
-	victim.stop()
-	require.NoError(t, leader.c.AddNonvoter(within(t, 5*time.Second), victim.id))
-	victim.start()
-	eventually(t, 20*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), victim.id) == nil }, "it may vote again")
-	awaitSame(t, nodes...)
-	require.Empty(t, told)
+		// After a restart the node learns of its removal again. After a join it is a member as before.
+		victim.stop()
+		victim.start()
+		require.ErrorIs(t, <-told, ErrRemoved)
+		victim.stop()
+		require.NoError(t, leader.c.AddNonvoter(within(t, 5*time.Second), victim.id))
+		victim.start()
+		eventually(t, 20*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), victim.id) == nil }, "it may vote again")
+		awaitSame(t, nodes...)
+		require.Empty(t, told)
+	})
 }
 
 func TestChangesThatLoseTheQuorumAreRefused(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	others := otherNodes(nodes, leader)
-	for _, n := range others {
-		eventually(t, 10*time.Second, func() bool { return contact(leader, n.id) }, "it answers")
-	}
-	refused := func(err error, why string) {
-		t.Helper()
-		require.ErrorIs(t, err, ErrRefused)
-		require.ErrorContains(t, err, why)
-	}
-	refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
-	refused(leader.c.Demote(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
-	refused(leader.c.Demote(within(t, 5*time.Second), "n9", false), "not a member")
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		others := otherNodes(nodes, leader)
+		for _, n := range others {
+			eventually(t, 10*time.Second, func() bool { return contact(leader, n.id) }, "it answers")
+		}
+		refused := func(err error, why string) {
+			t.Helper()
+			require.ErrorIs(t, err, ErrRefused)
+			require.ErrorContains(t, err, why)
+		}
+		refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
+		refused(leader.c.Demote(within(t, 5*time.Second), others[0].id, false), "no longer tolerate a failure")
+		refused(leader.c.Demote(within(t, 5*time.Second), "n9", false), "not a member")
 
-	// Only one change runs at a time. The second is refused, not queued.
-	leader.c.changing.Lock()
-	refused(others[0].c.Remove(within(t, 5*time.Second), others[1].id, true), "another change of the members is under way")
-	leader.c.changing.Unlock()
+		// Only one change runs at a time. The second is refused, not queued.
+		leader.c.changing.Lock()
+		refused(others[0].c.Remove(within(t, 5*time.Second), others[1].id, true), "another change of the members is under way")
+		leader.c.changing.Unlock()
 
-	others[1].stop()
-	eventually(t, 10*time.Second, func() bool { return !contact(leader, others[1].id) }, "it is dead")
-	refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, true), "could never be committed")
-	refused(leader.c.TransferTo(within(t, 5*time.Second), others[1].id), "no contact")
-	require.NoError(t, leader.c.TransferTo(within(t, 5*time.Second), leader.id), "it leads already")
-	require.NoError(t, leader.c.Remove(within(t, 8*time.Second), others[1].id, false), "the dead one")
-	commit(t, "two of two", leader, others[0])
-	refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "one disk would hold the only copy")
-	require.NoError(t, leader.c.Transfer(within(t, 5*time.Second)))
-	eventually(t, 5*time.Second, others[0].c.IsLeader, "handed over to the live one")
+		others[1].stop()
+		eventually(t, 10*time.Second, func() bool { return !contact(leader, others[1].id) }, "it is dead")
+		refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, true), "could never be committed")
+		refused(leader.c.TransferTo(within(t, 5*time.Second), others[1].id), "no contact")
+		require.NoError(t, leader.c.TransferTo(within(t, 5*time.Second), leader.id), "it leads already")
+		require.NoError(t, leader.c.Remove(within(t, 8*time.Second), others[1].id, false), "the dead one")
+		commit(t, "two of two", leader, others[0])
+		refused(leader.c.Remove(within(t, 5*time.Second), others[0].id, false), "one disk would hold the only copy")
+		require.NoError(t, leader.c.Transfer(within(t, 5*time.Second)))
+		eventually(t, 5*time.Second, others[0].c.IsLeader, "handed over to the live one")
+	})
 }
 
 // A leader that is deposed while it waits for a change to commit does not know the outcome. On a retry, its successor
 // would refuse the completed change, as if nothing had been done (P7).
 func TestChangeThatOutlivesItsLeaderIsNotReportedAsRefused(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 4)
-	others := otherNodes(nodes, leader)
-	asked, gone := others[0], others[1]
-	eventually(t, 10*time.Second, func() bool { return asked.c.Leader() == leader.id }, "it knows the leader")
-	came, deposed := make(chan struct{}), make(chan struct{})
-	leader.c.net.server.Handle(methodMember, peer.FewSlots, func(context.Context, string, []byte) ([]byte, error) {
-		close(came)
-		<-deposed
-		return encodeChange(changeError(memberChange{Op: opRemove, ID: gone.id}, raft.ErrLeadershipLost)), nil
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 4)
+		others := otherNodes(nodes, leader)
+		asked, gone := others[0], others[1]
+		eventually(t, 10*time.Second, func() bool { return asked.c.Leader() == leader.id }, "it knows the leader")
+		came, deposed := make(chan struct{}), make(chan struct{})
+		leader.c.net.server.Handle(methodMember, peer.FewSlots, func(context.Context, string, []byte) ([]byte, error) {
+			close(came)
+			<-deposed
+			return encodeChange(changeError(memberChange{Op: opRemove, ID: gone.id}, raft.ErrLeadershipLost)), nil
+		})
+		answer := make(chan error, 1)
+		go func() { answer <- asked.c.Remove(within(t, 10*time.Second), gone.id, true) }()
+		<-came
+		require.NoError(t, leader.c.Remove(within(t, 5*time.Second), gone.id, true))
+		eventually(t, 10*time.Second, func() bool { return leader.c.TransferTo(within(t, 3*time.Second), asked.id) == nil }, "another is to lead")
+		eventually(t, 10*time.Second, asked.c.IsLeader, "it leads")
+		close(deposed)
+		err := <-answer
+		require.NotErrorIs(t, err, ErrRefused)
+		require.ErrorContains(t, err, raft.ErrLeadershipLost.Error())
 	})
-	answer := make(chan error, 1)
-	go func() { answer <- asked.c.Remove(within(t, 10*time.Second), gone.id, true) }()
-	<-came
-	require.NoError(t, leader.c.Remove(within(t, 5*time.Second), gone.id, true))
-	eventually(t, 10*time.Second, func() bool { return leader.c.TransferTo(within(t, 3*time.Second), asked.id) == nil }, "another is to lead")
-	eventually(t, 10*time.Second, asked.c.IsLeader, "it leads")
-	close(deposed)
-	err := <-answer
-	require.NotErrorIs(t, err, ErrRefused)
-	require.ErrorContains(t, err, raft.ErrLeadershipLost.Error())
 }
 
 // Reports from before the old leader stalled say nothing about the nodes now. Their first report to a new leader may
 // take a second, and the leader used to refuse every handover until then. B43 found this on a busy machine.
 func TestANewLeaderHandsOverAlthoughItsReportsAreOld(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	for _, n := range nodes {
-		eventually(t, 10*time.Second, func() bool {
-			_, reported := leader.c.view.reports.get(n.id)
-			return reported && (n == leader || contact(leader, n.id))
-		}, "it hears %s", n.id)
-	}
-	tn := leader.c.view.leaderTerm()
-	successor := func(heard, since time.Time) string {
-		c := &base{cfg: leader.c.cfg, replica: leader.c.replica, view: &view{}} // with a table that no report reaches
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
 		for _, n := range nodes {
-			r, _ := leader.c.view.reports.get(n.id)
-			r.heard = heard
-			c.view.reports.put(r)
+			eventually(t, 10*time.Second, func() bool {
+				_, reported := leader.c.view.reports.get(n.id)
+				return reported && (n == leader || contact(leader, n.id))
+			}, "it hears %s", n.id)
 		}
-		return (&leaderTerm{base: c, self: tn.self, term: tn.term, raft: tn.raft, trans: tn.trans, ctx: tn.ctx, since: since}).successor()
-	}
-	now := time.Now()
-	require.NotEmpty(t, successor(now, now.Add(-time.Minute)))
-	require.NotEmpty(t, successor(now.Add(-2*reportFresh), now))
-	require.Empty(t, successor(now.Add(-2*reportFresh), now.Add(-3*reportFresh)), "a node that went silent under this leader is not a successor")
+		tn := leader.c.view.leaderTerm()
+		successor := func(heard, since time.Time) string {
+			c := &base{cfg: leader.c.cfg, replica: leader.c.replica, view: &view{}} // with a table that no report reaches
+			for _, n := range nodes {
+				r, _ := leader.c.view.reports.get(n.id)
+				r.heard = heard
+				c.view.reports.put(r)
+			}
+			return (&leaderTerm{base: c, self: tn.self, term: tn.term, raft: tn.raft, trans: tn.trans, ctx: tn.ctx, since: since}).successor()
+		}
+		now := time.Now()
+		require.NotEmpty(t, successor(now, now.Add(-time.Minute)))
+		require.NotEmpty(t, successor(now.Add(-2*reportFresh), now))
+		require.Empty(t, successor(now.Add(-2*reportFresh), now.Add(-3*reportFresh)), "a node that went silent under this leader is not a successor")
+	})
 }
 
 // Close does not wait for the caller of a transfer. So the transfer's guard may be about to start while Close waits for
@@ -190,7 +199,7 @@ func TestNoGoroutineStartsDuringClose(t *testing.T) {
 	}
 }
 
-// calm gives nodes timers so long that a busy machine causes no election.
+// calm gives nodes long timers, so that a leader outlasts the short faults of a test.
 func calm(nodes []*testNode) {
 	for _, n := range nodes {
 		n.cfg.Timers = Timers{Heartbeat: 2 * time.Second, Election: 2 * time.Second, Lease: 1500 * time.Millisecond}

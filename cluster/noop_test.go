@@ -5,49 +5,53 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/bubble"
 )
 
 // F04: a request for a change that is already in effect gets the same answer as the change, from any node. Nothing is
 // written.
 func TestF04RepeatedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	leader.propose(t, "a")
-	follower := followerOf(nodes, leader)
-	awaitSame(t, nodes...)
-	eventually(t, 5*time.Second, func() bool { return follower.c.Leader() == leader.id }, "the follower knows the leader")
-	before, _ := leader.log.LastIndex()
-	for _, n := range []*testNode{leader, follower} {
-		for _, x := range []struct {
-			change, id, answer string
-			noop               bool
-		}{
-			{"join", follower.id, "is a member already", true},
-			{"promote", follower.id, "is a voter already", true},
-			{"remove", "n9", "is not a member", true},
-			{"transfer", leader.id, "", true},
-			{"transfer", follower.id, "", false},
-			{"transfer", "", "", false},
-			{"demote", follower.id, "", false},
-			{"remove", follower.id, "", false},
-		} {
-			noop, err := n.c.ChangeIsNoop(t.Context(), x.change, x.id)
-			require.Equal(t, x.noop, noop, "%s %s on %s", x.change, x.id, n.id)
-			if x.answer == "" {
-				require.NoError(t, err)
-				continue
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		leader.propose(t, "a")
+		follower := followerOf(nodes, leader)
+		awaitSame(t, nodes...)
+		eventually(t, 5*time.Second, func() bool { return follower.c.Leader() == leader.id }, "the follower knows the leader")
+		before, _ := leader.log.LastIndex()
+		for _, n := range []*testNode{leader, follower} {
+			for _, x := range []struct {
+				change, id, answer string
+				noop               bool
+			}{
+				{"join", follower.id, "is a member already", true},
+				{"promote", follower.id, "is a voter already", true},
+				{"remove", "n9", "is not a member", true},
+				{"transfer", leader.id, "", true},
+				{"transfer", follower.id, "", false},
+				{"transfer", "", "", false},
+				{"demote", follower.id, "", false},
+				{"remove", follower.id, "", false},
+			} {
+				noop, err := n.c.ChangeIsNoop(t.Context(), x.change, x.id)
+				require.Equal(t, x.noop, noop, "%s %s on %s", x.change, x.id, n.id)
+				if x.answer == "" {
+					require.NoError(t, err)
+					continue
+				}
+				require.ErrorIs(t, err, ErrRefused)
+				require.ErrorContains(t, err, x.answer)
 			}
-			require.ErrorIs(t, err, ErrRefused)
-			require.ErrorContains(t, err, x.answer)
 		}
-	}
-	after, _ := leader.log.LastIndex()
-	require.Equal(t, before, after)
+		after, _ := leader.log.LastIndex()
+		require.Equal(t, before, after)
 
-	require.NoError(t, leader.c.Demote(within(t, 5*time.Second), follower.id, true))
-	noop, err := leader.c.ChangeIsNoop(t.Context(), "demote", follower.id)
-	require.True(t, noop)
-	require.ErrorContains(t, err, "has no vote")
-	noop, _ = leader.c.ChangeIsNoop(t.Context(), "promote", follower.id)
-	require.False(t, noop)
+		require.NoError(t, leader.c.Demote(within(t, 5*time.Second), follower.id, true))
+		noop, err := leader.c.ChangeIsNoop(t.Context(), "demote", follower.id)
+		require.True(t, noop)
+		require.ErrorContains(t, err, "has no vote")
+		noop, _ = leader.c.ChangeIsNoop(t.Context(), "promote", follower.id)
+		require.False(t, noop)
+	})
 }

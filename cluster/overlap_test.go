@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 	"penstock/wal"
@@ -115,12 +116,14 @@ func startPowerNodes(t *testing.T) (nodes []*powerNode, plain []*testNode, leads
 // client may get an acknowledgement and no node may apply it. The next leader must be free to keep or drop it.
 func TestPowerCutOfALeaderBetweenItsWriteAndItsFsync(t *testing.T) {
 	t.Parallel()
-	for range 5 {
-		if cutBetweenWriteAndFsync(t) {
-			return
+	bubble.Test(t, func(t *testing.T) {
+		for range 5 {
+			if cutBetweenWriteAndFsync(t) {
+				return
+			}
 		}
-	}
-	require.Fail(t, "the leader fell silent each time before the follower's answer came")
+		require.Fail(t, "the leader fell silent each time before the follower's answer came")
+	})
 }
 
 // cutBetweenWriteAndFsync returns false if the leader fell silent on its blocked fsync before Raft counted the
@@ -201,67 +204,69 @@ func cutBetweenWriteAndFsync(t *testing.T) bool {
 // the leader.
 func TestCommitIndexOfFollowersNeverPassesTheLeadersDisk(t *testing.T) {
 	t.Parallel()
-	nodes, plain, leads := startPowerNodes(t)
-	var leader *powerNode
-	for _, n := range nodes {
-		if n.testNode == leads {
-			leader = n
-		}
-	}
-	slow := func(op errfs.Op) error {
-		if op.Kind == errfs.Sync && filepath.Ext(op.Path) == ".seg" {
-			time.Sleep(3 * time.Millisecond) // the slowest of the three
-		}
-		return nil
-	}
-	leader.fsys.Set(slow)
-	stop := make(chan struct{})
-	var wg sync.WaitGroup
-	var ahead atomic.Int64 // looks that found Raft on the leader ahead of its disk: without them this shows nothing
-	raftOfLeader := leader.c.view.instance().raft
-	for _, n := range nodes {
-		if n == leader {
-			continue
-		}
-		in := n.c.view.instance()
-		wg.Go(func() {
-			for {
-				select {
-				case <-stop:
-					return
-				default:
-				}
-				term := in.raft.CurrentTerm()
-				if counted := raftOfLeader.CommitIndex(); leader.c.IsLeader() && counted > leader.wal.Durable() {
-					ahead.Add(1)
-				}
-				commit := in.raft.CommitIndex()
-				applied, _ := n.sm.Applied()
-				if durable := leader.wal.Durable(); leader.c.IsLeader() && in.raft.CurrentTerm() == term && max(commit, applied) > durable {
-					t.Errorf("%s: commit %d, applied %d, durable on the leader %d", n.id, commit, applied, durable)
-					return
-				}
-				time.Sleep(100 * time.Microsecond)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain, leads := startPowerNodes(t)
+		var leader *powerNode
+		for _, n := range nodes {
+			if n.testNode == leads {
+				leader = n
 			}
-		})
-	}
-	var proposers sync.WaitGroup
-	for p := range 4 {
-		proposers.Go(func() {
-			for i := range 50 {
-				ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-				_, err := nodes[p%3].c.Propose(ctx, fmt.Appendf(nil, "p%d %d", p, i))
-				cancel()
-				if err != nil {
-					t.Error(err)
-				}
+		}
+		slow := func(op errfs.Op) error {
+			if op.Kind == errfs.Sync && filepath.Ext(op.Path) == ".seg" {
+				time.Sleep(3 * time.Millisecond) // the slowest of the three
 			}
-		})
-	}
-	proposers.Wait()
-	close(stop)
-	wg.Wait()
-	awaitSame(t, plain...)
-	require.Len(t, leader.sm.commands(), 4*50+1)
-	require.Positive(t, ahead.Load())
+			return nil
+		}
+		leader.fsys.Set(slow)
+		stop := make(chan struct{})
+		var wg sync.WaitGroup
+		var ahead atomic.Int64 // looks that found Raft on the leader ahead of its disk: without them this shows nothing
+		raftOfLeader := leader.c.view.instance().raft
+		for _, n := range nodes {
+			if n == leader {
+				continue
+			}
+			in := n.c.view.instance()
+			wg.Go(func() {
+				for {
+					select {
+					case <-stop:
+						return
+					default:
+					}
+					term := in.raft.CurrentTerm()
+					if counted := raftOfLeader.CommitIndex(); leader.c.IsLeader() && counted > leader.wal.Durable() {
+						ahead.Add(1)
+					}
+					commit := in.raft.CommitIndex()
+					applied, _ := n.sm.Applied()
+					if durable := leader.wal.Durable(); leader.c.IsLeader() && in.raft.CurrentTerm() == term && max(commit, applied) > durable {
+						t.Errorf("%s: commit %d, applied %d, durable on the leader %d", n.id, commit, applied, durable)
+						return
+					}
+					time.Sleep(100 * time.Microsecond)
+				}
+			})
+		}
+		var proposers sync.WaitGroup
+		for p := range 4 {
+			proposers.Go(func() {
+				for i := range 50 {
+					ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+					_, err := nodes[p%3].c.Propose(ctx, fmt.Appendf(nil, "p%d %d", p, i))
+					cancel()
+					if err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		proposers.Wait()
+		close(stop)
+		wg.Wait()
+		awaitSame(t, plain...)
+		require.Len(t, leader.sm.commands(), 4*50+1)
+		require.Positive(t, ahead.Load())
+	})
 }

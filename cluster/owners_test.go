@@ -7,108 +7,118 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/bubble"
 )
 
 // A returning node must not get its lease while its state is old. Its emitters may have moved, and it would send as
 // their old owner. The fault harness found this with the check "fencing".
 func TestLapsedLeaseIsGrantedOnlyToANodeThatKnowsEveryMove(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "before")
-	leader.propose(t, "owners")
-	moved := leader.sm.OwnersIndex()
-	require.NotZero(t, moved)
-	leader.propose(t, "after")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "before")
+		leader.propose(t, "owners")
+		moved := leader.sm.OwnersIndex()
+		require.NotZero(t, moved)
+		leader.propose(t, "after")
 
-	ask := func(held byte, applied uint64) []byte {
-		answer, err := leader.c.serveLease(within(t, 5*time.Second), "n2", binary.LittleEndian.AppendUint64([]byte{held}, applied))
-		require.NoError(t, err)
-		return answer
-	}
-	require.Equal(t, []byte{0}, ask(0, moved-1), "it does not know of the move")
-	require.Equal(t, []byte{1}, ask(0, moved), "it does; the entries behind it may be on their way")
-	require.Equal(t, []byte{1}, ask(1, moved-1), "a lease that is held goes on: nothing of it can have moved")
-	_, err := leader.c.serveLease(within(t, 5*time.Second), "n2", nil)
-	require.Error(t, err)
+		ask := func(held byte, applied uint64) []byte {
+			answer, err := leader.c.serveLease(within(t, 5*time.Second), "n2", binary.LittleEndian.AppendUint64([]byte{held}, applied))
+			require.NoError(t, err)
+			return answer
+		}
+		require.Equal(t, []byte{0}, ask(0, moved-1), "it does not know of the move")
+		require.Equal(t, []byte{1}, ask(0, moved), "it does; the entries behind it may be on their way")
+		require.Equal(t, []byte{1}, ask(1, moved-1), "a lease that is held goes on: nothing of it can have moved")
+		_, err := leader.c.serveLease(within(t, 5*time.Second), "n2", nil)
+		require.Error(t, err)
+	})
 }
 
 // A new leader may have stored a move without having applied it. The emitter's new owner may be sending already.
 func TestNewLeaderGrantsNoLapsedLeaseBeforeItHasAppliedEveryMove(t *testing.T) {
 	t.Parallel()
-	nodes, old := startCalm(t, 3)
-	others := otherNodes(nodes, old)
-	for _, n := range others {
-		n.sm.stall.Lock()
-		defer n.sm.stall.Unlock()
-	}
-	old.propose(t, "owners")
-	beforeTheMove := binary.LittleEndian.AppendUint64([]byte{0}, old.sm.OwnersIndex()-1)
-	old.stop()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, old := startCalm(t, 3)
+		others := otherNodes(nodes, old)
+		for _, n := range others {
+			n.sm.stall.Lock()
+			defer n.sm.stall.Unlock()
+		}
+		old.propose(t, "owners")
+		beforeTheMove := binary.LittleEndian.AppendUint64([]byte{0}, old.sm.OwnersIndex()-1)
+		old.stop()
 
-	var answer []byte
-	eventually(t, 30*time.Second, func() bool {
-		return slices.ContainsFunc(others, func(n *testNode) bool {
-			var err error
-			answer, err = n.c.serveLease(within(t, 5*time.Second), old.id, beforeTheMove)
-			return err == nil
-		})
-	}, "a new leader answers")
-	require.Equal(t, []byte{0}, answer)
+		var answer []byte
+		eventually(t, 30*time.Second, func() bool {
+			return slices.ContainsFunc(others, func(n *testNode) bool {
+				var err error
+				answer, err = n.c.serveLease(within(t, 5*time.Second), old.id, beforeTheMove)
+				return err == nil
+			})
+		}, "a new leader answers")
+		require.Equal(t, []byte{0}, answer)
+	})
 }
 
 // A lease ends for its holder before it ends for the leader, however long the answer takes. Otherwise the leader could
 // give an emitter to another node while the first one still sends for it.
 func TestALeaseEndsForItsHolderBeforeItEndsForTheLeader(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	grants := leader.c.view.leaderTerm().grants
-	for _, n := range nodes {
-		eventually(t, 5*time.Second, func() bool {
-			n.c.renew(t.Context(), leader.id)
-			live, _ := grants.state(n.id, time.Now(), time.Now())
-			return live && n.c.lease.Valid()
-		}, "%s has a lease", n.id)
-		n.c.lease.mu.Lock()
-		holder := n.c.lease.until
-		n.c.lease.mu.Unlock()
-		grants.mu.Lock() // after the holder's: a renewal meanwhile only moves it up
-		granted := grants.until[n.id]
-		grants.mu.Unlock()
-		require.True(t, holder.Before(granted), "%s: the holder counts on %s more than the leader", n.id, holder.Sub(granted))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		grants := leader.c.view.leaderTerm().grants
+		for _, n := range nodes {
+			eventually(t, 5*time.Second, func() bool {
+				n.c.renew(t.Context(), leader.id)
+				live, _ := grants.state(n.id, time.Now(), time.Now())
+				return live && n.c.lease.Valid()
+			}, "%s has a lease", n.id)
+			n.c.lease.mu.Lock()
+			holder := n.c.lease.until
+			n.c.lease.mu.Unlock()
+			grants.mu.Lock() // after the holder's: a renewal meanwhile only moves it up
+			granted := grants.until[n.id]
+			grants.mu.Unlock()
+			require.True(t, holder.Before(granted), "%s: the holder counts on %s more than the leader", n.id, holder.Sub(granted))
+		}
+	})
 }
 
 // A returning node holds its lease before it reports. Its emitters must not move meanwhile, because it sends for them.
 // The fault harness found this with the check "fencing".
 func TestNodeWithALeaseAndNoFreshReportKeepsItsEmitters(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	state := func(id string) OwnerNode {
-		owners, _ := leader.c.Owners()
-		for _, o := range owners {
-			if o.ID == id {
-				return o
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		state := func(id string) OwnerNode {
+			owners, _ := leader.c.Owners()
+			for _, o := range owners {
+				if o.ID == id {
+					return o
+				}
+			}
+			return OwnerNode{}
+		}
+		var other string
+		for _, n := range nodes {
+			if n != leader {
+				other = n.id
 			}
 		}
-		return OwnerNode{}
-	}
-	var other string
-	for _, n := range nodes {
-		if n != leader {
-			other = n.id
-		}
-	}
-	eventually(t, 5*time.Second, func() bool { return state(other).Eligible }, "eligible")
-	eventually(t, 5*time.Second, func() bool {
-		leader.c.view.reports.age(other, reportFresh)
-		o := state(other)
-		return !o.Live && !o.Eligible && o.Silent < leader.c.cfg.LeaseTTL
-	}, "neither live nor long silent: the leader leaves its emitters where they are")
-	eventually(t, 5*time.Second, func() bool { return state(other).Eligible }, "its next report makes it eligible again")
+		eventually(t, 5*time.Second, func() bool { return state(other).Eligible }, "eligible")
+		eventually(t, 5*time.Second, func() bool {
+			leader.c.view.reports.age(other, reportFresh)
+			o := state(other)
+			return !o.Live && !o.Eligible && o.Silent < leader.c.cfg.LeaseTTL
+		}, "neither live nor long silent: the leader leaves its emitters where they are")
+		eventually(t, 5*time.Second, func() bool { return state(other).Eligible }, "its next report makes it eligible again")
+	})
 }
 
 // age makes the newest report of a node older.
@@ -123,16 +133,18 @@ func (t *reportTable) age(id string, by time.Duration) {
 // Raft's internal entries never reach the state machine. Even so, an idle node must not seem to lag for ever.
 func TestAppliedIndexReachesTheCommitIndexOnAnIdleCluster(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "a")
-	require.NoError(t, leader.c.Transfer(within(t, 5*time.Second)))
-	next := awaitLeader(t, nodes...)
-	eventually(t, 5*time.Second, func() bool {
-		s := next.c.Status()
-		return s.CommitIndex > 0 && s.AppliedIndex == s.CommitIndex
-	}, "applied is commit")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "a")
+		require.NoError(t, leader.c.Transfer(within(t, 5*time.Second)))
+		next := awaitLeader(t, nodes...)
+		eventually(t, 5*time.Second, func() bool {
+			s := next.c.Status()
+			return s.CommitIndex > 0 && s.AppliedIndex == s.CommitIndex
+		}, "applied is commit")
+	})
 }
 
 // The command that moves an emitter may be in flight when its silent owner returns. So the owner waits for the next

@@ -15,6 +15,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
 	"penstock/cluster/snapshot"
+	"penstock/internal/testkit/bubble"
 )
 
 // F12: each test here catches a planted bug that the other tests of this package missed.
@@ -23,24 +24,26 @@ import (
 // follower could acknowledge entries that a power cut then loses.
 func TestOnlyRaftSaysWhetherEntriesMayLeaveBeforeTheirFsync(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	calm(nodes)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	commit(t, "x", nodes...)
-	require.True(t, leader.c.replica.Log.Leads())
-	follower := followerOf(nodes, leader)
-	for range 100 { // the next look at Raft mends the view
-		follower.c.view.st.Lock()
-		follower.c.view.st.state, follower.c.view.st.leader = raft.Leader, follower.id
-		follower.c.view.st.leaderTerm = leader.c.view.leaderTerm()
-		follower.c.view.st.Unlock()
-		leads := follower.c.replica.Log.Leads()
-		follower.c.view.st.Lock()
-		follower.c.view.st.leaderTerm = nil
-		follower.c.view.st.Unlock()
-		require.False(t, leads)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		calm(nodes)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		commit(t, "x", nodes...)
+		require.True(t, leader.c.replica.Log.Leads())
+		follower := followerOf(nodes, leader)
+		for range 100 { // the next look at Raft mends the view
+			follower.c.view.st.Lock()
+			follower.c.view.st.state, follower.c.view.st.leader = raft.Leader, follower.id
+			follower.c.view.st.leaderTerm = leader.c.view.leaderTerm()
+			follower.c.view.st.Unlock()
+			leads := follower.c.replica.Log.Leads()
+			follower.c.view.st.Lock()
+			follower.c.view.st.leaderTerm = nil
+			follower.c.view.st.Unlock()
+			require.False(t, leads)
+		}
+	})
 }
 
 type halfDurable struct {
@@ -70,48 +73,52 @@ func TestAnInstallationIsOverWhenTheEndOfTheLogIsDurable(t *testing.T) {
 // The log is compacted only up to the older of two snapshots, so a damaged snapshot loses nothing.
 func TestNodeWithADamagedSnapshotHasTheLogSinceThePreviousOne(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t, "n1")
-	n.cfg.Single = true
-	n.start()
-	awaitLeader(t, n)
-	n.propose(t, "floor:1000000")
-	for range 4 { // the log is cut behind the first ones
-		for range 20 {
-			n.propose(t, strings.Repeat("x", 100))
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "n1")
+		n.cfg.Single = true
+		n.start()
+		awaitLeader(t, n)
+		n.propose(t, "floor:1000000")
+		for range 4 { // the log is cut behind the first ones
+			for range 20 {
+				n.propose(t, strings.Repeat("x", 100))
+			}
+			require.NoError(t, n.c.TakeSnapshot())
 		}
-		require.NoError(t, n.c.TakeSnapshot())
-	}
-	n.propose(t, "last")
-	base, _ := n.log.Base()
-	require.Greater(t, base, uint64(20), "the log was cut")
-	want := n.sm.commands()
-	newest := n.c.replica.Snapshots.Path(n.c.replica.Snapshots.Newest().ID)
-	n.stop()
-	whole, err := os.ReadFile(newest)
-	require.NoError(t, err)
-	whole[len(whole)/2] ^= 1
-	require.NoError(t, os.WriteFile(newest, whole, 0o600))
-	n.sm = &toySM{}
-	n.start()
-	awaitLeader(t, n)
-	require.Equal(t, want, n.sm.commands())
-	require.FileExists(t, newest+".damaged", filepath.Base(newest))
+		n.propose(t, "last")
+		base, _ := n.log.Base()
+		require.Greater(t, base, uint64(20), "the log was cut")
+		want := n.sm.commands()
+		newest := n.c.replica.Snapshots.Path(n.c.replica.Snapshots.Newest().ID)
+		n.stop()
+		whole, err := os.ReadFile(newest)
+		require.NoError(t, err)
+		whole[len(whole)/2] ^= 1
+		require.NoError(t, os.WriteFile(newest, whole, 0o600))
+		n.sm = &toySM{}
+		n.start()
+		awaitLeader(t, n)
+		require.Equal(t, want, n.sm.commands())
+		require.FileExists(t, newest+".damaged", filepath.Base(newest))
+	})
 }
 
 func TestEntriesAreAppliedWhileASnapshotSavesTheChangedState(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t, "n1")
-	n.cfg.Single = true
-	saved := false
-	n.sm.checkpoint = func() {
-		n.propose(t, "during the write")
-		saved = true
-	}
-	n.start()
-	awaitLeader(t, n)
-	require.NoError(t, n.c.TakeSnapshot())
-	require.True(t, saved, "the snapshot left all changes to the checkpoint that stops Raft")
-	n.sm.checkpoint = nil
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "n1")
+		n.cfg.Single = true
+		saved := false
+		n.sm.checkpoint = func() {
+			n.propose(t, "during the write")
+			saved = true
+		}
+		n.start()
+		awaitLeader(t, n)
+		require.NoError(t, n.c.TakeSnapshot())
+		require.True(t, saved, "the snapshot left all changes to the checkpoint that stops Raft")
+		n.sm.checkpoint = nil
+	})
 }
 
 // When a leader steps down, queued proposals release their bytes, even if their callers have left.

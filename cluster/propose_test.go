@@ -10,49 +10,54 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/peer"
+	"penstock/internal/testkit/bubble"
 )
 
 // F02: a follower of a later version forwards a command that the leader cannot apply. The leader used to commit it
 // unread, which stopped every node for good.
 func TestLeaderNeverAppendsACommandThatItCannotApply(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	calm(nodes)
-	for _, n := range nodes {
-		n.cfg.Check = func(command []byte) error {
-			if strings.HasPrefix(string(command), "poison") {
-				return errors.New("unknown kind")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		calm(nodes)
+		for _, n := range nodes {
+			n.cfg.Check = func(command []byte) error {
+				if strings.HasPrefix(string(command), "poison") {
+					return errors.New("unknown kind")
+				}
+				return nil
 			}
-			return nil
 		}
-	}
-	startAll(nodes)
-	awaitLeader(t, nodes...)
-	for _, n := range nodes {
-		_, err := n.c.Propose(within(t, 5*time.Second), []byte("poison"))
-		var pe *ProposeError
-		require.ErrorAs(t, err, &pe)
-		require.Equal(t, NotCommitted, pe.Outcome, n.id)
-		require.Equal(t, ReasonUnsupported, pe.Reason, n.id)
-		require.ErrorContains(t, err, "unknown kind")
-		n.propose(t, "after, by "+n.id)
-	}
-	awaitSame(t, nodes...)
-	require.False(t, slices.Contains(nodes[0].sm.commands(), "poison"))
-	for _, n := range nodes {
-		require.Empty(t, n.fatals, n.id)
-	}
+		startAll(nodes)
+		awaitLeader(t, nodes...)
+		for _, n := range nodes {
+			_, err := n.c.Propose(within(t, 5*time.Second), []byte("poison"))
+			var pe *ProposeError
+			require.ErrorAs(t, err, &pe)
+			require.Equal(t, NotCommitted, pe.Outcome, n.id)
+			require.Equal(t, ReasonUnsupported, pe.Reason, n.id)
+			require.ErrorContains(t, err, "unknown kind")
+			n.propose(t, "after, by "+n.id)
+		}
+		awaitSame(t, nodes...)
+		require.False(t, slices.Contains(nodes[0].sm.commands(), "poison"))
+		for _, n := range nodes {
+			require.Empty(t, n.fatals, n.id)
+		}
+	})
 }
 
 // The leader's size limit also applies to forwarded commands.
 func TestAForwardedCommandThatIsTooLargeIsRefused(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 2)
-	follower := followerOf(nodes, leader)
-	b, err := follower.c.net.client.Call(within(t, 5*time.Second), peer.LaneBulk, leader.id, methodPropose, make([]byte, maxCommand+1))
-	require.NoError(t, err)
-	_, refused := decodeOutcome(b)
-	require.NotNil(t, refused)
-	require.Equal(t, ReasonTooLarge, refused.Reason)
-	require.Equal(t, NotCommitted, refused.Outcome)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 2)
+		follower := followerOf(nodes, leader)
+		b, err := follower.c.net.client.Call(within(t, 5*time.Second), peer.LaneBulk, leader.id, methodPropose, make([]byte, maxCommand+1))
+		require.NoError(t, err)
+		_, refused := decodeOutcome(b)
+		require.NotNil(t, refused)
+		require.Equal(t, ReasonTooLarge, refused.Reason)
+		require.Equal(t, NotCommitted, refused.Outcome)
+	})
 }

@@ -13,156 +13,169 @@ import (
 
 	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/systems"
 )
 
 // F04: a linearizable read appends nothing to the log, on any node.
 func TestF04ReadsAppendNothing(t *testing.T) {
 	t.Parallel()
-	for _, size := range []int{1, 3} {
-		nodes, leader := startCalm(t, size)
-		leader.propose(t, "a")
-		awaitSame(t, nodes...)
-		before, err := leader.log.LastIndex()
-		require.NoError(t, err)
-		for _, n := range nodes {
-			var wg sync.WaitGroup
-			for range 16 {
-				wg.Go(func() {
-					for range 20 {
-						index, err := n.c.ReadIndex(within(t, 5*time.Second))
-						if err != nil || index == 0 {
-							t.Errorf("read on %s: index %d, %v", n.id, index, err)
+	bubble.Test(t, func(t *testing.T) {
+		for _, size := range []int{1, 3} {
+			nodes, leader := startCalm(t, size)
+			leader.propose(t, "a")
+			awaitSame(t, nodes...)
+			before, err := leader.log.LastIndex()
+			require.NoError(t, err)
+			for _, n := range nodes {
+				var wg sync.WaitGroup
+				for range 16 {
+					wg.Go(func() {
+						for range 20 {
+							index, err := n.c.ReadIndex(within(t, 5*time.Second))
+							if err != nil || index == 0 {
+								t.Errorf("read on %s: index %d, %v", n.id, index, err)
+							}
 						}
-					}
-				})
+					})
+				}
+				wg.Wait()
 			}
-			wg.Wait()
+			after, err := leader.log.LastIndex()
+			require.NoError(t, err)
+			require.Equal(t, before, after, "cluster of %d", size)
 		}
-		after, err := leader.log.LastIndex()
-		require.NoError(t, err)
-		require.Equal(t, before, after, "cluster of %d", size)
-	}
+	})
 }
 
 // F04: a follower's answer from before the read proves nothing about the present. A round counts only requests that
 // were sent after it began.
 func TestF04ARoundCountsOnlyHeartbeatsSentAfterIt(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	leader.propose(t, "a")
-	leaderTerm := leader.c.view.leaderTerm()
-	began := time.Now()
-	later := began.Add(300 * time.Millisecond)
-	for _, n := range otherNodes(nodes, leader) {
-		require.False(t, leaderTerm.trans.Contacts.At(n.id, leaderTerm.term).IsZero(), "%s was heard before", n.id)
-	}
-	require.NoError(t, leaderTerm.awaitQuorum(t.Context(), later))
-	require.GreaterOrEqual(t, time.Since(began), 300*time.Millisecond)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		leader.propose(t, "a")
+		leaderTerm := leader.c.view.leaderTerm()
+		began := time.Now()
+		later := began.Add(300 * time.Millisecond)
+		for _, n := range otherNodes(nodes, leader) {
+			require.False(t, leaderTerm.trans.Contacts.At(n.id, leaderTerm.term).IsZero(), "%s was heard before", n.id)
+		}
+		require.NoError(t, leaderTerm.awaitQuorum(t.Context(), later))
+		require.GreaterOrEqual(t, time.Since(began), 300*time.Millisecond)
+	})
 }
 
 // F04: a read that arrives during a round waits for the next one. The running round noted its commit index before the
 // read, so it may miss a write that was acknowledged in between.
 func TestF04AReadDoesNotJoinARoundUnderWay(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	now := leader.c.view.leaderTerm()
-	// The same term, but only the test tells it when a request was accepted.
-	held := &leaderTerm{base: now.base, self: now.self, term: now.term, raft: now.raft, trans: &hraft.Transport{}}
-	held.reads.wake = make(chan struct{}, 1)
-	var cancel context.CancelFunc
-	held.ctx, cancel = context.WithCancel(t.Context())
-	served := make(chan struct{})
-	go func() { defer close(served); held.serveReads() }()
-	defer func() { cancel(); <-served }()
-	accepted := func(sent time.Time) {
-		for _, n := range otherNodes(nodes, leader) {
-			held.trans.Contacts.Note(n.id, held.term, sent)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		now := leader.c.view.leaderTerm()
+		// The same term, but only the test tells it when a request was accepted.
+		held := &leaderTerm{base: now.base, self: now.self, term: now.term, raft: now.raft, trans: &hraft.Transport{}}
+		held.reads.wake = make(chan struct{}, 1)
+		var cancel context.CancelFunc
+		held.ctx, cancel = context.WithCancel(t.Context())
+		served := make(chan struct{})
+		go func() { defer close(served); held.serveReads() }()
+		defer func() { cancel(); <-served }()
+		accepted := func(sent time.Time) {
+			for _, n := range otherNodes(nodes, leader) {
+				held.trans.Contacts.Note(n.id, held.term, sent)
+			}
 		}
-	}
 
-	first := held.reads.join()
-	eventually(t, 5*time.Second, func() bool {
-		held.reads.mu.Lock()
-		defer held.reads.mu.Unlock()
-		return held.reads.next == nil
-	}, "its round begins")
-	time.Sleep(50 * time.Millisecond) // and has noted when
-	between := time.Now()
-	second := held.reads.join()
-	accepted(between)
-	<-first.done
-	require.NoError(t, first.err)
-	select {
-	case <-second.done:
-		require.Fail(t, "the second read was answered by requests that were sent before it came")
-	case <-time.After(100 * time.Millisecond):
-	}
-	eventually(t, 5*time.Second, func() bool {
-		accepted(time.Now())
+		first := held.reads.join()
+		eventually(t, 5*time.Second, func() bool {
+			held.reads.mu.Lock()
+			defer held.reads.mu.Unlock()
+			return held.reads.next == nil
+		}, "its round begins")
+		time.Sleep(50 * time.Millisecond) // and has noted when
+		between := time.Now()
+		second := held.reads.join()
+		accepted(between)
+		<-first.done
+		require.NoError(t, first.err)
 		select {
 		case <-second.done:
-			return true
-		default:
-			return false
+			require.Fail(t, "the second read was answered by requests that were sent before it came")
+		case <-time.After(100 * time.Millisecond):
 		}
-	}, "the second read is answered by requests that were sent after it came")
-	require.NoError(t, second.err)
+		eventually(t, 5*time.Second, func() bool {
+			accepted(time.Now())
+			select {
+			case <-second.done:
+				return true
+			default:
+				return false
+			}
+		}, "the second read is answered by requests that were sent after it came")
+		require.NoError(t, second.err)
+	})
 }
 
 // F04: a node that has moved to another term, perhaps by its own vote, does not count for a majority of the old term.
 func TestF04ANodeInALaterTermDoesNotCountItself(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	now := leader.c.view.leaderTerm()
-	deposed := &leaderTerm{base: now.base, self: now.self, term: now.term - 1, raft: now.raft, trans: &hraft.Transport{}}
-	for _, n := range otherNodes(nodes, leader) {
-		deposed.trans.Contacts.Note(n.id, deposed.term, time.Now().Add(time.Minute))
-	}
-	require.False(t, deposed.heardQuorum(time.Now()))
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		now := leader.c.view.leaderTerm()
+		deposed := &leaderTerm{base: now.base, self: now.self, term: now.term - 1, raft: now.raft, trans: &hraft.Transport{}}
+		for _, n := range otherNodes(nodes, leader) {
+			deposed.trans.Contacts.Note(n.id, deposed.term, time.Now().Add(time.Minute))
+		}
+		require.False(t, deposed.heardQuorum(time.Now()))
+	})
 }
 
 // F04: a nonvoter may still answer a leader that the voters have replaced.
 func TestF04ANonvoterDoesNotConfirmALeader(t *testing.T) {
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	now, since := leader.c.view.leaderTerm(), time.Now()
-	require.NoError(t, now.raft.AddNonvoter("n4", "n4", 0, 0).Error())
-	cutOff := &leaderTerm{base: now.base, self: now.self, term: now.term, raft: now.raft, trans: &hraft.Transport{}}
-	cutOff.trans.Contacts.Note("n4", now.term, time.Now())
-	require.False(t, cutOff.heardQuorum(since))
-	cutOff.trans.Contacts.Note(followerOf(nodes, leader).id, now.term, time.Now())
-	require.True(t, cutOff.heardQuorum(since))
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		now, since := leader.c.view.leaderTerm(), time.Now()
+		require.NoError(t, now.raft.AddNonvoter("n4", "n4", 0, 0).Error())
+		cutOff := &leaderTerm{base: now.base, self: now.self, term: now.term, raft: now.raft, trans: &hraft.Transport{}}
+		cutOff.trans.Contacts.Note("n4", now.term, time.Now())
+		require.False(t, cutOff.heardQuorum(since))
+		cutOff.trans.Contacts.Note(followerOf(nodes, leader).id, now.term, time.Now())
+		require.True(t, cutOff.heardQuorum(since))
+	})
 }
 
 // F04: a leader with a hanging disk still believes that it leads, while a new leader commits more. It must not answer
 // reads from its old state.
 func TestF04DeposedLeaderAnswersNoRead(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	old := awaitLeader(t, nodes...)
-	old.propose(t, "a")
-	awaitSame(t, nodes...)
-	resume := old.hangDisk()
-	defer resume()
-	go old.c.Propose(within(t, 10*time.Second), []byte("stuck"))
-	next := awaitLeader(t, otherNodes(nodes, old)...)
-	next.propose(t, "new")
-	require.True(t, old.c.IsLeader(), "it knows of nothing")
-	_, err := old.c.ReadIndex(within(t, 300*time.Millisecond))
-	require.Error(t, err)
-	require.NotContains(t, old.sm.commands(), "new")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		old := awaitLeader(t, nodes...)
+		old.propose(t, "a")
+		awaitSame(t, nodes...)
+		resume := old.hangDisk()
+		defer resume()
+		go old.c.Propose(within(t, 10*time.Second), []byte("stuck"))
+		next := awaitLeader(t, otherNodes(nodes, old)...)
+		next.propose(t, "new")
+		require.True(t, old.c.IsLeader(), "it knows of nothing")
+		_, err := old.c.ReadIndex(within(t, 300*time.Millisecond))
+		require.Error(t, err)
+		require.NotContains(t, old.sm.commands(), "new")
 
-	read := make(chan error, 1)
-	go func() {
-		_, err := old.c.ReadIndex(within(t, 10*time.Second))
-		read <- err
-	}()
-	time.Sleep(50 * time.Millisecond) // the read waits when the disk comes back
-	resume()
-	require.NoError(t, <-read)
-	require.Contains(t, old.sm.commands(), "new")
+		read := make(chan error, 1)
+		go func() {
+			_, err := old.c.ReadIndex(within(t, 10*time.Second))
+			read <- err
+		}()
+		time.Sleep(50 * time.Millisecond) // the read waits when the disk comes back
+		resume()
+		require.NoError(t, <-read)
+		require.Contains(t, old.sm.commands(), "new")
+	})
 }
 
 // hangDisk blocks every write to the log until resume is called. resume may be called twice.
@@ -184,73 +197,76 @@ func (n *testNode) hangDisk() (resume func()) {
 // that this order agrees with real time.
 func TestF04ReadsAreLinearizableUnderFaults(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	for _, n := range nodes {
-		n.cfg.LeaderWait = time.Second
-	}
-	startAll(nodes)
-	awaitLeader(t, nodes...)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	var seen, reads, writes atomic.Int64 // seen is the furthest place that any client knows of
-	var wg sync.WaitGroup
-	for _, n := range nodes {
-		for w := range 2 {
-			wg.Go(func() {
-				for i := 0; ctx.Err() == nil; i++ {
-					floor := seen.Load()
-					b, err := n.c.Propose(ctx, fmt.Appendf(nil, "%s.%d.%d", n.id, w, i))
-					if err != nil {
-						continue
-					}
-					at := int64(binary.BigEndian.Uint64(b))
-					if at <= floor {
-						t.Errorf("write on %s at %d, and %d was known before", n.id, at, floor)
-					}
-					Raise(&seen, at)
-					writes.Add(1)
-				}
-			})
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for _, n := range nodes {
+			n.cfg.LeaderWait = time.Second
 		}
-		for range 3 {
-			wg.Go(func() {
-				for ctx.Err() == nil {
-					floor := seen.Load()
-					if _, err := n.c.ReadIndex(ctx); err != nil {
-						continue
+		startAll(nodes)
+		awaitLeader(t, nodes...)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var seen, reads, writes atomic.Int64 // seen is the furthest place that any client knows of
+		var wg sync.WaitGroup
+		for _, n := range nodes {
+			for w := range 2 {
+				wg.Go(func() {
+					for i := 0; ctx.Err() == nil; i++ {
+						pause()
+						floor := seen.Load()
+						b, err := n.c.Propose(ctx, fmt.Appendf(nil, "%s.%d.%d", n.id, w, i))
+						if err != nil {
+							continue
+						}
+						at := int64(binary.BigEndian.Uint64(b))
+						if at <= floor {
+							t.Errorf("write on %s at %d, and %d was known before", n.id, at, floor)
+						}
+						Raise(&seen, at)
+						writes.Add(1)
 					}
-					at := int64(len(n.sm.commands()))
-					if at < floor {
-						t.Errorf("read on %s saw %d, and %d was known before", n.id, at, floor)
+				})
+			}
+			for range 3 {
+				wg.Go(func() {
+					for ctx.Err() == nil {
+						pause()
+						floor := seen.Load()
+						if _, err := n.c.ReadIndex(ctx); err != nil {
+							continue
+						}
+						at := int64(len(n.sm.commands()))
+						if at < floor {
+							t.Errorf("read on %s saw %d, and %d was known before", n.id, at, floor)
+						}
+						Raise(&seen, at)
+						reads.Add(1)
 					}
-					Raise(&seen, at)
-					reads.Add(1)
-				}
-			})
+				})
+			}
 		}
-	}
-	// A busy machine needs more rounds for the same number of operations.
-	for i := 0; i < 6 || i < 60 && min(reads.Load(), writes.Load()) <= 100; i++ {
-		leader := awaitLeader(t, nodes...)
-		switch i % 3 {
-		case 0:
-			leader.isolate(true, nodes...)
-			time.Sleep(900 * time.Millisecond)
-			leader.isolate(false, nodes...)
-		case 1:
-			resume := leader.hangDisk()
-			awaitLeader(t, otherNodes(nodes, leader)...)
-			time.Sleep(200 * time.Millisecond) // two lead, as far as they know
-			resume()
-		case 2:
-			_ = leader.c.Transfer(within(t, 5*time.Second)) // a busy machine may be in its way
+		for i := range 6 {
+			leader := awaitLeader(t, nodes...)
+			switch i % 3 {
+			case 0:
+				leader.isolate(true, nodes...)
+				time.Sleep(900 * time.Millisecond)
+				leader.isolate(false, nodes...)
+			case 1:
+				resume := leader.hangDisk()
+				awaitLeader(t, otherNodes(nodes, leader)...)
+				time.Sleep(200 * time.Millisecond) // two lead, as far as they know
+				resume()
+			case 2:
+				_ = leader.c.Transfer(within(t, 5*time.Second)) // the fault before may be in its way
+			}
+			time.Sleep(200 * time.Millisecond)
 		}
-		time.Sleep(200 * time.Millisecond)
-	}
-	cancel()
-	wg.Wait()
-	require.Greater(t, reads.Load(), int64(100))
-	require.Greater(t, writes.Load(), int64(100))
+		cancel()
+		wg.Wait()
+		require.Greater(t, reads.Load(), int64(100))
+		require.Greater(t, writes.Load(), int64(100))
+	})
 }
 
 func Raise(to *atomic.Int64, v int64) {
@@ -261,46 +277,50 @@ func Raise(to *atomic.Int64, v int64) {
 // F10: without a majority, a read is refused as quickly as a proposal, even if its caller would wait longer.
 func TestF10AReadWithoutAMajorityIsRefusedAsSoonAsAWrite(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	for _, n := range nodes {
-		n.cfg.LeaderWait = 500 * time.Millisecond
-	}
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "a")
-	for _, n := range otherNodes(nodes, leader) {
-		n.stop()
-	}
-	for range 3 { // the first comes while it still leads
-		began := time.Now()
-		_, err := leader.c.ReadIndex(within(t, 10*time.Second))
-		require.ErrorIs(t, err, ErrNoLeader)
-		require.Less(t, time.Since(began), 2*time.Second)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for _, n := range nodes {
+			n.cfg.LeaderWait = 500 * time.Millisecond
+		}
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "a")
+		for _, n := range otherNodes(nodes, leader) {
+			n.stop()
+		}
+		for range 3 { // the first comes while it still leads
+			began := time.Now()
+			_, err := leader.c.ReadIndex(within(t, 10*time.Second))
+			require.ErrorIs(t, err, ErrNoLeader)
+			require.Less(t, time.Since(began), 2*time.Second)
+		}
+	})
 }
 
 func TestSec05AFollowerAsksForOneReadIndexAtATime(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	nodes, leader := startCalm(t, 3)
-	follower := followerOf(nodes, leader)
-	var running, most atomic.Int32
-	leader.c.net.server.Handle(methodReadIndex, peer.FewSlots, func(ctx context.Context, from string, body []byte) ([]byte, error) {
-		if from == follower.id {
-			most.Store(max(most.Load(), running.Add(1)))
-			defer running.Add(-1)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		follower := followerOf(nodes, leader)
+		var running, most atomic.Int32
+		leader.c.net.server.Handle(methodReadIndex, peer.FewSlots, func(ctx context.Context, from string, body []byte) ([]byte, error) {
+			if from == follower.id {
+				most.Store(max(most.Load(), running.Add(1)))
+				defer running.Add(-1)
+			}
+			return leader.c.serveReadIndex(ctx, from, body)
+		})
+		errs := make(chan error)
+		for range 500 {
+			go func() {
+				_, err := follower.c.ReadIndex(t.Context())
+				errs <- err
+			}()
 		}
-		return leader.c.serveReadIndex(ctx, from, body)
+		for range 500 {
+			require.NoError(t, <-errs)
+		}
+		require.EqualValues(t, 1, most.Load())
 	})
-	errs := make(chan error)
-	for range 500 {
-		go func() {
-			_, err := follower.c.ReadIndex(t.Context())
-			errs <- err
-		}()
-	}
-	for range 500 {
-		require.NoError(t, <-errs)
-	}
-	require.EqualValues(t, 1, most.Load())
 }

@@ -20,271 +20,286 @@ import (
 	"penstock/cluster/replica"
 	"penstock/cluster/rescue"
 	"penstock/cluster/snapshot"
+	"penstock/internal/testkit/bubble"
 )
 
 // Two of three disks are lost. The third node leads alone with all its data, and two new nodes join it. Nodes of the
 // old cluster are refused.
 func TestRecoveredNodeKeepsAllItHasAndIsJoined(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	for i := range 40 {
-		leader.propose(t, fmt.Sprintf("a%d", i))
-	}
-	leader.propose(t, "floor:25")
-	takeSnapshots(t, nodes...)
-	leader.propose(t, "last")
-	awaitSame(t, nodes...)
-	survivor, old := nodes[0], nodes[1]
-	before := survivor.sm.commands()
-	id := survivor.c.Status().ClusterID
-	for _, n := range nodes {
-		n.stop()
-	}
-	last, _ := survivor.log.LastIndex()
-	base, _ := survivor.log.Base()
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		for i := range 40 {
+			leader.propose(t, fmt.Sprintf("a%d", i))
+		}
+		leader.propose(t, "floor:25")
+		takeSnapshots(t, nodes...)
+		leader.propose(t, "last")
+		awaitSame(t, nodes...)
+		survivor, old := nodes[0], nodes[1]
+		before := survivor.sm.commands()
+		id := survivor.c.Status().ClusterID
+		for _, n := range nodes {
+			n.stop()
+		}
+		last, _ := survivor.log.LastIndex()
+		base, _ := survivor.log.Base()
 
-	cfg := rescue.Config{NodeID: survivor.id, Name: "test", DataDir: survivor.dir}
-	plan, err := rescue.Plan(cfg, survivor.log, survivor.sm)
-	require.NoError(t, err)
-	require.Equal(t, []string{"n1", "n2", "n3"}, plan.Voters)
-	require.Len(t, plan.Others, 2)
-	require.Equal(t, last, plan.LastIndex)
-	require.Empty(t, plan.NewClusterID, "looking changes nothing")
-	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "lost for good")
-	done, err := rescue.Recover(cfg, survivor.log, survivor.sm)
-	require.NoError(t, err)
-	require.Equal(t, last+1, done.ConfigIndex)
-	require.NotEqual(t, id, done.NewClusterID)
-	require.Equal(t, id, done.OldClusterID)
+		cfg := rescue.Config{NodeID: survivor.id, Name: "test", DataDir: survivor.dir}
+		plan, err := rescue.Plan(cfg, survivor.log, survivor.sm)
+		require.NoError(t, err)
+		require.Equal(t, []string{"n1", "n2", "n3"}, plan.Voters)
+		require.Len(t, plan.Others, 2)
+		require.Equal(t, last, plan.LastIndex)
+		require.Empty(t, plan.NewClusterID, "looking changes nothing")
+		require.Contains(t, strings.Join(plan.MayLose(), "\n"), "lost for good")
+		done, err := rescue.Recover(cfg, survivor.log, survivor.sm)
+		require.NoError(t, err)
+		require.Equal(t, last+1, done.ConfigIndex)
+		require.NotEqual(t, id, done.NewClusterID)
+		require.Equal(t, id, done.OldClusterID)
 
-	survivor.cfg.Seeds = []string{survivor.cfg.GossipAddr}
-	survivor.start()
-	awaitLeader(t, survivor).propose(t, "alone")
-	require.Equal(t, before, survivor.sm.commands()[:len(before)])
-	now, _ := survivor.log.Base()
-	require.Equal(t, base, now, "the log keeps its entries")
-	n4, n5 := newTestNode(t, "n4"), newTestNode(t, "n5")
-	joinNode(t, n4, survivor)
-	joinNode(t, n5, survivor)
-	survivor.propose(t, "three again")
-	awaitSame(t, survivor, n4, n5)
-	requireSameLog(t, survivor.log, n4.log, 25)
+		survivor.cfg.Seeds = []string{survivor.cfg.GossipAddr}
+		survivor.start()
+		awaitLeader(t, survivor).propose(t, "alone")
+		require.Equal(t, before, survivor.sm.commands()[:len(before)])
+		now, _ := survivor.log.Base()
+		require.Equal(t, base, now, "the log keeps its entries")
+		n4, n5 := newTestNode(t, "n4"), newTestNode(t, "n5")
+		joinNode(t, n4, survivor)
+		joinNode(t, n5, survivor)
+		survivor.propose(t, "three again")
+		awaitSame(t, survivor, n4, n5)
+		requireSameLog(t, survivor.log, n4.log, 25)
 
-	// A node of the old cluster is not accepted as a member of the new one.
-	old.cfg.Seeds = []string{survivor.cfg.GossipAddr}
-	old.start()
-	old.requireFatal(10*time.Second, datadir.ExitForeign)
-	require.ErrorContains(t, old.c.life.failure(), "was recovered as")
+		// A node of the old cluster is not accepted as a member of the new one.
+		old.cfg.Seeds = []string{survivor.cfg.GossipAddr}
+		old.start()
+		old.requireFatal(10*time.Second, datadir.ExitForeign)
+		require.ErrorContains(t, old.c.life.failure(), "was recovered as")
+	})
 }
 
 func TestRecoverRefusesDataThatItCannotKeep(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	commit(t, "x", nodes...)
-	awaitSame(t, nodes...)
-	n := nodes[0]
-	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}
-	for _, node := range nodes {
-		node.stop()
-	}
-	_, err := rescue.Plan(rescue.Config{NodeID: "n2", Name: "test", DataDir: n.dir}, n.log, n.sm)
-	require.ErrorIs(t, err, datadir.ErrForeign)
-	_, err = rescue.Recover(cfg, &memLog{}, &toySM{})
-	require.ErrorIs(t, err, datadir.ErrDamaged)
-	require.ErrorContains(t, err, "nothing to recover")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		commit(t, "x", nodes...)
+		awaitSame(t, nodes...)
+		n := nodes[0]
+		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}
+		for _, node := range nodes {
+			node.stop()
+		}
+		_, err := rescue.Plan(rescue.Config{NodeID: "n2", Name: "test", DataDir: n.dir}, n.log, n.sm)
+		require.ErrorIs(t, err, datadir.ErrForeign)
+		_, err = rescue.Recover(cfg, &memLog{}, &toySM{})
+		require.ErrorIs(t, err, datadir.ErrDamaged)
+		require.ErrorContains(t, err, "nothing to recover")
 
-	// An unreadable tail is cut off and reported as lost. The state covers the entries below it.
-	applied, _ := n.sm.Applied()
-	cfg.Lost = []rescue.LostEntries{{First: applied + 1}, {First: 2, Last: 2}}
-	plan, err := rescue.Plan(cfg, n.log, n.sm)
-	require.NoError(t, err)
-	require.Equal(t, applied+1, plan.CutAt)
-	require.Equal(t, []rescue.LostEntries{{First: 2, Last: 2}}, plan.Holes)
-	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "Entries 2 to 2")
+		// An unreadable tail is cut off and reported as lost. The state covers the entries below it.
+		applied, _ := n.sm.Applied()
+		cfg.Lost = []rescue.LostEntries{{First: applied + 1}, {First: 2, Last: 2}}
+		plan, err := rescue.Plan(cfg, n.log, n.sm)
+		require.NoError(t, err)
+		require.Equal(t, applied+1, plan.CutAt)
+		require.Equal(t, []rescue.LostEntries{{First: 2, Last: 2}}, plan.Holes)
+		require.Contains(t, strings.Join(plan.MayLose(), "\n"), "Entries 2 to 2")
+	})
 }
 
 // A recovery gives up the entries that a node in doubt may lack, so the plan must mention them. Only the recovery
 // itself ends the doubt.
 func TestThePlanOfARecoveryNamesTheDoubt(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	commit(t, "x", nodes...)
-	awaitSame(t, nodes...)
-	n := nodes[0]
-	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}
-	for _, node := range nodes {
-		node.stop()
-	}
-	plan, err := rescue.Plan(cfg, n.log, n.sm)
-	require.NoError(t, err)
-	require.Nil(t, plan.Doubt)
-	last := plan.LastIndex
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		commit(t, "x", nodes...)
+		awaitSame(t, nodes...)
+		n := nodes[0]
+		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}
+		for _, node := range nodes {
+			node.stop()
+		}
+		plan, err := rescue.Plan(cfg, n.log, n.sm)
+		require.NoError(t, err)
+		require.Nil(t, plan.Doubt)
+		last := plan.LastIndex
 
-	whole := n.log.entries
-	n.log.entries, n.sm.state.Index = whole[:last-2], min(n.sm.state.Index, last-2)
-	plan, err = rescue.Plan(cfg, n.log, n.sm)
-	require.NoError(t, err)
-	require.EqualValues(t, 2, plan.Doubt.Missing, "the node itself knows that an older log was put back")
-	n.log.entries = whole
+		whole := n.log.entries
+		n.log.entries, n.sm.state.Index = whole[:last-2], min(n.sm.state.Index, last-2)
+		plan, err = rescue.Plan(cfg, n.log, n.sm)
+		require.NoError(t, err)
+		require.EqualValues(t, 2, plan.Doubt.Missing, "the node itself knows that an older log was put back")
+		n.log.entries = whole
 
-	cfg.Mark = last + 7
-	plan, err = rescue.Plan(cfg, n.log, n.sm)
-	require.NoError(t, err)
-	require.EqualValues(t, 7, plan.Doubt.Missing, "the mark alone tells")
+		cfg.Mark = last + 7
+		plan, err = rescue.Plan(cfg, n.log, n.sm)
+		require.NoError(t, err)
+		require.EqualValues(t, 7, plan.Doubt.Missing, "the mark alone tells")
 
-	cfg.Mark = 0
-	require.NoError(t, replica.NoteDoubt(datadir.On(nil, n.dir), "the mark is lost"))
-	plan, err = rescue.Plan(cfg, n.log, n.sm)
-	require.NoError(t, err)
-	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "(the mark is lost). Their number is unknown")
+		cfg.Mark = 0
+		require.NoError(t, replica.NoteDoubt(datadir.On(nil, n.dir), "the mark is lost"))
+		plan, err = rescue.Plan(cfg, n.log, n.sm)
+		require.NoError(t, err)
+		require.Contains(t, strings.Join(plan.MayLose(), "\n"), "(the mark is lost). Their number is unknown")
 
-	d, err := replica.OpenDoubt(datadir.On(nil, n.dir))
-	require.NoError(t, err)
-	require.NoError(t, d.Raise(last+3000, "the log is shorter than its mark"))
-	plan, err = rescue.Plan(cfg, n.log, n.sm)
-	require.NoError(t, err)
-	require.Equal(t, last+3000, plan.Doubt.Reached)
-	require.Contains(t, strings.Join(plan.MayLose(), "\n"), "at least 3000 entries are missing")
-	d, err = replica.OpenDoubt(datadir.On(nil, n.dir))
-	require.NoError(t, err)
-	require.NotZero(t, d.Note(), "a look keeps the doubt")
+		d, err := replica.OpenDoubt(datadir.On(nil, n.dir))
+		require.NoError(t, err)
+		require.NoError(t, d.Raise(last+3000, "the log is shorter than its mark"))
+		plan, err = rescue.Plan(cfg, n.log, n.sm)
+		require.NoError(t, err)
+		require.Equal(t, last+3000, plan.Doubt.Reached)
+		require.Contains(t, strings.Join(plan.MayLose(), "\n"), "at least 3000 entries are missing")
+		d, err = replica.OpenDoubt(datadir.On(nil, n.dir))
+		require.NoError(t, err)
+		require.NotZero(t, d.Note(), "a look keeps the doubt")
 
-	done, err := rescue.Recover(cfg, n.log, n.sm)
-	require.NoError(t, err)
-	require.Equal(t, last+3000, done.Doubt.Reached, "the report has it, too")
-	d, err = replica.OpenDoubt(datadir.On(nil, n.dir))
-	require.NoError(t, err)
-	require.Zero(t, d.Note())
+		done, err := rescue.Recover(cfg, n.log, n.sm)
+		require.NoError(t, err)
+		require.Equal(t, last+3000, done.Doubt.Reached, "the report has it, too")
+		d, err = replica.OpenDoubt(datadir.On(nil, n.dir))
+		require.NoError(t, err)
+		require.Zero(t, d.Note())
+	})
 }
 
 // If such a snapshot were kept and the newer one were damaged, a node would restore a state without the effect of the
 // lost entry.
 func TestNoSnapshotIsKeptThatEndsBeforeALostEntry(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	commit(t, "x", nodes...)
-	takeSnapshots(t, nodes...)
-	for _, n := range nodes {
-		n.stop()
-	}
-	n := nodes[0]
-	states := func() (all []uint64) {
-		s, err := snapshot.Open(datadir.On(nil, n.dir), hraft.NewLogStore(n.log), n.cfg.Logger, nil)
-		require.NoError(t, err)
-		for _, m := range s.All() {
-			all = append(all, m.StateIndex)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		commit(t, "x", nodes...)
+		takeSnapshots(t, nodes...)
+		for _, n := range nodes {
+			n.stop()
 		}
-		return all
-	}
-	before := states()
-	require.Len(t, before, 2)
-	recoverWith := func(lost uint64) *rescue.Recovery {
-		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Lost: []rescue.LostEntries{{First: lost, Last: lost}}}
-		cfg.Rewrite = func(rescue.Recovery, uint64) (replica.Log, error) { return n.log, nil }
-		done, err := rescue.Recover(cfg, n.log, n.sm)
+		n := nodes[0]
+		states := func() (all []uint64) {
+			s, err := snapshot.Open(datadir.On(nil, n.dir), hraft.NewLogStore(n.log), n.cfg.Logger, nil)
+			require.NoError(t, err)
+			for _, m := range s.All() {
+				all = append(all, m.StateIndex)
+			}
+			return all
+		}
+		before := states()
+		require.Len(t, before, 2)
+		recoverWith := func(lost uint64) *rescue.Recovery {
+			cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Lost: []rescue.LostEntries{{First: lost, Last: lost}}}
+			cfg.Rewrite = func(rescue.Recovery, uint64) (replica.Log, error) { return n.log, nil }
+			done, err := rescue.Recover(cfg, n.log, n.sm)
+			require.NoError(t, err)
+			return done
+		}
+		done := recoverWith(before[1])
+		require.Equal(t, before, states(), "both have the effect of the lost entry")
+		for _, state := range before {
+			require.NotZero(t, done.StateTerms[state])
+		}
+		recoverWith(before[1] + 1)
+		require.Equal(t, before[:1], states())
+		kept, err := filepath.Glob(filepath.Join(n.dir, "snapshots", "*.before-lost"))
 		require.NoError(t, err)
-		return done
-	}
-	done := recoverWith(before[1])
-	require.Equal(t, before, states(), "both have the effect of the lost entry")
-	for _, state := range before {
-		require.NotZero(t, done.StateTerms[state])
-	}
-	recoverWith(before[1] + 1)
-	require.Equal(t, before[:1], states())
-	kept, err := filepath.Glob(filepath.Join(n.dir, "snapshots", "*.before-lost"))
-	require.NoError(t, err)
-	require.Len(t, kept, 1)
+		require.Len(t, kept, 1)
+	})
 }
 
 // A log may lose its end while the state is intact. The recovery reports the missing entries first. Then it replaces
 // the log with one that reaches the state's index.
 func TestALogThatEndsBeforeItsStateIsRecoveredWithTheState(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 1)
-	startAll(nodes)
-	n := nodes[0]
-	awaitLeader(t, n)
-	commit(t, "x", nodes...)
-	n.stop()
-	applied, _ := n.sm.Applied()
-	for _, last := range []uint64{0, 2, applied - 1} {
-		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}
-		short := &memLog{entries: n.log.entries[:last]}
-		plan, err := rescue.Plan(cfg, short, n.sm)
-		require.NoError(t, err)
-		require.Equal(t, []rescue.LostEntries{{First: last + 1, Last: applied}}, plan.Holes)
-		require.Contains(t, plan.Doubt.String(), fmt.Sprintf("its log ends at %d, before its state", last), "the entries after the state are unknown")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 1)
+		startAll(nodes)
+		n := nodes[0]
+		awaitLeader(t, n)
+		commit(t, "x", nodes...)
+		n.stop()
+		applied, _ := n.sm.Applied()
+		for _, last := range []uint64{0, 2, applied - 1} {
+			cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}
+			short := &memLog{entries: n.log.entries[:last]}
+			plan, err := rescue.Plan(cfg, short, n.sm)
+			require.NoError(t, err)
+			require.Equal(t, []rescue.LostEntries{{First: last + 1, Last: applied}}, plan.Holes)
+			require.Contains(t, plan.Doubt.String(), fmt.Sprintf("its log ends at %d, before its state", last), "the entries after the state are unknown")
 
-		identity := readDirFiles(t, n.dir)
-		cfg.Rewrite = func(rescue.Recovery, uint64) (replica.Log, error) { return nil, errors.New("no space") }
-		_, err = rescue.Recover(cfg, short, n.sm)
-		require.ErrorContains(t, err, "nothing was changed")
-		require.Equal(t, identity, readDirFiles(t, n.dir))
+			identity := readDirFiles(t, n.dir)
+			cfg.Rewrite = func(rescue.Recovery, uint64) (replica.Log, error) { return nil, errors.New("no space") }
+			_, err = rescue.Recover(cfg, short, n.sm)
+			require.ErrorContains(t, err, "nothing was changed")
+			require.Equal(t, identity, readDirFiles(t, n.dir))
 
-		cfg.Rewrite = func(found rescue.Recovery, to uint64) (replica.Log, error) {
-			require.Equal(t, plan.Holes, found.Holes)
-			require.Equal(t, applied, to)
-			return &memLog{entries: n.log.entries[:to]}, nil
+			cfg.Rewrite = func(found rescue.Recovery, to uint64) (replica.Log, error) {
+				require.Equal(t, plan.Holes, found.Holes)
+				require.Equal(t, applied, to)
+				return &memLog{entries: n.log.entries[:to]}, nil
+			}
+			done, err := rescue.Recover(cfg, short, n.sm)
+			require.NoError(t, err)
+			require.Equal(t, applied+1, done.ConfigIndex)
 		}
-		done, err := rescue.Recover(cfg, short, n.sm)
-		require.NoError(t, err)
-		require.Equal(t, applied+1, done.ConfigIndex)
-	}
+	})
 }
 
 // The log and the state machine's checkpoint are gone, so only a snapshot is left.
 func TestANodeIsRecoveredFromASnapshotAlone(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 1)
-	startAll(nodes)
-	n := nodes[0]
-	awaitLeader(t, n)
-	commit(t, "x", nodes...)
-	takeSnapshots(t, nodes...)
-	n.stop()
-	want, _ := n.sm.Applied()
-	before := n.sm.commands()
-	n.log, n.sm = &memLog{}, &toySM{}
-	b, err := replica.OpenPeers(datadir.On(nil, n.dir), n.id, false, nil, nil)
-	require.NoError(t, err)
-	members, _ := b.Configuration()
-	require.NoError(t, b.Configure(members, want+100), "the lost entries include a later membership change")
-	fresh := &memLog{}
-	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
-		require.Equal(t, before, n.sm.commands(), "the state says from where on the log is needed")
-		return fresh, fresh.Reset(to, found.StateTerms[to])
-	}}
-	done, err := rescue.Recover(cfg, n.log, n.sm)
-	require.NoError(t, err)
-	require.Equal(t, want, done.State)
-	n.log = fresh
-	n.start()
-	awaitLeader(t, n).propose(t, "y")
-	require.Equal(t, before, n.sm.commands()[:len(before)])
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 1)
+		startAll(nodes)
+		n := nodes[0]
+		awaitLeader(t, n)
+		commit(t, "x", nodes...)
+		takeSnapshots(t, nodes...)
+		n.stop()
+		want, _ := n.sm.Applied()
+		before := n.sm.commands()
+		n.log, n.sm = &memLog{}, &toySM{}
+		b, err := replica.OpenPeers(datadir.On(nil, n.dir), n.id, false, nil, nil)
+		require.NoError(t, err)
+		members, _ := b.Configuration()
+		require.NoError(t, b.Configure(members, want+100), "the lost entries include a later membership change")
+		fresh := &memLog{}
+		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
+			require.Equal(t, before, n.sm.commands(), "the state says from where on the log is needed")
+			return fresh, fresh.Reset(to, found.StateTerms[to])
+		}}
+		done, err := rescue.Recover(cfg, n.log, n.sm)
+		require.NoError(t, err)
+		require.Equal(t, want, done.State)
+		n.log = fresh
+		n.start()
+		awaitLeader(t, n).propose(t, "y")
+		require.Equal(t, before, n.sm.commands()[:len(before)])
+	})
 }
 
 // A refusal with a reason is better than a recovered node that cannot start.
 func TestLogThatBeginsAfterTheStateIsNotRecovered(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 1)
-	startAll(nodes)
-	n := nodes[0]
-	awaitLeader(t, n)
-	commit(t, "x", nodes...)
-	n.stop()
-	before := readDirFiles(t, n.dir)
-	dropped := &memLog{base: 4, baseTerm: 1, entries: n.log.entries[4:]}
-	_, err := rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, dropped, &toySM{})
-	require.ErrorIs(t, err, datadir.ErrDamaged)
-	require.ErrorContains(t, err, "the log begins after 4, and the state on this disk ends at 0")
-	require.ErrorContains(t, err, "restore a backup of the disk")
-	require.Equal(t, before, readDirFiles(t, n.dir))
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 1)
+		startAll(nodes)
+		n := nodes[0]
+		awaitLeader(t, n)
+		commit(t, "x", nodes...)
+		n.stop()
+		before := readDirFiles(t, n.dir)
+		dropped := &memLog{base: 4, baseTerm: 1, entries: n.log.entries[4:]}
+		_, err := rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, dropped, &toySM{})
+		require.ErrorIs(t, err, datadir.ErrDamaged)
+		require.ErrorContains(t, err, "the log begins after 4, and the state on this disk ends at 0")
+		require.ErrorContains(t, err, "restore a backup of the disk")
+		require.Equal(t, before, readDirFiles(t, n.dir))
+	})
 }
 
 // readDirFiles returns the contents of a node's files. It skips the stable store, because reading requires opening it.
@@ -315,7 +330,7 @@ func TestRecoverRecreatesADamagedVoteAndPeerBook(t *testing.T) {
 			return errors.Join(os.Remove(path), hraft.CreateStable(datadir.On(nil, filepath.Dir(path))))
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		bubble.Run(t, name, func(t *testing.T) {
 			nodes := newTestNodes(t, 1)
 			n := nodes[0]
 			for range 3 { // each start is a term
@@ -361,94 +376,102 @@ func TestRecoverRecreatesADamagedVoteAndPeerBook(t *testing.T) {
 // A single node without log and state used to wait for a leader for ever, although no other node could send them.
 func TestAClusterOfOneThatLostLogAndStateIsRefused(t *testing.T) {
 	t.Parallel()
-	for _, single := range []bool{false, true} {
-		n := newTestNodes(t, 1)[0]
-		n.cfg.Single = single
-		n.start()
-		awaitLeader(t, n).propose(t, "x")
-		n.stop()
-		n.log, n.sm = &memLog{}, &toySM{}
-		require.NoError(t, os.RemoveAll(filepath.Join(n.dir, "snapshots")))
-		err := n.open()
-		var exit *datadir.ExitError
-		require.ErrorAs(t, err, &exit)
-		require.Equal(t, datadir.ExitDamage, exit.Code)
-		require.ErrorContains(t, err, "a cluster of one has no other copy")
-		_, err = rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
-		require.ErrorContains(t, err, "neither a log nor a state is left on this disk")
-	}
+	bubble.Test(t, func(t *testing.T) {
+		for _, single := range []bool{false, true} {
+			n := newTestNodes(t, 1)[0]
+			n.cfg.Single = single
+			n.start()
+			awaitLeader(t, n).propose(t, "x")
+			n.stop()
+			n.log, n.sm = &memLog{}, &toySM{}
+			require.NoError(t, os.RemoveAll(filepath.Join(n.dir, "snapshots")))
+			err := n.open()
+			var exit *datadir.ExitError
+			require.ErrorAs(t, err, &exit)
+			require.Equal(t, datadir.ExitDamage, exit.Code)
+			require.ErrorContains(t, err, "a cluster of one has no other copy")
+			_, err = rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
+			require.ErrorContains(t, err, "neither a log nor a state is left on this disk")
+		}
+	})
 }
 
 // An operator who starts the server once more before a recovery must still be able to recover.
 func TestANodeThatWaitedForTheEndOfItsLogIsRecovered(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	commit(t, "x", nodes...)
-	takeSnapshots(t, nodes...)
-	awaitSame(t, nodes...)
-	for _, n := range nodes {
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		commit(t, "x", nodes...)
+		takeSnapshots(t, nodes...)
+		awaitSame(t, nodes...)
+		for _, n := range nodes {
+			n.stop()
+		}
+		n := nodes[0]
+		before := n.sm.commands()
+		state, _ := n.sm.Applied()
+		n.log = &memLog{entries: n.log.entries[:2]}
+		n.start()
+		require.True(t, n.c.replica.InDoubt())
 		n.stop()
-	}
-	n := nodes[0]
-	before := n.sm.commands()
-	state, _ := n.sm.Applied()
-	n.log = &memLog{entries: n.log.entries[:2]}
-	n.start()
-	require.True(t, n.c.replica.InDoubt())
-	n.stop()
 
-	fresh := &memLog{}
-	cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
-		return fresh, fresh.Reset(to, found.StateTerms[to])
-	}}
-	plan, err := rescue.Plan(cfg, n.log, n.sm)
-	require.NoError(t, err)
-	require.Equal(t, []rescue.LostEntries{{First: 3, Last: state}}, plan.Holes)
-	_, err = rescue.Recover(cfg, n.log, n.sm)
-	require.NoError(t, err)
-	n.log = fresh
-	n.start()
-	awaitLeader(t, n).propose(t, "y")
-	require.Equal(t, before, n.sm.commands()[:len(before)])
+		fresh := &memLog{}
+		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
+			return fresh, fresh.Reset(to, found.StateTerms[to])
+		}}
+		plan, err := rescue.Plan(cfg, n.log, n.sm)
+		require.NoError(t, err)
+		require.Equal(t, []rescue.LostEntries{{First: 3, Last: state}}, plan.Holes)
+		_, err = rescue.Recover(cfg, n.log, n.sm)
+		require.NoError(t, err)
+		n.log = fresh
+		n.start()
+		awaitLeader(t, n).propose(t, "y")
+		require.Equal(t, before, n.sm.commands()[:len(before)])
+	})
 }
 
 // An installation is different: this node never had the needed entries below the label.
 func TestANodeThatWaitsForTheRestOfAnInstallationIsNotRecovered(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 1)
-	startAll(nodes)
-	n := nodes[0]
-	commit(t, "x", nodes...)
-	takeSnapshots(t, nodes...)
-	id := n.c.replica.Snapshots.Newest().ID
-	n.stop()
-	require.NoError(t, snapshot.MarkerFile(datadir.On(nil, n.dir)).Save(
-		&snapshot.Marker{Phase: snapshot.PhaseCatchingUp, ID: id, LabelIndex: 2, LabelTerm: 1, Until: 1000}))
-	_, err := rescue.Plan(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
-	require.ErrorContains(t, err, "still catching up")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 1)
+		startAll(nodes)
+		n := nodes[0]
+		commit(t, "x", nodes...)
+		takeSnapshots(t, nodes...)
+		id := n.c.replica.Snapshots.Newest().ID
+		n.stop()
+		require.NoError(t, snapshot.MarkerFile(datadir.On(nil, n.dir)).Save(
+			&snapshot.Marker{Phase: snapshot.PhaseCatchingUp, ID: id, LabelIndex: 2, LabelTerm: 1, Until: 1000}))
+		_, err := rescue.Plan(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
+		require.ErrorContains(t, err, "still catching up")
+	})
 }
 
 // The vote is lost and an older log is restored. Only the node's notes about its own log still record the last terms.
 func TestTheEntryOfARecoveryIsInALaterTermThanAnyNoted(t *testing.T) {
 	t.Parallel()
-	n := newTestNodes(t, 1)[0]
-	n.start()
-	awaitLeader(t, n).propose(t, "x")
-	n.stop()
-	old, state := slices.Clone(n.log.entries), n.sm.state
-	for range 3 { // each start is a term
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNodes(t, 1)[0]
 		n.start()
-		awaitLeader(t, n).propose(t, "y")
+		awaitLeader(t, n).propose(t, "x")
 		n.stop()
-	}
-	b, err := replica.OpenPeers(datadir.On(nil, n.dir), n.id, false, nil, nil)
-	require.NoError(t, err)
-	require.GreaterOrEqual(t, b.OwnEndAfter(replica.Position{}).Term, uint64(4))
-	n.log, n.sm = &memLog{entries: old}, &toySM{state: state}
-	require.NoError(t, os.Remove(filepath.Join(n.dir, hraft.StableName)))
-	_, err = rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
-	require.NoError(t, err)
-	n.start()
-	awaitLeader(t, n).propose(t, "z")
+		old, state := slices.Clone(n.log.entries), n.sm.state
+		for range 3 { // each start is a term
+			n.start()
+			awaitLeader(t, n).propose(t, "y")
+			n.stop()
+		}
+		b, err := replica.OpenPeers(datadir.On(nil, n.dir), n.id, false, nil, nil)
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, b.OwnEndAfter(replica.Position{}).Term, uint64(4))
+		n.log, n.sm = &memLog{entries: old}, &toySM{state: state}
+		require.NoError(t, os.Remove(filepath.Join(n.dir, hraft.StableName)))
+		_, err = rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
+		require.NoError(t, err)
+		n.start()
+		awaitLeader(t, n).propose(t, "z")
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"penstock/cluster/peer"
 	"penstock/cluster/uid"
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/systems"
 )
 
@@ -53,106 +54,114 @@ func awaitRaft(t *testing.T, n *testNode) {
 func TestSec04ARemovedNodeIsRefused(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	nodes, leader, victim := fourWithOneToRemove(t)
-	ask := func(to *testNode) error {
-		_, err := victim.c.net.client.Call(t.Context(), peer.LaneControl, to.id, methodClock, nil)
-		return err
-	}
-	var open []net.Conn
-	for _, n := range nodes[:3] {
-		require.NoError(t, heartbeat(victim, n))
-		require.NoError(t, ask(n))
-		conn, err := victim.c.net.dialRaft(t.Context(), n.id)
-		require.NoError(t, err)
-		defer conn.Close()
-		open = append(open, conn)
-	}
-	remove(t, leader, victim)
-	for i, n := range nodes[:3] {
-		require.NoError(t, open[i].SetDeadline(time.Now().Add(10*time.Second)))
-		_, err := open[i].Read(make([]byte, 1))
-		require.NotErrorIs(t, err, os.ErrDeadlineExceeded, "%s closes an open connection", n.id)
-		_, err = victim.c.net.dialRaft(t.Context(), n.id)
-		require.Error(t, err)
-		require.ErrorIs(t, ask(n), peer.ErrForbidden)
-		_, err = victim.c.net.endpoint.Dial(t.Context(), n.cfg.GossipAddr, peer.Header{Kind: peer.KindGossip, Cluster: n.c.replica.ClusterID(), From: victim.id})
-		require.Error(t, err)
-		_, err = n.c.net.dialPeer(t.Context(), victim.id)
-		require.ErrorContains(t, err, "was removed", "nobody repairs its log from there")
-		require.Equal(t, []string{victim.id}, n.c.RemovedNodes())
-	}
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader, victim := fourWithOneToRemove(t)
+		ask := func(to *testNode) error {
+			_, err := victim.c.net.client.Call(t.Context(), peer.LaneControl, to.id, methodClock, nil)
+			return err
+		}
+		var open []net.Conn
+		for _, n := range nodes[:3] {
+			require.NoError(t, heartbeat(victim, n))
+			require.NoError(t, ask(n))
+			conn, err := victim.c.net.dialRaft(t.Context(), n.id)
+			require.NoError(t, err)
+			defer conn.Close()
+			open = append(open, conn)
+		}
+		remove(t, leader, victim)
+		for i, n := range nodes[:3] {
+			require.NoError(t, open[i].SetDeadline(time.Now().Add(10*time.Second)))
+			_, err := open[i].Read(make([]byte, 1))
+			require.NotErrorIs(t, err, os.ErrDeadlineExceeded, "%s closes an open connection", n.id)
+			_, err = victim.c.net.dialRaft(t.Context(), n.id)
+			require.Error(t, err)
+			require.ErrorIs(t, ask(n), peer.ErrForbidden)
+			_, err = victim.c.net.endpoint.Dial(t.Context(), n.cfg.GossipAddr, peer.Header{Kind: peer.KindGossip, Cluster: n.c.replica.ClusterID(), From: victim.id})
+			require.Error(t, err)
+			_, err = n.c.net.dialPeer(t.Context(), victim.id)
+			require.ErrorContains(t, err, "was removed", "nobody repairs its log from there")
+			require.Equal(t, []string{victim.id}, n.c.RemovedNodes())
+		}
 
-	require.NoError(t, leader.c.AddNonvoter(within(t, 5*time.Second), victim.id))
-	leader.propose(t, "back")
-	awaitSame(t, nodes...)
-	require.Empty(t, leader.c.RemovedNodes())
+		require.NoError(t, leader.c.AddNonvoter(within(t, 5*time.Second), victim.id))
+		leader.propose(t, "back")
+		awaitSame(t, nodes...)
+		require.Empty(t, leader.c.RemovedNodes())
+	})
 }
 
 // A member asks every node that it has ever known for a hello.
 func TestSec04ARemovedNodesHelloStopsNobody(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	_, leader, victim := fourWithOneToRemove(t)
-	remove(t, leader, victim)
-	eventually(t, 10*time.Second, func() bool { return !leader.c.replica.Peers.Configured(victim.id) }, "the removal is not applied")
-	for name, lie := range map[string]func(*hello){
-		"you are removed":            func(h *hello) { h.ConfigIndex, h.Voters, h.Members = 1<<40, []string{victim.id}, []string{victim.id} },
-		"your cluster was recovered": func(h *hello) { h.Supersedes = []uid.ID{h.ClusterID} },
-	} {
-		victim.c.net.gossipPort.Handle(peer.KindHello, func(conn net.Conn, _ peer.Header) {
-			h := victim.c.joiner.ourHello()
-			lie(h)
-			if _, err := readHello(conn, victim.c.net.keys); err == nil {
-				_ = writeHello(conn, h, victim.c.net.keys)
-			}
-		})
-		j := &joiner{base: leader.c.base, net: leader.c.net, gossip: leader.c.gossip, boot: leader.c.joiner.boot, claimed: true}
-		require.NoError(t, j.round(t.Context()), name)
-		require.Empty(t, leader.fatals, name)
-		require.Equal(t, []string{victim.id}, leader.c.RemovedNodes(), name)
-	}
+	bubble.Test(t, func(t *testing.T) {
+		_, leader, victim := fourWithOneToRemove(t)
+		remove(t, leader, victim)
+		eventually(t, 10*time.Second, func() bool { return !leader.c.replica.Peers.Configured(victim.id) }, "the removal is not applied")
+		for name, lie := range map[string]func(*hello){
+			"you are removed":            func(h *hello) { h.ConfigIndex, h.Voters, h.Members = 1<<40, []string{victim.id}, []string{victim.id} },
+			"your cluster was recovered": func(h *hello) { h.Supersedes = []uid.ID{h.ClusterID} },
+		} {
+			victim.c.net.gossipPort.Handle(peer.KindHello, func(conn net.Conn, _ peer.Header) {
+				h := victim.c.joiner.ourHello()
+				lie(h)
+				if _, err := readHello(conn, victim.c.net.keys); err == nil {
+					_ = writeHello(conn, h, victim.c.net.keys)
+				}
+			})
+			j := &joiner{base: leader.c.base, net: leader.c.net, gossip: leader.c.gossip, boot: leader.c.joiner.boot, claimed: true}
+			require.NoError(t, j.round(t.Context()), name)
+			require.Empty(t, leader.fatals, name)
+			require.Equal(t, []string{victim.id}, leader.c.RemovedNodes(), name)
+		}
+	})
 }
 
 func TestSec04ANodeThatNeverSawTheMemberKnowsItFromTheState(t *testing.T) {
 	t.Parallel()
-	n := newTestNodes(t, 1)[0]
-	n.cfg.RemovedNodes = func() []string { return []string{"n1", "n4"} } // as after a restore under the name n1
-	n.start()
-	awaitLeader(t, n)
-	from := func(name string) error {
-		return n.c.net.acceptPeer(peer.Header{Kind: peer.KindRaft, Cluster: n.c.replica.ClusterID(), From: name, To: n.id})
-	}
-	require.ErrorContains(t, from("n4"), "was removed")
-	require.Equal(t, 1, n.refused("removed"))
-	require.NoError(t, from("n5"), "this node may have missed a join")
-	require.Equal(t, []string{"n4"}, n.c.RemovedNodes())
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNodes(t, 1)[0]
+		n.cfg.RemovedNodes = func() []string { return []string{"n1", "n4"} } // as after a restore under the name n1
+		n.start()
+		awaitLeader(t, n)
+		from := func(name string) error {
+			return n.c.net.acceptPeer(peer.Header{Kind: peer.KindRaft, Cluster: n.c.replica.ClusterID(), From: name, To: n.id})
+		}
+		require.ErrorContains(t, from("n4"), "was removed")
+		require.Equal(t, 1, n.refused("removed"))
+		require.NoError(t, from("n5"), "this node may have missed a join")
+		require.Equal(t, []string{"n4"}, n.c.RemovedNodes())
+	})
 }
 
 func TestSec04AFollowerThatMissedTheRemovalOrTheJoinLearnsItFromHellos(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	nodes, leader, victim := fourWithOneToRemove(t)
-	away := nodes[2]
-	away.stop()
-	remove(t, leader, victim)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader, victim := fourWithOneToRemove(t)
+		away := nodes[2]
+		away.stop()
+		remove(t, leader, victim)
 
-	// The leader cannot reach it, so only the hello of n2 tells it.
-	cut := func(name string) bool { return name == away.id }
-	leader.c.net.blocked.Store(&cut)
-	away.start()
-	eventually(t, 20*time.Second, func() bool { return away.c.net.isRemoved(victim.id) }, "it still trusts the removed node")
-	require.True(t, away.c.replica.Peers.Configured(victim.id))
-	leader.c.net.blocked.Store(nil)
-	awaitRaft(t, away)
-	require.Error(t, heartbeat(victim, away))
-	leader.propose(t, "without n4")
-	awaitSame(t, nodes[:3]...)
+		// The leader cannot reach it, so only the hello of n2 tells it.
+		cut := func(name string) bool { return name == away.id }
+		leader.c.net.blocked.Store(&cut)
+		away.start()
+		eventually(t, 20*time.Second, func() bool { return away.c.net.isRemoved(victim.id) }, "it still trusts the removed node")
+		require.True(t, away.c.replica.Peers.Configured(victim.id))
+		leader.c.net.blocked.Store(nil)
+		awaitRaft(t, away)
+		require.Error(t, heartbeat(victim, away))
+		leader.propose(t, "without n4")
+		awaitSame(t, nodes[:3]...)
 
-	away.stop()
-	require.NoError(t, leader.c.AddNonvoter(within(t, 5*time.Second), victim.id))
-	eventually(t, 20*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), victim.id) == nil }, "it may vote again")
-	lead(t, victim)
-	away.start()
-	victim.propose(t, "n4 leads")
-	awaitSame(t, nodes...)
+		away.stop()
+		require.NoError(t, leader.c.AddNonvoter(within(t, 5*time.Second), victim.id))
+		eventually(t, 20*time.Second, func() bool { return leader.c.Promote(within(t, 3*time.Second), victim.id) == nil }, "it may vote again")
+		lead(t, victim)
+		away.start()
+		victim.propose(t, "n4 leads")
+		awaitSame(t, nodes...)
+	})
 }

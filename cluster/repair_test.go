@@ -3,7 +3,6 @@ package cluster
 import (
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +16,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/systems"
 	"penstock/wal"
 )
@@ -24,78 +24,84 @@ import (
 // Two of three nodes are damaged at different places, and the third is down. They repair each other before Raft starts.
 func TestTwoDamagedNodesRepairEachOther(t *testing.T) {
 	t.Parallel()
-	nodes, plain := filledNodes(t, 120)
-	want := nodes[0].sm.commands()
-	nodes[0].flip(20)
-	nodes[0].flip(90)
-	nodes[1].flip(21)
-	nodes[1].flip(60)
-	nodes[0].sm, nodes[1].sm = &toySM{}, &toySM{} // all of it is applied again
-	for _, n := range nodes[:2] {
-		n.start()
-	}
-	awaitLeader(t, plain[:2]...)
-	for _, n := range nodes[:2] {
-		require.False(t, n.c.replica.InDoubt(), "nothing is in doubt: all of it came back")
-		require.Empty(t, n.wal.Damage())
-	}
-	requireCommands(t, want, nodes[:2]...)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain := filledNodes(t, 120)
+		want := nodes[0].sm.commands()
+		nodes[0].flip(20)
+		nodes[0].flip(90)
+		nodes[1].flip(21)
+		nodes[1].flip(60)
+		nodes[0].sm, nodes[1].sm = &toySM{}, &toySM{} // all of it is applied again
+		for _, n := range nodes[:2] {
+			n.start()
+		}
+		awaitLeader(t, plain[:2]...)
+		for _, n := range nodes[:2] {
+			require.False(t, n.c.replica.InDoubt(), "nothing is in doubt: all of it came back")
+			require.Empty(t, n.wal.Damage())
+		}
+		requireCommands(t, want, nodes[:2]...)
+	})
 }
 
 // Two nodes lost the same entry, and the third is down. They wait, and neither leads without the entry. When the third
 // returns, the logs are complete again.
 func TestTwoNodesDamagedAtTheSamePlaceWaitForTheThird(t *testing.T) {
 	t.Parallel()
-	nodes, plain := filledNodes(t, 120)
-	want := nodes[0].sm.commands()
-	for _, n := range nodes[:2] {
-		n.flip(70)
-	}
-	for _, n := range nodes[:2] {
-		n.start()
-	}
-	eventually(t, 10*time.Second, func() bool {
-		return nodes[0].c.view.instance() != nil && nodes[1].c.view.instance() != nil
-	}, "patience ends, and Raft starts muzzled")
-	for _, n := range nodes[:2] {
-		require.True(t, n.c.replica.InDoubt())
-		last, _ := n.wal.LastIndex()
-		require.Less(t, last, uint64(70), "the cut entries are not guessed")
-	}
-	never(t, 2*time.Second, func() bool { return leaderOf(plain[:2]...) != nil }, "two nodes in doubt elected one of them")
-	nodes[2].start()
-	require.Equal(t, nodes[2].id, awaitLeader(t, plain...).id, "only the whole one may lead")
-	requireCommands(t, want, nodes...)
-	for _, n := range nodes {
-		eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "%s stays in doubt", n.id)
-	}
-	fill(t, plain, "after", 1)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain := filledNodes(t, 120)
+		want := nodes[0].sm.commands()
+		for _, n := range nodes[:2] {
+			n.flip(70)
+		}
+		for _, n := range nodes[:2] {
+			n.start()
+		}
+		eventually(t, 10*time.Second, func() bool {
+			return nodes[0].c.view.instance() != nil && nodes[1].c.view.instance() != nil
+		}, "patience ends, and Raft starts muzzled")
+		for _, n := range nodes[:2] {
+			require.True(t, n.c.replica.InDoubt())
+			last, _ := n.wal.LastIndex()
+			require.Less(t, last, uint64(70), "the cut entries are not guessed")
+		}
+		never(t, 2*time.Second, func() bool { return leaderOf(plain[:2]...) != nil }, "two nodes in doubt elected one of them")
+		nodes[2].start()
+		require.Equal(t, nodes[2].id, awaitLeader(t, plain...).id, "only the whole one may lead")
+		requireCommands(t, want, nodes...)
+		for _, n := range nodes {
+			eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "%s stays in doubt", n.id)
+		}
+		fill(t, plain, "after", 1)
+	})
 }
 
 // An entry that all three nodes lost is lost for good. Once all three are up, the longest log leads and raises an
 // alarm.
 func TestEntryLostEverywhereIsGivenUpOnlyWithAllNodesUpAndAnAlarm(t *testing.T) {
 	t.Parallel()
-	nodes, plain := filledNodes(t, 60)
-	told := make(chan string, 16)
-	for _, n := range nodes {
-		n.cfg.Audit = func(action, _ string) { told <- action }
-		n.flip(40)
-		n.sm = &toySM{}
-	}
-	for _, n := range nodes {
-		n.start()
-	}
-	awaitLeader(t, plain...)
-	forced := 0.0
-	for _, n := range nodes {
-		eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "%s stays in doubt", n.id)
-		forced += testutil.ToFloat64(n.c.metrics.doubtElections)
-	}
-	require.Positive(t, forced)
-	require.Equal(t, "cluster.elect-in-doubt", <-told)
-	fill(t, plain, "after", 3)
-	awaitSame(t, plain...)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain := filledNodes(t, 60)
+		told := make(chan string, 16)
+		for _, n := range nodes {
+			n.cfg.Audit = func(action, _ string) { told <- action }
+			n.flip(40)
+			n.sm = &toySM{}
+		}
+		for _, n := range nodes {
+			n.start()
+		}
+		awaitLeader(t, plain...)
+		forced := 0.0
+		for _, n := range nodes {
+			eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "%s stays in doubt", n.id)
+			forced += testutil.ToFloat64(n.c.metrics.doubtElections)
+		}
+		require.Positive(t, forced)
+		require.Equal(t, "cluster.elect-in-doubt", <-told)
+		fill(t, plain, "after", 3)
+		awaitSame(t, plain...)
+	})
 }
 
 // An example is the only voter of a freshly recovered cluster. It used to elect itself with the damaged log, and write
@@ -106,8 +112,7 @@ func TestOnlyVoterDoesNotContinueWithoutItsDamagedEntries(t *testing.T) {
 		"an entry": func(n *walNode) { n.flip(40) },
 		"the mark": func(n *walNode) { require.NoError(n.t, os.Remove(filepath.Join(n.walDir(), "mark"))) },
 	} {
-		t.Run(what, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, what, func(t *testing.T) {
 			nodes, plain := newWalNodes(t, 1)
 			n := nodes[0]
 			require.False(t, n.cfg.Single)
@@ -133,36 +138,38 @@ func TestOnlyVoterDoesNotContinueWithoutItsDamagedEntries(t *testing.T) {
 // The damage is in an uncommitted tail. The node is in doubt, does not vote, and catches up with the others.
 func TestDamagedTailOfUncommittedEntriesIsADoubt(t *testing.T) {
 	t.Parallel()
-	nodes, plain := filledNodes(t, 50)
-	want := nodes[0].sm.commands()
-	n := nodes[0]
-	n.start() // alone, so no other node gets its entries
-	n.stop()
-	l, err := wal.Open(n.walDir(), wal.Config{SegmentBytes: walSegment, MarkInterval: time.Millisecond, Logger: testLogger("")})
-	require.NoError(t, err)
-	last, err := l.LastIndex()
-	require.NoError(t, err)
-	var e raft.Log
-	require.NoError(t, l.GetLog(last, &e))
-	for i := last + 1; i <= last+5; i++ {
-		require.NoError(t, l.StoreLog(&raft.Log{Index: i, Term: e.Term, Type: raft.LogCommand, Data: toyAppendEntry(nil, 1<<62, [][]byte{fmt.Appendf(nil, "never %0400d", i)})}))
-	}
-	require.NoError(t, l.Close())
-	n.flip(last + 4) // its header too, as likely as not
-	n.start()
-	never(t, time.Second, func() bool { return leaderOf(plain[0]) != nil }, "it leads")
-	nodes[1].start()
-	nodes[2].start()
-	awaitLeader(t, plain...)
-	eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "it stays in doubt")
-	fill(t, plain, "after", 2)
-	awaitSame(t, plain...)
-	now := nodes[1].sm.commands()
-	require.Equal(t, want, now[:len(want)])
-	for _, c := range now {
-		require.NotContains(t, c, "never")
-	}
-	requireCommands(t, now, nodes...)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain := filledNodes(t, 50)
+		want := nodes[0].sm.commands()
+		n := nodes[0]
+		n.start() // alone, so no other node gets its entries
+		n.stop()
+		l, err := wal.Open(n.walDir(), wal.Config{SegmentBytes: walSegment, MarkInterval: time.Millisecond, Logger: testLogger("")})
+		require.NoError(t, err)
+		last, err := l.LastIndex()
+		require.NoError(t, err)
+		var e raft.Log
+		require.NoError(t, l.GetLog(last, &e))
+		for i := last + 1; i <= last+5; i++ {
+			require.NoError(t, l.StoreLog(&raft.Log{Index: i, Term: e.Term, Type: raft.LogCommand, Data: toyAppendEntry(nil, 1<<62, [][]byte{fmt.Appendf(nil, "never %0400d", i)})}))
+		}
+		require.NoError(t, l.Close())
+		n.flip(last + 4) // its header too, as likely as not
+		n.start()
+		never(t, time.Second, func() bool { return leaderOf(plain[0]) != nil }, "it leads")
+		nodes[1].start()
+		nodes[2].start()
+		awaitLeader(t, plain...)
+		eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "it stays in doubt")
+		fill(t, plain, "after", 2)
+		awaitSame(t, plain...)
+		now := nodes[1].sm.commands()
+		require.Equal(t, want, now[:len(want)])
+		for _, c := range now {
+			require.NotContains(t, c, "never")
+		}
+		requireCommands(t, now, nodes...)
+	})
 }
 
 // The node crashes at each step of a successful and of an unsuccessful repair. The next start continues the repair. A
@@ -171,8 +178,7 @@ func TestRepairResumesAfterACrashAtEachStep(t *testing.T) {
 	t.Parallel()
 	for _, thirdAway := range []bool{false, true} {
 		for _, before := range []bool{false, true} {
-			t.Run(fmt.Sprintf("third away %v, before the step %v", thirdAway, before), func(t *testing.T) {
-				t.Parallel()
+			bubble.Run(t, fmt.Sprintf("third away %v, before the step %v", thirdAway, before), func(t *testing.T) {
 				nodes, plain := filledNodes(t, 80)
 				want := nodes[0].sm.commands()
 				full, err := walLast(nodes[0])
@@ -224,53 +230,55 @@ func TestRepairResumesAfterACrashAtEachStep(t *testing.T) {
 func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 1))
-	nodes, plain := filledNodes(t, 100)
-	want := nodes[0].sm.commands()
-	for round := range 6 {
-		whole := random.IntN(3)
-		for i, n := range nodes {
-			if i == whole {
-				continue
-			}
-			paths, err := filepath.Glob(filepath.Join(n.walDir(), "wal-*.seg"))
-			require.NoError(t, err)
-			slices.Sort(paths)
-			for range 1 + random.IntN(3) {
-				path := paths[random.IntN(len(paths))]
-				info, err := os.Stat(path)
+	bubble.Test(t, func(t *testing.T) {
+		seed := rand.Uint64()
+		t.Logf("seed %d", seed)
+		random := rand.New(rand.NewPCG(seed, 1))
+		nodes, plain := filledNodes(t, 100)
+		want := nodes[0].sm.commands()
+		for round := range 6 {
+			whole := random.IntN(3)
+			for i, n := range nodes {
+				if i == whole {
+					continue
+				}
+				paths, err := filepath.Glob(filepath.Join(n.walDir(), "wal-*.seg"))
 				require.NoError(t, err)
-				n.flipAt(path, random.Int64N(info.Size()))
+				slices.Sort(paths)
+				for range 1 + random.IntN(3) {
+					path := paths[random.IntN(len(paths))]
+					info, err := os.Stat(path)
+					require.NoError(t, err)
+					n.flipAt(path, random.Int64N(info.Size()))
+				}
+				if random.IntN(2) == 0 {
+					n.sm = &toySM{}
+				}
+				if random.IntN(4) == 0 {
+					require.NoError(t, os.Remove(filepath.Join(n.walDir(), "mark")))
+				}
 			}
-			if random.IntN(2) == 0 {
-				n.sm = &toySM{}
+			order := random.Perm(3)
+			refused := -1
+			for _, i := range order {
+				if err := nodes[i].open(); err != nil { // two neighbouring headers, or one and the mark: the live segments are unknown
+					require.True(t, hraft.IsDamage(err), "%v", err)
+					require.NotEqual(t, whole, i)
+					refused = i
+				}
 			}
-			if random.IntN(4) == 0 {
-				require.NoError(t, os.Remove(filepath.Join(n.walDir(), "mark")))
+			if refused >= 0 {
+				t.Logf("round %d: node %d is refused", round, refused)
+				break
 			}
-		}
-		order := random.Perm(3)
-		refused := -1
-		for _, i := range order {
-			if err := nodes[i].open(); err != nil { // two neighbouring headers, or one and the mark: the live segments are unknown
-				require.True(t, hraft.IsDamage(err), "%v", err)
-				require.NotEqual(t, whole, i)
-				refused = i
+			awaitLeader(t, plain...)
+			requireCommands(t, want, nodes...)
+			for _, n := range nodes {
+				eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "round %d: %s stays in doubt", round, n.id)
 			}
+			stopAll(nodes)
 		}
-		if refused >= 0 {
-			t.Logf("round %d: node %d is refused", round, refused)
-			break
-		}
-		awaitLeader(t, plain...)
-		requireCommands(t, want, nodes...)
-		for _, n := range nodes {
-			eventually(t, 10*time.Second, func() bool { return !n.c.replica.InDoubt() }, "round %d: %s stays in doubt", round, n.id)
-		}
-		stopAll(nodes)
-	}
+	})
 }
 
 // An older copy of the log is restored (DESIGN 4.7), and the node starts with a peer that was down. Together they would
@@ -278,8 +286,7 @@ func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 func TestRestoredOlderLogNeverMakesAMajority(t *testing.T) {
 	t.Parallel()
 	for _, what := range []string{"state kept", "state lost too"} {
-		t.Run(what, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, what, func(t *testing.T) {
 			nodes, plain := filledNodes(t, 40)
 			old := filepath.Join(t.TempDir(), "wal")
 			require.NoError(t, os.CopyFS(old, os.DirFS(nodes[0].walDir())))
@@ -326,90 +333,94 @@ func TestRestoredOlderLogNeverMakesAMajority(t *testing.T) {
 func TestRestoredOlderLogIsComparedEvenAfterARepair(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	nodes, plain := filledNodes(t, 40)
-	old := filepath.Join(t.TempDir(), "wal")
-	require.NoError(t, os.CopyFS(old, os.DirFS(nodes[0].walDir())))
-	nodes[0].start()
-	nodes[1].start()
-	fill(t, plain[:2], "more", 40)
-	awaitSame(t, plain[:2]...)
-	want := nodes[0].sm.commands()
-	end, err := nodes[0].c.replica.DurableEnd()
-	require.NoError(t, err)
-	stopAll(nodes)
-	nodes[2].start()
-	nodes[2].c.replica.Peers.NoteEnd("n1", end)
-	nodes[2].stop()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain := filledNodes(t, 40)
+		old := filepath.Join(t.TempDir(), "wal")
+		require.NoError(t, os.CopyFS(old, os.DirFS(nodes[0].walDir())))
+		nodes[0].start()
+		nodes[1].start()
+		fill(t, plain[:2], "more", 40)
+		awaitSame(t, plain[:2]...)
+		want := nodes[0].sm.commands()
+		end, err := nodes[0].c.replica.DurableEnd()
+		require.NoError(t, err)
+		stopAll(nodes)
+		nodes[2].start()
+		nodes[2].c.replica.Peers.NoteEnd("n1", end)
+		nodes[2].stop()
 
-	require.NoError(t, os.RemoveAll(nodes[0].walDir()))
-	require.NoError(t, os.Rename(old, nodes[0].walDir()))
-	nodes[0].flip(20)
-	nodes[0].sm = &toySM{}
-	nodes[2].start()
-	nodes[0].start()
-	eventually(t, 20*time.Second, func() bool { return nodes[0].c.view.instance() != nil }, "it is repaired and starts")
-	require.Empty(t, nodes[0].wal.Damage())
-	require.True(t, nodes[0].c.replica.InDoubt())
-	never(t, 2*time.Second, func() bool { return leaderOf(plain...) != nil }, "a majority that lacks committed entries has a leader")
-	nodes[1].start()
-	awaitLeader(t, plain...)
-	requireCommands(t, want, nodes...)
-	eventually(t, 10*time.Second, func() bool { return !nodes[0].c.replica.InDoubt() }, "it stays in doubt")
+		require.NoError(t, os.RemoveAll(nodes[0].walDir()))
+		require.NoError(t, os.Rename(old, nodes[0].walDir()))
+		nodes[0].flip(20)
+		nodes[0].sm = &toySM{}
+		nodes[2].start()
+		nodes[0].start()
+		eventually(t, 20*time.Second, func() bool { return nodes[0].c.view.instance() != nil }, "it is repaired and starts")
+		require.Empty(t, nodes[0].wal.Damage())
+		require.True(t, nodes[0].c.replica.InDoubt())
+		never(t, 2*time.Second, func() bool { return leaderOf(plain...) != nil }, "a majority that lacks committed entries has a leader")
+		nodes[1].start()
+		awaitLeader(t, plain...)
+		requireCommands(t, want, nodes...)
+		eventually(t, 10*time.Second, func() bool { return !nodes[0].c.replica.InDoubt() }, "it stays in doubt")
+	})
 }
 
 // A running node repairs a damaged entry when Raft or another reader meets it. The node never cuts its log for that.
 func TestDamageUnderARunningNodeIsRepairedInPlace(t *testing.T) {
 	t.Parallel()
-	nodes, plain := filledNodes(t, 60)
-	for _, n := range nodes {
-		n.start()
-	}
-	leader := awaitLeader(t, plain...)
-	fill(t, plain, "more", 10) // else there may be nothing but Raft's own entries, which are too short for the flip
-	awaitSame(t, plain...)
-	want := nodes[0].sm.commands()
-	for _, n := range nodes {
-		last, err := n.wal.LastIndex()
-		require.NoError(t, err)
-		newest := last
-		if n.testNode == leader {
-			newest = n.flip(last - 5) // in the newest segment; first, for the search of the next ends at damage
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain := filledNodes(t, 60)
+		for _, n := range nodes {
+			n.start()
 		}
-		old := n.flip(30)
-		var e raft.Log
-		require.Eventually(t, func() bool { return n.c.replica.Log.GetLog(old, &e) == nil }, 10*time.Second, 10*time.Millisecond, "Raft reads it once it is repaired")
-		require.NoError(t, n.c.replica.Log.GetLog(newest, &e))
-		now, err := n.wal.LastIndex()
-		require.NoError(t, err)
-		require.GreaterOrEqual(t, now, last)
-		require.False(t, n.c.replica.InDoubt())
-	}
-	requireCommands(t, want, nodes...)
+		leader := awaitLeader(t, plain...)
+		fill(t, plain, "more", 10) // else there may be nothing but Raft's own entries, which are too short for the flip
+		awaitSame(t, plain...)
+		want := nodes[0].sm.commands()
+		for _, n := range nodes {
+			last, err := n.wal.LastIndex()
+			require.NoError(t, err)
+			newest := last
+			if n.testNode == leader {
+				newest = n.flip(last - 5) // in the newest segment; first, for the search of the next ends at damage
+			}
+			old := n.flip(30)
+			var e raft.Log
+			require.Eventually(t, func() bool { return n.c.replica.Log.GetLog(old, &e) == nil }, 10*time.Second, 10*time.Millisecond, "Raft reads it once it is repaired")
+			require.NoError(t, n.c.replica.Log.GetLog(newest, &e))
+			now, err := n.wal.LastIndex()
+			require.NoError(t, err)
+			require.GreaterOrEqual(t, now, last)
+			require.False(t, n.c.replica.InDoubt())
+		}
+		requireCommands(t, want, nodes...)
+	})
 }
 
 // The hanging node sorts first by name. It must not delay the repair from another node.
 func TestDamageUnderARunningNodeDoesNotWaitForANodeThatHangs(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	nodes, plain := filledNodes(t, 60)
-	for _, n := range nodes {
-		n.start()
-	}
-	awaitLeader(t, plain...)
-	hangs, err := net.Listen("tcp", "127.0.0.1:0") // only the kernel answers
-	require.NoError(t, err)
-	defer hangs.Close()
-	n := nodes[0]
-	eventually(t, 10*time.Second, func() bool {
-		_, second := n.c.view.reports.get("n2")
-		_, third := n.c.view.reports.get("n3")
-		return second && third
-	}, "the others are not heard")
-	n.c.replica.Peers.UpdateSecondHand(replica.Peer{ID: "n0", Raft: hangs.Addr().String()})
-	old := n.flip(30)
-	var e raft.Log
-	require.NoError(t, n.c.replica.Log.GetLog(old, &e))
-	require.Empty(t, n.fatals)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain := filledNodes(t, 60)
+		for _, n := range nodes {
+			n.start()
+		}
+		awaitLeader(t, plain...)
+		hangs := bubble.Listen(t, "127.0.0.1:0") // it accepts no connection
+		n := nodes[0]
+		eventually(t, 10*time.Second, func() bool {
+			_, second := n.c.view.reports.get("n2")
+			_, third := n.c.view.reports.get("n3")
+			return second && third
+		}, "the others are not heard")
+		n.c.replica.Peers.UpdateSecondHand(replica.Peer{ID: "n0", Raft: hangs.Addr().String()})
+		old := n.flip(30)
+		var e raft.Log
+		require.NoError(t, n.c.replica.Log.GetLog(old, &e))
+		require.Empty(t, n.fatals)
+	})
 }
 
 // walLast returns the last index in a stopped node's log, damaged or not. It works on a copy.
@@ -440,8 +451,7 @@ func never(t *testing.T, during time.Duration, cond func() bool, msg string) {
 // on the abandoned read, so the stop was not clean.
 func TestAStopWhileRaftWaitsForARepairIsClean(t *testing.T) {
 	t.Parallel()
-	t.Run("a follower applies", func(t *testing.T) {
-		t.Parallel()
+	bubble.Run(t, "a follower applies", func(t *testing.T) {
 		nodes, plain := filledNodes(t, 10)
 		for _, n := range nodes {
 			n.start()
@@ -455,8 +465,7 @@ func TestAStopWhileRaftWaitsForARepairIsClean(t *testing.T) {
 		fill(t, plain, "more", 10)
 		n.requireCleanStop()
 	})
-	t.Run("raft starts", func(t *testing.T) {
-		t.Parallel()
+	bubble.Run(t, "raft starts", func(t *testing.T) {
 		nodes, _ := filledNodes(t, 40)
 		nodes[0].lost = 20
 		nodes[0].start()
@@ -479,23 +488,25 @@ func (n *walNode) requireCleanStop() {
 func TestARepairOnAFullDiskWaitsAndCutsNothing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	nodes, plain := filledNodes(t, 60)
-	want := nodes[0].sm.commands()
-	n := nodes[0]
-	n.flip(30)
-	n.full = true
-	for _, n := range nodes {
-		n.start()
-	}
-	awaitLeader(t, plain[1:]...)
-	never(t, 3*n.cfg.RepairPatience, func() bool { return n.c.view.instance() != nil || n.c.replica.InDoubt() }, "it goes on without the entry")
-	require.Empty(t, n.fatals)
-	require.Contains(t, n.c.Status().Waiting, "space")
-	n.log.full.Store(false)
-	eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "there is room, and it does not start")
-	require.False(t, n.c.replica.InDoubt())
-	require.Empty(t, n.wal.Damage())
-	requireCommands(t, want, nodes...)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain := filledNodes(t, 60)
+		want := nodes[0].sm.commands()
+		n := nodes[0]
+		n.flip(30)
+		n.full = true
+		for _, n := range nodes {
+			n.start()
+		}
+		awaitLeader(t, plain[1:]...)
+		never(t, 3*n.cfg.RepairPatience, func() bool { return n.c.view.instance() != nil || n.c.replica.InDoubt() }, "it goes on without the entry")
+		require.Empty(t, n.fatals)
+		require.Contains(t, n.c.Status().Waiting, "space")
+		n.log.full.Store(false)
+		eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "there is room, and it does not start")
+		require.False(t, n.c.replica.InDoubt())
+		require.Empty(t, n.wal.Damage())
+		requireCommands(t, want, nodes...)
+	})
 }
 
 // All three nodes lost the same entry, but their states have applied it and later ones. A log that ends before the
@@ -504,25 +515,27 @@ func TestARepairOnAFullDiskWaitsAndCutsNothing(t *testing.T) {
 func TestNoLogLeadsThatEndsBeforeTheStatesOfNodesInDoubt(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	nodes, plain := filledNodes(t, 60)
-	for _, n := range nodes {
-		n.flip(40)
-		n.start()
-	}
-	for _, n := range nodes {
-		eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "%s does not start", n.id)
-	}
-	never(t, 3*time.Second, func() bool { return leaderOf(plain...) != nil }, "the leader's log lacks applied entries")
-	for _, n := range nodes {
-		require.Empty(t, n.fatals)
-		require.True(t, n.c.replica.InDoubt())
-	}
-	stopAll(nodes)
-	for _, n := range nodes {
-		n.sm = &toySM{} // the checkpoint is taken away
-		n.start()
-	}
-	awaitLeader(t, plain...)
-	fill(t, plain, "after", 3)
-	awaitSame(t, plain...)
+	bubble.Test(t, func(t *testing.T) {
+		nodes, plain := filledNodes(t, 60)
+		for _, n := range nodes {
+			n.flip(40)
+			n.start()
+		}
+		for _, n := range nodes {
+			eventually(t, 10*time.Second, func() bool { return n.c.view.instance() != nil }, "%s does not start", n.id)
+		}
+		never(t, 3*time.Second, func() bool { return leaderOf(plain...) != nil }, "the leader's log lacks applied entries")
+		for _, n := range nodes {
+			require.Empty(t, n.fatals)
+			require.True(t, n.c.replica.InDoubt())
+		}
+		stopAll(nodes)
+		for _, n := range nodes {
+			n.sm = &toySM{} // the checkpoint is taken away
+			n.start()
+		}
+		awaitLeader(t, plain...)
+		fill(t, plain, "after", 3)
+		awaitSame(t, plain...)
+	})
 }

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -19,14 +18,14 @@ import (
 	"penstock/cluster/peer"
 	"penstock/cluster/replica"
 	"penstock/internal/certs"
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs"
 )
 
-// TestLostDisk runs four scenarios at a time, whatever -parallel says. They mostly wait for timers, but with all
-// at once the TLS handshakes can miss their deadlines under the race detector.
 func TestLostDisk(t *testing.T) {
 	systems.Only(t)
+	t.Parallel()
 	scenarios := map[string]func(*testing.T){
 		"the new disk never counts as the old one": newDiskNeverCountsAsOld,
 		"two empty nodes never elect a stale one":  emptyNodesNeverElectStale,
@@ -44,13 +43,9 @@ func TestLostDisk(t *testing.T) {
 		"optional TLS is not enough":               optionalTLSIsNotEnough,
 		"a nonvoter stays a nonvoter":              nonvoterStaysNonvoter,
 	}
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, 4)
 	for name, scenario := range scenarios {
-		slots <- struct{}{}
-		wg.Go(func() { t.Run(name, scenario); <-slots })
+		bubble.Run(t, name, scenario)
 	}
-	wg.Wait()
 }
 
 func newDiskNeverCountsAsOld(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
+	"penstock/internal/testkit/bubble"
 )
 
 // countedLog counts reads. Its entries have one type, except where a test puts a command or damage.
@@ -67,29 +68,31 @@ func TestScanAfterTheLastCommandIsBounded(t *testing.T) {
 // a majority leaves them too.
 func TestAnIdleNodeIsNotBehindItsBarriers(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "a")
-	for range 100 {
-		require.NoError(t, leader.c.view.instance().raft.Barrier(5*time.Second).Error())
-	}
-	for _, n := range nodes {
-		_, err := n.c.ReadIndex(within(t, 5*time.Second))
-		require.NoError(t, err, "a read behind them")
-		eventually(t, 5*time.Second, func() bool {
-			s := n.c.Status()
-			applied, _ := n.sm.Applied()
-			return s.CommitIndex > applied+90 && s.AppliedIndex == s.CommitIndex && !s.Behind && s.Ready
-		}, "applied is commit")
-	}
-	for _, n := range nodes {
-		if n != leader {
-			n.stop()
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "a")
+		for range 100 {
+			require.NoError(t, leader.c.view.instance().raft.Barrier(5*time.Second).Error())
 		}
-	}
-	eventually(t, 10*time.Second, func() bool { return leader.c.Status().Leader == "" }, "no majority")
-	s := leader.c.Status()
-	require.False(t, s.Behind)
-	require.Equal(t, s.CommitIndex, s.AppliedIndex)
+		for _, n := range nodes {
+			_, err := n.c.ReadIndex(within(t, 5*time.Second))
+			require.NoError(t, err, "a read behind them")
+			eventually(t, 5*time.Second, func() bool {
+				s := n.c.Status()
+				applied, _ := n.sm.Applied()
+				return s.CommitIndex > applied+90 && s.AppliedIndex == s.CommitIndex && !s.Behind && s.Ready
+			}, "applied is commit")
+		}
+		for _, n := range nodes {
+			if n != leader {
+				n.stop()
+			}
+		}
+		eventually(t, 10*time.Second, func() bool { return leader.c.Status().Leader == "" }, "no majority")
+		s := leader.c.Status()
+		require.False(t, s.Behind)
+		require.Equal(t, s.CommitIndex, s.AppliedIndex)
+	})
 }

@@ -11,13 +11,13 @@ import (
 	"penstock/cluster/clock"
 	"penstock/cluster/datadir"
 	"penstock/cluster/replica"
+	"penstock/internal/testkit/bubble"
 )
 
 // wallsOff gives each node a wall clock with an offset that the test can change.
 func wallsOff(nodes []*testNode) []atomic.Int64 {
 	off := make([]atomic.Int64, len(nodes))
 	for i, n := range nodes {
-		n.cfg.Clock = clock.System()
 		n.cfg.Clock.Wall = func() time.Time { return time.Now().Add(time.Duration(off[i].Load())) }
 	}
 	return off
@@ -27,83 +27,87 @@ func wallsOff(nodes []*testNode) []atomic.Int64 {
 // the old clock jump by the difference between the wall clocks.
 func TestTheClustersTimeFollowsNoWallClock(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	calm(nodes)
-	off := wallsOff(nodes)
-	for i, by := range []time.Duration{0, 10 * time.Minute, -2 * time.Hour} { // apart when the cluster is formed
-		off[i].Store(int64(by))
-	}
-	startAll(nodes)
-	// stamp commits an entry. The leader stamped it at a moment within blur of at.
-	stamp := func() (stamp, at time.Time, blur time.Duration) {
-		leader := awaitLeader(t, nodes...)
-		before := time.Now()
-		leader.propose(t, "x")
-		blur = time.Since(before) / 2
-		return time.Unix(0, awaitLeader(t, nodes...).sm.Stamp()), before.Add(blur), blur
-	}
-	first, began, firstBlur := stamp()
-	steps := 0
-	holds := func(what string) {
-		t.Helper()
-		steps++
-		last, at, blur := stamp()
-		passed, moved := at.Sub(began), last.Sub(first)
-		require.InDelta(t, passed.Seconds(), moved.Seconds(), 0.1*float64(steps)+0.005*passed.Seconds()+(firstBlur+blur).Seconds(), what)
-	}
-	for i := range off { // set right, one by one
-		off[i].Store(0)
-	}
-	holds("the clocks are set right")
-	transfer := func() {
-		t.Helper()
-		eventually(t, 20*time.Second, func() bool {
-			l := leaderOf(nodes...)
-			return l != nil && l.c.Transfer(within(t, 3*time.Second)) == nil
-		}, "another node leads")
-	}
-	transfer()
-	holds("the leader changes")
-	for i := range off {
-		off[i].Store(int64(2 * time.Hour))
-	}
-	transfer()
-	holds("all clocks are stepped together, and the leader changes")
-	for _, n := range nodes {
-		n.stop()
-	}
-	time.Sleep(2 * time.Second)
-	for i := range off {
-		off[i].Store(int64(-time.Hour))
-	}
-	startAll(nodes)
-	holds("all nodes were down, and the clocks stepped meanwhile")
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		calm(nodes)
+		off := wallsOff(nodes)
+		for i, by := range []time.Duration{0, 10 * time.Minute, -2 * time.Hour} { // apart when the cluster is formed
+			off[i].Store(int64(by))
+		}
+		startAll(nodes)
+		// stamp commits an entry. The leader stamped it at a moment within blur of at.
+		stamp := func() (stamp, at time.Time, blur time.Duration) {
+			leader := awaitLeader(t, nodes...)
+			before := time.Now()
+			leader.propose(t, "x")
+			blur = time.Since(before) / 2
+			return time.Unix(0, awaitLeader(t, nodes...).sm.Stamp()), before.Add(blur), blur
+		}
+		first, began, firstBlur := stamp()
+		steps := 0
+		holds := func(what string) {
+			t.Helper()
+			steps++
+			last, at, blur := stamp()
+			passed, moved := at.Sub(began), last.Sub(first)
+			require.InDelta(t, passed.Seconds(), moved.Seconds(), 0.1*float64(steps)+0.005*passed.Seconds()+(firstBlur+blur).Seconds(), what)
+		}
+		for i := range off { // set right, one by one
+			off[i].Store(0)
+		}
+		holds("the clocks are set right")
+		transfer := func() {
+			t.Helper()
+			eventually(t, 20*time.Second, func() bool {
+				l := leaderOf(nodes...)
+				return l != nil && l.c.Transfer(within(t, 3*time.Second)) == nil
+			}, "another node leads")
+		}
+		transfer()
+		holds("the leader changes")
+		for i := range off {
+			off[i].Store(int64(2 * time.Hour))
+		}
+		transfer()
+		holds("all clocks are stepped together, and the leader changes")
+		for _, n := range nodes {
+			n.stop()
+		}
+		time.Sleep(2 * time.Second)
+		for i := range off {
+			off[i].Store(int64(-time.Hour))
+		}
+		startAll(nodes)
+		holds("all nodes were down, and the clocks stepped meanwhile")
+	})
 }
 
 // Every node raises the alarm, because a follower with a wrong clock may become the leader. A former leader must not
 // keep its old reading.
 func TestEachNodeReportsItsWrongWallClock(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	commit(t, "x", nodes...)
-	leader := awaitLeader(t, nodes...)
-	for _, n := range nodes {
-		eventually(t, 20*time.Second, func() bool { // a true report may come between the two
-			for _, other := range nodes {
-				if other != n {
-					n.c.view.reports.put(report{Self: replica.Peer{ID: other.id}, Wall: time.Now().Add(time.Hour).UnixNano(), heard: time.Now().Add(2 * time.Second)})
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		commit(t, "x", nodes...)
+		leader := awaitLeader(t, nodes...)
+		for _, n := range nodes {
+			eventually(t, 20*time.Second, func() bool { // a true report may come between the two
+				for _, other := range nodes {
+					if other != n {
+						n.c.view.reports.put(report{Self: replica.Peer{ID: other.id}, Wall: time.Now().Add(time.Hour).UnixNano(), heard: time.Now().Add(2 * time.Second)})
+					}
 				}
-			}
-			n.c.clock.adjust()
-			off := testutil.ToFloat64(n.c.metrics.clockDeviation)
-			return off > -3630 && off < -3570
-		}, "%s, leader %s", n.id, leader.id)
-	}
-	for _, n := range nodes[1:] {
-		n.stop()
-	}
-	eventually(t, 20*time.Second, func() bool { return testutil.ToFloat64(nodes[0].c.metrics.clockDeviation) == 0 }, "of voters that are silent nothing is known")
+				n.c.clock.adjust()
+				off := testutil.ToFloat64(n.c.metrics.clockDeviation)
+				return off > -3630 && off < -3570
+			}, "%s, leader %s", n.id, leader.id)
+		}
+		for _, n := range nodes[1:] {
+			n.stop()
+		}
+		eventually(t, 20*time.Second, func() bool { return testutil.ToFloat64(nodes[0].c.metrics.clockDeviation) == 0 }, "of voters that are silent nothing is known")
+	})
 }
 
 // The first tenure of a process and the periodic report may save the clock at the same time. The second rename of the

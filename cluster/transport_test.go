@@ -11,115 +11,112 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/hraft"
+	"penstock/internal/testkit/bubble"
 )
 
 // A follower that was away gets a backlog far above one request, in pieces.
 func TestBacklogOfLargeEntriesIsSentInPieces(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	for _, n := range nodes {
-		n.cfg.AppendBytes = 64 << 10
-	}
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	away := followerOf(nodes, leader)
-	away.stop()
-	for range 40 {
-		leader.propose(t, strings.Repeat("x", 50<<10))
-	}
-	away.start()
-	awaitSame(t, leader, away)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for _, n := range nodes {
+			n.cfg.AppendBytes = 64 << 10
+		}
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		away := followerOf(nodes, leader)
+		away.stop()
+		for range 40 {
+			leader.propose(t, strings.Repeat("x", 50<<10))
+		}
+		away.start()
+		awaitSame(t, leader, away)
+	})
 }
 
 // A former leader or its follower may hold uncommitted entries. A new leader's request that ends before them must not
 // get them applied, even if that leader has committed other entries at their indexes.
 func TestRequestCommitsNothingAfterItsLastEntry(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	for _, n := range nodes {
-		n.cfg.Timers = Timers{Heartbeat: 2 * time.Second, Election: 2 * time.Second, Lease: 2 * time.Second} // no other node leads meanwhile
-	}
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "committed")
-	awaitSame(t, nodes...)
-	leader.stop()
-	left := otherNodes(nodes, leader)
-	from, to := left[0], left[1]
-	before := to.sm.commands()
-	end, err := to.c.replica.LogEnd()
-	require.NoError(t, err)
-	last, lastTerm := end.Index, end.Term
-	term := to.c.view.instance().raft.CurrentTerm()
-	send := func(term, commit uint64, command string) {
-		req := &raft.AppendEntriesRequest{
-			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.id), Addr: []byte(from.id)},
-			Term:      term, PrevLogEntry: last, PrevLogTerm: lastTerm, LeaderCommitIndex: commit,
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for _, n := range nodes {
+			n.cfg.Timers = Timers{Heartbeat: 2 * time.Second, Election: 2 * time.Second, Lease: 2 * time.Second} // no other node leads meanwhile
 		}
-		if command != "" {
-			data := toyAppendEntry(nil, to.sm.Stamp()+1, [][]byte{[]byte(command)})
-			req.Entries = []*raft.Log{{Index: last + 1, Term: term, Type: raft.LogCommand, Data: data}}
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "committed")
+		awaitSame(t, nodes...)
+		leader.stop()
+		left := otherNodes(nodes, leader)
+		from, to := left[0], left[1]
+		before := to.sm.commands()
+		end, err := to.c.replica.LogEnd()
+		require.NoError(t, err)
+		last, lastTerm := end.Index, end.Term
+		term := to.c.view.instance().raft.CurrentTerm()
+		send := func(term, commit uint64, command string) {
+			req := &raft.AppendEntriesRequest{
+				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.id), Addr: []byte(from.id)},
+				Term:      term, PrevLogEntry: last, PrevLogTerm: lastTerm, LeaderCommitIndex: commit,
+			}
+			if command != "" {
+				data := toyAppendEntry(nil, to.sm.Stamp()+1, [][]byte{[]byte(command)})
+				req.Entries = []*raft.Log{{Index: last + 1, Term: term, Type: raft.LogCommand, Data: data}}
+			}
+			var resp raft.AppendEntriesResponse
+			require.NoError(t, from.c.view.instance().trans.NetworkTransport.AppendEntries(raft.ServerID(to.id), raft.ServerAddress(to.id), req, &resp))
+			require.True(t, resp.Success)
 		}
-		var resp raft.AppendEntriesResponse
-		require.NoError(t, from.c.view.instance().trans.NetworkTransport.AppendEntries(raft.ServerID(to.id), raft.ServerAddress(to.id), req, &resp))
-		require.True(t, resp.Success)
-	}
-	send(term, last, "committed by nobody")
-	send(term+1, last+1, "")
-	require.Equal(t, last, to.c.view.instance().raft.CommitIndex())
-	send(term+1, last+1, "committed in its place")
-	eventually(t, 5*time.Second, func() bool { return len(to.sm.commands()) > len(before) }, "the entries that the request covers are applied")
-	require.Equal(t, append(before, "committed in its place"), to.sm.commands())
+		send(term, last, "committed by nobody")
+		send(term+1, last+1, "")
+		require.Equal(t, last, to.c.view.instance().raft.CommitIndex())
+		send(term+1, last+1, "committed in its place")
+		eventually(t, 5*time.Second, func() bool { return len(to.sm.commands()) > len(before) }, "the entries that the request covers are applied")
+		require.Equal(t, append(before, "committed in its place"), to.sm.commands())
+	})
 }
 
 func TestSnapshotsAreTakenByTheBytesOfTheLog(t *testing.T) {
 	t.Parallel()
-	n := newTestNode(t, "n1")
-	n.cfg.Single, n.cfg.SnapshotBytes = true, 20<<10
-	n.start()
-	awaitLeader(t, n)
-	n.propose(t, "floor:1000000")
-	for range 4 {
-		// A snapshot is due when the new log is as large as the state. This state holds every command ever proposed.
-		before := n.c.Status().SnapshotIndex
-		eventually(t, 20*time.Second, func() bool {
-			for range 30 {
-				n.propose(t, strings.Repeat("x", 1000))
-			}
-			return n.c.Status().SnapshotIndex > before
-		}, "a snapshot")
-	}
-	base, _ := n.log.Base()
-	require.Greater(t, base, uint64(20), "the log goes behind the older of two")
-	want := n.sm.commands()
-	n.stop()
-	n.sm = &toySM{} // the state is rebuilt from the snapshot and the log
-	n.start()
-	awaitLeader(t, n)
-	require.Equal(t, want, n.sm.commands())
+	bubble.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "n1")
+		n.cfg.Single, n.cfg.SnapshotBytes = true, 20<<10
+		n.start()
+		awaitLeader(t, n)
+		n.propose(t, "floor:1000000")
+		for range 4 {
+			// A snapshot is due when the new log is as large as the state. This state holds every command ever proposed.
+			before := n.c.Status().SnapshotIndex
+			eventually(t, 20*time.Second, func() bool {
+				for range 30 {
+					n.propose(t, strings.Repeat("x", 1000))
+				}
+				return n.c.Status().SnapshotIndex > before
+			}, "a snapshot")
+		}
+		base, _ := n.log.Base()
+		require.Greater(t, base, uint64(20), "the log goes behind the older of two")
+		want := n.sm.commands()
+		n.stop()
+		n.sm = &toySM{} // the state is rebuilt from the snapshot and the log
+		n.start()
+		awaitLeader(t, n)
+		require.Equal(t, want, n.sm.commands())
+	})
 }
 
-// outage stops a follower for 6 s while the leader keeps running, and returns both. The outage counts only under a
-// single leader. If leadership moves on a busy machine, outage tries again, at most three times.
+// outage stops a follower for 6 s while the leader keeps committing, and returns both.
 func outage(t *testing.T, nodes []*testNode) (leader, away *testNode) {
 	t.Helper()
-	for range 3 {
-		leader = awaitLeader(t, nodes...)
-		away = nodes[0]
-		if away == leader {
-			away = nodes[1]
-		}
-		away.stop()
-		for began := time.Now(); time.Since(began) < 6*time.Second && leaderOf(nodes...) == leader; time.Sleep(50 * time.Millisecond) {
-			leader.propose(t, "while away")
-		}
-		if leaderOf(nodes...) == leader {
-			return leader, away
-		}
-		away.start()
+	leader = awaitLeader(t, nodes...)
+	away = followerOf(nodes, leader)
+	away.stop()
+	for began := time.Now(); time.Since(began) < 6*time.Second; time.Sleep(50 * time.Millisecond) {
+		leader.propose(t, "while away")
 	}
-	require.FailNow(t, "leadership moved during each of three outages")
-	return nil, nil
+	require.True(t, leader.c.IsLeader())
+	return leader, away
 }
 
 // A node gets entries as soon as it answers after a long outage. Raft alone would back off for up to 10 s (we saw 6 to
@@ -127,41 +124,45 @@ func outage(t *testing.T, nodes []*testNode) (leader, away *testNode) {
 // not count as a failure to reach it.
 func TestAVoteIsNotLostToAConnectionFromBeforeARestart(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	startAll(nodes)
-	leader := awaitLeader(t, nodes...)
-	leader.propose(t, "x")
-	awaitSame(t, nodes...)
-	others := otherNodes(nodes, leader)
-	from, to := others[0], others[1]
-	ask := func() error {
-		req := &raft.RequestPreVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.id), Addr: []byte(from.id)}}
-		return from.c.view.instance().trans.RequestPreVote(raft.ServerID(to.id), raft.ServerAddress(to.id), req, &raft.RequestPreVoteResponse{})
-	}
-	var wg sync.WaitGroup
-	for range hraft.KeptConnections { // at once, so that as many connections are kept
-		wg.Go(func() { assert.NoError(t, ask()) })
-	}
-	wg.Wait()
-	to.stop()
-	to.start()
-	eventually(t, 10*time.Second, func() bool { return to.c.view.instance() != nil }, "Raft does not start")
-	require.NoError(t, ask())
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "x")
+		awaitSame(t, nodes...)
+		others := otherNodes(nodes, leader)
+		from, to := others[0], others[1]
+		ask := func() error {
+			req := &raft.RequestPreVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.id), Addr: []byte(from.id)}}
+			return from.c.view.instance().trans.RequestPreVote(raft.ServerID(to.id), raft.ServerAddress(to.id), req, &raft.RequestPreVoteResponse{})
+		}
+		var wg sync.WaitGroup
+		for range hraft.KeptConnections { // at once, so that as many connections are kept
+			wg.Go(func() { assert.NoError(t, ask()) })
+		}
+		wg.Wait()
+		to.stop()
+		to.start()
+		eventually(t, 10*time.Second, func() bool { return to.c.view.instance() != nil }, "Raft does not start")
+		require.NoError(t, ask())
+	})
 }
 
 func TestANodeThatWasAwayIsSentEntriesAsSoonAsItIsBack(t *testing.T) {
 	t.Parallel()
-	nodes := newTestNodes(t, 3)
-	for _, n := range nodes {
-		n.cfg.Timers = Timers{Heartbeat: 2 * time.Second, Election: 2 * time.Second, Lease: 2 * time.Second} // this machine may be busy
-	}
-	startAll(nodes)
-	leader, away := outage(t, nodes)
-	away.start()
-	eventually(t, 10*time.Second, func() bool { return away.c.view.instance() != nil }, "Raft does not start")
-	back := time.Now()
-	eventually(t, 10*time.Second, func() bool { return len(away.sm.commands()) == len(leader.sm.commands()) }, "it does not catch up")
-	took := time.Since(back)
-	t.Logf("caught up %s after its Raft started", took.Round(time.Millisecond))
-	require.Less(t, took, 2*time.Second)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		for _, n := range nodes {
+			n.cfg.Timers = Timers{Heartbeat: 2 * time.Second, Election: 2 * time.Second, Lease: 2 * time.Second}
+		}
+		startAll(nodes)
+		leader, away := outage(t, nodes)
+		away.start()
+		eventually(t, 10*time.Second, func() bool { return away.c.view.instance() != nil }, "Raft does not start")
+		back := time.Now()
+		eventually(t, 10*time.Second, func() bool { return len(away.sm.commands()) == len(leader.sm.commands()) }, "it does not catch up")
+		took := time.Since(back)
+		t.Logf("caught up %s after its Raft started", took.Round(time.Millisecond))
+		require.Less(t, took, 2*time.Second)
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"penstock/cluster/peer"
+	"penstock/internal/testkit/bubble"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
@@ -19,7 +20,9 @@ import (
 
 // newTestTransport returns the transport of a node that dials one peer.
 func newTestTransport(t *testing.T, id, addr string) *Transport {
-	stream := NewStreamLayer(id, func(context.Context, string) (net.Conn, error) { return net.Dial("tcp", addr) })
+	stream := NewStreamLayer(id, func(ctx context.Context, _ string) (net.Conn, error) {
+		return bubble.Network(t).Dial(ctx, &net.Dialer{}, addr)
+	})
 	tr := NewTransport(TransportConfig{
 		Stream: stream, MaxBytes: 1 << 20, Node: plainNode{}, Log: NewLogStore(durableLog{}), Logger: NewLogger(slog.New(slog.DiscardHandler)),
 	})
@@ -30,45 +33,45 @@ func newTestTransport(t *testing.T, id, addr string) *Transport {
 // The connection stays up, but no data arrives. Raft used to read for ever, on the goroutine that also votes.
 func TestLeaderPausedDuringAnInstallationDoesNotBlockItsFollower(t *testing.T) {
 	t.Parallel()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer ln.Close()
-	follower := newTestTransport(t, "f", "")
-	go func() {
-		for {
-			conn, err := ln.Accept()
-			if err != nil {
-				return
+	bubble.Test(t, func(t *testing.T) {
+		ln := bubble.Listen(t, "127.0.0.1:0")
+		follower := newTestTransport(t, "f", "")
+		go func() {
+			for {
+				conn, err := ln.Accept()
+				if err != nil {
+					return
+				}
+				go follower.stream.Serve(conn, peer.Header{From: "l"})
 			}
-			go follower.stream.Serve(conn, peer.Header{From: "l"})
+		}()
+		leader := newTestTransport(t, "l", ln.Addr().String())
+		more, stopped := io.Pipe()
+		defer stopped.Close()
+		sent := make(chan error, 1)
+		go func() {
+			data := io.MultiReader(bytes.NewReader(make([]byte, 1<<20)), more)
+			req := &raft.InstallSnapshotRequest{RPCHeader: raft.RPCHeader{Addr: []byte("l")}, SnapshotVersion: 1, Term: 1, Leader: []byte("l"), Size: 2 << 20}
+			sent <- leader.InstallSnapshot("f", "f", req, &raft.InstallSnapshotResponse{}, data)
+		}()
+		rpc := <-follower.Consumer()
+		read := make(chan error, 1)
+		go func() {
+			_, err := io.Copy(io.Discard, rpc.Reader)
+			rpc.Respond(nil, err)
+			read <- err
+		}()
+		select {
+		case err := <-read:
+			require.Error(t, err)
+		case <-time.After(2 * installPatience):
+			require.FailNow(t, "the follower waits for a leader that is stopped")
 		}
-	}()
-	leader := newTestTransport(t, "l", ln.Addr().String())
-	more, stopped := io.Pipe()
-	defer stopped.Close()
-	sent := make(chan error, 1)
-	go func() {
-		data := io.MultiReader(bytes.NewReader(make([]byte, 1<<20)), more)
-		req := &raft.InstallSnapshotRequest{RPCHeader: raft.RPCHeader{Addr: []byte("l")}, SnapshotVersion: 1, Term: 1, Leader: []byte("l"), Size: 2 << 20}
-		sent <- leader.InstallSnapshot("f", "f", req, &raft.InstallSnapshotResponse{}, data)
-	}()
-	rpc := <-follower.Consumer()
-	read := make(chan error, 1)
-	go func() {
-		_, err := io.Copy(io.Discard, rpc.Reader)
-		rpc.Respond(nil, err)
-		read <- err
-	}()
-	select {
-	case err := <-read:
-		require.Error(t, err)
-	case <-time.After(2 * installPatience):
-		require.FailNow(t, "the follower waits for a leader that is stopped")
-	}
-	_, err = rpc.Reader.Read(make([]byte, 1))
-	require.Error(t, err, "the error is permanent, because Raft drains the reader")
-	stopped.Close()
-	require.Error(t, <-sent)
+		_, err := rpc.Reader.Read(make([]byte, 1))
+		require.Error(t, err, "the error is permanent, because Raft drains the reader")
+		stopped.Close()
+		require.Error(t, <-sent)
+	})
 }
 
 type slowReader struct {

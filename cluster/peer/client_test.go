@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/bubble"
 )
 
 // peerPair is a server and a client that knows it as "b".
@@ -130,81 +132,84 @@ func TestTooManyRequestsAreRefusedBeforeTheyStart(t *testing.T) {
 }
 
 func TestCallEndsWithItsContext(t *testing.T) {
-	s, c, _ := peerPair(t)
-	s.Handle("hang", FewSlots, func(ctx context.Context, _ string, _ []byte) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() })
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	began := time.Now()
-	_, err := c.Call(ctx, LaneBulk, "b", "hang", nil)
-	require.Less(t, time.Since(began), time.Second)
-	var ce *CallError
-	require.ErrorAs(t, err, &ce)
-	require.True(t, ce.Started)
+	bubble.Test(t, func(t *testing.T) {
+		s, c, _ := peerPair(t)
+		s.Handle("hang", FewSlots, func(ctx context.Context, _ string, _ []byte) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() })
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		began := time.Now()
+		_, err := c.Call(ctx, LaneBulk, "b", "hang", nil)
+		require.Less(t, time.Since(began), time.Second)
+		var ce *CallError
+		require.ErrorAs(t, err, &ce)
+		require.True(t, ce.Started)
+	})
 }
 
 func TestListenerHoldsNothingForASilentConnection(t *testing.T) {
-	_, _, l := peerPair(t)
-	for _, sent := range []string{"", "GET / HTTP/1.1\r\n\r\n", headerMagic} {
-		conn, err := net.Dial("tcp", l.ln.Addr().String())
-		require.NoError(t, err)
-		_, err = conn.Write([]byte(sent))
-		require.NoError(t, err)
-		defer conn.Close()
-	}
-	require.Eventually(t, func() bool {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return len(l.mu.conns.all()) == 0
-	}, headerDeadline+2*time.Second, 5*time.Millisecond, "connections that prove nothing are closed")
+	bubble.Test(t, func(t *testing.T) {
+		_, _, l := peerPair(t)
+		for _, sent := range []string{"", "GET / HTTP/1.1\r\n\r\n", headerMagic} {
+			_, err := bubble.Dial(t, l.ln.Addr().String()).Write([]byte(sent))
+			require.NoError(t, err)
+		}
+		require.Eventually(t, func() bool {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			return len(l.mu.conns.all()) == 0
+		}, headerDeadline+2*time.Second, 5*time.Millisecond, "connections that prove nothing are closed")
+	})
 }
 
 // A peer proves its key at once, so it gets through any number of silent connections.
 func TestSilentConnectionsGiveWayToAPeer(t *testing.T) {
-	s, c, l := peerPair(t)
-	s.Handle("fast", FewSlots, func(context.Context, string, []byte) ([]byte, error) { return []byte("fast"), nil })
-	for range maxInbound + 100 {
-		conn, err := net.Dial("tcp", l.ln.Addr().String())
+	bubble.Test(t, func(t *testing.T) {
+		s, c, l := peerPair(t)
+		s.Handle("fast", FewSlots, func(context.Context, string, []byte) ([]byte, error) { return []byte("fast"), nil })
+		for range maxInbound + 100 {
+			bubble.Dial(t, l.ln.Addr().String())
+		}
+		b, err := c.Call(within(t, 2*time.Second), LaneBulk, "b", "fast", nil)
 		require.NoError(t, err)
-		defer conn.Close()
-	}
-	b, err := c.Call(within(t, 2*time.Second), LaneBulk, "b", "fast", nil)
-	require.NoError(t, err)
-	require.Equal(t, "fast", string(b))
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	require.LessOrEqual(t, len(l.mu.conns.pending), maxHandshakes)
+		require.Equal(t, "fast", string(b))
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		require.LessOrEqual(t, len(l.mu.conns.pending), maxHandshakes)
+	})
 }
 
 // After a change of leader hundreds of requests may wait for a connection to it. One dial serves them all, and its
 // failure ends their wait.
 func TestRequestsThatWaitForAConnectionShareOneDial(t *testing.T) {
-	s, c, _ := peerPair(t)
-	s.Handle("fast", FewSlots, func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
-	dial, release := c.dial, make(chan struct{})
-	var dials atomic.Int32
-	c.dial = func(ctx context.Context, node string) (net.Conn, error) {
-		dials.Add(1)
-		<-release
-		return dial(ctx, node)
-	}
-	for _, to := range []string{"b", "nobody"} {
-		dials.Store(0)
-		out := make(chan error, 200)
-		for range cap(out) {
-			go func() {
-				_, err := c.Call(t.Context(), LaneBulk, to, "fast", nil)
-				out <- err
-			}()
+	bubble.Test(t, func(t *testing.T) {
+		s, c, _ := peerPair(t)
+		s.Handle("fast", FewSlots, func(context.Context, string, []byte) ([]byte, error) { return nil, nil })
+		dial, release := c.dial, make(chan struct{})
+		var dials atomic.Int32
+		c.dial = func(ctx context.Context, node string) (net.Conn, error) {
+			dials.Add(1)
+			<-release
+			return dial(ctx, node)
 		}
-		time.Sleep(50 * time.Millisecond)
-		if to == "b" {
-			close(release)
+		for _, to := range []string{"b", "nobody"} {
+			dials.Store(0)
+			out := make(chan error, 200)
+			for range cap(out) {
+				go func() {
+					_, err := c.Call(t.Context(), LaneBulk, to, "fast", nil)
+					out <- err
+				}()
+			}
+			time.Sleep(50 * time.Millisecond)
+			if to == "b" {
+				close(release)
+			}
+			for range cap(out) {
+				require.Equal(t, to == "b", <-out == nil)
+			}
+			if to == "b" {
+				require.EqualValues(t, 1, dials.Load())
+			}
 		}
-		for range cap(out) {
-			require.Equal(t, to == "b", <-out == nil)
-		}
-		if to == "b" {
-			require.EqualValues(t, 1, dials.Load())
-		}
-	}
+	})
 }

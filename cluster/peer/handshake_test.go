@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/gossip"
-	"penstock/internal/vnet"
+	"penstock/internal/testkit/bubble"
 )
 
 func testRing(t testing.TB, keys ...[]byte) *gossip.Keyring {
@@ -26,7 +26,7 @@ func testRing(t testing.TB, keys ...[]byte) *gossip.Keyring {
 }
 
 func plainEndpoint(t *testing.T) *Endpoint {
-	return NewEndpoint(vnet.OS, testRing(t, testKey), TLS{}, slog.New(slog.DiscardHandler))
+	return NewEndpoint(bubble.Network(t), testRing(t, testKey), TLS{}, slog.New(slog.DiscardHandler))
 }
 
 // greeted is the result of one handshake on both sides.
@@ -207,15 +207,15 @@ func TestAnotherVersionIsRefusedWithTheReason(t *testing.T) {
 }
 
 func TestADialEndsWithItsContextWhileTheOtherSideIsSilent(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer l.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	began := time.Now()
-	_, err = plainEndpoint(t).Dial(ctx, l.Addr().String(), testHeader)
-	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.Less(t, time.Since(began), time.Second)
+	bubble.Test(t, func(t *testing.T) {
+		l := bubble.Listen(t, "127.0.0.1:0")
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		began := time.Now()
+		_, err := plainEndpoint(t).Dial(ctx, l.Addr().String(), testHeader)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.Less(t, time.Since(began), time.Second)
+	})
 }
 
 // Unauthenticated connections cannot lock out a peer, and one address cannot crowd out the others.
