@@ -3,7 +3,6 @@ package node
 import (
 	"bufio"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"testing"
@@ -11,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm/command"
-	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/bubble"
 	"penstock/node/config"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage"
@@ -34,22 +33,23 @@ func TestHole11AnUnknownCommandHasAnExitCodeThatSystemdDoesNotRestart(t *testing
 }
 
 func TestHole13ProfilesAreOffByDefaultAndRefuseWebPages(t *testing.T) {
-	require.Empty(t, config.Default().Node.Debug)
-	cfg := single(t)
-	cfg.Node.Debug = launch.FreeAddr(t)
-	r := start(t, cfg)
-	for header, want := range map[string]int{
-		"Host: localhost": 200, "Host: evil.example": 403, "Host: localhost\r\nOrigin: http://evil.example": 403,
-	} {
-		c, err := net.Dial("tcp", cfg.Node.Debug)
-		require.NoError(t, err)
-		_, err = io.WriteString(c, "GET /debug/pprof/goroutine?debug=2 HTTP/1.1\r\n"+header+"\r\n\r\n")
-		require.NoError(t, err)
-		answer, err := http.ReadResponse(bufio.NewReader(c), nil)
-		require.NoError(t, err)
-		require.Equal(t, want, answer.StatusCode, header)
-		require.NoError(t, c.Close())
-	}
-	r.stop()
-	require.NoError(t, r.wait())
+	bubble.Test(t, func(t *testing.T) {
+		require.Empty(t, config.Default().Node.Debug)
+		cfg := single(t)
+		cfg.Node.Debug = bubble.FreeAddr(t)
+		r := start(t, cfg)
+		for header, want := range map[string]int{
+			"Host: localhost": 200, "Host: evil.example": 403, "Host: localhost\r\nOrigin: http://evil.example": 403,
+		} {
+			c := bubble.Dial(t, cfg.Node.Debug)
+			_, err := io.WriteString(c, "GET /debug/pprof/goroutine?debug=2 HTTP/1.1\r\n"+header+"\r\n\r\n")
+			require.NoError(t, err)
+			answer, err := http.ReadResponse(bufio.NewReader(c), nil)
+			require.NoError(t, err)
+			require.Equal(t, want, answer.StatusCode, header)
+			require.NoError(t, c.Close())
+		}
+		r.stop()
+		require.NoError(t, r.wait())
+	})
 }

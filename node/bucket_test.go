@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster"
-	"penstock/cluster/clock"
 	"penstock/cluster/datadir"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
@@ -32,7 +31,7 @@ func TestF01AStandbyContinuesTheHoldersTime(t *testing.T) {
 	const behind = 48 * time.Hour
 	server := testbucket.InMemory(t)
 	first := inBucketOf(t, server)
-	require.NoError(t, cluster.SaveTime(datadir.On(nil, first.Node.DataDir), clock.System(), time.Now().Add(-behind)))
+	require.NoError(t, cluster.SaveTime(datadir.On(nil, first.Node.DataDir), quiet(t).Host.Clock, time.Now().Add(-behind)))
 	holder := start(t, first)
 	standby := runNode(t, inBucketOf(t, server))
 	holder.putChannel("orders")

@@ -15,6 +15,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/testkit/bubble"
 	"penstock/node/config"
 )
 
@@ -40,8 +41,6 @@ func (r *running) putPausedChannel() {
 		return strings.Contains(ledger, `"epoch":1`)
 	}, time.Minute, 10*time.Millisecond)
 }
-
-func quiet() Options { return Options{Logger: slog.New(slog.DiscardHandler)} }
 
 func overwrite(t *testing.T, path string, at int64, with []byte) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -78,7 +77,7 @@ func TestDamagedCheckpointIsSetAsideAndRebuilt(t *testing.T) {
 			spoilRow(t, path, func(v []byte) []byte { v[len(v)-1] ^= 1; return v })
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		bubble.Run(t, name, func(t *testing.T) {
 			cfg := stoppedWithEvents(t)
 			path := filepath.Join(cfg.Node.DataDir, "fsm.db")
 			damage(t, path)
@@ -104,61 +103,73 @@ func TestDamagedCheckpointIsSetAsideAndRebuilt(t *testing.T) {
 
 // Setting the checkpoint aside would discard the newer binary's data. The log is too new as well.
 func TestACheckpointOfALaterVersionIsNotCalledDamaged(t *testing.T) {
-	cfg := stoppedWithEvents(t)
-	db, err := bolt.Open(filepath.Join(cfg.Node.DataDir, "fsm.db"), 0o600, nil)
-	require.NoError(t, err)
-	require.NoError(t, db.Update(func(tx *bolt.Tx) error {
-		b := tx.Bucket([]byte("penstock"))
-		head := bytes.Clone(b.Get([]byte("head")))
-		head[0]++ // its version
-		return b.Put([]byte("head"), head)
-	}))
-	require.NoError(t, db.Close())
-	err = Run(context.Background(), cfg, quiet())
-	require.Equal(t, datadir.ExitTooNew, ExitCode(err), "%v", err)
-	kept, err := filepath.Glob(filepath.Join(cfg.Node.DataDir, "fsm.db.damaged-*"))
-	require.NoError(t, err)
-	require.Empty(t, kept)
+	bubble.Test(t, func(t *testing.T) {
+		cfg := stoppedWithEvents(t)
+		db, err := bolt.Open(filepath.Join(cfg.Node.DataDir, "fsm.db"), 0o600, nil)
+		require.NoError(t, err)
+		require.NoError(t, db.Update(func(tx *bolt.Tx) error {
+			b := tx.Bucket([]byte("penstock"))
+			head := bytes.Clone(b.Get([]byte("head")))
+			head[0]++ // its version
+			return b.Put([]byte("head"), head)
+		}))
+		require.NoError(t, db.Close())
+		err = Run(context.Background(), cfg, quiet(t))
+		require.Equal(t, datadir.ExitTooNew, ExitCode(err), "%v", err)
+		kept, err := filepath.Glob(filepath.Join(cfg.Node.DataDir, "fsm.db.damaged-*"))
+		require.NoError(t, err)
+		require.Empty(t, kept)
+	})
 }
 
 func TestADamagedStableStoreIsADiskFault(t *testing.T) {
-	cfg := stoppedWithEvents(t)
-	path := filepath.Join(cfg.Node.DataDir, "stable.db")
-	overwrite(t, path, 8192, bytes.Repeat([]byte{0xff}, 16384))
-	err := Run(context.Background(), cfg, quiet())
-	require.Equal(t, datadir.ExitDisk, ExitCode(err), "%v", err)
-	require.ErrorContains(t, err, path)
+	bubble.Test(t, func(t *testing.T) {
+		cfg := stoppedWithEvents(t)
+		path := filepath.Join(cfg.Node.DataDir, "stable.db")
+		overwrite(t, path, 8192, bytes.Repeat([]byte{0xff}, 16384))
+		err := Run(context.Background(), cfg, quiet(t))
+		require.Equal(t, datadir.ExitDisk, ExitCode(err), "%v", err)
+		require.ErrorContains(t, err, path)
+	})
 }
 
 // The error is the same from any part. The volume of dead letters is opened before the cluster's identity.
 func TestADirectoryOfAnotherNodeIsForeign(t *testing.T) {
-	cfg := stoppedWithEvents(t)
-	other := cfg
-	other.Node.ID = "n2"
-	err := Run(context.Background(), other, quiet())
-	require.Equal(t, datadir.ExitForeign, ExitCode(err), "%v", err)
-	require.ErrorContains(t, err, "n1")
-	require.ErrorContains(t, err, "n2")
+	bubble.Test(t, func(t *testing.T) {
+		cfg := stoppedWithEvents(t)
+		other := cfg
+		other.Node.ID = "n2"
+		err := Run(context.Background(), other, quiet(t))
+		require.Equal(t, datadir.ExitForeign, ExitCode(err), "%v", err)
+		require.ErrorContains(t, err, "n1")
+		require.ErrorContains(t, err, "n2")
+	})
 }
 
 func TestAStartAfterAKillIsUncleanAndNotFresh(t *testing.T) {
-	cfg := stoppedWithEvents(t)
-	require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, cleanStopName))) // as by a start that was killed
-	r := start(t, cfg)
-	r.stop()
-	require.NoError(t, r.wait())
-	require.Contains(t, r.log.String(), "unclean=true")
-	require.NotContains(t, r.log.String(), "fresh=")
+	bubble.Test(t, func(t *testing.T) {
+		cfg := stoppedWithEvents(t)
+		require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, cleanStopName))) // as by a start that was killed
+		r := start(t, cfg)
+		r.stop()
+		require.NoError(t, r.wait())
+		require.Contains(t, r.log.String(), "unclean=true")
+		require.NotContains(t, r.log.String(), "fresh=")
+	})
 }
 
 // Durations in log lines are text, because a bare number has no unit.
 func TestDurationsInTheLogAreText(t *testing.T) {
-	var log bytes.Buffer
-	cfg := single(t)
-	ctx, stop := context.WithTimeout(context.Background(), 20*time.Second)
-	defer stop()
-	require.NoError(t, Run(ctx, cfg, Options{Logger: slog.New(slog.NewJSONHandler(&log, nil)), Ready: func(Info) { stop() }}))
-	for _, what := range []string{`"msg":"log opened".*"took":"[0-9.]+m?s"`, `"msg":"this node leads".*"after":"[0-9.]+m?s"`, `"msg":"draining","node":"n1","limit":"10s"`} {
-		require.Regexp(t, what, log.String())
-	}
+	bubble.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		cfg := single(t)
+		ctx, stop := context.WithTimeout(context.Background(), 20*time.Second)
+		defer stop()
+		opts := quiet(t)
+		opts.Logger, opts.Ready = slog.New(slog.NewJSONHandler(&log, nil)), func(Info) { stop() }
+		require.NoError(t, Run(ctx, cfg, opts))
+		for _, what := range []string{`"msg":"log opened".*"took":"[0-9.]+m?s"`, `"msg":"this node leads".*"after":"[0-9.]+m?s"`, `"msg":"draining","node":"n1","limit":"10s"`} {
+			require.Regexp(t, what, log.String())
+		}
+	})
 }

@@ -18,6 +18,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/checkpoint"
 	"penstock/fsm/command"
+	"penstock/internal/testkit/bubble"
 )
 
 // appliedAtOnce is a cluster that applies each proposal to one machine immediately.
@@ -121,24 +122,26 @@ func TestStoppedMemberHoldsTheFeatureLevel(t *testing.T) {
 }
 
 func TestHeldNodeRefusesNewFeaturesUntilTheHoldEnds(t *testing.T) {
-	cfg := single(t)
-	cfg.Cluster.MaxFeatureLevel = 2
-	for _, step := range []struct {
-		level  string
-		status int
-		answer string
-	}{{"2", http.StatusConflict, "waiting for " + cfg.Node.ID}, {strconv.Itoa(fsm.FeatureLevel), http.StatusCreated, `"changed":true`}} {
-		r := start(t, cfg)
-		require.Eventually(t, func() bool {
-			_, status := r.request("GET", "/v1/cluster", "", nil)
-			return strings.Contains(status, `"feature_level":`+step.level)
-		}, time.Minute, 20*time.Millisecond)
-		status, answer := r.request("PUT", "/v1/channels/c", "application/json", strings.NewReader(`{"semantics":"at-least-once",
+	bubble.Test(t, func(t *testing.T) {
+		cfg := single(t)
+		cfg.Cluster.MaxFeatureLevel = 2
+		for _, step := range []struct {
+			level  string
+			status int
+			answer string
+		}{{"2", http.StatusConflict, "waiting for " + cfg.Node.ID}, {strconv.Itoa(fsm.FeatureLevel), http.StatusCreated, `"changed":true`}} {
+			r := start(t, cfg)
+			require.Eventually(t, func() bool {
+				_, status := r.request("GET", "/v1/cluster", "", nil)
+				return strings.Contains(status, `"feature_level":`+step.level)
+			}, time.Minute, 20*time.Millisecond)
+			status, answer := r.request("PUT", "/v1/channels/c", "application/json", strings.NewReader(`{"semantics":"at-least-once",
 			"order":"none","emitters":[{"name":"e","kind":"webhook","webhook":{"url":"http://127.0.0.1:1/${env:PENSTOCK_SECRET_A}"}}]}`))
-		require.Equal(t, step.status, status, answer)
-		require.Contains(t, answer, step.answer)
-		r.stop()
-		require.NoError(t, r.wait())
-		cfg.Cluster.MaxFeatureLevel = 0
-	}
+			require.Equal(t, step.status, status, answer)
+			require.Contains(t, answer, step.answer)
+			r.stop()
+			require.NoError(t, r.wait())
+			cfg.Cluster.MaxFeatureLevel = 0
+		}
+	})
 }

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
 )
 
 // patient starts a node whose ordinary timeouts are longer than any test.
@@ -27,9 +27,7 @@ func patient(t *testing.T) *running {
 
 // sendRaw writes text to a new connection, and returns the connection's input.
 func (r *running) sendRaw(t *testing.T, text string) *bufio.Reader {
-	c, err := net.Dial("tcp", r.cfg.Node.HTTP)
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = c.Close() })
+	c := bubble.Dial(t, r.cfg.Node.HTTP)
 	require.NoError(t, c.SetDeadline(time.Now().Add(10*time.Second)))
 	_, _ = io.WriteString(c, text) // the node may close before the end
 	return bufio.NewReader(c)
@@ -52,7 +50,6 @@ func numbered(format string, n int) string {
 }
 
 func TestSec18AHeaderHasFewFields(t *testing.T) {
-	r := patient(t)
 	const get, post = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n", "POST /v1/channels/orders/events HTTP/1.1\r\nHost: localhost\r\n"
 	lines := post + "Content-Type: application/x-ndjson\r\nContent-Length: 10000\r\n\r\n" + strings.Repeat("1\n", 5000)
 	for name, c := range map[string]struct {
@@ -68,8 +65,8 @@ func TestSec18AHeaderHasFewFields(t *testing.T) {
 		"announced trailers":       {post + "Transfer-Encoding: chunked\r\nTrailer: " + numbered("%x,", 5000) + "\r\n\r\n", []int{431}},
 		"long query":               {"GET /healthz?" + numbered("%x&", 5000) + " HTTP/1.1\r\nHost: localhost\r\n\r\n", []int{414}},
 	} {
-		t.Run(name, func(t *testing.T) {
-			in := r.sendRaw(t, c.text)
+		bubble.Run(t, name, func(t *testing.T) {
+			in := patient(t).sendRaw(t, c.text)
 			for _, want := range c.want {
 				require.Equal(t, want, nextStatus(t, in))
 			}
@@ -78,7 +75,6 @@ func TestSec18AHeaderHasFewFields(t *testing.T) {
 }
 
 func TestSec18ANodeDoesNotWaitForABodyThatNobodyReads(t *testing.T) {
-	r := patient(t)
 	for request, want := range map[string]int{
 		"GET /healthz": 400,
 		"GET /v1/channels/orders/events?wait=60s": 400,
@@ -90,8 +86,8 @@ func TestSec18ANodeDoesNotWaitForABodyThatNobodyReads(t *testing.T) {
 		"GET //v1/events/" + strings.Repeat("a", 8000): 307, // net/http starts to send a long answer before the handler ends
 	} {
 		for _, framing := range []string{"Content-Length: 100", "Transfer-Encoding: chunked"} {
-			in := r.sendRaw(t, request+" HTTP/1.1\r\nHost: localhost\r\n"+framing+"\r\n\r\n")
-			defer t.Run(fmt.Sprintf("%.50s %s", request, framing), func(t *testing.T) { // all wait at the same time
+			bubble.Run(t, fmt.Sprintf("%.50s %s", request, framing), func(t *testing.T) {
+				in := patient(t).sendRaw(t, request+" HTTP/1.1\r\nHost: localhost\r\n"+framing+"\r\n\r\n")
 				require.Equal(t, want, nextStatus(t, in))
 				_, err := in.ReadByte()
 				require.ErrorIs(t, err, io.EOF)
@@ -101,9 +97,11 @@ func TestSec18ANodeDoesNotWaitForABodyThatNobodyReads(t *testing.T) {
 }
 
 func TestAnEmptyChunkedBodyIsNoBody(t *testing.T) {
-	const request = "GET /v1/channels HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
-	in := patient(t).sendRaw(t, request+"0\r\n\r\n"+request+"0\r\n\r\n"+request+"1\r\nx\r\n0\r\n\r\n")
-	for _, want := range []int{200, 200, 400} {
-		require.Equal(t, want, nextStatus(t, in))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		const request = "GET /v1/channels HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
+		in := patient(t).sendRaw(t, request+"0\r\n\r\n"+request+"0\r\n\r\n"+request+"1\r\nx\r\n0\r\n\r\n")
+		for _, want := range []int{200, 200, 400} {
+			require.Equal(t, want, nextStatus(t, in))
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/testkit/bubble"
 )
 
 // lookEvery is how often a node checks that its files are still there.
@@ -54,12 +55,11 @@ func TestNodeStopsWhenItsFilesAreRemoved(t *testing.T) {
 		"state replaced":           {"fsm.db", replace},
 		"folder of snapshots gone": {"snapshots", os.RemoveAll},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, name, func(t *testing.T) {
 			cfg := single(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			ready, fatals, done := make(chan Info, 1), make(chan int, 8), make(chan error, 1)
-			opts := quiet()
+			opts := quiet(t)
 			opts.Ready = func(i Info) { ready <- i }
 			opts.Fatal = func(code int, _ error) {
 				select {

@@ -3,8 +3,6 @@ package node
 import (
 	"flag"
 	"fmt"
-	"io"
-	"log/slog"
 	"maps"
 	"os"
 	"regexp"
@@ -27,7 +25,7 @@ var descriptor = regexp.MustCompile(`fqName: "([^"]+)", help: "([^"]*)", .*varia
 func metricsOf(t *testing.T) []described {
 	t.Helper()
 	cfg := single(t)
-	n, err := open(t.Context(), cfg, Options{Logger: slog.New(slog.DiscardHandler), Stdout: io.Discard}.withDefaults(cfg))
+	n, err := open(t.Context(), cfg, quiet(t).withDefaults(cfg))
 	require.NoError(t, err)
 	bucket.NewMetrics(n.registry)
 	descs := make(chan *prometheus.Desc)

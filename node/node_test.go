@@ -21,12 +21,13 @@ import (
 	"go.uber.org/goleak"
 
 	"penstock/cluster"
+	"penstock/cluster/clock"
 	"penstock/cluster/datadir"
 	"penstock/cluster/gossip"
 	"penstock/dlq"
 	"penstock/fsm"
 	"penstock/internal/spec"
-	"penstock/internal/testkit/launch"
+	"penstock/internal/testkit/bubble"
 	"penstock/node/config"
 	"penstock/node/storage"
 	"penstock/wal"
@@ -54,10 +55,21 @@ func TestMain(m *testing.M) {
 func single(t *testing.T) config.Config {
 	c := config.Default()
 	c.Node.ID, c.Node.DataDir, c.Node.Debug = "n1", t.TempDir(), ""
-	c.Node.HTTP, c.Node.Raft, c.Node.Gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
+	c.Node.HTTP, c.Node.Raft, c.Node.Gossip = bubble.FreeAddr(t), bubble.FreeAddr(t), bubble.FreeAddr(t)
 	c.WAL.Storage, c.WAL.SegmentBytes = config.StorageDisk, 1<<20
 	c.Drain = spec.Duration(10 * time.Second)
 	return c
+}
+
+// quiet are the options of a node without output, on the test's network. Its clock follows package time, so it is
+// virtual in a bubble.
+func quiet(t *testing.T) Options {
+	sinceBoot := func() time.Duration { return time.Since(time.Unix(0, 0)) }
+	return Options{
+		Logger: slog.New(slog.DiscardHandler), Stdout: io.Discard, Network: bubble.Network(t),
+		Host:  storage.Host{Clock: clock.Source{Wall: time.Now, SinceBoot: sinceBoot, Boot: "test"}},
+		Fatal: func(code int, err error) { t.Errorf("fatal %d: %v", code, err) },
+	}
 }
 
 // running is a node that runs in this process.
@@ -82,13 +94,10 @@ func runNode(t *testing.T, cfg config.Config) *running {
 		t: t, cfg: cfg, stop: cancel, hurry: make(chan struct{}),
 		ready: make(chan Info, 1), standby: make(chan struct{}), done: make(chan error, 1),
 	}
-	go func() {
-		r.done <- Run(ctx, cfg, Options{
-			Logger: slog.New(slog.NewTextHandler(&r.log, nil)), Stdout: &r.stdout, Hurry: r.hurry, Ready: func(i Info) { r.ready <- i },
-			Standby: func() { close(r.standby) },
-			Fatal:   func(code int, err error) { t.Errorf("fatal %d: %v", code, err) },
-		})
-	}()
+	opts := quiet(t)
+	opts.Logger, opts.Stdout, opts.Hurry = slog.New(slog.NewTextHandler(&r.log, nil)), &r.stdout, r.hurry
+	opts.Ready, opts.Standby = func(i Info) { r.ready <- i }, func() { close(r.standby) }
+	go func() { r.done <- Run(ctx, cfg, opts) }()
 	return r
 }
 
@@ -124,8 +133,7 @@ func (r *running) request(method, path, contentType string, body io.Reader) (int
 	req, err := http.NewRequest(method, "http://"+r.cfg.Node.HTTP+path, body)
 	require.NoError(r.t, err)
 	req.Header.Set("Content-Type", contentType)
-	transport := &http.Transport{DisableKeepAlives: true}
-	resp, err := (&http.Client{Transport: transport}).Do(req)
+	resp, err := bubble.Client(r.t).Do(req)
 	require.NoError(r.t, err)
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
@@ -146,37 +154,39 @@ func (r *running) marker() bool {
 }
 
 func TestCleanStopKeepsAcknowledgedEvents(t *testing.T) {
-	cfg := single(t)
-	r := start(t, cfg)
-	require.False(t, r.marker(), "a running node has no marker")
-	r.putChannel("orders")
-	code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader("1\n2\n3\n"))
-	require.Equal(t, 200, code, body)
-	r.stop()
-	require.NoError(t, r.wait())
-	require.True(t, r.marker())
-	require.Contains(t, r.log.String(), `msg="node started"`)
-	require.Contains(t, r.log.String(), "fresh=true")
-	require.NotContains(t, r.log.String(), "unclean=", "the first start follows no stop")
+	bubble.Test(t, func(t *testing.T) {
+		cfg := single(t)
+		r := start(t, cfg)
+		require.False(t, r.marker(), "a running node has no marker")
+		r.putChannel("orders")
+		code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader("1\n2\n3\n"))
+		require.Equal(t, 200, code, body)
+		r.stop()
+		require.NoError(t, r.wait())
+		require.True(t, r.marker())
+		require.Contains(t, r.log.String(), `msg="node started"`)
+		require.Contains(t, r.log.String(), "fresh=true")
+		require.NotContains(t, r.log.String(), "unclean=", "the first start follows no stop")
 
-	r = start(t, cfg)
-	require.False(t, r.marker(), "a crash from here on counts as unclean")
-	code, body = r.request("GET", "/v1/channels/orders/ledger", "", nil)
-	require.Equal(t, 200, code)
-	var ledger struct {
-		Accepted uint64
-		Balanced bool
-	}
-	require.NoError(t, json.Unmarshal([]byte(body), &ledger))
-	require.Equal(t, uint64(3), ledger.Accepted)
-	require.True(t, ledger.Balanced)
-	_, metrics := r.request("GET", "/metrics", "", nil)
-	require.Contains(t, metrics, `penstock_fsm_ledger_balanced{channel="orders"} 1`)
-	require.Contains(t, metrics, `penstock_fsm_accepted_events_total{channel="orders"} 3`)
-	r.stop()
-	require.NoError(t, r.wait())
-	require.Contains(t, r.log.String(), "unclean=false")
-	require.NotContains(t, r.log.String(), "fresh=")
+		r = start(t, cfg)
+		require.False(t, r.marker(), "a crash from here on counts as unclean")
+		code, body = r.request("GET", "/v1/channels/orders/ledger", "", nil)
+		require.Equal(t, 200, code)
+		var ledger struct {
+			Accepted uint64
+			Balanced bool
+		}
+		require.NoError(t, json.Unmarshal([]byte(body), &ledger))
+		require.Equal(t, uint64(3), ledger.Accepted)
+		require.True(t, ledger.Balanced)
+		_, metrics := r.request("GET", "/metrics", "", nil)
+		require.Contains(t, metrics, `penstock_fsm_ledger_balanced{channel="orders"} 1`)
+		require.Contains(t, metrics, `penstock_fsm_accepted_events_total{channel="orders"} 3`)
+		r.stop()
+		require.NoError(t, r.wait())
+		require.Contains(t, r.log.String(), "unclean=false")
+		require.NotContains(t, r.log.String(), "fresh=")
+	})
 }
 
 // A short drain must cut uploads off sooner instead of failing. The client of an endless upload gets a 503, and the
@@ -189,7 +199,7 @@ func TestAnUploadThatNeverEndsDoesNotFailADrain(t *testing.T) {
 		"short drain":   {time.Second, func(r *running) { r.stop() }},
 		"second signal": {time.Minute, func(r *running) { r.stop(); close(r.hurry) }},
 	} {
-		t.Run(name, func(t *testing.T) {
+		bubble.Run(t, name, func(t *testing.T) {
 			cfg := single(t)
 			cfg.Drain = spec.Duration(end.drain)
 			r := start(t, cfg)
@@ -233,25 +243,27 @@ func TestNonMemberSaysHowToJoin(t *testing.T) {
 }
 
 func TestADirectoryInUseIsRefused(t *testing.T) {
-	cfg := single(t)
-	r := start(t, cfg)
-	second := cfg
-	second.Node.HTTP, second.Node.Raft, second.Node.Gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
-	err := Run(context.Background(), second, Options{Logger: slog.New(slog.DiscardHandler)})
-	require.Equal(t, datadir.ExitInUse, ExitCode(err), "%v", err)
-	r.stop()
-	require.NoError(t, r.wait())
+	bubble.Test(t, func(t *testing.T) {
+		cfg := single(t)
+		r := start(t, cfg)
+		second := cfg
+		second.Node.HTTP, second.Node.Raft, second.Node.Gossip = bubble.FreeAddr(t), bubble.FreeAddr(t), bubble.FreeAddr(t)
+		err := Run(context.Background(), second, quiet(t))
+		require.Equal(t, datadir.ExitInUse, ExitCode(err), "%v", err)
+		r.stop()
+		require.NoError(t, r.wait())
+	})
 }
 
 func TestPortInUseFailsTheStartAndReleasesEverything(t *testing.T) {
 	cfg := single(t)
-	cfg.Node.Debug = launch.FreeAddr(t)
+	cfg.Node.Debug = bubble.FreeAddr(t)
 	for key, addr := range map[string]string{
 		"node.http": cfg.Node.HTTP, "node.raft": cfg.Node.Raft, "node.gossip": cfg.Node.Gossip, "node.debug": cfg.Node.Debug,
 	} {
 		l, err := net.Listen("tcp", addr)
 		require.NoError(t, err)
-		err = Run(context.Background(), cfg, Options{Logger: slog.New(slog.DiscardHandler)})
+		err = Run(context.Background(), cfg, quiet(t))
 		require.EqualError(t, err, key+": "+addr+" is in use by another process")
 		require.Equal(t, 1, ExitCode(err))
 		require.NoError(t, l.Close())
@@ -263,9 +275,7 @@ func TestPortInUseFailsTheStartAndReleasesEverything(t *testing.T) {
 
 // opened is a node whose parts are open and that serves nothing.
 func opened(t *testing.T, cfg config.Config) *Node {
-	n, err := open(t.Context(), cfg, Options{Logger: slog.New(slog.DiscardHandler), Stdout: io.Discard, Fatal: func(code int, err error) {
-		t.Errorf("fatal %d: %v", code, err)
-	}}.withDefaults(cfg))
+	n, err := open(t.Context(), cfg, quiet(t).withDefaults(cfg))
 	require.NoError(t, err)
 	return n
 }
@@ -280,15 +290,15 @@ func TestFullLogMessageNamesAnExhaustedQuota(t *testing.T) {
 
 // A failed listener stops the node, but accepted requests still finish.
 func TestAFailedListenerIsDrainedLikeASignal(t *testing.T) {
-	cfg := single(t)
-	n := opened(t, cfg)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	broken := errors.New("too many open files, for good")
-	err = n.serve(context.Background(), &failing{Listener: l, err: broken})
-	require.ErrorIs(t, err, broken)
-	require.Equal(t, 1, ExitCode(err))
-	require.FileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName), "nothing was left undone")
+	bubble.Test(t, func(t *testing.T) {
+		cfg := single(t)
+		n := opened(t, cfg)
+		broken := errors.New("too many open files, for good")
+		err := n.serve(context.Background(), &failing{Listener: bubble.Listen(t, "127.0.0.1:0"), err: broken})
+		require.ErrorIs(t, err, broken)
+		require.Equal(t, 1, ExitCode(err))
+		require.FileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName), "nothing was left undone")
+	})
 }
 
 type failing struct {
@@ -299,60 +309,65 @@ type failing struct {
 func (f *failing) Accept() (net.Conn, error) { return nil, f.err }
 
 func TestADrainThatCannotCommitOutcomesFailsWithoutAMarker(t *testing.T) {
-	cfg := single(t)
-	cfg.Drain = spec.Duration(50 * time.Millisecond)
-	n := opened(t, cfg)
-	never := make(chan struct{})
-	err := n.drain(&http.Server{}, func() {}, never)
-	require.Equal(t, datadir.ExitDrainFailed, ExitCode(err))
-	require.ErrorContains(t, err, "commit known outcomes")
-	require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
-	lock, err := datadir.On(nil, cfg.Node.DataDir).Lock()
-	require.NoError(t, err, "the directory is still unlocked")
-	require.NoError(t, lock.Unlock())
+	bubble.Test(t, func(t *testing.T) {
+		cfg := single(t)
+		cfg.Drain = spec.Duration(50 * time.Millisecond)
+		n := opened(t, cfg)
+		never := make(chan struct{})
+		err := n.drain(&http.Server{}, func() {}, never)
+		require.Equal(t, datadir.ExitDrainFailed, ExitCode(err))
+		require.ErrorContains(t, err, "commit known outcomes")
+		require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
+		lock, err := datadir.On(nil, cfg.Node.DataDir).Lock()
+		require.NoError(t, err, "the directory is still unlocked")
+		require.NoError(t, lock.Unlock())
+	})
 }
 
 func TestADrainBeforeTheNodeIsReadyIsClean(t *testing.T) {
-	cfg := single(t)
-	cfg.WAL.Storage, cfg.Cluster.Seeds = config.StorageClustered, []string{cfg.Node.Gossip, launch.FreeAddr(t)} // a peer that never comes
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() {
-		done <- Run(ctx, cfg, Options{Logger: slog.New(slog.DiscardHandler), GossipKeys: [][]byte{gossip.NewKey()}})
-	}()
-	require.Eventually(t, func() bool {
-		resp, err := http.Get("http://" + cfg.Node.HTTP + "/readyz")
-		if err != nil {
-			return false
+	bubble.Test(t, func(t *testing.T) {
+		cfg := single(t)
+		cfg.WAL.Storage, cfg.Cluster.Seeds = config.StorageClustered, []string{cfg.Node.Gossip, bubble.FreeAddr(t)} // a peer that never comes
+		ctx, cancel := context.WithCancel(context.Background())
+		done := make(chan error, 1)
+		opts := quiet(t)
+		opts.GossipKeys = [][]byte{gossip.NewKey()}
+		go func() { done <- Run(ctx, cfg, opts) }()
+		require.Eventually(t, func() bool {
+			resp, err := bubble.Client(t).Get("http://" + cfg.Node.HTTP + "/readyz")
+			if err != nil {
+				return false
+			}
+			defer resp.Body.Close()
+			return resp.StatusCode == 503
+		}, 10*time.Second, 10*time.Millisecond)
+		cancel()
+		select {
+		case err := <-done:
+			require.NoError(t, err)
+		case <-time.After(20 * time.Second):
+			require.Fail(t, "the node did not stop")
 		}
-		defer resp.Body.Close()
-		return resp.StatusCode == 503
-	}, 10*time.Second, 10*time.Millisecond)
-	cancel()
-	select {
-	case err := <-done:
-		require.NoError(t, err)
-	case <-time.After(20 * time.Second):
-		require.Fail(t, "the node did not stop")
-	}
-	require.FileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
-	http.DefaultClient.CloseIdleConnections()
+		require.FileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
+	})
 }
 
 // The marker says that no work is left, so the node writes it after closing everything. The node must still hold the
 // directory then, because the next process removes the marker when it takes the lock.
 func TestMarkerIsWrittenBeforeTheDirectoryIsUnlocked(t *testing.T) {
-	cfg := single(t)
-	n := opened(t, cfg)
-	require.NoError(t, n.closeParts())
-	_, err := datadir.On(nil, cfg.Node.DataDir).Lock()
-	require.Error(t, err, "closed, and still locked")
-	require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
-	require.NoError(t, n.leave(nil))
-	next := storage.New(cfg, storage.Host{}, n.log, nil)
-	require.NoError(t, next.Claim())
-	require.True(t, next.CleanStart)
-	require.NoError(t, next.Unlock())
+	bubble.Test(t, func(t *testing.T) {
+		cfg := single(t)
+		n := opened(t, cfg)
+		require.NoError(t, n.closeParts())
+		_, err := datadir.On(nil, cfg.Node.DataDir).Lock()
+		require.Error(t, err, "closed, and still locked")
+		require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
+		require.NoError(t, n.leave(nil))
+		next := storage.New(cfg, storage.Host{}, n.log, nil)
+		require.NoError(t, next.Claim())
+		require.True(t, next.CleanStart)
+		require.NoError(t, next.Unlock())
+	})
 }
 
 func TestExitCodesIdentifyTheCause(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/testkit/bubble"
 	"penstock/node/config"
 	"penstock/node/storage"
 )
@@ -60,11 +61,10 @@ func TestRecoverTakesAStateAheadOfItsLog(t *testing.T) {
 		},
 		"log lost": func(cfg config.Config) error { return os.RemoveAll(filepath.Join(cfg.Node.DataDir, logDir)) },
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, name, func(t *testing.T) {
 			cfg := stoppedWithSegments(t)
 			require.NoError(t, damage(cfg))
-			err := Run(t.Context(), cfg, quiet())
+			err := Run(t.Context(), cfg, quiet(t))
 			require.Equal(t, datadir.ExitDamage, ExitCode(err), "%v", err)
 			require.ErrorContains(t, err, "penstock cluster recover")
 
@@ -95,42 +95,46 @@ func TestRecoverTakesAStateAheadOfItsLog(t *testing.T) {
 // this node the only voter, after it had changed the cluster id.
 func TestRecoverMendsDamageThatCostNoEntry(t *testing.T) {
 	t.Parallel()
-	cfg := stoppedWithEvents(t)
-	overwrite(t, newestSegment(t, cfg), 20, []byte("damage"))
-	done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
-	require.NoError(t, err)
-	require.Empty(t, done.Holes)
-	r := start(t, cfg)
-	code, body := r.request("GET", "/v1/channels/orders/events", "", nil)
-	require.Equal(t, 200, code, body)
-	require.Equal(t, 3, strings.Count(body, "penstockindex"), body)
-	r.stop()
-	require.NoError(t, r.wait())
+	bubble.Test(t, func(t *testing.T) {
+		cfg := stoppedWithEvents(t)
+		overwrite(t, newestSegment(t, cfg), 20, []byte("damage"))
+		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
+		require.NoError(t, err)
+		require.Empty(t, done.Holes)
+		r := start(t, cfg)
+		code, body := r.request("GET", "/v1/channels/orders/events", "", nil)
+		require.Equal(t, 200, code, body)
+		require.Equal(t, 3, strings.Count(body, "penstockindex"), body)
+		r.stop()
+		require.NoError(t, r.wait())
+	})
 }
 
 // All is done but for putting the new log in its place. The old one is refused until the recovery is repeated.
 func TestARecoveryCutShortBeforeTheRenamesIsRepeated(t *testing.T) {
 	t.Parallel()
-	cfg := stoppedWithSegments(t)
-	require.NoError(t, os.Remove(newestSegment(t, cfg)))
-	plan, err := storage.Recover(cfg, storage.RecoverOptions{})
-	require.NoError(t, err)
-	n, err := storage.OpenOffline(cfg, nil)
-	require.NoError(t, err)
-	inTheWay := filepath.Join(cfg.Node.DataDir, damagedLogDir+plan.At.Format("20060102T150405.000Z"))
-	require.NoError(t, os.MkdirAll(filepath.Join(inTheWay, "x"), 0o700))
-	report := storage.RecoverReport{Recovery: plan.Recovery}
-	require.ErrorContains(t, n.RecoverFrom(&report, n.RewriteLog), "run recover again to finish")
-	require.Empty(t, report.NewClusterID)
-	require.NoError(t, n.CloseOffline())
-	require.NoError(t, os.RemoveAll(inTheWay))
+	bubble.Test(t, func(t *testing.T) {
+		cfg := stoppedWithSegments(t)
+		require.NoError(t, os.Remove(newestSegment(t, cfg)))
+		plan, err := storage.Recover(cfg, storage.RecoverOptions{})
+		require.NoError(t, err)
+		n, err := storage.OpenOffline(cfg, nil)
+		require.NoError(t, err)
+		inTheWay := filepath.Join(cfg.Node.DataDir, damagedLogDir+plan.At.Format("20060102T150405.000Z"))
+		require.NoError(t, os.MkdirAll(filepath.Join(inTheWay, "x"), 0o700))
+		report := storage.RecoverReport{Recovery: plan.Recovery}
+		require.ErrorContains(t, n.RecoverFrom(&report, n.RewriteLog), "run recover again to finish")
+		require.Empty(t, report.NewClusterID)
+		require.NoError(t, n.CloseOffline())
+		require.NoError(t, os.RemoveAll(inTheWay))
 
-	err = Run(t.Context(), cfg, quiet())
-	require.Equal(t, datadir.ExitDamage, ExitCode(err), "%v", err)
-	done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
-	require.NoError(t, err)
-	require.Equal(t, plan.Holes, done.Holes)
-	r := start(t, cfg)
-	r.stop()
-	require.NoError(t, r.wait())
+		err = Run(t.Context(), cfg, quiet(t))
+		require.Equal(t, datadir.ExitDamage, ExitCode(err), "%v", err)
+		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
+		require.NoError(t, err)
+		require.Equal(t, plan.Holes, done.Holes)
+		r := start(t, cfg)
+		r.stop()
+		require.NoError(t, r.wait())
+	})
 }

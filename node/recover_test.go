@@ -18,6 +18,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs"
 	"penstock/node/config"
 	"penstock/node/storage"
@@ -28,8 +29,7 @@ import (
 // with the new log, and must not create an empty one.
 func TestRecoveryInterruptedBetweenTheRenamesIsResumed(t *testing.T) {
 	for _, next := range []string{"a recovery", "a start"} {
-		t.Run(next, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, next, func(t *testing.T) {
 			cfg := stoppedWithEvents(t)
 			place, fresh := filepath.Join(cfg.Node.DataDir, logDir), filepath.Join(cfg.Node.DataDir, newLogDir)
 			require.NoError(t, os.Rename(place, fresh))
@@ -84,27 +84,29 @@ func damageEvents(t *testing.T, cfg config.Config) (lost uint64) {
 // still recorded them, so a cluster of one was refused as damaged at every later start.
 func TestAClusterOfOneStartsAfterItsLogWasCut(t *testing.T) {
 	t.Parallel()
-	cfg := stoppedWithEvents(t)
-	r := start(t, cfg)
-	for range 10 {
-		code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader("4\n"))
-		require.Equal(t, 200, code, body)
-	}
-	r.stop()
-	require.NoError(t, r.wait())
-	lost := damageEvents(t, cfg)
-	require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, "fsm.db"))) // as if the last checkpoint were older than the damage
-	done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
-	require.NoError(t, err)
-	require.Equal(t, lost, done.CutAt)
-	require.Greater(t, done.LastIndex, lost+1)
-	for range 2 {
-		r = start(t, cfg)
-		code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader("5\n"))
-		require.Equal(t, 200, code, body)
+	bubble.Test(t, func(t *testing.T) {
+		cfg := stoppedWithEvents(t)
+		r := start(t, cfg)
+		for range 10 {
+			code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader("4\n"))
+			require.Equal(t, 200, code, body)
+		}
 		r.stop()
 		require.NoError(t, r.wait())
-	}
+		lost := damageEvents(t, cfg)
+		require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, "fsm.db"))) // as if the last checkpoint were older than the damage
+		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
+		require.NoError(t, err)
+		require.Equal(t, lost, done.CutAt)
+		require.Greater(t, done.LastIndex, lost+1)
+		for range 2 {
+			r = start(t, cfg)
+			code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader("5\n"))
+			require.Equal(t, 200, code, body)
+			r.stop()
+			require.NoError(t, r.wait())
+		}
+	})
 }
 
 func reportsOf(t *testing.T, cfg config.Config) (reports, due []string) {
@@ -126,116 +128,125 @@ func readReport(t *testing.T, path string) (r storage.RecoverReport) {
 // run completes the failed step.
 func TestARecoveryThatFailsIsReportedAndAudited(t *testing.T) {
 	t.Parallel()
-	cfg, lost := stoppedWithDamage(t)
-	plan, err := storage.Recover(cfg, storage.RecoverOptions{})
-	require.NoError(t, err)
-	require.Equal(t, []rescue.LostEntries{{First: lost, Last: lost}}, plan.Holes)
-	reports, due := reportsOf(t, cfg)
-	require.Empty(t, append(reports, due...), "a look")
+	bubble.Test(t, func(t *testing.T) {
+		cfg, lost := stoppedWithDamage(t)
+		plan, err := storage.Recover(cfg, storage.RecoverOptions{})
+		require.NoError(t, err)
+		require.Equal(t, []rescue.LostEntries{{First: lost, Last: lost}}, plan.Holes)
+		reports, due := reportsOf(t, cfg)
+		require.Empty(t, append(reports, due...), "a look")
 
-	full := errors.New("no space left")
-	n, err := storage.OpenOffline(cfg, nil)
-	require.NoError(t, err)
-	err = n.RecoverFrom(&storage.RecoverReport{Recovery: plan.Recovery, Actor: "ops", Reason: "two disks burnt"}, func(rescue.Recovery, uint64) (*wal.Log, error) {
-		return nil, full
+		full := errors.New("no space left")
+		n, err := storage.OpenOffline(cfg, nil)
+		require.NoError(t, err)
+		err = n.RecoverFrom(&storage.RecoverReport{Recovery: plan.Recovery, Actor: "ops", Reason: "two disks burnt"}, func(rescue.Recovery, uint64) (*wal.Log, error) {
+			return nil, full
+		})
+		require.ErrorIs(t, err, full)
+		require.ErrorContains(t, err, "nothing was changed")
+		require.NoError(t, n.CloseOffline())
+		reports, due = reportsOf(t, cfg)
+		require.Len(t, reports, 1)
+		require.Len(t, due, 1)
+		failed := readReport(t, reports[0])
+		require.Empty(t, failed.NewClusterID)
+		require.Equal(t, "two disks burnt", failed.Reason)
+		require.Empty(t, failed.DamagedLog)
+
+		time.Sleep(time.Second) // a report is named after its time
+		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops", Reason: "again"})
+		require.NoError(t, err)
+		require.DirExists(t, done.DamagedLog)
+		require.Equal(t, done.DamagedLog, readReport(t, done.Path).DamagedLog)
+		r := start(t, cfg)
+		require.Eventually(t, func() bool { _, due := reportsOf(t, cfg); return len(due) == 0 }, 20*time.Second, 10*time.Millisecond)
+		code, body := r.request("GET", "/v1/audit", "", nil)
+		require.Equal(t, 200, code, body)
+		require.Equal(t, 2, strings.Count(body, `"cluster.recover"`), body)
+		require.Equal(t, 1, strings.Count(body, `"unknown"`), body)
+		code, body = r.request("GET", "/v1/channels/orders/events", "", nil)
+		require.Equal(t, 200, code, body)
+		require.NotContains(t, body, "penstockindex", "tail skips the lost entry")
+		r.stop()
+		require.NoError(t, r.wait())
 	})
-	require.ErrorIs(t, err, full)
-	require.ErrorContains(t, err, "nothing was changed")
-	require.NoError(t, n.CloseOffline())
-	reports, due = reportsOf(t, cfg)
-	require.Len(t, reports, 1)
-	require.Len(t, due, 1)
-	failed := readReport(t, reports[0])
-	require.Empty(t, failed.NewClusterID)
-	require.Equal(t, "two disks burnt", failed.Reason)
-	require.Empty(t, failed.DamagedLog)
-
-	done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops", Reason: "again"})
-	require.NoError(t, err)
-	require.DirExists(t, done.DamagedLog)
-	require.Equal(t, done.DamagedLog, readReport(t, done.Path).DamagedLog)
-	r := start(t, cfg)
-	require.Eventually(t, func() bool { _, due := reportsOf(t, cfg); return len(due) == 0 }, 20*time.Second, 10*time.Millisecond)
-	code, body := r.request("GET", "/v1/audit", "", nil)
-	require.Equal(t, 200, code, body)
-	require.Equal(t, 2, strings.Count(body, `"cluster.recover"`), body)
-	require.Equal(t, 1, strings.Count(body, `"unknown"`), body)
-	code, body = r.request("GET", "/v1/channels/orders/events", "", nil)
-	require.Equal(t, 200, code, body)
-	require.NotContains(t, body, "penstockindex", "tail skips the lost entry")
-	r.stop()
-	require.NoError(t, r.wait())
 }
 
 // An inspection recreates the log's lost mark, so it must record the doubt. The node refuses to start both before and
 // after the inspection. Only a real recovery ends that.
 func TestInspectionKeepsALogWithoutItsMarkInDoubt(t *testing.T) {
 	t.Parallel()
-	cfg := stoppedWithEvents(t)
-	require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, logDir, "mark")))
-	refused := func(when string) {
-		err := Run(t.Context(), cfg, quiet())
-		require.Equal(t, datadir.ExitDamage, ExitCode(err), "%s: %v", when, err)
-		require.ErrorContains(t, err, "a cluster of one has no other copy", when)
-	}
-	refused("before")
-	for range 2 {
-		plan, err := storage.Recover(cfg, storage.RecoverOptions{})
+	bubble.Test(t, func(t *testing.T) {
+		cfg := stoppedWithEvents(t)
+		require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, logDir, "mark")))
+		refused := func(when string) {
+			err := Run(t.Context(), cfg, quiet(t))
+			require.Equal(t, datadir.ExitDamage, ExitCode(err), "%s: %v", when, err)
+			require.ErrorContains(t, err, "a cluster of one has no other copy", when)
+		}
+		refused("before")
+		for range 2 {
+			plan, err := storage.Recover(cfg, storage.RecoverOptions{})
+			require.NoError(t, err)
+			require.NotNil(t, plan.Doubt)
+			require.Contains(t, strings.Join(plan.MayLose, "\n"), "the log's mark is lost")
+			refused("after a look")
+		}
+		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 		require.NoError(t, err)
-		require.NotNil(t, plan.Doubt)
-		require.Contains(t, strings.Join(plan.MayLose, "\n"), "the log's mark is lost")
-		refused("after a look")
-	}
-	done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
-	require.NoError(t, err)
-	require.Contains(t, strings.Join(readReport(t, done.Path).MayLose, "\n"), "the log's mark is lost")
-	r := start(t, cfg)
-	require.Eventually(t, func() bool { _, due := reportsOf(t, cfg); return len(due) == 0 }, 20*time.Second, 10*time.Millisecond)
-	code, body := r.request("GET", "/v1/audit", "", nil)
-	require.Equal(t, 200, code, body)
-	require.Contains(t, body, "the node was in doubt: the log's mark is lost")
-	r.stop()
-	require.NoError(t, r.wait())
+		require.Contains(t, strings.Join(readReport(t, done.Path).MayLose, "\n"), "the log's mark is lost")
+		r := start(t, cfg)
+		require.Eventually(t, func() bool { _, due := reportsOf(t, cfg); return len(due) == 0 }, 20*time.Second, 10*time.Millisecond)
+		code, body := r.request("GET", "/v1/audit", "", nil)
+		require.Equal(t, 200, code, body)
+		require.Contains(t, body, "the node was in doubt: the log's mark is lost")
+		r.stop()
+		require.NoError(t, r.wait())
+	})
 }
 
 // Without a report nothing is changed.
 func TestARecoveryThatCannotBeReportedIsNotBegun(t *testing.T) {
 	t.Parallel()
-	cfg := stoppedWithEvents(t)
-	before, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
-	require.NoError(t, err)
-	plan, err := storage.Recover(cfg, storage.RecoverOptions{})
-	require.NoError(t, err)
-	n, err := storage.OpenOffline(cfg, nil)
-	require.NoError(t, err)
-	report := storage.RecoverReport{Recovery: plan.Recovery}
-	require.NoError(t, os.Mkdir(n.Dir.Join("recovered-"+report.At.Format("20060102T150405.000Z")+".json")+auditDue, 0o700))
-	require.ErrorContains(t, n.RecoverFrom(&report, n.RewriteLog), "nothing was changed")
-	require.NoError(t, n.CloseOffline())
-	after, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
-	require.NoError(t, err)
-	require.Equal(t, before, after)
+	bubble.Test(t, func(t *testing.T) {
+		cfg := stoppedWithEvents(t)
+		before, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
+		require.NoError(t, err)
+		plan, err := storage.Recover(cfg, storage.RecoverOptions{})
+		require.NoError(t, err)
+		n, err := storage.OpenOffline(cfg, nil)
+		require.NoError(t, err)
+		report := storage.RecoverReport{Recovery: plan.Recovery}
+		require.NoError(t, os.Mkdir(n.Dir.Join("recovered-"+report.At.Format("20060102T150405.000Z")+".json")+auditDue, 0o700))
+		require.ErrorContains(t, n.RecoverFrom(&report, n.RewriteLog), "nothing was changed")
+		require.NoError(t, n.CloseOffline())
+		after, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
+		require.NoError(t, err)
+		require.Equal(t, before, after)
+	})
 }
 
 func TestARecoveryGivesOnlyLaterEventsNewBatchIDs(t *testing.T) {
 	t.Parallel()
-	cfg := single(t)
-	idsAfterStart := func() (kept, later string) {
-		r := startExposed(t, cfg)
-		m := r.node.machine
-		require.Eventually(t, func() bool { return m.Feature() == fsm.FeatureLevel }, time.Minute, 10*time.Millisecond)
-		at := func(index uint64) string {
-			return m.BatchID(delivery.EmitterRef{}, event.Position{Index: index}, event.Position{Index: index})
+	bubble.Test(t, func(t *testing.T) {
+		cfg := single(t)
+		idsAfterStart := func() (kept, later string) {
+			r := startExposed(t, cfg)
+			m := r.node.machine
+			require.Eventually(t, func() bool { return m.Feature() == fsm.FeatureLevel }, time.Minute, 10*time.Millisecond)
+			at := func(index uint64) string {
+				return m.BatchID(delivery.EmitterRef{}, event.Position{Index: index}, event.Position{Index: index})
+			}
+			kept, later = at(3), at(1000)
+			r.stop()
+			require.NoError(t, r.wait())
+			return kept, later
 		}
-		kept, later = at(3), at(1000)
-		r.stop()
-		require.NoError(t, r.wait())
-		return kept, later
-	}
-	kept, later := idsAfterStart()
-	_, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
-	require.NoError(t, err)
-	keptNow, laterNow := idsAfterStart()
-	require.Equal(t, kept, keptNow)
-	require.NotEqual(t, later, laterNow)
+		kept, later := idsAfterStart()
+		_, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
+		require.NoError(t, err)
+		keptNow, laterNow := idsAfterStart()
+		require.Equal(t, kept, keptNow)
+		require.NotEqual(t, later, laterNow)
+	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/fsm/command"
+	"penstock/internal/testkit/bubble"
 	"penstock/node/config"
 	"penstock/node/storage"
 	"penstock/wal"
@@ -42,7 +43,7 @@ func runToTheEnd(t *testing.T, cfg config.Config) (code int, err error) {
 		err  error
 	}
 	ends := make(chan end, 1)
-	opts := quiet()
+	opts := quiet(t)
 	opts.Fatal = func(code int, err error) {
 		select {
 		case ends <- end{code, err}:
@@ -67,8 +68,7 @@ func TestNodeCanRecoverFromAnUnknownEntry(t *testing.T) {
 		"kind": {99, 1, 2, 3}, "version": {byte(command.KindTick), 2}, "event batch": command.EncodeRequest([]byte{2, 0}),
 		"feature level": command.Encode(command.Feature{Level: 1000}), "malformed frame": {99},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		bubble.Run(t, name, func(t *testing.T) {
 			cfg := stoppedWithEvents(t)
 			at := withUnknownEntry(t, cfg, raw)
 			code, err := runToTheEnd(t, cfg)

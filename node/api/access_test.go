@@ -19,6 +19,7 @@ import (
 
 	"penstock/cluster"
 	"penstock/cluster/peer"
+	"penstock/internal/testkit/bubble"
 	"penstock/node/access"
 	"penstock/node/audit"
 )
@@ -150,33 +151,35 @@ func (s *surface) ask(pattern, token string) answer {
 
 // Every route of the router and every role, one by one.
 func TestRoleMatrix(t *testing.T) {
-	s, tokens, _ := guarded(t)
-	var seen []string
-	for _, r := range s.api.table() {
-		seen = append(seen, r.pattern)
-		want, declared := mayDo[r.pattern]
-		require.True(t, declared, "%s: the matrix lists no roles for this route", r.pattern)
-		require.Equal(t, want == "everybody", r.need.Public(), "%s: a route without a role", r.pattern)
-		for name, token := range tokens {
-			a := s.ask(r.pattern, token)
-			passes := want == "everybody" || name == "all" || slices.Contains(strings.Fields(want), name)
-			if passes {
-				require.NotContains(t, []int{401, 403}, a.code, "%s as %s: %s", r.pattern, name, a.body)
-			} else {
-				require.Equal(t, "no", a.problem(403, "forbidden").Committed, "%s as %s", r.pattern, name)
+	bubble.Test(t, func(t *testing.T) {
+		s, tokens, _ := guarded(t)
+		var seen []string
+		for _, r := range s.api.table() {
+			seen = append(seen, r.pattern)
+			want, declared := mayDo[r.pattern]
+			require.True(t, declared, "%s: the matrix lists no roles for this route", r.pattern)
+			require.Equal(t, want == "everybody", r.need.Public(), "%s: a route without a role", r.pattern)
+			for name, token := range tokens {
+				a := s.ask(r.pattern, token)
+				passes := want == "everybody" || name == "all" || slices.Contains(strings.Fields(want), name)
+				if passes {
+					require.NotContains(t, []int{401, 403}, a.code, "%s as %s: %s", r.pattern, name, a.body)
+				} else {
+					require.Equal(t, "no", a.problem(403, "forbidden").Committed, "%s as %s", r.pattern, name)
+				}
+			}
+			for _, token := range []string{"", access.NewToken(), strings.Repeat("x", 5000)} {
+				a := s.ask(r.pattern, token)
+				if want == "everybody" {
+					require.NotContains(t, []int{401, 403}, a.code, r.pattern)
+					continue
+				}
+				require.Equal(t, "no", a.problem(401, "unauthorized").Committed, r.pattern)
+				require.Equal(t, `Bearer realm="penstock"`, a.header.Get("WWW-Authenticate"))
 			}
 		}
-		for _, token := range []string{"", access.NewToken(), strings.Repeat("x", 5000)} {
-			a := s.ask(r.pattern, token)
-			if want == "everybody" {
-				require.NotContains(t, []int{401, 403}, a.code, r.pattern)
-				continue
-			}
-			require.Equal(t, "no", a.problem(401, "unauthorized").Committed, r.pattern)
-			require.Equal(t, `Bearer realm="penstock"`, a.header.Get("WWW-Authenticate"))
-		}
-	}
-	require.ElementsMatch(t, slices.Collect(maps.Keys(mayDo)), seen, "the matrix names no route that is gone")
+		require.ElementsMatch(t, slices.Collect(maps.Keys(mayDo)), seen, "the matrix names no route that is gone")
+	})
 }
 
 var update = flag.Bool("update", false, "write what is generated from the router anew")

@@ -17,48 +17,51 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/testkit/bubble"
 )
 
 // An operator tries to bury an act: first with flood.json, which changes nothing, and then with real acts.
 func TestHole5AnOperatorCannotFloodOutAnAct(t *testing.T) {
-	s := newSurface(t)
-	s.DeadLetters("n2", 1)
-	s.call("POST", "/v1/emitters/c/e/pause", `{"reason":"evil deed"}`).ok(nil)
-	req := apitype.ActRequest{Reason: strings.Repeat("x", 1000)}
-	for i := range 50 {
-		req.IDs = append(req.IDs, fmt.Sprintf("%064d", i))
-	}
-	flood, err := json.Marshal(req)
-	require.NoError(t, err)
-	before := s.Applied()
-	for range 100 {
-		s.call("POST", "/v1/dlq/replay", string(flood)).ok(nil)
-	}
-	require.Equal(t, before, s.Applied())
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.DeadLetters("n2", 1)
+		s.call("POST", "/v1/emitters/c/e/pause", `{"reason":"evil deed"}`).ok(nil)
+		req := apitype.ActRequest{Reason: strings.Repeat("x", 1000)}
+		for i := range 50 {
+			req.IDs = append(req.IDs, fmt.Sprintf("%064d", i))
+		}
+		flood, err := json.Marshal(req)
+		require.NoError(t, err)
+		before := s.Applied()
+		for range 100 {
+			s.call("POST", "/v1/dlq/replay", string(flood)).ok(nil)
+		}
+		require.Equal(t, before, s.Applied())
 
-	for _, c := range []struct {
-		action  string
-		share   int
-		request func(int) answer
-	}{
-		{"emitter.pause", 7000, func(i int) answer { return s.call("POST", "/v1/emitters/c/e/"+[]string{"resume", "pause"}[i%2], "") }},
-		{"cluster.join", 875, func(int) answer { return s.call("POST", "/v1/cluster/members", `{"id":"n3"}`) }},
-	} {
-		// To save time, most of the flood is committed directly.
-		for range c.share - 10 {
-			id := [16]byte(uuid.New())
-			s.Commit(command.AuditIntent{ID: id, Actor: "anonymous@127.0.0.1", Action: c.action},
-				command.AuditOutcome{ID: id, Result: fsm.AuditSuccess})
+		for _, c := range []struct {
+			action  string
+			share   int
+			request func(int) answer
+		}{
+			{"emitter.pause", 7000, func(i int) answer { return s.call("POST", "/v1/emitters/c/e/"+[]string{"resume", "pause"}[i%2], "") }},
+			{"cluster.join", 875, func(int) answer { return s.call("POST", "/v1/cluster/members", `{"id":"n3"}`) }},
+		} {
+			// To save time, most of the flood is committed directly.
+			for range c.share - 10 {
+				id := [16]byte(uuid.New())
+				s.Commit(command.AuditIntent{ID: id, Actor: "anonymous@127.0.0.1", Action: c.action},
+					command.AuditOutcome{ID: id, Result: fsm.AuditSuccess})
+			}
+			last := c.request(0).ok(nil)
+			for i := 1; i < 20 && last.code == 200; i++ {
+				last = c.request(i)
+			}
+			p := last.problem(429, "overloaded")
+			require.Equal(t, "no", p.Committed)
+			require.Contains(t, p.Detail, "limits.audit_window")
 		}
-		last := c.request(0).ok(nil)
-		for i := 1; i < 20 && last.code == 200; i++ {
-			last = c.request(i)
-		}
-		p := last.problem(429, "overloaded")
-		require.Equal(t, "no", p.Committed)
-		require.Contains(t, p.Detail, "limits.audit_window")
-	}
-	require.Contains(t, s.get("/v1/audit?limit=1").body, "evil deed")
+		require.Contains(t, s.get("/v1/audit?limit=1").body, "evil deed")
+	})
 }
 
 // stalledClient is a connection whose client never reads.

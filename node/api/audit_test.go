@@ -13,6 +13,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/pluginhost"
+	"penstock/internal/testkit/bubble"
 )
 
 func (s *surface) lastRecord() apitype.AuditRecord {
@@ -40,16 +41,18 @@ func TestSec08TheTrailShowsWhatASpecChanged(t *testing.T) {
 }
 
 func TestSec08NoChangeHidesBehindOthers(t *testing.T) {
-	s := newSurface(t)
-	var emitters []string
-	for i := range 64 {
-		emitters = append(emitters, fmt.Sprintf(`{"name":"e%d","kind":"webhook","webhook":{"url":"https://x.example/%s/%d"}}`, i, strings.Repeat("ü", 500), i))
-	}
-	s.call("PUT", "/v1/channels/c", `{"semantics":"at-least-once","order":"none","emitters":[`+strings.Join(emitters, ",")+`]}`).ok(nil)
-	changes := strings.Join(s.lastRecord().Changes, "\n")
-	for i := range 64 {
-		require.Contains(t, changes, fmt.Sprintf(`%s/%d"`, strings.Repeat("ü", 500), i))
-	}
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		var emitters []string
+		for i := range 64 {
+			emitters = append(emitters, fmt.Sprintf(`{"name":"e%d","kind":"webhook","webhook":{"url":"https://x.example/%s/%d"}}`, i, strings.Repeat("ü", 500), i))
+		}
+		s.call("PUT", "/v1/channels/c", `{"semantics":"at-least-once","order":"none","emitters":[`+strings.Join(emitters, ",")+`]}`).ok(nil)
+		changes := strings.Join(s.lastRecord().Changes, "\n")
+		for i := range 64 {
+			require.Contains(t, changes, fmt.Sprintf(`%s/%d"`, strings.Repeat("ü", 500), i))
+		}
+	})
 }
 
 func TestSec08TheTrailShowsWhatACheckContacted(t *testing.T) {
@@ -83,19 +86,21 @@ func TestSec08AReferenceBesideALiteralIsInTheRecord(t *testing.T) {
 }
 
 func TestSec09TheChangesOfASpecAreNoLargerThanItsVersions(t *testing.T) {
-	s := newSurface(t)
-	s.Commit(command.Feature{Level: fsm.FeatureLevel})
-	specWith := func(value int) string {
-		var children []string
-		for i := range 60 {
-			children = append(children, fmt.Sprintf(`"%d":%d`, i, value))
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Commit(command.Feature{Level: fsm.FeatureLevel})
+		specWith := func(value int) string {
+			var children []string
+			for i := range 60 {
+				children = append(children, fmt.Sprintf(`"%d":%d`, i, value))
+			}
+			return fmt.Sprintf(`{"semantics":"at-least-once","order":"none","schemas":{"u:1":{"default":{"%s":{%s}}}}}`,
+				strings.Repeat("k", 20_000), strings.Join(children, ","))
 		}
-		return fmt.Sprintf(`{"semantics":"at-least-once","order":"none","schemas":{"u:1":{"default":{"%s":{%s}}}}}`,
-			strings.Repeat("k", 20_000), strings.Join(children, ","))
-	}
-	s.call("PUT", "/v1/channels/c", specWith(0)).ok(nil)
-	var preview apitype.ChannelPreview
-	s.call("PUT", "/v1/channels/c?dry_run=1", specWith(1)).ok(&preview)
-	require.Equal(t, 1, len(preview.Changes))
-	s.call("PUT", "/v1/channels/c", specWith(1)).ok(nil)
+		s.call("PUT", "/v1/channels/c", specWith(0)).ok(nil)
+		var preview apitype.ChannelPreview
+		s.call("PUT", "/v1/channels/c?dry_run=1", specWith(1)).ok(&preview)
+		require.Equal(t, 1, len(preview.Changes))
+		s.call("PUT", "/v1/channels/c", specWith(1)).ok(nil)
+	})
 }

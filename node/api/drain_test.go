@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster"
+	"penstock/internal/testkit/bubble"
 )
 
 // slowBody is a body that has begun and stays open until the test ends it.
@@ -34,7 +35,7 @@ func post(t *testing.T, url string, body io.Reader) <-chan answer {
 	req, err := http.NewRequest("POST", url, body)
 	require.NoError(t, err)
 	req.Header.Set("Content-Type", "application/cloudevents-batch+json")
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	client := bubble.Client(t)
 	go func() {
 		resp, err := client.Do(req)
 		if err != nil {
@@ -44,6 +45,13 @@ func post(t *testing.T, url string, body io.Reader) <-chan answer {
 		got <- answerOf(t, resp, nil)
 	}()
 	return got
+}
+
+// oneConnection returns a client that sends all requests over the same connection, while the server keeps it open.
+func oneConnection(t *testing.T) *http.Client {
+	transport := bubble.Transport(t)
+	transport.MaxConnsPerHost = 1
+	return &http.Client{Transport: transport}
 }
 
 func within(t *testing.T, what string, d time.Duration, ch <-chan answer) answer {
@@ -65,36 +73,38 @@ func (s *surface) bodies() int {
 }
 
 func TestDrainAnswersAcceptedRequestsAndRefusesNewOnes(t *testing.T) {
-	s := newSurface(t)
-	s.Put(orders())
-	begun, release := make(chan struct{}), make(chan struct{})
-	s.BeforePropose = func(ctx context.Context, _ []byte) error {
-		close(begun)
-		<-release
-		return ctx.Err()
-	}
-	server := s.serve()
-	accepted := post(t, server.URL+ordersPath, strings.NewReader(batch("a")))
-	<-begun
-	s.api.BeginDrain()
-	s.api.BeginDrain() // twice is as once
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		begun, release := make(chan struct{}), make(chan struct{})
+		s.BeforePropose = func(ctx context.Context, _ []byte) error {
+			close(begun)
+			<-release
+			return ctx.Err()
+		}
+		server := s.serve()
+		accepted := post(t, server.URL+ordersPath, strings.NewReader(batch("a")))
+		<-begun
+		s.api.BeginDrain()
+		s.api.BeginDrain() // twice is as once
 
-	p := within(t, "a new request", 5*time.Second, post(t, server.URL+ordersPath, strings.NewReader(batch("b")))).problem(503, "shutting-down")
-	require.Equal(t, "no", p.Committed)
-	s.call("PUT", "/v1/channels/new", `{}`).problem(503, "shutting-down")
-	s.call("POST", "/v1/cluster/transfer", `{}`).problem(503, "shutting-down")
-	s.get("/readyz").problem(503, "not-ready")
-	s.get("/v1/channels").ok(nil)
+		p := within(t, "a new request", 5*time.Second, post(t, server.URL+ordersPath, strings.NewReader(batch("b")))).problem(503, "shutting-down")
+		require.Equal(t, "no", p.Committed)
+		s.call("PUT", "/v1/channels/new", `{}`).problem(503, "shutting-down")
+		s.call("POST", "/v1/cluster/transfer", `{}`).problem(503, "shutting-down")
+		s.get("/readyz").problem(503, "not-ready")
+		s.get("/v1/channels").ok(nil)
 
-	expired, cancel := context.WithCancel(context.Background())
-	cancel()
-	require.ErrorIs(t, s.api.WaitDrained(expired), context.Canceled, "one accepted request has no answer yet")
-	// Its body is fully read, so cutting off bodies must not abort its commit.
-	s.api.CutBodies()
-	close(release)
-	within(t, "the accepted request", 5*time.Second, accepted).ok(nil)
-	require.NoError(t, s.api.WaitDrained(context.Background()))
-	require.NoError(t, s.api.WaitQuiet(context.Background()))
+		expired, cancel := context.WithCancel(context.Background())
+		cancel()
+		require.ErrorIs(t, s.api.WaitDrained(expired), context.Canceled, "one accepted request has no answer yet")
+		// Its body is fully read, so cutting off bodies must not abort its commit.
+		s.api.CutBodies()
+		close(release)
+		within(t, "the accepted request", 5*time.Second, accepted).ok(nil)
+		require.NoError(t, s.api.WaitDrained(context.Background()))
+		require.NoError(t, s.api.WaitQuiet(context.Background()))
+	})
 }
 
 func TestDrainWithNothingAcceptedIsOverAtOnce(t *testing.T) {
@@ -105,17 +115,19 @@ func TestDrainWithNothingAcceptedIsOverAtOnce(t *testing.T) {
 }
 
 func TestBodiesCutOffByADrainAreAnswered(t *testing.T) {
-	s := newSurface(t)
-	s.Put(orders())
-	server := s.serve()
-	got := post(t, server.URL+ordersPath, newSlowBody(t, "["))
-	require.Eventually(t, func() bool { return s.bodies() == 1 }, 5*time.Second, time.Millisecond)
-	s.api.BeginDrain()
-	s.api.CutBodies()
-	p := within(t, "the upload", 5*time.Second, got).problem(503, "shutting-down")
-	require.Equal(t, "no", p.Committed)
-	require.NoError(t, s.api.WaitDrained(context.Background()))
-	require.Zero(t, accepted(t, s))
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		server := s.serve()
+		got := post(t, server.URL+ordersPath, newSlowBody(t, "["))
+		require.Eventually(t, func() bool { return s.bodies() == 1 }, 5*time.Second, time.Millisecond)
+		s.api.BeginDrain()
+		s.api.CutBodies()
+		p := within(t, "the upload", 5*time.Second, got).problem(503, "shutting-down")
+		require.Equal(t, "no", p.Committed)
+		require.NoError(t, s.api.WaitDrained(context.Background()))
+		require.Zero(t, accepted(t, s))
+	})
 }
 
 // A request accepted before the drain may start to read its body only after the cut-off.
@@ -138,40 +150,44 @@ type deadlines struct {
 func (d *deadlines) SetReadDeadline(t time.Time) error { d.read = t; return nil }
 
 func TestABadBodyDuringADrainIsStillABadBody(t *testing.T) {
-	s := newSurface(t)
-	s.Put(orders())
-	s.BeforePropose = nil
-	r, w := io.Pipe()
-	server := s.serve()
-	got := post(t, server.URL+ordersPath, r)
-	require.Eventually(t, func() bool { return s.bodies() == 1 }, 5*time.Second, time.Millisecond)
-	s.api.BeginDrain()
-	_, err := io.WriteString(w, "no json")
-	require.NoError(t, err)
-	require.NoError(t, w.Close())
-	within(t, "the bad body", 5*time.Second, got).problem(400, "bad-event")
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		s.BeforePropose = nil
+		r, w := io.Pipe()
+		server := s.serve()
+		got := post(t, server.URL+ordersPath, r)
+		require.Eventually(t, func() bool { return s.bodies() == 1 }, 5*time.Second, time.Millisecond)
+		s.api.BeginDrain()
+		_, err := io.WriteString(w, "no json")
+		require.NoError(t, err)
+		require.NoError(t, w.Close())
+		within(t, "the bad body", 5*time.Second, got).problem(400, "bad-event")
+	})
 }
 
 // A trickling client gets a definite answer within the request's timeout. So does a client whose body is refused
 // unread.
 func TestATricklingBodyIsAnsweredWithinTheTimeout(t *testing.T) {
-	s := newSurface(t, func(c *limits) { c.Timeout = 100 * time.Millisecond })
-	s.Put(orders())
-	server := s.serve()
-	for _, path := range []string{ordersPath, ordersPath + "?timeout=50ms"} {
-		p := within(t, path, 5*time.Second, post(t, server.URL+path, newSlowBody(t, "["))).problem(408, "bad-request")
-		require.Equal(t, "no", p.Committed)
-	}
-	within(t, "no such channel", 5*time.Second, post(t, server.URL+"/v1/channels/none/events", newSlowBody(t, "["))).problem(404, "no-such-channel")
-	all := s.occupy("other", s.api.deps.Ingest.Config().InFlightBytes)
-	within(t, "overload", 5*time.Second, post(t, server.URL+ordersPath, newSlowBody(t, "["))).problem(429, "overloaded")
-	all.Leave()
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t, func(c *limits) { c.Timeout = 100 * time.Millisecond })
+		s.Put(orders())
+		server := s.serve()
+		for _, path := range []string{ordersPath, ordersPath + "?timeout=50ms"} {
+			p := within(t, path, 5*time.Second, post(t, server.URL+path, newSlowBody(t, "["))).problem(408, "bad-request")
+			require.Equal(t, "no", p.Committed)
+		}
+		within(t, "no such channel", 5*time.Second, post(t, server.URL+"/v1/channels/none/events", newSlowBody(t, "["))).problem(404, "no-such-channel")
+		all := s.occupy("other", s.api.deps.Ingest.Config().InFlightBytes)
+		within(t, "overload", 5*time.Second, post(t, server.URL+ordersPath, newSlowBody(t, "["))).problem(429, "overloaded")
+		all.Leave()
 
-	req, err := http.NewRequest("PUT", server.URL+"/v1/channels/new", newSlowBody(t, "{"))
-	require.NoError(t, err)
-	resp, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req)
-	answerOf(t, resp, err).problem(408, "bad-request")
-	s.requireNothingReserved()
+		req, err := http.NewRequest("PUT", server.URL+"/v1/channels/new", newSlowBody(t, "{"))
+		require.NoError(t, err)
+		resp, err := bubble.Client(t).Do(req)
+		answerOf(t, resp, err).problem(408, "bad-request")
+		s.requireNothingReserved()
+	})
 }
 
 // A trickling upload gets half of the timeout. At 16 KiB a second it gets all of it.
@@ -197,37 +213,40 @@ func TestSlowBodyGetsAnEarlierDeadline(t *testing.T) {
 
 // The deadline of a body does not stay on the connection for the requests that follow.
 func TestConnectionIsReusableAfterTheBodyDeadline(t *testing.T) {
-	s := newSurface(t, func(c *limits) { c.Timeout = 100 * time.Millisecond })
-	s.Put(orders())
-	server := s.serve()
-	client := &http.Client{Transport: &http.Transport{MaxConnsPerHost: 1}}
-	defer client.CloseIdleConnections()
-	for i := range 3 {
-		resp, err := client.Post(server.URL+ordersPath, "application/cloudevents-batch+json", bytes.NewReader([]byte(batch("a"))))
-		answerOf(t, resp, err).ok(nil)
-		if i < 2 {
-			<-time.After(150 * time.Millisecond)
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t, func(c *limits) { c.Timeout = 100 * time.Millisecond })
+		s.Put(orders())
+		server := s.serve()
+		client := oneConnection(t)
+		for i := range 3 {
+			resp, err := client.Post(server.URL+ordersPath, "application/cloudevents-batch+json", bytes.NewReader([]byte(batch("a"))))
+			answerOf(t, resp, err).ok(nil)
+			if i < 2 {
+				<-time.After(150 * time.Millisecond)
+			}
 		}
-	}
+	})
 }
 
 // A slow write without a body must not break later requests on the connection either.
 func TestConnectionIsReusableAfterASlowWriteWithoutABody(t *testing.T) {
-	s := newSurface(t)
-	s.Put(orders())
-	s.BeforePropose = func(ctx context.Context, _ []byte) error { <-ctx.Done(); return nil }
-	server := s.serve()
-	client := &http.Client{Transport: &http.Transport{MaxConnsPerHost: 1}}
-	defer client.CloseIdleConnections()
-	req, err := http.NewRequest("DELETE", server.URL+"/v1/channels/orders?timeout=100ms", nil)
-	require.NoError(t, err)
-	resp, err := client.Do(req)
-	answerOf(t, resp, err).ok(nil)
-	resp, err = client.Get(server.URL + "/v1/dlq")
-	answerOf(t, resp, err).ok(nil)
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		s.BeforePropose = func(ctx context.Context, _ []byte) error { <-ctx.Done(); return nil }
+		server := s.serve()
+		client := oneConnection(t)
+		req, err := http.NewRequest("DELETE", server.URL+"/v1/channels/orders?timeout=100ms", nil)
+		require.NoError(t, err)
+		resp, err := client.Do(req)
+		answerOf(t, resp, err).ok(nil)
+		resp, err = client.Get(server.URL + "/v1/dlq")
+		answerOf(t, resp, err).ok(nil)
+	})
 }
 
-// An early answer must reach a client that is still sending. A reset would leave the outcome unknown.
+// An early answer must reach a client that is still sending. A reset would leave the outcome unknown. The
+// kernel sends that reset, so the test uses real sockets.
 func TestARefusalReachesAClientThatStillSends(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
@@ -248,38 +267,38 @@ func TestARefusalReachesAClientThatStillSends(t *testing.T) {
 
 // An accepted request is completed even if its client disconnects.
 func TestAClientThatLeavesDoesNotUndoItsCommit(t *testing.T) {
-	s := newSurface(t)
-	s.Put(orders())
-	ended := make(chan error, 1)
-	begun := make(chan struct{})
-	gone := make(chan struct{})
-	s.BeforePropose = func(ctx context.Context, _ []byte) error {
-		close(begun)
-		<-gone
-		select {
-		case <-ctx.Done():
-			ended <- ctx.Err()
-			return &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonDeadline}
-		case <-time.After(50 * time.Millisecond):
-			ended <- nil
-			return nil
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		ended := make(chan error, 1)
+		begun := make(chan struct{})
+		gone := make(chan struct{})
+		s.BeforePropose = func(ctx context.Context, _ []byte) error {
+			close(begun)
+			<-gone
+			select {
+			case <-ctx.Done():
+				ended <- ctx.Err()
+				return &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonDeadline}
+			case <-time.After(50 * time.Millisecond):
+				ended <- nil
+				return nil
+			}
 		}
-	}
-	server := s.serve()
-	ctx, cancel := context.WithCancel(context.Background())
-	req, err := http.NewRequestWithContext(ctx, "POST", server.URL+ordersPath, strings.NewReader(batch("a")))
-	require.NoError(t, err)
-	req.Header.Set("Content-Type", "application/cloudevents-batch+json")
-	transport := &http.Transport{}
-	defer transport.CloseIdleConnections()
-	go func() {
-		<-begun
-		cancel()
-	}()
-	_, err = (&http.Client{Transport: transport}).Do(req)
-	require.Error(t, err)
-	close(gone)
-	require.NoError(t, <-ended)
-	require.NoError(t, s.api.WaitQuiet(context.Background()))
-	require.Equal(t, uint64(1), accepted(t, s))
+		server := s.serve()
+		ctx, cancel := context.WithCancel(context.Background())
+		req, err := http.NewRequestWithContext(ctx, "POST", server.URL+ordersPath, strings.NewReader(batch("a")))
+		require.NoError(t, err)
+		req.Header.Set("Content-Type", "application/cloudevents-batch+json")
+		go func() {
+			<-begun
+			cancel()
+		}()
+		_, err = oneConnection(t).Do(req)
+		require.Error(t, err)
+		close(gone)
+		require.NoError(t, <-ended)
+		require.NoError(t, s.api.WaitQuiet(context.Background()))
+		require.Equal(t, uint64(1), accepted(t, s))
+	})
 }

@@ -25,6 +25,7 @@ import (
 	"penstock/internal/cores"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs/memfs"
 	"penstock/node/access"
 	"penstock/node/audit"
@@ -193,12 +194,8 @@ func (a answer) problem(status int, kind string) problem {
 	return p
 }
 
-// serve runs the surface behind a real HTTP server.
-func (s *surface) serve() *httptest.Server {
-	server := httptest.NewServer(s.api)
-	s.t.Cleanup(server.Close)
-	return server
-}
+// serve runs the surface behind an HTTP server on the test's network.
+func (s *surface) serve() *httptest.Server { return bubble.Server(s.t, s.api) }
 
 func answerOf(t testing.TB, resp *http.Response, err error) answer {
 	t.Helper()

@@ -5,7 +5,6 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -19,6 +18,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
 )
 
 const inboundPath, jsonType = "/v1/channels/orders/inbound", "Content-Type: application/json"
@@ -230,19 +230,17 @@ func TestAStalledUploadGivesWayToASignedWebhook(t *testing.T) {
 		"requests": func(c *limits) { c.InFlight = 4 },
 		"bytes":    func(c *limits) { c.InFlightBytes = 4 },
 	} {
-		t.Run(name, func(t *testing.T) {
+		bubble.Run(t, name, func(t *testing.T) {
 			s := newSurface(t, limit, func(c *limits) { c.Timeout = time.Minute })
 			s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
-			stranger, err := net.Dial("tcp", s.serve().Listener.Addr().String())
-			require.NoError(t, err)
-			defer stranger.Close()
+			stranger := bubble.Dial(t, s.serve().Listener.Addr().String())
 			fmt.Fprintf(stranger, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{", inboundPath)
 			require.Eventually(t, func() bool { _, bytes := s.api.deps.Ingest.Webhooks.Load(); return bytes > 0 }, time.Minute, time.Millisecond)
 			time.Sleep(uploadGrace)
 
 			s.call("POST", inboundPath, "{}", jsonType, "X-Hub-Signature-256: sha256="+hexMAC("x", "{}"), "RemoteAddr: 127.0.0.1:1").ok(nil)
 			var status int
-			_, err = fmt.Fscanf(stranger, "HTTP/1.1 %d", &status)
+			_, err := fmt.Fscanf(stranger, "HTTP/1.1 %d", &status)
 			require.NoError(t, err)
 			require.Equal(t, 429, status)
 		})

@@ -23,6 +23,7 @@ import (
 	"penstock/cluster"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
 	"penstock/node/ingest"
 	"penstock/node/internal/testbed"
 	"penstock/wal"
@@ -259,25 +260,27 @@ func zipped(t *testing.T, body string) string {
 
 // If uploads reserved their declared size, sixteen trickling clients could lock all producers out.
 func TestUploadsReserveOnlyReceivedBytes(t *testing.T) {
-	s := newSurface(t, func(c *limits) { c.Limits.BodyBytes, c.InFlightBytes = 1<<20, 4<<20 })
-	s.Put(orders())
-	server := s.serve()
-	var slow []<-chan answer
-	for i := range 64 {
-		body := newSlowBody(t, "["+strings.Repeat(" ", i*100))
-		slow = append(slow, post(t, server.URL+ordersPath, body))
-	}
-	require.Eventually(t, func() bool { return s.bodies() == 64 }, 10*time.Second, time.Millisecond)
-	s.call("POST", ordersPath, batch("a"), batchType).ok(nil)
-	s.call("POST", ordersPath, batch("b="+strings.Repeat("x", 500_000)), batchType).ok(nil)
-	s.call("POST", ordersPath, zipped(t, batch("c="+strings.Repeat("x", 500_000))), batchType, "Content-Encoding: gzip").ok(nil)
-	_, held := s.reserved()
-	require.LessOrEqual(t, held, int64(64*16<<10))
-	s.api.CutBodies()
-	for _, one := range slow {
-		within(t, "a slow body", 10*time.Second, one)
-	}
-	require.Eventually(t, func() bool { _, held := s.reserved(); return held == 0 }, 10*time.Second, time.Millisecond)
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t, func(c *limits) { c.Limits.BodyBytes, c.InFlightBytes = 1<<20, 4<<20 })
+		s.Put(orders())
+		server := s.serve()
+		var slow []<-chan answer
+		for i := range 64 {
+			body := newSlowBody(t, "["+strings.Repeat(" ", i*100))
+			slow = append(slow, post(t, server.URL+ordersPath, body))
+		}
+		require.Eventually(t, func() bool { return s.bodies() == 64 }, 10*time.Second, time.Millisecond)
+		s.call("POST", ordersPath, batch("a"), batchType).ok(nil)
+		s.call("POST", ordersPath, batch("b="+strings.Repeat("x", 500_000)), batchType).ok(nil)
+		s.call("POST", ordersPath, zipped(t, batch("c="+strings.Repeat("x", 500_000))), batchType, "Content-Encoding: gzip").ok(nil)
+		_, held := s.reserved()
+		require.LessOrEqual(t, held, int64(64*16<<10))
+		s.api.CutBodies()
+		for _, one := range slow {
+			within(t, "a slow body", 10*time.Second, one)
+		}
+		require.Eventually(t, func() bool { _, held := s.reserved(); return held == 0 }, 10*time.Second, time.Millisecond)
+	})
 }
 
 // A compressed body keeps its extra reservation only while it is read, and not during its commit.
@@ -390,21 +393,23 @@ func TestOffsetsAreLinearizableUnlessStaleIsAskedFor(t *testing.T) {
 }
 
 func TestNoNewEventsWhileTooMuchIsUndelivered(t *testing.T) {
-	s := newSurface(t)
-	c := orders()
-	c.Emitters = []spec.Emitter{hook("billing")}
-	c.Retention.MaxUnresolved = 1 << 20
-	s.Put(c)
-	big := strings.Repeat("x", 300_000)
-	for i := range 4 {
-		s.call("POST", ordersPath, fmt.Sprintf("%q", big+fmt.Sprint(i)), "Content-Type: application/json").ok(nil)
-	}
-	p := s.call("POST", ordersPath, batch("a"), batchType).problem(429, "overloaded")
-	require.Contains(t, p.Detail, "billing")
-	require.Equal(t, "no", p.Committed)
-	orders, _ := s.api.deps.Machine.Channel("orders")
-	_, refused := s.api.deps.Ingest.EncodeRecords(t.Context(), nil, orders, nil)
-	require.ErrorContains(t, refused, "billing", "a source must wait too")
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		c := orders()
+		c.Emitters = []spec.Emitter{hook("billing")}
+		c.Retention.MaxUnresolved = 1 << 20
+		s.Put(c)
+		big := strings.Repeat("x", 300_000)
+		for i := range 4 {
+			s.call("POST", ordersPath, fmt.Sprintf("%q", big+fmt.Sprint(i)), "Content-Type: application/json").ok(nil)
+		}
+		p := s.call("POST", ordersPath, batch("a"), batchType).problem(429, "overloaded")
+		require.Contains(t, p.Detail, "billing")
+		require.Equal(t, "no", p.Committed)
+		orders, _ := s.api.deps.Machine.Channel("orders")
+		_, refused := s.api.deps.Ingest.EncodeRecords(t.Context(), nil, orders, nil)
+		require.ErrorContains(t, refused, "billing", "a source must wait too")
+	})
 }
 
 // fullDisk is a log whose file system is nearly full.

@@ -16,6 +16,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/internal/testkit/bubble"
 )
 
 // meteredClient takes pause for each piece of an answer. Without a pause, it measures the heap at the first piece.
@@ -72,27 +73,29 @@ func (s *surface) putOffsets(n int) {
 }
 
 func TestSec19ALongListIsCompleteButNeverWholeInMemory(t *testing.T) {
-	const n = 300
-	s := newSurface(t)
-	s.putOffsets(3 * n)
-	for i := range n {
-		spec := `{"semantics":"at-least-once","order":"none","type":"` + strings.Repeat("<", 1500) + `"}`
-		s.call("PUT", fmt.Sprintf("/v1/channels/c%d?reason=%s", i, strings.Repeat("%01", 900)), spec).ok(nil)
-	}
-	var offsets apitype.OffsetList
-	var channels apitype.ChannelList
-	var trail apitype.AuditPage
-	for path, into := range map[string]any{"/v1/channels/orders/offsets": &offsets, "/v1/channels": &channels, "/v1/audit?limit=300": &trail} {
-		before := liveHeap()
-		c := s.getMetered(path, 0)
-		answer{t: t, code: c.Code, body: c.Body.String()}.ok(into)
-		require.Greater(t, c.Body.Len(), 6*answerPart, path)
-		assert.Less(t, c.heap-before, 5*answerPart, path)
-	}
-	require.Len(t, offsets.Offsets, 3*n)
-	require.Len(t, channels.Channels, n+1)
-	require.Len(t, trail.Records, n)
-	require.NotZero(t, trail.Next)
+	bubble.Test(t, func(t *testing.T) {
+		const n = 300
+		s := newSurface(t)
+		s.putOffsets(3 * n)
+		for i := range n {
+			spec := `{"semantics":"at-least-once","order":"none","type":"` + strings.Repeat("<", 1500) + `"}`
+			s.call("PUT", fmt.Sprintf("/v1/channels/c%d?reason=%s", i, strings.Repeat("%01", 900)), spec).ok(nil)
+		}
+		var offsets apitype.OffsetList
+		var channels apitype.ChannelList
+		var trail apitype.AuditPage
+		for path, into := range map[string]any{"/v1/channels/orders/offsets": &offsets, "/v1/channels": &channels, "/v1/audit?limit=300": &trail} {
+			before := liveHeap()
+			c := s.getMetered(path, 0)
+			answer{t: t, code: c.Code, body: c.Body.String()}.ok(into)
+			require.Greater(t, c.Body.Len(), 6*answerPart, path)
+			assert.Less(t, c.heap-before, 5*answerPart, path)
+		}
+		require.Len(t, offsets.Offsets, 3*n)
+		require.Len(t, channels.Channels, n+1)
+		require.Len(t, trail.Records, n)
+		require.NotZero(t, trail.Next)
+	})
 }
 
 func TestAReaderOfAListInPartsMustKeepTheSameSpeed(t *testing.T) {

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/bubble"
 )
 
 const linesType = "Content-Type: application/x-ndjson"
@@ -45,16 +47,18 @@ func TestStalledUploadsLockNoOtherProducerOut(t *testing.T) {
 
 // Every line gets a copy of both headers, so these 28 KB would become a batch of 82 MB.
 func TestLongHeadersCannotMultiplyASmallBody(t *testing.T) {
-	s := newSurface(t)
-	s.Put(orders())
-	long := strings.Repeat("x", 4096)
-	send := func(lines string) answer {
-		return s.call("POST", ordersPath, lines, linesType, "Penstock-Source: "+long, "Penstock-Type: "+long)
-	}
-	p := send(strings.Repeat("1\n", 10_000)).problem(413, "too-large")
-	require.Equal(t, int64(4<<20), p.Limit)
-	require.Equal(t, 513, p.Line)
-	send(strings.Repeat("1\n\n", 512)).ok(nil)
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		long := strings.Repeat("x", 4096)
+		send := func(lines string) answer {
+			return s.call("POST", ordersPath, lines, linesType, "Penstock-Source: "+long, "Penstock-Type: "+long)
+		}
+		p := send(strings.Repeat("1\n", 10_000)).problem(413, "too-large")
+		require.Equal(t, int64(4<<20), p.Limit)
+		require.Equal(t, 513, p.Line)
+		send(strings.Repeat("1\n\n", 512)).ok(nil)
+	})
 }
 
 func TestShortLinesCountWithTheirAttributes(t *testing.T) {
@@ -69,21 +73,23 @@ func TestShortLinesCountWithTheirAttributes(t *testing.T) {
 }
 
 func TestPaddingIsFreedBeforeTheCommit(t *testing.T) {
-	const padding = 8 << 20
-	s := newSurface(t, func(c *limits) { c.Limits.BodyBytes = padding + 1 })
-	s.Put(orders())
-	live := func() int64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.GC() // pools take two cycles to empty
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
-	body := zipped(t, "1"+strings.Repeat(" ", padding))
-	before, during := live(), int64(0)
-	s.BeforePropose = func(context.Context, []byte) error { during = live(); return nil }
-	s.call("POST", ordersPath, body, linesType, "Content-Encoding: gzip").ok(nil)
-	require.Less(t, during-before, int64(padding/2))
+	bubble.Test(t, func(t *testing.T) {
+		const padding = 8 << 20
+		s := newSurface(t, func(c *limits) { c.Limits.BodyBytes = padding + 1 })
+		s.Put(orders())
+		live := func() int64 {
+			var m runtime.MemStats
+			runtime.GC()
+			runtime.GC() // pools take two cycles to empty
+			runtime.ReadMemStats(&m)
+			return int64(m.HeapAlloc)
+		}
+		body := zipped(t, "1"+strings.Repeat(" ", padding))
+		before, during := live(), int64(0)
+		s.BeforePropose = func(context.Context, []byte) error { during = live(); return nil }
+		s.call("POST", ordersPath, body, linesType, "Content-Encoding: gzip").ok(nil)
+		require.Less(t, during-before, int64(padding/2))
+	})
 }
 
 // A large answer blocks its handler, with the connection and the admission, until the client reads it.

@@ -18,6 +18,7 @@ import (
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/cores"
+	"penstock/internal/testkit/bubble"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
 )
@@ -117,41 +118,45 @@ func TestPagesOfAnySizeShowEveryEventOnce(t *testing.T) {
 }
 
 func TestAPageEndsWithinItsBytes(t *testing.T) {
-	s := newSurface(t)
-	s.Put(orders())
-	const events, size = 14, 700_000 // 10 MB in all, as base64 a third more
-	for i := range events {
-		e := testbed.Event(fmt.Sprint(i))
-		e.DataKind, e.Data = event.DataBinary, []byte(strings.Repeat("\x00", size))
-		s.Commit(s.RequestOf("orders", e))
-	}
-	var got []string
-	for next, pages := "1", 0; ; pages++ {
-		p := s.tail("?from=" + next)
-		require.LessOrEqual(t, p.bytes, maxTailBytes)
-		got, next = append(got, p.ids...), p.next
-		if len(p.ids) == 0 {
-			break
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		const events, size = 14, 700_000 // 10 MB in all, as base64 a third more
+		for i := range events {
+			e := testbed.Event(fmt.Sprint(i))
+			e.DataKind, e.Data = event.DataBinary, []byte(strings.Repeat("\x00", size))
+			s.Commit(s.RequestOf("orders", e))
 		}
-		require.Less(t, pages, events)
-	}
-	require.Len(t, got, events)
+		var got []string
+		for next, pages := "1", 0; ; pages++ {
+			p := s.tail("?from=" + next)
+			require.LessOrEqual(t, p.bytes, maxTailBytes)
+			got, next = append(got, p.ids...), p.next
+			if len(p.ids) == 0 {
+				break
+			}
+			require.Less(t, pages, events)
+		}
+		require.Len(t, got, events)
+	})
 }
 
 func TestOversizedEventGetsItsOwnPage(t *testing.T) {
-	s := newSurface(t)
-	s.Put(orders())
-	big := testbed.Event("big")
-	big.DataKind, big.Data = event.DataText, []byte(strings.Repeat("x", maxTailBytes))
-	s.Commit(s.RequestOf("orders", testbed.Event("a")))
-	s.Commit(s.RequestOf("orders", big))
-	s.Commit(s.RequestOf("orders", testbed.Event("b")))
-	p := s.tail("?from=1")
-	require.Equal(t, []string{"a"}, p.ids)
-	p = s.tail("?from=" + p.next)
-	require.Equal(t, []string{"big"}, p.ids)
-	p = s.tail("?from=" + p.next)
-	require.Equal(t, []string{"b"}, p.ids)
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.Put(orders())
+		big := testbed.Event("big")
+		big.DataKind, big.Data = event.DataText, []byte(strings.Repeat("x", maxTailBytes))
+		s.Commit(s.RequestOf("orders", testbed.Event("a")))
+		s.Commit(s.RequestOf("orders", big))
+		s.Commit(s.RequestOf("orders", testbed.Event("b")))
+		p := s.tail("?from=1")
+		require.Equal(t, []string{"a"}, p.ids)
+		p = s.tail("?from=" + p.next)
+		require.Equal(t, []string{"big"}, p.ids)
+		p = s.tail("?from=" + p.next)
+		require.Equal(t, []string{"b"}, p.ids)
+	})
 }
 
 func TestTailWithoutFromBeginsAtTheFirstReadableIndex(t *testing.T) {

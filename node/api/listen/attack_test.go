@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/stranger"
+	"penstock/internal/testkit/bubble"
 )
 
 // holdConnections opens 100 connections from five loopback addresses, each with one request.
@@ -88,45 +89,44 @@ func TestHole8WaitingTailsGiveWayToOtherClients(t *testing.T) {
 // A pipelined request is paid for, although it has a credential. Its price therefore shows as a wait once the budget is
 // used up. A client that waits for each answer pays nothing.
 func TestSec01PipelinedRequestsTakeTurns(t *testing.T) {
-	const request, requests = "GET / HTTP/1.1\r\nHost: x\r\n\r\n", 1000
-	serve := func() (net.Conn, *bufio.Reader, *Listener) {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		require.NoError(t, err)
-		limited := Limit(l, Limits{10, 0, 10, 0})
-		limited.strangers = stranger.NewBudget(1)
-		server := &httptest.Server{Listener: limited, Config: &http.Server{
-			ConnContext: ConnContext,
-			Handler: Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { stranger.Vouch(r.Context()) }),
-				func(*http.Request) string { return "ada" }),
-		}}
-		server.Start()
-		t.Cleanup(server.Close)
-		c, err := net.Dial("tcp", l.Addr().String())
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = c.Close() })
-		return c, bufio.NewReader(c), limited
-	}
-	exchange := func(c net.Conn, answers *bufio.Reader, n int) {
-		_, err := io.WriteString(c, strings.Repeat(request, n))
-		require.NoError(t, err)
-		for range n {
-			answer, err := http.ReadResponse(answers, nil)
-			require.NoError(t, err)
-			require.Equal(t, 200, answer.StatusCode)
+	bubble.Test(t, func(t *testing.T) {
+		const request, requests = "GET / HTTP/1.1\r\nHost: x\r\n\r\n", 1000
+		serve := func() (net.Conn, *bufio.Reader, *Listener) {
+			l := bubble.Listen(t, "127.0.0.1:0")
+			limited := Limit(l, Limits{10, 0, 10, 0})
+			limited.strangers = stranger.NewBudget(1)
+			server := &httptest.Server{Listener: limited, Config: &http.Server{
+				ConnContext: ConnContext,
+				Handler: Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { stranger.Vouch(r.Context()) }),
+					func(*http.Request) string { return "ada" }),
+			}}
+			server.Start()
+			t.Cleanup(server.Close)
+			c := bubble.Dial(t, l.Addr().String())
+			return c, bufio.NewReader(c), limited
 		}
-	}
+		exchange := func(c net.Conn, answers *bufio.Reader, n int) {
+			_, err := io.WriteString(c, strings.Repeat(request, n))
+			require.NoError(t, err)
+			for range n {
+				answer, err := http.ReadResponse(answers, nil)
+				require.NoError(t, err)
+				require.Equal(t, 200, answer.StatusCode)
+			}
+		}
 
-	c, answers, l := serve()
-	exchange(c, answers, 1)
-	first := l.strangers.Waited()
-	for range 100 {
+		c, answers, l := serve()
 		exchange(c, answers, 1)
-	}
-	require.Equal(t, first, l.strangers.Waited(), "no request took a turn")
+		first := l.strangers.Waited()
+		for range 100 {
+			exchange(c, answers, 1)
+		}
+		require.Equal(t, first, l.strangers.Waited(), "no request took a turn")
 
-	// These cost 100 ms. An eighth of a core earns that in 800 ms, of which 500 ms were saved up.
-	began := time.Now()
-	exchange(c, answers, requests)
-	require.Greater(t, time.Since(began), 250*time.Millisecond)
-	require.Greater(t, l.strangers.Waited(), first)
+		// These cost 100 ms. An eighth of a core earns that in 800 ms, of which 500 ms were saved up.
+		began := time.Now()
+		exchange(c, answers, requests)
+		require.Greater(t, time.Since(began), 250*time.Millisecond)
+		require.Greater(t, l.strangers.Waited(), first)
+	})
 }
