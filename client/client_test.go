@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"penstock/client/apitype"
@@ -29,6 +30,31 @@ func serve(t *testing.T, h http.HandlerFunc) *node {
 	n.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.hits.Add(1); h(w, r) }))
 	t.Cleanup(n.Close)
 	return n
+}
+
+// inMemory returns a transport to h that opens no socket, so that a test can run in virtual time.
+func inMemory(t *testing.T, h http.HandlerFunc) *http.Transport {
+	l := make(pipes)
+	server := &http.Server{Handler: h}
+	go server.Serve(l)
+	t.Cleanup(func() { noError(t, server.Shutdown(context.Background())) })
+	return &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		l <- far
+		return near, nil
+	}}
+}
+
+// pipes is a listener in memory.
+type pipes chan net.Conn
+
+func (l pipes) Addr() net.Addr { return &net.TCPAddr{} }
+func (l pipes) Close() error   { close(l); return nil }
+func (l pipes) Accept() (net.Conn, error) {
+	if c, open := <-l; open {
+		return c, nil
+	}
+	return nil, net.ErrClosed
 }
 
 func problem(w http.ResponseWriter, status int, kind, detail string) {
@@ -172,23 +198,25 @@ func TestReadsTryEveryNode(t *testing.T) {
 }
 
 func TestEveryWaitIsBounded(t *testing.T) {
-	stuck := make(chan struct{})
-	n := serve(t, func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body)
-		select {
-		case <-stuck:
-		case <-r.Context().Done():
-		}
+	synctest.Test(t, func(t *testing.T) {
+		stuck := make(chan struct{})
+		transport := inMemory(t, func(_ http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			select {
+			case <-stuck:
+			case <-r.Context().Done():
+			}
+		})
+		defer close(stuck)
+		c, err := New(Config{Addresses: []string{"node:7070"}, Transport: transport, Timeout: 50 * time.Millisecond})
+		noError(t, err)
+		defer c.Close()
+		_, err = c.Send(ctx, "c", nil, "application/json", SendOptions{})
+		holds(t, Unknown(err))
+		_, err = c.Cluster(ctx)
+		holds(t, err != nil)
+		holds(t, !Unknown(err), "a read has no outcome")
 	})
-	defer close(stuck)
-	c, err := New(Config{Addresses: []string{n.URL}, Timeout: 50 * time.Millisecond})
-	noError(t, err)
-	defer c.Close()
-	_, err = c.Send(ctx, "c", nil, "application/json", SendOptions{})
-	holds(t, Unknown(err))
-	_, err = c.Cluster(ctx)
-	holds(t, err != nil)
-	holds(t, !Unknown(err), "a read has no outcome")
 }
 
 func TestAbsentOffsetIsAbsent(t *testing.T) {
@@ -310,31 +338,33 @@ func TestFollowEndsWithItsContextAndItsReader(t *testing.T) {
 
 // A stream may last as long as it likes while something comes; one that stands still is given up.
 func TestAStreamIsGivenUpOnlyWhenNothingComes(t *testing.T) {
-	stall := make(chan struct{})
-	n := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		for range 15 {
-			_, _ = io.WriteString(w, "line\n")
-			_ = http.NewResponseController(w).Flush()
-			time.Sleep(100 * time.Millisecond) // it is the time that is tried
-		}
-		if r.URL.Path == "/stall" {
-			<-stall
+	synctest.Test(t, func(t *testing.T) {
+		stall := make(chan struct{})
+		transport := inMemory(t, func(w http.ResponseWriter, r *http.Request) {
+			for range 15 {
+				_, _ = io.WriteString(w, "line\n")
+				_ = http.NewResponseController(w).Flush()
+				time.Sleep(100 * time.Millisecond)
+			}
+			if r.URL.Path == "/stall" {
+				<-stall
+			}
+		})
+		defer close(stall)
+		c, err := New(Config{Addresses: []string{"node:7070"}, Transport: transport, Timeout: time.Second})
+		noError(t, err)
+		defer c.Close()
+		for path, want := range map[string]string{"/whole": "", "/stall": "no data received for 1s"} {
+			resp, err := c.do(context.Background(), request{method: http.MethodGet, path: path, stream: true})
+			noError(t, err)
+			b, err := io.ReadAll(resp.Body)
+			equal(t, 15, strings.Count(string(b), "line\n"), path)
+			if want == "" {
+				noError(t, err)
+			} else {
+				errorContains(t, err, want)
+			}
+			noError(t, resp.Body.Close())
 		}
 	})
-	defer close(stall)
-	c, err := New(Config{Addresses: []string{n.URL}, Timeout: time.Second})
-	noError(t, err)
-	defer c.Close()
-	for path, want := range map[string]string{"/whole": "", "/stall": "no data received for 1s"} {
-		resp, err := c.do(context.Background(), request{method: http.MethodGet, path: path, stream: true})
-		noError(t, err)
-		b, err := io.ReadAll(resp.Body)
-		equal(t, 15, strings.Count(string(b), "line\n"), path)
-		if want == "" {
-			noError(t, err)
-		} else {
-			errorContains(t, err, want)
-		}
-		noError(t, resp.Body.Close())
-	}
 }

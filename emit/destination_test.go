@@ -12,6 +12,7 @@ import (
 
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/destination"
 )
 
@@ -32,6 +33,11 @@ func (b *behaviour) fault() string {
 		return ""
 	}
 	return b.steps[0].Fault
+}
+
+// needsKernel reports whether the row needs real sockets: for a reset, a name, or a server of its own.
+func (b *behaviour) needsKernel() bool {
+	return b.url != nil || b.fault() == destination.Reset || b.fault() == destination.ResetAfter
 }
 
 func answers(status int) []destination.Step { return []destination.Step{{Status: status}} }
@@ -92,7 +98,11 @@ func TestDestinations(t *testing.T) {
 			for name, row := range behaviours() {
 				t.Run(name, func(t *testing.T) {
 					t.Parallel()
-					runBehaviour(t, order, row)
+					if row.needsKernel() {
+						runBehaviour(t, order, row)
+						return
+					}
+					bubble.Test(t, func(t *testing.T) { runBehaviour(t, order, row) })
 				})
 			}
 		})
@@ -101,11 +111,8 @@ func TestDestinations(t *testing.T) {
 
 func runBehaviour(t *testing.T, order spec.Order, row behaviour) {
 	var server destination.Server
-	web := httptest.NewServer(&server)
-	t.Cleanup(func() {
-		server.Stop()
-		web.Close()
-	})
+	web := bubble.Server(t, &server)
+	t.Cleanup(server.Stop)
 	server.Script("it", row.steps...)
 	url := web.URL + "/hook/it"
 	if row.url != nil {
@@ -128,9 +135,6 @@ func runBehaviour(t *testing.T, order spec.Order, row behaviour) {
 	badConfig, goodConfig := config(url), config(web.URL+"/hook/good")
 	if f := row.fault(); f == destination.Hang || f == destination.Drip {
 		badConfig.Emitter.Webhook.Timeout = spec.Duration(time.Second)
-		if row.end == delivery.Delivered { // the answer that comes has time on a busy machine, too
-			badConfig.Emitter.Webhook.Timeout = spec.Duration(5 * time.Second)
-		}
 	}
 	stopBad := bad.startWith(badConfig, webhookSink(t, badConfig))
 	stopGood := good.startWith(goodConfig, webhookSink(t, goodConfig))
@@ -163,11 +167,7 @@ func runBehaviour(t *testing.T, order spec.Order, row behaviour) {
 		require.Empty(t, got)
 		return
 	}
-	if f := row.fault(); f == destination.Hang || f == destination.Drip { // on a busy machine a timeout may come before the request
-		require.LessOrEqual(t, len(got), row.attempts, "attempts seen by the destination")
-	} else {
-		require.Len(t, got, row.attempts, "attempts seen by the destination")
-	}
+	require.Len(t, got, row.attempts, "attempts seen by the destination")
 	for i, r := range got {
 		require.Equal(t, got[0].WebhookID, r.WebhookID)
 		require.Equal(t, got[0].BatchID, r.BatchID)

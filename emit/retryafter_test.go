@@ -11,10 +11,11 @@ import (
 
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
 )
 
 // Seconds and dates are honoured, and huge values are capped. A past, negative, junk or repeated value falls back to
-// the backoff, never to no wait. Each form has a separate destination. All run at once, beside a healthy one.
+// the backoff, never to no wait. The clock of each form starts at midnight on 1 January 2000.
 func TestB14EveryFormOfRetryAfterOnTheWire(t *testing.T) {
 	const least, most = 200 * time.Millisecond, 8 * time.Second
 	for name, c := range map[string]struct {
@@ -22,8 +23,8 @@ func TestB14EveryFormOfRetryAfterOnTheWire(t *testing.T) {
 		from, to time.Duration
 	}{
 		"seconds":  {[]string{"7"}, 7 * time.Second, 10 * time.Second},
-		"date":     {[]string{time.Now().Add(8 * time.Second).UTC().Format(http.TimeFormat)}, 5 * time.Second, 10 * time.Second},
-		"past":     {[]string{"Wed, 21 Oct 2015 07:28:00 GMT"}, least * 8 / 10, 5 * time.Second},
+		"date":     {[]string{"Sat, 01 Jan 2000 00:00:08 GMT"}, 5 * time.Second, 10 * time.Second},
+		"past":     {[]string{"Thu, 21 Oct 1999 07:28:00 GMT"}, least * 8 / 10, 5 * time.Second},
 		"negative": {[]string{"-5"}, least * 8 / 10, 5 * time.Second},
 		"junk":     {[]string{"1000abc"}, least * 8 / 10, 5 * time.Second},
 		"overflow": {[]string{"99999999999"}, most * 8 / 10, 12 * time.Second},
@@ -31,8 +32,7 @@ func TestB14EveryFormOfRetryAfterOnTheWire(t *testing.T) {
 		"repeated": {[]string{"1", "junk"}, least * 8 / 10, 5 * time.Second},
 	} {
 		for _, status := range []int{503, 429} {
-			t.Run(fmt.Sprint(name, status), func(t *testing.T) {
-				t.Parallel()
+			bubble.Run(t, fmt.Sprint(name, status), func(t *testing.T) {
 				var mu sync.Mutex
 				var at []time.Time
 				g := newReceiver(t, func(_ string, w http.ResponseWriter, _ *http.Request) {

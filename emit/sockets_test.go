@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -21,10 +20,11 @@ import (
 
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs/memfs"
 )
 
-// These run the whole emitter against receivers on real sockets, in real time.
+// These run the whole emitter against receivers over HTTP.
 
 // quick is a config with retries in milliseconds, for a webhook at url.
 func quick(url string) Config {
@@ -36,7 +36,7 @@ func quick(url string) Config {
 
 func webhookSink(t *testing.T, cfg Config) Sink {
 	t.Helper()
-	s, err := NewSink(cfg.Emitter, SinkDeps{})
+	s, err := NewSink(cfg.Emitter, SinkDeps{Network: bubble.Network(t)})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return s
@@ -53,7 +53,7 @@ type receiver struct {
 
 func newReceiver(t *testing.T, answer func(id string, w http.ResponseWriter, r *http.Request)) *receiver {
 	g := &receiver{counts: map[string]int{}, hooks: map[string]map[string]bool{}, answer: answer}
-	g.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	g.Server = bubble.Server(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		id := r.Header.Get("ce-id")
 		g.mu.Lock()
@@ -65,7 +65,6 @@ func newReceiver(t *testing.T, answer func(id string, w http.ResponseWriter, r *
 		g.mu.Unlock()
 		g.answer(id, w, r)
 	}))
-	t.Cleanup(g.Close)
 	return g
 }
 
@@ -80,74 +79,65 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	require.Eventually(t, ok, 30*time.Second, 5*time.Millisecond, what)
 }
 
-// quietAfterB15 is how long a refused event must see no further request: a minute, or less without PENSTOCK_FULL=1. The
-// next test covers the whole minute, without sockets.
-func quietAfterB15(t *testing.T) time.Duration {
-	const full, short = time.Minute, 300 * time.Millisecond
-	if os.Getenv("PENSTOCK_FULL") == "1" {
-		return full
-	}
-	t.Logf("scaled: %s instead of %s without a request, a factor of %d (PENSTOCK_FULL=1 runs the full form)", short, full, full/short)
-	return short
-}
-
 func TestB15RefusedEventsEndAndTheOthersArrive(t *testing.T) {
-	g := newReceiver(t, func(id string, w http.ResponseWriter, _ *http.Request) {
-		switch id {
-		case "e7":
-			w.WriteHeader(413)
-		case "e13":
-			w.WriteHeader(403)
-			_, _ = io.WriteString(w, "who are you")
+	bubble.Test(t, func(t *testing.T) {
+		g := newReceiver(t, func(id string, w http.ResponseWriter, _ *http.Request) {
+			switch id {
+			case "e7":
+				w.WriteHeader(413)
+			case "e13":
+				w.WriteHeader(403)
+				_, _ = io.WriteString(w, "who are you")
+			}
+		})
+		w := newHarness(t)
+		for range 20 {
+			w.add(1)
+		}
+		cfg := quick(g.URL)
+		cfg.Emitter.Retry.MaxAttempts = 3
+		began := time.Now()
+		stop := w.startWith(cfg, webhookSink(t, cfg))
+		ended := func(but ...uint64) bool {
+			for seq := uint64(1); seq <= 20; seq++ {
+				if w.kind(seq) == 0 && !slices.Contains(but, seq) {
+					return false
+				}
+			}
+			return true
+		}
+		eventually(t, "the 18 arrive", func() bool { return ended(7, 13) })
+		require.Less(t, time.Since(began), 5*time.Second)
+		eventually(t, "all end", func() bool { return ended() })
+		time.Sleep(time.Minute)
+		noError(t, stop)
+		for seq := uint64(1); seq <= 20; seq++ {
+			want, sends := delivery.Delivered, 1
+			switch seq {
+			case 7:
+				want = delivery.Dead
+			case 13:
+				want, sends = delivery.Dead, 3
+			}
+			require.Equal(t, want, w.kind(seq), "e%d", seq)
+			require.Equal(t, sends, g.count(fmt.Sprint("e", seq)), "e%d", seq)
+		}
+		require.Len(t, w.letters, 2)
+		for _, l := range w.letters {
+			if l.Event.ID == "e13" {
+				require.Equal(t, delivery.ClassAuth, l.Class)
+				require.Equal(t, "403 Forbidden", l.Reason)
+				require.Len(t, l.History, 3)
+				require.Equal(t, "who are you", l.History[2].Body.For(true))
+				continue
+			}
+			require.Equal(t, delivery.ClassPermanent, l.Class)
+			require.Equal(t, 413, l.Status)
 		}
 	})
-	w := newHarness(t)
-	for range 20 {
-		w.add(1)
-	}
-	cfg := quick(g.URL)
-	cfg.Emitter.Retry.MaxAttempts = 3
-	began := time.Now()
-	stop := w.startWith(cfg, webhookSink(t, cfg))
-	ended := func(but ...uint64) bool {
-		for seq := uint64(1); seq <= 20; seq++ {
-			if w.kind(seq) == 0 && !slices.Contains(but, seq) {
-				return false
-			}
-		}
-		return true
-	}
-	eventually(t, "the 18 arrive", func() bool { return ended(7, 13) })
-	require.Less(t, time.Since(began), 5*time.Second)
-	eventually(t, "all end", func() bool { return ended() })
-	time.Sleep(quietAfterB15(t))
-	noError(t, stop)
-	for seq := uint64(1); seq <= 20; seq++ {
-		want, sends := delivery.Delivered, 1
-		switch seq {
-		case 7:
-			want = delivery.Dead
-		case 13:
-			want, sends = delivery.Dead, 3
-		}
-		require.Equal(t, want, w.kind(seq), "e%d", seq)
-		require.Equal(t, sends, g.count(fmt.Sprint("e", seq)), "e%d", seq)
-	}
-	require.Len(t, w.letters, 2)
-	for _, l := range w.letters {
-		if l.Event.ID == "e13" {
-			require.Equal(t, delivery.ClassAuth, l.Class)
-			require.Equal(t, "403 Forbidden", l.Reason)
-			require.Len(t, l.History, 3)
-			require.Equal(t, "who are you", l.History[2].Body.For(true))
-			continue
-		}
-		require.Equal(t, delivery.ClassPermanent, l.Class)
-		require.Equal(t, 413, l.Status)
-	}
 }
 
-// The test covers the minute of B15 and one more hour, on a fake clock.
+// The test covers the minute of B15 and one more hour, with the default backoff.
 func TestB15RefusedEventsAreNotSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
@@ -183,26 +173,28 @@ func TestB15RefusedEventsAreNotSentAgain(t *testing.T) {
 }
 
 func TestEveryRepeatCarriesTheSameIDs(t *testing.T) { // P6
-	tries := map[string]int{}
-	var mu sync.Mutex
-	g := newReceiver(t, func(id string, w http.ResponseWriter, _ *http.Request) {
-		mu.Lock()
-		defer mu.Unlock()
-		if tries[id]++; tries[id] < 3 {
-			w.WriteHeader(503)
+	bubble.Test(t, func(t *testing.T) {
+		tries := map[string]int{}
+		var mu sync.Mutex
+		g := newReceiver(t, func(id string, w http.ResponseWriter, _ *http.Request) {
+			mu.Lock()
+			defer mu.Unlock()
+			if tries[id]++; tries[id] < 3 {
+				w.WriteHeader(503)
+			}
+		})
+		w := newHarness(t)
+		for range 10 {
+			w.add(1)
+		}
+		cfg := quick(g.URL)
+		stop := w.startWith(cfg, webhookSink(t, cfg))
+		eventually(t, "delivered", func() bool { return w.kind(10) == delivery.Delivered && w.kind(1) == delivery.Delivered })
+		noError(t, stop)
+		for id, seen := range g.hooks {
+			require.Len(t, seen, 1, "%s was sent under %v", id, seen)
 		}
 	})
-	w := newHarness(t)
-	for range 10 {
-		w.add(1)
-	}
-	cfg := quick(g.URL)
-	stop := w.startWith(cfg, webhookSink(t, cfg))
-	eventually(t, "delivered", func() bool { return w.kind(10) == delivery.Delivered && w.kind(1) == delivery.Delivered })
-	noError(t, stop)
-	for id, seen := range g.hooks {
-		require.Len(t, seen, 1, "%s was sent under %v", id, seen)
-	}
 }
 
 func TestB20ClosedPortIsRetriedUntilItOpens(t *testing.T) {
@@ -230,51 +222,55 @@ func TestB20ClosedPortIsRetriedUntilItOpens(t *testing.T) {
 }
 
 func TestB14RetryAfterDelaysTheNextAttempt(t *testing.T) {
-	var mu sync.Mutex
-	var at []time.Time
-	g := newReceiver(t, func(_ string, w http.ResponseWriter, _ *http.Request) {
-		mu.Lock()
-		defer mu.Unlock()
-		if at = append(at, time.Now()); len(at) == 1 {
-			w.Header().Set("Retry-After", "1")
-			w.WriteHeader(429)
-		}
+	bubble.Test(t, func(t *testing.T) {
+		var mu sync.Mutex
+		var at []time.Time
+		g := newReceiver(t, func(_ string, w http.ResponseWriter, _ *http.Request) {
+			mu.Lock()
+			defer mu.Unlock()
+			if at = append(at, time.Now()); len(at) == 1 {
+				w.Header().Set("Retry-After", "1")
+				w.WriteHeader(429)
+			}
+		})
+		w := newHarness(t)
+		w.add(1)
+		cfg := quick(g.URL)
+		cfg.Emitter.Retry.Backoff.Max = spec.Duration(10 * time.Second)
+		stop := w.startWith(cfg, webhookSink(t, cfg))
+		eventually(t, "delivered", func() bool { return w.kind(1) == delivery.Delivered })
+		noError(t, stop)
+		require.InDelta(t, 1.1, at[1].Sub(at[0]).Seconds(), 0.3)
 	})
-	w := newHarness(t)
-	w.add(1)
-	cfg := quick(g.URL)
-	cfg.Emitter.Retry.Backoff.Max = spec.Duration(10 * time.Second)
-	stop := w.startWith(cfg, webhookSink(t, cfg))
-	eventually(t, "delivered", func() bool { return w.kind(1) == delivery.Delivered })
-	noError(t, stop)
-	require.InDelta(t, 1.1, at[1].Sub(at[0]).Seconds(), 0.3)
 }
 
 func TestB56WorkingReceiverKeepsItsPaceBesideAHangingOne(t *testing.T) {
-	release := make(chan struct{})
-	hanging := newReceiver(t, func(_ string, _ http.ResponseWriter, r *http.Request) {
-		select {
-		case <-release:
-		case <-r.Context().Done():
+	bubble.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		hanging := newReceiver(t, func(_ string, _ http.ResponseWriter, r *http.Request) {
+			select {
+			case <-release:
+			case <-r.Context().Done():
+			}
+		})
+		good := newReceiver(t, func(string, http.ResponseWriter, *http.Request) {})
+		bad, ok := newHarness(t), newHarness(t)
+		for range 300 {
+			bad.add(1)
+			ok.add(1)
 		}
+		badConfig, okConfig := quick(hanging.URL), quick(good.URL)
+		badConfig.Grace = 10 * time.Millisecond
+		stopBad := bad.startWith(badConfig, webhookSink(t, badConfig))
+		began := time.Now()
+		stopOK := ok.startWith(okConfig, webhookSink(t, okConfig))
+		eventually(t, "all delivered", func() bool { return ok.kind(300) == delivery.Delivered })
+		require.Less(t, time.Since(began), 5*time.Second)
+		noError(t, stopOK)
+		noError(t, stopBad)
+		close(release)
+		require.Empty(t, bad.outcomes)
 	})
-	good := newReceiver(t, func(string, http.ResponseWriter, *http.Request) {})
-	bad, ok := newHarness(t), newHarness(t)
-	for range 300 {
-		bad.add(1)
-		ok.add(1)
-	}
-	badConfig, okConfig := quick(hanging.URL), quick(good.URL)
-	badConfig.Grace = 10 * time.Millisecond
-	stopBad := bad.startWith(badConfig, webhookSink(t, badConfig))
-	began := time.Now()
-	stopOK := ok.startWith(okConfig, webhookSink(t, okConfig))
-	eventually(t, "all delivered", func() bool { return ok.kind(300) == delivery.Delivered })
-	require.Less(t, time.Since(began), 5*time.Second)
-	noError(t, stopOK)
-	noError(t, stopBad)
-	close(release)
-	require.Empty(t, bad.outcomes)
 }
 
 func TestEveryKindIsBuiltFromItsSpec(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/memfs"
 )
@@ -99,36 +100,38 @@ func TestResetThenStoreAtAFarIndex(t *testing.T) {
 
 // The log drops nothing at or above floor-1, even if Raft allows it. It drops nothing without Raft's permission (I3).
 func TestFloorHoldsSegments(t *testing.T) {
-	fsys := memfs.New()
-	l := mustOpen(t, fsys)
-	for i := uint64(1); i <= 20; i++ {
-		require.NoError(t, l.StoreLog(entry(i, 1, 14000))) // one or two to a segment
-	}
-	first := func() uint64 {
-		f, err := l.FirstIndex()
+	bubble.Test(t, func(t *testing.T) {
+		fsys := memfs.New()
+		l := mustOpen(t, fsys)
+		for i := uint64(1); i <= 20; i++ {
+			require.NoError(t, l.StoreLog(entry(i, 1, 14000))) // one or two to a segment
+		}
+		first := func() uint64 {
+			f, err := l.FirstIndex()
+			require.NoError(t, err)
+			return f
+		}
+		require.NoError(t, l.DeleteRange(1, 15))
+		require.Equal(t, uint64(1), first(), "no floor yet")
+		l.SetFloor(8)
+		held := first()
+		require.LessOrEqual(t, held, uint64(7))
+		require.Greater(t, held, uint64(4))
+		requireEntry(t, l, entry(7, 1, 14000))
+		base, term := l.Base()
+		require.Equal(t, []uint64{held - 1, 1}, []uint64{base, term})
+		l.SetFloor(3)
+		require.Equal(t, held, first(), "the floor never goes down")
+		l.SetFloor(21)
+		require.LessOrEqual(t, first(), uint64(16), "Raft allowed 15")
+		requireEntry(t, l, entry(16, 1, 14000))
+		require.Eventually(t, func() bool { return len(segmentFiles(t, fsys)) == l.Stats().Segments }, time.Second, time.Millisecond)
+		want := first()
+		l2 := mustOpen(t, fsys.CrashClone(0, 0))
+		got, err := l2.FirstIndex()
 		require.NoError(t, err)
-		return f
-	}
-	require.NoError(t, l.DeleteRange(1, 15))
-	require.Equal(t, uint64(1), first(), "no floor yet")
-	l.SetFloor(8)
-	held := first()
-	require.LessOrEqual(t, held, uint64(7))
-	require.Greater(t, held, uint64(4))
-	requireEntry(t, l, entry(7, 1, 14000))
-	base, term := l.Base()
-	require.Equal(t, []uint64{held - 1, 1}, []uint64{base, term})
-	l.SetFloor(3)
-	require.Equal(t, held, first(), "the floor never goes down")
-	l.SetFloor(21)
-	require.LessOrEqual(t, first(), uint64(16), "Raft allowed 15")
-	requireEntry(t, l, entry(16, 1, 14000))
-	require.Eventually(t, func() bool { return len(segmentFiles(t, fsys)) == l.Stats().Segments }, time.Second, time.Millisecond)
-	want := first()
-	l2 := mustOpen(t, fsys.CrashClone(0, 0))
-	got, err := l2.FirstIndex()
-	require.NoError(t, err)
-	require.LessOrEqual(t, got, want)
+		require.LessOrEqual(t, got, want)
+	})
 }
 
 // segmentFiles lists the segment files on disk.

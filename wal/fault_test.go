@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
@@ -177,31 +178,33 @@ func TestFailedFsyncIsNotReadBack(t *testing.T) {
 }
 
 func TestStalledFsyncIsFatalAndCallersBehindItGetTheirError(t *testing.T) {
-	mem := memfs.New()
-	fsys := errfs.Wrap(mem, nil)
-	cfg := testConfig(t, fsys)
-	cfg.StallTimeout = 50 * time.Millisecond
-	fatal := make(chan error, 1)
-	cfg.Fatal = func(err error) { fatal <- err }
-	l, err := Open(testDir, cfg)
-	require.NoError(t, err)
-	release := make(chan struct{})
-	fsys.Set(func(op errfs.Op) error {
-		if op.Kind == errfs.Sync {
-			<-release
-		}
-		return nil
+	bubble.Test(t, func(t *testing.T) {
+		mem := memfs.New()
+		fsys := errfs.Wrap(mem, nil)
+		cfg := testConfig(t, fsys)
+		cfg.StallTimeout = 50 * time.Millisecond
+		fatal := make(chan error, 1)
+		cfg.Fatal = func(err error) { fatal <- err }
+		l, err := Open(testDir, cfg)
+		require.NoError(t, err)
+		release := make(chan struct{})
+		fsys.Set(func(op errfs.Op) error {
+			if op.Kind == errfs.Sync {
+				<-release
+			}
+			return nil
+		})
+		stuck := make(chan error, 1)
+		go func() { stuck <- l.StoreLogs(entries(1, 1, 1, 10)) }()
+		require.Eventually(t, func() bool { return len(l.turn) > 0 }, time.Second, time.Millisecond)
+		require.ErrorIs(t, l.StoreLogs(entries(1, 1, 1, 10)), ErrStalled) // waits behind it
+		require.ErrorIs(t, <-fatal, ErrStalled)
+		_, err = l.LastIndex()
+		require.ErrorIs(t, err, ErrFailed)
+		close(release) // the disk comes back: too late for an ack
+		require.ErrorIs(t, <-stuck, ErrStalled)
+		require.NoError(t, l.Close())
 	})
-	stuck := make(chan error, 1)
-	go func() { stuck <- l.StoreLogs(entries(1, 1, 1, 10)) }()
-	require.Eventually(t, func() bool { return len(l.turn) > 0 }, time.Second, time.Millisecond)
-	require.ErrorIs(t, l.StoreLogs(entries(1, 1, 1, 10)), ErrStalled) // waits behind it
-	require.ErrorIs(t, <-fatal, ErrStalled)
-	_, err = l.LastIndex()
-	require.ErrorIs(t, err, ErrFailed)
-	close(release) // the disk comes back: too late for an ack
-	require.ErrorIs(t, <-stuck, ErrStalled)
-	require.NoError(t, l.Close())
 }
 
 // A process that is paused during an fsync sees it return late. That says nothing about the disk.
@@ -227,62 +230,66 @@ func TestProcessPauseDuringAnFsyncIsNotAStall(t *testing.T) {
 
 // A disk that stays full ends the process like one that hangs, and says so.
 func TestDiskThatStaysFullIsReportedAsFull(t *testing.T) {
-	var full atomic.Bool
-	fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {
-		if full.Load() && op.Kind == errfs.Write && isSpare(op) {
-			return syscall.ENOSPC
-		}
-		return nil
-	})
-	cfg := testConfig(t, fsys)
-	cfg.StallTimeout = 200 * time.Millisecond
-	fatal := make(chan error, 1)
-	cfg.Fatal = func(err error) { fatal <- err }
-	l, err := Open(testDir, cfg)
-	require.NoError(t, err)
-	full.Store(true)
-	for index := uint64(1); err == nil; index++ {
-		err = l.StoreLogs(entries(index, index, 1, 7000))
-	}
-	require.ErrorIs(t, err, ErrFailed)
-	require.ErrorIs(t, <-fatal, syscall.ENOSPC)
-	require.NotErrorIs(t, err, ErrStalled)
-	require.ErrorContains(t, err, "wait for a prepared segment: no space left in "+testDir)
-	require.NoError(t, l.Close())
-}
-
-func TestDiskErrorInPreparationIsFatalNoSpaceIsWaitedOut(t *testing.T) {
-	for _, cause := range []error{syscall.EIO, syscall.ENOSPC, syscall.EDQUOT} {
-		mem := memfs.New()
+	bubble.Test(t, func(t *testing.T) {
 		var full atomic.Bool
-		fsys := errfs.Wrap(mem, func(op errfs.Op) error {
+		fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {
 			if full.Load() && op.Kind == errfs.Write && isSpare(op) {
-				return cause
+				return syscall.ENOSPC
 			}
 			return nil
 		})
 		cfg := testConfig(t, fsys)
+		cfg.StallTimeout = 200 * time.Millisecond
 		fatal := make(chan error, 1)
 		cfg.Fatal = func(err error) { fatal <- err }
 		l, err := Open(testDir, cfg)
 		require.NoError(t, err)
 		full.Store(true)
-		if vfs.IsNoSpace(cause) {
-			time.AfterFunc(20*time.Millisecond, func() { full.Store(false) })
+		for index := uint64(1); err == nil; index++ {
+			err = l.StoreLogs(entries(index, index, 1, 7000))
 		}
-		err = l.StoreLogs(entries(1, 2, 1, 14000)) // takes the spare that is ready, or meets the error
-		if errors.Is(cause, syscall.EIO) {
-			require.ErrorIs(t, <-fatal, syscall.EIO)
-			require.NoError(t, l.Close())
-			continue
-		}
-		require.NoError(t, err)
-		last, err := l.LastIndex()
-		require.NoError(t, err)
-		require.NoError(t, l.StoreLogs(entries(last+1, last+4, 1, 14000)))
-		require.Empty(t, fatal)
+		require.ErrorIs(t, err, ErrFailed)
+		require.ErrorIs(t, <-fatal, syscall.ENOSPC)
+		require.NotErrorIs(t, err, ErrStalled)
+		require.ErrorContains(t, err, "wait for a prepared segment: no space left in "+testDir)
 		require.NoError(t, l.Close())
-	}
+	})
+}
+
+func TestDiskErrorInPreparationIsFatalNoSpaceIsWaitedOut(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for _, cause := range []error{syscall.EIO, syscall.ENOSPC, syscall.EDQUOT} {
+			mem := memfs.New()
+			var full atomic.Bool
+			fsys := errfs.Wrap(mem, func(op errfs.Op) error {
+				if full.Load() && op.Kind == errfs.Write && isSpare(op) {
+					return cause
+				}
+				return nil
+			})
+			cfg := testConfig(t, fsys)
+			fatal := make(chan error, 1)
+			cfg.Fatal = func(err error) { fatal <- err }
+			l, err := Open(testDir, cfg)
+			require.NoError(t, err)
+			full.Store(true)
+			if vfs.IsNoSpace(cause) {
+				time.AfterFunc(20*time.Millisecond, func() { full.Store(false) })
+			}
+			err = l.StoreLogs(entries(1, 2, 1, 14000)) // takes the spare that is ready, or meets the error
+			if errors.Is(cause, syscall.EIO) {
+				require.ErrorIs(t, <-fatal, syscall.EIO)
+				require.NoError(t, l.Close())
+				continue
+			}
+			require.NoError(t, err)
+			last, err := l.LastIndex()
+			require.NoError(t, err)
+			require.NoError(t, l.StoreLogs(entries(last+1, last+4, 1, 14000)))
+			require.Empty(t, fatal)
+			require.NoError(t, l.Close())
+		}
+	})
 }
 
 // Raft panics if a read fails. That panic must not end the process before Fatal does, with the wrong exit code.

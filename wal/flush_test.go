@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
@@ -99,7 +100,7 @@ func TestEveryChangeWaitsForThePendingFsync(t *testing.T) {
 		"repair":   func(l *Log) error { return l.Repair(nil) },
 		"close":    func(l *Log) error { return l.Close() },
 	} {
-		t.Run(name, func(t *testing.T) {
+		bubble.Run(t, name, func(t *testing.T) {
 			fsys := errfs.Wrap(memfs.New(), nil)
 			l, err := Open(testDir, testConfig(t, fsys))
 			require.NoError(t, err)
@@ -215,37 +216,41 @@ func TestCrashWithAnUnsyncedBatchLosesNothingDurable(t *testing.T) {
 
 // This checks I11.
 func TestFailedBackgroundFsyncIsFatalAndNothingAboveIsPromised(t *testing.T) {
-	l, _, fsys, fatals := failing(t)
-	require.NoError(t, l.StoreLogs(entries(1, 3, 1, 500)))
-	fsys.Set(errfs.OnNth(errfs.Sync, "wal-*", 1, syscall.EIO, nil))
-	require.NoError(t, l.AppendLogs(entries(4, 5, 1, 500)))
-	require.ErrorIs(t, l.WaitDurable(4, nil), syscall.EIO)
-	require.Eventually(t, func() bool { return fatals.Load() == 1 }, time.Second, time.Millisecond)
-	require.Equal(t, uint64(3), l.Durable())
-	require.ErrorIs(t, l.WaitDurable(5, nil), ErrFailed)
-	requireFailed(t, l, fsys)
-	require.Equal(t, uint64(3), l.Durable())
+	bubble.Test(t, func(t *testing.T) {
+		l, _, fsys, fatals := failing(t)
+		require.NoError(t, l.StoreLogs(entries(1, 3, 1, 500)))
+		fsys.Set(errfs.OnNth(errfs.Sync, "wal-*", 1, syscall.EIO, nil))
+		require.NoError(t, l.AppendLogs(entries(4, 5, 1, 500)))
+		require.ErrorIs(t, l.WaitDurable(4, nil), syscall.EIO)
+		require.Eventually(t, func() bool { return fatals.Load() == 1 }, time.Second, time.Millisecond)
+		require.Equal(t, uint64(3), l.Durable())
+		require.ErrorIs(t, l.WaitDurable(5, nil), ErrFailed)
+		requireFailed(t, l, fsys)
+		require.Equal(t, uint64(3), l.Durable())
+	})
 }
 
 func TestStalledBackgroundFsyncIsFatalAndEndsEveryWait(t *testing.T) {
-	fsys := errfs.Wrap(memfs.New(), nil)
-	cfg := testConfig(t, fsys)
-	cfg.StallTimeout = 50 * time.Millisecond
-	fatal := make(chan error, 1)
-	cfg.Fatal = func(err error) { fatal <- err }
-	l, err := Open(testDir, cfg)
-	require.NoError(t, err)
-	_, release := heldSync(fsys)
-	require.NoError(t, l.AppendLogs(entries(1, 2, 1, 10)))
-	behind := make(chan error, 1)
-	go func() { behind <- l.AppendLogs(entries(3, 3, 1, 10)) }()
-	require.ErrorIs(t, l.WaitDurable(2, nil), ErrStalled)
-	require.ErrorIs(t, <-behind, ErrStalled)
-	require.ErrorIs(t, <-fatal, ErrStalled)
-	require.Zero(t, l.Durable())
-	release() // the disk comes back: too late
-	require.NoError(t, l.Close())
-	require.Zero(t, l.Durable())
+	bubble.Test(t, func(t *testing.T) {
+		fsys := errfs.Wrap(memfs.New(), nil)
+		cfg := testConfig(t, fsys)
+		cfg.StallTimeout = 50 * time.Millisecond
+		fatal := make(chan error, 1)
+		cfg.Fatal = func(err error) { fatal <- err }
+		l, err := Open(testDir, cfg)
+		require.NoError(t, err)
+		_, release := heldSync(fsys)
+		require.NoError(t, l.AppendLogs(entries(1, 2, 1, 10)))
+		behind := make(chan error, 1)
+		go func() { behind <- l.AppendLogs(entries(3, 3, 1, 10)) }()
+		require.ErrorIs(t, l.WaitDurable(2, nil), ErrStalled)
+		require.ErrorIs(t, <-behind, ErrStalled)
+		require.ErrorIs(t, <-fatal, ErrStalled)
+		require.Zero(t, l.Durable())
+		release() // the disk comes back: too late
+		require.NoError(t, l.Close())
+		require.Zero(t, l.Durable())
+	})
 }
 
 // This is meant for -race. Entries that WaitDurable has confirmed survive an immediate power cut.

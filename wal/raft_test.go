@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs/memfs"
 )
 
@@ -37,33 +38,35 @@ func raftConfig() *raft.Config {
 // TestRaftRunsOnThisLog: bootstrap, apply, snapshot with compaction, restart
 // from log and snapshot, on the real library.
 func TestRaftRunsOnThisLog(t *testing.T) {
-	fsys, stable, snaps := memfs.New(), raft.NewInmemStore(), raft.NewInmemSnapshotStore()
-	const n = 60
-	for round := range 3 {
-		l, err := Open(testDir, testConfig(t, fsys))
-		require.NoError(t, err)
-		addr, trans := raft.NewInmemTransport("n1")
-		if round == 0 {
-			require.NoError(t, raft.BootstrapCluster(raftConfig(), l, stable, snaps, trans, raft.Configuration{
-				Servers: []raft.Server{{ID: "n1", Address: addr}},
-			}))
+	bubble.Test(t, func(t *testing.T) {
+		fsys, stable, snaps := memfs.New(), raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+		const n = 60
+		for round := range 3 {
+			l, err := Open(testDir, testConfig(t, fsys))
+			require.NoError(t, err)
+			addr, trans := raft.NewInmemTransport("n1")
+			if round == 0 {
+				require.NoError(t, raft.BootstrapCluster(raftConfig(), l, stable, snaps, trans, raft.Configuration{
+					Servers: []raft.Server{{ID: "n1", Address: addr}},
+				}))
+			}
+			fsm := &countFSM{}
+			r, err := raft.NewRaft(raftConfig(), fsm, l, stable, snaps, trans)
+			require.NoError(t, err)
+			require.Eventually(t, func() bool { return r.VerifyLeader().Error() == nil }, 5*time.Second, 5*time.Millisecond)
+			for i := range n {
+				require.NoError(t, r.Apply([]byte(fmt.Sprintf("%d/%d", round, i)), time.Second).Error())
+			}
+			require.NoError(t, r.Snapshot().Error())
+			l.SetFloor(r.AppliedIndex() - 10)
+			first, err := l.FirstIndex()
+			require.NoError(t, err)
+			if round > 0 {
+				require.Greater(t, first, uint64(1), "compaction let segments go")
+			}
+			require.NoError(t, r.Apply([]byte("behind the snapshot"), time.Second).Error())
+			require.NoError(t, r.Shutdown().Error())
+			require.NoError(t, l.Close())
 		}
-		fsm := &countFSM{}
-		r, err := raft.NewRaft(raftConfig(), fsm, l, stable, snaps, trans)
-		require.NoError(t, err)
-		require.Eventually(t, func() bool { return r.VerifyLeader().Error() == nil }, 5*time.Second, 5*time.Millisecond)
-		for i := range n {
-			require.NoError(t, r.Apply([]byte(fmt.Sprintf("%d/%d", round, i)), time.Second).Error())
-		}
-		require.NoError(t, r.Snapshot().Error())
-		l.SetFloor(r.AppliedIndex() - 10)
-		first, err := l.FirstIndex()
-		require.NoError(t, err)
-		if round > 0 {
-			require.Greater(t, first, uint64(1), "compaction let segments go")
-		}
-		require.NoError(t, r.Apply([]byte("behind the snapshot"), time.Second).Error())
-		require.NoError(t, r.Shutdown().Error())
-		require.NoError(t, l.Close())
-	}
+	})
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/bubble"
 )
 
 // The test flips a bit of a record and of a header, and removes a file. Reads report the damage, and a repair fixes it
@@ -58,49 +60,53 @@ func TestScrubFindsCorruptionInALiveLog(t *testing.T) {
 // At 8 KiB a second, two segments of 32 KiB take seconds.
 func TestScrubKeepsToItsRateAndEndsWithItsContext(t *testing.T) {
 	sp := newSpecimen(t)
-	l := mustOpen(t, sp.files.put(t))
-	ctx, cancel := context.WithCancel(t.Context())
-	time.AfterFunc(20*time.Millisecond, cancel)
-	_, err := l.Scrub(ctx, 2*blockSize)
-	require.ErrorIs(t, err, context.Canceled)
-	require.LessOrEqual(t, testutil.ToFloat64(l.metrics.scrubBytes), 3.0*blockSize)
-	require.Zero(t, testutil.ToFloat64(l.metrics.scrubPasses))
+	bubble.Test(t, func(t *testing.T) {
+		l := mustOpen(t, sp.files.put(t))
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(20*time.Millisecond, cancel)
+		_, err := l.Scrub(ctx, 2*blockSize)
+		require.ErrorIs(t, err, context.Canceled)
+		require.LessOrEqual(t, testutil.ToFloat64(l.metrics.scrubBytes), 3.0*blockSize)
+		require.Zero(t, testutil.ToFloat64(l.metrics.scrubPasses))
+	})
 }
 
 // A scrub takes hours, and the reader of a damaged entry is waiting for its repair.
 func TestRecheckDoesNotWaitForAScrub(t *testing.T) {
 	sp := newSpecimen(t)
-	fsys := sp.files.put(t)
-	l := mustOpen(t, fsys)
-	ctx, cancel := context.WithCancel(t.Context())
-	scrubbed := make(chan error, 1)
-	go func() {
-		_, err := l.Scrub(ctx, blockSize)
-		scrubbed <- err
-	}()
-	require.Eventually(t, l.scrubbing.Load, time.Second, time.Millisecond)
+	bubble.Test(t, func(t *testing.T) {
+		fsys := sp.files.put(t)
+		l := mustOpen(t, fsys)
+		ctx, cancel := context.WithCancel(t.Context())
+		scrubbed := make(chan error, 1)
+		go func() {
+			_, err := l.Scrub(ctx, blockSize)
+			scrubbed <- err
+		}()
+		require.Eventually(t, l.scrubbing.Load, time.Second, time.Millisecond)
 
-	lost := sp.base + 1
-	for len(sp.want[lost].Data) == 0 {
-		lost++
-	}
-	name, at := sp.payload(t, lost)
-	f, err := fsys.OpenFile(filepath.Join(testDir, name), os.O_RDWR, 0)
-	require.NoError(t, err)
-	_, err = f.WriteAt([]byte{sp.want[lost].Data[0] ^ 1}, int64(at))
-	require.NoError(t, err)
-	require.NoError(t, f.Close())
+		lost := sp.base + 1
+		for len(sp.want[lost].Data) == 0 {
+			lost++
+		}
+		name, at := sp.payload(t, lost)
+		f, err := fsys.OpenFile(filepath.Join(testDir, name), os.O_RDWR, 0)
+		require.NoError(t, err)
+		_, err = f.WriteAt([]byte{sp.want[lost].Data[0] ^ 1}, int64(at))
+		require.NoError(t, err)
+		require.NoError(t, f.Close())
 
-	soon, stop := context.WithTimeout(t.Context(), 2*time.Second)
-	defer stop()
-	found, err := l.Recheck(soon, lost)
-	require.NoError(t, err)
-	require.Len(t, found, 1)
-	require.Equal(t, lost, found[0].First)
-	require.Equal(t, found, l.Damage())
-	require.NoError(t, l.Repair([]*raft.Log{sp.want[lost]}))
-	require.Empty(t, l.Damage())
-	require.True(t, l.scrubbing.Load(), "the scrub goes on")
-	cancel()
-	require.ErrorIs(t, <-scrubbed, context.Canceled)
+		soon, stop := context.WithTimeout(t.Context(), 2*time.Second)
+		defer stop()
+		found, err := l.Recheck(soon, lost)
+		require.NoError(t, err)
+		require.Len(t, found, 1)
+		require.Equal(t, lost, found[0].First)
+		require.Equal(t, found, l.Damage())
+		require.NoError(t, l.Repair([]*raft.Log{sp.want[lost]}))
+		require.Empty(t, l.Damage())
+		require.True(t, l.scrubbing.Load(), "the scrub goes on")
+		cancel()
+		require.ErrorIs(t, <-scrubbed, context.Canceled)
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 )
@@ -18,45 +19,47 @@ import (
 // B35: on a full disk, the log keeps working as long as the spares and the reserve last. A restart works too. Once
 // there is room, the log returns to normal without an operator's help.
 func TestFullDiskUsesSparesAndReserveBeforeItFails(t *testing.T) {
-	mem := memfs.New()
-	cfg := testConfig(t, mem)
-	cfg.SpaceCheck = time.Millisecond
-	cfg.ReserveBytes = 2 * cfg.SegmentBytes
-	cfg.LowWaterBytes = 2 * cfg.SegmentBytes
-	cfg.StallTimeout = 20 * time.Second
-	l, err := Open(testDir, cfg)
-	require.NoError(t, err)
-	stats := func(ok func(Stats) bool, what string) {
-		t.Helper()
-		require.Eventually(t, func() bool { return ok(l.Stats()) }, 5*time.Second, time.Millisecond, what)
-	}
-	stats(func(s Stats) bool { return s.ReserveBytes == cfg.ReserveBytes && s.Spares == 1 }, "ready")
-	require.False(t, l.Stats().LowWater)
-	s := l.Stats()
-	require.Equal(t, s.RetainedBytes+s.ReserveBytes+cfg.SegmentBytes, s.DiskBytes)
-
-	// Another program fills the disk. The log releases the reserve at once, and does not count it as room.
-	mem.SetCapacity(used(t, mem) + cfg.SegmentBytes/4)
-	stats(func(s Stats) bool { return s.LowWater && s.ReserveBytes == 0 && s.FreeBytes >= 0 }, "low")
-
-	// The log continues in the tail, the spare, and two more segments from the reserve.
-	store := func(n int) {
-		for range n {
-			require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, 7000)))
+	bubble.Test(t, func(t *testing.T) {
+		mem := memfs.New()
+		cfg := testConfig(t, mem)
+		cfg.SpaceCheck = time.Millisecond
+		cfg.ReserveBytes = 2 * cfg.SegmentBytes
+		cfg.LowWaterBytes = 2 * cfg.SegmentBytes
+		cfg.StallTimeout = 20 * time.Second
+		l, err := Open(testDir, cfg)
+		require.NoError(t, err)
+		stats := func(ok func(Stats) bool, what string) {
+			t.Helper()
+			require.Eventually(t, func() bool { return ok(l.Stats()) }, 5*time.Second, time.Millisecond, what)
 		}
-	}
-	store(3 * 3)
-	require.True(t, l.Stats().LowWater)
-	require.NoError(t, l.Close())
-	l, err = Open(testDir, cfg)
-	require.NoError(t, err, "restart with a full disk")
-	store(1)
+		stats(func(s Stats) bool { return s.ReserveBytes == cfg.ReserveBytes && s.Spares == 1 }, "ready")
+		require.False(t, l.Stats().LowWater)
+		s := l.Stats()
+		require.Equal(t, s.RetainedBytes+s.ReserveBytes+cfg.SegmentBytes, s.DiskBytes)
 
-	// Room again.
-	mem.SetCapacity(100 * cfg.SegmentBytes)
-	stats(func(s Stats) bool { return !s.LowWater && s.ReserveBytes == cfg.ReserveBytes && s.Spares > 0 }, "recovered")
-	store(20)
-	require.NoError(t, l.Close())
+		// Another program fills the disk. The log releases the reserve at once, and does not count it as room.
+		mem.SetCapacity(used(t, mem) + cfg.SegmentBytes/4)
+		stats(func(s Stats) bool { return s.LowWater && s.ReserveBytes == 0 && s.FreeBytes >= 0 }, "low")
+
+		// The log continues in the tail, the spare, and two more segments from the reserve.
+		store := func(n int) {
+			for range n {
+				require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, 7000)))
+			}
+		}
+		store(3 * 3)
+		require.True(t, l.Stats().LowWater)
+		require.NoError(t, l.Close())
+		l, err = Open(testDir, cfg)
+		require.NoError(t, err, "restart with a full disk")
+		store(1)
+
+		// Room again.
+		mem.SetCapacity(100 * cfg.SegmentBytes)
+		stats(func(s Stats) bool { return !s.LowWater && s.ReserveBytes == cfg.ReserveBytes && s.Spares > 0 }, "recovered")
+		store(20)
+		require.NoError(t, l.Close())
+	})
 }
 
 func used(t *testing.T, mem *memfs.FS) (sum int64) {
@@ -68,58 +71,62 @@ func used(t *testing.T, mem *memfs.FS) (sum int64) {
 
 // This works even if the free space was never checked before.
 func TestWriterThatNeedsASegmentGetsTheReserve(t *testing.T) {
-	for _, size := range []int{7000, 60000} { // a usual segment, and one of its own
-		mem := memfs.New()
-		var blind atomic.Bool
-		fsys := errfs.Wrap(mem, nil)
-		cfg := testConfig(t, fsys)
-		cfg.SpaceCheck = time.Millisecond
-		cfg.ReserveBytes = 3 * cfg.SegmentBytes
-		l, err := Open(testDir, cfg)
-		require.NoError(t, err)
-		require.Eventually(t, func() bool {
-			s := l.Stats()
-			return s.ReserveBytes > 0 && s.Spares > 0
-		}, 5*time.Second, time.Millisecond)
-		blind.Store(true)
-		fsys.Set(func(op errfs.Op) error {
-			if op.Kind == errfs.Other && op.Path == testDir && blind.Load() {
-				return errors.New("not now")
+	bubble.Test(t, func(t *testing.T) {
+		for _, size := range []int{7000, 60000} { // a usual segment, and one of its own
+			mem := memfs.New()
+			var blind atomic.Bool
+			fsys := errfs.Wrap(mem, nil)
+			cfg := testConfig(t, fsys)
+			cfg.SpaceCheck = time.Millisecond
+			cfg.ReserveBytes = 3 * cfg.SegmentBytes
+			l, err := Open(testDir, cfg)
+			require.NoError(t, err)
+			require.Eventually(t, func() bool {
+				s := l.Stats()
+				return s.ReserveBytes > 0 && s.Spares > 0
+			}, 5*time.Second, time.Millisecond)
+			blind.Store(true)
+			fsys.Set(func(op errfs.Op) error {
+				if op.Kind == errfs.Other && op.Path == testDir && blind.Load() {
+					return errors.New("not now")
+				}
+				return nil
+			})
+			require.Eventually(t, func() bool { return l.Stats().FreeBytes == -1 }, 5*time.Second, time.Millisecond)
+			mem.SetCapacity(used(t, mem))
+			for l.Stats().ReserveBytes > 0 {
+				require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, size)))
 			}
-			return nil
-		})
-		require.Eventually(t, func() bool { return l.Stats().FreeBytes == -1 }, 5*time.Second, time.Millisecond)
-		mem.SetCapacity(used(t, mem))
-		for l.Stats().ReserveBytes > 0 {
-			require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, size)))
+			require.NoError(t, l.Close())
 		}
-		require.NoError(t, l.Close())
-	}
+	})
 }
 
 // New events are refused while there is still room for the other files. The reserve stays with the log.
 func TestSpaceNeededByOtherFilesRaisesTheLowWaterMark(t *testing.T) {
-	mem := memfs.New()
-	cfg := testConfig(t, mem)
-	cfg.SpaceCheck = time.Millisecond
-	cfg.ReserveBytes = cfg.SegmentBytes
-	cfg.LowWaterBytes = 2 * cfg.SegmentBytes
-	l, err := Open(testDir, cfg)
-	require.NoError(t, err)
-	stats := func(what string, ok func(Stats) bool) {
-		t.Helper()
-		require.Eventually(t, func() bool { return ok(l.Stats()) }, 5*time.Second, time.Millisecond, what)
-	}
-	stats("ready", func(s Stats) bool { return s.ReserveBytes > 0 && s.Spares == 1 })
-	mem.SetCapacity(used(t, mem) + 5*cfg.SegmentBytes)
-	l.NeedBeside(2 * cfg.SegmentBytes)
-	stats("the mark", func(s Stats) bool { return s.LowWaterBytes == 4*cfg.SegmentBytes && s.FreeBytes == 5*cfg.SegmentBytes })
-	require.False(t, l.Stats().LowWater)
-	l.NeedBeside(4 * cfg.SegmentBytes)
-	stats("low", func(s Stats) bool { return s.LowWater && s.ReserveBytes == cfg.ReserveBytes })
-	l.NeedBeside(0)
-	stats("no more", func(s Stats) bool { return !s.LowWater && s.LowWaterBytes == cfg.LowWaterBytes })
-	require.NoError(t, l.Close())
+	bubble.Test(t, func(t *testing.T) {
+		mem := memfs.New()
+		cfg := testConfig(t, mem)
+		cfg.SpaceCheck = time.Millisecond
+		cfg.ReserveBytes = cfg.SegmentBytes
+		cfg.LowWaterBytes = 2 * cfg.SegmentBytes
+		l, err := Open(testDir, cfg)
+		require.NoError(t, err)
+		stats := func(what string, ok func(Stats) bool) {
+			t.Helper()
+			require.Eventually(t, func() bool { return ok(l.Stats()) }, 5*time.Second, time.Millisecond, what)
+		}
+		stats("ready", func(s Stats) bool { return s.ReserveBytes > 0 && s.Spares == 1 })
+		mem.SetCapacity(used(t, mem) + 5*cfg.SegmentBytes)
+		l.NeedBeside(2 * cfg.SegmentBytes)
+		stats("the mark", func(s Stats) bool { return s.LowWaterBytes == 4*cfg.SegmentBytes && s.FreeBytes == 5*cfg.SegmentBytes })
+		require.False(t, l.Stats().LowWater)
+		l.NeedBeside(4 * cfg.SegmentBytes)
+		stats("low", func(s Stats) bool { return s.LowWater && s.ReserveBytes == cfg.ReserveBytes })
+		l.NeedBeside(0)
+		stats("no more", func(s Stats) bool { return !s.LowWater && s.LowWaterBytes == cfg.LowWaterBytes })
+		require.NoError(t, l.Close())
+	})
 }
 
 // refusedSpares returns a log that has used up its spare and is low on space. Its file system reports plenty of room,
@@ -206,19 +213,21 @@ func TestAReserveThatAQuotaRefusesIsTriedOnceAMinute(t *testing.T) {
 
 // Below the low-water mark, the log keeps one file for the next segment and frees the rest.
 func TestOnAFullDiskDroppedSegmentsAreNotKept(t *testing.T) {
-	cfg := testConfig(t, memfs.New())
-	cfg.SpaceCheck = time.Hour
-	l, err := Open(testDir, cfg)
-	require.NoError(t, err)
-	for l.Stats().Segments < 8 {
-		require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, 7000)))
-	}
-	require.Eventually(t, func() bool { return l.Stats().Spares == 1 }, 5*time.Second, time.Millisecond)
-	l.space.low.Store(true)
-	last := l.Stats().Last
-	l.SetFloor(last)
-	require.NoError(t, l.DeleteRange(1, last-1))
-	require.NoError(t, l.tidy())
-	require.Equal(t, 1, l.Stats().Spares)
-	require.NoError(t, l.Close())
+	bubble.Test(t, func(t *testing.T) {
+		cfg := testConfig(t, memfs.New())
+		cfg.SpaceCheck = time.Hour
+		l, err := Open(testDir, cfg)
+		require.NoError(t, err)
+		for l.Stats().Segments < 8 {
+			require.NoError(t, l.StoreLog(entry(l.Stats().Last+1, 1, 7000)))
+		}
+		require.Eventually(t, func() bool { return l.Stats().Spares == 1 }, 5*time.Second, time.Millisecond)
+		l.space.low.Store(true)
+		last := l.Stats().Last
+		l.SetFloor(last)
+		require.NoError(t, l.DeleteRange(1, last-1))
+		require.NoError(t, l.tidy())
+		require.Equal(t, 1, l.Stats().Spares)
+		require.NoError(t, l.Close())
+	})
 }

@@ -8,19 +8,22 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 )
 
 // The process used to exit if the disk had not created the first file before the first check.
 func TestCheckBeforeTheFirstFileExistsFindsNothingWrong(t *testing.T) {
-	fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {
-		if op.Kind == errfs.Open && strings.HasPrefix(filepath.Base(op.Path), sparePrefix) {
-			time.Sleep(lookEvery + 200*time.Millisecond)
-		}
-		return nil
+	bubble.Test(t, func(t *testing.T) {
+		fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {
+			if op.Kind == errfs.Open && strings.HasPrefix(filepath.Base(op.Path), sparePrefix) {
+				time.Sleep(lookEvery + 200*time.Millisecond)
+			}
+			return nil
+		})
+		l, err := Open(testDir, testConfig(t, fsys))
+		require.NoError(t, err)
+		require.NoError(t, l.Close())
 	})
-	l, err := Open(testDir, testConfig(t, fsys))
-	require.NoError(t, err)
-	require.NoError(t, l.Close())
 }

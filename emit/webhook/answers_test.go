@@ -26,6 +26,7 @@ import (
 	"penstock/emit/sink"
 	"penstock/emit/sink/sinktest"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
 )
 
 var wholeAnswers = []string{
@@ -70,8 +71,7 @@ func FuzzAnswerReader(f *testing.F) {
 
 // serveConnections calls serve for each connection, and returns the address.
 func serveConnections(t *testing.T, serve func(net.Conn)) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
+	l := bubble.Listen(t, "127.0.0.1:0")
 	var running sync.WaitGroup
 	running.Go(func() {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
@@ -113,23 +113,25 @@ func TestR04BytesBehindAnAnswerFailNoAttempt(t *testing.T) {
 
 // The later attempts end after the pool has been renewed.
 func TestB16AHangingHandshakeEndsWithTheTimeout(t *testing.T) {
-	const attempts = 4
-	closed := make(chan error, 2*attempts)
-	address := serveConnections(t, func(c net.Conn) {
-		_ = c.SetReadDeadline(time.Now().Add(connectTimeout / 2))
-		_, err := io.Copy(io.Discard, c)
-		closed <- err
+	bubble.Test(t, func(t *testing.T) {
+		const attempts = 4
+		closed := make(chan error, 2*attempts)
+		address := serveConnections(t, func(c net.Conn) {
+			_ = c.SetReadDeadline(time.Now().Add(connectTimeout / 2))
+			_, err := io.Copy(io.Discard, c)
+			closed <- err
+		})
+		s := newSink(t, "https://"+address, func(c *Config) { c.Webhook.Timeout = spec.Duration(400 * time.Millisecond) })
+		var running sync.WaitGroup
+		for range attempts {
+			running.Go(func() { assert.Contains(t, s.Deliver(t.Context(), sinktest.Batch("c", "1")).Reason, "within 400ms") })
+			time.Sleep(50 * time.Millisecond)
+		}
+		running.Wait()
+		for range attempts {
+			require.NoError(t, <-closed, "a connection stayed open")
+		}
 	})
-	s := newSink(t, "https://"+address, func(c *Config) { c.Webhook.Timeout = spec.Duration(400 * time.Millisecond) })
-	var running sync.WaitGroup
-	for range attempts {
-		running.Go(func() { assert.Contains(t, s.Deliver(t.Context(), sinktest.Batch("c", "1")).Reason, "within 400ms") })
-		time.Sleep(50 * time.Millisecond)
-	}
-	running.Wait()
-	for range attempts {
-		require.NoError(t, <-closed, "a connection stayed open")
-	}
 }
 
 func TestSec07AnErrorPageShowsNoSecretOfTheWebhook(t *testing.T) {

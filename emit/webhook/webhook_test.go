@@ -27,6 +27,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -51,7 +52,7 @@ type request struct {
 
 func newReceiver(t *testing.T) *receiver {
 	r := &receiver{}
-	r.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+	r.Server = bubble.Server(t, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		body, _ := io.ReadAll(req.Body)
 		r.mu.Lock()
 		r.got = append(r.got, request{req.Header, body})
@@ -61,7 +62,6 @@ func newReceiver(t *testing.T) *receiver {
 			answer(w, req)
 		}
 	}))
-	t.Cleanup(r.Close)
 	return r
 }
 
@@ -80,7 +80,7 @@ func (r *receiver) last(t *testing.T) request {
 
 func newSink(t *testing.T, url string, change ...func(*Config)) *Sink {
 	t.Helper()
-	cfg := Config{Webhook: spec.Webhook{URL: url, Timeout: spec.Duration(5 * time.Second)}}
+	cfg := Config{Webhook: spec.Webhook{URL: url, Timeout: spec.Duration(5 * time.Second)}, Network: bubble.Network(t)}
 	cfg.Secrets = secret.NewStore(secret.Policy{Dirs: []string{filepath.Dir(t.TempDir())}, Env: []string{"PENSTOCK_TEST_*"}})
 	for _, c := range change {
 		c(&cfg)
@@ -169,15 +169,17 @@ func TestMessageIDIsStableUniqueAndWithoutADot(t *testing.T) {
 }
 
 func TestEveryAttemptHasItsOwnTimestampAndTheSameID(t *testing.T) {
-	r := newReceiver(t)
-	s := newSink(t, r.URL, secrets(secretOne))
-	c := sinktest.Batch("c1", "1")
-	require.True(t, s.Deliver(t.Context(), c).OK)
-	time.Sleep(1100 * time.Millisecond)
-	require.True(t, s.Deliver(t.Context(), c).OK)
-	all := r.all()
-	require.Equal(t, all[0].header.Get(HeaderID), all[1].header.Get(HeaderID))
-	require.NotEqual(t, all[0].header.Get(HeaderTimestamp), all[1].header.Get(HeaderTimestamp))
+	bubble.Test(t, func(t *testing.T) {
+		r := newReceiver(t)
+		s := newSink(t, r.URL, secrets(secretOne))
+		c := sinktest.Batch("c1", "1")
+		require.True(t, s.Deliver(t.Context(), c).OK)
+		time.Sleep(1100 * time.Millisecond)
+		require.True(t, s.Deliver(t.Context(), c).OK)
+		all := r.all()
+		require.Equal(t, all[0].header.Get(HeaderID), all[1].header.Get(HeaderID))
+		require.NotEqual(t, all[0].header.Get(HeaderTimestamp), all[1].header.Get(HeaderTimestamp))
+	})
 }
 
 func TestStatusesBecomeClasses(t *testing.T) {
@@ -333,14 +335,16 @@ type zeros struct{}
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
 func TestCutOffEndsSoon(t *testing.T) {
-	release := make(chan struct{})
-	defer close(release)
-	url := serveRaw(t, func(net.Conn) { <-release })
-	ctx, cancel := context.WithCancel(t.Context())
-	time.AfterFunc(50*time.Millisecond, cancel)
-	began := time.Now()
-	require.False(t, newSink(t, url).Deliver(ctx, sinktest.Batch("c", "1")).OK)
-	require.Less(t, time.Since(began), 2*time.Second)
+	bubble.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		defer close(release)
+		url := serveRaw(t, func(net.Conn) { <-release })
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(50*time.Millisecond, cancel)
+		began := time.Now()
+		require.False(t, newSink(t, url).Deliver(ctx, sinktest.Batch("c", "1")).OK)
+		require.Less(t, time.Since(began), 2*time.Second)
+	})
 }
 
 func TestConnectionsAreBoundedAndReused(t *testing.T) {

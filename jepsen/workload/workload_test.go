@@ -3,7 +3,6 @@ package workload
 import (
 	"context"
 	"fmt"
-	"net/http/httptest"
 	"path/filepath"
 	"testing"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"penstock/internal/testkit/bubble"
 	"penstock/jepsen/check"
 	"penstock/jepsen/client"
 	"penstock/jepsen/fakenode"
@@ -25,9 +25,8 @@ func play(t *testing.T, tune func(*fakenode.Store)) map[string]check.Result {
 	tune(store)
 	env := &Env{Clock: history.NewClock(), Dir: filepath.Join(t.TempDir(), "history"), Seed: 7}
 	for i := range 3 {
-		server := httptest.NewServer(store.Handler())
-		t.Cleanup(server.Close)
-		c := client.New(fmt.Sprintf("n%d", i+1), server.URL, time.Second)
+		server := bubble.Server(t, store.Handler())
+		c := client.NewDial(fmt.Sprintf("n%d", i+1), server.URL, time.Second, bubble.Transport(t).DialContext)
 		t.Cleanup(c.Close)
 		env.Clients = append(env.Clients, c)
 	}
@@ -83,24 +82,30 @@ func play(t *testing.T, tune func(*fakenode.Store)) map[string]check.Result {
 }
 
 func TestHistoriesOfAGoodClusterPass(t *testing.T) {
-	for name, r := range play(t, func(s *fakenode.Store) { s.UnknownEvery, s.DropEvery = 13, 17 }) {
-		switch name {
-		case "set", "positions", "divergence", "writer order", "source offsets", "linearizable offsets":
-			require.Equal(t, check.Pass, r.Status, "%s: %v %s", name, r.Violations, r.Why)
+	bubble.Test(t, func(t *testing.T) {
+		for name, r := range play(t, func(s *fakenode.Store) { s.UnknownEvery, s.DropEvery = 13, 17 }) {
+			switch name {
+			case "set", "positions", "divergence", "writer order", "source offsets", "linearizable offsets":
+				require.Equal(t, check.Pass, r.Status, "%s: %v %s", name, r.Violations, r.Why)
+			}
 		}
-	}
+	})
 }
 
 func TestHistoriesOfALosingClusterFail(t *testing.T) {
-	r := play(t, func(s *fakenode.Store) { s.LoseEvery = 11 })
-	require.Equal(t, check.Fail, r["set"].Status)
-	require.Positive(t, r["set"].Numbers["lost middle"])
+	bubble.Test(t, func(t *testing.T) {
+		r := play(t, func(s *fakenode.Store) { s.LoseEvery = 11 })
+		require.Equal(t, check.Fail, r["set"].Status)
+		require.Positive(t, r["set"].Numbers["lost middle"])
+	})
 }
 
 func TestHistoriesOfAClusterThatForgetsIDsFail(t *testing.T) {
-	r := play(t, func(s *fakenode.Store) { s.UnknownEvery, s.ForgetIDs = 7, true })
-	require.Equal(t, check.Fail, r["set"].Status)
-	require.Positive(t, r["set"].Numbers["duplicated"])
+	bubble.Test(t, func(t *testing.T) {
+		r := play(t, func(s *fakenode.Store) { s.UnknownEvery, s.ForgetIDs = 7, true })
+		require.Equal(t, check.Fail, r["set"].Status)
+		require.Positive(t, r["set"].Numbers["duplicated"])
+	})
 }
 
 func TestPayloadsFollowFromTheSeed(t *testing.T) {
@@ -112,59 +117,61 @@ func TestPayloadsFollowFromTheSeed(t *testing.T) {
 // The cluster stops accepting events. The writers report their abandoned events, and a probe names the node and
 // channel.
 func TestUnacknowledgedWritesAreReported(t *testing.T) {
-	store := fakenode.NewStore()
-	store.DropEvery = 1
-	server := httptest.NewServer(store.Handler())
-	defer server.Close()
-	env := &Env{Clock: history.NewClock(), Dir: filepath.Join(t.TempDir(), "history"), Seed: 7}
-	c := client.New("n1", server.URL, time.Second)
-	defer c.Close()
-	env.Clients = []*client.Client{c}
-	w, err := NewWriter(env, "o1", Orders, 1, 5*time.Millisecond)
-	require.NoError(t, err)
-	stop, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	require.NoError(t, w.Run(stop, stop))
-	require.Equal(t, []string{"o1 at o1-1 of orders"}, env.Unsettled())
+	bubble.Test(t, func(t *testing.T) {
+		store := fakenode.NewStore()
+		store.DropEvery = 1
+		server := bubble.Server(t, store.Handler())
+		env := &Env{Clock: history.NewClock(), Dir: filepath.Join(t.TempDir(), "history"), Seed: 7}
+		c := client.NewDial("n1", server.URL, time.Second, bubble.Transport(t).DialContext)
+		defer c.Close()
+		env.Clients = []*client.Client{c}
+		w, err := NewWriter(env, "o1", Orders, 1, 5*time.Millisecond)
+		require.NoError(t, err)
+		stop, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		require.NoError(t, w.Run(stop, stop))
+		require.Equal(t, []string{"o1 at o1-1 of orders"}, env.Unsettled())
 
-	bounded, done := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer done()
-	require.ErrorContains(t, Probe(bounded, env, c, Letters), "n1 acknowledges nothing on letters")
-	store.DropEvery = 0
-	require.NoError(t, Probe(t.Context(), env, c, Orders))
+		bounded, done := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer done()
+		require.ErrorContains(t, Probe(bounded, env, c, Letters), "n1 acknowledges nothing on letters")
+		store.DropEvery = 0
+		require.NoError(t, Probe(t.Context(), env, c, Orders))
+	})
 }
 
 // A lagging follower returns an empty page for a while. The reader must not take that for the end of the channel.
 func TestAWholeReadWaitsForANodeThatLags(t *testing.T) {
-	store := fakenode.NewStore()
-	server := httptest.NewServer(store.Handler())
-	defer server.Close()
-	env := &Env{Clock: history.NewClock(), Dir: filepath.Join(t.TempDir(), "history"), Seed: 7}
-	c := client.New("n1", server.URL, time.Second)
-	defer c.Close()
-	r, err := NewReader(env, "final", c, Orders)
-	require.NoError(t, err)
-	done := make(chan error, 1)
-	go func() { done <- r.Whole(t.Context(), 2) }() // the store is at index 1
-	select {
-	case err := <-done:
-		t.Fatalf("it ended before index 2 was there: %v", err)
-	case <-time.After(500 * time.Millisecond):
-	}
-	env.Clients = []*client.Client{c}
-	require.NoError(t, Probe(t.Context(), env, c, Orders)) // index 2
-	require.NoError(t, <-done)
-	ops, err := history.ReadOps(env.Dir)
-	require.NoError(t, err)
-	seen := 0
-	for _, op := range ops {
-		seen += len(op.Seen)
-	}
-	require.Equal(t, 1, seen)
+	bubble.Test(t, func(t *testing.T) {
+		store := fakenode.NewStore()
+		server := bubble.Server(t, store.Handler())
+		env := &Env{Clock: history.NewClock(), Dir: filepath.Join(t.TempDir(), "history"), Seed: 7}
+		c := client.NewDial("n1", server.URL, time.Second, bubble.Transport(t).DialContext)
+		defer c.Close()
+		r, err := NewReader(env, "final", c, Orders)
+		require.NoError(t, err)
+		done := make(chan error, 1)
+		go func() { done <- r.Whole(t.Context(), 2) }() // the store is at index 1
+		select {
+		case err := <-done:
+			t.Fatalf("it ended before index 2 was there: %v", err)
+		case <-time.After(500 * time.Millisecond):
+		}
+		env.Clients = []*client.Client{c}
+		require.NoError(t, Probe(t.Context(), env, c, Orders)) // index 2
+		require.NoError(t, <-done)
+		ops, err := history.ReadOps(env.Dir)
+		require.NoError(t, err)
+		seen := 0
+		for _, op := range ops {
+			seen += len(op.Seen)
+		}
+		require.Equal(t, 1, seen)
 
-	short, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	r, err = NewReader(env, "short", c, Orders)
-	require.NoError(t, err)
-	require.ErrorContains(t, r.Whole(short, 99), "index 99 is due")
+		short, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		r, err = NewReader(env, "short", c, Orders)
+		require.NoError(t, err)
+		require.ErrorContains(t, r.Whole(short, 99), "index 99 is due")
+	})
 }
