@@ -22,7 +22,8 @@ type channel struct {
 	Rate            float64 // events a second
 	Batch           int     // the most events in one request
 	Inbound, Source bool    // how events arrive, instead of or besides plain requests
-	// One event in twenty has one of Troubles, and one in thirty is invalid or garbled.
+	// One event in TroubleOneIn has one of Troubles, and one in thirty is invalid or garbled.
+	TroubleOneIn int
 	Troubles         []history.Trouble
 	Invalid, Garbled bool
 }
@@ -52,14 +53,18 @@ var (
 	tenants = []string{"acme", "globex", "initech"}
 )
 
-func drawChannel(d dice, name string) channel {
+func drawChannel(d dice, name string, troubled bool) channel {
 	c := channel{
 		Name: name, Semantics: pick(d, "at-least-once", "at-least-once", "at-least-once", "exactly-once", "at-most-once"),
 		Order: pick(d, "none", "none", "key", "key", "total"), Skip: d.oneIn(2),
 		Rate: pick[float64](d, 2, 4, 4, 10, 10, 40), Batch: pick(d, 1, 4, 10), Inbound: d.oneIn(8), Source: d.oneIn(4),
 		Invalid: d.oneIn(3), Garbled: d.oneIn(4),
 	}
-	if !d.oneIn(3) {
+	switch c.TroubleOneIn = 20; {
+	case troubled && d.oneIn(2):
+		c.Troubles, c.TroubleOneIn = []history.Trouble{pick(d, history.Failing, history.Failing, history.Refused)}, pick(d, 6, 20)
+		c.Rate, c.Order = pick[float64](d, 10, 40, 40), pick(d, "none", "none", "key") // retries pile up
+	case troubled || !d.oneIn(3):
 		c.Troubles = some(d, 3, history.Refused, history.Failing, history.Failing, history.Hanging, history.Limited, history.Unanswered, history.Unwritable)
 	}
 	if c.Rate > 10 {
@@ -76,6 +81,9 @@ func (c channel) drawEmitter(d dice, name string) emitter {
 		Name: name, Kind: pick(d, "webhook", "webhook", "webhook", "webhook", "plugin", "plugin", "file"),
 		Batch: pick(d, 1, 1, 1, 5, 50), Concurrency: pick(d, 1, 4, 16, 16), Limited: d.oneIn(12),
 		Budget: pick(d, check.FourAttempts, check.FourAttempts, check.Days, check.Days, check.Seconds), selection: drawSelection(d),
+	}
+	if d.oneIn(3) { // most users keep the defaults
+		e = emitter{Name: name, Kind: "webhook", Batch: 1, Concurrency: 16, Budget: check.Days}
 	}
 	e.Joins = e.Kind == "plugin" && d.oneIn(2)
 	if c.Order == "total" {
@@ -108,7 +116,7 @@ func (c channel) drawTrait(writer string) func(*rand.Rand) history.Trait {
 		if t.Invalid {
 			t.Type = invalidType
 		}
-		if len(c.Troubles) > 0 && d.oneIn(20) {
+		if len(c.Troubles) > 0 && d.oneIn(c.TroubleOneIn) {
 			t.Key, t.Trouble = fmt.Sprint(writer, ".troubled", d.IntN(20)), pick(d, c.Troubles...)
 		} else if len(c.Troubles) > 0 && d.oneIn(20) {
 			t.Key = fmt.Sprint(writer, ".troubled", d.IntN(20))

@@ -39,7 +39,7 @@ func (p plan) specs() map[string]string {
 	if p.Flood {
 		flood := channel{Name: floodChannel, Semantics: "at-least-once", Order: "none"}
 		for i := range 8 {
-			flood.Emitters = append(flood.Emitters, emitter{Name: fmt.Sprint(floodChannel, i), Kind: "webhook", Batch: 100, Concurrency: 1})
+			flood.Emitters = append(flood.Emitters, emitter{Name: fmt.Sprint(floodChannel, i), Kind: "webhook", Batch: 1, Concurrency: 16})
 		}
 		specs[floodChannel] = string(flood.spec(p))
 	}
@@ -113,8 +113,7 @@ func (r *run) forge(ctx context.Context, c channel) {
 
 // flood sends poison to a channel with many emitters. It may fill only its share of the dead letters.
 func (r *run) flood(ctx context.Context) {
-	const events = 50
-	for n := 0; loop.Sleep(ctx, 500*time.Millisecond); n++ {
+	for n, events := 0, 64; loop.Sleep(ctx, 500*time.Millisecond); n++ {
 		var batch []string
 		for i := range events {
 			batch = append(batch, fmt.Sprintf(`{"specversion":"1.0","id":"%d-%d","source":"/flood","type":%q}`, n, i, invalidType))
@@ -123,7 +122,7 @@ func (r *run) flood(ctx context.Context) {
 		a := r.anyClient().Do(ctx, http.MethodPost, "/v1/channels/"+floodChannel+"/events", nil, "application/cloudevents-batch+json", body)
 		if a.Status == http.StatusTooManyRequests {
 			r.reach(floodRefused)
-			loop.Sleep(ctx, 5*time.Second)
+			events = max(events/2, 1) // to take the last room too
 		}
 	}
 }

@@ -75,19 +75,34 @@ func drawPlan(seed uint64) plan {
 	if p.Bucket = d.oneIn(8); p.Bucket {
 		p.Nodes = 2
 	}
+	// Faults of machines excuse late deliveries. So some plans have none, and let neighbours do the harm instead.
+	calm := d.oneIn(4)
+	if calm {
+		p.Nodes, p.Bucket, p.Tight, p.Flood, p.Time = pick(d, 1, 3), false, false, d.oneIn(3), 3*time.Minute
+	}
 	if p.Tight {
 		p.Offsets, p.Timed, p.Flood = false, false, false // their checks expect room
 	}
 	for i := range pick(d, 1, 1, 2, 2, 3) {
-		p.Channels = append(p.Channels, drawChannel(d, string(rune('a'+i))))
+		p.Channels = append(p.Channels, drawChannel(d, string(rune('a'+i)), calm))
 	}
-	p.drawSteps(d)
+	if p.Flood { // the other channels must stay within the dead letters that the share rule leaves them
+		p.Time = min(p.Time, 90*time.Second)
+		for i := range p.Channels {
+			p.Channels[i].Rate, p.Channels[i].TroubleOneIn = min(p.Channels[i].Rate, 4), 20
+		}
+	}
+	families := [][]kind{destinationFaults, operatorActs}
+	if !calm {
+		families = append(families, machineFaults, memberFaults)
+	}
+	p.drawSteps(d, families)
 	return p
 }
 
-func (p *plan) drawSteps(d dice) {
+func (p *plan) drawSteps(d dice, families [][]kind) {
 	var chosen []kind
-	for _, family := range [][]kind{machineFaults, memberFaults, destinationFaults, operatorActs} {
+	for _, family := range families {
 		if !d.oneIn(4) {
 			chosen = append(chosen, some(d, pick(d, 2, 3, 5), family...)...)
 		}
