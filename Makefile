@@ -6,6 +6,7 @@
 # make test-kubernetes the drill and the Kubernetes manual on real kubelets, in about 20 minutes
 # make sim             whole clusters in virtual time, with new seeds, for FOR=5m; also sim-mutants
 # make jepsen          the fault harness; also jepsen-short, jepsen-mutants and jepsen-chaos
+# make mutants         small random changes to the code, and those that no package test notices
 # make check           gofmt, go vet and staticcheck
 # make bench           benchmarks; also bench-builds and bench-bucket
 # make soak            the long form of every test that has one
@@ -176,6 +177,11 @@ test-kubernetes: build
 		{ $(APT_INSTALL) containerd runc containernetworking-plugins iptables iproute2 jq gcc libc6-dev e2fsprogs procps curl openssl; }
 	tools/servers/install.sh kubernetes-$(KUBERNETES)
 	$(WITH_BINARY) GO=$(GO) test/kubernetes/cluster/run.sh $(CURDIR)/bin/servers/kubernetes-$(KUBERNETES) $(ARGS)
+
+# make mutants SEED=1 N=50 PACKAGES="wal fsm". The bugs of jepsen-mutants are another thing: people plant those.
+.PHONY: mutants
+mutants:
+	$(GO) run ./test/mutate $(if $(SEED),-seed $(SEED)) $(if $(N),-n $(N)) $(ARGS) $(PACKAGES)
 
 rules: bin/promtool
 	PENSTOCK_SYSTEMS=1 PROMTOOL=$(CURDIR)/bin/promtool $(GO) test -count=1 ./test/rules
