@@ -196,3 +196,19 @@ func TestGoldenSnapshotWithCarriedEventsRestoresForEver(t *testing.T) {
 	require.EqualValues(t, 4, m.Floor())
 	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")
 }
+
+func TestTheDeliveredStartOfAPendingBatchIsOfferedForCarrying(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("c", fileEmitter("a", 4, 0, 0)))
+	e := r.own(r.emitter("c", 0))
+	at := positions(r.send("c", "", "", "", "").Index, 0, 4)
+	r.report(e, command.Outcome{First: 1, Last: 3, Kind: delivery.Delivered})
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 1, 2, 0, at)))
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 3, 4, 0, at)))
+
+	below := r.index + 1
+	for _, x := range r.m.NeededBelow(below, 10) {
+		require.Equal(t, command.OK, r.carry(r.carryOf("c", x.First, x.Last, x.Location, at)))
+	}
+	require.Equal(t, below, r.m.Floor())
+}

@@ -121,8 +121,9 @@ func (e *emitter) neededRanges(all []seqRange, first, last uint64, limit int) []
 		for seq := e.nextNeeded(first, end); seq <= end && g.add(seq, seq); {
 			seq = e.nextNeeded(seq+1, end)
 		}
-	} else if begin := max(first, e.low); begin <= last {
-		for r, ok := e.pendingBatch(begin, last); ok && g.add(r.First, r.Last); {
+	} else {
+		// Everything up to low is resolved, but the batch containing low may extend beyond it.
+		for r, ok := e.pendingBatch(min(max(first, e.low), last), last); ok && g.add(r.First, r.Last); {
 			r, ok = e.pendingBatch(r.Last+1, last)
 		}
 	}
